@@ -83,12 +83,15 @@ func (f *Fleet) SlotOf(nodeID string) (int32, bool) {
 
 // Release takes an instance of a group out of the fleet: what PlaceInto has granted.
 func (f *Fleet) Release(g *Group, slot int32, grant *topology.Grant) {
+	own := f.know(g).instancesIn(f)
+	own.prefetch(slot)
+	f.nodes[slot].usage.Prefetch()
 	if f.quotas.Counts(g.Key.Namespace) {
 		use := useOfGrant(f.nodes[slot].usage.Machine(), grant)
 		f.quotas.release(g.Key.Namespace, f.nodes[slot].node.GetId(), &use)
 	}
 	f.give(slot, grant)
-	if own := f.know(g).instancesIn(f); own != nil {
+	if own != nil {
 		f.countIn(own, slot, -1)
 	}
 }

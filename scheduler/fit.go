@@ -40,6 +40,9 @@ type grantedDevice struct {
 
 // fit chooses and grants: after true the usage has it.
 func (x *fitter) fit(u *topology.Usage, g *Group) (*choice, bool) {
+	if left := u.Sum(); left.Milli < g.least || left.Memory < g.total.memory || left.Cores < g.total.cores {
+		return nil, false // as on most nodes that an ask has just filled
+	}
 	if u.Stray() || u.Whole() || g.wholeNode && u.Used() || u.FreeDisk() < g.diskMiB || !x.choosePorts(u, g) {
 		return nil, false
 	}

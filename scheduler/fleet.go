@@ -57,7 +57,6 @@ type Fleet struct {
 	machines Machines
 	usages   topology.Slab
 	scratch  scratch
-	warmth   int // see AddAllocs: means nothing
 }
 
 // fleetNode is a node's static side, and its exact usage.
@@ -284,10 +283,8 @@ func (f *Fleet) AddAllocs(key GroupKey, a *berthv1.Assignment, all []Instance) {
 	readable, quota := GrantInto(grant, a) == nil, f.quotas.Counts(key.Namespace)
 	var group *instances
 	for i, one := range all {
-		if i%32 == 0 { // the memory of so many usages is waited for at once
-			for _, next := range all[i:min(i+32, len(all))] {
-				f.warmth += f.nodes[next.Slot].usage.Warm()
-			}
+		if i+near < len(all) {
+			f.nodes[all[i+near].Slot].usage.Prefetch()
 		}
 		n := &f.nodes[one.Slot]
 		if one.Holds && readable {

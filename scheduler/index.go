@@ -46,7 +46,6 @@ type index struct {
 	changes uint64
 
 	looked looks
-	warmth int // see takeIn: means nothing
 }
 
 // looks counts what was looked at: the price of an answer, free of noise.

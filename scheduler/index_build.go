@@ -1,5 +1,7 @@
 package scheduler
 
+import "github.com/berthd/berth/topology"
+
 // placed is an entry on its way into the index.
 type placed struct {
 	key, tie uint64
@@ -132,7 +134,7 @@ func (x *index) fill(list []placed) {
 			}
 		}
 		for i := range part { // memory answers many at a time, see takeIn
-			x.warmth += int(x.entries[part[i].id].slot)
+			topology.Prefetch(&x.entries[part[i].id])
 		}
 		for i := range part {
 			e := &x.entries[part[i].id]

@@ -12,15 +12,13 @@ func (x *index) fitting(slot int32, v *vector) uint64 {
 		return word
 	}
 	u := x.f.nodes[slot].usage
-	for i := 0; i < len(u.Machine().Cells) && found&wanted != wanted; i++ {
-		cell, in := leftInCell(u, i), wanted&^found
-		for _, d := range s.active {
-			if d >= inCells || in == 0 {
-				break
-			}
-			in &= s.levels[d].mask(cell[d])
+	for i := range u.Machine().Cells {
+		if u.FreeMilli(i) < s.leastInCell {
+			continue
 		}
-		found |= in
+		left, l := u.Summary(i), &s.levels
+		found |= l[dimMilli].mask(saturate(left.Milli)) & l[dimMemory].mask(saturate(left.Memory)) &
+			l[dimCores].mask(uint32(left.Cores)) & l[dimThreads].mask(uint32(left.Threads)) & l[dimPages].mask(u.FreeHugeMiB(i))
 	}
 	return word &^ (wanted &^ found)
 }
@@ -46,5 +44,5 @@ func (x *index) mayFit(e *entry, shape int) bool {
 
 func leftInCell(u *topology.Usage, cell int) vector {
 	s := u.Summary(cell)
-	return vector{dimMilli: saturate(s.Milli), dimMemory: saturate(s.Memory), dimCores: uint32(s.Cores), dimThreads: uint32(s.Threads), dimPages: saturate(s.Pages)}
+	return vector{dimMilli: saturate(s.Milli), dimMemory: saturate(s.Memory), dimCores: uint32(s.Cores), dimThreads: uint32(s.Threads), dimPages: u.FreeHugeMiB(cell)}
 }

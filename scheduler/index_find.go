@@ -1,6 +1,10 @@
 package scheduler
 
-import "math/bits"
+import (
+	"math/bits"
+
+	"github.com/berthd/berth/topology"
+)
 
 // lane is the nodes that pass one group's static checks, by the group's view of the
 // fleet: all of them, or those with so many instances of a crowded group, often none.
@@ -301,6 +305,7 @@ func (x *index) after(r *run, q *query, entry int32, into []int32) []int32 {
 		if b.in[i]&lane == 0 || id == entry || key < first || key == first && x.precedes(id, entry, key) || !all && !r.admits(x.entries[id].slot) {
 			continue
 		}
+		topology.Prefetch(&x.entries[id])
 		k := n
 		for n++; k > 0; k-- {
 			before := places[k-1] % depth
@@ -314,14 +319,8 @@ func (x *index) after(r *run, q *query, entry int32, into []int32) []int32 {
 	for _, i := range places[:n] {
 		into = append(into, b.ids[i%depth])
 	}
-	for _, id := range into[max(0, len(into)-near):] {
-		x.warmth += x.warmUsage(x.entries[id].slot)
-	}
 	return into
 }
-
-// near is how many of those that come next are read at once, as in takeIn.
-const near = 8
 
 // fitting gives a bit for each entry that a shape may fit on. Nobody can foretell which
 // those are: so it has no branch. Bits are gathered where the shape has its own, from four parts

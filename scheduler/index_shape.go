@@ -3,7 +3,6 @@ package scheduler
 import (
 	"math"
 	"math/bits"
-	"slices"
 )
 
 // vector is what is left of a node or a cell at a glance (of cells only what lies in them:
@@ -53,15 +52,20 @@ type shapes struct {
 	active []int // dimensions in which anybody needs anything
 	known  uint64
 	inCell uint64 // those that must lie in one cell
+	// leastInCell is the least milli that any of those needs.
+	leastInCell uint64
 }
 
-// levels tell for a number which shapes need no more than it in one dimension. Bounds and
-// masks have steps more at the end than there are, so that nobody looks beyond it.
+// levels tell for a number which shapes need no more than it in one dimension.
 type levels struct {
-	bounds []uint32 // ascending
-	masks  []uint64 // [k]: shapes that need at most bounds[k-1]
-	steps  int      // the most bounds that one bucket has
-	start  [numBuckets]uint8
+	start [numBuckets]uint8    // the level of each bucket's lowest number
+	all   [maxShapes + 1]level // ascending
+}
+
+// level is the numbers that have room for the same shapes.
+type level struct {
+	top    uint32 // the highest of them
+	shapes uint64
 }
 
 // Numbers fall into buckets of an eighth of their magnitude; from a bucket's first level
@@ -88,14 +92,13 @@ func (s *shapes) fitting(v *vector) uint64 {
 	return word
 }
 
-// mask has no branch that depends on the number: nobody can foretell it.
+// mask gives the shapes that a number is enough for. It is mostly on its bucket's first level.
 func (l *levels) mask(v uint32) uint64 {
-	first := int(l.start[bucketOf(v)])
-	k := first
-	for _, bound := range l.bounds[first : first+l.steps] {
-		k += int(one(bound <= v))
+	k := l.start[bucketOf(v)]
+	for l.all[k].top < v {
+		k++
 	}
-	return l.masks[k]
+	return l.all[k].shapes
 }
 
 // add learns a shape, in the place of the least recently used one where there are many,
@@ -118,6 +121,10 @@ func (s *shapes) add(g *Group, now uint64) int {
 	s.known |= 1 << i
 	if s.inCell &^= 1 << i; g.inCell {
 		s.inCell |= 1 << i
+	}
+	s.leastInCell = math.MaxUint64
+	for left := s.inCell; left != 0; left &= left - 1 {
+		s.leastInCell = min(s.leastInCell, uint64(s.needs[bits.TrailingZeros64(left)][dimMilli]))
 	}
 	s.active = s.active[:0]
 	for d := range s.levels {
@@ -145,49 +152,26 @@ func (s *shapes) least(g *Group) bool {
 
 // learn makes the levels of a dimension; false: nobody needs anything of it.
 func (l *levels) learn(s *shapes, d int) bool {
-	l.bounds = l.bounds[:0]
-	var none uint64
-	for i := range s.needs {
-		switch n := s.needs[i][d]; {
-		case s.known>>i&1 == 0:
-		case n == 0, d == dimThreads && n == s.needs[i][dimCores]: // no node has fewer threads than cores
-			none |= 1 << i
-		default:
-			l.bounds = append(l.bounds, n)
-		}
-	}
-	slices.Sort(l.bounds)
-	l.bounds = slices.Compact(l.bounds)
-	l.masks = append(l.masks[:0], none)
-	for k, bound := range l.bounds {
-		mask := l.masks[k]
-		for i := range s.needs {
-			if s.known>>i&1 != 0 && s.needs[i][d] == bound {
-				mask |= 1 << i
+	for k, from := 0, uint32(0); ; k++ {
+		at := level{top: math.MaxUint32}
+		for left := s.known; left != 0; left &= left - 1 {
+			i := bits.TrailingZeros64(left)
+			if n := s.needs[i][d]; n <= from || d == dimThreads && n == s.needs[i][dimCores] { // no node has fewer threads than cores
+				at.shapes |= 1 << i
+			} else {
+				at.top = min(at.top, n-1)
 			}
 		}
-		l.masks = append(l.masks, mask)
-	}
-	all := len(l.bounds)
-	l.steps = 0
-	for b := range l.start {
-		l.start[b] = uint8(upTo(l.bounds, lowest(b)))
-		if b > 0 {
-			l.steps = max(l.steps, int(l.start[b]-l.start[b-1]))
+		if l.all[k], from = at, at.top+1; at.top == math.MaxUint32 {
+			break
 		}
 	}
-	l.steps = max(l.steps, all-int(l.start[numBuckets-1]))
-	for range l.steps {
-		l.bounds, l.masks = append(l.bounds, math.MaxUint32), append(l.masks, l.masks[all])
+	k := uint8(0)
+	for b := range l.start {
+		for l.all[k].top < lowest(b) {
+			k++
+		}
+		l.start[b] = k
 	}
-	return all > 0
-}
-
-// upTo is how many of the ascending numbers are at most v.
-func upTo(bounds []uint32, v uint32) int {
-	n := 0
-	for n < len(bounds) && bounds[n] <= v {
-		n++
-	}
-	return n
+	return l.all[0].shapes != s.known
 }

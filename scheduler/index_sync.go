@@ -1,5 +1,7 @@
 package scheduler
 
+import "github.com/berthd/berth/topology"
+
 // sync takes in what has changed on the fleet's nodes since the last time.
 func (x *index) sync() {
 	f := x.f
@@ -27,18 +29,15 @@ func (x *index) sync() {
 // batch is how many moves are taken in at a time.
 const batch = 32
 
-// takeIn takes moves in. Where there are several, all that they need to read is read
+// takeIn takes moves in. Where there are several, all that they need is asked for
 // first: memory gives many answers at a time to who asks for them all at once.
 func (x *index) takeIn(moves []move) {
 	if len(moves) > 2 {
 		for i := range moves {
-			x.warmth += x.warmUsage(moves[i].slot)
+			x.prefetchNode(moves[i].slot)
 		}
 		for i := range moves {
-			x.warmth += x.warmEntry(moves[i].slot)
-		}
-		for i := range moves {
-			x.warmth += x.warmBlock(moves[i].slot)
+			x.prefetchBlock(moves[i].slot)
 		}
 	}
 	static := false
@@ -64,28 +63,20 @@ func (x *index) entryOf(slot int32) int32 {
 	return x.number[slot] - 1
 }
 
-func (x *index) warmUsage(slot int32) int {
-	if u := x.f.nodes[slot].usage; u != nil {
-		return u.Warm()
-	}
-	return 0
-}
-
-func (x *index) warmEntry(slot int32) int {
+func (x *index) prefetchNode(slot int32) {
+	x.f.nodes[slot].usage.Prefetch()
 	if id := x.entryOf(slot); id != none {
-		return int(x.entries[id].at)
+		topology.Prefetch(&x.entries[id])
 	}
-	return 0
 }
 
-func (x *index) warmBlock(slot int32) int {
-	id := x.entryOf(slot)
-	if id == none {
-		return 0
+func (x *index) prefetchBlock(slot int32) {
+	if id := x.entryOf(slot); id != none {
+		at := max(x.entries[id].at, 0) // those outside have none: any will do
+		b := &x.blocks[at/depth]
+		topology.Prefetch(&b.taken)
+		topology.Prefetch(&b.fits[at%depth])
 	}
-	at := max(x.entries[id].at, 0) // those outside have none: any will do
-	b := &x.blocks[at/depth]
-	return int(b.fits[at%depth]) + int(b.taken)
 }
 
 // update puts the entry of a node where it belongs.

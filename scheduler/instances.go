@@ -1,6 +1,10 @@
 package scheduler
 
-import "iter"
+import (
+	"iter"
+
+	"github.com/berthd/berth/topology"
+)
 
 // instances are how many allocations of a group are wanted on each node, and by the
 // values of attributes.
@@ -49,12 +53,11 @@ func (i *instances) is(slot, n int32) bool {
 	return i.on.is(slot, n)
 }
 
-// warm reads what add will, so that it is near then. What it gives means nothing.
-func (i *instances) warm(slot int32) int {
-	if i == nil || len(i.on.table) == 0 {
-		return 0
+// prefetch asks for what add will read.
+func (i *instances) prefetch(slot int32) {
+	if i != nil && len(i.on.table) > 0 {
+		topology.Prefetch(&i.on.table[i.on.home(slot)])
 	}
-	return int(i.on.table[i.on.home(slot)].n)
 }
 
 func (i *instances) none() bool { return i == nil || i.on.len() == 0 }

@@ -222,7 +222,6 @@ func (r *run) placeOne() (*choice, int32) {
 			return nil, none
 		}
 		node := &r.f.nodes[slot]
-		r.f.warmth += node.usage.Warm() + r.own.warm(slot) // what is needed soon: see index.takeIn
 		shadow := r.shadow()
 		choice, fits := r.f.scratch.fit.fit(node.usage, r.g)
 		if !fits {

@@ -289,14 +289,29 @@ func (r *run) nextAtLarge() (rank, bool) {
 	r.passed = 0
 	var entry int32
 	if n := len(r.ahead); n > 0 {
-		entry, r.ahead = r.ahead[n-1], r.ahead[:n-1]
+		if entry, r.ahead = r.ahead[n-1], r.ahead[:n-1]; n > near {
+			r.prefetch(r.ahead[n-1-near])
+		}
 	} else if entry = x.find(r, &r.q); entry < 0 {
 		return rank{}, false
-	} else if r.ask.wanted()-r.got > 1 && !r.rated && !r.terms.shifting() {
+	} else if r.prefetch(entry); r.ask.wanted()-r.got > 1 && !r.rated && !r.terms.shifting() {
 		r.ahead = x.after(r, &r.q, entry, r.ahead)
+		for _, next := range r.ahead[max(len(r.ahead)-near, 0):] {
+			r.prefetch(next)
+		}
 	}
 	r.q.from, r.entry = x.boundOf(entry, x.keyOf(entry)), entry
 	return rank{key: r.q.from.key, tie: r.q.from.tie, slot: x.entries[entry].slot}, true
+}
+
+// near is how many nodes ahead memory is asked for.
+const near = 3
+
+// prefetch asks for the memory that placing on an entry's node will touch.
+func (r *run) prefetch(entry int32) {
+	slot := r.q.x.entries[entry].slot
+	r.own.prefetch(slot)
+	r.f.nodes[slot].usage.Prefetch()
 }
 
 // refuse notes that an instance does not fit on the node that next has given.

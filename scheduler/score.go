@@ -126,7 +126,7 @@ func leftOn(u *topology.Usage, v *vector) {
 		v[dimShare] = max(v[dimShare], u.LargestShare(kind))
 	}
 	v[dimMilli], v[dimMemory], v[dimCores], v[dimThreads] = saturate(s.Milli), saturate(s.Memory), uint32(s.Cores), uint32(s.Threads)
-	v[dimPages], v[dimDisk] = saturate(s.Pages), saturate(u.FreeDisk())
+	v[dimPages], v[dimDisk] = saturate(u.SumHugeMiB()), saturate(u.FreeDisk())
 	if !u.Used() {
 		v[dimVacant] = 1
 	}

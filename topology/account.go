@@ -90,10 +90,12 @@ func (u *Usage) addCell(g *CellGrant) *Shortfall {
 	}
 	wanted := uint64(threads)*1000 + uint64(g.CPUMilli)
 	if wanted > was.Milli || g.MemoryMiB > was.Memory {
-		return g.exceeding(&was, wanted)
+		return g.exceeding(was, wanted)
 	}
-	if s := u.addHugepages(i, g); s != nil {
-		return s
+	if len(g.Hugepages) > 0 {
+		if s := u.addHugepages(i, g); s != nil {
+			return s
+		}
 	}
 	if threads > 0 {
 		u.takeCPUs(i, &g.CPUs)
@@ -105,7 +107,7 @@ func (u *Usage) addCell(g *CellGrant) *Shortfall {
 }
 
 // exceeding is what a cell with so much left lacks of CPU or memory.
-func (g *CellGrant) exceeding(left *Summary, milli uint64) *Shortfall {
+func (g *CellGrant) exceeding(left Summary, milli uint64) *Shortfall {
 	if milli > left.Milli {
 		return &Shortfall{Resource: CPU, Cell: int(g.Cell), Wanted: milli, Free: left.Milli}
 	}
@@ -168,7 +170,9 @@ func (u *Usage) countPages(cell int) {
 	for size, h := range u.machine.Cells[cell].Hugepages {
 		mib += u.FreeHugepages(cell, size) * h.SizeKiB / 1024
 	}
-	u.cells[cell].pages = uint32(min(mib, math.MaxUint32))
+	mib = min(mib, math.MaxUint32)
+	u.pages += mib - uint64(u.cells[cell].pages)
+	u.cells[cell].pages = uint32(mib)
 }
 
 func (u *Usage) giveHugepages(cell int, pages []Hugepages) {

@@ -12,6 +12,7 @@ func (u *Usage) takeCPUs(cell int, set *CPUSet) {
 			u.takeWord(cell, w, bitmap)
 		}
 	}
+	u.findCores(cell)
 }
 
 // takeWord takes free threads of one word. What becomes of their cores has no branch that
@@ -22,8 +23,7 @@ func (u *Usage) takeWord(cell, w int, bitmap uint64) {
 	u.words[w] &^= bitmap
 	c.threads -= uint16(bits.OnesCount64(bitmap))
 	if layout.cells[cell].strands != nil {
-		u.findCores(cell)
-		return
+		return // see findCores
 	}
 	for ; bitmap != 0; bitmap &= bitmap - 1 {
 		core := layout.cpus[w<<6+bits.TrailingZeros64(bitmap)].core
@@ -50,6 +50,7 @@ func (u *Usage) giveCPUs(cell int, set *CPUSet) (n int) {
 			u.giveWord(cell, w, bitmap)
 		}
 	}
+	u.findCores(cell)
 	return n
 }
 
@@ -72,8 +73,7 @@ func (u *Usage) giveWord(cell, w int, bitmap uint64) {
 	u.words[w] |= bitmap
 	c.threads += uint16(bits.OnesCount64(bitmap))
 	if layout.cells[cell].strands != nil {
-		u.findCores(cell)
-		return
+		return // see findCores
 	}
 	for ; bitmap != 0; bitmap &= bitmap - 1 {
 		cpu := uint16(w<<6 + bits.TrailingZeros64(bitmap))
@@ -87,9 +87,13 @@ func (u *Usage) giveWord(cell, w int, bitmap uint64) {
 	}
 }
 
-// findCores makes the free whole cores of a cell with strands anew.
+// findCores makes the free whole cores of a cell with strands anew, once all words of a set are
+// taken or given. Other cells follow thread by thread.
 func (u *Usage) findCores(cell int) {
 	at, n := &u.machine.layout.cells[cell], 0
+	if at.strands == nil {
+		return
+	}
 	for w := range at.coreWords {
 		whole := u.machine.layout.initial[at.cores+w]
 		for _, first := range at.strands {
@@ -136,6 +140,7 @@ func (u *Usage) forceCPUs(cell int, set *CPUSet) {
 			u.again().cpus = append(u.again().cpus, uint16(w<<6+bits.TrailingZeros64(held)))
 		}
 	}
+	u.findCores(cell)
 }
 
 func (u *Usage) forcePort(port uint16) {

@@ -59,9 +59,11 @@ func indexes(n int) []int {
 // requireCounted counts anew what the usage counts as it goes.
 func requireCounted(t *rapid.T, u *Usage) {
 	var sum Summary
+	var pages uint64
 	for i := range u.machine.Cells {
 		of := u.Summary(i)
-		sum = Summary{sum.Milli + of.Milli, sum.Memory + of.Memory, sum.Threads + of.Threads, sum.Cores + of.Cores, sum.Pages + of.Pages}
+		sum = Summary{sum.Milli + of.Milli, sum.Memory + of.Memory, sum.Threads + of.Threads, sum.Cores + of.Cores}
+		pages += uint64(u.FreeHugeMiB(i))
 		cell, free := &u.machine.Cells[i], u.FreeThreads(i)
 		cores := 0
 		for k := range cell.Cores {
@@ -77,6 +79,9 @@ func requireCounted(t *rapid.T, u *Usage) {
 		if c := &u.cells[i]; int(c.threads) != free.Count() || int(c.cores) != cores || marked != cores {
 			t.Fatalf("cell %d: %d threads, %d cores, %d marked; counted %d and %d", i, c.threads, c.cores, marked, free.Count(), cores)
 		}
+	}
+	if u.SumHugeMiB() != pages {
+		t.Fatalf("the sum is %d MiB of hugepages, the cells have %d", u.SumHugeMiB(), pages)
 	}
 	if u.Sum() != sum {
 		t.Fatalf("the sum is %+v, the cells have %+v", u.Sum(), sum)

@@ -19,6 +19,7 @@ type Usage struct {
 	// knows what they weigh on now, so nothing is added until they are gone.
 	stray uint32
 	sum   Summary // of all cells
+	pages uint64  // MiB of free hugepages in all cells
 	twice *twice  // nil as long as nothing is held twice
 }
 
@@ -56,7 +57,7 @@ func (u *Usage) clear() {
 	u.diskMiB, u.grants, u.whole, u.stray = 0, 0, 0, 0
 	copy(u.words, m.layout.initial)
 	clear(u.devices)
-	u.sum = Summary{}
+	u.sum, u.pages = Summary{}, 0
 	for i := range m.Cells {
 		of := &m.layout.cells[i]
 		u.cells[i] = cellUsage{memory: of.memory, milli: of.milli, threads: uint16(m.Cells[i].Threads), cores: uint16(m.Cells[i].WholeCores)}
@@ -73,15 +74,14 @@ func (u *Usage) clear() {
 // Machine is what the usage is of.
 func (u *Usage) Machine() *Machine { return u.machine }
 
-// Summary is what is left of a cell, or of all of them, at a glance.
+// Summary is what is left of a cell, or of all of them, at a glance. It must not have more than
+// four fields: the compiler keeps such a struct in registers, and copies a larger one through memory.
 type Summary struct {
 	// Milli of CPU and MiB of memory.
 	Milli, Memory uint64
 	// Threads that can be granted exclusively, and whole cores: exact, but where cores
 	// of one cell differ in their threads, no fewer than there are.
 	Threads, Cores int
-	// Pages is MiB of hugepages of all sizes.
-	Pages uint64
 }
 
 // Summary sums a cell up, by its index. It has no branch that depends on what is left:
@@ -94,7 +94,6 @@ func (u *Usage) Summary(i int) Summary {
 		Milli: milli, Memory: atLeast0(c.memory),
 		Threads: int(min(uint64(c.threads), threads)),
 		Cores:   int(min(uint64(c.cores), threads*of.coreShare>>32)),
-		Pages:   uint64(c.pages),
 	}
 }
 
@@ -121,22 +120,12 @@ func (u *Usage) resum(i int, was Summary) {
 	u.sum.Memory += now.Memory - was.Memory
 	u.sum.Threads += now.Threads - was.Threads
 	u.sum.Cores += now.Cores - was.Cores
-	u.sum.Pages += now.Pages - was.Pages
 }
 
 // CellUsed says that something is granted in a cell, by its index.
 func (u *Usage) CellUsed(i int) bool {
 	c, of := &u.cells[i], &u.machine.layout.cells[i]
 	return c.memory != of.memory || c.milli != of.milli || c.things != 0
-}
-
-// Warm reads what Summary reads of all cells, so that it is near when it is needed. What
-// it gives means nothing.
-func (u *Usage) Warm() (sum int) {
-	for i := 0; i < len(u.cells); i += 2 { // two to a line of memory
-		sum += int(u.cells[i].threads)
-	}
-	return sum + int(u.grants)
 }
 
 // Used says that something is granted on the node.
@@ -158,6 +147,12 @@ func (u *Usage) FreeMemory(i int) uint64 { return atLeast0(u.cells[i].memory) }
 func (u *Usage) FreeHugepages(i, size int) uint64 {
 	return left(u.machine.Cells[i].Hugepages[size].Count, u.words[u.machine.layout.cells[i].pages+size])
 }
+
+// FreeHugeMiB is the MiB left of hugepages of all sizes in a cell, by its index.
+func (u *Usage) FreeHugeMiB(i int) uint32 { return u.cells[i].pages }
+
+// SumHugeMiB is the sum of FreeHugeMiB over all cells.
+func (u *Usage) SumHugeMiB() uint64 { return u.pages }
 
 // FreeThreads is the set of a cell's threads that nobody holds exclusively, by the
 // cell's index. It is a copy.
