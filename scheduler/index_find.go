@@ -15,7 +15,7 @@ type lane struct {
 	used  uint64
 }
 
-func (l *lane) has(slot int32) bool { return l.view.ok.has(slot) && l.own.is(slot, l.level) }
+func (l *lane) has(slot int32) bool { return l.own.is(slot, l.level) && l.view.ok.has(slot) }
 
 func (l *lane) is(v *staticView, own *instances, level int32) bool {
 	return l.view == v && l.own == own && l.level == level
@@ -129,9 +129,7 @@ func (x *index) makeLane(l int, is lane) {
 		if e.at == none {
 			continue
 		}
-		if e.in &^= 1 << l; is.has(e.slot) {
-			e.in |= 1 << l
-		}
+		e.in = e.in&^(1<<l) | uint64(one(is.has(e.slot)))<<l
 		if e.at >= 0 {
 			x.blocks[e.at/depth].in[e.at%depth] = e.in
 		}
