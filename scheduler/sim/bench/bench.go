@@ -63,6 +63,8 @@ func (c *Config) Check() error {
 	return nil
 }
 
+func (c *Config) asksPerSlice() int { return max(perSlice/c.JobSize, 1) }
+
 func referenceNamed(name string) *policy {
 	for i := range references {
 		if references[i].name == name {
@@ -73,8 +75,13 @@ func referenceNamed(name string) *policy {
 }
 
 const (
-	// perSlice is how many placements the engine makes before it is the others' turn.
+	// perSlice is how many placements the engine makes between two readings of the clock.
 	perSlice = 64
+	// perTurn is how many slices a side has in a row: some milliseconds. After much shorter turns
+	// each would be measured fetching what the others have pushed out of the processor's caches.
+	perTurn = 32
+	// countEvery so many slices allocated objects are counted, which stops the world.
+	countEvery = 16
 	// looksPerSlice bounds what a reference looks at in a slice: slow ones place fewer.
 	looksPerSlice = perSlice * 256
 	// mostWarm is how many slices go by before measuring, at most.
@@ -242,24 +249,27 @@ func (w *world) others(first *side, say func(string, ...any)) ([]*side, error) {
 	return sides, nil
 }
 
-// churn gives each side its slice in turn until the engine has placed all asks.
+// churn gives each side its slices in turn until the engine has placed all asks.
 func (w *world) churn(sides []*side, say func(string, ...any)) error {
-	asks := max(perSlice/w.cfg.JobSize, 1)
-	turns := (w.cfg.Asks + asks - 1) / asks
-	w.warm(sides, min(turns/8, mostWarm))
+	asks := w.cfg.asksPerSlice()
+	all := (w.cfg.Asks + asks - 1) / asks
+	w.warm(sides, min(all/8, mostWarm))
 	shadow, err := w.verify(sides)
 	if err != nil {
 		return err
 	}
-	for number := range turns {
-		if number%max(turns/10, 1) == 0 {
-			say("placed %d of %d asks", number*asks, w.cfg.Asks)
+	for first := 0; first < all; first += perTurn {
+		if first%max(all/10, 1) < perTurn {
+			say("placed %d of %d asks", first*asks, w.cfg.Asks)
 		}
-		n := min(asks, w.cfg.Asks-number*asks)
-		s := sides[0]
-		s.slice(n, number, shadow)
-		for _, s = range sides[1:] {
-			s.slice(min(n, s.perSlice()), number, nil)
+		for i, s := range sides {
+			for number := first; number < min(first+perTurn, all); number++ {
+				if n := min(asks, w.cfg.Asks-number*asks); i == 0 {
+					s.slice(n, number, shadow)
+				} else {
+					s.slice(min(n, s.perSlice()), number, nil)
+				}
+			}
 		}
 	}
 	return nil
@@ -274,7 +284,7 @@ func (w *world) verify(sides []*side) (*side, error) {
 	}
 	for _, s := range sides {
 		for number := range 3 {
-			s.slice(min(max(perSlice/w.cfg.JobSize, 1), s.perSlice()), number, nil)
+			s.slice(min(w.cfg.asksPerSlice(), s.perSlice()), number*countEvery, nil)
 		}
 		s.figures = figures{mallocs: s.figures.mallocs, counted: s.figures.counted}
 		s.verified = true
@@ -291,7 +301,7 @@ func (w *world) verify(sides []*side) (*side, error) {
 func (w *world) warm(sides []*side, turns int) {
 	for _, s := range sides {
 		for number := range turns {
-			s.slice(min(max(perSlice/w.cfg.JobSize, 1), s.perSlice()), number, nil)
+			s.slice(min(w.cfg.asksPerSlice(), s.perSlice()), number, nil)
 		}
 		s.figures = figures{}
 	}

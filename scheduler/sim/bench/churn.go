@@ -27,8 +27,8 @@ func (s *side) fill(part float64) {
 			continue
 		}
 		r := s.prepare(shape)
-		s.place(s, &s.results[0], &r.ask)
-		if s.took(&r, &s.results[0]) {
+		res := &s.results[len(s.live)%len(s.results)] // each has grown to its size before anything is measured
+		if s.place(s, res, &r.ask); s.took(&r, res) {
 			refused = 0
 		} else {
 			refused++
@@ -74,12 +74,15 @@ func (s *side) slice(n, number int, shadow *side) {
 		s.queue[k] = s.queue[last]
 		s.queue = s.queue[:last]
 	}
-	for len(s.results) < n {
-		s.results = append(s.results, scheduler.Result{})
-	}
-	if s.verified || number%4 == 3 {
+	switch {
+	case s.verified || number%4 == 3:
 		s.inTurns(shadow)
-	} else {
+	case number%countEvery == 0:
+		mallocs, placed := s.w.meter.Mallocs(), s.figures.placed
+		s.together()
+		s.figures.mallocs += s.w.meter.Mallocs() - mallocs
+		s.figures.counted += s.figures.placed - placed
+	default:
 		s.together()
 	}
 	for i := range s.ready {
@@ -93,7 +96,7 @@ func (s *side) slice(n, number int, shadow *side) {
 // together releases and places what is drawn, and reads the clock before and after.
 func (s *side) together() {
 	m, f := &s.w.meter, &s.figures
-	mallocs, start := m.Mallocs(), m.CPU()
+	start := m.CPU()
 	for i := range s.gone {
 		s.release(&s.gone[i])
 	}
@@ -103,17 +106,14 @@ func (s *side) together() {
 		s.place(s, &s.results[i], &s.ready[i].ask)
 	}
 	placed := m.CPU()
-	f.mallocs += m.Mallocs() - mallocs
 	f.releaseCPU += released - start - s.w.overhead
 	f.placeCPU += placed - released - s.w.overhead
 	for i := range s.gone {
 		f.released += len(s.gone[i].held)
 	}
-	n := 0
 	for i := range s.ready {
-		n += len(s.results[i].Placed)
+		f.placed += len(s.results[i].Placed)
 	}
-	f.placed, f.counted = f.placed+n, f.counted+n
 }
 
 // inTurns releases one and places one, and reads the clock at each.

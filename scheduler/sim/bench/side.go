@@ -158,7 +158,7 @@ func (w *world) side(p policy, salt uint64) (*side, error) {
 	s := &side{policy: p, w: w, fleet: scheduler.NewFleet(), stream: draws{w.cfg.Seed}, on: make([]int32, len(w.nodes))}
 	s.shuffle.dice = draws{w.cfg.Seed ^ salt}
 	s.fleet.SetAdvice(w.meter.Advise)
-	s.results = make([]scheduler.Result, 1)
+	s.results = make([]scheduler.Result, w.cfg.asksPerSlice())
 	for _, n := range w.nodes {
 		if _, err := s.fleet.UpsertNode(n); err != nil {
 			return nil, err
