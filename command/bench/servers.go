@@ -117,44 +117,27 @@ func (r *run) waitLeader(ctx context.Context) (*server.Server, error) {
 // acknowledgements do, by the leader's state.
 func (r *run) watchPlacements(ctx context.Context, leader *server.Server) error {
 	store, seen := leader.Store(), leader.Store().Revision()
-	var changes []state.Change
 	placed, running := map[string]int{}, map[string]int{} // of the changes at hand, by job
 	for {
 		watch := store.Watch(state.Topic{Table: state.TableAny})
-		var ok bool
-		if changes, ok = store.ChangesInto(changes, seen, 1<<14); !ok { // it was outrun: count anew
+		before, now := seen, time.Time{}
+		ok := store.EachChange(seen, 1<<14, func(c *state.Change) {
+			if c.Revision != seen {
+				seen, now = c.Revision, time.Now()
+			}
+			r.count(c, placed, running, now)
+		})
+		if !ok { // it was outrun: count anew
 			view := store.View()
 			seen = view.Revision()
 			r.recount(view)
-		}
-		now := time.Now()
-		for i := range changes {
-			c := &changes[i]
-			seen = c.Revision
-			if c.Table == state.TableJobs {
-				r.registered(c, now)
-			}
-			if c.Table != state.TableAllocs {
-				continue
-			}
-			switch before, after := c.Allocs(); {
-			case !after.Exists():
-			case c.Kind == state.Created && strings.HasPrefix(after.Job(), smallPrefix):
-				r.small.add(after.Job(), 1, now)
-				r.legs.note(after.Job(), func(j *journey) { j.placed = now })
-			case strings.HasPrefix(after.Job(), smallPrefix):
-			case c.Kind == state.Created:
-				placed[after.Job()]++
-			case before.Status() != berthv1.Alloc_running && after.Status() == berthv1.Alloc_running:
-				running[after.Job()]++
-			}
 		}
 		for job := range placed {
 			r.legs.note(job, func(j *journey) { j.placed = now })
 		}
 		r.placed.addAll(placed, now)
 		r.running.addAll(running, now)
-		if ok && len(changes) == 0 {
+		if ok && seen == before {
 			select {
 			case <-ctx.Done():
 				watch.Close()
@@ -163,6 +146,24 @@ func (r *run) watchPlacements(ctx context.Context, leader *server.Server) error 
 			}
 		}
 		watch.Close()
+	}
+}
+
+// count counts an allocation of a large job that a change has placed, or says to be running. Jobs, and the
+// allocations of small ones, are noted at once.
+func (r *run) count(c *state.Change, placed, running map[string]int, now time.Time) {
+	switch before, after := c.Allocs(); {
+	case c.Table == state.TableJobs:
+		r.registered(c, now)
+	case !after.Exists():
+	case c.Kind == state.Created && strings.HasPrefix(after.Job(), smallPrefix):
+		r.small.add(after.Job(), 1, now)
+		r.legs.note(after.Job(), func(j *journey) { j.placed = now })
+	case strings.HasPrefix(after.Job(), smallPrefix):
+	case c.Kind == state.Created:
+		placed[after.Job()]++
+	case before.Status() != berthv1.Alloc_running && after.Status() == berthv1.Alloc_running:
+		running[after.Job()]++
 	}
 }
 

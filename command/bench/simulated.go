@@ -1,19 +1,21 @@
 package bench
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/dispatch"
 	"github.com/berthd/berth/server/rows"
 )
 
@@ -32,7 +34,7 @@ type simulated struct {
 	serial uint64
 	// As a real agent it has one report on its way at a time, reported, which it repeats until it is
 	// durable; what there is to tell meanwhile gathers in updates, encoded.
-	reported dispatch.Encoded
+	reported mem.SliceBuffer
 	updates  []byte
 
 	period  atomic.Int64 // of heartbeats, in ns; 0: the session has not begun
@@ -82,11 +84,12 @@ func (s *simulated) dial(ctx context.Context, to link, opened func()) error {
 	if err == nil {
 		err = s.send(hello)
 	}
-	var m dispatch.Encoded
+	var received mem.Buffer
 	for err == nil {
-		if err = s.stream.RecvMsg(&m); err != nil {
+		if err = s.stream.RecvMsg(&received); err != nil {
 			return err
 		}
+		m := received.ReadOnlyData()
 		field, _, n := protowire.ConsumeTag(m)
 		if n < 0 {
 			return fmt.Errorf("a message that is none")
@@ -106,14 +109,15 @@ func (s *simulated) dial(ctx context.Context, to link, opened func()) error {
 		case 3: // the acknowledgement of a report
 			err = s.acknowledged(body)
 		}
+		received.Free()
 	}
 	return err
 }
 
-func (s *simulated) send(m dispatch.Encoded) error {
+func (s *simulated) send(m mem.SliceBuffer) error {
 	s.sending.Lock()
 	defer s.sending.Unlock()
-	return s.stream.SendMsg(&m)
+	return s.stream.SendMsg(m)
 }
 
 // beat sends a heartbeat each period until ctx ends, or in some periods a report does for it, as with
@@ -134,7 +138,7 @@ func (s *simulated) beat(ctx context.Context, beaten time.Time) {
 }
 
 // heartbeat is an AgentMessage.
-var heartbeat = dispatch.Encoded(protowire.AppendBytes(protowire.AppendTag(nil, 2, protowire.BytesType), nil))
+var heartbeat = mem.SliceBuffer(protowire.AppendBytes(protowire.AppendTag(nil, 2, protowire.BytesType), nil))
 
 // acknowledged goes on to what there is to tell after a report that is durable, and repeats one
 // that is not.
@@ -160,8 +164,10 @@ func (s *simulated) report() error {
 		return nil
 	}
 	s.serial++
-	body := protowire.AppendVarint(protowire.AppendTag(nil, 1, protowire.VarintType), s.serial)
-	s.reported = protowire.AppendBytes(protowire.AppendTag(nil, 3, protowire.BytesType), append(body, s.updates...))
+	size := 1 + protowire.SizeVarint(s.serial) + len(s.updates)
+	b := protowire.AppendTag(make([]byte, 0, 1+protowire.SizeBytes(size)), 3, protowire.BytesType)
+	b = protowire.AppendTag(protowire.AppendVarint(b, uint64(size)), 1, protowire.VarintType)
+	s.reported = append(protowire.AppendVarint(b, s.serial), s.updates...)
 	s.updates = s.updates[:0]
 	s.told.Store(time.Now().UnixNano())
 	return s.send(s.reported)
@@ -170,11 +176,12 @@ func (s *simulated) report() error {
 // accept takes assignments in and says that what is new runs, and what is to stop has.
 func (s *simulated) accept(assignments []byte) error {
 	now := time.Now()
-	var job string
+	s.updates = slices.Grow(s.updates, len(assignments)/5) // about what it takes
+	var job []byte
 	count := 0
 	arrived := func() {
 		if count > 0 {
-			s.agents.seen(job, s.server, count, now)
+			s.agents.seen(string(job), s.server, count, now)
 		}
 		count = 0
 	}
@@ -184,17 +191,17 @@ func (s *simulated) accept(assignments []byte) error {
 			a := assigned(value)
 			if _, known := s.known[a.id]; !known {
 				s.known[a.id] = struct{}{}
-				if a.job != job {
+				if !bytes.Equal(a.job, job) {
 					arrived()
 					job = a.job
 				}
 				count++
 			}
 			if status := a.becomes(); status != a.status {
-				s.updates = appendUpdate(s.updates, a.id, status, now)
+				s.updates = appendUpdate(s.updates, a.idText, status, now)
 			}
 		case 6: // removed
-			if id, ok := rows.ParseID(string(value)); ok {
+			if id, ok := rows.ParseID(value); ok {
 				delete(s.known, id)
 			}
 		}
@@ -204,11 +211,11 @@ func (s *simulated) accept(assignments []byte) error {
 }
 
 // appendUpdate appends the field of a StatusReport with an update.
-func appendUpdate(b []byte, id rows.ID, status berthv1.Alloc_Status, at time.Time) []byte {
+func appendUpdate(b, id []byte, status berthv1.Alloc_Status, at time.Time) []byte {
 	var when, update [80]byte
 	t := protowire.AppendVarint(protowire.AppendTag(when[:0], 1, protowire.VarintType), uint64(at.Unix()))
 	t = protowire.AppendVarint(protowire.AppendTag(t, 2, protowire.VarintType), uint64(at.Nanosecond()))
-	u := protowire.AppendString(protowire.AppendTag(update[:0], 1, protowire.BytesType), id.String())
+	u := protowire.AppendBytes(protowire.AppendTag(update[:0], 1, protowire.BytesType), id)
 	u = protowire.AppendVarint(protowire.AppendTag(u, 2, protowire.VarintType), uint64(status))
 	u = protowire.AppendBytes(protowire.AppendTag(u, 4, protowire.BytesType), t)
 	return protowire.AppendBytes(protowire.AppendTag(b, 2, protowire.BytesType), u)
@@ -216,10 +223,10 @@ func appendUpdate(b []byte, id rows.ID, status berthv1.Alloc_Status, at time.Tim
 
 // simAlloc is what a simulated agent looks at of an allocation.
 type simAlloc struct {
-	id      rows.ID
-	job     string
-	status  berthv1.Alloc_Status
-	desired berthv1.Alloc_Desired
+	id          rows.ID
+	idText, job []byte // in the message
+	status      berthv1.Alloc_Status
+	desired     berthv1.Alloc_Desired
 }
 
 // becomes is the status that it is to report.
@@ -243,11 +250,10 @@ func assigned(alloc []byte) (a simAlloc) {
 		value := alloc[n : n+size]
 		switch field {
 		case 1:
-			text, _ := protowire.ConsumeBytes(value)
-			a.id, _ = rows.ParseID(string(text))
+			a.idText, _ = protowire.ConsumeBytes(value)
+			a.id, _ = rows.ParseID(a.idText)
 		case 3:
-			text, _ := protowire.ConsumeBytes(value)
-			a.job = string(text)
+			a.job, _ = protowire.ConsumeBytes(value)
 		case 11:
 			v, _ := protowire.ConsumeVarint(value)
 			a.desired = berthv1.Alloc_Desired(v)

@@ -30,6 +30,9 @@ func forget(list *[]news) {
 	newsLists.Put(list)
 }
 
+// usualNews is about how many bytes an allocation takes with a small job.
+const usualNews = 384
+
 // assignments appends, after wireHead bytes, an encoded Assignments of what the agent must
 // hear: everything, or what has changed; nothing when there is nothing. The feed may be
 // behind what was sent as everything: what that had is no news.
@@ -50,7 +53,7 @@ func (s *session) assignments(b []byte, complete bool, what []news) []byte {
 			what = append(what, news{row: row, job: s.server.cfg.Store.JobVersion(row.Namespace(), row.Job(), row.JobVersion())})
 		}
 	}
-	b = append(b, make([]byte, wireHead)...)
+	b = append(slices.Grow(b, len(what)*usualNews), make([]byte, wireHead)...)
 	if complete {
 		b = protowire.AppendVarint(protowire.AppendTag(b, assignComplete, protowire.VarintType), 1)
 	}

@@ -18,6 +18,7 @@ import (
 // at a time as came in while the last batch was on its way, and in a rush a moment longer.
 type reports struct {
 	propose func(context.Context, []byte) error
+	writer  rows.ReportWriter // of flush; empty in between
 
 	mu      sync.Mutex
 	waiting []report
@@ -77,22 +78,22 @@ func (r *reports) take(rush *rush) ([]report, time.Duration) {
 func (r *reports) flush(ctx context.Context, batch []report) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	var w rows.ReportWriter
+	w := &r.writer
 	var err error
 	garbled := map[int]error{} // by its place in the batch
 	for i, b := range batch {
 		_, bad := readReport(b.encoded, func(update []byte) error {
-			if err == nil && full(&w, len(update)) {
+			if err == nil && full(w, len(update)) {
 				err = r.propose(ctx, w.Bytes())
 			}
-			return addUpdate(&w, update)
+			return addUpdate(w, update)
 		})
 		if bad != nil {
 			garbled[i] = problem.New(problem.Invalid, "report", "%w", bad)
 		}
 	}
-	if err == nil && w.Rows() > 0 {
-		err = r.propose(ctx, w.Bytes())
+	if rest := w.Bytes(); err == nil && len(rest) > 0 {
+		err = r.propose(ctx, rest)
 	}
 	for i, b := range batch {
 		b.done(cmp.Or(garbled[i], err))

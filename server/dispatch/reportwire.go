@@ -78,7 +78,7 @@ func plainUpdate(b []byte) (id rows.ID, status berthv1.Alloc_Status, at int64, o
 		b = rest
 		switch {
 		case number == updateAlloc && kind == protowire.BytesType && !ok:
-			if id, ok = rows.ParseID(string(value)); !ok {
+			if id, ok = rows.ParseID(value); !ok {
 				return id, 0, 0, false
 			}
 		case number == updateStatus && kind == protowire.VarintType && status == 0 && v < rows.MaxStatus:

@@ -275,18 +275,19 @@ func (s *session) hasNews() bool {
 func (s *session) receive(ctx context.Context, stream grpc.BidiStreamingServer[berthv1.AgentMessage, berthv1.ServerMessage]) error {
 	var told []string // the servers' addresses
 	for {
-		var unread Encoded
+		var unread mem.Buffer
 		if err := stream.RecvMsg(&unread); err != nil {
 			s.cancel(err)
 			return err
 		}
 		s.seen()
-		if report := reportOf(unread); report != nil {
-			s.report(report)
+		if report := reportOf(unread.ReadOnlyData()); report != nil {
+			s.report(report, unread)
 			continue
 		}
 		m := &berthv1.AgentMessage{}
-		if err := proto.Unmarshal(unread, m); err != nil {
+		err := proto.Unmarshal(unread.ReadOnlyData(), m)
+		if unread.Free(); err != nil {
 			s.end("a message that is none: " + err.Error())
 			continue
 		}
@@ -300,7 +301,7 @@ func (s *session) receive(ctx context.Context, stream grpc.BidiStreamingServer[b
 			s.pace()
 		case *berthv1.AgentMessage_Report: // in several parts
 			if whole, err := proto.Marshal(body.Report); err == nil {
-				s.report(whole)
+				s.report(whole, mem.SliceBuffer(whole))
 			}
 		case *berthv1.AgentMessage_Node:
 			if body.Node.GetId() != s.nodeID {
@@ -318,14 +319,16 @@ func (s *session) receive(ctx context.Context, stream grpc.BidiStreamingServer[b
 	}
 }
 
-// report hands an encoded report to the batch and acknowledges it when it is durable.
-func (s *session) report(encoded []byte) {
+// report hands an encoded report to the batch and acknowledges it when it is durable. Then it frees
+// the buffer that it lies in.
+func (s *session) report(encoded []byte, in mem.Buffer) {
 	sequence, err := readReport(encoded, nil)
 	if err != nil {
 		s.end("a report that is none: " + err.Error())
 		return
 	}
 	s.server.reports.add(encoded, func(err error) {
+		in.Free()
 		ack := &berthv1.ReportAck{Sequence: sequence, Problem: problem.From(err).Proto()}
 		s.post(&berthv1.ServerMessage{Body: &berthv1.ServerMessage_Ack{Ack: ack}})
 	})

@@ -39,8 +39,9 @@ const (
 // wireHead is room before the body of assignments for their tag and length.
 const wireHead = 1 + binary.MaxVarintLen64
 
-// wires are buffers for assignments, which gRPC gives back once they are sent.
-var wires = wirePool{sync.Pool{New: func() any { b := make([]byte, 0, 4096); return &b }}}
+// wires are buffers for assignments, which gRPC gives back once they are sent (those above 1 KiB only), and
+// for messages that come in several frames.
+var wires = wirePool{sync.Pool{New: func() any { b := make([]byte, 0, 1536); return &b }}}
 
 // wirePool implements mem.BufferPool.
 type wirePool struct{ sync.Pool }
@@ -48,8 +49,12 @@ type wirePool struct{ sync.Pool }
 // maxPooled bounds the buffers that are kept, in bytes.
 const maxPooled = 1 << 20
 
-// Get gives an empty buffer, which grows as it must.
-func (p *wirePool) Get(int) *[]byte { return p.Pool.Get().(*[]byte) }
+// Get gives a buffer of n bytes, which are not cleared.
+func (p *wirePool) Get(n int) *[]byte {
+	b := p.Pool.Get().(*[]byte)
+	*b = slices.Grow(*b, n)[:n]
+	return b
+}
 
 // Put takes one that nobody looks at any more.
 func (p *wirePool) Put(b *[]byte) {

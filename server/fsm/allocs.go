@@ -59,7 +59,7 @@ func (a *applier) amend(stored *berthv1.Alloc, set func(*berthv1.Alloc)) *berthv
 }
 
 func (a *applier) plan(p *berthv1.Plan) error {
-	if err := checkRows(p.GetRows()); err != nil {
+	if err := a.checkRows(p.GetRows()); err != nil {
 		return err
 	}
 	if p.GetAtomic() {
@@ -88,11 +88,11 @@ func (a *applier) plan(p *berthv1.Plan) error {
 }
 
 // checkRows says what is wrong with rows, before anything of their plan is written.
-func checkRows(data []byte) error {
+func (a *applier) checkRows(data []byte) error {
 	if len(data) == 0 {
 		return nil
 	}
-	if err := rows.CheckPlacements(data); err != nil {
+	if err := a.placing.reader.Check(data); err != nil {
 		return problem.New(problem.Invalid, "plan.rows", "%w", err)
 	}
 	return nil

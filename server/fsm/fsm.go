@@ -49,9 +49,10 @@ type Refusal struct {
 
 // FSM applies the log to a store.
 type FSM struct {
-	store  *state.Store
-	grants *grants
-	fatal  func(error)
+	placing placing
+	store   *state.Store
+	grants  *grants
+	fatal   func(error)
 }
 
 // New makes an FSM that writes to the store, which must be empty and belongs to it from
@@ -85,7 +86,7 @@ func (f *FSM) apply(index uint64, data []byte) Result {
 	}
 	result := Result{Revision: index}
 	f.store.Update(index, entry.GetTime().AsTime(), func(tx *state.Tx) {
-		a := applier{Tx: tx, grants: f.grants, timestamp: entry.GetTime()}
+		a := applier{Tx: tx, grants: f.grants, placing: &f.placing, timestamp: entry.GetTime()}
 		result.Err = a.apply(entry)
 		result.Refused = a.refused
 	})
@@ -134,7 +135,7 @@ func (f *FSM) Restore(r io.ReadCloser) error {
 	grants := newGrants()
 	grants.rebuild(restored.View())
 	f.store.Replace(restored)
-	f.grants = grants
+	f.grants, f.placing = grants, placing{}
 	return nil
 }
 
@@ -156,6 +157,7 @@ func (s snapshot) Release() {}
 type applier struct {
 	*state.Tx
 	grants    *grants
+	placing   *placing
 	timestamp *timestamppb.Timestamp // the entry's; shared by all that it writes
 	refused   []Refusal
 	reserved  map[string]*berthv1.Reservation // by node; nil: not looked up yet

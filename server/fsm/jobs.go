@@ -48,7 +48,7 @@ func (a *applier) jobRegistered(f *berthv1.JobRegistered) error {
 			return err
 		}
 	}
-	if err := checkRows(f.GetPlan().GetRows()); err != nil {
+	if err := a.checkRows(f.GetPlan().GetRows()); err != nil {
 		return err
 	}
 	a.putVersion(job, stored)

@@ -41,15 +41,20 @@ func versionOf(e *berthv1.LogEntry) uint32 {
 	return 1
 }
 
-// placing places what the rows of a plan say, each that can be.
+// placing places what the rows of a plan say, each that can be. One serves for all entries.
 type placing struct {
 	*applier
 	cohort rows.Cohort
 	into   *state.Cohort
 	job    *berthv1.Job
 	err    error // why nothing of the cohort can be placed
-	nodes  []placingNode
+	nodes  []*placingNode
 	grants []placingGrant
+
+	reader rows.PlacementReader
+	// known has, by id, nodes that were found to take placements since any node last changed, at knownSince.
+	known      map[string]*placingNode
+	knownSince uint64
 }
 
 // placingNode is a node that rows name, or why nothing can be placed on it.
@@ -71,8 +76,12 @@ func (a *applier) placeRows(data []byte) error {
 	if len(data) == 0 {
 		return nil
 	}
-	p := &placing{applier: a}
-	if err := rows.ReadPlacements(data, p); err != nil {
+	p := a.placing
+	p.applier, p.into, p.nodes = a, nil, p.nodes[:0]
+	if changed := a.Revised(state.Topic{Table: state.TableNodes}); p.known == nil || changed != p.knownSince {
+		p.known, p.knownSince = map[string]*placingNode{}, changed
+	}
+	if err := p.reader.Read(data, p); err != nil {
 		return problem.New(problem.Invalid, "plan.rows", "%w", err)
 	}
 	p.end()
@@ -94,18 +103,29 @@ func (p *placing) Cohort(c rows.Cohort) {
 }
 
 // Node implements rows.Placements.
-func (p *placing) Node(id string) {
-	n := placingNode{OnNode: state.OnNode{ID: id}}
-	node, err := p.nodeTakes(id)
-	if n.err = err; err == nil {
-		n.ID, n.Name = node.GetId(), node.GetName() // others know the node by this string: they need not compare it
-		n.usage, n.err = p.applier.grants.usage(n.ID)
+func (p *placing) Node(id []byte) {
+	n := p.known[string(id)]
+	if n == nil {
+		if n = p.lookUp(string(id)); n.err == nil {
+			p.known[n.ID] = n
+		}
 	}
+	n.usage.Prefetch()
 	p.nodes = append(p.nodes, n)
 }
 
+func (p *placing) lookUp(id string) *placingNode {
+	node, err := p.nodeTakes(id)
+	if err != nil {
+		return &placingNode{err: err}
+	}
+	n := &placingNode{OnNode: state.OnNode{ID: node.GetId(), Name: node.GetName()}} // others know the node by this string: they need not compare it
+	n.usage, n.err = p.applier.grants.usage(id)
+	return n
+}
+
 // Grant implements rows.Placements.
-func (p *placing) Grant(a *berthv1.Assignment, wire []byte) {
+func (p *placing) Grant(a *berthv1.Assignment, wire string) {
 	if n := len(p.grants); n < cap(p.grants) {
 		p.grants = p.grants[:n+1] // its memory is used again
 	} else {
@@ -130,7 +150,7 @@ func (p *placing) Run(ids *rows.IDs, row, node, grant int, first uint32, count i
 
 // Row implements rows.Placements.
 func (p *placing) Row(id rows.ID, node, grant int, index uint32, extra *berthv1.Alloc) {
-	n, g := &p.nodes[node], &p.grants[grant]
+	n, g := p.nodes[node], &p.grants[grant]
 	err := p.settle(n, g)
 	if err == nil && !p.into.Place(id, &n.OnNode, index, g.number, extra) {
 		n.usage.Remove(&g.Grant)

@@ -84,7 +84,7 @@ func (l *Loop) described(j *job, spec *berthv1.Job) {
 }
 
 // changesAtOnce is how many changes are asked of the store at a time.
-const changesAtOnce = 4096
+const changesAtOnce = 256
 
 // absorb follows the store to what it is now.
 func (l *Loop) absorb(now time.Time) {
@@ -95,8 +95,8 @@ func (l *Loop) absorb(now time.Time) {
 	}
 	anew := map[string]bool{} // nodes whose hardware has changed
 	for l.view = view; seen < view.Revision(); {
-		changes, ok := l.cfg.Store.ChangesInto(l.changes, seen, changesAtOnce)
-		if !ok {
+		changes := l.changes[:0]
+		if !l.cfg.Store.EachChange(seen, changesAtOnce, func(c *state.Change) { changes = append(changes, *c) }) {
 			l.log.Warn("the plan loop fell behind and starts anew", "seen", seen, "revision", view.Revision())
 			l.cfg.External.Reset()
 			l.load(view)

@@ -21,9 +21,8 @@ type entry struct {
 	size   int // of all but the rows
 	jobs   map[jobKey]struct{}
 	rows   *rows.PlacementWriter // nil: nothing is placed
-	placed [][]placed
-	landed bool   // it is written: the view will have it
-	gang   *parts // that it is one of; nil: it stands for itself
+	landed bool                  // it is written: the view will have it
+	gang   *parts                // that it is one of; nil: it stands for itself
 	// request is who has proposed it, where an external scheduler has; nil: this loop.
 	request *request
 	// registers is who submits the job that the entry registers, too; nil: it registers none.
@@ -265,7 +264,7 @@ func (l *Loop) settle(j *job) {
 // takeBack removes from the fleet what was not written of an allocation.
 func (l *Loop) takeBack(id rows.ID) {
 	l.keepSize(id.String())
-	if p := l.pending[id]; p != nil {
+	if p, ok := l.pending[id]; ok {
 		delete(l.pending, id)
 		l.fleet.ChangeAlloc(p.alloc(), nil)
 		l.freed(p.node)

@@ -240,8 +240,7 @@ func (c *carrier) settle(b *batch, done []trial, together bool) {
 		// Earlier ones of the set may have divided the asks.
 		p := c.r.plan.Placements[t.at]
 		same, i := c.o.find(p)
-		a := c.l.propose(c.j, b, same.pull(i, t.index), t.p)
-		id := allocID(a)
+		id := c.l.propose(c.j, b, same.pull(i, t.index), t.p).String()
 		c.r.outcome.allocs[id] = t.at
 		c.out.Placements[t.at].Result = &berthv1.PlacementResult_Committed{Committed: &berthv1.CommittedPlacement{
 			AllocId: id, NodeId: t.p.NodeID, NodeName: t.p.NodeName, Assignment: t.p.Assignment}}

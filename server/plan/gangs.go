@@ -81,9 +81,9 @@ func (l *Loop) notWritten(entries []*entry, err error) {
 	n := 0
 	for _, e := range entries {
 		n += e.placements()
-		for _, block := range e.placed {
-			for i := range block {
-				l.takeBack(block[i].id)
+		for id, p := range l.pending {
+			if p.entry == e {
+				l.takeBack(id)
 			}
 		}
 		for _, c := range e.plan.GetChanges() {

@@ -121,7 +121,7 @@ type Loop struct {
 	claims map[string][]*claim
 
 	// pending are the allocations that are on the way, or not seen in the view yet.
-	pending map[rows.ID]*placed
+	pending map[rows.ID]placed
 	// resizing are the allocations whose other grant is, by id.
 	resizing map[string]*resize
 	flying   int
@@ -152,7 +152,7 @@ func New(cfg Config) *Loop {
 		cfg.External = nobody{}
 	}
 	return &Loop{
-		cfg: cfg, log: cfg.Logger, pending: map[rows.ID]*placed{}, resizing: map[string]*resize{}, shared: map[string]shared{},
+		cfg: cfg, log: cfg.Logger, pending: map[rows.ID]placed{}, resizing: map[string]*resize{}, shared: map[string]shared{},
 		landed: make(chan *flight, cfg.Tuning.Flying), requests: make(chan *request), ended: make(chan struct{}),
 	}
 }

@@ -253,7 +253,7 @@ func (l *Loop) migrate(j *job, b *batch, r *request, now time.Time) {
 	})
 	j.work = nil
 	b.flush()
-	done := &berthv1.CommittedPlacement{AllocId: allocID(placed), NodeId: p.NodeID, NodeName: p.NodeName, Assignment: p.Assignment}
+	done := &berthv1.CommittedPlacement{AllocId: placed.String(), NodeId: p.NodeID, NodeName: p.NodeName, Assignment: p.Assignment}
 	r.outcome = &Outcome{allocs: map[string]int{done.GetAllocId(): 0}, Response: &berthv1.SubmitPlanResponse{
 		Placements: []*berthv1.PlacementResult{{Result: &berthv1.PlacementResult_Committed{Committed: done}}},
 	}}

@@ -27,7 +27,7 @@ func (p *placed) alloc() *berthv1.Alloc {
 }
 
 // place puts a placement into an entry.
-func (b *batch) place(j *job, ask Ask, p scheduler.Placement) *placed {
+func (b *batch) place(j *job, ask Ask, p scheduler.Placement) placed {
 	extra := (*berthv1.Alloc)(nil)
 	if ask.Previous != nil || len(ask.Reschedules) > 0 || ask.Canary || ask.Incoming {
 		extra = &berthv1.Alloc{PreviousAlloc: ask.Previous.GetId(), Reschedules: ask.Reschedules, Canary: ask.Canary, Incoming: ask.Incoming}
@@ -46,27 +46,13 @@ func (b *batch) place(j *job, ask Ask, p scheduler.Placement) *placed {
 	}
 	e.rows.Cohort(rows.Cohort{Namespace: j.key.namespace, Job: j.key.name, Group: ask.Group.GetName(), EvalID: w.evalID, JobVersion: spec.GetVersion()})
 	id := e.rows.Add(p.NodeID, ask.Index, p.Assignment, extra)
-	return e.add(placed{id: id, entry: e, job: j.key, group: ask.Group.GetName(), index: ask.Index, node: p.NodeID, assign: p.Assignment})
+	return placed{id: id, entry: e, job: j.key, group: ask.Group.GetName(), index: ask.Index, node: p.NodeID, assign: p.Assignment}
 }
 
 // rowsAbove says that one more row may bring the entry above a size.
 func (e *entry) rowsAbove(most int, p scheduler.Placement, extra *berthv1.Alloc) bool {
 	const cohort = 512 // four names, most of them short
 	return e.size+e.rows.Size()+len(p.NodeID)+proto.Size(p.Assignment)+proto.Size(extra)+cohort > most
-}
-
-// placedBlock is how many placements are kept together.
-const placedBlock = 256
-
-// add keeps a placement. The pointer stays good.
-func (e *entry) add(p placed) *placed {
-	last := len(e.placed) - 1
-	if last < 0 || len(e.placed[last]) == cap(e.placed[last]) {
-		e.placed = append(e.placed, make([]placed, 0, min(placedBlock, 4<<(2*len(e.placed)))))
-		last++
-	}
-	e.placed[last] = append(e.placed[last], p)
-	return &e.placed[last][len(e.placed[last])-1]
 }
 
 // placements is how many placements an entry has.

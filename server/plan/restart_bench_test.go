@@ -86,7 +86,7 @@ func largeSnapshot(b *testing.B, nodes, allocs int, tasks bool) []byte {
 				tx.PutEvaluation(&berthv1.Evaluation{Id: eval, Namespace: "default", Job: job, Status: berthv1.Evaluation_complete, CreateRevision: revision})
 			}
 			c := tx.NewCohort(rows.Cohort{Namespace: "default", Job: job, JobVersion: 1, Group: "g", EvalID: eval}, at)
-			number := c.Grant(grant, nil)
+			number := c.Grant(grant, "")
 			for i := first; i < min(first+entry, allocs); i++ {
 				id := state.AllocID(uuid.New())
 				c.Place(id, &on[i*7%nodes], uint32(i%ofJob), number, nil)

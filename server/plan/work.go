@@ -8,6 +8,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/rows"
 )
 
 // work is what a look at a job has found to do, done a slice at a time.
@@ -277,19 +278,16 @@ func (l *Loop) giveRoom(j *job, b *batch, rest []*identical, together bool) {
 	}
 }
 
-// propose makes an allocation of a placement.
-func (l *Loop) propose(j *job, b *batch, ask Ask, p scheduler.Placement) *placed {
+// propose makes an allocation of a placement, and gives its id.
+func (l *Loop) propose(j *job, b *batch, ask Ask, p scheduler.Placement) rows.ID {
 	a := b.place(j, ask, p)
 	l.pending[a.id] = a
 	j.work.placed++
 	if ask.Replaces {
 		l.stopReplaced(j, b, ask)
 	}
-	return a
+	return a.id
 }
-
-// allocID is the id of what was proposed.
-func allocID(a *placed) string { return a.id.String() }
 
 // makeRoom is for instances that stand in for running ones and fit nowhere beside them:
 // where they would fit in their place, those are stopped, and what they held is asked

@@ -19,34 +19,31 @@ func validText(r *in, all ...string) bool {
 	return true
 }
 
-// unmarshal reads an encoded message and gives its bytes.
-func unmarshal(r *in, m proto.Message) []byte {
-	b := r.bytes()
-	if r.err != nil {
-		return nil
+// unmarshal reads an encoded message.
+func unmarshal(r *in, m proto.Message) {
+	if b := r.bytes(); r.err == nil {
+		if err := proto.Unmarshal(b, m); err != nil {
+			r.fail("decoding a part of it: %w", err)
+		}
 	}
-	if err := proto.Unmarshal(b, m); err != nil {
-		r.fail("decoding a part of it: %w", err)
-	}
-	return b
 }
 
-// CheckPlacements says what is wrong with placements.
-func CheckPlacements(data []byte) error { return ReadPlacements(data, nobody{}) }
+// Check says what is wrong with placements.
+func (p *PlacementReader) Check(data []byte) error { return p.Read(data, nobody{}) }
 
 // nobody listens to nothing.
 type nobody struct{}
 
 func (nobody) Cohort(Cohort)                            {}
-func (nobody) Node(string)                              {}
-func (nobody) Grant(*berthv1.Assignment, []byte)        {}
+func (nobody) Node([]byte)                              {}
+func (nobody) Grant(*berthv1.Assignment, string)        {}
 func (nobody) Run(*IDs, int, int, int, uint32, int)     {}
 func (nobody) Row(ID, int, int, uint32, *berthv1.Alloc) {}
 
 // ToAllocs gives placements as messages.
 func ToAllocs(data []byte) ([]*berthv1.Alloc, error) {
 	var l messages
-	if err := ReadPlacements(data, &l); err != nil {
+	if err := new(PlacementReader).Read(data, &l); err != nil {
 		return nil, err
 	}
 	return l.allocs, nil
@@ -61,8 +58,8 @@ type messages struct {
 }
 
 func (l *messages) Cohort(c Cohort)                       { l.cohort, l.grants = c, nil }
-func (l *messages) Node(id string)                        { l.nodes = append(l.nodes, id) }
-func (l *messages) Grant(a *berthv1.Assignment, _ []byte) { l.grants = append(l.grants, a) }
+func (l *messages) Node(id []byte)                        { l.nodes = append(l.nodes, string(id)) }
+func (l *messages) Grant(a *berthv1.Assignment, _ string) { l.grants = append(l.grants, a) }
 
 func (l *messages) Run(ids *IDs, row, node, grant int, first uint32, count int) {
 	for i := range count {

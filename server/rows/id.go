@@ -1,29 +1,28 @@
 package rows
 
-import "encoding/hex"
-
 // ID is an allocation's id: the 16 bytes of a UUID, which people see in its
 // canonical form (36 characters, lower case).
 type ID [16]byte
 
 // ParseID reads the canonical form; false: it is another.
-func ParseID(s string) (id ID, ok bool) {
+func ParseID[T string | []byte](s T) (id ID, ok bool) {
 	if len(s) != 36 || s[8] != '-' || s[13] != '-' || s[18] != '-' || s[23] != '-' {
 		return id, false
 	}
-	at := 0
-	for i := range id {
-		if at == 8 || at == 13 || at == 18 || at == 23 {
-			at++
-		}
+	for i, at := range digitsAt {
 		hi, lo := HexValue(s[at]), HexValue(s[at+1])
 		if hi|lo == notHex {
 			return ID{}, false
 		}
-		id[i], at = hi<<4|lo&15, at+2
+		id[i] = hi<<4 | lo
 	}
 	return id, true
 }
+
+// digitsAt is where the two digits of each byte are in the canonical form.
+var digitsAt = [16]uint8{0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34}
+
+const hexDigits = "0123456789abcdef"
 
 const notHex = 0xff
 
@@ -35,7 +34,7 @@ var fromHex = func() (t [256]byte) {
 	for i := range t {
 		t[i] = notHex
 	}
-	for i, c := range "0123456789abcdef" {
+	for i, c := range hexDigits {
 		t[c] = byte(i)
 	}
 	return t
@@ -49,11 +48,9 @@ func (id ID) String() string {
 
 // Text is the canonical form.
 func (id ID) Text() (b [36]byte) {
-	hex.Encode(b[0:8], id[0:4])
-	hex.Encode(b[9:13], id[4:6])
-	hex.Encode(b[14:18], id[6:8])
-	hex.Encode(b[19:23], id[8:10])
-	hex.Encode(b[24:36], id[10:16])
+	for i, at := range digitsAt {
+		b[at], b[at+1] = hexDigits[id[i]>>4], hexDigits[id[i]&15]
+	}
 	b[8], b[13], b[18], b[23] = '-', '-', '-', '-'
 	return b
 }

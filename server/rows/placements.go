@@ -2,7 +2,8 @@ package rows
 
 import (
 	"encoding/binary"
-	"math"
+	"slices"
+	"sync"
 
 	"google.golang.org/protobuf/proto"
 
@@ -38,14 +39,12 @@ type Cohort struct {
 
 // PlacementWriter encodes placements.
 type PlacementWriter struct {
-	buf    []byte
-	base   [16]byte
+	draft
 	ids    *IDs
 	rows   int
 	cohort Cohort
 	begun  bool
 
-	nodes    map[string]uint64
 	lastNode string
 	nodeNum  uint64
 
@@ -58,12 +57,20 @@ type PlacementWriter struct {
 	run  run    // not written yet
 }
 
+// draft is what grows while placements are written. The next writer uses its memory again.
+type draft struct {
+	buf   []byte
+	nodes map[string]uint64
+}
+
+var drafts = sync.Pool{New: func() any { return &draft{nodes: map[string]uint64{}} }}
+
 type run struct{ node, first, grant, count uint64 }
 
 // NewPlacementWriter begins with a base of ids, which must be random.
 func NewPlacementWriter(base ID) *PlacementWriter {
-	w := &PlacementWriter{base: base, ids: NewIDs(base), nodes: map[string]uint64{}}
-	w.buf = append(append(make([]byte, 0, 1024), PlacementVersion), base[:]...)
+	w := &PlacementWriter{draft: *drafts.Get().(*draft), ids: NewIDs(base)}
+	w.buf = append(append(w.buf[:0], PlacementVersion), base[:]...)
 	return w
 }
 
@@ -81,7 +88,8 @@ func (w *PlacementWriter) Cohort(c Cohort) {
 	}
 	w.flush()
 	w.cohort, w.begun, w.next = c, true, 0
-	w.grants, w.recent = nil, [8]*berthv1.Assignment{}
+	clear(w.grants)
+	clear(w.recent[:])
 	w.buf = append(w.buf, recordCohort)
 	for _, s := range []string{c.Namespace, c.Job, c.Group, c.EvalID} {
 		w.buf = appendBytes(w.buf, s)
@@ -169,83 +177,11 @@ func (w *PlacementWriter) grant(a *berthv1.Assignment) uint64 {
 
 // Bytes ends the writing and gives what was written.
 func (w *PlacementWriter) Bytes() []byte {
-	w.flush()
+	if w.flush(); w.nodes != nil {
+		used := w.draft
+		w.draft = draft{buf: slices.Clone(used.buf)}
+		clear(used.nodes)
+		drafts.Put(&used)
+	}
 	return w.buf
-}
-
-// Placements is told what placements say. Numbers are in bounds: they name a node or a
-// grant that was told before, in the present cohort.
-type Placements interface {
-	Cohort(c Cohort)
-	Node(id string)
-	// Grant is an assignment, which nobody else has, and its encoding, which lies in what
-	// is read.
-	Grant(a *berthv1.Assignment, wire []byte)
-	// Run places instances with the indexes from first on.
-	Run(ids *IDs, row int, node, grant int, first uint32, count int)
-	// Row places one of which there is more to say.
-	Row(id ID, node, grant int, index uint32, extra *berthv1.Alloc)
-}
-
-// ReadPlacements tells what placements say, until something is wrong.
-func ReadPlacements(data []byte, to Placements) error {
-	r := in{b: data}
-	version := r.version(PlacementVersion)
-	ids := idsOf(version, r.id())
-	next, rows, nodes, grants, cohort := uint64(0), 0, uint64(0), uint64(0), false
-	place := func() (node, grant, index uint64) {
-		node = r.uint(math.MaxUint32)
-		index = next + uint64(r.int())
-		grant = r.uint(math.MaxUint32)
-		if r.err == nil && (!cohort || node >= nodes || grant >= grants || index > math.MaxUint32) {
-			r.fail("a row names a node, a grant or an index that there is not")
-		}
-		return node, grant, index
-	}
-	for r.err == nil && len(r.b) > 0 {
-		switch record := r.byte(); record {
-		case recordCohort:
-			c := Cohort{Namespace: string(r.bytes()), Job: string(r.bytes()), Group: string(r.bytes()), EvalID: string(r.bytes()), JobVersion: r.uint(math.MaxUint32)}
-			if cohort, next, grants = true, 0, 0; r.err == nil && validText(&r, c.Namespace, c.Job, c.Group, c.EvalID) {
-				to.Cohort(c)
-			}
-		case recordNode:
-			if id := string(r.bytes()); r.err == nil && validText(&r, id) {
-				nodes++
-				to.Node(id)
-			}
-		case recordGrant:
-			a := &berthv1.Assignment{}
-			if wire := unmarshal(&r, a); r.err == nil {
-				grants++
-				to.Grant(a, wire)
-			}
-		case recordRun:
-			node, grant, index := place()
-			count := r.uint(uint64(MaxRows - rows))
-			if r.err == nil && (count == 0 || index+count > math.MaxUint32+1) {
-				r.fail("a run of %d rows from %d on", count, index)
-			}
-			if r.err == nil {
-				to.Run(ids, rows, int(node), int(grant), uint32(index), int(count))
-				rows, next = rows+int(count), index+count
-			}
-		case recordRow:
-			node, grant, index := place()
-			extra := &berthv1.Alloc{}
-			unmarshal(&r, extra)
-			if rows == MaxRows {
-				r.fail("there are more than %d rows", MaxRows)
-			}
-			if r.err == nil {
-				to.Row(ids.At(rows), int(node), int(grant), uint32(index), extra)
-				rows, next = rows+1, index+1
-			}
-		default:
-			if r.err == nil {
-				r.fail("a record of kind %d is not known", record)
-			}
-		}
-	}
-	return r.err
 }

@@ -2,6 +2,7 @@ package rows
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -68,15 +69,15 @@ func (w *ReportWriter) AddPlain(id ID, status berthv1.Alloc_Status, at int64) {
 
 func (w *ReportWriter) begin() {
 	if len(w.buf) == 0 {
-		w.buf = append(make([]byte, 0, 1024), ReportVersion)
+		w.buf = append(w.buf, ReportVersion)
 	}
 	w.rows++
 }
 
-// Bytes gives what was written and begins anew.
+// Bytes gives what was written and begins anew, in the same memory.
 func (w *ReportWriter) Bytes() []byte {
-	b := w.buf
-	*w = ReportWriter{}
+	b := slices.Clone(w.buf)
+	*w = ReportWriter{buf: w.buf[:0]}
 	return b
 }
 

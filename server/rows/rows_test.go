@@ -199,7 +199,7 @@ func FuzzPlacements(f *testing.F) {
 	f.Add(data)
 	f.Fuzz(func(t *testing.T, data []byte) {
 		allocs, err := ToAllocs(data)
-		if (err == nil) != (CheckPlacements(data) == nil) {
+		if (err == nil) != (new(PlacementReader).Check(data) == nil) {
 			t.Fatal("checked otherwise than read")
 		}
 		if err != nil {
@@ -262,7 +262,7 @@ func BenchmarkPlacements(b *testing.B) {
 	b.Run("read", func(b *testing.B) {
 		b.ReportAllocs()
 		for i := 0; i < b.N; i += 4096 {
-			if err := CheckPlacements(data); err != nil {
+			if err := new(PlacementReader).Check(data); err != nil {
 				b.Fatal(err)
 			}
 		}

@@ -38,7 +38,7 @@ func BenchmarkPlace(b *testing.B) {
 					last := min(first+entry, most)
 					put(s, func(tx *Tx) {
 						c := tx.NewCohort(rows.Cohort{Namespace: "default", Job: fmt.Sprint("job", first/1000), Group: "g"}, at)
-						grant := c.Grant(&berthv1.Assignment{DiskMib: 1}, nil)
+						grant := c.Grant(&berthv1.Assignment{DiskMib: 1}, "")
 						for i := first; i < last; i++ {
 							binary.BigEndian.PutUint64(ids[i][:], rng.Uint64())
 							binary.BigEndian.PutUint64(ids[i][8:], uint64(i))

@@ -192,7 +192,7 @@ func TestCohortsRefuseTakenIDs(t *testing.T) {
 		put(s, func(tx *Tx) {
 			c := tx.NewCohort(rows.Cohort{Namespace: "default", Job: job}, timestamppb.New(time.Unix(1, 0)))
 			for i, node := range nodes {
-				if c.Place(AllocID{15: byte(i)}, &OnNode{ID: node, Name: "name of " + node}, 0, c.Grant(&berthv1.Assignment{}, nil), nil) {
+				if c.Place(AllocID{15: byte(i)}, &OnNode{ID: node, Name: "name of " + node}, 0, c.Grant(&berthv1.Assignment{}, ""), nil) {
 					placed++
 				}
 			}
@@ -329,7 +329,7 @@ func BenchmarkBlocks(b *testing.B) {
 	for i := range n / 1000 {
 		put(s, func(tx *Tx) {
 			c := tx.NewCohort(rows.Cohort{Namespace: "default", Job: fmt.Sprint("job", i%20), Group: "g", EvalID: "e", JobVersion: 1}, at)
-			g := c.Grant(&berthv1.Assignment{DiskMib: 1}, nil)
+			g := c.Grant(&berthv1.Assignment{DiskMib: 1}, "")
 			for k := range uint32(1000) {
 				c.Place(allocKey{rng.Uint64(), rng.Uint64()}.id(), &OnNode{ID: fmt.Sprint("node", k/50), Name: "x"}, k, g, nil)
 			}

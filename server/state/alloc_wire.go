@@ -1,6 +1,8 @@
 package state
 
 import (
+	"encoding/binary"
+
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
@@ -16,7 +18,7 @@ func (r *AllocRow) AppendWire(b []byte) []byte {
 	}
 	c := r.cohort
 	id := r.ID().Text()
-	b = append(protowire.AppendVarint(appendTag(b, 1, protowire.BytesType), uint64(len(id))), id[:]...)
+	b = append(binary.AppendUvarint(appendTag(b, 1, protowire.BytesType), uint64(len(id))), id[:]...)
 	b = appendString(b, 2, c.job.namespace)
 	b = appendString(b, 3, c.job.name)
 	b = appendUint(b, 4, uint64(r.hot.version))
@@ -27,7 +29,7 @@ func (r *AllocRow) AppendWire(b []byte) []byte {
 	b = appendString(b, 9, c.evalID)
 	if r.fixed.grant != noGrant {
 		wire := c.grants[r.fixed.grant].wire
-		b = append(protowire.AppendVarint(appendTag(b, 10, protowire.BytesType), uint64(len(wire))), wire...)
+		b = append(binary.AppendUvarint(appendTag(b, 10, protowire.BytesType), uint64(len(wire))), wire...)
 	}
 	b = appendUint(b, 11, uint64(r.hot.desired))
 	b = appendUint(b, 14, uint64(r.hot.status))
@@ -50,7 +52,7 @@ func appendMessage(b []byte, m proto.Message) []byte {
 }
 
 func appendTag(b []byte, field protowire.Number, kind protowire.Type) []byte {
-	return protowire.AppendTag(b, field, kind)
+	return binary.AppendUvarint(b, protowire.EncodeTag(field, kind)) // which is inlined, unlike protowire's
 }
 
 // appendString appends a field of text unless it is empty, appendUint one of a number
@@ -59,14 +61,14 @@ func appendString(b []byte, field protowire.Number, s string) []byte {
 	if s == "" {
 		return b
 	}
-	return append(protowire.AppendVarint(appendTag(b, field, protowire.BytesType), uint64(len(s))), s...)
+	return append(binary.AppendUvarint(appendTag(b, field, protowire.BytesType), uint64(len(s))), s...)
 }
 
 func appendUint(b []byte, field protowire.Number, v uint64) []byte {
 	if v == 0 {
 		return b
 	}
-	return protowire.AppendVarint(appendTag(b, field, protowire.VarintType), v)
+	return binary.AppendUvarint(appendTag(b, field, protowire.VarintType), v)
 }
 
 // appendTime appends a field with a Timestamp, in ns since 1970.

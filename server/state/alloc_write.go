@@ -16,7 +16,7 @@ type Cohort struct {
 	made bool // it has a number: something was placed
 }
 
-// OnNode is a node that allocations are placed on, looked up once for all of an entry's.
+// OnNode is a node that allocations are placed on, looked up once. It is good in later Updates, until Replace.
 type OnNode struct {
 	ID, Name string
 
@@ -40,8 +40,8 @@ func (tx *Tx) NewCohort(c rows.Cohort, at *timestamppb.Timestamp) *Cohort {
 }
 
 // Grant adds a grant, with its encoding, and gives its number.
-func (c *Cohort) Grant(a *berthv1.Assignment, wire []byte) int {
-	c.c.grants = append(c.c.grants, grant{a, string(wire)})
+func (c *Cohort) Grant(a *berthv1.Assignment, wire string) int {
+	c.c.grants = append(c.c.grants, grant{a, wire})
 	return len(c.c.grants) - 1
 }
 

@@ -155,9 +155,11 @@ func (tx *Tx) allocChanged(before, after *AllocRow) {
 
 // revisedBy notes a change for Revised.
 func (tx *Tx) revisedBy(r *AllocRow) {
-	if job, node := &r.cohort.job.revised, &r.node.revised; job.Load() != tx.revision || node.Load() != tx.revision {
+	if job := &r.cohort.job.revised; job.Load() != tx.revision {
 		job.Store(tx.revision)
-		node.Store(tx.revision)
 		tx.allocRevised()
+	}
+	if node := &r.node.revised; node.Load() != tx.revision {
+		node.Store(tx.revision)
 	}
 }

@@ -1,7 +1,6 @@
 package state
 
 import (
-	"slices"
 	"sort"
 	"time"
 
@@ -116,15 +115,17 @@ func kindOf(before, after bool) Kind {
 // them but always all of a revision; none when nothing has changed since. false: the
 // history does not go back that far, read a View anew and go on from its Revision.
 func (s *Store) Changes(after uint64, max int) ([]Change, bool) {
-	return s.ChangesInto(nil, after, max)
+	var changes []Change
+	ok := s.EachChange(after, max, func(c *Change) { changes = append(changes, *c) })
+	return changes, ok
 }
 
-// ChangesInto is Changes into the memory of buf, for those who ask again and again: a
-// change is large, and copies for everybody who follows were most of what was allocated.
-func (s *Store) ChangesInto(buf []Change, after uint64, max int) ([]Change, bool) {
+// EachChange is Changes without copies, for those who follow everything: a change is large. The store is
+// locked meanwhile, so see only takes what it needs: it must not block, call the store, or keep the pointer.
+func (s *Store) EachChange(after uint64, max int, see func(*Change)) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.history.since(buf[:0], after, max)
+	return s.history.since(after, max, see)
 }
 
 // OldestChange is the revision from which on Changes can answer.
@@ -152,7 +153,7 @@ func newHistory(limit int) history {
 
 // next gives the place of the next change, where that of the oldest may be.
 func (h *history) next() *Change {
-	i := (h.head + h.len) % h.limit
+	i := h.place(h.len)
 	if h.chunks[i/historyChunk] == nil {
 		h.chunks[i/historyChunk] = new([historyChunk]Change)
 	}
@@ -161,7 +162,7 @@ func (h *history) next() *Change {
 		h.len++
 	} else {
 		h.floor = c.Revision
-		h.head = (h.head + 1) % h.limit
+		h.head = h.place(1)
 	}
 	return c
 }
@@ -171,24 +172,27 @@ func (h *history) reset(floor uint64) {
 	h.len, h.head, h.floor = 0, 0, floor
 }
 
+// place is where the i-th oldest lies, for i up to limit.
+func (h *history) place(i int) int {
+	if i += h.head; i >= h.limit {
+		return i - h.limit
+	}
+	return i
+}
+
 func (h *history) at(i int) *Change {
-	i = (h.head + i) % h.limit
+	i = h.place(i)
 	return &h.chunks[i/historyChunk][i%historyChunk]
 }
 
-// since appends the changes above a revision to out.
-func (h *history) since(out []Change, after uint64, max int) ([]Change, bool) {
+// since shows the changes above a revision.
+func (h *history) since(after uint64, max int, see func(*Change)) bool {
 	if after < h.floor {
-		return nil, false
+		return false
 	}
 	first := sort.Search(h.len, func(i int) bool { return h.at(i).Revision > after }) // revisions never fall
-	last := first
-	for last < h.len && (last-first < max || h.at(last).Revision == h.at(last-1).Revision) {
-		last++
+	for i := first; i < h.len && (i-first < max || h.at(i).Revision == h.at(i-1).Revision); i++ {
+		see(h.at(i))
 	}
-	out = slices.Grow(out, last-first)
-	for i := first; i < last; i++ {
-		out = append(out, *h.at(i))
-	}
-	return out, true
+	return true
 }

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"iter"
 	"slices"
+	"strings"
+	"sync"
 
 	"google.golang.org/protobuf/proto"
 
@@ -11,16 +13,22 @@ import (
 )
 
 func compareJobs(a, b *berthv1.Job) int {
-	return cmp.Or(cmp.Compare(a.GetNamespace(), b.GetNamespace()), cmp.Compare(a.GetName(), b.GetName()))
+	return cmp.Or(strings.Compare(a.GetNamespace(), b.GetNamespace()), strings.Compare(a.GetName(), b.GetName()))
 }
 
 func compareJobVersions(a, b *berthv1.Job) int {
 	return cmp.Or(compareJobs(a, b), cmp.Compare(a.GetVersion(), b.GetVersion()))
 }
 
+// jobProbes are what jobs are looked up by: the message is too large to make one each time.
+var jobProbes = sync.Pool{New: func() any { return &berthv1.Job{} }}
+
 // Job gives the newest version of a job; nil: there is none.
 func (t *tables) Job(namespace, name string) *berthv1.Job {
-	return get(t.jobs, &berthv1.Job{Namespace: namespace, Name: name})
+	probe := jobProbes.Get().(*berthv1.Job)
+	defer jobProbes.Put(probe)
+	probe.Namespace, probe.Name = namespace, name
+	return get(t.jobs, probe)
 }
 
 // JobVersion gives one version of a job that is still kept; nil: it is not.

@@ -4,9 +4,9 @@ import "slices"
 
 // slabRows is how many rows a chunk of a slab has: few enough that copying a chunk for
 // one changed row costs microseconds, many enough that a million rows are few chunks.
-const slabRows = 256
+const slabRows = 64
 
-// slabPage is how many chunks a page has, for the same reasons.
+// slabPage is how many chunks a page has, for the same reasons; page.own has a bit for each.
 const slabPage = 64
 
 // slab is an array in pages of chunks. A copy shares every chunk with the original; the original
@@ -15,26 +15,24 @@ const slabPage = 64
 // at. Only the original is ever changed, by one goroutine; copies are only read.
 type slab[T any] struct {
 	pages []*page[T]
-	// epoch counts the copies that were made. A chunk, a page and the list of pages of an
+	// epoch counts the copies that were made. A page with all its chunks, and the list of pages, of an
 	// older epoch are shared with a copy.
 	epoch, listEpoch uint64
 }
 
 type page[T any] struct {
 	epoch  uint64
+	own    uint64 // the chunks that were made in that epoch
 	chunks [slabPage]*slabChunk[T]
 }
 
-type slabChunk[T any] struct {
-	epoch uint64
-	rows  [slabRows]T
-}
+type slabChunk[T any] [slabRows]T
 
 // at gives a row to be read; nil: nothing was ever written near it.
 func (s *slab[T]) at(i uint32) *T {
 	if n := int(i / slabRows); n/slabPage < len(s.pages) {
 		if p := s.pages[n/slabPage]; p != nil && p.chunks[n%slabPage] != nil {
-			return &p.chunks[n%slabPage].rows[i%slabRows]
+			return &p.chunks[n%slabPage][i%slabRows]
 		}
 	}
 	return nil
@@ -50,28 +48,25 @@ func (s *slab[T]) get(i uint32) (v T) {
 
 // change gives a row to be changed that a copy may know.
 func (s *slab[T]) change(i uint32) *T {
-	c := s.chunk(i / slabRows)
-	if c.epoch != s.epoch {
-		c = &slabChunk[T]{epoch: s.epoch, rows: c.rows}
-		s.own(i / slabRows).chunks[i/slabRows%slabPage] = c
+	p, k := s.own(i/slabRows), i/slabRows%slabPage
+	if p.own>>k&1 == 0 {
+		if shared := p.chunks[k]; shared == nil {
+			p.chunks[k] = new(slabChunk[T])
+		} else {
+			p.chunks[k] = (*slabChunk[T])(slices.Clone(shared[:]))
+		}
+		p.own |= 1 << k
 	}
-	return &c.rows[i%slabRows]
+	return &p.chunks[k][i%slabRows]
 }
 
 // fresh gives a row to be written that no copy knows: none was made since the row was
 // last in use, or it never was. Its chunk is not copied, whoever shares it.
-func (s *slab[T]) fresh(i uint32) *T { return &s.chunk(i / slabRows).rows[i%slabRows] }
-
-// chunk gives the nth chunk, made when it is not there.
-func (s *slab[T]) chunk(n uint32) *slabChunk[T] {
-	if int(n/slabPage) < len(s.pages) && s.pages[n/slabPage] != nil {
-		if c := s.pages[n/slabPage].chunks[n%slabPage]; c != nil {
-			return c
-		}
+func (s *slab[T]) fresh(i uint32) *T {
+	if row := s.at(i); row != nil {
+		return row
 	}
-	c := &slabChunk[T]{epoch: s.epoch}
-	s.own(n).chunks[n%slabPage] = c
-	return c
+	return s.change(i)
 }
 
 // own gives the page of the nth chunk, which no copy has.

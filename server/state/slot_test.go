@@ -50,7 +50,7 @@ func TestViewsStayWhileOthersWrite(t *testing.T) {
 			}
 			there = there[min(len(there), i%40):]
 			c := tx.NewCohort(rows.Cohort{Namespace: "default", Job: fmt.Sprint("job", i%3), Group: "g"}, at)
-			grant := c.Grant(&berthv1.Assignment{DiskMib: 1}, nil)
+			grant := c.Grant(&berthv1.Assignment{DiskMib: 1}, "")
 			ids := rows.NewIDs(rows.ID{byte(i), byte(i >> 8)})
 			on := OnNode{ID: fmt.Sprint("node", i%7)}
 			for k := range 20 {
