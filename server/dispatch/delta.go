@@ -47,7 +47,7 @@ func (s *session) assignments(b []byte, complete bool, what []news) []byte {
 	} else {
 		rows, revision := s.server.cfg.Store.OnNode(s.nodeID)
 		resultsIn, s.completeRevision = revision, revision
-		clear(s.sentJobs)
+		s.sentJobs = nil
 		what = nil
 		for _, row := range rows {
 			what = append(what, news{row: row, job: s.server.cfg.Store.JobVersion(row.Namespace(), row.Job(), row.JobVersion())})
@@ -60,7 +60,7 @@ func (s *session) assignments(b []byte, complete bool, what []news) []byte {
 	b = protowire.AppendVarint(protowire.AppendTag(b, assignAppliesTo, protowire.VarintType), appliesTo)
 	b = protowire.AppendVarint(protowire.AppendTag(b, assignResultsIn, protowire.VarintType), resultsIn)
 	if len(s.sentJobs) > maxSentJobs { // not while a message is made: none has a job twice
-		clear(s.sentJobs)
+		s.sentJobs = slices.Delete(s.sentJobs, 0, len(s.sentJobs))
 	}
 	what = newest(what)
 	for i := range what {
@@ -69,7 +69,7 @@ func (s *session) assignments(b []byte, complete bool, what []news) []byte {
 			b = protowire.AppendString(protowire.AppendTag(b, assignRemoved, protowire.BytesType), row.ID().String())
 			continue
 		}
-		if what[i].job != nil && s.lacks(row) {
+		if what[i].job != nil && !row.Ended() && s.lacks(what[i].job) {
 			b = protowire.AppendBytes(protowire.AppendTag(b, assignJobs, protowire.BytesType), s.server.jobs.of(what[i].job))
 		}
 		b = nested(b, assignAllocs, row.AppendWire)
@@ -103,13 +103,12 @@ func newest(what []news) []news {
 // and go. All are forgotten when there are more, and sent again when there is news of them.
 const maxSentJobs = 64
 
-// lacks says whether the agent may lack the job of an allocation, and notes that it is
-// sent.
-func (s *session) lacks(row *state.AllocRow) bool {
-	key := jobVersion{row.Namespace(), row.Job(), row.JobVersion()}
-	if _, sent := s.sentJobs[key]; sent || row.Ended() {
+// lacks says whether the agent may lack a job, and notes that it is sent. Name and version do not
+// tell: a job that is purged and submitted again has the same. Stored messages never change, so they do.
+func (s *session) lacks(job *berthv1.Job) bool {
+	if slices.Contains(s.sentJobs, job) {
 		return false
 	}
-	s.sentJobs[key] = struct{}{}
+	s.sentJobs = append(s.sentJobs, job)
 	return true
 }

@@ -352,7 +352,7 @@ func TestLateNewsAreNoNews(t *testing.T) {
 		w.place("n1", 1)
 		early := w.store.View()
 		w.place("n1", 2)
-		s := &session{nodeID: "n1", server: servers["s2"], sentJobs: map[jobVersion]struct{}{}}
+		s := &session{nodeID: "n1", server: servers["s2"]}
 		everything := made(t, s, true)
 		row, other := early.AllocRow(allocID(1)), w.store.View().AllocRow(allocID(2))
 		if a := made(t, s, false, news{row: row, revision: early.Revision()}); len(everything.GetAllocs()) != 2 || a != nil {
@@ -600,7 +600,7 @@ func TestAMessageHasAJobOnce(t *testing.T) {
 				NodeId: "n1", Assignment: &berthv1.Assignment{DiskMib: 1}})
 		}
 		w.propose(func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_Plan{Plan: p} })
-		s := &session{nodeID: "n1", server: servers["s2"], sentJobs: map[jobVersion]struct{}{}}
+		s := &session{nodeID: "n1", server: servers["s2"]}
 		var what []news
 		for row := range w.store.View().AllocRows() {
 			what = append(what, news{row: *row, revision: 1000, job: w.store.JobVersion("default", row.Job(), 1)})
@@ -609,6 +609,35 @@ func TestAMessageHasAJobOnce(t *testing.T) {
 			if len(m.GetAllocs()) != 3*jobs || len(m.GetJobs()) != jobs {
 				t.Errorf("%d jobs for %d allocations of %d", len(m.GetJobs()), len(m.GetAllocs()), jobs)
 			}
+		}
+	})
+}
+
+// A job that is purged and submitted again begins at version 1 again: an agent that is not sent it runs the old one.
+func TestAJobOfTheSameNameIsSentAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := newWorld(t)
+		c := w.dial("s2", testNode("n1"))
+		c.assignments()
+		w.place("n1", 1)
+		c.assignments()
+		w.propose(func(e *berthv1.LogEntry) {
+			e.Fact = &berthv1.LogEntry_JobStopped{JobStopped: &berthv1.JobStopped{Namespace: "default", Job: "web", Purge: true}}
+		})
+		w.propose(func(e *berthv1.LogEntry) {
+			e.Fact = &berthv1.LogEntry_AllocsReported{AllocsReported: &berthv1.AllocsReported{
+				Updates: []*berthv1.AllocStatusUpdate{{AllocId: allocID(1), Status: berthv1.Alloc_complete}}}}
+		})
+		w.propose(func(e *berthv1.LogEntry) {
+			e.Fact = &berthv1.LogEntry_Collected{Collected: &berthv1.Collected{AllocIds: []string{allocID(1)}, Jobs: []*berthv1.JobRef{{Namespace: "default", Job: "web"}}}}
+		})
+		c.assignments()
+		w.propose(func(e *berthv1.LogEntry) {
+			e.Fact = &berthv1.LogEntry_JobRegistered{JobRegistered: &berthv1.JobRegistered{Job: &berthv1.Job{Name: "web", Namespace: "default", Version: 1, Priority: 77}}}
+		})
+		w.place("n1", 2)
+		if a := c.assignments(); len(a.GetJobs()) != 1 || a.GetJobs()[0].GetPriority() != 77 {
+			t.Errorf("the new job did not come with its allocation: %v", a)
 		}
 	})
 }

@@ -37,7 +37,7 @@ type session struct {
 	// Only the sender uses these. told: the agent was sent all that it is to run.
 	told                           bool
 	sentRevision, completeRevision uint64
-	sentJobs                       map[jobVersion]struct{}
+	sentJobs                       []*berthv1.Job
 
 	// Only the receiver uses these.
 	follower *follower     // nil: the agent wants to know nothing
@@ -73,7 +73,7 @@ func (d *Dispatcher) Session(stream grpc.BidiStreamingServer[berthv1.AgentMessag
 	s := &session{
 		nodeID: hello.GetNode().GetId(), server: d, cancel: cancel, lastSeen: time.Now(),
 		complete: true, wake: make(chan struct{}, 1),
-		sentJobs: map[jobVersion]struct{}{}, period: d.heartbeat(),
+		period: d.heartbeat(),
 	}
 	d.attach(s)
 	defer d.detach(s)
