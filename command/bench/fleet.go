@@ -56,7 +56,7 @@ func (f Fleet) Run(ctx context.Context, in io.Reader, out io.Writer) (err error)
 		come[of] = arrived{come[of].n + n, at}
 	})
 	go func() {
-		for tick := time.NewTicker(time.Millisecond); ctx.Err() == nil; <-tick.C {
+		for tick := time.NewTicker(tellEvery); ctx.Err() == nil; <-tick.C {
 			mu.Lock()
 			for of, a := range come {
 				_, _ = buffered.Write(appendArrival(buffered.AvailableBuffer(), of.job, of.server, a.n, a.at)) // without a reader there is no bench
@@ -73,8 +73,11 @@ func (f Fleet) Run(ctx context.Context, in io.Reader, out io.Writer) (err error)
 	})
 }
 
-// arrival is what has come of a job to agents with their session at a server. It is told once a
-// millisecond, not for each agent: the servers' CPU time is what reads it.
+// tellEvery is how often arrivals are told, and not for each agent: the servers' CPU time is what reads
+// them. Those of a job within that time count as having come with the last.
+const tellEvery = 10 * time.Millisecond
+
+// arrival is what has come of a job to agents with their session at a server.
 type arrival struct {
 	job    string
 	server int
