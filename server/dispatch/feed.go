@@ -11,17 +11,18 @@ import (
 const (
 	// feedBatch is how many changes the feed takes at a time.
 	feedBatch = 4096
-	// fewChanges is how many assignments a small entry changes at most: a small job, a task that is stopped.
+	// fewChanges is how many assignments of a job an entry changes at most for that to be small news: a small job,
+	// a task that is stopped.
 	fewChanges = 16
 )
 
 // feed marks the sessions of nodes whose assignments have changed, and wakes them: at once, or
-// in a rush when there is more for each. The news of small entries waits only where very many of those come, too.
+// in a rush as the pacer says. Small news waits only where very much of that comes, too.
 func (d *Dispatcher) feed(ctx context.Context) error {
 	seen := d.began
 	var all []news
-	var marked []*session
-	rush, few := rush{atOnce: 100, period: 300 * time.Millisecond}, rush{atOnce: 100, period: 100 * time.Millisecond}
+	var pace pacer
+	few := rush{atOnce: 100, period: 100 * time.Millisecond}
 	for {
 		// Whatever changes, lest the history be outrun by what concerns no session: a hundred thousand nodes that
 		// register, and the next allocation had every agent sent everything anew.
@@ -31,7 +32,8 @@ func (d *Dispatcher) feed(ctx context.Context) error {
 			before := seen
 			all = all[:0]
 			ok = d.cfg.Store.EachChange(seen, feedBatch, func(c *state.Change) { seen, all = c.Revision, appendNews(all, c) })
-			marked, more = d.tell(all, marked, &few), seen != before
+			d.tell(all, &pace, &few)
+			more = seen != before
 		}
 		if !ok { // the history was outrun, or the state replaced: everybody starts anew
 			seen = d.cfg.Store.Revision()
@@ -39,20 +41,17 @@ func (d *Dispatcher) feed(ctx context.Context) error {
 				s.markAll()
 			}
 		}
-		pause := rush.pause(len(marked), time.Now())
-		if pause == 0 {
-			for _, s := range marked {
-				s.poke()
-			}
-			clear(marked)
-			marked = marked[:0]
-		}
-		err := waitFor(ctx, watch.C, pause)
+		err := waitFor(ctx, watch.C, pace.wake(time.Now()))
 		watch.Close()
 		if err != nil {
 			return err
 		}
 	}
+}
+
+// cameWith says that both are of one job and one entry.
+func (n *news) cameWith(o *news) bool {
+	return n.revision == o.revision && n.row.Job() == o.row.Job() && n.row.Namespace() == o.row.Namespace()
 }
 
 // appendNews appends what an agent must hear of a change, if anything, but for the job.
@@ -67,18 +66,19 @@ func appendNews(all []news, c *state.Change) []news {
 	return all
 }
 
-// tell marks the sessions that news concern, and adds those that had none to marked. Those that few lets
-// go are woken. It reads jobs
+// tell marks the sessions that news concern. Those that few lets go are woken, the others are left to
+// the pacer. It reads jobs
 // from the state as it is, not from a View: a View for each session that has
 // news would have the writer copy what it writes next.
-func (d *Dispatcher) tell(all []news, marked []*session, few *rush) []*session {
+func (d *Dispatcher) tell(all []news, pace *pacer, few *rush) {
+	now := time.Now()
 	var version jobVersion
 	var job *berthv1.Job // that version
-	small := false       // the entry
+	small := false       // the job's part of the entry
 	for i := range all {
 		n, row := &all[i], &all[i].row
-		if i == 0 || n.revision != all[i-1].revision {
-			small = i+fewChanges >= len(all) || all[i+fewChanges].revision != n.revision
+		if i == 0 || !n.cameWith(&all[i-1]) {
+			small = i+fewChanges >= len(all) || !n.cameWith(&all[i+fewChanges])
 		}
 		s := d.session(row.NodeID())
 		if s == nil {
@@ -88,11 +88,12 @@ func (d *Dispatcher) tell(all []news, marked []*session, few *rush) []*session {
 			version, job = of, d.cfg.Store.JobVersion(of.namespace, of.job, of.version)
 		}
 		if n.job = job; s.mark(*n) {
-			marked = append(marked, s)
+			pace.waiting = append(pace.waiting, s) // small news takes a turn, too, without waiting for it
 		}
-		if small && few.pause(1, time.Now()) == 0 {
+		if small && few.pause(1, now) == 0 {
 			s.poke()
+		} else {
+			pace.lastNews = now
 		}
 	}
-	return marked
 }

@@ -1,0 +1,83 @@
+package dispatch
+
+import (
+	"log/slog"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/state"
+)
+
+func TestPacer(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		sessions int
+		idle     time.Duration // since the last turn was used
+		goesOn   bool          // news keeps coming
+		last     time.Duration // when the last is woken, to a tick
+	}{
+		{"what comes alone goes at once", 5000, time.Second, true, 0},
+		{"a rush goes at the rate", paceRate / 2, 0, true, time.Second / 2},
+		{"very many wait no longer than the bound", 50_000, 0, true, paceWithin},
+		{"nobody waits for news that does not come", 50_000, 0, false, paceCalm},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			began := time.Unix(1e9, 0)
+			p, now := pacer{lastNews: began, filled: began.Add(-c.idle)}, began
+			var all []*session
+			for range c.sessions {
+				all = append(all, &session{wake: make(chan struct{}, 1)})
+			}
+			p.waiting = append(p.waiting, all...)
+			for pause := p.wake(now); pause > 0; pause = p.wake(now) {
+				if len(all[len(all)-1].wake) == 1 {
+					t.Fatal("the last that came was woken before others")
+				}
+				if now = now.Add(pause); c.goesOn {
+					p.lastNews = now
+				}
+			}
+			if took := now.Sub(began); took < c.last || took >= c.last+paceTick {
+				t.Errorf("the last was woken after %v, not %v", took, c.last)
+			}
+			for i, s := range all {
+				if len(s.wake) == 0 {
+					t.Fatalf("session %d was never woken", i)
+				}
+			}
+		})
+	}
+}
+
+// The plan loop puts a small job into the entry at hand, between slices of large ones.
+func TestASmallJobInALargeEntryDoesNotWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := newWorld(t)
+		d := New(Config{Store: w.store, Logger: slog.New(slog.DiscardHandler)})
+		for _, node := range []string{"n0", "n1"} {
+			w.dial("s1", testNode(node)).assignments()
+			d.attach(&session{nodeID: node, wake: make(chan struct{}, 1)})
+		}
+		w.propose(func(e *berthv1.LogEntry) {
+			e.Fact = &berthv1.LogEntry_JobRegistered{JobRegistered: &berthv1.JobRegistered{Job: &berthv1.Job{Name: "small", Namespace: "default", Version: 1}}}
+		})
+		p := &berthv1.Plan{}
+		for i := range 129 {
+			p.Placements = append(p.Placements, &berthv1.Alloc{Id: allocID(i), Namespace: "default", Job: "web", JobVersion: 1,
+				NodeId: "n0", Assignment: &berthv1.Assignment{DiskMib: 1}})
+		}
+		p.Placements[64].Job, p.Placements[64].NodeId = "small", "n1"
+		w.propose(func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_Plan{Plan: p} })
+
+		var all []news
+		var pace pacer
+		w.store.EachChange(0, feedBatch, func(c *state.Change) { all = appendNews(all, c) })
+		d.tell(all, &pace, &rush{atOnce: 100, period: time.Second})
+		if large, small := len(d.session("n0").wake), len(d.session("n1").wake); large != 0 || small != 1 || !slices.Contains(pace.waiting, d.session("n0")) {
+			t.Errorf("woken: %d for the large job, %d for the small one; %d wait", large, small, len(pace.waiting))
+		}
+	})
+}
