@@ -269,3 +269,22 @@ func BenchmarkPlacements(b *testing.B) {
 		b.ReportMetric(float64(len(data))/4096, "B/row")
 	})
 }
+
+// A reader gives each row its own grant, remembered or not, and remembers no more than its bound.
+func TestAReaderRemembersGrantsWithinItsBound(t *testing.T) {
+	var reader PlacementReader
+	const different = 2 * maxRemembered / 1000
+	for i := range uint64(2 * different) {
+		want := &berthv1.Assignment{DiskMib: i / 2, Tasks: []*berthv1.TaskGrant{{Task: string(make([]byte, 1000))}}}
+		w := NewPlacementWriter(ID{})
+		w.Cohort(Cohort{Job: "j"})
+		w.Add("n", 0, want, nil)
+		var got messages
+		if err := reader.Read(w.Bytes(), &got); err != nil || !proto.Equal(got.allocs[0].GetAssignment(), want) {
+			t.Fatalf("entry %d: %v, %v", i, got.allocs, err)
+		}
+		if n := len(reader.grants); n == 0 || n > different/2 {
+			t.Fatalf("it remembers %d grants of 1000 bytes", n)
+		}
+	}
+}

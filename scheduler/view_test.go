@@ -1,0 +1,84 @@
+package scheduler
+
+import (
+	"fmt"
+	"testing"
+
+	"pgregory.net/rapid"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// The full scan reads the same views as the index, so it cannot vouch for them: here they are held against
+// what the checks say of each node's message, while nodes change and the fleet forgets what it has cached.
+func TestViewsSayWhatTheirChecksSay(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		f := NewFleet()
+		var views []*staticView
+		id := func(t *rapid.T) string { return fmt.Sprint("n", rapid.IntRange(0, 5).Draw(t, "node")) }
+		t.Repeat(map[string]func(*rapid.T){
+			"node":   func(t *rapid.T) { _, _ = f.UpsertNode(drawStaticNode(t, id(t))) }, // views do not ask for hardware
+			"remove": func(t *rapid.T) { f.RemoveNode(id(t)) },
+			"view":   func(t *rapid.T) { views = append(views, f.static(drawChecks(t))) },
+			"forget": func(*rapid.T) { clear(f.views); clear(f.columns) },
+			"look": func(t *rapid.T) {
+				for _, v := range views {
+					f.refresh(v)
+					requireView(t, f, v)
+				}
+			},
+		})
+	})
+}
+
+var (
+	drawAttribute = rapid.SampledFrom([]string{"a", "b"})
+	drawValue     = rapid.SampledFrom([]string{"", "1", "2"})
+)
+
+func drawStaticNode(t *rapid.T, id string) *berthv1.Node {
+	n := &berthv1.Node{Id: id, Status: berthv1.Node_ready, Eligibility: berthv1.Node_eligible,
+		Attributes: rapid.MapOfN(drawAttribute, drawValue, 0, 2).Draw(t, "attributes")}
+	switch rapid.IntRange(0, 3).Draw(t, "flaw") {
+	case 1:
+		n.Pool = "other"
+	case 2:
+		n.Taints = []*berthv1.Taint{{Key: "k", Effect: berthv1.Taint_avoid}}
+	}
+	return n
+}
+
+func drawChecks(t *rapid.T) *staticChecks {
+	checks := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) check {
+		operator := rapid.SampledFrom([]string{"=", "!=", "is_set", "not_set"}).Draw(t, "operator")
+		c, err := compileCheck(drawAttribute.Draw(t, "attribute"), operator, drawValue.Draw(t, "value"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return c
+	}), 0, 2)
+	s := &staticChecks{pool: rapid.SampledFrom([]string{defaultPool, AllPools}).Draw(t, "pool"), constraints: checks.Draw(t, "constraints")}
+	for _, c := range checks.Draw(t, "affinities") {
+		s.affinities = append(s.affinities, affinity{c, 50})
+	}
+	s.seal()
+	return s
+}
+
+func requireView(t *rapid.T, f *Fleet, v *staticView) {
+	for slot := range int32(len(f.nodes)) {
+		n, s := f.NodeAt(slot), v.checks
+		if want := n != nil && s.ok(n, nil); v.ok.has(slot) != want {
+			t.Fatalf("%s says %v of %v, its view does not", s.key, want, n)
+		}
+		want := -penalty * int64(one(s.avoids(n)))
+		for _, a := range s.affinities {
+			if a.ok(attributeOf(n, a.attribute)) {
+				want += unit / int64(len(s.affinities))
+			}
+		}
+		if n != nil && v.term(slot) != want {
+			t.Fatalf("%s gives %v the term %d, its view %d", s.key, n, want, v.term(slot))
+		}
+	}
+}
