@@ -67,8 +67,7 @@ func appendNews(all []news, c *state.Change) []news {
 }
 
 // tell marks the sessions that news concern. Those that few lets go are woken, the others are left to
-// the pacer. It reads jobs
-// from the state as it is, not from a View: a View for each session that has
+// the pacer. It reads jobs from the state as it is, not from a View: a View for each session that has
 // news would have the writer copy what it writes next.
 func (d *Dispatcher) tell(all []news, pace *pacer, few *rush) {
 	now := time.Now()

@@ -49,9 +49,9 @@ type Refusal struct {
 
 // FSM applies the log to a store.
 type FSM struct {
-	placing placing
 	store   *state.Store
 	grants  *grants
+	placing placing
 	fatal   func(error)
 }
 
