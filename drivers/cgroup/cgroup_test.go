@@ -1,6 +1,7 @@
 package cgroup
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -167,5 +168,31 @@ func TestOOMKills(t *testing.T) {
 	}
 	if got := OOMKills(file); got != 3 {
 		t.Errorf("%d kills, want 3", got)
+	}
+}
+
+// A v1 cpuset is empty when it is made. Whoever made the parent, or the group, may not have filled it yet, or have died.
+func TestMakeFillsCpusetsThatAreHalfMade(t *testing.T) {
+	for _, halfMade := range [][]string{{"sys", "sys/berth"}, {"sys", "sys/berth", "sys/berth/web"}} {
+		h, root := fake(t, map[string]string{"cpuset": "cpuset"})
+		cpuset := func(dir, list string) {
+			dir = filepath.Join(root, "cpuset", dir)
+			if err := errors.Join(os.MkdirAll(dir, 0o755),
+				os.WriteFile(dir+"/cpuset.cpus", []byte(list), 0o644), os.WriteFile(dir+"/cpuset.mems", []byte(list), 0o644)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		cpuset(".", "0-1\n")
+		for _, dir := range halfMade {
+			cpuset(dir, "\n")
+		}
+		if err := h.Group("web").Make(); err != nil {
+			t.Fatal(err)
+		}
+		for _, file := range []string{"cpuset.cpus", "cpuset.mems"} {
+			if got, err := os.ReadFile(root + "/cpuset/sys/berth/web/" + file); string(got) != "0-1\n" {
+				t.Errorf("after %v the group's %s is %q, %v", halfMade, file, got, err)
+			}
+		}
 	}
 }

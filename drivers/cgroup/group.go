@@ -54,7 +54,7 @@ func (g *Group) file(controller, v1, v2 string) (string, bool) {
 	return g.dir(hier) + "/" + v1, false
 }
 
-// Make makes the group, and its parent where that is missing; what exists is left as it is.
+// Make makes the group, and its parent where that is missing; what exists keeps its limits.
 func (g *Group) Make() error {
 	for i := range g.host.hierarchies {
 		hier := &g.host.hierarchies[i]
@@ -65,9 +65,7 @@ func (g *Group) Make() error {
 			}
 			err = os.Mkdir(g.dir(hier), 0o755)
 		}
-		if errors.Is(err, fs.ErrExist) {
-			continue
-		} else if err != nil {
+		if err != nil && !errors.Is(err, fs.ErrExist) {
 			return fmt.Errorf("making a cgroup: %w", err)
 		}
 		if err := hier.inherit(g.dir(hier)); err != nil {

@@ -232,23 +232,29 @@ func (hier *hierarchy) delegate(dir string) {
 }
 
 // inherit gives a new v1 cpuset its parent's CPUs and memory: without, it takes no process.
+// The parent may have none yet either: who has made it is still at it, or has died.
 func (hier *hierarchy) inherit(dir string) error {
 	if hier.v2 || !slices.Contains(hier.controllers, "cpuset") {
 		return nil
 	}
 	for _, file := range []string{"/cpuset.cpus", "/cpuset.mems"} {
-		if own, err := os.ReadFile(dir + file); err == nil && strings.TrimSpace(string(own)) != "" {
-			continue
-		}
-		all, err := os.ReadFile(parent(dir) + file)
-		if err == nil {
-			err = os.WriteFile(dir+file, all, 0)
-		}
-		if err != nil {
+		if _, err := hier.inherited(dir, file); err != nil {
 			return fmt.Errorf("making a cpuset: %w", err)
 		}
 	}
 	return nil
+}
+
+// inherited gives a list of a cpuset; one that is empty is filled from above first.
+func (hier *hierarchy) inherited(dir, file string) ([]byte, error) {
+	list, err := os.ReadFile(dir + file)
+	if strings.TrimSpace(string(list)) != "" || len(dir) <= len(hier.mount) {
+		return list, err
+	}
+	if list, err = hier.inherited(parent(dir), file); err != nil {
+		return nil, err
+	}
+	return list, os.WriteFile(dir+file, list, 0o600)
 }
 
 // Hold keeps Tidy, in this process and in those of other agents on the host, from
