@@ -90,7 +90,7 @@ func (d *Dispatcher) tell(all []news, pace *pacer, few *rush) {
 			pace.waiting = append(pace.waiting, s) // small news takes a turn, too, without waiting for it
 		}
 		if small && few.pause(1, now) == 0 {
-			s.poke()
+			s.overtake()
 		} else {
 			pace.lastNews = now
 		}

@@ -40,7 +40,7 @@ func (p *pacer) wake(now time.Time) time.Duration {
 		n = len(p.waiting)
 	}
 	for _, s := range p.waiting[:n] {
-		s.poke()
+		s.release()
 	}
 	clear(p.waiting[:n])
 	if p.waiting = p.waiting[n:]; len(p.waiting) > 0 {

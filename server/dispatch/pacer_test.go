@@ -81,3 +81,49 @@ func TestASmallJobInALargeEntryDoesNotWait(t *testing.T) {
 		}
 	})
 }
+
+// Agents answer every delta with a report: if its acknowledgement took the next delta along, nothing would be paced.
+func TestAnAcknowledgementTakesNoNewsAlong(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, servers := newWorld(t)
+		w.dial("s1", testNode("n0")).assignments()
+		w.place("n0", 1)
+		rows, revision := w.store.OnNode("n0")
+		s := &session{nodeID: "n0", server: servers["s1"]}
+		s.mark(news{row: rows[0], revision: revision})
+		s.post(&berthv1.ServerMessage{})
+		if out, delta := s.due(t.Context()); len(out) != 1 || delta != nil {
+			t.Fatalf("before the news is released: %d messages, a delta: %t", len(out), delta != nil)
+		}
+		s.release()
+		if _, delta := s.due(t.Context()); delta == nil {
+			t.Error("news that was released is not sent")
+		}
+	})
+}
+
+func TestASmallJobOvertakesSessionsThatWaitForTheirTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, servers := newWorld(t)
+		c, d := w.dial("s1", testNode("n0")), servers["s1"]
+		c.assignments()
+		for range cap(d.turns) { // others have them all
+			d.turns <- struct{}{}
+		}
+		var large []int
+		for i := range 2 * fewChanges {
+			large = append(large, i)
+		}
+		w.place("n0", large...)
+		if synctest.Wait(); !d.session("n0").hasNews() {
+			t.Fatal("a large job did not wait for its turn")
+		}
+		w.place("n0", len(large))
+		if synctest.Wait(); d.session("n0").hasNews() {
+			t.Fatal("a small job waits for its turn")
+		}
+		if got := len(c.assignments().GetAllocs()); got != len(large)+1 {
+			t.Errorf("the agent has %d allocations of %d", got, len(large)+1)
+		}
+	})
+}

@@ -31,8 +31,10 @@ type session struct {
 	lastSeen time.Time
 	news     *[]news // what the next delta has, newest last; nil: nothing
 	complete bool    // send everything instead
+	released bool    // the news is to go: until then it gathers, whatever else is sent
 	outbox   []*berthv1.ServerMessage
 	wake     chan struct{} // capacity 1: there is something to send
+	hurry    chan struct{} // capacity 1: the news is not to wait for its turn
 
 	// Only the sender uses these. told: the agent was sent all that it is to run.
 	told                           bool
@@ -72,7 +74,7 @@ func (d *Dispatcher) Session(stream grpc.BidiStreamingServer[berthv1.AgentMessag
 	defer cancel(nil)
 	s := &session{
 		nodeID: hello.GetNode().GetId(), server: d, cancel: cancel, lastSeen: time.Now(),
-		complete: true, wake: make(chan struct{}, 1),
+		complete: true, wake: make(chan struct{}, 1), hurry: make(chan struct{}, 1),
 		period: d.heartbeat(),
 	}
 	d.attach(s)
@@ -117,48 +119,6 @@ func (d *Dispatcher) checkHello(hello *berthv1.Hello) error {
 	return nil
 }
 
-// mark notes what the next delta must have. true: the caller is to wake the session for it;
-// otherwise it will be, for older news that it has not sent.
-func (s *session) mark(n news) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.news == nil {
-		s.news = newsLists.Get().(*[]news)
-	}
-	*s.news = append(*s.news, n)
-	return len(*s.news) == 1
-}
-
-// markAll has everything sent anew.
-func (s *session) markAll() {
-	s.mu.Lock()
-	s.complete = true
-	s.mu.Unlock()
-	s.poke()
-}
-
-// post queues a message. A session whose agent does not read is ended.
-func (s *session) post(m *berthv1.ServerMessage) {
-	s.mu.Lock()
-	full := len(s.outbox) >= maxOutbox
-	if !full {
-		s.outbox = append(s.outbox, m)
-	}
-	s.mu.Unlock()
-	if full {
-		s.end("the agent does not read its messages")
-		return
-	}
-	s.poke()
-}
-
-func (s *session) poke() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
-}
-
 // end ends the session; the agent dials anew.
 func (s *session) end(reason string) {
 	s.cancel(problem.New(problem.Unavailable, "", "the session has ended: %s", reason).WithRemedy("dial again"))
@@ -193,82 +153,6 @@ func (s *session) pace() {
 		s.period = period
 		s.post(s.welcome())
 	}
-}
-
-// send writes messages until the session ends.
-func (s *session) send(ctx context.Context, stream grpc.BidiStreamingServer[berthv1.AgentMessage, berthv1.ServerMessage]) error {
-	for {
-		if err := s.sendDue(ctx, stream); err != nil {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			cause := context.Cause(ctx)
-			if errors.Is(cause, errLeaderless) {
-				m := &berthv1.ServerMessage_Redirect{Redirect: &berthv1.Redirect{Reason: errLeaderless.Error()}}
-				_ = stream.Send(&berthv1.ServerMessage{Body: m}) // the cause ends the stream anyway
-			}
-			return cause
-		case <-s.wake:
-		}
-	}
-}
-
-// sendDue sends what waits. Assignments are made in turn, and what comes in meanwhile
-// goes with them.
-func (s *session) sendDue(ctx context.Context, stream grpc.ServerStream) error {
-	out, assignments := s.due(ctx)
-	for _, m := range out {
-		if err := stream.SendMsg(m); err != nil {
-			return err
-		}
-	}
-	if assignments != nil {
-		if err := stream.SendMsg(assignments); err != nil {
-			return err
-		}
-	}
-	if !s.told && s.completeRevision > 0 {
-		s.told = true
-		s.server.told.Add(1)
-	}
-	return nil
-}
-
-// due is what waits to be sent, and then encoded assignments; nil: there are none.
-func (s *session) due(ctx context.Context) ([]*berthv1.ServerMessage, mem.Buffer) {
-	if s.hasNews() {
-		select {
-		case s.server.turns <- struct{}{}:
-			defer func() { <-s.server.turns }()
-		case <-ctx.Done():
-			return nil, nil
-		}
-	}
-	s.mu.Lock()
-	out, complete, list := s.outbox, s.complete, s.news
-	s.outbox, s.complete, s.news = nil, false, nil
-	s.mu.Unlock()
-	if !complete && list == nil {
-		return out, nil
-	}
-	var what []news
-	if list != nil {
-		what = *list
-		defer forget(list)
-	}
-	buf := wires.Get(0)
-	if *buf = s.assignments(*buf, complete, what); len(*buf) == 0 {
-		wires.Put(buf)
-		return out, nil
-	}
-	return out, wrap(buf)
-}
-
-func (s *session) hasNews() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.complete || s.news != nil
 }
 
 // receive reads messages until the stream ends.
