@@ -9,10 +9,11 @@ const (
 	// left there is no rush: all go at once that one look at the state has found news for.
 	paceBurst = 100
 	paceRate  = 500
-	// paceWithin bounds the wait, but for a tick: where more wait, the pace is as much higher.
-	paceWithin = time.Second
+	// paceWithin bounds the wait, but for a tick: where more wait, the pace is as much higher. With one second, messages
+	// take so much of the CPU that a job on 10,000 nodes is running later, not sooner.
+	paceWithin = 3 * time.Second
 	// paceCalm without news, there is nothing to wait for: all are woken.
-	paceCalm = 250 * time.Millisecond
+	paceCalm = 100 * time.Millisecond
 	// paceTick is how often some are woken, at least.
 	paceTick = 20 * time.Millisecond
 )
