@@ -89,7 +89,23 @@ func (v *verdicts) refresh(f *Fleet) {
 func (v *verdicts) metBy(slot int32) bool {
 	value := v.column.ofSlot[slot]
 	if !v.of[value].known {
-		v.of[value] = verdict{true, v.check.ok(v.column.values[value], value != 0)}
+		v.judge(value)
 	}
 	return v.of[value].met
+}
+
+// metIn is metBy for the 64 nodes of a bitmap's word.
+func (v *verdicts) metIn(word int32) (met uint64) {
+	values := v.column.ofSlot[word*64:]
+	for i, value := range values[:min(len(values), 64)] {
+		if !v.of[value].known {
+			v.judge(value)
+		}
+		met |= uint64(one(v.of[value].met)) << (i & 63)
+	}
+	return met
+}
+
+func (v *verdicts) judge(value int32) {
+	v.of[value] = verdict{true, v.check.ok(v.column.values[value], value != 0)}
 }

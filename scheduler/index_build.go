@@ -20,7 +20,7 @@ func (x *index) rebuild() {
 // list gives the entries that have room for anything; the others are outside.
 func (x *index) list() []placed {
 	f, all := x.f, 0
-	has := func(slot int32) bool { return f.nodes[slot].node != nil && (x.rates == nil || f.gpus.has(slot)) }
+	has := func(slot int32) bool { return (x.rates == nil || f.gpus.has(slot)) && f.nodes[slot].node != nil }
 	for slot := range int32(len(f.nodes)) {
 		if has(slot) {
 			all++
@@ -31,6 +31,9 @@ func (x *index) list() []placed {
 	}
 	list := make([]placed, 0, all/4) // most are outside
 	for slot := range int32(len(f.nodes)) {
+		if next := slot + batch; int(next) < len(f.nodes) && has(next) {
+			f.nodes[next].usage.Prefetch()
+		}
 		if !has(slot) {
 			continue
 		}

@@ -124,14 +124,21 @@ func (x *index) addLane() {
 // makeLane puts a lane in the l-th place: all may fit in it, until somebody looks.
 func (x *index) makeLane(l int, is lane) {
 	x.lanes[l] = is
+	// Entries and blocks are each gone through in the order in which they lie in memory.
+	x.listed = resize(x.listed, max(len(x.entries), 1))
+	bit, listed := uint64(1)<<l, x.listed
 	for i := range x.entries {
 		e := &x.entries[i]
-		if e.at == none {
-			continue
+		listed[i] = is.view.ok.has(e.slot)
+		if is.own != nil && !is.own.is(e.slot, is.level) {
+			listed[i] = false
 		}
-		e.in = e.in&^(1<<l) | uint64(one(is.has(e.slot)))<<l
-		if e.at >= 0 {
-			x.blocks[e.at/depth].in[e.at%depth] = e.in
+		e.in = e.in&^bit | bit&-uint64(one(listed[i]))
+	}
+	for k := range x.blocks {
+		b := &x.blocks[k]
+		for i, id := range &b.ids {
+			b.in[i] = b.in[i]&^bit | bit&-uint64(one(listed[id]))
 		}
 	}
 	for r, w := range x.rows {

@@ -11,7 +11,7 @@ type knownGroup struct {
 	shape, lane int
 }
 
-// knownGroups is a table of them by Group.hash: the one asked about last has the place.
+// knownGroups is a table of them by Group.hash: two share a pair of places, and the older gives way.
 // It grows while they drive each other out, up to maxKnown.
 type knownGroups struct {
 	table []knownGroup // a power of two
@@ -26,14 +26,18 @@ func (f *Fleet) know(g *Group) *knownGroup {
 	if t.lost >= len(t.table) && len(t.table) < maxKnown {
 		t.table, t.lost = make([]knownGroup, max(16, 2*len(t.table))), 0
 	}
-	k := &t.table[g.hash&uint64(len(t.table)-1)]
-	if k.g != g {
-		if k.g != nil {
+	pair := t.table[g.hash&uint64(len(t.table)-2):][:2]
+	switch g {
+	case pair[0].g:
+	case pair[1].g:
+		return &pair[1]
+	default:
+		if pair[1].g != nil {
 			t.lost++
 		}
-		*k = knownGroup{g: g}
+		pair[0], pair[1] = knownGroup{g: g}, pair[0]
 	}
-	return k
+	return &pair[0]
 }
 
 // viewIn is the view of the group's static checks, caught up.

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/topology"
 )
 
 // Ask is a number of identical instances of a group to be placed.
@@ -89,6 +90,7 @@ func (f *Fleet) place(asks []*Ask, to taker, unplaced []Unplaced) []Unplaced {
 		if ask.wanted() == 0 {
 			continue
 		}
+		topology.Prefetch(ask.Group)
 		room, over := f.quotaRoom(ask)
 		f.leave(ask)
 		r := f.run(ask, int(i))

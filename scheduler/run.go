@@ -129,7 +129,7 @@ func (r *run) markOf(nodeID string) *mark {
 // isExcluded says that a node may take no instance at all.
 func (r *run) isExcluded(slot int32) bool {
 	for _, i := range r.hosts {
-		if i.on.at(slot) > 0 {
+		if !i.on.is(slot, 0) {
 			return true
 		}
 	}

@@ -9,8 +9,8 @@ type slotCounts struct {
 	table []slotCount // a power of two, at most 3/4 full
 	used  int
 	sum   int // of all numbers
-	// some has the nodes whose number is not 0, where they are many: most questions are
-	// whether a node has any, and a bit is nearer than its place in a large table.
+	// some has the nodes whose number is not 0, once they are many and somebody has asked whether
+	// a node has any: a bit is nearer than its place in a large table. Nobody asks that of most batch jobs.
 	some bitmap
 }
 
@@ -22,7 +22,7 @@ type slotCount struct{ slot, n int32 }
 
 // at is a node's number.
 func (c *slotCounts) at(slot int32) int32 {
-	if c.used == 0 || c.some != nil && !c.some.has(slot) {
+	if c.used == 0 || c.used >= many && !c.bitmap().has(slot) {
 		return 0
 	}
 	return c.table[c.find(slot)].n
@@ -30,10 +30,23 @@ func (c *slotCounts) at(slot int32) int32 {
 
 // is says whether n is a node's number.
 func (c *slotCounts) is(slot, n int32) bool {
-	if n == 0 && c.some != nil {
-		return !c.some.has(slot)
+	if n == 0 && c.used >= many {
+		return !c.bitmap().has(slot)
 	}
 	return c.at(slot) == n
+}
+
+func (c *slotCounts) bitmap() bitmap {
+	if c.some == nil {
+		c.makeBitmap()
+	}
+	return c.some
+}
+
+func (c *slotCounts) makeBitmap() {
+	for slot := range c.all() {
+		c.some.set(slot, true)
+	}
 }
 
 func (c *slotCounts) len() int { return c.used }
@@ -66,12 +79,6 @@ func (c *slotCounts) add(slot, by int32) (was int32) {
 		*e = slotCount{slot, now}
 		if c.used++; c.some != nil {
 			c.some.set(slot, true)
-		} else if c.used == many {
-			for _, e := range c.table {
-				if e.n != 0 {
-					c.some.set(e.slot, true)
-				}
-			}
 		}
 	case now > 0:
 		e.n = now
@@ -84,7 +91,7 @@ func (c *slotCounts) add(slot, by int32) (was int32) {
 // drop forgets a node.
 func (c *slotCounts) drop(slot int32) {
 	if c.used > 0 {
-		c.add(slot, -c.at(slot))
+		c.add(slot, -c.table[c.find(slot)].n)
 	}
 }
 

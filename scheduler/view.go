@@ -92,12 +92,16 @@ func (f *Fleet) narrow(v *staticView) {
 		v.affinities[i].refresh(f)
 		v.affinity = resize(v.affinity, len(f.nodes))
 	}
+	v.ok = resize(v.ok, len(v.common.ok))
+	last := int32(none) // the word that was made: 64 nodes at a time
 	f.catchUp(&v.seen, func(slot int32) {
-		ok := one(v.common.ok.has(slot))
-		for i := range v.constraints {
-			ok &= one(v.constraints[i].metBy(slot))
+		if word := slot >> 6; word != last {
+			v.ok[word], last = v.common.ok[word], word
+			for i := range v.constraints {
+				v.ok[word] &= v.constraints[i].metIn(word)
+			}
 		}
-		if v.ok.set(slot, ok == 1); v.affinity != nil {
+		if v.affinity != nil {
 			v.affinity[slot] = v.affinityOf(slot)
 		}
 	})

@@ -14,6 +14,9 @@ import (
 func TestViewsSayWhatTheirChecksSay(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		f := NewFleet()
+		for i := range rapid.SampledFrom([]int{0, 61, 127}).Draw(t, "before") { // so that those below lie in two words
+			_, _ = f.UpsertNode(drawStaticNode(t, fmt.Sprint("before", i)))
+		}
 		var views []*staticView
 		id := func(t *rapid.T) string { return fmt.Sprint("n", rapid.IntRange(0, 5).Draw(t, "node")) }
 		t.Repeat(map[string]func(*rapid.T){
