@@ -119,9 +119,10 @@ plugin-example: testsum
 	@test -e examples/driver-plugin/go.mod || { echo 'examples/driver-plugin has no go.mod'; exit 1; }
 	$(TESTSUM) -C examples/driver-plugin -o $(BUILD)/results/plugin-example.json -- $(TESTFLAGS) ./...
 
+# -count=1: Go's cache of results knows nothing of the binary.
 .PHONY: e2e
 e2e: testsum build qemu
-	BERTH_BINARY=$(abspath $(BUILD)/berth) $(TESTSUM) -o $(BUILD)/results/e2e.json -- $(TESTFLAGS) ./e2e
+	BERTH_BINARY=$(abspath $(BUILD)/berth) $(TESTSUM) -o $(BUILD)/results/e2e.json -- -count=1 $(TESTFLAGS) ./e2e
 
 .PHONY: test-guests
 test-guests: build qemu ## Boot a Debian with cloud-init as a virtual machine (it is built once, in minutes)
