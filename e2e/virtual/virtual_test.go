@@ -15,8 +15,15 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server"
 	"github.com/berthd/berth/server/consensus/consensustest"
 )
+
+// TestMain collects garbage as servers do: with Go's default that is a seventh of these tests' CPU.
+func TestMain(m *testing.M) {
+	server.TuneGC()
+	m.Run()
+}
 
 // service is a job of the mock driver that runs until it is stopped.
 func service(name string, count int) *berthv1.Job {
