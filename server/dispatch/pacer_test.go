@@ -107,6 +107,12 @@ func TestASmallJobOvertakesSessionsThatWaitForTheirTurn(t *testing.T) {
 		w, servers := newWorld(t)
 		c, d := w.dial("s1", testNode("n0")), servers["s1"]
 		c.assignments()
+		for i := range 20 { // with turns free, either way is taken at random
+			w.place("n0", 100+i)
+			if c.assignments(); len(d.session("n0").hurry) > 0 {
+				t.Fatal("a small job has left its right of way to whatever comes next")
+			}
+		}
 		for range cap(d.turns) { // others have them all
 			d.turns <- struct{}{}
 		}

@@ -32,11 +32,12 @@ func (s *session) release() {
 
 // overtake is release, and before the sessions that wait for their turn.
 func (s *session) overtake() {
-	select {
-	case s.hurry <- struct{}{}:
-	default:
+	s.mu.Lock()
+	if s.released = s.news != nil; s.released && len(s.hurry) < cap(s.hurry) {
+		s.hurry <- struct{}{} // never waits: it is filled under mu alone
 	}
-	s.release()
+	s.mu.Unlock()
+	s.poke()
 }
 
 // markAll has everything sent anew.
@@ -127,6 +128,10 @@ func (s *session) due(ctx context.Context) ([]*berthv1.ServerMessage, mem.Buffer
 		list, s.news = s.news, nil
 	}
 	s.outbox, s.complete, s.released = nil, false, false
+	select {
+	case <-s.hurry: // it was for this news, not for the next
+	default:
+	}
 	s.mu.Unlock()
 	if !complete && list == nil {
 		return out, nil
