@@ -37,8 +37,8 @@ type index struct {
 	rowFits [][]uint64 // by lane, then row
 
 	lanes  []lane
-	listed []bool // memory for makeLane, by entry
 	levels int    // how many of them are by a group's instances
+	listed []bool // memory for makeLane, by entry
 	shapes shapes
 	clock  uint64 // of lanes and shapes: the least recently used gives way
 	moves  *moves // of the nodes that it has

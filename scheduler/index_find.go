@@ -129,10 +129,7 @@ func (x *index) makeLane(l int, is lane) {
 	bit, listed := uint64(1)<<l, x.listed
 	for i := range x.entries {
 		e := &x.entries[i]
-		listed[i] = is.view.ok.has(e.slot)
-		if is.own != nil && !is.own.is(e.slot, is.level) {
-			listed[i] = false
-		}
+		listed[i] = is.has(e.slot)
 		e.in = e.in&^bit | bit&-uint64(one(listed[i]))
 	}
 	for k := range x.blocks {

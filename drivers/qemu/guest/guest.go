@@ -126,7 +126,7 @@ func (g *Guest) Cmdline(commands ...string) string {
 	if g.Arch == "arm64" {
 		line = "console=ttyAMA0 quiet"
 	}
-	line += " cryptomgr.notests nokaslr mitigations=off" // an emulated boot is shorter without these
+	line += " cryptomgr.notests nokaslr mitigations=off" // these shorten an emulated boot
 	if len(commands) == 0 {
 		return line
 	}
