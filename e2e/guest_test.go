@@ -10,12 +10,15 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/berthd/berth/drivers/qemu/guest"
+	"github.com/berthd/berth/internal/suite"
 )
 
 // condition says what scripts ask beside testscript's own conditions: [arm64-guests] and
 // [uefi], whether this machine can run such guests.
 func condition(words string) (bool, error) {
 	switch words {
+	case "full":
+		return suite.IsFull(), nil
 	case "arm64-guests":
 		_, err := exec.LookPath("qemu-system-aarch64")
 		return err == nil && isFile("/usr/share/AAVMF/AAVMF_CODE.fd"), nil
