@@ -1,6 +1,6 @@
 module example.org/berth-driver-script
 
-go 1.26.0
+go 1.26.6
 
 require github.com/berthd/berth v0.0.0
 
