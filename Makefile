@@ -19,6 +19,8 @@ TOOLS := $(BUILD)/tools
 
 # The product needs no C compiler; only the race detector does, and switches cgo on itself.
 export CGO_ENABLED := 0
+# With -trimpath everywhere, the binary, the tests, the linter and other clones share compiled packages.
+export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
 # Traces and captured machines that some tests and benchmarks read when they are there.
 ifneq ($(wildcard ../shared/data),)
 export BERTH_TESTDATA ?= $(abspath ../shared/data)
@@ -35,6 +37,7 @@ help: ## List the targets
 
 ##### Tools, pinned
 
+tool_apidiff := golang.org/x/exp/cmd/apidiff@v0.0.0-20261014143641-f0251eb4aa3e
 tool_buf := github.com/bufbuild/buf/cmd/buf@v1.75.0
 tool_golangci-lint := github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.14.0
 tool_protoc-gen-go := google.golang.org/protobuf/cmd/protoc-gen-go@v1.36.12
@@ -71,6 +74,22 @@ demo: build ## Show a cluster at work and what it survives, in under 90 s
 clean: ## Remove what was built here (tools stay in the user's cache)
 	rm -rf $(BUILD) drivers/exec/program/berth-shim
 
+##### Compatibility with the last release
+
+RELEASE := ab09a86
+RELEASED := $(BUILD)/released-$(RELEASE)
+RELEASED_BINARY := $(RELEASED)/.build/berth
+
+$(RELEASED):
+	@hack/released $(RELEASE) $@
+
+$(RELEASED_BINARY): | $(RELEASED)
+	$(MAKE) -C $(RELEASED) build VERSION= BUILDVCS=false
+
+.PHONY: compat
+compat: $(call tool,buf apidiff) | $(RELEASED) ## Check protos and Go API against the release, and that go.mod is tidy
+	@hack/compat $(RELEASED)
+
 ##### Test
 
 # Where goroutines meet: tested once more with the race detector, with fewer rounds of what
@@ -82,10 +101,11 @@ PURE ?= server/api/internal server/fsm server/rows agent/disk agent/inventory ag
 # bbolt reads its pages by pointer; the tests that damage them on purpose would end the
 # whole process (checkptr comes with -race) where the product gets an error.
 CHECKPTR = -gcflags=go.etcd.io/bbolt/...=-d=checkptr=0
-STAGES ?= lint check-generate layering unit race plugin-example e2e
-TESTFLAGS ?= -timeout 15m
+STAGES ?= lint check-generate compat layering unit race plugin-example e2e
+# The lint stage runs go vet.
+TESTFLAGS ?= -vet=off -timeout $(if $(BERTH_TEST_FULL),90m,20m)
 TESTSUM = $(BUILD)/testsum
-PACKAGES = $(GO) list ./... | grep -vE '^$(MODULE)/(e2e|internal/layering)$$'
+PACKAGES = $(GO) list ./... | grep -vE '^$(MODULE)/(e2e|e2e/chaos|internal/layering)$$'
 space := $(subst ,, )
 below = ^$(MODULE)/($(subst $(space),|,$(strip $(1))))(/|$$)
 
@@ -93,6 +113,13 @@ below = ^$(MODULE)/($(subst $(space),|,$(strip $(1))))(/|$$)
 test: ## Run all that CI runs (STAGES="unit e2e" for a part of it)
 	@rm -rf $(BUILD)/results
 	@hack/stages $(STAGES)
+
+.PHONY: test-full
+test-full: ## Run make test with guest matrices and long simulations (STAGES as for test)
+	@hack/need mmdebstrap mmdebstrap
+	@hack/need mke2fs e2fsprogs
+	$(GO) run ./hack/guest -debian
+	@BERTH_TEST_FULL=1 $(MAKE) test
 
 .PHONY: layering
 layering: testsum
@@ -121,15 +148,16 @@ plugin-example: testsum
 
 # -count=1: Go's cache of results knows nothing of the binary.
 .PHONY: e2e
-e2e: testsum build qemu
-	BERTH_BINARY=$(abspath $(BUILD)/berth) $(TESTSUM) -o $(BUILD)/results/e2e.json -- -count=1 $(TESTFLAGS) ./e2e
+e2e: testsum build qemu $(RELEASED_BINARY)
+	BERTH_BINARY=$(abspath $(BUILD)/berth) BERTH_RELEASED_BINARY=$(abspath $(RELEASED_BINARY)) \
+		$(TESTSUM) -o $(BUILD)/results/e2e.json -- -count=1 $(TESTFLAGS) ./e2e
 
 .PHONY: test-guests
 test-guests: build qemu ## Boot a Debian with cloud-init as a virtual machine (it is built once, in minutes)
 	@hack/need mmdebstrap mmdebstrap
 	@hack/need mke2fs e2fsprogs
 	$(GO) run ./hack/guest -debian
-	BERTH_BINARY=$(abspath $(BUILD)/berth) BERTH_TEST_GUESTS=1 $(GO) test ./e2e -run 'TestScripts/vm_debian$$' -count=1 -v -timeout 40m
+	BERTH_BINARY=$(abspath $(BUILD)/berth) BERTH_TEST_FULL=1 $(GO) test ./e2e -run 'TestScripts/vm_debian$$' -count=1 -v -timeout 40m
 
 .PHONY: testsum
 testsum:

@@ -1,6 +1,7 @@
 // Command protogen makes files of the .proto files in proto/ by plugins of protoc, without protoc:
 //
 //	protogen -out DIR [-opt PARAMETER] [-only FILE,...] PLUGIN...
+//	protogen -descriptors FILE
 //
 // What the files import from elsewhere (google/...) comes with the Go packages generated for it.
 package main
@@ -33,8 +34,15 @@ func main() {
 	out := flag.String("out", "", "folder that the files are written to")
 	parameter := flag.String("opt", "", "parameter of the plugins")
 	only := flag.String("only", "", "make files of these .proto files alone, by their import paths")
+	descriptors := flag.String("descriptors", "", "write a FileDescriptorSet to this file instead of running plugins")
 	flag.Parse()
-	if err := generate(*out, *parameter, *only, flag.Args()); err != nil {
+	var err error
+	if *descriptors != "" {
+		err = writeDescriptors(*descriptors)
+	} else {
+		err = generate(*out, *parameter, *only, flag.Args())
+	}
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "protogen:", err)
 		os.Exit(1)
 	}
@@ -58,6 +66,23 @@ func generate(out, parameter, only string, plugins []string) error {
 		}
 	}
 	return nil
+}
+
+// writeDescriptors writes the compiled schema in the format that buf breaking reads.
+func writeDescriptors(path string) error {
+	files, err := sourceFiles()
+	if err != nil {
+		return err
+	}
+	compiled, err := compile(files)
+	if err != nil {
+		return err
+	}
+	data, err := proto.Marshal(&descriptorpb.FileDescriptorSet{File: compiled})
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(path, data, 0o644)
 }
 
 // sourceFiles lists the .proto files by their import paths.
