@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -16,7 +17,7 @@ import (
 // quiet again exactly what is wanted runs, and the servers know it.
 func TestChaos(t *testing.T) {
 	seeds := uint64(12)
-	if testing.Short() {
+	if suite.Quick() {
 		seeds = 1
 	}
 	for seed := range seeds {

@@ -37,7 +37,7 @@ func isFile(path string) bool {
 //
 //	guest kernel               sets KERNEL and INITRD
 //	guest disk amd64 x.raw 'poweroff -f'   a disk whose guest runs these commands; iso makes a CD
-//	guest debian               sets DEBIAN, a disk; only where make test-guests runs the tests
+//	guest debian               sets DEBIAN, a disk; only in the full suite
 //	guest sector x.raw words   a disk that says these words and powers off; stays does not
 func cmdGuest(ts *testscript.TestScript, _ bool, args []string) {
 	c := clusterOf(ts)
@@ -58,8 +58,8 @@ func cmdGuest(ts *testscript.TestScript, _ bool, args []string) {
 		ts.Setenv("KERNEL", g.Kernel)
 		ts.Setenv("INITRD", g.Initrd)
 	case "debian":
-		if os.Getenv("BERTH_TEST_GUESTS") == "" {
-			c.t.Skip("it boots a whole Debian, for minutes: make test-guests")
+		if !suite.IsFull() {
+			c.t.Skip(suite.SkipReason)
 		}
 		ts.Setenv("DEBIAN", guest.DebianFor(c.t))
 	case "disk":

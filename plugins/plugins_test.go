@@ -24,6 +24,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu"
 	"github.com/berthd/berth/drivers/qemu/image"
 	"github.com/berthd/berth/drivers/qemu/qemutest"
+	"github.com/berthd/berth/internal/suite"
 	"github.com/berthd/berth/plugins"
 	"github.com/berthd/berth/problem"
 )
@@ -141,6 +142,7 @@ func TestExecThroughTheWire(t *testing.T) {
 }
 
 func TestQemuThroughTheWire(t *testing.T) {
+	suite.Full(t)
 	g := qemutest.Need(t)
 	if testing.Short() {
 		t.Skip("boots some dozens of guests; drivers/qemu runs the same in process")

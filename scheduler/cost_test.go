@@ -5,6 +5,8 @@ import (
 	"runtime"
 	"testing"
 	"time"
+
+	"github.com/berthd/berth/internal/suite"
 )
 
 // What a placement costs, in counts that no noise touches: in the steady state it
@@ -24,8 +26,8 @@ func TestPlacementIsCheap(t *testing.T) {
 		{"distinct hosts", 1000, 19, 0, options{"distinct": {""}}, 4, 40},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if testing.Short() && c.nodes > 2000 {
-				t.Skip("short: fills thousands of nodes")
+			if suite.Quick() && c.nodes > 2000 {
+				t.Skip(suite.SkipReason)
 			}
 			l := newLoad(t, c.nodes, 0.75, benchGroups(t, c.shapes, c.classes, c.more))
 			for range 40 {

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/berthd/berth/internal/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -313,7 +314,7 @@ func TestIndexAgreesWithScan(t *testing.T) {
 			t.Fatalf("BERTH_PLACEMENTS: %v", err)
 		}
 		placements = n
-	} else if testing.Short() {
+	} else if suite.Quick() {
 		placements = 5 * each
 	}
 	made := 0

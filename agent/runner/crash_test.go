@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/internal/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -109,7 +110,7 @@ func TestCrashAnywhere(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel() // the disk is what it waits for
 			step := 1
-			if testing.Short() {
+			if suite.Quick() {
 				step = 5
 			}
 			// The n-th point is where it crashes; n grows until a life has none.

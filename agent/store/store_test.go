@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/suite"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -253,7 +254,7 @@ func TestDamageIsNoticed(t *testing.T) {
 		t.Fatal(err)
 	}
 	rounds := 150
-	if testing.Short() {
+	if suite.Quick() {
 		rounds = 30
 	}
 	rnd := rand.New(rand.NewPCG(1, 2))

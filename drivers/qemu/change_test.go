@@ -17,6 +17,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qemutest"
 	"github.com/berthd/berth/drivers/qemu/qmp"
+	"github.com/berthd/berth/internal/suite"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -47,6 +48,7 @@ func (f *fixture) changed(t *drivers.Task, c drivertest.Config, milli uint32, me
 
 // A machine is changed while it runs, and its guest sees it; it is one QEMU from first to last.
 func TestChangeWhileItRuns(t *testing.T) {
+	suite.Full(t)
 	if testing.Short() {
 		t.Skip("a guest is changed for half a minute: not with -short")
 	}

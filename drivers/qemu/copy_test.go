@@ -17,6 +17,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qemutest"
 	"github.com/berthd/berth/drivers/qemu/qmp"
+	"github.com/berthd/berth/internal/suite"
 	"github.com/berthd/berth/problem"
 )
 
@@ -60,6 +61,7 @@ func (f *fixture) sound(path string) {
 // Copies build on each other over the agent's death and a restart of the machine; a chain is
 // not gone on with when QEMU was killed or the disks went back.
 func TestCopiesOfDisks(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	task, among := f.counts(), t.TempDir()
 	f.start(task)
@@ -108,6 +110,7 @@ func TestCopiesOfDisks(t *testing.T) {
 
 // A copy takes no more memory than is reserved for a machine's disks: the kernel would kill it.
 func TestCopyTakesLittleMemory(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	task := f.task(qemutest.With(qemutest.Machine(f.g, "dd if=/dev/urandom of=/dev/vda bs=1M count=60"), drivertest.Config{
 		"disk": []any{block{"name": "data", "size": 64}},
@@ -137,6 +140,7 @@ func TestCopyTakesLittleMemory(t *testing.T) {
 
 // A guest that powers off leaves what is known of its disk to the machine's next start.
 func TestCopySinceShutdown(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	task, among := f.counts(), t.TempDir()
 	timeouts := []time.Duration{patience, 0, 0} // in order, then killed
@@ -159,6 +163,7 @@ func TestCopySinceShutdown(t *testing.T) {
 
 // An agent that dies while it copies leaves nothing in QEMU, and the next copy is made.
 func TestCopyIsTakenBack(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	task, among := f.counts(), t.TempDir()
 	f.start(task)
@@ -176,6 +181,7 @@ func TestCopyIsTakenBack(t *testing.T) {
 }
 
 func TestCopyFormats(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	task := f.counts()
 	f.start(task)

@@ -17,6 +17,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qemutest"
 	"github.com/berthd/berth/drivers/qemu/qmp"
+	"github.com/berthd/berth/internal/suite"
 )
 
 // agentLife is what a process is told that lives as an agent until it is killed.
@@ -117,6 +118,7 @@ func TestKilledWhileStarting(t *testing.T) {
 // An agent that is killed at any moment of a suspension or of what follows leaves a
 // machine that runs, or one that is suspended and goes on.
 func TestKilledWhileSuspending(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	seen := map[string]int{}
 	for _, after := range []int{300, 350, 400, 450, 500, 550, 600, 700, 900, 1500} {
@@ -152,6 +154,7 @@ func TestKilledWhileSuspending(t *testing.T) {
 // An agent that is killed at any moment of a copy leaves nothing of it in QEMU, and the next
 // copy builds on the last whole one.
 func TestKilledWhileCopying(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	task, among := f.counts(), t.TempDir()
 	h := f.start(task)

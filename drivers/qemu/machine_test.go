@@ -20,6 +20,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu"
 	"github.com/berthd/berth/drivers/qemu/guest"
 	"github.com/berthd/berth/drivers/qemu/qemutest"
+	"github.com/berthd/berth/internal/suite"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -170,6 +171,7 @@ func (f *fixture) shows(t *drivers.Task, words string) {
 
 // A guest that powers off ends the task well, also while no agent is there to see it.
 func TestPoweroff(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	for _, away := range []bool{false, true} {
 		task := f.task(qemutest.Machine(f.g, "sleep 2; poweroff -f"))
@@ -203,6 +205,7 @@ func TestPoweroff(t *testing.T) {
 }
 
 func TestPanic(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	task := f.task(qemutest.Machine(f.g, "sleep 1", "panic"))
 	f.start(task)
@@ -230,6 +233,7 @@ const bites = `for d in /sys/bus/pci/devices/*; do ! grep -q 0x25ab $d/device ||
 	`printf '\004\000' | dd of=$W bs=2 seek=48 conv=notrunc; printf '\002' | dd of=$W bs=1 seek=104 conv=notrunc`
 
 func TestWatchdog(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	task := f.task(qemutest.With(qemutest.Machine(f.g, bites), drivertest.Config{"watchdog": "pause"}))
 	f.start(task)
@@ -258,6 +262,7 @@ func (f *fixture) condition(t *drivers.Task, state string) {
 
 // A QEMU that dies is a failure, with its last words.
 func TestKilledFromOutside(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	for _, away := range []bool{false, true} {
 		task := f.task(qemutest.Machine(f.g))
@@ -282,6 +287,7 @@ func TestKilledFromOutside(t *testing.T) {
 }
 
 func TestOutOfMemory(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	task := f.task(qemutest.Machine(f.g, "hog 80"))
 	task.Grant.Cells[0].MemoryMib = 120 // less than QEMU and its guest need
@@ -328,6 +334,7 @@ func TestSuspendGoesOn(t *testing.T) {
 
 // An agent and its QEMU that died while they brought a machine back leave it suspended, and the next agent can.
 func TestDeathWhileResuming(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	task := f.task(qemutest.Machine(f.g))
 	h := f.start(task)

@@ -17,6 +17,7 @@ import (
 	"github.com/berthd/berth/drivers/drivertest"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qemutest"
+	"github.com/berthd/berth/internal/suite"
 	"github.com/berthd/berth/problem"
 )
 
@@ -52,6 +53,7 @@ func gapless(outputs ...string) error {
 // one after moves that came to nothing, then on the new one, where it is the same machine
 // when it is booted again. It has got and lost devices, a vCPU and memory since it was started.
 func TestMigrate(t *testing.T) {
+	suite.Full(t)
 	f, there := setUp(t), another(t)
 	with := func(disks ...any) drivertest.Config {
 		return qemutest.With(qemutest.Machine(f.g, "boots /dev/vda", "tick"), drivertest.Config{
@@ -123,6 +125,7 @@ func TestMigrate(t *testing.T) {
 // follows. It goes on here if its agent dies before it is written down that it has moved. Where the
 // rest is lost, the machine is booted from its disks.
 func TestPostCopy(t *testing.T) {
+	suite.Full(t)
 	if testing.Short() {
 		t.Skip("memory is copied many times over: not with -short")
 	}
@@ -213,6 +216,7 @@ func TestMigrateRefusals(t *testing.T) {
 
 // A machine that is paused is so on the other host too, with its firmware's variables and its TPM.
 func TestMigratePaused(t *testing.T) {
+	suite.Full(t)
 	f, there := setUp(t), another(t)
 	more := drivertest.Config{"firmware": "uefi"}
 	if _, err := exec.LookPath("swtpm"); err == nil {

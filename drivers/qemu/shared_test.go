@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/drivers/drivertest"
 	"github.com/berthd/berth/drivers/qemu/qemutest"
 	"github.com/berthd/berth/drivers/storage"
+	"github.com/berthd/berth/internal/suite"
 )
 
 // sharedStorage makes storage that several hosts have. A busy machine may hold up a guard for seconds.
@@ -79,6 +80,7 @@ func TestSharedHostLost(t *testing.T) {
 
 // Only memory is copied of a machine whose disks both hosts have.
 func TestSharedMigrate(t *testing.T) {
+	suite.Full(t)
 	f, there := setUp(t), another(t)
 	dir := sharedStorage(t)
 	config := qemutest.With(qemutest.Machine(f.g, "boots /dev/vda", "tick"), drivertest.Config{"disk": []any{
@@ -124,6 +126,7 @@ func TestSharedMigrate(t *testing.T) {
 
 // While its storage is away a machine stands still and says why; then it goes on.
 func TestSharedStorageAway(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	dir := sharedStorage(t)
 	task := f.on(dir, "n1", qemutest.With(qemutest.Machine(f.g, "tick"), drivertest.Config{"disk": []any{map[string]any{"name": "data", "size": 16}}}))

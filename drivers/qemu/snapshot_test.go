@@ -11,6 +11,7 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/drivertest"
 	"github.com/berthd/berth/drivers/qemu/qemutest"
+	"github.com/berthd/berth/internal/suite"
 	"github.com/berthd/berth/problem"
 )
 
@@ -83,6 +84,7 @@ func TestSnapshotOfDisks(t *testing.T) {
 
 // With its memory the machine goes on from the instant of the snapshot.
 func TestSnapshotOfMemory(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	task := f.counts()
 	f.start(task)
@@ -174,6 +176,7 @@ func inImage(t *testing.T, task *drivers.Task, name string) bool {
 
 // A snapshot that the agent's death has interrupted is not there, and not in the images.
 func TestSnapshotIsTakenBack(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	task := f.counts()
 	f.start(task)
@@ -197,6 +200,7 @@ func TestSnapshotIsTakenBack(t *testing.T) {
 
 // A machine that was to start from a snapshot does so, whoever starts it.
 func TestRevertIsFinished(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	task := f.counts()
 	f.start(task)

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server"
 	"github.com/berthd/berth/server/consensus/consensustest"
@@ -134,12 +135,12 @@ func (a *agentHost) endTask(rng *rand.Rand) {
 	}
 }
 
-// seeds is how many lives a random test has: so many, one with -short.
+// seeds returns the number of seeds for a random test: n in the full suite, otherwise one.
 func seeds(n int) int {
 	if s, err := strconv.Atoi(os.Getenv("BERTH_VIRTUAL_SEEDS")); err == nil {
 		return s
 	}
-	if testing.Short() {
+	if suite.Quick() {
 		return 1
 	}
 	return n
@@ -149,7 +150,7 @@ func seeds(n int) int {
 // and expects the cluster to be as it was asked to be.
 func TestFaultsForHours(t *testing.T) {
 	hours, seeds := 2, seeds(2)
-	if testing.Short() {
+	if suite.Quick() {
 		hours = 1
 	}
 	for seed := range seeds {

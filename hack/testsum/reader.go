@@ -9,6 +9,9 @@ import (
 	"strings"
 )
 
+// slowSeconds is the duration from which a passing test is listed, as a candidate for make test-full.
+const slowSeconds = 10
+
 // counts is what came of one or more runs of go test. Subtests count as tests.
 type counts struct {
 	Passed         int
@@ -122,6 +125,9 @@ func (r *reader) take(e event) {
 		r.endPackage(e)
 	case e.Action == "pass":
 		r.counts.Passed++
+		if e.Elapsed >= slowSeconds && strings.Count(e.Test, "/") <= 1 {
+			fmt.Fprintf(r.out, "slow  %7.1fs  %s %s\n", e.Elapsed, e.Package, e.Test)
+		}
 	case e.Action == "fail":
 		r.fail(key)
 	default:

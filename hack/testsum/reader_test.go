@@ -11,7 +11,7 @@ func TestReader(t *testing.T) {
 		{Action: "start", Package: "p"},
 		{Action: "run", Package: "p", Test: "TestGood"},
 		{Action: "output", Package: "p", Test: "TestGood", Output: "chatter\n"},
-		{Action: "pass", Package: "p", Test: "TestGood"},
+		{Action: "pass", Package: "p", Test: "TestGood", Elapsed: 12},
 		{Action: "output", Package: "p", Test: "TestBad", Output: "    x_test.go:3: want 1\n"},
 		{Action: "fail", Package: "p", Test: "TestBad"},
 		{Action: "output", Package: "p", Test: "TestKVM", Output: "=== RUN TestKVM\n"},
@@ -51,7 +51,8 @@ func TestReader(t *testing.T) {
 	if got, want := r.counts.Failures[1].lines(), "failed: p TestHangs\npanic: test timed out\n"; got != want {
 		t.Errorf("failure: %q, want %q", got, want)
 	}
-	want := "    x_test.go:3: want 1\n" +
+	want := "slow     12.0s  p TestGood\n" +
+		"    x_test.go:3: want 1\n" +
 		"panic: test timed out\n" +
 		"FAIL      2.0s  p\n" +
 		"ok        1.0s  q\n" +

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/berthd/berth/internal/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -16,7 +17,7 @@ import (
 // evaluation is answered and nothing more happens.
 func TestChurn(t *testing.T) {
 	seeds := uint64(8)
-	if testing.Short() {
+	if suite.Quick() {
 		seeds = 2
 	}
 	for seed := range seeds {

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/berthd/berth/internal/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
 )
@@ -19,7 +20,7 @@ import (
 // they are told come to rest, and the books of the log agree with the allocations.
 func TestCrowdComesToRest(t *testing.T) {
 	seeds := uint64(20)
-	if testing.Short() {
+	if suite.Quick() {
 		seeds = 3
 	}
 	for seed := range seeds {

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/internal/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -150,7 +151,7 @@ func TestCanaryThroughTheLoop(t *testing.T) {
 // broken ones: at the end the job is whole, of one version that works, and at rest.
 func TestRolloutsSurviveEverything(t *testing.T) {
 	seeds := uint64(8)
-	if testing.Short() {
+	if suite.Quick() {
 		seeds = 2
 	}
 	for seed := range seeds {

@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/suite"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/fsm"
@@ -386,7 +387,7 @@ func TestQueueIsInOrder(t *testing.T) {
 // After whatever happens, nothing waits that would fit.
 func TestNobodyIsLeftBehind(t *testing.T) {
 	seeds := uint64(3)
-	if testing.Short() {
+	if suite.Quick() {
 		seeds = 2
 	}
 	for seed := range seeds {
