@@ -115,6 +115,16 @@ type Task struct {
 	// itself; Stop gets them too.
 	KillSignal  string
 	KillTimeout time.Duration
+
+	// Network and the following fields describe what the agent has set up for the task. They
+	// do not change while it runs, and may be empty in Remove.
+	Network Network
+	// Mounts are applied in order.
+	Mounts      []Mount
+	DeviceNodes []DeviceNode
+	OCIHooks    []OCIHook
+	// GIDs are supplementary groups, in addition to those of User.
+	GIDs []uint32
 }
 
 // Dirs are absolute paths on the host.

@@ -1,0 +1,124 @@
+// Package hook is the contract between the runner and the steps that set up an allocation:
+// directories, disks, volumes, network, devices, artifacts and templates. Each hook is a
+// subpackage, and is written once for all drivers.
+//
+// The runner calls hooks in a fixed order, and tears them down in reverse. The agent may crash at
+// any point and repeat a call, so every method is idempotent.
+package hook
+
+import (
+	"context"
+	"errors"
+	"maps"
+
+	"github.com/berthd/berth/drivers"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Hook sets up one aspect of allocations. One value serves all allocations of a node. Calls for
+// one allocation do not overlap, unless the hook is PerTask.
+type Hook interface {
+	// Name identifies the hook in task events, such as "network".
+	Name() string
+	// Setup runs before every start of every task, including restarts and after a host reboot.
+	// ctx is cancelled when the task is stopped.
+	//
+	// An error of kind problem.Invalid or problem.Unsupported fails the task permanently. A
+	// Transient error is retried with backoff. Any other error is a failed start under the
+	// task's restart policy.
+	Setup(ctx context.Context, t *Task) (Result, error)
+	// Recover runs after an agent restart for each task that is still running, to resume
+	// whatever the agent process provides for it. The runner has stored the Result of Setup.
+	// An error is reported, and the task keeps running.
+	Recover(ctx context.Context, t *Task) error
+	// Teardown undoes Setup after the allocation's last task has exited, before the servers
+	// learn that its grants are free. It also runs when Setup failed or never ran, and is
+	// retried until it succeeds. It never deletes persistent data.
+	Teardown(ctx context.Context, a *Alloc) error
+}
+
+// PerTask marks a hook that shares nothing between tasks, so that one slow Setup does not delay
+// the other tasks of the allocation.
+type PerTask interface{ PerTask() }
+
+// SetupOnly is embedded by hooks that have nothing to recover or tear down.
+type SetupOnly struct{}
+
+// Recover does nothing.
+func (SetupOnly) Recover(context.Context, *Task) error { return nil }
+
+// Teardown does nothing.
+func (SetupOnly) Teardown(context.Context, *Alloc) error { return nil }
+
+// Alloc describes an allocation. Hooks must not modify it.
+type Alloc struct {
+	ID string
+	// StateDir is the hook's private directory for this allocation. The hook creates it if
+	// needed. It survives reboots, and is deleted with the allocation.
+	StateDir string
+	Node     *berthv1.Node
+	// Assigned, Job and Group are nil in the Teardown of an orphan: an allocation that neither
+	// the agent's store nor the servers know.
+	Assigned *berthv1.Alloc
+	Job      *berthv1.Job
+	Group    *berthv1.Group
+}
+
+// Task describes one task of an allocation. Hooks must not modify it, and may call its functions
+// only until they return.
+type Task struct {
+	Alloc
+	Spec   *berthv1.Task
+	Driver drivers.Info
+	// Resolved is the driver's view of the task (directories, grant, devices, ports and
+	// environment), including the results of earlier hooks.
+	Resolved *drivers.Task
+	// Expand interpolates ${...} in text. field locates text in the job, for errors.
+	Expand func(field, text string) (string, error)
+	// Event adds a task event. Progress also replaces the last event if it has the same kind.
+	Event, Progress func(kind, message string)
+	// Fault is a failpoint for crash tests. The hook returns its error immediately.
+	Fault func(point string) error
+}
+
+// Result is what a hook adds to the fields of drivers.Task that have the same names.
+type Result struct {
+	Network     drivers.Network      `json:"network,omitzero"`
+	Mounts      []drivers.Mount      `json:"mounts,omitempty"`
+	DeviceNodes []drivers.DeviceNode `json:"device_nodes,omitempty"`
+	OCIHooks    []drivers.OCIHook    `json:"oci_hooks,omitempty"`
+	GIDs        []uint32             `json:"gids,omitempty"`
+	// Env overrides the task's env block, which can also refer to it.
+	Env map[string]string `json:"env,omitempty"`
+}
+
+// Merge adds the result of a later hook to r.
+func (r *Result) Merge(later Result) {
+	if later.Network.Namespace != "" || later.Network.Hostname != "" {
+		r.Network = later.Network
+	}
+	r.Mounts = append(r.Mounts, later.Mounts...)
+	r.DeviceNodes = append(r.DeviceNodes, later.DeviceNodes...)
+	r.OCIHooks = append(r.OCIHooks, later.OCIHooks...)
+	r.GIDs = append(r.GIDs, later.GIDs...)
+	if r.Env == nil && len(later.Env) > 0 {
+		r.Env = map[string]string{}
+	}
+	maps.Copy(r.Env, later.Env)
+}
+
+type transientError struct{ error }
+
+func (e transientError) Unwrap() error { return e.error }
+
+// Transient marks an error that is retried without using up the task's restarts. It returns nil
+// for a nil error.
+func Transient(err error) error {
+	if err == nil {
+		return nil
+	}
+	return transientError{err}
+}
+
+// IsTransient reports whether err was marked by Transient.
+func IsTransient(err error) bool { return errors.As(err, new(transientError)) }

@@ -1,0 +1,61 @@
+package drivers
+
+import (
+	"net/netip"
+	"time"
+)
+
+// Capabilities that select how the agent sets up a task's network. They have no interface.
+const (
+	// CapNetwork means that the driver honours Task.Network. The agent refuses to start tasks
+	// of other drivers in a group that has its own network namespace.
+	CapNetwork Capability = "network"
+	// CapRootFS means that tasks have their own root filesystem, so the agent adds
+	// /etc/resolv.conf, /etc/hosts and /etc/hostname to Task.Mounts in host mode too.
+	CapRootFS Capability = "rootfs"
+)
+
+// Network is the network that the agent has set up for a task's allocation. The zero value is
+// the host's network.
+type Network struct {
+	// Namespace is the path of the network namespace to join; empty for the host's.
+	Namespace string `json:"namespace,omitempty"`
+	// Hostname is set in a UTS namespace of the task's own; empty keeps the host's name.
+	Hostname string `json:"hostname,omitempty"`
+	// Addresses are the allocation's addresses inside Namespace, IPv4 first.
+	Addresses []netip.Prefix `json:"addresses,omitempty"`
+}
+
+// Mount is a recursive bind mount of a host file or directory into a task.
+type Mount struct {
+	// Source is an absolute path on the host. Destination is an absolute path in the task.
+	Source      string `json:"source"`
+	Destination string `json:"destination"`
+	ReadOnly    bool   `json:"read_only,omitempty"`
+	// Propagation is "rprivate" (also when empty), "rslave" or "rshared".
+	Propagation string `json:"propagation,omitempty"`
+}
+
+// DeviceNode is a device file that a task may use.
+type DeviceNode struct {
+	// HostPath is the device file on the host. Path is where the task sees it.
+	HostPath string `json:"host_path"`
+	Path     string `json:"path"`
+	// Type is "c" for a character device or "b" for a block device.
+	Type  string `json:"type"`
+	Major int64  `json:"major"`
+	Minor int64  `json:"minor"`
+	// Permissions is the device cgroup access: a subset of "rwm".
+	Permissions string `json:"permissions"`
+}
+
+// OCIHook is a hook of the OCI runtime specification that a device needs. Drivers without an OCI
+// runtime ignore it.
+type OCIHook struct {
+	// Stage is the hook's name in the specification, such as "createContainer".
+	Stage   string        `json:"stage"`
+	Path    string        `json:"path"`
+	Args    []string      `json:"args,omitempty"`
+	Env     []string      `json:"env,omitempty"`
+	Timeout time.Duration `json:"timeout,omitempty"`
+}
