@@ -68,6 +68,7 @@ type Client struct {
 	Evaluations  berthv1.EvaluationServiceClient
 	Namespaces   berthv1.NamespaceServiceClient
 	Variables    berthv1.VariableServiceClient
+	Devices      berthv1.DeviceServiceClient
 	Images       berthv1.ImageServiceClient
 	Backups      berthv1.BackupServiceClient
 	Reservations berthv1.ReservationServiceClient
@@ -118,6 +119,7 @@ func New(cfg Config) (*Client, error) {
 		Evaluations:  berthv1.NewEvaluationServiceClient(conn),
 		Namespaces:   berthv1.NewNamespaceServiceClient(conn),
 		Variables:    berthv1.NewVariableServiceClient(conn),
+		Devices:      berthv1.NewDeviceServiceClient(conn),
 		Images:       berthv1.NewImageServiceClient(conn),
 		Backups:      berthv1.NewBackupServiceClient(conn),
 		Reservations: berthv1.NewReservationServiceClient(conn),

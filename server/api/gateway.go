@@ -58,6 +58,7 @@ func newGateway(a *API) (*gateway, error) {
 		berthv1.RegisterJobServiceHandler, berthv1.RegisterAllocServiceHandler, berthv1.RegisterNodeServiceHandler,
 		berthv1.RegisterDeploymentServiceHandler,
 		berthv1.RegisterReservationServiceHandler, berthv1.RegisterEvaluationServiceHandler, berthv1.RegisterNamespaceServiceHandler,
+		berthv1.RegisterDeviceServiceHandler,
 		berthv1.RegisterServiceServiceHandler, berthv1.RegisterVariableServiceHandler, berthv1.RegisterImageServiceHandler, berthv1.RegisterBackupServiceHandler,
 		berthv1.RegisterOperatorServiceHandler, berthv1.RegisterSchedulerServiceHandler, berthv1.RegisterStatusServiceHandler,
 	} {

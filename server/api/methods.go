@@ -53,6 +53,8 @@ var askedServer = map[string]bool{
 	"BackupService/ListBackups":        true,
 	"BackupService/VerifyBackup":       true,
 	"BackupService/RestoreAlloc":       true,
+	"DeviceService/GetDeviceStats":     true,
+	"DeviceService/PartitionDevice":    true,
 	"StatusService/GetMembers":         true,
 	"StatusService/JoinServers":        true,
 	"StatusService/LeaveServer":        true,

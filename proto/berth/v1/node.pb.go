@@ -556,8 +556,14 @@ type Hardware struct {
 	Nics    []*Nic                 `protobuf:"bytes,3,rep,name=nics,proto3" json:"nics,omitempty"`
 	Disks   []*Disk                `protobuf:"bytes,4,rep,name=disks,proto3" json:"disks,omitempty"`
 	// Disk for allocation directories.
-	DiskMib       uint64 `protobuf:"varint,5,opt,name=disk_mib,json=diskMib,proto3" json:"disk_mib,omitempty"`
-	Sockets       uint32 `protobuf:"varint,6,opt,name=sockets,proto3" json:"sockets,omitempty"`
+	DiskMib uint64 `protobuf:"varint,5,opt,name=disk_mib,json=diskMib,proto3" json:"disk_mib,omitempty"`
+	Sockets uint32 `protobuf:"varint,6,opt,name=sockets,proto3" json:"sockets,omitempty"`
+	// The whole PCI tree, ordered by address. Only `berth node inventory` reports it.
+	Pci []*PciFunction `protobuf:"bytes,7,rep,name=pci,proto3" json:"pci,omitempty"`
+	// Name of the profile if the hardware is simulated (agent -fake-hardware).
+	Simulated string `protobuf:"bytes,8,opt,name=simulated,proto3" json:"simulated,omitempty"`
+	// Problems found during device discovery, such as a driver and library mismatch.
+	Warnings      []string `protobuf:"bytes,9,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -634,6 +640,221 @@ func (x *Hardware) GetSockets() uint32 {
 	return 0
 }
 
+func (x *Hardware) GetPci() []*PciFunction {
+	if x != nil {
+		return x.Pci
+	}
+	return nil
+}
+
+func (x *Hardware) GetSimulated() string {
+	if x != nil {
+		return x.Simulated
+	}
+	return ""
+}
+
+func (x *Hardware) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+// PciFunction is one function in the PCI tree.
+type PciFunction struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// For example "0000:3b:00.0".
+	Address string `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`
+	// Class and subclass, vendor ID and device ID, each as four hexadecimal digits.
+	Class    string `protobuf:"bytes,2,opt,name=class,proto3" json:"class,omitempty"`
+	VendorId string `protobuf:"bytes,3,opt,name=vendor_id,json=vendorId,proto3" json:"vendor_id,omitempty"`
+	DeviceId string `protobuf:"bytes,4,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
+	// Names from the host's pci.ids database, or the IDs if it has none.
+	Vendor string `protobuf:"bytes,5,opt,name=vendor,proto3" json:"vendor,omitempty"`
+	Model  string `protobuf:"bytes,6,opt,name=model,proto3" json:"model,omitempty"`
+	// NUMA cell, or -1 if unknown.
+	Cell int32 `protobuf:"varint,7,opt,name=cell,proto3" json:"cell,omitempty"`
+	// Root complex, such as "pci0000:3a".
+	Root string `protobuf:"bytes,8,opt,name=root,proto3" json:"root,omitempty"`
+	// Address of the parent bridge; empty on a root bus.
+	Parent string `protobuf:"bytes,9,opt,name=parent,proto3" json:"parent,omitempty"`
+	// Address of the upstream port of the outermost PCIe switch above the function.
+	Switch string `protobuf:"bytes,10,opt,name=switch,proto3" json:"switch,omitempty"`
+	// IOMMU group, or -1 without an IOMMU.
+	IommuGroup int32  `protobuf:"varint,11,opt,name=iommu_group,json=iommuGroup,proto3" json:"iommu_group,omitempty"`
+	Driver     string `protobuf:"bytes,12,opt,name=driver,proto3" json:"driver,omitempty"`
+	// Network interfaces in the host's namespace.
+	Interfaces []string `protobuf:"bytes,13,rep,name=interfaces,proto3" json:"interfaces,omitempty"`
+	// RDMA devices, such as "mlx5_0".
+	RdmaDevices []string `protobuf:"bytes,14,rep,name=rdma_devices,json=rdmaDevices,proto3" json:"rdma_devices,omitempty"`
+	// For a PF: the supported number of VFs, and the enabled VFs by index.
+	VfTotal uint32   `protobuf:"varint,15,opt,name=vf_total,json=vfTotal,proto3" json:"vf_total,omitempty"`
+	Vfs     []string `protobuf:"bytes,16,rep,name=vfs,proto3" json:"vfs,omitempty"`
+	// For a VF: the address of its PF.
+	Pf string `protobuf:"bytes,17,opt,name=pf,proto3" json:"pf,omitempty"`
+	// Why the host needs the function. A protected function is never taken from its driver.
+	Protected     string `protobuf:"bytes,18,opt,name=protected,proto3" json:"protected,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PciFunction) Reset() {
+	*x = PciFunction{}
+	mi := &file_berth_v1_node_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PciFunction) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PciFunction) ProtoMessage() {}
+
+func (x *PciFunction) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_node_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PciFunction.ProtoReflect.Descriptor instead.
+func (*PciFunction) Descriptor() ([]byte, []int) {
+	return file_berth_v1_node_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *PciFunction) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *PciFunction) GetClass() string {
+	if x != nil {
+		return x.Class
+	}
+	return ""
+}
+
+func (x *PciFunction) GetVendorId() string {
+	if x != nil {
+		return x.VendorId
+	}
+	return ""
+}
+
+func (x *PciFunction) GetDeviceId() string {
+	if x != nil {
+		return x.DeviceId
+	}
+	return ""
+}
+
+func (x *PciFunction) GetVendor() string {
+	if x != nil {
+		return x.Vendor
+	}
+	return ""
+}
+
+func (x *PciFunction) GetModel() string {
+	if x != nil {
+		return x.Model
+	}
+	return ""
+}
+
+func (x *PciFunction) GetCell() int32 {
+	if x != nil {
+		return x.Cell
+	}
+	return 0
+}
+
+func (x *PciFunction) GetRoot() string {
+	if x != nil {
+		return x.Root
+	}
+	return ""
+}
+
+func (x *PciFunction) GetParent() string {
+	if x != nil {
+		return x.Parent
+	}
+	return ""
+}
+
+func (x *PciFunction) GetSwitch() string {
+	if x != nil {
+		return x.Switch
+	}
+	return ""
+}
+
+func (x *PciFunction) GetIommuGroup() int32 {
+	if x != nil {
+		return x.IommuGroup
+	}
+	return 0
+}
+
+func (x *PciFunction) GetDriver() string {
+	if x != nil {
+		return x.Driver
+	}
+	return ""
+}
+
+func (x *PciFunction) GetInterfaces() []string {
+	if x != nil {
+		return x.Interfaces
+	}
+	return nil
+}
+
+func (x *PciFunction) GetRdmaDevices() []string {
+	if x != nil {
+		return x.RdmaDevices
+	}
+	return nil
+}
+
+func (x *PciFunction) GetVfTotal() uint32 {
+	if x != nil {
+		return x.VfTotal
+	}
+	return 0
+}
+
+func (x *PciFunction) GetVfs() []string {
+	if x != nil {
+		return x.Vfs
+	}
+	return nil
+}
+
+func (x *PciFunction) GetPf() string {
+	if x != nil {
+		return x.Pf
+	}
+	return ""
+}
+
+func (x *PciFunction) GetProtected() string {
+	if x != nil {
+		return x.Protected
+	}
+	return ""
+}
+
 // Cell is one NUMA node.
 type Cell struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -658,7 +879,7 @@ type Cell struct {
 
 func (x *Cell) Reset() {
 	*x = Cell{}
-	mi := &file_berth_v1_node_proto_msgTypes[4]
+	mi := &file_berth_v1_node_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -670,7 +891,7 @@ func (x *Cell) String() string {
 func (*Cell) ProtoMessage() {}
 
 func (x *Cell) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_node_proto_msgTypes[4]
+	mi := &file_berth_v1_node_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -683,7 +904,7 @@ func (x *Cell) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cell.ProtoReflect.Descriptor instead.
 func (*Cell) Descriptor() ([]byte, []int) {
-	return file_berth_v1_node_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_node_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Cell) GetId() uint32 {
@@ -763,7 +984,7 @@ type Cache struct {
 
 func (x *Cache) Reset() {
 	*x = Cache{}
-	mi := &file_berth_v1_node_proto_msgTypes[5]
+	mi := &file_berth_v1_node_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -775,7 +996,7 @@ func (x *Cache) String() string {
 func (*Cache) ProtoMessage() {}
 
 func (x *Cache) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_node_proto_msgTypes[5]
+	mi := &file_berth_v1_node_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -788,7 +1009,7 @@ func (x *Cache) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cache.ProtoReflect.Descriptor instead.
 func (*Cache) Descriptor() ([]byte, []int) {
-	return file_berth_v1_node_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_node_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Cache) GetLevel() uint32 {
@@ -847,7 +1068,7 @@ type Device struct {
 
 func (x *Device) Reset() {
 	*x = Device{}
-	mi := &file_berth_v1_node_proto_msgTypes[6]
+	mi := &file_berth_v1_node_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -859,7 +1080,7 @@ func (x *Device) String() string {
 func (*Device) ProtoMessage() {}
 
 func (x *Device) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_node_proto_msgTypes[6]
+	mi := &file_berth_v1_node_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -872,7 +1093,7 @@ func (x *Device) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Device.ProtoReflect.Descriptor instead.
 func (*Device) Descriptor() ([]byte, []int) {
-	return file_berth_v1_node_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_node_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Device) GetId() string {
@@ -988,7 +1209,7 @@ type DeviceLink struct {
 
 func (x *DeviceLink) Reset() {
 	*x = DeviceLink{}
-	mi := &file_berth_v1_node_proto_msgTypes[7]
+	mi := &file_berth_v1_node_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1000,7 +1221,7 @@ func (x *DeviceLink) String() string {
 func (*DeviceLink) ProtoMessage() {}
 
 func (x *DeviceLink) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_node_proto_msgTypes[7]
+	mi := &file_berth_v1_node_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1013,7 +1234,7 @@ func (x *DeviceLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceLink.ProtoReflect.Descriptor instead.
 func (*DeviceLink) Descriptor() ([]byte, []int) {
-	return file_berth_v1_node_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_node_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DeviceLink) GetPeer() string {
@@ -1057,7 +1278,7 @@ type Nic struct {
 
 func (x *Nic) Reset() {
 	*x = Nic{}
-	mi := &file_berth_v1_node_proto_msgTypes[8]
+	mi := &file_berth_v1_node_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1069,7 +1290,7 @@ func (x *Nic) String() string {
 func (*Nic) ProtoMessage() {}
 
 func (x *Nic) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_node_proto_msgTypes[8]
+	mi := &file_berth_v1_node_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1082,7 +1303,7 @@ func (x *Nic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Nic.ProtoReflect.Descriptor instead.
 func (*Nic) Descriptor() ([]byte, []int) {
-	return file_berth_v1_node_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_node_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Nic) GetName() string {
@@ -1179,7 +1400,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_berth_v1_node_proto_msgTypes[9]
+	mi := &file_berth_v1_node_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1191,7 +1412,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_node_proto_msgTypes[9]
+	mi := &file_berth_v1_node_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1204,7 +1425,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_berth_v1_node_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_node_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Disk) GetName() string {
@@ -1283,7 +1504,7 @@ type DriverInfo struct {
 
 func (x *DriverInfo) Reset() {
 	*x = DriverInfo{}
-	mi := &file_berth_v1_node_proto_msgTypes[10]
+	mi := &file_berth_v1_node_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1295,7 +1516,7 @@ func (x *DriverInfo) String() string {
 func (*DriverInfo) ProtoMessage() {}
 
 func (x *DriverInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_node_proto_msgTypes[10]
+	mi := &file_berth_v1_node_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1308,7 +1529,7 @@ func (x *DriverInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverInfo.ProtoReflect.Descriptor instead.
 func (*DriverInfo) Descriptor() ([]byte, []int) {
-	return file_berth_v1_node_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_node_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *DriverInfo) GetName() string {
@@ -1378,7 +1599,7 @@ type NodeUsage struct {
 
 func (x *NodeUsage) Reset() {
 	*x = NodeUsage{}
-	mi := &file_berth_v1_node_proto_msgTypes[11]
+	mi := &file_berth_v1_node_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1390,7 +1611,7 @@ func (x *NodeUsage) String() string {
 func (*NodeUsage) ProtoMessage() {}
 
 func (x *NodeUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_node_proto_msgTypes[11]
+	mi := &file_berth_v1_node_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1403,7 +1624,7 @@ func (x *NodeUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeUsage.ProtoReflect.Descriptor instead.
 func (*NodeUsage) Descriptor() ([]byte, []int) {
-	return file_berth_v1_node_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_node_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *NodeUsage) GetNode() *Node {
@@ -1464,7 +1685,7 @@ type CellFree struct {
 
 func (x *CellFree) Reset() {
 	*x = CellFree{}
-	mi := &file_berth_v1_node_proto_msgTypes[12]
+	mi := &file_berth_v1_node_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1476,7 +1697,7 @@ func (x *CellFree) String() string {
 func (*CellFree) ProtoMessage() {}
 
 func (x *CellFree) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_node_proto_msgTypes[12]
+	mi := &file_berth_v1_node_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1489,7 +1710,7 @@ func (x *CellFree) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CellFree.ProtoReflect.Descriptor instead.
 func (*CellFree) Descriptor() ([]byte, []int) {
-	return file_berth_v1_node_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_node_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CellFree) GetCell() uint32 {
@@ -1538,7 +1759,7 @@ type DeviceFree struct {
 
 func (x *DeviceFree) Reset() {
 	*x = DeviceFree{}
-	mi := &file_berth_v1_node_proto_msgTypes[13]
+	mi := &file_berth_v1_node_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1550,7 +1771,7 @@ func (x *DeviceFree) String() string {
 func (*DeviceFree) ProtoMessage() {}
 
 func (x *DeviceFree) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_node_proto_msgTypes[13]
+	mi := &file_berth_v1_node_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1563,7 +1784,7 @@ func (x *DeviceFree) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceFree.ProtoReflect.Descriptor instead.
 func (*DeviceFree) Descriptor() ([]byte, []int) {
-	return file_berth_v1_node_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_node_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DeviceFree) GetId() string {
@@ -1641,14 +1862,40 @@ const file_berth_v1_node_proto_rawDesc = "" +
 	"\x06effect\x18\x03 \x01(\x0e2\x16.berth.v1.Taint.EffectR\x06effect\"!\n" +
 	"\x06Effect\x12\f\n" +
 	"\bkeep_off\x10\x00\x12\t\n" +
-	"\x05avoid\x10\x01\"\xda\x01\n" +
+	"\x05avoid\x10\x01\"\xbd\x02\n" +
 	"\bHardware\x12$\n" +
 	"\x05cells\x18\x01 \x03(\v2\x0e.berth.v1.CellR\x05cells\x12*\n" +
 	"\adevices\x18\x02 \x03(\v2\x10.berth.v1.DeviceR\adevices\x12!\n" +
 	"\x04nics\x18\x03 \x03(\v2\r.berth.v1.NicR\x04nics\x12$\n" +
 	"\x05disks\x18\x04 \x03(\v2\x0e.berth.v1.DiskR\x05disks\x12\x19\n" +
 	"\bdisk_mib\x18\x05 \x01(\x04R\adiskMib\x12\x18\n" +
-	"\asockets\x18\x06 \x01(\rR\asockets\"\xb2\x02\n" +
+	"\asockets\x18\x06 \x01(\rR\asockets\x12'\n" +
+	"\x03pci\x18\a \x03(\v2\x15.berth.v1.PciFunctionR\x03pci\x12\x1c\n" +
+	"\tsimulated\x18\b \x01(\tR\tsimulated\x12\x1a\n" +
+	"\bwarnings\x18\t \x03(\tR\bwarnings\"\xd4\x03\n" +
+	"\vPciFunction\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x14\n" +
+	"\x05class\x18\x02 \x01(\tR\x05class\x12\x1b\n" +
+	"\tvendor_id\x18\x03 \x01(\tR\bvendorId\x12\x1b\n" +
+	"\tdevice_id\x18\x04 \x01(\tR\bdeviceId\x12\x16\n" +
+	"\x06vendor\x18\x05 \x01(\tR\x06vendor\x12\x14\n" +
+	"\x05model\x18\x06 \x01(\tR\x05model\x12\x12\n" +
+	"\x04cell\x18\a \x01(\x05R\x04cell\x12\x12\n" +
+	"\x04root\x18\b \x01(\tR\x04root\x12\x16\n" +
+	"\x06parent\x18\t \x01(\tR\x06parent\x12\x16\n" +
+	"\x06switch\x18\n" +
+	" \x01(\tR\x06switch\x12\x1f\n" +
+	"\viommu_group\x18\v \x01(\x05R\n" +
+	"iommuGroup\x12\x16\n" +
+	"\x06driver\x18\f \x01(\tR\x06driver\x12\x1e\n" +
+	"\n" +
+	"interfaces\x18\r \x03(\tR\n" +
+	"interfaces\x12!\n" +
+	"\frdma_devices\x18\x0e \x03(\tR\vrdmaDevices\x12\x19\n" +
+	"\bvf_total\x18\x0f \x01(\rR\avfTotal\x12\x10\n" +
+	"\x03vfs\x18\x10 \x03(\tR\x03vfs\x12\x0e\n" +
+	"\x02pf\x18\x11 \x01(\tR\x02pf\x12\x1c\n" +
+	"\tprotected\x18\x12 \x01(\tR\tprotected\"\xb2\x02\n" +
 	"\x04Cell\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x16\n" +
 	"\x06socket\x18\x02 \x01(\rR\x06socket\x12\x14\n" +
@@ -1768,7 +2015,7 @@ func file_berth_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_berth_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_berth_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_berth_v1_node_proto_goTypes = []any{
 	(Node_Status)(0),              // 0: berth.v1.Node.Status
 	(Node_Eligibility)(0),         // 1: berth.v1.Node.Eligibility
@@ -1777,58 +2024,60 @@ var file_berth_v1_node_proto_goTypes = []any{
 	(*Drain)(nil),                 // 4: berth.v1.Drain
 	(*Taint)(nil),                 // 5: berth.v1.Taint
 	(*Hardware)(nil),              // 6: berth.v1.Hardware
-	(*Cell)(nil),                  // 7: berth.v1.Cell
-	(*Cache)(nil),                 // 8: berth.v1.Cache
-	(*Device)(nil),                // 9: berth.v1.Device
-	(*DeviceLink)(nil),            // 10: berth.v1.DeviceLink
-	(*Nic)(nil),                   // 11: berth.v1.Nic
-	(*Disk)(nil),                  // 12: berth.v1.Disk
-	(*DriverInfo)(nil),            // 13: berth.v1.DriverInfo
-	(*NodeUsage)(nil),             // 14: berth.v1.NodeUsage
-	(*CellFree)(nil),              // 15: berth.v1.CellFree
-	(*DeviceFree)(nil),            // 16: berth.v1.DeviceFree
-	nil,                           // 17: berth.v1.Node.AttributesEntry
-	nil,                           // 18: berth.v1.Node.MetaEntry
-	nil,                           // 19: berth.v1.Device.AttributesEntry
-	nil,                           // 20: berth.v1.DriverInfo.AttributesEntry
-	(*timestamppb.Timestamp)(nil), // 21: google.protobuf.Timestamp
-	(*Hugepages)(nil),             // 22: berth.v1.Hugepages
-	(*Alloc)(nil),                 // 23: berth.v1.Alloc
+	(*PciFunction)(nil),           // 7: berth.v1.PciFunction
+	(*Cell)(nil),                  // 8: berth.v1.Cell
+	(*Cache)(nil),                 // 9: berth.v1.Cache
+	(*Device)(nil),                // 10: berth.v1.Device
+	(*DeviceLink)(nil),            // 11: berth.v1.DeviceLink
+	(*Nic)(nil),                   // 12: berth.v1.Nic
+	(*Disk)(nil),                  // 13: berth.v1.Disk
+	(*DriverInfo)(nil),            // 14: berth.v1.DriverInfo
+	(*NodeUsage)(nil),             // 15: berth.v1.NodeUsage
+	(*CellFree)(nil),              // 16: berth.v1.CellFree
+	(*DeviceFree)(nil),            // 17: berth.v1.DeviceFree
+	nil,                           // 18: berth.v1.Node.AttributesEntry
+	nil,                           // 19: berth.v1.Node.MetaEntry
+	nil,                           // 20: berth.v1.Device.AttributesEntry
+	nil,                           // 21: berth.v1.DriverInfo.AttributesEntry
+	(*timestamppb.Timestamp)(nil), // 22: google.protobuf.Timestamp
+	(*Hugepages)(nil),             // 23: berth.v1.Hugepages
+	(*Alloc)(nil),                 // 24: berth.v1.Alloc
 }
 var file_berth_v1_node_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Node.status:type_name -> berth.v1.Node.Status
-	21, // 1: berth.v1.Node.status_time:type_name -> google.protobuf.Timestamp
+	22, // 1: berth.v1.Node.status_time:type_name -> google.protobuf.Timestamp
 	1,  // 2: berth.v1.Node.eligibility:type_name -> berth.v1.Node.Eligibility
-	17, // 3: berth.v1.Node.attributes:type_name -> berth.v1.Node.AttributesEntry
-	18, // 4: berth.v1.Node.meta:type_name -> berth.v1.Node.MetaEntry
+	18, // 3: berth.v1.Node.attributes:type_name -> berth.v1.Node.AttributesEntry
+	19, // 4: berth.v1.Node.meta:type_name -> berth.v1.Node.MetaEntry
 	5,  // 5: berth.v1.Node.taints:type_name -> berth.v1.Taint
 	6,  // 6: berth.v1.Node.hardware:type_name -> berth.v1.Hardware
-	13, // 7: berth.v1.Node.drivers:type_name -> berth.v1.DriverInfo
+	14, // 7: berth.v1.Node.drivers:type_name -> berth.v1.DriverInfo
 	5,  // 8: berth.v1.Node.operator_taints:type_name -> berth.v1.Taint
 	4,  // 9: berth.v1.Node.drain:type_name -> berth.v1.Drain
-	21, // 10: berth.v1.Drain.start_time:type_name -> google.protobuf.Timestamp
-	21, // 11: berth.v1.Drain.deadline:type_name -> google.protobuf.Timestamp
-	21, // 12: berth.v1.Drain.done_time:type_name -> google.protobuf.Timestamp
+	22, // 10: berth.v1.Drain.start_time:type_name -> google.protobuf.Timestamp
+	22, // 11: berth.v1.Drain.deadline:type_name -> google.protobuf.Timestamp
+	22, // 12: berth.v1.Drain.done_time:type_name -> google.protobuf.Timestamp
 	2,  // 13: berth.v1.Taint.effect:type_name -> berth.v1.Taint.Effect
-	7,  // 14: berth.v1.Hardware.cells:type_name -> berth.v1.Cell
-	9,  // 15: berth.v1.Hardware.devices:type_name -> berth.v1.Device
-	11, // 16: berth.v1.Hardware.nics:type_name -> berth.v1.Nic
-	12, // 17: berth.v1.Hardware.disks:type_name -> berth.v1.Disk
-	22, // 18: berth.v1.Cell.hugepages:type_name -> berth.v1.Hugepages
-	8,  // 19: berth.v1.Cell.caches:type_name -> berth.v1.Cache
-	19, // 20: berth.v1.Device.attributes:type_name -> berth.v1.Device.AttributesEntry
-	10, // 21: berth.v1.Device.links:type_name -> berth.v1.DeviceLink
-	20, // 22: berth.v1.DriverInfo.attributes:type_name -> berth.v1.DriverInfo.AttributesEntry
-	3,  // 23: berth.v1.NodeUsage.node:type_name -> berth.v1.Node
-	15, // 24: berth.v1.NodeUsage.cells:type_name -> berth.v1.CellFree
-	16, // 25: berth.v1.NodeUsage.devices:type_name -> berth.v1.DeviceFree
-	23, // 26: berth.v1.NodeUsage.allocs:type_name -> berth.v1.Alloc
-	22, // 27: berth.v1.CellFree.hugepages:type_name -> berth.v1.Hugepages
-	28, // [28:28] is the sub-list for method output_type
-	28, // [28:28] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	8,  // 14: berth.v1.Hardware.cells:type_name -> berth.v1.Cell
+	10, // 15: berth.v1.Hardware.devices:type_name -> berth.v1.Device
+	12, // 16: berth.v1.Hardware.nics:type_name -> berth.v1.Nic
+	13, // 17: berth.v1.Hardware.disks:type_name -> berth.v1.Disk
+	7,  // 18: berth.v1.Hardware.pci:type_name -> berth.v1.PciFunction
+	23, // 19: berth.v1.Cell.hugepages:type_name -> berth.v1.Hugepages
+	9,  // 20: berth.v1.Cell.caches:type_name -> berth.v1.Cache
+	20, // 21: berth.v1.Device.attributes:type_name -> berth.v1.Device.AttributesEntry
+	11, // 22: berth.v1.Device.links:type_name -> berth.v1.DeviceLink
+	21, // 23: berth.v1.DriverInfo.attributes:type_name -> berth.v1.DriverInfo.AttributesEntry
+	3,  // 24: berth.v1.NodeUsage.node:type_name -> berth.v1.Node
+	16, // 25: berth.v1.NodeUsage.cells:type_name -> berth.v1.CellFree
+	17, // 26: berth.v1.NodeUsage.devices:type_name -> berth.v1.DeviceFree
+	24, // 27: berth.v1.NodeUsage.allocs:type_name -> berth.v1.Alloc
+	23, // 28: berth.v1.CellFree.hugepages:type_name -> berth.v1.Hugepages
+	29, // [29:29] is the sub-list for method output_type
+	29, // [29:29] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_node_proto_init() }
@@ -1844,7 +2093,7 @@ func file_berth_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_node_proto_rawDesc), len(file_berth_v1_node_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -222,7 +222,15 @@ type DeviceAsk struct {
 	// function with near = "gpu" sits beside one of the task's GPUs.
 	Near string `protobuf:"bytes,11,opt,name=near,proto3" json:"near,omitempty"`
 	// How close that is: under the same PCI root, on the same cell, or on the same socket.
-	Within        string `protobuf:"bytes,12,opt,name=within,proto3" json:"within,omitempty"`
+	Within string `protobuf:"bytes,12,opt,name=within,proto3" json:"within,omitempty"`
+	// Bind the device to vfio-pci for a userspace driver such as DPDK. VMs always use VFIO.
+	Vfio bool `protobuf:"varint,13,opt,name=vfio,proto3" json:"vfio,omitempty"`
+	// MAC address of a VF. By default it is derived from the node and the VF.
+	Mac string `protobuf:"bytes,14,opt,name=mac,proto3" json:"mac,omitempty"`
+	// IP address of a VF in CIDR notation. By default it comes from the agent's configuration.
+	Address string `protobuf:"bytes,15,opt,name=address,proto3" json:"address,omitempty"`
+	// Transmit limit of a VF in Mbit/s. It cannot exceed the limit in the agent's configuration.
+	RateMbit      uint32 `protobuf:"varint,16,opt,name=rate_mbit,json=rateMbit,proto3" json:"rate_mbit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -339,6 +347,34 @@ func (x *DeviceAsk) GetWithin() string {
 		return x.Within
 	}
 	return ""
+}
+
+func (x *DeviceAsk) GetVfio() bool {
+	if x != nil {
+		return x.Vfio
+	}
+	return false
+}
+
+func (x *DeviceAsk) GetMac() string {
+	if x != nil {
+		return x.Mac
+	}
+	return ""
+}
+
+func (x *DeviceAsk) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *DeviceAsk) GetRateMbit() uint32 {
+	if x != nil {
+		return x.RateMbit
+	}
+	return 0
 }
 
 // TopologyPolicy says how a group's resources must lie in the node's cells.
@@ -781,7 +817,7 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\tHugepages\x12+\n" +
 	"\bsize_kib\x18\x01 \x01(\x04B\x10\xea\xe0\x18\f\n" +
 	"\x04size\x10\x03\x18\x01 \x01R\asizeKib\x12\x1e\n" +
-	"\x05count\x18\x02 \x01(\x04B\b\xea\xe0\x18\x04 \x01@\x01R\x05count\"\xcd\x03\n" +
+	"\x05count\x18\x02 \x01(\x04B\b\xea\xe0\x18\x04 \x01@\x01R\x05count\"\xaa\x04\n" +
 	"\tDeviceAsk\x12\x1c\n" +
 	"\x04kind\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04kind\x12\"\n" +
 	"\x05count\x18\x02 \x01(\rB\f\xea\xe0\x18\b:\x011@\x01H\x80\bR\x05count\x12\x14\n" +
@@ -802,7 +838,11 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\n" +
 	"constraintR\vconstraints\x12\x12\n" +
 	"\x04near\x18\v \x01(\tR\x04near\x128\n" +
-	"\x06within\x18\f \x01(\tB \xea\xe0\x18\x1c2\x04pcie2\x04cell2\x06socket:\x06\"pcie\"R\x06within\"\xcc\x01\n" +
+	"\x06within\x18\f \x01(\tB \xea\xe0\x18\x1c2\x04pcie2\x04cell2\x06socket:\x06\"pcie\"R\x06within\x12\x12\n" +
+	"\x04vfio\x18\r \x01(\bR\x04vfio\x12\x10\n" +
+	"\x03mac\x18\x0e \x01(\tR\x03mac\x12\x18\n" +
+	"\aaddress\x18\x0f \x01(\tR\aaddress\x12\x1b\n" +
+	"\trate_mbit\x18\x10 \x01(\rR\brateMbit\"\xcc\x01\n" +
 	"\x0eTopologyPolicy\x12K\n" +
 	"\x06policy\x18\x01 \x01(\tB3\xea\xe0\x18/2\x04none2\vbest-effort2\n" +
 	"restricted2\x06single:\x06\"none\"R\x06policy\x12O\n" +

@@ -1160,6 +1160,8 @@ type StreamOrder struct {
 	//	*StreamOrder_ListBackups
 	//	*StreamOrder_VerifyBackup
 	//	*StreamOrder_Restore
+	//	*StreamOrder_DeviceStats
+	//	*StreamOrder_PartitionDevice
 	Order         isStreamOrder_Order `protobuf_oneof:"order"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1407,6 +1409,24 @@ func (x *StreamOrder) GetRestore() *RestoreAllocRequest {
 	return nil
 }
 
+func (x *StreamOrder) GetDeviceStats() *GetDeviceStatsRequest {
+	if x != nil {
+		if x, ok := x.Order.(*StreamOrder_DeviceStats); ok {
+			return x.DeviceStats
+		}
+	}
+	return nil
+}
+
+func (x *StreamOrder) GetPartitionDevice() *PartitionDeviceRequest {
+	if x != nil {
+		if x, ok := x.Order.(*StreamOrder_PartitionDevice); ok {
+			return x.PartitionDevice
+		}
+	}
+	return nil
+}
+
 type isStreamOrder_Order interface {
 	isStreamOrder_Order()
 }
@@ -1501,6 +1521,14 @@ type StreamOrder_Restore struct {
 	Restore *RestoreAllocRequest `protobuf:"bytes,23,opt,name=restore,proto3,oneof"`
 }
 
+type StreamOrder_DeviceStats struct {
+	DeviceStats *GetDeviceStatsRequest `protobuf:"bytes,40,opt,name=device_stats,json=deviceStats,proto3,oneof"`
+}
+
+type StreamOrder_PartitionDevice struct {
+	PartitionDevice *PartitionDeviceRequest `protobuf:"bytes,41,opt,name=partition_device,json=partitionDevice,proto3,oneof"`
+}
+
 func (*StreamOrder_Logs) isStreamOrder_Order() {}
 
 func (*StreamOrder_Exec) isStreamOrder_Order() {}
@@ -1544,6 +1572,10 @@ func (*StreamOrder_ListBackups) isStreamOrder_Order() {}
 func (*StreamOrder_VerifyBackup) isStreamOrder_Order() {}
 
 func (*StreamOrder_Restore) isStreamOrder_Order() {}
+
+func (*StreamOrder_DeviceStats) isStreamOrder_Order() {}
+
+func (*StreamOrder_PartitionDevice) isStreamOrder_Order() {}
 
 // SendDiskOrder names an allocation whose alloc/data is wanted.
 type SendDiskOrder struct {
@@ -1934,6 +1966,8 @@ type StreamFrame struct {
 	//	*StreamFrame_Move
 	//	*StreamFrame_Copy
 	//	*StreamFrame_Backups
+	//	*StreamFrame_DeviceStats
+	//	*StreamFrame_PartitionDevice
 	Body          isStreamFrame_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2129,6 +2163,24 @@ func (x *StreamFrame) GetBackups() *ListBackupsResponse {
 	return nil
 }
 
+func (x *StreamFrame) GetDeviceStats() *GetDeviceStatsResponse {
+	if x != nil {
+		if x, ok := x.Body.(*StreamFrame_DeviceStats); ok {
+			return x.DeviceStats
+		}
+	}
+	return nil
+}
+
+func (x *StreamFrame) GetPartitionDevice() *PartitionDeviceResponse {
+	if x != nil {
+		if x, ok := x.Body.(*StreamFrame_PartitionDevice); ok {
+			return x.PartitionDevice
+		}
+	}
+	return nil
+}
+
 type isStreamFrame_Body interface {
 	isStreamFrame_Body()
 }
@@ -2205,6 +2257,14 @@ type StreamFrame_Backups struct {
 	Backups *ListBackupsResponse `protobuf:"bytes,17,opt,name=backups,proto3,oneof"`
 }
 
+type StreamFrame_DeviceStats struct {
+	DeviceStats *GetDeviceStatsResponse `protobuf:"bytes,40,opt,name=device_stats,json=deviceStats,proto3,oneof"`
+}
+
+type StreamFrame_PartitionDevice struct {
+	PartitionDevice *PartitionDeviceResponse `protobuf:"bytes,41,opt,name=partition_device,json=partitionDevice,proto3,oneof"`
+}
+
 func (*StreamFrame_StreamId) isStreamFrame_Body() {}
 
 func (*StreamFrame_Log) isStreamFrame_Body() {}
@@ -2238,6 +2298,10 @@ func (*StreamFrame_Move) isStreamFrame_Body() {}
 func (*StreamFrame_Copy) isStreamFrame_Body() {}
 
 func (*StreamFrame_Backups) isStreamFrame_Body() {}
+
+func (*StreamFrame_DeviceStats) isStreamFrame_Body() {}
+
+func (*StreamFrame_PartitionDevice) isStreamFrame_Body() {}
 
 type RelayOrder struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2295,7 +2359,7 @@ var File_berth_v1_session_proto protoreflect.FileDescriptor
 
 const file_berth_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/service.proto\x1a\x17berth/v1/variable.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf5\x01\n" +
+	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x15berth/v1/device.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/service.proto\x1a\x17berth/v1/variable.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf5\x01\n" +
 	"\fAgentMessage\x12'\n" +
 	"\x05hello\x18\x01 \x01(\v2\x0f.berth.v1.HelloH\x00R\x05hello\x123\n" +
 	"\theartbeat\x18\x02 \x01(\v2\x13.berth.v1.HeartbeatH\x00R\theartbeat\x120\n" +
@@ -2363,8 +2427,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"results_in\x18\x03 \x01(\x04R\tresultsIn\x12!\n" +
 	"\x04jobs\x18\x04 \x03(\v2\r.berth.v1.JobR\x04jobs\x12'\n" +
 	"\x06allocs\x18\x05 \x03(\v2\x0f.berth.v1.AllocR\x06allocs\x12\x18\n" +
-	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xb2\n" +
-	"\n" +
+	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xc7\v\n" +
 	"\vStreamOrder\x12\x1b\n" +
 	"\tstream_id\x18\x01 \x01(\tR\bstreamId\x12+\n" +
 	"\x04logs\x18\x02 \x01(\v2\x15.berth.v1.LogsRequestH\x00R\x04logs\x12)\n" +
@@ -2392,7 +2455,9 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x06backup\x18\x14 \x01(\v2\x15.berth.v1.BackupOrderH\x00R\x06backup\x128\n" +
 	"\flist_backups\x18\x15 \x01(\v2\x13.berth.v1.BackupRefH\x00R\vlistBackups\x12:\n" +
 	"\rverify_backup\x18\x16 \x01(\v2\x13.berth.v1.BackupRefH\x00R\fverifyBackup\x129\n" +
-	"\arestore\x18\x17 \x01(\v2\x1d.berth.v1.RestoreAllocRequestH\x00R\arestoreB\a\n" +
+	"\arestore\x18\x17 \x01(\v2\x1d.berth.v1.RestoreAllocRequestH\x00R\arestore\x12D\n" +
+	"\fdevice_stats\x18( \x01(\v2\x1f.berth.v1.GetDeviceStatsRequestH\x00R\vdeviceStats\x12M\n" +
+	"\x10partition_device\x18) \x01(\v2 .berth.v1.PartitionDeviceRequestH\x00R\x0fpartitionDeviceB\a\n" +
 	"\x05order\"*\n" +
 	"\rSendDiskOrder\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\"F\n" +
@@ -2414,7 +2479,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x04body\"C\n" +
 	"\n" +
 	"HandedOver\x125\n" +
-	"\bdowntime\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bdowntime\"\xc4\x06\n" +
+	"\bdowntime\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bdowntime\"\xdb\a\n" +
 	"\vStreamFrame\x12\x1d\n" +
 	"\tstream_id\x18\x01 \x01(\tH\x00R\bstreamId\x12&\n" +
 	"\x03log\x18\x02 \x01(\v2\x12.berth.v1.LogFrameH\x00R\x03log\x12)\n" +
@@ -2435,7 +2500,9 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\ttake_over\x18\x0e \x01(\v2\x19.berth.v1.TakeOverRequestH\x00R\btakeOver\x12)\n" +
 	"\x04move\x18\x0f \x01(\v2\x13.berth.v1.MoveFrameH\x00R\x04move\x12)\n" +
 	"\x04copy\x18\x10 \x01(\v2\x13.berth.v1.CopyFrameH\x00R\x04copy\x129\n" +
-	"\abackups\x18\x11 \x01(\v2\x1d.berth.v1.ListBackupsResponseH\x00R\abackupsB\x06\n" +
+	"\abackups\x18\x11 \x01(\v2\x1d.berth.v1.ListBackupsResponseH\x00R\abackups\x12E\n" +
+	"\fdevice_stats\x18( \x01(\v2 .berth.v1.GetDeviceStatsResponseH\x00R\vdeviceStats\x12N\n" +
+	"\x10partition_device\x18) \x01(\v2!.berth.v1.PartitionDeviceResponseH\x00R\x0fpartitionDeviceB\x06\n" +
 	"\x04body\"R\n" +
 	"\n" +
 	"RelayOrder\x12\x17\n" +
@@ -2516,22 +2583,26 @@ var file_berth_v1_session_proto_goTypes = []any{
 	(*BackupOrder)(nil),                // 49: berth.v1.BackupOrder
 	(*BackupRef)(nil),                  // 50: berth.v1.BackupRef
 	(*RestoreAllocRequest)(nil),        // 51: berth.v1.RestoreAllocRequest
-	(*Migration)(nil),                  // 52: berth.v1.Migration
-	(*LogFrame)(nil),                   // 53: berth.v1.LogFrame
-	(*ExecFrame)(nil),                  // 54: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),          // 55: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                   // 56: berth.v1.FileInfo
-	(*FileChunk)(nil),                  // 57: berth.v1.FileChunk
-	(*AttachFrame)(nil),                // 58: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),    // 59: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),              // 60: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil), // 61: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                  // 62: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),        // 63: berth.v1.ListBackupsResponse
-	(*ResolveImageRequest)(nil),        // 64: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),          // 65: berth.v1.FetchImageRequest
-	(*Image)(nil),                      // 66: berth.v1.Image
-	(*ImageChunk)(nil),                 // 67: berth.v1.ImageChunk
+	(*GetDeviceStatsRequest)(nil),      // 52: berth.v1.GetDeviceStatsRequest
+	(*PartitionDeviceRequest)(nil),     // 53: berth.v1.PartitionDeviceRequest
+	(*Migration)(nil),                  // 54: berth.v1.Migration
+	(*LogFrame)(nil),                   // 55: berth.v1.LogFrame
+	(*ExecFrame)(nil),                  // 56: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),          // 57: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                   // 58: berth.v1.FileInfo
+	(*FileChunk)(nil),                  // 59: berth.v1.FileChunk
+	(*AttachFrame)(nil),                // 60: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),    // 61: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),              // 62: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil), // 63: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                  // 64: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),        // 65: berth.v1.ListBackupsResponse
+	(*GetDeviceStatsResponse)(nil),     // 66: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),    // 67: berth.v1.PartitionDeviceResponse
+	(*ResolveImageRequest)(nil),        // 68: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),          // 69: berth.v1.FetchImageRequest
+	(*Image)(nil),                      // 70: berth.v1.Image
+	(*ImageChunk)(nil),                 // 71: berth.v1.ImageChunk
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.AgentMessage.hello:type_name -> berth.v1.Hello
@@ -2581,42 +2652,46 @@ var file_berth_v1_session_proto_depIdxs = []int32{
 	50, // 44: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
 	50, // 45: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
 	51, // 46: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
-	52, // 47: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	21, // 48: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	28, // 49: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	53, // 50: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	54, // 51: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	55, // 52: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	56, // 53: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	57, // 54: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	30, // 55: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	23, // 56: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	58, // 57: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	59, // 58: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	60, // 59: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	61, // 60: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	18, // 61: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	20, // 62: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	62, // 63: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	63, // 64: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	15, // 65: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	0,  // 66: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	22, // 67: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	17, // 68: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	22, // 69: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	64, // 70: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	65, // 71: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	9,  // 72: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	22, // 73: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	57, // 74: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	22, // 75: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	66, // 76: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	67, // 77: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	72, // [72:78] is the sub-list for method output_type
-	66, // [66:72] is the sub-list for method input_type
-	66, // [66:66] is the sub-list for extension type_name
-	66, // [66:66] is the sub-list for extension extendee
-	0,  // [0:66] is the sub-list for field type_name
+	52, // 47: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
+	53, // 48: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
+	54, // 49: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	21, // 50: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	28, // 51: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	55, // 52: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	56, // 53: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	57, // 54: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	58, // 55: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	59, // 56: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	30, // 57: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	23, // 58: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	60, // 59: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	61, // 60: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	62, // 61: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	63, // 62: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	18, // 63: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	20, // 64: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	64, // 65: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	65, // 66: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	66, // 67: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	67, // 68: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	15, // 69: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	0,  // 70: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	22, // 71: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	17, // 72: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	22, // 73: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	68, // 74: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	69, // 75: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	9,  // 76: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	22, // 77: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	59, // 78: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	22, // 79: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	70, // 80: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	71, // 81: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	76, // [76:82] is the sub-list for method output_type
+	70, // [70:76] is the sub-list for method input_type
+	70, // [70:70] is the sub-list for extension type_name
+	70, // [70:70] is the sub-list for extension extendee
+	0,  // [0:70] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }
@@ -2627,6 +2702,7 @@ func file_berth_v1_session_proto_init() {
 	file_berth_v1_access_proto_init()
 	file_berth_v1_alloc_proto_init()
 	file_berth_v1_backup_proto_init()
+	file_berth_v1_device_proto_init()
 	file_berth_v1_image_proto_init()
 	file_berth_v1_job_proto_init()
 	file_berth_v1_node_proto_init()
@@ -2678,6 +2754,8 @@ func file_berth_v1_session_proto_init() {
 		(*StreamOrder_ListBackups)(nil),
 		(*StreamOrder_VerifyBackup)(nil),
 		(*StreamOrder_Restore)(nil),
+		(*StreamOrder_DeviceStats)(nil),
+		(*StreamOrder_PartitionDevice)(nil),
 	}
 	file_berth_v1_session_proto_msgTypes[20].OneofWrappers = []any{
 		(*MoveFrame_Description)(nil),
@@ -2703,6 +2781,8 @@ func file_berth_v1_session_proto_init() {
 		(*StreamFrame_Move)(nil),
 		(*StreamFrame_Copy)(nil),
 		(*StreamFrame_Backups)(nil),
+		(*StreamFrame_DeviceStats)(nil),
+		(*StreamFrame_PartitionDevice)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -1,0 +1,56 @@
+package api
+
+import (
+	"context"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// deviceService relays device requests to a node's agent.
+type deviceService struct {
+	berthv1.UnimplementedDeviceServiceServer
+	a *API
+}
+
+func (s deviceService) GetDeviceStats(ctx context.Context, q *berthv1.GetDeviceStatsRequest) (*berthv1.GetDeviceStatsResponse, error) {
+	frame, err := s.call(ctx, q.GetNodeId(), &berthv1.StreamOrder{Order: &berthv1.StreamOrder_DeviceStats{DeviceStats: q}})
+	if err != nil {
+		return nil, err
+	}
+	return answered(frame.GetDeviceStats())
+}
+
+func (s deviceService) PartitionDevice(ctx context.Context, q *berthv1.PartitionDeviceRequest) (*berthv1.PartitionDeviceResponse, error) {
+	if q.GetDeviceId() == "" {
+		return nil, problem.New(problem.Invalid, "device_id", "no GPU specified").WithRemedy("pass its UUID or PCI address")
+	}
+	frame, err := s.call(ctx, q.GetNodeId(), &berthv1.StreamOrder{Order: &berthv1.StreamOrder_PartitionDevice{PartitionDevice: q}})
+	if err != nil {
+		return nil, err
+	}
+	return answered(frame.GetPartitionDevice())
+}
+
+// call sends an order to a node's agent and returns the single response.
+func (s deviceService) call(ctx context.Context, nodeID string, order *berthv1.StreamOrder) (*berthv1.StreamFrame, error) {
+	node, err := findNode(s.a.store.View(), nodeID)
+	if err != nil {
+		return nil, err
+	}
+	if status := node.GetStatus(); status == berthv1.Node_down || status == berthv1.Node_disconnected {
+		return nil, problem.New(problem.Unavailable, "node_id", "node %s is %s", node.GetName(), status).
+			WithRemedy("see berth node status %s", node.GetName())
+	}
+	agent, err := s.a.streams.Open(ctx, node.GetId(), order)
+	if err != nil {
+		return nil, err
+	}
+	defer agent.Close()
+	var response *berthv1.StreamFrame
+	err = drain(ctx, agent, func(f *berthv1.StreamFrame) error {
+		response = f
+		return nil
+	})
+	return response, err
+}
