@@ -107,7 +107,7 @@ func (t *tap) change() error {
 		return err
 	}
 	if link.Attrs().MasterIndex != bridge.Attrs().Index {
-		if err := netlink.LinkSetMaster(link, bridge); err != nil {
+		if err := attachTap(link, bridge); err != nil {
 			return problem.New(problem.Unavailable, t.field, "putting interface %s on bridge %s: %w", t.name, t.bridge, err)
 		}
 	}

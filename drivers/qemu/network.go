@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"net"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -58,7 +59,7 @@ func (t *tap) make() error {
 		return err
 	}
 	link := &netlink.Tuntap{
-		LinkAttrs: netlink.LinkAttrs{Name: t.name, MTU: bridge.Attrs().MTU}, Mode: netlink.TUNTAP_MODE_TAP,
+		LinkAttrs: netlink.LinkAttrs{Name: t.name}, Mode: netlink.TUNTAP_MODE_TAP,
 		Flags: netlink.TUNTAP_NO_PI | netlink.TUNTAP_VNET_HDR,
 	}
 	if t.queues {
@@ -72,13 +73,32 @@ func (t *tap) make() error {
 	for _, f := range link.Fds {
 		_ = f.Close() // it is persistent: QEMU opens it anew
 	}
-	if err := errors.Join(netlink.LinkSetMaster(link, bridge), netlink.LinkSetUp(link)); err != nil {
+	if err := errors.Join(attachTap(link, bridge), netlink.LinkSetUp(link)); err != nil {
 		return problem.New(problem.Unavailable, t.field, "putting interface %s on bridge %s: %w", t.name, t.bridge, err)
 	}
 	if err := t.bound(link); err != nil {
 		return problem.New(problem.Unavailable, t.field, "bounding the rate of interface %s: %w", t.name, err)
 	}
 	return nil
+}
+
+// tapMAC is the address of the host side of every tap. A bridge without a fixed address takes
+// the lowest one among its ports, so taps use the highest unicast address.
+var tapMAC = net.HardwareAddr{0xfe, 0xff, 0xff, 0xff, 0xff, 0xff}
+
+// attachTap adds a tap to a bridge without changing the bridge's MTU or MAC address.
+// netlink.LinkAdd ignores both attributes for taps.
+func attachTap(link, bridge netlink.Link) error {
+	mtu := bridge.Attrs().MTU
+	// Detach first, so that the previous bridge does not adopt the new MTU.
+	if err := netlink.LinkSetNoMaster(link); err != nil {
+		return err
+	}
+	if err := errors.Join(netlink.LinkSetMTU(link, mtu), netlink.LinkSetHardwareAddr(link, tapMAC)); err != nil {
+		return err
+	}
+	link.Attrs().MTU = mtu
+	return netlink.LinkSetMaster(link, bridge)
 }
 
 // onBridge gives the bridge that it is to be on.
