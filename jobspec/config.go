@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/structpb"
 
@@ -16,21 +15,12 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// drivers names the message that is a driver's config. The config of other drivers is
-// theirs to check: it may hold anything.
-var drivers = map[string]protoreflect.FullName{
-	"exec": "berth.v1.ExecConfig",
-	"mock": "berth.v1.MockConfig",
-	"qemu": "berth.v1.QemuConfig",
-}
-
-// newConfig makes an empty config of a driver; nil: its keys are not known here.
+// newConfig returns an empty config for a driver, or nil if only the driver can check its config.
 func newConfig(driver string) protoreflect.Message {
-	t, err := protoregistry.GlobalTypes.FindMessageByName(drivers[driver])
-	if err != nil {
-		return nil
+	if config := berthv1.NewDriverConfig(driver); config != nil {
+		return config.ProtoReflect()
 	}
-	return t.New()
+	return nil
 }
 
 // configOf is a task's config as its driver's message; nil where that is not known or the

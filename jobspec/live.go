@@ -27,9 +27,10 @@ func Live(before, after *berthv1.Task, ports bool) (changes []string, obstacle s
 		}
 		return nil, ""
 	}
+	rules := driverRules[after.GetDriver()]
 	for _, config := range []protoreflect.ProtoMessage{old, now} {
-		if m, ok := config.(*berthv1.QemuConfig); ok {
-			spellOut(m)
+		if rules.expand != nil {
+			rules.expand(config)
 		}
 		fill(schema.Of(config.ProtoReflect().Descriptor()), config.ProtoReflect())
 	}
@@ -49,9 +50,8 @@ func Live(before, after *berthv1.Task, ports bool) (changes []string, obstacle s
 	if len(fixed) > 0 {
 		return nil, strings.Join(fixed, ", ") + " cannot change while it runs"
 	}
-	if config, ok := now.(*berthv1.QemuConfig); ok {
-		runs := &machine{task: before, config: old.(*berthv1.QemuConfig)} //nolint:forcetypeassert // of the same driver
-		return changes, runs.obstacle(&machine{task: after, config: config}, ports)
+	if rules.obstacle != nil {
+		return changes, rules.obstacle(decodedTask{before, old}, decodedTask{after, now}, ports)
 	}
 	return changes, ""
 }

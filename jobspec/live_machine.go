@@ -4,14 +4,22 @@ import (
 	"fmt"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // dimmMiB is what a machine's memory grows by while it runs: Linux takes no smaller pieces.
 const dimmMiB = 128
 
-// spellOut describes the disk and the interface that a machine has without their being described.
-func spellOut(c *berthv1.QemuConfig) {
+func vmObstacle(before, after decodedTask, ports bool) string {
+	running := &machine{task: before.task, config: before.config.(*berthv1.QemuConfig)}
+	return running.obstacle(&machine{task: after.task, config: after.config.(*berthv1.QemuConfig)}, ports)
+}
+
+// expandVM adds the implicit root disk and default NIC to a VM's config.
+func expandVM(config proto.Message) {
+	c := config.(*berthv1.QemuConfig)
 	if c.GetImage() != "" && !slices.ContainsFunc(c.GetDisks(), func(d *berthv1.QemuDisk) bool { return d.GetName() == rootDisk }) {
 		c.Disks = append(c.Disks, &berthv1.QemuDisk{Name: rootDisk})
 	}

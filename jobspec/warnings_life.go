@@ -34,7 +34,7 @@ func lifeWarnings(g *berthv1.Group, in string, warn func(string, ...any)) {
 // machinesIn are the tasks of a group that are virtual machines.
 func machinesIn(g *berthv1.Group) (names []string) {
 	for _, t := range g.GetTasks() {
-		if t.GetDriver() == "qemu" {
+		if t.MigratesLive() {
 			names = append(names, t.GetName())
 		}
 	}

@@ -1,7 +1,7 @@
 package api
 
 import (
-	"fmt"
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
@@ -12,50 +12,21 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// Where a task of driver qemu names images: keys of its config, and of blocks in it.
-var (
-	imageKeys   = []string{"image", "kernel", "initrd"}
-	imageBlocks = []string{"disk", "disks", "cdrom", "cdroms"}
-)
+// clusterImages returns the task's references to images in the cluster's image store.
+func clusterImages(t *berthv1.Task) []berthv1.ImageRef {
+	return slices.DeleteFunc(t.ImageRefs(), func(ref berthv1.ImageRef) bool { return !isImageName(ref.Value.GetStringValue()) })
+}
 
-// imageRefs calls see with each name of a cluster's image in a task, and sets it to what
-// see gives.
-func imageRefs(t *berthv1.Task, see func(field, name string) (string, error)) error {
-	if t.GetDriver() != "qemu" {
-		return nil
-	}
-	look := func(field string, block *structpb.Struct, keys []string) error {
-		for _, key := range keys {
-			v, text := block.GetFields()[key].GetKind().(*structpb.Value_StringValue)
-			if !text || !isImageName(v.StringValue) {
-				continue
-			}
-			to, err := see(field+"."+key, v.StringValue)
-			if err != nil {
-				return err
-			}
-			if to != v.StringValue { // stored jobs are only read
-				v.StringValue = to
-			}
-		}
-		return nil
-	}
-	if err := look("config", t.GetConfig(), imageKeys); err != nil {
-		return err
-	}
-	for _, name := range imageBlocks {
-		v := t.GetConfig().GetFields()[name]
-		blocks := v.GetListValue().GetValues()
-		if v.GetStructValue() != nil {
-			blocks = []*structpb.Value{v}
-		}
-		for i, b := range blocks {
-			if err := look(fmt.Sprintf("config.%s[%d]", name, i), b.GetStructValue(), imageKeys[:1]); err != nil {
-				return err
+// imageNames returns the names of all cluster images that a job references.
+func imageNames(job *berthv1.Job) (names []string) {
+	for _, g := range job.GetGroups() {
+		for _, t := range g.GetTasks() {
+			for _, ref := range clusterImages(t) {
+				names = append(names, ref.Value.GetStringValue())
 			}
 		}
 	}
-	return nil
+	return names
 }
 
 // isImageName tells a name from an address and a path.
@@ -68,13 +39,7 @@ func isImageName(text string) bool {
 // instances of a version run by the same bytes, whenever they start. Where neither the
 // group nor the task says on which architecture it runs, the images do.
 func resolveImages(view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
-	names := false
-	for _, g := range job.GetGroups() {
-		for _, t := range g.GetTasks() {
-			_ = imageRefs(t, func(_, name string) (string, error) { names = true; return name, nil })
-		}
-	}
-	if !names {
+	if len(imageNames(job)) == 0 {
 		return job, nil
 	}
 	job = proto.CloneOf(job)
@@ -82,23 +47,21 @@ func resolveImages(view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
 		arch := ""
 		for _, t := range g.GetTasks() {
 			at := "job.groups[" + g.GetName() + "].tasks[" + t.GetName() + "]."
-			err := imageRefs(t, func(field, name string) (string, error) {
+			for _, ref := range clusterImages(t) {
+				field, name := ref.Field, ref.Value.GetStringValue()
 				i, err := findImage(view, name)
 				if err != nil {
 					p := problem.From(err)
-					return "", problem.New(p.Kind, at+field, "%s", p.Reason).WithRemedy("%s", p.Remedy)
+					return nil, problem.New(p.Kind, at+field, "%s", p.Reason).WithRemedy("%s", p.Remedy)
 				}
-				if t.GetConfig().GetFields()["arch"].GetStringValue() == "" && strings.HasSuffix(field, ".image") && i.GetFormat() != "file" {
+				if ref.SetsArch && i.GetFormat() != "file" {
 					if arch != "" && arch != i.GetArch() {
-						return "", problem.New(problem.Invalid, at+field, "%q is of %s, and another image of the group is of %s", name, i.GetArch(), arch).
+						return nil, problem.New(problem.Invalid, at+field, "%q is of %s, and another image of the group is of %s", name, i.GetArch(), arch).
 							WithRemedy(`say arch in the task's config, or put them into groups of their own`)
 					}
 					arch = i.GetArch()
 				}
-				return i.GetName() + "@" + i.GetDigest(), nil
-			})
-			if err != nil {
-				return nil, err
+				ref.Value.Kind = &structpb.Value_StringValue{StringValue: i.GetName() + "@" + i.GetDigest()}
 			}
 		}
 		constrainArch(job, g, arch)
@@ -129,13 +92,7 @@ func jobsOf(view *state.View, image *berthv1.Image) []string {
 	ref := image.GetName() + "@" + image.GetDigest()
 	var jobs []string
 	for job := range view.JobsFrom("", "") {
-		named := false
-		for _, g := range job.GetGroups() {
-			for _, t := range g.GetTasks() {
-				_ = imageRefs(t, func(_, name string) (string, error) { named = named || name == ref; return name, nil })
-			}
-		}
-		if named && !job.GetStopped() {
+		if slices.Contains(imageNames(job), ref) && !job.GetStopped() {
 			jobs = append(jobs, state.JobKey(job.GetNamespace(), job.GetName()))
 		}
 	}

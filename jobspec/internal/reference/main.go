@@ -60,16 +60,6 @@ func repository() (string, error) {
 	}
 }
 
-// configs are the drivers whose config is in the schema.
-var configs = []struct {
-	driver string
-	config protoreflect.ProtoMessage
-}{
-	{"exec", &berthv1.ExecConfig{}},
-	{"mock", &berthv1.MockConfig{}},
-	{"qemu", &berthv1.QemuConfig{}},
-}
-
 // generate makes the page.
 func generate(root string) (string, error) {
 	comments, err := readComments(root)
@@ -86,9 +76,9 @@ func generate(root string) (string, error) {
 	for _, s := range w.sections {
 		w.section(s)
 	}
-	for _, c := range configs {
+	for _, driver := range berthv1.KnownDrivers() {
 		w.sections = nil
-		w.collect("config of driver "+c.driver, c.config.ProtoReflect().Descriptor())
+		w.collect("config of driver "+driver, berthv1.NewDriverConfig(driver).ProtoReflect().Descriptor())
 		for _, s := range w.sections {
 			w.section(s)
 		}
@@ -115,7 +105,10 @@ func readComments(root string) (map[protoreflect.FullName]string, error) {
 		SourceInfoMode: protocompile.SourceInfoStandard,
 	}
 	out := map[protoreflect.FullName]string{}
-	files := []string{"berth/v1/job.proto", "berth/v1/resources.proto", "berth/v1/constraint.proto", "berth/v1/driver.proto", "berth/v1/qemu.proto"}
+	files := []string{"berth/v1/job.proto", "berth/v1/resources.proto", "berth/v1/constraint.proto"}
+	for _, driver := range berthv1.KnownDrivers() {
+		files = append(files, berthv1.NewDriverConfig(driver).ProtoReflect().Descriptor().ParentFile().Path())
+	}
 	compiled, err := compiler.Compile(context.Background(), files...)
 	if err != nil {
 		return nil, fmt.Errorf("reading the schema: %w", err)

@@ -1,17 +1,38 @@
 package berthv1
 
 import (
+	"fmt"
 	"slices"
 	"strconv"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// qemuDriver is the driver whose tasks are virtual machines.
-const qemuDriver = "qemu"
+// qemuTraits describes the driver whose tasks are VMs.
+type qemuTraits struct{ defaultTraits }
 
-// defaultMemoryMiB is what a task is given that asks for no memory.
-const defaultMemoryMiB = 64
+func (qemuTraits) newConfig() proto.Message { return &QemuConfig{} }
+
+func (qemuTraits) migratesLive() bool { return true }
+
+func (qemuTraits) images(x *Task) (refs []ImageRef) {
+	config := x.GetConfig()
+	add := func(path string, block *structpb.Struct, key string) {
+		if text(block, key) != "" {
+			refs = append(refs, ImageRef{Field: path + "." + key, Value: block.GetFields()[key], SetsArch: key == "image" && text(config, "arch") == ""})
+		}
+	}
+	for _, key := range []string{"image", "kernel", "initrd"} {
+		add("config", config, key)
+	}
+	for _, name := range []string{"disk", "disks", "cdrom", "cdroms"} {
+		for i, block := range values(config, name) {
+			add(fmt.Sprintf("config.%s[%d]", name, i), block.GetStructValue(), "image")
+		}
+	}
+	return refs
+}
 
 // What QEMU takes beside the guest's memory, in MiB: measured with 7.2, and then some. The
 // page tables of the guest's memory are the host's and, with KVM, the guest's own too.
@@ -35,17 +56,8 @@ func (x *QemuConfig) TranslationMiB() uint64 {
 	return translationFewer // in qemuBaseMiB
 }
 
-// ReservedMemoryMiB is what is reserved on the node for a task: its memory and, for a
-// virtual machine, what QEMU itself takes. A machine whose memory is hugepages has the
-// task's memory for QEMU, and is reserved as much as that takes at least.
-func (x *Task) ReservedMemoryMiB() uint64 {
-	memory := x.GetResources().GetMemoryMib()
-	if memory == 0 {
-		memory = defaultMemoryMiB
-	}
-	if x.GetDriver() != qemuDriver {
-		return memory
-	}
+// reservedMemoryMiB adds QEMU's overhead. With hugepages, the task's memory is for QEMU alone.
+func (qemuTraits) reservedMemoryMiB(x *Task, memory uint64) uint64 {
 	guest := memory
 	var huge uint64
 	for _, h := range x.GetResources().GetHugepages() {
@@ -79,12 +91,8 @@ func qemuOverheadMiB(x *Task, guest uint64) uint64 {
 	return (overhead + qemuRoundMiB - 1) / qemuRoundMiB * qemuRoundMiB
 }
 
-// ForwardsPorts says that a port of the task's group is another one inside the task: of a
-// machine behind its host's address.
-func (x *Task) ForwardsPorts() bool {
-	if x.GetDriver() != qemuDriver {
-		return false
-	}
+// forwardsPorts reports whether the VM has a user-mode NIC.
+func (qemuTraits) forwardsPorts(x *Task) bool {
 	nics := values(x.GetConfig(), "nics", "nic")
 	return len(nics) == 0 || slices.ContainsFunc(nics, func(v *structpb.Value) bool {
 		mode := text(v.GetStructValue(), "mode")
@@ -92,12 +100,7 @@ func (x *Task) ForwardsPorts() bool {
 	})
 }
 
-// ImpliedConstraints are what a task's config asks of the node, beside a healthy driver:
-// that such a machine can be there.
-func (x *Task) ImpliedConstraints() (out []*Constraint) {
-	if x.GetDriver() != qemuDriver {
-		return nil
-	}
+func (qemuTraits) constraints(x *Task) (out []*Constraint) {
 	add := func(attribute, operator, value string) {
 		out = append(out, &Constraint{Attribute: attribute, Operator: operator, Value: value})
 	}

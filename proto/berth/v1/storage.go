@@ -18,11 +18,7 @@ func storageOf(machine, disk string) string {
 	return machine
 }
 
-// diskStorages are those of a machine's disks, by StorageOf.
-func (x *Task) diskStorages() (all []string) {
-	if x.GetDriver() != qemuDriver {
-		return nil
-	}
+func (qemuTraits) diskStorages(x *Task) (all []string) {
 	config := x.GetConfig()
 	root := text(config, "image") != "" // it has a disk though none is described
 	for _, disk := range values(config, "disks", "disk") {
@@ -37,7 +33,7 @@ func (x *Task) diskStorages() (all []string) {
 
 // SharedStorage is the storage that the task shares with other nodes; "": none.
 func (x *Task) SharedStorage() string {
-	for _, name := range x.diskStorages() {
+	for _, name := range x.traits().diskStorages(x) {
 		if name != "" {
 			return name
 		}
@@ -49,7 +45,7 @@ func (x *Task) SharedStorage() string {
 // lease, so an instance never runs twice, whatever nodes and servers know of each other.
 func (g *Group) Leased() bool {
 	return len(g.GetTasks()) > 0 && !slices.ContainsFunc(g.GetTasks(), func(t *Task) bool {
-		disks := t.diskStorages()
+		disks := t.traits().diskStorages(t)
 		return len(disks) == 0 || slices.Contains(disks, "")
 	})
 }

@@ -1,0 +1,30 @@
+package jobspec
+
+import (
+	"google.golang.org/protobuf/proto"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// configRules holds the rules for a driver's config that its schema cannot express. Every
+// field is optional.
+type configRules struct {
+	// check validates a task at path.
+	check func(c *checker, job *berthv1.Job, t *berthv1.Task, path string)
+	// expand adds implicit blocks to a decoded config before two configs are compared.
+	expand func(config proto.Message)
+	// obstacle returns why a change of live fields cannot be applied to a running task, or "".
+	// ports reports whether the group has ports.
+	obstacle func(before, after decodedTask, ports bool) string
+}
+
+// decodedTask is a task with its config decoded into the driver's message.
+type decodedTask struct {
+	task   *berthv1.Task
+	config proto.Message
+}
+
+// driverRules maps driver names to their rules.
+var driverRules = map[string]configRules{
+	"qemu": {check: (*checker).machine, expand: expandVM, obstacle: vmObstacle},
+}
