@@ -164,7 +164,7 @@ func (a *Agent) compose(reports *session.Reports) error {
 		Store: a.store, Reporter: reports, Log: a.log, Rebooted: a.rebooted, MaxDead: a.cfg.MaxDeadAllocs,
 		Layout: runner.Layout{Data: a.cfg.DataDir, Secrets: a.secretsDir(), Storage: a.cfg.Storage},
 		Driver: func(name string) drivers.Driver { return a.drivers[name] },
-		Node:   a.node.Load, Catalog: a.catalog,
+		Node:   a.node.Load, Catalog: a.catalog, Hooks: a.hooks(),
 		FetchDisk: func(ctx context.Context, alloc string) (io.ReadCloser, error) {
 			a.mu.Lock()
 			client := a.client // made below, of the runner

@@ -117,7 +117,7 @@ type Task struct {
 	KillTimeout time.Duration
 
 	// Network and the following fields describe what the agent has set up for the task. They
-	// do not change while it runs, and may be empty in Remove.
+	// may be empty in Remove.
 	Network Network
 	// Mounts are applied in order.
 	Mounts      []Mount

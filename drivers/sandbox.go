@@ -22,8 +22,13 @@ type Network struct {
 	Namespace string `json:"namespace,omitempty"`
 	// Hostname is set in a UTS namespace of the task's own; empty keeps the host's name.
 	Hostname string `json:"hostname,omitempty"`
-	// Addresses are the allocation's addresses inside Namespace, IPv4 first.
+	// Addresses are the allocation's own addresses, IPv4 first.
 	Addresses []netip.Prefix `json:"addresses,omitempty"`
+	// PortsMapped reports whether the agent forwards Task.Ports to Addresses.
+	PortsMapped bool `json:"ports_mapped,omitempty"`
+	// Bridge replaces Namespace for a VM. The driver attaches a tap whose alias is Task.ID to
+	// this host bridge, and the agent gives the guest its address by DHCP.
+	Bridge string `json:"bridge,omitempty"`
 }
 
 // Mount is a recursive bind mount of a host file or directory into a task.

@@ -13,6 +13,7 @@ import (
 var absent = map[protoreflect.FullName]bool{
 	"berth.v1.Task.restart":  true, // the group's
 	"berth.v1.Group.network": true, // no ports
+	"berth.v1.Network.dns":   true, // the node's settings
 
 	"berth.v1.Job.update":       true, // a quarter at a time, and no deployment
 	"berth.v1.Group.update":     true, // the job's
@@ -37,6 +38,9 @@ func Canonicalize(job *berthv1.Job) *berthv1.Job {
 		} else {
 			fillReschedule(job.GetType(), g.GetReschedule())
 			g.Reschedule.MaxDelay = longer(g.Reschedule.MaxDelay, g.Reschedule.Delay)
+		}
+		if g.Network != nil {
+			g.Network.Mode = g.NetworkMode()
 		}
 		if g.Update == nil {
 			g.Update = proto.CloneOf(job.GetUpdate())

@@ -87,13 +87,25 @@ func (p *Plugin) Probe(ctx context.Context) (info *berthv1.DriverInfo, err error
 
 // Prepare implements drivers.Driver.
 func (p *Plugin) Prepare(ctx context.Context, t *drivers.Task, progress func(string)) error {
+	return p.withProgress(ctx, berthv1.DriverServiceClient.PrepareTask, t, progress)
+}
+
+// Prefetch implements drivers.Prefetcher.
+func (p *Plugin) Prefetch(ctx context.Context, t *drivers.Task, progress func(string)) error {
+	return p.withProgress(ctx, berthv1.DriverServiceClient.PrefetchTask, t, progress)
+}
+
+// progressRPC is a method of the driver service that streams progress.
+type progressRPC func(berthv1.DriverServiceClient, context.Context, *berthv1.DriverTask, ...grpc.CallOption) (grpc.ServerStreamingClient[berthv1.PrepareProgress], error)
+
+func (p *Plugin) withProgress(ctx context.Context, rpc progressRPC, t *drivers.Task, progress func(string)) error {
 	l, err := p.current()
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := l.service.PrepareTask(ctx, taskToWire(t))
+	stream, err := rpc(l.service, ctx, taskToWire(t))
 	for err == nil {
 		var step *berthv1.PrepareProgress
 		if step, err = stream.Recv(); err == nil && progress != nil {

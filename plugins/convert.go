@@ -23,6 +23,8 @@ func taskToWire(t *drivers.Task) *berthv1.DriverTask {
 		LogMaxFiles: uint32(max(t.Logs.MaxFiles, 0)), LogMaxFileBytes: uint64(max(t.Logs.MaxFileBytes, 0)),
 		KillSignal: t.KillSignal, KillTimeout: durationpb.New(t.KillTimeout),
 		Ports: t.Ports, Devices: t.Devices, Cells: t.Cells,
+		Network: networkToWire(t.Network), Mounts: convertAll(t.Mounts, mountToWire), Gids: t.GIDs,
+		DeviceNodes: convertAll(t.DeviceNodes, deviceNodeToWire), OciHooks: convertAll(t.OCIHooks, ociHookToWire),
 	}
 }
 
@@ -40,6 +42,8 @@ func taskFromWire(t *berthv1.DriverTask) *drivers.Task {
 		Logs:       drivers.LogPolicy{MaxFiles: int(t.GetLogMaxFiles()), MaxFileBytes: int64(t.GetLogMaxFileBytes())},
 		KillSignal: t.GetKillSignal(), KillTimeout: t.GetKillTimeout().AsDuration(),
 		Ports: t.GetPorts(), Devices: t.GetDevices(), Cells: t.GetCells(),
+		Network: networkFromWire(t.GetNetwork()), Mounts: convertAll(t.GetMounts(), mountFromWire), GIDs: t.GetGids(),
+		DeviceNodes: convertAll(t.GetDeviceNodes(), deviceNodeFromWire), OCIHooks: convertAll(t.GetOciHooks(), ociHookFromWire),
 	}
 }
 

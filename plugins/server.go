@@ -47,15 +47,28 @@ func (s *server) ProbeDriver(ctx context.Context, _ *berthv1.ProbeDriverRequest)
 
 // PrepareTask answers for Driver.Prepare.
 func (s *server) PrepareTask(t *berthv1.DriverTask, stream grpc.ServerStreamingServer[berthv1.PrepareProgress]) error {
+	return problem.Wire(s.turns.do(stream.Context(), t.GetId(), func() error {
+		return s.driver.Prepare(stream.Context(), taskFromWire(t), progressTo(stream))
+	}))
+}
+
+// PrefetchTask serves Prefetcher.Prefetch.
+func (s *server) PrefetchTask(t *berthv1.DriverTask, stream grpc.ServerStreamingServer[berthv1.PrepareProgress]) error {
+	p, ok := s.driver.(drivers.Prefetcher)
+	if !ok {
+		return problem.Wire(lacks(drivers.CapPrefetch))
+	}
+	return problem.Wire(p.Prefetch(stream.Context(), taskFromWire(t), progressTo(stream)))
+}
+
+// progressTo returns a progress function that is safe for concurrent use.
+func progressTo(stream grpc.ServerStreamingServer[berthv1.PrepareProgress]) func(string) {
 	var mu sync.Mutex
-	err := s.turns.do(stream.Context(), t.GetId(), func() error {
-		return s.driver.Prepare(stream.Context(), taskFromWire(t), func(words string) {
-			mu.Lock()
-			defer mu.Unlock()
-			_ = stream.Send(&berthv1.PrepareProgress{Message: words})
-		})
-	})
-	return problem.Wire(err)
+	return func(message string) {
+		mu.Lock()
+		defer mu.Unlock()
+		_ = stream.Send(&berthv1.PrepareProgress{Message: message})
+	}
 }
 
 // StartTask answers for Driver.Start.

@@ -18,6 +18,7 @@ type alloc struct {
 	m     *Manager
 	id    string
 	tasks []*task // never changes
+	hooks allocHooks
 
 	mu     sync.Mutex
 	cur    *berthv1.Alloc
@@ -53,6 +54,7 @@ type pending struct {
 func newAlloc(m *Manager, p pending, stored *store.Content) *alloc {
 	a := &alloc{m: m, id: p.alloc.GetId(), cur: p.alloc, job: p.job, states: map[string]*berthv1.TaskState{}, since: time.Now(), disk: make(chan struct{}, 1)}
 	a.group = findGroup(p.job, p.alloc.GetGroup())
+	a.hooks.busy = make(chan struct{}, 1)
 	if p.job == nil && p.alloc.Ended() {
 		a.past, a.status = true, p.alloc.GetStatus()
 		return a

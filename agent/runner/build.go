@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/berthd/berth/agent/internal/hook"
 	"github.com/berthd/berth/agent/inventory"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/storage"
@@ -32,8 +33,8 @@ type spec struct {
 	dirs  drivers.Dirs
 	// shared are the CPUs for tasks without their own; "": all.
 	shared string
-	// rendered is what templates give the environment.
-	rendered map[string]string
+	// setup is the merged result of the allocation hooks.
+	setup hook.Result
 }
 
 func (s *spec) grant() *berthv1.TaskGrant {
@@ -83,6 +84,11 @@ func (s *spec) build() (*drivers.Task, error) {
 		Logs:        logPolicy(s.task.GetLogs()),
 		KillSignal:  defaultKillSignal,
 		KillTimeout: defaultKillTimeout,
+		Network:     s.setup.Network,
+		Mounts:      s.setup.Mounts,
+		DeviceNodes: s.setup.DeviceNodes,
+		OCIHooks:    s.setup.OCIHooks,
+		GIDs:        s.setup.GIDs,
 	}
 	t.Dirs.Place = storage.Place(t.Namespace, t.Job, t.Group, s.alloc.GetIndex(), t.Name)
 	if t.Resources == nil {
@@ -95,15 +101,20 @@ func (s *spec) build() (*drivers.Task, error) {
 		t.KillTimeout = max(0, d.AsDuration())
 	}
 	t.Env = s.environment()
+	maps.Copy(t.Env, s.setup.Env)
 	n := names{node: s.node, env: maps.Clone(t.Env)}
+	var envErr error
 	for _, key := range sortedKeys(s.task.GetEnv()) {
-		v, err := n.expand(s.field("env."+key), s.task.GetEnv()[key])
-		if err != nil {
-			return t, err
+		if v, err := n.expand(s.field("env."+key), s.task.GetEnv()[key]); err == nil {
+			t.Env[key] = v
+		} else if envErr == nil {
+			envErr = err
 		}
-		t.Env[key] = v
 	}
-	maps.Copy(t.Env, s.rendered)
+	maps.Copy(t.Env, s.setup.Env)
+	if envErr != nil {
+		return t, envErr
+	}
 	n.env = t.Env
 	config, err := n.expandStruct(s.field("config"), s.task.GetConfig())
 	if err != nil {

@@ -3,7 +3,6 @@ package runner
 import (
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -22,6 +21,7 @@ import (
 //	allocs/<id>/tasks/<task>  one task's own, its working directory
 //	private/<id>/<task>/state the driver's own
 //	private/<id>/<task>.handle  second copy of the task's handle
+//	private/<id>/.hooks/<hook>  state of an allocation hook
 //
 // What people may look into with `berth alloc fs` is all under allocs/<id>; what they
 // may not is elsewhere.
@@ -70,33 +70,6 @@ func (l Layout) dirs(key store.TaskKey) drivers.Dirs {
 func checkName(field, name string) error {
 	if name == "" || name == "." || name == ".." || len(name) > 255 || strings.ContainsAny(name, "/\x00") {
 		return problem.New(problem.Invalid, field, "%q cannot be the name of a directory", clip(name))
-	}
-	return nil
-}
-
-// makeDirs makes a task's directories; those that exist stay as they are. Tasks may run
-// as any user, so what is theirs is open to all, below a private directory open to root.
-func makeDirs(d drivers.Dirs) error {
-	private := filepath.Dir(filepath.Dir(filepath.Dir(d.State)))
-	for _, dir := range []struct {
-		path string
-		mode fs.FileMode
-	}{
-		{private, 0o700},
-		{filepath.Dir(filepath.Dir(d.Secrets)), 0o700},
-		{d.Alloc, 0o755}, {d.Logs, 0o755}, {d.State, 0o700},
-		{d.Shared, 0o777}, {d.Task, 0o777}, {d.Secrets, 0o777},
-	} {
-		_, err := os.Lstat(dir.path)
-		if err == nil {
-			continue
-		}
-		if err := os.MkdirAll(dir.path, dir.mode); err != nil {
-			return fmt.Errorf("making the task's directories: %w", err)
-		}
-		if err := os.Chmod(dir.path, dir.mode); err != nil { // past the umask
-			return fmt.Errorf("making the task's directories: %w", err)
-		}
 	}
 	return nil
 }

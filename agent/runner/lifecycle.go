@@ -219,7 +219,7 @@ func whyFailed(s *berthv1.TaskState) string {
 		switch e.GetType() {
 		case "unhealthy":
 			ill = e.GetMessage() + "; "
-		case "exited", "lost", "driver error", "files failed":
+		case "exited", "lost", "driver error", "files failed", eventSetupFailed:
 			last, ill = ill+e.GetMessage(), ""
 		case "failed":
 			why = e.GetMessage()

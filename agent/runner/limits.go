@@ -23,6 +23,10 @@ func (t *task) update(ctx context.Context, wakes uint64) error {
 	if err != nil {
 		return nil
 	}
+	if err := t.hooks.update(ctx, d); err != nil {
+		t.updateLater(err)
+		return nil
+	}
 	dt, _ := t.build()
 	words := limitWords(dt)
 	if !t.takeCPUs(ctx, ownCPUs(words)) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/agent/discovery"
 	"github.com/berthd/berth/agent/health"
+	"github.com/berthd/berth/agent/internal/hook"
 	"github.com/berthd/berth/agent/store"
 	"github.com/berthd/berth/drivers"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -45,6 +46,8 @@ type Config struct {
 	TakeOver func(ctx context.Context, allocID string) (Talk, error)
 	// Catalog is what is known of services and variables; nil: nothing ever is.
 	Catalog *discovery.Catalog
+	// Hooks run after the directories exist, and before artifacts and templates.
+	Hooks []hook.Hook
 	// Rebooted says that the machine was booted since the agent last ran.
 	Rebooted bool
 	// MaxDead is how many ended allocs keep their directories; 0: 50.
@@ -63,6 +66,7 @@ type Manager struct {
 	cfg Config
 	log *slog.Logger
 
+	hooks  []hook.Hook
 	pool   *health.Pool
 	owners owners
 	ticks  sync.WaitGroup // the allocs' alarms, waited for by Run
@@ -91,12 +95,14 @@ func New(cfg Config) *Manager {
 	if cfg.Catalog == nil {
 		cfg.Catalog = discovery.New()
 	}
-	return &Manager{
+	m := &Manager{
 		cfg: cfg, log: cfg.Log, pool: health.NewPool(checksAtOnce),
 		owners: owners{cpus: map[*task]topology.CPUSet{}},
 		allocs: map[string]*alloc{}, jobs: map[store.JobKey]*berthv1.Job{}, refused: map[string]pending{},
 		wake: make(chan struct{}, 1),
 	}
+	m.hooks = m.orderedHooks()
+	return m
 }
 
 // Restore takes up what is stored. Call it once, before Run.

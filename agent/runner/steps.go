@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/agent/internal/hook"
 	"github.com/berthd/berth/agent/store"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/problem"
@@ -26,14 +27,19 @@ func (t *task) driver() (drivers.Driver, error) {
 }
 
 // build makes the driver's task as it is wanted now.
-func (t *task) build() (*drivers.Task, error) {
-	t.mu.Lock()
-	shared, rendered := t.shared, t.templates.env
-	t.mu.Unlock()
+func (t *task) build() (*drivers.Task, error) { return t.specAfter(t.m.hooks).build() }
+
+// specAfter returns the task's spec with the results of the given hooks.
+func (t *task) specAfter(hooks []hook.Hook) *spec {
 	s := t.alloc.spec(t.def)
-	s.shared, s.rendered = shared, rendered
 	s.dirs = t.m.cfg.Layout.dirs(t.key)
-	return s.build()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s.shared = t.shared
+	for _, h := range hooks {
+		s.setup.Merge(t.rec.Setup[h.Name()])
+	}
+	return s
 }
 
 func (t *task) prepare(ctx context.Context, wakes uint64) error {
@@ -42,34 +48,16 @@ func (t *task) prepare(ctx context.Context, wakes uint64) error {
 		t.rec.GiveUp = err.Error()
 		return nil
 	}
+	t.rec.State.Phase = berthv1.TaskState_preparing
+	t.publish(false)
+	if ready, err := t.hooks.setup(ctx, wakes, d); !ready {
+		return err
+	}
 	dt, err := t.build()
 	if err != nil {
 		t.rec.GiveUp = err.Error()
 		return nil
 	}
-	if err := makeDirs(dt.Dirs); err != nil {
-		t.retry(ctx, "making directories", err)
-		return nil
-	}
-	if ready, err := t.takeDisk(ctx, wakes); !ready {
-		return err
-	}
-	if err := t.writePayload(dt); problem.Is(err, problem.Invalid) {
-		t.rec.GiveUp = err.Error()
-		return nil
-	} else if err != nil {
-		t.retry(ctx, "writing the payload", err)
-		return nil
-	}
-	if ready, err := t.makeFiles(ctx, wakes, dt); !ready {
-		return err
-	}
-	if dt, err = t.build(); err != nil { // with the environment of its templates
-		t.rec.GiveUp = err.Error()
-		return nil
-	}
-	t.rec.State.Phase = berthv1.TaskState_preparing
-	t.publish(false)
 	if t.comes() {
 		return t.comeOver(ctx, wakes, d, dt)
 	}
@@ -95,6 +83,7 @@ func (t *task) prepare(ctx context.Context, wakes uint64) error {
 		t.retry(ctx, "storing the task's state", err)
 		return nil
 	}
+	t.unsaved = false
 	t.succeeded()
 	return t.m.fault("after save prepared")
 }
@@ -120,19 +109,15 @@ func (t *task) preparing() (told func(string), heard func()) {
 	}
 }
 
-// writePayload gives the task what its job was dispatched with, where it wants that.
-func (t *task) writePayload(dt *drivers.Task) error {
-	s := t.alloc.spec(t.def)
-	if s.task.GetPayloadFile() == "" {
-		return nil
-	}
-	return writePayload(dt.Dirs.Task, s.task.GetPayloadFile(), dt.User, s.job.GetPayload())
-}
-
 func (t *task) start(ctx context.Context, wakes uint64) error {
 	d, err := t.driver()
 	if err != nil {
 		return t.cannot("start", err)
+	}
+	if !t.hooks.active { // the agent was restarted after Prepare
+		if ready, err := t.hooks.setup(ctx, wakes, d); !ready {
+			return err
+		}
 	}
 	t.mu.Lock()
 	t.outdated = false // what is built now is the newest
@@ -140,18 +125,6 @@ func (t *task) start(ctx context.Context, wakes uint64) error {
 	dt, err := t.build()
 	if err != nil {
 		return t.cannot("start", err)
-	}
-	if err := makeDirs(dt.Dirs); err != nil {
-		t.retry(ctx, "making directories", err)
-		return nil
-	}
-	if !t.templates.ready { // the agent was restarted since it was prepared
-		if ready, err := t.makeFiles(ctx, wakes, dt); !ready {
-			return err
-		}
-		if dt, err = t.build(); err != nil {
-			return t.cannot("start", err)
-		}
 	}
 	if !t.takeCPUs(ctx, ownCPUs(limitWords(dt))) {
 		return nil
@@ -208,7 +181,7 @@ func (t *task) recover(ctx context.Context) error {
 	case err == nil:
 		t.attached = true
 		t.succeeded()
-		t.lookAgain()
+		t.hooks.recover(ctx, d)
 		t.rec.State.Phase, t.rec.State.Pid = berthv1.TaskState_started, uint32(max(0, t.rec.Handle.PID))
 		t.event("recovered", "the agent was restarted and found it again, "+pidWords(t.rec.Handle))
 		t.log.Info("task recovered", "pid", t.rec.Handle.PID)
@@ -317,7 +290,20 @@ func (t *task) remove(ctx context.Context) error {
 		t.log.Warn("the second copy of the task's handle cannot be deleted", "error", err)
 	}
 	s := t.situation()
-	t.conclude(judge(t.rec, t.alloc.policy(t.def), s.stop || t.alloc.stopping(t.def), s.now), s.now)
+	v := judge(t.rec, t.alloc.policy(t.def), s.stop || t.alloc.stopping(t.def), s.now)
+	if !v.again {
+		if v.failed {
+			t.rec.GiveUp = v.why // keeps the verdict while teardown is retried
+		}
+		if err := t.alloc.release(ctx, t.def); err != nil {
+			if ctx.Err() == nil {
+				t.tryAgain(ctx, "teardown failed", "teardown", err)
+			}
+			return nil
+		}
+		t.hooks.discard()
+	}
+	t.conclude(v, s.now)
 	if t.rec.Phase == store.Dead {
 		if err := t.m.cfg.Layout.dropSecrets(t.key); err != nil {
 			t.log.Warn("the task's secrets directory cannot be deleted", "error", err)

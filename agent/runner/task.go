@@ -43,10 +43,10 @@ type task struct {
 	saidWhy  string
 	asked    time.Time // since when it waits for its CPUs; zero: it does not
 
-	templates templates
-	tries     int      // of taking it over from another node
-	arrived   *arrival // nil: it has not just come from there
-	sight     *sight   // nil: its driver does not tell how it is, or it does not run
+	hooks   taskHooks
+	tries   int      // of taking it over from another node
+	arrived *arrival // nil: it has not just come from there
+	sight   *sight   // nil: its driver does not tell how it is, or it does not run
 
 	mu       sync.Mutex
 	hold     bool // its group wants it to wait
@@ -84,6 +84,9 @@ func newTask(a *alloc, name string, rec *store.Task) *task {
 	} else if rec.Phase == store.Starting && a.m.cfg.Rebooted {
 		// What Prepare had made ready may be gone with the boot.
 		t.rec.Phase = store.Waiting
+	}
+	if t.rec.Phase == store.Dead {
+		a.hooks.finish(name)
 	}
 	if t.rec.Phase == store.Running {
 		t.outdated = true // what was assigned last may not have come to the driver
@@ -123,6 +126,9 @@ func (t *task) firstRecord() *store.Task {
 func (t *task) run(ctx context.Context) {
 	defer close(t.done)
 	defer t.lookAway()
+	hookCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	t.hooks.t, t.hooks.ctx = t, hookCtx
 	for ctx.Err() == nil {
 		wakes := t.takeOrders()
 		if t.unsaved {
@@ -234,7 +240,7 @@ func (t *task) situation() situation {
 	return situation{
 		rec: t.rec, hold: t.hold, stop: t.stop, stopAt: t.stopAt,
 		attached: t.attached, stopped: t.stopped, outdated: t.outdated, updateAt: t.updateAt,
-		changed: t.templates.changed, renderAt: t.templates.due, departs: t.departs != nil, now: time.Now(),
+		changed: t.hooks.woken, renderAt: t.hooks.refreshAt, departs: t.departs != nil, now: time.Now(),
 	}
 }
 
@@ -262,7 +268,7 @@ func (t *task) step(ctx context.Context, wakes uint64) error {
 	case opUpdate:
 		return t.update(ctx, wakes)
 	case opRender:
-		return t.rerender(ctx)
+		return t.hooks.refresh(ctx)
 	case opDepart:
 		return t.depart(ctx, wakes)
 	case opWait:
@@ -342,6 +348,15 @@ func (t *task) event(kind, message string) *berthv1.TaskEvent {
 	events := append(t.rec.State.Events, e)
 	t.rec.State.Events = events[max(0, len(events)-maxEvents):]
 	return e
+}
+
+// progress keeps one event of a kind up to date, so that it does not push others out.
+func (t *task) progress(kind, message string) {
+	if n := len(t.rec.State.Events); n > 0 && t.rec.State.Events[n-1].GetType() == kind {
+		t.rec.State.Events = t.rec.State.Events[:n-1]
+	}
+	t.event(kind, message)
+	t.publish(false)
 }
 
 // publish makes the task's state known to its alloc, and so to the servers.

@@ -6,11 +6,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"hash/crc32"
+	"maps"
 	"time"
 
 	"go.etcd.io/bbolt"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/agent/internal/hook"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -74,6 +76,8 @@ type Task struct {
 	GiveUp string `json:"give_up,omitempty"`
 	// Arrived says that a task that was to come from another node while it ran is this one's.
 	Arrived bool `json:"arrived,omitempty"`
+	// Setup holds the results of the allocation hooks, by hook name.
+	Setup map[string]hook.Result `json:"setup,omitempty"`
 	// State is what is told to the servers.
 	State *berthv1.TaskState `json:"-"`
 	// Wire is State, encoded.
@@ -84,6 +88,7 @@ type Task struct {
 func (t *Task) Clone() *Task {
 	c := *t
 	c.Restarts = append([]time.Time(nil), t.Restarts...)
+	c.Setup = maps.Clone(t.Setup)
 	c.State = proto.CloneOf(t.State)
 	return &c
 }

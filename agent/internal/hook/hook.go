@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"time"
 
 	"github.com/berthd/berth/drivers"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -41,6 +42,31 @@ type Hook interface {
 // the other tasks of the allocation.
 type PerTask interface{ PerTask() }
 
+// EventNamer is a hook that reports failures with an event type other than "setup failed".
+type EventNamer interface{ FailureEvent() string }
+
+// Updater is a hook that follows in-place updates.
+type Updater interface {
+	// Update runs before the driver's Update, whenever the grant or job version of a running task
+	// may have changed. Its Result replaces that of Setup. Errors are retried with backoff.
+	Update(ctx context.Context, t *Task) (Result, error)
+}
+
+// Refresher is a hook that keeps something up to date while a task runs.
+type Refresher interface {
+	// Refresh runs after Task.Wake, and at the time that it last returned. It may signal the
+	// task or run commands in it through d. Its only errors are those of Task.Fault.
+	Refresh(ctx context.Context, t *Task, d drivers.Driver) (Refreshed, error)
+}
+
+// Refreshed is the outcome of a Refresh.
+type Refreshed struct {
+	// Next, unless zero, is when to call Refresh again.
+	Next time.Time
+	// Restart, unless empty, is the reason to restart the task. It does not count as a failure.
+	Restart string
+}
+
 // SetupOnly is embedded by hooks that have nothing to recover or tear down.
 type SetupOnly struct{}
 
@@ -62,6 +88,9 @@ type Alloc struct {
 	Assigned *berthv1.Alloc
 	Job      *berthv1.Job
 	Group    *berthv1.Group
+	// Fail stops the allocation and marks it as failed. It may be kept and called from any
+	// goroutine. It is nil for an orphan.
+	Fail func(reason string)
 }
 
 // Task describes one task of an allocation. Hooks must not modify it, and may call its functions
@@ -79,6 +108,10 @@ type Task struct {
 	Event, Progress func(kind, message string)
 	// Fault is a failpoint for crash tests. The hook returns its error immediately.
 	Fault func(point string) error
+	// Go runs f in a goroutine whose context is cancelled when the task is dead or the agent stops.
+	Go func(f func(context.Context))
+	// Wake schedules a Refresh. It may be kept and called from any goroutine.
+	Wake func()
 }
 
 // Result is what a hook adds to the fields of drivers.Task that have the same names.

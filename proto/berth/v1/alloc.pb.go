@@ -566,7 +566,11 @@ type TaskState struct {
 	// Allocation as whose task it has gone on: it has not ended, but moved.
 	MovedTo string `protobuf:"bytes,12,opt,name=moved_to,json=movedTo,proto3" json:"moved_to,omitempty"`
 	// Why a task that could otherwise move to another node while it runs cannot now.
-	Stays         *Problem `protobuf:"bytes,13,opt,name=stays,proto3" json:"stays,omitempty"`
+	Stays *Problem `protobuf:"bytes,13,opt,name=stays,proto3" json:"stays,omitempty"`
+	// The allocation's own addresses, IPv4 first. Empty in host mode and after the task is dead.
+	Addresses []string `protobuf:"bytes,20,rep,name=addresses,proto3" json:"addresses,omitempty"`
+	// Whether the node's ports are forwarded to addresses.
+	PortsMapped   bool `protobuf:"varint,21,opt,name=ports_mapped,json=portsMapped,proto3" json:"ports_mapped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -690,6 +694,20 @@ func (x *TaskState) GetStays() *Problem {
 		return x.Stays
 	}
 	return nil
+}
+
+func (x *TaskState) GetAddresses() []string {
+	if x != nil {
+		return x.Addresses
+	}
+	return nil
+}
+
+func (x *TaskState) GetPortsMapped() bool {
+	if x != nil {
+		return x.PortsMapped
+	}
+	return false
 }
 
 // Migration is how a running task comes from another node.
@@ -1118,7 +1136,7 @@ const file_berth_v1_alloc_proto_rawDesc = "" +
 	"\x06Health\x12\r\n" +
 	"\tundecided\x10\x00\x12\v\n" +
 	"\ahealthy\x10\x01\x12\r\n" +
-	"\tunhealthy\x10\x02\"\xb3\x04\n" +
+	"\tunhealthy\x10\x02\"\xf4\x04\n" +
 	"\tTaskState\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\tR\x04task\x12/\n" +
 	"\x05phase\x18\x02 \x01(\x0e2\x19.berth.v1.TaskState.PhaseR\x05phase\x12\x16\n" +
@@ -1135,7 +1153,9 @@ const file_berth_v1_alloc_proto_rawDesc = "" +
 	" \x01(\v2\x0f.berth.v1.GuestR\x05guest\x121\n" +
 	"\tmigration\x18\v \x01(\v2\x13.berth.v1.MigrationR\tmigration\x12\x19\n" +
 	"\bmoved_to\x18\f \x01(\tR\amovedTo\x12'\n" +
-	"\x05stays\x18\r \x01(\v2\x11.berth.v1.ProblemR\x05stays\":\n" +
+	"\x05stays\x18\r \x01(\v2\x11.berth.v1.ProblemR\x05stays\x12\x1c\n" +
+	"\taddresses\x18\x14 \x03(\tR\taddresses\x12!\n" +
+	"\fports_mapped\x18\x15 \x01(\bR\vportsMapped\":\n" +
 	"\x05Phase\x12\v\n" +
 	"\awaiting\x10\x00\x12\r\n" +
 	"\tpreparing\x10\x01\x12\v\n" +

@@ -697,6 +697,11 @@ type DriverTask struct {
 	Ports           []*PortGrant         `protobuf:"bytes,18,rep,name=ports,proto3" json:"ports,omitempty"`
 	Devices         []*Device            `protobuf:"bytes,19,rep,name=devices,proto3" json:"devices,omitempty"`
 	Cells           []*Cell              `protobuf:"bytes,20,rep,name=cells,proto3" json:"cells,omitempty"`
+	Network         *DriverNetwork       `protobuf:"bytes,21,opt,name=network,proto3" json:"network,omitempty"`
+	Mounts          []*DriverMount       `protobuf:"bytes,22,rep,name=mounts,proto3" json:"mounts,omitempty"`
+	DeviceNodes     []*DriverDeviceNode  `protobuf:"bytes,23,rep,name=device_nodes,json=deviceNodes,proto3" json:"device_nodes,omitempty"`
+	OciHooks        []*DriverOCIHook     `protobuf:"bytes,24,rep,name=oci_hooks,json=ociHooks,proto3" json:"oci_hooks,omitempty"`
+	Gids            []uint32             `protobuf:"varint,25,rep,packed,name=gids,proto3" json:"gids,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -871,6 +876,350 @@ func (x *DriverTask) GetCells() []*Cell {
 	return nil
 }
 
+func (x *DriverTask) GetNetwork() *DriverNetwork {
+	if x != nil {
+		return x.Network
+	}
+	return nil
+}
+
+func (x *DriverTask) GetMounts() []*DriverMount {
+	if x != nil {
+		return x.Mounts
+	}
+	return nil
+}
+
+func (x *DriverTask) GetDeviceNodes() []*DriverDeviceNode {
+	if x != nil {
+		return x.DeviceNodes
+	}
+	return nil
+}
+
+func (x *DriverTask) GetOciHooks() []*DriverOCIHook {
+	if x != nil {
+		return x.OciHooks
+	}
+	return nil
+}
+
+func (x *DriverTask) GetGids() []uint32 {
+	if x != nil {
+		return x.Gids
+	}
+	return nil
+}
+
+// DriverNetwork is drivers.Network.
+type DriverNetwork struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Hostname  string                 `protobuf:"bytes,2,opt,name=hostname,proto3" json:"hostname,omitempty"`
+	// In CIDR notation.
+	Addresses     []string `protobuf:"bytes,3,rep,name=addresses,proto3" json:"addresses,omitempty"`
+	Bridge        string   `protobuf:"bytes,4,opt,name=bridge,proto3" json:"bridge,omitempty"`
+	PortsMapped   bool     `protobuf:"varint,5,opt,name=ports_mapped,json=portsMapped,proto3" json:"ports_mapped,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DriverNetwork) Reset() {
+	*x = DriverNetwork{}
+	mi := &file_berth_v1_driver_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DriverNetwork) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DriverNetwork) ProtoMessage() {}
+
+func (x *DriverNetwork) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_driver_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DriverNetwork.ProtoReflect.Descriptor instead.
+func (*DriverNetwork) Descriptor() ([]byte, []int) {
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *DriverNetwork) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *DriverNetwork) GetHostname() string {
+	if x != nil {
+		return x.Hostname
+	}
+	return ""
+}
+
+func (x *DriverNetwork) GetAddresses() []string {
+	if x != nil {
+		return x.Addresses
+	}
+	return nil
+}
+
+func (x *DriverNetwork) GetBridge() string {
+	if x != nil {
+		return x.Bridge
+	}
+	return ""
+}
+
+func (x *DriverNetwork) GetPortsMapped() bool {
+	if x != nil {
+		return x.PortsMapped
+	}
+	return false
+}
+
+// DriverMount is drivers.Mount.
+type DriverMount struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Source        string                 `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	Destination   string                 `protobuf:"bytes,2,opt,name=destination,proto3" json:"destination,omitempty"`
+	ReadOnly      bool                   `protobuf:"varint,3,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	Propagation   string                 `protobuf:"bytes,4,opt,name=propagation,proto3" json:"propagation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DriverMount) Reset() {
+	*x = DriverMount{}
+	mi := &file_berth_v1_driver_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DriverMount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DriverMount) ProtoMessage() {}
+
+func (x *DriverMount) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_driver_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DriverMount.ProtoReflect.Descriptor instead.
+func (*DriverMount) Descriptor() ([]byte, []int) {
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *DriverMount) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *DriverMount) GetDestination() string {
+	if x != nil {
+		return x.Destination
+	}
+	return ""
+}
+
+func (x *DriverMount) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return false
+}
+
+func (x *DriverMount) GetPropagation() string {
+	if x != nil {
+		return x.Propagation
+	}
+	return ""
+}
+
+// DriverDeviceNode is drivers.DeviceNode.
+type DriverDeviceNode struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	HostPath      string                 `protobuf:"bytes,1,opt,name=host_path,json=hostPath,proto3" json:"host_path,omitempty"`
+	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	Type          string                 `protobuf:"bytes,3,opt,name=type,proto3" json:"type,omitempty"`
+	Major         int64                  `protobuf:"varint,4,opt,name=major,proto3" json:"major,omitempty"`
+	Minor         int64                  `protobuf:"varint,5,opt,name=minor,proto3" json:"minor,omitempty"`
+	Permissions   string                 `protobuf:"bytes,6,opt,name=permissions,proto3" json:"permissions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DriverDeviceNode) Reset() {
+	*x = DriverDeviceNode{}
+	mi := &file_berth_v1_driver_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DriverDeviceNode) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DriverDeviceNode) ProtoMessage() {}
+
+func (x *DriverDeviceNode) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_driver_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DriverDeviceNode.ProtoReflect.Descriptor instead.
+func (*DriverDeviceNode) Descriptor() ([]byte, []int) {
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *DriverDeviceNode) GetHostPath() string {
+	if x != nil {
+		return x.HostPath
+	}
+	return ""
+}
+
+func (x *DriverDeviceNode) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *DriverDeviceNode) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *DriverDeviceNode) GetMajor() int64 {
+	if x != nil {
+		return x.Major
+	}
+	return 0
+}
+
+func (x *DriverDeviceNode) GetMinor() int64 {
+	if x != nil {
+		return x.Minor
+	}
+	return 0
+}
+
+func (x *DriverDeviceNode) GetPermissions() string {
+	if x != nil {
+		return x.Permissions
+	}
+	return ""
+}
+
+// DriverOCIHook is drivers.OCIHook.
+type DriverOCIHook struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Stage         string                 `protobuf:"bytes,1,opt,name=stage,proto3" json:"stage,omitempty"`
+	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	Args          []string               `protobuf:"bytes,3,rep,name=args,proto3" json:"args,omitempty"`
+	Env           []string               `protobuf:"bytes,4,rep,name=env,proto3" json:"env,omitempty"`
+	Timeout       *durationpb.Duration   `protobuf:"bytes,5,opt,name=timeout,proto3" json:"timeout,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DriverOCIHook) Reset() {
+	*x = DriverOCIHook{}
+	mi := &file_berth_v1_driver_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DriverOCIHook) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DriverOCIHook) ProtoMessage() {}
+
+func (x *DriverOCIHook) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_driver_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DriverOCIHook.ProtoReflect.Descriptor instead.
+func (*DriverOCIHook) Descriptor() ([]byte, []int) {
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *DriverOCIHook) GetStage() string {
+	if x != nil {
+		return x.Stage
+	}
+	return ""
+}
+
+func (x *DriverOCIHook) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *DriverOCIHook) GetArgs() []string {
+	if x != nil {
+		return x.Args
+	}
+	return nil
+}
+
+func (x *DriverOCIHook) GetEnv() []string {
+	if x != nil {
+		return x.Env
+	}
+	return nil
+}
+
+func (x *DriverOCIHook) GetTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.Timeout
+	}
+	return nil
+}
+
 // DriverDirs is drivers.Dirs.
 type DriverDirs struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -888,7 +1237,7 @@ type DriverDirs struct {
 
 func (x *DriverDirs) Reset() {
 	*x = DriverDirs{}
-	mi := &file_berth_v1_driver_proto_msgTypes[8]
+	mi := &file_berth_v1_driver_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -900,7 +1249,7 @@ func (x *DriverDirs) String() string {
 func (*DriverDirs) ProtoMessage() {}
 
 func (x *DriverDirs) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[8]
+	mi := &file_berth_v1_driver_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -913,7 +1262,7 @@ func (x *DriverDirs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverDirs.ProtoReflect.Descriptor instead.
 func (*DriverDirs) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DriverDirs) GetAlloc() string {
@@ -986,7 +1335,7 @@ type DriverHandle struct {
 
 func (x *DriverHandle) Reset() {
 	*x = DriverHandle{}
-	mi := &file_berth_v1_driver_proto_msgTypes[9]
+	mi := &file_berth_v1_driver_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -998,7 +1347,7 @@ func (x *DriverHandle) String() string {
 func (*DriverHandle) ProtoMessage() {}
 
 func (x *DriverHandle) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[9]
+	mi := &file_berth_v1_driver_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1011,7 +1360,7 @@ func (x *DriverHandle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverHandle.ProtoReflect.Descriptor instead.
 func (*DriverHandle) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DriverHandle) GetDriver() string {
@@ -1063,7 +1412,7 @@ type DriverExit struct {
 
 func (x *DriverExit) Reset() {
 	*x = DriverExit{}
-	mi := &file_berth_v1_driver_proto_msgTypes[10]
+	mi := &file_berth_v1_driver_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1075,7 +1424,7 @@ func (x *DriverExit) String() string {
 func (*DriverExit) ProtoMessage() {}
 
 func (x *DriverExit) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[10]
+	mi := &file_berth_v1_driver_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1088,7 +1437,7 @@ func (x *DriverExit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverExit.ProtoReflect.Descriptor instead.
 func (*DriverExit) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DriverExit) GetCode() int32 {
@@ -1139,7 +1488,7 @@ type DriverStats struct {
 
 func (x *DriverStats) Reset() {
 	*x = DriverStats{}
-	mi := &file_berth_v1_driver_proto_msgTypes[11]
+	mi := &file_berth_v1_driver_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1151,7 +1500,7 @@ func (x *DriverStats) String() string {
 func (*DriverStats) ProtoMessage() {}
 
 func (x *DriverStats) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[11]
+	mi := &file_berth_v1_driver_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1164,7 +1513,7 @@ func (x *DriverStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverStats.ProtoReflect.Descriptor instead.
 func (*DriverStats) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DriverStats) GetTime() *timestamppb.Timestamp {
@@ -1204,7 +1553,7 @@ type PrepareProgress struct {
 
 func (x *PrepareProgress) Reset() {
 	*x = PrepareProgress{}
-	mi := &file_berth_v1_driver_proto_msgTypes[12]
+	mi := &file_berth_v1_driver_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1216,7 +1565,7 @@ func (x *PrepareProgress) String() string {
 func (*PrepareProgress) ProtoMessage() {}
 
 func (x *PrepareProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[12]
+	mi := &file_berth_v1_driver_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1229,7 +1578,7 @@ func (x *PrepareProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareProgress.ProtoReflect.Descriptor instead.
 func (*PrepareProgress) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PrepareProgress) GetMessage() string {
@@ -1248,7 +1597,7 @@ type TaskRef struct {
 
 func (x *TaskRef) Reset() {
 	*x = TaskRef{}
-	mi := &file_berth_v1_driver_proto_msgTypes[13]
+	mi := &file_berth_v1_driver_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1260,7 +1609,7 @@ func (x *TaskRef) String() string {
 func (*TaskRef) ProtoMessage() {}
 
 func (x *TaskRef) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[13]
+	mi := &file_berth_v1_driver_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1273,7 +1622,7 @@ func (x *TaskRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskRef.ProtoReflect.Descriptor instead.
 func (*TaskRef) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *TaskRef) GetId() string {
@@ -1294,7 +1643,7 @@ type TaskAndHandle struct {
 
 func (x *TaskAndHandle) Reset() {
 	*x = TaskAndHandle{}
-	mi := &file_berth_v1_driver_proto_msgTypes[14]
+	mi := &file_berth_v1_driver_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1306,7 +1655,7 @@ func (x *TaskAndHandle) String() string {
 func (*TaskAndHandle) ProtoMessage() {}
 
 func (x *TaskAndHandle) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[14]
+	mi := &file_berth_v1_driver_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1319,7 +1668,7 @@ func (x *TaskAndHandle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskAndHandle.ProtoReflect.Descriptor instead.
 func (*TaskAndHandle) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *TaskAndHandle) GetTask() *DriverTask {
@@ -1344,7 +1693,7 @@ type DriverTaskDone struct {
 
 func (x *DriverTaskDone) Reset() {
 	*x = DriverTaskDone{}
-	mi := &file_berth_v1_driver_proto_msgTypes[15]
+	mi := &file_berth_v1_driver_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1356,7 +1705,7 @@ func (x *DriverTaskDone) String() string {
 func (*DriverTaskDone) ProtoMessage() {}
 
 func (x *DriverTaskDone) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[15]
+	mi := &file_berth_v1_driver_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1369,7 +1718,7 @@ func (x *DriverTaskDone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverTaskDone.ProtoReflect.Descriptor instead.
 func (*DriverTaskDone) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{19}
 }
 
 type StopTaskRequest struct {
@@ -1383,7 +1732,7 @@ type StopTaskRequest struct {
 
 func (x *StopTaskRequest) Reset() {
 	*x = StopTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[16]
+	mi := &file_berth_v1_driver_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1395,7 +1744,7 @@ func (x *StopTaskRequest) String() string {
 func (*StopTaskRequest) ProtoMessage() {}
 
 func (x *StopTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[16]
+	mi := &file_berth_v1_driver_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1408,7 +1757,7 @@ func (x *StopTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopTaskRequest.ProtoReflect.Descriptor instead.
 func (*StopTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *StopTaskRequest) GetId() string {
@@ -1442,7 +1791,7 @@ type SignalTaskRequest struct {
 
 func (x *SignalTaskRequest) Reset() {
 	*x = SignalTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[17]
+	mi := &file_berth_v1_driver_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1454,7 +1803,7 @@ func (x *SignalTaskRequest) String() string {
 func (*SignalTaskRequest) ProtoMessage() {}
 
 func (x *SignalTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[17]
+	mi := &file_berth_v1_driver_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1467,7 +1816,7 @@ func (x *SignalTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalTaskRequest.ProtoReflect.Descriptor instead.
 func (*SignalTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SignalTaskRequest) GetId() string {
@@ -1504,7 +1853,7 @@ type ExecTaskFrame struct {
 
 func (x *ExecTaskFrame) Reset() {
 	*x = ExecTaskFrame{}
-	mi := &file_berth_v1_driver_proto_msgTypes[18]
+	mi := &file_berth_v1_driver_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1516,7 +1865,7 @@ func (x *ExecTaskFrame) String() string {
 func (*ExecTaskFrame) ProtoMessage() {}
 
 func (x *ExecTaskFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[18]
+	mi := &file_berth_v1_driver_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1529,7 +1878,7 @@ func (x *ExecTaskFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecTaskFrame.ProtoReflect.Descriptor instead.
 func (*ExecTaskFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ExecTaskFrame) GetFrame() isExecTaskFrame_Frame {
@@ -1662,7 +2011,7 @@ type ExecTaskStart struct {
 
 func (x *ExecTaskStart) Reset() {
 	*x = ExecTaskStart{}
-	mi := &file_berth_v1_driver_proto_msgTypes[19]
+	mi := &file_berth_v1_driver_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1674,7 +2023,7 @@ func (x *ExecTaskStart) String() string {
 func (*ExecTaskStart) ProtoMessage() {}
 
 func (x *ExecTaskStart) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[19]
+	mi := &file_berth_v1_driver_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1687,7 +2036,7 @@ func (x *ExecTaskStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecTaskStart.ProtoReflect.Descriptor instead.
 func (*ExecTaskStart) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ExecTaskStart) GetId() string {
@@ -1738,7 +2087,7 @@ type AttachTaskFrame struct {
 
 func (x *AttachTaskFrame) Reset() {
 	*x = AttachTaskFrame{}
-	mi := &file_berth_v1_driver_proto_msgTypes[20]
+	mi := &file_berth_v1_driver_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1750,7 +2099,7 @@ func (x *AttachTaskFrame) String() string {
 func (*AttachTaskFrame) ProtoMessage() {}
 
 func (x *AttachTaskFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[20]
+	mi := &file_berth_v1_driver_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1763,7 +2112,7 @@ func (x *AttachTaskFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachTaskFrame.ProtoReflect.Descriptor instead.
 func (*AttachTaskFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *AttachTaskFrame) GetFrame() isAttachTaskFrame_Frame {
@@ -1817,7 +2166,7 @@ type AttachTaskStart struct {
 
 func (x *AttachTaskStart) Reset() {
 	*x = AttachTaskStart{}
-	mi := &file_berth_v1_driver_proto_msgTypes[21]
+	mi := &file_berth_v1_driver_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1829,7 +2178,7 @@ func (x *AttachTaskStart) String() string {
 func (*AttachTaskStart) ProtoMessage() {}
 
 func (x *AttachTaskStart) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[21]
+	mi := &file_berth_v1_driver_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1842,7 +2191,7 @@ func (x *AttachTaskStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachTaskStart.ProtoReflect.Descriptor instead.
 func (*AttachTaskStart) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{21}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *AttachTaskStart) GetId() string {
@@ -1869,7 +2218,7 @@ type ControlTaskRequest struct {
 
 func (x *ControlTaskRequest) Reset() {
 	*x = ControlTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[22]
+	mi := &file_berth_v1_driver_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1881,7 +2230,7 @@ func (x *ControlTaskRequest) String() string {
 func (*ControlTaskRequest) ProtoMessage() {}
 
 func (x *ControlTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[22]
+	mi := &file_berth_v1_driver_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1894,7 +2243,7 @@ func (x *ControlTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlTaskRequest.ProtoReflect.Descriptor instead.
 func (*ControlTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{22}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ControlTaskRequest) GetId() string {
@@ -1920,7 +2269,7 @@ type DriverScreenshot struct {
 
 func (x *DriverScreenshot) Reset() {
 	*x = DriverScreenshot{}
-	mi := &file_berth_v1_driver_proto_msgTypes[23]
+	mi := &file_berth_v1_driver_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1932,7 +2281,7 @@ func (x *DriverScreenshot) String() string {
 func (*DriverScreenshot) ProtoMessage() {}
 
 func (x *DriverScreenshot) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[23]
+	mi := &file_berth_v1_driver_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1945,7 +2294,7 @@ func (x *DriverScreenshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverScreenshot.ProtoReflect.Descriptor instead.
 func (*DriverScreenshot) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{23}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *DriverScreenshot) GetPng() []byte {
@@ -1965,7 +2314,7 @@ type TaskDescription struct {
 
 func (x *TaskDescription) Reset() {
 	*x = TaskDescription{}
-	mi := &file_berth_v1_driver_proto_msgTypes[24]
+	mi := &file_berth_v1_driver_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1977,7 +2326,7 @@ func (x *TaskDescription) String() string {
 func (*TaskDescription) ProtoMessage() {}
 
 func (x *TaskDescription) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[24]
+	mi := &file_berth_v1_driver_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1990,7 +2339,7 @@ func (x *TaskDescription) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskDescription.ProtoReflect.Descriptor instead.
 func (*TaskDescription) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{24}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *TaskDescription) GetDescription() []byte {
@@ -2012,7 +2361,7 @@ type ReceiveTaskRequest struct {
 
 func (x *ReceiveTaskRequest) Reset() {
 	*x = ReceiveTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[25]
+	mi := &file_berth_v1_driver_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2024,7 +2373,7 @@ func (x *ReceiveTaskRequest) String() string {
 func (*ReceiveTaskRequest) ProtoMessage() {}
 
 func (x *ReceiveTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[25]
+	mi := &file_berth_v1_driver_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2037,7 +2386,7 @@ func (x *ReceiveTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReceiveTaskRequest.ProtoReflect.Descriptor instead.
 func (*ReceiveTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{25}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ReceiveTaskRequest) GetTask() *DriverTask {
@@ -2071,7 +2420,7 @@ type TaskOffer struct {
 
 func (x *TaskOffer) Reset() {
 	*x = TaskOffer{}
-	mi := &file_berth_v1_driver_proto_msgTypes[26]
+	mi := &file_berth_v1_driver_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2083,7 +2432,7 @@ func (x *TaskOffer) String() string {
 func (*TaskOffer) ProtoMessage() {}
 
 func (x *TaskOffer) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[26]
+	mi := &file_berth_v1_driver_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2096,7 +2445,7 @@ func (x *TaskOffer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskOffer.ProtoReflect.Descriptor instead.
 func (*TaskOffer) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{26}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *TaskOffer) GetOffer() []byte {
@@ -2116,7 +2465,7 @@ type SendTaskRequest struct {
 
 func (x *SendTaskRequest) Reset() {
 	*x = SendTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[27]
+	mi := &file_berth_v1_driver_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2128,7 +2477,7 @@ func (x *SendTaskRequest) String() string {
 func (*SendTaskRequest) ProtoMessage() {}
 
 func (x *SendTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[27]
+	mi := &file_berth_v1_driver_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2141,7 +2490,7 @@ func (x *SendTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendTaskRequest.ProtoReflect.Descriptor instead.
 func (*SendTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{27}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *SendTaskRequest) GetId() string {
@@ -2172,7 +2521,7 @@ type SnapshotTaskRequest struct {
 
 func (x *SnapshotTaskRequest) Reset() {
 	*x = SnapshotTaskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[28]
+	mi := &file_berth_v1_driver_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2184,7 +2533,7 @@ func (x *SnapshotTaskRequest) String() string {
 func (*SnapshotTaskRequest) ProtoMessage() {}
 
 func (x *SnapshotTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[28]
+	mi := &file_berth_v1_driver_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2197,7 +2546,7 @@ func (x *SnapshotTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotTaskRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotTaskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{28}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SnapshotTaskRequest) GetId() string {
@@ -2245,7 +2594,7 @@ type TaskSnapshotRef struct {
 
 func (x *TaskSnapshotRef) Reset() {
 	*x = TaskSnapshotRef{}
-	mi := &file_berth_v1_driver_proto_msgTypes[29]
+	mi := &file_berth_v1_driver_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2257,7 +2606,7 @@ func (x *TaskSnapshotRef) String() string {
 func (*TaskSnapshotRef) ProtoMessage() {}
 
 func (x *TaskSnapshotRef) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[29]
+	mi := &file_berth_v1_driver_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2270,7 +2619,7 @@ func (x *TaskSnapshotRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskSnapshotRef.ProtoReflect.Descriptor instead.
 func (*TaskSnapshotRef) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{29}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *TaskSnapshotRef) GetId() string {
@@ -2302,7 +2651,7 @@ type DriverSnapshot struct {
 
 func (x *DriverSnapshot) Reset() {
 	*x = DriverSnapshot{}
-	mi := &file_berth_v1_driver_proto_msgTypes[30]
+	mi := &file_berth_v1_driver_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2314,7 +2663,7 @@ func (x *DriverSnapshot) String() string {
 func (*DriverSnapshot) ProtoMessage() {}
 
 func (x *DriverSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[30]
+	mi := &file_berth_v1_driver_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2327,7 +2676,7 @@ func (x *DriverSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverSnapshot.ProtoReflect.Descriptor instead.
 func (*DriverSnapshot) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{30}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DriverSnapshot) GetName() string {
@@ -2381,7 +2730,7 @@ type DriverSnapshots struct {
 
 func (x *DriverSnapshots) Reset() {
 	*x = DriverSnapshots{}
-	mi := &file_berth_v1_driver_proto_msgTypes[31]
+	mi := &file_berth_v1_driver_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2393,7 +2742,7 @@ func (x *DriverSnapshots) String() string {
 func (*DriverSnapshots) ProtoMessage() {}
 
 func (x *DriverSnapshots) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[31]
+	mi := &file_berth_v1_driver_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2406,7 +2755,7 @@ func (x *DriverSnapshots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverSnapshots.ProtoReflect.Descriptor instead.
 func (*DriverSnapshots) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{31}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *DriverSnapshots) GetSnapshots() []*DriverSnapshot {
@@ -2432,7 +2781,7 @@ type DriverCondition struct {
 
 func (x *DriverCondition) Reset() {
 	*x = DriverCondition{}
-	mi := &file_berth_v1_driver_proto_msgTypes[32]
+	mi := &file_berth_v1_driver_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2444,7 +2793,7 @@ func (x *DriverCondition) String() string {
 func (*DriverCondition) ProtoMessage() {}
 
 func (x *DriverCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[32]
+	mi := &file_berth_v1_driver_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2457,7 +2806,7 @@ func (x *DriverCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverCondition.ProtoReflect.Descriptor instead.
 func (*DriverCondition) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{32}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *DriverCondition) GetState() string {
@@ -2526,7 +2875,7 @@ type CopyTaskDisksRequest struct {
 
 func (x *CopyTaskDisksRequest) Reset() {
 	*x = CopyTaskDisksRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[33]
+	mi := &file_berth_v1_driver_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2538,7 +2887,7 @@ func (x *CopyTaskDisksRequest) String() string {
 func (*CopyTaskDisksRequest) ProtoMessage() {}
 
 func (x *CopyTaskDisksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[33]
+	mi := &file_berth_v1_driver_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2551,7 +2900,7 @@ func (x *CopyTaskDisksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyTaskDisksRequest.ProtoReflect.Descriptor instead.
 func (*CopyTaskDisksRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{33}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CopyTaskDisksRequest) GetId() string {
@@ -2623,7 +2972,7 @@ type CopyTaskDisksFrame struct {
 
 func (x *CopyTaskDisksFrame) Reset() {
 	*x = CopyTaskDisksFrame{}
-	mi := &file_berth_v1_driver_proto_msgTypes[34]
+	mi := &file_berth_v1_driver_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2635,7 +2984,7 @@ func (x *CopyTaskDisksFrame) String() string {
 func (*CopyTaskDisksFrame) ProtoMessage() {}
 
 func (x *CopyTaskDisksFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[34]
+	mi := &file_berth_v1_driver_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2648,7 +2997,7 @@ func (x *CopyTaskDisksFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyTaskDisksFrame.ProtoReflect.Descriptor instead.
 func (*CopyTaskDisksFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{34}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CopyTaskDisksFrame) GetFrame() isCopyTaskDisksFrame_Frame {
@@ -2705,7 +3054,7 @@ type DriverCopy struct {
 
 func (x *DriverCopy) Reset() {
 	*x = DriverCopy{}
-	mi := &file_berth_v1_driver_proto_msgTypes[35]
+	mi := &file_berth_v1_driver_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2717,7 +3066,7 @@ func (x *DriverCopy) String() string {
 func (*DriverCopy) ProtoMessage() {}
 
 func (x *DriverCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[35]
+	mi := &file_berth_v1_driver_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2730,7 +3079,7 @@ func (x *DriverCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverCopy.ProtoReflect.Descriptor instead.
 func (*DriverCopy) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{35}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *DriverCopy) GetAt() *timestamppb.Timestamp {
@@ -2773,7 +3122,7 @@ type DriverDiskFile struct {
 
 func (x *DriverDiskFile) Reset() {
 	*x = DriverDiskFile{}
-	mi := &file_berth_v1_driver_proto_msgTypes[36]
+	mi := &file_berth_v1_driver_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2785,7 +3134,7 @@ func (x *DriverDiskFile) String() string {
 func (*DriverDiskFile) ProtoMessage() {}
 
 func (x *DriverDiskFile) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[36]
+	mi := &file_berth_v1_driver_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2798,7 +3147,7 @@ func (x *DriverDiskFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverDiskFile.ProtoReflect.Descriptor instead.
 func (*DriverDiskFile) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{36}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *DriverDiskFile) GetDisk() string {
@@ -2832,7 +3181,7 @@ type RestoreTaskDisksRequest struct {
 
 func (x *RestoreTaskDisksRequest) Reset() {
 	*x = RestoreTaskDisksRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[37]
+	mi := &file_berth_v1_driver_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2844,7 +3193,7 @@ func (x *RestoreTaskDisksRequest) String() string {
 func (*RestoreTaskDisksRequest) ProtoMessage() {}
 
 func (x *RestoreTaskDisksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[37]
+	mi := &file_berth_v1_driver_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2857,7 +3206,7 @@ func (x *RestoreTaskDisksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTaskDisksRequest.ProtoReflect.Descriptor instead.
 func (*RestoreTaskDisksRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{37}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RestoreTaskDisksRequest) GetId() string {
@@ -2885,7 +3234,7 @@ type DriverDiskLayers struct {
 
 func (x *DriverDiskLayers) Reset() {
 	*x = DriverDiskLayers{}
-	mi := &file_berth_v1_driver_proto_msgTypes[38]
+	mi := &file_berth_v1_driver_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2897,7 +3246,7 @@ func (x *DriverDiskLayers) String() string {
 func (*DriverDiskLayers) ProtoMessage() {}
 
 func (x *DriverDiskLayers) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[38]
+	mi := &file_berth_v1_driver_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2910,7 +3259,7 @@ func (x *DriverDiskLayers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriverDiskLayers.ProtoReflect.Descriptor instead.
 func (*DriverDiskLayers) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{38}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DriverDiskLayers) GetDisk() string {
@@ -2937,7 +3286,7 @@ type JoinDiskRequest struct {
 
 func (x *JoinDiskRequest) Reset() {
 	*x = JoinDiskRequest{}
-	mi := &file_berth_v1_driver_proto_msgTypes[39]
+	mi := &file_berth_v1_driver_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2949,7 +3298,7 @@ func (x *JoinDiskRequest) String() string {
 func (*JoinDiskRequest) ProtoMessage() {}
 
 func (x *JoinDiskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_driver_proto_msgTypes[39]
+	mi := &file_berth_v1_driver_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2962,7 +3311,7 @@ func (x *JoinDiskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinDiskRequest.ProtoReflect.Descriptor instead.
 func (*JoinDiskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_driver_proto_rawDescGZIP(), []int{39}
+	return file_berth_v1_driver_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *JoinDiskRequest) GetFiles() []string {
@@ -3058,7 +3407,7 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\"\n" +
 	"\fcapabilities\x18\x03 \x03(\tR\fcapabilities\"\x14\n" +
-	"\x12ProbeDriverRequest\"\x95\x06\n" +
+	"\x12ProbeDriverRequest\"\x80\b\n" +
 	"\n" +
 	"DriverTask\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
@@ -3083,10 +3432,39 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"\fkill_timeout\x18\x11 \x01(\v2\x19.google.protobuf.DurationR\vkillTimeout\x12)\n" +
 	"\x05ports\x18\x12 \x03(\v2\x13.berth.v1.PortGrantR\x05ports\x12*\n" +
 	"\adevices\x18\x13 \x03(\v2\x10.berth.v1.DeviceR\adevices\x12$\n" +
-	"\x05cells\x18\x14 \x03(\v2\x0e.berth.v1.CellR\x05cells\x1a6\n" +
+	"\x05cells\x18\x14 \x03(\v2\x0e.berth.v1.CellR\x05cells\x121\n" +
+	"\anetwork\x18\x15 \x01(\v2\x17.berth.v1.DriverNetworkR\anetwork\x12-\n" +
+	"\x06mounts\x18\x16 \x03(\v2\x15.berth.v1.DriverMountR\x06mounts\x12=\n" +
+	"\fdevice_nodes\x18\x17 \x03(\v2\x1a.berth.v1.DriverDeviceNodeR\vdeviceNodes\x124\n" +
+	"\toci_hooks\x18\x18 \x03(\v2\x17.berth.v1.DriverOCIHookR\bociHooks\x12\x12\n" +
+	"\x04gids\x18\x19 \x03(\rR\x04gids\x1a6\n" +
 	"\bEnvEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa1\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa2\x01\n" +
+	"\rDriverNetwork\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1a\n" +
+	"\bhostname\x18\x02 \x01(\tR\bhostname\x12\x1c\n" +
+	"\taddresses\x18\x03 \x03(\tR\taddresses\x12\x16\n" +
+	"\x06bridge\x18\x04 \x01(\tR\x06bridge\x12!\n" +
+	"\fports_mapped\x18\x05 \x01(\bR\vportsMapped\"\x86\x01\n" +
+	"\vDriverMount\x12\x16\n" +
+	"\x06source\x18\x01 \x01(\tR\x06source\x12 \n" +
+	"\vdestination\x18\x02 \x01(\tR\vdestination\x12\x1b\n" +
+	"\tread_only\x18\x03 \x01(\bR\breadOnly\x12 \n" +
+	"\vpropagation\x18\x04 \x01(\tR\vpropagation\"\xa5\x01\n" +
+	"\x10DriverDeviceNode\x12\x1b\n" +
+	"\thost_path\x18\x01 \x01(\tR\bhostPath\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\x12\x12\n" +
+	"\x04type\x18\x03 \x01(\tR\x04type\x12\x14\n" +
+	"\x05major\x18\x04 \x01(\x03R\x05major\x12\x14\n" +
+	"\x05minor\x18\x05 \x01(\x03R\x05minor\x12 \n" +
+	"\vpermissions\x18\x06 \x01(\tR\vpermissions\"\x94\x01\n" +
+	"\rDriverOCIHook\x12\x14\n" +
+	"\x05stage\x18\x01 \x01(\tR\x05stage\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\x12\x12\n" +
+	"\x04args\x18\x03 \x03(\tR\x04args\x12\x10\n" +
+	"\x03env\x18\x04 \x03(\tR\x03env\x123\n" +
+	"\atimeout\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\atimeout\"\xa1\x02\n" +
 	"\n" +
 	"DriverDirs\x12\x14\n" +
 	"\x05alloc\x18\x01 \x01(\tR\x05alloc\x12\x16\n" +
@@ -3239,11 +3617,12 @@ const file_berth_v1_driver_proto_rawDesc = "" +
 	"\x05files\x18\x02 \x03(\tR\x05files\"7\n" +
 	"\x0fJoinDiskRequest\x12\x14\n" +
 	"\x05files\x18\x01 \x03(\tR\x05files\x12\x0e\n" +
-	"\x02to\x18\x02 \x01(\tR\x02to2\xd7\r\n" +
+	"\x02to\x18\x02 \x01(\tR\x02to2\x9a\x0e\n" +
 	"\rDriverService\x12D\n" +
 	"\tGetDriver\x12\x1a.berth.v1.GetDriverRequest\x1a\x1b.berth.v1.GetDriverResponse\x12A\n" +
 	"\vProbeDriver\x12\x1c.berth.v1.ProbeDriverRequest\x1a\x14.berth.v1.DriverInfo\x12@\n" +
-	"\vPrepareTask\x12\x14.berth.v1.DriverTask\x1a\x19.berth.v1.PrepareProgress0\x01\x129\n" +
+	"\vPrepareTask\x12\x14.berth.v1.DriverTask\x1a\x19.berth.v1.PrepareProgress0\x01\x12A\n" +
+	"\fPrefetchTask\x12\x14.berth.v1.DriverTask\x1a\x19.berth.v1.PrepareProgress0\x01\x129\n" +
 	"\tStartTask\x12\x14.berth.v1.DriverTask\x1a\x16.berth.v1.DriverHandle\x12@\n" +
 	"\vRecoverTask\x12\x17.berth.v1.TaskAndHandle\x1a\x18.berth.v1.DriverTaskDone\x123\n" +
 	"\bWaitTask\x12\x11.berth.v1.TaskRef\x1a\x14.berth.v1.DriverExit\x12?\n" +
@@ -3285,7 +3664,7 @@ func file_berth_v1_driver_proto_rawDescGZIP() []byte {
 	return file_berth_v1_driver_proto_rawDescData
 }
 
-var file_berth_v1_driver_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_berth_v1_driver_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
 var file_berth_v1_driver_proto_goTypes = []any{
 	(*ExecConfig)(nil),              // 0: berth.v1.ExecConfig
 	(*ExecMount)(nil),               // 1: berth.v1.ExecMount
@@ -3295,151 +3674,162 @@ var file_berth_v1_driver_proto_goTypes = []any{
 	(*GetDriverResponse)(nil),       // 5: berth.v1.GetDriverResponse
 	(*ProbeDriverRequest)(nil),      // 6: berth.v1.ProbeDriverRequest
 	(*DriverTask)(nil),              // 7: berth.v1.DriverTask
-	(*DriverDirs)(nil),              // 8: berth.v1.DriverDirs
-	(*DriverHandle)(nil),            // 9: berth.v1.DriverHandle
-	(*DriverExit)(nil),              // 10: berth.v1.DriverExit
-	(*DriverStats)(nil),             // 11: berth.v1.DriverStats
-	(*PrepareProgress)(nil),         // 12: berth.v1.PrepareProgress
-	(*TaskRef)(nil),                 // 13: berth.v1.TaskRef
-	(*TaskAndHandle)(nil),           // 14: berth.v1.TaskAndHandle
-	(*DriverTaskDone)(nil),          // 15: berth.v1.DriverTaskDone
-	(*StopTaskRequest)(nil),         // 16: berth.v1.StopTaskRequest
-	(*SignalTaskRequest)(nil),       // 17: berth.v1.SignalTaskRequest
-	(*ExecTaskFrame)(nil),           // 18: berth.v1.ExecTaskFrame
-	(*ExecTaskStart)(nil),           // 19: berth.v1.ExecTaskStart
-	(*AttachTaskFrame)(nil),         // 20: berth.v1.AttachTaskFrame
-	(*AttachTaskStart)(nil),         // 21: berth.v1.AttachTaskStart
-	(*ControlTaskRequest)(nil),      // 22: berth.v1.ControlTaskRequest
-	(*DriverScreenshot)(nil),        // 23: berth.v1.DriverScreenshot
-	(*TaskDescription)(nil),         // 24: berth.v1.TaskDescription
-	(*ReceiveTaskRequest)(nil),      // 25: berth.v1.ReceiveTaskRequest
-	(*TaskOffer)(nil),               // 26: berth.v1.TaskOffer
-	(*SendTaskRequest)(nil),         // 27: berth.v1.SendTaskRequest
-	(*SnapshotTaskRequest)(nil),     // 28: berth.v1.SnapshotTaskRequest
-	(*TaskSnapshotRef)(nil),         // 29: berth.v1.TaskSnapshotRef
-	(*DriverSnapshot)(nil),          // 30: berth.v1.DriverSnapshot
-	(*DriverSnapshots)(nil),         // 31: berth.v1.DriverSnapshots
-	(*DriverCondition)(nil),         // 32: berth.v1.DriverCondition
-	(*CopyTaskDisksRequest)(nil),    // 33: berth.v1.CopyTaskDisksRequest
-	(*CopyTaskDisksFrame)(nil),      // 34: berth.v1.CopyTaskDisksFrame
-	(*DriverCopy)(nil),              // 35: berth.v1.DriverCopy
-	(*DriverDiskFile)(nil),          // 36: berth.v1.DriverDiskFile
-	(*RestoreTaskDisksRequest)(nil), // 37: berth.v1.RestoreTaskDisksRequest
-	(*DriverDiskLayers)(nil),        // 38: berth.v1.DriverDiskLayers
-	(*JoinDiskRequest)(nil),         // 39: berth.v1.JoinDiskRequest
-	nil,                             // 40: berth.v1.DriverTask.EnvEntry
-	nil,                             // 41: berth.v1.DriverDirs.StorageEntry
-	nil,                             // 42: berth.v1.ExecTaskStart.EnvEntry
-	(*durationpb.Duration)(nil),     // 43: google.protobuf.Duration
-	(*structpb.Struct)(nil),         // 44: google.protobuf.Struct
-	(*Resources)(nil),               // 45: berth.v1.Resources
-	(*TaskGrant)(nil),               // 46: berth.v1.TaskGrant
-	(*PortGrant)(nil),               // 47: berth.v1.PortGrant
-	(*Device)(nil),                  // 48: berth.v1.Device
-	(*Cell)(nil),                    // 49: berth.v1.Cell
-	(*timestamppb.Timestamp)(nil),   // 50: google.protobuf.Timestamp
-	(*TerminalSize)(nil),            // 51: berth.v1.TerminalSize
-	(*Problem)(nil),                 // 52: berth.v1.Problem
-	(*CopyProgress)(nil),            // 53: berth.v1.CopyProgress
-	(*DriverInfo)(nil),              // 54: berth.v1.DriverInfo
-	(*Migration)(nil),               // 55: berth.v1.Migration
+	(*DriverNetwork)(nil),           // 8: berth.v1.DriverNetwork
+	(*DriverMount)(nil),             // 9: berth.v1.DriverMount
+	(*DriverDeviceNode)(nil),        // 10: berth.v1.DriverDeviceNode
+	(*DriverOCIHook)(nil),           // 11: berth.v1.DriverOCIHook
+	(*DriverDirs)(nil),              // 12: berth.v1.DriverDirs
+	(*DriverHandle)(nil),            // 13: berth.v1.DriverHandle
+	(*DriverExit)(nil),              // 14: berth.v1.DriverExit
+	(*DriverStats)(nil),             // 15: berth.v1.DriverStats
+	(*PrepareProgress)(nil),         // 16: berth.v1.PrepareProgress
+	(*TaskRef)(nil),                 // 17: berth.v1.TaskRef
+	(*TaskAndHandle)(nil),           // 18: berth.v1.TaskAndHandle
+	(*DriverTaskDone)(nil),          // 19: berth.v1.DriverTaskDone
+	(*StopTaskRequest)(nil),         // 20: berth.v1.StopTaskRequest
+	(*SignalTaskRequest)(nil),       // 21: berth.v1.SignalTaskRequest
+	(*ExecTaskFrame)(nil),           // 22: berth.v1.ExecTaskFrame
+	(*ExecTaskStart)(nil),           // 23: berth.v1.ExecTaskStart
+	(*AttachTaskFrame)(nil),         // 24: berth.v1.AttachTaskFrame
+	(*AttachTaskStart)(nil),         // 25: berth.v1.AttachTaskStart
+	(*ControlTaskRequest)(nil),      // 26: berth.v1.ControlTaskRequest
+	(*DriverScreenshot)(nil),        // 27: berth.v1.DriverScreenshot
+	(*TaskDescription)(nil),         // 28: berth.v1.TaskDescription
+	(*ReceiveTaskRequest)(nil),      // 29: berth.v1.ReceiveTaskRequest
+	(*TaskOffer)(nil),               // 30: berth.v1.TaskOffer
+	(*SendTaskRequest)(nil),         // 31: berth.v1.SendTaskRequest
+	(*SnapshotTaskRequest)(nil),     // 32: berth.v1.SnapshotTaskRequest
+	(*TaskSnapshotRef)(nil),         // 33: berth.v1.TaskSnapshotRef
+	(*DriverSnapshot)(nil),          // 34: berth.v1.DriverSnapshot
+	(*DriverSnapshots)(nil),         // 35: berth.v1.DriverSnapshots
+	(*DriverCondition)(nil),         // 36: berth.v1.DriverCondition
+	(*CopyTaskDisksRequest)(nil),    // 37: berth.v1.CopyTaskDisksRequest
+	(*CopyTaskDisksFrame)(nil),      // 38: berth.v1.CopyTaskDisksFrame
+	(*DriverCopy)(nil),              // 39: berth.v1.DriverCopy
+	(*DriverDiskFile)(nil),          // 40: berth.v1.DriverDiskFile
+	(*RestoreTaskDisksRequest)(nil), // 41: berth.v1.RestoreTaskDisksRequest
+	(*DriverDiskLayers)(nil),        // 42: berth.v1.DriverDiskLayers
+	(*JoinDiskRequest)(nil),         // 43: berth.v1.JoinDiskRequest
+	nil,                             // 44: berth.v1.DriverTask.EnvEntry
+	nil,                             // 45: berth.v1.DriverDirs.StorageEntry
+	nil,                             // 46: berth.v1.ExecTaskStart.EnvEntry
+	(*durationpb.Duration)(nil),     // 47: google.protobuf.Duration
+	(*structpb.Struct)(nil),         // 48: google.protobuf.Struct
+	(*Resources)(nil),               // 49: berth.v1.Resources
+	(*TaskGrant)(nil),               // 50: berth.v1.TaskGrant
+	(*PortGrant)(nil),               // 51: berth.v1.PortGrant
+	(*Device)(nil),                  // 52: berth.v1.Device
+	(*Cell)(nil),                    // 53: berth.v1.Cell
+	(*timestamppb.Timestamp)(nil),   // 54: google.protobuf.Timestamp
+	(*TerminalSize)(nil),            // 55: berth.v1.TerminalSize
+	(*Problem)(nil),                 // 56: berth.v1.Problem
+	(*CopyProgress)(nil),            // 57: berth.v1.CopyProgress
+	(*DriverInfo)(nil),              // 58: berth.v1.DriverInfo
+	(*Migration)(nil),               // 59: berth.v1.Migration
 }
 var file_berth_v1_driver_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.ExecConfig.mounts:type_name -> berth.v1.ExecMount
 	2,  // 1: berth.v1.ExecConfig.rlimits:type_name -> berth.v1.ExecRlimits
-	43, // 2: berth.v1.MockConfig.run_for:type_name -> google.protobuf.Duration
-	43, // 3: berth.v1.MockConfig.start_delay:type_name -> google.protobuf.Duration
-	43, // 4: berth.v1.MockConfig.prepare_delay:type_name -> google.protobuf.Duration
-	43, // 5: berth.v1.MockConfig.stop_delay:type_name -> google.protobuf.Duration
-	44, // 6: berth.v1.DriverTask.config:type_name -> google.protobuf.Struct
-	40, // 7: berth.v1.DriverTask.env:type_name -> berth.v1.DriverTask.EnvEntry
-	45, // 8: berth.v1.DriverTask.resources:type_name -> berth.v1.Resources
-	46, // 9: berth.v1.DriverTask.grant:type_name -> berth.v1.TaskGrant
-	8,  // 10: berth.v1.DriverTask.dirs:type_name -> berth.v1.DriverDirs
-	43, // 11: berth.v1.DriverTask.kill_timeout:type_name -> google.protobuf.Duration
-	47, // 12: berth.v1.DriverTask.ports:type_name -> berth.v1.PortGrant
-	48, // 13: berth.v1.DriverTask.devices:type_name -> berth.v1.Device
-	49, // 14: berth.v1.DriverTask.cells:type_name -> berth.v1.Cell
-	41, // 15: berth.v1.DriverDirs.storage:type_name -> berth.v1.DriverDirs.StorageEntry
-	50, // 16: berth.v1.DriverHandle.started_at:type_name -> google.protobuf.Timestamp
-	50, // 17: berth.v1.DriverExit.at:type_name -> google.protobuf.Timestamp
-	50, // 18: berth.v1.DriverStats.time:type_name -> google.protobuf.Timestamp
-	43, // 19: berth.v1.DriverStats.cpu_time:type_name -> google.protobuf.Duration
-	7,  // 20: berth.v1.TaskAndHandle.task:type_name -> berth.v1.DriverTask
-	9,  // 21: berth.v1.TaskAndHandle.handle:type_name -> berth.v1.DriverHandle
-	43, // 22: berth.v1.StopTaskRequest.timeout:type_name -> google.protobuf.Duration
-	19, // 23: berth.v1.ExecTaskFrame.start:type_name -> berth.v1.ExecTaskStart
-	51, // 24: berth.v1.ExecTaskFrame.resize:type_name -> berth.v1.TerminalSize
-	10, // 25: berth.v1.ExecTaskFrame.exit:type_name -> berth.v1.DriverExit
-	42, // 26: berth.v1.ExecTaskStart.env:type_name -> berth.v1.ExecTaskStart.EnvEntry
-	51, // 27: berth.v1.ExecTaskStart.size:type_name -> berth.v1.TerminalSize
-	21, // 28: berth.v1.AttachTaskFrame.start:type_name -> berth.v1.AttachTaskStart
-	7,  // 29: berth.v1.ReceiveTaskRequest.task:type_name -> berth.v1.DriverTask
-	50, // 30: berth.v1.DriverSnapshot.at:type_name -> google.protobuf.Timestamp
-	30, // 31: berth.v1.DriverSnapshots.snapshots:type_name -> berth.v1.DriverSnapshot
-	52, // 32: berth.v1.DriverCondition.stays:type_name -> berth.v1.Problem
-	53, // 33: berth.v1.CopyTaskDisksFrame.progress:type_name -> berth.v1.CopyProgress
-	35, // 34: berth.v1.CopyTaskDisksFrame.copy:type_name -> berth.v1.DriverCopy
-	50, // 35: berth.v1.DriverCopy.at:type_name -> google.protobuf.Timestamp
-	36, // 36: berth.v1.DriverCopy.files:type_name -> berth.v1.DriverDiskFile
-	38, // 37: berth.v1.RestoreTaskDisksRequest.disks:type_name -> berth.v1.DriverDiskLayers
-	4,  // 38: berth.v1.DriverService.GetDriver:input_type -> berth.v1.GetDriverRequest
-	6,  // 39: berth.v1.DriverService.ProbeDriver:input_type -> berth.v1.ProbeDriverRequest
-	7,  // 40: berth.v1.DriverService.PrepareTask:input_type -> berth.v1.DriverTask
-	7,  // 41: berth.v1.DriverService.StartTask:input_type -> berth.v1.DriverTask
-	14, // 42: berth.v1.DriverService.RecoverTask:input_type -> berth.v1.TaskAndHandle
-	13, // 43: berth.v1.DriverService.WaitTask:input_type -> berth.v1.TaskRef
-	16, // 44: berth.v1.DriverService.StopTask:input_type -> berth.v1.StopTaskRequest
-	14, // 45: berth.v1.DriverService.RemoveTask:input_type -> berth.v1.TaskAndHandle
-	17, // 46: berth.v1.DriverService.SignalTask:input_type -> berth.v1.SignalTaskRequest
-	18, // 47: berth.v1.DriverService.ExecTask:input_type -> berth.v1.ExecTaskFrame
-	13, // 48: berth.v1.DriverService.GetTaskStats:input_type -> berth.v1.TaskRef
-	7,  // 49: berth.v1.DriverService.UpdateTask:input_type -> berth.v1.DriverTask
-	20, // 50: berth.v1.DriverService.AttachTask:input_type -> berth.v1.AttachTaskFrame
-	22, // 51: berth.v1.DriverService.ControlTask:input_type -> berth.v1.ControlTaskRequest
-	13, // 52: berth.v1.DriverService.ScreenshotTask:input_type -> berth.v1.TaskRef
-	28, // 53: berth.v1.DriverService.SnapshotTask:input_type -> berth.v1.SnapshotTaskRequest
-	13, // 54: berth.v1.DriverService.ListTaskSnapshots:input_type -> berth.v1.TaskRef
-	29, // 55: berth.v1.DriverService.RevertTask:input_type -> berth.v1.TaskSnapshotRef
-	29, // 56: berth.v1.DriverService.DeleteTaskSnapshot:input_type -> berth.v1.TaskSnapshotRef
-	13, // 57: berth.v1.DriverService.ObserveTask:input_type -> berth.v1.TaskRef
-	13, // 58: berth.v1.DriverService.DescribeTask:input_type -> berth.v1.TaskRef
-	25, // 59: berth.v1.DriverService.ReceiveTask:input_type -> berth.v1.ReceiveTaskRequest
-	27, // 60: berth.v1.DriverService.SendTask:input_type -> berth.v1.SendTaskRequest
-	33, // 61: berth.v1.DriverService.CopyTaskDisks:input_type -> berth.v1.CopyTaskDisksRequest
-	37, // 62: berth.v1.DriverService.RestoreTaskDisks:input_type -> berth.v1.RestoreTaskDisksRequest
-	39, // 63: berth.v1.DriverService.JoinDisk:input_type -> berth.v1.JoinDiskRequest
-	5,  // 64: berth.v1.DriverService.GetDriver:output_type -> berth.v1.GetDriverResponse
-	54, // 65: berth.v1.DriverService.ProbeDriver:output_type -> berth.v1.DriverInfo
-	12, // 66: berth.v1.DriverService.PrepareTask:output_type -> berth.v1.PrepareProgress
-	9,  // 67: berth.v1.DriverService.StartTask:output_type -> berth.v1.DriverHandle
-	15, // 68: berth.v1.DriverService.RecoverTask:output_type -> berth.v1.DriverTaskDone
-	10, // 69: berth.v1.DriverService.WaitTask:output_type -> berth.v1.DriverExit
-	15, // 70: berth.v1.DriverService.StopTask:output_type -> berth.v1.DriverTaskDone
-	15, // 71: berth.v1.DriverService.RemoveTask:output_type -> berth.v1.DriverTaskDone
-	15, // 72: berth.v1.DriverService.SignalTask:output_type -> berth.v1.DriverTaskDone
-	18, // 73: berth.v1.DriverService.ExecTask:output_type -> berth.v1.ExecTaskFrame
-	11, // 74: berth.v1.DriverService.GetTaskStats:output_type -> berth.v1.DriverStats
-	15, // 75: berth.v1.DriverService.UpdateTask:output_type -> berth.v1.DriverTaskDone
-	20, // 76: berth.v1.DriverService.AttachTask:output_type -> berth.v1.AttachTaskFrame
-	15, // 77: berth.v1.DriverService.ControlTask:output_type -> berth.v1.DriverTaskDone
-	23, // 78: berth.v1.DriverService.ScreenshotTask:output_type -> berth.v1.DriverScreenshot
-	30, // 79: berth.v1.DriverService.SnapshotTask:output_type -> berth.v1.DriverSnapshot
-	31, // 80: berth.v1.DriverService.ListTaskSnapshots:output_type -> berth.v1.DriverSnapshots
-	15, // 81: berth.v1.DriverService.RevertTask:output_type -> berth.v1.DriverTaskDone
-	15, // 82: berth.v1.DriverService.DeleteTaskSnapshot:output_type -> berth.v1.DriverTaskDone
-	32, // 83: berth.v1.DriverService.ObserveTask:output_type -> berth.v1.DriverCondition
-	24, // 84: berth.v1.DriverService.DescribeTask:output_type -> berth.v1.TaskDescription
-	26, // 85: berth.v1.DriverService.ReceiveTask:output_type -> berth.v1.TaskOffer
-	55, // 86: berth.v1.DriverService.SendTask:output_type -> berth.v1.Migration
-	34, // 87: berth.v1.DriverService.CopyTaskDisks:output_type -> berth.v1.CopyTaskDisksFrame
-	15, // 88: berth.v1.DriverService.RestoreTaskDisks:output_type -> berth.v1.DriverTaskDone
-	15, // 89: berth.v1.DriverService.JoinDisk:output_type -> berth.v1.DriverTaskDone
-	64, // [64:90] is the sub-list for method output_type
-	38, // [38:64] is the sub-list for method input_type
-	38, // [38:38] is the sub-list for extension type_name
-	38, // [38:38] is the sub-list for extension extendee
-	0,  // [0:38] is the sub-list for field type_name
+	47, // 2: berth.v1.MockConfig.run_for:type_name -> google.protobuf.Duration
+	47, // 3: berth.v1.MockConfig.start_delay:type_name -> google.protobuf.Duration
+	47, // 4: berth.v1.MockConfig.prepare_delay:type_name -> google.protobuf.Duration
+	47, // 5: berth.v1.MockConfig.stop_delay:type_name -> google.protobuf.Duration
+	48, // 6: berth.v1.DriverTask.config:type_name -> google.protobuf.Struct
+	44, // 7: berth.v1.DriverTask.env:type_name -> berth.v1.DriverTask.EnvEntry
+	49, // 8: berth.v1.DriverTask.resources:type_name -> berth.v1.Resources
+	50, // 9: berth.v1.DriverTask.grant:type_name -> berth.v1.TaskGrant
+	12, // 10: berth.v1.DriverTask.dirs:type_name -> berth.v1.DriverDirs
+	47, // 11: berth.v1.DriverTask.kill_timeout:type_name -> google.protobuf.Duration
+	51, // 12: berth.v1.DriverTask.ports:type_name -> berth.v1.PortGrant
+	52, // 13: berth.v1.DriverTask.devices:type_name -> berth.v1.Device
+	53, // 14: berth.v1.DriverTask.cells:type_name -> berth.v1.Cell
+	8,  // 15: berth.v1.DriverTask.network:type_name -> berth.v1.DriverNetwork
+	9,  // 16: berth.v1.DriverTask.mounts:type_name -> berth.v1.DriverMount
+	10, // 17: berth.v1.DriverTask.device_nodes:type_name -> berth.v1.DriverDeviceNode
+	11, // 18: berth.v1.DriverTask.oci_hooks:type_name -> berth.v1.DriverOCIHook
+	47, // 19: berth.v1.DriverOCIHook.timeout:type_name -> google.protobuf.Duration
+	45, // 20: berth.v1.DriverDirs.storage:type_name -> berth.v1.DriverDirs.StorageEntry
+	54, // 21: berth.v1.DriverHandle.started_at:type_name -> google.protobuf.Timestamp
+	54, // 22: berth.v1.DriverExit.at:type_name -> google.protobuf.Timestamp
+	54, // 23: berth.v1.DriverStats.time:type_name -> google.protobuf.Timestamp
+	47, // 24: berth.v1.DriverStats.cpu_time:type_name -> google.protobuf.Duration
+	7,  // 25: berth.v1.TaskAndHandle.task:type_name -> berth.v1.DriverTask
+	13, // 26: berth.v1.TaskAndHandle.handle:type_name -> berth.v1.DriverHandle
+	47, // 27: berth.v1.StopTaskRequest.timeout:type_name -> google.protobuf.Duration
+	23, // 28: berth.v1.ExecTaskFrame.start:type_name -> berth.v1.ExecTaskStart
+	55, // 29: berth.v1.ExecTaskFrame.resize:type_name -> berth.v1.TerminalSize
+	14, // 30: berth.v1.ExecTaskFrame.exit:type_name -> berth.v1.DriverExit
+	46, // 31: berth.v1.ExecTaskStart.env:type_name -> berth.v1.ExecTaskStart.EnvEntry
+	55, // 32: berth.v1.ExecTaskStart.size:type_name -> berth.v1.TerminalSize
+	25, // 33: berth.v1.AttachTaskFrame.start:type_name -> berth.v1.AttachTaskStart
+	7,  // 34: berth.v1.ReceiveTaskRequest.task:type_name -> berth.v1.DriverTask
+	54, // 35: berth.v1.DriverSnapshot.at:type_name -> google.protobuf.Timestamp
+	34, // 36: berth.v1.DriverSnapshots.snapshots:type_name -> berth.v1.DriverSnapshot
+	56, // 37: berth.v1.DriverCondition.stays:type_name -> berth.v1.Problem
+	57, // 38: berth.v1.CopyTaskDisksFrame.progress:type_name -> berth.v1.CopyProgress
+	39, // 39: berth.v1.CopyTaskDisksFrame.copy:type_name -> berth.v1.DriverCopy
+	54, // 40: berth.v1.DriverCopy.at:type_name -> google.protobuf.Timestamp
+	40, // 41: berth.v1.DriverCopy.files:type_name -> berth.v1.DriverDiskFile
+	42, // 42: berth.v1.RestoreTaskDisksRequest.disks:type_name -> berth.v1.DriverDiskLayers
+	4,  // 43: berth.v1.DriverService.GetDriver:input_type -> berth.v1.GetDriverRequest
+	6,  // 44: berth.v1.DriverService.ProbeDriver:input_type -> berth.v1.ProbeDriverRequest
+	7,  // 45: berth.v1.DriverService.PrepareTask:input_type -> berth.v1.DriverTask
+	7,  // 46: berth.v1.DriverService.PrefetchTask:input_type -> berth.v1.DriverTask
+	7,  // 47: berth.v1.DriverService.StartTask:input_type -> berth.v1.DriverTask
+	18, // 48: berth.v1.DriverService.RecoverTask:input_type -> berth.v1.TaskAndHandle
+	17, // 49: berth.v1.DriverService.WaitTask:input_type -> berth.v1.TaskRef
+	20, // 50: berth.v1.DriverService.StopTask:input_type -> berth.v1.StopTaskRequest
+	18, // 51: berth.v1.DriverService.RemoveTask:input_type -> berth.v1.TaskAndHandle
+	21, // 52: berth.v1.DriverService.SignalTask:input_type -> berth.v1.SignalTaskRequest
+	22, // 53: berth.v1.DriverService.ExecTask:input_type -> berth.v1.ExecTaskFrame
+	17, // 54: berth.v1.DriverService.GetTaskStats:input_type -> berth.v1.TaskRef
+	7,  // 55: berth.v1.DriverService.UpdateTask:input_type -> berth.v1.DriverTask
+	24, // 56: berth.v1.DriverService.AttachTask:input_type -> berth.v1.AttachTaskFrame
+	26, // 57: berth.v1.DriverService.ControlTask:input_type -> berth.v1.ControlTaskRequest
+	17, // 58: berth.v1.DriverService.ScreenshotTask:input_type -> berth.v1.TaskRef
+	32, // 59: berth.v1.DriverService.SnapshotTask:input_type -> berth.v1.SnapshotTaskRequest
+	17, // 60: berth.v1.DriverService.ListTaskSnapshots:input_type -> berth.v1.TaskRef
+	33, // 61: berth.v1.DriverService.RevertTask:input_type -> berth.v1.TaskSnapshotRef
+	33, // 62: berth.v1.DriverService.DeleteTaskSnapshot:input_type -> berth.v1.TaskSnapshotRef
+	17, // 63: berth.v1.DriverService.ObserveTask:input_type -> berth.v1.TaskRef
+	17, // 64: berth.v1.DriverService.DescribeTask:input_type -> berth.v1.TaskRef
+	29, // 65: berth.v1.DriverService.ReceiveTask:input_type -> berth.v1.ReceiveTaskRequest
+	31, // 66: berth.v1.DriverService.SendTask:input_type -> berth.v1.SendTaskRequest
+	37, // 67: berth.v1.DriverService.CopyTaskDisks:input_type -> berth.v1.CopyTaskDisksRequest
+	41, // 68: berth.v1.DriverService.RestoreTaskDisks:input_type -> berth.v1.RestoreTaskDisksRequest
+	43, // 69: berth.v1.DriverService.JoinDisk:input_type -> berth.v1.JoinDiskRequest
+	5,  // 70: berth.v1.DriverService.GetDriver:output_type -> berth.v1.GetDriverResponse
+	58, // 71: berth.v1.DriverService.ProbeDriver:output_type -> berth.v1.DriverInfo
+	16, // 72: berth.v1.DriverService.PrepareTask:output_type -> berth.v1.PrepareProgress
+	16, // 73: berth.v1.DriverService.PrefetchTask:output_type -> berth.v1.PrepareProgress
+	13, // 74: berth.v1.DriverService.StartTask:output_type -> berth.v1.DriverHandle
+	19, // 75: berth.v1.DriverService.RecoverTask:output_type -> berth.v1.DriverTaskDone
+	14, // 76: berth.v1.DriverService.WaitTask:output_type -> berth.v1.DriverExit
+	19, // 77: berth.v1.DriverService.StopTask:output_type -> berth.v1.DriverTaskDone
+	19, // 78: berth.v1.DriverService.RemoveTask:output_type -> berth.v1.DriverTaskDone
+	19, // 79: berth.v1.DriverService.SignalTask:output_type -> berth.v1.DriverTaskDone
+	22, // 80: berth.v1.DriverService.ExecTask:output_type -> berth.v1.ExecTaskFrame
+	15, // 81: berth.v1.DriverService.GetTaskStats:output_type -> berth.v1.DriverStats
+	19, // 82: berth.v1.DriverService.UpdateTask:output_type -> berth.v1.DriverTaskDone
+	24, // 83: berth.v1.DriverService.AttachTask:output_type -> berth.v1.AttachTaskFrame
+	19, // 84: berth.v1.DriverService.ControlTask:output_type -> berth.v1.DriverTaskDone
+	27, // 85: berth.v1.DriverService.ScreenshotTask:output_type -> berth.v1.DriverScreenshot
+	34, // 86: berth.v1.DriverService.SnapshotTask:output_type -> berth.v1.DriverSnapshot
+	35, // 87: berth.v1.DriverService.ListTaskSnapshots:output_type -> berth.v1.DriverSnapshots
+	19, // 88: berth.v1.DriverService.RevertTask:output_type -> berth.v1.DriverTaskDone
+	19, // 89: berth.v1.DriverService.DeleteTaskSnapshot:output_type -> berth.v1.DriverTaskDone
+	36, // 90: berth.v1.DriverService.ObserveTask:output_type -> berth.v1.DriverCondition
+	28, // 91: berth.v1.DriverService.DescribeTask:output_type -> berth.v1.TaskDescription
+	30, // 92: berth.v1.DriverService.ReceiveTask:output_type -> berth.v1.TaskOffer
+	59, // 93: berth.v1.DriverService.SendTask:output_type -> berth.v1.Migration
+	38, // 94: berth.v1.DriverService.CopyTaskDisks:output_type -> berth.v1.CopyTaskDisksFrame
+	19, // 95: berth.v1.DriverService.RestoreTaskDisks:output_type -> berth.v1.DriverTaskDone
+	19, // 96: berth.v1.DriverService.JoinDisk:output_type -> berth.v1.DriverTaskDone
+	70, // [70:97] is the sub-list for method output_type
+	43, // [43:70] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_driver_proto_init() }
@@ -3455,7 +3845,7 @@ func file_berth_v1_driver_proto_init() {
 	file_berth_v1_spec_proto_init()
 	file_berth_v1_driver_proto_msgTypes[0].OneofWrappers = []any{}
 	file_berth_v1_driver_proto_msgTypes[2].OneofWrappers = []any{}
-	file_berth_v1_driver_proto_msgTypes[18].OneofWrappers = []any{
+	file_berth_v1_driver_proto_msgTypes[22].OneofWrappers = []any{
 		(*ExecTaskFrame_Start)(nil),
 		(*ExecTaskFrame_Stdin)(nil),
 		(*ExecTaskFrame_StdinEof)(nil),
@@ -3464,11 +3854,11 @@ func file_berth_v1_driver_proto_init() {
 		(*ExecTaskFrame_Stderr)(nil),
 		(*ExecTaskFrame_Exit)(nil),
 	}
-	file_berth_v1_driver_proto_msgTypes[20].OneofWrappers = []any{
+	file_berth_v1_driver_proto_msgTypes[24].OneofWrappers = []any{
 		(*AttachTaskFrame_Start)(nil),
 		(*AttachTaskFrame_Data)(nil),
 	}
-	file_berth_v1_driver_proto_msgTypes[34].OneofWrappers = []any{
+	file_berth_v1_driver_proto_msgTypes[38].OneofWrappers = []any{
 		(*CopyTaskDisksFrame_Progress)(nil),
 		(*CopyTaskDisksFrame_Copy)(nil),
 	}
@@ -3478,7 +3868,7 @@ func file_berth_v1_driver_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_driver_proto_rawDesc), len(file_berth_v1_driver_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   43,
+			NumMessages:   47,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

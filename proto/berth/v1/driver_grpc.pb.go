@@ -24,6 +24,7 @@ const (
 	DriverService_GetDriver_FullMethodName          = "/berth.v1.DriverService/GetDriver"
 	DriverService_ProbeDriver_FullMethodName        = "/berth.v1.DriverService/ProbeDriver"
 	DriverService_PrepareTask_FullMethodName        = "/berth.v1.DriverService/PrepareTask"
+	DriverService_PrefetchTask_FullMethodName       = "/berth.v1.DriverService/PrefetchTask"
 	DriverService_StartTask_FullMethodName          = "/berth.v1.DriverService/StartTask"
 	DriverService_RecoverTask_FullMethodName        = "/berth.v1.DriverService/RecoverTask"
 	DriverService_WaitTask_FullMethodName           = "/berth.v1.DriverService/WaitTask"
@@ -60,6 +61,8 @@ type DriverServiceClient interface {
 	ProbeDriver(ctx context.Context, in *ProbeDriverRequest, opts ...grpc.CallOption) (*DriverInfo, error)
 	// PrepareTask streams words on its progress and ends when it is done.
 	PrepareTask(ctx context.Context, in *DriverTask, opts ...grpc.CallOption) (grpc.ServerStreamingClient[PrepareProgress], error)
+	// PrefetchTask is drivers.Prefetcher. It streams progress like PrepareTask.
+	PrefetchTask(ctx context.Context, in *DriverTask, opts ...grpc.CallOption) (grpc.ServerStreamingClient[PrepareProgress], error)
 	StartTask(ctx context.Context, in *DriverTask, opts ...grpc.CallOption) (*DriverHandle, error)
 	RecoverTask(ctx context.Context, in *TaskAndHandle, opts ...grpc.CallOption) (*DriverTaskDone, error)
 	WaitTask(ctx context.Context, in *TaskRef, opts ...grpc.CallOption) (*DriverExit, error)
@@ -136,6 +139,25 @@ func (c *driverServiceClient) PrepareTask(ctx context.Context, in *DriverTask, o
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type DriverService_PrepareTaskClient = grpc.ServerStreamingClient[PrepareProgress]
 
+func (c *driverServiceClient) PrefetchTask(ctx context.Context, in *DriverTask, opts ...grpc.CallOption) (grpc.ServerStreamingClient[PrepareProgress], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &DriverService_ServiceDesc.Streams[1], DriverService_PrefetchTask_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[DriverTask, PrepareProgress]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type DriverService_PrefetchTaskClient = grpc.ServerStreamingClient[PrepareProgress]
+
 func (c *driverServiceClient) StartTask(ctx context.Context, in *DriverTask, opts ...grpc.CallOption) (*DriverHandle, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(DriverHandle)
@@ -198,7 +220,7 @@ func (c *driverServiceClient) SignalTask(ctx context.Context, in *SignalTaskRequ
 
 func (c *driverServiceClient) ExecTask(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ExecTaskFrame, ExecTaskFrame], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &DriverService_ServiceDesc.Streams[1], DriverService_ExecTask_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &DriverService_ServiceDesc.Streams[2], DriverService_ExecTask_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -231,7 +253,7 @@ func (c *driverServiceClient) UpdateTask(ctx context.Context, in *DriverTask, op
 
 func (c *driverServiceClient) AttachTask(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AttachTaskFrame, AttachTaskFrame], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &DriverService_ServiceDesc.Streams[2], DriverService_AttachTask_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &DriverService_ServiceDesc.Streams[3], DriverService_AttachTask_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -304,7 +326,7 @@ func (c *driverServiceClient) DeleteTaskSnapshot(ctx context.Context, in *TaskSn
 
 func (c *driverServiceClient) ObserveTask(ctx context.Context, in *TaskRef, opts ...grpc.CallOption) (grpc.ServerStreamingClient[DriverCondition], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &DriverService_ServiceDesc.Streams[3], DriverService_ObserveTask_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &DriverService_ServiceDesc.Streams[4], DriverService_ObserveTask_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -343,7 +365,7 @@ func (c *driverServiceClient) ReceiveTask(ctx context.Context, in *ReceiveTaskRe
 
 func (c *driverServiceClient) SendTask(ctx context.Context, in *SendTaskRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Migration], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &DriverService_ServiceDesc.Streams[4], DriverService_SendTask_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &DriverService_ServiceDesc.Streams[5], DriverService_SendTask_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -362,7 +384,7 @@ type DriverService_SendTaskClient = grpc.ServerStreamingClient[Migration]
 
 func (c *driverServiceClient) CopyTaskDisks(ctx context.Context, in *CopyTaskDisksRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyTaskDisksFrame], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &DriverService_ServiceDesc.Streams[5], DriverService_CopyTaskDisks_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &DriverService_ServiceDesc.Streams[6], DriverService_CopyTaskDisks_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -410,6 +432,8 @@ type DriverServiceServer interface {
 	ProbeDriver(context.Context, *ProbeDriverRequest) (*DriverInfo, error)
 	// PrepareTask streams words on its progress and ends when it is done.
 	PrepareTask(*DriverTask, grpc.ServerStreamingServer[PrepareProgress]) error
+	// PrefetchTask is drivers.Prefetcher. It streams progress like PrepareTask.
+	PrefetchTask(*DriverTask, grpc.ServerStreamingServer[PrepareProgress]) error
 	StartTask(context.Context, *DriverTask) (*DriverHandle, error)
 	RecoverTask(context.Context, *TaskAndHandle) (*DriverTaskDone, error)
 	WaitTask(context.Context, *TaskRef) (*DriverExit, error)
@@ -455,6 +479,9 @@ func (UnimplementedDriverServiceServer) ProbeDriver(context.Context, *ProbeDrive
 }
 func (UnimplementedDriverServiceServer) PrepareTask(*DriverTask, grpc.ServerStreamingServer[PrepareProgress]) error {
 	return status.Error(codes.Unimplemented, "method PrepareTask not implemented")
+}
+func (UnimplementedDriverServiceServer) PrefetchTask(*DriverTask, grpc.ServerStreamingServer[PrepareProgress]) error {
+	return status.Error(codes.Unimplemented, "method PrefetchTask not implemented")
 }
 func (UnimplementedDriverServiceServer) StartTask(context.Context, *DriverTask) (*DriverHandle, error) {
 	return nil, status.Error(codes.Unimplemented, "method StartTask not implemented")
@@ -592,6 +619,17 @@ func _DriverService_PrepareTask_Handler(srv interface{}, stream grpc.ServerStrea
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type DriverService_PrepareTaskServer = grpc.ServerStreamingServer[PrepareProgress]
+
+func _DriverService_PrefetchTask_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(DriverTask)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(DriverServiceServer).PrefetchTask(m, &grpc.GenericServerStream[DriverTask, PrepareProgress]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type DriverService_PrefetchTaskServer = grpc.ServerStreamingServer[PrepareProgress]
 
 func _DriverService_StartTask_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(DriverTask)
@@ -1056,6 +1094,11 @@ var DriverService_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "PrepareTask",
 			Handler:       _DriverService_PrepareTask_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "PrefetchTask",
+			Handler:       _DriverService_PrefetchTask_Handler,
 			ServerStreams: true,
 		},
 		{

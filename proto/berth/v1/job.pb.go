@@ -2283,12 +2283,24 @@ func (x *DisconnectPolicy) GetReconcile() string {
 	return ""
 }
 
-// Network is what the tasks of a group share.
+// Network is the network that the tasks of a group share.
 type Network struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// "host": the node's own network; others come with later drivers.
-	Mode          string  `protobuf:"bytes,1,opt,name=mode,proto3" json:"mode,omitempty"`
-	Ports         []*Port `protobuf:"bytes,2,rep,name=ports,proto3" json:"ports,omitempty"`
+	// "host": the node's network. "bridge": a network namespace on the node's bridge, with mapped
+	// ports. "none": a namespace with loopback only. "cni/NAME": a namespace on the CNI network
+	// NAME. Default: "bridge" for a group with containers, otherwise "host".
+	Mode  string  `protobuf:"bytes,1,opt,name=mode,proto3" json:"mode,omitempty"`
+	Ports []*Port `protobuf:"bytes,2,rep,name=ports,proto3" json:"ports,omitempty"`
+	// Hostname of the tasks; may contain ${...}. Default: the node's in host mode, otherwise
+	// GROUP-INDEX.
+	Hostname string      `protobuf:"bytes,3,opt,name=hostname,proto3" json:"hostname,omitempty"`
+	Dns      *NetworkDNS `protobuf:"bytes,4,opt,name=dns,proto3" json:"dns,omitempty"`
+	// Additional /etc/hosts entries, from name to IP address.
+	ExtraHosts map[string]string `protobuf:"bytes,5,rep,name=extra_hosts,json=extraHosts,proto3" json:"extra_hosts,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Limit on traffic to the allocation in Mbit/s, in modes "bridge" and "cni/NAME". 0: no limit.
+	IngressMbit uint32 `protobuf:"varint,6,opt,name=ingress_mbit,json=ingressMbit,proto3" json:"ingress_mbit,omitempty"`
+	// Limit on traffic from the allocation in Mbit/s. 0: no limit.
+	EgressMbit    uint32 `protobuf:"varint,7,opt,name=egress_mbit,json=egressMbit,proto3" json:"egress_mbit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2337,6 +2349,105 @@ func (x *Network) GetPorts() []*Port {
 	return nil
 }
 
+func (x *Network) GetHostname() string {
+	if x != nil {
+		return x.Hostname
+	}
+	return ""
+}
+
+func (x *Network) GetDns() *NetworkDNS {
+	if x != nil {
+		return x.Dns
+	}
+	return nil
+}
+
+func (x *Network) GetExtraHosts() map[string]string {
+	if x != nil {
+		return x.ExtraHosts
+	}
+	return nil
+}
+
+func (x *Network) GetIngressMbit() uint32 {
+	if x != nil {
+		return x.IngressMbit
+	}
+	return 0
+}
+
+func (x *Network) GetEgressMbit() uint32 {
+	if x != nil {
+		return x.EgressMbit
+	}
+	return 0
+}
+
+// NetworkDNS overrides the node's resolver settings. Names in berth. always resolve.
+type NetworkDNS struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name servers for all other names, as IP or IP:PORT. Default: the node's.
+	Servers []string `protobuf:"bytes,1,rep,name=servers,proto3" json:"servers,omitempty"`
+	// Search domains. Default: NAMESPACE.berth, then the node's.
+	Searches []string `protobuf:"bytes,2,rep,name=searches,proto3" json:"searches,omitempty"`
+	// resolv.conf options, such as "ndots:2". Default: the node's.
+	Options       []string `protobuf:"bytes,3,rep,name=options,proto3" json:"options,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NetworkDNS) Reset() {
+	*x = NetworkDNS{}
+	mi := &file_berth_v1_job_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NetworkDNS) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NetworkDNS) ProtoMessage() {}
+
+func (x *NetworkDNS) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_job_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NetworkDNS.ProtoReflect.Descriptor instead.
+func (*NetworkDNS) Descriptor() ([]byte, []int) {
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *NetworkDNS) GetServers() []string {
+	if x != nil {
+		return x.Servers
+	}
+	return nil
+}
+
+func (x *NetworkDNS) GetSearches() []string {
+	if x != nil {
+		return x.Searches
+	}
+	return nil
+}
+
+func (x *NetworkDNS) GetOptions() []string {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
 // Port is a TCP and UDP port on the node.
 type Port struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2353,7 +2464,7 @@ type Port struct {
 
 func (x *Port) Reset() {
 	*x = Port{}
-	mi := &file_berth_v1_job_proto_msgTypes[20]
+	mi := &file_berth_v1_job_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2365,7 +2476,7 @@ func (x *Port) String() string {
 func (*Port) ProtoMessage() {}
 
 func (x *Port) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[20]
+	mi := &file_berth_v1_job_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2378,7 +2489,7 @@ func (x *Port) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Port.ProtoReflect.Descriptor instead.
 func (*Port) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Port) GetName() string {
@@ -2415,7 +2526,7 @@ type LogPolicy struct {
 
 func (x *LogPolicy) Reset() {
 	*x = LogPolicy{}
-	mi := &file_berth_v1_job_proto_msgTypes[21]
+	mi := &file_berth_v1_job_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2427,7 +2538,7 @@ func (x *LogPolicy) String() string {
 func (*LogPolicy) ProtoMessage() {}
 
 func (x *LogPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[21]
+	mi := &file_berth_v1_job_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2440,7 +2551,7 @@ func (x *LogPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogPolicy.ProtoReflect.Descriptor instead.
 func (*LogPolicy) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{21}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *LogPolicy) GetMaxFiles() uint32 {
@@ -2756,12 +2867,27 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\treconcile\x18\x04 \x01(\tB*\xea\xe0\x18&2\bkeep_new2\bkeep_old2\x04best:\n" +
 	"\"keep_new\"R\treconcileB\n" +
 	"\n" +
-	"\b_replace\"c\n" +
-	"\aNetwork\x12&\n" +
-	"\x04mode\x18\x01 \x01(\tB\x12\xea\xe0\x18\x0e2\x04host:\x06\"host\"R\x04mode\x120\n" +
+	"\b_replace\"\xee\x02\n" +
+	"\aNetwork\x12\x12\n" +
+	"\x04mode\x18\x01 \x01(\tR\x04mode\x120\n" +
 	"\x05ports\x18\x02 \x03(\v2\x0e.berth.v1.PortB\n" +
 	"\xea\xe0\x18\x06\n" +
-	"\x04portR\x05ports\"`\n" +
+	"\x04portR\x05ports\x12\x1a\n" +
+	"\bhostname\x18\x03 \x01(\tR\bhostname\x12&\n" +
+	"\x03dns\x18\x04 \x01(\v2\x14.berth.v1.NetworkDNSR\x03dns\x12B\n" +
+	"\vextra_hosts\x18\x05 \x03(\v2!.berth.v1.Network.ExtraHostsEntryR\n" +
+	"extraHosts\x12+\n" +
+	"\fingress_mbit\x18\x06 \x01(\rB\b\xea\xe0\x18\x04H\x80\xb5\x18R\vingressMbit\x12)\n" +
+	"\vegress_mbit\x18\a \x01(\rB\b\xea\xe0\x18\x04H\x80\xb5\x18R\n" +
+	"egressMbit\x1a=\n" +
+	"\x0fExtraHostsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\\\n" +
+	"\n" +
+	"NetworkDNS\x12\x18\n" +
+	"\aservers\x18\x01 \x03(\tR\aservers\x12\x1a\n" +
+	"\bsearches\x18\x02 \x03(\tR\bsearches\x12\x18\n" +
+	"\aoptions\x18\x03 \x03(\tR\aoptions\"`\n" +
 	"\x04Port\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12 \n" +
 	"\x06static\x18\x02 \x01(\rB\b\xea\xe0\x18\x04H\xff\xff\x03R\x06static\x12\x18\n" +
@@ -2785,7 +2911,7 @@ func file_berth_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_berth_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_berth_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_berth_v1_job_proto_goTypes = []any{
 	(Job_Type)(0),                 // 0: berth.v1.Job.Type
 	(Job_Status)(0),               // 1: berth.v1.Job.Status
@@ -2809,100 +2935,104 @@ var file_berth_v1_job_proto_goTypes = []any{
 	(*ReschedulePolicy)(nil),      // 19: berth.v1.ReschedulePolicy
 	(*DisconnectPolicy)(nil),      // 20: berth.v1.DisconnectPolicy
 	(*Network)(nil),               // 21: berth.v1.Network
-	(*Port)(nil),                  // 22: berth.v1.Port
-	(*LogPolicy)(nil),             // 23: berth.v1.LogPolicy
-	nil,                           // 24: berth.v1.Job.MetaEntry
-	nil,                           // 25: berth.v1.JobSource.VariablesEntry
-	nil,                           // 26: berth.v1.Group.MetaEntry
-	nil,                           // 27: berth.v1.Task.EnvEntry
-	nil,                           // 28: berth.v1.Task.MetaEntry
-	nil,                           // 29: berth.v1.Artifact.HeadersEntry
-	nil,                           // 30: berth.v1.Artifact.OptionsEntry
-	(*Constraint)(nil),            // 31: berth.v1.Constraint
-	(*Affinity)(nil),              // 32: berth.v1.Affinity
-	(*Spread)(nil),                // 33: berth.v1.Spread
-	(*Toleration)(nil),            // 34: berth.v1.Toleration
-	(*timestamppb.Timestamp)(nil), // 35: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 36: google.protobuf.Duration
-	(*TopologyPolicy)(nil),        // 37: berth.v1.TopologyPolicy
-	(*Service)(nil),               // 38: berth.v1.Service
-	(*structpb.Struct)(nil),       // 39: google.protobuf.Struct
-	(*Resources)(nil),             // 40: berth.v1.Resources
+	(*NetworkDNS)(nil),            // 22: berth.v1.NetworkDNS
+	(*Port)(nil),                  // 23: berth.v1.Port
+	(*LogPolicy)(nil),             // 24: berth.v1.LogPolicy
+	nil,                           // 25: berth.v1.Job.MetaEntry
+	nil,                           // 26: berth.v1.JobSource.VariablesEntry
+	nil,                           // 27: berth.v1.Group.MetaEntry
+	nil,                           // 28: berth.v1.Task.EnvEntry
+	nil,                           // 29: berth.v1.Task.MetaEntry
+	nil,                           // 30: berth.v1.Artifact.HeadersEntry
+	nil,                           // 31: berth.v1.Artifact.OptionsEntry
+	nil,                           // 32: berth.v1.Network.ExtraHostsEntry
+	(*Constraint)(nil),            // 33: berth.v1.Constraint
+	(*Affinity)(nil),              // 34: berth.v1.Affinity
+	(*Spread)(nil),                // 35: berth.v1.Spread
+	(*Toleration)(nil),            // 36: berth.v1.Toleration
+	(*timestamppb.Timestamp)(nil), // 37: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 38: google.protobuf.Duration
+	(*TopologyPolicy)(nil),        // 39: berth.v1.TopologyPolicy
+	(*Service)(nil),               // 40: berth.v1.Service
+	(*structpb.Struct)(nil),       // 41: google.protobuf.Struct
+	(*Resources)(nil),             // 42: berth.v1.Resources
 }
 var file_berth_v1_job_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Job.type:type_name -> berth.v1.Job.Type
-	31, // 1: berth.v1.Job.constraints:type_name -> berth.v1.Constraint
-	32, // 2: berth.v1.Job.affinities:type_name -> berth.v1.Affinity
-	33, // 3: berth.v1.Job.spreads:type_name -> berth.v1.Spread
+	33, // 1: berth.v1.Job.constraints:type_name -> berth.v1.Constraint
+	34, // 2: berth.v1.Job.affinities:type_name -> berth.v1.Affinity
+	35, // 3: berth.v1.Job.spreads:type_name -> berth.v1.Spread
 	12, // 4: berth.v1.Job.groups:type_name -> berth.v1.Group
-	24, // 5: berth.v1.Job.meta:type_name -> berth.v1.Job.MetaEntry
+	25, // 5: berth.v1.Job.meta:type_name -> berth.v1.Job.MetaEntry
 	10, // 6: berth.v1.Job.arch_weights:type_name -> berth.v1.ArchWeight
-	34, // 7: berth.v1.Job.tolerations:type_name -> berth.v1.Toleration
+	36, // 7: berth.v1.Job.tolerations:type_name -> berth.v1.Toleration
 	6,  // 8: berth.v1.Job.update:type_name -> berth.v1.UpdateStrategy
 	4,  // 9: berth.v1.Job.schedule:type_name -> berth.v1.Schedule
 	5,  // 10: berth.v1.Job.parameters:type_name -> berth.v1.Parameters
 	1,  // 11: berth.v1.Job.status:type_name -> berth.v1.Job.Status
-	35, // 12: berth.v1.Job.submit_time:type_name -> google.protobuf.Timestamp
+	37, // 12: berth.v1.Job.submit_time:type_name -> google.protobuf.Timestamp
 	11, // 13: berth.v1.Job.source:type_name -> berth.v1.JobSource
-	35, // 14: berth.v1.Job.scheduled_time:type_name -> google.protobuf.Timestamp
-	35, // 15: berth.v1.Job.last_scheduled:type_name -> google.protobuf.Timestamp
+	37, // 14: berth.v1.Job.scheduled_time:type_name -> google.protobuf.Timestamp
+	37, // 15: berth.v1.Job.last_scheduled:type_name -> google.protobuf.Timestamp
 	3,  // 16: berth.v1.Job.last_skipped:type_name -> berth.v1.SkippedRun
-	35, // 17: berth.v1.SkippedRun.time:type_name -> google.protobuf.Timestamp
-	36, // 18: berth.v1.UpdateStrategy.stagger:type_name -> google.protobuf.Duration
-	36, // 19: berth.v1.UpdateStrategy.min_healthy_time:type_name -> google.protobuf.Duration
-	36, // 20: berth.v1.UpdateStrategy.healthy_deadline:type_name -> google.protobuf.Duration
-	36, // 21: berth.v1.UpdateStrategy.progress_deadline:type_name -> google.protobuf.Duration
-	36, // 22: berth.v1.UpdateStrategy.promote_after:type_name -> google.protobuf.Duration
-	35, // 23: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
-	36, // 24: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
-	25, // 25: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
-	37, // 26: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
-	31, // 27: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
-	32, // 28: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
-	33, // 29: berth.v1.Group.spreads:type_name -> berth.v1.Spread
+	37, // 17: berth.v1.SkippedRun.time:type_name -> google.protobuf.Timestamp
+	38, // 18: berth.v1.UpdateStrategy.stagger:type_name -> google.protobuf.Duration
+	38, // 19: berth.v1.UpdateStrategy.min_healthy_time:type_name -> google.protobuf.Duration
+	38, // 20: berth.v1.UpdateStrategy.healthy_deadline:type_name -> google.protobuf.Duration
+	38, // 21: berth.v1.UpdateStrategy.progress_deadline:type_name -> google.protobuf.Duration
+	38, // 22: berth.v1.UpdateStrategy.promote_after:type_name -> google.protobuf.Duration
+	37, // 23: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
+	38, // 24: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
+	26, // 25: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
+	39, // 26: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
+	33, // 27: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
+	34, // 28: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
+	35, // 29: berth.v1.Group.spreads:type_name -> berth.v1.Spread
 	18, // 30: berth.v1.Group.restart:type_name -> berth.v1.RestartPolicy
 	19, // 31: berth.v1.Group.reschedule:type_name -> berth.v1.ReschedulePolicy
 	20, // 32: berth.v1.Group.on_disconnect:type_name -> berth.v1.DisconnectPolicy
 	21, // 33: berth.v1.Group.network:type_name -> berth.v1.Network
 	14, // 34: berth.v1.Group.tasks:type_name -> berth.v1.Task
-	26, // 35: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
-	34, // 36: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
+	27, // 35: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
+	36, // 36: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
 	13, // 37: berth.v1.Group.disruption:type_name -> berth.v1.Disruption
 	6,  // 38: berth.v1.Group.update:type_name -> berth.v1.UpdateStrategy
-	38, // 39: berth.v1.Group.services:type_name -> berth.v1.Service
+	40, // 39: berth.v1.Group.services:type_name -> berth.v1.Service
 	9,  // 40: berth.v1.Group.stateful:type_name -> berth.v1.Stateful
 	7,  // 41: berth.v1.Group.scaling:type_name -> berth.v1.Scaling
-	36, // 42: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
-	39, // 43: berth.v1.Task.config:type_name -> google.protobuf.Struct
-	27, // 44: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
-	40, // 45: berth.v1.Task.resources:type_name -> berth.v1.Resources
-	31, // 46: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
-	36, // 47: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
+	38, // 42: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
+	41, // 43: berth.v1.Task.config:type_name -> google.protobuf.Struct
+	28, // 44: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
+	42, // 45: berth.v1.Task.resources:type_name -> berth.v1.Resources
+	33, // 46: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
+	38, // 47: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
 	18, // 48: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
-	23, // 49: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
-	28, // 50: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
+	24, // 49: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
+	29, // 50: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
 	15, // 51: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
-	36, // 52: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
+	38, // 52: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
 	16, // 53: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
 	17, // 54: berth.v1.Task.templates:type_name -> berth.v1.Template
-	29, // 55: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
-	30, // 56: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
-	36, // 57: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
-	36, // 58: berth.v1.Template.splay:type_name -> google.protobuf.Duration
-	36, // 59: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
-	36, // 60: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
-	36, // 61: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
-	36, // 62: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
-	36, // 63: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
-	36, // 64: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
-	36, // 65: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
-	36, // 66: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
-	22, // 67: berth.v1.Network.ports:type_name -> berth.v1.Port
-	68, // [68:68] is the sub-list for method output_type
-	68, // [68:68] is the sub-list for method input_type
-	68, // [68:68] is the sub-list for extension type_name
-	68, // [68:68] is the sub-list for extension extendee
-	0,  // [0:68] is the sub-list for field type_name
+	30, // 55: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
+	31, // 56: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
+	38, // 57: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
+	38, // 58: berth.v1.Template.splay:type_name -> google.protobuf.Duration
+	38, // 59: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
+	38, // 60: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
+	38, // 61: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
+	38, // 62: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
+	38, // 63: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
+	38, // 64: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
+	38, // 65: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
+	38, // 66: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
+	23, // 67: berth.v1.Network.ports:type_name -> berth.v1.Port
+	22, // 68: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
+	32, // 69: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
+	70, // [70:70] is the sub-list for method output_type
+	70, // [70:70] is the sub-list for method input_type
+	70, // [70:70] is the sub-list for extension type_name
+	70, // [70:70] is the sub-list for extension extendee
+	0,  // [0:70] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_job_proto_init() }
@@ -2927,7 +3057,7 @@ func file_berth_v1_job_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_job_proto_rawDesc), len(file_berth_v1_job_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   29,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -684,7 +684,8 @@ type QemuNic struct {
 	// "user": behind the host's address; the group's ports lead to it. "bridge": a tap on a
 	// bridge of the host. "vf": the next granted virtual function.
 	Mode string `protobuf:"bytes,2,opt,name=mode,proto3" json:"mode,omitempty"`
-	// The host's bridge, with mode "bridge".
+	// The host's bridge, with mode "bridge". Default: the agent's bridge, if the group's network
+	// has mode "bridge".
 	Bridge string `protobuf:"bytes,3,opt,name=bridge,proto3" json:"bridge,omitempty"`
 	// Made of the allocation's id by default, and so the same after a restart.
 	Mac   string `protobuf:"bytes,4,opt,name=mac,proto3" json:"mac,omitempty"`

@@ -82,9 +82,13 @@ type Service struct {
 	// Words by which instances are chosen, also in DNS: <tag>.<name>.<namespace>.berth.
 	Tags []string `protobuf:"bytes,3,rep,name=tags,proto3" json:"tags,omitempty"`
 	// In place of tags for canaries.
-	CanaryTags    []string          `protobuf:"bytes,4,rep,name=canary_tags,json=canaryTags,proto3" json:"canary_tags,omitempty"`
-	Meta          map[string]string `protobuf:"bytes,5,rep,name=meta,proto3" json:"meta,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Checks        []*Check          `protobuf:"bytes,6,rep,name=checks,proto3" json:"checks,omitempty"`
+	CanaryTags []string          `protobuf:"bytes,4,rep,name=canary_tags,json=canaryTags,proto3" json:"canary_tags,omitempty"`
+	Meta       map[string]string `protobuf:"bytes,5,rep,name=meta,proto3" json:"meta,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Checks     []*Check          `protobuf:"bytes,6,rep,name=checks,proto3" json:"checks,omitempty"`
+	// Address to advertise and check. "node": the node's address and port. "alloc": the
+	// allocation's own address and the port's `to`. Default: "node", unless the group's CNI network
+	// has no port mapping.
+	AddressMode   string `protobuf:"bytes,7,opt,name=address_mode,json=addressMode,proto3" json:"address_mode,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -159,6 +163,13 @@ func (x *Service) GetChecks() []*Check {
 		return x.Checks
 	}
 	return nil
+}
+
+func (x *Service) GetAddressMode() string {
+	if x != nil {
+		return x.AddressMode
+	}
+	return ""
 }
 
 // Check asks an instance how it is.
@@ -666,7 +677,7 @@ var File_berth_v1_service_proto protoreflect.FileDescriptor
 
 const file_berth_v1_service_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/service.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x90\x02\n" +
+	"\x16berth/v1/service.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc6\x02\n" +
 	"\aService\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12\x12\n" +
 	"\x04port\x18\x02 \x01(\tR\x04port\x12\x12\n" +
@@ -675,7 +686,8 @@ const file_berth_v1_service_proto_rawDesc = "" +
 	"canaryTags\x12/\n" +
 	"\x04meta\x18\x05 \x03(\v2\x1b.berth.v1.Service.MetaEntryR\x04meta\x124\n" +
 	"\x06checks\x18\x06 \x03(\v2\x0f.berth.v1.CheckB\v\xea\xe0\x18\a\n" +
-	"\x05checkR\x06checks\x1a7\n" +
+	"\x05checkR\x06checks\x124\n" +
+	"\faddress_mode\x18\a \x01(\tB\x11\xea\xe0\x18\r2\x04node2\x05allocR\vaddressMode\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfc\x06\n" +

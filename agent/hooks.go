@@ -1,0 +1,11 @@
+package agent
+
+import (
+	"github.com/berthd/berth/agent/internal/hook"
+)
+
+// hooks returns the allocation hooks that change the host, in setup order: volumes, network,
+// devices.
+func (a *Agent) hooks() []hook.Hook {
+	return []hook.Hook{}
+}

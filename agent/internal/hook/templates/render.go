@@ -1,0 +1,142 @@
+package templates
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"io/fs"
+	"maps"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/berthd/berth/agent/internal/hook"
+	"github.com/berthd/berth/agent/internal/taskfile"
+	"github.com/berthd/berth/agent/template"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// output is the result of rendering all templates of a task.
+type output struct {
+	files []file
+	env   map[string]string
+	// missing lists the inputs that do not exist. awaited also lists those not yet looked up.
+	missing, awaited string
+	failOnMissing    bool
+}
+
+type file struct {
+	spec    *berthv1.Template
+	content []byte
+	hash    string
+}
+
+// render renders all templates and subscribes to their inputs.
+func (r *renderer) render(t *hook.Task) (output, error) {
+	for {
+		out, topics, err := r.renderOnce(t)
+		var unknown []*berthv1.Topic
+		for _, topic := range topics {
+			if r.sub.Get(topic) == nil {
+				unknown = append(unknown, topic)
+			}
+		}
+		r.sub.Want(topics)
+		// A value that arrived before Want triggers no notification.
+		if slices.ContainsFunc(unknown, func(topic *berthv1.Topic) bool { return r.sub.Get(topic) != nil }) {
+			continue
+		}
+		return out, err
+	}
+}
+
+func (r *renderer) renderOnce(t *hook.Task) (out output, topics []*berthv1.Topic, first error) {
+	in := r.input(t)
+	out.env = map[string]string{}
+	var missing, unknown []string
+	for _, d := range t.Spec.GetTemplates() {
+		source := []byte(d.GetData())
+		if d.GetSource() != "" {
+			var err error
+			if source, err = taskfile.Read(t.Resolved.Dirs.Task, d.GetSource(), template.MaxSource); err != nil {
+				first = cmp.Or[error](first, problem.New(problem.Invalid, d.GetDestination(), "reading the template: %w", err))
+				continue
+			}
+		}
+		result, err := template.Render(d, string(source), in)
+		topics = append(topics, result.Topics...)
+		if err == nil && len(result.Missing)+len(result.Unknown) == 0 && d.GetEnv() {
+			var env map[string]string
+			env, err = template.ParseEnv(d.GetDestination(), result.Text)
+			maps.Copy(out.env, env)
+		}
+		if err != nil {
+			first = cmp.Or[error](first, fmt.Errorf("template for %s: %w", d.GetDestination(), err))
+			continue
+		}
+		missing, unknown = append(missing, result.Missing...), append(unknown, result.Unknown...)
+		out.failOnMissing = out.failOnMissing || d.GetFailOnMissing() && len(result.Missing) > 0
+		sum := sha256.Sum256(result.Text)
+		out.files = append(out.files, file{d, result.Text, hex.EncodeToString(sum[:])})
+	}
+	out.missing, out.awaited = joinSorted(missing), joinSorted(append(unknown, missing...))
+	return out, topics, first
+}
+
+func joinSorted(items []string) string {
+	slices.Sort(items)
+	return strings.Join(slices.Compact(items), ", ")
+}
+
+// input returns what a template can read of the node and the alloc.
+func (r *renderer) input(t *hook.Task) template.Input {
+	env := maps.Clone(t.Resolved.Env)
+	maps.Copy(env, r.env)
+	meta := map[string]string{}
+	for _, m := range []map[string]string{t.Job.GetMeta(), t.Group.GetMeta(), t.Spec.GetMeta()} {
+		maps.Copy(meta, m)
+	}
+	ports := map[string]any{}
+	for _, p := range t.Assigned.GetAssignment().GetPorts() {
+		ip, inside := p.GetAddress(), p.GetTo()
+		if ip == "" {
+			ip = t.Node.GetAddress()
+		}
+		if inside == 0 {
+			inside = p.GetPort()
+		}
+		ports[p.GetName()] = map[string]any{
+			"port": int(inside), "host_port": int(p.GetPort()), "ip": ip, "address": net.JoinHostPort(ip, strconv.Itoa(int(p.GetPort()))),
+		}
+	}
+	return template.Input{
+		Namespace: t.Assigned.GetNamespace(), Env: env, Know: r.sub.Get,
+		Values: map[string]any{
+			"env": env,
+			"node": map[string]any{
+				"id": t.Node.GetId(), "name": t.Node.GetName(), "pool": t.Node.GetPool(), "arch": t.Node.GetArch(),
+				"address": t.Node.GetAddress(), "attributes": t.Node.GetAttributes(), "meta": t.Node.GetMeta(),
+			},
+			"alloc": map[string]any{
+				"id": t.Assigned.GetId(), "index": int(t.Assigned.GetIndex()), "name": env["BERTH_ALLOC_NAME"], "job": t.Assigned.GetJob(),
+				"group": t.Assigned.GetGroup(), "task": t.Spec.GetName(), "namespace": t.Assigned.GetNamespace(), "ports": ports, "meta": meta,
+			},
+		},
+	}
+}
+
+func writeAll(t *hook.Task, files []file) error {
+	for _, f := range files {
+		perms, err := strconv.ParseUint(cmp.Or(f.spec.GetPerms(), "644"), 8, 12)
+		if err != nil {
+			return problem.New(problem.Invalid, "perms", "invalid file mode %.80q", f.spec.GetPerms())
+		}
+		if err := taskfile.Write(t.Resolved.Dirs.Task, f.spec.GetDestination(), f.content, fs.FileMode(perms).Perm(), t.Resolved.User); err != nil {
+			return err
+		}
+	}
+	return nil
+}

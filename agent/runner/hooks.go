@@ -1,0 +1,96 @@
+package runner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"github.com/berthd/berth/agent/internal/hook"
+	"github.com/berthd/berth/agent/internal/hook/artifacts"
+	"github.com/berthd/berth/agent/internal/hook/dirs"
+	"github.com/berthd/berth/agent/internal/hook/payload"
+	"github.com/berthd/berth/agent/internal/hook/templates"
+)
+
+// orderedHooks returns all hooks in setup order.
+func (m *Manager) orderedHooks() []hook.Hook {
+	return slices.Concat(
+		[]hook.Hook{dirs.Hook{}},
+		m.cfg.Hooks,
+		[]hook.Hook{payload.Hook{}, artifacts.Hook{}, &templates.Hook{Catalog: m.cfg.Catalog}},
+	)
+}
+
+func (l Layout) hookDir(alloc string, h hook.Hook) string {
+	return filepath.Join(l.privateDir(alloc), ".hooks", h.Name())
+}
+
+// teardown runs every hook's Teardown in reverse order. It stops at the first error, because
+// later hooks build on earlier ones.
+func (m *Manager) teardown(ctx context.Context, a hook.Alloc) error {
+	for _, h := range slices.Backward(m.hooks) {
+		a.StateDir = m.cfg.Layout.hookDir(a.ID, h)
+		if err := h.Teardown(ctx, &a); err != nil {
+			return fmt.Errorf("%s: %w", h.Name(), err)
+		}
+	}
+	return nil
+}
+
+// allocHooks coordinates the hook calls of an allocation's tasks.
+type allocHooks struct {
+	busy chan struct{} // semaphore of capacity 1, held during a call
+
+	mu       sync.Mutex
+	finished map[string]bool // tasks that will not start again
+}
+
+// call runs f, a method of h, when no other task is in a hook that shares state between tasks.
+func (s *allocHooks) call(ctx context.Context, h hook.Hook, f func() error) error {
+	if _, ok := h.(hook.PerTask); !ok {
+		select {
+		case s.busy <- struct{}{}:
+			defer func() { <-s.busy }()
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return f()
+}
+
+// finish records that a task will not start again, and returns the number of such tasks.
+func (s *allocHooks) finish(task string) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.finished == nil {
+		s.finished = map[string]bool{}
+	}
+	s.finished[task] = true
+	return len(s.finished)
+}
+
+// release tears the allocation down if task is the last one to finish. It runs before the task is
+// stored as dead, so a crash repeats it, and the grants are held until it has succeeded.
+func (a *alloc) release(ctx context.Context, task string) error {
+	if a.hooks.finish(task) < len(a.tasks) {
+		return nil
+	}
+	return a.m.teardown(ctx, a.forHooks(a.spec("")))
+}
+
+func (a *alloc) forHooks(s *spec) hook.Alloc {
+	return hook.Alloc{ID: a.id, Node: s.node, Assigned: s.alloc, Job: s.job, Group: s.group, Fail: a.giveUp}
+}
+
+// errFault marks the error of a failpoint inside a hook.
+var errFault = errors.New("failpoint")
+
+func (m *Manager) hookFault(point string) error {
+	if err := m.fault(point); err != nil {
+		return errors.Join(errFault, err)
+	}
+	return nil
+}

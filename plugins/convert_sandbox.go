@@ -1,0 +1,61 @@
+package plugins
+
+import (
+	"net/netip"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/berthd/berth/drivers"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func convertAll[From, To any](list []From, convert func(From) To) (out []To) {
+	for _, v := range list {
+		out = append(out, convert(v))
+	}
+	return out
+}
+
+func networkToWire(n drivers.Network) *berthv1.DriverNetwork {
+	return &berthv1.DriverNetwork{
+		Namespace: n.Namespace, Hostname: n.Hostname, Bridge: n.Bridge, PortsMapped: n.PortsMapped,
+		Addresses: convertAll(n.Addresses, netip.Prefix.String),
+	}
+}
+
+func networkFromWire(w *berthv1.DriverNetwork) drivers.Network {
+	n := drivers.Network{Namespace: w.GetNamespace(), Hostname: w.GetHostname(), Bridge: w.GetBridge(), PortsMapped: w.GetPortsMapped()}
+	for _, text := range w.GetAddresses() {
+		if address, err := netip.ParsePrefix(text); err == nil {
+			n.Addresses = append(n.Addresses, address)
+		}
+	}
+	return n
+}
+
+func mountToWire(m drivers.Mount) *berthv1.DriverMount {
+	return &berthv1.DriverMount{Source: m.Source, Destination: m.Destination, ReadOnly: m.ReadOnly, Propagation: m.Propagation}
+}
+
+func mountFromWire(m *berthv1.DriverMount) drivers.Mount {
+	return drivers.Mount{Source: m.GetSource(), Destination: m.GetDestination(), ReadOnly: m.GetReadOnly(), Propagation: m.GetPropagation()}
+}
+
+func deviceNodeToWire(d drivers.DeviceNode) *berthv1.DriverDeviceNode {
+	return &berthv1.DriverDeviceNode{HostPath: d.HostPath, Path: d.Path, Type: d.Type, Major: d.Major, Minor: d.Minor, Permissions: d.Permissions}
+}
+
+func deviceNodeFromWire(d *berthv1.DriverDeviceNode) drivers.DeviceNode {
+	return drivers.DeviceNode{
+		HostPath: d.GetHostPath(), Path: d.GetPath(), Type: d.GetType(),
+		Major: d.GetMajor(), Minor: d.GetMinor(), Permissions: d.GetPermissions(),
+	}
+}
+
+func ociHookToWire(h drivers.OCIHook) *berthv1.DriverOCIHook {
+	return &berthv1.DriverOCIHook{Stage: h.Stage, Path: h.Path, Args: h.Args, Env: h.Env, Timeout: durationpb.New(h.Timeout)}
+}
+
+func ociHookFromWire(h *berthv1.DriverOCIHook) drivers.OCIHook {
+	return drivers.OCIHook{Stage: h.GetStage(), Path: h.GetPath(), Args: h.GetArgs(), Env: h.GetEnv(), Timeout: h.GetTimeout().AsDuration()}
+}
