@@ -124,7 +124,7 @@ func (a *Agent) describe(r *inventory.Reading, infos []*berthv1.DriverInfo) *ber
 		Attributes: maps.Clone(r.Attributes),
 		Hardware:   r.Hardware, Drivers: infos,
 		Address: a.cfg.Address, MinPort: a.cfg.MinPort, MaxPort: a.cfg.MaxPort, ReservedPorts: a.cfg.Reserved.Ports,
-		Version: a.cfg.Version, BootId: r.BootID,
+		Version: a.cfg.Version, BootId: r.BootID, FeatureLevel: berthv1.FeatureLevel(),
 	}
 	if n.Name == "" {
 		n.Name = r.Hostname

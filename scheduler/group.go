@@ -141,6 +141,7 @@ func (g *Group) compileChecks(job *berthv1.Job, group *berthv1.Group) error {
 		constraints = slices.Concat(constraints, t.GetConstraints(), t.ImpliedConstraints())
 	}
 	g.checks = newStaticChecks(job, drivers)
+	g.checks.features = berthv1.RequirementOf(group)
 	g.checks.tolerations = compileTolerations(slices.Concat(job.GetTolerations(), group.GetTolerations()))
 	g.compileArchs(job.GetArchWeights())
 	for i, c := range slices.Concat(job.GetConstraints(), constraints) {

@@ -25,6 +25,7 @@ type staticChecks struct {
 	tolerations []toleration
 	weighted    []string // architectures with a weight; the others are avoided
 	claim       claim
+	features    berthv1.Requirement // of the agent
 	key         string
 }
 
@@ -50,6 +51,9 @@ func (s *staticChecks) seal() {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%q %q %q %q %q %q", s.pool, s.archs, s.drivers, s.weighted,
 		[]string{s.claim.name, s.claim.namespace, s.claim.job}, s.tolerationKey())
+	if s.features.Level > 0 {
+		fmt.Fprintf(&b, " %v", s.features)
+	}
 	for _, c := range s.constraints {
 		fmt.Fprintf(&b, " %q", c.text)
 	}
@@ -79,6 +83,10 @@ func (s *staticChecks) failures(n *berthv1.Node, reserved *berthv1.Reservation, 
 		if why := driverFailure(n, name); why != "" && !yield("driver", why) {
 			return
 		}
+	}
+	if s.features.Level > 0 && n.AgentFeatureLevel() < s.features.Level &&
+		!yield("agent", "agent must be upgraded to support "+s.features.Feature) {
+		return
 	}
 	for i := range s.constraints {
 		c := &s.constraints[i]

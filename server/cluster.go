@@ -33,7 +33,8 @@ const answerWithin = 500 * time.Millisecond
 // them, and facts that become durable.
 type cluster struct {
 	*consensus.Consensus
-	peers *peers.Pool
+	peers    *peers.Pool
+	features *featureGate
 
 	leads atomic.Bool   // set once everything before this term is applied
 	left  chan struct{} // capacity 1: this server has left the cluster for good
@@ -137,6 +138,9 @@ func (c *cluster) Propose(ctx context.Context, entry *berthv1.LogEntry) (fsm.Res
 // Enqueue implements plan.Proposer.
 func (c *cluster) Enqueue(ctx context.Context, entry *berthv1.LogEntry) (outcome func() (fsm.Result, error)) {
 	data, err := fsm.Encode(entry)
+	if err == nil {
+		err = c.features.checkEntry(ctx, entry)
+	}
 	if err != nil {
 		return func() (fsm.Result, error) { return fsm.Result{}, err }
 	}
@@ -230,8 +234,15 @@ func (c *cluster) Save(ctx context.Context, w io.Writer) error {
 
 // Restore replaces the whole state by a snapshot file.
 func (c *cluster) Restore(ctx context.Context, r io.Reader) error {
-	_, err := c.RestoreSnapshot(ctx, r)
-	return err
+	if _, err := c.RestoreSnapshot(ctx, r); err != nil {
+		return err
+	}
+	// An empty entry moves the revision past every earlier one, which wakes blocking queries. If it
+	// fails, the restore has still succeeded and the next entry has the same effect.
+	_, _ = c.Propose(ctx, fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
+		e.Fact = &berthv1.LogEntry_NodesChanged{NodesChanged: &berthv1.NodesChanged{}}
+	}))
+	return nil
 }
 
 // Members are the servers as gossip sees them.
@@ -242,6 +253,7 @@ func (c *cluster) Members() []*berthv1.Member {
 		out = append(out, &berthv1.Member{
 			Id: m.ID, Name: m.Name, State: string(m.State), GossipAddress: m.GossipAddress, RaftAddress: m.RaftAddress,
 			GrpcAddress: m.GRPCAddress, HttpAddress: m.HTTPAddress, Version: m.Version, Leader: m.ID == leader.ID, Region: m.Cluster,
+			FeatureLevel: max(m.FeatureLevel, berthv1.BaseFeatureLevel),
 		})
 	}
 	return out

@@ -34,7 +34,9 @@ func (l *leader) reign(ctx context.Context, term uint64) {
 	if err := l.foundCluster(ctx); err != nil {
 		log.Warn("the cluster could not be named; the next leader does", "error", err)
 	}
+	s.cluster.features.tryRaise(ctx)
 	var wg sync.WaitGroup
+	wg.Go(func() { s.cluster.features.run(ctx) })
 	desk := external.New(s.log.With("part", "schedulers", "term", term))
 	loop := plan.New(plan.Config{Store: s.store, Proposer: s.cluster, External: desk, Logger: s.log.With("part", "plan", "term", term)})
 	l.loop.Store(loop)

@@ -59,14 +59,13 @@ func New(cfg Config) (*Server, error) {
 	raftConfig := cfg.Consensus
 	raftConfig.FSM = fsm.New(s.store, s.fail)
 	raftConfig.Logger = cfg.Logger.With("part", "consensus")
-	raftConfig.CheckSnapshot = func(r io.Reader) error {
-		_, err := state.Read(r)
-		return err
-	}
+	raftConfig.CheckSnapshot = func(r io.Reader) error { return s.cluster.features.checkSnapshot(r) }
+	raftConfig.FeatureLevel, raftConfig.MinFeatureLevel = berthv1.FeatureLevel(), s.store.FeatureLevel
 	if s.consensus, err = consensus.New(raftConfig); err != nil {
 		return nil, err
 	}
 	s.cluster = newCluster(s.consensus, cfg)
+	s.cluster.features = &featureGate{store: s.store, servers: s.consensus, propose: s.cluster.Propose, log: s.log}
 	if err := s.openImages(); err != nil {
 		return nil, errors.Join(err, s.consensus.Close())
 	}
@@ -113,7 +112,7 @@ func (s *Server) makeAPI() (err error) {
 		Store: s.store, Leadership: s.cluster, Raft: s.cluster, Gossip: s.cluster, Proposer: s.leader,
 		Planner: s.leader, Streams: streams{s.dispatch}, Logger: s.cfg.Logger.With("part", "api"),
 		Version: s.cfg.Version, Desk: s.leader.desk, Metrics: s.metrics, ServerTLS: s.cfg.ServerTLS, ClientTLS: s.cfg.ClientTLS,
-		DialOptions: s.cfg.PeerOptions, Images: files,
+		DialOptions: s.cfg.PeerOptions, Images: files, CheckFeature: s.cluster.features.checkRequest,
 	})
 	if err != nil {
 		return err

@@ -63,6 +63,9 @@ type Config struct {
 	// May be nil: external schedulers cannot register.
 	Desk func() *external.Desk
 
+	// CheckFeature returns an error if a server is too old for a requirement. May be nil.
+	CheckFeature func(berthv1.Requirement) error
+
 	// Images is the bytes of images. May be nil: none are kept.
 	Images *images.Store
 
@@ -95,6 +98,7 @@ type API struct {
 	metrics    *metrics
 	serverTLS  *tls.Config
 	leaderWait time.Duration
+	features   func(berthv1.Requirement) error
 
 	peers   *peers.Pool
 	pipe    *bufconn.Listener // between the HTTP side and the gRPC side
@@ -120,7 +124,7 @@ func New(c Config) (*API, error) {
 	a := &API{
 		store: c.Store, leadership: c.Leadership, raft: c.Raft, gossip: c.Gossip, proposer: c.Proposer,
 		planner: c.Planner, streams: c.Streams, logger: c.Logger, version: c.Version, desk: c.Desk, images: c.Images,
-		registry: c.Metrics, serverTLS: c.ServerTLS, leaderWait: c.LeaderWait,
+		registry: c.Metrics, serverTLS: c.ServerTLS, leaderWait: c.LeaderWait, features: c.CheckFeature,
 		peers:      peers.New(c.ClientTLS, c.DialOptions),
 		pipe:       bufconn.Listen(pipeBuffer),
 		configTurn: make(chan struct{}, 1),

@@ -40,6 +40,9 @@ func (a *API) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, ha
 	if err := checkMessage(req.(proto.Message)); err != nil {
 		return nil, err
 	}
+	if err := a.checkFeatures(req.(proto.Message)); err != nil {
+		return nil, err
+	}
 	if _, ok := ctx.Deadline(); !ok {
 		limit := defaultTimeout + a.leaderWait
 		if q, ok := req.(blocking); ok && q.GetIndex() > 0 {

@@ -47,6 +47,7 @@ var askedServer = map[string]bool{
 	"AllocService/DeleteAllocSnapshot": true,
 	"AllocService/ListFiles":           true,
 	"AllocService/StatFile":            true,
+	"AllocService/GetDiskUsage":        true,
 	"AllocService/ReadFile":            true,
 	"BackupService/ExportAlloc":        true,
 	"BackupService/BackupAlloc":        true,

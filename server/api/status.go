@@ -65,5 +65,6 @@ func (s statusService) GetHealth(context.Context, *berthv1.GetHealthRequest) (*b
 func (s statusService) GetVersion(context.Context, *berthv1.GetVersionRequest) (*berthv1.Version, error) {
 	v := proto.CloneOf(s.a.version)
 	v.ClusterId = s.a.store.View().ClusterID()
+	v.FeatureLevel, v.ClusterFeatureLevel = berthv1.FeatureLevel(), s.a.store.FeatureLevel()
 	return v, nil
 }

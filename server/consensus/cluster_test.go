@@ -320,7 +320,7 @@ func TestFollowerRefusesToPropose(t *testing.T) {
 		if p.Kind != problem.Unavailable || !strings.Contains(p.Error(), l.id+" does (ask it at "+l.id+":7461") {
 			t.Errorf("got %v", err)
 		}
-		if _, err := l.Propose(t.Context(), make([]byte, consensus.MaxEntry+1)); !problem.Is(err, problem.Invalid) {
+		if _, err := l.Propose(t.Context(), make([]byte, consensus.MaxLargeEntry+1)); !problem.Is(err, problem.Invalid) {
 			t.Errorf("an entry that is too large: %v", err)
 		}
 	})

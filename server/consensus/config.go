@@ -13,9 +13,12 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// MaxEntry is how large an entry of the log may be, in bytes. Larger ones would hold up
-// heartbeats and group commit.
+// MaxEntry is the size in bytes at which proposers split a change. Larger entries delay
+// replication and group commit.
 const MaxEntry = 64 << 10
+
+// MaxLargeEntry is the size limit in bytes for the rare change that cannot be split.
+const MaxLargeEntry = 2 << 20
 
 // Config is what a server of the Raft set needs.
 type Config struct {
@@ -55,6 +58,10 @@ type Config struct {
 
 	// GRPCAddress, HTTPAddress and Version are told to the other servers.
 	GRPCAddress, HTTPAddress, Version string
+	// FeatureLevel is advertised to the other servers.
+	FeatureLevel uint32
+	// MinFeatureLevel returns the feature level that a server needs to join. Nil: any.
+	MinFeatureLevel func() uint32
 
 	// BootstrapExpect is how many servers make the first Raft set, the same number on
 	// each of them: they wait until they see each other, then one starts it. 1: at

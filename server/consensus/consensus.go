@@ -216,7 +216,7 @@ func (c *Consensus) start() (_ *running, err error) {
 	set, _ := c.stores.Stable.Get(keySet)
 	r.self = Member{ID: c.conf.ID, Name: c.conf.Name, State: Alive, RaftAddress: string(trans.LocalAddr()), GRPCAddress: c.conf.GRPCAddress,
 		HTTPAddress: c.conf.HTTPAddress, Version: c.conf.Version, Cluster: c.conf.Cluster, Expect: c.conf.BootstrapExpect,
-		Formed: formed(r.raft), Set: string(set)}
+		Formed: formed(r.raft), Set: string(set), FeatureLevel: c.conf.FeatureLevel}
 	if r.gossip, err = c.conf.StartGossip(r.self, func() { poke(r.poke); poke(r.reconcile) }); err != nil {
 		return nil, errors.Join(err, r.raft.Shutdown().Error())
 	}

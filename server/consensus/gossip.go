@@ -39,6 +39,8 @@ type Member struct {
 	Promise string
 	// Leaving says that the server wants to be taken out of the Raft set.
 	Leaving bool
+	// FeatureLevel is the highest feature level that the server supports; 0 means 1.
+	FeatureLevel uint32
 }
 
 // Gossip is how servers find each other and hear who is gone. What it says may be late;

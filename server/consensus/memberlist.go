@@ -36,11 +36,12 @@ type meta struct {
 	Set     string `json:"s,omitempty"`
 	Promise string `json:"p,omitempty"`
 	Leaving bool   `json:"l,omitempty"`
+	Level   uint32 `json:"fl,omitempty"`
 }
 
 func encodeMeta(m Member) ([]byte, error) {
 	b, err := json.Marshal(meta{m.Name, m.Cluster, m.RaftAddress, m.GRPCAddress, m.HTTPAddress, m.Version,
-		m.Expect, m.Formed, m.Set, m.Promise, m.Leaving})
+		m.Expect, m.Formed, m.Set, m.Promise, m.Leaving, m.FeatureLevel})
 	if err == nil && len(b) > memberlist.MetaMaxSize {
 		return nil, problem.New(problem.Invalid, "gossip", "name, cluster name, addresses and version take %d bytes, and %d is the most", len(b), memberlist.MetaMaxSize).
 			WithRemedy("use a shorter server name, cluster name or advertised address")
@@ -55,7 +56,7 @@ func decodeMember(n *memberlist.Node) (Member, error) {
 	}
 	return Member{ID: n.Name, Name: t.Name, State: Alive, GossipAddress: n.Address(), Cluster: t.Cluster, RaftAddress: t.Raft,
 		GRPCAddress: t.GRPC, HTTPAddress: t.HTTP, Version: t.Version, Expect: t.Expect, Formed: t.Formed,
-		Set: t.Set, Promise: t.Promise, Leaving: t.Leaving}, nil
+		Set: t.Set, Promise: t.Promise, Leaving: t.Leaving, FeatureLevel: t.Level}, nil
 }
 
 // lan is Gossip by memberlist. Its lock is never held while memberlist is called, as memberlist

@@ -65,8 +65,8 @@ func (c *Consensus) ProposeAsync(ctx context.Context, data []byte) *Future {
 		close(f.done)
 		return f
 	}
-	if len(data) > MaxEntry {
-		return fail(problem.New(problem.Invalid, "", "the change takes %d KiB in the log, and %d KiB is the most", (len(data)+1023)>>10, MaxEntry>>10).
+	if len(data) > MaxLargeEntry {
+		return fail(problem.New(problem.Invalid, "", "the change takes %d KiB in the log, and %d KiB is the most", (len(data)+1023)>>10, MaxLargeEntry>>10).
 			WithRemedy("make it smaller, or several changes"))
 	}
 	r, err := c.live()

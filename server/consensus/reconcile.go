@@ -134,10 +134,11 @@ func (c *Consensus) reconcile(ctx context.Context, r *running) {
 	tick := time.NewTicker(c.conf.Timing.Reconcile)
 	defer tick.Stop()
 	gone := map[string]time.Time{} // since when; begins anew with each leader
-	foreign := map[string]bool{}
+	foreign, outdated := map[string]bool{}, map[string]bool{}
 	for {
 		v := c.view(r, gone)
 		c.warnForeign(v, foreign)
+		c.excludeOutdated(v, outdated)
 		if next := decide(v); next.kind != nothing {
 			c.logger.Info(string(next.kind), "name", v.members[string(next.server.ID)].Name, "id", next.server.ID, "why", next.why)
 			err := c.apply(ctx, next)

@@ -28,7 +28,7 @@ import (
 // EntryVersion is the newest format of log entries that this FSM reads.
 const EntryVersion = countedVersion
 
-// MaxEntry bounds an encoded log entry, in bytes. Proposers split what is larger.
+// MaxEntry bounds an encoded log entry that carries no job, in bytes. Proposers split what is larger.
 const MaxEntry = consensus.MaxEntry
 
 // Result is what became of an entry.
@@ -53,6 +53,9 @@ type FSM struct {
 	grants  *grants
 	placing placing
 	fatal   func(error)
+	// halted is set by an entry that this server is too old for. Later entries and snapshots are
+	// refused, so that an upgraded server resumes at that entry.
+	halted error
 }
 
 // New makes an FSM that writes to the store, which must be empty and belongs to it from
@@ -80,9 +83,13 @@ func (f *FSM) apply(index uint64, data []byte) Result {
 	entry, err := Decode(data)
 	if err != nil {
 		if problem.Is(err, problem.Unsupported) {
-			f.fatal(fmt.Errorf("applying log entry %d: %w", index, err))
+			f.halted = fmt.Errorf("applying log entry %d: %w", index, err)
+			f.fatal(f.halted)
 		}
 		return Result{Revision: index, Err: err}
+	}
+	if f.halted != nil {
+		return Result{Revision: index, Err: f.halted}
 	}
 	result := Result{Revision: index}
 	f.store.Update(index, entry.GetTime().AsTime(), func(tx *state.Tx) {
@@ -93,15 +100,15 @@ func (f *FSM) apply(index uint64, data []byte) Result {
 	return result
 }
 
-// Encode makes the log's form of an entry. An entry above MaxEntry is refused.
+// Encode makes the log's form of an entry. An entry above its SizeLimit is refused.
 func Encode(entry *berthv1.LogEntry) ([]byte, error) {
 	data, err := proto.Marshal(entry)
 	if err != nil {
 		return nil, problem.New(problem.Invalid, "", "encoding a log entry: %w", err)
 	}
-	if len(data) > MaxEntry {
+	if limit := SizeLimit(entry); len(data) > limit {
 		return nil, problem.New(problem.Exhausted, "", "the change takes %d KiB in the log, at most %d KiB are possible",
-			(len(data)+1023)>>10, MaxEntry>>10).WithRemedy("make the job smaller, or split it")
+			(len(data)+1023)>>10, limit>>10).WithRemedy("make the job smaller, or split it")
 	}
 	return data, nil
 }
@@ -116,6 +123,10 @@ func Decode(data []byte) (*berthv1.LogEntry, error) {
 		return nil, problem.New(problem.Unsupported, "", "a newer server wrote this entry (format %d, this server reads %d)",
 			entry.GetVersion(), EntryVersion).WithRemedy("upgrade this server")
 	}
+	if level := entry.GetFeatureLevelRaised().GetLevel(); level > berthv1.FeatureLevel() {
+		return nil, problem.New(problem.Unsupported, "", "the cluster is at feature level %d, this server supports %d",
+			level, berthv1.FeatureLevel()).WithRemedy("upgrade this server")
+	}
 	if entry.GetVersion() == 0 || entry.GetFact() == nil {
 		return nil, problem.New(problem.Invalid, "", "a log entry without version or fact")
 	}
@@ -123,7 +134,12 @@ func Decode(data []byte) (*berthv1.LogEntry, error) {
 }
 
 // Snapshot gives the state as it is now, to be written while entries go on being applied.
-func (f *FSM) Snapshot() (raft.FSMSnapshot, error) { return snapshot{f.store.View()}, nil }
+func (f *FSM) Snapshot() (raft.FSMSnapshot, error) {
+	if f.halted != nil {
+		return nil, f.halted
+	}
+	return snapshot{f.store.View()}, nil
+}
 
 // Restore replaces the whole state by a snapshot; on an error nothing has changed.
 func (f *FSM) Restore(r io.ReadCloser) error {
@@ -167,6 +183,9 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 	switch f := entry.GetFact().(type) {
 	case *berthv1.LogEntry_ClusterCreated:
 		return a.clusterCreated(f.ClusterCreated)
+	case *berthv1.LogEntry_FeatureLevelRaised:
+		a.SetFeatureLevel(f.FeatureLevelRaised.GetLevel())
+		return nil
 	case *berthv1.LogEntry_JobRegistered:
 		return a.jobRegistered(f.JobRegistered)
 	case *berthv1.LogEntry_JobStopped:

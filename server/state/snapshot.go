@@ -15,18 +15,18 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// SnapshotVersion is the format that Write writes and the newest that Read reads.
+// SnapshotVersion is the format that Write uses at the base feature level.
 const SnapshotVersion = 3
 
 // maxRecord bounds one record of a snapshot, in bytes, so that a damaged length cannot
-// ask for all memory. A log entry has at most 64 KiB; a job may have a source besides.
+// ask for all memory. A log entry has at most 2 MiB.
 const maxRecord = 16 << 20
 
 // records iterates over the view as snapshot records in their fixed order.
 func (v *View) records() iter.Seq[*berthv1.SnapshotRecord] {
 	return func(yield func(*berthv1.SnapshotRecord) bool) {
 		ok := yield(&berthv1.SnapshotRecord{Record: &berthv1.SnapshotRecord_Header{Header: &berthv1.SnapshotHeader{
-			Version: SnapshotVersion, Revision: v.revision, ClusterId: v.clusterID,
+			Version: v.snapshotVersion(), FeatureLevel: v.featureLevel, Revision: v.revision, ClusterId: v.clusterID,
 		}}}) && yield(&berthv1.SnapshotRecord{Record: &berthv1.SnapshotRecord_SchedulerConfig{SchedulerConfig: v.config}})
 		for x := range v.Namespaces() {
 			ok = ok && yield(&berthv1.SnapshotRecord{Record: &berthv1.SnapshotRecord_Namespace{Namespace: x}})

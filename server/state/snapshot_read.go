@@ -122,9 +122,13 @@ func (in *reader) header() (uint32, error) {
 	if h == nil {
 		return 0, errors.New("reading the snapshot: it has no header")
 	}
-	if v := h.GetVersion(); v == 0 || v > SnapshotVersion {
-		return 0, fmt.Errorf("the snapshot has format %d, this server reads up to %d: use a newer server", v, SnapshotVersion)
+	if v := h.GetVersion(); v == 0 || v > leveledSnapshotVersion {
+		return 0, fmt.Errorf("the snapshot has format %d, this server reads up to %d: use a newer server", v, leveledSnapshotVersion)
 	}
+	if level := h.GetFeatureLevel(); level > berthv1.FeatureLevel() {
+		return 0, fmt.Errorf("the snapshot needs feature level %d, this server supports %d: use a newer server", level, berthv1.FeatureLevel())
+	}
+	in.store.live.featureLevel = h.GetFeatureLevel()
 	in.store.live.revision, in.store.live.clusterID = h.GetRevision(), h.GetClusterId()
 	in.sum.addEncoded(data)
 	return h.GetVersion(), nil

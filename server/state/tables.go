@@ -12,8 +12,9 @@ import (
 // tables is every table and index. A copy shares everything with the original until
 // either of them changes it.
 type tables struct {
-	revision  uint64
-	clusterID string
+	revision     uint64
+	clusterID    string
+	featureLevel uint32 // 0 at the base level
 
 	jobs        *btree.BTreeG[*berthv1.Job] // by namespace, name
 	jobVersions *btree.BTreeG[*berthv1.Job] // older versions, by namespace, name, version

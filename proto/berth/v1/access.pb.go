@@ -756,6 +756,113 @@ func (x *FileInfo) GetModifyTime() *timestamppb.Timestamp {
 	return nil
 }
 
+type GetDiskUsageRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	AllocId       string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetDiskUsageRequest) Reset() {
+	*x = GetDiskUsageRequest{}
+	mi := &file_berth_v1_access_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetDiskUsageRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetDiskUsageRequest) ProtoMessage() {}
+
+func (x *GetDiskUsageRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_access_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetDiskUsageRequest.ProtoReflect.Descriptor instead.
+func (*GetDiskUsageRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_access_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *GetDiskUsageRequest) GetAllocId() string {
+	if x != nil {
+		return x.AllocId
+	}
+	return ""
+}
+
+// DiskUsage is the space that an allocation's directory occupies on its node.
+type DiskUsage struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	UsedBytes uint64                 `protobuf:"varint,1,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
+	// The group's disk size.
+	LimitBytes uint64 `protobuf:"varint,2,opt,name=limit_bytes,json=limitBytes,proto3" json:"limit_bytes,omitempty"`
+	// The agent evicts the allocation when it exceeds the limit, even without disk pressure.
+	Enforced      bool `protobuf:"varint,3,opt,name=enforced,proto3" json:"enforced,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiskUsage) Reset() {
+	*x = DiskUsage{}
+	mi := &file_berth_v1_access_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiskUsage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiskUsage) ProtoMessage() {}
+
+func (x *DiskUsage) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_access_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiskUsage.ProtoReflect.Descriptor instead.
+func (*DiskUsage) Descriptor() ([]byte, []int) {
+	return file_berth_v1_access_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *DiskUsage) GetUsedBytes() uint64 {
+	if x != nil {
+		return x.UsedBytes
+	}
+	return 0
+}
+
+func (x *DiskUsage) GetLimitBytes() uint64 {
+	if x != nil {
+		return x.LimitBytes
+	}
+	return 0
+}
+
+func (x *DiskUsage) GetEnforced() bool {
+	if x != nil {
+		return x.Enforced
+	}
+	return false
+}
+
 type ReadFileRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	AllocId string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
@@ -770,7 +877,7 @@ type ReadFileRequest struct {
 
 func (x *ReadFileRequest) Reset() {
 	*x = ReadFileRequest{}
-	mi := &file_berth_v1_access_proto_msgTypes[10]
+	mi := &file_berth_v1_access_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -782,7 +889,7 @@ func (x *ReadFileRequest) String() string {
 func (*ReadFileRequest) ProtoMessage() {}
 
 func (x *ReadFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_access_proto_msgTypes[10]
+	mi := &file_berth_v1_access_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -795,7 +902,7 @@ func (x *ReadFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFileRequest.ProtoReflect.Descriptor instead.
 func (*ReadFileRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_access_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_access_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ReadFileRequest) GetAllocId() string {
@@ -843,7 +950,7 @@ type FileChunk struct {
 
 func (x *FileChunk) Reset() {
 	*x = FileChunk{}
-	mi := &file_berth_v1_access_proto_msgTypes[11]
+	mi := &file_berth_v1_access_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -855,7 +962,7 @@ func (x *FileChunk) String() string {
 func (*FileChunk) ProtoMessage() {}
 
 func (x *FileChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_access_proto_msgTypes[11]
+	mi := &file_berth_v1_access_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -868,7 +975,7 @@ func (x *FileChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileChunk.ProtoReflect.Descriptor instead.
 func (*FileChunk) Descriptor() ([]byte, []int) {
-	return file_berth_v1_access_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_access_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *FileChunk) GetData() []byte {
@@ -898,7 +1005,7 @@ type SignalAllocRequest struct {
 
 func (x *SignalAllocRequest) Reset() {
 	*x = SignalAllocRequest{}
-	mi := &file_berth_v1_access_proto_msgTypes[12]
+	mi := &file_berth_v1_access_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -910,7 +1017,7 @@ func (x *SignalAllocRequest) String() string {
 func (*SignalAllocRequest) ProtoMessage() {}
 
 func (x *SignalAllocRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_access_proto_msgTypes[12]
+	mi := &file_berth_v1_access_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -923,7 +1030,7 @@ func (x *SignalAllocRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalAllocRequest.ProtoReflect.Descriptor instead.
 func (*SignalAllocRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_access_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_access_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SignalAllocRequest) GetAllocId() string {
@@ -955,7 +1062,7 @@ type SignalAllocResponse struct {
 
 func (x *SignalAllocResponse) Reset() {
 	*x = SignalAllocResponse{}
-	mi := &file_berth_v1_access_proto_msgTypes[13]
+	mi := &file_berth_v1_access_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -967,7 +1074,7 @@ func (x *SignalAllocResponse) String() string {
 func (*SignalAllocResponse) ProtoMessage() {}
 
 func (x *SignalAllocResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_access_proto_msgTypes[13]
+	mi := &file_berth_v1_access_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -980,7 +1087,7 @@ func (x *SignalAllocResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignalAllocResponse.ProtoReflect.Descriptor instead.
 func (*SignalAllocResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_access_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_access_proto_rawDescGZIP(), []int{15}
 }
 
 type RestartAllocRequest struct {
@@ -994,7 +1101,7 @@ type RestartAllocRequest struct {
 
 func (x *RestartAllocRequest) Reset() {
 	*x = RestartAllocRequest{}
-	mi := &file_berth_v1_access_proto_msgTypes[14]
+	mi := &file_berth_v1_access_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1006,7 +1113,7 @@ func (x *RestartAllocRequest) String() string {
 func (*RestartAllocRequest) ProtoMessage() {}
 
 func (x *RestartAllocRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_access_proto_msgTypes[14]
+	mi := &file_berth_v1_access_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1019,7 +1126,7 @@ func (x *RestartAllocRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartAllocRequest.ProtoReflect.Descriptor instead.
 func (*RestartAllocRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_access_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_access_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RestartAllocRequest) GetAllocId() string {
@@ -1044,7 +1151,7 @@ type RestartAllocResponse struct {
 
 func (x *RestartAllocResponse) Reset() {
 	*x = RestartAllocResponse{}
-	mi := &file_berth_v1_access_proto_msgTypes[15]
+	mi := &file_berth_v1_access_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1056,7 +1163,7 @@ func (x *RestartAllocResponse) String() string {
 func (*RestartAllocResponse) ProtoMessage() {}
 
 func (x *RestartAllocResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_access_proto_msgTypes[15]
+	mi := &file_berth_v1_access_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1069,7 +1176,7 @@ func (x *RestartAllocResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartAllocResponse.ProtoReflect.Descriptor instead.
 func (*RestartAllocResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_access_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_access_proto_rawDescGZIP(), []int{17}
 }
 
 // AttachFrame is one message of a console or display. The client's first is start.
@@ -1087,7 +1194,7 @@ type AttachFrame struct {
 
 func (x *AttachFrame) Reset() {
 	*x = AttachFrame{}
-	mi := &file_berth_v1_access_proto_msgTypes[16]
+	mi := &file_berth_v1_access_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1099,7 +1206,7 @@ func (x *AttachFrame) String() string {
 func (*AttachFrame) ProtoMessage() {}
 
 func (x *AttachFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_access_proto_msgTypes[16]
+	mi := &file_berth_v1_access_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1112,7 +1219,7 @@ func (x *AttachFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachFrame.ProtoReflect.Descriptor instead.
 func (*AttachFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_access_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_access_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *AttachFrame) GetBody() isAttachFrame_Body {
@@ -1185,7 +1292,7 @@ type AttachStart struct {
 
 func (x *AttachStart) Reset() {
 	*x = AttachStart{}
-	mi := &file_berth_v1_access_proto_msgTypes[17]
+	mi := &file_berth_v1_access_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1197,7 +1304,7 @@ func (x *AttachStart) String() string {
 func (*AttachStart) ProtoMessage() {}
 
 func (x *AttachStart) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_access_proto_msgTypes[17]
+	mi := &file_berth_v1_access_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1210,7 +1317,7 @@ func (x *AttachStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachStart.ProtoReflect.Descriptor instead.
 func (*AttachStart) Descriptor() ([]byte, []int) {
-	return file_berth_v1_access_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_access_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *AttachStart) GetAllocId() string {
@@ -1247,7 +1354,7 @@ type ControlAllocRequest struct {
 
 func (x *ControlAllocRequest) Reset() {
 	*x = ControlAllocRequest{}
-	mi := &file_berth_v1_access_proto_msgTypes[18]
+	mi := &file_berth_v1_access_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1259,7 +1366,7 @@ func (x *ControlAllocRequest) String() string {
 func (*ControlAllocRequest) ProtoMessage() {}
 
 func (x *ControlAllocRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_access_proto_msgTypes[18]
+	mi := &file_berth_v1_access_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1272,7 +1379,7 @@ func (x *ControlAllocRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlAllocRequest.ProtoReflect.Descriptor instead.
 func (*ControlAllocRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_access_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_access_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ControlAllocRequest) GetAllocId() string {
@@ -1304,7 +1411,7 @@ type ControlAllocResponse struct {
 
 func (x *ControlAllocResponse) Reset() {
 	*x = ControlAllocResponse{}
-	mi := &file_berth_v1_access_proto_msgTypes[19]
+	mi := &file_berth_v1_access_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1316,7 +1423,7 @@ func (x *ControlAllocResponse) String() string {
 func (*ControlAllocResponse) ProtoMessage() {}
 
 func (x *ControlAllocResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_access_proto_msgTypes[19]
+	mi := &file_berth_v1_access_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1329,7 +1436,7 @@ func (x *ControlAllocResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlAllocResponse.ProtoReflect.Descriptor instead.
 func (*ControlAllocResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_access_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_access_proto_rawDescGZIP(), []int{21}
 }
 
 type ScreenshotAllocRequest struct {
@@ -1342,7 +1449,7 @@ type ScreenshotAllocRequest struct {
 
 func (x *ScreenshotAllocRequest) Reset() {
 	*x = ScreenshotAllocRequest{}
-	mi := &file_berth_v1_access_proto_msgTypes[20]
+	mi := &file_berth_v1_access_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1354,7 +1461,7 @@ func (x *ScreenshotAllocRequest) String() string {
 func (*ScreenshotAllocRequest) ProtoMessage() {}
 
 func (x *ScreenshotAllocRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_access_proto_msgTypes[20]
+	mi := &file_berth_v1_access_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1367,7 +1474,7 @@ func (x *ScreenshotAllocRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScreenshotAllocRequest.ProtoReflect.Descriptor instead.
 func (*ScreenshotAllocRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_access_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_access_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ScreenshotAllocRequest) GetAllocId() string {
@@ -1393,7 +1500,7 @@ type ScreenshotAllocResponse struct {
 
 func (x *ScreenshotAllocResponse) Reset() {
 	*x = ScreenshotAllocResponse{}
-	mi := &file_berth_v1_access_proto_msgTypes[21]
+	mi := &file_berth_v1_access_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1405,7 +1512,7 @@ func (x *ScreenshotAllocResponse) String() string {
 func (*ScreenshotAllocResponse) ProtoMessage() {}
 
 func (x *ScreenshotAllocResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_access_proto_msgTypes[21]
+	mi := &file_berth_v1_access_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1418,7 +1525,7 @@ func (x *ScreenshotAllocResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScreenshotAllocResponse.ProtoReflect.Descriptor instead.
 func (*ScreenshotAllocResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_access_proto_rawDescGZIP(), []int{21}
+	return file_berth_v1_access_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ScreenshotAllocResponse) GetPng() []byte {
@@ -1444,7 +1551,7 @@ type SnapshotAllocRequest struct {
 
 func (x *SnapshotAllocRequest) Reset() {
 	*x = SnapshotAllocRequest{}
-	mi := &file_berth_v1_access_proto_msgTypes[22]
+	mi := &file_berth_v1_access_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1456,7 +1563,7 @@ func (x *SnapshotAllocRequest) String() string {
 func (*SnapshotAllocRequest) ProtoMessage() {}
 
 func (x *SnapshotAllocRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_access_proto_msgTypes[22]
+	mi := &file_berth_v1_access_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1469,7 +1576,7 @@ func (x *SnapshotAllocRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotAllocRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotAllocRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_access_proto_rawDescGZIP(), []int{22}
+	return file_berth_v1_access_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SnapshotAllocRequest) GetAllocId() string {
@@ -1524,7 +1631,7 @@ type ListAllocSnapshotsRequest struct {
 
 func (x *ListAllocSnapshotsRequest) Reset() {
 	*x = ListAllocSnapshotsRequest{}
-	mi := &file_berth_v1_access_proto_msgTypes[23]
+	mi := &file_berth_v1_access_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1536,7 +1643,7 @@ func (x *ListAllocSnapshotsRequest) String() string {
 func (*ListAllocSnapshotsRequest) ProtoMessage() {}
 
 func (x *ListAllocSnapshotsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_access_proto_msgTypes[23]
+	mi := &file_berth_v1_access_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1549,7 +1656,7 @@ func (x *ListAllocSnapshotsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAllocSnapshotsRequest.ProtoReflect.Descriptor instead.
 func (*ListAllocSnapshotsRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_access_proto_rawDescGZIP(), []int{23}
+	return file_berth_v1_access_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListAllocSnapshotsRequest) GetAllocId() string {
@@ -1576,7 +1683,7 @@ type ListAllocSnapshotsResponse struct {
 
 func (x *ListAllocSnapshotsResponse) Reset() {
 	*x = ListAllocSnapshotsResponse{}
-	mi := &file_berth_v1_access_proto_msgTypes[24]
+	mi := &file_berth_v1_access_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1588,7 +1695,7 @@ func (x *ListAllocSnapshotsResponse) String() string {
 func (*ListAllocSnapshotsResponse) ProtoMessage() {}
 
 func (x *ListAllocSnapshotsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_access_proto_msgTypes[24]
+	mi := &file_berth_v1_access_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1601,7 +1708,7 @@ func (x *ListAllocSnapshotsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAllocSnapshotsResponse.ProtoReflect.Descriptor instead.
 func (*ListAllocSnapshotsResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_access_proto_rawDescGZIP(), []int{24}
+	return file_berth_v1_access_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListAllocSnapshotsResponse) GetSnapshots() []*AllocSnapshot {
@@ -1627,7 +1734,7 @@ type AllocSnapshot struct {
 
 func (x *AllocSnapshot) Reset() {
 	*x = AllocSnapshot{}
-	mi := &file_berth_v1_access_proto_msgTypes[25]
+	mi := &file_berth_v1_access_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1639,7 +1746,7 @@ func (x *AllocSnapshot) String() string {
 func (*AllocSnapshot) ProtoMessage() {}
 
 func (x *AllocSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_access_proto_msgTypes[25]
+	mi := &file_berth_v1_access_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1652,7 +1759,7 @@ func (x *AllocSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocSnapshot.ProtoReflect.Descriptor instead.
 func (*AllocSnapshot) Descriptor() ([]byte, []int) {
-	return file_berth_v1_access_proto_rawDescGZIP(), []int{25}
+	return file_berth_v1_access_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *AllocSnapshot) GetName() string {
@@ -1708,7 +1815,7 @@ type RevertAllocRequest struct {
 
 func (x *RevertAllocRequest) Reset() {
 	*x = RevertAllocRequest{}
-	mi := &file_berth_v1_access_proto_msgTypes[26]
+	mi := &file_berth_v1_access_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1720,7 +1827,7 @@ func (x *RevertAllocRequest) String() string {
 func (*RevertAllocRequest) ProtoMessage() {}
 
 func (x *RevertAllocRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_access_proto_msgTypes[26]
+	mi := &file_berth_v1_access_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1733,7 +1840,7 @@ func (x *RevertAllocRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevertAllocRequest.ProtoReflect.Descriptor instead.
 func (*RevertAllocRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_access_proto_rawDescGZIP(), []int{26}
+	return file_berth_v1_access_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RevertAllocRequest) GetAllocId() string {
@@ -1765,7 +1872,7 @@ type RevertAllocResponse struct {
 
 func (x *RevertAllocResponse) Reset() {
 	*x = RevertAllocResponse{}
-	mi := &file_berth_v1_access_proto_msgTypes[27]
+	mi := &file_berth_v1_access_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1777,7 +1884,7 @@ func (x *RevertAllocResponse) String() string {
 func (*RevertAllocResponse) ProtoMessage() {}
 
 func (x *RevertAllocResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_access_proto_msgTypes[27]
+	mi := &file_berth_v1_access_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1790,7 +1897,7 @@ func (x *RevertAllocResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevertAllocResponse.ProtoReflect.Descriptor instead.
 func (*RevertAllocResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_access_proto_rawDescGZIP(), []int{27}
+	return file_berth_v1_access_proto_rawDescGZIP(), []int{29}
 }
 
 type DeleteAllocSnapshotRequest struct {
@@ -1804,7 +1911,7 @@ type DeleteAllocSnapshotRequest struct {
 
 func (x *DeleteAllocSnapshotRequest) Reset() {
 	*x = DeleteAllocSnapshotRequest{}
-	mi := &file_berth_v1_access_proto_msgTypes[28]
+	mi := &file_berth_v1_access_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1816,7 +1923,7 @@ func (x *DeleteAllocSnapshotRequest) String() string {
 func (*DeleteAllocSnapshotRequest) ProtoMessage() {}
 
 func (x *DeleteAllocSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_access_proto_msgTypes[28]
+	mi := &file_berth_v1_access_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1829,7 +1936,7 @@ func (x *DeleteAllocSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteAllocSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*DeleteAllocSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_access_proto_rawDescGZIP(), []int{28}
+	return file_berth_v1_access_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DeleteAllocSnapshotRequest) GetAllocId() string {
@@ -1861,7 +1968,7 @@ type DeleteAllocSnapshotResponse struct {
 
 func (x *DeleteAllocSnapshotResponse) Reset() {
 	*x = DeleteAllocSnapshotResponse{}
-	mi := &file_berth_v1_access_proto_msgTypes[29]
+	mi := &file_berth_v1_access_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1873,7 +1980,7 @@ func (x *DeleteAllocSnapshotResponse) String() string {
 func (*DeleteAllocSnapshotResponse) ProtoMessage() {}
 
 func (x *DeleteAllocSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_access_proto_msgTypes[29]
+	mi := &file_berth_v1_access_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1886,7 +1993,7 @@ func (x *DeleteAllocSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteAllocSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*DeleteAllocSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_access_proto_rawDescGZIP(), []int{29}
+	return file_berth_v1_access_proto_rawDescGZIP(), []int{31}
 }
 
 // CopyProgress is how far a step is.
@@ -1903,7 +2010,7 @@ type CopyProgress struct {
 
 func (x *CopyProgress) Reset() {
 	*x = CopyProgress{}
-	mi := &file_berth_v1_access_proto_msgTypes[30]
+	mi := &file_berth_v1_access_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1915,7 +2022,7 @@ func (x *CopyProgress) String() string {
 func (*CopyProgress) ProtoMessage() {}
 
 func (x *CopyProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_access_proto_msgTypes[30]
+	mi := &file_berth_v1_access_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1928,7 +2035,7 @@ func (x *CopyProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyProgress.ProtoReflect.Descriptor instead.
 func (*CopyProgress) Descriptor() ([]byte, []int) {
-	return file_berth_v1_access_proto_rawDescGZIP(), []int{30}
+	return file_berth_v1_access_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CopyProgress) GetStep() string {
@@ -2011,7 +2118,15 @@ const file_berth_v1_access_proto_rawDesc = "" +
 	"\x04mode\x18\x03 \x01(\tR\x04mode\x12\x15\n" +
 	"\x06is_dir\x18\x04 \x01(\bR\x05isDir\x12;\n" +
 	"\vmodify_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"modifyTime\"\x86\x01\n" +
+	"modifyTime\"0\n" +
+	"\x13GetDiskUsageRequest\x12\x19\n" +
+	"\balloc_id\x18\x01 \x01(\tR\aallocId\"g\n" +
+	"\tDiskUsage\x12\x1d\n" +
+	"\n" +
+	"used_bytes\x18\x01 \x01(\x04R\tusedBytes\x12\x1f\n" +
+	"\vlimit_bytes\x18\x02 \x01(\x04R\n" +
+	"limitBytes\x12\x1a\n" +
+	"\benforced\x18\x03 \x01(\bR\benforced\"\x86\x01\n" +
 	"\x0fReadFileRequest\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x16\n" +
@@ -2099,7 +2214,7 @@ func file_berth_v1_access_proto_rawDescGZIP() []byte {
 	return file_berth_v1_access_proto_rawDescData
 }
 
-var file_berth_v1_access_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_berth_v1_access_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_berth_v1_access_proto_goTypes = []any{
 	(*LogsRequest)(nil),                 // 0: berth.v1.LogsRequest
 	(*LogFrame)(nil),                    // 1: berth.v1.LogFrame
@@ -2111,41 +2226,43 @@ var file_berth_v1_access_proto_goTypes = []any{
 	(*ListFilesResponse)(nil),           // 7: berth.v1.ListFilesResponse
 	(*StatFileRequest)(nil),             // 8: berth.v1.StatFileRequest
 	(*FileInfo)(nil),                    // 9: berth.v1.FileInfo
-	(*ReadFileRequest)(nil),             // 10: berth.v1.ReadFileRequest
-	(*FileChunk)(nil),                   // 11: berth.v1.FileChunk
-	(*SignalAllocRequest)(nil),          // 12: berth.v1.SignalAllocRequest
-	(*SignalAllocResponse)(nil),         // 13: berth.v1.SignalAllocResponse
-	(*RestartAllocRequest)(nil),         // 14: berth.v1.RestartAllocRequest
-	(*RestartAllocResponse)(nil),        // 15: berth.v1.RestartAllocResponse
-	(*AttachFrame)(nil),                 // 16: berth.v1.AttachFrame
-	(*AttachStart)(nil),                 // 17: berth.v1.AttachStart
-	(*ControlAllocRequest)(nil),         // 18: berth.v1.ControlAllocRequest
-	(*ControlAllocResponse)(nil),        // 19: berth.v1.ControlAllocResponse
-	(*ScreenshotAllocRequest)(nil),      // 20: berth.v1.ScreenshotAllocRequest
-	(*ScreenshotAllocResponse)(nil),     // 21: berth.v1.ScreenshotAllocResponse
-	(*SnapshotAllocRequest)(nil),        // 22: berth.v1.SnapshotAllocRequest
-	(*ListAllocSnapshotsRequest)(nil),   // 23: berth.v1.ListAllocSnapshotsRequest
-	(*ListAllocSnapshotsResponse)(nil),  // 24: berth.v1.ListAllocSnapshotsResponse
-	(*AllocSnapshot)(nil),               // 25: berth.v1.AllocSnapshot
-	(*RevertAllocRequest)(nil),          // 26: berth.v1.RevertAllocRequest
-	(*RevertAllocResponse)(nil),         // 27: berth.v1.RevertAllocResponse
-	(*DeleteAllocSnapshotRequest)(nil),  // 28: berth.v1.DeleteAllocSnapshotRequest
-	(*DeleteAllocSnapshotResponse)(nil), // 29: berth.v1.DeleteAllocSnapshotResponse
-	(*CopyProgress)(nil),                // 30: berth.v1.CopyProgress
-	nil,                                 // 31: berth.v1.ExecStart.EnvEntry
-	(*timestamppb.Timestamp)(nil),       // 32: google.protobuf.Timestamp
+	(*GetDiskUsageRequest)(nil),         // 10: berth.v1.GetDiskUsageRequest
+	(*DiskUsage)(nil),                   // 11: berth.v1.DiskUsage
+	(*ReadFileRequest)(nil),             // 12: berth.v1.ReadFileRequest
+	(*FileChunk)(nil),                   // 13: berth.v1.FileChunk
+	(*SignalAllocRequest)(nil),          // 14: berth.v1.SignalAllocRequest
+	(*SignalAllocResponse)(nil),         // 15: berth.v1.SignalAllocResponse
+	(*RestartAllocRequest)(nil),         // 16: berth.v1.RestartAllocRequest
+	(*RestartAllocResponse)(nil),        // 17: berth.v1.RestartAllocResponse
+	(*AttachFrame)(nil),                 // 18: berth.v1.AttachFrame
+	(*AttachStart)(nil),                 // 19: berth.v1.AttachStart
+	(*ControlAllocRequest)(nil),         // 20: berth.v1.ControlAllocRequest
+	(*ControlAllocResponse)(nil),        // 21: berth.v1.ControlAllocResponse
+	(*ScreenshotAllocRequest)(nil),      // 22: berth.v1.ScreenshotAllocRequest
+	(*ScreenshotAllocResponse)(nil),     // 23: berth.v1.ScreenshotAllocResponse
+	(*SnapshotAllocRequest)(nil),        // 24: berth.v1.SnapshotAllocRequest
+	(*ListAllocSnapshotsRequest)(nil),   // 25: berth.v1.ListAllocSnapshotsRequest
+	(*ListAllocSnapshotsResponse)(nil),  // 26: berth.v1.ListAllocSnapshotsResponse
+	(*AllocSnapshot)(nil),               // 27: berth.v1.AllocSnapshot
+	(*RevertAllocRequest)(nil),          // 28: berth.v1.RevertAllocRequest
+	(*RevertAllocResponse)(nil),         // 29: berth.v1.RevertAllocResponse
+	(*DeleteAllocSnapshotRequest)(nil),  // 30: berth.v1.DeleteAllocSnapshotRequest
+	(*DeleteAllocSnapshotResponse)(nil), // 31: berth.v1.DeleteAllocSnapshotResponse
+	(*CopyProgress)(nil),                // 32: berth.v1.CopyProgress
+	nil,                                 // 33: berth.v1.ExecStart.EnvEntry
+	(*timestamppb.Timestamp)(nil),       // 34: google.protobuf.Timestamp
 }
 var file_berth_v1_access_proto_depIdxs = []int32{
 	3,  // 0: berth.v1.ExecFrame.start:type_name -> berth.v1.ExecStart
 	4,  // 1: berth.v1.ExecFrame.resize:type_name -> berth.v1.TerminalSize
 	5,  // 2: berth.v1.ExecFrame.exit:type_name -> berth.v1.ExecExit
 	4,  // 3: berth.v1.ExecStart.size:type_name -> berth.v1.TerminalSize
-	31, // 4: berth.v1.ExecStart.env:type_name -> berth.v1.ExecStart.EnvEntry
+	33, // 4: berth.v1.ExecStart.env:type_name -> berth.v1.ExecStart.EnvEntry
 	9,  // 5: berth.v1.ListFilesResponse.files:type_name -> berth.v1.FileInfo
-	32, // 6: berth.v1.FileInfo.modify_time:type_name -> google.protobuf.Timestamp
-	17, // 7: berth.v1.AttachFrame.start:type_name -> berth.v1.AttachStart
-	25, // 8: berth.v1.ListAllocSnapshotsResponse.snapshots:type_name -> berth.v1.AllocSnapshot
-	32, // 9: berth.v1.AllocSnapshot.time:type_name -> google.protobuf.Timestamp
+	34, // 6: berth.v1.FileInfo.modify_time:type_name -> google.protobuf.Timestamp
+	19, // 7: berth.v1.AttachFrame.start:type_name -> berth.v1.AttachStart
+	27, // 8: berth.v1.ListAllocSnapshotsResponse.snapshots:type_name -> berth.v1.AllocSnapshot
+	34, // 9: berth.v1.AllocSnapshot.time:type_name -> google.protobuf.Timestamp
 	10, // [10:10] is the sub-list for method output_type
 	10, // [10:10] is the sub-list for method input_type
 	10, // [10:10] is the sub-list for extension type_name
@@ -2167,7 +2284,7 @@ func file_berth_v1_access_proto_init() {
 		(*ExecFrame_Stderr)(nil),
 		(*ExecFrame_Exit)(nil),
 	}
-	file_berth_v1_access_proto_msgTypes[16].OneofWrappers = []any{
+	file_berth_v1_access_proto_msgTypes[18].OneofWrappers = []any{
 		(*AttachFrame_Start)(nil),
 		(*AttachFrame_Data)(nil),
 		(*AttachFrame_Done)(nil),
@@ -2178,7 +2295,7 @@ func file_berth_v1_access_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_access_proto_rawDesc), len(file_berth_v1_access_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   32,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

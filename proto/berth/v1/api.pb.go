@@ -5157,6 +5157,8 @@ type Member struct {
 	Version       string `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
 	Leader        bool   `protobuf:"varint,9,opt,name=leader,proto3" json:"leader,omitempty"`
 	Region        string `protobuf:"bytes,10,opt,name=region,proto3" json:"region,omitempty"`
+	// Highest feature level that the server supports.
+	FeatureLevel  uint32 `protobuf:"varint,11,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5259,6 +5261,13 @@ func (x *Member) GetRegion() string {
 		return x.Region
 	}
 	return ""
+}
+
+func (x *Member) GetFeatureLevel() uint32 {
+	if x != nil {
+		return x.FeatureLevel
+	}
+	return 0
 }
 
 // JoinServersRequest names gossip addresses.
@@ -5595,9 +5604,13 @@ type Version struct {
 	Platform  string                 `protobuf:"bytes,4,opt,name=platform,proto3" json:"platform,omitempty"`
 	ClusterId string                 `protobuf:"bytes,5,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// Region that the server's cluster belongs to.
-	Region        string `protobuf:"bytes,6,opt,name=region,proto3" json:"region,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Region string `protobuf:"bytes,6,opt,name=region,proto3" json:"region,omitempty"`
+	// Highest feature level that this build supports. Builds at level 1 report 0.
+	FeatureLevel uint32 `protobuf:"varint,7,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
+	// Feature level that is enabled in the cluster.
+	ClusterFeatureLevel uint32 `protobuf:"varint,8,opt,name=cluster_feature_level,json=clusterFeatureLevel,proto3" json:"cluster_feature_level,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *Version) Reset() {
@@ -5670,6 +5683,20 @@ func (x *Version) GetRegion() string {
 		return x.Region
 	}
 	return ""
+}
+
+func (x *Version) GetFeatureLevel() uint32 {
+	if x != nil {
+		return x.FeatureLevel
+	}
+	return 0
+}
+
+func (x *Version) GetClusterFeatureLevel() uint32 {
+	if x != nil {
+		return x.ClusterFeatureLevel
+	}
+	return 0
 }
 
 // StreamEventsRequest says what to stream.
@@ -6415,7 +6442,7 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x05nodes\x18\x04 \x01(\rR\x05nodes\"\x13\n" +
 	"\x11GetMembersRequest\"@\n" +
 	"\x12GetMembersResponse\x12*\n" +
-	"\amembers\x18\x01 \x03(\v2\x10.berth.v1.MemberR\amembers\"\x9c\x02\n" +
+	"\amembers\x18\x01 \x03(\v2\x10.berth.v1.MemberR\amembers\"\xc1\x02\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -6427,7 +6454,8 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\aversion\x18\b \x01(\tR\aversion\x12\x16\n" +
 	"\x06leader\x18\t \x01(\bR\x06leader\x12\x16\n" +
 	"\x06region\x18\n" +
-	" \x01(\tR\x06region\"2\n" +
+	" \x01(\tR\x06region\x12#\n" +
+	"\rfeature_level\x18\v \x01(\rR\ffeatureLevel\"2\n" +
 	"\x12JoinServersRequest\x12\x1c\n" +
 	"\taddresses\x18\x01 \x03(\tR\taddresses\"-\n" +
 	"\x13JoinServersResponse\x12\x16\n" +
@@ -6442,7 +6470,7 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x0eleader_address\x18\x04 \x01(\tR\rleaderAddress\x12<\n" +
 	"\flast_contact\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vlastContact\x12\x18\n" +
 	"\aapplied\x18\x06 \x01(\x04R\aapplied\"\x13\n" +
-	"\x11GetVersionRequest\"\x9e\x01\n" +
+	"\x11GetVersionRequest\"\xf7\x01\n" +
 	"\aVersion\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x16\n" +
 	"\x06commit\x18\x02 \x01(\tR\x06commit\x12\x0e\n" +
@@ -6450,7 +6478,9 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\bplatform\x18\x04 \x01(\tR\bplatform\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x05 \x01(\tR\tclusterId\x12\x16\n" +
-	"\x06region\x18\x06 \x01(\tR\x06region\"s\n" +
+	"\x06region\x18\x06 \x01(\tR\x06region\x12#\n" +
+	"\rfeature_level\x18\a \x01(\rR\ffeatureLevel\x122\n" +
+	"\x15cluster_feature_level\x18\b \x01(\rR\x13clusterFeatureLevel\"s\n" +
 	"\x13StreamEventsRequest\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x16\n" +
 	"\x06topics\x18\x02 \x03(\tR\x06topics\x12\x10\n" +
@@ -6498,7 +6528,7 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\n" +
 	"ExplainJob\x12\x1b.berth.v1.ExplainJobRequest\x1a\x14.berth.v1.Evaluation\"\"\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/jobs/{job}/explanation\x12p\n" +
 	"\rGetJobHistory\x12\x1e.berth.v1.GetJobHistoryRequest\x1a\x1f.berth.v1.GetJobHistoryResponse\"\x1e\x82\xd3\xe4\x93\x02\x18\x12\x16/v1/jobs/{job}/history\x12a\n" +
-	"\fGetJobStatus\x12\x1d.berth.v1.GetJobStatusRequest\x1a\x13.berth.v1.JobStatus\"\x1d\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/jobs/{job}/status2\x93\x10\n" +
+	"\fGetJobStatus\x12\x1d.berth.v1.GetJobStatusRequest\x1a\x13.berth.v1.JobStatus\"\x1d\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/jobs/{job}/status2\x81\x11\n" +
 	"\fAllocService\x12[\n" +
 	"\n" +
 	"ListAllocs\x12\x1b.berth.v1.ListAllocsRequest\x1a\x1c.berth.v1.ListAllocsResponse\"\x12\x82\xd3\xe4\x93\x02\f\x12\n" +
@@ -6519,7 +6549,8 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\vRevertAlloc\x12\x1c.berth.v1.RevertAllocRequest\x1a\x1d.berth.v1.RevertAllocResponse\"8\x82\xd3\xe4\x93\x022:\x01*\"-/v1/allocs/{alloc_id}/snapshots/{name}/revert\x12\x92\x01\n" +
 	"\x13DeleteAllocSnapshot\x12$.berth.v1.DeleteAllocSnapshotRequest\x1a%.berth.v1.DeleteAllocSnapshotResponse\".\x82\xd3\xe4\x93\x02(*&/v1/allocs/{alloc_id}/snapshots/{name}\x12i\n" +
 	"\tListFiles\x12\x1a.berth.v1.ListFilesRequest\x1a\x1b.berth.v1.ListFilesResponse\"#\x82\xd3\xe4\x93\x02\x1d\x12\x1b/v1/allocs/{alloc_id}/files\x12]\n" +
-	"\bStatFile\x12\x19.berth.v1.StatFileRequest\x1a\x12.berth.v1.FileInfo\"\"\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/allocs/{alloc_id}/stat\x12`\n" +
+	"\bStatFile\x12\x19.berth.v1.StatFileRequest\x1a\x12.berth.v1.FileInfo\"\"\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/allocs/{alloc_id}/stat\x12l\n" +
+	"\fGetDiskUsage\x12\x1d.berth.v1.GetDiskUsageRequest\x1a\x13.berth.v1.DiskUsage\"(\x82\xd3\xe4\x93\x02\"\x12 /v1/allocs/{alloc_id}/disk-usage\x12`\n" +
 	"\bReadFile\x12\x19.berth.v1.ReadFileRequest\x1a\x13.berth.v1.FileChunk\"\"\x82\xd3\xe4\x93\x02\x1c\x12\x1a/v1/allocs/{alloc_id}/read0\x012\xd5\x05\n" +
 	"\vNodeService\x12W\n" +
 	"\tListNodes\x12\x1a.berth.v1.ListNodesRequest\x1a\x1b.berth.v1.ListNodesResponse\"\x11\x82\xd3\xe4\x93\x02\v\x12\t/v1/nodes\x12P\n" +
@@ -6699,22 +6730,24 @@ var file_berth_v1_api_proto_goTypes = []any{
 	(*DeleteAllocSnapshotRequest)(nil),  // 120: berth.v1.DeleteAllocSnapshotRequest
 	(*ListFilesRequest)(nil),            // 121: berth.v1.ListFilesRequest
 	(*StatFileRequest)(nil),             // 122: berth.v1.StatFileRequest
-	(*ReadFileRequest)(nil),             // 123: berth.v1.ReadFileRequest
-	(*PlanRebalanceRequest)(nil),        // 124: berth.v1.PlanRebalanceRequest
-	(*RestartAllocResponse)(nil),        // 125: berth.v1.RestartAllocResponse
-	(*SignalAllocResponse)(nil),         // 126: berth.v1.SignalAllocResponse
-	(*LogFrame)(nil),                    // 127: berth.v1.LogFrame
-	(*ControlAllocResponse)(nil),        // 128: berth.v1.ControlAllocResponse
-	(*ScreenshotAllocResponse)(nil),     // 129: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),               // 130: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),  // 131: berth.v1.ListAllocSnapshotsResponse
-	(*RevertAllocResponse)(nil),         // 132: berth.v1.RevertAllocResponse
-	(*DeleteAllocSnapshotResponse)(nil), // 133: berth.v1.DeleteAllocSnapshotResponse
-	(*ListFilesResponse)(nil),           // 134: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                    // 135: berth.v1.FileInfo
-	(*FileChunk)(nil),                   // 136: berth.v1.FileChunk
-	(*NodeUsage)(nil),                   // 137: berth.v1.NodeUsage
-	(*RebalancePlan)(nil),               // 138: berth.v1.RebalancePlan
+	(*GetDiskUsageRequest)(nil),         // 123: berth.v1.GetDiskUsageRequest
+	(*ReadFileRequest)(nil),             // 124: berth.v1.ReadFileRequest
+	(*PlanRebalanceRequest)(nil),        // 125: berth.v1.PlanRebalanceRequest
+	(*RestartAllocResponse)(nil),        // 126: berth.v1.RestartAllocResponse
+	(*SignalAllocResponse)(nil),         // 127: berth.v1.SignalAllocResponse
+	(*LogFrame)(nil),                    // 128: berth.v1.LogFrame
+	(*ControlAllocResponse)(nil),        // 129: berth.v1.ControlAllocResponse
+	(*ScreenshotAllocResponse)(nil),     // 130: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),               // 131: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),  // 132: berth.v1.ListAllocSnapshotsResponse
+	(*RevertAllocResponse)(nil),         // 133: berth.v1.RevertAllocResponse
+	(*DeleteAllocSnapshotResponse)(nil), // 134: berth.v1.DeleteAllocSnapshotResponse
+	(*ListFilesResponse)(nil),           // 135: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                    // 136: berth.v1.FileInfo
+	(*DiskUsage)(nil),                   // 137: berth.v1.DiskUsage
+	(*FileChunk)(nil),                   // 138: berth.v1.FileChunk
+	(*NodeUsage)(nil),                   // 139: berth.v1.NodeUsage
+	(*RebalancePlan)(nil),               // 140: berth.v1.RebalancePlan
 }
 var file_berth_v1_api_proto_depIdxs = []int32{
 	89,  // 0: berth.v1.ListJobsRequest.wait:type_name -> google.protobuf.Duration
@@ -6816,102 +6849,104 @@ var file_berth_v1_api_proto_depIdxs = []int32{
 	120, // 96: berth.v1.AllocService.DeleteAllocSnapshot:input_type -> berth.v1.DeleteAllocSnapshotRequest
 	121, // 97: berth.v1.AllocService.ListFiles:input_type -> berth.v1.ListFilesRequest
 	122, // 98: berth.v1.AllocService.StatFile:input_type -> berth.v1.StatFileRequest
-	123, // 99: berth.v1.AllocService.ReadFile:input_type -> berth.v1.ReadFileRequest
-	40,  // 100: berth.v1.NodeService.ListNodes:input_type -> berth.v1.ListNodesRequest
-	42,  // 101: berth.v1.NodeService.GetNode:input_type -> berth.v1.GetNodeRequest
-	42,  // 102: berth.v1.NodeService.GetNodeUsage:input_type -> berth.v1.GetNodeRequest
-	43,  // 103: berth.v1.NodeService.SetNodeEligibility:input_type -> berth.v1.SetNodeEligibilityRequest
-	46,  // 104: berth.v1.NodeService.DrainNode:input_type -> berth.v1.DrainNodeRequest
-	45,  // 105: berth.v1.NodeService.SetNodeTaints:input_type -> berth.v1.SetNodeTaintsRequest
-	47,  // 106: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
-	49,  // 107: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
-	51,  // 108: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
-	52,  // 109: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
-	54,  // 110: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
-	55,  // 111: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
-	57,  // 112: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
-	58,  // 113: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
-	60,  // 114: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
-	63,  // 115: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
-	65,  // 116: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
-	67,  // 117: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
-	68,  // 118: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
-	70,  // 119: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
-	71,  // 120: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
-	124, // 121: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
-	72,  // 122: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
-	74,  // 123: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
-	77,  // 124: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
-	79,  // 125: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
-	81,  // 126: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
-	83,  // 127: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
-	85,  // 128: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
-	2,   // 129: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
-	93,  // 130: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
-	7,   // 131: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
-	9,   // 132: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
-	12,  // 133: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
-	93,  // 134: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
-	15,  // 135: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
-	7,   // 136: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
-	7,   // 137: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
-	19,  // 138: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
-	21,  // 139: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
-	23,  // 140: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
-	25,  // 141: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
-	97,  // 142: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
-	28,  // 143: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
-	31,  // 144: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
-	33,  // 145: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
-	99,  // 146: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
-	39,  // 147: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
-	38,  // 148: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
-	99,  // 149: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
-	125, // 150: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
-	126, // 151: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
-	127, // 152: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
-	113, // 153: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
-	114, // 154: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
-	128, // 155: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
-	129, // 156: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
-	130, // 157: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
-	131, // 158: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
-	132, // 159: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
-	133, // 160: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
-	134, // 161: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
-	135, // 162: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
-	136, // 163: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
-	41,  // 164: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
-	100, // 165: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
-	137, // 166: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
-	44,  // 167: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
-	100, // 168: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
-	100, // 169: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
-	48,  // 170: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
-	50,  // 171: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
-	97,  // 172: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
-	53,  // 173: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
-	103, // 174: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
-	56,  // 175: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
-	103, // 176: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
-	59,  // 177: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
-	61,  // 178: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
-	64,  // 179: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
-	66,  // 180: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
-	68,  // 181: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
-	69,  // 182: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
-	105, // 183: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	105, // 184: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	138, // 185: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
-	73,  // 186: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
-	75,  // 187: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
-	78,  // 188: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
-	80,  // 189: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
-	82,  // 190: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
-	84,  // 191: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
-	86,  // 192: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
-	129, // [129:193] is the sub-list for method output_type
-	65,  // [65:129] is the sub-list for method input_type
+	123, // 99: berth.v1.AllocService.GetDiskUsage:input_type -> berth.v1.GetDiskUsageRequest
+	124, // 100: berth.v1.AllocService.ReadFile:input_type -> berth.v1.ReadFileRequest
+	40,  // 101: berth.v1.NodeService.ListNodes:input_type -> berth.v1.ListNodesRequest
+	42,  // 102: berth.v1.NodeService.GetNode:input_type -> berth.v1.GetNodeRequest
+	42,  // 103: berth.v1.NodeService.GetNodeUsage:input_type -> berth.v1.GetNodeRequest
+	43,  // 104: berth.v1.NodeService.SetNodeEligibility:input_type -> berth.v1.SetNodeEligibilityRequest
+	46,  // 105: berth.v1.NodeService.DrainNode:input_type -> berth.v1.DrainNodeRequest
+	45,  // 106: berth.v1.NodeService.SetNodeTaints:input_type -> berth.v1.SetNodeTaintsRequest
+	47,  // 107: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
+	49,  // 108: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
+	51,  // 109: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
+	52,  // 110: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
+	54,  // 111: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
+	55,  // 112: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
+	57,  // 113: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
+	58,  // 114: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
+	60,  // 115: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
+	63,  // 116: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
+	65,  // 117: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
+	67,  // 118: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
+	68,  // 119: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
+	70,  // 120: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
+	71,  // 121: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
+	125, // 122: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
+	72,  // 123: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
+	74,  // 124: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
+	77,  // 125: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
+	79,  // 126: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
+	81,  // 127: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
+	83,  // 128: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
+	85,  // 129: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
+	2,   // 130: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
+	93,  // 131: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
+	7,   // 132: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
+	9,   // 133: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
+	12,  // 134: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
+	93,  // 135: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
+	15,  // 136: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
+	7,   // 137: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
+	7,   // 138: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
+	19,  // 139: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
+	21,  // 140: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
+	23,  // 141: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
+	25,  // 142: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
+	97,  // 143: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
+	28,  // 144: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
+	31,  // 145: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
+	33,  // 146: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
+	99,  // 147: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
+	39,  // 148: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
+	38,  // 149: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
+	99,  // 150: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
+	126, // 151: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
+	127, // 152: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
+	128, // 153: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
+	113, // 154: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
+	114, // 155: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
+	129, // 156: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
+	130, // 157: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
+	131, // 158: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
+	132, // 159: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
+	133, // 160: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
+	134, // 161: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
+	135, // 162: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
+	136, // 163: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
+	137, // 164: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
+	138, // 165: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
+	41,  // 166: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
+	100, // 167: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
+	139, // 168: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
+	44,  // 169: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
+	100, // 170: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
+	100, // 171: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
+	48,  // 172: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
+	50,  // 173: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
+	97,  // 174: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
+	53,  // 175: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
+	103, // 176: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
+	56,  // 177: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
+	103, // 178: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
+	59,  // 179: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
+	61,  // 180: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
+	64,  // 181: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
+	66,  // 182: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
+	68,  // 183: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
+	69,  // 184: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
+	105, // 185: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	105, // 186: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	140, // 187: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
+	73,  // 188: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
+	75,  // 189: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
+	78,  // 190: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
+	80,  // 191: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
+	82,  // 192: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
+	84,  // 193: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
+	86,  // 194: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
+	130, // [130:195] is the sub-list for method output_type
+	65,  // [65:130] is the sub-list for method input_type
 	65,  // [65:65] is the sub-list for extension type_name
 	65,  // [65:65] is the sub-list for extension extendee
 	0,   // [0:65] is the sub-list for field type_name

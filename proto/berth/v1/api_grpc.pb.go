@@ -756,6 +756,7 @@ const (
 	AllocService_DeleteAllocSnapshot_FullMethodName = "/berth.v1.AllocService/DeleteAllocSnapshot"
 	AllocService_ListFiles_FullMethodName           = "/berth.v1.AllocService/ListFiles"
 	AllocService_StatFile_FullMethodName            = "/berth.v1.AllocService/StatFile"
+	AllocService_GetDiskUsage_FullMethodName        = "/berth.v1.AllocService/GetDiskUsage"
 	AllocService_ReadFile_FullMethodName            = "/berth.v1.AllocService/ReadFile"
 )
 
@@ -803,6 +804,8 @@ type AllocServiceClient interface {
 	ListFiles(ctx context.Context, in *ListFilesRequest, opts ...grpc.CallOption) (*ListFilesResponse, error)
 	// StatFile gives one file's facts.
 	StatFile(ctx context.Context, in *StatFileRequest, opts ...grpc.CallOption) (*FileInfo, error)
+	// GetDiskUsage returns how much of its node's disk an allocation uses.
+	GetDiskUsage(ctx context.Context, in *GetDiskUsageRequest, opts ...grpc.CallOption) (*DiskUsage, error)
 	// ReadFile streams a file.
 	ReadFile(ctx context.Context, in *ReadFileRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FileChunk], error)
 }
@@ -1010,6 +1013,16 @@ func (c *allocServiceClient) StatFile(ctx context.Context, in *StatFileRequest, 
 	return out, nil
 }
 
+func (c *allocServiceClient) GetDiskUsage(ctx context.Context, in *GetDiskUsageRequest, opts ...grpc.CallOption) (*DiskUsage, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DiskUsage)
+	err := c.cc.Invoke(ctx, AllocService_GetDiskUsage_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *allocServiceClient) ReadFile(ctx context.Context, in *ReadFileRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FileChunk], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &AllocService_ServiceDesc.Streams[3], AllocService_ReadFile_FullMethodName, cOpts...)
@@ -1073,6 +1086,8 @@ type AllocServiceServer interface {
 	ListFiles(context.Context, *ListFilesRequest) (*ListFilesResponse, error)
 	// StatFile gives one file's facts.
 	StatFile(context.Context, *StatFileRequest) (*FileInfo, error)
+	// GetDiskUsage returns how much of its node's disk an allocation uses.
+	GetDiskUsage(context.Context, *GetDiskUsageRequest) (*DiskUsage, error)
 	// ReadFile streams a file.
 	ReadFile(*ReadFileRequest, grpc.ServerStreamingServer[FileChunk]) error
 	mustEmbedUnimplementedAllocServiceServer()
@@ -1138,6 +1153,9 @@ func (UnimplementedAllocServiceServer) ListFiles(context.Context, *ListFilesRequ
 }
 func (UnimplementedAllocServiceServer) StatFile(context.Context, *StatFileRequest) (*FileInfo, error) {
 	return nil, status.Error(codes.Unimplemented, "method StatFile not implemented")
+}
+func (UnimplementedAllocServiceServer) GetDiskUsage(context.Context, *GetDiskUsageRequest) (*DiskUsage, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetDiskUsage not implemented")
 }
 func (UnimplementedAllocServiceServer) ReadFile(*ReadFileRequest, grpc.ServerStreamingServer[FileChunk]) error {
 	return status.Error(codes.Unimplemented, "method ReadFile not implemented")
@@ -1458,6 +1476,24 @@ func _AllocService_StatFile_Handler(srv interface{}, ctx context.Context, dec fu
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AllocService_GetDiskUsage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetDiskUsageRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AllocServiceServer).GetDiskUsage(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AllocService_GetDiskUsage_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AllocServiceServer).GetDiskUsage(ctx, req.(*GetDiskUsageRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _AllocService_ReadFile_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(ReadFileRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -1535,6 +1571,10 @@ var AllocService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "StatFile",
 			Handler:    _AllocService_StatFile_Handler,
+		},
+		{
+			MethodName: "GetDiskUsage",
+			Handler:    _AllocService_GetDiskUsage_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

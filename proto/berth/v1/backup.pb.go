@@ -566,7 +566,9 @@ type Backup struct {
 	// Why it cannot be restored; empty: it can. Set in answers.
 	Broken string `protobuf:"bytes,10,opt,name=broken,proto3" json:"broken,omitempty"`
 	// Backups that were removed, as more were there than are kept. Set by BackupAlloc.
-	Removed       []string `protobuf:"bytes,11,rep,name=removed,proto3" json:"removed,omitempty"`
+	Removed []string `protobuf:"bytes,11,rep,name=removed,proto3" json:"removed,omitempty"`
+	// Version of the manifest format. Manifests without one are version 1.
+	FormatVersion uint32 `protobuf:"varint,20,opt,name=format_version,json=formatVersion,proto3" json:"format_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -690,6 +692,13 @@ func (x *Backup) GetRemoved() []string {
 		return x.Removed
 	}
 	return nil
+}
+
+func (x *Backup) GetFormatVersion() uint32 {
+	if x != nil {
+		return x.FormatVersion
+	}
+	return 0
 }
 
 type BackupDisk struct {
@@ -1168,7 +1177,7 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"\n" +
 	"consistent\x18\x05 \x01(\bR\n" +
 	"consistent\x12\x12\n" +
-	"\x04keep\x18\x06 \x01(\rR\x04keep\"\xf3\x02\n" +
+	"\x04keep\x18\x06 \x01(\rR\x04keep\"\x9a\x03\n" +
 	"\x06Backup\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\amachine\x18\x02 \x01(\tR\amachine\x12.\n" +
@@ -1185,7 +1194,8 @@ const file_berth_v1_backup_proto_rawDesc = "" +
 	"\x04task\x18\r \x01(\tR\x04task\x12\x16\n" +
 	"\x06broken\x18\n" +
 	" \x01(\tR\x06broken\x12\x18\n" +
-	"\aremoved\x18\v \x03(\tR\aremoved\"\x83\x01\n" +
+	"\aremoved\x18\v \x03(\tR\aremoved\x12%\n" +
+	"\x0eformat_version\x18\x14 \x01(\rR\rformatVersion\"\x83\x01\n" +
 	"\n" +
 	"BackupDisk\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +

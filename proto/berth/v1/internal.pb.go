@@ -121,6 +121,184 @@ func (x *RegisterNodeResponse) GetRevision() uint64 {
 	return 0
 }
 
+type ClaimNodeRequest struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	NodeId   string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	Claimant *NodeHolder            `protobuf:"bytes,2,opt,name=claimant,proto3" json:"claimant,omitempty"`
+	// Holder that did not answer a probe and may be replaced.
+	Replaces *NodeHolder `protobuf:"bytes,3,opt,name=replaces,proto3" json:"replaces,omitempty"`
+	// Revision of the assignments that the agent holds.
+	Revision      uint64 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClaimNodeRequest) Reset() {
+	*x = ClaimNodeRequest{}
+	mi := &file_berth_v1_internal_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClaimNodeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClaimNodeRequest) ProtoMessage() {}
+
+func (x *ClaimNodeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_internal_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClaimNodeRequest.ProtoReflect.Descriptor instead.
+func (*ClaimNodeRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_internal_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ClaimNodeRequest) GetNodeId() string {
+	if x != nil {
+		return x.NodeId
+	}
+	return ""
+}
+
+func (x *ClaimNodeRequest) GetClaimant() *NodeHolder {
+	if x != nil {
+		return x.Claimant
+	}
+	return nil
+}
+
+func (x *ClaimNodeRequest) GetReplaces() *NodeHolder {
+	if x != nil {
+		return x.Replaces
+	}
+	return nil
+}
+
+func (x *ClaimNodeRequest) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+type ClaimNodeResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Current holder; absent: the claim succeeded.
+	Holder *NodeHolder `protobuf:"bytes,1,opt,name=holder,proto3" json:"holder,omitempty"`
+	// The leader's revision. If it is below the agent's, a quorum has confirmed that it is current.
+	Revision      uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClaimNodeResponse) Reset() {
+	*x = ClaimNodeResponse{}
+	mi := &file_berth_v1_internal_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClaimNodeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClaimNodeResponse) ProtoMessage() {}
+
+func (x *ClaimNodeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_internal_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClaimNodeResponse.ProtoReflect.Descriptor instead.
+func (*ClaimNodeResponse) Descriptor() ([]byte, []int) {
+	return file_berth_v1_internal_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ClaimNodeResponse) GetHolder() *NodeHolder {
+	if x != nil {
+		return x.Holder
+	}
+	return nil
+}
+
+func (x *ClaimNodeResponse) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+// NodeHolder is an agent process and the server that it is connected to.
+type NodeHolder struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	ServerId string                 `protobuf:"bytes,1,opt,name=server_id,json=serverId,proto3" json:"server_id,omitempty"`
+	// Empty: unknown.
+	InstanceId    string `protobuf:"bytes,2,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeHolder) Reset() {
+	*x = NodeHolder{}
+	mi := &file_berth_v1_internal_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeHolder) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeHolder) ProtoMessage() {}
+
+func (x *NodeHolder) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_internal_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeHolder.ProtoReflect.Descriptor instead.
+func (*NodeHolder) Descriptor() ([]byte, []int) {
+	return file_berth_v1_internal_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *NodeHolder) GetServerId() string {
+	if x != nil {
+		return x.ServerId
+	}
+	return ""
+}
+
+func (x *NodeHolder) GetInstanceId() string {
+	if x != nil {
+		return x.InstanceId
+	}
+	return ""
+}
+
 type ReportAllocsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Status reports in compact rows, as in AllocsReported.
@@ -131,7 +309,7 @@ type ReportAllocsRequest struct {
 
 func (x *ReportAllocsRequest) Reset() {
 	*x = ReportAllocsRequest{}
-	mi := &file_berth_v1_internal_proto_msgTypes[2]
+	mi := &file_berth_v1_internal_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -143,7 +321,7 @@ func (x *ReportAllocsRequest) String() string {
 func (*ReportAllocsRequest) ProtoMessage() {}
 
 func (x *ReportAllocsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_internal_proto_msgTypes[2]
+	mi := &file_berth_v1_internal_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -156,7 +334,7 @@ func (x *ReportAllocsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAllocsRequest.ProtoReflect.Descriptor instead.
 func (*ReportAllocsRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_internal_proto_rawDescGZIP(), []int{2}
+	return file_berth_v1_internal_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ReportAllocsRequest) GetRows() []byte {
@@ -175,7 +353,7 @@ type ReportAllocsResponse struct {
 
 func (x *ReportAllocsResponse) Reset() {
 	*x = ReportAllocsResponse{}
-	mi := &file_berth_v1_internal_proto_msgTypes[3]
+	mi := &file_berth_v1_internal_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -187,7 +365,7 @@ func (x *ReportAllocsResponse) String() string {
 func (*ReportAllocsResponse) ProtoMessage() {}
 
 func (x *ReportAllocsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_internal_proto_msgTypes[3]
+	mi := &file_berth_v1_internal_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -200,7 +378,7 @@ func (x *ReportAllocsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAllocsResponse.ProtoReflect.Descriptor instead.
 func (*ReportAllocsResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_internal_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_internal_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ReportAllocsResponse) GetRevision() uint64 {
@@ -222,7 +400,7 @@ type TouchNodesRequest struct {
 
 func (x *TouchNodesRequest) Reset() {
 	*x = TouchNodesRequest{}
-	mi := &file_berth_v1_internal_proto_msgTypes[4]
+	mi := &file_berth_v1_internal_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -234,7 +412,7 @@ func (x *TouchNodesRequest) String() string {
 func (*TouchNodesRequest) ProtoMessage() {}
 
 func (x *TouchNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_internal_proto_msgTypes[4]
+	mi := &file_berth_v1_internal_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -247,7 +425,7 @@ func (x *TouchNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TouchNodesRequest.ProtoReflect.Descriptor instead.
 func (*TouchNodesRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_internal_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_internal_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *TouchNodesRequest) GetServerId() string {
@@ -281,7 +459,7 @@ type TouchNodesResponse struct {
 
 func (x *TouchNodesResponse) Reset() {
 	*x = TouchNodesResponse{}
-	mi := &file_berth_v1_internal_proto_msgTypes[5]
+	mi := &file_berth_v1_internal_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -293,7 +471,7 @@ func (x *TouchNodesResponse) String() string {
 func (*TouchNodesResponse) ProtoMessage() {}
 
 func (x *TouchNodesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_internal_proto_msgTypes[5]
+	mi := &file_berth_v1_internal_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -306,7 +484,7 @@ func (x *TouchNodesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TouchNodesResponse.ProtoReflect.Descriptor instead.
 func (*TouchNodesResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_internal_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_internal_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *TouchNodesResponse) GetUnknown() []string {
@@ -325,7 +503,7 @@ type LocateNodeRequest struct {
 
 func (x *LocateNodeRequest) Reset() {
 	*x = LocateNodeRequest{}
-	mi := &file_berth_v1_internal_proto_msgTypes[6]
+	mi := &file_berth_v1_internal_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -337,7 +515,7 @@ func (x *LocateNodeRequest) String() string {
 func (*LocateNodeRequest) ProtoMessage() {}
 
 func (x *LocateNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_internal_proto_msgTypes[6]
+	mi := &file_berth_v1_internal_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -350,7 +528,7 @@ func (x *LocateNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateNodeRequest.ProtoReflect.Descriptor instead.
 func (*LocateNodeRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_internal_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_internal_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *LocateNodeRequest) GetNodeId() string {
@@ -370,7 +548,7 @@ type LocateNodeResponse struct {
 
 func (x *LocateNodeResponse) Reset() {
 	*x = LocateNodeResponse{}
-	mi := &file_berth_v1_internal_proto_msgTypes[7]
+	mi := &file_berth_v1_internal_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -382,7 +560,7 @@ func (x *LocateNodeResponse) String() string {
 func (*LocateNodeResponse) ProtoMessage() {}
 
 func (x *LocateNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_internal_proto_msgTypes[7]
+	mi := &file_berth_v1_internal_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -395,7 +573,7 @@ func (x *LocateNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateNodeResponse.ProtoReflect.Descriptor instead.
 func (*LocateNodeResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_internal_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_internal_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *LocateNodeResponse) GetServerId() string {
@@ -414,7 +592,20 @@ const file_berth_v1_internal_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\v2\x0e.berth.v1.NodeR\x04node\x12\x1b\n" +
 	"\tserver_id\x18\x02 \x01(\tR\bserverId\"2\n" +
 	"\x14RegisterNodeResponse\x12\x1a\n" +
-	"\brevision\x18\x01 \x01(\x04R\brevision\"/\n" +
+	"\brevision\x18\x01 \x01(\x04R\brevision\"\xab\x01\n" +
+	"\x10ClaimNodeRequest\x12\x17\n" +
+	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x120\n" +
+	"\bclaimant\x18\x02 \x01(\v2\x14.berth.v1.NodeHolderR\bclaimant\x120\n" +
+	"\breplaces\x18\x03 \x01(\v2\x14.berth.v1.NodeHolderR\breplaces\x12\x1a\n" +
+	"\brevision\x18\x04 \x01(\x04R\brevision\"]\n" +
+	"\x11ClaimNodeResponse\x12,\n" +
+	"\x06holder\x18\x01 \x01(\v2\x14.berth.v1.NodeHolderR\x06holder\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"J\n" +
+	"\n" +
+	"NodeHolder\x12\x1b\n" +
+	"\tserver_id\x18\x01 \x01(\tR\bserverId\x12\x1f\n" +
+	"\vinstance_id\x18\x02 \x01(\tR\n" +
+	"instanceId\"/\n" +
 	"\x13ReportAllocsRequest\x12\x12\n" +
 	"\x04rows\x18\x02 \x01(\fR\x04rowsJ\x04\b\x01\x10\x02\"2\n" +
 	"\x14ReportAllocsResponse\x12\x1a\n" +
@@ -428,9 +619,10 @@ const file_berth_v1_internal_proto_rawDesc = "" +
 	"\x11LocateNodeRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\"1\n" +
 	"\x12LocateNodeResponse\x12\x1b\n" +
-	"\tserver_id\x18\x01 \x01(\tR\bserverId2\xbe\x03\n" +
+	"\tserver_id\x18\x01 \x01(\tR\bserverId2\x84\x04\n" +
 	"\x0fInternalService\x12M\n" +
-	"\fRegisterNode\x12\x1d.berth.v1.RegisterNodeRequest\x1a\x1e.berth.v1.RegisterNodeResponse\x12M\n" +
+	"\fRegisterNode\x12\x1d.berth.v1.RegisterNodeRequest\x1a\x1e.berth.v1.RegisterNodeResponse\x12D\n" +
+	"\tClaimNode\x12\x1a.berth.v1.ClaimNodeRequest\x1a\x1b.berth.v1.ClaimNodeResponse\x12M\n" +
 	"\fReportAllocs\x12\x1d.berth.v1.ReportAllocsRequest\x1a\x1e.berth.v1.ReportAllocsResponse\x12G\n" +
 	"\n" +
 	"TouchNodes\x12\x1b.berth.v1.TouchNodesRequest\x1a\x1c.berth.v1.TouchNodesResponse\x12G\n" +
@@ -451,40 +643,48 @@ func file_berth_v1_internal_proto_rawDescGZIP() []byte {
 	return file_berth_v1_internal_proto_rawDescData
 }
 
-var file_berth_v1_internal_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_berth_v1_internal_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_berth_v1_internal_proto_goTypes = []any{
 	(*RegisterNodeRequest)(nil),  // 0: berth.v1.RegisterNodeRequest
 	(*RegisterNodeResponse)(nil), // 1: berth.v1.RegisterNodeResponse
-	(*ReportAllocsRequest)(nil),  // 2: berth.v1.ReportAllocsRequest
-	(*ReportAllocsResponse)(nil), // 3: berth.v1.ReportAllocsResponse
-	(*TouchNodesRequest)(nil),    // 4: berth.v1.TouchNodesRequest
-	(*TouchNodesResponse)(nil),   // 5: berth.v1.TouchNodesResponse
-	(*LocateNodeRequest)(nil),    // 6: berth.v1.LocateNodeRequest
-	(*LocateNodeResponse)(nil),   // 7: berth.v1.LocateNodeResponse
-	(*Node)(nil),                 // 8: berth.v1.Node
-	(*StreamFrame)(nil),          // 9: berth.v1.StreamFrame
-	(*FetchImageRequest)(nil),    // 10: berth.v1.FetchImageRequest
-	(*ImageChunk)(nil),           // 11: berth.v1.ImageChunk
+	(*ClaimNodeRequest)(nil),     // 2: berth.v1.ClaimNodeRequest
+	(*ClaimNodeResponse)(nil),    // 3: berth.v1.ClaimNodeResponse
+	(*NodeHolder)(nil),           // 4: berth.v1.NodeHolder
+	(*ReportAllocsRequest)(nil),  // 5: berth.v1.ReportAllocsRequest
+	(*ReportAllocsResponse)(nil), // 6: berth.v1.ReportAllocsResponse
+	(*TouchNodesRequest)(nil),    // 7: berth.v1.TouchNodesRequest
+	(*TouchNodesResponse)(nil),   // 8: berth.v1.TouchNodesResponse
+	(*LocateNodeRequest)(nil),    // 9: berth.v1.LocateNodeRequest
+	(*LocateNodeResponse)(nil),   // 10: berth.v1.LocateNodeResponse
+	(*Node)(nil),                 // 11: berth.v1.Node
+	(*StreamFrame)(nil),          // 12: berth.v1.StreamFrame
+	(*FetchImageRequest)(nil),    // 13: berth.v1.FetchImageRequest
+	(*ImageChunk)(nil),           // 14: berth.v1.ImageChunk
 }
 var file_berth_v1_internal_proto_depIdxs = []int32{
-	8,  // 0: berth.v1.RegisterNodeRequest.node:type_name -> berth.v1.Node
-	0,  // 1: berth.v1.InternalService.RegisterNode:input_type -> berth.v1.RegisterNodeRequest
-	2,  // 2: berth.v1.InternalService.ReportAllocs:input_type -> berth.v1.ReportAllocsRequest
-	4,  // 3: berth.v1.InternalService.TouchNodes:input_type -> berth.v1.TouchNodesRequest
-	6,  // 4: berth.v1.InternalService.LocateNode:input_type -> berth.v1.LocateNodeRequest
-	9,  // 5: berth.v1.InternalService.Relay:input_type -> berth.v1.StreamFrame
-	10, // 6: berth.v1.InternalService.SendImage:input_type -> berth.v1.FetchImageRequest
-	1,  // 7: berth.v1.InternalService.RegisterNode:output_type -> berth.v1.RegisterNodeResponse
-	3,  // 8: berth.v1.InternalService.ReportAllocs:output_type -> berth.v1.ReportAllocsResponse
-	5,  // 9: berth.v1.InternalService.TouchNodes:output_type -> berth.v1.TouchNodesResponse
-	7,  // 10: berth.v1.InternalService.LocateNode:output_type -> berth.v1.LocateNodeResponse
-	9,  // 11: berth.v1.InternalService.Relay:output_type -> berth.v1.StreamFrame
-	11, // 12: berth.v1.InternalService.SendImage:output_type -> berth.v1.ImageChunk
-	7,  // [7:13] is the sub-list for method output_type
-	1,  // [1:7] is the sub-list for method input_type
-	1,  // [1:1] is the sub-list for extension type_name
-	1,  // [1:1] is the sub-list for extension extendee
-	0,  // [0:1] is the sub-list for field type_name
+	11, // 0: berth.v1.RegisterNodeRequest.node:type_name -> berth.v1.Node
+	4,  // 1: berth.v1.ClaimNodeRequest.claimant:type_name -> berth.v1.NodeHolder
+	4,  // 2: berth.v1.ClaimNodeRequest.replaces:type_name -> berth.v1.NodeHolder
+	4,  // 3: berth.v1.ClaimNodeResponse.holder:type_name -> berth.v1.NodeHolder
+	0,  // 4: berth.v1.InternalService.RegisterNode:input_type -> berth.v1.RegisterNodeRequest
+	2,  // 5: berth.v1.InternalService.ClaimNode:input_type -> berth.v1.ClaimNodeRequest
+	5,  // 6: berth.v1.InternalService.ReportAllocs:input_type -> berth.v1.ReportAllocsRequest
+	7,  // 7: berth.v1.InternalService.TouchNodes:input_type -> berth.v1.TouchNodesRequest
+	9,  // 8: berth.v1.InternalService.LocateNode:input_type -> berth.v1.LocateNodeRequest
+	12, // 9: berth.v1.InternalService.Relay:input_type -> berth.v1.StreamFrame
+	13, // 10: berth.v1.InternalService.SendImage:input_type -> berth.v1.FetchImageRequest
+	1,  // 11: berth.v1.InternalService.RegisterNode:output_type -> berth.v1.RegisterNodeResponse
+	3,  // 12: berth.v1.InternalService.ClaimNode:output_type -> berth.v1.ClaimNodeResponse
+	6,  // 13: berth.v1.InternalService.ReportAllocs:output_type -> berth.v1.ReportAllocsResponse
+	8,  // 14: berth.v1.InternalService.TouchNodes:output_type -> berth.v1.TouchNodesResponse
+	10, // 15: berth.v1.InternalService.LocateNode:output_type -> berth.v1.LocateNodeResponse
+	12, // 16: berth.v1.InternalService.Relay:output_type -> berth.v1.StreamFrame
+	14, // 17: berth.v1.InternalService.SendImage:output_type -> berth.v1.ImageChunk
+	11, // [11:18] is the sub-list for method output_type
+	4,  // [4:11] is the sub-list for method input_type
+	4,  // [4:4] is the sub-list for extension type_name
+	4,  // [4:4] is the sub-list for extension extendee
+	0,  // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_internal_proto_init() }
@@ -501,7 +701,7 @@ func file_berth_v1_internal_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_internal_proto_rawDesc), len(file_berth_v1_internal_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

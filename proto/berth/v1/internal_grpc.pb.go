@@ -22,6 +22,7 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	InternalService_RegisterNode_FullMethodName = "/berth.v1.InternalService/RegisterNode"
+	InternalService_ClaimNode_FullMethodName    = "/berth.v1.InternalService/ClaimNode"
 	InternalService_ReportAllocs_FullMethodName = "/berth.v1.InternalService/ReportAllocs"
 	InternalService_TouchNodes_FullMethodName   = "/berth.v1.InternalService/TouchNodes"
 	InternalService_LocateNode_FullMethodName   = "/berth.v1.InternalService/LocateNode"
@@ -37,6 +38,8 @@ const (
 type InternalServiceClient interface {
 	// RegisterNode makes a node's registration durable; leader only.
 	RegisterNode(ctx context.Context, in *RegisterNodeRequest, opts ...grpc.CallOption) (*RegisterNodeResponse, error)
+	// ClaimNode reserves a node for one agent process before its session starts; leader only.
+	ClaimNode(ctx context.Context, in *ClaimNodeRequest, opts ...grpc.CallOption) (*ClaimNodeResponse, error)
 	// ReportAllocs makes agents' reports durable; leader only.
 	ReportAllocs(ctx context.Context, in *ReportAllocsRequest, opts ...grpc.CallOption) (*ReportAllocsResponse, error)
 	// TouchNodes tells the leader which nodes a server has heard; leader only.
@@ -61,6 +64,16 @@ func (c *internalServiceClient) RegisterNode(ctx context.Context, in *RegisterNo
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RegisterNodeResponse)
 	err := c.cc.Invoke(ctx, InternalService_RegisterNode_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *internalServiceClient) ClaimNode(ctx context.Context, in *ClaimNodeRequest, opts ...grpc.CallOption) (*ClaimNodeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ClaimNodeResponse)
+	err := c.cc.Invoke(ctx, InternalService_ClaimNode_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -137,6 +150,8 @@ type InternalService_SendImageClient = grpc.ServerStreamingClient[ImageChunk]
 type InternalServiceServer interface {
 	// RegisterNode makes a node's registration durable; leader only.
 	RegisterNode(context.Context, *RegisterNodeRequest) (*RegisterNodeResponse, error)
+	// ClaimNode reserves a node for one agent process before its session starts; leader only.
+	ClaimNode(context.Context, *ClaimNodeRequest) (*ClaimNodeResponse, error)
 	// ReportAllocs makes agents' reports durable; leader only.
 	ReportAllocs(context.Context, *ReportAllocsRequest) (*ReportAllocsResponse, error)
 	// TouchNodes tells the leader which nodes a server has heard; leader only.
@@ -159,6 +174,9 @@ type UnimplementedInternalServiceServer struct{}
 
 func (UnimplementedInternalServiceServer) RegisterNode(context.Context, *RegisterNodeRequest) (*RegisterNodeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RegisterNode not implemented")
+}
+func (UnimplementedInternalServiceServer) ClaimNode(context.Context, *ClaimNodeRequest) (*ClaimNodeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ClaimNode not implemented")
 }
 func (UnimplementedInternalServiceServer) ReportAllocs(context.Context, *ReportAllocsRequest) (*ReportAllocsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReportAllocs not implemented")
@@ -210,6 +228,24 @@ func _InternalService_RegisterNode_Handler(srv interface{}, ctx context.Context,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(InternalServiceServer).RegisterNode(ctx, req.(*RegisterNodeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _InternalService_ClaimNode_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ClaimNodeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InternalServiceServer).ClaimNode(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: InternalService_ClaimNode_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InternalServiceServer).ClaimNode(ctx, req.(*ClaimNodeRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -296,6 +332,10 @@ var InternalService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RegisterNode",
 			Handler:    _InternalService_RegisterNode_Handler,
+		},
+		{
+			MethodName: "ClaimNode",
+			Handler:    _InternalService_ClaimNode_Handler,
 		},
 		{
 			MethodName: "ReportAllocs",

@@ -26,7 +26,7 @@ const (
 )
 
 // LogEntry is one entry of the Raft log: a fact, in which everything that had to be
-// decided (ids, times, numbers) is decided. At most 64 KiB when encoded.
+// decided (ids, times, numbers) is decided. At most 64 KiB when encoded, or 2 MiB with a job.
 type LogEntry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Version of the format: the oldest one that says everything in the entry.
@@ -36,6 +36,7 @@ type LogEntry struct {
 	// Types that are valid to be assigned to Fact:
 	//
 	//	*LogEntry_ClusterCreated
+	//	*LogEntry_FeatureLevelRaised
 	//	*LogEntry_JobRegistered
 	//	*LogEntry_JobStopped
 	//	*LogEntry_NodeRegistered
@@ -117,6 +118,15 @@ func (x *LogEntry) GetClusterCreated() *ClusterCreated {
 	if x != nil {
 		if x, ok := x.Fact.(*LogEntry_ClusterCreated); ok {
 			return x.ClusterCreated
+		}
+	}
+	return nil
+}
+
+func (x *LogEntry) GetFeatureLevelRaised() *FeatureLevelRaised {
+	if x != nil {
+		if x, ok := x.Fact.(*LogEntry_FeatureLevelRaised); ok {
+			return x.FeatureLevelRaised
 		}
 	}
 	return nil
@@ -319,6 +329,10 @@ type LogEntry_ClusterCreated struct {
 	ClusterCreated *ClusterCreated `protobuf:"bytes,5,opt,name=cluster_created,json=clusterCreated,proto3,oneof"`
 }
 
+type LogEntry_FeatureLevelRaised struct {
+	FeatureLevelRaised *FeatureLevelRaised `protobuf:"bytes,6,opt,name=feature_level_raised,json=featureLevelRaised,proto3,oneof"`
+}
+
 type LogEntry_JobRegistered struct {
 	JobRegistered *JobRegistered `protobuf:"bytes,10,opt,name=job_registered,json=jobRegistered,proto3,oneof"`
 }
@@ -404,6 +418,8 @@ type LogEntry_ImageDeleted struct {
 }
 
 func (*LogEntry_ClusterCreated) isLogEntry_Fact() {}
+
+func (*LogEntry_FeatureLevelRaised) isLogEntry_Fact() {}
 
 func (*LogEntry_JobRegistered) isLogEntry_Fact() {}
 
@@ -493,6 +509,51 @@ func (x *ClusterCreated) GetClusterId() string {
 	return ""
 }
 
+// FeatureLevelRaised records that every server supports a feature level.
+type FeatureLevelRaised struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Level         uint32                 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FeatureLevelRaised) Reset() {
+	*x = FeatureLevelRaised{}
+	mi := &file_berth_v1_log_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FeatureLevelRaised) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FeatureLevelRaised) ProtoMessage() {}
+
+func (x *FeatureLevelRaised) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_log_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FeatureLevelRaised.ProtoReflect.Descriptor instead.
+func (*FeatureLevelRaised) Descriptor() ([]byte, []int) {
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *FeatureLevelRaised) GetLevel() uint32 {
+	if x != nil {
+		return x.Level
+	}
+	return 0
+}
+
 // JobRegistered is a new job, or a new version of one.
 type JobRegistered struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -515,7 +576,7 @@ type JobRegistered struct {
 
 func (x *JobRegistered) Reset() {
 	*x = JobRegistered{}
-	mi := &file_berth_v1_log_proto_msgTypes[2]
+	mi := &file_berth_v1_log_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -527,7 +588,7 @@ func (x *JobRegistered) String() string {
 func (*JobRegistered) ProtoMessage() {}
 
 func (x *JobRegistered) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[2]
+	mi := &file_berth_v1_log_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -540,7 +601,7 @@ func (x *JobRegistered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRegistered.ProtoReflect.Descriptor instead.
 func (*JobRegistered) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{2}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *JobRegistered) GetJob() *Job {
@@ -614,7 +675,7 @@ type ScheduleRun struct {
 
 func (x *ScheduleRun) Reset() {
 	*x = ScheduleRun{}
-	mi := &file_berth_v1_log_proto_msgTypes[3]
+	mi := &file_berth_v1_log_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -626,7 +687,7 @@ func (x *ScheduleRun) String() string {
 func (*ScheduleRun) ProtoMessage() {}
 
 func (x *ScheduleRun) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[3]
+	mi := &file_berth_v1_log_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -639,7 +700,7 @@ func (x *ScheduleRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleRun.ProtoReflect.Descriptor instead.
 func (*ScheduleRun) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ScheduleRun) GetNamespace() string {
@@ -710,7 +771,7 @@ type DeploymentChanged struct {
 
 func (x *DeploymentChanged) Reset() {
 	*x = DeploymentChanged{}
-	mi := &file_berth_v1_log_proto_msgTypes[4]
+	mi := &file_berth_v1_log_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -722,7 +783,7 @@ func (x *DeploymentChanged) String() string {
 func (*DeploymentChanged) ProtoMessage() {}
 
 func (x *DeploymentChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[4]
+	mi := &file_berth_v1_log_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -735,7 +796,7 @@ func (x *DeploymentChanged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeploymentChanged.ProtoReflect.Descriptor instead.
 func (*DeploymentChanged) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *DeploymentChanged) GetDeploymentId() string {
@@ -770,7 +831,7 @@ type AllocHealthSet struct {
 
 func (x *AllocHealthSet) Reset() {
 	*x = AllocHealthSet{}
-	mi := &file_berth_v1_log_proto_msgTypes[5]
+	mi := &file_berth_v1_log_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -782,7 +843,7 @@ func (x *AllocHealthSet) String() string {
 func (*AllocHealthSet) ProtoMessage() {}
 
 func (x *AllocHealthSet) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[5]
+	mi := &file_berth_v1_log_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -795,7 +856,7 @@ func (x *AllocHealthSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocHealthSet.ProtoReflect.Descriptor instead.
 func (*AllocHealthSet) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *AllocHealthSet) GetAllocIds() []string {
@@ -825,7 +886,7 @@ type VariableDeleted struct {
 
 func (x *VariableDeleted) Reset() {
 	*x = VariableDeleted{}
-	mi := &file_berth_v1_log_proto_msgTypes[6]
+	mi := &file_berth_v1_log_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -837,7 +898,7 @@ func (x *VariableDeleted) String() string {
 func (*VariableDeleted) ProtoMessage() {}
 
 func (x *VariableDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[6]
+	mi := &file_berth_v1_log_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -850,7 +911,7 @@ func (x *VariableDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariableDeleted.ProtoReflect.Descriptor instead.
 func (*VariableDeleted) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *VariableDeleted) GetNamespace() string {
@@ -893,7 +954,7 @@ type VariableSet struct {
 
 func (x *VariableSet) Reset() {
 	*x = VariableSet{}
-	mi := &file_berth_v1_log_proto_msgTypes[7]
+	mi := &file_berth_v1_log_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -905,7 +966,7 @@ func (x *VariableSet) String() string {
 func (*VariableSet) ProtoMessage() {}
 
 func (x *VariableSet) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[7]
+	mi := &file_berth_v1_log_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -918,7 +979,7 @@ func (x *VariableSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariableSet.ProtoReflect.Descriptor instead.
 func (*VariableSet) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *VariableSet) GetVariable() *Variable {
@@ -960,7 +1021,7 @@ type JobStopped struct {
 
 func (x *JobStopped) Reset() {
 	*x = JobStopped{}
-	mi := &file_berth_v1_log_proto_msgTypes[8]
+	mi := &file_berth_v1_log_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -972,7 +1033,7 @@ func (x *JobStopped) String() string {
 func (*JobStopped) ProtoMessage() {}
 
 func (x *JobStopped) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[8]
+	mi := &file_berth_v1_log_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -985,7 +1046,7 @@ func (x *JobStopped) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobStopped.ProtoReflect.Descriptor instead.
 func (*JobStopped) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *JobStopped) GetNamespace() string {
@@ -1049,7 +1110,7 @@ type NodeRegistered struct {
 
 func (x *NodeRegistered) Reset() {
 	*x = NodeRegistered{}
-	mi := &file_berth_v1_log_proto_msgTypes[9]
+	mi := &file_berth_v1_log_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1061,7 +1122,7 @@ func (x *NodeRegistered) String() string {
 func (*NodeRegistered) ProtoMessage() {}
 
 func (x *NodeRegistered) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[9]
+	mi := &file_berth_v1_log_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1074,7 +1135,7 @@ func (x *NodeRegistered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRegistered.ProtoReflect.Descriptor instead.
 func (*NodeRegistered) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *NodeRegistered) GetNode() *Node {
@@ -1107,7 +1168,7 @@ type NodesChanged struct {
 
 func (x *NodesChanged) Reset() {
 	*x = NodesChanged{}
-	mi := &file_berth_v1_log_proto_msgTypes[10]
+	mi := &file_berth_v1_log_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1119,7 +1180,7 @@ func (x *NodesChanged) String() string {
 func (*NodesChanged) ProtoMessage() {}
 
 func (x *NodesChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[10]
+	mi := &file_berth_v1_log_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1132,7 +1193,7 @@ func (x *NodesChanged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodesChanged.ProtoReflect.Descriptor instead.
 func (*NodesChanged) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *NodesChanged) GetNodeIds() []string {
@@ -1211,7 +1272,7 @@ type AllocsReported struct {
 
 func (x *AllocsReported) Reset() {
 	*x = AllocsReported{}
-	mi := &file_berth_v1_log_proto_msgTypes[11]
+	mi := &file_berth_v1_log_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1223,7 +1284,7 @@ func (x *AllocsReported) String() string {
 func (*AllocsReported) ProtoMessage() {}
 
 func (x *AllocsReported) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[11]
+	mi := &file_berth_v1_log_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1236,7 +1297,7 @@ func (x *AllocsReported) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocsReported.ProtoReflect.Descriptor instead.
 func (*AllocsReported) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *AllocsReported) GetUpdates() []*AllocStatusUpdate {
@@ -1263,7 +1324,7 @@ type EvaluationsCreated struct {
 
 func (x *EvaluationsCreated) Reset() {
 	*x = EvaluationsCreated{}
-	mi := &file_berth_v1_log_proto_msgTypes[12]
+	mi := &file_berth_v1_log_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1275,7 +1336,7 @@ func (x *EvaluationsCreated) String() string {
 func (*EvaluationsCreated) ProtoMessage() {}
 
 func (x *EvaluationsCreated) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[12]
+	mi := &file_berth_v1_log_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1288,7 +1349,7 @@ func (x *EvaluationsCreated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EvaluationsCreated.ProtoReflect.Descriptor instead.
 func (*EvaluationsCreated) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *EvaluationsCreated) GetEvaluations() []*Evaluation {
@@ -1308,7 +1369,7 @@ type NamespaceDeleted struct {
 
 func (x *NamespaceDeleted) Reset() {
 	*x = NamespaceDeleted{}
-	mi := &file_berth_v1_log_proto_msgTypes[13]
+	mi := &file_berth_v1_log_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1320,7 +1381,7 @@ func (x *NamespaceDeleted) String() string {
 func (*NamespaceDeleted) ProtoMessage() {}
 
 func (x *NamespaceDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[13]
+	mi := &file_berth_v1_log_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1333,7 +1394,7 @@ func (x *NamespaceDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamespaceDeleted.ProtoReflect.Descriptor instead.
 func (*NamespaceDeleted) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *NamespaceDeleted) GetName() string {
@@ -1353,7 +1414,7 @@ type ReservationDeleted struct {
 
 func (x *ReservationDeleted) Reset() {
 	*x = ReservationDeleted{}
-	mi := &file_berth_v1_log_proto_msgTypes[14]
+	mi := &file_berth_v1_log_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1365,7 +1426,7 @@ func (x *ReservationDeleted) String() string {
 func (*ReservationDeleted) ProtoMessage() {}
 
 func (x *ReservationDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[14]
+	mi := &file_berth_v1_log_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1378,7 +1439,7 @@ func (x *ReservationDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReservationDeleted.ProtoReflect.Descriptor instead.
 func (*ReservationDeleted) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ReservationDeleted) GetName() string {
@@ -1401,7 +1462,7 @@ type Collected struct {
 
 func (x *Collected) Reset() {
 	*x = Collected{}
-	mi := &file_berth_v1_log_proto_msgTypes[15]
+	mi := &file_berth_v1_log_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1413,7 +1474,7 @@ func (x *Collected) String() string {
 func (*Collected) ProtoMessage() {}
 
 func (x *Collected) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[15]
+	mi := &file_berth_v1_log_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1426,7 +1487,7 @@ func (x *Collected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Collected.ProtoReflect.Descriptor instead.
 func (*Collected) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Collected) GetAllocIds() []string {
@@ -1473,7 +1534,7 @@ type JobRef struct {
 
 func (x *JobRef) Reset() {
 	*x = JobRef{}
-	mi := &file_berth_v1_log_proto_msgTypes[16]
+	mi := &file_berth_v1_log_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1485,7 +1546,7 @@ func (x *JobRef) String() string {
 func (*JobRef) ProtoMessage() {}
 
 func (x *JobRef) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[16]
+	mi := &file_berth_v1_log_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1498,7 +1559,7 @@ func (x *JobRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRef.ProtoReflect.Descriptor instead.
 func (*JobRef) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *JobRef) GetNamespace() string {
@@ -1537,14 +1598,16 @@ type SnapshotHeader struct {
 	// Revision of the state.
 	Revision uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
 	// Identifies the cluster for life; survives restores.
-	ClusterId     string `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	ClusterId string `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	// The cluster's feature level if it is above 1; header version 4.
+	FeatureLevel  uint32 `protobuf:"varint,4,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SnapshotHeader) Reset() {
 	*x = SnapshotHeader{}
-	mi := &file_berth_v1_log_proto_msgTypes[17]
+	mi := &file_berth_v1_log_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1556,7 +1619,7 @@ func (x *SnapshotHeader) String() string {
 func (*SnapshotHeader) ProtoMessage() {}
 
 func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[17]
+	mi := &file_berth_v1_log_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1569,7 +1632,7 @@ func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHeader.ProtoReflect.Descriptor instead.
 func (*SnapshotHeader) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SnapshotHeader) GetVersion() uint32 {
@@ -1591,6 +1654,13 @@ func (x *SnapshotHeader) GetClusterId() string {
 		return x.ClusterId
 	}
 	return ""
+}
+
+func (x *SnapshotHeader) GetFeatureLevel() uint32 {
+	if x != nil {
+		return x.FeatureLevel
+	}
+	return 0
 }
 
 // SnapshotRecord is one record of a snapshot, length-delimited. Tables follow each
@@ -1623,7 +1693,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_berth_v1_log_proto_msgTypes[18]
+	mi := &file_berth_v1_log_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1635,7 +1705,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[18]
+	mi := &file_berth_v1_log_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1648,7 +1718,7 @@ func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecord.ProtoReflect.Descriptor instead.
 func (*SnapshotRecord) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SnapshotRecord) GetRecord() isSnapshotRecord_Record {
@@ -1931,7 +2001,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_berth_v1_log_proto_msgTypes[19]
+	mi := &file_berth_v1_log_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1943,7 +2013,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_log_proto_msgTypes[19]
+	mi := &file_berth_v1_log_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1956,7 +2026,7 @@ func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotEnd.ProtoReflect.Descriptor instead.
 func (*SnapshotEnd) Descriptor() ([]byte, []int) {
-	return file_berth_v1_log_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_log_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SnapshotEnd) GetRecords() uint64 {
@@ -1977,11 +2047,12 @@ var File_berth_v1_log_proto protoreflect.FileDescriptor
 
 const file_berth_v1_log_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/service.proto\x1a\x17berth/v1/variable.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x94\f\n" +
+	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/service.proto\x1a\x17berth/v1/variable.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe6\f\n" +
 	"\bLogEntry\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12C\n" +
-	"\x0fcluster_created\x18\x05 \x01(\v2\x18.berth.v1.ClusterCreatedH\x00R\x0eclusterCreated\x12@\n" +
+	"\x0fcluster_created\x18\x05 \x01(\v2\x18.berth.v1.ClusterCreatedH\x00R\x0eclusterCreated\x12P\n" +
+	"\x14feature_level_raised\x18\x06 \x01(\v2\x1c.berth.v1.FeatureLevelRaisedH\x00R\x12featureLevelRaised\x12@\n" +
 	"\x0ejob_registered\x18\n" +
 	" \x01(\v2\x17.berth.v1.JobRegisteredH\x00R\rjobRegistered\x127\n" +
 	"\vjob_stopped\x18\v \x01(\v2\x14.berth.v1.JobStoppedH\x00R\n" +
@@ -2008,7 +2079,9 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\x04fact\"/\n" +
 	"\x0eClusterCreated\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\tR\tclusterId\"\x9c\x02\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\"*\n" +
+	"\x12FeatureLevelRaised\x12\x14\n" +
+	"\x05level\x18\x01 \x01(\rR\x05level\"\x9c\x02\n" +
 	"\rJobRegistered\x12\x1f\n" +
 	"\x03job\x18\x01 \x01(\v2\r.berth.v1.JobR\x03job\x12\x14\n" +
 	"\x05check\x18\x02 \x01(\bR\x05check\x12%\n" +
@@ -2090,12 +2163,13 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\tR\x03job\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12#\n" +
-	"\rspec_revision\x18\x04 \x01(\x04R\fspecRevision\"e\n" +
+	"\rspec_revision\x18\x04 \x01(\x04R\fspecRevision\"\x8a\x01\n" +
 	"\x0eSnapshotHeader\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x03 \x01(\tR\tclusterId\"\x81\a\n" +
+	"cluster_id\x18\x03 \x01(\tR\tclusterId\x12#\n" +
+	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\"\x81\a\n" +
 	"\x0eSnapshotRecord\x122\n" +
 	"\x06header\x18\x01 \x01(\v2\x18.berth.v1.SnapshotHeaderH\x00R\x06header\x123\n" +
 	"\tnamespace\x18\x02 \x01(\v2\x13.berth.v1.NamespaceH\x00R\tnamespace\x12F\n" +
@@ -2138,119 +2212,121 @@ func file_berth_v1_log_proto_rawDescGZIP() []byte {
 	return file_berth_v1_log_proto_rawDescData
 }
 
-var file_berth_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_berth_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_berth_v1_log_proto_goTypes = []any{
 	(*LogEntry)(nil),              // 0: berth.v1.LogEntry
 	(*ClusterCreated)(nil),        // 1: berth.v1.ClusterCreated
-	(*JobRegistered)(nil),         // 2: berth.v1.JobRegistered
-	(*ScheduleRun)(nil),           // 3: berth.v1.ScheduleRun
-	(*DeploymentChanged)(nil),     // 4: berth.v1.DeploymentChanged
-	(*AllocHealthSet)(nil),        // 5: berth.v1.AllocHealthSet
-	(*VariableDeleted)(nil),       // 6: berth.v1.VariableDeleted
-	(*VariableSet)(nil),           // 7: berth.v1.VariableSet
-	(*JobStopped)(nil),            // 8: berth.v1.JobStopped
-	(*NodeRegistered)(nil),        // 9: berth.v1.NodeRegistered
-	(*NodesChanged)(nil),          // 10: berth.v1.NodesChanged
-	(*AllocsReported)(nil),        // 11: berth.v1.AllocsReported
-	(*EvaluationsCreated)(nil),    // 12: berth.v1.EvaluationsCreated
-	(*NamespaceDeleted)(nil),      // 13: berth.v1.NamespaceDeleted
-	(*ReservationDeleted)(nil),    // 14: berth.v1.ReservationDeleted
-	(*Collected)(nil),             // 15: berth.v1.Collected
-	(*JobRef)(nil),                // 16: berth.v1.JobRef
-	(*SnapshotHeader)(nil),        // 17: berth.v1.SnapshotHeader
-	(*SnapshotRecord)(nil),        // 18: berth.v1.SnapshotRecord
-	(*SnapshotEnd)(nil),           // 19: berth.v1.SnapshotEnd
-	(*timestamppb.Timestamp)(nil), // 20: google.protobuf.Timestamp
-	(*Plan)(nil),                  // 21: berth.v1.Plan
-	(*Namespace)(nil),             // 22: berth.v1.Namespace
-	(*SchedulerConfig)(nil),       // 23: berth.v1.SchedulerConfig
-	(*Reservation)(nil),           // 24: berth.v1.Reservation
-	(*GangsDropped)(nil),          // 25: berth.v1.GangsDropped
-	(*ImageRegistered)(nil),       // 26: berth.v1.ImageRegistered
-	(*ImageDeleted)(nil),          // 27: berth.v1.ImageDeleted
-	(*Job)(nil),                   // 28: berth.v1.Job
-	(*Evaluation)(nil),            // 29: berth.v1.Evaluation
-	(*ScalingEvent)(nil),          // 30: berth.v1.ScalingEvent
-	(DeploymentAction)(0),         // 31: berth.v1.DeploymentAction
-	(Alloc_Health)(0),             // 32: berth.v1.Alloc.Health
-	(*Variable)(nil),              // 33: berth.v1.Variable
-	(*Node)(nil),                  // 34: berth.v1.Node
-	(Node_Status)(0),              // 35: berth.v1.Node.Status
-	(Node_Eligibility)(0),         // 36: berth.v1.Node.Eligibility
-	(*Taint)(nil),                 // 37: berth.v1.Taint
-	(*Drain)(nil),                 // 38: berth.v1.Drain
-	(*AllocStatusUpdate)(nil),     // 39: berth.v1.AllocStatusUpdate
-	(*Alloc)(nil),                 // 40: berth.v1.Alloc
-	(*StagedGang)(nil),            // 41: berth.v1.StagedGang
-	(*Deployment)(nil),            // 42: berth.v1.Deployment
-	(*ServiceInstance)(nil),       // 43: berth.v1.ServiceInstance
-	(*Image)(nil),                 // 44: berth.v1.Image
+	(*FeatureLevelRaised)(nil),    // 2: berth.v1.FeatureLevelRaised
+	(*JobRegistered)(nil),         // 3: berth.v1.JobRegistered
+	(*ScheduleRun)(nil),           // 4: berth.v1.ScheduleRun
+	(*DeploymentChanged)(nil),     // 5: berth.v1.DeploymentChanged
+	(*AllocHealthSet)(nil),        // 6: berth.v1.AllocHealthSet
+	(*VariableDeleted)(nil),       // 7: berth.v1.VariableDeleted
+	(*VariableSet)(nil),           // 8: berth.v1.VariableSet
+	(*JobStopped)(nil),            // 9: berth.v1.JobStopped
+	(*NodeRegistered)(nil),        // 10: berth.v1.NodeRegistered
+	(*NodesChanged)(nil),          // 11: berth.v1.NodesChanged
+	(*AllocsReported)(nil),        // 12: berth.v1.AllocsReported
+	(*EvaluationsCreated)(nil),    // 13: berth.v1.EvaluationsCreated
+	(*NamespaceDeleted)(nil),      // 14: berth.v1.NamespaceDeleted
+	(*ReservationDeleted)(nil),    // 15: berth.v1.ReservationDeleted
+	(*Collected)(nil),             // 16: berth.v1.Collected
+	(*JobRef)(nil),                // 17: berth.v1.JobRef
+	(*SnapshotHeader)(nil),        // 18: berth.v1.SnapshotHeader
+	(*SnapshotRecord)(nil),        // 19: berth.v1.SnapshotRecord
+	(*SnapshotEnd)(nil),           // 20: berth.v1.SnapshotEnd
+	(*timestamppb.Timestamp)(nil), // 21: google.protobuf.Timestamp
+	(*Plan)(nil),                  // 22: berth.v1.Plan
+	(*Namespace)(nil),             // 23: berth.v1.Namespace
+	(*SchedulerConfig)(nil),       // 24: berth.v1.SchedulerConfig
+	(*Reservation)(nil),           // 25: berth.v1.Reservation
+	(*GangsDropped)(nil),          // 26: berth.v1.GangsDropped
+	(*ImageRegistered)(nil),       // 27: berth.v1.ImageRegistered
+	(*ImageDeleted)(nil),          // 28: berth.v1.ImageDeleted
+	(*Job)(nil),                   // 29: berth.v1.Job
+	(*Evaluation)(nil),            // 30: berth.v1.Evaluation
+	(*ScalingEvent)(nil),          // 31: berth.v1.ScalingEvent
+	(DeploymentAction)(0),         // 32: berth.v1.DeploymentAction
+	(Alloc_Health)(0),             // 33: berth.v1.Alloc.Health
+	(*Variable)(nil),              // 34: berth.v1.Variable
+	(*Node)(nil),                  // 35: berth.v1.Node
+	(Node_Status)(0),              // 36: berth.v1.Node.Status
+	(Node_Eligibility)(0),         // 37: berth.v1.Node.Eligibility
+	(*Taint)(nil),                 // 38: berth.v1.Taint
+	(*Drain)(nil),                 // 39: berth.v1.Drain
+	(*AllocStatusUpdate)(nil),     // 40: berth.v1.AllocStatusUpdate
+	(*Alloc)(nil),                 // 41: berth.v1.Alloc
+	(*StagedGang)(nil),            // 42: berth.v1.StagedGang
+	(*Deployment)(nil),            // 43: berth.v1.Deployment
+	(*ServiceInstance)(nil),       // 44: berth.v1.ServiceInstance
+	(*Image)(nil),                 // 45: berth.v1.Image
 }
 var file_berth_v1_log_proto_depIdxs = []int32{
-	20, // 0: berth.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
+	21, // 0: berth.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
 	1,  // 1: berth.v1.LogEntry.cluster_created:type_name -> berth.v1.ClusterCreated
-	2,  // 2: berth.v1.LogEntry.job_registered:type_name -> berth.v1.JobRegistered
-	8,  // 3: berth.v1.LogEntry.job_stopped:type_name -> berth.v1.JobStopped
-	9,  // 4: berth.v1.LogEntry.node_registered:type_name -> berth.v1.NodeRegistered
-	10, // 5: berth.v1.LogEntry.nodes_changed:type_name -> berth.v1.NodesChanged
-	11, // 6: berth.v1.LogEntry.allocs_reported:type_name -> berth.v1.AllocsReported
-	21, // 7: berth.v1.LogEntry.plan:type_name -> berth.v1.Plan
-	12, // 8: berth.v1.LogEntry.evaluations_created:type_name -> berth.v1.EvaluationsCreated
-	22, // 9: berth.v1.LogEntry.namespace_set:type_name -> berth.v1.Namespace
-	13, // 10: berth.v1.LogEntry.namespace_deleted:type_name -> berth.v1.NamespaceDeleted
-	23, // 11: berth.v1.LogEntry.scheduler_config_set:type_name -> berth.v1.SchedulerConfig
-	24, // 12: berth.v1.LogEntry.reservation_set:type_name -> berth.v1.Reservation
-	14, // 13: berth.v1.LogEntry.reservation_deleted:type_name -> berth.v1.ReservationDeleted
-	15, // 14: berth.v1.LogEntry.collected:type_name -> berth.v1.Collected
-	25, // 15: berth.v1.LogEntry.gangs_dropped:type_name -> berth.v1.GangsDropped
-	4,  // 16: berth.v1.LogEntry.deployment_changed:type_name -> berth.v1.DeploymentChanged
-	5,  // 17: berth.v1.LogEntry.alloc_health_set:type_name -> berth.v1.AllocHealthSet
-	7,  // 18: berth.v1.LogEntry.variable_set:type_name -> berth.v1.VariableSet
-	6,  // 19: berth.v1.LogEntry.variable_deleted:type_name -> berth.v1.VariableDeleted
-	3,  // 20: berth.v1.LogEntry.schedule_run:type_name -> berth.v1.ScheduleRun
-	26, // 21: berth.v1.LogEntry.image_registered:type_name -> berth.v1.ImageRegistered
-	27, // 22: berth.v1.LogEntry.image_deleted:type_name -> berth.v1.ImageDeleted
-	28, // 23: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
-	29, // 24: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
-	30, // 25: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
-	21, // 26: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
-	20, // 27: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
-	28, // 28: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
-	29, // 29: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
-	29, // 30: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
-	31, // 31: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
-	32, // 32: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
-	33, // 33: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
-	29, // 34: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
-	34, // 35: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
-	35, // 36: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
-	36, // 37: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
-	37, // 38: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
-	38, // 39: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
-	39, // 40: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
-	29, // 41: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
-	16, // 42: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
-	17, // 43: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
-	22, // 44: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
-	23, // 45: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
-	28, // 46: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
-	28, // 47: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
-	34, // 48: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
-	29, // 49: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
-	40, // 50: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
-	24, // 51: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
-	41, // 52: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
-	42, // 53: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
-	43, // 54: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
-	33, // 55: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
-	30, // 56: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
-	44, // 57: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
-	19, // 58: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
-	59, // [59:59] is the sub-list for method output_type
-	59, // [59:59] is the sub-list for method input_type
-	59, // [59:59] is the sub-list for extension type_name
-	59, // [59:59] is the sub-list for extension extendee
-	0,  // [0:59] is the sub-list for field type_name
+	2,  // 2: berth.v1.LogEntry.feature_level_raised:type_name -> berth.v1.FeatureLevelRaised
+	3,  // 3: berth.v1.LogEntry.job_registered:type_name -> berth.v1.JobRegistered
+	9,  // 4: berth.v1.LogEntry.job_stopped:type_name -> berth.v1.JobStopped
+	10, // 5: berth.v1.LogEntry.node_registered:type_name -> berth.v1.NodeRegistered
+	11, // 6: berth.v1.LogEntry.nodes_changed:type_name -> berth.v1.NodesChanged
+	12, // 7: berth.v1.LogEntry.allocs_reported:type_name -> berth.v1.AllocsReported
+	22, // 8: berth.v1.LogEntry.plan:type_name -> berth.v1.Plan
+	13, // 9: berth.v1.LogEntry.evaluations_created:type_name -> berth.v1.EvaluationsCreated
+	23, // 10: berth.v1.LogEntry.namespace_set:type_name -> berth.v1.Namespace
+	14, // 11: berth.v1.LogEntry.namespace_deleted:type_name -> berth.v1.NamespaceDeleted
+	24, // 12: berth.v1.LogEntry.scheduler_config_set:type_name -> berth.v1.SchedulerConfig
+	25, // 13: berth.v1.LogEntry.reservation_set:type_name -> berth.v1.Reservation
+	15, // 14: berth.v1.LogEntry.reservation_deleted:type_name -> berth.v1.ReservationDeleted
+	16, // 15: berth.v1.LogEntry.collected:type_name -> berth.v1.Collected
+	26, // 16: berth.v1.LogEntry.gangs_dropped:type_name -> berth.v1.GangsDropped
+	5,  // 17: berth.v1.LogEntry.deployment_changed:type_name -> berth.v1.DeploymentChanged
+	6,  // 18: berth.v1.LogEntry.alloc_health_set:type_name -> berth.v1.AllocHealthSet
+	8,  // 19: berth.v1.LogEntry.variable_set:type_name -> berth.v1.VariableSet
+	7,  // 20: berth.v1.LogEntry.variable_deleted:type_name -> berth.v1.VariableDeleted
+	4,  // 21: berth.v1.LogEntry.schedule_run:type_name -> berth.v1.ScheduleRun
+	27, // 22: berth.v1.LogEntry.image_registered:type_name -> berth.v1.ImageRegistered
+	28, // 23: berth.v1.LogEntry.image_deleted:type_name -> berth.v1.ImageDeleted
+	29, // 24: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
+	30, // 25: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
+	31, // 26: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
+	22, // 27: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
+	21, // 28: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
+	29, // 29: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
+	30, // 30: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
+	30, // 31: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
+	32, // 32: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
+	33, // 33: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
+	34, // 34: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
+	30, // 35: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
+	35, // 36: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
+	36, // 37: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
+	37, // 38: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
+	38, // 39: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
+	39, // 40: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
+	40, // 41: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
+	30, // 42: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
+	17, // 43: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
+	18, // 44: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
+	23, // 45: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
+	24, // 46: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
+	29, // 47: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
+	29, // 48: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
+	35, // 49: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
+	30, // 50: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
+	41, // 51: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
+	25, // 52: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
+	42, // 53: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
+	43, // 54: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
+	44, // 55: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
+	34, // 56: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
+	31, // 57: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
+	45, // 58: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
+	20, // 59: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
+	60, // [60:60] is the sub-list for method output_type
+	60, // [60:60] is the sub-list for method input_type
+	60, // [60:60] is the sub-list for extension type_name
+	60, // [60:60] is the sub-list for extension extendee
+	0,  // [0:60] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_log_proto_init() }
@@ -2269,6 +2345,7 @@ func file_berth_v1_log_proto_init() {
 	file_berth_v1_variable_proto_init()
 	file_berth_v1_log_proto_msgTypes[0].OneofWrappers = []any{
 		(*LogEntry_ClusterCreated)(nil),
+		(*LogEntry_FeatureLevelRaised)(nil),
 		(*LogEntry_JobRegistered)(nil),
 		(*LogEntry_JobStopped)(nil),
 		(*LogEntry_NodeRegistered)(nil),
@@ -2291,8 +2368,8 @@ func file_berth_v1_log_proto_init() {
 		(*LogEntry_ImageRegistered)(nil),
 		(*LogEntry_ImageDeleted)(nil),
 	}
-	file_berth_v1_log_proto_msgTypes[10].OneofWrappers = []any{}
-	file_berth_v1_log_proto_msgTypes[18].OneofWrappers = []any{
+	file_berth_v1_log_proto_msgTypes[11].OneofWrappers = []any{}
+	file_berth_v1_log_proto_msgTypes[19].OneofWrappers = []any{
 		(*SnapshotRecord_Header)(nil),
 		(*SnapshotRecord_Namespace)(nil),
 		(*SnapshotRecord_SchedulerConfig)(nil),
@@ -2317,7 +2394,7 @@ func file_berth_v1_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_log_proto_rawDesc), len(file_berth_v1_log_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   20,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

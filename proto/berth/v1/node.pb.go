@@ -206,7 +206,9 @@ type Node struct {
 	// Taints that an operator has set, beside the agent's own; kept when it registers again.
 	OperatorTaints []*Taint `protobuf:"bytes,20,rep,name=operator_taints,json=operatorTaints,proto3" json:"operator_taints,omitempty"`
 	// It is being emptied; absent: it is not.
-	Drain          *Drain `protobuf:"bytes,21,opt,name=drain,proto3" json:"drain,omitempty"`
+	Drain *Drain `protobuf:"bytes,21,opt,name=drain,proto3" json:"drain,omitempty"`
+	// Highest feature level that the agent supports. Agents at level 1 report 0.
+	FeatureLevel   uint32 `protobuf:"varint,30,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
 	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
 	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields
@@ -388,6 +390,13 @@ func (x *Node) GetDrain() *Drain {
 		return x.Drain
 	}
 	return nil
+}
+
+func (x *Node) GetFeatureLevel() uint32 {
+	if x != nil {
+		return x.FeatureLevel
+	}
+	return 0
 }
 
 func (x *Node) GetCreateRevision() uint64 {
@@ -1805,7 +1814,7 @@ var File_berth_v1_node_proto protoreflect.FileDescriptor
 
 const file_berth_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x13berth/v1/node.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x18berth/v1/resources.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xdd\b\n" +
+	"\x13berth/v1/node.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x18berth/v1/resources.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x82\t\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12-\n" +
@@ -1831,7 +1840,8 @@ const file_berth_v1_node_proto_rawDesc = "" +
 	"\aversion\x18\x12 \x01(\tR\aversion\x12\x17\n" +
 	"\aboot_id\x18\x13 \x01(\tR\x06bootId\x128\n" +
 	"\x0foperator_taints\x18\x14 \x03(\v2\x0f.berth.v1.TaintR\x0eoperatorTaints\x12%\n" +
-	"\x05drain\x18\x15 \x01(\v2\x0f.berth.v1.DrainR\x05drain\x12'\n" +
+	"\x05drain\x18\x15 \x01(\v2\x0f.berth.v1.DrainR\x05drain\x12#\n" +
+	"\rfeature_level\x18\x1e \x01(\rR\ffeatureLevel\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x1a=\n" +
 	"\x0fAttributesEntry\x12\x10\n" +

@@ -161,10 +161,16 @@ func (*AgentMessage_Watch) isAgentMessage_Body() {}
 type Hello struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Node  *Node                  `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	// Revision of the assignments that the agent holds; for the servers' logs.
+	// Revision of the assignments that the agent holds.
 	Revision uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
-	// Version of the protocol that the agent speaks; 1.
-	Protocol      uint32 `protobuf:"varint,3,opt,name=protocol,proto3" json:"protocol,omitempty"`
+	// Oldest protocol version that the agent speaks.
+	Protocol uint32 `protobuf:"varint,3,opt,name=protocol,proto3" json:"protocol,omitempty"`
+	// Newest protocol version that the agent speaks; 0: the same as protocol.
+	MaxProtocol uint32 `protobuf:"varint,4,opt,name=max_protocol,json=maxProtocol,proto3" json:"max_protocol,omitempty"`
+	// Cluster that the node has joined; empty: none yet. Protocol 2.
+	ClusterId string `protobuf:"bytes,5,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	// Random id of the agent process. Protocol 2.
+	InstanceId    string `protobuf:"bytes,6,opt,name=instance_id,json=instanceId,proto3" json:"instance_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -218,6 +224,27 @@ func (x *Hello) GetProtocol() uint32 {
 		return x.Protocol
 	}
 	return 0
+}
+
+func (x *Hello) GetMaxProtocol() uint32 {
+	if x != nil {
+		return x.MaxProtocol
+	}
+	return 0
+}
+
+func (x *Hello) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *Hello) GetInstanceId() string {
+	if x != nil {
+		return x.InstanceId
+	}
+	return ""
 }
 
 type Heartbeat struct {
@@ -835,7 +862,9 @@ type Welcome struct {
 	ClusterId       string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	HeartbeatPeriod *durationpb.Duration   `protobuf:"bytes,2,opt,name=heartbeat_period,json=heartbeatPeriod,proto3" json:"heartbeat_period,omitempty"`
 	// gRPC addresses of all servers.
-	Servers       []string `protobuf:"bytes,3,rep,name=servers,proto3" json:"servers,omitempty"`
+	Servers []string `protobuf:"bytes,3,rep,name=servers,proto3" json:"servers,omitempty"`
+	// Negotiated protocol version; 0 means 1.
+	Protocol      uint32 `protobuf:"varint,4,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -889,6 +918,13 @@ func (x *Welcome) GetServers() []string {
 		return x.Servers
 	}
 	return nil
+}
+
+func (x *Welcome) GetProtocol() uint32 {
+	if x != nil {
+		return x.Protocol
+	}
+	return 0
 }
 
 type HeartbeatAck struct {
@@ -1160,6 +1196,7 @@ type StreamOrder struct {
 	//	*StreamOrder_ListBackups
 	//	*StreamOrder_VerifyBackup
 	//	*StreamOrder_Restore
+	//	*StreamOrder_DiskUsage
 	//	*StreamOrder_DeviceStats
 	//	*StreamOrder_PartitionDevice
 	Order         isStreamOrder_Order `protobuf_oneof:"order"`
@@ -1409,6 +1446,15 @@ func (x *StreamOrder) GetRestore() *RestoreAllocRequest {
 	return nil
 }
 
+func (x *StreamOrder) GetDiskUsage() *GetDiskUsageRequest {
+	if x != nil {
+		if x, ok := x.Order.(*StreamOrder_DiskUsage); ok {
+			return x.DiskUsage
+		}
+	}
+	return nil
+}
+
 func (x *StreamOrder) GetDeviceStats() *GetDeviceStatsRequest {
 	if x != nil {
 		if x, ok := x.Order.(*StreamOrder_DeviceStats); ok {
@@ -1521,6 +1567,10 @@ type StreamOrder_Restore struct {
 	Restore *RestoreAllocRequest `protobuf:"bytes,23,opt,name=restore,proto3,oneof"`
 }
 
+type StreamOrder_DiskUsage struct {
+	DiskUsage *GetDiskUsageRequest `protobuf:"bytes,60,opt,name=disk_usage,json=diskUsage,proto3,oneof"`
+}
+
 type StreamOrder_DeviceStats struct {
 	DeviceStats *GetDeviceStatsRequest `protobuf:"bytes,40,opt,name=device_stats,json=deviceStats,proto3,oneof"`
 }
@@ -1572,6 +1622,8 @@ func (*StreamOrder_ListBackups) isStreamOrder_Order() {}
 func (*StreamOrder_VerifyBackup) isStreamOrder_Order() {}
 
 func (*StreamOrder_Restore) isStreamOrder_Order() {}
+
+func (*StreamOrder_DiskUsage) isStreamOrder_Order() {}
 
 func (*StreamOrder_DeviceStats) isStreamOrder_Order() {}
 
@@ -1966,6 +2018,7 @@ type StreamFrame struct {
 	//	*StreamFrame_Move
 	//	*StreamFrame_Copy
 	//	*StreamFrame_Backups
+	//	*StreamFrame_DiskUsage
 	//	*StreamFrame_DeviceStats
 	//	*StreamFrame_PartitionDevice
 	Body          isStreamFrame_Body `protobuf_oneof:"body"`
@@ -2163,6 +2216,15 @@ func (x *StreamFrame) GetBackups() *ListBackupsResponse {
 	return nil
 }
 
+func (x *StreamFrame) GetDiskUsage() *DiskUsage {
+	if x != nil {
+		if x, ok := x.Body.(*StreamFrame_DiskUsage); ok {
+			return x.DiskUsage
+		}
+	}
+	return nil
+}
+
 func (x *StreamFrame) GetDeviceStats() *GetDeviceStatsResponse {
 	if x != nil {
 		if x, ok := x.Body.(*StreamFrame_DeviceStats); ok {
@@ -2257,6 +2319,10 @@ type StreamFrame_Backups struct {
 	Backups *ListBackupsResponse `protobuf:"bytes,17,opt,name=backups,proto3,oneof"`
 }
 
+type StreamFrame_DiskUsage struct {
+	DiskUsage *DiskUsage `protobuf:"bytes,60,opt,name=disk_usage,json=diskUsage,proto3,oneof"`
+}
+
 type StreamFrame_DeviceStats struct {
 	DeviceStats *GetDeviceStatsResponse `protobuf:"bytes,40,opt,name=device_stats,json=deviceStats,proto3,oneof"`
 }
@@ -2298,6 +2364,8 @@ func (*StreamFrame_Move) isStreamFrame_Body() {}
 func (*StreamFrame_Copy) isStreamFrame_Body() {}
 
 func (*StreamFrame_Backups) isStreamFrame_Body() {}
+
+func (*StreamFrame_DiskUsage) isStreamFrame_Body() {}
 
 func (*StreamFrame_DeviceStats) isStreamFrame_Body() {}
 
@@ -2366,11 +2434,16 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x06report\x18\x03 \x01(\v2\x16.berth.v1.StatusReportH\x00R\x06report\x12$\n" +
 	"\x04node\x18\x04 \x01(\v2\x0e.berth.v1.NodeH\x00R\x04node\x12'\n" +
 	"\x05watch\x18\x05 \x01(\v2\x0f.berth.v1.WatchH\x00R\x05watchB\x06\n" +
-	"\x04body\"c\n" +
+	"\x04body\"\xc6\x01\n" +
 	"\x05Hello\x12\"\n" +
 	"\x04node\x18\x01 \x01(\v2\x0e.berth.v1.NodeR\x04node\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x1a\n" +
-	"\bprotocol\x18\x03 \x01(\rR\bprotocol\"'\n" +
+	"\bprotocol\x18\x03 \x01(\rR\bprotocol\x12!\n" +
+	"\fmax_protocol\x18\x04 \x01(\rR\vmaxProtocol\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x05 \x01(\tR\tclusterId\x12\x1f\n" +
+	"\vinstance_id\x18\x06 \x01(\tR\n" +
+	"instanceId\"'\n" +
 	"\tHeartbeat\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\"a\n" +
 	"\fStatusReport\x12\x1a\n" +
@@ -2404,12 +2477,13 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x04open\x18\x05 \x01(\v2\x15.berth.v1.StreamOrderH\x00R\x04open\x120\n" +
 	"\bredirect\x18\x06 \x01(\v2\x12.berth.v1.RedirectH\x00R\bredirect\x12'\n" +
 	"\x05known\x18\a \x01(\v2\x0f.berth.v1.KnownH\x00R\x05knownB\x06\n" +
-	"\x04body\"\x88\x01\n" +
+	"\x04body\"\xa4\x01\n" +
 	"\aWelcome\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12D\n" +
 	"\x10heartbeat_period\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x0fheartbeatPeriod\x12\x18\n" +
-	"\aservers\x18\x03 \x03(\tR\aservers\"e\n" +
+	"\aservers\x18\x03 \x03(\tR\aservers\x12\x1a\n" +
+	"\bprotocol\x18\x04 \x01(\rR\bprotocol\"e\n" +
 	"\fHeartbeatAck\x12;\n" +
 	"\vserver_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"serverTime\x12\x18\n" +
@@ -2427,7 +2501,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"results_in\x18\x03 \x01(\x04R\tresultsIn\x12!\n" +
 	"\x04jobs\x18\x04 \x03(\v2\r.berth.v1.JobR\x04jobs\x12'\n" +
 	"\x06allocs\x18\x05 \x03(\v2\x0f.berth.v1.AllocR\x06allocs\x12\x18\n" +
-	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xc7\v\n" +
+	"\aremoved\x18\x06 \x03(\tR\aremoved\"\x87\f\n" +
 	"\vStreamOrder\x12\x1b\n" +
 	"\tstream_id\x18\x01 \x01(\tR\bstreamId\x12+\n" +
 	"\x04logs\x18\x02 \x01(\v2\x15.berth.v1.LogsRequestH\x00R\x04logs\x12)\n" +
@@ -2455,7 +2529,9 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x06backup\x18\x14 \x01(\v2\x15.berth.v1.BackupOrderH\x00R\x06backup\x128\n" +
 	"\flist_backups\x18\x15 \x01(\v2\x13.berth.v1.BackupRefH\x00R\vlistBackups\x12:\n" +
 	"\rverify_backup\x18\x16 \x01(\v2\x13.berth.v1.BackupRefH\x00R\fverifyBackup\x129\n" +
-	"\arestore\x18\x17 \x01(\v2\x1d.berth.v1.RestoreAllocRequestH\x00R\arestore\x12D\n" +
+	"\arestore\x18\x17 \x01(\v2\x1d.berth.v1.RestoreAllocRequestH\x00R\arestore\x12>\n" +
+	"\n" +
+	"disk_usage\x18< \x01(\v2\x1d.berth.v1.GetDiskUsageRequestH\x00R\tdiskUsage\x12D\n" +
 	"\fdevice_stats\x18( \x01(\v2\x1f.berth.v1.GetDeviceStatsRequestH\x00R\vdeviceStats\x12M\n" +
 	"\x10partition_device\x18) \x01(\v2 .berth.v1.PartitionDeviceRequestH\x00R\x0fpartitionDeviceB\a\n" +
 	"\x05order\"*\n" +
@@ -2479,7 +2555,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x04body\"C\n" +
 	"\n" +
 	"HandedOver\x125\n" +
-	"\bdowntime\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bdowntime\"\xdb\a\n" +
+	"\bdowntime\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bdowntime\"\x91\b\n" +
 	"\vStreamFrame\x12\x1d\n" +
 	"\tstream_id\x18\x01 \x01(\tH\x00R\bstreamId\x12&\n" +
 	"\x03log\x18\x02 \x01(\v2\x12.berth.v1.LogFrameH\x00R\x03log\x12)\n" +
@@ -2500,7 +2576,9 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\ttake_over\x18\x0e \x01(\v2\x19.berth.v1.TakeOverRequestH\x00R\btakeOver\x12)\n" +
 	"\x04move\x18\x0f \x01(\v2\x13.berth.v1.MoveFrameH\x00R\x04move\x12)\n" +
 	"\x04copy\x18\x10 \x01(\v2\x13.berth.v1.CopyFrameH\x00R\x04copy\x129\n" +
-	"\abackups\x18\x11 \x01(\v2\x1d.berth.v1.ListBackupsResponseH\x00R\abackups\x12E\n" +
+	"\abackups\x18\x11 \x01(\v2\x1d.berth.v1.ListBackupsResponseH\x00R\abackups\x124\n" +
+	"\n" +
+	"disk_usage\x18< \x01(\v2\x13.berth.v1.DiskUsageH\x00R\tdiskUsage\x12E\n" +
 	"\fdevice_stats\x18( \x01(\v2 .berth.v1.GetDeviceStatsResponseH\x00R\vdeviceStats\x12N\n" +
 	"\x10partition_device\x18) \x01(\v2!.berth.v1.PartitionDeviceResponseH\x00R\x0fpartitionDeviceB\x06\n" +
 	"\x04body\"R\n" +
@@ -2583,26 +2661,28 @@ var file_berth_v1_session_proto_goTypes = []any{
 	(*BackupOrder)(nil),                // 49: berth.v1.BackupOrder
 	(*BackupRef)(nil),                  // 50: berth.v1.BackupRef
 	(*RestoreAllocRequest)(nil),        // 51: berth.v1.RestoreAllocRequest
-	(*GetDeviceStatsRequest)(nil),      // 52: berth.v1.GetDeviceStatsRequest
-	(*PartitionDeviceRequest)(nil),     // 53: berth.v1.PartitionDeviceRequest
-	(*Migration)(nil),                  // 54: berth.v1.Migration
-	(*LogFrame)(nil),                   // 55: berth.v1.LogFrame
-	(*ExecFrame)(nil),                  // 56: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),          // 57: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                   // 58: berth.v1.FileInfo
-	(*FileChunk)(nil),                  // 59: berth.v1.FileChunk
-	(*AttachFrame)(nil),                // 60: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),    // 61: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),              // 62: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil), // 63: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                  // 64: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),        // 65: berth.v1.ListBackupsResponse
-	(*GetDeviceStatsResponse)(nil),     // 66: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),    // 67: berth.v1.PartitionDeviceResponse
-	(*ResolveImageRequest)(nil),        // 68: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),          // 69: berth.v1.FetchImageRequest
-	(*Image)(nil),                      // 70: berth.v1.Image
-	(*ImageChunk)(nil),                 // 71: berth.v1.ImageChunk
+	(*GetDiskUsageRequest)(nil),        // 52: berth.v1.GetDiskUsageRequest
+	(*GetDeviceStatsRequest)(nil),      // 53: berth.v1.GetDeviceStatsRequest
+	(*PartitionDeviceRequest)(nil),     // 54: berth.v1.PartitionDeviceRequest
+	(*Migration)(nil),                  // 55: berth.v1.Migration
+	(*LogFrame)(nil),                   // 56: berth.v1.LogFrame
+	(*ExecFrame)(nil),                  // 57: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),          // 58: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                   // 59: berth.v1.FileInfo
+	(*FileChunk)(nil),                  // 60: berth.v1.FileChunk
+	(*AttachFrame)(nil),                // 61: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),    // 62: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),              // 63: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil), // 64: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                  // 65: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),        // 66: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                  // 67: berth.v1.DiskUsage
+	(*GetDeviceStatsResponse)(nil),     // 68: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),    // 69: berth.v1.PartitionDeviceResponse
+	(*ResolveImageRequest)(nil),        // 70: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),          // 71: berth.v1.FetchImageRequest
+	(*Image)(nil),                      // 72: berth.v1.Image
+	(*ImageChunk)(nil),                 // 73: berth.v1.ImageChunk
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.AgentMessage.hello:type_name -> berth.v1.Hello
@@ -2652,46 +2732,48 @@ var file_berth_v1_session_proto_depIdxs = []int32{
 	50, // 44: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
 	50, // 45: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
 	51, // 46: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
-	52, // 47: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
-	53, // 48: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
-	54, // 49: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	21, // 50: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	28, // 51: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	55, // 52: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	56, // 53: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	57, // 54: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	58, // 55: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	59, // 56: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	30, // 57: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	23, // 58: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	60, // 59: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	61, // 60: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	62, // 61: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	63, // 62: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	18, // 63: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	20, // 64: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	64, // 65: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	65, // 66: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	66, // 67: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	67, // 68: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	15, // 69: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	0,  // 70: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	22, // 71: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	17, // 72: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	22, // 73: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	68, // 74: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	69, // 75: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	9,  // 76: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	22, // 77: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	59, // 78: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	22, // 79: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	70, // 80: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	71, // 81: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	76, // [76:82] is the sub-list for method output_type
-	70, // [70:76] is the sub-list for method input_type
-	70, // [70:70] is the sub-list for extension type_name
-	70, // [70:70] is the sub-list for extension extendee
-	0,  // [0:70] is the sub-list for field type_name
+	52, // 47: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
+	53, // 48: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
+	54, // 49: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
+	55, // 50: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	21, // 51: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	28, // 52: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	56, // 53: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	57, // 54: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	58, // 55: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	59, // 56: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	60, // 57: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	30, // 58: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	23, // 59: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	61, // 60: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	62, // 61: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	63, // 62: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	64, // 63: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	18, // 64: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	20, // 65: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	65, // 66: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	66, // 67: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	67, // 68: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	68, // 69: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	69, // 70: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	15, // 71: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	0,  // 72: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	22, // 73: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	17, // 74: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	22, // 75: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	70, // 76: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	71, // 77: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	9,  // 78: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	22, // 79: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	60, // 80: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	22, // 81: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	72, // 82: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	73, // 83: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	78, // [78:84] is the sub-list for method output_type
+	72, // [72:78] is the sub-list for method input_type
+	72, // [72:72] is the sub-list for extension type_name
+	72, // [72:72] is the sub-list for extension extendee
+	0,  // [0:72] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }
@@ -2754,6 +2836,7 @@ func file_berth_v1_session_proto_init() {
 		(*StreamOrder_ListBackups)(nil),
 		(*StreamOrder_VerifyBackup)(nil),
 		(*StreamOrder_Restore)(nil),
+		(*StreamOrder_DiskUsage)(nil),
 		(*StreamOrder_DeviceStats)(nil),
 		(*StreamOrder_PartitionDevice)(nil),
 	}
@@ -2781,6 +2864,7 @@ func file_berth_v1_session_proto_init() {
 		(*StreamFrame_Move)(nil),
 		(*StreamFrame_Copy)(nil),
 		(*StreamFrame_Backups)(nil),
+		(*StreamFrame_DiskUsage)(nil),
 		(*StreamFrame_DeviceStats)(nil),
 		(*StreamFrame_PartitionDevice)(nil),
 	}

@@ -219,12 +219,25 @@ var file_berth_v1_spec_proto_extTypes = []protoimpl.ExtensionInfo{
 		Tag:           "bytes,50701,opt,name=spec",
 		Filename:      "berth/v1/spec.proto",
 	},
+	{
+		ExtendedType:  (*descriptorpb.FieldOptions)(nil),
+		ExtensionType: (*uint32)(nil),
+		Field:         50702,
+		Name:          "berth.v1.since",
+		Tag:           "varint,50702,opt,name=since",
+		Filename:      "berth/v1/spec.proto",
+	},
 }
 
 // Extension fields to descriptorpb.FieldOptions.
 var (
 	// optional berth.v1.SpecOptions spec = 50701;
 	E_Spec = &file_berth_v1_spec_proto_extTypes[0]
+	// Feature level that introduced the field. A request or log entry that sets the field is refused
+	// until every server supports the level. A group that sets it runs only on agents that do.
+	//
+	// optional uint32 since = 50702;
+	E_Since = &file_berth_v1_spec_proto_extTypes[1]
 )
 
 var File_berth_v1_spec_proto protoreflect.FileDescriptor
@@ -251,7 +264,8 @@ const file_berth_v1_spec_proto_rawDesc = "" +
 	"\n" +
 	"UNIT_MILLI\x10\x02\x12\f\n" +
 	"\bUNIT_KIB\x10\x03:J\n" +
-	"\x04spec\x12\x1d.google.protobuf.FieldOptions\x18\x8d\x8c\x03 \x01(\v2\x15.berth.v1.SpecOptionsR\x04specB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\x04spec\x12\x1d.google.protobuf.FieldOptions\x18\x8d\x8c\x03 \x01(\v2\x15.berth.v1.SpecOptionsR\x04spec:5\n" +
+	"\x05since\x12\x1d.google.protobuf.FieldOptions\x18\x8e\x8c\x03 \x01(\rR\x05sinceB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_spec_proto_rawDescOnce sync.Once
@@ -275,11 +289,12 @@ var file_berth_v1_spec_proto_goTypes = []any{
 var file_berth_v1_spec_proto_depIdxs = []int32{
 	0, // 0: berth.v1.SpecOptions.unit:type_name -> berth.v1.Unit
 	2, // 1: berth.v1.spec:extendee -> google.protobuf.FieldOptions
-	1, // 2: berth.v1.spec:type_name -> berth.v1.SpecOptions
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	2, // [2:3] is the sub-list for extension type_name
-	1, // [1:2] is the sub-list for extension extendee
+	2, // 2: berth.v1.since:extendee -> google.protobuf.FieldOptions
+	1, // 3: berth.v1.spec:type_name -> berth.v1.SpecOptions
+	4, // [4:4] is the sub-list for method output_type
+	4, // [4:4] is the sub-list for method input_type
+	3, // [3:4] is the sub-list for extension type_name
+	1, // [1:3] is the sub-list for extension extendee
 	0, // [0:1] is the sub-list for field type_name
 }
 
@@ -295,7 +310,7 @@ func file_berth_v1_spec_proto_init() {
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_spec_proto_rawDesc), len(file_berth_v1_spec_proto_rawDesc)),
 			NumEnums:      1,
 			NumMessages:   1,
-			NumExtensions: 1,
+			NumExtensions: 2,
 			NumServices:   0,
 		},
 		GoTypes:           file_berth_v1_spec_proto_goTypes,

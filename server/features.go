@@ -1,0 +1,138 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/consensus"
+	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/state"
+)
+
+// featurePoll is how often the leader checks whether the feature level can be raised.
+const featurePoll = time.Second
+
+// featureGate keeps new log entries and snapshot formats away from servers that cannot read
+// them. Servers advertise their feature level by gossip. The leader records the lowest one in the
+// replicated state, so enabled features stay available while a server is down.
+type featureGate struct {
+	store   *state.Store
+	servers interface {
+		Peers() ([]consensus.Peer, error)
+		Members() []consensus.Member
+	}
+	propose func(context.Context, *berthv1.LogEntry) (fsm.Result, error)
+	log     *slog.Logger
+}
+
+// run raises the feature level as servers are upgraded. It runs on the leader.
+func (g *featureGate) run(ctx context.Context) {
+	for g.store.FeatureLevel() < berthv1.FeatureLevel() {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(featurePoll):
+			g.tryRaise(ctx)
+		}
+	}
+}
+
+func (g *featureGate) tryRaise(ctx context.Context) {
+	if err := g.raise(ctx); err != nil && ctx.Err() == nil {
+		g.log.Warn("cannot raise the cluster's feature level; retrying", "error", err)
+	}
+}
+
+// raise records the highest feature level that every server supports.
+func (g *featureGate) raise(ctx context.Context) error {
+	for level := berthv1.FeatureLevel(); level > g.store.FeatureLevel(); level-- {
+		if g.checkServers(berthv1.Requirement{Level: level}) != nil {
+			continue
+		}
+		_, err := g.propose(ctx, fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
+			e.Fact = &berthv1.LogEntry_FeatureLevelRaised{FeatureLevelRaised: &berthv1.FeatureLevelRaised{Level: level}}
+		}))
+		if err == nil {
+			g.log.Info("raised the cluster's feature level", "feature_level", level)
+		}
+		return err
+	}
+	return nil
+}
+
+// checkEntry returns an error unless the cluster's feature level allows the entry.
+func (g *featureGate) checkEntry(ctx context.Context, entry *berthv1.LogEntry) error {
+	if g.store.FeatureLevel() >= berthv1.FeatureLevel() {
+		return nil
+	}
+	need := fsm.RequirementOf(entry)
+	if need.Level <= g.store.FeatureLevel() {
+		return nil
+	}
+	if err := g.raise(ctx); err != nil || need.Level <= g.store.FeatureLevel() {
+		return err
+	}
+	return cmp.Or(g.checkServers(need),
+		error(problem.New(problem.Unavailable, "", "feature level %d is being enabled", need.Level).WithRemedy("try again")))
+}
+
+// checkRequest refuses a request early if a server is known to be too old for it. Followers call
+// it too, because an older leader would ignore the fields that it does not know.
+func (g *featureGate) checkRequest(need berthv1.Requirement) error {
+	if need.Level <= g.store.FeatureLevel() {
+		return nil
+	}
+	return notEnabled(need, outdated(g.servers.Members(), need.Level))
+}
+
+// checkSnapshot returns an error unless every server can restore the snapshot.
+func (g *featureGate) checkSnapshot(r io.Reader) error {
+	restored, err := state.Read(r)
+	if err != nil || restored.FeatureLevel() <= g.store.FeatureLevel() {
+		return err
+	}
+	return g.checkServers(berthv1.Requirement{Level: restored.FeatureLevel(), Feature: "the snapshot"})
+}
+
+// checkServers returns an error unless every server is known to meet the requirement. A peer
+// that is down does not, because it may come back with any version.
+func (g *featureGate) checkServers(need berthv1.Requirement) error {
+	peers, err := g.servers.Peers()
+	if err != nil {
+		return err
+	}
+	members := g.servers.Members()
+	blockers := outdated(members, need.Level)
+	for _, p := range peers {
+		if !slices.ContainsFunc(members, func(m consensus.Member) bool { return m.ID == p.ID && m.State == consensus.Alive }) {
+			blockers = append(blockers, cmp.Or(p.Name, p.ID)+" is unreachable")
+		}
+	}
+	return notEnabled(need, blockers)
+}
+
+// outdated describes the live servers below a feature level.
+func outdated(members []consensus.Member, level uint32) (blockers []string) {
+	for _, m := range members {
+		if has := max(m.FeatureLevel, berthv1.BaseFeatureLevel); m.State == consensus.Alive && has < level {
+			blockers = append(blockers, fmt.Sprintf("%s supports level %d", cmp.Or(m.Name, m.ID), has))
+		}
+	}
+	return blockers
+}
+
+func notEnabled(need berthv1.Requirement, blockers []string) error {
+	if len(blockers) == 0 {
+		return nil
+	}
+	return problem.New(problem.Unsupported, "", "%s needs feature level %d on every server, but %s", need.Feature, need.Level, strings.Join(blockers, ", ")).
+		WithRemedy("upgrade or remove these servers, then try again")
+}
