@@ -24,6 +24,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/google/uuid"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
@@ -33,7 +34,8 @@ import (
 )
 
 const (
-	protocolVersion = 1
+	// The range of protocol versions that this agent speaks.
+	minProtocol, maxProtocol = 1, 2
 	// The wait between rounds over all servers grows from dialMin to dialMax. With its
 	// jitter that is well below what a new leader gives agents to be heard (TTL and Grace in
 	// package dispatch, 10.5 s): who waits longer is down after every loss of the quorum.
@@ -42,7 +44,7 @@ const (
 	// steady is how long a session must have lasted for the next dial not to wait.
 	steady = 10 * time.Second
 	// stalePatience is how long assignments older than what is held are refused. A
-	// server that lags catches up; a cluster that was restored does not.
+	// lagging server catches up. A restored cluster of protocol 1 servers does not.
 	stalePatience = time.Minute
 	// sayAgain is how long a failure that repeats itself is not repeated in the log.
 	sayAgain = 10 * time.Minute
@@ -106,6 +108,7 @@ type Client struct {
 	cfg Config
 	log *slog.Logger
 
+	instanceID  string // distinguishes this process from others with the same node id
 	nodeChanged chan struct{}
 
 	mu         sync.Mutex
@@ -126,7 +129,7 @@ func New(cfg Config) *Client {
 	if cfg.Clock == nil {
 		cfg.Clock = func(time.Duration) {}
 	}
-	return &Client{cfg: cfg, log: cfg.Log, revision: cfg.Revision, nodeChanged: make(chan struct{}, 1)}
+	return &Client{cfg: cfg, log: cfg.Log, instanceID: uuid.NewString(), revision: cfg.Revision, nodeChanged: make(chan struct{}, 1)}
 }
 
 // NodeChanged has the node sent again, as Config.Node gives it.
@@ -147,7 +150,8 @@ func (c *Client) Connected() string {
 // errRedirect ends a session whose server said to dial another one.
 var errRedirect = errors.New("the server asks to dial another one")
 
-// Run keeps a session until ctx ends.
+// Run keeps a session until ctx ends. It returns an error of kind Exists if another running agent
+// has this node's id: a clone that kept dialling would take over when the original restarts.
 func (c *Client) Run(ctx context.Context) error {
 	if len(c.addresses()) == 0 {
 		return problem.New(problem.Invalid, "servers", "the agent knows no server").
@@ -163,6 +167,9 @@ func (c *Client) Run(ctx context.Context) error {
 		for _, addr := range c.shuffled(last) {
 			began := time.Now()
 			err := c.session(ctx, addr)
+			if problem.Is(err, problem.Exists) && c.Connected() == "" {
+				return err
+			}
 			c.ended(ctx, addr, err)
 			if ctx.Err() != nil {
 				return nil

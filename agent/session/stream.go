@@ -72,7 +72,10 @@ func (c *Client) session(ctx context.Context, addr string) error {
 	if l.stream, err = l.rpc.Session(ctx); err != nil {
 		return cause(ctx, err)
 	}
-	hello := &berthv1.Hello{Node: c.cfg.Node(), Revision: c.held(), Protocol: protocolVersion}
+	hello := &berthv1.Hello{
+		Node: c.cfg.Node(), Revision: c.held(), Protocol: minProtocol, MaxProtocol: maxProtocol,
+		ClusterId: c.cfg.Memory.ClusterID(), InstanceId: c.instanceID,
+	}
 	if err := l.stream.Send(&berthv1.AgentMessage{Body: &berthv1.AgentMessage_Hello{Hello: hello}}); err != nil {
 		_, err = l.stream.Recv() // the reason
 		return cause(ctx, err)
@@ -143,6 +146,10 @@ func (l *live) take(ctx context.Context, m *berthv1.ServerMessage) error {
 }
 
 func (l *live) welcomed(w *berthv1.Welcome) error {
+	if p := w.GetProtocol(); p > maxProtocol {
+		return problem.New(problem.Unsupported, l.addr, "the server chose protocol version %d, this agent speaks %d to %d", p, minProtocol, maxProtocol).
+			WithRemedy("upgrade the agent")
+	}
 	mem := l.c.cfg.Memory
 	if have := mem.ClusterID(); have != "" && w.GetClusterId() != "" && have != w.GetClusterId() {
 		return problem.New(problem.Conflict, l.addr, "the server belongs to cluster %s, this node to %s", w.GetClusterId(), have).

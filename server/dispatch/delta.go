@@ -46,7 +46,11 @@ func (s *session) assignments(b []byte, complete bool, what []news) []byte {
 		appliesTo, resultsIn = s.sentRevision, max(s.sentRevision, what[len(what)-1].revision)
 	} else {
 		rows, revision := s.server.cfg.Store.OnNode(s.nodeID)
-		resultsIn, s.completeRevision = revision, revision
+		if s.undoneByRestore() {
+			s.end("a snapshot was restored")
+			return b
+		}
+		resultsIn, s.completeRevision = max(revision, s.sentRevision), revision
 		s.sentJobs = nil
 		what = nil
 		for _, row := range rows {

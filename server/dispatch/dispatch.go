@@ -32,6 +32,12 @@ type Proposer interface {
 	Propose(ctx context.Context, entry *berthv1.LogEntry) (fsm.Result, error)
 }
 
+// barrier is implemented by a Cluster whose IsLeader can be stale.
+type barrier interface {
+	// Barrier returns once a quorum has confirmed this leader and all committed entries are applied.
+	Barrier(context.Context) error
+}
+
 // Cluster is what dispatch must know of the other servers.
 type Cluster interface {
 	// IsLeader says whether this server leads.
@@ -113,6 +119,8 @@ type Dispatcher struct {
 	// that are being applied. 0: not yet known.
 	period atomic.Int64
 	told   atomic.Int64 // sessions whose agent was
+	// admitting maps a node id to a channel that is closed when its admission has finished.
+	admitting sync.Map
 
 	mu       sync.Mutex
 	sessions map[string]*session // by node id

@@ -24,19 +24,41 @@ type liveness struct {
 }
 
 type heard struct {
-	at     time.Time
-	server string // holds the session; empty: it has ended
+	at       time.Time
+	server   string // holds the session; empty: it has ended
+	instance string // of the agent process; empty: unknown
+	// switches counts how often the reporting server changed since the last claim.
+	switches int
 }
+
+// maxSwitches is the count at which two servers are taken to hold sessions for the same node.
+// That happens if a clone connects during an election. The count is odd, which selects the
+// server that reported the node second.
+const maxSwitches = 5
 
 func newLiveness() *liveness { return &liveness{nodes: map[string]heard{}} }
 
-// touch notes that nodes were heard by that server, a moment ago at most.
-func (l *liveness) touch(server string, at time.Time, nodes ...string) {
+// touch records that a server has just heard from nodes. It returns those that also have a
+// session on another server.
+func (l *liveness) touch(server string, at time.Time, nodes ...string) (duplicates []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, node := range nodes {
-		l.nodes[node] = heard{later(at, l.nodes[node].at), server}
+		h := l.nodes[node]
+		h.at = later(at, h.at)
+		if h.server != "" && h.server != server {
+			h.instance = ""
+			h.switches++
+		}
+		if h.switches < maxSwitches {
+			h.server = server
+		} else {
+			h.switches = 0
+			duplicates = append(duplicates, node)
+		}
+		l.nodes[node] = h
 	}
+	return duplicates
 }
 
 func later(a, b time.Time) time.Time {
@@ -231,7 +253,7 @@ func (d *Dispatcher) touchOnce(ctx context.Context, last *told) error {
 	*last = told{leader, now}
 	for _, id := range resp.GetUnknown() {
 		if s := d.session(id); s != nil {
-			s.end("the servers hold the node for down")
+			s.end("the leader requires the node to register again")
 		}
 	}
 	return nil
@@ -263,7 +285,7 @@ func (d *Dispatcher) TouchNodes(_ context.Context, req *berthv1.TouchNodesReques
 			resp.Unknown = append(resp.Unknown, id)
 		}
 	}
-	d.liveness.touch(req.GetServerId(), time.Now(), ready...)
+	resp.Unknown = append(resp.Unknown, d.liveness.touch(req.GetServerId(), time.Now(), ready...)...)
 	return resp, nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -18,14 +19,16 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// protocolVersion is what agents and servers speak.
-const protocolVersion = 1
-
 // session is one agent's stream.
 type session struct {
 	nodeID string
 	server *Dispatcher
 	cancel context.CancelCauseFunc
+	done   <-chan struct{} // closed when the session ends
+
+	clusterID, instanceID string
+	protocol              uint32
+	registeredAt          atomic.Uint64 // revision of the node's last registration
 
 	mu       sync.Mutex
 	lastSeen time.Time
@@ -64,20 +67,26 @@ func (d *Dispatcher) Session(stream grpc.BidiStreamingServer[berthv1.AgentMessag
 		return err
 	}
 	hello := first.GetHello()
-	if err := d.checkHello(hello); err != nil {
-		return problem.Wire(err)
-	}
-	if err := d.register(stream.Context(), hello.GetNode()); err != nil {
+	clusterID := d.cfg.Store.ClusterID() // read first, so that a concurrent restore ends the session
+	protocol, err := d.checkHello(hello)
+	if err != nil {
 		return problem.Wire(err)
 	}
 	ctx, cancel := context.WithCancelCause(stream.Context())
 	defer cancel(nil)
 	s := &session{
-		nodeID: hello.GetNode().GetId(), server: d, cancel: cancel, lastSeen: time.Now(),
+		nodeID: hello.GetNode().GetId(), server: d, cancel: cancel, done: ctx.Done(),
+		clusterID: clusterID, instanceID: hello.GetInstanceId(), protocol: protocol,
 		complete: true, wake: make(chan struct{}, 1), hurry: make(chan struct{}, 1),
 		period: d.heartbeat(),
 	}
-	d.attach(s)
+	early, err := s.confirmCluster(hello, stream)
+	if err != nil {
+		return err
+	}
+	if err := d.admit(ctx, s, hello); err != nil {
+		return problem.Wire(err)
+	}
 	defer d.detach(s)
 	d.log.Debug("session opened", "node", hello.GetNode().GetName(), "node_id", s.nodeID)
 
@@ -85,7 +94,7 @@ func (d *Dispatcher) Session(stream grpc.BidiStreamingServer[berthv1.AgentMessag
 		return err
 	}
 	received := make(chan error, 1)
-	go func() { received <- s.receive(ctx, stream) }()
+	go func() { received <- s.receive(ctx, stream, early) }()
 	err = s.send(ctx, stream)
 	// The receiver ends with the stream, which ends when this handler returns; it only
 	// touches s, so nobody waits for it here.
@@ -101,22 +110,6 @@ func (d *Dispatcher) Session(stream grpc.BidiStreamingServer[berthv1.AgentMessag
 		return nil
 	}
 	return problem.Wire(err)
-}
-
-func (d *Dispatcher) checkHello(hello *berthv1.Hello) error {
-	node := hello.GetNode()
-	switch {
-	case hello == nil:
-		return problem.New(problem.Invalid, "hello", "the first message of a session must be hello")
-	case hello.GetProtocol() != protocolVersion:
-		return problem.New(problem.Unsupported, "hello.protocol", "the agent speaks version %d, this server %d",
-			hello.GetProtocol(), protocolVersion).WithRemedy("upgrade the servers first, then the agents")
-	case node.GetId() == "" || node.GetName() == "":
-		return problem.New(problem.Invalid, "hello.node", "a node needs an id and a name")
-	case d.cfg.Cluster.LastContact() > d.cfg.Timing.Redirect:
-		return problem.New(problem.Unavailable, "", "%w", errLeaderless).WithRemedy("dial another server")
-	}
-	return nil
 }
 
 // end ends the session; the agent dials anew.
@@ -139,7 +132,8 @@ func (s *session) lastHeard() time.Time {
 // welcome tells the agent where it is, and how often to beat.
 func (s *session) welcome() *berthv1.ServerMessage {
 	return &berthv1.ServerMessage{Body: &berthv1.ServerMessage_Welcome{Welcome: &berthv1.Welcome{
-		ClusterId:       s.server.cfg.Store.ClusterID(),
+		ClusterId:       s.clusterID,
+		Protocol:        s.protocol,
 		HeartbeatPeriod: durationpb.New(s.period),
 		Servers:         s.server.cfg.Cluster.Servers(),
 	}}}
@@ -155,14 +149,15 @@ func (s *session) pace() {
 	}
 }
 
-// receive reads messages until the stream ends.
-func (s *session) receive(ctx context.Context, stream grpc.BidiStreamingServer[berthv1.AgentMessage, berthv1.ServerMessage]) error {
+// receive handles messages until the stream ends, starting with early if it is not nil.
+func (s *session) receive(ctx context.Context, stream grpc.ServerStream, early mem.Buffer) error {
 	var told []string // the servers' addresses
-	for {
-		var unread mem.Buffer
-		if err := stream.RecvMsg(&unread); err != nil {
-			s.cancel(err)
-			return err
+	for unread := early; ; unread = nil {
+		if unread == nil {
+			if err := stream.RecvMsg(&unread); err != nil {
+				s.cancel(err)
+				return err
+			}
 		}
 		s.seen()
 		if report := reportOf(unread.ReadOnlyData()); report != nil {
@@ -192,7 +187,7 @@ func (s *session) receive(ctx context.Context, stream grpc.BidiStreamingServer[b
 				s.end("it speaks for another node")
 				continue
 			}
-			if err := s.server.register(ctx, body.Node); err != nil {
+			if err := s.register(ctx, body.Node); err != nil {
 				s.end("the node's change could not be made durable: " + err.Error())
 			}
 		case *berthv1.AgentMessage_Watch:

@@ -78,6 +78,8 @@ func (d *Dispatcher) openHere(ctx context.Context, s *session, order *berthv1.St
 		return stream, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
+	case <-s.done:
+		return nil, noSession(s.nodeID)
 	case <-timeout.C:
 		return nil, problem.New(problem.Timeout, "node "+s.nodeID, "its agent did not answer within %s", openTimeout).
 			WithRemedy("look at the agent's log")
@@ -118,7 +120,12 @@ func (d *Dispatcher) openThere(ctx context.Context, nodeID string, order *berthv
 	if id := located.GetServerId(); id == "" || id == d.cfg.ServerID {
 		return nil, noSession(nodeID)
 	}
-	conn, err := d.cfg.Cluster.ServerConn(located.GetServerId())
+	return d.openVia(ctx, located.GetServerId(), nodeID, order)
+}
+
+// openVia relays the order to the given server.
+func (d *Dispatcher) openVia(ctx context.Context, serverID, nodeID string, order *berthv1.StreamOrder) (Stream, error) {
+	conn, err := d.cfg.Cluster.ServerConn(serverID)
 	if err != nil {
 		return nil, err
 	}
@@ -159,6 +166,9 @@ func (d *Dispatcher) Relay(from grpc.BidiStreamingServer[berthv1.StreamFrame, be
 	}
 	order := first.GetRelay()
 	s := d.session(order.GetNodeId())
+	if s == nil && d.awaitAdmission(from.Context(), order.GetNodeId()) == nil {
+		s = d.session(order.GetNodeId())
+	}
 	if s == nil {
 		return problem.Wire(noSession(order.GetNodeId()))
 	}
