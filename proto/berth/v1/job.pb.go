@@ -1064,7 +1064,8 @@ type Stateful struct {
 	// copy where the old one can still be reached.
 	StickyDisk bool `protobuf:"varint,2,opt,name=sticky_disk,json=stickyDisk,proto3" json:"sticky_disk,omitempty"`
 	// How long the disks are kept when the job is stopped or purged, or the instance scaled away:
-	// berth recycle brings them back.
+	// berth recycle brings them back. Without it, a stopped job keeps its disks until it is purged,
+	// and the recycle bin keeps disks for 7 days.
 	Recycle       *durationpb.Duration `protobuf:"bytes,3,opt,name=recycle,proto3" json:"recycle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1291,6 +1292,9 @@ type Group struct {
 	Scaling *Scaling `protobuf:"bytes,21,opt,name=scaling,proto3" json:"scaling,omitempty"`
 	// How long an instance that is to stop goes on after it has left discovery.
 	ShutdownDelay *durationpb.Duration `protobuf:"bytes,22,opt,name=shutdown_delay,json=shutdownDelay,proto3" json:"shutdown_delay,omitempty"`
+	// Discard the disks of the group's VMs whenever an allocation is replaced or stopped. By default
+	// the VMs of a service job keep their disks and identity; those of other job types never do.
+	Ephemeral     bool `protobuf:"varint,30,opt,name=ephemeral,proto3" json:"ephemeral,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1477,6 +1481,13 @@ func (x *Group) GetShutdownDelay() *durationpb.Duration {
 		return x.ShutdownDelay
 	}
 	return nil
+}
+
+func (x *Group) GetEphemeral() bool {
+	if x != nil {
+		return x.Ephemeral
+	}
+	return false
 }
 
 // Disruption bounds what the servers take away from a group by their own doing:
@@ -2715,7 +2726,7 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\tvariables\x18\x04 \x03(\v2\".berth.v1.JobSource.VariablesEntryR\tvariables\x1a<\n" +
 	"\x0eVariablesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xc3\t\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe1\t\n" +
 	"\x05Group\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12&\n" +
 	"\x05count\x18\x02 \x01(\rB\v\xea\xe0\x18\a:\x011H\xc0\x84=H\x00R\x05count\x88\x01\x01\x12\x12\n" +
@@ -2756,7 +2767,8 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\aserviceR\bservices\x12.\n" +
 	"\bstateful\x18\x14 \x01(\v2\x12.berth.v1.StatefulR\bstateful\x12+\n" +
 	"\ascaling\x18\x15 \x01(\v2\x11.berth.v1.ScalingR\ascaling\x12@\n" +
-	"\x0eshutdown_delay\x18\x16 \x01(\v2\x19.google.protobuf.DurationR\rshutdownDelay\x1a7\n" +
+	"\x0eshutdown_delay\x18\x16 \x01(\v2\x19.google.protobuf.DurationR\rshutdownDelay\x12\x1c\n" +
+	"\tephemeral\x18\x1e \x01(\bR\tephemeral\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\b\n" +

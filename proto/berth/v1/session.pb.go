@@ -1196,6 +1196,7 @@ type StreamOrder struct {
 	//	*StreamOrder_ListBackups
 	//	*StreamOrder_VerifyBackup
 	//	*StreamOrder_Restore
+	//	*StreamOrder_Recycle
 	//	*StreamOrder_DiskUsage
 	//	*StreamOrder_DeviceStats
 	//	*StreamOrder_PartitionDevice
@@ -1446,6 +1447,15 @@ func (x *StreamOrder) GetRestore() *RestoreAllocRequest {
 	return nil
 }
 
+func (x *StreamOrder) GetRecycle() *RecycleOrder {
+	if x != nil {
+		if x, ok := x.Order.(*StreamOrder_Recycle); ok {
+			return x.Recycle
+		}
+	}
+	return nil
+}
+
 func (x *StreamOrder) GetDiskUsage() *GetDiskUsageRequest {
 	if x != nil {
 		if x, ok := x.Order.(*StreamOrder_DiskUsage); ok {
@@ -1567,6 +1577,10 @@ type StreamOrder_Restore struct {
 	Restore *RestoreAllocRequest `protobuf:"bytes,23,opt,name=restore,proto3,oneof"`
 }
 
+type StreamOrder_Recycle struct {
+	Recycle *RecycleOrder `protobuf:"bytes,30,opt,name=recycle,proto3,oneof"`
+}
+
 type StreamOrder_DiskUsage struct {
 	DiskUsage *GetDiskUsageRequest `protobuf:"bytes,60,opt,name=disk_usage,json=diskUsage,proto3,oneof"`
 }
@@ -1623,6 +1637,8 @@ func (*StreamOrder_VerifyBackup) isStreamOrder_Order() {}
 
 func (*StreamOrder_Restore) isStreamOrder_Order() {}
 
+func (*StreamOrder_Recycle) isStreamOrder_Order() {}
+
 func (*StreamOrder_DiskUsage) isStreamOrder_Order() {}
 
 func (*StreamOrder_DeviceStats) isStreamOrder_Order() {}
@@ -1631,8 +1647,11 @@ func (*StreamOrder_PartitionDevice) isStreamOrder_Order() {}
 
 // SendDiskOrder names an allocation whose alloc/data is wanted.
 type SendDiskOrder struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	AllocId       string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	AllocId string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
+	// The receiving allocation, followed by its predecessors. The agent refuses to send a disk that
+	// it has already copied to any other allocation. Empty: send the disk regardless.
+	Lineage       []string `protobuf:"bytes,2,rep,name=lineage,proto3" json:"lineage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1674,12 +1693,21 @@ func (x *SendDiskOrder) GetAllocId() string {
 	return ""
 }
 
+func (x *SendDiskOrder) GetLineage() []string {
+	if x != nil {
+		return x.Lineage
+	}
+	return nil
+}
+
 // FetchDiskRequest is from the node of an allocation's successor.
 type FetchDiskRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Node that asks, and the allocation that it runs.
-	NodeId        string `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	AllocId       string `protobuf:"bytes,2,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
+	NodeId  string `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	AllocId string `protobuf:"bytes,2,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
+	// Fetch this disk from the recycle bin instead of the predecessor's.
+	DiskId        string `protobuf:"bytes,3,opt,name=disk_id,json=diskId,proto3" json:"disk_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1724,6 +1752,13 @@ func (x *FetchDiskRequest) GetNodeId() string {
 func (x *FetchDiskRequest) GetAllocId() string {
 	if x != nil {
 		return x.AllocId
+	}
+	return ""
+}
+
+func (x *FetchDiskRequest) GetDiskId() string {
+	if x != nil {
+		return x.DiskId
 	}
 	return ""
 }
@@ -2427,7 +2462,7 @@ var File_berth_v1_session_proto protoreflect.FileDescriptor
 
 const file_berth_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x15berth/v1/device.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/service.proto\x1a\x17berth/v1/variable.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf5\x01\n" +
+	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x15berth/v1/device.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x16berth/v1/service.proto\x1a\x17berth/v1/variable.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf5\x01\n" +
 	"\fAgentMessage\x12'\n" +
 	"\x05hello\x18\x01 \x01(\v2\x0f.berth.v1.HelloH\x00R\x05hello\x123\n" +
 	"\theartbeat\x18\x02 \x01(\v2\x13.berth.v1.HeartbeatH\x00R\theartbeat\x120\n" +
@@ -2501,7 +2536,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"results_in\x18\x03 \x01(\x04R\tresultsIn\x12!\n" +
 	"\x04jobs\x18\x04 \x03(\v2\r.berth.v1.JobR\x04jobs\x12'\n" +
 	"\x06allocs\x18\x05 \x03(\v2\x0f.berth.v1.AllocR\x06allocs\x12\x18\n" +
-	"\aremoved\x18\x06 \x03(\tR\aremoved\"\x87\f\n" +
+	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xbb\f\n" +
 	"\vStreamOrder\x12\x1b\n" +
 	"\tstream_id\x18\x01 \x01(\tR\bstreamId\x12+\n" +
 	"\x04logs\x18\x02 \x01(\v2\x15.berth.v1.LogsRequestH\x00R\x04logs\x12)\n" +
@@ -2529,17 +2564,20 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x06backup\x18\x14 \x01(\v2\x15.berth.v1.BackupOrderH\x00R\x06backup\x128\n" +
 	"\flist_backups\x18\x15 \x01(\v2\x13.berth.v1.BackupRefH\x00R\vlistBackups\x12:\n" +
 	"\rverify_backup\x18\x16 \x01(\v2\x13.berth.v1.BackupRefH\x00R\fverifyBackup\x129\n" +
-	"\arestore\x18\x17 \x01(\v2\x1d.berth.v1.RestoreAllocRequestH\x00R\arestore\x12>\n" +
+	"\arestore\x18\x17 \x01(\v2\x1d.berth.v1.RestoreAllocRequestH\x00R\arestore\x122\n" +
+	"\arecycle\x18\x1e \x01(\v2\x16.berth.v1.RecycleOrderH\x00R\arecycle\x12>\n" +
 	"\n" +
 	"disk_usage\x18< \x01(\v2\x1d.berth.v1.GetDiskUsageRequestH\x00R\tdiskUsage\x12D\n" +
 	"\fdevice_stats\x18( \x01(\v2\x1f.berth.v1.GetDeviceStatsRequestH\x00R\vdeviceStats\x12M\n" +
 	"\x10partition_device\x18) \x01(\v2 .berth.v1.PartitionDeviceRequestH\x00R\x0fpartitionDeviceB\a\n" +
-	"\x05order\"*\n" +
+	"\x05order\"D\n" +
 	"\rSendDiskOrder\x12\x19\n" +
-	"\balloc_id\x18\x01 \x01(\tR\aallocId\"F\n" +
+	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x18\n" +
+	"\alineage\x18\x02 \x03(\tR\alineage\"_\n" +
 	"\x10FetchDiskRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x19\n" +
-	"\balloc_id\x18\x02 \x01(\tR\aallocId\"E\n" +
+	"\balloc_id\x18\x02 \x01(\tR\aallocId\x12\x17\n" +
+	"\adisk_id\x18\x03 \x01(\tR\x06diskId\"E\n" +
 	"\x0fTakeOverRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x19\n" +
 	"\balloc_id\x18\x02 \x01(\tR\aallocId\"M\n" +
@@ -2661,28 +2699,29 @@ var file_berth_v1_session_proto_goTypes = []any{
 	(*BackupOrder)(nil),                // 49: berth.v1.BackupOrder
 	(*BackupRef)(nil),                  // 50: berth.v1.BackupRef
 	(*RestoreAllocRequest)(nil),        // 51: berth.v1.RestoreAllocRequest
-	(*GetDiskUsageRequest)(nil),        // 52: berth.v1.GetDiskUsageRequest
-	(*GetDeviceStatsRequest)(nil),      // 53: berth.v1.GetDeviceStatsRequest
-	(*PartitionDeviceRequest)(nil),     // 54: berth.v1.PartitionDeviceRequest
-	(*Migration)(nil),                  // 55: berth.v1.Migration
-	(*LogFrame)(nil),                   // 56: berth.v1.LogFrame
-	(*ExecFrame)(nil),                  // 57: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),          // 58: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                   // 59: berth.v1.FileInfo
-	(*FileChunk)(nil),                  // 60: berth.v1.FileChunk
-	(*AttachFrame)(nil),                // 61: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),    // 62: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),              // 63: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil), // 64: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                  // 65: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),        // 66: berth.v1.ListBackupsResponse
-	(*DiskUsage)(nil),                  // 67: berth.v1.DiskUsage
-	(*GetDeviceStatsResponse)(nil),     // 68: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),    // 69: berth.v1.PartitionDeviceResponse
-	(*ResolveImageRequest)(nil),        // 70: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),          // 71: berth.v1.FetchImageRequest
-	(*Image)(nil),                      // 72: berth.v1.Image
-	(*ImageChunk)(nil),                 // 73: berth.v1.ImageChunk
+	(*RecycleOrder)(nil),               // 52: berth.v1.RecycleOrder
+	(*GetDiskUsageRequest)(nil),        // 53: berth.v1.GetDiskUsageRequest
+	(*GetDeviceStatsRequest)(nil),      // 54: berth.v1.GetDeviceStatsRequest
+	(*PartitionDeviceRequest)(nil),     // 55: berth.v1.PartitionDeviceRequest
+	(*Migration)(nil),                  // 56: berth.v1.Migration
+	(*LogFrame)(nil),                   // 57: berth.v1.LogFrame
+	(*ExecFrame)(nil),                  // 58: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),          // 59: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                   // 60: berth.v1.FileInfo
+	(*FileChunk)(nil),                  // 61: berth.v1.FileChunk
+	(*AttachFrame)(nil),                // 62: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),    // 63: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),              // 64: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil), // 65: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                  // 66: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),        // 67: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                  // 68: berth.v1.DiskUsage
+	(*GetDeviceStatsResponse)(nil),     // 69: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),    // 70: berth.v1.PartitionDeviceResponse
+	(*ResolveImageRequest)(nil),        // 71: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),          // 72: berth.v1.FetchImageRequest
+	(*Image)(nil),                      // 73: berth.v1.Image
+	(*ImageChunk)(nil),                 // 74: berth.v1.ImageChunk
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.AgentMessage.hello:type_name -> berth.v1.Hello
@@ -2732,48 +2771,49 @@ var file_berth_v1_session_proto_depIdxs = []int32{
 	50, // 44: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
 	50, // 45: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
 	51, // 46: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
-	52, // 47: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
-	53, // 48: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
-	54, // 49: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
-	55, // 50: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	21, // 51: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	28, // 52: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	56, // 53: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	57, // 54: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	58, // 55: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	59, // 56: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	60, // 57: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	30, // 58: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	23, // 59: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	61, // 60: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	62, // 61: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	63, // 62: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	64, // 63: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	18, // 64: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	20, // 65: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	65, // 66: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	66, // 67: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	67, // 68: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	68, // 69: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	69, // 70: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	15, // 71: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	0,  // 72: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	22, // 73: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	17, // 74: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	22, // 75: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	70, // 76: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	71, // 77: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	9,  // 78: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	22, // 79: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	60, // 80: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	22, // 81: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	72, // 82: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	73, // 83: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	78, // [78:84] is the sub-list for method output_type
-	72, // [72:78] is the sub-list for method input_type
-	72, // [72:72] is the sub-list for extension type_name
-	72, // [72:72] is the sub-list for extension extendee
-	0,  // [0:72] is the sub-list for field type_name
+	52, // 47: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
+	53, // 48: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
+	54, // 49: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
+	55, // 50: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
+	56, // 51: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	21, // 52: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	28, // 53: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	57, // 54: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	58, // 55: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	59, // 56: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	60, // 57: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	61, // 58: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	30, // 59: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	23, // 60: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	62, // 61: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	63, // 62: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	64, // 63: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	65, // 64: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	18, // 65: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	20, // 66: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	66, // 67: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	67, // 68: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	68, // 69: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	69, // 70: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	70, // 71: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	15, // 72: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	0,  // 73: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	22, // 74: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	17, // 75: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	22, // 76: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	71, // 77: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	72, // 78: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	9,  // 79: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	22, // 80: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	61, // 81: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	22, // 82: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	73, // 83: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	74, // 84: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	79, // [79:85] is the sub-list for method output_type
+	73, // [73:79] is the sub-list for method input_type
+	73, // [73:73] is the sub-list for extension type_name
+	73, // [73:73] is the sub-list for extension extendee
+	0,  // [0:73] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }
@@ -2789,6 +2829,7 @@ func file_berth_v1_session_proto_init() {
 	file_berth_v1_job_proto_init()
 	file_berth_v1_node_proto_init()
 	file_berth_v1_problem_proto_init()
+	file_berth_v1_recycle_proto_init()
 	file_berth_v1_service_proto_init()
 	file_berth_v1_variable_proto_init()
 	file_berth_v1_session_proto_msgTypes[0].OneofWrappers = []any{
@@ -2836,6 +2877,7 @@ func file_berth_v1_session_proto_init() {
 		(*StreamOrder_ListBackups)(nil),
 		(*StreamOrder_VerifyBackup)(nil),
 		(*StreamOrder_Restore)(nil),
+		(*StreamOrder_Recycle)(nil),
 		(*StreamOrder_DiskUsage)(nil),
 		(*StreamOrder_DeviceStats)(nil),
 		(*StreamOrder_PartitionDevice)(nil),
