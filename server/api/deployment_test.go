@@ -88,10 +88,10 @@ func TestHealthByHand(t *testing.T) {
 	if got := m.call(t, "POST", "/v1/allocs/a0000000/health", `{"healthy": true}`).want(t, 200); got["health"] != "healthy" || got["health_time"] == nil {
 		t.Errorf("healthy: %v", got)
 	}
-	if got := m.call(t, "POST", "/v1/allocs/a0000000/health", `{}`).want(t, 200); got["health"] != "unhealthy" {
+	if got := m.call(t, "POST", "/v1/allocs/a0000000/health", `{"healthy": false}`).want(t, 200); got["health"] != "unhealthy" {
 		t.Errorf("unhealthy: %v", got)
 	}
-	m.call(t, "POST", "/v1/allocs/b0000000/health", `{}`).problem(t, 404)
+	m.call(t, "POST", "/v1/allocs/b0000000/health", `{"healthy": false}`).problem(t, 404)
 }
 
 func TestJobsAreReverted(t *testing.T) {

@@ -85,7 +85,10 @@ func (jsonCodec) NewDecoder(r io.Reader) runtime.Decoder {
 			return err
 		}
 		if len(bytes.TrimSpace(data)) == 0 {
-			return io.EOF // an empty body is an empty message
+			if checkRequired(data, v) == nil {
+				return io.EOF // an empty body is an empty message
+			}
+			data = []byte("{}")
 		}
 		m, ok := v.(proto.Message)
 		if !ok {
@@ -93,7 +96,9 @@ func (jsonCodec) NewDecoder(r io.Reader) runtime.Decoder {
 				return err
 			}
 		}
-		err = unmarshalJSON(data, m)
+		if err = unmarshalJSON(data, m); err == nil {
+			err = checkRequired(data, m)
+		}
 		if b, ok := r.(*body); ok {
 			b.problem = err
 		}
