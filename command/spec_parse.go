@@ -48,7 +48,7 @@ func (a *app) parseSpec(name, dir string, src []byte, f *specFlags) (*berthv1.Jo
 
 // formatOf is the format that a spec's name tells; "": its text has to.
 func formatOf(name string) string {
-	switch ext := strings.TrimPrefix(filepath.Ext(name), "."); ext {
+	switch ext := strings.TrimPrefix(strings.ToLower(filepath.Ext(name)), "."); ext {
 	case "hcl", "json", "yaml":
 		return ext
 	case "yml":

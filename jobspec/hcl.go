@@ -1,6 +1,7 @@
 package jobspec
 
 import (
+	"bytes"
 	"math/big"
 	"slices"
 	"strings"
@@ -67,6 +68,8 @@ func parseHCL(src []byte, file string, found *findings) *hclsyntax.Body {
 	if !boundHCL(src, file, found) {
 		return nil
 	}
+	// HCL keeps CRLF inside heredocs, where it would break scripts. Lines and columns are unaffected.
+	src = bytes.ReplaceAll(src, []byte("\r\n"), []byte("\n"))
 	parsed, diags := hclsyntax.ParseConfig(src, file, hcl.InitialPos)
 	addDiags(found, diags)
 	if diags.HasErrors() {

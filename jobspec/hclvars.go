@@ -1,6 +1,7 @@
 package jobspec
 
 import (
+	"bytes"
 	"fmt"
 	"strings"
 
@@ -20,6 +21,41 @@ type variable struct {
 	defaults *typeexpr.Defaults
 	value    cty.Value // NilVal: none yet
 	set      bool
+	// defaultType is the type of a non-null default, or NilType.
+	defaultType cty.Type
+}
+
+// VariableNames returns the variables that a spec declares. Only HCL specs have variables.
+func VariableNames(src []byte, filename string) ([]string, error) {
+	src = bytes.TrimPrefix(src, bom)
+	if len(src) > MaxSource || guess(filename, src) != HCL {
+		_, err := Parse(src, Options{Filename: filename})
+		return nil, err
+	}
+	found := &findings{}
+	body := parseHCL(src, filename, found)
+	if body == nil {
+		return nil, found.err(filename, src)
+	}
+	var names []string
+	for _, b := range body.Blocks {
+		if b.Type == "variable" {
+			names = append(names, b.Labels...)
+		}
+	}
+	return names, nil
+}
+
+// keepsText reports whether command-line text stays a string although it parses as the
+// expression value. Without a declared type, 1.10 and 2026-01-15 must not turn into numbers.
+func (v *variable) keepsText(text string, value cty.Value) bool {
+	switch {
+	case v.typ != cty.DynamicPseudoType, value.Type() == cty.String:
+		return false
+	case v.defaultType != cty.NilType:
+		return v.defaultType == cty.String
+	}
+	return !value.IsNull() && value.Type().IsPrimitiveType() && nodeOfCty(value, tree.Pos{}).Text != text
 }
 
 // variables evaluates the variable blocks: default, then the environment, then the
@@ -101,6 +137,9 @@ func (r *hclReader) declare(b *hclsyntax.Block) *variable {
 		case "default":
 			if value, ok := r.eval(a.Expr, &hcl.EvalContext{Functions: r.ctx.Functions}); ok {
 				r.assign(v, b.Labels[0], value, posOf(a.Expr.Range()))
+				if !value.IsNull() {
+					v.defaultType = value.Type()
+				}
 			}
 			v.set = true
 		case "description":
@@ -166,7 +205,7 @@ func (r *hclReader) fromText(v *variable, name, text string) {
 	}
 	sub := &hclReader{found: found, opts: r.opts, meter: r.meter}
 	value, ok := sub.eval(e, &hcl.EvalContext{})
-	if !ok {
+	if !ok || v.keepsText(text, value) {
 		fail()
 		return
 	}
@@ -184,10 +223,11 @@ func (r *hclReader) varFile(declared map[string]*variable, f File) {
 		}
 		found.add(pos, "", didYouMean(key, sortedKeys(declared)), "the spec declares no variable %q", key)
 	}
+	f.Data = bytes.TrimPrefix(f.Data, bom)
 	switch {
 	case len(f.Data) > MaxSource:
 		found.add(tree.Pos{}, "", "", "the file is larger than %d MiB", MaxSource>>20)
-	case strings.HasSuffix(f.Name, ".json"):
+	case strings.HasSuffix(strings.ToLower(f.Name), ".json"):
 		root := readJSON(f.Data, found)
 		if root != nil && root.Kind != tree.Object {
 			found.add(root.Pos, "", "", "a file of variables holds an object, not %s", root.Kind)

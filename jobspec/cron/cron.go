@@ -85,7 +85,7 @@ func parse(expression string) (line, error) {
 	if word, ok := strings.CutPrefix(e, "@every"); ok {
 		return parseEvery(strings.TrimSpace(word))
 	}
-	parsed, err := fields.Parse(e)
+	parsed, err := fields.Parse(sundayAsZero(e))
 	if err != nil {
 		return nil, err
 	}

@@ -154,7 +154,7 @@ func TestNewest(t *testing.T) {
 
 func TestWhatIsRefused(t *testing.T) {
 	for _, e := range []string{
-		"", " ", "* * * *", "* * * * * * *", "60 * * * *", "* * 0 * *", "* * * * 7", "0 0 30 2 *", ", * * * *", "@often", "@every", "@every 1", "@every 500ms",
+		"", " ", "* * * *", "* * * * * * *", "60 * * * *", "* * 0 * *", "* * * * 8", "* * * * 8-7", "* * * * 1-7/0", "0 0 30 2 *", ", * * * *", "@often", "@every", "@every 1", "@every 500ms",
 		"@every 1500ms", "@every -1s", "TZ=UTC", "TZ=UTC * * * * *", "CRON_TZ=Europe/Berlin 0 3 * * *", "*/0 * * * *", "5-1 * * * *", strings.Repeat("1,", 200) + "1 * * * *",
 	} {
 		if err := Check(e); err == nil {

@@ -59,6 +59,9 @@ var quantity = regexp.MustCompile(`^(\d{1,18}(?:\.\d{1,9})?) ?([A-Za-z]*)$`)
 var sizes = map[string]int64{
 	"B": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "TiB": 1 << 40, "PiB": 1 << 50,
 	"kB": 1e3, "KB": 1e3, "MB": 1e6, "GB": 1e9, "TB": 1e12, "PB": 1e15,
+	// Kubernetes quantities.
+	"Ki": 1 << 10, "Mi": 1 << 20, "Gi": 1 << 30, "Ti": 1 << 40, "Pi": 1 << 50,
+	"k": 1e3, "M": 1e6, "G": 1e9, "T": 1e12, "P": 1e15,
 }
 
 // ParseQuantity reads a quantity with its unit. Sizes are rounded up to whole MiB or

@@ -1,0 +1,65 @@
+package jobspec
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// envSpec is a spec with the variable v and a task whose environment has the variable V.
+const envSpec = `variable "v" { %s }
+job "j" {
+  group "g" {
+    task "t" {
+      driver = "mock"
+      env {
+        V = %s
+      }
+    }
+  }
+}`
+
+func parsedEnv(t *testing.T, spec string, opts Options) string {
+	t.Helper()
+	job, err := Parse([]byte(spec), opts)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return job.GetGroups()[0].GetTasks()[0].GetEnv()["V"]
+}
+
+func TestVariableKeepsTypedText(t *testing.T) {
+	for _, tc := range []struct{ declaration, text, want string }{
+		{`default = "x"`, "1.10", `"1.10"`},
+		{`default = "x"`, "2026-01-15", `"2026-01-15"`},
+		{`default = "x"`, "null", `"null"`},
+		{`default = "x"`, "[1]", `"[1]"`},
+		{`default = "x"`, `"1.10"`, `"1.10"`},
+		{``, "007", `"007"`},
+		{``, "1e3", `"1e3"`},
+		{``, "1/2", `"1/2"`},
+		{`default = null`, "2026-01-15", `"2026-01-15"`},
+		{``, "12", `12`},
+		{``, "true", `true`},
+		{``, `["a"]`, `["a"]`},
+		{`default = 1`, "2*4", `8`},
+		{`type = number`, "1.10", `1.1`},
+	} {
+		spec := fmt.Sprintf(envSpec, tc.declaration, "jsonencode(var.v)")
+		if got := parsedEnv(t, spec, Options{Variables: map[string]string{"v": tc.text}}); got != tc.want {
+			t.Errorf("{ %s } with %s: got %s, want %s", tc.declaration, tc.text, got, tc.want)
+		}
+	}
+}
+
+func TestFilesSavedOnWindows(t *testing.T) {
+	spec := strings.ReplaceAll(fmt.Sprintf(envSpec, "", "<<-EOT\n  cd /\n  ${var.v}\n  EOT"), "\n", "\r\n")
+	for name, data := range map[string]string{
+		"V.JSON": "\ufeff{\"v\": \"a\\r\"}\r\n",
+		"v.hcl":  "\ufeffv = \"a\\r\"\r\n",
+	} {
+		if got, want := parsedEnv(t, spec, Options{VarFiles: []File{{Name: name, Data: []byte(data)}}}), "cd /\na\r\n"; got != want {
+			t.Errorf("%s: got %q, want %q", name, got, want)
+		}
+	}
+}
