@@ -12,6 +12,7 @@ const (
 	CapNetwork Capability = "network"
 	// CapRootFS means that tasks have their own root filesystem, so the agent adds
 	// /etc/resolv.conf, /etc/hosts and /etc/hostname to Task.Mounts in host mode too.
+	// Task.KillSignal is empty for them unless the job sets it.
 	CapRootFS Capability = "rootfs"
 )
 

@@ -103,11 +103,15 @@ func TestScripts(t *testing.T) {
 	if why := unable(); why != "" {
 		t.Skip(why)
 	}
+	testscript.Run(t, scriptParams(t))
+}
+
+func scriptParams(t *testing.T) testscript.Params {
 	work, err := os.MkdirTemp(root, "") //nolint:usetesting // t.TempDir removes without looking for mounts
 	if err != nil {
 		t.Fatal(err)
 	}
-	testscript.Run(t, testscript.Params{
+	return testscript.Params{
 		Dir:                 "testdata/script",
 		WorkdirRoot:         work, // testscript leaves it to us to remove it
 		RequireExplicitExec: true,
@@ -116,5 +120,5 @@ func TestScripts(t *testing.T) {
 		Setup:               newCluster,
 		Cmds:                commands,
 		Condition:           condition,
-	})
+	}
 }

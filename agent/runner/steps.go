@@ -1,8 +1,10 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -27,7 +29,14 @@ func (t *task) driver() (drivers.Driver, error) {
 }
 
 // build makes the driver's task as it is wanted now.
-func (t *task) build() (*drivers.Task, error) { return t.specAfter(t.m.hooks).build() }
+func (t *task) build() (*drivers.Task, error) {
+	s := t.specAfter(t.m.hooks)
+	dt, err := s.build()
+	if d := t.m.cfg.Driver(s.task.GetDriver()); d != nil && slices.Contains(d.Info().Capabilities, drivers.CapRootFS) {
+		dt.KillSignal = s.task.GetKillSignal() // empty selects the image's stop signal
+	}
+	return dt, err
+}
 
 // specAfter returns the task's spec with the results of the given hooks.
 func (t *task) specAfter(hooks []hook.Hook) *spec {
@@ -353,7 +362,7 @@ func pidWords(h *drivers.Handle) string {
 }
 
 func killWords(dt *drivers.Task, why string) string {
-	words := fmt.Sprintf("%s, and after %s SIGKILL", dt.KillSignal, dt.KillTimeout)
+	words := fmt.Sprintf("%s, and after %s SIGKILL", cmp.Or(dt.KillSignal, "the image's stop signal"), dt.KillTimeout)
 	if why != "" {
 		words = why + ": " + words
 	}

@@ -72,6 +72,9 @@ func (d *Driver) resolve(t *drivers.Task) (*shim.Spec, error) {
 	if err := resolveUser(t.User, s.Rootfs, &s.Process); err != nil {
 		return nil, err
 	}
+	if err := resolveSandbox(t, s); err != nil {
+		return nil, err
+	}
 	if s.Bounding, s.Ambient, err = capabilities(c, s.UID); err != nil {
 		return nil, err
 	}

@@ -93,7 +93,7 @@ var rules = []rule{
 		why: "registries are spoken to where images are fetched (container images will be too)"},
 	{but: []string{"agent/artifact"}, forbid: []string{"lib:github.com/hashicorp/go-getter"},
 		why: "what is fetched is fetched in one place, with all that is not wanted of it turned off"},
-	{but: []string{"agent/dns"}, forbid: []string{"lib:github.com/miekg/dns"},
+	{but: []string{"agent/dns", "internal/netnstest"}, forbid: []string{"lib:github.com/miekg/dns"},
 		why: "names are answered in one place"},
 	{but: []string{"jobspec/cron"}, forbid: []string{"lib:github.com/robfig/cron"},
 		why: "what a cron expression means across a clock's change is decided in one place"},

@@ -139,6 +139,7 @@ job "example" {
 
     # What others find: web.default.berth in DNS, and in templates.
     service "web" {
+      # address_mode = "node" # | alloc
       port = "http"
       tags = ["frontend"]
       # canary_tags = ["canary"]
@@ -204,10 +205,19 @@ job "example" {
     }
 
     network {
-      mode = "host"
+      mode = "host" # | bridge | none | cni/NAME
       port "http" {}
       # port "admin" { static = 9000 }
       # to = 8080              # of a port: inside the group's own network
+      # hostname     = "web-${BERTH_ALLOC_INDEX}"
+      # extra_hosts  = { "db.internal" = "192.0.2.7" }
+      # ingress_mbit = 100
+      # egress_mbit  = 100
+      # dns {
+      #   servers  = ["192.0.2.53"]
+      #   searches = ["example.com"]
+      #   options  = ["ndots:2"]
+      # }
     }
 
     task "server" {

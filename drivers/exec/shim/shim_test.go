@@ -56,7 +56,8 @@ func TestSpecComesBack(t *testing.T) {
 				Seccomp: rapid.SliceOfN(rapid.Byte(), 0, 64).Draw(t, "seccomp"),
 				Rlimits: []Rlimit{{Resource: 7, Value: rapid.Uint64().Draw(t, "limit")}}, OOMScoreAdj: rapid.IntRange(-1000, 1000).Draw(t, "oom"),
 			},
-			View: View{Rootfs: text.Draw(t, "rootfs"), Entries: texts.Draw(t, "entries"), Binds: []Bind{{Source: "/a", Path: text.Draw(t, "path"), Writable: true}}, ReadOnlyPaths: texts.Draw(t, "ro")},
+			View: View{Rootfs: text.Draw(t, "rootfs"), Entries: texts.Draw(t, "entries"), Devices: []Device{{Path: "/dev/a", Block: true, Number: 7}},
+				Binds: []Bind{{Source: "/a", Path: text.Draw(t, "path"), Writable: true}}, ReadOnlyPaths: texts.Draw(t, "ro")},
 		}
 		got, ok := DecodeSpec(want.Encode())
 		if !ok || !reflect.DeepEqual(got, want) {

@@ -30,6 +30,10 @@ type Supervisor struct {
 	// PIDPrivate: the shim is the first process of a PID namespace.
 	PIDPrivate             bool
 	IPCPrivate, UTSPrivate bool
+	// NetNS is the path of the network namespace to join; empty for the host's.
+	NetNS string
+	// Hostname, unless empty, is set in the task's UTS namespace. It requires UTSPrivate.
+	Hostname string
 }
 
 // Process is what is executed, as whom and with what power.
@@ -66,6 +70,15 @@ type View struct {
 	// Binds are mounted in order; their sources are paths on the host without symlinks.
 	Binds         []Bind
 	ReadOnlyPaths []string
+	// Devices are created in addition to the standard ones.
+	Devices []Device
+}
+
+// Device is a device file to create in the task's file system.
+type Device struct {
+	Path   string
+	Block  bool
+	Number uint64
 }
 
 // Bind shows Source at Path.
@@ -75,6 +88,10 @@ type Bind struct {
 	// Field is what the user called it, for errors; Optional: no error without the source.
 	Field    string
 	Optional bool
+	// Shadow allows a missing mount point in a read-only directory; see mounter.shadowPoint.
+	Shadow bool
+	// Propagation is MS_PRIVATE, MS_SHARED, or 0 for a slave mount.
+	Propagation int
 }
 
 // Request is a command to run inside the task (EnterName). An agent may send it to a
@@ -121,6 +138,8 @@ func (s *Spec) code(c *codec) {
 	c.bool(&s.PIDPrivate)
 	c.bool(&s.IPCPrivate)
 	c.bool(&s.UTSPrivate)
+	c.str(&s.NetNS)
+	c.str(&s.Hostname)
 
 	c.str(&s.Command)
 	c.strs(&s.Args)
@@ -145,8 +164,11 @@ func (s *Spec) code(c *codec) {
 		c.bool(&b.Writable)
 		c.str(&b.Field)
 		c.bool(&b.Optional)
+		c.bool(&b.Shadow)
+		c.int(&b.Propagation)
 	})
 	c.strs(&s.ReadOnlyPaths)
+	list(c, &s.Devices, func(d *Device) { c.str(&d.Path); c.bool(&d.Block); c.uint64(&d.Number) })
 }
 
 func (r *Request) code(c *codec) {

@@ -36,7 +36,15 @@ func become(spec *Spec) *Failure {
 	if f := joinCgroups(spec); f != nil {
 		return f
 	}
-	if f := makeView(&spec.View, !spec.NoNewPrivileges, spec.IPCPrivate); f != nil {
+	if f := joinNetwork(spec); f != nil {
+		return f
+	}
+	if spec.Hostname != "" && spec.UTSPrivate {
+		if err := unix.Sethostname([]byte(spec.Hostname)); err != nil {
+			return failure(kindInvalid, "network.hostname", "setting the hostname", err)
+		}
+	}
+	if f := makeView(spec); f != nil {
 		return f
 	}
 	argv := append([]string{spec.Command}, spec.Args...)
@@ -62,6 +70,9 @@ func becomeCommand() *Failure {
 	}
 	dieWithShim(spec)
 	if f := joinCgroups(spec); f != nil {
+		return f
+	}
+	if f := joinNetwork(spec); f != nil {
 		return f
 	}
 	// A mount namespace can be joined only by a thread that shares its root with no other.

@@ -24,20 +24,24 @@ var (
 // makeView makes the file system that the task sees, in a mount namespace of its own: an
 // empty root in memory, onto which everything is mounted from the host. Nothing is
 // written to the host or the rootfs, and all of it goes with the namespace.
-func makeView(v *View, suid, ownIPC bool) *Failure {
+func makeView(spec *Spec) *Failure {
+	v := &spec.View
+	m := &mounter{flags: unix.MOUNT_ATTR_NODEV, ownNetwork: spec.NetNS != ""}
+	if f := m.cloneShared(v); f != nil {
+		return f
+	}
 	if err := newRoot(); err != nil {
 		return failure(kindUnavailable, "", "making the task's root", err)
 	}
-	m := &mounter{flags: unix.MOUNT_ATTR_NODEV}
-	if !suid {
+	if spec.NoNewPrivileges {
 		m.flags |= unix.MOUNT_ATTR_NOSUID
 	}
-	for _, step := range []func(*View) *Failure{m.entries, m.kernel, m.binds, m.protect} {
+	for _, step := range []func(*View) *Failure{m.entries, m.kernel, m.binds, m.grantedDevices, m.sealShadows, m.protect} {
 		if f := step(v); f != nil {
 			return f
 		}
 	}
-	if ownIPC {
+	if spec.IPCPrivate {
 		// Best effort: a kernel may lack POSIX message queues.
 		if os.Mkdir("/dev/mqueue", 0o755) == nil {
 			_ = unix.Mount("mqueue", "/dev/mqueue", "mqueue", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, "")
@@ -93,7 +97,10 @@ func moveRoot() error {
 
 // mounter mounts into a view.
 type mounter struct {
-	flags uint64 // attributes of everything that comes from the host
+	flags      uint64 // attributes of everything that comes from the host
+	ownNetwork bool
+	shared     map[int]int // descriptors from cloneShared, by index in View.Binds
+	shadows    []string    // directories covered by shadowPoint
 }
 
 // entries shows what is at the top of the rootfs.
@@ -154,6 +161,10 @@ func (m *mounter) bind(source, path string, readOnly bool) error {
 	if err := unix.Mount(source, path, "", unix.MS_BIND|unix.MS_REC, ""); err != nil {
 		return err
 	}
+	return m.restrict(path, readOnly)
+}
+
+func (m *mounter) restrict(path string, readOnly bool) error {
 	flags := m.flags
 	if readOnly {
 		flags |= unix.MOUNT_ATTR_RDONLY
@@ -203,13 +214,13 @@ func remount(path string, attributes uint64, all bool) error {
 
 // binds shows what the driver and the user asked for.
 func (m *mounter) binds(v *View) *Failure {
-	for _, b := range v.Binds {
+	for i, b := range v.Binds {
 		if b.Optional {
 			if _, err := os.Stat(oldRoot + b.Source); err != nil {
 				continue
 			}
 		}
-		if err := m.bind(oldRoot+b.Source, b.Path, !b.Writable); err != nil {
+		if err := m.mount(i, b); err != nil {
 			if b.Optional {
 				continue
 			}
@@ -273,7 +284,7 @@ func (m *mounter) kernel(*View) *Failure {
 	if err := unix.Mount("proc", "/proc", "proc", quiet, ""); err != nil {
 		return failure(kindUnavailable, "", "mounting /proc", err)
 	}
-	if err := m.bind(oldRoot+"/sys", "/sys", true); err != nil {
+	if err := m.sysfs(); err != nil {
 		return failure(kindUnavailable, "", "showing /sys", err)
 	}
 	if err := m.devices(); err != nil {
