@@ -80,8 +80,7 @@ func (in *Input) noCloud(user []byte) (map[string][]byte, error) {
 		files["vendor-data"] = []byte(in.VendorData)
 	}
 	if in.NetworkConfig != "" {
-		// Read for its errors only: the guest gets what was written.
-		if _, err := parseNetwork(in.NetworkConfig, false); err != nil {
+		if _, err := checkNetwork(in.NetworkConfig); err != nil {
 			return nil, err
 		}
 		files["network-config"] = []byte(in.NetworkConfig)

@@ -163,7 +163,8 @@ func TestOtherReaders(t *testing.T) {
 			t.Log("cloud-init is not installed: its schema is not asked")
 		} else {
 			config := filepath.Join(t.TempDir(), "user-data")
-			_ = os.WriteFile(config, []byte(read(t, image)[file[1:]]), 0o600)
+			added, _ := in.additions().config()
+			_ = os.WriteFile(config, added, 0o600)
 			if out, err := exec.Command(tool, "schema", "-c", config).CombinedOutput(); err != nil {
 				t.Errorf("%v\n%s", err, out)
 			}

@@ -28,7 +28,7 @@ type Input struct {
 	// UserData is "#cloud-config", a script ("#!"), or anything else that cloud-init
 	// reads; as it is, but for what is added below.
 	UserData string
-	// NetworkConfig is version 2; "": cloud-init's own default (DHCP).
+	// NetworkConfig is version 2 or, with NoCloud, version 1; "": cloud-init's own default (DHCP).
 	NetworkConfig string
 	VendorData    string
 	Users         []User

@@ -23,8 +23,8 @@ type ethernet struct {
 	Match struct {
 		MAC string `yaml:"macaddress"`
 	} `yaml:"match"`
-	DHCP4       bool     `yaml:"dhcp4"`
-	DHCP6       bool     `yaml:"dhcp6"`
+	DHCP4       boolean  `yaml:"dhcp4"`
+	DHCP6       boolean  `yaml:"dhcp6"`
 	Addresses   []string `yaml:"addresses"`
 	Gateway4    string   `yaml:"gateway4"`
 	Gateway6    string   `yaml:"gateway6"`
@@ -38,46 +38,68 @@ type ethernet struct {
 	} `yaml:"routes"`
 }
 
-// parseNetwork reads a network-config, whose values may stand below a key "network". With
-// strict, keys that are not known here are errors.
-func parseNetwork(text string, strict bool) (*network, error) {
-	var options []yaml.DecodeOption
-	if strict {
-		options = append(options, yaml.Strict())
+// boolean is a YAML 1.1 boolean, which cloud-init and netplan use.
+type boolean bool
+
+// UnmarshalYAML implements yaml.InterfaceUnmarshaler.
+func (b *boolean) UnmarshalYAML(decode func(any) error) error {
+	var value any
+	if err := decode(&value); err != nil {
+		return err
 	}
+	switch strings.ToLower(fmt.Sprint(value)) {
+	case "true", "yes", "on", "y":
+		*b = true
+	case "false", "no", "off", "n":
+		*b = false
+	default:
+		return fmt.Errorf("%v is not a boolean", value)
+	}
+	return nil
+}
+
+// checkNetwork checks only the syntax and version of a network-config; cloud-init interprets
+// the rest. wrapped reports whether the settings are under a top-level "network" key.
+func checkNetwork(text string) (wrapped bool, err error) {
+	var values map[string]any
+	if err := yaml.UnmarshalWithOptions([]byte(text), &values, yaml.AllowDuplicateMapKey()); err != nil {
+		return false, problem.New(problem.Invalid, "network_config", "%s", yaml.FormatError(err, false, false))
+	}
+	if inner, ok := values["network"].(map[string]any); ok {
+		values, wrapped = inner, true
+	}
+	version := values["version"]
+	if version == uint64(2) || version == uint64(1) && values["config"] != nil || values["config"] == "disabled" {
+		return wrapped, nil
+	}
+	return false, problem.New(problem.Invalid, "network_config", `expected "version: 2", "version: 1" with a config list, or "config: disabled"`)
+}
+
+// decodeNetwork decodes a network-config strictly, so that no setting is dropped.
+func decodeNetwork(text string, wrapped bool) (*network, error) {
 	var outer struct {
-		Network *network `yaml:"network"`
+		Network network `yaml:"network"`
 	}
-	n := &network{}
-	err := yaml.Unmarshal([]byte(text), &outer)
-	switch {
-	case err == nil && outer.Network != nil:
-		err = yaml.UnmarshalWithOptions([]byte(text), &outer, options...)
-		n = outer.Network
-	case err == nil:
-		err = yaml.UnmarshalWithOptions([]byte(text), n, options...)
+	var into any = &outer.Network
+	if wrapped {
+		into = &outer
 	}
-	if err != nil {
-		return nil, problem.New(problem.Invalid, "network_config", "%s", yaml.FormatError(err, false, false))
-	}
-	if n.Version != 2 {
-		return nil, problem.New(problem.Invalid, "network_config", "its version is %d, not 2", n.Version)
-	}
-	return n, nil
+	return &outer.Network, yaml.UnmarshalWithOptions([]byte(text), into, yaml.Strict())
 }
 
 // openstackNetwork gives text in the form of a config drive's network_data.json.
 func openstackNetwork(text string) (map[string]any, error) {
-	if _, err := parseNetwork(text, false); err != nil {
+	wrapped, err := checkNetwork(text)
+	if err != nil {
 		return nil, err
 	}
 	cannot := func(why string) error {
-		return problem.New(problem.Unsupported, "network_config", "a config drive cannot say it: %s", why).
+		return problem.New(problem.Unsupported, "network_config", "not supported on a config drive: %s", why).
 			WithRemedy(`use datasource = "nocloud", or configure it by user_data`)
 	}
-	n, err := parseNetwork(text, true)
+	n, err := decodeNetwork(text, wrapped)
 	if err != nil {
-		return nil, cannot(problem.From(err).Reason)
+		return nil, cannot(yaml.FormatError(err, false, false))
 	}
 	links, networks, services := []any{}, []any{}, []any{}
 	for _, name := range slices.Sorted(maps.Keys(n.Ethernets)) {
@@ -102,34 +124,46 @@ func openstackNetwork(text string) (map[string]any, error) {
 	return map[string]any{"links": links, "networks": networks, "services": services}, nil
 }
 
-// networks are one for DHCP of each family, and one for each address.
+// networks returns one entry for each static address and for DHCP of each family.
 func (e *ethernet) networks(link string) ([]any, error) {
 	var list []any
-	add := func(kind string, more map[string]any) {
+	first := map[bool]map[string]any{} // by family (true: IPv6); it carries the routes
+	add := func(kind string, six bool) map[string]any {
 		m := map[string]any{"id": fmt.Sprintf("%s-%d", link, len(list)), "link": link, "type": kind}
-		maps.Copy(m, more)
-		list = append(list, m)
-	}
-	if e.DHCP4 {
-		add("ipv4_dhcp", nil)
-	}
-	if e.DHCP6 {
-		add("ipv6_dhcp", nil)
+		if list = append(list, m); first[six] == nil {
+			first[six] = m
+		}
+		return m
 	}
 	for _, a := range e.Addresses {
 		p, err := netip.ParsePrefix(a)
 		if err != nil {
-			return nil, problem.New(problem.Invalid, "network_config", "%q of %s is no address with the length of its prefix", a, link)
+			return nil, problem.New(problem.Invalid, "network_config", "address %q of %s is not in CIDR notation", a, link)
 		}
-		kind, length := "ipv4", 32
+		kind := "ipv4"
 		if p.Addr().Is6() {
-			kind, length = "ipv6", 128
+			kind = "ipv6"
 		}
-		routes, err := e.routes(p.Addr().Is6())
-		if err != nil {
+		m := add(kind, p.Addr().Is6())
+		m["ip_address"], m["netmask"] = p.Addr().String(), mask(p.Bits(), p.Addr().BitLen())
+	}
+	if e.DHCP4 {
+		add("ipv4_dhcp", false)
+	}
+	if e.DHCP6 {
+		add("ipv6_dhcp", true)
+	}
+	for _, six := range []bool{false, true} {
+		switch routes, err := e.routes(six); {
+		case err != nil:
 			return nil, err
+		case len(routes) == 0:
+		case first[six] == nil:
+			return nil, problem.New(problem.Unsupported, "network_config", "%s has a route but no address of the same family, which a config drive requires", link).
+				WithRemedy(`use datasource = "nocloud"`)
+		default:
+			first[six]["routes"] = routes
 		}
-		add(kind, map[string]any{"ip_address": p.Addr().String(), "netmask": mask(p.Bits(), length), "routes": routes})
 	}
 	return list, nil
 }

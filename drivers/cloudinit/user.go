@@ -5,8 +5,6 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/goccy/go-yaml"
-
 	"github.com/berthd/berth/problem"
 )
 
@@ -45,33 +43,23 @@ func checkKeys(field string, keys []string) error {
 	return nil
 }
 
-// config is the user in a cloud-config.
-func (u *User) config() yaml.MapSlice {
-	m := yaml.MapSlice{{Key: "name", Value: u.Name}}
-	add := func(key string, value any) { m = append(m, yaml.MapItem{Key: key, Value: value}) }
+// config returns the user's entry in a cloud-config.
+func (u *User) config() map[string]any {
+	m := map[string]any{"name": u.Name, "lock_passwd": u.PasswordHash == ""}
 	if len(u.Groups) > 0 {
-		add("groups", anys(u.Groups))
+		m["groups"] = u.Groups
 	}
 	if u.Sudo {
-		add("sudo", "ALL=(ALL) NOPASSWD:ALL")
+		m["sudo"] = "ALL=(ALL) NOPASSWD:ALL"
 	}
 	if u.Shell != "" {
-		add("shell", u.Shell)
+		m["shell"] = u.Shell
 	}
-	add("lock_passwd", u.PasswordHash == "")
 	if u.PasswordHash != "" {
-		add("passwd", u.PasswordHash)
+		m["passwd"] = u.PasswordHash
 	}
 	if len(u.SSHKeys) > 0 {
-		add("ssh_authorized_keys", anys(u.SSHKeys))
+		m["ssh_authorized_keys"] = u.SSHKeys
 	}
 	return m
-}
-
-func anys(texts []string) []any {
-	list := make([]any, len(texts))
-	for i, t := range texts {
-		list[i] = t
-	}
-	return list
 }

@@ -1,9 +1,11 @@
 package cloudinit
 
 import (
-	"crypto/sha256"
+	"compress/gzip"
+	"encoding/json"
 	"fmt"
-	"regexp"
+	"io"
+	"maps"
 	"slices"
 	"strings"
 
@@ -38,132 +40,129 @@ const readyScript = `#!/bin/sh
 ) </dev/null >/dev/null 2>&1 &
 `
 
-// userData is the user's, with what is to be added: merged where it is cloud-config, else
-// beside it in a MIME message.
+// Merge rules of cloud-init. Each applies when its part is merged into the preceding ones.
+const (
+	replaceKeys = "dict(replace)+list()+str()"
+	missingKeys = "dict(no_replace)+list()+str()"
+	appendLists = "dict(no_replace,recurse_list)+list(append)+str()"
+)
+
+// lists is a cloud-config whose values are all lists.
+type lists map[string][]any
+
+// userData returns the user's data followed by Berth's additions, which cloud-init merges in
+// the guest. The user's text is never re-encoded: cloud-init reads YAML 1.1, and may render
+// the text as a template first.
 func (in *Input) userData() ([]byte, error) {
 	added := in.additions()
-	first, _, _ := strings.Cut(in.UserData, "\n")
-	isConfig := strings.TrimRight(first, " \t\r") == cloudConfig
-	switch {
-	case isConfig:
-		merged, err := merge(in.UserData, added)
-		if err != nil || len(added) == 0 {
-			return []byte(in.UserData), err
+	if in.UserData == "" {
+		if users := added["users"]; users != nil {
+			added["users"] = append([]any{"default"}, users...)
 		}
-		return config(merged)
-	case in.UserData == "":
-		return config(added)
-	case len(added) == 0:
-		return []byte(in.UserData), nil
+		return added.config()
 	}
-	ours, err := config(added)
+	text, err := gunzip(in.UserData)
 	if err != nil {
 		return nil, err
 	}
-	return multipart(string(ours), in.UserData), nil
+	reset, err := nullLists(text, added)
+	if err != nil || len(added) == 0 {
+		return []byte(in.UserData), err
+	}
+	// The image's default user is kept unless the user's data has its own list of users.
+	defaults := lists{}
+	if added["users"] != nil {
+		defaults["users"] = []any{"default"}
+	}
+	if reset["users"] != nil {
+		reset["users"] = defaults["users"]
+	}
+	parts := []string{userPart(text)}
+	for _, p := range []struct {
+		rule   string
+		values lists
+	}{{replaceKeys, reset}, {missingKeys, defaults}, {appendLists, added}} {
+		if len(p.values) == 0 {
+			continue
+		}
+		config, err := p.values.config()
+		if err != nil {
+			return nil, err
+		}
+		parts = append(parts, part("Content-Type: text/cloud-config\nMerge-Type: "+p.rule+"\n", string(config)))
+	}
+	return multipart(parts), nil
 }
 
-// additions is what users, keys and readiness add to a cloud-config.
-func (in *Input) additions() yaml.MapSlice {
-	var added yaml.MapSlice
-	if len(in.Users) > 0 {
-		list := []any{"default"}
-		for _, u := range in.Users {
-			list = append(list, u.config())
-		}
-		added = append(added, yaml.MapItem{Key: "users", Value: list})
+// additions returns the cloud-config for users, SSH keys and the readiness script.
+func (in *Input) additions() lists {
+	added := lists{}
+	for _, u := range in.Users {
+		added["users"] = append(added["users"], u.config())
 	}
-	if len(in.SSHKeys) > 0 {
-		added = append(added, yaml.MapItem{Key: "ssh_authorized_keys", Value: anys(in.SSHKeys)})
+	for _, key := range in.SSHKeys {
+		added["ssh_authorized_keys"] = append(added["ssh_authorized_keys"], key)
 	}
 	if in.Ready {
-		added = append(added, yaml.MapItem{Key: "write_files", Value: []any{yaml.MapSlice{
-			{Key: "path", Value: readyPath}, {Key: "permissions", Value: "0755"}, {Key: "content", Value: readyScript},
-		}}})
+		added["write_files"] = []any{map[string]string{"path": readyPath, "permissions": "0755", "content": readyScript}}
 	}
 	return added
 }
 
-func config(values yaml.MapSlice) ([]byte, error) {
-	if len(values) == 0 {
-		return []byte(cloudConfig + "\n{}\n"), nil
+// config encodes a cloud-config as JSON, whose strings are strings in every version of YAML.
+func (l lists) config() ([]byte, error) {
+	var b strings.Builder
+	e := json.NewEncoder(&b)
+	e.SetEscapeHTML(false)
+	e.SetIndent("", "  ")
+	if err := e.Encode(l); err != nil {
+		return nil, fmt.Errorf("encoding user-data: %w", err)
 	}
-	text, err := yaml.MarshalWithOptions(values, yaml.UseLiteralStyleIfMultiline(true))
-	if err != nil {
-		return nil, fmt.Errorf("writing user-data: %w", err)
-	}
-	return append([]byte(cloudConfig+"\n"), text...), nil
+	return []byte(cloudConfig + "\n" + b.String()), nil
 }
 
-// merge appends the lists in added to those in text. A list of users that is there already
-// says itself whether there is a default one.
-func merge(text string, added yaml.MapSlice) (yaml.MapSlice, error) {
-	var values yaml.MapSlice
-	if err := yaml.UnmarshalWithOptions([]byte(text), &values, yaml.UseOrderedMap()); err != nil {
-		return nil, problem.New(problem.Invalid, "user_data", "is no cloud-config: %s", yaml.FormatError(err, false, false))
+// nullLists checks that added can be appended to text, if text is a plain cloud-config. It
+// returns an empty list for each key that is null there, because cloud-init does not append
+// to null.
+func nullLists(text string, added lists) (lists, error) {
+	null := lists{}
+	if first, _, _ := strings.Cut(strings.TrimSpace(text), "\n"); strings.TrimSpace(first) != cloudConfig {
+		return null, nil
 	}
-	for _, a := range added {
-		i := slices.IndexFunc(values, func(v yaml.MapItem) bool { return v.Key == a.Key })
-		if i < 0 || values[i].Value == nil {
-			if i >= 0 {
-				values = slices.Delete(values, i, i+1)
-			}
-			values = append(values, a)
+	var values map[string]any
+	if err := yaml.UnmarshalWithOptions([]byte(text), &values, yaml.AllowDuplicateMapKey()); err != nil {
+		return nil, problem.New(problem.Invalid, "user_data", "invalid cloud-config: %s", yaml.FormatError(err, false, false))
+	}
+	for _, key := range slices.Sorted(maps.Keys(added)) {
+		value, present := values[key]
+		if _, isList := value.([]any); isList || !present {
 			continue
 		}
-		list, ok := values[i].Value.([]any)
-		if !ok {
-			return nil, problem.New(problem.Invalid, "user_data", "its %q is no list, so nothing can be added to it", a.Key).
-				WithRemedy("write it as a list, or leave out what is added (user, ssh_keys, ready)")
+		if value != nil {
+			return nil, problem.New(problem.Invalid, "user_data", "cannot append to %q, which is not a list", key).
+				WithRemedy("write it as a list, or remove the settings that append to it (user, ssh_keys, ready)")
 		}
-		more := a.Value.([]any)
-		if a.Key == "users" {
-			more = more[1:]
-		}
-		values[i].Value = append(slices.Clone(list), more...)
+		null[key] = []any{}
 	}
-	return values, nil
+	return null, nil
 }
 
-// parts are the types of what a text may begin with; the longer ones first.
-var parts = []struct{ begins, is string }{
-	{"## template:", "text/jinja2"},
-	{"#!", "text/x-shellscript"},
-	{"#cloud-config-archive", "text/cloud-config-archive"},
-	{"#cloud-config-jsonp", "text/cloud-config-jsonp"},
-	{"#cloud-boothook", "text/cloud-boothook"},
-	{"#include-once", "text/x-include-once-url"},
-	{"#include", "text/x-include-url"},
-	{"#part-handler", "text/part-handler"},
+// gunzip decompresses user-data if it is compressed, as cloud-init does.
+func gunzip(text string) (string, error) {
+	const limit = 16 * maxText
+	if !strings.HasPrefix(text, "\x1f\x8b") {
+		return text, nil
+	}
+	var plain []byte
+	z, err := gzip.NewReader(strings.NewReader(text))
+	if err == nil {
+		plain, err = io.ReadAll(io.LimitReader(z, limit+1))
+	}
+	if err != nil {
+		return "", problem.New(problem.Invalid, "user_data", "invalid gzip data: %w", err)
+	}
+	if len(plain) > limit {
+		return "", problem.New(problem.Invalid, "user_data", "decompresses to more than %d MiB", limit>>20)
+	}
+	return string(plain), nil
 }
-
-// multipart is a MIME message of a cloud-config and what is something else.
-func multipart(ours, theirs string) []byte {
-	sum := sha256.Sum256([]byte(ours + theirs))
-	boundary := fmt.Sprintf("berth-%x", sum[:12])
-	var b strings.Builder
-	part := func(kind, text string) {
-		fmt.Fprintf(&b, "--%s\n", boundary)
-		if kind != "" {
-			fmt.Fprintf(&b, "Content-Type: %s; charset=\"utf-8\"\nMIME-Version: 1.0\n\n", kind)
-		}
-		b.WriteString(strings.TrimSuffix(text, "\n") + "\n")
-	}
-	fmt.Fprintf(&b, "Content-Type: multipart/mixed; boundary=%q\nMIME-Version: 1.0\n\n", boundary)
-	part("text/cloud-config", ours)
-	kind := "text/plain"
-	for _, p := range parts {
-		if strings.HasPrefix(theirs, p.begins) {
-			kind = p.is
-			break
-		}
-	}
-	if message.MatchString(theirs) {
-		kind = "" // it has its own headers
-	}
-	part(kind, theirs)
-	fmt.Fprintf(&b, "--%s--\n", boundary)
-	return []byte(b.String())
-}
-
-var message = regexp.MustCompile(`(?i)^(content-type|mime-version):`)

@@ -3,13 +3,16 @@ package guest
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
+	"testing"
 )
 
 // fetch unpacks Debian packages below dir, with an apt of its own that knows the host's
@@ -86,4 +89,23 @@ func run(ctx context.Context, dir, program string, args ...string) (string, erro
 		return "", fmt.Errorf("%s: %w: %s", program, err, said[max(0, len(said)-300):])
 	}
 	return out.String(), nil
+}
+
+// Unpacked returns a cached directory with the contents of Debian packages, without their
+// dependencies. Nothing is installed. It skips the test if the packages cannot be fetched.
+func Unpacked(t testing.TB, packages ...string) string {
+	t.Helper()
+	caches, err := os.UserCacheDir()
+	sum := sha256.Sum256([]byte(strings.Join(packages, " ")))
+	dir := filepath.Join(caches, "berth-guests", fmt.Sprintf("unpacked-%x", sum[:6]))
+	if err == nil {
+		err = os.MkdirAll(filepath.Dir(dir), 0o755)
+	}
+	if err == nil {
+		err = once(dir, func(part string) error { return fetch(t.Context(), runtime.GOARCH, part, packages...) })
+	}
+	if err != nil {
+		t.Skipf("cannot fetch Debian packages: %v", err)
+	}
+	return dir
 }
