@@ -67,13 +67,13 @@ func (in *Input) check() error {
 }
 
 func (in *Input) noCloud(user []byte) (map[string][]byte, error) {
-	meta := yaml.MapSlice{{Key: "instance-id", Value: in.InstanceID}}
-	if in.Hostname != "" {
-		meta = append(meta, yaml.MapItem{Key: "local-hostname", Value: in.Hostname})
-	}
-	text, err := yaml.Marshal(meta)
+	text, err := yaml.Marshal(map[string]string{"instance-id": in.InstanceID})
 	if err != nil {
 		return nil, fmt.Errorf("writing meta-data: %w", err)
+	}
+	if in.Hostname != "" {
+		// Always quoted: YAML 1.1 reads some hostnames as dates, numbers or booleans.
+		text = fmt.Appendf(text, "local-hostname: %q\n", in.Hostname)
 	}
 	files := map[string][]byte{"meta-data": text, "user-data": user}
 	if in.VendorData != "" {
