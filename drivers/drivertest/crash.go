@@ -106,7 +106,7 @@ func testStartAfterCrash(t *testing.T, b *bench) {
 
 func testEndedWhileAway(t *testing.T, b *bench) {
 	b.need(b.f.ExitWith != nil, "ExitWith")
-	task := b.task(b.f.ExitWith(100*time.Millisecond, 9))
+	task := b.task(b.f.ExitWith(100*time.Millisecond, b.code(9)))
 	h := b.start(task)
 	b.wait(task)
 	b.crash()
@@ -116,16 +116,16 @@ func testEndedWhileAway(t *testing.T, b *bench) {
 	if err := b.d.Recover(b.ctx(), task, h); err != nil {
 		t.Fatalf("Recover: %v", err)
 	}
-	if exit := b.wait(task); exit.Code != 9 || exit.Err != "" {
-		t.Errorf("ended with %+v, want code 9", exit)
+	if exit := b.wait(task); exit.Code != b.code(9) || exit.Signal != 0 || exit.Err != "" {
+		t.Errorf("ended with %+v, want code %d", exit, b.code(9))
 	}
 	b.crash()
 	again, err := b.d.Start(b.ctx(), task)
 	if err != nil || again.PID != h.PID {
 		t.Errorf("Start of what had ended = %+v, %v, want the same task", again, err)
 	}
-	if exit := b.wait(task); exit.Code != 9 {
-		t.Errorf("ended with %+v, want code 9", exit)
+	if exit := b.wait(task); exit.Code != b.code(9) || exit.Signal != 0 {
+		t.Errorf("ended with %+v, want code %d", exit, b.code(9))
 	}
 }
 

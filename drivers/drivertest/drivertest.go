@@ -40,6 +40,9 @@ type Factory struct {
 	Stubborn Config
 	// ExitWith runs for the time, then ends with the code.
 	ExitWith func(after time.Duration, code int) Config
+	// NoExitCodes specifies that a task that exits by itself always has code 0, like a VM that
+	// powers off. ExitWith is then called only with 0.
+	NoExitCodes bool
 	// Print writes the words and then runs for ever.
 	Print func(stdout, stderr string) Config
 	// Ticks writes lines to its standard output all the time, some a second.
@@ -76,6 +79,11 @@ type Factory struct {
 
 // ExecCommands are commands that run inside a task.
 type ExecCommands struct {
+	// Task returns the config of the task to run the commands in; nil: Factory.Forever. The suite
+	// waits until Echo succeeds in it.
+	Task func(t *testing.T) Config
+	// Sleeping succeeds while Sleep is running; nil: Stats counts the task's processes.
+	Sleeping []string
 	// Echo writes "hello" and a newline.
 	Echo []string
 	// Cat copies its input to its output.
@@ -141,6 +149,14 @@ func newBench(t *testing.T, f Factory) *bench {
 
 // crash replaces the driver as the agent's death and restart does.
 func (b *bench) crash() { b.d = b.f.New(b.t) }
+
+// code returns the exit code that a test uses: preferred, if the driver has exit codes.
+func (b *bench) code(preferred int) int {
+	if b.f.NoExitCodes {
+		return 0
+	}
+	return preferred
+}
 
 // need skips the test without the recipe.
 func (b *bench) need(recipe bool, name string) {

@@ -70,6 +70,9 @@ func testStartTwice(t *testing.T, b *bench) {
 func testExitCodes(t *testing.T, b *bench) {
 	b.need(b.f.ExitWith != nil, "ExitWith")
 	for _, code := range []int{0, 1, 42, 255} {
+		if code != b.code(code) {
+			continue
+		}
 		task := b.task(b.f.ExitWith(0, code))
 		before := time.Now()
 		b.start(task)
@@ -85,13 +88,13 @@ func testExitCodes(t *testing.T, b *bench) {
 
 func testWaitOften(t *testing.T, b *bench) {
 	b.need(b.f.ExitWith != nil, "ExitWith")
-	task := b.task(b.f.ExitWith(100*time.Millisecond, 7))
+	task := b.task(b.f.ExitWith(100*time.Millisecond, b.code(7)))
 	b.start(task)
 	var wg sync.WaitGroup
 	for range 8 {
 		wg.Go(func() {
 			for range 2 {
-				if exit, err := b.d.Wait(b.ctx(), task.ID); err != nil || exit.Code != 7 {
+				if exit, err := b.d.Wait(b.ctx(), task.ID); err != nil || exit.Code != b.code(7) || exit.Signal != 0 {
 					t.Errorf("Wait = %+v, %v", exit, err)
 				}
 			}
@@ -178,7 +181,7 @@ func testStopContext(t *testing.T, b *bench) {
 
 func testStopEnded(t *testing.T, b *bench) {
 	b.need(b.f.ExitWith != nil, "ExitWith")
-	task := b.task(b.f.ExitWith(0, 3))
+	task := b.task(b.f.ExitWith(0, b.code(3)))
 	b.start(task)
 	b.wait(task)
 	for range 2 {
@@ -186,7 +189,7 @@ func testStopEnded(t *testing.T, b *bench) {
 			t.Fatalf("Stop: %v", err)
 		}
 	}
-	if exit := b.wait(task); exit.Code != 3 {
+	if exit := b.wait(task); exit.Code != b.code(3) || exit.Signal != 0 {
 		t.Errorf("Stop changed how it ended: %+v", exit)
 	}
 }
@@ -230,10 +233,10 @@ func testRemoveTwice(t *testing.T, b *bench) {
 
 func testStartAfterRemove(t *testing.T, b *bench) {
 	b.need(b.f.ExitWith != nil, "ExitWith")
-	task := b.task(b.f.ExitWith(0, 5))
+	task := b.task(b.f.ExitWith(0, b.code(5)))
 	for range 2 {
 		h := b.start(task)
-		if exit := b.wait(task); exit.Code != 5 {
+		if exit := b.wait(task); exit.Code != b.code(5) || exit.Signal != 0 {
 			t.Fatalf("ended with %+v", exit)
 		}
 		if err := b.d.Remove(b.ctx(), task, h); err != nil {
@@ -327,14 +330,14 @@ func testMany(t *testing.T, b *bench) {
 	b.need(b.f.ExitWith != nil, "ExitWith")
 	var wg sync.WaitGroup
 	for i := range 6 {
-		task := b.task(b.f.ExitWith(20*time.Millisecond, i))
+		task := b.task(b.f.ExitWith(20*time.Millisecond, b.code(i)))
 		wg.Go(func() {
 			if _, err := b.d.Start(b.ctx(), task); err != nil {
 				t.Errorf("Start: %v", err)
 				return
 			}
-			if exit, err := b.d.Wait(b.ctx(), task.ID); err != nil || exit.Code != i {
-				t.Errorf("Wait = %+v, %v, want code %d", exit, err, i)
+			if exit, err := b.d.Wait(b.ctx(), task.ID); err != nil || exit.Code != b.code(i) || exit.Signal != 0 {
+				t.Errorf("Wait = %+v, %v, want code %d", exit, err, b.code(i))
 			}
 		})
 	}

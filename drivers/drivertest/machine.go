@@ -216,7 +216,12 @@ func testReset(t *testing.T, b *bench) {
 func testFreeze(t *testing.T, b *bench) {
 	power[drivers.Controller](b, drivers.CapFreeze)
 	b.need(b.f.Exec != nil, "Exec: a guest with an agent")
-	task, _ := b.machine(drivers.CapFreeze)
+	var task *drivers.Task
+	if b.f.Exec.Task != nil {
+		_, task = b.execer()
+	} else {
+		task, _ = b.machine(drivers.CapFreeze)
+	}
 	b.control(task, drivers.ActionFreeze)
 	b.control(task, drivers.ActionThaw)
 	b.running(task)

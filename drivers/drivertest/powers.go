@@ -96,9 +96,24 @@ func (b *bench) exec(p drivers.Execer, id, input string, req drivers.ExecRequest
 func (b *bench) execer() (drivers.Execer, *drivers.Task) {
 	p := power[drivers.Execer](b, drivers.CapExec)
 	b.need(b.f.Exec != nil, "Exec")
-	task := b.task(b.f.Forever)
+	if b.f.Exec.Task == nil {
+		task := b.task(b.f.Forever)
+		b.start(task)
+		return p, task
+	}
+	task := b.task(b.f.Exec.Task(b.t))
 	b.start(task)
+	b.awaitCommand(p, task, b.f.Exec.Echo, true)
 	return p, task
+}
+
+// awaitCommand repeats a command in a task until it succeeds or, if ok is false, fails.
+func (b *bench) awaitCommand(p drivers.Execer, task *drivers.Task, command []string, ok bool) {
+	b.t.Helper()
+	b.eventually("the expected result of "+strings.Join(command, " "), func() bool {
+		exit, _, _, err := b.exec(p, task.ID, "", drivers.ExecRequest{Command: command})
+		return err == nil && exit.OK() == ok
+	})
 }
 
 func testExecOutput(t *testing.T, b *bench) {
@@ -143,8 +158,8 @@ func testExecEnv(t *testing.T, b *bench) {
 }
 
 func testExecTerminal(t *testing.T, b *bench) {
+	b.need(b.f.Exec != nil && b.f.Exec.Size != nil, "Exec.Size")
 	p, task := b.execer()
-	b.need(b.f.Exec.Size != nil, "Exec.Size")
 	r, w := io.Pipe()
 	resize := make(chan drivers.TerminalSize)
 	var out safeBuffer
@@ -180,6 +195,9 @@ func testExecCancel(t *testing.T, b *bench) {
 		done <- err
 	}()
 	time.Sleep(50 * time.Millisecond)
+	if b.f.Exec.Sleeping != nil {
+		b.awaitCommand(p, task, b.f.Exec.Sleeping, true)
+	}
 	cancel()
 	select {
 	case err := <-done:
@@ -189,7 +207,9 @@ func testExecCancel(t *testing.T, b *bench) {
 	case <-time.After(b.patience()):
 		t.Fatal("Exec goes on although it was cancelled")
 	}
-	if s, ok := b.d.(drivers.StatsReader); ok {
+	if b.f.Exec.Sleeping != nil {
+		b.awaitCommand(p, task, b.f.Exec.Sleeping, false)
+	} else if s, ok := b.d.(drivers.StatsReader); ok {
 		b.eventually("the command's end", func() bool {
 			stats, err := s.Stats(b.ctx(), task.ID)
 			return err == nil && stats.PIDs <= 2

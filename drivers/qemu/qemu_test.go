@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -14,6 +15,7 @@ import (
 	"github.com/berthd/berth/drivers/drivertest"
 	"github.com/berthd/berth/drivers/qemu"
 	"github.com/berthd/berth/drivers/qemu/qemutest"
+	"github.com/berthd/berth/internal/suite"
 )
 
 // parent is where these tests' cgroups live, apart from those of an agent on the machine
@@ -66,6 +68,9 @@ func (l *lives) next(t *testing.T) drivers.Driver {
 	return now
 }
 
+// quickCases are the conformance cases that also run in make test.
+var quickCases = regexp.MustCompile(`/(info_and_probe|invalid_config|failed_start|start_again_after_remove|ended_while_away|after_every_step)`)
+
 func TestConformance(t *testing.T) {
 	g := qemutest.Need(t)
 	if testing.Short() {
@@ -79,6 +84,11 @@ func TestConformance(t *testing.T) {
 		return qemu.New(cfg)
 	}}
 	f := qemutest.Factory(g, parent)
-	f.New = l.next
+	f.New = func(t *testing.T) drivers.Driver {
+		if !quickCases.MatchString(t.Name()) {
+			suite.Full(t)
+		}
+		return l.next(t)
+	}
 	drivertest.Run(t, f)
 }

@@ -46,6 +46,16 @@ func Machine(g *guest.Guest, commands ...string) drivertest.Config {
 	}
 }
 
+// Program returns the config of a VM that runs a boot sector program. It panics if the guest
+// cache is not writable.
+func Program(g *guest.Guest, p guest.Program) drivertest.Config {
+	path, err := g.ProgramDisk(p)
+	if err != nil {
+		panic(err)
+	}
+	return drivertest.Config{"image": path, "accel": "tcg", "arch": "amd64"}
+}
+
 // With is a config with some more keys.
 func With(c drivertest.Config, more drivertest.Config) drivertest.Config {
 	all := drivertest.Config{}
@@ -66,7 +76,16 @@ func Factory(g *guest.Guest, parent string) drivertest.Factory {
 		// Without ACPI's daemon nobody feels the power button.
 		Stubborn: Machine(g, "killall acpid; echo ready"),
 		Ticks:    Machine(g, "tick"),
-		LateLogs: true, Parallel: true,
+		// Print and Hog do not apply: a console is one stream, and a guest cannot exceed its memory.
+		ExitWith: func(after time.Duration, _ int) drivertest.Config { return Program(g, guest.Program{Delay: after}) },
+		Flood:    func(bytes int) drivertest.Config { return Program(g, guest.Program{Output: uint32(bytes)}) },
+		Exec: &drivertest.ExecCommands{
+			Task: func(t *testing.T) drivertest.Config { return Machine(g.WithAgent(t), "agent") },
+			Echo: []string{"/bin/echo", "hello"}, Cat: []string{"/bin/cat"}, Exit3: []string{"/bin/sh", "-c", "exit 3"},
+			Sleep: []string{"/bin/sleep", "600"}, Sleeping: []string{"/bin/pidof", "sleep"},
+			Env: []string{"/bin/sh", "-c", `echo "$BERTH_TEST"`}, Missing: []string{"/no/such/program"},
+		},
+		NoExitCodes: true, LateLogs: true, Parallel: true,
 		// Memory grows by multiples of 128 MiB, and Linux sets 64 aside (swiotlb) where it may grow.
 		MemoryMiB: 256, OverheadMiB: 256, Patience: 3 * time.Minute,
 		Console: &drivertest.Console{Config: forever, Greets: guest.Greeting, Say: "echo hel''lo\n", Answers: "hello"},
