@@ -25,6 +25,7 @@ func (a *app) imageImport() *cobra.Command {
 	image := &berthv1.Image{}
 	cmd := a.leaf("import NAME FILE", "Take an image in",
 		"FILE is a disk image (qcow2, raw, VMDK, VDI, VHDX, ISO or OVA; what it is, its content tells) or, with -format file, a kernel or initrd. \"-\" reads standard input. "+
+			"The additional disks of an OVA become the images NAME-disk2, NAME-disk3 and so on, and are attached to VMs that boot from NAME. "+
 			"Images that have a backing file, or are cut off, are refused. A name may be imported again: jobs that were submitted before keep theirs.", nil)
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if len(args) != 2 {
@@ -110,6 +111,10 @@ func aboutImage(i *berthv1.Image) []string {
 		if w != "" {
 			words = append(words, w)
 		}
+	}
+	for _, d := range i.GetExtraDisks() {
+		name, _, _ := strings.Cut(d.GetImage(), "@")
+		words = append(words, d.GetName()+" of "+bytesIn(d.GetVirtualSize())+" ("+or(name, "blank")+")")
 	}
 	return words
 }

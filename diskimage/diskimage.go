@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"strings"
 
 	"github.com/berthd/berth/problem"
 )
@@ -130,8 +131,11 @@ func (f *file) detect() (Format, error) {
 	start := f.upTo(0, 32)
 	for _, x := range foreign {
 		if bytes.HasPrefix(start, []byte(x.begins)) {
-			return "", problem.New(problem.Invalid, "", "it is %s", x.is).
-				WithRemedy("convert it to qcow2 or raw first (qemu-img convert)")
+			remedy := "convert it to qcow2 or raw first (qemu-img convert)"
+			if program, ok := strings.CutPrefix(x.is, "compressed by "); ok {
+				remedy = "decompress it first (" + program + " -d)"
+			}
+			return "", refused("it is "+x.is, remedy)
 		}
 	}
 	return "", nil

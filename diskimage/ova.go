@@ -53,9 +53,14 @@ func (m *Member) Verify() error {
 	return nil
 }
 
-// inspectOVA reads an archive of a description (OVF) and one disk. Nothing is written
-// anywhere by a name that stands in it.
-func inspectOVA(f *file) (*Info, error) {
+// ova is an opened archive. The names in it are never used as paths.
+type ova struct {
+	envelope
+	members  map[string]*file
+	manifest map[string]string
+}
+
+func openOVA(f *file) (*ova, error) {
 	members, ovf, manifest, err := readTar(f)
 	if err != nil {
 		return nil, err
@@ -63,31 +68,54 @@ func inspectOVA(f *file) (*Info, error) {
 	if ovf == nil {
 		return nil, invalid("it is a tar archive without an .ovf")
 	}
-	var e envelope
-	if err := xml.Unmarshal(ovf, &e); err != nil {
+	a := &ova{members: members, manifest: manifest}
+	switch err := xml.Unmarshal(ovf, &a.envelope); {
+	case err != nil:
 		return nil, invalid("its .ovf cannot be read: %s", err)
+	case len(a.Collection) > 1:
+		return nil, refused("the OVA contains several VMs", "export each VM separately")
+	case len(a.Disks) == 0 || len(a.Disks) > maxDisks:
+		return nil, invalid("the OVA has %d disks; 1 to %d are supported", len(a.Disks), maxDisks)
 	}
-	if len(e.Disks) != 1 {
-		return nil, refused(fmt.Sprintf("it has %d disks, not one", len(e.Disks)), "take the disks out of it (tar xf) and use them by themselves")
-	}
-	name := ""
-	for _, r := range e.References {
-		if r.ID == e.Disks[0].FileRef {
-			name = r.Href
+	return a, nil
+}
+
+// reference returns the file with the given id, or the zero value.
+func (a *ova) reference(id string) ovfFile {
+	for _, r := range a.References {
+		if r.ID == id {
+			return r
 		}
 	}
-	disk := members[name]
+	return ovfFile{}
+}
+
+// inspectOVA reads an OVA with one uncompressed disk in place. Unpack handles the others.
+func inspectOVA(f *file) (*Info, error) {
+	a, err := openOVA(f)
+	if err != nil {
+		return nil, err
+	}
+	if len(a.Disks) != 1 {
+		return nil, refused(fmt.Sprintf("the OVA has %d disks", len(a.Disks)), "import it with berth image import")
+	}
+	name := a.reference(a.Disks[0].FileRef).Href
+	disk := a.members[name]
 	if name == "" || disk == nil {
 		return nil, invalid("its .ovf names a disk %q that is not in it", name)
 	}
-	info, err := Inspect(disk.r, disk.size, "auto")
+	info, err := inspectMember(disk)
 	if err != nil {
 		return nil, fmt.Errorf("%s in it: %w", path.Base(name), err)
 	}
-	if info.Format == OVA || info.Format == ISO {
-		return nil, invalid("%s in it is no disk but %s", path.Base(name), info.Format)
+	return &Info{VirtualSize: info.VirtualSize, Hints: a.hints(info.Hints), Disk: &Member{Name: path.Base(name), Info: info, f: disk, digest: a.manifest[name]}}, nil
+}
+
+func inspectMember(f *file) (*Info, error) {
+	if found, _ := f.detect(); found == OVA || found == ISO {
+		return nil, invalid("the file is an %s, not a disk", found)
 	}
-	return &Info{VirtualSize: info.VirtualSize, Hints: e.hints(info.Hints), Disk: &Member{Name: path.Base(name), Info: info, f: disk, digest: manifest[name]}}, nil
+	return Inspect(f.r, f.size, "auto")
 }
 
 // readTar finds the members' places, without reading them but for the .ovf and the manifest.
@@ -146,16 +174,30 @@ func readManifest(f *file) (map[string]string, error) {
 	return sums, nil
 }
 
-// envelope is what is read of an OVF, in whatever namespaces.
+type ovfFile struct {
+	ID          string `xml:"id,attr"`
+	Href        string `xml:"href,attr"`
+	Size        string `xml:"size,attr"`
+	Compression string `xml:"compression,attr"`
+	ChunkSize   string `xml:"chunkSize,attr"`
+}
+
+type ovfDisk struct {
+	FileRef   string `xml:"fileRef,attr"`
+	ParentRef string `xml:"parentRef,attr"`
+	Capacity  string `xml:"capacity,attr"`
+	Units     string `xml:"capacityAllocationUnits,attr"`
+}
+
+// envelope is the part of an OVF descriptor that Berth reads. Namespaces are ignored.
 type envelope struct {
-	References []struct {
-		ID   string `xml:"id,attr"`
-		Href string `xml:"href,attr"`
-	} `xml:"References>File"`
-	Disks []struct {
-		FileRef string `xml:"fileRef,attr"`
-	} `xml:"DiskSection>Disk"`
-	System struct {
+	References []ovfFile  `xml:"References>File"`
+	Disks      []ovfDisk  `xml:"DiskSection>Disk"`
+	Collection []struct{} `xml:"VirtualSystemCollection>VirtualSystem"`
+	System     struct {
+		VirtualBoxFirmware struct {
+			Type string `xml:"type,attr"`
+		} `xml:"Machine>Hardware>Firmware"`
 		OS struct {
 			Type        string `xml:"osType,attr"`
 			Description string `xml:"Description"`
@@ -185,6 +227,9 @@ func (e *envelope) hints(disk Hints) Hints {
 		disk.Arch = "arm64"
 	case strings.Contains(words, "64"):
 		disk.Arch = "amd64"
+	}
+	if strings.HasPrefix(e.System.VirtualBoxFirmware.Type, "EFI") {
+		disk.Firmware = "uefi"
 	}
 	for _, c := range e.System.Config {
 		if c.Key == "firmware" {

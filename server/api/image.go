@@ -68,17 +68,26 @@ func (s imageService) ImportImage(stream grpc.ClientStreamingServer[berthv1.Impo
 	if err := in.Check(first.GetChecksum()); err != nil {
 		return err
 	}
-	if err := describe(image, in); err != nil {
-		return err
-	}
-	if err := in.Commit(); err != nil {
-		return err
-	}
-	stored, err := s.register(stream.Context(), image)
+	stored, err := s.importFile(stream.Context(), image, in)
 	if err != nil {
 		return err
 	}
 	return stream.SendAndClose(stored)
+}
+
+// importFile checks, stores and registers a complete upload.
+func (s imageService) importFile(ctx context.Context, image *berthv1.Image, in *images.Incoming) (*berthv1.Image, error) {
+	image.ExtraDisks = nil // output only
+	if diskimage.NeedsUnpacking(in, in.Size(), diskimage.Format(image.GetFormat())) {
+		return s.importOVA(ctx, image, in)
+	}
+	if err := describe(image, in); err != nil {
+		return nil, err
+	}
+	if err := in.Commit(); err != nil {
+		return nil, err
+	}
+	return s.register(ctx, image)
 }
 
 // register has the cluster know an image whose bytes are on this server's disk.
@@ -122,6 +131,11 @@ func describe(image *berthv1.Image, in *images.Incoming) error {
 			return err
 		}
 	}
+	return describeAs(image, in, info)
+}
+
+// describeAs is describe for a file that has been inspected.
+func describeAs(image *berthv1.Image, in *images.Incoming, info *diskimage.Info) error {
 	image.Format, image.Digest = string(info.Format), in.Digest()
 	image.Size, image.VirtualSize = uint64(in.Size()), uint64(info.VirtualSize)
 	if h := info.Hints.Arch; h != "" && image.GetArch() != "" && h != image.GetArch() {

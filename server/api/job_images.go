@@ -47,6 +47,9 @@ func resolveImages(view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
 		arch := ""
 		for _, t := range g.GetTasks() {
 			at := "job.groups[" + g.GetName() + "].tasks[" + t.GetName() + "]."
+			if boot := view.Image(t.BootImage()); boot != nil {
+				t.ApplyImageDefaults(boot)
+			}
 			for _, ref := range clusterImages(t) {
 				field, name := ref.Field, ref.Value.GetStringValue()
 				i, err := findImage(view, name)

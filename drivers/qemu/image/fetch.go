@@ -33,7 +33,7 @@ func (s *Store) fetch(ctx context.Context, w *wanted, tell Progress) (base *Base
 	if err := s.checkSignature(ctx, w, d, dir); err != nil {
 		return nil, nil, err
 	}
-	info, err := diskimage.Inspect(d.file, d.size, diskimage.Format(w.Format))
+	info, path, err := s.inspect(ctx, d, diskimage.Format(w.Format), dir)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -41,7 +41,10 @@ func (s *Store) fetch(ctx context.Context, w *wanted, tell Progress) (base *Base
 		return nil, nil, problem.New(problem.Invalid, "image", "it is a disk of %s, and this host takes up to %s", size(info.VirtualSize), size(s.cfg.MaxVirtualBytes))
 	}
 	base = &Base{Source: string(info.Format), VirtualSize: info.VirtualSize, Digest: d.digest(), Hints: info.Hints}
-	path, err := s.convert(ctx, base, info, d, dir, tell)
+	if path != d.file.Name() {
+		base.Source = string(diskimage.OVA)
+	}
+	path, err = s.convert(ctx, base, info, path, dir, tell)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -76,9 +79,9 @@ func (s *Store) download(ctx context.Context, w *wanted, path string, tell Progr
 
 // convert gives the file in dir that is to be the base, and sets the base's format. raw and
 // qcow2 stay what they are.
-func (s *Store) convert(ctx context.Context, base *Base, info *diskimage.Info, d *download, dir string, tell Progress) (string, error) {
+func (s *Store) convert(ctx context.Context, base *Base, info *diskimage.Info, at, dir string, tell Progress) (string, error) {
 	base.Format = "raw"
-	from, at := string(info.Format), d.file.Name()
+	from := string(info.Format)
 	switch info.Format {
 	case diskimage.Raw, diskimage.ISO, diskimage.File:
 		return at, nil

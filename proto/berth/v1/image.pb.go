@@ -48,9 +48,12 @@ type Image struct {
 	// It is the one that its name alone means. Set in answers.
 	Newest bool `protobuf:"varint,11,opt,name=newest,proto3" json:"newest,omitempty"`
 	// Jobs that run by it ("namespace/job"). Set by GetImage.
-	Jobs           []string `protobuf:"bytes,12,rep,name=jobs,proto3" json:"jobs,omitempty"`
-	CreateRevision uint64   `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
-	ModifyRevision uint64   `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
+	Jobs []string `protobuf:"bytes,12,rep,name=jobs,proto3" json:"jobs,omitempty"`
+	// The other disks of the OVA that the image was imported from. They are attached to every VM
+	// that boots from the image.
+	ExtraDisks     []*ImageDisk `protobuf:"bytes,13,rep,name=extra_disks,json=extraDisks,proto3" json:"extra_disks,omitempty"`
+	CreateRevision uint64       `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
+	ModifyRevision uint64       `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -169,6 +172,13 @@ func (x *Image) GetJobs() []string {
 	return nil
 }
 
+func (x *Image) GetExtraDisks() []*ImageDisk {
+	if x != nil {
+		return x.ExtraDisks
+	}
+	return nil
+}
+
 func (x *Image) GetCreateRevision() uint64 {
 	if x != nil {
 		return x.CreateRevision
@@ -179,6 +189,70 @@ func (x *Image) GetCreateRevision() uint64 {
 func (x *Image) GetModifyRevision() uint64 {
 	if x != nil {
 		return x.ModifyRevision
+	}
+	return 0
+}
+
+// ImageDisk is an additional disk of an imported OVA.
+type ImageDisk struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The disk's name in the VM: "disk2", "disk3", ...
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The image with its content, as "name@sha256:...". Empty for a blank disk.
+	Image string `protobuf:"bytes,2,opt,name=image,proto3" json:"image,omitempty"`
+	// The size that the guest sees, in bytes.
+	VirtualSize   uint64 `protobuf:"varint,3,opt,name=virtual_size,json=virtualSize,proto3" json:"virtual_size,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImageDisk) Reset() {
+	*x = ImageDisk{}
+	mi := &file_berth_v1_image_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImageDisk) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImageDisk) ProtoMessage() {}
+
+func (x *ImageDisk) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_image_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImageDisk.ProtoReflect.Descriptor instead.
+func (*ImageDisk) Descriptor() ([]byte, []int) {
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ImageDisk) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ImageDisk) GetImage() string {
+	if x != nil {
+		return x.Image
+	}
+	return ""
+}
+
+func (x *ImageDisk) GetVirtualSize() uint64 {
+	if x != nil {
+		return x.VirtualSize
 	}
 	return 0
 }
@@ -199,7 +273,7 @@ type ImportImageRequest struct {
 
 func (x *ImportImageRequest) Reset() {
 	*x = ImportImageRequest{}
-	mi := &file_berth_v1_image_proto_msgTypes[1]
+	mi := &file_berth_v1_image_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -211,7 +285,7 @@ func (x *ImportImageRequest) String() string {
 func (*ImportImageRequest) ProtoMessage() {}
 
 func (x *ImportImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[1]
+	mi := &file_berth_v1_image_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -224,7 +298,7 @@ func (x *ImportImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportImageRequest.ProtoReflect.Descriptor instead.
 func (*ImportImageRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{1}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ImportImageRequest) GetImage() *Image {
@@ -273,7 +347,7 @@ type ListImagesRequest struct {
 
 func (x *ListImagesRequest) Reset() {
 	*x = ListImagesRequest{}
-	mi := &file_berth_v1_image_proto_msgTypes[2]
+	mi := &file_berth_v1_image_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -285,7 +359,7 @@ func (x *ListImagesRequest) String() string {
 func (*ListImagesRequest) ProtoMessage() {}
 
 func (x *ListImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[2]
+	mi := &file_berth_v1_image_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -298,7 +372,7 @@ func (x *ListImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImagesRequest.ProtoReflect.Descriptor instead.
 func (*ListImagesRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{2}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ListImagesRequest) GetIndex() uint64 {
@@ -368,7 +442,7 @@ type ListImagesResponse struct {
 
 func (x *ListImagesResponse) Reset() {
 	*x = ListImagesResponse{}
-	mi := &file_berth_v1_image_proto_msgTypes[3]
+	mi := &file_berth_v1_image_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -380,7 +454,7 @@ func (x *ListImagesResponse) String() string {
 func (*ListImagesResponse) ProtoMessage() {}
 
 func (x *ListImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[3]
+	mi := &file_berth_v1_image_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -393,7 +467,7 @@ func (x *ListImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImagesResponse.ProtoReflect.Descriptor instead.
 func (*ListImagesResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ListImagesResponse) GetImages() []*Image {
@@ -428,7 +502,7 @@ type GetImageRequest struct {
 
 func (x *GetImageRequest) Reset() {
 	*x = GetImageRequest{}
-	mi := &file_berth_v1_image_proto_msgTypes[4]
+	mi := &file_berth_v1_image_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -440,7 +514,7 @@ func (x *GetImageRequest) String() string {
 func (*GetImageRequest) ProtoMessage() {}
 
 func (x *GetImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[4]
+	mi := &file_berth_v1_image_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -453,7 +527,7 @@ func (x *GetImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetImageRequest.ProtoReflect.Descriptor instead.
 func (*GetImageRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *GetImageRequest) GetName() string {
@@ -503,7 +577,7 @@ type DeleteImageRequest struct {
 
 func (x *DeleteImageRequest) Reset() {
 	*x = DeleteImageRequest{}
-	mi := &file_berth_v1_image_proto_msgTypes[5]
+	mi := &file_berth_v1_image_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -515,7 +589,7 @@ func (x *DeleteImageRequest) String() string {
 func (*DeleteImageRequest) ProtoMessage() {}
 
 func (x *DeleteImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[5]
+	mi := &file_berth_v1_image_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -528,7 +602,7 @@ func (x *DeleteImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteImageRequest.ProtoReflect.Descriptor instead.
 func (*DeleteImageRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *DeleteImageRequest) GetName() string {
@@ -555,7 +629,7 @@ type DeleteImageResponse struct {
 
 func (x *DeleteImageResponse) Reset() {
 	*x = DeleteImageResponse{}
-	mi := &file_berth_v1_image_proto_msgTypes[6]
+	mi := &file_berth_v1_image_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -567,7 +641,7 @@ func (x *DeleteImageResponse) String() string {
 func (*DeleteImageResponse) ProtoMessage() {}
 
 func (x *DeleteImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[6]
+	mi := &file_berth_v1_image_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -580,7 +654,7 @@ func (x *DeleteImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteImageResponse.ProtoReflect.Descriptor instead.
 func (*DeleteImageResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *DeleteImageResponse) GetDigests() []string {
@@ -600,7 +674,7 @@ type ImageRegistered struct {
 
 func (x *ImageRegistered) Reset() {
 	*x = ImageRegistered{}
-	mi := &file_berth_v1_image_proto_msgTypes[7]
+	mi := &file_berth_v1_image_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -612,7 +686,7 @@ func (x *ImageRegistered) String() string {
 func (*ImageRegistered) ProtoMessage() {}
 
 func (x *ImageRegistered) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[7]
+	mi := &file_berth_v1_image_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -625,7 +699,7 @@ func (x *ImageRegistered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageRegistered.ProtoReflect.Descriptor instead.
 func (*ImageRegistered) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ImageRegistered) GetImage() *Image {
@@ -646,7 +720,7 @@ type ImageDeleted struct {
 
 func (x *ImageDeleted) Reset() {
 	*x = ImageDeleted{}
-	mi := &file_berth_v1_image_proto_msgTypes[8]
+	mi := &file_berth_v1_image_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -658,7 +732,7 @@ func (x *ImageDeleted) String() string {
 func (*ImageDeleted) ProtoMessage() {}
 
 func (x *ImageDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[8]
+	mi := &file_berth_v1_image_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -671,7 +745,7 @@ func (x *ImageDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageDeleted.ProtoReflect.Descriptor instead.
 func (*ImageDeleted) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ImageDeleted) GetName() string {
@@ -701,7 +775,7 @@ type FetchImageRequest struct {
 
 func (x *FetchImageRequest) Reset() {
 	*x = FetchImageRequest{}
-	mi := &file_berth_v1_image_proto_msgTypes[9]
+	mi := &file_berth_v1_image_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -713,7 +787,7 @@ func (x *FetchImageRequest) String() string {
 func (*FetchImageRequest) ProtoMessage() {}
 
 func (x *FetchImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[9]
+	mi := &file_berth_v1_image_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -726,7 +800,7 @@ func (x *FetchImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchImageRequest.ProtoReflect.Descriptor instead.
 func (*FetchImageRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *FetchImageRequest) GetDigest() string {
@@ -754,7 +828,7 @@ type ImageChunk struct {
 
 func (x *ImageChunk) Reset() {
 	*x = ImageChunk{}
-	mi := &file_berth_v1_image_proto_msgTypes[10]
+	mi := &file_berth_v1_image_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -766,7 +840,7 @@ func (x *ImageChunk) String() string {
 func (*ImageChunk) ProtoMessage() {}
 
 func (x *ImageChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[10]
+	mi := &file_berth_v1_image_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -779,7 +853,7 @@ func (x *ImageChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageChunk.ProtoReflect.Descriptor instead.
 func (*ImageChunk) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ImageChunk) GetData() []byte {
@@ -806,7 +880,7 @@ type ResolveImageRequest struct {
 
 func (x *ResolveImageRequest) Reset() {
 	*x = ResolveImageRequest{}
-	mi := &file_berth_v1_image_proto_msgTypes[11]
+	mi := &file_berth_v1_image_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -818,7 +892,7 @@ func (x *ResolveImageRequest) String() string {
 func (*ResolveImageRequest) ProtoMessage() {}
 
 func (x *ResolveImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_image_proto_msgTypes[11]
+	mi := &file_berth_v1_image_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -831,7 +905,7 @@ func (x *ResolveImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveImageRequest.ProtoReflect.Descriptor instead.
 func (*ResolveImageRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_image_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_image_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ResolveImageRequest) GetName() string {
@@ -845,7 +919,7 @@ var File_berth_v1_image_proto protoreflect.FileDescriptor
 
 const file_berth_v1_image_proto_rawDesc = "" +
 	"\n" +
-	"\x14berth/v1/image.proto\x12\bberth.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x9f\x03\n" +
+	"\x14berth/v1/image.proto\x12\bberth.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd5\x03\n" +
 	"\x05Image\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\tR\x06digest\x12\x12\n" +
@@ -860,9 +934,15 @@ const file_berth_v1_image_proto_rawDesc = "" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"importTime\x12\x16\n" +
 	"\x06newest\x18\v \x01(\bR\x06newest\x12\x12\n" +
-	"\x04jobs\x18\f \x03(\tR\x04jobs\x12'\n" +
+	"\x04jobs\x18\f \x03(\tR\x04jobs\x124\n" +
+	"\vextra_disks\x18\r \x03(\v2\x13.berth.v1.ImageDiskR\n" +
+	"extraDisks\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
-	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"k\n" +
+	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"X\n" +
+	"\tImageDisk\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05image\x18\x02 \x01(\tR\x05image\x12!\n" +
+	"\fvirtual_size\x18\x03 \x01(\x04R\vvirtualSize\"k\n" +
 	"\x12ImportImageRequest\x12%\n" +
 	"\x05image\x18\x01 \x01(\v2\x0f.berth.v1.ImageR\x05image\x12\x1a\n" +
 	"\bchecksum\x18\x02 \x01(\tR\bchecksum\x12\x12\n" +
@@ -929,43 +1009,45 @@ func file_berth_v1_image_proto_rawDescGZIP() []byte {
 	return file_berth_v1_image_proto_rawDescData
 }
 
-var file_berth_v1_image_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_berth_v1_image_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_berth_v1_image_proto_goTypes = []any{
 	(*Image)(nil),                 // 0: berth.v1.Image
-	(*ImportImageRequest)(nil),    // 1: berth.v1.ImportImageRequest
-	(*ListImagesRequest)(nil),     // 2: berth.v1.ListImagesRequest
-	(*ListImagesResponse)(nil),    // 3: berth.v1.ListImagesResponse
-	(*GetImageRequest)(nil),       // 4: berth.v1.GetImageRequest
-	(*DeleteImageRequest)(nil),    // 5: berth.v1.DeleteImageRequest
-	(*DeleteImageResponse)(nil),   // 6: berth.v1.DeleteImageResponse
-	(*ImageRegistered)(nil),       // 7: berth.v1.ImageRegistered
-	(*ImageDeleted)(nil),          // 8: berth.v1.ImageDeleted
-	(*FetchImageRequest)(nil),     // 9: berth.v1.FetchImageRequest
-	(*ImageChunk)(nil),            // 10: berth.v1.ImageChunk
-	(*ResolveImageRequest)(nil),   // 11: berth.v1.ResolveImageRequest
-	(*timestamppb.Timestamp)(nil), // 12: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 13: google.protobuf.Duration
+	(*ImageDisk)(nil),             // 1: berth.v1.ImageDisk
+	(*ImportImageRequest)(nil),    // 2: berth.v1.ImportImageRequest
+	(*ListImagesRequest)(nil),     // 3: berth.v1.ListImagesRequest
+	(*ListImagesResponse)(nil),    // 4: berth.v1.ListImagesResponse
+	(*GetImageRequest)(nil),       // 5: berth.v1.GetImageRequest
+	(*DeleteImageRequest)(nil),    // 6: berth.v1.DeleteImageRequest
+	(*DeleteImageResponse)(nil),   // 7: berth.v1.DeleteImageResponse
+	(*ImageRegistered)(nil),       // 8: berth.v1.ImageRegistered
+	(*ImageDeleted)(nil),          // 9: berth.v1.ImageDeleted
+	(*FetchImageRequest)(nil),     // 10: berth.v1.FetchImageRequest
+	(*ImageChunk)(nil),            // 11: berth.v1.ImageChunk
+	(*ResolveImageRequest)(nil),   // 12: berth.v1.ResolveImageRequest
+	(*timestamppb.Timestamp)(nil), // 13: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 14: google.protobuf.Duration
 }
 var file_berth_v1_image_proto_depIdxs = []int32{
-	12, // 0: berth.v1.Image.import_time:type_name -> google.protobuf.Timestamp
-	0,  // 1: berth.v1.ImportImageRequest.image:type_name -> berth.v1.Image
-	13, // 2: berth.v1.ListImagesRequest.wait:type_name -> google.protobuf.Duration
-	0,  // 3: berth.v1.ListImagesResponse.images:type_name -> berth.v1.Image
-	13, // 4: berth.v1.GetImageRequest.wait:type_name -> google.protobuf.Duration
-	0,  // 5: berth.v1.ImageRegistered.image:type_name -> berth.v1.Image
-	1,  // 6: berth.v1.ImageService.ImportImage:input_type -> berth.v1.ImportImageRequest
-	2,  // 7: berth.v1.ImageService.ListImages:input_type -> berth.v1.ListImagesRequest
-	4,  // 8: berth.v1.ImageService.GetImage:input_type -> berth.v1.GetImageRequest
-	5,  // 9: berth.v1.ImageService.DeleteImage:input_type -> berth.v1.DeleteImageRequest
-	0,  // 10: berth.v1.ImageService.ImportImage:output_type -> berth.v1.Image
-	3,  // 11: berth.v1.ImageService.ListImages:output_type -> berth.v1.ListImagesResponse
-	0,  // 12: berth.v1.ImageService.GetImage:output_type -> berth.v1.Image
-	6,  // 13: berth.v1.ImageService.DeleteImage:output_type -> berth.v1.DeleteImageResponse
-	10, // [10:14] is the sub-list for method output_type
-	6,  // [6:10] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	13, // 0: berth.v1.Image.import_time:type_name -> google.protobuf.Timestamp
+	1,  // 1: berth.v1.Image.extra_disks:type_name -> berth.v1.ImageDisk
+	0,  // 2: berth.v1.ImportImageRequest.image:type_name -> berth.v1.Image
+	14, // 3: berth.v1.ListImagesRequest.wait:type_name -> google.protobuf.Duration
+	0,  // 4: berth.v1.ListImagesResponse.images:type_name -> berth.v1.Image
+	14, // 5: berth.v1.GetImageRequest.wait:type_name -> google.protobuf.Duration
+	0,  // 6: berth.v1.ImageRegistered.image:type_name -> berth.v1.Image
+	2,  // 7: berth.v1.ImageService.ImportImage:input_type -> berth.v1.ImportImageRequest
+	3,  // 8: berth.v1.ImageService.ListImages:input_type -> berth.v1.ListImagesRequest
+	5,  // 9: berth.v1.ImageService.GetImage:input_type -> berth.v1.GetImageRequest
+	6,  // 10: berth.v1.ImageService.DeleteImage:input_type -> berth.v1.DeleteImageRequest
+	0,  // 11: berth.v1.ImageService.ImportImage:output_type -> berth.v1.Image
+	4,  // 12: berth.v1.ImageService.ListImages:output_type -> berth.v1.ListImagesResponse
+	0,  // 13: berth.v1.ImageService.GetImage:output_type -> berth.v1.Image
+	7,  // 14: berth.v1.ImageService.DeleteImage:output_type -> berth.v1.DeleteImageResponse
+	11, // [11:15] is the sub-list for method output_type
+	7,  // [7:11] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_image_proto_init() }
@@ -979,7 +1061,7 @@ func file_berth_v1_image_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_image_proto_rawDesc), len(file_berth_v1_image_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

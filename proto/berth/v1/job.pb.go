@@ -1558,7 +1558,8 @@ type Task struct {
 	Constraints []*Constraint `protobuf:"bytes,7,rep,name=constraints,proto3" json:"constraints,omitempty"`
 	// Signal that asks the task to stop.
 	KillSignal string `protobuf:"bytes,8,opt,name=kill_signal,json=killSignal,proto3" json:"kill_signal,omitempty"`
-	// How long after that signal the task is killed.
+	// How long after that signal the task is killed. For a VM the default is 2m, except in a
+	// stateful group with on_disconnect.stop_after.
 	KillTimeout *durationpb.Duration `protobuf:"bytes,9,opt,name=kill_timeout,json=killTimeout,proto3" json:"kill_timeout,omitempty"`
 	// Overrides the group's restart policy.
 	Restart *RestartPolicy `protobuf:"bytes,10,opt,name=restart,proto3" json:"restart,omitempty"`

@@ -52,7 +52,8 @@ type QemuConfig struct {
 	Accel string `protobuf:"bytes,11,opt,name=accel,proto3" json:"accel,omitempty"`
 	// Kind of machine; q35 on amd64, virt on arm64.
 	Machine string `protobuf:"bytes,12,opt,name=machine,proto3" json:"machine,omitempty"`
-	// "bios" is amd64's default, "uefi" arm64's. A kernel may do without ("none").
+	// Default: "uefi" on arm64 and for images that boot only with UEFI, otherwise "bios".
+	// A kernel may do without ("none").
 	Firmware string `protobuf:"bytes,13,opt,name=firmware,proto3" json:"firmware,omitempty"`
 	// A TPM 2.0, by swtpm.
 	Tpm bool `protobuf:"varint,14,opt,name=tpm,proto3" json:"tpm,omitempty"`
@@ -947,12 +948,12 @@ type QemuCloudInit struct {
 	Datasource string                 `protobuf:"bytes,1,opt,name=datasource,proto3" json:"datasource,omitempty"`
 	// Default: the allocation's name.
 	Hostname string `protobuf:"bytes,2,opt,name=hostname,proto3" json:"hostname,omitempty"`
-	// "#cloud-config" or a script, as it is. Users and keys below are merged into a
-	// "#cloud-config".
+	// Any format that cloud-init reads, passed unchanged. The users and keys below are appended
+	// to its lists.
 	UserData string `protobuf:"bytes,3,opt,name=user_data,json=userData,proto3" json:"user_data,omitempty"`
 	// A file in the task's directory, such as a template's, instead of user_data.
 	UserDataFile string `protobuf:"bytes,4,opt,name=user_data_file,json=userDataFile,proto3" json:"user_data_file,omitempty"`
-	// Version 2, as it is. Default: DHCP on every interface.
+	// Version 2 or, with "nocloud", version 1. Default: DHCP on every interface.
 	NetworkConfig string      `protobuf:"bytes,5,opt,name=network_config,json=networkConfig,proto3" json:"network_config,omitempty"`
 	VendorData    string      `protobuf:"bytes,6,opt,name=vendor_data,json=vendorData,proto3" json:"vendor_data,omitempty"`
 	Users         []*QemuUser `protobuf:"bytes,7,rep,name=users,proto3" json:"users,omitempty"`
