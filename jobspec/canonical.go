@@ -30,6 +30,13 @@ var absent = map[protoreflect.FullName]bool{
 // is idempotent, and a canonical job is valid.
 func Canonicalize(job *berthv1.Job) *berthv1.Job {
 	job = proto.CloneOf(job)
+	for _, g := range job.GetGroups() {
+		for _, t := range g.GetTasks() {
+			if defaults := driverRules[t.GetDriver()].defaults; defaults != nil {
+				defaults(g, t)
+			}
+		}
+	}
 	fill(schema.Of(job.ProtoReflect().Descriptor()), job.ProtoReflect())
 	for _, g := range job.GetGroups() {
 		if everyNode(job.GetType()) {

@@ -11,6 +11,10 @@ import (
 type configRules struct {
 	// check validates a task at path.
 	check func(c *checker, job *berthv1.Job, t *berthv1.Task, path string)
+	// defaults sets the task's defaults that differ from the schema's.
+	defaults func(g *berthv1.Group, t *berthv1.Task)
+	// warnings describes the task's settings that the driver ignores.
+	warnings func(t *berthv1.Task) []string
 	// expand adds implicit blocks to a decoded config before two configs are compared.
 	expand func(config proto.Message)
 	// obstacle returns why a change of live fields cannot be applied to a running task, or "".
@@ -26,5 +30,5 @@ type decodedTask struct {
 
 // driverRules maps driver names to their rules.
 var driverRules = map[string]configRules{
-	"qemu": {check: (*checker).machine, expand: expandVM, obstacle: vmObstacle},
+	"qemu": {check: (*checker).machine, expand: expandVM, obstacle: vmObstacle, defaults: vmDefaults, warnings: vmWarnings},
 }

@@ -86,6 +86,11 @@ func isDefault(align []string) bool {
 func taskWarnings(t *berthv1.Task, in string, warn func(string, ...any)) {
 	clash(t.GetMeta(), in+": meta", warn)
 	fileWarnings(t, in, warn)
+	if warnings := driverRules[t.GetDriver()].warnings; warnings != nil {
+		for _, w := range warnings(t) {
+			warn("%s: %s", in, w)
+		}
+	}
 	if r := t.GetResources(); r.GetCores() == 0 && r.GetCoreUnit() == "thread" {
 		warn("%s: core_unit has no effect without cores", in)
 	}
