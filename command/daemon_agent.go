@@ -96,7 +96,8 @@ func newQemu(d *daemon) (drivers.Driver, error) {
 	if len(dirs) == 0 && d.flags.dev {
 		dirs = []string{"/"} // whoever can ask a cluster on loopback can read these files anyway
 	}
-	return qemu.New(qemu.Config{User: q.User, Log: d.log, Images: image.Config{
+	ports := qemu.PortRange{Min: q.MigrationMinPort, Max: q.MigrationMaxPort}
+	return qemu.New(qemu.Config{User: q.User, MigrationPorts: ports, Log: d.log, Images: image.Config{
 		Dir: filepath.Join(dir, "images"), MaxBytes: int64(q.ImageCache) << 20, HostDirs: dirs, Keys: q.ImageKeys, Cluster: clusterImages{d}, Log: d.log,
 	}}), nil
 }

@@ -68,6 +68,10 @@ type Qemu struct {
 	ImageDirs  []string `cfg:"image_dirs" check:"path" doc:"Directories from which specs may name images by absolute paths. Default: none; with -dev: all."`
 	ImageKeys  []string `cfg:"image_keys" doc:"Public keys of minisign: every image from elsewhere than the cluster's store must be signed by one of them."`
 	ImageCache Size     `cfg:"image_cache" doc:"What images may take on disk that no machine uses. Default 32GiB."`
+
+	MigrationMinPort int           `cfg:"migration_min_port" check:"between 1 and 65535" doc:"First TCP port for incoming live migrations; each needs two. Default: any ephemeral port."`
+	MigrationMaxPort int           `cfg:"migration_max_port" check:"between 1 and 65535" doc:"Last TCP port for incoming live migrations."`
+	ShutdownTimeout  time.Duration `cfg:"shutdown_timeout" doc:"How long guests may take to shut down when the host shuts down. Default 2m."`
 }
 
 // DNS is the agent's responder.

@@ -162,6 +162,7 @@ func TestCheck(t *testing.T) {
 		"ports":     func(c *Config) { c.Ports.HTTP = c.Ports.GRPC },
 		"tls":       func(c *Config) { c.TLS.CertFile = "/x" },
 		"even":      func(c *Config) { c.Server.BootstrapExpect = 4 },
+		"migration": func(c *Config) { c.Agent.Qemu.MigrationMinPort = 49152 },
 		"portrange": func(c *Config) { c.Agent.MinPort = 40000 },
 	} {
 		c := Default()

@@ -165,6 +165,9 @@ func (c *Config) Check() error {
 	if low > high {
 		bad("agent.min_port", "make it at most agent.max_port", "dynamic ports from %d to %d are none at all", low, high)
 	}
+	if first, last := c.Agent.Qemu.MigrationMinPort, c.Agent.Qemu.MigrationMaxPort; first+last != 0 && (first == 0 || last <= first) {
+		bad("agent.qemu.migration_min_port", "set migration_min_port and migration_max_port to a range of at least two ports", "invalid migration port range %d-%d", first, last)
+	}
 	if (c.TLS.CertFile == "") != (c.TLS.KeyFile == "") {
 		bad("tls", "give cert_file and key_file, or neither", "a certificate without its key, or a key without its certificate")
 	}

@@ -136,6 +136,7 @@ func openIn(ctx context.Context, mon *qmp.Monitor, node, format, path string) er
 	}
 	if format == "qcow2" {
 		options["backing"] = nil
+		options["l2-cache-size"] = 512 << 10 // writes are mostly sequential, and the cache counts against the VM's memory
 	}
 	return mon.Run(ctx, "blockdev-add", options, nil)
 }

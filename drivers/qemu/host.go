@@ -1,14 +1,11 @@
 package qemu
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"runtime"
 	"slices"
@@ -21,13 +18,11 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// programs are QEMU's, by the guest's architecture.
-var programs = map[string]string{"amd64": "qemu-system-x86_64", "arm64": "qemu-system-aarch64"}
-
 // hostProbe remembers what the host can do.
 type hostProbe struct {
 	// cache is the file that keeps what was found out about KVM since the host's boot.
 	cache string
+	files installation
 
 	mu   sync.Mutex
 	host *machine.Host
@@ -66,15 +61,15 @@ func (p *hostProbe) get(ctx context.Context) *machine.Host {
 
 func (p *hostProbe) look(ctx context.Context) *machine.Host {
 	h := &machine.Host{Arch: runtime.GOARCH, AMD: isAMD(), Guests: map[string]machine.Guest{}}
-	for arch, name := range programs {
-		path, err := exec.LookPath(name)
+	for arch := range qemuArch {
+		path, err := p.files.binary(arch)
 		if err != nil {
 			continue
 		}
 		if known, err := p.program(ctx, path); err == nil {
 			h.Guests[arch] = machine.Guest{
 				Binary: path, Version: known.version, Machines: known.machines,
-				Firmware: firmwares("/usr/share/qemu/firmware", arch),
+				Firmware: p.files.firmwares(arch),
 			}
 		}
 	}
@@ -82,11 +77,7 @@ func (p *hostProbe) look(ctx context.Context) *machine.Host {
 	h.KVM, h.KVMReason = kvm.OK, kvm.Reason
 	_, err := exec.LookPath("swtpm")
 	h.TPM = err == nil
-	for _, dir := range []string{"/usr/share/qemu", "/usr/lib/ipxe/qemu"} {
-		if _, err := os.Stat(dir + "/efi-virtio.rom"); err == nil {
-			h.NetworkROMs = true
-		}
-	}
+	h.NetworkROMs = p.files.hasNetworkROMs()
 	return h
 }
 
@@ -142,66 +133,6 @@ func (p *hostProbe) program(ctx context.Context, path string) (program, error) {
 	return known, nil
 }
 
-// descriptor is a file by which firmware is found (docs/interop/firmware.json of QEMU).
-type descriptor struct {
-	Interfaces []string `json:"interface-types"`
-	Mapping    struct {
-		Device     string `json:"device"`
-		Executable struct {
-			File   string `json:"filename"`
-			Format string `json:"format"`
-		} `json:"executable"`
-		Vars struct {
-			File string `json:"filename"`
-		} `json:"nvram-template"`
-	} `json:"mapping"`
-	Targets []struct {
-		Arch string `json:"architecture"`
-	} `json:"targets"`
-	Features []string `json:"features"`
-}
-
-// kind is what a machine's config calls it; "": nothing that can be used.
-func (d *descriptor) kind(arch string) string {
-	names := map[string]string{"amd64": "x86_64", "arm64": "aarch64"}
-	fits := slices.ContainsFunc(d.Targets, func(t struct {
-		Arch string `json:"architecture"`
-	},
-	) bool {
-		return t.Arch == names[arch]
-	})
-	if !fits || !slices.Contains(d.Interfaces, "uefi") || d.Mapping.Device != "flash" {
-		return ""
-	}
-	switch {
-	case slices.Contains(d.Features, "enrolled-keys") && slices.Contains(d.Features, "secure-boot"):
-		return "secure-boot"
-	case !slices.Contains(d.Features, "requires-smm"):
-		return "uefi"
-	}
-	return ""
-}
-
-// firmwares finds UEFI's files. The first that fits counts, in the order of the names.
-func firmwares(dir, arch string) map[string]machine.Firmware {
-	found := map[string]machine.Firmware{}
-	files, _ := filepath.Glob(dir + "/*.json")
-	for _, file := range files {
-		var d descriptor
-		b, err := os.ReadFile(file)
-		if err != nil || json.Unmarshal(b, &d) != nil {
-			continue
-		}
-		kind := d.kind(arch)
-		f := machine.Firmware{Code: d.Mapping.Executable.File, Vars: d.Mapping.Vars.File, Format: cmp.Or(d.Mapping.Executable.Format, "raw")}
-		if _, have := found[kind]; kind == "" || have || !exists(f.Code) || !exists(f.Vars) {
-			continue
-		}
-		found[kind] = f
-	}
-	return found
-}
-
 func exists(path string) bool { _, err := os.Stat(path); return err == nil }
 
 // Probe implements drivers.Driver.
@@ -219,7 +150,7 @@ func (d *Driver) Probe(ctx context.Context) (*berthv1.DriverInfo, error) {
 		return nil, ctx.Err()
 	}
 	if len(host.Guests) == 0 {
-		info.Message = "there is no QEMU (on Debian: qemu-system-x86, qemu-system-arm)"
+		info.Message = "there is no QEMU (on Debian: qemu-system-x86, qemu-system-arm; on RHEL: qemu-kvm)"
 		return info, nil
 	}
 	if _, err := d.cgroups(); err != nil {

@@ -66,6 +66,9 @@ type description struct {
 	Why    string `json:"why,omitempty"`
 	// Task is the one that it moves from, which has the lease on disks that both hosts have.
 	Task string `json:"task,omitempty"`
+	// MissingFeatures are the features of the CPU model that the guest does not have. It is nil
+	// if the source agent is too old to report them.
+	MissingFeatures []string `json:"missing_features"`
 }
 
 // offer is how a QEMU is reached that waits for a machine.

@@ -45,6 +45,9 @@ func (d *Driver) receive(ctx context.Context, t *drivers.Task, about *descriptio
 	if err := stateDir(place(t)).write(originFile, &about.Origin); err != nil {
 		return nil, err
 	}
+	if err := inheritFirmware(t, about.Machine); err != nil {
+		return nil, err
+	}
 	p, err := d.prepare(ctx, t, nil, true)
 	if err != nil {
 		return nil, err
@@ -72,6 +75,7 @@ func (d *Driver) receive(ctx context.Context, t *drivers.Task, about *descriptio
 	if m, err = m.Like(about.Machine); err != nil {
 		return nil, err
 	}
+	disableFeatures(m, about.MissingFeatures)
 	r := &record{
 		Version: handleVersion, Phase: receiving, Boot: bootID(), Started: time.Now(), Machine: m, Config: c,
 		Ready: about.Ready, From: about.Task, Paused: about.Paused, Why: about.Why,
@@ -85,6 +89,9 @@ func (d *Driver) receive(ctx context.Context, t *drivers.Task, about *descriptio
 		return nil, err
 	}
 	mon, err := known.monitor(ctx)
+	if err == nil {
+		err = known.checkFeatures(ctx, mon, about)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -121,7 +128,10 @@ func (t *task) listen(ctx context.Context, mon *qmp.Monitor, o *offer, paused bo
 	if err != nil {
 		return nil, err
 	}
-	uri := "tcp:" + net.JoinHostPort(o.Host, "0")
+	uri, err := t.d.cfg.MigrationPorts.uri(o.Host)
+	if err != nil {
+		return nil, err
+	}
 	if err := mon.Run(ctx, "migrate-incoming", map[string]string{"uri": uri}, nil); err != nil {
 		return nil, err
 	}
@@ -143,9 +153,9 @@ func (t *task) export(ctx context.Context, mon *qmp.Monitor, o *offer) error {
 	if err != nil || len(disks) == 0 {
 		return err
 	}
-	l, err := net.Listen("tcp", net.JoinHostPort(o.Host, "0"))
+	l, err := t.d.cfg.MigrationPorts.listen(o.Host)
 	if err != nil {
-		return unavailable("listening for the machine's disks", err)
+		return err
 	}
 	defer l.Close()
 	listener, ok := l.(*net.TCPListener)

@@ -33,6 +33,9 @@ func (d *Driver) Describe(ctx context.Context, id string) ([]byte, error) {
 		return nil, err
 	}
 	about := description{Machine: r.Machine, Host: hostCPU(r.Machine), Paused: r.Paused, Why: r.Why, Task: t.id}
+	if about.MissingFeatures, err = missingFeatures(ctx, mon); err != nil {
+		return nil, asProblem(ctx, err)
+	}
 	t.watch.mu.Lock()
 	about.Ready = t.watch.now.Ready
 	t.watch.mu.Unlock()

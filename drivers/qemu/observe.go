@@ -21,6 +21,8 @@ type watchers struct {
 	mu  sync.Mutex
 	now drivers.Condition
 	all map[*watcher]bool
+	// pending is an event for the next observer.
+	pending string
 }
 
 // watcher is one who observes.
@@ -92,6 +94,13 @@ func (w *watchers) fail(why string) {
 
 func (w *watchers) tell(event string) { w.change(event, func(*drivers.Condition) {}) }
 
+// announce queues an event for the first observer, which attaches after the task has started.
+func (w *watchers) announce(event string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.pending = event
+}
+
 // Observe implements drivers.Observer.
 func (d *Driver) Observe(ctx context.Context, id string, told func(drivers.Condition)) error {
 	t, err := d.task(id)
@@ -104,6 +113,7 @@ func (d *Driver) Observe(ctx context.Context, id string, told func(drivers.Condi
 	w, one := t.watch, &watcher{more: make(chan struct{}, 1)}
 	w.mu.Lock()
 	now := w.now
+	now.Event, w.pending = w.pending, ""
 	w.all[one] = true
 	w.mu.Unlock()
 	defer func() {

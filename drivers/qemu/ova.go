@@ -59,7 +59,7 @@ func (t *task) packOVA(ctx context.Context, dir string, made *drivers.Copy) erro
 	if r == nil || r.Machine == nil {
 		return notFound(t.id)
 	}
-	choice, err := machine.Choose(t.config, t.d.host.get(ctx), t.config.GetKernel() != "")
+	choice, err := machine.Choose(withImageFirmware(t.spec, t.config), t.d.host.get(ctx), t.config.GetKernel() != "")
 	if err != nil {
 		return err
 	}

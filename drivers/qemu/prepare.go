@@ -268,6 +268,11 @@ func (m *preparer) disk(ctx context.Context, d *berthv1.QemuDisk, i int) error {
 	}
 	if base != nil && !exists(made.Path) {
 		m.progress("making the disk " + d.GetName())
+		if d.GetName() == "root" {
+			if err := setNeedsUEFI(m.t, base.Hints.Firmware == "uefi"); err != nil {
+				return err
+			}
+		}
 	}
 	if err := m.store.MakeDisk(ctx, base, spec); err != nil {
 		return err
@@ -327,7 +332,7 @@ func (m *preparer) kernel(ctx context.Context) (err error) {
 // firmware gives the machine variables of its own, once.
 func (m *preparer) firmware(ctx context.Context) error {
 	host := m.d.host.get(ctx)
-	choice, err := machine.Choose(m.c, host, m.c.GetKernel() != "")
+	choice, err := machine.Choose(withImageFirmware(m.t, m.c), host, m.c.GetKernel() != "")
 	if err != nil || !choice.UEFI() {
 		return err
 	}

@@ -44,6 +44,8 @@ type Config struct {
 	Images image.Config
 	// User is who QEMU becomes when it has opened everything; "": it stays who the agent is.
 	User string
+	// MigrationPorts are the ports on which incoming migrations listen.
+	MigrationPorts PortRange
 	// Log gets what goes wrong beside the way; nil: nobody does.
 	Log *slog.Logger
 }

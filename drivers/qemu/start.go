@@ -71,9 +71,11 @@ func (d *Driver) start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	if err != nil {
 		return nil, err
 	}
-	if _, err := d.takeUp(t, r, process); err != nil {
+	known, err := d.takeUp(t, r, process)
+	if err != nil {
 		return nil, err
 	}
+	known.reportMissingFeatures(ctx)
 	return r.handle(), nil
 }
 
@@ -104,6 +106,7 @@ func (d *Driver) launch(ctx context.Context, t *drivers.Task, c *berthv1.QemuCon
 	if err != nil {
 		return nil, err
 	}
+	r.Machine.AdaptTo(d.host.get(ctx))
 	process, err := spawn(dir, r.Machine, group, lock, from, under)
 	if err != nil {
 		return nil, unavailable("starting QEMU", err)

@@ -1,6 +1,7 @@
 package qemu
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"os/exec"
@@ -38,7 +39,7 @@ func (d *Driver) startTPM(ctx context.Context, t *drivers.Task, c *berthv1.QemuC
 	for !exists(dir.path(machine.TPMSocket)) {
 		select {
 		case <-p.done:
-			return problem.New(problem.Unavailable, "config.tpm", "swtpm does not start: %s", dir.lastWords())
+			return explainAppArmor(problem.New(problem.Unavailable, "config.tpm", "swtpm does not start: %s", cmp.Or(dir.lastWords(), p.how())), dir, state)
 		case <-time.After(2 * time.Millisecond):
 		case <-ctx.Done():
 			return ctx.Err()

@@ -36,6 +36,7 @@ func Build(in Input) (*Machine, error) {
 	if err := b.write(c, devices); err != nil {
 		return nil, err
 	}
+	b.out.AdaptTo(&in.Host)
 	return &b.out, b.err
 }
 

@@ -10,6 +10,9 @@ const (
 	sataDisks, scsiDisks = 6, 255
 	// longestSerial is NVMe's and virtio's bound; a disk's name is its serial number.
 	longestSerial = 20
+	// The qcow2 L2 caches of a disk and its base image must fit into the 8 MiB that are reserved
+	// per disk. QEMU's default is up to 32 MiB each.
+	l2CacheBytes, baseL2CacheBytes = 5 << 20, 2 << 20
 )
 
 // disks writes the disks, and the controllers of those that need one.
@@ -143,7 +146,7 @@ func (b *builder) diskNodes(d *Disk) {
 			{"cache", cacheOf(d)},
 		})
 	if d.Format == "qcow2" {
-		image = image.with("backing", layers(d.Base))
+		image = image.with("l2-cache-size", l2CacheBytes).with("backing", layers(d.Base))
 	}
 	b.blockdev(image)
 	// 0 is no bound.
@@ -163,7 +166,7 @@ func layers(base []Layer) any {
 	}
 	p := readOnly(base[0])
 	if base[0].Format == "qcow2" {
-		p = p.with("backing", layers(base[1:]))
+		p = p.with("l2-cache-size", baseL2CacheBytes).with("backing", layers(base[1:]))
 	}
 	return p
 }
