@@ -11,7 +11,7 @@ import (
 
 func (a *app) operatorCommands() *cobra.Command {
 	return a.group("operator", "Look after the servers themselves", "",
-		a.group("raft", "The Raft set", "", a.raftList(), a.raftRemove(), a.raftTransfer()),
+		a.group("raft", "The Raft set", "", a.raftList(), a.raftRecover(), a.raftRemove(), a.raftTransfer()),
 		a.group("snapshot", "Back the whole state up, and restore it", "", a.snapshotSave(), a.snapshotRestore(), a.snapshotInspect()),
 		a.group("scheduler", "How the cluster places", "", a.schedulerGet(), a.schedulerSet()),
 		a.operatorRebalance(),

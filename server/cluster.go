@@ -84,7 +84,7 @@ func (c *cluster) observe() {
 	m, _ := c.Consensus.Leader()
 	var servers []string
 	for _, member := range c.Consensus.Members() {
-		if member.State == consensus.Alive && member.GRPCAddress != "" {
+		if member.State == consensus.Alive && member.GRPCAddress != "" && !c.Foreign(member) {
 			servers = append(servers, member.GRPCAddress)
 		}
 	}
@@ -152,15 +152,6 @@ func (c *cluster) Enqueue(ctx context.Context, entry *berthv1.LogEntry) (outcome
 		}
 		return answer.(fsm.Result), nil
 	}
-}
-
-// LeaderConn is a connection to the leader.
-func (c *cluster) LeaderConn() (grpc.ClientConnInterface, error) {
-	address, _ := c.Leader()
-	if address == "" {
-		return nil, errNoLeader
-	}
-	return c.peers.Conn(address)
 }
 
 // ServerConn is a connection to a server by its id.

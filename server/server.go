@@ -58,6 +58,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	raftConfig := cfg.Consensus
 	raftConfig.FSM = fsm.New(s.store, s.fail)
+	raftConfig.NewFSM = newEmptyFSM
 	raftConfig.Logger = cfg.Logger.With("part", "consensus")
 	raftConfig.CheckSnapshot = func(r io.Reader) error { return s.cluster.features.checkSnapshot(r) }
 	raftConfig.FeatureLevel, raftConfig.MinFeatureLevel = berthv1.FeatureLevel(), s.store.FeatureLevel

@@ -215,7 +215,7 @@ func (s allocService) locate(ctx context.Context, given string) (*berthv1.Alloc,
 	alloc, err := allocs.find(view, given)
 	if problem.Is(err, problem.NotFound) && !s.a.leadership.IsLeader() {
 		if address, _ := s.a.leadership.Leader(); address != "" && !isForwarded(ctx) {
-			err = s.a.onRemote(ctx, address, func(conn *grpc.ClientConn) (err error) {
+			err = s.a.onRemote(ctx, address, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 				alloc, err = berthv1.NewAllocServiceClient(conn).GetAlloc(outgoing(ctx), &berthv1.GetAllocRequest{AllocId: given})
 				return err
 			})

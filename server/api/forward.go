@@ -11,9 +11,12 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/problem"
 	"github.com/berthd/berth/server/consensus"
+	"github.com/berthd/berth/server/peers"
 )
 
 // forwardedKey marks a call that another server has forwarded: it is not forwarded
@@ -53,7 +56,9 @@ func (a *API) routeUnary(ctx context.Context, m *method, req proto.Message, hand
 		return handler(ctx, req)
 	}
 	var resp any
+	began := time.Now()
 	again := func(err error) bool {
+		req, began = shortenWait(req, time.Since(began)), time.Now()
 		return isNotLeader(err) || m.repeatable(req) && problem.Is(err, problem.Unavailable)
 	}
 	err := a.onLeader(ctx, again,
@@ -66,7 +71,7 @@ func (a *API) routeUnary(ctx context.Context, m *method, req proto.Message, hand
 			resp, err = handler(ctx, req)
 			return err
 		},
-		func(conn *grpc.ClientConn) error {
+		func(ctx context.Context, conn *grpc.ClientConn) error {
 			answer := m.out.New().Interface()
 			var header metadata.MD
 			if err := conn.Invoke(outgoing(ctx), m.name, req, answer, grpc.Header(&header)); err != nil {
@@ -79,6 +84,21 @@ func (a *API) routeUnary(ctx context.Context, m *method, req proto.Message, hand
 			return nil
 		})
 	return resp, err
+}
+
+// shortenWait subtracts elapsed from a blocking query's wait, so that a retry does not restart it.
+func shortenWait(req proto.Message, elapsed time.Duration) proto.Message {
+	q, ok := req.(blocking)
+	if !ok || q.GetIndex() == 0 {
+		return req
+	}
+	wait := defaultWait
+	if q.GetWait() != nil {
+		wait = min(q.GetWait().AsDuration(), maxWait)
+	}
+	retry := proto.Clone(req).ProtoReflect()
+	retry.Set(retry.Descriptor().Fields().ByName("wait"), protoreflect.ValueOfMessage(durationpb.New(max(wait-elapsed, 0)).ProtoReflect()))
+	return retry.Interface()
 }
 
 // routeStream is routeUnary for streams; once begun, they are not tried again.
@@ -100,13 +120,13 @@ func (a *API) routeStream(srv any, ss *checkedStream, m *method, handler grpc.St
 	again := func(err error) bool { return isNotLeader(err) && !begun }
 	return a.onLeader(ss.Context(), again,
 		func() error { begun = true; return handler(srv, ss) },
-		func(conn *grpc.ClientConn) error { begun = true; return a.relay(ss, conn, m) })
+		func(ctx context.Context, conn *grpc.ClientConn) error { begun = true; return a.relay(ctx, ss, conn, m) })
 }
 
 // onLeader runs local when this server leads, and remote on a connection to the leader
 // otherwise, waiting for a leader where there is none. again says after which errors it
 // is tried anew.
-func (a *API) onLeader(ctx context.Context, again func(error) bool, local func() error, remote func(*grpc.ClientConn) error) error {
+func (a *API) onLeader(ctx context.Context, again func(error) bool, local func() error, remote remoteCall) error {
 	var limit <-chan time.Time // begins when something has failed
 	for {
 		address, changed := a.leadership.Leader()
@@ -147,12 +167,23 @@ func (a *API) onLeader(ctx context.Context, again func(error) bool, local func()
 	}
 }
 
-func (a *API) onRemote(ctx context.Context, address string, remote func(*grpc.ClientConn) error) error {
-	conn, err := a.peers.Ready(ctx, address)
-	if err != nil {
+// remoteCall is a call to the leader.
+type remoteCall func(context.Context, *grpc.ClientConn) error
+
+// onRemote runs remote against the leader at address, and cancels it if leadership changes.
+func (a *API) onRemote(ctx context.Context, address string, remote remoteCall) error {
+	sent := false
+	err := peers.WhileLeader(ctx, address, a.leadership.Leader, func(ctx context.Context) error {
+		conn, err := a.peers.Ready(ctx, address)
+		if err != nil {
+			return err
+		}
+		sent = true
+		return remote(ctx, conn)
+	})
+	if !sent {
 		return NotLeader(err)
 	}
-	err = remote(conn)
 	if s, ok := status.FromError(err); ok && s.Code() == codes.Unavailable && len(s.Details()) == 0 {
 		// grpc's own words: the connection broke on the way. The leader's come with details.
 		return problem.New(problem.Unavailable, "", "the leader was lost while it carried this out: %w", err).
@@ -162,8 +193,8 @@ func (a *API) onRemote(ctx context.Context, address string, remote func(*grpc.Cl
 }
 
 // relay carries a stream to the leader and back, message by message.
-func (a *API) relay(ss grpc.ServerStream, conn *grpc.ClientConn, m *method) error {
-	ctx, cancel := context.WithCancel(outgoing(ss.Context()))
+func (a *API) relay(ctx context.Context, ss grpc.ServerStream, conn *grpc.ClientConn, m *method) error {
+	ctx, cancel := context.WithCancel(outgoing(ctx))
 	defer cancel()
 	desc := &grpc.StreamDesc{StreamName: string(m.desc.Name()), ServerStreams: true, ClientStreams: true}
 	cs, err := conn.NewStream(ctx, desc, m.name)

@@ -34,6 +34,9 @@ type Config struct {
 	// FSM applies the entries. If it is a raft.BatchingFSM it gets them in batches. It
 	// sees LogCommand entries only.
 	FSM raft.FSM
+	// NewFSM returns an empty FSM, into which SaveSnapshot replays the log while there is no
+	// leader. If nil, SaveSnapshot saves only entries applied since the server started.
+	NewFSM func() raft.FSM
 	// CheckSnapshot reads what an FSM snapshot wrote and says whether the FSM could
 	// restore it, without changing anything. It is asked before an operator's snapshot
 	// is restored, because hashicorp/raft ends the process if FSM.Restore fails then. Nil: the

@@ -317,5 +317,5 @@ func (c *Consensus) addressOf(id raft.ServerID, configured raft.ServerAddress) r
 			}
 		}
 	}
-	return configured
+	return hostPort(configured)
 }

@@ -2,16 +2,12 @@ package consensus
 
 import (
 	"context"
-	"encoding/json"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 )
-
-// joinPatience bounds the pause between two tries to join.
-const joinPatience = 30 * time.Second
 
 // housekeep does what every server does when gossip or leadership changes: its part in
 // the first set, telling what it has become, and logging who came and went.
@@ -45,7 +41,6 @@ type chores struct {
 	r       *running
 	waiting string
 	states  map[string]State
-	known   []string
 
 	saving  atomic.Bool   // a snapshot is being written; see save
 	unsaved time.Duration // what meteredFSM said a tick ago
@@ -67,7 +62,8 @@ func (h *chores) do() {
 		}
 	}
 	h.identify(self)
-	h.look(r.gossip.Members())
+	h.logChanges(r.gossip.Members())
+	c.storeAddresses(r)
 }
 
 // Whoever crashes has to do again what the FSM did since the last snapshot. So much of it is worth another one
@@ -117,10 +113,8 @@ func (h *chores) identify(self Member) {
 	}
 }
 
-// look logs what changed among the members, and keeps their gossip addresses for the
-// next start.
-func (h *chores) look(members []Member) {
-	var addresses []string
+// logChanges logs the members whose state has changed.
+func (h *chores) logChanges(members []Member) {
 	for _, m := range members {
 		if m.ID == h.c.conf.ID {
 			continue
@@ -129,21 +123,6 @@ func (h *chores) look(members []Member) {
 			h.states[m.ID] = m.State
 			h.c.logger.Info("server is "+string(m.State), "name", m.Name, "id", m.ID, "gossip", m.GossipAddress)
 		}
-		if m.State == Alive && m.GossipAddress != "" {
-			addresses = append(addresses, m.GossipAddress)
-		}
-	}
-	slices.Sort(addresses)
-	if len(addresses) == 0 || slices.Equal(addresses, h.known) {
-		return
-	}
-	h.known = addresses
-	b, err := json.Marshal(addresses)
-	if err == nil {
-		err = h.c.stores.Stable.Set(keyKnownGossip, b)
-	}
-	if err != nil {
-		h.c.logger.Warn("the other servers' addresses could not be kept for the next start", "error", err)
 	}
 }
 
@@ -165,44 +144,4 @@ func (c *Consensus) tell(r *running, change func(*Member)) {
 	if err := r.gossip.Update(self); err != nil {
 		c.logger.Warn("the other servers could not be told", "error", err)
 	}
-}
-
-// join asks the configured and the formerly known servers who is there until another
-// server is alive, and again whenever none is.
-func (c *Consensus) join(ctx context.Context, r *running) {
-	addresses := slices.Clone(c.conf.Join)
-	if b, err := c.stores.Stable.Get(keyKnownGossip); err == nil && len(b) > 0 {
-		var known []string
-		if err := json.Unmarshal(b, &known); err == nil {
-			addresses = append(addresses, known...)
-		}
-	}
-	slices.Sort(addresses)
-	addresses = slices.Compact(addresses)
-	if len(addresses) == 0 {
-		return
-	}
-	pause := time.Second
-	for said := false; ; {
-		if c.alone(r) {
-			if _, err := r.gossip.Join(ctx, addresses); err != nil && !said {
-				c.logger.Warn("no other server answers yet; trying on", "addresses", addresses, "error", err)
-				said = true
-			}
-		}
-		if !c.alone(r) {
-			pause, said = time.Second, false
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(pause):
-		}
-		pause = min(2*pause, joinPatience)
-	}
-}
-
-// alone says whether gossip hears no other server.
-func (c *Consensus) alone(r *running) bool {
-	return !slices.ContainsFunc(r.gossip.Members(), func(m Member) bool { return m.ID != c.conf.ID && m.State == Alive })
 }

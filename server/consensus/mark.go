@@ -39,7 +39,11 @@ type markedLog struct {
 // openLog opens the log in dir, or makes it. Its table of segments is in meta, which is stable but in tests.
 func openLog(dir string, stable *stableStore, meta types.MetaStore, logger *slog.Logger) (*markedLog, error) {
 	segments := &segmentFS{FS: walfs.New()}
-	log, err := wal.Open(dir, wal.WithMetaStore(meta), wal.WithSegmentFiler(segment.NewFiler(dir, segments)), wal.WithLogger(raftLogger(logger)))
+	filer := scanningFiler{segment.NewFiler(dir, segments)}
+	if err := finishRotation(dir, meta, filer); err != nil {
+		return nil, err
+	}
+	log, err := wal.Open(dir, wal.WithMetaStore(meta), wal.WithSegmentFiler(filer), wal.WithLogger(raftLogger(logger)))
 	if err != nil {
 		return nil, err
 	}

@@ -20,7 +20,7 @@ import (
 // crash ends the use of stores as kill -9 does: nothing more is written.
 func crash(s *Stores) error {
 	stable := s.Stable.(*stableStore)
-	return errors.Join(s.Log.(checkedLog).LogStore.(*markedLog).Close(), stable.db.Close())
+	return errors.Join(stable.db.Close(), s.Log.(checkedLog).LogStore.(*markedLog).Close())
 }
 
 // segments are the log's files, oldest first.

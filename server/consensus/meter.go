@@ -55,7 +55,7 @@ type meteredFSM struct {
 	// long for it again.
 	unsaved atomic.Int64
 
-	newest atomic.Pointer[applied]
+	newest atomic.Pointer[position]
 	fresh  chan struct{} // holds one: newest is new
 }
 
@@ -94,7 +94,7 @@ func (m *meteredFSM) ApplyBatch(logs []*raft.Log) []any {
 	m.applied.Add(uint64(len(commands)))
 	m.batches.Add(1)
 	last := commands[len(commands)-1]
-	m.newest.Store(&applied{last.Index, last.Term})
+	m.newest.Store(&position{last.Index, last.Term})
 	poke(m.fresh)
 	return out
 }

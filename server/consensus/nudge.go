@@ -8,9 +8,6 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// applied is the newest command that the FSM has taken in.
-type applied struct{ index, term uint64 }
-
 // nudge tells the followers how far the log is committed as soon as the leader has
 // applied an entry that nothing follows. hashicorp/raft tells them with the next entry, or
 // after its commit timeout: 10 to 20 ms, in which the agents whose sessions they hold
@@ -19,9 +16,10 @@ type applied struct{ index, term uint64 }
 // What is sent is an AppendEntries without entries, which claims no more than is known:
 // this server leads the term (it is asked after the entry was applied, and the entry is
 // of that very term), has that entry, and it is committed. A follower that lacks the entry,
-// or knows of a newer term, refuses, and nothing has changed.
+// or knows of a newer term, refuses, and nothing has changed. ADR 8 has the full argument; recheck it
+// when upgrading hashicorp/raft.
 func (c *Consensus) nudge(ctx context.Context, r *running) {
-	followers := &nudged{told: map[raft.ServerID]*applied{}, under: map[raft.ServerID]bool{}}
+	followers := &nudged{told: map[raft.ServerID]*position{}, under: map[raft.ServerID]bool{}}
 	for {
 		select {
 		case <-ctx.Done():
@@ -44,7 +42,7 @@ func (c *Consensus) nudge(ctx context.Context, r *running) {
 	}
 }
 
-func (c *Consensus) nudgeOne(r *running, s raft.Server, newest *applied) {
+func (c *Consensus) nudgeOne(r *running, s raft.Server, newest *position) {
 	from := r.trans.EncodePeer(raft.ServerID(c.conf.ID), r.trans.LocalAddr())
 	req := &raft.AppendEntriesRequest{
 		RPCHeader:    raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(c.conf.ID), Addr: from},
@@ -69,12 +67,12 @@ func (c *Consensus) nudgeOne(r *running, s raft.Server, newest *applied) {
 // nudged has what the followers were told: of an entry once, whatever came of that.
 type nudged struct {
 	mu    sync.Mutex
-	told  map[raft.ServerID]*applied
+	told  map[raft.ServerID]*position
 	under map[raft.ServerID]bool // is being told
 }
 
 // begin says whether to tell a follower of an entry now.
-func (n *nudged) begin(id raft.ServerID, newest *applied) bool {
+func (n *nudged) begin(id raft.ServerID, newest *position) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.under[id] || n.told[id] == newest {

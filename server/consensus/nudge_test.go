@@ -9,9 +9,9 @@ import (
 // Followers that are told side by side must not have each other told again: each hears
 // of an entry once.
 func TestNudgesEnd(t *testing.T) {
-	n := &nudged{told: map[raft.ServerID]*applied{}, under: map[raft.ServerID]bool{}}
+	n := &nudged{told: map[raft.ServerID]*position{}, under: map[raft.ServerID]bool{}}
 	sent := 0
-	round := func(newest *applied) (begun []raft.ServerID) {
+	round := func(newest *position) (begun []raft.ServerID) {
 		for _, id := range []raft.ServerID{"a", "b"} {
 			if n.begin(id, newest) {
 				begun = append(begun, id)
@@ -20,7 +20,7 @@ func TestNudgesEnd(t *testing.T) {
 		sent += len(begun)
 		return begun
 	}
-	first, second := &applied{index: 7, term: 1}, &applied{index: 8, term: 1}
+	first, second := &position{index: 7, term: 1}, &position{index: 8, term: 1}
 	begun := round(first)
 	round(first)  // both are under way
 	round(second) // another one came meanwhile

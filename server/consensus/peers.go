@@ -34,7 +34,7 @@ func (c *Consensus) Peers() ([]Peer, error) {
 	var out []Peer
 	for _, s := range r.raft.GetConfiguration().Configuration().Servers {
 		m := members[string(s.ID)]
-		p := Peer{ID: string(s.ID), Name: m.Name, Address: string(s.Address), Leader: s.ID == leader, Voter: s.Suffrage == raft.Voter, Alive: m.State == Alive}
+		p := Peer{ID: string(s.ID), Name: m.Name, Address: string(hostPort(s.Address)), Leader: s.ID == leader, Voter: s.Suffrage == raft.Voter, Alive: m.State == Alive}
 		switch heard, ok := r.trans.of(s.ID); {
 		case p.ID == c.conf.ID:
 			p.Behind = last - min(last, r.raft.AppliedIndex())

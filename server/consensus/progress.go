@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -13,6 +14,8 @@ import (
 type progress struct {
 	last uint64    // newest entry of its log
 	at   time.Time // when it answered
+	// accepted is the highest sequence number of a request that the follower accepted.
+	accepted uint64
 }
 
 // watched is the transport; it sends to where a server is now, and takes down how far the
@@ -26,6 +29,7 @@ type watched struct {
 	// patience is how long a server may take for an answer.
 	patience time.Duration
 	closing  chan struct{} // closed: nobody waits any more
+	sent     atomic.Uint64 // sequence number of the latest AppendEntries request
 
 	mu       sync.Mutex
 	heard    map[raft.ServerID]progress
@@ -41,22 +45,27 @@ func watch(t raft.Transport, silence, patience time.Duration, where func(raft.Se
 // sent once more: with each failure hashicorp/raft waits twice as long before it tries anew, up to ten seconds, and so
 // would a server that is back. Heartbeats go on, and find out.
 func (w *watched) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	seq := w.sent.Add(1)
 	err := w.Transport.AppendEntries(id, w.where(id, to), req, resp)
 	heartbeat := req.PrevLogEntry == 0 && req.LeaderCommitIndex == 0 && len(req.Entries) == 0
 	if err != nil && !heartbeat && w.await(id) {
 		err = w.Transport.AppendEntries(id, w.where(id, to), req, resp)
 	}
 	if err == nil {
-		w.answer(id, resp.LastLog)
+		w.answer(id, seq, resp)
 	}
 	return err
 }
 
 // answer notes an answer and wakes who waits for it.
-func (w *watched) answer(id raft.ServerID, last uint64) {
+func (w *watched) answer(id raft.ServerID, seq uint64, resp *raft.AppendEntriesResponse) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.heard[id] = progress{last: last, at: time.Now()}
+	p := progress{last: resp.LastLog, at: time.Now(), accepted: w.heard[id].accepted}
+	if resp.Success {
+		p.accepted = max(p.accepted, seq)
+	}
+	w.heard[id] = p
 	if c := w.answered[id]; c != nil {
 		close(c)
 		delete(w.answered, id)
@@ -120,6 +129,17 @@ func (w *watched) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *
 // TimeoutNow implements raft.Transport.
 func (w *watched) TimeoutNow(id raft.ServerID, to raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
 	return w.Transport.TimeoutNow(id, w.where(id, to), req, resp)
+}
+
+// EncodePeer implements raft.Transport. Raft records its vote under this value. With the address
+// alone, it would vote again in the same term for a server that took over the candidate's address.
+func (w *watched) EncodePeer(id raft.ServerID, address raft.ServerAddress) []byte {
+	return []byte(target(id, hostPort(address)))
+}
+
+// DecodePeer implements raft.Transport.
+func (w *watched) DecodePeer(peer []byte) raft.ServerAddress {
+	return hostPort(raft.ServerAddress(peer))
 }
 
 // Close implements raft.WithClose.

@@ -119,11 +119,6 @@ func (c *Consensus) Barrier(ctx context.Context) error {
 	return c.await(ctx, "waiting for entries to be applied", func(r *running) raft.Future { return r.raft.Barrier(0) })
 }
 
-// VerifyLeader asks a quorum whether this server still leads.
-func (c *Consensus) VerifyLeader(ctx context.Context) error {
-	return c.await(ctx, "asking a quorum who leads", func(r *running) raft.Future { return r.raft.VerifyLeader() })
-}
-
 // explain makes a problem of Raft's errors.
 func (c *Consensus) explain(err error) error {
 	switch {

@@ -3,6 +3,7 @@ package consensus
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -55,8 +56,8 @@ func decide(v view) change {
 		if !ok || !v.ours(m) {
 			continue
 		}
-		if m.RaftAddress != string(p.Address) {
-			moved := raft.Server{ID: p.ID, Address: raft.ServerAddress(m.RaftAddress), Suffrage: p.Suffrage}
+		if address := v.uniqueAddress(m); address != p.Address {
+			moved := raft.Server{ID: p.ID, Address: address, Suffrage: p.Suffrage}
 			return change{moveServer, moved, fmt.Sprintf("it was at %s", p.Address)}
 		}
 		behind, answers := v.behind[string(p.ID)]
@@ -71,6 +72,17 @@ func decide(v view) change {
 		}
 	}
 	return next
+}
+
+// uniqueAddress returns the address to configure for a peer. Raft rejects duplicate addresses, so
+// servers that swapped theirs could never be updated one at a time. While another peer is configured
+// with the address, it is prefixed with the server ID.
+func (v view) uniqueAddress(m Member) raft.ServerAddress {
+	id, address := raft.ServerID(m.ID), raft.ServerAddress(m.RaftAddress)
+	if slices.ContainsFunc(v.peers, func(p raft.Server) bool { return p.ID != id && p.Address == address }) {
+		return target(id, address)
+	}
+	return address
 }
 
 // ours says whether a member is there to stay and belongs here: it is new, or of this Raft set.
@@ -102,11 +114,12 @@ func (v view) decideGone() change {
 	return change{}
 }
 
-// replaced says whether a living server with another ID has a peer's address: the host's
-// data was lost, and the peer will not come back.
+// replaced reports whether a new server has taken a peer's address, as after the loss of the host's
+// data. Another peer at that address has only moved.
 func (v view) replaced(p raft.Server) bool {
 	for id, m := range v.members {
-		if id != string(p.ID) && v.ours(m) && m.RaftAddress == string(p.Address) {
+		isPeer := slices.ContainsFunc(v.peers, func(s raft.Server) bool { return string(s.ID) == id })
+		if !isPeer && v.ours(m) && m.RaftAddress == string(p.Address) {
 			return true
 		}
 	}

@@ -47,26 +47,40 @@ func errSnapshot(format string, args ...any) error {
 }
 
 // SaveSnapshot writes the whole state as one file. Any server can; the state is as new as that server's.
+// Without a leader, the file includes every entry in this server's log, committed or not.
 func (c *Consensus) SaveSnapshot(ctx context.Context, w io.Writer) (SnapshotInfo, error) {
-	var future raft.SnapshotFuture
-	err := c.await(ctx, "taking a snapshot", func(r *running) raft.Future {
-		future = r.raft.Snapshot()
-		return future
-	})
+	take := c.takeSnapshot
+	if _, ok := c.Leader(); !ok && c.conf.NewFSM != nil {
+		take = c.replaySnapshot
+	}
+	m, r, err := take(ctx)
 	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
 		return SnapshotInfo{}, problem.New(problem.Unavailable, "", "this server has no state yet").WithRemedy("try again once the cluster has a leader")
 	}
 	if err != nil {
 		return SnapshotInfo{}, err
 	}
-	m, r, err := future.Open()
-	if err != nil {
-		return SnapshotInfo{}, storeProblem(c.stores.dir, snapshotsDir, fmt.Errorf("reading the snapshot: %w: %w", errDamaged, err))
-	}
 	defer func() { _ = r.Close() }()
 	info := SnapshotInfo{Format: snapshotFormat, Cluster: c.conf.Cluster, Server: c.conf.ID, Version: c.conf.Version,
 		Created: time.Now().UTC(), Index: m.Index, Term: m.Term, Size: m.Size}
 	return info, writeSnapshot(w, info, r)
+}
+
+// takeSnapshot has Raft write a snapshot of the FSM, and opens it.
+func (c *Consensus) takeSnapshot(ctx context.Context) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	var future raft.SnapshotFuture
+	err := c.await(ctx, "taking a snapshot", func(r *running) raft.Future {
+		future = r.raft.Snapshot()
+		return future
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	m, r, err := future.Open()
+	if err != nil {
+		return nil, nil, storeProblem(c.stores.dir, snapshotsDir, fmt.Errorf("reading the snapshot: %w: %w", errDamaged, err))
+	}
+	return m, r, nil
 }
 
 func writeSnapshot(w io.Writer, info SnapshotInfo, state io.Reader) error {

@@ -40,6 +40,9 @@ type Stores struct {
 
 // openStores opens what is under dataDir, or makes it.
 func openStores(dataDir string, logger *slog.Logger) (_ *Stores, err error) {
+	if err := checkInterruptedRecovery(dataDir); err != nil {
+		return nil, err
+	}
 	dir := filepath.Join(dataDir, raftDir)
 	if err := os.MkdirAll(filepath.Join(dir, walDir), 0o700); err != nil {
 		return nil, storeProblem(dir, walDir, err)
@@ -76,6 +79,13 @@ func openStores(dataDir string, logger *slog.Logger) (_ *Stores, err error) {
 	}
 	if s.Snapshots, err = raft.NewFileSnapshotStoreWithLogger(dir, keepSnapshots, raftLogger(logger)); err != nil {
 		return nil, storeProblem(dir, snapshotsDir, err)
+	}
+	if err := guard(func() error { return s.dropSupersededLog(logger) }); err != nil {
+		return nil, storeProblem(dir, walDir, err)
+	}
+	// Raft panics if its first write fails, which would report a full disk as damage.
+	if err := guard(func() error { return stable.db.Update(stable.mark) }); err != nil {
+		return nil, storeProblem(dir, stableFile, err)
 	}
 	return s, guard(s.check)
 }

@@ -67,6 +67,11 @@ func target(id raft.ServerID, address raft.ServerAddress) raft.ServerAddress {
 	return raft.ServerAddress(string(id) + "@" + string(address))
 }
 
+// hostPort removes the server ID, if any, from an address.
+func hostPort(address raft.ServerAddress) raft.ServerAddress {
+	return address[strings.LastIndex(string(address), "@")+1:]
+}
+
 // Dial implements raft.StreamLayer.
 func (s *streams) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)

@@ -1,0 +1,50 @@
+package server
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/berthd/berth/server/consensus"
+	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/state"
+)
+
+// OpenSurvivor opens a stopped server's data directory for recovery and returns the state stored there.
+func OpenSurvivor(ctx context.Context, dataDir string) (*consensus.Survivor, *state.View, error) {
+	replay := newReplayFSM()
+	survivor, err := consensus.OpenSurvivor(ctx, dataDir, replay)
+	if err != nil {
+		return nil, nil, err
+	}
+	if replay.err != nil {
+		_ = survivor.Close()
+		return nil, nil, replay.err
+	}
+	return survivor, replay.store.View(), nil
+}
+
+// replayFSM is an FSM with its own store, for replaying the log outside Raft.
+type replayFSM struct {
+	*fsm.FSM
+	store *state.Store
+	err   error // the first entry that this version cannot read
+}
+
+func newReplayFSM() *replayFSM {
+	r := &replayFSM{store: state.New()}
+	r.FSM = fsm.New(r.store, func(err error) { r.err = cmp.Or(r.err, err) })
+	return r
+}
+
+// Snapshot implements raft.FSM. It fails if an entry was skipped.
+func (r *replayFSM) Snapshot() (raft.FSMSnapshot, error) {
+	if r.err != nil {
+		return nil, r.err
+	}
+	return r.FSM.Snapshot()
+}
+
+// newEmptyFSM implements consensus.Config.NewFSM.
+func newEmptyFSM() raft.FSM { return newReplayFSM() }
