@@ -152,6 +152,13 @@ e2e: testsum build qemu $(RELEASED_BINARY)
 	BERTH_BINARY=$(abspath $(BUILD)/berth) BERTH_RELEASED_BINARY=$(abspath $(RELEASED_BINARY)) \
 		$(TESTSUM) -o $(BUILD)/results/e2e.json -- -count=1 $(TESTFLAGS) ./e2e
 
+FAULTS ?= 200
+SEED ?= 1
+.PHONY: chaos
+chaos: build ## Inject faults into real 3- and 5-server clusters; needs root (FAULTS=200, SEED=1)
+	@hack/need ip iproute2
+	BERTH_BINARY=$(abspath $(BUILD)/berth) $(GO) test ./e2e/chaos -run TestChaos -count=1 -v -timeout 0 -faults $(FAULTS) -seed $(SEED)
+
 .PHONY: test-guests
 test-guests: build qemu ## Boot a Debian with cloud-init as a virtual machine (it is built once, in minutes)
 	@hack/need mmdebstrap mmdebstrap
