@@ -62,7 +62,7 @@ func (k *Keeper) Make(ctx context.Context, o *berthv1.BackupOrder, d drivers.Dri
 	}
 	b := &berthv1.Backup{
 		Id: newID(time.Now(), all), Machine: o.GetMachine(), Consistent: o.GetRequest().GetConsistent(), Driver: d.Info().Name, Job: o.GetJob(),
-		Group: t.Group, Task: t.Name,
+		Group: t.Group, Task: t.Name, FormatVersion: manifestVersion,
 	}
 	b.Parent, b.Reason = parentOf(all, o.GetRequest())
 	dir, err := s.begin(ctx, b.GetId())

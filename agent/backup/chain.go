@@ -10,8 +10,6 @@ import (
 	"os"
 	"slices"
 
-	"google.golang.org/protobuf/encoding/protojson"
-
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -36,7 +34,7 @@ func list(ctx context.Context, s shelf) ([]*berthv1.Backup, error) {
 			return nil, ctx.Err()
 		}
 		if err != nil {
-			b = &berthv1.Backup{Id: id, Broken: problem.From(err).Reason}
+			b = &berthv1.Backup{Id: id, FormatVersion: b.GetFormatVersion(), Broken: problem.From(err).Reason}
 		}
 		all = append(all, b)
 	}
@@ -61,7 +59,7 @@ func read(ctx context.Context, s shelf, id string) (*berthv1.Backup, error) {
 	}
 	b, err := manifestFrom(text)
 	if err != nil {
-		return nil, err
+		return b, err
 	}
 	if b.GetId() != id || len(b.GetDisks()) == 0 {
 		return nil, problem.New(problem.Invalid, "", "its manifest is of something else")
@@ -77,14 +75,6 @@ func read(ctx context.Context, s shelf, id string) (*berthv1.Backup, error) {
 		if err != nil {
 			b.Broken = problem.From(err).Reason
 		}
-	}
-	return b, nil
-}
-
-func manifestFrom(text []byte) (*berthv1.Backup, error) {
-	b := &berthv1.Backup{}
-	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(text, b); err != nil {
-		return nil, problem.New(problem.Invalid, "", "its manifest cannot be read: %w", err)
 	}
 	return b, nil
 }
@@ -114,8 +104,9 @@ func chainOf(all []*berthv1.Backup, id string) ([]*berthv1.Backup, error) {
 }
 
 // retire removes what is neither one of the newest nor needed by one; keep 0 keeps all.
+// It removes nothing while a backup has a newer format, because its parents are unknown.
 func retire(ctx context.Context, s shelf, all []*berthv1.Backup, keep int) (removed []string, err error) {
-	if keep == 0 || len(all) <= keep {
+	if keep == 0 || len(all) <= keep || slices.ContainsFunc(all, hasNewerFormat) {
 		return nil, nil
 	}
 	needed := map[string]bool{}

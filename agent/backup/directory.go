@@ -3,7 +3,6 @@ package backup
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -11,7 +10,6 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
-	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -115,14 +113,6 @@ func (d *directory) keep(_ context.Context, b *berthv1.Backup, dir string, _ Tel
 		return unwritable(err)
 	}
 	return nil
-}
-
-func manifestOf(b *berthv1.Backup) ([]byte, error) {
-	text, err := (protojson.MarshalOptions{Multiline: true, UseProtoNames: true}).Marshal(b)
-	if err != nil {
-		return nil, fmt.Errorf("writing the manifest: %w", err)
-	}
-	return append(text, '\n'), nil
 }
 
 func syncPath(path string) error {

@@ -36,7 +36,7 @@ import (
 const (
 	name    = "exec"
 	version = "1"
-	// handleVersion is the version of Handle.State and of what is in a state directory.
+	// handleVersion is the version of Handle.State. The state directory has shim.StateVersion.
 	handleVersion = 1
 	// shimGroup is the cgroup of all shims, beside those of the tasks and without limits.
 	shimGroup = "shims"
@@ -104,7 +104,7 @@ func (d *Driver) Probe(context.Context) (*berthv1.DriverInfo, error) {
 		info.Capabilities = append(info.Capabilities, string(c))
 	}
 	if os.Geteuid() != 0 {
-		info.Message = "the agent does not run as root, which namespaces and cgroups need"
+		info.Message = "the agent must run as root to create namespaces and cgroups"
 		return info, nil
 	}
 	for _, ns := range []string{"mnt", "pid", "ipc", "uts"} {
@@ -150,6 +150,9 @@ func (d *Driver) Recover(_ context.Context, t *drivers.Task, h *drivers.Handle) 
 	if h != nil && h.Version > handleVersion {
 		return problem.New(problem.Unsupported, "handle", "the task was started by a newer exec driver (its record is version %d)", h.Version).
 			WithRemedy("upgrade the agent")
+	}
+	if err := stateDir(t.Dirs.State).checkVersion(); err != nil {
+		return err
 	}
 	if _, ok := stateDir(t.Dirs.State).find(); !ok {
 		return notFound(t.ID)
@@ -281,6 +284,9 @@ func (d *Driver) Remove(ctx context.Context, t *drivers.Task, _ *drivers.Handle)
 
 // undo kills a task and removes all that was made for it alone.
 func (d *Driver) undo(ctx context.Context, t *drivers.Task) error {
+	if err := stateDir(t.Dirs.State).checkVersion(); err != nil {
+		return err
+	}
 	host, err := d.cgroups()
 	if err != nil {
 		return problem.New(problem.Unavailable, "", "%w", err)

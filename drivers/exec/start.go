@@ -64,6 +64,9 @@ func (s stateDir) settled(ctx context.Context) (*record, bool, error) {
 		if r, ok := s.find(); ok {
 			return r, true, nil
 		}
+		if err := s.checkVersion(); err != nil {
+			return nil, false, err
+		}
 		if !s.alive() {
 			r, ok := s.find()
 			return r, ok, nil

@@ -61,7 +61,7 @@ func (r *record) handle() *drivers.Handle {
 func parseRecord(text string) (*record, bool) {
 	r := &record{}
 	lines := strings.Split(text, "\n")
-	if lines[0] != "berth-exec 1" {
+	if v := recordVersion(text); v < 1 || v > shim.StateVersion() {
 		return nil, false
 	}
 	for _, line := range lines[1:] {

@@ -55,6 +55,13 @@ const (
 	LogFile    = "log"
 )
 
+// RecordPrefix starts the first line of the record file. The state version follows it.
+const RecordPrefix = "berth-exec "
+
+// StateVersion returns the version of the state directory's files and of the socket protocol.
+// Shims outlive upgrades, so an agent must support every version up to its own.
+func StateVersion() int { return 1 }
+
 // Descriptors that the agent gives a shim beside the standard ones.
 const (
 	FDSpec   = 3 // memory file with the Spec

@@ -172,7 +172,7 @@ func (s *supervisor) spawn(name string, fds []uintptr, attr *syscall.SysProcAttr
 // record writes what was started, whole or not at all.
 func (s *supervisor) record(started time.Time) error {
 	self, _ := os.Readlink("/proc/self") // the host's /proc: the host's pid
-	text := "berth-exec 1\nboot " + s.spec.BootID + "\nshim " + self +
+	text := RecordPrefix + itoa(StateVersion()) + "\nboot " + s.spec.BootID + "\nshim " + self +
 		"\npid " + itoa(s.hostPID) + "\nstarted " + strconv.FormatInt(started.UnixNano(), 10) + "\n"
 	if err := os.WriteFile(RecordFile+".new", []byte(text), 0o600); err != nil {
 		return err

@@ -1,0 +1,42 @@
+package backup
+
+import (
+	"encoding/json"
+	"fmt"
+
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// manifestVersion is the manifest format that this build writes and the newest that it reads.
+// Raise it for any change that an older reader cannot safely ignore.
+const manifestVersion = 1
+
+func manifestOf(b *berthv1.Backup) ([]byte, error) {
+	text, err := (protojson.MarshalOptions{Multiline: true, UseProtoNames: true}).Marshal(b)
+	if err != nil {
+		return nil, fmt.Errorf("writing the manifest: %w", err)
+	}
+	return append(text, '\n'), nil
+}
+
+// manifestFrom decodes a manifest. For a newer format it returns only the version, with an error.
+func manifestFrom(text []byte) (*berthv1.Backup, error) {
+	var header struct {
+		Version uint32 `json:"format_version"`
+	}
+	if json.Unmarshal(text, &header) == nil && header.Version > manifestVersion {
+		return &berthv1.Backup{FormatVersion: header.Version}, problem.New(problem.Unsupported, "",
+			"its manifest has version %d, but this agent supports up to %d: upgrade the agent", header.Version, manifestVersion)
+	}
+	b := &berthv1.Backup{}
+	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(text, b); err != nil {
+		return nil, problem.New(problem.Invalid, "", "its manifest cannot be read: %w", err)
+	}
+	b.FormatVersion = max(b.GetFormatVersion(), 1)
+	return b, nil
+}
+
+func hasNewerFormat(b *berthv1.Backup) bool { return b.GetFormatVersion() > manifestVersion }
