@@ -99,7 +99,7 @@ func (p *Plugin) Prefetch(ctx context.Context, t *drivers.Task, progress func(st
 type progressRPC func(berthv1.DriverServiceClient, context.Context, *berthv1.DriverTask, ...grpc.CallOption) (grpc.ServerStreamingClient[berthv1.PrepareProgress], error)
 
 func (p *Plugin) withProgress(ctx context.Context, rpc progressRPC, t *drivers.Task, progress func(string)) error {
-	l, err := p.current()
+	l, err := p.linkFor(t)
 	if err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func (p *Plugin) withProgress(ctx context.Context, rpc progressRPC, t *drivers.T
 
 // Start implements drivers.Driver.
 func (p *Plugin) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, error) {
-	l, err := p.current()
+	l, err := p.linkFor(t)
 	if err != nil {
 		return nil, err
 	}

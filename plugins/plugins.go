@@ -24,10 +24,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// handshake tells a plugin from a program that was started by mistake, and versions of
-// the wire that do not understand each other.
+// handshake tells a plugin from a program that was started by mistake.
 var handshake = goplugin.HandshakeConfig{
-	ProtocolVersion:  1,
+	ProtocolVersion:  minProtocol,
 	MagicCookieKey:   "BERTH_PLUGIN",
 	MagicCookieValue: "driver",
 }
@@ -62,7 +61,8 @@ func (w *wire) GRPCClient(ctx context.Context, _ *goplugin.GRPCBroker, conn *grp
 
 // link is a connection to a plugin's process.
 type link struct {
-	conn    *grpc.ClientConn
-	service berthv1.DriverServiceClient
-	gone    <-chan struct{}
+	conn     *grpc.ClientConn
+	service  berthv1.DriverServiceClient
+	gone     <-chan struct{}
+	protocol int // negotiated version
 }

@@ -28,6 +28,8 @@ type running struct {
 	Boot    string `json:"boot"`
 	Network string `json:"network"`
 	Address string `json:"address"`
+	// Protocol is the negotiated version; 0 means 1.
+	Protocol int `json:"protocol,omitempty"`
 }
 
 func (p *Plugin) file() string { return filepath.Join(p.cfg.StateDir, "plugin-"+p.cfg.Name+".json") }
@@ -55,7 +57,7 @@ func (p *Plugin) connect(ctx context.Context) (*link, error) {
 
 func (p *Plugin) clientConfig() *goplugin.ClientConfig {
 	return &goplugin.ClientConfig{
-		HandshakeConfig: handshake, Plugins: goplugin.PluginSet{pluginName: &wire{}},
+		HandshakeConfig: handshake, VersionedPlugins: versions(&wire{}),
 		AllowedProtocols: []goplugin.Protocol{goplugin.ProtocolGRPC}, StartTimeout: p.cfg.StartTimeout,
 		Logger: hclog.NewNullLogger(), Stderr: &lineLog{log: p.log},
 		SyncStdout: &lineLog{log: p.log}, SyncStderr: &lineLog{log: p.log},
@@ -64,11 +66,17 @@ func (p *Plugin) clientConfig() *goplugin.ClientConfig {
 
 func (p *Plugin) attach(ctx context.Context, r *running) (*link, error) {
 	c := p.clientConfig()
+	protocol := min(max(r.Protocol, minProtocol), maxProtocol)
+	c.Plugins = c.VersionedPlugins[protocol] // go-plugin does not negotiate when it reattaches
 	c.Reattach = &goplugin.ReattachConfig{
-		Protocol: goplugin.ProtocolGRPC, ProtocolVersion: int(handshake.ProtocolVersion),
+		Protocol: goplugin.ProtocolGRPC, ProtocolVersion: protocol,
 		Addr: &net.UnixAddr{Net: r.Network, Name: r.Address}, Pid: r.PID,
 	}
-	return p.open(ctx, goplugin.NewClient(c))
+	l, err := p.open(ctx, goplugin.NewClient(c))
+	if err == nil {
+		l.protocol = protocol
+	}
+	return l, err
 }
 
 func (p *Plugin) launch(ctx context.Context) (*link, error) {
@@ -112,7 +120,8 @@ func (p *Plugin) launchIn(ctx context.Context, socketDir string) (*link, error) 
 		client.Kill()
 		return nil, err
 	}
-	if err := p.writeRunning(client.ReattachConfig()); err != nil {
+	l.protocol = client.NegotiatedVersion()
+	if err := p.writeRunning(client.ReattachConfig(), l.protocol); err != nil {
 		l.conn.Close()
 		client.Kill()
 		return nil, problem.New(problem.Unavailable, "", "noting where plugin %s runs: %w", p.cfg.Name, err)
@@ -190,8 +199,8 @@ func (p *Plugin) clearRunning() {
 	_ = os.Remove(p.file())
 }
 
-func (p *Plugin) writeRunning(c *goplugin.ReattachConfig) error {
-	r := running{PID: c.Pid, Start: startOf(c.Pid), Boot: bootID(), Network: c.Addr.Network(), Address: c.Addr.String()}
+func (p *Plugin) writeRunning(c *goplugin.ReattachConfig, protocol int) error {
+	r := running{PID: c.Pid, Start: startOf(c.Pid), Boot: bootID(), Network: c.Addr.Network(), Address: c.Addr.String(), Protocol: protocol}
 	b, err := json.Marshal(r)
 	if err != nil {
 		return err

@@ -24,8 +24,8 @@ func Serve(d drivers.Driver) {
 	// The agent may die and the plugin goes on: writing to its pipe must not kill it.
 	signal.Ignore(syscall.SIGPIPE, syscall.SIGHUP)
 	goplugin.Serve(&goplugin.ServeConfig{
-		HandshakeConfig: handshake,
-		Plugins:         goplugin.PluginSet{pluginName: &wire{server: NewServer(d)}},
+		HandshakeConfig:  handshake,
+		VersionedPlugins: versions(&wire{server: NewServer(d)}),
 		GRPCServer: func(opts []grpc.ServerOption) *grpc.Server {
 			return grpc.NewServer(append(opts, grpc.UnaryInterceptor(guardUnary), grpc.StreamInterceptor(guardStream))...)
 		},
