@@ -29,6 +29,9 @@ type caller struct {
 }
 
 func (c *caller) unary(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	if err := checkFeatures(ctx, conn, req); err != nil {
+		return err
+	}
 	c.fill(req)
 	ctx = c.authorize(ctx)
 	giveUp := time.Now().Add(c.cfg.RetryFor)

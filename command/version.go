@@ -16,7 +16,7 @@ var Version = "0.0.0-dev"
 
 // build says what this program is.
 func build() *berthv1.Version {
-	v := &berthv1.Version{Version: Version, Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
+	v := &berthv1.Version{FeatureLevel: berthv1.FeatureLevel(), Version: Version, Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		return v
@@ -57,6 +57,9 @@ func (a *app) versionCommand() *cobra.Command {
 				}
 				if r := v.GetRegion(); r != "" {
 					a.printf("  region %s", r)
+				}
+				if level := v.GetClusterFeatureLevel(); level > 0 {
+					a.printf("  feature level %d of %d", level, v.GetFeatureLevel())
 				}
 				a.printf("\n")
 				return nil

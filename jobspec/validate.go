@@ -30,8 +30,12 @@ func Validate(job *berthv1.Job) []*problem.Error {
 	}
 	c.message(schema.Of(job.ProtoReflect().Descriptor()), job.ProtoReflect(), "", where)
 	c.job(job)
-	if size := jobSize(job); size > MaxJob {
-		c.add("", "", "the job takes %d KiB; at most %d", size>>10, MaxJob>>10)
+	size := jobSize(job)
+	if len(c.problems) == 0 && size > MaxJob/64 { // defaults cannot take a smaller job over the limit
+		size = jobSize(Canonicalize(job))
+	}
+	if size > MaxJob {
+		c.add("", "move large templates to artifacts, or split the job", "the job takes %d KiB; at most %d KiB are allowed", (size+1023)>>10, MaxJob>>10)
 	}
 	return c.problems
 }

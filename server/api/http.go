@@ -121,12 +121,16 @@ func (b *body) Close() error { return nil }
 func readBody(w http.ResponseWriter, r *http.Request) (*body, error) {
 	control := http.NewResponseController(w)
 	_ = control.SetReadDeadline(time.Now().Add(bodyTimeout)) // not every writer can, as in tests
-	data, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
+	limit := int64(maxBody)
+	if strings.HasPrefix(r.URL.Path, "/v1/jobs") {
+		limit = maxMessage // a job is larger as JSON, and may come with its source
+	}
+	data, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
 	_ = control.SetReadDeadline(time.Time{})
 	var tooLong *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLong):
-		return nil, problem.New(problem.Invalid, "body", "the body is longer than %d KiB", maxBody>>10)
+		return nil, problem.New(problem.Invalid, "body", "the body is longer than %d KiB", limit>>10)
 	case err != nil:
 		return nil, problem.New(problem.Invalid, "body", "reading the body: %w", err)
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*berthv1.PlanJobResponse, error) {
-	job, err := canonical(q.GetJob())
+	job, err := s.a.acceptJob(q.GetJob())
 	if err != nil {
 		return nil, err
 	}
@@ -51,7 +51,7 @@ func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*be
 }
 
 func (s jobService) ValidateJob(_ context.Context, q *berthv1.ValidateJobRequest) (*berthv1.ValidateJobResponse, error) {
-	job, err := canonical(q.GetJob())
+	job, err := s.a.acceptJob(q.GetJob())
 	if err != nil {
 		p := problem.From(err)
 		problems := p.Causes

@@ -91,7 +91,7 @@ func TestRegisterJobRefuses(t *testing.T) {
 		{"deep config", `{"job":{"groups":[{"tasks":[{"config":` + strings.Repeat(`{"a":`, 70) + "1" + strings.Repeat("}", 70) + `}]}]}}`, 400, "body", "deep"},
 		{"negative duration", `{"job":{"name":"x","groups":[{"name":"g","restart":{"delay":"-5s"}}]}}`, 400, "job.groups[0].restart.delay", "negative"},
 		{"huge duration", `{"job":{"name":"x","groups":[{"name":"g","restart":{"delay":"999999999999999s"}}]}}`, 400, "job.groups[0].restart.delay", ""},
-		{"huge body", `{"job":{"name":"` + strings.Repeat("x", 2<<20) + `"}}`, 400, "body", "longer than"},
+		{"huge body", `{"job":{"name":"` + strings.Repeat("x", 5<<20) + `"}}`, 400, "body", "longer than"},
 		{"trailing", jobJSON("x", 1) + `{}`, 400, "body", ""},
 		{"namespace", `{"job": {"name": "x", "namespace": "nope", "groups": [{"name": "g", "tasks": [{"name": "t", "driver": "mock"}]}]}}`, 404, "job.namespace", "nope"},
 		{"check stale", checked("1"), 409, "check_revision", "is to be at revision 1"},
@@ -138,9 +138,14 @@ func TestRegisterAtOnce(t *testing.T) {
 
 func TestJobTooLarge(t *testing.T) {
 	m := newCluster(t, 1).members[0]
-	large := strings.Replace(jobJSON("web", 1), `"name"`, `"meta": {"a": "`+strings.Repeat("x", 70<<10)+`"}, "name"`, 1)
-	p := m.call(t, "POST", "/v1/jobs", large).problem(t, 400)
-	if !strings.Contains(p["reason"].(string), "64 KiB") {
+	sized := func(valueKiB int) string {
+		value := `"` + strings.Repeat("x", valueKiB<<10) + `"`
+		meta := `"meta": {"a": ` + value + `, "b": ` + value + `, "c": ` + value + `, "d": ` + value + `}`
+		return strings.Replace(jobJSON("web", 1), `"name"`, meta+`, "name"`, 1)
+	}
+	m.call(t, "POST", "/v1/jobs", sized(255)).want(t, 200)
+	p := m.call(t, "POST", "/v1/jobs", sized(256)).problem(t, 400)
+	if !strings.Contains(p["reason"].(string), "at most 1024 KiB") {
 		t.Fatalf("%v", p)
 	}
 	sourced := strings.Replace(jobJSON("web", 1), `"name"`, `"source": {"text": "`+strings.Repeat("x", 70<<10)+`"}, "name"`, 1)

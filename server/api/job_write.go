@@ -11,7 +11,6 @@ import (
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/schedule"
 	"github.com/berthd/berth/server/state"
 )
@@ -21,7 +20,7 @@ import (
 const registerTries = 10
 
 func (s jobService) RegisterJob(ctx context.Context, q *berthv1.RegisterJobRequest) (*berthv1.RegisterJobResponse, error) {
-	job, err := canonical(q.GetJob())
+	job, err := s.a.acceptJob(q.GetJob())
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +102,7 @@ func (s jobService) proposeJob(ctx context.Context, r registration, check bool, 
 		job.LastScheduled = timestamppb.New(schedule.Begin(job, r.stored, now))
 	}
 	resp := &berthv1.RegisterJobResponse{Version: job.GetVersion()}
-	if proto.Size(job) > fsm.MaxEntry*15/16 && job.GetSource() != nil {
+	if proto.Size(job) > s.a.maxJobWithSource() && job.GetSource() != nil {
 		job.Source = nil
 		resp.Warnings = append(resp.Warnings, "the spec's text is too long to be kept beside the job; only the job itself is")
 	}

@@ -19,8 +19,8 @@ const defaultNamespace = fsm.DefaultNamespace
 // propose makes a fact durable. What the state has against it is the error.
 func (a *API) propose(ctx context.Context, set func(*berthv1.LogEntry)) (fsm.Result, error) {
 	entry := fsm.NewEntry(time.Now(), set)
-	if size := proto.Size(entry); size > fsm.MaxEntry {
-		return fsm.Result{}, tooLarge(size)
+	if size, limit := proto.Size(entry), fsm.SizeLimit(entry); size > limit {
+		return fsm.Result{}, tooLarge(size, limit)
 	}
 	result, err := a.proposer.Propose(ctx, entry)
 	if err != nil {
@@ -30,8 +30,8 @@ func (a *API) propose(ctx context.Context, set func(*berthv1.LogEntry)) (fsm.Res
 }
 
 // tooLarge is the problem of a change that does not fit into an entry of the log.
-func tooLarge(size int) error {
-	return problem.New(problem.Invalid, "", "this takes %d KiB in the servers' log, and at most %d KiB fit", (size+1023)>>10, fsm.MaxEntry>>10).
+func tooLarge(size, limit int) error {
+	return problem.New(problem.Invalid, "", "this takes %d KiB in the servers' log, and at most %d KiB fit", (size+1023)>>10, limit>>10).
 		WithRemedy("make it smaller: shorter env, meta and config values, or several jobs")
 }
 

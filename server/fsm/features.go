@@ -9,12 +9,15 @@ import (
 	"github.com/berthd/berth/server/consensus"
 )
 
-// LargeJobLevel is the feature level from which an entry that carries a job may exceed MaxEntry.
-const LargeJobLevel = 2
+// LargeJobRequirement returns the requirement of a job whose entry exceeds MaxEntry.
+func LargeJobRequirement() berthv1.Requirement {
+	return berthv1.Requirement{Level: 2, Feature: fmt.Sprintf("a job larger than %d KiB", MaxEntry>>10)}
+}
 
-// SizeLimit returns the maximum encoded size of the entry in bytes.
+// SizeLimit returns the maximum encoded size of the entry in bytes. Plans and reports are split at
+// MaxEntry, but a single item may exceed it because it repeats parts of a large job.
 func SizeLimit(e *berthv1.LogEntry) int {
-	if jobOf(e) != nil {
+	if jobOf(e) != nil || e.GetPlan() != nil || e.GetAllocsReported() != nil {
 		return consensus.MaxLargeEntry
 	}
 	return MaxEntry
@@ -30,8 +33,8 @@ func jobOf(e *berthv1.LogEntry) *berthv1.Job {
 // RequirementOf returns the feature level that the cluster needs before the entry is proposed.
 func RequirementOf(e *berthv1.LogEntry) berthv1.Requirement {
 	r := berthv1.RequirementOf(e)
-	if r.Level < LargeJobLevel && jobOf(e) != nil && proto.Size(e) > MaxEntry {
-		return berthv1.Requirement{Level: LargeJobLevel, Feature: fmt.Sprintf("a job larger than %d KiB", MaxEntry>>10)}
+	if jobOf(e) != nil && proto.Size(e) > MaxEntry && r.Level < LargeJobRequirement().Level {
+		return LargeJobRequirement()
 	}
 	return r
 }

@@ -28,7 +28,7 @@ import (
 // EntryVersion is the newest format of log entries that this FSM reads.
 const EntryVersion = countedVersion
 
-// MaxEntry bounds an encoded log entry that carries no job, in bytes. Proposers split what is larger.
+// MaxEntry is the encoded size in bytes at which proposers split an entry. See also SizeLimit.
 const MaxEntry = consensus.MaxEntry
 
 // Result is what became of an entry.

@@ -207,7 +207,14 @@ func TestEntriesOfNewerServersStopTheServer(t *testing.T) {
 	if !problem.Is(fatal, problem.Unsupported) {
 		t.Errorf("fatal is %v", fatal)
 	}
-	r := f.apply(2, []byte("garbage"))
+	later := encode(&berthv1.LogEntry{Version: 1, Fact: &berthv1.LogEntry_ClusterCreated{ClusterCreated: &berthv1.ClusterCreated{ClusterId: "c"}}})
+	if r := f.apply(2, later); r.Err == nil || f.store.ClusterID() != "" {
+		t.Error("an entry was applied after one that was skipped")
+	}
+	if _, err := f.Snapshot(); err == nil {
+		t.Error("a snapshot was taken after an entry that was skipped")
+	}
+	r := f.apply(3, []byte("garbage"))
 	if !problem.Is(r.Err, problem.Invalid) {
 		t.Errorf("garbage: %v", r.Err)
 	}

@@ -85,6 +85,9 @@ func (c *cluster) write(entry *berthv1.LogEntry, before <-chan struct{}) (fsm.Re
 func (c *cluster) apply(entry *berthv1.LogEntry) (fsm.Result, error) {
 	entry.Version = fsm.EntryVersion
 	data, err := fsm.Encode(entry)
+	if len(data) > fsm.MaxEntry {
+		c.t.Errorf("an entry of %d bytes was not split", len(data))
+	}
 	if err != nil {
 		c.t.Errorf("an entry that is too large: %v", err)
 		return fsm.Result{}, err

@@ -360,8 +360,8 @@ func TestAChildIsAJobOfItsOwn(t *testing.T) {
 	n := 0
 	for _, f := range StopFacts(many, func() string { return strings.Repeat("i", 36) }, at) {
 		n += len(f.GetReplaced())
-		if _, err := fsm.Encode(fsm.NewEntry(at, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ScheduleRun{ScheduleRun: f} })); err != nil {
-			t.Error(err)
+		if data, err := fsm.Encode(fsm.NewEntry(at, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ScheduleRun{ScheduleRun: f} })); err != nil || len(data) > fsm.MaxEntry {
+			t.Errorf("entry of %d bytes: %v", len(data), err)
 		}
 	}
 	if n != len(many) {
