@@ -34,6 +34,7 @@ const (
 	exitChanges     = 1   // job plan: something would change
 	exitPlanError   = 255 // job plan: the plan could not be made
 	exitUsage       = 64  // EX_USAGE of sysexits.h: the call itself was wrong
+	exitCloned      = 78  // EX_CONFIG: the agent is a clone and must not be restarted
 	exitInterrupted = 130 // as shells say it of SIGINT
 )
 

@@ -181,6 +181,8 @@ func (d *daemon) start(ctx context.Context, wg *sync.WaitGroup, p part, name str
 		switch {
 		case ctx.Err() != nil && (err == nil || errors.Is(err, context.Canceled)):
 			ended(errEnded)
+		case name == "agent" && problem.Is(err, problem.Exists):
+			ended(&exitStatus{code: exitCloned, err: err})
 		case err != nil:
 			ended(fmt.Errorf("the %s has ended: %w", name, err))
 		default:

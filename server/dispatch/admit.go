@@ -19,8 +19,9 @@ const maxClaims = 3
 // probeOrder has no effect, and every agent version answers it.
 var probeOrder = &berthv1.StreamOrder{Order: &berthv1.StreamOrder_StatFile{StatFile: &berthv1.StatFileRequest{}}}
 
-// probeTimeout is short enough that a node stays ready while its new agent waits for the probe.
-func (d *Dispatcher) probeTimeout() time.Duration { return d.cfg.Timing.TTL / 2 }
+// probeTimeout is short enough that a node stays ready during the probe, and that its new agent is
+// welcomed within the 10 s that agents wait.
+func (d *Dispatcher) probeTimeout() time.Duration { return min(d.cfg.Timing.TTL/2, 3*time.Second) }
 
 // admit registers the node and attaches the session, unless another agent runs the node.
 func (d *Dispatcher) admit(ctx context.Context, s *session, hello *berthv1.Hello) error {

@@ -152,6 +152,11 @@ type client struct {
 
 func (w *world) dial(server string, node *berthv1.Node) *client {
 	w.t.Helper()
+	return w.greet(server, &berthv1.Hello{Node: node, Protocol: 1})
+}
+
+func (w *world) greet(server string, hello *berthv1.Hello) *client {
+	w.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	w.t.Cleanup(cancel)
 	stream, err := berthv1.NewAgentServiceClient(w.conns[server]).Session(ctx)
@@ -159,7 +164,7 @@ func (w *world) dial(server string, node *berthv1.Node) *client {
 		w.t.Fatal(err)
 	}
 	c := &client{w.t, stream, cancel}
-	c.send(&berthv1.AgentMessage{Body: &berthv1.AgentMessage_Hello{Hello: &berthv1.Hello{Node: node, Protocol: 1}}})
+	c.send(&berthv1.AgentMessage{Body: &berthv1.AgentMessage_Hello{Hello: hello}})
 	return c
 }
 
@@ -527,9 +532,12 @@ func serveStream(c *client, conn *grpc.ClientConn) {
 func TestReportsFitEntries(t *testing.T) {
 	total := 0
 	r := newReports(func(_ context.Context, reported []byte) error {
-		_, err := fsm.Encode(fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
+		data, err := fsm.Encode(fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
 			e.Fact = &berthv1.LogEntry_AllocsReported{AllocsReported: &berthv1.AllocsReported{Rows: reported}}
 		}))
+		if len(data) > fsm.MaxEntry {
+			t.Errorf("an entry of %d bytes was not split", len(data))
+		}
 		updates, _ := rows.ToUpdates(reported)
 		total += len(updates)
 		return err
