@@ -53,7 +53,8 @@ type Agent struct {
 	// storages are looked at with the node.
 	storages storages
 	// dnsAddress is where names are answered; nil or "": nowhere.
-	dnsAddress atomic.Pointer[string]
+	dnsAddress   atomic.Pointer[string]
+	diskPressure atomic.Bool
 
 	mu          sync.Mutex
 	stopSession context.CancelFunc
@@ -147,6 +148,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 		wg.Go(func() { _ = responder.Run(runCtx) })
 	}
 	wg.Go(func() { a.watch(runCtx, answered) })
+	wg.Go(func() { a.runner.WatchDisk(runCtx, a.setDiskPressure) })
 	err = a.client.Run(sessionCtx)
 	close(a.sessionDone)
 	if err == nil {
@@ -161,7 +163,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 // compose makes the parts that need the node to be known.
 func (a *Agent) compose(reports *session.Reports) error {
 	m := runner.New(runner.Config{
-		Store: a.store, Reporter: reports, Log: a.log, Rebooted: a.rebooted, MaxDead: a.cfg.MaxDeadAllocs,
+		Store: a.store, Reporter: reports, Log: a.log, Rebooted: a.rebooted, MaxDead: a.cfg.MaxDeadAllocs, Disk: a.cfg.Disk,
 		Layout: runner.Layout{Data: a.cfg.DataDir, Secrets: a.secretsDir(), Storage: a.cfg.Storage},
 		Driver: func(name string) drivers.Driver { return a.drivers[name] },
 		Node:   a.node.Load, Catalog: a.catalog, Hooks: a.hooks(),

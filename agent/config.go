@@ -65,6 +65,8 @@ type Config struct {
 	Storage map[string]string
 	// MaxDeadAllocs is how many ended allocations keep their directories; 0: 50.
 	MaxDeadAllocs int
+	// Disk protects the filesystem of DataDir.
+	Disk DiskPolicy
 	// Watch is how often the node is looked at for changes; 0: 30 s.
 	Watch time.Duration
 	// DNS is how names of services are answered on this node.

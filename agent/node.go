@@ -81,12 +81,22 @@ func (a *Agent) assemble() {
 // publish is called with nodeMu held.
 func (a *Agent) publish(n *berthv1.Node) {
 	old := a.node.Swap(n)
+	a.warnUnhealthy(old, n)
 	a.mu.Lock()
 	client := a.client
 	a.mu.Unlock()
 	if old != nil && client != nil && !proto.Equal(old, n) {
 		a.log.Info("the node has changed", "what", changedWords(old, n))
 		client.NodeChanged()
+	}
+}
+
+// warnUnhealthy logs the drivers that are unhealthy at startup or have become so.
+func (a *Agent) warnUnhealthy(old, n *berthv1.Node) {
+	for _, d := range n.GetDrivers() {
+		if !d.GetHealthy() && old.GetAttributes()["driver."+d.GetName()] != "false" {
+			a.log.Warn("driver is unhealthy; its tasks are not placed on this node", "driver", d.GetName(), "reason", d.GetMessage())
+		}
 	}
 }
 
@@ -155,7 +165,7 @@ func (a *Agent) describe(r *inventory.Reading, infos []*berthv1.DriverInfo) *ber
 // addOwn adds what the agent is configured with and has noticed itself.
 func (a *Agent) addOwn(n *berthv1.Node) {
 	w := a.words.Load()
-	n.Meta, n.Taints = w.meta, w.taints
+	n.Meta, n.Taints = w.meta, a.withPressureTaint(w.taints)
 	delete(n.Attributes, inventory.AttrClockSkew)
 	if ahead, wrong := a.clock.skew(); wrong {
 		n.Attributes[inventory.AttrClockSkew] = ahead.String()

@@ -98,6 +98,7 @@ func (a *app) allocStatus() *cobra.Command {
 				}
 				return a.show(&o, alloc, func() error {
 					a.printAlloc(alloc)
+					a.printDiskUsage(ctx, c.Allocs, alloc)
 					s, err := c.Services.ListAllocServices(ctx, &berthv1.ListAllocServicesRequest{AllocId: alloc.GetId()})
 					if err != nil {
 						return err

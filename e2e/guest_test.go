@@ -22,6 +22,8 @@ func condition(words string) (bool, error) {
 	case "arm64-guests":
 		_, err := exec.LookPath("qemu-system-aarch64")
 		return err == nil && isFile("/usr/share/AAVMF/AAVMF_CODE.fd"), nil
+	case "released":
+		return os.Getenv("BERTH_RELEASED_BINARY") != "", nil
 	case "uefi":
 		return isFile("/usr/share/OVMF/OVMF_CODE_4M.fd"), nil
 	}

@@ -161,6 +161,9 @@ func relaxWords(check [2]string, x *relaxed) string {
 	case "agent":
 		return fmt.Sprintf("upgrade the agent on %s (%s that would fit)", x.name, nodes)
 	case "taint":
+		if check[1] == diskPressureDetail {
+			return fmt.Sprintf("free disk space on %s (%s that would fit)", x.name, nodes)
+		}
 		return fmt.Sprintf("%s would fit with %s", nodes, tolerationFor(check[1]))
 	case "reservation":
 		return fmt.Sprintf("%s would fit if it were not for a reservation: %s", nodes, check[1])

@@ -25,8 +25,8 @@ func (f *Fleet) Allows(g *Group, nodeID string) bool {
 		return false
 	}
 	allowed := true
-	g.checks.failures(f.nodes[slot].node, f.reserved[nodeID], func(name, _ string) bool {
-		allowed = name == "status" || name == "eligibility" || name == "reservation" && g.checks.claim.name == ""
+	g.checks.failures(f.nodes[slot].node, f.reserved[nodeID], func(name, detail string) bool {
+		allowed = name == "status" || detail == diskPressureDetail || name == "eligibility" || name == "reservation" && g.checks.claim.name == ""
 		return allowed
 	})
 	return allowed

@@ -132,7 +132,7 @@ func driverFailure(n *berthv1.Node, name string) string {
 	for _, d := range n.GetDrivers() {
 		if d.GetName() == name {
 			if !d.GetHealthy() {
-				return "driver " + name + " is not healthy"
+				return strings.TrimSuffix(fmt.Sprintf("driver %s is not healthy: %.120s", name, d.GetMessage()), ": ")
 			}
 			return ""
 		}

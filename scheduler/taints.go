@@ -100,3 +100,6 @@ func tolerationFor(detail string) string {
 
 // taintDetail begins the words of a taint that is not tolerated.
 const taintDetail = "taint "
+
+// diskPressureDetail is the failed check of a node under disk pressure.
+const diskPressureDetail = taintDetail + berthv1.TaintDiskPressure

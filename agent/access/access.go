@@ -100,6 +100,8 @@ func (s *Server) serve(ctx context.Context, order *berthv1.StreamOrder, out *sen
 		return s.listFiles(o.ListFiles, out)
 	case *berthv1.StreamOrder_StatFile:
 		return s.statFile(o.StatFile, out)
+	case *berthv1.StreamOrder_DiskUsage:
+		return s.diskUsage(ctx, o.DiskUsage, out)
 	case *berthv1.StreamOrder_ReadFile:
 		return s.readFile(ctx, o.ReadFile, out)
 	case *berthv1.StreamOrder_Signal:

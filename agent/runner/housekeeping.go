@@ -242,7 +242,7 @@ func (m *Manager) deleteOldDirs() {
 		return strings.Compare(a.id, b.id)
 	})
 	for i, d := range dead {
-		if len(dead)-i <= m.cfg.MaxDead && diskPercent(m.cfg.Layout.Data) <= m.cfg.MaxDiskPercent {
+		if len(dead)-i <= m.cfg.MaxDead && diskPercent(m.cfg.Layout.Data) <= m.cfg.MaxDiskPercent && !m.diskPressure.Load() {
 			return
 		}
 		if err := m.cfg.Layout.removeAlloc(d.id); err != nil {

@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/berthd/berth/agent/discovery"
@@ -55,6 +56,8 @@ type Config struct {
 	// MaxDiskPercent is the use of the data directory's disk above which ended allocs
 	// lose their directories early; 0: 80.
 	MaxDiskPercent int
+	// Disk is the policy that WatchDisk applies.
+	Disk DiskPolicy
 	// Prober, in tests, runs checks in place of package health.
 	Prober func(c *berthv1.Check, t health.Target) health.Prober
 	// Fault, in tests, ends a task's goroutine at a named point as a crash would.
@@ -70,6 +73,8 @@ type Manager struct {
 	pool   *health.Pool
 	owners owners
 	ticks  sync.WaitGroup // the allocs' alarms, waited for by Run
+
+	diskPressure atomic.Bool
 
 	mu       sync.Mutex
 	ctx      context.Context // of Run; nil before it

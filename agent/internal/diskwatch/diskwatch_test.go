@@ -1,0 +1,95 @@
+package diskwatch
+
+import (
+	"crypto/rand"
+	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+)
+
+// dirWith returns a directory that holds a file of the given size.
+func dirWith(t *testing.T, kib int) string {
+	t.Helper()
+	dir, data := t.TempDir(), make([]byte, kib<<10)
+	_, _ = rand.Read(data)
+	if err := os.WriteFile(filepath.Join(dir, "data"), data, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+func TestUsageCountsAllocatedBlocksOnce(t *testing.T) {
+	dir := dirWith(t, 512)
+	if err := errors.Join(os.Link(dir+"/data", dir+"/hard"), os.Symlink(dirWith(t, 512), dir+"/soft"),
+		os.WriteFile(dir+"/sparse", nil, 0o600), os.Truncate(dir+"/sparse", 1<<30)); err != nil {
+		t.Fatal(err)
+	}
+	if used, err := Usage(t.Context(), dir); err != nil || used < 512<<10 || used > 700<<10 {
+		t.Errorf("Usage = %d, %v; want about 512 KiB", used, err)
+	}
+	if used, err := Usage(t.Context(), dir+"/missing"); err != nil || used != 0 {
+		t.Errorf("Usage of a missing directory = %d, %v", used, err)
+	}
+}
+
+type fixture struct {
+	Watcher
+	free     uint64
+	running  []Alloc
+	evicted  []string
+	reported bool
+}
+
+func newFixture(t *testing.T) *fixture {
+	f := &fixture{free: 500, running: []Alloc{
+		{ID: "within", Dir: dirWith(t, 900), LimitBytes: 1 << 20},
+		{ID: "sticky", Dir: dirWith(t, 800), LimitBytes: 100 << 10, Persistent: true},
+		{ID: "slight", Dir: dirWith(t, 700), LimitBytes: 600 << 10},
+		{ID: "worst", Dir: dirWith(t, 500), LimitBytes: 100 << 10},
+	}}
+	f.Watcher = Watcher{
+		Space:      func() (uint64, uint64, error) { return f.free, 1000, nil },
+		Allocs:     func() []Alloc { return f.running },
+		Evict:      func(id, _ string) { f.evicted = append(f.evicted, id) },
+		OnPressure: func(on bool) { f.reported = on },
+		Log:        slog.New(slog.DiscardHandler),
+	}
+	return f
+}
+
+func TestPressureEvictsOversizedAllocsOneAtATime(t *testing.T) {
+	f := newFixture(t)
+	for i, step := range []struct {
+		free     uint64
+		pressure bool
+		evicted  []string
+	}{
+		{50, false, nil},
+		{49, true, []string{"worst"}},
+		{55, true, []string{"slight"}},
+		{10, true, []string{"sticky"}},
+		{10, true, nil},
+		{70, false, nil},
+	} {
+		f.free, f.evicted = step.free, nil
+		for range 5 {
+			f.check(t.Context())
+		}
+		if f.reported != step.pressure || !slices.Equal(f.evicted, step.evicted) {
+			t.Fatalf("step %d: pressure %t, evicted %q; want %+v", i, f.reported, f.evicted, step)
+		}
+		f.running = slices.DeleteFunc(f.running, func(a Alloc) bool { return slices.Contains(f.evicted, a.ID) })
+	}
+}
+
+func TestEnforceEvictsWithoutPressure(t *testing.T) {
+	f := newFixture(t)
+	f.Enforce = true
+	f.check(t.Context())
+	if want := []string{"worst", "slight", "sticky"}; f.reported || !slices.Equal(f.evicted, want) {
+		t.Errorf("pressure %t, evicted %q; want %q", f.reported, f.evicted, want)
+	}
+}

@@ -1,0 +1,25 @@
+package agent
+
+import (
+	"slices"
+
+	"github.com/berthd/berth/agent/runner"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// DiskPolicy says how the data directory's filesystem is protected.
+type DiskPolicy = runner.DiskPolicy
+
+// setDiskPressure publishes the node with or without the disk pressure taint.
+func (a *Agent) setDiskPressure(on bool) {
+	a.diskPressure.Store(on)
+	a.assemble()
+}
+
+// withPressureTaint returns the configured taints, plus the disk pressure taint if it applies.
+func (a *Agent) withPressureTaint(configured []*berthv1.Taint) []*berthv1.Taint {
+	if !a.diskPressure.Load() {
+		return configured
+	}
+	return append(slices.Clone(configured), &berthv1.Taint{Key: berthv1.TaintDiskPressure})
+}

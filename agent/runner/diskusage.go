@@ -1,0 +1,74 @@
+package runner
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/berthd/berth/agent/internal/diskwatch"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// DiskPolicy says how the data directory's filesystem is protected.
+type DiskPolicy struct {
+	// Enforce evicts every group that exceeds its disk size, not only under disk pressure.
+	Enforce bool
+	// MinFreeMiB is the free space below which the node is under disk pressure. 0 selects 5% of
+	// the filesystem, at most 2 GiB.
+	MinFreeMiB uint64
+}
+
+// WatchDisk applies Config.Disk until ctx is cancelled. It calls onPressure when disk pressure
+// starts or ends.
+func (m *Manager) WatchDisk(ctx context.Context, onPressure func(bool)) {
+	w := diskwatch.Watcher{
+		Enforce: m.cfg.Disk.Enforce, MinFreeBytes: m.cfg.Disk.MinFreeMiB << 20, Allocs: m.diskLimits, Log: m.log,
+		Space: func() (uint64, uint64, error) { return diskwatch.Space(m.cfg.Layout.Data) },
+		Evict: func(id, reason string) {
+			if a, err := m.find(id); err == nil {
+				a.giveUp(reason)
+			}
+		},
+		OnPressure: func(on bool) {
+			m.diskPressure.Store(on)
+			m.poke()
+			onPressure(on)
+		},
+	}
+	w.Run(ctx)
+}
+
+// DiskUsage measures the directory of the alloc with the given id or id prefix.
+func (m *Manager) DiskUsage(ctx context.Context, prefix string) (*berthv1.DiskUsage, error) {
+	a, err := m.find(prefix)
+	if err != nil {
+		return nil, err
+	}
+	limit := a.diskLimit()
+	used, err := diskwatch.Usage(ctx, limit.Dir)
+	return &berthv1.DiskUsage{UsedBytes: used, LimitBytes: limit.LimitBytes, Enforced: m.cfg.Disk.Enforce && limit.LimitBytes > 0}, err
+}
+
+func (m *Manager) diskLimits() (limits []diskwatch.Alloc) {
+	m.mu.Lock()
+	all := slices.Collect(maps.Values(m.allocs))
+	m.mu.Unlock()
+	for _, a := range all {
+		if limit := a.diskLimit(); limit.LimitBytes > 0 && !a.terminal() {
+			limits = append(limits, limit)
+		}
+	}
+	return limits
+}
+
+// diskLimit returns the alloc's disk size. A group with VM disks has none, because those disks
+// are stored in its directory and have sizes of their own.
+func (a *alloc) diskLimit() diskwatch.Alloc {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	limit := diskwatch.Alloc{ID: a.id, Dir: a.m.cfg.Layout.AllocDir(a.id), Persistent: a.group.GetStateful().GetStickyDisk()}
+	if !a.group.HasPersistentDisks() {
+		limit.LimitBytes = a.group.GetDiskMib() << 20
+	}
+	return limit
+}
