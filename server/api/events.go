@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/problem"
@@ -19,12 +20,6 @@ const (
 	// eventBatch is how many changes are taken from the history at a time.
 	eventBatch = 256
 )
-
-// eventTables are the tables whose changes are events, in the order in which they are told.
-var eventTables = []state.Table{
-	state.TableJobs, state.TableAllocs, state.TableNodes, state.TableEvaluations, state.TableNamespaces,
-	state.TableReservations, state.TableServices, state.TableDeployments, state.TableVariables, state.TableImages,
-}
 
 // StreamEvents tells what changes. The first event is a heartbeat with the revision that
 // the stream starts after; the index of any event is one to resume with.
@@ -107,7 +102,7 @@ type eventFilter struct {
 func newEventFilter(q *berthv1.StreamEventsRequest) (*eventFilter, error) {
 	f := &eventFilter{namespace: namespaceOf(q), job: q.GetJob()}
 	var names []string
-	for _, t := range eventTables {
+	for _, t := range state.EventTables() {
 		names = append(names, t.String())
 		if len(q.GetTopics()) == 0 || slices.Contains(q.GetTopics(), t.String()) {
 			f.tables = append(f.tables, t)
@@ -147,13 +142,13 @@ func (f *eventFilter) wants(c state.Change) bool {
 	if !slices.Contains(f.tables, c.Table) {
 		return false
 	}
-	if c.Table == state.TableNodes || c.Table == state.TableNamespaces || c.Table == state.TableReservations || c.Table == state.TableImages {
+	if c.Table.Scope() == state.ScopeCluster {
 		return f.job == ""
 	}
 	if f.namespace != anyNamespace && c.Namespace != f.namespace {
 		return false
 	}
-	if c.Table == state.TableVariables {
+	if c.Table.Scope() == state.ScopeNamespace {
 		return f.job == ""
 	}
 	return f.job == "" || f.job == jobOf(c)
@@ -183,27 +178,16 @@ func eventOf(c state.Change) *berthv1.Event {
 		Topic: c.Table.String(), Type: c.Kind.String(),
 		Key: c.Key(), Namespace: c.Namespace, Time: timestamppb.New(c.Time),
 	}
-	switch item := c.Item().(type) {
-	case *berthv1.Job:
-		e.Item = &berthv1.Event_Job{Job: item}
-	case *berthv1.Alloc:
-		e.Item = &berthv1.Event_Alloc{Alloc: item}
-	case *berthv1.Node:
-		e.Item = &berthv1.Event_Node{Node: item}
-	case *berthv1.Evaluation:
-		e.Item = &berthv1.Event_Evaluation{Evaluation: item}
-	case *berthv1.Namespace:
-		e.Item = &berthv1.Event_NamespaceItem{NamespaceItem: item}
-	case *berthv1.Reservation:
-		e.Item = &berthv1.Event_Reservation{Reservation: item}
-	case *berthv1.Variable:
-		e.Item = &berthv1.Event_Variable{Variable: item}
-	case *berthv1.Image:
-		e.Item = &berthv1.Event_Image{Image: item}
-	case *berthv1.ServiceInstance:
-		e.Item = &berthv1.Event_Service{Service: item}
-	case *berthv1.Deployment:
-		e.Item = &berthv1.Event_Deployment{Deployment: item}
+	if item := c.Item(); item != nil {
+		m := item.ProtoReflect()
+		for i := range eventItems.Len() {
+			if field := eventItems.Get(i); field.Message() == m.Descriptor() {
+				e.ProtoReflect().Set(field, protoreflect.ValueOfMessage(m))
+			}
+		}
 	}
 	return e
 }
+
+// eventItems has one field for the item type of each table that publishes events.
+var eventItems = (&berthv1.Event{}).ProtoReflect().Descriptor().Oneofs().ByName("item").Fields()

@@ -8,6 +8,17 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
+var (
+	deploymentsByID  = newIDIndex((*berthv1.Deployment).GetId)
+	deploymentsByJob = newIndex(compareDeploymentsByJob)
+
+	deploymentSchema = &schema{
+		table: TableDeployments, topic: "deployment", scope: ScopeJob,
+		revised:  revisedItem((*tables).Deployment),
+		snapshot: recordsOf("deployment", deploymentsByID.all, (*Tx).PutDeployment),
+	}
+)
+
 func compareDeploymentsByJob(a, b *berthv1.Deployment) int {
 	return cmp.Or(
 		cmp.Compare(a.GetNamespace(), b.GetNamespace()),
@@ -18,7 +29,7 @@ func compareDeploymentsByJob(a, b *berthv1.Deployment) int {
 
 // Deployment gives a deployment; nil: there is none.
 func (t *tables) Deployment(id string) *berthv1.Deployment {
-	return t.deployments.get(&berthv1.Deployment{Id: id})
+	return deploymentsByID.in(t).get(&berthv1.Deployment{Id: id})
 }
 
 // DeploymentOf gives the deployment of a version of a job; nil: it has none.
@@ -34,7 +45,7 @@ func (t *tables) DeploymentOf(namespace, job string, version uint64) *berthv1.De
 
 // Deployments iterates over all deployments by id, starting at the first not below start.
 func (t *tables) Deployments(start string) iter.Seq[*berthv1.Deployment] {
-	return t.deployments.from(&berthv1.Deployment{Id: start})
+	return deploymentsByID.in(t).from(&berthv1.Deployment{Id: start})
 }
 
 // DeploymentsByJob iterates over a job's deployments, that of the oldest version first.
@@ -43,15 +54,15 @@ func (t *tables) DeploymentsByJob(namespace, job string) iter.Seq[*berthv1.Deplo
 }
 
 func (t *tables) deploymentsFrom(namespace, job string, version uint64) iter.Seq[*berthv1.Deployment] {
-	return from(t.deploymentsByJob, &berthv1.Deployment{Namespace: namespace, Job: job, JobVersion: version}, func(d *berthv1.Deployment) bool {
+	return from(deploymentsByJob.in(t), &berthv1.Deployment{Namespace: namespace, Job: job, JobVersion: version}, func(d *berthv1.Deployment) bool {
 		return d.GetJob() == job && d.GetNamespace() == namespace
 	})
 }
 
 // PutDeployment stores a deployment. Its job and version never change.
 func (tx *Tx) PutDeployment(d *berthv1.Deployment) {
-	before, replaced := tx.deployments.set(d)
-	tx.deploymentsByJob.Set(d)
+	before, replaced := deploymentsByID.in(tx.tables).set(d)
+	deploymentsByJob.in(tx.tables).Set(d)
 	tx.changed(change{
 		table: TableDeployments, namespace: d.GetNamespace(), key: d.GetId(),
 		job: d.GetJob(), after: d, before: orNil(before, replaced),
@@ -65,8 +76,8 @@ func (tx *Tx) deleteDeployments(namespace, job string, version uint64) {
 		if version != 0 && d.GetJobVersion() != version {
 			continue
 		}
-		tx.deployments.remove(d)
-		tx.deploymentsByJob.Delete(d)
+		deploymentsByID.in(tx.tables).remove(d)
+		deploymentsByJob.in(tx.tables).Delete(d)
 		tx.changed(change{table: TableDeployments, namespace: namespace, key: d.GetId(), job: job, before: d})
 	}
 }

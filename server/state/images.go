@@ -8,6 +8,16 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
+var (
+	imagesByName = newIndex(compareImages)
+
+	imageSchema = &schema{
+		table: TableImages, topic: "image", scope: ScopeCluster,
+		revised:  revisedItem((*tables).Image),
+		snapshot: recordsOf("image", imagesByName.all, (*Tx).PutImage),
+	}
+)
+
 // compareImages sorts by name, the newest of a name first.
 func compareImages(a, b *berthv1.Image) int {
 	return cmp.Or(cmp.Compare(a.GetName(), b.GetName()), cmp.Compare(b.GetModifyRevision(), a.GetModifyRevision()), cmp.Compare(a.GetDigest(), b.GetDigest()))
@@ -19,12 +29,12 @@ const newestRevision = ^uint64(0)
 // Images iterates over the images by name, starting at the first whose name is not below
 // start; of each name the newest comes first.
 func (t *tables) Images(start string) iter.Seq[*berthv1.Image] {
-	return from(t.images, &berthv1.Image{Name: start, ModifyRevision: newestRevision}, nil)
+	return from(imagesByName.in(t), &berthv1.Image{Name: start, ModifyRevision: newestRevision}, nil)
 }
 
 // ImagesNamed iterates over the images of a name, the newest first.
 func (t *tables) ImagesNamed(name string) iter.Seq[*berthv1.Image] {
-	return from(t.images, &berthv1.Image{Name: name, ModifyRevision: newestRevision}, func(i *berthv1.Image) bool {
+	return from(imagesByName.in(t), &berthv1.Image{Name: name, ModifyRevision: newestRevision}, func(i *berthv1.Image) bool {
 		return i.GetName() == name
 	})
 }
@@ -44,16 +54,16 @@ func (t *tables) Image(ref string) *berthv1.Image {
 func (tx *Tx) PutImage(i *berthv1.Image) {
 	before := tx.Image(i.GetName() + "@" + i.GetDigest())
 	if before != nil {
-		tx.images.Delete(before)
+		imagesByName.in(tx.tables).Delete(before)
 	}
-	tx.images.Set(i)
+	imagesByName.in(tx.tables).Set(i)
 	tx.changed(change{table: TableImages, key: i.GetName(), after: i, before: orNil(before, before != nil)})
 }
 
 // DeleteImage forgets an image.
 func (tx *Tx) DeleteImage(name, digest string) {
 	if before := tx.Image(name + "@" + digest); before != nil {
-		tx.images.Delete(before)
+		imagesByName.in(tx.tables).Delete(before)
 		tx.changed(change{table: TableImages, key: name, before: before})
 	}
 }

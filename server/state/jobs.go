@@ -12,6 +12,18 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
+var (
+	jobsByName       = newIndex(compareJobs)
+	olderJobVersions = newIndex(compareJobVersions)
+
+	jobSchema = &schema{
+		table: TableJobs, topic: "job", scope: ScopeJob, namespacedKey: true,
+		revised:  revisedInNamespace((*tables).Job),
+		snapshot: recordsOf("job", jobsByName.all, (*Tx).PutJob),
+	}
+	jobVersionSchema = &schema{snapshot: recordsOf("job_version", olderJobVersions.all, olderJobVersions.put)}
+)
+
 func compareJobs(a, b *berthv1.Job) int {
 	return cmp.Or(strings.Compare(a.GetNamespace(), b.GetNamespace()), strings.Compare(a.GetName(), b.GetName()))
 }
@@ -28,7 +40,7 @@ func (t *tables) Job(namespace, name string) *berthv1.Job {
 	probe := jobProbes.Get().(*berthv1.Job)
 	defer jobProbes.Put(probe)
 	probe.Namespace, probe.Name = namespace, name
-	return get(t.jobs, probe)
+	return get(jobsByName.in(t), probe)
 }
 
 // JobVersion gives one version of a job that is still kept; nil: it is not.
@@ -36,7 +48,7 @@ func (t *tables) JobVersion(namespace, name string, version uint64) *berthv1.Job
 	if job := t.Job(namespace, name); job != nil && job.GetVersion() == version {
 		return job
 	}
-	return get(t.jobVersions, &berthv1.Job{Namespace: namespace, Name: name, Version: version})
+	return get(olderJobVersions.in(t), &berthv1.Job{Namespace: namespace, Name: name, Version: version})
 }
 
 // JobVersions gives the versions of a job that are kept, newest first.
@@ -53,7 +65,7 @@ func (t *tables) JobVersions(namespace, name string) []*berthv1.Job {
 }
 
 func (t *tables) olderVersions(namespace, name string) iter.Seq[*berthv1.Job] {
-	return from(t.jobVersions, &berthv1.Job{Namespace: namespace, Name: name}, func(j *berthv1.Job) bool {
+	return from(olderJobVersions.in(t), &berthv1.Job{Namespace: namespace, Name: name}, func(j *berthv1.Job) bool {
 		return j.GetNamespace() == namespace && j.GetName() == name
 	})
 }
@@ -65,7 +77,7 @@ func (t *tables) Jobs(namespace, start string) iter.Seq[*berthv1.Job] {
 	if namespace == "" {
 		return t.JobsFrom("", "")
 	}
-	return from(t.jobs, &berthv1.Job{Namespace: namespace, Name: start}, func(j *berthv1.Job) bool {
+	return from(jobsByName.in(t), &berthv1.Job{Namespace: namespace, Name: start}, func(j *berthv1.Job) bool {
 		return j.GetNamespace() == namespace
 	})
 }
@@ -73,20 +85,15 @@ func (t *tables) Jobs(namespace, start string) iter.Seq[*berthv1.Job] {
 // JobsFrom iterates over all jobs by namespace and name, starting at the first that is
 // not below the given one.
 func (t *tables) JobsFrom(namespace, name string) iter.Seq[*berthv1.Job] {
-	return from(t.jobs, &berthv1.Job{Namespace: namespace, Name: name}, nil)
-}
-
-// allJobVersions iterates over all older versions of all jobs in order.
-func (t *tables) allJobVersions() iter.Seq[*berthv1.Job] {
-	return from(t.jobVersions, &berthv1.Job{}, nil)
+	return from(jobsByName.in(t), &berthv1.Job{Namespace: namespace, Name: name}, nil)
 }
 
 // PutJob stores a job's newest version. If it is a new version, the one before is kept
 // as an older one.
 func (tx *Tx) PutJob(job *berthv1.Job) {
-	before, replaced := tx.jobs.Set(job)
+	before, replaced := jobsByName.in(tx.tables).Set(job)
 	if replaced && before.GetVersion() != job.GetVersion() {
-		tx.jobVersions.Set(before)
+		olderJobVersions.in(tx.tables).Set(before)
 	}
 	tx.indexJob(before, job)
 	tx.changed(change{table: TableJobs, namespace: job.GetNamespace(), key: job.GetName(), after: job, before: orNil(before, replaced)})
@@ -101,7 +108,7 @@ func (tx *Tx) SetStable(namespace, name string, version uint64) {
 	stable := proto.CloneOf(stored)
 	stable.Stable = true
 	if version != tx.Job(namespace, name).GetVersion() {
-		tx.jobVersions.Set(stable)
+		olderJobVersions.in(tx.tables).Set(stable)
 		return
 	}
 	stable.ModifyRevision = tx.revision
@@ -121,9 +128,9 @@ func (t *tables) StableBelow(namespace, name string, version uint64) *berthv1.Jo
 
 // DeleteJob forgets a job with all its versions, deployments and scaling events.
 func (tx *Tx) DeleteJob(namespace, name string) {
-	before, ok := tx.jobs.Delete(&berthv1.Job{Namespace: namespace, Name: name})
+	before, ok := jobsByName.in(tx.tables).Delete(&berthv1.Job{Namespace: namespace, Name: name})
 	for _, v := range slices.Collect(tx.olderVersions(namespace, name)) {
-		tx.jobVersions.Delete(v)
+		olderJobVersions.in(tx.tables).Delete(v)
 	}
 	tx.deleteDeployments(namespace, name, 0)
 	tx.deleteScalingEvents(namespace, name)
@@ -135,6 +142,6 @@ func (tx *Tx) DeleteJob(namespace, name string) {
 
 // DeleteJobVersion forgets an older version of a job, and its deployment.
 func (tx *Tx) DeleteJobVersion(namespace, name string, version uint64) {
-	tx.jobVersions.Delete(&berthv1.Job{Namespace: namespace, Name: name, Version: version})
+	olderJobVersions.in(tx.tables).Delete(&berthv1.Job{Namespace: namespace, Name: name, Version: version})
 	tx.deleteDeployments(namespace, name, version)
 }

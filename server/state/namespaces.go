@@ -1,30 +1,47 @@
 package state
 
 import (
+	"cmp"
 	"iter"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
+var (
+	namespacesByName = newIndex(func(a, b *berthv1.Namespace) int { return cmp.Compare(a.GetName(), b.GetName()) })
+
+	namespaceSchema = &schema{
+		table: TableNamespaces, topic: "namespace", scope: ScopeCluster,
+		revised:  revisedItem((*tables).Namespace),
+		snapshot: recordsOf("namespace", namespacesByName.all, (*Tx).PutNamespace),
+	}
+	configSchema = &schema{
+		table: TableConfig, topic: "config",
+		snapshot: recordsOf("scheduler_config", func(t *tables) iter.Seq[*berthv1.SchedulerConfig] {
+			return func(yield func(*berthv1.SchedulerConfig) bool) { yield(t.config) }
+		}, (*Tx).PutSchedulerConfig),
+	}
+)
+
 // Namespace gives a namespace; nil: there is none.
 func (t *tables) Namespace(name string) *berthv1.Namespace {
-	return get(t.namespaces, &berthv1.Namespace{Name: name})
+	return get(namespacesByName.in(t), &berthv1.Namespace{Name: name})
 }
 
 // Namespaces iterates over all namespaces by name.
 func (t *tables) Namespaces() iter.Seq[*berthv1.Namespace] {
-	return from(t.namespaces, &berthv1.Namespace{}, nil)
+	return from(namespacesByName.in(t), &berthv1.Namespace{}, nil)
 }
 
 // PutNamespace stores a namespace.
 func (tx *Tx) PutNamespace(ns *berthv1.Namespace) {
-	before, replaced := tx.namespaces.Set(ns)
+	before, replaced := namespacesByName.in(tx.tables).Set(ns)
 	tx.changed(change{table: TableNamespaces, key: ns.GetName(), after: ns, before: orNil(before, replaced)})
 }
 
 // DeleteNamespace forgets a namespace.
 func (tx *Tx) DeleteNamespace(name string) {
-	if before, ok := tx.namespaces.Delete(&berthv1.Namespace{Name: name}); ok {
+	if before, ok := namespacesByName.in(tx.tables).Delete(&berthv1.Namespace{Name: name}); ok {
 		tx.changed(change{table: TableNamespaces, key: name, before: before})
 	}
 }

@@ -6,12 +6,22 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
+var (
+	nodesByID = newIDIndex((*berthv1.Node).GetId)
+
+	nodeSchema = &schema{
+		table: TableNodes, topic: "node", scope: ScopeCluster,
+		revised:  revisedItem((*tables).Node),
+		snapshot: recordsOf("node", nodesByID.all, (*Tx).PutNode),
+	}
+)
+
 // Node gives a node; nil: there is none.
-func (t *tables) Node(id string) *berthv1.Node { return t.nodes.get(&berthv1.Node{Id: id}) }
+func (t *tables) Node(id string) *berthv1.Node { return nodesByID.in(t).get(&berthv1.Node{Id: id}) }
 
 // Nodes iterates over all nodes by id, starting at the first not below start.
 func (t *tables) Nodes(start string) iter.Seq[*berthv1.Node] {
-	return t.nodes.from(&berthv1.Node{Id: start})
+	return nodesByID.in(t).from(&berthv1.Node{Id: start})
 }
 
 // NodesByName iterates over the nodes of that name; names should be unique and need not be.
@@ -26,7 +36,7 @@ func (t *tables) NodesByName(name string) iter.Seq[*berthv1.Node] {
 }
 
 // NodeCount is the number of nodes.
-func (t *tables) NodeCount() int { return t.nodes.len() }
+func (t *tables) NodeCount() int { return nodesByID.in(t).len() }
 
 // Node gives a node; nil: there is none. It is tables.Node by a map, which only the writer
 // has: each entry that places asks for every node that it names.
@@ -34,14 +44,14 @@ func (tx *Tx) Node(id string) *berthv1.Node { return tx.store.nodeOf[id] }
 
 // PutNode stores a node.
 func (tx *Tx) PutNode(node *berthv1.Node) {
-	before, replaced := tx.nodes.set(node)
+	before, replaced := nodesByID.in(tx.tables).set(node)
 	tx.store.nodeOf[node.GetId()] = node
 	tx.changed(change{table: TableNodes, key: node.GetId(), after: node, before: orNil(before, replaced)})
 }
 
 // DeleteNode forgets a node.
 func (tx *Tx) DeleteNode(id string) {
-	if before, ok := tx.nodes.remove(&berthv1.Node{Id: id}); ok {
+	if before, ok := nodesByID.in(tx.tables).remove(&berthv1.Node{Id: id}); ok {
 		delete(tx.store.nodeOf, id)
 		tx.changed(change{table: TableNodes, key: id, before: before})
 	}

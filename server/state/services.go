@@ -5,62 +5,55 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/tidwall/btree"
 	"google.golang.org/protobuf/proto"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// services has what allocations offer: instances of services, as their agents report
+// The service table has what allocations offer: instances of services, as their agents report
 // them. An instance is ready when its agent says so and the servers want the allocation
 // to serve; that follows every change of the allocation, in the same revision. It goes
 // with its allocation.
-type services struct {
-	byName    *btree.BTreeG[*berthv1.ServiceInstance] // by namespace, service, alloc
-	byAlloc   *btree.BTreeG[*berthv1.ServiceInstance] // by alloc, service
-	byAddress *btree.BTreeG[*berthv1.ServiceInstance] // by address, namespace, service, alloc
-}
+var (
+	servicesByName  = newIndex(compareServices)
+	servicesByAlloc = newIndex(func(a, b *berthv1.ServiceInstance) int {
+		return cmp.Or(cmp.Compare(a.GetAllocId(), b.GetAllocId()), cmp.Compare(a.GetService(), b.GetService()))
+	})
+	servicesByAddress = newIndex(func(a, b *berthv1.ServiceInstance) int {
+		return cmp.Or(cmp.Compare(a.GetAddress(), b.GetAddress()), compareServices(a, b))
+	})
 
-func newServices() services {
-	name := func(a, b *berthv1.ServiceInstance) int {
-		return cmp.Or(cmp.Compare(a.GetNamespace(), b.GetNamespace()), cmp.Compare(a.GetService(), b.GetService()), cmp.Compare(a.GetAllocId(), b.GetAllocId()))
+	serviceSchema = &schema{
+		table: TableServices, topic: "service", scope: ScopeJob,
+		snapshot: recordsOf("service_instance", servicesByName.all, (*Tx).storeService),
 	}
-	return services{
-		byName: newTree(name),
-		byAlloc: newTree(func(a, b *berthv1.ServiceInstance) int {
-			return cmp.Or(cmp.Compare(a.GetAllocId(), b.GetAllocId()), cmp.Compare(a.GetService(), b.GetService()))
-		}),
-		byAddress: newTree(func(a, b *berthv1.ServiceInstance) int {
-			return cmp.Or(cmp.Compare(a.GetAddress(), b.GetAddress()), name(a, b))
-		}),
-	}
-}
+)
 
-func (s *services) copy() services {
-	return services{byName: s.byName.Copy(), byAlloc: s.byAlloc.Copy(), byAddress: s.byAddress.Copy()}
+func compareServices(a, b *berthv1.ServiceInstance) int {
+	return cmp.Or(cmp.Compare(a.GetNamespace(), b.GetNamespace()), cmp.Compare(a.GetService(), b.GetService()), cmp.Compare(a.GetAllocId(), b.GetAllocId()))
 }
 
 // Services iterates over all instances by namespace, service and allocation, starting
 // with a service.
 func (t *tables) Services(namespace, service string) iter.Seq[*berthv1.ServiceInstance] {
-	return from(t.services.byName, &berthv1.ServiceInstance{Namespace: namespace, Service: service}, nil)
+	return from(servicesByName.in(t), &berthv1.ServiceInstance{Namespace: namespace, Service: service}, nil)
 }
 
 // ServiceInstances iterates over the instances of a service by allocation.
 func (t *tables) ServiceInstances(namespace, service string) iter.Seq[*berthv1.ServiceInstance] {
-	return from(t.services.byName, &berthv1.ServiceInstance{Namespace: namespace, Service: service}, func(i *berthv1.ServiceInstance) bool {
+	return from(servicesByName.in(t), &berthv1.ServiceInstance{Namespace: namespace, Service: service}, func(i *berthv1.ServiceInstance) bool {
 		return i.GetService() == service && i.GetNamespace() == namespace
 	})
 }
 
 // ServicesOfAlloc iterates over what an allocation offers, by service.
 func (t *tables) ServicesOfAlloc(alloc string) iter.Seq[*berthv1.ServiceInstance] {
-	return from(t.services.byAlloc, &berthv1.ServiceInstance{AllocId: alloc}, func(i *berthv1.ServiceInstance) bool { return i.GetAllocId() == alloc })
+	return from(servicesByAlloc.in(t), &berthv1.ServiceInstance{AllocId: alloc}, func(i *berthv1.ServiceInstance) bool { return i.GetAllocId() == alloc })
 }
 
 // ServicesAt iterates over the instances with an IP address.
 func (t *tables) ServicesAt(address string) iter.Seq[*berthv1.ServiceInstance] {
-	return from(t.services.byAddress, &berthv1.ServiceInstance{Address: address}, func(i *berthv1.ServiceInstance) bool { return i.GetAddress() == address })
+	return from(servicesByAddress.in(t), &berthv1.ServiceInstance{Address: address}, func(i *berthv1.ServiceInstance) bool { return i.GetAddress() == address })
 }
 
 // SetServices stores all that an allocation offers from now on, which must be new
@@ -89,7 +82,7 @@ func (tx *Tx) SetServices(alloc string, offered []*berthv1.ServiceInstance) {
 
 // servicesFollow brings what an allocation offers up to date with it.
 func (tx *Tx) servicesFollow(before, after *AllocRow) {
-	if tx.services.byAlloc.Len() == 0 || !before.Exists() {
+	if servicesByAlloc.in(tx.tables).Len() == 0 || !before.Exists() {
 		return
 	}
 	for _, i := range slices.Collect(tx.ServicesOfAlloc(before.ID().String())) {
@@ -125,10 +118,10 @@ func readiness(i *berthv1.ServiceInstance, r *AllocRow) (ready bool, reason stri
 }
 
 func (tx *Tx) putService(i *berthv1.ServiceInstance) {
-	before, replaced := tx.services.byName.Get(i)
+	before, replaced := servicesByName.in(tx.tables).Get(i)
 	if replaced {
 		i.CreateRevision = before.GetCreateRevision()
-		tx.services.byAddress.Delete(before)
+		servicesByAddress.in(tx.tables).Delete(before)
 	} else {
 		i.CreateRevision = tx.revision
 	}
@@ -139,14 +132,14 @@ func (tx *Tx) putService(i *berthv1.ServiceInstance) {
 
 // storeService puts an instance into the indexes as it is.
 func (tx *Tx) storeService(i *berthv1.ServiceInstance) {
-	tx.services.byName.Set(i)
-	tx.services.byAlloc.Set(i)
-	tx.services.byAddress.Set(i)
+	servicesByName.in(tx.tables).Set(i)
+	servicesByAlloc.in(tx.tables).Set(i)
+	servicesByAddress.in(tx.tables).Set(i)
 }
 
 func (tx *Tx) deleteService(i *berthv1.ServiceInstance) {
-	tx.services.byName.Delete(i)
-	tx.services.byAlloc.Delete(i)
-	tx.services.byAddress.Delete(i)
+	servicesByName.in(tx.tables).Delete(i)
+	servicesByAlloc.in(tx.tables).Delete(i)
+	servicesByAddress.in(tx.tables).Delete(i)
 	tx.changed(change{table: TableServices, namespace: i.GetNamespace(), key: i.GetAllocId(), job: i.GetService(), before: i})
 }

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protodelim"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -27,47 +28,15 @@ func (v *View) records() iter.Seq[*berthv1.SnapshotRecord] {
 	return func(yield func(*berthv1.SnapshotRecord) bool) {
 		ok := yield(&berthv1.SnapshotRecord{Record: &berthv1.SnapshotRecord_Header{Header: &berthv1.SnapshotHeader{
 			Version: v.snapshotVersion(), FeatureLevel: v.featureLevel, Revision: v.revision, ClusterId: v.clusterID,
-		}}}) && yield(&berthv1.SnapshotRecord{Record: &berthv1.SnapshotRecord_SchedulerConfig{SchedulerConfig: v.config}})
-		for x := range v.Namespaces() {
-			ok = ok && yield(&berthv1.SnapshotRecord{Record: &berthv1.SnapshotRecord_Namespace{Namespace: x}})
-		}
-		for x := range v.Reservations() {
-			ok = ok && yield(&berthv1.SnapshotRecord{Record: &berthv1.SnapshotRecord_Reservation{Reservation: x}})
-		}
-		for x := range v.JobsFrom("", "") {
-			ok = ok && yield(&berthv1.SnapshotRecord{Record: &berthv1.SnapshotRecord_Job{Job: x}})
-		}
-		for x := range v.allJobVersions() {
-			ok = ok && yield(&berthv1.SnapshotRecord{Record: &berthv1.SnapshotRecord_JobVersion{JobVersion: x}})
-		}
-		for x := range v.Nodes("") {
-			ok = ok && yield(&berthv1.SnapshotRecord{Record: &berthv1.SnapshotRecord_Node{Node: x}})
-		}
-		for x := range v.Evaluations("") {
-			ok = ok && yield(&berthv1.SnapshotRecord{Record: &berthv1.SnapshotRecord_Evaluation{Evaluation: x}})
-		}
-		for x := range v.allocs.blocks() {
-			if ok = ok && yield(&berthv1.SnapshotRecord{Record: &berthv1.SnapshotRecord_AllocRows{AllocRows: x}}); !ok {
-				break
+		}}})
+		for _, s := range registry {
+			if c := s.snapshot; ok && c.save != nil {
+				ok = c.save(&v.tables, func(value protoreflect.Value) bool {
+					record := &berthv1.SnapshotRecord{}
+					record.ProtoReflect().Set(c.field, value)
+					return yield(record)
+				})
 			}
-		}
-		for x := range v.Deployments("") {
-			ok = ok && yield(&berthv1.SnapshotRecord{Record: &berthv1.SnapshotRecord_Deployment{Deployment: x}})
-		}
-		for x := range v.Services("", "") {
-			ok = ok && yield(&berthv1.SnapshotRecord{Record: &berthv1.SnapshotRecord_ServiceInstance{ServiceInstance: x}})
-		}
-		for x := range v.allScalingEvents() {
-			ok = ok && yield(&berthv1.SnapshotRecord{Record: &berthv1.SnapshotRecord_ScalingEvent{ScalingEvent: x}})
-		}
-		for x := range v.VariablesFrom("", "") {
-			ok = ok && yield(&berthv1.SnapshotRecord{Record: &berthv1.SnapshotRecord_Variable{Variable: x}})
-		}
-		for x := range v.Images("") {
-			ok = ok && yield(&berthv1.SnapshotRecord{Record: &berthv1.SnapshotRecord_Image{Image: x}})
-		}
-		for x := range v.StagedGangs() {
-			ok = ok && yield(&berthv1.SnapshotRecord{Record: &berthv1.SnapshotRecord_StagedGang{StagedGang: x}})
 		}
 	}
 }

@@ -219,42 +219,21 @@ func (tx *Tx) takeIn(data []byte, version uint32, nodes *nodeReader) error {
 	switch r := record.GetRecord().(type) {
 	case *berthv1.SnapshotRecord_Header:
 		return errors.New("only the first record may be a header")
-	case *berthv1.SnapshotRecord_SchedulerConfig:
-		tx.PutSchedulerConfig(r.SchedulerConfig)
-	case *berthv1.SnapshotRecord_Namespace:
-		tx.PutNamespace(r.Namespace)
-	case *berthv1.SnapshotRecord_Reservation:
-		tx.PutReservation(r.Reservation)
-	case *berthv1.SnapshotRecord_Job:
-		tx.PutJob(r.Job)
-	case *berthv1.SnapshotRecord_JobVersion:
-		tx.jobVersions.Set(r.JobVersion)
-	case *berthv1.SnapshotRecord_Evaluation:
-		tx.PutEvaluation(r.Evaluation)
-	case *berthv1.SnapshotRecord_ServiceInstance:
-		tx.storeService(r.ServiceInstance)
 	case *berthv1.SnapshotRecord_Alloc:
 		if _, ok := ParseAllocID(r.Alloc.GetId()); !ok || version > 1 { // later ones have rows alone
 			return fmt.Errorf("%q is no allocation of this format", r.Alloc.GetId())
 		}
 		tx.PutAlloc(r.Alloc)
+		return nil
 	case *berthv1.SnapshotRecord_AllocRows:
 		if version == 1 {
 			return errors.New("rows of allocations in a format that has none")
 		}
-		return tx.loadAllocs(r.AllocRows)
-	case *berthv1.SnapshotRecord_ScalingEvent:
-		tx.scaling.Set(r.ScalingEvent)
-	case *berthv1.SnapshotRecord_Variable:
-		tx.PutVariable(r.Variable)
-	case *berthv1.SnapshotRecord_Image:
-		tx.PutImage(r.Image)
-	case *berthv1.SnapshotRecord_Deployment:
-		tx.PutDeployment(r.Deployment)
-	case *berthv1.SnapshotRecord_StagedGang:
-		tx.PutStagedGang(r.StagedGang)
-	default:
+	}
+	field := record.ProtoReflect().WhichOneof(recordOneof)
+	s := schemaByRecord[field]
+	if s == nil {
 		return errors.New("a record of a kind that this server does not know: use a newer server")
 	}
-	return nil
+	return s.snapshot.restore(tx, record.ProtoReflect().Get(field))
 }

@@ -21,40 +21,6 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Table names one kind of item.
-type Table uint8
-
-// The tables.
-const (
-	// TableAny stands for every table, in a Topic.
-	TableAny Table = iota
-	TableJobs
-	TableNodes
-	TableAllocs
-	TableEvaluations
-	TableNamespaces
-	TableConfig
-	TableReservations
-	TableDeployments
-	TableServices
-	TableVariables
-	TableImages
-	// TableSchedules is the jobs with a schedule, for those who watch only them: it has no
-	// changes of its own.
-	TableSchedules
-	tableCount
-)
-
-var tableNames = [tableCount]string{"any", "job", "node", "alloc", "evaluation", "namespace", "config", "reservation", "deployment", "service", "variable", "image", "schedule"}
-
-// String is the table's name as events have it ("job", "alloc", ...).
-func (t Table) String() string {
-	if t < tableCount {
-		return tableNames[t]
-	}
-	return "unknown"
-}
-
 // Store is the state and its history of changes.
 type Store struct {
 	mu       sync.Mutex

@@ -136,7 +136,7 @@ func (ws *watchers) changed(c change) {
 	if ws.keyed[c.table] == 0 {
 		return
 	}
-	if c.table == TableJobs || c.table == TableVariables {
+	if schemaByTable[c.table].namespacedKey {
 		ws.mark(Topic{c.table, JobKey(c.namespace, c.key)})
 		return
 	}
@@ -249,57 +249,17 @@ func (t *tables) Revised(topic Topic) uint64 {
 }
 
 func (t *tables) revisedKey(topic Topic) (uint64, bool) {
-	namespace, name, isJob := strings.Cut(topic.Key, "/")
-	switch topic.Table {
-	case TableJobs:
-		job := t.Job(namespace, name)
-		return job.GetModifyRevision(), job != nil
-	case TableNodes:
-		node := t.Node(topic.Key)
-		return node.GetModifyRevision(), node != nil
-	case TableEvaluations, TableDeployments, TableServices:
-		if isJob {
-			t.revised.mu.Lock()
-			defer t.revised.mu.Unlock()
-			r, ok := t.revised.ofJobs[ofJob{topic.Table, namespace, name}]
-			return r, ok
+	s := schemaByTable[topic.Table]
+	if namespace, name, isJob := strings.Cut(topic.Key, "/"); isJob && s.scope == ScopeJob {
+		t.revised.mu.Lock()
+		r, ok := t.revised.ofJobs[ofJob{topic.Table, namespace, name}]
+		t.revised.mu.Unlock()
+		if ok {
+			return r, true
 		}
-		if topic.Table == TableDeployments {
-			d := t.Deployment(topic.Key)
-			return d.GetModifyRevision(), d != nil
-		}
-		if topic.Table == TableServices {
-			return 0, false
-		}
-		eval := t.Evaluation(topic.Key)
-		return eval.GetModifyRevision(), eval != nil
-	case TableVariables:
-		v := t.Variable(namespace, name)
-		return v.GetModifyRevision(), v != nil
-	case TableImages:
-		i := t.Image(topic.Key)
-		return i.GetModifyRevision(), i != nil
-	case TableNamespaces:
-		ns := t.Namespace(topic.Key)
-		return ns.GetModifyRevision(), ns != nil
-	case TableReservations:
-		r := t.Reservation(topic.Key)
-		return r.GetModifyRevision(), r != nil
-	case TableAllocs:
-		if nodeID, ok := strings.CutPrefix(topic.Key, nodePrefix); ok {
-			if n, ok := t.allocs.nodeIDs.Get(&allocNode{id: nodeID}); ok {
-				return n.revised.Load(), true
-			}
-			return 0, false
-		}
-		if isJob {
-			if j, ok := t.allocs.jobNames.Get(&allocJob{namespace: namespace, name: name}); ok {
-				return j.revised.Load(), true
-			}
-			return 0, false
-		}
-		alloc := t.AllocRow(topic.Key)
-		return alloc.ModifyRevision(), alloc.Exists()
 	}
-	return 0, false
+	if s.revised == nil {
+		return 0, false
+	}
+	return s.revised(t, topic.Key)
 }

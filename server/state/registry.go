@@ -1,0 +1,33 @@
+package state
+
+// Table names one kind of item.
+type Table uint8
+
+// The tables.
+const (
+	// TableAny stands for every table, in a Topic.
+	TableAny Table = iota
+	TableJobs
+	TableNodes
+	TableAllocs
+	TableEvaluations
+	TableNamespaces
+	TableConfig
+	TableReservations
+	TableDeployments
+	TableServices
+	TableVariables
+	TableImages
+	// TableSchedules is the jobs with a schedule, for those who watch only them: it has no
+	// changes of its own.
+	TableSchedules
+	tableCount
+)
+
+// registry lists every table in snapshot order. The order is part of the state's hash, so
+// new tables go last.
+var registry = []*schema{
+	configSchema, namespaceSchema, reservationSchema, jobSchema, jobVersionSchema, nodeSchema,
+	evaluationSchema, allocSchema, deploymentSchema, serviceSchema, scalingSchema, variableSchema,
+	imageSchema, gangSchema, scheduleSchema,
+}
