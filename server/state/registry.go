@@ -21,6 +21,7 @@ const (
 	// TableSchedules is the jobs with a schedule, for those who watch only them: it has no
 	// changes of its own.
 	TableSchedules
+	TableVolumes
 	tableCount
 )
 
@@ -29,5 +30,5 @@ const (
 var registry = []*schema{
 	configSchema, namespaceSchema, reservationSchema, jobSchema, jobVersionSchema, nodeSchema,
 	evaluationSchema, allocSchema, deploymentSchema, serviceSchema, scalingSchema, variableSchema,
-	imageSchema, gangSchema, scheduleSchema,
+	imageSchema, gangSchema, scheduleSchema, volumeSchema,
 }

@@ -69,3 +69,13 @@ func (a *Alloc) ShallowCopy() *Alloc {
 		CreateRevision: a.GetCreateRevision(), ModifyRevision: a.GetModifyRevision(), AssignRevision: a.GetAssignRevision(),
 	}
 }
+
+// Updating reports whether a task has yet to restart with the config of the allocation's job version.
+func (a *Alloc) Updating() bool {
+	return slices.ContainsFunc(a.GetTasks(), func(t *TaskState) bool { return t.Behind(a.GetJobVersion()) })
+}
+
+// Behind reports whether a task that restarts in place has not applied a job version yet.
+func (t *TaskState) Behind(version uint64) bool {
+	return t.GetUpdate() != nil && t.GetPhase() != TaskState_dead && t.GetUpdate().GetAppliedVersion() < version
+}

@@ -567,6 +567,8 @@ type TaskState struct {
 	MovedTo string `protobuf:"bytes,12,opt,name=moved_to,json=movedTo,proto3" json:"moved_to,omitempty"`
 	// Why a task that could otherwise move to another node while it runs cannot now.
 	Stays *Problem `protobuf:"bytes,13,opt,name=stays,proto3" json:"stays,omitempty"`
+	// Set for a task whose driver applies config changes by restarting it within the allocation.
+	Update *TaskUpdate `protobuf:"bytes,30,opt,name=update,proto3" json:"update,omitempty"`
 	// The allocation's own addresses, IPv4 first. Empty in host mode and after the task is dead.
 	Addresses []string `protobuf:"bytes,20,rep,name=addresses,proto3" json:"addresses,omitempty"`
 	// Whether the node's ports are forwarded to addresses.
@@ -696,6 +698,13 @@ func (x *TaskState) GetStays() *Problem {
 	return nil
 }
 
+func (x *TaskState) GetUpdate() *TaskUpdate {
+	if x != nil {
+		return x.Update
+	}
+	return nil
+}
+
 func (x *TaskState) GetAddresses() []string {
 	if x != nil {
 		return x.Addresses
@@ -708,6 +717,78 @@ func (x *TaskState) GetPortsMapped() bool {
 		return x.PortsMapped
 	}
 	return false
+}
+
+// TaskUpdate is the progress of a task toward its allocation's job version.
+type TaskUpdate struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Newest job version whose config the task runs.
+	AppliedVersion uint64 `protobuf:"varint,1,opt,name=applied_version,json=appliedVersion,proto3" json:"applied_version,omitempty"`
+	// The task is about to restart, and the allocation has left service discovery.
+	Draining bool `protobuf:"varint,2,opt,name=draining,proto3" json:"draining,omitempty"`
+	// Job version that cannot be applied, and why. The task keeps running its previous config.
+	FailedVersion uint64 `protobuf:"varint,3,opt,name=failed_version,json=failedVersion,proto3" json:"failed_version,omitempty"`
+	Error         string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TaskUpdate) Reset() {
+	*x = TaskUpdate{}
+	mi := &file_berth_v1_alloc_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TaskUpdate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TaskUpdate) ProtoMessage() {}
+
+func (x *TaskUpdate) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_alloc_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TaskUpdate.ProtoReflect.Descriptor instead.
+func (*TaskUpdate) Descriptor() ([]byte, []int) {
+	return file_berth_v1_alloc_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *TaskUpdate) GetAppliedVersion() uint64 {
+	if x != nil {
+		return x.AppliedVersion
+	}
+	return 0
+}
+
+func (x *TaskUpdate) GetDraining() bool {
+	if x != nil {
+		return x.Draining
+	}
+	return false
+}
+
+func (x *TaskUpdate) GetFailedVersion() uint64 {
+	if x != nil {
+		return x.FailedVersion
+	}
+	return 0
+}
+
+func (x *TaskUpdate) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
 }
 
 // Migration is how a running task comes from another node.
@@ -729,7 +810,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_berth_v1_alloc_proto_msgTypes[2]
+	mi := &file_berth_v1_alloc_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -741,7 +822,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_alloc_proto_msgTypes[2]
+	mi := &file_berth_v1_alloc_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -754,7 +835,7 @@ func (x *Migration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Migration.ProtoReflect.Descriptor instead.
 func (*Migration) Descriptor() ([]byte, []int) {
-	return file_berth_v1_alloc_proto_rawDescGZIP(), []int{2}
+	return file_berth_v1_alloc_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Migration) GetPhase() string {
@@ -811,7 +892,7 @@ type Guest struct {
 
 func (x *Guest) Reset() {
 	*x = Guest{}
-	mi := &file_berth_v1_alloc_proto_msgTypes[3]
+	mi := &file_berth_v1_alloc_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -823,7 +904,7 @@ func (x *Guest) String() string {
 func (*Guest) ProtoMessage() {}
 
 func (x *Guest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_alloc_proto_msgTypes[3]
+	mi := &file_berth_v1_alloc_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -836,7 +917,7 @@ func (x *Guest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Guest.ProtoReflect.Descriptor instead.
 func (*Guest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_alloc_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_alloc_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Guest) GetHostname() string {
@@ -876,7 +957,7 @@ type TaskEvent struct {
 
 func (x *TaskEvent) Reset() {
 	*x = TaskEvent{}
-	mi := &file_berth_v1_alloc_proto_msgTypes[4]
+	mi := &file_berth_v1_alloc_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -888,7 +969,7 @@ func (x *TaskEvent) String() string {
 func (*TaskEvent) ProtoMessage() {}
 
 func (x *TaskEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_alloc_proto_msgTypes[4]
+	mi := &file_berth_v1_alloc_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -901,7 +982,7 @@ func (x *TaskEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TaskEvent.ProtoReflect.Descriptor instead.
 func (*TaskEvent) Descriptor() ([]byte, []int) {
-	return file_berth_v1_alloc_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_alloc_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *TaskEvent) GetType() string {
@@ -976,7 +1057,7 @@ type AllocStatusUpdate struct {
 
 func (x *AllocStatusUpdate) Reset() {
 	*x = AllocStatusUpdate{}
-	mi := &file_berth_v1_alloc_proto_msgTypes[5]
+	mi := &file_berth_v1_alloc_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -988,7 +1069,7 @@ func (x *AllocStatusUpdate) String() string {
 func (*AllocStatusUpdate) ProtoMessage() {}
 
 func (x *AllocStatusUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_alloc_proto_msgTypes[5]
+	mi := &file_berth_v1_alloc_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1001,7 +1082,7 @@ func (x *AllocStatusUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocStatusUpdate.ProtoReflect.Descriptor instead.
 func (*AllocStatusUpdate) Descriptor() ([]byte, []int) {
-	return file_berth_v1_alloc_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_alloc_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *AllocStatusUpdate) GetAllocId() string {
@@ -1136,7 +1217,7 @@ const file_berth_v1_alloc_proto_rawDesc = "" +
 	"\x06Health\x12\r\n" +
 	"\tundecided\x10\x00\x12\v\n" +
 	"\ahealthy\x10\x01\x12\r\n" +
-	"\tunhealthy\x10\x02\"\xf4\x04\n" +
+	"\tunhealthy\x10\x02\"\xa2\x05\n" +
 	"\tTaskState\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\tR\x04task\x12/\n" +
 	"\x05phase\x18\x02 \x01(\x0e2\x19.berth.v1.TaskState.PhaseR\x05phase\x12\x16\n" +
@@ -1153,14 +1234,21 @@ const file_berth_v1_alloc_proto_rawDesc = "" +
 	" \x01(\v2\x0f.berth.v1.GuestR\x05guest\x121\n" +
 	"\tmigration\x18\v \x01(\v2\x13.berth.v1.MigrationR\tmigration\x12\x19\n" +
 	"\bmoved_to\x18\f \x01(\tR\amovedTo\x12'\n" +
-	"\x05stays\x18\r \x01(\v2\x11.berth.v1.ProblemR\x05stays\x12\x1c\n" +
+	"\x05stays\x18\r \x01(\v2\x11.berth.v1.ProblemR\x05stays\x12,\n" +
+	"\x06update\x18\x1e \x01(\v2\x14.berth.v1.TaskUpdateR\x06update\x12\x1c\n" +
 	"\taddresses\x18\x14 \x03(\tR\taddresses\x12!\n" +
 	"\fports_mapped\x18\x15 \x01(\bR\vportsMapped\":\n" +
 	"\x05Phase\x12\v\n" +
 	"\awaiting\x10\x00\x12\r\n" +
 	"\tpreparing\x10\x01\x12\v\n" +
 	"\astarted\x10\x02\x12\b\n" +
-	"\x04dead\x10\x03\"\x90\x02\n" +
+	"\x04dead\x10\x03\"\x8e\x01\n" +
+	"\n" +
+	"TaskUpdate\x12'\n" +
+	"\x0fapplied_version\x18\x01 \x01(\x04R\x0eappliedVersion\x12\x1a\n" +
+	"\bdraining\x18\x02 \x01(\bR\bdraining\x12%\n" +
+	"\x0efailed_version\x18\x03 \x01(\x04R\rfailedVersion\x12\x14\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\"\x90\x02\n" +
 	"\tMigration\x12\x14\n" +
 	"\x05phase\x18\x01 \x01(\tR\x05phase\x12\x1f\n" +
 	"\vtotal_bytes\x18\x02 \x01(\x04R\n" +
@@ -1212,7 +1300,7 @@ func file_berth_v1_alloc_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_alloc_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_berth_v1_alloc_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_berth_v1_alloc_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_berth_v1_alloc_proto_goTypes = []any{
 	(Alloc_Desired)(0),            // 0: berth.v1.Alloc.Desired
 	(Alloc_Status)(0),             // 1: berth.v1.Alloc.Status
@@ -1220,50 +1308,52 @@ var file_berth_v1_alloc_proto_goTypes = []any{
 	(TaskState_Phase)(0),          // 3: berth.v1.TaskState.Phase
 	(*Alloc)(nil),                 // 4: berth.v1.Alloc
 	(*TaskState)(nil),             // 5: berth.v1.TaskState
-	(*Migration)(nil),             // 6: berth.v1.Migration
-	(*Guest)(nil),                 // 7: berth.v1.Guest
-	(*TaskEvent)(nil),             // 8: berth.v1.TaskEvent
-	(*AllocStatusUpdate)(nil),     // 9: berth.v1.AllocStatusUpdate
-	(*Assignment)(nil),            // 10: berth.v1.Assignment
-	(*timestamppb.Timestamp)(nil), // 11: google.protobuf.Timestamp
-	(*Problem)(nil),               // 12: berth.v1.Problem
-	(*durationpb.Duration)(nil),   // 13: google.protobuf.Duration
-	(*ServiceInstance)(nil),       // 14: berth.v1.ServiceInstance
+	(*TaskUpdate)(nil),            // 6: berth.v1.TaskUpdate
+	(*Migration)(nil),             // 7: berth.v1.Migration
+	(*Guest)(nil),                 // 8: berth.v1.Guest
+	(*TaskEvent)(nil),             // 9: berth.v1.TaskEvent
+	(*AllocStatusUpdate)(nil),     // 10: berth.v1.AllocStatusUpdate
+	(*Assignment)(nil),            // 11: berth.v1.Assignment
+	(*timestamppb.Timestamp)(nil), // 12: google.protobuf.Timestamp
+	(*Problem)(nil),               // 13: berth.v1.Problem
+	(*durationpb.Duration)(nil),   // 14: google.protobuf.Duration
+	(*ServiceInstance)(nil),       // 15: berth.v1.ServiceInstance
 }
 var file_berth_v1_alloc_proto_depIdxs = []int32{
-	10, // 0: berth.v1.Alloc.assignment:type_name -> berth.v1.Assignment
+	11, // 0: berth.v1.Alloc.assignment:type_name -> berth.v1.Assignment
 	0,  // 1: berth.v1.Alloc.desired:type_name -> berth.v1.Alloc.Desired
 	1,  // 2: berth.v1.Alloc.status:type_name -> berth.v1.Alloc.Status
-	11, // 3: berth.v1.Alloc.status_time:type_name -> google.protobuf.Timestamp
+	12, // 3: berth.v1.Alloc.status_time:type_name -> google.protobuf.Timestamp
 	5,  // 4: berth.v1.Alloc.tasks:type_name -> berth.v1.TaskState
-	11, // 5: berth.v1.Alloc.reschedules:type_name -> google.protobuf.Timestamp
-	11, // 6: berth.v1.Alloc.reschedule_after:type_name -> google.protobuf.Timestamp
+	12, // 5: berth.v1.Alloc.reschedules:type_name -> google.protobuf.Timestamp
+	12, // 6: berth.v1.Alloc.reschedule_after:type_name -> google.protobuf.Timestamp
 	2,  // 7: berth.v1.Alloc.health:type_name -> berth.v1.Alloc.Health
-	11, // 8: berth.v1.Alloc.health_time:type_name -> google.protobuf.Timestamp
-	11, // 9: berth.v1.Alloc.create_time:type_name -> google.protobuf.Timestamp
-	11, // 10: berth.v1.Alloc.modify_time:type_name -> google.protobuf.Timestamp
+	12, // 8: berth.v1.Alloc.health_time:type_name -> google.protobuf.Timestamp
+	12, // 9: berth.v1.Alloc.create_time:type_name -> google.protobuf.Timestamp
+	12, // 10: berth.v1.Alloc.modify_time:type_name -> google.protobuf.Timestamp
 	3,  // 11: berth.v1.TaskState.phase:type_name -> berth.v1.TaskState.Phase
-	11, // 12: berth.v1.TaskState.start_time:type_name -> google.protobuf.Timestamp
-	11, // 13: berth.v1.TaskState.finish_time:type_name -> google.protobuf.Timestamp
-	8,  // 14: berth.v1.TaskState.events:type_name -> berth.v1.TaskEvent
-	7,  // 15: berth.v1.TaskState.guest:type_name -> berth.v1.Guest
-	6,  // 16: berth.v1.TaskState.migration:type_name -> berth.v1.Migration
-	12, // 17: berth.v1.TaskState.stays:type_name -> berth.v1.Problem
-	11, // 18: berth.v1.Migration.start_time:type_name -> google.protobuf.Timestamp
-	11, // 19: berth.v1.Migration.finish_time:type_name -> google.protobuf.Timestamp
-	13, // 20: berth.v1.Migration.downtime:type_name -> google.protobuf.Duration
-	11, // 21: berth.v1.TaskEvent.time:type_name -> google.protobuf.Timestamp
-	1,  // 22: berth.v1.AllocStatusUpdate.status:type_name -> berth.v1.Alloc.Status
-	11, // 23: berth.v1.AllocStatusUpdate.status_time:type_name -> google.protobuf.Timestamp
-	5,  // 24: berth.v1.AllocStatusUpdate.tasks:type_name -> berth.v1.TaskState
-	2,  // 25: berth.v1.AllocStatusUpdate.health:type_name -> berth.v1.Alloc.Health
-	11, // 26: berth.v1.AllocStatusUpdate.health_time:type_name -> google.protobuf.Timestamp
-	14, // 27: berth.v1.AllocStatusUpdate.services:type_name -> berth.v1.ServiceInstance
-	28, // [28:28] is the sub-list for method output_type
-	28, // [28:28] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	12, // 12: berth.v1.TaskState.start_time:type_name -> google.protobuf.Timestamp
+	12, // 13: berth.v1.TaskState.finish_time:type_name -> google.protobuf.Timestamp
+	9,  // 14: berth.v1.TaskState.events:type_name -> berth.v1.TaskEvent
+	8,  // 15: berth.v1.TaskState.guest:type_name -> berth.v1.Guest
+	7,  // 16: berth.v1.TaskState.migration:type_name -> berth.v1.Migration
+	13, // 17: berth.v1.TaskState.stays:type_name -> berth.v1.Problem
+	6,  // 18: berth.v1.TaskState.update:type_name -> berth.v1.TaskUpdate
+	12, // 19: berth.v1.Migration.start_time:type_name -> google.protobuf.Timestamp
+	12, // 20: berth.v1.Migration.finish_time:type_name -> google.protobuf.Timestamp
+	14, // 21: berth.v1.Migration.downtime:type_name -> google.protobuf.Duration
+	12, // 22: berth.v1.TaskEvent.time:type_name -> google.protobuf.Timestamp
+	1,  // 23: berth.v1.AllocStatusUpdate.status:type_name -> berth.v1.Alloc.Status
+	12, // 24: berth.v1.AllocStatusUpdate.status_time:type_name -> google.protobuf.Timestamp
+	5,  // 25: berth.v1.AllocStatusUpdate.tasks:type_name -> berth.v1.TaskState
+	2,  // 26: berth.v1.AllocStatusUpdate.health:type_name -> berth.v1.Alloc.Health
+	12, // 27: berth.v1.AllocStatusUpdate.health_time:type_name -> google.protobuf.Timestamp
+	15, // 28: berth.v1.AllocStatusUpdate.services:type_name -> berth.v1.ServiceInstance
+	29, // [29:29] is the sub-list for method output_type
+	29, // [29:29] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_alloc_proto_init() }
@@ -1280,7 +1370,7 @@ func file_berth_v1_alloc_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_alloc_proto_rawDesc), len(file_berth_v1_alloc_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   6,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -5801,6 +5801,7 @@ type Event struct {
 	//	*Event_Deployment
 	//	*Event_Variable
 	//	*Event_Image
+	//	*Event_Volume
 	Item          isEvent_Item `protobuf_oneof:"item"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5975,6 +5976,15 @@ func (x *Event) GetImage() *Image {
 	return nil
 }
 
+func (x *Event) GetVolume() *Volume {
+	if x != nil {
+		if x, ok := x.Item.(*Event_Volume); ok {
+			return x.Volume
+		}
+	}
+	return nil
+}
+
 type isEvent_Item interface {
 	isEvent_Item()
 }
@@ -6019,6 +6029,10 @@ type Event_Image struct {
 	Image *Image `protobuf:"bytes,19,opt,name=image,proto3,oneof"`
 }
 
+type Event_Volume struct {
+	Volume *Volume `protobuf:"bytes,20,opt,name=volume,proto3,oneof"`
+}
+
 func (*Event_Job) isEvent_Item() {}
 
 func (*Event_Alloc) isEvent_Item() {}
@@ -6039,11 +6053,13 @@ func (*Event_Variable) isEvent_Item() {}
 
 func (*Event_Image) isEvent_Item() {}
 
+func (*Event_Volume) isEvent_Item() {}
+
 var File_berth_v1_api_proto protoreflect.FileDescriptor
 
 const file_berth_v1_api_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/api.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x18berth/v1/rebalance.proto\x1a\x16berth/v1/service.proto\x1a\x17berth/v1/variable.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x96\x02\n" +
+	"\x12berth/v1/api.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x18berth/v1/rebalance.proto\x1a\x16berth/v1/service.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x96\x02\n" +
 	"\x0fListJobsRequest\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05index\x18e \x01(\x04R\x05index\x12-\n" +
@@ -6485,7 +6501,7 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x16\n" +
 	"\x06topics\x18\x02 \x03(\tR\x06topics\x12\x10\n" +
 	"\x03job\x18\x03 \x01(\tR\x03job\x12\x1c\n" +
-	"\tnamespace\x18d \x01(\tR\tnamespace\"\x9c\x05\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\"\xc8\x05\n" +
 	"\x05Event\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
 	"\x05topic\x18\x02 \x01(\tR\x05topic\x12\x12\n" +
@@ -6507,7 +6523,8 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"deployment\x18\x11 \x01(\v2\x14.berth.v1.DeploymentH\x00R\n" +
 	"deployment\x120\n" +
 	"\bvariable\x18\x12 \x01(\v2\x12.berth.v1.VariableH\x00R\bvariable\x12'\n" +
-	"\x05image\x18\x13 \x01(\v2\x0f.berth.v1.ImageH\x00R\x05imageB\x06\n" +
+	"\x05image\x18\x13 \x01(\v2\x0f.berth.v1.ImageH\x00R\x05image\x12*\n" +
+	"\x06volume\x18\x14 \x01(\v2\x10.berth.v1.VolumeH\x00R\x06volumeB\x06\n" +
 	"\x04item2\xd5\f\n" +
 	"\n" +
 	"JobService\x12S\n" +
@@ -6717,37 +6734,38 @@ var file_berth_v1_api_proto_goTypes = []any{
 	(*ServiceInstance)(nil),             // 107: berth.v1.ServiceInstance
 	(*Variable)(nil),                    // 108: berth.v1.Variable
 	(*Image)(nil),                       // 109: berth.v1.Image
-	(*RestartAllocRequest)(nil),         // 110: berth.v1.RestartAllocRequest
-	(*SignalAllocRequest)(nil),          // 111: berth.v1.SignalAllocRequest
-	(*LogsRequest)(nil),                 // 112: berth.v1.LogsRequest
-	(*ExecFrame)(nil),                   // 113: berth.v1.ExecFrame
-	(*AttachFrame)(nil),                 // 114: berth.v1.AttachFrame
-	(*ControlAllocRequest)(nil),         // 115: berth.v1.ControlAllocRequest
-	(*ScreenshotAllocRequest)(nil),      // 116: berth.v1.ScreenshotAllocRequest
-	(*SnapshotAllocRequest)(nil),        // 117: berth.v1.SnapshotAllocRequest
-	(*ListAllocSnapshotsRequest)(nil),   // 118: berth.v1.ListAllocSnapshotsRequest
-	(*RevertAllocRequest)(nil),          // 119: berth.v1.RevertAllocRequest
-	(*DeleteAllocSnapshotRequest)(nil),  // 120: berth.v1.DeleteAllocSnapshotRequest
-	(*ListFilesRequest)(nil),            // 121: berth.v1.ListFilesRequest
-	(*StatFileRequest)(nil),             // 122: berth.v1.StatFileRequest
-	(*GetDiskUsageRequest)(nil),         // 123: berth.v1.GetDiskUsageRequest
-	(*ReadFileRequest)(nil),             // 124: berth.v1.ReadFileRequest
-	(*PlanRebalanceRequest)(nil),        // 125: berth.v1.PlanRebalanceRequest
-	(*RestartAllocResponse)(nil),        // 126: berth.v1.RestartAllocResponse
-	(*SignalAllocResponse)(nil),         // 127: berth.v1.SignalAllocResponse
-	(*LogFrame)(nil),                    // 128: berth.v1.LogFrame
-	(*ControlAllocResponse)(nil),        // 129: berth.v1.ControlAllocResponse
-	(*ScreenshotAllocResponse)(nil),     // 130: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),               // 131: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),  // 132: berth.v1.ListAllocSnapshotsResponse
-	(*RevertAllocResponse)(nil),         // 133: berth.v1.RevertAllocResponse
-	(*DeleteAllocSnapshotResponse)(nil), // 134: berth.v1.DeleteAllocSnapshotResponse
-	(*ListFilesResponse)(nil),           // 135: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                    // 136: berth.v1.FileInfo
-	(*DiskUsage)(nil),                   // 137: berth.v1.DiskUsage
-	(*FileChunk)(nil),                   // 138: berth.v1.FileChunk
-	(*NodeUsage)(nil),                   // 139: berth.v1.NodeUsage
-	(*RebalancePlan)(nil),               // 140: berth.v1.RebalancePlan
+	(*Volume)(nil),                      // 110: berth.v1.Volume
+	(*RestartAllocRequest)(nil),         // 111: berth.v1.RestartAllocRequest
+	(*SignalAllocRequest)(nil),          // 112: berth.v1.SignalAllocRequest
+	(*LogsRequest)(nil),                 // 113: berth.v1.LogsRequest
+	(*ExecFrame)(nil),                   // 114: berth.v1.ExecFrame
+	(*AttachFrame)(nil),                 // 115: berth.v1.AttachFrame
+	(*ControlAllocRequest)(nil),         // 116: berth.v1.ControlAllocRequest
+	(*ScreenshotAllocRequest)(nil),      // 117: berth.v1.ScreenshotAllocRequest
+	(*SnapshotAllocRequest)(nil),        // 118: berth.v1.SnapshotAllocRequest
+	(*ListAllocSnapshotsRequest)(nil),   // 119: berth.v1.ListAllocSnapshotsRequest
+	(*RevertAllocRequest)(nil),          // 120: berth.v1.RevertAllocRequest
+	(*DeleteAllocSnapshotRequest)(nil),  // 121: berth.v1.DeleteAllocSnapshotRequest
+	(*ListFilesRequest)(nil),            // 122: berth.v1.ListFilesRequest
+	(*StatFileRequest)(nil),             // 123: berth.v1.StatFileRequest
+	(*GetDiskUsageRequest)(nil),         // 124: berth.v1.GetDiskUsageRequest
+	(*ReadFileRequest)(nil),             // 125: berth.v1.ReadFileRequest
+	(*PlanRebalanceRequest)(nil),        // 126: berth.v1.PlanRebalanceRequest
+	(*RestartAllocResponse)(nil),        // 127: berth.v1.RestartAllocResponse
+	(*SignalAllocResponse)(nil),         // 128: berth.v1.SignalAllocResponse
+	(*LogFrame)(nil),                    // 129: berth.v1.LogFrame
+	(*ControlAllocResponse)(nil),        // 130: berth.v1.ControlAllocResponse
+	(*ScreenshotAllocResponse)(nil),     // 131: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),               // 132: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),  // 133: berth.v1.ListAllocSnapshotsResponse
+	(*RevertAllocResponse)(nil),         // 134: berth.v1.RevertAllocResponse
+	(*DeleteAllocSnapshotResponse)(nil), // 135: berth.v1.DeleteAllocSnapshotResponse
+	(*ListFilesResponse)(nil),           // 136: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                    // 137: berth.v1.FileInfo
+	(*DiskUsage)(nil),                   // 138: berth.v1.DiskUsage
+	(*FileChunk)(nil),                   // 139: berth.v1.FileChunk
+	(*NodeUsage)(nil),                   // 140: berth.v1.NodeUsage
+	(*RebalancePlan)(nil),               // 141: berth.v1.RebalancePlan
 }
 var file_berth_v1_api_proto_depIdxs = []int32{
 	89,  // 0: berth.v1.ListJobsRequest.wait:type_name -> google.protobuf.Duration
@@ -6815,141 +6833,142 @@ var file_berth_v1_api_proto_depIdxs = []int32{
 	98,  // 62: berth.v1.Event.deployment:type_name -> berth.v1.Deployment
 	108, // 63: berth.v1.Event.variable:type_name -> berth.v1.Variable
 	109, // 64: berth.v1.Event.image:type_name -> berth.v1.Image
-	1,   // 65: berth.v1.JobService.ListJobs:input_type -> berth.v1.ListJobsRequest
-	5,   // 66: berth.v1.JobService.GetJob:input_type -> berth.v1.GetJobRequest
-	6,   // 67: berth.v1.JobService.RegisterJob:input_type -> berth.v1.RegisterJobRequest
-	8,   // 68: berth.v1.JobService.PlanJob:input_type -> berth.v1.PlanJobRequest
-	11,  // 69: berth.v1.JobService.ValidateJob:input_type -> berth.v1.ValidateJobRequest
-	13,  // 70: berth.v1.JobService.ParseJob:input_type -> berth.v1.ParseJobRequest
-	14,  // 71: berth.v1.JobService.StopJob:input_type -> berth.v1.StopJobRequest
-	16,  // 72: berth.v1.JobService.ScaleJob:input_type -> berth.v1.ScaleJobRequest
-	17,  // 73: berth.v1.JobService.RevertJob:input_type -> berth.v1.RevertJobRequest
-	18,  // 74: berth.v1.JobService.DispatchJob:input_type -> berth.v1.DispatchJobRequest
-	20,  // 75: berth.v1.JobService.ForceSchedule:input_type -> berth.v1.ForceScheduleRequest
-	22,  // 76: berth.v1.JobService.ListScalingEvents:input_type -> berth.v1.ListScalingEventsRequest
-	24,  // 77: berth.v1.JobService.EvaluateJob:input_type -> berth.v1.EvaluateJobRequest
-	26,  // 78: berth.v1.JobService.ExplainJob:input_type -> berth.v1.ExplainJobRequest
-	27,  // 79: berth.v1.JobService.GetJobHistory:input_type -> berth.v1.GetJobHistoryRequest
-	30,  // 80: berth.v1.JobService.GetJobStatus:input_type -> berth.v1.GetJobStatusRequest
-	32,  // 81: berth.v1.AllocService.ListAllocs:input_type -> berth.v1.ListAllocsRequest
-	34,  // 82: berth.v1.AllocService.GetAlloc:input_type -> berth.v1.GetAllocRequest
-	36,  // 83: berth.v1.AllocService.StopAlloc:input_type -> berth.v1.StopAllocRequest
-	37,  // 84: berth.v1.AllocService.MigrateAlloc:input_type -> berth.v1.MigrateAllocRequest
-	35,  // 85: berth.v1.AllocService.SetAllocHealth:input_type -> berth.v1.SetAllocHealthRequest
-	110, // 86: berth.v1.AllocService.RestartAlloc:input_type -> berth.v1.RestartAllocRequest
-	111, // 87: berth.v1.AllocService.SignalAlloc:input_type -> berth.v1.SignalAllocRequest
-	112, // 88: berth.v1.AllocService.Logs:input_type -> berth.v1.LogsRequest
-	113, // 89: berth.v1.AllocService.Exec:input_type -> berth.v1.ExecFrame
-	114, // 90: berth.v1.AllocService.Attach:input_type -> berth.v1.AttachFrame
-	115, // 91: berth.v1.AllocService.ControlAlloc:input_type -> berth.v1.ControlAllocRequest
-	116, // 92: berth.v1.AllocService.ScreenshotAlloc:input_type -> berth.v1.ScreenshotAllocRequest
-	117, // 93: berth.v1.AllocService.SnapshotAlloc:input_type -> berth.v1.SnapshotAllocRequest
-	118, // 94: berth.v1.AllocService.ListAllocSnapshots:input_type -> berth.v1.ListAllocSnapshotsRequest
-	119, // 95: berth.v1.AllocService.RevertAlloc:input_type -> berth.v1.RevertAllocRequest
-	120, // 96: berth.v1.AllocService.DeleteAllocSnapshot:input_type -> berth.v1.DeleteAllocSnapshotRequest
-	121, // 97: berth.v1.AllocService.ListFiles:input_type -> berth.v1.ListFilesRequest
-	122, // 98: berth.v1.AllocService.StatFile:input_type -> berth.v1.StatFileRequest
-	123, // 99: berth.v1.AllocService.GetDiskUsage:input_type -> berth.v1.GetDiskUsageRequest
-	124, // 100: berth.v1.AllocService.ReadFile:input_type -> berth.v1.ReadFileRequest
-	40,  // 101: berth.v1.NodeService.ListNodes:input_type -> berth.v1.ListNodesRequest
-	42,  // 102: berth.v1.NodeService.GetNode:input_type -> berth.v1.GetNodeRequest
-	42,  // 103: berth.v1.NodeService.GetNodeUsage:input_type -> berth.v1.GetNodeRequest
-	43,  // 104: berth.v1.NodeService.SetNodeEligibility:input_type -> berth.v1.SetNodeEligibilityRequest
-	46,  // 105: berth.v1.NodeService.DrainNode:input_type -> berth.v1.DrainNodeRequest
-	45,  // 106: berth.v1.NodeService.SetNodeTaints:input_type -> berth.v1.SetNodeTaintsRequest
-	47,  // 107: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
-	49,  // 108: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
-	51,  // 109: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
-	52,  // 110: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
-	54,  // 111: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
-	55,  // 112: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
-	57,  // 113: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
-	58,  // 114: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
-	60,  // 115: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
-	63,  // 116: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
-	65,  // 117: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
-	67,  // 118: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
-	68,  // 119: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
-	70,  // 120: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
-	71,  // 121: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
-	125, // 122: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
-	72,  // 123: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
-	74,  // 124: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
-	77,  // 125: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
-	79,  // 126: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
-	81,  // 127: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
-	83,  // 128: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
-	85,  // 129: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
-	2,   // 130: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
-	93,  // 131: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
-	7,   // 132: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
-	9,   // 133: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
-	12,  // 134: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
-	93,  // 135: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
-	15,  // 136: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
-	7,   // 137: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
-	7,   // 138: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
-	19,  // 139: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
-	21,  // 140: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
-	23,  // 141: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
-	25,  // 142: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
-	97,  // 143: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
-	28,  // 144: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
-	31,  // 145: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
-	33,  // 146: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
-	99,  // 147: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
-	39,  // 148: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
-	38,  // 149: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
-	99,  // 150: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
-	126, // 151: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
-	127, // 152: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
-	128, // 153: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
-	113, // 154: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
-	114, // 155: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
-	129, // 156: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
-	130, // 157: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
-	131, // 158: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
-	132, // 159: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
-	133, // 160: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
-	134, // 161: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
-	135, // 162: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
-	136, // 163: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
-	137, // 164: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
-	138, // 165: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
-	41,  // 166: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
-	100, // 167: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
-	139, // 168: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
-	44,  // 169: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
-	100, // 170: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
-	100, // 171: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
-	48,  // 172: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
-	50,  // 173: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
-	97,  // 174: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
-	53,  // 175: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
-	103, // 176: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
-	56,  // 177: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
-	103, // 178: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
-	59,  // 179: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
-	61,  // 180: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
-	64,  // 181: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
-	66,  // 182: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
-	68,  // 183: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
-	69,  // 184: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
-	105, // 185: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	105, // 186: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	140, // 187: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
-	73,  // 188: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
-	75,  // 189: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
-	78,  // 190: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
-	80,  // 191: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
-	82,  // 192: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
-	84,  // 193: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
-	86,  // 194: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
-	130, // [130:195] is the sub-list for method output_type
-	65,  // [65:130] is the sub-list for method input_type
-	65,  // [65:65] is the sub-list for extension type_name
-	65,  // [65:65] is the sub-list for extension extendee
-	0,   // [0:65] is the sub-list for field type_name
+	110, // 65: berth.v1.Event.volume:type_name -> berth.v1.Volume
+	1,   // 66: berth.v1.JobService.ListJobs:input_type -> berth.v1.ListJobsRequest
+	5,   // 67: berth.v1.JobService.GetJob:input_type -> berth.v1.GetJobRequest
+	6,   // 68: berth.v1.JobService.RegisterJob:input_type -> berth.v1.RegisterJobRequest
+	8,   // 69: berth.v1.JobService.PlanJob:input_type -> berth.v1.PlanJobRequest
+	11,  // 70: berth.v1.JobService.ValidateJob:input_type -> berth.v1.ValidateJobRequest
+	13,  // 71: berth.v1.JobService.ParseJob:input_type -> berth.v1.ParseJobRequest
+	14,  // 72: berth.v1.JobService.StopJob:input_type -> berth.v1.StopJobRequest
+	16,  // 73: berth.v1.JobService.ScaleJob:input_type -> berth.v1.ScaleJobRequest
+	17,  // 74: berth.v1.JobService.RevertJob:input_type -> berth.v1.RevertJobRequest
+	18,  // 75: berth.v1.JobService.DispatchJob:input_type -> berth.v1.DispatchJobRequest
+	20,  // 76: berth.v1.JobService.ForceSchedule:input_type -> berth.v1.ForceScheduleRequest
+	22,  // 77: berth.v1.JobService.ListScalingEvents:input_type -> berth.v1.ListScalingEventsRequest
+	24,  // 78: berth.v1.JobService.EvaluateJob:input_type -> berth.v1.EvaluateJobRequest
+	26,  // 79: berth.v1.JobService.ExplainJob:input_type -> berth.v1.ExplainJobRequest
+	27,  // 80: berth.v1.JobService.GetJobHistory:input_type -> berth.v1.GetJobHistoryRequest
+	30,  // 81: berth.v1.JobService.GetJobStatus:input_type -> berth.v1.GetJobStatusRequest
+	32,  // 82: berth.v1.AllocService.ListAllocs:input_type -> berth.v1.ListAllocsRequest
+	34,  // 83: berth.v1.AllocService.GetAlloc:input_type -> berth.v1.GetAllocRequest
+	36,  // 84: berth.v1.AllocService.StopAlloc:input_type -> berth.v1.StopAllocRequest
+	37,  // 85: berth.v1.AllocService.MigrateAlloc:input_type -> berth.v1.MigrateAllocRequest
+	35,  // 86: berth.v1.AllocService.SetAllocHealth:input_type -> berth.v1.SetAllocHealthRequest
+	111, // 87: berth.v1.AllocService.RestartAlloc:input_type -> berth.v1.RestartAllocRequest
+	112, // 88: berth.v1.AllocService.SignalAlloc:input_type -> berth.v1.SignalAllocRequest
+	113, // 89: berth.v1.AllocService.Logs:input_type -> berth.v1.LogsRequest
+	114, // 90: berth.v1.AllocService.Exec:input_type -> berth.v1.ExecFrame
+	115, // 91: berth.v1.AllocService.Attach:input_type -> berth.v1.AttachFrame
+	116, // 92: berth.v1.AllocService.ControlAlloc:input_type -> berth.v1.ControlAllocRequest
+	117, // 93: berth.v1.AllocService.ScreenshotAlloc:input_type -> berth.v1.ScreenshotAllocRequest
+	118, // 94: berth.v1.AllocService.SnapshotAlloc:input_type -> berth.v1.SnapshotAllocRequest
+	119, // 95: berth.v1.AllocService.ListAllocSnapshots:input_type -> berth.v1.ListAllocSnapshotsRequest
+	120, // 96: berth.v1.AllocService.RevertAlloc:input_type -> berth.v1.RevertAllocRequest
+	121, // 97: berth.v1.AllocService.DeleteAllocSnapshot:input_type -> berth.v1.DeleteAllocSnapshotRequest
+	122, // 98: berth.v1.AllocService.ListFiles:input_type -> berth.v1.ListFilesRequest
+	123, // 99: berth.v1.AllocService.StatFile:input_type -> berth.v1.StatFileRequest
+	124, // 100: berth.v1.AllocService.GetDiskUsage:input_type -> berth.v1.GetDiskUsageRequest
+	125, // 101: berth.v1.AllocService.ReadFile:input_type -> berth.v1.ReadFileRequest
+	40,  // 102: berth.v1.NodeService.ListNodes:input_type -> berth.v1.ListNodesRequest
+	42,  // 103: berth.v1.NodeService.GetNode:input_type -> berth.v1.GetNodeRequest
+	42,  // 104: berth.v1.NodeService.GetNodeUsage:input_type -> berth.v1.GetNodeRequest
+	43,  // 105: berth.v1.NodeService.SetNodeEligibility:input_type -> berth.v1.SetNodeEligibilityRequest
+	46,  // 106: berth.v1.NodeService.DrainNode:input_type -> berth.v1.DrainNodeRequest
+	45,  // 107: berth.v1.NodeService.SetNodeTaints:input_type -> berth.v1.SetNodeTaintsRequest
+	47,  // 108: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
+	49,  // 109: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
+	51,  // 110: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
+	52,  // 111: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
+	54,  // 112: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
+	55,  // 113: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
+	57,  // 114: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
+	58,  // 115: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
+	60,  // 116: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
+	63,  // 117: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
+	65,  // 118: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
+	67,  // 119: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
+	68,  // 120: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
+	70,  // 121: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
+	71,  // 122: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
+	126, // 123: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
+	72,  // 124: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
+	74,  // 125: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
+	77,  // 126: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
+	79,  // 127: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
+	81,  // 128: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
+	83,  // 129: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
+	85,  // 130: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
+	2,   // 131: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
+	93,  // 132: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
+	7,   // 133: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
+	9,   // 134: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
+	12,  // 135: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
+	93,  // 136: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
+	15,  // 137: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
+	7,   // 138: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
+	7,   // 139: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
+	19,  // 140: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
+	21,  // 141: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
+	23,  // 142: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
+	25,  // 143: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
+	97,  // 144: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
+	28,  // 145: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
+	31,  // 146: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
+	33,  // 147: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
+	99,  // 148: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
+	39,  // 149: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
+	38,  // 150: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
+	99,  // 151: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
+	127, // 152: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
+	128, // 153: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
+	129, // 154: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
+	114, // 155: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
+	115, // 156: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
+	130, // 157: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
+	131, // 158: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
+	132, // 159: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
+	133, // 160: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
+	134, // 161: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
+	135, // 162: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
+	136, // 163: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
+	137, // 164: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
+	138, // 165: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
+	139, // 166: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
+	41,  // 167: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
+	100, // 168: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
+	140, // 169: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
+	44,  // 170: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
+	100, // 171: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
+	100, // 172: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
+	48,  // 173: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
+	50,  // 174: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
+	97,  // 175: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
+	53,  // 176: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
+	103, // 177: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
+	56,  // 178: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
+	103, // 179: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
+	59,  // 180: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
+	61,  // 181: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
+	64,  // 182: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
+	66,  // 183: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
+	68,  // 184: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
+	69,  // 185: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
+	105, // 186: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	105, // 187: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	141, // 188: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
+	73,  // 189: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
+	75,  // 190: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
+	78,  // 191: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
+	80,  // 192: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
+	82,  // 193: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
+	84,  // 194: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
+	86,  // 195: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
+	131, // [131:196] is the sub-list for method output_type
+	66,  // [66:131] is the sub-list for method input_type
+	66,  // [66:66] is the sub-list for extension type_name
+	66,  // [66:66] is the sub-list for extension extendee
+	0,   // [0:66] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_api_proto_init() }
@@ -6969,6 +6988,7 @@ func file_berth_v1_api_proto_init() {
 	file_berth_v1_rebalance_proto_init()
 	file_berth_v1_service_proto_init()
 	file_berth_v1_variable_proto_init()
+	file_berth_v1_volume_proto_init()
 	file_berth_v1_api_proto_msgTypes[85].OneofWrappers = []any{
 		(*Event_Job)(nil),
 		(*Event_Alloc)(nil),
@@ -6980,6 +7000,7 @@ func file_berth_v1_api_proto_init() {
 		(*Event_Deployment)(nil),
 		(*Event_Variable)(nil),
 		(*Event_Image)(nil),
+		(*Event_Volume)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -37,7 +37,9 @@ func (g *Group) SameHealth(other *Group) bool {
 	if g.GetUpdate().GetHealth() != other.GetUpdate().GetHealth() || (g.GetUpdate() == nil) != (other.GetUpdate() == nil) {
 		return false
 	}
-	if !slices.EqualFunc(g.GetTasks(), other.GetTasks(), func(a, b *Task) bool { return proto.Equal(a.GetResources(), b.GetResources()) }) {
+	if !slices.EqualFunc(g.GetTasks(), other.GetTasks(), func(a, b *Task) bool {
+		return proto.Equal(a.GetResources(), b.GetResources()) && !a.NeedsRestart(b)
+	}) {
 		return false
 	}
 	return slices.EqualFunc(g.GetServices(), other.GetServices(), func(a, b *Service) bool {

@@ -1292,6 +1292,8 @@ type Group struct {
 	Scaling *Scaling `protobuf:"bytes,21,opt,name=scaling,proto3" json:"scaling,omitempty"`
 	// How long an instance that is to stop goes on after it has left discovery.
 	ShutdownDelay *durationpb.Duration `protobuf:"bytes,22,opt,name=shutdown_delay,json=shutdownDelay,proto3" json:"shutdown_delay,omitempty"`
+	// Volumes that the tasks can mount. The group runs only on a node that has all of them.
+	Volumes []*VolumeRequest `protobuf:"bytes,40,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	// Discard the disks of the group's VMs whenever an allocation is replaced or stopped. By default
 	// the VMs of a service job keep their disks and identity; those of other job types never do.
 	Ephemeral     bool `protobuf:"varint,30,opt,name=ephemeral,proto3" json:"ephemeral,omitempty"`
@@ -1483,9 +1485,154 @@ func (x *Group) GetShutdownDelay() *durationpb.Duration {
 	return nil
 }
 
+func (x *Group) GetVolumes() []*VolumeRequest {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
 func (x *Group) GetEphemeral() bool {
 	if x != nil {
 		return x.Ephemeral
+	}
+	return false
+}
+
+// VolumeRequest claims a volume for each instance of a group.
+type VolumeRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name that volume_mount refers to.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// "named": created with berth volume create. "host": declared in an agent's configuration.
+	Type string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	// Name of the volume. Defaults to the block's label.
+	Source string `protobuf:"bytes,3,opt,name=source,proto3" json:"source,omitempty"`
+	// "single-writer" excludes every other writer, "shared" allows other shared writers, and
+	// "read-only" never conflicts.
+	Access        string `protobuf:"bytes,4,opt,name=access,proto3" json:"access,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VolumeRequest) Reset() {
+	*x = VolumeRequest{}
+	mi := &file_berth_v1_job_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VolumeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VolumeRequest) ProtoMessage() {}
+
+func (x *VolumeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_job_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VolumeRequest.ProtoReflect.Descriptor instead.
+func (*VolumeRequest) Descriptor() ([]byte, []int) {
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *VolumeRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *VolumeRequest) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *VolumeRequest) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *VolumeRequest) GetAccess() string {
+	if x != nil {
+		return x.Access
+	}
+	return ""
+}
+
+// VolumeMount mounts one of the group's volumes in a task.
+type VolumeMount struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Label of the group's volume block.
+	Volume string `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	// Mount point in the task.
+	Destination string `protobuf:"bytes,2,opt,name=destination,proto3" json:"destination,omitempty"`
+	// Mount read-only even if the claim allows writing.
+	ReadOnly      bool `protobuf:"varint,3,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VolumeMount) Reset() {
+	*x = VolumeMount{}
+	mi := &file_berth_v1_job_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VolumeMount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VolumeMount) ProtoMessage() {}
+
+func (x *VolumeMount) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_job_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VolumeMount.ProtoReflect.Descriptor instead.
+func (*VolumeMount) Descriptor() ([]byte, []int) {
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *VolumeMount) GetVolume() string {
+	if x != nil {
+		return x.Volume
+	}
+	return ""
+}
+
+func (x *VolumeMount) GetDestination() string {
+	if x != nil {
+		return x.Destination
+	}
+	return ""
+}
+
+func (x *VolumeMount) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
 	}
 	return false
 }
@@ -1504,7 +1651,7 @@ type Disruption struct {
 
 func (x *Disruption) Reset() {
 	*x = Disruption{}
-	mi := &file_berth_v1_job_proto_msgTypes[11]
+	mi := &file_berth_v1_job_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1516,7 +1663,7 @@ func (x *Disruption) String() string {
 func (*Disruption) ProtoMessage() {}
 
 func (x *Disruption) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[11]
+	mi := &file_berth_v1_job_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1529,7 +1676,7 @@ func (x *Disruption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disruption.ProtoReflect.Descriptor instead.
 func (*Disruption) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Disruption) GetMaxUnavailable() string {
@@ -1578,14 +1725,16 @@ type Task struct {
 	// Rendered before it starts, and again when what they read has changed.
 	Templates []*Template `protobuf:"bytes,17,rep,name=templates,proto3" json:"templates,omitempty"`
 	// File in the task's directory that gets the payload of a dispatched job: "local/payload".
-	PayloadFile   string `protobuf:"bytes,18,opt,name=payload_file,json=payloadFile,proto3" json:"payload_file,omitempty"`
+	PayloadFile string `protobuf:"bytes,18,opt,name=payload_file,json=payloadFile,proto3" json:"payload_file,omitempty"`
+	// Where the group's volumes appear in the task.
+	VolumeMounts  []*VolumeMount `protobuf:"bytes,40,rep,name=volume_mounts,json=volumeMounts,proto3" json:"volume_mounts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_berth_v1_job_proto_msgTypes[12]
+	mi := &file_berth_v1_job_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1597,7 +1746,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[12]
+	mi := &file_berth_v1_job_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1610,7 +1759,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Task) GetName() string {
@@ -1739,6 +1888,13 @@ func (x *Task) GetPayloadFile() string {
 	return ""
 }
 
+func (x *Task) GetVolumeMounts() []*VolumeMount {
+	if x != nil {
+		return x.VolumeMounts
+	}
+	return nil
+}
+
 // Lifecycle places a task in the life of its group.
 type Lifecycle struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1753,7 +1909,7 @@ type Lifecycle struct {
 
 func (x *Lifecycle) Reset() {
 	*x = Lifecycle{}
-	mi := &file_berth_v1_job_proto_msgTypes[13]
+	mi := &file_berth_v1_job_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1765,7 +1921,7 @@ func (x *Lifecycle) String() string {
 func (*Lifecycle) ProtoMessage() {}
 
 func (x *Lifecycle) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[13]
+	mi := &file_berth_v1_job_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1778,7 +1934,7 @@ func (x *Lifecycle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lifecycle.ProtoReflect.Descriptor instead.
 func (*Lifecycle) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Lifecycle) GetHook() string {
@@ -1820,7 +1976,7 @@ type Artifact struct {
 
 func (x *Artifact) Reset() {
 	*x = Artifact{}
-	mi := &file_berth_v1_job_proto_msgTypes[14]
+	mi := &file_berth_v1_job_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1832,7 +1988,7 @@ func (x *Artifact) String() string {
 func (*Artifact) ProtoMessage() {}
 
 func (x *Artifact) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[14]
+	mi := &file_berth_v1_job_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1845,7 +2001,7 @@ func (x *Artifact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Artifact.ProtoReflect.Descriptor instead.
 func (*Artifact) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Artifact) GetSource() string {
@@ -1936,7 +2092,7 @@ type Template struct {
 
 func (x *Template) Reset() {
 	*x = Template{}
-	mi := &file_berth_v1_job_proto_msgTypes[15]
+	mi := &file_berth_v1_job_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1948,7 +2104,7 @@ func (x *Template) String() string {
 func (*Template) ProtoMessage() {}
 
 func (x *Template) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[15]
+	mi := &file_berth_v1_job_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1961,7 +2117,7 @@ func (x *Template) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Template.ProtoReflect.Descriptor instead.
 func (*Template) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Template) GetData() string {
@@ -2068,7 +2224,7 @@ type RestartPolicy struct {
 
 func (x *RestartPolicy) Reset() {
 	*x = RestartPolicy{}
-	mi := &file_berth_v1_job_proto_msgTypes[16]
+	mi := &file_berth_v1_job_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2080,7 +2236,7 @@ func (x *RestartPolicy) String() string {
 func (*RestartPolicy) ProtoMessage() {}
 
 func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[16]
+	mi := &file_berth_v1_job_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2093,7 +2249,7 @@ func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartPolicy.ProtoReflect.Descriptor instead.
 func (*RestartPolicy) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RestartPolicy) GetAttempts() uint32 {
@@ -2152,7 +2308,7 @@ type ReschedulePolicy struct {
 
 func (x *ReschedulePolicy) Reset() {
 	*x = ReschedulePolicy{}
-	mi := &file_berth_v1_job_proto_msgTypes[17]
+	mi := &file_berth_v1_job_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2164,7 +2320,7 @@ func (x *ReschedulePolicy) String() string {
 func (*ReschedulePolicy) ProtoMessage() {}
 
 func (x *ReschedulePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[17]
+	mi := &file_berth_v1_job_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2177,7 +2333,7 @@ func (x *ReschedulePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReschedulePolicy.ProtoReflect.Descriptor instead.
 func (*ReschedulePolicy) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ReschedulePolicy) GetAttempts() uint32 {
@@ -2239,7 +2395,7 @@ type DisconnectPolicy struct {
 
 func (x *DisconnectPolicy) Reset() {
 	*x = DisconnectPolicy{}
-	mi := &file_berth_v1_job_proto_msgTypes[18]
+	mi := &file_berth_v1_job_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2251,7 +2407,7 @@ func (x *DisconnectPolicy) String() string {
 func (*DisconnectPolicy) ProtoMessage() {}
 
 func (x *DisconnectPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[18]
+	mi := &file_berth_v1_job_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2264,7 +2420,7 @@ func (x *DisconnectPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DisconnectPolicy.ProtoReflect.Descriptor instead.
 func (*DisconnectPolicy) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DisconnectPolicy) GetLostAfter() *durationpb.Duration {
@@ -2319,7 +2475,7 @@ type Network struct {
 
 func (x *Network) Reset() {
 	*x = Network{}
-	mi := &file_berth_v1_job_proto_msgTypes[19]
+	mi := &file_berth_v1_job_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2331,7 +2487,7 @@ func (x *Network) String() string {
 func (*Network) ProtoMessage() {}
 
 func (x *Network) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[19]
+	mi := &file_berth_v1_job_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2344,7 +2500,7 @@ func (x *Network) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Network.ProtoReflect.Descriptor instead.
 func (*Network) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Network) GetMode() string {
@@ -2411,7 +2567,7 @@ type NetworkDNS struct {
 
 func (x *NetworkDNS) Reset() {
 	*x = NetworkDNS{}
-	mi := &file_berth_v1_job_proto_msgTypes[20]
+	mi := &file_berth_v1_job_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2423,7 +2579,7 @@ func (x *NetworkDNS) String() string {
 func (*NetworkDNS) ProtoMessage() {}
 
 func (x *NetworkDNS) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[20]
+	mi := &file_berth_v1_job_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2436,7 +2592,7 @@ func (x *NetworkDNS) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkDNS.ProtoReflect.Descriptor instead.
 func (*NetworkDNS) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *NetworkDNS) GetServers() []string {
@@ -2476,7 +2632,7 @@ type Port struct {
 
 func (x *Port) Reset() {
 	*x = Port{}
-	mi := &file_berth_v1_job_proto_msgTypes[21]
+	mi := &file_berth_v1_job_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2488,7 +2644,7 @@ func (x *Port) String() string {
 func (*Port) ProtoMessage() {}
 
 func (x *Port) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[21]
+	mi := &file_berth_v1_job_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2501,7 +2657,7 @@ func (x *Port) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Port.ProtoReflect.Descriptor instead.
 func (*Port) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{21}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Port) GetName() string {
@@ -2538,7 +2694,7 @@ type LogPolicy struct {
 
 func (x *LogPolicy) Reset() {
 	*x = LogPolicy{}
-	mi := &file_berth_v1_job_proto_msgTypes[22]
+	mi := &file_berth_v1_job_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2550,7 +2706,7 @@ func (x *LogPolicy) String() string {
 func (*LogPolicy) ProtoMessage() {}
 
 func (x *LogPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[22]
+	mi := &file_berth_v1_job_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2563,7 +2719,7 @@ func (x *LogPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogPolicy.ProtoReflect.Descriptor instead.
 func (*LogPolicy) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{22}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *LogPolicy) GetMaxFiles() uint32 {
@@ -2727,7 +2883,8 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\tvariables\x18\x04 \x03(\v2\".berth.v1.JobSource.VariablesEntryR\tvariables\x1a<\n" +
 	"\x0eVariablesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe1\t\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa6\n" +
+	"\n" +
 	"\x05Group\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12&\n" +
 	"\x05count\x18\x02 \x01(\rB\v\xea\xe0\x18\a:\x011H\xc0\x84=H\x00R\x05count\x88\x01\x01\x12\x12\n" +
@@ -2768,15 +2925,26 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\aserviceR\bservices\x12.\n" +
 	"\bstateful\x18\x14 \x01(\v2\x12.berth.v1.StatefulR\bstateful\x12+\n" +
 	"\ascaling\x18\x15 \x01(\v2\x11.berth.v1.ScalingR\ascaling\x12@\n" +
-	"\x0eshutdown_delay\x18\x16 \x01(\v2\x19.google.protobuf.DurationR\rshutdownDelay\x12\x1c\n" +
+	"\x0eshutdown_delay\x18\x16 \x01(\v2\x19.google.protobuf.DurationR\rshutdownDelay\x12C\n" +
+	"\avolumes\x18( \x03(\v2\x17.berth.v1.VolumeRequestB\x10\xea\xe0\x18\b\n" +
+	"\x06volume\xf0\xe0\x18\x02R\avolumes\x12\x1c\n" +
 	"\tephemeral\x18\x1e \x01(\bR\tephemeral\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\b\n" +
-	"\x06_count\"C\n" +
+	"\x06_count\"\xc6\x01\n" +
+	"\rVolumeRequest\x12\x1c\n" +
+	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12.\n" +
+	"\x04type\x18\x02 \x01(\tB\x1a\xea\xe0\x18\x162\x05named2\x04host:\a\"named\"R\x04type\x12\x16\n" +
+	"\x06source\x18\x03 \x01(\tR\x06source\x12O\n" +
+	"\x06access\x18\x04 \x01(\tB7\xea\xe0\x1832\rsingle-writer2\x06shared2\tread-only:\x0f\"single-writer\"R\x06access\"t\n" +
+	"\vVolumeMount\x12\x1e\n" +
+	"\x06volume\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x06volume\x12(\n" +
+	"\vdestination\x18\x02 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\vdestination\x12\x1b\n" +
+	"\tread_only\x18\x03 \x01(\bR\breadOnly\"C\n" +
 	"\n" +
 	"Disruption\x125\n" +
-	"\x0fmax_unavailable\x18\x01 \x01(\tB\f\xea\xe0\x18\b:\x06\"100%\"R\x0emaxUnavailable\"\xdc\a\n" +
+	"\x0fmax_unavailable\x18\x01 \x01(\tB\f\xea\xe0\x18\b:\x06\"100%\"R\x0emaxUnavailable\"\xb0\b\n" +
 	"\x04Task\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12\x1e\n" +
 	"\x06driver\x18\x02 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x06driver\x12/\n" +
@@ -2804,7 +2972,9 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\ttemplates\x18\x11 \x03(\v2\x12.berth.v1.TemplateB\x0e\xea\xe0\x18\n" +
 	"\n" +
 	"\btemplateR\ttemplates\x12!\n" +
-	"\fpayload_file\x18\x12 \x01(\tR\vpayloadFile\x1a6\n" +
+	"\fpayload_file\x18\x12 \x01(\tR\vpayloadFile\x12R\n" +
+	"\rvolume_mounts\x18( \x03(\v2\x15.berth.v1.VolumeMountB\x16\xea\xe0\x18\x0e\n" +
+	"\fvolume_mount\xf0\xe0\x18\x02R\fvolumeMounts\x1a6\n" +
 	"\bEnvEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a7\n" +
@@ -2924,7 +3094,7 @@ func file_berth_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_berth_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_berth_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_berth_v1_job_proto_goTypes = []any{
 	(Job_Type)(0),                 // 0: berth.v1.Job.Type
 	(Job_Status)(0),               // 1: berth.v1.Job.Status
@@ -2939,113 +3109,117 @@ var file_berth_v1_job_proto_goTypes = []any{
 	(*ArchWeight)(nil),            // 10: berth.v1.ArchWeight
 	(*JobSource)(nil),             // 11: berth.v1.JobSource
 	(*Group)(nil),                 // 12: berth.v1.Group
-	(*Disruption)(nil),            // 13: berth.v1.Disruption
-	(*Task)(nil),                  // 14: berth.v1.Task
-	(*Lifecycle)(nil),             // 15: berth.v1.Lifecycle
-	(*Artifact)(nil),              // 16: berth.v1.Artifact
-	(*Template)(nil),              // 17: berth.v1.Template
-	(*RestartPolicy)(nil),         // 18: berth.v1.RestartPolicy
-	(*ReschedulePolicy)(nil),      // 19: berth.v1.ReschedulePolicy
-	(*DisconnectPolicy)(nil),      // 20: berth.v1.DisconnectPolicy
-	(*Network)(nil),               // 21: berth.v1.Network
-	(*NetworkDNS)(nil),            // 22: berth.v1.NetworkDNS
-	(*Port)(nil),                  // 23: berth.v1.Port
-	(*LogPolicy)(nil),             // 24: berth.v1.LogPolicy
-	nil,                           // 25: berth.v1.Job.MetaEntry
-	nil,                           // 26: berth.v1.JobSource.VariablesEntry
-	nil,                           // 27: berth.v1.Group.MetaEntry
-	nil,                           // 28: berth.v1.Task.EnvEntry
-	nil,                           // 29: berth.v1.Task.MetaEntry
-	nil,                           // 30: berth.v1.Artifact.HeadersEntry
-	nil,                           // 31: berth.v1.Artifact.OptionsEntry
-	nil,                           // 32: berth.v1.Network.ExtraHostsEntry
-	(*Constraint)(nil),            // 33: berth.v1.Constraint
-	(*Affinity)(nil),              // 34: berth.v1.Affinity
-	(*Spread)(nil),                // 35: berth.v1.Spread
-	(*Toleration)(nil),            // 36: berth.v1.Toleration
-	(*timestamppb.Timestamp)(nil), // 37: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 38: google.protobuf.Duration
-	(*TopologyPolicy)(nil),        // 39: berth.v1.TopologyPolicy
-	(*Service)(nil),               // 40: berth.v1.Service
-	(*structpb.Struct)(nil),       // 41: google.protobuf.Struct
-	(*Resources)(nil),             // 42: berth.v1.Resources
+	(*VolumeRequest)(nil),         // 13: berth.v1.VolumeRequest
+	(*VolumeMount)(nil),           // 14: berth.v1.VolumeMount
+	(*Disruption)(nil),            // 15: berth.v1.Disruption
+	(*Task)(nil),                  // 16: berth.v1.Task
+	(*Lifecycle)(nil),             // 17: berth.v1.Lifecycle
+	(*Artifact)(nil),              // 18: berth.v1.Artifact
+	(*Template)(nil),              // 19: berth.v1.Template
+	(*RestartPolicy)(nil),         // 20: berth.v1.RestartPolicy
+	(*ReschedulePolicy)(nil),      // 21: berth.v1.ReschedulePolicy
+	(*DisconnectPolicy)(nil),      // 22: berth.v1.DisconnectPolicy
+	(*Network)(nil),               // 23: berth.v1.Network
+	(*NetworkDNS)(nil),            // 24: berth.v1.NetworkDNS
+	(*Port)(nil),                  // 25: berth.v1.Port
+	(*LogPolicy)(nil),             // 26: berth.v1.LogPolicy
+	nil,                           // 27: berth.v1.Job.MetaEntry
+	nil,                           // 28: berth.v1.JobSource.VariablesEntry
+	nil,                           // 29: berth.v1.Group.MetaEntry
+	nil,                           // 30: berth.v1.Task.EnvEntry
+	nil,                           // 31: berth.v1.Task.MetaEntry
+	nil,                           // 32: berth.v1.Artifact.HeadersEntry
+	nil,                           // 33: berth.v1.Artifact.OptionsEntry
+	nil,                           // 34: berth.v1.Network.ExtraHostsEntry
+	(*Constraint)(nil),            // 35: berth.v1.Constraint
+	(*Affinity)(nil),              // 36: berth.v1.Affinity
+	(*Spread)(nil),                // 37: berth.v1.Spread
+	(*Toleration)(nil),            // 38: berth.v1.Toleration
+	(*timestamppb.Timestamp)(nil), // 39: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 40: google.protobuf.Duration
+	(*TopologyPolicy)(nil),        // 41: berth.v1.TopologyPolicy
+	(*Service)(nil),               // 42: berth.v1.Service
+	(*structpb.Struct)(nil),       // 43: google.protobuf.Struct
+	(*Resources)(nil),             // 44: berth.v1.Resources
 }
 var file_berth_v1_job_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Job.type:type_name -> berth.v1.Job.Type
-	33, // 1: berth.v1.Job.constraints:type_name -> berth.v1.Constraint
-	34, // 2: berth.v1.Job.affinities:type_name -> berth.v1.Affinity
-	35, // 3: berth.v1.Job.spreads:type_name -> berth.v1.Spread
+	35, // 1: berth.v1.Job.constraints:type_name -> berth.v1.Constraint
+	36, // 2: berth.v1.Job.affinities:type_name -> berth.v1.Affinity
+	37, // 3: berth.v1.Job.spreads:type_name -> berth.v1.Spread
 	12, // 4: berth.v1.Job.groups:type_name -> berth.v1.Group
-	25, // 5: berth.v1.Job.meta:type_name -> berth.v1.Job.MetaEntry
+	27, // 5: berth.v1.Job.meta:type_name -> berth.v1.Job.MetaEntry
 	10, // 6: berth.v1.Job.arch_weights:type_name -> berth.v1.ArchWeight
-	36, // 7: berth.v1.Job.tolerations:type_name -> berth.v1.Toleration
+	38, // 7: berth.v1.Job.tolerations:type_name -> berth.v1.Toleration
 	6,  // 8: berth.v1.Job.update:type_name -> berth.v1.UpdateStrategy
 	4,  // 9: berth.v1.Job.schedule:type_name -> berth.v1.Schedule
 	5,  // 10: berth.v1.Job.parameters:type_name -> berth.v1.Parameters
 	1,  // 11: berth.v1.Job.status:type_name -> berth.v1.Job.Status
-	37, // 12: berth.v1.Job.submit_time:type_name -> google.protobuf.Timestamp
+	39, // 12: berth.v1.Job.submit_time:type_name -> google.protobuf.Timestamp
 	11, // 13: berth.v1.Job.source:type_name -> berth.v1.JobSource
-	37, // 14: berth.v1.Job.scheduled_time:type_name -> google.protobuf.Timestamp
-	37, // 15: berth.v1.Job.last_scheduled:type_name -> google.protobuf.Timestamp
+	39, // 14: berth.v1.Job.scheduled_time:type_name -> google.protobuf.Timestamp
+	39, // 15: berth.v1.Job.last_scheduled:type_name -> google.protobuf.Timestamp
 	3,  // 16: berth.v1.Job.last_skipped:type_name -> berth.v1.SkippedRun
-	37, // 17: berth.v1.SkippedRun.time:type_name -> google.protobuf.Timestamp
-	38, // 18: berth.v1.UpdateStrategy.stagger:type_name -> google.protobuf.Duration
-	38, // 19: berth.v1.UpdateStrategy.min_healthy_time:type_name -> google.protobuf.Duration
-	38, // 20: berth.v1.UpdateStrategy.healthy_deadline:type_name -> google.protobuf.Duration
-	38, // 21: berth.v1.UpdateStrategy.progress_deadline:type_name -> google.protobuf.Duration
-	38, // 22: berth.v1.UpdateStrategy.promote_after:type_name -> google.protobuf.Duration
-	37, // 23: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
-	38, // 24: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
-	26, // 25: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
-	39, // 26: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
-	33, // 27: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
-	34, // 28: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
-	35, // 29: berth.v1.Group.spreads:type_name -> berth.v1.Spread
-	18, // 30: berth.v1.Group.restart:type_name -> berth.v1.RestartPolicy
-	19, // 31: berth.v1.Group.reschedule:type_name -> berth.v1.ReschedulePolicy
-	20, // 32: berth.v1.Group.on_disconnect:type_name -> berth.v1.DisconnectPolicy
-	21, // 33: berth.v1.Group.network:type_name -> berth.v1.Network
-	14, // 34: berth.v1.Group.tasks:type_name -> berth.v1.Task
-	27, // 35: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
-	36, // 36: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
-	13, // 37: berth.v1.Group.disruption:type_name -> berth.v1.Disruption
+	39, // 17: berth.v1.SkippedRun.time:type_name -> google.protobuf.Timestamp
+	40, // 18: berth.v1.UpdateStrategy.stagger:type_name -> google.protobuf.Duration
+	40, // 19: berth.v1.UpdateStrategy.min_healthy_time:type_name -> google.protobuf.Duration
+	40, // 20: berth.v1.UpdateStrategy.healthy_deadline:type_name -> google.protobuf.Duration
+	40, // 21: berth.v1.UpdateStrategy.progress_deadline:type_name -> google.protobuf.Duration
+	40, // 22: berth.v1.UpdateStrategy.promote_after:type_name -> google.protobuf.Duration
+	39, // 23: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
+	40, // 24: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
+	28, // 25: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
+	41, // 26: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
+	35, // 27: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
+	36, // 28: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
+	37, // 29: berth.v1.Group.spreads:type_name -> berth.v1.Spread
+	20, // 30: berth.v1.Group.restart:type_name -> berth.v1.RestartPolicy
+	21, // 31: berth.v1.Group.reschedule:type_name -> berth.v1.ReschedulePolicy
+	22, // 32: berth.v1.Group.on_disconnect:type_name -> berth.v1.DisconnectPolicy
+	23, // 33: berth.v1.Group.network:type_name -> berth.v1.Network
+	16, // 34: berth.v1.Group.tasks:type_name -> berth.v1.Task
+	29, // 35: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
+	38, // 36: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
+	15, // 37: berth.v1.Group.disruption:type_name -> berth.v1.Disruption
 	6,  // 38: berth.v1.Group.update:type_name -> berth.v1.UpdateStrategy
-	40, // 39: berth.v1.Group.services:type_name -> berth.v1.Service
+	42, // 39: berth.v1.Group.services:type_name -> berth.v1.Service
 	9,  // 40: berth.v1.Group.stateful:type_name -> berth.v1.Stateful
 	7,  // 41: berth.v1.Group.scaling:type_name -> berth.v1.Scaling
-	38, // 42: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
-	41, // 43: berth.v1.Task.config:type_name -> google.protobuf.Struct
-	28, // 44: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
-	42, // 45: berth.v1.Task.resources:type_name -> berth.v1.Resources
-	33, // 46: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
-	38, // 47: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
-	18, // 48: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
-	24, // 49: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
-	29, // 50: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
-	15, // 51: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
-	38, // 52: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
-	16, // 53: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
-	17, // 54: berth.v1.Task.templates:type_name -> berth.v1.Template
-	30, // 55: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
-	31, // 56: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
-	38, // 57: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
-	38, // 58: berth.v1.Template.splay:type_name -> google.protobuf.Duration
-	38, // 59: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
-	38, // 60: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
-	38, // 61: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
-	38, // 62: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
-	38, // 63: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
-	38, // 64: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
-	38, // 65: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
-	38, // 66: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
-	23, // 67: berth.v1.Network.ports:type_name -> berth.v1.Port
-	22, // 68: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
-	32, // 69: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
-	70, // [70:70] is the sub-list for method output_type
-	70, // [70:70] is the sub-list for method input_type
-	70, // [70:70] is the sub-list for extension type_name
-	70, // [70:70] is the sub-list for extension extendee
-	0,  // [0:70] is the sub-list for field type_name
+	40, // 42: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
+	13, // 43: berth.v1.Group.volumes:type_name -> berth.v1.VolumeRequest
+	43, // 44: berth.v1.Task.config:type_name -> google.protobuf.Struct
+	30, // 45: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
+	44, // 46: berth.v1.Task.resources:type_name -> berth.v1.Resources
+	35, // 47: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
+	40, // 48: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
+	20, // 49: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
+	26, // 50: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
+	31, // 51: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
+	17, // 52: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
+	40, // 53: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
+	18, // 54: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
+	19, // 55: berth.v1.Task.templates:type_name -> berth.v1.Template
+	14, // 56: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
+	32, // 57: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
+	33, // 58: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
+	40, // 59: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
+	40, // 60: berth.v1.Template.splay:type_name -> google.protobuf.Duration
+	40, // 61: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
+	40, // 62: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
+	40, // 63: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
+	40, // 64: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
+	40, // 65: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
+	40, // 66: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
+	40, // 67: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
+	40, // 68: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
+	25, // 69: berth.v1.Network.ports:type_name -> berth.v1.Port
+	24, // 70: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
+	34, // 71: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
+	72, // [72:72] is the sub-list for method output_type
+	72, // [72:72] is the sub-list for method input_type
+	72, // [72:72] is the sub-list for extension type_name
+	72, // [72:72] is the sub-list for extension extendee
+	0,  // [0:72] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_job_proto_init() }
@@ -3061,16 +3235,16 @@ func file_berth_v1_job_proto_init() {
 	file_berth_v1_job_proto_msgTypes[2].OneofWrappers = []any{}
 	file_berth_v1_job_proto_msgTypes[3].OneofWrappers = []any{}
 	file_berth_v1_job_proto_msgTypes[10].OneofWrappers = []any{}
-	file_berth_v1_job_proto_msgTypes[16].OneofWrappers = []any{}
-	file_berth_v1_job_proto_msgTypes[17].OneofWrappers = []any{}
 	file_berth_v1_job_proto_msgTypes[18].OneofWrappers = []any{}
+	file_berth_v1_job_proto_msgTypes[19].OneofWrappers = []any{}
+	file_berth_v1_job_proto_msgTypes[20].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_job_proto_rawDesc), len(file_berth_v1_job_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   31,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -58,6 +58,7 @@ type LogEntry struct {
 	//	*LogEntry_ScheduleRun
 	//	*LogEntry_ImageRegistered
 	//	*LogEntry_ImageDeleted
+	//	*LogEntry_VolumeChanged
 	Fact          isLogEntry_Fact `protobuf_oneof:"fact"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -321,6 +322,15 @@ func (x *LogEntry) GetImageDeleted() *ImageDeleted {
 	return nil
 }
 
+func (x *LogEntry) GetVolumeChanged() *VolumeChanged {
+	if x != nil {
+		if x, ok := x.Fact.(*LogEntry_VolumeChanged); ok {
+			return x.VolumeChanged
+		}
+	}
+	return nil
+}
+
 type isLogEntry_Fact interface {
 	isLogEntry_Fact()
 }
@@ -417,6 +427,10 @@ type LogEntry_ImageDeleted struct {
 	ImageDeleted *ImageDeleted `protobuf:"bytes,86,opt,name=image_deleted,json=imageDeleted,proto3,oneof"`
 }
 
+type LogEntry_VolumeChanged struct {
+	VolumeChanged *VolumeChanged `protobuf:"bytes,95,opt,name=volume_changed,json=volumeChanged,proto3,oneof"`
+}
+
 func (*LogEntry_ClusterCreated) isLogEntry_Fact() {}
 
 func (*LogEntry_FeatureLevelRaised) isLogEntry_Fact() {}
@@ -462,6 +476,8 @@ func (*LogEntry_ScheduleRun) isLogEntry_Fact() {}
 func (*LogEntry_ImageRegistered) isLogEntry_Fact() {}
 
 func (*LogEntry_ImageDeleted) isLogEntry_Fact() {}
+
+func (*LogEntry_VolumeChanged) isLogEntry_Fact() {}
 
 // ClusterCreated is the first leader's first entry. A second one is ignored.
 type ClusterCreated struct {
@@ -1685,6 +1701,7 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_Variable
 	//	*SnapshotRecord_ScalingEvent
 	//	*SnapshotRecord_Image
+	//	*SnapshotRecord_Volume
 	//	*SnapshotRecord_End
 	Record        isSnapshotRecord_Record `protobuf_oneof:"record"`
 	unknownFields protoimpl.UnknownFields
@@ -1872,6 +1889,15 @@ func (x *SnapshotRecord) GetImage() *Image {
 	return nil
 }
 
+func (x *SnapshotRecord) GetVolume() *Volume {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_Volume); ok {
+			return x.Volume
+		}
+	}
+	return nil
+}
+
 func (x *SnapshotRecord) GetEnd() *SnapshotEnd {
 	if x != nil {
 		if x, ok := x.Record.(*SnapshotRecord_End); ok {
@@ -1951,6 +1977,10 @@ type SnapshotRecord_Image struct {
 	Image *Image `protobuf:"bytes,25,opt,name=image,proto3,oneof"`
 }
 
+type SnapshotRecord_Volume struct {
+	Volume *Volume `protobuf:"bytes,30,opt,name=volume,proto3,oneof"`
+}
+
 type SnapshotRecord_End struct {
 	End *SnapshotEnd `protobuf:"bytes,100,opt,name=end,proto3,oneof"`
 }
@@ -1986,6 +2016,8 @@ func (*SnapshotRecord_Variable) isSnapshotRecord_Record() {}
 func (*SnapshotRecord_ScalingEvent) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Image) isSnapshotRecord_Record() {}
+
+func (*SnapshotRecord_Volume) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_End) isSnapshotRecord_Record() {}
 
@@ -2047,7 +2079,7 @@ var File_berth_v1_log_proto protoreflect.FileDescriptor
 
 const file_berth_v1_log_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/service.proto\x1a\x17berth/v1/variable.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xe6\f\n" +
+	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xae\r\n" +
 	"\bLogEntry\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12C\n" +
@@ -2075,7 +2107,8 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\x10variable_deleted\x18S \x01(\v2\x19.berth.v1.VariableDeletedH\x00R\x0fvariableDeleted\x12:\n" +
 	"\fschedule_run\x18T \x01(\v2\x15.berth.v1.ScheduleRunH\x00R\vscheduleRun\x12F\n" +
 	"\x10image_registered\x18U \x01(\v2\x19.berth.v1.ImageRegisteredH\x00R\x0fimageRegistered\x12=\n" +
-	"\rimage_deleted\x18V \x01(\v2\x16.berth.v1.ImageDeletedH\x00R\fimageDeletedB\x06\n" +
+	"\rimage_deleted\x18V \x01(\v2\x16.berth.v1.ImageDeletedH\x00R\fimageDeleted\x12F\n" +
+	"\x0evolume_changed\x18_ \x01(\v2\x17.berth.v1.VolumeChangedB\x04\xf0\xe0\x18\x02H\x00R\rvolumeChangedB\x06\n" +
 	"\x04fact\"/\n" +
 	"\x0eClusterCreated\x12\x1d\n" +
 	"\n" +
@@ -2169,7 +2202,7 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x03 \x01(\tR\tclusterId\x12#\n" +
-	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\"\x81\a\n" +
+	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\"\xad\a\n" +
 	"\x0eSnapshotRecord\x122\n" +
 	"\x06header\x18\x01 \x01(\v2\x18.berth.v1.SnapshotHeaderH\x00R\x06header\x123\n" +
 	"\tnamespace\x18\x02 \x01(\v2\x13.berth.v1.NamespaceH\x00R\tnamespace\x12F\n" +
@@ -2193,7 +2226,8 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\x10service_instance\x18\x16 \x01(\v2\x19.berth.v1.ServiceInstanceH\x00R\x0fserviceInstance\x120\n" +
 	"\bvariable\x18\x17 \x01(\v2\x12.berth.v1.VariableH\x00R\bvariable\x12=\n" +
 	"\rscaling_event\x18\x18 \x01(\v2\x16.berth.v1.ScalingEventH\x00R\fscalingEvent\x12'\n" +
-	"\x05image\x18\x19 \x01(\v2\x0f.berth.v1.ImageH\x00R\x05image\x12)\n" +
+	"\x05image\x18\x19 \x01(\v2\x0f.berth.v1.ImageH\x00R\x05image\x12*\n" +
+	"\x06volume\x18\x1e \x01(\v2\x10.berth.v1.VolumeH\x00R\x06volume\x12)\n" +
 	"\x03end\x18d \x01(\v2\x15.berth.v1.SnapshotEndH\x00R\x03endB\b\n" +
 	"\x06record\";\n" +
 	"\vSnapshotEnd\x12\x18\n" +
@@ -2243,23 +2277,25 @@ var file_berth_v1_log_proto_goTypes = []any{
 	(*GangsDropped)(nil),          // 26: berth.v1.GangsDropped
 	(*ImageRegistered)(nil),       // 27: berth.v1.ImageRegistered
 	(*ImageDeleted)(nil),          // 28: berth.v1.ImageDeleted
-	(*Job)(nil),                   // 29: berth.v1.Job
-	(*Evaluation)(nil),            // 30: berth.v1.Evaluation
-	(*ScalingEvent)(nil),          // 31: berth.v1.ScalingEvent
-	(DeploymentAction)(0),         // 32: berth.v1.DeploymentAction
-	(Alloc_Health)(0),             // 33: berth.v1.Alloc.Health
-	(*Variable)(nil),              // 34: berth.v1.Variable
-	(*Node)(nil),                  // 35: berth.v1.Node
-	(Node_Status)(0),              // 36: berth.v1.Node.Status
-	(Node_Eligibility)(0),         // 37: berth.v1.Node.Eligibility
-	(*Taint)(nil),                 // 38: berth.v1.Taint
-	(*Drain)(nil),                 // 39: berth.v1.Drain
-	(*AllocStatusUpdate)(nil),     // 40: berth.v1.AllocStatusUpdate
-	(*Alloc)(nil),                 // 41: berth.v1.Alloc
-	(*StagedGang)(nil),            // 42: berth.v1.StagedGang
-	(*Deployment)(nil),            // 43: berth.v1.Deployment
-	(*ServiceInstance)(nil),       // 44: berth.v1.ServiceInstance
-	(*Image)(nil),                 // 45: berth.v1.Image
+	(*VolumeChanged)(nil),         // 29: berth.v1.VolumeChanged
+	(*Job)(nil),                   // 30: berth.v1.Job
+	(*Evaluation)(nil),            // 31: berth.v1.Evaluation
+	(*ScalingEvent)(nil),          // 32: berth.v1.ScalingEvent
+	(DeploymentAction)(0),         // 33: berth.v1.DeploymentAction
+	(Alloc_Health)(0),             // 34: berth.v1.Alloc.Health
+	(*Variable)(nil),              // 35: berth.v1.Variable
+	(*Node)(nil),                  // 36: berth.v1.Node
+	(Node_Status)(0),              // 37: berth.v1.Node.Status
+	(Node_Eligibility)(0),         // 38: berth.v1.Node.Eligibility
+	(*Taint)(nil),                 // 39: berth.v1.Taint
+	(*Drain)(nil),                 // 40: berth.v1.Drain
+	(*AllocStatusUpdate)(nil),     // 41: berth.v1.AllocStatusUpdate
+	(*Alloc)(nil),                 // 42: berth.v1.Alloc
+	(*StagedGang)(nil),            // 43: berth.v1.StagedGang
+	(*Deployment)(nil),            // 44: berth.v1.Deployment
+	(*ServiceInstance)(nil),       // 45: berth.v1.ServiceInstance
+	(*Image)(nil),                 // 46: berth.v1.Image
+	(*Volume)(nil),                // 47: berth.v1.Volume
 }
 var file_berth_v1_log_proto_depIdxs = []int32{
 	21, // 0: berth.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
@@ -2286,47 +2322,49 @@ var file_berth_v1_log_proto_depIdxs = []int32{
 	4,  // 21: berth.v1.LogEntry.schedule_run:type_name -> berth.v1.ScheduleRun
 	27, // 22: berth.v1.LogEntry.image_registered:type_name -> berth.v1.ImageRegistered
 	28, // 23: berth.v1.LogEntry.image_deleted:type_name -> berth.v1.ImageDeleted
-	29, // 24: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
-	30, // 25: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
-	31, // 26: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
-	22, // 27: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
-	21, // 28: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
-	29, // 29: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
-	30, // 30: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
-	30, // 31: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
-	32, // 32: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
-	33, // 33: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
-	34, // 34: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
-	30, // 35: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
-	35, // 36: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
-	36, // 37: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
-	37, // 38: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
-	38, // 39: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
-	39, // 40: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
-	40, // 41: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
-	30, // 42: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
-	17, // 43: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
-	18, // 44: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
-	23, // 45: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
-	24, // 46: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
-	29, // 47: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
-	29, // 48: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
-	35, // 49: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
-	30, // 50: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
-	41, // 51: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
-	25, // 52: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
-	42, // 53: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
-	43, // 54: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
-	44, // 55: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
-	34, // 56: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
-	31, // 57: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
-	45, // 58: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
-	20, // 59: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
-	60, // [60:60] is the sub-list for method output_type
-	60, // [60:60] is the sub-list for method input_type
-	60, // [60:60] is the sub-list for extension type_name
-	60, // [60:60] is the sub-list for extension extendee
-	0,  // [0:60] is the sub-list for field type_name
+	29, // 24: berth.v1.LogEntry.volume_changed:type_name -> berth.v1.VolumeChanged
+	30, // 25: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
+	31, // 26: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
+	32, // 27: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
+	22, // 28: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
+	21, // 29: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
+	30, // 30: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
+	31, // 31: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
+	31, // 32: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
+	33, // 33: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
+	34, // 34: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
+	35, // 35: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
+	31, // 36: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
+	36, // 37: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
+	37, // 38: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
+	38, // 39: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
+	39, // 40: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
+	40, // 41: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
+	41, // 42: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
+	31, // 43: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
+	17, // 44: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
+	18, // 45: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
+	23, // 46: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
+	24, // 47: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
+	30, // 48: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
+	30, // 49: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
+	36, // 50: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
+	31, // 51: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
+	42, // 52: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
+	25, // 53: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
+	43, // 54: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
+	44, // 55: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
+	45, // 56: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
+	35, // 57: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
+	32, // 58: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
+	46, // 59: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
+	47, // 60: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
+	20, // 61: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
+	62, // [62:62] is the sub-list for method output_type
+	62, // [62:62] is the sub-list for method input_type
+	62, // [62:62] is the sub-list for extension type_name
+	62, // [62:62] is the sub-list for extension extendee
+	0,  // [0:62] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_log_proto_init() }
@@ -2342,7 +2380,9 @@ func file_berth_v1_log_proto_init() {
 	file_berth_v1_namespace_proto_init()
 	file_berth_v1_node_proto_init()
 	file_berth_v1_service_proto_init()
+	file_berth_v1_spec_proto_init()
 	file_berth_v1_variable_proto_init()
+	file_berth_v1_volume_proto_init()
 	file_berth_v1_log_proto_msgTypes[0].OneofWrappers = []any{
 		(*LogEntry_ClusterCreated)(nil),
 		(*LogEntry_FeatureLevelRaised)(nil),
@@ -2367,6 +2407,7 @@ func file_berth_v1_log_proto_init() {
 		(*LogEntry_ScheduleRun)(nil),
 		(*LogEntry_ImageRegistered)(nil),
 		(*LogEntry_ImageDeleted)(nil),
+		(*LogEntry_VolumeChanged)(nil),
 	}
 	file_berth_v1_log_proto_msgTypes[11].OneofWrappers = []any{}
 	file_berth_v1_log_proto_msgTypes[19].OneofWrappers = []any{
@@ -2386,6 +2427,7 @@ func file_berth_v1_log_proto_init() {
 		(*SnapshotRecord_Variable)(nil),
 		(*SnapshotRecord_ScalingEvent)(nil),
 		(*SnapshotRecord_Image)(nil),
+		(*SnapshotRecord_Volume)(nil),
 		(*SnapshotRecord_End)(nil),
 	}
 	type x struct{}

@@ -207,6 +207,8 @@ type Node struct {
 	OperatorTaints []*Taint `protobuf:"bytes,20,rep,name=operator_taints,json=operatorTaints,proto3" json:"operator_taints,omitempty"`
 	// It is being emptied; absent: it is not.
 	Drain *Drain `protobuf:"bytes,21,opt,name=drain,proto3" json:"drain,omitempty"`
+	// Named volumes and host volumes that the agent found on the node.
+	Volumes []*Volume `protobuf:"bytes,40,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	// Persistent data on the node that no running allocation uses; at most 128 entries.
 	RetainedDisks []*RetainedDisk `protobuf:"bytes,35,rep,name=retained_disks,json=retainedDisks,proto3" json:"retained_disks,omitempty"`
 	// Highest feature level that the agent supports. Agents at level 1 report 0.
@@ -390,6 +392,13 @@ func (x *Node) GetOperatorTaints() []*Taint {
 func (x *Node) GetDrain() *Drain {
 	if x != nil {
 		return x.Drain
+	}
+	return nil
+}
+
+func (x *Node) GetVolumes() []*Volume {
+	if x != nil {
+		return x.Volumes
 	}
 	return nil
 }
@@ -1823,7 +1832,7 @@ var File_berth_v1_node_proto protoreflect.FileDescriptor
 
 const file_berth_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x13berth/v1/node.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x16berth/v1/recycle.proto\x1a\x18berth/v1/resources.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc1\t\n" +
+	"\x13berth/v1/node.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x16berth/v1/recycle.proto\x1a\x18berth/v1/resources.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xed\t\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12-\n" +
@@ -1849,7 +1858,8 @@ const file_berth_v1_node_proto_rawDesc = "" +
 	"\aversion\x18\x12 \x01(\tR\aversion\x12\x17\n" +
 	"\aboot_id\x18\x13 \x01(\tR\x06bootId\x128\n" +
 	"\x0foperator_taints\x18\x14 \x03(\v2\x0f.berth.v1.TaintR\x0eoperatorTaints\x12%\n" +
-	"\x05drain\x18\x15 \x01(\v2\x0f.berth.v1.DrainR\x05drain\x12=\n" +
+	"\x05drain\x18\x15 \x01(\v2\x0f.berth.v1.DrainR\x05drain\x12*\n" +
+	"\avolumes\x18( \x03(\v2\x10.berth.v1.VolumeR\avolumes\x12=\n" +
 	"\x0eretained_disks\x18# \x03(\v2\x16.berth.v1.RetainedDiskR\rretainedDisks\x12#\n" +
 	"\rfeature_level\x18\x1e \x01(\rR\ffeatureLevel\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
@@ -2060,9 +2070,10 @@ var file_berth_v1_node_proto_goTypes = []any{
 	nil,                           // 20: berth.v1.Device.AttributesEntry
 	nil,                           // 21: berth.v1.DriverInfo.AttributesEntry
 	(*timestamppb.Timestamp)(nil), // 22: google.protobuf.Timestamp
-	(*RetainedDisk)(nil),          // 23: berth.v1.RetainedDisk
-	(*Hugepages)(nil),             // 24: berth.v1.Hugepages
-	(*Alloc)(nil),                 // 25: berth.v1.Alloc
+	(*Volume)(nil),                // 23: berth.v1.Volume
+	(*RetainedDisk)(nil),          // 24: berth.v1.RetainedDisk
+	(*Hugepages)(nil),             // 25: berth.v1.Hugepages
+	(*Alloc)(nil),                 // 26: berth.v1.Alloc
 }
 var file_berth_v1_node_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Node.status:type_name -> berth.v1.Node.Status
@@ -2075,31 +2086,32 @@ var file_berth_v1_node_proto_depIdxs = []int32{
 	14, // 7: berth.v1.Node.drivers:type_name -> berth.v1.DriverInfo
 	5,  // 8: berth.v1.Node.operator_taints:type_name -> berth.v1.Taint
 	4,  // 9: berth.v1.Node.drain:type_name -> berth.v1.Drain
-	23, // 10: berth.v1.Node.retained_disks:type_name -> berth.v1.RetainedDisk
-	22, // 11: berth.v1.Drain.start_time:type_name -> google.protobuf.Timestamp
-	22, // 12: berth.v1.Drain.deadline:type_name -> google.protobuf.Timestamp
-	22, // 13: berth.v1.Drain.done_time:type_name -> google.protobuf.Timestamp
-	2,  // 14: berth.v1.Taint.effect:type_name -> berth.v1.Taint.Effect
-	8,  // 15: berth.v1.Hardware.cells:type_name -> berth.v1.Cell
-	10, // 16: berth.v1.Hardware.devices:type_name -> berth.v1.Device
-	12, // 17: berth.v1.Hardware.nics:type_name -> berth.v1.Nic
-	13, // 18: berth.v1.Hardware.disks:type_name -> berth.v1.Disk
-	7,  // 19: berth.v1.Hardware.pci:type_name -> berth.v1.PciFunction
-	24, // 20: berth.v1.Cell.hugepages:type_name -> berth.v1.Hugepages
-	9,  // 21: berth.v1.Cell.caches:type_name -> berth.v1.Cache
-	20, // 22: berth.v1.Device.attributes:type_name -> berth.v1.Device.AttributesEntry
-	11, // 23: berth.v1.Device.links:type_name -> berth.v1.DeviceLink
-	21, // 24: berth.v1.DriverInfo.attributes:type_name -> berth.v1.DriverInfo.AttributesEntry
-	3,  // 25: berth.v1.NodeUsage.node:type_name -> berth.v1.Node
-	16, // 26: berth.v1.NodeUsage.cells:type_name -> berth.v1.CellFree
-	17, // 27: berth.v1.NodeUsage.devices:type_name -> berth.v1.DeviceFree
-	25, // 28: berth.v1.NodeUsage.allocs:type_name -> berth.v1.Alloc
-	24, // 29: berth.v1.CellFree.hugepages:type_name -> berth.v1.Hugepages
-	30, // [30:30] is the sub-list for method output_type
-	30, // [30:30] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	23, // 10: berth.v1.Node.volumes:type_name -> berth.v1.Volume
+	24, // 11: berth.v1.Node.retained_disks:type_name -> berth.v1.RetainedDisk
+	22, // 12: berth.v1.Drain.start_time:type_name -> google.protobuf.Timestamp
+	22, // 13: berth.v1.Drain.deadline:type_name -> google.protobuf.Timestamp
+	22, // 14: berth.v1.Drain.done_time:type_name -> google.protobuf.Timestamp
+	2,  // 15: berth.v1.Taint.effect:type_name -> berth.v1.Taint.Effect
+	8,  // 16: berth.v1.Hardware.cells:type_name -> berth.v1.Cell
+	10, // 17: berth.v1.Hardware.devices:type_name -> berth.v1.Device
+	12, // 18: berth.v1.Hardware.nics:type_name -> berth.v1.Nic
+	13, // 19: berth.v1.Hardware.disks:type_name -> berth.v1.Disk
+	7,  // 20: berth.v1.Hardware.pci:type_name -> berth.v1.PciFunction
+	25, // 21: berth.v1.Cell.hugepages:type_name -> berth.v1.Hugepages
+	9,  // 22: berth.v1.Cell.caches:type_name -> berth.v1.Cache
+	20, // 23: berth.v1.Device.attributes:type_name -> berth.v1.Device.AttributesEntry
+	11, // 24: berth.v1.Device.links:type_name -> berth.v1.DeviceLink
+	21, // 25: berth.v1.DriverInfo.attributes:type_name -> berth.v1.DriverInfo.AttributesEntry
+	3,  // 26: berth.v1.NodeUsage.node:type_name -> berth.v1.Node
+	16, // 27: berth.v1.NodeUsage.cells:type_name -> berth.v1.CellFree
+	17, // 28: berth.v1.NodeUsage.devices:type_name -> berth.v1.DeviceFree
+	26, // 29: berth.v1.NodeUsage.allocs:type_name -> berth.v1.Alloc
+	25, // 30: berth.v1.CellFree.hugepages:type_name -> berth.v1.Hugepages
+	31, // [31:31] is the sub-list for method output_type
+	31, // [31:31] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_node_proto_init() }
@@ -2110,6 +2122,7 @@ func file_berth_v1_node_proto_init() {
 	file_berth_v1_alloc_proto_init()
 	file_berth_v1_recycle_proto_init()
 	file_berth_v1_resources_proto_init()
+	file_berth_v1_volume_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

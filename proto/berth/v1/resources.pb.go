@@ -453,7 +453,9 @@ type Assignment struct {
 	// Disk for the allocation's directory.
 	DiskMib uint64 `protobuf:"varint,3,opt,name=disk_mib,json=diskMib,proto3" json:"disk_mib,omitempty"`
 	// Nothing else may be granted on the node.
-	WholeNode     bool `protobuf:"varint,4,opt,name=whole_node,json=wholeNode,proto3" json:"whole_node,omitempty"`
+	WholeNode bool `protobuf:"varint,4,opt,name=whole_node,json=wholeNode,proto3" json:"whole_node,omitempty"`
+	// Claims on volumes of the node, in the order of the group's volumes.
+	Volumes       []*VolumeGrant `protobuf:"bytes,8,rep,name=volumes,proto3" json:"volumes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -514,6 +516,13 @@ func (x *Assignment) GetWholeNode() bool {
 		return x.WholeNode
 	}
 	return false
+}
+
+func (x *Assignment) GetVolumes() []*VolumeGrant {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
 }
 
 // TaskGrant is what one task may use.
@@ -793,6 +802,69 @@ func (x *PortGrant) GetAddress() string {
 	return ""
 }
 
+// VolumeGrant is a claim on a volume of the node.
+type VolumeGrant struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Empty for a host volume.
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Name      string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// "single-writer", "shared" or "read-only".
+	Access        string `protobuf:"bytes,3,opt,name=access,proto3" json:"access,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VolumeGrant) Reset() {
+	*x = VolumeGrant{}
+	mi := &file_berth_v1_resources_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VolumeGrant) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VolumeGrant) ProtoMessage() {}
+
+func (x *VolumeGrant) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_resources_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VolumeGrant.ProtoReflect.Descriptor instead.
+func (*VolumeGrant) Descriptor() ([]byte, []int) {
+	return file_berth_v1_resources_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *VolumeGrant) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *VolumeGrant) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *VolumeGrant) GetAccess() string {
+	if x != nil {
+		return x.Access
+	}
+	return ""
+}
+
 var File_berth_v1_resources_proto protoreflect.FileDescriptor
 
 const file_berth_v1_resources_proto_rawDesc = "" +
@@ -847,14 +919,15 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\x06policy\x18\x01 \x01(\tB3\xea\xe0\x18/2\x04none2\vbest-effort2\n" +
 	"restricted2\x06single:\x06\"none\"R\x06policy\x12O\n" +
 	"\x05align\x18\x02 \x03(\tB9\xea\xe0\x1852\x03cpu2\x06memory2\thugepages2\x03gpu2\x03nic:\x11[\"cpu\", \"memory\"]R\x05align\x12\x1c\n" +
-	"\x05cells\x18\x03 \x01(\rB\x06\xea\xe0\x18\x02H@R\x05cells\"\x9c\x01\n" +
+	"\x05cells\x18\x03 \x01(\rB\x06\xea\xe0\x18\x02H@R\x05cells\"\xcd\x01\n" +
 	"\n" +
 	"Assignment\x12)\n" +
 	"\x05tasks\x18\x01 \x03(\v2\x13.berth.v1.TaskGrantR\x05tasks\x12)\n" +
 	"\x05ports\x18\x02 \x03(\v2\x13.berth.v1.PortGrantR\x05ports\x12\x19\n" +
 	"\bdisk_mib\x18\x03 \x01(\x04R\adiskMib\x12\x1d\n" +
 	"\n" +
-	"whole_node\x18\x04 \x01(\bR\twholeNode\"{\n" +
+	"whole_node\x18\x04 \x01(\bR\twholeNode\x12/\n" +
+	"\avolumes\x18\b \x03(\v2\x15.berth.v1.VolumeGrantR\avolumes\"{\n" +
 	"\tTaskGrant\x12\x12\n" +
 	"\x04task\x18\x01 \x01(\tR\x04task\x12)\n" +
 	"\x05cells\x18\x02 \x03(\v2\x13.berth.v1.CellGrantR\x05cells\x12/\n" +
@@ -875,7 +948,11 @@ const file_berth_v1_resources_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04port\x18\x02 \x01(\rR\x04port\x12\x0e\n" +
 	"\x02to\x18\x03 \x01(\rR\x02to\x12\x18\n" +
-	"\aaddress\x18\x04 \x01(\tR\aaddressB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\aaddress\x18\x04 \x01(\tR\aaddress\"W\n" +
+	"\vVolumeGrant\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
+	"\x06access\x18\x03 \x01(\tR\x06accessB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_resources_proto_rawDescOnce sync.Once
@@ -889,7 +966,7 @@ func file_berth_v1_resources_proto_rawDescGZIP() []byte {
 	return file_berth_v1_resources_proto_rawDescData
 }
 
-var file_berth_v1_resources_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_berth_v1_resources_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_berth_v1_resources_proto_goTypes = []any{
 	(*Resources)(nil),      // 0: berth.v1.Resources
 	(*Hugepages)(nil),      // 1: berth.v1.Hugepages
@@ -900,22 +977,24 @@ var file_berth_v1_resources_proto_goTypes = []any{
 	(*CellGrant)(nil),      // 6: berth.v1.CellGrant
 	(*DeviceGrant)(nil),    // 7: berth.v1.DeviceGrant
 	(*PortGrant)(nil),      // 8: berth.v1.PortGrant
-	(*Constraint)(nil),     // 9: berth.v1.Constraint
+	(*VolumeGrant)(nil),    // 9: berth.v1.VolumeGrant
+	(*Constraint)(nil),     // 10: berth.v1.Constraint
 }
 var file_berth_v1_resources_proto_depIdxs = []int32{
-	1, // 0: berth.v1.Resources.hugepages:type_name -> berth.v1.Hugepages
-	2, // 1: berth.v1.Resources.devices:type_name -> berth.v1.DeviceAsk
-	9, // 2: berth.v1.DeviceAsk.constraints:type_name -> berth.v1.Constraint
-	5, // 3: berth.v1.Assignment.tasks:type_name -> berth.v1.TaskGrant
-	8, // 4: berth.v1.Assignment.ports:type_name -> berth.v1.PortGrant
-	6, // 5: berth.v1.TaskGrant.cells:type_name -> berth.v1.CellGrant
-	7, // 6: berth.v1.TaskGrant.devices:type_name -> berth.v1.DeviceGrant
-	1, // 7: berth.v1.CellGrant.hugepages:type_name -> berth.v1.Hugepages
-	8, // [8:8] is the sub-list for method output_type
-	8, // [8:8] is the sub-list for method input_type
-	8, // [8:8] is the sub-list for extension type_name
-	8, // [8:8] is the sub-list for extension extendee
-	0, // [0:8] is the sub-list for field type_name
+	1,  // 0: berth.v1.Resources.hugepages:type_name -> berth.v1.Hugepages
+	2,  // 1: berth.v1.Resources.devices:type_name -> berth.v1.DeviceAsk
+	10, // 2: berth.v1.DeviceAsk.constraints:type_name -> berth.v1.Constraint
+	5,  // 3: berth.v1.Assignment.tasks:type_name -> berth.v1.TaskGrant
+	8,  // 4: berth.v1.Assignment.ports:type_name -> berth.v1.PortGrant
+	9,  // 5: berth.v1.Assignment.volumes:type_name -> berth.v1.VolumeGrant
+	6,  // 6: berth.v1.TaskGrant.cells:type_name -> berth.v1.CellGrant
+	7,  // 7: berth.v1.TaskGrant.devices:type_name -> berth.v1.DeviceGrant
+	1,  // 8: berth.v1.CellGrant.hugepages:type_name -> berth.v1.Hugepages
+	9,  // [9:9] is the sub-list for method output_type
+	9,  // [9:9] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_resources_proto_init() }
@@ -931,7 +1010,7 @@ func file_berth_v1_resources_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_resources_proto_rawDesc), len(file_berth_v1_resources_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

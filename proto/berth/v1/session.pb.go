@@ -1196,6 +1196,8 @@ type StreamOrder struct {
 	//	*StreamOrder_ListBackups
 	//	*StreamOrder_VerifyBackup
 	//	*StreamOrder_Restore
+	//	*StreamOrder_CreateVolume
+	//	*StreamOrder_DeleteVolume
 	//	*StreamOrder_Recycle
 	//	*StreamOrder_DiskUsage
 	//	*StreamOrder_DeviceStats
@@ -1447,6 +1449,24 @@ func (x *StreamOrder) GetRestore() *RestoreAllocRequest {
 	return nil
 }
 
+func (x *StreamOrder) GetCreateVolume() *CreateVolumeRequest {
+	if x != nil {
+		if x, ok := x.Order.(*StreamOrder_CreateVolume); ok {
+			return x.CreateVolume
+		}
+	}
+	return nil
+}
+
+func (x *StreamOrder) GetDeleteVolume() *DeleteVolumeRequest {
+	if x != nil {
+		if x, ok := x.Order.(*StreamOrder_DeleteVolume); ok {
+			return x.DeleteVolume
+		}
+	}
+	return nil
+}
+
 func (x *StreamOrder) GetRecycle() *RecycleOrder {
 	if x != nil {
 		if x, ok := x.Order.(*StreamOrder_Recycle); ok {
@@ -1577,6 +1597,14 @@ type StreamOrder_Restore struct {
 	Restore *RestoreAllocRequest `protobuf:"bytes,23,opt,name=restore,proto3,oneof"`
 }
 
+type StreamOrder_CreateVolume struct {
+	CreateVolume *CreateVolumeRequest `protobuf:"bytes,35,opt,name=create_volume,json=createVolume,proto3,oneof"`
+}
+
+type StreamOrder_DeleteVolume struct {
+	DeleteVolume *DeleteVolumeRequest `protobuf:"bytes,36,opt,name=delete_volume,json=deleteVolume,proto3,oneof"`
+}
+
 type StreamOrder_Recycle struct {
 	Recycle *RecycleOrder `protobuf:"bytes,30,opt,name=recycle,proto3,oneof"`
 }
@@ -1636,6 +1664,10 @@ func (*StreamOrder_ListBackups) isStreamOrder_Order() {}
 func (*StreamOrder_VerifyBackup) isStreamOrder_Order() {}
 
 func (*StreamOrder_Restore) isStreamOrder_Order() {}
+
+func (*StreamOrder_CreateVolume) isStreamOrder_Order() {}
+
+func (*StreamOrder_DeleteVolume) isStreamOrder_Order() {}
 
 func (*StreamOrder_Recycle) isStreamOrder_Order() {}
 
@@ -2462,7 +2494,7 @@ var File_berth_v1_session_proto protoreflect.FileDescriptor
 
 const file_berth_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x15berth/v1/device.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x16berth/v1/service.proto\x1a\x17berth/v1/variable.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf5\x01\n" +
+	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x15berth/v1/device.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x16berth/v1/service.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf5\x01\n" +
 	"\fAgentMessage\x12'\n" +
 	"\x05hello\x18\x01 \x01(\v2\x0f.berth.v1.HelloH\x00R\x05hello\x123\n" +
 	"\theartbeat\x18\x02 \x01(\v2\x13.berth.v1.HeartbeatH\x00R\theartbeat\x120\n" +
@@ -2536,7 +2568,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"results_in\x18\x03 \x01(\x04R\tresultsIn\x12!\n" +
 	"\x04jobs\x18\x04 \x03(\v2\r.berth.v1.JobR\x04jobs\x12'\n" +
 	"\x06allocs\x18\x05 \x03(\v2\x0f.berth.v1.AllocR\x06allocs\x12\x18\n" +
-	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xbb\f\n" +
+	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xc7\r\n" +
 	"\vStreamOrder\x12\x1b\n" +
 	"\tstream_id\x18\x01 \x01(\tR\bstreamId\x12+\n" +
 	"\x04logs\x18\x02 \x01(\v2\x15.berth.v1.LogsRequestH\x00R\x04logs\x12)\n" +
@@ -2564,7 +2596,9 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x06backup\x18\x14 \x01(\v2\x15.berth.v1.BackupOrderH\x00R\x06backup\x128\n" +
 	"\flist_backups\x18\x15 \x01(\v2\x13.berth.v1.BackupRefH\x00R\vlistBackups\x12:\n" +
 	"\rverify_backup\x18\x16 \x01(\v2\x13.berth.v1.BackupRefH\x00R\fverifyBackup\x129\n" +
-	"\arestore\x18\x17 \x01(\v2\x1d.berth.v1.RestoreAllocRequestH\x00R\arestore\x122\n" +
+	"\arestore\x18\x17 \x01(\v2\x1d.berth.v1.RestoreAllocRequestH\x00R\arestore\x12D\n" +
+	"\rcreate_volume\x18# \x01(\v2\x1d.berth.v1.CreateVolumeRequestH\x00R\fcreateVolume\x12D\n" +
+	"\rdelete_volume\x18$ \x01(\v2\x1d.berth.v1.DeleteVolumeRequestH\x00R\fdeleteVolume\x122\n" +
 	"\arecycle\x18\x1e \x01(\v2\x16.berth.v1.RecycleOrderH\x00R\arecycle\x12>\n" +
 	"\n" +
 	"disk_usage\x18< \x01(\v2\x1d.berth.v1.GetDiskUsageRequestH\x00R\tdiskUsage\x12D\n" +
@@ -2699,29 +2733,31 @@ var file_berth_v1_session_proto_goTypes = []any{
 	(*BackupOrder)(nil),                // 49: berth.v1.BackupOrder
 	(*BackupRef)(nil),                  // 50: berth.v1.BackupRef
 	(*RestoreAllocRequest)(nil),        // 51: berth.v1.RestoreAllocRequest
-	(*RecycleOrder)(nil),               // 52: berth.v1.RecycleOrder
-	(*GetDiskUsageRequest)(nil),        // 53: berth.v1.GetDiskUsageRequest
-	(*GetDeviceStatsRequest)(nil),      // 54: berth.v1.GetDeviceStatsRequest
-	(*PartitionDeviceRequest)(nil),     // 55: berth.v1.PartitionDeviceRequest
-	(*Migration)(nil),                  // 56: berth.v1.Migration
-	(*LogFrame)(nil),                   // 57: berth.v1.LogFrame
-	(*ExecFrame)(nil),                  // 58: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),          // 59: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                   // 60: berth.v1.FileInfo
-	(*FileChunk)(nil),                  // 61: berth.v1.FileChunk
-	(*AttachFrame)(nil),                // 62: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),    // 63: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),              // 64: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil), // 65: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                  // 66: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),        // 67: berth.v1.ListBackupsResponse
-	(*DiskUsage)(nil),                  // 68: berth.v1.DiskUsage
-	(*GetDeviceStatsResponse)(nil),     // 69: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),    // 70: berth.v1.PartitionDeviceResponse
-	(*ResolveImageRequest)(nil),        // 71: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),          // 72: berth.v1.FetchImageRequest
-	(*Image)(nil),                      // 73: berth.v1.Image
-	(*ImageChunk)(nil),                 // 74: berth.v1.ImageChunk
+	(*CreateVolumeRequest)(nil),        // 52: berth.v1.CreateVolumeRequest
+	(*DeleteVolumeRequest)(nil),        // 53: berth.v1.DeleteVolumeRequest
+	(*RecycleOrder)(nil),               // 54: berth.v1.RecycleOrder
+	(*GetDiskUsageRequest)(nil),        // 55: berth.v1.GetDiskUsageRequest
+	(*GetDeviceStatsRequest)(nil),      // 56: berth.v1.GetDeviceStatsRequest
+	(*PartitionDeviceRequest)(nil),     // 57: berth.v1.PartitionDeviceRequest
+	(*Migration)(nil),                  // 58: berth.v1.Migration
+	(*LogFrame)(nil),                   // 59: berth.v1.LogFrame
+	(*ExecFrame)(nil),                  // 60: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),          // 61: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                   // 62: berth.v1.FileInfo
+	(*FileChunk)(nil),                  // 63: berth.v1.FileChunk
+	(*AttachFrame)(nil),                // 64: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),    // 65: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),              // 66: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil), // 67: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                  // 68: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),        // 69: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                  // 70: berth.v1.DiskUsage
+	(*GetDeviceStatsResponse)(nil),     // 71: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),    // 72: berth.v1.PartitionDeviceResponse
+	(*ResolveImageRequest)(nil),        // 73: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),          // 74: berth.v1.FetchImageRequest
+	(*Image)(nil),                      // 75: berth.v1.Image
+	(*ImageChunk)(nil),                 // 76: berth.v1.ImageChunk
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.AgentMessage.hello:type_name -> berth.v1.Hello
@@ -2771,49 +2807,51 @@ var file_berth_v1_session_proto_depIdxs = []int32{
 	50, // 44: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
 	50, // 45: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
 	51, // 46: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
-	52, // 47: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
-	53, // 48: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
-	54, // 49: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
-	55, // 50: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
-	56, // 51: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	21, // 52: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	28, // 53: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	57, // 54: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	58, // 55: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	59, // 56: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	60, // 57: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	61, // 58: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	30, // 59: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	23, // 60: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	62, // 61: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	63, // 62: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	64, // 63: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	65, // 64: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	18, // 65: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	20, // 66: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	66, // 67: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	67, // 68: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	68, // 69: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	69, // 70: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	70, // 71: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	15, // 72: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	0,  // 73: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	22, // 74: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	17, // 75: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	22, // 76: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	71, // 77: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	72, // 78: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	9,  // 79: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	22, // 80: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	61, // 81: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	22, // 82: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	73, // 83: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	74, // 84: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	79, // [79:85] is the sub-list for method output_type
-	73, // [73:79] is the sub-list for method input_type
-	73, // [73:73] is the sub-list for extension type_name
-	73, // [73:73] is the sub-list for extension extendee
-	0,  // [0:73] is the sub-list for field type_name
+	52, // 47: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
+	53, // 48: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
+	54, // 49: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
+	55, // 50: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
+	56, // 51: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
+	57, // 52: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
+	58, // 53: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	21, // 54: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	28, // 55: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	59, // 56: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	60, // 57: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	61, // 58: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	62, // 59: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	63, // 60: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	30, // 61: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	23, // 62: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	64, // 63: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	65, // 64: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	66, // 65: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	67, // 66: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	18, // 67: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	20, // 68: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	68, // 69: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	69, // 70: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	70, // 71: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	71, // 72: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	72, // 73: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	15, // 74: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	0,  // 75: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	22, // 76: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	17, // 77: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	22, // 78: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	73, // 79: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	74, // 80: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	9,  // 81: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	22, // 82: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	63, // 83: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	22, // 84: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	75, // 85: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	76, // 86: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	81, // [81:87] is the sub-list for method output_type
+	75, // [75:81] is the sub-list for method input_type
+	75, // [75:75] is the sub-list for extension type_name
+	75, // [75:75] is the sub-list for extension extendee
+	0,  // [0:75] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }
@@ -2832,6 +2870,7 @@ func file_berth_v1_session_proto_init() {
 	file_berth_v1_recycle_proto_init()
 	file_berth_v1_service_proto_init()
 	file_berth_v1_variable_proto_init()
+	file_berth_v1_volume_proto_init()
 	file_berth_v1_session_proto_msgTypes[0].OneofWrappers = []any{
 		(*AgentMessage_Hello)(nil),
 		(*AgentMessage_Heartbeat)(nil),
@@ -2877,6 +2916,8 @@ func file_berth_v1_session_proto_init() {
 		(*StreamOrder_ListBackups)(nil),
 		(*StreamOrder_VerifyBackup)(nil),
 		(*StreamOrder_Restore)(nil),
+		(*StreamOrder_CreateVolume)(nil),
+		(*StreamOrder_DeleteVolume)(nil),
 		(*StreamOrder_Recycle)(nil),
 		(*StreamOrder_DiskUsage)(nil),
 		(*StreamOrder_DeviceStats)(nil),

@@ -100,6 +100,12 @@ func (x *Task) MigratesLive() bool { return x.traits().migratesLive() }
 // instead of replacing the allocation.
 func (x *Task) RestartsInPlace() bool { return x.traits().restartsInPlace() }
 
+// NeedsRestart reports whether a task that restarts in place differs from another version of
+// itself in config or environment.
+func (x *Task) NeedsRestart(other *Task) bool {
+	return x.RestartsInPlace() && !(proto.Equal(x.GetConfig(), other.GetConfig()) && maps.Equal(x.GetEnv(), other.GetEnv()))
+}
+
 // ImageRef is a config value that may name an image in the cluster's image store.
 type ImageRef struct {
 	// Field is the path within the task, such as "config.disks[0].image".
