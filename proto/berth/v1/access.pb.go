@@ -804,7 +804,7 @@ func (x *GetDiskUsageRequest) GetAllocId() string {
 type DiskUsage struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	UsedBytes uint64                 `protobuf:"varint,1,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
-	// The group's disk size.
+	// The group's disk size. 0 for a group with VM disks, which have sizes of their own.
 	LimitBytes uint64 `protobuf:"varint,2,opt,name=limit_bytes,json=limitBytes,proto3" json:"limit_bytes,omitempty"`
 	// The agent evicts the allocation when it exceeds the limit, even without disk pressure.
 	Enforced      bool `protobuf:"varint,3,opt,name=enforced,proto3" json:"enforced,omitempty"`

@@ -28,7 +28,7 @@ type Requirement struct {
 func RequirementOf(m proto.Message) (r Requirement) {
 	msg := m.ProtoReflect()
 	for _, f := range gatedFields(msg.Descriptor()) {
-		if !msg.Has(f.desc) {
+		if !msg.Has(f.desc) || len(f.older) > 0 && slices.Contains(f.older, msg.Get(f.desc).String()) {
 			continue
 		}
 		r.include(f.desc, Requirement{Level: f.since})
@@ -68,7 +68,7 @@ func (r *Requirement) include(field protoreflect.FieldDescriptor, inner Requirem
 const taskConfigField = "berth.v1.Task.config"
 
 func (x *Task) configRequirement() Requirement {
-	config := map[string]proto.Message{"exec": &ExecConfig{}, "qemu": &QemuConfig{}}[x.GetDriver()]
+	config := NewDriverConfig(x.GetDriver())
 	if config == nil {
 		return Requirement{}
 	}
@@ -79,7 +79,7 @@ func structRequirement(schema protoreflect.MessageDescriptor, s *structpb.Struct
 	for _, f := range gatedFields(schema) {
 		for _, key := range f.keys {
 			value := s.GetFields()[key]
-			if value == nil {
+			if value == nil || slices.Contains(f.older, value.GetStringValue()) {
 				continue
 			}
 			r.include(f.desc, Requirement{Level: f.since})
@@ -100,6 +100,7 @@ type gatedField struct {
 	desc   protoreflect.FieldDescriptor
 	keys   []string // spellings in a driver config
 	since  uint32
+	older  []string // values that need no level
 	nested bool
 }
 
@@ -117,6 +118,7 @@ func gatedFields(m protoreflect.MessageDescriptor) []gatedField {
 		if f.since > 0 || f.nested {
 			spec := proto.GetExtension(desc.Options(), E_Spec).(*SpecOptions)
 			f.keys = slices.Compact([]string{string(desc.Name()), desc.JSONName(), spec.GetName()})
+			f.older = proto.GetExtension(desc.Options(), E_OlderValues).([]string)
 			gated = append(gated, f)
 		}
 	}

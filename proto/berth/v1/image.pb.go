@@ -919,7 +919,7 @@ var File_berth_v1_image_proto protoreflect.FileDescriptor
 
 const file_berth_v1_image_proto_rawDesc = "" +
 	"\n" +
-	"\x14berth/v1/image.proto\x12\bberth.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd5\x03\n" +
+	"\x14berth/v1/image.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xdb\x03\n" +
 	"\x05Image\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\tR\x06digest\x12\x12\n" +
@@ -934,8 +934,8 @@ const file_berth_v1_image_proto_rawDesc = "" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"importTime\x12\x16\n" +
 	"\x06newest\x18\v \x01(\bR\x06newest\x12\x12\n" +
-	"\x04jobs\x18\f \x03(\tR\x04jobs\x124\n" +
-	"\vextra_disks\x18\r \x03(\v2\x13.berth.v1.ImageDiskR\n" +
+	"\x04jobs\x18\f \x03(\tR\x04jobs\x12:\n" +
+	"\vextra_disks\x18\r \x03(\v2\x13.berth.v1.ImageDiskB\x04\xf0\xe0\x18\x02R\n" +
 	"extraDisks\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"X\n" +
@@ -1055,6 +1055,7 @@ func file_berth_v1_image_proto_init() {
 	if File_berth_v1_image_proto != nil {
 		return
 	}
+	file_berth_v1_spec_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

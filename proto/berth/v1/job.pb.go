@@ -3050,18 +3050,18 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\treconcile\x18\x04 \x01(\tB*\xea\xe0\x18&2\bkeep_new2\bkeep_old2\x04best:\n" +
 	"\"keep_new\"R\treconcileB\n" +
 	"\n" +
-	"\b_replace\"\xee\x02\n" +
-	"\aNetwork\x12\x12\n" +
-	"\x04mode\x18\x01 \x01(\tR\x04mode\x120\n" +
+	"\b_replace\"\x96\x03\n" +
+	"\aNetwork\x12 \n" +
+	"\x04mode\x18\x01 \x01(\tB\f\xf0\xe0\x18\x02\xfa\xe0\x18\x04hostR\x04mode\x120\n" +
 	"\x05ports\x18\x02 \x03(\v2\x0e.berth.v1.PortB\n" +
 	"\xea\xe0\x18\x06\n" +
-	"\x04portR\x05ports\x12\x1a\n" +
-	"\bhostname\x18\x03 \x01(\tR\bhostname\x12&\n" +
-	"\x03dns\x18\x04 \x01(\v2\x14.berth.v1.NetworkDNSR\x03dns\x12B\n" +
-	"\vextra_hosts\x18\x05 \x03(\v2!.berth.v1.Network.ExtraHostsEntryR\n" +
-	"extraHosts\x12+\n" +
-	"\fingress_mbit\x18\x06 \x01(\rB\b\xea\xe0\x18\x04H\x80\xb5\x18R\vingressMbit\x12)\n" +
-	"\vegress_mbit\x18\a \x01(\rB\b\xea\xe0\x18\x04H\x80\xb5\x18R\n" +
+	"\x04portR\x05ports\x12 \n" +
+	"\bhostname\x18\x03 \x01(\tB\x04\xf0\xe0\x18\x02R\bhostname\x12,\n" +
+	"\x03dns\x18\x04 \x01(\v2\x14.berth.v1.NetworkDNSB\x04\xf0\xe0\x18\x02R\x03dns\x12H\n" +
+	"\vextra_hosts\x18\x05 \x03(\v2!.berth.v1.Network.ExtraHostsEntryB\x04\xf0\xe0\x18\x02R\n" +
+	"extraHosts\x12/\n" +
+	"\fingress_mbit\x18\x06 \x01(\rB\f\xea\xe0\x18\x04H\x80\xb5\x18\xf0\xe0\x18\x02R\vingressMbit\x12-\n" +
+	"\vegress_mbit\x18\a \x01(\rB\f\xea\xe0\x18\x04H\x80\xb5\x18\xf0\xe0\x18\x02R\n" +
 	"egressMbit\x1a=\n" +
 	"\x0fExtraHostsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +

@@ -677,7 +677,7 @@ var File_berth_v1_service_proto protoreflect.FileDescriptor
 
 const file_berth_v1_service_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/service.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc6\x02\n" +
+	"\x16berth/v1/service.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xca\x02\n" +
 	"\aService\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12\x12\n" +
 	"\x04port\x18\x02 \x01(\tR\x04port\x12\x12\n" +
@@ -686,8 +686,8 @@ const file_berth_v1_service_proto_rawDesc = "" +
 	"canaryTags\x12/\n" +
 	"\x04meta\x18\x05 \x03(\v2\x1b.berth.v1.Service.MetaEntryR\x04meta\x124\n" +
 	"\x06checks\x18\x06 \x03(\v2\x0f.berth.v1.CheckB\v\xea\xe0\x18\a\n" +
-	"\x05checkR\x06checks\x124\n" +
-	"\faddress_mode\x18\a \x01(\tB\x11\xea\xe0\x18\r2\x04node2\x05allocR\vaddressMode\x1a7\n" +
+	"\x05checkR\x06checks\x128\n" +
+	"\faddress_mode\x18\a \x01(\tB\x15\xea\xe0\x18\r2\x04node2\x05alloc\xf0\xe0\x18\x02R\vaddressMode\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfc\x06\n" +

@@ -227,6 +227,14 @@ var file_berth_v1_spec_proto_extTypes = []protoimpl.ExtensionInfo{
 		Tag:           "varint,50702,opt,name=since",
 		Filename:      "berth/v1/spec.proto",
 	},
+	{
+		ExtendedType:  (*descriptorpb.FieldOptions)(nil),
+		ExtensionType: ([]string)(nil),
+		Field:         50703,
+		Name:          "berth.v1.older_values",
+		Tag:           "bytes,50703,rep,name=older_values",
+		Filename:      "berth/v1/spec.proto",
+	},
 }
 
 // Extension fields to descriptorpb.FieldOptions.
@@ -238,6 +246,10 @@ var (
 	//
 	// optional uint32 since = 50702;
 	E_Since = &file_berth_v1_spec_proto_extTypes[1]
+	// Values of a string field that predate "since" and need no feature level.
+	//
+	// repeated string older_values = 50703;
+	E_OlderValues = &file_berth_v1_spec_proto_extTypes[2]
 )
 
 var File_berth_v1_spec_proto protoreflect.FileDescriptor
@@ -265,7 +277,8 @@ const file_berth_v1_spec_proto_rawDesc = "" +
 	"UNIT_MILLI\x10\x02\x12\f\n" +
 	"\bUNIT_KIB\x10\x03:J\n" +
 	"\x04spec\x12\x1d.google.protobuf.FieldOptions\x18\x8d\x8c\x03 \x01(\v2\x15.berth.v1.SpecOptionsR\x04spec:5\n" +
-	"\x05since\x12\x1d.google.protobuf.FieldOptions\x18\x8e\x8c\x03 \x01(\rR\x05sinceB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\x05since\x12\x1d.google.protobuf.FieldOptions\x18\x8e\x8c\x03 \x01(\rR\x05since:B\n" +
+	"\folder_values\x12\x1d.google.protobuf.FieldOptions\x18\x8f\x8c\x03 \x03(\tR\volderValuesB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_spec_proto_rawDescOnce sync.Once
@@ -290,11 +303,12 @@ var file_berth_v1_spec_proto_depIdxs = []int32{
 	0, // 0: berth.v1.SpecOptions.unit:type_name -> berth.v1.Unit
 	2, // 1: berth.v1.spec:extendee -> google.protobuf.FieldOptions
 	2, // 2: berth.v1.since:extendee -> google.protobuf.FieldOptions
-	1, // 3: berth.v1.spec:type_name -> berth.v1.SpecOptions
-	4, // [4:4] is the sub-list for method output_type
-	4, // [4:4] is the sub-list for method input_type
-	3, // [3:4] is the sub-list for extension type_name
-	1, // [1:3] is the sub-list for extension extendee
+	2, // 3: berth.v1.older_values:extendee -> google.protobuf.FieldOptions
+	1, // 4: berth.v1.spec:type_name -> berth.v1.SpecOptions
+	5, // [5:5] is the sub-list for method output_type
+	5, // [5:5] is the sub-list for method input_type
+	4, // [4:5] is the sub-list for extension type_name
+	1, // [1:4] is the sub-list for extension extendee
 	0, // [0:1] is the sub-list for field type_name
 }
 
@@ -310,7 +324,7 @@ func file_berth_v1_spec_proto_init() {
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_spec_proto_rawDesc), len(file_berth_v1_spec_proto_rawDesc)),
 			NumEnums:      1,
 			NumMessages:   1,
-			NumExtensions: 2,
+			NumExtensions: 3,
 			NumServices:   0,
 		},
 		GoTypes:           file_berth_v1_spec_proto_goTypes,
