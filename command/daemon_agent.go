@@ -84,6 +84,8 @@ var builtin = map[string]func(*daemon) (drivers.Driver, error){
 	"mock": func(*daemon) (drivers.Driver, error) { return mock.New(mock.NewHost()), nil },
 	"exec": func(d *daemon) (drivers.Driver, error) { return exec.New(exec.Config{Log: d.log}), nil },
 	"qemu": newQemu,
+
+	"container": newContainer,
 }
 
 func newQemu(d *daemon) (drivers.Driver, error) {
@@ -102,11 +104,11 @@ func newQemu(d *daemon) (drivers.Driver, error) {
 	}}), nil
 }
 
-// drivers makes those that the configuration names: exec and qemu unless it says otherwise.
+// drivers creates the configured built-in drivers: by default container, exec and qemu.
 func (d *daemon) drivers() ([]drivers.Driver, error) {
 	names := d.cfg.Agent.Drivers
 	if len(names) == 0 {
-		names = []string{"exec", "qemu"}
+		names = []string{"container", "exec", "qemu"}
 		if d.flags.dev {
 			names = append(names, "mock")
 		}

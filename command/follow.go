@@ -86,6 +86,7 @@ type follower struct {
 	evalRevision uint64 // allocs made since are ours
 	known        map[string]berthv1.Alloc_Status
 	told         []string // restarts that were told of
+	preparing    map[string]preparingLine
 	blockedSince time.Time
 	blocked      bool
 	settle       time.Duration
@@ -175,6 +176,7 @@ func (f *follower) look(ctx context.Context, sights chan<- sight) {
 
 // judge shows a sight, and says whether it is the last one.
 func (f *follower) judge(ctx context.Context, s sight) (bool, error) {
+	f.printPreparing(s.allocs)
 	if f.rollsOut() {
 		return f.judgeRollout(s)
 	}

@@ -55,6 +55,8 @@ func newCluster(env *testscript.Env) error {
 	env.Setenv("PATH", bin+":"+os.Getenv("PATH"))
 	env.Setenv("NO_COLOR", "1")
 	env.Setenv("TZ", "UTC")
+	env.Setenv("BERTH_AGENT_CONTAINER_PRIVATE", "true") // never the host's containerd
+	env.Setenv("DOCKER_CONFIG", env.WorkDir)
 	env.Setenv("BERTH_ADDR", "")
 	repo, err := filepath.Abs("..")
 	env.Setenv("REPO", repo)

@@ -43,6 +43,7 @@ var commands = map[string]func(*testscript.TestScript, bool, []string){
 	"asked":    cmdAsked,
 	"settled":  cmdSettled,
 	"console":  cmdConsole,
+	"image":    cmdImage,
 	"guest":    cmdGuest,
 }
 

@@ -47,11 +47,16 @@ func below(work string) func(dir, command string) bool {
 	}
 }
 
+// isShim reports whether a command line is that of an exec task's or a container's supervisor.
+func isShim(command string) bool {
+	return strings.HasPrefix(command, "berth-shim") || strings.Contains(command, "containerd-shim-")
+}
+
 // tasksBelow gives the supervisors of tasks of a script's agents.
 func tasksBelow(work string) []process {
 	mine := below(work)
 	return processes(func(dir, command string) bool {
-		return strings.HasPrefix(command, "berth-shim") && mine(dir, command)
+		return isShim(command) && mine(dir, command)
 	})
 }
 
@@ -134,14 +139,21 @@ func leftovers(work string) []string {
 // killBelow kills what a script has left, so that one failure is not the next one's.
 func killBelow(work string) {
 	for _, p := range processes(below(work)) {
-		if kids, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", p.pid, p.pid)); err == nil && strings.HasPrefix(p.command, "berth-shim") {
+		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", p.pid))
+		for _, list := range threads {
+			kids, _ := os.ReadFile(list)
 			for kid := range strings.FieldsSeq(string(kids)) {
-				if n, err := strconv.Atoi(kid); err == nil {
+				if n, err := strconv.Atoi(kid); err == nil && isShim(p.command) {
 					_ = syscall.Kill(n, syscall.SIGKILL)
 				}
 			}
 		}
 		_ = syscall.Kill(p.pid, syscall.SIGKILL)
+	}
+	for _, mount := range mountsBelow(work) {
+		if filepath.Base(mount) == "rootfs" { // of a container
+			_ = syscall.Unmount(mount, syscall.MNT_DETACH)
+		}
 	}
 }
 

@@ -29,6 +29,7 @@ var absent = map[protoreflect.FullName]bool{
 // spelling replaced by the one that is kept: what is stored, compared and scheduled. It
 // is idempotent, and a canonical job is valid.
 func Canonicalize(job *berthv1.Job) *berthv1.Job {
+	written := job
 	job = proto.CloneOf(job)
 	for _, g := range job.GetGroups() {
 		for _, t := range g.GetTasks() {
@@ -38,7 +39,7 @@ func Canonicalize(job *berthv1.Job) *berthv1.Job {
 		}
 	}
 	fill(schema.Of(job.ProtoReflect().Descriptor()), job.ProtoReflect())
-	for _, g := range job.GetGroups() {
+	for i, g := range job.GetGroups() {
 		if everyNode(job.GetType()) {
 			// They run once on every node, and are not moved elsewhere.
 			g.Count, g.Reschedule = nil, nil
@@ -58,7 +59,10 @@ func Canonicalize(job *berthv1.Job) *berthv1.Job {
 				check.Type = checkType(check)
 			}
 		}
-		for _, t := range g.GetTasks() {
+		for j, t := range g.GetTasks() {
+			if driverRules[t.GetDriver()].ownKillSignal && written.Groups[i].Tasks[j].GetKillSignal() == "" {
+				t.KillSignal = ""
+			}
 			if t.GetResources().GetCores() > 0 {
 				t.Resources.CpuMilli = 0 // the default is for shared cores
 			}

@@ -20,6 +20,8 @@ type configRules struct {
 	// obstacle returns why a change of live fields cannot be applied to a running task, or "".
 	// ports reports whether the group has ports.
 	obstacle func(before, after decodedTask, ports bool) string
+	// ownKillSignal leaves an unset kill_signal to the driver.
+	ownKillSignal bool
 }
 
 // decodedTask is a task with its config decoded into the driver's message.
@@ -30,5 +32,6 @@ type decodedTask struct {
 
 // driverRules maps driver names to their rules.
 var driverRules = map[string]configRules{
-	"qemu": {check: (*checker).machine, expand: expandVM, obstacle: vmObstacle, defaults: vmDefaults, warnings: vmWarnings},
+	"container": {check: (*checker).container, ownKillSignal: true},
+	"qemu":      {check: (*checker).machine, expand: expandVM, obstacle: vmObstacle, defaults: vmDefaults, warnings: vmWarnings},
 }

@@ -333,7 +333,7 @@ func (g generator) machine(x *berthv1.QemuConfig) {
 }
 
 func (g generator) task(task *berthv1.Task) {
-	task.Driver = rapid.SampledFrom([]string{"exec", "mock", "container", "qemu"}).Draw(g.t, "driver")
+	task.Driver = rapid.SampledFrom([]string{"exec", "mock", "custom", "qemu"}).Draw(g.t, "driver")
 	task.User, task.KillSignal = "nobody", ""
 	if task.Driver == "qemu" && task.Config == nil {
 		task.Config = &structpb.Struct{}
@@ -456,7 +456,7 @@ func TestRoundTripOddNumbers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		job := &berthv1.Job{Name: "j", Groups: []*berthv1.Group{{Name: "g", Tasks: []*berthv1.Task{{Name: "t", Driver: "container", Config: config}}}}}
+		job := &berthv1.Job{Name: "j", Groups: []*berthv1.Group{{Name: "g", Tasks: []*berthv1.Task{{Name: "t", Driver: "custom", Config: config}}}}}
 		src, err := Marshal(job, HCL)
 		if err != nil {
 			t.Fatal(err)
@@ -474,7 +474,7 @@ func TestRoundTripOddKeys(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		job := &berthv1.Job{Name: "j", Groups: []*berthv1.Group{{Name: "g", Tasks: []*berthv1.Task{{Name: "t", Driver: "container", Config: config}}}}}
+		job := &berthv1.Job{Name: "j", Groups: []*berthv1.Group{{Name: "g", Tasks: []*berthv1.Task{{Name: "t", Driver: "custom", Config: config}}}}}
 		src, err := Marshal(job, HCL)
 		if err != nil {
 			t.Fatal(err)

@@ -40,6 +40,7 @@ func startDaemon(log string, failed context.CancelCauseFunc, args ...string) (*d
 	d.cmd.Stdout, d.cmd.Stderr = out, out
 	// A process group of its own: Ctrl-C is for the bench, which ends its daemons in order.
 	d.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	d.cmd.Env = []string{"BERTH_AGENT_CONTAINER_PRIVATE=true"} // leave the host's containerd alone
 	for _, e := range os.Environ() {
 		if !strings.HasPrefix(e, "BERTH_") { // settings of other daemons
 			d.cmd.Env = append(d.cmd.Env, e)

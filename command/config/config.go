@@ -53,13 +53,14 @@ type Agent struct {
 	MinPort   int               `cfg:"min_port" check:"between 1 and 65535" doc:"First port for dynamic ports. Default 20000."`
 	MaxPort   int               `cfg:"max_port" check:"between 1 and 65535" doc:"Last port for dynamic ports. Default 32000."`
 	PluginDir string            `cfg:"plugin_dir" check:"path" doc:"Directory of driver plugins: each executable in it that is named berth-driver-<name> is one."`
-	Drivers   []string          `cfg:"drivers" check:"word" doc:"Built-in drivers to offer. Default: exec and qemu."`
+	Drivers   []string          `cfg:"drivers" check:"word" doc:"Built-in drivers to offer. Default: container, exec and qemu."`
 	MaxDead   int               `cfg:"max_dead_allocs" check:"between 0 and 100000" doc:"Ended allocations whose directories are kept. Default 50."`
 	Backups   []string          `cfg:"backups" check:"place" doc:"Places for backups of virtual machines: directories of the host, and URLs that take files by PUT. The first is meant where none is named. Default: none; with -dev: below data_dir."`
 	Storage   map[string]string `cfg:"storage" doc:"Directories that other hosts mount as well, by the storage's name: { fast = \"/mnt/fast\" }. Virtual machines whose disks lie there go on elsewhere when this host is lost."`
 	Reserved  Reserved          `cfg:"reserved" doc:"What is kept for the system."`
 	DNS       DNS               `cfg:"dns" doc:"Answers for names of services and nodes: web.default.berth."`
 	Qemu      Qemu              `cfg:"qemu" doc:"The driver of virtual machines."`
+	Container Container         `cfg:"container" doc:"The container driver."`
 }
 
 // Qemu is the qemu driver's.

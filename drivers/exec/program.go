@@ -43,3 +43,6 @@ func executable(content []byte) (string, error) {
 	}
 	return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd), nil
 }
+
+// ShimProgram returns the path of the shim executable, which also copies the logs of containers.
+func ShimProgram() string { return program() }

@@ -1,12 +1,13 @@
 // Berth-shim is what runs beside each task of the exec driver, as a program of its own: package
-// shim and nothing else. `make build` puts it inside berth, which has it executed from there: it
+// shim and package logcopy. `make build` puts it inside berth, which has it executed from there: it
 // starts in half the time that the whole binary takes. See docs/adr/0018-shim-inside.md.
 package main
 
 import (
 	"os"
 
-	_ "github.com/berthd/berth/drivers/exec/shim" // its init does the work, and does not return
+	_ "github.com/berthd/berth/drivers/exec/shim"        // its init does the work, and does not return
+	_ "github.com/berthd/berth/drivers/internal/logcopy" // likewise, for a container's logs
 )
 
 func main() {

@@ -27,9 +27,10 @@ type driverTraits interface {
 
 // knownDrivers lists the built-in drivers. Any other driver has defaultTraits.
 var knownDrivers = map[string]driverTraits{
-	"exec": execTraits{},
-	"mock": mockTraits{},
-	"qemu": qemuTraits{},
+	"container": containerTraits{},
+	"exec":      execTraits{},
+	"mock":      mockTraits{},
+	"qemu":      qemuTraits{},
 }
 
 type defaultTraits struct{}

@@ -1,0 +1,54 @@
+package command
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/drivers/container"
+	"github.com/berthd/berth/drivers/exec"
+	"github.com/berthd/berth/problem"
+)
+
+// newContainer creates the container driver and runs it until the daemon closes.
+func newContainer(d *daemon) (drivers.Driver, error) {
+	c := d.cfg.Agent.Container
+	cfg := container.Config{
+		Socket: c.Socket, Runtimes: c.Runtimes, LogProgram: exec.ShimProgram, Log: d.log,
+		Policy: container.Policy{Privileged: c.AllowPrivileged, Capabilities: c.AllowCapabilities, HostPaths: c.HostPaths},
+		Images: container.Images{
+			Snapshotter: c.Snapshotter, ArchiveDirs: c.ImageDirs, DockerConfig: c.DockerConfig, CertsDirs: c.CertsDirs,
+			Mirrors: c.Mirrors, PlainHTTP: c.PlainHTTP, StallTimeout: c.PullStallTimeout,
+			MaxAge: c.ImageMaxAge, MaxDiskPercent: c.ImageGCThreshold,
+		},
+	}
+	if len(c.ImageDirs) == 0 && d.flags.dev {
+		cfg.Images.ArchiveDirs = []string{"/"}
+	}
+	if len(c.CertsDirs) == 0 {
+		cfg.Images.CertsDirs = []string{"/etc/containerd/certs.d", "/etc/docker/certs.d"}
+	}
+	if c.Private && c.Socket != "" {
+		return nil, problem.New(problem.Invalid, "agent.container", "socket and private are mutually exclusive")
+	}
+	dir, err := filepath.Abs(filepath.Join(d.cfg.DataDir, "containerd"))
+	if err != nil {
+		return nil, problem.New(problem.Invalid, "data_dir", "%w", err)
+	}
+	_, err = os.Stat(dir)
+	wasPrivate := err == nil // its containers may still be running
+	if c.Private || d.flags.dev && c.Socket == "" && (wasPrivate || !container.Listening(container.DefaultSocket)) {
+		cfg.PrivateDir = dir
+	}
+	driver, err := container.New(cfg)
+	if err != nil {
+		return nil, problem.New(problem.Invalid, "agent.container", "%w", err)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	wg.Go(func() { _ = driver.Run(ctx) })
+	d.undo = append(d.undo, wg.Wait, cancel)
+	return driver, nil
+}

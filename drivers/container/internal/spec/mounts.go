@@ -1,0 +1,141 @@
+package spec
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/moby/sys/mountinfo"
+	"github.com/opencontainers/runtime-spec/specs-go"
+
+	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/drivers/container/internal/hostpath"
+	"github.com/berthd/berth/drivers/internal/grant"
+	"github.com/berthd/berth/problem"
+)
+
+// initPath is on the /dev tmpfs, so mounting it does not modify the root filesystem.
+const initPath = "/dev/init"
+
+// initPrograms are statically linked, so they run in any image.
+var initPrograms = []string{"tini-static", "catatonit", "docker-init", "/usr/libexec/docker/docker-init"}
+
+func (b *Builder) taskDirs() []drivers.Mount {
+	dirs := b.task.Dirs
+	return slices.DeleteFunc([]drivers.Mount{
+		{Source: dirs.Task, Destination: "/local"},
+		{Source: dirs.Shared, Destination: "/alloc"},
+		{Source: dirs.Secrets, Destination: "/secrets"},
+	}, func(m drivers.Mount) bool { return m.Source == "" })
+}
+
+func (b *Builder) mounts() error {
+	c := b.Config
+	b.Spec.Root.Readonly = c.GetReadOnlyRootfs()
+	b.unmount("/run") // containerd's tmpfs would hide directories such as /run/postgresql
+	b.mount("cgroup", "cgroup", "/sys/fs/cgroup", "nosuid", "noexec", "nodev", "ro")
+	if size := c.GetShmSizeMib(); size > 0 {
+		b.mount("tmpfs", "shm", "/dev/shm", "nosuid", "noexec", "nodev", "mode=1777", fmt.Sprintf("size=%dm", size))
+	}
+	for i, kib := range slices.Sorted(maps.Keys(grant.Limits(b.task, false).Hugepages)) {
+		path := "/dev/hugepages"
+		if i > 0 {
+			path += fmt.Sprintf("-%dkB", kib)
+		}
+		b.mount("hugetlbfs", "hugetlbfs", path, "nosuid", "nodev", "mode=1777", fmt.Sprintf("pagesize=%dK", kib))
+	}
+	requested, err := b.requestedBinds()
+	if err != nil {
+		return err
+	}
+	for _, m := range slices.Concat(b.taskDirs(), b.task.Mounts, requested) {
+		if err := b.bind(m); err != nil {
+			return err
+		}
+	}
+	for _, m := range c.GetTmpfs() {
+		b.mount("tmpfs", "tmpfs", m.GetPath(), "nosuid", "nodev", "mode=1777", fmt.Sprintf("size=%dm", m.GetSizeMib()))
+	}
+	slices.SortStableFunc(b.Spec.Mounts, func(x, y specs.Mount) int { // parents first
+		return strings.Count(x.Destination, "/") - strings.Count(y.Destination, "/")
+	})
+	return nil
+}
+
+// requestedBinds resolves the bind mounts of the config block.
+func (b *Builder) requestedBinds() ([]drivers.Mount, error) {
+	// Not the shared directory: a running sibling could swap in a symlink after the check.
+	allowed := append([]string{b.task.Dirs.Task, b.task.Dirs.Secrets}, b.policy.HostPaths...)
+	var binds []drivers.Mount
+	for i, m := range b.Config.GetMounts() {
+		field, path := fmt.Sprintf("mounts[%d].host_path", i), m.GetHostPath()
+		if !filepath.IsAbs(path) {
+			path = filepath.Join(b.task.Dirs.Task, path)
+		}
+		source, err := hostpath.Resolve(path, allowed)
+		if errors.Is(err, hostpath.ErrNotAllowed) {
+			return nil, invalid(field, "this node does not allow mounting %s", m.GetHostPath()).
+				WithRemedy("use a volume, or add the path to agent.container.host_paths")
+		} else if err != nil {
+			return nil, invalid(field, "cannot mount %s: %w", m.GetHostPath(), err)
+		}
+		binds = append(binds, drivers.Mount{Source: source, Destination: m.GetPath(), ReadOnly: !m.GetWritable(), Propagation: m.GetPropagation()})
+	}
+	if !b.Config.GetInit() {
+		return binds, nil
+	}
+	for _, name := range initPrograms {
+		if path, err := exec.LookPath(name); err == nil {
+			return append(binds, drivers.Mount{Source: path, Destination: initPath, ReadOnly: true}), nil
+		}
+	}
+	return nil, problem.New(problem.Unsupported, "config.init", "this node has no init program for containers").WithRemedy("apt-get install tini")
+}
+
+func (b *Builder) bind(m drivers.Mount) error {
+	access, propagation := "rw", cmp.Or(m.Propagation, "rprivate")
+	if m.ReadOnly {
+		access = "ro"
+	}
+	if propagation != "rprivate" {
+		if !propagates(m.Source, propagation) {
+			return invalid("mounts", "cannot mount %s with propagation %s: it is not on a shared mount", m.Source, propagation).
+				WithRemedy("run mount --make-rshared on its mount point")
+		}
+		if b.Spec.Linux.RootfsPropagation != "rshared" {
+			b.Spec.Linux.RootfsPropagation = propagation
+		}
+	}
+	b.mount("bind", m.Source, m.Destination, "rbind", access, propagation)
+	return nil
+}
+
+// propagates reports whether the mount that contains path supports a propagation mode. The
+// kernel silently ignores the mode otherwise.
+func propagates(path, mode string) bool {
+	path, _ = filepath.EvalSymlinks(path)
+	parents, _ := mountinfo.GetMounts(mountinfo.ParentsFilter(path))
+	nearest := &mountinfo.Info{}
+	for _, m := range parents {
+		if len(m.Mountpoint) >= len(nearest.Mountpoint) && (m.Mountpoint == "/" || strings.HasPrefix(path+"/", m.Mountpoint+"/")) {
+			nearest = m
+		}
+	}
+	return strings.Contains(nearest.Optional, "shared:") || mode == "rslave" && strings.Contains(nearest.Optional, "master:")
+}
+
+// mount adds a mount, which replaces an earlier one at the same destination.
+func (b *Builder) mount(fstype, source, destination string, options ...string) {
+	destination = filepath.Clean(destination)
+	b.unmount(destination)
+	b.Spec.Mounts = append(b.Spec.Mounts, specs.Mount{Type: fstype, Source: source, Destination: destination, Options: options})
+}
+
+func (b *Builder) unmount(destination string) {
+	b.Spec.Mounts = slices.DeleteFunc(b.Spec.Mounts, func(m specs.Mount) bool { return m.Destination == destination })
+}

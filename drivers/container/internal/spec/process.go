@@ -1,0 +1,103 @@
+package spec
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/containerd/containerd/v2/core/containers"
+	"github.com/containerd/containerd/v2/pkg/oci"
+	"github.com/containerd/errdefs"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+	"github.com/opencontainers/runtime-spec/specs-go"
+
+	"github.com/berthd/berth/problem"
+)
+
+const defaultPath = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+// SetProcess merges the image's command, environment and working directory with the task's.
+func (b *Builder) SetProcess(img ocispec.ImageConfig) error {
+	c, p := b.Config, b.Spec.Process
+	entrypoint, command := img.Entrypoint, img.Cmd
+	if len(c.GetEntrypoint()) > 0 {
+		entrypoint, command = c.GetEntrypoint(), nil
+	}
+	if slices.Equal(entrypoint, []string{""}) {
+		entrypoint = nil
+	}
+	if c.GetCommand() != "" {
+		command = append([]string{c.GetCommand()}, c.GetArgs()...)
+	} else if len(c.GetArgs()) > 0 {
+		command = c.GetArgs()
+	}
+	if p.Args = slices.Concat(entrypoint, command); len(p.Args) == 0 {
+		return invalid("command", "image %s has no command to run", c.GetImage()).WithRemedy("set command or entrypoint")
+	}
+	if c.GetInit() {
+		p.Args = append([]string{initPath, "--"}, p.Args...)
+	}
+	p.Env = MergeEnv(append([]string{defaultPath, "HOSTNAME=" + b.Spec.Hostname}, img.Env...), b.task.Env)
+	p.Cwd = path.Join("/", b.inside(cmp.Or(c.GetWorkDir(), img.WorkingDir)))
+	for _, list := range [][]string{p.Args, p.Env} {
+		for i := range list {
+			list[i] = b.inside(list[i])
+		}
+	}
+	return nil
+}
+
+// inside replaces the host paths that ${BERTH_TASK_DIR} and its siblings expand to with their
+// mount points.
+func (b *Builder) inside(text string) string {
+	for _, m := range b.taskDirs() {
+		text = strings.ReplaceAll(text, m.Source, m.Destination)
+	}
+	return text
+}
+
+// MergeEnv returns the NAME=value entries of base with overrides applied, sorted by name.
+func MergeEnv(base []string, overrides map[string]string) []string {
+	env := map[string]string{}
+	for _, entry := range base {
+		if name, value, ok := strings.Cut(entry, "="); ok {
+			env[name] = value
+		}
+	}
+	maps.Copy(env, overrides)
+	list := slices.Sorted(maps.Keys(env))
+	for i, name := range list {
+		list[i] = name + "=" + env[name]
+	}
+	return list
+}
+
+// SetUser resolves the task's user, or else the image's, in the container's snapshot.
+func (b *Builder) SetUser(ctx context.Context, client oci.Client, c *containers.Container, imageUser string) error {
+	user := cmp.Or(b.task.User, imageUser, "0")
+	opts := []oci.SpecOpts{oci.WithUser(user)}
+	if !strings.Contains(user, ":") { // an explicit group replaces the user's memberships
+		opts = append(opts, oci.WithAdditionalGIDs(user))
+	}
+	if err := oci.ApplyOpts(ctx, client, c, b.Spec, opts...); errdefs.IsUnavailable(err) || ctx.Err() != nil {
+		return cmp.Or(err, ctx.Err())
+	} else if err != nil {
+		return problem.New(problem.Invalid, "user", "cannot find user %q in image %s: %w", user, b.Config.GetImage(), err).
+			WithRemedy("use a name from the image's /etc/passwd, or numeric IDs such as 1000:1000")
+	}
+	b.Spec.Process.User.AdditionalGids = append(b.Spec.Process.User.AdditionalGids, b.task.GIDs...)
+	return nil
+}
+
+// ulimits replaces containerd's default of 1024 open files: unset limits are inherited from the daemon.
+func (b *Builder) ulimits() {
+	p := b.Spec.Process
+	p.Rlimits = nil
+	for _, name := range slices.Sorted(maps.Keys(b.Config.GetUlimits())) {
+		soft, hard, _ := b.Config.Ulimit(name) // validated by Check
+		p.Rlimits = append(p.Rlimits, specs.POSIXRlimit{Type: "RLIMIT_" + strings.ToUpper(name), Soft: soft, Hard: hard})
+	}
+}

@@ -1,0 +1,101 @@
+// Package spec builds the OCI runtime specification of a task, with Docker's defaults, and
+// enforces the agent's policy on privileges and host paths.
+package spec
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"os"
+	"slices"
+
+	"github.com/containerd/containerd/v2/core/containers"
+	"github.com/containerd/containerd/v2/pkg/namespaces"
+	"github.com/containerd/containerd/v2/pkg/oci"
+	"github.com/opencontainers/runtime-spec/specs-go"
+
+	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/drivers/config"
+	"github.com/berthd/berth/drivers/container/internal/daemon"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Policy lists the access to the host that jobs may request.
+type Policy struct {
+	// Privileged allows privileged containers, any capability and any seccomp profile.
+	Privileged bool
+	// Capabilities may be added to the default set.
+	Capabilities []string
+	// HostPaths are the files and directories that may be bind-mounted.
+	HostPaths []string
+}
+
+// Builder holds a specification under construction.
+type Builder struct {
+	Spec   *specs.Spec
+	Config *berthv1.ContainerConfig
+
+	task   *drivers.Task
+	policy Policy
+}
+
+// Decode returns a task's config block.
+func Decode(t *drivers.Task) (*berthv1.ContainerConfig, error) {
+	c := &berthv1.ContainerConfig{}
+	return c, config.Decode(t.Config, c)
+}
+
+// New validates a task and builds the parts of its specification that do not depend on the image.
+func New(ctx context.Context, t *drivers.Task, policy Policy) (*Builder, error) {
+	c, err := Decode(t)
+	if err != nil {
+		return nil, err
+	}
+	c.Check(t.Network.Namespace == "", func(field, _, reason string) { err = invalid(field, "%s", reason) })
+	if err != nil {
+		return nil, err
+	}
+	s, err := oci.GenerateSpec(namespaces.WithNamespace(ctx, daemon.Namespace), nil, &containers.Container{})
+	if err != nil {
+		return nil, err
+	}
+	b := &Builder{Spec: s, Config: c, task: t, policy: policy}
+	b.network()
+	b.ulimits()
+	if err := b.mounts(); err != nil {
+		return nil, err
+	}
+	if err := b.security(ctx); err != nil {
+		return nil, err
+	}
+	b.devices()
+	return b, b.hooks()
+}
+
+// SetCgroup places the container in an existing cgroup. On cgroup v2 it also gets a cgroup namespace.
+func (b *Builder) SetCgroup(path string, v2 bool) {
+	b.Spec.Linux.CgroupsPath = path
+	if v2 {
+		b.Spec.Linux.Namespaces = append(b.Spec.Linux.Namespaces, specs.LinuxNamespace{Type: specs.CgroupNamespace})
+	}
+}
+
+func (b *Builder) network() {
+	linux := b.Spec.Linux
+	host, _ := os.Hostname()
+	b.Spec.Hostname = cmp.Or(b.task.Network.Hostname, host)
+	linux.Namespaces = slices.DeleteFunc(linux.Namespaces, func(ns specs.LinuxNamespace) bool { return ns.Type == specs.NetworkNamespace })
+	linux.Sysctl = map[string]string{}
+	if path := b.task.Network.Namespace; path != "" {
+		linux.Namespaces = append(linux.Namespaces, specs.LinuxNamespace{Type: specs.NetworkNamespace, Path: path})
+		// As in Docker, any user may bind low ports and ping.
+		linux.Sysctl["net.ipv4.ip_unprivileged_port_start"] = "0"
+		linux.Sysctl["net.ipv4.ping_group_range"] = "0 2147483647"
+	}
+	maps.Copy(linux.Sysctl, b.Config.GetSysctls())
+}
+
+func invalid(field, format string, args ...any) *problem.Error {
+	return problem.New(problem.Invalid, "config."+field, format, args...)
+}

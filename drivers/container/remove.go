@@ -1,0 +1,89 @@
+package container
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"github.com/containerd/containerd/api/services/tasks/v1"
+	tasktypes "github.com/containerd/containerd/api/types/task"
+	"github.com/containerd/errdefs"
+
+	"github.com/berthd/berth/drivers"
+)
+
+// createdFile is written to the state directory before anything is created for a task. Without
+// it, a task that failed because containerd is down can be removed, and report its failure.
+const createdFile = "created"
+
+// Remove implements drivers.Driver.
+func (d *Driver) Remove(ctx context.Context, t *drivers.Task, h *drivers.Handle) error {
+	defer d.lock(t.ID)()
+	return d.remove(ctx, t, h != nil || d.daemon.Listening())
+}
+
+// remove deletes all resources of a task. Unless force is set, it trusts a missing createdFile.
+func (d *Driver) remove(ctx context.Context, t *drivers.Task, force bool) error {
+	if _, err := os.Stat(filepath.Join(t.Dirs.State, createdFile)); os.IsNotExist(err) && !force {
+		return nil
+	}
+	c, err := d.open(t)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := detach(ctx)
+	defer cancel()
+	if err := d.deleteContainer(ctx, c.id); err != nil {
+		return failure("delete the container", err)
+	}
+	if err := c.group.Remove(); err != nil {
+		return failure("delete the container's cgroup", err)
+	}
+	c.logger.drain(ctx)
+	c.host.Tidy(loggerGroup)
+	d.tasks.Delete(t.ID)
+	return failure("delete the container's state", c.clearState())
+}
+
+// deleteContainer deletes whichever of the task, the snapshot and the container exist.
+func (d *Driver) deleteContainer(ctx context.Context, id string) error {
+	client, err := d.daemon.Client(ctx)
+	if err != nil {
+		return err
+	}
+	if err := deleteTask(ctx, client.TaskService(), id); err != nil && !isGone(err) {
+		return err
+	}
+	container, err := client.ContainerService().Get(ctx, id)
+	if err != nil && !isGone(err) {
+		return err
+	}
+	snapshotter := client.SnapshotService(cmp.Or(container.Snapshotter, d.images.Snapshotter()))
+	if err := snapshotter.Remove(ctx, id); err != nil && !isGone(err) && !errdefs.IsInvalidArgument(err) { // unknown snapshotter
+		return err
+	}
+	if err := client.ContainerService().Delete(ctx, id); !isGone(err) {
+		return err
+	}
+	return nil
+}
+
+func deleteTask(ctx context.Context, service tasks.TasksClient, id string) error {
+	resp, err := service.Get(ctx, &tasks.GetRequest{ContainerID: id})
+	if err != nil && !isGone(err) {
+		return err
+	}
+	if err == nil && resp.GetProcess().GetStatus() != tasktypes.Status_STOPPED {
+		if _, err := service.Kill(ctx, &tasks.KillRequest{ContainerID: id, Signal: uint32(syscall.SIGKILL)}); err != nil && !isGone(err) {
+			return err
+		}
+		if _, err := service.Wait(ctx, &tasks.WaitRequest{ContainerID: id}); err != nil {
+			return err
+		}
+	}
+	// Also when the task is not found: containerd may have crashed after it started the shim.
+	_, err = service.Delete(ctx, &tasks.DeleteTaskRequest{ContainerID: id})
+	return err
+}

@@ -1,0 +1,78 @@
+package container
+
+import (
+	"cmp"
+	"maps"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/containerd/containerd/api/types/runc/options"
+	"github.com/containerd/containerd/v2/core/containers"
+	"github.com/containerd/typeurl/v2"
+
+	"github.com/berthd/berth/problem"
+)
+
+const (
+	defaultRuntime = "runc"
+	runcShim       = "io.containerd.runc.v2"
+)
+
+// runtime is a containerd runtime type. For runcShim, binary is the OCI runtime that it calls.
+type runtime struct{ shim, binary string }
+
+func (d *Driver) runtimes() map[string]runtime {
+	all := map[string]runtime{
+		defaultRuntime: {shim: runcShim, binary: "runc"},
+		"runsc":        {shim: "io.containerd.runsc.v1"},
+		"kata":         {shim: "io.containerd.kata.v2"},
+	}
+	for name, value := range d.cfg.Runtimes {
+		if filepath.IsAbs(value) {
+			all[name] = runtime{shim: runcShim, binary: value}
+		} else {
+			all[name] = runtime{shim: value}
+		}
+	}
+	return all
+}
+
+func (d *Driver) runtime(name string) (runtime, error) {
+	name = cmp.Or(name, defaultRuntime)
+	all := d.runtimes()
+	r, ok := all[name]
+	if !ok {
+		return r, problem.New(problem.Invalid, "config.runtime", "unknown runtime %q", name).
+			WithRemedy("use one of %s, or add it to agent.container.runtimes", strings.Join(slices.Sorted(maps.Keys(all)), ", "))
+	}
+	if program := r.missingProgram(); program != "" {
+		return r, problem.New(problem.Unsupported, "config.runtime", "runtime %q is not installed on this node", name).
+			WithRemedy("install %s", program)
+	}
+	return r, nil
+}
+
+// missingProgram returns a program that the runtime needs and the host lacks, or "".
+func (r runtime) missingProgram() string {
+	parts := strings.Split(r.shim, ".")
+	shim := "containerd-shim-" + strings.Join(parts[max(0, len(parts)-2):], "-")
+	for _, program := range []string{shim, r.binary} {
+		if _, err := exec.LookPath(program); program != "" && err != nil {
+			return program
+		}
+	}
+	return ""
+}
+
+// sandboxed reports whether the runtime runs a kernel of its own, sized by the OCI specification.
+func (r runtime) sandboxed() bool { return r.shim != runcShim }
+
+func (r runtime) info() (containers.RuntimeInfo, error) {
+	if r.binary == "" {
+		return containers.RuntimeInfo{Name: r.shim}, nil
+	}
+	opts, err := typeurl.MarshalAny(&options.Options{BinaryName: r.binary})
+	return containers.RuntimeInfo{Name: r.shim, Options: opts}, err
+}

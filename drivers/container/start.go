@@ -1,0 +1,176 @@
+package container
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/containerd/containerd/api/services/tasks/v1"
+	containerd "github.com/containerd/containerd/v2/client"
+	"github.com/containerd/containerd/v2/core/containers"
+	"github.com/containerd/containerd/v2/core/mount"
+	"github.com/containerd/containerd/v2/core/snapshots"
+	"github.com/containerd/typeurl/v2"
+	"github.com/moby/sys/signal"
+
+	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/drivers/container/internal/image"
+	"github.com/berthd/berth/drivers/container/internal/spec"
+	"github.com/berthd/berth/drivers/internal/grant"
+	"github.com/berthd/berth/problem"
+)
+
+// operationTimeout bounds the creation or deletion of a container or process.
+const operationTimeout = 2 * time.Minute
+
+// detach returns a context for calls that must not be cancelled: containerd can leak a shim when
+// a client gives up halfway.
+func detach(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(ctx), operationTimeout)
+}
+
+// resolve validates a task against the host and the policy.
+func (d *Driver) resolve(ctx context.Context, t *drivers.Task) (*spec.Builder, runtime, error) {
+	b, err := spec.New(ctx, t, d.cfg.Policy)
+	if err != nil {
+		return nil, runtime{}, err
+	}
+	r, err := d.runtime(b.Config.GetRuntime())
+	return b, r, err
+}
+
+// Start implements drivers.Driver.
+func (d *Driver) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, error) {
+	defer d.lock(t.ID)()
+	if c, err := d.adopt(ctx, t); err == nil {
+		return c.handle(), nil
+	} else if !problem.Is(err, problem.NotFound) {
+		return nil, err
+	}
+	if err := d.remove(ctx, t, false); err != nil { // remains of a crash or an earlier boot
+		return nil, err
+	}
+	l, err := d.newLaunch(ctx, t)
+	if err != nil {
+		return nil, cmp.Or(ctx.Err(), err)
+	}
+	if err := l.run(ctx); err != nil {
+		d.tasks.Store(t.ID, l.task) // for remove, which reaps the log copier
+		defer d.tasks.Delete(t.ID)
+		if err := d.remove(ctx, t, true); err != nil {
+			d.cfg.Log.Error("cannot clean up after a failed start", "task", t.ID, "error", err)
+		}
+		return nil, failure("start the container", err)
+	}
+	d.tasks.Store(t.ID, l.task)
+	return l.task.handle(), nil
+}
+
+// launch is a container that is validated and about to be created.
+type launch struct {
+	client    *containerd.Client
+	request   *drivers.Task
+	task      *task
+	builder   *spec.Builder
+	image     *image.Image
+	container containers.Container
+}
+
+func (d *Driver) newLaunch(ctx context.Context, t *drivers.Task) (*launch, error) {
+	b, r, err := d.resolve(ctx, t)
+	if err != nil {
+		return nil, err
+	}
+	l := &launch{request: t, builder: b}
+	policy := b.Config.GetPullPolicy()
+	if policy == image.Always {
+		policy = image.Missing // Prepare has just pulled
+	}
+	if l.image, err = d.images.Ensure(ctx, b.Config.GetImage(), policy, nil); err != nil {
+		return nil, err
+	}
+	if err := b.SetProcess(l.image.Config); err != nil {
+		return nil, err
+	}
+	if l.client, err = d.daemon.Client(ctx); err != nil {
+		return nil, err
+	}
+	if l.task, err = d.open(t); err != nil {
+		return nil, err
+	}
+	l.task.record.Sandboxed = r.sandboxed()
+	if l.task.record.StopSignal, err = signal.ParseSignal(cmp.Or(l.image.Config.StopSignal, "SIGTERM")); err != nil {
+		return nil, problem.New(problem.Invalid, "config.image", "STOPSIGNAL of image %s: %w", b.Config.GetImage(), err)
+	}
+	l.container = containers.Container{
+		ID: l.task.id, Image: l.image.Name, Snapshotter: d.images.Snapshotter(), SnapshotKey: l.task.id,
+		Labels: map[string]string{"berth/namespace": t.Namespace, "berth/job": t.Job, "berth/alloc": t.AllocID, "berth/task": t.Name},
+	}
+	l.container.Runtime, err = r.info()
+	return l, err
+}
+
+func (l *launch) run(ctx context.Context) error {
+	ctx, cancel := detach(ctx)
+	defer cancel()
+	c := l.task
+	if err := os.WriteFile(filepath.Join(c.dir, createdFile), nil, 0o600); err != nil {
+		return err
+	}
+	defer c.host.Hold()()
+	if err := l.createCgroup(); err != nil {
+		return err
+	}
+	return c.logger.start(func() error {
+		rootfs, err := l.createContainer(ctx)
+		if err != nil {
+			return err
+		}
+		created, err := l.client.TaskService().Create(ctx, &tasks.CreateTaskRequest{
+			ContainerID: c.id, Rootfs: mount.ToProto(rootfs), Stdout: c.logger.stdout, Stderr: c.logger.stderr,
+		})
+		if err != nil {
+			return err
+		}
+		c.record.PID, c.record.StartedAt = int(created.GetPid()), time.Now()
+		if err := c.save(); err != nil {
+			return err
+		}
+		_, err = l.client.TaskService().Start(ctx, &tasks.StartRequest{ContainerID: c.id})
+		return err
+	})
+}
+
+func (l *launch) createCgroup() error {
+	c := l.task
+	if err := errors.Join(c.host.Group(loggerGroup).Make(), c.group.Make()); err != nil {
+		return err
+	}
+	limits := grant.Limits(l.request, l.builder.Config.GetCpuHardLimit())
+	l.builder.SetCgroup(c.group.Path(), c.host.Version() == "v2")
+	if c.record.Sandboxed {
+		sizeSandbox(l.builder.Spec.Linux.Resources, limits)
+	}
+	return c.group.Set(limits)
+}
+
+// createContainer creates the writable snapshot and the container, and returns the root filesystem.
+func (l *launch) createContainer(ctx context.Context) ([]mount.Mount, error) {
+	// The label protects the snapshot until Remove deletes it. A lease would cost two more commits.
+	keep := snapshots.WithLabels(map[string]string{"containerd.io/gc.root": name})
+	rootfs, err := l.client.SnapshotService(l.container.Snapshotter).Prepare(ctx, l.container.SnapshotKey, l.image.Snapshot, keep)
+	if err != nil {
+		return nil, err
+	}
+	if err := l.builder.SetUser(ctx, l.client, &l.container, l.image.Config.User); err != nil {
+		return nil, err
+	}
+	if l.container.Spec, err = typeurl.MarshalAny(l.builder.Spec); err != nil {
+		return nil, err
+	}
+	_, err = l.client.ContainerService().Create(ctx, l.container)
+	return rootfs, err
+}

@@ -1,0 +1,119 @@
+package container
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/drivers/cgroup"
+)
+
+const recordFile = "container.json"
+
+// record is stored in the task's state directory between creating and starting the container.
+// It is not synced, because a container does not survive a crash of the host either.
+type record struct {
+	PID        int            `json:"pid"`
+	StartedAt  time.Time      `json:"started_at"`
+	StopSignal syscall.Signal `json:"stop_signal"`
+	Sandboxed  bool           `json:"sandboxed,omitempty"`
+	// Exit is kept because containerd 1.7 and later drop exited tasks when they restart.
+	Exit *drivers.Exit `json:"exit,omitempty"`
+}
+
+// task is one container and its resources on the host.
+type task struct {
+	// id names the container, its containerd task and its snapshot.
+	id     string
+	dir    string
+	host   *cgroup.Host
+	group  *cgroup.Group
+	logger *logger
+
+	mu      sync.Mutex // guards record.Exit, removed and the record file
+	record  record
+	removed bool
+}
+
+// containerID fits any task ID into containerd's naming rules, and starts with the allocation's
+// short ID for operators who use ctr.
+func containerID(t *drivers.Task) string {
+	sum := sha256.Sum256([]byte(t.ID))
+	return fmt.Sprintf("%.8s-%x", t.AllocID, sum[:12])
+}
+
+// open returns the known task, or else a new value with the stored record, if there is one.
+func (d *Driver) open(t *drivers.Task) (*task, error) {
+	if known, err := d.lookup(t.ID); err == nil {
+		return known, nil
+	}
+	host, err := d.cgroups()
+	if err != nil {
+		return nil, failure("find the cgroup hierarchies", err)
+	}
+	c := &task{id: containerID(t), dir: t.Dirs.State, host: host, group: host.Group(t.ID), logger: newLogger(t, host, d.cfg.LogProgram)}
+	data, err := os.ReadFile(filepath.Join(c.dir, recordFile))
+	if err != nil && !os.IsNotExist(err) {
+		return nil, failure("read the container's state", err)
+	}
+	_ = json.Unmarshal(data, &c.record) // only a crash of the host leaves it incomplete
+	return c, nil
+}
+
+func (c *task) save() error {
+	data, err := json.Marshal(c.record)
+	if err != nil {
+		return err
+	}
+	path := filepath.Join(c.dir, recordFile)
+	if err := os.WriteFile(path+".new", data, 0o600); err != nil {
+		return err
+	}
+	return os.Rename(path+".new", path)
+}
+
+func (c *task) handle() *drivers.Handle {
+	return &drivers.Handle{Driver: name, Version: handleVersion, PID: c.record.PID, StartedAt: c.record.StartedAt}
+}
+
+// exit returns the recorded exit, or nil.
+func (c *task) exit() *drivers.Exit {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.record.Exit
+}
+
+// setExit records the exit unless a concurrent Wait already has.
+func (c *task) setExit(exit *drivers.Exit) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.record.Exit != nil {
+		return
+	}
+	if c.record.Exit = exit; !c.removed {
+		_ = c.save() // on a full disk, containerd's copy must do
+	}
+}
+
+// clearState empties the state directory.
+func (c *task) clearState() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.removed = true
+	entries, err := os.ReadDir(c.dir)
+	if os.IsNotExist(err) {
+		return nil
+	}
+	for _, e := range entries {
+		if err := os.RemoveAll(filepath.Join(c.dir, e.Name())); err != nil {
+			return err
+		}
+	}
+	return err
+}

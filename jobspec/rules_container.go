@@ -1,0 +1,36 @@
+package jobspec
+
+import (
+	_ "crypto/sha256" // package reference accepts only digests whose algorithm is linked
+	"slices"
+	"strings"
+
+	"github.com/distribution/reference"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// container checks a task of the container driver. Values that the agent interpolates are
+// checked on the node.
+func (c *checker) container(job *berthv1.Job, t *berthv1.Task, path string) {
+	config, ok := configOf(t).(*berthv1.ContainerConfig)
+	if !ok {
+		return
+	}
+	report := func(field, value, reason string) {
+		if value != "" && !strings.Contains(value, "${") {
+			c.add(path+".config."+field, "", "%s", reason)
+		}
+	}
+	image := config.GetImage()
+	if transport, file, _ := strings.Cut(image, ":"); transport == "oci-archive" || transport == "docker-archive" {
+		if !strings.HasPrefix(file, "/") {
+			report("image", image, "an image archive needs an absolute path on the node")
+		}
+	} else if _, err := reference.ParseDockerRef(image); err != nil {
+		report("image", image, err.Error()+"; write [REGISTRY/]NAME[:TAG][@DIGEST]")
+	}
+	config.Check(slices.ContainsFunc(job.GetGroups(), func(g *berthv1.Group) bool {
+		return slices.Contains(g.GetTasks(), t) && g.NetworkMode() == "host"
+	}), report)
+}

@@ -1,0 +1,88 @@
+package berthv1
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+var ulimitNames = []string{
+	"as", "core", "cpu", "data", "fsize", "locks", "memlock", "msgqueue", "nice", "nofile", "nproc", "rss",
+	"rtprio", "rttime", "sigpending", "stack",
+}
+
+// namespacedSysctls are the prefixes of kernel parameters that do not affect the host.
+var namespacedSysctls = []string{"net.", "fs.mqueue.", "kernel.shm", "kernel.msg", "kernel.sem", "kernel.domainname"}
+
+// Ulimit parses the named entry of Ulimits. Unlimited is math.MaxUint64.
+func (x *ContainerConfig) Ulimit(name string) (soft, hard uint64, err error) {
+	if !slices.Contains(ulimitNames, name) {
+		return 0, 0, fmt.Errorf("unknown ulimit %q; the names are %s", name, strings.Join(ulimitNames, ", "))
+	}
+	value := x.GetUlimits()[name]
+	var limits []uint64
+	for _, text := range strings.SplitN(value, ":", 2) {
+		n, err := strconv.ParseUint(text, 10, 64)
+		if text == "-1" {
+			n = math.MaxUint64
+		} else if err != nil {
+			return 0, 0, fmt.Errorf(`invalid ulimit %q; write a number, -1 or "SOFT:HARD"`, value)
+		}
+		limits = append(limits, n)
+	}
+	soft, hard = limits[0], limits[len(limits)-1]
+	if soft > hard {
+		return 0, 0, fmt.Errorf("invalid ulimit %q: the soft limit exceeds the hard limit", value)
+	}
+	return soft, hard, nil
+}
+
+// Check calls report for each value that is invalid on any node. Servers check a job at
+// submission, and the driver checks it again after interpolation.
+func (x *ContainerConfig) Check(hostNetwork bool, report func(field, value, reason string)) {
+	if dir := x.GetWorkDir(); dir != "" && !path.IsAbs(dir) {
+		report("work_dir", dir, fmt.Sprintf("working directory %q is not an absolute path", dir))
+	}
+	if s := x.GetSeccomp(); s != "" && s != "default" && s != "unconfined" && !strings.HasPrefix(strings.TrimSpace(s), "{") {
+		report("seccomp", s, `seccomp must be "default", "unconfined" or a JSON profile, such as file("seccomp.json")`)
+	}
+	for _, name := range slices.Sorted(maps.Keys(x.GetUlimits())) {
+		if _, _, err := x.Ulimit(name); err != nil {
+			report("ulimits", x.GetUlimits()[name], err.Error())
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(x.GetSysctls())) {
+		if !slices.ContainsFunc(namespacedSysctls, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
+			report("sysctls", name, fmt.Sprintf("sysctl %q is not namespaced; set it on the node", name))
+		} else if hostNetwork && strings.HasPrefix(name, "net.") {
+			report("sysctls", name, fmt.Sprintf(`sysctl %q would change the host's network; use network mode "bridge"`, name))
+		}
+	}
+	taken := map[string]bool{}
+	mountPoint := func(field, dir string) {
+		if !path.IsAbs(dir) || path.Clean(dir) == "/" {
+			report(field, dir, fmt.Sprintf("mount point %q is not an absolute path below /", dir))
+		} else if taken[path.Clean(dir)] {
+			report(field, dir, fmt.Sprintf("duplicate mount point %q", dir))
+		}
+		taken[path.Clean(dir)] = true
+	}
+	for i, m := range x.GetMounts() {
+		mountPoint(fmt.Sprintf("mounts[%d].path", i), m.GetPath())
+		if m.GetPropagation() == "rshared" && !x.GetPrivileged() {
+			report(fmt.Sprintf("mounts[%d].propagation", i), "rshared", `propagation "rshared" needs privileged = true`)
+		}
+	}
+	for i, m := range x.GetTmpfs() {
+		mountPoint(fmt.Sprintf("tmpfs[%d].path", i), m.GetPath())
+	}
+}
+
+// NeedsPrivilege reports whether the container only runs on agents that allow privileged containers.
+func (x *ContainerConfig) NeedsPrivilege() bool {
+	return x.GetPrivileged() || x.GetSeccomp() != "" && x.GetSeccomp() != "default"
+}
