@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -60,6 +61,7 @@ func newCluster(env *testscript.Env) error {
 	env.Setenv("BERTH_ADDR", "")
 	repo, err := filepath.Abs("..")
 	env.Setenv("REPO", repo)
+	env.Setenv("RELEASED", os.Getenv("BERTH_RELEASED_BINARY"))
 	env.Defer(c.end)
 	return err
 }
@@ -134,7 +136,8 @@ func (c *cluster) start(ts *testscript.TestScript, name string, env []string, ar
 	if err != nil {
 		return err
 	}
-	d := &daemon{name: name, cmd: exec.Command(filepath.Join(bin, "berth"), args...), ended: make(chan struct{})}
+	// Scripts set DAEMON to start another binary, such as $RELEASED.
+	d := &daemon{name: name, cmd: exec.Command(cmp.Or(ts.Getenv("DAEMON"), filepath.Join(bin, "berth")), args...), ended: make(chan struct{})}
 	d.cmd.Dir = c.work
 	d.cmd.Env = append(append(os.Environ(), "TMPDIR="+c.work, "NO_COLOR=1"), env...)
 	d.cmd.Stdout, d.cmd.Stderr = log, log

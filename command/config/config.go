@@ -57,6 +57,7 @@ type Agent struct {
 	MaxDead   int               `cfg:"max_dead_allocs" check:"between 0 and 100000" doc:"Ended allocations whose directories are kept. Default 50."`
 	Backups   []string          `cfg:"backups" check:"place" doc:"Places for backups of virtual machines: directories of the host, and URLs that take files by PUT. The first is meant where none is named. Default: none; with -dev: below data_dir."`
 	Storage   map[string]string `cfg:"storage" doc:"Directories that other hosts mount as well, by the storage's name: { fast = \"/mnt/fast\" }. Virtual machines whose disks lie there go on elsewhere when this host is lost."`
+	Disk      Disk              `cfg:"disk" doc:"Protection of the filesystem that holds data_dir."`
 	Reserved  Reserved          `cfg:"reserved" doc:"What is kept for the system."`
 	DNS       DNS               `cfg:"dns" doc:"Answers for names of services and nodes: web.default.berth."`
 	Qemu      Qemu              `cfg:"qemu" doc:"The driver of virtual machines."`
@@ -73,6 +74,12 @@ type Qemu struct {
 	MigrationMinPort int           `cfg:"migration_min_port" check:"between 1 and 65535" doc:"First TCP port for incoming live migrations; each needs two. Default: any ephemeral port."`
 	MigrationMaxPort int           `cfg:"migration_max_port" check:"between 1 and 65535" doc:"Last TCP port for incoming live migrations."`
 	ShutdownTimeout  time.Duration `cfg:"shutdown_timeout" doc:"How long guests may take to shut down when the host shuts down. Default 2m."`
+}
+
+// Disk configures disk size enforcement and disk pressure.
+type Disk struct {
+	Enforce bool `cfg:"enforce" doc:"Evict every group that exceeds its disk size. By default such groups are evicted only under disk pressure."`
+	MinFree Size `cfg:"min_free" doc:"Free space below which the node is under disk pressure and accepts no new allocations. Default: 5% of the filesystem, at most 2GiB."`
 }
 
 // DNS is the agent's responder.
