@@ -50,9 +50,13 @@ func (c *cpus) cores(of topology.CPUSet) []topology.CPUSet {
 	return cores
 }
 
-func readCPUs(t tree) *cpus {
+func readCPUs(t tree, allowed topology.CPUSet) *cpus {
 	c := &cpus{core: map[int]topology.CPUSet{}, socket: map[int]uint32{}}
 	c.online = onlineCPUs(t)
+	if c.online.Overlaps(allowed) {
+		c.online = c.online.Intersect(allowed)
+	}
+	packages := map[int]uint32{} // by first CPU, for kernels that report no package ID
 	for cpu := range c.online.All() {
 		dir := path.Join(cpuDir, fmt.Sprintf("cpu%d", cpu), "topology")
 		threads, ok := t.cpus(dir+"/core_cpus_list", dir+"/core_cpus")
@@ -65,6 +69,11 @@ func readCPUs(t tree) *cpus {
 		c.core[cpu] = threads.Intersect(c.online)
 		if n, ok := t.number(dir + "/physical_package_id"); ok && n >= 0 && n < 1<<31 {
 			c.socket[cpu] = uint32(n)
+		} else if siblings, ok := t.cpus(dir+"/core_siblings_list", dir+"/core_siblings"); ok && !siblings.Empty() {
+			if _, known := packages[siblings.First()]; !known {
+				packages[siblings.First()] = uint32(len(packages))
+			}
+			c.socket[cpu] = packages[siblings.First()]
 		}
 	}
 	return c
@@ -99,12 +108,12 @@ func onlineCPUs(t tree) topology.CPUSet {
 }
 
 // cellSigns is a text that changes when CPUs, memory or hugepages do.
-func cellSigns(t tree) string {
+func cellSigns(t tree, allowed cpuset) string {
 	online := t.text(cpuDir + "/online")
 	if online == "" {
 		online = onlineCPUs(t).String()
 	}
-	signs := fmt.Sprint(online, ";", memTotal(t.text("proc/meminfo")))
+	signs := fmt.Sprintln(online, memTotal(t.text("proc/meminfo")), t.text(nodeDir+"/online"), allowed.cpus.String(), allowed.mems.String())
 	ids := t.numbered(nodeDir, "node")
 	for _, id := range ids {
 		dir := path.Join(nodeDir, fmt.Sprintf("node%d", id))
@@ -122,69 +131,26 @@ func cellSigns(t tree) string {
 	return signs
 }
 
-// readCells reads the NUMA nodes; a kernel without them is one cell.
-func readCells(t tree, c *cpus) []*berthv1.Cell {
+// readCells returns one cell for each usable NUMA node.
+func readCells(t tree, c *cpus, mems topology.CPUSet) []*berthv1.Cell {
 	var cells []*berthv1.Cell
-	left, overlap := c.online.Clone(), false
-	ids := t.numbered(nodeDir, "node")
-	for _, id := range ids {
-		dir := path.Join(nodeDir, fmt.Sprintf("node%d", id))
-		set, _ := t.cpus(dir+"/cpulist", dir+"/cpumap")
-		set = set.Intersect(c.online)
-		overlap = overlap || !left.ContainsAll(set)
-		set = set.Intersect(left)
-		left.RemoveAll(set)
-		cells = append(cells, readCell(t, c, uint32(id), dir, set))
-	}
-	if overlap || len(cells) == 0 {
-		ids = nil
-		cells = []*berthv1.Cell{oneCell(cells)}
-		left = c.online
-	}
-	if total := memTotal(t.text("proc/meminfo")); len(cells) == 1 && total > 0 {
-		cells[0].MemoryMib = total // a node's own count wavers where memory comes and goes
-	}
-	if !left.Empty() { // CPUs that no NUMA node names
-		c.fill(cells[0], left.Union(cpusOf(cells[0])))
-	}
-	for _, cell := range cells {
-		pagesDir := path.Join(nodeDir, fmt.Sprintf("node%d", cell.GetId()), "hugepages")
-		if len(ids) == 0 || (len(cells) == 1 && !t.exists(pagesDir)) {
-			pagesDir = "sys/kernel/mm/hugepages"
-		}
-		cell.Hugepages = readHugepages(t, pagesDir)
-		for _, h := range cell.GetHugepages() {
-			cell.ReservedMemoryMib += h.GetSizeKib() * h.GetCount() / 1024
-		}
-		cell.ReservedMemoryMib = min(cell.GetReservedMemoryMib(), cell.GetMemoryMib())
-	}
-	setDistances(t, cells)
-	setSockets(c, cells)
-	readCaches(t, c, cells)
-	return cells
-}
-
-// oneCell is the node as a whole: for a kernel without NUMA nodes, and for firmware that
-// puts a CPU into several of them, whose word on the rest is worth nothing either.
-func oneCell(nodes []*berthv1.Cell) *berthv1.Cell {
-	cell := &berthv1.Cell{}
+	nodes := readNodes(t, c, mems)
 	for _, n := range nodes {
-		cell.MemoryMib += n.GetMemoryMib()
+		cell := &berthv1.Cell{Id: uint32(n.id), Socket: n.socket(c, nodes), MemoryMib: n.memoryMiB, Hugepages: n.hugepages}
+		cores := c.cores(n.cpus)
+		for _, core := range cores {
+			cell.Cores = append(cell.Cores, core.String())
+		}
+		for _, h := range n.hugepages {
+			cell.ReservedMemoryMib = min(n.memoryMiB, cell.GetReservedMemoryMib()+h.GetSizeKib()*h.GetCount()/1024)
+		}
+		for _, other := range nodes {
+			cell.Distances = append(cell.Distances, n.distance(other))
+		}
+		cell.Caches = readCaches(t, c, cores)
+		cells = append(cells, cell)
 	}
-	return cell
-}
-
-func readCell(t tree, c *cpus, id uint32, dir string, set topology.CPUSet) *berthv1.Cell {
-	cell := &berthv1.Cell{Id: id, MemoryMib: memTotal(t.text(dir + "/meminfo"))}
-	c.fill(cell, set)
-	return cell
-}
-
-func (c *cpus) fill(cell *berthv1.Cell, set topology.CPUSet) {
-	cell.Cores = nil
-	for _, core := range c.cores(set) {
-		cell.Cores = append(cell.Cores, core.String())
-	}
+	return cells
 }
 
 // cpusOf are a cell's CPUs.
@@ -233,68 +199,29 @@ func readHugepages(t tree, dir string) []*berthv1.Hugepages {
 	return pages
 }
 
-// setDistances reads the distances. Where they do not fit the cells they are made up:
-// near to itself, far from the others.
-func setDistances(t tree, cells []*berthv1.Cell) {
-	for i, cell := range cells {
-		fields := strings.Fields(t.text(path.Join(nodeDir, fmt.Sprintf("node%d", cell.GetId()), "distance")))
-		for k := range cells {
-			d := uint64(remoteDistance)
-			if k == i {
-				d = localDistance
+// readCaches returns the caches that several cores share. Private caches do not affect placement.
+func readCaches(t tree, c *cpus, cores []topology.CPUSet) (caches []*berthv1.Cache) {
+	covered := map[int]topology.CPUSet{} // by cache index
+	for _, core := range cores {
+		cpu := core.First()
+		dir := fmt.Sprintf("%s/cpu%d/cache", cpuDir, cpu)
+		for _, n := range t.numbered(dir, "index") {
+			if covered[n].Contains(cpu) {
+				continue
 			}
-			if len(fields) == len(cells) {
-				if v, err := strconv.ParseUint(fields[k], 10, 16); err == nil {
-					d = v
-				}
+			index := dir + "/index" + strconv.Itoa(n)
+			shared, _ := t.cpus(index+"/shared_cpu_list", index+"/shared_cpu_map")
+			if shared = shared.Intersect(c.online); c.core[cpu].ContainsAll(shared) {
+				continue
 			}
-			cell.Distances = append(cell.Distances, uint32(d))
+			covered[n] = covered[n].Union(shared)
+			caches = append(caches, &berthv1.Cache{
+				Level: uint32(t.count(index + "/level")), Type: strings.ToLower(t.text(index + "/type")),
+				SizeKib: parseSize(t.text(index + "/size")), Cpus: shared.String(),
+			})
 		}
 	}
-}
-
-// setSockets gives each cell its CPUs' socket, and one without CPUs that of the nearest
-// cell that has some.
-func setSockets(c *cpus, cells []*berthv1.Cell) {
-	for _, cell := range cells {
-		if set := cpusOf(cell); !set.Empty() {
-			cell.Socket = c.socket[set.First()]
-			continue
-		}
-		best := uint32(1<<32 - 1)
-		for k, other := range cells {
-			if d := cell.GetDistances()[k]; len(other.GetCores()) > 0 && d < best {
-				best, cell.Socket = d, c.socket[cpusOf(other).First()]
-			}
-		}
-	}
-}
-
-// readCaches gives each cell the caches that more than one core shares; those of one
-// core are all alike and would be many.
-func readCaches(t tree, c *cpus, cells []*berthv1.Cell) {
-	for _, cell := range cells {
-		seen := map[string]bool{}
-		for cpu := range cpusOf(cell).All() {
-			dir := path.Join(cpuDir, fmt.Sprintf("cpu%d", cpu), "cache")
-			for _, n := range t.numbered(dir, "index") {
-				index := path.Join(dir, fmt.Sprintf("index%d", n))
-				shared, ok := t.cpus(index+"/shared_cpu_list", index+"/shared_cpu_map")
-				shared = shared.Intersect(c.online)
-				if !ok || c.core[cpu].ContainsAll(shared) {
-					continue
-				}
-				cache := &berthv1.Cache{
-					Level: uint32(t.count(index + "/level")), Type: strings.ToLower(t.text(index + "/type")),
-					SizeKib: parseSize(t.text(index + "/size")), Cpus: shared.String(),
-				}
-				if key := fmt.Sprint(cache.GetLevel(), cache.GetType(), cache.GetCpus()); !seen[key] {
-					seen[key] = true
-					cell.Caches = append(cell.Caches, cache)
-				}
-			}
-		}
-	}
+	return caches
 }
 
 // parseSize reads "32768K" or "1M" as KiB.

@@ -1,5 +1,5 @@
 // Package inventory reads what a node is made of: its cells with cores, caches, memory
-// and hugepages, NICs, disks, firmware, kernel and operating system.
+// and hugepages, the PCI tree, NICs, disks, firmware, kernel and operating system.
 //
 // It reads sysfs and procfs below a root, which tests point at a captured machine; what
 // those do not tell (disk space, addresses, the platform) it takes from the system's
@@ -27,6 +27,7 @@ type Inventory struct {
 	disk    diskSpace
 	// platform is what the system's libraries say of it, once.
 	platform map[string]string
+	names    pciNames
 
 	// What the last look found of CPUs and cells, and the signs by which a change of
 	// them would be noticed: reading them whole is a hundred files a CPU.
@@ -50,12 +51,12 @@ type Reading struct {
 // Read looks at the node.
 func (i *Inventory) Read(ctx context.Context) *Reading {
 	r := &Reading{Attributes: map[string]string{}, Hardware: &berthv1.Hardware{}}
-	dir, err := os.OpenRoot(i.path)
+	dir, err := os.Open(i.path)
 	if err != nil {
 		return r
 	}
 	defer dir.Close()
-	i.read(tree{dir.FS()}, r)
+	i.read(tree{rootFS{dir}}, r)
 	if i.path == "/" {
 		i.ask(ctx, r)
 	}
@@ -69,9 +70,10 @@ func (i *Inventory) Read(ctx context.Context) *Reading {
 
 // read fills in what the files tell.
 func (i *Inventory) read(t tree, r *Reading) {
-	if signs := cellSigns(t); signs != i.signs || i.cells == nil {
-		i.cpus = readCPUs(t)
-		i.cells = readCells(t, i.cpus)
+	allowed := readCpuset(t)
+	if signs := cellSigns(t, allowed); signs != i.signs || i.cells == nil {
+		i.cpus = readCPUs(t, allowed.cpus)
+		i.cells = readCells(t, i.cpus, allowed.mems)
 		i.signs = signs
 	}
 	cpus := i.cpus
@@ -81,14 +83,18 @@ func (i *Inventory) read(t tree, r *Reading) {
 	r.Hardware.Sockets = uint32(len(cpus.sockets()))
 	r.Hardware.Nics = readNICs(t)
 	r.Hardware.Disks = readDisks(t)
-	if len(i.cells) == 1 { // then everything is there
-		for _, n := range r.Hardware.GetNics() {
-			n.Cell = int32(i.cells[0].GetId())
-		}
-		for _, d := range r.Hardware.GetDisks() {
-			d.Cell = int32(i.cells[0].GetId())
-		}
+	where := locator{t, i.cells}
+	for _, n := range r.Hardware.GetNics() {
+		n.Cell = where.node(n.GetCell())
 	}
+	for _, d := range r.Hardware.GetDisks() {
+		d.Cell = where.node(d.GetCell())
+	}
+	readPCI(t, where, r.Hardware)
+	if i.names == nil {
+		i.names = pciNames{}
+	}
+	i.names.label(t, r.Hardware.GetPci())
 	r.Hostname = t.text("proc/sys/kernel/hostname")
 	r.BootID = t.text("proc/sys/kernel/random/boot_id")
 	a := attributes(r.Attributes)

@@ -35,6 +35,10 @@ func (m *memory) node(id int, cpulist string, mib int, distance string) *memory 
 		file(dir+"/meminfo", fmt.Sprintf("Node %d MemTotal:       %d kB\nNode %d MemFree: 5 kB\n", id, mib*1024, id))
 }
 
+func twoCells() *memory {
+	return newMemory().with("0 0 0\n1 1 1").node(0, "0", 100, "10 21").node(1, "1", 200, "21 10").file("proc/meminfo", "MemTotal: 307200 kB")
+}
+
 func TestCells(t *testing.T) {
 	for _, tc := range []struct {
 		name    string
@@ -87,6 +91,30 @@ func TestCells(t *testing.T) {
 			{Cores: []string{"0"}, MemoryMib: 8192, ReservedMemoryMib: 1024 + 2048, Distances: []uint32{10, 20},
 				Hugepages: []*berthv1.Hugepages{{SizeKib: 2048, Count: 512}, {SizeKib: 1048576, Count: 2}}},
 			{Id: 1, Cores: []string{"1"}, MemoryMib: 8192, Distances: []uint32{20, 10}},
+		}},
+		{"a cgroup v2 cpuset", twoCells().file("proc/mounts", "cgroup2 /sys/fs/cgroup cgroup2 rw 0 0").file("proc/self/cgroup", "0::/a/b").
+			file("sys/fs/cgroup/a/cpuset.cpus.effective", "1").file("sys/fs/cgroup/a/cpuset.mems.effective", "1"), []*berthv1.Cell{
+			{Id: 1, Socket: 1, Cores: []string{"1"}, MemoryMib: 200, Distances: []uint32{10}},
+		}},
+		{"a cgroup v1 cpuset that excludes only memory", twoCells().file("proc/mounts", "cgroup /c cgroup rw,cpuset 0 0").
+			file("proc/self/cgroup", "3:cpuset:/a\n0::/").file("c/a/cpuset.mems", "0"), []*berthv1.Cell{
+			{Cores: []string{"0"}, MemoryMib: 100, Distances: []uint32{10, 21}},
+			{Id: 1, Socket: 1, Cores: []string{"1"}, Distances: []uint32{21, 10}},
+		}},
+		{"GPU memory", newMemory().with("0 0 0").node(0, "0", 100, "10 80").node(1, "", 200, "80 10").file("proc/meminfo", "MemTotal: 307200 kB").
+			file("proc/driver/nvidia/gpus/0000:01:00.0/numa_status", "Node: 1\nStatus: online"), []*berthv1.Cell{
+			{Cores: []string{"0"}, MemoryMib: 100, Distances: []uint32{10}},
+		}},
+		{"memory initiators", newMemory().with("0 0 0\n1 0 1").node(0, "0", 0, "").node(1, "1", 0, "").node(2, "", 200, "").
+			symlink(nodeDir+"/node2/access1/initiators/node0", "../../../node0").symlink(nodeDir+"/node2/access1/initiators/node1", "../../../node1"), []*berthv1.Cell{
+			{Id: 2, Cores: []string{"0", "1"}, MemoryMib: 200, Distances: []uint32{10}},
+		}},
+		{"an offline node", twoCells().file(nodeDir+"/online", "1").file(cpuDir+"/online", "1"), []*berthv1.Cell{
+			{Id: 1, Socket: 1, Cores: []string{"1"}, MemoryMib: 200, Distances: []uint32{10}},
+		}},
+		{"online CPUs of an offline node", twoCells().file(nodeDir+"/online", "1"), []*berthv1.Cell{
+			{Cores: []string{"0"}, Distances: []uint32{10, 20}},
+			{Id: 1, Socket: 1, Cores: []string{"1"}, MemoryMib: 200, Distances: []uint32{20, 10}},
 		}},
 		{"a shared cache", newMemory().with("0 0 0\n1 0 1").node(0, "0-1", 100, "10").
 			file(cpuDir+"/cpu0/cache/index0/shared_cpu_list", "0").
@@ -224,6 +252,8 @@ func FuzzFiles(f *testing.F) {
 			file(cpuDir+"/online", list).file(nodeDir+"/node0/cpumap", mask).file(nodeDir+"/node0/meminfo", meminfo).
 			file(nodeDir+"/node1/cpulist", list).file(nodeDir+"/node1/distance", distance).file("proc/meminfo", meminfo).
 			file("proc/cpuinfo", list).file(cpuDir+"/cpu0/cache/index0/shared_cpu_map", mask).file("proc/mounts", list)
+		m.function("pci0000:00/0000:00:01.0", mask, distance).file("usr/share/misc/pci.ids", meminfo).file("proc/self/cgroup", meminfo).
+			file(nodeDir+"/online", distance).file("proc/net/ipv6_route", meminfo).file("proc/driver/nvidia/gpus/x/numa_status", meminfo)
 		r := readMemory(m)
 		if !cpuSetOf(r.Hardware.GetCells()).Empty() {
 			checkSound(t, r)

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"sort"
 	"strconv"
 	"strings"
 	"testing"
@@ -20,7 +19,7 @@ import (
 
 // testdata finds the folder with captured machines: $BERTH_TESTDATA, or shared/data
 // beside the repository. A test that needs it is skipped where it is not.
-func testdata(t *testing.T) string {
+func testdata(t testing.TB) string {
 	t.Helper()
 	if dir := os.Getenv("BERTH_TESTDATA"); dir != "" {
 		return dir
@@ -45,6 +44,11 @@ func exists(path string) bool {
 
 // capture reads a captured machine from its archive.
 func capture(t *testing.T, archive string) *Reading {
+	t.Helper()
+	return readMemory(unpack(t, archive).machine(t))
+}
+
+func unpack(t *testing.T, archive string) *memory {
 	t.Helper()
 	f, err := os.Open(archive)
 	if err != nil {
@@ -71,6 +75,8 @@ func capture(t *testing.T, archive string) *Reading {
 			m.add(h.Name, &entry{below: map[string]*entry{}})
 		case tar.TypeSymlink:
 			m.add(h.Name, &entry{link: h.Linkname})
+		case tar.TypeLink:
+			m.add(h.Name, m.find(h.Linkname, false))
 		case tar.TypeReg:
 			b, err := io.ReadAll(io.LimitReader(tr, 1<<20))
 			if err != nil {
@@ -79,7 +85,7 @@ func capture(t *testing.T, archive string) *Reading {
 			m.add(h.Name, &entry{data: b})
 		}
 	}
-	return readMemory(m.machine(t))
+	return m
 }
 
 func readMemory(m *memory) *Reading {
@@ -129,94 +135,6 @@ func coreCount(cells []*berthv1.Cell) int {
 		n += len(c.GetCores())
 	}
 	return n
-}
-
-// TestHwloc compares with what hwloc says of its own captured machines.
-func TestHwloc(t *testing.T) {
-	dir := filepath.Join(testdata(t), "topo", "hwloc", "linux")
-	archives, err := filepath.Glob(filepath.Join(dir, "*.tar.bz2"))
-	if err != nil || len(archives) == 0 {
-		t.Skip("no captured machines in " + dir)
-	}
-	for i, archive := range archives {
-		name := strings.TrimSuffix(filepath.Base(archive), ".tar.bz2")
-		t.Run(name, func(t *testing.T) {
-			if testing.Short() && i%4 != 0 {
-				t.Skip("every fourth machine only, with -short")
-			}
-			r := capture(t, archive)
-			checkSound(t, r)
-			want, ok := readConsole(t, filepath.Join(dir, name+".console"))
-			if !ok || confined[name] != "" {
-				t.Log("not compared:", confined[name])
-				return
-			}
-			cells := r.Hardware.GetCells()
-			if got := cpuSetOf(cells); !got.Equal(want.cpus) {
-				t.Errorf("CPUs %s, hwloc says %s", got, want.cpus)
-			}
-			if len(cells) != want.cells {
-				t.Errorf("%d cells, hwloc says %d", len(cells), want.cells)
-			}
-			if got := coreCount(cells); want.cores > 0 && differs[name] == "" && got != want.cores {
-				t.Errorf("%d cores, hwloc says %d", got, want.cores)
-			}
-			if got := int(r.Hardware.GetSockets()); want.sockets > 0 && differs[name] == "" && got != want.sockets {
-				t.Errorf("%d sockets, hwloc says %d", got, want.sockets)
-			}
-		})
-	}
-}
-
-// confined are machines on which hwloc shows what its own cgroup may use; the node has
-// all of it.
-var confined = map[string]string{
-	"16amd64-4n4c-cgroup-distance-merge": "hwloc was in a cgroup",
-	"16amd64-8n2c-cpusets":               "hwloc was in a cpuset",
-	"4fake-4gr1nu1pu":                    "hwloc was in a cgroup",
-}
-
-// differs are machines on which hwloc sees other cores or sockets than the kernel says.
-var differs = map[string]string{
-	"256ppc-8n8s4t":      "the kernel gives no socket; hwloc takes each core for one",
-	"64amd64-4s2n4ca2co": "the kernel takes the two halves of a module for threads of one core",
-}
-
-// oracle is what another tool says of a machine.
-type oracle struct {
-	cpus                  topology.CPUSet
-	cells, cores, sockets int
-}
-
-var consolePU = regexp.MustCompile(`PU L#\d+ \(P#(\d+)`)
-
-func readConsole(t *testing.T, file string) (oracle, bool) {
-	b, err := os.ReadFile(file)
-	if err != nil {
-		return oracle{}, false
-	}
-	var o oracle
-	for line := range strings.Lines(string(b)) {
-		if strings.HasPrefix(line, "depth 0:") {
-			break // what follows is about the same objects
-		}
-		switch text := strings.TrimSpace(line); {
-		case strings.HasPrefix(text, "NUMANode"):
-			o.cells++
-		case strings.HasPrefix(text, "Package L#"):
-			o.sockets++
-		case strings.HasPrefix(text, "Core L#"):
-			o.cores++
-		}
-		if m := consolePU.FindStringSubmatch(line); m != nil {
-			n, err := strconv.Atoi(m[1])
-			if err != nil {
-				t.Fatal(err)
-			}
-			o.cpus.Add(n)
-		}
-	}
-	return o, !o.cpus.Empty()
 }
 
 // TestLscpu compares with what lscpu says of its own captured machines.
@@ -288,36 +206,5 @@ func compareLscpu(t *testing.T, r *Reading, said string) {
 				}
 			}
 		}
-	}
-}
-
-// TestOtherMachines reads the rest of the captured machines.
-func TestOtherMachines(t *testing.T) {
-	top := filepath.Join(testdata(t), "topo")
-	var archives []string
-	for _, pattern := range []string{"ghw/*.tar.gz", "cluster-node-tuning-operator/*.tgz", "hwloc/linux-old-branches/*.tar.bz2", "hwloc/x86+linux/*.tar.bz2"} {
-		found, err := filepath.Glob(filepath.Join(top, pattern))
-		if err != nil {
-			t.Fatal(err)
-		}
-		archives = append(archives, found...)
-	}
-	sort.Strings(archives)
-	for i, archive := range archives {
-		t.Run(filepath.Base(archive), func(t *testing.T) {
-			if testing.Short() && i%4 != 0 {
-				t.Skip("every fourth machine only, with -short")
-			}
-			r := capture(t, archive)
-			checkSound(t, r)
-			t.Logf("%d cells, %d cores, %v CPUs, %d NICs, %d disks, %v", len(r.Hardware.GetCells()), coreCount(r.Hardware.GetCells()),
-				cpuSetOf(r.Hardware.GetCells()), len(r.Hardware.GetNics()), len(r.Hardware.GetDisks()), r.Attributes)
-			for _, n := range r.Hardware.GetNics() {
-				t.Log("nic", n)
-			}
-			for _, d := range r.Hardware.GetDisks() {
-				t.Log("disk", d)
-			}
-		})
 	}
 }

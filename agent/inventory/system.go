@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strings"
 
 	"github.com/shirou/gopsutil/v3/disk"
 	"github.com/shirou/gopsutil/v3/host"
@@ -34,6 +35,21 @@ func (i *Inventory) ask(ctx context.Context, r *Reading) {
 		}
 	}
 	addAddresses(r.Hardware.GetNics())
+	protectAddressed(r.Hardware.GetPci())
+}
+
+// protectAddressed protects functions whose interface has an IP address. procfs shows only the
+// main IPv4 routing table, which misses policy routing.
+func protectAddressed(functions []*berthv1.PciFunction) {
+	addrs, _ := netlink.AddrList(nil, netlink.FAMILY_V4)
+	for _, a := range addrs {
+		name, _, _ := strings.Cut(a.Label, ":")
+		for _, f := range functions {
+			if slices.Contains(f.GetInterfaces(), name) {
+				f.Protected = "host uplink " + name
+			}
+		}
+	}
 }
 
 // askPlatform asks for what does not change while the system runs.

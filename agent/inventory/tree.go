@@ -1,7 +1,6 @@
 package inventory
 
 import (
-	"io"
 	"io/fs"
 	"path"
 	"regexp"
@@ -21,15 +20,7 @@ type tree struct{ fs fs.FS }
 
 // text is a file's content without white space around it.
 func (t tree) text(name string) string {
-	f, err := t.fs.Open(name)
-	if err != nil {
-		return ""
-	}
-	defer f.Close()
-	b, err := io.ReadAll(io.LimitReader(f, maxText))
-	if err != nil && len(b) == 0 {
-		return ""
-	}
+	b, _ := fs.ReadFile(t.fs, name)
 	return strings.TrimSpace(strings.ToValidUTF8(strings.TrimRight(string(b), "\x00"), "?"))
 }
 
@@ -61,7 +52,7 @@ func (t tree) names(dir string) []string {
 	}
 	names := make([]string, 0, len(entries))
 	for _, e := range entries {
-		names = append(names, e.Name())
+		names = append(names, strings.ToValidUTF8(e.Name(), "?"))
 	}
 	return names
 }
@@ -84,14 +75,11 @@ const maxCPU = 1 << 14
 
 // cpus reads a set from a list file, or from a mask file where there is no list.
 func (t tree) cpus(list, mask string) (topology.CPUSet, bool) {
-	if t.exists(list) {
-		set, err := topology.ParseCPUSet(t.text(list))
+	if text := t.text(list); text != "" {
+		set, err := topology.ParseCPUSet(text)
 		return set, err == nil
 	}
-	if t.exists(mask) {
-		return parseMask(t.text(mask))
-	}
-	return topology.CPUSet{}, false
+	return parseMask(t.text(mask))
 }
 
 // parseMask reads the kernel's mask format: 32-bit hexadecimal words, the highest first,
@@ -175,7 +163,7 @@ func (t tree) follow(name string) string {
 // base is the last part of where a link points to; "" when it is none.
 func (t tree) base(link string) string {
 	if target := t.follow(link); target != "" {
-		return path.Base(target)
+		return strings.ToValidUTF8(path.Base(target), "?")
 	}
 	return ""
 }
