@@ -116,7 +116,7 @@ func parseMount(line string, taken map[string]bool) (hierarchy, bool) {
 	case "cgroup":
 		for _, o := range strings.Split(right[2], ",") {
 			switch o {
-			case "cpu", "cpuacct", "cpuset", "memory", "pids", "hugetlb", "blkio", "freezer", "name=systemd":
+			case "cpu", "cpuacct", "cpuset", "memory", "pids", "hugetlb", "blkio", "devices", "freezer", "name=systemd":
 				if !taken[o] {
 					taken[o] = true
 					h.controllers = append(h.controllers, o)

@@ -120,6 +120,9 @@ func (d *Driver) makeGroup(t *drivers.Task, spec *shim.Spec) error {
 	if err := group.Set(limits(t, c)); err != nil {
 		return problem.New(problem.Unavailable, "resources", "limiting the task: %w", err)
 	}
+	if err := d.confineDevices(group, t); err != nil {
+		return unavailable("restricting the task's devices", err)
+	}
 	spec.ShimProcs, spec.TaskProcs = shims.Procs(), group.Procs()
 	spec.Killer, spec.OOMFile = group.Killer(), group.OOMFile()
 	return nil
