@@ -56,6 +56,9 @@ func (u *updating) devices() error {
 	if err != nil || len(plan) == 0 {
 		return err
 	}
+	if err := setVFMACs(plan, u.want.VFMACs); err != nil {
+		return err
+	}
 	u.r.Bound = append(u.r.Bound, plan...)
 	if err := u.t.dir.write(recordFile, u.r); err != nil {
 		return err

@@ -126,7 +126,8 @@ func unbind(plan []bound, runAs string) error {
 	}
 	for _, b := range plan {
 		now := driverOf(b.Address)
-		if now == b.Driver || !exists(filepath.Join(sysPCI, "devices", b.Address)) {
+		// The agent binds granted functions in advance, and may already have restored them.
+		if b.Driver == vfio || now == b.Driver || !exists(filepath.Join(sysPCI, "devices", b.Address)) {
 			continue
 		}
 		errs = append(errs, rebind(b.Address, now, b.Driver))

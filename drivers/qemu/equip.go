@@ -41,6 +41,9 @@ func (d *Driver) equip(t *drivers.Task, c *berthv1.QemuConfig, r *record, group 
 			return err
 		}
 	}
+	if err := setVFMACs(r.Bound, r.Machine.VFMACs); err != nil {
+		return err
+	}
 	return bind(r.Bound, d.cfg.User)
 }
 

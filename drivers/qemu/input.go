@@ -69,7 +69,7 @@ func nicsOf(t *drivers.Task, uuid string, c *berthv1.QemuConfig, devices []machi
 		case "vf":
 			if len(functions) == 0 {
 				return nil, problem.New(problem.Invalid, fmt.Sprintf("config.nic[%d].mode", i), "the task was granted no virtual function for interface %q", n.GetName()).
-					WithRemedy(`ask for one in resources: device "nic" or "vf"`)
+					WithRemedy(`ask for one in resources: device "vf"`)
 			}
 			nic.VF, functions = functions[0], functions[1:]
 		}

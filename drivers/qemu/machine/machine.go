@@ -76,6 +76,8 @@ type Machine struct {
 	// Passthrough are the PCI functions that the driver vfio-pci must have before QEMU
 	// starts: those of the grant, and what goes with them.
 	Passthrough []string
+	// VFMACs are the MAC addresses of the NICs in mode "vf", by PCI address.
+	VFMACs map[string]string `json:",omitempty"`
 	// SparePorts are the ids of the PCIe ports that are free for what is plugged in later.
 	SparePorts []SparePort
 }

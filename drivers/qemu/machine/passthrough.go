@@ -102,6 +102,10 @@ func (b *builder) passthrough(devices []passed) error {
 		for _, n := range b.in.Nics {
 			if n.Config.GetMode() == "vf" && n.VF == d.device.ID {
 				id = NicID(n.Config.GetName())
+				if b.out.VFMACs == nil {
+					b.out.VFMACs = map[string]string{}
+				}
+				b.out.VFMACs[d.device.Address] = n.MAC
 			}
 		}
 		b.begin(id)
