@@ -38,7 +38,7 @@ func fetch(ctx context.Context, arch, dir string, packages ...string) error {
 		return err
 	}
 	for i, p := range packages {
-		if !strings.HasPrefix(p, "linux-image-cloud-") {
+		if !strings.HasPrefix(p, "linux-image-") {
 			continue
 		}
 		out, err := a.run(ctx, "apt-cache", "depends", p)

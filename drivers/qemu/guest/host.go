@@ -1,0 +1,77 @@
+package guest
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// WithFiles returns the guest with additional executable files, given as host paths by guest path.
+// Their directories must exist in the guest.
+func (g *Guest) WithFiles(t testing.TB, files map[string]string) *Guest {
+	t.Helper()
+	contents := map[string][]byte{}
+	for name, source := range files {
+		var err error
+		if contents[name], err = os.ReadFile(source); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return g.with(t, contents)
+}
+
+// with appends an archive to the initramfs. Its files replace earlier ones.
+func (g *Guest) with(t testing.TB, files map[string][]byte) *Guest {
+	t.Helper()
+	initrd, err := os.ReadFile(g.Initrd)
+	if err != nil {
+		t.Fatal(err)
+	}
+	out := bytes.NewBuffer(initrd)
+	a := &archive{w: out}
+	for name, content := range files {
+		a.file(name, 0o755, content)
+	}
+	a.end()
+	more := *g
+	more.Initrd = filepath.Join(t.TempDir(), "initrd")
+	if err := os.WriteFile(more.Initrd, out.Bytes(), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	return &more
+}
+
+// WithFullKernel returns the guest with Debian's generic kernel, which has drivers for physical
+// hardware. It loads only the given modules. The test is skipped if the kernel cannot be fetched.
+func (g *Guest) WithFullKernel(t testing.TB, modules ...string) *Guest {
+	t.Helper()
+	kernel, order, err := g.fullKernel(t.Context(), modules)
+	if err != nil {
+		t.Skipf("no guest with a full kernel: %v", err)
+	}
+	files := map[string][]byte{}
+	for _, m := range order {
+		files["modules/"+m.name+".ko"] = m.content
+		files["modules/order"] = fmt.Appendln(files["modules/order"], m.name)
+	}
+	more := g.with(t, files)
+	more.Kernel = kernel
+	return more
+}
+
+func (g *Guest) fullKernel(ctx context.Context, modules []string) (string, []module, error) {
+	packages := filepath.Join(filepath.Dir(g.dir), g.Arch+"-full-kernel")
+	if err := once(packages, func(part string) error { return fetch(ctx, g.Arch, part, "linux-image-"+g.Arch) }); err != nil {
+		return "", nil, err
+	}
+	found, _ := filepath.Glob(filepath.Join(packages, "boot", "vmlinuz-*"))
+	if len(found) != 1 {
+		return "", nil, fmt.Errorf("the kernel package has %d kernels", len(found))
+	}
+	order, err := loadOrder(filepath.Join(packages, "lib", "modules", strings.TrimPrefix(filepath.Base(found[0]), "vmlinuz-")), modules)
+	return found[0], order, err
+}
