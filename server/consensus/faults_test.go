@@ -1,6 +1,7 @@
 package consensus_test
 
 import (
+	"bytes"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -140,5 +141,39 @@ func TestReplayedNudgesCommitNothingElse(t *testing.T) {
 			}
 			c.agree(want, "a", "b", "c")
 		}
+	})
+}
+
+// monotonic makes Raft delete the log after installing a snapshot, as it does with raft-wal.
+type monotonic struct{ raft.LogStore }
+
+func (monotonic) IsMonotonic() bool { return true }
+
+func TestSnapshotShorterThanFollowersLog(t *testing.T) {
+	bubble(t, func(t *testing.T, c *cluster) {
+		ids := []string{"a", "b", "c"}
+		for _, id := range ids {
+			c.start(id, 3, ids, func(conf *consensus.Config) { conf.Stores.Log = monotonic{conf.Stores.Log} })
+		}
+		deposed := c.leader(ids...)
+		c.propose(deposed, "x")
+		var file bytes.Buffer
+		if _, err := deposed.SaveSnapshot(t.Context(), &file); err != nil {
+			t.Fatal(err)
+		}
+		c.net.Partition([]string{deposed.id})
+		for range 50 {
+			deposed.ProposeAsync(t.Context(), []byte("uncommitted"))
+		}
+		l := c.leader(others(deposed.id, ids...)...)
+		if _, err := l.RestoreSnapshot(t.Context(), &file); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(70 * time.Second) // requests from before the restore, which would truncate the log, expire
+		c.net.Partition()
+		c.propose(l, "y")
+		c.agree([]string{"x", "y"}, ids...)
+		c.propose(l, "z")
+		c.agree([]string{"x", "y", "z"}, ids...)
 	})
 }

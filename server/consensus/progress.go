@@ -2,7 +2,6 @@ package consensus
 
 import (
 	"errors"
-	"io"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,6 +15,8 @@ type progress struct {
 	at   time.Time // when it answered
 	// accepted is the highest sequence number of a request that the follower accepted.
 	accepted uint64
+	// installed is the index of the last snapshot that the follower installed.
+	installed uint64
 }
 
 // watched is the transport; it sends to where a server is now, and takes down how far the
@@ -30,6 +31,8 @@ type watched struct {
 	patience time.Duration
 	closing  chan struct{} // closed: nobody waits any more
 	sent     atomic.Uint64 // sequence number of the latest AppendEntries request
+	// snapshotNeeded is the index that the next snapshot must exceed for a stuck follower, or 0.
+	snapshotNeeded atomic.Uint64
 
 	mu       sync.Mutex
 	heard    map[raft.ServerID]progress
@@ -61,7 +64,8 @@ func (w *watched) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *ra
 func (w *watched) answer(id raft.ServerID, seq uint64, resp *raft.AppendEntriesResponse) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	p := progress{last: resp.LastLog, at: time.Now(), accepted: w.heard[id].accepted}
+	p := w.heard[id]
+	p.last, p.at = resp.LastLog, time.Now()
 	if resp.Success {
 		p.accepted = max(p.accepted, seq)
 	}
@@ -119,11 +123,6 @@ func (w *watched) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *r
 		return errors.New("the transport knows no pre-vote")
 	}
 	return t.RequestPreVote(id, w.where(id, to), req, resp)
-}
-
-// InstallSnapshot implements raft.Transport.
-func (w *watched) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	return w.Transport.InstallSnapshot(id, w.where(id, to), req, resp, data)
 }
 
 // TimeoutNow implements raft.Transport.

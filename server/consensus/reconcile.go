@@ -149,6 +149,9 @@ func (c *Consensus) reconcile(ctx context.Context, r *running) {
 	gone := map[string]time.Time{} // since when; begins anew with each leader
 	foreign, outdated := map[string]bool{}, map[string]bool{}
 	for {
+		if err := c.breakInstallLoop(ctx, r); err != nil && ctx.Err() == nil {
+			c.logger.Warn("cannot take the snapshot that a follower needs; retrying", "error", err)
+		}
 		v := c.view(r, gone)
 		c.warnForeign(v, foreign)
 		c.excludeOutdated(v, outdated)
