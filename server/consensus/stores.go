@@ -156,5 +156,5 @@ func storeProblem(dir, name string, err error) error {
 	}
 	return problem.New(problem.Internal, path, "the server's store is damaged: %w", err).
 		WithRemedy("if a quorum of the other servers is alive, move %s away and start this server again: it joins them and gets the state from them. "+
-			"If not, start it with an empty data directory and restore a snapshot that was saved before", dir)
+			"If not, run `berth operator raft recover` on an undamaged server, or start this one with an empty data directory and restore a snapshot that was saved before", dir)
 }
