@@ -11,7 +11,6 @@ package agent
 import (
 	"context"
 	"fmt"
-	"io"
 	"log/slog"
 	"math"
 	"os"
@@ -50,6 +49,8 @@ type Agent struct {
 	// nodeMu makes one change of node follow the other.
 	nodeMu sync.Mutex
 	clock  clock
+	// retained is the content of the recycle bin; guarded by nodeMu.
+	retained []*berthv1.RetainedDisk
 	// storages are looked at with the node.
 	storages storages
 	// dnsAddress is where names are answered; nil or "": nowhere.
@@ -167,12 +168,7 @@ func (a *Agent) compose(reports *session.Reports) error {
 		Layout: runner.Layout{Data: a.cfg.DataDir, Secrets: a.secretsDir(), Storage: a.cfg.Storage},
 		Driver: func(name string) drivers.Driver { return a.drivers[name] },
 		Node:   a.node.Load, Catalog: a.catalog, Hooks: a.hooks(),
-		FetchDisk: func(ctx context.Context, alloc string) (io.ReadCloser, error) {
-			a.mu.Lock()
-			client := a.client // made below, of the runner
-			a.mu.Unlock()
-			return client.FetchDisk(ctx, alloc)
-		},
+		FetchDisk: a.fetchDisk, FetchRetainedDisk: a.fetchRetainedDisk, ReportDisks: a.reportDisks,
 		TakeOver: func(ctx context.Context, alloc string) (runner.Talk, error) {
 			a.mu.Lock()
 			client := a.client

@@ -123,6 +123,9 @@ func changedWords(old, n *berthv1.Node) []string {
 			words = append(words, k)
 		}
 	}
+	if len(old.GetRetainedDisks()) != len(n.GetRetainedDisks()) {
+		words = append(words, "recycle bin")
+	}
 	sort.Strings(words)
 	return words
 }
@@ -164,6 +167,7 @@ func (a *Agent) describe(r *inventory.Reading, infos []*berthv1.DriverInfo) *ber
 
 // addOwn adds what the agent is configured with and has noticed itself.
 func (a *Agent) addOwn(n *berthv1.Node) {
+	n.RetainedDisks = a.retained
 	w := a.words.Load()
 	n.Meta, n.Taints = w.meta, a.withPressureTaint(w.taints)
 	delete(n.Attributes, inventory.AttrClockSkew)

@@ -67,6 +67,7 @@ type Client struct {
 	Nodes        berthv1.NodeServiceClient
 	Evaluations  berthv1.EvaluationServiceClient
 	Namespaces   berthv1.NamespaceServiceClient
+	Recycle      berthv1.RecycleServiceClient
 	Variables    berthv1.VariableServiceClient
 	Devices      berthv1.DeviceServiceClient
 	Images       berthv1.ImageServiceClient
@@ -118,6 +119,7 @@ func New(cfg Config) (*Client, error) {
 		Nodes:        berthv1.NewNodeServiceClient(conn),
 		Evaluations:  berthv1.NewEvaluationServiceClient(conn),
 		Namespaces:   berthv1.NewNamespaceServiceClient(conn),
+		Recycle:      berthv1.NewRecycleServiceClient(conn),
 		Variables:    berthv1.NewVariableServiceClient(conn),
 		Devices:      berthv1.NewDeviceServiceClient(conn),
 		Images:       berthv1.NewImageServiceClient(conn),

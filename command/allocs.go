@@ -15,7 +15,7 @@ import (
 
 func (a *app) allocCommands() *cobra.Command {
 	cmd := a.group("alloc", "Look into allocations and act on them", "",
-		a.allocStatus(), a.allocLogs(), a.allocExec(), a.allocStop(), a.allocMigrate(), a.allocRestart(), a.allocSignal(), a.allocFS(),
+		a.allocStatus(), a.allocLogs(), a.allocExec(), a.allocStop(), a.allocStartEmpty(), a.allocMigrate(), a.allocRestart(), a.allocSignal(), a.allocFS(),
 		a.allocConsole(), a.allocScreenshot(), a.allocSnapshots(), a.allocExport(), a.allocClone(), a.allocBackups())
 	cmd.AddCommand(a.allocControls()...)
 	return cmd

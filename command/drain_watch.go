@@ -24,10 +24,11 @@ type drainWatch struct {
 	client *client.Client
 	quiet  bool
 	began  time.Time
-	known  map[string]*berthv1.Alloc // what is on the node, by id
-	until  time.Time                 // how long a look may wait for successors, all together
-	told   map[string]bool           // what was said of what waits
-	jobs   map[string]*berthv1.Job   // by namespace and name
+	known  map[string]*berthv1.Alloc          // what is on the node, by id
+	until  time.Time                          // how long a look may wait for successors, all together
+	told   map[string]bool                    // what was said of what waits
+	jobs   map[string]*berthv1.Job            // by namespace and name
+	disks  *berthv1.ListRetainedDisksResponse // unused disks on the node
 	tally  struct{ moved, stopped, ended, lost, homeless int }
 }
 
@@ -65,7 +66,7 @@ func (w *drainWatch) run(ctx context.Context, n *berthv1.Node) (*berthv1.Node, e
 		allocs, next, err := w.allocs(ctx, n, index)
 		index = next
 		if err == nil {
-			err = w.gone(ctx, allocs)
+			err = w.gone(ctx, n, allocs)
 		}
 		var now *berthv1.Node
 		if err == nil {
@@ -84,6 +85,9 @@ func (w *drainWatch) run(ctx context.Context, n *berthv1.Node) (*berthv1.Node, e
 			return n, problem.New(problem.Conflict, name, "somebody has ended the drain; %s left on the node", count(len(w.known), "allocation"))
 		case n.GetDrain().GetDoneTime() != nil:
 			return n, w.done(ctx, n)
+		case w.stranded(allocs):
+			w.say("%s is not drained: it has the disks of instances that fit nowhere else. The drain continues.\n", name)
+			return n, &exitStatus{code: exitNotPlaced}
 		}
 		if err := w.waits(ctx, n); err != nil {
 			return nil, err
@@ -109,15 +113,18 @@ func (w *drainWatch) allocs(ctx context.Context, n *berthv1.Node, index uint64) 
 }
 
 // gone tells of what has gone since the last look.
-func (w *drainWatch) gone(ctx context.Context, allocs []*berthv1.Alloc) error {
+func (w *drainWatch) gone(ctx context.Context, n *berthv1.Node, allocs []*berthv1.Alloc) error {
 	w.until = time.Now().Add(drainLook)
+	if err := w.awaitDisks(ctx, n, allocs); err != nil {
+		return err
+	}
 	now := map[string]*berthv1.Alloc{}
 	for _, a := range allocs {
 		now[a.GetId()] = a
 	}
 	for _, id := range slices.Sorted(maps.Keys(w.known)) {
 		a := now[id]
-		if a != nil && !a.Terminal() {
+		if a != nil && (!a.Terminal() || w.copying(a)) {
 			w.known[id] = a
 			continue
 		}
@@ -348,7 +355,7 @@ func budgetWords(job *berthv1.Job, group string) string {
 func (w *drainWatch) done(ctx context.Context, n *berthv1.Node) error {
 	allocs, _, err := w.allocs(ctx, n, 0) // the last ones may have gone since
 	if err == nil {
-		err = w.gone(ctx, allocs)
+		err = w.gone(ctx, n, allocs)
 	}
 	if err != nil {
 		return err
@@ -366,6 +373,7 @@ func (w *drainWatch) done(ctx context.Context, n *berthv1.Node) error {
 		parts = append(parts, fmt.Sprintf("%d left on it", n))
 	}
 	w.say("%s is drained after %s: %s.\n", nodeWord(n.GetName(), n.GetId()), seconds(time.Since(w.began)), or(strings.Join(parts, ", "), "nothing was on it"))
+	w.noteRemainingDisks(allocs)
 	if w.tally.homeless > 0 {
 		return &exitStatus{code: exitNotPlaced}
 	}

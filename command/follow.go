@@ -39,6 +39,7 @@ type sight struct {
 // followVersion shows what a command has written: to programs the answer, to people how far
 // the version is.
 func (a *app) followVersion(ctx context.Context, c *client.Client, name string, r *berthv1.RegisterJobResponse, o *output, w *watchFlags) error {
+	a.warn(r.GetWarnings())
 	if o.forPrograms() {
 		return a.show(o, r, nil)
 	}

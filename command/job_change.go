@@ -35,6 +35,7 @@ func (a *app) jobStop() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			a.noteKeptDisks(job, purge)
 			if detach {
 				a.printf("%s is being stopped (evaluation %s).\n", args[0], shortID(r.GetEvaluationId()))
 				return nil

@@ -11,17 +11,25 @@ import (
 )
 
 func (a *app) recycleCommands() *cobra.Command {
-	return a.group("recycle", "Bring back the disks of jobs that were stopped or purged, or let them go",
-		"A group with stateful { sticky_disk = true, recycle = \"72h\" } keeps the disks of its instances for that long, on the nodes where they ran.",
+	return a.group("recycle", "List, restore and delete retained disks",
+		"VM disks and sticky disks that are no longer in use stay on their node for 7 days, or as long as stateful.recycle specifies.",
 		a.recycleList(), a.recycleRestore(), a.recycleDelete())
 }
 
 func (a *app) recycleList() *cobra.Command {
 	var o output
-	cmd := a.leaf("list", "List jobs that do not run and whose disks are kept", "", func(ctx context.Context, _ []string) error {
+	var disks bool
+	cmd := a.leaf("list", "List retained disks", "Also lists the stopped and purged jobs that set stateful.recycle. -json and -t print those jobs, or with -disks the disks.", func(ctx context.Context, _ []string) error {
 		c, err := a.api()
 		if err != nil {
 			return err
+		}
+		bin, err := retainedDisks(ctx, c, &berthv1.ListRetainedDisksRequest{})
+		if err != nil {
+			return err
+		}
+		if disks {
+			return showList(a, &o, bin.GetDisks(), func() error { return a.diskTable(bin.GetDisks()) })
 		}
 		jobs, err := collect(func(token string) ([]*berthv1.JobSummary, string, error) {
 			r, err := c.Jobs.ListJobs(ctx, &berthv1.ListJobsRequest{PageToken: token, Filter: "disks != 0"})
@@ -31,6 +39,12 @@ func (a *app) recycleList() *cobra.Command {
 			return err
 		}
 		return showList(a, &o, jobs, func() error {
+			if len(bin.GetDisks()) > 0 {
+				if err := a.diskTable(bin.GetDisks()); err != nil || len(jobs) == 0 {
+					return err
+				}
+				a.printf("\n")
+			}
 			t := newTable(column{title: "JOB", shrink: 12}, column{title: "NAMESPACE", drop: 1}, column{title: "STATUS"}, column{title: "DISKS", right: true},
 				column{title: "KEPT UNTIL"}, column{title: "IN", right: true})
 			for _, j := range jobs {
@@ -43,6 +57,7 @@ func (a *app) recycleList() *cobra.Command {
 			return a.table(t)
 		})
 	})
+	cmd.Flags().BoolVar(&disks, "disks", false, "list only the disks")
 	o.register(cmd)
 	return cmd
 }
@@ -50,14 +65,19 @@ func (a *app) recycleList() *cobra.Command {
 func (a *app) recycleRestore() *cobra.Command {
 	var o output
 	var w watchFlags
-	cmd := a.leaf("restore JOB", "Run a job again as it was, with its disks",
-		"It is submitted as it was last. `berth job run` with another spec of the same name has its disks, too.",
+	var to string
+	cmd := a.leaf("restore JOB|ID", "Restore a stopped job or a retained disk",
+		"With JOB, runs the job's last version again, with its disks.\n"+
+			"With an ID from `berth recycle list`, returns that disk to its instance and restarts the instance. The data it replaces goes to the recycle bin.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
 				return err
 			}
 			job, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: args[0]})
+			if problem.Is(err, problem.NotFound) || to != "" {
+				return a.restoreDisk(ctx, c, &o, args[0], to)
+			}
 			if err != nil {
 				return err
 			}
@@ -70,6 +90,7 @@ func (a *app) recycleRestore() *cobra.Command {
 			}
 			return a.followVersion(ctx, c, args[0], r, &o, &w)
 		})
+	cmd.Flags().StringVar(&to, "to", "", "restore the disk to the instance of this `allocation` instead of its own")
 	w.register(cmd)
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeJobs
@@ -78,12 +99,15 @@ func (a *app) recycleRestore() *cobra.Command {
 
 func (a *app) recycleDelete() *cobra.Command {
 	var yes bool
-	cmd := a.leaf("delete JOB", "Forget a job that does not run, and delete its disks", "", func(ctx context.Context, args []string) error {
+	cmd := a.leaf("delete JOB|ID", "Delete a retained disk, or a stopped job with all its disks", "", func(ctx context.Context, args []string) error {
 		c, err := a.api()
 		if err != nil {
 			return err
 		}
 		job, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: args[0]})
+		if problem.Is(err, problem.NotFound) {
+			return a.deleteDisks(ctx, c, args[0], yes)
+		}
 		if err != nil {
 			return err
 		}
@@ -107,7 +131,7 @@ func (a *app) recycleDelete() *cobra.Command {
 // recycled is how long the disks of a job's instances are kept at most; 0: not at all.
 func recycled(job *berthv1.Job) (longest time.Duration) {
 	for _, g := range job.GetGroups() {
-		if s := g.GetStateful(); s.GetStickyDisk() {
+		if s := g.GetStateful(); job.KeepsDisks(g.GetName()) {
 			longest = max(longest, s.GetRecycle().AsDuration())
 		}
 	}

@@ -77,7 +77,9 @@ func (c *checker) groupLife(job *berthv1.Job, g *berthv1.Group, path string) {
 		c.add(path+".stateful", "", "a %s job has no stateful groups", job.GetType())
 	case g.GetGang() || job.GetGang():
 		c.add(path+".stateful", "leave one of them out", "a gang starts all at once, so it cannot be stateful")
-	case g.GetStateful().GetRecycle() != nil && !g.GetStateful().GetStickyDisk():
+	case g.GetEphemeral() && g.GetStateful().GetStickyDisk():
+		c.add(path+".ephemeral", "remove one of them", "ephemeral contradicts stateful.sticky_disk")
+	case g.GetStateful().GetRecycle() != nil && !job.KeepsDisks(g.GetName()):
 		c.add(path+".stateful.recycle", "write sticky_disk = true beside it", "recycle keeps sticky disks, and the group has none")
 	}
 }

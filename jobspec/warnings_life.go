@@ -8,6 +8,9 @@ import (
 
 // lifeWarnings is about how a group is kept, moved and found.
 func lifeWarnings(g *berthv1.Group, in string, warn func(string, ...any)) {
+	if g.GetEphemeral() && !g.HasPersistentDisks() {
+		warn("%s: ephemeral has no effect, because no task has VM disks", in)
+	}
 	if g.GetStateful() != nil {
 		d := g.GetOnDisconnect()
 		if d.GetStopAfter().AsDuration() == 0 && !g.Leased() {

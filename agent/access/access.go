@@ -108,8 +108,8 @@ func (s *Server) serve(ctx context.Context, order *berthv1.StreamOrder, out *sen
 		return s.allocs.Signal(ctx, o.Signal.GetAllocId(), o.Signal.GetTask(), o.Signal.GetSignal())
 	case *berthv1.StreamOrder_Restart:
 		return s.allocs.Restart(o.Restart.GetAllocId(), o.Restart.GetTask())
-	case *berthv1.StreamOrder_SendDisk:
-		return s.sendDisk(ctx, o.SendDisk, out)
+	case *berthv1.StreamOrder_SendDisk, *berthv1.StreamOrder_Recycle:
+		return s.serveDisks(ctx, order, out)
 	case *berthv1.StreamOrder_HandOver:
 		return s.allocs.HandOver(ctx, o.HandOver.GetAllocId(), o.HandOver.GetSuccessorId(), &talk{ctx, out, in})
 	case *berthv1.StreamOrder_Attach:

@@ -3,25 +3,30 @@ package access
 import (
 	"bufio"
 	"context"
+	"io"
 
 	"github.com/berthd/berth/agent/disk"
+	"github.com/berthd/berth/agent/runner"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// sendDisk sends the sticky disk of an alloc that has ended. NotFound, before anything else
-// is sent: it has none.
-func (s *Server) sendDisk(ctx context.Context, o *berthv1.SendDiskOrder, out *sender) error {
-	info, err := s.allocs.Find(o.GetAllocId())
-	switch {
-	case err != nil:
-		return err
-	case info.ID != o.GetAllocId():
-		return problem.New(problem.Invalid, "alloc_id", "a disk is asked for by the whole id")
-	case !info.Ended:
-		return problem.New(problem.Conflict, "", "alloc %s has not ended yet: its disk may still change", info.ID)
-	case info.Data == "":
-		return problem.New(problem.NotFound, "", "alloc %s has no sticky disk", info.ID)
+// diskKeeper is implemented by Allocs that manage persistent disks, as the runner does.
+type diskKeeper interface {
+	SendDisks(ctx context.Context, order *berthv1.SendDiskOrder, w io.Writer) error
+	Recycle(ctx context.Context, order *berthv1.RecycleOrder) error
+}
+
+var _ diskKeeper = (*runner.Manager)(nil)
+
+// serveDisks serves the orders about persistent disks.
+func (s *Server) serveDisks(ctx context.Context, order *berthv1.StreamOrder, out *sender) error {
+	keeper, ok := s.allocs.(diskKeeper)
+	if !ok {
+		keeper = plainDisks{s.allocs}
+	}
+	if order.GetRecycle() != nil {
+		return keeper.Recycle(ctx, order.GetRecycle())
 	}
 	offset := int64(0)
 	frames := bufio.NewWriterSize(writerFunc(func(b []byte) (int, error) {
@@ -36,9 +41,30 @@ func (s *Server) sendDisk(ctx context.Context, o *berthv1.SendDiskOrder, out *se
 		}
 		return written, nil
 	}), chunk)
-	s.log.Info("a sticky disk is sent to the node of its successor", "alloc", info.ID)
-	if err := disk.Pack(ctx, frames, info.Data); err != nil {
-		return problem.New(problem.Unavailable, "", "%w", err)
+	if err := keeper.SendDisks(ctx, order.GetSendDisk(), frames); err != nil {
+		return err
 	}
 	return frames.Flush()
+}
+
+// plainDisks is the diskKeeper for Allocs without a recycle bin.
+type plainDisks struct{ allocs Allocs }
+
+func (plainDisks) Recycle(context.Context, *berthv1.RecycleOrder) error {
+	return problem.New(problem.Unsupported, "", "the agent has no recycle bin")
+}
+
+func (p plainDisks) SendDisks(ctx context.Context, order *berthv1.SendDiskOrder, w io.Writer) error {
+	info, err := p.allocs.Find(order.GetAllocId())
+	switch {
+	case err != nil:
+		return err
+	case info.ID != order.GetAllocId():
+		return problem.New(problem.Invalid, "alloc_id", "a disk must be requested by the full allocation id")
+	case !info.Ended:
+		return problem.New(problem.Conflict, "", "allocation %s has not stopped yet", info.ID)
+	case info.Data == "":
+		return problem.New(problem.NotFound, "", "allocation %s has no sticky disk", info.ID)
+	}
+	return disk.Pack(ctx, w, info.Data)
 }

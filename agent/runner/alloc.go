@@ -34,14 +34,14 @@ type alloc struct {
 	since   time.Time // of status
 	last    *berthv1.AllocStatusUpdate
 
-	removed  bool     // the servers have forgotten it
-	again    *pending // assigned anew while it was being removed
-	cleaned  bool     // cleaning up has begun
-	launched bool     // its goroutines were started; guarded by Manager.mu
-	bare     bool     // it has ended, and nothing of it is on the disk any more; guarded by Manager.mu
+	removed   bool     // the servers have forgotten it
+	collected bool     // removed by their garbage collection, not merely absent; guarded by Manager.mu
+	again     *pending // assigned anew while it was being removed
+	cleaned   bool     // cleaning up has begun
+	launched  bool     // its goroutines were started; guarded by Manager.mu
+	bare      bool     // it has ended, and nothing of it is on the disk any more; guarded by Manager.mu
 
-	talk *handOvers    // the last about its move to another node; guarded by mu
-	disk chan struct{} // has room for the one task that makes the sticky disk
+	talk *handOvers // the last about its move to another node; guarded by mu
 }
 
 // pending is an alloc that is not run (yet).
@@ -52,7 +52,7 @@ type pending struct {
 
 // newAlloc makes an alloc and its tasks from what is stored of them (nil: nothing).
 func newAlloc(m *Manager, p pending, stored *store.Content) *alloc {
-	a := &alloc{m: m, id: p.alloc.GetId(), cur: p.alloc, job: p.job, states: map[string]*berthv1.TaskState{}, since: time.Now(), disk: make(chan struct{}, 1)}
+	a := &alloc{m: m, id: p.alloc.GetId(), cur: p.alloc, job: p.job, states: map[string]*berthv1.TaskState{}, since: time.Now()}
 	a.group = findGroup(p.job, p.alloc.GetGroup())
 	a.hooks.busy = make(chan struct{}, 1)
 	if p.job == nil && p.alloc.Ended() {

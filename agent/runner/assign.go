@@ -41,7 +41,7 @@ func (m *Manager) Apply(as *berthv1.Assignments) error {
 		m.update(p, as.GetComplete())
 	}
 	for _, id := range change.stored.Removed {
-		m.remove(id)
+		m.remove(id, !as.GetComplete())
 	}
 	m.start(added)
 	if as.GetComplete() {
@@ -156,6 +156,10 @@ func (m *Manager) update(p pending, complete bool) {
 	if a == nil {
 		return
 	}
+	if p.alloc.GetJobVersion() != a.current().GetJobVersion() {
+		a.trackDisks()
+		defer a.trackDisks()
+	}
 	a.update(p)
 	if complete && !a.past {
 		a.reportAgain(p.alloc)
@@ -175,14 +179,14 @@ func sameStates(a, b []*berthv1.TaskState) bool {
 }
 
 // remove stops an alloc that the servers have forgotten, then deletes it.
-func (m *Manager) remove(id string) {
+func (m *Manager) remove(id string, collected bool) {
 	m.mu.Lock()
 	a := m.allocs[id]
 	if a == nil || a.removed {
 		m.mu.Unlock()
 		return
 	}
-	a.removed = true
+	a.removed, a.collected = true, collected
 	m.removing++
 	if m.ctx != nil {
 		m.wg.Go(a.maybeCleanUp)

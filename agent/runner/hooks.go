@@ -18,7 +18,7 @@ import (
 // orderedHooks returns all hooks in setup order.
 func (m *Manager) orderedHooks() []hook.Hook {
 	return slices.Concat(
-		[]hook.Hook{dirs.Hook{}},
+		[]hook.Hook{dirs.Hook{}, m.disks},
 		m.cfg.Hooks,
 		[]hook.Hook{payload.Hook{}, artifacts.Hook{}, &templates.Hook{Catalog: m.cfg.Catalog}},
 	)

@@ -2,7 +2,6 @@ package runner
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"os"
 	"path/filepath"
@@ -13,7 +12,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/agent/store"
-	"github.com/berthd/berth/drivers/storage"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -125,7 +123,7 @@ func (m *Manager) allocEnded(a *alloc) {
 func (a *alloc) maybeCleanUp() {
 	m := a.m
 	m.mu.Lock()
-	ctx := m.ctx
+	ctx, collected := m.ctx, a.collected
 	ready := a.removed && !a.cleaned
 	for _, t := range a.tasks {
 		select {
@@ -142,9 +140,7 @@ func (a *alloc) maybeCleanUp() {
 		if err != nil {
 			return
 		}
-		if err = a.leaveStorage(); err == nil {
-			err = m.cfg.Layout.removeAlloc(a.id)
-		}
+		err = m.removeDirs(a.diskOwner(), collected)
 		if err == nil {
 			err = m.fault("deleted")
 			if err != nil {
@@ -167,22 +163,6 @@ func (a *alloc) maybeCleanUp() {
 	if ready {
 		m.forgotten(a)
 	}
-}
-
-// leaveStorage deletes what the alloc's tasks have on storage that other nodes have as well; what
-// a successor has taken over is the successor's.
-func (a *alloc) leaveStorage() (all error) {
-	a.mu.Lock()
-	cur, tasks := a.cur, a.group.GetTasks()
-	a.mu.Unlock()
-	for _, t := range tasks {
-		name := t.SharedStorage()
-		if dir := a.m.cfg.Layout.Storage[name]; dir != "" {
-			place := storage.Place(cur.GetNamespace(), cur.GetJob(), cur.GetGroup(), cur.GetIndex(), t.GetName())
-			all = errors.Join(all, storage.Remove(dir, name, place, a.id))
-		}
-	}
-	return all
 }
 
 // forgotten drops an alloc that is gone from disk and store, and runs it anew when it
@@ -301,7 +281,7 @@ func (m *Manager) sweep() {
 				m.log.Warn("something may still run here that neither the agent's store nor the servers know; it is left alone", "alloc", id, "handles", handles)
 				continue
 			}
-			if err := m.cfg.Layout.removeAlloc(id); err != nil {
+			if err := m.removeOrphan(id); err != nil {
 				m.log.Warn("a directory that belongs to no alloc cannot be deleted", "alloc", id, "error", err)
 			}
 		}

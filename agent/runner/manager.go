@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/agent/discovery"
 	"github.com/berthd/berth/agent/health"
 	"github.com/berthd/berth/agent/internal/hook"
+	"github.com/berthd/berth/agent/internal/hook/disks"
 	"github.com/berthd/berth/agent/store"
 	"github.com/berthd/berth/drivers"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -43,6 +44,10 @@ type Config struct {
 	// FetchDisk gives the sticky disk for an alloc from the node that has it, as a tar.
 	// NotFound: there is none to be had, now or ever.
 	FetchDisk func(ctx context.Context, allocID string) (io.ReadCloser, error)
+	// FetchRetainedDisk is like FetchDisk, for a disk in another node's recycle bin.
+	FetchRetainedDisk func(ctx context.Context, allocID, diskID string) (io.ReadCloser, error)
+	// ReportDisks, if set, receives the node's retained disks whenever they change.
+	ReportDisks func([]*berthv1.RetainedDisk)
 	// TakeOver begins the talk with the agent that has what an alloc is to go on with.
 	TakeOver func(ctx context.Context, allocID string) (Talk, error)
 	// Catalog is what is known of services and variables; nil: nothing ever is.
@@ -70,6 +75,7 @@ type Manager struct {
 	log *slog.Logger
 
 	hooks  []hook.Hook
+	disks  *disks.Keeper
 	pool   *health.Pool
 	owners owners
 	ticks  sync.WaitGroup // the allocs' alarms, waited for by Run
@@ -106,6 +112,7 @@ func New(cfg Config) *Manager {
 		allocs: map[string]*alloc{}, jobs: map[store.JobKey]*berthv1.Job{}, refused: map[string]pending{},
 		wake: make(chan struct{}, 1),
 	}
+	m.disks = m.newKeeper()
 	m.hooks = m.orderedHooks()
 	return m
 }
@@ -146,6 +153,7 @@ func (m *Manager) Run(ctx context.Context) error {
 		m.launch(a)
 	}
 	m.mu.Unlock()
+	m.wg.Go(func() { m.disks.Run(ctx) })
 	m.housekeeping(ctx)
 	m.wg.Wait()
 	m.mu.Lock()

@@ -275,10 +275,9 @@ func (t *task) comeOver(ctx context.Context, wakes uint64, d drivers.Driver, dt 
 	err := t.takeOver(opCtx, d, dt)
 	called := opCtx.Err() != nil
 	release()
-	var crash crashed
 	switch {
-	case errors.As(err, &crash):
-		return crash.error
+	case errors.Is(err, errFault):
+		return err
 	case err != nil && called:
 		return nil
 	case err != nil && slices.Contains(certain, problem.KindOf(err)):
@@ -335,7 +334,7 @@ func (t *task) takeOver(ctx context.Context, d drivers.Driver, dt *drivers.Task)
 			if err != nil {
 				return err
 			}
-			if err := t.fault("received"); err != nil {
+			if err := t.m.hookFault("received"); err != nil {
 				return err
 			}
 			if err := talk.Send(&berthv1.MoveFrame{Body: &berthv1.MoveFrame_Offer{Offer: offer}}); err != nil {

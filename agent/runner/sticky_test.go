@@ -112,7 +112,7 @@ func TestDiskStaysOnItsNode(t *testing.T) {
 		n.assign(&berthv1.Assignments{AppliesTo: 2, ResultsIn: 3, Allocs: []*berthv1.Alloc{successor(job, "a2", "a1")}})
 		u := n.want("a2", berthv1.Alloc_running)
 		n.wantData("a2", "a1")
-		if s := said(u); strings.Count(s, "took over that of alloc a1") != 1 {
+		if s := said(u); strings.Count(s, "took over the disks of allocation a1") != 1 {
 			t.Errorf("said %q", s)
 		}
 		n.m.cfg.MaxDead = -1
@@ -147,7 +147,7 @@ func TestDiskOfTheNewestThatRan(t *testing.T) {
 			t.Fatal(err)
 		}
 		n.assign(&berthv1.Assignments{AppliesTo: 1, ResultsIn: 1, Allocs: []*berthv1.Alloc{second}})
-		if s := said(n.want("a2", berthv1.Alloc_pending)); !strings.Contains(s, "alloc a1 on this node, which has it, has not ended yet") {
+		if s := said(n.want("a2", berthv1.Alloc_pending)); !strings.Contains(s, "allocation a1 has not stopped yet") {
 			t.Errorf("said %q", s)
 		}
 		n.stop(job, second)
@@ -161,6 +161,7 @@ func TestDiskOfTheNewestThatRan(t *testing.T) {
 func TestDiskComesFromAnotherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, job, whole := newNode(t), stickyJob(), packed(t, "far")
+		job.Groups[0].Tasks = job.Groups[0].Tasks[:1] // each task retries on its own schedule
 		tries := 0
 		n.startWith(func(_ context.Context, id string) (io.ReadCloser, error) {
 			switch tries++; {
@@ -177,12 +178,12 @@ func TestDiskComesFromAnotherNode(t *testing.T) {
 		})
 		defer n.end()
 		n.assign(complete(1, job, successor(job, "a2", "far")))
-		if s := said(n.want("a2", berthv1.Alloc_pending)); strings.Count(s, "waiting for its disk: taking the sticky disk: node n7 is away") != 1 {
+		if s := said(n.want("a2", berthv1.Alloc_pending)); strings.Count(s, "waiting for its disk: disk: node n7 is away") != 1 {
 			t.Errorf("said %q", s)
 		}
 		time.Sleep(1500 * time.Millisecond)
 		n.want("a2", berthv1.Alloc_pending)
-		if n.m.cfg.Layout.hasData("a2") {
+		if _, err := os.Stat(n.data("a2")); err == nil {
 			t.Error("a part of a disk was taken for a whole")
 		}
 		time.Sleep(time.Minute)
@@ -208,7 +209,7 @@ func TestDiskThatIsGone(t *testing.T) {
 		n.assign(complete(1, job, successor(job, "a2", "far")))
 		s := said(n.want("a2", berthv1.Alloc_running))
 		n.wantData("a2", "")
-		if s != "disk: starts with an empty disk: alloc far, which had it, is lost with its node n7" {
+		if s != "disk: starting with empty disks: alloc far, which had it, is lost with its node n7" {
 			t.Errorf("said %q", s)
 		}
 	})

@@ -82,11 +82,6 @@ func (s *taskHooks) setup(ctx context.Context, wakes uint64, d drivers.Driver) (
 		case err != nil:
 			return false, s.failed(ctx, h, err)
 		}
-		if i == 0 { // the sticky disk follows the directories
-			if ready, err := t.takeDisk(ctx, wakes); !ready {
-				return false, err
-			}
-		}
 	}
 	s.active, s.refreshAt = true, time.Time{}
 	s.reportNetwork(t.specAfter(t.m.hooks).setup.Network)

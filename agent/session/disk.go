@@ -15,6 +15,11 @@ import (
 // as a tar, through the server of the session. NotFound: there is none to be had, now or
 // ever. What was read is whole only when it ends with io.EOF.
 func (c *Client) FetchDisk(ctx context.Context, allocID string) (io.ReadCloser, error) {
+	return c.FetchRetainedDisk(ctx, allocID, "")
+}
+
+// FetchRetainedDisk is like FetchDisk, but fetches the given disk from another node's recycle bin.
+func (c *Client) FetchRetainedDisk(ctx context.Context, allocID, diskID string) (io.ReadCloser, error) {
 	c.mu.Lock()
 	rpc := c.rpc
 	c.mu.Unlock()
@@ -22,7 +27,7 @@ func (c *Client) FetchDisk(ctx context.Context, allocID string) (io.ReadCloser, 
 		return nil, problem.New(problem.Unavailable, "", "the agent has no session with a server")
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	stream, err := rpc.FetchDisk(ctx, &berthv1.FetchDiskRequest{NodeId: c.cfg.Node().GetId(), AllocId: allocID})
+	stream, err := rpc.FetchDisk(ctx, &berthv1.FetchDiskRequest{NodeId: c.cfg.Node().GetId(), AllocId: allocID, DiskId: diskID})
 	if err != nil {
 		cancel()
 		return nil, problem.From(err)

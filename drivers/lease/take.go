@@ -5,9 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"strings"
 	"time"
+
+	"github.com/berthd/berth/internal/persist"
 )
 
 // Take takes the lease of a directory, and waits as long as somebody else may have it. from has
@@ -81,6 +84,20 @@ func (e *entry) how() string {
 // to root. Nothing is done unless the last who had its lease is known by an ID that begins so:
 // it is another's now.
 func Remove(root, dir, prefix string) error {
+	return RemoveWith(root, dir, prefix, func() error { return persist.Delete(slog.Default(), dir, persist.Requested("lease.Remove")) })
+}
+
+// LastHeldBy reports whether the id of the last holder of a directory's lease starts with prefix.
+func LastHeldBy(dir, prefix string) (bool, error) {
+	e, err := newest(dir)
+	if errors.Is(err, os.ErrNotExist) {
+		return false, nil
+	}
+	return err == nil && strings.HasPrefix(e.by.ID, prefix), err
+}
+
+// RemoveWith is like Remove, but calls remove to delete the directory while it holds the lease.
+func RemoveWith(root, dir, prefix string, remove func() error) error {
 	e, err := newest(dir)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
@@ -96,12 +113,7 @@ func Remove(root, dir, prefix string) error {
 	} else if err != nil {
 		return err
 	}
-	// Who comes now finds nothing, and begins anew.
-	gone := fmt.Sprintf("%s.removed-%d", dir, time.Now().UnixNano())
-	if err := os.Rename(dir, gone); err != nil {
-		return err
-	}
-	if err := os.RemoveAll(gone); err != nil {
+	if err := remove(); err != nil {
 		return err
 	}
 	for above := parent(dir); len(above) > len(root) && os.Remove(above) == nil; {

@@ -16,6 +16,7 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qmp"
+	"github.com/berthd/berth/internal/persist"
 	"github.com/berthd/berth/problem"
 )
 
@@ -32,7 +33,7 @@ type origin struct {
 	Disks map[string]int64 `json:"disks,omitempty"`
 }
 
-const originFile = "origin.json"
+const originFile = persist.IdentityFile
 
 // originOf gives who the task's machine is.
 func originOf(t *drivers.Task) (*origin, error) {

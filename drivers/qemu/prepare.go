@@ -20,6 +20,7 @@ import (
 	"github.com/berthd/berth/drivers/config"
 	"github.com/berthd/berth/drivers/qemu/image"
 	"github.com/berthd/berth/drivers/qemu/machine"
+	"github.com/berthd/berth/internal/persist"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -69,13 +70,15 @@ func disksOf(c *berthv1.QemuConfig) ([]*berthv1.QemuDisk, error) {
 	return append([]*berthv1.QemuDisk{r}, disks...), nil
 }
 
-// place is where a machine's own files lie: on the group's sticky disk if it has one,
-// else in the task's directory.
+// place returns the directory of a VM's own files. They are created in the allocation's persistent
+// directory if it has one, and otherwise in the task's. Existing files are used where they are.
 func place(t *drivers.Task) string {
-	if data := filepath.Join(t.Dirs.Shared, "data"); exists(data) {
-		return filepath.Join(data, t.Name+"-machine")
+	data := filepath.Join(t.Dirs.Shared, "data")
+	kept, own := persist.DiskDir(data, t.Name), persist.TaskDiskDir(t.Dirs.Task)
+	if exists(kept) || exists(data) && !exists(own) {
+		return kept
 	}
-	return filepath.Join(t.Dirs.Task, "machine")
+	return own
 }
 
 func makePlace(t *drivers.Task) error {
@@ -144,10 +147,9 @@ func (m *preparer) make(ctx context.Context) error {
 	return nil
 }
 
-// origin finds out who the machine is. On shared storage it is written down, for those who have
-// the disks next.
+// origin determines the VM's identity and stores it next to the disks, for the next allocation.
 func (m *preparer) origin(context.Context) (err error) {
-	if m.who, err = originOf(m.t); err != nil || m.comes || m.home == m.dir || exists(filepath.Join(m.home, originFile)) {
+	if m.who, err = originOf(m.t); err != nil || m.comes || exists(filepath.Join(m.home, originFile)) {
 		return err
 	}
 	return stateDir(m.home).write(originFile, &origin{ID: m.who.ID})
@@ -232,7 +234,8 @@ func (m *preparer) disk(ctx context.Context, d *berthv1.QemuDisk, i int) error {
 	if shared {
 		dir = m.home
 	}
-	made := preparedDisk{Name: d.GetName(), Path: filepath.Join(dir, d.GetName()+"."+d.GetFormat()), Format: d.GetFormat(), Buffered: !direct(dir)}
+	created := cmp.Or(existingFormat(dir, d), d.GetFormat())
+	made := preparedDisk{Name: d.GetName(), Path: filepath.Join(dir, d.GetName()+"."+created), Format: created, Buffered: !direct(dir)}
 	if shared && (m.comes || d.GetSizeMib() == 0 && exists(made.Path)) {
 		m.p.Disks = append(m.p.Disks, made)
 		return nil
@@ -242,9 +245,15 @@ func (m *preparer) disk(ctx context.Context, d *berthv1.QemuDisk, i int) error {
 		ClusterBytes: int64(d.GetClusterKib()) << 10, Preallocation: d.GetPreallocation(),
 	}
 	var base *image.Base
-	copied := m.who.Disks[d.GetName()]
+	var copied int64 // the size of a disk that a live migration is about to fill
+	if m.comes {
+		copied = m.who.Disks[d.GetName()]
+	}
 	spec.SizeBytes = max(spec.SizeBytes, copied)
-	if d.GetImage() != "" && copied == 0 && !(shared && exists(made.Path)) {
+	if exists(made.Path) {
+		return m.reopen(ctx, made, spec.SizeBytes)
+	}
+	if d.GetImage() != "" && copied == 0 {
 		field, format := fmt.Sprintf("disk[%d].image", i), "auto"
 		if d.GetName() == "root" {
 			field, format = "image", cmp.Or(m.c.GetImageFormat(), "auto")
@@ -266,7 +275,7 @@ func (m *preparer) disk(ctx context.Context, d *berthv1.QemuDisk, i int) error {
 			made.Base = []machine.Layer{{Path: made.Path + ".base", Format: base.Format}}
 		}
 	}
-	if base != nil && !exists(made.Path) {
+	if base != nil {
 		m.progress("making the disk " + d.GetName())
 		if d.GetName() == "root" {
 			if err := setNeedsUEFI(m.t, base.Hints.Firmware == "uefi"); err != nil {
@@ -293,11 +302,18 @@ func (m *preparer) linkAs(ctx context.Context, field string, src image.Source, n
 	}
 	base, release, err := m.ensure(ctx, field, src)
 	if err != nil {
+		if path := m.lastMedium(src); path != "" && ctx.Err() == nil && !problem.Is(err, problem.Denied) {
+			m.progress("using the copy from the last start: " + err.Error())
+			return path, nil
+		}
 		return "", err
 	}
 	defer release()
 	path := filepath.Join(m.dir, name(base.Digest))
-	return path, m.store.Link(ctx, base, path)
+	if err := m.store.Link(ctx, base, path); err != nil {
+		return "", err
+	}
+	return path, m.rememberMedium(src, filepath.Base(path))
 }
 
 func (m *preparer) cdroms(ctx context.Context) error {

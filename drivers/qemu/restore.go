@@ -5,10 +5,12 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/qemu/image"
+	"github.com/berthd/berth/internal/persist"
 	"github.com/berthd/berth/problem"
 )
 
@@ -73,6 +75,12 @@ func takeRestored(spec *drivers.Task) error {
 		return err
 	}
 	for _, d := range disks {
+		persistent := filepath.Dir(d.Path) == place(spec) && exists(filepath.Join(spec.Dirs.Shared, "data"))
+		if persistent && exists(d.Path+restoredSuffix) {
+			if _, err := persist.Preserve(place(spec), d.Name); err != nil {
+				return unavailable("keeping the replaced disk for the recycle bin", err)
+			}
+		}
 		if err := os.Rename(d.Path+restoredSuffix, d.Path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return unavailable("putting a disk back", err)
 		}

@@ -182,6 +182,9 @@ func (d *Driver) Revert(ctx context.Context, id string, name string) error {
 	if err != nil {
 		return err
 	}
+	if err := checkSnapshotComplete(ctx, mon, disks, e); err != nil {
+		return err
+	}
 	if err := dropAllMarks(ctx, mon); err != nil {
 		return asProblem(ctx, err)
 	}

@@ -51,6 +51,7 @@ type agentHost struct {
 	name   string
 	dir    string
 	host   *mock.Host
+	extra  []drivers.Driver // in addition to the mock driver
 	proc   *agent.Agent
 	cancel context.CancelFunc
 	done   chan struct{}
@@ -124,7 +125,9 @@ func (s *serverHost) start() {
 		},
 	}
 	for _, other := range s.c.servers {
-		cfg.Consensus.Join = append(cfg.Consensus.Join, consensustest.GossipAddress(other.name))
+		if len(s.c.servers) > 1 {
+			cfg.Consensus.Join = append(cfg.Consensus.Join, consensustest.GossipAddress(other.name))
+		}
 	}
 	proc, err := server.New(cfg)
 	if err != nil {
@@ -160,7 +163,7 @@ func (a *agentHost) root() string { return filepath.Join(a.dir, "root") }
 func (a *agentHost) start() {
 	cfg := agent.Config{
 		DataDir: filepath.Join(a.dir, "data"), Name: a.name, Root: a.root(), Address: "127.0.0.1",
-		Drivers: []drivers.Driver{tardy{mock.New(a.host)}}, Logger: a.c.log.With("host", a.name),
+		Drivers: append([]drivers.Driver{tardy{mock.New(a.host)}}, a.extra...), Logger: a.c.log.With("host", a.name),
 		Dialer: a.c.fabric.dialer(a.name), SecretsDir: filepath.Join(a.dir, "secrets"),
 	}
 	for _, s := range a.c.servers {

@@ -52,7 +52,7 @@ func resolveImages(view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
 			}
 			for _, ref := range clusterImages(t) {
 				field, name := ref.Field, ref.Value.GetStringValue()
-				i, err := findImage(view, name)
+				i, err := findJobImage(view, job, g.GetName(), name)
 				if err != nil {
 					p := problem.From(err)
 					return nil, problem.New(p.Kind, at+field, "%s", p.Reason).WithRemedy("%s", p.Remedy)
@@ -70,6 +70,31 @@ func resolveImages(view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
 		constrainArch(job, g, arch)
 	}
 	return job, nil
+}
+
+// findJobImage is like findImage. If the image was deleted but the stored job has persistent disks
+// made from it, the job keeps its digest: those disks do not need their source.
+func findJobImage(view *state.View, job *berthv1.Job, group, name string) (*berthv1.Image, error) {
+	image, err := findImage(view, name)
+	stored := view.Job(job.GetNamespace(), job.GetName())
+	if !problem.Is(err, problem.NotFound) || !stored.KeepsDisks(group) || !job.KeepsDisks(group) {
+		return image, err
+	}
+	g, arch := stored.GroupNamed(group), ""
+	for _, c := range g.GetConstraints() {
+		if c.GetAttribute() == archAttribute && c.GetOperator() == "=" {
+			arch = c.GetValue()
+		}
+	}
+	for _, t := range g.GetTasks() {
+		for _, ref := range clusterImages(t) {
+			pinned := ref.Value.GetStringValue()
+			if base, digest, _ := strings.Cut(pinned, "@"); name == pinned || name == base {
+				return &berthv1.Image{Name: base, Digest: digest, Arch: arch}, nil
+			}
+		}
+	}
+	return nil, err
 }
 
 const archAttribute = "node.arch"

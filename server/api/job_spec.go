@@ -9,6 +9,7 @@ import (
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/lineage"
 )
 
 func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*berthv1.PlanJobResponse, error) {
@@ -34,6 +35,9 @@ func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*be
 		Changes:       job.GetVersion() != stored.GetVersion(),
 		Warnings:      jobspec.Warnings(job),
 		NextScheduled: nextRuns(job),
+	}
+	if resp.GetChanges() {
+		resp.Warnings = append(resp.Warnings, lineage.Warnings(view, job)...)
 	}
 	if resp.Groups, err = s.a.planner.DryRun(ctx, job); err != nil {
 		return nil, err

@@ -11,6 +11,7 @@ import (
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/lineage"
 	"github.com/berthd/berth/server/schedule"
 	"github.com/berthd/berth/server/state"
 )
@@ -85,7 +86,11 @@ func (s jobService) register(ctx context.Context, check bool, checkRevision uint
 				EvaluationId: eval.GetId(), Version: stored.GetVersion(), SpecRevision: stored.GetSpecRevision(), Unchanged: true,
 			}, err
 		}
+		disks := lineage.Warnings(s.a.store.View(), job)
 		resp, err := s.proposeJob(ctx, r, check, checkRevision)
+		if err == nil {
+			resp.Warnings = append(resp.Warnings, disks...)
+		}
 		if !problem.Is(err, problem.Conflict) || check || try == registerTries {
 			return resp, err
 		}
@@ -121,7 +126,8 @@ func (s jobService) proposeJob(ctx context.Context, r registration, check bool, 
 
 func (s jobService) StopJob(ctx context.Context, q *berthv1.StopJobRequest) (*berthv1.StopJobResponse, error) {
 	ns := namespaceOf(q)
-	stored, err := findJob(s.a.store.View(), ns, q.GetJob())
+	view := s.a.store.View()
+	stored, err := findJob(view, ns, q.GetJob())
 	if err != nil {
 		return nil, err
 	}
@@ -145,7 +151,10 @@ func (s jobService) StopJob(ctx context.Context, q *berthv1.StopJobRequest) (*be
 		f.Check = false
 	}
 	f.Evaluation = newEvaluation(stored, berthv1.Evaluation_job_changed)
-	return &berthv1.StopJobResponse{EvaluationId: f.GetEvaluation().GetId()}, s.a.stop(ctx, f)
+	if err = s.a.stop(ctx, f); err == nil && q.GetPurge() && q.GetDiscard() {
+		s.a.discardDisks(ctx, view, stored)
+	}
+	return &berthv1.StopJobResponse{EvaluationId: f.GetEvaluation().GetId()}, err
 }
 
 func (a *API) stop(ctx context.Context, f *berthv1.JobStopped) error {

@@ -138,7 +138,7 @@ func TestDisksAreRelayed(t *testing.T) {
 		if got, err := w.fetch("n2", 4); err != nil || got != strings.Repeat("1", 100000) {
 			t.Errorf("%d bytes, %v", len(got), err)
 		}
-		for id, kind := range map[int]problem.Kind{5: problem.NotFound, 7: problem.NotFound, 8: problem.Denied, 9: problem.Denied, 3: problem.Denied, 99: problem.Denied} {
+		for id, kind := range map[int]problem.Kind{5: problem.NotFound, 7: problem.Unavailable, 8: problem.Denied, 9: problem.Denied, 3: problem.Denied, 99: problem.Denied} {
 			got, err := w.fetch("n2", id)
 			if !problem.Is(err, kind) || got != "" {
 				t.Errorf("alloc %d: %q, %v, want %s", id, got, err, kind)

@@ -230,6 +230,7 @@ func sameOffer(a, b *berthv1.Node) bool {
 	x, y := proto.Clone(a).(*berthv1.Node), proto.Clone(b).(*berthv1.Node)
 	for _, n := range []*berthv1.Node{x, y} {
 		n.StatusTime, n.StatusReason, n.ModifyRevision, n.Version, n.BootId = nil, "", 0, "", ""
+		n.RetainedDisks = nil
 	}
 	return proto.Equal(x, y)
 }
@@ -252,6 +253,7 @@ func (l *Loop) allocChanged(before, after *state.AllocRow, now time.Time) {
 		l.companyChanged(j, now)
 	}
 	l.crowd.forget(either.NodeID())
+	l.drains.recheck(j)
 	if before.Exists() && before.HoldsGrant() && !(after.Exists() && after.HoldsGrant() && before.Assignment() == after.Assignment()) {
 		l.freed(either.NodeID())
 		l.wakeClaimants(either.NodeID(), now)
@@ -329,6 +331,7 @@ func (l *Loop) jobChanged(before, after *berthv1.Job, now time.Time) {
 	}
 	j := l.job(after.GetNamespace(), after.GetName())
 	l.described(j, after)
+	l.drains.recheck(j)
 	placed := j.coming != nil && proto.Equal(j.coming.GetSubmitTime(), after.GetSubmitTime())
 	if j.coming = nil; placed { // by the entry that has registered it
 		return

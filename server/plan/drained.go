@@ -11,6 +11,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/lineage"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -58,11 +59,33 @@ func (l *Loop) drained(ctx context.Context, now time.Time) {
 			for _, key := range system {
 				l.mark(l.job(key.namespace, key.name), now, berthv1.Evaluation_node_changed)
 			}
+		case l.awaitsDisks(id):
 		default:
 			done := proto.Clone(drain).(*berthv1.Drain)
 			done.DoneTime = timestamppb.New(now)
 			l.drainDone(ctx, now, id, done)
 		}
+	}
+}
+
+// awaitsDisks reports whether an instance has yet to start elsewhere with disks that are on the
+// node. The next change to such a job rechecks the drains.
+func (l *Loop) awaitsDisks(node string) bool {
+	awaited := lineage.NewIndex(l.view).Awaited(node)
+	for _, a := range awaited {
+		l.job(a.GetNamespace(), a.GetJob()).holdsDrain = true
+	}
+	return len(awaited) > 0
+}
+
+// recheck marks all drains as changed if one is waiting for the job's disks.
+func (d drains) recheck(j *job) {
+	if !j.holdsDrain {
+		return
+	}
+	j.holdsDrain = false
+	for node := range d {
+		d[node] = true
 	}
 }
 

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/lineage"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -53,7 +53,7 @@ type Garbage struct {
 
 // FindGarbage chooses what has been over for longer than it is to be kept.
 func FindGarbage(view *state.View, now time.Time, keep Keep) Garbage {
-	f := finder{view: view, now: now, keep: keep}
+	f := finder{view: view, now: now, keep: keep, claims: lineage.NewIndex(view)}
 	for j := range view.Jobs("", "") {
 		f.job(j)
 	}
@@ -82,6 +82,8 @@ type finder struct {
 	now  time.Time
 	keep Keep
 	out  Garbage
+	// claims keep the allocations, and their nodes, that lead to an instance's disks.
+	claims *lineage.Index
 	// dead are the jobs that are collected; families the children that are not kept, by
 	// their parents.
 	dead     map[[2]string]*berthv1.Job
@@ -110,12 +112,12 @@ func (f *finder) job(j *berthv1.Job) {
 			continue
 		}
 		a := r.Alloc()
-		if f.now.Before(f.view.DiskUntil(a)) {
+		if f.claims.Claim(a).Holds(f.now) {
 			all, used[r.JobVersion()] = false, true
 			continue
 		}
 		over = append(over, a.GetId())
-		if (a.GetNextAlloc() != "" || !a.Wanted()) && !f.diskWanted(j, a) && f.old(at, f.keep.Alloc) {
+		if (a.GetNextAlloc() != "" || !a.Wanted()) && f.old(at, f.keep.Alloc) {
 			replaced = append(replaced, a.GetId())
 		} else {
 			used[a.GetJobVersion()] = true
@@ -160,20 +162,6 @@ func (f *finder) evaluation(e *berthv1.Evaluation) {
 	}
 }
 
-// diskWanted says that a successor is still to get an allocation's disk: none has run yet.
-func (f *finder) diskWanted(j *berthv1.Job, a *berthv1.Alloc) bool {
-	g := j.GroupNamed(a.GetGroup())
-	if !g.GetStateful().GetStickyDisk() || int64(a.GetIndex()) >= int64(scheduler.GroupCount(g)) {
-		return false
-	}
-	for a.GetNextAlloc() != "" {
-		if a = f.view.Alloc(a.GetNextAlloc()); a == nil || a.Ran() {
-			return false
-		}
-	}
-	return true
-}
-
 // node collects a node that has been down for long, unless something on it may still run.
 func (f *finder) node(n *berthv1.Node) {
 	if n.GetStatus() != berthv1.Node_down || !f.old(n.GetStatusTime().AsTime(), f.keep.Node) {
@@ -182,7 +170,7 @@ func (f *finder) node(n *berthv1.Node) {
 	for a := range f.view.AllocsByNode(n.GetId()) {
 		// An instance with an identity is waited for as long as its node is known.
 		stateful := f.view.Job(a.GetNamespace(), a.GetJob()).GroupNamed(a.GetGroup()).GetStateful() != nil
-		if !a.Terminal() || stateful && !a.Ended() {
+		if !a.Terminal() || stateful && !a.Ended() || f.claims.Claim(a).Holds(f.now) {
 			return
 		}
 	}

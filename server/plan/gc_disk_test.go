@@ -37,6 +37,9 @@ func TestADiskThatIsWantedIsKept(t *testing.T) {
 					Groups: []*berthv1.Group{{Name: "g", Stateful: &berthv1.Stateful{StickyDisk: tc.sticky}}}})
 				for i, has := range tc.ran {
 					a := &berthv1.Alloc{Id: id(i), Namespace: "default", Job: "db", JobVersion: 1, Group: "g", NodeId: "n1", ModifyTime: timestamppb.New(now)}
+					if i > 0 {
+						a.PreviousAlloc = id(i - 1)
+					}
 					if has {
 						a.Tasks = ran
 					}

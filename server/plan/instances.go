@@ -164,7 +164,7 @@ func (r *reconciler) excess(g *group, live []*berthv1.Alloc, unheard map[string]
 // goneAway deals with allocations whose node is not there: given up at once, or waited
 // for (lost_after), with a stand-in where the group wants one.
 func (r *reconciler) goneAway(g *group, places *places) {
-	policy := g.spec.GetOnDisconnect()
+	policy := g.onDisconnect()
 	for _, a := range g.away {
 		until := r.Node(a.GetNodeId()).GetStatusTime().AsTime().Add(policy.GetLostAfter().AsDuration())
 		if int64(a.GetIndex()) >= int64(len(places.taken)) || r.Node(a.GetNodeId()) == nil || policy.GetLostAfter().AsDuration() <= 0 || !r.Now.Before(until) {

@@ -44,7 +44,7 @@ func (r *reconciler) fresh(g *group, index uint32) {
 		r.ask(g, ask)
 		return
 	}
-	if n := len(r.result.Asks); n > 0 {
+	if n := len(r.result.Asks); n > 0 && g.heads[index] == nil {
 		if last := &r.result.Asks[n-1]; last.Group == g.placed() && !last.Canary && last.Previous == nil && last.Node == "" && last.Index+uint32(last.Count) == index {
 			last.Count++
 			g.outcome.Wanted++
@@ -65,6 +65,11 @@ func (g *group) placed() *berthv1.Group {
 
 // ask records an instance to be placed.
 func (r *reconciler) ask(g *group, ask Ask) {
+	if !r.followDisks(g, &ask) {
+		r.waiting++
+		g.missing++
+		return
+	}
 	ask.Group, ask.Count = g.spec, 1
 	if g.base != nil && !ask.Canary {
 		ask.Group, ask.Job = g.placed(), g.base

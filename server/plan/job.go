@@ -50,6 +50,8 @@ type job struct {
 
 	spec   *berthv1.Job // that groups are compiled of
 	groups map[string]*scheduler.Group
+	// holdsDrain is set while a drain waits for the job's disks to arrive.
+	holdsDrain bool
 }
 
 // busy says that it must not be looked at: its last plan is not in the view yet.

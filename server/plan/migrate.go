@@ -94,7 +94,7 @@ func (r *reconciler) mayComeBack(a *berthv1.Alloc) bool {
 	if node == nil || g == nil {
 		return false
 	}
-	return r.before(node.GetStatusTime().AsTime().Add(g.spec.GetOnDisconnect().GetLostAfter().AsDuration()), true)
+	return r.before(node.GetStatusTime().AsTime().Add(g.onDisconnect().GetLostAfter().AsDuration()), true)
 }
 
 // moves says that an instance on a drained node moves while it runs: its successor waits
@@ -109,7 +109,7 @@ func (r *reconciler) moves(g *group, a *berthv1.Alloc) bool {
 		return false
 	}
 	if why := stays(a); why != nil {
-		if why.Kind != problem.Conflict || !losesMore(g.spec, a) {
+		if why.Kind != problem.Conflict || !losesMore(g, a) {
 			return false
 		}
 		r.wake(r.Now.Add(stayLook))
@@ -121,8 +121,8 @@ func (r *reconciler) moves(g *group, a *berthv1.Alloc) bool {
 
 // losesMore says that more is lost than by a loss of power when an instance is replaced: its disks,
 // or the memory of a suspended machine.
-func losesMore(g *berthv1.Group, a *berthv1.Alloc) bool {
-	return !g.GetStateful().GetStickyDisk() || slices.ContainsFunc(a.GetTasks(), func(t *berthv1.TaskState) bool { return t.GetCondition() == "suspended" })
+func losesMore(g *group, a *berthv1.Alloc) bool {
+	return !g.keepsDisks() || slices.ContainsFunc(a.GetTasks(), func(t *berthv1.TaskState) bool { return t.GetCondition() == "suspended" })
 }
 
 // didNotMove says why a drain replaces an instance that runs a machine; "": it runs none.

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/lineage"
 )
 
 // Input is all that Reconcile looks at.
@@ -112,7 +113,7 @@ const (
 	reasonParent       = "what is run from the job are jobs of their own now"
 	reasonGroupGone    = "the job has no such group any more"
 	reasonCount        = "fewer instances are wanted"
-	reasonDuplicate    = "another allocation has its place"
+	reasonDuplicate    = lineage.ReasonDuplicate
 	reasonUpdated      = "replaced by version %d"
 	reasonNodeDown     = "its node is down"
 	reasonNodeGone     = "its node is gone"
@@ -121,7 +122,7 @@ const (
 	reasonMayRun       = reasonNodeAway + ": it may run there until the node is back, removed, or the allocation stopped by force"
 	reasonLeaseDecides = "its node is down; another instance has its disks when the lease on them has run out, or was given back"
 	reasonReplaced     = "it was replaced while its node was away"
-	reasonKeptOld      = "the allocation that it replaced is back"
+	reasonKeptOld      = lineage.ReasonKeptOld
 	reasonNotAllowed   = "its node does not fit version %d"
 	statusAllComplete  = "all instances are complete"
 	statusScheduled    = "it waits for its schedule"
@@ -155,6 +156,9 @@ func newReconciler(in Input) *reconciler {
 	r := &reconciler{Input: in, groups: map[string]*group{}}
 	for _, spec := range in.Job.GetGroups() {
 		g := &group{spec: spec, outcome: &berthv1.GroupOutcome{Group: spec.GetName()}}
+		if in.Job.KeepsDisks(spec.GetName()) {
+			g.heads = map[uint32]*berthv1.Alloc{}
+		}
 		r.groups[spec.GetName()] = g
 		r.result.Groups = append(r.result.Groups, g.outcome)
 	}
@@ -199,6 +203,8 @@ type group struct {
 	// index: `berth alloc stop` wants another instance in their place, with -reschedule on
 	// another node and whatever their version.
 	told map[uint32]*berthv1.Alloc
+	// heads maps each index to the allocation with its current disks; nil if the group keeps none.
+	heads map[uint32]*berthv1.Alloc
 	// drained: some of it is on a node that is drained.
 	drained bool
 	// all are all allocations of a stateful group.
@@ -242,6 +248,9 @@ func (r *reconciler) sort(a *berthv1.Alloc) {
 		r.groups[a.GetGroup()] = g
 	}
 	g.canary = g.canary || a.GetCanary()
+	if g.keepsDisks() {
+		g.heads[a.GetIndex()] = lineage.Later(g.heads[a.GetIndex()], a)
+	}
 	if g.spec.GetStateful() != nil {
 		g.all = append(g.all, a)
 	}

@@ -150,9 +150,6 @@ func (r *reconciler) startOne(g *group, index uint32, o *ordinal) {
 			ask.Penalised, ask.Reschedules = o.ended.GetNodeId(), r.recorded(o.ended)
 		}
 	}
-	if g.spec.GetStateful().GetStickyDisk() && o.last != nil && !o.last.GetMoved() && !r.draining(o.last) {
-		ask.Penalised, ask.Preferred = "", o.last.GetNodeId()
-	}
 	r.ask(g, ask)
 }
 

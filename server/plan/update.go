@@ -140,6 +140,7 @@ func runOf(g *berthv1.Group) *berthv1.Group {
 	}
 	c.Count, c.Gang, c.Constraints, c.Affinities, c.Spreads = nil, false, nil, nil, nil
 	c.Restart, c.Reschedule, c.OnDisconnect, c.Disruption, c.Tolerations = nil, nil, fence, nil, nil
+	c.Ephemeral = false
 	c.Update, c.Scaling, c.Stateful, c.Services = nil, nil, nil, nil
 	for _, t := range c.GetTasks() {
 		t.Constraints, t.Restart, t.KillSignal = nil, nil, ""

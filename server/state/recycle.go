@@ -15,7 +15,7 @@ func (t *tables) DiskUntil(a *berthv1.Alloc) time.Time {
 	}
 	job := t.JobVersion(a.GetNamespace(), a.GetJob(), a.GetJobVersion())
 	s := job.GroupNamed(a.GetGroup()).GetStateful()
-	if !s.GetStickyDisk() || s.GetRecycle().AsDuration() <= 0 || !a.Ran() || t.Job(a.GetNamespace(), a.GetJob()).GetDiscarded() {
+	if !job.KeepsDisks(a.GetGroup()) || s.GetRecycle().AsDuration() <= 0 || !a.Ran() || t.Job(a.GetNamespace(), a.GetJob()).GetDiscarded() {
 		return time.Time{}
 	}
 	until := a.GetModifyTime().AsTime().Add(s.GetRecycle().AsDuration())

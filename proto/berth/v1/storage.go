@@ -18,24 +18,11 @@ func storageOf(machine, disk string) string {
 	return machine
 }
 
-func (qemuTraits) diskStorages(x *Task) (all []string) {
-	config := x.GetConfig()
-	root := text(config, "image") != "" // it has a disk though none is described
-	for _, disk := range values(config, "disks", "disk") {
-		root = root && text(disk.GetStructValue(), "name") != "root"
-		all = append(all, storageOf(text(config, "storage"), text(disk.GetStructValue(), "storage")))
-	}
-	if root {
-		all = append(all, storageOf(text(config, "storage"), ""))
-	}
-	return all
-}
-
 // SharedStorage is the storage that the task shares with other nodes; "": none.
 func (x *Task) SharedStorage() string {
-	for _, name := range x.traits().diskStorages(x) {
-		if name != "" {
-			return name
+	for _, d := range x.traits().disks(x) {
+		if d.Storage != "" {
+			return d.Storage
 		}
 	}
 	return ""
@@ -45,7 +32,7 @@ func (x *Task) SharedStorage() string {
 // lease, so an instance never runs twice, whatever nodes and servers know of each other.
 func (g *Group) Leased() bool {
 	return len(g.GetTasks()) > 0 && !slices.ContainsFunc(g.GetTasks(), func(t *Task) bool {
-		disks := t.traits().diskStorages(t)
-		return len(disks) == 0 || slices.Contains(disks, "")
+		disks := t.traits().disks(t)
+		return len(disks) == 0 || slices.ContainsFunc(disks, func(d PersistentDisk) bool { return d.Storage == "" })
 	})
 }

@@ -18,11 +18,11 @@ type driverTraits interface {
 	reservedMemoryMiB(t *Task, requested uint64) uint64
 	constraints(t *Task) []*Constraint
 	forwardsPorts(t *Task) bool
-	// diskStorages returns the shared storage of each persistent disk, "" for a local disk.
-	diskStorages(t *Task) []string
+	disks(t *Task) []PersistentDisk
 	images(t *Task) []ImageRef
 	migratesLive() bool
 	restartsInPlace() bool
+	usesVFIO() bool
 }
 
 // knownDrivers lists the built-in drivers. Any other driver has defaultTraits.
@@ -39,10 +39,11 @@ func (defaultTraits) newConfig() proto.Message                           { retur
 func (defaultTraits) reservedMemoryMiB(_ *Task, requested uint64) uint64 { return requested }
 func (defaultTraits) constraints(*Task) []*Constraint                    { return nil }
 func (defaultTraits) forwardsPorts(*Task) bool                           { return false }
-func (defaultTraits) diskStorages(*Task) []string                        { return nil }
+func (defaultTraits) disks(*Task) []PersistentDisk                       { return nil }
 func (defaultTraits) images(*Task) []ImageRef                            { return nil }
 func (defaultTraits) migratesLive() bool                                 { return false }
 func (defaultTraits) restartsInPlace() bool                              { return false }
+func (defaultTraits) usesVFIO() bool                                     { return false }
 
 type execTraits struct{ defaultTraits }
 
@@ -87,7 +88,7 @@ func (x *Task) ImpliedConstraints() []*Constraint { return x.traits().constraint
 func (x *Task) ForwardsPorts() bool { return x.traits().forwardsPorts(x) }
 
 // HasPersistentDisks reports whether the driver keeps disks for the task that hold user data.
-func (x *Task) HasPersistentDisks() bool { return len(x.traits().diskStorages(x)) > 0 }
+func (x *Task) HasPersistentDisks() bool { return len(x.traits().disks(x)) > 0 }
 
 // HasPersistentDisks reports whether any task of the group has persistent disks.
 func (g *Group) HasPersistentDisks() bool {
@@ -106,6 +107,11 @@ func (x *Task) RestartsInPlace() bool { return x.traits().restartsInPlace() }
 func (x *Task) NeedsRestart(other *Task) bool {
 	return x.RestartsInPlace() && !(proto.Equal(x.GetConfig(), other.GetConfig()) && maps.Equal(x.GetEnv(), other.GetEnv()))
 }
+
+// UsesVFIO reports whether the driver takes its devices through VFIO.
+func (x *Task) UsesVFIO() bool { return x.traits().usesVFIO() }
+
+func (qemuTraits) usesVFIO() bool { return true }
 
 // ImageRef is a config value that may name an image in the cluster's image store.
 type ImageRef struct {

@@ -1,0 +1,175 @@
+package disks
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/berthd/berth/drivers/lease"
+	"github.com/berthd/berth/drivers/storage"
+	"github.com/berthd/berth/internal/persist"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// minRetention is the shortest stay in the bin under the default retention. It applies when a job
+// is purged long after it was stopped.
+const minRetention = 24 * time.Hour
+
+const reasonRestored = "replaced by a restore"
+
+// displaced returns a new bin entry for data that is taken from r's allocation now.
+func (r *record) displaced(reason string) *record {
+	return &record{
+		ID: uuid.NewString(), Namespace: r.Namespace, Job: r.Job, Group: r.Group, Index: r.Index, Created: r.Created,
+		binState: binState{Reason: reason, Expires: r.expiry(time.Now())},
+	}
+}
+
+// retire fills in why, and until when, the data of an ended allocation is retained.
+func (r *record) retire(o *Owner) {
+	const maxReason = 80
+	r.Reason, r.Expires = "the allocation ended", r.expiry(o.Ended)
+	if why := []rune(o.Alloc.GetDesiredReason()); len(why) > 0 {
+		r.Reason = string(why[:min(len(why), maxReason)])
+	}
+	if r.CopiedTo != "" {
+		r.Reason = "outdated copy: the instance moved"
+	}
+}
+
+// Release moves an allocation's persistent data to the bin, after which its directories may be
+// removed. collected is true if the servers garbage-collected the allocation. Otherwise they
+// merely no longer know it, and its data is kept until an operator deletes it.
+func (k *Keeper) Release(o *Owner, collected bool) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	r := k.load(o)
+	if r == nil || !k.hasData(r) && (len(r.Shared) == 0 || k.binSource(r.ID) != nil) {
+		return nil
+	}
+	if err := k.seal(r, o.ran()); err != nil {
+		return err
+	}
+	r.retire(o)
+	if floor := time.Now().Add(minRetention); r.Retention == nil && r.Expires.Before(floor) {
+		r.Expires = floor
+	}
+	if !collected {
+		r.Reason, r.Expires = "unknown to the servers", time.Time{}
+		// Neither a canary nor the target of an unfinished migration has the instance's data.
+		r.Orphaned = !o.Alloc.GetCanary() && (!o.Alloc.GetIncoming() || o.ran())
+	}
+	data := k.dataDir(r.ID)
+	if exists(k.binData(r.ID)) { // a snapshot restore assigned the allocation a second time
+		r.ID = uuid.NewString()
+	}
+	return k.put(r, data)
+}
+
+// put adds an entry to the bin; k.mu is held. The directory from may be absent if the entry
+// stands for directories on shared storage, which stay in place.
+func (k *Keeper) put(e *record, from string) error {
+	k.changed()
+	if err := e.write(k.binDir(e.ID)); err != nil || !exists(from) {
+		return err
+	}
+	k.cfg.Log.Info("moving disks to the recycle bin", "id", e.ID, "instance", e.proto().Instance(), "reason", e.Reason)
+	return persist.Move(from, k.binData(e.ID))
+}
+
+// entry returns the bin entry with the given id, or nil.
+func (k *Keeper) entry(id string) *record {
+	if id != filepath.Base(id) || id[0] == '.' || !isDir(k.binDir(id)) {
+		return nil
+	}
+	if e := readRecord(k.binDir(id)); e != nil {
+		return e
+	}
+	return &record{ID: id, binState: binState{Reason: "missing record"}}
+}
+
+// entries returns the bin's entries, newest first.
+func (k *Keeper) entries() (all []*record) {
+	for _, id := range subdirs(k.binDir("")) {
+		if e := k.entry(id); e != nil {
+			all = append(all, e)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b *record) int { return b.Created.Compare(a.Created) })
+	return all
+}
+
+// binSource returns a bin entry that has data on this node, or nil.
+func (k *Keeper) binSource(id string) *source {
+	if e := k.entry(id); e != nil && !e.Discard && exists(k.binData(id)) {
+		return &source{e, k.binData(id), k.binDir(id)}
+	}
+	return nil
+}
+
+// binned describes the entries that have data on this node.
+func (k *Keeper) binned() (all []*berthv1.RetainedDisk) {
+	for _, e := range k.entries() {
+		if k.binSource(e.ID) != nil {
+			all = append(all, e.proto())
+		}
+	}
+	return all
+}
+
+// purge deletes the entries that have expired or were discarded.
+func (k *Keeper) purge() error {
+	k.purging <- struct{}{}
+	defer func() { <-k.purging }()
+	err := persist.Resume(k.binDir(""))
+	k.mu.Lock()
+	entries := k.entries()
+	k.mu.Unlock()
+	for _, e := range entries {
+		err = errors.Join(err, k.purgeEntry(e))
+	}
+	return err
+}
+
+func (k *Keeper) purgeEntry(e *record) error {
+	cause := e.cause()
+	for _, s := range e.Shared {
+		if kept, err := k.purgeShared(s, cause); kept || err != nil {
+			return err
+		}
+	}
+	if cause.Valid() {
+		return persist.Delete(k.cfg.Log, k.binDir(e.ID), cause)
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if !exists(k.binData(e.ID)) { // an allocation has taken the data, so only the record is left
+		_ = os.Remove(filepath.Join(k.binDir(e.ID), recordFile))
+		_ = os.Remove(k.binDir(e.ID))
+	}
+	return nil
+}
+
+// purgeShared deletes a directory on shared storage if the cause is valid, and reports whether it
+// is still retained. A directory whose lease another allocation has taken is that allocation's.
+func (k *Keeper) purgeShared(s sharedDir, cause persist.Cause) (kept bool, err error) {
+	root := k.cfg.Storage[s.Storage]
+	if root == "" { // no longer configured on this node
+		return !cause.Valid(), nil
+	}
+	if _, err := storage.Open(root, s.Storage); err != nil {
+		return true, err
+	}
+	dir, holder := filepath.Join(root, s.Place), s.Alloc+"/"
+	if !cause.Valid() {
+		return lease.LastHeldBy(dir, holder)
+	}
+	if err := persist.Resume(filepath.Dir(dir)); err != nil {
+		return true, err
+	}
+	return false, lease.RemoveWith(root, dir, holder, func() error { return persist.Delete(k.cfg.Log, dir, cause) })
+}

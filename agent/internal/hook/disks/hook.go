@@ -1,0 +1,188 @@
+package disks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/berthd/berth/agent/internal/hook"
+	"github.com/berthd/berth/internal/persist"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// eventKind is the type of this hook's task events.
+const eventKind = "disk"
+
+// Name implements hook.Hook.
+func (*Keeper) Name() string { return eventKind }
+
+// FailureEvent implements hook.EventNamer.
+func (*Keeper) FailureEvent() string { return "waiting for its disk" }
+
+// Setup gives the allocation the disks of its instance. Every failure is retried: an instance
+// waits for its data rather than start without it.
+func (k *Keeper) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
+	if !t.Job.KeepsDisks(t.Group.GetName()) {
+		return hook.Result{}, nil
+	}
+	return hook.Result{}, hook.Transient(k.setup(ctx, t))
+}
+
+// Recover starts to track allocations that an earlier release started.
+func (k *Keeper) Recover(_ context.Context, t *hook.Task) error { return k.Track(k.cfg.Owner(t.ID)) }
+
+// Teardown leaves the data in place, and schedules a report of it.
+func (k *Keeper) Teardown(_ context.Context, a *hook.Alloc) error {
+	if exists(filepath.Join(k.privateDir(a.ID), recordFile)) {
+		k.changed()
+	}
+	return nil
+}
+
+func (k *Keeper) setup(ctx context.Context, t *hook.Task) error {
+	o := k.cfg.Owner(t.ID)
+	o.Job = t.Job // the allocation may be updated concurrently
+	remote, err := k.takeLocal(o, t)
+	if err != nil || t.Group.Leased() {
+		return err
+	}
+	if remote != nil {
+		if err := k.takeRemote(ctx, t, remote); err != nil {
+			return err
+		}
+	}
+	if err := t.Fault("disk taken"); err != nil {
+		return err
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	r := k.load(o)
+	if r.Attached {
+		return nil
+	}
+	if !t.Group.GetStateful().GetStickyDisk() && !o.Started {
+		if err := k.applyImages(r, t); err != nil {
+			return err
+		}
+	}
+	k.changed()
+	r.Attached = true
+	return k.save(r)
+}
+
+// elsewhere means that an allocation's disks are not on this node. If required is set, they
+// are known to have existed, whatever the servers remember.
+type elsewhere struct{ required bool }
+
+// takeLocal creates the allocation's persistent directory if this node alone can decide how.
+func (k *Keeper) takeLocal(o *Owner, t *hook.Task) (remote *elsewhere, err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	r := k.load(o)
+	if !r.Attached {
+		r.RanBefore = r.RanBefore || o.Alloc.Ran() && !o.Started
+		if err := k.save(r); err != nil {
+			return nil, err
+		}
+	}
+	switch {
+	case t.Group.Leased() || exists(k.dataDir(r.ID)):
+	case len(k.strayDisks(r)) > 0, o.Alloc.GetIncoming() && !r.RanBefore && !o.Started: // a live migration brings the disks
+		err = k.makeData(r.ID)
+	case r.StartEmpty:
+		err = k.startEmpty(t, "requested with berth alloc start-empty")
+	case o.Started:
+		err = k.startEmpty(t, "the allocation's data directory was removed while it ran")
+	default:
+		return k.inherit(o, t)
+	}
+	return nil, err
+}
+
+// inherit walks back through the allocation's predecessors on this node, past those that never
+// ran, and takes the first disks it finds.
+func (k *Keeper) inherit(o *Owner, t *hook.Task) (*elsewhere, error) {
+	var lineage []string
+	for p := o; p != nil; p = k.cfg.Owner(p.Alloc.GetPreviousAlloc()) {
+		if p != o && !p.ended() {
+			return nil, stillRunning(p.id())
+		}
+		src, err := k.source(p.id())
+		if err == nil && src.current(lineage) {
+			return nil, k.take(src, t)
+		}
+		if err != nil && p != o && !problem.Is(err, problem.NotFound) && !problem.Is(err, problem.Denied) {
+			return nil, err
+		}
+		lineage = append(lineage, p.id())
+		r := k.load(p)
+		required := err == nil || r != nil && r.RanBefore
+		if !required && !p.ran() && p.Alloc.GetPreviousAlloc() != "" {
+			continue
+		}
+		if orphan := berthv1.NewestOrphan(k.binned(), p.Alloc, lineage); orphan != nil {
+			return nil, k.take(k.binSource(orphan.GetId()), t)
+		}
+		if required || p.ran() {
+			return &elsewhere{required}, nil
+		}
+		return nil, k.makeData(t.ID) // a new instance
+	}
+	return &elsewhere{}, nil
+}
+
+func (k *Keeper) take(src *source, t *hook.Task) error {
+	if err := persist.Move(src.data, k.dataDir(t.ID)); err != nil {
+		return err
+	}
+	t.Event(eventKind, "took over the disks of allocation "+src.ID+" on this node")
+	return nil
+}
+
+// takeRemote copies the disks from the node that has them.
+func (k *Keeper) takeRemote(ctx context.Context, t *hook.Task, remote *elsewhere) error {
+	stream, err := k.cfg.Fetch(ctx, t.ID, "")
+	switch {
+	case problem.Is(err, problem.NotFound) && remote.required:
+		return fmt.Errorf("the instance has run before, but no node reports its disks; see berth recycle list, or run berth alloc start-empty %s", t.ID)
+	case problem.Is(err, problem.NotFound):
+		return k.startEmpty(t, problem.From(err).Reason)
+	case err != nil:
+		return err
+	}
+	defer stream.Close()
+	limit := int64(min(t.Group.GetDiskMib(), 1<<40)) << 20
+	if t.Group.HasPersistentDisks() {
+		limit = 0 // VM disks have sizes of their own, and images and snapshots add to those
+	}
+	part := filepath.Join(k.allocDir(t.ID), "data.part")
+	if err := receive(ctx, stream, part, limit, func(message string) { t.Progress(eventKind, message) }); err != nil {
+		return err
+	}
+	if err := t.Fault("disk fetched"); err != nil {
+		return err
+	}
+	return persist.Move(part, k.dataDir(t.ID))
+}
+
+func (k *Keeper) startEmpty(t *hook.Task, why string) error {
+	t.Event(eventKind, "starting with empty disks: "+why)
+	k.cfg.Log.Warn("an instance starts with empty disks", "alloc", t.ID, "reason", why)
+	return k.makeData(t.ID)
+}
+
+// makeData creates an empty persistent directory, which tasks of any user can write to, unless
+// the allocation has one.
+func (k *Keeper) makeData(id string) error {
+	if exists(k.dataDir(id)) {
+		return nil
+	}
+	empty := filepath.Join(k.allocDir(id), "data.new")
+	if err := errors.Join(os.MkdirAll(filepath.Dir(k.dataDir(id)), 0o755), os.MkdirAll(empty, 0o700), os.Chmod(empty, 0o777)); err != nil {
+		return err
+	}
+	return persist.Move(empty, k.dataDir(id))
+}

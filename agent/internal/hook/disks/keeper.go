@@ -1,0 +1,108 @@
+// Package disks manages the persistent data of a node's allocations: sticky disks and the disks of
+// service VMs. Its hook hands the data from one allocation of an instance to the next, and its
+// recycle bin takes whatever a deleted allocation leaves behind. See docs/disks.md.
+//
+// Paths, relative to the agent's data directory:
+//
+//	allocs/<id>/shared/data    the allocation's persistent directory
+//	allocs/<id>/data.part      a copy in progress
+//	allocs/<id>/data.restore   data from the bin, swapped in once the allocation has ended
+//	private/<id>/disks.json    the allocation's record
+//	recycle/<id>/data          data in the bin, next to its record
+//
+// Data moves by rename, so after a crash it is complete in exactly one place. Only
+// persist.Delete deletes it.
+package disks
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Owner is the runner's view of an allocation.
+type Owner struct {
+	Alloc *berthv1.Alloc
+	// Job is nil if the agent's store was lost.
+	Job *berthv1.Job
+	// Started is true once this agent has started one of its tasks.
+	Started bool
+	// Ended is when its last task exited; zero until then.
+	Ended time.Time
+	// MovedTo is the target of a completed live migration.
+	MovedTo string
+}
+
+func (o *Owner) id() string  { return o.Alloc.GetId() }
+func (o *Owner) ended() bool { return !o.Ended.IsZero() }
+func (o *Owner) ran() bool   { return o.Started || o.Alloc.Ran() }
+
+// Config holds the dependencies of a Keeper.
+type Config struct {
+	// Dir is the agent's data directory.
+	Dir string
+	// Storage maps the names of shared storage to mount points.
+	Storage map[string]string
+	Log     *slog.Logger
+	// Owner returns an allocation of this node, or nil.
+	Owner func(id string) *Owner
+	// Fetch streams disks from another node as a tar: those of the allocation's predecessor, or
+	// the retained disk with the given id. NotFound permits a start with empty disks.
+	Fetch func(ctx context.Context, alloc, disk string) (io.ReadCloser, error)
+	// Report receives the node's retained disks whenever they change.
+	Report func([]*berthv1.RetainedDisk)
+}
+
+// Keeper manages the persistent data on one node. It implements hook.Hook.
+type Keeper struct {
+	cfg  Config
+	wake chan struct{}
+	// mu serializes changes to records and renames. It is not held during copies, deletions or
+	// calls to shared storage.
+	mu sync.Mutex
+	// purging and restoring serialize those operations.
+	purging, restoring chan struct{}
+}
+
+// New returns a Keeper. It starts nothing.
+func New(cfg Config) *Keeper {
+	return &Keeper{cfg: cfg, wake: make(chan struct{}, 1), purging: make(chan struct{}, 1), restoring: make(chan struct{}, 1)}
+}
+
+func (k *Keeper) allocDir(id string) string   { return filepath.Join(k.cfg.Dir, "allocs", id) }
+func (k *Keeper) dataDir(id string) string    { return filepath.Join(k.allocDir(id), "shared", "data") }
+func (k *Keeper) restoreDir(id string) string { return filepath.Join(k.allocDir(id), "data.restore") }
+func (k *Keeper) privateDir(id string) string { return filepath.Join(k.cfg.Dir, "private", id) }
+func (k *Keeper) binDir(id string) string     { return filepath.Join(k.cfg.Dir, "recycle", id) }
+func (k *Keeper) binData(id string) string    { return filepath.Join(k.binDir(id), "data") }
+
+// exists reports whether path may exist: an I/O error must not pass for absence.
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// isDir reports whether path is a directory, and not a symbolic link that a task put there.
+func isDir(path string) bool {
+	info, err := os.Lstat(path)
+	return err == nil && info.IsDir()
+}
+
+// subdirs returns the names of the directories in dir.
+func subdirs(dir string) (names []string) {
+	entries, _ := os.ReadDir(dir) // dir may not exist yet
+	for _, e := range entries {
+		if e.IsDir() {
+			names = append(names, e.Name())
+		}
+	}
+	return names
+}

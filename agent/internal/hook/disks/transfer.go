@@ -1,0 +1,134 @@
+package disks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/berthd/berth/agent/disk"
+	"github.com/berthd/berth/problem"
+)
+
+// progressPeriod is how often a copy reports its progress.
+const progressPeriod = 10 * time.Second
+
+// source is data that can be handed on: an ended allocation's, or a bin entry's.
+type source struct {
+	*record
+	// data is the directory of the data, and home that of the record.
+	data, home string
+}
+
+// current reports whether no allocation outside lineage has a newer copy.
+func (s *source) current(lineage []string) bool {
+	return s.CopiedTo == "" || slices.Contains(lineage, s.CopiedTo)
+}
+
+func stillRunning(id string) error {
+	return problem.New(problem.Conflict, "", "allocation %s has not stopped yet", id)
+}
+
+// source finds data by id; k.mu is held. It returns Conflict if the allocation is still running,
+// Denied if it must have had data but has none, and otherwise NotFound.
+func (k *Keeper) source(id string) (*source, error) {
+	o := k.cfg.Owner(id)
+	var r *record
+	if o != nil {
+		r = k.load(o)
+	}
+	if r != nil && k.hasData(r) && !r.Discard {
+		if !o.ended() {
+			return nil, stillRunning(id)
+		}
+		return &source{r, k.dataDir(id), k.privateDir(id)}, k.seal(r, o.ran() && !r.RanBefore || o.Started)
+	}
+	switch src := k.binSource(id); {
+	case src != nil:
+		return src, nil
+	case o != nil && !o.ended():
+		return nil, stillRunning(id)
+	case r != nil && r.RanBefore:
+		return nil, problem.New(problem.Denied, "", "the disks of allocation %s have left this node", id)
+	}
+	return nil, problem.New(problem.NotFound, "", "the node has no disks of %s", id)
+}
+
+// Send writes the data with the given id to w as a tar. lineage is the receiving allocation,
+// followed by its predecessors; Send returns Denied if any other allocation has a newer copy.
+func (k *Keeper) Send(ctx context.Context, id string, lineage []string, w io.Writer) error {
+	k.mu.Lock()
+	src, err := k.source(id)
+	k.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	if len(lineage) > 0 && !src.current(lineage) {
+		return problem.New(problem.Denied, "", "the disks of allocation %s are outdated: allocation %s has a newer copy", id, src.CopiedTo)
+	}
+	before, err := os.Lstat(src.data)
+	if err != nil || !before.IsDir() {
+		return problem.New(problem.Unavailable, "", "%s is not a directory", src.data)
+	}
+	if err := disk.Pack(ctx, w, src.data); err != nil {
+		return problem.New(problem.Unavailable, "", "%w", err)
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if after, err := os.Lstat(src.data); err != nil || !os.SameFile(before, after) {
+		return problem.New(problem.Unavailable, "", "the disks of %s were moved or deleted during the copy", id)
+	}
+	if src, err = k.source(id); err != nil || len(lineage) == 0 {
+		return err
+	}
+	k.changed()
+	src.CopiedTo = lineage[0]
+	return src.write(src.home)
+}
+
+// receive unpacks a tar durably into the scratch directory part. On failure it leaves nothing.
+func receive(ctx context.Context, stream io.Reader, part string, limit int64, progress func(string)) error {
+	if err := errors.Join(os.RemoveAll(part), os.MkdirAll(part, 0o700)); err != nil {
+		return err
+	}
+	progress("copying from another node")
+	began := time.Now()
+	reported := began
+	count, err := disk.Unpack(ctx, stream, part, limit, func(c disk.Count) {
+		if time.Since(reported) >= progressPeriod {
+			reported = time.Now()
+			progress("copying from another node: " + formatCount(c))
+		}
+	})
+	if err == nil {
+		err = syncFilesystem(part)
+	}
+	if err != nil {
+		_ = os.RemoveAll(part) // the next attempt removes it otherwise
+		return err
+	}
+	progress(fmt.Sprintf("copied from another node: %s, in %s", formatCount(count), time.Since(began).Round(10*time.Millisecond)))
+	return nil
+}
+
+func syncFilesystem(dir string) error {
+	d, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(unix.Syncfs(int(d.Fd())), d.Close())
+}
+
+func formatCount(c disk.Count) string {
+	for i, unit := range []string{"GiB", "MiB", "KiB"} {
+		if size := int64(1) << (30 - 10*i); c.Bytes >= size {
+			return fmt.Sprintf("%.1f %s, %d files", float64(c.Bytes)/float64(size), unit, c.Files)
+		}
+	}
+	return fmt.Sprintf("%d B, %d files", c.Bytes, c.Files)
+}

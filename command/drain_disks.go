@@ -1,0 +1,56 @@
+package command
+
+import (
+	"context"
+	"slices"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// awaitDisks reports the disks that have yet to leave the node, and records them in w.disks.
+func (w *drainWatch) awaitDisks(ctx context.Context, n *berthv1.Node, allocs []*berthv1.Alloc) error {
+	r, err := retainedDisks(ctx, w.client, &berthv1.ListRetainedDisksRequest{Namespace: "*", NodeId: n.GetId()})
+	if err != nil {
+		return err
+	}
+	w.disks = r
+	for _, a := range allocs {
+		if !slices.Contains(r.GetAwaitedAllocs(), a.GetId()) {
+			continue
+		}
+		next, err := w.successor(ctx, a)
+		if err != nil {
+			return err
+		}
+		why := "no other node has taken the instance yet: berth job status " + a.GetJob()
+		if next != nil {
+			a.NextAlloc = next.GetId() // it may have been placed since a was listed
+			why = "not in use on " + nodeWord(next.GetNodeName(), next.GetNodeId()) + " yet: berth alloc status " + shortID(next.GetId())
+		}
+		if !w.told[a.GetId()+why] {
+			w.told[a.GetId()+why] = true
+			w.say("  %-8s disks of %s: %s\n", "waits", a.Name(), why)
+		}
+	}
+	return nil
+}
+
+// copying reports whether an allocation's successor is still waiting for its disks.
+func (w *drainWatch) copying(a *berthv1.Alloc) bool {
+	return slices.Contains(w.disks.GetAwaitedAllocs(), a.GetId()) && or(a.MovedTo(), a.GetNextAlloc()) != ""
+}
+
+// stranded reports whether only disks are left on the node, and none of them has anywhere to go.
+func (w *drainWatch) stranded(allocs []*berthv1.Alloc) bool {
+	return w.tally.homeless > 0 && len(w.known) == 0 && len(w.disks.GetAwaitedAllocs()) > 0 && !slices.ContainsFunc(allocs, w.copying)
+}
+
+// noteRemainingDisks warns about the data of instances that are not running, which a drain does not move.
+func (w *drainWatch) noteRemainingDisks(allocs []*berthv1.Alloc) {
+	for _, d := range w.disks.GetDisks() {
+		moved := slices.ContainsFunc(allocs, func(a *berthv1.Alloc) bool { return a.GetId() == d.GetId() && a.GetNextAlloc() != "" })
+		if d.GetCopiedTo() == "" && !moved {
+			w.say("Unused disks of %s remain on the node (%s): berth recycle list\n", d.Instance(), shortID(d.GetId()))
+		}
+	}
+}

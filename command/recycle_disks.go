@@ -1,0 +1,115 @@
+package command
+
+import (
+	"context"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// restoreTimeout bounds a restore, which may copy disks between nodes.
+const restoreTimeout = 24 * time.Hour
+
+// retainedDisks queries the recycle bin. Servers of earlier releases have none.
+func retainedDisks(ctx context.Context, c *client.Client, q *berthv1.ListRetainedDisksRequest) (*berthv1.ListRetainedDisksResponse, error) {
+	r, err := c.Recycle.ListRetainedDisks(ctx, q)
+	if problem.Is(err, problem.Unsupported) {
+		return &berthv1.ListRetainedDisksResponse{}, nil
+	}
+	return r, err
+}
+
+func (a *app) diskTable(disks []*berthv1.RetainedDisk) error {
+	t := newTable(column{title: "ID"}, column{title: "INSTANCE", shrink: 12}, column{title: "DISK"}, column{title: "NODE"},
+		column{title: "SIZE", right: true}, column{title: "KEPT UNTIL"}, column{title: "REASON", shrink: 12})
+	for _, d := range disks {
+		kept := "no expiry"
+		if d.GetExpireTime() != nil {
+			kept = clock(d.GetExpireTime())
+		}
+		t.add(shortID(d.GetId()), d.Instance(), or(d.GetDisk(), "all"), d.GetNodeName(), mebibytes((d.GetBytes()+1<<20-1)>>20), kept, oneLine(d.GetReason()))
+	}
+	return a.table(t)
+}
+
+func (a *app) restoreDisk(ctx context.Context, c *client.Client, o *output, id, to string) error {
+	ctx, cancel := context.WithTimeout(ctx, restoreTimeout)
+	defer cancel()
+	r, err := c.Recycle.RestoreRetainedDisk(ctx, &berthv1.RestoreRetainedDiskRequest{DiskId: id, AllocId: to})
+	if err != nil {
+		return err
+	}
+	return a.show(o, r, func() error {
+		when := "is restarting with it"
+		if r.GetEvaluationId() == "" {
+			when = "uses it at its next start"
+		}
+		a.printf("Restored %s: %s %s. The data it replaces goes to the recycle bin.\n", id, r.GetInstance(), when)
+		return nil
+	})
+}
+
+// deleteDisks deletes the retained disks of the purged job with the given name, or else the disk with that id.
+func (a *app) deleteDisks(ctx context.Context, c *client.Client, given string, yes bool) error {
+	bin, err := retainedDisks(ctx, c, &berthv1.ListRetainedDisksRequest{})
+	if err != nil {
+		return err
+	}
+	var ids []string
+	for _, d := range bin.GetDisks() {
+		if d.GetJob() == given && d.GetNamespace() == c.Namespace() {
+			ids = append(ids, d.GetId())
+		}
+	}
+	if len(ids) == 0 {
+		ids = []string{given}
+	}
+	if err := a.confirm(yes, "Permanently delete %s from the recycle bin?", given); err != nil {
+		return err
+	}
+	for _, id := range ids {
+		if _, err := c.Recycle.DeleteRetainedDisk(ctx, &berthv1.DeleteRetainedDiskRequest{DiskId: id}); err != nil {
+			return err
+		}
+		a.printf("Deleting %s.\n", shortID(id))
+	}
+	return nil
+}
+
+func (a *app) allocStartEmpty() *cobra.Command {
+	var yes bool
+	cmd := a.leaf("start-empty ALLOC", "Start an allocation without the disks it is waiting for",
+		"Use this when the node that has the disks will not return soon. If it does return, the old disks go to the recycle bin.",
+		func(ctx context.Context, args []string) error {
+			c, err := a.api()
+			if err != nil {
+				return err
+			}
+			if err := a.confirm(yes, "Start allocation %s with empty disks?", args[0]); err != nil {
+				return err
+			}
+			if _, err = c.Recycle.StartEmpty(ctx, &berthv1.StartEmptyRequest{AllocId: args[0]}); err == nil {
+				a.printf("Starting %s with empty disks.\n", args[0])
+			}
+			return err
+		})
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	return cmd
+}
+
+// noteKeptDisks tells the user what a stop does to disks that have the default retention.
+func (a *app) noteKeptDisks(job *berthv1.Job, purge bool) {
+	for _, g := range job.GetGroups() {
+		switch _, explicit := g.DiskRetention(); {
+		case explicit || !job.KeepsDisks(g.GetName()):
+		case purge:
+			a.printf("The disks of group %s go to the recycle bin: berth recycle list\n", g.GetName())
+		default:
+			a.printf("The disks of group %s are kept until the job is purged.\n", g.GetName())
+		}
+	}
+}

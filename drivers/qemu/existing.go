@@ -1,0 +1,96 @@
+package qemu
+
+import (
+	"context"
+	"maps"
+	"path/filepath"
+	"slices"
+
+	"github.com/berthd/berth/drivers/qemu/image"
+	"github.com/berthd/berth/drivers/qemu/machine"
+	"github.com/berthd/berth/drivers/qemu/qmp"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// existingFormat returns the format in which a disk exists in dir, or "".
+func existingFormat(dir string, d *berthv1.QemuDisk) string {
+	for _, format := range []string{d.GetFormat(), "qcow2", "raw"} {
+		if exists(filepath.Join(dir, d.GetName()+"."+format)) {
+			return format
+		}
+	}
+	return ""
+}
+
+// reopen adds an existing disk the way it was created, without fetching its image. Of the settings
+// that apply at creation, only a larger size takes effect.
+func (m *preparer) reopen(ctx context.Context, disk preparedDisk, size int64) error {
+	// MakeDisk validates and grows an existing disk.
+	if err := m.store.MakeDisk(ctx, nil, image.DiskSpec{Path: disk.Path, Format: disk.Format, SizeBytes: max(size, 1)}); err != nil {
+		return err
+	}
+	if disk.Format == "qcow2" {
+		format, err := image.BackingFormat(disk.Path)
+		if err != nil {
+			return unavailable("opening an existing disk", err)
+		}
+		if format != "" {
+			disk.Base = []machine.Layer{{Path: disk.Path + ".base", Format: format}}
+		}
+	}
+	m.p.Disks = append(m.p.Disks, disk)
+	return nil
+}
+
+// mediaFile maps the kernel, initrd and CD-ROM files in a VM's directory to their sources.
+const mediaFile = "media.json"
+
+func mediumKey(src image.Source) string { return src.Ref + " " + src.Checksum + " " + src.Signature }
+
+// rememberMedium records the source of a file in the VM's directory.
+func (m *preparer) rememberMedium(src image.Source, file string) error {
+	media := map[string]string{}
+	if _, err := stateDir(m.dir).read(mediaFile, &media); err != nil || media[file] == mediumKey(src) {
+		return err
+	}
+	maps.DeleteFunc(media, func(_, key string) bool { return key == mediumKey(src) })
+	media[file] = mediumKey(src)
+	return stateDir(m.dir).write(mediaFile, media)
+}
+
+// lastMedium returns the file that was last fetched from src, or "".
+func (m *preparer) lastMedium(src image.Source) string {
+	media := map[string]string{}
+	_, _ = stateDir(m.dir).read(mediaFile, &media) // unreadable means no fallback
+	for file, key := range media {
+		if path := filepath.Join(m.dir, filepath.Base(file)); key == mediumKey(src) && exists(path) {
+			return path
+		}
+	}
+	return ""
+}
+
+// checkSnapshotComplete refuses a snapshot that predates one of the disks: reverting to it
+// would fail half-way, and leave the VM unable to start.
+func checkSnapshotComplete(ctx context.Context, mon *qmp.Monitor, disks []snapshotDisk, e *keptSnapshot) error {
+	nodes, err := blockNodes(ctx, mon)
+	if err != nil {
+		return asProblem(ctx, err)
+	}
+	var have []string
+	for _, n := range nodes {
+		for _, s := range n.Image.Snapshots {
+			if s.Name == e.tag() {
+				have = append(have, n.Name)
+			}
+		}
+	}
+	for _, d := range disks {
+		if !slices.Contains(have, d.format) {
+			return problem.New(problem.Conflict, "name", "disk %s was added or replaced after snapshot %q was taken", filepath.Base(d.path), e.Name).
+				WithRemedy("revert the job to the version that the snapshot was taken with")
+		}
+	}
+	return nil
+}

@@ -1,0 +1,206 @@
+package virtual
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/berthd/berth/drivers"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// diskOperations each leave the VM running with its data.
+var diskOperations = []struct {
+	name  string
+	apply func(*markedVM)
+}{
+	{"update", (*markedVM).update},
+	{"stop and run", func(v *markedVM) { v.stop(false); v.run() }},
+	{"guest poweroff", (*markedVM).powerOff},
+	{"host reboot", func(v *markedVM) { v.outage(true) }},
+	{"agent outage", func(v *markedVM) { v.outage(false) }},
+	{"drain", (*markedVM).drainHost},
+	{"garbage collection", (*markedVM).collect},
+	{"scale down and up", (*markedVM).scale},
+	{"new image", (*markedVM).newImage},
+	{"lost host", (*markedVM).loseHost},
+	{"replaced, then kept", (*markedVM).keepOld},
+	{"purge", (*markedVM).purge},
+	{"snapshot restore after an update", func(v *markedVM) { v.rewind(v.update) }},
+	{"snapshot restore after a drain", func(v *markedVM) { v.rewind(v.drainHost) }},
+}
+
+func (v *markedVM) update() {
+	_, before := v.find(berthv1.Alloc_running)
+	v.revision++
+	v.run()
+	if _, after := v.find(berthv1.Alloc_running); after != before {
+		v.t.Errorf("an update moved the VM from %s to %s", before.name, after.name)
+	}
+}
+
+func (v *markedVM) stop(purge bool) {
+	v.must(call(v.cluster, stopJob, &berthv1.StopJobRequest{Job: "vm", Purge: purge}))
+	v.disturb()
+	v.collect()
+}
+
+func (v *markedVM) collect() {
+	v.must(berthv1.NewOperatorServiceClient(v.conn()).CollectGarbage(v.t.Context(), &berthv1.CollectGarbageRequest{}))
+	v.disturb()
+}
+
+// powerOff exits the VM until its restarts are used up and it is rescheduled.
+func (v *markedVM) powerOff() {
+	a, h := v.find(berthv1.Alloc_running)
+	v.await("a failed allocation", func() bool {
+		h.host.End(a.GetId()+"/t", drivers.Exit{})
+		return v.leader().proc.Store().View().Alloc(a.GetId()).Ended()
+	})
+	v.collect()
+}
+
+func (v *markedVM) outage(reboot bool) {
+	_, h := v.find(berthv1.Alloc_running)
+	h.crash()
+	if reboot {
+		h.host.Reboot()
+	}
+	time.Sleep(time.Duration(1+v.rng.IntN(8)) * time.Minute)
+	v.collect()
+	if v.rng.IntN(2) == 0 {
+		v.stop(false)
+		v.run()
+	}
+	h.start()
+}
+
+// drainHost switches the host off as soon as its drain is complete.
+func (v *markedVM) drainHost() {
+	_, h := v.find(berthv1.Alloc_running)
+	v.drain(&berthv1.DrainNodeRequest{NodeId: h.name})
+	for began := time.Now(); v.node(h.name).GetDrain().GetDoneTime() == nil; time.Sleep(10 * time.Millisecond) {
+		if time.Since(began) > 5*time.Minute {
+			v.t.Fatalf("the drain does not complete:\n%s", v.describe())
+		}
+	}
+	h.crash()
+	v.wantMarker()
+	h.start()
+	v.drain(&berthv1.DrainNodeRequest{NodeId: h.name, Disable: true})
+	v.disturb()
+}
+
+func (v *markedVM) scale() {
+	a, _ := v.find(berthv1.Alloc_running)
+	v.count = 0
+	v.run()
+	v.collect()
+	v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetId() == a.GetId() })
+	v.count = 1
+	v.run()
+}
+
+func (v *markedVM) newImage() {
+	old := v.image
+	v.image = fmt.Sprint("/images/", v.rng.Int())
+	if v.run(); v.sticky {
+		return
+	}
+	v.want("", v.marker)
+	id := v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetDisk() == "root" })
+	if v.rng.IntN(2) == 0 {
+		v.restore(id)
+		return
+	}
+	v.image = old
+	v.run()
+}
+
+func (v *markedVM) loseHost() {
+	a, h := v.find(berthv1.Alloc_running)
+	h.crash()
+	time.Sleep(berthv1.DefaultHostGrace + time.Minute)
+	if v.sticky {
+		v.must(berthv1.NewAllocServiceClient(v.conn()).StopAlloc(v.t.Context(), &berthv1.StopAllocRequest{AllocId: a.GetId(), Force: true}))
+		v.collect()
+		waiting, _ := v.find(berthv1.Alloc_pending)
+		v.must(berthv1.NewRecycleServiceClient(v.conn()).StartEmpty(v.t.Context(), &berthv1.StartEmptyRequest{AllocId: waiting.GetId()}))
+	}
+	v.want("", "")
+	v.collect()
+	h.start()
+	v.restore(v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetId() == a.GetId() }))
+}
+
+// keepOld has the VM replaced during an outage, and the replacement stopped afterwards.
+func (v *markedVM) keepOld() {
+	if v.sticky {
+		return
+	}
+	v.policy = &berthv1.DisconnectPolicy{LostAfter: durationpb.New(time.Hour), Reconcile: "keep_old"}
+	v.run()
+	_, h := v.find(berthv1.Alloc_running)
+	h.crash()
+	v.want("", "")
+	h.start()
+	time.Sleep(time.Minute)
+	v.policy = nil
+	v.stop(false)
+	v.run()
+}
+
+func (v *markedVM) purge() {
+	a, _ := v.find(berthv1.Alloc_running)
+	v.stop(true)
+	v.run()
+	v.want("", "")
+	v.restore(v.awaitRetained(func(d *berthv1.RetainedDisk) bool { return d.GetId() == a.GetId() }))
+}
+
+// rewind restores a snapshot of the servers' state that was taken before change.
+func (v *markedVM) rewind(change func()) {
+	operator := berthv1.NewOperatorServiceClient(v.conn())
+	save, err := operator.SaveSnapshot(v.t.Context(), &berthv1.SaveSnapshotRequest{})
+	v.must(nil, err)
+	var chunks []*berthv1.SnapshotChunk
+	for chunk, err := save.Recv(); !errors.Is(err, io.EOF); chunk, err = save.Recv() {
+		v.must(nil, err)
+		chunks = append(chunks, chunk)
+	}
+	change()
+	v.mark(v.marker + ", after the snapshot")
+	if v.rng.IntN(2) == 0 {
+		v.collect()
+	}
+	restore, err := operator.RestoreSnapshot(v.t.Context())
+	v.must(nil, err)
+	for _, chunk := range chunks {
+		v.must(nil, restore.Send(chunk))
+	}
+	v.must(restore.CloseAndRecv())
+	v.disturb()
+}
+
+func (v *markedVM) bin() []*berthv1.RetainedDisk {
+	r, err := berthv1.NewRecycleServiceClient(v.conn()).ListRetainedDisks(v.t.Context(), &berthv1.ListRetainedDisksRequest{})
+	v.must(nil, err)
+	return r.GetDisks()
+}
+
+func (v *markedVM) awaitRetained(match func(*berthv1.RetainedDisk) bool) string {
+	v.t.Helper()
+	var bin []*berthv1.RetainedDisk
+	v.await("a disk in the recycle bin", func() bool { bin = v.bin(); return slices.ContainsFunc(bin, match) })
+	return bin[slices.IndexFunc(bin, match)].GetId()
+}
+
+func (v *markedVM) restore(id string) {
+	v.t.Helper()
+	v.must(berthv1.NewRecycleServiceClient(v.conn()).RestoreRetainedDisk(v.t.Context(), &berthv1.RestoreRetainedDiskRequest{DiskId: id}))
+	v.disturb()
+}

@@ -1,0 +1,109 @@
+package berthv1
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+)
+
+const (
+	// DefaultDiskRetention is how long the recycle bin keeps disks unless stateful.recycle is set.
+	DefaultDiskRetention = 7 * 24 * time.Hour
+	// DefaultHostGrace is how long an instance with persistent disks waits for a node that is down,
+	// unless its group has an on_disconnect block. It covers a reboot.
+	DefaultHostGrace = 10 * time.Minute
+)
+
+// KeepsDisks reports whether each instance of the named group hands its disks to its next
+// allocation. It is derived rather than stored, so it also holds for jobs of earlier releases.
+func (x *Job) KeepsDisks(group string) bool {
+	g := x.GroupNamed(group)
+	return g.GetStateful().GetStickyDisk() || x.GetType() == Job_service && !g.GetEphemeral() && g.HasPersistentDisks()
+}
+
+// KeepsLocalDisks is like KeepsDisks, but false if all disks are on shared storage.
+func (x *Job) KeepsLocalDisks(group string) bool {
+	return x.KeepsDisks(group) && !x.GroupNamed(group).Leased()
+}
+
+// DiskRetention returns how long unused disks of the group are kept, and whether the spec sets that.
+func (g *Group) DiskRetention() (retention time.Duration, explicit bool) {
+	if d := g.GetStateful().GetRecycle(); d != nil {
+		return d.AsDuration(), true
+	}
+	return DefaultDiskRetention, false
+}
+
+// PersistentDisk describes one disk that a driver keeps for a task.
+type PersistentDisk struct {
+	Task string `json:"task"`
+	Name string `json:"name"`
+	// Image and Checksum identify the initial content; both are empty for a blank disk.
+	Image    string `json:"image,omitempty"`
+	Checksum string `json:"checksum,omitempty"`
+	// Storage names the shared storage; empty for a disk on the node.
+	Storage string `json:"storage,omitempty"`
+}
+
+// SameName reports whether both describe the same disk of the same task.
+func (d PersistentDisk) SameName(o PersistentDisk) bool { return d.Task == o.Task && d.Name == o.Name }
+
+// Satisfies reports whether an existing disk created as d can serve as want. Adding or removing a
+// checksum, or removing the image, does not call for a new disk.
+func (d PersistentDisk) Satisfies(want PersistentDisk) bool {
+	sameImage := d.Image == want.Image && (d.Checksum == want.Checksum || d.Checksum == "" || want.Checksum == "")
+	return d.SameName(want) && d.Storage == want.Storage && (sameImage || want.Image == "")
+}
+
+// PersistentDisks returns the disks that drivers keep for the group's tasks.
+func (g *Group) PersistentDisks() (all []PersistentDisk) {
+	for _, t := range g.GetTasks() {
+		all = append(all, t.traits().disks(t)...)
+	}
+	return all
+}
+
+func (qemuTraits) disks(t *Task) (all []PersistentDisk) {
+	config := t.GetConfig()
+	storage := text(config, "storage")
+	root := PersistentDisk{t.GetName(), "root", text(config, "image"), text(config, "checksum"), storageOf(storage, "")}
+	for _, v := range values(config, "disks", "disk") {
+		block := v.GetStructValue()
+		d := PersistentDisk{t.GetName(), text(block, "name"), text(block, "image"), text(block, "checksum"), storageOf(storage, text(block, "storage"))}
+		if d.SameName(root) && d.Image == "" {
+			d.Image, d.Checksum = root.Image, cmp.Or(d.Checksum, root.Checksum)
+		}
+		all = append(all, d)
+	}
+	if root.Image != "" && !slices.ContainsFunc(all, root.SameName) {
+		all = append(all, root)
+	}
+	return all
+}
+
+// Instance returns the name of the instance that the disk belongs to, such as "db.main[0]".
+func (x *RetainedDisk) Instance() string {
+	if x.GetJob() == "" {
+		return "unknown"
+	}
+	return fmt.Sprintf("%s.%s[%d]", x.GetJob(), x.GetGroup(), x.GetIndex())
+}
+
+// BelongsTo reports whether the disk and the allocation are of the same instance.
+func (x *RetainedDisk) BelongsTo(a *Alloc) bool {
+	return x.GetNamespace() == a.GetNamespace() && x.GetJob() == a.GetJob() && x.GetGroup() == a.GetGroup() && x.GetIndex() == a.GetIndex()
+}
+
+// NewestOrphan returns the orphaned disks that continue those of allocation a, or nil. It skips
+// outdated copies; a copy to an allocation in lineage does not count, because that one never ran.
+func NewestOrphan(disks []*RetainedDisk, a *Alloc, lineage []string) (newest *RetainedDisk) {
+	since := a.GetCreateTime().AsTime()
+	for _, d := range disks {
+		current := d.GetCopiedTo() == "" || slices.Contains(lineage, d.GetCopiedTo())
+		if at := d.GetCreateTime().AsTime(); d.GetOrphaned() && current && d.BelongsTo(a) && !at.Before(since) {
+			newest, since = d, at
+		}
+	}
+	return newest
+}

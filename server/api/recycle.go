@@ -1,0 +1,197 @@
+package api
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/lineage"
+	"github.com/berthd/berth/server/state"
+)
+
+// recycleService serves the recycle bin. Agents own its content and report it with their node.
+type recycleService struct {
+	berthv1.UnimplementedRecycleServiceServer
+	a *API
+}
+
+func (s recycleService) ListRetainedDisks(_ context.Context, q *berthv1.ListRetainedDisksRequest) (*berthv1.ListRetainedDisksResponse, error) {
+	view, ns := s.a.store.View(), namespaceOf(q)
+	claims, resp := lineage.NewIndex(view), &berthv1.ListRetainedDisksResponse{}
+	var node *berthv1.Node
+	if q.GetNodeId() != "" {
+		var err error
+		if node, err = findNode(view, q.GetNodeId()); err != nil {
+			return nil, err
+		}
+		for _, a := range claims.Awaited(node.GetId()) {
+			if ns == "*" || ns == a.GetNamespace() {
+				resp.AwaitedAllocs = append(resp.AwaitedAllocs, a.GetId())
+			}
+		}
+	}
+	for _, d := range lineage.Retained(view) {
+		claim := claims.Claim(view.Alloc(d.GetId()))
+		if claim.Head != nil && claim.Until.IsZero() {
+			d.ExpireTime = nil
+		}
+		inNamespace := ns == "*" || d.GetNamespace() == ns || d.GetNamespace() == ""
+		if inNamespace && (node == nil && (!claim.Wanted || d.GetCopiedTo() != "") || node.GetId() == d.GetNodeId()) {
+			resp.Disks = append(resp.Disks, d)
+		}
+	}
+	return resp, nil
+}
+
+// findRetained returns the disk with the given id or unique prefix.
+func findRetained(view *state.View, given string) (*berthv1.RetainedDisk, error) {
+	found := slices.DeleteFunc(lineage.Retained(view), func(d *berthv1.RetainedDisk) bool {
+		return len(given) < minPrefix || !strings.HasPrefix(d.GetId(), given)
+	})
+	switch {
+	case len(found) == 0:
+		return nil, problem.New(problem.NotFound, "disk_id", "the recycle bin has no disk %q", given).WithRemedy("berth recycle list shows the ids")
+	case len(found) > 1 && found[0].GetId() != given:
+		return nil, problem.New(problem.Invalid, "disk_id", "%q matches %d disks", given, len(found)).WithRemedy("give more of the id")
+	}
+	return found[0], nil
+}
+
+func (s recycleService) RestoreRetainedDisk(ctx context.Context, q *berthv1.RestoreRetainedDiskRequest) (*berthv1.RestoreRetainedDiskResponse, error) {
+	view := s.a.store.View()
+	d, err := findRetained(view, q.GetDiskId())
+	if err != nil {
+		return nil, err
+	}
+	head, err := restoreTarget(view, d, q.GetAllocId())
+	if err == nil {
+		err = checkRestore(view, d, head)
+	}
+	if err == nil {
+		err = s.a.orderRecycle(ctx, head.GetNodeId(), &berthv1.RecycleOrder{AllocId: head.GetId(), Restore: d})
+	}
+	if err != nil {
+		return nil, err
+	}
+	if now, _ := restoreTarget(s.a.store.View(), d, head.GetId()); now.GetId() != head.GetId() {
+		return nil, problem.New(problem.Conflict, "disk_id", "%s was replaced during the restore; no data was lost", head.Name()).
+			WithRemedy("check berth recycle list, and retry")
+	}
+	resp := &berthv1.RestoreRetainedDiskResponse{Instance: head.Name()}
+	if head.Terminal() {
+		return resp, nil
+	}
+	stopped, err := allocService{a: s.a}.StopAlloc(ctx, &berthv1.StopAllocRequest{AllocId: head.GetId()})
+	resp.EvaluationId = stopped.GetEvaluationId()
+	return resp, err
+}
+
+// restoreTarget returns the latest allocation of the disk's instance, or of allocID's if that is set.
+func restoreTarget(view *state.View, d *berthv1.RetainedDisk, allocID string) (*berthv1.Alloc, error) {
+	if allocID != "" {
+		a, err := allocs.find(view, allocID)
+		if err != nil {
+			return nil, err
+		}
+		d = &berthv1.RetainedDisk{Namespace: a.GetNamespace(), Job: a.GetJob(), Group: a.GetGroup(), Index: a.GetIndex()}
+	}
+	for _, claim := range lineage.Claims(view, view.Job(d.GetNamespace(), d.GetJob())) {
+		if d.BelongsTo(claim.Head) {
+			return claim.Head, nil
+		}
+	}
+	return nil, problem.New(problem.Conflict, "disk_id", "instance %s does not exist or has no persistent disks", d.Instance()).
+		WithRemedy("run or scale up its job first, or choose another instance with -to ALLOC")
+}
+
+func checkRestore(view *state.View, d *berthv1.RetainedDisk, head *berthv1.Alloc) error {
+	g := jobOfAlloc(view, head).GroupNamed(head.GetGroup())
+	single := berthv1.PersistentDisk{Task: d.GetTask(), Name: d.GetDisk()}
+	switch claim := lineage.NewIndex(view).Claim(view.Alloc(d.GetId())); {
+	case d.GetNamespace() != "" && d.GetNamespace() != head.GetNamespace():
+		return problem.New(problem.Denied, "alloc_id", "the disk belongs to namespace %q", d.GetNamespace())
+	case claim.Head != nil && d.GetCopiedTo() == "":
+		return problem.New(problem.Conflict, "disk_id", "these are the current disks of %s", d.Instance()).
+			WithRemedy("start the instance with berth job run or berth job scale")
+	case g.Leased():
+		return problem.New(problem.Conflict, "disk_id", "%s has its disks on shared storage, and finds them there without a restore", head.Name())
+	case single.Name != "" && !slices.ContainsFunc(g.PersistentDisks(), single.SameName):
+		return problem.New(problem.Conflict, "disk_id", "%s has no disk %q in task %q", head.Name(), single.Name, single.Task).
+			WithRemedy("add the disk to the job first")
+	}
+	return nil
+}
+
+func (s recycleService) DeleteRetainedDisk(ctx context.Context, q *berthv1.DeleteRetainedDiskRequest) (*berthv1.DeleteRetainedDiskResponse, error) {
+	view := s.a.store.View()
+	d, err := findRetained(view, q.GetDiskId())
+	if err != nil {
+		return nil, err
+	}
+	owner := view.Alloc(d.GetId())
+	claim := lineage.NewIndex(view).Claim(owner)
+	if claim.Wanted || owner != nil && !owner.Ended() {
+		return nil, problem.New(problem.Conflict, "disk_id", "%s still needs these disks", d.Instance()).WithRemedy("stop the job first")
+	}
+	if err := s.a.orderRecycle(ctx, d.GetNodeId(), &berthv1.RecycleOrder{DeleteIds: []string{d.GetId()}}); err != nil || owner == nil {
+		return &berthv1.DeleteRetainedDiskResponse{}, err
+	}
+	// Collect the allocations that lead to the disks, so that the instance does not wait for them.
+	var ids []string
+	for a := range view.AllocsByJob(d.GetNamespace(), d.GetJob()) {
+		if a.GetId() == d.GetId() || claim.Head != nil && d.BelongsTo(a) {
+			ids = append(ids, a.GetId())
+		}
+	}
+	_, err = s.a.propose(ctx, func(e *berthv1.LogEntry) {
+		e.Fact = &berthv1.LogEntry_Collected{Collected: &berthv1.Collected{AllocIds: ids}}
+	})
+	return &berthv1.DeleteRetainedDiskResponse{}, err
+}
+
+func (s recycleService) StartEmpty(ctx context.Context, q *berthv1.StartEmptyRequest) (*berthv1.StartEmptyResponse, error) {
+	a, err := allocs.find(s.a.store.View(), q.GetAllocId())
+	if err != nil {
+		return nil, err
+	}
+	if !a.Wanted() || a.Terminal() {
+		return nil, problem.New(problem.Conflict, "alloc_id", "allocation %s is stopped, and is not waiting for disks", a.GetId())
+	}
+	return &berthv1.StartEmptyResponse{}, s.a.orderRecycle(ctx, a.GetNodeId(), &berthv1.RecycleOrder{AllocId: a.GetId(), StartEmpty: true})
+}
+
+func (a *API) orderRecycle(ctx context.Context, nodeID string, order *berthv1.RecycleOrder) error {
+	if node := a.store.View().Node(nodeID); node.GetStatus() != berthv1.Node_ready {
+		return problem.New(problem.Conflict, "", "node %s is not ready", nodeID).WithRemedy("retry when it is back")
+	}
+	agent, err := a.streams.Open(ctx, nodeID, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Recycle{Recycle: order}})
+	if err != nil {
+		return err
+	}
+	defer agent.Close()
+	return drain(ctx, agent, func(*berthv1.StreamFrame) error { return nil })
+}
+
+// discardDisks orders nodes to delete all disks that a job has in view. A node that cannot be
+// reached keeps its disks, and lists them in the recycle bin when it returns.
+func (a *API) discardDisks(ctx context.Context, view *state.View, job *berthv1.Job) {
+	ids := map[string][]string{}
+	for alloc := range view.AllocsByJob(job.GetNamespace(), job.GetName()) {
+		if jobOfAlloc(view, alloc).KeepsDisks(alloc.GetGroup()) {
+			ids[alloc.GetNodeId()] = append(ids[alloc.GetNodeId()], alloc.GetId())
+		}
+	}
+	for _, d := range lineage.Retained(view) {
+		if d.GetNamespace() == job.GetNamespace() && d.GetJob() == job.GetName() {
+			ids[d.GetNodeId()] = append(ids[d.GetNodeId()], d.GetId())
+		}
+	}
+	for _, node := range slices.Sorted(maps.Keys(ids)) {
+		if err := a.orderRecycle(ctx, node, &berthv1.RecycleOrder{DeleteIds: ids[node]}); err != nil {
+			a.logger.Warn("cannot delete a job's disks; they stay in the recycle bin", "job", job.GetName(), "node", node, "error", err)
+		}
+	}
+}

@@ -1,0 +1,163 @@
+// Package lineage determines which allocation has the current disks of an instance, and how long
+// the servers must remember it. The planner, the garbage collector and the API share these pure
+// functions. See docs/disks.md.
+package lineage
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/state"
+)
+
+// Reasons for stopping an allocation in favour of an older one, whose disks remain current.
+// They are stored in allocations, so their text must not change.
+const (
+	ReasonDuplicate = "another allocation has its place"
+	ReasonKeptOld   = "the allocation that it replaced is back"
+)
+
+// Later returns whichever of two allocations of an instance has the more current disks. a may be nil.
+func Later(a, b *berthv1.Alloc) *berthv1.Alloc {
+	if why := b.GetDesiredReason(); b.GetCanary() || why == ReasonDuplicate || why == ReasonKeptOld {
+		return a
+	}
+	if a != nil && cmp.Or(slices.Compare(rank(a), rank(b)), cmp.Compare(a.GetId(), b.GetId())) > 0 {
+		return a
+	}
+	return b
+}
+
+// rank orders allocations by creation. One that was kept in favour of its replacement is an
+// exception: it still names a successor, but it outlived that successor.
+func rank(a *berthv1.Alloc) []uint64 {
+	switch {
+	case a.GetNextAlloc() == "":
+		return []uint64{2, a.GetCreateRevision()}
+	case a.Wanted() && !a.Terminal():
+		return []uint64{1, a.GetCreateRevision()}
+	}
+	return []uint64{0, a.GetModifyRevision(), a.GetCreateRevision()}
+}
+
+// Claim is an instance's claim on the disks that an allocation may have.
+type Claim struct {
+	// Head is the instance's latest allocation.
+	Head *berthv1.Alloc
+	// Wanted is true if the job wants the instance to run.
+	Wanted bool
+	// Until is when the claim lapses; zero if it does not.
+	Until time.Time
+}
+
+// Holds reports whether c is a claim that has not lapsed.
+func (c Claim) Holds(now time.Time) bool {
+	return c.Head != nil && (c.Until.IsZero() || now.Before(c.Until))
+}
+
+// Claims returns the claims of a job's instances by allocation id. An instance claims its latest
+// allocation, and that one's predecessors back to the last that ran.
+func Claims(view *state.View, job *berthv1.Job) map[string]Claim {
+	claims := map[string]Claim{}
+	for _, head := range heads(view, job) {
+		claim, ok := claimOf(job, versionOf(view, head), head)
+		for a := head; ok && a != nil; a = view.Alloc(a.GetPreviousAlloc()) {
+			claims[a.GetId()] = claim
+			ok = !a.Ran() && a.GetStatus() != berthv1.Alloc_running
+		}
+	}
+	return claims
+}
+
+func versionOf(view *state.View, a *berthv1.Alloc) *berthv1.Job {
+	return view.JobVersion(a.GetNamespace(), a.GetJob(), a.GetJobVersion())
+}
+
+type instance struct {
+	group string
+	index uint32
+}
+
+// heads returns the latest allocation of each instance, or nil if no version of the job keeps disks.
+func heads(view *state.View, job *berthv1.Job) map[instance]*berthv1.Alloc {
+	if job == nil || !slices.ContainsFunc(view.JobVersions(job.GetNamespace(), job.GetName()), KeepsDisks) {
+		return nil
+	}
+	found := map[instance]*berthv1.Alloc{}
+	for a := range view.AllocsByJob(job.GetNamespace(), job.GetName()) {
+		if a.GetIncoming() && !a.Ran() && view.Alloc(a.GetPreviousAlloc()).MovedTo() != a.GetId() {
+			continue // the target of an unfinished migration
+		}
+		key := instance{a.GetGroup(), a.GetIndex()}
+		if head := Later(found[key], a); head != nil {
+			found[key] = head
+		}
+	}
+	return found
+}
+
+// KeepsDisks reports whether any group of the job has persistent disks.
+func KeepsDisks(job *berthv1.Job) bool {
+	return slices.ContainsFunc(job.GetGroups(), func(g *berthv1.Group) bool { return job.KeepsDisks(g.GetName()) })
+}
+
+// claimOf returns the claim of the instance whose latest allocation is head, of job version ran.
+func claimOf(job, ran *berthv1.Job, head *berthv1.Alloc) (Claim, bool) {
+	group := head.GetGroup()
+	retention, explicit := ran.GroupNamed(group).DiskRetention()
+	if !ran.KeepsDisks(group) || job.GetDiscarded() || job.GetPurge() && !explicit {
+		return Claim{}, false
+	}
+	inSpec := job.KeepsDisks(group) && int64(head.GetIndex()) < int64(scheduler.GroupCount(job.GroupNamed(group)))
+	claim := Claim{Head: head, Wanted: inSpec && !job.GetStopped()}
+	if !inSpec || job.GetStopped() && explicit {
+		claim.Until = head.GetModifyTime().AsTime().Add(retention)
+	}
+	return claim, true
+}
+
+// Index caches the claims of the jobs in one view.
+type Index struct {
+	view *state.View
+	jobs map[*berthv1.Job]map[string]Claim
+}
+
+// NewIndex returns an empty Index of view.
+func NewIndex(view *state.View) *Index { return &Index{view, map[*berthv1.Job]map[string]Claim{}} }
+
+// Claim returns the claim on an allocation's disks, or the zero Claim. a may be nil.
+func (x *Index) Claim(a *berthv1.Alloc) Claim {
+	job := x.view.Job(a.GetNamespace(), a.GetJob())
+	if x.jobs[job] == nil {
+		x.jobs[job] = Claims(x.view, job)
+	}
+	return x.jobs[job][a.GetId()]
+}
+
+// Awaited returns the ended allocations on a node whose disks an instance needs in order to start.
+func (x *Index) Awaited(node string) (awaited []*berthv1.Alloc) {
+	for a := range x.view.AllocsByNode(node) {
+		mayHaveData := a.Ran() || a.GetPreviousAlloc() != ""
+		if a.Ended() && mayHaveData && x.Claim(a).Wanted && versionOf(x.view, a).KeepsLocalDisks(a.GetGroup()) {
+			awaited = append(awaited, a)
+		}
+	}
+	return awaited
+}
+
+// Retained returns copies of the retained disks that nodes report, with their node filled in.
+func Retained(view *state.View) (all []*berthv1.RetainedDisk) {
+	for n := range view.Nodes("") {
+		for _, d := range n.GetRetainedDisks() {
+			d = proto.CloneOf(d)
+			d.NodeId, d.NodeName = n.GetId(), n.GetName()
+			all = append(all, d)
+		}
+	}
+	return all
+}
