@@ -140,6 +140,9 @@ func (c *cluster) start(ts *testscript.TestScript, name string, env []string, ar
 	d := &daemon{name: name, cmd: exec.Command(cmp.Or(ts.Getenv("DAEMON"), filepath.Join(bin, "berth")), args...), ended: make(chan struct{})}
 	d.cmd.Dir = c.work
 	d.cmd.Env = append(append(os.Environ(), "TMPDIR="+c.work, "NO_COLOR=1"), env...)
+	for _, name := range []string{"BERTH_AGENT_CONTAINER_PRIVATE", "BERTH_AGENT_CONTAINER_IMAGE_DIRS", "DOCKER_CONFIG"} {
+		d.cmd.Env = append(d.cmd.Env, name+"="+ts.Getenv(name))
+	}
 	d.cmd.Stdout, d.cmd.Stderr = log, log
 	if err := d.cmd.Start(); err != nil {
 		return err
