@@ -38,6 +38,7 @@ type Agent struct {
 	log       *slog.Logger
 	store     *store.Store
 	inventory *inventory.Inventory
+	devices   nodeDevices
 	drivers   map[string]drivers.Driver
 	runner    *runner.Manager
 	client    *session.Client
@@ -76,6 +77,10 @@ func New(cfg Config) (*Agent, error) {
 		cfg: cfg, log: cfg.Logger, store: st, drivers: map[string]drivers.Driver{},
 		inventory: inventory.New(cfg.Root, cfg.DataDir), sessionDone: make(chan struct{}),
 		catalog: discovery.New(), storages: storages{dirs: cfg.Storage, looking: map[string]chan error{}},
+	}
+	if a.devices, err = newDevices(cfg.Devices, cfg.Root, cfg.DataDir); err != nil {
+		st.Close()
+		return nil, err
 	}
 	a.clock.log = cfg.Logger
 	a.words.Store(&words{cfg.Meta, cfg.Taints})
@@ -148,6 +153,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 		responder := dns.New(dns.Config{Address: a.cfg.DNS.Address, TTL: a.cfg.DNS.TTL, Region: a.cfg.Region, Catalog: a.catalog, Log: a.log, Listening: a.dnsListens})
 		wg.Go(func() { _ = responder.Run(runCtx) })
 	}
+	wg.Go(func() { a.runDevices(runCtx) })
 	wg.Go(func() { a.watch(runCtx, answered) })
 	wg.Go(func() { a.runner.WatchDisk(runCtx, a.setDiskPressure) })
 	err = a.client.Run(sessionCtx)
@@ -190,7 +196,7 @@ func (a *Agent) compose(reports *session.Reports) error {
 	client := session.New(session.Config{
 		Servers: a.cfg.Servers, TLS: a.cfg.TLS, Dialer: a.cfg.Dialer, Log: a.log,
 		Node: a.node.Load, Assignments: m, Memory: a.store, Reports: reports, Revision: revision,
-		Discovery: a.catalog, Streams: access.New(m, copies, a.log), Contact: m.Disconnected, Clock: a.heardClock,
+		Discovery: a.catalog, Streams: access.New(m, copies, a.log).WithDevices(a.devices), Contact: m.Disconnected, Clock: a.heardClock,
 	})
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -44,6 +44,8 @@ type Config struct {
 	Drivers []drivers.Driver
 	// Root has the sys and proc to read the node's hardware from; empty: "/".
 	Root string
+	// Devices configures GPUs, VFs and device plugins. If it is nil, the node offers no devices.
+	Devices *Devices
 	// Reserved is kept for the system.
 	Reserved Reserved
 	// Address by which others reach what runs here; empty: that of the default route.

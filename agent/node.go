@@ -46,6 +46,9 @@ func (a *Agent) watch(ctx context.Context, answered bool) {
 		select {
 		case <-ctx.Done():
 			return
+		case <-a.devices.Changes():
+			time.Sleep(settleDelay)
+			answered = a.look(ctx)
 		case <-time.After(wait):
 			answered = a.look(ctx)
 		}
@@ -55,6 +58,7 @@ func (a *Agent) watch(ctx context.Context, answered bool) {
 // look reads the node's inventory and probes its drivers; it says whether all have answered.
 func (a *Agent) look(ctx context.Context) (answered bool) {
 	reading := a.inventory.Read(ctx)
+	a.devices.addTo(reading)
 	infos, answered := a.probe(ctx)
 	storages := a.storages.attributes(ctx)
 	if ctx.Err() != nil && a.node.Load() != nil {
@@ -82,6 +86,7 @@ func (a *Agent) assemble() {
 func (a *Agent) publish(n *berthv1.Node) {
 	old := a.node.Swap(n)
 	a.warnUnhealthy(old, n)
+	a.logDeviceProblems(old.GetHardware(), n.GetHardware())
 	a.mu.Lock()
 	client := a.client
 	a.mu.Unlock()

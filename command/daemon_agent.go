@@ -62,6 +62,7 @@ func (d *daemon) makeAgent() error {
 		backups = []string{filepath.Join(dir, "backups")}
 	}
 	a, err := agent.New(agent.Config{
+		Devices: agentDevices(cfg.Agent.Devices, d.flags.fakeHardware),
 		DataDir: dir, Name: cfg.Name, Region: cfg.Region, Pool: cfg.Agent.Pool, Meta: cfg.Agent.Meta, Taints: taints,
 		Servers: servers, TLS: tlsConfig, Logger: d.log, Drivers: all,
 		Reserved: agent.Reserved{CPUs: r.CPUs, MemoryMiB: uint64(r.Memory), DiskMiB: uint64(r.Disk), Ports: ports},

@@ -24,6 +24,8 @@ type daemonFlags struct {
 	config  []string
 	dev     bool
 	dataDir string
+	// fakeHardware names a profile of simulated hardware.
+	fakeHardware string
 	// settings has the text of each flag that was given, by its name.
 	settings map[string]string
 }
@@ -90,6 +92,8 @@ func (f *daemonFlags) load(getenv func(string) string) (*config.Config, error) {
 		if err := f.makeDev(cfg, getenv); err != nil {
 			return nil, err
 		}
+	case f.fakeHardware != "":
+		return nil, problem.New(problem.Invalid, "-fake-hardware", "a simulated node cannot join a real cluster").WithRemedy("add -dev")
 	case f.role == "server":
 		cfg.Server.Enabled = true
 	default:
@@ -144,6 +148,7 @@ func (a *app) agentCommand() *cobra.Command {
 			"With -dev: a server and an agent in one process on loopback, with a temporary data directory; at the end its workloads are stopped and the directory is removed.",
 		func(ctx context.Context, _ []string) error { return a.runDaemon(ctx, f) })
 	f.register(cmd, commonFlags, agentFlags, serverFlags[:5])
+	cmd.Flags().StringVar(&f.fakeHardware, "fake-hardware", "", "simulate the CPUs and devices of a `profile`: h100, a100-pcie, a100-mig or sriov (requires -dev)")
 	cmd.Flags().BoolVar(&f.dev, "dev", false, "a server and an agent in one process, on loopback, to try things out")
 	cmd.Annotations = map[string]string{annotationDaemon: "yes"}
 	return cmd

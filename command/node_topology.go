@@ -112,24 +112,29 @@ func (a *app) printDevices(u *berthv1.NodeUsage) error {
 	t := newTable(column{title: "DEVICE", shrink: 12}, column{title: "KIND"}, column{title: "MODEL", shrink: 8, drop: 3}, column{title: "CELL", right: true},
 		column{title: "LINKS", shrink: 8, drop: 2}, column{title: "HELD BY", shrink: 12})
 	for _, d := range devices {
-		cell := "-"
-		if d.GetCell() >= 0 {
-			cell = strconv.Itoa(int(d.GetCell()))
-		}
-		t.add(d.GetId(), d.GetKind(), d.GetModel(), cell, linksOf(d), deviceHolders(d, u.GetAllocs()))
+		t.add(d.GetId(), deviceKind(d), d.GetModel(), knownNumber(d.GetCell()), linksOf(d), deviceHolders(d, u.GetAllocs()))
 	}
 	return a.table(t)
 }
 
-// linksOf names a device's direct links, by type: "nvlink to 3".
+// linksOf describes a device's links ("nvlink to gpu1") and the PF and network of a VF.
 func linksOf(d *berthv1.Device) string {
-	peers := map[string]int{}
+	peers := map[string][]string{}
 	for _, l := range d.GetLinks() {
-		peers[l.GetType()]++
+		peers[l.GetType()] = append(peers[l.GetType()], l.GetPeer())
 	}
 	var words []string
 	for _, kind := range sortedKeys(peers) {
-		words = append(words, fmt.Sprintf("%s to %d", kind, peers[kind]))
+		to := peers[kind][0]
+		if len(peers[kind]) > 1 {
+			to = count(len(peers[kind]), "device")
+		}
+		words = append(words, kind+" to "+to)
+	}
+	for _, name := range []string{"network", "pf", "parent"} {
+		if value := d.GetAttributes()[name]; value != "" {
+			words = append(words, name+" "+value)
+		}
 	}
 	return strings.Join(words, ", ")
 }

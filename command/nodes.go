@@ -14,7 +14,7 @@ import (
 
 func (a *app) nodeCommands() *cobra.Command {
 	return a.group("node", "Look at nodes, and say whether work is placed on them", "",
-		a.nodeStatus(), a.nodeTopology(), a.nodeEligibility(), a.nodeDrain(), a.nodeTaint(), a.nodeRemove())
+		a.nodeStatus(), a.nodeTopology(), a.nodeInventory(), a.nodeDevice(), a.nodeEligibility(), a.nodeDrain(), a.nodeTaint(), a.nodeRemove())
 }
 
 func (a *app) nodeStatus() *cobra.Command {
@@ -63,7 +63,11 @@ func (a *app) listNodes(ctx context.Context, o *output, filter string, long bool
 			column{title: "MEMORY", right: true, drop: 3}, column{title: "DRIVERS", drop: 2, shrink: 8}, column{title: "ADDRESS", drop: 7}, column{title: "VERSION", drop: 8})
 		for _, n := range nodes {
 			cores, _, memory := hardwareSums(n.GetHardware())
-			t.add(idOf(n.GetId(), long), n.GetName(), word(n.GetStatus().String()), eligibleWord(n), n.GetPool(), n.GetArch(),
+			status := word(n.GetStatus().String())
+			if n.GetHardware().GetSimulated() != "" {
+				status.text += " (simulated)"
+			}
+			t.add(idOf(n.GetId(), long), n.GetName(), status, eligibleWord(n), n.GetPool(), n.GetArch(),
 				cores, mebibytes(memory), strings.Join(healthyDrivers(n), " "), n.GetAddress(), n.GetVersion())
 		}
 		return a.table(t)
@@ -150,6 +154,7 @@ func (a *app) printNodeLine(n *berthv1.Node) {
 	}
 	a.printf("  %s  %s, %s, %s, %s, %s\n", n.GetArch(), count(max(n.GetHardware().GetSockets(), 1), "socket"),
 		count(len(n.GetHardware().GetCells()), "cell"), count(cores, "core"), count(threads, "thread"), mebibytes(memory))
+	a.printHardwareNotes(n.GetHardware())
 }
 
 func (a *app) printNode(n *berthv1.Node) {

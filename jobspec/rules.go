@@ -247,6 +247,7 @@ func (c *checker) resources(r *berthv1.Resources, path string) {
 				c.add(at+".link", "leave it out, or ask for whole devices", "a share of one device has nothing to be linked to")
 			}
 		}
+		c.deviceAttachment(d, at)
 		c.nearness(r, d, at)
 		c.constraints(d.GetConstraints(), at, false)
 	}

@@ -25,6 +25,7 @@ func Warnings(job *berthv1.Job) []string {
 	for _, g := range job.GetGroups() {
 		in := fmt.Sprintf("group %q", g.GetName())
 		groupWarnings(job, g, in, warn)
+		deviceWarnings(g, in, warn)
 		clash(g.GetMeta(), in+": meta", warn)
 		for _, t := range g.GetTasks() {
 			taskWarnings(t, fmt.Sprintf("%s, task %q", in, t.GetName()), warn)

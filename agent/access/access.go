@@ -32,13 +32,16 @@ type Allocs interface {
 
 // Server serves streams.
 type Server struct {
-	allocs Allocs
-	disks  Copies
-	log    *slog.Logger
+	allocs  Allocs
+	disks   Copies
+	devices Devices
+	log     *slog.Logger
 }
 
 // New makes a Server.
-func New(allocs Allocs, copies Copies, log *slog.Logger) *Server { return &Server{allocs, copies, log} }
+func New(allocs Allocs, copies Copies, log *slog.Logger) *Server {
+	return &Server{allocs: allocs, disks: copies, log: log}
+}
 
 // clientStream is the agent's end of a stream.
 type clientStream = grpc.BidiStreamingClient[berthv1.StreamFrame, berthv1.StreamFrame]
@@ -112,6 +115,8 @@ func (s *Server) serve(ctx context.Context, order *berthv1.StreamOrder, out *sen
 		return s.serveDisks(ctx, order, out)
 	case *berthv1.StreamOrder_HandOver:
 		return s.allocs.HandOver(ctx, o.HandOver.GetAllocId(), o.HandOver.GetSuccessorId(), &talk{ctx, out, in})
+	case *berthv1.StreamOrder_DeviceStats, *berthv1.StreamOrder_PartitionDevice:
+		return s.serveDevices(ctx, order, out)
 	case *berthv1.StreamOrder_Attach:
 		return s.attach(ctx, order, out, in)
 	}

@@ -42,6 +42,7 @@ const (
 	AttrOSID           = "os.id"
 	AttrOSName         = "os.name"
 	AttrOSVersion      = "os.version"
+	AttrSimulated      = "simulated"
 	AttrVirtualization = "virtualization"
 )
 
@@ -76,6 +77,7 @@ var Attributes = []Attribute{
 	{AttrOSID, "Identifier of the operating system: debian, fedora."},
 	{AttrOSName, "Name of the operating system for people."},
 	{AttrOSVersion, "Version of the operating system."},
+	{AttrSimulated, "Name of the profile on a node with simulated hardware."},
 	{AttrVirtualization, `What the node is a guest of (kvm, vmware, ...), or "none".`},
 }
 

@@ -90,6 +90,7 @@ func (s *spec) build() (*drivers.Task, error) {
 		OCIHooks:    s.setup.OCIHooks,
 		GIDs:        s.setup.GIDs,
 	}
+	s.unpinSimulated(t)
 	t.Dirs.Place = storage.Place(t.Namespace, t.Job, t.Group, s.alloc.GetIndex(), t.Name)
 	if t.Resources == nil {
 		t.Resources = &berthv1.Resources{}

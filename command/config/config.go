@@ -60,6 +60,7 @@ type Agent struct {
 	Disk      Disk              `cfg:"disk" doc:"Protection of the filesystem that holds data_dir."`
 	Reserved  Reserved          `cfg:"reserved" doc:"What is kept for the system."`
 	DNS       DNS               `cfg:"dns" doc:"Answers for names of services and nodes: web.default.berth."`
+	Devices   Devices           `cfg:"devices" doc:"GPUs, SR-IOV and device plugins; see [devices.md](devices.md)."`
 	Qemu      Qemu              `cfg:"qemu" doc:"The driver of virtual machines."`
 	Container Container         `cfg:"container" doc:"The container driver."`
 }

@@ -113,7 +113,7 @@ func (p *parser) body(body *hclsyntax.Body, block reflect.Value, path string) {
 		switch {
 		case f == nil:
 			p.add(attr.NameRange, fmt.Sprintf("unknown attribute %q in %s", attr.Name, where), suggestion(attr.Name, fields))
-		case f.block:
+		case f.block, f.labeled():
 			p.add(attr.NameRange, fmt.Sprintf("%q is a block", attr.Name), fmt.Sprintf("write it as %s { ... }", attr.Name))
 		default:
 			p.attribute(attr, f)
@@ -125,6 +125,8 @@ func (p *parser) body(body *hclsyntax.Body, block reflect.Value, path string) {
 		switch {
 		case f == nil:
 			p.add(b.TypeRange, fmt.Sprintf("unknown block %q in %s", b.Type, where), suggestion(b.Type, fields))
+		case f.labeled():
+			p.labeledBlock(b, f, seen)
 		case !f.block && f.value.Kind() == reflect.Map:
 			p.add(b.TypeRange, fmt.Sprintf("%q is an attribute", b.Type), fmt.Sprintf("write it as %s = { ... }", b.Type))
 		case !f.block:

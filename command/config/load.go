@@ -155,6 +155,7 @@ func (c *Config) Check() error {
 	bad := func(field, remedy, format string, args ...any) {
 		causes = append(causes, problem.New(problem.Invalid, field, format, args...).WithRemedy("%s", remedy))
 	}
+	c.Agent.Devices.check(bad)
 	low, high := c.Agent.MinPort, c.Agent.MaxPort
 	if low == 0 {
 		low = 20000

@@ -45,7 +45,7 @@ func writeReference(b *strings.Builder, block reflect.Value, path, doc string) {
 	b.WriteString("| setting | type | variable | what it is |\n| --- | --- | --- | --- |\n")
 	var blocks []field
 	for _, f := range fieldsOf(block, path) {
-		if f.block {
+		if f.block || f.labeled() {
 			blocks = append(blocks, f)
 			continue
 		}
@@ -53,9 +53,16 @@ func writeReference(b *strings.Builder, block reflect.Value, path, doc string) {
 		if f.reload {
 			text += " *Reload.*"
 		}
-		fmt.Fprintf(b, "| `%s` | %s | `%s` | %s |\n", f.name, typeName(f.value), variable(f.path), text)
+		env := "`" + variable(f.path) + "`"
+		if strings.Contains(path, labelPlaceholder) {
+			env = "none"
+		}
+		fmt.Fprintf(b, "| `%s` | %s | %s | %s |\n", f.name, typeName(f.value), env, text)
 	}
 	for _, f := range blocks {
+		if f.labeled() {
+			f.value, f.path = reflect.New(f.value.Type().Elem()).Elem(), f.path+labelPlaceholder
+		}
 		writeReference(b, f.value, f.path, f.doc)
 	}
 }

@@ -29,6 +29,8 @@ type wrong struct{ reason, hint string }
 func (f *field) setText(text string) *wrong {
 	v := f.value
 	switch {
+	case f.labeled():
+		return &wrong{"labeled blocks can be set only in a configuration file", ""}
 	case v.Type() == durationType, v.Type() == sizeType, v.Kind() == reflect.String:
 		return f.setString(text)
 	case v.Kind() == reflect.Int:

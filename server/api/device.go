@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"slices"
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -25,11 +26,37 @@ func (s deviceService) PartitionDevice(ctx context.Context, q *berthv1.Partition
 	if q.GetDeviceId() == "" {
 		return nil, problem.New(problem.Invalid, "device_id", "no GPU specified").WithRemedy("pass its UUID or PCI address")
 	}
+	if err := s.checkUngranted(q); err != nil {
+		return nil, err
+	}
 	frame, err := s.call(ctx, q.GetNodeId(), &berthv1.StreamOrder{Order: &berthv1.StreamOrder_PartitionDevice{PartitionDevice: q}})
 	if err != nil {
 		return nil, err
 	}
 	return answered(frame.GetPartitionDevice())
+}
+
+// checkUngranted refuses a GPU that is granted. The agent knows only the tasks that have started.
+func (s deviceService) checkUngranted(q *berthv1.PartitionDeviceRequest) error {
+	view := s.a.store.View()
+	node, err := findNode(view, q.GetNodeId())
+	if err != nil {
+		return err
+	}
+	affected := map[string]bool{}
+	for _, d := range node.GetHardware().GetDevices() {
+		a := d.GetAttributes()
+		affected[d.GetId()] = slices.Contains([]string{d.GetId(), a["uuid"], a["parent"], a["parent.uuid"]}, q.GetDeviceId())
+	}
+	for _, alloc := range holders(view, node) {
+		for _, task := range alloc.GetAssignment().GetTasks() {
+			if slices.ContainsFunc(task.GetDevices(), func(g *berthv1.DeviceGrant) bool { return affected[g.GetId()] }) {
+				return problem.New(problem.Conflict, "", "GPU %s is in use by allocation %s of job %s", q.GetDeviceId(), alloc.GetId(), alloc.GetJob()).
+					WithRemedy("stop that allocation, or choose an idle GPU")
+			}
+		}
+	}
+	return nil
 }
 
 // call sends an order to a node's agent and returns the single response.

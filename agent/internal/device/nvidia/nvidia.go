@@ -1,0 +1,158 @@
+// Package nvidia is the device provider for NVIDIA GPUs and MIG instances. It polls NVML through the
+// helper process berth-device-nvidia, and answers from the last response, so a hung driver cannot
+// block the agent.
+package nvidia
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/agent/internal/device"
+	"github.com/berthd/berth/internal/gpuwire"
+)
+
+const (
+	pollInterval = 2 * time.Second
+	// retryInterval separates attempts while NVML is absent or failing.
+	retryInterval = 30 * time.Second
+	// callTimeout allows for initializing many GPUs without persistence mode.
+	callTimeout = time.Minute
+)
+
+// fatalXids indicate hardware or firmware faults. Most other Xids are caused by applications.
+var fatalXids = map[int]string{
+	48: "double-bit ECC error", 62: "microcontroller halt", 64: "ECC row remapping failure", 74: "NVLink error",
+	79: "fallen off the bus", 95: "uncontained ECC error", 119: "GSP timeout", 120: "GSP error",
+	140: "unrecovered ECC error", 143: "initialization failure",
+}
+
+// Config configures a Provider.
+type Config struct {
+	// DriverRoot holds the driver's libraries, device files and /proc entries. Empty means "/".
+	DriverRoot string
+	// FatalXids are fatal in addition to the built-in list.
+	FatalXids []int
+	// Dir stores MIG layouts.
+	Dir string
+}
+
+// Provider implements device.Provider.
+type Provider struct {
+	cfg Config
+
+	// op guards the helper. It is held during NVML calls.
+	op     sync.Mutex
+	helper helper
+
+	mu     sync.Mutex
+	state  *gpuwire.Response // immutable; the last successful response
+	err    error             // of the last call
+	faults map[string]string // fatal Xids by GPU UUID
+	// bound lists the functions that have the nvidia driver. NVML must restart when it changes.
+	bound   []string
+	rebound bool
+	// restored has the result of restoring a GPU's stored MIG layout, by UUID.
+	restored map[string]error
+}
+
+// New returns a Provider.
+func New(cfg Config) *Provider {
+	cfg.DriverRoot = cmp.Or(cfg.DriverRoot, "/")
+	return &Provider{
+		cfg: cfg, helper: helper{driverRoot: cfg.DriverRoot, timeout: callTimeout},
+		state: &gpuwire.Response{}, faults: map[string]string{}, restored: map[string]error{},
+	}
+}
+
+// Name implements device.Provider.
+func (*Provider) Name() string { return "nvidia" }
+
+// Run implements device.Runner.
+func (p *Provider) Run(ctx context.Context, host device.Host) {
+	defer p.Stop()
+	var retryAt time.Time
+	for active := true; active; active = device.Sleep(ctx, pollInterval) {
+		p.mu.Lock()
+		rebound := p.rebound
+		p.rebound = false
+		p.mu.Unlock()
+		if rebound {
+			p.Stop()
+		} else if time.Now().Before(retryAt) {
+			continue
+		}
+		before, warnings := p.describe(nil)
+		if p.Poll(ctx) != nil {
+			retryAt = time.Now().Add(retryInterval)
+		} else {
+			retryAt = time.Time{}
+			p.restoreLayouts(ctx, host)
+		}
+		after, newWarnings := p.describe(nil)
+		if !slices.Equal(warnings, newWarnings) || !slices.EqualFunc(before, after, func(a, b *device.Device) bool { return proto.Equal(a.Device, b.Device) }) {
+			host.Changed()
+		}
+	}
+}
+
+// Poll queries NVML once. Discover reports its error as a warning.
+func (p *Provider) Poll(ctx context.Context) error {
+	p.op.Lock()
+	defer p.op.Unlock()
+	return p.call(ctx, gpuwire.Request{})
+}
+
+// Stop stops the helper until the next Poll.
+func (p *Provider) Stop() {
+	p.op.Lock()
+	defer p.op.Unlock()
+	p.helper.stop()
+}
+
+// call sends a request and stores the response. The caller holds p.op.
+func (p *Provider) call(ctx context.Context, request gpuwire.Request) error {
+	response, err := p.helper.call(ctx, request)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.err = err; errors.Is(err, errAbsent) {
+		p.state, p.err = &gpuwire.Response{}, nil
+	}
+	if err != nil {
+		return err
+	}
+	p.state = response
+	for _, g := range response.GPUs {
+		for _, xid := range g.Xids {
+			if meaning, fatal := fatalXids[xid]; (fatal || slices.Contains(p.cfg.FatalXids, xid)) && p.faults[g.UUID] == "" {
+				p.faults[g.UUID] = fmt.Sprintf("Xid %d (%s)", xid, cmp.Or(meaning, "configured as fatal"))
+			}
+		}
+	}
+	if response.PartitionError != "" {
+		return errors.New(response.PartitionError)
+	}
+	return nil
+}
+
+func (p *Provider) current() *gpuwire.Response {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.state
+}
+
+// find returns the GPU with a UUID or PCI address.
+func (p *Provider) find(id string) (gpuwire.GPU, bool) {
+	for _, g := range p.current().GPUs {
+		if g.UUID == id || g.Address == id {
+			return g, true
+		}
+	}
+	return gpuwire.GPU{}, false
+}

@@ -1,0 +1,167 @@
+package nvidia
+
+import (
+	"context"
+	"debug/elf"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+
+	cdi "tags.cncf.io/container-device-interface/specs-go"
+
+	"github.com/berthd/berth/agent/internal/device"
+	"github.com/berthd/berth/internal/gpuwire"
+	"github.com/berthd/berth/topology"
+)
+
+// libraryDirs are searched without an ld.so.cache entry on Debian and Red Hat systems respectively.
+var libraryDirs = []string{"/usr/lib/" + map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[runtime.GOARCH] + "-linux-gnu", "/usr/lib64"}
+
+// Prepare implements device.Provider.
+func (p *Provider) Prepare(ctx context.Context, r *device.Request) (*cdi.ContainerEdits, error) {
+	edits := &cdi.ContainerEdits{}
+	var uuids, budgets []string
+	for _, g := range r.Grants {
+		var err error
+		if g.VFIO {
+			err = p.bindVFIO(g, edits)
+		} else {
+			err = p.addGPU(ctx, g, edits)
+			uuids = append(uuids, g.GetAttributes()["uuid"])
+			budgets = append(budgets, strconv.FormatUint(g.GetMemoryMib()*uint64(g.ShareMilli)/topology.WholeDevice, 10))
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	if len(uuids) == 0 {
+		return edits, nil
+	}
+	device.AddDeviceFiles(edits, p.cfg.DriverRoot, "/dev/nvidiactl")
+	p.addFile(ctx, edits, "/dev/nvidia-uvm", "-u", "-c=0")
+	for _, optional := range []string{"/dev/nvidia-uvm-tools", "/dev/nvidia-modeset"} {
+		if exists(filepath.Join(p.cfg.DriverRoot, optional)) {
+			device.AddDeviceFiles(edits, p.cfg.DriverRoot, optional)
+		}
+	}
+	if r.RootFS || p.cfg.DriverRoot != "/" {
+		p.addDriver(edits, r.RootFS)
+	}
+	visible := strings.Join(uuids, ",")
+	edits.Env = append(edits.Env, "CUDA_VISIBLE_DEVICES="+visible, "NVIDIA_VISIBLE_DEVICES="+visible, "BERTH_GPU_MEMORY_MIB="+strings.Join(budgets, ","))
+	return edits, nil
+}
+
+// bindVFIO stops the helper first. Unbinding the driver blocks while any process has the GPU open.
+func (p *Provider) bindVFIO(g *device.Grant, edits *cdi.ContainerEdits) error {
+	if gpu, ok := p.find(g.GetId()); ok && !g.Attached() {
+		p.op.Lock()
+		defer p.op.Unlock()
+		p.helper.stop()
+		if pid := openedBy(filepath.Join(p.cfg.DriverRoot, gpuFile(gpu))); pid != "" {
+			return device.Unusable("GPU %s cannot be bound to VFIO while process %s has it open", g.GetId(), pid).
+				WithRemedy("stop nvidia-persistenced and monitoring daemons, or bind the GPU to vfio-pci at boot")
+		}
+	}
+	return g.BindVFIO(edits)
+}
+
+// openedBy returns the ID of a process that has a file open, or "".
+func openedBy(file string) string {
+	fds, _ := filepath.Glob("/proc/[0-9]*/fd/*")
+	for _, fd := range fds {
+		if target, _ := os.Readlink(fd); target == file {
+			return strings.Split(fd, "/")[2]
+		}
+	}
+	return ""
+}
+
+func gpuFile(g gpuwire.GPU) string { return "/dev/nvidia" + strconv.Itoa(g.Minor) }
+
+// addGPU adds the GPU's device file and, for a MIG instance, the two capabilities that grant access to it.
+func (p *Provider) addGPU(ctx context.Context, g *device.Grant, edits *cdi.ContainerEdits) error {
+	gpu, ok := p.find(g.Function)
+	if !ok { // the agent has just restarted
+		err := p.Poll(ctx)
+		if gpu, ok = p.find(g.Function); !ok {
+			return errors.Join(fmt.Errorf("NVML does not report GPU %s", g.Function), err)
+		}
+	}
+	device.AddDeviceFiles(edits, p.cfg.DriverRoot, gpuFile(gpu))
+	if g.GetKind() == device.KindGPU && !gpu.MIG {
+		return nil
+	}
+	i := slices.IndexFunc(gpu.Instances, func(i gpuwire.Instance) bool { return i.UUID == g.GetId() })
+	if i < 0 {
+		return device.Unusable("GPU %s was repartitioned after %s was granted", gpu.Address, g.GetId())
+	}
+	gi := fmt.Sprintf("/proc/driver/nvidia/capabilities/gpu%d/mig/gi%d", gpu.Minor, gpu.Instances[i].GPUInstance)
+	for _, capability := range []string{gi + "/access", fmt.Sprintf("%s/ci%d/access", gi, gpu.Instances[i].ComputeInstance)} {
+		var minor int
+		text, err := os.ReadFile(filepath.Join(p.cfg.DriverRoot, capability))
+		if err == nil {
+			_, err = fmt.Sscanf(string(text), "DeviceFileMinor: %d", &minor)
+		}
+		if err != nil {
+			return fmt.Errorf("reading MIG capability %s: %w", capability, err)
+		}
+		p.addFile(ctx, edits, fmt.Sprintf("/dev/nvidia-caps/nvidia-cap%d", minor), "-f", capability)
+	}
+	return nil
+}
+
+// addFile adds a device file that the driver creates only on demand.
+func (p *Provider) addFile(ctx context.Context, edits *cdi.ContainerEdits, path string, modprobeArgs ...string) {
+	if p.cfg.DriverRoot == "/" && !exists(path) {
+		_ = exec.CommandContext(ctx, "nvidia-modprobe", modprobeArgs...).Run() // a missing file is reported later
+	}
+	device.AddDeviceFiles(edits, p.cfg.DriverRoot, path)
+}
+
+// addDriver adds the driver's user-space files. A CDI specification from the NVIDIA Container
+// Toolkit is preferred, because it also covers graphics. Its per-GPU entries are not used: they go
+// stale when minor numbers or MIG layouts change.
+func (p *Provider) addDriver(edits *cdi.ContainerEdits, container bool) {
+	if cache, err := device.ReadCDI("/"); err == nil && container && p.cfg.DriverRoot == "/" {
+		for _, spec := range cache.GetVendorSpecs("nvidia.com") {
+			stale := slices.ContainsFunc(spec.ContainerEdits.Mounts, func(m *cdi.Mount) bool { return !exists(m.HostPath) })
+			if spec.GetClass() == "gpu" && !stale {
+				device.AppendEdits(edits, &spec.ContainerEdits)
+				return
+			}
+		}
+	}
+	mount := func(source, destination string) {
+		edits.Mounts = append(edits.Mounts, &cdi.Mount{HostPath: source, ContainerPath: destination, Options: []string{"ro"}})
+	}
+	state := p.current()
+	libraries, _ := filepath.Glob(filepath.Join(state.LibraryDir, "lib*.so."+state.DriverVersion))
+	for _, library := range libraries {
+		for _, dir := range libraryDirs {
+			mount(library, filepath.Join(dir, soname(library)))
+			if strings.HasPrefix(filepath.Base(library), "libcuda.so.") { // JIT compilers link with -lcuda
+				mount(library, filepath.Join(dir, "libcuda.so"))
+			}
+		}
+	}
+	if smi := filepath.Join(p.cfg.DriverRoot, "usr/bin/nvidia-smi"); exists(smi) {
+		mount(smi, "/usr/bin/nvidia-smi")
+	}
+}
+
+func soname(library string) string {
+	if f, err := elf.Open(library); err == nil {
+		defer f.Close()
+		if names, _ := f.DynString(elf.DT_SONAME); len(names) == 1 {
+			return filepath.Base(names[0])
+		}
+	}
+	return filepath.Base(library)
+}

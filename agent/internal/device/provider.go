@@ -1,0 +1,129 @@
+// Package device discovers a node's devices and attaches granted devices to tasks.
+//
+// A Provider knows one family of devices. The Manager merges the providers' devices into the
+// node's hardware, and is the allocation hook that attaches and releases them. It records every
+// host change on disk before making it, so the change can be undone after a crash.
+package device
+
+import (
+	"context"
+	"slices"
+	"strconv"
+
+	cdi "tags.cncf.io/container-device-interface/specs-go"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Kinds of devices that the built-in providers report.
+const (
+	KindGPU         = "gpu"
+	KindMIG         = "mig"
+	KindAccelerator = "accelerator"
+	KindVF          = "vf"
+)
+
+// Provider discovers and prepares one family of devices. Its methods are called concurrently.
+type Provider interface {
+	// Name identifies the provider in stored claims.
+	Name() string
+	// Discover returns new Device values and warnings for the operator. It neither blocks nor
+	// changes the host. hw is immutable.
+	Discover(hw *berthv1.Hardware) (devices []*Device, warnings []string)
+	// Prepare makes devices usable by a task. It runs before every start of the task.
+	Prepare(ctx context.Context, r *Request) (*cdi.ContainerEdits, error)
+}
+
+// Runner is a Provider with background work, such as watching health.
+type Runner interface {
+	// Run blocks until ctx is cancelled.
+	Run(ctx context.Context, host Host)
+}
+
+// Host is the Manager as seen by a Runner.
+type Host interface {
+	// Changed schedules another discovery.
+	Changed()
+	// Lock keeps tasks from claiming PCI functions. It fails if a task holds one of them.
+	Lock(functions ...string) (unlock func(), err error)
+}
+
+// Releaser is a Provider that changes more than driver bindings.
+type Releaser interface {
+	// Release reverts the change described by the JSON value passed to Grant.SaveUndo.
+	Release(undo []byte) error
+}
+
+// StatsReader is a Provider that measures utilization.
+type StatsReader interface {
+	// Stats returns the latest samples without blocking.
+	Stats() []*berthv1.DeviceStats
+}
+
+// Partitioner is a Provider whose devices can be divided into instances.
+type Partitioner interface {
+	// Partition replaces the instances of a device. No profiles make it whole again.
+	Partition(ctx context.Context, host Host, id string, profiles []string) (function string, err error)
+}
+
+// Device is a device as its provider reports it.
+type Device struct {
+	*berthv1.Device
+	// Function is the address of the PCI function that the device is, or is a part of.
+	Function string `json:"function,omitempty"`
+	// Covers is a PCI vendor ID. The device may be any GPU or accelerator of that vendor, so
+	// other providers must not offer those.
+	Covers string `json:"covers,omitempty"`
+	// Optional devices are offered only if the operator includes them.
+	Optional bool `json:"-"`
+	// Provider is set by the Manager.
+	Provider string `json:"provider"`
+
+	failed bool
+}
+
+// FromPCI returns a healthy device for a PCI function. Its ID is the PCI address, which stays the
+// same across reboots and driver changes.
+func FromPCI(kind string, f *berthv1.PciFunction) *Device {
+	d := &Device{Function: f.GetAddress(), Device: &berthv1.Device{
+		Id: f.GetAddress(), Kind: kind, Model: f.GetModel(), Vendor: f.GetVendor(), Cell: f.GetCell(), Healthy: true,
+		PciAddress: f.GetAddress(), PciRoot: f.GetRoot(), IommuGroup: f.GetIommuGroup(),
+	}}
+	d.Set("pci.vendor", f.GetVendorId())
+	d.Set("pci.device", f.GetDeviceId())
+	d.Set("pci.switch", f.GetSwitch())
+	d.Set("driver", f.GetDriver())
+	d.Set("iommu", strconv.FormatBool(f.GetIommuGroup() >= 0))
+	if len(f.GetRdmaDevices()) > 0 {
+		d.Set("rdma", "true")
+	}
+	return d
+}
+
+// FindFunction returns the PCI function with an address, or nil.
+func FindFunction(hw *berthv1.Hardware, address string) *berthv1.PciFunction {
+	if i := slices.IndexFunc(hw.GetPci(), func(f *berthv1.PciFunction) bool { return f.GetAddress() == address }); i >= 0 {
+		return hw.GetPci()[i]
+	}
+	return nil
+}
+
+// Set sets an attribute unless value is empty.
+func (d *Device) Set(attribute, value string) {
+	if d.Attributes == nil {
+		d.Attributes = map[string]string{}
+	}
+	if value != "" {
+		d.Attributes[attribute] = value
+	}
+}
+
+// Withhold keeps new work off the device. Its current holders keep running.
+func (d *Device) Withhold(reason string) {
+	if !d.failed {
+		d.Healthy, d.HealthReason = false, reason
+	}
+}
+
+// Fail keeps new work off the device and fails the allocations that hold it.
+func (d *Device) Fail(reason string) { d.Healthy, d.HealthReason, d.failed = false, reason, true }

@@ -1,0 +1,107 @@
+package command
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func (a *app) nodeDevice() *cobra.Command {
+	return a.group("device", "Inspect and partition the GPUs of a node", "", a.deviceStats(), a.devicePartition())
+}
+
+func (a *app) deviceStats() *cobra.Command {
+	var o output
+	cmd := a.leaf("stats NODE", "Show the utilization of a node's GPUs", "The agent samples NVIDIA GPUs and MIG instances every 2 seconds.",
+		func(ctx context.Context, args []string) error {
+			c, err := a.api()
+			if err != nil {
+				return err
+			}
+			r, err := c.Devices.GetDeviceStats(ctx, &berthv1.GetDeviceStatsRequest{NodeId: args[0]})
+			if err != nil {
+				return err
+			}
+			return showList(a, &o, r.GetDevices(), func() error { return a.printDeviceStats(r.GetDevices()) })
+		})
+	o.register(cmd)
+	cmd.ValidArgsFunction = a.completeNodes
+	return cmd
+}
+
+func (a *app) printDeviceStats(stats []*berthv1.DeviceStats) error {
+	if len(stats) == 0 {
+		a.printf("No device of this node reports statistics.\n")
+		return nil
+	}
+	format := func(value *uint32, divisor uint32, unit string) string {
+		if value == nil {
+			return "-"
+		}
+		return fmt.Sprint(*value/divisor, unit)
+	}
+	t := newTable(column{title: "DEVICE", shrink: 12}, column{title: "MODEL", shrink: 8, drop: 1}, column{title: "BUSY", right: true},
+		column{title: "MEMORY", right: true}, column{title: "TEMP", right: true}, column{title: "POWER", right: true})
+	for _, s := range stats {
+		memory := "-"
+		if s.MemoryUsedMib != nil {
+			memory = mebibytes(s.GetMemoryUsedMib()) + " of " + mebibytes(s.GetMemoryMib())
+		}
+		t.add(s.GetId(), s.GetModel(), format(s.UtilizationPercent, 1, "%"), memory, format(s.TemperatureCelsius, 1, " C"), format(s.PowerMilliwatts, 1000, " W"))
+	}
+	return a.table(t)
+}
+
+func (a *app) devicePartition() *cobra.Command {
+	var o output
+	var whole bool
+	cmd := a.leaf("partition NODE GPU [PROFILE...]", "Divide an idle GPU into MIG instances",
+		"GPU is a PCI address or UUID. Each PROFILE, such as 3g.40gb, creates one instance and the\nexisting instances are destroyed. Work on other GPUs keeps running. The agent recreates the\nlayout after a reboot.",
+		func(ctx context.Context, args []string) error {
+			if whole == (len(args) > 2) {
+				return problem.New(problem.Invalid, "", "specify either MIG profiles or -whole")
+			}
+			c, err := a.api()
+			if err != nil {
+				return err
+			}
+			r, err := c.Devices.PartitionDevice(ctx, &berthv1.PartitionDeviceRequest{NodeId: args[0], DeviceId: args[1], Profiles: args[2:]})
+			if err != nil {
+				return err
+			}
+			return showList(a, &o, r.GetDevices(), func() error { return a.printDeviceList(r.GetDevices()) })
+		})
+	cmd.Flags().BoolVar(&whole, "whole", false, "disable MIG and offer the whole GPU")
+	o.register(cmd)
+	cmd.ValidArgsFunction = a.completeNodes
+	return cmd
+}
+
+func (a *app) printDeviceList(devices []*berthv1.Device) error {
+	if len(devices) == 0 {
+		a.printf("No devices are offered.\n")
+		return nil
+	}
+	t := newTable(column{title: "DEVICE", shrink: 12}, column{title: "KIND"}, column{title: "MODEL", shrink: 8, drop: 3}, column{title: "CELL", right: true},
+		column{title: "LINKS", shrink: 8, drop: 2}, column{title: "HEALTH", shrink: 12})
+	for _, d := range devices {
+		health := word("healthy")
+		if !d.GetHealthy() {
+			health = cell{text: "unhealthy: " + oneLine(d.GetHealthReason()), style: bad}
+		}
+		t.add(d.GetId(), deviceKind(d), d.GetModel(), knownNumber(d.GetCell()), linksOf(d), health)
+	}
+	return a.table(t)
+}
+
+// deviceKind returns the kind, with the profile of a MIG instance.
+func deviceKind(d *berthv1.Device) string {
+	if profile := d.GetAttributes()["profile"]; profile != "" {
+		return d.GetKind() + " " + profile
+	}
+	return d.GetKind()
+}
