@@ -24,6 +24,7 @@ import (
 	"github.com/berthd/berth/agent/access"
 	"github.com/berthd/berth/agent/discovery"
 	"github.com/berthd/berth/agent/dns"
+	"github.com/berthd/berth/agent/internal/hook/volume"
 	"github.com/berthd/berth/agent/inventory"
 	"github.com/berthd/berth/agent/runner"
 	"github.com/berthd/berth/agent/session"
@@ -43,6 +44,7 @@ type Agent struct {
 	runner    *runner.Manager
 	client    *session.Client
 	catalog   *discovery.Catalog
+	volumes   *volume.Manager
 	rebooted  bool
 
 	node  atomic.Pointer[berthv1.Node]
@@ -69,12 +71,16 @@ func New(cfg Config) (*Agent, error) {
 	if err != nil {
 		return nil, err
 	}
+	volumes, err := volume.New(filepath.Join(cfg.DataDir, "volumes"), cfg.HostVolumes, cfg.Logger)
+	if err != nil {
+		return nil, err
+	}
 	st, err := store.Open(filepath.Join(cfg.DataDir, "agent"), cfg.Logger)
 	if err != nil {
 		return nil, err
 	}
 	a := &Agent{
-		cfg: cfg, log: cfg.Logger, store: st, drivers: map[string]drivers.Driver{},
+		cfg: cfg, log: cfg.Logger, store: st, volumes: volumes, drivers: map[string]drivers.Driver{},
 		inventory: inventory.New(cfg.Root, cfg.DataDir), sessionDone: make(chan struct{}),
 		catalog: discovery.New(), storages: storages{dirs: cfg.Storage, looking: map[string]chan error{}},
 	}
@@ -154,6 +160,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 		wg.Go(func() { _ = responder.Run(runCtx) })
 	}
 	wg.Go(func() { a.runDevices(runCtx) })
+	wg.Go(a.volumes.Resume)
 	wg.Go(func() { a.watch(runCtx, answered) })
 	wg.Go(func() { a.runner.WatchDisk(runCtx, a.setDiskPressure) })
 	err = a.client.Run(sessionCtx)
@@ -196,7 +203,8 @@ func (a *Agent) compose(reports *session.Reports) error {
 	client := session.New(session.Config{
 		Servers: a.cfg.Servers, TLS: a.cfg.TLS, Dialer: a.cfg.Dialer, Log: a.log,
 		Node: a.node.Load, Assignments: m, Memory: a.store, Reports: reports, Revision: revision,
-		Discovery: a.catalog, Streams: access.New(m, copies, a.log).WithDevices(a.devices), Contact: m.Disconnected, Clock: a.heardClock,
+		Discovery: a.catalog, Streams: access.New(m, copies, a.log).WithDevices(a.devices).WithVolumes(a.volumes, a.assemble),
+		Contact: m.Disconnected, Clock: a.heardClock,
 	})
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -65,6 +65,8 @@ type Config struct {
 	// Storage are the directories that other hosts have as well, by the storage's name; see
 	// package drivers/storage.
 	Storage map[string]string
+	// HostVolumes maps the names of host volumes to "PATH" or "PATH:ro".
+	HostVolumes map[string]string
 	// MaxDeadAllocs is how many ended allocations keep their directories; 0: 50.
 	MaxDeadAllocs int
 	// Disk protects the filesystem of DataDir.

@@ -61,6 +61,7 @@ func (a *Agent) look(ctx context.Context) (answered bool) {
 	a.devices.addTo(reading)
 	infos, answered := a.probe(ctx)
 	storages := a.storages.attributes(ctx)
+	a.volumes.Probe(ctx)
 	if ctx.Err() != nil && a.node.Load() != nil {
 		return answered // what was read may be cut short
 	}
@@ -173,6 +174,7 @@ func (a *Agent) describe(r *inventory.Reading, infos []*berthv1.DriverInfo) *ber
 // addOwn adds what the agent is configured with and has noticed itself.
 func (a *Agent) addOwn(n *berthv1.Node) {
 	n.RetainedDisks = a.retained
+	n.Volumes = a.volumes.List()
 	w := a.words.Load()
 	n.Meta, n.Taints = w.meta, a.withPressureTaint(w.taints)
 	delete(n.Attributes, inventory.AttrClockSkew)

@@ -69,6 +69,7 @@ type Client struct {
 	Namespaces   berthv1.NamespaceServiceClient
 	Recycle      berthv1.RecycleServiceClient
 	Variables    berthv1.VariableServiceClient
+	Volumes      berthv1.VolumeServiceClient
 	Devices      berthv1.DeviceServiceClient
 	Images       berthv1.ImageServiceClient
 	Backups      berthv1.BackupServiceClient
@@ -121,6 +122,7 @@ func New(cfg Config) (*Client, error) {
 		Namespaces:   berthv1.NewNamespaceServiceClient(conn),
 		Recycle:      berthv1.NewRecycleServiceClient(conn),
 		Variables:    berthv1.NewVariableServiceClient(conn),
+		Volumes:      berthv1.NewVolumeServiceClient(conn),
 		Devices:      berthv1.NewDeviceServiceClient(conn),
 		Images:       berthv1.NewImageServiceClient(conn),
 		Backups:      berthv1.NewBackupServiceClient(conn),

@@ -16,6 +16,10 @@ const (
 	CapRootFS Capability = "rootfs"
 )
 
+// CapMounts means that the driver honours Task.Mounts, which CapRootFS implies. The agent refuses
+// to start a task of any other driver that mounts a volume.
+const CapMounts Capability = "mounts"
+
 // Network is the network that the agent has set up for a task's allocation. The zero value is
 // the host's network.
 type Network struct {

@@ -22,6 +22,8 @@ type configRules struct {
 	obstacle func(before, after decodedTask, ports bool) string
 	// ownKillSignal leaves an unset kill_signal to the driver.
 	ownKillSignal bool
+	// insteadOfVolumes is the remedy for a driver that cannot mount volumes.
+	insteadOfVolumes string
 }
 
 // decodedTask is a task with its config decoded into the driver's message.
@@ -33,5 +35,5 @@ type decodedTask struct {
 // driverRules maps driver names to their rules.
 var driverRules = map[string]configRules{
 	"container": {check: (*checker).container, ownKillSignal: true},
-	"qemu":      {check: (*checker).machine, expand: expandVM, obstacle: vmObstacle, defaults: vmDefaults, warnings: vmWarnings},
+	"qemu":      {check: (*checker).machine, expand: expandVM, obstacle: vmObstacle, insteadOfVolumes: "add a disk block to the VM's config", defaults: vmDefaults, warnings: vmWarnings},
 }

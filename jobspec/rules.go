@@ -102,6 +102,7 @@ func (c *checker) group(job *berthv1.Job, g *berthv1.Group, path string) {
 	c.groupLife(job, g, path)
 	c.services(job, g, path)
 	c.lifecycle(g, path)
+	c.volumes(g, path)
 	keys := elementKeysOf(g, "tasks")
 	for i, t := range g.GetTasks() {
 		c.task(job, t, path+".tasks["+keys[i]+"]")

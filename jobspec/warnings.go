@@ -56,6 +56,7 @@ func groupWarnings(job *berthv1.Job, g *berthv1.Group, in string, warn func(stri
 		warn(`%s: align has no effect with the topology policy "none"`, in)
 	}
 	lifeWarnings(g, in, warn)
+	volumeWarnings(job, g, in, warn)
 	if d := g.GetOnDisconnect(); g.GetStateful() == nil && d != nil && (d.Replace == nil || d.GetReplace()) {
 		if d.GetStopAfter().AsDuration() > d.GetLostAfter().AsDuration() {
 			warn("%s: on_disconnect replaces it %s after the node is lost, while the lost one goes on for %s",

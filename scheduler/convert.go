@@ -30,6 +30,7 @@ func GrantOf(a *berthv1.Assignment) (topology.Grant, error) {
 func GrantInto(g *topology.Grant, a *berthv1.Assignment) error {
 	g.Reset()
 	g.WholeNode = a.GetWholeNode()
+	g.Volumes = appendWriters(g.Volumes, a.GetVolumes()...)
 	if g.DiskMiB = a.GetDiskMib(); g.DiskMiB > maxMemory {
 		return invalid("disk_mib", "%d MiB is too much", g.DiskMiB)
 	}

@@ -24,7 +24,7 @@ func (g *Group) asAsked(m *topology.Machine, n *berthv1.Node, given *berthv1.Ass
 	case len(given.GetTasks()) != len(g.tasks):
 		return nil, misfit(WrongGrant, "assignment.tasks", "%d tasks are granted something, the group has %d", len(given.GetTasks()), len(g.tasks))
 	}
-	out := &berthv1.Assignment{Ports: ports, DiskMib: given.GetDiskMib(), WholeNode: given.GetWholeNode()}
+	out := &berthv1.Assignment{Ports: ports, DiskMib: given.GetDiskMib(), WholeNode: given.GetWholeNode(), Volumes: g.checks.volumes}
 	c := grantCheck{g: g, m: m, cells: map[int]*need{}, taken: map[string]bool{}}
 	for i := range g.tasks {
 		t := &g.tasks[i]

@@ -70,7 +70,7 @@ func (e *explainer) look(slot int32, n *berthv1.Node) {
 	switch {
 	case len(static) == 1:
 		e.failed[static[0]]++
-		if name == fits {
+		if name == fits && static[0][0] != "volume" { // see volumeRemedies
 			e.relax(static[0], n.GetName())
 		}
 		return
@@ -129,7 +129,7 @@ func (e *explainer) remedies(nearest []*berthv1.NearMiss) []string {
 	if e.nodes == 0 {
 		return []string{"start an agent: there is no node to place on"}
 	}
-	var out []string
+	out := e.run.volumeRemedies()
 	checks := make([][2]string, 0, len(e.relaxed))
 	for check := range e.relaxed {
 		checks = append(checks, check)

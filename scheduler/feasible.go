@@ -26,7 +26,7 @@ func (f *Fleet) Allows(g *Group, nodeID string) bool {
 	}
 	allowed := true
 	g.checks.failures(f.nodes[slot].node, f.reserved[nodeID], func(name, detail string) bool {
-		allowed = name == "status" || detail == diskPressureDetail || name == "eligibility" || name == "reservation" && g.checks.claim.name == ""
+		allowed = name == "status" || detail == diskPressureDetail || name == "eligibility" || name == "volume" || name == "reservation" && g.checks.claim.name == ""
 		return allowed
 	})
 	return allowed

@@ -118,6 +118,7 @@ func (x *fitter) takeIn(u *topology.Usage, g *Group, cell int) (*choice, bool) {
 	grant.Reset()
 	grant.DiskMiB = g.diskMiB
 	grant.Ports = append(grant.Ports, c.ports...)
+	grant.Volumes = append(grant.Volumes, g.writes...)
 	grant.WholeNode = g.wholeNode
 	id := u.Machine().Cells[cell].ID
 	if g.total.simple() {
@@ -187,6 +188,7 @@ func (x *fitter) take(lean bool) (*choice, bool) {
 	grant.Reset()
 	grant.DiskMiB, grant.WholeNode = g.diskMiB, g.wholeNode
 	grant.Ports = append(grant.Ports, c.ports...)
+	grant.Volumes = append(grant.Volumes, g.writes...)
 	for range g.tasks {
 		for _, cell := range u.Machine().Cells {
 			grant.NextCell(cell.ID)

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/topology"
 )
 
 // distinctHosts is the operator for which a node is a value of its own.
@@ -51,6 +52,7 @@ type Group struct {
 	part        need // what each of those holds
 	wholeNode   bool
 	ports       []portNeed
+	writes      []topology.VolumeClaim
 	dynamic     int // how many of the ports are
 	diskMiB     uint64
 	// floor, shape and inCell are what the indexes know a group by; see compileShape.
@@ -143,6 +145,7 @@ func (g *Group) compileChecks(job *berthv1.Job, group *berthv1.Group) error {
 	g.checks = newStaticChecks(job, drivers)
 	g.checks.features = berthv1.RequirementOf(group)
 	g.checks.tolerations = compileTolerations(slices.Concat(job.GetTolerations(), group.GetTolerations()))
+	g.compileVolumes(job, group)
 	g.compileArchs(job.GetArchWeights())
 	for i, c := range slices.Concat(job.GetConstraints(), constraints) {
 		among := sameJob

@@ -63,6 +63,11 @@ func holds(m *topology.Machine, s *berthv1.Shortfall, h *Holder) (n uint64) {
 	switch s.GetResource() {
 	case topology.Disk:
 		return a.GetDiskMib()
+	case topology.Volume:
+		if writesVolume(a, s) {
+			return 1
+		}
+		return 0
 	case topology.Port:
 		var port uint32
 		if _, err := fmt.Sscanf(s.GetText(), "port %d", &port); err != nil {
@@ -133,7 +138,7 @@ func amountWords(s *berthv1.Shortfall, n uint64) string {
 		return plural(n, "core")
 	case topology.HugePages:
 		return plural(n, "hugepage")
-	case topology.Port:
+	case topology.Port, topology.Volume:
 		return "it"
 	}
 	return fmt.Sprintf("%d %s", n, s.GetResource())

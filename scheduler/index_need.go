@@ -38,6 +38,9 @@ func (g *Group) compileShape(group *berthv1.Group) error {
 	for _, t := range group.GetTasks() {
 		fit.Tasks = append(fit.Tasks, &berthv1.Task{Resources: t.GetResources()})
 	}
+	if fit.Volumes = group.GetVolumes(); len(fit.Volumes) > 0 {
+		fit.Name = g.Key.Namespace // volume names are scoped by namespace
+	}
 	name, err := proto.MarshalOptions{Deterministic: true}.Marshal(fit)
 	g.shape = string(name)
 	g.hash = hashString(g.Key.Namespace) ^ hashString(g.Key.Job)*3 ^ hashString(g.Key.Group)*5 ^ hashString(g.checks.key)

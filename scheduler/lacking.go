@@ -88,6 +88,7 @@ func (g *Group) devicesInWords() string {
 
 // lackingOutside is what lies in no cell: ports, disk, devices.
 func (r *run) lackingOutside(u *topology.Usage) (short []*berthv1.Shortfall) {
+	short = r.g.lackingVolumes(u)
 	for _, p := range r.g.ports {
 		if p.static != 0 && !u.PortFree(uint16(p.static)) {
 			short = append(short, &berthv1.Shortfall{Resource: topology.Port, Cell: topology.NodeWide, Wanted: 1,
@@ -259,6 +260,8 @@ func failureWords(s *berthv1.Shortfall, c capacity, n *need) string {
 		return "too few free hugepages"
 	case topology.Disk:
 		return "too little free disk"
+	case topology.Volume:
+		return strings.TrimSuffix(s.GetText(), volumeReleased) + " is in use by another writer"
 	case topology.Port:
 		if port, static := strings.CutSuffix(s.GetText(), staticPortFree); static {
 			return port + " is taken"

@@ -20,6 +20,7 @@ type staticChecks struct {
 	pool        string
 	archs       []string
 	drivers     []string
+	volumes     []*berthv1.VolumeGrant
 	constraints []check
 	affinities  []affinity
 	tolerations []toleration
@@ -54,6 +55,9 @@ func (s *staticChecks) seal() {
 	if s.features.Level > 0 {
 		fmt.Fprintf(&b, " %v", s.features)
 	}
+	for _, v := range s.volumes {
+		fmt.Fprintf(&b, " %q", []string{v.GetNamespace(), v.GetName(), v.GetAccess()})
+	}
 	for _, c := range s.constraints {
 		fmt.Fprintf(&b, " %q", c.text)
 	}
@@ -87,6 +91,11 @@ func (s *staticChecks) failures(n *berthv1.Node, reserved *berthv1.Reservation, 
 	if s.features.Level > 0 && n.AgentFeatureLevel() < s.features.Level &&
 		!yield("agent", "agent must be upgraded to support "+s.features.Feature) {
 		return
+	}
+	for _, v := range s.volumes {
+		if why := VolumeRefuses(n, v); why != "" && !yield("volume", why) {
+			return
+		}
 	}
 	for i := range s.constraints {
 		c := &s.constraints[i]

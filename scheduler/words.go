@@ -82,6 +82,9 @@ func (g *Group) needs() string {
 			words = append(words, fmt.Sprintf("port %d", p.static))
 		}
 	}
+	for _, v := range g.checks.volumes {
+		words = append(words, v.Describe())
+	}
 	if g.diskMiB > 0 {
 		words = append(words, memoryWords(g.diskMiB)+" of disk")
 	}

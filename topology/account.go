@@ -22,6 +22,11 @@ func (u *Usage) add(g *Grant) *Shortfall {
 	if free := u.FreeDisk(); g.DiskMiB > free {
 		return &Shortfall{Resource: Disk, Cell: NodeWide, Wanted: g.DiskMiB, Free: free}
 	}
+	for _, c := range g.Volumes {
+		if !u.VolumeFree(c) {
+			return &Shortfall{Resource: Volume, Cell: NodeWide, What: c.Name, Wanted: 1}
+		}
+	}
 	for i := range g.Cells {
 		if s := u.addCell(&g.Cells[i]); s != nil {
 			u.give(g, i, 0, 0)
@@ -56,6 +61,9 @@ func (u *Usage) addOthers(g *Grant) *Shortfall {
 
 func (u *Usage) count(g *Grant) {
 	u.grants++
+	if len(g.Volumes) > 0 {
+		u.takeVolumes(g.Volumes)
+	}
 	if g.WholeNode {
 		u.whole++
 	}
@@ -260,6 +268,9 @@ func (u *Usage) Force(g *Grant) {
 // Remove gives back what Add or Force has taken for the same grant.
 func (u *Usage) Remove(g *Grant) {
 	u.give(g, len(g.Cells), len(g.Devices), len(g.Ports))
+	if u.claims != nil {
+		u.releaseVolumes(g.Volumes)
+	}
 	u.diskMiB = left(u.diskMiB, g.DiskMiB)
 	u.grants = uint32(left(uint64(u.grants), 1))
 	if g.WholeNode {

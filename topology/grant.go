@@ -7,6 +7,7 @@ type Grant struct {
 	Cells   []CellGrant
 	Devices []DeviceGrant
 	Ports   []uint16
+	Volumes []VolumeClaim
 	DiskMiB uint64
 	// WholeNode: nothing else may be granted on the node.
 	WholeNode bool
@@ -40,6 +41,7 @@ func (m *Machine) Device(i int, shareMilli uint32) DeviceGrant {
 
 // Reset empties the grant and keeps its memory for the next one.
 func (g *Grant) Reset() {
+	g.Volumes = g.Volumes[:0]
 	g.Cells, g.Devices, g.Ports, g.DiskMiB, g.WholeNode = g.Cells[:0], g.Devices[:0], g.Ports[:0], 0, false
 }
 
@@ -64,6 +66,7 @@ func (g *Grant) Clone() Grant {
 		Cells:   append([]CellGrant(nil), g.Cells...),
 		Devices: append([]DeviceGrant(nil), g.Devices...),
 		Ports:   append([]uint16(nil), g.Ports...),
+		Volumes: append([]VolumeClaim(nil), g.Volumes...),
 		DiskMiB: g.DiskMiB, WholeNode: g.WholeNode,
 	}
 	for i := range c.Cells {

@@ -9,6 +9,7 @@ const (
 	Memory    = "memory"    // MiB
 	HugePages = "hugepages" // pages
 	Port      = "port"
+	Volume    = "volume"
 	Disk      = "disk" // MiB
 	CellGone  = "cell"
 	DeviceID  = "device"

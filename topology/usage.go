@@ -21,6 +21,8 @@ type Usage struct {
 	sum   Summary // of all cells
 	pages uint64  // MiB of free hugepages in all cells
 	twice *twice  // nil as long as nothing is held twice
+	// claims is nil until a volume is claimed. The pointer keeps Usage small.
+	claims *[]VolumeClaim
 }
 
 // cellUsage is what is left of one cell, in numbers.
@@ -53,7 +55,7 @@ func NewUsage(m *Machine) *Usage {
 // clear takes everything back.
 func (u *Usage) clear() {
 	m := u.machine
-	u.ports.words, u.twice = u.ports.words[:0], nil
+	u.ports.words, u.twice, u.claims = u.ports.words[:0], nil, nil
 	u.diskMiB, u.grants, u.whole, u.stray = 0, 0, 0, 0
 	copy(u.words, m.layout.initial)
 	clear(u.devices)

@@ -35,6 +35,7 @@ type Server struct {
 	allocs  Allocs
 	disks   Copies
 	devices Devices
+	volumes *volumeOrders
 	log     *slog.Logger
 }
 
@@ -107,6 +108,8 @@ func (s *Server) serve(ctx context.Context, order *berthv1.StreamOrder, out *sen
 		return s.diskUsage(ctx, o.DiskUsage, out)
 	case *berthv1.StreamOrder_ReadFile:
 		return s.readFile(ctx, o.ReadFile, out)
+	case *berthv1.StreamOrder_CreateVolume, *berthv1.StreamOrder_DeleteVolume:
+		return s.volumes.serve(order)
 	case *berthv1.StreamOrder_Signal:
 		return s.allocs.Signal(ctx, o.Signal.GetAllocId(), o.Signal.GetTask(), o.Signal.GetSignal())
 	case *berthv1.StreamOrder_Restart:

@@ -63,6 +63,8 @@ type Agent struct {
 	Devices   Devices           `cfg:"devices" doc:"GPUs, SR-IOV and device plugins; see [devices.md](devices.md)."`
 	Qemu      Qemu              `cfg:"qemu" doc:"The driver of virtual machines."`
 	Container Container         `cfg:"container" doc:"The container driver."`
+
+	HostVolumes map[string]string `cfg:"host_volumes" doc:"Directories that jobs may mount, by name: { media = \"/srv/media\", certs = \"/etc/ssl/certs:ro\" }. The suffix :ro allows only read-only claims."`
 }
 
 // Qemu is the qemu driver's.

@@ -220,6 +220,12 @@ job "example" {
       # }
     }
 
+    volume "uploads" {
+      type   = "host"
+      source = "shop-uploads"
+      access = "shared"
+    }
+
     task "server" {
       driver = "exec"
       # user        = "nobody"
@@ -273,6 +279,12 @@ job "example" {
 
       env {
         PAGE = local.page
+      }
+
+      volume_mount {
+        volume      = "uploads"
+        destination = "/srv"
+        read_only   = true
       }
 
       resources {

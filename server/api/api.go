@@ -177,6 +177,7 @@ func (a *API) Register(r grpc.ServiceRegistrar) {
 	berthv1.RegisterServiceServiceServer(r, discoveryService{a: a})
 	berthv1.RegisterRecycleServiceServer(r, recycleService{a: a})
 	berthv1.RegisterVariableServiceServer(r, variableService{a: a})
+	berthv1.RegisterVolumeServiceServer(r, volumeService{a: a})
 	berthv1.RegisterDeviceServiceServer(r, deviceService{a: a})
 	berthv1.RegisterImageServiceServer(r, imageService{a: a})
 	berthv1.RegisterBackupServiceServer(r, backupService{a: a})

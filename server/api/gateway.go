@@ -60,6 +60,7 @@ func newGateway(a *API) (*gateway, error) {
 		berthv1.RegisterReservationServiceHandler, berthv1.RegisterEvaluationServiceHandler, berthv1.RegisterNamespaceServiceHandler,
 		berthv1.RegisterDeviceServiceHandler,
 		berthv1.RegisterRecycleServiceHandler,
+		berthv1.RegisterVolumeServiceHandler,
 		berthv1.RegisterServiceServiceHandler, berthv1.RegisterVariableServiceHandler, berthv1.RegisterImageServiceHandler, berthv1.RegisterBackupServiceHandler,
 		berthv1.RegisterOperatorServiceHandler, berthv1.RegisterSchedulerServiceHandler, berthv1.RegisterStatusServiceHandler,
 	} {

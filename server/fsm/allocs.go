@@ -163,6 +163,9 @@ func (a *applier) settle(alloc *berthv1.Alloc) error {
 	if err := a.admitted(job, node.GetId(), node.GetName()); err != nil {
 		return err
 	}
+	if err := a.volumesServed(node.GetId(), alloc.GetAssignment().GetVolumes()); err != nil {
+		return err
+	}
 	alloc.NodeName = node.GetName()
 	return a.grants.hold(alloc)
 }

@@ -224,6 +224,8 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 		return a.variableSet(f.VariableSet)
 	case *berthv1.LogEntry_VariableDeleted:
 		return a.variableDeleted(f.VariableDeleted)
+	case *berthv1.LogEntry_VolumeChanged:
+		return a.volumeChanged(f.VolumeChanged)
 	case *berthv1.LogEntry_ImageRegistered:
 		return a.imageRegistered(f.ImageRegistered)
 	case *berthv1.LogEntry_ImageDeleted:

@@ -178,6 +178,10 @@ func (a *applier) namespaceDeleted(f *berthv1.NamespaceDeleted) error {
 		return problem.New(problem.Conflict, "namespace "+f.GetName(), "it has variables, %q among them", v.GetName()).
 			WithRemedy("berth var delete -namespace %s %s", f.GetName(), v.GetName())
 	}
+	for v := range a.Volumes(f.GetName()) {
+		return problem.New(problem.Conflict, "namespace "+f.GetName(), "the namespace still has volume %q", v.GetName()).
+			WithRemedy("berth volume delete -namespace %s %s", f.GetName(), v.GetName())
+	}
 	a.DeleteNamespace(f.GetName())
 	a.grants.quotas.Open(f.GetName(), nil, nil)
 	return nil

@@ -29,6 +29,7 @@ func (a *applier) nodeRegistered(f *berthv1.NodeRegistered) error {
 		}
 	})
 	a.PutNode(node)
+	a.syncVolumes(node)
 	a.grants.account(node.GetId(), machine, a.AllocRowsByNode(node.GetId()))
 	return nil
 }

@@ -67,6 +67,7 @@ type placingNode struct {
 type placingGrant struct {
 	topology.Grant
 	number int
+	claims []*berthv1.VolumeGrant
 	use    scheduler.Use // where the namespace has a quota
 	err    error
 }
@@ -132,7 +133,7 @@ func (p *placing) Grant(a *berthv1.Assignment, wire string) {
 		p.grants = append(p.grants, placingGrant{})
 	}
 	g := &p.grants[len(p.grants)-1]
-	g.number = p.into.Grant(a, wire)
+	g.number, g.claims = p.into.Grant(a, wire), a.GetVolumes()
 	if p.applier.grants.quotas.Counts(p.cohort.Namespace) {
 		g.use = scheduler.UseOf(a)
 	}
@@ -180,6 +181,9 @@ func (p *placing) settle(n *placingNode, g *placingGrant) error {
 		return n.err
 	}
 	if err := p.admitted(p.job, n.ID, n.Name); err != nil {
+		return err
+	}
+	if err := p.volumesServed(n.ID, g.claims); err != nil {
 		return err
 	}
 	if g.err != nil {

@@ -110,5 +110,8 @@ func (t *topologyOf) meets(o *topologyOf) (exactly, cell bool) {
 	for _, p := range t.grant.Ports {
 		exactly = exactly || slices.Contains(o.grant.Ports, p)
 	}
+	for _, v := range t.grant.Volumes {
+		exactly = exactly || slices.ContainsFunc(o.grant.Volumes, v.Conflicts)
+	}
 	return exactly, cell
 }

@@ -76,6 +76,8 @@ func (m *movers) of(a *berthv1.Alloc) *mover {
 		found.stays = "a batch job runs on it, which would begin anew"
 	case g.GetStateful() != nil:
 		found.stays = "an instance with an identity runs on it"
+	case len(g.GetVolumes()) > 0:
+		found.stays = "an allocation uses one of its volumes"
 	case g.GetWholeNode():
 		found.stays = "it belongs to one job as a whole"
 	case job.GetGang() || g.GetGang():

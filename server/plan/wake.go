@@ -155,12 +155,12 @@ func question(spec *berthv1.Job, same *identical, preempts bool) string {
 	q := &berthv1.Job{NodePool: spec.GetNodePool(), Arch: spec.GetArch(), ArchWeights: spec.GetArchWeights(), Constraints: spec.GetConstraints(),
 		Tolerations: spec.GetTolerations(), Reservation: spec.GetReservation(), Priority: spec.GetPriority(), Preempt: &preempts}
 	asked := &berthv1.Group{Topology: g.GetTopology(), Constraints: g.GetConstraints(), Network: g.GetNetwork(), DiskMib: g.GetDiskMib(),
-		WholeNode: g.GetWholeNode(), Tolerations: g.GetTolerations()}
+		WholeNode: g.GetWholeNode(), Tolerations: g.GetTolerations(), Volumes: g.GetVolumes()}
 	for _, t := range g.GetTasks() {
 		asked.Tasks = append(asked.Tasks, &berthv1.Task{Driver: t.GetDriver(), Resources: t.GetResources(), Constraints: t.GetConstraints()})
 	}
 	q.Groups = []*berthv1.Group{asked}
-	if same.asks[0].Node != "" || same.replaces || spec.GetReservation() != "" || distinct(spec, g) {
+	if same.asks[0].Node != "" || same.replaces || spec.GetReservation() != "" || distinct(spec, g) || len(g.GetVolumes()) > 0 {
 		q.Namespace, q.Name, asked.Name = spec.GetNamespace(), spec.GetName(), g.GetName()
 	}
 	key, err := proto.MarshalOptions{Deterministic: true}.Marshal(q)

@@ -1,0 +1,34 @@
+package access
+
+import (
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Volumes creates and deletes the node's named volumes.
+type Volumes interface {
+	Create(*berthv1.CreateVolumeRequest) error
+	Delete(*berthv1.DeleteVolumeRequest) error
+}
+
+type volumeOrders struct {
+	volumes  Volumes
+	onChange func()
+}
+
+// WithVolumes enables volume orders and returns s. onChange is called after each order.
+func (s *Server) WithVolumes(volumes Volumes, onChange func()) *Server {
+	s.volumes = &volumeOrders{volumes, onChange}
+	return s
+}
+
+func (v *volumeOrders) serve(order *berthv1.StreamOrder) error {
+	if v == nil {
+		return problem.New(problem.Unsupported, "", "this agent does not support volumes")
+	}
+	defer v.onChange()
+	if create := order.GetCreateVolume(); create != nil {
+		return v.volumes.Create(create)
+	}
+	return v.volumes.Delete(order.GetDeleteVolume())
+}

@@ -1,0 +1,133 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"github.com/berthd/berth/agent/internal/hook"
+	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Name implements hook.Hook.
+func (*Manager) Name() string { return "volume" }
+
+// Setup takes the allocation's claims and returns the task's mounts.
+func (m *Manager) Setup(ctx context.Context, t *hook.Task) (result hook.Result, err error) {
+	if len(t.Group.GetVolumes()) == 0 {
+		return result, nil
+	}
+	if err := m.claim(t.ID, claimsOf(t)); err != nil {
+		return result, hook.Transient(err)
+	}
+	for _, spec := range t.Spec.GetVolumeMounts() {
+		mount, err := m.mount(ctx, t, spec)
+		if err != nil {
+			return hook.Result{}, err
+		}
+		result.Mounts = append(result.Mounts, mount)
+	}
+	// Parents come first, so that they do not hide nested mounts.
+	slices.SortFunc(result.Mounts, func(a, b drivers.Mount) int { return cmp.Compare(a.Destination, b.Destination) })
+	return result, nil
+}
+
+// Recover restores the claims of a running task.
+func (m *Manager) Recover(_ context.Context, t *hook.Task) error {
+	if claims := claimsOf(t); len(claims) > 0 {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.claims[t.ID] = claims
+	}
+	return nil
+}
+
+// Teardown releases the allocation's claims.
+func (m *Manager) Teardown(_ context.Context, a *hook.Alloc) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.claims, a.ID)
+	return nil
+}
+
+func claimsOf(t *hook.Task) []*berthv1.VolumeGrant { return t.Assigned.GetAssignment().GetVolumes() }
+
+// claim records an allocation's claims. The servers grant no conflicting claims, but after a
+// snapshot restore they may not know about a writer that is still stopping.
+func (m *Manager) claim(alloc string, claims []*berthv1.VolumeGrant) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, c := range claims {
+		if filepath.Join(m.root, c.GetNamespace(), c.GetName()) == m.deleting {
+			return fmt.Errorf("%s is being deleted", c.Describe())
+		}
+		if other := m.holder(alloc, func(held *berthv1.VolumeGrant) bool { return conflict(c, held) }); other != "" {
+			return fmt.Errorf("waiting for allocation %s to release %s", other, c.Describe())
+		}
+	}
+	m.claims[alloc] = claims
+	return nil
+}
+
+func conflict(a, b *berthv1.VolumeGrant) bool {
+	modes := []string{a.GetAccess(), b.GetAccess()}
+	return a.GetNamespace() == b.GetNamespace() && a.GetName() == b.GetName() &&
+		slices.Contains(modes, berthv1.AccessSingleWriter) && !slices.Contains(modes, berthv1.AccessReadOnly)
+}
+
+// holder returns an allocation other than except that has a matching claim, or "". m.mu must be held.
+func (m *Manager) holder(except string, match func(*berthv1.VolumeGrant) bool) string {
+	for alloc, claims := range m.claims {
+		if alloc != except && slices.ContainsFunc(claims, match) {
+			return alloc
+		}
+	}
+	return ""
+}
+
+func (m *Manager) mount(ctx context.Context, t *hook.Task, spec *berthv1.VolumeMount) (drivers.Mount, error) {
+	if can := t.Driver.Capabilities; !slices.Contains(can, drivers.CapMounts) && !slices.Contains(can, drivers.CapRootFS) {
+		return drivers.Mount{}, problem.New(problem.Unsupported, "volume_mount", "driver %q cannot mount volumes", t.Driver.Name).
+			WithRemedy("use the container or exec driver")
+	}
+	i := slices.IndexFunc(t.Group.GetVolumes(), func(v *berthv1.VolumeRequest) bool { return v.GetName() == spec.GetVolume() })
+	if i < 0 || i >= len(claimsOf(t)) {
+		return drivers.Mount{}, problem.New(problem.Invalid, "volume_mount.volume", "the allocation has no claim for volume %q", spec.GetVolume())
+	}
+	claim := claimsOf(t)[i]
+	destination, err := t.Expand("volume_mount.destination", spec.GetDestination())
+	if err != nil {
+		return drivers.Mount{}, err
+	}
+	if destination = filepath.Clean(destination); !filepath.IsAbs(destination) || destination == "/" {
+		return drivers.Mount{}, problem.New(problem.Invalid, "volume_mount.destination", "invalid mount point %q", destination).
+			WithRemedy(`use an absolute path such as "/data"`)
+	}
+	source, err := m.source(claim)
+	if err == nil {
+		err = m.probe(ctx, source)
+	}
+	if err != nil {
+		return drivers.Mount{}, fmt.Errorf("%s is unavailable: %w", claim.Describe(), err)
+	}
+	return drivers.Mount{Source: source, Destination: destination, ReadOnly: spec.GetReadOnly() || claim.GetAccess() == berthv1.AccessReadOnly}, nil
+}
+
+// source returns the directory of a claimed volume.
+func (m *Manager) source(claim *berthv1.VolumeGrant) (string, error) {
+	if claim.GetNamespace() != "" {
+		return m.path(claim.GetNamespace(), claim.GetName())
+	}
+	i := slices.IndexFunc(m.hosts, func(v *berthv1.Volume) bool { return v.GetName() == claim.GetName() })
+	switch {
+	case i < 0:
+		return "", problem.New(problem.Invalid, "agent.host_volumes", "%q is no longer configured", claim.GetName())
+	case m.hosts[i].GetReadOnly() && claim.GetAccess() != berthv1.AccessReadOnly:
+		return "", problem.New(problem.Invalid, "agent.host_volumes", "%q is now read-only", claim.GetName())
+	}
+	return m.hosts[i].GetPath(), nil
+}

@@ -1,0 +1,187 @@
+// Package volume manages the named volumes and host volumes of a node, and mounts them in tasks.
+//
+// A named volume is the directory NAMESPACE/NAME under the package's root. The directories are the
+// only record: the agent reports what it finds, and deletes a volume only on an explicit request.
+package volume
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"golang.org/x/sync/singleflight"
+	"golang.org/x/sys/unix"
+
+	"github.com/berthd/berth/internal/persist"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Manager owns the volumes of one node. It implements hook.Hook.
+type Manager struct {
+	root   string
+	hosts  []*berthv1.Volume // as configured
+	log    *slog.Logger
+	probes singleflight.Group
+
+	changing sync.Mutex // serializes Create, Delete and Resume
+
+	mu       sync.Mutex
+	probed   []*berthv1.Volume                 // hosts with their last known status
+	claims   map[string][]*berthv1.VolumeGrant // by allocation ID
+	deleting string                            // path of the volume that is being deleted
+}
+
+// New returns a Manager that stores named volumes under root. hosts maps the names of host
+// volumes to "PATH" or "PATH:ro".
+func New(root string, hosts map[string]string, log *slog.Logger) (*Manager, error) {
+	parsed, err := parseHosts(hosts)
+	if err != nil {
+		return nil, err
+	}
+	return &Manager{root: root, hosts: parsed, log: log, claims: map[string][]*berthv1.VolumeGrant{}}, nil
+}
+
+// List returns the named volumes, and the host volumes as of the last Probe.
+func (m *Manager) List() []*berthv1.Volume {
+	named := m.named()
+	if len(named) > berthv1.MaxNodeVolumes {
+		m.log.Warn("too many named volumes; the excess is not reported", "dir", m.root, "found", len(named), "limit", berthv1.MaxNodeVolumes)
+		named = named[:berthv1.MaxNodeVolumes]
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Concat(named, m.probed)
+}
+
+func (m *Manager) named() (all []*berthv1.Volume) {
+	for _, namespace := range m.subdirs(m.root, validNamespace) {
+		for _, name := range m.subdirs(filepath.Join(m.root, namespace), berthv1.ValidVolumeName) {
+			all = append(all, &berthv1.Volume{Namespace: namespace, Name: name, Type: berthv1.VolumeNamed, Path: filepath.Join(m.root, namespace, name)})
+		}
+	}
+	return all
+}
+
+func (m *Manager) subdirs(dir string, valid func(string) bool) (names []string) {
+	entries, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		m.log.Warn("cannot list volumes", "error", err)
+	}
+	for _, e := range entries {
+		if e.IsDir() && valid(e.Name()) {
+			names = append(names, e.Name())
+		}
+	}
+	return names
+}
+
+func validNamespace(name string) bool {
+	return name != "" && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-") == ""
+}
+
+func (m *Manager) path(namespace, name string) (string, error) {
+	if !validNamespace(namespace) || !berthv1.ValidVolumeName(name) {
+		return "", problem.New(problem.Invalid, "name", "invalid volume name %.80q in namespace %.80q", name, namespace)
+	}
+	return filepath.Join(m.root, namespace, name), nil
+}
+
+// Create creates an empty named volume. An existing volume is left unchanged.
+func (m *Manager) Create(q *berthv1.CreateVolumeRequest) error {
+	path, err := m.path(q.GetNamespace(), q.GetName())
+	if err != nil {
+		return err
+	}
+	uid, gid, mode, err := permissions(q)
+	if err != nil {
+		return err
+	}
+	m.changing.Lock()
+	defer m.changing.Unlock()
+	if checkDir(path) == nil {
+		return nil
+	}
+	if len(m.named()) >= berthv1.MaxNodeVolumes {
+		return problem.New(problem.Exhausted, "node", "the node has reached the limit of %d named volumes", berthv1.MaxNodeVolumes).
+			WithRemedy("delete a volume, or select another node")
+	}
+	// The parents are private, so other users of the host cannot reach a world-writable volume.
+	staged := filepath.Join(filepath.Dir(path), ".creating")
+	_ = os.Remove(staged) // left empty by a crash
+	err = os.MkdirAll(staged, 0o700)
+	if err == nil {
+		err = errors.Join(os.Chown(staged, uid, gid), unix.Chmod(staged, mode))
+	}
+	if err == nil {
+		err = persist.Move(staged, path)
+	}
+	if err != nil {
+		return fmt.Errorf("creating volume %q: %w", q.GetName(), err)
+	}
+	return nil
+}
+
+// permissions parses the owner and mode of a request. Without an owner, uid and gid are -1.
+func permissions(q *berthv1.CreateVolumeRequest) (uid, gid int, mode uint32, err error) {
+	uid, gid, fallback := -1, -1, "0777"
+	if q.GetOwner() != "" {
+		user, group, _ := strings.Cut(q.GetOwner(), ":")
+		u, badUser := strconv.ParseUint(user, 10, 31)
+		g, badGroup := strconv.ParseUint(group, 10, 31)
+		if badUser != nil || badGroup != nil {
+			return 0, 0, 0, problem.New(problem.Invalid, "owner", "invalid owner %.80q", q.GetOwner()).WithRemedy("use numeric IDs, such as 999:999")
+		}
+		uid, gid, fallback = int(u), int(g), "0700"
+	}
+	bits, err := strconv.ParseUint(cmp.Or(q.GetMode(), fallback), 8, 12)
+	if err != nil {
+		return 0, 0, 0, problem.New(problem.Invalid, "mode", "invalid mode %.80q", q.GetMode()).WithRemedy("use octal permissions, such as 0750")
+	}
+	return uid, gid, uint32(bits), nil
+}
+
+// Delete deletes a named volume and its data, unless an allocation on this node uses it.
+// A missing volume is not an error.
+func (m *Manager) Delete(q *berthv1.DeleteVolumeRequest) error {
+	path, err := m.path(q.GetNamespace(), q.GetName())
+	if err != nil {
+		return err
+	}
+	m.changing.Lock()
+	defer m.changing.Unlock()
+	m.mu.Lock()
+	user := m.holder("", func(held *berthv1.VolumeGrant) bool {
+		return held.GetNamespace() == q.GetNamespace() && held.GetName() == q.GetName()
+	})
+	if user != "" {
+		m.mu.Unlock()
+		return problem.New(problem.Conflict, "name", "volume %q is still mounted by allocation %s", q.GetName(), user).WithRemedy("try again after it has exited")
+	}
+	m.deleting = path
+	m.mu.Unlock()
+	err = persist.Delete(m.log, path, persist.Requested("berth volume delete"))
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.deleting = ""
+	return err
+}
+
+// Resume completes deletions that a crash interrupted.
+func (m *Manager) Resume() {
+	m.changing.Lock()
+	defer m.changing.Unlock()
+	for _, namespace := range m.subdirs(m.root, validNamespace) {
+		if err := persist.Resume(filepath.Join(m.root, namespace)); err != nil {
+			m.log.Warn("cannot finish deleting a volume", "error", err)
+		}
+	}
+}

@@ -1,0 +1,157 @@
+package command
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const volumeNodeUsage = "name or ID of the `node`, if several have a volume of this name"
+
+func (a *app) volumeCommands() *cobra.Command {
+	return a.group("volume", "Manage volumes (directories that outlive jobs)",
+		"A named volume is stored on one node, and jobs that claim it run there. Host volumes are declared in an agent's configuration.",
+		a.volumeCreate(), a.volumeList(), a.volumeStatus(), a.volumeDelete())
+}
+
+func (a *app) volumeCreate() *cobra.Command {
+	var o output
+	var q berthv1.CreateVolumeRequest
+	cmd := a.leaf("create NAME", "Create an empty named volume on a node", "", func(ctx context.Context, args []string) error {
+		c, err := a.api()
+		if err != nil {
+			return err
+		}
+		q.Name = args[0]
+		v, err := c.Volumes.CreateVolume(ctx, &q)
+		if err != nil {
+			return err
+		}
+		return a.show(&o, v, func() error {
+			a.printf("Created volume %s on node %s.\n", v.GetName(), v.GetNodeName())
+			return nil
+		})
+	})
+	cmd.Flags().StringVar(&q.Node, "node", "", "name or ID of the `node`; optional in a cluster with one node")
+	cmd.Flags().StringVar(&q.Owner, "owner", "", "owner of the directory, as numeric `UID:GID`")
+	cmd.Flags().StringVar(&q.Mode, "mode", "", "`permissions` of the directory (default 0777, or 0700 with -owner)")
+	o.register(cmd)
+	return cmd
+}
+
+func (a *app) volumeList() *cobra.Command {
+	var o output
+	var prefix string
+	cmd := a.leaf("list", "List named volumes and host volumes", "", func(ctx context.Context, _ []string) error {
+		c, err := a.api()
+		if err != nil {
+			return err
+		}
+		list, err := collect(func(token string) ([]*berthv1.Volume, string, error) {
+			r, err := c.Volumes.ListVolumes(ctx, &berthv1.ListVolumesRequest{PageToken: token, Prefix: prefix})
+			return r.GetVolumes(), r.GetNextPageToken(), err
+		})
+		if err != nil {
+			return err
+		}
+		return showList(a, &o, list, func() error {
+			if len(list) == 0 {
+				a.note("No volumes found. Create one with: berth volume create NAME")
+				return nil
+			}
+			t := newTable(column{title: "VOLUME", shrink: 12}, column{title: "NAMESPACE", drop: 2}, column{title: "TYPE", drop: 1},
+				column{title: "NODE", shrink: 8}, column{title: "STATUS"}, column{title: "USED BY", shrink: 10})
+			for _, v := range list {
+				var users []string
+				for _, claim := range v.GetClaims() {
+					users = append(users, claim.GetAllocName())
+				}
+				t.add(v.GetName(), or(v.GetNamespace(), "*"), v.GetType(), v.GetNodeName(), word(v.GetStatus().String()), strings.Join(users, " "))
+			}
+			return a.table(t)
+		})
+	})
+	cmd.Flags().StringVar(&prefix, "prefix", "", "only names that start with `prefix`")
+	o.register(cmd)
+	return cmd
+}
+
+func (a *app) volumeStatus() *cobra.Command {
+	var o output
+	var node string
+	cmd := a.leaf("status NAME", "Show a volume and the allocations that use it", "", func(ctx context.Context, args []string) error {
+		c, err := a.api()
+		if err != nil {
+			return err
+		}
+		v, err := c.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: args[0], Node: node})
+		if err != nil {
+			return err
+		}
+		return a.show(&o, v, func() error { return a.printVolume(v) })
+	})
+	cmd.Flags().StringVar(&node, "node", "", volumeNodeUsage)
+	o.register(cmd)
+	return cmd
+}
+
+func (a *app) printVolume(v *berthv1.Volume) error {
+	a.printf("%s  %s volume  %s\n", a.paint(strong, v.GetName()), v.GetType(), v.GetStatus())
+	if v.GetStatusReason() != "" {
+		a.printf("Reason   %s\n", oneLine(v.GetStatusReason()))
+	}
+	a.printf("Node     %s (%s)\nPath     %s\n", v.GetNodeName(), shortID(v.GetNodeId()), oneLine(v.GetPath()))
+	if v.GetReadOnly() {
+		a.printf("Access   read-only\n")
+	}
+	if v.GetCreateTime() != nil {
+		a.printf("Created  %s\n", ago(v.GetCreateTime(), time.Now()))
+	}
+	if len(v.GetClaims()) == 0 {
+		a.printf("\nNot in use.\n")
+		return nil
+	}
+	a.printf("\n")
+	t := newTable(column{title: "ALLOC"}, column{title: "NAME", shrink: 12}, column{title: "NAMESPACE", drop: 1}, column{title: "ACCESS"})
+	for _, claim := range v.GetClaims() {
+		t.add(shortID(claim.GetAllocId()), claim.GetAllocName(), claim.GetNamespace(), claim.GetAccess())
+	}
+	return a.table(t)
+}
+
+func (a *app) volumeDelete() *cobra.Command {
+	var q berthv1.DeleteVolumeRequest
+	var yes bool
+	cmd := a.leaf("delete NAME", "Delete a named volume and its data", "Fails while an allocation uses the volume.", func(ctx context.Context, args []string) error {
+		c, err := a.api()
+		if err != nil {
+			return err
+		}
+		v, err := c.Volumes.GetVolume(ctx, &berthv1.GetVolumeRequest{Name: args[0], Node: q.GetNode()})
+		if err != nil {
+			return err
+		}
+		if err := a.confirm(yes, "Delete volume %s and its data on node %s?", v.GetName(), v.GetNodeName()); err != nil {
+			return err
+		}
+		q.Name, q.Node = v.GetName(), v.GetNodeId()
+		r, err := c.Volumes.DeleteVolume(ctx, &q)
+		if err != nil {
+			return err
+		}
+		if r.GetDataKept() {
+			a.printf("Deleted the record of volume %s. Its data remains on node %s.\n", v.GetName(), v.GetNodeName())
+		} else {
+			a.printf("Deleted volume %s.\n", v.GetName())
+		}
+		return nil
+	})
+	cmd.Flags().StringVar(&q.Node, "node", "", volumeNodeUsage)
+	cmd.Flags().BoolVar(&q.Force, "force", false, "if the node is down or was removed, delete only the record")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	return cmd
+}

@@ -1,0 +1,74 @@
+package jobspec
+
+import (
+	"path"
+	"slices"
+	"strings"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// volumes checks a group's volumes and the mounts of its tasks.
+func (c *checker) volumes(g *berthv1.Group, at string) {
+	var labels []string
+	claimed := map[string]string{}
+	for i, key := range elementKeysOf(g, "volumes") {
+		v, at := g.GetVolumes()[i], at+".volumes["+key+"]"
+		c.name(v.GetName(), "volume", at+".name")
+		c.name(v.GetSource(), "source", at+".source")
+		source := v.Grant("any").Describe()
+		if other, ok := claimed[source]; ok && other != v.GetName() {
+			c.add(at+".source", "claim it once and mount it twice", "%q and %q both claim %s", other, v.GetName(), clip(source))
+		}
+		claimed[source], labels = v.GetName(), append(labels, v.GetName())
+	}
+	for i, key := range elementKeysOf(g, "tasks") {
+		c.volumeMounts(g.GetTasks()[i], labels, at+".tasks["+key+"]")
+	}
+}
+
+func (c *checker) volumeMounts(t *berthv1.Task, labels []string, at string) {
+	used := map[string]bool{}
+	for i, key := range elementKeysOf(t, "volume_mounts") {
+		m, at := t.GetVolumeMounts()[i], at+".volume_mounts["+key+"]"
+		if remedy := driverRules[t.GetDriver()].insteadOfVolumes; remedy != "" {
+			c.add(at, remedy, "driver %q cannot mount volumes", t.GetDriver())
+		}
+		if m.GetVolume() != "" && !slices.Contains(labels, m.GetVolume()) {
+			c.add(at+".volume", "add a volume block with this label to the group", "the group has no volume %q", clip(m.GetVolume()))
+		}
+		destination := path.Clean(m.GetDestination())
+		switch {
+		case m.GetDestination() == "": // reported as missing
+		case destination == "/" || strings.Contains(destination, "\x00") || !path.IsAbs(destination) && !strings.HasPrefix(destination, "${"):
+			c.add(at+".destination", `use an absolute path such as "/data"`, "invalid mount point %q", clip(m.GetDestination()))
+		case used[destination]:
+			c.add(at+".destination", "", "two volumes are mounted at %q", clip(destination))
+		}
+		used[destination] = true
+	}
+}
+
+func volumeWarnings(job *berthv1.Job, g *berthv1.Group, in string, warn func(string, ...any)) {
+	update := g.GetUpdate()
+	if update == nil {
+		update = job.GetUpdate()
+	}
+	for _, v := range g.GetVolumes() {
+		mounted := slices.ContainsFunc(g.GetTasks(), func(t *berthv1.Task) bool {
+			return slices.ContainsFunc(t.GetVolumeMounts(), func(m *berthv1.VolumeMount) bool { return m.GetVolume() == v.GetName() })
+		})
+		if !mounted {
+			warn("%s: volume %q is claimed, but no task has a volume_mount for it", in, v.GetName())
+		}
+		if v.GetType() == berthv1.VolumeHost || v.Grant("").GetAccess() != berthv1.AccessSingleWriter {
+			continue
+		}
+		if countIn(g) > 1 {
+			warn(`%s: volume %q has a single writer, so only 1 of %d instances can run; set access = "shared" to allow more`, in, v.GetName(), countIn(g))
+		}
+		if strings.Trim(update.GetCanary(), "0%") != "" {
+			warn("%s: volume %q has a single writer, so a canary cannot start while the old instance runs", in, v.GetName())
+		}
+	}
+}

@@ -1,0 +1,35 @@
+package jobspec
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func TestVolumeRules(t *testing.T) {
+	for want, change := range map[string]func(*berthv1.Group, *berthv1.Task){
+		"[] []":                 func(*berthv1.Group, *berthv1.Task) {},
+		`has no volume "data"`:  func(g *berthv1.Group, _ *berthv1.Task) { g.Volumes = nil },
+		"invalid mount point":   func(_ *berthv1.Group, t *berthv1.Task) { t.VolumeMounts[0].Destination = "data" },
+		"two volumes":           func(_ *berthv1.Group, t *berthv1.Task) { t.VolumeMounts = append(t.VolumeMounts, t.VolumeMounts[0]) },
+		"cannot mount volumes":  func(_ *berthv1.Group, t *berthv1.Task) { t.Driver = "qemu" },
+		"no task has a":         func(_ *berthv1.Group, t *berthv1.Task) { t.VolumeMounts = nil },
+		"only 1 of 3 instances": func(g *berthv1.Group, _ *berthv1.Task) { g.Count = proto.Uint32(3) },
+		"a canary cannot start": func(g *berthv1.Group, _ *berthv1.Task) { g.Update = &berthv1.UpdateStrategy{Canary: "1"} },
+		"both claim volume data": func(g *berthv1.Group, _ *berthv1.Task) {
+			g.Volumes = append(g.Volumes, &berthv1.VolumeRequest{Name: "again", Source: "data"})
+		},
+	} {
+		task := &berthv1.Task{Name: "t", Driver: "mock", VolumeMounts: []*berthv1.VolumeMount{{Volume: "data", Destination: "/data"}}}
+		group := &berthv1.Group{Name: "g", Volumes: []*berthv1.VolumeRequest{{Name: "data"}}, Tasks: []*berthv1.Task{task}}
+		job := &berthv1.Job{Name: "j", Groups: []*berthv1.Group{group}}
+		change(group, task)
+		if got := fmt.Sprint(Validate(job), Warnings(job)); !strings.Contains(got, want) {
+			t.Errorf("got %s, want %q", got, want)
+		}
+	}
+}

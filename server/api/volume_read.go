@@ -1,0 +1,107 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/state"
+)
+
+type volumeService struct {
+	berthv1.UnimplementedVolumeServiceServer
+	a *API
+}
+
+// volumeTopics covers volumes, the status of their nodes, and claims.
+var volumeTopics = []state.Topic{{Table: state.TableVolumes}, {Table: state.TableNodes}, {Table: state.TableAllocs}}
+
+func (s volumeService) ListVolumes(ctx context.Context, q *berthv1.ListVolumesRequest) (*berthv1.ListVolumesResponse, error) {
+	p, err := newPager(q, &berthv1.Volume{})
+	if err != nil {
+		return nil, err
+	}
+	namespace := namespaceOf(q)
+	if namespace == anyNamespace {
+		namespace = ""
+	}
+	return read(ctx, s.a, q, volumeTopics, func(view *state.View) (*berthv1.ListVolumesResponse, error) {
+		all := slices.AppendSeq(hostVolumes(view), view.Volumes(namespace))
+		all = slices.DeleteFunc(all, func(v *berthv1.Volume) bool {
+			return !strings.HasPrefix(v.GetName(), p.prefix) || volumeKey(v) < p.from
+		})
+		slices.SortFunc(all, func(a, b *berthv1.Volume) int { return cmp.Compare(volumeKey(a), volumeKey(b)) })
+		page, next, err := p.page(ctx, func(yield func(*berthv1.Volume) bool) {
+			for _, v := range all {
+				if !yield(describeVolume(view, v)) {
+					return
+				}
+			}
+		}, volumeKey)
+		return &berthv1.ListVolumesResponse{Volumes: page, NextPageToken: next}, err
+	})
+}
+
+func volumeKey(v *berthv1.Volume) string {
+	return v.GetName() + " " + v.GetNamespace() + " " + v.GetNodeId()
+}
+
+func (s volumeService) GetVolume(ctx context.Context, q *berthv1.GetVolumeRequest) (*berthv1.Volume, error) {
+	return read(ctx, s.a, q, volumeTopics, func(view *state.View) (*berthv1.Volume, error) {
+		return findVolume(view, namespaceOf(q), q.GetName(), q.GetNode())
+	})
+}
+
+func hostVolumes(view *state.View) (all []*berthv1.Volume) {
+	for node := range view.Nodes("") {
+		for _, v := range node.GetVolumes() {
+			if v.GetType() == berthv1.VolumeHost {
+				v = proto.CloneOf(v)
+				v.NodeId, v.NodeName = node.GetId(), node.GetName()
+				all = append(all, v)
+			}
+		}
+	}
+	return all
+}
+
+// describeVolume returns a copy of v with its claims and the effect of its node's status.
+func describeVolume(view *state.View, v *berthv1.Volume) *berthv1.Volume {
+	v = proto.CloneOf(v)
+	v.Claims = view.VolumeClaims(v)
+	switch node := view.Node(v.GetNodeId()); {
+	case v.GetStatus() != berthv1.Volume_ready:
+	case node == nil:
+		v.Status, v.StatusReason = berthv1.Volume_unavailable, "the node was removed"
+	case node.GetStatus() != berthv1.Node_ready:
+		v.Status, v.StatusReason = berthv1.Volume_unavailable, "the node is "+node.GetStatus().String()
+	}
+	return v
+}
+
+// findVolume resolves a name and an optional node name or ID prefix. The node may have been removed.
+func findVolume(view *state.View, namespace, name, node string) (*berthv1.Volume, error) {
+	other := func(v *berthv1.Volume) bool {
+		onNode := node == "" || v.GetNodeName() == node || len(node) >= minPrefix && strings.HasPrefix(v.GetNodeId(), node)
+		return v.GetName() != name || !onNode
+	}
+	found := slices.DeleteFunc(slices.Collect(view.VolumesNamed(namespace, name)), other)
+	if len(found) == 0 {
+		found = slices.DeleteFunc(hostVolumes(view), other)
+	}
+	switch {
+	case len(found) == 1:
+		return describeVolume(view, found[0]), nil
+	case len(found) > 1:
+		return nil, problem.New(problem.Invalid, "node", "%d nodes have a volume %q", len(found), name).
+			WithRemedy("select one with -node; berth volume list shows them")
+	case node != "":
+		return nil, problem.New(problem.NotFound, "node", "node %q has no volume %q in namespace %q", node, name, namespace).WithRemedy("see berth volume list")
+	}
+	return nil, problem.New(problem.NotFound, "name", "volume %q does not exist in namespace %q", name, namespace).WithRemedy("see berth volume list")
+}

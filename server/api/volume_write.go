@@ -1,0 +1,129 @@
+package api
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/state"
+)
+
+// volumeReportTimeout limits the wait for a node to report a volume change that it has made.
+const volumeReportTimeout = 30 * time.Second
+
+func (s volumeService) CreateVolume(ctx context.Context, q *berthv1.CreateVolumeRequest) (*berthv1.Volume, error) {
+	q = proto.CloneOf(q)
+	q.Namespace = namespaceOf(q)
+	if !berthv1.ValidVolumeName(q.GetName()) {
+		return nil, problem.New(problem.Invalid, "name", "invalid volume name %.80q", q.GetName()).
+			WithRemedy(`use at most 63 letters, digits, "-", "_" and ".", with a letter or digit at both ends`)
+	}
+	view := s.a.store.View()
+	if _, err := findNamespace(view, q.GetNamespace()); err != nil {
+		return nil, err
+	}
+	node, err := nodeForVolume(view, q.GetNode())
+	if err != nil {
+		return nil, err
+	}
+	v := &berthv1.Volume{Namespace: q.GetNamespace(), Name: q.GetName(), NodeId: node.GetId(), NodeName: node.GetName()}
+	if err := s.change(ctx, v, berthv1.VolumeChanged_create, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_CreateVolume{CreateVolume: q}}); err != nil {
+		return nil, err
+	}
+	return findVolume(s.a.store.View(), v.GetNamespace(), v.GetName(), node.GetId())
+}
+
+// nodeForVolume returns the given node, or the cluster's only node.
+func nodeForVolume(view *state.View, given string) (*berthv1.Node, error) {
+	if given == "" {
+		if view.NodeCount() != 1 {
+			return nil, problem.New(problem.Invalid, "node", "a volume is stored on one node, and the cluster has %d", view.NodeCount()).
+				WithRemedy("select one with -node; berth node status lists them")
+		}
+		for node := range view.Nodes("") {
+			given = node.GetId()
+		}
+	}
+	node, err := findNode(view, given)
+	switch {
+	case err != nil:
+		return nil, err
+	case node.GetStatus() != berthv1.Node_ready:
+		return nil, problem.New(problem.Conflict, "node", "node %s is %s", node.GetName(), node.GetStatus()).WithRemedy("start its agent, or select another node")
+	case node.AgentFeatureLevel() < 2:
+		return nil, problem.New(problem.Unsupported, "node", "the agent of node %s does not support volumes", node.GetName()).WithRemedy("upgrade the agent")
+	}
+	return node, nil
+}
+
+func (s volumeService) DeleteVolume(ctx context.Context, q *berthv1.DeleteVolumeRequest) (*berthv1.DeleteVolumeResponse, error) {
+	q = proto.CloneOf(q)
+	q.Namespace = namespaceOf(q)
+	view := s.a.store.View()
+	v, err := findVolume(view, q.GetNamespace(), q.GetName(), q.GetNode())
+	switch {
+	case err != nil:
+		return nil, err
+	case v.GetType() == berthv1.VolumeHost:
+		return nil, problem.New(problem.Invalid, "name", "%q is a host volume, which Berth never deletes", v.GetName()).
+			WithRemedy("remove it from host_volumes in the configuration of node %s", v.GetNodeName())
+	case view.Node(v.GetNodeId()).GetStatus() == berthv1.Node_ready:
+		order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_DeleteVolume{DeleteVolume: q}}
+		return &berthv1.DeleteVolumeResponse{}, s.change(ctx, v, berthv1.VolumeChanged_delete, order)
+	case q.GetForce():
+		return &berthv1.DeleteVolumeResponse{DataKept: true}, s.record(ctx, v, berthv1.VolumeChanged_detach)
+	}
+	return nil, problem.New(problem.Conflict, "name", "cannot delete volume %q: node %s is not connected", v.GetName(), v.GetNodeName()).
+		WithRemedy("start its agent, or use -force to delete only the record")
+}
+
+func (s volumeService) record(ctx context.Context, v *berthv1.Volume, action berthv1.VolumeChanged_Action) error {
+	_, err := s.a.propose(ctx, func(e *berthv1.LogEntry) {
+		e.Fact = &berthv1.LogEntry_VolumeChanged{VolumeChanged: &berthv1.VolumeChanged{
+			Action: action, Namespace: v.GetNamespace(), Name: v.GetName(), NodeId: v.GetNodeId(),
+		}}
+	})
+	return err
+}
+
+// change records an action, has the agent carry it out, and waits for the node's report.
+func (s volumeService) change(ctx context.Context, v *berthv1.Volume, action berthv1.VolumeChanged_Action, order *berthv1.StreamOrder) error {
+	if err := s.record(ctx, v, action); err != nil {
+		return err
+	}
+	agent, err := s.a.streams.Open(ctx, v.GetNodeId(), order)
+	if err == nil {
+		defer agent.Close()
+		err = drain(ctx, agent, func(*berthv1.StreamFrame) error { return nil })
+	}
+	if err != nil {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), volumeReportTimeout)
+		defer cancel()
+		_ = s.record(ctx, v, berthv1.VolumeChanged_abort) // on failure, repeating the command resumes it
+		return err
+	}
+	return s.awaitReport(ctx, v)
+}
+
+func (s volumeService) awaitReport(ctx context.Context, v *berthv1.Volume) error {
+	ctx, cancel := context.WithTimeout(ctx, volumeReportTimeout)
+	defer cancel()
+	for ctx.Err() == nil {
+		watch := s.a.store.Watch(state.Topic{Table: state.TableVolumes, Key: state.JobKey(v.GetNamespace(), v.GetName())})
+		status := s.a.store.View().Volume(v.GetNamespace(), v.GetName(), v.GetNodeId()).GetStatus()
+		if status != berthv1.Volume_creating && status != berthv1.Volume_deleting {
+			watch.Close()
+			return nil
+		}
+		select {
+		case <-watch.C:
+		case <-ctx.Done():
+		}
+		watch.Close()
+	}
+	return problem.New(problem.Timeout, "name", "node %s has not confirmed the change of volume %q", v.GetNodeName(), v.GetName()).
+		WithRemedy("check berth volume status %s, and repeat the command if needed", v.GetName())
+}

@@ -1,0 +1,156 @@
+package fsm
+
+import (
+	"slices"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+)
+
+// A node's disk decides which volumes exist, and the volume table follows the node's reports.
+// No state here makes an agent delete data, so restoring an old snapshot cannot lose a volume.
+
+func (a *applier) volumeChanged(f *berthv1.VolumeChanged) error {
+	stored := a.Volume(f.GetNamespace(), f.GetName(), f.GetNodeId())
+	switch action := f.GetAction(); {
+	case action == berthv1.VolumeChanged_create:
+		if err := a.reserveVolume(f, stored); err != nil {
+			return err
+		}
+	case stored == nil:
+		return problem.New(problem.NotFound, "name", "volume %q does not exist in namespace %q", f.GetName(), f.GetNamespace())
+	case action == berthv1.VolumeChanged_delete:
+		if claims := a.VolumeClaims(stored); len(claims) > 0 {
+			return problem.New(problem.Conflict, "name", "volume %q is in use by %s", f.GetName(), claims[0].GetAllocName()).
+				WithRemedy("stop the jobs that berth volume status %s lists, and wait for them to exit", f.GetName())
+		}
+		a.setVolumeStatus(stored, berthv1.Volume_deleting, "")
+	case action == berthv1.VolumeChanged_detach:
+		if err := a.detachVolume(stored); err != nil {
+			return err
+		}
+	case stored.GetStatus() == berthv1.Volume_creating: // abort
+		a.DeleteVolume(stored)
+	case stored.GetStatus() == berthv1.Volume_deleting: // abort
+		a.admitVolume(stored)
+	}
+	a.syncVolumes(a.Node(f.GetNodeId()))
+	return nil
+}
+
+// reserveVolume reserves a name. Repeating it resumes an interrupted creation, cancels an
+// interrupted deletion, or selects the last remaining copy after a conflict.
+func (a *applier) reserveVolume(f *berthv1.VolumeChanged, stored *berthv1.Volume) error {
+	node := a.Node(f.GetNodeId())
+	if f.GetName() == "" || node == nil || a.Namespace(f.GetNamespace()) == nil {
+		return problem.New(problem.NotFound, "name", "the node or namespace of volume %q does not exist", f.GetName())
+	}
+	for v := range a.VolumesNamed(f.GetNamespace(), f.GetName()) {
+		if v != stored || inService(v) {
+			return problem.New(problem.Exists, "name", "volume %q already exists on node %s", f.GetName(), v.GetNodeName()).
+				WithRemedy("choose another name, or inspect it with berth volume status %s", f.GetName())
+		}
+	}
+	if stored == nil {
+		stored = a.newVolume(f.GetNamespace(), f.GetName(), node)
+	}
+	a.setVolumeStatus(stored, berthv1.Volume_creating, "")
+	return nil
+}
+
+// inService reports whether v is the volume that jobs mean by its name.
+func inService(v *berthv1.Volume) bool {
+	return v.GetStatus() == berthv1.Volume_ready || v.GetStatus() == berthv1.Volume_unavailable
+}
+
+func (a *applier) newVolume(namespace, name string, node *berthv1.Node) *berthv1.Volume {
+	return &berthv1.Volume{
+		Namespace: namespace, Name: name, Type: berthv1.VolumeNamed, NodeId: node.GetId(), NodeName: node.GetName(),
+		Status: berthv1.Volume_creating, CreateTime: a.timestamp, CreateRevision: a.Revision(),
+	}
+}
+
+func (a *applier) setVolumeStatus(v *berthv1.Volume, status berthv1.Volume_Status, reason string) {
+	a.PutVolume(revised(v, func(n *berthv1.Volume) { n.Status, n.StatusReason, n.ModifyRevision = status, reason, a.Revision() }))
+}
+
+// admitVolume makes a volume ready, unless its name is in service on another node.
+func (a *applier) admitVolume(v *berthv1.Volume) {
+	taken := slices.ContainsFunc(slices.Collect(a.VolumesNamed(v.GetNamespace(), v.GetName())), func(other *berthv1.Volume) bool {
+		return other.GetNodeId() != v.GetNodeId() && inService(other)
+	})
+	if taken {
+		a.setVolumeStatus(v, berthv1.Volume_conflict, "another node had a volume of this name; to use this copy, delete the other and run berth volume create on this node")
+		return
+	}
+	a.setVolumeStatus(v, berthv1.Volume_ready, "")
+}
+
+func (a *applier) detachVolume(v *berthv1.Volume) error {
+	node := a.Node(v.GetNodeId())
+	if node != nil && node.GetStatus() != berthv1.Node_down {
+		return problem.New(problem.Conflict, "force", "node %s of volume %q is %s, not down", node.GetName(), v.GetName(), node.GetStatus()).
+			WithRemedy("try again when the node is ready or down")
+	}
+	a.DeleteVolume(v)
+	if node != nil {
+		a.PutNode(revised(node, func(n *berthv1.Node) {
+			gone := n.Volume(v.GetNamespace(), v.GetName())
+			n.Volumes = slices.DeleteFunc(n.Volumes, func(x *berthv1.Volume) bool { return x == gone })
+			n.ModifyRevision = a.Revision()
+		}))
+	}
+	return nil
+}
+
+// syncVolumes updates the table from a stored node (or nil), and copies each volume's status
+// back to the node, where the scheduler reads it.
+func (a *applier) syncVolumes(node *berthv1.Node) {
+	for _, v := range slices.Collect(a.VolumesOn(node.GetId())) {
+		switch status := v.GetStatus(); {
+		case node.Volume(v.GetNamespace(), v.GetName()) != nil:
+		case status == berthv1.Volume_deleting, status == berthv1.Volume_conflict:
+			a.DeleteVolume(v)
+		case status == berthv1.Volume_ready:
+			a.setVolumeStatus(v, berthv1.Volume_unavailable, "the directory is missing on the node")
+		}
+	}
+	for i, reported := range node.GetVolumes() {
+		if reported.GetType() != berthv1.VolumeNamed {
+			continue
+		}
+		if status := a.volumeReported(node, reported); status != reported.GetStatus() {
+			node = revised(node, func(n *berthv1.Node) { n.Volumes[i].Status, n.ModifyRevision = status, a.Revision() })
+			a.PutNode(node)
+		}
+	}
+}
+
+// volumeReported records that a node has a named volume, and returns the volume's status.
+func (a *applier) volumeReported(node *berthv1.Node, reported *berthv1.Volume) berthv1.Volume_Status {
+	v := a.Volume(reported.GetNamespace(), reported.GetName(), node.GetId())
+	if v == nil {
+		v = a.newVolume(reported.GetNamespace(), reported.GetName(), node)
+	}
+	changed := v.GetPath() != reported.GetPath() || v.GetNodeName() != node.GetName()
+	v = revised(v, func(n *berthv1.Volume) { n.Path, n.NodeName = reported.GetPath(), node.GetName() })
+	switch status := v.GetStatus(); {
+	case status == berthv1.Volume_creating, status == berthv1.Volume_unavailable:
+		a.admitVolume(v)
+	case changed:
+		a.setVolumeStatus(v, status, v.GetStatusReason())
+	}
+	return a.Volume(v.GetNamespace(), v.GetName(), node.GetId()).GetStatus()
+}
+
+// volumesServed returns an error if a placement claims a volume that its node cannot serve.
+func (a *applier) volumesServed(nodeID string, claims []*berthv1.VolumeGrant) error {
+	for _, claim := range claims {
+		node := a.Node(nodeID)
+		if why := scheduler.VolumeRefuses(node, claim); why != "" {
+			return problem.New(problem.Conflict, "node "+node.GetName(), "%s", why)
+		}
+	}
+	return nil
+}

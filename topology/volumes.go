@@ -1,0 +1,35 @@
+package topology
+
+import "slices"
+
+// VolumeClaim is write access to a volume of the node. Readers are not accounted for.
+type VolumeClaim struct {
+	Namespace, Name string
+	// Exclusive excludes every other writer.
+	Exclusive bool
+}
+
+// Conflicts reports whether two allocations cannot hold c and other at the same time.
+func (c VolumeClaim) Conflicts(other VolumeClaim) bool {
+	return c.Name == other.Name && c.Namespace == other.Namespace && (c.Exclusive || other.Exclusive)
+}
+
+// VolumeFree reports whether a claim can be granted.
+func (u *Usage) VolumeFree(c VolumeClaim) bool {
+	return u.claims == nil || !slices.ContainsFunc(*u.claims, c.Conflicts)
+}
+
+func (u *Usage) takeVolumes(claims []VolumeClaim) {
+	if u.claims == nil {
+		u.claims = new([]VolumeClaim)
+	}
+	*u.claims = append(*u.claims, claims...)
+}
+
+func (u *Usage) releaseVolumes(claims []VolumeClaim) {
+	for _, c := range claims {
+		if i := slices.Index(*u.claims, c); i >= 0 {
+			*u.claims = slices.Delete(*u.claims, i, i+1)
+		}
+	}
+}
