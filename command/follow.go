@@ -178,6 +178,10 @@ func (f *follower) look(ctx context.Context, sights chan<- sight) {
 // judge shows a sight, and says whether it is the last one.
 func (f *follower) judge(ctx context.Context, s sight) (bool, error) {
 	f.printPreparing(s.allocs)
+	if f.tellUpdates(s.allocs) && !f.rollsOut() {
+		f.printf("\nUpdate failed. Submit a corrected job, or roll back with: berth job revert %s VERSION\n", f.job.GetName())
+		return true, &exitStatus{code: exitError}
+	}
 	if f.rollsOut() {
 		return f.judgeRollout(s)
 	}
@@ -235,7 +239,7 @@ func (f *follower) stages(s sight) ([]stage, bool) {
 		case berthv1.Alloc_failed, berthv1.Alloc_lost:
 			continue
 		case berthv1.Alloc_running:
-			if !toCompletion && restarts(alloc) {
+			if !toCompletion && (restarts(alloc) || f.awaitsUpdate(alloc)) {
 				break
 			}
 			running++

@@ -74,6 +74,8 @@ func (n *node) load() {
 			switch name {
 			case "mock":
 				return n.driver
+			case "container":
+				return puller{n.driver}
 			case "bare": // it has no power beyond the contract
 				return bare{n.driver}
 			}

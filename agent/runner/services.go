@@ -151,6 +151,9 @@ func unready(def *berthv1.Service, inst *berthv1.ServiceInstance, c condition) s
 		if m.part == partMain && m.state.GetPhase() != berthv1.TaskState_started {
 			return fmt.Sprintf("task %q does not run", m.state.GetTask())
 		}
+		if m.state.GetUpdate().GetDraining() {
+			return fmt.Sprintf("task %q is restarting for an update", m.state.GetTask())
+		}
 		if why := conditionWords(m.state); why != "" && m.part == partMain {
 			return why
 		}

@@ -58,6 +58,7 @@ func (t *task) prepare(ctx context.Context, wakes uint64) error {
 		return nil
 	}
 	t.rec.State.Phase = berthv1.TaskState_preparing
+	t.rec.Config = configDigest(t.alloc.taskSpec(t.def))
 	t.publish(false)
 	if ready, err := t.hooks.setup(ctx, wakes, d); !ready {
 		return err
@@ -135,6 +136,10 @@ func (t *task) start(ctx context.Context, wakes uint64) error {
 	if err != nil {
 		return t.cannot("start", err)
 	}
+	s := t.alloc.spec(t.def)
+	if t.rec.Config != configDigest(s.task) {
+		return t.prepareAgain()
+	}
 	if !t.takeCPUs(ctx, ownCPUs(limitWords(dt))) {
 		return nil
 	}
@@ -160,6 +165,7 @@ func (t *task) start(ctx context.Context, wakes uint64) error {
 	}
 	t.event("started", pidWords(handle))
 	t.cameOver()
+	t.applied(s)
 	t.rec.Limits = limitWords(dt)
 	t.attached = true
 	t.succeeded()

@@ -44,9 +44,10 @@ type task struct {
 	asked    time.Time // since when it waits for its CPUs; zero: it does not
 
 	hooks   taskHooks
-	tries   int      // of taking it over from another node
-	arrived *arrival // nil: it has not just come from there
-	sight   *sight   // nil: its driver does not tell how it is, or it does not run
+	pending *reconfiguration // nil unless a restart in place is being prepared
+	tries   int              // of taking it over from another node
+	arrived *arrival         // nil: it has not just come from there
+	sight   *sight           // nil: its driver does not tell how it is, or it does not run
 
 	mu       sync.Mutex
 	hold     bool // its group wants it to wait
@@ -126,11 +127,13 @@ func (t *task) firstRecord() *store.Task {
 func (t *task) run(ctx context.Context) {
 	defer close(t.done)
 	defer t.lookAway()
+	defer t.cancelReconfigure()
 	hookCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	t.hooks.t, t.hooks.ctx = t, hookCtx
 	for ctx.Err() == nil {
 		wakes := t.takeOrders()
+		t.reconfigure(ctx)
 		if t.unsaved {
 			t.unsaved = t.save("retry") != nil
 		}

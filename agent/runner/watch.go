@@ -248,7 +248,7 @@ func (a *alloc) hear(now time.Time) (trial, time.Time) {
 	if s != nil && a.watch.trial.verdict == berthv1.Alloc_undecided || a.watch.trial.version != e.version {
 		e.run = wellness(a.group, s, a.condition(), a.states)
 	}
-	return a.watch.trial.hear(s, e)
+	return a.watch.trial.hear(s, e.withUpdates(a.states))
 }
 
 // plan sets the alarm for what comes next; mu is held.

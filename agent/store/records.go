@@ -68,6 +68,8 @@ type Task struct {
 	// Limits are what its driver was last told that it may use while it runs, in words; "":
 	// not known.
 	Limits string `json:"limits,omitempty"`
+	// Config is the digest of the config that was prepared last, for a task that restarts in place.
+	Config string `json:"config,omitempty"`
 	// GroupStop is when its group was told to stop, Stop when it was told itself; zero: it
 	// was not. What is left of a shutdown_delay follows from them.
 	GroupStop time.Time `json:"group_stop,omitzero"`

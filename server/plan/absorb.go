@@ -307,7 +307,7 @@ func (l *Loop) matters(j *job, before, after *state.AllocRow) bool {
 	case before.Health() != after.Health(), before.JobVersion() != after.JobVersion(), before.Canary() != after.Canary():
 		return j.rolling || before.Status() != after.Status()
 	case before.Status() == after.Status():
-		return false
+		return j.rolling && !before.Plain() && before.Alloc().Updating() && !after.Alloc().Updating()
 	case before.Status() == berthv1.Alloc_pending && after.Status() == berthv1.Alloc_running:
 		return j.rolling
 	}

@@ -108,7 +108,7 @@ func (r *reconciler) disruptable(g *group, live []*berthv1.Alloc, count int) int
 // end, and, with an update strategy, it is healthy. One that nobody has judged by its
 // deadline counts by whether it runs.
 func (r *reconciler) up(g *group, a *berthv1.Alloc) bool {
-	if a.GetStatus() != berthv1.Alloc_running || r.Told != nil && r.Told(a.GetId()) {
+	if a.GetStatus() != berthv1.Alloc_running || a.Updating() || r.Told != nil && r.Told(a.GetId()) {
 		return false
 	}
 	strategy := g.spec.GetUpdate()

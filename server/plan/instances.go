@@ -223,7 +223,7 @@ func (r *reconciler) update(g *group, live []*berthv1.Alloc, count int) {
 	}
 	for _, a := range live {
 		r.live++
-		if a.GetStatus() == berthv1.Alloc_pending && a.GetJobVersion() == r.Job.GetVersion() {
+		if (a.GetStatus() == berthv1.Alloc_pending || a.Updating()) && a.GetJobVersion() == r.Job.GetVersion() {
 			budget--
 		}
 	}

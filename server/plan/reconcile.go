@@ -36,6 +36,9 @@ type Input struct {
 	// Told says whether an entry on its way tells an allocation to end. nil: none does.
 	Told func(allocID string) bool
 	Now  time.Time
+
+	// noRestarts disables restarts in place, for which older servers would not reset health.
+	noRestarts bool
 }
 
 // Result is what should be different.

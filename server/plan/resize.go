@@ -2,7 +2,6 @@ package plan
 
 import (
 	"fmt"
-	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -46,11 +45,17 @@ func (r *reconciler) fixed(g *group, a *berthv1.Alloc) string {
 	}
 	old, node := r.Version(a.GetJobVersion()).GroupNamed(g.spec.GetName()), r.Node(a.GetNodeId())
 	for i, t := range g.spec.GetTasks() {
-		if o := old.GetTasks()[i]; proto.Equal(t.GetResources(), o.GetResources()) && proto.Equal(t.GetConfig(), o.GetConfig()) {
+		o := old.GetTasks()[i]
+		restarts := restartable(r.Job, o, t)
+		if restarts {
+			if why := r.restartObstacle(a, t); why != "" {
+				return why
+			}
+		}
+		if proto.Equal(t.GetResources(), o.GetResources()) && (restarts || proto.Equal(t.GetConfig(), o.GetConfig())) {
 			continue
 		}
-		at := slices.IndexFunc(node.GetDrivers(), func(d *berthv1.DriverInfo) bool { return d.GetName() == t.GetDriver() })
-		if at < 0 || !slices.Contains(node.GetDrivers()[at].GetCapabilities(), powerUpdate) {
+		if !driverCan(node, t.GetDriver(), powerUpdate) {
 			return fmt.Sprintf("the driver %s of %s cannot change limits of what runs", t.GetDriver(), node.GetName())
 		}
 	}

@@ -20,6 +20,7 @@ func input(view *state.View, key jobKey, spec *berthv1.Job, now time.Time) Input
 		Allocs:     view.AllocsByJob(key.namespace, key.name),
 		Node:       view.Node,
 		Now:        now,
+		noRestarts: view.FeatureLevel() < 2,
 	}
 }
 

@@ -93,7 +93,7 @@ func (r *reconciler) step(g *group, version uint64) step {
 //     rely on what the agent has heard (identity.go).
 //
 // Resized, when nothing else differs but limits and what the schema of a driver's config says
-// can change while a task runs (resize.go).
+// can change while a task runs (resize.go), or by restarting that task (restart.go).
 func compare(oldJob, newJob *berthv1.Job, old, now *berthv1.Group) step {
 	if old == nil || oldJob.GetType() != newJob.GetType() || !sameMeta(oldJob.GetMeta(), newJob.GetMeta()) {
 		return step{update: replaced}
@@ -102,12 +102,14 @@ func compare(oldJob, newJob *berthv1.Job, old, now *berthv1.Group) step {
 	if proto.Equal(before, after) {
 		return step{update: inPlace}
 	}
+	restarts := ignoreRestarts(newJob, before, after)
+	running := proto.CloneOf(before)
 	if !proto.Equal(withoutLimits(before), withoutLimits(after)) {
 		return step{update: replaced}
 	}
-	s := step{update: resized}
+	s := step{update: resized, changes: restarts}
 	for i, t := range now.GetTasks() {
-		changes, obstacle := jobspec.Live(old.GetTasks()[i], t, len(now.GetNetwork().GetPorts()) > 0)
+		changes, obstacle := jobspec.Live(running.GetTasks()[i], t, len(now.GetNetwork().GetPorts()) > 0)
 		s.changes = append(s.changes, changes...)
 		if obstacle != "" {
 			s.update = replaced
