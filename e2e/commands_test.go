@@ -45,6 +45,8 @@ var commands = map[string]func(*testscript.TestScript, bool, []string){
 	"console":  cmdConsole,
 	"image":    cmdImage,
 	"guest":    cmdGuest,
+	"registry": cmdRegistry,
+	"reboot":   cmdReboot,
 }
 
 // cmdPorts gives servers their ports before they run: ports s1 s2 s3
