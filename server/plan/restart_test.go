@@ -63,6 +63,8 @@ func TestImageChangeIsPaced(t *testing.T) {
 			c.register(newJob("web", 3, 100, kind, withImage("web:1")))
 			c.restartTasks()
 			c.settle(time.Second)
+			c.register(newJob("web", 3, 100, kind, withImage("web:typo"))) // never applied, and superseded
+			c.settle(time.Second)
 			c.register(newJob("web", 3, 100, kind, withImage("web:2")))
 			for step, want := range []int{1, 1, 1, 0} {
 				if got := c.restartTasks(); got != want || len(c.allocs("web")) != 3 {
