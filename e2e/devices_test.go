@@ -20,15 +20,18 @@ func TestDeviceScripts(t *testing.T) {
 		t.Skip(why)
 	}
 	driverRoot := filepath.Join(root, "nvidia")
+	t.Setenv("PATH", driverRoot+"/bin:"+os.Getenv("PATH"))
 	params := scriptParams(t)
 	params.Dir, params.Cmds = "testdata/devices", maps.Clone(params.Cmds)
+	params.Cmds["expand"] = func(ts *testscript.TestScript, _ bool, args []string) {
+		ts.Check(os.WriteFile(ts.MkAbs(args[0]), []byte(os.Expand(ts.ReadFile(args[0]), ts.Getenv)), 0o644))
+	}
 	params.Cmds["port"] = func(ts *testscript.TestScript, _ bool, args []string) {
 		ts.Setenv(args[0], "127.0.0.1:"+strconv.Itoa(takePorts(1)))
 	}
 	params.Cmds["nvidia-driver"] = func(ts *testscript.TestScript, _ bool, _ []string) {
 		ts.Check(nvmltest.Install(driverRoot))
-		ts.Check(os.Rename(driverRoot+"/bin/berth-device-nvidia", bin+"/berth-device-nvidia"))
-		ts.Setenv("BERTH_AGENT_DEVICES_NVIDIA_DRIVER_ROOT", driverRoot)
+		ts.Setenv("DRIVER", driverRoot)
 	}
 	params.Cmds["build-device-plugin"] = func(ts *testscript.TestScript, _ bool, _ []string) {
 		ts.Setenv("SOCKETS", filepath.Join(root, "k")) // socket paths are limited to 107 bytes

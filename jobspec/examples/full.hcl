@@ -307,6 +307,11 @@ job "example" {
         #   rdma    = true
         #   near    = "gpu"      # of a virtual function: beside one of the task's GPUs,
         #   within  = "pcie"     # under the same root (or on the same cell or socket)
+        #
+        #   vfio      = true     # bind to vfio-pci, for DPDK
+        #   mac       = "02:00:00:12:34:56"
+        #   address   = "10.20.0.15/16"
+        #   rate_mbit = 1000
         # }
       }
 
