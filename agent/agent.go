@@ -24,6 +24,7 @@ import (
 	"github.com/berthd/berth/agent/access"
 	"github.com/berthd/berth/agent/discovery"
 	"github.com/berthd/berth/agent/dns"
+	"github.com/berthd/berth/agent/internal/hook/network"
 	"github.com/berthd/berth/agent/internal/hook/volume"
 	"github.com/berthd/berth/agent/inventory"
 	"github.com/berthd/berth/agent/runner"
@@ -45,6 +46,7 @@ type Agent struct {
 	client    *session.Client
 	catalog   *discovery.Catalog
 	volumes   *volume.Manager
+	network   *network.Hook
 	rebooted  bool
 
 	node  atomic.Pointer[berthv1.Node]
@@ -85,6 +87,10 @@ func New(cfg Config) (*Agent, error) {
 		catalog: discovery.New(), storages: storages{dirs: cfg.Storage, looking: map[string]chan error{}},
 	}
 	if a.devices, err = newDevices(cfg.Devices, cfg.Root, cfg.DataDir); err != nil {
+		st.Close()
+		return nil, err
+	}
+	if a.network, err = a.newNetwork(); err != nil {
 		st.Close()
 		return nil, err
 	}
@@ -170,6 +176,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	}
 	stopRun()
 	wg.Wait()
+	a.closeNetwork()
 	a.tidy()
 	return err
 }

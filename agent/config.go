@@ -75,6 +75,8 @@ type Config struct {
 	Watch time.Duration
 	// DNS is how names of services are answered on this node.
 	DNS DNS
+	// Network configures the bridge and CNI.
+	Network Network
 	// Dialer replaces the network in tests.
 	Dialer func(ctx context.Context, addr string) (net.Conn, error)
 }

@@ -67,6 +67,7 @@ func (a *Agent) look(ctx context.Context) (answered bool) {
 	}
 	n := a.describe(reading, infos)
 	maps.Copy(n.Attributes, storages)
+	maps.Copy(n.Attributes, a.network.Attributes())
 	a.nodeMu.Lock()
 	defer a.nodeMu.Unlock()
 	a.addOwn(n)

@@ -197,6 +197,9 @@ func (a *app) printTask(t *berthv1.TaskState, grant *berthv1.TaskGrant) {
 		a.printf("  %s", count(t.GetRestarts(), "restart"))
 	}
 	a.printf("\n")
+	for _, address := range t.GetAddresses() {
+		a.printf("  address %s\n", address)
+	}
 	if g := guestWords(t.GetGuest()); g != "" {
 		a.printf("  guest %s\n", g)
 	}

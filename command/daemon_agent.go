@@ -68,6 +68,7 @@ func (d *daemon) makeAgent() error {
 		Reserved: agent.Reserved{CPUs: r.CPUs, MemoryMiB: uint64(r.Memory), DiskMiB: uint64(r.Disk), Ports: ports},
 		Address:  cfg.Agent.Address, MinPort: uint32(cfg.Agent.MinPort), MaxPort: uint32(cfg.Agent.MaxPort),
 		Disk:    agent.DiskPolicy{Enforce: cfg.Agent.Disk.Enforce, MinFreeMiB: uint64(cfg.Agent.Disk.MinFree)},
+		Network: agent.Network(cfg.Agent.Network),
 		Version: Version, MaxDeadAllocs: cfg.Agent.MaxDead, DNS: names, Backups: backups, Storage: cfg.Agent.Storage,
 		HostVolumes: cfg.Agent.HostVolumes,
 	})

@@ -120,7 +120,7 @@ func restartWords(alloc *berthv1.Alloc, t *berthv1.TaskState) string {
 	events := slices.Clone(t.GetEvents())
 	slices.Reverse(events)
 	for _, e := range events {
-		if e.GetType() == "exited" || e.GetExitCode() != 0 || e.GetSignal() != 0 {
+		if e.GetType() == "exited" || e.GetType() == "setup failed" || e.GetExitCode() != 0 || e.GetSignal() != 0 {
 			return fmt.Sprintf("%s[%d] on %s: %s %s; restart %d", alloc.GetGroup(), alloc.GetIndex(),
 				nodeWord(alloc.GetNodeName(), alloc.GetNodeId()), t.GetTask(), eventWords(e), t.GetRestarts())
 		}

@@ -15,7 +15,7 @@ type preparingLine struct {
 	at      time.Time
 }
 
-// printPreparing prints the progress of image pulls, from one instance of each task.
+// printPreparing prints the progress of image pulls and setup errors, from one instance of each task.
 func (f *follower) printPreparing(allocs []*berthv1.Alloc) {
 	if f.preparing == nil {
 		f.preparing = map[string]preparingLine{}
@@ -28,7 +28,7 @@ func (f *follower) printPreparing(allocs []*berthv1.Alloc) {
 				continue
 			}
 			event, last := events[len(events)-1], f.preparing[key]
-			seen[key] = event.GetType() == "preparing"
+			seen[key] = event.GetType() == "preparing" || event.GetType() == "setup failed"
 			if seen[key] && event.GetMessage() != last.message && time.Since(last.at) >= preparingInterval {
 				f.preparing[key] = preparingLine{event.GetMessage(), time.Now()}
 				f.progress.say("  %s on %s: %s", t.GetTask(), nodeWord(alloc.GetNodeName(), alloc.GetNodeId()), event.GetMessage())

@@ -211,6 +211,15 @@ func (g generator) job() *berthv1.Job {
 		for i, p := range group.GetNetwork().GetPorts() {
 			p.Static = uint32(8000 + i)
 		}
+		if n := group.Network; n != nil {
+			n.Mode = rapid.SampledFrom([]string{"bridge", "cni/lan"}).Draw(g.t, "mode")
+			n.Hostname, n.ExtraHosts = "web", map[string]string{"db.internal": "192.0.2.7"}
+			n.Dns = &berthv1.NetworkDNS{Servers: []string{"192.0.2.53"}, Searches: []string{"example"}, Options: []string{"ndots:2"}}
+		} else {
+			for _, s := range group.Services {
+				s.AddressMode = ""
+			}
+		}
 		g.services(group)
 		for _, task := range group.Tasks {
 			g.task(task)

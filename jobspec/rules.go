@@ -98,7 +98,7 @@ func (c *checker) group(job *berthv1.Job, g *berthv1.Group, path string) {
 	c.groupPlacement(g, path)
 	c.restart(g.GetRestart(), path+".restart")
 	c.reschedule(g.GetReschedule(), path+".reschedule")
-	c.network(g.GetNetwork(), path+".network")
+	c.network(g, path)
 	c.groupLife(job, g, path)
 	c.services(job, g, path)
 	c.lifecycle(g, path)
@@ -181,24 +181,6 @@ func (c *checker) reschedule(p *berthv1.ReschedulePolicy, path string) {
 	}
 	c.interval(p.Interval, "reschedule", path)
 	c.delays(p.GetDelay(), p.GetMaxDelay(), "reschedule", path)
-}
-
-func (c *checker) network(n *berthv1.Network, path string) {
-	statics, variables := map[uint32]string{}, map[string]string{}
-	keys := elementKeysOf(n, "ports")
-	for i, p := range n.GetPorts() {
-		at := path + ".ports[" + keys[i] + "]"
-		c.name(p.GetName(), "port", at+".name")
-		if other, ok := statics[p.GetStatic()]; ok && p.GetStatic() != 0 {
-			c.add(at+".static", "", "the ports %q and %q both want %d", other, p.GetName(), p.GetStatic())
-		}
-		statics[p.GetStatic()] = p.GetName()
-		variable := envName(p.GetName())
-		if other, ok := variables[variable]; ok && other != p.GetName() {
-			c.add(at+".name", "", "the ports %q and %q would both be BERTH_PORT_%s", other, p.GetName(), variable)
-		}
-		variables[variable] = p.GetName()
-	}
 }
 
 // envName is a name as part of an environment variable's.

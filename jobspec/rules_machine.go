@@ -191,9 +191,6 @@ func (m *machine) nics() {
 				m.bad(at+"."+f.field, `set mode = "bridge"`, `%s goes with mode "bridge"`, f.field)
 			}
 		}
-		if bridged && n.GetBridge() == "" {
-			m.bad(at+".bridge", "name a bridge of the host", "interface %q is on no bridge", n.GetName())
-		}
 		if n.GetMode() == "vf" {
 			if functions--; functions < 0 {
 				m.bad(at+".mode", `add device "vf" {} to the task's resources`, "there is no virtual function for interface %q", n.GetName())

@@ -47,6 +47,7 @@ func groupWarnings(job *berthv1.Job, g *berthv1.Group, in string, warn func(stri
 	for _, c := range append(append([]*berthv1.Constraint{}, job.GetConstraints()...), g.GetConstraints()...) {
 		distinct = distinct || c.GetOperator() == "distinct_hosts"
 	}
+	networkWarnings(g, in, warn)
 	for _, p := range g.GetNetwork().GetPorts() {
 		if p.GetStatic() != 0 && count > 1 && !distinct {
 			warn("%s: port %q is %d on every node, so its %d instances need as many nodes", in, p.GetName(), p.GetStatic(), count)

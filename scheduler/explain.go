@@ -158,6 +158,8 @@ func relaxWords(check [2]string, x *relaxed) string {
 		return fmt.Sprintf("bring %s back (%s that would fit: %s)", x.name, nodes, check[1])
 	case "driver":
 		return fmt.Sprintf("make the driver work on %s (%s that would fit: %s)", x.name, nodes, check[1])
+	case "network":
+		return fmt.Sprintf("set up the network on %s (%s that would fit: %s)", x.name, nodes, check[1])
 	case "agent":
 		return fmt.Sprintf("upgrade the agent on %s (%s that would fit)", x.name, nodes)
 	case "taint":

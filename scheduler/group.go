@@ -144,6 +144,9 @@ func (g *Group) compileChecks(job *berthv1.Job, group *berthv1.Group) error {
 	}
 	g.checks = newStaticChecks(job, drivers)
 	g.checks.features = berthv1.RequirementOf(group)
+	if mode := group.NetworkMode(); mode != berthv1.NetworkHost {
+		g.checks.network = mode
+	}
 	g.checks.tolerations = compileTolerations(slices.Concat(job.GetTolerations(), group.GetTolerations()))
 	g.compileVolumes(job, group)
 	g.compileArchs(job.GetArchWeights())

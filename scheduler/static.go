@@ -21,6 +21,7 @@ type staticChecks struct {
 	archs       []string
 	drivers     []string
 	volumes     []*berthv1.VolumeGrant
+	network     string // mode; empty for the host's network
 	constraints []check
 	affinities  []affinity
 	tolerations []toleration
@@ -57,6 +58,9 @@ func (s *staticChecks) seal() {
 	}
 	for _, v := range s.volumes {
 		fmt.Fprintf(&b, " %q", []string{v.GetNamespace(), v.GetName(), v.GetAccess()})
+	}
+	if s.network != "" {
+		fmt.Fprintf(&b, " network=%q", s.network)
 	}
 	for _, c := range s.constraints {
 		fmt.Fprintf(&b, " %q", c.text)
@@ -97,6 +101,9 @@ func (s *staticChecks) failures(n *berthv1.Node, reserved *berthv1.Reservation, 
 			return
 		}
 	}
+	if why := networkFailure(n, s.network); why != "" && !yield("network", why) {
+		return
+	}
 	for i := range s.constraints {
 		c := &s.constraints[i]
 		if v, has := attributeOf(n, c.attribute); !c.ok(v, has) && !yield("constraint", c.detail) {
@@ -135,6 +142,20 @@ func poolOf(n *berthv1.Node) string {
 		return defaultPool
 	}
 	return n.GetPool()
+}
+
+func networkFailure(n *berthv1.Node, mode string) string {
+	if mode == "" {
+		return ""
+	}
+	switch status := n.GetAttributes()[berthv1.NetworkAttribute(mode)]; status {
+	case berthv1.NetworkReady:
+		return ""
+	case "":
+		return "network " + mode + " is not configured"
+	default:
+		return fmt.Sprintf("network %s is unavailable: %.160s", mode, status)
+	}
 }
 
 func driverFailure(n *berthv1.Node, name string) string {

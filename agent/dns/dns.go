@@ -1,6 +1,7 @@
 // Package dns answers questions for names in "berth.": services, nodes and addresses, from
 // what the agent knows of the cluster (package discovery). It is authoritative for that
 // zone and knows nothing else: who asks for other names is refused, and asks elsewhere.
+// A Forwarder is the resolver of one allocation, and also relays those other queries.
 //
 // It promises answers of ready instances only, in random order, that fit the asker's
 // packet or say that they were cut (TCP has them whole), and that last known answers go
@@ -129,6 +130,11 @@ func (s *Server) serve(ctx context.Context) error {
 func (s *Server) handle(ctx context.Context, w dns.ResponseWriter, q *dns.Msg) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
+	s.write(w, q, s.reply(ctx, q))
+}
+
+// write sends the reply m, truncated to the size that the client of query q accepts.
+func (s *Server) write(w dns.ResponseWriter, q, m *dns.Msg) {
 	limit := dns.MaxMsgSize
 	if w.LocalAddr().Network() == "udp" {
 		limit = dns.MinMsgSize
@@ -136,7 +142,6 @@ func (s *Server) handle(ctx context.Context, w dns.ResponseWriter, q *dns.Msg) {
 			limit = max(limit, min(int(opt.UDPSize()), packet))
 		}
 	}
-	m := s.reply(ctx, q)
 	m.Truncate(limit)
 	if err := w.WriteMsg(m); err != nil {
 		s.cfg.Log.Debug("a DNS answer could not be sent", "to", w.RemoteAddr(), "error", err)

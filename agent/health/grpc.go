@@ -3,6 +3,7 @@ package health
 import (
 	"context"
 	"crypto/tls"
+	"net"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -29,7 +30,9 @@ func newGRPC(c *berthv1.Check, address string) Prober {
 }
 
 func (g *grpcCheck) Probe(ctx context.Context) Outcome {
+	dial := dialerOf(ctx)
 	conn, err := grpc.NewClient("passthrough:///"+g.address,
+		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) { return dial(ctx, "tcp", address) }),
 		grpc.WithTransportCredentials(g.creds), grpc.WithDisableServiceConfig(), grpc.WithDisableRetry(), grpc.WithNoProxy(),
 		grpc.WithUserAgent("berth-check"), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxBody)))
 	if err != nil {

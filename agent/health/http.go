@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"strings"
@@ -24,6 +25,9 @@ func newClients() clients {
 		return &http.Client{
 			Transport: &http.Transport{
 				DisableKeepAlives: true,
+				DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+					return dialerOf(ctx)(ctx, network, address)
+				},
 				// The service speaks for itself: no proxy, no other protocol.
 				Proxy:                  nil,
 				MaxResponseHeaderBytes: maxBody,

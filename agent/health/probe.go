@@ -19,10 +19,16 @@ type Target struct {
 	// Exec runs a script in the check's task; nil: it cannot, and Why says it.
 	Exec ExecFunc
 	Why  string
+	// Dial connects to Address; nil connects from the host.
+	Dial DialFunc
 }
 
 // Prober makes what runs a check.
 func (p *Pool) Prober(c *berthv1.Check, t Target) Prober {
+	if dial := t.Dial; dial != nil {
+		t.Dial = nil
+		return dialingProber{p.Prober(c, t), dial}
+	}
 	kind := Type(c)
 	switch {
 	case kind == "script" && t.Exec != nil:
@@ -48,7 +54,7 @@ func (f failing) Probe(context.Context) Outcome { return Outcome{Output: string(
 type tcp string
 
 func (a tcp) Probe(ctx context.Context) Outcome {
-	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", string(a))
+	conn, err := dialerOf(ctx)(ctx, "tcp", string(a))
 	if err != nil {
 		return Outcome{Output: plain(err)}
 	}

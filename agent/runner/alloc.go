@@ -266,7 +266,11 @@ func (a *alloc) terminal() bool {
 // publish takes a task's newest state, and reports when that changes the alloc's.
 func (a *alloc) publish(st *berthv1.TaskState, urgent bool) {
 	a.mu.Lock()
+	attached := a.attachment()
 	a.states[st.GetTask()] = st
+	if a.attachment() != attached {
+		a.watch.offered = nil
+	}
 	a.steer()
 	before := a.status
 	a.renew()
@@ -350,7 +354,7 @@ func (a *alloc) spec(name string) *spec {
 
 // specLocked is spec with mu held; for "" it is of no task.
 func (a *alloc) specLocked(name string) *spec {
-	return &spec{node: a.m.cfg.Node(), alloc: a.cur, job: a.job, group: a.group, task: findTask(a.group, name)}
+	return &spec{node: a.m.cfg.Node(), alloc: a.cur, job: a.job, group: a.group, task: findTask(a.group, name), attached: a.attachment()}
 }
 
 func (a *alloc) taskSpec(name string) *berthv1.Task {

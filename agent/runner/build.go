@@ -34,7 +34,8 @@ type spec struct {
 	// shared are the CPUs for tasks without their own; "": all.
 	shared string
 	// setup is the merged result of the allocation hooks.
-	setup hook.Result
+	setup    hook.Result
+	attached attachment
 }
 
 func (s *spec) grant() *berthv1.TaskGrant {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/berthd/berth/agent/discovery"
 	"github.com/berthd/berth/agent/health"
+	"github.com/berthd/berth/agent/internal/hook"
 	"github.com/berthd/berth/agent/store"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/mock"
@@ -28,6 +29,7 @@ type node struct {
 	host     *mock.Host
 	reports  *reports
 	rebooted bool
+	hooks    []hook.Hook
 
 	// Of the life that runs now.
 	m      *Manager
@@ -89,7 +91,7 @@ func (n *node) load() {
 			return testNode(st.NodeID())
 		},
 		Fault:   func(p string) error { return n.faultAt(p) },
-		Catalog: n.catalog, TakeOver: n.takeOver,
+		Catalog: n.catalog, Hooks: n.hooks, TakeOver: n.takeOver,
 		Prober: n.prober,
 	})
 	if err := n.m.Restore(); err != nil {

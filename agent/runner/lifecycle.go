@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -205,8 +206,26 @@ func rollUp(group []member) (berthv1.Alloc_Status, string) {
 	case status == berthv1.Alloc_running:
 		reason = odd
 	}
-	return status, reason
+	return status, cmp.Or(hookError(group), reason)
 }
+
+// hookError returns the error of a hook that is being retried, or "".
+func hookError(group []member) string {
+	for _, m := range group {
+		if events := m.state.GetEvents(); len(events) > 0 && !m.dead() {
+			if e := events[len(events)-1]; e.GetType() == eventSetupFailed || e.GetType() == eventTeardownFailed {
+				return e.GetMessage()
+			}
+		}
+	}
+	return ""
+}
+
+// The event types of hook errors.
+const (
+	eventSetupFailed    = "setup failed"
+	eventTeardownFailed = "teardown failed"
+)
 
 func failedWords(s *berthv1.TaskState) string {
 	return fmt.Sprintf("task %q failed: %s", s.GetTask(), whyFailed(s))

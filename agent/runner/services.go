@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"strconv"
@@ -9,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/agent/health"
+	"github.com/berthd/berth/agent/internal/netns"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -48,19 +50,39 @@ func runOf(states map[string]*berthv1.TaskState, tasks []string) string {
 	return run.String()
 }
 
-// address gives where a port is reached from outside: the address and port of the node,
-// not those inside the task. Port 0: it was not granted.
-func (s *spec) address(port string) (string, uint32) {
-	address := s.node.GetAddress()
-	for _, p := range s.alloc.GetAssignment().GetPorts() {
-		if p.GetName() == port && port != "" {
-			if p.GetAddress() != "" {
-				address = p.GetAddress()
-			}
-			return address, p.GetPort()
+// attachment is the allocation's own address, as its tasks report it.
+type attachment struct {
+	address     string // empty in host mode and before setup
+	portsMapped bool
+}
+
+// attachment must be called with a.mu held.
+func (a *alloc) attachment() attachment {
+	var newest *berthv1.TaskState // after a reboot, tasks that have not restarted have a stale address
+	for _, t := range a.tasks {
+		st := a.states[t.def]
+		if len(st.GetAddresses()) > 0 && (newest == nil || st.GetStartTime().AsTime().After(newest.GetStartTime().AsTime())) {
+			newest = st
 		}
 	}
-	return address, 0
+	if newest == nil {
+		return attachment{}
+	}
+	return attachment{newest.GetAddresses()[0], newest.GetPortsMapped()}
+}
+
+// address returns where clients of a service reach a port. The port is 0 if it was not granted.
+func (s *spec) address(service *berthv1.Service, port string) (string, uint32) {
+	var grant *berthv1.PortGrant
+	for _, p := range s.alloc.GetAssignment().GetPorts() {
+		if p.GetName() == port && port != "" {
+			grant = p
+		}
+	}
+	if mode := service.GetAddressMode(); s.attached.address != "" && (mode == "alloc" || mode == "" && !s.attached.portsMapped) {
+		return s.attached.address, cmp.Or(grant.GetTo(), grant.GetPort())
+	}
+	return cmp.Or(grant.GetAddress(), s.node.GetAddress()), grant.GetPort()
 }
 
 // target is what a check of a service asks, but for scripts.
@@ -69,11 +91,15 @@ func (s *spec) target(service *berthv1.Service, c *berthv1.Check) health.Target 
 	if name == "" {
 		name = service.GetPort()
 	}
-	address, port := s.address(name)
+	address, port := s.address(service, name)
 	if port == 0 {
 		return health.Target{Why: fmt.Sprintf("the group was granted no port %q", name)}
 	}
-	return health.Target{Address: net.JoinHostPort(address, strconv.FormatUint(uint64(port), 10))}
+	target := health.Target{Address: net.JoinHostPort(address, strconv.FormatUint(uint64(port), 10))}
+	if address == s.attached.address && !s.attached.portsMapped {
+		target.Dial = netns.Of(s.alloc.GetId()).Dial // the node cannot reach a macvlan address
+	}
+	return target
 }
 
 // services are what the alloc offers, but for how that is at the moment. Who they belong
@@ -89,7 +115,7 @@ func (s *spec) services() []*berthv1.ServiceInstance {
 	}
 	for _, service := range s.group.GetServices() {
 		i := &berthv1.ServiceInstance{Service: service.GetName(), Canary: s.alloc.GetCanary()}
-		i.Address, i.Port = s.address(service.GetPort())
+		i.Address, i.Port = s.address(service, service.GetPort())
 		tags := service.GetTags()
 		if i.Canary && len(service.GetCanaryTags()) > 0 {
 			tags = service.GetCanaryTags()

@@ -312,7 +312,7 @@ func (t *task) remove(ctx context.Context) error {
 		}
 		if err := t.alloc.release(ctx, t.def); err != nil {
 			if ctx.Err() == nil {
-				t.tryAgain(ctx, "teardown failed", "teardown", err)
+				t.tryAgain(ctx, eventTeardownFailed, "teardown", err)
 			}
 			return nil
 		}

@@ -12,9 +12,6 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// eventSetupFailed is the event type of a hook's error.
-const eventSetupFailed = "setup failed"
-
 // taskHooks runs the allocation hooks for one task, on the task's goroutine. Their results are in
 // task.rec.Setup, which is written under task.mu because other goroutines build the task too.
 type taskHooks struct {

@@ -59,6 +59,7 @@ type Agent struct {
 	Storage   map[string]string `cfg:"storage" doc:"Directories that other hosts mount as well, by the storage's name: { fast = \"/mnt/fast\" }. Virtual machines whose disks lie there go on elsewhere when this host is lost."`
 	Disk      Disk              `cfg:"disk" doc:"Protection of the filesystem that holds data_dir."`
 	Reserved  Reserved          `cfg:"reserved" doc:"What is kept for the system."`
+	Network   Network           `cfg:"network" doc:"Bridge and CNI networks of allocations."`
 	DNS       DNS               `cfg:"dns" doc:"Answers for names of services and nodes: web.default.berth."`
 	Devices   Devices           `cfg:"devices" doc:"GPUs, SR-IOV and device plugins; see [devices.md](devices.md)."`
 	Qemu      Qemu              `cfg:"qemu" doc:"The driver of virtual machines."`

@@ -1,6 +1,7 @@
 package qemu
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/base32"
 	"errors"
@@ -21,6 +22,7 @@ import (
 type tap struct {
 	nic          string // the interface in the config
 	name, bridge string
+	taskID       string // the tap's alias, by which the agent's DHCP server identifies the VM
 	field        string // of the config, for problems
 	queues       bool   // it has several
 	rateMbit     uint32
@@ -44,8 +46,8 @@ func tapsOf(t *drivers.Task, c *berthv1.QemuConfig, m *machine.Machine) []tap {
 	for i, n := range c.GetNics() {
 		if n.GetMode() == "bridge" {
 			taps = append(taps, tap{
-				nic: n.GetName(), name: tapName(t.ID, n.GetName()), bridge: n.GetBridge(), field: fmt.Sprintf("config.nic[%d].bridge", i),
-				queues: m.Queues(n.GetName()) > 1, rateMbit: n.GetRateMbit(),
+				nic: n.GetName(), name: tapName(t.ID, n.GetName()), bridge: cmp.Or(n.GetBridge(), t.Network.Bridge), field: fmt.Sprintf("config.nic[%d].bridge", i),
+				queues: m.Queues(n.GetName()) > 1, rateMbit: n.GetRateMbit(), taskID: t.ID,
 			})
 		}
 	}
@@ -73,7 +75,7 @@ func (t *tap) make() error {
 	for _, f := range link.Fds {
 		_ = f.Close() // it is persistent: QEMU opens it anew
 	}
-	if err := errors.Join(attachTap(link, bridge), netlink.LinkSetUp(link)); err != nil {
+	if err := errors.Join(netlink.LinkSetAlias(link, t.taskID), attachTap(link, bridge), netlink.LinkSetUp(link)); err != nil {
 		return problem.New(problem.Unavailable, t.field, "putting interface %s on bridge %s: %w", t.name, t.bridge, err)
 	}
 	if err := t.bound(link); err != nil {

@@ -23,6 +23,10 @@ func (t *task) mayMove() (*record, error) {
 		return nil, problem.New(problem.Unsupported, "config.tpm", "the machine's TPM is on storage that both nodes have, and only one can have it open").
 			WithRemedy("stop it and start it elsewhere: berth alloc stop -reschedule")
 	}
+	if t.spec.Network.Bridge != "" {
+		return nil, problem.New(problem.Unsupported, "network.mode", "the VM's address belongs to this node's bridge").
+			WithRemedy("stop it and start it elsewhere: berth alloc stop -reschedule")
+	}
 	if r.Plugging != nil {
 		return nil, problem.New(problem.Unavailable, "", "something is being plugged into the machine")
 	}

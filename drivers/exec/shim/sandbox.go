@@ -3,6 +3,7 @@ package shim
 import (
 	"errors"
 	"os"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -81,6 +82,11 @@ func (m *mounter) mount(i int, b Bind) error {
 // shadowPoint creates a mount point. If the closest existing directory is read-only, it first
 // covers that directory with a tmpfs that shows the same entries, so the host is not modified.
 func (m *mounter) shadowPoint(path string, dir bool) error {
+	if !dir && parentOf(path) == "/etc" {
+		if err := m.detachEtcFile(path); err != nil {
+			return err
+		}
+	}
 	if _, err := os.Stat(path); err == nil {
 		return nil
 	}
@@ -101,6 +107,25 @@ func (m *mounter) shadowPoint(path string, dir bool) error {
 		return err
 	}
 	return makePoint(path, dir)
+}
+
+// detachEtcFile removes a file of the host's /etc from the view. The kernel would drop a mount on
+// the host's file as soon as a DHCP client or an editor replaced it.
+func (m *mounter) detachEtcFile(path string) error {
+	if errors.Is(unix.Access("/etc", unix.W_OK), unix.EROFS) {
+		if err := m.shadow("/etc"); err != nil {
+			return err
+		}
+	}
+	var st unix.Statfs_t // a volume may have been mounted over the shadow
+	if unix.Statfs("/etc", &st) != nil || st.Type != unix.TMPFS_MAGIC || !slices.Contains(m.shadows, "/etc") {
+		return nil
+	}
+	_ = unix.Unmount(path, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
+	if err := unix.Unlink(path); !errors.Is(err, unix.ENOENT) {
+		return err
+	}
+	return nil
 }
 
 func parentOf(path string) string { return path[:max(1, strings.LastIndexByte(path, '/'))] }

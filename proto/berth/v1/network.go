@@ -1,6 +1,99 @@
 package berthv1
 
-import "cmp"
+import (
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// The values of Network.mode.
+const (
+	NetworkHost   = "host"
+	NetworkBridge = "bridge"
+	NetworkNone   = "none"
+	// NetworkCNIPrefix is followed by the name of a CNI network.
+	NetworkCNIPrefix = "cni/"
+)
+
+// NetworkReady is the value of NetworkAttribute on nodes that support the mode.
+const NetworkReady = "ready"
+
+// NetworkAttribute returns the name of the node attribute for a mode, such as "network.cni.lan".
+func NetworkAttribute(mode string) string { return "network." + strings.Replace(mode, "/", ".", 1) }
+
+// Optional driverTraits that concern the group's network.
+type (
+	// bridgeTraits makes "bridge" the mode of a network block that names none.
+	bridgeTraits interface{ prefersBridge() }
+	// guestTraits belongs to tasks with their own network stack.
+	guestTraits interface{ groupNICs(t *Task) int }
+)
+
+func hasTraits[T any](t *Task) bool {
+	_, ok := t.traits().(T)
+	return ok
+}
+
+func (containerTraits) prefersBridge() {}
+
+func (qemuTraits) groupNICs(t *Task) (n int) {
+	for _, nic := range values(t.GetConfig(), "nics", "nic") {
+		if text(nic.GetStructValue(), "mode") == "bridge" && text(nic.GetStructValue(), "bridge") == "" {
+			n++
+		}
+	}
+	return n
+}
+
+// GroupNICs returns how many of a VM's NICs are attached to the group's network.
+func (x *Task) GroupNICs() int {
+	if guest, ok := x.traits().(guestTraits); ok {
+		return guest.groupNICs(x)
+	}
+	return 0
+}
+
+// HasNetworkStack reports whether the task, like a VM, cannot join a network namespace.
+func (x *Task) HasNetworkStack() bool { return hasTraits[guestTraits](x) }
 
 // NetworkMode returns the group's network mode, with the default applied.
-func (x *Group) NetworkMode() string { return cmp.Or(x.GetNetwork().GetMode(), "host") }
+func (x *Group) NetworkMode() string {
+	switch {
+	case x.GetNetwork().GetMode() != "":
+		return x.GetNetwork().GetMode()
+	case x.GetNetwork() == nil, slices.ContainsFunc(x.GetTasks(), (*Task).HasNetworkStack):
+		return NetworkHost
+	case slices.ContainsFunc(x.GetTasks(), hasTraits[bridgeTraits]):
+		return NetworkBridge
+	}
+	return NetworkHost
+}
+
+// ConfiguresNetwork reports whether the group needs more than the node's network and its settings.
+func (x *Group) ConfiguresNetwork() bool {
+	n := x.GetNetwork()
+	return x.NetworkMode() != NetworkHost || n.GetHostname() != "" || n.GetDns() != nil || len(n.GetExtraHosts()) > 0
+}
+
+// MapsPorts reports whether Port.to takes effect in the group.
+func (x *Group) MapsPorts() bool {
+	return x.NetworkMode() != NetworkHost || slices.ContainsFunc(x.GetTasks(), (*Task).ForwardsPorts)
+}
+
+var domainName = regexp.MustCompile(`^\w[\w-]{0,62}(\.\w[\w-]{0,62})*\.?$`)
+
+// IsDomainName reports whether name is valid in /etc/hosts and as a search domain.
+func IsDomainName(name string) bool { return len(name) <= 253 && domainName.MatchString(name) }
+
+// IsHostname reports whether name is a domain name within the kernel's limit for hostnames.
+func IsHostname(name string) bool { return len(name) <= 64 && IsDomainName(name) }
+
+// ParseNameServer parses an entry of NetworkDNS.servers.
+func ParseNameServer(s string) (netip.AddrPort, bool) {
+	server, _ := netip.ParseAddrPort(s)
+	if address, err := netip.ParseAddr(s); err == nil {
+		server = netip.AddrPortFrom(address, 53)
+	}
+	return server, server.IsValid() && server.Port() != 0 && server.Addr().Zone() == ""
+}

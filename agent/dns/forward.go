@@ -1,0 +1,112 @@
+package dns
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/miekg/dns"
+	"golang.org/x/net/netutil"
+)
+
+const (
+	// upstreamTimeout leaves time for a second server within a stub resolver's usual 5 s.
+	upstreamTimeout = 2 * time.Second
+	// maxInFlight bounds the concurrent queries of a Forwarder, which also breaks forwarding loops.
+	maxInFlight = 256
+)
+
+// Forwarder answers for berth. like its Server, and relays other queries without caching.
+type Forwarder struct {
+	Server *Server
+	// Upstreams returns the name servers to try for a client, in order.
+	Upstreams func(client netip.Addr) []netip.AddrPort
+	// Dial connects to an upstream server.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+	// Host, if valid, replaces IPv4 loopback addresses in answers for berth. It is the address at
+	// which clients in another network namespace reach the node.
+	Host netip.Addr
+}
+
+// Listen serves UDP and TCP on address, in the calling thread's network namespace, until stop is
+// called.
+func (f *Forwarder) Listen(address netip.AddrPort) (stop func(), err error) {
+	udp, err := net.ListenPacket("udp", address.String())
+	if err != nil {
+		return nil, err
+	}
+	tcp, err := net.Listen("tcp", address.String())
+	if err != nil {
+		udp.Close()
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	slots := make(chan struct{}, maxInFlight)
+	handler := dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
+		select {
+		case slots <- struct{}{}:
+			f.Server.write(w, q, f.resolve(ctx, w.RemoteAddr(), q))
+			<-slots
+		default:
+			f.Server.write(w, q, new(dns.Msg).SetRcode(q, dns.RcodeServerFailure))
+		}
+	})
+	servers := []*dns.Server{{PacketConn: udp, Handler: handler}, {Listener: netutil.LimitListener(tcp, maxInFlight), Handler: handler}}
+	var wg sync.WaitGroup
+	for _, s := range servers {
+		wg.Go(func() { _ = s.ActivateAndServe() })
+	}
+	return func() {
+		cancel()
+		for _, s := range servers {
+			_ = s.ShutdownContext(ctx) // interrupts idle connections without waiting
+		}
+		udp.Close()
+		tcp.Close()
+		wg.Wait()
+	}, nil
+}
+
+func (f *Forwarder) resolve(ctx context.Context, client net.Addr, q *dns.Msg) *dns.Msg {
+	lookup, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	m := f.Server.reply(lookup, q)
+	m.RecursionAvailable = true
+	if m.Rcode == dns.RcodeSuccess || len(q.Question) != 1 || q.Opcode != dns.OpcodeQuery || dns.IsSubDomain(zone, q.Question[0].Name) {
+		f.replaceLoopback(m.Answer)
+		f.replaceLoopback(m.Extra)
+		return m
+	}
+	from, _ := netip.ParseAddrPort(client.String())
+	for _, upstream := range f.Upstreams(from.Addr()) {
+		r, err := f.exchange(ctx, client.Network(), upstream, q)
+		if err == nil && r.Rcode != dns.RcodeServerFailure && r.Rcode != dns.RcodeRefused {
+			return r
+		}
+	}
+	m.Rcode = dns.RcodeServerFailure
+	return m
+}
+
+func (f *Forwarder) exchange(ctx context.Context, network string, upstream netip.AddrPort, q *dns.Msg) (*dns.Msg, error) {
+	ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
+	defer cancel()
+	conn, err := f.Dial(ctx, network, upstream.String())
+	if err != nil {
+		return nil, err
+	}
+	context.AfterFunc(ctx, func() { conn.Close() })
+	client := dns.Client{Timeout: upstreamTimeout, UDPSize: dns.DefaultMsgSize}
+	r, _, err := client.ExchangeWithConnContext(ctx, q, &dns.Conn{Conn: conn})
+	return r, err
+}
+
+func (f *Forwarder) replaceLoopback(records []dns.RR) {
+	for _, r := range records {
+		if a, ok := r.(*dns.A); ok && a.A.IsLoopback() && f.Host.IsValid() {
+			a.A = f.Host.AsSlice()
+		}
+	}
+}

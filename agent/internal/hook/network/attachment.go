@@ -1,0 +1,145 @@
+package network
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/containernetworking/cni/libcni"
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/berthd/berth/agent/internal/hook"
+	"github.com/berthd/berth/agent/internal/netns"
+	"github.com/berthd/berth/agent/store"
+	"github.com/berthd/berth/drivers"
+)
+
+const recordFile = "attachment.json"
+
+// attachment is the network of one allocation. Its exported fields are stored in recordFile.
+type attachment struct {
+	id, dir string
+	cni     *libcni.CNIConfig
+
+	Network drivers.Network `json:"network"`
+	// Resolver is the name server in the allocation's resolv.conf.
+	Resolver netip.Addr `json:"resolver"`
+	// Bridge is set in bridge mode.
+	Bridge *bridge `json:"bridge,omitempty"`
+	// CNI and Capabilities are the inputs of ADD, which DEL needs again.
+	CNI          json.RawMessage `json:"cni,omitempty"`
+	Capabilities object          `json:"capabilities,omitempty"`
+	BootID       string          `json:"boot_id"`
+	// Complete reports whether attach has succeeded.
+	Complete bool `json:"complete"`
+}
+
+func (h *Hook) newAttachment(a *hook.Alloc) *attachment {
+	return &attachment{id: a.ID, dir: a.StateDir, cni: libcni.NewCNIConfigWithCacheDir(h.cfg.CNIPath, a.StateDir, nil)}
+}
+
+// load returns the allocation's stored attachment, or nil if there is none.
+func (h *Hook) load(alloc *hook.Alloc) (*attachment, error) {
+	a := h.newAttachment(alloc)
+	b, err := os.ReadFile(a.path(recordFile))
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) {
+		return nil, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(b, a)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("reading %s: %w", a.path(recordFile), err)
+	}
+	return a, nil
+}
+
+func (a *attachment) save() error {
+	b, err := json.Marshal(a)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(a.dir, 0o700); err != nil {
+		return err
+	}
+	return store.WriteFile(a.path(recordFile), b, 0o600)
+}
+
+func (a *attachment) path(file string) string    { return filepath.Join(a.dir, file) }
+func (a *attachment) namespace() netns.Namespace { return netns.Namespace(a.Network.Namespace) }
+func (a *attachment) isVM() bool                 { return a.Network.Bridge != "" }
+func (a *attachment) onHost() bool               { return a.namespace() == "" && !a.isVM() }
+
+// intact reports whether a, which may be nil, was completed and has not been lost in a reboot.
+func (a *attachment) intact(bootID string) bool {
+	return a != nil && a.Complete && a.BootID == bootID && (a.namespace() == "" || a.namespace().Exists())
+}
+
+// attach records the attachment, then changes the host.
+func (a *attachment) attach(ctx context.Context) error {
+	if a.onHost() {
+		return nil
+	}
+	if err := a.save(); err != nil {
+		return err
+	}
+	if ns := a.namespace(); ns != "" {
+		if err := ns.Create(); err != nil {
+			return fmt.Errorf("creating the network namespace: %w", err)
+		}
+		if err := ns.Do(initNamespace); err != nil {
+			return fmt.Errorf("configuring the network namespace: %w", err)
+		}
+	}
+	if a.Bridge != nil {
+		return a.Bridge.join(a.id, a.isVM(), func() error { return a.cniAdd(ctx) })
+	}
+	return a.cniAdd(ctx)
+}
+
+// initNamespace brings loopback up and, like Docker, lets every user ping and bind low ports.
+func initNamespace() error {
+	_ = os.WriteFile("/proc/sys/net/ipv4/ip_unprivileged_port_start", []byte("0"), 0)
+	_ = os.WriteFile("/proc/sys/net/ipv4/ping_group_range", []byte("0 2147483647"), 0)
+	return netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "lo"}})
+}
+
+// detach undoes attach, however far it got, and then deletes the record.
+func (a *attachment) detach(ctx context.Context) (err error) {
+	if a.Bridge != nil {
+		err = a.Bridge.leave(a.id, func() error { return a.cniDel(ctx) })
+	} else {
+		err = a.cniDel(ctx)
+	}
+	if err == nil && a.namespace() != "" {
+		err = a.namespace().Remove()
+	}
+	if err != nil {
+		return err
+	}
+	return os.RemoveAll(a.dir)
+}
+
+// result describes the attachment to drivers.
+func (a *attachment) result() hook.Result {
+	r := hook.Result{Network: a.Network, Env: map[string]string{}}
+	for _, p := range slices.Backward(a.Network.Addresses) {
+		r.Env["BERTH_ALLOC_IP"] = p.Addr().String()
+		if p.Addr().Is6() {
+			r.Env["BERTH_ALLOC_IP6"] = p.Addr().String()
+		}
+	}
+	if !a.isVM() {
+		for _, file := range []string{"hostname", "hosts", "resolv.conf"} {
+			r.Mounts = append(r.Mounts, drivers.Mount{Source: a.path(file), Destination: "/etc/" + file, ReadOnly: true})
+		}
+	}
+	return r
+}

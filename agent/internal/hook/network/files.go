@@ -1,0 +1,125 @@
+package network
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/berthd/berth/agent/internal/hook"
+)
+
+const (
+	hostResolvConf = "/etc/resolv.conf"
+	// resolvedUplinks lists the servers behind the loopback stub of systemd-resolved.
+	resolvedUplinks = "/run/systemd/resolve/resolv.conf"
+)
+
+// resolvConf is the content of a resolv.conf file.
+type resolvConf struct {
+	servers           []netip.AddrPort
+	searches, options []string
+}
+
+// readResolvConf treats an unreadable file as empty, like the C library.
+func readResolvConf(path string) resolvConf {
+	b, _ := os.ReadFile(path)
+	return parseResolvConf(string(b))
+}
+
+func parseResolvConf(text string) (c resolvConf) {
+	for line := range strings.Lines(text) {
+		if i := strings.IndexAny(line, "#;"); i >= 0 {
+			line = line[:i]
+		}
+		fields := strings.Fields(line)
+		if len(fields) < 2 {
+			continue
+		}
+		switch fields[0] {
+		case "nameserver":
+			if address, err := netip.ParseAddr(fields[1]); err == nil {
+				c.servers = append(c.servers, netip.AddrPortFrom(address, dnsPort))
+			}
+		case "search", "domain":
+			c.searches = slices.DeleteFunc(fields[1:], func(domain string) bool { return domain == "." })
+		case "options":
+			c.options = append(c.options, fields[1:]...)
+		}
+	}
+	return c
+}
+
+func (c resolvConf) String() string {
+	var b strings.Builder
+	for _, server := range c.servers {
+		if server.Port() == dnsPort { // the format has no ports
+			fmt.Fprintln(&b, "nameserver", server.Addr())
+		}
+	}
+	if len(c.searches) > 0 {
+		fmt.Fprintln(&b, "search", strings.Join(c.searches, " "))
+	}
+	if len(c.options) > 0 {
+		fmt.Fprintln(&b, "options", strings.Join(c.options, " "))
+	}
+	return b.String()
+}
+
+// resolvConfFor applies the group's dns block to the node's settings. It lists the upstream servers
+// that tasks can reach without the forwarder.
+func resolvConfFor(t *hook.Task, onHost bool) resolvConf {
+	c, spec := readResolvConf(hostResolvConf), t.Group.GetNetwork().GetDns()
+	if custom := customServers(t); len(custom) > 0 {
+		c.servers = custom
+	} else if !onHost {
+		c.servers = slices.DeleteFunc(c.servers, func(s netip.AddrPort) bool { return s.Addr().IsLoopback() })
+		if len(c.servers) == 0 {
+			c.servers = readResolvConf(resolvedUplinks).servers
+		}
+	}
+	c.searches = slices.Insert(c.searches, 0, t.Assigned.GetNamespace()+".berth")
+	if len(spec.GetSearches()) > 0 {
+		c.searches = spec.GetSearches()
+	}
+	if len(spec.GetOptions()) > 0 {
+		c.options = spec.GetOptions()
+	}
+	return c
+}
+
+// writeHostFiles writes the allocation's hostname and hosts files.
+func writeHostFiles(a *attachment, extra map[string]string) error {
+	var hosts strings.Builder
+	hosts.WriteString("127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\n")
+	for _, name := range slices.Sorted(maps.Keys(extra)) {
+		fmt.Fprintln(&hosts, extra[name], name)
+	}
+	name := a.Network.Hostname
+	for _, p := range a.Network.Addresses {
+		fmt.Fprintln(&hosts, p.Addr(), name)
+	}
+	if name == "" {
+		name, _ = os.Hostname()
+	} else if len(a.Network.Addresses) == 0 {
+		fmt.Fprintln(&hosts, "127.0.1.1", name)
+	}
+	if a.onHost() {
+		node, _ := os.ReadFile("/etc/hosts")
+		hosts.Write(node)
+	}
+	return errors.Join(overwrite(a.path("hosts"), hosts.String()), overwrite(a.path("hostname"), name+"\n"))
+}
+
+// overwrite writes a file in place, because running tasks have its inode mounted.
+func overwrite(path, content string) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o644)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteString(content)
+	return errors.Join(err, f.Truncate(int64(len(content))), f.Chmod(0o644), f.Close())
+}

@@ -1,0 +1,110 @@
+package network
+
+import (
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/berthd/berth/agent/dns"
+	"github.com/berthd/berth/agent/internal/hook"
+	"github.com/berthd/berth/problem"
+)
+
+// guestServer serves DHCP and DNS on the bridge while VMs are attached to it.
+type guestServer struct {
+	leases sync.Map // allocation ID to *lease
+
+	mu    sync.Mutex
+	stops []func() // of the running listeners
+}
+
+// lease is the network configuration of one VM.
+type lease struct {
+	address   netip.Prefix
+	hostname  string
+	conf      resolvConf
+	upstreams []netip.AddrPort // empty for the node's
+}
+
+func (g *guestServer) add(t *hook.Task, a *attachment, names *dns.Server) error {
+	l := &lease{address: a.Network.Addresses[0], hostname: a.Network.Hostname, conf: resolvConfFor(t, false), upstreams: customServers(t)}
+	gateway := netip.AddrPortFrom(a.Bridge.gateway(), dnsPort)
+	if names != nil {
+		l.conf.servers = []netip.AddrPort{gateway}
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.leases.Store(t.ID, l)
+	if g.stops != nil {
+		return nil
+	}
+	stop, err := serveDHCP(a.Bridge, g.leaseOf)
+	if err == nil && names != nil {
+		g.stops = append(g.stops, stop)
+		f := &dns.Forwarder{Server: names, Dial: new(net.Dialer).DialContext, Upstreams: g.upstreamsOf, Host: gateway.Addr()}
+		stop, err = f.Listen(gateway)
+	}
+	if err != nil {
+		g.stopListeners()
+		return problem.New(problem.Unavailable, "", "serving DHCP and DNS on %s: %w", a.Bridge.Name, err).
+			WithRemedy("bind other DHCP and DNS servers to their own interfaces")
+	}
+	g.stops = append(g.stops, stop)
+	return nil
+}
+
+func (g *guestServer) remove(allocID string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.leases.Delete(allocID)
+	for range g.leases.Range {
+		return // another VM needs the listeners
+	}
+	g.stopListeners()
+}
+
+func (g *guestServer) close() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.stopListeners()
+}
+
+func (g *guestServer) stopListeners() {
+	for _, stop := range g.stops {
+		stop()
+	}
+	g.stops = nil
+}
+
+// leaseOf finds the bridge port on which a MAC address was learned, and returns the lease of the
+// task that the port's alias names, or nil.
+func (g *guestServer) leaseOf(mac net.HardwareAddr) *lease {
+	entries, _ := netlink.NeighList(0, unix.AF_BRIDGE) // the client retransmits
+	for _, e := range entries {
+		if !slices.Equal(e.HardwareAddr, mac) {
+			continue
+		}
+		if port, err := netlink.LinkByIndex(e.LinkIndex); err == nil {
+			allocID, _, _ := strings.Cut(port.Attrs().Alias, "/")
+			if l, ok := g.leases.Load(allocID); ok {
+				return l.(*lease)
+			}
+		}
+	}
+	return nil
+}
+
+// upstreamsOf forwards queries only for known VMs.
+func (g *guestServer) upstreamsOf(client netip.Addr) []netip.AddrPort {
+	for _, v := range g.leases.Range {
+		if l := v.(*lease); l.address.Addr() == client {
+			return upstreams(l.upstreams)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,136 @@
+// Package network is the hook that gives an allocation its network: a namespace connected by CNI
+// plugins (or, for a VM, an address on the node's bridge), mapped ports, and name resolution.
+//
+// Each change to the host is recorded before it is made, so Teardown also works after a crash, a
+// reboot or a configuration change. Packets never pass through the agent; only DNS and DHCP do.
+package network
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/berthd/berth/agent/dns"
+	"github.com/berthd/berth/agent/internal/hook"
+	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/problem"
+)
+
+// Hook sets up allocation networks.
+type Hook struct {
+	cfg    Config
+	bridge bridge
+	names  *dns.Server // nil if the agent serves no DNS
+	guests guestServer
+	// served has a *resolver for each allocation ID whose name resolution is set up.
+	served sync.Map
+}
+
+// New returns the hook, or an error for an invalid cfg. It does not touch the host.
+func New(cfg Config, names *dns.Server) (*Hook, error) {
+	b, err := cfg.complete()
+	return &Hook{cfg: cfg, bridge: b, names: names}, err
+}
+
+// Name implements hook.Hook.
+func (*Hook) Name() string { return "network" }
+
+// Setup creates the allocation's network, or finds the one that an earlier call created.
+func (h *Hook) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
+	if !applies(t) {
+		return hook.Result{}, nil
+	}
+	if !slices.Contains(t.Driver.Capabilities, drivers.CapNetwork) {
+		return hook.Result{}, problem.New(problem.Unsupported, "", "driver %q supports only the node's network", t.Driver.Name).
+			WithRemedy(`set mode = "host", without hostname, dns and extra_hosts`)
+	}
+	a, err := h.load(&t.Alloc)
+	if err != nil {
+		return hook.Result{}, err
+	}
+	if !a.intact(t.Node.GetBootId()) {
+		if a, err = h.create(ctx, t); err != nil {
+			return hook.Result{}, err
+		}
+	}
+	if err := h.serve(t, a); err != nil {
+		return hook.Result{}, err
+	}
+	return a.result(), nil
+}
+
+// applies reports whether a task needs anything but the node's network and /etc.
+func applies(t *hook.Task) bool {
+	return t.Group.ConfiguresNetwork() || slices.Contains(t.Driver.Capabilities, drivers.CapRootFS)
+}
+
+// create replaces whatever a crash or reboot has left with a new attachment.
+func (h *Hook) create(ctx context.Context, t *hook.Task) (*attachment, error) {
+	if err := h.Teardown(ctx, &t.Alloc); err != nil {
+		return nil, err
+	}
+	a, err := h.plan(t)
+	if err != nil {
+		return nil, err
+	}
+	if err := a.attach(ctx); err != nil {
+		return nil, errors.Join(err, a.detach(ctx))
+	}
+	if err := t.Fault("network attached"); err != nil {
+		return nil, err
+	}
+	a.Complete = true
+	return a, a.save()
+}
+
+// Recover resumes DNS and DHCP for the allocation.
+func (h *Hook) Recover(_ context.Context, t *hook.Task) error {
+	a, err := h.load(&t.Alloc)
+	if a == nil {
+		return err
+	}
+	return h.serve(t, a)
+}
+
+// serve starts the services that the agent process provides to an allocation.
+func (h *Hook) serve(t *hook.Task, a *attachment) error {
+	if a.isVM() {
+		return h.guests.add(t, a, h.names)
+	}
+	if _, ok := h.served.Load(t.ID); ok {
+		return nil
+	}
+	if err := writeHostFiles(a, t.Group.GetNetwork().GetExtraHosts()); err != nil {
+		return err
+	}
+	r, err := startResolver(t, a, h.names)
+	if err == nil {
+		h.served.Store(t.ID, r)
+	}
+	return err
+}
+
+// Teardown removes the allocation's network.
+func (h *Hook) Teardown(ctx context.Context, alloc *hook.Alloc) error {
+	h.guests.remove(alloc.ID)
+	if r, ok := h.served.LoadAndDelete(alloc.ID); ok {
+		r.(*resolver).stop()
+	}
+	a, err := h.load(alloc)
+	if a == nil {
+		return err
+	}
+	return a.detach(ctx)
+}
+
+// Close stops DNS and DHCP when the agent stops. Networks keep working, and tasks fall back to
+// the upstream name servers.
+func (h *Hook) Close() (err error) {
+	h.guests.close()
+	for id, r := range h.served.Range {
+		h.served.Delete(id)
+		err = errors.Join(err, r.(*resolver).suspend())
+	}
+	return err
+}

@@ -1,0 +1,109 @@
+package network
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"regexp"
+	"strings"
+
+	"github.com/containernetworking/cni/libcni"
+
+	"github.com/berthd/berth/agent/internal/hook"
+	"github.com/berthd/berth/agent/internal/netns"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// plan returns the attachment that a task's group asks for. It does not change the host.
+func (h *Hook) plan(t *hook.Task) (*attachment, error) {
+	a, mode := h.newAttachment(&t.Alloc), t.Group.NetworkMode()
+	a.BootID, a.Resolver = t.Node.GetBootId(), namespaceResolver
+	switch {
+	case mode == berthv1.NetworkHost:
+		a.Resolver = hostResolver(t.ID)
+	case t.Spec.GroupNICs() > 0:
+		a.Network.Bridge = h.bridge.Name
+	default:
+		a.Network.Namespace, a.Network.Hostname = string(netns.Of(t.ID)), defaultHostname(t.Assigned)
+	}
+	if text := t.Group.GetNetwork().GetHostname(); text != "" {
+		name, err := t.Expand("hostname", text)
+		if err != nil {
+			return nil, err
+		}
+		if !berthv1.IsHostname(name) {
+			return nil, problem.New(problem.Invalid, "", "invalid hostname %.80q", name)
+		}
+		a.Network.Hostname = name
+	}
+	if mode == berthv1.NetworkHost || mode == berthv1.NetworkNone {
+		return a, nil
+	}
+	if mode == berthv1.NetworkBridge {
+		a.Bridge = &h.bridge
+	}
+	return a, h.planCNI(t, a)
+}
+
+func (h *Hook) planCNI(t *hook.Task, a *attachment) (err error) {
+	a.Capabilities = capabilityArgs(t, a.Bridge)
+	var list *libcni.NetworkConfigList
+	if name, ok := strings.CutPrefix(t.Group.NetworkMode(), berthv1.NetworkCNIPrefix); ok {
+		list, err = findNetwork(h.cfg.CNIConfigDir, name)
+	} else if a.Bridge != nil {
+		list, err = a.Bridge.cniConfig(a.isVM(), a.Capabilities)
+	} else {
+		err = problem.New(problem.Unsupported, "", "unknown mode %q", name).WithRemedy("upgrade the agent")
+	}
+	if err != nil {
+		return err
+	}
+	if a.Capabilities[capBandwidth] != nil && !supports(list, capBandwidth) {
+		return problem.New(problem.Unsupported, "", "CNI network %q cannot limit bandwidth", list.Name).
+			WithRemedy("add the bandwidth plugin with its capability, or remove ingress_mbit and egress_mbit")
+	}
+	a.CNI, a.Network.PortsMapped = list.Bytes, a.Bridge != nil || supports(list, capPorts)
+	return h.findPlugins(pluginsOf(list)...)
+}
+
+var notInHostname = regexp.MustCompile(`[^a-z0-9]+`)
+
+func defaultHostname(a *berthv1.Alloc) string {
+	group := strings.Trim(notInHostname.ReplaceAllString(strings.ToLower(a.GetGroup()), "-"), "-")
+	return fmt.Sprintf("%.52s-%d", cmp.Or(group, "alloc"), a.GetIndex())
+}
+
+// capabilityArgs returns the port mappings and bandwidth limits, as the CNI conventions define them.
+func capabilityArgs(t *hook.Task, b *bridge) object {
+	args := object{}
+	hostIPs := []string{""} // all of the node's addresses
+	if node, err := netip.ParseAddr(t.Node.GetAddress()); err == nil && node.IsLoopback() {
+		hostIPs = []string{node.String()}
+		if b != nil {
+			hostIPs = append(hostIPs, b.gateway().String())
+		}
+	}
+	var mappings []object
+	for _, p := range t.Resolved.Ports {
+		for _, ip := range hostIPs {
+			for _, protocol := range []string{"tcp", "udp"} {
+				mappings = append(mappings, object{"hostIP": ip, "hostPort": p.GetPort(), "containerPort": insidePort(p), "protocol": protocol})
+			}
+		}
+	}
+	if len(mappings) > 0 {
+		args[capPorts] = mappings
+	}
+	limits, spec := object{}, t.Group.GetNetwork()
+	for direction, mbit := range map[string]uint32{"ingress": spec.GetIngressMbit(), "egress": spec.GetEgressMbit()} {
+		if bits := uint64(mbit) * 1e6; bits > 0 {
+			// The burst covers 10 ms, and at least two offloaded segments of 64 KiB.
+			limits[direction+"Rate"], limits[direction+"Burst"] = bits, max(bits/100, 1<<20)
+			args[capBandwidth] = limits
+		}
+	}
+	return args
+}
+
+func insidePort(p *berthv1.PortGrant) uint32 { return cmp.Or(p.GetTo(), p.GetPort()) }

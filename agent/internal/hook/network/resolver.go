@@ -1,0 +1,113 @@
+package network
+
+import (
+	"crypto/sha256"
+	"errors"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/berthd/berth/agent/dns"
+	"github.com/berthd/berth/agent/internal/hook"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const (
+	dnsPort = 53
+	// redirectedPort is where the resolver listens if the allocation needs port 53 itself.
+	redirectedPort = 7464
+)
+
+// namespaceResolver is also Docker's resolver address, which some images hard-code.
+var namespaceResolver = netip.MustParseAddr("127.0.0.11")
+
+// hostResolver returns the resolver address of an allocation in host mode, within 127.128.0.0/9.
+func hostResolver(allocID string) netip.Addr {
+	sum := sha256.Sum256([]byte(allocID))
+	return netip.AddrFrom4([4]byte{127, sum[0] | 128, sum[1], min(sum[2], 254)})
+}
+
+// resolver is an allocation's DNS forwarder and resolv.conf.
+type resolver struct {
+	stop func()
+	file string
+	// offline is the resolv.conf for the time that the agent is stopped. It adds the upstream
+	// servers. They cannot always be listed: musl queries all servers concurrently, and would accept
+	// an upstream NXDOMAIN for a name in berth.
+	offline resolvConf
+}
+
+// startResolver starts the forwarder and writes resolv.conf. If the forwarder cannot listen,
+// tasks use the upstream servers directly.
+func startResolver(t *hook.Task, a *attachment, names *dns.Server) (*resolver, error) {
+	conf := resolvConfFor(t, a.onHost())
+	r := &resolver{stop: func() {}, file: a.path("resolv.conf"), offline: conf}
+	if names != nil {
+		if stop, err := listen(t, a, names); err != nil {
+			t.Event("dns unavailable", "names in berth. will not resolve: "+err.Error())
+		} else {
+			conf.servers = []netip.AddrPort{netip.AddrPortFrom(a.Resolver, dnsPort)}
+			r.stop, r.offline.servers = stop, slices.Concat(conf.servers, r.offline.servers)
+		}
+	}
+	if err := overwrite(r.file, conf.String()); err != nil {
+		r.stop()
+		return nil, err
+	}
+	return r, nil
+}
+
+func (r *resolver) suspend() error {
+	defer r.stop()
+	return overwrite(r.file, r.offline.String())
+}
+
+func listen(t *hook.Task, a *attachment, names *dns.Server) (stop func(), err error) {
+	custom := customServers(t)
+	f := &dns.Forwarder{
+		Server: names, Dial: new(net.Dialer).DialContext,
+		Upstreams: func(netip.Addr) []netip.AddrPort { return upstreams(custom) },
+	}
+	if len(custom) > 0 {
+		f.Dial = a.namespace().Dial // the job's servers are addresses in the job's network
+	}
+	if a.Bridge != nil {
+		f.Host = a.Bridge.gateway()
+	}
+	address := netip.AddrPortFrom(a.Resolver, dnsPort)
+	// A listener on port 53 would keep a task from binding the wildcard address.
+	if slices.ContainsFunc(t.Resolved.Ports, func(p *berthv1.PortGrant) bool { return insidePort(p) == dnsPort }) {
+		if a.onHost() {
+			return nil, errors.New(`the group uses the node's port 53 (set mode = "bridge")`)
+		}
+		address = netip.AddrPortFrom(a.Resolver, redirectedPort)
+		if err := a.namespace().Do(func() error { return redirectDNS(address) }); err != nil {
+			return nil, err
+		}
+	}
+	err = a.namespace().Do(func() (err error) {
+		stop, err = f.Listen(address)
+		return err
+	})
+	return stop, err
+}
+
+func customServers(t *hook.Task) (servers []netip.AddrPort) {
+	for _, text := range t.Group.GetNetwork().GetDns().GetServers() {
+		if server, ok := berthv1.ParseNameServer(text); ok {
+			servers = append(servers, server)
+		}
+	}
+	return servers
+}
+
+// upstreams returns custom, or the node's current name servers if it is empty.
+func upstreams(custom []netip.AddrPort) []netip.AddrPort {
+	if len(custom) > 0 {
+		return custom
+	}
+	if servers := readResolvConf(hostResolvConf).servers; len(servers) > 0 {
+		return servers
+	}
+	return []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:53")} // the default of resolv.conf(5)
+}
