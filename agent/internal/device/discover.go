@@ -76,10 +76,11 @@ func (m *Manager) merge(found []*Device, hw *berthv1.Hardware) (devices []*Devic
 func withHealth(held *Device, found []*Device, hw *berthv1.Hardware) *Device {
 	d := *held
 	d.Device = proto.CloneOf(held.Device)
+	wasInSysfs := d.GetAttributes()["pci.device"] != ""
 	switch i := slices.IndexFunc(found, func(f *Device) bool { return f.GetId() == d.GetId() }); {
 	case i >= 0:
 		d.Healthy, d.HealthReason, d.failed = found[i].GetHealthy(), found[i].GetHealthReason(), found[i].failed
-	case d.Function != "" && len(hw.GetPci()) > 0 && FindFunction(hw, d.Function) == nil:
+	case wasInSysfs && len(hw.GetPci()) > 0 && FindFunction(hw, d.Function) == nil:
 		d.Fail("lost from the PCI bus")
 	default:
 		d.Withhold("not currently reported by the " + d.Provider + " provider")
