@@ -50,7 +50,7 @@ func (c *checker) guestNetwork(g *berthv1.Group, t *berthv1.Task, networkPath, c
 	n, bridged := g.GetNetwork(), g.NetworkMode() == berthv1.NetworkBridge
 	switch {
 	case !bridged && t.GroupNICs() > 0:
-		c.add(configPath, `name a bridge of the host, or add network { mode = "bridge" } to the group`, `a nic in mode "bridge" has no bridge`)
+		c.unnamedBridges(t, configPath)
 	case !bridged && g.ConfiguresNetwork():
 		c.add(networkPath, `use mode "bridge", or mode "host" without hostname, dns and extra_hosts`, "VM %q cannot use this network", t.GetName())
 	case !bridged:
@@ -62,6 +62,18 @@ func (c *checker) guestNetwork(g *berthv1.Group, t *berthv1.Task, networkPath, c
 		c.add(networkPath, "set rate_mbit in the nic", "ingress_mbit and egress_mbit do not apply to a VM")
 	case len(n.GetExtraHosts()) > 0 || len(n.GetDns().GetOptions()) > 0:
 		c.add(networkPath, "set them with cloud_init", "extra_hosts and dns.options do not apply to a VM")
+	}
+}
+
+func (c *checker) unnamedBridges(t *berthv1.Task, configPath string) {
+	config, ok := configOf(t).(*berthv1.QemuConfig)
+	if !ok {
+		return
+	}
+	for i, key := range elementKeysOf(config, "nics") {
+		if n := config.GetNics()[i]; n.GetMode() == "bridge" && n.GetBridge() == "" {
+			c.add(configPath+".nics["+key+"].bridge", `name a bridge of the host, or add network { mode = "bridge" } to the group`, "nic %q has no bridge", n.GetName())
+		}
 	}
 }
 

@@ -7,6 +7,9 @@
 // agent can be killed at any point and goes on where it was. Nothing here kills a
 // workload because the agent ends, or because servers are away.
 //
+// Before each start, the allocation hooks (package hook) set up directories, disks, volumes,
+// the network, devices and files. They are torn down when the last task has exited.
+//
 // What a task does for its group (before the main tasks, beside them, after them) is
 // decided by another pure function (direct) of what is published of the group's tasks.
 //

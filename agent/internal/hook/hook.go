@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"reflect"
 	"time"
 
 	"github.com/berthd/berth/drivers"
@@ -127,7 +128,7 @@ type Result struct {
 
 // Merge adds the result of a later hook to r.
 func (r *Result) Merge(later Result) {
-	if later.Network.Namespace != "" || later.Network.Hostname != "" {
+	if !reflect.ValueOf(later.Network).IsZero() {
 		r.Network = later.Network
 	}
 	r.Mounts = append(r.Mounts, later.Mounts...)
