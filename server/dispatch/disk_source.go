@@ -81,7 +81,7 @@ func (s *diskSearch) ask(p *berthv1.Alloc, node *berthv1.Node, persistent bool) 
 // grace returns how long after its node went down an instance may be replaced without its disks.
 func grace(p *berthv1.DisconnectPolicy) time.Duration {
 	switch {
-	case p == nil:
+	case p.GetLostAfter() == nil:
 		return berthv1.DefaultHostGrace
 	case p.Replace == nil || p.GetReplace():
 		return 0
@@ -108,8 +108,13 @@ func (s *diskSearch) orphan(a *berthv1.Alloc, otherwise error) error {
 	return err
 }
 
-// retained relays a disk that an operator restores from the recycle bin.
+// retained relays a disk that an operator restores from the recycle bin. An allocation that asks
+// for its own id was assigned again by a snapshot restore, after it had handed its disks on.
 func (s *diskSearch) retained(id string) error {
+	if id == s.alloc.GetId() {
+		s.visited = []string{id}
+		return s.orphan(s.alloc, s.missing(id))
+	}
 	for _, d := range lineage.Retained(s.view) {
 		if d.GetId() == id && (d.GetNamespace() == s.alloc.GetNamespace() || d.GetNamespace() == "") {
 			return s.relay(s.view.Node(d.GetNodeId()), &berthv1.SendDiskOrder{AllocId: id})

@@ -6,7 +6,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// hostGrace is the on_disconnect of a group with persistent disks that specifies none.
+// hostGrace is the on_disconnect of a group with persistent disks that does not set lost_after.
+// Stored jobs always have the block, so its presence means nothing.
 var hostGrace = &berthv1.DisconnectPolicy{LostAfter: durationpb.New(berthv1.DefaultHostGrace), Replace: new(bool)}
 
 // keepsDisks reports whether the group's instances have persistent disks.
@@ -14,7 +15,7 @@ func (g *group) keepsDisks() bool { return g.heads != nil }
 
 // onDisconnect returns the policy for the group's allocations on nodes that are down.
 func (g *group) onDisconnect() *berthv1.DisconnectPolicy {
-	if g.spec.GetOnDisconnect() == nil && g.keepsDisks() && g.spec.GetStateful() == nil {
+	if g.spec.GetOnDisconnect().GetLostAfter() == nil && g.keepsDisks() && g.spec.GetStateful() == nil {
 		return hostGrace
 	}
 	return g.spec.GetOnDisconnect()

@@ -63,11 +63,24 @@ func (k *Keeper) Release(o *Owner, collected bool) error {
 		// Neither a canary nor the target of an unfinished migration has the instance's data.
 		r.Orphaned = !o.Alloc.GetCanary() && (!o.Alloc.GetIncoming() || o.ran())
 	}
-	data := k.dataDir(r.ID)
-	if exists(k.binData(r.ID)) { // a snapshot restore assigned the allocation a second time
-		r.ID = uuid.NewString()
+	if err := k.vacate(r.ID); err != nil {
+		return err
 	}
-	return k.put(r, data)
+	return k.put(r, k.dataDir(r.ID))
+}
+
+// vacate gives another id to the entry that an allocation left in the bin before a snapshot
+// restore assigned it again. Its directories on shared storage are the allocation's once more.
+func (k *Keeper) vacate(id string) error {
+	e := k.entry(id)
+	if e == nil {
+		return nil
+	}
+	e.Shared = nil
+	if err := e.write(k.binDir(id)); err != nil {
+		return err
+	}
+	return persist.Move(k.binDir(id), k.binDir(uuid.NewString()))
 }
 
 // put adds an entry to the bin; k.mu is held. The directory from may be absent if the entry
@@ -136,6 +149,9 @@ func (k *Keeper) purge() error {
 }
 
 func (k *Keeper) purgeEntry(e *record) error {
+	if !e.Discard && k.cfg.Owner(e.ID) != nil {
+		return nil // a snapshot restore brought its allocation back
+	}
 	cause := e.cause()
 	for _, s := range e.Shared {
 		if kept, err := k.purgeShared(s, cause); kept || err != nil {

@@ -46,7 +46,7 @@ func (k *Keeper) setup(ctx context.Context, t *hook.Task) error {
 	o := k.cfg.Owner(t.ID)
 	o.Job = t.Job // the allocation may be updated concurrently
 	remote, err := k.takeLocal(o, t)
-	if err != nil || t.Group.Leased() {
+	if err != nil {
 		return err
 	}
 	if remote != nil {
@@ -63,6 +63,9 @@ func (k *Keeper) setup(ctx context.Context, t *hook.Task) error {
 	if r.Attached {
 		return nil
 	}
+	if err := k.vacate(r.ID); err != nil {
+		return err
+	}
 	if !t.Group.GetStateful().GetStickyDisk() && !o.Started {
 		if err := k.applyImages(r, t); err != nil {
 			return err
@@ -73,9 +76,14 @@ func (k *Keeper) setup(ctx context.Context, t *hook.Task) error {
 	return k.save(r)
 }
 
-// elsewhere means that an allocation's disks are not on this node. If required is set, they
-// are known to have existed, whatever the servers remember.
-type elsewhere struct{ required bool }
+// elsewhere means that an allocation's disks are not on this node.
+type elsewhere struct {
+	// required is set if the disks are known to have existed, whatever the servers remember.
+	required bool
+	// disk is the allocation's own id if it had the disks before a snapshot restore, which makes
+	// those of its predecessors outdated.
+	disk string
+}
 
 // takeLocal creates the allocation's persistent directory if this node alone can decide how.
 func (k *Keeper) takeLocal(o *Owner, t *hook.Task) (remote *elsewhere, err error) {
@@ -126,8 +134,11 @@ func (k *Keeper) inherit(o *Owner, t *hook.Task) (*elsewhere, error) {
 		if orphan := berthv1.NewestOrphan(k.binned(), p.Alloc, lineage); orphan != nil {
 			return nil, k.take(k.binSource(orphan.GetId()), t)
 		}
+		if required && p == o {
+			return &elsewhere{required: true, disk: o.id()}, nil
+		}
 		if required || p.ran() {
-			return &elsewhere{required}, nil
+			return &elsewhere{required: required}, nil
 		}
 		return nil, k.makeData(t.ID) // a new instance
 	}
@@ -144,7 +155,7 @@ func (k *Keeper) take(src *source, t *hook.Task) error {
 
 // takeRemote copies the disks from the node that has them.
 func (k *Keeper) takeRemote(ctx context.Context, t *hook.Task, remote *elsewhere) error {
-	stream, err := k.cfg.Fetch(ctx, t.ID, "")
+	stream, err := k.cfg.Fetch(ctx, t.ID, remote.disk)
 	switch {
 	case problem.Is(err, problem.NotFound) && remote.required:
 		return fmt.Errorf("the instance has run before, but no node reports its disks; see berth recycle list, or run berth alloc start-empty %s", t.ID)

@@ -55,7 +55,8 @@ type Config struct {
 	// Owner returns an allocation of this node, or nil.
 	Owner func(id string) *Owner
 	// Fetch streams disks from another node as a tar: those of the allocation's predecessor, or
-	// the retained disk with the given id. NotFound permits a start with empty disks.
+	// the retained disk with the given id. The allocation's own id selects the orphan that
+	// continues its disks. NotFound permits a start with empty disks.
 	Fetch func(ctx context.Context, alloc, disk string) (io.ReadCloser, error)
 	// Report receives the node's retained disks whenever they change.
 	Report func([]*berthv1.RetainedDisk)
