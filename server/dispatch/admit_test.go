@@ -201,3 +201,25 @@ func TestRevisionsDoNotGoBackAfterARestore(t *testing.T) {
 		}
 	})
 }
+
+func TestDowngradedAgentIsRefusedWhileItHasNewerWork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := newWorld(t)
+		old := testNode("n1")
+		old.Version = "0.1"
+		c := w.dial("s1", old)
+		c.assignments()
+		c.cancel()
+		job := &berthv1.Job{Name: "web", Namespace: "default", Version: 2, Groups: []*berthv1.Group{{Name: "g", Network: &berthv1.Network{Mode: "none"}}}}
+		alloc := &berthv1.Alloc{Id: allocID(1), Namespace: "default", Job: "web", JobVersion: 2, Group: "g", NodeId: "n1", Assignment: &berthv1.Assignment{}}
+		w.propose(func(e *berthv1.LogEntry) {
+			e.Fact = &berthv1.LogEntry_JobRegistered{JobRegistered: &berthv1.JobRegistered{Job: job}}
+		})
+		w.propose(func(e *berthv1.LogEntry) {
+			e.Fact = &berthv1.LogEntry_Plan{Plan: &berthv1.Plan{Placements: []*berthv1.Alloc{alloc}}}
+		})
+		if _, err := w.dial("s1", old).stream.Recv(); !problem.Is(problem.From(err), problem.Unsupported) {
+			t.Errorf("got %v, want an unsupported error", err)
+		}
+	})
+}
