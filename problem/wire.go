@@ -113,6 +113,9 @@ func fromForeign(err error) *Error {
 			return e
 		}
 	}
+	if s.Code() == codes.Unimplemented {
+		return &Error{Kind: Unsupported, Reason: s.Message(), Remedy: "upgrade every server or plugin that is too old for this call", wrapped: err}
+	}
 	kind := Internal
 	for _, m := range mapping {
 		if m.code == s.Code() {

@@ -38,6 +38,11 @@ func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*be
 	}
 	if resp.GetChanges() {
 		resp.Warnings = append(resp.Warnings, lineage.Warnings(view, job)...)
+		outdated, err := s.a.checkDiskSupport(ctx, view, job)
+		if err != nil {
+			return nil, err
+		}
+		resp.Warnings = append(resp.Warnings, outdated...)
 	}
 	if resp.Groups, err = s.a.planner.DryRun(ctx, job); err != nil {
 		return nil, err

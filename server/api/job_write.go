@@ -107,6 +107,11 @@ func (s jobService) proposeJob(ctx context.Context, r registration, check bool, 
 		job.LastScheduled = timestamppb.New(schedule.Begin(job, r.stored, now))
 	}
 	resp := &berthv1.RegisterJobResponse{Version: job.GetVersion()}
+	outdated, err := s.a.checkDiskSupport(ctx, s.a.store.View(), job)
+	if err != nil {
+		return nil, err
+	}
+	resp.Warnings = append(resp.Warnings, outdated...)
 	if proto.Size(job) > s.a.maxJobWithSource() && job.GetSource() != nil {
 		job.Source = nil
 		resp.Warnings = append(resp.Warnings, "the spec's text is too long to be kept beside the job; only the job itself is")
