@@ -29,6 +29,7 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/cgroup"
 	"github.com/berthd/berth/drivers/exec/shim"
+	"github.com/berthd/berth/drivers/internal/grant"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -331,7 +332,7 @@ func (d *Driver) Update(_ context.Context, t *drivers.Task) error {
 	if err != nil {
 		return err
 	}
-	if err := known.group.Set(limits(t, c)); err != nil {
+	if err := known.group.Set(grant.Limits(t, c.GetCpuHardLimit())); err != nil {
 		return problem.New(problem.Unavailable, "resources", "changing the task's limits: %w", err)
 	}
 	return nil

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"sort"
-	"strconv"
 	"strings"
 
 	"github.com/moby/sys/user"
@@ -250,5 +249,3 @@ func rlimits(r *berthv1.ExecRlimits) []shim.Rlimit {
 	}
 	return list
 }
-
-func itoa(n uint32) string { return strconv.FormatUint(uint64(n), 10) }

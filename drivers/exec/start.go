@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/drivers"
-	"github.com/berthd/berth/drivers/cgroup"
 	"github.com/berthd/berth/drivers/exec/shim"
+	"github.com/berthd/berth/drivers/internal/grant"
 	"github.com/berthd/berth/problem"
 )
 
@@ -117,7 +117,7 @@ func (d *Driver) makeGroup(t *drivers.Task, spec *shim.Spec) error {
 	if err := errors.Join(shims.Make(), group.Make()); err != nil {
 		return unavailable("making the task's cgroup", err)
 	}
-	if err := group.Set(limits(t, c)); err != nil {
+	if err := group.Set(grant.Limits(t, c.GetCpuHardLimit())); err != nil {
 		return problem.New(problem.Unavailable, "resources", "limiting the task: %w", err)
 	}
 	if err := d.confineDevices(group, t); err != nil {
@@ -271,35 +271,4 @@ func memoryFile(b []byte, flags int) (*os.File, error) {
 		return nil, err
 	}
 	return f, nil
-}
-
-// limits are what the task's cgroup gets.
-func limits(t *drivers.Task, c *execConfig) cgroup.Limits {
-	r := t.Resources
-	l := cgroup.Limits{
-		CPUMilli: uint64(r.GetCpuMilli()), CPUHard: c.GetCpuHardLimit(), CPUs: t.SharedCPUs,
-		PIDs: uint64(r.GetPids()), IOWeight: uint64(r.GetIoWeight()), Hugepages: map[uint64]uint64{},
-		MemoryBytes: max(r.GetMemoryMib(), r.GetMemoryMaxMib()) << 20,
-	}
-	var exclusive, mems []string
-	for _, cell := range t.Grant.GetCells() {
-		if cell.GetCpus() != "" {
-			exclusive = append(exclusive, cell.GetCpus())
-		}
-		if cell.GetMemoryMib() > 0 || len(cell.GetHugepages()) > 0 {
-			mems = append(mems, itoa(cell.GetCell()))
-		}
-		for _, h := range cell.GetHugepages() {
-			l.Hugepages[h.GetSizeKib()] += h.GetCount() * h.GetSizeKib() << 10
-		}
-	}
-	if len(exclusive) > 0 {
-		l.CPUs = strings.Join(exclusive, ",")
-		l.CPUHard = false
-		if l.CPUMilli == 0 {
-			l.CPUMilli = 1000 * uint64(max(r.GetCores(), 1))
-		}
-	}
-	l.Mems = strings.Join(mems, ",")
-	return l
 }
