@@ -17,7 +17,7 @@ import (
 )
 
 func (a *app) benchCommands() *cobra.Command {
-	return a.group("bench", "Measure Berth on this machine", "", a.benchPlane(), a.benchAgent(), a.benchDispatch(), a.benchFleet(), a.benchMember())
+	return a.group("bench", "Measure Berth on this machine", "", a.benchPlane(), a.benchAgent(), a.benchContainer(), a.benchDispatch(), a.benchFleet(), a.benchMember())
 }
 
 func (a *app) benchPlane() *cobra.Command {

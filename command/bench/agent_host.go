@@ -65,7 +65,7 @@ func startHost(ctx context.Context, dir string) (*host, error) {
 	}
 	// An empty directory of configuration: the daemons of this machine have another.
 	config := filepath.Join(dir, "config")
-	if err := os.Mkdir(config, 0o755); err != nil {
+	if err := os.MkdirAll(config, 0o755); err != nil {
 		return nil, err
 	}
 	h := &host{dir: dir}
@@ -186,7 +186,7 @@ func (h *host) fits(job *berthv1.Job) error {
 		return nil
 	}
 	if failed := outcome.GetExplanation().GetFailed(); outcome.GetPlaced() == 0 && len(failed) > 0 {
-		return problem.New(problem.Unavailable, "", "the agent cannot run exec tasks here: %s: %s", failed[0].GetCheck(), failed[0].GetDetail())
+		return problem.New(problem.Unavailable, "", "the agent cannot run these tasks here: %s: %s", failed[0].GetCheck(), failed[0].GetDetail())
 	}
 	return problem.New(problem.Exhausted, "", "this machine has room for %d tasks of 16 MiB and 2 thousandths of a core, not for %d", outcome.GetPlaced(), outcome.GetWanted()).
 		WithRemedy("ask for fewer, by -tasks and -sleeping")

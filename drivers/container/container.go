@@ -104,6 +104,9 @@ func New(cfg Config) (*Driver, error) {
 // Listening reports whether a containerd accepts connections at socket.
 func Listening(socket string) bool { return daemon.System(socket).Listening() }
 
+// PrivateSocket returns the socket of the private containerd in dir.
+func PrivateSocket(dir string) string { return daemon.Private(dir).Socket() }
+
 // Info implements drivers.Driver.
 func (d *Driver) Info() drivers.Info {
 	return drivers.Info{Name: name, Version: version, Capabilities: []drivers.Capability{

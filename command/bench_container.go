@@ -1,0 +1,25 @@
+package command
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/command/bench"
+)
+
+func (a *app) benchContainer() *cobra.Command {
+	b := bench.Container{}
+	cmd := a.benchOnHost("container", "Measure container start time and agent memory",
+		"Starts a server, an agent and a private containerd on this host. Compares the time from submitting a job until its container runs with ctr run, for a cached image. Needs root.",
+		10*time.Minute, func(ctx context.Context, h benchHost) (fmt.Stringer, error) {
+			b.Dir, b.Timeout, b.Progress = h.dir, h.timeout, h.progress
+			return b.Run(ctx)
+		})
+	cmd.Flags().StringVar(&b.Archive, "archive", "", "OCI archive `file` of an image that contains sleep")
+	cmd.Flags().IntVar(&b.Starts, "starts", 21, "`number` of timed starts")
+	cmd.Flags().IntVar(&b.Idle, "idle", 100, "`number` of idle containers for the memory measurement")
+	return cmd
+}
