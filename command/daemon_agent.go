@@ -43,7 +43,9 @@ func (d *daemon) makeAgent() error {
 	if err != nil {
 		return err
 	}
-	all = append(all, outside...)
+	for _, plugin := range outside {
+		all = append(slices.DeleteFunc(all, func(d drivers.Driver) bool { return d.Info().Name == plugin.Info().Name }), plugin)
+	}
 	r := cfg.Agent.Reserved
 	ports := make([]uint32, 0, len(r.Ports))
 	for _, p := range r.Ports {

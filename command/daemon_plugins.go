@@ -39,7 +39,8 @@ func (d *daemon) makePlugins() ([]drivers.Driver, error) {
 			d.log.Warn("this is no driver plugin: those are executables named "+pluginPrefix+"<name>", "file", filepath.Join(dir, e.Name()))
 			continue
 		}
-		if builtin[name] != nil {
+		// A plugin named container may predate the built-in driver, and replaces it.
+		if builtin[name] != nil && name != "container" {
 			return nil, problem.New(problem.Conflict, filepath.Join(dir, e.Name()), "the driver %s is built in", name).
 				WithRemedy("give the plugin's driver another name")
 		}
