@@ -62,7 +62,7 @@ func (l *logger) start(connect func() error) error {
 }
 
 // ensure starts a copier unless one is running. The shim keeps the FIFOs open for reading, so a
-// container whose copier was killed blocks on a full pipe and loses no output.
+// container whose copier was killed blocks on a full pipe until the next one starts.
 func (l *logger) ensure() error {
 	lock, err := l.tryLock()
 	if errors.Is(err, syscall.EWOULDBLOCK) {

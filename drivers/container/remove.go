@@ -36,6 +36,9 @@ func (d *Driver) remove(ctx context.Context, t *drivers.Task, force bool) error 
 	ctx, cancel := detach(ctx)
 	defer cancel()
 	if err := d.deleteContainer(ctx, c.id); err != nil {
+		// A runtime may refuse to kill a container that failed to start. This unblocks the retry.
+		killer := c.group.Killer()
+		_ = killer.Kill()
 		return failure("delete the container", err)
 	}
 	if err := c.group.Remove(); err != nil {

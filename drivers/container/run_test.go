@@ -180,6 +180,7 @@ func TestGrantAndResize(t *testing.T) {
 func TestNginxStartsWithDefaultCapabilities(t *testing.T) {
 	suite.Full(t)
 	needPrograms(t, "nginx", "nsenter")
+	nginx, _ := exec.LookPath("nginx")
 	n := newNode(t)
 	d := n.driver(t)
 	task := n.task(t, d, block{"image": n.image(t, testimage.Spec{
@@ -188,7 +189,7 @@ func TestNginxStartsWithDefaultCapabilities(t *testing.T) {
 			"/etc/passwd": "nginx:x:101:101::/:/bin/false\n", "/etc/group": "nginx:x:101:\n", "/var/lib/nginx/.keep": "", "/run/.keep": "",
 			"/etc/nginx/nginx.conf": "user nginx; error_log /dev/stderr; events {} http { access_log /dev/stdout; server { listen 80; return 200 welcome; } }",
 		},
-		Config: testimage.Config{Cmd: []string{"nginx", "-g", "daemon off;"}, StopSignal: "SIGQUIT"},
+		Config: testimage.Config{Cmd: []string{nginx, "-g", "daemon off;"}, StopSignal: "SIGQUIT"},
 	})})
 	task.Network.Namespace = networkNamespace(t)
 	check(t, exec.Command("nsenter", "--net="+task.Network.Namespace, "busybox", "ip", "link", "set", "lo", "up").Run())
@@ -219,20 +220,25 @@ func TestRuntimeByName(t *testing.T) {
 	}
 }
 
-func TestGVisor(t *testing.T) {
-	suite.Full(t)
-	needPrograms(t, "runsc", "containerd-shim-runsc-v1")
+// runc's shim under another name stands in for gVisor and Kata Containers.
+func TestSandboxedRuntime(t *testing.T) {
+	needPrograms(t, "containerd-shim-runc-v2")
+	shim, _ := exec.LookPath("containerd-shim-runc-v2")
+	bin := t.TempDir()
+	check(t, os.Symlink(shim, filepath.Join(bin, "containerd-shim-kata-v2")))
+	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
 	n := newNode(t)
 	d := n.driver(t)
-	task := n.task(t, d, n.shell("dmesg; exec sleep 1000"), block{"runtime": "runsc"})
-	task.Resources.MemoryMib, task.Network.Namespace = 256, networkNamespace(t)
-	start(t, d, task)
-	eventually(t, "gVisor's boot log", func() bool { return strings.Contains(output(task, "stdout"), "gVisor") })
-	expect(t, d, task, map[string]string{"echo hello": "hello"})
-	task.Resources.MemoryMib = 512
-	check(t, d.Update(t.Context(), task))
-	if stats, err := d.Stats(t.Context(), task.ID); err != nil || stats.MemoryBytes == 0 {
-		t.Errorf("Stats = %+v, %v", stats, err)
+	task := n.task(t, d, n.shell("sleep 1000"), block{"runtime": "kata"})
+	if err := d.Prepare(t.Context(), task, nil); !problem.Is(err, problem.Invalid) {
+		t.Errorf("in the host's network: %v", err)
 	}
-	check(t, d.Stop(t.Context(), task.ID, "", deadline))
+	task.Network.Namespace = networkNamespace(t)
+	start(t, d, task)
+	if c, err := n.client.ContainerService().Get(t.Context(), containerID(task)); err != nil || c.Runtime.Name != "io.containerd.kata.v2" {
+		t.Errorf("runtime %q, error %v", c.Runtime.Name, err)
+	}
+	task.Resources.MemoryMib = 128
+	check(t, d.Update(t.Context(), task))
+	expect(t, d, task, map[string]string{"cd /sys/fs/cgroup; cat memory.max memory/memory.limit_in_bytes": "134217728"})
 }

@@ -39,6 +39,11 @@ func (d *Driver) resolve(ctx context.Context, t *drivers.Task) (*spec.Builder, r
 		return nil, runtime{}, err
 	}
 	r, err := d.runtime(b.Config.GetRuntime())
+	if err == nil && r.sandboxed() && t.Network.Namespace == "" {
+		// Such a runtime takes over the interfaces of the namespace that it starts in.
+		err = problem.New(problem.Invalid, "config.runtime", "runtime %q cannot use the host's network", b.Config.GetRuntime()).
+			WithRemedy(`set the group's network mode to "bridge" or "none"`)
+	}
 	return b, r, err
 }
 

@@ -8,6 +8,7 @@ import (
 
 	containerd "github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/core/images"
+	"github.com/containerd/containerd/v2/core/leases"
 	"github.com/containerd/errdefs"
 )
 
@@ -66,9 +67,19 @@ func (s *Store) collect(ctx context.Context, now time.Time, diskFull bool) (dele
 		if err := client.ImageService().Delete(ctx, record.Name, images.SynchronousDelete()); err != nil && !errdefs.IsNotFound(err) {
 			return deleted, err
 		}
+		s.sweep(ctx, client)
 		deleted = append(deleted, record.Name)
 	}
 	return deleted, nil
+}
+
+// sweep makes containerd collect snapshots again, by discarding an empty one. On a full disk the
+// snapshotter cannot record a deletion until the blobs are gone, and containerd does not retry.
+func (s *Store) sweep(ctx context.Context, client *containerd.Client) {
+	if lease, err := client.LeasesService().Create(ctx, leases.WithRandomID(), leases.WithExpiration(time.Hour)); err == nil {
+		_, _ = client.SnapshotService(s.cfg.Snapshotter).View(leases.WithLease(ctx, lease.ID), lease.ID, "")
+		_ = client.LeasesService().Delete(ctx, lease, leases.SynchronousDelete)
+	}
 }
 
 // unused returns the images without a container, least recently used first, and touches the rest.

@@ -151,11 +151,13 @@ func (s *Store) install(ctx context.Context, client *containerd.Client, src sour
 	defer func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
-		var opts []leases.DeleteOpt
-		if err != nil { // the next attempt must not resume a corrupt download
-			opts = append(opts, leases.SynchronousDelete)
+		if err == nil {
+			_ = client.LeasesService().Delete(ctx, lease) // otherwise it expires
+			return
 		}
-		_ = client.LeasesService().Delete(ctx, lease, opts...) // otherwise it expires
+		// The next attempt must not resume a corrupt download.
+		_ = client.LeasesService().Delete(ctx, lease, leases.SynchronousDelete)
+		s.sweep(ctx, client)
 	}(context.WithoutCancel(ctx))
 	ctx = leases.WithLease(ctx, lease.ID)
 

@@ -1,0 +1,96 @@
+package spec
+
+import (
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/problem"
+)
+
+func newBuilder(t *testing.T, dir, config string, policy Policy) (*Builder, error) {
+	task := &drivers.Task{Config: &structpb.Struct{}, Dirs: drivers.Dirs{Task: dir}}
+	if err := task.Config.UnmarshalJSON([]byte(`{"image": "app", ` + config + `}`)); err != nil {
+		return nil, problem.New(problem.Invalid, "json", "%w", err)
+	}
+	return New(t.Context(), task, policy)
+}
+
+func TestCommandLine(t *testing.T) {
+	for config, want := range map[string]string{
+		`"args": []`:                          "entry cmd",
+		`"args": ["a"]`:                       "entry a",
+		`"command": "c"`:                      "entry c",
+		`"command": "c", "args": ["a"]`:       "entry c a",
+		`"entrypoint": ["e"]`:                 "e",
+		`"entrypoint": ["e"], "args": ["a"]`:  "e a",
+		`"entrypoint": [""], "command": "c"`:  "c",
+		`"args": ["--conf=/data/tasks/t/rc"]`: "entry --conf=/local/rc",
+	} {
+		b, err := newBuilder(t, "/data/tasks/t", config, Policy{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = b.SetProcess(ocispec.ImageConfig{Entrypoint: []string{"entry"}, Cmd: []string{"cmd"}})
+		if got := strings.Join(b.Spec.Process.Args, " "); err != nil || got != want {
+			t.Errorf("%s: got %q, %v; want %q", config, got, err, want)
+		}
+	}
+}
+
+func TestPolicy(t *testing.T) {
+	dir := t.TempDir()
+	for _, name := range []string{"task", "allowed", "allowed-not"} {
+		os.Mkdir(dir+"/"+name, 0o755)
+	}
+	os.Symlink(dir+"/allowed-not", dir+"/task/link")
+	mount := func(path string) string { return `"mount": {"path": "/x", "host_path": "` + path + `"}` }
+	for config, want := range map[string]string{
+		mount("."):                             "",
+		mount(dir + "/allowed"):                "",
+		mount(dir + "/allowed/missing"):        "no such file",
+		mount(dir + "/allowed-not"):            "host_paths",
+		mount("../allowed-not"):                "host_paths",
+		mount("link"):                          "host_paths",
+		`"cap_add": ["chown", "CAP_IPC_LOCK"]`: "",
+		`"cap_add": ["sys_admin"]`:             "allow_capabilities",
+		`"cap_drop": ["fly"]`:                  "unknown capability",
+		`"privileged": true`:                   "allow_privileged",
+		`"seccomp": "unconfined"`:              "allow_privileged",
+		`"sysctls": {"vm.swappiness": 1}`:      "not namespaced",
+		`"sysctls": {"net.core.somaxconn": 1}`: "host's network",
+	} {
+		_, err := newBuilder(t, dir+"/task", config, Policy{HostPaths: []string{dir + "/allowed"}, Capabilities: []string{"ipc_lock"}})
+		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", config, err, want)
+		}
+	}
+}
+
+// Under the default policy, a config is either rejected as the user's error or confined.
+func FuzzConfig(f *testing.F) {
+	f.Add(`"ulimits": {"nofile": "1:-1"}, "cap_drop": ["all"], "cap_add": ["kill"]`)
+	f.Add(`"tmpfs": {"path": "/tmp", "size": 1}, "seccomp": "default"`)
+	dir := f.TempDir()
+	f.Fuzz(func(t *testing.T, config string) {
+		b, err := newBuilder(t, dir, config, Policy{})
+		if problem.Is(err, problem.Invalid) || problem.Is(err, problem.Unsupported) {
+			return
+		} else if err != nil {
+			t.Fatal(err)
+		}
+		if b.Spec.Linux.Seccomp == nil || slices.Contains(b.Spec.Process.Capabilities.Bounding, "CAP_SYS_ADMIN") {
+			t.Error("the container is not confined")
+		}
+		for _, limit := range b.Spec.Process.Rlimits {
+			if limit.Soft > limit.Hard {
+				t.Errorf("invalid limit %+v", limit)
+			}
+		}
+	})
+}
