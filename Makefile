@@ -17,7 +17,7 @@ MODULE := github.com/berthd/berth
 BUILD := .build
 TOOLS := $(BUILD)/tools
 
-# The product needs no C compiler; only the race detector does, and switches cgo on itself.
+# berth is static. Only the NVIDIA provider and the race detector need cgo, and enable it themselves.
 export CGO_ENABLED := 0
 # With -trimpath everywhere, the binary, the tests, the linter and other clones share compiled packages.
 export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
@@ -57,16 +57,23 @@ build: ## Build the static binary .build/berth (VERSION=... to name it)
 	$(GO) build -trimpath -buildvcs=false -ldflags '-s -w' -o drivers/exec/program/berth-shim ./drivers/exec/program
 	$(GO) build -tags shim -trimpath -buildvcs=$(BUILDVCS) -ldflags '$(LDFLAGS)' -o $(BUILD)/berth ./cmd/berth
 
+.PHONY: nvidia
+nvidia: ## Build the NVIDIA device provider .build/berth-device-nvidia; install it next to berth
+	@hack/need gcc gcc libc6-dev
+	CGO_ENABLED=1 $(GO) build -ldflags '-s -w' -o $(BUILD)/ ./cmd/berth-device-nvidia
+
 .PHONY: dev
-dev: build ## Start a server and an agent in one process on loopback, and stay
+dev: build ## Run a server and an agent in one process on loopback; tasks need root
 	$(BUILD)/berth agent -dev
 
 .PHONY: demo
-demo: build ## Show a cluster at work and what it survives, in under 90 s
+demo: build ## Run jobs, a container and a VM on a local cluster, and recover from failures
 	@hack/need curl curl
 	@hack/need pgrep procps
 	@for need in 'qemu-system-x86_64 qemu-system-x86' 'qemu-img qemu-utils'; do hack/need $$need || echo 'the demo shows no virtual machine'; done
+	@hack/need containerd containerd runc
 	$(GO) build -o $(BUILD)/hello ./examples/hello
+	$(GO) run ./hack/image -o $(BUILD)/hello.tar -file /hello=$(BUILD)/hello
 	$(GO) run ./hack/guest $(BUILD)/tiny.img || rm -f $(BUILD)/tiny.img
 	BERTH_BINARY=$(abspath $(BUILD)/berth) ./e2e/demo/demo.sh
 
@@ -126,7 +133,7 @@ layering: testsum
 	$(TESTSUM) -o $(BUILD)/results/layering.json -- ./internal/layering
 
 .PHONY: unit
-unit: testsum qemu
+unit: testsum qemu components
 	$(TESTSUM) -o $(BUILD)/results/unit.json -- $(TESTFLAGS) $$($(PACKAGES))
 
 # What tests of virtual machines run; those that lack something are skipped, and say so.
@@ -136,9 +143,20 @@ qemu:
 		'qemu-system-aarch64 qemu-system-arm' '/usr/share/AAVMF/AAVMF_CODE.fd qemu-efi-aarch64'; do \
 		hack/need $$need || echo 'tests of virtual machines that need it are skipped'; done
 
+# The real components that container, network and device tests run. The registry is only
+# unpacked, because installing its package starts a service on every interface.
+export PATH := $(PATH):/usr/sbin:$(abspath $(TOOLS))/registry/usr/bin
+.PHONY: components
+components:
+	@for need in 'gcc gcc libc6-dev' 'containerd containerd' 'runc runc' 'tini-static tini' 'busybox busybox-static' \
+		'ip iproute2' 'iptables iptables' '/usr/lib/cni/bridge containernetworking-plugins' 'redis-cli redis-tools' \
+		'lstopo-no-graphics hwloc-nox' 'python3 python3'; do \
+		hack/need $$need || echo 'tests that need it are skipped'; done
+	@command -v docker-registry >/dev/null || (mkdir -p $(TOOLS)/registry && cd $(TOOLS)/registry && \
+		apt-get download docker-registry && dpkg -x docker-registry_*.deb .) || echo 'tests that need docker-registry are skipped'
+
 .PHONY: race
-race: testsum qemu
-	@hack/need gcc gcc libc6-dev
+race: testsum qemu components
 	CGO_ENABLED=1 GORACE='suppressions=$(CURDIR)/hack/race-suppressions' $(TESTSUM) -o $(BUILD)/results/race.json -- -race -short $(CHECKPTR) $(TESTFLAGS) $$($(PACKAGES) | grep -E '$(call below,$(RACE))' | grep -vE '$(call below,$(PURE))')
 
 .PHONY: plugin-example
@@ -148,9 +166,9 @@ plugin-example: testsum
 
 # -count=1: Go's cache of results knows nothing of the binary.
 .PHONY: e2e
-e2e: testsum build qemu $(RELEASED_BINARY)
+e2e: testsum build qemu components $(RELEASED_BINARY)
 	BERTH_BINARY=$(abspath $(BUILD)/berth) BERTH_RELEASED_BINARY=$(abspath $(RELEASED_BINARY)) \
-		$(TESTSUM) -o $(BUILD)/results/e2e.json -- -count=1 $(TESTFLAGS) ./e2e
+		$(TESTSUM) -o $(BUILD)/results/e2e.json -- -count=1 $(TESTFLAGS) ./e2e ./e2e/chaos
 
 FAULTS ?= 200
 SEED ?= 1
@@ -181,14 +199,22 @@ BENCHMARKED ?= ./topology ./jobspec ./server/... ./agent ./drivers/exec
 # Of the scheduler's only those that no sim bench below measures: with all sizes they take half an hour.
 BENCHSCHEDULER ?= Jobs/.*nodes=10000/count=100|OneMore/.*/running=100$$
 .PHONY: bench
-bench: build qemu ## Measure against the goals: the scheduler, the control plane, the agent, machines (BENCH=regexp, BENCHTIME=1s)
+bench: build qemu components ## Measure against the goals: the scheduler, the control plane, the agent, machines (BENCH=regexp, BENCHTIME=1s)
 	@GO='$(GO)' BERTH=$(BUILD)/berth hack/bench '$(BENCH)' '$(BENCHTIME)' '$(BENCHSCHEDULER)' $(BENCHMARKED)
 
 ##### Lint and generate
 
+SCRIPTS = hack/compat hack/released e2e/demo/workloads.sh $(wildcard e2e/testdata/hosts/*.sh)
+
 .PHONY: lint
-lint: $(call tool,golangci-lint) ## Lint the Go code
+lint: $(call tool,golangci-lint) ## Lint the Go code and the scripts
+	@hack/need gcc gcc libc6-dev
+	@hack/need shellcheck shellcheck
+	@hack/need pyflakes3 pyflakes3
 	$(TOOLS)/golangci-lint run ./...
+	CGO_ENABLED=1 $(TOOLS)/golangci-lint run ./cmd/berth-device-nvidia
+	shellcheck $(SCRIPTS)
+	pyflakes3 drivers/cloudinit/testdata
 	if [ -e examples/driver-plugin/go.mod ]; then cd examples/driver-plugin && $(abspath $(TOOLS))/golangci-lint run ./...; fi
 
 .PHONY: format
