@@ -66,6 +66,12 @@ func (a *alloc) trackDisks() {
 
 // removeDirs removes an allocation's directories, after moving its persistent data to the recycle bin.
 func (m *Manager) removeDirs(o *disks.Owner, collected bool) error {
+	// The directories hold the hooks' undo records. If the store was lost, no task has used them.
+	ctx, cancel := context.WithTimeout(context.Background(), orphanTimeout)
+	defer cancel()
+	if err := m.teardown(ctx, hook.Alloc{ID: o.Alloc.GetId(), Node: m.cfg.Node()}); err != nil {
+		return err
+	}
 	if err := m.disks.Release(o, collected); err != nil {
 		return err
 	}
@@ -77,11 +83,6 @@ const orphanTimeout = 30 * time.Second
 
 // removeOrphan cleans up after an allocation that neither the store nor the servers know.
 func (m *Manager) removeOrphan(id string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), orphanTimeout)
-	defer cancel()
-	if err := m.teardown(ctx, hook.Alloc{ID: id, Node: m.cfg.Node()}); err != nil {
-		return err
-	}
 	return m.removeDirs(&disks.Owner{Alloc: &berthv1.Alloc{Id: id}}, false)
 }
 

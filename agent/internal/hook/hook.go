@@ -84,13 +84,13 @@ type Alloc struct {
 	// needed. It survives reboots, and is deleted with the allocation.
 	StateDir string
 	Node     *berthv1.Node
-	// Assigned, Job and Group are nil in the Teardown of an orphan: an allocation that neither
-	// the agent's store nor the servers know.
+	// Assigned, Job and Group are nil in the Teardown that precedes the deletion of StateDir,
+	// which also covers allocations that the agent's store has lost.
 	Assigned *berthv1.Alloc
 	Job      *berthv1.Job
 	Group    *berthv1.Group
 	// Fail stops the allocation and marks it as failed. It may be kept and called from any
-	// goroutine. It is nil for an orphan.
+	// goroutine. It is nil when Assigned is.
 	Fail func(reason string)
 }
 

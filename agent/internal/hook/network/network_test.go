@@ -218,7 +218,10 @@ func TestNamesResolveInEveryMode(t *testing.T) {
 		h.want(h.get(netns.Of("a3"), "192.0.2.1:443"), "unreachable")
 
 		server := h.task(mode("bridge"), &berthv1.PortGrant{Port: 25053, To: 53})
-		h.serve(h.setup(server), ":53")
+		h.check(h.setup(server).Do(func() error { netnstest.ServeDNS(h, ":53", "192.0.2.99"); return nil }))
+		client := h.task(&berthv1.Network{Mode: "bridge", Dns: &berthv1.NetworkDNS{Servers: []string{"192.0.2.10:25053"}}})
+		h.setup(client)
+		h.want(h.resolve(client, "www.example"), "192.0.2.99") // through a mapped UDP port
 		h.want(h.resolve(server, "db www.example"), "192.0.2.10 192.0.2.1")
 	})
 }
