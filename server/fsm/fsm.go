@@ -185,6 +185,7 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 		return a.clusterCreated(f.ClusterCreated)
 	case *berthv1.LogEntry_FeatureLevelRaised:
 		a.SetFeatureLevel(f.FeatureLevelRaised.GetLevel())
+		a.adoptVolumes()
 		return nil
 	case *berthv1.LogEntry_JobRegistered:
 		return a.jobRegistered(f.JobRegistered)

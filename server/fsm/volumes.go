@@ -104,9 +104,24 @@ func (a *applier) detachVolume(v *berthv1.Volume) error {
 	return nil
 }
 
+// volumeLevel is the feature level that introduced volumes.
+const volumeLevel = 2
+
+// adoptVolumes records the volumes that nodes reported before the feature level was raised.
+func (a *applier) adoptVolumes() {
+	for _, node := range slices.Collect(a.Nodes("")) {
+		if len(node.GetVolumes()) > 0 {
+			a.syncVolumes(node)
+		}
+	}
+}
+
 // syncVolumes updates the table from a stored node (or nil), and copies each volume's status
 // back to the node, where the scheduler reads it.
 func (a *applier) syncVolumes(node *berthv1.Node) {
+	if a.FeatureLevel() < volumeLevel {
+		return // older servers have no volume table; see adoptVolumes
+	}
 	for _, v := range slices.Collect(a.VolumesOn(node.GetId())) {
 		switch status := v.GetStatus(); {
 		case node.Volume(v.GetNamespace(), v.GetName()) != nil:

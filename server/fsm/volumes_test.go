@@ -40,8 +40,23 @@ func (s *scripted) wantVolumes(want string) {
 	}
 }
 
+func (s *scripted) enableVolumes() {
+	s.apply(func(e *berthv1.LogEntry) {
+		e.Fact = &berthv1.LogEntry_FeatureLevelRaised{FeatureLevelRaised: &berthv1.FeatureLevelRaised{Level: volumeLevel}}
+	})
+}
+
+func TestVolumesWaitForTheFeatureLevel(t *testing.T) {
+	s := newScripted(t)
+	s.reportVolume("n0", true)
+	s.wantVolumes("")
+	s.enableVolumes()
+	s.wantVolumes("n0 ready")
+}
+
 func TestVolumeLifecycle(t *testing.T) {
 	s := newScripted(t)
+	s.enableVolumes()
 	writer := &berthv1.Assignment{Volumes: []*berthv1.VolumeGrant{{Namespace: "default", Name: "data", Access: berthv1.AccessSingleWriter}}}
 	refused := func(kind problem.Kind, err error) {
 		t.Helper()
@@ -88,6 +103,7 @@ func TestVolumeLifecycle(t *testing.T) {
 // In any order of commands and reports, every reported volume is listed and at most one node serves a name.
 func TestVolumeNameHasOneNode(t *testing.T) {
 	s, random := newScripted(t), rand.New(rand.NewPCG(1, 2))
+	s.enableVolumes()
 	for step := range 3000 {
 		node := []string{"n0", "n1"}[random.IntN(2)]
 		if n := random.IntN(6); n < 4 {
