@@ -83,6 +83,7 @@ type follower struct {
 	evalID   string
 	wait     time.Duration // for what cannot be placed; negative: without end
 	progress *progress
+	handover handover
 
 	evalRevision uint64 // allocs made since are ours
 	known        map[string]berthv1.Alloc_Status
@@ -118,6 +119,11 @@ func (f *follower) run(ctx context.Context) error {
 				return err
 			}
 		case <-tick.C:
+			if s := f.handover.deferred; s != nil {
+				if over, err := f.judge(ctx, *s); over {
+					return err
+				}
+			}
 			if f.settled() {
 				return f.done()
 			}
@@ -181,6 +187,10 @@ func (f *follower) judge(ctx context.Context, s sight) (bool, error) {
 	if f.tellUpdates(s.allocs) && !f.rollsOut() {
 		f.printf("\nUpdate failed. Submit a corrected job, or roll back with: berth job revert %s VERSION\n", f.job.GetName())
 		return true, &exitStatus{code: exitError}
+	}
+	if f.handover.pending(s) {
+		f.runningSince = time.Time{}
+		return false, nil
 	}
 	if f.rollsOut() {
 		return f.judgeRollout(s)

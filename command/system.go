@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -36,7 +37,7 @@ func (a *app) systemGC() *cobra.Command {
 }
 
 // eventTopics are those of the API.
-var eventTopics = []string{"job", "alloc", "node", "evaluation", "namespace"}
+var eventTopics = []string{"job", "alloc", "node", "evaluation", "namespace", "reservation", "deployment", "service", "variable", "image", "volume"}
 
 func (a *app) eventsCommand() *cobra.Command {
 	var req berthv1.StreamEventsRequest
@@ -46,7 +47,7 @@ func (a *app) eventsCommand() *cobra.Command {
 		ctx := cmd.Context()
 		for _, t := range req.GetTopics() {
 			if !slices.Contains(eventTopics, t) {
-				return usageError(cmd, "there is no topic %q; there are job, alloc, node, evaluation and namespace", t)
+				return usageError(cmd, "there is no topic %q; the topics are %s", t, strings.Join(eventTopics, ", "))
 			}
 		}
 		c, err := a.api()
@@ -68,7 +69,7 @@ func (a *app) eventsCommand() *cobra.Command {
 		return err
 	}
 	cmd.Flags().Uint64Var(&req.Index, "index", 0, "begin after this `revision`; 0: with what happens next")
-	cmd.Flags().StringSliceVar(&req.Topics, "topic", nil, "only these `topics`: job, alloc, node, evaluation, namespace")
+	cmd.Flags().StringSliceVar(&req.Topics, "topic", nil, "only these `topics`: "+strings.Join(eventTopics, ", "))
 	cmd.Flags().StringVar(&req.Job, "job", "", "only what concerns this `job`")
 	return cmd
 }

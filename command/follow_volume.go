@@ -1,0 +1,40 @@
+package command
+
+import (
+	"slices"
+	"time"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// handoverGrace is how long the scheduler gets to re-evaluate a job after a volume was released.
+const handoverGrace = 10 * time.Second
+
+// handover tracks an update that waits for the job's own old allocation to release a volume.
+// The evaluation is blocked meanwhile, but that is not a placement failure.
+type handover struct {
+	deferred *sight // judged again on every tick
+	released time.Time
+}
+
+// pending reports whether s is blocked by a handover.
+func (h *handover) pending(s sight) bool {
+	e := s.status.GetEvaluation()
+	old := slices.DeleteFunc(slices.Clone(s.allocs), func(a *berthv1.Alloc) bool {
+		return a.Wanted() || len(a.GetAssignment().GetVolumes()) == 0 || a.GetStatus() == berthv1.Alloc_unknown ||
+			a.Terminal() && a.GetModifyRevision() <= e.GetModifyRevision()
+	})
+	switch {
+	case e.GetStatus() != berthv1.Evaluation_blocked || len(old) == 0:
+		*h = handover{}
+	case slices.ContainsFunc(old, func(a *berthv1.Alloc) bool { return !a.Terminal() }):
+		*h = handover{deferred: &s}
+	case h.released.IsZero():
+		*h = handover{deferred: &s, released: time.Now()}
+	case time.Since(h.released) < handoverGrace:
+		h.deferred = &s
+	default:
+		h.deferred = nil
+	}
+	return h.deferred != nil
+}
