@@ -62,7 +62,7 @@ func (u *Usage) addOthers(g *Grant) *Shortfall {
 func (u *Usage) count(g *Grant) {
 	u.grants++
 	if len(g.Volumes) > 0 {
-		u.takeVolumes(g.Volumes)
+		u.ensureRare().claims = append(u.ensureRare().claims, g.Volumes...)
 	}
 	if g.WholeNode {
 		u.whole++
@@ -268,7 +268,7 @@ func (u *Usage) Force(g *Grant) {
 // Remove gives back what Add or Force has taken for the same grant.
 func (u *Usage) Remove(g *Grant) {
 	u.give(g, len(g.Cells), len(g.Devices), len(g.Ports))
-	if u.claims != nil {
+	if u.rare != nil {
 		u.releaseVolumes(g.Volumes)
 	}
 	u.diskMiB = left(u.diskMiB, g.DiskMiB)

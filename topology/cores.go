@@ -43,7 +43,7 @@ func (u *Usage) giveCPUs(cell int, set *CPUSet) (n int) {
 			continue
 		}
 		n += bits.OnesCount64(bitmap)
-		if bitmap &= schedulable.word(w); u.twice != nil {
+		if bitmap &= schedulable.word(w); u.rare != nil {
 			bitmap = u.heldOnce(w, bitmap)
 		}
 		if bitmap != 0 {
@@ -57,7 +57,7 @@ func (u *Usage) giveCPUs(cell int, set *CPUSet) (n int) {
 // heldOnce leaves those threads out that somebody else holds, too, who holds them alone now.
 func (u *Usage) heldOnce(w int, bitmap uint64) uint64 {
 	for left := bitmap; left != 0; left &= left - 1 {
-		if drop(&u.twice.cpus, w<<6+bits.TrailingZeros64(left)) {
+		if drop(&u.rare.cpus, w<<6+bits.TrailingZeros64(left)) {
 			bitmap &^= left & -left
 		}
 	}
@@ -137,7 +137,7 @@ func (u *Usage) forceCPUs(cell int, set *CPUSet) {
 		free := bitmap & u.words[w]
 		u.takeWord(cell, w, free)
 		for held := bitmap &^ free; held != 0; held &= held - 1 {
-			u.again().cpus = append(u.again().cpus, uint16(w<<6+bits.TrailingZeros64(held)))
+			u.ensureRare().cpus = append(u.ensureRare().cpus, uint16(w<<6+bits.TrailingZeros64(held)))
 		}
 	}
 	u.findCores(cell)
@@ -145,22 +145,22 @@ func (u *Usage) forceCPUs(cell int, set *CPUSet) {
 
 func (u *Usage) forcePort(port uint16) {
 	if u.ports.Contains(port) {
-		u.again().ports = append(u.again().ports, port)
+		u.ensureRare().ports = append(u.ensureRare().ports, port)
 	}
 	u.ports.Add(port)
 }
 
 func (u *Usage) givePort(port uint16) {
-	if u.twice == nil || !drop(&u.twice.ports, int(port)) {
+	if u.rare == nil || !drop(&u.rare.ports, int(port)) {
 		u.ports.Remove(port)
 	}
 }
 
-func (u *Usage) again() *twice {
-	if u.twice == nil {
-		u.twice = &twice{}
+func (u *Usage) ensureRare() *rareUsage {
+	if u.rare == nil {
+		u.rare = &rareUsage{}
 	}
-	return u.twice
+	return u.rare
 }
 
 // drop takes one x out of the list, where there is one.

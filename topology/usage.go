@@ -18,11 +18,9 @@ type Usage struct {
 	// stray counts the cell grants on cells that the machine no longer has. Nobody
 	// knows what they weigh on now, so nothing is added until they are gone.
 	stray uint32
-	sum   Summary // of all cells
-	pages uint64  // MiB of free hugepages in all cells
-	twice *twice  // nil as long as nothing is held twice
-	// claims is nil until a volume is claimed. The pointer keeps Usage small.
-	claims *[]VolumeClaim
+	sum   Summary    // of all cells
+	pages uint64     // MiB of free hugepages in all cells
+	rare  *rareUsage // nil until needed
 }
 
 // cellUsage is what is left of one cell, in numbers.
@@ -35,9 +33,10 @@ type cellUsage struct {
 	pages   uint32 // MiB of free hugepages of all sizes
 }
 
-// twice is what forced grants hold of what others hold too.
-type twice struct {
-	cpus, ports []uint16
+// rareUsage holds what few nodes need, so that Usage stays small.
+type rareUsage struct {
+	cpus, ports []uint16 // held twice because of forced grants
+	claims      []VolumeClaim
 }
 
 // NewUsage gives the usage of a machine on which nothing is granted.
@@ -55,7 +54,7 @@ func NewUsage(m *Machine) *Usage {
 // clear takes everything back.
 func (u *Usage) clear() {
 	m := u.machine
-	u.ports.words, u.twice, u.claims = u.ports.words[:0], nil, nil
+	u.ports.words, u.rare = u.ports.words[:0], nil
 	u.diskMiB, u.grants, u.whole, u.stray = 0, 0, 0, 0
 	copy(u.words, m.layout.initial)
 	clear(u.devices)

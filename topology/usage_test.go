@@ -116,10 +116,10 @@ func requireSame(t interface {
 		a.grants != b.grants || a.whole != b.whole || a.stray != b.stray || a.sum != b.sum {
 		t.Fatalf("got %+v\nwant %+v", a, b)
 	}
-	var again [2]twice
+	var again [2]rareUsage
 	for i, u := range []*Usage{a, b} {
-		if u.twice != nil {
-			again[i] = twice{slices.Sorted(slices.Values(u.twice.cpus)), slices.Sorted(slices.Values(u.twice.ports))}
+		if u.rare != nil {
+			again[i] = rareUsage{cpus: slices.Sorted(slices.Values(u.rare.cpus)), ports: slices.Sorted(slices.Values(u.rare.ports))}
 		}
 	}
 	if !slices.Equal(again[0].cpus, again[1].cpus) || !slices.Equal(again[0].ports, again[1].ports) {

@@ -16,20 +16,13 @@ func (c VolumeClaim) Conflicts(other VolumeClaim) bool {
 
 // VolumeFree reports whether a claim can be granted.
 func (u *Usage) VolumeFree(c VolumeClaim) bool {
-	return u.claims == nil || !slices.ContainsFunc(*u.claims, c.Conflicts)
-}
-
-func (u *Usage) takeVolumes(claims []VolumeClaim) {
-	if u.claims == nil {
-		u.claims = new([]VolumeClaim)
-	}
-	*u.claims = append(*u.claims, claims...)
+	return u.rare == nil || !slices.ContainsFunc(u.rare.claims, c.Conflicts)
 }
 
 func (u *Usage) releaseVolumes(claims []VolumeClaim) {
 	for _, c := range claims {
-		if i := slices.Index(*u.claims, c); i >= 0 {
-			*u.claims = slices.Delete(*u.claims, i, i+1)
+		if i := slices.Index(u.rare.claims, c); i >= 0 {
+			u.rare.claims = slices.Delete(u.rare.claims, i, i+1)
 		}
 	}
 }
