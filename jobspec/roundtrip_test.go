@@ -225,8 +225,25 @@ func (g generator) job() *berthv1.Job {
 			g.task(task)
 			g.files(task)
 		}
+		validVolumes(group)
 	}
 	return job
+}
+
+func validVolumes(group *berthv1.Group) {
+	for i, v := range group.Volumes {
+		if v.Source != "" {
+			v.Source = fmt.Sprint("source-", i)
+		}
+	}
+	for _, task := range group.Tasks {
+		if len(group.Volumes) == 0 || driverRules[task.Driver].insteadOfVolumes != "" {
+			task.VolumeMounts = nil
+		}
+		for i, m := range task.VolumeMounts {
+			m.Volume, m.Destination = group.Volumes[0].Name, fmt.Sprint("/mnt/", i)
+		}
+	}
 }
 
 // life makes valid what the schema alone would let pass.
