@@ -22,6 +22,7 @@ const (
 	// changes of its own.
 	TableSchedules
 	TableVolumes
+	TableTrust
 	tableCount
 )
 
@@ -31,4 +32,5 @@ var registry = []*schema{
 	configSchema, namespaceSchema, reservationSchema, jobSchema, jobVersionSchema, nodeSchema,
 	evaluationSchema, allocSchema, deploymentSchema, serviceSchema, scalingSchema, variableSchema,
 	imageSchema, gangSchema, scheduleSchema, volumeSchema,
+	authoritySchema, joinTokenSchema, nodeCertificateSchema,
 }

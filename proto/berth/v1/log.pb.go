@@ -37,6 +37,7 @@ type LogEntry struct {
 	//
 	//	*LogEntry_ClusterCreated
 	//	*LogEntry_FeatureLevelRaised
+	//	*LogEntry_TrustChanged
 	//	*LogEntry_JobRegistered
 	//	*LogEntry_JobStopped
 	//	*LogEntry_NodeRegistered
@@ -128,6 +129,15 @@ func (x *LogEntry) GetFeatureLevelRaised() *FeatureLevelRaised {
 	if x != nil {
 		if x, ok := x.Fact.(*LogEntry_FeatureLevelRaised); ok {
 			return x.FeatureLevelRaised
+		}
+	}
+	return nil
+}
+
+func (x *LogEntry) GetTrustChanged() *TrustChanged {
+	if x != nil {
+		if x, ok := x.Fact.(*LogEntry_TrustChanged); ok {
+			return x.TrustChanged
 		}
 	}
 	return nil
@@ -343,6 +353,10 @@ type LogEntry_FeatureLevelRaised struct {
 	FeatureLevelRaised *FeatureLevelRaised `protobuf:"bytes,6,opt,name=feature_level_raised,json=featureLevelRaised,proto3,oneof"`
 }
 
+type LogEntry_TrustChanged struct {
+	TrustChanged *TrustChanged `protobuf:"bytes,7,opt,name=trust_changed,json=trustChanged,proto3,oneof"`
+}
+
 type LogEntry_JobRegistered struct {
 	JobRegistered *JobRegistered `protobuf:"bytes,10,opt,name=job_registered,json=jobRegistered,proto3,oneof"`
 }
@@ -434,6 +448,8 @@ type LogEntry_VolumeChanged struct {
 func (*LogEntry_ClusterCreated) isLogEntry_Fact() {}
 
 func (*LogEntry_FeatureLevelRaised) isLogEntry_Fact() {}
+
+func (*LogEntry_TrustChanged) isLogEntry_Fact() {}
 
 func (*LogEntry_JobRegistered) isLogEntry_Fact() {}
 
@@ -1695,6 +1711,9 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_Alloc
 	//	*SnapshotRecord_Reservation
 	//	*SnapshotRecord_AllocRows
+	//	*SnapshotRecord_Authority
+	//	*SnapshotRecord_JoinToken
+	//	*SnapshotRecord_NodeCertificate
 	//	*SnapshotRecord_StagedGang
 	//	*SnapshotRecord_Deployment
 	//	*SnapshotRecord_ServiceInstance
@@ -1835,6 +1854,33 @@ func (x *SnapshotRecord) GetAllocRows() []byte {
 	return nil
 }
 
+func (x *SnapshotRecord) GetAuthority() *Authority {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_Authority); ok {
+			return x.Authority
+		}
+	}
+	return nil
+}
+
+func (x *SnapshotRecord) GetJoinToken() *JoinToken {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_JoinToken); ok {
+			return x.JoinToken
+		}
+	}
+	return nil
+}
+
+func (x *SnapshotRecord) GetNodeCertificate() *NodeCertificate {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_NodeCertificate); ok {
+			return x.NodeCertificate
+		}
+	}
+	return nil
+}
+
 func (x *SnapshotRecord) GetStagedGang() *StagedGang {
 	if x != nil {
 		if x, ok := x.Record.(*SnapshotRecord_StagedGang); ok {
@@ -1953,6 +1999,18 @@ type SnapshotRecord_AllocRows struct {
 	AllocRows []byte `protobuf:"bytes,11,opt,name=alloc_rows,json=allocRows,proto3,oneof"`
 }
 
+type SnapshotRecord_Authority struct {
+	Authority *Authority `protobuf:"bytes,12,opt,name=authority,proto3,oneof"`
+}
+
+type SnapshotRecord_JoinToken struct {
+	JoinToken *JoinToken `protobuf:"bytes,13,opt,name=join_token,json=joinToken,proto3,oneof"`
+}
+
+type SnapshotRecord_NodeCertificate struct {
+	NodeCertificate *NodeCertificate `protobuf:"bytes,14,opt,name=node_certificate,json=nodeCertificate,proto3,oneof"`
+}
+
 type SnapshotRecord_StagedGang struct {
 	StagedGang *StagedGang `protobuf:"bytes,20,opt,name=staged_gang,json=stagedGang,proto3,oneof"`
 }
@@ -2004,6 +2062,12 @@ func (*SnapshotRecord_Alloc) isSnapshotRecord_Record() {}
 func (*SnapshotRecord_Reservation) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_AllocRows) isSnapshotRecord_Record() {}
+
+func (*SnapshotRecord_Authority) isSnapshotRecord_Record() {}
+
+func (*SnapshotRecord_JoinToken) isSnapshotRecord_Record() {}
+
+func (*SnapshotRecord_NodeCertificate) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_StagedGang) isSnapshotRecord_Record() {}
 
@@ -2079,12 +2143,13 @@ var File_berth_v1_log_proto protoreflect.FileDescriptor
 
 const file_berth_v1_log_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xae\r\n" +
+	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x16berth/v1/cluster.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf3\r\n" +
 	"\bLogEntry\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12C\n" +
 	"\x0fcluster_created\x18\x05 \x01(\v2\x18.berth.v1.ClusterCreatedH\x00R\x0eclusterCreated\x12P\n" +
-	"\x14feature_level_raised\x18\x06 \x01(\v2\x1c.berth.v1.FeatureLevelRaisedH\x00R\x12featureLevelRaised\x12@\n" +
+	"\x14feature_level_raised\x18\x06 \x01(\v2\x1c.berth.v1.FeatureLevelRaisedH\x00R\x12featureLevelRaised\x12C\n" +
+	"\rtrust_changed\x18\a \x01(\v2\x16.berth.v1.TrustChangedB\x04\xf0\xe0\x18\x02H\x00R\ftrustChanged\x12@\n" +
 	"\x0ejob_registered\x18\n" +
 	" \x01(\v2\x17.berth.v1.JobRegisteredH\x00R\rjobRegistered\x127\n" +
 	"\vjob_stopped\x18\v \x01(\v2\x14.berth.v1.JobStoppedH\x00R\n" +
@@ -2202,7 +2267,7 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x03 \x01(\tR\tclusterId\x12#\n" +
-	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\"\xad\a\n" +
+	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\"\xe0\b\n" +
 	"\x0eSnapshotRecord\x122\n" +
 	"\x06header\x18\x01 \x01(\v2\x18.berth.v1.SnapshotHeaderH\x00R\x06header\x123\n" +
 	"\tnamespace\x18\x02 \x01(\v2\x13.berth.v1.NamespaceH\x00R\tnamespace\x12F\n" +
@@ -2217,7 +2282,11 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\x05alloc\x18\b \x01(\v2\x0f.berth.v1.AllocH\x00R\x05alloc\x129\n" +
 	"\vreservation\x18\t \x01(\v2\x15.berth.v1.ReservationH\x00R\vreservation\x12\x1f\n" +
 	"\n" +
-	"alloc_rows\x18\v \x01(\fH\x00R\tallocRows\x127\n" +
+	"alloc_rows\x18\v \x01(\fH\x00R\tallocRows\x123\n" +
+	"\tauthority\x18\f \x01(\v2\x13.berth.v1.AuthorityH\x00R\tauthority\x124\n" +
+	"\n" +
+	"join_token\x18\r \x01(\v2\x13.berth.v1.JoinTokenH\x00R\tjoinToken\x12F\n" +
+	"\x10node_certificate\x18\x0e \x01(\v2\x19.berth.v1.NodeCertificateH\x00R\x0fnodeCertificate\x127\n" +
 	"\vstaged_gang\x18\x14 \x01(\v2\x14.berth.v1.StagedGangH\x00R\n" +
 	"stagedGang\x126\n" +
 	"\n" +
@@ -2270,101 +2339,109 @@ var file_berth_v1_log_proto_goTypes = []any{
 	(*SnapshotRecord)(nil),        // 19: berth.v1.SnapshotRecord
 	(*SnapshotEnd)(nil),           // 20: berth.v1.SnapshotEnd
 	(*timestamppb.Timestamp)(nil), // 21: google.protobuf.Timestamp
-	(*Plan)(nil),                  // 22: berth.v1.Plan
-	(*Namespace)(nil),             // 23: berth.v1.Namespace
-	(*SchedulerConfig)(nil),       // 24: berth.v1.SchedulerConfig
-	(*Reservation)(nil),           // 25: berth.v1.Reservation
-	(*GangsDropped)(nil),          // 26: berth.v1.GangsDropped
-	(*ImageRegistered)(nil),       // 27: berth.v1.ImageRegistered
-	(*ImageDeleted)(nil),          // 28: berth.v1.ImageDeleted
-	(*VolumeChanged)(nil),         // 29: berth.v1.VolumeChanged
-	(*Job)(nil),                   // 30: berth.v1.Job
-	(*Evaluation)(nil),            // 31: berth.v1.Evaluation
-	(*ScalingEvent)(nil),          // 32: berth.v1.ScalingEvent
-	(DeploymentAction)(0),         // 33: berth.v1.DeploymentAction
-	(Alloc_Health)(0),             // 34: berth.v1.Alloc.Health
-	(*Variable)(nil),              // 35: berth.v1.Variable
-	(*Node)(nil),                  // 36: berth.v1.Node
-	(Node_Status)(0),              // 37: berth.v1.Node.Status
-	(Node_Eligibility)(0),         // 38: berth.v1.Node.Eligibility
-	(*Taint)(nil),                 // 39: berth.v1.Taint
-	(*Drain)(nil),                 // 40: berth.v1.Drain
-	(*AllocStatusUpdate)(nil),     // 41: berth.v1.AllocStatusUpdate
-	(*Alloc)(nil),                 // 42: berth.v1.Alloc
-	(*StagedGang)(nil),            // 43: berth.v1.StagedGang
-	(*Deployment)(nil),            // 44: berth.v1.Deployment
-	(*ServiceInstance)(nil),       // 45: berth.v1.ServiceInstance
-	(*Image)(nil),                 // 46: berth.v1.Image
-	(*Volume)(nil),                // 47: berth.v1.Volume
+	(*TrustChanged)(nil),          // 22: berth.v1.TrustChanged
+	(*Plan)(nil),                  // 23: berth.v1.Plan
+	(*Namespace)(nil),             // 24: berth.v1.Namespace
+	(*SchedulerConfig)(nil),       // 25: berth.v1.SchedulerConfig
+	(*Reservation)(nil),           // 26: berth.v1.Reservation
+	(*GangsDropped)(nil),          // 27: berth.v1.GangsDropped
+	(*ImageRegistered)(nil),       // 28: berth.v1.ImageRegistered
+	(*ImageDeleted)(nil),          // 29: berth.v1.ImageDeleted
+	(*VolumeChanged)(nil),         // 30: berth.v1.VolumeChanged
+	(*Job)(nil),                   // 31: berth.v1.Job
+	(*Evaluation)(nil),            // 32: berth.v1.Evaluation
+	(*ScalingEvent)(nil),          // 33: berth.v1.ScalingEvent
+	(DeploymentAction)(0),         // 34: berth.v1.DeploymentAction
+	(Alloc_Health)(0),             // 35: berth.v1.Alloc.Health
+	(*Variable)(nil),              // 36: berth.v1.Variable
+	(*Node)(nil),                  // 37: berth.v1.Node
+	(Node_Status)(0),              // 38: berth.v1.Node.Status
+	(Node_Eligibility)(0),         // 39: berth.v1.Node.Eligibility
+	(*Taint)(nil),                 // 40: berth.v1.Taint
+	(*Drain)(nil),                 // 41: berth.v1.Drain
+	(*AllocStatusUpdate)(nil),     // 42: berth.v1.AllocStatusUpdate
+	(*Alloc)(nil),                 // 43: berth.v1.Alloc
+	(*Authority)(nil),             // 44: berth.v1.Authority
+	(*JoinToken)(nil),             // 45: berth.v1.JoinToken
+	(*NodeCertificate)(nil),       // 46: berth.v1.NodeCertificate
+	(*StagedGang)(nil),            // 47: berth.v1.StagedGang
+	(*Deployment)(nil),            // 48: berth.v1.Deployment
+	(*ServiceInstance)(nil),       // 49: berth.v1.ServiceInstance
+	(*Image)(nil),                 // 50: berth.v1.Image
+	(*Volume)(nil),                // 51: berth.v1.Volume
 }
 var file_berth_v1_log_proto_depIdxs = []int32{
 	21, // 0: berth.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
 	1,  // 1: berth.v1.LogEntry.cluster_created:type_name -> berth.v1.ClusterCreated
 	2,  // 2: berth.v1.LogEntry.feature_level_raised:type_name -> berth.v1.FeatureLevelRaised
-	3,  // 3: berth.v1.LogEntry.job_registered:type_name -> berth.v1.JobRegistered
-	9,  // 4: berth.v1.LogEntry.job_stopped:type_name -> berth.v1.JobStopped
-	10, // 5: berth.v1.LogEntry.node_registered:type_name -> berth.v1.NodeRegistered
-	11, // 6: berth.v1.LogEntry.nodes_changed:type_name -> berth.v1.NodesChanged
-	12, // 7: berth.v1.LogEntry.allocs_reported:type_name -> berth.v1.AllocsReported
-	22, // 8: berth.v1.LogEntry.plan:type_name -> berth.v1.Plan
-	13, // 9: berth.v1.LogEntry.evaluations_created:type_name -> berth.v1.EvaluationsCreated
-	23, // 10: berth.v1.LogEntry.namespace_set:type_name -> berth.v1.Namespace
-	14, // 11: berth.v1.LogEntry.namespace_deleted:type_name -> berth.v1.NamespaceDeleted
-	24, // 12: berth.v1.LogEntry.scheduler_config_set:type_name -> berth.v1.SchedulerConfig
-	25, // 13: berth.v1.LogEntry.reservation_set:type_name -> berth.v1.Reservation
-	15, // 14: berth.v1.LogEntry.reservation_deleted:type_name -> berth.v1.ReservationDeleted
-	16, // 15: berth.v1.LogEntry.collected:type_name -> berth.v1.Collected
-	26, // 16: berth.v1.LogEntry.gangs_dropped:type_name -> berth.v1.GangsDropped
-	5,  // 17: berth.v1.LogEntry.deployment_changed:type_name -> berth.v1.DeploymentChanged
-	6,  // 18: berth.v1.LogEntry.alloc_health_set:type_name -> berth.v1.AllocHealthSet
-	8,  // 19: berth.v1.LogEntry.variable_set:type_name -> berth.v1.VariableSet
-	7,  // 20: berth.v1.LogEntry.variable_deleted:type_name -> berth.v1.VariableDeleted
-	4,  // 21: berth.v1.LogEntry.schedule_run:type_name -> berth.v1.ScheduleRun
-	27, // 22: berth.v1.LogEntry.image_registered:type_name -> berth.v1.ImageRegistered
-	28, // 23: berth.v1.LogEntry.image_deleted:type_name -> berth.v1.ImageDeleted
-	29, // 24: berth.v1.LogEntry.volume_changed:type_name -> berth.v1.VolumeChanged
-	30, // 25: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
-	31, // 26: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
-	32, // 27: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
-	22, // 28: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
-	21, // 29: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
-	30, // 30: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
-	31, // 31: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
-	31, // 32: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
-	33, // 33: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
-	34, // 34: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
-	35, // 35: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
-	31, // 36: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
-	36, // 37: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
-	37, // 38: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
-	38, // 39: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
-	39, // 40: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
-	40, // 41: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
-	41, // 42: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
-	31, // 43: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
-	17, // 44: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
-	18, // 45: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
-	23, // 46: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
-	24, // 47: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
-	30, // 48: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
-	30, // 49: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
-	36, // 50: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
-	31, // 51: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
-	42, // 52: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
-	25, // 53: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
-	43, // 54: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
-	44, // 55: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
-	45, // 56: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
-	35, // 57: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
-	32, // 58: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
-	46, // 59: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
-	47, // 60: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
-	20, // 61: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
-	62, // [62:62] is the sub-list for method output_type
-	62, // [62:62] is the sub-list for method input_type
-	62, // [62:62] is the sub-list for extension type_name
-	62, // [62:62] is the sub-list for extension extendee
-	0,  // [0:62] is the sub-list for field type_name
+	22, // 3: berth.v1.LogEntry.trust_changed:type_name -> berth.v1.TrustChanged
+	3,  // 4: berth.v1.LogEntry.job_registered:type_name -> berth.v1.JobRegistered
+	9,  // 5: berth.v1.LogEntry.job_stopped:type_name -> berth.v1.JobStopped
+	10, // 6: berth.v1.LogEntry.node_registered:type_name -> berth.v1.NodeRegistered
+	11, // 7: berth.v1.LogEntry.nodes_changed:type_name -> berth.v1.NodesChanged
+	12, // 8: berth.v1.LogEntry.allocs_reported:type_name -> berth.v1.AllocsReported
+	23, // 9: berth.v1.LogEntry.plan:type_name -> berth.v1.Plan
+	13, // 10: berth.v1.LogEntry.evaluations_created:type_name -> berth.v1.EvaluationsCreated
+	24, // 11: berth.v1.LogEntry.namespace_set:type_name -> berth.v1.Namespace
+	14, // 12: berth.v1.LogEntry.namespace_deleted:type_name -> berth.v1.NamespaceDeleted
+	25, // 13: berth.v1.LogEntry.scheduler_config_set:type_name -> berth.v1.SchedulerConfig
+	26, // 14: berth.v1.LogEntry.reservation_set:type_name -> berth.v1.Reservation
+	15, // 15: berth.v1.LogEntry.reservation_deleted:type_name -> berth.v1.ReservationDeleted
+	16, // 16: berth.v1.LogEntry.collected:type_name -> berth.v1.Collected
+	27, // 17: berth.v1.LogEntry.gangs_dropped:type_name -> berth.v1.GangsDropped
+	5,  // 18: berth.v1.LogEntry.deployment_changed:type_name -> berth.v1.DeploymentChanged
+	6,  // 19: berth.v1.LogEntry.alloc_health_set:type_name -> berth.v1.AllocHealthSet
+	8,  // 20: berth.v1.LogEntry.variable_set:type_name -> berth.v1.VariableSet
+	7,  // 21: berth.v1.LogEntry.variable_deleted:type_name -> berth.v1.VariableDeleted
+	4,  // 22: berth.v1.LogEntry.schedule_run:type_name -> berth.v1.ScheduleRun
+	28, // 23: berth.v1.LogEntry.image_registered:type_name -> berth.v1.ImageRegistered
+	29, // 24: berth.v1.LogEntry.image_deleted:type_name -> berth.v1.ImageDeleted
+	30, // 25: berth.v1.LogEntry.volume_changed:type_name -> berth.v1.VolumeChanged
+	31, // 26: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
+	32, // 27: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
+	33, // 28: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
+	23, // 29: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
+	21, // 30: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
+	31, // 31: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
+	32, // 32: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
+	32, // 33: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
+	34, // 34: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
+	35, // 35: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
+	36, // 36: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
+	32, // 37: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
+	37, // 38: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
+	38, // 39: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
+	39, // 40: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
+	40, // 41: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
+	41, // 42: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
+	42, // 43: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
+	32, // 44: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
+	17, // 45: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
+	18, // 46: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
+	24, // 47: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
+	25, // 48: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
+	31, // 49: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
+	31, // 50: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
+	37, // 51: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
+	32, // 52: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
+	43, // 53: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
+	26, // 54: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
+	44, // 55: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
+	45, // 56: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
+	46, // 57: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
+	47, // 58: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
+	48, // 59: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
+	49, // 60: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
+	36, // 61: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
+	33, // 62: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
+	50, // 63: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
+	51, // 64: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
+	20, // 65: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
+	66, // [66:66] is the sub-list for method output_type
+	66, // [66:66] is the sub-list for method input_type
+	66, // [66:66] is the sub-list for extension type_name
+	66, // [66:66] is the sub-list for extension extendee
+	0,  // [0:66] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_log_proto_init() }
@@ -2373,6 +2450,7 @@ func file_berth_v1_log_proto_init() {
 		return
 	}
 	file_berth_v1_alloc_proto_init()
+	file_berth_v1_cluster_proto_init()
 	file_berth_v1_deployment_proto_init()
 	file_berth_v1_evaluation_proto_init()
 	file_berth_v1_image_proto_init()
@@ -2386,6 +2464,7 @@ func file_berth_v1_log_proto_init() {
 	file_berth_v1_log_proto_msgTypes[0].OneofWrappers = []any{
 		(*LogEntry_ClusterCreated)(nil),
 		(*LogEntry_FeatureLevelRaised)(nil),
+		(*LogEntry_TrustChanged)(nil),
 		(*LogEntry_JobRegistered)(nil),
 		(*LogEntry_JobStopped)(nil),
 		(*LogEntry_NodeRegistered)(nil),
@@ -2421,6 +2500,9 @@ func file_berth_v1_log_proto_init() {
 		(*SnapshotRecord_Alloc)(nil),
 		(*SnapshotRecord_Reservation)(nil),
 		(*SnapshotRecord_AllocRows)(nil),
+		(*SnapshotRecord_Authority)(nil),
+		(*SnapshotRecord_JoinToken)(nil),
+		(*SnapshotRecord_NodeCertificate)(nil),
 		(*SnapshotRecord_StagedGang)(nil),
 		(*SnapshotRecord_Deployment)(nil),
 		(*SnapshotRecord_ServiceInstance)(nil),

@@ -932,9 +932,11 @@ type HeartbeatAck struct {
 	// The server's clock, so that the agent can tell when its own is wrong.
 	ServerTime *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=server_time,json=serverTime,proto3" json:"server_time,omitempty"`
 	// All servers; empty: unchanged.
-	Servers       []string `protobuf:"bytes,2,rep,name=servers,proto3" json:"servers,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Servers []string `protobuf:"bytes,2,rep,name=servers,proto3" json:"servers,omitempty"`
+	// Authority.version. An agent with an older one renews its certificate.
+	AuthorityVersion uint64 `protobuf:"varint,3,opt,name=authority_version,json=authorityVersion,proto3" json:"authority_version,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *HeartbeatAck) Reset() {
@@ -979,6 +981,13 @@ func (x *HeartbeatAck) GetServers() []string {
 		return x.Servers
 	}
 	return nil
+}
+
+func (x *HeartbeatAck) GetAuthorityVersion() uint64 {
+	if x != nil {
+		return x.AuthorityVersion
+	}
+	return 0
 }
 
 type ReportAck struct {
@@ -2550,11 +2559,12 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12D\n" +
 	"\x10heartbeat_period\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x0fheartbeatPeriod\x12\x18\n" +
 	"\aservers\x18\x03 \x03(\tR\aservers\x12\x1a\n" +
-	"\bprotocol\x18\x04 \x01(\rR\bprotocol\"e\n" +
+	"\bprotocol\x18\x04 \x01(\rR\bprotocol\"\x92\x01\n" +
 	"\fHeartbeatAck\x12;\n" +
 	"\vserver_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"serverTime\x12\x18\n" +
-	"\aservers\x18\x02 \x03(\tR\aservers\"T\n" +
+	"\aservers\x18\x02 \x03(\tR\aservers\x12+\n" +
+	"\x11authority_version\x18\x03 \x01(\x04R\x10authorityVersion\"T\n" +
 	"\tReportAck\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12+\n" +
 	"\aproblem\x18\x02 \x01(\v2\x11.berth.v1.ProblemR\aproblem\"\"\n" +
