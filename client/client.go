@@ -62,6 +62,7 @@ type Config struct {
 
 // Client is a connection to the servers and the services that they offer on it.
 type Client struct {
+	Auth         berthv1.AuthServiceClient
 	Jobs         berthv1.JobServiceClient
 	Allocs       berthv1.AllocServiceClient
 	Nodes        berthv1.NodeServiceClient
@@ -115,6 +116,7 @@ func New(cfg Config) (*Client, error) {
 		return nil, err
 	}
 	return &Client{
+		Auth:         berthv1.NewAuthServiceClient(conn),
 		Jobs:         berthv1.NewJobServiceClient(conn),
 		Allocs:       berthv1.NewAllocServiceClient(conn),
 		Nodes:        berthv1.NewNodeServiceClient(conn),

@@ -31,6 +31,9 @@ const (
 	Unsupported Kind = "unsupported"
 	Canceled    Kind = "canceled"
 	Internal    Kind = "internal"
+
+	// Unauthenticated means that credentials are missing or invalid.
+	Unauthenticated Kind = "unauthenticated"
 )
 
 // Error is a problem. Causes, when there are any, are each a problem of their own and

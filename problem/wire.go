@@ -23,6 +23,7 @@ var mapping = []struct {
 	{Exists, codes.AlreadyExists, http.StatusConflict},
 	{Conflict, codes.Aborted, http.StatusConflict},
 	{Denied, codes.PermissionDenied, http.StatusForbidden},
+	{Unauthenticated, codes.Unauthenticated, http.StatusUnauthorized},
 	{Unavailable, codes.Unavailable, http.StatusServiceUnavailable},
 	{Timeout, codes.DeadlineExceeded, http.StatusGatewayTimeout},
 	{Exhausted, codes.ResourceExhausted, http.StatusTooManyRequests},

@@ -26,6 +26,7 @@ type Config struct {
 
 	Server    Server    `cfg:"server" doc:"The server of this process."`
 	Agent     Agent     `cfg:"agent" doc:"The agent of this process."`
+	Auth      Auth      `cfg:"auth" doc:"Access control on servers; see [access.md](access.md)."`
 	Addresses Endpoints `cfg:"addresses" doc:"IP addresses to listen on, where that is not bind."`
 	Ports     Ports     `cfg:"ports" doc:"Ports to listen on."`
 	Advertise Endpoints `cfg:"advertise" doc:"Addresses by which others reach this server, host or host:port, where they are not those that it listens on."`

@@ -187,6 +187,8 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 		a.SetFeatureLevel(f.FeatureLevelRaised.GetLevel())
 		a.adoptVolumes()
 		return nil
+	case *berthv1.LogEntry_AccessChanged:
+		return a.accessChanged(f.AccessChanged)
 	case *berthv1.LogEntry_JobRegistered:
 		return a.jobRegistered(f.JobRegistered)
 	case *berthv1.LogEntry_JobStopped:

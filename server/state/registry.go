@@ -23,6 +23,8 @@ const (
 	TableSchedules
 	TableVolumes
 	TableTrust
+	TableTokens
+	TablePolicies
 	tableCount
 )
 
@@ -33,4 +35,5 @@ var registry = []*schema{
 	evaluationSchema, allocSchema, deploymentSchema, serviceSchema, scalingSchema, variableSchema,
 	imageSchema, gangSchema, scheduleSchema, volumeSchema,
 	authoritySchema, joinTokenSchema, nodeCertificateSchema,
+	tokenSchema, policySchema,
 }

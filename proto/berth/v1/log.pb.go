@@ -60,6 +60,7 @@ type LogEntry struct {
 	//	*LogEntry_ImageRegistered
 	//	*LogEntry_ImageDeleted
 	//	*LogEntry_VolumeChanged
+	//	*LogEntry_AccessChanged
 	Fact          isLogEntry_Fact `protobuf_oneof:"fact"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -341,6 +342,15 @@ func (x *LogEntry) GetVolumeChanged() *VolumeChanged {
 	return nil
 }
 
+func (x *LogEntry) GetAccessChanged() *AccessChanged {
+	if x != nil {
+		if x, ok := x.Fact.(*LogEntry_AccessChanged); ok {
+			return x.AccessChanged
+		}
+	}
+	return nil
+}
+
 type isLogEntry_Fact interface {
 	isLogEntry_Fact()
 }
@@ -445,6 +455,10 @@ type LogEntry_VolumeChanged struct {
 	VolumeChanged *VolumeChanged `protobuf:"bytes,95,opt,name=volume_changed,json=volumeChanged,proto3,oneof"`
 }
 
+type LogEntry_AccessChanged struct {
+	AccessChanged *AccessChanged `protobuf:"bytes,100,opt,name=access_changed,json=accessChanged,proto3,oneof"`
+}
+
 func (*LogEntry_ClusterCreated) isLogEntry_Fact() {}
 
 func (*LogEntry_FeatureLevelRaised) isLogEntry_Fact() {}
@@ -494,6 +508,8 @@ func (*LogEntry_ImageRegistered) isLogEntry_Fact() {}
 func (*LogEntry_ImageDeleted) isLogEntry_Fact() {}
 
 func (*LogEntry_VolumeChanged) isLogEntry_Fact() {}
+
+func (*LogEntry_AccessChanged) isLogEntry_Fact() {}
 
 // ClusterCreated is the first leader's first entry. A second one is ignored.
 type ClusterCreated struct {
@@ -1721,6 +1737,8 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_ScalingEvent
 	//	*SnapshotRecord_Image
 	//	*SnapshotRecord_Volume
+	//	*SnapshotRecord_Token
+	//	*SnapshotRecord_Policy
 	//	*SnapshotRecord_End
 	Record        isSnapshotRecord_Record `protobuf_oneof:"record"`
 	unknownFields protoimpl.UnknownFields
@@ -1944,6 +1962,24 @@ func (x *SnapshotRecord) GetVolume() *Volume {
 	return nil
 }
 
+func (x *SnapshotRecord) GetToken() *Token {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_Token); ok {
+			return x.Token
+		}
+	}
+	return nil
+}
+
+func (x *SnapshotRecord) GetPolicy() *Policy {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_Policy); ok {
+			return x.Policy
+		}
+	}
+	return nil
+}
+
 func (x *SnapshotRecord) GetEnd() *SnapshotEnd {
 	if x != nil {
 		if x, ok := x.Record.(*SnapshotRecord_End); ok {
@@ -2039,6 +2075,14 @@ type SnapshotRecord_Volume struct {
 	Volume *Volume `protobuf:"bytes,30,opt,name=volume,proto3,oneof"`
 }
 
+type SnapshotRecord_Token struct {
+	Token *Token `protobuf:"bytes,40,opt,name=token,proto3,oneof"`
+}
+
+type SnapshotRecord_Policy struct {
+	Policy *Policy `protobuf:"bytes,41,opt,name=policy,proto3,oneof"`
+}
+
 type SnapshotRecord_End struct {
 	End *SnapshotEnd `protobuf:"bytes,100,opt,name=end,proto3,oneof"`
 }
@@ -2082,6 +2126,10 @@ func (*SnapshotRecord_ScalingEvent) isSnapshotRecord_Record() {}
 func (*SnapshotRecord_Image) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Volume) isSnapshotRecord_Record() {}
+
+func (*SnapshotRecord_Token) isSnapshotRecord_Record() {}
+
+func (*SnapshotRecord_Policy) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_End) isSnapshotRecord_Record() {}
 
@@ -2143,7 +2191,7 @@ var File_berth_v1_log_proto protoreflect.FileDescriptor
 
 const file_berth_v1_log_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x16berth/v1/cluster.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf3\r\n" +
+	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x16berth/v1/cluster.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xbb\x0e\n" +
 	"\bLogEntry\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12C\n" +
@@ -2173,7 +2221,8 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\fschedule_run\x18T \x01(\v2\x15.berth.v1.ScheduleRunH\x00R\vscheduleRun\x12F\n" +
 	"\x10image_registered\x18U \x01(\v2\x19.berth.v1.ImageRegisteredH\x00R\x0fimageRegistered\x12=\n" +
 	"\rimage_deleted\x18V \x01(\v2\x16.berth.v1.ImageDeletedH\x00R\fimageDeleted\x12F\n" +
-	"\x0evolume_changed\x18_ \x01(\v2\x17.berth.v1.VolumeChangedB\x04\xf0\xe0\x18\x02H\x00R\rvolumeChangedB\x06\n" +
+	"\x0evolume_changed\x18_ \x01(\v2\x17.berth.v1.VolumeChangedB\x04\xf0\xe0\x18\x02H\x00R\rvolumeChanged\x12F\n" +
+	"\x0eaccess_changed\x18d \x01(\v2\x17.berth.v1.AccessChangedB\x04\xf0\xe0\x18\x02H\x00R\raccessChangedB\x06\n" +
 	"\x04fact\"/\n" +
 	"\x0eClusterCreated\x12\x1d\n" +
 	"\n" +
@@ -2267,7 +2316,7 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x03 \x01(\tR\tclusterId\x12#\n" +
-	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\"\xe0\b\n" +
+	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\"\xb5\t\n" +
 	"\x0eSnapshotRecord\x122\n" +
 	"\x06header\x18\x01 \x01(\v2\x18.berth.v1.SnapshotHeaderH\x00R\x06header\x123\n" +
 	"\tnamespace\x18\x02 \x01(\v2\x13.berth.v1.NamespaceH\x00R\tnamespace\x12F\n" +
@@ -2296,7 +2345,9 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\bvariable\x18\x17 \x01(\v2\x12.berth.v1.VariableH\x00R\bvariable\x12=\n" +
 	"\rscaling_event\x18\x18 \x01(\v2\x16.berth.v1.ScalingEventH\x00R\fscalingEvent\x12'\n" +
 	"\x05image\x18\x19 \x01(\v2\x0f.berth.v1.ImageH\x00R\x05image\x12*\n" +
-	"\x06volume\x18\x1e \x01(\v2\x10.berth.v1.VolumeH\x00R\x06volume\x12)\n" +
+	"\x06volume\x18\x1e \x01(\v2\x10.berth.v1.VolumeH\x00R\x06volume\x12'\n" +
+	"\x05token\x18( \x01(\v2\x0f.berth.v1.TokenH\x00R\x05token\x12*\n" +
+	"\x06policy\x18) \x01(\v2\x10.berth.v1.PolicyH\x00R\x06policy\x12)\n" +
 	"\x03end\x18d \x01(\v2\x15.berth.v1.SnapshotEndH\x00R\x03endB\b\n" +
 	"\x06record\";\n" +
 	"\vSnapshotEnd\x12\x18\n" +
@@ -2348,27 +2399,30 @@ var file_berth_v1_log_proto_goTypes = []any{
 	(*ImageRegistered)(nil),       // 28: berth.v1.ImageRegistered
 	(*ImageDeleted)(nil),          // 29: berth.v1.ImageDeleted
 	(*VolumeChanged)(nil),         // 30: berth.v1.VolumeChanged
-	(*Job)(nil),                   // 31: berth.v1.Job
-	(*Evaluation)(nil),            // 32: berth.v1.Evaluation
-	(*ScalingEvent)(nil),          // 33: berth.v1.ScalingEvent
-	(DeploymentAction)(0),         // 34: berth.v1.DeploymentAction
-	(Alloc_Health)(0),             // 35: berth.v1.Alloc.Health
-	(*Variable)(nil),              // 36: berth.v1.Variable
-	(*Node)(nil),                  // 37: berth.v1.Node
-	(Node_Status)(0),              // 38: berth.v1.Node.Status
-	(Node_Eligibility)(0),         // 39: berth.v1.Node.Eligibility
-	(*Taint)(nil),                 // 40: berth.v1.Taint
-	(*Drain)(nil),                 // 41: berth.v1.Drain
-	(*AllocStatusUpdate)(nil),     // 42: berth.v1.AllocStatusUpdate
-	(*Alloc)(nil),                 // 43: berth.v1.Alloc
-	(*Authority)(nil),             // 44: berth.v1.Authority
-	(*JoinToken)(nil),             // 45: berth.v1.JoinToken
-	(*NodeCertificate)(nil),       // 46: berth.v1.NodeCertificate
-	(*StagedGang)(nil),            // 47: berth.v1.StagedGang
-	(*Deployment)(nil),            // 48: berth.v1.Deployment
-	(*ServiceInstance)(nil),       // 49: berth.v1.ServiceInstance
-	(*Image)(nil),                 // 50: berth.v1.Image
-	(*Volume)(nil),                // 51: berth.v1.Volume
+	(*AccessChanged)(nil),         // 31: berth.v1.AccessChanged
+	(*Job)(nil),                   // 32: berth.v1.Job
+	(*Evaluation)(nil),            // 33: berth.v1.Evaluation
+	(*ScalingEvent)(nil),          // 34: berth.v1.ScalingEvent
+	(DeploymentAction)(0),         // 35: berth.v1.DeploymentAction
+	(Alloc_Health)(0),             // 36: berth.v1.Alloc.Health
+	(*Variable)(nil),              // 37: berth.v1.Variable
+	(*Node)(nil),                  // 38: berth.v1.Node
+	(Node_Status)(0),              // 39: berth.v1.Node.Status
+	(Node_Eligibility)(0),         // 40: berth.v1.Node.Eligibility
+	(*Taint)(nil),                 // 41: berth.v1.Taint
+	(*Drain)(nil),                 // 42: berth.v1.Drain
+	(*AllocStatusUpdate)(nil),     // 43: berth.v1.AllocStatusUpdate
+	(*Alloc)(nil),                 // 44: berth.v1.Alloc
+	(*Authority)(nil),             // 45: berth.v1.Authority
+	(*JoinToken)(nil),             // 46: berth.v1.JoinToken
+	(*NodeCertificate)(nil),       // 47: berth.v1.NodeCertificate
+	(*StagedGang)(nil),            // 48: berth.v1.StagedGang
+	(*Deployment)(nil),            // 49: berth.v1.Deployment
+	(*ServiceInstance)(nil),       // 50: berth.v1.ServiceInstance
+	(*Image)(nil),                 // 51: berth.v1.Image
+	(*Volume)(nil),                // 52: berth.v1.Volume
+	(*Token)(nil),                 // 53: berth.v1.Token
+	(*Policy)(nil),                // 54: berth.v1.Policy
 }
 var file_berth_v1_log_proto_depIdxs = []int32{
 	21, // 0: berth.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
@@ -2397,51 +2451,54 @@ var file_berth_v1_log_proto_depIdxs = []int32{
 	28, // 23: berth.v1.LogEntry.image_registered:type_name -> berth.v1.ImageRegistered
 	29, // 24: berth.v1.LogEntry.image_deleted:type_name -> berth.v1.ImageDeleted
 	30, // 25: berth.v1.LogEntry.volume_changed:type_name -> berth.v1.VolumeChanged
-	31, // 26: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
-	32, // 27: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
-	33, // 28: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
-	23, // 29: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
-	21, // 30: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
-	31, // 31: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
-	32, // 32: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
-	32, // 33: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
-	34, // 34: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
-	35, // 35: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
-	36, // 36: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
-	32, // 37: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
-	37, // 38: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
-	38, // 39: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
-	39, // 40: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
-	40, // 41: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
-	41, // 42: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
-	42, // 43: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
-	32, // 44: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
-	17, // 45: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
-	18, // 46: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
-	24, // 47: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
-	25, // 48: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
-	31, // 49: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
-	31, // 50: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
-	37, // 51: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
-	32, // 52: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
-	43, // 53: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
-	26, // 54: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
-	44, // 55: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
-	45, // 56: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
-	46, // 57: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
-	47, // 58: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
-	48, // 59: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
-	49, // 60: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
-	36, // 61: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
-	33, // 62: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
-	50, // 63: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
-	51, // 64: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
-	20, // 65: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
-	66, // [66:66] is the sub-list for method output_type
-	66, // [66:66] is the sub-list for method input_type
-	66, // [66:66] is the sub-list for extension type_name
-	66, // [66:66] is the sub-list for extension extendee
-	0,  // [0:66] is the sub-list for field type_name
+	31, // 26: berth.v1.LogEntry.access_changed:type_name -> berth.v1.AccessChanged
+	32, // 27: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
+	33, // 28: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
+	34, // 29: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
+	23, // 30: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
+	21, // 31: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
+	32, // 32: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
+	33, // 33: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
+	33, // 34: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
+	35, // 35: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
+	36, // 36: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
+	37, // 37: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
+	33, // 38: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
+	38, // 39: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
+	39, // 40: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
+	40, // 41: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
+	41, // 42: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
+	42, // 43: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
+	43, // 44: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
+	33, // 45: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
+	17, // 46: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
+	18, // 47: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
+	24, // 48: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
+	25, // 49: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
+	32, // 50: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
+	32, // 51: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
+	38, // 52: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
+	33, // 53: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
+	44, // 54: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
+	26, // 55: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
+	45, // 56: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
+	46, // 57: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
+	47, // 58: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
+	48, // 59: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
+	49, // 60: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
+	50, // 61: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
+	37, // 62: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
+	34, // 63: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
+	51, // 64: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
+	52, // 65: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
+	53, // 66: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
+	54, // 67: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
+	20, // 68: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
+	69, // [69:69] is the sub-list for method output_type
+	69, // [69:69] is the sub-list for method input_type
+	69, // [69:69] is the sub-list for extension type_name
+	69, // [69:69] is the sub-list for extension extendee
+	0,  // [0:69] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_log_proto_init() }
@@ -2450,6 +2507,7 @@ func file_berth_v1_log_proto_init() {
 		return
 	}
 	file_berth_v1_alloc_proto_init()
+	file_berth_v1_auth_proto_init()
 	file_berth_v1_cluster_proto_init()
 	file_berth_v1_deployment_proto_init()
 	file_berth_v1_evaluation_proto_init()
@@ -2487,6 +2545,7 @@ func file_berth_v1_log_proto_init() {
 		(*LogEntry_ImageRegistered)(nil),
 		(*LogEntry_ImageDeleted)(nil),
 		(*LogEntry_VolumeChanged)(nil),
+		(*LogEntry_AccessChanged)(nil),
 	}
 	file_berth_v1_log_proto_msgTypes[11].OneofWrappers = []any{}
 	file_berth_v1_log_proto_msgTypes[19].OneofWrappers = []any{
@@ -2510,6 +2569,8 @@ func file_berth_v1_log_proto_init() {
 		(*SnapshotRecord_ScalingEvent)(nil),
 		(*SnapshotRecord_Image)(nil),
 		(*SnapshotRecord_Volume)(nil),
+		(*SnapshotRecord_Token)(nil),
+		(*SnapshotRecord_Policy)(nil),
 		(*SnapshotRecord_End)(nil),
 	}
 	type x struct{}

@@ -25,7 +25,7 @@ const (
 // status, and as {"error": {...}} over HTTP.
 type Problem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// "invalid", "not_found", "exists", "conflict", "denied", "unavailable", "timeout",
+	// "invalid", "not_found", "exists", "conflict", "denied", "unauthenticated", "unavailable", "timeout",
 	// "exhausted", "unsupported", "canceled" or "internal"; package problem defines them.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// What was wrong: a field's path, a name, a place in a file (file:line:col).

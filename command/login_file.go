@@ -1,0 +1,81 @@
+package command
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/berthd/berth/problem"
+)
+
+// login is the CLI's saved connection to a cluster.
+type login struct {
+	Address    string `json:"address"`
+	CACert     string `json:"ca_cert,omitempty"` // PEM
+	ServerName string `json:"tls_server_name,omitempty"`
+	Namespace  string `json:"namespace,omitempty"`
+	Token      string `json:"token,omitempty"`
+}
+
+// loginPath returns the file of the saved login, or "" if the user has no home directory.
+func loginPath(getenv func(string) string) string {
+	switch {
+	case getenv("BERTH_LOGIN_FILE") != "":
+		return getenv("BERTH_LOGIN_FILE")
+	case getenv("XDG_CONFIG_HOME") != "":
+		return filepath.Join(getenv("XDG_CONFIG_HOME"), "berth", "login.json")
+	case getenv("HOME") != "":
+		return filepath.Join(getenv("HOME"), ".config", "berth", "login.json")
+	}
+	return ""
+}
+
+// loadLogin returns the saved login, or the zero value if there is none.
+func loadLogin(getenv func(string) string) (login, error) {
+	var saved login
+	path := loginPath(getenv)
+	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
+		return saved, nil // HOME may be another user's, as after su
+	}
+	data, err := os.ReadFile(path)
+	if err == nil && len(data) > 0 {
+		err = json.Unmarshal(data, &saved)
+	}
+	if err != nil {
+		return login{}, problem.New(problem.Invalid, path, "cannot read the saved login: %w", err).
+			WithRemedy("delete the file and run `berth login`")
+	}
+	return saved, nil
+}
+
+// saveLogin atomically replaces the saved login. Only the user can read the file.
+func (a *app) saveLogin(l login) error {
+	path := loginPath(a.Getenv)
+	if info, err := os.Stat(path); path == "" || err == nil && !info.Mode().IsRegular() {
+		return problem.New(problem.Invalid, path, "there is no regular file to save the login in").WithRemedy("set HOME or BERTH_LOGIN_FILE")
+	}
+	if err := l.write(path); err != nil {
+		return fmt.Errorf("saving the login: %w", err)
+	}
+	return nil
+}
+
+func (l login) write(path string) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	f, err := os.CreateTemp(filepath.Dir(path), ".login")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.Remove(f.Name()) }()
+	encoder := json.NewEncoder(f)
+	encoder.SetIndent("", "  ")
+	if err := errors.Join(encoder.Encode(l), f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	return os.Rename(f.Name(), path)
+}

@@ -1,0 +1,75 @@
+package identity
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protojson"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const pendingSuffix = ".admin-token"
+
+// IssueAdminToken creates an admin token and returns its secret. The token's hash is left in a
+// server's directory, and that server imports it. Write access to the directory is the proof of
+// authority, so this both bootstraps a cluster and replaces a lost admin token.
+func IssueAdminToken(serverDir string, ttl time.Duration) (string, error) {
+	token, secret, err := NewToken("admin", []string{"admin"}, ttl)
+	if err != nil {
+		return "", err
+	}
+	token.CreatedBy = "host"
+	if err := writePending(serverDir, token); err != nil {
+		return "", fmt.Errorf("storing the admin token: %w", err)
+	}
+	return secret, nil
+}
+
+func writePending(dir string, token *berthv1.Token) error {
+	data, err := protojson.Marshal(token)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	// The file holds no secret, and the server may run as another user.
+	return os.WriteFile(filepath.Join(dir, token.GetId()+pendingSuffix), data, 0o644)
+}
+
+// ImportAdminTokens calls store for each token that IssueAdminToken left in serverDir, and deletes
+// the files of those that were stored.
+func ImportAdminTokens(serverDir string, store func(*berthv1.Token) error) error {
+	entries, err := os.ReadDir(serverDir)
+	for _, entry := range entries {
+		if !strings.HasSuffix(entry.Name(), pendingSuffix) {
+			continue
+		}
+		// A concurrent call may have deleted the file.
+		if e := importFile(filepath.Join(serverDir, entry.Name()), store); !errors.Is(e, fs.ErrNotExist) {
+			err = errors.Join(err, e)
+		}
+	}
+	return err
+}
+
+func importFile(path string, store func(*berthv1.Token) error) error {
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	token := &berthv1.Token{}
+	if err := protojson.Unmarshal(data, token); err != nil {
+		return fmt.Errorf("reading %s: %w", path, err)
+	}
+	if err := store(token); err != nil {
+		return err
+	}
+	return os.Remove(path)
+}

@@ -1,0 +1,72 @@
+package fsm
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// tokenRetention is how long an expired or revoked token is kept, so that errors can name the cause.
+const tokenRetention = 7 * 24 * time.Hour
+
+func (a *applier) accessChanged(f *berthv1.AccessChanged) error {
+	switch c := f.GetChange().(type) {
+	case *berthv1.AccessChanged_CreateToken:
+		return a.createToken(c.CreateToken)
+	case *berthv1.AccessChanged_RevokeToken:
+		return a.revokeToken(c.RevokeToken)
+	case *berthv1.AccessChanged_SetPolicy:
+		a.PutPolicy(revised(c.SetPolicy, func(p *berthv1.Policy) {
+			p.CreateRevision, p.ModifyRevision = cmp.Or(a.Policy(p.GetName()).GetCreateRevision(), a.Revision()), a.Revision()
+		}))
+		return nil
+	case *berthv1.AccessChanged_DeletePolicy:
+		return a.deletePolicy(c.DeletePolicy)
+	}
+	return problem.New(problem.Invalid, "change", "the log entry changes no token or policy")
+}
+
+// createToken stores a token and garbage-collects those past their retention.
+func (a *applier) createToken(token *berthv1.Token) error {
+	if a.Token(token.GetId()) != nil {
+		return problem.New(problem.Exists, "token", "token %s already exists", token.GetId())
+	}
+	for _, old := range slices.Collect(a.Tokens("")) {
+		if a.timestamp.AsTime().Sub(old.EndTime()) > tokenRetention {
+			a.DeleteToken(old.GetId())
+		}
+	}
+	a.PutToken(revised(token, func(t *berthv1.Token) { t.CreateRevision, t.ModifyRevision = a.Revision(), a.Revision() }))
+	return nil
+}
+
+func (a *applier) revokeToken(id string) error {
+	token := a.Token(id)
+	if token == nil {
+		return problem.New(problem.NotFound, "token_id", "token %q not found", id)
+	}
+	if token.GetRevokeTime() == nil {
+		a.PutToken(revised(token, func(t *berthv1.Token) { t.RevokeTime, t.ModifyRevision = a.timestamp, a.Revision() }))
+	}
+	return nil
+}
+
+// deletePolicy refuses to delete a policy in use: its tokens would inherit a later policy of that name.
+func (a *applier) deletePolicy(name string) error {
+	if a.Policy(name) == nil {
+		return problem.New(problem.NotFound, "name", "policy %q not found", name)
+	}
+	binds := func(binding string) bool { return binding == name || strings.HasPrefix(binding, name+":") }
+	for token := range a.Tokens("") {
+		if token.ActiveAt(a.timestamp.AsTime()) && slices.ContainsFunc(token.GetPolicies(), binds) {
+			return problem.New(problem.Conflict, "name", "policy %q is used by token %s (%s)", name, token.GetId(), token.GetName()).
+				WithRemedy("revoke the token first")
+		}
+	}
+	a.DeletePolicy(name)
+	return nil
+}
