@@ -108,8 +108,8 @@ func (a *app) printPCI(functions []*berthv1.PciFunction, all bool) error {
 	if len(functions) == 0 {
 		return nil
 	}
-	t := newTable(column{title: "PCI"}, column{title: "CLASS"}, column{title: "MODEL", shrink: 12}, column{title: "CELL", right: true}, column{title: "ROOT", drop: 2},
-		column{title: "SWITCH", drop: 1}, column{title: "IOMMU", right: true, drop: 3}, column{title: "DRIVER", drop: 4}, column{title: "NOTES", shrink: 12})
+	t := newTable(column{title: "PCI"}, column{title: "CLASS"}, column{title: "MODEL", shrink: 12}, column{title: "CELL", right: true}, column{title: "ROOT", drop: 3},
+		column{title: "SWITCH", drop: 4}, column{title: "IOMMU", right: true, drop: 2}, column{title: "DRIVER", drop: 1}, column{title: "NOTES", shrink: 12})
 	for _, f := range functions {
 		notes := slices.Concat(f.GetInterfaces(), f.GetRdmaDevices())
 		if f.GetVfTotal() > 0 {

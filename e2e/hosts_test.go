@@ -27,7 +27,7 @@ func TestSRIOVGuest(t *testing.T) {
 	}
 	g := guest.For(t, "amd64").WithFullKernel(t, "igb", "igbvf", "vfio_iommu_type1", "vfio_pci", "virtio_pci", "9pnet_virtio", "9p")
 	runHost(t, g, filepath.Join(bin, "berth"), "sriov.sh", `../hack/qemu-igb
-		-M q35,kernel-irqchip=split -smp 4,sockets=2 -m 3G -device intel-iommu,intremap=on,caching-mode=on
+		-M q35,kernel-irqchip=split -cpu Westmere -smp 4,sockets=2 -m 3G -device intel-iommu,intremap=on,caching-mode=on
 		-object memory-backend-ram,id=m0,size=1536M -numa node,cpus=0-1,memdev=m0
 		-object memory-backend-ram,id=m1,size=1536M -numa node,cpus=2-3,memdev=m1
 		-device pxb-pcie,id=px0,bus_nr=32,bus=pcie.0,numa_node=0 -device pcie-root-port,id=rp0,bus=px0,chassis=1
@@ -53,8 +53,9 @@ func TestARM64Guest(t *testing.T) {
 // runHost boots a guest that runs a script from testdata/hosts.
 func runHost(t *testing.T, g *guest.Guest, binary, script, qemu string) {
 	g = g.WithFiles(t, map[string]string{"bin/berth": binary, "host.sh": "testdata/hosts/host.sh", "test.sh": "testdata/hosts/" + script})
+	// The timer options keep the guest running if calibration fails on a busy host.
 	// pivot_root, which the exec driver needs, does not work on the initramfs mount itself.
-	cmdline := "intel_iommu=on no_timer_check panic=-1 " + g.Cmdline("mount -o rbind / /mnt", "cd /mnt", "mount -o move . /", "exec chroot . sh /host.sh")
+	cmdline := "intel_iommu=on no_timer_check nohz=off highres=off panic=-1 " + g.Cmdline("mount -o rbind / /mnt", "cd /mnt", "mount -o move . /", "exec chroot . sh /host.sh")
 	args := append(strings.Fields(qemu), "-accel", "tcg", "-nodefaults", "-display", "none", "-serial", "stdio", "-no-reboot",
 		"-kernel", g.Kernel, "-initrd", g.Initrd, "-append", cmdline)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Minute)

@@ -392,6 +392,7 @@ func (g generator) task(task *berthv1.Task) {
 		for _, d := range r.Devices {
 			d.Profile, d.ShareMilli = "", 0
 			d.Near, d.Within = "", ""
+			d.Mac, d.Address, d.RateMbit = "", "", 0
 			g.constraints(d.Constraints)
 		}
 	}

@@ -1,3 +1,4 @@
+# shellcheck shell=dash
 expect '0000:00:01.0 .*pci0000:00 .*virtio-pci' berth node inventory -all
 start_agent -drivers exec
 run <<'END'

@@ -1,3 +1,4 @@
+# shellcheck shell=dash
 # Runs as PID 1 of a guest: prepares it as a cgroup v2 host, runs /test.sh and powers off.
 mount -t cgroup2 cgroup2 /sys/fs/cgroup
 mkdir -p /data /etc/berth.d
@@ -7,11 +8,13 @@ ip link set lo up
 printf 'root:x:0:0::/:/bin/sh\nnobody:x:65534:65534::/:/bin/sh\n' >/etc/passwd
 printf 'root:x:0:\nnogroup:x:65534:\n' >/etc/group
 echo 'server { heartbeat_ttl = "10m" }' >/etc/berth.d/server.hcl
-cd /tmp
+export NO_COLOR=1
 
 fail() {
 	echo "FAILED: $*"
-	for id in $(ls /data/allocs); do berth alloc status $id; cat /data/allocs/$id/*/logs/*; done
+	for dir in /data/allocs/*; do berth alloc status "${dir##*/}"; done
+	logs '*'
+	berth node status host | cat
 	tail -30 /tmp/agent.log
 	dmesg | tail -20
 	poweroff -f
@@ -22,7 +25,7 @@ expect() {
 	pattern=$1 deadline=$(($(date +%s) + 180))
 	shift
 	until "$@" >/tmp/out 2>&1; grep -Eq -- "$pattern" /tmp/out; do
-		[ $(date +%s) -lt $deadline ] || fail "$* did not print $pattern: $(cat /tmp/out)"
+		[ "$(date +%s)" -lt $deadline ] || fail "$* did not print $pattern: $(cat /tmp/out)"
 		sleep 1
 	done
 	echo "ok: $(grep -E -m1 -- "$pattern" /tmp/out)"
@@ -34,9 +37,11 @@ start_agent() {
 	expect ready berth node status
 }
 
+crash_agent() { kill -9 "$agent"; wait "$agent"; }
 run() { berth job run -detach - || fail 'job run'; }
 logs() { find /data/allocs -name "$1.std*" -exec cat {} +; }
 
+# shellcheck source=/dev/null
 . /test.sh
 echo 'HOST TEST PASSED'
 poweroff -f

@@ -1,3 +1,4 @@
+# shellcheck shell=dash
 mkdir -p /usr
 mount -t 9p -o trans=virtio,ro,cache=loose,msize=512000 usr /usr || fail 'mounting /usr'
 ln -s usr/lib /lib
@@ -28,14 +29,14 @@ agent {
 }
 END
 }
-vfs() { /usr/bin/ip link show $1; }
-pristine() { vfs $1 | grep -c 'ether 00:00:00:00:00:00 brd ff:ff:ff:ff:ff:ff, spoof checking on, link-state auto, trust off'; }
-drivers() { echo $(for vf in $pci/$1/virtfn*; do basename $(readlink $vf/driver); done); }
+vfs() { /usr/bin/ip link show "$1"; }
+pristine() { vfs "$1" | grep -c 'ether 00:00:00:00:00:00 brd ff:ff:ff:ff:ff:ff, spoof checking on, link-state auto, trust off'; }
+drivers() { for vf in "$pci/$1"/virtfn*; do basename "$(readlink "$vf/driver")"; done | xargs; }
 
 configure 1
 start_agent -drivers exec,qemu
 expect '0000:41:10.0 +vf .* 1 +network storage' berth node topology host
-expect '^2$' pristine $fast
+expect '^2$' pristine "$fast"
 berth node inventory
 
 # A VF, an exclusive core and hugepages in the VF's cell. Nothing in busybox maps hugepages, so
@@ -111,7 +112,7 @@ job "vm" {
   }
 }
 END
-expect '02:00:00:00:00:bb .*vlan 42.*200.*spoof checking off.*trust on' vfs $fast
+expect '02:00:00:00:00:bb .*vlan 42.*200.*spoof checking off.*trust on' vfs "$fast"
 expect ' vm .*running' berth alloc status
 
 # A userspace driver opens its own VFIO group. The cgroup denies the VM's group, even to root.
@@ -150,19 +151,18 @@ END
 expect '^opened own group' logs dpdk
 expect '^created own' logs dpdk
 expect '/dev/other: Operation not permitted' logs dpdk
-expect 'vlan 42.*100' vfs $fast
+expect 'vlan 42.*100' vfs "$fast"
 expect '^vfio-pci vfio-pci$' drivers 0000:21:00.0
 
 # After a crash, a new VF count waits for the release, and the host is restored.
-kill -9 $agent
-wait $agent
+crash_agent
 configure 3
 start_agent -drivers exec,qemu
 expect 'cannot set the VF count to 3: .*in use' berth node topology host
 expect '^1$' cat $pci/0000:41:00.0/sriov_numvfs
 for job in aligned vm dpdk; do berth job stop -yes -detach $job || fail "stopping $job"; done
 expect '^igbvf igbvf$' drivers 0000:21:00.0
-expect '^2$' pristine $fast
+expect '^2$' pristine "$fast"
 expect '^igbvf igbvf igbvf$' drivers 0000:41:00.0
 expect '0000:41:10.4 .*free' berth node topology host
 expect '^0$' sh -c 'ls /data/devices/claims | wc -l'
