@@ -44,6 +44,7 @@ func (r *reconciler) followDisks(g *group, ask *Ask) bool {
 		ask.Penalised = head.GetNodeId()
 	case !head.Wanted() && !head.Ended():
 		return false
+	case !g.ran[ask.Index] && g.spec.GetStateful() == nil: // no data ties it to a node where it cannot start
 	default:
 		ask.Penalised, ask.Preferred = "", head.GetNodeId()
 	}

@@ -160,7 +160,7 @@ func newReconciler(in Input) *reconciler {
 	for _, spec := range in.Job.GetGroups() {
 		g := &group{spec: spec, outcome: &berthv1.GroupOutcome{Group: spec.GetName()}}
 		if in.Job.KeepsDisks(spec.GetName()) {
-			g.heads = map[uint32]*berthv1.Alloc{}
+			g.heads, g.ran = map[uint32]*berthv1.Alloc{}, map[uint32]bool{}
 		}
 		r.groups[spec.GetName()] = g
 		r.result.Groups = append(r.result.Groups, g.outcome)
@@ -208,6 +208,8 @@ type group struct {
 	told map[uint32]*berthv1.Alloc
 	// heads maps each index to the allocation with its current disks; nil if the group keeps none.
 	heads map[uint32]*berthv1.Alloc
+	// ran marks the indexes of heads that have ever started, and so have data.
+	ran map[uint32]bool
 	// drained: some of it is on a node that is drained.
 	drained bool
 	// all are all allocations of a stateful group.
@@ -253,6 +255,7 @@ func (r *reconciler) sort(a *berthv1.Alloc) {
 	g.canary = g.canary || a.GetCanary()
 	if g.keepsDisks() {
 		g.heads[a.GetIndex()] = lineage.Later(g.heads[a.GetIndex()], a)
+		g.ran[a.GetIndex()] = g.ran[a.GetIndex()] || a.Ran()
 	}
 	if g.spec.GetStateful() != nil {
 		g.all = append(g.all, a)

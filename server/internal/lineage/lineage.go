@@ -142,12 +142,19 @@ func (x *Index) Claim(a *berthv1.Alloc) Claim {
 // Awaited returns the ended allocations on a node whose disks an instance needs in order to start.
 func (x *Index) Awaited(node string) (awaited []*berthv1.Alloc) {
 	for a := range x.view.AllocsByNode(node) {
-		mayHaveData := a.Ran() || a.GetPreviousAlloc() != ""
-		if a.Ended() && mayHaveData && x.Claim(a).Wanted && versionOf(x.view, a).KeepsLocalDisks(a.GetGroup()) {
+		if a.Ended() && x.Claim(a).Wanted && x.everRan(a) && versionOf(x.view, a).KeepsLocalDisks(a.GetGroup()) {
 			awaited = append(awaited, a)
 		}
 	}
 	return awaited
+}
+
+// everRan reports whether an allocation or one of its predecessors started.
+func (x *Index) everRan(a *berthv1.Alloc) bool {
+	for a != nil && !a.Ran() {
+		a = x.view.Alloc(a.GetPreviousAlloc())
+	}
+	return a != nil
 }
 
 // Retained returns copies of the retained disks that nodes report, with their node filled in.
