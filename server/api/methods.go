@@ -145,7 +145,7 @@ func (m *method) repeatable(req any) bool {
 
 // route is the path as the gateway's patterns print it: {job} is {job=*}.
 func (m *method) route() string {
-	return m.verb + " " + strings.ReplaceAll(m.path, "}", "=*}")
+	return m.verb + " " + strings.NewReplacer("=**}", "=**}", "}", "=*}").Replace(m.path)
 }
 
 // isStale says whether a request leaves it to any server to answer.

@@ -15,9 +15,10 @@ func LargeJobRequirement() berthv1.Requirement {
 }
 
 // SizeLimit returns the maximum encoded size of the entry in bytes. Plans and reports are split at
-// MaxEntry, but a single item may exceed it because it repeats parts of a large job.
+// MaxEntry, but a single item may exceed it because it repeats parts of a large job. Encryption
+// enlarges a variable that may already fill an entry.
 func SizeLimit(e *berthv1.LogEntry) int {
-	if jobOf(e) != nil || e.GetPlan() != nil || e.GetAllocsReported() != nil {
+	if jobOf(e) != nil || e.GetPlan() != nil || e.GetAllocsReported() != nil || e.GetVariableReencrypted() != nil {
 		return consensus.MaxLargeEntry
 	}
 	return MaxEntry

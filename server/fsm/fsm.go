@@ -225,6 +225,10 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 		return a.scheduleRun(f.ScheduleRun)
 	case *berthv1.LogEntry_VariableSet:
 		return a.variableSet(f.VariableSet)
+	case *berthv1.LogEntry_KeyringSet:
+		return a.keyringSet(f.KeyringSet)
+	case *berthv1.LogEntry_VariableReencrypted:
+		return a.variableReencrypted(f.VariableReencrypted)
 	case *berthv1.LogEntry_VariableDeleted:
 		return a.variableDeleted(f.VariableDeleted)
 	case *berthv1.LogEntry_VolumeChanged:

@@ -14,6 +14,9 @@ func (a *applier) variableSet(f *berthv1.VariableSet) error {
 	if f.GetCheck() && stored.GetModifyRevision() != f.GetCheckRevision() {
 		return checkFailed("variable "+v.GetName(), f.GetCheckRevision(), stored.GetModifyRevision())
 	}
+	if err := checkKey(a.Keyring(), v); err != nil {
+		return err
+	}
 	a.PutVariable(revised(v, func(n *berthv1.Variable) {
 		n.CreateRevision = a.Revision()
 		if stored != nil {

@@ -25,6 +25,7 @@ const (
 	TableTrust
 	TableTokens
 	TablePolicies
+	TableKeyring
 	tableCount
 )
 
@@ -36,4 +37,5 @@ var registry = []*schema{
 	imageSchema, gangSchema, scheduleSchema, volumeSchema,
 	authoritySchema, joinTokenSchema, nodeCertificateSchema,
 	tokenSchema, policySchema,
+	keyringSchema,
 }

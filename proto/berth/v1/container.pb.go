@@ -67,7 +67,9 @@ type ContainerConfig struct {
 	// Grant all capabilities and host devices, without seccomp. The agent must allow it.
 	Privileged bool `protobuf:"varint,19,opt,name=privileged,proto3" json:"privileged,omitempty"`
 	// Enforce resources.cpu as a quota, in addition to a weight.
-	CpuHardLimit  bool `protobuf:"varint,20,opt,name=cpu_hard_limit,json=cpuHardLimit,proto3" json:"cpu_hard_limit,omitempty"`
+	CpuHardLimit bool `protobuf:"varint,20,opt,name=cpu_hard_limit,json=cpuHardLimit,proto3" json:"cpu_hard_limit,omitempty"`
+	// Variable whose items "username" and "password" are the credentials for the image's registry.
+	AuthVariable  string `protobuf:"bytes,30,opt,name=auth_variable,json=authVariable,proto3" json:"auth_variable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -242,6 +244,13 @@ func (x *ContainerConfig) GetCpuHardLimit() bool {
 	return false
 }
 
+func (x *ContainerConfig) GetAuthVariable() string {
+	if x != nil {
+		return x.AuthVariable
+	}
+	return ""
+}
+
 // ContainerMount is a bind mount of a file or directory into a container.
 type ContainerMount struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -374,7 +383,7 @@ var File_berth_v1_container_proto protoreflect.FileDescriptor
 
 const file_berth_v1_container_proto_rawDesc = "" +
 	"\n" +
-	"\x18berth/v1/container.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\x99\a\n" +
+	"\x18berth/v1/container.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\"\xbe\a\n" +
 	"\x0fContainerConfig\x12\x1c\n" +
 	"\x05image\x18\x01 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x05image\x12H\n" +
 	"\vpull_policy\x18\x02 \x01(\tB'\xea\xe0\x18#2\amissing2\x06always2\x05never:\t\"missing\"R\n" +
@@ -404,7 +413,8 @@ const file_berth_v1_container_proto_rawDesc = "" +
 	"\n" +
 	"privileged\x18\x13 \x01(\bR\n" +
 	"privileged\x12$\n" +
-	"\x0ecpu_hard_limit\x18\x14 \x01(\bR\fcpuHardLimit\x1a:\n" +
+	"\x0ecpu_hard_limit\x18\x14 \x01(\bR\fcpuHardLimit\x12#\n" +
+	"\rauth_variable\x18\x1e \x01(\tR\fauthVariable\x1a:\n" +
 	"\fUlimitsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +

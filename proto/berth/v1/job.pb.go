@@ -1727,7 +1727,9 @@ type Task struct {
 	// File in the task's directory that gets the payload of a dispatched job: "local/payload".
 	PayloadFile string `protobuf:"bytes,18,opt,name=payload_file,json=payloadFile,proto3" json:"payload_file,omitempty"`
 	// Where the group's volumes appear in the task.
-	VolumeMounts  []*VolumeMount `protobuf:"bytes,40,rep,name=volume_mounts,json=volumeMounts,proto3" json:"volume_mounts,omitempty"`
+	VolumeMounts []*VolumeMount `protobuf:"bytes,40,rep,name=volume_mounts,json=volumeMounts,proto3" json:"volume_mounts,omitempty"`
+	// Provides a short-lived JWT that identifies the task, in the file $BERTH_IDENTITY_FILE.
+	Identity      *WorkloadIdentity `protobuf:"bytes,50,opt,name=identity,proto3" json:"identity,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1895,6 +1897,68 @@ func (x *Task) GetVolumeMounts() []*VolumeMount {
 	return nil
 }
 
+func (x *Task) GetIdentity() *WorkloadIdentity {
+	if x != nil {
+		return x.Identity
+	}
+	return nil
+}
+
+// WorkloadIdentity requests a JWT for a task.
+type WorkloadIdentity struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The services that the token is intended for (the aud claim).
+	Audience []string `protobuf:"bytes,1,rep,name=audience,proto3" json:"audience,omitempty"`
+	// Lifetime of each token, from 10s to 24h. The file is replaced after half of it.
+	Ttl           *durationpb.Duration `protobuf:"bytes,2,opt,name=ttl,proto3" json:"ttl,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WorkloadIdentity) Reset() {
+	*x = WorkloadIdentity{}
+	mi := &file_berth_v1_job_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorkloadIdentity) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorkloadIdentity) ProtoMessage() {}
+
+func (x *WorkloadIdentity) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_job_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorkloadIdentity.ProtoReflect.Descriptor instead.
+func (*WorkloadIdentity) Descriptor() ([]byte, []int) {
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *WorkloadIdentity) GetAudience() []string {
+	if x != nil {
+		return x.Audience
+	}
+	return nil
+}
+
+func (x *WorkloadIdentity) GetTtl() *durationpb.Duration {
+	if x != nil {
+		return x.Ttl
+	}
+	return nil
+}
+
 // Lifecycle places a task in the life of its group.
 type Lifecycle struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1909,7 +1973,7 @@ type Lifecycle struct {
 
 func (x *Lifecycle) Reset() {
 	*x = Lifecycle{}
-	mi := &file_berth_v1_job_proto_msgTypes[15]
+	mi := &file_berth_v1_job_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1921,7 +1985,7 @@ func (x *Lifecycle) String() string {
 func (*Lifecycle) ProtoMessage() {}
 
 func (x *Lifecycle) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[15]
+	mi := &file_berth_v1_job_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1934,7 +1998,7 @@ func (x *Lifecycle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lifecycle.ProtoReflect.Descriptor instead.
 func (*Lifecycle) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Lifecycle) GetHook() string {
@@ -1976,7 +2040,7 @@ type Artifact struct {
 
 func (x *Artifact) Reset() {
 	*x = Artifact{}
-	mi := &file_berth_v1_job_proto_msgTypes[16]
+	mi := &file_berth_v1_job_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1988,7 +2052,7 @@ func (x *Artifact) String() string {
 func (*Artifact) ProtoMessage() {}
 
 func (x *Artifact) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[16]
+	mi := &file_berth_v1_job_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2001,7 +2065,7 @@ func (x *Artifact) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Artifact.ProtoReflect.Descriptor instead.
 func (*Artifact) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Artifact) GetSource() string {
@@ -2067,7 +2131,8 @@ type Template struct {
 	Data string `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
 	// File in the task's directory that has the text (an artifact, say); in place of data.
 	Source string `protobuf:"bytes,2,opt,name=source,proto3" json:"source,omitempty"`
-	// File that is written, in the task's directory.
+	// File to write: a path relative to the task directory, or one that starts with
+	// ${BERTH_SECRETS_DIR}/, ${BERTH_TASK_DIR}/ or ${BERTH_ALLOC_DIR}/.
 	Destination string `protobuf:"bytes,3,opt,name=destination,proto3" json:"destination,omitempty"`
 	// What happens when it comes out otherwise while the task runs.
 	ChangeMode string `protobuf:"bytes,4,opt,name=change_mode,json=changeMode,proto3" json:"change_mode,omitempty"`
@@ -2092,7 +2157,7 @@ type Template struct {
 
 func (x *Template) Reset() {
 	*x = Template{}
-	mi := &file_berth_v1_job_proto_msgTypes[17]
+	mi := &file_berth_v1_job_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2104,7 +2169,7 @@ func (x *Template) String() string {
 func (*Template) ProtoMessage() {}
 
 func (x *Template) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[17]
+	mi := &file_berth_v1_job_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2117,7 +2182,7 @@ func (x *Template) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Template.ProtoReflect.Descriptor instead.
 func (*Template) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Template) GetData() string {
@@ -2224,7 +2289,7 @@ type RestartPolicy struct {
 
 func (x *RestartPolicy) Reset() {
 	*x = RestartPolicy{}
-	mi := &file_berth_v1_job_proto_msgTypes[18]
+	mi := &file_berth_v1_job_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2236,7 +2301,7 @@ func (x *RestartPolicy) String() string {
 func (*RestartPolicy) ProtoMessage() {}
 
 func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[18]
+	mi := &file_berth_v1_job_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2249,7 +2314,7 @@ func (x *RestartPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartPolicy.ProtoReflect.Descriptor instead.
 func (*RestartPolicy) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RestartPolicy) GetAttempts() uint32 {
@@ -2308,7 +2373,7 @@ type ReschedulePolicy struct {
 
 func (x *ReschedulePolicy) Reset() {
 	*x = ReschedulePolicy{}
-	mi := &file_berth_v1_job_proto_msgTypes[19]
+	mi := &file_berth_v1_job_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2320,7 +2385,7 @@ func (x *ReschedulePolicy) String() string {
 func (*ReschedulePolicy) ProtoMessage() {}
 
 func (x *ReschedulePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[19]
+	mi := &file_berth_v1_job_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2333,7 +2398,7 @@ func (x *ReschedulePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReschedulePolicy.ProtoReflect.Descriptor instead.
 func (*ReschedulePolicy) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReschedulePolicy) GetAttempts() uint32 {
@@ -2395,7 +2460,7 @@ type DisconnectPolicy struct {
 
 func (x *DisconnectPolicy) Reset() {
 	*x = DisconnectPolicy{}
-	mi := &file_berth_v1_job_proto_msgTypes[20]
+	mi := &file_berth_v1_job_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2407,7 +2472,7 @@ func (x *DisconnectPolicy) String() string {
 func (*DisconnectPolicy) ProtoMessage() {}
 
 func (x *DisconnectPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[20]
+	mi := &file_berth_v1_job_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2420,7 +2485,7 @@ func (x *DisconnectPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DisconnectPolicy.ProtoReflect.Descriptor instead.
 func (*DisconnectPolicy) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *DisconnectPolicy) GetLostAfter() *durationpb.Duration {
@@ -2475,7 +2540,7 @@ type Network struct {
 
 func (x *Network) Reset() {
 	*x = Network{}
-	mi := &file_berth_v1_job_proto_msgTypes[21]
+	mi := &file_berth_v1_job_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2487,7 +2552,7 @@ func (x *Network) String() string {
 func (*Network) ProtoMessage() {}
 
 func (x *Network) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[21]
+	mi := &file_berth_v1_job_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2500,7 +2565,7 @@ func (x *Network) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Network.ProtoReflect.Descriptor instead.
 func (*Network) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{21}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Network) GetMode() string {
@@ -2567,7 +2632,7 @@ type NetworkDNS struct {
 
 func (x *NetworkDNS) Reset() {
 	*x = NetworkDNS{}
-	mi := &file_berth_v1_job_proto_msgTypes[22]
+	mi := &file_berth_v1_job_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2579,7 +2644,7 @@ func (x *NetworkDNS) String() string {
 func (*NetworkDNS) ProtoMessage() {}
 
 func (x *NetworkDNS) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[22]
+	mi := &file_berth_v1_job_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2592,7 +2657,7 @@ func (x *NetworkDNS) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkDNS.ProtoReflect.Descriptor instead.
 func (*NetworkDNS) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{22}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *NetworkDNS) GetServers() []string {
@@ -2632,7 +2697,7 @@ type Port struct {
 
 func (x *Port) Reset() {
 	*x = Port{}
-	mi := &file_berth_v1_job_proto_msgTypes[23]
+	mi := &file_berth_v1_job_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2644,7 +2709,7 @@ func (x *Port) String() string {
 func (*Port) ProtoMessage() {}
 
 func (x *Port) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[23]
+	mi := &file_berth_v1_job_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2657,7 +2722,7 @@ func (x *Port) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Port.ProtoReflect.Descriptor instead.
 func (*Port) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{23}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Port) GetName() string {
@@ -2694,7 +2759,7 @@ type LogPolicy struct {
 
 func (x *LogPolicy) Reset() {
 	*x = LogPolicy{}
-	mi := &file_berth_v1_job_proto_msgTypes[24]
+	mi := &file_berth_v1_job_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2706,7 +2771,7 @@ func (x *LogPolicy) String() string {
 func (*LogPolicy) ProtoMessage() {}
 
 func (x *LogPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_job_proto_msgTypes[24]
+	mi := &file_berth_v1_job_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2719,7 +2784,7 @@ func (x *LogPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogPolicy.ProtoReflect.Descriptor instead.
 func (*LogPolicy) Descriptor() ([]byte, []int) {
-	return file_berth_v1_job_proto_rawDescGZIP(), []int{24}
+	return file_berth_v1_job_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *LogPolicy) GetMaxFiles() uint32 {
@@ -2944,7 +3009,7 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\tread_only\x18\x03 \x01(\bR\breadOnly\"C\n" +
 	"\n" +
 	"Disruption\x125\n" +
-	"\x0fmax_unavailable\x18\x01 \x01(\tB\f\xea\xe0\x18\b:\x06\"100%\"R\x0emaxUnavailable\"\xb0\b\n" +
+	"\x0fmax_unavailable\x18\x01 \x01(\tB\f\xea\xe0\x18\b:\x06\"100%\"R\x0emaxUnavailable\"\xee\b\n" +
 	"\x04Task\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12\x1e\n" +
 	"\x06driver\x18\x02 \x01(\tB\x06\xea\xe0\x18\x02 \x01R\x06driver\x12/\n" +
@@ -2974,13 +3039,18 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\btemplateR\ttemplates\x12!\n" +
 	"\fpayload_file\x18\x12 \x01(\tR\vpayloadFile\x12R\n" +
 	"\rvolume_mounts\x18( \x03(\v2\x15.berth.v1.VolumeMountB\x16\xea\xe0\x18\x0e\n" +
-	"\fvolume_mount\xf0\xe0\x18\x02R\fvolumeMounts\x1a6\n" +
+	"\fvolume_mount\xf0\xe0\x18\x02R\fvolumeMounts\x12<\n" +
+	"\bidentity\x182 \x01(\v2\x1a.berth.v1.WorkloadIdentityB\x04\xf0\xe0\x18\x02R\bidentity\x1a6\n" +
 	"\bEnvEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"`\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"o\n" +
+	"\x10WorkloadIdentity\x12\"\n" +
+	"\baudience\x18\x01 \x03(\tB\x06\xea\xe0\x18\x02 \x01R\baudience\x127\n" +
+	"\x03ttl\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\n" +
+	"\xea\xe0\x18\x06:\x04\"1h\"R\x03ttl\"`\n" +
 	"\tLifecycle\x129\n" +
 	"\x04hook\x18\x01 \x01(\tB%\xea\xe0\x18! \x012\bprestart2\tpoststart2\bpoststopR\x04hook\x12\x18\n" +
 	"\asidecar\x18\x02 \x01(\bR\asidecar\"\x94\x04\n" +
@@ -3094,7 +3164,7 @@ func file_berth_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_berth_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_berth_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_berth_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_berth_v1_job_proto_goTypes = []any{
 	(Job_Type)(0),                 // 0: berth.v1.Job.Type
 	(Job_Status)(0),               // 1: berth.v1.Job.Status
@@ -3113,113 +3183,116 @@ var file_berth_v1_job_proto_goTypes = []any{
 	(*VolumeMount)(nil),           // 14: berth.v1.VolumeMount
 	(*Disruption)(nil),            // 15: berth.v1.Disruption
 	(*Task)(nil),                  // 16: berth.v1.Task
-	(*Lifecycle)(nil),             // 17: berth.v1.Lifecycle
-	(*Artifact)(nil),              // 18: berth.v1.Artifact
-	(*Template)(nil),              // 19: berth.v1.Template
-	(*RestartPolicy)(nil),         // 20: berth.v1.RestartPolicy
-	(*ReschedulePolicy)(nil),      // 21: berth.v1.ReschedulePolicy
-	(*DisconnectPolicy)(nil),      // 22: berth.v1.DisconnectPolicy
-	(*Network)(nil),               // 23: berth.v1.Network
-	(*NetworkDNS)(nil),            // 24: berth.v1.NetworkDNS
-	(*Port)(nil),                  // 25: berth.v1.Port
-	(*LogPolicy)(nil),             // 26: berth.v1.LogPolicy
-	nil,                           // 27: berth.v1.Job.MetaEntry
-	nil,                           // 28: berth.v1.JobSource.VariablesEntry
-	nil,                           // 29: berth.v1.Group.MetaEntry
-	nil,                           // 30: berth.v1.Task.EnvEntry
-	nil,                           // 31: berth.v1.Task.MetaEntry
-	nil,                           // 32: berth.v1.Artifact.HeadersEntry
-	nil,                           // 33: berth.v1.Artifact.OptionsEntry
-	nil,                           // 34: berth.v1.Network.ExtraHostsEntry
-	(*Constraint)(nil),            // 35: berth.v1.Constraint
-	(*Affinity)(nil),              // 36: berth.v1.Affinity
-	(*Spread)(nil),                // 37: berth.v1.Spread
-	(*Toleration)(nil),            // 38: berth.v1.Toleration
-	(*timestamppb.Timestamp)(nil), // 39: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 40: google.protobuf.Duration
-	(*TopologyPolicy)(nil),        // 41: berth.v1.TopologyPolicy
-	(*Service)(nil),               // 42: berth.v1.Service
-	(*structpb.Struct)(nil),       // 43: google.protobuf.Struct
-	(*Resources)(nil),             // 44: berth.v1.Resources
+	(*WorkloadIdentity)(nil),      // 17: berth.v1.WorkloadIdentity
+	(*Lifecycle)(nil),             // 18: berth.v1.Lifecycle
+	(*Artifact)(nil),              // 19: berth.v1.Artifact
+	(*Template)(nil),              // 20: berth.v1.Template
+	(*RestartPolicy)(nil),         // 21: berth.v1.RestartPolicy
+	(*ReschedulePolicy)(nil),      // 22: berth.v1.ReschedulePolicy
+	(*DisconnectPolicy)(nil),      // 23: berth.v1.DisconnectPolicy
+	(*Network)(nil),               // 24: berth.v1.Network
+	(*NetworkDNS)(nil),            // 25: berth.v1.NetworkDNS
+	(*Port)(nil),                  // 26: berth.v1.Port
+	(*LogPolicy)(nil),             // 27: berth.v1.LogPolicy
+	nil,                           // 28: berth.v1.Job.MetaEntry
+	nil,                           // 29: berth.v1.JobSource.VariablesEntry
+	nil,                           // 30: berth.v1.Group.MetaEntry
+	nil,                           // 31: berth.v1.Task.EnvEntry
+	nil,                           // 32: berth.v1.Task.MetaEntry
+	nil,                           // 33: berth.v1.Artifact.HeadersEntry
+	nil,                           // 34: berth.v1.Artifact.OptionsEntry
+	nil,                           // 35: berth.v1.Network.ExtraHostsEntry
+	(*Constraint)(nil),            // 36: berth.v1.Constraint
+	(*Affinity)(nil),              // 37: berth.v1.Affinity
+	(*Spread)(nil),                // 38: berth.v1.Spread
+	(*Toleration)(nil),            // 39: berth.v1.Toleration
+	(*timestamppb.Timestamp)(nil), // 40: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 41: google.protobuf.Duration
+	(*TopologyPolicy)(nil),        // 42: berth.v1.TopologyPolicy
+	(*Service)(nil),               // 43: berth.v1.Service
+	(*structpb.Struct)(nil),       // 44: google.protobuf.Struct
+	(*Resources)(nil),             // 45: berth.v1.Resources
 }
 var file_berth_v1_job_proto_depIdxs = []int32{
 	0,  // 0: berth.v1.Job.type:type_name -> berth.v1.Job.Type
-	35, // 1: berth.v1.Job.constraints:type_name -> berth.v1.Constraint
-	36, // 2: berth.v1.Job.affinities:type_name -> berth.v1.Affinity
-	37, // 3: berth.v1.Job.spreads:type_name -> berth.v1.Spread
+	36, // 1: berth.v1.Job.constraints:type_name -> berth.v1.Constraint
+	37, // 2: berth.v1.Job.affinities:type_name -> berth.v1.Affinity
+	38, // 3: berth.v1.Job.spreads:type_name -> berth.v1.Spread
 	12, // 4: berth.v1.Job.groups:type_name -> berth.v1.Group
-	27, // 5: berth.v1.Job.meta:type_name -> berth.v1.Job.MetaEntry
+	28, // 5: berth.v1.Job.meta:type_name -> berth.v1.Job.MetaEntry
 	10, // 6: berth.v1.Job.arch_weights:type_name -> berth.v1.ArchWeight
-	38, // 7: berth.v1.Job.tolerations:type_name -> berth.v1.Toleration
+	39, // 7: berth.v1.Job.tolerations:type_name -> berth.v1.Toleration
 	6,  // 8: berth.v1.Job.update:type_name -> berth.v1.UpdateStrategy
 	4,  // 9: berth.v1.Job.schedule:type_name -> berth.v1.Schedule
 	5,  // 10: berth.v1.Job.parameters:type_name -> berth.v1.Parameters
 	1,  // 11: berth.v1.Job.status:type_name -> berth.v1.Job.Status
-	39, // 12: berth.v1.Job.submit_time:type_name -> google.protobuf.Timestamp
+	40, // 12: berth.v1.Job.submit_time:type_name -> google.protobuf.Timestamp
 	11, // 13: berth.v1.Job.source:type_name -> berth.v1.JobSource
-	39, // 14: berth.v1.Job.scheduled_time:type_name -> google.protobuf.Timestamp
-	39, // 15: berth.v1.Job.last_scheduled:type_name -> google.protobuf.Timestamp
+	40, // 14: berth.v1.Job.scheduled_time:type_name -> google.protobuf.Timestamp
+	40, // 15: berth.v1.Job.last_scheduled:type_name -> google.protobuf.Timestamp
 	3,  // 16: berth.v1.Job.last_skipped:type_name -> berth.v1.SkippedRun
-	39, // 17: berth.v1.SkippedRun.time:type_name -> google.protobuf.Timestamp
-	40, // 18: berth.v1.UpdateStrategy.stagger:type_name -> google.protobuf.Duration
-	40, // 19: berth.v1.UpdateStrategy.min_healthy_time:type_name -> google.protobuf.Duration
-	40, // 20: berth.v1.UpdateStrategy.healthy_deadline:type_name -> google.protobuf.Duration
-	40, // 21: berth.v1.UpdateStrategy.progress_deadline:type_name -> google.protobuf.Duration
-	40, // 22: berth.v1.UpdateStrategy.promote_after:type_name -> google.protobuf.Duration
-	39, // 23: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
-	40, // 24: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
-	28, // 25: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
-	41, // 26: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
-	35, // 27: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
-	36, // 28: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
-	37, // 29: berth.v1.Group.spreads:type_name -> berth.v1.Spread
-	20, // 30: berth.v1.Group.restart:type_name -> berth.v1.RestartPolicy
-	21, // 31: berth.v1.Group.reschedule:type_name -> berth.v1.ReschedulePolicy
-	22, // 32: berth.v1.Group.on_disconnect:type_name -> berth.v1.DisconnectPolicy
-	23, // 33: berth.v1.Group.network:type_name -> berth.v1.Network
+	40, // 17: berth.v1.SkippedRun.time:type_name -> google.protobuf.Timestamp
+	41, // 18: berth.v1.UpdateStrategy.stagger:type_name -> google.protobuf.Duration
+	41, // 19: berth.v1.UpdateStrategy.min_healthy_time:type_name -> google.protobuf.Duration
+	41, // 20: berth.v1.UpdateStrategy.healthy_deadline:type_name -> google.protobuf.Duration
+	41, // 21: berth.v1.UpdateStrategy.progress_deadline:type_name -> google.protobuf.Duration
+	41, // 22: berth.v1.UpdateStrategy.promote_after:type_name -> google.protobuf.Duration
+	40, // 23: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
+	41, // 24: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
+	29, // 25: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
+	42, // 26: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
+	36, // 27: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
+	37, // 28: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
+	38, // 29: berth.v1.Group.spreads:type_name -> berth.v1.Spread
+	21, // 30: berth.v1.Group.restart:type_name -> berth.v1.RestartPolicy
+	22, // 31: berth.v1.Group.reschedule:type_name -> berth.v1.ReschedulePolicy
+	23, // 32: berth.v1.Group.on_disconnect:type_name -> berth.v1.DisconnectPolicy
+	24, // 33: berth.v1.Group.network:type_name -> berth.v1.Network
 	16, // 34: berth.v1.Group.tasks:type_name -> berth.v1.Task
-	29, // 35: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
-	38, // 36: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
+	30, // 35: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
+	39, // 36: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
 	15, // 37: berth.v1.Group.disruption:type_name -> berth.v1.Disruption
 	6,  // 38: berth.v1.Group.update:type_name -> berth.v1.UpdateStrategy
-	42, // 39: berth.v1.Group.services:type_name -> berth.v1.Service
+	43, // 39: berth.v1.Group.services:type_name -> berth.v1.Service
 	9,  // 40: berth.v1.Group.stateful:type_name -> berth.v1.Stateful
 	7,  // 41: berth.v1.Group.scaling:type_name -> berth.v1.Scaling
-	40, // 42: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
+	41, // 42: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
 	13, // 43: berth.v1.Group.volumes:type_name -> berth.v1.VolumeRequest
-	43, // 44: berth.v1.Task.config:type_name -> google.protobuf.Struct
-	30, // 45: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
-	44, // 46: berth.v1.Task.resources:type_name -> berth.v1.Resources
-	35, // 47: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
-	40, // 48: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
-	20, // 49: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
-	26, // 50: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
-	31, // 51: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
-	17, // 52: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
-	40, // 53: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
-	18, // 54: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
-	19, // 55: berth.v1.Task.templates:type_name -> berth.v1.Template
+	44, // 44: berth.v1.Task.config:type_name -> google.protobuf.Struct
+	31, // 45: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
+	45, // 46: berth.v1.Task.resources:type_name -> berth.v1.Resources
+	36, // 47: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
+	41, // 48: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
+	21, // 49: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
+	27, // 50: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
+	32, // 51: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
+	18, // 52: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
+	41, // 53: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
+	19, // 54: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
+	20, // 55: berth.v1.Task.templates:type_name -> berth.v1.Template
 	14, // 56: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
-	32, // 57: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
-	33, // 58: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
-	40, // 59: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
-	40, // 60: berth.v1.Template.splay:type_name -> google.protobuf.Duration
-	40, // 61: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
-	40, // 62: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
-	40, // 63: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
-	40, // 64: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
-	40, // 65: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
-	40, // 66: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
-	40, // 67: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
-	40, // 68: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
-	25, // 69: berth.v1.Network.ports:type_name -> berth.v1.Port
-	24, // 70: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
-	34, // 71: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
-	72, // [72:72] is the sub-list for method output_type
-	72, // [72:72] is the sub-list for method input_type
-	72, // [72:72] is the sub-list for extension type_name
-	72, // [72:72] is the sub-list for extension extendee
-	0,  // [0:72] is the sub-list for field type_name
+	17, // 57: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
+	41, // 58: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
+	33, // 59: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
+	34, // 60: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
+	41, // 61: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
+	41, // 62: berth.v1.Template.splay:type_name -> google.protobuf.Duration
+	41, // 63: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
+	41, // 64: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
+	41, // 65: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
+	41, // 66: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
+	41, // 67: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
+	41, // 68: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
+	41, // 69: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
+	41, // 70: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
+	26, // 71: berth.v1.Network.ports:type_name -> berth.v1.Port
+	25, // 72: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
+	35, // 73: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
+	74, // [74:74] is the sub-list for method output_type
+	74, // [74:74] is the sub-list for method input_type
+	74, // [74:74] is the sub-list for extension type_name
+	74, // [74:74] is the sub-list for extension extendee
+	0,  // [0:74] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_job_proto_init() }
@@ -3235,16 +3308,16 @@ func file_berth_v1_job_proto_init() {
 	file_berth_v1_job_proto_msgTypes[2].OneofWrappers = []any{}
 	file_berth_v1_job_proto_msgTypes[3].OneofWrappers = []any{}
 	file_berth_v1_job_proto_msgTypes[10].OneofWrappers = []any{}
-	file_berth_v1_job_proto_msgTypes[18].OneofWrappers = []any{}
 	file_berth_v1_job_proto_msgTypes[19].OneofWrappers = []any{}
 	file_berth_v1_job_proto_msgTypes[20].OneofWrappers = []any{}
+	file_berth_v1_job_proto_msgTypes[21].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_job_proto_rawDesc), len(file_berth_v1_job_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   33,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

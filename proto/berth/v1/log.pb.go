@@ -56,6 +56,8 @@ type LogEntry struct {
 	//	*LogEntry_AllocHealthSet
 	//	*LogEntry_VariableSet
 	//	*LogEntry_VariableDeleted
+	//	*LogEntry_KeyringSet
+	//	*LogEntry_VariableReencrypted
 	//	*LogEntry_ScheduleRun
 	//	*LogEntry_ImageRegistered
 	//	*LogEntry_ImageDeleted
@@ -306,6 +308,24 @@ func (x *LogEntry) GetVariableDeleted() *VariableDeleted {
 	return nil
 }
 
+func (x *LogEntry) GetKeyringSet() *Keyring {
+	if x != nil {
+		if x, ok := x.Fact.(*LogEntry_KeyringSet); ok {
+			return x.KeyringSet
+		}
+	}
+	return nil
+}
+
+func (x *LogEntry) GetVariableReencrypted() *Variable {
+	if x != nil {
+		if x, ok := x.Fact.(*LogEntry_VariableReencrypted); ok {
+			return x.VariableReencrypted
+		}
+	}
+	return nil
+}
+
 func (x *LogEntry) GetScheduleRun() *ScheduleRun {
 	if x != nil {
 		if x, ok := x.Fact.(*LogEntry_ScheduleRun); ok {
@@ -439,6 +459,16 @@ type LogEntry_VariableDeleted struct {
 	VariableDeleted *VariableDeleted `protobuf:"bytes,83,opt,name=variable_deleted,json=variableDeleted,proto3,oneof"`
 }
 
+type LogEntry_KeyringSet struct {
+	// Replaces the keyring of the previous version.
+	KeyringSet *Keyring `protobuf:"bytes,110,opt,name=keyring_set,json=keyringSet,proto3,oneof"`
+}
+
+type LogEntry_VariableReencrypted struct {
+	// Replaces the ciphertext of the variable that has this modify_revision.
+	VariableReencrypted *Variable `protobuf:"bytes,111,opt,name=variable_reencrypted,json=variableReencrypted,proto3,oneof"`
+}
+
 type LogEntry_ScheduleRun struct {
 	ScheduleRun *ScheduleRun `protobuf:"bytes,84,opt,name=schedule_run,json=scheduleRun,proto3,oneof"`
 }
@@ -500,6 +530,10 @@ func (*LogEntry_AllocHealthSet) isLogEntry_Fact() {}
 func (*LogEntry_VariableSet) isLogEntry_Fact() {}
 
 func (*LogEntry_VariableDeleted) isLogEntry_Fact() {}
+
+func (*LogEntry_KeyringSet) isLogEntry_Fact() {}
+
+func (*LogEntry_VariableReencrypted) isLogEntry_Fact() {}
 
 func (*LogEntry_ScheduleRun) isLogEntry_Fact() {}
 
@@ -1734,6 +1768,7 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_Deployment
 	//	*SnapshotRecord_ServiceInstance
 	//	*SnapshotRecord_Variable
+	//	*SnapshotRecord_Keyring
 	//	*SnapshotRecord_ScalingEvent
 	//	*SnapshotRecord_Image
 	//	*SnapshotRecord_Volume
@@ -1935,6 +1970,15 @@ func (x *SnapshotRecord) GetVariable() *Variable {
 	return nil
 }
 
+func (x *SnapshotRecord) GetKeyring() *Keyring {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_Keyring); ok {
+			return x.Keyring
+		}
+	}
+	return nil
+}
+
 func (x *SnapshotRecord) GetScalingEvent() *ScalingEvent {
 	if x != nil {
 		if x, ok := x.Record.(*SnapshotRecord_ScalingEvent); ok {
@@ -2063,6 +2107,10 @@ type SnapshotRecord_Variable struct {
 	Variable *Variable `protobuf:"bytes,23,opt,name=variable,proto3,oneof"`
 }
 
+type SnapshotRecord_Keyring struct {
+	Keyring *Keyring `protobuf:"bytes,50,opt,name=keyring,proto3,oneof"`
+}
+
 type SnapshotRecord_ScalingEvent struct {
 	ScalingEvent *ScalingEvent `protobuf:"bytes,24,opt,name=scaling_event,json=scalingEvent,proto3,oneof"`
 }
@@ -2120,6 +2168,8 @@ func (*SnapshotRecord_Deployment) isSnapshotRecord_Record() {}
 func (*SnapshotRecord_ServiceInstance) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Variable) isSnapshotRecord_Record() {}
+
+func (*SnapshotRecord_Keyring) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_ScalingEvent) isSnapshotRecord_Record() {}
 
@@ -2191,7 +2241,7 @@ var File_berth_v1_log_proto protoreflect.FileDescriptor
 
 const file_berth_v1_log_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x16berth/v1/cluster.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xbb\x0e\n" +
+	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x16berth/v1/cluster.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc6\x0f\n" +
 	"\bLogEntry\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12C\n" +
@@ -2218,6 +2268,9 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\x10alloc_health_set\x18Q \x01(\v2\x18.berth.v1.AllocHealthSetH\x00R\x0eallocHealthSet\x12:\n" +
 	"\fvariable_set\x18R \x01(\v2\x15.berth.v1.VariableSetH\x00R\vvariableSet\x12F\n" +
 	"\x10variable_deleted\x18S \x01(\v2\x19.berth.v1.VariableDeletedH\x00R\x0fvariableDeleted\x12:\n" +
+	"\vkeyring_set\x18n \x01(\v2\x11.berth.v1.KeyringB\x04\xf0\xe0\x18\x02H\x00R\n" +
+	"keyringSet\x12M\n" +
+	"\x14variable_reencrypted\x18o \x01(\v2\x12.berth.v1.VariableB\x04\xf0\xe0\x18\x02H\x00R\x13variableReencrypted\x12:\n" +
 	"\fschedule_run\x18T \x01(\v2\x15.berth.v1.ScheduleRunH\x00R\vscheduleRun\x12F\n" +
 	"\x10image_registered\x18U \x01(\v2\x19.berth.v1.ImageRegisteredH\x00R\x0fimageRegistered\x12=\n" +
 	"\rimage_deleted\x18V \x01(\v2\x16.berth.v1.ImageDeletedH\x00R\fimageDeleted\x12F\n" +
@@ -2316,7 +2369,7 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x03 \x01(\tR\tclusterId\x12#\n" +
-	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\"\xb5\t\n" +
+	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\"\xe4\t\n" +
 	"\x0eSnapshotRecord\x122\n" +
 	"\x06header\x18\x01 \x01(\v2\x18.berth.v1.SnapshotHeaderH\x00R\x06header\x123\n" +
 	"\tnamespace\x18\x02 \x01(\v2\x13.berth.v1.NamespaceH\x00R\tnamespace\x12F\n" +
@@ -2342,7 +2395,8 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"deployment\x18\x15 \x01(\v2\x14.berth.v1.DeploymentH\x00R\n" +
 	"deployment\x12F\n" +
 	"\x10service_instance\x18\x16 \x01(\v2\x19.berth.v1.ServiceInstanceH\x00R\x0fserviceInstance\x120\n" +
-	"\bvariable\x18\x17 \x01(\v2\x12.berth.v1.VariableH\x00R\bvariable\x12=\n" +
+	"\bvariable\x18\x17 \x01(\v2\x12.berth.v1.VariableH\x00R\bvariable\x12-\n" +
+	"\akeyring\x182 \x01(\v2\x11.berth.v1.KeyringH\x00R\akeyring\x12=\n" +
 	"\rscaling_event\x18\x18 \x01(\v2\x16.berth.v1.ScalingEventH\x00R\fscalingEvent\x12'\n" +
 	"\x05image\x18\x19 \x01(\v2\x0f.berth.v1.ImageH\x00R\x05image\x12*\n" +
 	"\x06volume\x18\x1e \x01(\v2\x10.berth.v1.VolumeH\x00R\x06volume\x12'\n" +
@@ -2396,33 +2450,34 @@ var file_berth_v1_log_proto_goTypes = []any{
 	(*SchedulerConfig)(nil),       // 25: berth.v1.SchedulerConfig
 	(*Reservation)(nil),           // 26: berth.v1.Reservation
 	(*GangsDropped)(nil),          // 27: berth.v1.GangsDropped
-	(*ImageRegistered)(nil),       // 28: berth.v1.ImageRegistered
-	(*ImageDeleted)(nil),          // 29: berth.v1.ImageDeleted
-	(*VolumeChanged)(nil),         // 30: berth.v1.VolumeChanged
-	(*AccessChanged)(nil),         // 31: berth.v1.AccessChanged
-	(*Job)(nil),                   // 32: berth.v1.Job
-	(*Evaluation)(nil),            // 33: berth.v1.Evaluation
-	(*ScalingEvent)(nil),          // 34: berth.v1.ScalingEvent
-	(DeploymentAction)(0),         // 35: berth.v1.DeploymentAction
-	(Alloc_Health)(0),             // 36: berth.v1.Alloc.Health
-	(*Variable)(nil),              // 37: berth.v1.Variable
-	(*Node)(nil),                  // 38: berth.v1.Node
-	(Node_Status)(0),              // 39: berth.v1.Node.Status
-	(Node_Eligibility)(0),         // 40: berth.v1.Node.Eligibility
-	(*Taint)(nil),                 // 41: berth.v1.Taint
-	(*Drain)(nil),                 // 42: berth.v1.Drain
-	(*AllocStatusUpdate)(nil),     // 43: berth.v1.AllocStatusUpdate
-	(*Alloc)(nil),                 // 44: berth.v1.Alloc
-	(*Authority)(nil),             // 45: berth.v1.Authority
-	(*JoinToken)(nil),             // 46: berth.v1.JoinToken
-	(*NodeCertificate)(nil),       // 47: berth.v1.NodeCertificate
-	(*StagedGang)(nil),            // 48: berth.v1.StagedGang
-	(*Deployment)(nil),            // 49: berth.v1.Deployment
-	(*ServiceInstance)(nil),       // 50: berth.v1.ServiceInstance
-	(*Image)(nil),                 // 51: berth.v1.Image
-	(*Volume)(nil),                // 52: berth.v1.Volume
-	(*Token)(nil),                 // 53: berth.v1.Token
-	(*Policy)(nil),                // 54: berth.v1.Policy
+	(*Keyring)(nil),               // 28: berth.v1.Keyring
+	(*Variable)(nil),              // 29: berth.v1.Variable
+	(*ImageRegistered)(nil),       // 30: berth.v1.ImageRegistered
+	(*ImageDeleted)(nil),          // 31: berth.v1.ImageDeleted
+	(*VolumeChanged)(nil),         // 32: berth.v1.VolumeChanged
+	(*AccessChanged)(nil),         // 33: berth.v1.AccessChanged
+	(*Job)(nil),                   // 34: berth.v1.Job
+	(*Evaluation)(nil),            // 35: berth.v1.Evaluation
+	(*ScalingEvent)(nil),          // 36: berth.v1.ScalingEvent
+	(DeploymentAction)(0),         // 37: berth.v1.DeploymentAction
+	(Alloc_Health)(0),             // 38: berth.v1.Alloc.Health
+	(*Node)(nil),                  // 39: berth.v1.Node
+	(Node_Status)(0),              // 40: berth.v1.Node.Status
+	(Node_Eligibility)(0),         // 41: berth.v1.Node.Eligibility
+	(*Taint)(nil),                 // 42: berth.v1.Taint
+	(*Drain)(nil),                 // 43: berth.v1.Drain
+	(*AllocStatusUpdate)(nil),     // 44: berth.v1.AllocStatusUpdate
+	(*Alloc)(nil),                 // 45: berth.v1.Alloc
+	(*Authority)(nil),             // 46: berth.v1.Authority
+	(*JoinToken)(nil),             // 47: berth.v1.JoinToken
+	(*NodeCertificate)(nil),       // 48: berth.v1.NodeCertificate
+	(*StagedGang)(nil),            // 49: berth.v1.StagedGang
+	(*Deployment)(nil),            // 50: berth.v1.Deployment
+	(*ServiceInstance)(nil),       // 51: berth.v1.ServiceInstance
+	(*Image)(nil),                 // 52: berth.v1.Image
+	(*Volume)(nil),                // 53: berth.v1.Volume
+	(*Token)(nil),                 // 54: berth.v1.Token
+	(*Policy)(nil),                // 55: berth.v1.Policy
 }
 var file_berth_v1_log_proto_depIdxs = []int32{
 	21, // 0: berth.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
@@ -2447,58 +2502,61 @@ var file_berth_v1_log_proto_depIdxs = []int32{
 	6,  // 19: berth.v1.LogEntry.alloc_health_set:type_name -> berth.v1.AllocHealthSet
 	8,  // 20: berth.v1.LogEntry.variable_set:type_name -> berth.v1.VariableSet
 	7,  // 21: berth.v1.LogEntry.variable_deleted:type_name -> berth.v1.VariableDeleted
-	4,  // 22: berth.v1.LogEntry.schedule_run:type_name -> berth.v1.ScheduleRun
-	28, // 23: berth.v1.LogEntry.image_registered:type_name -> berth.v1.ImageRegistered
-	29, // 24: berth.v1.LogEntry.image_deleted:type_name -> berth.v1.ImageDeleted
-	30, // 25: berth.v1.LogEntry.volume_changed:type_name -> berth.v1.VolumeChanged
-	31, // 26: berth.v1.LogEntry.access_changed:type_name -> berth.v1.AccessChanged
-	32, // 27: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
-	33, // 28: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
-	34, // 29: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
-	23, // 30: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
-	21, // 31: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
-	32, // 32: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
-	33, // 33: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
-	33, // 34: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
-	35, // 35: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
-	36, // 36: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
-	37, // 37: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
-	33, // 38: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
-	38, // 39: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
-	39, // 40: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
-	40, // 41: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
-	41, // 42: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
-	42, // 43: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
-	43, // 44: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
-	33, // 45: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
-	17, // 46: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
-	18, // 47: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
-	24, // 48: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
-	25, // 49: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
-	32, // 50: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
-	32, // 51: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
-	38, // 52: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
-	33, // 53: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
-	44, // 54: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
-	26, // 55: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
-	45, // 56: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
-	46, // 57: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
-	47, // 58: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
-	48, // 59: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
-	49, // 60: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
-	50, // 61: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
-	37, // 62: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
-	34, // 63: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
-	51, // 64: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
-	52, // 65: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
-	53, // 66: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
-	54, // 67: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
-	20, // 68: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
-	69, // [69:69] is the sub-list for method output_type
-	69, // [69:69] is the sub-list for method input_type
-	69, // [69:69] is the sub-list for extension type_name
-	69, // [69:69] is the sub-list for extension extendee
-	0,  // [0:69] is the sub-list for field type_name
+	28, // 22: berth.v1.LogEntry.keyring_set:type_name -> berth.v1.Keyring
+	29, // 23: berth.v1.LogEntry.variable_reencrypted:type_name -> berth.v1.Variable
+	4,  // 24: berth.v1.LogEntry.schedule_run:type_name -> berth.v1.ScheduleRun
+	30, // 25: berth.v1.LogEntry.image_registered:type_name -> berth.v1.ImageRegistered
+	31, // 26: berth.v1.LogEntry.image_deleted:type_name -> berth.v1.ImageDeleted
+	32, // 27: berth.v1.LogEntry.volume_changed:type_name -> berth.v1.VolumeChanged
+	33, // 28: berth.v1.LogEntry.access_changed:type_name -> berth.v1.AccessChanged
+	34, // 29: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
+	35, // 30: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
+	36, // 31: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
+	23, // 32: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
+	21, // 33: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
+	34, // 34: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
+	35, // 35: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
+	35, // 36: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
+	37, // 37: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
+	38, // 38: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
+	29, // 39: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
+	35, // 40: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
+	39, // 41: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
+	40, // 42: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
+	41, // 43: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
+	42, // 44: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
+	43, // 45: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
+	44, // 46: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
+	35, // 47: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
+	17, // 48: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
+	18, // 49: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
+	24, // 50: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
+	25, // 51: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
+	34, // 52: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
+	34, // 53: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
+	39, // 54: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
+	35, // 55: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
+	45, // 56: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
+	26, // 57: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
+	46, // 58: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
+	47, // 59: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
+	48, // 60: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
+	49, // 61: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
+	50, // 62: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
+	51, // 63: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
+	29, // 64: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
+	28, // 65: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
+	36, // 66: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
+	52, // 67: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
+	53, // 68: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
+	54, // 69: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
+	55, // 70: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
+	20, // 71: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
+	72, // [72:72] is the sub-list for method output_type
+	72, // [72:72] is the sub-list for method input_type
+	72, // [72:72] is the sub-list for extension type_name
+	72, // [72:72] is the sub-list for extension extendee
+	0,  // [0:72] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_log_proto_init() }
@@ -2513,6 +2571,7 @@ func file_berth_v1_log_proto_init() {
 	file_berth_v1_evaluation_proto_init()
 	file_berth_v1_image_proto_init()
 	file_berth_v1_job_proto_init()
+	file_berth_v1_keyring_proto_init()
 	file_berth_v1_namespace_proto_init()
 	file_berth_v1_node_proto_init()
 	file_berth_v1_service_proto_init()
@@ -2541,6 +2600,8 @@ func file_berth_v1_log_proto_init() {
 		(*LogEntry_AllocHealthSet)(nil),
 		(*LogEntry_VariableSet)(nil),
 		(*LogEntry_VariableDeleted)(nil),
+		(*LogEntry_KeyringSet)(nil),
+		(*LogEntry_VariableReencrypted)(nil),
 		(*LogEntry_ScheduleRun)(nil),
 		(*LogEntry_ImageRegistered)(nil),
 		(*LogEntry_ImageDeleted)(nil),
@@ -2566,6 +2627,7 @@ func file_berth_v1_log_proto_init() {
 		(*SnapshotRecord_Deployment)(nil),
 		(*SnapshotRecord_ServiceInstance)(nil),
 		(*SnapshotRecord_Variable)(nil),
+		(*SnapshotRecord_Keyring)(nil),
 		(*SnapshotRecord_ScalingEvent)(nil),
 		(*SnapshotRecord_Image)(nil),
 		(*SnapshotRecord_Volume)(nil),

@@ -402,6 +402,7 @@ type Topic struct {
 	//	*Topic_Address
 	//	*Topic_Node
 	//	*Topic_Variable
+	//	*Topic_Identity
 	Topic         isTopic_Topic `protobuf_oneof:"topic"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -480,6 +481,15 @@ func (x *Topic) GetVariable() *VariableName {
 	return nil
 }
 
+func (x *Topic) GetIdentity() *IdentityName {
+	if x != nil {
+		if x, ok := x.Topic.(*Topic_Identity); ok {
+			return x.Identity
+		}
+	}
+	return nil
+}
+
 type isTopic_Topic interface {
 	isTopic_Topic()
 }
@@ -502,6 +512,10 @@ type Topic_Variable struct {
 	Variable *VariableName `protobuf:"bytes,4,opt,name=variable,proto3,oneof"`
 }
 
+type Topic_Identity struct {
+	Identity *IdentityName `protobuf:"bytes,5,opt,name=identity,proto3,oneof"`
+}
+
 func (*Topic_Service) isTopic_Topic() {}
 
 func (*Topic_Address) isTopic_Topic() {}
@@ -509,6 +523,61 @@ func (*Topic_Address) isTopic_Topic() {}
 func (*Topic_Node) isTopic_Topic() {}
 
 func (*Topic_Variable) isTopic_Topic() {}
+
+func (*Topic_Identity) isTopic_Topic() {}
+
+// IdentityName selects the workload identity of a task on the agent's own node.
+type IdentityName struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	AllocId       string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
+	Task          string                 `protobuf:"bytes,2,opt,name=task,proto3" json:"task,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IdentityName) Reset() {
+	*x = IdentityName{}
+	mi := &file_berth_v1_session_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IdentityName) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IdentityName) ProtoMessage() {}
+
+func (x *IdentityName) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_session_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IdentityName.ProtoReflect.Descriptor instead.
+func (*IdentityName) Descriptor() ([]byte, []int) {
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *IdentityName) GetAllocId() string {
+	if x != nil {
+		return x.AllocId
+	}
+	return ""
+}
+
+func (x *IdentityName) GetTask() string {
+	if x != nil {
+		return x.Task
+	}
+	return ""
+}
 
 type ServiceName struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -520,7 +589,7 @@ type ServiceName struct {
 
 func (x *ServiceName) Reset() {
 	*x = ServiceName{}
-	mi := &file_berth_v1_session_proto_msgTypes[6]
+	mi := &file_berth_v1_session_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -532,7 +601,7 @@ func (x *ServiceName) String() string {
 func (*ServiceName) ProtoMessage() {}
 
 func (x *ServiceName) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[6]
+	mi := &file_berth_v1_session_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -545,7 +614,7 @@ func (x *ServiceName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceName.ProtoReflect.Descriptor instead.
 func (*ServiceName) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ServiceName) GetNamespace() string {
@@ -572,7 +641,7 @@ type VariableName struct {
 
 func (x *VariableName) Reset() {
 	*x = VariableName{}
-	mi := &file_berth_v1_session_proto_msgTypes[7]
+	mi := &file_berth_v1_session_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -584,7 +653,7 @@ func (x *VariableName) String() string {
 func (*VariableName) ProtoMessage() {}
 
 func (x *VariableName) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[7]
+	mi := &file_berth_v1_session_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -597,7 +666,7 @@ func (x *VariableName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VariableName.ProtoReflect.Descriptor instead.
 func (*VariableName) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{7}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *VariableName) GetNamespace() string {
@@ -621,16 +690,18 @@ type Known struct {
 	// Of a service: all instances, ready or not. Of an address: those that have it.
 	Instances []*ServiceInstance `protobuf:"bytes,2,rep,name=instances,proto3" json:"instances,omitempty"`
 	// Of a node, or an address: name and address of the node.
-	NodeName      string    `protobuf:"bytes,3,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
-	NodeAddress   string    `protobuf:"bytes,4,opt,name=node_address,json=nodeAddress,proto3" json:"node_address,omitempty"`
-	Variable      *Variable `protobuf:"bytes,5,opt,name=variable,proto3" json:"variable,omitempty"`
+	NodeName    string    `protobuf:"bytes,3,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
+	NodeAddress string    `protobuf:"bytes,4,opt,name=node_address,json=nodeAddress,proto3" json:"node_address,omitempty"`
+	Variable    *Variable `protobuf:"bytes,5,opt,name=variable,proto3" json:"variable,omitempty"`
+	// A signed JWT. The server sends a new one when half of its lifetime has passed.
+	IdentityToken string `protobuf:"bytes,6,opt,name=identity_token,json=identityToken,proto3" json:"identity_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Known) Reset() {
 	*x = Known{}
-	mi := &file_berth_v1_session_proto_msgTypes[8]
+	mi := &file_berth_v1_session_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -642,7 +713,7 @@ func (x *Known) String() string {
 func (*Known) ProtoMessage() {}
 
 func (x *Known) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[8]
+	mi := &file_berth_v1_session_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -655,7 +726,7 @@ func (x *Known) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Known.ProtoReflect.Descriptor instead.
 func (*Known) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{8}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Known) GetTopic() *Topic {
@@ -693,6 +764,13 @@ func (x *Known) GetVariable() *Variable {
 	return nil
 }
 
+func (x *Known) GetIdentityToken() string {
+	if x != nil {
+		return x.IdentityToken
+	}
+	return ""
+}
+
 type ServerMessage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Body:
@@ -711,7 +789,7 @@ type ServerMessage struct {
 
 func (x *ServerMessage) Reset() {
 	*x = ServerMessage{}
-	mi := &file_berth_v1_session_proto_msgTypes[9]
+	mi := &file_berth_v1_session_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -723,7 +801,7 @@ func (x *ServerMessage) String() string {
 func (*ServerMessage) ProtoMessage() {}
 
 func (x *ServerMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[9]
+	mi := &file_berth_v1_session_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -736,7 +814,7 @@ func (x *ServerMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerMessage.ProtoReflect.Descriptor instead.
 func (*ServerMessage) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{9}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ServerMessage) GetBody() isServerMessage_Body {
@@ -871,7 +949,7 @@ type Welcome struct {
 
 func (x *Welcome) Reset() {
 	*x = Welcome{}
-	mi := &file_berth_v1_session_proto_msgTypes[10]
+	mi := &file_berth_v1_session_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -883,7 +961,7 @@ func (x *Welcome) String() string {
 func (*Welcome) ProtoMessage() {}
 
 func (x *Welcome) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[10]
+	mi := &file_berth_v1_session_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -896,7 +974,7 @@ func (x *Welcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Welcome.ProtoReflect.Descriptor instead.
 func (*Welcome) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{10}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Welcome) GetClusterId() string {
@@ -941,7 +1019,7 @@ type HeartbeatAck struct {
 
 func (x *HeartbeatAck) Reset() {
 	*x = HeartbeatAck{}
-	mi := &file_berth_v1_session_proto_msgTypes[11]
+	mi := &file_berth_v1_session_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -953,7 +1031,7 @@ func (x *HeartbeatAck) String() string {
 func (*HeartbeatAck) ProtoMessage() {}
 
 func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[11]
+	mi := &file_berth_v1_session_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -966,7 +1044,7 @@ func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatAck.ProtoReflect.Descriptor instead.
 func (*HeartbeatAck) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{11}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *HeartbeatAck) GetServerTime() *timestamppb.Timestamp {
@@ -1001,7 +1079,7 @@ type ReportAck struct {
 
 func (x *ReportAck) Reset() {
 	*x = ReportAck{}
-	mi := &file_berth_v1_session_proto_msgTypes[12]
+	mi := &file_berth_v1_session_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1013,7 +1091,7 @@ func (x *ReportAck) String() string {
 func (*ReportAck) ProtoMessage() {}
 
 func (x *ReportAck) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[12]
+	mi := &file_berth_v1_session_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1026,7 +1104,7 @@ func (x *ReportAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportAck.ProtoReflect.Descriptor instead.
 func (*ReportAck) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{12}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReportAck) GetSequence() uint64 {
@@ -1052,7 +1130,7 @@ type Redirect struct {
 
 func (x *Redirect) Reset() {
 	*x = Redirect{}
-	mi := &file_berth_v1_session_proto_msgTypes[13]
+	mi := &file_berth_v1_session_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1064,7 +1142,7 @@ func (x *Redirect) String() string {
 func (*Redirect) ProtoMessage() {}
 
 func (x *Redirect) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[13]
+	mi := &file_berth_v1_session_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1077,7 +1155,7 @@ func (x *Redirect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Redirect.ProtoReflect.Descriptor instead.
 func (*Redirect) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{13}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Redirect) GetReason() string {
@@ -1107,7 +1185,7 @@ type Assignments struct {
 
 func (x *Assignments) Reset() {
 	*x = Assignments{}
-	mi := &file_berth_v1_session_proto_msgTypes[14]
+	mi := &file_berth_v1_session_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1119,7 +1197,7 @@ func (x *Assignments) String() string {
 func (*Assignments) ProtoMessage() {}
 
 func (x *Assignments) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[14]
+	mi := &file_berth_v1_session_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1132,7 +1210,7 @@ func (x *Assignments) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignments.ProtoReflect.Descriptor instead.
 func (*Assignments) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{14}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Assignments) GetComplete() bool {
@@ -1218,7 +1296,7 @@ type StreamOrder struct {
 
 func (x *StreamOrder) Reset() {
 	*x = StreamOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[15]
+	mi := &file_berth_v1_session_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1230,7 +1308,7 @@ func (x *StreamOrder) String() string {
 func (*StreamOrder) ProtoMessage() {}
 
 func (x *StreamOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[15]
+	mi := &file_berth_v1_session_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1243,7 +1321,7 @@ func (x *StreamOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOrder.ProtoReflect.Descriptor instead.
 func (*StreamOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{15}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *StreamOrder) GetStreamId() string {
@@ -1699,7 +1777,7 @@ type SendDiskOrder struct {
 
 func (x *SendDiskOrder) Reset() {
 	*x = SendDiskOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[16]
+	mi := &file_berth_v1_session_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1711,7 +1789,7 @@ func (x *SendDiskOrder) String() string {
 func (*SendDiskOrder) ProtoMessage() {}
 
 func (x *SendDiskOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[16]
+	mi := &file_berth_v1_session_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1724,7 +1802,7 @@ func (x *SendDiskOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SendDiskOrder.ProtoReflect.Descriptor instead.
 func (*SendDiskOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{16}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SendDiskOrder) GetAllocId() string {
@@ -1755,7 +1833,7 @@ type FetchDiskRequest struct {
 
 func (x *FetchDiskRequest) Reset() {
 	*x = FetchDiskRequest{}
-	mi := &file_berth_v1_session_proto_msgTypes[17]
+	mi := &file_berth_v1_session_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1767,7 +1845,7 @@ func (x *FetchDiskRequest) String() string {
 func (*FetchDiskRequest) ProtoMessage() {}
 
 func (x *FetchDiskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[17]
+	mi := &file_berth_v1_session_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1780,7 +1858,7 @@ func (x *FetchDiskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchDiskRequest.ProtoReflect.Descriptor instead.
 func (*FetchDiskRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{17}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *FetchDiskRequest) GetNodeId() string {
@@ -1815,7 +1893,7 @@ type TakeOverRequest struct {
 
 func (x *TakeOverRequest) Reset() {
 	*x = TakeOverRequest{}
-	mi := &file_berth_v1_session_proto_msgTypes[18]
+	mi := &file_berth_v1_session_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1827,7 +1905,7 @@ func (x *TakeOverRequest) String() string {
 func (*TakeOverRequest) ProtoMessage() {}
 
 func (x *TakeOverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[18]
+	mi := &file_berth_v1_session_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1840,7 +1918,7 @@ func (x *TakeOverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOverRequest.ProtoReflect.Descriptor instead.
 func (*TakeOverRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{18}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *TakeOverRequest) GetNodeId() string {
@@ -1868,7 +1946,7 @@ type HandOverOrder struct {
 
 func (x *HandOverOrder) Reset() {
 	*x = HandOverOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[19]
+	mi := &file_berth_v1_session_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1880,7 +1958,7 @@ func (x *HandOverOrder) String() string {
 func (*HandOverOrder) ProtoMessage() {}
 
 func (x *HandOverOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[19]
+	mi := &file_berth_v1_session_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1893,7 +1971,7 @@ func (x *HandOverOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandOverOrder.ProtoReflect.Descriptor instead.
 func (*HandOverOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{19}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *HandOverOrder) GetAllocId() string {
@@ -1928,7 +2006,7 @@ type MoveFrame struct {
 
 func (x *MoveFrame) Reset() {
 	*x = MoveFrame{}
-	mi := &file_berth_v1_session_proto_msgTypes[20]
+	mi := &file_berth_v1_session_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1940,7 +2018,7 @@ func (x *MoveFrame) String() string {
 func (*MoveFrame) ProtoMessage() {}
 
 func (x *MoveFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[20]
+	mi := &file_berth_v1_session_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1953,7 +2031,7 @@ func (x *MoveFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveFrame.ProtoReflect.Descriptor instead.
 func (*MoveFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{20}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *MoveFrame) GetBody() isMoveFrame_Body {
@@ -2038,7 +2116,7 @@ type HandedOver struct {
 
 func (x *HandedOver) Reset() {
 	*x = HandedOver{}
-	mi := &file_berth_v1_session_proto_msgTypes[21]
+	mi := &file_berth_v1_session_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2050,7 +2128,7 @@ func (x *HandedOver) String() string {
 func (*HandedOver) ProtoMessage() {}
 
 func (x *HandedOver) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[21]
+	mi := &file_berth_v1_session_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2063,7 +2141,7 @@ func (x *HandedOver) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HandedOver.ProtoReflect.Descriptor instead.
 func (*HandedOver) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{21}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *HandedOver) GetDowntime() *durationpb.Duration {
@@ -2104,7 +2182,7 @@ type StreamFrame struct {
 
 func (x *StreamFrame) Reset() {
 	*x = StreamFrame{}
-	mi := &file_berth_v1_session_proto_msgTypes[22]
+	mi := &file_berth_v1_session_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2116,7 +2194,7 @@ func (x *StreamFrame) String() string {
 func (*StreamFrame) ProtoMessage() {}
 
 func (x *StreamFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[22]
+	mi := &file_berth_v1_session_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2129,7 +2207,7 @@ func (x *StreamFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamFrame.ProtoReflect.Descriptor instead.
 func (*StreamFrame) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{22}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *StreamFrame) GetBody() isStreamFrame_Body {
@@ -2457,7 +2535,7 @@ type RelayOrder struct {
 
 func (x *RelayOrder) Reset() {
 	*x = RelayOrder{}
-	mi := &file_berth_v1_session_proto_msgTypes[23]
+	mi := &file_berth_v1_session_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2469,7 +2547,7 @@ func (x *RelayOrder) String() string {
 func (*RelayOrder) ProtoMessage() {}
 
 func (x *RelayOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_session_proto_msgTypes[23]
+	mi := &file_berth_v1_session_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2482,7 +2560,7 @@ func (x *RelayOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayOrder.ProtoReflect.Descriptor instead.
 func (*RelayOrder) Descriptor() ([]byte, []int) {
-	return file_berth_v1_session_proto_rawDescGZIP(), []int{23}
+	return file_berth_v1_session_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RelayOrder) GetNodeId() string {
@@ -2526,25 +2604,30 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x125\n" +
 	"\aupdates\x18\x02 \x03(\v2\x1b.berth.v1.AllocStatusUpdateR\aupdates\"0\n" +
 	"\x05Watch\x12'\n" +
-	"\x06topics\x18\x01 \x03(\v2\x0f.berth.v1.TopicR\x06topics\"\xab\x01\n" +
+	"\x06topics\x18\x01 \x03(\v2\x0f.berth.v1.TopicR\x06topics\"\xe1\x01\n" +
 	"\x05Topic\x121\n" +
 	"\aservice\x18\x01 \x01(\v2\x15.berth.v1.ServiceNameH\x00R\aservice\x12\x1a\n" +
 	"\aaddress\x18\x02 \x01(\tH\x00R\aaddress\x12\x14\n" +
 	"\x04node\x18\x03 \x01(\tH\x00R\x04node\x124\n" +
-	"\bvariable\x18\x04 \x01(\v2\x16.berth.v1.VariableNameH\x00R\bvariableB\a\n" +
-	"\x05topic\"E\n" +
+	"\bvariable\x18\x04 \x01(\v2\x16.berth.v1.VariableNameH\x00R\bvariable\x124\n" +
+	"\bidentity\x18\x05 \x01(\v2\x16.berth.v1.IdentityNameH\x00R\bidentityB\a\n" +
+	"\x05topic\"=\n" +
+	"\fIdentityName\x12\x19\n" +
+	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x12\n" +
+	"\x04task\x18\x02 \x01(\tR\x04task\"E\n" +
 	"\vServiceName\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\"H\n" +
 	"\fVariableName\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1a\n" +
-	"\bvariable\x18\x02 \x01(\tR\bvariable\"\xd7\x01\n" +
+	"\bvariable\x18\x02 \x01(\tR\bvariable\"\xfe\x01\n" +
 	"\x05Known\x12%\n" +
 	"\x05topic\x18\x01 \x01(\v2\x0f.berth.v1.TopicR\x05topic\x127\n" +
 	"\tinstances\x18\x02 \x03(\v2\x19.berth.v1.ServiceInstanceR\tinstances\x12\x1b\n" +
 	"\tnode_name\x18\x03 \x01(\tR\bnodeName\x12!\n" +
 	"\fnode_address\x18\x04 \x01(\tR\vnodeAddress\x12.\n" +
-	"\bvariable\x18\x05 \x01(\v2\x12.berth.v1.VariableR\bvariable\"\xea\x02\n" +
+	"\bvariable\x18\x05 \x01(\v2\x12.berth.v1.VariableR\bvariable\x12%\n" +
+	"\x0eidentity_token\x18\x06 \x01(\tR\ridentityToken\"\xea\x02\n" +
 	"\rServerMessage\x12-\n" +
 	"\awelcome\x18\x01 \x01(\v2\x11.berth.v1.WelcomeH\x00R\awelcome\x129\n" +
 	"\vassignments\x18\x02 \x01(\v2\x15.berth.v1.AssignmentsH\x00R\vassignments\x12'\n" +
@@ -2689,7 +2772,7 @@ func file_berth_v1_session_proto_rawDescGZIP() []byte {
 	return file_berth_v1_session_proto_rawDescData
 }
 
-var file_berth_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_berth_v1_session_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_berth_v1_session_proto_goTypes = []any{
 	(*AgentMessage)(nil),               // 0: berth.v1.AgentMessage
 	(*Hello)(nil),                      // 1: berth.v1.Hello
@@ -2697,171 +2780,173 @@ var file_berth_v1_session_proto_goTypes = []any{
 	(*StatusReport)(nil),               // 3: berth.v1.StatusReport
 	(*Watch)(nil),                      // 4: berth.v1.Watch
 	(*Topic)(nil),                      // 5: berth.v1.Topic
-	(*ServiceName)(nil),                // 6: berth.v1.ServiceName
-	(*VariableName)(nil),               // 7: berth.v1.VariableName
-	(*Known)(nil),                      // 8: berth.v1.Known
-	(*ServerMessage)(nil),              // 9: berth.v1.ServerMessage
-	(*Welcome)(nil),                    // 10: berth.v1.Welcome
-	(*HeartbeatAck)(nil),               // 11: berth.v1.HeartbeatAck
-	(*ReportAck)(nil),                  // 12: berth.v1.ReportAck
-	(*Redirect)(nil),                   // 13: berth.v1.Redirect
-	(*Assignments)(nil),                // 14: berth.v1.Assignments
-	(*StreamOrder)(nil),                // 15: berth.v1.StreamOrder
-	(*SendDiskOrder)(nil),              // 16: berth.v1.SendDiskOrder
-	(*FetchDiskRequest)(nil),           // 17: berth.v1.FetchDiskRequest
-	(*TakeOverRequest)(nil),            // 18: berth.v1.TakeOverRequest
-	(*HandOverOrder)(nil),              // 19: berth.v1.HandOverOrder
-	(*MoveFrame)(nil),                  // 20: berth.v1.MoveFrame
-	(*HandedOver)(nil),                 // 21: berth.v1.HandedOver
-	(*StreamFrame)(nil),                // 22: berth.v1.StreamFrame
-	(*RelayOrder)(nil),                 // 23: berth.v1.RelayOrder
-	(*Node)(nil),                       // 24: berth.v1.Node
-	(*AllocStatusUpdate)(nil),          // 25: berth.v1.AllocStatusUpdate
-	(*ServiceInstance)(nil),            // 26: berth.v1.ServiceInstance
-	(*Variable)(nil),                   // 27: berth.v1.Variable
-	(*durationpb.Duration)(nil),        // 28: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),      // 29: google.protobuf.Timestamp
-	(*Problem)(nil),                    // 30: berth.v1.Problem
-	(*Job)(nil),                        // 31: berth.v1.Job
-	(*Alloc)(nil),                      // 32: berth.v1.Alloc
-	(*LogsRequest)(nil),                // 33: berth.v1.LogsRequest
-	(*ExecStart)(nil),                  // 34: berth.v1.ExecStart
-	(*ListFilesRequest)(nil),           // 35: berth.v1.ListFilesRequest
-	(*StatFileRequest)(nil),            // 36: berth.v1.StatFileRequest
-	(*ReadFileRequest)(nil),            // 37: berth.v1.ReadFileRequest
-	(*SignalAllocRequest)(nil),         // 38: berth.v1.SignalAllocRequest
-	(*RestartAllocRequest)(nil),        // 39: berth.v1.RestartAllocRequest
-	(*AttachStart)(nil),                // 40: berth.v1.AttachStart
-	(*ControlAllocRequest)(nil),        // 41: berth.v1.ControlAllocRequest
-	(*ScreenshotAllocRequest)(nil),     // 42: berth.v1.ScreenshotAllocRequest
-	(*SnapshotAllocRequest)(nil),       // 43: berth.v1.SnapshotAllocRequest
-	(*ListAllocSnapshotsRequest)(nil),  // 44: berth.v1.ListAllocSnapshotsRequest
-	(*RevertAllocRequest)(nil),         // 45: berth.v1.RevertAllocRequest
-	(*DeleteAllocSnapshotRequest)(nil), // 46: berth.v1.DeleteAllocSnapshotRequest
-	(*ExportAllocRequest)(nil),         // 47: berth.v1.ExportAllocRequest
-	(*CaptureOrder)(nil),               // 48: berth.v1.CaptureOrder
-	(*BackupOrder)(nil),                // 49: berth.v1.BackupOrder
-	(*BackupRef)(nil),                  // 50: berth.v1.BackupRef
-	(*RestoreAllocRequest)(nil),        // 51: berth.v1.RestoreAllocRequest
-	(*CreateVolumeRequest)(nil),        // 52: berth.v1.CreateVolumeRequest
-	(*DeleteVolumeRequest)(nil),        // 53: berth.v1.DeleteVolumeRequest
-	(*RecycleOrder)(nil),               // 54: berth.v1.RecycleOrder
-	(*GetDiskUsageRequest)(nil),        // 55: berth.v1.GetDiskUsageRequest
-	(*GetDeviceStatsRequest)(nil),      // 56: berth.v1.GetDeviceStatsRequest
-	(*PartitionDeviceRequest)(nil),     // 57: berth.v1.PartitionDeviceRequest
-	(*Migration)(nil),                  // 58: berth.v1.Migration
-	(*LogFrame)(nil),                   // 59: berth.v1.LogFrame
-	(*ExecFrame)(nil),                  // 60: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),          // 61: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                   // 62: berth.v1.FileInfo
-	(*FileChunk)(nil),                  // 63: berth.v1.FileChunk
-	(*AttachFrame)(nil),                // 64: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),    // 65: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),              // 66: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil), // 67: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                  // 68: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),        // 69: berth.v1.ListBackupsResponse
-	(*DiskUsage)(nil),                  // 70: berth.v1.DiskUsage
-	(*GetDeviceStatsResponse)(nil),     // 71: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),    // 72: berth.v1.PartitionDeviceResponse
-	(*ResolveImageRequest)(nil),        // 73: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),          // 74: berth.v1.FetchImageRequest
-	(*Image)(nil),                      // 75: berth.v1.Image
-	(*ImageChunk)(nil),                 // 76: berth.v1.ImageChunk
+	(*IdentityName)(nil),               // 6: berth.v1.IdentityName
+	(*ServiceName)(nil),                // 7: berth.v1.ServiceName
+	(*VariableName)(nil),               // 8: berth.v1.VariableName
+	(*Known)(nil),                      // 9: berth.v1.Known
+	(*ServerMessage)(nil),              // 10: berth.v1.ServerMessage
+	(*Welcome)(nil),                    // 11: berth.v1.Welcome
+	(*HeartbeatAck)(nil),               // 12: berth.v1.HeartbeatAck
+	(*ReportAck)(nil),                  // 13: berth.v1.ReportAck
+	(*Redirect)(nil),                   // 14: berth.v1.Redirect
+	(*Assignments)(nil),                // 15: berth.v1.Assignments
+	(*StreamOrder)(nil),                // 16: berth.v1.StreamOrder
+	(*SendDiskOrder)(nil),              // 17: berth.v1.SendDiskOrder
+	(*FetchDiskRequest)(nil),           // 18: berth.v1.FetchDiskRequest
+	(*TakeOverRequest)(nil),            // 19: berth.v1.TakeOverRequest
+	(*HandOverOrder)(nil),              // 20: berth.v1.HandOverOrder
+	(*MoveFrame)(nil),                  // 21: berth.v1.MoveFrame
+	(*HandedOver)(nil),                 // 22: berth.v1.HandedOver
+	(*StreamFrame)(nil),                // 23: berth.v1.StreamFrame
+	(*RelayOrder)(nil),                 // 24: berth.v1.RelayOrder
+	(*Node)(nil),                       // 25: berth.v1.Node
+	(*AllocStatusUpdate)(nil),          // 26: berth.v1.AllocStatusUpdate
+	(*ServiceInstance)(nil),            // 27: berth.v1.ServiceInstance
+	(*Variable)(nil),                   // 28: berth.v1.Variable
+	(*durationpb.Duration)(nil),        // 29: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),      // 30: google.protobuf.Timestamp
+	(*Problem)(nil),                    // 31: berth.v1.Problem
+	(*Job)(nil),                        // 32: berth.v1.Job
+	(*Alloc)(nil),                      // 33: berth.v1.Alloc
+	(*LogsRequest)(nil),                // 34: berth.v1.LogsRequest
+	(*ExecStart)(nil),                  // 35: berth.v1.ExecStart
+	(*ListFilesRequest)(nil),           // 36: berth.v1.ListFilesRequest
+	(*StatFileRequest)(nil),            // 37: berth.v1.StatFileRequest
+	(*ReadFileRequest)(nil),            // 38: berth.v1.ReadFileRequest
+	(*SignalAllocRequest)(nil),         // 39: berth.v1.SignalAllocRequest
+	(*RestartAllocRequest)(nil),        // 40: berth.v1.RestartAllocRequest
+	(*AttachStart)(nil),                // 41: berth.v1.AttachStart
+	(*ControlAllocRequest)(nil),        // 42: berth.v1.ControlAllocRequest
+	(*ScreenshotAllocRequest)(nil),     // 43: berth.v1.ScreenshotAllocRequest
+	(*SnapshotAllocRequest)(nil),       // 44: berth.v1.SnapshotAllocRequest
+	(*ListAllocSnapshotsRequest)(nil),  // 45: berth.v1.ListAllocSnapshotsRequest
+	(*RevertAllocRequest)(nil),         // 46: berth.v1.RevertAllocRequest
+	(*DeleteAllocSnapshotRequest)(nil), // 47: berth.v1.DeleteAllocSnapshotRequest
+	(*ExportAllocRequest)(nil),         // 48: berth.v1.ExportAllocRequest
+	(*CaptureOrder)(nil),               // 49: berth.v1.CaptureOrder
+	(*BackupOrder)(nil),                // 50: berth.v1.BackupOrder
+	(*BackupRef)(nil),                  // 51: berth.v1.BackupRef
+	(*RestoreAllocRequest)(nil),        // 52: berth.v1.RestoreAllocRequest
+	(*CreateVolumeRequest)(nil),        // 53: berth.v1.CreateVolumeRequest
+	(*DeleteVolumeRequest)(nil),        // 54: berth.v1.DeleteVolumeRequest
+	(*RecycleOrder)(nil),               // 55: berth.v1.RecycleOrder
+	(*GetDiskUsageRequest)(nil),        // 56: berth.v1.GetDiskUsageRequest
+	(*GetDeviceStatsRequest)(nil),      // 57: berth.v1.GetDeviceStatsRequest
+	(*PartitionDeviceRequest)(nil),     // 58: berth.v1.PartitionDeviceRequest
+	(*Migration)(nil),                  // 59: berth.v1.Migration
+	(*LogFrame)(nil),                   // 60: berth.v1.LogFrame
+	(*ExecFrame)(nil),                  // 61: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),          // 62: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                   // 63: berth.v1.FileInfo
+	(*FileChunk)(nil),                  // 64: berth.v1.FileChunk
+	(*AttachFrame)(nil),                // 65: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),    // 66: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),              // 67: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil), // 68: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                  // 69: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),        // 70: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                  // 71: berth.v1.DiskUsage
+	(*GetDeviceStatsResponse)(nil),     // 72: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),    // 73: berth.v1.PartitionDeviceResponse
+	(*ResolveImageRequest)(nil),        // 74: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),          // 75: berth.v1.FetchImageRequest
+	(*Image)(nil),                      // 76: berth.v1.Image
+	(*ImageChunk)(nil),                 // 77: berth.v1.ImageChunk
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.AgentMessage.hello:type_name -> berth.v1.Hello
 	2,  // 1: berth.v1.AgentMessage.heartbeat:type_name -> berth.v1.Heartbeat
 	3,  // 2: berth.v1.AgentMessage.report:type_name -> berth.v1.StatusReport
-	24, // 3: berth.v1.AgentMessage.node:type_name -> berth.v1.Node
+	25, // 3: berth.v1.AgentMessage.node:type_name -> berth.v1.Node
 	4,  // 4: berth.v1.AgentMessage.watch:type_name -> berth.v1.Watch
-	24, // 5: berth.v1.Hello.node:type_name -> berth.v1.Node
-	25, // 6: berth.v1.StatusReport.updates:type_name -> berth.v1.AllocStatusUpdate
+	25, // 5: berth.v1.Hello.node:type_name -> berth.v1.Node
+	26, // 6: berth.v1.StatusReport.updates:type_name -> berth.v1.AllocStatusUpdate
 	5,  // 7: berth.v1.Watch.topics:type_name -> berth.v1.Topic
-	6,  // 8: berth.v1.Topic.service:type_name -> berth.v1.ServiceName
-	7,  // 9: berth.v1.Topic.variable:type_name -> berth.v1.VariableName
-	5,  // 10: berth.v1.Known.topic:type_name -> berth.v1.Topic
-	26, // 11: berth.v1.Known.instances:type_name -> berth.v1.ServiceInstance
-	27, // 12: berth.v1.Known.variable:type_name -> berth.v1.Variable
-	10, // 13: berth.v1.ServerMessage.welcome:type_name -> berth.v1.Welcome
-	14, // 14: berth.v1.ServerMessage.assignments:type_name -> berth.v1.Assignments
-	12, // 15: berth.v1.ServerMessage.ack:type_name -> berth.v1.ReportAck
-	11, // 16: berth.v1.ServerMessage.heartbeat:type_name -> berth.v1.HeartbeatAck
-	15, // 17: berth.v1.ServerMessage.open:type_name -> berth.v1.StreamOrder
-	13, // 18: berth.v1.ServerMessage.redirect:type_name -> berth.v1.Redirect
-	8,  // 19: berth.v1.ServerMessage.known:type_name -> berth.v1.Known
-	28, // 20: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
-	29, // 21: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
-	30, // 22: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
-	31, // 23: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
-	32, // 24: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
-	33, // 25: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
-	34, // 26: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
-	35, // 27: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
-	36, // 28: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
-	37, // 29: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
-	38, // 30: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
-	39, // 31: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
-	16, // 32: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
-	40, // 33: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
-	41, // 34: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
-	42, // 35: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
-	43, // 36: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
-	44, // 37: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
-	45, // 38: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
-	46, // 39: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
-	19, // 40: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
-	47, // 41: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
-	48, // 42: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
-	49, // 43: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
-	50, // 44: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
-	50, // 45: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
-	51, // 46: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
-	52, // 47: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
-	53, // 48: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
-	54, // 49: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
-	55, // 50: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
-	56, // 51: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
-	57, // 52: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
-	58, // 53: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	21, // 54: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	28, // 55: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	59, // 56: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	60, // 57: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	61, // 58: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	62, // 59: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	63, // 60: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	30, // 61: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	23, // 62: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	64, // 63: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	65, // 64: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	66, // 65: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	67, // 66: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	18, // 67: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	20, // 68: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	68, // 69: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	69, // 70: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	70, // 71: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	71, // 72: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	72, // 73: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	15, // 74: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	0,  // 75: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	22, // 76: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	17, // 77: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	22, // 78: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	73, // 79: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	74, // 80: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	9,  // 81: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	22, // 82: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	63, // 83: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	22, // 84: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	75, // 85: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	76, // 86: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	81, // [81:87] is the sub-list for method output_type
-	75, // [75:81] is the sub-list for method input_type
-	75, // [75:75] is the sub-list for extension type_name
-	75, // [75:75] is the sub-list for extension extendee
-	0,  // [0:75] is the sub-list for field type_name
+	7,  // 8: berth.v1.Topic.service:type_name -> berth.v1.ServiceName
+	8,  // 9: berth.v1.Topic.variable:type_name -> berth.v1.VariableName
+	6,  // 10: berth.v1.Topic.identity:type_name -> berth.v1.IdentityName
+	5,  // 11: berth.v1.Known.topic:type_name -> berth.v1.Topic
+	27, // 12: berth.v1.Known.instances:type_name -> berth.v1.ServiceInstance
+	28, // 13: berth.v1.Known.variable:type_name -> berth.v1.Variable
+	11, // 14: berth.v1.ServerMessage.welcome:type_name -> berth.v1.Welcome
+	15, // 15: berth.v1.ServerMessage.assignments:type_name -> berth.v1.Assignments
+	13, // 16: berth.v1.ServerMessage.ack:type_name -> berth.v1.ReportAck
+	12, // 17: berth.v1.ServerMessage.heartbeat:type_name -> berth.v1.HeartbeatAck
+	16, // 18: berth.v1.ServerMessage.open:type_name -> berth.v1.StreamOrder
+	14, // 19: berth.v1.ServerMessage.redirect:type_name -> berth.v1.Redirect
+	9,  // 20: berth.v1.ServerMessage.known:type_name -> berth.v1.Known
+	29, // 21: berth.v1.Welcome.heartbeat_period:type_name -> google.protobuf.Duration
+	30, // 22: berth.v1.HeartbeatAck.server_time:type_name -> google.protobuf.Timestamp
+	31, // 23: berth.v1.ReportAck.problem:type_name -> berth.v1.Problem
+	32, // 24: berth.v1.Assignments.jobs:type_name -> berth.v1.Job
+	33, // 25: berth.v1.Assignments.allocs:type_name -> berth.v1.Alloc
+	34, // 26: berth.v1.StreamOrder.logs:type_name -> berth.v1.LogsRequest
+	35, // 27: berth.v1.StreamOrder.exec:type_name -> berth.v1.ExecStart
+	36, // 28: berth.v1.StreamOrder.list_files:type_name -> berth.v1.ListFilesRequest
+	37, // 29: berth.v1.StreamOrder.stat_file:type_name -> berth.v1.StatFileRequest
+	38, // 30: berth.v1.StreamOrder.read_file:type_name -> berth.v1.ReadFileRequest
+	39, // 31: berth.v1.StreamOrder.signal:type_name -> berth.v1.SignalAllocRequest
+	40, // 32: berth.v1.StreamOrder.restart:type_name -> berth.v1.RestartAllocRequest
+	17, // 33: berth.v1.StreamOrder.send_disk:type_name -> berth.v1.SendDiskOrder
+	41, // 34: berth.v1.StreamOrder.attach:type_name -> berth.v1.AttachStart
+	42, // 35: berth.v1.StreamOrder.control:type_name -> berth.v1.ControlAllocRequest
+	43, // 36: berth.v1.StreamOrder.screenshot:type_name -> berth.v1.ScreenshotAllocRequest
+	44, // 37: berth.v1.StreamOrder.snapshot:type_name -> berth.v1.SnapshotAllocRequest
+	45, // 38: berth.v1.StreamOrder.list_snapshots:type_name -> berth.v1.ListAllocSnapshotsRequest
+	46, // 39: berth.v1.StreamOrder.revert:type_name -> berth.v1.RevertAllocRequest
+	47, // 40: berth.v1.StreamOrder.delete_snapshot:type_name -> berth.v1.DeleteAllocSnapshotRequest
+	20, // 41: berth.v1.StreamOrder.hand_over:type_name -> berth.v1.HandOverOrder
+	48, // 42: berth.v1.StreamOrder.export:type_name -> berth.v1.ExportAllocRequest
+	49, // 43: berth.v1.StreamOrder.capture:type_name -> berth.v1.CaptureOrder
+	50, // 44: berth.v1.StreamOrder.backup:type_name -> berth.v1.BackupOrder
+	51, // 45: berth.v1.StreamOrder.list_backups:type_name -> berth.v1.BackupRef
+	51, // 46: berth.v1.StreamOrder.verify_backup:type_name -> berth.v1.BackupRef
+	52, // 47: berth.v1.StreamOrder.restore:type_name -> berth.v1.RestoreAllocRequest
+	53, // 48: berth.v1.StreamOrder.create_volume:type_name -> berth.v1.CreateVolumeRequest
+	54, // 49: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
+	55, // 50: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
+	56, // 51: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
+	57, // 52: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
+	58, // 53: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
+	59, // 54: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	22, // 55: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	29, // 56: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	60, // 57: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	61, // 58: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	62, // 59: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	63, // 60: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	64, // 61: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	31, // 62: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	24, // 63: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	65, // 64: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	66, // 65: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	67, // 66: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	68, // 67: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	19, // 68: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	21, // 69: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	69, // 70: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	70, // 71: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	71, // 72: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	72, // 73: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	73, // 74: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	16, // 75: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	0,  // 76: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	23, // 77: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	18, // 78: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	23, // 79: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	74, // 80: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	75, // 81: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	10, // 82: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	23, // 83: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	64, // 84: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	23, // 85: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	76, // 86: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	77, // 87: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	82, // [82:88] is the sub-list for method output_type
+	76, // [76:82] is the sub-list for method input_type
+	76, // [76:76] is the sub-list for extension type_name
+	76, // [76:76] is the sub-list for extension extendee
+	0,  // [0:76] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }
@@ -2893,8 +2978,9 @@ func file_berth_v1_session_proto_init() {
 		(*Topic_Address)(nil),
 		(*Topic_Node)(nil),
 		(*Topic_Variable)(nil),
+		(*Topic_Identity)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[9].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[10].OneofWrappers = []any{
 		(*ServerMessage_Welcome)(nil),
 		(*ServerMessage_Assignments)(nil),
 		(*ServerMessage_Ack)(nil),
@@ -2903,7 +2989,7 @@ func file_berth_v1_session_proto_init() {
 		(*ServerMessage_Redirect)(nil),
 		(*ServerMessage_Known)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[15].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[16].OneofWrappers = []any{
 		(*StreamOrder_Logs)(nil),
 		(*StreamOrder_Exec)(nil),
 		(*StreamOrder_ListFiles)(nil),
@@ -2933,13 +3019,13 @@ func file_berth_v1_session_proto_init() {
 		(*StreamOrder_DeviceStats)(nil),
 		(*StreamOrder_PartitionDevice)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[20].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[21].OneofWrappers = []any{
 		(*MoveFrame_Description)(nil),
 		(*MoveFrame_Offer)(nil),
 		(*MoveFrame_Progress)(nil),
 		(*MoveFrame_HandedOver)(nil),
 	}
-	file_berth_v1_session_proto_msgTypes[22].OneofWrappers = []any{
+	file_berth_v1_session_proto_msgTypes[23].OneofWrappers = []any{
 		(*StreamFrame_StreamId)(nil),
 		(*StreamFrame_Log)(nil),
 		(*StreamFrame_Exec)(nil),
@@ -2967,7 +3053,7 @@ func file_berth_v1_session_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_session_proto_rawDesc), len(file_berth_v1_session_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   24,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

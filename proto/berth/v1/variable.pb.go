@@ -24,16 +24,18 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Variable is a small set of named words that templates read. It is no place for
-// secrets: it is stored as it is.
+// Variable is key/value data for task templates. A secured cluster stores the items encrypted.
 type Variable struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Namespace      string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Name           string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Items          map[string]string      `protobuf:"bytes,3,rep,name=items,proto3" json:"items,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	ModifyTime     *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=modify_time,json=modifyTime,proto3" json:"modify_time,omitempty"`
-	CreateRevision uint64                 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
-	ModifyRevision uint64                 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// A name or path, such as "app/db".
+	Name       string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Items      map[string]string      `protobuf:"bytes,3,rep,name=items,proto3" json:"items,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	ModifyTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=modify_time,json=modifyTime,proto3" json:"modify_time,omitempty"`
+	// Replaces items in the Raft log and in snapshots. The API never returns it, and ignores it.
+	Encrypted      *Ciphertext `protobuf:"bytes,5,opt,name=encrypted,proto3,oneof" json:"encrypted,omitempty"`
+	CreateRevision uint64      `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
+	ModifyRevision uint64      `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -96,6 +98,13 @@ func (x *Variable) GetModifyTime() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *Variable) GetEncrypted() *Ciphertext {
+	if x != nil {
+		return x.Encrypted
+	}
+	return nil
+}
+
 func (x *Variable) GetCreateRevision() uint64 {
 	if x != nil {
 		return x.CreateRevision
@@ -108,6 +117,60 @@ func (x *Variable) GetModifyRevision() uint64 {
 		return x.ModifyRevision
 	}
 	return 0
+}
+
+// Ciphertext is data that is encrypted with a key of the keyring.
+type Ciphertext struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	KeyId string                 `protobuf:"bytes,1,opt,name=key_id,json=keyId,proto3" json:"key_id,omitempty"`
+	// AES-256-GCM: nonce, ciphertext and tag.
+	Data          []byte `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Ciphertext) Reset() {
+	*x = Ciphertext{}
+	mi := &file_berth_v1_variable_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Ciphertext) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Ciphertext) ProtoMessage() {}
+
+func (x *Ciphertext) ProtoReflect() protoreflect.Message {
+	mi := &file_berth_v1_variable_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Ciphertext.ProtoReflect.Descriptor instead.
+func (*Ciphertext) Descriptor() ([]byte, []int) {
+	return file_berth_v1_variable_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Ciphertext) GetKeyId() string {
+	if x != nil {
+		return x.KeyId
+	}
+	return ""
+}
+
+func (x *Ciphertext) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
 }
 
 // ListVariablesRequest asks for variables.
@@ -137,7 +200,7 @@ type ListVariablesRequest struct {
 
 func (x *ListVariablesRequest) Reset() {
 	*x = ListVariablesRequest{}
-	mi := &file_berth_v1_variable_proto_msgTypes[1]
+	mi := &file_berth_v1_variable_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -149,7 +212,7 @@ func (x *ListVariablesRequest) String() string {
 func (*ListVariablesRequest) ProtoMessage() {}
 
 func (x *ListVariablesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_variable_proto_msgTypes[1]
+	mi := &file_berth_v1_variable_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -162,7 +225,7 @@ func (x *ListVariablesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVariablesRequest.ProtoReflect.Descriptor instead.
 func (*ListVariablesRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_variable_proto_rawDescGZIP(), []int{1}
+	return file_berth_v1_variable_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ListVariablesRequest) GetNamespace() string {
@@ -239,7 +302,7 @@ type ListVariablesResponse struct {
 
 func (x *ListVariablesResponse) Reset() {
 	*x = ListVariablesResponse{}
-	mi := &file_berth_v1_variable_proto_msgTypes[2]
+	mi := &file_berth_v1_variable_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -251,7 +314,7 @@ func (x *ListVariablesResponse) String() string {
 func (*ListVariablesResponse) ProtoMessage() {}
 
 func (x *ListVariablesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_variable_proto_msgTypes[2]
+	mi := &file_berth_v1_variable_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -264,7 +327,7 @@ func (x *ListVariablesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVariablesResponse.ProtoReflect.Descriptor instead.
 func (*ListVariablesResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_variable_proto_rawDescGZIP(), []int{2}
+	return file_berth_v1_variable_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ListVariablesResponse) GetVariables() []*Variable {
@@ -301,7 +364,7 @@ type GetVariableRequest struct {
 
 func (x *GetVariableRequest) Reset() {
 	*x = GetVariableRequest{}
-	mi := &file_berth_v1_variable_proto_msgTypes[3]
+	mi := &file_berth_v1_variable_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -313,7 +376,7 @@ func (x *GetVariableRequest) String() string {
 func (*GetVariableRequest) ProtoMessage() {}
 
 func (x *GetVariableRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_variable_proto_msgTypes[3]
+	mi := &file_berth_v1_variable_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -326,7 +389,7 @@ func (x *GetVariableRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVariableRequest.ProtoReflect.Descriptor instead.
 func (*GetVariableRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_variable_proto_rawDescGZIP(), []int{3}
+	return file_berth_v1_variable_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *GetVariableRequest) GetName() string {
@@ -384,7 +447,7 @@ type SetVariableRequest struct {
 
 func (x *SetVariableRequest) Reset() {
 	*x = SetVariableRequest{}
-	mi := &file_berth_v1_variable_proto_msgTypes[4]
+	mi := &file_berth_v1_variable_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -396,7 +459,7 @@ func (x *SetVariableRequest) String() string {
 func (*SetVariableRequest) ProtoMessage() {}
 
 func (x *SetVariableRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_variable_proto_msgTypes[4]
+	mi := &file_berth_v1_variable_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -409,7 +472,7 @@ func (x *SetVariableRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetVariableRequest.ProtoReflect.Descriptor instead.
 func (*SetVariableRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_variable_proto_rawDescGZIP(), []int{4}
+	return file_berth_v1_variable_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SetVariableRequest) GetVariable() *Variable {
@@ -447,7 +510,7 @@ type DeleteVariableRequest struct {
 
 func (x *DeleteVariableRequest) Reset() {
 	*x = DeleteVariableRequest{}
-	mi := &file_berth_v1_variable_proto_msgTypes[5]
+	mi := &file_berth_v1_variable_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -459,7 +522,7 @@ func (x *DeleteVariableRequest) String() string {
 func (*DeleteVariableRequest) ProtoMessage() {}
 
 func (x *DeleteVariableRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_variable_proto_msgTypes[5]
+	mi := &file_berth_v1_variable_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -472,7 +535,7 @@ func (x *DeleteVariableRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVariableRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVariableRequest) Descriptor() ([]byte, []int) {
-	return file_berth_v1_variable_proto_rawDescGZIP(), []int{5}
+	return file_berth_v1_variable_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *DeleteVariableRequest) GetName() string {
@@ -512,7 +575,7 @@ type DeleteVariableResponse struct {
 
 func (x *DeleteVariableResponse) Reset() {
 	*x = DeleteVariableResponse{}
-	mi := &file_berth_v1_variable_proto_msgTypes[6]
+	mi := &file_berth_v1_variable_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -524,7 +587,7 @@ func (x *DeleteVariableResponse) String() string {
 func (*DeleteVariableResponse) ProtoMessage() {}
 
 func (x *DeleteVariableResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_berth_v1_variable_proto_msgTypes[6]
+	mi := &file_berth_v1_variable_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -537,26 +600,33 @@ func (x *DeleteVariableResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVariableResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVariableResponse) Descriptor() ([]byte, []int) {
-	return file_berth_v1_variable_proto_rawDescGZIP(), []int{6}
+	return file_berth_v1_variable_proto_rawDescGZIP(), []int{7}
 }
 
 var File_berth_v1_variable_proto protoreflect.FileDescriptor
 
 const file_berth_v1_variable_proto_rawDesc = "" +
 	"\n" +
-	"\x17berth/v1/variable.proto\x12\bberth.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xba\x02\n" +
+	"\x17berth/v1/variable.proto\x12\bberth.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x81\x03\n" +
 	"\bVariable\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x123\n" +
 	"\x05items\x18\x03 \x03(\v2\x1d.berth.v1.Variable.ItemsEntryR\x05items\x12;\n" +
 	"\vmodify_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"modifyTime\x12'\n" +
+	"modifyTime\x127\n" +
+	"\tencrypted\x18\x05 \x01(\v2\x14.berth.v1.CiphertextH\x00R\tencrypted\x88\x01\x01\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x1a8\n" +
 	"\n" +
 	"ItemsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9b\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\f\n" +
+	"\n" +
+	"_encrypted\"7\n" +
+	"\n" +
+	"Ciphertext\x12\x15\n" +
+	"\x06key_id\x18\x01 \x01(\tR\x05keyId\x12\x12\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\"\x9b\x02\n" +
 	"\x14ListVariablesRequest\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05index\x18e \x01(\x04R\x05index\x12-\n" +
@@ -591,12 +661,12 @@ const file_berth_v1_variable_proto_rawDesc = "" +
 	"\x05check\x18\x02 \x01(\bR\x05check\x12%\n" +
 	"\x0echeck_revision\x18\x03 \x01(\x04R\rcheckRevision\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\"\x18\n" +
-	"\x16DeleteVariableResponse2\xa7\x03\n" +
-	"\x0fVariableService\x12g\n" +
-	"\rListVariables\x12\x1e.berth.v1.ListVariablesRequest\x1a\x1f.berth.v1.ListVariablesResponse\"\x15\x82\xd3\xe4\x93\x02\x0f\x12\r/v1/variables\x12]\n" +
-	"\vGetVariable\x12\x1c.berth.v1.GetVariableRequest\x1a\x12.berth.v1.Variable\"\x1c\x82\xd3\xe4\x93\x02\x16\x12\x14/v1/variables/{name}\x12Y\n" +
-	"\vSetVariable\x12\x1c.berth.v1.SetVariableRequest\x1a\x12.berth.v1.Variable\"\x18\x82\xd3\xe4\x93\x02\x12:\x01*\"\r/v1/variables\x12q\n" +
-	"\x0eDeleteVariable\x12\x1f.berth.v1.DeleteVariableRequest\x1a .berth.v1.DeleteVariableResponse\"\x1c\x82\xd3\xe4\x93\x02\x16*\x14/v1/variables/{name}B0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
+	"\x16DeleteVariableResponse2\xad\x03\n" +
+	"\x0fVariableService\x12`\n" +
+	"\vGetVariable\x12\x1c.berth.v1.GetVariableRequest\x1a\x12.berth.v1.Variable\"\x1f\x82\xd3\xe4\x93\x02\x19\x12\x17/v1/variables/{name=**}\x12g\n" +
+	"\rListVariables\x12\x1e.berth.v1.ListVariablesRequest\x1a\x1f.berth.v1.ListVariablesResponse\"\x15\x82\xd3\xe4\x93\x02\x0f\x12\r/v1/variables\x12Y\n" +
+	"\vSetVariable\x12\x1c.berth.v1.SetVariableRequest\x1a\x12.berth.v1.Variable\"\x18\x82\xd3\xe4\x93\x02\x12:\x01*\"\r/v1/variables\x12t\n" +
+	"\x0eDeleteVariable\x12\x1f.berth.v1.DeleteVariableRequest\x1a .berth.v1.DeleteVariableResponse\"\x1f\x82\xd3\xe4\x93\x02\x19*\x17/v1/variables/{name=**}B0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 
 var (
 	file_berth_v1_variable_proto_rawDescOnce sync.Once
@@ -610,39 +680,41 @@ func file_berth_v1_variable_proto_rawDescGZIP() []byte {
 	return file_berth_v1_variable_proto_rawDescData
 }
 
-var file_berth_v1_variable_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_berth_v1_variable_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_berth_v1_variable_proto_goTypes = []any{
 	(*Variable)(nil),               // 0: berth.v1.Variable
-	(*ListVariablesRequest)(nil),   // 1: berth.v1.ListVariablesRequest
-	(*ListVariablesResponse)(nil),  // 2: berth.v1.ListVariablesResponse
-	(*GetVariableRequest)(nil),     // 3: berth.v1.GetVariableRequest
-	(*SetVariableRequest)(nil),     // 4: berth.v1.SetVariableRequest
-	(*DeleteVariableRequest)(nil),  // 5: berth.v1.DeleteVariableRequest
-	(*DeleteVariableResponse)(nil), // 6: berth.v1.DeleteVariableResponse
-	nil,                            // 7: berth.v1.Variable.ItemsEntry
-	(*timestamppb.Timestamp)(nil),  // 8: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),    // 9: google.protobuf.Duration
+	(*Ciphertext)(nil),             // 1: berth.v1.Ciphertext
+	(*ListVariablesRequest)(nil),   // 2: berth.v1.ListVariablesRequest
+	(*ListVariablesResponse)(nil),  // 3: berth.v1.ListVariablesResponse
+	(*GetVariableRequest)(nil),     // 4: berth.v1.GetVariableRequest
+	(*SetVariableRequest)(nil),     // 5: berth.v1.SetVariableRequest
+	(*DeleteVariableRequest)(nil),  // 6: berth.v1.DeleteVariableRequest
+	(*DeleteVariableResponse)(nil), // 7: berth.v1.DeleteVariableResponse
+	nil,                            // 8: berth.v1.Variable.ItemsEntry
+	(*timestamppb.Timestamp)(nil),  // 9: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),    // 10: google.protobuf.Duration
 }
 var file_berth_v1_variable_proto_depIdxs = []int32{
-	7,  // 0: berth.v1.Variable.items:type_name -> berth.v1.Variable.ItemsEntry
-	8,  // 1: berth.v1.Variable.modify_time:type_name -> google.protobuf.Timestamp
-	9,  // 2: berth.v1.ListVariablesRequest.wait:type_name -> google.protobuf.Duration
-	0,  // 3: berth.v1.ListVariablesResponse.variables:type_name -> berth.v1.Variable
-	9,  // 4: berth.v1.GetVariableRequest.wait:type_name -> google.protobuf.Duration
-	0,  // 5: berth.v1.SetVariableRequest.variable:type_name -> berth.v1.Variable
-	1,  // 6: berth.v1.VariableService.ListVariables:input_type -> berth.v1.ListVariablesRequest
-	3,  // 7: berth.v1.VariableService.GetVariable:input_type -> berth.v1.GetVariableRequest
-	4,  // 8: berth.v1.VariableService.SetVariable:input_type -> berth.v1.SetVariableRequest
-	5,  // 9: berth.v1.VariableService.DeleteVariable:input_type -> berth.v1.DeleteVariableRequest
-	2,  // 10: berth.v1.VariableService.ListVariables:output_type -> berth.v1.ListVariablesResponse
+	8,  // 0: berth.v1.Variable.items:type_name -> berth.v1.Variable.ItemsEntry
+	9,  // 1: berth.v1.Variable.modify_time:type_name -> google.protobuf.Timestamp
+	1,  // 2: berth.v1.Variable.encrypted:type_name -> berth.v1.Ciphertext
+	10, // 3: berth.v1.ListVariablesRequest.wait:type_name -> google.protobuf.Duration
+	0,  // 4: berth.v1.ListVariablesResponse.variables:type_name -> berth.v1.Variable
+	10, // 5: berth.v1.GetVariableRequest.wait:type_name -> google.protobuf.Duration
+	0,  // 6: berth.v1.SetVariableRequest.variable:type_name -> berth.v1.Variable
+	4,  // 7: berth.v1.VariableService.GetVariable:input_type -> berth.v1.GetVariableRequest
+	2,  // 8: berth.v1.VariableService.ListVariables:input_type -> berth.v1.ListVariablesRequest
+	5,  // 9: berth.v1.VariableService.SetVariable:input_type -> berth.v1.SetVariableRequest
+	6,  // 10: berth.v1.VariableService.DeleteVariable:input_type -> berth.v1.DeleteVariableRequest
 	0,  // 11: berth.v1.VariableService.GetVariable:output_type -> berth.v1.Variable
-	0,  // 12: berth.v1.VariableService.SetVariable:output_type -> berth.v1.Variable
-	6,  // 13: berth.v1.VariableService.DeleteVariable:output_type -> berth.v1.DeleteVariableResponse
-	10, // [10:14] is the sub-list for method output_type
-	6,  // [6:10] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	3,  // 12: berth.v1.VariableService.ListVariables:output_type -> berth.v1.ListVariablesResponse
+	0,  // 13: berth.v1.VariableService.SetVariable:output_type -> berth.v1.Variable
+	7,  // 14: berth.v1.VariableService.DeleteVariable:output_type -> berth.v1.DeleteVariableResponse
+	11, // [11:15] is the sub-list for method output_type
+	7,  // [7:11] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_variable_proto_init() }
@@ -650,13 +722,14 @@ func file_berth_v1_variable_proto_init() {
 	if File_berth_v1_variable_proto != nil {
 		return
 	}
+	file_berth_v1_variable_proto_msgTypes[0].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_berth_v1_variable_proto_rawDesc), len(file_berth_v1_variable_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

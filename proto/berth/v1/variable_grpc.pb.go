@@ -19,8 +19,8 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	VariableService_ListVariables_FullMethodName  = "/berth.v1.VariableService/ListVariables"
 	VariableService_GetVariable_FullMethodName    = "/berth.v1.VariableService/GetVariable"
+	VariableService_ListVariables_FullMethodName  = "/berth.v1.VariableService/ListVariables"
 	VariableService_SetVariable_FullMethodName    = "/berth.v1.VariableService/SetVariable"
 	VariableService_DeleteVariable_FullMethodName = "/berth.v1.VariableService/DeleteVariable"
 )
@@ -29,15 +29,15 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// VariableService is about variables.
+// VariableService manages variables.
 type VariableServiceClient interface {
+	// GetVariable returns a variable.
+	GetVariable(ctx context.Context, in *GetVariableRequest, opts ...grpc.CallOption) (*Variable, error)
 	// ListVariables lists variables.
 	ListVariables(ctx context.Context, in *ListVariablesRequest, opts ...grpc.CallOption) (*ListVariablesResponse, error)
-	// GetVariable gives a variable.
-	GetVariable(ctx context.Context, in *GetVariableRequest, opts ...grpc.CallOption) (*Variable, error)
 	// SetVariable writes a variable as a whole.
 	SetVariable(ctx context.Context, in *SetVariableRequest, opts ...grpc.CallOption) (*Variable, error)
-	// DeleteVariable forgets a variable.
+	// DeleteVariable deletes a variable.
 	DeleteVariable(ctx context.Context, in *DeleteVariableRequest, opts ...grpc.CallOption) (*DeleteVariableResponse, error)
 }
 
@@ -49,20 +49,20 @@ func NewVariableServiceClient(cc grpc.ClientConnInterface) VariableServiceClient
 	return &variableServiceClient{cc}
 }
 
-func (c *variableServiceClient) ListVariables(ctx context.Context, in *ListVariablesRequest, opts ...grpc.CallOption) (*ListVariablesResponse, error) {
+func (c *variableServiceClient) GetVariable(ctx context.Context, in *GetVariableRequest, opts ...grpc.CallOption) (*Variable, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ListVariablesResponse)
-	err := c.cc.Invoke(ctx, VariableService_ListVariables_FullMethodName, in, out, cOpts...)
+	out := new(Variable)
+	err := c.cc.Invoke(ctx, VariableService_GetVariable_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
 	return out, nil
 }
 
-func (c *variableServiceClient) GetVariable(ctx context.Context, in *GetVariableRequest, opts ...grpc.CallOption) (*Variable, error) {
+func (c *variableServiceClient) ListVariables(ctx context.Context, in *ListVariablesRequest, opts ...grpc.CallOption) (*ListVariablesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(Variable)
-	err := c.cc.Invoke(ctx, VariableService_GetVariable_FullMethodName, in, out, cOpts...)
+	out := new(ListVariablesResponse)
+	err := c.cc.Invoke(ctx, VariableService_ListVariables_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -93,15 +93,15 @@ func (c *variableServiceClient) DeleteVariable(ctx context.Context, in *DeleteVa
 // All implementations must embed UnimplementedVariableServiceServer
 // for forward compatibility.
 //
-// VariableService is about variables.
+// VariableService manages variables.
 type VariableServiceServer interface {
+	// GetVariable returns a variable.
+	GetVariable(context.Context, *GetVariableRequest) (*Variable, error)
 	// ListVariables lists variables.
 	ListVariables(context.Context, *ListVariablesRequest) (*ListVariablesResponse, error)
-	// GetVariable gives a variable.
-	GetVariable(context.Context, *GetVariableRequest) (*Variable, error)
 	// SetVariable writes a variable as a whole.
 	SetVariable(context.Context, *SetVariableRequest) (*Variable, error)
-	// DeleteVariable forgets a variable.
+	// DeleteVariable deletes a variable.
 	DeleteVariable(context.Context, *DeleteVariableRequest) (*DeleteVariableResponse, error)
 	mustEmbedUnimplementedVariableServiceServer()
 }
@@ -113,11 +113,11 @@ type VariableServiceServer interface {
 // pointer dereference when methods are called.
 type UnimplementedVariableServiceServer struct{}
 
-func (UnimplementedVariableServiceServer) ListVariables(context.Context, *ListVariablesRequest) (*ListVariablesResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method ListVariables not implemented")
-}
 func (UnimplementedVariableServiceServer) GetVariable(context.Context, *GetVariableRequest) (*Variable, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetVariable not implemented")
+}
+func (UnimplementedVariableServiceServer) ListVariables(context.Context, *ListVariablesRequest) (*ListVariablesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListVariables not implemented")
 }
 func (UnimplementedVariableServiceServer) SetVariable(context.Context, *SetVariableRequest) (*Variable, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetVariable not implemented")
@@ -146,24 +146,6 @@ func RegisterVariableServiceServer(s grpc.ServiceRegistrar, srv VariableServiceS
 	s.RegisterService(&VariableService_ServiceDesc, srv)
 }
 
-func _VariableService_ListVariables_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ListVariablesRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(VariableServiceServer).ListVariables(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: VariableService_ListVariables_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(VariableServiceServer).ListVariables(ctx, req.(*ListVariablesRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 func _VariableService_GetVariable_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(GetVariableRequest)
 	if err := dec(in); err != nil {
@@ -178,6 +160,24 @@ func _VariableService_GetVariable_Handler(srv interface{}, ctx context.Context, 
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(VariableServiceServer).GetVariable(ctx, req.(*GetVariableRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _VariableService_ListVariables_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListVariablesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(VariableServiceServer).ListVariables(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: VariableService_ListVariables_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(VariableServiceServer).ListVariables(ctx, req.(*ListVariablesRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -226,12 +226,12 @@ var VariableService_ServiceDesc = grpc.ServiceDesc{
 	HandlerType: (*VariableServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{
-			MethodName: "ListVariables",
-			Handler:    _VariableService_ListVariables_Handler,
-		},
-		{
 			MethodName: "GetVariable",
 			Handler:    _VariableService_GetVariable_Handler,
+		},
+		{
+			MethodName: "ListVariables",
+			Handler:    _VariableService_ListVariables_Handler,
 		},
 		{
 			MethodName: "SetVariable",

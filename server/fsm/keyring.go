@@ -1,0 +1,47 @@
+package fsm
+
+import (
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// The preconditions in this file maintain one invariant, whatever a leader proposes: the keyring
+// has the key of every encrypted variable. Every snapshot therefore has the keys that it needs.
+
+func (a *applier) keyringSet(next *berthv1.Keyring) error {
+	stored := a.Keyring()
+	if next.GetVersion() != stored.GetVersion()+1 {
+		return problem.New(problem.Conflict, "keyring", "the keyring was changed concurrently").WithRemedy("try again")
+	}
+	if stored.Encrypts() && next.GetSecretFingerprint() != stored.GetSecretFingerprint() {
+		return problem.New(problem.Conflict, "keyring", "the keyring is wrapped with a different cluster secret")
+	}
+	for v := range a.VariablesFrom("", "") {
+		if err := checkKey(next, v); err != nil {
+			return err
+		}
+	}
+	a.PutKeyring(next)
+	return nil
+}
+
+// variableReencrypted keeps the variable's revision, because its items do not change.
+func (a *applier) variableReencrypted(v *berthv1.Variable) error {
+	stored := a.Variable(v.GetNamespace(), v.GetName())
+	if stored == nil || v.GetEncrypted() == nil || stored.GetModifyRevision() != v.GetModifyRevision() {
+		return checkFailed("variable "+v.GetName(), v.GetModifyRevision(), stored.GetModifyRevision())
+	}
+	if err := checkKey(a.Keyring(), v); err != nil {
+		return err
+	}
+	a.PutVariable(revised(stored, func(n *berthv1.Variable) { n.Items, n.Encrypted = nil, v.GetEncrypted() }))
+	return nil
+}
+
+func checkKey(keyring *berthv1.Keyring, v *berthv1.Variable) error {
+	if c := v.GetEncrypted(); c != nil && len(keyring.Key(c.GetKeyId()).GetEncryptionKey()) == 0 {
+		return problem.New(problem.Conflict, "variable", "variable %q needs key %s, which was rotated concurrently", v.GetName(), c.GetKeyId()).
+			WithRemedy("try again")
+	}
+	return nil
+}

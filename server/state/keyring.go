@@ -1,0 +1,22 @@
+package state
+
+import berthv1 "github.com/berthd/berth/proto/berth/v1"
+
+// The keyring table has at most one item, and publishes no events.
+var (
+	keyrings = newIndex(func(_, _ *berthv1.Keyring) int { return 0 })
+
+	keyringSchema = &schema{
+		table: TableKeyring, topic: "keyring",
+		snapshot: recordsOf("keyring", keyrings.all, (*Tx).PutKeyring),
+	}
+)
+
+// Keyring returns the keyring, or nil.
+func (t *tables) Keyring() *berthv1.Keyring { return get(keyrings.in(t), nil) }
+
+// PutKeyring replaces the keyring.
+func (tx *Tx) PutKeyring(k *berthv1.Keyring) {
+	before, replaced := keyrings.in(tx.tables).Set(k)
+	tx.changed(change{table: TableKeyring, after: k, before: orNil(before, replaced)})
+}
