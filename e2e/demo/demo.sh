@@ -1,18 +1,18 @@
 #!/usr/bin/env bash
-# Shows a whole cluster on this machine: 3 servers and 3 agents on loopback run the
-# example jobs; new versions of a service are rolled out, a good one and a bad one; a task,
-# an agent and the leader are killed, and each recovers. Leaves nothing behind. `make demo`
-# builds what it needs and calls it.
+# Runs 3 servers and 3 agents on loopback with the example jobs, a container and a VM. It rolls
+# out a good and a bad version, kills a task, an agent and the leader, restarts the whole cluster,
+# and places GPU jobs on simulated hardware. It cleans up on exit. `make demo` builds its inputs.
 set -euo pipefail
 
 cd "$(dirname "$0")/../.."
 if [ "$(id -u)" -ne 0 ]; then
-  echo 'The exec driver isolates tasks, which takes root: the demo goes on by sudo.'
+  echo 'Running tasks needs root; continuing with sudo.'
   exec sudo --preserve-env=BERTH_BINARY -- "$PWD/e2e/demo/demo.sh"
 fi
 berth=${BERTH_BINARY:-$PWD/.build/berth}
 dir=$(mktemp -d /tmp/berth-demo.XXXXXX)
-export BERTH_ADDR=127.0.0.1:17461,127.0.0.1:27461,127.0.0.1:37461 NO_COLOR=1
+servers=127.0.0.1:17461,127.0.0.1:27461,127.0.0.1:37461
+export BERTH_ADDR=$servers BERTH_AGENT_ADDRESS=127.0.0.1 NO_COLOR=1
 declare -A pids # of the daemons, by name
 began=$SECONDS
 
@@ -33,11 +33,12 @@ stop() {
 cleanup() {
   local code=$?
   trap - EXIT INT TERM
+  BERTH_ADDR=$servers
   if [ "$code" -ne 0 ]; then
     printf '\nThe demo failed. The last lines of the logs:\n'
     tail -n 15 "$dir"/*.log 2>/dev/null || true
   fi
-  for job in shop web primes watch-load vm; do "$berth" job stop -purge -yes -detach "$job" >/dev/null 2>&1 || true; done
+  for job in shop web primes watch-load vm hello; do "$berth" job stop -purge -yes -detach "$job" >/dev/null 2>&1 || true; done
   for _ in $(seq 50); do # the agents stop what they run
     [ "$(shims)" -eq 0 ] && break
     sleep 0.2
@@ -57,7 +58,7 @@ trap 'exit 130' INT TERM
 # shims counts the task supervisors and machines that belong to this demo, by the directory that they work in.
 shims() {
   local n=0 pid
-  for pid in $(pgrep -f '^berth-shim|^[^ ]*qemu-system' || true); do
+  for pid in $(pgrep -f '^berth-shim|containerd-shim|^[^ ]*qemu-system' || true); do
     case $(readlink "/proc/$pid/cwd" || true) in "$dir"/*) n=$((n + 1)) ;; esac
   done
   echo "$n"
@@ -71,9 +72,9 @@ server() { # server N: its ports begin with N
   pids[s$n]=$!
 }
 
-agent() { # agent N: its ports begin with N as well, as the three share this machine
+agent() { # agent N: its ports also begin with N
   local n=$1
-  printf 'agent {\n  min_port = %s2000\n  max_port = %s2999\n  dns {\n    address = "127.0.0.1:%s7464"\n  }\n  qemu {\n    image_dirs = ["%s"]\n  }\n}\n' "$n" "$n" "$n" "$PWD/.build" >"$dir/a$n.hcl"
+  printf 'agent {\n  min_port = %s2000\n  max_port = %s2999\n  dns {\n    address = "127.0.0.1:%s7464"\n  }\n  qemu {\n    image_dirs = ["%s"]\n  }\n  container {\n    private = true\n    image_dirs = ["%s"]\n  }\n}\n' "$n" "$n" "$n" "$PWD/.build" "$PWD/.build" >"$dir/a$n.hcl"
   "$berth" agent -name "n$n" -data-dir "$dir/n$n" -config "$dir/a$n.hcl" -servers "$BERTH_ADDR" >>"$dir/n$n.log" 2>&1 &
   pids[n$n]=$!
 }
@@ -121,12 +122,10 @@ until_true 30 nodes_ready
 "$berth" server members
 "$berth" node status
 
-tiny=$PWD/.build/tiny.img
-vm() { "$berth" alloc status -filter 'job == "vm"' -t '{{range .}}{{.id}}{{end}}'; }
-if [ -e "$tiny" ]; then
-  say "a virtual machine boots meanwhile"
-  "$berth" job run -detach -var image="$tiny" examples/vm.hcl
-fi
+# shellcheck source=e2e/demo/workloads.sh
+. e2e/demo/workloads.sh
+start_vm
+show_container
 
 say "a web service of 3, on different nodes"
 "$berth" job run -wait 30s -var hello="$PWD/.build/hello" examples/web.hcl
@@ -145,33 +144,25 @@ say "a new version: a canary first, then the others"
 shop
 shop -detach -var version=v2
 until_true 20 canary_waits
-note "the canary is well, and is not asked before it is promoted: $(ask_shop)"
+note "the canary is healthy and gets no traffic until it is promoted: $(ask_shop)"
 "$berth" deployment promote "$(rollout)" >/dev/null
 "$berth" deployment status -monitor "$(rollout)"
 until_true 20 shop_is '3 of v2'
-note "those who answer: $(ask_shop)"
+note "serving: $(ask_shop)"
 
-say "a version that does not work: the service goes back by itself"
+say "a broken version is reverted automatically"
 code=0
 shop -var version=v3 -var broken=true || code=$?
 [ "$code" -eq 1 ] || { note "exit code $code, want 1"; exit 1; }
 "$berth" deployment status -monitor "$(rollout)" >/dev/null
 "$berth" deployment list -job shop
-shop_is '3 of v2' || { note "those who answer: $(ask_shop)"; exit 1; }
-note "it was never asked: $(ask_shop)"
+shop_is '3 of v2' || { note "serving: $(ask_shop)"; exit 1; }
+note "the broken version got no traffic: $(ask_shop)"
 "$berth" job stop -purge -yes shop
 
-if [ -e "$tiny" ]; then
-  say "the virtual machine greets; it is paused, goes on, and is powered down"
-  greeted() { "$berth" alloc logs -all "$(vm)" | grep -q 'Hello from a Berth guest'; }
-  until_true 60 greeted
-  "$berth" alloc console -linger 100ms "$(vm)" </dev/null | tr -d '\r' | grep -a -A 1 'Hello' | sed 's/^/   /'
-  "$berth" alloc pause "$(vm)"
-  "$berth" alloc resume "$(vm)"
-  "$berth" job stop -purge -yes vm
-fi
+show_vm_updates
 
-say "a task is killed: it is started again where it was"
+say "a task is killed: it restarts in place"
 pid=$(web '{{range .tasks}}{{.pid}}{{end}}' | head -n 1)
 id=$(web '{{.id}}' | head -n 1)
 kill -9 "$pid"
@@ -180,7 +171,7 @@ until_true 20 restarted
 until_true 20 web_answers
 note "process $pid was killed; allocation ${id%%-*} runs again, and all 3 answer"
 
-say "an agent is killed: its tasks go on, and are taken up again"
+say "an agent is killed: its tasks keep running and are recovered"
 before=$(pgrep -f "$PWD/.build/hello|^/hello" | sort | tr '\n' ' ')
 stop n1 KILL
 web_answers >/dev/null && note "the agent of n1 is dead; all 3 still answer"
@@ -189,7 +180,7 @@ until_true 30 nodes_ready
 until_true 20 web_answers
 after=$(pgrep -f "$PWD/.build/hello|^/hello" | sort | tr '\n' ' ')
 [ "$before" = "$after" ] || { note "processes changed: $before-> $after"; exit 1; }
-note "it is back; the processes are the same ones: $after"
+note "the agent is back, with the same task processes: $after"
 
 say "the leader is killed: another one takes over"
 old=$(leader)
@@ -197,7 +188,7 @@ stop "$old" KILL
 killed=$SECONDS
 new_leader() { local l; l=$(leader) && [ -n "$l" ] && [ "$l" != "$old" ]; }
 until_true 30 new_leader
-note "$old led, now $(leader) does"
+note "the leader changed from $old to $(leader)"
 "$berth" job scale web 4
 four_run() { [ "$(web_urls | grep -c http)" -eq 4 ]; }
 until_true 30 four_run
@@ -207,7 +198,16 @@ members_alive() { [ "$("$berth" server members -t '{{range .}}{{if eq .state "al
 until_true 30 members_alive
 note "$old is back"
 
-say "how it is now"
+say "the whole cluster is restarted"
+for name in n1 n2 n3 s1 s2 s3; do stop "$name" TERM; done
+crash_vm
+for n in 1 2 3; do server $n; agent $n; done
+until_true 30 has_leader
+until_true 30 nodes_ready
+check_vm_after_crash
+until_true 30 four_run
 "$berth" job status web
 
-say "everything is stopped, nothing is left"
+show_devices
+
+say "stopping everything and cleaning up"

@@ -1,0 +1,84 @@
+# The container, VM and device parts of demo.sh, which sources this file.
+# shellcheck shell=bash disable=SC2154,SC2034 # berth, dir and pids belong to demo.sh
+
+# running JOB TEMPLATE prints fields of the job's running allocations.
+running() { "$berth" alloc status -filter "job == \"$1\" and status == \"running\" and desired == \"run\"" -t "{{range .}}$2{{end}}"; }
+
+show_container() {
+  say "a container runs from an image built on this machine"
+  "$berth" job run -wait 30s -var image="oci-archive:$PWD/.build/hello.tar" e2e/demo/hello.hcl
+  local url
+  url=$(running hello '{{range .assignment.ports}}http://{{.address}}:{{.port}}/{{end}}')
+  until_true 20 curl -fsS --max-time 2 "$url"
+  note "$(curl -fsS "$url")"
+  "$berth" job stop -purge -yes hello
+}
+
+# The VM parts are left out where the guest image could not be built.
+tiny=$PWD/.build/tiny.img
+marker="kept-$RANDOM"
+run_vm() { "$berth" job run -var image="$tiny" "$@" examples/vm.hcl; }
+
+# guest_prints COMMAND TEXT types a command on the VM's console and looks for TEXT in the output.
+guest_prints() {
+  local id
+  id=$(running vm '{{.id}}')
+  # Typing before the greeting would interrupt the boot loader.
+  "$berth" alloc logs -all "$id" | grep -a 'Hello from a Berth guest' >/dev/null &&
+    printf '%s\n' "$1" | "$berth" alloc console -linger 500ms "$id" | grep -a "$2" >/dev/null
+}
+
+# check_marker EVENT reads the marker back. The nonce keeps console scrollback from matching.
+check_marker() {
+  local nonce=$RANDOM
+  until_true 120 guest_prints "echo $nonce \$(head -n 1 /dev/vdb)" "$nonce $marker"
+  note "after $1, the VM's data disk still contains $marker"
+}
+
+start_vm() {
+  [ -e "$tiny" ] || return 0
+  say "a VM boots in the background"
+  run_vm -detach
+}
+
+show_vm_updates() {
+  [ -e "$tiny" ] || return 0
+  say "the VM keeps its data through an update and a stop"
+  until_true 120 guest_prints "echo $marker | dd of=/dev/vdb conv=sync,fsync" '1+0 records out'
+  note "the guest wrote $marker to its data disk"
+  run_vm -var memory=384MiB
+  check_marker "the update"
+  "$berth" job stop vm
+  run_vm -var memory=384MiB
+  check_marker "stop and run"
+  vm_pid=$(running vm '{{range .tasks}}{{.pid}}{{end}}')
+}
+
+crash_vm() {
+  [ -e "$tiny" ] || return 0
+  kill -9 "$vm_pid"
+  note "all servers and agents are stopped, and QEMU is killed as in a power failure"
+}
+
+check_vm_after_crash() {
+  [ -e "$tiny" ] || return 0
+  check_marker "the cluster restart"
+  "$berth" job stop -purge -yes vm
+}
+
+show_devices() {
+  say "GPUs and VFs are placed by topology, on simulated hardware"
+  local code=0
+  # Simulated nodes cannot join a real cluster. A -dev agent stops its tasks when it exits.
+  local -x BERTH_ADDR=127.0.0.1:18461
+  BERTH_AGENT_DNS_DISABLED=true "$berth" agent -dev -name gpu1 -fake-hardware a100-pcie -drivers exec \
+    -http-addr 127.0.0.1:18460 -grpc-addr "$BERTH_ADDR" -raft-addr 127.0.0.1:18462 -gossip-addr 127.0.0.1:18463 >"$dir/gpu1.log" 2>&1 &
+  pids["gpu1"]=$!
+  until_true 30 "$berth" node topology gpu1
+  "$berth" job run -wait 30s examples/devices/inference.hcl
+  "$berth" node topology gpu1
+  say "a GPU job that does not fit gets an explanation"
+  "$berth" job run -wait 1s examples/devices/training.hcl || code=$?
+  [ "$code" -eq 2 ] || { note "exit code $code, want 2"; exit 1; }
+  stop gpu1 TERM
+}
