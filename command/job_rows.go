@@ -2,12 +2,11 @@ package command
 
 import (
 	"context"
-	"encoding/csv"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"google.golang.org/grpc"
@@ -15,13 +14,11 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/sheet"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
-
-// maxRows bounds what one call submits; each row is a job.
-const maxRows = 100_000
 
 // rowJob is the job that one row of a table makes of the spec, and what came of it.
 type rowJob struct {
@@ -41,7 +38,7 @@ type rowJob struct {
 	job *berthv1.Job
 }
 
-// runRows submits the spec once for each row of a CSV file, whose columns are the spec's
+// runRows submits the spec once for each row of a table, whose columns are the spec's
 // variables. Nothing is submitted unless every row makes a valid spec.
 //
 // All rows together wait for as long as w says for what cannot be placed at once.
@@ -72,11 +69,15 @@ func (a *app) runRows(ctx context.Context, spec, file string, f *specFlags, o *o
 
 // loadRows makes the jobs. What is wrong with any row is told of all of them at once.
 func (a *app) loadRows(spec, file string, f *specFlags) ([]*rowJob, error) {
-	table, err := readRows(file)
+	src, dir, err := a.readSpec(spec)
 	if err != nil {
 		return nil, err
 	}
-	src, dir, err := a.readSpec(spec)
+	variables, err := jobspec.VariableNames(src, spec)
+	if err != nil {
+		return nil, err
+	}
+	table, err := readRows(file, variables)
 	if err != nil {
 		return nil, err
 	}
@@ -84,12 +85,15 @@ func (a *app) loadRows(spec, file string, f *specFlags) ([]*rowJob, error) {
 	var wrong []*problem.Error
 	seen := map[string]int{}
 	for _, values := range table {
-		flags := &specFlags{vars: append(append([]string(nil), f.vars...), values.vars...), varFiles: f.varFiles}
+		flags := &specFlags{vars: slices.Clone(f.vars), varFiles: f.varFiles}
+		for name, value := range values.Values {
+			flags.vars = append(flags.vars, name+"="+value)
+		}
 		job, err := a.parseSpec(spec, dir, src, flags)
 		if err == nil {
 			job.Namespace = or(job.GetNamespace(), or(a.flags.namespaceMeant(a.Getenv), "default"))
 		}
-		where := fmt.Sprintf("%s:%d", file, values.line)
+		where := fmt.Sprintf("%s:%d", file, values.Line)
 		if err != nil {
 			wrong = append(wrong, problem.New(problem.Invalid, where, "%s", inShort(err)))
 			continue
@@ -100,8 +104,8 @@ func (a *app) loadRows(spec, file string, f *specFlags) ([]*rowJob, error) {
 				WithRemedy("let the job's name in the spec depend on a variable that differs from row to row: job \"vm-${var.name}\""))
 			continue
 		}
-		seen[key] = values.line
-		rows = append(rows, &rowJob{Row: values.line, Namespace: job.GetNamespace(), Job: job.GetName(), job: job})
+		seen[key] = values.Line
+		rows = append(rows, &rowJob{Row: values.Line, Namespace: job.GetNamespace(), Job: job.GetName(), job: job})
 	}
 	if len(wrong) > 0 {
 		return nil, problem.Join(problem.Invalid, count(len(wrong), "row"), wrong)
@@ -123,52 +127,20 @@ func inShort(err error) string {
 	return strings.Join(parts, "; ")
 }
 
-// rowVars is one row as -var takes it.
-type rowVars struct {
-	line int
-	vars []string
-}
-
-// readRows reads a CSV file (RFC 4180) whose first line names variables. An empty field
-// leaves its variable to the default.
-func readRows(file string) ([]rowVars, error) {
+// readRows reads a table whose columns are the given variables.
+func readRows(file string, variables []string) ([]sheet.Row, error) {
+	if len(variables) == 0 {
+		return nil, problem.New(problem.Invalid, "-rows "+file, "the spec declares no variables").
+			WithRemedy(`use an HCL spec with a variable "name" {} block for each column`)
+	}
 	f, err := os.Open(file)
 	if err != nil {
 		return nil, problem.New(problem.Invalid, "-rows "+file, "the file cannot be read: %w", unpath(err))
 	}
 	defer f.Close()
-	r := csv.NewReader(f)
-	r.TrimLeadingSpace, r.Comment = true, '#'
-	names, err := r.Read()
-	if errors.Is(err, io.EOF) {
-		return nil, problem.New(problem.Invalid, "-rows "+file, "the file is empty").WithRemedy("its first line names variables of the spec, and each other line is a job")
-	}
+	rows, err := sheet.Read(f, variables)
 	if err != nil {
 		return nil, problem.New(problem.Invalid, "-rows "+file, "%w", err)
-	}
-	var rows []rowVars
-	for {
-		fields, err := r.Read()
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil {
-			return nil, problem.New(problem.Invalid, "-rows "+file, "%w", err)
-		}
-		if len(rows) == maxRows {
-			return nil, problem.New(problem.Invalid, "-rows "+file, "it has more than %d rows", maxRows).WithRemedy("split the file")
-		}
-		line, _ := r.FieldPos(0)
-		row := rowVars{line: line}
-		for i, value := range fields {
-			if value != "" {
-				row.vars = append(row.vars, names[i]+"="+value)
-			}
-		}
-		rows = append(rows, row)
-	}
-	if len(rows) == 0 {
-		return nil, problem.New(problem.Invalid, "-rows "+file, "it names variables and has no row")
 	}
 	return rows, nil
 }

@@ -116,7 +116,7 @@ func (a *app) jobRun() *cobra.Command {
 	w.register(cmd)
 	check.register(cmd)
 	o.register(cmd)
-	cmd.Flags().StringVar(&rows, "rows", "", "run the spec once for each row of a CSV `file`, whose first line names the variables that its columns fill in; nothing is submitted unless every row is valid, and -wait is for all rows together (default not at all)")
+	cmd.Flags().StringVar(&rows, "rows", "", "run the spec once for each row of a CSV or xlsx `file`, whose header names the variables that its columns fill in; nothing is submitted unless every row is valid, and -wait is for all rows together (default not at all)")
 	cmd.MarkFlagsMutuallyExclusive("rows", "check-index")
 	return cmd
 }

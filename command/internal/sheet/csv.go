@@ -1,0 +1,75 @@
+package sheet
+
+import (
+	"bytes"
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"unicode/utf8"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+)
+
+// readCSV returns the header and the records below it. The delimiter is the one with which
+// the header names the most columns.
+func readCSV(data []byte, columns []string) ([]record, error) {
+	data, err := decodeText(data)
+	if err != nil {
+		return nil, err
+	}
+	delimiter, header, best := ',', 0, 0
+	for _, d := range ",;\t|" {
+		top, _ := parseCSV(data, d, true) // the full parse reports errors
+		if at, matches := findHeader(top, columns); matches > best {
+			delimiter, header, best = d, at, matches
+		}
+	}
+	records, err := parseCSV(data, delimiter, false)
+	if err != nil {
+		return nil, err
+	}
+	records = records[header:]
+	for _, r := range records {
+		// A short line may be a truncated file, so its missing cells do not count as empty.
+		if want := records[0].cells; best > 0 && len(r.cells) < len(want) && slices.ContainsFunc(want[len(r.cells):], filled) {
+			return nil, fmt.Errorf("line %d: wrong number of fields: %d, but the header has %d", r.line, len(r.cells), len(want))
+		}
+	}
+	return records, nil
+}
+
+// decodeText converts UTF-16 with a byte order mark to UTF-8, and CR line endings to LF.
+func decodeText(data []byte) ([]byte, error) {
+	data, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data)
+	if err != nil || !utf8.Valid(data) || bytes.IndexByte(data, 0) >= 0 {
+		return nil, errors.New(`the file is not UTF-8 or UTF-16 text; save it as "CSV UTF-8" or as .xlsx`)
+	}
+	if bytes.IndexByte(data, '\n') < 0 {
+		data = bytes.ReplaceAll(data, []byte("\r"), []byte("\n"))
+	}
+	return data, nil
+}
+
+// parseCSV returns the non-empty records; with topOnly, just those that can be the header.
+func parseCSV(data []byte, delimiter rune, topOnly bool) (records []record, err error) {
+	r := csv.NewReader(bytes.NewReader(data))
+	r.Comma, r.Comment, r.FieldsPerRecord = delimiter, '#', -1
+	r.TrimLeadingSpace = delimiter != '\t' // trimming would swallow empty tab-separated cells
+	for !topOnly || len(records) <= maxTitleRows {
+		cells, err := r.Read()
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return records, err
+		}
+		line, _ := r.FieldPos(0)
+		if records, err = appendRecord(records, line, cells); err != nil {
+			return records, err
+		}
+	}
+	return records, nil
+}

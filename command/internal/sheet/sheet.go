@@ -1,0 +1,156 @@
+// Package sheet reads tables from CSV files and xlsx workbooks as spreadsheets save them.
+// The caller names the columns that it knows; they identify the header and the delimiter.
+// Values stay text. The command line uses it for `job run -rows`.
+package sheet
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+)
+
+// Limits of a table.
+const (
+	MaxBytes = 64 << 20
+	MaxRows  = 100_000
+	// maxTitleRows is the number of non-empty rows that may precede the header.
+	maxTitleRows = 20
+	maxColumns   = 1024
+)
+
+var errTooManyRows = fmt.Errorf("the table has more than %d rows; split the file", MaxRows)
+
+// Row is one non-empty row below the header.
+type Row struct {
+	// Line is the line of a CSV file or the row number of a worksheet, from 1.
+	Line int
+	// Values holds the non-empty cells by column name, spelled as the caller spelled it.
+	Values map[string]string
+}
+
+// record is a non-empty row before its cells are matched to columns.
+type record struct {
+	line  int
+	cells []string
+}
+
+// Read returns the rows of a CSV file or workbook. Every heading must match one of columns.
+func Read(r io.Reader, columns []string) ([]Row, error) {
+	data, err := io.ReadAll(io.LimitReader(r, MaxBytes+1))
+	if err != nil {
+		return nil, err
+	}
+	read := readCSV
+	switch {
+	case len(data) > MaxBytes:
+		return nil, fmt.Errorf("the file is larger than %d MiB; split it", MaxBytes>>20)
+	case bytes.HasPrefix(data, []byte("\xd0\xcf\x11\xe0")):
+		return nil, errors.New("the file is an .xls or encrypted workbook; save it as .xlsx without a password, or as CSV")
+	case bytes.HasPrefix(data, []byte("PK\x03\x04")):
+		read = readWorkbook
+	}
+	records, err := read(data, columns)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(records) == 0:
+		return nil, errors.New("the file is empty; it needs a header and at least one row")
+	}
+	names, err := headings(records[0], columns)
+	if err != nil {
+		return nil, err
+	}
+	return rowsOf(names, records[1:])
+}
+
+// appendRecord adds a row to records unless the row is empty.
+func appendRecord(records []record, line int, cells []string) ([]record, error) {
+	switch {
+	case !slices.ContainsFunc(cells, filled):
+		return records, nil
+	case len(cells) > maxColumns:
+		return records, fmt.Errorf("line %d has more than %d columns", line, maxColumns)
+	case len(records) > MaxRows+maxTitleRows:
+		return records, errTooManyRows
+	}
+	return append(records, record{line, cells}), nil
+}
+
+func filled(cell string) bool { return strings.TrimSpace(cell) != "" }
+
+// findHeader returns the index of the first record that names the most columns, and their number.
+func findHeader(records []record, columns []string) (index, matches int) {
+	for i, r := range records[:min(len(records), maxTitleRows+1)] {
+		named := map[string]bool{}
+		for _, cell := range r.cells {
+			if found := match(cell, columns); len(found) > 0 {
+				named[found[0]] = true
+			}
+		}
+		if len(named) > matches {
+			index, matches = i, len(named)
+		}
+	}
+	return index, matches
+}
+
+var separators = strings.NewReplacer(" ", "_", "\u00a0", "_", "-", "_")
+
+// match returns the columns that a heading may mean. An exact match wins; otherwise case and
+// the kind of word separator are ignored.
+func match(heading string, columns []string) (found []string) {
+	heading = strings.TrimSpace(heading)
+	if slices.Contains(columns, heading) {
+		return []string{heading}
+	}
+	for _, c := range columns {
+		if strings.EqualFold(separators.Replace(c), separators.Replace(heading)) {
+			found = append(found, c)
+		}
+	}
+	return found
+}
+
+// headings returns the column name of each cell of the header, or "" for an empty cell.
+func headings(header record, columns []string) ([]string, error) {
+	names := make([]string, len(header.cells))
+	for i, cell := range header.cells {
+		switch found := match(cell, columns); {
+		case !filled(cell):
+		case len(found) == 0:
+			return nil, fmt.Errorf("line %d: unknown column %.80q; the header may name: %s", header.line, cell, strings.Join(columns, ", "))
+		case len(found) > 1:
+			return nil, fmt.Errorf("line %d: column %q is ambiguous; write %s", header.line, cell, strings.Join(found, " or "))
+		case slices.Contains(names, found[0]):
+			return nil, fmt.Errorf("line %d: column %q appears twice", header.line, found[0])
+		default:
+			names[i] = found[0]
+		}
+	}
+	return names, nil
+}
+
+func rowsOf(names []string, records []record) ([]Row, error) {
+	switch {
+	case len(records) == 0:
+		return nil, errors.New("the table has a header but no rows")
+	case len(records) > MaxRows:
+		return nil, errTooManyRows
+	}
+	rows := make([]Row, len(records))
+	for n, r := range records {
+		rows[n] = Row{Line: r.line, Values: map[string]string{}}
+		for i, cell := range r.cells {
+			switch named := i < len(names) && names[i] != ""; {
+			case named && cell != "":
+				rows[n].Values[names[i]] = cell
+			case filled(cell):
+				return nil, fmt.Errorf("line %d: the value %.80q is in column %d, which has no heading", r.line, cell, i+1)
+			}
+		}
+	}
+	return rows, nil
+}

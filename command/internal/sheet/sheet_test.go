@@ -1,0 +1,73 @@
+package sheet
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/xuri/excelize/v2"
+)
+
+var columns = []string{"name", "image_tag", "x", "X"}
+
+func workbook(t *testing.T, sheets ...[][]any) string {
+	book := excelize.NewFile()
+	for i, rows := range sheets {
+		name := fmt.Sprint("Sheet", i+1)
+		book.NewSheet(name)
+		for n, row := range rows {
+			book.SetSheetRow(name, fmt.Sprint("A", n+1), &row)
+		}
+	}
+	data, err := book.WriteToBuffer()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return data.String()
+}
+
+func TestRead(t *testing.T) {
+	table := [][]any{{"Fleet"}, {}, {"Name", "Image tag"}, {"a", "1.10"}, {}, {7}}
+	for name, tc := range map[string]struct{ file, want string }{
+		"empty rows":     {"name,image_tag\n,\na,1.10\n ,\n", "[{3 map[image_tag:1.10 name:a]}]"},
+		"semicolons":     {"\ufeffsep=;\r\nName;Image Tag\r\na;1,5\r\n", "[{3 map[image_tag:1,5 name:a]}]"},
+		"tabs":           {"name\timage_tag\n\t007\n", "[{2 map[image_tag:007]}]"},
+		"title":          {"Fleet, 2026\n\n,name,\n,a,\n", "[{4 map[name:a]}]"},
+		"one column":     {"name\ra;b\r", "[{2 map[name:a;b]}]"},
+		"UTF-16":         {"\xff\xfex\x00\n\x00\xe9\x00", "[{2 map[x:é]}]"},
+		"exact case":     {"X,x\n1,2\n", "[{2 map[X:1 x:2]}]"},
+		"workbook":       {workbook(t, [][]any{{"Notes"}}, table), "[{4 map[image_tag:1.10 name:a]} {6 map[name:7]}]"},
+		"two tables":     {workbook(t, table, table), "both contain a table"},
+		"truncated zip":  {workbook(t, table)[:200], "not a readable .xlsx"},
+		"unknown column": {"name;tag\na;b\n", `line 1: unknown column "tag"`},
+		"duplicate":      {"name,Name\na,b\n", "appears twice"},
+		"short line":     {"name,x\na\n", "line 2: wrong number of fields"},
+		"long line":      {"name,x\na,1,5\n", "column 3, which has no heading"},
+		"Latin-1":        {"name\n\xe9\n", "not UTF-8"},
+		"header only":    {"name\n,\n", "no rows"},
+		"too many rows":  {"name\n" + strings.Repeat("a\n", MaxRows+1), "more than 100000 rows"},
+	} {
+		rows, err := Read(strings.NewReader(tc.file), columns)
+		if got := fmt.Sprint(rows, err); !strings.Contains(got, tc.want) {
+			t.Errorf("%s: got %.200s, want %s", name, got, tc.want)
+		}
+	}
+}
+
+func FuzzRead(f *testing.F) {
+	f.Add("title\nname;x\n\"a\";1\n;\n")
+	f.Fuzz(func(t *testing.T, file string) {
+		rows, _ := Read(strings.NewReader(file), columns)
+		for _, row := range rows {
+			if len(row.Values) == 0 {
+				t.Errorf("line %d is an empty row", row.Line)
+			}
+			for name := range row.Values {
+				if !slices.Contains(columns, name) {
+					t.Errorf("line %d has unknown column %q", row.Line, name)
+				}
+			}
+		}
+	})
+}
