@@ -24,13 +24,17 @@ import (
 // All output, also that which viewers see, comes from the file that QEMU writes: so what
 // is scrollback and what is new never overlap. The socket is for what is typed; that
 // something comes out of it tells that there is more in the file.
+//
+// The socket is connected only while there are viewers. When its buffer is full, QEMU retries
+// the write and logs the byte again, which would duplicate output whenever the agent is slow.
 type console struct {
 	dir  stateDir
 	task *drivers.Task
 
-	wake  chan struct{} // holds one word when there may be output
-	joins chan *attach.Viewer
-	done  chan struct{} // closed when the console has ended
+	wake   chan struct{} // holds one word when there may be output
+	viewed chan struct{} // signals that a viewer has joined
+	joins  chan *attach.Viewer
+	done   chan struct{} // closed when the console has ended
 
 	mu   sync.Mutex
 	all  map[*attach.Viewer]bool
@@ -44,7 +48,7 @@ const scrollback = 64 << 10
 func newConsole(dir stateDir, t *drivers.Task) *console {
 	return &console{
 		dir: dir, task: t, wake: make(chan struct{}, 1), joins: make(chan *attach.Viewer), done: make(chan struct{}),
-		all: map[*attach.Viewer]bool{}, open: make(chan struct{}),
+		all: map[*attach.Viewer]bool{}, open: make(chan struct{}), viewed: make(chan struct{}, 1),
 	}
 }
 
@@ -78,14 +82,22 @@ func (c *console) run(ctx context.Context) {
 			move()
 			timer.Reset(soon)
 		case <-timer.C:
-			move()
-			timer.Reset(rarely)
+			before := out.at
+			if move(); out.at > before {
+				timer.Reset(10 * soon)
+			} else {
+				timer.Reset(rarely)
+			}
 		case v := <-c.joins:
 			move()
 			v.Add(newest(c.task, scrollback))
 			c.mu.Lock()
 			c.all[v] = true
 			c.mu.Unlock()
+			select {
+			case c.viewed <- struct{}{}:
+			default:
+			}
 		case <-ctx.Done():
 			move()
 			return
@@ -106,10 +118,48 @@ func (c *console) show(b []byte) {
 	}
 }
 
-// listen keeps the connection to the console's socket, and reads it empty.
-func (c *console) listen(ctx context.Context) {
+func (c *console) hasViewers() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.all) > 0
+}
+
+// drain discards the socket's output until it fails or the viewers have left. It lingers so that
+// the guest can read the last viewer's input.
+func (c *console) drain(conn net.Conn) {
+	const linger = 30 * time.Second
 	buf := make([]byte, 4<<10)
+	for watched := true; watched; {
+		watched = c.hasViewers()
+		err := conn.SetReadDeadline(time.Now().Add(linger))
+		for err == nil {
+			_, err = conn.Read(buf)
+			select {
+			case c.wake <- struct{}{}:
+			default:
+			}
+		}
+		if !os.IsTimeout(err) {
+			return
+		}
+		select {
+		case <-c.viewed:
+			watched = true
+		default:
+		}
+	}
+}
+
+// listen keeps the console's socket connected while there are viewers.
+func (c *console) listen(ctx context.Context) {
 	for ctx.Err() == nil {
+		if !c.hasViewers() {
+			select {
+			case <-c.viewed:
+			case <-ctx.Done():
+				return
+			}
+		}
 		conn, err := sock.Dial(ctx, string(c.dir), machine.ConsoleSocket)
 		if err != nil {
 			pause(ctx, 200*time.Millisecond)
@@ -120,13 +170,7 @@ func (c *console) listen(ctx context.Context) {
 		close(c.open)
 		c.mu.Unlock()
 		stop := context.AfterFunc(ctx, func() { conn.Close() })
-		for err == nil {
-			_, err = conn.Read(buf)
-			select {
-			case c.wake <- struct{}{}:
-			default:
-			}
-		}
+		c.drain(conn)
 		stop()
 		conn.Close()
 		c.mu.Lock()
