@@ -38,10 +38,10 @@ func unit(t *testing.T, file string) map[string][]string {
 // stopping an agent leaves its workloads alone.
 func TestUnits(t *testing.T) {
 	files, _ := filepath.Glob("../packaging/systemd/*.service")
-	if len(files) != 2 {
+	if len(files) != 3 {
 		t.Fatalf("%d units", len(files))
 	}
-	for _, file := range files {
+	for _, file := range []string{"../packaging/systemd/berth-agent.service", "../packaging/systemd/berth-server.service"} {
 		u := unit(t, file)
 		words := strings.Fields(strings.Join(u["Service.ExecStart"], " "))
 		a, _, _ := testApp()
@@ -65,9 +65,17 @@ func TestUnits(t *testing.T) {
 		}
 	}
 	agent := unit(t, "../packaging/systemd/berth-agent.service")
-	for key, want := range map[string]string{"Service.KillMode": "process", "Service.Delegate": "yes"} {
+	for key, want := range map[string]string{"Service.KillMode": "process", "Unit.Wants": "network-online.target berth-workloads.service"} {
 		if got := strings.Join(agent[key], " "); got != want {
 			t.Errorf("the agent's %s is %q, want %q", key, got, want)
+		}
+	}
+	workloads := unit(t, "../packaging/systemd/berth-workloads.service")
+	for key, want := range map[string]string{
+		"Service.Delegate": "yes", "Service.Slice": "-.slice", "Service.Environment": strings.Join(agent["Service.Environment"], " "),
+	} {
+		if got := strings.Join(workloads[key], " "); got != want {
+			t.Errorf("berth-workloads.service: %s is %q, want %q", key, got, want)
 		}
 	}
 	for _, key := range []string{"ProtectSystem", "PrivateTmp", "PrivateDevices", "NoNewPrivileges", "SystemCallFilter", "OOMScoreAdjust", "MemoryDenyWriteExecute"} {

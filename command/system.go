@@ -12,7 +12,7 @@ import (
 )
 
 func (a *app) systemCommands() *cobra.Command {
-	return a.group("system", "Look after what the cluster keeps", "", a.systemGC())
+	return a.group("system", "Look after what the cluster keeps", "", a.systemGC(), a.systemShutdownVMs())
 }
 
 func (a *app) systemGC() *cobra.Command {

@@ -19,7 +19,7 @@ type Group struct {
 }
 
 // Group gives the group of that name, whether or not it exists.
-func (h *Host) Group(name string) *Group { return &Group{host: h, name: escape(name)} }
+func (h *Host) Group(name string) *Group { return &Group{host: h.owner(name), name: escape(name)} }
 
 // escape makes one file name of any words, different ones of different words.
 func escape(name string) string {

@@ -5,13 +5,10 @@
 // told (Host.Missing) and left out, what it has and refuses is an error. A group is
 // found again by its name alone, so nothing needs to be kept across restarts.
 //
-// # Beside systemd
+// # systemd
 //
-// Groups live under one parent, "berth.slice" at the top unless the agent's
-// configuration says otherwise, which systemd leaves alone as it is not its own. An
-// agent that runs as a service with Delegate=yes may name a parent below its own
-// service instead; on v2 that parent must have no processes of its own. Either way the
-// service needs KillMode=process, for what is in its cgroup must outlive it.
+// By default, groups are created in the subtree that systemd delegates through
+// berth-workloads.service. Where that unit does not run, they are created under DefaultParent.
 //
 // The package imports little, for the exec driver's shim is built on it.
 package cgroup
@@ -29,7 +26,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// DefaultParent is where groups live unless the agent's configuration says otherwise.
+// DefaultParent is the default parent on hosts without systemd delegation.
 const DefaultParent = "berth.slice"
 
 // wanted are the controllers that limits are set with.
@@ -39,6 +36,7 @@ var wanted = []string{"cpu", "cpuset", "memory", "pids", "hugetlb", "io"}
 type Host struct {
 	parent      string
 	hierarchies []hierarchy
+	undelegated *Host // the same hierarchies under DefaultParent; nil without delegation
 }
 
 // hierarchy is one mounted cgroup file system.
@@ -59,7 +57,8 @@ func Probe(under string) (*Host, error) {
 }
 
 func probe(mountinfo io.Reader, under string) (*Host, error) {
-	if under == "" {
+	automatic := under == ""
+	if automatic {
 		under = DefaultParent
 	}
 	h := &Host{parent: strings.Trim(under, "/")}
@@ -89,6 +88,10 @@ func probe(mountinfo io.Reader, under string) (*Host, error) {
 		}
 		return 1
 	})
+	if automatic && h.hasDelegation() {
+		undelegated := *h
+		h.parent, h.undelegated = delegatedParent, &undelegated
+	}
 	return h, nil
 }
 
@@ -196,6 +199,9 @@ func (h *Host) find(controller string) *hierarchy {
 func (h *Host) makeParent() error {
 	for i := range h.hierarchies {
 		hier := &h.hierarchies[i]
+		if err := h.vacateUnit(hier); err != nil {
+			return err
+		}
 		dir := hier.mount
 		hier.delegate(dir)
 		for _, name := range strings.Split(h.parent, "/") {
@@ -284,6 +290,9 @@ func (h *Host) flock(how int) (unlock func(), ok bool) {
 // Tidy removes the named groups and the parent where they are empty, so that a host on
 // which nothing runs any more is as it was; not while somebody holds them.
 func (h *Host) Tidy(names ...string) {
+	if h.undelegated != nil {
+		h.undelegated.Tidy(names...)
+	}
 	unlock, ok := h.flock(unix.LOCK_EX | unix.LOCK_NB)
 	defer unlock()
 	if !ok {

@@ -1,0 +1,59 @@
+package command
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/command/config"
+	"github.com/berthd/berth/drivers/qemu"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func (a *app) systemShutdownVMs() *cobra.Command {
+	f := &daemonFlags{role: "agent"}
+	cmd := a.leaf("shutdown-vms", "Shut down the VMs on this host before it powers off",
+		"berth-workloads.service runs this command at host shutdown. The agent must be stopped. Guests that are still running after "+
+			"agent.qemu.shutdown_timeout are powered off. Jobs are not stopped: the agent starts their VMs again after the next boot.",
+		func(ctx context.Context, _ []string) error {
+			cfg, err := f.load(a.Getenv)
+			if err != nil {
+				// An invalid configuration file must not cost the guests their clean shutdown.
+				dir := cmp.Or(f.dataDir, a.Getenv("BERTH_DATA_DIR"))
+				if dir == "" {
+					return err
+				}
+				cfg = &config.Config{DataDir: dir}
+			}
+			return errors.Join(a.shutDownVMs(ctx, cfg), err)
+		})
+	f.register(cmd, []string{"data-dir"})
+	return cmd
+}
+
+func (a *app) shutDownVMs(ctx context.Context, cfg *config.Config) error {
+	unlock, err := lockFile(filepath.Join(cfg.DataDir, "agent.lock"), "agent")
+	if problem.Is(err, problem.Conflict) {
+		return problem.New(problem.Conflict, cfg.DataDir, "the agent is running and would restart the VMs").
+			WithRemedy("stop the agent first, or move the VMs away with: berth node drain")
+	} else if err != nil {
+		return err
+	}
+	defer unlock()
+	dirs, err := fs.Glob(os.DirFS(cfg.DataDir), "private/*/*/state") // see runner.Layout
+	if err != nil {
+		return err
+	}
+	for i := range dirs {
+		dirs[i] = filepath.Join(cfg.DataDir, dirs[i])
+	}
+	n, err := qemu.ShutDownGuests(ctx, dirs, cmp.Or(cfg.Agent.Qemu.ShutdownTimeout, berthv1.DefaultVMShutdownTimeout))
+	a.printf("Shut down %s.\n", count(n, "VM"))
+	return err
+}

@@ -1,0 +1,59 @@
+package e2e
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/berthd/berth/drivers/qemu/guest"
+	"github.com/berthd/berth/drivers/qemu/qemutest"
+	"github.com/berthd/berth/internal/suite"
+)
+
+// TestSystemdHost runs the packaged units in a guest with systemd, cgroup v2 and AppArmor, and no
+// network. The steps and assertions are in testdata/systemd/test.sh.
+func TestSystemdHost(t *testing.T) {
+	suite.Full(t)
+	current := os.Getenv("BERTH_BINARY")
+	if current == "" || runtime.GOARCH != "amd64" {
+		t.Skip("needs an amd64 build in BERTH_BINARY")
+	}
+	g := qemutest.Need(t)
+	root := g.SystemdRoot(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Minute)
+	defer cancel()
+	run := func(program string, args ...string) {
+		t.Helper()
+		if out, err := exec.CommandContext(ctx, program, args...).CombinedOutput(); err != nil {
+			t.Errorf("%s: %v\n%s", program, err, out)
+		}
+	}
+
+	files, work := t.TempDir(), t.TempDir()
+	// The nested guest takes longer to shut down than the 5 s that a process gets.
+	vm, err := g.ProgramDisk(guest.Program{AwaitButton: true, Delay: 8 * time.Second, Output: 3})
+	if err := errors.Join(err, os.CopyFS(files, os.DirFS("testdata/systemd")), os.CopyFS(files, os.DirFS("../packaging"))); err != nil {
+		t.Fatal(err)
+	}
+	for name, from := range map[string]string{"berth": current, "berth-old": cmp.Or(os.Getenv("BERTH_RELEASED_BINARY"), current), "vm.img": vm} {
+		run("cp", from, filepath.Join(files, name))
+	}
+	run("mke2fs", "-q", "-t", "ext4", "-d", files, work+"/files.img", "1G")
+	run("qemu-system-x86_64", "-M", "q35", "-accel", "tcg", "-m", "2048", "-nodefaults", "-display", "none", "-serial", "file:"+work+"/console",
+		"-device", "virtio-rng", "-snapshot", "-drive", "if=virtio,format=raw,file="+root, "-drive", "if=virtio,format=raw,file="+work+"/files.img",
+		"-kernel", g.Kernel, "-initrd", g.Initrd, "-append", g.Cmdline(
+			"mount -t ext4 /dev/vda /mnt; mount -t ext4 /dev/vdb /mnt/opt; cp /mnt/opt/test.service /mnt/etc/systemd/system",
+			"killall acpid; exec switch_root /mnt /lib/systemd/systemd --unit=test.service"))
+	console, err := os.ReadFile(work + "/console")
+	t.Logf("console:\n%s", console)
+	if err != nil || !strings.Contains(string(console), "ALL STEPS PASSED") {
+		t.Errorf("the test in the guest did not pass (%v)", err)
+	}
+}
