@@ -68,7 +68,7 @@ func execute(ctx context.Context, mon *qmp.Monitor, c *machine.Command) error {
 	}()
 	var err error
 	if c.Name == "blockdev-add" {
-		err = h.files(ctx, args)
+		err = h.files(ctx, args, false)
 	} else if args["type"] == "tap" {
 		err = h.tap(ctx, args)
 	}
@@ -78,12 +78,19 @@ func execute(ctx context.Context, mon *qmp.Monitor, c *machine.Command) error {
 	return mon.Run(ctx, c.Name, args, nil)
 }
 
-// files opens those of a block node and of all below it.
-func (h *handing) files(ctx context.Context, node map[string]any) error {
+// files opens those of a block node and of all below it. A node inherits direct from its parent
+// unless it has its own cache options.
+func (h *handing) files(ctx context.Context, node map[string]any, direct bool) error {
+	if cache, ok := node["cache"].(map[string]any); ok {
+		direct = cache["direct"] == true
+	}
 	if path, ok := node["filename"].(string); ok {
 		flag := os.O_RDWR
 		if node["read-only"] == true {
 			flag = os.O_RDONLY
+		}
+		if direct {
+			flag |= unix.O_DIRECT // QEMU 10 refuses a descriptor whose flags differ from the node's
 		}
 		f, err := os.OpenFile(path, flag, 0)
 		if err != nil {
@@ -98,7 +105,7 @@ func (h *handing) files(ctx context.Context, node map[string]any) error {
 	}
 	for _, below := range node {
 		if below, ok := below.(map[string]any); ok {
-			if err := h.files(ctx, below); err != nil {
+			if err := h.files(ctx, below, direct); err != nil {
 				return err
 			}
 		}

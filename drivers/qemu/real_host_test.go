@@ -116,6 +116,15 @@ func TestMigrationPorts(t *testing.T) {
 	f.migrateTo(there, from, to, offer)
 }
 
+// uefiOnlyDisk returns a disk with an EFI system partition and no BIOS boot code.
+func uefiOnlyDisk() []byte {
+	disk := make([]byte, 1<<20)
+	copy(disk[510:], "\x55\xaaEFI PART")
+	disk[512+72], disk[512+84] = 2, 128 // the sector and entry size of the partition table
+	copy(disk[1024:], "\x28\x73\x2a\xc1\x1f\xf8\xd2\x11\xba\x4b\x00\xa0\xc9\x3e\xc9\x3b")
+	return disk
+}
+
 func TestFirmwareFromImage(t *testing.T) {
 	f, there := setUp(t), another(t)
 	if info, err := f.d.Probe(f.ctx()); err != nil || !strings.Contains(info.GetAttributes()["firmware.amd64"], "uefi") {
@@ -124,10 +133,12 @@ func TestFirmwareFromImage(t *testing.T) {
 	config := drivertest.Config{"image": "./vm.ova", "accel": "tcg", "arch": "amd64"}
 	auto, bios := f.task(config), f.task(qemutest.With(config, drivertest.Config{"firmware": "bios"}))
 	for task, want := range map[*drivers.Task]bool{auto: true, bios: false} {
-		pack := exec.CommandContext(t.Context(), "sh", "-ec", "cat >vm.ovf; qemu-img create -q -f vmdk d 1M; gzip d; tar cf vm.ova vm.ovf d.gz")
+		if err := os.WriteFile(task.Dirs.Task+"/gpt", uefiOnlyDisk(), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		pack := exec.CommandContext(t.Context(), "sh", "-ec", "cat >vm.ovf; qemu-img convert -f raw -O vmdk gpt d; gzip d; tar cf vm.ova vm.ovf d.gz")
 		pack.Dir, pack.Stdin = task.Dirs.Task, strings.NewReader(`<Envelope><References><File id="f" href="d.gz" compression="gzip"/></References>
-			<DiskSection><Disk fileRef="f"/></DiskSection>
-			<VirtualSystem><VirtualHardwareSection><Config key="firmware" value="efi"/></VirtualHardwareSection></VirtualSystem></Envelope>`)
+			<DiskSection><Disk fileRef="f"/></DiskSection></Envelope>`)
 		if out, err := pack.CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
@@ -195,5 +206,17 @@ func TestLargeDisksStayWithinReservation(t *testing.T) {
 	f.start(task)
 	if exit := f.wait(task); !exit.OK() || !strings.Contains(output(task), "wrote c") {
 		t.Errorf("exit = %+v\n%s", exit, output(task))
+	}
+}
+
+// The base image inherits the overlay's cache mode, and QEMU checks the descriptors of both.
+func TestHotplugLinkedDisk(t *testing.T) {
+	f := setUp(t)
+	config := f.idleVM()
+	task := f.task(config)
+	f.start(task)
+	config["disk"] = []any{block{"name": "direct", "image": config["image"]}, block{"name": "cached", "image": config["image"], "cache": "writeback"}}
+	if _, err := f.changed(task, config, 1000, 96); err != nil {
+		t.Error(err)
 	}
 }

@@ -109,7 +109,26 @@ func (s *Store) convert(ctx context.Context, base *Base, info *diskimage.Info, a
 	if err := qemuImg(ctx, convertLimits(info.VirtualSize), "convert", "-q", "-f", from, "-O", "qcow2", at, to); err != nil {
 		return "", noSpace(err)
 	}
+	if base.Hints.Firmware == "" {
+		base.Hints.Firmware = detectFirmware(to)
+	}
 	return to, nil
+}
+
+// detectFirmware returns the firmware that a converted image needs, or "". Package diskimage
+// cannot read the partition table inside a VMDK, VDI or VHDX.
+func detectFirmware(path string) string {
+	f, err := os.Open(path)
+	if err != nil {
+		return ""
+	}
+	defer f.Close()
+	size, _ := f.Seek(0, io.SeekEnd) // Inspect refuses size 0
+	info, err := diskimage.Inspect(f, size, diskimage.QCOW2)
+	if err != nil {
+		return ""
+	}
+	return info.Hints.Firmware
 }
 
 func (s *Store) extract(m *diskimage.Member, path string) error {
