@@ -47,8 +47,9 @@ type daemon struct {
 	undo []func()
 }
 
-// stopWorkloadsFor bounds how long a dev agent waits for its workloads to stop.
-const stopWorkloadsFor = 30 * time.Second
+// stopWorkloadsFor bounds how long a dev agent waits for its workloads to stop. It exceeds the
+// default kill_timeout of a VM, so that no QEMU is left behind.
+const stopWorkloadsFor = 3 * time.Minute
 
 // runDaemon composes a daemon by its configuration and runs it until ctx ends.
 func (a *app) runDaemon(ctx context.Context, f *daemonFlags) (err error) {
