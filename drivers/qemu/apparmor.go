@@ -10,8 +10,7 @@ import (
 var swtpmProfile = regexp.MustCompile(`(?m)^(\S*/)?swtpm \(enforce\)$`)
 
 // explainAppArmor adds the rules that swtpm needs to a TPM error, if AppArmor confines swtpm.
-// Ubuntu's profile allows libvirt's directories but not Berth's. It also denies swtpm's log
-// file, so the failure comes without a message.
+// Ubuntu's profile allows libvirt's directories but not Berth's.
 func explainAppArmor(err error, dir stateDir, tpmDir string) error {
 	profiles, _ := os.ReadFile("/sys/kernel/security/apparmor/profiles")
 	if !swtpmProfile.Match(profiles) {

@@ -11,8 +11,11 @@ func (m *Machine) AdaptTo(host *Host) {
 	var major, minor int
 	for _, g := range host.Guests {
 		if g.Binary == m.Binary {
-			_, _ = fmt.Sscanf(g.Version, "%d.%d", &major, &minor) // an unknown version counts as old
+			_, _ = fmt.Sscanf(g.Version, "%d.%d", &major, &minor)
 		}
+	}
+	if major == 0 {
+		return // unknown version
 	}
 	// QEMU 9.1 added -run-with user=, and 10.0 removed -runas.
 	runWith := major > 9 || major == 9 && minor >= 1
