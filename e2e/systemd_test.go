@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -27,7 +28,7 @@ func TestSystemdHost(t *testing.T) {
 	}
 	g := qemutest.Need(t)
 	root := g.SystemdRoot(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
 	defer cancel()
 	run := func(program string, args ...string) {
 		t.Helper()
@@ -46,14 +47,21 @@ func TestSystemdHost(t *testing.T) {
 		run("cp", from, filepath.Join(files, name))
 	}
 	run("mke2fs", "-q", "-t", "ext4", "-d", files, work+"/files.img", "1G")
-	run("qemu-system-x86_64", "-M", "q35", "-accel", "tcg", "-m", "2048", "-nodefaults", "-display", "none", "-serial", "file:"+work+"/console",
-		"-device", "virtio-rng", "-snapshot", "-drive", "if=virtio,format=raw,file="+root, "-drive", "if=virtio,format=raw,file="+work+"/files.img",
-		"-kernel", g.Kernel, "-initrd", g.Initrd, "-append", g.Cmdline(
-			"mount -t ext4 /dev/vda /mnt; mount -t ext4 /dev/vdb /mnt/opt; cp /mnt/opt/test.service /mnt/etc/systemd/system",
-			"killall acpid; exec switch_root /mnt /lib/systemd/systemd --unit=test.service"))
-	console, err := os.ReadFile(work + "/console")
-	t.Logf("console:\n%s", console)
-	if err != nil || !strings.Contains(string(console), "ALL STEPS PASSED") {
-		t.Errorf("the test in the guest did not pass (%v)", err)
+	run("qemu-img", "create", "-q", "-f", "qcow2", "-F", "raw", "-b", root, work+"/root.qcow2")
+	for boot := 1; boot <= 3; boot++ {
+		run("qemu-system-x86_64", "-M", "q35", "-accel", "tcg", "-m", "2048", "-nodefaults", "-no-reboot", "-display", "none",
+			// The guest's clock follows its instruction count, so load on this host triggers no timeouts.
+			"-icount", "shift=1,sleep=off", "-rtc", fmt.Sprintf("clock=vm,base=%d-01-0%d", time.Now().Year()+1, boot),
+			"-serial", "file:"+work+"/console", "-device", "virtio-rng",
+			"-drive", "if=virtio,cache=unsafe,file="+work+"/root.qcow2", "-drive", "if=virtio,cache=unsafe,format=raw,file="+work+"/files.img",
+			"-kernel", g.Kernel, "-initrd", g.Initrd, "-append", g.Cmdline(
+				"mount -t ext4 /dev/vda /mnt; mount -t ext4 /dev/vdb /mnt/opt; cp /mnt/opt/test.service /mnt/etc/systemd/system",
+				fmt.Sprintf("echo %d >/mnt/opt/boot", boot),
+				"killall acpid; exec switch_root /mnt /lib/systemd/systemd --unit=test.service"))
+		console, err := os.ReadFile(work + "/console")
+		t.Logf("console of boot %d:\n%s", boot, console)
+		if err != nil || t.Failed() || !strings.Contains(string(console), "ALL STEPS PASSED") {
+			t.Fatalf("boot %d did not pass (%v)", boot, err)
+		}
 	}
 }

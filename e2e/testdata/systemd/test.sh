@@ -9,17 +9,17 @@ diagnose() {
 	set +e
 	journalctl --no-pager -n 80
 	grep -r . /sys/fs/cgroup/berth* --include cgroup.procs
-	berth alloc status -json
+	berth alloc status
 	exit 1
 }
 trap diagnose EXIT
 
 # await COMMAND...: repeats a command until it succeeds.
 await() {
-	end=$(($(date +%s) + 240))
+	end=$(($(date +%s) + 120))
 	until "$@"; do
 		[ "$(date +%s)" -lt $end ] || { echo "timed out: $*"; exit 1; }
-		sleep 3
+		sleep 5
 	done
 }
 same() { [ "$1" = "$2" ] || { echo "got '$1', want '$2'"; exit 1; }; }
@@ -27,16 +27,24 @@ run() { sed "s/NAME/$1/" job.hcl >/run/job.hcl; berth job run -detach -var tpm="
 pids() { cat "$1"/*.vm/cgroup.procs "$1"/*.process/cgroup.procs; }
 running() { [ "$(berth alloc status -filter 'status == "running"' -t '{{len .}}')" = "$1" ]; }
 stopped() { ! ls -d "$1"/*.vm "$1"/*.process 2>/dev/null | grep -q .; }
-reported() { berth alloc status -t '{{range .}}{{.id}} {{end}}' | xargs -n 1 berth alloc status -json | grep "$1"; }
+reported() { berth alloc status -json | grep "$1"; }
 
-if [ -e /var/lib/rebooted ]; then
+pass() {
+	echo "ALL STEPS PASSED"
+	exec systemctl --no-block start reboot.target
+}
+
+# The first boot shuts down with the unit's placeholder killed, the second with it running.
+if [ "$(cat boot)" != 1 ]; then
 	echo "== the guest shut down cleanly with the host"
 	same "$(cat /var/lib/berth/private/*/vm/state/console.log)" xxx
+	[ "$(cat boot)" = 2 ] || pass
 	echo "== workloads start again after the reboot"
 	systemctl start berth-agent
-	await sh -c "grep -qs . $new/*.vm/cgroup.procs && grep -qs . $new/*.process/cgroup.procs"
-	echo "ALL STEPS PASSED"
-	exec systemctl poweroff -ff
+	await sh -c '[ "$(journalctl -b -u berth-agent | grep -c "task started")" = 2 ]'
+	pids $new
+	same "$(cat /var/lib/berth/private/*/vm/state/console.log)" ""
+	pass
 fi
 
 echo "== start workloads without delegation"
@@ -47,6 +55,7 @@ name = "host"
 server {
   enabled          = true
   bootstrap_expect = 1
+  heartbeat_ttl    = "5m"
 }
 agent {
   address = "127.0.0.1"
@@ -105,8 +114,4 @@ await running 2
 same "$(pids $new)" "$before"
 same "$(cat $new/*.process/memory.max)" 33554432
 same "$(cat $new/cgroup.subtree_control)" "cpuset cpu io memory hugetlb pids"
-
-echo "== reboot"
-touch /var/lib/rebooted
-trap - EXIT
-systemctl --no-block start reboot.target
+pass
