@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"errors"
+	"maps"
 	"net/http"
 	"net/netip"
 	"os"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/agent/internal/device"
 	"github.com/berthd/berth/agent/internal/device/fake"
@@ -144,6 +146,31 @@ func (a *Agent) runDevices(ctx context.Context) {
 	}
 	if err := a.devices.WatchKernel(ctx); err != nil {
 		a.log.Warn("cannot receive kernel events; polling for hardware changes", "error", err, "interval", a.cfg.Watch)
+	}
+}
+
+// followHardware publishes hardware changes for the duration d, without waiting for driver probes.
+// It reports whether ctx is still active.
+func (a *Agent) followHardware(ctx context.Context, d time.Duration) bool {
+	for done := time.After(d); ; {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-done:
+			return true
+		case <-a.devices.Changes():
+		}
+		time.Sleep(settleDelay)
+		reading := a.inventory.Read(ctx)
+		a.devices.addTo(reading)
+		reserve(reading.Hardware, a.cfg.Reserved)
+		a.nodeMu.Lock()
+		n := proto.CloneOf(a.node.Load())
+		n.Hardware = reading.Hardware
+		maps.Copy(n.Attributes, reading.Attributes)
+		a.addOwn(n)
+		a.publish(n)
+		a.nodeMu.Unlock()
 	}
 }
 

@@ -43,15 +43,10 @@ func (a *Agent) watch(ctx context.Context, answered bool) {
 			wait = min(again, wait)
 			again = 2 * wait
 		}
-		select {
-		case <-ctx.Done():
+		if !a.followHardware(ctx, wait) {
 			return
-		case <-a.devices.Changes():
-			time.Sleep(settleDelay)
-			answered = a.look(ctx)
-		case <-time.After(wait):
-			answered = a.look(ctx)
 		}
+		answered = a.look(ctx)
 	}
 }
 

@@ -3,7 +3,17 @@ mkdir -p /usr
 mount -t 9p -o trans=virtio,ro,cache=loose,msize=512000 usr /usr || fail 'mounting /usr'
 ln -s usr/lib /lib
 ln -s usr/lib64 /lib64
-PATH=$PATH:/usr/bin
+ln -s /usr/bin/qemu-img /bin
+# Under emulation QEMU starts too slowly for the driver's probe, so record its answers first.
+/usr/bin/qemu-system-x86_64 --version >/tmp/qemu-version
+/usr/bin/qemu-system-x86_64 -machine help >/tmp/qemu-machines
+cat >/bin/qemu-system-x86_64 <<'END'
+#!/bin/sh
+[ "$*" = --version ] && exec cat /tmp/qemu-version
+[ "$*" = '-machine help' ] && exec cat /tmp/qemu-machines
+exec /usr/bin/qemu-system-x86_64 "$@"
+END
+chmod +x /bin/qemu-system-x86_64
 for node in 0 1; do echo 16 >/sys/devices/system/node/node$node/hugepages/hugepages-2048kB/nr_hugepages; done
 
 pci=/sys/bus/pci/devices
