@@ -107,11 +107,11 @@ func TestSandbox(t *testing.T) {
 	expect(t, d, task, map[string]string{
 		"touch /x":            "Read-only file system",
 		"touch /scratch/ro/x": "Read-only file system",
-		"echo stored >/data/x; cat /scratch/ro/x /data/hook":                  "stored ran",
-		"df -k /scratch /dev/shm | awk '{print $2}'; ulimit -Sn; ulimit -Hn":  "3072 7168 100 200",
-		"hostname; cat /proc/sys/net/core/somaxconn; readlink /proc/1/ns/net": "web-0 777 " + namespace,
-		"grep -E 'CapEff|NoNewPrivs' /proc/1/status":                          "CapEff: 0000000000001000 NoNewPrivs: 1",
-		"echo read $(head -c 5 /dev/accel0 | wc -c)":                          "read 5",
+		"echo stored >/data/x; cat /scratch/ro/x /data/hook":                           "stored ran",
+		"df -k /scratch /dev/shm | awk '{print $2}'; grep 'open files' /proc/1/limits": "3072 7168 Max open files 100 200",
+		"hostname; cat /proc/sys/net/core/somaxconn; readlink /proc/1/ns/net":          "web-0 777 " + namespace,
+		"grep -E 'CapEff|NoNewPrivs' /proc/1/status":                                   "CapEff: 0000000000001000 NoNewPrivs: 1",
+		"echo read $(head -c 5 /dev/accel0 | wc -c)":                                   "read 5",
 	})
 }
 
