@@ -14,6 +14,7 @@ import (
 
 	"github.com/bufbuild/protocompile"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/jobspec/internal/schema"
@@ -101,7 +102,13 @@ func generate(root string) (string, error) {
 // readComments gives what stands above each name in the .proto files.
 func readComments(root string) (map[protoreflect.FullName]string, error) {
 	compiler := protocompile.Compiler{
-		Resolver:       protocompile.WithStandardImports(&protocompile.SourceResolver{ImportPaths: []string{filepath.Join(root, "proto")}}),
+		Resolver: protocompile.CompositeResolver{
+			&protocompile.SourceResolver{ImportPaths: []string{filepath.Join(root, "proto")}},
+			protocompile.ResolverFunc(func(path string) (protocompile.SearchResult, error) { // google/...
+				file, err := protoregistry.GlobalFiles.FindFileByPath(path)
+				return protocompile.SearchResult{Desc: file}, err
+			}),
+		},
 		SourceInfoMode: protocompile.SourceInfoStandard,
 	}
 	out := map[protoreflect.FullName]string{}
