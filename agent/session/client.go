@@ -86,6 +86,8 @@ type Config struct {
 	// Servers are the gRPC addresses to begin with; those that servers tell are added.
 	Servers []string
 	TLS     *tls.Config // nil: plain
+	// Certificate renews the certificate behind TLS. May be nil.
+	Certificate Certificate
 	// Dialer replaces the network in tests; nil: TCP.
 	Dialer      func(ctx context.Context, addr string) (net.Conn, error)
 	Node        func() *berthv1.Node

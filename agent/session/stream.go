@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -34,6 +35,7 @@ const (
 type live struct {
 	c        *Client
 	addr     string
+	conn     grpc.ClientConnInterface
 	stream   grpc.BidiStreamingClient[berthv1.AgentMessage, berthv1.ServerMessage]
 	rpc      berthv1.AgentServiceClient
 	cancel   context.CancelCauseFunc
@@ -50,6 +52,8 @@ type live struct {
 
 	slots chan struct{} // one for each stream that is open
 	wg    sync.WaitGroup
+
+	renewing atomic.Bool
 }
 
 // session runs one session with one server, to its end.
@@ -62,7 +66,7 @@ func (c *Client) session(ctx context.Context, addr string) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	l := &live{
-		c: c, addr: addr, rpc: berthv1.NewAgentServiceClient(conn), cancel: cancel, patience: greetTimeout,
+		c: c, addr: addr, conn: conn, rpc: berthv1.NewAgentServiceClient(conn), cancel: cancel, patience: greetTimeout,
 		acks: make(chan *berthv1.ReportAck, 1), welcome: make(chan time.Duration, 1), slots: make(chan struct{}, maxStreams),
 	}
 	l.silent = time.AfterFunc(greetTimeout, func() {
@@ -130,6 +134,7 @@ func (l *live) take(ctx context.Context, m *berthv1.ServerMessage) error {
 		}
 	case *berthv1.ServerMessage_Heartbeat:
 		l.c.learn(body.Heartbeat.GetServers())
+		l.renewIfDue(ctx, body.Heartbeat)
 		if t := body.Heartbeat.GetServerTime(); t != nil {
 			l.c.cfg.Clock(t.AsTime().Sub(timestamppb.Now().AsTime()))
 		}

@@ -16,6 +16,9 @@ import (
 // new allocation frame by frame, so the slower side sets the pace and nothing is buffered here.
 // NotFound permits the allocation to start with empty disks.
 func (d *Dispatcher) FetchDisk(req *berthv1.FetchDiskRequest, to grpc.ServerStreamingServer[berthv1.FileChunk]) error {
+	if err := checkNode(to.Context(), req.GetNodeId()); err != nil {
+		return problem.Wire(err)
+	}
 	view := d.cfg.Store.View()
 	a, err := d.mayFetch(view, req)
 	if err != nil {

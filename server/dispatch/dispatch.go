@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
+	"github.com/berthd/berth/internal/pki"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/state"
@@ -91,6 +92,8 @@ type Config struct {
 	Cluster  Cluster
 	Timing   Timing
 	Logger   *slog.Logger
+	// Keys provides the CA version that agents are told. May be nil.
+	Keys *pki.ServerKeys
 	// Images has the bytes of all images, LocalImages of those that are on this server. May be nil: none.
 	Images      Images
 	LocalImages LocalImages

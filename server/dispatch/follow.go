@@ -61,8 +61,9 @@ func (f *follower) run(ctx context.Context) {
 	told := map[string]*berthv1.Known{}
 	for ctx.Err() == nil {
 		topics := f.wanted()
-		watch := f.s.server.cfg.Store.Watch(watched(topics)...)
-		told = f.tell(f.s.server.cfg.Store.View(), topics, told)
+		watch := f.s.server.cfg.Store.Watch(append(watched(topics), f.s.permissionTopics(topics)...)...)
+		view := f.s.server.cfg.Store.View()
+		told = f.tell(view, f.s.permitted(view, topics), told)
 		select {
 		case <-ctx.Done():
 		case <-watch.C:

@@ -26,7 +26,10 @@ type LocalImages interface {
 }
 
 // ResolveImage implements berthv1.AgentServiceServer.
-func (d *Dispatcher) ResolveImage(_ context.Context, req *berthv1.ResolveImageRequest) (*berthv1.Image, error) {
+func (d *Dispatcher) ResolveImage(ctx context.Context, req *berthv1.ResolveImageRequest) (*berthv1.Image, error) {
+	if err := d.checkImage(ctx, req.GetName(), false); err != nil {
+		return nil, problem.Wire(err)
+	}
 	if i := d.cfg.Store.View().Image(req.GetName()); i != nil {
 		return i, nil
 	}
@@ -35,6 +38,9 @@ func (d *Dispatcher) ResolveImage(_ context.Context, req *berthv1.ResolveImageRe
 
 // FetchImage implements berthv1.AgentServiceServer.
 func (d *Dispatcher) FetchImage(req *berthv1.FetchImageRequest, to grpc.ServerStreamingServer[berthv1.ImageChunk]) error {
+	if err := d.checkImage(to.Context(), req.GetDigest(), true); err != nil {
+		return problem.Wire(err)
+	}
 	if d.cfg.Images == nil {
 		return problem.Wire(noImages())
 	}

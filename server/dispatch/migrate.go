@@ -16,6 +16,9 @@ func (d *Dispatcher) TakeOver(from grpc.BidiStreamingServer[berthv1.StreamFrame,
 	if err != nil {
 		return err
 	}
+	if err := checkNode(from.Context(), first.GetTakeOver().GetNodeId()); err != nil {
+		return problem.Wire(err)
+	}
 	old, err := d.mayTakeOver(d.cfg.Store.View(), first.GetTakeOver())
 	if err != nil {
 		return problem.Wire(err)

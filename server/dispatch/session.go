@@ -27,6 +27,7 @@ type session struct {
 	done   <-chan struct{} // closed when the session ends
 
 	clusterID, instanceID string
+	certified             bool // the agent presented a node certificate
 	protocol              uint32
 	registeredAt          atomic.Uint64 // revision of the node's last registration
 
@@ -67,6 +68,9 @@ func (d *Dispatcher) Session(stream grpc.BidiStreamingServer[berthv1.AgentMessag
 		return err
 	}
 	hello := first.GetHello()
+	if err := checkNode(stream.Context(), hello.GetNode().GetId()); err != nil {
+		return problem.Wire(err)
+	}
 	clusterID := d.cfg.Store.ClusterID() // read first, so that a concurrent restore ends the session
 	protocol, err := d.checkHello(hello)
 	if err != nil {
@@ -80,6 +84,7 @@ func (d *Dispatcher) Session(stream grpc.BidiStreamingServer[berthv1.AgentMessag
 		complete: true, wake: make(chan struct{}, 1), hurry: make(chan struct{}, 1),
 		period: d.heartbeat(),
 	}
+	_, s.certified = callingNode(ctx)
 	early, err := s.confirmCluster(hello, stream)
 	if err != nil {
 		return err
@@ -173,6 +178,9 @@ func (s *session) receive(ctx context.Context, stream grpc.ServerStream, early m
 		switch body := m.GetBody().(type) {
 		case *berthv1.AgentMessage_Heartbeat:
 			ack := &berthv1.HeartbeatAck{ServerTime: timestamppb.Now()}
+			if keys := s.server.cfg.Keys; keys != nil {
+				ack.AuthorityVersion = keys.CA().State().GetVersion()
+			}
 			if servers := s.server.cfg.Cluster.Servers(); !slices.Equal(servers, told) {
 				ack.Servers, told = servers, servers
 			}
@@ -202,6 +210,9 @@ func (s *session) receive(ctx context.Context, stream grpc.ServerStream, early m
 // the buffer that it lies in.
 func (s *session) report(encoded []byte, in mem.Buffer) {
 	sequence, err := readReport(encoded, nil)
+	if err == nil && s.certified {
+		encoded, err = s.ownUpdates(encoded)
+	}
 	if err != nil {
 		s.end("a report that is none: " + err.Error())
 		return

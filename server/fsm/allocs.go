@@ -287,7 +287,7 @@ func (a *applier) collected(f *berthv1.Collected) {
 	}
 	for _, id := range f.GetNodeIds() {
 		if node := a.Node(id); node.GetStatus() == berthv1.Node_down {
-			_ = a.nodesRemoved([]string{id}) // kept while allocations are on it
+			_ = a.nodesRemoved([]string{id}, false) // kept while allocations are on it
 		}
 	}
 }

@@ -189,6 +189,8 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 		return nil
 	case *berthv1.LogEntry_AccessChanged:
 		return a.accessChanged(f.AccessChanged)
+	case *berthv1.LogEntry_TrustChanged:
+		return a.trustChanged(f.TrustChanged)
 	case *berthv1.LogEntry_JobRegistered:
 		return a.jobRegistered(f.JobRegistered)
 	case *berthv1.LogEntry_JobStopped:

@@ -36,7 +36,7 @@ func (a *applier) nodeRegistered(f *berthv1.NodeRegistered) error {
 
 func (a *applier) nodesChanged(f *berthv1.NodesChanged) error {
 	if f.GetRemove() {
-		return a.nodesRemoved(f.GetNodeIds())
+		return a.nodesRemoved(f.GetNodeIds(), true)
 	}
 	for _, id := range f.GetNodeIds() {
 		stored := a.Node(id)
@@ -61,7 +61,8 @@ func (a *applier) nodesChanged(f *berthv1.NodesChanged) error {
 	return nil
 }
 
-func (a *applier) nodesRemoved(ids []string) error {
+// nodesRemoved deletes nodes. Garbage collection does not revoke them, so that they can return.
+func (a *applier) nodesRemoved(ids []string, revoke bool) error {
 	for _, id := range ids {
 		for alloc := range a.AllocRowsByNode(id) {
 			if alloc.HoldsGrant() && alloc.Status() != berthv1.Alloc_lost && alloc.Status() != berthv1.Alloc_unknown {
@@ -71,6 +72,9 @@ func (a *applier) nodesRemoved(ids []string) error {
 		}
 	}
 	for _, id := range ids {
+		if revoke {
+			a.revokeCertificate(id)
+		}
 		a.DeleteNode(id)
 		a.grants.deleteNode(id)
 	}

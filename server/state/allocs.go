@@ -163,3 +163,18 @@ func (tx *Tx) revisedBy(r *AllocRow) {
 		node.Store(tx.revision)
 	}
 }
+
+// PlacedElsewhere returns those of the allocations that exist on a node other than nodeID.
+func (s *Store) PlacedElsewhere(nodeID string, ids []AllocID) (foreign map[AllocID]bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, id := range ids {
+		if row := s.live.AllocRowOf(id); row.Exists() && row.NodeID() != nodeID {
+			if foreign == nil {
+				foreign = map[AllocID]bool{}
+			}
+			foreign[id] = true
+		}
+	}
+	return foreign
+}

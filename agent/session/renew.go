@@ -1,0 +1,42 @@
+package session
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const (
+	renewTimeout = time.Minute
+	renewRetry   = 5 * time.Second
+)
+
+// Certificate renews the node's certificate.
+type Certificate interface {
+	// Due reports whether a renewal is needed. It is called for every heartbeat.
+	Due(*berthv1.HeartbeatAck) bool
+	// Renew gets a new certificate over the session's connection.
+	Renew(context.Context, grpc.ClientConnInterface) error
+}
+
+// renewIfDue starts a renewal unless one is in flight. The session continues during and after it.
+func (l *live) renewIfDue(ctx context.Context, ack *berthv1.HeartbeatAck) {
+	cert := l.c.cfg.Certificate
+	if cert == nil || !cert.Due(ack) || !l.renewing.CompareAndSwap(false, true) {
+		return
+	}
+	l.wg.Go(func() {
+		defer l.renewing.Store(false)
+		call, cancel := context.WithTimeout(ctx, renewTimeout)
+		defer cancel()
+		if err := cert.Renew(call, l.conn); err == nil {
+			l.c.log.Info("renewed the node's certificate")
+		} else if ctx.Err() == nil {
+			l.c.log.Log(ctx, l.c.loudness("renewal"), "cannot renew the node's certificate; retrying", "error", err)
+			pause(ctx, jitter(renewRetry))
+		}
+	})
+}

@@ -1,0 +1,51 @@
+package fsm
+
+import (
+	"cmp"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func (a *applier) trustChanged(f *berthv1.TrustChanged) error {
+	switch c := f.GetPutCertificate(); {
+	case c == nil:
+	case c.GetRevoked(): // unconditional, so that a node cannot outrun it by renewing
+		a.revokeCertificate(c.GetNodeId())
+	case !proto.Equal(a.NodeCertificate(c.GetNodeId()), f.GetPreviousCertificate()):
+		return problem.New(problem.Conflict, "", "the certificate of node %s was changed concurrently", c.GetNodeId()).WithRemedy("try again")
+	default:
+		a.PutNodeCertificate(c)
+	}
+	if f.GetAuthority() != nil {
+		a.PutAuthority(f.GetAuthority())
+	}
+	if f.GetPutToken() != nil {
+		a.PutJoinToken(f.GetPutToken())
+	}
+	for _, id := range f.GetDeleteTokens() {
+		a.DeleteJoinToken(id)
+	}
+	for _, id := range f.GetDeleteCertificates() {
+		a.DeleteNodeCertificate(id)
+	}
+	return nil
+}
+
+// revokeCertificate invalidates every certificate that a node has received so far, including those
+// that a restored snapshot does not record. It does nothing in a cluster without a CA.
+func (a *applier) revokeCertificate(nodeID string) {
+	if a.Authority() == nil {
+		return
+	}
+	stored, until := a.NodeCertificate(nodeID), a.timestamp
+	if stored.GetJoinTime().AsTime().After(until.AsTime()) {
+		until = stored.GetJoinTime()
+	}
+	a.PutNodeCertificate(&berthv1.NodeCertificate{
+		NodeId: nodeID, NodeName: cmp.Or(stored.GetNodeName(), a.Node(nodeID).GetName()),
+		JoinTime: until, ExpireTime: stored.GetExpireTime(), Ca: stored.GetCa(), Revoked: true,
+	})
+}

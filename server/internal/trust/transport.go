@@ -1,0 +1,132 @@
+// Package trust secures a server with the cluster's CA. Transport terminates TLS on the gRPC, Raft
+// and HTTP ports and closes the connections of revoked peers. Service enrolls hosts, renews their
+// certificates and rotates the CA. Package server composes both; package api authorizes the calls.
+package trust
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/internal/pki"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/state"
+)
+
+const (
+	// closeDelay lets a response arrive before its connection is closed.
+	closeDelay = 2 * time.Second
+	// retryInterval is the time between attempts to save the CA.
+	retryInterval = 5 * time.Second
+)
+
+// Transport authenticates a server's connections. Set the exported fields before the first one.
+type Transport struct {
+	Keys  *pki.ServerKeys
+	Store *state.Store
+	Log   *slog.Logger
+	// ID, Name and Hosts go into the server's certificate.
+	ID, Name string
+	Hosts    []string
+	// Permissive also serves clients and agents as before the cluster was secured: with Legacy,
+	// or in plaintext if that is nil. It does not apply to Raft.
+	Permissive bool
+	Legacy     *tls.Config
+
+	peers sync.Map // of *peerConn
+
+	mu     sync.Mutex
+	cert   *tls.Certificate
+	issuer *pki.CA
+}
+
+// Certificate returns the server's certificate, and reissues it when it is old or the CA has changed.
+func (t *Transport) Certificate() (*tls.Certificate, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if ca := t.Keys.CA(); ca != t.issuer || pki.NeedsRenewal(t.cert.Leaf, time.Now()) {
+		cert, err := ca.IssueServer(t.ID, t.Name, t.Hosts)
+		if err != nil {
+			return nil, problem.New(problem.Invalid, "", "cannot issue a server certificate for %q: %w", t.Hosts, err)
+		}
+		t.cert, t.issuer = cert, ca
+	}
+	return t.cert, nil
+}
+
+// ClientTLS returns the configuration for connections to other servers.
+func (t *Transport) ClientTLS() *tls.Config {
+	config := t.Keys.ClientTLS()
+	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return t.Certificate() }
+	return config
+}
+
+func (t *Transport) serverTLS(auth tls.ClientAuthType) *tls.Config {
+	return &tls.Config{
+		MinVersion: tls.VersionTLS13, ClientAuth: auth, SessionTicketsDisabled: true,
+		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return t.Certificate() },
+	}
+}
+
+// VerifyPeer returns an error if p is a node whose certificate was revoked.
+func (t *Transport) VerifyPeer(p identity.Principal) error {
+	if p.Kind != identity.Node {
+		return nil
+	}
+	return checkRevocation(p, t.Store.NodeCertificate(p.ID))
+}
+
+// checkRevocation accepts a certificate that is newer than its record or has none: this server may
+// lag behind the leader, or the state may come from an older snapshot.
+func checkRevocation(p identity.Principal, record *berthv1.NodeCertificate) error {
+	cause := "was revoked"
+	switch order := pki.JoinTime(p.Certificate).Compare(record.GetJoinTime().AsTime()); {
+	case order > 0, order == 0 && !record.GetRevoked():
+		return nil
+	case !record.GetRevoked():
+		cause = "was replaced when the node joined again"
+	}
+	return problem.New(problem.Unauthenticated, "", "the certificate of node %q %s", p.Name, cause).WithRemedy("%s", pki.RejoinRemedy(p.ID))
+}
+
+// admit verifies a peer's chain and tracks its connection until it is closed.
+func (t *Transport) admit(conn *peerConn, chain []*x509.Certificate) ([][]*x509.Certificate, error) {
+	p := identity.FromCertificate(chain[0])
+	if p.Kind != identity.Anonymous {
+		t.peers.Store(conn, p) // first, so that a concurrent revocation finds the connection
+	}
+	verified, err := t.Keys.CA().VerifyClient(chain)
+	if err == nil {
+		err = t.VerifyPeer(p)
+	}
+	return verified, err
+}
+
+// Run follows changes of the CA and revocations until ctx is canceled.
+func (t *Transport) Run(ctx context.Context) error {
+	follow(ctx, t.Store, func() error {
+		err := t.Keys.Adopt(t.Store.View().Authority())
+		if err != nil {
+			t.Log.Error("cannot save the rotated CA in the key file; retrying", "error", err)
+		}
+		t.closeUntrusted()
+		return err
+	})
+	return nil
+}
+
+func (t *Transport) closeUntrusted() {
+	for key, value := range t.peers.Range {
+		conn, p := key.(*peerConn), value.(identity.Principal)
+		if t.VerifyPeer(p) != nil {
+			_ = conn.Close()
+		} else if !t.Keys.CA().TrustsIssuer(p.Certificate) {
+			conn.closeSoon() // it may be carrying the call that retired the CA
+		}
+	}
+}
