@@ -23,6 +23,7 @@ var absent = map[protoreflect.FullName]bool{
 	"berth.v1.Group.scaling":    true, // no bounds
 	"berth.v1.Group.disruption": true, // all to preemption, a quarter at a time to a drain
 	"berth.v1.Task.lifecycle":   true, // it is a main task
+	"berth.v1.Task.identity":    true, // no token
 }
 
 // Canonicalize gives a copy of a valid job with every default filled in, and every other

@@ -253,10 +253,16 @@ job "example" {
       #   options { depth = "1" }
       # }
 
+      # A short-lived JWT that identifies the task, in the file $BERTH_IDENTITY_FILE.
+      # identity {
+      #   audience = ["vault"]
+      #   ttl      = "1h"
+      # }
+
       # Rendered before it starts, and again when what it reads has changed.
       template {
         data          = "{{ range service \"db\" }}server {{ .Address }}:{{ .Port }}\n{{ end }}"
-        destination   = "local/backends"
+        destination   = "backends"
         change_mode   = "signal" # restart | signal | script | none
         change_signal = "SIGHUP"
         # source          = "local/backends.tmpl" # in place of data
