@@ -10,6 +10,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/lineage"
+	"github.com/berthd/berth/server/internal/specparse"
 )
 
 func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*berthv1.PlanJobResponse, error) {
@@ -77,10 +78,8 @@ func (s jobService) ValidateJob(_ context.Context, q *berthv1.ValidateJobRequest
 }
 
 // ParseJob reads a spec as it is: no file beside it, and no environment.
-func (s jobService) ParseJob(_ context.Context, q *berthv1.ParseJobRequest) (*berthv1.Job, error) {
-	job, err := jobspec.Parse([]byte(q.GetText()), jobspec.Options{
-		Filename: q.GetFile(), Format: jobspec.Syntax(q.GetFormat()), Variables: q.GetVariables(),
-	})
+func (s jobService) ParseJob(ctx context.Context, q *berthv1.ParseJobRequest) (*berthv1.Job, error) {
+	job, err := specparse.Parse(ctx, q)
 	if err != nil {
 		return nil, err
 	}
