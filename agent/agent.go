@@ -187,7 +187,7 @@ func (a *Agent) compose(reports *session.Reports) error {
 		Store: a.store, Reporter: reports, Log: a.log, Rebooted: a.rebooted, MaxDead: a.cfg.MaxDeadAllocs, Disk: a.cfg.Disk,
 		Layout: runner.Layout{Data: a.cfg.DataDir, Secrets: a.secretsDir(), Storage: a.cfg.Storage},
 		Driver: func(name string) drivers.Driver { return a.drivers[name] },
-		Node:   a.node.Load, Catalog: a.catalog, Hooks: a.hooks(),
+		Node:   a.node.Load, Catalog: a.catalog, Hooks: a.hooks(), Egress: a.cfg.Egress,
 		FetchDisk: a.fetchDisk, FetchRetainedDisk: a.fetchRetainedDisk, ReportDisks: a.reportDisks,
 		TakeOver: func(ctx context.Context, alloc string) (runner.Talk, error) {
 			a.mu.Lock()

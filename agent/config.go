@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/drivers/egress"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/topology"
@@ -62,6 +63,8 @@ type Config struct {
 	// Backups are the places where machines' disks may be kept: absolute directories, and
 	// URLs of web servers that take files by PUT. The first is the default.
 	Backups []string
+	// Egress restricts what artifact and backup URLs may reach.
+	Egress *egress.Policy
 	// Storage are the directories that other hosts have as well, by the storage's name; see
 	// package drivers/storage.
 	Storage map[string]string

@@ -72,7 +72,7 @@ func (d *daemon) makeAgent() error {
 		Disk:    agent.DiskPolicy{Enforce: cfg.Agent.Disk.Enforce, MinFreeMiB: uint64(cfg.Agent.Disk.MinFree)},
 		Network: agent.Network(cfg.Agent.Network),
 		Version: Version, MaxDeadAllocs: cfg.Agent.MaxDead, DNS: names, Backups: backups, Storage: cfg.Agent.Storage,
-		HostVolumes: cfg.Agent.HostVolumes,
+		HostVolumes: cfg.Agent.HostVolumes, Egress: egressPolicy(cfg),
 	})
 	if err != nil {
 		return err
@@ -107,6 +107,7 @@ func newQemu(d *daemon) (drivers.Driver, error) {
 	ports := qemu.PortRange{Min: q.MigrationMinPort, Max: q.MigrationMaxPort}
 	return qemu.New(qemu.Config{User: q.User, MigrationPorts: ports, Log: d.log, Images: image.Config{
 		Dir: filepath.Join(dir, "images"), MaxBytes: int64(q.ImageCache) << 20, HostDirs: dirs, Keys: q.ImageKeys, Cluster: clusterImages{d}, Log: d.log,
+		Egress: egressPolicy(d.cfg),
 	}}), nil
 }
 

@@ -24,6 +24,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/drivers/egress"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -48,6 +49,8 @@ type Request struct {
 	// User is the task's user: what is fetched belongs to it if it is a number ("1000",
 	// "1000:1000"); else all may read it.
 	User string
+	// Egress restricts the addresses and host files that the source may name.
+	Egress *egress.Policy
 	// Progress is told now and then how far it is. It may be nil.
 	Progress func(words string)
 }

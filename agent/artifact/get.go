@@ -7,8 +7,8 @@ import (
 	"io"
 	"io/fs"
 	"net/http"
+	"net/url"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -54,7 +54,10 @@ func (j *job) get(ctx context.Context) (string, error) {
 // bring has go-getter do its work.
 func (j *job) bring(ctx context.Context) (string, error) {
 	if j.from.url.Scheme == "file" {
-		real, err := openToAll(j.from.url.Path)
+		real, err := j.Egress.ResolveFile(j.from.url.Path)
+		if err == nil {
+			err = openToAll(real)
+		}
 		if err != nil {
 			return "", err
 		}
@@ -84,7 +87,7 @@ func (j *job) bring(ctx context.Context) (string, error) {
 		q.Set("checksum", sum)
 		u.RawQuery = q.Encode()
 	}
-	if err := j.request(ctx, u.String(), download, getter.ModeFile); err != nil {
+	if err := j.request(ctx, u.String(), download); err != nil {
 		return "", plain(err)
 	}
 	if j.from.archive == "" {
@@ -106,43 +109,54 @@ func (j *job) bring(ctx context.Context) (string, error) {
 	return tree, ctx.Err()
 }
 
-func (j *job) clone(ctx context.Context, tree string) error {
-	if _, err := exec.LookPath("git"); err != nil {
-		return problem.New(problem.Unsupported, "source", "this node has no git").
-			WithRemedy("install git, or fetch an archive of the repository by https")
+// sourceFile reads only the artifact's own, already checked source. go-getter would also read a
+// path in the query of a checksum URL.
+type sourceFile struct {
+	getter.FileGetter
+	source *url.URL
+}
+
+func (g *sourceFile) GetFile(ctx context.Context, r *getter.Request) error {
+	if g.source.Scheme != "file" || r.URL().Path != g.source.Path {
+		return errors.New("a checksum URL cannot refer to a host file")
 	}
-	if err := j.request(ctx, "git::"+j.from.url.String(), tree, getter.ModeDir); err != nil {
-		return plain(err)
-	}
-	return nil
+	return g.FileGetter.GetFile(ctx, r)
 }
 
 // request asks go-getter, with nothing but what is wanted of it.
-func (j *job) request(ctx context.Context, from, to string, mode getter.Mode) error {
+func (j *job) request(ctx context.Context, from, to string) error {
 	header := http.Header{}
 	for k, v := range j.Artifact.GetHeaders() {
 		header.Set(k, v)
 	}
+	transport := &limited{RoundTripper: j.transport(), maxBytes: j.maxBytes}
 	web := &getter.HttpGetter{
-		Client: webClient(j.maxBytes, j.Artifact.GetHeaders()), Header: header,
+		Client: webClient(transport, j.Artifact.GetHeaders()), Header: header,
 		DoNotCheckHeadFirst: true, XTerraformGetDisabled: true,
 	}
 	client := &getter.Client{
 		DisableSymlinks: true,
-		Getters:         []getter.Getter{&getter.GitGetter{}, web, &getter.FileGetter{}},
+		Getters:         []getter.Getter{web, &sourceFile{source: j.from.url}},
 		Decompressors:   map[string]getter.Decompressor{},
 	}
-	_, err := client.Get(ctx, &getter.Request{Src: from, Dst: to, GetMode: mode, Copy: true, DisableSymlinks: true})
+	_, err := client.Get(ctx, &getter.Request{Src: from, Dst: to, GetMode: getter.ModeFile, Copy: true, DisableSymlinks: true})
+	if transport.blocked != nil {
+		return transport.blocked
+	}
 	return err
 }
 
-// webClient reads no more than maxBytes of an answer. It does not tell the headers to
-// another host than the one they are meant for, nor follow from https to http.
-func webClient(maxBytes int64, headers map[string]string) *http.Client {
-	transport := http.DefaultTransport.(*http.Transport).Clone()
-	transport.DisableKeepAlives = true
+func (j *job) transport() *http.Transport {
+	t := j.Egress.Transport()
+	t.DisableKeepAlives = true
+	return t
+}
+
+// webClient returns a client that drops the headers on a redirect to another host, and refuses a
+// redirect from https to http.
+func webClient(transport http.RoundTripper, headers map[string]string) *http.Client {
 	return &http.Client{
-		Transport: limited{transport, maxBytes},
+		Transport: transport,
 		CheckRedirect: func(req *http.Request, via []*http.Request) error {
 			first := via[0].URL
 			switch {
@@ -164,11 +178,14 @@ func webClient(maxBytes int64, headers map[string]string) *http.Client {
 type limited struct {
 	http.RoundTripper
 	maxBytes int64
+	// blocked is the error of the egress policy, which go-getter flattens to text.
+	blocked *problem.Error
 }
 
-func (l limited) RoundTrip(req *http.Request) (*http.Response, error) {
+func (l *limited) RoundTrip(req *http.Request) (*http.Response, error) {
 	resp, err := l.RoundTripper.RoundTrip(req)
 	if err != nil {
+		l.blocked, _ = errors.AsType[*problem.Error](err)
 		return nil, err
 	}
 	if resp.ContentLength > l.maxBytes {

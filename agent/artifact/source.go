@@ -158,24 +158,20 @@ func (s *source) unpacking(mode, option string) {
 
 // openToAll refuses files of the host that not everybody may read: the agent is root, who
 // submits a job is not.
-func openToAll(file string) (string, error) {
-	real, err := filepath.EvalSymlinks(file)
-	if err != nil {
-		return "", err
-	}
+func openToAll(real string) error {
 	for at, need := real, os.FileMode(0o004); ; at, need = filepath.Dir(at), 0o001 {
 		info, err := os.Stat(at)
 		if err != nil {
-			return "", err
+			return err
 		}
 		if at == real && info.IsDir() {
 			need = 0o005
 		}
 		if info.Mode().Perm()&need != need {
-			return "", problem.New(problem.Invalid, "source", "not every user of the host may read it: see the permissions of %s", at)
+			return problem.New(problem.Invalid, "source", "not every user of the host may read it: see the permissions of %s", at)
 		}
 		if at == filepath.Dir(at) {
-			return real, nil
+			return nil
 		}
 	}
 }

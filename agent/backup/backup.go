@@ -22,6 +22,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/drivers/egress"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -36,6 +37,8 @@ type Keeper struct {
 	Places []string
 	// Temp is a directory for files on their way; it exists.
 	Temp string
+	// Egress restricts the addresses that URLs may resolve or redirect to.
+	Egress *egress.Policy
 }
 
 // Tell is told how far a step is, in bytes; 0 of 0: not known.

@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"io"
+	"net/http"
 	"net/url"
 	"path"
 	"path/filepath"
@@ -79,7 +80,8 @@ func (k *Keeper) shelf(name, machine string) (shelf, error) {
 	if err != nil {
 		return nil, problem.New(problem.Invalid, "place", "the place is no URL")
 	}
-	return &website{base: base.JoinPath(escaped(parts)...), temp: k.Temp}, nil
+	client := &http.Client{Transport: k.Egress.Transport(), CheckRedirect: checkRedirect}
+	return &website{base: base.JoinPath(escaped(parts)...), temp: k.Temp, client: client}, nil
 }
 
 func escaped(parts []string) []string {

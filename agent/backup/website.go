@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
 	"net/http"
 	"net/url"
@@ -25,19 +26,20 @@ const (
 // website is a shelf on a web server that takes files by PUT and gives them by GET: WebDAV,
 // an object store behind a proxy, or a few lines of nginx. Files lie in temp first.
 type website struct {
-	base *url.URL
-	temp string
+	base   *url.URL
+	temp   string
+	client *http.Client
 }
 
-// client follows a redirect if that is meant for what is sent, too: 307 and 308. After others
+// checkRedirect follows a redirect if that is meant for what is sent, too: 307 and 308. After others
 // a PUT would go on as a GET, which succeeds.
-var client = &http.Client{CheckRedirect: func(next *http.Request, via []*http.Request) error {
+func checkRedirect(next *http.Request, via []*http.Request) error {
 	const most = 10
 	if next.Method != via[0].Method || len(via) >= most {
 		return http.ErrUseLastResponse
 	}
 	return nil
-}}
+}
 
 // content opens what is sent: more than once where the server says that it belongs elsewhere.
 type content func() (io.ReadCloser, error)
@@ -59,7 +61,10 @@ func (w *website) do(ctx context.Context, method, file string, body content, siz
 		req.GetBody, req.ContentLength = body, size
 		req.Header.Set("Expect", "100-continue") // a server that refuses it says so before it is sent
 	}
-	resp, err := client.Do(req)
+	resp, err := w.client.Do(req)
+	if blocked, ok := errors.AsType[*problem.Error](err); ok {
+		return nil, blocked
+	}
 	if err != nil {
 		return nil, problem.New(problem.Unavailable, "place", "the web server for backups: %w", err) // without the password
 	}

@@ -20,7 +20,7 @@ func (m *Manager) orderedHooks() []hook.Hook {
 	return slices.Concat(
 		[]hook.Hook{dirs.Hook{}, m.disks},
 		m.cfg.Hooks,
-		[]hook.Hook{payload.Hook{}, artifacts.Hook{}, &templates.Hook{Catalog: m.cfg.Catalog}},
+		[]hook.Hook{payload.Hook{}, artifacts.Hook{Egress: m.cfg.Egress}, &templates.Hook{Catalog: m.cfg.Catalog}},
 	)
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/berthd/berth/agent/internal/hook/disks"
 	"github.com/berthd/berth/agent/store"
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/drivers/egress"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/topology"
 )
@@ -54,6 +55,8 @@ type Config struct {
 	Catalog *discovery.Catalog
 	// Hooks run after the directories exist, and before artifacts and templates.
 	Hooks []hook.Hook
+	// Egress restricts what artifact URLs may reach.
+	Egress *egress.Policy
 	// Rebooted says that the machine was booted since the agent last ran.
 	Rebooted bool
 	// MaxDead is how many ended allocs keep their directories; 0: 50.

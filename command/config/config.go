@@ -63,6 +63,7 @@ type Agent struct {
 	Network   Network           `cfg:"network" doc:"Bridge and CNI networks of allocations."`
 	DNS       DNS               `cfg:"dns" doc:"Answers for names of services and nodes: web.default.berth."`
 	Devices   Devices           `cfg:"devices" doc:"GPUs, SR-IOV and device plugins; see [devices.md](devices.md)."`
+	Fetch     Fetch             `cfg:"fetch" doc:"What artifact, image and backup URLs may reach; see [url-policy.md](url-policy.md)."`
 	Qemu      Qemu              `cfg:"qemu" doc:"The driver of virtual machines."`
 	Container Container         `cfg:"container" doc:"The container driver."`
 

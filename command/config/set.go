@@ -179,6 +179,10 @@ func checkString(check, text string) *wrong {
 		if net.ParseIP(text) == nil {
 			return &wrong{fmt.Sprintf("%q is not an IP address", text), ""}
 		}
+	case "prefix":
+		if _, err := parsePrefix(text); err != nil {
+			return &wrong{fmt.Sprintf("%q is not an IP address or CIDR prefix", text), `write it like "169.254.10.0/24"`}
+		}
 	case "hostport":
 		return checkHostPort(text)
 	case "word":

@@ -75,7 +75,7 @@ func (f *field) setTuple(v cty.Value, mistyped func(string) *wrong) *wrong {
 		return mistyped("a list in brackets")
 	}
 	numbers := f.value.Type().Elem().Kind() == reflect.Int
-	var parts []string
+	parts := []string{} // an empty list differs from an unset one
 	for _, item := range v.AsValueSlice() {
 		n, exact := number(item)
 		switch {

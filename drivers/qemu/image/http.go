@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"time"
 
+	"github.com/berthd/berth/drivers/egress"
 	"github.com/berthd/berth/problem"
 )
 
@@ -20,36 +21,37 @@ const (
 	stall = time.Minute
 )
 
-// web has the timeouts of everything but the body, which has its own.
-var web = &http.Client{
-	Transport: &http.Transport{
-		Proxy:                 http.ProxyFromEnvironment,
-		DialContext:           (&net.Dialer{Timeout: 30 * time.Second}).DialContext,
-		TLSHandshakeTimeout:   30 * time.Second,
-		ResponseHeaderTimeout: stall,
-		IdleConnTimeout:       time.Minute,
-		DisableCompression:    true, // what is fetched is what has the checksum
-		ForceAttemptHTTP2:     true,
-	},
-	CheckRedirect: func(r *http.Request, via []*http.Request) error {
-		if len(via) >= 10 {
-			return errors.New("more than 10 redirections")
-		}
-		if via[0].URL.Scheme == "https" && r.URL.Scheme != "https" {
-			return fmt.Errorf("it redirects from https to %s", r.URL.Redacted())
-		}
-		return nil
-	},
+// newClient returns a client with timeouts for everything but the body, which has its own.
+func newClient(policy *egress.Policy) *http.Client {
+	return &http.Client{
+		Transport: policy.Guard(&http.Transport{
+			Proxy:                 http.ProxyFromEnvironment,
+			DialContext:           (&net.Dialer{Timeout: 30 * time.Second}).DialContext,
+			TLSHandshakeTimeout:   30 * time.Second,
+			ResponseHeaderTimeout: stall,
+			IdleConnTimeout:       time.Minute,
+			DisableCompression:    true, // what is fetched is what has the checksum
+			ForceAttemptHTTP2:     true,
+		}),
+		CheckRedirect: func(r *http.Request, via []*http.Request) error {
+			if len(via) >= 10 {
+				return errors.New("more than 10 redirections")
+			}
+			if via[0].URL.Scheme == "https" && r.URL.Scheme != "https" {
+				return fmt.Errorf("it redirects from https to %s", r.URL.Redacted())
+			}
+			return nil
+		},
+	}
 }
 
 // httpOrigin is an address.
 type httpOrigin struct {
-	url *url.URL
+	client *http.Client
+	url    *url.URL
 	// mark is the validator of what was begun to be fetched.
 	mark string
 }
-
-func newHTTP(u *url.URL) *httpOrigin { return &httpOrigin{url: u} }
 
 func (o *httpOrigin) String() string { return o.url.Redacted() }
 
@@ -59,10 +61,13 @@ func (o *httpOrigin) do(ctx context.Context, method string, header http.Header) 
 		return nil, problem.New(problem.Invalid, "image", "%w", err)
 	}
 	r.Header = header
-	answer, err := web.Do(r)
+	answer, err := o.client.Do(r)
 	if err != nil {
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
+		}
+		if blocked, ok := errors.AsType[*problem.Error](err); ok {
+			return nil, blocked
 		}
 		var u *url.Error // without the address: it may have a password
 		if errors.As(err, &u) {

@@ -17,6 +17,7 @@ import (
 	"log/slog"
 
 	"github.com/berthd/berth/diskimage"
+	"github.com/berthd/berth/drivers/egress"
 )
 
 // Config is of a Store. Zero values mean the defaults.
@@ -30,6 +31,8 @@ type Config struct {
 	MaxImageBytes, MaxVirtualBytes int64
 	// HostDirs are those from which images may be named by an absolute path.
 	HostDirs []string
+	// Egress restricts the addresses that images are downloaded from.
+	Egress *egress.Policy
 	// Keys are public keys of minisign ("RW..."). With any, every image that does not come
 	// from the cluster's store needs a signature by one of them.
 	Keys []string

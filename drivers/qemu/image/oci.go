@@ -19,21 +19,24 @@ import (
 
 // ociOrigin is an artifact in a registry: a manifest with one layer, which is the image as it
 // is (as "oras push" makes them). Of an index the manifest of this host's architecture.
-type ociOrigin struct{ ref name.Reference }
+type ociOrigin struct {
+	ref       name.Reference
+	transport http.RoundTripper
+}
 
-func newOCI(text string) (origin, error) {
+func newOCI(text string, rt http.RoundTripper) (origin, error) {
 	ref, err := name.ParseReference(text)
 	if err != nil {
 		return nil, problem.New(problem.Invalid, "image", "%q is no name in a registry: %w", text, err)
 	}
-	return &ociOrigin{ref: ref}, nil
+	return &ociOrigin{ref: ref, transport: rt}, nil
 }
 
 func (o *ociOrigin) String() string { return "oci://" + o.ref.Name() }
 
 func (o *ociOrigin) layer(ctx context.Context) (v1.Layer, error) {
 	image, err := remote.Image(o.ref, remote.WithContext(ctx), remote.WithAuthFromKeychain(authn.DefaultKeychain),
-		remote.WithPlatform(v1.Platform{OS: "linux", Architecture: runtime.GOARCH}))
+		remote.WithTransport(o.transport), remote.WithPlatform(v1.Platform{OS: "linux", Architecture: runtime.GOARCH}))
 	if err != nil {
 		return nil, fromRegistry(ctx, err)
 	}
@@ -84,6 +87,9 @@ func (o *ociOrigin) fetch(ctx context.Context, d *download) error {
 func fromRegistry(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
+	}
+	if blocked, ok := errors.AsType[*problem.Error](err); ok {
+		return blocked
 	}
 	kind := problem.Unavailable
 	var t *transport.Error

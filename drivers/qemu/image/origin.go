@@ -40,9 +40,9 @@ func (s *Store) origin(src Source) (origin, error) {
 		if err != nil || u.Host == "" {
 			return nil, problem.New(problem.Invalid, "image", "%q is no address", ref)
 		}
-		return newHTTP(u), nil
+		return &httpOrigin{client: s.client, url: u}, nil
 	case scheme == "oci":
-		return newOCI(strings.TrimPrefix(ref, "oci://"))
+		return newOCI(strings.TrimPrefix(ref, "oci://"), s.client.Transport)
 	case scheme != ref:
 		return nil, problem.New(problem.Invalid, "image", "%q cannot be fetched", ref).
 			WithRemedy("sources are http, https, oci, a path, or a name in the cluster's store")

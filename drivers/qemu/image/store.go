@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -24,8 +25,9 @@ import (
 //	refs/<hash of a source>.json          what a source held when it was fetched last
 //	temp/                                 what is not complete; emptied by New
 type Store struct {
-	cfg  Config
-	keys []publicKey
+	cfg    Config
+	keys   []publicKey
+	client *http.Client
 
 	// mu guards what follows and names in bases/: it is held over a rename, a look or a
 	// removal there, never over what takes time.
@@ -47,7 +49,7 @@ func New(cfg Config) (*Store, error) {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	s := &Store{cfg: cfg, pins: map[string]int{}, flights: map[string]*flight{}}
+	s := &Store{cfg: cfg, client: newClient(cfg.Egress), pins: map[string]int{}, flights: map[string]*flight{}}
 	for i, text := range cfg.Keys {
 		key, err := parseKey(text)
 		if err != nil {

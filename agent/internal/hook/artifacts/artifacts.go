@@ -11,11 +11,15 @@ import (
 	"github.com/berthd/berth/agent/artifact"
 	"github.com/berthd/berth/agent/internal/hook"
 	"github.com/berthd/berth/agent/internal/taskfile"
+	"github.com/berthd/berth/drivers/egress"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // Hook downloads artifacts.
-type Hook struct{ hook.SetupOnly }
+type Hook struct {
+	hook.SetupOnly
+	Egress *egress.Policy
+}
 
 // Name implements hook.Hook.
 func (Hook) Name() string { return "artifacts" }
@@ -27,16 +31,16 @@ func (Hook) PerTask() {}
 func (Hook) FailureEvent() string { return "files failed" }
 
 // Setup downloads the artifacts that the task does not have yet.
-func (Hook) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
+func (h Hook) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
 	for i := range t.Spec.GetArtifacts() {
-		if err := fetch(ctx, t, i); err != nil {
+		if err := h.fetch(ctx, t, i); err != nil {
 			return hook.Result{}, err
 		}
 	}
 	return hook.Result{}, nil
 }
 
-func fetch(ctx context.Context, t *hook.Task, i int) error {
+func (h Hook) fetch(ctx context.Context, t *hook.Task, i int) error {
 	all := t.Spec.GetArtifacts()
 	a, err := interpolate(t, all[i], fmt.Sprintf("tasks[%s].artifacts[%d]", t.Spec.GetName(), i))
 	if err != nil {
@@ -47,7 +51,7 @@ func fetch(ctx context.Context, t *hook.Task, i int) error {
 		return err
 	}
 	fetched, err := artifact.Fetch(ctx, artifact.Request{
-		Artifact: a, TaskDir: t.Resolved.Dirs.Task, Private: records, User: t.Resolved.User,
+		Artifact: a, TaskDir: t.Resolved.Dirs.Task, Private: records, User: t.Resolved.User, Egress: h.Egress,
 		Progress: func(message string) { t.Progress("fetching", message) },
 	})
 	if err != nil || !fetched {

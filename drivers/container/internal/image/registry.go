@@ -64,6 +64,9 @@ func (s *Store) endpoints(ctx context.Context, scheme, host string) ([]docker.Re
 		HostDir:       s.certsDir,
 		Credentials:   func(host string) (string, string, error) { return s.credentials(ctx, host) },
 		UpdateClient: func(c *http.Client) error {
+			if t, ok := c.Transport.(*http.Transport); ok { // otherwise an earlier call guarded and wrapped it
+				s.cfg.Egress.Guard(t)
+			}
 			c.Transport = &transport{next: c.Transport, stallTimeout: s.cfg.StallTimeout}
 			return nil
 		},

@@ -19,6 +19,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/berthd/berth/drivers/container/internal/daemon"
+	"github.com/berthd/berth/drivers/egress"
 	"github.com/berthd/berth/problem"
 )
 
@@ -43,6 +44,8 @@ type Config struct {
 	Mirrors map[string]string
 	// PlainHTTP lists the registries that do not use TLS.
 	PlainHTTP []string
+	// Egress restricts the addresses that images are downloaded from.
+	Egress *egress.Policy
 	// StallTimeout fails a request that receives no data for this long. Default: 30 seconds.
 	StallTimeout time.Duration
 	// MaxAge is how long an unused image is kept. Default: 72 hours.

@@ -1,0 +1,25 @@
+package config
+
+import "net/netip"
+
+// Fetch lists what artifact, image and backup URLs may reach.
+type Fetch struct {
+	AllowAddresses []string `cfg:"allow_addresses" check:"prefix" doc:"Link-local or metadata addresses that URLs may reach, as IP addresses or CIDR prefixes. Default: none."`
+	HostDirs       []string `cfg:"host_dirs" check:"path" doc:"Directories whose world-readable files may be artifact sources. Default: none in a secured cluster, otherwise all."`
+}
+
+// Prefixes returns AllowAddresses, which were validated when they were set.
+func (f Fetch) Prefixes() []netip.Prefix {
+	prefixes := make([]netip.Prefix, len(f.AllowAddresses))
+	for i, text := range f.AllowAddresses {
+		prefixes[i], _ = parsePrefix(text)
+	}
+	return prefixes
+}
+
+func parsePrefix(text string) (netip.Prefix, error) {
+	if ip, err := netip.ParseAddr(text); err == nil {
+		return ip.Prefix(ip.BitLen())
+	}
+	return netip.ParsePrefix(text)
+}

@@ -1,0 +1,16 @@
+package command
+
+import (
+	"github.com/berthd/berth/command/config"
+	"github.com/berthd/berth/drivers/egress"
+)
+
+// egressPolicy returns the policy for artifact, image and backup URLs.
+func egressPolicy(cfg *config.Config) *egress.Policy {
+	fetch := cfg.Agent.Fetch
+	policy := &egress.Policy{AllowAddresses: fetch.Prefixes(), HostDirs: fetch.HostDirs}
+	if fetch.HostDirs == nil && cfg.TLS.CAFile == "" {
+		policy.HostDirs = []string{"/"} // without authentication, every client already has root on the node
+	}
+	return policy
+}
