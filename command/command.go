@@ -164,7 +164,7 @@ func (a *app) root() *cobra.Command {
 		a.explainCommand(), a.eventsCommand(),
 		a.serverCommands(), a.agentCommand(), a.configCommands(), a.benchCommands(), a.simCommands(),
 		a.operatorCommands(), a.schedulerCommands(), a.systemCommands(),
-		a.versionCommand(), a.completionCommand(),
+		a.doctorCommand(), a.versionCommand(), a.completionCommand(),
 	)
 	a.flags.register(root.PersistentFlags())
 	root.CompletionOptions.DisableDefaultCmd = true

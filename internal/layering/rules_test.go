@@ -101,7 +101,7 @@ var rules = []rule{
 		why: "go-nvml needs cgo, and berth is a static binary"},
 	{but: []string{"jobspec/cron"}, forbid: []string{"lib:github.com/robfig/cron"},
 		why: "what a cron expression means across a clock's change is decided in one place"},
-	{but: []string{"agent", "drivers"}, forbid: []string{"lib:github.com/vishvananda/netlink", "lib:github.com/shirou/gopsutil"},
+	{but: []string{"agent", "drivers", "command/internal/doctor"}, forbid: []string{"lib:github.com/vishvananda/netlink", "lib:github.com/shirou/gopsutil"},
 		why: "only what runs on a host looks at it or changes it"},
 	{but: []string{"hack"}, forbid: []string{"lib:github.com/pkg/errors", "lib:github.com/stretchr/testify", "lib:github.com/golang/protobuf", "lib:github.com/sirupsen/logrus"},
 		why: "the standard library (or google.golang.org/protobuf) does it"},

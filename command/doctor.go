@@ -1,0 +1,66 @@
+package command
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/command/config"
+	"github.com/berthd/berth/command/internal/doctor"
+)
+
+func (a *app) doctorCommand() *cobra.Command {
+	var (
+		o     output
+		files []string
+		role  string
+		cmd   *cobra.Command
+	)
+	cmd = a.leaf("doctor", "Check this host and suggest fixes",
+		"Checks the clock, root, cgroups, CNI plugins, containerd, QEMU, KVM, the IOMMU and the configured ports. "+
+			"It changes nothing and needs no cluster.\nExits with 1 if a check fails. Warnings do not affect the exit code.",
+		func(ctx context.Context, _ []string) error {
+			if role != "" && role != "server" && role != "agent" {
+				return usageError(cmd, "invalid role %q: use server or agent", role)
+			}
+			cfg, err := config.Load(files, a.Getenv)
+			if err != nil {
+				return err
+			}
+			if err := cfg.Check(); err != nil {
+				return err
+			}
+			cfg.Server.Enabled, cfg.Agent.Enabled = role != "agent", role != "server"
+			results := doctor.Run(ctx, cfg)
+			if err := a.printChecks(&o, results); err != nil {
+				return err
+			}
+			if slices.ContainsFunc(results, func(r doctor.Result) bool { return r.Status == doctor.Fail }) {
+				return &exitStatus{code: exitError}
+			}
+			return nil
+		})
+	cmd.Flags().StringArrayVar(&files, "config", nil, "configuration `file` or directory; may be repeated (default "+config.DefaultDir+")")
+	cmd.Flags().StringVar(&role, "role", "", "check only one `role`: server or agent (default both)")
+	o.register(cmd)
+	return cmd
+}
+
+func (a *app) printChecks(o *output, results []doctor.Result) error {
+	if o.forPrograms() {
+		raw, err := json.Marshal(results)
+		if err != nil {
+			return err
+		}
+		return o.print(a.Out, raw)
+	}
+	for _, r := range results { // not a table, which would truncate the fixes
+		a.printf("%-4s  %-11s  %s\n", r.Status, r.Check, r.Detail)
+		if r.Fix != "" {
+			a.printf("%19sFix: %s\n", "", r.Fix)
+		}
+	}
+	return nil
+}

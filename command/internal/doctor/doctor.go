@@ -1,0 +1,66 @@
+// Package doctor checks whether the local host can run Berth, and suggests a fix for each finding.
+// The checks change nothing and contact no other host. Package command is the only caller.
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/berthd/berth/command/config"
+	"github.com/berthd/berth/drivers/cgroup"
+	"github.com/berthd/berth/drivers/qemu/accel"
+)
+
+// Status is the outcome of a check.
+type Status string
+
+// Fail means that the daemon cannot start or cannot run any task. Warn means that a feature is unavailable.
+const (
+	OK   Status = "ok"
+	Warn Status = "warn"
+	Fail Status = "fail"
+)
+
+// Result describes one check.
+type Result struct {
+	Check  string `json:"check"`
+	Status Status `json:"status"`
+	Detail string `json:"detail"`
+	Fix    string `json:"fix"`
+}
+
+func pass(check, format string, args ...any) Result {
+	return Result{Check: check, Status: OK, Detail: fmt.Sprintf(format, args...)}
+}
+
+// host holds the probes that tests replace.
+type host struct {
+	uid      int
+	root     fs.FS
+	lookPath func(string) (string, error)
+	cgroups  func() (version string, missing []string, err error)
+	kvm      func() accel.Result
+	adjtimex func(*unix.Timex) (int, error)
+}
+
+// Run runs the checks of the roles that cfg enables.
+func Run(ctx context.Context, cfg *config.Config) []Result {
+	h := &host{
+		uid: os.Geteuid(), root: os.DirFS("/"), lookPath: exec.LookPath, cgroups: probeCgroups, adjtimex: unix.Adjtimex,
+		kvm: func() accel.Result { return accel.Probe(ctx, "") },
+	}
+	return append(h.check(cfg), checkPorts(ctx, cfg)...)
+}
+
+func probeCgroups() (version string, missing []string, err error) {
+	h, err := cgroup.Probe("")
+	if err != nil {
+		return "", nil, err
+	}
+	return h.Version(), h.Missing(), nil
+}

@@ -1,0 +1,99 @@
+package doctor
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path"
+	"strings"
+	"testing"
+	"testing/fstest"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/berthd/berth/command/config"
+	"github.com/berthd/berth/drivers/qemu/accel"
+)
+
+func without(program string) func(string) (string, error) {
+	return func(name string) (string, error) {
+		if path.Base(name) == program {
+			return "", exec.ErrNotFound
+		}
+		return name, nil
+	}
+}
+
+func TestHost(t *testing.T) {
+	socket := t.TempDir() + "/sock"
+	l, err := net.Listen("unix", socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	var h *host
+	var agent *config.Agent
+	for i, tc := range []struct {
+		want   string
+		change func()
+	}{
+		{"", func() {}},
+		{"root fail", func() { h.uid = 1000 }},
+		{"", func() { h.uid, agent.Enabled = 1000, false }},
+		{"cgroups fail", func() { h.cgroups = func() (string, []string, error) { return "", nil, errors.New("none") } }},
+		{"cgroups warn", func() { h.cgroups = func() (string, []string, error) { return "v2", []string{"memory"}, nil } }},
+		{"clock warn", func() { h.adjtimex = func(*unix.Timex) (int, error) { return unix.TIME_ERROR, nil } }},
+		{"kvm warn", func() { h.kvm = func() accel.Result { return accel.Result{Reason: "off"} } }},
+		{"iommu warn", func() { h.root = fstest.MapFS{} }},
+		{"qemu warn", func() { h.lookPath = without("qemu-img") }},
+		{"", func() { h.lookPath, agent.Drivers = without("qemu-img"), []string{"exec"} }},
+		{"network warn", func() { h.lookPath = without("portmap") }},
+		{"network warn", func() { h.lookPath = without("iptables") }},
+		{"containerd warn", func() { agent.Container.Socket += "-absent" }},
+		{"containerd warn", func() { h.lookPath, agent.Container.Private = without("runc"), true }},
+		{"", func() { agent.Container = config.Container{Socket: socket + "-absent", Private: true} }},
+	} {
+		h = &host{
+			root: fstest.MapFS{"sys/kernel/iommu_groups/0/type": {}}, lookPath: without(""),
+			cgroups:  func() (string, []string, error) { return "v2", nil, nil },
+			kvm:      func() accel.Result { return accel.Result{OK: true} },
+			adjtimex: func(*unix.Timex) (int, error) { return unix.TIME_OK, nil },
+		}
+		cfg := &config.Config{Agent: config.Agent{Enabled: true, Container: config.Container{Socket: socket}}}
+		agent = &cfg.Agent
+		tc.change()
+		got := ""
+		for _, r := range h.check(cfg) {
+			if r.Status != OK {
+				got += r.Check + " " + string(r.Status)
+			}
+			if (r.Status == OK) != (r.Fix == "") {
+				t.Errorf("exactly the findings need a fix: %+v", r)
+			}
+		}
+		if got != tc.want {
+			t.Errorf("case %d: got %q, want %q", i, got, tc.want)
+		}
+	}
+}
+
+func TestPorts(t *testing.T) {
+	tcp, err1 := net.Listen("tcp", "127.0.0.1:0")
+	udp, err2 := net.ListenPacket("udp", "127.0.0.1:0")
+	if err := errors.Join(err1, err2); err != nil {
+		t.Fatal(err)
+	}
+	defer tcp.Close()
+	defer udp.Close()
+	results := checkPorts(t.Context(), &config.Config{
+		Bind: "127.0.0.1", Server: config.Server{Enabled: true},
+		Addresses: config.Endpoints{GRPC: tcp.Addr().String(), Gossip: udp.LocalAddr().String()},
+	})
+	for i, want := range []Status{OK, Fail, OK, Fail} {
+		if r := results[i]; r.Status != want || want == Fail && !strings.Contains(r.Detail, fmt.Sprintf("(pid %d)", os.Getpid())) {
+			t.Errorf("got %+v, want %s", r, want)
+		}
+	}
+}
