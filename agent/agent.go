@@ -13,13 +13,10 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
-	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/agent/access"
 	"github.com/berthd/berth/agent/discovery"
@@ -177,7 +174,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	stopRun()
 	wg.Wait()
 	a.closeNetwork()
-	a.tidy()
+	a.removeSecretsDir()
 	return err
 }
 
@@ -249,33 +246,6 @@ func (a *Agent) noteBoot() {
 	}
 	if err := a.store.SetBootID(now); err != nil {
 		a.log.Warn("the boot's id cannot be stored", "error", err)
-	}
-}
-
-// secretsDir is a place on memory, where there is one.
-func (a *Agent) secretsDir() string {
-	if a.cfg.SecretsDir != "" {
-		return a.cfg.SecretsDir
-	}
-	var st unix.Statfs_t
-	if os.Geteuid() == 0 && unix.Statfs("/run", &st) == nil && st.Type == unix.TMPFS_MAGIC {
-		return filepath.Join("/run/berth", a.store.NodeID(), "secrets")
-	}
-	return ""
-}
-
-// tidy deletes the default secrets directory and those above it, as far as they are
-// empty: /run/berth/<node>/secrets.
-func (a *Agent) tidy() {
-	dir := a.secretsDir()
-	if dir == "" || dir == a.cfg.SecretsDir {
-		return
-	}
-	for range 3 {
-		if os.Remove(dir) != nil {
-			return
-		}
-		dir = filepath.Dir(dir)
 	}
 }
 

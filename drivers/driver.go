@@ -125,6 +125,8 @@ type Task struct {
 	OCIHooks    []OCIHook
 	// GIDs are supplementary groups, in addition to those of User.
 	GIDs []uint32
+	// Variables is nil for a driver that runs as a plugin.
+	Variables VariableReader `json:"-"`
 }
 
 // Dirs are absolute paths on the host.

@@ -41,7 +41,7 @@ job "template" {
 
       # It waits until an instance is ready, and is written again when another one comes.
       template {
-        destination   = "local/backends.conf"
+        destination   = "backends.conf"
         change_mode   = "signal"
         change_signal = "SIGHUP"
         splay         = "1s"
@@ -56,7 +56,7 @@ job "template" {
       # A variable that need not be there. Its lines become environment variables; they only
       # change with a restart.
       template {
-        destination = "local/env"
+        destination = "${BERTH_SECRETS_DIR}/env"
         env         = true
         splay       = "1s"
         data        = <<-TEMPLATE
@@ -67,9 +67,9 @@ job "template" {
       config {
         command = "/bin/sh"
         args = ["-c", <<-SCRIPT
-          trap 'echo again; cat local/backends.conf' HUP
+          trap 'echo again; cat backends.conf' HUP
           echo "$GREETING"
-          cat local/backends.conf
+          cat backends.conf
           while :; do sleep 0.1; done
         SCRIPT
         ]

@@ -24,6 +24,8 @@ type configRules struct {
 	ownKillSignal bool
 	// insteadOfVolumes is the remedy for a driver that cannot mount volumes.
 	insteadOfVolumes string
+	// noTaskDirs marks a driver whose tasks cannot read /local, /alloc and /secrets.
+	noTaskDirs bool
 }
 
 // decodedTask is a task with its config decoded into the driver's message.
@@ -35,5 +37,5 @@ type decodedTask struct {
 // driverRules maps driver names to their rules.
 var driverRules = map[string]configRules{
 	"container": {check: (*checker).container, ownKillSignal: true},
-	"qemu":      {check: (*checker).machine, expand: expandVM, obstacle: vmObstacle, insteadOfVolumes: "add a disk block to the VM's config", defaults: vmDefaults, warnings: vmWarnings},
+	"qemu":      {check: (*checker).machine, expand: expandVM, obstacle: vmObstacle, insteadOfVolumes: "add a disk block to the VM's config", defaults: vmDefaults, warnings: vmWarnings, noTaskDirs: true},
 }

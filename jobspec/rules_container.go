@@ -22,6 +22,9 @@ func (c *checker) container(job *berthv1.Job, t *berthv1.Task, path string) {
 			c.add(path+".config."+field, "", "%s", reason)
 		}
 	}
+	if strings.Contains(config.GetAuthVariable(), "${") { // servers authorize the node by this name
+		c.add(path+".config.auth_variable", "write the variable's path", "auth_variable cannot be interpolated on the node")
+	}
 	image := config.GetImage()
 	if transport, file, _ := strings.Cut(image, ":"); transport == "oci-archive" || transport == "docker-archive" {
 		if !strings.HasPrefix(file, "/") {

@@ -176,11 +176,12 @@ func (c *checker) files(job *berthv1.Job, t *berthv1.Task, path string) {
 	for i, x := range t.GetTemplates() {
 		at := fmt.Sprintf("%s.templates[%d]", path, i)
 		c.template(x, at)
-		if d := x.GetDestination(); d != "" && written[d] {
+		if d := x.GetDestination(); d != "" && written[targetOf(x)] {
 			c.add(at+".destination", "", "two templates write %q", clip(d))
 		}
-		written[x.GetDestination()] = true
+		written[targetOf(x)] = true
 	}
+	c.identity(t, path+".identity")
 	if f := t.GetPayloadFile(); f != "" {
 		c.within(f, "payload_file", path+".payload_file")
 		if job.GetParameters() == nil && job.GetParent() == "" || job.GetParameters().GetPayload() == "forbidden" {
@@ -219,7 +220,7 @@ func (c *checker) artifact(a *berthv1.Artifact, path string) {
 }
 
 func (c *checker) template(t *berthv1.Template, path string) {
-	c.within(t.GetDestination(), "destination", path+".destination")
+	c.destination(t, path+".destination")
 	c.within(t.GetSource(), "source", path+".source")
 	if (t.GetData() == "") == (t.GetSource() == "") {
 		c.add(path+".data", "", "a template has either data or a source")

@@ -34,8 +34,9 @@ type spec struct {
 	// shared are the CPUs for tasks without their own; "": all.
 	shared string
 	// setup is the merged result of the allocation hooks.
-	setup    hook.Result
-	attached attachment
+	setup     hook.Result
+	attached  attachment
+	variables drivers.VariableReader
 }
 
 func (s *spec) grant() *berthv1.TaskGrant {
@@ -90,6 +91,7 @@ func (s *spec) build() (*drivers.Task, error) {
 		DeviceNodes: s.setup.DeviceNodes,
 		OCIHooks:    s.setup.OCIHooks,
 		GIDs:        s.setup.GIDs,
+		Variables:   s.variables,
 	}
 	s.unpinSimulated(t)
 	t.Dirs.Place = storage.Place(t.Namespace, t.Job, t.Group, s.alloc.GetIndex(), t.Name)

@@ -50,6 +50,17 @@ func (l Layout) secretsDir(alloc string) string {
 	return filepath.Join(l.Secrets, alloc)
 }
 
+// taskSecretsDir returns a task's secrets directory. A task that started with one on disk keeps
+// it, because that is the one that it has mounted.
+func (l Layout) taskSecretsDir(key store.TaskKey) string {
+	onDisk := filepath.Join(l.privateDir(key.Alloc), "secrets", key.Task)
+	// The private directories of a task that is named "secrets" are not world-writable.
+	if info, err := os.Lstat(onDisk); err == nil && info.Mode()&0o002 != 0 {
+		return onDisk
+	}
+	return filepath.Join(l.secretsDir(key.Alloc), key.Task)
+}
+
 func (l Layout) handlePath(key store.TaskKey) string {
 	return filepath.Join(l.privateDir(key.Alloc), key.Task+".handle")
 }
@@ -59,7 +70,7 @@ func (l Layout) dirs(key store.TaskKey) drivers.Dirs {
 		Alloc:   l.AllocDir(key.Alloc),
 		Shared:  filepath.Join(l.AllocDir(key.Alloc), "shared"),
 		Task:    filepath.Join(l.AllocDir(key.Alloc), "tasks", key.Task),
-		Secrets: filepath.Join(l.secretsDir(key.Alloc), key.Task),
+		Secrets: l.taskSecretsDir(key),
 		Logs:    l.LogsDir(key.Alloc),
 		State:   filepath.Join(l.privateDir(key.Alloc), key.Task, "state"),
 		Storage: l.Storage,

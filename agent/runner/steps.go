@@ -42,6 +42,7 @@ func (t *task) build() (*drivers.Task, error) {
 func (t *task) specAfter(hooks []hook.Hook) *spec {
 	s := t.alloc.spec(t.def)
 	s.dirs = t.m.cfg.Layout.dirs(t.key)
+	s.variables = variables{t.m.cfg.Catalog, s.alloc.GetNamespace()}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s.shared = t.shared

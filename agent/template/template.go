@@ -10,6 +10,7 @@ package template
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"text/template"
@@ -89,6 +90,10 @@ func Render(spec *berthv1.Template, text string, in Input) (Output, error) {
 	return out, problem.New(problem.Invalid, spec.GetDestination(), "%s", words(err))
 }
 
+// quotedValue matches the errors that print a value. Errors become task events, and the value may
+// come from a variable.
+var quotedValue = regexp.MustCompile(`(?s)(can't iterate over|can't use|non-comparable types?|invalid character|cannot unmarshal number) .*`)
+
 // words makes of an error of text/template what people read: "line 3: ...".
 func words(err error) string {
 	s := err.Error()
@@ -97,6 +102,7 @@ func words(err error) string {
 	}
 	s = strings.TrimPrefix(s, "template: template:")
 	s = strings.ReplaceAll(s, "executing \"template\" ", "")
+	s = quotedValue.ReplaceAllString(s, "$1 (value omitted)")
 	if len(s) > 300 {
 		s = s[:300] + "..."
 	}

@@ -155,3 +155,20 @@ func FuzzRender(f *testing.F) {
 		}
 	})
 }
+
+func TestErrorsOmitValues(t *testing.T) {
+	for _, text := range []string{
+		`{{ range (var "db").password }}{{ end }}`,
+		`{{ range upper (var "db").password }}{{ end }}`,
+		`{{ eq (var "db") (var "db") }}`,
+		`{{ eq (var "db") (keys (var "db")) }}`,
+		`{{ add (var "db").password 1 }}`,
+		`{{ parseJSON (var "db").password }}`,
+		`{{ (var "db").password.field }}`,
+	} {
+		_, err := Render(&berthv1.Template{}, text, input())
+		if err == nil || strings.Contains(strings.ToLower(err.Error()), `p"w`) || strings.Contains(err.Error(), "'p'") {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
+}

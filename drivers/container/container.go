@@ -152,7 +152,7 @@ func (d *Driver) Prefetch(ctx context.Context, t *drivers.Task, progress func(st
 	if err != nil {
 		return err
 	}
-	_, err = d.images.Ensure(ctx, c.GetImage(), c.GetPullPolicy(), progress)
+	_, err = d.images.Ensure(ctx, c.GetImage(), c.GetPullPolicy(), login(t, c.GetAuthVariable()), progress)
 	return err
 }
 

@@ -94,7 +94,7 @@ func (d *Driver) newLaunch(ctx context.Context, t *drivers.Task) (*launch, error
 	if policy == image.Always {
 		policy = image.Missing // Prepare has just pulled
 	}
-	if l.image, err = d.images.Ensure(ctx, b.Config.GetImage(), policy, nil); err != nil {
+	if l.image, err = d.images.Ensure(ctx, b.Config.GetImage(), policy, login(t, b.Config.GetAuthVariable()), nil); err != nil {
 		return nil, err
 	}
 	if err := b.SetProcess(l.image.Config); err != nil {

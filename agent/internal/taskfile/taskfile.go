@@ -5,6 +5,7 @@ package taskfile
 import (
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"io/fs"
 	"os"
@@ -30,7 +31,7 @@ func Write(dir, name string, text []byte, perms fs.FileMode, user string) error 
 	name = path.Clean(name)
 	if !fs.ValidPath(name) || name == "." {
 		return problem.New(problem.Invalid, "", "%.80q is not a file in the task's directory", name).
-			WithRemedy(`write a relative path such as "local/conf"`)
+			WithRemedy(`write a relative path such as "conf/app.conf"`)
 	}
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -40,7 +41,8 @@ func Write(dir, name string, text []byte, perms fs.FileMode, user string) error 
 	if err := makeParents(root, path.Dir(name)); err != nil {
 		return fmt.Errorf("creating the directory of %.80s: %w", name, err)
 	}
-	temp := path.Join(path.Dir(name), ".berth-new")
+	// Tasks may write different files to the allocation directory concurrently.
+	temp := path.Join(path.Dir(name), fmt.Sprintf(".berth-new-%08x", crc32.ChecksumIEEE([]byte(name))))
 	if err := root.Remove(temp); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("replacing %.80s: %w", name, err)
 	}

@@ -129,12 +129,15 @@ func (r *renderer) input(t *hook.Task) template.Input {
 }
 
 func writeAll(t *hook.Task, files []file) error {
+	d := t.Resolved.Dirs
+	dirs := map[string]string{"BERTH_TASK_DIR": d.Task, "BERTH_ALLOC_DIR": d.Shared, "BERTH_SECRETS_DIR": d.Secrets}
 	for _, f := range files {
 		perms, err := strconv.ParseUint(cmp.Or(f.spec.GetPerms(), "644"), 8, 12)
 		if err != nil {
 			return problem.New(problem.Invalid, "perms", "invalid file mode %.80q", f.spec.GetPerms())
 		}
-		if err := taskfile.Write(t.Resolved.Dirs.Task, f.spec.GetDestination(), f.content, fs.FileMode(perms).Perm(), t.Resolved.User); err != nil {
+		dir, name := f.spec.Target()
+		if err := taskfile.Write(dirs[dir], name, f.content, fs.FileMode(perms).Perm(), t.Resolved.User); err != nil {
 			return err
 		}
 	}

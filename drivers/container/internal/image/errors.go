@@ -60,8 +60,11 @@ func explainPull(src source, err error) error {
 	}
 	switch {
 	case errors.Is(err, docker.ErrInvalidAuthorization), status.StatusCode == http.StatusUnauthorized, status.StatusCode == http.StatusForbidden:
+		if src.login != (Login{}) {
+			return invalid("access to image %s was denied", src).WithRemedy("check the name, and the credentials in auth_variable")
+		}
 		return invalid("access to image %s was denied", src).
-			WithRemedy("check the name, or run as the agent's user: docker login %s", registry)
+			WithRemedy("check the name, set auth_variable, or run as the agent's user: docker login %s", registry)
 	case errdefs.IsNotFound(err):
 		return invalid("image %s was not found in the registry", src).WithRemedy("check the name and the tag or digest")
 	case untrusted:

@@ -119,7 +119,7 @@ func wantsLayer(r *http.Request, img v1.Image) bool {
 
 func (f *fixture) gets(ref, policy, id string) {
 	f.t.Helper()
-	if img, err := f.Ensure(f.t.Context(), ref, policy, nil); err != nil || img.Config.User != id {
+	if img, err := f.Ensure(f.t.Context(), ref, policy, nil, nil); err != nil || img.Config.User != id {
 		f.t.Errorf("Ensure(%s, %s) = %+v, %v; want image %s", ref, policy, img, err, id)
 	}
 }
@@ -128,7 +128,7 @@ func (f *fixture) gets(ref, policy, id string) {
 func (f *fixture) fails(ref string, kind problem.Kind, text string) {
 	f.t.Helper()
 	before := f.objects()
-	_, err := f.Ensure(f.t.Context(), ref, Missing, nil)
+	_, err := f.Ensure(f.t.Context(), ref, Missing, nil, nil)
 	f.t.Log(err)
 	if !problem.Is(err, kind) || !strings.Contains(err.Error(), text) {
 		f.t.Errorf("Ensure(%s) = %s: %v; want %s: %s", ref, problem.KindOf(err), err, kind, text)

@@ -27,7 +27,7 @@ const (
 // pull downloads an image into the content store. After a transient error it resumes.
 func (s *Store) pull(ctx context.Context, store content.Store, src source, report func(string)) (ocispec.Descriptor, error) {
 	for attempt := 1; ; attempt++ {
-		target, err := s.download(ctx, store, src.name, report)
+		target, err := s.download(ctx, store, src, report)
 		reason := explain(ctx, src, err)
 		if attempt == pullAttempts || !problem.Is(reason, problem.Unavailable) || errdefs.IsFailedPrecondition(err) {
 			return target, err
@@ -46,9 +46,10 @@ func (s *Store) pull(ctx context.Context, store content.Store, src source, repor
 }
 
 // download fetches the metadata first, so an image for another platform costs no layer.
-func (s *Store) download(ctx context.Context, store content.Store, name string, report func(string)) (ocispec.Descriptor, error) {
+func (s *Store) download(ctx context.Context, store content.Store, src source, report func(string)) (ocispec.Descriptor, error) {
+	name := src.name
 	resolver := docker.NewResolver(docker.ResolverOptions{Hosts: func(registry string) ([]docker.RegistryHost, error) {
-		return s.hosts(ctx, registry)
+		return s.hosts(ctx, src, registry)
 	}})
 	_, target, err := resolver.Resolve(ctx, name)
 	if err != nil {

@@ -38,7 +38,7 @@ func TestEndpoints(t *testing.T) {
 		"plain.example:5000/app": "plain.example:5000/app:latest http://plain.example:5000/v2",
 	} {
 		got := must(s.parse(ref)).name
-		for _, h := range must(s.hosts(t.Context(), strings.Split(got, "/")[0])) {
+		for _, h := range must(s.hosts(t.Context(), source{}, strings.Split(got, "/")[0])) {
 			got += " " + h.Scheme + "://" + h.Host + h.Path
 		}
 		if got != want {
@@ -51,7 +51,7 @@ func TestPullPolicyAndPlatforms(t *testing.T) {
 	f := newFixture(t, t.TempDir())
 	ref := f.registry + "/app"
 	first := f.push("app:latest", "v1")
-	if _, err := f.Ensure(t.Context(), ref, Never, nil); !problem.Is(err, problem.Invalid) {
+	if _, err := f.Ensure(t.Context(), ref, Never, nil, nil); !problem.Is(err, problem.Invalid) {
 		t.Errorf("policy never without the image: %v", err)
 	}
 	f.gets(ref, Missing, "v1")
@@ -169,7 +169,7 @@ func TestFaultyRegistry(t *testing.T) {
 	})
 	f.fails(limited+"/app:1", problem.Unavailable, "rate-limiting")
 	var progress string
-	_, err := f.Ensure(t.Context(), limited+"/app:1", Missing, func(line string) { progress += line + "\n" })
+	_, err := f.Ensure(t.Context(), limited+"/app:1", Missing, nil, func(line string) { progress += line + "\n" })
 	if err != nil || !strings.Contains(progress, "retrying in 1s") {
 		t.Errorf("pull after the limit: %v\n%s", err, progress)
 	}
@@ -199,7 +199,7 @@ func TestConcurrentPullsAreShared(t *testing.T) {
 		result := make(chan error, 1)
 		go func() {
 			defer seen()
-			_, err := f.Ensure(ctx, ref, Missing, func(line string) {
+			_, err := f.Ensure(ctx, ref, Missing, nil, func(line string) {
 				if strings.HasSuffix(line, "MiB") {
 					seen()
 				}

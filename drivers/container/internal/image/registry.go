@@ -18,12 +18,12 @@ import (
 )
 
 // hosts returns the endpoints of a registry in the order in which they are tried.
-func (s *Store) hosts(ctx context.Context, registry string) ([]docker.RegistryHost, error) {
+func (s *Store) hosts(ctx context.Context, src source, registry string) ([]docker.RegistryHost, error) {
 	scheme := "" // HTTPS, with a fallback to HTTP on loopback
 	if slices.Contains(s.cfg.PlainHTTP, registry) {
 		scheme = "http"
 	}
-	hosts, err := s.endpoints(ctx, scheme, registry)
+	hosts, err := s.endpoints(ctx, src, scheme, registry)
 	if err != nil || s.cfg.Mirrors[registry] == "" {
 		return hosts, err
 	}
@@ -31,7 +31,7 @@ func (s *Store) hosts(ctx context.Context, registry string) ([]docker.RegistryHo
 	if err != nil {
 		return nil, err
 	}
-	mirrors, err := s.endpoints(ctx, u.Scheme, u.Host)
+	mirrors, err := s.endpoints(ctx, src, u.Scheme, u.Host)
 	if prefix := strings.Trim(u.Path, "/"); prefix != "" {
 		for i := range mirrors {
 			mirrors[i].Path = path.Join("/", prefix)
@@ -58,11 +58,16 @@ func parseMirror(mirror string) (*url.URL, error) {
 	return u, nil
 }
 
-func (s *Store) endpoints(ctx context.Context, scheme, host string) ([]docker.RegistryHost, error) {
+func (s *Store) endpoints(ctx context.Context, src source, scheme, host string) ([]docker.RegistryHost, error) {
 	return hostconfig.ConfigureHosts(ctx, hostconfig.HostOptions{
 		DefaultScheme: scheme,
 		HostDir:       s.certsDir,
-		Credentials:   func(host string) (string, string, error) { return s.credentials(ctx, host) },
+		Credentials: func(host string) (string, string, error) {
+			if src.hasLoginFor(host) {
+				return src.login.Username, src.login.Password, nil
+			}
+			return s.credentials(ctx, host)
+		},
 		UpdateClient: func(c *http.Client) error {
 			if t, ok := c.Transport.(*http.Transport); ok { // otherwise an earlier call guarded and wrapped it
 				s.cfg.Egress.Guard(t)

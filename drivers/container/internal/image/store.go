@@ -83,6 +83,7 @@ func (s *Store) Snapshotter() string { return s.cfg.Snapshotter }
 type source struct {
 	name    string // in containerd
 	archive string // empty for an image from a registry
+	login   Login  // zero: use the node's credentials
 }
 
 func (src source) String() string { return cmp.Or(src.archive, src.name) }
@@ -99,8 +100,8 @@ func (s *Store) parse(ref string) (source, error) {
 }
 
 // Ensure returns an unpacked image, and pulls or imports it first if the policy requires that.
-// Concurrent calls share one pull. progress may be nil.
-func (s *Store) Ensure(ctx context.Context, ref, policy string, progress func(string)) (*Image, error) {
+// Concurrent calls share one pull. login and progress may be nil.
+func (s *Store) Ensure(ctx context.Context, ref, policy string, login LoginFunc, progress func(string)) (*Image, error) {
 	src, err := s.parse(ref)
 	if err != nil {
 		return nil, err
@@ -119,7 +120,12 @@ func (s *Store) Ensure(ctx context.Context, ref, policy string, progress func(st
 		return nil, invalid("image %s is not on this node and pull_policy is \"never\"", src).
 			WithRemedy("import it with: ctr -n %s images import FILE", daemon.Namespace)
 	}
-	return s.flights.do(ctx, src.name, progress, func(ctx context.Context, report func(string)) (*Image, error) {
+	if login != nil && src.archive == "" {
+		if src.login, err = login(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return s.flights.do(ctx, src.flightKey(), progress, func(ctx context.Context, report func(string)) (*Image, error) {
 		img, err := s.install(ctx, client, src, report)
 		if err = explain(ctx, src, err); problem.Is(err, problem.Exhausted) {
 			_, _ = s.collect(ctx, time.Now(), true) // frees space for the next attempt

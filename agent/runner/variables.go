@@ -1,0 +1,44 @@
+package runner
+
+import (
+	"context"
+	"time"
+
+	"github.com/berthd/berth/agent/discovery"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const (
+	variableTimeout = 30 * time.Second
+	// absentGrace covers a cached "not found" from before the node had an allocation in the
+	// namespace, and so could read its variables.
+	absentGrace = 2 * time.Second
+)
+
+// variables implements drivers.VariableReader for one namespace.
+type variables struct {
+	catalog   *discovery.Catalog
+	namespace string
+}
+
+func (v variables) ReadVariable(ctx context.Context, name string) (map[string]string, error) {
+	topic, sub := berthv1.VariableTopic(v.namespace, name), v.catalog.Subscribe()
+	defer sub.Close()
+	sub.Want([]*berthv1.Topic{topic})
+	for {
+		wait, err := variableTimeout, problem.New(problem.Unavailable, "", "cannot read variable %q: no server has answered", name)
+		if known := sub.Get(topic); known.GetVariable() != nil {
+			return known.GetVariable().GetItems(), nil
+		} else if known != nil {
+			wait, err = absentGrace, problem.New(problem.NotFound, "", "variable %q does not exist in namespace %q", name, v.namespace)
+		}
+		select {
+		case <-sub.C:
+		case <-time.After(wait):
+			return nil, err
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}

@@ -1,0 +1,29 @@
+package image
+
+import (
+	"context"
+	"strings"
+
+	"github.com/containerd/containerd/v2/core/remotes/docker"
+)
+
+// Login is a task's credentials for the registry of its image.
+type Login struct{ Username, Password string }
+
+// LoginFunc returns a Login. It is called only if the image must be pulled.
+type LoginFunc func(context.Context) (Login, error)
+
+// hasLoginFor reports whether the task's credentials apply to host. Mirrors do not receive them.
+func (src source) hasLoginFor(host string) bool {
+	registry, _, _ := strings.Cut(src.name, "/")
+	own, _ := docker.DefaultHost(registry) // never fails
+	return src.login != Login{} && host == own
+}
+
+// flightKey keeps tasks with different credentials from sharing a pull and its failure.
+func (src source) flightKey() string {
+	if src.login == (Login{}) {
+		return src.name
+	}
+	return src.name + "\x00" + src.login.Username + "\x00" + src.login.Password
+}

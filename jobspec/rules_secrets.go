@@ -1,0 +1,74 @@
+package jobspec
+
+import (
+	"path"
+	"slices"
+	"strings"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// identityTarget is the targetOf the file that holds a task's identity token.
+const identityTarget = "BERTH_SECRETS_DIR/identity.jwt"
+
+// dirVariables maps the mount points of a task's directories to their environment variables.
+var dirVariables = map[string]string{"secrets": "BERTH_SECRETS_DIR", "local": "BERTH_TASK_DIR", "alloc": "BERTH_ALLOC_DIR"}
+
+func targetOf(t *berthv1.Template) string {
+	dir, name := t.Target()
+	return dir + "/" + name
+}
+
+// intendedDestination returns the destination that the author of "secrets/x" or "/secrets/x"
+// probably meant, or "".
+func intendedDestination(destination string) string {
+	first, rest, ok := strings.Cut(strings.TrimPrefix(path.Clean(destination), "/"), "/")
+	if !ok || dirVariables[first] == "" {
+		return ""
+	}
+	return "${" + dirVariables[first] + "}/" + rest
+}
+
+func (c *checker) destination(t *berthv1.Template, at string) {
+	d := t.GetDestination()
+	_, name := t.Target()
+	switch intended := intendedDestination(d); {
+	case path.IsAbs(d) && intended != "":
+		c.add(at, `write "`+clip(intended)+`"`, "destination %q is an absolute path", clip(d))
+	case name != d && path.Clean(name) == ".":
+		c.add(at, "add a file name", "destination %q is a directory", clip(d))
+	default:
+		c.within(name, "destination", at)
+	}
+}
+
+func (c *checker) identity(t *berthv1.Task, at string) {
+	id := t.GetIdentity()
+	if id == nil {
+		return
+	}
+	if ttl := id.GetTtl(); ttl != nil && (ttl.AsDuration() < berthv1.MinIdentityTTL || ttl.AsDuration() > berthv1.MaxIdentityTTL) {
+		c.add(at+".ttl", "use 10s to 24h", "ttl %s is out of range", ttl.AsDuration())
+	}
+	if slices.Contains(id.GetAudience(), "") {
+		c.add(at+".audience", "name the service that verifies the token", "audience contains an empty string")
+	}
+	if slices.ContainsFunc(t.GetTemplates(), func(x *berthv1.Template) bool { return path.Clean(targetOf(x)) == identityTarget }) {
+		c.add(at, "choose another destination", "a template would overwrite the token in identity.jwt")
+	}
+}
+
+func secretWarnings(t *berthv1.Task, in string, warn func(string, ...any)) {
+	for _, x := range t.GetTemplates() {
+		d := x.GetDestination()
+		if _, name := x.Target(); strings.Contains(name, "${") {
+			warn("%s: template destination %q is not interpolated, except for a leading ${BERTH_SECRETS_DIR}, ${BERTH_TASK_DIR} or ${BERTH_ALLOC_DIR}", in, clip(d))
+		} else if intended := intendedDestination(d); intended != "" && !path.IsAbs(d) {
+			d = clip(path.Clean(d))
+			warn("%s: template destination %q is /local/%s, on disk; for /%s, write %q", in, d, d, d, clip(intended))
+		}
+	}
+	if t.GetIdentity() != nil && driverRules[t.GetDriver()].noTaskDirs {
+		warn("%s: identity has no effect: a %s task cannot read its secrets directory", in, t.GetDriver())
+	}
+}
