@@ -266,6 +266,7 @@ func (g generator) life(job *berthv1.Job, group *berthv1.Group) {
 	if group.Stateful != nil {
 		job.Gang, group.Gang = false, false
 		group.Stateful.StickyDisk = group.Stateful.StickyDisk || group.Stateful.Recycle != nil
+		group.Ephemeral = group.Ephemeral && !group.Stateful.StickyDisk
 	}
 	for _, u := range []*berthv1.UpdateStrategy{job.Update, group.Update} {
 		if u != nil {

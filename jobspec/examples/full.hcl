@@ -128,6 +128,7 @@ job "example" {
     }
 
     # An identity for each instance: there are never two of one index.
+    # ephemeral = true # discard VM disks with each allocation; excludes sticky_disk
     # stateful {
     #   order       = "ordered" # or "parallel"
     #   sticky_disk = true      # alloc/data goes with the index

@@ -20,7 +20,7 @@ func Warnings(view *state.View, next *berthv1.Job) (warnings []string) {
 		if !hasInstance(stored, head.GetGroup(), head.GetIndex()) && !hasInstance(next, head.GetGroup(), head.GetIndex()) {
 			continue // already in the bin
 		}
-		for _, w := range instanceWarnings(versionOf(view, head), next, head, view.Node(head.GetNodeId())) {
+		for _, w := range instanceWarnings(versionOf(view, head), next, head) {
 			warnings = append(warnings, fmt.Sprintf("group %q: %s", head.GetGroup(), w))
 		}
 	}
@@ -46,7 +46,7 @@ func hasInstance(job *berthv1.Job, group string, index uint32) bool {
 	return job.KeepsDisks(group) && int64(index) < int64(scheduler.GroupCount(job.GroupNamed(group)))
 }
 
-func instanceWarnings(ran, next *berthv1.Job, head *berthv1.Alloc, node *berthv1.Node) (warnings []string) {
+func instanceWarnings(ran, next *berthv1.Job, head *berthv1.Alloc) (warnings []string) {
 	g := next.GroupNamed(head.GetGroup())
 	switch {
 	case g == nil:
@@ -59,9 +59,6 @@ func instanceWarnings(ran, next *berthv1.Job, head *berthv1.Alloc, node *berthv1
 	sticky := g.GetStateful().GetStickyDisk()
 	if canary := strings.TrimSuffix(g.GetUpdate().GetCanary(), "%"); canary != "" && canary != "0" {
 		warnings = append(warnings, "canaries start with new disks; on promotion, the disks of the instances they replace go to the recycle bin")
-	}
-	if node != nil && node.AgentFeatureLevel() < 2 && !sticky {
-		warnings = append(warnings, fmt.Sprintf("the agent on %s is too old to keep VM disks; upgrade it before replacing its VMs", node.GetName()))
 	}
 	for _, d := range ran.GroupNamed(g.GetName()).PersistentDisks() {
 		if w := diskWarning(d, g.PersistentDisks(), sticky); w != "" {
