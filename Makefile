@@ -109,8 +109,8 @@ PURE ?= server/api/internal server/fsm server/rows agent/disk agent/inventory ag
 # whole process (checkptr comes with -race) where the product gets an error.
 CHECKPTR = -gcflags=go.etcd.io/bbolt/...=-d=checkptr=0
 STAGES ?= lint check-generate compat layering unit race plugin-example e2e
-# The lint stage runs go vet.
-TESTFLAGS ?= -vet=off -timeout $(if $(BERTH_TEST_FULL),90m,20m)
+# The lint stage runs go vet. Many tests mostly wait, so more packages run than there are CPUs.
+TESTFLAGS ?= -p $(shell echo $$(($$(nproc) + 1))) -vet=off -timeout $(if $(BERTH_TEST_FULL),90m,20m)
 TESTSUM = $(BUILD)/testsum
 PACKAGES = $(GO) list ./... | grep -vE '^$(MODULE)/(e2e|e2e/chaos|internal/layering)$$'
 space := $(subst ,, )

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/drivers/mock"
+	"github.com/berthd/berth/internal/suite"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -67,7 +68,7 @@ func (p *pair) takeOver(ctx context.Context, alloc string) (Talk, error) {
 // TestMoveCrashAnywhere kills one of the two agents at every point of a task's move, and
 // starts it again: the task moves, is never started a second time, and never runs twice.
 func TestMoveCrashAnywhere(t *testing.T) {
-	for n := 1; ; n++ {
+	for n := 1; ; n += suite.Size(3, 1) {
 		crashed := false
 		synctest.Test(t, func(t *testing.T) { crashed = moveCrashAt(t, n) })
 		if t.Failed() || !crashed {

@@ -346,7 +346,7 @@ func TestReboot(t *testing.T) {
 // Damaged files in a state directory are no panic and no mistaken identity.
 func TestDamagedState(t *testing.T) {
 	d := newDriver(t)
-	for _, record := range []string{"", "berth-exec 1\n", "berth-exec 2\nboot x\n", "\x00\xff", "berth-exec 1\nboot x\nshim -1\npid 0\n"} {
+	for _, record := range []string{"", "berth-exec 1\n", "berth-exec x\nboot x\n", "\x00\xff", "berth-exec 1\nboot x\nshim -1\npid 0\n"} {
 		task := newTask(t, d, t.TempDir(), drivertest.Config{"command": "true"})
 		if err := os.WriteFile(task.Dirs.State+"/record", []byte(record), 0o600); err != nil {
 			t.Fatal(err)

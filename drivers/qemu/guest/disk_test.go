@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/berthd/berth/internal/suite"
 )
 
 // firmwares are where Debian puts UEFI; the machine boots with a copy of its variables.
@@ -30,6 +32,7 @@ func uefi(t *testing.T, arch string) []string {
 
 // TestImages has what covers all code; the other ways are in the e2e tests, with the driver.
 func TestImages(t *testing.T) {
+	suite.Full(t)
 	for name, tc := range map[string]struct {
 		arch  string
 		write func(*Guest, context.Context, string, ...string) error

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/berthd/berth/internal/suite"
 )
 
 // emulators by architecture, with what a machine needs to boot a kernel directly.
@@ -36,6 +38,7 @@ func boot(t *testing.T, arch string, args ...string) string {
 }
 
 func TestDirect(t *testing.T) {
+	suite.Full(t)
 	for arch := range emulators {
 		t.Run(arch, func(t *testing.T) {
 			t.Parallel()
