@@ -48,7 +48,7 @@ func (c *caller) unary(ctx context.Context, method string, req, reply any, conn 
 			}
 			return nil
 		}
-		again := isRead(method) && c.mayPass(err)
+		again := isRead(method) && c.mayPass(err) || isRateLimited(err)
 		if !again || time.Now().Add(delay).After(giveUp) || !sleep(ctx, delay) {
 			return c.decode(context.Cause(ctx), err)
 		}
@@ -120,6 +120,11 @@ func (c *caller) mayPass(err error) bool {
 		return false
 	}
 	return fromServer(err) || c.connected.Load()
+}
+
+// isRateLimited reports whether a server refused a call, without effect, for its token's rate limit.
+func isRateLimited(err error) bool {
+	return problem.Is(err, problem.Exhausted) && problem.From(err).Field == "rate_limit"
 }
 
 // isRead says whether a method changes nothing, so that it can be called twice.

@@ -4,6 +4,8 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"os"
+	"slices"
+	"strings"
 
 	"github.com/spf13/pflag"
 
@@ -34,7 +36,7 @@ var environment = map[string]string{
 func (f *connectionFlags) register(flags *pflag.FlagSet) {
 	flags.StringVar(&f.address, "addr", "", "gRPC `address` of a server, host:port; several separated by commas are tried in turn (default "+client.DefaultAddress+")")
 	flags.StringVar(&f.namespace, "namespace", "", "`namespace` that is meant (default \"default\"); \"*\" lists all")
-	flags.StringVar(&f.token, "token", "", "`token` that says who asks")
+	flags.StringVar(&f.token, "token", "", "API `token` (default: that of the saved login)")
 	flags.StringVar(&f.caCert, "ca-cert", "", "`file` with the CA certificates that servers are checked against; turns TLS on")
 	flags.StringVar(&f.cert, "client-cert", "", "`file` with the certificate to show to servers")
 	flags.StringVar(&f.key, "client-key", "", "`file` with its key")
@@ -57,9 +59,43 @@ func (f *connectionFlags) config(getenv func(string) string) (client.Config, err
 		Token:     get(f.token, "token"),
 		Stale:     f.stale,
 	}
-	var err error
-	cfg.TLS, err = loadTLS(get(f.caCert, "ca-cert"), get(f.cert, "client-cert"), get(f.key, "client-key"), get(f.serverName, "tls-server-name"))
-	return cfg, err
+	saved, err := f.savedLogin(getenv)
+	if err != nil {
+		return cfg, err
+	}
+	cfg.Address, cfg.Namespace = or(cfg.Address, saved.Address), or(cfg.Namespace, saved.Namespace)
+	cfg.Token = strings.TrimSpace(or(cfg.Token, saved.Token))
+	if strings.ContainsFunc(cfg.Token, func(c rune) bool { return c < ' ' || c > '~' }) {
+		return cfg, problem.New(problem.Invalid, "-token", "malformed token: it has characters that are not printable ASCII")
+	}
+	caFile, serverName := get(f.caCert, "ca-cert"), or(get(f.serverName, "tls-server-name"), saved.ServerName)
+	cfg.TLS, err = loadTLS(caFile, get(f.cert, "client-cert"), get(f.key, "client-key"), serverName)
+	if err != nil || caFile != "" || saved.CACert == "" {
+		return cfg, err
+	}
+	if cfg.TLS == nil {
+		cfg.TLS = &tls.Config{MinVersion: tls.VersionTLS13, ServerName: serverName}
+	}
+	if cfg.TLS.RootCAs = x509.NewCertPool(); !cfg.TLS.RootCAs.AppendCertsFromPEM([]byte(saved.CACert)) {
+		return cfg, problem.New(problem.Invalid, loginPath(getenv), "the saved CA certificate is invalid").WithRemedy("run `berth login -ca-cert FILE`")
+	}
+	return cfg, nil
+}
+
+// savedLogin returns the saved login if it covers every address in use, so that its token is never
+// sent to another cluster.
+func (f *connectionFlags) savedLogin(getenv func(string) string) (login, error) {
+	saved, err := loadLogin(getenv)
+	address := or(f.address, getenv(environment["addr"]))
+	if err != nil || address == "" {
+		return saved, err
+	}
+	known, _ := client.ParseAddress(saved.Address)
+	wanted, _ := client.ParseAddress(address) // client.New reports an invalid address
+	if slices.ContainsFunc(wanted, func(a string) bool { return !slices.Contains(known, a) }) {
+		return login{}, nil
+	}
+	return saved, nil
 }
 
 // loadTLS is nil when nothing is given: a plain connection.
@@ -92,7 +128,8 @@ func loadTLS(caCert, cert, key, serverName string) (*tls.Config, error) {
 	return cfg, nil
 }
 
-// namespaceMeant is the namespace of the flag or the environment; "" when neither says.
+// namespaceMeant returns the namespace of the flag, the environment or the saved login, or "".
 func (f *connectionFlags) namespaceMeant(getenv func(string) string) string {
-	return or(f.namespace, getenv(environment["namespace"]))
+	saved, _ := f.savedLogin(getenv) // config reports an unreadable login
+	return or(f.namespace, or(getenv(environment["namespace"]), saved.Namespace))
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/api"
 	"github.com/berthd/berth/server/consensus"
 	"github.com/berthd/berth/server/dispatch"
 )
@@ -24,6 +25,8 @@ type Config struct {
 	GRPCListener, HTTPListener net.Listener
 	// ServerTLS and ClientTLS secure gRPC and HTTP; nil: plain.
 	ServerTLS, ClientTLS *tls.Config
+	// Auth configures access control. Its Dir is filled in.
+	Auth api.AuthConfig
 	// Dispatch is how fast agents are noticed.
 	Dispatch dispatch.Timing
 	// Version of the build.
@@ -48,6 +51,7 @@ func (c Config) check() (Config, error) {
 	if c.Version == nil {
 		c.Version = &berthv1.Version{Version: "dev"}
 	}
+	c.Auth.Dir = c.Consensus.DataDir
 	if c.StopTimeout == 0 {
 		c.StopTimeout = 5 * time.Second
 	}

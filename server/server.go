@@ -110,6 +110,7 @@ func (s *Server) makeAPI() (err error) {
 		files = s.images.Files()
 	}
 	s.api, err = api.New(api.Config{
+		Auth:  s.cfg.Auth,
 		Store: s.store, Leadership: s.cluster, Raft: s.cluster, Gossip: s.cluster, Proposer: s.leader,
 		Planner: s.leader, Streams: streams{s.dispatch}, Logger: s.cfg.Logger.With("part", "api"),
 		Version: s.cfg.Version, Desk: s.leader.desk, Metrics: s.metrics, ServerTLS: s.cfg.ServerTLS, ClientTLS: s.cfg.ClientTLS,

@@ -66,6 +66,9 @@ type Config struct {
 	// CheckFeature returns an error if a server is too old for a requirement. May be nil.
 	CheckFeature func(berthv1.Requirement) error
 
+	// Auth configures access control. May be zero: off.
+	Auth AuthConfig
+
 	// Images is the bytes of images. May be nil: none are kept.
 	Images *images.Store
 
@@ -100,6 +103,7 @@ type API struct {
 	leaderWait time.Duration
 	features   func(berthv1.Requirement) error
 
+	auth    *accessControl
 	peers   *peers.Pool
 	pipe    *bufconn.Listener // between the HTTP side and the gRPC side
 	inner   *grpc.Server      // what is at the pipe's other end
@@ -134,6 +138,9 @@ func New(c Config) (*API, error) {
 		a.leaderWait = defaultLeaderWait
 	}
 	var err error
+	if a.auth, err = newAccessControl(c); err != nil {
+		return nil, err
+	}
 	if a.metrics, err = newMetrics(c.Metrics, a); err != nil {
 		return nil, fmt.Errorf("making the API: %w", err)
 	}
@@ -167,6 +174,7 @@ func (c Config) check() error {
 
 // Register offers the public services on a grpc.Server that was made with ServerOptions.
 func (a *API) Register(r grpc.ServiceRegistrar) {
+	berthv1.RegisterAuthServiceServer(r, authService{a: a})
 	berthv1.RegisterJobServiceServer(r, jobService{a: a})
 	berthv1.RegisterAllocServiceServer(r, allocService{a: a})
 	berthv1.RegisterNodeServiceServer(r, nodeService{a: a})
@@ -192,6 +200,7 @@ func (a *API) Register(r grpc.ServiceRegistrar) {
 func (a *API) Run(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, a.Close)
 	defer stop()
+	a.start(func() { a.watchAdminTokens(ctx) })
 	err := a.inner.Serve(a.pipe)
 	if ctx.Err() == nil {
 		return fmt.Errorf("serving the HTTP side: %w", err)

@@ -124,7 +124,8 @@ func (f *eventFilter) send(stream grpc.ServerStreamingServer[berthv1.Event], cha
 		return after, nil
 	}
 	newest := changes[len(changes)-1].Revision
-	wanted := slices.DeleteFunc(changes, func(c state.Change) bool { return !f.wants(c) })
+	allowed := permissionsOf(stream.Context())
+	wanted := slices.DeleteFunc(changes, func(c state.Change) bool { return !f.wants(c) || !visibleChange(allowed, c) })
 	for i, c := range wanted {
 		event := eventOf(c)
 		if i+1 == len(wanted) || wanted[i+1].Revision != c.Revision {

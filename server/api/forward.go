@@ -228,6 +228,9 @@ func outgoing(ctx context.Context) context.Context {
 	if in, ok := metadata.FromIncomingContext(ctx); ok {
 		md.Append("authorization", in.Get("authorization")...)
 	}
+	if c := callFrom(ctx); c != nil {
+		c.delegate(md)
+	}
 	return metadata.NewOutgoingContext(ctx, md)
 }
 

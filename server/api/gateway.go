@@ -55,6 +55,7 @@ func newGateway(a *API) (*gateway, error) {
 		runtime.WithWriteContentLength(),
 	)
 	for _, register := range []func(context.Context, *runtime.ServeMux, *grpc.ClientConn) error{
+		berthv1.RegisterAuthServiceHandler,
 		berthv1.RegisterJobServiceHandler, berthv1.RegisterAllocServiceHandler, berthv1.RegisterNodeServiceHandler,
 		berthv1.RegisterDeploymentServiceHandler,
 		berthv1.RegisterReservationServiceHandler, berthv1.RegisterEvaluationServiceHandler, berthv1.RegisterNamespaceServiceHandler,
@@ -197,8 +198,5 @@ func outgoingHeader(key string) (string, bool) {
 
 // callOf is the context of a call that a request makes by hand.
 func callOf(r *http.Request) context.Context {
-	if auth := r.Header.Get("Authorization"); auth != "" {
-		return metadata.AppendToOutgoingContext(r.Context(), "authorization", auth)
-	}
-	return r.Context()
+	return metadata.NewOutgoingContext(r.Context(), callerMetadata(r))
 }

@@ -44,14 +44,15 @@ func (a *API) HTTPServer() *http.Server {
 func (a *API) Handler() http.Handler {
 	routes := http.NewServeMux()
 	for _, h := range a.gateway.byHand {
-		routes.Handle(h.verb+" "+h.path, h.handler)
+		route := h.verb + " " + h.path
+		routes.Handle(route, a.guardRoute(route, h.handler))
 	}
 	routes.Handle("/", a.gateway)
 	guard := http.NewCrossOriginProtection() // a page on another site must not steer the cluster
 	guard.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		writeProblem(w, problem.New(problem.Denied, "Origin", "a browser sent this request for a page of another site"))
 	}))
-	return a.recovered(guard.Handler(cleanPaths(routes)))
+	return a.recovered(guard.Handler(cleanPaths(printableTokens(routes))))
 }
 
 // cleanPaths refuses paths that http.ServeMux would answer with a redirect.
@@ -148,6 +149,12 @@ func writeProblemAs(w http.ResponseWriter, status int, p *problem.Error) {
 	h.Del("Content-Length")
 	h.Set("Content-Type", "application/json")
 	h.Set("X-Content-Type-Options", "nosniff")
+	if p.Kind == problem.Unauthenticated {
+		h.Set("WWW-Authenticate", "Bearer")
+	}
+	if isRateLimited(p) {
+		h.Set("Retry-After", "1")
+	}
 	w.WriteHeader(status)
 	_, _ = w.Write(problemJSON(p.Proto())) // the client is gone if it fails
 }

@@ -244,7 +244,7 @@ func (s imageService) DeleteImage(ctx context.Context, q *berthv1.DeleteImageReq
 			continue
 		}
 		if jobs := jobsOf(view, i); len(jobs) > 0 && !q.GetForce() {
-			return nil, problem.New(problem.Conflict, "name", "%s is the image %s@%s", orList(jobs), name, i.GetDigest()).
+			return nil, problem.New(problem.Conflict, "name", "%s is the image %s@%s", orList(hideNames(permissionsOf(ctx), jobs...)), name, i.GetDigest()).
 				WithRemedy("stop what runs by it, or use -force: its next instances will not start")
 		}
 		resp.Digests = append(resp.Digests, i.GetDigest())

@@ -18,9 +18,8 @@ import (
 const defaultTimeout = time.Minute
 
 // ServerOptions is what a grpc.Server that carries the API must be made with: calls are
-// checked, sent to the leader where they belong there, counted, and their errors and
-// panics made into problems. Services other than the API's pass through with no more
-// than that last part.
+// authorized, validated, forwarded to the leader and counted, and their errors and panics
+// become problems. Calls of other services are neither validated nor forwarded.
 func (a *API) ServerOptions() []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.ChainUnaryInterceptor(a.unary),
@@ -33,8 +32,15 @@ func (a *API) ServerOptions() []grpc.ServerOption {
 func (a *API) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (resp any, err error) {
 	done := a.begin(ctx, info.FullMethod, req)
 	defer func() { err = done(recover(), err) }()
+	message, _ := req.(proto.Message)
+	ctx, c, err := a.admitCall(ctx, info.FullMethod, message)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { c.finish(err) }()
 	m := methods[info.FullMethod]
 	if m == nil {
+		c.decided = true
 		return handler(ctx, req)
 	}
 	if err := checkMessage(req.(proto.Message)); err != nil {
@@ -52,22 +58,29 @@ func (a *API) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, ha
 		ctx, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
 	}
-	return a.routeUnary(ctx, m, req.(proto.Message), handler)
+	return a.routeUnary(ctx, m, req.(proto.Message), c.guardUnary(handler))
 }
 
 // stream is around every call that streams.
 func (a *API) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) (err error) {
 	done := a.begin(ss.Context(), info.FullMethod, nil)
 	defer func() { err = done(recover(), err) }()
+	ctx, c, err := a.admitCall(ss.Context(), info.FullMethod, nil)
+	if err != nil {
+		return err
+	}
+	defer func() { c.finish(err) }()
 	m := methods[info.FullMethod]
 	if m == nil {
-		return handler(srv, ss)
+		c.decided = true
+		c.started()
+		return handler(srv, contextStream{ss, ctx})
 	}
-	ctx, cancel := context.WithCancelCause(ss.Context())
+	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stop := context.AfterFunc(a.life, func() { cancel(errClosing()) })
 	defer stop()
-	return a.routeStream(srv, &checkedStream{ServerStream: ss, ctx: ctx}, m, handler)
+	return a.routeStream(srv, &checkedStream{ServerStream: ss, ctx: ctx}, m, c.guardStream(m, handler))
 }
 
 // begin notes that a call begins. What it returns is called at the end with the panic
@@ -105,6 +118,14 @@ func peerOf(ctx context.Context) string {
 	}
 	return ""
 }
+
+// contextStream replaces the context of a stream.
+type contextStream struct {
+	grpc.ServerStream
+	ctx context.Context
+}
+
+func (s contextStream) Context() context.Context { return s.ctx }
 
 // checkedStream checks every message that comes in, and ends with the API.
 type checkedStream struct {

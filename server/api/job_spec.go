@@ -18,6 +18,9 @@ func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*be
 	if err != nil {
 		return nil, err
 	}
+	if err := authorizeJob(ctx, job); err != nil {
+		return nil, err
+	}
 	view := s.a.store.View()
 	if err := admit(view, job); err != nil {
 		return nil, err

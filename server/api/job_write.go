@@ -74,6 +74,11 @@ func (s jobService) register(ctx context.Context, check bool, checkRevision uint
 			return nil, err
 		}
 		job, stored := r.job, r.stored
+		if r.scaling == nil {
+			if err := authorizeJob(ctx, job); err != nil {
+				return nil, err
+			}
+		}
 		if err := keepsAll(job, stored); err != nil {
 			return nil, err
 		}

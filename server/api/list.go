@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/problem"
+	"github.com/berthd/berth/server/internal/acl"
 )
 
 // Items in a page.
@@ -67,9 +68,17 @@ func (p *pager[T]) start() string { return max(p.from, p.prefix) }
 func (p *pager[T]) page(ctx context.Context, items iter.Seq[T], key func(T) string) ([]T, string, error) {
 	var page []T
 	looked, bytes := 0, 0
+	caller, allowed := callFrom(ctx), permissionsOf(ctx)
+	unrestricted := allowed.Includes(acl.All())
 	for item := range items {
 		if looked++; looked%checkEvery == 0 && ctx.Err() != nil {
 			return nil, "", problem.From(context.Cause(ctx))
+		}
+		if !unrestricted { // before filtering and paging, which would reveal hidden values
+			if !visible(allowed, item) {
+				continue
+			}
+			item = redacted(caller, item)
 		}
 		keep, err := p.filter.keeps(item)
 		switch {

@@ -46,6 +46,10 @@ func (s recycleService) ListRetainedDisks(_ context.Context, q *berthv1.ListReta
 	return resp, nil
 }
 
+func errNoRetainedDisk(given string) error {
+	return problem.New(problem.NotFound, "disk_id", "the recycle bin has no disk %q", given).WithRemedy("berth recycle list shows the ids")
+}
+
 // findRetained returns the disk with the given id or unique prefix.
 func findRetained(view *state.View, given string) (*berthv1.RetainedDisk, error) {
 	found := slices.DeleteFunc(lineage.Retained(view), func(d *berthv1.RetainedDisk) bool {
@@ -53,7 +57,7 @@ func findRetained(view *state.View, given string) (*berthv1.RetainedDisk, error)
 	})
 	switch {
 	case len(found) == 0:
-		return nil, problem.New(problem.NotFound, "disk_id", "the recycle bin has no disk %q", given).WithRemedy("berth recycle list shows the ids")
+		return nil, errNoRetainedDisk(given)
 	case len(found) > 1 && found[0].GetId() != given:
 		return nil, problem.New(problem.Invalid, "disk_id", "%q matches %d disks", given, len(found)).WithRemedy("give more of the id")
 	}

@@ -167,7 +167,7 @@ func checkClaim(view *state.View, job *berthv1.Job) error {
 	}
 	if !scheduler.ReservationAllows(r, job.GetNamespace(), job.GetName()) {
 		return problem.New(problem.Denied, "job.reservation", "reservation %q is not for job %q of namespace %q", r.GetName(), job.GetName(), job.GetNamespace()).
-			WithRemedy("it is for %s", orList(slices.Concat(r.GetJobs(), r.GetNamespaces())))
+			WithRemedy("see `berth reservation status %s` for the jobs that may use it", r.GetName())
 	}
 	return nil
 }

@@ -60,7 +60,7 @@ func overWebSocket(w http.ResponseWriter, r *http.Request, session func(context.
 		writeProblem(w, problem.New(problem.Invalid, "query", "a session takes its parameters in its first frame"))
 		return
 	}
-	ws, err := websocket.Accept(w, r, nil)
+	ws, err := websocket.Accept(w, r, &websocket.AcceptOptions{Subprotocols: []string{webSocketProtocol}})
 	if err != nil {
 		return // Accept has answered
 	}

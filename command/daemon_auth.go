@@ -1,0 +1,92 @@
+package command
+
+import (
+	"crypto/x509"
+	"io"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+
+	"gopkg.in/natefinch/lumberjack.v2"
+
+	"github.com/berthd/berth/command/config"
+	"github.com/berthd/berth/problem"
+	"github.com/berthd/berth/server/api"
+)
+
+const (
+	auditFileMiB = 100
+	auditFiles   = 10
+)
+
+// authConfig reads the files that the auth block names and opens the audit log.
+func (d *daemon) authConfig() (auth api.AuthConfig, err error) {
+	cfg := d.cfg.Auth
+	if mode := api.AuthMode(cfg.Mode); mode == "" || mode == api.AuthOff {
+		if !reflect.DeepEqual(cfg, config.Auth{Mode: cfg.Mode}) {
+			d.log.Warn(`the settings of the auth block have no effect while auth.mode is "off"`)
+		}
+		return auth, nil
+	}
+	auth = api.AuthConfig{Mode: api.AuthMode(cfg.Mode), RateLimit: uint32(cfg.RateLimit)}
+	if auth.Mode == api.AuthPermissive {
+		d.log.Warn(`auth.mode is "permissive": calls without credentials are admitted`)
+	}
+	if !reflect.ValueOf(cfg.OIDC).IsZero() {
+		if auth.OIDC, err = oidcConfig(cfg.OIDC); err != nil {
+			return auth, err
+		}
+	}
+	log, err := openAuditLog(or(cfg.AuditFile, filepath.Join(d.cfg.DataDir, "server", "audit.log")))
+	if err != nil {
+		return auth, problem.New(problem.Invalid, "auth.audit_file", "cannot open the audit log: %w", err)
+	}
+	d.undo = append(d.undo, func() { _ = log.Close() })
+	auth.Audit = log
+	return auth, nil
+}
+
+// openAuditLog rotates only regular files, so the path may also be /dev/stdout or a pipe.
+func openAuditLog(path string) (io.WriteCloser, error) {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return nil, err
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	if info, err := os.Lstat(path); err == nil && !info.Mode().IsRegular() {
+		return f, nil
+	}
+	return &lumberjack.Logger{Filename: path, MaxSize: auditFileMiB, MaxBackups: auditFiles}, f.Close()
+}
+
+func oidcConfig(cfg config.OIDC) (*api.OIDCConfig, error) {
+	c := &api.OIDCConfig{
+		Issuer: cfg.Issuer, ClientID: cfg.ClientID, Scopes: cfg.Scopes, GroupsClaim: cfg.GroupsClaim, TTL: cfg.TTL,
+		Groups: map[string][]string{},
+	}
+	for group, policies := range cfg.Groups {
+		c.Groups[group] = commaList(policies)
+	}
+	if cfg.ClientSecretFile != "" {
+		secret, err := os.ReadFile(cfg.ClientSecretFile)
+		if err != nil {
+			return nil, problem.New(problem.Invalid, "auth.oidc.client_secret_file", "%w", err)
+		}
+		c.ClientSecret = strings.TrimSpace(string(secret))
+	}
+	if cfg.CAFile != "" {
+		pem, err := os.ReadFile(cfg.CAFile)
+		if err != nil {
+			return nil, problem.New(problem.Invalid, "auth.oidc.ca_file", "%w", err)
+		}
+		if c.RootCAs = x509.NewCertPool(); !c.RootCAs.AppendCertsFromPEM(pem) {
+			return nil, problem.New(problem.Invalid, "auth.oidc.ca_file", "%s has no PEM certificate", cfg.CAFile)
+		}
+	}
+	return c, nil
+}
+
+func commaList(s string) []string { return strings.Fields(strings.ReplaceAll(s, ",", " ")) }

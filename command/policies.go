@@ -1,0 +1,112 @@
+package command
+
+import (
+	"context"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func (a *app) policyCommands() *cobra.Command {
+	return a.group("policy", "Manage access policies", "A policy grants capabilities in namespaces and in the cluster. `berth policy status admin` lists them all.",
+		a.policyApply(), a.policyList(), a.policyStatus(), a.policyDelete())
+}
+
+func (a *app) policyApply() *cobra.Command {
+	var policy berthv1.Policy
+	var rules []string
+	cmd := a.leaf("apply NAME", "Create or replace a policy",
+		"The change applies to existing tokens. Example: berth policy apply deploy -allow shop=submit,logs -cluster cluster-read",
+		func(ctx context.Context, args []string) error {
+			policy.Name = args[0]
+			for _, rule := range rules {
+				namespace, capabilities, _ := strings.Cut(rule, "=")
+				if capabilities == "" {
+					return problem.New(problem.Invalid, "-allow", "invalid rule %q", rule).WithRemedy("write NAMESPACE=CAPABILITY,CAPABILITY")
+				}
+				policy.Namespaces = append(policy.Namespaces, &berthv1.NamespaceRule{Name: namespace, Capabilities: commaList(capabilities)})
+			}
+			c, err := a.api()
+			if err != nil {
+				return err
+			}
+			if _, err = c.Auth.SetPolicy(ctx, &berthv1.SetPolicyRequest{Policy: &policy}); err == nil {
+				a.printf("Applied policy %s.\n", args[0])
+			}
+			return err
+		})
+	cmd.Flags().StringArrayVar(&rules, "allow", nil, "`NAMESPACE=CAPABILITIES` to grant; the namespace may end in *; repeatable")
+	cmd.Flags().StringSliceVar(&policy.Cluster, "cluster", nil, "cluster-wide `capabilities`, separated by commas")
+	cmd.Flags().StringVar(&policy.Description, "description", "", "`text` that describes the policy")
+	return cmd
+}
+
+func (a *app) policyList() *cobra.Command {
+	var o output
+	cmd := a.leaf("list", "List built-in roles and custom policies", "", func(ctx context.Context, _ []string) error {
+		c, err := a.api()
+		if err != nil {
+			return err
+		}
+		r, err := c.Auth.ListPolicies(ctx, &berthv1.ListPoliciesRequest{})
+		if err != nil {
+			return err
+		}
+		return showList(a, &o, r.GetPolicies(), func() error {
+			t := newTable(column{title: "NAME"}, column{title: "TYPE"}, column{title: "DESCRIPTION", shrink: 12})
+			for _, p := range r.GetPolicies() {
+				kind := "custom"
+				if p.GetBuiltin() {
+					kind = "built-in"
+				}
+				t.add(p.GetName(), kind, oneLine(p.GetDescription()))
+			}
+			return a.table(t)
+		})
+	})
+	o.register(cmd)
+	return cmd
+}
+
+func (a *app) policyStatus() *cobra.Command {
+	var o output
+	cmd := a.leaf("status NAME", "Show the capabilities of a role or policy", "", func(ctx context.Context, args []string) error {
+		c, err := a.api()
+		if err != nil {
+			return err
+		}
+		policy, err := c.Auth.GetPolicy(ctx, &berthv1.GetPolicyRequest{Name: args[0]})
+		if err != nil {
+			return err
+		}
+		return a.show(&o, policy, func() error {
+			a.printCapabilities(policy)
+			return nil
+		})
+	})
+	o.register(cmd)
+	return cmd
+}
+
+func (a *app) printCapabilities(p *berthv1.Policy) {
+	a.printf("Cluster: %s\n", or(strings.Join(p.GetCluster(), ", "), "none"))
+	for _, rule := range p.GetNamespaces() {
+		a.printf("Namespace %s: %s\n", rule.GetName(), strings.Join(rule.GetCapabilities(), ", "))
+	}
+}
+
+func (a *app) policyDelete() *cobra.Command {
+	return a.leaf("delete NAME", "Delete a policy that no active token uses", "", func(ctx context.Context, args []string) error {
+		c, err := a.api()
+		if err != nil {
+			return err
+		}
+		if _, err = c.Auth.DeletePolicy(ctx, &berthv1.DeletePolicyRequest{Name: args[0]}); err == nil {
+			a.printf("Deleted policy %s.\n", args[0])
+		}
+		return err
+	})
+}

@@ -1,0 +1,73 @@
+package api
+
+import (
+	"cmp"
+	"io"
+
+	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/problem"
+	"github.com/berthd/berth/server/internal/audit"
+	"github.com/berthd/berth/server/internal/oidc"
+)
+
+// AuthMode selects how a server treats credentials.
+type AuthMode string
+
+// The auth modes.
+const (
+	// AuthOff ignores tokens and admits every call.
+	AuthOff AuthMode = "off"
+	// AuthPermissive checks the credentials that are presented, and admits calls without any.
+	AuthPermissive AuthMode = "permissive"
+	// AuthEnforce requires credentials.
+	AuthEnforce AuthMode = "enforce"
+)
+
+// OIDCConfig describes an OpenID Connect provider and the permissions of its users.
+type OIDCConfig = oidc.Config
+
+// AuthConfig configures access control. The zero value turns it off.
+type AuthConfig struct {
+	Mode AuthMode
+	// Dir is the server directory from which admin tokens are imported. May be empty.
+	Dir string
+	// Audit receives the audit log. May be nil.
+	Audit io.Writer
+	// RateLimit is the default limit of a token in requests per second; 0: none.
+	RateLimit uint32
+	// OIDC may be nil.
+	OIDC *OIDCConfig
+	// VerifyPeer rejects a server or node whose certificate was revoked. May be nil.
+	VerifyPeer func(identity.Principal) error
+}
+
+// accessControl is the state that all calls share.
+type accessControl struct {
+	AuthConfig
+	log      *audit.Log
+	provider *oidc.Client
+	limiters limiters
+}
+
+func newAccessControl(c Config) (_ *accessControl, err error) {
+	ac := &accessControl{AuthConfig: c.Auth, log: audit.New(c.Auth.Audit, c.Logger)}
+	switch ac.Mode = cmp.Or(ac.Mode, AuthOff); ac.Mode {
+	case AuthOff, AuthPermissive:
+	case AuthEnforce:
+		if c.ServerTLS == nil {
+			return nil, problem.New(problem.Invalid, "auth.mode", `"enforce" requires TLS, which identifies servers and nodes`).
+				WithRemedy("run `berth cluster init` or `berth cluster join` first")
+		}
+	default:
+		return nil, problem.New(problem.Invalid, "auth.mode", "unknown mode %q", ac.Mode).WithRemedy("use off, permissive or enforce")
+	}
+	if ac.OIDC != nil {
+		ac.provider, err = oidc.New(*ac.OIDC)
+	}
+	return ac, err
+}
+
+func errAuthOff() error {
+	return problem.New(problem.Unsupported, "", "access control is off on this server").
+		WithRemedy(`set auth.mode to "permissive" or "enforce" on every server`)
+}

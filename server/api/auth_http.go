@@ -1,0 +1,60 @@
+package api
+
+import (
+	"net/http"
+	"strings"
+
+	"google.golang.org/grpc/metadata"
+
+	"github.com/berthd/berth/problem"
+)
+
+// Browsers cannot set headers on a WebSocket, so they offer the token as a second subprotocol.
+const (
+	webSocketProtocol = "berth"
+	bearerProtocol    = "berth.bearer."
+)
+
+// guardRoute applies the rule of a hand-made route.
+func (a *API) guardRoute(route string, next http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		_, c, err := a.admitCall(metadata.NewIncomingContext(r.Context(), callerMetadata(r)), route, nil)
+		if err != nil {
+			writeProblem(w, err)
+			return
+		}
+		if c.wouldDeny {
+			a.auth.log.Sample(c.record("started"))
+		}
+		next(w, r)
+	}
+}
+
+// callerMetadata returns the token and the address of an HTTP client.
+func callerMetadata(r *http.Request) metadata.MD {
+	md := metadata.Pairs(sourceKey, r.RemoteAddr)
+	if header := authorizationOf(r); header != "" {
+		md.Set("authorization", header)
+	}
+	return md
+}
+
+func authorizationOf(r *http.Request) string {
+	for protocol := range strings.SplitSeq(strings.Join(r.Header.Values("Sec-WebSocket-Protocol"), ","), ",") {
+		if secret, ok := strings.CutPrefix(strings.TrimSpace(protocol), bearerProtocol); ok {
+			return "Bearer " + secret
+		}
+	}
+	return r.Header.Get("Authorization")
+}
+
+// printableTokens refuses credentials that gRPC metadata cannot carry.
+func printableTokens(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.ContainsFunc(authorizationOf(r), func(c rune) bool { return c < ' ' || c > '~' }) {
+			writeProblem(w, problem.New(problem.Unauthenticated, "", "malformed token: it has characters that are not printable ASCII"))
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}

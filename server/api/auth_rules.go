@@ -1,0 +1,169 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/server/internal/acl"
+)
+
+// rule is the permission that a method needs.
+type rule struct {
+	public bool
+	// peer, if set, is the only kind of principal that may call.
+	peer identity.Kind
+	// needs must be held in the cluster or in some namespace. Every server on the path checks it.
+	needs acl.Capability
+	// check authorizes the request's objects, on the server that executes it. It may be nil.
+	check requestCheck
+	audit bool
+	// needsCredentials refuses anonymous calls in every mode.
+	needsCredentials bool
+}
+
+type requestCheck func(ctx context.Context, c *call, req proto.Message) error
+
+func (r rule) audited() rule   { r.audit = true; return r }
+func (r rule) unaudited() rule { r.audit = false; return r }
+
+// strict is for methods that issue credentials, which would outlive the permissive mode.
+func (r rule) strict() rule { r.needsCredentials = true; return r }
+
+func public() rule                        { return rule{public: true} }
+func authenticated() rule                 { return rule{} }
+func peerOnly(kind identity.Kind) rule    { return rule{peer: kind} }
+func inCluster(needs acl.Capability) rule { return checked(needs, nil) }
+
+func checked(needs acl.Capability, check requestCheck) rule {
+	return rule{needs: needs, check: check, audit: needs&^(acl.Read|acl.Logs|acl.ClusterRead) != 0}
+}
+
+// everywhere also requires read access to every namespace, for results that cannot be filtered.
+func everywhere(needs acl.Capability) rule {
+	return checked(needs, func(_ context.Context, c *call, _ proto.Message) error { return c.require(acl.Read, anyNamespace, "") })
+}
+
+// inNamespace requires a capability in the namespace of the request, or of the object that it holds.
+func inNamespace(needs acl.Capability) rule {
+	return checked(needs, func(_ context.Context, c *call, req proto.Message) error {
+		return c.require(needs, cmp.Or(fieldOf(req, "namespace").get(), defaultNamespace), "")
+	})
+}
+
+// listing is inNamespace for lists and events. Namespace "*" selects what the caller may see.
+func listing(needs acl.Capability) rule {
+	one := inNamespace(needs)
+	return checked(needs, func(ctx context.Context, c *call, req proto.Message) error {
+		if c.namespace = fieldOf(req, "namespace").get(); c.namespace == anyNamespace {
+			return nil
+		}
+		return one.check(ctx, c, req)
+	})
+}
+
+// onNamespace is for requests whose object is a namespace.
+func onNamespace(needs acl.Capability) rule {
+	return checked(needs, func(_ context.Context, c *call, req proto.Message) error {
+		return c.require(needs, fieldOf(req, "name").get(), "")
+	})
+}
+
+// onObject requires a capability in the namespace of the object that the request names by ID.
+func onObject[T namespaced](needs acl.Capability, k kind[T]) rule {
+	return checked(needs, func(_ context.Context, c *call, req proto.Message) error {
+		_, err := authorizeObject(c, k, req, needs)
+		return err
+	})
+}
+
+func onAlloc(needs acl.Capability) rule { return insideAlloc(needs, 0) }
+
+// insideAlloc also requires those of the inherited capabilities that the allocation's group uses.
+// For example, a shell in a privileged task is privileged.
+func insideAlloc(needs, inherited acl.Capability) rule {
+	return checked(needs, func(ctx context.Context, c *call, req proto.Message) error {
+		alloc, err := c.authorizeAlloc(ctx, req, needs)
+		if err != nil || c.permissions.Allows(inherited, alloc.GetNamespace()) {
+			return err
+		}
+		group := jobOfAlloc(c.api.store.View(), alloc).GroupNamed(alloc.GetGroup())
+		if group == nil {
+			return c.require(inherited, alloc.GetNamespace(), "")
+		}
+		return c.authorizeGroup(alloc.GetNamespace(), group, inherited)
+	})
+}
+
+// onRetainedDisk covers the disk and the allocation that it is restored to.
+func onRetainedDisk() rule {
+	return checked(acl.Storage, func(ctx context.Context, c *call, req proto.Message) error {
+		id := fieldOf(req, "disk_id")
+		disk, err := findRetained(c.api.store.View(), id.get())
+		if err != nil {
+			return err
+		}
+		if !c.permissions.Allows(acl.Read, disk.GetNamespace()) {
+			c.concealed = true
+			return errNoRetainedDisk(id.get())
+		}
+		id.set(disk.GetId())
+		if fieldOf(req, "alloc_id").get() != "" {
+			if _, err := c.authorizeAlloc(ctx, req, acl.Storage); err != nil {
+				return err
+			}
+		}
+		return c.require(acl.Storage, cmp.Or(disk.GetNamespace(), anyNamespace), "")
+	})
+}
+
+// onBackup covers the allocation and the VM whose backups are read. A request that names neither
+// reads the backups of every namespace.
+func onBackup(needs acl.Capability) rule {
+	return checked(needs, func(ctx context.Context, c *call, req proto.Message) error {
+		machine := fieldOf(req, "machine").get()
+		if fieldOf(req, "alloc_id").get() != "" {
+			if _, err := c.authorizeAlloc(ctx, req, acl.Storage); err != nil || machine == "" {
+				return err
+			}
+		}
+		namespace, _, _ := strings.Cut(machine, "/")
+		return c.require(acl.Storage, cmp.Or(namespace, anyNamespace), "")
+	})
+}
+
+// stringField is a field of a request. The zero value is a missing field, which reads as empty.
+type stringField struct {
+	message protoreflect.Message
+	field   protoreflect.FieldDescriptor
+}
+
+// fieldOf finds a string field in req or, failing that, in a message that req holds directly.
+func fieldOf(req proto.Message, name protoreflect.Name) stringField {
+	m := req.ProtoReflect()
+	fields := m.Descriptor().Fields()
+	if f := fields.ByName(name); f != nil {
+		return stringField{m, f}
+	}
+	for i := range fields.Len() {
+		if child := fields.Get(i); child.Message() != nil && child.Cardinality() != protoreflect.Repeated && m.Has(child) {
+			if f := child.Message().Fields().ByName(name); f != nil {
+				return stringField{m.Get(child).Message(), f}
+			}
+		}
+	}
+	return stringField{}
+}
+
+func (f stringField) get() string {
+	if f.field == nil {
+		return ""
+	}
+	return f.message.Get(f.field).String()
+}
+
+func (f stringField) set(value string) { f.message.Set(f.field, protoreflect.ValueOfString(value)) }

@@ -1,0 +1,128 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"iter"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/acl"
+	"github.com/berthd/berth/server/state"
+)
+
+type namespaced interface{ GetNamespace() string }
+
+// authorizeMethod applies the part of the rule that does not depend on the request.
+func (c *call) authorizeMethod() error {
+	switch kind := c.principal.Kind; {
+	case c.rule.public:
+	case kind == identity.Anonymous && c.mode == AuthPermissive && !c.rule.needsCredentials:
+		c.permissions, c.wouldDeny = acl.All(), true
+	case kind == identity.Anonymous && c.rule.peer != identity.Anonymous:
+		return problem.New(problem.Unauthenticated, "", "%s requires a %s certificate of this cluster", c.method, c.rule.peer).
+			WithRemedy("run `berth cluster join` on the calling host")
+	case kind == identity.Anonymous:
+		return problem.New(problem.Unauthenticated, "", "this request requires a token").
+			WithRemedy("run `berth login`, set BERTH_TOKEN, or send the header `Authorization: Bearer TOKEN`")
+	case c.rule.peer != identity.Anonymous && kind != c.rule.peer:
+		return problem.New(problem.Denied, "", "permission denied: only a %s may call %s", c.rule.peer, c.method)
+	case c.permissions.Missing(c.rule.needs) != 0:
+		return c.denied("", c.permissions.Missing(c.rule.needs), "")
+	}
+	return nil
+}
+
+// authorizeRequest applies the rest of the rule. It runs on the server that executes the call.
+func (c *call) authorizeRequest(ctx context.Context, req proto.Message) error {
+	c.decided, c.request = true, req
+	if c.rule.check == nil {
+		return nil
+	}
+	return c.rule.check(ctx, c, req)
+}
+
+func (c *call) require(needs acl.Capability, namespace, field string) error {
+	c.namespace = namespace
+	missing := needs &^ c.permissions.In(namespace)
+	switch {
+	case missing == 0:
+		return nil
+	case namespace == anyNamespace:
+		return c.denied(field, missing, " in every namespace")
+	}
+	return c.denied(field, missing, fmt.Sprintf(" in namespace %q", namespace))
+}
+
+func (c *call) denied(field string, missing acl.Capability, where string) error {
+	return problem.New(problem.Denied, field, "permission denied: %s %q needs capability %q%s", c.principal.Kind, c.principal.Name, missing, where).
+		WithRemedy("see `berth whoami` for your permissions")
+}
+
+// authorizeObject resolves an ID or prefix among the objects that the caller may see. It writes the
+// full ID into the request, so that the handler acts on the object that was authorized.
+func authorizeObject[T namespaced](c *call, k kind[T], req proto.Message, needs acl.Capability) (T, error) {
+	readable := func(item T) bool {
+		ok := c.permissions.Allows(acl.Read, item.GetNamespace())
+		c.concealed = c.concealed || !ok
+		return ok
+	}
+	visible := k
+	visible.from = func(v *state.View, id string) iter.Seq[T] {
+		return only(within(k.from(v, id), id, k.id, true), readable)
+	}
+	visible.get = func(v *state.View, id string) (T, bool) {
+		item, ok := k.get(v, id)
+		return item, ok && readable(item)
+	}
+	id := fieldOf(req, protoreflect.Name(k.field))
+	item, err := visible.find(c.api.store.View(), id.get())
+	if err != nil {
+		return item, err
+	}
+	c.concealed = false
+	id.set(k.id(item))
+	return item, c.require(needs, item.GetNamespace(), "")
+}
+
+// authorizeAlloc is authorizeObject for an allocation that a follower may not have applied yet.
+func (c *call) authorizeAlloc(ctx context.Context, req proto.Message, needs acl.Capability) (*berthv1.Alloc, error) {
+	alloc, err := authorizeObject(c, allocs, req, needs)
+	if !problem.Is(err, problem.NotFound) || c.concealed || isStale(req) {
+		return alloc, err
+	}
+	latest, _, _, err := allocService{a: c.api}.locate(ctx, fieldOf(req, "alloc_id").get())
+	if err == nil {
+		err = c.api.catchUp(ctx, latest.GetCreateRevision())
+	}
+	if err != nil {
+		return nil, err
+	}
+	return authorizeObject(c, allocs, req, needs)
+}
+
+// authorizeJob checks the capabilities that the content of a canonical job requires.
+func authorizeJob(ctx context.Context, job *berthv1.Job) error {
+	if permissionsOf(ctx).Allows(acl.Sensitive, job.GetNamespace()) {
+		return nil
+	}
+	for _, group := range job.GetGroups() {
+		if err := callFrom(ctx).authorizeGroup(job.GetNamespace(), group, acl.Sensitive); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *call) authorizeGroup(namespace string, group *berthv1.Group, mask acl.Capability) error {
+	for _, need := range acl.GroupNeeds(group) {
+		if err := c.require(need.Capability&mask, namespace, need.Field); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,147 @@
+package api
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/acl"
+	"github.com/berthd/berth/server/state"
+)
+
+// hidden replaces a name from a namespace that the caller cannot read.
+const hidden = "(hidden)"
+
+// preemptionRemedy matches the victims in the planner's suggestion to raise a job's priority.
+var preemptionRemedy = regexp.MustCompile(` would move .* and place `)
+
+// visible reports whether an item may appear in a list.
+func visible(p acl.Permissions, item proto.Message) bool {
+	switch item := item.(type) {
+	case *berthv1.Namespace:
+		return p.In(item.GetName()) != 0 || p.Missing(acl.ClusterWrite) == 0
+	case *berthv1.Variable:
+		return p.Allows(acl.SecretRead, item.GetNamespace())
+	case *berthv1.Volume:
+		return item.GetType() == berthv1.VolumeHost || p.Allows(acl.Read, item.GetNamespace())
+	case *berthv1.Preemption:
+		return true // anonymized instead, so that a plan still shows its cost
+	case namespaced:
+		return p.Allows(acl.Read, item.GetNamespace())
+	}
+	return true
+}
+
+// visibleChange reports whether a change may appear in an event stream.
+func visibleChange(p acl.Permissions, c state.Change) bool {
+	switch {
+	case c.Table == state.TableNamespaces:
+		return visible(p, &berthv1.Namespace{Name: c.Key()})
+	case c.Table == state.TableVariables:
+		return p.Allows(acl.SecretRead, c.Namespace)
+	case c.Table.Scope() == state.ScopeCluster:
+		return p.Missing(acl.ClusterRead) == 0
+	}
+	return p.Allows(acl.Read, c.Namespace)
+}
+
+// hideNames replaces each "namespace" or "namespace/..." that the caller cannot read.
+func hideNames(p acl.Permissions, names ...string) []string {
+	for i, name := range names {
+		if namespace, _, _ := strings.Cut(name, "/"); !p.Allows(acl.Read, namespace) {
+			names[i] = hidden
+		}
+	}
+	return slices.Compact(names)
+}
+
+// redacted returns m without its references to namespaces that the caller cannot read. It does not
+// modify m. c may be nil.
+func redacted[T proto.Message](c *call, m T) T {
+	if c == nil || c.permissions.Allows(acl.Read, anyNamespace) {
+		return m
+	}
+	m = proto.CloneOf(m)
+	c.redact(m.ProtoReflect())
+	return m
+}
+
+// redact drops invisible items from every list in m, so new fields are covered by default.
+func (c *call) redact(m protoreflect.Message) {
+	c.redactText(m.Interface())
+	for field, value := range m.Range {
+		switch {
+		case field.Message() == nil || field.IsMap():
+		case field.IsList():
+			list, kept := value.List(), 0
+			for i := range list.Len() {
+				if item := list.Get(i); visible(c.permissions, item.Message().Interface()) {
+					c.redact(item.Message())
+					list.Set(kept, item)
+					kept++
+				}
+			}
+			list.Truncate(kept)
+		default:
+			c.redact(value.Message())
+		}
+	}
+}
+
+// redactText handles the messages that refer to other namespaces in strings.
+func (c *call) redactText(m proto.Message) {
+	p := c.permissions
+	switch m := m.(type) {
+	case *berthv1.Alloc:
+		if by := m.GetPreemptedBy(); by != "" {
+			m.PreemptedBy = hideNames(p, by)[0]
+			replace := strings.NewReplacer(by, m.GetPreemptedBy()).Replace
+			m.DesiredReason, m.StatusReason = replace(m.GetDesiredReason()), replace(m.GetStatusReason())
+			for _, task := range m.GetTasks() {
+				for _, event := range task.GetEvents() {
+					event.Message = replace(event.GetMessage())
+				}
+			}
+		}
+	case *berthv1.Preemption:
+		if !p.Allows(acl.Read, m.GetNamespace()) {
+			m.AllocId, m.Namespace, m.Job, m.Group, m.Index = "", hidden, hidden, hidden, 0
+		}
+	case *berthv1.Explanation:
+		for i, remedy := range m.GetRemedies() {
+			m.Remedies[i] = preemptionRemedy.ReplaceAllString(remedy, " would preempt other allocations and place ")
+		}
+	case *berthv1.NearMiss:
+		c.redactHolders(m)
+	case *berthv1.Image:
+		m.Jobs = hideNames(p, m.Jobs...)
+	case *berthv1.Reservation:
+		m.Namespaces, m.Jobs = hideNames(p, m.Namespaces...), hideNames(p, m.Jobs...)
+	case *berthv1.Scheduler:
+		m.Namespaces = hideNames(p, m.Namespaces...)
+	case *berthv1.ListRetainedDisksResponse:
+		view := c.api.store.View()
+		m.AwaitedAllocs = slices.DeleteFunc(m.AwaitedAllocs, func(id string) bool { return !visible(p, view.Alloc(id)) })
+	}
+}
+
+// redactHolders keeps the name in "NAME holds ..." only for the caller's own allocations.
+func (c *call) redactHolders(miss *berthv1.NearMiss) {
+	own := map[string]bool{}
+	for alloc := range c.api.store.View().AllocsByNode(miss.GetNodeId()) {
+		if visible(c.permissions, alloc) {
+			own[alloc.Name()] = true
+		}
+	}
+	for _, shortfall := range miss.GetShortfalls() {
+		for i, holder := range shortfall.GetHeldBy() {
+			if name, rest, _ := strings.Cut(holder, " "); !own[name] && strings.HasSuffix(name, "]") {
+				shortfall.HeldBy[i] = hidden + " " + rest
+			}
+		}
+	}
+}

@@ -1,0 +1,149 @@
+package api
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/acl"
+	"github.com/berthd/berth/server/state"
+)
+
+const (
+	defaultTokenTTL = 30 * 24 * time.Hour
+	maxTokenName    = 256 // bytes
+	// maxLogins bounds the active tokens of one OIDC user.
+	maxLogins = 100
+)
+
+type authService struct {
+	berthv1.UnimplementedAuthServiceServer
+	a *API
+}
+
+func (s authService) change(ctx context.Context, change *berthv1.AccessChanged) error {
+	_, err := s.a.propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_AccessChanged{AccessChanged: change} })
+	return err
+}
+
+func withoutHash(t *berthv1.Token) *berthv1.Token {
+	if t != nil {
+		t = proto.CloneOf(t)
+		t.SecretHash = nil
+	}
+	return t
+}
+
+func (s authService) GetCaller(ctx context.Context, _ *berthv1.GetCallerRequest) (*berthv1.Caller, error) {
+	c := callFrom(ctx)
+	return &berthv1.Caller{
+		Kind: c.principal.Kind.String(), Id: c.principal.ID, Mode: string(c.mode),
+		Token: withoutHash(c.token), Permissions: c.permissions.Policy(),
+	}, nil
+}
+
+func (s authService) CreateToken(ctx context.Context, q *berthv1.CreateTokenRequest) (*berthv1.IssuedToken, error) {
+	ttl := defaultTokenTTL
+	if q.GetTtl() != nil {
+		ttl = q.GetTtl().AsDuration()
+	}
+	return s.issue(ctx, q, ttl, identity.FromContext(ctx).String())
+}
+
+func (s authService) issue(ctx context.Context, q *berthv1.CreateTokenRequest, ttl time.Duration, creator string) (*berthv1.IssuedToken, error) {
+	if name := q.GetName(); name == "" || len(name) > maxTokenName || strings.ContainsFunc(name, unicode.IsControl) {
+		return nil, problem.New(problem.Invalid, "name", "invalid token name").WithRemedy("use 1 to %d bytes of printable text", maxTokenName)
+	}
+	if err := acl.ValidateBindings(q.GetPolicies(), s.a.store.View().Policy); err != nil {
+		return nil, err
+	}
+	token, secret, err := identity.NewToken(q.GetName(), q.GetPolicies(), ttl)
+	if err != nil {
+		return nil, err
+	}
+	token.RateLimit, token.CreatedBy = q.GetRateLimit(), creator
+	callFrom(ctx).changed = token
+	if err := s.change(ctx, &berthv1.AccessChanged{Change: &berthv1.AccessChanged_CreateToken{CreateToken: token}}); err != nil {
+		return nil, err
+	}
+	return &berthv1.IssuedToken{Token: withoutHash(s.a.store.View().Token(token.GetId())), Secret: secret}, nil
+}
+
+func (s authService) ListTokens(ctx context.Context, q *berthv1.ListTokensRequest) (*berthv1.ListTokensResponse, error) {
+	p, err := newPager(q, &berthv1.Token{})
+	if err != nil {
+		return nil, err
+	}
+	page, next, err := p.page(ctx, func(yield func(*berthv1.Token) bool) {
+		for token := range within(s.a.store.View().Tokens(p.start()), p.prefix, (*berthv1.Token).GetId, true) {
+			if !yield(withoutHash(token)) {
+				return
+			}
+		}
+	}, (*berthv1.Token).GetId)
+	return &berthv1.ListTokensResponse{Tokens: page, NextPageToken: next}, err
+}
+
+func (s authService) RevokeToken(ctx context.Context, q *berthv1.RevokeTokenRequest) (*berthv1.Token, error) {
+	token, err := findToken(s.a.store.View(), q.GetTokenId())
+	if err != nil {
+		return nil, err
+	}
+	callFrom(ctx).changed = token
+	err = s.change(ctx, &berthv1.AccessChanged{Change: &berthv1.AccessChanged_RevokeToken{RevokeToken: token.GetId()}})
+	return withoutHash(s.a.store.View().Token(token.GetId())), err
+}
+
+// findToken resolves an ID, an ID prefix or the name of an active token. Its errors do not quote
+// the argument, which may be a secret passed by mistake.
+func findToken(view *state.View, given string) (*berthv1.Token, error) {
+	if token := view.Token(given); token != nil {
+		return token, nil
+	}
+	found := slices.Collect(only(view.Tokens(""), func(t *berthv1.Token) bool {
+		return t.GetName() == given && t.ActiveAt(time.Now()) || len(given) >= minPrefix && strings.HasPrefix(t.GetId(), given)
+	}))
+	switch len(found) {
+	case 0:
+		return nil, problem.New(problem.NotFound, "token_id", "no token has this ID or name").WithRemedy("see `berth token list`")
+	case 1:
+		return found[0], nil
+	}
+	return nil, problem.New(problem.Invalid, "token_id", "%d tokens match", len(found)).WithRemedy("use an ID from `berth token list`")
+}
+
+func (s authService) Logout(ctx context.Context, _ *berthv1.LogoutRequest) (*berthv1.Token, error) {
+	token := callFrom(ctx).token
+	if token == nil {
+		return nil, problem.New(problem.Invalid, "", "the request has no token to revoke")
+	}
+	return s.RevokeToken(ctx, &berthv1.RevokeTokenRequest{TokenId: token.GetId()})
+}
+
+func (s authService) StartLogin(ctx context.Context, q *berthv1.StartLoginRequest) (*berthv1.StartLoginResponse, error) {
+	url, err := s.a.auth.provider.AuthURL(ctx, q)
+	return &berthv1.StartLoginResponse{Url: url}, err
+}
+
+func (s authService) Login(ctx context.Context, q *berthv1.LoginRequest) (*berthv1.IssuedToken, error) {
+	user, err := s.a.auth.provider.Login(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	creator := "oidc:" + user.Subject
+	active := slices.Collect(only(s.a.store.View().Tokens(""), func(t *berthv1.Token) bool {
+		return t.GetCreatedBy() == creator && t.ActiveAt(time.Now())
+	}))
+	if len(active) >= maxLogins {
+		return nil, problem.New(problem.Exhausted, "", "user %q has %d active logins", user.Name, len(active)).
+			WithRemedy("run `berth logout` after each use, or wait for a login to expire")
+	}
+	return s.issue(ctx, &berthv1.CreateTokenRequest{Name: user.Name, Policies: user.Policies}, user.TTL, creator)
+}

@@ -1,0 +1,67 @@
+// Package acl defines capabilities and built-in roles, and compiles policies into the permissions
+// of a token. It is pure: package api supplies the policies and enforces the result.
+package acl
+
+import (
+	"slices"
+	"strings"
+)
+
+// Capability is a set of capabilities.
+type Capability uint32
+
+// Namespace capabilities, then cluster capabilities. docs/access.md describes them.
+const (
+	Read Capability = 1 << iota
+	Logs
+	Files
+	Submit
+	Lifecycle
+	Storage
+	Exec
+	Console
+	HostMount
+	Privileged
+	SecretRead
+	SecretWrite
+
+	ClusterRead
+	ClusterWrite
+	NodeWrite
+	ImageWrite
+	Schedule
+	Admin
+)
+
+const (
+	allNamespaced = ClusterRead - 1
+	allCluster    = (Admin<<1 - 1) &^ allNamespaced
+)
+
+var capabilityNames = []string{
+	"read", "logs", "files", "submit", "lifecycle", "storage", "exec", "console", "host-mount", "privileged", "secret-read", "secret-write",
+	"cluster-read", "cluster-write", "node-write", "image-write", "schedule", "admin",
+}
+
+// Names returns the names of the capabilities in c.
+func (c Capability) Names() (names []string) {
+	for i, name := range capabilityNames {
+		if c&(1<<i) != 0 {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// String returns the comma-separated names.
+func (c Capability) String() string { return strings.Join(c.Names(), ", ") }
+
+// parse ignores unknown names, which a newer server may have stored.
+func parse(names ...string) (c Capability) {
+	for _, name := range names {
+		if i := slices.Index(capabilityNames, name); i >= 0 {
+			c |= 1 << i
+		}
+	}
+	return c
+}

@@ -1,0 +1,45 @@
+package oidc
+
+import (
+	"crypto/x509"
+	"net"
+	"net/url"
+	"time"
+
+	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/problem"
+)
+
+// Config describes an OpenID Connect provider and the permissions of its users.
+type Config struct {
+	Issuer, ClientID, ClientSecret string
+	// RootCAs verify the provider; nil: those of the host.
+	RootCAs *x509.CertPool
+	// Scopes are requested in addition to openid; nil: profile, email and groups.
+	Scopes []string
+	// GroupsClaim defaults to "groups".
+	GroupsClaim string
+	// Groups maps a group to its roles and policies.
+	Groups map[string][]string
+	// TTL is the lifetime of a login; 0: 8 hours.
+	TTL time.Duration
+}
+
+func (c Config) check() error {
+	switch u, err := url.Parse(c.Issuer); {
+	case !isLoopbackHTTP(c.Issuer) && (err != nil || u.Scheme != "https" || u.Host == ""):
+		return problem.New(problem.Invalid, "auth.oidc.issuer", "invalid issuer %q", c.Issuer).WithRemedy("use an https URL")
+	case c.ClientID == "":
+		return problem.New(problem.Invalid, "auth.oidc.client_id", "the client ID is required")
+	case len(c.Groups) == 0:
+		return problem.New(problem.Invalid, "auth.oidc.groups", "no group is mapped to a role").WithRemedy(`set groups = { GROUP = "viewer" }`)
+	case c.TTL < 0 || c.TTL > identity.MaxTTL:
+		return problem.New(problem.Invalid, "auth.oidc.ttl", "invalid lifetime %s", c.TTL).WithRemedy("use at most 10 years")
+	}
+	return nil
+}
+
+func isLoopbackHTTP(address string) bool {
+	u, err := url.Parse(address)
+	return err == nil && u.Scheme == "http" && (u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback())
+}

@@ -1,0 +1,157 @@
+// Package oidc authenticates users with an OpenID Connect provider and maps their groups to
+// policies. It keeps no state between the steps of a login: the client holds the state, nonce and
+// PKCE verifier, so any server can finish a login. Package api calls it.
+package oidc
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	gooidc "github.com/coreos/go-oidc/v3/oidc"
+	"golang.org/x/oauth2"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const (
+	defaultTTL     = 8 * time.Hour
+	requestTimeout = 15 * time.Second
+)
+
+// Client is a relying party. A nil Client reports that OIDC is not configured.
+type Client struct {
+	config   Config
+	http     *http.Client
+	provider atomic.Pointer[gooidc.Provider]
+}
+
+// User is the result of a login.
+type User struct {
+	Subject, Name string
+	Policies      []string
+	TTL           time.Duration
+}
+
+// New returns a client. The provider is first contacted by a login, so servers start without it.
+func New(c Config) (*Client, error) {
+	if err := c.check(); err != nil {
+		return nil, err
+	}
+	if c.Scopes == nil {
+		c.Scopes = []string{"profile", "email", "groups"}
+	}
+	c.GroupsClaim, c.TTL = cmp.Or(c.GroupsClaim, "groups"), cmp.Or(c.TTL, defaultTTL)
+	return &Client{config: c, http: &http.Client{Timeout: requestTimeout, Transport: &http.Transport{
+		Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: c.RootCAs, MinVersion: tls.VersionTLS12},
+	}}}, nil
+}
+
+func (c *Client) discover(ctx context.Context) (*gooidc.Provider, error) {
+	if c == nil {
+		return nil, problem.New(problem.Unsupported, "", "OIDC login is not configured").
+			WithRemedy("log in with a token, or set auth.oidc on every server")
+	}
+	if p := c.provider.Load(); p != nil {
+		return p, nil
+	}
+	p, err := gooidc.NewProvider(gooidc.ClientContext(ctx, c.http), c.config.Issuer)
+	if err != nil {
+		return nil, problem.New(problem.Unavailable, "", "OIDC discovery at %s failed: %w", c.config.Issuer, err).
+			WithRemedy("check auth.oidc.issuer and auth.oidc.ca_file")
+	}
+	c.provider.Store(p)
+	return p, nil
+}
+
+func (c *Client) oauth(p *gooidc.Provider, redirectURI string) *oauth2.Config {
+	return &oauth2.Config{
+		ClientID: c.config.ClientID, ClientSecret: c.config.ClientSecret, Endpoint: p.Endpoint(),
+		RedirectURL: redirectURI, Scopes: append([]string{gooidc.ScopeOpenID}, c.config.Scopes...),
+	}
+}
+
+// AuthURL returns the URL at which the user signs in.
+func (c *Client) AuthURL(ctx context.Context, q *berthv1.StartLoginRequest) (string, error) {
+	p, err := c.discover(ctx)
+	switch {
+	case err != nil:
+		return "", err
+	case !isLoopbackHTTP(q.GetRedirectUri()):
+		return "", problem.New(problem.Invalid, "redirect_uri", "%q is not an http URL on loopback", q.GetRedirectUri())
+	case q.GetState() == "" || q.GetNonce() == "" || q.GetCodeChallenge() == "":
+		return "", problem.New(problem.Invalid, "", "state, nonce and code_challenge are required")
+	}
+	return c.oauth(p, q.GetRedirectUri()).AuthCodeURL(q.GetState(), gooidc.Nonce(q.GetNonce()),
+		oauth2.SetAuthURLParam("code_challenge", q.GetCodeChallenge()), oauth2.SetAuthURLParam("code_challenge_method", "S256")), nil
+}
+
+// Login verifies an ID token or redeems an authorization code.
+func (c *Client) Login(ctx context.Context, q *berthv1.LoginRequest) (User, error) {
+	p, err := c.discover(ctx)
+	if err != nil {
+		return User{}, err
+	}
+	raw := q.GetIdToken()
+	if raw == "" {
+		if raw, err = c.exchange(ctx, p, q); err != nil {
+			return User{}, err
+		}
+	}
+	token, err := p.Verifier(&gooidc.Config{ClientID: c.config.ClientID}).Verify(ctx, raw)
+	if err == nil && q.GetNonce() != "" && token.Nonce != q.GetNonce() {
+		err = errors.New("the nonce belongs to another login")
+	}
+	var claims map[string]any
+	if err == nil {
+		err = token.Claims(&claims)
+	}
+	if err != nil {
+		return User{}, problem.New(problem.Unauthenticated, "", "invalid ID token: %w", err)
+	}
+	return c.user(token.Subject, claims)
+}
+
+func (c *Client) exchange(ctx context.Context, p *gooidc.Provider, q *berthv1.LoginRequest) (string, error) {
+	if q.GetCode() == "" || q.GetCodeVerifier() == "" || q.GetNonce() == "" || !isLoopbackHTTP(q.GetRedirectUri()) {
+		return "", problem.New(problem.Invalid, "", "a login needs id_token, or code, code_verifier, nonce and a loopback redirect_uri")
+	}
+	token, err := c.oauth(p, q.GetRedirectUri()).Exchange(gooidc.ClientContext(ctx, c.http), q.GetCode(), oauth2.VerifierOption(q.GetCodeVerifier()))
+	if refused, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
+		// The provider's description may quote the client secret.
+		return "", problem.New(problem.Unauthenticated, "", "the OIDC provider rejected the authorization code: %s", cmp.Or(refused.ErrorCode, refused.Response.Status)).
+			WithRemedy("log in again, or check the client settings in auth.oidc")
+	}
+	if err != nil {
+		return "", problem.New(problem.Unavailable, "", "cannot reach the OIDC provider: %w", err)
+	}
+	raw, _ := token.Extra("id_token").(string)
+	return raw, nil
+}
+
+func (c *Client) user(subject string, claims map[string]any) (User, error) {
+	email, _ := claims["email"].(string)
+	username, _ := claims["preferred_username"].(string)
+	u := User{Subject: subject, Name: cmp.Or(email, username, subject), TTL: c.config.TTL}
+	groups, _ := claims[c.config.GroupsClaim].([]any)
+	if single, ok := claims[c.config.GroupsClaim].(string); ok {
+		groups = []any{single}
+	}
+	for _, group := range groups {
+		u.Policies = append(u.Policies, c.config.Groups[fmt.Sprint(group)]...)
+	}
+	if len(u.Policies) == 0 {
+		return User{}, problem.New(problem.Denied, "", "no group of user %q is mapped to a role: claim %q is %v", u.Name, c.config.GroupsClaim, groups).
+			WithRemedy("ask an administrator to add a group to auth.oidc.groups")
+	}
+	slices.Sort(u.Policies)
+	u.Policies = slices.Compact(u.Policies)
+	return u, nil
+}
