@@ -19,10 +19,11 @@ import (
 
 // Hook sets up allocation networks.
 type Hook struct {
-	cfg    Config
-	bridge bridge
-	names  *dns.Server // nil if the agent serves no DNS
-	guests guestServer
+	cfg     Config
+	bridge  bridge
+	names   *dns.Server // nil if the agent serves no DNS
+	guests  guestServer
+	standby standby
 	// served has a *resolver for each allocation ID whose name resolution is set up.
 	served sync.Map
 }
@@ -104,7 +105,7 @@ func (h *Hook) serve(t *hook.Task, a *attachment) error {
 	if err := writeHostFiles(a, t.Group.GetNetwork().GetExtraHosts()); err != nil {
 		return err
 	}
-	r, err := startResolver(t, a, h.names)
+	r, err := h.startResolver(t, a)
 	if err == nil {
 		h.served.Store(t.ID, r)
 	}
@@ -116,7 +117,9 @@ func (h *Hook) Teardown(ctx context.Context, alloc *hook.Alloc) error {
 	h.guests.remove(alloc.ID)
 	if r, ok := h.served.LoadAndDelete(alloc.ID); ok {
 		r.(*resolver).stop()
+		h.standby.remove(alloc.ID)
 	}
+	revokePermits(alloc.StateDir)
 	a, err := h.load(alloc)
 	if a == nil {
 		return err
@@ -124,13 +127,14 @@ func (h *Hook) Teardown(ctx context.Context, alloc *hook.Alloc) error {
 	return a.detach(ctx)
 }
 
-// Close stops DNS and DHCP when the agent stops. Networks keep working, and tasks fall back to
-// the upstream name servers.
+// Close stops DNS and DHCP when the agent stops. Networks keep working, and the standby process
+// resolves outside names.
 func (h *Hook) Close() (err error) {
 	h.guests.close()
 	for id, r := range h.served.Range {
 		h.served.Delete(id)
 		err = errors.Join(err, r.(*resolver).suspend())
 	}
+	h.standby.activate()
 	return err
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/berthd/berth/agent/dns"
 	"github.com/berthd/berth/agent/internal/hook"
+	"github.com/berthd/berth/agent/internal/netns"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -32,18 +33,20 @@ type resolver struct {
 	stop func()
 	file string
 	// offline is the resolv.conf for the time that the agent is stopped. It adds the upstream
-	// servers. They cannot always be listed: musl queries all servers concurrently, and would accept
+	// servers, in case a service manager stops the standby process together with the agent.
+	// They cannot always be listed: musl queries all servers concurrently, and would accept
 	// an upstream NXDOMAIN for a name in berth.
 	offline resolvConf
 }
 
 // startResolver starts the forwarder and writes resolv.conf. If the forwarder cannot listen,
 // tasks use the upstream servers directly.
-func startResolver(t *hook.Task, a *attachment, names *dns.Server) (*resolver, error) {
+func (h *Hook) startResolver(t *hook.Task, a *attachment) (*resolver, error) {
+	revokePermits(a.dir)
 	conf := resolvConfFor(t, a.onHost())
 	r := &resolver{stop: func() {}, file: a.path("resolv.conf"), offline: conf}
-	if names != nil {
-		if stop, err := listen(t, a, names); err != nil {
+	if h.names != nil {
+		if stop, err := h.listen(t, a); err != nil {
 			t.Event("dns unavailable", "names in berth. will not resolve: "+err.Error())
 		} else {
 			conf.servers = []netip.AddrPort{netip.AddrPortFrom(a.Resolver, dnsPort)}
@@ -62,31 +65,50 @@ func (r *resolver) suspend() error {
 	return overwrite(r.file, r.offline.String())
 }
 
-func listen(t *hook.Task, a *attachment, names *dns.Server) (stop func(), err error) {
-	custom := customServers(t)
-	f := &dns.Forwarder{
-		Server: names, Dial: new(net.Dialer).DialContext,
-		Upstreams: func(netip.Addr) []netip.AddrPort { return upstreams(custom) },
-	}
-	if len(custom) > 0 {
-		f.Dial = a.namespace().Dial // the job's servers are addresses in the job's network
-	}
+// listen serves the allocation's DNS, and registers it with the standby process.
+func (h *Hook) listen(t *hook.Task, a *attachment) (stop func(), err error) {
+	e := endpoint{Namespace: a.namespace(), Address: netip.AddrPortFrom(a.Resolver, dnsPort), Servers: customServers(t)}
 	if a.Bridge != nil {
-		f.Host = a.Bridge.gateway()
+		e.Gateway = a.Bridge.gateway()
 	}
-	address := netip.AddrPortFrom(a.Resolver, dnsPort)
 	// A listener on port 53 would keep a task from binding the wildcard address.
 	if slices.ContainsFunc(t.Resolved.Ports, func(p *berthv1.PortGrant) bool { return insidePort(p) == dnsPort }) {
 		if a.onHost() {
 			return nil, errors.New(`the group uses the node's port 53 (set mode = "bridge")`)
 		}
-		address = netip.AddrPortFrom(a.Resolver, redirectedPort)
-		if err := a.namespace().Do(func() error { return redirectDNS(address) }); err != nil {
+		e.Address = netip.AddrPortFrom(a.Resolver, redirectedPort)
+		if err := a.namespace().Do(func() error { return redirectDNS(e.Address) }); err != nil {
 			return nil, err
 		}
 	}
-	err = a.namespace().Do(func() (err error) {
-		stop, err = f.Listen(address)
+	if stop, err = e.listen(h.names); err != nil {
+		return nil, err
+	}
+	if err := h.standby.add(a, e); err != nil {
+		t.Event("dns standby unavailable", "names will not resolve if the agent crashes: "+err.Error())
+	}
+	return stop, nil
+}
+
+// endpoint describes an allocation's DNS forwarder.
+type endpoint struct {
+	Namespace netns.Namespace `json:"namespace"`
+	Address   netip.AddrPort  `json:"address"`
+	Gateway   netip.Addr      `json:"gateway"`
+	// Servers is empty for the node's name servers.
+	Servers []netip.AddrPort `json:"servers"`
+}
+
+func (e endpoint) listen(names *dns.Server) (stop func(), err error) {
+	f := &dns.Forwarder{
+		Server: names, Dial: new(net.Dialer).DialContext, Host: e.Gateway,
+		Upstreams: func(netip.Addr) []netip.AddrPort { return upstreams(e.Servers) },
+	}
+	if len(e.Servers) > 0 {
+		f.Dial = e.Namespace.Dial // the job's servers are addresses in the job's network
+	}
+	err = e.Namespace.Do(func() (err error) {
+		stop, err = f.Listen(e.Address)
 		return err
 	})
 	return stop, err
