@@ -138,22 +138,24 @@ func (d *Driver) Run(ctx context.Context) error {
 	}
 }
 
-// Prepare implements drivers.Driver. It validates the task before it pulls the image.
+// Prepare implements drivers.Driver.
 func (d *Driver) Prepare(ctx context.Context, t *drivers.Task, progress func(string)) error {
-	if _, _, err := d.resolve(ctx, t); err != nil {
-		return err
-	}
 	return d.Prefetch(ctx, t, progress)
 }
 
-// Prefetch implements drivers.Prefetcher.
+// Prefetch implements drivers.Prefetcher. It also validates the task, so that an update does not
+// stop a running container for a config that the node refuses.
 func (d *Driver) Prefetch(ctx context.Context, t *drivers.Task, progress func(string)) error {
-	c, err := spec.Decode(t)
+	b, _, err := d.resolve(ctx, t)
 	if err != nil {
 		return err
 	}
-	_, err = d.images.Ensure(ctx, c.GetImage(), c.GetPullPolicy(), login(t, c.GetAuthVariable()), progress)
-	return err
+	c := b.Config
+	img, err := d.images.Ensure(ctx, c.GetImage(), c.GetPullPolicy(), login(t, c.GetAuthVariable()), progress)
+	if err != nil {
+		return err
+	}
+	return b.SetProcess(img.Config)
 }
 
 // lookup returns a task that this instance started or recovered.
