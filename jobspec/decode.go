@@ -89,6 +89,8 @@ func (d *decoder) unknown(m *schema.Message, member *tree.Member, path, where st
 	if f := m.Lookup(member.Name); f != nil && f.Kind != schema.Internal {
 		d.bad[join(path, string(f.Desc.Name()))] = true
 		hint = fmt.Sprintf("did you mean %q?", f.Name)
+	} else if remedy := misplacedKeys[string(m.Desc.Name())][member.Name]; remedy != "" {
+		hint = remedy
 	} else if s := suggest(member.Name, m.Names()); s != "" {
 		d.bad[join(path, string(m.Lookup(s).Desc.Name()))] = true
 		hint = fmt.Sprintf("did you mean %q?", s)
