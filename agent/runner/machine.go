@@ -232,7 +232,7 @@ func describe(e *drivers.Exit) string {
 	case e.Err != "":
 		return e.Err
 	case e.OOMKilled:
-		return "killed by the kernel: it needed more memory than it was granted"
+		return "OOM-killed: the task exceeded its memory limit (raise memory or memory_max in resources)"
 	case e.Signal != 0:
 		return "ended by " + unix.SignalName(syscall.Signal(e.Signal))
 	case e.Code != 0:
