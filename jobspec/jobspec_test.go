@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/berthd/berth/internal/suite"
 	"github.com/berthd/berth/jobspec/internal/schema"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -106,10 +107,7 @@ func TestGuess(t *testing.T) {
 // No spec may take long, or take the process down.
 func TestHostileSpecs(t *testing.T) {
 	rep := func(s string, n int) string { return strings.Repeat(s, n) }
-	n := 100_000
-	if testing.Short() {
-		n = 11_000
-	}
+	n := suite.Size(11_000, 100_000)
 	hcl := map[string]string{
 		"brackets": "a = " + rep("[", n), "parens": "a = " + rep("(", n), "bangs": "a = " + rep("!", n) + "true",
 		"minus": "a = " + rep("-", n) + "1", "ternary": "a = " + rep("true ? 1 : ", n) + "1", "plus": "a = 1" + rep("+1", n),

@@ -215,15 +215,19 @@ func (g generator) job() *berthv1.Job {
 			n.Mode = rapid.SampledFrom([]string{"bridge", "cni/lan"}).Draw(g.t, "mode")
 			n.Hostname, n.ExtraHosts = "web", map[string]string{"db.internal": "192.0.2.7"}
 			n.Dns = &berthv1.NetworkDNS{Servers: []string{"192.0.2.53"}, Searches: []string{"example"}, Options: []string{"ndots:2"}}
-		} else {
-			for _, s := range group.Services {
-				s.AddressMode = ""
-			}
 		}
 		g.services(group)
 		for _, task := range group.Tasks {
 			g.task(task)
 			g.files(task)
+			if group.Network != nil && task.HasNetworkStack() {
+				group.Network = &berthv1.Network{Ports: group.Network.Ports}
+			}
+		}
+		if group.NetworkMode() == berthv1.NetworkHost {
+			for _, s := range group.Services {
+				s.AddressMode = ""
+			}
 		}
 		validVolumes(group)
 	}
