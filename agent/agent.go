@@ -205,7 +205,7 @@ func (a *Agent) compose(reports *session.Reports) error {
 		return err
 	}
 	client := session.New(session.Config{
-		Servers: a.cfg.Servers, TLS: a.cfg.TLS, Dialer: a.cfg.Dialer, Log: a.log,
+		Servers: a.cfg.Servers, TLS: a.cfg.TLS, Certificate: a.cfg.Certificate, Dialer: a.cfg.Dialer, Log: a.log,
 		Node: a.node.Load, Assignments: m, Memory: a.store, Reports: reports, Revision: revision,
 		Discovery: a.catalog, Streams: access.New(m, copies, a.log).WithDevices(a.devices).WithVolumes(a.volumes, a.assemble),
 		Contact: m.Disconnected, Clock: a.heardClock,

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/berthd/berth/agent/session"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/egress"
 	"github.com/berthd/berth/problem"
@@ -39,6 +40,8 @@ type Config struct {
 	Servers []string
 	// TLS for the way to the servers; nil: plain.
 	TLS *tls.Config
+	// Certificate renews the certificate behind TLS. May be nil.
+	Certificate session.Certificate
 	// Logger is required.
 	Logger *slog.Logger
 	// Drivers that this agent has.

@@ -65,6 +65,7 @@ type Client struct {
 	Auth         berthv1.AuthServiceClient
 	Jobs         berthv1.JobServiceClient
 	Allocs       berthv1.AllocServiceClient
+	Cluster      berthv1.ClusterServiceClient
 	Nodes        berthv1.NodeServiceClient
 	Evaluations  berthv1.EvaluationServiceClient
 	Namespaces   berthv1.NamespaceServiceClient
@@ -119,6 +120,7 @@ func New(cfg Config) (*Client, error) {
 		Auth:         berthv1.NewAuthServiceClient(conn),
 		Jobs:         berthv1.NewJobServiceClient(conn),
 		Allocs:       berthv1.NewAllocServiceClient(conn),
+		Cluster:      berthv1.NewClusterServiceClient(conn),
 		Nodes:        berthv1.NewNodeServiceClient(conn),
 		Evaluations:  berthv1.NewEvaluationServiceClient(conn),
 		Namespaces:   berthv1.NewNamespaceServiceClient(conn),

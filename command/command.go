@@ -162,7 +162,8 @@ func (a *app) root() *cobra.Command {
 			"For a first look: `berth agent -dev` in one terminal, `berth job init` and `berth job run` in another.",
 		a.jobCommands(), a.recycleCommands(), a.allocCommands(), a.nodeCommands(), a.namespaceCommands(), a.varCommands(), a.volumeCommands(), a.imageCommands(), a.reservationCommands(), a.deploymentCommands(), a.serviceCommands(), a.evalCommands(),
 		a.explainCommand(), a.eventsCommand(),
-		a.serverCommands(), a.agentCommand(), a.configCommands(), a.benchCommands(), a.simCommands(),
+		a.loginCommand(), a.logoutCommand(), a.whoamiCommand(), a.tokenCommands(), a.policyCommands(),
+		a.clusterCommands(), a.serverCommands(), a.agentCommand(), a.configCommands(), a.benchCommands(), a.simCommands(),
 		a.operatorCommands(), a.schedulerCommands(), a.systemCommands(),
 		a.doctorCommand(), a.versionCommand(), a.completionCommand(),
 	)

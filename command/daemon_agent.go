@@ -31,7 +31,7 @@ func (d *daemon) makeAgent() error {
 		return problem.New(problem.Invalid, "agent.servers", "the agent knows no server").
 			WithRemedy("name one by -servers, BERTH_AGENT_SERVERS or agent { servers = [...] }; for a first look: berth agent -dev")
 	}
-	tlsConfig, err := d.clientTLS()
+	tlsConfig, certificate, err := d.agentTLS()
 	if err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func (d *daemon) makeAgent() error {
 	a, err := agent.New(agent.Config{
 		Devices: agentDevices(cfg.Agent.Devices, d.flags.fakeHardware),
 		DataDir: dir, Name: cfg.Name, Region: cfg.Region, Pool: cfg.Agent.Pool, Meta: cfg.Agent.Meta, Taints: taints,
-		Servers: servers, TLS: tlsConfig, Logger: d.log, Drivers: all,
+		Servers: servers, TLS: tlsConfig, Certificate: certificate, Logger: d.log, Drivers: all,
 		Reserved: agent.Reserved{CPUs: r.CPUs, MemoryMiB: uint64(r.Memory), DiskMiB: uint64(r.Disk), Ports: ports},
 		Address:  cfg.Agent.Address, MinPort: uint32(cfg.Agent.MinPort), MaxPort: uint32(cfg.Agent.MaxPort),
 		Disk:    agent.DiskPolicy{Enforce: cfg.Agent.Disk.Enforce, MinFreeMiB: uint64(cfg.Agent.Disk.MinFree)},

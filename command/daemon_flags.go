@@ -106,6 +106,11 @@ func (f *daemonFlags) load(getenv func(string) string) (*config.Config, error) {
 func (f *daemonFlags) makeDev(cfg *config.Config, getenv func(string) string) error {
 	cfg.Server.Enabled, cfg.Agent.Enabled = true, true
 	cfg.Server.BootstrapExpect, cfg.Server.Join, cfg.Agent.Servers = 1, nil, nil
+	// The keys of a real cluster on this host must not be used.
+	if cfg.Server.KeysFile != "" {
+		cfg.Auth, cfg.Advertise, cfg.Bind = config.Auth{}, config.Endpoints{}, or(f.settings["bind"], config.Default().Bind)
+	}
+	cfg.Server.KeysFile, cfg.Agent.KeysFile = "", ""
 	if f.dataDir == "" && getenv("BERTH_DATA_DIR") == "" {
 		cfg.DataDir = "" // a temporary one; never the one of a real daemon on this host
 	}

@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"strings"
-	"time"
 
-	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/config"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
-	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server"
 )
 
 // reload applies what can be changed while running, and says what needs a restart.
@@ -51,22 +49,11 @@ func (d *daemon) reload(ctx context.Context) {
 	d.log.Info("the configuration was reloaded", "applied", strings.Join(applied, " "), "needs_restart", strings.Join(restart, " "))
 }
 
-// join has this process's server join others, by the way that anybody asks for it.
+// join makes this process's server contact other servers.
 func (d *daemon) join(ctx context.Context, addresses []string) error {
-	if d.grpcAddress == "" || len(addresses) == 0 {
+	s, ok := d.server.(*server.Server)
+	if !ok || len(addresses) == 0 {
 		return nil
 	}
-	tlsConfig, err := d.clientTLS()
-	if err != nil {
-		return err
-	}
-	c, err := client.New(client.Config{Address: d.grpcAddress, TLS: tlsConfig})
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	_, err = c.Status.JoinServers(ctx, &berthv1.JoinServersRequest{Addresses: addresses})
-	return err
+	return s.Join(ctx, addresses)
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"net"
 	"os"
+	"strings"
 	"syscall"
 
 	"github.com/berthd/berth/command/config"
@@ -23,22 +24,17 @@ func (d *daemon) makeServer() error {
 	if err != nil {
 		return err
 	}
-	listeners := map[string]net.Listener{}
-	for _, l := range []struct {
-		name, address string
-		port          int
-	}{{"http", cfg.Addresses.HTTP, cfg.Ports.HTTP}, {"grpc", cfg.Addresses.GRPC, cfg.Ports.GRPC}, {"raft", cfg.Addresses.Raft, cfg.Ports.Raft}} {
-		if listeners[l.name], err = listen(l.name, cfg.Listen(l.address, l.port)); err != nil {
-			return err
-		}
-		d.undo = append(d.undo, func() { _ = listeners[l.name].Close() })
+	keys, err := d.serverKeys()
+	if err != nil {
+		return err
+	}
+	listeners, err := d.listenAll(keys != nil, serverTLS != nil)
+	if err != nil {
+		return err
 	}
 	reached, err := advertised(cfg, listeners)
 	if err != nil {
 		return err
-	}
-	if serverTLS == nil && !isLoopback(reached.GRPC) {
-		d.log.Warn("other hosts can reach this server, and nothing is encrypted or asks who they are; keep it in a network that you trust", "address", reached.GRPC)
 	}
 	key, _ := base64.StdEncoding.DecodeString(cfg.Server.GossipKey)
 	auth, err := d.authConfig()
@@ -59,6 +55,7 @@ func (d *daemon) makeServer() error {
 		},
 		GRPCListener: listeners["grpc"], HTTPListener: listeners["http"],
 		ServerTLS: serverTLS, ClientTLS: clientTLS,
+		Keys: keys, CertificateHosts: cfg.Server.CertificateHosts, CertificateTTL: cfg.Server.CertificateTTL,
 		Dispatch: dispatch.Timing{TTL: cfg.Server.HeartbeatTTL},
 		Version:  version, Logger: d.log, Auth: auth,
 	})
@@ -67,6 +64,26 @@ func (d *daemon) makeServer() error {
 	}
 	d.server, d.grpcAddress, d.httpAddress = s, listeners["grpc"].Addr().String(), listeners["http"].Addr().String()
 	return nil
+}
+
+// listenAll opens the TCP ports and warns if they are exposed.
+func (d *daemon) listenAll(hasKeys, hasTLS bool) (_ map[string]net.Listener, err error) {
+	cfg := d.cfg
+	listeners := map[string]net.Listener{}
+	for _, l := range []struct {
+		name, address string
+		port          int
+	}{{"http", cfg.Addresses.HTTP, cfg.Ports.HTTP}, {"grpc", cfg.Addresses.GRPC, cfg.Ports.GRPC}, {"raft", cfg.Addresses.Raft, cfg.Ports.Raft}} {
+		if listeners[l.name], err = listen(l.name, cfg.Listen(l.address, l.port)); err != nil {
+			return nil, err
+		}
+		d.undo = append(d.undo, func() { _ = listeners[l.name].Close() })
+	}
+	if exposed := exposedPorts(cfg, hasKeys, hasTLS); len(exposed) > 0 {
+		d.log.Warn("INSECURE: these ports accept unauthenticated connections from other hosts, which can then take control of the cluster",
+			"ports", strings.Join(exposed, " "), "fix", "see berth cluster init and docs/secure-cluster.md")
+	}
+	return listeners, nil
 }
 
 // listen opens a port, and says what to do when it is taken.
@@ -95,11 +112,14 @@ func advertised(cfg *config.Config, listeners map[string]net.Listener) (config.E
 		port              int
 		into              *string
 	}{
-		{"http", cfg.Advertise.HTTP, listeners["http"].Addr().String(), cfg.Ports.HTTP, &reached.HTTP},
-		{"grpc", cfg.Advertise.GRPC, listeners["grpc"].Addr().String(), cfg.Ports.GRPC, &reached.GRPC},
-		{"raft", cfg.Advertise.Raft, listeners["raft"].Addr().String(), cfg.Ports.Raft, &reached.Raft},
+		{"http", cfg.Advertise.HTTP, cfg.Listen(cfg.Addresses.HTTP, cfg.Ports.HTTP), cfg.Ports.HTTP, &reached.HTTP},
+		{"grpc", cfg.Advertise.GRPC, cfg.Listen(cfg.Addresses.GRPC, cfg.Ports.GRPC), cfg.Ports.GRPC, &reached.GRPC},
+		{"raft", cfg.Advertise.Raft, cfg.Listen(cfg.Addresses.Raft, cfg.Ports.Raft), cfg.Ports.Raft, &reached.Raft},
 		{"gossip", cfg.Advertise.Gossip, cfg.Listen(cfg.Addresses.Gossip, cfg.Ports.Gossip), cfg.Ports.Gossip, &reached.Gossip},
 	} {
+		if l := listeners[e.name]; l != nil {
+			e.bound = l.Addr().String()
+		}
 		host, port, err := net.SplitHostPort(e.bound)
 		if err != nil {
 			return reached, problem.New(problem.Invalid, "addresses."+e.name, "%w", err)

@@ -201,7 +201,7 @@ func program(name string) string {
 // environment is what programs must have of the script's environment.
 func environment(ts *testscript.TestScript) []string {
 	var env []string
-	for _, name := range []string{"PATH", "HOME", "TMPDIR", "NO_COLOR", "TZ", "BERTH_ADDR", "BERTH_NAMESPACE"} {
+	for _, name := range []string{"PATH", "HOME", "TMPDIR", "NO_COLOR", "TZ", "BERTH_ADDR", "BERTH_NAMESPACE", "BERTH_LOGIN_FILE"} {
 		env = append(env, name+"="+ts.Getenv(name))
 	}
 	return env

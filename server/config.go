@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/berthd/berth/internal/pki"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/api"
@@ -25,6 +26,13 @@ type Config struct {
 	GRPCListener, HTTPListener net.Listener
 	// ServerTLS and ClientTLS secure gRPC and HTTP; nil: plain.
 	ServerTLS, ClientTLS *tls.Config
+	// Keys secures every port with the cluster's CA and replaces all other TLS settings and the
+	// gossip key. In permissive mode, existing clients are still served with ServerTLS. May be nil.
+	Keys *pki.ServerKeys
+	// CertificateHosts are added to the advertised hosts in this server's certificate.
+	CertificateHosts []string
+	// CertificateTTL is the lifetime of node certificates; 0 means 90 days.
+	CertificateTTL time.Duration
 	// Auth configures access control. Its Dir is filled in.
 	Auth api.AuthConfig
 	// Dispatch is how fast agents are noticed.
@@ -47,6 +55,10 @@ func (c Config) check() (Config, error) {
 	}
 	if c.GRPCListener == nil || c.HTTPListener == nil {
 		return c, problem.New(problem.Invalid, "listeners", "a server needs a gRPC and an HTTP listener")
+	}
+	if c.Keys != nil && c.Auth.Mode != api.AuthEnforce && c.Auth.Mode != api.AuthPermissive {
+		return c, problem.New(problem.Invalid, "auth.mode", "access control is off, so any caller could obtain the server keys").
+			WithRemedy(`set auth.mode to "enforce" or "permissive"`)
 	}
 	if c.Version == nil {
 		c.Version = &berthv1.Version{Version: "dev"}

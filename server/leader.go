@@ -37,6 +37,7 @@ func (l *leader) reign(ctx context.Context, term uint64) {
 	s.cluster.features.tryRaise(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() { s.cluster.features.run(ctx) })
+	wg.Go(func() { s.trust.Lead(ctx) })
 	desk := external.New(s.log.With("part", "schedulers", "term", term))
 	loop := plan.New(plan.Config{Store: s.store, Proposer: s.cluster, External: desk, Logger: s.log.With("part", "plan", "term", term)})
 	l.loop.Store(loop)

@@ -27,6 +27,7 @@ import (
 	"github.com/berthd/berth/server/dispatch"
 	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/images"
+	"github.com/berthd/berth/server/internal/trust"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -41,6 +42,8 @@ type Server struct {
 	leader    *leader
 	images    *images.Keeper // nil: this server has no disk
 	api       *api.API
+	transport *trust.Transport // nil without Config.Keys
+	trust     *trust.Service
 	grpc      *grpc.Server
 	metrics   *prometheus.Registry
 	fatal     chan error // capacity 1: why the server cannot go on
@@ -56,7 +59,8 @@ func New(cfg Config) (*Server, error) {
 	if cfg.History > 0 {
 		s.store = state.NewSized(cfg.History)
 	}
-	raftConfig := cfg.Consensus
+	s.secure()
+	raftConfig := s.cfg.Consensus
 	raftConfig.FSM = fsm.New(s.store, s.fail)
 	raftConfig.NewFSM = newEmptyFSM
 	raftConfig.Logger = cfg.Logger.With("part", "consensus")
@@ -65,9 +69,9 @@ func New(cfg Config) (*Server, error) {
 	if s.consensus, err = consensus.New(raftConfig); err != nil {
 		return nil, err
 	}
-	s.cluster = newCluster(s.consensus, cfg)
+	s.cluster = newCluster(s.consensus, s.cfg)
 	s.cluster.features = &featureGate{store: s.store, servers: s.consensus, propose: s.cluster.Propose, log: s.log}
-	if err := s.openImages(); err != nil {
+	if err := errors.Join(s.makeTrust(), s.openImages()); err != nil {
 		return nil, errors.Join(err, s.consensus.Close())
 	}
 	s.dispatch = s.makeDispatch()
@@ -96,7 +100,7 @@ func (s *Server) openImages() error {
 func (s *Server) makeDispatch() *dispatch.Dispatcher {
 	c := dispatch.Config{
 		ServerID: s.consensus.ID(), Store: s.store, Proposer: s.cluster, Cluster: s.cluster,
-		Timing: s.cfg.Dispatch, Logger: s.cfg.Logger,
+		Timing: s.cfg.Dispatch, Keys: s.cfg.Keys, Logger: s.cfg.Logger,
 	}
 	if s.images != nil {
 		c.Images, c.LocalImages = s.images, s.images.Files()
@@ -114,12 +118,12 @@ func (s *Server) makeAPI() (err error) {
 		Store: s.store, Leadership: s.cluster, Raft: s.cluster, Gossip: s.cluster, Proposer: s.leader,
 		Planner: s.leader, Streams: streams{s.dispatch}, Logger: s.cfg.Logger.With("part", "api"),
 		Version: s.cfg.Version, Desk: s.leader.desk, Metrics: s.metrics, ServerTLS: s.cfg.ServerTLS, ClientTLS: s.cfg.ClientTLS,
-		DialOptions: s.cfg.PeerOptions, Images: files, CheckFeature: s.cluster.features.checkRequest,
+		DialOptions: s.cfg.PeerOptions, Images: files, Cluster: s.trust, CheckFeature: s.cluster.features.checkRequest,
 	})
 	if err != nil {
 		return err
 	}
-	options := append(s.api.ServerOptions(), grpcOptions(s.cfg.ServerTLS)...)
+	options := append(s.transportOptions(), s.api.ServerOptions()...)
 	s.grpc = grpc.NewServer(append(options, grpc.ForceServerCodecV2(dispatch.Codec()))...)
 	s.api.Register(s.grpc)
 	s.dispatch.Register(s.grpc)
@@ -146,6 +150,12 @@ func (s *Server) IsLeader() bool { return s.cluster.IsLeader() }
 // Sessions is the number of agents that have their session here, and know what they are to run.
 func (s *Server) Sessions() int { return s.dispatch.Sessions() }
 
+// Join contacts the servers at the given gossip addresses.
+func (s *Server) Join(ctx context.Context, addresses []string) error {
+	_, err := s.consensus.Join(ctx, addresses)
+	return err
+}
+
 // Stats are the counters of consensus.
 func (s *Server) Stats() consensus.Stats { return s.consensus.Stats() }
 
@@ -169,6 +179,9 @@ func (s *Server) Run(ctx context.Context) error {
 	group.Go(func() error { return quiet(s.dispatch.Run(serving)) })
 	if s.images != nil {
 		group.Go(func() error { return quiet(s.images.Run(serving)) })
+	}
+	if s.transport != nil {
+		group.Go(func() error { return s.transport.Run(serving) })
 	}
 	group.Go(func() error { return s.api.Run(serving) })
 	group.Go(func() error { return s.serveGRPC(serving) })
@@ -219,7 +232,9 @@ func (s *Server) serveHTTP(ctx context.Context) error {
 	})
 	defer stop()
 	serve := func() error { return h.Serve(s.cfg.HTTPListener) }
-	if s.cfg.ServerTLS != nil {
+	if s.transport != nil && s.transport.AcceptsPlaintext() {
+		serve = func() error { return h.Serve(s.transport.MixedHTTP(s.cfg.HTTPListener)) }
+	} else if s.cfg.ServerTLS != nil {
 		serve = func() error { return h.ServeTLS(s.cfg.HTTPListener, "", "") }
 	}
 	if err := serve(); err != nil && !errors.Is(err, http.ErrServerClosed) && ctx.Err() == nil {

@@ -22,7 +22,7 @@ type Config struct {
 	Region    string `cfg:"region" doc:"Region that the cluster belongs to. Default global."`
 	LogLevel  string `cfg:"log_level" check:"one of debug info warn error" doc:"How much is logged: debug, info (default), warn or error." reload:"yes"`
 	LogFormat string `cfg:"log_format" check:"one of text json" doc:"How logs are written: text (default) or json."`
-	Bind      string `cfg:"bind" check:"ip" doc:"IP address that everything listens on unless addresses says otherwise. Default 127.0.0.1: until certificates secure the connections, a server is reached from other hosts only when told to."`
+	Bind      string `cfg:"bind" check:"ip" doc:"IP address that everything listens on unless addresses says otherwise. Default 127.0.0.1; berth cluster init and join set 0.0.0.0."`
 
 	Server    Server    `cfg:"server" doc:"The server of this process."`
 	Agent     Agent     `cfg:"agent" doc:"The agent of this process."`
@@ -30,7 +30,7 @@ type Config struct {
 	Addresses Endpoints `cfg:"addresses" doc:"IP addresses to listen on, where that is not bind."`
 	Ports     Ports     `cfg:"ports" doc:"Ports to listen on."`
 	Advertise Endpoints `cfg:"advertise" doc:"Addresses by which others reach this server, host or host:port, where they are not those that it listens on."`
-	TLS       TLS       `cfg:"tls" doc:"Certificates. Fields are checked and handed on; a later version makes certificates by itself."`
+	TLS       TLS       `cfg:"tls" doc:"Manually managed certificates. For automatic ones, see [secure-cluster.md](secure-cluster.md)."`
 }
 
 // Server is what a server needs to know.
@@ -41,12 +41,17 @@ type Server struct {
 	GossipKey       string        `cfg:"gossip_key" check:"base64 key" doc:"Key that encrypts gossip: 16, 24 or 32 bytes in base64."`
 	HeartbeatTTL    time.Duration `cfg:"heartbeat_ttl" doc:"How long a node may be silent before it is down. Default 4.5s."`
 	DeadServerGrace time.Duration `cfg:"dead_server_grace" doc:"How long another server may be dead before the leader takes it out of the Raft set, where the rest is a quorum. Default 1m."`
+
+	KeysFile         string        `cfg:"keys_file" check:"path" doc:"Key file from berth cluster init or join. Turns on mTLS and gossip encryption. Its directory must be writable."`
+	CertificateHosts []string      `cfg:"certificate_hosts" doc:"DNS names and IP addresses for this server's certificate, in addition to the advertised ones and localhost."`
+	CertificateTTL   time.Duration `cfg:"certificate_ttl" doc:"Lifetime of node certificates, which are renewed after a third of it. Default 2160h (90 days)."`
 }
 
 // Agent is what an agent needs to know.
 type Agent struct {
 	Enabled   bool              `cfg:"enabled" doc:"Run an agent in this process; berth agent does without being told."`
 	Servers   []string          `cfg:"servers" check:"hostport" doc:"gRPC addresses of servers, host or host:port. Others are learnt from them." reload:"no"`
+	KeysFile  string            `cfg:"keys_file" check:"path" doc:"Key file from berth cluster join. Turns on mTLS. Its directory must be writable."`
 	Pool      string            `cfg:"pool" check:"word" doc:"Node pool. Default default."`
 	Meta      map[string]string `cfg:"meta" doc:"Words about the node, for constraints: meta.<key>." reload:"yes"`
 	Taints    []string          `cfg:"taints" check:"taint" doc:"Taints that keep work off which does not tolerate them: key=value:keep_off, or key=value:avoid for nodes that are taken only where no other fits." reload:"yes"`

@@ -37,7 +37,7 @@ var rules = []rule{
 	{from: []string{"scheduler"}, forbid: []string{"module"}, except: []string{"topology", "proto", "problem"},
 		why: "the scheduler is used by the servers, by what-if questions and by simulations alike"},
 	{from: []string{"server"}, forbid: []string{"module"},
-		except: []string{"scheduler", "jobspec", "internal/identity", "topology", "diskimage", "proto", "problem"},
+		except: []string{"scheduler", "jobspec", "internal/identity", "internal/pki", "topology", "diskimage", "proto", "problem"},
 		why:    "servers decide and run nothing; they meet agents and clients in the proto only"},
 	{from: []string{"agent"}, forbid: []string{"module"},
 		except: []string{"drivers", "plugins", "internal/gpuwire", "internal/identity", "topology", "diskimage", "proto", "problem", "internal/persist"},

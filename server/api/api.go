@@ -69,6 +69,9 @@ type Config struct {
 	// Auth configures access control. May be zero: off.
 	Auth AuthConfig
 
+	// Cluster serves join tokens, certificates and the CA. May be nil.
+	Cluster berthv1.ClusterServiceServer
+
 	// Images is the bytes of images. May be nil: none are kept.
 	Images *images.Store
 
@@ -97,6 +100,7 @@ type API struct {
 	version    *berthv1.Version
 	desk       func() *external.Desk
 	images     *images.Store
+	cluster    berthv1.ClusterServiceServer
 	registry   *prometheus.Registry
 	metrics    *metrics
 	serverTLS  *tls.Config
@@ -134,6 +138,9 @@ func New(c Config) (*API, error) {
 		configTurn: make(chan struct{}, 1),
 	}
 	a.life, a.end = context.WithCancelCause(context.Background())
+	if a.cluster = c.Cluster; a.cluster == nil {
+		a.cluster = berthv1.UnimplementedClusterServiceServer{}
+	}
 	if a.leaderWait == 0 {
 		a.leaderWait = defaultLeaderWait
 	}
@@ -176,6 +183,7 @@ func (c Config) check() error {
 func (a *API) Register(r grpc.ServiceRegistrar) {
 	berthv1.RegisterAuthServiceServer(r, authService{a: a})
 	berthv1.RegisterJobServiceServer(r, jobService{a: a})
+	berthv1.RegisterClusterServiceServer(r, a.cluster)
 	berthv1.RegisterAllocServiceServer(r, allocService{a: a})
 	berthv1.RegisterNodeServiceServer(r, nodeService{a: a})
 	berthv1.RegisterEvaluationServiceServer(r, evaluationService{a: a})

@@ -57,7 +57,7 @@ func newGateway(a *API) (*gateway, error) {
 	for _, register := range []func(context.Context, *runtime.ServeMux, *grpc.ClientConn) error{
 		berthv1.RegisterAuthServiceHandler,
 		berthv1.RegisterJobServiceHandler, berthv1.RegisterAllocServiceHandler, berthv1.RegisterNodeServiceHandler,
-		berthv1.RegisterDeploymentServiceHandler,
+		berthv1.RegisterDeploymentServiceHandler, berthv1.RegisterClusterServiceHandler,
 		berthv1.RegisterReservationServiceHandler, berthv1.RegisterEvaluationServiceHandler, berthv1.RegisterNamespaceServiceHandler,
 		berthv1.RegisterDeviceServiceHandler,
 		berthv1.RegisterRecycleServiceHandler,

@@ -1,0 +1,59 @@
+package command
+
+import (
+	"context"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func (a *app) caStatus() *cobra.Command {
+	var o output
+	cmd := a.clusterLeaf("status", "Show the CA and the progress of its rotation", "", func(ctx context.Context, c berthv1.ClusterServiceClient, _ []string) error {
+		ca, err := c.GetCA(ctx, &berthv1.GetCARequest{})
+		if err != nil {
+			return err
+		}
+		return a.show(&o, ca, func() error {
+			a.printf("Fingerprint  %s\nExpires      %s\n", ca.GetFingerprint(), formatExpiry(ca.GetExpireTime()))
+			if pending := ca.GetPendingNodes(); len(pending) > 0 {
+				a.printf("Rotation     waiting for %s: %s\n", count(len(pending), "node"), strings.Join(pending, ", "))
+			} else if ca.GetRotating() {
+				a.printf("Rotation     all nodes have renewed; finish with: berth cluster ca rotate -finish\n")
+			}
+			return nil
+		})
+	})
+	o.register(cmd)
+	return cmd
+}
+
+func (a *app) caExport() *cobra.Command {
+	return a.clusterLeaf("export", "Print the CA certificates in PEM format", "", func(ctx context.Context, c berthv1.ClusterServiceClient, _ []string) error {
+		ca, err := c.GetCA(ctx, &berthv1.GetCARequest{})
+		a.printf("%s", ca.GetPem())
+		return err
+	})
+}
+
+func (a *app) caRotate() *cobra.Command {
+	req := &berthv1.RotateCARequest{}
+	cmd := a.clusterLeaf("rotate", "Replace the CA",
+		"Creates a new CA. Servers and connected nodes switch to it within seconds. The previous CA stays trusted until you run the command again with -finish.",
+		func(ctx context.Context, c berthv1.ClusterServiceClient, _ []string) error {
+			ca, err := c.RotateCA(ctx, req)
+			switch {
+			case err != nil:
+			case ca.GetRotating():
+				a.printf("Created CA %.8s. When all nodes have renewed, run: berth cluster ca rotate -finish\n", ca.GetFingerprint())
+			default:
+				a.printf("Retired the previous CA. Give API clients the new one: berth cluster ca export\n")
+			}
+			return err
+		})
+	cmd.Flags().BoolVar(&req.Finish, "finish", false, "stop trusting the previous CA")
+	cmd.Flags().BoolVar(&req.Force, "force", false, "with -finish: lock out the nodes and servers that have not renewed")
+	return cmd
+}

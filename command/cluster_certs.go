@@ -1,0 +1,60 @@
+package command
+
+import (
+	"context"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func (a *app) certList() *cobra.Command {
+	var o output
+	cmd := a.clusterLeaf("list", "List node certificates", "", func(ctx context.Context, c berthv1.ClusterServiceClient, _ []string) error {
+		r, err := c.ListCertificates(ctx, &berthv1.ListCertificatesRequest{})
+		if err != nil {
+			return err
+		}
+		return showList(a, &o, r.GetCertificates(), func() error {
+			t := newTable(column{title: "ID"}, column{title: "NODE", shrink: 8}, column{title: "STATUS"}, column{title: "EXPIRES"}, column{title: "CA", drop: 1})
+			for _, cert := range r.GetCertificates() {
+				t.add(shortID(cert.GetNodeId()), cert.GetNodeName(), word(certStatus(cert)), formatExpiry(cert.GetExpireTime()), cert.GetCa()[:min(8, len(cert.GetCa()))])
+			}
+			return a.table(t)
+		})
+	})
+	o.register(cmd)
+	return cmd
+}
+
+func certStatus(cert *berthv1.NodeCertificate) string {
+	switch {
+	case cert.GetRevoked():
+		return "revoked"
+	case cert.GetExpireTime() == nil:
+		return "none"
+	case cert.GetExpireTime().AsTime().Before(time.Now()):
+		return "expired"
+	}
+	return "valid"
+}
+
+func (a *app) certRevoke() *cobra.Command {
+	var yes bool
+	cmd := a.clusterLeaf("revoke NODE", "Revoke a node's certificate",
+		"Disconnects the node immediately. The node goes down and its allocations are handled as after any node failure.",
+		func(ctx context.Context, c berthv1.ClusterServiceClient, args []string) error {
+			if err := a.confirm(yes, "Revoke the certificate of node %s and disconnect it?", args[0]); err != nil {
+				return err
+			}
+			cert, err := c.RevokeCertificate(ctx, &berthv1.RevokeCertificateRequest{Node: args[0]})
+			if err != nil {
+				return err
+			}
+			a.printf("Revoked the certificate of node %s.\n", cert.GetNodeName())
+			return nil
+		})
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	return cmd
+}

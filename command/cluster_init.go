@@ -1,0 +1,141 @@
+package command
+
+import (
+	"context"
+	"crypto/tls"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/command/internal/enroll"
+	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/internal/pki"
+	"github.com/berthd/berth/problem"
+)
+
+// firstLoginTTL is the lifetime of the admin token that `cluster init` saves.
+const firstLoginTTL = 365 * 24 * time.Hour
+
+type initFlags struct {
+	hostFlags
+	parentCert, parentKey, keysFile string
+}
+
+func (a *app) clusterInit() *cobra.Command {
+	var f initFlags
+	cmd := a.leaf("init", "Create a secured cluster with this host as its first server",
+		"Creates the CA, the gossip key, the server's configuration and an admin login for the CLI, and prints the command that joins an agent. "+
+			"It does not start the server.\nTo secure a running cluster, see docs/secure-cluster.md.",
+		func(context.Context, []string) error {
+			host, err := f.open(pki.RoleServer, a.Getenv)
+			if err != nil {
+				return err
+			}
+			keys, err := f.keys()
+			if err != nil {
+				return err
+			}
+			return a.initCluster(host, keys, f.keysFile == "")
+		})
+	f.register(cmd, pki.RoleServer)
+	cmd.Flags().StringVar(&f.parentCert, "parent-ca-cert", "", "PEM `file` with your own CA certificate, which signs the cluster's CA")
+	cmd.Flags().StringVar(&f.parentKey, "parent-ca-key", "", "PEM `file` with that CA's key; it is used once and not stored")
+	cmd.Flags().StringVar(&f.keysFile, "keys", "", "use the key `file` of another server instead of creating keys")
+	return cmd
+}
+
+func (f *initFlags) keys() (*pki.ServerKeys, error) {
+	switch {
+	case f.parentCert+f.parentKey == "" && f.keysFile != "":
+		return pki.LoadServerKeys(f.keysFile)
+	case f.parentCert+f.parentKey == "":
+		return pki.NewServerKeys(nil)
+	case f.parentCert == "" || f.parentKey == "" || f.keysFile != "":
+		return nil, problem.New(problem.Invalid, "", "-parent-ca-cert and -parent-ca-key must be used together, and without -keys")
+	}
+	parent, err := tls.LoadX509KeyPair(f.parentCert, f.parentKey)
+	if err != nil {
+		return nil, problem.New(problem.Invalid, f.parentCert, "cannot load the CA certificate and its key: %w", err)
+	}
+	return pki.NewServerKeys(&parent)
+}
+
+// initCluster sets up a server with the given keys. Only new keys get a first join token, because
+// other servers may already have copies of existing ones.
+func (a *app) initCluster(host *enroll.Host, keys *pki.ServerKeys, newKeys bool) error {
+	address, err := prepareInit(host, newKeys)
+	if err != nil {
+		return err
+	}
+	var token pki.JoinToken
+	if newKeys {
+		if token, keys.FirstToken, err = keys.CA().NewJoinToken(pki.RoleAgent, 0, []string{address}); err != nil {
+			return err
+		}
+	}
+	if err := a.saveAdminLogin(host, address, keys.CA()); err != nil {
+		return err
+	}
+	if err := host.SaveServer(keys); err != nil {
+		return err
+	}
+	a.printf("Initialized server %s at %s.\n  admin login    %s\n", host.Config.Name, address, loginPath(a.Getenv))
+	a.printNextStep(host, host.HasServerData())
+	if newKeys && host.HasServerData() {
+		a.printf("First copy the key file to every other server and run `berth cluster init -keys FILE` there.\n")
+	}
+	if newKeys {
+		a.printf("\nThen join each agent, which may include this host. The token expires in 24 hours:\n  berth cluster join %s\n", token.Encode())
+	}
+	if host.Config.Auth.Mode == "permissive" {
+		a.printf("\nThe cluster stays open until you set auth.mode to \"enforce\". Do that when all agents have joined.\n")
+	} else {
+		a.printf("\nTo add a server:\n  berth cluster token create -role server\n")
+	}
+	return nil
+}
+
+// prepareInit checks that the host can be initialized and returns its gRPC address.
+func prepareInit(host *enroll.Host, newKeys bool) (string, error) {
+	cfg := host.Config
+	if host.HasKeys() {
+		return "", problem.New(problem.Exists, host.KeysFile(), "this server is already initialized").
+			WithRemedy("create a join token with `berth cluster token create`, or choose another -config-dir and -data-dir")
+	}
+	if newKeys && cfg.Server.KeysFile != "" && host.HasServerData() {
+		return "", problem.New(problem.Conflict, host.KeysFile(), "the key file is missing, and new keys would not match the server's data").
+			WithRemedy("pass another server's key file with -keys")
+	}
+	if !host.HasServerData() && cfg.Server.BootstrapExpect == 0 && len(cfg.Server.Join) == 0 {
+		if err := host.Set("server.bootstrap_expect", "1"); err != nil {
+			return "", err
+		}
+	}
+	reached, err := advertised(cfg, nil)
+	if err != nil {
+		return "", err
+	}
+	if strings.HasSuffix(reached.GRPC, ":0") {
+		return "", problem.New(problem.Invalid, "-grpc-addr", "join tokens need a fixed gRPC port")
+	}
+	return reached.GRPC, host.Prepare()
+}
+
+// saveAdminLogin logs the CLI in. A login to another cluster is kept in a second file.
+func (a *app) saveAdminLogin(host *enroll.Host, address string, ca *pki.CA) error {
+	if old, _ := loadLogin(a.Getenv); old.Token != "" {
+		path := loginPath(a.Getenv)
+		if err := os.Rename(path, path+".old"); err != nil {
+			return err
+		}
+		a.note("Moved the login for %s to %s.old.", old.Address, path)
+	}
+	secret, err := identity.IssueAdminToken(filepath.Join(host.Config.DataDir, "server"), firstLoginTTL)
+	if err != nil {
+		return err
+	}
+	return a.saveLogin(login{Address: address, CACert: string(ca.PEM()), ServerName: pki.ServerName, Token: secret})
+}

@@ -1,0 +1,66 @@
+package command
+
+import (
+	"context"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func (a *app) joinTokenCreate() *cobra.Command {
+	var o output
+	var ttl time.Duration
+	req := &berthv1.CreateJoinTokenRequest{}
+	cmd := a.clusterLeaf("create", "Create a join token",
+		"Prints the token for `berth cluster join`. Any number of hosts can use it until it expires. A server token grants full control of the cluster.",
+		func(ctx context.Context, c berthv1.ClusterServiceClient, _ []string) error {
+			req.Ttl = durationpb.New(ttl)
+			r, err := c.CreateJoinToken(ctx, req)
+			if err != nil {
+				return err
+			}
+			return a.show(&o, r, func() error {
+				a.note("Run `berth cluster join TOKEN` on the %s before %s, with this token:", r.GetToken().GetRole(), formatExpiry(r.GetToken().GetExpireTime()))
+				a.printf("%s\n", r.GetSecret())
+				return nil
+			})
+		})
+	cmd.Flags().StringVar(&req.Role, "role", "agent", "`role` of the joining host: agent or server")
+	cmd.Flags().DurationVar(&ttl, "ttl", 0, "`duration` until the token expires (default 24h for agents, 1h for servers)")
+	cmd.Flags().StringVar(&req.Node, "node", "", "create a single-use token for a `node` whose certificate is expired, revoked or lost")
+	o.register(cmd)
+	return cmd
+}
+
+func (a *app) joinTokenList() *cobra.Command {
+	var o output
+	cmd := a.clusterLeaf("list", "List join tokens", "", func(ctx context.Context, c berthv1.ClusterServiceClient, _ []string) error {
+		r, err := c.ListJoinTokens(ctx, &berthv1.ListJoinTokensRequest{})
+		if err != nil {
+			return err
+		}
+		return showList(a, &o, r.GetTokens(), func() error {
+			t := newTable(column{title: "ID"}, column{title: "ROLE"}, column{title: "EXPIRES"}, column{title: "NODE"})
+			for _, token := range r.GetTokens() {
+				t.add(token.GetId(), token.GetRole(), formatExpiry(token.GetExpireTime()), shortID(token.GetNodeId()))
+			}
+			return a.table(t)
+		})
+	})
+	o.register(cmd)
+	return cmd
+}
+
+func (a *app) joinTokenDelete() *cobra.Command {
+	return a.clusterLeaf("delete ID", "Delete a join token", "Hosts that have joined with the token are not affected.",
+		func(ctx context.Context, c berthv1.ClusterServiceClient, args []string) error {
+			if _, err := c.DeleteJoinToken(ctx, &berthv1.DeleteJoinTokenRequest{Id: args[0]}); err != nil {
+				return err
+			}
+			a.printf("Deleted join token %s.\n", args[0])
+			return nil
+		})
+}

@@ -1,0 +1,52 @@
+package command
+
+import (
+	"crypto/tls"
+
+	"github.com/berthd/berth/agent/session"
+	"github.com/berthd/berth/command/config"
+	"github.com/berthd/berth/internal/pki"
+)
+
+// serverKeys returns the keys from `cluster init` or `cluster join`, or nil if none are configured.
+func (d *daemon) serverKeys() (*pki.ServerKeys, error) {
+	cfg := d.cfg
+	if cfg.Server.KeysFile == "" {
+		return nil, nil
+	}
+	if cfg.Server.GossipKey != "" {
+		d.log.Warn("server.gossip_key is ignored because server.keys_file is set")
+	}
+	if cfg.TLS.CertFile != "" && cfg.Auth.Mode == "enforce" {
+		d.log.Warn("the tls block is ignored because server.keys_file is set")
+	}
+	return pki.LoadServerKeys(cfg.Server.KeysFile)
+}
+
+// agentTLS returns the agent's TLS configuration, and its certificate if the cluster renews it.
+func (d *daemon) agentTLS() (*tls.Config, session.Certificate, error) {
+	if d.cfg.Agent.KeysFile == "" {
+		manual, err := d.clientTLS()
+		return manual, nil, err
+	}
+	file, err := pki.OpenNodeFile(d.cfg.Agent.KeysFile)
+	if err != nil {
+		return nil, nil, err
+	}
+	return file.ClientTLS(), file, nil
+}
+
+// exposedPorts returns the listeners that are reachable beyond loopback without credentials.
+func exposedPorts(cfg *config.Config, hasKeys, hasTLS bool) (exposed []string) {
+	check := func(name, address string, port int, protected bool) {
+		if address = cfg.Listen(address, port); !protected && !isLoopback(address) {
+			exposed = append(exposed, name+"="+address)
+		}
+	}
+	api := hasTLS || cfg.Auth.Mode == "enforce"
+	check("http", cfg.Addresses.HTTP, cfg.Ports.HTTP, api)
+	check("grpc", cfg.Addresses.GRPC, cfg.Ports.GRPC, api)
+	check("raft", cfg.Addresses.Raft, cfg.Ports.Raft, hasKeys || hasTLS)
+	check("gossip", cfg.Addresses.Gossip, cfg.Ports.Gossip, hasKeys || cfg.Server.GossipKey != "")
+	return exposed
+}
