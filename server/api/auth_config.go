@@ -68,6 +68,6 @@ func newAccessControl(c Config) (_ *accessControl, err error) {
 }
 
 func errAuthOff() error {
-	return problem.New(problem.Unsupported, "", "access control is off on this server").
+	return problem.New(problem.Conflict, "", "access control is off on this server").
 		WithRemedy(`set auth.mode to "permissive" or "enforce" on every server`)
 }

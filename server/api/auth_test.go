@@ -188,7 +188,7 @@ func TestPermissiveMode(t *testing.T) {
 	c.rest(c.token("developer:shop"), "POST", "/v1/jobs", jobJSON("web", 2)).want(t, 403)
 	c.follower.api.auth.Mode = AuthOff
 	c.rest("ignored", "GET", "/v1/jobs", "").want(t, 200)
-	c.rest("", "GET", "/v1/tokens", "").contains(t, 501, "access control is off")
+	c.rest("", "GET", "/v1/tokens", "").contains(t, 409, "access control is off")
 }
 
 func TestOnlyServersDelegateAnIdentity(t *testing.T) {
@@ -250,6 +250,7 @@ func TestPrivilegedJob(t *testing.T) {
 		&berthv1.ExecFrame{Body: &berthv1.ExecFrame_Start{Start: &berthv1.ExecStart{AllocId: "bbbb", Command: []string{"sh"}}}})
 	wantRefusal(t, err, problem.Denied, `"privileged"`)
 	c.rest(developer, "POST", "/v1/jobs/shop/scale", `{"namespace":"shop","count":2}`).want(t, 200)
-	c.rest(developer, "POST", "/v1/jobs", job("")).want(t, 200)
+	c.rest(developer, "POST", "/v1/jobs", job("")).contains(t, 403, "current version")
+	c.rest(c.token("operator"), "POST", "/v1/jobs", job("")).want(t, 200)
 	c.rest(developer, "POST", "/v1/jobs/shop/revert", `{"namespace":"shop","version":2}`).contains(t, 403, `"privileged"`)
 }

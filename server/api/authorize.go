@@ -110,9 +110,20 @@ func authorizeJob(ctx context.Context, job *berthv1.Job) error {
 	if permissionsOf(ctx).Allows(acl.Sensitive, job.GetNamespace()) {
 		return nil
 	}
+	c := callFrom(ctx)
 	for _, group := range job.GetGroups() {
-		if err := callFrom(ctx).authorizeGroup(job.GetNamespace(), group, acl.Sensitive); err != nil {
+		if err := c.authorizeGroup(job.GetNamespace(), group, acl.Sensitive); err != nil {
 			return err
+		}
+	}
+	// During an in-place update the old task still runs, but exec is authorized by the new version.
+	current := c.api.store.View().Job(job.GetNamespace(), job.GetName())
+	if current.GetStatus() == berthv1.Job_dead {
+		return nil
+	}
+	for _, group := range current.GetGroups() {
+		if err := c.authorizeGroup(job.GetNamespace(), group, acl.Sensitive); err != nil {
+			return problem.From(err).WithRemedy("the job's current version uses it; stop the job first")
 		}
 	}
 	return nil

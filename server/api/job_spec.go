@@ -22,7 +22,7 @@ func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*be
 		return nil, err
 	}
 	view := s.a.store.View()
-	if err := admit(view, job); err != nil {
+	if err := admit(ctx, view, job); err != nil {
 		return nil, err
 	}
 	if job, err = resolveImages(view, job); err != nil {

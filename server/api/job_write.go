@@ -29,7 +29,7 @@ func (s jobService) RegisterJob(ctx context.Context, q *berthv1.RegisterJobReque
 	resp, err := s.register(ctx, q.GetCheck(), q.GetCheckRevision(), func(view *state.View) (registration, error) {
 		stored := view.Job(job.GetNamespace(), job.GetName())
 		takes = takesDisks(view, stored)
-		if err := admit(view, job); err != nil {
+		if err := admit(ctx, view, job); err != nil {
 			return registration{}, err
 		}
 		resolved, err := resolveImages(view, job)
@@ -43,13 +43,13 @@ func (s jobService) RegisterJob(ctx context.Context, q *berthv1.RegisterJobReque
 }
 
 // admit refuses a job that may not be submitted as the cluster is.
-func admit(view *state.View, job *berthv1.Job) error {
-	for _, check := range []func(*state.View, *berthv1.Job) error{checkNamespace, checkDrivers, checkClaim} {
+func admit(ctx context.Context, view *state.View, job *berthv1.Job) error {
+	for _, check := range []func(*state.View, *berthv1.Job) error{checkNamespace, checkDrivers} {
 		if err := check(view, job); err != nil {
 			return err
 		}
 	}
-	return nil
+	return checkClaim(ctx, view, job)
 }
 
 // registration is a job to be written.

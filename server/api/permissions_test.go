@@ -111,7 +111,7 @@ func httpForm(m *method) (path, body string) {
 	case m.in == nil:
 		return path, ""
 	case m.body == "*":
-		return path, protojson.Format(sampleRequest(m))
+		return path, protojson.MarshalOptions{EmitDefaultValues: true}.Format(sampleRequest(m))
 	case m.body != "":
 		return path, "{}"
 	}

@@ -157,7 +157,7 @@ func (s reservationService) DeleteReservation(ctx context.Context, q *berthv1.De
 }
 
 // checkClaim refuses a job that names a reservation which is not there or not for it.
-func checkClaim(view *state.View, job *berthv1.Job) error {
+func checkClaim(ctx context.Context, view *state.View, job *berthv1.Job) error {
 	if job.GetReservation() == "" {
 		return nil
 	}
@@ -167,7 +167,7 @@ func checkClaim(view *state.View, job *berthv1.Job) error {
 	}
 	if !scheduler.ReservationAllows(r, job.GetNamespace(), job.GetName()) {
 		return problem.New(problem.Denied, "job.reservation", "reservation %q is not for job %q of namespace %q", r.GetName(), job.GetName(), job.GetNamespace()).
-			WithRemedy("see `berth reservation status %s` for the jobs that may use it", r.GetName())
+			WithRemedy("it is for %s", orList(hideNames(permissionsOf(ctx), slices.Concat(r.GetJobs(), r.GetNamespaces())...)))
 	}
 	return nil
 }

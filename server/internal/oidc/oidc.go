@@ -56,7 +56,7 @@ func New(c Config) (*Client, error) {
 
 func (c *Client) discover(ctx context.Context) (*gooidc.Provider, error) {
 	if c == nil {
-		return nil, problem.New(problem.Unsupported, "", "OIDC login is not configured").
+		return nil, problem.New(problem.Conflict, "", "OIDC login is not configured").
 			WithRemedy("log in with a token, or set auth.oidc on every server")
 	}
 	if p := c.provider.Load(); p != nil {
