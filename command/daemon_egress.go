@@ -9,8 +9,8 @@ import (
 func egressPolicy(cfg *config.Config) *egress.Policy {
 	fetch := cfg.Agent.Fetch
 	policy := &egress.Policy{AllowAddresses: fetch.Prefixes(), HostDirs: fetch.HostDirs}
-	if fetch.HostDirs == nil && cfg.TLS.CAFile == "" {
-		policy.HostDirs = []string{"/"} // without authentication, every client already has root on the node
+	if fetch.HostDirs == nil && cfg.Agent.KeysFile == "" {
+		policy.HostDirs = []string{"/"} // in an unsecured cluster, every client already has root on the node
 	}
 	return policy
 }

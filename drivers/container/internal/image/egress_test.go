@@ -12,7 +12,7 @@ func TestEgress(t *testing.T) {
 	for _, plain := range [][]string{nil, {egresstest.Host}} {
 		egresstest.Run(t, func(t *testing.T, p *egress.Policy) error {
 			src := source{name: egresstest.Host + "/app:1"}
-			_, err := New(nil, Config{Egress: p, PlainHTTP: plain, DockerConfig: t.TempDir()}).download(t.Context(), nil, src.name, nil)
+			_, err := New(nil, Config{Egress: p, PlainHTTP: plain, DockerConfig: t.TempDir()}).download(t.Context(), nil, src, nil)
 			return explain(t.Context(), src, err)
 		})
 	}
