@@ -40,6 +40,7 @@ help: ## List the targets
 tool_apidiff := golang.org/x/exp/cmd/apidiff@v0.0.0-20261014143641-f0251eb4aa3e
 tool_buf := github.com/bufbuild/buf/cmd/buf@v1.75.0
 tool_golangci-lint := github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.14.0
+tool_nfpm := github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 tool_protoc-gen-go := google.golang.org/protobuf/cmd/protoc-gen-go@v1.36.12
 tool_protoc-gen-go-grpc := google.golang.org/grpc/cmd/protoc-gen-go-grpc@v1.6.0
 tool_protoc-gen-grpc-gateway := github.com/grpc-ecosystem/grpc-gateway/v2/protoc-gen-grpc-gateway@v2.32.0
@@ -61,6 +62,11 @@ build: ## Build the static binary .build/berth (VERSION=... to name it)
 nvidia: ## Build the NVIDIA device provider .build/berth-device-nvidia; install it next to berth
 	@hack/need gcc gcc libc6-dev
 	CGO_ENABLED=1 $(GO) build -ldflags '-s -w' -o $(BUILD)/ ./cmd/berth-device-nvidia
+
+ARCHES ?= amd64 arm64
+.PHONY: dist
+dist: build $(call tool,nfpm) ## Build .deb, .rpm and tarballs into .build/dist (VERSION=1.2.3, ARCHES=amd64)
+	@GO='$(GO)' hack/dist $(BUILD) '$(VERSION)' $(ARCHES)
 
 .PHONY: dev
 dev: build ## Run a server and an agent in one process on loopback; tasks need root
@@ -177,6 +183,14 @@ chaos: build ## Inject faults into real 3- and 5-server clusters; needs root (FA
 	@hack/need ip iproute2
 	BERTH_BINARY=$(abspath $(BUILD)/berth) $(GO) test ./e2e/chaos -run TestChaos -count=1 -v -timeout 0 -faults $(FAULTS) -seed $(SEED)
 
+.PHONY: test-dist
+test-dist: ARCHES = amd64
+test-dist: dist qemu ## Install, upgrade and remove the .deb in a systemd guest; needs root
+	@hack/need mmdebstrap mmdebstrap
+	@hack/need mke2fs e2fsprogs
+	BERTH_BINARY=$(abspath $(BUILD)/berth) BERTH_DEB=$$(realpath $(BUILD)/dist/*_amd64.deb) \
+		$(GO) test ./e2e -run 'TestPackage$$' -count=1 -v -timeout 50m
+
 .PHONY: test-guests
 test-guests: build qemu ## Boot a Debian with cloud-init as a virtual machine (it is built once, in minutes)
 	@hack/need mmdebstrap mmdebstrap
@@ -204,7 +218,8 @@ bench: build qemu components ## Measure against the goals: the scheduler, the co
 
 ##### Lint and generate
 
-SCRIPTS = hack/compat hack/released e2e/demo/workloads.sh $(wildcard e2e/testdata/hosts/*.sh)
+SCRIPTS = hack/dist $(wildcard packaging/scripts/*.sh e2e/testdata/package/*.sh) \
+	hack/compat hack/released e2e/demo/workloads.sh $(wildcard e2e/testdata/hosts/*.sh)
 
 .PHONY: lint
 lint: $(call tool,golangci-lint) ## Lint the Go code and the scripts

@@ -27,29 +27,34 @@ func TestSystemdHost(t *testing.T) {
 		t.Skip("needs an amd64 build in BERTH_BINARY")
 	}
 	g := qemutest.Need(t)
-	root := g.SystemdRoot(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
-	defer cancel()
-	run := func(program string, args ...string) {
-		t.Helper()
-		if out, err := exec.CommandContext(ctx, program, args...).CombinedOutput(); err != nil {
-			t.Errorf("%s: %v\n%s", program, err, out)
-		}
-	}
-
-	files, work := t.TempDir(), t.TempDir()
+	files := t.TempDir()
 	// The nested guest takes longer to shut down than the 5 s that a process gets.
 	vm, err := g.ProgramDisk(guest.Program{AwaitButton: true, Delay: 8 * time.Second, Output: 3})
 	if err := errors.Join(err, os.CopyFS(files, os.DirFS("testdata/systemd")), os.CopyFS(files, os.DirFS("../packaging"))); err != nil {
 		t.Fatal(err)
 	}
 	for name, from := range map[string]string{"berth": current, "berth-old": cmp.Or(os.Getenv("BERTH_RELEASED_BINARY"), current), "vm.img": vm} {
-		run("cp", from, filepath.Join(files, name))
+		runTool(t, "cp", from, filepath.Join(files, name))
 	}
-	run("mke2fs", "-q", "-t", "ext4", "-d", files, work+"/files.img", "1G")
-	run("qemu-img", "create", "-q", "-f", "qcow2", "-F", "raw", "-b", root, work+"/root.qcow2")
-	for boot := 1; boot <= 3; boot++ {
-		run("qemu-system-x86_64", "-M", "q35", "-accel", "tcg", "-m", "2048", "-nodefaults", "-no-reboot", "-display", "none",
+	bootSystemd(t, g, files, 3)
+}
+
+func runTool(t *testing.T, program string, args ...string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
+	defer cancel()
+	if out, err := exec.CommandContext(ctx, program, args...).CombinedOutput(); err != nil {
+		t.Errorf("%s: %v\n%s", program, err, out)
+	}
+}
+
+// bootSystemd boots the systemd guest with the directory files at /opt. Each boot runs its test.service.
+func bootSystemd(t *testing.T, g *guest.Guest, files string, boots int) {
+	root, work := g.SystemdRoot(t), t.TempDir()
+	runTool(t, "mke2fs", "-q", "-t", "ext4", "-d", files, work+"/files.img", "1G")
+	runTool(t, "qemu-img", "create", "-q", "-f", "qcow2", "-F", "raw", "-b", root, work+"/root.qcow2")
+	for boot := 1; boot <= boots; boot++ {
+		runTool(t, "qemu-system-x86_64", "-M", "q35", "-accel", "tcg", "-m", "2048", "-nodefaults", "-no-reboot", "-display", "none",
 			// The guest's clock follows its instruction count, so load on this host triggers no timeouts.
 			"-icount", "shift=1,sleep=off", "-rtc", fmt.Sprintf("clock=vm,base=%d-01-0%d", time.Now().Year()+1, boot),
 			"-serial", "file:"+work+"/console", "-device", "virtio-rng",
