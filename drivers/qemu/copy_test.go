@@ -245,7 +245,7 @@ func (f *fixture) leave(t *drivers.Task, path string) (left func() bool) {
 	}
 }
 
-// ova packs the members of one with a single disk, and has it read.
+// ova archives an exported VM with two disks and checks that it can be imported.
 func (f *fixture) ova(dir string, files []drivers.DiskFile) {
 	f.Helper()
 	if len(files) != 4 || !strings.HasSuffix(files[0].File, ".ovf") || !strings.HasSuffix(files[1].File, ".mf") {
@@ -276,8 +276,14 @@ func (f *fixture) ova(dir string, files []drivers.DiskFile) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	// Berth takes one disk an OVA; that it counts two says that the description was read.
-	if _, err := diskimage.Inspect(to, size, "auto"); err == nil || !strings.Contains(err.Error(), "it has 2 disks") {
-		f.Errorf("Inspect of the OVA: %v", err)
+	disks, err := diskimage.Unpack(to, size, func() (*os.File, error) { return os.CreateTemp(f.TempDir(), "") })
+	if err != nil || len(disks) != 2 {
+		f.Fatalf("Unpack returned %d disks, %v", len(disks), err)
+	}
+	for i, d := range disks {
+		_ = d.File.Close()
+		if want := files[2+i].Size; d.Info.Format != diskimage.VMDK || uint64(d.Info.VirtualSize) != want {
+			f.Errorf("disk %d is %+v, want a VMDK of %d bytes", i, d.Info, want)
+		}
 	}
 }
