@@ -51,15 +51,17 @@ func Open(role, configDir string, settings map[string]string) (h *Host, err erro
 	}
 	h.existing = *h.Config
 	for _, path := range slices.Sorted(maps.Keys(settings)) {
+		if path == "data_dir" {
+			continue
+		}
 		if err := h.Set(path, settings[path]); err != nil {
 			return nil, err
 		}
 	}
-	if h.Config.DataDir, err = filepath.Abs(cmp.Or(h.Config.DataDir, h.defaultDataDir())); err != nil {
+	if h.Config.DataDir, err = filepath.Abs(cmp.Or(settings["data_dir"], h.Config.DataDir, h.defaultDataDir())); err != nil {
 		return nil, err
 	}
 	// Both roles read every file, so a second data_dir would move the other role's data.
-	delete(h.settings, "data_dir")
 	if h.existing.DataDir == "" && h.existing.Server.KeysFile+h.existing.Agent.KeysFile == "" && !h.Packaged() {
 		h.settings["data_dir"] = h.Config.DataDir
 	}
