@@ -18,6 +18,7 @@ func (f *follower) rollsOut() bool {
 // judgeRollout is judge for a job with an update strategy.
 func (f *follower) judgeRollout(s sight) (bool, error) {
 	job, d, e := s.status.GetJob(), s.status.GetDeployment(), s.status.GetEvaluation()
+	f.printRolloutFailures(s.allocs)
 	if job.GetVersion() > f.version {
 		return true, f.overtaken(job)
 	}
@@ -57,6 +58,21 @@ func (f *follower) judgeRollout(s sight) (bool, error) {
 		}
 	}
 	return false, nil
+}
+
+// printRolloutFailures prints each distinct failure of the submitted version once. The rollout
+// itself continues until its progress deadline.
+func (f *follower) printRolloutFailures(allocs []*berthv1.Alloc) {
+	for _, alloc := range f.newFailures(allocs) {
+		cause := oneLine(alloc.GetStatusReason())
+		key := alloc.GetGroup() + " failed: " + cause
+		if alloc.GetJobVersion() != f.version || slices.Contains(f.told, key) {
+			continue
+		}
+		f.told = append(f.told, key)
+		f.progress.say("  %s failed on %s: %s (alloc %s)", instanceWord(alloc),
+			nodeWord(alloc.GetNodeName(), alloc.GetNodeId()), cause, shortID(alloc.GetId()))
+	}
 }
 
 // onlyPromotionLeft says that a roll-out goes no further before somebody promotes it: its
