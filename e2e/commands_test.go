@@ -22,6 +22,8 @@ import (
 // commands are what scripts have beside testscript's own. Those that run a program or make
 // a request leave its output where `stdout` and `cp stdout` find it.
 var commands = map[string]func(*testscript.TestScript, bool, []string){
+	"oidc-provider": cmdOIDCProvider,
+
 	"ports":    cmdPorts,
 	"dev":      cmdDev,
 	"server":   cmdServer,

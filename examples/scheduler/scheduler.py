@@ -14,6 +14,8 @@ lease that is gone (another server leads, or we were too slow) is taken anew. SI
 everything back. docs/external-schedulers.md explains the protocol.
 """
 import argparse, collections, json, os, signal, socket, sys, threading, time
+import os
+import ssl
 import urllib.error, urllib.parse, urllib.request
 
 
@@ -30,12 +32,16 @@ class API:
 
     def __init__(self, addresses):
         self.addresses = collections.deque(a.rstrip("/") for a in addresses.split(","))
+        self.token = os.environ.get("BERTH_TOKEN")
+        self.tls = ssl.create_default_context(cafile=os.environ.get("BERTH_CACERT"))
 
     def open(self, path, body=None, timeout=70):
         request = urllib.request.Request(self.addresses[0] + path, method="GET" if body is None else "POST",
                                          data=None if body is None else json.dumps(body).encode())
+        if self.token:
+            request.add_unredirected_header("Authorization", "Bearer " + self.token)
         try:
-            return urllib.request.urlopen(request, timeout=timeout)
+            return urllib.request.urlopen(request, timeout=timeout, context=self.tls)
         except urllib.error.HTTPError as e:
             try:
                 p = json.load(e)["error"]
