@@ -201,7 +201,8 @@ func lstopo(t testing.TB, root string) []byte {
 	return out
 }
 
-// TestLstopo runs lstopo on the snapshots that come without an expected output.
+// TestLstopo runs lstopo on the snapshots that come without an expected output. It omits
+// nri-plugins/topology-test-data, a fragment without CPUs or a PCI bus directory.
 func TestLstopo(t *testing.T) {
 	suite.Full(t)
 	for _, archive := range snapshots(t, "ghw/*.gz", "cluster-node-tuning-operator/*.tgz", "cri-resource-manager/*.bz2", "nri-plugins/*sysfs*") {

@@ -21,7 +21,7 @@ func (i *Inventory) ask(ctx context.Context, r *Reading) {
 	r.Arch = runtime.GOARCH
 	r.Attributes[AttrCPUArch] = runtime.GOARCH
 	if i.platform == nil {
-		i.platform = askPlatform(ctx)
+		i.platform = askPlatform(ctx, r.Attributes)
 	}
 	for name, value := range i.platform {
 		if v := r.Attributes[name]; v == "" || name == AttrVirtualization && v == "unknown" {
@@ -53,10 +53,12 @@ func protectAddressed(functions []*berthv1.PciFunction) {
 }
 
 // askPlatform asks for what does not change while the system runs.
-func askPlatform(ctx context.Context) map[string]string {
+func askPlatform(ctx context.Context, known map[string]string) map[string]string {
 	p := map[string]string{}
-	if id, _, version, err := host.PlatformInformationWithContext(ctx); err == nil {
-		p[AttrOSID], p[AttrOSVersion] = id, version
+	if known[AttrOSID] == "" || known[AttrOSVersion] == "" { // gopsutil may run lsb_release, which is slow
+		if id, _, version, err := host.PlatformInformationWithContext(ctx); err == nil {
+			p[AttrOSID], p[AttrOSVersion] = id, version
+		}
 	}
 	if version, err := host.KernelVersionWithContext(ctx); err == nil {
 		p[AttrKernelVersion] = version

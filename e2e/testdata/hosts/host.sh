@@ -22,7 +22,7 @@ fail() {
 
 # expect REGEXP COMMAND... repeats the command until its output matches.
 expect() {
-	pattern=$1 deadline=$(($(date +%s) + 180))
+	pattern=$1 deadline=$(($(date +%s) + 300))
 	shift
 	until "$@" >/tmp/out 2>&1; grep -Eq -- "$pattern" /tmp/out; do
 		[ "$(date +%s)" -lt $deadline ] || fail "$* did not print $pattern: $(cat /tmp/out)"

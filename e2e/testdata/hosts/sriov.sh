@@ -40,7 +40,8 @@ agent {
 END
 }
 vfs() { /usr/bin/ip link show "$1"; }
-pristine() { vfs "$1" | grep -c 'ether 00:00:00:00:00:00 brd ff:ff:ff:ff:ff:ff, spoof checking on, link-state auto, trust off'; }
+# Once its PF is up, igbvf replaces a cleared MAC address with a random one.
+pristine() { vfs "$1" | grep -v 02:00:00:00:00:bb | grep -c 'ff:ff, spoof checking on, link-state auto, trust off'; }
 drivers() { for vf in "$pci/$1"/virtfn*; do basename "$(readlink "$vf/driver")"; done | xargs; }
 
 configure 1
@@ -108,7 +109,8 @@ job "vm" {
       driver       = "qemu"
       kill_timeout = "1s"
       config {
-        image = "/tmp/disk.raw"
+        image        = "/tmp/disk.raw"
+        image_format = "raw"
         nic "data" {
           mode = "vf"
           mac  = "02:00:00:00:00:bb"
