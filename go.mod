@@ -130,6 +130,7 @@ require (
 )
 
 require (
+	filippo.io/age v1.2.1
 	github.com/agext/levenshtein v1.2.1 // indirect
 	github.com/apparentlymart/go-textseg/v15 v15.0.0 // indirect
 	github.com/apparentlymart/go-textseg/v17 v17.0.1 // indirect

@@ -70,6 +70,7 @@ type Client struct {
 	Evaluations  berthv1.EvaluationServiceClient
 	Namespaces   berthv1.NamespaceServiceClient
 	Recycle      berthv1.RecycleServiceClient
+	Keyring      berthv1.KeyringServiceClient
 	Variables    berthv1.VariableServiceClient
 	Volumes      berthv1.VolumeServiceClient
 	Devices      berthv1.DeviceServiceClient
@@ -125,6 +126,7 @@ func New(cfg Config) (*Client, error) {
 		Evaluations:  berthv1.NewEvaluationServiceClient(conn),
 		Namespaces:   berthv1.NewNamespaceServiceClient(conn),
 		Recycle:      berthv1.NewRecycleServiceClient(conn),
+		Keyring:      berthv1.NewKeyringServiceClient(conn),
 		Variables:    berthv1.NewVariableServiceClient(conn),
 		Volumes:      berthv1.NewVolumeServiceClient(conn),
 		Devices:      berthv1.NewDeviceServiceClient(conn),

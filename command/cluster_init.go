@@ -22,6 +22,7 @@ const firstLoginTTL = 365 * 24 * time.Hour
 type initFlags struct {
 	hostFlags
 	parentCert, parentKey, keysFile string
+	backup, passphraseFile          string
 }
 
 func (a *app) clusterInit() *cobra.Command {
@@ -34,6 +35,9 @@ func (a *app) clusterInit() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if f.backup+f.passphraseFile != "" {
+				return a.initFromBackup(host, &f)
+			}
 			keys, err := f.keys()
 			if err != nil {
 				return err
@@ -44,6 +48,8 @@ func (a *app) clusterInit() *cobra.Command {
 	cmd.Flags().StringVar(&f.parentCert, "parent-ca-cert", "", "PEM `file` with your own CA certificate, which signs the cluster's CA")
 	cmd.Flags().StringVar(&f.parentKey, "parent-ca-key", "", "PEM `file` with that CA's key; it is used once and not stored")
 	cmd.Flags().StringVar(&f.keysFile, "keys", "", "use the key `file` of another server instead of creating keys")
+	cmd.Flags().StringVar(&f.backup, "from-backup", "", "restore the keys and state of a lost cluster from a backup `file`")
+	addPassphraseFlag(cmd, &f.passphraseFile, "decrypt the backup's keys")
 	return cmd
 }
 

@@ -45,6 +45,7 @@ func (d *daemon) makeServer() error {
 	version.Region = cfg.Region
 	server.TuneGC()
 	s, err := server.New(server.Config{
+		IdentityIssuer: cfg.Server.IdentityIssuer,
 		Consensus: consensus.Config{
 			Name: cfg.Name, Cluster: cfg.Region, DataDir: cfg.DataDir + "/server",
 			Listener: listeners["raft"], RaftAdvertise: reached.Raft, ServerTLS: serverTLS, ClientTLS: clientTLS,

@@ -27,13 +27,22 @@ type snapshotContent struct {
 	Nodes       int    `json:"nodes"`
 	Evaluations int    `json:"evaluations"`
 	Allocs      int    `json:"allocs"`
+	// Encrypted reports whether a restore needs the server keys, and HasKeys whether the file has them.
+	Encrypted   bool `json:"encrypted,omitempty"`
+	HasKeys     bool `json:"has_keys,omitempty"`
+	wrappedKeys []byte
+	view        *state.View
 }
 
 func (a *app) snapshotInspect() *cobra.Command {
 	var o output
+	var passphraseFile string
 	cmd := a.leaf("inspect FILE", "Check a snapshot and show what it holds", "Reads the whole file, as a restore would, and asks no server.",
 		func(_ context.Context, args []string) error {
 			content, err := readSnapshotFile(args[0])
+			if err == nil && passphraseFile != "" {
+				_, err = a.backupKeys(content, args[0], passphraseFile)
+			}
 			if err != nil {
 				return err
 			}
@@ -48,8 +57,17 @@ func (a *app) snapshotInspect() *cobra.Command {
 			a.printf("cluster %s  revision %d  state %s  complete, its checksum is right\n", shortID(content.ClusterID), content.Revision, bytesIn(uint64(content.Size)))
 			a.printf("%s, %s, %s, %s, %s\n", count(content.Namespaces, "namespace"), count(content.Jobs, "job"), count(content.Allocs, "allocation"),
 				count(content.Evaluations, "evaluation"), count(content.Nodes, "node"))
+			switch {
+			case passphraseFile != "":
+				a.printf("The server keys are included, and the passphrase is correct.\n")
+			case content.HasKeys:
+				a.printf("The server keys are included, encrypted with a passphrase.\n")
+			case content.Encrypted:
+				a.printf("The server keys are not included. A restore needs the key file of this cluster.\n")
+			}
 			return nil
 		})
+	addPassphraseFlag(cmd, &passphraseFile, "check that the server keys can be decrypted")
 	o.register(cmd)
 	cmd.ValidArgsFunction = completeAnyFile
 	return cmd
@@ -62,16 +80,25 @@ func readSnapshotFile(name string) (*snapshotContent, error) {
 		return nil, problem.New(problem.Invalid, name, "the snapshot cannot be read: %w", unpath(err))
 	}
 	defer f.Close()
-	info, v, err := readSnapshot(f, name)
+	wrapped, snapshot, err := splitBackup(f, name)
+	if err != nil {
+		return nil, err
+	}
+	info, v, err := readSnapshot(snapshot, name)
 	if err != nil {
 		return nil, err
 	}
 	return &snapshotContent{SnapshotInfo: info, ClusterID: v.ClusterID(), Revision: v.Revision(),
+		Encrypted: v.Keyring().Encrypts(), HasKeys: wrapped != nil, wrappedKeys: wrapped, view: v,
 		Namespaces: size(v.Namespaces()), Jobs: size(v.Jobs("", "")), Nodes: size(v.Nodes("")), Evaluations: size(v.Evaluations("")), Allocs: size(v.Allocs(""))}, nil
 }
 
 // readSnapshot reads a snapshot the way a server restores it. Name is for errors.
 func readSnapshot(f io.Reader, name string) (consensus.SnapshotInfo, *state.View, error) {
+	_, f, err := splitBackup(f, name)
+	if err != nil {
+		return consensus.SnapshotInfo{}, nil, err
+	}
 	type result struct {
 		store *state.Store
 		err   error

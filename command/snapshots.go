@@ -1,7 +1,6 @@
 package command
 
 import (
-	"bufio"
 	"context"
 	"os"
 	"path/filepath"
@@ -13,6 +12,7 @@ import (
 )
 
 func (a *app) snapshotSave() *cobra.Command {
+	var passphraseFile string
 	cmd := a.leaf("save [FILE]", "Save a snapshot of the whole state", "FILE is berth-<time>.snap unless named; - is stdout. The file is complete or not there.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
@@ -24,7 +24,7 @@ func (a *app) snapshotSave() *cobra.Command {
 				name = args[0]
 			}
 			if name == "-" {
-				_, err := c.SaveSnapshot(ctx, a.Out)
+				_, err := a.writeBackup(ctx, c, a.Out, passphraseFile)
 				return err
 			}
 			wrong := func(err error) error {
@@ -36,7 +36,7 @@ func (a *app) snapshotSave() *cobra.Command {
 			}
 			defer os.Remove(tmp.Name())
 			defer tmp.Close()
-			size, err := c.SaveSnapshot(ctx, tmp)
+			size, err := a.writeBackup(ctx, c, tmp, passphraseFile)
 			if err != nil {
 				return err
 			}
@@ -49,6 +49,7 @@ func (a *app) snapshotSave() *cobra.Command {
 			a.printf("Saved %s (%s). `berth operator snapshot restore %s` restores it.\n", name, bytesIn(uint64(size)), name)
 			return nil
 		})
+	addPassphraseFlag(cmd, &passphraseFile, "include the server keys, encrypted")
 	cmd.ValidArgsFunction = completeAnyFile
 	return cmd
 }
@@ -72,10 +73,14 @@ func (a *app) snapshotRestore() *cobra.Command {
 				return problem.New(problem.Invalid, args[0], "the snapshot cannot be read: %w", unpath(err))
 			}
 			defer f.Close()
+			_, snapshot, err := splitBackup(f, args[0])
+			if err != nil {
+				return err
+			}
 			if err := a.confirm(yes, "Replace the whole state of the cluster by %s?", args[0]); err != nil {
 				return err
 			}
-			r, err := c.RestoreSnapshot(ctx, bufio.NewReaderSize(f, 1<<16))
+			r, err := c.RestoreSnapshot(ctx, snapshot)
 			if err != nil {
 				return err
 			}

@@ -2,9 +2,11 @@ package command
 
 import (
 	"context"
+	"io"
 	"os"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
@@ -13,8 +15,8 @@ import (
 )
 
 func (a *app) varCommands() *cobra.Command {
-	return a.group("var", "Look after variables: words that templates of tasks read",
-		"A variable is a name with some keys and values, 60 KiB together, in a namespace. It is no place for secrets: it is stored as it is.",
+	return a.group("var", "Manage variables (key/value data for task templates)",
+		"A variable holds up to 60 KiB of keys and values under a path such as app/db. A secured cluster encrypts variables; check with: berth operator keyring status",
 		a.varList(), a.varGet(), a.varPut(), a.varDelete())
 }
 
@@ -41,7 +43,7 @@ func (a *app) varList() *cobra.Command {
 			return a.table(t)
 		})
 	})
-	cmd.Flags().StringVar(&prefix, "prefix", "", "only names that begin with `words`")
+	cmd.Flags().StringVar(&prefix, "prefix", "", "list only names that start with `prefix`")
 	o.register(cmd)
 	return cmd
 }
@@ -83,7 +85,7 @@ func (a *app) varPut() *cobra.Command {
 	var o output
 	var check checkRevision
 	cmd := a.leaf("put NAME KEY=VALUE...", "Write a variable",
-		"The variable gets these keys and no others. KEY=@FILE takes the value from a file.", nil)
+		"The variable gets these keys and no others. KEY=@FILE reads the value from a file, and KEY=@- from stdin.", nil)
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if len(args) < 2 {
 			return usageError(cmd, "%s is missing", []string{"NAME", "KEY=VALUE"}[len(args)])
@@ -91,7 +93,7 @@ func (a *app) varPut() *cobra.Command {
 		return nil
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		items, err := itemsOf(args[1:])
+		items, err := a.itemsOf(args[1:])
 		if err != nil {
 			return err
 		}
@@ -115,28 +117,38 @@ func (a *app) varPut() *cobra.Command {
 	return cmd
 }
 
-func itemsOf(pairs []string) (map[string]string, error) {
+func (a *app) itemsOf(pairs []string) (map[string]string, error) {
 	items := map[string]string{}
-	for _, pair := range pairs {
+	for i, pair := range pairs {
 		key, value, ok := strings.Cut(pair, "=")
 		if !ok || key == "" {
-			return nil, problem.New(problem.Invalid, "KEY=VALUE", "%q is not key=value", pair)
+			return nil, problem.New(problem.Invalid, "KEY=VALUE", "item %d is not key=value", i+1) // the text may be a secret
 		}
 		if file, ok := strings.CutPrefix(value, "@"); ok {
-			data, err := os.ReadFile(file)
+			data, err := a.readValue(file)
 			if err != nil {
 				return nil, problem.New(problem.Invalid, key, "the value cannot be read: %w", unpath(err))
 			}
 			value = string(data)
+		}
+		if !utf8.ValidString(value) {
+			return nil, problem.New(problem.Invalid, key, "the value is not UTF-8 text").WithRemedy("encode it with base64, and use base64Decode in the template")
 		}
 		items[key] = value
 	}
 	return items, nil
 }
 
+func (a *app) readValue(file string) ([]byte, error) {
+	if file == "-" {
+		return io.ReadAll(a.In)
+	}
+	return os.ReadFile(file)
+}
+
 func (a *app) varDelete() *cobra.Command {
 	var check checkRevision
-	cmd := a.leaf("delete NAME", "Forget a variable", "", nil)
+	cmd := a.leaf("delete NAME", "Delete a variable", "", nil)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		c, err := a.api()
 		if err != nil {

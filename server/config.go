@@ -35,6 +35,8 @@ type Config struct {
 	CertificateTTL time.Duration
 	// Auth configures access control. Its Dir is filled in.
 	Auth api.AuthConfig
+	// IdentityIssuer is the iss claim of workload identities. Default: spiffe://CLUSTER_ID.
+	IdentityIssuer string
 	// Dispatch is how fast agents are noticed.
 	Dispatch dispatch.Timing
 	// Version of the build.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"log/slog"
 	"slices"
 	"strings"
@@ -94,10 +93,9 @@ func (g *featureGate) checkRequest(need berthv1.Requirement) error {
 }
 
 // checkSnapshot returns an error unless every server can restore the snapshot.
-func (g *featureGate) checkSnapshot(r io.Reader) error {
-	restored, err := state.Read(r)
-	if err != nil || restored.FeatureLevel() <= g.store.FeatureLevel() {
-		return err
+func (g *featureGate) checkSnapshot(restored *state.Store) error {
+	if restored.FeatureLevel() <= g.store.FeatureLevel() {
+		return nil
 	}
 	return g.checkServers(berthv1.Requirement{Level: restored.FeatureLevel(), Feature: "the snapshot"})
 }

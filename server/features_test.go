@@ -57,6 +57,10 @@ func TestFeatureGate(t *testing.T) {
 	if err := upgraded.store.View().Write(&snapshot); err != nil {
 		t.Fatal(err)
 	}
+	restored, err := state.Read(&snapshot)
+	if err != nil {
+		t.Fatal(err)
+	}
 
 	for _, c := range []struct {
 		servers twoPeers
@@ -68,7 +72,7 @@ func TestFeatureGate(t *testing.T) {
 		{twoPeers{s1}, "s2 is unreachable"},
 	} {
 		g := newGate(t, c.servers)
-		for _, err := range []error{g.checkEntry(t.Context(), gated), g.checkSnapshot(bytes.NewReader(snapshot.Bytes()))} {
+		for _, err := range []error{g.checkEntry(t.Context(), gated), g.checkSnapshot(restored)} {
 			if err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("got %v, want %q", err, c.want)
 			}

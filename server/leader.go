@@ -38,6 +38,7 @@ func (l *leader) reign(ctx context.Context, term uint64) {
 	var wg sync.WaitGroup
 	wg.Go(func() { s.cluster.features.run(ctx) })
 	wg.Go(func() { s.trust.Lead(ctx) })
+	wg.Go(func() { s.keyring.Run(ctx) })
 	desk := external.New(s.log.With("part", "schedulers", "term", term))
 	loop := plan.New(plan.Config{Store: s.store, Proposer: s.cluster, External: desk, Logger: s.log.With("part", "plan", "term", term)})
 	l.loop.Store(loop)
@@ -74,6 +75,9 @@ func (l *leader) foundCluster(ctx context.Context) error {
 
 // Propose implements api.Proposer: new jobs go by the plan loop, which may place them at once.
 func (l *leader) Propose(ctx context.Context, entry *berthv1.LogEntry) (fsm.Result, error) {
+	if err := l.server.keyring.PrepareJob(ctx, entry.GetJobRegistered().GetJob()); err != nil {
+		return fsm.Result{}, err
+	}
 	if loop, fact := l.loop.Load(), entry.GetJobRegistered(); loop != nil && fact != nil {
 		return loop.Register(ctx, fact)
 	}

@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"context"
+	"io"
 
 	"github.com/hashicorp/raft"
 
@@ -23,6 +24,11 @@ func OpenSurvivor(ctx context.Context, dataDir string) (*consensus.Survivor, *st
 		return nil, nil, replay.err
 	}
 	return survivor, replay.store.View(), nil
+}
+
+// Seed fills a new server's data directory with the state of a snapshot file.
+func Seed(dataDir string, snapshot io.Reader) error {
+	return consensus.Seed(dataDir, snapshot, newEmptyFSM())
 }
 
 // replayFSM is an FSM with its own store, for replaying the log outside Raft.

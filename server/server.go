@@ -11,7 +11,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net/http"
 	"path/filepath"
@@ -27,6 +26,7 @@ import (
 	"github.com/berthd/berth/server/dispatch"
 	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/images"
+	"github.com/berthd/berth/server/internal/keyring"
 	"github.com/berthd/berth/server/internal/trust"
 	"github.com/berthd/berth/server/state"
 )
@@ -39,6 +39,7 @@ type Server struct {
 	consensus *consensus.Consensus
 	cluster   *cluster
 	dispatch  *dispatch.Dispatcher
+	keyring   *keyring.Keyring
 	leader    *leader
 	images    *images.Keeper // nil: this server has no disk
 	api       *api.API
@@ -64,7 +65,7 @@ func New(cfg Config) (*Server, error) {
 	raftConfig.FSM = fsm.New(s.store, s.fail)
 	raftConfig.NewFSM = newEmptyFSM
 	raftConfig.Logger = cfg.Logger.With("part", "consensus")
-	raftConfig.CheckSnapshot = func(r io.Reader) error { return s.cluster.features.checkSnapshot(r) }
+	raftConfig.CheckSnapshot = s.checkSnapshot
 	raftConfig.FeatureLevel, raftConfig.MinFeatureLevel = berthv1.FeatureLevel(), s.store.FeatureLevel
 	if s.consensus, err = consensus.New(raftConfig); err != nil {
 		return nil, err
@@ -74,6 +75,7 @@ func New(cfg Config) (*Server, error) {
 	if err := errors.Join(s.makeTrust(), s.openImages()); err != nil {
 		return nil, errors.Join(err, s.consensus.Close())
 	}
+	s.keyring = s.newKeyring()
 	s.dispatch = s.makeDispatch()
 	s.leader = newLeader(s)
 	s.consensus.OnLeadership(s.leader.reign)
@@ -100,7 +102,7 @@ func (s *Server) openImages() error {
 func (s *Server) makeDispatch() *dispatch.Dispatcher {
 	c := dispatch.Config{
 		ServerID: s.consensus.ID(), Store: s.store, Proposer: s.cluster, Cluster: s.cluster,
-		Timing: s.cfg.Dispatch, Keys: s.cfg.Keys, Logger: s.cfg.Logger,
+		Keyring: s.keyring, Timing: s.cfg.Dispatch, Keys: s.cfg.Keys, Logger: s.cfg.Logger,
 	}
 	if s.images != nil {
 		c.Images, c.LocalImages = s.images, s.images.Files()
@@ -116,6 +118,7 @@ func (s *Server) makeAPI() (err error) {
 	s.api, err = api.New(api.Config{
 		Auth:  s.cfg.Auth,
 		Store: s.store, Leadership: s.cluster, Raft: s.cluster, Gossip: s.cluster, Proposer: s.leader,
+		Keyring: s.keyring, ExportKeys: s.exportKeys,
 		Planner: s.leader, Streams: streams{s.dispatch}, Logger: s.cfg.Logger.With("part", "api"),
 		Version: s.cfg.Version, Desk: s.leader.desk, Metrics: s.metrics, ServerTLS: s.cfg.ServerTLS, ClientTLS: s.cfg.ClientTLS,
 		DialOptions: s.cfg.PeerOptions, Images: files, Cluster: s.trust, CheckFeature: s.cluster.features.checkRequest,
@@ -127,6 +130,7 @@ func (s *Server) makeAPI() (err error) {
 	s.grpc = grpc.NewServer(append(options, grpc.ForceServerCodecV2(dispatch.Codec()))...)
 	s.api.Register(s.grpc)
 	s.dispatch.Register(s.grpc)
+	berthv1.RegisterKeyringPeerServiceServer(s.grpc, keyringPeer{keyring: s.keyring})
 	return nil
 }
 

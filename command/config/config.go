@@ -39,6 +39,7 @@ type Server struct {
 	BootstrapExpect int           `cfg:"bootstrap_expect" check:"between 0 and 9" doc:"Servers that make the first Raft set together: 1, 3 or 5, the same on each. 0 (default): join one that is there."`
 	Join            []string      `cfg:"join" check:"hostport" doc:"Gossip addresses of other servers, host or host:port. Tried again and again until one answers." reload:"yes"`
 	GossipKey       string        `cfg:"gossip_key" check:"base64 key" doc:"Key that encrypts gossip: 16, 24 or 32 bytes in base64."`
+	IdentityIssuer  string        `cfg:"identity_issuer" check:"base url" doc:"URL at which verifiers of workload identities reach the HTTP port; the same on every server. It becomes the iss claim and enables OpenID Connect discovery."`
 	HeartbeatTTL    time.Duration `cfg:"heartbeat_ttl" doc:"How long a node may be silent before it is down. Default 4.5s."`
 	DeadServerGrace time.Duration `cfg:"dead_server_grace" doc:"How long another server may be dead before the leader takes it out of the Raft set, where the rest is a quorum. Default 1m."`
 

@@ -175,6 +175,8 @@ func checkString(check, text string) *wrong {
 		if !filepath.IsAbs(text) {
 			return &wrong{fmt.Sprintf("%q is neither an absolute path nor a URL", text), "write it like /srv/backups or https://host/backups/"}
 		}
+	case "base url":
+		return checkBaseURL(text)
 	case "ip":
 		if net.ParseIP(text) == nil {
 			return &wrong{fmt.Sprintf("%q is not an IP address", text), ""}
@@ -228,4 +230,12 @@ func alternatives(words []string) string {
 		return strings.Join(words, "")
 	}
 	return strings.Join(words[:len(words)-1], ", ") + " or " + words[len(words)-1]
+}
+
+func checkBaseURL(text string) *wrong {
+	u, err := url.Parse(text)
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || strings.ContainsAny(text, "?#@") {
+		return &wrong{fmt.Sprintf("%q is not a base URL", text), "write it like https://berth.example:7460"}
+	}
+	return nil
 }

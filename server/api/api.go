@@ -31,6 +31,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/external"
 	"github.com/berthd/berth/server/images"
+	"github.com/berthd/berth/server/internal/keyring"
 	"github.com/berthd/berth/server/peers"
 	"github.com/berthd/berth/server/state"
 )
@@ -72,6 +73,11 @@ type Config struct {
 	// Cluster serves join tokens, certificates and the CA. May be nil.
 	Cluster berthv1.ClusterServiceServer
 
+	// Keyring may be nil: variables are not encrypted.
+	Keyring *keyring.Keyring
+	// ExportKeys returns the server's key file. It is required if Keyring has a cluster secret.
+	ExportKeys func() []byte
+
 	// Images is the bytes of images. May be nil: none are kept.
 	Images *images.Store
 
@@ -100,6 +106,8 @@ type API struct {
 	version    *berthv1.Version
 	desk       func() *external.Desk
 	images     *images.Store
+	keyring    *keyring.Keyring
+	exportKeys func() []byte
 	cluster    berthv1.ClusterServiceServer
 	registry   *prometheus.Registry
 	metrics    *metrics
@@ -133,6 +141,7 @@ func New(c Config) (*API, error) {
 		store: c.Store, leadership: c.Leadership, raft: c.Raft, gossip: c.Gossip, proposer: c.Proposer,
 		planner: c.Planner, streams: c.Streams, logger: c.Logger, version: c.Version, desk: c.Desk, images: c.Images,
 		registry: c.Metrics, serverTLS: c.ServerTLS, leaderWait: c.LeaderWait, features: c.CheckFeature,
+		keyring: c.keyring(), exportKeys: c.ExportKeys,
 		peers:      peers.New(c.ClientTLS, c.DialOptions),
 		pipe:       bufconn.Listen(pipeBuffer),
 		configTurn: make(chan struct{}, 1),
@@ -185,6 +194,7 @@ func (a *API) Register(r grpc.ServiceRegistrar) {
 	berthv1.RegisterJobServiceServer(r, jobService{a: a})
 	berthv1.RegisterClusterServiceServer(r, a.cluster)
 	berthv1.RegisterAllocServiceServer(r, allocService{a: a})
+	berthv1.RegisterKeyringServiceServer(r, keyringService{a: a})
 	berthv1.RegisterNodeServiceServer(r, nodeService{a: a})
 	berthv1.RegisterEvaluationServiceServer(r, evaluationService{a: a})
 	berthv1.RegisterNamespaceServiceServer(r, namespaceService{a: a})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/keyring"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -180,6 +181,9 @@ func eventOf(c state.Change) *berthv1.Event {
 		Key: c.Key(), Namespace: c.Namespace, Time: timestamppb.New(c.Time),
 	}
 	if item := c.Item(); item != nil {
+		if v, ok := item.(*berthv1.Variable); ok && v.GetEncrypted() != nil {
+			item = keyring.Metadata(v)
+		}
 		m := item.ProtoReflect()
 		for i := range eventItems.Len() {
 			if field := eventItems.Get(i); field.Message() == m.Descriptor() {

@@ -59,6 +59,7 @@ func newGateway(a *API) (*gateway, error) {
 		berthv1.RegisterJobServiceHandler, berthv1.RegisterAllocServiceHandler, berthv1.RegisterNodeServiceHandler,
 		berthv1.RegisterDeploymentServiceHandler, berthv1.RegisterClusterServiceHandler,
 		berthv1.RegisterReservationServiceHandler, berthv1.RegisterEvaluationServiceHandler, berthv1.RegisterNamespaceServiceHandler,
+		berthv1.RegisterKeyringServiceHandler,
 		berthv1.RegisterDeviceServiceHandler,
 		berthv1.RegisterRecycleServiceHandler,
 		berthv1.RegisterVolumeServiceHandler,
@@ -129,6 +130,11 @@ func (g *gateway) noRoute(_ context.Context, _ *runtime.ServeMux, _ runtime.Mars
 
 // verbsOf is the verbs that a path takes.
 func (g *gateway) verbsOf(path string) []string {
+	for _, m := range g.routes {
+		if prefix, _, _ := strings.Cut(m.path, "{"); m.deep && len(path) > len(prefix) && strings.HasPrefix(path, prefix) {
+			path = m.path
+		}
+	}
 	var verbs []string
 	for _, r := range g.everyRoute() {
 		verb, pattern, _ := strings.Cut(r, " ")

@@ -87,6 +87,8 @@ func (g *gateway) madeByHand() []handmade {
 		{http.MethodPut, "/v1/operator/snapshot", g.restoreSnapshot},
 		{http.MethodGet, "/v1/metrics", metrics.ServeHTTP},
 		{http.MethodGet, "/v1/openapi.json", serveOpenAPI},
+		{http.MethodGet, jwksPath, g.serveJWKS},
+		{http.MethodGet, discoveryPath, g.serveDiscovery},
 	}
 }
 

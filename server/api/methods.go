@@ -26,6 +26,7 @@ type method struct {
 	// Over HTTP; empty where the route is made by hand.
 	verb string
 	path string // "/v1/jobs/{job}"
+	deep bool   // the only parameter of path may contain slashes
 	body string // "", "*" or the field that is the body
 }
 
@@ -56,6 +57,7 @@ var askedServer = map[string]bool{
 	"BackupService/RestoreAlloc":       true,
 	"DeviceService/GetDeviceStats":     true,
 	"DeviceService/PartitionDevice":    true,
+	"KeyringService/ExportServerKeys":  true,
 	"StatusService/GetMembers":         true,
 	"StatusService/JoinServers":        true,
 	"StatusService/LeaveServer":        true,
@@ -104,6 +106,7 @@ func newMethod(service protoreflect.ServiceDescriptor, desc protoreflect.MethodD
 	case *annotations.HttpRule_Delete:
 		m.verb, m.path = http.MethodDelete, p.Delete
 	}
+	m.path, m.deep = strings.Replace(m.path, "=**", "", 1), strings.Contains(m.path, "=**")
 	return m
 }
 
@@ -145,7 +148,10 @@ func (m *method) repeatable(req any) bool {
 
 // route is the path as the gateway's patterns print it: {job} is {job=*}.
 func (m *method) route() string {
-	return m.verb + " " + strings.NewReplacer("=**}", "=**}", "}", "=*}").Replace(m.path)
+	if m.deep {
+		return m.verb + " " + strings.Replace(m.path, "}", "=**}", 1)
+	}
+	return m.verb + " " + strings.ReplaceAll(m.path, "}", "=*}")
 }
 
 // isStale says whether a request leaves it to any server to answer.

@@ -179,6 +179,9 @@ var permissions = map[string]rule{
 	"GET /v1/metrics":      inCluster(acl.ClusterRead),
 	"GET /v1/openapi.json": public(),
 
+	"GET " + jwksPath:      public(),
+	"GET " + discoveryPath: public(),
+
 	// These routes call an RPC, whose rule applies too. WebSockets are checked before the upgrade.
 	"GET /v1/allocs/{alloc_id}/exec":   inCluster(acl.Exec),
 	"GET /v1/allocs/{alloc_id}/attach": inCluster(acl.Console),

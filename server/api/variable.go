@@ -1,7 +1,9 @@
 package api
 
 import (
+	"cmp"
 	"context"
+	"io/fs"
 	"iter"
 	"maps"
 	"regexp"
@@ -12,6 +14,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/keyring"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -32,9 +35,21 @@ func (s variableService) ListVariables(ctx context.Context, q *berthv1.ListVaria
 	}
 	topics := []state.Topic{{Table: state.TableVariables}}
 	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.ListVariablesResponse, error) {
-		page, next, err := p.page(ctx, pageOfVariables(view, namespaceOf(q), p), variableKey)
-		return &berthv1.ListVariablesResponse{Variables: page, NextPageToken: next}, err
+		var decryptErr error
+		page, next, err := p.page(ctx, s.decrypted(view, pageOfVariables(view, namespaceOf(q), p), &decryptErr), variableKey)
+		return &berthv1.ListVariablesResponse{Variables: page, NextPageToken: next}, cmp.Or(err, decryptErr)
 	})
+}
+
+// decrypted yields variables with their items. It stops at the first error, and stores it in err.
+func (s variableService) decrypted(view *state.View, stored iter.Seq[*berthv1.Variable], err *error) iter.Seq[*berthv1.Variable] {
+	return func(yield func(*berthv1.Variable) bool) {
+		for v := range stored {
+			if v, *err = s.a.keyring.Decrypt(view, v); *err != nil || !yield(v) {
+				return
+			}
+		}
+	}
 }
 
 func variableKey(v *berthv1.Variable) string { return state.JobKey(v.GetNamespace(), v.GetName()) }
@@ -52,7 +67,11 @@ func (s variableService) GetVariable(ctx context.Context, q *berthv1.GetVariable
 	ns := namespaceOf(q)
 	topics := []state.Topic{{Table: state.TableVariables, Key: state.JobKey(ns, q.GetName())}}
 	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.Variable, error) {
-		return findVariable(view, ns, q.GetName())
+		stored, err := findVariable(view, ns, q.GetName())
+		if err != nil {
+			return nil, err
+		}
+		return s.a.keyring.Decrypt(view, stored)
 	})
 }
 
@@ -80,22 +99,39 @@ func (s variableService) SetVariable(ctx context.Context, q *berthv1.SetVariable
 			return nil, err
 		}
 	}
-	_, err := s.a.propose(ctx, func(e *berthv1.LogEntry) {
-		e.Fact = &berthv1.LogEntry_VariableSet{VariableSet: &berthv1.VariableSet{Variable: v, Check: q.GetCheck(), CheckRevision: q.GetCheckRevision()}}
+	var revision uint64
+	err := s.a.keyring.Write(ctx, v, func(stored *berthv1.Variable) error {
+		result, err := s.a.propose(ctx, func(e *berthv1.LogEntry) {
+			e.Fact = &berthv1.LogEntry_VariableSet{VariableSet: &berthv1.VariableSet{Variable: stored, Check: q.GetCheck(), CheckRevision: q.GetCheckRevision()}}
+		})
+		revision = result.Revision
+		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	return findVariable(s.a.store.View(), v.GetNamespace(), v.GetName())
+	stored, err := findVariable(s.a.store.View(), v.GetNamespace(), v.GetName())
+	if err != nil {
+		return nil, err
+	}
+	// The stored items may already be those of another caller, which this one may not read.
+	written := keyring.Metadata(stored)
+	written.Items, written.ModifyRevision = v.GetItems(), revision
+	return written, nil
 }
 
-var variableName = regexp.MustCompile(`^[A-Za-z0-9_.-]{1,128}$`)
+var variableName = regexp.MustCompile(`^[A-Za-z0-9_./-]{1,128}$`)
+
+// validVariableName reports whether name is a name, or a path without empty, "." or ".." elements.
+func validVariableName(name string) bool {
+	return variableName.MatchString(name) && (!strings.Contains(name, "/") || fs.ValidPath(name))
+}
 
 // checkVariable refuses what makes no sense whatever the state.
 func checkVariable(v *berthv1.Variable) error {
-	if !variableName.MatchString(v.GetName()) {
-		return problem.New(problem.Invalid, "variable.name", "%.140q is not a name for a variable", v.GetName()).
-			WithRemedy(`use letters, digits, "-", "_" and ".", at most 128, such as "shop.database"`)
+	if !validVariableName(v.GetName()) {
+		return problem.New(problem.Invalid, "variable.name", "invalid variable name %.140q", v.GetName()).
+			WithRemedy(`use up to 128 letters, digits, "-", "_" and ".", with "/" between path elements: "app/db"`)
 	}
 	size := 0
 	for _, key := range slices.Sorted(maps.Keys(v.GetItems())) {

@@ -46,7 +46,11 @@ func TestVariablesRefuse(t *testing.T) {
 	m := newCluster(t, 1).members[0]
 	for _, test := range []struct{ variable, field string }{
 		{`{"name": ""}`, "variable.name"},
-		{`{"name": "a/b"}`, "variable.name"},
+		{`{"name": "a b"}`, "variable.name"},
+		{`{"name": "/a"}`, "variable.name"},
+		{`{"name": "a/"}`, "variable.name"},
+		{`{"name": "a//b"}`, "variable.name"},
+		{`{"name": "a/../b"}`, "variable.name"},
 		{`{"name": "a b"}`, "variable.name"},
 		{`{"name": "` + strings.Repeat("a", 129) + `"}`, "variable.name"},
 		{`{"name": "a", "items": {"": "x"}}`, "variable.items"},
@@ -66,4 +70,21 @@ func TestVariablesRefuse(t *testing.T) {
 	}
 	m.call(t, "DELETE", "/v1/variables/a?namespace=team", "").want(t, 200)
 	m.call(t, "DELETE", "/v1/namespaces/team", "").want(t, 200)
+}
+
+func TestVariablePaths(t *testing.T) {
+	m := newCluster(t, 1).members[0]
+	for _, name := range []string{"app", "app/db", "app/db/replica"} {
+		m.call(t, "POST", "/v1/variables", `{"variable": {"name": "`+name+`"}}`).want(t, 200)
+		for _, path := range []string{name, strings.ReplaceAll(name, "/", "%2F")} {
+			if got := m.call(t, "GET", "/v1/variables/"+path, "").want(t, 200)["name"]; got != name {
+				t.Errorf("GET %s returned %v", path, got)
+			}
+		}
+	}
+	m.call(t, "PUT", "/v1/variables/app/db", "{}").problem(t, 405)
+	m.call(t, "DELETE", "/v1/variables/app/db", "").want(t, 200)
+	if list := m.call(t, "GET", "/v1/variables?prefix=app/", "").want(t, 200)["variables"].([]any); len(list) != 1 {
+		t.Errorf("variables below app/: %v", list)
+	}
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/berthd/berth/internal/pki"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/keyring"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -97,6 +98,8 @@ type Config struct {
 	// Images has the bytes of all images, LocalImages of those that are on this server. May be nil: none.
 	Images      Images
 	LocalImages LocalImages
+	// Keyring decrypts variables and signs identities. Without it, agents receive neither.
+	Keyring *keyring.Keyring
 }
 
 // Dispatcher serves agents. It implements berthv1.AgentServiceServer and

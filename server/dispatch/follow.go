@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/keyring"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -24,7 +25,8 @@ const (
 // now, and again each time that it has changed.
 type follower struct {
 	s       *session
-	changed chan struct{} // capacity 1: other topics are wanted
+	changed chan struct{}            // capacity 1: other topics are wanted
+	tokens  map[string]keyring.Token // by topic key; used only by run
 
 	mu     sync.Mutex
 	topics []*berthv1.Topic
@@ -38,7 +40,7 @@ func (s *session) follow(ctx context.Context, topics []*berthv1.Topic) {
 		topics = topics[:maxTopics]
 	}
 	if s.follower == nil { // only the receiver calls this
-		s.follower = &follower{s: s, changed: make(chan struct{}, 1)}
+		s.follower = &follower{s: s, changed: make(chan struct{}, 1), tokens: map[string]keyring.Token{}}
 		go s.follower.run(ctx)
 	}
 	f := s.follower
@@ -69,6 +71,7 @@ func (f *follower) run(ctx context.Context) {
 		case <-watch.C:
 			rest(ctx, followPause) // more may come, and goes with it
 		case <-f.changed:
+		case <-f.nextRenewal(told):
 		}
 		watch.Close()
 	}
@@ -89,6 +92,9 @@ func (f *follower) tell(view *state.View, topics []*berthv1.Topic, told map[stri
 	for _, topic := range topics {
 		key := topic.Key()
 		known := knownOf(view, topic)
+		if !f.addSecrets(view, known) {
+			continue
+		}
 		now[key] = known
 		if before := told[key]; before != nil && proto.Equal(before, known) {
 			continue
@@ -117,6 +123,9 @@ func watched(topics []*berthv1.Topic) []state.Topic {
 			add(state.Topic{Table: state.TableNodes})
 		case *berthv1.Topic_Variable:
 			add(state.Topic{Table: state.TableVariables})
+		case *berthv1.Topic_Identity:
+			add(state.Topic{Table: state.TableKeyring})
+			add(state.Topic{Table: state.TableAllocs, Key: t.Identity.GetAllocId()})
 		}
 	}
 	return all

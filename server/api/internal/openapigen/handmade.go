@@ -12,6 +12,9 @@ func handmade() map[string]map[string]object {
 		"/v1/operator/snapshot":        {"get": saveRoute(), "put": restoreRoute()},
 		"/v1/metrics":                  {"get": metricsRoute()},
 		"/v1/openapi.json":             {"get": openAPIRoute()},
+
+		"/.well-known/jwks.json":            {"get": wellKnownRoute("JWKS", "The public keys that verify workload identities.")},
+		"/.well-known/openid-configuration": {"get": wellKnownRoute("Discovery", "OpenID Connect discovery, if server.identity_issuer is set.")},
 	}
 }
 
@@ -120,5 +123,10 @@ func metricsRoute() object {
 
 func openAPIRoute() object {
 	return operation("OpenAPI", "Status", "This document.", nil,
+		object{"description": "The document.", "content": content("application/json", object{"type": "object"})})
+}
+
+func wellKnownRoute(name, summary string) object {
+	return operation("KeyringService_"+name, "Keyring", summary, nil,
 		object{"description": "The document.", "content": content("application/json", object{"type": "object"})})
 }

@@ -1,0 +1,74 @@
+package command
+
+import (
+	"os"
+	"path/filepath"
+
+	"github.com/berthd/berth/command/internal/enroll"
+	"github.com/berthd/berth/internal/pki"
+	"github.com/berthd/berth/problem"
+	"github.com/berthd/berth/server"
+)
+
+// initFromBackup sets up a server with the keys and the state of a backup. The state is in place
+// before the first start, so agents never see an empty cluster.
+func (a *app) initFromBackup(host *enroll.Host, f *initFlags) error {
+	if f.backup == "" || f.parentCert+f.parentKey != "" || f.keysFile != "" && f.passphraseFile != "" {
+		return problem.New(problem.Invalid, "", "use -from-backup with either -%s or -keys, and without a parent CA", passphraseFlag)
+	}
+	if host.HasServerData() {
+		return problem.New(problem.Exists, host.Config.DataDir, "the directory already holds a server's data").
+			WithRemedy("choose an empty -data-dir, or restore into the running cluster with: berth operator snapshot restore FILE")
+	}
+	content, keys, err := a.openBackup(f)
+	if err != nil {
+		return err
+	}
+	address, err := prepareInit(host, false)
+	if err != nil {
+		return err
+	}
+	if err := a.saveAdminLogin(host, address, keys.CA()); err != nil {
+		return err
+	}
+	if err := host.SaveServer(keys); err != nil {
+		return err
+	}
+	if err := seedServer(host, f.backup); err != nil {
+		return problem.New(problem.Invalid, host.Config.DataDir, "cannot store the backup's state: %w", err).
+			WithRemedy("fix the cause, and run the command again with an empty -data-dir and -config-dir")
+	}
+	a.printf("Restored cluster %s at revision %d to server %s at %s.\n  admin login    %s\n",
+		shortID(content.ClusterID), content.Revision, host.Config.Name, address, loginPath(a.Getenv))
+	a.printNextStep(host, false)
+	a.printf("\nKeep the previous servers stopped. Agents reconnect if agent.servers includes this server.\n")
+	return nil
+}
+
+// openBackup checks a whole backup, and returns keys that decrypt it.
+func (a *app) openBackup(f *initFlags) (content *snapshotContent, keys *pki.ServerKeys, err error) {
+	if content, err = readSnapshotFile(f.backup); err != nil {
+		return nil, nil, err
+	}
+	if f.keysFile == "" {
+		keys, err = a.backupKeys(content, f.backup, f.passphraseFile)
+		return content, keys, err
+	}
+	if keys, err = pki.LoadServerKeys(f.keysFile); err != nil {
+		return nil, nil, err
+	}
+	return content, keys, server.CheckKeys(content.view, keys)
+}
+
+func seedServer(host *enroll.Host, backup string) error {
+	f, err := os.Open(backup)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	_, snapshot, err := splitBackup(f, backup)
+	if err != nil {
+		return err
+	}
+	return server.Seed(filepath.Join(host.Config.DataDir, "server"), snapshot)
+}

@@ -1,0 +1,80 @@
+package command
+
+import (
+	"context"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func (a *app) keyringCommands() *cobra.Command {
+	return a.group("keyring", "Manage the keys for variables and workload identities", "", a.keyringStatus(), a.keyringRotate())
+}
+
+func (a *app) keyringStatus() *cobra.Command {
+	var o output
+	cmd := a.leaf("status", "Show the keys, and whether variables are encrypted", "", func(ctx context.Context, _ []string) error {
+		c, err := a.api()
+		if err != nil {
+			return err
+		}
+		status, err := c.Keyring.GetKeyring(ctx, &berthv1.GetKeyringRequest{})
+		if err != nil {
+			return err
+		}
+		return a.show(&o, status, func() error { return a.printKeyring(status) })
+	})
+	o.register(cmd)
+	return cmd
+}
+
+func (a *app) keyringRotate() *cobra.Command {
+	var o output
+	var revoke bool
+	cmd := a.leaf("rotate", "Create a new key and re-encrypt all variables",
+		"Tasks keep running and receive new identity tokens. Existing snapshots and backups remain usable.",
+		func(ctx context.Context, _ []string) error {
+			c, err := a.api()
+			if err != nil {
+				return err
+			}
+			status, err := c.Keyring.RotateKeyring(ctx, &berthv1.RotateKeyringRequest{Revoke: revoke})
+			if err != nil {
+				return err
+			}
+			return a.show(&o, status, func() error {
+				a.printf("Rotated the keyring. ")
+				return a.printKeyring(status)
+			})
+		})
+	cmd.Flags().BoolVar(&revoke, "revoke", false, "remove the previous keys from the JWKS now, which invalidates their tokens")
+	o.register(cmd)
+	return cmd
+}
+
+func (a *app) printKeyring(status *berthv1.KeyringStatus) error {
+	switch plain := int(status.GetUnencryptedVariables()); {
+	case !status.GetEncrypted():
+		a.printf("Variables are not encrypted: %s.\n", status.GetReason())
+	case plain > 0:
+		a.printf("Encryption is in progress: %s left.\n", count(plain, "variable"))
+	default:
+		a.printf("All variables are encrypted.\n")
+	}
+	if len(status.GetKeys()) == 0 {
+		return nil
+	}
+	t := newTable(column{title: "KEY"}, column{title: "STATE"}, column{title: "VARIABLES", right: true}, column{title: "CREATED", drop: 2}, column{title: "IN JWKS UNTIL", drop: 1})
+	for _, key := range status.GetKeys() {
+		state, until := "inactive", "-"
+		if key.GetActive() {
+			state = "active"
+		} else if key.GetVerifyUntil() != nil {
+			until = key.GetVerifyUntil().AsTime().Format(time.RFC3339)
+		}
+		t.add(key.GetId(), state, key.GetVariables(), ago(key.GetCreateTime(), time.Now()), until)
+	}
+	return a.table(t)
+}

@@ -1,0 +1,84 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"strings"
+
+	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/keyring"
+)
+
+// Routes for the verifiers of workload identities. They need no credentials.
+const (
+	jwksPath      = "/.well-known/jwks.json"
+	discoveryPath = "/.well-known/openid-configuration"
+)
+
+type keyringService struct {
+	berthv1.UnimplementedKeyringServiceServer
+	a *API
+}
+
+func (c Config) keyring() *keyring.Keyring {
+	if c.Keyring != nil {
+		return c.Keyring
+	}
+	return keyring.New(keyring.Config{Store: c.Store, Propose: c.Proposer.Propose, Log: c.Logger})
+}
+
+func (s keyringService) GetKeyring(ctx context.Context, _ *berthv1.GetKeyringRequest) (*berthv1.KeyringStatus, error) {
+	return s.a.keyring.Status(ctx), nil
+}
+
+func (s keyringService) RotateKeyring(ctx context.Context, q *berthv1.RotateKeyringRequest) (*berthv1.KeyringStatus, error) {
+	if err := s.a.keyring.Rotate(ctx, q.GetRevoke()); err != nil {
+		return nil, err
+	}
+	return s.a.keyring.Status(ctx), nil
+}
+
+func (s keyringService) ExportServerKeys(ctx context.Context, _ *berthv1.ExportServerKeysRequest) (*berthv1.ExportServerKeysResponse, error) {
+	if err := s.a.keyring.CheckSecret(s.a.store.View().Keyring()); err != nil {
+		return nil, err
+	}
+	if s.a.keyring.Fingerprint() == "" {
+		return &berthv1.ExportServerKeysResponse{}, nil
+	}
+	// The cluster secret cannot be rotated, so this also applies with auth.mode "off".
+	if identity.FromContext(ctx).Kind != identity.Token {
+		return nil, problem.New(problem.Unauthenticated, "token", "exporting the server keys requires an admin token in every auth mode").
+			WithRemedy("pass -token, or back up the file that server.keys_file names")
+	}
+	return &berthv1.ExportServerKeysResponse{Keys: s.a.exportKeys()}, nil
+}
+
+func (g *gateway) serveJWKS(w http.ResponseWriter, _ *http.Request) {
+	writeDocument(w, keyring.PublicKeys(g.a.store.View()))
+}
+
+// serveDiscovery serves the part of an OpenID Connect discovery document that verifiers need.
+func (g *gateway) serveDiscovery(w http.ResponseWriter, _ *http.Request) {
+	issuer := g.a.keyring.Issuer(g.a.store.View())
+	if !strings.HasPrefix(issuer, "http") {
+		writeProblem(w, problem.New(problem.NotFound, "server.identity_issuer", "OpenID Connect discovery is not configured").
+			WithRemedy("set server.identity_issuer, or use %s", jwksPath))
+		return
+	}
+	writeDocument(w, map[string]any{
+		"issuer":                                issuer,
+		"jwks_uri":                              strings.TrimSuffix(issuer, "/") + jwksPath,
+		"response_types_supported":              []string{"id_token"},
+		"subject_types_supported":               []string{"public"},
+		"id_token_signing_alg_values_supported": []string{string(keyring.Algorithm)},
+	})
+}
+
+func writeDocument(w http.ResponseWriter, document any) {
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Cache-Control", "no-cache") // a new key signs immediately
+	_ = json.NewEncoder(w).Encode(document)     // fails only if the client has disconnected
+}

@@ -1,0 +1,91 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/berthd/berth/internal/pki"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/keyring"
+	"github.com/berthd/berth/server/state"
+)
+
+const fingerprintTimeout = 3 * time.Second
+
+func (s *Server) newKeyring() *keyring.Keyring {
+	return keyring.New(keyring.Config{
+		Store: s.store, Propose: s.cluster.Propose, CheckServers: s.cluster.checkFingerprints,
+		Issuer: s.cfg.IdentityIssuer, Log: s.log.With("part", "keyring"), WrappingKey: wrappingKey(s.cfg.Keys),
+	})
+}
+
+func wrappingKey(keys *pki.ServerKeys) []byte {
+	if keys == nil {
+		return nil
+	}
+	return keys.Derive("keyring")
+}
+
+// CheckKeys returns an error unless the keys decrypt every variable in the state.
+func CheckKeys(view *state.View, keys *pki.ServerKeys) error {
+	return keyring.New(keyring.Config{WrappingKey: wrappingKey(keys)}).CheckRestore(view)
+}
+
+// exportKeys returns the content of the key file, or nil if the server has none.
+func (s *Server) exportKeys() []byte {
+	if s.cfg.Keys == nil {
+		return nil
+	}
+	return s.cfg.Keys.Export()
+}
+
+// checkSnapshot returns an error unless the cluster can use the state in a snapshot.
+func (s *Server) checkSnapshot(r io.Reader) error {
+	restored, err := state.Read(r)
+	if err != nil {
+		return err
+	}
+	return cmp.Or(s.cluster.features.checkSnapshot(restored), s.keyring.CheckRestore(restored.View()))
+}
+
+// checkFingerprints implements keyring.Config.CheckServers.
+func (c *cluster) checkFingerprints(ctx context.Context, want string) error {
+	ctx, cancel := context.WithTimeout(ctx, fingerprintTimeout)
+	defer cancel()
+	peers, err := c.Peers()
+	if err != nil {
+		return err
+	}
+	for _, p := range peers {
+		if p.ID == c.ID() {
+			continue
+		}
+		conn, err := c.ServerConn(p.ID)
+		if err != nil {
+			return err
+		}
+		r, err := berthv1.NewKeyringPeerServiceClient(conn).GetSecretFingerprint(ctx, &berthv1.GetSecretFingerprintRequest{})
+		switch name := cmp.Or(p.Name, p.ID); {
+		case err != nil:
+			return fmt.Errorf("server %s did not answer: %w", name, err)
+		case r.GetFingerprint() == "":
+			return fmt.Errorf("server %s has none", name)
+		case r.GetFingerprint() != want:
+			return fmt.Errorf("server %s has a different one", name)
+		}
+	}
+	return nil
+}
+
+// keyringPeer answers the checkFingerprints of other servers.
+type keyringPeer struct {
+	berthv1.UnimplementedKeyringPeerServiceServer
+	keyring *keyring.Keyring
+}
+
+func (p keyringPeer) GetSecretFingerprint(context.Context, *berthv1.GetSecretFingerprintRequest) (*berthv1.GetSecretFingerprintResponse, error) {
+	return &berthv1.GetSecretFingerprintResponse{Fingerprint: p.keyring.Fingerprint()}, nil
+}
