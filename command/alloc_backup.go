@@ -157,8 +157,9 @@ func (a *app) allocBackupRestore() *cobra.Command {
 	var job string
 	var yes bool
 	ref := &berthv1.BackupRef{}
-	cmd := a.leaf("restore [ALLOC]", "Put a backup's disks back, or start a new virtual machine from them",
-		"Without -job the machine gets the disks of the backup, and is started anew: what it has written since is lost, and so are its snapshots. With -job a new machine starts beside it, as by berth alloc clone.",
+	cmd := a.leaf("restore [ALLOC]", "Restore a VM's disks from a backup, or start a new VM from them",
+		"Without -job, the VM restarts with the disks of the backup and loses its snapshots. Replaced persistent disks on the node go to the recycle bin. "+
+			"Disks on shared storage and ephemeral disks are overwritten permanently.\nWith -job, a new VM starts, as with berth alloc clone.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.backupsOf(ref, args)
 			if err != nil {
@@ -171,7 +172,8 @@ func (a *app) allocBackupRestore() *cobra.Command {
 			if ref.GetAllocId() == "" || ref.GetNode() != "" {
 				return problem.New(problem.Invalid, "ALLOC", "a machine gets its disks from its own node").WithRemedy("name an allocation without -node, or a new job with -job")
 			}
-			if err := a.confirm(yes, "Lose all that %s has written since the backup?", args[0]); err != nil {
+			a.warn(restoreWarnings(ctx, c, ref))
+			if err := a.confirm(yes, "Replace the disks of %s with the backup, and delete its snapshots?", args[0]); err != nil {
 				return err
 			}
 			f := a.newCopying(&o)
@@ -182,7 +184,7 @@ func (a *app) allocBackupRestore() *cobra.Command {
 				return err
 			}
 			return a.show(&o, f.backup, func() error {
-				a.printf("%s was started anew with the disks of backup %s.\n", args[0], f.backup.GetId())
+				a.printf("Restarted %s with the disks of backup %s.\n", args[0], f.backup.GetId())
 				return nil
 			})
 		})

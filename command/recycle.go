@@ -39,6 +39,10 @@ func (a *app) recycleList() *cobra.Command {
 			return err
 		}
 		return showList(a, &o, jobs, func() error {
+			if len(bin.GetDisks())+len(jobs) == 0 {
+				a.printf("The recycle bin is empty.\n")
+				return nil
+			}
 			if len(bin.GetDisks()) > 0 {
 				if err := a.diskTable(bin.GetDisks()); err != nil || len(jobs) == 0 {
 					return err
@@ -82,7 +86,8 @@ func (a *app) recycleRestore() *cobra.Command {
 				return err
 			}
 			if !job.GetStopped() {
-				return problem.New(problem.Conflict, args[0], "the job is not stopped: it has its disks")
+				return problem.New(problem.Conflict, args[0], "the job is not stopped: it has its disks").
+					WithRemedy("to restore earlier disks, pass an ID from berth recycle list")
 			}
 			r, err := c.Jobs.RegisterJob(ctx, &berthv1.RegisterJobRequest{Job: job, Check: true, CheckRevision: job.GetSpecRevision()})
 			if err != nil {

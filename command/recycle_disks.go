@@ -31,7 +31,11 @@ func (a *app) diskTable(disks []*berthv1.RetainedDisk) error {
 		if d.GetExpireTime() != nil {
 			kept = clock(d.GetExpireTime())
 		}
-		t.add(shortID(d.GetId()), d.Instance(), or(d.GetDisk(), "all"), d.GetNodeName(), mebibytes((d.GetBytes()+1<<20-1)>>20), kept, oneLine(d.GetReason()))
+		reason := oneLine(d.GetReason())
+		if d.GetOrphaned() && d.GetCopiedTo() != "" {
+			reason = "copied to " + shortID(d.GetCopiedTo()) + "; " + reason
+		}
+		t.add(shortID(d.GetId()), d.Instance(), or(d.GetDisk(), "all"), d.GetNodeName(), mebibytes((d.GetBytes()+1<<20-1)>>20), kept, reason)
 	}
 	return a.table(t)
 }
@@ -40,6 +44,12 @@ func (a *app) restoreDisk(ctx context.Context, c *client.Client, o *output, id, 
 	ctx, cancel := context.WithTimeout(ctx, restoreTimeout)
 	defer cancel()
 	r, err := c.Recycle.RestoreRetainedDisk(ctx, &berthv1.RestoreRetainedDiskRequest{DiskId: id, AllocId: to})
+	if problem.Is(err, problem.NotFound) {
+		if ids, _ := diskIDsOfJob(ctx, c, id); len(ids) > 0 { // otherwise err stands
+			return problem.New(problem.NotFound, id, "the job's disks are in the recycle bin, and must be restored by ID").
+				WithRemedy("run the job again if it was purged, then run berth recycle restore with an ID from berth recycle list")
+		}
+	}
 	if err != nil {
 		return err
 	}
@@ -53,17 +63,22 @@ func (a *app) restoreDisk(ctx context.Context, c *client.Client, o *output, id, 
 	})
 }
 
-// deleteDisks deletes the retained disks of the purged job with the given name, or else the disk with that id.
-func (a *app) deleteDisks(ctx context.Context, c *client.Client, given string, yes bool) error {
+// diskIDsOfJob returns the ids of a job's retained disks.
+func diskIDsOfJob(ctx context.Context, c *client.Client, job string) (ids []string, err error) {
 	bin, err := retainedDisks(ctx, c, &berthv1.ListRetainedDisksRequest{})
-	if err != nil {
-		return err
-	}
-	var ids []string
 	for _, d := range bin.GetDisks() {
-		if d.GetJob() == given && d.GetNamespace() == c.Namespace() {
+		if d.GetJob() == job && d.GetNamespace() == c.Namespace() {
 			ids = append(ids, d.GetId())
 		}
+	}
+	return ids, err
+}
+
+// deleteDisks deletes the retained disks of the purged job with the given name, or else the disk with that id.
+func (a *app) deleteDisks(ctx context.Context, c *client.Client, given string, yes bool) error {
+	ids, err := diskIDsOfJob(ctx, c, given)
+	if err != nil {
+		return err
 	}
 	if len(ids) == 0 {
 		ids = []string{given}

@@ -1,0 +1,34 @@
+package command
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/berthd/berth/client"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// restoreWarnings names the disks that an in-place restore overwrites instead of recycling. A
+// restore does not need permission to read the job, so a failed lookup yields a general warning.
+func restoreWarnings(ctx context.Context, c *client.Client, ref *berthv1.BackupRef) []string {
+	var job *berthv1.Job
+	alloc, err := c.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: ref.GetAllocId()})
+	if err == nil {
+		job, err = c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Namespace: alloc.GetNamespace(), Job: alloc.GetJob(), Version: alloc.GetJobVersion()})
+	}
+	if err != nil {
+		return []string{"a restore permanently overwrites ephemeral disks and disks on shared storage"}
+	}
+	const effect = "a restore overwrites it and keeps no copy in the recycle bin"
+	var warnings []string
+	for _, d := range job.GroupNamed(alloc.GetGroup()).PersistentDisks() {
+		switch {
+		case ref.GetTask() != "" && d.Task != ref.GetTask():
+		case d.Storage != "":
+			warnings = append(warnings, fmt.Sprintf("disk %q is on shared storage %q: %s", d.Name, d.Storage, effect))
+		case !job.KeepsDisks(alloc.GetGroup()):
+			warnings = append(warnings, fmt.Sprintf("disk %q is ephemeral: %s", d.Name, effect))
+		}
+	}
+	return warnings
+}
