@@ -18,7 +18,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/connectivity"
-	"google.golang.org/grpc/credentials/insecure"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -62,14 +61,7 @@ type cluster struct {
 func newCluster(t *testing.T, size int) *cluster {
 	c := &cluster{t: t, random: rand.New(rand.NewPCG(*seed, uint64(size))), logs: logDir(t), conns: map[string]*grpc.ClientConn{}}
 	for i := range size + 2 {
-		address := fmt.Sprintf("192.0.2.%d%d", size, i+1)
-		conn, err := grpc.NewClient("passthrough:///"+address+":7461", grpc.WithNoProxy(),
-			grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithUnaryInterceptor(withTimeout),
-			grpc.WithConnectParams(grpc.ConnectParams{MinConnectTimeout: 2 * time.Second,
-				Backoff: backoff.Config{BaseDelay: 200 * time.Millisecond, Multiplier: 1, MaxDelay: time.Second}}))
-		must(t, err)
-		t.Cleanup(func() { _ = conn.Close() })
-		c.pool, c.conns[address] = append(c.pool, address), conn
+		c.pool = append(c.pool, fmt.Sprintf("192.0.2.%d%d", size, i+1))
 	}
 	for i := range size {
 		name := fmt.Sprintf("s%d%d", size, i+1)
@@ -80,8 +72,18 @@ func newCluster(t *testing.T, size int) *cluster {
 		c.assign(s, c.pool[i])
 		c.servers = append(c.servers, s)
 	}
+	joinToken, admin := c.secure()
+	for _, address := range c.pool {
+		conn, err := grpc.NewClient("passthrough:///"+address+":7461", append(admin, grpc.WithNoProxy(), grpc.WithUnaryInterceptor(withTimeout),
+			grpc.WithConnectParams(grpc.ConnectParams{MinConnectTimeout: 2 * time.Second,
+				Backoff: backoff.Config{BaseDelay: 200 * time.Millisecond, Multiplier: 1, MaxDelay: time.Second}}))...)
+		must(t, err)
+		t.Cleanup(func() { _ = conn.Close() })
+		c.conns[address] = conn
+	}
 	c.start(c.servers...)
-	c.spawn("agent", os.Getenv("BERTH_BINARY"), "agent", "-config", c.logs, "-name", "agent", "-data-dir", fmt.Sprint("/run/agent", size),
+	c.enroll("join", "agent", fmt.Sprint("/run/agent", size), joinToken)
+	c.spawn("agent", os.Getenv("BERTH_BINARY"), "agent", "-config", c.configDir("agent"),
 		"-drivers", "mock", "-servers", strings.Join(c.pool[:size], ","))
 	return c
 }
@@ -127,7 +129,7 @@ func (c *cluster) start(servers ...*server) {
 	size := len(c.servers)
 	for _, s := range servers {
 		c.starts++
-		s.process = c.spawn(s.name, "ip", "netns", "exec", s.name, os.Getenv("BERTH_BINARY"), "server", "-config", c.logs, "-name", s.name,
+		s.process = c.spawn(s.name, "ip", "netns", "exec", s.name, os.Getenv("BERTH_BINARY"), "server", "-config", c.logs, "-config", c.configDir(s.name),
 			"-data-dir", s.dir, "-bind", s.ip, "-bootstrap-expect", strconv.Itoa(size), "-join", strings.Join(c.pool[:size], ","))
 	}
 	for _, s := range servers {

@@ -13,6 +13,7 @@ berth=${BERTH_BINARY:-$PWD/.build/berth}
 dir=$(mktemp -d /tmp/berth-demo.XXXXXX)
 servers=127.0.0.1:17461,127.0.0.1:27461,127.0.0.1:37461
 export BERTH_ADDR=$servers BERTH_AGENT_ADDRESS=127.0.0.1 NO_COLOR=1
+export BERTH_LOGIN_FILE=$dir/login.json BERTH_CACERT=$dir/s1.d/cluster-ca.pem BERTH_TOKEN=
 declare -A pids # of the daemons, by name
 began=$SECONDS
 
@@ -33,7 +34,7 @@ stop() {
 cleanup() {
   local code=$?
   trap - EXIT INT TERM
-  BERTH_ADDR=$servers
+  BERTH_ADDR=$servers BERTH_CACERT=$dir/s1.d/cluster-ca.pem
   if [ "$code" -ne 0 ]; then
     printf '\nThe demo failed. The last lines of the logs:\n'
     tail -n 15 "$dir"/*.log 2>/dev/null || true
@@ -64,18 +65,22 @@ shims() {
   echo "$n"
 }
 
-server() { # server N: its ports begin with N
+enroll_server() { # enroll_server N init|join [TOKEN]: its ports begin with N
   local n=$1
-  "$berth" server -name "s$n" -data-dir "$dir/s$n" -bootstrap-expect 3 \
-    -http-addr "127.0.0.1:${n}7460" -grpc-addr "127.0.0.1:${n}7461" -raft-addr "127.0.0.1:${n}7462" -gossip-addr "127.0.0.1:${n}7463" \
-    -join 127.0.0.1:17463,127.0.0.1:27463,127.0.0.1:37463 >>"$dir/s$n.log" 2>&1 &
+  "$berth" cluster "$2" -name "s$n" -config-dir "$dir/s$n.d" -data-dir "$dir/s$n" -bind 127.0.0.1 \
+    -http-addr "127.0.0.1:${n}7460" -grpc-addr "127.0.0.1:${n}7461" -raft-addr "127.0.0.1:${n}7462" -gossip-addr "127.0.0.1:${n}7463" "${@:3}"
+}
+
+server() { # server N
+  local n=$1
+  "$berth" server -config "$dir/s$n.d" >>"$dir/s$n.log" 2>&1 &
   pids[s$n]=$!
 }
 
 agent() { # agent N: its ports also begin with N
   local n=$1
   printf 'agent {\n  min_port = %s2000\n  max_port = %s2999\n  dns {\n    address = "127.0.0.1:%s7464"\n  }\n  qemu {\n    image_dirs = ["%s"]\n  }\n  container {\n    private = true\n    image_dirs = ["%s"]\n  }\n}\n' "$n" "$n" "$n" "$PWD/.build" "$PWD/.build" >"$dir/a$n.hcl"
-  "$berth" agent -name "n$n" -data-dir "$dir/n$n" -config "$dir/a$n.hcl" -servers "$BERTH_ADDR" >>"$dir/n$n.log" 2>&1 &
+  "$berth" agent -config "$dir/n$n.d" -config "$dir/a$n.hcl" >>"$dir/n$n.log" 2>&1 &
   pids[n$n]=$!
 }
 
@@ -114,13 +119,30 @@ shop_is() { [ "$(ask_shop)" = "$1" ]; }
 rollout() { "$berth" job status -t '{{.deployment.id}}' shop; }
 canary_waits() { "$berth" deployment status "$(rollout)" | grep -q 'to be promoted'; }
 
-say "3 servers and 3 agents start on loopback"
-for n in 1 2 3; do server $n; done
+say "3 servers and 3 agents form a secured cluster on loopback"
+enroll_server 1 init
+# The saved login covers only s1, which the demo may kill.
+BERTH_TOKEN=$(grep -o 'berth_[0-9a-f_]*' "$BERTH_LOGIN_FILE")
+server 1
 until_true 30 has_leader
-for n in 1 2 3; do agent $n; done
+server_token=$("$berth" cluster token create -role server -t '{{.secret}}')
+agent_token=$("$berth" cluster token create -t '{{.secret}}')
+echo
+for n in 2 3; do
+  enroll_server $n join "$server_token" | sed -n 1p
+  server $n
+done
+for n in 1 2 3; do
+  "$berth" cluster join -name "n$n" -config-dir "$dir/n$n.d" -data-dir "$dir/n$n" "$agent_token" | sed -n 1p
+  agent $n
+done
+three_voters() { [ "$("$berth" operator raft list -t '{{range .peers}}{{if .voter}}x{{end}}{{end}}')" = xxx ]; }
+until_true 30 three_voters
 until_true 30 nodes_ready
 "$berth" server members
 "$berth" node status
+note "a request without a token is refused:"
+if BERTH_TOKEN='' "$berth" job status; then exit 1; fi
 
 # shellcheck source=e2e/demo/workloads.sh
 . e2e/demo/workloads.sh

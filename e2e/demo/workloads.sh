@@ -70,7 +70,7 @@ show_devices() {
   say "GPUs and VFs are placed by topology, on simulated hardware"
   local code=0
   # Simulated nodes cannot join a real cluster. A -dev agent stops its tasks when it exits.
-  local -x BERTH_ADDR=127.0.0.1:18461
+  local -x BERTH_ADDR=127.0.0.1:18461 BERTH_CACERT=''
   BERTH_AGENT_DNS_DISABLED=true "$berth" agent -dev -name gpu1 -fake-hardware a100-pcie -drivers exec \
     -http-addr 127.0.0.1:18460 -grpc-addr "$BERTH_ADDR" -raft-addr 127.0.0.1:18462 -gossip-addr 127.0.0.1:18463 >"$dir/gpu1.log" 2>&1 &
   pids["gpu1"]=$!
