@@ -22,7 +22,7 @@ func (a *app) benchCommands() *cobra.Command {
 
 func (a *app) benchPlane() *cobra.Command {
 	p := bench.Plane{Apart: true}
-	var asJSON, verbose bool
+	var asJSON, verbose, compare bool
 	cmd := a.leaf("plane", "Measure the control plane: servers, placement, Raft, dispatch",
 		"Starts servers with their data on disk in this process and simulated agents in another, submits jobs through the API, and waits until every allocation is durable and acknowledged by its agent. Put -dir on the kind of disk that the servers will have.\n"+
 			"Rates count from the first submission until the last allocation is durable; one_submit figures are those of single jobs on the idle cluster afterwards.",
@@ -33,6 +33,13 @@ func (a *app) benchPlane() *cobra.Command {
 			}
 			if verbose {
 				p.Log = slog.NewTextHandler(a.Err, nil)
+			}
+			if compare {
+				cost, err := p.CompareSecured(ctx)
+				if err != nil {
+					return err
+				}
+				return a.printBench(cost, asJSON)
 			}
 			result, err := p.Run(ctx)
 			if err != nil {
@@ -48,6 +55,8 @@ func (a *app) benchPlane() *cobra.Command {
 	f.StringVar(&p.Dir, "dir", "", "`directory` for the servers' data, which is removed at the end (default the system's for temporary files)")
 	f.DurationVar(&p.Timeout, "timeout", 10*time.Minute, "`duration` after which to give up")
 	f.StringVar(&p.CPUProfile, "cpuprofile", "", "`file` for a CPU profile of the servers; FILE.opening takes the time until all sessions are open, FILE.restart a server's restart, FILE.agents the simulated agents' (go tool pprof reads them)")
+	f.BoolVar(&p.Secured, "secured", false, "use mTLS with one connection per node, tokens and the audit log")
+	f.BoolVar(&compare, "compare-secured", false, "run unsecured and secured, and print the ratios")
 	f.BoolVar(&verbose, "verbose", false, "print what the servers log to stderr")
 	f.BoolVar(&asJSON, "json", false, "print the figures as JSON")
 	return cmd
@@ -63,6 +72,8 @@ func (a *app) benchFleet() *cobra.Command {
 		})
 	cmd.Hidden = true
 	cmd.Flags().IntVar(&f.Nodes, "nodes", 1000, "`number` of nodes")
+	cmd.Flags().StringVar(&f.Dir, "dir", "", "`directory` of the run")
+	cmd.Flags().BoolVar(&f.OwnConns, "own-conns", false, "open one connection per node")
 	cmd.Flags().StringVar(&f.CPUProfile, "cpuprofile", "", "`file` for a CPU profile")
 	return cmd
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/berthd/berth/internal/pki"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/dispatch"
 )
@@ -32,6 +33,10 @@ type agents struct {
 	// seen is told of n new allocations of a job that have come to an agent with its
 	// session at a server (by its place among the servers).
 	seen func(job string, server, n int, at time.Time)
+
+	dir      string // see Fleet
+	ownConns bool
+	keys     *pki.ServerKeys // nil: unsecured
 }
 
 // newNode makes a node, whose session will be at server i modulo their number: of 2 cells with 32 threads and 128 GiB each.
@@ -53,14 +58,19 @@ func newNode(i, servers int) *berthv1.Node {
 	}
 }
 
+func connect(target string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
+	return grpc.NewClient(target, append(options, grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(64<<20), grpc.ForceCodecV2(dispatch.Codec())))...)
+}
+
 // run holds a session for each node until ctx ends; ready is called once all are open.
-func (a *agents) run(ctx context.Context, servers []string, ready func()) error {
+func (a *agents) run(ctx context.Context, servers []string, ready func()) (err error) {
+	if a.keys, err = loadKeys(a.dir); err != nil {
+		return err
+	}
 	var clients []link
 	for range conns {
 		for i, address := range servers {
-			conn, err := grpc.NewClient("passthrough:///"+address,
-				grpc.WithTransportCredentials(insecure.NewCredentials()),
-				grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(64<<20), grpc.ForceCodecV2(dispatch.Codec())))
+			conn, err := connect("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()))
 			if err != nil {
 				return fmt.Errorf("connecting to %s: %w", address, err)
 			}

@@ -24,6 +24,10 @@ type Fleet struct {
 	Nodes   int
 	// CPUProfile takes a profile of the agents. Empty: none.
 	CPUProfile string
+	// Dir is the directory of the run. It holds the keys if the run is secured.
+	Dir string
+	// OwnConns gives each agent its own connection even if the run is not secured.
+	OwnConns bool
 }
 
 // Run holds the sessions until in ends, and writes what happens to out: "ready" once all
@@ -55,6 +59,7 @@ func (f Fleet) Run(ctx context.Context, in io.Reader, out io.Writer) (err error)
 		of := arrival{job, server}
 		come[of] = arrived{come[of].n + n, at}
 	})
+	a.dir, a.ownConns = f.Dir, f.OwnConns
 	go func() {
 		for tick := time.NewTicker(tellEvery); ctx.Err() == nil; <-tick.C {
 			mu.Lock()
@@ -140,7 +145,8 @@ func self(ctx context.Context, args ...string) (*exec.Cmd, error) {
 
 // startFleet starts this program as a Fleet and follows what it says.
 func (r *run) startFleet(ctx context.Context, ready chan<- struct{}) error {
-	cmd, err := self(ctx, "fleet", "-nodes", fmt.Sprint(r.plane.Nodes), "-cpuprofile="+added(r.plane.CPUProfile, ".agents"), strings.Join(r.address, ","))
+	cmd, err := self(ctx, "fleet", "-nodes", fmt.Sprint(r.plane.Nodes), "-cpuprofile="+added(r.plane.CPUProfile, ".agents"),
+		"-dir", r.dir, fmt.Sprint("-own-conns=", r.plane.ownConns), strings.Join(r.address, ","))
 	if err != nil {
 		return err
 	}

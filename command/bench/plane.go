@@ -20,7 +20,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server"
@@ -43,6 +42,10 @@ type Plane struct {
 	Log slog.Handler
 	// Progress takes words for people; may be io.Discard.
 	Progress io.Writer
+	// Secured turns on mTLS, tokens and the audit log.
+	Secured bool
+
+	ownConns bool // each agent has its own connection; implied by Secured
 }
 
 // Result is what was measured. Rates count from the first submission to the last
@@ -155,6 +158,7 @@ type run struct {
 	dir                  string
 	fleet                atomic.Int64 // process id; 0: the agents are in this process
 	result               *Result
+	dialOptions          []grpc.DialOption // of the API client
 }
 
 // dirOf is where the i-th server has its data.
@@ -163,6 +167,9 @@ func (r *run) dirOf(i int) string { return filepath.Join(r.dir, fmt.Sprint("s", 
 func (r *run) say(format string, args ...any) { fmt.Fprintf(r.plane.Progress, format+"\n", args...) }
 
 func (r *run) measure(ctx context.Context, group *errgroup.Group) error {
+	if err := r.createCredentials(); err != nil {
+		return err
+	}
 	for i := range r.plane.Servers {
 		if err := r.startServer(ctx, group, r.dirOf(i)); err != nil {
 			return err
@@ -170,6 +177,9 @@ func (r *run) measure(ctx context.Context, group *errgroup.Group) error {
 	}
 	leader, err := r.waitLeader(ctx)
 	if err != nil {
+		return err
+	}
+	if err := r.importToken(ctx); err != nil {
 		return err
 	}
 	r.say("%d servers are up", r.plane.Servers)
@@ -302,6 +312,7 @@ func (r *run) startAgents(ctx context.Context, group *errgroup.Group) error {
 		group.Go(func() error { return r.startFleet(ctx, ready) })
 	} else {
 		a := newAgents(r.plane.Nodes, r.plane.Servers, r.seen)
+		a.dir, a.ownConns = r.dir, r.plane.ownConns
 		group.Go(func() error { return a.run(ctx, r.address, func() { close(ready) }) })
 	}
 	select {
@@ -379,7 +390,7 @@ func (r *run) conn(address string) (*grpc.ClientConn, error) {
 	if c := r.conns[address]; c != nil {
 		return c, nil
 	}
-	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient("passthrough:///"+address, r.dialOptions...)
 	if err != nil {
 		return nil, fmt.Errorf("connecting to %s: %w", address, err)
 	}

@@ -18,6 +18,16 @@ func TestPlaneMeasures(t *testing.T) {
 	}
 }
 
+func TestPlaneSecured(t *testing.T) {
+	r, err := Plane{Secured: true, Servers: 3, Nodes: 5, Allocs: 40, Jobs: 4, Dir: t.TempDir(), Timeout: 2 * time.Minute, Progress: io.Discard}.Run(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r.AllocsPerSecond <= 0 || r.DoubleGrants != 0 || r.RestartSeconds <= 0 {
+		t.Errorf("implausible: %+v", r)
+	}
+}
+
 func TestPlaneRefusesNonsense(t *testing.T) {
 	if _, err := (Plane{Servers: 1, Nodes: 1, Allocs: 1, Jobs: 2}).Run(context.Background()); err == nil {
 		t.Error("more jobs than allocations were accepted")

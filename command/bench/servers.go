@@ -79,6 +79,9 @@ func (p *Plane) server(dir string, ports []string, join string) (*server.Server,
 	if join != "" {
 		cfg.Consensus.Join = []string{join}
 	}
+	if err := secure(&cfg); err != nil {
+		return nil, nil, err
+	}
 	s, err := server.New(cfg)
 	if err != nil {
 		return nil, nil, fmt.Errorf("making a server: %w", err)

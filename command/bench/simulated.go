@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
@@ -28,6 +29,7 @@ type link struct {
 // simulated is one node's agent.
 type simulated struct {
 	agents *agents
+	creds  credentials.TransportCredentials
 	node   *berthv1.Node
 	server int // that it dialled last
 	known  map[rows.ID]struct{}
@@ -48,7 +50,11 @@ type simulated struct {
 func (a *agents) session(ctx context.Context, links []link, at int, node *berthv1.Node, opened func()) error {
 	once := sync.OnceFunc(opened)
 	defer once()
-	s := &simulated{agents: a, node: node, known: map[rows.ID]struct{}{}}
+	creds, err := nodeCredentials(a.keys, node)
+	if err != nil {
+		return err
+	}
+	s := &simulated{agents: a, creds: creds, node: node, known: map[rows.ID]struct{}{}}
 	pause := shortestPause
 	for ; ; at++ {
 		began, to := time.Now(), links[at%len(links)]
@@ -77,6 +83,14 @@ func (s *simulated) dial(ctx context.Context, to link, opened func()) error {
 	s.period.Store(0)
 	s.reported, s.updates = nil, nil // a new session begins with everything, and so does what is to be told
 	var err error
+	if s.agents.ownConns || s.agents.keys != nil {
+		// The buffer sizes are those of a real agent.
+		to.ClientConn, err = connect(to.Target(), grpc.WithTransportCredentials(s.creds), grpc.WithReadBufferSize(16<<10), grpc.WithWriteBufferSize(16<<10))
+		if err != nil {
+			return err
+		}
+		defer func() { _ = to.Close() }()
+	}
 	if s.stream, err = to.NewStream(ctx, &berthv1.AgentService_ServiceDesc.Streams[0], berthv1.AgentService_Session_FullMethodName); err != nil {
 		return err
 	}
