@@ -54,6 +54,11 @@ func (k *Keeper) Release(o *Owner, collected bool) error {
 	if err := k.seal(r, o.ran()); err != nil {
 		return err
 	}
+	if collected && !r.Discard { // otherwise replaced disks are kept, or deleted, with the directory
+		if err := k.collectReplaced(r); err != nil {
+			return err
+		}
+	}
 	r.retire(o)
 	if floor := time.Now().Add(minRetention); r.Retention == nil && r.Expires.Before(floor) {
 		r.Expires = floor

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/berthd/berth/agent/internal/hook"
+	"github.com/berthd/berth/internal/persist"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -104,6 +105,21 @@ func TestAMistypedImageCanBeReverted(t *testing.T) {
 		if got, bin := content(f.dataDir("fixed"), "root.qcow2"), f.retained(nil); got != "marker" || len(bin) != 0 {
 			t.Errorf("%s: disk %q, bin %v", point, got, bin)
 		}
+	}
+}
+
+func TestReleaseListsDisksReplacedSinceTheLastScan(t *testing.T) {
+	f := newFixture(t)
+	o := f.released()
+	_, err := persist.Preserve(filepath.Join(f.allocDir("old"), "tasks/t/machine"), "root")
+	f.must(err)
+	f.must(f.Release(o, true))
+	reasons := map[string]string{}
+	for _, d := range f.binned() {
+		reasons[d.GetDisk()] = d.GetReason()
+	}
+	if len(reasons) != 2 || reasons["root"] != reasonRestored {
+		t.Errorf("bin = %v, want the directory and the replaced disk", reasons)
 	}
 }
 
