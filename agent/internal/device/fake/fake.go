@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
+	"sync"
 
 	cdi "tags.cncf.io/container-device-interface/specs-go"
 
@@ -26,7 +28,14 @@ const (
 
 // Provider implements device.Provider for one profile.
 type Provider struct {
-	name      string
+	profile
+	name string
+
+	mu      sync.Mutex
+	layouts map[string][]string // MIG profiles by GPU ID
+}
+
+type profile struct {
 	model     string
 	gpus      int
 	memoryMiB uint64
@@ -35,21 +44,28 @@ type Provider struct {
 	mig    []string
 }
 
-var profiles = map[string]Provider{
+var profiles = map[string]profile{
 	"h100":      {model: "NVIDIA H100 80GB HBM3", gpus: 8, memoryMiB: 80 << 10, linked: 8},
 	"a100-pcie": {model: "NVIDIA A100 80GB PCIe", gpus: 8, memoryMiB: 80 << 10, linked: 2},
-	"a100-mig":  {model: "NVIDIA A100 80GB PCIe", gpus: 4, memoryMiB: 80 << 10, mig: []string{"3g.40gb", "2g.20gb", "1g.10gb", "1g.10gb"}},
+	"a100-mig":  {model: "NVIDIA A100 80GB PCIe", gpus: 4, memoryMiB: 80 << 10, linked: 1, mig: []string{"3g.40gb", "2g.20gb", "1g.10gb", "1g.10gb"}},
 	"sriov":     {},
 }
 
 // New returns the provider of a profile.
-func New(profile string) (*Provider, error) {
-	p, ok := profiles[profile]
+func New(name string) (*Provider, error) {
+	spec, ok := profiles[name]
 	if !ok {
-		return nil, fmt.Errorf("unknown hardware profile %q; the profiles are %s", profile, strings.Join(slices.Sorted(maps.Keys(profiles)), ", "))
+		return nil, fmt.Errorf("unknown hardware profile %q; the profiles are %s", name, strings.Join(slices.Sorted(maps.Keys(profiles)), ", "))
 	}
-	p.name = profile
-	return &p, nil
+	p := &Provider{profile: spec, name: name, layouts: map[string][]string{}}
+	for i := range p.gpus {
+		p.layouts[gpuID(i)] = p.mig
+	}
+	return p, nil
+}
+
+func gpuID(i int) string {
+	return "gpu" + strconv.Itoa(i)
 }
 
 // Hardware returns the simulated CPUs and memory.
@@ -74,6 +90,8 @@ func (*Provider) Name() string { return "fake" }
 
 // Discover implements device.Provider.
 func (p *Provider) Discover(*berthv1.Hardware) (devices []*device.Device, _ []string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	add := func(id, kind, vendor, model string, root int) *device.Device {
 		d := &device.Device{Device: &berthv1.Device{
 			Id: id, Kind: kind, Vendor: vendor, Model: model, Healthy: true, IommuGroup: -1,
@@ -83,19 +101,21 @@ func (p *Provider) Discover(*berthv1.Hardware) (devices []*device.Device, _ []st
 		return d
 	}
 	for i := range p.gpus {
-		for k, profile := range p.mig {
+		id := gpuID(i)
+		for k, name := range p.layouts[id] {
 			d := add(fmt.Sprintf("gpu%d-mig%d", i, k), device.KindMIG, "NVIDIA", p.model, i*roots/p.gpus)
-			d.Set("profile", profile)
-			d.MemoryMib = map[string]uint64{"3g.40gb": 40 << 10, "2g.20gb": 20 << 10, "1g.10gb": 10 << 10}[profile]
+			d.Attributes = map[string]string{"driver": "nvidia", "profile": name, "parent": id}
+			d.Function, d.MemoryMib = id, migProfiles[name].memoryMiB
 		}
-		if len(p.mig) > 0 {
+		if len(p.layouts[id]) > 0 {
 			continue
 		}
-		d := add(fmt.Sprintf("gpu%d", i), device.KindGPU, "NVIDIA", p.model, i*roots/p.gpus)
-		d.MemoryMib, d.ShareableMilli = p.memoryMiB, 1
+		d := add(id, device.KindGPU, "NVIDIA", p.model, i*roots/p.gpus)
+		d.Set("driver", "nvidia")
+		d.Function, d.MemoryMib, d.ShareableMilli = id, p.memoryMiB, 1
 		for peer := range p.gpus {
-			if peer != i && peer/p.linked == i/p.linked {
-				d.Links = append(d.Links, &berthv1.DeviceLink{Peer: fmt.Sprintf("gpu%d", peer), Type: topology.NVLink, Lanes: 12})
+			if peer != i && peer/p.linked == i/p.linked && len(p.layouts[gpuID(peer)]) == 0 {
+				d.Links = append(d.Links, &berthv1.DeviceLink{Peer: gpuID(peer), Type: topology.NVLink, Lanes: 12})
 			}
 		}
 	}
@@ -108,7 +128,17 @@ func (p *Provider) Discover(*berthv1.Hardware) (devices []*device.Device, _ []st
 	return devices, nil
 }
 
-// Prepare tells the task that its devices do not exist.
-func (p *Provider) Prepare(context.Context, *device.Request) (*cdi.ContainerEdits, error) {
-	return &cdi.ContainerEdits{Env: []string{"BERTH_SIMULATED=" + p.name}}, nil
+// Prepare marks the task as simulated and sets its GPU memory budget.
+func (p *Provider) Prepare(_ context.Context, r *device.Request) (*cdi.ContainerEdits, error) {
+	edits := &cdi.ContainerEdits{Env: []string{"BERTH_SIMULATED=" + p.name}}
+	var budgets []string
+	for _, g := range r.Grants {
+		if g.GetKind() != device.KindVF {
+			budgets = append(budgets, strconv.FormatUint(g.GetMemoryMib()*uint64(g.ShareMilli)/topology.WholeDevice, 10))
+		}
+	}
+	if len(budgets) > 0 {
+		edits.Env = append(edits.Env, "BERTH_GPU_MEMORY_MIB="+strings.Join(budgets, ","))
+	}
+	return edits, nil
 }
