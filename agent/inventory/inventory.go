@@ -14,6 +14,7 @@ import (
 	"context"
 	"os"
 	"runtime"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -60,12 +61,23 @@ func (i *Inventory) Read(ctx context.Context) *Reading {
 	if i.path == "/" {
 		i.ask(ctx, r)
 	}
+	warnIfEmpty(r.Hardware)
 	r.Hardware.DiskMib = i.disk.readMiB(i.dataDir)
 	attributes(r.Attributes).number(AttrDiskTotal, r.Hardware.GetDiskMib())
 	if r.Arch == "" {
 		r.Arch = runtime.GOARCH
 	}
 	return r
+}
+
+// warnIfEmpty explains hardware on which nothing can be placed.
+func warnIfEmpty(hw *berthv1.Hardware) {
+	if !slices.ContainsFunc(hw.GetCells(), func(c *berthv1.Cell) bool { return len(c.GetCores()) > 0 }) {
+		hw.Warnings = append(hw.Warnings, "no CPUs found: sys/devices/system/cpu is missing or unreadable")
+	}
+	if !slices.ContainsFunc(hw.GetCells(), func(c *berthv1.Cell) bool { return c.GetMemoryMib() > 0 }) {
+		hw.Warnings = append(hw.Warnings, "no memory found: the meminfo files in proc and sys/devices/system/node are missing or unreadable")
+	}
 }
 
 // read fills in what the files tell.

@@ -40,9 +40,38 @@ func (d Devices) check(bad func(field, remedy, format string, args ...any)) {
 	if _, err := netip.ParseAddrPort(d.MetricsAddress); err != nil && d.MetricsAddress != "" {
 		bad("agent.devices.metrics_address", `write it like "127.0.0.1:7465"`, "invalid address %q", d.MetricsAddress)
 	}
+	d.checkAddresses(bad)
+}
+
+// checkAddresses checks that every VF gets an address that is unique on its network.
+func (d Devices) checkAddresses(bad func(field, remedy, format string, args ...any)) {
+	type endpoint struct {
+		network string
+		vlan    int
+		ip      netip.Addr
+	}
+	owners := map[endpoint]string{}
 	for _, pf := range d.SRIOV {
-		if _, err := netip.ParsePrefix(pf.FirstAddress); err != nil && pf.FirstAddress != "" {
-			bad(fmt.Sprintf("agent.devices.sriov[%s].first_address", pf.Name), `write it like "10.20.1.10/16"`, "invalid address %q", pf.FirstAddress)
+		if pf.FirstAddress == "" {
+			continue
+		}
+		field := fmt.Sprintf("agent.devices.sriov[%s].first_address", pf.Name)
+		first, err := netip.ParsePrefix(pf.FirstAddress)
+		if err != nil || first.Addr().IsMulticast() || first.Addr().IsUnspecified() {
+			bad(field, `write it like "10.20.1.10/16"`, "invalid address %q", pf.FirstAddress)
+			continue
+		}
+		for n, ip := 0, first.Addr(); n < max(pf.VFs, 1); n, ip = n+1, ip.Next() {
+			if broadcast := ip.Is4() && first.Bits() < 31 && !first.Contains(ip.Next()); broadcast || !first.Contains(ip) {
+				bad(field, "use a lower address or a larger subnet", "%s leaves no address for VF %d", first, n)
+				break
+			}
+			e := endpoint{pf.Network, pf.VLAN, ip}
+			if owner, taken := owners[e]; taken {
+				bad(field, "use a separate range for each PF", "%s is also the address of a VF of %s", ip, owner)
+				break
+			}
+			owners[e] = pf.Name
 		}
 	}
 }

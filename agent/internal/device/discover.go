@@ -26,6 +26,7 @@ func (m *Manager) Discover(hw *berthv1.Hardware) {
 
 	m.mu.Lock()
 	devices := m.merge(found, hw)
+	hw.Warnings = append(hw.Warnings, m.cfg.Selection.warnings(slices.Concat(found, devices), hw)...)
 	linkBySwitch(devices)
 	m.hardware, m.devices = snapshot, map[string]*Device{}
 	for _, d := range devices {
@@ -42,7 +43,11 @@ func (m *Manager) merge(found []*Device, hw *berthv1.Hardware) (devices []*Devic
 	kinds := map[string]bool{}
 	for _, c := range m.claims {
 		if !slices.ContainsFunc(devices, func(d *Device) bool { return d.GetId() == c.Device.GetId() }) {
-			devices, kinds[c.Device.GetKind()] = append(devices, withHealth(c.Device, found, hw)), true
+			d := withHealth(c.Device, found, hw)
+			if !m.cfg.Selection.Offers(d) {
+				d.Withhold("excluded by the agent configuration")
+			}
+			devices, kinds[d.GetKind()] = append(devices, d), true
 		}
 	}
 	seen, dropped := slices.Clone(devices), 0
@@ -56,6 +61,9 @@ func (m *Manager) merge(found []*Device, hw *berthv1.Hardware) (devices []*Devic
 		case len(devices) >= topology.MaxDevices || !kinds[d.GetKind()] && len(kinds) >= topology.MaxKinds:
 			dropped++
 		default:
+			if d.InUse {
+				d.Withhold("in use outside Berth")
+			}
 			if m.locked[d.Function] {
 				d.Withhold("being reconfigured")
 			}

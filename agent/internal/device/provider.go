@@ -76,6 +76,8 @@ type Device struct {
 	Covers string `json:"covers,omitempty"`
 	// Optional devices are offered only if the operator includes them.
 	Optional bool `json:"-"`
+	// InUse devices are withheld unless a task of this agent holds them.
+	InUse bool `json:"-"`
 	// Provider is set by the Manager.
 	Provider string `json:"provider"`
 

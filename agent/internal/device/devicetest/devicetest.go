@@ -38,6 +38,8 @@ func NewHost(t *testing.T) *Host {
 	h.File("sys/devices/system/cpu/online", "0-1")
 	h.File("sys/devices/system/node/node0/cpulist", "0")
 	h.File("sys/devices/system/node/node1/cpulist", "1")
+	h.File("sys/devices/system/node/node0/meminfo", "Node 0 MemTotal: 1048576 kB")
+	h.File("sys/devices/system/node/node1/meminfo", "Node 1 MemTotal: 1048576 kB")
 	h.File("sys/bus/pci/drivers/vfio-pci/bind", "")
 	h.Symlink("dev/vfio/vfio", os.DevNull)
 	return h

@@ -46,7 +46,7 @@ func (p Provider) Discover(hw *berthv1.Hardware) (devices []*device.Device, _ []
 // kindOf returns "" for a function that is never offered.
 func kindOf(f *berthv1.PciFunction) string {
 	switch class := f.GetClass(); {
-	case class == "", class == "0600", class == "0601", class == "0604":
+	case class == "", f.GetVendorId() == "", class == "0600", class == "0601", class == "0604":
 		return ""
 	case strings.HasPrefix(class, "03"), class == "1200" && f.GetVendorId() == "1002": // AMD Instinct
 		return device.KindGPU

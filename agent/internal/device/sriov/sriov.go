@@ -6,6 +6,7 @@ package sriov
 import (
 	"fmt"
 	"net/netip"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -66,7 +67,7 @@ func (p *Provider) currentHardware() *berthv1.Hardware {
 // Discover implements device.Provider.
 func (p *Provider) Discover(hw *berthv1.Hardware) (devices []*device.Device, warnings []string) {
 	for _, f := range hw.GetPci() {
-		if pf := device.FindFunction(hw, f.GetPf()); pf != nil && strings.HasPrefix(f.GetClass(), "02") {
+		if pf := device.FindFunction(hw, f.GetPf()); pf != nil && f.GetVendorId() != "" && strings.HasPrefix(f.GetClass(), "02") {
 			devices = append(devices, p.describe(f, pf))
 		}
 	}
@@ -90,6 +91,7 @@ func (p *Provider) Discover(hw *berthv1.Hardware) (devices []*device.Device, war
 func (p *Provider) describe(vf, pf *berthv1.PciFunction) *device.Device {
 	d, config := device.FromPCI(device.KindVF, vf), p.config(pf)
 	d.Set("network", config.Network)
+	d.Set("pf.address", pf.GetAddress())
 	d.Set("pf", pf.GetAddress())
 	if len(pf.GetInterfaces()) > 0 {
 		d.Set("pf", pf.GetInterfaces()[0])
@@ -97,6 +99,9 @@ func (p *Provider) describe(vf, pf *berthv1.PciFunction) *device.Device {
 	if config.VLAN > 0 {
 		d.Set("vlan", strconv.Itoa(config.VLAN))
 	}
+	// The directory is empty while the interface is in another network namespace.
+	interfaces, err := os.ReadDir(p.bus.Path(vf.GetAddress(), "net"))
+	d.InUse = err == nil && len(interfaces) == 0
 	ours := slices.ContainsFunc(vf.GetInterfaces(), func(name string) bool { return strings.HasPrefix(name, interfacePrefix) })
 	if vf.GetProtected() != "" && !ours {
 		d.Withhold("in use as the " + vf.GetProtected())

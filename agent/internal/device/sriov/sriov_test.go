@@ -9,6 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/berthd/berth/agent/internal/device"
 	"github.com/berthd/berth/agent/internal/device/devicetest"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -57,6 +58,34 @@ func TestVFCount(t *testing.T) {
 				t.Errorf("%s: wrote %q and discovered:\n%s", tc.situation, writes, got)
 			}
 		})
+	}
+}
+
+func TestOfferedVFs(t *testing.T) {
+	const pf, vf = "0000:01:00.0", "0000:01:10.0"
+	h := devicetest.NewHost(t)
+	h.Add(pf, "0200", "8086", "igb", "1")
+	h.Symlink("sys/class/net/ens1", "../../devices/"+pf+"/net/ens1")
+	dir := h.Add(vf, "0200", "8086", "igbvf", "2")
+	h.Symlink(dir+"/physfn", "../"+pf)
+	h.File(dir+"/net/eth1", "")
+	p := New(h.Bus, nil)
+	for _, name := range []string{pf, "ens1"} {
+		m := device.NewManager(device.Config{Providers: []device.Provider{p}, Selection: device.Selection{Exclude: []string{name}}})
+		if got := h.Discover(m); got != "" {
+			t.Errorf("with PF %s excluded: %s", name, got)
+		}
+	}
+
+	m, task := h.Manager(p), h.Task("a", "exec", "vf", vf)
+	m.Setup(t.Context(), task) // claims the VF, then fails to configure it
+	os.Remove(h.Path(vf, "net/eth1"))
+	if got := h.Discover(m); got != "vf "+vf+" 1 healthy" {
+		t.Errorf("in a task's namespace: %s", got)
+	}
+	m.Teardown(t.Context(), &task.Alloc)
+	if got := h.Discover(m); got != "vf "+vf+" 1 in use outside Berth" {
+		t.Errorf("in another program's namespace: %s", got)
 	}
 }
 
