@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -44,7 +45,7 @@ func groupNeeds(g *berthv1.Group) string {
 		r := t.GetResources()
 		cores, shared, memory = cores+r.GetCores(), shared+r.GetCpuMilli(), memory+t.ReservedMemoryMiB()
 		for _, d := range r.GetDevices() {
-			devices[d.GetKind()] += max(d.GetCount(), 1)
+			devices[d.GetKind()] += max(d.GetCount(), 1) * cmp.Or(d.GetShareMilli(), 1000)
 		}
 		for _, h := range r.GetHugepages() {
 			pages[h.GetSizeKib()] += h.GetCount()
@@ -56,7 +57,7 @@ func groupNeeds(g *berthv1.Group) string {
 		if len(kind) <= 3 {
 			name = strings.ToUpper(kind)
 		}
-		parts = append(parts, fmt.Sprintf("%d %s", devices[kind], name))
+		parts = append(parts, thousandths(uint64(devices[kind]))+" "+name)
 	}
 	if cores > 0 {
 		parts = append(parts, count(cores, "core"))

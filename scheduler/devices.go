@@ -82,8 +82,18 @@ func (d *deviceNeed) words() string {
 	if d.share < topology.WholeDevice {
 		text = fmt.Sprintf("%d/1000 of %d %s", d.share, d.count, d.kind)
 	}
+	var filters []string
 	if d.model != "" {
-		text += " (" + d.model + ")"
+		filters = append(filters, d.model)
+	}
+	if d.memory > 0 {
+		filters = append(filters, "at least "+memoryWords(d.memory))
+	}
+	for i := range d.checks {
+		filters = append(filters, d.checks[i].text)
+	}
+	if len(filters) > 0 {
+		text += " (" + strings.Join(filters, ", ") + ")"
 	}
 	if d.link != "" {
 		text += " linked by " + d.link
