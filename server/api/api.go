@@ -32,6 +32,7 @@ import (
 	"github.com/berthd/berth/server/external"
 	"github.com/berthd/berth/server/images"
 	"github.com/berthd/berth/server/internal/keyring"
+	"github.com/berthd/berth/server/internal/trust"
 	"github.com/berthd/berth/server/peers"
 	"github.com/berthd/berth/server/state"
 )
@@ -148,7 +149,7 @@ func New(c Config) (*API, error) {
 	}
 	a.life, a.end = context.WithCancelCause(context.Background())
 	if a.cluster = c.Cluster; a.cluster == nil {
-		a.cluster = berthv1.UnimplementedClusterServiceServer{}
+		a.cluster = &trust.Service{}
 	}
 	if a.leaderWait == 0 {
 		a.leaderWait = defaultLeaderWait
