@@ -96,9 +96,9 @@ func addAddresses(nics []*berthv1.Nic) {
 	}
 }
 
-// diskSpace is the disk that allocations may take: what was free when the agent first
-// looked, and what allocations had of it then. Looking again would count what they
-// write as the node's loss.
+// diskSpace is the disk capacity offered to allocations: the free space plus what allocations
+// already use. Measuring it continuously would update the node with every write, so it is measured
+// again only when the filesystem is resized or has clearly more free space than is offered.
 type diskSpace struct{ total, mib uint64 }
 
 func (d *diskSpace) readMiB(dataDir string) uint64 {
@@ -106,7 +106,7 @@ func (d *diskSpace) readMiB(dataDir string) uint64 {
 	if err != nil {
 		return d.mib
 	}
-	if use.Total != d.total {
+	if use.Total != d.total || use.Free>>20 > d.mib+d.mib/4 {
 		d.total = use.Total
 		d.mib = (use.Free + usedBy(filepath.Join(dataDir, "allocs"))) >> 20
 	}
