@@ -206,13 +206,15 @@ func (c *Consensus) start() (_ *running, err error) {
 	if err != nil {
 		return nil, err
 	}
+	in := newInbox(r.trans)
 	err = guard(func() (err error) {
-		r.raft, err = raft.NewRaft(c.conf.raftConfig(), c.fsm, cache, c.stores.Stable, c.stores.Snapshots, r.trans)
+		r.raft, err = raft.NewRaft(c.conf.raftConfig(), c.fsm, cache, c.stores.Stable, c.stores.Snapshots, in)
 		return err
 	})
 	if err != nil {
-		return nil, errors.Join(storeProblem(c.stores.dir, "", fmt.Errorf("replaying the log: %w: %w", errDamaged, err)), r.trans.Close())
+		return nil, errors.Join(storeProblem(c.stores.dir, "", fmt.Errorf("replaying the log: %w: %w", errDamaged, err)), in.Close())
 	}
+	in.raft.Store(r.raft)
 	set, _ := c.stores.Stable.Get(keySet)
 	r.self = Member{ID: c.conf.ID, Name: c.conf.Name, State: Alive, RaftAddress: string(trans.LocalAddr()), GRPCAddress: c.conf.GRPCAddress,
 		HTTPAddress: c.conf.HTTPAddress, Version: c.conf.Version, Cluster: c.conf.Cluster, Expect: c.conf.BootstrapExpect,
