@@ -1,11 +1,8 @@
 package chaos
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
@@ -18,9 +15,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/consensus"
 	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/state"
 )
 
 var registers = []string{"register-a", "register-b"}
@@ -121,45 +116,4 @@ func (w *workload) check() {
 	for double := range w.grants.doubles {
 		t.Error(double)
 	}
-}
-
-// commonState waits until all servers have the same state, and returns it.
-func (c *cluster) commonState() (common *state.View) {
-	c.eventually("identical state on all servers", func() error {
-		for i, s := range c.servers {
-			view, err := fetchState(c.t.Context(), c.conns[s.ip])
-			if err != nil {
-				return fmt.Errorf("%s: %w", s.name, err)
-			}
-			if i > 0 && !bytes.Equal(view.Hash(), common.Hash()) {
-				return fmt.Errorf("%s at revision %d differs from %s at %d", s.name, view.Revision(), c.servers[i-1].name, common.Revision())
-			}
-			common = view
-		}
-		return nil
-	})
-	return common
-}
-
-func fetchState(ctx context.Context, conn *grpc.ClientConn) (*state.View, error) {
-	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
-	defer cancel()
-	var file, content bytes.Buffer
-	stream, err := berthv1.NewOperatorServiceClient(conn).SaveSnapshot(ctx, &berthv1.SaveSnapshotRequest{Stale: true})
-	for err == nil {
-		var chunk *berthv1.SnapshotChunk
-		chunk, err = stream.Recv()
-		file.Write(chunk.GetData())
-	}
-	if !errors.Is(err, io.EOF) {
-		return nil, err
-	}
-	if _, err := consensus.ReadSnapshot(&file, &content); err != nil {
-		return nil, err
-	}
-	restored, err := state.Read(&content)
-	if err != nil {
-		return nil, err
-	}
-	return restored.View(), nil
 }

@@ -1,0 +1,118 @@
+package chaos
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/encoding/protodelim"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/consensus"
+	"github.com/berthd/berth/server/state"
+)
+
+// commonState waits until all servers are at the same revision, and returns their state. Different
+// states at one revision fail the test immediately, because a later write could hide the difference.
+func (c *cluster) commonState() *state.View {
+	views := make([]*state.View, len(c.servers))
+	c.eventually("the same revision on all servers", func() (err error) {
+		for i, s := range c.servers {
+			if views[i], err = fetchState(c.t.Context(), c.conns[s.ip], filepath.Join(c.logs, s.name+".snap")); err != nil {
+				return fmt.Errorf("%s: %w", s.name, err)
+			}
+			if views[i].Revision() != views[0].Revision() {
+				return fmt.Errorf("%s is at revision %d, %s at %d", s.name, views[i].Revision(), c.servers[0].name, views[0].Revision())
+			}
+		}
+		return nil
+	})
+	for i, view := range views {
+		if !bytes.Equal(view.Hash(), views[0].Hash()) {
+			c.t.Errorf("%s (+) differs from %s (-) at revision %d; snapshots are in %s:\n%s", c.servers[i].name, c.servers[0].name,
+				view.Revision(), c.logs, strings.Join(differingRecords(c.t, views[0], view), "\n"))
+		}
+	}
+	return views[0]
+}
+
+// fetchState saves a server's own snapshot to path and returns its state.
+func fetchState(ctx context.Context, conn *grpc.ClientConn, path string) (*state.View, error) {
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
+	defer cancel()
+	var file, content bytes.Buffer
+	stream, err := berthv1.NewOperatorServiceClient(conn).SaveSnapshot(ctx, &berthv1.SaveSnapshotRequest{Stale: true})
+	for err == nil {
+		var chunk *berthv1.SnapshotChunk
+		chunk, err = stream.Recv()
+		file.Write(chunk.GetData())
+	}
+	if !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	if err := os.WriteFile(path, file.Bytes(), 0o600); err != nil {
+		return nil, err
+	}
+	if _, err := consensus.ReadSnapshot(&file, &content); err != nil {
+		return nil, err
+	}
+	restored, err := state.Read(&content)
+	if err != nil {
+		return nil, err
+	}
+	return restored.View(), nil
+}
+
+// differingRecords returns the snapshot records that only a has (-) and that only b has (+).
+func differingRecords(t *testing.T, a, b *state.View) (lines []string) {
+	inA, inB := records(t, a), records(t, b)
+	for record := range inA {
+		if !inB[record] {
+			lines = append(lines, "- "+record)
+		}
+		delete(inB, record)
+	}
+	for record := range inB {
+		lines = append(lines, "+ "+record)
+	}
+	slices.SortFunc(lines, func(x, y string) int { return strings.Compare(x[1:], y[1:]) })
+	return lines
+}
+
+func records(t *testing.T, view *state.View) map[string]bool {
+	var content bytes.Buffer
+	must(t, view.Write(&content))
+	set := map[string]bool{}
+	for {
+		record := &berthv1.SnapshotRecord{}
+		must(t, protodelim.UnmarshalFrom(&content, record))
+		if record.GetEnd() != nil {
+			return set
+		}
+		set[record.String()] = true
+	}
+}
+
+func TestDifferingRecords(t *testing.T) {
+	view := func(id string) *state.View {
+		store := state.New()
+		store.Update(1, time.Time{}, func(tx *state.Tx) {
+			tx.PutNode(&berthv1.Node{Id: "shared"})
+			tx.PutNode(&berthv1.Node{Id: id})
+		})
+		return store.View()
+	}
+	got := differingRecords(t, view("a"), view("b"))
+	if want := []string{`- node:{id:"a"}`, `+ node:{id:"b"}`}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
