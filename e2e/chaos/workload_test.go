@@ -103,7 +103,7 @@ func (w *workload) check() {
 	}
 
 	view := c.commonState()
-	lost := slices.DeleteFunc(slices.Clone(w.inserted), func(name string) bool { return view.Variable("default", name).GetItems()["v"] == name })
+	lost := slices.DeleteFunc(slices.Clone(w.inserted), func(name string) bool { return view.Variable("default", name) != nil && w.value(name) == name })
 	t.Logf("%d acknowledged inserts, %d lost", len(w.inserted), len(lost))
 	if len(lost) > 0 {
 		t.Errorf("lost writes: %v", lost)
@@ -116,4 +116,14 @@ func (w *workload) check() {
 	for double := range w.grants.doubles {
 		t.Error(double)
 	}
+}
+
+// value reads an existing variable through the API, because snapshots hold only its ciphertext.
+func (w *workload) value(name string) string {
+	var v *berthv1.Variable
+	w.c.eventually("the value of "+name, func() (err error) {
+		v, err = berthv1.NewVariableServiceClient(w.c.anyServer()).GetVariable(w.c.t.Context(), &berthv1.GetVariableRequest{Name: name})
+		return err
+	})
+	return v.GetItems()["v"]
 }
