@@ -5,6 +5,7 @@ import (
 
 	"github.com/berthd/berth/agent/session"
 	"github.com/berthd/berth/command/config"
+	"github.com/berthd/berth/command/internal/enroll"
 	"github.com/berthd/berth/internal/pki"
 )
 
@@ -13,6 +14,9 @@ func (d *daemon) serverKeys() (*pki.ServerKeys, error) {
 	cfg := d.cfg
 	if cfg.Server.KeysFile == "" {
 		return nil, nil
+	}
+	if err := enroll.CheckServerDataDir(cfg); err != nil {
+		return nil, err
 	}
 	if cfg.Server.GossipKey != "" {
 		d.log.Warn("server.gossip_key is ignored because server.keys_file is set")
