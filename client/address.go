@@ -1,6 +1,7 @@
 package client
 
 import (
+	"crypto/tls"
 	"net"
 	"net/url"
 	"strconv"
@@ -79,11 +80,15 @@ func notInHost(r rune) bool {
 }
 
 // newResolver hands grpc the addresses, which it tries in their order.
-func newResolver(addresses []string) resolver.Builder {
+func newResolver(addresses []string, config *tls.Config) resolver.Builder {
 	r := manual.NewBuilderWithScheme(scheme)
 	var state resolver.State
 	for _, a := range addresses {
-		state.Endpoints = append(state.Endpoints, resolver.Endpoint{Addresses: []resolver.Address{{Addr: a, ServerName: a}}})
+		name := a
+		if config != nil && config.ServerName != "" {
+			name = config.ServerName // gRPC prefers the name of the address to that of the TLS configuration
+		}
+		state.Endpoints = append(state.Endpoints, resolver.Endpoint{Addresses: []resolver.Address{{Addr: a, ServerName: name}}})
 	}
 	r.InitialState(state)
 	return r

@@ -104,7 +104,7 @@ func New(cfg Config) (*Client, error) {
 	}
 	options := append([]grpc.DialOption{
 		grpc.WithTransportCredentials(creds),
-		grpc.WithResolvers(newResolver(addresses)),
+		grpc.WithResolvers(newResolver(addresses, cfg.TLS)),
 		grpc.WithChainUnaryInterceptor(calls.unary),
 		grpc.WithChainStreamInterceptor(calls.stream),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessage), grpc.MaxCallSendMsgSize(maxMessage)),
