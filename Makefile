@@ -105,10 +105,11 @@ compat: $(call tool,buf apidiff) | $(RELEASED) ## Check protos and Go API agains
 
 ##### Test
 
-# Where goroutines meet: tested once more with the race detector, with fewer rounds of what
-# is random (-short); unit has all rounds of everything. PURE are those of them in which no
-# goroutine is started, nor in their tests. Without the race detector: STAGES="unit e2e".
+# RACE are the concurrent packages, which run again under the race detector with fewer rounds (-short).
+# PURE are those among them that start no goroutines. Guests and cluster simulations (RACE_FULL) run
+# under the race detector only in the full suite.
 RACE ?= server agent plugins drivers client e2e/virtual
+RACE_FULL := drivers/qemu drivers/qemu/machine e2e/virtual
 PURE ?= server/api/internal server/fsm server/rows agent/disk agent/inventory agent/template \
 	drivers/cgroup drivers/cloudinit drivers/config drivers/logs drivers/qemu/guest
 # bbolt reads its pages by pointer; the tests that damage them on purpose would end the
@@ -156,14 +157,15 @@ export PATH := $(PATH):/usr/sbin:$(abspath $(TOOLS))/registry/usr/bin
 components:
 	@for need in 'gcc gcc libc6-dev' 'containerd containerd' 'runc runc' 'tini-static tini' 'busybox busybox-static' \
 		'ip iproute2' 'iptables iptables' '/usr/lib/cni/bridge containernetworking-plugins' 'redis-cli redis-tools' \
-		'lstopo-no-graphics hwloc-nox' 'python3 python3'; do \
+		'lstopo-no-graphics hwloc-nox' 'python3 python3' 'curl curl' 'bzip2 bzip2' 'xz xz-utils'; do \
 		hack/need $$need || echo 'tests that need it are skipped'; done
 	@command -v docker-registry >/dev/null || (mkdir -p $(TOOLS)/registry && cd $(TOOLS)/registry && \
 		apt-get download docker-registry && dpkg -x docker-registry_*.deb .) || echo 'tests that need docker-registry are skipped'
 
 .PHONY: race
 race: testsum qemu components
-	CGO_ENABLED=1 GORACE='suppressions=$(CURDIR)/hack/race-suppressions' $(TESTSUM) -o $(BUILD)/results/race.json -- -race -short $(CHECKPTR) $(TESTFLAGS) $$($(PACKAGES) | grep -E '$(call below,$(RACE))' | grep -vE '$(call below,$(PURE))')
+	CGO_ENABLED=1 GORACE='suppressions=$(CURDIR)/hack/race-suppressions' $(TESTSUM) -o $(BUILD)/results/race.json -- -race -short $(CHECKPTR) $(TESTFLAGS) $$($(PACKAGES) | grep -E '$(call below,$(RACE))' | grep -vE '$(call below,$(PURE))' \
+		$(if $(BERTH_TEST_FULL),,| grep -vxF $(RACE_FULL:%=-e $(MODULE)/%)))
 
 .PHONY: plugin-example
 plugin-example: testsum
@@ -219,7 +221,7 @@ bench: build qemu components ## Measure against the goals: the scheduler, the co
 ##### Lint and generate
 
 SCRIPTS = hack/dist $(wildcard packaging/scripts/*.sh e2e/testdata/package/*.sh) \
-	hack/compat hack/released e2e/demo/workloads.sh $(wildcard e2e/testdata/hosts/*.sh)
+	hack/compat hack/qemu-igb hack/released e2e/demo/workloads.sh $(wildcard e2e/testdata/hosts/*.sh)
 
 .PHONY: lint
 lint: $(call tool,golangci-lint) ## Lint the Go code and the scripts

@@ -185,15 +185,20 @@ func (r *reader) print(key [2]string) {
 
 var (
 	position = regexp.MustCompile(`^\s*[\w.-]+\.go:\d+: `)
-	telling  = regexp.MustCompile(`^(panic|fatal error): |^WARNING: DATA RACE`)
+	// scriptSkip matches a skip command in a testscript log.
+	scriptSkip = regexp.MustCompile(`> (?:\[\S+\] )*skip '(.*)'`)
+	telling    = regexp.MustCompile(`^(panic|fatal error): |^WARNING: DATA RACE`)
 )
 
-// reasonOf finds in a skipped test's output what it gave to Skip: its last log line.
+// reasonOf returns the reason for a skip: the test's last log line, or a script's last skip command.
 func reasonOf(output []string) string {
 	var reason string
 	for _, line := range output {
 		if at := position.FindString(line); at != "" {
 			reason = strings.TrimSpace(line[len(at):])
+		}
+		if m := scriptSkip.FindStringSubmatch(line); m != nil {
+			reason = m[1]
 		}
 	}
 	return reason
