@@ -46,11 +46,6 @@ func (d *daemon) makeAgent() error {
 	for _, plugin := range outside {
 		all = append(slices.DeleteFunc(all, func(d drivers.Driver) bool { return d.Info().Name == plugin.Info().Name }), plugin)
 	}
-	r := cfg.Agent.Reserved
-	ports := make([]uint32, 0, len(r.Ports))
-	for _, p := range r.Ports {
-		ports = append(ports, uint32(p))
-	}
 	names := agent.DNS{Address: cfg.Agent.DNS.Address, TTL: cfg.Agent.DNS.TTL}
 	if cfg.Agent.DNS.Disabled {
 		names.Address = ""
@@ -67,7 +62,7 @@ func (d *daemon) makeAgent() error {
 		Devices: agentDevices(cfg.Agent.Devices, d.flags.fakeHardware),
 		DataDir: dir, Name: cfg.Name, Region: cfg.Region, Pool: cfg.Agent.Pool, Meta: cfg.Agent.Meta, Taints: taints,
 		Servers: servers, TLS: tlsConfig, Certificate: certificate, Logger: d.log, Drivers: all,
-		Reserved: agent.Reserved{CPUs: r.CPUs, MemoryMiB: uint64(r.Memory), DiskMiB: uint64(r.Disk), Ports: ports},
+		Reserved: d.reserved(),
 		Address:  cfg.Agent.Address, MinPort: uint32(cfg.Agent.MinPort), MaxPort: uint32(cfg.Agent.MaxPort),
 		Disk:    agent.DiskPolicy{Enforce: cfg.Agent.Disk.Enforce, MinFreeMiB: uint64(cfg.Agent.Disk.MinFree)},
 		Network: agent.Network(cfg.Agent.Network),
@@ -83,6 +78,16 @@ func (d *daemon) makeAgent() error {
 		d.stopWorkloads = a.StopWorkloads
 	}
 	return nil
+}
+
+// reserved returns the resources that the agent keeps for the host.
+func (d *daemon) reserved() agent.Reserved {
+	r := d.cfg.Agent.Reserved
+	ports := make([]uint32, 0, len(r.Ports))
+	for _, p := range r.Ports {
+		ports = append(ports, uint32(p))
+	}
+	return agent.Reserved{CPUs: r.CPUs, MemoryMiB: uint64(r.Memory), DiskMiB: uint64(r.Disk), Ports: ports}
 }
 
 // builtin makes each driver that this program has.

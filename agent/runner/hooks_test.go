@@ -53,9 +53,13 @@ func (h fakeHook) Setup(_ context.Context, t *hook.Task) (hook.Result, error) {
 	}, h.log.record("setup:" + h.name)
 }
 
-func (h fakeHook) Recover(context.Context, *hook.Task) error { return h.log.record("recover:" + h.name) }
+func (h fakeHook) Recover(context.Context, *hook.Task) error {
+	return h.log.record("recover:" + h.name)
+}
 
-func (h fakeHook) Teardown(context.Context, *hook.Alloc) error { return h.log.record("teardown:" + h.name) }
+func (h fakeHook) Teardown(context.Context, *hook.Alloc) error {
+	return h.log.record("teardown:" + h.name)
+}
 
 func startWithHooks(t *testing.T) (*node, *hookLog) {
 	n, log := newNode(t), &hookLog{}

@@ -187,10 +187,6 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 		a.SetFeatureLevel(f.FeatureLevelRaised.GetLevel())
 		a.adoptVolumes()
 		return nil
-	case *berthv1.LogEntry_AccessChanged:
-		return a.accessChanged(f.AccessChanged)
-	case *berthv1.LogEntry_TrustChanged:
-		return a.trustChanged(f.TrustChanged)
 	case *berthv1.LogEntry_JobRegistered:
 		return a.jobRegistered(f.JobRegistered)
 	case *berthv1.LogEntry_JobStopped:
@@ -225,14 +221,6 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 		return a.allocHealthSet(f.AllocHealthSet)
 	case *berthv1.LogEntry_ScheduleRun:
 		return a.scheduleRun(f.ScheduleRun)
-	case *berthv1.LogEntry_VariableSet:
-		return a.variableSet(f.VariableSet)
-	case *berthv1.LogEntry_KeyringSet:
-		return a.keyringSet(f.KeyringSet)
-	case *berthv1.LogEntry_VariableReencrypted:
-		return a.variableReencrypted(f.VariableReencrypted)
-	case *berthv1.LogEntry_VariableDeleted:
-		return a.variableDeleted(f.VariableDeleted)
 	case *berthv1.LogEntry_VolumeChanged:
 		return a.volumeChanged(f.VolumeChanged)
 	case *berthv1.LogEntry_ImageRegistered:
@@ -243,6 +231,25 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 	case *berthv1.LogEntry_GangsDropped:
 		a.gangsDropped(f.GangsDropped)
 		return nil
+	}
+	return a.applySecurity(entry)
+}
+
+// applySecurity applies the entries for credentials, keys and variables.
+func (a *applier) applySecurity(entry *berthv1.LogEntry) error {
+	switch f := entry.GetFact().(type) {
+	case *berthv1.LogEntry_AccessChanged:
+		return a.accessChanged(f.AccessChanged)
+	case *berthv1.LogEntry_TrustChanged:
+		return a.trustChanged(f.TrustChanged)
+	case *berthv1.LogEntry_KeyringSet:
+		return a.keyringSet(f.KeyringSet)
+	case *berthv1.LogEntry_VariableSet:
+		return a.variableSet(f.VariableSet)
+	case *berthv1.LogEntry_VariableReencrypted:
+		return a.variableReencrypted(f.VariableReencrypted)
+	case *berthv1.LogEntry_VariableDeleted:
+		return a.variableDeleted(f.VariableDeleted)
 	}
 	return problem.New(problem.Invalid, "", "a log entry with a fact that is not known")
 }

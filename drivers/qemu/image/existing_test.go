@@ -2,6 +2,7 @@ package image
 
 import (
 	"encoding/binary"
+	"slices"
 	"testing"
 )
 
@@ -10,7 +11,7 @@ func FuzzBackingFormat(f *testing.F) {
 	copy(header, "QFI\xfb\x00\x00\x00\x03")
 	binary.BigEndian.PutUint64(header[8:], 512)
 	binary.BigEndian.PutUint32(header[100:], 104)
-	header = append(header, "skip\x00\x00\x00\x01x.......\xe2\x79\x2a\xca\x00\x00\x00\x03raw"...)
+	header = slices.Concat(header, []byte("skip\x00\x00\x00\x01x.......\xe2\x79\x2a\xca\x00\x00\x00\x03raw"))
 	if format, err := backingFormat(header); format != "raw" {
 		f.Fatalf("got %q, %v", format, err)
 	}

@@ -58,27 +58,27 @@ func (x *Task) GroupNICs() int {
 func (x *Task) HasNetworkStack() bool { return hasTraits[guestTraits](x) }
 
 // NetworkMode returns the group's network mode, with the default applied.
-func (x *Group) NetworkMode() string {
+func (g *Group) NetworkMode() string {
 	switch {
-	case x.GetNetwork().GetMode() != "":
-		return x.GetNetwork().GetMode()
-	case x.GetNetwork() == nil, slices.ContainsFunc(x.GetTasks(), (*Task).HasNetworkStack):
+	case g.GetNetwork().GetMode() != "":
+		return g.GetNetwork().GetMode()
+	case g.GetNetwork() == nil, slices.ContainsFunc(g.GetTasks(), (*Task).HasNetworkStack):
 		return NetworkHost
-	case slices.ContainsFunc(x.GetTasks(), hasTraits[bridgeTraits]):
+	case slices.ContainsFunc(g.GetTasks(), hasTraits[bridgeTraits]):
 		return NetworkBridge
 	}
 	return NetworkHost
 }
 
 // ConfiguresNetwork reports whether the group needs more than the node's network and its settings.
-func (x *Group) ConfiguresNetwork() bool {
-	n := x.GetNetwork()
-	return x.NetworkMode() != NetworkHost || n.GetHostname() != "" || n.GetDns() != nil || len(n.GetExtraHosts()) > 0
+func (g *Group) ConfiguresNetwork() bool {
+	n := g.GetNetwork()
+	return g.NetworkMode() != NetworkHost || n.GetHostname() != "" || n.GetDns() != nil || len(n.GetExtraHosts()) > 0
 }
 
 // MapsPorts reports whether Port.to takes effect in the group.
-func (x *Group) MapsPorts() bool {
-	return x.NetworkMode() != NetworkHost || slices.ContainsFunc(x.GetTasks(), (*Task).ForwardsPorts)
+func (g *Group) MapsPorts() bool {
+	return g.NetworkMode() != NetworkHost || slices.ContainsFunc(g.GetTasks(), (*Task).ForwardsPorts)
 }
 
 var domainName = regexp.MustCompile(`^\w[\w-]{0,62}(\.\w[\w-]{0,62})*\.?$`)
