@@ -40,7 +40,7 @@ func (n *node) factory(newDriver func(*testing.T) drivers.Driver) drivertest.Fac
 		},
 		Invalid: map[string]drivertest.Config{
 			"config.image":               with("image", "Not/An Image"),
-			"config.command":             with("command", "no-such-program"),
+			"config.command":             with("command", ""),
 			"config.runtime":             with("runtime", "rocket"),
 			"config.privileged":          with("privileged", true),
 			"config.cap_add":             with("cap_add", []any{"sys_admin"}),
@@ -52,7 +52,7 @@ func (n *node) factory(newDriver func(*testing.T) drivers.Driver) drivertest.Fac
 			"config.mounts[0].host_path": mount(n.dir, "/x"),
 		},
 		Failing: map[string]drivertest.Config{
-			"no command":     with("command", ""),
+			"not in PATH":    with("command", "no-such-program"),
 			"no such path":   with("command", "/no/such/program"),
 			"not executable": with("command", "/etc/passwd"),
 		},

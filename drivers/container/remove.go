@@ -6,9 +6,11 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+	"time"
 
 	"github.com/containerd/containerd/api/services/tasks/v1"
 	tasktypes "github.com/containerd/containerd/api/types/task"
+	"github.com/containerd/containerd/v2/core/leases"
 	"github.com/containerd/errdefs"
 
 	"github.com/berthd/berth/drivers"
@@ -67,10 +69,21 @@ func (d *Driver) deleteContainer(ctx context.Context, id string) error {
 	if err := snapshotter.Remove(ctx, id); err != nil && !isGone(err) && !errdefs.IsInvalidArgument(err) { // unknown snapshotter
 		return err
 	}
-	if err := client.ContainerService().Delete(ctx, id); !isGone(err) {
+	if err := client.ContainerService().Delete(ctx, id); isGone(err) {
+		return nil
+	} else if err != nil {
 		return err
 	}
+	collectGarbage(ctx, client.LeasesService())
 	return nil
+}
+
+// collectGarbage has containerd free the files of deleted snapshots now. Its scheduler ignores a
+// deletion that overlaps a collection, which would leave the files until the next change.
+func collectGarbage(ctx context.Context, manager leases.Manager) {
+	if lease, err := manager.Create(ctx, leases.WithRandomID(), leases.WithExpiration(time.Hour)); err == nil {
+		_ = manager.Delete(ctx, lease, leases.SynchronousDelete) // otherwise it expires
+	}
 }
 
 func deleteTask(ctx context.Context, service tasks.TasksClient, id string) error {
