@@ -1,6 +1,6 @@
 // Package shim is the process that stands between the agent and a task of the exec
 // driver: it starts the task, keeps its output, learns how it ended and outlives the
-// agent. docs/adr/0003-exec-shim.md has the reasons and the figures.
+// agent. docs/adr/0003-exec-shim.md has the reasons.
 //
 // The binary that runs the driver is its own shim where it has no small one inside
 // (docs/adr/0018-shim-inside.md): it is executed again with "berth-shim" as its name. This
