@@ -31,7 +31,7 @@ const (
 func (a *API) HTTPServer() *http.Server {
 	return &http.Server{
 		Handler:           a.Handler(),
-		TLSConfig:         a.serverTLS,
+		TLSConfig:         a.serverTLS.Clone(), // net/http modifies it
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    maxHeader,

@@ -52,11 +52,17 @@ func newFixture(t rapid.TB, secret string) *fixture {
 }
 
 func (f *fixture) restart(secret string) {
-	cfg := Config{Store: f.store, Propose: f.apply, Log: slog.New(slog.DiscardHandler), CheckServers: func(context.Context, string) error { return f.servers }}
+	cfg := Config{Store: f.store, Propose: f.apply, Log: slog.New(slog.DiscardHandler), CheckServers: f.checkServersResult}
 	if secret != "" {
 		cfg.WrappingKey = fmt.Appendf(nil, "%32s", secret)
 	}
 	f.Keyring = New(cfg)
+}
+
+func (f *fixture) checkServersResult(context.Context, string) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.servers
 }
 
 func (f *fixture) must(err error) {
@@ -192,7 +198,9 @@ func TestSecuringWaitsForEveryServer(t *testing.T) {
 			t.Errorf("status while s2 has no secret: %v", s)
 		}
 
+		f.mu.Lock()
 		f.servers = nil
+		f.mu.Unlock()
 		time.Sleep(time.Minute)
 		if s := f.Status(t.Context()); !s.GetEncrypted() || s.GetUnencryptedVariables() != 0 || f.current().Key(exposed) != nil {
 			t.Errorf("status after securing: %v", s)
