@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/singleflight"
@@ -37,16 +38,29 @@ type Config struct {
 type Keeper struct {
 	cfg     Config
 	flights singleflight.Group
+
+	// Copies use life and hold copying for reading, so that none writes after Run has returned.
+	life    context.Context
+	stop    context.CancelFunc
+	copying sync.RWMutex
 }
 
 // NewKeeper makes a Keeper; nothing runs yet.
-func NewKeeper(cfg Config) *Keeper { return &Keeper{cfg: cfg} }
+func NewKeeper(cfg Config) *Keeper {
+	life, stop := context.WithCancel(context.Background())
+	return &Keeper{cfg: cfg, life: life, stop: stop}
+}
 
 // Files are those that are here.
 func (k *Keeper) Files() *Store { return k.cfg.Files }
 
 // Run copies what is missing, and tidies, until ctx ends.
 func (k *Keeper) Run(ctx context.Context) error {
+	defer func() {
+		k.stop()
+		k.copying.Lock()
+		defer k.copying.Unlock()
+	}()
 	tidied := time.Now()
 	for {
 		watch := k.cfg.State.Watch(state.Topic{Table: state.TableImages})
@@ -112,9 +126,13 @@ func (k *Keeper) Open(ctx context.Context, digest string, offset int64) (io.Read
 // fetch brings an image here, once however many ask.
 func (k *Keeper) fetch(ctx context.Context, digest string) error {
 	done := k.flights.DoChan(digest, func() (any, error) {
-		// Whoever asked first may go away; the others still wait, and Run wants it too. It ends
-		// at the latest with the connections to the other servers.
-		return nil, k.fetchFromAny(context.WithoutCancel(ctx), digest)
+		// The copy outlives the first caller's context, because other callers wait for it too.
+		k.copying.RLock()
+		defer k.copying.RUnlock()
+		if k.life.Err() != nil {
+			return nil, problem.New(problem.Unavailable, "", "the server is shutting down")
+		}
+		return nil, k.fetchFromAny(k.life, digest)
 	})
 	select {
 	case <-ctx.Done():
