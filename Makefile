@@ -109,7 +109,7 @@ compat: $(call tool,buf apidiff) | $(RELEASED) ## Check protos and Go API agains
 # PURE are those among them that start no goroutines. Guests and cluster simulations (RACE_FULL) run
 # under the race detector only in the full suite.
 RACE ?= server agent plugins drivers client e2e/virtual
-RACE_FULL := drivers/qemu drivers/qemu/machine e2e/virtual
+RACE_FULL := drivers/qemu drivers/qemu/machine server/plan e2e/virtual
 PURE ?= server/api/internal server/fsm server/rows agent/disk agent/inventory agent/template \
 	drivers/cgroup drivers/cloudinit drivers/config drivers/logs drivers/qemu/guest
 # bbolt reads its pages by pointer; the tests that damage them on purpose would end the
@@ -164,7 +164,7 @@ components:
 
 .PHONY: race
 race: testsum qemu components
-	CGO_ENABLED=1 GORACE='suppressions=$(CURDIR)/hack/race-suppressions' $(TESTSUM) -o $(BUILD)/results/race.json -- -race -short $(CHECKPTR) $(TESTFLAGS) $$($(PACKAGES) | grep -E '$(call below,$(RACE))' | grep -vE '$(call below,$(PURE))' \
+	CGO_ENABLED=1 GORACE='atexit_sleep_ms=0 suppressions=$(CURDIR)/hack/race-suppressions' $(TESTSUM) -o $(BUILD)/results/race.json -- -race -short $(CHECKPTR) $(TESTFLAGS) $$($(PACKAGES) | grep -E '$(call below,$(RACE))' | grep -vE '$(call below,$(PURE))' \
 		$(if $(BERTH_TEST_FULL),,| grep -vxF $(RACE_FULL:%=-e $(MODULE)/%)))
 
 .PHONY: plugin-example
