@@ -101,6 +101,21 @@ var permissions = map[string]rule{
 	"DeviceService/GetDeviceStats":  inCluster(acl.ClusterRead),
 	"DeviceService/PartitionDevice": inCluster(acl.NodeWrite),
 
+	"MachineService/ListMachines":      inCluster(acl.ClusterRead),
+	"MachineService/GetMachine":        inCluster(acl.ClusterRead),
+	"MachineService/GetMachineSensors": inCluster(acl.ClusterRead),
+	"MachineService/GetFencingPolicy":  inCluster(acl.ClusterRead),
+	"MachineService/EnrollMachine":     inCluster(acl.Admin),
+	"MachineService/DeleteMachine":     inCluster(acl.Admin),
+	"MachineService/OperateMachine":    inCluster(acl.NodeWrite),
+	"MachineService/PowerMachine":      inCluster(acl.NodeWrite),
+	"MachineService/AttachMachine":     inCluster(acl.Admin),
+	"MachineService/SetFencingPolicy":  inCluster(acl.ClusterWrite),
+
+	"ConductorService/SyncMachines":      peerOnly(identity.Node),
+	"ConductorService/ReportMachine":     peerOnly(identity.Node),
+	"ConductorService/IssueMachineToken": peerOnly(identity.Node).audited(),
+
 	"ReservationService/ListReservations":  inCluster(acl.ClusterRead),
 	"ReservationService/GetReservation":    inCluster(acl.ClusterRead),
 	"ReservationService/CreateReservation": inCluster(acl.ClusterWrite),

@@ -5802,6 +5802,7 @@ type Event struct {
 	//	*Event_Variable
 	//	*Event_Image
 	//	*Event_Volume
+	//	*Event_Machine
 	Item          isEvent_Item `protobuf_oneof:"item"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5985,6 +5986,15 @@ func (x *Event) GetVolume() *Volume {
 	return nil
 }
 
+func (x *Event) GetMachine() *Machine {
+	if x != nil {
+		if x, ok := x.Item.(*Event_Machine); ok {
+			return x.Machine
+		}
+	}
+	return nil
+}
+
 type isEvent_Item interface {
 	isEvent_Item()
 }
@@ -6033,6 +6043,10 @@ type Event_Volume struct {
 	Volume *Volume `protobuf:"bytes,20,opt,name=volume,proto3,oneof"`
 }
 
+type Event_Machine struct {
+	Machine *Machine `protobuf:"bytes,30,opt,name=machine,proto3,oneof"`
+}
+
 func (*Event_Job) isEvent_Item() {}
 
 func (*Event_Alloc) isEvent_Item() {}
@@ -6055,11 +6069,13 @@ func (*Event_Image) isEvent_Item() {}
 
 func (*Event_Volume) isEvent_Item() {}
 
+func (*Event_Machine) isEvent_Item() {}
+
 var File_berth_v1_api_proto protoreflect.FileDescriptor
 
 const file_berth_v1_api_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/api.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x18berth/v1/rebalance.proto\x1a\x16berth/v1/service.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x96\x02\n" +
+	"\x12berth/v1/api.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x18berth/v1/rebalance.proto\x1a\x16berth/v1/service.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x96\x02\n" +
 	"\x0fListJobsRequest\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05index\x18e \x01(\x04R\x05index\x12-\n" +
@@ -6501,7 +6517,7 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x16\n" +
 	"\x06topics\x18\x02 \x03(\tR\x06topics\x12\x10\n" +
 	"\x03job\x18\x03 \x01(\tR\x03job\x12\x1c\n" +
-	"\tnamespace\x18d \x01(\tR\tnamespace\"\xc8\x05\n" +
+	"\tnamespace\x18d \x01(\tR\tnamespace\"\xf7\x05\n" +
 	"\x05Event\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
 	"\x05topic\x18\x02 \x01(\tR\x05topic\x12\x12\n" +
@@ -6524,7 +6540,8 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"deployment\x120\n" +
 	"\bvariable\x18\x12 \x01(\v2\x12.berth.v1.VariableH\x00R\bvariable\x12'\n" +
 	"\x05image\x18\x13 \x01(\v2\x0f.berth.v1.ImageH\x00R\x05image\x12*\n" +
-	"\x06volume\x18\x14 \x01(\v2\x10.berth.v1.VolumeH\x00R\x06volumeB\x06\n" +
+	"\x06volume\x18\x14 \x01(\v2\x10.berth.v1.VolumeH\x00R\x06volume\x12-\n" +
+	"\amachine\x18\x1e \x01(\v2\x11.berth.v1.MachineH\x00R\amachineB\x06\n" +
 	"\x04item2\xd5\f\n" +
 	"\n" +
 	"JobService\x12S\n" +
@@ -6735,37 +6752,38 @@ var file_berth_v1_api_proto_goTypes = []any{
 	(*Variable)(nil),                    // 108: berth.v1.Variable
 	(*Image)(nil),                       // 109: berth.v1.Image
 	(*Volume)(nil),                      // 110: berth.v1.Volume
-	(*RestartAllocRequest)(nil),         // 111: berth.v1.RestartAllocRequest
-	(*SignalAllocRequest)(nil),          // 112: berth.v1.SignalAllocRequest
-	(*LogsRequest)(nil),                 // 113: berth.v1.LogsRequest
-	(*ExecFrame)(nil),                   // 114: berth.v1.ExecFrame
-	(*AttachFrame)(nil),                 // 115: berth.v1.AttachFrame
-	(*ControlAllocRequest)(nil),         // 116: berth.v1.ControlAllocRequest
-	(*ScreenshotAllocRequest)(nil),      // 117: berth.v1.ScreenshotAllocRequest
-	(*SnapshotAllocRequest)(nil),        // 118: berth.v1.SnapshotAllocRequest
-	(*ListAllocSnapshotsRequest)(nil),   // 119: berth.v1.ListAllocSnapshotsRequest
-	(*RevertAllocRequest)(nil),          // 120: berth.v1.RevertAllocRequest
-	(*DeleteAllocSnapshotRequest)(nil),  // 121: berth.v1.DeleteAllocSnapshotRequest
-	(*ListFilesRequest)(nil),            // 122: berth.v1.ListFilesRequest
-	(*StatFileRequest)(nil),             // 123: berth.v1.StatFileRequest
-	(*GetDiskUsageRequest)(nil),         // 124: berth.v1.GetDiskUsageRequest
-	(*ReadFileRequest)(nil),             // 125: berth.v1.ReadFileRequest
-	(*PlanRebalanceRequest)(nil),        // 126: berth.v1.PlanRebalanceRequest
-	(*RestartAllocResponse)(nil),        // 127: berth.v1.RestartAllocResponse
-	(*SignalAllocResponse)(nil),         // 128: berth.v1.SignalAllocResponse
-	(*LogFrame)(nil),                    // 129: berth.v1.LogFrame
-	(*ControlAllocResponse)(nil),        // 130: berth.v1.ControlAllocResponse
-	(*ScreenshotAllocResponse)(nil),     // 131: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),               // 132: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),  // 133: berth.v1.ListAllocSnapshotsResponse
-	(*RevertAllocResponse)(nil),         // 134: berth.v1.RevertAllocResponse
-	(*DeleteAllocSnapshotResponse)(nil), // 135: berth.v1.DeleteAllocSnapshotResponse
-	(*ListFilesResponse)(nil),           // 136: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                    // 137: berth.v1.FileInfo
-	(*DiskUsage)(nil),                   // 138: berth.v1.DiskUsage
-	(*FileChunk)(nil),                   // 139: berth.v1.FileChunk
-	(*NodeUsage)(nil),                   // 140: berth.v1.NodeUsage
-	(*RebalancePlan)(nil),               // 141: berth.v1.RebalancePlan
+	(*Machine)(nil),                     // 111: berth.v1.Machine
+	(*RestartAllocRequest)(nil),         // 112: berth.v1.RestartAllocRequest
+	(*SignalAllocRequest)(nil),          // 113: berth.v1.SignalAllocRequest
+	(*LogsRequest)(nil),                 // 114: berth.v1.LogsRequest
+	(*ExecFrame)(nil),                   // 115: berth.v1.ExecFrame
+	(*AttachFrame)(nil),                 // 116: berth.v1.AttachFrame
+	(*ControlAllocRequest)(nil),         // 117: berth.v1.ControlAllocRequest
+	(*ScreenshotAllocRequest)(nil),      // 118: berth.v1.ScreenshotAllocRequest
+	(*SnapshotAllocRequest)(nil),        // 119: berth.v1.SnapshotAllocRequest
+	(*ListAllocSnapshotsRequest)(nil),   // 120: berth.v1.ListAllocSnapshotsRequest
+	(*RevertAllocRequest)(nil),          // 121: berth.v1.RevertAllocRequest
+	(*DeleteAllocSnapshotRequest)(nil),  // 122: berth.v1.DeleteAllocSnapshotRequest
+	(*ListFilesRequest)(nil),            // 123: berth.v1.ListFilesRequest
+	(*StatFileRequest)(nil),             // 124: berth.v1.StatFileRequest
+	(*GetDiskUsageRequest)(nil),         // 125: berth.v1.GetDiskUsageRequest
+	(*ReadFileRequest)(nil),             // 126: berth.v1.ReadFileRequest
+	(*PlanRebalanceRequest)(nil),        // 127: berth.v1.PlanRebalanceRequest
+	(*RestartAllocResponse)(nil),        // 128: berth.v1.RestartAllocResponse
+	(*SignalAllocResponse)(nil),         // 129: berth.v1.SignalAllocResponse
+	(*LogFrame)(nil),                    // 130: berth.v1.LogFrame
+	(*ControlAllocResponse)(nil),        // 131: berth.v1.ControlAllocResponse
+	(*ScreenshotAllocResponse)(nil),     // 132: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),               // 133: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),  // 134: berth.v1.ListAllocSnapshotsResponse
+	(*RevertAllocResponse)(nil),         // 135: berth.v1.RevertAllocResponse
+	(*DeleteAllocSnapshotResponse)(nil), // 136: berth.v1.DeleteAllocSnapshotResponse
+	(*ListFilesResponse)(nil),           // 137: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                    // 138: berth.v1.FileInfo
+	(*DiskUsage)(nil),                   // 139: berth.v1.DiskUsage
+	(*FileChunk)(nil),                   // 140: berth.v1.FileChunk
+	(*NodeUsage)(nil),                   // 141: berth.v1.NodeUsage
+	(*RebalancePlan)(nil),               // 142: berth.v1.RebalancePlan
 }
 var file_berth_v1_api_proto_depIdxs = []int32{
 	89,  // 0: berth.v1.ListJobsRequest.wait:type_name -> google.protobuf.Duration
@@ -6834,141 +6852,142 @@ var file_berth_v1_api_proto_depIdxs = []int32{
 	108, // 63: berth.v1.Event.variable:type_name -> berth.v1.Variable
 	109, // 64: berth.v1.Event.image:type_name -> berth.v1.Image
 	110, // 65: berth.v1.Event.volume:type_name -> berth.v1.Volume
-	1,   // 66: berth.v1.JobService.ListJobs:input_type -> berth.v1.ListJobsRequest
-	5,   // 67: berth.v1.JobService.GetJob:input_type -> berth.v1.GetJobRequest
-	6,   // 68: berth.v1.JobService.RegisterJob:input_type -> berth.v1.RegisterJobRequest
-	8,   // 69: berth.v1.JobService.PlanJob:input_type -> berth.v1.PlanJobRequest
-	11,  // 70: berth.v1.JobService.ValidateJob:input_type -> berth.v1.ValidateJobRequest
-	13,  // 71: berth.v1.JobService.ParseJob:input_type -> berth.v1.ParseJobRequest
-	14,  // 72: berth.v1.JobService.StopJob:input_type -> berth.v1.StopJobRequest
-	16,  // 73: berth.v1.JobService.ScaleJob:input_type -> berth.v1.ScaleJobRequest
-	17,  // 74: berth.v1.JobService.RevertJob:input_type -> berth.v1.RevertJobRequest
-	18,  // 75: berth.v1.JobService.DispatchJob:input_type -> berth.v1.DispatchJobRequest
-	20,  // 76: berth.v1.JobService.ForceSchedule:input_type -> berth.v1.ForceScheduleRequest
-	22,  // 77: berth.v1.JobService.ListScalingEvents:input_type -> berth.v1.ListScalingEventsRequest
-	24,  // 78: berth.v1.JobService.EvaluateJob:input_type -> berth.v1.EvaluateJobRequest
-	26,  // 79: berth.v1.JobService.ExplainJob:input_type -> berth.v1.ExplainJobRequest
-	27,  // 80: berth.v1.JobService.GetJobHistory:input_type -> berth.v1.GetJobHistoryRequest
-	30,  // 81: berth.v1.JobService.GetJobStatus:input_type -> berth.v1.GetJobStatusRequest
-	32,  // 82: berth.v1.AllocService.ListAllocs:input_type -> berth.v1.ListAllocsRequest
-	34,  // 83: berth.v1.AllocService.GetAlloc:input_type -> berth.v1.GetAllocRequest
-	36,  // 84: berth.v1.AllocService.StopAlloc:input_type -> berth.v1.StopAllocRequest
-	37,  // 85: berth.v1.AllocService.MigrateAlloc:input_type -> berth.v1.MigrateAllocRequest
-	35,  // 86: berth.v1.AllocService.SetAllocHealth:input_type -> berth.v1.SetAllocHealthRequest
-	111, // 87: berth.v1.AllocService.RestartAlloc:input_type -> berth.v1.RestartAllocRequest
-	112, // 88: berth.v1.AllocService.SignalAlloc:input_type -> berth.v1.SignalAllocRequest
-	113, // 89: berth.v1.AllocService.Logs:input_type -> berth.v1.LogsRequest
-	114, // 90: berth.v1.AllocService.Exec:input_type -> berth.v1.ExecFrame
-	115, // 91: berth.v1.AllocService.Attach:input_type -> berth.v1.AttachFrame
-	116, // 92: berth.v1.AllocService.ControlAlloc:input_type -> berth.v1.ControlAllocRequest
-	117, // 93: berth.v1.AllocService.ScreenshotAlloc:input_type -> berth.v1.ScreenshotAllocRequest
-	118, // 94: berth.v1.AllocService.SnapshotAlloc:input_type -> berth.v1.SnapshotAllocRequest
-	119, // 95: berth.v1.AllocService.ListAllocSnapshots:input_type -> berth.v1.ListAllocSnapshotsRequest
-	120, // 96: berth.v1.AllocService.RevertAlloc:input_type -> berth.v1.RevertAllocRequest
-	121, // 97: berth.v1.AllocService.DeleteAllocSnapshot:input_type -> berth.v1.DeleteAllocSnapshotRequest
-	122, // 98: berth.v1.AllocService.ListFiles:input_type -> berth.v1.ListFilesRequest
-	123, // 99: berth.v1.AllocService.StatFile:input_type -> berth.v1.StatFileRequest
-	124, // 100: berth.v1.AllocService.GetDiskUsage:input_type -> berth.v1.GetDiskUsageRequest
-	125, // 101: berth.v1.AllocService.ReadFile:input_type -> berth.v1.ReadFileRequest
-	40,  // 102: berth.v1.NodeService.ListNodes:input_type -> berth.v1.ListNodesRequest
-	42,  // 103: berth.v1.NodeService.GetNode:input_type -> berth.v1.GetNodeRequest
-	42,  // 104: berth.v1.NodeService.GetNodeUsage:input_type -> berth.v1.GetNodeRequest
-	43,  // 105: berth.v1.NodeService.SetNodeEligibility:input_type -> berth.v1.SetNodeEligibilityRequest
-	46,  // 106: berth.v1.NodeService.DrainNode:input_type -> berth.v1.DrainNodeRequest
-	45,  // 107: berth.v1.NodeService.SetNodeTaints:input_type -> berth.v1.SetNodeTaintsRequest
-	47,  // 108: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
-	49,  // 109: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
-	51,  // 110: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
-	52,  // 111: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
-	54,  // 112: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
-	55,  // 113: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
-	57,  // 114: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
-	58,  // 115: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
-	60,  // 116: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
-	63,  // 117: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
-	65,  // 118: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
-	67,  // 119: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
-	68,  // 120: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
-	70,  // 121: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
-	71,  // 122: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
-	126, // 123: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
-	72,  // 124: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
-	74,  // 125: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
-	77,  // 126: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
-	79,  // 127: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
-	81,  // 128: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
-	83,  // 129: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
-	85,  // 130: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
-	2,   // 131: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
-	93,  // 132: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
-	7,   // 133: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
-	9,   // 134: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
-	12,  // 135: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
-	93,  // 136: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
-	15,  // 137: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
-	7,   // 138: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
-	7,   // 139: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
-	19,  // 140: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
-	21,  // 141: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
-	23,  // 142: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
-	25,  // 143: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
-	97,  // 144: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
-	28,  // 145: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
-	31,  // 146: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
-	33,  // 147: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
-	99,  // 148: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
-	39,  // 149: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
-	38,  // 150: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
-	99,  // 151: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
-	127, // 152: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
-	128, // 153: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
-	129, // 154: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
-	114, // 155: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
-	115, // 156: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
-	130, // 157: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
-	131, // 158: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
-	132, // 159: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
-	133, // 160: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
-	134, // 161: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
-	135, // 162: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
-	136, // 163: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
-	137, // 164: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
-	138, // 165: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
-	139, // 166: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
-	41,  // 167: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
-	100, // 168: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
-	140, // 169: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
-	44,  // 170: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
-	100, // 171: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
-	100, // 172: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
-	48,  // 173: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
-	50,  // 174: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
-	97,  // 175: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
-	53,  // 176: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
-	103, // 177: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
-	56,  // 178: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
-	103, // 179: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
-	59,  // 180: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
-	61,  // 181: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
-	64,  // 182: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
-	66,  // 183: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
-	68,  // 184: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
-	69,  // 185: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
-	105, // 186: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	105, // 187: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	141, // 188: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
-	73,  // 189: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
-	75,  // 190: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
-	78,  // 191: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
-	80,  // 192: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
-	82,  // 193: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
-	84,  // 194: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
-	86,  // 195: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
-	131, // [131:196] is the sub-list for method output_type
-	66,  // [66:131] is the sub-list for method input_type
-	66,  // [66:66] is the sub-list for extension type_name
-	66,  // [66:66] is the sub-list for extension extendee
-	0,   // [0:66] is the sub-list for field type_name
+	111, // 66: berth.v1.Event.machine:type_name -> berth.v1.Machine
+	1,   // 67: berth.v1.JobService.ListJobs:input_type -> berth.v1.ListJobsRequest
+	5,   // 68: berth.v1.JobService.GetJob:input_type -> berth.v1.GetJobRequest
+	6,   // 69: berth.v1.JobService.RegisterJob:input_type -> berth.v1.RegisterJobRequest
+	8,   // 70: berth.v1.JobService.PlanJob:input_type -> berth.v1.PlanJobRequest
+	11,  // 71: berth.v1.JobService.ValidateJob:input_type -> berth.v1.ValidateJobRequest
+	13,  // 72: berth.v1.JobService.ParseJob:input_type -> berth.v1.ParseJobRequest
+	14,  // 73: berth.v1.JobService.StopJob:input_type -> berth.v1.StopJobRequest
+	16,  // 74: berth.v1.JobService.ScaleJob:input_type -> berth.v1.ScaleJobRequest
+	17,  // 75: berth.v1.JobService.RevertJob:input_type -> berth.v1.RevertJobRequest
+	18,  // 76: berth.v1.JobService.DispatchJob:input_type -> berth.v1.DispatchJobRequest
+	20,  // 77: berth.v1.JobService.ForceSchedule:input_type -> berth.v1.ForceScheduleRequest
+	22,  // 78: berth.v1.JobService.ListScalingEvents:input_type -> berth.v1.ListScalingEventsRequest
+	24,  // 79: berth.v1.JobService.EvaluateJob:input_type -> berth.v1.EvaluateJobRequest
+	26,  // 80: berth.v1.JobService.ExplainJob:input_type -> berth.v1.ExplainJobRequest
+	27,  // 81: berth.v1.JobService.GetJobHistory:input_type -> berth.v1.GetJobHistoryRequest
+	30,  // 82: berth.v1.JobService.GetJobStatus:input_type -> berth.v1.GetJobStatusRequest
+	32,  // 83: berth.v1.AllocService.ListAllocs:input_type -> berth.v1.ListAllocsRequest
+	34,  // 84: berth.v1.AllocService.GetAlloc:input_type -> berth.v1.GetAllocRequest
+	36,  // 85: berth.v1.AllocService.StopAlloc:input_type -> berth.v1.StopAllocRequest
+	37,  // 86: berth.v1.AllocService.MigrateAlloc:input_type -> berth.v1.MigrateAllocRequest
+	35,  // 87: berth.v1.AllocService.SetAllocHealth:input_type -> berth.v1.SetAllocHealthRequest
+	112, // 88: berth.v1.AllocService.RestartAlloc:input_type -> berth.v1.RestartAllocRequest
+	113, // 89: berth.v1.AllocService.SignalAlloc:input_type -> berth.v1.SignalAllocRequest
+	114, // 90: berth.v1.AllocService.Logs:input_type -> berth.v1.LogsRequest
+	115, // 91: berth.v1.AllocService.Exec:input_type -> berth.v1.ExecFrame
+	116, // 92: berth.v1.AllocService.Attach:input_type -> berth.v1.AttachFrame
+	117, // 93: berth.v1.AllocService.ControlAlloc:input_type -> berth.v1.ControlAllocRequest
+	118, // 94: berth.v1.AllocService.ScreenshotAlloc:input_type -> berth.v1.ScreenshotAllocRequest
+	119, // 95: berth.v1.AllocService.SnapshotAlloc:input_type -> berth.v1.SnapshotAllocRequest
+	120, // 96: berth.v1.AllocService.ListAllocSnapshots:input_type -> berth.v1.ListAllocSnapshotsRequest
+	121, // 97: berth.v1.AllocService.RevertAlloc:input_type -> berth.v1.RevertAllocRequest
+	122, // 98: berth.v1.AllocService.DeleteAllocSnapshot:input_type -> berth.v1.DeleteAllocSnapshotRequest
+	123, // 99: berth.v1.AllocService.ListFiles:input_type -> berth.v1.ListFilesRequest
+	124, // 100: berth.v1.AllocService.StatFile:input_type -> berth.v1.StatFileRequest
+	125, // 101: berth.v1.AllocService.GetDiskUsage:input_type -> berth.v1.GetDiskUsageRequest
+	126, // 102: berth.v1.AllocService.ReadFile:input_type -> berth.v1.ReadFileRequest
+	40,  // 103: berth.v1.NodeService.ListNodes:input_type -> berth.v1.ListNodesRequest
+	42,  // 104: berth.v1.NodeService.GetNode:input_type -> berth.v1.GetNodeRequest
+	42,  // 105: berth.v1.NodeService.GetNodeUsage:input_type -> berth.v1.GetNodeRequest
+	43,  // 106: berth.v1.NodeService.SetNodeEligibility:input_type -> berth.v1.SetNodeEligibilityRequest
+	46,  // 107: berth.v1.NodeService.DrainNode:input_type -> berth.v1.DrainNodeRequest
+	45,  // 108: berth.v1.NodeService.SetNodeTaints:input_type -> berth.v1.SetNodeTaintsRequest
+	47,  // 109: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
+	49,  // 110: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
+	51,  // 111: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
+	52,  // 112: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
+	54,  // 113: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
+	55,  // 114: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
+	57,  // 115: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
+	58,  // 116: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
+	60,  // 117: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
+	63,  // 118: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
+	65,  // 119: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
+	67,  // 120: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
+	68,  // 121: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
+	70,  // 122: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
+	71,  // 123: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
+	127, // 124: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
+	72,  // 125: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
+	74,  // 126: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
+	77,  // 127: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
+	79,  // 128: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
+	81,  // 129: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
+	83,  // 130: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
+	85,  // 131: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
+	2,   // 132: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
+	93,  // 133: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
+	7,   // 134: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
+	9,   // 135: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
+	12,  // 136: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
+	93,  // 137: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
+	15,  // 138: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
+	7,   // 139: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
+	7,   // 140: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
+	19,  // 141: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
+	21,  // 142: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
+	23,  // 143: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
+	25,  // 144: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
+	97,  // 145: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
+	28,  // 146: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
+	31,  // 147: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
+	33,  // 148: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
+	99,  // 149: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
+	39,  // 150: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
+	38,  // 151: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
+	99,  // 152: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
+	128, // 153: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
+	129, // 154: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
+	130, // 155: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
+	115, // 156: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
+	116, // 157: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
+	131, // 158: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
+	132, // 159: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
+	133, // 160: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
+	134, // 161: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
+	135, // 162: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
+	136, // 163: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
+	137, // 164: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
+	138, // 165: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
+	139, // 166: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
+	140, // 167: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
+	41,  // 168: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
+	100, // 169: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
+	141, // 170: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
+	44,  // 171: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
+	100, // 172: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
+	100, // 173: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
+	48,  // 174: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
+	50,  // 175: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
+	97,  // 176: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
+	53,  // 177: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
+	103, // 178: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
+	56,  // 179: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
+	103, // 180: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
+	59,  // 181: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
+	61,  // 182: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
+	64,  // 183: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
+	66,  // 184: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
+	68,  // 185: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
+	69,  // 186: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
+	105, // 187: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	105, // 188: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	142, // 189: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
+	73,  // 190: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
+	75,  // 191: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
+	78,  // 192: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
+	80,  // 193: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
+	82,  // 194: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
+	84,  // 195: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
+	86,  // 196: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
+	132, // [132:197] is the sub-list for method output_type
+	67,  // [67:132] is the sub-list for method input_type
+	67,  // [67:67] is the sub-list for extension type_name
+	67,  // [67:67] is the sub-list for extension extendee
+	0,   // [0:67] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_api_proto_init() }
@@ -6982,6 +7001,7 @@ func file_berth_v1_api_proto_init() {
 	file_berth_v1_evaluation_proto_init()
 	file_berth_v1_image_proto_init()
 	file_berth_v1_job_proto_init()
+	file_berth_v1_machine_proto_init()
 	file_berth_v1_namespace_proto_init()
 	file_berth_v1_node_proto_init()
 	file_berth_v1_problem_proto_init()
@@ -7001,6 +7021,7 @@ func file_berth_v1_api_proto_init() {
 		(*Event_Variable)(nil),
 		(*Event_Image)(nil),
 		(*Event_Volume)(nil),
+		(*Event_Machine)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

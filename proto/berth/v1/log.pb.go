@@ -63,6 +63,7 @@ type LogEntry struct {
 	//	*LogEntry_ImageDeleted
 	//	*LogEntry_VolumeChanged
 	//	*LogEntry_AccessChanged
+	//	*LogEntry_MachineChanged
 	Fact          isLogEntry_Fact `protobuf_oneof:"fact"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -371,6 +372,15 @@ func (x *LogEntry) GetAccessChanged() *AccessChanged {
 	return nil
 }
 
+func (x *LogEntry) GetMachineChanged() *MachineChanged {
+	if x != nil {
+		if x, ok := x.Fact.(*LogEntry_MachineChanged); ok {
+			return x.MachineChanged
+		}
+	}
+	return nil
+}
+
 type isLogEntry_Fact interface {
 	isLogEntry_Fact()
 }
@@ -489,6 +499,10 @@ type LogEntry_AccessChanged struct {
 	AccessChanged *AccessChanged `protobuf:"bytes,100,opt,name=access_changed,json=accessChanged,proto3,oneof"`
 }
 
+type LogEntry_MachineChanged struct {
+	MachineChanged *MachineChanged `protobuf:"bytes,120,opt,name=machine_changed,json=machineChanged,proto3,oneof"`
+}
+
 func (*LogEntry_ClusterCreated) isLogEntry_Fact() {}
 
 func (*LogEntry_FeatureLevelRaised) isLogEntry_Fact() {}
@@ -544,6 +558,8 @@ func (*LogEntry_ImageDeleted) isLogEntry_Fact() {}
 func (*LogEntry_VolumeChanged) isLogEntry_Fact() {}
 
 func (*LogEntry_AccessChanged) isLogEntry_Fact() {}
+
+func (*LogEntry_MachineChanged) isLogEntry_Fact() {}
 
 // ClusterCreated is the first leader's first entry. A second one is ignored.
 type ClusterCreated struct {
@@ -1774,6 +1790,8 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_Volume
 	//	*SnapshotRecord_Token
 	//	*SnapshotRecord_Policy
+	//	*SnapshotRecord_Machine
+	//	*SnapshotRecord_FencingPolicy
 	//	*SnapshotRecord_End
 	Record        isSnapshotRecord_Record `protobuf_oneof:"record"`
 	unknownFields protoimpl.UnknownFields
@@ -2024,6 +2042,24 @@ func (x *SnapshotRecord) GetPolicy() *Policy {
 	return nil
 }
 
+func (x *SnapshotRecord) GetMachine() *Machine {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_Machine); ok {
+			return x.Machine
+		}
+	}
+	return nil
+}
+
+func (x *SnapshotRecord) GetFencingPolicy() *FencingPolicy {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_FencingPolicy); ok {
+			return x.FencingPolicy
+		}
+	}
+	return nil
+}
+
 func (x *SnapshotRecord) GetEnd() *SnapshotEnd {
 	if x != nil {
 		if x, ok := x.Record.(*SnapshotRecord_End); ok {
@@ -2131,6 +2167,14 @@ type SnapshotRecord_Policy struct {
 	Policy *Policy `protobuf:"bytes,41,opt,name=policy,proto3,oneof"`
 }
 
+type SnapshotRecord_Machine struct {
+	Machine *Machine `protobuf:"bytes,60,opt,name=machine,proto3,oneof"`
+}
+
+type SnapshotRecord_FencingPolicy struct {
+	FencingPolicy *FencingPolicy `protobuf:"bytes,61,opt,name=fencing_policy,json=fencingPolicy,proto3,oneof"`
+}
+
 type SnapshotRecord_End struct {
 	End *SnapshotEnd `protobuf:"bytes,100,opt,name=end,proto3,oneof"`
 }
@@ -2180,6 +2224,10 @@ func (*SnapshotRecord_Volume) isSnapshotRecord_Record() {}
 func (*SnapshotRecord_Token) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Policy) isSnapshotRecord_Record() {}
+
+func (*SnapshotRecord_Machine) isSnapshotRecord_Record() {}
+
+func (*SnapshotRecord_FencingPolicy) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_End) isSnapshotRecord_Record() {}
 
@@ -2241,7 +2289,7 @@ var File_berth_v1_log_proto protoreflect.FileDescriptor
 
 const file_berth_v1_log_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x16berth/v1/cluster.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc6\x0f\n" +
+	"\x12berth/v1/log.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/auth.proto\x1a\x16berth/v1/cluster.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/keyring.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x91\x10\n" +
 	"\bLogEntry\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12C\n" +
@@ -2275,7 +2323,8 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\x10image_registered\x18U \x01(\v2\x19.berth.v1.ImageRegisteredH\x00R\x0fimageRegistered\x12=\n" +
 	"\rimage_deleted\x18V \x01(\v2\x16.berth.v1.ImageDeletedH\x00R\fimageDeleted\x12F\n" +
 	"\x0evolume_changed\x18_ \x01(\v2\x17.berth.v1.VolumeChangedB\x04\xf0\xe0\x18\x02H\x00R\rvolumeChanged\x12F\n" +
-	"\x0eaccess_changed\x18d \x01(\v2\x17.berth.v1.AccessChangedB\x04\xf0\xe0\x18\x02H\x00R\raccessChangedB\x06\n" +
+	"\x0eaccess_changed\x18d \x01(\v2\x17.berth.v1.AccessChangedB\x04\xf0\xe0\x18\x02H\x00R\raccessChanged\x12I\n" +
+	"\x0fmachine_changed\x18x \x01(\v2\x18.berth.v1.MachineChangedB\x04\xf0\xe0\x18\x02H\x00R\x0emachineChangedB\x06\n" +
 	"\x04fact\"/\n" +
 	"\x0eClusterCreated\x12\x1d\n" +
 	"\n" +
@@ -2369,7 +2418,8 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x03 \x01(\tR\tclusterId\x12#\n" +
-	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\"\xe4\t\n" +
+	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\"\xd5\n" +
+	"\n" +
 	"\x0eSnapshotRecord\x122\n" +
 	"\x06header\x18\x01 \x01(\v2\x18.berth.v1.SnapshotHeaderH\x00R\x06header\x123\n" +
 	"\tnamespace\x18\x02 \x01(\v2\x13.berth.v1.NamespaceH\x00R\tnamespace\x12F\n" +
@@ -2401,7 +2451,9 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\x05image\x18\x19 \x01(\v2\x0f.berth.v1.ImageH\x00R\x05image\x12*\n" +
 	"\x06volume\x18\x1e \x01(\v2\x10.berth.v1.VolumeH\x00R\x06volume\x12'\n" +
 	"\x05token\x18( \x01(\v2\x0f.berth.v1.TokenH\x00R\x05token\x12*\n" +
-	"\x06policy\x18) \x01(\v2\x10.berth.v1.PolicyH\x00R\x06policy\x12)\n" +
+	"\x06policy\x18) \x01(\v2\x10.berth.v1.PolicyH\x00R\x06policy\x12-\n" +
+	"\amachine\x18< \x01(\v2\x11.berth.v1.MachineH\x00R\amachine\x12@\n" +
+	"\x0efencing_policy\x18= \x01(\v2\x17.berth.v1.FencingPolicyH\x00R\rfencingPolicy\x12)\n" +
 	"\x03end\x18d \x01(\v2\x15.berth.v1.SnapshotEndH\x00R\x03endB\b\n" +
 	"\x06record\";\n" +
 	"\vSnapshotEnd\x12\x18\n" +
@@ -2456,28 +2508,31 @@ var file_berth_v1_log_proto_goTypes = []any{
 	(*ImageDeleted)(nil),          // 31: berth.v1.ImageDeleted
 	(*VolumeChanged)(nil),         // 32: berth.v1.VolumeChanged
 	(*AccessChanged)(nil),         // 33: berth.v1.AccessChanged
-	(*Job)(nil),                   // 34: berth.v1.Job
-	(*Evaluation)(nil),            // 35: berth.v1.Evaluation
-	(*ScalingEvent)(nil),          // 36: berth.v1.ScalingEvent
-	(DeploymentAction)(0),         // 37: berth.v1.DeploymentAction
-	(Alloc_Health)(0),             // 38: berth.v1.Alloc.Health
-	(*Node)(nil),                  // 39: berth.v1.Node
-	(Node_Status)(0),              // 40: berth.v1.Node.Status
-	(Node_Eligibility)(0),         // 41: berth.v1.Node.Eligibility
-	(*Taint)(nil),                 // 42: berth.v1.Taint
-	(*Drain)(nil),                 // 43: berth.v1.Drain
-	(*AllocStatusUpdate)(nil),     // 44: berth.v1.AllocStatusUpdate
-	(*Alloc)(nil),                 // 45: berth.v1.Alloc
-	(*Authority)(nil),             // 46: berth.v1.Authority
-	(*JoinToken)(nil),             // 47: berth.v1.JoinToken
-	(*NodeCertificate)(nil),       // 48: berth.v1.NodeCertificate
-	(*StagedGang)(nil),            // 49: berth.v1.StagedGang
-	(*Deployment)(nil),            // 50: berth.v1.Deployment
-	(*ServiceInstance)(nil),       // 51: berth.v1.ServiceInstance
-	(*Image)(nil),                 // 52: berth.v1.Image
-	(*Volume)(nil),                // 53: berth.v1.Volume
-	(*Token)(nil),                 // 54: berth.v1.Token
-	(*Policy)(nil),                // 55: berth.v1.Policy
+	(*MachineChanged)(nil),        // 34: berth.v1.MachineChanged
+	(*Job)(nil),                   // 35: berth.v1.Job
+	(*Evaluation)(nil),            // 36: berth.v1.Evaluation
+	(*ScalingEvent)(nil),          // 37: berth.v1.ScalingEvent
+	(DeploymentAction)(0),         // 38: berth.v1.DeploymentAction
+	(Alloc_Health)(0),             // 39: berth.v1.Alloc.Health
+	(*Node)(nil),                  // 40: berth.v1.Node
+	(Node_Status)(0),              // 41: berth.v1.Node.Status
+	(Node_Eligibility)(0),         // 42: berth.v1.Node.Eligibility
+	(*Taint)(nil),                 // 43: berth.v1.Taint
+	(*Drain)(nil),                 // 44: berth.v1.Drain
+	(*AllocStatusUpdate)(nil),     // 45: berth.v1.AllocStatusUpdate
+	(*Alloc)(nil),                 // 46: berth.v1.Alloc
+	(*Authority)(nil),             // 47: berth.v1.Authority
+	(*JoinToken)(nil),             // 48: berth.v1.JoinToken
+	(*NodeCertificate)(nil),       // 49: berth.v1.NodeCertificate
+	(*StagedGang)(nil),            // 50: berth.v1.StagedGang
+	(*Deployment)(nil),            // 51: berth.v1.Deployment
+	(*ServiceInstance)(nil),       // 52: berth.v1.ServiceInstance
+	(*Image)(nil),                 // 53: berth.v1.Image
+	(*Volume)(nil),                // 54: berth.v1.Volume
+	(*Token)(nil),                 // 55: berth.v1.Token
+	(*Policy)(nil),                // 56: berth.v1.Policy
+	(*Machine)(nil),               // 57: berth.v1.Machine
+	(*FencingPolicy)(nil),         // 58: berth.v1.FencingPolicy
 }
 var file_berth_v1_log_proto_depIdxs = []int32{
 	21, // 0: berth.v1.LogEntry.time:type_name -> google.protobuf.Timestamp
@@ -2509,54 +2564,57 @@ var file_berth_v1_log_proto_depIdxs = []int32{
 	31, // 26: berth.v1.LogEntry.image_deleted:type_name -> berth.v1.ImageDeleted
 	32, // 27: berth.v1.LogEntry.volume_changed:type_name -> berth.v1.VolumeChanged
 	33, // 28: berth.v1.LogEntry.access_changed:type_name -> berth.v1.AccessChanged
-	34, // 29: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
-	35, // 30: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
-	36, // 31: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
-	23, // 32: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
-	21, // 33: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
-	34, // 34: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
-	35, // 35: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
-	35, // 36: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
-	37, // 37: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
-	38, // 38: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
-	29, // 39: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
-	35, // 40: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
-	39, // 41: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
-	40, // 42: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
-	41, // 43: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
-	42, // 44: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
-	43, // 45: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
-	44, // 46: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
-	35, // 47: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
-	17, // 48: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
-	18, // 49: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
-	24, // 50: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
-	25, // 51: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
-	34, // 52: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
-	34, // 53: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
-	39, // 54: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
-	35, // 55: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
-	45, // 56: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
-	26, // 57: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
-	46, // 58: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
-	47, // 59: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
-	48, // 60: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
-	49, // 61: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
-	50, // 62: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
-	51, // 63: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
-	29, // 64: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
-	28, // 65: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
-	36, // 66: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
-	52, // 67: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
-	53, // 68: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
-	54, // 69: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
-	55, // 70: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
-	20, // 71: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
-	72, // [72:72] is the sub-list for method output_type
-	72, // [72:72] is the sub-list for method input_type
-	72, // [72:72] is the sub-list for extension type_name
-	72, // [72:72] is the sub-list for extension extendee
-	0,  // [0:72] is the sub-list for field type_name
+	34, // 29: berth.v1.LogEntry.machine_changed:type_name -> berth.v1.MachineChanged
+	35, // 30: berth.v1.JobRegistered.job:type_name -> berth.v1.Job
+	36, // 31: berth.v1.JobRegistered.evaluation:type_name -> berth.v1.Evaluation
+	37, // 32: berth.v1.JobRegistered.scaling:type_name -> berth.v1.ScalingEvent
+	23, // 33: berth.v1.JobRegistered.plan:type_name -> berth.v1.Plan
+	21, // 34: berth.v1.ScheduleRun.time:type_name -> google.protobuf.Timestamp
+	35, // 35: berth.v1.ScheduleRun.child:type_name -> berth.v1.Job
+	36, // 36: berth.v1.ScheduleRun.evaluation:type_name -> berth.v1.Evaluation
+	36, // 37: berth.v1.ScheduleRun.replaced_evaluations:type_name -> berth.v1.Evaluation
+	38, // 38: berth.v1.DeploymentChanged.action:type_name -> berth.v1.DeploymentAction
+	39, // 39: berth.v1.AllocHealthSet.health:type_name -> berth.v1.Alloc.Health
+	29, // 40: berth.v1.VariableSet.variable:type_name -> berth.v1.Variable
+	36, // 41: berth.v1.JobStopped.evaluation:type_name -> berth.v1.Evaluation
+	40, // 42: berth.v1.NodeRegistered.node:type_name -> berth.v1.Node
+	41, // 43: berth.v1.NodesChanged.status:type_name -> berth.v1.Node.Status
+	42, // 44: berth.v1.NodesChanged.eligibility:type_name -> berth.v1.Node.Eligibility
+	43, // 45: berth.v1.NodesChanged.add_taints:type_name -> berth.v1.Taint
+	44, // 46: berth.v1.NodesChanged.drain:type_name -> berth.v1.Drain
+	45, // 47: berth.v1.AllocsReported.updates:type_name -> berth.v1.AllocStatusUpdate
+	36, // 48: berth.v1.EvaluationsCreated.evaluations:type_name -> berth.v1.Evaluation
+	17, // 49: berth.v1.Collected.jobs:type_name -> berth.v1.JobRef
+	18, // 50: berth.v1.SnapshotRecord.header:type_name -> berth.v1.SnapshotHeader
+	24, // 51: berth.v1.SnapshotRecord.namespace:type_name -> berth.v1.Namespace
+	25, // 52: berth.v1.SnapshotRecord.scheduler_config:type_name -> berth.v1.SchedulerConfig
+	35, // 53: berth.v1.SnapshotRecord.job:type_name -> berth.v1.Job
+	35, // 54: berth.v1.SnapshotRecord.job_version:type_name -> berth.v1.Job
+	40, // 55: berth.v1.SnapshotRecord.node:type_name -> berth.v1.Node
+	36, // 56: berth.v1.SnapshotRecord.evaluation:type_name -> berth.v1.Evaluation
+	46, // 57: berth.v1.SnapshotRecord.alloc:type_name -> berth.v1.Alloc
+	26, // 58: berth.v1.SnapshotRecord.reservation:type_name -> berth.v1.Reservation
+	47, // 59: berth.v1.SnapshotRecord.authority:type_name -> berth.v1.Authority
+	48, // 60: berth.v1.SnapshotRecord.join_token:type_name -> berth.v1.JoinToken
+	49, // 61: berth.v1.SnapshotRecord.node_certificate:type_name -> berth.v1.NodeCertificate
+	50, // 62: berth.v1.SnapshotRecord.staged_gang:type_name -> berth.v1.StagedGang
+	51, // 63: berth.v1.SnapshotRecord.deployment:type_name -> berth.v1.Deployment
+	52, // 64: berth.v1.SnapshotRecord.service_instance:type_name -> berth.v1.ServiceInstance
+	29, // 65: berth.v1.SnapshotRecord.variable:type_name -> berth.v1.Variable
+	28, // 66: berth.v1.SnapshotRecord.keyring:type_name -> berth.v1.Keyring
+	37, // 67: berth.v1.SnapshotRecord.scaling_event:type_name -> berth.v1.ScalingEvent
+	53, // 68: berth.v1.SnapshotRecord.image:type_name -> berth.v1.Image
+	54, // 69: berth.v1.SnapshotRecord.volume:type_name -> berth.v1.Volume
+	55, // 70: berth.v1.SnapshotRecord.token:type_name -> berth.v1.Token
+	56, // 71: berth.v1.SnapshotRecord.policy:type_name -> berth.v1.Policy
+	57, // 72: berth.v1.SnapshotRecord.machine:type_name -> berth.v1.Machine
+	58, // 73: berth.v1.SnapshotRecord.fencing_policy:type_name -> berth.v1.FencingPolicy
+	20, // 74: berth.v1.SnapshotRecord.end:type_name -> berth.v1.SnapshotEnd
+	75, // [75:75] is the sub-list for method output_type
+	75, // [75:75] is the sub-list for method input_type
+	75, // [75:75] is the sub-list for extension type_name
+	75, // [75:75] is the sub-list for extension extendee
+	0,  // [0:75] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_log_proto_init() }
@@ -2572,6 +2630,7 @@ func file_berth_v1_log_proto_init() {
 	file_berth_v1_image_proto_init()
 	file_berth_v1_job_proto_init()
 	file_berth_v1_keyring_proto_init()
+	file_berth_v1_machine_proto_init()
 	file_berth_v1_namespace_proto_init()
 	file_berth_v1_node_proto_init()
 	file_berth_v1_service_proto_init()
@@ -2607,6 +2666,7 @@ func file_berth_v1_log_proto_init() {
 		(*LogEntry_ImageDeleted)(nil),
 		(*LogEntry_VolumeChanged)(nil),
 		(*LogEntry_AccessChanged)(nil),
+		(*LogEntry_MachineChanged)(nil),
 	}
 	file_berth_v1_log_proto_msgTypes[11].OneofWrappers = []any{}
 	file_berth_v1_log_proto_msgTypes[19].OneofWrappers = []any{
@@ -2633,6 +2693,8 @@ func file_berth_v1_log_proto_init() {
 		(*SnapshotRecord_Volume)(nil),
 		(*SnapshotRecord_Token)(nil),
 		(*SnapshotRecord_Policy)(nil),
+		(*SnapshotRecord_Machine)(nil),
+		(*SnapshotRecord_FencingPolicy)(nil),
 		(*SnapshotRecord_End)(nil),
 	}
 	type x struct{}

@@ -1289,6 +1289,7 @@ type StreamOrder struct {
 	//	*StreamOrder_DiskUsage
 	//	*StreamOrder_DeviceStats
 	//	*StreamOrder_PartitionDevice
+	//	*StreamOrder_Machine
 	Order         isStreamOrder_Order `protobuf_oneof:"order"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1590,6 +1591,15 @@ func (x *StreamOrder) GetPartitionDevice() *PartitionDeviceRequest {
 	return nil
 }
 
+func (x *StreamOrder) GetMachine() *MachineCommand {
+	if x != nil {
+		if x, ok := x.Order.(*StreamOrder_Machine); ok {
+			return x.Machine
+		}
+	}
+	return nil
+}
+
 type isStreamOrder_Order interface {
 	isStreamOrder_Order()
 }
@@ -1708,6 +1718,10 @@ type StreamOrder_PartitionDevice struct {
 	PartitionDevice *PartitionDeviceRequest `protobuf:"bytes,41,opt,name=partition_device,json=partitionDevice,proto3,oneof"`
 }
 
+type StreamOrder_Machine struct {
+	Machine *MachineCommand `protobuf:"bytes,70,opt,name=machine,proto3,oneof"`
+}
+
 func (*StreamOrder_Logs) isStreamOrder_Order() {}
 
 func (*StreamOrder_Exec) isStreamOrder_Order() {}
@@ -1763,6 +1777,8 @@ func (*StreamOrder_DiskUsage) isStreamOrder_Order() {}
 func (*StreamOrder_DeviceStats) isStreamOrder_Order() {}
 
 func (*StreamOrder_PartitionDevice) isStreamOrder_Order() {}
+
+func (*StreamOrder_Machine) isStreamOrder_Order() {}
 
 // SendDiskOrder names an allocation whose alloc/data is wanted.
 type SendDiskOrder struct {
@@ -2175,6 +2191,8 @@ type StreamFrame struct {
 	//	*StreamFrame_DiskUsage
 	//	*StreamFrame_DeviceStats
 	//	*StreamFrame_PartitionDevice
+	//	*StreamFrame_MachinePower
+	//	*StreamFrame_MachineSensors
 	Body          isStreamFrame_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2397,6 +2415,24 @@ func (x *StreamFrame) GetPartitionDevice() *PartitionDeviceResponse {
 	return nil
 }
 
+func (x *StreamFrame) GetMachinePower() *PowerMachineResponse {
+	if x != nil {
+		if x, ok := x.Body.(*StreamFrame_MachinePower); ok {
+			return x.MachinePower
+		}
+	}
+	return nil
+}
+
+func (x *StreamFrame) GetMachineSensors() *GetMachineSensorsResponse {
+	if x != nil {
+		if x, ok := x.Body.(*StreamFrame_MachineSensors); ok {
+			return x.MachineSensors
+		}
+	}
+	return nil
+}
+
 type isStreamFrame_Body interface {
 	isStreamFrame_Body()
 }
@@ -2485,6 +2521,14 @@ type StreamFrame_PartitionDevice struct {
 	PartitionDevice *PartitionDeviceResponse `protobuf:"bytes,41,opt,name=partition_device,json=partitionDevice,proto3,oneof"`
 }
 
+type StreamFrame_MachinePower struct {
+	MachinePower *PowerMachineResponse `protobuf:"bytes,70,opt,name=machine_power,json=machinePower,proto3,oneof"`
+}
+
+type StreamFrame_MachineSensors struct {
+	MachineSensors *GetMachineSensorsResponse `protobuf:"bytes,71,opt,name=machine_sensors,json=machineSensors,proto3,oneof"`
+}
+
 func (*StreamFrame_StreamId) isStreamFrame_Body() {}
 
 func (*StreamFrame_Log) isStreamFrame_Body() {}
@@ -2524,6 +2568,10 @@ func (*StreamFrame_DiskUsage) isStreamFrame_Body() {}
 func (*StreamFrame_DeviceStats) isStreamFrame_Body() {}
 
 func (*StreamFrame_PartitionDevice) isStreamFrame_Body() {}
+
+func (*StreamFrame_MachinePower) isStreamFrame_Body() {}
+
+func (*StreamFrame_MachineSensors) isStreamFrame_Body() {}
 
 type RelayOrder struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2581,7 +2629,7 @@ var File_berth_v1_session_proto protoreflect.FileDescriptor
 
 const file_berth_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x15berth/v1/device.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x16berth/v1/service.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf5\x01\n" +
+	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x16berth/v1/service.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf5\x01\n" +
 	"\fAgentMessage\x12'\n" +
 	"\x05hello\x18\x01 \x01(\v2\x0f.berth.v1.HelloH\x00R\x05hello\x123\n" +
 	"\theartbeat\x18\x02 \x01(\v2\x13.berth.v1.HeartbeatH\x00R\theartbeat\x120\n" +
@@ -2661,7 +2709,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"results_in\x18\x03 \x01(\x04R\tresultsIn\x12!\n" +
 	"\x04jobs\x18\x04 \x03(\v2\r.berth.v1.JobR\x04jobs\x12'\n" +
 	"\x06allocs\x18\x05 \x03(\v2\x0f.berth.v1.AllocR\x06allocs\x12\x18\n" +
-	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xc7\r\n" +
+	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xfd\r\n" +
 	"\vStreamOrder\x12\x1b\n" +
 	"\tstream_id\x18\x01 \x01(\tR\bstreamId\x12+\n" +
 	"\x04logs\x18\x02 \x01(\v2\x15.berth.v1.LogsRequestH\x00R\x04logs\x12)\n" +
@@ -2696,7 +2744,8 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\n" +
 	"disk_usage\x18< \x01(\v2\x1d.berth.v1.GetDiskUsageRequestH\x00R\tdiskUsage\x12D\n" +
 	"\fdevice_stats\x18( \x01(\v2\x1f.berth.v1.GetDeviceStatsRequestH\x00R\vdeviceStats\x12M\n" +
-	"\x10partition_device\x18) \x01(\v2 .berth.v1.PartitionDeviceRequestH\x00R\x0fpartitionDeviceB\a\n" +
+	"\x10partition_device\x18) \x01(\v2 .berth.v1.PartitionDeviceRequestH\x00R\x0fpartitionDevice\x124\n" +
+	"\amachine\x18F \x01(\v2\x18.berth.v1.MachineCommandH\x00R\amachineB\a\n" +
 	"\x05order\"D\n" +
 	"\rSendDiskOrder\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x18\n" +
@@ -2720,7 +2769,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x04body\"C\n" +
 	"\n" +
 	"HandedOver\x125\n" +
-	"\bdowntime\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bdowntime\"\x91\b\n" +
+	"\bdowntime\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bdowntime\"\xa8\t\n" +
 	"\vStreamFrame\x12\x1d\n" +
 	"\tstream_id\x18\x01 \x01(\tH\x00R\bstreamId\x12&\n" +
 	"\x03log\x18\x02 \x01(\v2\x12.berth.v1.LogFrameH\x00R\x03log\x12)\n" +
@@ -2745,7 +2794,9 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\n" +
 	"disk_usage\x18< \x01(\v2\x13.berth.v1.DiskUsageH\x00R\tdiskUsage\x12E\n" +
 	"\fdevice_stats\x18( \x01(\v2 .berth.v1.GetDeviceStatsResponseH\x00R\vdeviceStats\x12N\n" +
-	"\x10partition_device\x18) \x01(\v2!.berth.v1.PartitionDeviceResponseH\x00R\x0fpartitionDeviceB\x06\n" +
+	"\x10partition_device\x18) \x01(\v2!.berth.v1.PartitionDeviceResponseH\x00R\x0fpartitionDevice\x12E\n" +
+	"\rmachine_power\x18F \x01(\v2\x1e.berth.v1.PowerMachineResponseH\x00R\fmachinePower\x12N\n" +
+	"\x0fmachine_sensors\x18G \x01(\v2#.berth.v1.GetMachineSensorsResponseH\x00R\x0emachineSensorsB\x06\n" +
 	"\x04body\"R\n" +
 	"\n" +
 	"RelayOrder\x12\x17\n" +
@@ -2833,25 +2884,28 @@ var file_berth_v1_session_proto_goTypes = []any{
 	(*GetDiskUsageRequest)(nil),        // 56: berth.v1.GetDiskUsageRequest
 	(*GetDeviceStatsRequest)(nil),      // 57: berth.v1.GetDeviceStatsRequest
 	(*PartitionDeviceRequest)(nil),     // 58: berth.v1.PartitionDeviceRequest
-	(*Migration)(nil),                  // 59: berth.v1.Migration
-	(*LogFrame)(nil),                   // 60: berth.v1.LogFrame
-	(*ExecFrame)(nil),                  // 61: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),          // 62: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                   // 63: berth.v1.FileInfo
-	(*FileChunk)(nil),                  // 64: berth.v1.FileChunk
-	(*AttachFrame)(nil),                // 65: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),    // 66: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),              // 67: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil), // 68: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                  // 69: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),        // 70: berth.v1.ListBackupsResponse
-	(*DiskUsage)(nil),                  // 71: berth.v1.DiskUsage
-	(*GetDeviceStatsResponse)(nil),     // 72: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),    // 73: berth.v1.PartitionDeviceResponse
-	(*ResolveImageRequest)(nil),        // 74: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),          // 75: berth.v1.FetchImageRequest
-	(*Image)(nil),                      // 76: berth.v1.Image
-	(*ImageChunk)(nil),                 // 77: berth.v1.ImageChunk
+	(*MachineCommand)(nil),             // 59: berth.v1.MachineCommand
+	(*Migration)(nil),                  // 60: berth.v1.Migration
+	(*LogFrame)(nil),                   // 61: berth.v1.LogFrame
+	(*ExecFrame)(nil),                  // 62: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),          // 63: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                   // 64: berth.v1.FileInfo
+	(*FileChunk)(nil),                  // 65: berth.v1.FileChunk
+	(*AttachFrame)(nil),                // 66: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),    // 67: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),              // 68: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil), // 69: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                  // 70: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),        // 71: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                  // 72: berth.v1.DiskUsage
+	(*GetDeviceStatsResponse)(nil),     // 73: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),    // 74: berth.v1.PartitionDeviceResponse
+	(*PowerMachineResponse)(nil),       // 75: berth.v1.PowerMachineResponse
+	(*GetMachineSensorsResponse)(nil),  // 76: berth.v1.GetMachineSensorsResponse
+	(*ResolveImageRequest)(nil),        // 77: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),          // 78: berth.v1.FetchImageRequest
+	(*Image)(nil),                      // 79: berth.v1.Image
+	(*ImageChunk)(nil),                 // 80: berth.v1.ImageChunk
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.AgentMessage.hello:type_name -> berth.v1.Hello
@@ -2908,45 +2962,48 @@ var file_berth_v1_session_proto_depIdxs = []int32{
 	56, // 51: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
 	57, // 52: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
 	58, // 53: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
-	59, // 54: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	22, // 55: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	29, // 56: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	60, // 57: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	61, // 58: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	62, // 59: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	63, // 60: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	64, // 61: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	31, // 62: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	24, // 63: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	65, // 64: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	66, // 65: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	67, // 66: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	68, // 67: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	19, // 68: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	21, // 69: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	69, // 70: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	70, // 71: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	71, // 72: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	72, // 73: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	73, // 74: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	16, // 75: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	0,  // 76: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	23, // 77: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	18, // 78: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	23, // 79: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	74, // 80: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	75, // 81: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	10, // 82: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	23, // 83: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	64, // 84: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	23, // 85: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	76, // 86: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	77, // 87: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	82, // [82:88] is the sub-list for method output_type
-	76, // [76:82] is the sub-list for method input_type
-	76, // [76:76] is the sub-list for extension type_name
-	76, // [76:76] is the sub-list for extension extendee
-	0,  // [0:76] is the sub-list for field type_name
+	59, // 54: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
+	60, // 55: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	22, // 56: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	29, // 57: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	61, // 58: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	62, // 59: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	63, // 60: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	64, // 61: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	65, // 62: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	31, // 63: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	24, // 64: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	66, // 65: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	67, // 66: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	68, // 67: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	69, // 68: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	19, // 69: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	21, // 70: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	70, // 71: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	71, // 72: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	72, // 73: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	73, // 74: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	74, // 75: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	75, // 76: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
+	76, // 77: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
+	16, // 78: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	0,  // 79: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	23, // 80: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	18, // 81: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	23, // 82: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	77, // 83: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	78, // 84: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	10, // 85: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	23, // 86: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	65, // 87: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	23, // 88: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	79, // 89: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	80, // 90: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	85, // [85:91] is the sub-list for method output_type
+	79, // [79:85] is the sub-list for method input_type
+	79, // [79:79] is the sub-list for extension type_name
+	79, // [79:79] is the sub-list for extension extendee
+	0,  // [0:79] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }
@@ -2957,9 +3014,11 @@ func file_berth_v1_session_proto_init() {
 	file_berth_v1_access_proto_init()
 	file_berth_v1_alloc_proto_init()
 	file_berth_v1_backup_proto_init()
+	file_berth_v1_conductor_proto_init()
 	file_berth_v1_device_proto_init()
 	file_berth_v1_image_proto_init()
 	file_berth_v1_job_proto_init()
+	file_berth_v1_machine_api_proto_init()
 	file_berth_v1_node_proto_init()
 	file_berth_v1_problem_proto_init()
 	file_berth_v1_recycle_proto_init()
@@ -3018,6 +3077,7 @@ func file_berth_v1_session_proto_init() {
 		(*StreamOrder_DiskUsage)(nil),
 		(*StreamOrder_DeviceStats)(nil),
 		(*StreamOrder_PartitionDevice)(nil),
+		(*StreamOrder_Machine)(nil),
 	}
 	file_berth_v1_session_proto_msgTypes[21].OneofWrappers = []any{
 		(*MoveFrame_Description)(nil),
@@ -3046,6 +3106,8 @@ func file_berth_v1_session_proto_init() {
 		(*StreamFrame_DiskUsage)(nil),
 		(*StreamFrame_DeviceStats)(nil),
 		(*StreamFrame_PartitionDevice)(nil),
+		(*StreamFrame_MachinePower)(nil),
+		(*StreamFrame_MachineSensors)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
