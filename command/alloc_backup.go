@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -37,9 +38,9 @@ func (a *app) allocBackupCreate() *cobra.Command {
 			return a.show(&o, f.backup, func() error {
 				kind := "what has changed since " + f.backup.GetParent()
 				if f.backup.GetParent() == "" {
-					kind = "full: " + oneLine(f.backup.GetReason())
+					kind = "full: " + ui.OneLine(f.backup.GetReason())
 				}
-				a.printf("Backup %s of %s is made (%s; %s).\n", f.backup.GetId(), f.backup.GetMachine(), bytesIn(backupBytes(f.backup)), kind)
+				a.printf("Backup %s of %s is made (%s; %s).\n", f.backup.GetId(), f.backup.GetMachine(), ui.Bytes(backupBytes(f.backup)), kind)
 				if old := f.backup.GetRemoved(); len(old) > 0 {
 					a.printf("Removed: %s.\n", strings.Join(old, ", "))
 				}
@@ -111,16 +112,16 @@ func (a *app) printBackups(backups []*berthv1.Backup) error {
 		a.printf("There are no backups. berth alloc backup create makes one.\n")
 		return nil
 	}
-	t := newTable(column{title: "BACKUP"}, column{title: "MADE"}, column{title: "SIZE", right: true}, column{title: "KIND"}, column{title: "MACHINE", drop: 1})
+	t := ui.NewTable(ui.Column{Title: "BACKUP"}, ui.Column{Title: "MADE"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "KIND"}, ui.Column{Title: "MACHINE", Drop: 1})
 	for _, b := range backups {
 		kind := "full"
 		switch {
 		case b.GetBroken() != "":
-			kind = "broken: " + oneLine(b.GetBroken())
+			kind = "broken: " + ui.OneLine(b.GetBroken())
 		case b.GetParent() != "":
 			kind = "changes"
 		}
-		t.add(b.GetId(), ago(b.GetTime(), time.Now()), bytesIn(backupBytes(b)), kind, b.GetMachine())
+		t.Add(b.GetId(), ui.Ago(b.GetTime(), time.Now()), ui.Bytes(backupBytes(b)), kind, b.GetMachine())
 	}
 	return a.table(t)
 }

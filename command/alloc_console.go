@@ -59,7 +59,7 @@ func (a *app) console(ctx context.Context, c *client.Client, start *berthv1.Atta
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	name := start.GetAllocId()
-	if a.term.in && a.term.out {
+	if a.term.In && a.term.Out {
 		in, ok := a.In.(*os.File)
 		if !ok {
 			return problem.New(problem.Internal, "", "the terminal is no file")

@@ -12,13 +12,14 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // copying follows a copy on its way, and shows how far it is.
 type copying struct {
-	progress *progress // nil: nobody looks
+	progress *ui.Progress // nil: nobody looks
 	images   []*berthv1.CapturedImage
 	backup   *berthv1.Backup
 	file     *client.CopyWriter // nil: no file comes
@@ -57,7 +58,7 @@ func (c *copying) follow(stream grpc.ServerStreamingClient[berthv1.CopyFrame], e
 // show shows what takes long enough to be looked at.
 func (c *copying) show(step string, done, total uint64) {
 	if c.progress != nil && max(done, total) >= 8<<20 {
-		c.progress.update([]stage{{label: "MiB", done: int(done >> 20), of: int(max(done, total) >> 20), detail: step}})
+		c.progress.Update([]ui.Stage{{Label: "MiB", Done: int(done >> 20), Total: int(max(done, total) >> 20), Detail: step}})
 	}
 }
 
@@ -104,7 +105,7 @@ func (a *app) allocExport() *cobra.Command {
 // exportTo writes a file that is whole or not there.
 func (a *app) exportTo(ctx context.Context, c *client.Client, req *berthv1.ExportAllocRequest, path string) error {
 	if path == "-" {
-		if a.term.out {
+		if a.term.Out {
 			return problem.New(problem.Invalid, "FILE", "a disk is not for a terminal").WithRemedy("name a file")
 		}
 		return a.receiveFile(ctx, c, req, &copying{}, a.Out)
@@ -128,7 +129,7 @@ func (a *app) exportTo(ctx context.Context, c *client.Client, req *berthv1.Expor
 	if err != nil {
 		return problem.New(problem.Invalid, "FILE", "%w", err)
 	}
-	a.printf("%s is a copy of %s (%s, %s).\n", path, req.GetAllocId(), req.GetFormat(), bytesIn(uint64(info.Size())))
+	a.printf("%s is a copy of %s (%s, %s).\n", path, req.GetAllocId(), req.GetFormat(), ui.Bytes(uint64(info.Size())))
 	return nil
 }
 

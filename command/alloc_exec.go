@@ -46,9 +46,9 @@ func (a *app) allocExec() *cobra.Command {
 
 func (a *app) exec(ctx context.Context, allocID string, f *execFlags) error {
 	if !f.ttyGiven {
-		f.tty = a.term.in && a.term.out && f.interactive
+		f.tty = a.term.In && a.term.Out && f.interactive
 	}
-	if f.tty && f.ttyGiven && !a.term.in {
+	if f.tty && f.ttyGiven && !a.term.In {
 		return problem.New(problem.Invalid, "-t", "standard input is not a terminal").WithRemedy("leave out -t")
 	}
 	c, err := a.api()

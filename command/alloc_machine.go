@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -54,7 +55,7 @@ func (a *app) allocScreenshot() *cobra.Command {
 	cmd := a.leaf("screenshot ALLOC [TASK]", "Save what a virtual machine's display shows",
 		"The picture is a PNG. With -o - it goes to standard output.",
 		func(ctx context.Context, args []string) error {
-			if file == "-" && a.term.out {
+			if file == "-" && a.term.Out {
 				return problem.New(problem.Invalid, "-o", "a picture is not for a terminal").WithRemedy("name a file")
 			}
 			c, err := a.api()
@@ -76,7 +77,7 @@ func (a *app) allocScreenshot() *cobra.Command {
 			if err := os.WriteFile(file, r.GetPng(), 0o644); err != nil {
 				return problem.New(problem.Invalid, "-o", "%w", err)
 			}
-			a.printf("%s has the display of %s (%s).\n", file, args[0], bytesIn(uint64(len(r.GetPng()))))
+			a.printf("%s has the display of %s (%s).\n", file, args[0], ui.Bytes(uint64(len(r.GetPng()))))
 			return nil
 		})
 	cmd.Flags().StringVarP(&file, "output", "o", "screenshot.png", "`file` to write to")
@@ -144,7 +145,7 @@ func (a *app) printSnapshots(snapshots []*berthv1.AllocSnapshot) error {
 		a.printf("There are no snapshots. berth alloc snapshot create makes one.\n")
 		return nil
 	}
-	t := newTable(column{title: "SNAPSHOT"}, column{title: "MADE"}, column{title: "SIZE", right: true}, column{title: "HAS", drop: 2}, column{title: "DESCRIPTION", shrink: 8, drop: 1})
+	t := ui.NewTable(ui.Column{Title: "SNAPSHOT"}, ui.Column{Title: "MADE"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "HAS", Drop: 2}, ui.Column{Title: "DESCRIPTION", Shrink: 8, Drop: 1})
 	for _, s := range snapshots {
 		has := "disks"
 		if s.GetMemory() {
@@ -153,7 +154,7 @@ func (a *app) printSnapshots(snapshots []*berthv1.AllocSnapshot) error {
 		if s.GetConsistent() {
 			has += ", consistent"
 		}
-		t.add(s.GetName(), ago(s.GetTime(), time.Now()), bytesIn(s.GetBytes()), has, oneLine(s.GetDescription()))
+		t.Add(s.GetName(), ui.Ago(s.GetTime(), time.Now()), ui.Bytes(s.GetBytes()), has, ui.OneLine(s.GetDescription()))
 	}
 	return a.table(t)
 }

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -31,7 +33,7 @@ func (a *app) allocMigrate() *cobra.Command {
 				return err
 			}
 			if !o.forPrograms() {
-				a.printf("%s moves to %s as %s.\n", args[0], nodeWord(r.GetNodeName(), r.GetNodeId()), shortID(r.GetAllocId()))
+				a.printf("%s moves to %s as %s.\n", args[0], nodeWord(r.GetNodeName(), r.GetNodeId()), ui.ShortID(r.GetAllocId()))
 			}
 			if detach {
 				return a.show(&o, r, func() error { return nil })
@@ -57,7 +59,7 @@ func (a *app) watchMove(ctx context.Context, c *client.Client, id string, tell b
 	for {
 		next, err := c.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: id, Index: now.GetModifyRevision(), Wait: durationpb.New(look)})
 		if ctx.Err() != nil {
-			a.note("Stopped watching; the move goes on. berth alloc status %s", shortID(id))
+			a.note("Stopped watching; the move goes on. berth alloc status %s", ui.ShortID(id))
 			return nil, &exitStatus{code: exitInterrupted}
 		}
 		if err != nil {
@@ -66,17 +68,17 @@ func (a *app) watchMove(ctx context.Context, c *client.Client, id string, tell b
 		now = next
 		m := migrationOf(now)
 		if tell && m.GetTotalBytes() > 0 && m.GetFinishTime() == nil {
-			p.update([]stage{{label: m.GetPhase(), done: percent(m), of: 100, detail: bytesIn(m.GetSentBytes()) + " of " + bytesIn(m.GetTotalBytes())}})
+			p.Update([]ui.Stage{{Label: m.GetPhase(), Done: percent(m), Total: 100, Detail: ui.Bytes(m.GetSentBytes()) + " of " + ui.Bytes(m.GetTotalBytes())}})
 		}
 		switch {
 		case now.Ran():
 			if tell {
-				a.printf("Done: it %s. berth alloc status %s\n", migrationWords(m), shortID(id))
+				a.printf("Done: it %s. berth alloc status %s\n", migrationWords(m), ui.ShortID(id))
 			}
 			return now, nil
 		case now.Terminal() || !now.Wanted():
-			return nil, problem.New(problem.Conflict, "", "it did not move, and goes on where it was: %s", or(oneLine(reason(now)), "no reason given")).
-				WithRemedy("berth alloc status %s has the steps", shortID(id))
+			return nil, problem.New(problem.Conflict, "", "it did not move, and goes on where it was: %s", cmp.Or(ui.OneLine(reason(now)), "no reason given")).
+				WithRemedy("berth alloc status %s has the steps", ui.ShortID(id))
 		}
 	}
 }
@@ -100,12 +102,12 @@ func migrationWords(m *berthv1.Migration) string {
 	if m.GetFinishTime() == nil {
 		words := "is coming from another node while it runs: " + m.GetPhase()
 		if m.GetTotalBytes() > 0 {
-			words += fmt.Sprintf(", %d %% of %s", percent(m), bytesIn(m.GetTotalBytes()))
+			words += fmt.Sprintf(", %d %% of %s", percent(m), ui.Bytes(m.GetTotalBytes()))
 		}
 		return words
 	}
-	words := fmt.Sprintf("came from another node while it ran, %s in %s", bytesIn(m.GetTotalBytes()),
-		seconds(m.GetFinishTime().AsTime().Sub(m.GetStartTime().AsTime())))
+	words := fmt.Sprintf("came from another node while it ran, %s in %s", ui.Bytes(m.GetTotalBytes()),
+		ui.Seconds(m.GetFinishTime().AsTime().Sub(m.GetStartTime().AsTime())))
 	if m.GetDowntime() != nil {
 		words += fmt.Sprintf(", and stood still for %d ms", m.GetDowntime().AsDuration().Milliseconds())
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -33,7 +34,7 @@ func (a *app) allocLogs() *cobra.Command {
 			}
 			err = c.FollowLogs(ctx, &req, func(f *berthv1.LogFrame) error {
 				if f.GetNotice() != "" {
-					a.note("[%s]", oneLine(f.GetNotice()))
+					a.note("[%s]", ui.OneLine(f.GetNotice()))
 				}
 				_, err := a.Out.Write(f.GetData())
 				return err
@@ -101,13 +102,13 @@ func (a *app) printFiles(files []*berthv1.FileInfo) error {
 		a.printf("The directory is empty.\n")
 		return nil
 	}
-	t := newTable(column{title: "MODE", drop: 2}, column{title: "SIZE", right: true}, column{title: "MODIFIED", drop: 1}, column{title: "NAME"})
+	t := ui.NewTable(ui.Column{Title: "MODE", Drop: 2}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "MODIFIED", Drop: 1}, ui.Column{Title: "NAME"})
 	for _, f := range files {
 		name := f.GetName()
 		if f.GetIsDir() {
 			name = strings.TrimSuffix(name, "/") + "/"
 		}
-		t.add(f.GetMode(), bytesIn(uint64(max(f.GetSize(), 0))), ago(f.GetModifyTime(), time.Now()), name)
+		t.Add(f.GetMode(), ui.Bytes(uint64(max(f.GetSize(), 0))), ui.Ago(f.GetModifyTime(), time.Now()), name)
 	}
 	return a.table(t)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -22,9 +23,9 @@ func (a *app) printDiskUsage(ctx context.Context, allocs berthv1.AllocServiceCli
 	if err != nil {
 		return
 	}
-	a.printf("\ndisk %s used", bytesIn(u.GetUsedBytes()))
+	a.printf("\ndisk %s used", ui.Bytes(u.GetUsedBytes()))
 	if limit := u.GetLimitBytes(); limit > 0 {
-		a.printf(" of %s", bytesIn(limit))
+		a.printf(" of %s", ui.Bytes(limit))
 		switch {
 		case u.GetEnforced():
 			a.printf(" (enforced)")

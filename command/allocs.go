@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -27,19 +29,19 @@ func (a *app) printAllocs(allocs []*berthv1.Alloc, long, withJob bool) error {
 	if withJob {
 		jobDrop = 0
 	}
-	t := newTable(column{title: "ALLOC"}, column{title: "JOB", shrink: 8, drop: jobDrop}, column{title: "GROUP", shrink: 8, drop: 3}, column{title: "NODE", shrink: 6, drop: 2},
-		column{title: "VERSION", right: true, drop: 5}, column{title: "WANTED", drop: 6}, column{title: "STATUS"}, column{title: "SINCE", drop: 4}, column{title: "REASON", shrink: 8, drop: 1})
+	t := ui.NewTable(ui.Column{Title: "ALLOC"}, ui.Column{Title: "JOB", Shrink: 8, Drop: jobDrop}, ui.Column{Title: "GROUP", Shrink: 8, Drop: 3}, ui.Column{Title: "NODE", Shrink: 6, Drop: 2},
+		ui.Column{Title: "VERSION", Right: true, Drop: 5}, ui.Column{Title: "WANTED", Drop: 6}, ui.Column{Title: "STATUS"}, ui.Column{Title: "SINCE", Drop: 4}, ui.Column{Title: "REASON", Shrink: 8, Drop: 1})
 	if !withJob {
-		t.columns = append(t.columns[:1], t.columns[2:]...)
+		t.Columns = append(t.Columns[:1], t.Columns[2:]...)
 	}
 	for _, alloc := range allocs {
 		row := []any{idOf(alloc.GetId(), long), alloc.GetJob(), instanceWord(alloc),
-			nodeWord(alloc.GetNodeName(), alloc.GetNodeId()), alloc.GetJobVersion(), alloc.GetDesired(), word(alloc.GetStatus().String()),
-			ago(or2(alloc.GetStatusTime(), alloc.GetCreateTime()), time.Now()), reason(alloc)}
+			nodeWord(alloc.GetNodeName(), alloc.GetNodeId()), alloc.GetJobVersion(), alloc.GetDesired(), ui.Status(alloc.GetStatus().String()),
+			ui.Ago(or2(alloc.GetStatusTime(), alloc.GetCreateTime()), time.Now()), reason(alloc)}
 		if !withJob {
 			row = append(row[:1], row[2:]...)
 		}
-		t.add(row...)
+		t.Add(row...)
 	}
 	return a.table(t)
 }
@@ -65,7 +67,7 @@ func reason(alloc *berthv1.Alloc) string {
 		return alloc.GetDesiredReason()
 	}
 	if at := replacedAt(alloc); at != nil {
-		return "replaced " + ago(at, time.Now()) + "; " + alloc.GetStatusReason()
+		return "replaced " + ui.Ago(at, time.Now()) + "; " + alloc.GetStatusReason()
 	}
 	return alloc.GetStatusReason()
 }
@@ -130,39 +132,39 @@ func (a *app) allocStatus() *cobra.Command {
 
 func (a *app) printAlloc(alloc *berthv1.Alloc) {
 	status := alloc.GetStatus().String()
-	a.printf("%s[%d] of %s v%d  %s", a.paint(strong, alloc.GetGroup()), alloc.GetIndex(), alloc.GetJob(), alloc.GetJobVersion(), a.status(status))
+	a.printf("%s[%d] of %s v%d  %s", a.paint(ui.Bold, alloc.GetGroup()), alloc.GetIndex(), alloc.GetJob(), alloc.GetJobVersion(), a.status(status))
 	if r := alloc.GetStatusReason(); r != "" {
-		a.printf(" (%s)", oneLine(r))
+		a.printf(" (%s)", ui.OneLine(r))
 	}
-	a.printf("\nid %s  on %s  placed %s\n", alloc.GetId(), nodeWord(alloc.GetNodeName(), alloc.GetNodeId()), ago(alloc.GetCreateTime(), time.Now()))
+	a.printf("\nid %s  on %s  placed %s\n", alloc.GetId(), nodeWord(alloc.GetNodeName(), alloc.GetNodeId()), ui.Ago(alloc.GetCreateTime(), time.Now()))
 	if alloc.GetCanary() {
 		a.printf("a canary: it waits to be promoted\n")
 	}
 	if h := alloc.GetHealth(); h != berthv1.Alloc_undecided {
-		a.printf("%s since %s\n", a.status(h.String()), ago(alloc.GetHealthTime(), time.Now()))
+		a.printf("%s since %s\n", a.status(h.String()), ui.Ago(alloc.GetHealthTime(), time.Now()))
 	}
 	if alloc.GetDesired() != berthv1.Alloc_run {
 		verb := "to " + alloc.GetDesired().String()
 		if alloc.GetDesired() == berthv1.Alloc_evict {
 			verb = "evicted"
 		}
-		a.printf("%s: %s\n", verb, or(oneLine(alloc.GetDesiredReason()), "no reason given"))
+		a.printf("%s: %s\n", verb, cmp.Or(ui.OneLine(alloc.GetDesiredReason()), "no reason given"))
 	}
 	if p := alloc.GetPreviousAlloc(); p != "" {
 		what := "replaces"
 		if alloc.Awaits() {
 			what = "is to take over from"
 		}
-		a.printf("%s %s\n", what, shortID(p))
+		a.printf("%s %s\n", what, ui.ShortID(p))
 	}
 	if n := alloc.GetNextAlloc(); n != "" {
-		a.printf("replaced by %s\n", shortID(n))
+		a.printf("replaced by %s\n", ui.ShortID(n))
 	}
 	if at := replacedAt(alloc); at != nil {
-		a.printf("to be replaced %s (reschedule), as %s before it\n", ago(at, time.Now()), count(len(alloc.GetReschedules()), "other"))
+		a.printf("to be replaced %s (reschedule), as %s before it\n", ui.Ago(at, time.Now()), ui.Count(len(alloc.GetReschedules()), "other"))
 	}
 	for _, p := range alloc.GetAssignment().GetPorts() {
-		a.printf("port %s  %s:%d", p.GetName(), or(p.GetAddress(), "*"), p.GetPort())
+		a.printf("port %s  %s:%d", p.GetName(), cmp.Or(p.GetAddress(), "*"), p.GetPort())
 		if p.GetTo() != 0 && p.GetTo() != p.GetPort() {
 			a.printf(" -> %d", p.GetTo())
 		}
@@ -186,7 +188,7 @@ func (a *app) printTask(t *berthv1.TaskState, grant *berthv1.TaskGrant) {
 	if t.GetFailed() {
 		phase = "failed"
 	}
-	a.printf("\ntask %s  %s", a.paint(strong, t.GetTask()), a.status(phase))
+	a.printf("\ntask %s  %s", a.paint(ui.Bold, t.GetTask()), a.status(phase))
 	if t.GetPid() != 0 {
 		a.printf("  pid %d", t.GetPid())
 	}
@@ -194,7 +196,7 @@ func (a *app) printTask(t *berthv1.TaskState, grant *berthv1.TaskGrant) {
 		a.printf("  %s", a.status(c))
 	}
 	if t.GetRestarts() > 0 {
-		a.printf("  %s", count(t.GetRestarts(), "restart"))
+		a.printf("  %s", ui.Count(t.GetRestarts(), "restart"))
 	}
 	a.printf("\n")
 	for _, address := range t.GetAddresses() {
@@ -207,13 +209,13 @@ func (a *app) printTask(t *berthv1.TaskState, grant *berthv1.TaskGrant) {
 		a.printf("  %s\n", migrationWords(m))
 	}
 	if why := t.GetStays(); why != nil {
-		a.printf("  cannot move while it runs: %s\n", oneLine(problem.FromProto(why).Error()))
+		a.printf("  cannot move while it runs: %s\n", ui.OneLine(problem.FromProto(why).Error()))
 	}
 	if g := grantWords(grant); g != "" {
 		a.printf("  has %s\n", g)
 	}
 	for _, e := range t.GetEvents() {
-		a.printf("  %-9s  %s\n", ago(e.GetTime(), time.Now()), eventWords(e))
+		a.printf("  %-9s  %s\n", ui.Ago(e.GetTime(), time.Now()), eventWords(e))
 	}
 }
 
@@ -237,13 +239,13 @@ func grantWords(g *berthv1.TaskGrant) string {
 			what = append(what, "CPUs "+c.GetCpus())
 		}
 		if c.GetCpuMilli() > 0 {
-			what = append(what, milli(c.GetCpuMilli())+" shared")
+			what = append(what, ui.Millicores(c.GetCpuMilli())+" shared")
 		}
 		if c.GetMemoryMib() > 0 {
-			what = append(what, mebibytes(c.GetMemoryMib()))
+			what = append(what, ui.MiB(c.GetMemoryMib()))
 		}
 		for _, h := range c.GetHugepages() {
-			what = append(what, fmt.Sprintf("%d pages of %s", h.GetCount(), bytesIn(h.GetSizeKib()<<10)))
+			what = append(what, fmt.Sprintf("%d pages of %s", h.GetCount(), ui.Bytes(h.GetSizeKib()<<10)))
 		}
 		parts = append(parts, strings.Join(what, " + ")+fmt.Sprintf(" on cell %d", c.GetCell()))
 	}
@@ -302,7 +304,7 @@ func (a *app) allocRestart() *cobra.Command {
 			if _, err := c.Allocs.RestartAlloc(ctx, &berthv1.RestartAllocRequest{AllocId: args[0], Task: task}); err != nil {
 				return err
 			}
-			a.printf("%s was restarted.\n", or(task, "Every task of "+args[0]))
+			a.printf("%s was restarted.\n", cmp.Or(task, "Every task of "+args[0]))
 			return nil
 		})
 	registerTask(cmd, &task, "every task")
@@ -326,7 +328,7 @@ func (a *app) allocSignal() *cobra.Command {
 			if _, err := c.Allocs.SignalAlloc(ctx, &berthv1.SignalAllocRequest{AllocId: args[0], Task: task, Signal: signalName(signal)}); err != nil {
 				return err
 			}
-			a.printf("%s was sent to %s.\n", signalName(signal), or(task, "every task of "+args[0]))
+			a.printf("%s was sent to %s.\n", signalName(signal), cmp.Or(task, "every task of "+args[0]))
 			return nil
 		})
 	cmd.Flags().StringVarP(&signal, "signal", "s", "SIGHUP", "`signal` to send, such as SIGHUP or USR1")

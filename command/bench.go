@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/command/bench"
+	"github.com/berthd/berth/command/internal/daemon"
 	"github.com/berthd/berth/problem"
 )
 
@@ -146,7 +147,7 @@ func (a *app) benchOnHost(name, short, long string, timeout time.Duration, run f
 			return problem.New(problem.Invalid, "-dir", "no directory for the data can be made: %w", err)
 		}
 		defer func() {
-			if removeErr := removeTree(h.dir); err == nil && removeErr != nil {
+			if removeErr := daemon.RemoveTree(h.dir); err == nil && removeErr != nil {
 				err = fmt.Errorf("removing %s: %w", h.dir, removeErr)
 			}
 		}()

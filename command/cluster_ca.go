@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -19,7 +20,7 @@ func (a *app) caStatus() *cobra.Command {
 		return a.show(&o, ca, func() error {
 			a.printf("Fingerprint  %s\nExpires      %s\n", ca.GetFingerprint(), formatExpiry(ca.GetExpireTime()))
 			if pending := ca.GetPendingNodes(); len(pending) > 0 {
-				a.printf("Rotation     waiting for %s: %s\n", count(len(pending), "node"), strings.Join(pending, ", "))
+				a.printf("Rotation     waiting for %s: %s\n", ui.Count(len(pending), "node"), strings.Join(pending, ", "))
 			} else if ca.GetRotating() {
 				a.printf("Rotation     all nodes have renewed; finish with: berth cluster ca rotate -finish\n")
 			}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -17,9 +18,9 @@ func (a *app) certList() *cobra.Command {
 			return err
 		}
 		return showList(a, &o, r.GetCertificates(), func() error {
-			t := newTable(column{title: "ID"}, column{title: "NODE", shrink: 8}, column{title: "STATUS"}, column{title: "EXPIRES"}, column{title: "CA", drop: 1})
+			t := ui.NewTable(ui.Column{Title: "ID"}, ui.Column{Title: "NODE", Shrink: 8}, ui.Column{Title: "STATUS"}, ui.Column{Title: "EXPIRES"}, ui.Column{Title: "CA", Drop: 1})
 			for _, cert := range r.GetCertificates() {
-				t.add(shortID(cert.GetNodeId()), cert.GetNodeName(), word(certStatus(cert)), formatExpiry(cert.GetExpireTime()), cert.GetCa()[:min(8, len(cert.GetCa()))])
+				t.Add(ui.ShortID(cert.GetNodeId()), cert.GetNodeName(), ui.Status(certStatus(cert)), formatExpiry(cert.GetExpireTime()), cert.GetCa()[:min(8, len(cert.GetCa()))])
 			}
 			return a.table(t)
 		})

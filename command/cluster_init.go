@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/daemon"
 	"github.com/berthd/berth/command/internal/enroll"
 	"github.com/berthd/berth/internal/identity"
 	"github.com/berthd/berth/internal/pki"
@@ -120,7 +121,7 @@ func prepareInit(host *enroll.Host, newKeys bool) (string, error) {
 			return "", err
 		}
 	}
-	reached, err := advertised(cfg, nil)
+	reached, err := daemon.Advertised(cfg, nil)
 	if err != nil {
 		return "", err
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/enroll"
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/pki"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -135,7 +136,7 @@ func (j *joiner) joinAgent(ctx context.Context) error {
 	if err := errors.Join(host.SaveNodeID(id), host.Save(keys.Export())); err != nil {
 		return err
 	}
-	j.printf("Joined the cluster as node %s (%s).\n", host.Config.Name, shortID(id))
+	j.printf("Joined the cluster as node %s (%s).\n", host.Config.Name, ui.ShortID(id))
 	if rejoining {
 		j.printf("The previous keys are in %s.old. A running agent reconnects automatically.\n", host.KeysFile())
 		return nil

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 
 	"github.com/berthd/berth/command/internal/enroll"
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/pki"
 	"github.com/berthd/berth/problem"
 	"github.com/berthd/berth/server"
@@ -39,7 +40,7 @@ func (a *app) initFromBackup(host *enroll.Host, f *initFlags) error {
 			WithRemedy("fix the cause, and run the command again with an empty -data-dir and -config-dir")
 	}
 	a.printf("Restored cluster %s at revision %d to server %s at %s.\n  admin login    %s\n",
-		shortID(content.ClusterID), content.Revision, host.Config.Name, address, loginPath(a.Getenv))
+		ui.ShortID(content.ClusterID), content.Revision, host.Config.Name, address, loginPath(a.Getenv))
 	a.printNextStep(host, false)
 	a.printf("\nKeep the previous servers stopped. Agents reconnect if agent.servers includes this server.\n")
 	return nil

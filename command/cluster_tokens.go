@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -43,9 +44,9 @@ func (a *app) joinTokenList() *cobra.Command {
 			return err
 		}
 		return showList(a, &o, r.GetTokens(), func() error {
-			t := newTable(column{title: "ID"}, column{title: "ROLE"}, column{title: "EXPIRES"}, column{title: "NODE"})
+			t := ui.NewTable(ui.Column{Title: "ID"}, ui.Column{Title: "ROLE"}, ui.Column{Title: "EXPIRES"}, ui.Column{Title: "NODE"})
 			for _, token := range r.GetTokens() {
-				t.add(token.GetId(), token.GetRole(), formatExpiry(token.GetExpireTime()), shortID(token.GetNodeId()))
+				t.Add(token.GetId(), token.GetRole(), formatExpiry(token.GetExpireTime()), ui.ShortID(token.GetNodeId()))
 			}
 			return a.table(t)
 		})

@@ -23,6 +23,7 @@ import (
 	"google.golang.org/grpc/grpclog"
 
 	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/ui"
 )
 
 // The exit codes, beside those of `job plan` and `job run`, and of `alloc exec`, which
@@ -103,7 +104,7 @@ func (e *exitStatus) Unwrap() error { return e.err }
 // app is one run of the program.
 type app struct {
 	Streams
-	term   terminal
+	term   ui.Terminal
 	flags  connectionFlags
 	client *client.Client
 	// stalest is the stalest answer of a run with -stale; nil: there was none.
@@ -111,7 +112,7 @@ type app struct {
 }
 
 func newApp(streams Streams) *app {
-	return &app{Streams: streams, term: newTerminal(streams)}
+	return &app{Streams: streams, term: ui.DetectTerminal(streams.In, streams.Out, streams.Err, streams.Getenv)}
 }
 
 func (a *app) close() {
@@ -149,9 +150,9 @@ func (a *app) tellStaleness() {
 	switch f := a.stalest; {
 	case f == nil:
 	case !f.KnownLeader:
-		a.note("Stale: the server that answered knows of no leader; it last heard one %s ago.", seconds(f.LastContact))
+		a.note("Stale: the server that answered knows of no leader; it last heard one %s ago.", ui.Seconds(f.LastContact))
 	case f.LastContact > 0:
-		a.note("Stale by at most %s: that long ago the server that answered heard the leader.", seconds(f.LastContact))
+		a.note("Stale by at most %s: that long ago the server that answered heard the leader.", ui.Seconds(f.LastContact))
 	}
 }
 

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -99,7 +100,7 @@ func (a *app) completePeers(cmd *cobra.Command, args []string, typed string) ([]
 		r, err := c.Operator.GetRaft(ctx, &berthv1.GetRaftRequest{Stale: true})
 		var names []string
 		for _, p := range r.GetPeers() {
-			names = append(names, or(p.GetName(), p.GetId())+"\t"+p.GetAddress())
+			names = append(names, cmp.Or(p.GetName(), p.GetId())+"\t"+p.GetAddress())
 		}
 		return names, err
 	})(cmd, args, typed)

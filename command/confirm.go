@@ -14,7 +14,7 @@ func (a *app) confirm(yes bool, format string, args ...any) error {
 		return nil
 	}
 	question := fmt.Sprintf(format, args...)
-	if !a.term.in || !a.term.err {
+	if !a.term.In || !a.term.Err {
 		return problem.New(problem.Invalid, "", "this loses something for good, and nobody is there to ask: %s", question).
 			WithRemedy("add -yes if you mean it")
 	}

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"os"
@@ -63,12 +64,12 @@ func (f *connectionFlags) config(getenv func(string) string) (client.Config, err
 	if err != nil {
 		return cfg, err
 	}
-	cfg.Address, cfg.Namespace = or(cfg.Address, saved.Address), or(cfg.Namespace, saved.Namespace)
-	cfg.Token = strings.TrimSpace(or(cfg.Token, saved.Token))
+	cfg.Address, cfg.Namespace = cmp.Or(cfg.Address, saved.Address), cmp.Or(cfg.Namespace, saved.Namespace)
+	cfg.Token = strings.TrimSpace(cmp.Or(cfg.Token, saved.Token))
 	if strings.ContainsFunc(cfg.Token, func(c rune) bool { return c < ' ' || c > '~' }) {
 		return cfg, problem.New(problem.Invalid, "-token", "malformed token: it has characters that are not printable ASCII")
 	}
-	caFile, serverName := get(f.caCert, "ca-cert"), or(get(f.serverName, "tls-server-name"), saved.ServerName)
+	caFile, serverName := get(f.caCert, "ca-cert"), cmp.Or(get(f.serverName, "tls-server-name"), saved.ServerName)
 	cfg.TLS, err = loadTLS(caFile, get(f.cert, "client-cert"), get(f.key, "client-key"), serverName)
 	if err != nil || caFile != "" || saved.CACert == "" {
 		return cfg, err
@@ -86,7 +87,7 @@ func (f *connectionFlags) config(getenv func(string) string) (client.Config, err
 // sent to another cluster.
 func (f *connectionFlags) savedLogin(getenv func(string) string) (login, error) {
 	saved, err := loadLogin(getenv)
-	address := or(f.address, getenv(environment["addr"]))
+	address := cmp.Or(f.address, getenv(environment["addr"]))
 	if err != nil || address == "" {
 		return saved, err
 	}
@@ -131,5 +132,5 @@ func loadTLS(caCert, cert, key, serverName string) (*tls.Config, error) {
 // namespaceMeant returns the namespace of the flag, the environment or the saved login, or "".
 func (f *connectionFlags) namespaceMeant(getenv func(string) string) string {
 	saved, _ := f.savedLogin(getenv) // config reports an unreadable login
-	return or(f.namespace, or(getenv(environment["namespace"]), saved.Namespace))
+	return cmp.Or(f.namespace, cmp.Or(getenv(environment["namespace"]), saved.Namespace))
 }

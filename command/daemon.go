@@ -1,194 +1,202 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"log/slog"
-	"os"
-	"os/signal"
-	"sync"
-	"syscall"
-	"time"
+	"maps"
+	"net"
+	"slices"
+	"strings"
 
-	"github.com/berthd/berth/agent/session"
+	"github.com/spf13/cobra"
+
 	"github.com/berthd/berth/command/config"
-	"github.com/berthd/berth/plugins"
+	"github.com/berthd/berth/command/internal/daemon"
 	"github.com/berthd/berth/problem"
-	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// part is a server or an agent that a daemon is made of.
-type part interface {
-	// Run runs until ctx ends.
-	Run(ctx context.Context) error
+// annotationDaemon marks commands that run a daemon; `berth server` has commands below
+// it and runs one itself.
+const annotationDaemon = "daemon"
+
+// daemonFlags are the flags of `berth server` and `berth agent`. Each but config and dev
+// stands for a setting of the configuration and goes over it.
+type daemonFlags struct {
+	role    string // "server" or "agent"
+	config  []string
+	dev     bool
+	dataDir string
+	// fakeHardware names a profile of simulated hardware.
+	fakeHardware string
+	// settings has the text of each flag that was given, by its name.
+	settings map[string]string
 }
 
-// daemon is a process with a server, an agent or both.
-type daemon struct {
-	app   *app
-	flags *daemonFlags
-	cfg   *config.Config
-	log   *slog.Logger
-	level *slog.LevelVar
-
-	server, agent part
-	plugins       []*plugins.Plugin
-	// stopWorkloads is called before the agent ends; nil: its workloads go on.
-	stopWorkloads func(context.Context) error
-	// setWords changes the node's words and taints; nil: there is no agent.
-	setWords func(meta map[string]string, taints []*berthv1.Taint)
-	// images gives the images that the cluster keeps; nil: there is no agent.
-	images func() (*session.Images, error)
-	// grpcAddress and httpAddress are where this process's own server answers; "": there
-	// is none.
-	grpcAddress, httpAddress string
-	// undo gives back what was taken, last first: locks, the temporary directory.
-	undo []func()
+// flagSettings says which setting a flag stands for.
+var flagSettings = map[string]struct{ path, doc string }{
+	"data-dir":         {"data_dir", "`directory` for everything that is kept (default /var/lib/berth; with -dev a temporary one)"},
+	"name":             {"name", "`name` of this server and node (default the host's name)"},
+	"log-level":        {"log_level", "how much is logged: `level` debug, info, warn or error (default info)"},
+	"log-format":       {"log_format", "how logs are written: `format` text or json (default text)"},
+	"bind":             {"bind", "IP `address` that everything listens on (default 127.0.0.1)"},
+	"http-addr":        {"addresses.http", "`address` for HTTP, host or host:port (default port 7460)"},
+	"grpc-addr":        {"addresses.grpc", "`address` for gRPC, host or host:port (default port 7461)"},
+	"raft-addr":        {"addresses.raft", "`address` for Raft, host or host:port (default port 7462)"},
+	"gossip-addr":      {"addresses.gossip", "`address` for gossip, host or host:port (default port 7463)"},
+	"bootstrap-expect": {"server.bootstrap_expect", "`number` of servers that make the first Raft set together: 1, 3 or 5 (default 0: join one that is there)"},
+	"join":             {"server.join", "gossip `addresses` of other servers, host or host:port, separated by commas"},
+	"servers":          {"agent.servers", "gRPC `addresses` of servers, host or host:port, separated by commas"},
+	"pool":             {"agent.pool", "node `pool` (default default)"},
+	"meta":             {"agent.meta", "words about the node, `key=value`, separated by commas"},
+	"drivers":          {"agent.drivers", "built-in `drivers` to offer, separated by commas (default container,exec,qemu)"},
+	"plugin-dir":       {"agent.plugin_dir", "`directory` of driver plugins, executables named berth-driver-<name>"},
 }
 
-// stopWorkloadsFor bounds how long a dev agent waits for its workloads to stop. It exceeds the
-// default kill_timeout of a VM, so that no QEMU is left behind.
-const stopWorkloadsFor = 3 * time.Minute
+// The flags of the two roles.
+var (
+	commonFlags = []string{"data-dir", "name", "log-level", "log-format"}
+	serverFlags = []string{"bind", "http-addr", "grpc-addr", "raft-addr", "gossip-addr", "bootstrap-expect", "join"}
+	agentFlags  = []string{"servers", "pool", "meta", "drivers", "plugin-dir"}
+)
 
-// runDaemon composes a daemon by its configuration and runs it until ctx ends.
-func (a *app) runDaemon(ctx context.Context, f *daemonFlags) (err error) {
-	cfg, err := f.load(a.Getenv)
+func (f *daemonFlags) register(cmd *cobra.Command, names ...[]string) {
+	cmd.Flags().StringArrayVar(&f.config, "config", nil, "configuration `file` or directory; may be repeated (default "+config.DefaultDir+", if it is there)")
+	values := map[string]*string{}
+	for _, name := range slices.Concat(names...) {
+		values[name] = cmd.Flags().String(name, "", flagSettings[name].doc)
+	}
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		f.settings = map[string]string{}
+		for name, value := range values {
+			if cmd.Flags().Changed(name) {
+				f.settings[name] = *value
+			}
+		}
+		f.dataDir = f.settings["data-dir"]
+		return run(cmd, args)
+	}
+}
+
+// load reads the configuration: files, the environment over them, the flags over both.
+func (f *daemonFlags) load(getenv func(string) string) (*config.Config, error) {
+	cfg, err := config.Load(f.config, getenv)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	d := &daemon{app: a, flags: f, cfg: cfg, level: new(slog.LevelVar)}
-	d.log = newLogger(a.Err, cfg, d.level)
-	defer d.close()
-	if err := d.compose(); err != nil {
-		return err
-	}
-	d.announce()
-	return d.run(ctx)
-}
-
-func (d *daemon) close() {
-	for i := len(d.undo) - 1; i >= 0; i-- {
-		d.undo[i]()
-	}
-}
-
-// newLogger writes as the configuration says.
-func newLogger(w interface{ Write([]byte) (int, error) }, cfg *config.Config, level *slog.LevelVar) *slog.Logger {
-	setLevel(level, cfg.LogLevel)
-	opts := &slog.HandlerOptions{Level: level}
-	if cfg.LogFormat == "json" {
-		return slog.New(slog.NewJSONHandler(w, opts))
-	}
-	return slog.New(slog.NewTextHandler(w, opts))
-}
-
-func setLevel(level *slog.LevelVar, name string) {
-	// The configuration has checked the name.
-	_ = level.UnmarshalText([]byte(name))
-}
-
-// compose makes the parts; nothing runs yet.
-func (d *daemon) compose() error {
-	if err := d.makeDataDir(); err != nil {
-		return err
-	}
-	if d.cfg.Name == "" {
-		name, err := os.Hostname()
-		if err != nil {
-			return problem.New(problem.Invalid, "name", "the host has no name: %w", err).WithRemedy("set name, or -name")
-		}
-		d.cfg.Name = name
-	}
-	if d.cfg.Server.Enabled {
-		if err := d.makeServer(); err != nil {
-			return fmt.Errorf("starting the server: %w", err)
+	for _, name := range slices.Sorted(maps.Keys(f.settings)) {
+		if err := cfg.Set("-"+name, flagSettings[name].path, f.settings[name]); err != nil {
+			return nil, err
 		}
 	}
-	if d.cfg.Agent.Enabled {
-		if err := d.makeAgent(); err != nil {
-			return fmt.Errorf("starting the agent: %w", err)
+	switch {
+	case f.dev:
+		if err := f.makeDev(cfg, getenv); err != nil {
+			return nil, err
+		}
+	case f.fakeHardware != "":
+		return nil, problem.New(problem.Invalid, "-fake-hardware", "a simulated node cannot join a real cluster").WithRemedy("add -dev")
+	case f.role == "server":
+		cfg.Server.Enabled = true
+	default:
+		cfg.Agent.Enabled = true
+	}
+	return cfg, cfg.Check()
+}
+
+// makeDev makes a configuration that of a dev agent: both roles, alone, on loopback.
+func (f *daemonFlags) makeDev(cfg *config.Config, getenv func(string) string) error {
+	cfg.Server.Enabled, cfg.Agent.Enabled = true, true
+	cfg.Server.BootstrapExpect, cfg.Server.Join, cfg.Agent.Servers = 1, nil, nil
+	// The keys of a real cluster on this host must not be used.
+	if cfg.Server.KeysFile != "" {
+		cfg.Auth, cfg.Advertise, cfg.Bind = config.Auth{}, config.Endpoints{}, cmp.Or(f.settings["bind"], config.Default().Bind)
+	}
+	cfg.Server.KeysFile, cfg.Agent.KeysFile = "", ""
+	if f.dataDir == "" && getenv("BERTH_DATA_DIR") == "" {
+		cfg.DataDir = "" // a temporary one; never the one of a real daemon on this host
+	}
+	for _, listen := range []string{cfg.Bind, cfg.Addresses.HTTP, cfg.Addresses.GRPC, cfg.Addresses.Raft, cfg.Addresses.Gossip} {
+		host := listen
+		if h, _, err := net.SplitHostPort(listen); err == nil {
+			host = h
+		}
+		if ip := net.ParseIP(strings.Trim(host, "[]")); host != "" && host != "localhost" && (ip == nil || !ip.IsLoopback()) {
+			return problem.New(problem.Invalid, "-dev", "it listens on loopback only, and %s is not", host).
+				WithRemedy("leave out the address, or run `berth server` and `berth agent` without -dev")
 		}
 	}
 	return nil
 }
 
-// announce says to people and to systemd that the daemon is up.
-func (d *daemon) announce() {
-	if d.flags.dev {
-		d.app.printf("Berth %s, a server and an agent in one process on loopback, to try things out.\n", Version)
-		d.app.printf("  API    %s (gRPC)   http://%s/v1\n", d.grpcAddress, d.httpAddress)
-		d.app.printf("  data   %s%s\n", d.cfg.DataDir, map[bool]string{true: " (removed at the end)"}[d.flags.dataDir == ""])
-		d.app.printf("  next   berth job init && berth job run example.hcl\n")
-		d.app.printf("Ctrl-C ends it and stops what it runs.\n")
-	}
-	d.log.Info("berth is starting", "version", Version, "name", d.cfg.Name, "server", d.cfg.Server.Enabled, "agent", d.cfg.Agent.Enabled, "data_dir", d.cfg.DataDir)
-	notifySystemd(d.app.Getenv, "READY=1")
-}
-
-// run runs the parts until ctx ends or one of them does, and ends the agent before the
-// server that it may be connected to.
-func (d *daemon) run(ctx context.Context) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	reloads := make(chan os.Signal, 1)
-	signal.Notify(reloads, syscall.SIGHUP)
-	defer signal.Stop(reloads)
-
-	var wg sync.WaitGroup
-	stopServer := d.start(ctx, &wg, d.server, "server", cancel)
-	stopPlugins := d.startPlugins(ctx)
-	var agents sync.WaitGroup
-	stopAgent := d.start(ctx, &agents, d.agent, "agent", cancel)
-	for ctx.Err() == nil {
-		select {
-		case <-ctx.Done():
-		case <-reloads:
-			d.reload(ctx)
-		}
-	}
-	notifySystemd(d.app.Getenv, "STOPPING=1")
-	d.log.Info("berth is stopping")
-	if d.stopWorkloads != nil {
-		grace, done := context.WithTimeout(context.WithoutCancel(ctx), stopWorkloadsFor)
-		if err := d.stopWorkloads(grace); err != nil {
-			d.log.Error("not every workload could be stopped", "error", err)
-		}
-		done()
-	}
-	stopAgent()
-	agents.Wait()
-	stopPlugins()
-	stopServer()
-	wg.Wait()
-	if err := context.Cause(ctx); err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, errEnded) {
-		return err
-	}
-	return nil
-}
-
-// errEnded is why a daemon ends whose server has left the cluster.
-var errEnded = errors.New("ended by itself")
-
-// start runs a part until stop is called; when it ends, the daemon does, unless it was
-// told to. A server ends with ctx only when the agent has.
-func (d *daemon) start(ctx context.Context, wg *sync.WaitGroup, p part, name string, ended context.CancelCauseFunc) (stop func()) {
-	if p == nil {
-		return func() {}
-	}
-	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	wg.Go(func() {
-		err := p.Run(ctx)
-		switch {
-		case ctx.Err() != nil && (err == nil || errors.Is(err, context.Canceled)):
-			ended(errEnded)
-		case name == "agent" && problem.Is(err, problem.Exists):
-			ended(&exitStatus{code: exitCloned, err: err})
-		case err != nil:
-			ended(fmt.Errorf("the %s has ended: %w", name, err))
-		default:
-			ended(errEnded)
-		}
+// runDaemon runs a server, an agent or both until ctx is cancelled.
+func (a *app) runDaemon(ctx context.Context, f *daemonFlags) error {
+	err := daemon.Run(ctx, daemon.Options{
+		Load: func() (*config.Config, error) { return f.load(a.Getenv) },
+		Dev:  f.dev, FakeHardware: f.fakeHardware, Version: build(),
+		Out: a.Out, Err: a.Err, Getenv: a.Getenv, PrintError: a.printError,
 	})
-	return cancel
+	if cloned := (*daemon.ClonedError)(nil); errors.As(err, &cloned) {
+		return &exitStatus{code: exitCloned, err: cloned.Err}
+	}
+	return err
+}
+
+func (a *app) serverCommands() *cobra.Command {
+	f := &daemonFlags{role: "server"}
+	cmd := a.leaf("server", "Run a server, or look after those of the cluster",
+		"Without a command below it: runs a server in the foreground until SIGTERM or SIGINT. SIGHUP reads the configuration again and says what it changed.\n"+
+			"A first server: berth server -bootstrap-expect 1. Three: -bootstrap-expect 3 on each, and -join with one of the others.",
+		func(ctx context.Context, _ []string) error { return a.runDaemon(ctx, f) })
+	f.register(cmd, commonFlags, serverFlags)
+	cmd.Annotations = map[string]string{annotationDaemon: "yes"}
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		if len(args) > 0 {
+			return unknownCommand(cmd, args[0])
+		}
+		return nil
+	}
+	cmd.AddCommand(a.memberCommands()...)
+	return cmd
+}
+
+func (a *app) agentCommand() *cobra.Command {
+	f := &daemonFlags{role: "agent"}
+	cmd := a.leaf("agent", "Run an agent, or with -dev a whole cluster in one process",
+		"Runs an agent in the foreground until SIGTERM or SIGINT; what it runs goes on after that, and the next agent with the same data directory takes it up again. "+
+			"SIGHUP reads the configuration again and says what it changed.\n"+
+			"With -dev: a server and an agent in one process on loopback, with a temporary data directory; at the end its workloads are stopped and the directory is removed.",
+		func(ctx context.Context, _ []string) error { return a.runDaemon(ctx, f) })
+	f.register(cmd, commonFlags, agentFlags, serverFlags[:5])
+	cmd.Flags().StringVar(&f.fakeHardware, "fake-hardware", "", "simulate the CPUs and devices of a `profile`: h100, a100-pcie, a100-mig or sriov (requires -dev)")
+	cmd.Flags().BoolVar(&f.dev, "dev", false, "a server and an agent in one process, on loopback, to try things out")
+	cmd.Annotations = map[string]string{annotationDaemon: "yes"}
+	return cmd
+}
+
+func (a *app) configCommands() *cobra.Command {
+	validate := a.leaf("validate [FILE...]", "Check configuration files of daemons",
+		"FILE is a file or a directory of *.hcl; without one: "+config.DefaultDir+". Checks them together with the BERTH_ variables that are set.",
+		func(_ context.Context, args []string) error {
+			files, err := config.Files(args)
+			if err != nil {
+				return err
+			}
+			if len(files) == 0 {
+				return problem.New(problem.NotFound, cmp.Or(strings.Join(args, ", "), config.DefaultDir), "there are no *.hcl files").
+					WithRemedy("name a file or a directory")
+			}
+			cfg, err := config.Load(args, a.Getenv)
+			if err != nil {
+				return err
+			}
+			if err := cfg.Check(); err != nil {
+				return err
+			}
+			a.printf("%s: right.\n", strings.Join(files, ", "))
+			return nil
+		})
+	validate.ValidArgsFunction = nil
+	return a.group("config", "Check configuration files", "", validate)
 }

@@ -7,7 +7,6 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"encoding/pem"
-	"log/slog"
 	"maps"
 	"math/big"
 	"net"
@@ -109,7 +108,7 @@ func runDev(t *testing.T, env map[string]string, use func(address string)) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	up := make(chan struct{})
-	out, log := &watchedWriter{text: "Ctrl-C ends it", cancel: sync.OnceFunc(func() { close(up) })}, &watchedWriter{}
+	out, log := &watchedWriter{text: "Press Ctrl-C to stop", cancel: sync.OnceFunc(func() { close(up) })}, &watchedWriter{}
 	ended := make(chan int, 1)
 	go func() {
 		ended <- Main(ctx, []string{"agent", "-dev", "-config", t.TempDir()}, Streams{In: strings.NewReader(""), Out: out, Err: log, Getenv: getenv, Environ: os.Environ})
@@ -149,57 +148,5 @@ func waitForNode(t *testing.T, c *client.Client) {
 			t.Fatalf("the node does not become ready: %v, %v", r.GetNodes(), err)
 		case <-time.After(50 * time.Millisecond):
 		}
-	}
-}
-
-func TestLock(t *testing.T) {
-	name := filepath.Join(t.TempDir(), "agent.lock")
-	unlock, err := lockFile(name, "agent")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := lockFile(name, "agent"); !problem.Is(err, problem.Conflict) || !strings.Contains(err.Error(), "another agent (process ") {
-		t.Errorf("a second lock: %v", err)
-	}
-	unlock()
-	unlock, err = lockFile(name, "agent")
-	if err != nil {
-		t.Errorf("after the first has ended: %v", err)
-	}
-	unlock()
-}
-
-// TestReload: SIGHUP applies what can be applied, and a wrong file changes nothing.
-func TestReload(t *testing.T) {
-	dir := t.TempDir()
-	file := filepath.Join(dir, "a.hcl")
-	write := func(text string) {
-		if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	write("log_level = \"warn\"\nagent {\n  servers = [\"h\"]\n}\n")
-	a, _, log := testApp()
-	f := &daemonFlags{role: "agent", config: []string{dir}}
-	cfg, err := f.load(a.Getenv)
-	if err != nil {
-		t.Fatal(err)
-	}
-	d := &daemon{app: a, flags: f, cfg: cfg, level: new(slog.LevelVar)}
-	d.log = newLogger(a.Err, cfg, d.level)
-	var meta map[string]string
-	var taints []*berthv1.Taint
-	d.setWords = func(m map[string]string, t []*berthv1.Taint) { meta, taints = m, t }
-	write("log_level = \"info\"\nagent {\n  servers = [\"h2\"]\n  meta = { rack = \"r2\" }\n  taints = [\"spot:avoid\"]\n}\n")
-	d.reload(t.Context())
-	if !strings.Contains(log.String(), `applied="log_level agent.meta agent.taints" needs_restart=agent.servers`) || meta["rack"] != "r2" ||
-		len(taints) != 1 || taints[0].GetEffect() != berthv1.Taint_avoid {
-		t.Error(log.String(), meta)
-	}
-	log.Reset()
-	write("log_level = \"loud\"\n")
-	d.reload(t.Context())
-	if !strings.Contains(log.String(), "was not reloaded") || d.cfg.LogLevel != "info" || d.level.Level().String() != "INFO" {
-		t.Errorf("after a wrong file the level is %s: %s", d.level.Level(), log)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -47,12 +48,12 @@ func (a *app) deploymentList() *cobra.Command {
 				a.printf("No roll-outs in namespace %s. Jobs with an update strategy have them.\n", c.Namespace())
 				return nil
 			}
-			t := newTable(column{title: "DEPLOYMENT"}, column{title: "JOB", shrink: 8}, column{title: "VERSION", right: true},
-				column{title: "STATUS"}, column{title: "HEALTHY", right: true}, column{title: "BEGUN", drop: 2}, column{title: "REASON", shrink: 8, drop: 1})
+			t := ui.NewTable(ui.Column{Title: "DEPLOYMENT"}, ui.Column{Title: "JOB", Shrink: 8}, ui.Column{Title: "VERSION", Right: true},
+				ui.Column{Title: "STATUS"}, ui.Column{Title: "HEALTHY", Right: true}, ui.Column{Title: "BEGUN", Drop: 2}, ui.Column{Title: "REASON", Shrink: 8, Drop: 1})
 			for _, d := range list {
 				healthy, desired := tallies(d)
-				t.add(shortID(d.GetId()), d.GetJob(), d.GetJobVersion(), word(d.GetStatus().String()), fmt.Sprintf("%d/%d", healthy, desired),
-					ago(d.GetCreateTime(), time.Now()), d.GetStatusReason())
+				t.Add(ui.ShortID(d.GetId()), d.GetJob(), d.GetJobVersion(), ui.Status(d.GetStatus().String()), fmt.Sprintf("%d/%d", healthy, desired),
+					ui.Ago(d.GetCreateTime(), time.Now()), d.GetStatusReason())
 			}
 			return a.table(t)
 		})
@@ -98,14 +99,14 @@ func (a *app) deploymentStatus() *cobra.Command {
 
 func (a *app) printDeployment(d *berthv1.Deployment) error {
 	status := d.GetStatus().String()
-	a.printf("%s v%d  %s", a.paint(strong, d.GetJob()), d.GetJobVersion(), a.status(status))
+	a.printf("%s v%d  %s", a.paint(ui.Bold, d.GetJob()), d.GetJobVersion(), a.status(status))
 	if r := d.GetStatusReason(); r != "" {
-		a.printf(" (%s)", oneLine(r))
+		a.printf(" (%s)", ui.OneLine(r))
 	}
-	a.printf("\nid %s  begun %s\n\n", d.GetId(), ago(d.GetCreateTime(), time.Now()))
-	number := func(title string, drop int) column { return column{title: title, right: true, drop: drop} }
-	t := newTable(column{title: "GROUP", shrink: 8}, number("WANTED", 0), number("PLACED", 3), number("HEALTHY", 0), number("UNHEALTHY", 2),
-		number("CANARIES", 1), column{title: "PROMOTED", drop: 4}, column{title: "DEADLINE", drop: 5})
+	a.printf("\nid %s  begun %s\n\n", d.GetId(), ui.Ago(d.GetCreateTime(), time.Now()))
+	number := func(title string, drop int) ui.Column { return ui.Column{Title: title, Right: true, Drop: drop} }
+	t := ui.NewTable(ui.Column{Title: "GROUP", Shrink: 8}, number("WANTED", 0), number("PLACED", 3), number("HEALTHY", 0), number("UNHEALTHY", 2),
+		number("CANARIES", 1), ui.Column{Title: "PROMOTED", Drop: 4}, ui.Column{Title: "DEADLINE", Drop: 5})
 	for _, g := range d.GetGroups() {
 		promoted := "-"
 		switch {
@@ -116,9 +117,9 @@ func (a *app) printDeployment(d *berthv1.Deployment) error {
 		}
 		deadline := "-"
 		if g.GetProgressBy() != nil {
-			deadline = ago(g.GetProgressBy(), time.Now())
+			deadline = ui.Ago(g.GetProgressBy(), time.Now())
 		}
-		t.add(g.GetGroup(), g.GetDesired(), g.GetPlaced(), g.GetHealthy(), dash(g.GetUnhealthy()), g.GetCanaries(), promoted, deadline)
+		t.Add(g.GetGroup(), g.GetDesired(), g.GetPlaced(), g.GetHealthy(), dash(g.GetUnhealthy()), g.GetCanaries(), promoted, deadline)
 	}
 	if err := a.table(t); err != nil {
 		return err
@@ -143,16 +144,16 @@ func (a *app) monitorDeployment(ctx context.Context, c *client.Client, o *output
 		}
 		d = now
 		if !o.forPrograms() {
-			p.update(rolloutStages(d))
+			p.Update(rolloutStages(d))
 			if line := waitsForPeople(d); line != "" && line != told && d.Active() {
 				told = line
-				p.say("  %s", line)
+				p.Printf("  %s", line)
 			}
 		}
 		return client.FreshnessOf(header).Index, !d.Active(), nil
 	})
 	if ctx.Err() != nil {
-		a.printf("Stopped watching; the roll-out goes on. berth deployment status %s\n", shortID(d.GetId()))
+		a.printf("Stopped watching; the roll-out goes on. berth deployment status %s\n", ui.ShortID(d.GetId()))
 		return &exitStatus{code: exitInterrupted}
 	}
 	if err != nil {
@@ -170,7 +171,7 @@ func (a *app) monitorDeployment(ctx context.Context, c *client.Client, o *output
 func (a *app) tellEnd(d *berthv1.Deployment) {
 	a.printf("%s", a.status(d.GetStatus().String()))
 	if r := d.GetStatusReason(); r != "" {
-		a.printf(": %s", oneLine(r))
+		a.printf(": %s", ui.OneLine(r))
 	}
 	a.printf("\n")
 }
@@ -200,7 +201,7 @@ func (a *app) deploymentAct(name, short, long string, action berthv1.DeploymentA
 // tellDeploymentChanged says what an operator has done. How many instances there are is not
 // counted anew by that.
 func (a *app) tellDeploymentChanged(action berthv1.DeploymentAction, d *berthv1.Deployment) {
-	id, what := shortID(d.GetId()), ""
+	id, what := ui.ShortID(d.GetId()), ""
 	switch action {
 	case berthv1.DeploymentAction_DEPLOYMENT_ACTION_PROMOTE:
 		what = fmt.Sprintf("is promoted: its canaries take over. berth deployment status %s -monitor", id)
@@ -235,7 +236,7 @@ func (a *app) printRollout(d *berthv1.Deployment) {
 	status := d.GetStatus().String()
 	a.printf("roll-out of v%d  %s  %d/%d healthy", d.GetJobVersion(), a.status(status), healthy, desired)
 	if r := d.GetStatusReason(); r != "" {
-		a.printf("  (%s)", oneLine(r))
+		a.printf("  (%s)", ui.OneLine(r))
 	}
-	a.printf("  berth deployment status %s\n", shortID(d.GetId()))
+	a.printf("  berth deployment status %s\n", ui.ShortID(d.GetId()))
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/berthd/berth/command/config"
 	"github.com/berthd/berth/command/internal/doctor"
+	"github.com/berthd/berth/command/internal/ui"
 )
 
 func (a *app) doctorCommand() *cobra.Command {
@@ -54,7 +55,7 @@ func (a *app) printChecks(o *output, results []doctor.Result) error {
 		if err != nil {
 			return err
 		}
-		return o.print(a.Out, raw)
+		return ui.PrintJSON(a.Out, raw, o.template)
 	}
 	for _, r := range results { // not a table, which would truncate the fixes
 		a.printf("%-4s  %-11s  %s\n", r.Status, r.Check, r.Detail)

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -101,7 +102,7 @@ func (a *app) drain(ctx context.Context, name string, f *drainFlags) error {
 		return err
 	}
 	if f.force {
-		if err := a.confirm(f.yes, "Stop everything on node %s (%s) now?", nodeWord(n.GetName(), n.GetId()), shortID(n.GetId())); err != nil {
+		if err := a.confirm(f.yes, "Stop everything on node %s (%s) now?", nodeWord(n.GetName(), n.GetId()), ui.ShortID(n.GetId())); err != nil {
 			return err
 		}
 	}
@@ -148,15 +149,15 @@ func (a *app) printDrain(n *berthv1.Node) {
 	now := time.Now()
 	switch {
 	case d.GetDoneTime() != nil:
-		a.printf("%s: nothing is left to be moved since %s", a.paint(warn, "drained"), ago(d.GetDoneTime(), now))
+		a.printf("%s: nothing is left to be moved since %s", a.paint(ui.Warn, "drained"), ui.Ago(d.GetDoneTime(), now))
 	default:
-		a.printf("%s since %s, %s", a.paint(warn, "drained"), ago(d.GetStartTime(), now), deadlineWords(d, now))
+		a.printf("%s since %s, %s", a.paint(ui.Warn, "drained"), ui.Ago(d.GetStartTime(), now), deadlineWords(d, now))
 	}
 	if d.GetIgnoreSystem() {
 		a.printf("; system jobs stay")
 	}
 	if d.GetReason() != "" {
-		a.printf("; %s", oneLine(d.GetReason()))
+		a.printf("; %s", ui.OneLine(d.GetReason()))
 	}
 	a.printf("\n")
 }
@@ -169,6 +170,6 @@ func deadlineWords(d *berthv1.Drain, now time.Time) string {
 	case !at.AsTime().After(now):
 		return "and the deadline has come"
 	default:
-		return "deadline in " + span(at.AsTime().Sub(now)+time.Second/2)
+		return "deadline in " + ui.Age(at.AsTime().Sub(now)+time.Second/2)
 	}
 }

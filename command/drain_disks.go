@@ -1,9 +1,11 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
+	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -25,7 +27,7 @@ func (w *drainWatch) awaitDisks(ctx context.Context, n *berthv1.Node, allocs []*
 		why := "no other node has taken the instance yet: berth job status " + a.GetJob()
 		if next != nil {
 			a.NextAlloc = next.GetId() // it may have been placed since a was listed
-			why = "not in use on " + nodeWord(next.GetNodeName(), next.GetNodeId()) + " yet: berth alloc status " + shortID(next.GetId())
+			why = "not in use on " + nodeWord(next.GetNodeName(), next.GetNodeId()) + " yet: berth alloc status " + ui.ShortID(next.GetId())
 		}
 		if !w.told[a.GetId()+why] {
 			w.told[a.GetId()+why] = true
@@ -37,7 +39,7 @@ func (w *drainWatch) awaitDisks(ctx context.Context, n *berthv1.Node, allocs []*
 
 // copying reports whether an allocation's successor is still waiting for its disks.
 func (w *drainWatch) copying(a *berthv1.Alloc) bool {
-	return slices.Contains(w.disks.GetAwaitedAllocs(), a.GetId()) && or(a.MovedTo(), a.GetNextAlloc()) != ""
+	return slices.Contains(w.disks.GetAwaitedAllocs(), a.GetId()) && cmp.Or(a.MovedTo(), a.GetNextAlloc()) != ""
 }
 
 // stranded reports whether only disks are left on the node, and none of them has anywhere to go.
@@ -50,7 +52,7 @@ func (w *drainWatch) noteRemainingDisks(allocs []*berthv1.Alloc) {
 	for _, d := range w.disks.GetDisks() {
 		moved := slices.ContainsFunc(allocs, func(a *berthv1.Alloc) bool { return a.GetId() == d.GetId() && a.GetNextAlloc() != "" })
 		if d.GetCopiedTo() == "" && !moved {
-			w.say("Unused disks of %s remain on the node (%s): berth recycle list\n", d.Instance(), shortID(d.GetId()))
+			w.say("Unused disks of %s remain on the node (%s): berth recycle list\n", d.Instance(), ui.ShortID(d.GetId()))
 		}
 	}
 }

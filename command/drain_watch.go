@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -13,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -60,7 +62,7 @@ func (w *drainWatch) run(ctx context.Context, n *berthv1.Node) (*berthv1.Node, e
 	if n.GetDrain() == nil {
 		return n, problem.New(problem.Conflict, name, "the node is not drained").WithRemedy("berth node drain %s", name)
 	}
-	w.say("%s is being drained, %s: %s on it\n", name, deadlineWords(n.GetDrain(), time.Now()), count(len(w.known), "allocation"))
+	w.say("%s is being drained, %s: %s on it\n", name, deadlineWords(n.GetDrain(), time.Now()), ui.Count(len(w.known), "allocation"))
 	var index uint64
 	for {
 		allocs, next, err := w.allocs(ctx, n, index)
@@ -82,7 +84,7 @@ func (w *drainWatch) run(ctx context.Context, n *berthv1.Node) (*berthv1.Node, e
 		n = now
 		switch {
 		case n.GetDrain() == nil:
-			return n, problem.New(problem.Conflict, name, "somebody has ended the drain; %s left on the node", count(len(w.known), "allocation"))
+			return n, problem.New(problem.Conflict, name, "somebody has ended the drain; %s left on the node", ui.Count(len(w.known), "allocation"))
 		case n.GetDrain().GetDoneTime() != nil:
 			return n, w.done(ctx, n)
 		case w.stranded(allocs):
@@ -156,15 +158,15 @@ func (w *drainWatch) went(ctx context.Context, a *berthv1.Alloc) error {
 	case err != nil:
 		return err
 	case next != nil:
-		what, how = "moved", fmt.Sprintf("to %s as %s", nodeWord(next.GetNodeName(), next.GetNodeId()), shortID(next.GetId()))
+		what, how = "moved", fmt.Sprintf("to %s as %s", nodeWord(next.GetNodeName(), next.GetNodeId()), ui.ShortID(next.GetId()))
 		if a.MovedTo() != "" {
 			how += ", while it ran"
-		} else if _, why, special := strings.Cut(oneLine(a.GetDesiredReason()), "; "); special {
+		} else if _, why, special := strings.Cut(ui.OneLine(a.GetDesiredReason()), "; "); special {
 			how += ", started anew: " + why
 		}
 		w.tally.moved++
 	case a.GetStatus() == berthv1.Alloc_lost:
-		what, how = "lost", or(oneLine(a.GetStatusReason()), "its node does not answer")
+		what, how = "lost", cmp.Or(ui.OneLine(a.GetStatusReason()), "its node does not answer")
 		w.tally.lost++
 	case a.Wanted():
 		what, how = "ended", a.GetStatus().String()
@@ -175,14 +177,14 @@ func (w *drainWatch) went(ctx context.Context, a *berthv1.Alloc) error {
 	default:
 		w.tally.stopped++
 	}
-	w.say("  %-8s %-30s  %s  %s\n", what, a.Name()+" "+shortID(a.GetId()), seconds(time.Since(w.began)), how)
+	w.say("  %-8s %-30s  %s  %s\n", what, a.Name()+" "+ui.ShortID(a.GetId()), ui.Seconds(time.Since(w.began)), how)
 	return nil
 }
 
 // successor gives what was placed in an allocation's stead; nil: nothing.
 func (w *drainWatch) successor(ctx context.Context, a *berthv1.Alloc) (*berthv1.Alloc, error) {
 	for { // it may be a moment behind the end of what it replaces
-		if id := or(a.MovedTo(), a.GetNextAlloc()); id != "" {
+		if id := cmp.Or(a.MovedTo(), a.GetNextAlloc()); id != "" {
 			next, err := w.client.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: id})
 			if problem.Is(err, problem.NotFound) {
 				return nil, nil
@@ -244,7 +246,7 @@ func (w *drainWatch) waits(ctx context.Context, n *berthv1.Node) error {
 			continue
 		}
 		w.told[key+why] = true
-		w.say("  %-8s %s of %s: %s\n", "waits", count(len(left[key]), "instance"), strings.TrimPrefix(key, "default/"), why)
+		w.say("  %-8s %s of %s: %s\n", "waits", ui.Count(len(left[key]), "instance"), strings.TrimPrefix(key, "default/"), why)
 		if explanation != nil {
 			w.printExplanation(explanation)
 		}
@@ -326,7 +328,7 @@ func staying(left []*berthv1.Alloc) string {
 	for _, a := range left {
 		for _, t := range a.GetTasks() {
 			if why := t.GetStays(); why != nil && a.Wanted() {
-				return "cannot move while it runs: " + oneLine(problem.FromProto(why).Error())
+				return "cannot move while it runs: " + ui.OneLine(problem.FromProto(why).Error())
 			}
 		}
 	}
@@ -345,7 +347,7 @@ func budgetWords(job *berthv1.Job, group string) string {
 		case g.GetDisruption().GetMaxUnavailable() == "0":
 			return "but none may be missing (max_unavailable = 0)"
 		default:
-			return or(g.GetDisruption().GetMaxUnavailable(), "100%") + " of the group may be missing at a time (max_unavailable)"
+			return cmp.Or(g.GetDisruption().GetMaxUnavailable(), "100%") + " of the group may be missing at a time (max_unavailable)"
 		}
 	}
 	return "within the disruption budget"
@@ -372,7 +374,7 @@ func (w *drainWatch) done(ctx context.Context, n *berthv1.Node) error {
 	if n := len(w.known); n > 0 {
 		parts = append(parts, fmt.Sprintf("%d left on it", n))
 	}
-	w.say("%s is drained after %s: %s.\n", nodeWord(n.GetName(), n.GetId()), seconds(time.Since(w.began)), or(strings.Join(parts, ", "), "nothing was on it"))
+	w.say("%s is drained after %s: %s.\n", nodeWord(n.GetName(), n.GetId()), ui.Seconds(time.Since(w.began)), cmp.Or(strings.Join(parts, ", "), "nothing was on it"))
 	w.noteRemainingDisks(allocs)
 	if w.tally.homeless > 0 {
 		return &exitStatus{code: exitNotPlaced}

@@ -1,12 +1,14 @@
 package command
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 )
@@ -21,7 +23,7 @@ func (a *app) printError(err error) {
 	var found *jobspec.Errors
 	if errors.As(err, &found) {
 		// Each comes with its line and a mark under what was wrong.
-		fmt.Fprintf(a.Err, "%s\n%s.%s\n", found.Error(), count(len(found.Diagnostics)+found.More, "error"), last)
+		fmt.Fprintf(a.Err, "%s\n%s.%s\n", found.Error(), ui.Count(len(found.Diagnostics)+found.More, "error"), last)
 		return
 	}
 	p := problem.From(err)
@@ -33,7 +35,7 @@ func (a *app) printError(err error) {
 	for _, cause := range causes {
 		fmt.Fprintln(a.Err, a.paragraph("", cause))
 	}
-	sum := &problem.Error{Reason: or(p.Reason, count(len(causes), "error")), Remedy: p.Remedy}
+	sum := &problem.Error{Reason: cmp.Or(p.Reason, ui.Count(len(causes), "error")), Remedy: p.Remedy}
 	fmt.Fprintln(a.Err, a.paragraph("Error: ", sum)+last)
 }
 
@@ -47,12 +49,12 @@ func (a *app) paragraph(prefix string, p *problem.Error) string {
 	if p.Remedy != "" {
 		b.WriteString(fullStop(p.Reason) + " " + sentence(p.Remedy))
 	}
-	text := oneLine(strings.TrimRight(b.String(), ". "))
+	text := ui.OneLine(strings.TrimRight(b.String(), ". "))
 	width := 0
-	if a.term.err {
-		width = a.term.width
+	if a.term.Err {
+		width = a.term.Width
 	}
-	return wrap(text+fullStop(text), width, "")
+	return ui.Wrap(text+fullStop(text), width, "")
 }
 
 // fullStop is what ends a sentence that has no end yet.

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -66,15 +68,15 @@ func (a *app) printEvaluations(evals []*berthv1.Evaluation, long bool) error {
 		a.printf("No evaluations.\n")
 		return nil
 	}
-	t := newTable(column{title: "EVALUATION"}, column{title: "JOB", shrink: 10}, column{title: "VERSION", right: true, drop: 3},
-		column{title: "TRIGGER", drop: 2}, column{title: "STATUS"}, column{title: "PLACED", right: true, drop: 1}, column{title: "CREATED", drop: 4})
+	t := ui.NewTable(ui.Column{Title: "EVALUATION"}, ui.Column{Title: "JOB", Shrink: 10}, ui.Column{Title: "VERSION", Right: true, Drop: 3},
+		ui.Column{Title: "TRIGGER", Drop: 2}, ui.Column{Title: "STATUS"}, ui.Column{Title: "PLACED", Right: true, Drop: 1}, ui.Column{Title: "CREATED", Drop: 4})
 	for _, e := range evals {
 		var wanted, placed uint32
 		for _, g := range e.GetGroups() {
 			wanted, placed = wanted+g.GetWanted(), placed+g.GetPlaced()
 		}
-		t.add(idOf(e.GetId(), long), e.GetJob(), e.GetJobVersion(), spaced(e.GetTrigger().String()), word(e.GetStatus().String()),
-			fmt.Sprintf("%d/%d", placed, wanted), ago(e.GetCreateTime(), time.Now()))
+		t.Add(idOf(e.GetId(), long), e.GetJob(), e.GetJobVersion(), spaced(e.GetTrigger().String()), ui.Status(e.GetStatus().String()),
+			fmt.Sprintf("%d/%d", placed, wanted), ui.Ago(e.GetCreateTime(), time.Now()))
 	}
 	return a.table(t)
 }
@@ -84,7 +86,7 @@ func idOf(id string, long bool) string {
 	if long {
 		return id
 	}
-	return shortID(id)
+	return ui.ShortID(id)
 }
 
 // spaced is the name of an enum's value as words.
@@ -92,13 +94,13 @@ func spaced(name string) string { return strings.ReplaceAll(name, "_", " ") }
 
 func (a *app) printEvaluation(e *berthv1.Evaluation) {
 	status := e.GetStatus().String()
-	a.printf("evaluation %s  %s v%d  %s", shortID(e.GetId()), a.paint(strong, e.GetJob()), e.GetJobVersion(), a.status(status))
+	a.printf("evaluation %s  %s v%d  %s", ui.ShortID(e.GetId()), a.paint(ui.Bold, e.GetJob()), e.GetJobVersion(), a.status(status))
 	if r := e.GetStatusReason(); r != "" {
-		a.printf(" (%s)", oneLine(r))
+		a.printf(" (%s)", ui.OneLine(r))
 	}
-	a.printf("\n%s, %s\n", spaced(e.GetTrigger().String()), ago(e.GetCreateTime(), time.Now()))
+	a.printf("\n%s, %s\n", spaced(e.GetTrigger().String()), ui.Ago(e.GetCreateTime(), time.Now()))
 	if s := e.GetStatus(); s == berthv1.Evaluation_blocked || s == berthv1.Evaluation_superseded {
-		a.printf("what follows was so %s; berth explain %s says what is so now\n", ago(e.GetModifyTime(), time.Now()), e.GetJob())
+		a.printf("what follows was so %s; berth explain %s says what is so now\n", ui.Ago(e.GetModifyTime(), time.Now()), e.GetJob())
 	}
 	for _, g := range e.GetGroups() {
 		a.printf("\n%s: %s\n", g.GetGroup(), outcome(g))
@@ -118,7 +120,7 @@ func outcome(g *berthv1.GroupOutcome) string {
 	if g.GetUpdated() > 0 {
 		parts = append(parts, fmt.Sprintf("%d updated in place", g.GetUpdated()))
 	}
-	return or(strings.Join(parts, ", "), "nothing to do")
+	return cmp.Or(strings.Join(parts, ", "), "nothing to do")
 }
 
 // notPlaced says how many of a group have no place.
@@ -147,7 +149,7 @@ func (a *app) printPreemptions(list []*berthv1.Preemption) {
 	if len(list) == 0 {
 		return
 	}
-	a.printf("  gives way to it      %s\n", count(uint32(len(list)), "allocation"))
+	a.printf("  gives way to it      %s\n", ui.Count(uint32(len(list)), "allocation"))
 	width := 0
 	for _, p := range list[:min(len(list), maxVictims)] {
 		width = max(width, len(victimWords(p)))
@@ -169,11 +171,11 @@ func victimWords(p *berthv1.Preemption) string {
 // which check, which came nearest, and what would help.
 func (a *app) printExplanation(x *berthv1.Explanation) {
 	if x.GetNeeds() != "" {
-		a.printf("  needs per instance   %s\n", oneLine(x.GetNeeds()))
+		a.printf("  needs per instance   %s\n", ui.OneLine(x.GetNeeds()))
 	}
-	a.printf("  %s looked at\n", count(x.GetNodes(), "node"))
+	a.printf("  %s looked at\n", ui.Count(x.GetNodes(), "node"))
 	for _, f := range x.GetFailed() {
-		a.printf("  %6d  %s\n", f.GetNodes(), oneLine(or(f.GetDetail(), f.GetCheck())))
+		a.printf("  %6d  %s\n", f.GetNodes(), ui.OneLine(cmp.Or(f.GetDetail(), f.GetCheck())))
 	}
 	if len(x.GetNearest()) > 0 {
 		a.printf("  nearest\n")
@@ -188,7 +190,7 @@ func (a *app) printExplanation(x *berthv1.Explanation) {
 	if len(x.GetRemedies()) > 0 {
 		a.printf("  what would do\n")
 		for _, r := range x.GetRemedies() {
-			a.printf("    %s\n", oneLine(r))
+			a.printf("    %s\n", ui.OneLine(r))
 		}
 	}
 	if x.GetQueueLength() > 1 {
@@ -196,18 +198,18 @@ func (a *app) printExplanation(x *berthv1.Explanation) {
 	}
 }
 
-func nodeWord(name, id string) string { return or(name, shortID(id)) }
+func nodeWord(name, id string) string { return cmp.Or(name, ui.ShortID(id)) }
 
 func shortfalls(lacks []*berthv1.Shortfall) string {
 	var parts []string
 	for _, s := range lacks {
-		text := or(oneLine(s.GetText()), fmt.Sprintf("%s: %d wanted, %d free", s.GetResource(), s.GetWanted(), s.GetFree()))
+		text := cmp.Or(ui.OneLine(s.GetText()), fmt.Sprintf("%s: %d wanted, %d free", s.GetResource(), s.GetWanted(), s.GetFree()))
 		if len(s.GetHeldBy()) > 0 {
 			text += " -> " + strings.Join(s.GetHeldBy(), ", ")
 		}
 		parts = append(parts, text)
 	}
-	return or(strings.Join(parts, "; "), "fits")
+	return cmp.Or(strings.Join(parts, "; "), "fits")
 }
 
 // explainCommand says why something of a job waits, or waited when an evaluation was made.
@@ -247,7 +249,7 @@ func (a *app) findEvaluation(ctx context.Context, name string) (*berthv1.Evaluat
 }
 
 func (a *app) printExplained(ctx context.Context, e *berthv1.Evaluation) error {
-	job, looked := fmt.Sprintf("%s v%d", e.GetJob(), e.GetJobVersion()), ago(e.GetModifyTime(), time.Now())
+	job, looked := fmt.Sprintf("%s v%d", e.GetJob(), e.GetJobVersion()), ui.Ago(e.GetModifyTime(), time.Now())
 	switch e.GetStatus() {
 	case berthv1.Evaluation_pending:
 		a.printf("%s has not been looked at yet.\n", job)
@@ -289,7 +291,7 @@ func (a *app) printFailed(ctx context.Context, e *berthv1.Evaluation) (any bool,
 	for _, alloc := range allocs {
 		if at := replacedAt(alloc); at != nil {
 			any = true
-			a.printf("%s v%d: %s has failed and is replaced %s. berth alloc status %s\n", e.GetJob(), e.GetJobVersion(), instanceWord(alloc), ago(at, time.Now()), shortID(alloc.GetId()))
+			a.printf("%s v%d: %s has failed and is replaced %s. berth alloc status %s\n", e.GetJob(), e.GetJobVersion(), instanceWord(alloc), ui.Ago(at, time.Now()), ui.ShortID(alloc.GetId()))
 		}
 	}
 	return any, err

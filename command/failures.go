@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -47,9 +48,9 @@ func (f *follower) tellFailures(ctx context.Context, failed []*berthv1.Alloc) er
 		}
 		f.printf("\n  %s[%d] failed on %s", alloc.GetGroup(), alloc.GetIndex(), nodeWord(alloc.GetNodeName(), alloc.GetNodeId()))
 		if r := alloc.GetStatusReason(); r != "" {
-			f.printf(": %s", oneLine(r))
+			f.printf(": %s", ui.OneLine(r))
 		}
-		f.printf("   (alloc %s)\n", shortID(alloc.GetId()))
+		f.printf("   (alloc %s)\n", ui.ShortID(alloc.GetId()))
 		for _, t := range alloc.GetTasks() {
 			if t.GetFailed() {
 				f.printTaskEvents(t)
@@ -68,14 +69,14 @@ func (a *app) printTaskEvents(t *berthv1.TaskState) {
 	}
 	a.printf("  task %s, last events\n", t.GetTask())
 	for _, e := range events {
-		a.printf("    %-9s  %s\n", ago(e.GetTime(), time.Now()), eventWords(e))
+		a.printf("    %-9s  %s\n", ui.Ago(e.GetTime(), time.Now()), eventWords(e))
 	}
 }
 
 // eventWords is one event of a task: "exited with code 1: ...". What the agent's message
 // says already is not said twice.
 func eventWords(e *berthv1.TaskEvent) string {
-	text, message := e.GetType(), oneLine(e.GetMessage())
+	text, message := e.GetType(), ui.OneLine(e.GetMessage())
 	said := strings.HasPrefix(message, "exit code") || strings.HasPrefix(message, "ended by")
 	switch {
 	case e.GetOomKilled() && !strings.Contains(message, "memory"):
@@ -109,7 +110,7 @@ func (a *app) printLastOutput(ctx context.Context, c *client.Client, allocID, ta
 		lines = lines[max(0, len(lines)-shownLogLines):]
 		a.printf("  %s, last lines\n", stream)
 		for _, l := range lines {
-			a.printf("    %s\n", oneLine(l))
+			a.printf("    %s\n", ui.OneLine(l))
 		}
 		return
 	}
@@ -143,7 +144,7 @@ func (a *app) watchStop(ctx context.Context, c *client.Client, job string, purge
 			total = live
 		}
 		if total > 0 {
-			p.update([]stage{{label: "stopped", done: max(total-live, 0), of: total}})
+			p.Update([]ui.Stage{{Label: "stopped", Done: max(total-live, 0), Total: total}})
 		}
 		return live == 0
 	})
@@ -155,7 +156,7 @@ func (a *app) watchStop(ctx context.Context, c *client.Client, job string, purge
 		return err
 	}
 	if kept > 0 {
-		a.printf("%s is stopped. Its disks are kept for %s: berth recycle restore %s\n", job, span(kept), job)
+		a.printf("%s is stopped. Its disks are kept for %s: berth recycle restore %s\n", job, ui.Age(kept), job)
 		return nil
 	}
 	if purge {

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -61,14 +62,14 @@ func (a *app) follow(ctx context.Context, job *berthv1.Job, r *berthv1.RegisterJ
 		a.printf("  unchanged: this is what v%d says already\n", r.GetVersion())
 	}
 	if w.detach {
-		a.printf("Accepted (evaluation %s). berth job status %s\n", shortID(r.GetEvaluationId()), job.GetName())
+		a.printf("Accepted (evaluation %s). berth job status %s\n", ui.ShortID(r.GetEvaluationId()), job.GetName())
 		return nil
 	}
 	f := &follower{app: a, client: c, job: job, version: r.GetVersion(), evalID: r.GetEvaluationId(), wait: w.wait, settle: w.settle, progress: a.newProgress(), known: map[string]berthv1.Alloc_Status{}}
 	if job.GetType() == berthv1.Job_batch || job.GetType() == berthv1.Job_sysbatch {
 		f.settle = 0
 	}
-	if f.wait == 0 && a.term.out {
+	if f.wait == 0 && a.term.Out {
 		f.wait = -1 // until Ctrl-C
 	}
 	return f.run(ctx)
@@ -82,7 +83,7 @@ type follower struct {
 	version  uint64 // of the job that was written
 	evalID   string
 	wait     time.Duration // for what cannot be placed; negative: without end
-	progress *progress
+	progress *ui.Progress
 	handover handover
 
 	evalRevision uint64 // allocs made since are ours
@@ -130,8 +131,8 @@ func (f *follower) run(ctx context.Context) error {
 			if f.blocked && f.wait >= 0 && time.Since(f.blockedSince) >= f.wait {
 				return &exitStatus{code: exitNotPlaced}
 			}
-			if f.progress.live && !f.blocked {
-				f.progress.draw()
+			if f.progress.Live() && !f.blocked {
+				f.progress.Redraw()
 			}
 		case <-ctx.Done():
 			return f.interrupted()
@@ -198,7 +199,7 @@ func (f *follower) judge(ctx context.Context, s sight) (bool, error) {
 	stages, running := f.stages(s)
 	restarted := f.tellRestarts(s.allocs)
 	if failed := f.newFailures(s.allocs); len(failed) > 0 {
-		f.progress.update(stages)
+		f.progress.Update(stages)
 		return true, f.tellFailures(ctx, failed)
 	}
 	e := s.status.GetEvaluation()
@@ -209,7 +210,7 @@ func (f *follower) judge(ctx context.Context, s sight) (bool, error) {
 		f.blocked = false
 		f.progress = f.newProgress()
 	}
-	f.progress.update(stages)
+	f.progress.Update(stages)
 	switch {
 	case !running || e.GetStatus() == berthv1.Evaluation_pending:
 		f.runningSince = time.Time{}
@@ -234,7 +235,7 @@ func (f *follower) done() error {
 }
 
 // stages counts what is placed and what runs, and says whether everything does.
-func (f *follower) stages(s sight) ([]stage, bool) {
+func (f *follower) stages(s sight) ([]ui.Stage, bool) {
 	var wanted, placed, running int
 	for _, g := range s.status.GetGroups() {
 		wanted += int(g.GetWanted())
@@ -264,9 +265,9 @@ func (f *follower) stages(s sight) ([]stage, bool) {
 	}
 	slices.Sort(nodes)
 	detail := strings.Join(slices.Compact(nodes), " ")
-	return []stage{
-		{label: "placed", done: placed, of: wanted, detail: detail},
-		{label: "running", done: running, of: wanted},
+	return []ui.Stage{
+		{Label: "placed", Done: placed, Total: wanted, Detail: detail},
+		{Label: "running", Done: running, Total: wanted},
 	}, running >= wanted
 }
 
@@ -284,13 +285,13 @@ func restarts(alloc *berthv1.Alloc) bool {
 }
 
 // tellBlocked says why the rest is not placed, once, and whether that is the end.
-func (f *follower) tellBlocked(stages []stage, e *berthv1.Evaluation) (bool, error) {
+func (f *follower) tellBlocked(stages []ui.Stage, e *berthv1.Evaluation) (bool, error) {
 	if f.blocked {
 		return false, nil
 	}
 	f.blocked, f.blockedSince = true, time.Now()
-	if stages[0].done > 0 {
-		f.progress.update(stages)
+	if stages[0].Done > 0 {
+		f.progress.Update(stages)
 	}
 	f.printWaiting(e.GetGroups())
 	if f.wait == 0 {
@@ -314,7 +315,7 @@ func (f *follower) tellRestarts(allocs []*berthv1.Alloc) (restarted bool) {
 				continue
 			}
 			f.told = append(f.told, line)
-			f.progress.say("  %s", line)
+			f.progress.Printf("  %s", line)
 			restarted = true
 		}
 	}

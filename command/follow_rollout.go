@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -33,7 +34,7 @@ func (f *follower) judgeRollout(s sight) (bool, error) {
 	if f.blocked {
 		f.blocked, f.progress = false, f.newProgress()
 	}
-	f.progress.update(stages)
+	f.progress.Update(stages)
 	switch d.GetStatus() {
 	case berthv1.Deployment_successful:
 		return true, f.done()
@@ -41,7 +42,7 @@ func (f *follower) judgeRollout(s sight) (bool, error) {
 		if d.GetRevertedTo() != 0 {
 			return false, nil // the return is on its way
 		}
-		f.printf("The roll-out of v%d failed: %s. berth deployment status %s\n", f.version, d.GetStatusReason(), shortID(d.GetId()))
+		f.printf("The roll-out of v%d failed: %s. berth deployment status %s\n", f.version, d.GetStatusReason(), ui.ShortID(d.GetId()))
 		return true, &exitStatus{code: exitError}
 	case berthv1.Deployment_cancelled:
 		f.printf("The roll-out of v%d was cancelled: %s.\n", f.version, d.GetStatusReason())
@@ -49,12 +50,12 @@ func (f *follower) judgeRollout(s sight) (bool, error) {
 	case berthv1.Deployment_running, berthv1.Deployment_paused:
 		if d.GetStatus() == berthv1.Deployment_running && f.onlyPromotionLeft(d) {
 			f.printf("v%d waits to be promoted. %[2]s promote %[3]s lets its canaries take over, %[2]s fail %[3]s ends it.\n",
-				f.version, "berth deployment", shortID(d.GetId()))
+				f.version, "berth deployment", ui.ShortID(d.GetId()))
 			return true, nil
 		}
 		if line := waitsForPeople(d); line != "" && !slices.Contains(f.told, line) {
 			f.told = append(f.told, line)
-			f.progress.say("  %s", line)
+			f.progress.Printf("  %s", line)
 		}
 	}
 	return false, nil
@@ -64,14 +65,14 @@ func (f *follower) judgeRollout(s sight) (bool, error) {
 // itself continues until its progress deadline.
 func (f *follower) printRolloutFailures(allocs []*berthv1.Alloc) {
 	for _, alloc := range f.newFailures(allocs) {
-		cause := oneLine(alloc.GetStatusReason())
+		cause := ui.OneLine(alloc.GetStatusReason())
 		key := alloc.GetGroup() + " failed: " + cause
 		if alloc.GetJobVersion() != f.version || slices.Contains(f.told, key) {
 			continue
 		}
 		f.told = append(f.told, key)
-		f.progress.say("  %s failed on %s: %s (alloc %s)", instanceWord(alloc),
-			nodeWord(alloc.GetNodeName(), alloc.GetNodeId()), cause, shortID(alloc.GetId()))
+		f.progress.Printf("  %s failed on %s: %s (alloc %s)", instanceWord(alloc),
+			nodeWord(alloc.GetNodeName(), alloc.GetNodeId()), cause, ui.ShortID(alloc.GetId()))
 	}
 }
 
@@ -106,7 +107,7 @@ func (f *follower) overtaken(job *berthv1.Job) error {
 }
 
 // rolloutStages is how far a roll-out is: the canaries while they wait, and all instances.
-func rolloutStages(d *berthv1.Deployment) []stage {
+func rolloutStages(d *berthv1.Deployment) []ui.Stage {
 	var canaries, canariesHealthy, desired, placed, healthy int
 	for _, g := range d.GetGroups() {
 		if n := int(g.GetCanaries()); n > 0 && !g.GetPromoted() {
@@ -118,15 +119,15 @@ func rolloutStages(d *berthv1.Deployment) []stage {
 		healthy += min(int(g.GetDesired()), int(g.GetHealthy()))
 	}
 	if canaries > 0 {
-		return []stage{{label: "canaries", done: canariesHealthy, of: canaries, detail: "healthy"}}
+		return []ui.Stage{{Label: "canaries", Done: canariesHealthy, Total: canaries, Detail: "healthy"}}
 	}
-	return []stage{{label: "placed", done: placed, of: desired, detail: fmt.Sprintf("v%d", d.GetJobVersion())}, {label: "healthy", done: healthy, of: desired}}
+	return []ui.Stage{{Label: "placed", Done: placed, Total: desired, Detail: fmt.Sprintf("v%d", d.GetJobVersion())}, {Label: "healthy", Done: healthy, Total: desired}}
 }
 
 // waitsForPeople says what somebody can do for a roll-out to go on; "": nothing.
 func waitsForPeople(d *berthv1.Deployment) string {
 	if d.GetStatus() == berthv1.Deployment_paused {
-		return fmt.Sprintf("paused. berth deployment resume %s", shortID(d.GetId()))
+		return fmt.Sprintf("paused. berth deployment resume %s", ui.ShortID(d.GetId()))
 	}
 	waiting := 0
 	for _, g := range d.GetGroups() {
@@ -140,5 +141,5 @@ func waitsForPeople(d *berthv1.Deployment) string {
 	if waiting == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%s healthy. berth deployment promote %s has them take over now", count(waiting, "canary"), shortID(d.GetId()))
+	return fmt.Sprintf("%s healthy. berth deployment promote %s has them take over now", ui.Count(waiting, "canary"), ui.ShortID(d.GetId()))
 }

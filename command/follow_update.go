@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -28,10 +29,10 @@ func (f *follower) tellUpdates(allocs []*berthv1.Alloc) (failed bool) {
 			default:
 				continue
 			}
-			line := fmt.Sprintf("%s[%d] task %s: %s", alloc.GetGroup(), alloc.GetIndex(), t.GetTask(), oneLine(text))
+			line := fmt.Sprintf("%s[%d] task %s: %s", alloc.GetGroup(), alloc.GetIndex(), t.GetTask(), ui.OneLine(text))
 			if !slices.Contains(f.told, line) {
 				f.told = append(f.told, line)
-				f.progress.say("  %s", line)
+				f.progress.Printf("  %s", line)
 			}
 		}
 	}

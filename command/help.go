@@ -7,12 +7,14 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/berthd/berth/command/internal/ui"
 )
 
 // help prints what `-help` shows: what the command is for, how it is called, what is
 // below it, its flags, and examples.
 func (a *app) help(cmd *cobra.Command, _ []string) {
-	width := a.term.width
+	width := a.term.Width
 	if width == 0 {
 		width = 100
 	}
@@ -120,7 +122,7 @@ func writePairs(b *strings.Builder, pairs []pair, width int) {
 		if len(p.name) > left {
 			b.WriteString("\n" + indent[:left+2])
 		}
-		b.WriteString("  " + strings.ReplaceAll(wrap(p.text, max(width-left-4, 20), "\x00"), "\x00", indent) + "\n")
+		b.WriteString("  " + strings.ReplaceAll(ui.Wrap(p.text, max(width-left-4, 20), "\x00"), "\x00", indent) + "\n")
 	}
 }
 
@@ -129,7 +131,7 @@ func wrapParagraphs(text string, width int) string {
 	lines := strings.Split(text, "\n")
 	for i, l := range lines {
 		if !strings.HasPrefix(l, "  ") {
-			lines[i] = wrap(l, width, "")
+			lines[i] = ui.Wrap(l, width, "")
 		}
 	}
 	return strings.Join(lines, "\n")

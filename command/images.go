@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"os"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -70,7 +72,7 @@ func (a *app) imageImport() *cobra.Command {
 // meter shows how much of a file is read, in MiB.
 type meter struct {
 	io.ReadCloser
-	progress *progress
+	progress *ui.Progress
 	size     int64 // 0: not known
 	done     int64
 }
@@ -79,7 +81,7 @@ func (m *meter) Read(p []byte) (int, error) {
 	n, err := m.ReadCloser.Read(p)
 	m.done += int64(n)
 	if err == nil {
-		m.progress.update([]stage{{label: "sent", done: int(m.done >> 20), of: int(max(m.size, m.done) >> 20), detail: "MiB"}})
+		m.progress.Update([]ui.Stage{{Label: "sent", Done: int(m.done >> 20), Total: int(max(m.size, m.done) >> 20), Detail: "MiB"}})
 	}
 	return n, err
 }
@@ -91,7 +93,7 @@ func (a *app) openImage(path string) (from io.ReadCloser, size int64, err error)
 	}
 	f, err := os.Open(path)
 	if err != nil {
-		return nil, 0, problem.New(problem.Invalid, path, "the image cannot be read: %w", unpath(err))
+		return nil, 0, problem.New(problem.Invalid, path, "the image cannot be read: %w", ui.PathCause(err))
 	}
 	info, err := f.Stat()
 	if err != nil || info.IsDir() {
@@ -103,9 +105,9 @@ func (a *app) openImage(path string) (from io.ReadCloser, size int64, err error)
 
 // aboutImage is what an image is, in words.
 func aboutImage(i *berthv1.Image) []string {
-	words := []string{i.GetFormat(), bytesIn(i.GetSize()) + " to fetch"}
+	words := []string{i.GetFormat(), ui.Bytes(i.GetSize()) + " to fetch"}
 	if i.GetFormat() != "file" {
-		words = append(words, "a disk of "+bytesIn(i.GetVirtualSize()))
+		words = append(words, "a disk of "+ui.Bytes(i.GetVirtualSize()))
 	}
 	for _, w := range []string{i.GetArch(), i.GetOs(), i.GetFirmware()} {
 		if w != "" {
@@ -114,7 +116,7 @@ func aboutImage(i *berthv1.Image) []string {
 	}
 	for _, d := range i.GetExtraDisks() {
 		name, _, _ := strings.Cut(d.GetImage(), "@")
-		words = append(words, d.GetName()+" of "+bytesIn(d.GetVirtualSize())+" ("+or(name, "blank")+")")
+		words = append(words, d.GetName()+" of "+ui.Bytes(d.GetVirtualSize())+" ("+cmp.Or(name, "blank")+")")
 	}
 	return words
 }
@@ -135,14 +137,14 @@ func (a *app) imageList() *cobra.Command {
 			return err
 		}
 		return showList(a, &o, list, func() error {
-			t := newTable(column{title: "IMAGE", shrink: 12}, column{title: "DIGEST"}, column{title: "FORMAT", drop: 3}, column{title: "DISK", drop: 2},
-				column{title: "ARCH"}, column{title: "OS", drop: 4}, column{title: "IMPORTED", drop: 1})
+			t := ui.NewTable(ui.Column{Title: "IMAGE", Shrink: 12}, ui.Column{Title: "DIGEST"}, ui.Column{Title: "FORMAT", Drop: 3}, ui.Column{Title: "DISK", Drop: 2},
+				ui.Column{Title: "ARCH"}, ui.Column{Title: "OS", Drop: 4}, ui.Column{Title: "IMPORTED", Drop: 1})
 			for _, i := range list {
 				name := i.GetName()
 				if !i.GetNewest() {
 					name += " (older)"
 				}
-				t.add(name, shortDigest(i.GetDigest()), i.GetFormat(), bytesIn(i.GetVirtualSize()), i.GetArch(), i.GetOs(), ago(i.GetImportTime(), time.Now()))
+				t.Add(name, shortDigest(i.GetDigest()), i.GetFormat(), ui.Bytes(i.GetVirtualSize()), i.GetArch(), i.GetOs(), ui.Ago(i.GetImportTime(), time.Now()))
 			}
 			return a.table(t)
 		})
@@ -170,10 +172,10 @@ func (a *app) imageInspect() *cobra.Command {
 				return err
 			}
 			return a.show(&o, i, func() error {
-				a.printf("%s@%s\n", a.paint(strong, i.GetName()), i.GetDigest())
-				a.printf("%s\nimported %s\n", strings.Join(aboutImage(i), ", "), ago(i.GetImportTime(), time.Now()))
+				a.printf("%s@%s\n", a.paint(ui.Bold, i.GetName()), i.GetDigest())
+				a.printf("%s\nimported %s\n", strings.Join(aboutImage(i), ", "), ui.Ago(i.GetImportTime(), time.Now()))
 				if i.GetDescription() != "" {
-					a.printf("%s\n", oneLine(i.GetDescription()))
+					a.printf("%s\n", ui.OneLine(i.GetDescription()))
 				}
 				for _, job := range i.GetJobs() {
 					a.printf("job %s\n", job)

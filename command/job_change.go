@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -37,7 +38,7 @@ func (a *app) jobStop() *cobra.Command {
 			}
 			a.noteKeptDisks(job, purge)
 			if detach {
-				a.printf("%s is being stopped (evaluation %s).\n", args[0], shortID(r.GetEvaluationId()))
+				a.printf("%s is being stopped (evaluation %s).\n", args[0], ui.ShortID(r.GetEvaluationId()))
 				return nil
 			}
 			return a.watchStop(ctx, c, args[0], purge, recycled(job))

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -65,14 +67,14 @@ func (a *app) readPayload(name string) ([]byte, error) {
 	if name != "-" {
 		f, err := os.Open(name)
 		if err != nil {
-			return nil, problem.New(problem.Invalid, "-payload", "the payload cannot be read: %w", unpath(err))
+			return nil, problem.New(problem.Invalid, "-payload", "the payload cannot be read: %w", ui.PathCause(err))
 		}
 		defer f.Close()
 		in = f
 	}
 	data, err := io.ReadAll(io.LimitReader(in, maxPayload))
 	if err != nil {
-		return nil, problem.New(problem.Invalid, "-payload", "the payload cannot be read: %w", unpath(err))
+		return nil, problem.New(problem.Invalid, "-payload", "the payload cannot be read: %w", ui.PathCause(err))
 	}
 	return data, nil
 }
@@ -146,9 +148,9 @@ func (a *app) periodicList() *cobra.Command {
 			return err
 		}
 		return showList(a, &o, jobs, func() error {
-			t := newTable(column{title: "JOB", shrink: 12}, column{title: "STATUS"}, column{title: "NEXT"}, column{title: "IN", right: true})
+			t := ui.NewTable(ui.Column{Title: "JOB", Shrink: 12}, ui.Column{Title: "STATUS"}, ui.Column{Title: "NEXT"}, ui.Column{Title: "IN", Right: true})
 			for _, j := range jobs {
-				t.add(j.GetName(), word(jobWord(j.GetStatus(), j.GetStopped())), clock(j.GetNextScheduled()), until(j.GetNextScheduled()))
+				t.Add(j.GetName(), ui.Status(jobWord(j.GetStatus(), j.GetStopped())), clock(j.GetNextScheduled()), until(j.GetNextScheduled()))
 			}
 			return a.table(t)
 		})
@@ -170,7 +172,7 @@ func until(t *timestamppb.Timestamp) string {
 	if t == nil {
 		return "-"
 	}
-	return span(max(0, time.Until(t.AsTime())))
+	return ui.Age(max(0, time.Until(t.AsTime())))
 }
 
 // tellParent says what becomes of a job that runs nothing itself.
@@ -189,9 +191,9 @@ func (a *app) tellParent(job *berthv1.Job, s *berthv1.JobStatus) {
 func (a *app) printChildren(s *berthv1.JobStatus) error {
 	j := s.GetJob()
 	if j.GetSchedule() != nil {
-		a.printf("schedule %s  %s  next %s\n", strings.Join(j.GetSchedule().GetCrons(), ", "), or(j.GetSchedule().GetTimeZone(), "UTC"), clock(s.GetNextScheduled()))
+		a.printf("schedule %s  %s  next %s\n", strings.Join(j.GetSchedule().GetCrons(), ", "), cmp.Or(j.GetSchedule().GetTimeZone(), "UTC"), clock(s.GetNextScheduled()))
 		if skipped := j.GetLastSkipped(); skipped != nil {
-			a.printf("passed over %s: %s\n", clock(skipped.GetTime()), oneLine(skipped.GetReason()))
+			a.printf("passed over %s: %s\n", clock(skipped.GetTime()), ui.OneLine(skipped.GetReason()))
 		}
 	}
 	if !j.IsParent() && len(s.GetChildren()) == 0 {
@@ -202,22 +204,22 @@ func (a *app) printChildren(s *berthv1.JobStatus) error {
 		return nil
 	}
 	a.printf("\n")
-	t := newTable(column{title: "RUN", shrink: 12}, column{title: "STATUS"}, column{title: "RUNNING", right: true, drop: 2}, column{title: "COMPLETE", right: true}, column{title: "FAILED", right: true}, column{title: "STARTED", drop: 1})
+	t := ui.NewTable(ui.Column{Title: "RUN", Shrink: 12}, ui.Column{Title: "STATUS"}, ui.Column{Title: "RUNNING", Right: true, Drop: 2}, ui.Column{Title: "COMPLETE", Right: true}, ui.Column{Title: "FAILED", Right: true}, ui.Column{Title: "STARTED", Drop: 1})
 	for _, child := range s.GetChildren() {
 		var sum berthv1.GroupSummary
 		for _, g := range child.GetGroups() {
 			sum.Running, sum.Complete, sum.Failed = sum.Running+g.GetRunning(), sum.Complete+g.GetComplete(), sum.Failed+g.GetFailed()
 		}
-		t.add(child.GetName(), word(jobWord(child.GetStatus(), child.GetStopped())), sum.GetRunning(), sum.GetComplete(), dash(sum.GetFailed()), ago(child.GetSubmitTime(), time.Now()))
+		t.Add(child.GetName(), ui.Status(jobWord(child.GetStatus(), child.GetStopped())), sum.GetRunning(), sum.GetComplete(), dash(sum.GetFailed()), ui.Ago(child.GetSubmitTime(), time.Now()))
 	}
 	return a.table(t)
 }
 
 // printScaling shows the changes of a job's counts.
 func (a *app) printScaling(events []*berthv1.ScalingEvent) error {
-	t := newTable(column{title: "GROUP"}, column{title: "FROM", right: true}, column{title: "TO", right: true}, column{title: "VERSION", right: true, drop: 1}, column{title: "WHEN"}, column{title: "REASON", shrink: 10})
+	t := ui.NewTable(ui.Column{Title: "GROUP"}, ui.Column{Title: "FROM", Right: true}, ui.Column{Title: "TO", Right: true}, ui.Column{Title: "VERSION", Right: true, Drop: 1}, ui.Column{Title: "WHEN"}, ui.Column{Title: "REASON", Shrink: 10})
 	for _, e := range events {
-		t.add(e.GetGroup(), e.GetPrevious(), e.GetCount(), e.GetJobVersion(), ago(e.GetTime(), time.Now()), oneLine(e.GetReason()))
+		t.Add(e.GetGroup(), e.GetPrevious(), e.GetCount(), e.GetJobVersion(), ui.Ago(e.GetTime(), time.Now()), ui.OneLine(e.GetReason()))
 	}
 	return a.table(t)
 }

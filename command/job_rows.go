@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/sheet"
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -91,7 +93,7 @@ func (a *app) loadRows(spec, file string, f *specFlags) ([]*rowJob, error) {
 		}
 		job, err := a.parseSpec(spec, dir, src, flags)
 		if err == nil {
-			job.Namespace = or(job.GetNamespace(), or(a.flags.namespaceMeant(a.Getenv), "default"))
+			job.Namespace = cmp.Or(job.GetNamespace(), cmp.Or(a.flags.namespaceMeant(a.Getenv), "default"))
 		}
 		where := fmt.Sprintf("%s:%d", file, values.Line)
 		if err != nil {
@@ -108,7 +110,7 @@ func (a *app) loadRows(spec, file string, f *specFlags) ([]*rowJob, error) {
 		rows = append(rows, &rowJob{Row: values.Line, Namespace: job.GetNamespace(), Job: job.GetName(), job: job})
 	}
 	if len(wrong) > 0 {
-		return nil, problem.Join(problem.Invalid, count(len(wrong), "row"), wrong)
+		return nil, problem.Join(problem.Invalid, ui.Count(len(wrong), "row"), wrong)
 	}
 	return rows, nil
 }
@@ -135,7 +137,7 @@ func readRows(file string, variables []string) ([]sheet.Row, error) {
 	}
 	f, err := os.Open(file)
 	if err != nil {
-		return nil, problem.New(problem.Invalid, "-rows "+file, "the file cannot be read: %w", unpath(err))
+		return nil, problem.New(problem.Invalid, "-rows "+file, "the file cannot be read: %w", ui.PathCause(err))
 	}
 	defer f.Close()
 	rows, err := sheet.Read(f, variables)
@@ -215,10 +217,10 @@ func (a *app) showRows(o *output, rows []*rowJob) error {
 		if err != nil {
 			return err
 		}
-		return o.print(a.Out, raw)
+		return ui.PrintJSON(a.Out, raw, o.template)
 	}
-	t := newTable(column{title: "ROW", right: true}, column{title: "JOB"}, column{title: "VERSION", right: true, drop: 1},
-		column{title: "RESULT"}, column{title: "PLACED", right: true, drop: 2}, column{title: "PROBLEM", drop: 3, shrink: 20})
+	t := ui.NewTable(ui.Column{Title: "ROW", Right: true}, ui.Column{Title: "JOB"}, ui.Column{Title: "VERSION", Right: true, Drop: 1},
+		ui.Column{Title: "RESULT"}, ui.Column{Title: "PLACED", Right: true, Drop: 2}, ui.Column{Title: "PROBLEM", Drop: 3, Shrink: 20})
 	tally := map[string]int{}
 	for _, r := range rows {
 		version := ""
@@ -229,13 +231,13 @@ func (a *app) showRows(o *output, rows []*rowJob) error {
 		if r.Wanted > 0 {
 			placed = fmt.Sprintf("%d/%d", r.Placed, r.Wanted)
 		}
-		t.add(r.Row, r.Job, version, word(r.Result), placed, r.Problem)
+		t.Add(r.Row, r.Job, version, ui.Status(r.Result), placed, r.Problem)
 		tally[r.Result]++
 	}
 	if err := a.table(t); err != nil {
 		return err
 	}
-	a.printf("\n%s:", count(len(rows), "row"))
+	a.printf("\n%s:", ui.Count(len(rows), "row"))
 	separator := " "
 	for _, result := range []string{"placed", "accepted", "unchanged", "not placed", "failed"} {
 		if n := tally[result]; n > 0 {

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -59,9 +61,9 @@ func (a *app) listJobs(ctx context.Context, o *output) error {
 			a.printf("No jobs in namespace %s. `berth job init` writes an example.\n", c.Namespace())
 			return nil
 		}
-		t := newTable(column{title: "JOB", shrink: 12}, column{title: "NAMESPACE", drop: 3, shrink: 9},
-			column{title: "TYPE", drop: 2}, column{title: "STATUS"}, column{title: "RUNNING", right: true},
-			column{title: "WAITING", right: true, drop: 1}, column{title: "VERSION", right: true, drop: 4}, column{title: "SUBMITTED", drop: 5})
+		t := ui.NewTable(ui.Column{Title: "JOB", Shrink: 12}, ui.Column{Title: "NAMESPACE", Drop: 3, Shrink: 9},
+			ui.Column{Title: "TYPE", Drop: 2}, ui.Column{Title: "STATUS"}, ui.Column{Title: "RUNNING", Right: true},
+			ui.Column{Title: "WAITING", Right: true, Drop: 1}, ui.Column{Title: "VERSION", Right: true, Drop: 4}, ui.Column{Title: "SUBMITTED", Drop: 5})
 		for _, j := range jobs {
 			var sum berthv1.GroupSummary
 			for _, g := range j.GetGroups() {
@@ -71,8 +73,8 @@ func (a *app) listJobs(ctx context.Context, o *output) error {
 			if c.Namespace() == "*" {
 				namespace = j.GetNamespace()
 			}
-			t.add(j.GetName(), namespace, kindOf(j), word(jobWord(j.GetStatus(), j.GetStopped())),
-				fmt.Sprintf("%d/%d", sum.GetRunning(), sum.GetWanted()), dash(sum.GetQueued()), j.GetVersion(), ago(j.GetSubmitTime(), time.Now()))
+			t.Add(j.GetName(), namespace, kindOf(j), ui.Status(jobWord(j.GetStatus(), j.GetStopped())),
+				fmt.Sprintf("%d/%d", sum.GetRunning(), sum.GetWanted()), dash(sum.GetQueued()), j.GetVersion(), ui.Ago(j.GetSubmitTime(), time.Now()))
 		}
 		return a.table(t)
 	})
@@ -98,11 +100,11 @@ func jobWord(s berthv1.Job_Status, stopped bool) string {
 }
 
 // dash is a number that is only worth looking at when it is not 0.
-func dash(n uint32) cell {
+func dash(n uint32) ui.Cell {
 	if n == 0 {
-		return cell{text: "-", style: faint}
+		return ui.Cell{Text: "-", Style: ui.Faint}
 	}
-	return cell{text: fmt.Sprint(n), style: warn}
+	return ui.Cell{Text: fmt.Sprint(n), Style: ui.Warn}
 }
 
 // collect walks all pages of a list.
@@ -169,12 +171,12 @@ func jobAllocs(ctx context.Context, c *client.Client, namespace, job string) ([]
 func (a *app) printJob(s *berthv1.JobStatus) {
 	j := s.GetJob()
 	status := jobWord(j.GetStatus(), j.GetStopped())
-	a.printf("%s  v%d  %s  %s", a.paint(strong, j.GetName()), j.GetVersion(), j.GetType(), a.status(status))
+	a.printf("%s  v%d  %s  %s", a.paint(ui.Bold, j.GetName()), j.GetVersion(), j.GetType(), a.status(status))
 	if r := j.GetStatusReason(); r != "" {
-		a.printf(" (%s)", oneLine(r))
+		a.printf(" (%s)", ui.OneLine(r))
 	}
 	a.printf("\nnamespace %s  priority %d  pool %s  submitted %s\n",
-		or(j.GetNamespace(), "default"), j.GetPriority(), or(j.GetNodePool(), "default"), ago(j.GetSubmitTime(), time.Now()))
+		cmp.Or(j.GetNamespace(), "default"), j.GetPriority(), cmp.Or(j.GetNodePool(), "default"), ui.Ago(j.GetSubmitTime(), time.Now()))
 	if j.GetProtected() {
 		a.printf("protected: it cannot be stopped before a version without that\n")
 	}
@@ -192,11 +194,11 @@ func (a *app) printGroups(s *berthv1.JobStatus) error {
 		return nil
 	}
 	a.printf("\n")
-	number := func(title string, drop int) column { return column{title: title, right: true, drop: drop} }
-	t := newTable(column{title: "GROUP", shrink: 8}, number("WANTED", 0), number("RUNNING", 0), number("PENDING", 5),
+	number := func(title string, drop int) ui.Column { return ui.Column{Title: title, Right: true, Drop: drop} }
+	t := ui.NewTable(ui.Column{Title: "GROUP", Shrink: 8}, number("WANTED", 0), number("RUNNING", 0), number("PENDING", 5),
 		number("COMPLETE", 6), number("FAILED", 3), number("LOST", 7), number("UNKNOWN", 8), number("WAITING", 2))
 	for _, g := range s.GetGroups() {
-		t.add(g.GetGroup(), g.GetWanted(), g.GetRunning(), dash(g.GetPending()), g.GetComplete(),
+		t.Add(g.GetGroup(), g.GetWanted(), g.GetRunning(), dash(g.GetPending()), g.GetComplete(),
 			dash(g.GetFailed()), dash(g.GetLost()), dash(g.GetUnknown()), dash(g.GetQueued()))
 	}
 	return a.table(t)
@@ -217,7 +219,7 @@ func (a *app) jobHistory() *cobra.Command {
 			}
 			return showList(a, &o, r.GetVersions(), func() error {
 				for _, v := range r.GetVersions() {
-					a.printf("v%d  %s\n", v.GetJob().GetVersion(), ago(v.GetJob().GetSubmitTime(), time.Now()))
+					a.printf("v%d  %s\n", v.GetJob().GetVersion(), ui.Ago(v.GetJob().GetSubmitTime(), time.Now()))
 					a.printDiff(v.GetDiff())
 				}
 				return nil
@@ -234,11 +236,11 @@ func (a *app) printDiff(diff []*berthv1.FieldDiff) {
 	for _, d := range diff {
 		switch d.GetKind() {
 		case berthv1.FieldDiff_added:
-			a.printf("  %s\n", a.paint(good, "+ "+fieldWords(d.GetPath(), d.GetNew())))
+			a.printf("  %s\n", a.paint(ui.Good, "+ "+fieldWords(d.GetPath(), d.GetNew())))
 		case berthv1.FieldDiff_removed:
-			a.printf("  %s\n", a.paint(bad, "- "+fieldWords(d.GetPath(), d.GetOld())))
+			a.printf("  %s\n", a.paint(ui.Bad, "- "+fieldWords(d.GetPath(), d.GetOld())))
 		default:
-			a.printf("  %s\n", a.paint(warn, "~ "+d.GetPath()+" = "+oneLine(d.GetOld())+" -> "+oneLine(d.GetNew())))
+			a.printf("  %s\n", a.paint(ui.Warn, "~ "+d.GetPath()+" = "+ui.OneLine(d.GetOld())+" -> "+ui.OneLine(d.GetNew())))
 		}
 	}
 }
@@ -248,7 +250,7 @@ func fieldWords(path, value string) string {
 	if value == "" {
 		return path
 	}
-	return path + " = " + oneLine(value)
+	return path + " = " + ui.OneLine(value)
 }
 
 func (a *app) jobInspect() *cobra.Command {

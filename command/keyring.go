@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -59,14 +60,14 @@ func (a *app) printKeyring(status *berthv1.KeyringStatus) error {
 	case !status.GetEncrypted():
 		a.printf("Variables are not encrypted: %s.\n", status.GetReason())
 	case plain > 0:
-		a.printf("Encryption is in progress: %s left.\n", count(plain, "variable"))
+		a.printf("Encryption is in progress: %s left.\n", ui.Count(plain, "variable"))
 	default:
 		a.printf("All variables are encrypted.\n")
 	}
 	if len(status.GetKeys()) == 0 {
 		return nil
 	}
-	t := newTable(column{title: "KEY"}, column{title: "STATE"}, column{title: "VARIABLES", right: true}, column{title: "CREATED", drop: 2}, column{title: "IN JWKS UNTIL", drop: 1})
+	t := ui.NewTable(ui.Column{Title: "KEY"}, ui.Column{Title: "STATE"}, ui.Column{Title: "VARIABLES", Right: true}, ui.Column{Title: "CREATED", Drop: 2}, ui.Column{Title: "IN JWKS UNTIL", Drop: 1})
 	for _, key := range status.GetKeys() {
 		state, until := "inactive", "-"
 		if key.GetActive() {
@@ -74,7 +75,7 @@ func (a *app) printKeyring(status *berthv1.KeyringStatus) error {
 		} else if key.GetVerifyUntil() != nil {
 			until = key.GetVerifyUntil().AsTime().Format(time.RFC3339)
 		}
-		t.add(key.GetId(), state, key.GetVariables(), ago(key.GetCreateTime(), time.Now()), until)
+		t.Add(key.GetId(), state, key.GetVariables(), ui.Ago(key.GetCreateTime(), time.Now()), until)
 	}
 	return a.table(t)
 }

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"os"
@@ -46,7 +47,7 @@ func (a *app) loginCommand() *cobra.Command {
 			}
 			if err == nil {
 				a.printf("Logged in to %s as %s, namespace %s. The login %s.\n",
-					l.Address, caller.GetToken().GetName(), or(l.Namespace, "default"), tokenStatus(caller.GetToken()))
+					l.Address, caller.GetToken().GetName(), cmp.Or(l.Namespace, "default"), tokenStatus(caller.GetToken()))
 			}
 			return err
 		})
@@ -62,7 +63,7 @@ func (a *app) obtainToken(ctx context.Context, f loginFlags) (string, error) {
 	if f.tokenFile != "" {
 		return a.readCredential(f.tokenFile)
 	}
-	if secret := or(a.flags.token, a.Getenv(environment["token"])); secret != "" && f.idTokenFile == "" {
+	if secret := cmp.Or(a.flags.token, a.Getenv(environment["token"])); secret != "" && f.idTokenFile == "" {
 		return secret, nil
 	}
 	c, err := a.api()
@@ -91,7 +92,7 @@ func (a *app) readCredential(path string) (string, error) {
 		}
 		defer file.Close()
 		in = file
-	} else if a.term.in {
+	} else if a.term.In {
 		a.note("Paste the token, then press Enter and Ctrl-D.")
 	}
 	data, err := io.ReadAll(io.LimitReader(in, maxCredential))
@@ -110,15 +111,15 @@ func (a *app) newLogin(permissions *berthv1.Policy) (login, error) {
 		return login{}, err
 	}
 	l, err := a.flags.savedLogin(a.Getenv)
-	l.Address, l.Token = or(cfg.Address, client.DefaultAddress), cfg.Token
-	l.Namespace = or(a.flags.namespace, a.Getenv(environment["namespace"]))
+	l.Address, l.Token = cmp.Or(cfg.Address, client.DefaultAddress), cfg.Token
+	l.Namespace = cmp.Or(a.flags.namespace, a.Getenv(environment["namespace"]))
 	if rules := permissions.GetNamespaces(); len(rules) == 1 && !strings.HasSuffix(rules[0].GetName(), "*") {
-		l.Namespace = or(l.Namespace, rules[0].GetName())
+		l.Namespace = cmp.Or(l.Namespace, rules[0].GetName())
 	}
 	if cfg.TLS != nil {
 		l.ServerName = cfg.TLS.ServerName
 	}
-	if file := or(a.flags.caCert, a.Getenv(environment["ca-cert"])); file != "" {
+	if file := cmp.Or(a.flags.caCert, a.Getenv(environment["ca-cert"])); file != "" {
 		pem, err := os.ReadFile(file)
 		l.CACert = string(pem)
 		return l, err

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 
 	"golang.org/x/oauth2"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -36,13 +38,13 @@ func (a *app) authorizeInBrowser(ctx context.Context, auth berthv1.AuthServiceCl
 	if err != nil {
 		return nil, err
 	}
-	a.note("Open this URL in a browser on this host:\n%s", oneLine(started.GetUrl()))
+	a.note("Open this URL in a browser on this host:\n%s", ui.OneLine(started.GetUrl()))
 	reply, err := awaitCallback(ctx, listener, state)
 	if err != nil {
 		return nil, err
 	}
 	if q.Code = reply.Get("code"); q.GetCode() == "" {
-		return nil, problem.New(problem.Denied, "", "the OIDC provider refused the login: %s", or(reply.Get("error_description"), reply.Get("error")))
+		return nil, problem.New(problem.Denied, "", "the OIDC provider refused the login: %s", cmp.Or(reply.Get("error_description"), reply.Get("error")))
 	}
 	return q, nil
 }

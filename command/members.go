@@ -1,10 +1,12 @@
 package command
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -25,14 +27,14 @@ func (a *app) serverMembers() *cobra.Command {
 			return err
 		}
 		return showList(a, &o, r.GetMembers(), func() error {
-			t := newTable(column{title: "NAME", shrink: 8}, column{title: "STATE"}, column{title: "ROLE"}, column{title: "GRPC", drop: 1},
-				column{title: "HTTP", drop: 4}, column{title: "RAFT", drop: 3}, column{title: "GOSSIP", drop: 5}, column{title: "VERSION", drop: 2}, column{title: "REGION", drop: 6})
+			t := ui.NewTable(ui.Column{Title: "NAME", Shrink: 8}, ui.Column{Title: "STATE"}, ui.Column{Title: "ROLE"}, ui.Column{Title: "GRPC", Drop: 1},
+				ui.Column{Title: "HTTP", Drop: 4}, ui.Column{Title: "RAFT", Drop: 3}, ui.Column{Title: "GOSSIP", Drop: 5}, ui.Column{Title: "VERSION", Drop: 2}, ui.Column{Title: "REGION", Drop: 6})
 			for _, m := range r.GetMembers() {
-				role := cell{text: "follower"}
+				role := ui.Cell{Text: "follower"}
 				if m.GetLeader() {
-					role = cell{text: "leader", style: strong}
+					role = ui.Cell{Text: "leader", Style: ui.Bold}
 				}
-				t.add(or(m.GetName(), shortID(m.GetId())), word(m.GetState()), role, m.GetGrpcAddress(), m.GetHttpAddress(), m.GetRaftAddress(), m.GetGossipAddress(), m.GetVersion(), m.GetRegion())
+				t.Add(cmp.Or(m.GetName(), ui.ShortID(m.GetId())), ui.Status(m.GetState()), role, m.GetGrpcAddress(), m.GetHttpAddress(), m.GetRaftAddress(), m.GetGossipAddress(), m.GetVersion(), m.GetRegion())
 			}
 			return a.table(t)
 		})
@@ -52,7 +54,7 @@ func (a *app) serverJoin() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			a.printf("Joined %s.\n", count(r.GetJoined(), "server"))
+			a.printf("Joined %s.\n", ui.Count(r.GetJoined(), "server"))
 			return nil
 		})
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -30,9 +31,9 @@ func (a *app) namespaceList() *cobra.Command {
 			return err
 		}
 		return showList(a, &o, list, func() error {
-			t := newTable(column{title: "NAMESPACE"}, column{title: "DESCRIPTION", shrink: 11})
+			t := ui.NewTable(ui.Column{Title: "NAMESPACE"}, ui.Column{Title: "DESCRIPTION", Shrink: 11})
 			for _, n := range list {
-				t.add(n.GetName(), n.GetDescription())
+				t.Add(n.GetName(), n.GetDescription())
 			}
 			return a.table(t)
 		})
@@ -53,13 +54,13 @@ func (a *app) namespaceStatus() *cobra.Command {
 			return err
 		}
 		return a.show(&o, n, func() error {
-			a.printf("%s", a.paint(strong, n.GetName()))
+			a.printf("%s", a.paint(ui.Bold, n.GetName()))
 			if n.GetDescription() != "" {
-				a.printf("  %s", oneLine(n.GetDescription()))
+				a.printf("  %s", ui.OneLine(n.GetDescription()))
 			}
 			a.printf("\n")
 			for _, k := range sortedKeys(n.GetMeta()) {
-				a.printf("meta %s = %s\n", k, oneLine(n.GetMeta()[k]))
+				a.printf("meta %s = %s\n", k, ui.OneLine(n.GetMeta()[k]))
 			}
 			if d := n.GetAllowedDrivers(); len(d) > 0 {
 				a.printf("drivers %s\n", strings.Join(d, " "))

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -57,19 +58,19 @@ func groupNeeds(g *berthv1.Group) string {
 		if len(kind) <= 3 {
 			name = strings.ToUpper(kind)
 		}
-		parts = append(parts, thousandths(uint64(devices[kind]))+" "+name)
+		parts = append(parts, ui.Milli(uint64(devices[kind]))+" "+name)
 	}
 	if cores > 0 {
-		parts = append(parts, count(cores, "core"))
+		parts = append(parts, ui.Count(cores, "core"))
 	}
 	if shared > 0 {
 		parts = append(parts, fmt.Sprintf("%dm CPU", shared))
 	}
 	for _, size := range sortedKeys(pages) {
-		parts = append(parts, fmt.Sprintf("%d pages of %s", pages[size], bytesIn(size<<10)))
+		parts = append(parts, fmt.Sprintf("%d pages of %s", pages[size], ui.Bytes(size<<10)))
 	}
 	if memory > 0 {
-		parts = append(parts, mebibytes(memory))
+		parts = append(parts, ui.MiB(memory))
 	}
 	return strings.Join(parts, " + ")
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -44,14 +45,14 @@ func (a *app) printDeviceStats(stats []*berthv1.DeviceStats) error {
 		}
 		return fmt.Sprint(*value/divisor, unit)
 	}
-	t := newTable(column{title: "DEVICE", shrink: 12}, column{title: "MODEL", shrink: 8, drop: 1}, column{title: "BUSY", right: true},
-		column{title: "MEMORY", right: true}, column{title: "TEMP", right: true}, column{title: "POWER", right: true})
+	t := ui.NewTable(ui.Column{Title: "DEVICE", Shrink: 12}, ui.Column{Title: "MODEL", Shrink: 8, Drop: 1}, ui.Column{Title: "BUSY", Right: true},
+		ui.Column{Title: "MEMORY", Right: true}, ui.Column{Title: "TEMP", Right: true}, ui.Column{Title: "POWER", Right: true})
 	for _, s := range stats {
 		memory := "-"
 		if s.MemoryUsedMib != nil {
-			memory = mebibytes(s.GetMemoryUsedMib()) + " of " + mebibytes(s.GetMemoryMib())
+			memory = ui.MiB(s.GetMemoryUsedMib()) + " of " + ui.MiB(s.GetMemoryMib())
 		}
-		t.add(s.GetId(), s.GetModel(), format(s.UtilizationPercent, 1, "%"), memory, format(s.TemperatureCelsius, 1, " C"), format(s.PowerMilliwatts, 1000, " W"))
+		t.Add(s.GetId(), s.GetModel(), format(s.UtilizationPercent, 1, "%"), memory, format(s.TemperatureCelsius, 1, " C"), format(s.PowerMilliwatts, 1000, " W"))
 	}
 	return a.table(t)
 }
@@ -86,14 +87,14 @@ func (a *app) printDeviceList(devices []*berthv1.Device) error {
 		a.printf("No devices are offered.\n")
 		return nil
 	}
-	t := newTable(column{title: "DEVICE", shrink: 12}, column{title: "KIND"}, column{title: "MODEL", shrink: 8, drop: 3}, column{title: "CELL", right: true},
-		column{title: "LINKS", shrink: 8, drop: 2}, column{title: "HEALTH", shrink: 12})
+	t := ui.NewTable(ui.Column{Title: "DEVICE", Shrink: 12}, ui.Column{Title: "KIND"}, ui.Column{Title: "MODEL", Shrink: 8, Drop: 3}, ui.Column{Title: "CELL", Right: true},
+		ui.Column{Title: "LINKS", Shrink: 8, Drop: 2}, ui.Column{Title: "HEALTH", Shrink: 12})
 	for _, d := range devices {
-		health := word("healthy")
+		health := ui.Status("healthy")
 		if !d.GetHealthy() {
-			health = cell{text: "unhealthy: " + oneLine(d.GetHealthReason()), style: bad}
+			health = ui.Cell{Text: "unhealthy: " + ui.OneLine(d.GetHealthReason()), Style: ui.Bad}
 		}
-		t.add(d.GetId(), deviceKind(d), d.GetModel(), knownNumber(d.GetCell()), linksOf(d), health)
+		t.Add(d.GetId(), deviceKind(d), d.GetModel(), knownNumber(d.GetCell()), linksOf(d), health)
 	}
 	return a.table(t)
 }

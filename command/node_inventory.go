@@ -1,9 +1,9 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"net/netip"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -13,24 +13,10 @@ import (
 
 	"github.com/berthd/berth/agent"
 	"github.com/berthd/berth/command/config"
+	"github.com/berthd/berth/command/internal/daemon"
+	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
-
-// agentDevices converts a checked configuration.
-func agentDevices(c config.Devices, fakeProfile string) *agent.Devices {
-	d := &agent.Devices{
-		Include: c.Include, Exclude: c.Exclude, KubeletPluginDir: c.KubeletPluginDir, NVIDIADriverRoot: c.NVIDIADriverRoot,
-		FatalXids: c.FatalXids, MetricsAddress: c.MetricsAddress, FakeProfile: fakeProfile,
-	}
-	for _, pf := range c.SRIOV {
-		first, _ := netip.ParsePrefix(pf.FirstAddress)
-		d.SRIOV = append(d.SRIOV, agent.SRIOV{
-			Name: pf.Name, VFs: pf.VFs, Network: pf.Network, VLAN: pf.VLAN, RateMbit: pf.RateMbit, MTU: pf.MTU,
-			Trust: pf.Trust, DisableSpoofCheck: pf.DisableSpoofCheck, FirstAddress: first,
-		})
-	}
-	return d
-}
 
 func (a *app) nodeInventory() *cobra.Command {
 	var o output
@@ -48,7 +34,7 @@ func (a *app) nodeInventory() *cobra.Command {
 					return err
 				}
 			}
-			hw, err := agent.ReadHardware(ctx, root, *agentDevices(cfg.Agent.Devices, ""))
+			hw, err := agent.ReadHardware(ctx, root, *daemon.Devices(cfg.Agent.Devices, ""))
 			if err != nil {
 				return err
 			}
@@ -63,19 +49,19 @@ func (a *app) nodeInventory() *cobra.Command {
 
 func (a *app) printInventory(hw *berthv1.Hardware, all bool) error {
 	cores, threads, memory := hardwareSums(hw)
-	a.printf("%s, %s, %s, %s, %s\n", count(hw.GetSockets(), "socket"), count(len(hw.GetCells()), "cell"),
-		count(cores, "core"), count(threads, "thread"), mebibytes(memory))
+	a.printf("%s, %s, %s, %s, %s\n", ui.Count(hw.GetSockets(), "socket"), ui.Count(len(hw.GetCells()), "cell"),
+		ui.Count(cores, "core"), ui.Count(threads, "thread"), ui.MiB(memory))
 	a.printHardwareNotes(hw)
 	a.printf("\n")
-	t := newTable(column{title: "CELL", right: true}, column{title: "SOCKET", right: true}, column{title: "CPUS", shrink: 8},
-		column{title: "MEMORY", right: true}, column{title: "HUGEPAGES", drop: 2}, column{title: "DISTANCES", shrink: 9, drop: 1})
+	t := ui.NewTable(ui.Column{Title: "CELL", Right: true}, ui.Column{Title: "SOCKET", Right: true}, ui.Column{Title: "CPUS", Shrink: 8},
+		ui.Column{Title: "MEMORY", Right: true}, ui.Column{Title: "HUGEPAGES", Drop: 2}, ui.Column{Title: "DISTANCES", Shrink: 9, Drop: 1})
 	for _, c := range hw.GetCells() {
 		var pages []string
 		for _, h := range c.GetHugepages() {
-			pages = append(pages, fmt.Sprintf("%d (%s)", h.GetCount(), bytesIn(h.GetSizeKib()<<10)))
+			pages = append(pages, fmt.Sprintf("%d (%s)", h.GetCount(), ui.Bytes(h.GetSizeKib()<<10)))
 		}
-		t.add(c.GetId(), c.GetSocket(), or(cpusOf(strings.Join(c.GetCores(), ",")).String(), "none"), mebibytes(c.GetMemoryMib()),
-			or(strings.Join(pages, ", "), "-"), strings.Trim(fmt.Sprint(c.GetDistances()), "[]"))
+		t.Add(c.GetId(), c.GetSocket(), cmp.Or(cpusOf(strings.Join(c.GetCores(), ",")).String(), "none"), ui.MiB(c.GetMemoryMib()),
+			cmp.Or(strings.Join(pages, ", "), "-"), strings.Trim(fmt.Sprint(c.GetDistances()), "[]"))
 	}
 	if err := a.table(t); err != nil {
 		return err
@@ -90,10 +76,10 @@ func (a *app) printInventory(hw *berthv1.Hardware, all bool) error {
 // printHardwareNotes prints the simulation notice and discovery warnings.
 func (a *app) printHardwareNotes(hw *berthv1.Hardware) {
 	if hw.GetSimulated() != "" {
-		a.printf("%s (profile %s): these CPUs and devices do not exist.\n", a.paint(warn, "Simulated hardware"), hw.GetSimulated())
+		a.printf("%s (profile %s): these CPUs and devices do not exist.\n", a.paint(ui.Warn, "Simulated hardware"), hw.GetSimulated())
 	}
 	for _, warning := range hw.GetWarnings() {
-		a.printf("%s: %s\n", a.paint(warn, "warning"), oneLine(warning))
+		a.printf("%s: %s\n", a.paint(ui.Warn, "warning"), ui.OneLine(warning))
 	}
 }
 
@@ -108,8 +94,8 @@ func (a *app) printPCI(functions []*berthv1.PciFunction, all bool) error {
 	if len(functions) == 0 {
 		return nil
 	}
-	t := newTable(column{title: "PCI"}, column{title: "CLASS"}, column{title: "MODEL", shrink: 12}, column{title: "CELL", right: true}, column{title: "ROOT", drop: 3},
-		column{title: "SWITCH", drop: 4}, column{title: "IOMMU", right: true, drop: 2}, column{title: "DRIVER", drop: 1}, column{title: "NOTES", shrink: 12})
+	t := ui.NewTable(ui.Column{Title: "PCI"}, ui.Column{Title: "CLASS"}, ui.Column{Title: "MODEL", Shrink: 12}, ui.Column{Title: "CELL", Right: true}, ui.Column{Title: "ROOT", Drop: 3},
+		ui.Column{Title: "SWITCH", Drop: 4}, ui.Column{Title: "IOMMU", Right: true, Drop: 2}, ui.Column{Title: "DRIVER", Drop: 1}, ui.Column{Title: "NOTES", Shrink: 12})
 	for _, f := range functions {
 		notes := slices.Concat(f.GetInterfaces(), f.GetRdmaDevices())
 		if f.GetVfTotal() > 0 {
@@ -121,8 +107,8 @@ func (a *app) printPCI(functions []*berthv1.PciFunction, all bool) error {
 		if f.GetProtected() != "" {
 			notes = append(notes, "protected: "+f.GetProtected())
 		}
-		t.add(f.GetAddress(), or(pciClass(f), f.GetClass()), strings.TrimPrefix(f.GetVendor()+" "+f.GetModel(), f.GetVendorId()+" "), knownNumber(f.GetCell()),
-			or(f.GetRoot(), "-"), or(f.GetSwitch(), "-"), knownNumber(f.GetIommuGroup()), or(f.GetDriver(), "-"), strings.Join(notes, ", "))
+		t.Add(f.GetAddress(), cmp.Or(pciClass(f), f.GetClass()), strings.TrimPrefix(f.GetVendor()+" "+f.GetModel(), f.GetVendorId()+" "), knownNumber(f.GetCell()),
+			cmp.Or(f.GetRoot(), "-"), cmp.Or(f.GetSwitch(), "-"), knownNumber(f.GetIommuGroup()), cmp.Or(f.GetDriver(), "-"), strings.Join(notes, ", "))
 	}
 	a.printf("\n")
 	return a.table(t)

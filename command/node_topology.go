@@ -5,11 +5,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -53,8 +53,8 @@ func (a *app) printTopology(u *berthv1.NodeUsage, long bool) error {
 func allocWord(x *berthv1.Alloc) string { return x.GetJob() + "/" + instanceWord(x) }
 
 func (a *app) printCells(u *berthv1.NodeUsage) error {
-	t := newTable(column{title: "CELL", right: true}, column{title: "CPUS", shrink: 8, drop: 3}, column{title: "USE", drop: 2}, column{title: "FREE CPUS", right: true},
-		column{title: "FREE MEMORY", right: true}, column{title: "FREE HUGEPAGES", drop: 1})
+	t := ui.NewTable(ui.Column{Title: "CELL", Right: true}, ui.Column{Title: "CPUS", Shrink: 8, Drop: 3}, ui.Column{Title: "USE", Drop: 2}, ui.Column{Title: "FREE CPUS", Right: true},
+		ui.Column{Title: "FREE MEMORY", Right: true}, ui.Column{Title: "FREE HUGEPAGES", Drop: 1})
 	for _, c := range u.GetNode().GetHardware().GetCells() {
 		free := &berthv1.CellFree{} // nothing, where the answer does not have the cell
 		if i := slices.IndexFunc(u.GetCells(), func(f *berthv1.CellFree) bool { return f.GetCell() == c.GetId() }); i >= 0 {
@@ -62,9 +62,9 @@ func (a *app) printCells(u *berthv1.NodeUsage) error {
 		}
 		cpus := cpusOf(strings.Join(c.GetCores(), ",")).Minus(cpusOf(c.GetReservedCpus()))
 		threads := cpus.Count()
-		t.add(c.GetId(), or(cpus.String(), "none"), useBar(threads, free),
-			fmt.Sprintf("%s of %d", thousandths(free.GetCpuMilli()), threads),
-			fmt.Sprintf("%s of %s", mebibytes(free.GetMemoryMib()), mebibytes(c.GetMemoryMib()-c.GetReservedMemoryMib())),
+		t.Add(c.GetId(), cmp.Or(cpus.String(), "none"), useBar(threads, free),
+			fmt.Sprintf("%s of %d", ui.Milli(free.GetCpuMilli()), threads),
+			fmt.Sprintf("%s of %s", ui.MiB(free.GetMemoryMib()), ui.MiB(c.GetMemoryMib()-c.GetReservedMemoryMib())),
 			pagesFree(c.GetHugepages(), free.GetHugepages()))
 	}
 	return a.table(t)
@@ -86,9 +86,6 @@ func useBar(threads int, free *berthv1.CellFree) string {
 	return strings.Repeat("█", part(alone)) + strings.Repeat("▒", part(used)-part(alone)) + strings.Repeat("░", barWidth-part(used))
 }
 
-// thousandths is a number of CPUs: "2", "1.75".
-func thousandths(milli uint64) string { return strconv.FormatFloat(float64(milli)/1000, 'f', -1, 64) }
-
 func pagesFree(all, free []*berthv1.Hugepages) string {
 	var words []string
 	for _, h := range all {
@@ -98,7 +95,7 @@ func pagesFree(all, free []*berthv1.Hugepages) string {
 				left = f.GetCount()
 			}
 		}
-		words = append(words, fmt.Sprintf("%d of %d (%s)", left, h.GetCount(), bytesIn(h.GetSizeKib()<<10)))
+		words = append(words, fmt.Sprintf("%d of %d (%s)", left, h.GetCount(), ui.Bytes(h.GetSizeKib()<<10)))
 	}
 	return strings.Join(words, ", ")
 }
@@ -109,10 +106,10 @@ func (a *app) printDevices(u *berthv1.NodeUsage) error {
 		return nil
 	}
 	a.printf("\n")
-	t := newTable(column{title: "DEVICE", shrink: 12}, column{title: "KIND"}, column{title: "MODEL", shrink: 8, drop: 3}, column{title: "CELL", right: true},
-		column{title: "LINKS", shrink: 8, drop: 2}, column{title: "HELD BY", shrink: 12})
+	t := ui.NewTable(ui.Column{Title: "DEVICE", Shrink: 12}, ui.Column{Title: "KIND"}, ui.Column{Title: "MODEL", Shrink: 8, Drop: 3}, ui.Column{Title: "CELL", Right: true},
+		ui.Column{Title: "LINKS", Shrink: 8, Drop: 2}, ui.Column{Title: "HELD BY", Shrink: 12})
 	for _, d := range devices {
-		t.add(d.GetId(), deviceKind(d), d.GetModel(), knownNumber(d.GetCell()), linksOf(d), deviceHolders(d, u.GetAllocs()))
+		t.Add(d.GetId(), deviceKind(d), d.GetModel(), knownNumber(d.GetCell()), linksOf(d), deviceHolders(d, u.GetAllocs()))
 	}
 	return a.table(t)
 }
@@ -127,7 +124,7 @@ func linksOf(d *berthv1.Device) string {
 	for _, kind := range sortedKeys(peers) {
 		to := peers[kind][0]
 		if len(peers[kind]) > 1 {
-			to = count(len(peers[kind]), "device")
+			to = ui.Count(len(peers[kind]), "device")
 		}
 		words = append(words, kind+" to "+to)
 	}
@@ -139,7 +136,7 @@ func linksOf(d *berthv1.Device) string {
 	return strings.Join(words, ", ")
 }
 
-func deviceHolders(d *berthv1.Device, allocs []*berthv1.Alloc) cell {
+func deviceHolders(d *berthv1.Device, allocs []*berthv1.Alloc) ui.Cell {
 	var words []string
 	for _, x := range allocs {
 		for _, task := range x.GetAssignment().GetTasks() {
@@ -147,7 +144,7 @@ func deviceHolders(d *berthv1.Device, allocs []*berthv1.Alloc) cell {
 				switch {
 				case g.GetId() != d.GetId():
 				case g.GetShareMilli() < 1000:
-					words = append(words, fmt.Sprintf("%s (%s)", allocWord(x), thousandths(uint64(g.GetShareMilli()))))
+					words = append(words, fmt.Sprintf("%s (%s)", allocWord(x), ui.Milli(uint64(g.GetShareMilli()))))
 				default:
 					words = append(words, allocWord(x))
 				}
@@ -156,11 +153,11 @@ func deviceHolders(d *berthv1.Device, allocs []*berthv1.Alloc) cell {
 	}
 	switch {
 	case !d.GetHealthy():
-		return cell{text: strings.Join(append(words, "unhealthy: "+oneLine(d.GetHealthReason())), ", "), style: bad}
+		return ui.Cell{Text: strings.Join(append(words, "unhealthy: "+ui.OneLine(d.GetHealthReason())), ", "), Style: ui.Bad}
 	case len(words) == 0:
-		return cell{text: "free", style: plain}
+		return ui.Cell{Text: "free", Style: ui.Plain}
 	}
-	return cell{text: strings.Join(words, ", "), style: plain}
+	return ui.Cell{Text: strings.Join(words, ", "), Style: ui.Plain}
 }
 
 // printHolders shows what each task has, cell by cell.
@@ -186,18 +183,18 @@ func (a *app) printHolders(u *berthv1.NodeUsage, long bool) error {
 		return cmp.Or(cmp.Compare(x.cell.GetCell(), y.cell.GetCell()), cmp.Compare(allocWord(x.alloc), allocWord(y.alloc)))
 	})
 	a.printf("\n")
-	t := newTable(column{title: "CELL", right: true}, column{title: "CPUS", shrink: 8}, column{title: "MEMORY", right: true}, column{title: "HUGEPAGES", drop: 1},
-		column{title: "HELD BY", shrink: 12}, column{title: "TASK", shrink: 6, drop: 2}, column{title: "ALLOC", drop: 3})
+	t := ui.NewTable(ui.Column{Title: "CELL", Right: true}, ui.Column{Title: "CPUS", Shrink: 8}, ui.Column{Title: "MEMORY", Right: true}, ui.Column{Title: "HUGEPAGES", Drop: 1},
+		ui.Column{Title: "HELD BY", Shrink: 12}, ui.Column{Title: "TASK", Shrink: 6, Drop: 2}, ui.Column{Title: "ALLOC", Drop: 3})
 	for _, p := range parts {
 		cpus := p.cell.GetCpus()
 		if cpus == "" {
-			cpus = thousandths(uint64(p.cell.GetCpuMilli())) + " shared"
+			cpus = ui.Milli(uint64(p.cell.GetCpuMilli())) + " shared"
 		}
 		var pages []string
 		for _, h := range p.cell.GetHugepages() {
-			pages = append(pages, fmt.Sprintf("%d (%s)", h.GetCount(), bytesIn(h.GetSizeKib()<<10)))
+			pages = append(pages, fmt.Sprintf("%d (%s)", h.GetCount(), ui.Bytes(h.GetSizeKib()<<10)))
 		}
-		t.add(p.cell.GetCell(), cpus, mebibytes(p.cell.GetMemoryMib()), strings.Join(pages, ", "), allocWord(p.alloc), p.task, idOf(p.alloc.GetId(), long))
+		t.Add(p.cell.GetCell(), cpus, ui.MiB(p.cell.GetMemoryMib()), strings.Join(pages, ", "), allocWord(p.alloc), p.task, idOf(p.alloc.GetId(), long))
 	}
 	return a.table(t)
 }

@@ -1,12 +1,14 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/topology"
@@ -58,32 +60,32 @@ func (a *app) listNodes(ctx context.Context, o *output, filter string, long bool
 			a.printf("No nodes. `berth agent` on a host makes it one.\n")
 			return nil
 		}
-		t := newTable(column{title: "NODE"}, column{title: "NAME", shrink: 8}, column{title: "STATUS"}, column{title: "ELIGIBLE", drop: 5},
-			column{title: "POOL", drop: 4}, column{title: "ARCH", drop: 6}, column{title: "CORES", right: true, drop: 3},
-			column{title: "MEMORY", right: true, drop: 3}, column{title: "DRIVERS", drop: 2, shrink: 8}, column{title: "ADDRESS", drop: 7}, column{title: "VERSION", drop: 8})
+		t := ui.NewTable(ui.Column{Title: "NODE"}, ui.Column{Title: "NAME", Shrink: 8}, ui.Column{Title: "STATUS"}, ui.Column{Title: "ELIGIBLE", Drop: 5},
+			ui.Column{Title: "POOL", Drop: 4}, ui.Column{Title: "ARCH", Drop: 6}, ui.Column{Title: "CORES", Right: true, Drop: 3},
+			ui.Column{Title: "MEMORY", Right: true, Drop: 3}, ui.Column{Title: "DRIVERS", Drop: 2, Shrink: 8}, ui.Column{Title: "ADDRESS", Drop: 7}, ui.Column{Title: "VERSION", Drop: 8})
 		for _, n := range nodes {
 			cores, _, memory := hardwareSums(n.GetHardware())
-			status := word(n.GetStatus().String())
+			status := ui.Status(n.GetStatus().String())
 			if n.GetHardware().GetSimulated() != "" {
-				status.text += " (simulated)"
+				status.Text += " (simulated)"
 			}
-			t.add(idOf(n.GetId(), long), n.GetName(), status, eligibleWord(n), n.GetPool(), n.GetArch(),
-				cores, mebibytes(memory), strings.Join(healthyDrivers(n), " "), n.GetAddress(), n.GetVersion())
+			t.Add(idOf(n.GetId(), long), n.GetName(), status, eligibleWord(n), n.GetPool(), n.GetArch(),
+				cores, ui.MiB(memory), strings.Join(healthyDrivers(n), " "), n.GetAddress(), n.GetVersion())
 		}
 		return a.table(t)
 	})
 }
 
-func eligibleWord(n *berthv1.Node) cell {
+func eligibleWord(n *berthv1.Node) ui.Cell {
 	switch {
 	case n.GetEligibility() == berthv1.Node_eligible:
-		return cell{text: "yes", style: plain}
+		return ui.Cell{Text: "yes", Style: ui.Plain}
 	case n.GetDrain().GetDoneTime() != nil:
-		return cell{text: "drained", style: warn}
+		return ui.Cell{Text: "drained", Style: ui.Warn}
 	case n.GetDrain() != nil:
-		return cell{text: "draining", style: warn}
+		return ui.Cell{Text: "draining", Style: ui.Warn}
 	}
-	return cell{text: "no", style: warn}
+	return ui.Cell{Text: "no", Style: ui.Warn}
 }
 
 // hardwareSums adds up cores, threads and memory (MiB) over a node's cells.
@@ -148,34 +150,34 @@ func (a *app) showNode(ctx context.Context, o *output, name string, long bool) e
 func (a *app) printNodeLine(n *berthv1.Node) {
 	cores, threads, memory := hardwareSums(n.GetHardware())
 	status := n.GetStatus().String()
-	a.printf("%s  %s", a.paint(strong, nodeWord(n.GetName(), n.GetId())), a.status(status))
+	a.printf("%s  %s", a.paint(ui.Bold, nodeWord(n.GetName(), n.GetId())), a.status(status))
 	if r := n.GetStatusReason(); r != "" {
-		a.printf(" (%s)", oneLine(r))
+		a.printf(" (%s)", ui.OneLine(r))
 	}
-	a.printf("  %s  %s, %s, %s, %s, %s\n", n.GetArch(), count(max(n.GetHardware().GetSockets(), 1), "socket"),
-		count(len(n.GetHardware().GetCells()), "cell"), count(cores, "core"), count(threads, "thread"), mebibytes(memory))
+	a.printf("  %s  %s, %s, %s, %s, %s\n", n.GetArch(), ui.Count(max(n.GetHardware().GetSockets(), 1), "socket"),
+		ui.Count(len(n.GetHardware().GetCells()), "cell"), ui.Count(cores, "core"), ui.Count(threads, "thread"), ui.MiB(memory))
 	a.printHardwareNotes(n.GetHardware())
 }
 
 func (a *app) printNode(n *berthv1.Node) {
 	a.printNodeLine(n)
-	a.printf("id %s  pool %s  address %s  since %s\n", n.GetId(), or(n.GetPool(), "default"), or(n.GetAddress(), "-"), ago(n.GetStatusTime(), time.Now()))
+	a.printf("id %s  pool %s  address %s  since %s\n", n.GetId(), cmp.Or(n.GetPool(), "default"), cmp.Or(n.GetAddress(), "-"), ui.Ago(n.GetStatusTime(), time.Now()))
 	a.printDrain(n)
 	if n.GetEligibility() == berthv1.Node_ineligible {
-		a.printf("%s: nothing new is placed on it; berth node eligibility -enable %s\n", a.paint(warn, "ineligible"), nodeWord(n.GetName(), n.GetId()))
+		a.printf("%s: nothing new is placed on it; berth node eligibility -enable %s\n", a.paint(ui.Warn, "ineligible"), nodeWord(n.GetName(), n.GetId()))
 	}
 	a.printTaints(n)
 	for _, c := range n.GetHardware().GetCells() {
-		a.printf("cell %d  cores %s  %s", c.GetId(), or(coreList(c), "none"), mebibytes(c.GetMemoryMib()))
+		a.printf("cell %d  cores %s  %s", c.GetId(), cmp.Or(coreList(c), "none"), ui.MiB(c.GetMemoryMib()))
 		for _, h := range c.GetHugepages() {
-			a.printf("  %d pages of %s", h.GetCount(), bytesIn(h.GetSizeKib()<<10))
+			a.printf("  %d pages of %s", h.GetCount(), ui.Bytes(h.GetSizeKib()<<10))
 		}
 		a.printf("\n")
 	}
 	for _, d := range n.GetHardware().GetDevices() {
 		a.printf("device %s  %s %s  cell %d", d.GetId(), d.GetKind(), d.GetModel(), d.GetCell())
 		if !d.GetHealthy() {
-			a.printf("  %s: %s", a.paint(bad, "unhealthy"), oneLine(d.GetHealthReason()))
+			a.printf("  %s: %s", a.paint(ui.Bad, "unhealthy"), ui.OneLine(d.GetHealthReason()))
 		}
 		a.printf("\n")
 	}
@@ -183,7 +185,7 @@ func (a *app) printNode(n *berthv1.Node) {
 
 // coreList is a cell's CPUs, as far as they can be said in a line.
 func coreList(c *berthv1.Cell) string {
-	return cut(strings.Join(c.GetCores(), ","), 40)
+	return ui.Truncate(strings.Join(c.GetCores(), ","), 40)
 }
 
 func (a *app) printDrivers(n *berthv1.Node) error {
@@ -191,13 +193,13 @@ func (a *app) printDrivers(n *berthv1.Node) error {
 		return nil
 	}
 	a.printf("\n")
-	t := newTable(column{title: "DRIVER"}, column{title: "HEALTH"}, column{title: "VERSION", drop: 2}, column{title: "CAN", drop: 1, shrink: 6}, column{title: "MESSAGE", shrink: 10})
+	t := ui.NewTable(ui.Column{Title: "DRIVER"}, ui.Column{Title: "HEALTH"}, ui.Column{Title: "VERSION", Drop: 2}, ui.Column{Title: "CAN", Drop: 1, Shrink: 6}, ui.Column{Title: "MESSAGE", Shrink: 10})
 	for _, d := range n.GetDrivers() {
-		health := word("healthy")
+		health := ui.Status("healthy")
 		if !d.GetHealthy() {
-			health = word("unhealthy")
+			health = ui.Status("unhealthy")
 		}
-		t.add(d.GetName(), health, or(d.GetVersion(), "-"), strings.Join(d.GetCapabilities(), " "), d.GetMessage())
+		t.Add(d.GetName(), health, cmp.Or(d.GetVersion(), "-"), strings.Join(d.GetCapabilities(), " "), d.GetMessage())
 	}
 	return a.table(t)
 }
@@ -250,7 +252,7 @@ func (a *app) nodeRemove() *cobra.Command {
 				return problem.New(problem.Conflict, args[0], "the node is %s, and only nodes that are down are forgotten", n.GetStatus()).
 					WithRemedy("stop its agent first")
 			}
-			if err := a.confirm(yes, "Forget node %s (%s)?", nodeWord(n.GetName(), n.GetId()), shortID(n.GetId())); err != nil {
+			if err := a.confirm(yes, "Forget node %s (%s)?", nodeWord(n.GetName(), n.GetId()), ui.ShortID(n.GetId())); err != nil {
 				return err
 			}
 			if _, err := c.Nodes.RemoveNode(ctx, &berthv1.RemoveNodeRequest{NodeId: n.GetId()}); err != nil {

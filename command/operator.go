@@ -1,10 +1,12 @@
 package command
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -31,19 +33,19 @@ func (a *app) raftList() *cobra.Command {
 			return err
 		}
 		return a.show(&o, r, func() error {
-			t := newTable(column{title: "SERVER"}, column{title: "NAME", shrink: 8}, column{title: "ADDRESS", drop: 2}, column{title: "ROLE"}, column{title: "HEARD"}, column{title: "BEHIND", right: true, drop: 1})
+			t := ui.NewTable(ui.Column{Title: "SERVER"}, ui.Column{Title: "NAME", Shrink: 8}, ui.Column{Title: "ADDRESS", Drop: 2}, ui.Column{Title: "ROLE"}, ui.Column{Title: "HEARD"}, ui.Column{Title: "BEHIND", Right: true, Drop: 1})
 			for _, p := range r.GetPeers() {
-				role, heard := cell{text: "follower"}, cell{text: "yes", style: good}
+				role, heard := ui.Cell{Text: "follower"}, ui.Cell{Text: "yes", Style: ui.Good}
 				if !p.GetVoter() {
-					role = cell{text: "non-voter"}
+					role = ui.Cell{Text: "non-voter"}
 				}
 				if p.GetLeader() {
-					role = cell{text: "leader", style: strong}
+					role = ui.Cell{Text: "leader", Style: ui.Bold}
 				}
 				if !p.GetAlive() {
-					heard = cell{text: "no", style: bad}
+					heard = ui.Cell{Text: "no", Style: ui.Bad}
 				}
-				t.add(shortID(p.GetId()), p.GetName(), p.GetAddress(), role, heard, p.GetBehind())
+				t.Add(ui.ShortID(p.GetId()), p.GetName(), p.GetAddress(), role, heard, p.GetBehind())
 			}
 			if err := a.table(t); err != nil {
 				return err
@@ -72,13 +74,13 @@ func (a *app) raftRemove() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.confirm(yes, "Take server %s (%s) out of the Raft set for good?", or(p.GetName(), p.GetId()), p.GetAddress()); err != nil {
+			if err := a.confirm(yes, "Take server %s (%s) out of the Raft set for good?", cmp.Or(p.GetName(), p.GetId()), p.GetAddress()); err != nil {
 				return err
 			}
 			if _, err := c.Operator.RemoveRaftPeer(ctx, &berthv1.RemoveRaftPeerRequest{ServerId: p.GetId()}); err != nil {
 				return err
 			}
-			a.printf("%s is out of the Raft set.\n", or(p.GetName(), p.GetId()))
+			a.printf("%s is out of the Raft set.\n", cmp.Or(p.GetName(), p.GetId()))
 			return nil
 		})
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask before something is lost for good")
@@ -125,7 +127,7 @@ func (a *app) raftTransfer() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				req.ServerId, to = p.GetId(), or(p.GetName(), p.GetId())
+				req.ServerId, to = p.GetId(), cmp.Or(p.GetName(), p.GetId())
 			}
 			if _, err := c.Operator.TransferLeadership(ctx, req); err != nil {
 				return err
@@ -158,7 +160,7 @@ func (a *app) printScheduler(cfg *berthv1.SchedulerConfig) {
 	a.printf("strategy    %s\n", cfg.GetStrategy())
 	paused := "no"
 	if cfg.GetPaused() {
-		paused = a.paint(warn, "yes") + ": nothing is placed; what runs goes on"
+		paused = a.paint(ui.Warn, "yes") + ": nothing is placed; what runs goes on"
 	}
 	a.printf("paused      %s\n", paused)
 	preemption := "yes"

@@ -1,17 +1,15 @@
 package command
 
 import (
-	"bytes"
-	"encoding/json"
+	"cmp"
 	"fmt"
-	"io"
-	"text/template"
+	"maps"
+	"slices"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/problem"
+	"github.com/berthd/berth/command/internal/ui"
 )
 
 // output is how a command's answer is printed: for people, as JSON, or by a template.
@@ -30,40 +28,16 @@ func (o *output) register(cmd *cobra.Command) {
 // forPrograms says that no word but the answer belongs on stdout.
 func (o *output) forPrograms() bool { return o.json || o.template != "" }
 
-// encode is a message as -json prints it, without line breaks.
-func encode(m proto.Message) (json.RawMessage, error) {
-	loose, err := protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}.Marshal(m)
-	if err != nil {
-		return nil, err
-	}
-	// protojson varies its spaces on purpose; programs may compare ours.
-	var b bytes.Buffer
-	err = json.Compact(&b, loose)
-	return b.Bytes(), err
-}
-
-func encodeList[M proto.Message](items []M) (json.RawMessage, error) {
-	list := make([]json.RawMessage, 0, len(items))
-	for _, item := range items {
-		raw, err := encode(item)
-		if err != nil {
-			return nil, err
-		}
-		list = append(list, raw)
-	}
-	return json.Marshal(list)
-}
-
 // show prints one message: as asked for by o, or by people.
 func (a *app) show(o *output, m proto.Message, people func() error) error {
 	if !o.forPrograms() {
 		return people()
 	}
-	raw, err := encode(m)
+	raw, err := ui.JSON(m)
 	if err != nil {
 		return err
 	}
-	return o.print(a.Out, raw)
+	return ui.PrintJSON(a.Out, raw, o.template)
 }
 
 // showList prints a list of messages: as asked for by o, or by people.
@@ -71,51 +45,33 @@ func showList[M proto.Message](a *app, o *output, items []M, people func() error
 	if !o.forPrograms() {
 		return people()
 	}
-	raw, err := encodeList(items)
+	raw, err := ui.JSONList(items)
 	if err != nil {
 		return err
 	}
-	return o.print(a.Out, raw)
-}
-
-func (o *output) print(w io.Writer, raw json.RawMessage) error {
-	if o.template == "" {
-		var b bytes.Buffer
-		if err := json.Indent(&b, raw, "", "  "); err != nil {
-			return err
-		}
-		b.WriteByte('\n')
-		_, err := w.Write(b.Bytes())
-		return err
-	}
-	t, err := template.New("-t").Option("missingkey=error").Parse(o.template)
-	if err != nil {
-		return problem.New(problem.Invalid, "-t", "the template is wrong: %w", err).
-			WithRemedy("-json shows the fields that there are")
-	}
-	var value any
-	decoder := json.NewDecoder(bytes.NewReader(raw))
-	decoder.UseNumber()
-	if err := decoder.Decode(&value); err != nil {
-		return err
-	}
-	var b bytes.Buffer
-	if err := t.Execute(&b, value); err != nil {
-		return problem.New(problem.Invalid, "-t", "the template does not fit the answer: %w", err).
-			WithRemedy("-json shows the fields that there are")
-	}
-	if b.Len() > 0 && b.Bytes()[b.Len()-1] != '\n' {
-		b.WriteByte('\n')
-	}
-	_, err = w.Write(b.Bytes())
-	return err
+	return ui.PrintJSON(a.Out, raw, o.template)
 }
 
 // table prints a table as wide as the terminal.
-func (a *app) table(t *table) error { return t.render(a.Out, a.term.width, a.paint) }
+func (a *app) table(t *ui.Table) error { return t.Render(a.Out, a.term.Width, a.paint) }
 
 // printf prints for people.
 func (a *app) printf(format string, args ...any) { fmt.Fprintf(a.Out, format, args...) }
 
 // note prints what is not the answer itself, on stderr.
 func (a *app) note(format string, args ...any) { fmt.Fprintf(a.Err, format+"\n", args...) }
+
+// paint applies a style to text if colour is enabled.
+func (a *app) paint(s ui.Style, text string) string {
+	if !a.term.Color || a.flags.noColor {
+		return text
+	}
+	return s.Apply(text)
+}
+
+// status returns a status word in its colour.
+func (a *app) status(word string) string { return a.paint(ui.StatusStyle(word), word) }
+
+func (a *app) newProgress() *ui.Progress { return ui.NewProgress(a.Out, a.term) }
+
+func sortedKeys[K cmp.Ordered, V any](m map[K]V) []K { return slices.Sorted(maps.Keys(m)) }

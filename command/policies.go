@@ -1,11 +1,13 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -56,13 +58,13 @@ func (a *app) policyList() *cobra.Command {
 			return err
 		}
 		return showList(a, &o, r.GetPolicies(), func() error {
-			t := newTable(column{title: "NAME"}, column{title: "TYPE"}, column{title: "DESCRIPTION", shrink: 12})
+			t := ui.NewTable(ui.Column{Title: "NAME"}, ui.Column{Title: "TYPE"}, ui.Column{Title: "DESCRIPTION", Shrink: 12})
 			for _, p := range r.GetPolicies() {
 				kind := "custom"
 				if p.GetBuiltin() {
 					kind = "built-in"
 				}
-				t.add(p.GetName(), kind, oneLine(p.GetDescription()))
+				t.Add(p.GetName(), kind, ui.OneLine(p.GetDescription()))
 			}
 			return a.table(t)
 		})
@@ -92,7 +94,7 @@ func (a *app) policyStatus() *cobra.Command {
 }
 
 func (a *app) printCapabilities(p *berthv1.Policy) {
-	a.printf("Cluster: %s\n", or(strings.Join(p.GetCluster(), ", "), "none"))
+	a.printf("Cluster: %s\n", cmp.Or(strings.Join(p.GetCluster(), ", "), "none"))
 	for _, rule := range p.GetNamespaces() {
 		a.printf("Namespace %s: %s\n", rule.GetName(), strings.Join(rule.GetCapabilities(), ", "))
 	}
@@ -110,3 +112,5 @@ func (a *app) policyDelete() *cobra.Command {
 		return err
 	})
 }
+
+func commaList(s string) []string { return strings.Fields(strings.ReplaceAll(s, ",", " ")) }

@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -58,19 +59,19 @@ func setQuota(q *berthv1.Quota, word string) error {
 
 // printQuota shows what is held of a quota.
 func (a *app) printQuota(u *berthv1.NamespaceUsage) error {
-	t := newTable(column{title: "HELD"}, column{title: "USED", right: true}, column{title: "QUOTA", right: true}, column{title: "LEFT", right: true})
+	t := ui.NewTable(ui.Column{Title: "HELD"}, ui.Column{Title: "USED", Right: true}, ui.Column{Title: "QUOTA", Right: true}, ui.Column{Title: "LEFT", Right: true})
 	row := func(what string, used, quota uint64, words func(uint64) string) {
 		limit, left := "-", "-"
 		if quota > 0 {
 			limit, left = words(quota), words(quota-min(used, quota))
 		}
-		t.add(what, words(used), limit, left)
+		t.Add(what, words(used), limit, left)
 	}
 	q, used := u.GetQuota(), u.GetUsed()
 	threads := func(n uint64) string { return strconv.FormatFloat(float64(n)/1000, 'f', -1, 64) }
 	row("cpu", used.GetCpuMilli(), q.GetCpuMilli(), threads)
-	row("memory", used.GetMemoryMib(), q.GetMemoryMib(), mebibytes)
-	row("disk", used.GetDiskMib(), q.GetDiskMib(), mebibytes)
+	row("memory", used.GetMemoryMib(), q.GetMemoryMib(), ui.MiB)
+	row("disk", used.GetDiskMib(), q.GetDiskMib(), ui.MiB)
 	row("allocs", used.GetAllocs(), q.GetAllocs(), func(n uint64) string { return fmt.Sprint(n) })
 	kinds := map[string]bool{}
 	for kind := range q.GetDevicesMilli() {

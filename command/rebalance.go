@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
@@ -11,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -77,8 +79,8 @@ func (a *app) applyMove(ctx context.Context, c *client.Client, m *berthv1.Move) 
 		return err
 	}
 	if next.GetStatus() != berthv1.Alloc_running {
-		return problem.New(problem.Conflict, "", "it does not run there: %s", or(oneLine(reason(next)), "no reason given")).
-			WithRemedy("berth alloc status %s has the steps; nothing more was moved", shortID(next.GetId()))
+		return problem.New(problem.Conflict, "", "it does not run there: %s", cmp.Or(ui.OneLine(reason(next)), "no reason given")).
+			WithRemedy("berth alloc status %s has the steps; nothing more was moved", ui.ShortID(next.GetId()))
 	}
 	_, err = awaitAlloc(ctx, c, m.GetAllocId(), (*berthv1.Alloc).Terminal)
 	return err
@@ -107,16 +109,16 @@ func (a *app) printRebalance(_ context.Context, p *berthv1.RebalancePlan) error 
 		a.printKept(p)
 		return nil
 	}
-	t := newTable(column{title: "ALLOC"}, column{title: "JOB", shrink: 8}, column{title: "GROUP", shrink: 8}, column{title: "FROM"}, column{title: "TO"})
+	t := ui.NewTable(ui.Column{Title: "ALLOC"}, ui.Column{Title: "JOB", Shrink: 8}, ui.Column{Title: "GROUP", Shrink: 8}, ui.Column{Title: "FROM"}, ui.Column{Title: "TO"})
 	for _, m := range p.GetMoves() {
-		t.add(shortID(m.GetAllocId()), m.GetJob(), m.GetGroup()+"["+itoa(m.GetIndex())+"]", m.GetFromNode(), m.GetToNode())
+		t.Add(ui.ShortID(m.GetAllocId()), m.GetJob(), m.GetGroup()+"["+itoa(m.GetIndex())+"]", m.GetFromNode(), m.GetToNode())
 	}
 	if err := a.table(t); err != nil {
 		return err
 	}
-	a.printf("\n%s: %s emptied (%d of all are empty then, %d now)", count(len(p.GetMoves()), "move"), count(len(p.GetEmptied()), "node"), p.GetEmptyAfter(), p.GetEmptyBefore())
+	a.printf("\n%s: %s emptied (%d of all are empty then, %d now)", ui.Count(len(p.GetMoves()), "move"), ui.Count(len(p.GetEmptied()), "node"), p.GetEmptyAfter(), p.GetEmptyBefore())
 	if n := len(p.GetGpuNodesFreed()); n > 0 {
-		a.printf(", %s (%d then, %d now)", count(n, "whole GPU set"), p.GetFreeGpuNodesAfter(), p.GetFreeGpuNodesBefore())
+		a.printf(", %s (%d then, %d now)", ui.Count(n, "whole GPU set"), p.GetFreeGpuNodesAfter(), p.GetFreeGpuNodesBefore())
 	}
 	a.printf("\n")
 	if len(p.GetEmptied()) > 0 {
@@ -131,7 +133,7 @@ func (a *app) printRebalance(_ context.Context, p *berthv1.RebalancePlan) error 
 
 func (a *app) printKept(p *berthv1.RebalancePlan) {
 	for _, why := range sortedKeys(p.GetKept()) {
-		a.printf("kept %s: %s\n", count(p.GetKept()[why], "node"), why)
+		a.printf("kept %s: %s\n", ui.Count(p.GetKept()[why], "node"), why)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -49,14 +50,14 @@ func (a *app) recycleList() *cobra.Command {
 				}
 				a.printf("\n")
 			}
-			t := newTable(column{title: "JOB", shrink: 12}, column{title: "NAMESPACE", drop: 1}, column{title: "STATUS"}, column{title: "DISKS", right: true},
-				column{title: "KEPT UNTIL"}, column{title: "IN", right: true})
+			t := ui.NewTable(ui.Column{Title: "JOB", Shrink: 12}, ui.Column{Title: "NAMESPACE", Drop: 1}, ui.Column{Title: "STATUS"}, ui.Column{Title: "DISKS", Right: true},
+				ui.Column{Title: "KEPT UNTIL"}, ui.Column{Title: "IN", Right: true})
 			for _, j := range jobs {
 				status := jobWord(j.GetStatus(), j.GetStopped())
 				if j.GetPurged() {
 					status = "purged"
 				}
-				t.add(j.GetName(), j.GetNamespace(), word(status), j.GetDisks(), clock(j.GetDisksUntil()), until(j.GetDisksUntil()))
+				t.Add(j.GetName(), j.GetNamespace(), ui.Status(status), j.GetDisks(), clock(j.GetDisksUntil()), until(j.GetDisksUntil()))
 			}
 			return a.table(t)
 		})

@@ -1,12 +1,14 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -24,18 +26,18 @@ func retainedDisks(ctx context.Context, c *client.Client, q *berthv1.ListRetaine
 }
 
 func (a *app) diskTable(disks []*berthv1.RetainedDisk) error {
-	t := newTable(column{title: "ID"}, column{title: "INSTANCE", shrink: 12}, column{title: "DISK"}, column{title: "NODE"},
-		column{title: "SIZE", right: true}, column{title: "KEPT UNTIL"}, column{title: "REASON", shrink: 12})
+	t := ui.NewTable(ui.Column{Title: "ID"}, ui.Column{Title: "INSTANCE", Shrink: 12}, ui.Column{Title: "DISK"}, ui.Column{Title: "NODE"},
+		ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "KEPT UNTIL"}, ui.Column{Title: "REASON", Shrink: 12})
 	for _, d := range disks {
 		kept := "no expiry"
 		if d.GetExpireTime() != nil {
 			kept = clock(d.GetExpireTime())
 		}
-		reason := oneLine(d.GetReason())
+		reason := ui.OneLine(d.GetReason())
 		if d.GetOrphaned() && d.GetCopiedTo() != "" {
-			reason = "copied to " + shortID(d.GetCopiedTo()) + "; " + reason
+			reason = "copied to " + ui.ShortID(d.GetCopiedTo()) + "; " + reason
 		}
-		t.add(shortID(d.GetId()), d.Instance(), or(d.GetDisk(), "all"), d.GetNodeName(), mebibytes((d.GetBytes()+1<<20-1)>>20), kept, reason)
+		t.Add(ui.ShortID(d.GetId()), d.Instance(), cmp.Or(d.GetDisk(), "all"), d.GetNodeName(), ui.MiB((d.GetBytes()+1<<20-1)>>20), kept, reason)
 	}
 	return a.table(t)
 }
@@ -90,7 +92,7 @@ func (a *app) deleteDisks(ctx context.Context, c *client.Client, given string, y
 		if _, err := c.Recycle.DeleteRetainedDisk(ctx, &berthv1.DeleteRetainedDiskRequest{DiskId: id}); err != nil {
 			return err
 		}
-		a.printf("Deleting %s.\n", shortID(id))
+		a.printf("Deleting %s.\n", ui.ShortID(id))
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -37,9 +39,9 @@ func (a *app) reservationList() *cobra.Command {
 				a.printf("No reservations. `berth reservation create` makes one.\n")
 				return nil
 			}
-			t := newTable(column{title: "RESERVATION"}, column{title: "HOLDS"}, column{title: "NODES", right: true}, column{title: "FOR", shrink: 10}, column{title: "DESCRIPTION", shrink: 11, drop: 1})
+			t := ui.NewTable(ui.Column{Title: "RESERVATION"}, ui.Column{Title: "HOLDS"}, ui.Column{Title: "NODES", Right: true}, ui.Column{Title: "FOR", Shrink: 10}, ui.Column{Title: "DESCRIPTION", Shrink: 11, Drop: 1})
 			for _, r := range list {
-				t.add(r.GetName(), holdsWords(r, time.Now()), len(r.GetNodeIds()), usersOf(r), r.GetDescription())
+				t.Add(r.GetName(), holdsWords(r, time.Now()), len(r.GetNodeIds()), usersOf(r), r.GetDescription())
 			}
 			return a.table(t)
 		})
@@ -90,21 +92,21 @@ func (a *app) reservationStatus() *cobra.Command {
 }
 
 func (a *app) printReservation(ctx context.Context, c *client.Client, r *berthv1.Reservation) error {
-	a.printf("%s  %s", a.paint(strong, r.GetName()), holdsWords(r, time.Now()))
+	a.printf("%s  %s", a.paint(ui.Bold, r.GetName()), holdsWords(r, time.Now()))
 	if r.GetDescription() != "" {
-		a.printf("  %s", oneLine(r.GetDescription()))
+		a.printf("  %s", ui.OneLine(r.GetDescription()))
 	}
 	a.printf("\nfor %s; a job says reservation = %q\n\n", usersOf(r), r.GetName())
-	t := newTable(column{title: "NODE"}, column{title: "NAME", shrink: 8}, column{title: "STATUS"})
+	t := ui.NewTable(ui.Column{Title: "NODE"}, ui.Column{Title: "NAME", Shrink: 8}, ui.Column{Title: "STATUS"})
 	for _, id := range r.GetNodeIds() {
 		n, err := c.Nodes.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: id})
 		switch {
 		case problem.Is(err, problem.NotFound):
-			t.add(shortID(id), "", word("gone"))
+			t.Add(ui.ShortID(id), "", ui.Status("gone"))
 		case err != nil:
 			return err
 		default:
-			t.add(shortID(id), n.GetName(), word(n.GetStatus().String()))
+			t.Add(ui.ShortID(id), n.GetName(), ui.Status(n.GetStatus().String()))
 		}
 	}
 	return a.table(t)
@@ -125,7 +127,7 @@ func (a *app) reservationCreate() *cobra.Command {
 			Name: args[0], Description: description, NodeIds: args[1:], Namespaces: namespaces}}
 		for _, job := range jobs {
 			if !strings.Contains(job, "/") {
-				job = or(a.flags.namespaceMeant(a.Getenv), "default") + "/" + job
+				job = cmp.Or(a.flags.namespaceMeant(a.Getenv), "default") + "/" + job
 			}
 			q.Reservation.Jobs = append(q.Reservation.Jobs, job)
 		}

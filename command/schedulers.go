@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -45,40 +46,40 @@ func (a *app) printSchedulers(r *berthv1.ListSchedulersResponse) error {
 		a.printf("No schedulers but Berth's own.\n")
 		return nil
 	}
-	t := newTable(column{title: "SCHEDULER"}, column{title: "REGISTERED", right: true}, column{title: "OPEN", right: true},
-		column{title: "CLAIMED", right: true}, column{title: "RESTING", right: true, drop: 1}, column{title: "LAST CLAIM"})
+	t := ui.NewTable(ui.Column{Title: "SCHEDULER"}, ui.Column{Title: "REGISTERED", Right: true}, ui.Column{Title: "OPEN", Right: true},
+		ui.Column{Title: "CLAIMED", Right: true}, ui.Column{Title: "RESTING", Right: true, Drop: 1}, ui.Column{Title: "LAST CLAIM"})
 	now := time.Now()
 	for _, q := range r.GetQueues() {
 		registered := fmt.Sprint(q.GetRegistered())
 		if q.GetRegistered() == 0 && q.GetOpen() > 0 {
-			registered = a.paint(warn, "none")
+			registered = a.paint(ui.Warn, "none")
 		}
-		t.add(q.GetScheduler(), registered, fmt.Sprint(q.GetOpen()), fmt.Sprint(q.GetClaimed()), fmt.Sprint(q.GetResting()), ago(q.GetClaimTime(), now))
+		t.Add(q.GetScheduler(), registered, fmt.Sprint(q.GetOpen()), fmt.Sprint(q.GetClaimed()), fmt.Sprint(q.GetResting()), ui.Ago(q.GetClaimTime(), now))
 	}
 	if err := a.table(t); err != nil {
 		return err
 	}
 	for _, s := range r.GetSchedulers() {
-		a.printf("\n%s", a.paint(strong, s.GetName()))
+		a.printf("\n%s", a.paint(ui.Bold, s.GetName()))
 		if s.GetInstance() != "" {
-			a.printf("  %s", oneLine(s.GetInstance()))
+			a.printf("  %s", ui.OneLine(s.GetInstance()))
 		}
-		a.printf("  lease runs out in %s, %d placed, %s", seconds(s.GetExpireTime().AsTime().Sub(now)), s.GetPlaced(), count(uint32(s.GetConflicts()), "conflict"))
+		a.printf("  lease runs out in %s, %d placed, %s", ui.Seconds(s.GetExpireTime().AsTime().Sub(now)), s.GetPlaced(), ui.Count(uint32(s.GetConflicts()), "conflict"))
 		for _, part := range []struct {
 			what string
 			list []string
 		}{{"namespaces", s.GetNamespaces()}, {"node pools", s.GetNodePools()}} {
 			if len(part.list) > 0 {
-				a.printf(", only %s %s", part.what, oneLine(strings.Join(part.list, ", ")))
+				a.printf(", only %s %s", part.what, ui.OneLine(strings.Join(part.list, ", ")))
 			}
 		}
 		a.printf("\n")
 		if s.GetDescription() != "" {
-			a.printf("  %s\n", oneLine(s.GetDescription()))
+			a.printf("  %s\n", ui.OneLine(s.GetDescription()))
 		}
 		for _, claim := range s.GetClaims() {
-			a.printf("  has %s  %s  %s to place, for %s, lease %s\n", shortID(claim.GetEvaluationId()), claim.GetJob(), count(claim.GetLeft(), "instance"),
-				seconds(now.Sub(claim.GetClaimTime().AsTime())), seconds(claim.GetExpireTime().AsTime().Sub(now)))
+			a.printf("  has %s  %s  %s to place, for %s, lease %s\n", ui.ShortID(claim.GetEvaluationId()), claim.GetJob(), ui.Count(claim.GetLeft(), "instance"),
+				ui.Seconds(now.Sub(claim.GetClaimTime().AsTime())), ui.Seconds(claim.GetExpireTime().AsTime().Sub(now)))
 		}
 	}
 	return nil

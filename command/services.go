@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -40,9 +41,9 @@ func (a *app) serviceList() *cobra.Command {
 					a.printf("No services in namespace %s. A group of a job offers one: service \"web\" { port = \"http\" }\n", c.Namespace())
 					return nil
 				}
-				t := newTable(column{title: "SERVICE"}, column{title: "NAMESPACE", drop: 2}, column{title: "READY", right: true}, column{title: "TAGS", shrink: 8, drop: 1})
+				t := ui.NewTable(ui.Column{Title: "SERVICE"}, ui.Column{Title: "NAMESPACE", Drop: 2}, ui.Column{Title: "READY", Right: true}, ui.Column{Title: "TAGS", Shrink: 8, Drop: 1})
 				for _, s := range list {
-					t.add(s.GetName(), s.GetNamespace(), fmt.Sprintf("%d/%d", s.GetReady(), s.GetInstances()), strings.Join(s.GetTags(), " "))
+					t.Add(s.GetName(), s.GetNamespace(), fmt.Sprintf("%d/%d", s.GetReady(), s.GetInstances()), strings.Join(s.GetTags(), " "))
 				}
 				return a.table(t)
 			})
@@ -81,10 +82,10 @@ func (a *app) printService(s *berthv1.GetServiceResponse) error {
 			ready++
 		}
 	}
-	a.printf("%s  %d of %d ready  %s.%s.berth\n\n", a.paint(strong, s.GetName()), ready, len(s.GetInstances()), s.GetName(), s.GetNamespace())
-	t := newTable(column{title: "ALLOC"}, column{title: "JOB", shrink: 8, drop: 3}, column{title: "ADDRESS"}, column{title: "NODE", shrink: 6, drop: 2}, column{title: "TAGS", shrink: 6, drop: 4}, column{title: "READY"}, column{title: "REASON", shrink: 10, drop: 1})
+	a.printf("%s  %d of %d ready  %s.%s.berth\n\n", a.paint(ui.Bold, s.GetName()), ready, len(s.GetInstances()), s.GetName(), s.GetNamespace())
+	t := ui.NewTable(ui.Column{Title: "ALLOC"}, ui.Column{Title: "JOB", Shrink: 8, Drop: 3}, ui.Column{Title: "ADDRESS"}, ui.Column{Title: "NODE", Shrink: 6, Drop: 2}, ui.Column{Title: "TAGS", Shrink: 6, Drop: 4}, ui.Column{Title: "READY"}, ui.Column{Title: "REASON", Shrink: 10, Drop: 1})
 	for _, i := range s.GetInstances() {
-		t.add(shortID(i.GetAllocId()), fmt.Sprintf("%s.%s[%d]", i.GetJob(), i.GetGroup(), i.GetIndex()), endpoint(i), i.GetNodeName(), strings.Join(i.GetTags(), " "), word(readyWord(i)), oneLine(i.GetReason()))
+		t.Add(ui.ShortID(i.GetAllocId()), fmt.Sprintf("%s.%s[%d]", i.GetJob(), i.GetGroup(), i.GetIndex()), endpoint(i), i.GetNodeName(), strings.Join(i.GetTags(), " "), ui.Status(readyWord(i)), ui.OneLine(i.GetReason()))
 	}
 	return a.table(t)
 }
@@ -109,17 +110,17 @@ func readyWord(i *berthv1.ServiceInstance) string {
 // printAllocServices says what an allocation offers, and how its checks are.
 func (a *app) printAllocServices(instances []*berthv1.ServiceInstance) error {
 	for _, i := range instances {
-		a.printf("\nservice %s  %s  %s", a.paint(strong, i.GetService()), endpoint(i), a.status(readyWord(i)))
+		a.printf("\nservice %s  %s  %s", a.paint(ui.Bold, i.GetService()), endpoint(i), a.status(readyWord(i)))
 		if i.GetReason() != "" {
-			a.printf(" (%s)", oneLine(i.GetReason()))
+			a.printf(" (%s)", ui.OneLine(i.GetReason()))
 		}
 		a.printf("\n")
 		if len(i.GetChecks()) == 0 {
 			continue
 		}
-		t := newTable(column{title: "CHECK"}, column{title: "FOR", drop: 2}, column{title: "STATUS"}, column{title: "SINCE", drop: 1}, column{title: "OUTPUT", shrink: 10})
+		t := ui.NewTable(ui.Column{Title: "CHECK"}, ui.Column{Title: "FOR", Drop: 2}, ui.Column{Title: "STATUS"}, ui.Column{Title: "SINCE", Drop: 1}, ui.Column{Title: "OUTPUT", Shrink: 10})
 		for _, k := range i.GetChecks() {
-			t.add(k.GetCheck(), k.GetOn(), word(k.GetStatus().String()), ago(k.GetSince(), time.Now()), oneLine(k.GetOutput()))
+			t.Add(k.GetCheck(), k.GetOn(), ui.Status(k.GetStatus().String()), ui.Ago(k.GetSince(), time.Now()), ui.OneLine(k.GetOutput()))
 		}
 		if err := a.table(t); err != nil {
 			return err

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	"github.com/berthd/berth/scheduler/sim/bench"
 	"github.com/berthd/berth/server/plan"
@@ -93,18 +94,18 @@ func printSimBench(w io.Writer, r *bench.Result) error {
 		return err
 	}
 	names := slices.Sorted(maps.Keys(r.Reference))
-	columns := []column{{title: ""}, {title: "engine", right: true}}
+	columns := []ui.Column{{Title: ""}, {Title: "engine", Right: true}}
 	sides := []*bench.Figures{r.Engine}
 	for _, name := range names {
-		columns, sides = append(columns, column{title: name, right: true}), append(sides, r.Reference[name])
+		columns, sides = append(columns, ui.Column{Title: name, Right: true}), append(sides, r.Reference[name])
 	}
-	t := newTable(columns...)
+	t := ui.NewTable(columns...)
 	row := func(name string, of func(*bench.Figures) string) {
 		values := []any{name}
 		for _, s := range sides {
 			values = append(values, of(s))
 		}
-		t.add(values...)
+		t.Add(values...)
 	}
 	number := func(of func(*bench.Figures) float64) func(*bench.Figures) string {
 		return func(f *bench.Figures) string { return figure(of(f)) }
@@ -129,7 +130,7 @@ func printSimBench(w io.Writer, r *bench.Result) error {
 	row("empty nodes at 70 %", counted(func(f *bench.Figures) *int { return f.EmptyNodesAt70 }))
 	row("spans left", counted(func(f *bench.Figures) *int { return f.SpansLeft }))
 	row("GPU sets left", counted(func(f *bench.Figures) *int { return f.GPUSetsLeft }))
-	if err := t.render(w, 0, func(_ style, text string) string { return text }); err != nil {
+	if err := t.Render(w, 0, func(_ ui.Style, text string) string { return text }); err != nil {
 		return err
 	}
 	e := r.Engine

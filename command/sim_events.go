@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/scheduler/sim/events"
 )
 
@@ -34,11 +35,11 @@ func (a *app) replayEvents(o *replayFlags) error {
 	if o.asJSON {
 		return a.printJSON(r)
 	}
-	t := newTable(column{title: "TIME"}, column{title: "ALLOCS", right: true}, column{title: "NODES", right: true}, column{title: "EMPTY", right: true}, column{title: "CPU", right: true})
+	t := ui.NewTable(ui.Column{Title: "TIME"}, ui.Column{Title: "ALLOCS", Right: true}, ui.Column{Title: "NODES", Right: true}, ui.Column{Title: "EMPTY", Right: true}, ui.Column{Title: "CPU", Right: true})
 	step := (len(r.Samples) + 23) / 24
 	for i, s := range r.Samples {
 		if i%max(step, 1) == 0 || i == len(r.Samples)-1 {
-			t.add(s.Time.UTC().Format(time.RFC3339), s.Allocs, s.Nodes, s.EmptyNodes, fmt.Sprintf("%.1f %%", s.CPUPercent))
+			t.Add(s.Time.UTC().Format(time.RFC3339), s.Allocs, s.Nodes, s.EmptyNodes, fmt.Sprintf("%.1f %%", s.CPUPercent))
 		}
 	}
 	if err := a.table(t); err != nil {

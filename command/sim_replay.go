@@ -16,6 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	"github.com/berthd/berth/scheduler/sim/events"
 	"github.com/berthd/berth/scheduler/sim/replay"
@@ -101,9 +102,9 @@ func (a *app) replayOpenb(o *replayFlags) error {
 	if o.asJSON {
 		return a.printJSON(result)
 	}
-	t := newTable(column{title: "ASKED FOR", right: true}, column{title: "ALLOCATED", right: true}, column{title: "FRAGMENTS", right: true})
+	t := ui.NewTable(ui.Column{Title: "ASKED FOR", Right: true}, ui.Column{Title: "ALLOCATED", Right: true}, ui.Column{Title: "FRAGMENTS", Right: true})
 	for x := 0; x <= replay.Percent; x += 10 {
-		t.add(fmt.Sprintf("%d %%", x), fmt.Sprintf("%.2f %%", result.AllocatedPercent[x]), fmt.Sprintf("%.2f %%", result.Fragmentation[x]))
+		t.Add(fmt.Sprintf("%d %%", x), fmt.Sprintf("%.2f %%", result.AllocatedPercent[x]), fmt.Sprintf("%.2f %%", result.Fragmentation[x]))
 	}
 	if err := a.table(t); err != nil {
 		return err

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	"github.com/berthd/berth/scheduler/sim/vm"
 )
@@ -63,9 +64,9 @@ func (a *app) replayHuawei(o *replayFlags) error {
 		return a.printJSON(r)
 	}
 	a.printf("%s: %d of %d machines placed on %d hosts, %d violations\n", r.Policy, r.Placed, r.Machines, r.Hosts, r.Violations)
-	t := newTable(column{title: "STRATEGY"}, column{title: "MACHINES", right: true}, column{title: "NOT PLACED", right: true})
+	t := ui.NewTable(ui.Column{Title: "STRATEGY"}, ui.Column{Title: "MACHINES", Right: true}, ui.Column{Title: "NOT PLACED", Right: true})
 	for _, name := range []string{"none", "affinity", "anti-affinity", "fault_domain"} {
-		t.add(name, r.Strategies[name].Machines, r.Strategies[name].Unplaced)
+		t.Add(name, r.Strategies[name].Machines, r.Strategies[name].Unplaced)
 	}
 	if err := a.table(t); err != nil {
 		return err
@@ -102,10 +103,10 @@ func (a *app) replayAzure(o *replayFlags) error {
 	if o.asJSON {
 		return a.printJSON(r)
 	}
-	t := newTable(column{title: "HOURS", right: true}, column{title: "MACHINES", right: true}, column{title: "EMPTY HOSTS", right: true}, column{title: "CPU", right: true}, column{title: "PACKING", right: true})
+	t := ui.NewTable(ui.Column{Title: "HOURS", Right: true}, ui.Column{Title: "MACHINES", Right: true}, ui.Column{Title: "EMPTY HOSTS", Right: true}, ui.Column{Title: "CPU", Right: true}, ui.Column{Title: "PACKING", Right: true})
 	for i, s := range r.Samples {
 		if i%6 == 0 {
-			t.add(s.Seconds/3600, s.Machines, s.EmptyHosts, fmt.Sprintf("%.1f %%", s.CPUPercent), fmt.Sprintf("%.1f %%", s.PackingPercent))
+			t.Add(s.Seconds/3600, s.Machines, s.EmptyHosts, fmt.Sprintf("%.1f %%", s.CPUPercent), fmt.Sprintf("%.1f %%", s.PackingPercent))
 		}
 	}
 	if err := a.table(t); err != nil {

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
@@ -95,7 +96,7 @@ func (a *app) stateFor(ctx context.Context, w *whatIf) (*state.View, error) {
 	if !w.live {
 		f, err := os.Open(w.snapshot)
 		if err != nil {
-			return nil, problem.New(problem.Invalid, w.snapshot, "the snapshot cannot be read: %w", unpath(err))
+			return nil, problem.New(problem.Invalid, w.snapshot, "the snapshot cannot be read: %w", ui.PathCause(err))
 		}
 		defer f.Close()
 		_, view, err := readSnapshot(f, w.snapshot)
@@ -126,7 +127,7 @@ func stateOf(v *state.View, now time.Time) *whatif.State {
 func (w *whatIf) title(v *state.View) string {
 	var parts []string
 	if w.question.Add > 0 {
-		parts = append(parts, fmt.Sprintf("%s more like %s", count(w.question.Add, "node"), w.question.Like))
+		parts = append(parts, fmt.Sprintf("%s more like %s", ui.Count(w.question.Add, "node"), w.question.Like))
 	}
 	if len(w.question.Remove) > 0 {
 		parts = append(parts, "without "+strings.Join(w.question.Remove, ", "))
@@ -152,7 +153,7 @@ func (a *app) drawTo(w *whatIf, svg []byte) error {
 		return err
 	}
 	if err := os.WriteFile(w.svg, svg, 0o666); err != nil { //nolint:gosec // a picture for whoever may read it, as the umask says
-		return problem.New(problem.Invalid, "-svg", "the picture cannot be written: %w", unpath(err))
+		return problem.New(problem.Invalid, "-svg", "the picture cannot be written: %w", ui.PathCause(err))
 	}
 	return nil
 }
@@ -161,9 +162,9 @@ func (a *app) drawTo(w *whatIf, svg []byte) error {
 // the rest is not.
 func (a *app) printWhatIf(answer *whatif.Answer) {
 	if len(answer.Stopped) > 0 {
-		a.printf("%s of the older version end first.\n", count(len(answer.Stopped), "instance"))
+		a.printf("%s of the older version end first.\n", ui.Count(len(answer.Stopped), "instance"))
 	}
-	t := newTable(column{title: "JOB", shrink: 8}, column{title: "GROUP", shrink: 6}, column{title: "FOR", drop: 1}, column{title: "NODE", shrink: 8}, column{title: "PLACED", right: true})
+	t := ui.NewTable(ui.Column{Title: "JOB", Shrink: 8}, ui.Column{Title: "GROUP", Shrink: 6}, ui.Column{Title: "FOR", Drop: 1}, ui.Column{Title: "NODE", Shrink: 8}, ui.Column{Title: "PLACED", Right: true})
 	type row struct{ job, group, why, node string }
 	counts, order := map[row]int{}, []row(nil)
 	for i := range answer.Placements {
@@ -174,7 +175,7 @@ func (a *app) printWhatIf(answer *whatif.Answer) {
 		}
 	}
 	for _, r := range order {
-		t.add(r.job, r.group, r.why, r.node, counts[r])
+		t.Add(r.job, r.group, r.why, r.node, counts[r])
 	}
 	if len(order) > 0 {
 		_ = a.table(t)
@@ -183,7 +184,7 @@ func (a *app) printWhatIf(answer *whatif.Answer) {
 	}
 	for i := range answer.Unplaced {
 		u := &answer.Unplaced[i]
-		a.printf("\n%s.%s: %s (%s) cannot be placed\n", u.Job, u.Group, count(u.Count, "instance"), u.Why)
+		a.printf("\n%s.%s: %s (%s) cannot be placed\n", u.Job, u.Group, ui.Count(u.Count, "instance"), u.Why)
 		a.printExplanation(u.Explanation)
 		for _, way := range u.Ways {
 			var names []string
@@ -198,7 +199,7 @@ func (a *app) printWhatIf(answer *whatif.Answer) {
 
 func loadWords(l *whatif.Load) string {
 	part := func(used, all uint64) uint64 { return used * 100 / max(all, 1) }
-	words := fmt.Sprintf("%s, %d empty; %s; CPU %d %%, memory %d %%", count(l.Nodes, "node"), l.EmptyNodes, count(l.Allocs, "allocation"),
+	words := fmt.Sprintf("%s, %d empty; %s; CPU %d %%, memory %d %%", ui.Count(l.Nodes, "node"), l.EmptyNodes, ui.Count(l.Allocs, "allocation"),
 		part(l.MilliUsed, l.Milli), part(l.MemoryUsed, l.MemoryMiB))
 	if l.Devices > 0 {
 		words += fmt.Sprintf(", devices %.1f of %d", l.DevicesUse, l.Devices)

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	"github.com/berthd/berth/server/consensus"
 	"github.com/berthd/berth/server/state"
@@ -51,12 +52,12 @@ func (a *app) snapshotInspect() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return o.print(a.Out, raw)
+				return ui.PrintJSON(a.Out, raw, o.template)
 			}
-			a.printf("%s  saved %s by server %s (berth %s)\n", args[0], ago(timestamppb.New(content.Created), time.Now()), shortID(content.Server), content.Version)
-			a.printf("cluster %s  revision %d  state %s  complete, its checksum is right\n", shortID(content.ClusterID), content.Revision, bytesIn(uint64(content.Size)))
-			a.printf("%s, %s, %s, %s, %s\n", count(content.Namespaces, "namespace"), count(content.Jobs, "job"), count(content.Allocs, "allocation"),
-				count(content.Evaluations, "evaluation"), count(content.Nodes, "node"))
+			a.printf("%s  saved %s by server %s (berth %s)\n", args[0], ui.Ago(timestamppb.New(content.Created), time.Now()), ui.ShortID(content.Server), content.Version)
+			a.printf("cluster %s  revision %d  state %s  complete, its checksum is right\n", ui.ShortID(content.ClusterID), content.Revision, ui.Bytes(uint64(content.Size)))
+			a.printf("%s, %s, %s, %s, %s\n", ui.Count(content.Namespaces, "namespace"), ui.Count(content.Jobs, "job"), ui.Count(content.Allocs, "allocation"),
+				ui.Count(content.Evaluations, "evaluation"), ui.Count(content.Nodes, "node"))
 			switch {
 			case passphraseFile != "":
 				a.printf("The server keys are included, and the passphrase is correct.\n")
@@ -77,7 +78,7 @@ func (a *app) snapshotInspect() *cobra.Command {
 func readSnapshotFile(name string) (*snapshotContent, error) {
 	f, err := os.Open(name)
 	if err != nil {
-		return nil, problem.New(problem.Invalid, name, "the snapshot cannot be read: %w", unpath(err))
+		return nil, problem.New(problem.Invalid, name, "the snapshot cannot be read: %w", ui.PathCause(err))
 	}
 	defer f.Close()
 	wrapped, snapshot, err := splitBackup(f, name)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/berthd/berth/client"
 	"github.com/berthd/berth/command/internal/backupfile"
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/pki"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -33,14 +34,14 @@ func (a *app) readPassphrase(file string) (string, error) {
 	if file != "-" {
 		f, err := os.Open(file)
 		if err != nil {
-			return "", problem.New(problem.Invalid, file, "cannot read the passphrase: %w", unpath(err))
+			return "", problem.New(problem.Invalid, file, "cannot read the passphrase: %w", ui.PathCause(err))
 		}
 		defer f.Close()
 		in = f
 	}
 	data, err := io.ReadAll(io.LimitReader(in, maxPassphrase+1))
 	if err != nil {
-		return "", problem.New(problem.Invalid, file, "cannot read the passphrase: %w", unpath(err))
+		return "", problem.New(problem.Invalid, file, "cannot read the passphrase: %w", ui.PathCause(err))
 	}
 	passphrase := strings.TrimRight(string(data), "\r\n")
 	if utf8.RuneCountInString(passphrase) < minPassphrase || len(data) > maxPassphrase {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 )
 
@@ -28,7 +29,7 @@ func (a *app) snapshotSave() *cobra.Command {
 				return err
 			}
 			wrong := func(err error) error {
-				return problem.New(problem.Invalid, name, "the snapshot cannot be written: %w", unpath(err))
+				return problem.New(problem.Invalid, name, "the snapshot cannot be written: %w", ui.PathCause(err))
 			}
 			tmp, err := os.CreateTemp(filepath.Dir(name), ".berth-*")
 			if err != nil {
@@ -46,7 +47,7 @@ func (a *app) snapshotSave() *cobra.Command {
 			if err := os.Rename(tmp.Name(), name); err != nil {
 				return wrong(err)
 			}
-			a.printf("Saved %s (%s). `berth operator snapshot restore %s` restores it.\n", name, bytesIn(uint64(size)), name)
+			a.printf("Saved %s (%s). `berth operator snapshot restore %s` restores it.\n", name, ui.Bytes(uint64(size)), name)
 			return nil
 		})
 	addPassphraseFlag(cmd, &passphraseFile, "include the server keys, encrypted")
@@ -70,7 +71,7 @@ func (a *app) snapshotRestore() *cobra.Command {
 			}
 			f, err := os.Open(args[0])
 			if err != nil {
-				return problem.New(problem.Invalid, args[0], "the snapshot cannot be read: %w", unpath(err))
+				return problem.New(problem.Invalid, args[0], "the snapshot cannot be read: %w", ui.PathCause(err))
 			}
 			defer f.Close()
 			_, snapshot, err := splitBackup(f, args[0])
@@ -85,7 +86,7 @@ func (a *app) snapshotRestore() *cobra.Command {
 				return err
 			}
 			return a.show(&o, r, func() error {
-				a.printf("Restored cluster %s to revision %d.\n", shortID(r.GetClusterId()), r.GetRevision())
+				a.printf("Restored cluster %s to revision %d.\n", ui.ShortID(r.GetClusterId()), r.GetRevision())
 				return nil
 			})
 		})

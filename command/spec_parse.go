@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -29,7 +30,7 @@ func (a *app) parseSpec(name, dir string, src []byte, f *specFlags) (*berthv1.Jo
 	for _, file := range f.varFiles {
 		data, err := os.ReadFile(file)
 		if err != nil {
-			return nil, problem.New(problem.Invalid, "-var-file "+file, "the file cannot be read: %w", unpath(err))
+			return nil, problem.New(problem.Invalid, "-var-file "+file, "the file cannot be read: %w", ui.PathCause(err))
 		}
 		opts.VarFiles = append(opts.VarFiles, jobspec.File{Name: file, Data: data})
 	}

@@ -1,8 +1,8 @@
 package command
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"io"
 	"os"
 	"path/filepath"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -68,28 +69,19 @@ func (a *app) readSpec(name string) (src []byte, dir string, err error) {
 	} else {
 		f, err := os.Open(name)
 		if err != nil {
-			return nil, "", problem.New(problem.Invalid, name, "the job spec cannot be read: %w", unpath(err))
+			return nil, "", problem.New(problem.Invalid, name, "the job spec cannot be read: %w", ui.PathCause(err))
 		}
 		defer f.Close()
 		in = f
 	}
 	src, err = io.ReadAll(io.LimitReader(in, maxSpecBytes+1))
 	if err != nil {
-		return nil, "", problem.New(problem.Invalid, name, "the job spec cannot be read: %w", unpath(err))
+		return nil, "", problem.New(problem.Invalid, name, "the job spec cannot be read: %w", ui.PathCause(err))
 	}
 	if len(src) > maxSpecBytes {
-		return nil, "", problem.New(problem.Invalid, name, "the job spec is longer than %s", bytesIn(maxSpecBytes))
+		return nil, "", problem.New(problem.Invalid, name, "the job spec is longer than %s", ui.Bytes(maxSpecBytes))
 	}
 	return src, dir, nil
-}
-
-// unpath takes the path out of an error that is told beside it.
-func unpath(err error) error {
-	var p *os.PathError
-	if errors.As(err, &p) {
-		return p.Err
-	}
-	return err
 }
 
 // loadJob turns the named spec into a job in the namespace that is meant.
@@ -103,7 +95,7 @@ func (a *app) loadJob(name string, f *specFlags) (*berthv1.Job, error) {
 		return nil, err
 	}
 	if job.GetNamespace() == "" {
-		job.Namespace = or(a.flags.namespaceMeant(a.Getenv), "default")
+		job.Namespace = cmp.Or(a.flags.namespaceMeant(a.Getenv), "default")
 	}
 	return job, nil
 }
@@ -131,14 +123,14 @@ func (a *app) jobInit() *cobra.Command {
 				return problem.New(problem.Exists, name, "the file is there already").WithRemedy("name another one, or add -force")
 			}
 			if err != nil {
-				return problem.New(problem.Invalid, name, "the example cannot be written: %w", unpath(err))
+				return problem.New(problem.Invalid, name, "the example cannot be written: %w", ui.PathCause(err))
 			}
 			if _, err := f.WriteString(text); err != nil {
 				_ = f.Close()
-				return problem.New(problem.Invalid, name, "the example cannot be written: %w", unpath(err))
+				return problem.New(problem.Invalid, name, "the example cannot be written: %w", ui.PathCause(err))
 			}
 			if err := f.Close(); err != nil {
-				return problem.New(problem.Invalid, name, "the example cannot be written: %w", unpath(err))
+				return problem.New(problem.Invalid, name, "the example cannot be written: %w", ui.PathCause(err))
 			}
 			a.printf("Wrote %s. `berth job run %s` runs it.\n", name, name)
 			return nil
@@ -202,7 +194,7 @@ func joined(problems []*berthv1.Problem) error {
 	for _, p := range problems {
 		causes = append(causes, problem.FromProto(p))
 	}
-	return nothingSubmitted(problem.Join(problem.Invalid, count(len(causes), "error"), causes))
+	return nothingSubmitted(problem.Join(problem.Invalid, ui.Count(len(causes), "error"), causes))
 }
 
 // specError is an error about a spec: what was wrong is followed by what that meant.
@@ -275,7 +267,7 @@ func writeFile(name string, data []byte) error {
 		mode = info.Mode().Perm()
 	}
 	wrong := func(err error) error {
-		return problem.New(problem.Invalid, name, "the file cannot be written: %w", unpath(err))
+		return problem.New(problem.Invalid, name, "the file cannot be written: %w", ui.PathCause(err))
 	}
 	tmp, err := os.CreateTemp(filepath.Dir(name), ".berth-*")
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -28,7 +29,7 @@ func (a *app) systemGC() *cobra.Command {
 				return err
 			}
 			return a.show(&o, r, func() error {
-				a.printf("Forgot %s, %s, %s and %s.\n", count(r.GetJobs(), "job"), count(r.GetAllocs(), "allocation"), count(r.GetEvaluations(), "evaluation"), count(r.GetNodes(), "node"))
+				a.printf("Forgot %s, %s, %s and %s.\n", ui.Count(r.GetJobs(), "job"), ui.Count(r.GetAllocs(), "allocation"), ui.Count(r.GetEvaluations(), "evaluation"), ui.Count(r.GetNodes(), "node"))
 				return nil
 			})
 		})
@@ -57,7 +58,7 @@ func (a *app) eventsCommand() *cobra.Command {
 		lines := json.NewEncoder(a.Out)
 		lines.SetEscapeHTML(false)
 		err = c.Events(ctx, &req, func(e *berthv1.Event) error {
-			raw, err := encode(e)
+			raw, err := ui.JSON(e)
 			if err != nil {
 				return err
 			}

@@ -11,6 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/berthd/berth/command/config"
+	"github.com/berthd/berth/command/internal/daemon"
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/drivers/qemu"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -38,7 +40,7 @@ func (a *app) systemShutdownVMs() *cobra.Command {
 }
 
 func (a *app) shutDownVMs(ctx context.Context, cfg *config.Config) error {
-	unlock, err := lockFile(filepath.Join(cfg.DataDir, "agent.lock"), "agent")
+	unlock, err := daemon.LockFile(filepath.Join(cfg.DataDir, "agent.lock"), "agent")
 	if problem.Is(err, problem.Conflict) {
 		return problem.New(problem.Conflict, cfg.DataDir, "the agent is running and would restart the VMs").
 			WithRemedy("stop the agent first, or move the VMs away with: berth node drain")
@@ -54,6 +56,6 @@ func (a *app) shutDownVMs(ctx context.Context, cfg *config.Config) error {
 		dirs[i] = filepath.Join(cfg.DataDir, dirs[i])
 	}
 	n, err := qemu.ShutDownGuests(ctx, dirs, cmp.Or(cfg.Agent.Qemu.ShutdownTimeout, berthv1.DefaultVMShutdownTimeout))
-	a.printf("Shut down %s.\n", count(n, "VM"))
+	a.printf("Shut down %s.\n", ui.Count(n, "VM"))
 	return err
 }

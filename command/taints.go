@@ -7,17 +7,6 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-func parseTaints(texts []string) (taints []*berthv1.Taint, err error) {
-	for _, text := range texts {
-		t, err := config.ParseTaint(text)
-		if err != nil {
-			return nil, err
-		}
-		taints = append(taints, t)
-	}
-	return taints, nil
-}
-
 // taintWord is a taint as it is written.
 func taintWord(t *berthv1.Taint) string {
 	text := t.GetKey()
@@ -34,7 +23,7 @@ func (a *app) nodeTaint() *cobra.Command {
 		"A taint is key=value:effect. With keep_off (default) nothing new is placed on the node that does not tolerate the taint; with avoid only what fits nowhere else. "+
 			"What runs there goes on. These taints stay with the node when its agent starts anew; others come from the agent's configuration (agent.taints).", nil)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		taints, err := parseTaints(add)
+		taints, err := config.ParseTaints(add)
 		if err != nil {
 			return err
 		}

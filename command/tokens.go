@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"path/filepath"
@@ -10,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/internal/identity"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -54,9 +56,9 @@ func (a *app) tokenCreate() *cobra.Command {
 func tokenStatus(t *berthv1.Token) string {
 	switch now := time.Now(); {
 	case t.GetRevokeTime() != nil:
-		return "revoked " + ago(t.GetRevokeTime(), now)
+		return "revoked " + ui.Ago(t.GetRevokeTime(), now)
 	case !t.ActiveAt(now):
-		return "expired " + ago(t.GetExpireTime(), now)
+		return "expired " + ui.Ago(t.GetExpireTime(), now)
 	}
 	return "expires " + t.EndTime().Local().Format("2006-01-02 15:04 MST")
 }
@@ -76,10 +78,10 @@ func (a *app) tokenList() *cobra.Command {
 			return err
 		}
 		return showList(a, &o, tokens, func() error {
-			t := newTable(column{title: "ID"}, column{title: "NAME", shrink: 12}, column{title: "POLICIES", shrink: 12},
-				column{title: "STATUS"}, column{title: "CREATED BY", drop: 1})
+			t := ui.NewTable(ui.Column{Title: "ID"}, ui.Column{Title: "NAME", Shrink: 12}, ui.Column{Title: "POLICIES", Shrink: 12},
+				ui.Column{Title: "STATUS"}, ui.Column{Title: "CREATED BY", Drop: 1})
 			for _, token := range tokens {
-				t.add(token.GetId(), token.GetName(), strings.Join(token.GetPolicies(), ","), tokenStatus(token), oneLine(token.GetCreatedBy()))
+				t.Add(token.GetId(), token.GetName(), strings.Join(token.GetPolicies(), ","), tokenStatus(token), ui.OneLine(token.GetCreatedBy()))
 			}
 			return a.table(t)
 		})
@@ -95,7 +97,7 @@ func (a *app) tokenRevoke() *cobra.Command {
 			return err
 		}
 		id, _ := identity.TokenID(args[0])
-		token, err := c.Auth.RevokeToken(ctx, &berthv1.RevokeTokenRequest{TokenId: or(id, args[0])})
+		token, err := c.Auth.RevokeToken(ctx, &berthv1.RevokeTokenRequest{TokenId: cmp.Or(id, args[0])})
 		if err == nil {
 			a.printf("Revoked token %s (%s).\n", token.GetId(), token.GetName())
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/ui"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -36,9 +37,9 @@ func (a *app) varList() *cobra.Command {
 			return err
 		}
 		return showList(a, &o, list, func() error {
-			t := newTable(column{title: "VARIABLE", shrink: 12}, column{title: "NAMESPACE", drop: 2}, column{title: "KEYS", shrink: 10}, column{title: "CHANGED", drop: 1})
+			t := ui.NewTable(ui.Column{Title: "VARIABLE", Shrink: 12}, ui.Column{Title: "NAMESPACE", Drop: 2}, ui.Column{Title: "KEYS", Shrink: 10}, ui.Column{Title: "CHANGED", Drop: 1})
 			for _, v := range list {
-				t.add(v.GetName(), v.GetNamespace(), strings.Join(sortedKeys(v.GetItems()), " "), ago(v.GetModifyTime(), time.Now()))
+				t.Add(v.GetName(), v.GetNamespace(), strings.Join(sortedKeys(v.GetItems()), " "), ui.Ago(v.GetModifyTime(), time.Now()))
 			}
 			return a.table(t)
 		})
@@ -69,9 +70,9 @@ func (a *app) varGet() *cobra.Command {
 			return nil
 		}
 		return a.show(&o, v, func() error {
-			a.printf("%s  revision %d  changed %s\n", a.paint(strong, v.GetName()), v.GetModifyRevision(), ago(v.GetModifyTime(), time.Now()))
+			a.printf("%s  revision %d  changed %s\n", a.paint(ui.Bold, v.GetName()), v.GetModifyRevision(), ui.Ago(v.GetModifyTime(), time.Now()))
 			for _, k := range sortedKeys(v.GetItems()) {
-				a.printf("%s = %s\n", k, oneLine(v.GetItems()[k]))
+				a.printf("%s = %s\n", k, ui.OneLine(v.GetItems()[k]))
 			}
 			return nil
 		})
@@ -127,7 +128,7 @@ func (a *app) itemsOf(pairs []string) (map[string]string, error) {
 		if file, ok := strings.CutPrefix(value, "@"); ok {
 			data, err := a.readValue(file)
 			if err != nil {
-				return nil, problem.New(problem.Invalid, key, "the value cannot be read: %w", unpath(err))
+				return nil, problem.New(problem.Invalid, key, "the value cannot be read: %w", ui.PathCause(err))
 			}
 			value = string(data)
 		}

@@ -1,12 +1,14 @@
 package command
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/command/internal/ui"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -63,14 +65,14 @@ func (a *app) volumeList() *cobra.Command {
 				a.note("No volumes found. Create one with: berth volume create NAME")
 				return nil
 			}
-			t := newTable(column{title: "VOLUME", shrink: 12}, column{title: "NAMESPACE", drop: 2}, column{title: "TYPE", drop: 1},
-				column{title: "NODE", shrink: 8}, column{title: "STATUS"}, column{title: "USED BY", shrink: 10})
+			t := ui.NewTable(ui.Column{Title: "VOLUME", Shrink: 12}, ui.Column{Title: "NAMESPACE", Drop: 2}, ui.Column{Title: "TYPE", Drop: 1},
+				ui.Column{Title: "NODE", Shrink: 8}, ui.Column{Title: "STATUS"}, ui.Column{Title: "USED BY", Shrink: 10})
 			for _, v := range list {
 				var users []string
 				for _, claim := range v.GetClaims() {
 					users = append(users, claim.GetAllocName())
 				}
-				t.add(v.GetName(), or(v.GetNamespace(), "*"), v.GetType(), v.GetNodeName(), word(v.GetStatus().String()), strings.Join(users, " "))
+				t.Add(v.GetName(), cmp.Or(v.GetNamespace(), "*"), v.GetType(), v.GetNodeName(), ui.Status(v.GetStatus().String()), strings.Join(users, " "))
 			}
 			return a.table(t)
 		})
@@ -100,25 +102,25 @@ func (a *app) volumeStatus() *cobra.Command {
 }
 
 func (a *app) printVolume(v *berthv1.Volume) error {
-	a.printf("%s  %s volume  %s\n", a.paint(strong, v.GetName()), v.GetType(), v.GetStatus())
+	a.printf("%s  %s volume  %s\n", a.paint(ui.Bold, v.GetName()), v.GetType(), v.GetStatus())
 	if v.GetStatusReason() != "" {
-		a.printf("Reason   %s\n", oneLine(v.GetStatusReason()))
+		a.printf("Reason   %s\n", ui.OneLine(v.GetStatusReason()))
 	}
-	a.printf("Node     %s (%s)\nPath     %s\n", v.GetNodeName(), shortID(v.GetNodeId()), oneLine(v.GetPath()))
+	a.printf("Node     %s (%s)\nPath     %s\n", v.GetNodeName(), ui.ShortID(v.GetNodeId()), ui.OneLine(v.GetPath()))
 	if v.GetReadOnly() {
 		a.printf("Access   read-only\n")
 	}
 	if v.GetCreateTime() != nil {
-		a.printf("Created  %s\n", ago(v.GetCreateTime(), time.Now()))
+		a.printf("Created  %s\n", ui.Ago(v.GetCreateTime(), time.Now()))
 	}
 	if len(v.GetClaims()) == 0 {
 		a.printf("\nNot in use.\n")
 		return nil
 	}
 	a.printf("\n")
-	t := newTable(column{title: "ALLOC"}, column{title: "NAME", shrink: 12}, column{title: "NAMESPACE", drop: 1}, column{title: "ACCESS"})
+	t := ui.NewTable(ui.Column{Title: "ALLOC"}, ui.Column{Title: "NAME", Shrink: 12}, ui.Column{Title: "NAMESPACE", Drop: 1}, ui.Column{Title: "ACCESS"})
 	for _, claim := range v.GetClaims() {
-		t.add(shortID(claim.GetAllocId()), claim.GetAllocName(), claim.GetNamespace(), claim.GetAccess())
+		t.Add(ui.ShortID(claim.GetAllocId()), claim.GetAllocName(), claim.GetNamespace(), claim.GetAccess())
 	}
 	return a.table(t)
 }

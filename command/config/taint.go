@@ -19,3 +19,16 @@ func ParseTaint(text string) (*berthv1.Taint, error) {
 	}
 	return &berthv1.Taint{Key: key, Value: value, Effect: berthv1.Taint_Effect(n)}, nil
 }
+
+// ParseTaints calls ParseTaint for each element of texts.
+func ParseTaints(texts []string) ([]*berthv1.Taint, error) {
+	var taints []*berthv1.Taint
+	for _, text := range texts {
+		t, err := ParseTaint(text)
+		if err != nil {
+			return nil, err
+		}
+		taints = append(taints, t)
+	}
+	return taints, nil
+}

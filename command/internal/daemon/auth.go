@@ -1,6 +1,7 @@
-package command
+package daemon
 
 import (
+	"cmp"
 	"crypto/x509"
 	"io"
 	"os"
@@ -38,11 +39,11 @@ func (d *daemon) authConfig() (auth api.AuthConfig, err error) {
 			return auth, err
 		}
 	}
-	log, err := openAuditLog(or(cfg.AuditFile, filepath.Join(d.cfg.DataDir, "server", "audit.log")))
+	log, err := openAuditLog(cmp.Or(cfg.AuditFile, filepath.Join(d.cfg.DataDir, "server", "audit.log")))
 	if err != nil {
 		return auth, problem.New(problem.Invalid, "auth.audit_file", "cannot open the audit log: %w", err)
 	}
-	d.undo = append(d.undo, func() { _ = log.Close() })
+	d.cleanups = append(d.cleanups, func() { _ = log.Close() })
 	auth.Audit = log
 	return auth, nil
 }
@@ -68,7 +69,7 @@ func oidcConfig(cfg config.OIDC) (*api.OIDCConfig, error) {
 		Groups: map[string][]string{},
 	}
 	for group, policies := range cfg.Groups {
-		c.Groups[group] = commaList(policies)
+		c.Groups[group] = strings.Fields(strings.ReplaceAll(policies, ",", " "))
 	}
 	if cfg.ClientSecretFile != "" {
 		secret, err := os.ReadFile(cfg.ClientSecretFile)
@@ -88,5 +89,3 @@ func oidcConfig(cfg config.OIDC) (*api.OIDCConfig, error) {
 	}
 	return c, nil
 }
-
-func commaList(s string) []string { return strings.Fields(strings.ReplaceAll(s, ",", " ")) }

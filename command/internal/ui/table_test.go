@@ -1,4 +1,4 @@
-package command
+package ui
 
 import (
 	"strings"
@@ -10,18 +10,18 @@ import (
 	"pgregory.net/rapid"
 )
 
-func noPaint(_ style, text string) string { return text }
+func noPaint(_ Style, s string) string { return s }
 
-func draw(t *table, width int) string {
+func draw(t *Table, width int) string {
 	var b strings.Builder
-	_ = t.render(&b, width, noPaint)
+	_ = t.Render(&b, width, noPaint)
 	return b.String()
 }
 
 func TestTable(t *testing.T) {
-	tab := newTable(column{title: "ID"}, column{title: "NAME", shrink: 5}, column{title: "N", right: true, drop: 1}, column{title: "EMPTY", drop: 3}, column{title: "NOTE", drop: 2, shrink: 4})
-	tab.add("aaaa", "a-long-name", 1, "", "some words\nmore")
-	tab.add("bb", "b", 200, "", "")
+	tab := NewTable(Column{Title: "ID"}, Column{Title: "NAME", Shrink: 5}, Column{Title: "N", Right: true, Drop: 1}, Column{Title: "EMPTY", Drop: 3}, Column{Title: "NOTE", Drop: 2, Shrink: 4})
+	tab.Add("aaaa", "a-long-name", 1, "", "some words\nmore")
+	tab.Add("bb", "b", 200, "", "")
 	for _, c := range []struct {
 		width int
 		want  string
@@ -54,20 +54,20 @@ bb    b
 	}
 }
 
-// TestTableFits: a table with room for its undroppable columns never exceeds the width,
-// and no row is lost.
+// TestTableFits checks that a table keeps every row and stays within the width, provided that its
+// undroppable columns fit.
 func TestTableFits(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(1, 6).Draw(t, "columns")
-		tab := newTable()
+		tab := NewTable()
 		for i := range n {
-			c := column{title: rapid.StringMatching(`[A-Z]{1,6}`).Draw(t, "title"), drop: rapid.IntRange(0, 4).Draw(t, "drop"), shrink: rapid.IntRange(0, 5).Draw(t, "shrink"), right: rapid.Bool().Draw(t, "right")}
+			c := Column{Title: rapid.StringMatching(`[A-Z]{1,6}`).Draw(t, "title"), Drop: rapid.IntRange(0, 4).Draw(t, "drop"), Shrink: rapid.IntRange(0, 5).Draw(t, "shrink"), Right: rapid.Bool().Draw(t, "right")}
 			if i == 0 {
-				c.drop, c.shrink = 0, 1
+				c.Drop, c.Shrink = 0, 1
 			} else {
-				c.drop++
+				c.Drop++
 			}
-			tab.columns = append(tab.columns, c)
+			tab.Columns = append(tab.Columns, c)
 		}
 		rows := rapid.IntRange(0, 5).Draw(t, "rows")
 		for range rows {
@@ -75,7 +75,7 @@ func TestTableFits(t *testing.T) {
 			for i := range values {
 				values[i] = rapid.String().Draw(t, "cell")
 			}
-			tab.add(values...)
+			tab.Add(values...)
 		}
 		width := rapid.IntRange(6, 60).Draw(t, "width")
 		lines := strings.Split(strings.TrimSuffix(draw(tab, width), "\n"), "\n")
@@ -90,29 +90,29 @@ func TestTableFits(t *testing.T) {
 	})
 }
 
-func TestWords(t *testing.T) {
+func TestFormat(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	for d, want := range map[time.Duration]string{
 		0: "just now", 5 * time.Second: "5s ago", 3*time.Minute + 59*time.Second: "3m ago", 47 * time.Hour: "47h ago", 72 * time.Hour: "3d ago", -90 * time.Second: "in 1m",
 	} {
-		if got := ago(timestamppb.New(now.Add(-d)), now); got != want {
+		if got := Ago(timestamppb.New(now.Add(-d)), now); got != want {
 			t.Errorf("%v: %q, want %q", d, got, want)
 		}
 	}
-	if got := ago(nil, now); got != "-" {
+	if got := Ago(nil, now); got != "-" {
 		t.Error(got)
 	}
 	for n, want := range map[uint64]string{0: "0 B", 1023: "1023 B", 1 << 20: "1 MiB", 1536 << 20: "1.5 GiB", 1 << 50: "1 PiB"} {
-		if got := bytesIn(n); got != want {
+		if got := Bytes(n); got != want {
 			t.Errorf("%d: %q, want %q", n, got, want)
 		}
 	}
-	for want, got := range map[string]string{"1 node": count(1, "node"), "0 nodes": count(0, "node"), "2 entries": count(2, "entry"), "3 keys": count(3, "key")} {
+	for want, got := range map[string]string{"1 node": Count(1, "node"), "0 nodes": Count(0, "node"), "2 entries": Count(2, "entry"), "3 keys": Count(3, "key")} {
 		if got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}
-	if got := wrap("one two three four", 9, "  "); got != "one two\n  three\n  four" {
+	if got := Wrap("one two three four", 9, "  "); got != "one two\n  three\n  four" {
 		t.Errorf("%q", got)
 	}
 }

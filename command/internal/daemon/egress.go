@@ -1,4 +1,4 @@
-package command
+package daemon
 
 import (
 	"github.com/berthd/berth/command/config"

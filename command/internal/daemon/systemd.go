@@ -1,11 +1,11 @@
-package command
+package daemon
 
 import (
 	"net"
 )
 
-// notifySystemd tells systemd how the service is, if it asked to be told (Type=notify):
-// NOTIFY_SOCKET names a datagram socket. That it does not listen is no reason to fail.
+// notifySystemd sends a state to the datagram socket in NOTIFY_SOCKET (Type=notify), if that is
+// set. Errors are ignored.
 func notifySystemd(getenv func(string) string, state string) {
 	name := getenv("NOTIFY_SOCKET")
 	if name == "" {

@@ -1,6 +1,7 @@
-package command
+package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -11,19 +12,19 @@ import (
 	"github.com/berthd/berth/server"
 )
 
-// reload applies what can be changed while running, and says what needs a restart.
+// reload applies the reloadable settings and logs those that need a restart.
 func (d *daemon) reload(ctx context.Context) {
-	next, err := d.flags.load(d.app.Getenv)
+	next, err := d.opts.Load()
 	if err != nil {
-		d.log.Error("the configuration was not reloaded: it is wrong", "error", problem.From(err).Error())
+		d.log.Error("cannot reload the configuration", "error", problem.From(err).Error())
 		var found *jobspec.Errors
 		if errors.As(err, &found) {
-			d.app.printError(err)
+			d.opts.PrintError(err)
 		}
 		return
 	}
-	// What compose filled in is no difference.
-	next.Name, next.DataDir = or(next.Name, d.cfg.Name), or(next.DataDir, d.cfg.DataDir)
+	// Defaults that assemble filled in are not differences.
+	next.Name, next.DataDir = cmp.Or(next.Name, d.cfg.Name), cmp.Or(next.DataDir, d.cfg.DataDir)
 	var applied, restart []string
 	for _, diff := range d.cfg.Differences(next) {
 		switch diff.Path {
@@ -32,13 +33,13 @@ func (d *daemon) reload(ctx context.Context) {
 			d.cfg.LogLevel = next.LogLevel
 		case "server.join":
 			if err := d.join(ctx, config.WithPort(next.Server.Join, config.PortGossip)); err != nil {
-				d.log.Error("the servers to join did not answer", "error", problem.From(err).Error())
+				d.log.Error("cannot join the configured servers", "error", problem.From(err).Error())
 			}
 			d.cfg.Server.Join = next.Server.Join
 		case "agent.meta", "agent.taints":
 			d.cfg.Agent.Meta, d.cfg.Agent.Taints = next.Agent.Meta, next.Agent.Taints
-			if taints, err := parseTaints(next.Agent.Taints); err == nil && d.setWords != nil { // they were checked when they were read
-				d.setWords(next.Agent.Meta, taints)
+			if taints, err := config.ParseTaints(next.Agent.Taints); err == nil && d.reconfigure != nil { // validated by Load
+				d.reconfigure(next.Agent.Meta, taints)
 			}
 		default:
 			restart = append(restart, diff.Path)
@@ -46,10 +47,10 @@ func (d *daemon) reload(ctx context.Context) {
 		}
 		applied = append(applied, diff.Path)
 	}
-	d.log.Info("the configuration was reloaded", "applied", strings.Join(applied, " "), "needs_restart", strings.Join(restart, " "))
+	d.log.Info("configuration reloaded", "applied", strings.Join(applied, " "), "needs_restart", strings.Join(restart, " "))
 }
 
-// join makes this process's server contact other servers.
+// join makes the in-process server contact other servers.
 func (d *daemon) join(ctx context.Context, addresses []string) error {
 	s, ok := d.server.(*server.Server)
 	if !ok || len(addresses) == 0 {

@@ -1,4 +1,4 @@
-package command
+package daemon
 
 import (
 	"context"
@@ -24,7 +24,7 @@ func newContainer(d *daemon) (drivers.Driver, error) {
 			MaxAge: c.ImageMaxAge, MaxDiskPercent: c.ImageGCThreshold, Egress: egressPolicy(d.cfg),
 		},
 	}
-	if len(c.ImageDirs) == 0 && d.flags.dev {
+	if len(c.ImageDirs) == 0 && d.opts.Dev {
 		cfg.Images.ArchiveDirs = []string{"/"}
 	}
 	if len(c.CertsDirs) == 0 {
@@ -39,7 +39,7 @@ func newContainer(d *daemon) (drivers.Driver, error) {
 	}
 	_, err = os.Stat(dir)
 	wasPrivate := err == nil // its containers may still be running
-	if c.Private || d.flags.dev && c.Socket == "" && (wasPrivate || !container.Listening(container.DefaultSocket)) {
+	if c.Private || d.opts.Dev && c.Socket == "" && (wasPrivate || !container.Listening(container.DefaultSocket)) {
 		cfg.PrivateDir = dir
 	}
 	driver, err := container.New(cfg)
@@ -49,6 +49,6 @@ func newContainer(d *daemon) (drivers.Driver, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = driver.Run(ctx) })
-	d.undo = append(d.undo, wg.Wait, cancel)
+	d.cleanups = append(d.cleanups, wg.Wait, cancel)
 	return driver, nil
 }

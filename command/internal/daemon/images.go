@@ -1,12 +1,12 @@
-package command
+package daemon
 
 import (
 	"context"
 	"io"
 )
 
-// clusterImages gives a driver, which is made before the agent is and may not know it, the
-// images that the cluster keeps.
+// clusterImages gives a driver access to the cluster's images. It looks the agent up on each call,
+// because drivers are created first and must not import it.
 type clusterImages struct{ d *daemon }
 
 // Resolve implements image.Cluster.

@@ -1,7 +1,8 @@
-package command
+package daemon
 
 import (
 	"maps"
+	"net/netip"
 	"path/filepath"
 	"slices"
 
@@ -15,8 +16,8 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// makeAgent opens the agent's store.
-func (d *daemon) makeAgent() error {
+// newAgent creates the agent and opens its store.
+func (d *daemon) newAgent() error {
 	cfg := d.cfg
 	dir, err := filepath.Abs(cfg.DataDir)
 	if err != nil {
@@ -24,12 +25,12 @@ func (d *daemon) makeAgent() error {
 	}
 	servers := config.WithPort(cfg.Agent.Servers, config.PortGRPC)
 	if d.grpcAddress != "" {
-		// The server of this process first: it is there when nothing else is.
+		// Prefer the in-process server, which is always reachable.
 		servers = append([]string{d.grpcAddress}, servers...)
 	}
 	if len(servers) == 0 {
-		return problem.New(problem.Invalid, "agent.servers", "the agent knows no server").
-			WithRemedy("name one by -servers, BERTH_AGENT_SERVERS or agent { servers = [...] }; for a first look: berth agent -dev")
+		return problem.New(problem.Invalid, "agent.servers", "no servers are configured").
+			WithRemedy("set -servers, BERTH_AGENT_SERVERS or agent { servers = [...] }, or try Berth out with `berth agent -dev`")
 	}
 	tlsConfig, certificate, err := d.agentTLS()
 	if err != nil {
@@ -39,42 +40,42 @@ func (d *daemon) makeAgent() error {
 	if err != nil {
 		return err
 	}
-	outside, err := d.makePlugins()
+	external, err := d.loadPlugins()
 	if err != nil {
 		return err
 	}
-	for _, plugin := range outside {
+	for _, plugin := range external {
 		all = append(slices.DeleteFunc(all, func(d drivers.Driver) bool { return d.Info().Name == plugin.Info().Name }), plugin)
 	}
 	names := agent.DNS{Address: cfg.Agent.DNS.Address, TTL: cfg.Agent.DNS.TTL}
 	if cfg.Agent.DNS.Disabled {
 		names.Address = ""
 	}
-	taints, err := parseTaints(cfg.Agent.Taints)
+	taints, err := config.ParseTaints(cfg.Agent.Taints)
 	if err != nil {
 		return err
 	}
 	backups := cfg.Agent.Backups
-	if len(backups) == 0 && d.flags.dev {
+	if len(backups) == 0 && d.opts.Dev {
 		backups = []string{filepath.Join(dir, "backups")}
 	}
 	a, err := agent.New(agent.Config{
-		Devices: agentDevices(cfg.Agent.Devices, d.flags.fakeHardware),
+		Devices: Devices(cfg.Agent.Devices, d.opts.FakeHardware),
 		DataDir: dir, Name: cfg.Name, Region: cfg.Region, Pool: cfg.Agent.Pool, Meta: cfg.Agent.Meta, Taints: taints,
 		Servers: servers, TLS: tlsConfig, Certificate: certificate, Logger: d.log, Drivers: all,
 		Reserved: d.reserved(),
 		Address:  cfg.Agent.Address, MinPort: uint32(cfg.Agent.MinPort), MaxPort: uint32(cfg.Agent.MaxPort),
 		Disk:    agent.DiskPolicy{Enforce: cfg.Agent.Disk.Enforce, MinFreeMiB: uint64(cfg.Agent.Disk.MinFree)},
 		Network: agent.Network(cfg.Agent.Network),
-		Version: Version, MaxDeadAllocs: cfg.Agent.MaxDead, DNS: names, Backups: backups, Storage: cfg.Agent.Storage,
+		Version: d.opts.Version.GetVersion(), MaxDeadAllocs: cfg.Agent.MaxDead, DNS: names, Backups: backups, Storage: cfg.Agent.Storage,
 		HostVolumes: cfg.Agent.HostVolumes, Egress: egressPolicy(cfg),
 	})
 	if err != nil {
 		return err
 	}
 	d.agent, d.images = a, a.Images
-	d.setWords = a.Reconfigure
-	if d.flags.dev {
+	d.reconfigure = a.Reconfigure
+	if d.opts.Dev {
 		d.stopWorkloads = a.StopWorkloads
 	}
 	return nil
@@ -90,7 +91,7 @@ func (d *daemon) reserved() agent.Reserved {
 	return agent.Reserved{CPUs: r.CPUs, MemoryMiB: uint64(r.Memory), DiskMiB: uint64(r.Disk), Ports: ports}
 }
 
-// builtin makes each driver that this program has.
+// builtin holds the constructors of the built-in drivers.
 var builtin = map[string]func(*daemon) (drivers.Driver, error){
 	"mock": func(*daemon) (drivers.Driver, error) { return mock.New(mock.NewHost()), nil },
 	"exec": func(d *daemon) (drivers.Driver, error) { return exec.New(exec.Config{Log: d.log}), nil },
@@ -106,8 +107,8 @@ func newQemu(d *daemon) (drivers.Driver, error) {
 	}
 	q := d.cfg.Agent.Qemu
 	dirs := q.ImageDirs
-	if len(dirs) == 0 && d.flags.dev {
-		dirs = []string{"/"} // whoever can ask a cluster on loopback can read these files anyway
+	if len(dirs) == 0 && d.opts.Dev {
+		dirs = []string{"/"} // clients of a dev cluster are local, and can read these files anyway
 	}
 	ports := qemu.PortRange{Min: q.MigrationMinPort, Max: q.MigrationMaxPort}
 	return qemu.New(qemu.Config{User: q.User, MigrationPorts: ports, Log: d.log, Images: image.Config{
@@ -121,7 +122,7 @@ func (d *daemon) drivers() ([]drivers.Driver, error) {
 	names := d.cfg.Agent.Drivers
 	if len(names) == 0 {
 		names = []string{"container", "exec", "qemu"}
-		if d.flags.dev {
+		if d.opts.Dev {
 			names = append(names, "mock")
 		}
 	}
@@ -129,7 +130,7 @@ func (d *daemon) drivers() ([]drivers.Driver, error) {
 	for _, name := range names {
 		newDriver := builtin[name]
 		if newDriver == nil {
-			return nil, problem.New(problem.Invalid, "agent.drivers", "this program has no driver %q; it has %q", name, slices.Sorted(maps.Keys(builtin)))
+			return nil, problem.New(problem.Invalid, "agent.drivers", "unknown driver %q; the built-in drivers are %q", name, slices.Sorted(maps.Keys(builtin)))
 		}
 		driver, err := newDriver(d)
 		if err != nil {
@@ -138,4 +139,20 @@ func (d *daemon) drivers() ([]drivers.Driver, error) {
 		all = append(all, driver)
 	}
 	return all, nil
+}
+
+// Devices converts the devices block to the agent's configuration.
+func Devices(c config.Devices, fakeProfile string) *agent.Devices {
+	d := &agent.Devices{
+		Include: c.Include, Exclude: c.Exclude, KubeletPluginDir: c.KubeletPluginDir, NVIDIADriverRoot: c.NVIDIADriverRoot,
+		FatalXids: c.FatalXids, MetricsAddress: c.MetricsAddress, FakeProfile: fakeProfile,
+	}
+	for _, pf := range c.SRIOV {
+		first, _ := netip.ParsePrefix(pf.FirstAddress)
+		d.SRIOV = append(d.SRIOV, agent.SRIOV{
+			Name: pf.Name, VFs: pf.VFs, Network: pf.Network, VLAN: pf.VLAN, RateMbit: pf.RateMbit, MTU: pf.MTU,
+			Trust: pf.Trust, DisableSpoofCheck: pf.DisableSpoofCheck, FirstAddress: first,
+		})
+	}
+	return d
 }

@@ -1,4 +1,4 @@
-package command
+package daemon
 
 import (
 	"crypto/tls"
@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/berthd/berth/command/config"
 	"github.com/berthd/berth/problem"
 	"github.com/berthd/berth/server"
@@ -17,8 +19,8 @@ import (
 	"github.com/berthd/berth/server/dispatch"
 )
 
-// makeServer opens the server's ports and stores.
-func (d *daemon) makeServer() error {
+// newServer opens the server's ports and stores.
+func (d *daemon) newServer() error {
 	cfg := d.cfg
 	serverTLS, clientTLS, err := d.loadTLS()
 	if err != nil {
@@ -32,7 +34,7 @@ func (d *daemon) makeServer() error {
 	if err != nil {
 		return err
 	}
-	reached, err := advertised(cfg, listeners)
+	reached, err := Advertised(cfg, listeners)
 	if err != nil {
 		return err
 	}
@@ -41,7 +43,7 @@ func (d *daemon) makeServer() error {
 	if err != nil {
 		return err
 	}
-	version := build()
+	version := proto.CloneOf(d.opts.Version)
 	version.Region = cfg.Region
 	server.TuneGC()
 	s, err := server.New(server.Config{
@@ -50,7 +52,7 @@ func (d *daemon) makeServer() error {
 			Name: cfg.Name, Cluster: cfg.Region, DataDir: cfg.DataDir + "/server",
 			Listener: listeners["raft"], RaftAdvertise: reached.Raft, ServerTLS: serverTLS, ClientTLS: clientTLS,
 			GossipBind: cfg.Listen(cfg.Addresses.Gossip, cfg.Ports.Gossip), GossipAdvertise: reached.Gossip, GossipKey: key,
-			GRPCAddress: reached.GRPC, HTTPAddress: reached.HTTP, Version: Version,
+			GRPCAddress: reached.GRPC, HTTPAddress: reached.HTTP, Version: version.GetVersion(),
 			BootstrapExpect: cfg.Server.BootstrapExpect, Join: config.WithPort(cfg.Server.Join, config.PortGossip),
 			Timing: consensus.Timing{DeadGrace: cfg.Server.DeadServerGrace},
 		},
@@ -78,7 +80,7 @@ func (d *daemon) listenAll(hasKeys, hasTLS bool) (_ map[string]net.Listener, err
 		if listeners[l.name], err = listen(l.name, cfg.Listen(l.address, l.port)); err != nil {
 			return nil, err
 		}
-		d.undo = append(d.undo, func() { _ = listeners[l.name].Close() })
+		d.cleanups = append(d.cleanups, func() { _ = listeners[l.name].Close() })
 	}
 	if exposed := exposedPorts(cfg, hasKeys, hasTLS); len(exposed) > 0 {
 		d.log.Warn("INSECURE: these ports accept unauthenticated connections from other hosts, which can then take control of the cluster",
@@ -87,31 +89,30 @@ func (d *daemon) listenAll(hasKeys, hasTLS bool) (_ map[string]net.Listener, err
 	return listeners, nil
 }
 
-// listen opens a port, and says what to do when it is taken.
+// listen opens a TCP listener and explains common failures.
 func listen(name, address string) (net.Listener, error) {
 	l, err := net.Listen("tcp", address)
 	switch {
 	case err == nil:
 		return l, nil
 	case errors.Is(err, syscall.EADDRINUSE):
-		return nil, problem.New(problem.Conflict, address, "another process listens on the %s port already", name).
-			WithRemedy("stop it, or choose another by -%s-addr or ports { %s = ... }", name, name)
+		return nil, problem.New(problem.Conflict, address, "the %s port is already in use", name).
+			WithRemedy("stop the process that uses it, or choose another port with -%s-addr or ports { %s = ... }", name, name)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return nil, problem.New(problem.Invalid, address, "this host has no such address").
-			WithRemedy("set bind, or addresses { %s = ... }, to one that `ip address` shows", name)
+		return nil, problem.New(problem.Invalid, address, "the address is not assigned to this host").
+			WithRemedy("set bind or addresses { %s = ... } to an address that `ip address` lists", name)
 	}
-	return nil, problem.New(problem.Invalid, address, "the %s port cannot be opened: %w", name, err)
+	return nil, problem.New(problem.Invalid, address, "cannot open the %s port: %w", name, err)
 }
 
-// advertised are the addresses by which others reach this server: those of the
-// configuration, else those that it listens on, else, where that is every address of
-// the host, one that others can route to.
-func advertised(cfg *config.Config, listeners map[string]net.Listener) (config.Endpoints, error) {
+// Advertised returns the addresses at which other hosts reach this server. Configured addresses
+// take precedence over listen addresses. A wildcard is replaced by a routable address of the host.
+func Advertised(cfg *config.Config, listeners map[string]net.Listener) (config.Endpoints, error) {
 	var reached config.Endpoints
 	for _, e := range []struct {
-		name, told, bound string
-		port              int
-		into              *string
+		name, configured, bound string
+		port                    int
+		into                    *string
 	}{
 		{"http", cfg.Advertise.HTTP, cfg.Listen(cfg.Addresses.HTTP, cfg.Ports.HTTP), cfg.Ports.HTTP, &reached.HTTP},
 		{"grpc", cfg.Advertise.GRPC, cfg.Listen(cfg.Addresses.GRPC, cfg.Ports.GRPC), cfg.Ports.GRPC, &reached.GRPC},
@@ -128,13 +129,13 @@ func advertised(cfg *config.Config, listeners map[string]net.Listener) (config.E
 		if ip := net.ParseIP(host); ip != nil && ip.IsUnspecified() {
 			host = hostAddress()
 		}
-		if h, p, err := net.SplitHostPort(e.told); err == nil {
+		if h, p, err := net.SplitHostPort(e.configured); err == nil {
 			host, port = h, p
-		} else if e.told != "" {
-			host = e.told
+		} else if e.configured != "" {
+			host = e.configured
 		}
 		if host == "" {
-			return reached, problem.New(problem.Invalid, "advertise."+e.name, "this host has no address that others could reach").
+			return reached, problem.New(problem.Invalid, "advertise."+e.name, "this host has no routable address to advertise").
 				WithRemedy("set advertise { %s = \"host\" }", e.name)
 		}
 		*e.into = net.JoinHostPort(host, port)
@@ -142,8 +143,7 @@ func advertised(cfg *config.Config, listeners map[string]net.Listener) (config.E
 	return reached, nil
 }
 
-// hostAddress is an address of this host that is not loopback, a private one before
-// others; "" when there is none.
+// hostAddress returns a non-loopback address of this host, preferably private IPv4, or "".
 func hostAddress() string {
 	addresses, _ := net.InterfaceAddrs()
 	found := ""
@@ -168,7 +168,8 @@ func isLoopback(address string) bool {
 	return err == nil && (host == "localhost" || ip != nil && ip.IsLoopback())
 }
 
-// loadTLS reads the certificates that the configuration names; nil, nil: there are none.
+// loadTLS loads the certificates of the tls block. It returns nil configurations if there are
+// none.
 func (d *daemon) loadTLS() (serverTLS, clientTLS *tls.Config, err error) {
 	files := d.cfg.TLS
 	if files.CertFile == "" && files.CAFile == "" {
@@ -185,7 +186,7 @@ func (d *daemon) loadTLS() (serverTLS, clientTLS *tls.Config, err error) {
 	return serverTLS, clientTLS, nil
 }
 
-// clientTLS is how this process calls servers; nil: without TLS.
+// clientTLS returns the TLS configuration for dialing servers, or nil for plaintext.
 func (d *daemon) clientTLS() (*tls.Config, error) {
 	files := d.cfg.TLS
 	if files.CAFile == "" && files.CertFile == "" {
@@ -199,7 +200,7 @@ func (d *daemon) clientTLS() (*tls.Config, error) {
 		}
 		cfg.RootCAs = x509.NewCertPool()
 		if !cfg.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, problem.New(problem.Invalid, "tls.ca_file", "there is no PEM certificate in %s", files.CAFile)
+			return nil, problem.New(problem.Invalid, "tls.ca_file", "%s contains no PEM certificate", files.CAFile)
 		}
 	}
 	if files.CertFile != "" {

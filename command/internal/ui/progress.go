@@ -1,0 +1,115 @@
+package ui
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"time"
+)
+
+// Stage is one line of progress.
+type Stage struct {
+	Label       string
+	Done, Total int
+	Detail      string
+}
+
+// Progress displays stages as they advance. It redraws them in place on a terminal, and otherwise
+// appends lines, so that a log stays readable.
+type Progress struct {
+	out   io.Writer
+	live  bool // redraw in place
+	width int
+	began time.Time
+
+	stages []Stage
+	// changed holds the time of each stage's last change, relative to began.
+	changed     []time.Duration
+	drawn       int // lines currently on the screen
+	lastPrinted time.Duration
+}
+
+// NewProgress returns a Progress that writes to out, the standard output that term describes.
+func NewProgress(out io.Writer, term Terminal) *Progress {
+	return &Progress{out: out, live: term.Out, width: term.Width, began: time.Now(), lastPrinted: -time.Hour}
+}
+
+// Live reports whether the stages are redrawn in place.
+func (p *Progress) Live() bool { return p.live }
+
+// Update displays the current state of the stages.
+func (p *Progress) Update(stages []Stage) {
+	now := time.Since(p.began)
+	changed := make([]time.Duration, len(stages))
+	var updated []Stage
+	for i, s := range stages {
+		changed[i] = now
+		if i < len(p.stages) && p.stages[i] == s {
+			changed[i] = p.changed[i]
+			continue
+		}
+		updated = append(updated, s)
+	}
+	p.stages, p.changed = stages, changed
+	if p.live {
+		p.Redraw()
+		return
+	}
+	// Without a terminal, print completed stages immediately and others every few seconds.
+	for _, s := range updated {
+		if s.Done < s.Total && now-p.lastPrinted < 3*time.Second {
+			continue
+		}
+		if s.Done == 0 && s.Total > 0 {
+			continue
+		}
+		p.lastPrinted = now
+		fmt.Fprintln(p.out, p.line(s, now))
+	}
+}
+
+// Redraw draws all stages again, which advances their timers. Call it only if Live is true.
+func (p *Progress) Redraw() {
+	var b strings.Builder
+	p.erase(&b)
+	for i, s := range p.stages {
+		at := p.changed[i]
+		if s.Done < s.Total {
+			at = time.Since(p.began) // in progress
+		}
+		b.WriteString(Truncate(p.line(s, at), p.width) + "\n")
+	}
+	p.drawn = len(p.stages)
+	_, _ = io.WriteString(p.out, b.String())
+}
+
+func (p *Progress) erase(b *strings.Builder) {
+	if p.drawn > 0 {
+		fmt.Fprintf(b, "\x1b[%dA\x1b[J", p.drawn)
+		p.drawn = 0
+	}
+}
+
+// Printf prints a line above the stages.
+func (p *Progress) Printf(format string, args ...any) {
+	var b strings.Builder
+	p.erase(&b)
+	fmt.Fprintf(&b, format+"\n", args...)
+	_, _ = io.WriteString(p.out, b.String())
+	if p.live {
+		p.Redraw()
+	}
+}
+
+func (p *Progress) line(s Stage, at time.Duration) string {
+	const details = 30 // width of the detail column
+	return strings.TrimRight(fmt.Sprintf("  %-8s %5s   %-*s  %s", s.Label, fmt.Sprintf("%d/%d", s.Done, s.Total), details, Truncate(s.Detail, p.detailWidth()), Seconds(at)), " ")
+}
+
+// detailWidth returns the maximum length of a stage's detail.
+func (p *Progress) detailWidth() int {
+	if p.width == 0 {
+		return 200
+	}
+	return max(30, p.width-32)
+}
