@@ -242,13 +242,9 @@ func liveWords(f *schema.Field) string {
 // about is the comment of a message without the name that Go asks for.
 func (w *writer) about(md protoreflect.MessageDescriptor) string {
 	text := w.comments[md.FullName()]
-	for _, is := range []string{" is ", " says ", " puts ", " bounds ", " are "} {
-		prefix := string(md.Name()) + is
-		if rest, ok := strings.CutPrefix(text, prefix); ok {
-			if is == " is " || is == " are " {
-				return strings.ToUpper(rest[:1]) + rest[1:]
-			}
-			return strings.ToUpper(is[1:2]) + is[2:] + rest
+	for _, verb := range []string{" is ", " are ", " "} {
+		if rest, ok := strings.CutPrefix(text, string(md.Name())+verb); ok {
+			return strings.ToUpper(rest[:1]) + rest[1:]
 		}
 	}
 	return text

@@ -4,8 +4,8 @@
 // 	protoc        (unknown)
 // source: berth/v1/access.proto
 
-// What people do inside an allocation: logs, exec, files. The frames are the same
-// from the client to a server and from the server to the agent.
+// Access to a running allocation: logs, exec and files. The same frames travel from the client to
+// a server and from the server to the agent.
 
 package berthv1
 
@@ -27,16 +27,16 @@ const (
 
 type LogsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Id or unique prefix.
+	// ID or unique prefix.
 	AllocId string `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
-	// May be empty where the group has one task.
+	// May be empty if the group has one task.
 	Task string `protobuf:"bytes,2,opt,name=task,proto3" json:"task,omitempty"`
 	// "stdout" (default) or "stderr".
 	Stream string `protobuf:"bytes,3,opt,name=stream,proto3" json:"stream,omitempty"`
 	Follow bool   `protobuf:"varint,4,opt,name=follow,proto3" json:"follow,omitempty"`
-	// Start so many bytes before the end; 0 with from_start false: the last 10 KiB.
+	// Start this many bytes before the end. If 0 and from_start is false: the last 10 KiB.
 	TailBytes int64 `protobuf:"varint,5,opt,name=tail_bytes,json=tailBytes,proto3" json:"tail_bytes,omitempty"`
-	// Start that many lines before the end; over tail_bytes.
+	// Start this many lines before the end. Overrides tail_bytes.
 	TailLines     int64 `protobuf:"varint,6,opt,name=tail_lines,json=tailLines,proto3" json:"tail_lines,omitempty"`
 	FromStart     bool  `protobuf:"varint,7,opt,name=from_start,json=fromStart,proto3" json:"from_start,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -125,7 +125,7 @@ func (x *LogsRequest) GetFromStart() bool {
 type LogFrame struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Data  []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
-	// Said by the agent: output was skipped because the file was rotated away.
+	// Notice from the agent that output was skipped because its file was rotated away.
 	Notice        string `protobuf:"bytes,2,opt,name=notice,proto3" json:"notice,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -175,7 +175,7 @@ func (x *LogFrame) GetNotice() string {
 	return ""
 }
 
-// ExecFrame is one message of an exec session. The client's first is start.
+// ExecFrame is one message of an exec session. The client's first frame is start.
 type ExecFrame struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Body:
@@ -480,7 +480,7 @@ func (x *TerminalSize) GetRows() uint32 {
 type ExecExit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Code  int32                  `protobuf:"varint,1,opt,name=code,proto3" json:"code,omitempty"`
-	// Signal that ended it; 0: none.
+	// Signal that terminated the command. 0: none.
 	Signal        uint32 `protobuf:"varint,2,opt,name=signal,proto3" json:"signal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -533,7 +533,7 @@ func (x *ExecExit) GetSignal() uint32 {
 type ListFilesRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	AllocId string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
-	// Path inside the allocation's directory; empty: its top.
+	// Path relative to the allocation directory. Empty: the directory itself.
 	Path          string `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1179,7 +1179,7 @@ func (*RestartAllocResponse) Descriptor() ([]byte, []int) {
 	return file_berth_v1_access_proto_rawDescGZIP(), []int{17}
 }
 
-// AttachFrame is one message of a console or display. The client's first is start.
+// AttachFrame is one message of a console or display session. The client's first frame is start.
 type AttachFrame struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Body:
@@ -1269,7 +1269,7 @@ type AttachFrame_Data struct {
 }
 
 type AttachFrame_Done struct {
-	// The last frame of the task's side.
+	// Marks the task's last frame.
 	Done bool `protobuf:"varint,3,opt,name=done,proto3,oneof"`
 }
 
@@ -1282,7 +1282,7 @@ func (*AttachFrame_Done) isAttachFrame_Body() {}
 type AttachStart struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	AllocId string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
-	// May be empty where the group has one task.
+	// May be empty if the group has one task.
 	Task string `protobuf:"bytes,2,opt,name=task,proto3" json:"task,omitempty"`
 	// "console" or "vnc".
 	Channel       string `protobuf:"bytes,3,opt,name=channel,proto3" json:"channel,omitempty"`
@@ -1344,7 +1344,7 @@ func (x *AttachStart) GetChannel() string {
 type ControlAllocRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	AllocId string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
-	// May be empty where the group has one task.
+	// May be empty if the group has one task.
 	Task string `protobuf:"bytes,2,opt,name=task,proto3" json:"task,omitempty"`
 	// "pause", "resume", "reset", "powerdown", "nmi", "suspend", "freeze" or "thaw".
 	Action        string `protobuf:"bytes,3,opt,name=action,proto3" json:"action,omitempty"`
@@ -1541,9 +1541,9 @@ type SnapshotAllocRequest struct {
 	Task        string                 `protobuf:"bytes,2,opt,name=task,proto3" json:"task,omitempty"`
 	Name        string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	Description string                 `protobuf:"bytes,4,opt,name=description,proto3" json:"description,omitempty"`
-	// The memory and the devices too.
+	// Include memory and device state.
 	Memory bool `protobuf:"varint,5,opt,name=memory,proto3" json:"memory,omitempty"`
-	// The guest's agent freezes the file systems first.
+	// Freeze the file systems first, through the guest agent.
 	Consistent    bool `protobuf:"varint,6,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1718,7 +1718,7 @@ func (x *ListAllocSnapshotsResponse) GetSnapshots() []*AllocSnapshot {
 	return nil
 }
 
-// AllocSnapshot is a snapshot of a task's disks, and of its memory.
+// AllocSnapshot is a snapshot of a task's disks, and optionally of its memory.
 type AllocSnapshot struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Name        string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1726,7 +1726,7 @@ type AllocSnapshot struct {
 	Time        *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=time,proto3" json:"time,omitempty"`
 	Memory      bool                   `protobuf:"varint,4,opt,name=memory,proto3" json:"memory,omitempty"`
 	Consistent  bool                   `protobuf:"varint,5,opt,name=consistent,proto3" json:"consistent,omitempty"`
-	// Bytes that it takes on disk; about.
+	// Approximate size on disk.
 	Bytes         uint64 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1996,12 +1996,12 @@ func (*DeleteAllocSnapshotResponse) Descriptor() ([]byte, []int) {
 	return file_berth_v1_access_proto_rawDescGZIP(), []int{31}
 }
 
-// CopyProgress is how far a step is.
+// CopyProgress is the progress of one step of a copy.
 type CopyProgress struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// For people: "copying the disks".
+	// Human-readable name of the step, such as "copying the disks".
 	Step string `protobuf:"bytes,1,opt,name=step,proto3" json:"step,omitempty"`
-	// Bytes, of how many; 0: not known.
+	// Bytes copied and total bytes. 0: unknown.
 	Done          uint64 `protobuf:"varint,2,opt,name=done,proto3" json:"done,omitempty"`
 	Total         uint64 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"`
 	unknownFields protoimpl.UnknownFields

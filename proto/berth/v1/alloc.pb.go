@@ -27,9 +27,9 @@ type Alloc_Desired int32
 
 const (
 	Alloc_run Alloc_Desired = 0
-	// To be stopped, and not replaced for this reason alone.
+	// Stop the allocation. This alone does not cause a replacement.
 	Alloc_stop Alloc_Desired = 1
-	// To be stopped for something of higher priority.
+	// Stop the allocation because a higher-priority job preempted it.
 	Alloc_evict Alloc_Desired = 2
 )
 
@@ -79,13 +79,13 @@ type Alloc_Status int32
 const (
 	Alloc_pending Alloc_Status = 0
 	Alloc_running Alloc_Status = 1
-	// Every task ended well.
+	// Every task exited successfully.
 	Alloc_complete Alloc_Status = 2
-	// A task failed for good.
+	// A task failed permanently.
 	Alloc_failed Alloc_Status = 3
-	// The node is down or gone; what became of it is not known.
+	// The node is down or was removed, and the outcome is unknown.
 	Alloc_lost Alloc_Status = 4
-	// The node has lost touch; the alloc is believed to go on.
+	// The node is unreachable. The allocation is assumed to be running.
 	Alloc_unknown Alloc_Status = 5
 )
 
@@ -139,10 +139,10 @@ func (Alloc_Status) EnumDescriptor() ([]byte, []int) {
 type Alloc_Health int32
 
 const (
-	// Not known yet.
+	// Not yet determined.
 	Alloc_undecided Alloc_Health = 0
 	Alloc_healthy   Alloc_Health = 1
-	// Not healthy by its deadline, or ended before.
+	// The allocation missed its healthy deadline or exited before it.
 	Alloc_unhealthy Alloc_Health = 2
 )
 
@@ -240,17 +240,17 @@ func (TaskState_Phase) EnumDescriptor() ([]byte, []int) {
 	return file_berth_v1_alloc_proto_rawDescGZIP(), []int{1, 0}
 }
 
-// Alloc is one instance of a group on a node, with its assignment.
-// The servers write what is wanted, the node's agent what is so.
+// Alloc is one instance of a group on a node, with its assignment. Servers write the desired
+// state, and the node's agent reports the actual state.
 type Alloc struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Id        string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Namespace string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Job       string                 `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`
-	// Version of the job that it runs.
+	// Job version that the allocation runs.
 	JobVersion uint64 `protobuf:"varint,4,opt,name=job_version,json=jobVersion,proto3" json:"job_version,omitempty"`
 	Group      string `protobuf:"bytes,5,opt,name=group,proto3" json:"group,omitempty"`
-	// Number among the group's instances, from 0; system jobs: 0 on every node.
+	// Index among the group's instances, from 0. Always 0 in system jobs.
 	Index    uint32 `protobuf:"varint,6,opt,name=index,proto3" json:"index,omitempty"`
 	NodeId   string `protobuf:"bytes,7,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	NodeName string `protobuf:"bytes,8,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
@@ -258,39 +258,39 @@ type Alloc struct {
 	EvalId     string        `protobuf:"bytes,9,opt,name=eval_id,json=evalId,proto3" json:"eval_id,omitempty"`
 	Assignment *Assignment   `protobuf:"bytes,10,opt,name=assignment,proto3" json:"assignment,omitempty"`
 	Desired    Alloc_Desired `protobuf:"varint,11,opt,name=desired,proto3,enum=berth.v1.Alloc_Desired" json:"desired,omitempty"`
-	// Why it is to stop, in words.
+	// Human-readable reason for stopping.
 	DesiredReason string       `protobuf:"bytes,12,opt,name=desired_reason,json=desiredReason,proto3" json:"desired_reason,omitempty"`
 	Status        Alloc_Status `protobuf:"varint,14,opt,name=status,proto3,enum=berth.v1.Alloc_Status" json:"status,omitempty"`
 	StatusReason  string       `protobuf:"bytes,15,opt,name=status_reason,json=statusReason,proto3" json:"status_reason,omitempty"`
 	// When the status was last changed, by the agent's clock.
 	StatusTime *timestamppb.Timestamp `protobuf:"bytes,16,opt,name=status_time,json=statusTime,proto3" json:"status_time,omitempty"`
 	Tasks      []*TaskState           `protobuf:"bytes,17,rep,name=tasks,proto3" json:"tasks,omitempty"`
-	// What it was evicted for: namespace/job/group.
+	// Preempting group, as namespace/job/group.
 	PreemptedBy string `protobuf:"bytes,22,opt,name=preempted_by,json=preemptedBy,proto3" json:"preempted_by,omitempty"`
-	// Alloc that this one replaces, and that replaced it.
+	// The allocation that this one replaces, and the one that replaced it.
 	PreviousAlloc string `protobuf:"bytes,18,opt,name=previous_alloc,json=previousAlloc,proto3" json:"previous_alloc,omitempty"`
 	NextAlloc     string `protobuf:"bytes,19,opt,name=next_alloc,json=nextAlloc,proto3" json:"next_alloc,omitempty"`
-	// Times at which its line of allocs was rescheduled, oldest first (bounded).
+	// Times at which this instance was rescheduled, oldest first. The list is bounded.
 	Reschedules []*timestamppb.Timestamp `protobuf:"bytes,20,rep,name=reschedules,proto3" json:"reschedules,omitempty"`
-	// It may not be replaced before.
+	// Earliest time at which the allocation may be replaced.
 	RescheduleAfter *timestamppb.Timestamp `protobuf:"bytes,21,opt,name=reschedule_after,json=rescheduleAfter,proto3" json:"reschedule_after,omitempty"`
-	// It was placed as a canary of its version, and is no longer one when that is promoted.
+	// The allocation is a canary of its version. Cleared on promotion.
 	Canary bool `protobuf:"varint,23,opt,name=canary,proto3" json:"canary,omitempty"`
-	// Whether it is healthy by its group's update strategy, written by its agent (or by an
-	// operator, with health = "manual"), and since when.
+	// Health according to the group's update strategy, and when it was determined. Set by the agent,
+	// or by an operator with health = "manual".
 	Health     Alloc_Health           `protobuf:"varint,24,opt,name=health,proto3,enum=berth.v1.Alloc_Health" json:"health,omitempty"`
 	HealthTime *timestamppb.Timestamp `protobuf:"bytes,25,opt,name=health_time,json=healthTime,proto3" json:"health_time,omitempty"`
-	// It was told to stop and to be placed on another node (berth alloc stop -reschedule).
+	// The allocation was stopped to be placed on another node (berth alloc stop -reschedule).
 	Moved bool `protobuf:"varint,26,opt,name=moved,proto3" json:"moved,omitempty"`
-	// It was placed to go on with what its previous allocation runs, without an end in
-	// between (live migration). Until a task of it has started, that one is the instance.
+	// The allocation is the target of a live migration. The previous allocation counts as the
+	// instance until a task of this one has started.
 	Incoming       bool                   `protobuf:"varint,27,opt,name=incoming,proto3" json:"incoming,omitempty"`
 	CreateTime     *timestamppb.Timestamp `protobuf:"bytes,30,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
 	ModifyTime     *timestamppb.Timestamp `protobuf:"bytes,31,opt,name=modify_time,json=modifyTime,proto3" json:"modify_time,omitempty"`
 	CreateRevision uint64                 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
 	// Revision of the last change of any kind.
 	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
-	// Revision of the last change that its agent must know of.
+	// Revision of the last change that the agent must receive.
 	AssignRevision uint64 `protobuf:"varint,52,opt,name=assign_revision,json=assignRevision,proto3" json:"assign_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -543,29 +543,29 @@ func (x *Alloc) GetAssignRevision() uint64 {
 	return 0
 }
 
-// TaskState is how far a task is, written by its agent.
+// TaskState is the state of a task, as reported by its agent.
 type TaskState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Task  string                 `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"`
 	Phase TaskState_Phase        `protobuf:"varint,2,opt,name=phase,proto3,enum=berth.v1.TaskState_Phase" json:"phase,omitempty"`
-	// It ended, and not well.
+	// The task exited unsuccessfully.
 	Failed     bool                   `protobuf:"varint,3,opt,name=failed,proto3" json:"failed,omitempty"`
 	Restarts   uint32                 `protobuf:"varint,4,opt,name=restarts,proto3" json:"restarts,omitempty"`
 	StartTime  *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
 	FinishTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=finish_time,json=finishTime,proto3" json:"finish_time,omitempty"`
 	// Newest last, at most 10.
 	Events []*TaskEvent `protobuf:"bytes,7,rep,name=events,proto3" json:"events,omitempty"`
-	// Process id on the host, where the task is one.
+	// Process ID on the host, if the task has one.
 	Pid uint32 `protobuf:"varint,8,opt,name=pid,proto3" json:"pid,omitempty"`
-	// How a running machine is ("paused", "suspended", "panicked"); empty: as it should be.
+	// Condition of a running VM: "paused", "suspended" or "panicked". Empty: running normally.
 	Condition string `protobuf:"bytes,9,opt,name=condition,proto3" json:"condition,omitempty"`
-	// What the guest of a machine says of itself.
+	// Information reported by the VM's guest agent.
 	Guest *Guest `protobuf:"bytes,10,opt,name=guest,proto3" json:"guest,omitempty"`
-	// Of a task that came, or is coming, from another node while it ran: how that goes.
+	// Progress of an incoming live migration.
 	Migration *Migration `protobuf:"bytes,11,opt,name=migration,proto3" json:"migration,omitempty"`
-	// Allocation as whose task it has gone on: it has not ended, but moved.
+	// Allocation to which the task was live-migrated.
 	MovedTo string `protobuf:"bytes,12,opt,name=moved_to,json=movedTo,proto3" json:"moved_to,omitempty"`
-	// Why a task that could otherwise move to another node while it runs cannot now.
+	// Why the task currently cannot be live-migrated.
 	Stays *Problem `protobuf:"bytes,13,opt,name=stays,proto3" json:"stays,omitempty"`
 	// Set for a task whose driver applies config changes by restarting it within the allocation.
 	Update *TaskUpdate `protobuf:"bytes,30,opt,name=update,proto3" json:"update,omitempty"`
@@ -791,18 +791,18 @@ func (x *TaskUpdate) GetError() string {
 	return ""
 }
 
-// Migration is how a running task comes from another node.
+// Migration is the progress of an incoming live migration.
 type Migration struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// "preparing", "disks", "memory", "switching", "done".
 	Phase string `protobuf:"bytes,1,opt,name=phase,proto3" json:"phase,omitempty"`
-	// Bytes of its disks and memory, and how many of them have come. What the task writes
-	// meanwhile is to come again.
+	// Total and transferred bytes of disks and memory. Data that the task writes during the
+	// migration is transferred again.
 	TotalBytes uint64                 `protobuf:"varint,2,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
 	SentBytes  uint64                 `protobuf:"varint,3,opt,name=sent_bytes,json=sentBytes,proto3" json:"sent_bytes,omitempty"`
 	StartTime  *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
 	FinishTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=finish_time,json=finishTime,proto3" json:"finish_time,omitempty"`
-	// How long it stood still.
+	// How long the task was paused.
 	Downtime      *durationpb.Duration `protobuf:"bytes,6,opt,name=downtime,proto3" json:"downtime,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -880,7 +880,7 @@ func (x *Migration) GetDowntime() *durationpb.Duration {
 	return nil
 }
 
-// Guest is what a virtual machine's guest says of itself.
+// Guest is the information reported by a VM's guest agent.
 type Guest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Hostname      string                 `protobuf:"bytes,1,opt,name=hostname,proto3" json:"hostname,omitempty"`
@@ -941,7 +941,7 @@ func (x *Guest) GetAddresses() []string {
 	return nil
 }
 
-// TaskEvent is a step in the life of a task, as people read it.
+// TaskEvent is a human-readable event in the life of a task.
 type TaskEvent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// "received", "started", "exited", "restarting", "killed", "recovered", "driver error", ...
@@ -1027,10 +1027,10 @@ func (x *TaskEvent) GetOomKilled() bool {
 	return false
 }
 
-// AllocStatusUpdate is what an agent reports of an allocation: always the whole truth, so
-// that a newer one takes the place of an older one that waits. It is sent when something
-// in it has changed, at once where status, health or readiness have. Checks alone cause at
-// most one a second, and where only their words change one in 30 s.
+// AllocStatusUpdate is an agent's report on an allocation. It holds the full state, so a newer
+// report replaces an unsent older one. Changes of status, health or readiness are sent
+// immediately. Check results cause at most one report per second, or one per 30 s if only their
+// output changed.
 type AllocStatusUpdate struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	AllocId      string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
@@ -1038,18 +1038,19 @@ type AllocStatusUpdate struct {
 	StatusReason string                 `protobuf:"bytes,3,opt,name=status_reason,json=statusReason,proto3" json:"status_reason,omitempty"`
 	StatusTime   *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=status_time,json=statusTime,proto3" json:"status_time,omitempty"`
 	Tasks        []*TaskState           `protobuf:"bytes,5,rep,name=tasks,proto3" json:"tasks,omitempty"`
-	// For the version of the job that health_version names: decided once by the update
-	// strategy of the group, and said in every report after that. Undecided: not yet, nobody
-	// asks, or health = "manual". A version that is taken in place is another question.
+	// Health of the job version in health_version. It is determined once, by the group's update
+	// strategy, and repeated in later reports. It is undecided while pending, without an update
+	// strategy, and with health = "manual". An in-place update is evaluated again.
 	Health        Alloc_Health           `protobuf:"varint,6,opt,name=health,proto3,enum=berth.v1.Alloc_Health" json:"health,omitempty"`
 	HealthTime    *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=health_time,json=healthTime,proto3" json:"health_time,omitempty"`
 	HealthVersion uint64                 `protobuf:"varint,8,opt,name=health_version,json=healthVersion,proto3" json:"health_version,omitempty"`
-	// What it offers: all of it, as it is now, in the order of the group's services; nothing
-	// when it has ended. Set are service, address, port, tags, meta, ready, reason, checks and
-	// canary; who it belongs to (alloc, job and its version, group, index, node) is the
-	// servers' to fill in. Reports that differ in nothing but the tasks have it, too.
+	// All current service instances, in the order of the group's services. Empty after the
+	// allocation has terminated. The agent sets service, address, port, tags, meta, ready, reason,
+	// checks and canary; the servers fill in the allocation, job, version, group, index and node.
+	// Included even if only the tasks changed.
 	Services []*ServiceInstance `protobuf:"bytes,9,rep,name=services,proto3" json:"services,omitempty"`
-	// services is meant (the group has services, or had some): without, what is stored stays.
+	// The services field is valid, because the group has or had services. If false, the stored
+	// instances are kept.
 	HasServices   bool `protobuf:"varint,10,opt,name=has_services,json=hasServices,proto3" json:"has_services,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -4,14 +4,13 @@
 // 	protoc        (unknown)
 // source: berth/v1/api.proto
 
-// The API. Every method is also REST/JSON under /v1/..., by the annotations.
+// The public API. The annotations also expose every method as REST/JSON under /v1.
 //
-// Reads take index and wait (a blocking query: answer when the revision of what is
-// asked for has passed index, or wait is over), stale (any server answers from its own
-// state) and consistent (the leader makes sure that it still is). The revision of an
-// answer is in its header berth-index; berth-known-leader and berth-last-contact-ms say
-// how stale it may be. Lists take prefix, filter (a boolean expression over the fields
-// of an item), page_size and page_token.
+// Reads accept index and wait (a blocking query, which returns when the result's revision exceeds
+// index or wait expires), stale (any server answers from its own state) and consistent (the leader
+// confirms its leadership first). The berth-index header holds the result's revision;
+// berth-known-leader and berth-last-contact-ms indicate its staleness. Lists accept prefix, filter
+// (a boolean expression over an item's fields), page_size and page_token.
 
 package berthv1
 
@@ -82,26 +81,26 @@ func (FieldDiff_Kind) EnumDescriptor() ([]byte, []int) {
 	return file_berth_v1_api_proto_rawDescGZIP(), []int{9, 0}
 }
 
-// ListJobsRequest asks for jobs.
+// ListJobsRequest selects jobs.
 type ListJobsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty: "default". Lists: "*" for all.
+	// Namespace. Empty: "default". In lists, "*" selects all namespaces.
 	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Answer when the revision has passed this one.
+	// Block until the result's revision exceeds this one.
 	Index uint64 `protobuf:"varint,101,opt,name=index,proto3" json:"index,omitempty"`
-	// How long to wait for that; at most 10m.
+	// Maximum time to block, at most 10m.
 	Wait *durationpb.Duration `protobuf:"bytes,102,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Any server answers, from what it knows.
+	// Let any server answer from its local state.
 	Stale bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
-	// The leader makes sure that it leads before it answers.
+	// Have the leader confirm its leadership before answering.
 	Consistent bool `protobuf:"varint,104,opt,name=consistent,proto3" json:"consistent,omitempty"`
-	// Only names (ids) that begin so.
+	// Only names or IDs with this prefix.
 	Prefix string `protobuf:"bytes,111,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	// Only items for which this expression is true: status == "running" and node_name != "n1".
 	Filter string `protobuf:"bytes,112,opt,name=filter,proto3" json:"filter,omitempty"`
-	// Items in a page; 0: 1000, at most 10000.
+	// Items per page, at most 10000. 0: 1000.
 	PageSize uint32 `protobuf:"varint,113,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// next_page_token of the page before.
+	// next_page_token of the previous page.
 	PageToken     string `protobuf:"bytes,114,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -265,18 +264,18 @@ type JobSummary struct {
 	Stopped    bool                   `protobuf:"varint,7,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	SubmitTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=submit_time,json=submitTime,proto3" json:"submit_time,omitempty"`
 	Groups     []*GroupSummary        `protobuf:"bytes,9,rep,name=groups,proto3" json:"groups,omitempty"`
-	// Job that it was run from, by its schedule or by dispatch.
+	// Scheduled or parameterized job that created this one.
 	Parent string `protobuf:"bytes,10,opt,name=parent,proto3" json:"parent,omitempty"`
-	// It is run by the clock, and next then (absent: never, or it is paused).
+	// Whether the job has a schedule, and its next run (absent: none, or paused).
 	Scheduled     bool                   `protobuf:"varint,11,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
 	NextScheduled *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=next_scheduled,json=nextScheduled,proto3" json:"next_scheduled,omitempty"`
-	// It is run by dispatch.
+	// The job is launched by dispatch.
 	Parameterized bool `protobuf:"varint,13,opt,name=parameterized,proto3" json:"parameterized,omitempty"`
-	// Nothing of it runs, and the disks that its instances left are kept until then.
+	// Time until which the disks of the stopped job are retained.
 	DisksUntil *timestamppb.Timestamp `protobuf:"bytes,14,opt,name=disks_until,json=disksUntil,proto3" json:"disks_until,omitempty"`
-	// How many there are.
+	// Number of retained disks.
 	Disks uint32 `protobuf:"varint,17,opt,name=disks,proto3" json:"disks,omitempty"`
-	// It is to be forgotten, as soon as no disks are kept.
+	// The job is deleted as soon as no disks are retained.
 	Purged         bool   `protobuf:"varint,15,opt,name=purged,proto3" json:"purged,omitempty"`
 	Protected      bool   `protobuf:"varint,16,opt,name=protected,proto3" json:"protected,omitempty"`
 	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
@@ -452,7 +451,7 @@ func (x *JobSummary) GetModifyRevision() uint64 {
 type GroupSummary struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Group string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
-	// Instances wanted.
+	// Desired instances.
 	Wanted   uint32 `protobuf:"varint,2,opt,name=wanted,proto3" json:"wanted,omitempty"`
 	Pending  uint32 `protobuf:"varint,3,opt,name=pending,proto3" json:"pending,omitempty"`
 	Running  uint32 `protobuf:"varint,4,opt,name=running,proto3" json:"running,omitempty"`
@@ -460,7 +459,7 @@ type GroupSummary struct {
 	Failed   uint32 `protobuf:"varint,6,opt,name=failed,proto3" json:"failed,omitempty"`
 	Lost     uint32 `protobuf:"varint,7,opt,name=lost,proto3" json:"lost,omitempty"`
 	Unknown  uint32 `protobuf:"varint,8,opt,name=unknown,proto3" json:"unknown,omitempty"`
-	// Wanted and not placed.
+	// Instances waiting for placement.
 	Queued        uint32 `protobuf:"varint,9,opt,name=queued,proto3" json:"queued,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -563,17 +562,17 @@ func (x *GroupSummary) GetQueued() uint32 {
 type GetJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Job   string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// 0: the newest.
+	// 0: the latest.
 	Version uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	// Namespace; empty: "default". Lists: "*" for all.
+	// Namespace. Empty: "default". In lists, "*" selects all namespaces.
 	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Answer when the revision has passed this one.
+	// Block until the result's revision exceeds this one.
 	Index uint64 `protobuf:"varint,101,opt,name=index,proto3" json:"index,omitempty"`
-	// How long to wait for that; at most 10m.
+	// Maximum time to block, at most 10m.
 	Wait *durationpb.Duration `protobuf:"bytes,102,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Any server answers, from what it knows.
+	// Let any server answer from its local state.
 	Stale bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
-	// The leader makes sure that it leads before it answers.
+	// Have the leader confirm its leadership before answering.
 	Consistent    bool `protobuf:"varint,104,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -720,13 +719,13 @@ func (x *RegisterJobRequest) GetCheckRevision() uint64 {
 	return 0
 }
 
-// RegisterJobResponse says what was written.
+// RegisterJobResponse identifies the registered version.
 type RegisterJobResponse struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	EvaluationId string                 `protobuf:"bytes,1,opt,name=evaluation_id,json=evaluationId,proto3" json:"evaluation_id,omitempty"`
 	Version      uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	SpecRevision uint64                 `protobuf:"varint,3,opt,name=spec_revision,json=specRevision,proto3" json:"spec_revision,omitempty"`
-	// The spec is what was stored already: nothing was written but an evaluation.
+	// The spec equals the stored one, so only an evaluation was written.
 	Unchanged     bool     `protobuf:"varint,4,opt,name=unchanged,proto3" json:"unchanged,omitempty"`
 	Warnings      []string `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -798,11 +797,11 @@ func (x *RegisterJobResponse) GetWarnings() []string {
 	return nil
 }
 
-// PlanJobRequest is a job to think about.
+// PlanJobRequest is a job to plan.
 type PlanJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Job   *Job                   `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// Compare with what is stored and show the difference.
+	// Include the difference from the stored job.
 	Diff          bool `protobuf:"varint,2,opt,name=diff,proto3" json:"diff,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -852,19 +851,19 @@ func (x *PlanJobRequest) GetDiff() bool {
 	return false
 }
 
-// PlanJobResponse is what would happen.
+// PlanJobResponse describes what submitting the job would do.
 type PlanJobResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Stored spec_revision, for check-and-set when the plan is carried out; 0: a new job.
+	// Stored spec_revision, for check-and-set when submitting. 0: a new job.
 	SpecRevision uint64          `protobuf:"varint,1,opt,name=spec_revision,json=specRevision,proto3" json:"spec_revision,omitempty"`
 	Groups       []*GroupOutcome `protobuf:"bytes,2,rep,name=groups,proto3" json:"groups,omitempty"`
 	Diff         []*FieldDiff    `protobuf:"bytes,3,rep,name=diff,proto3" json:"diff,omitempty"`
 	Warnings     []string        `protobuf:"bytes,4,rep,name=warnings,proto3" json:"warnings,omitempty"`
-	// Something would change.
+	// Submitting the job would change something.
 	Changes bool `protobuf:"varint,5,opt,name=changes,proto3" json:"changes,omitempty"`
-	// How the change would be rolled out, a line for each step or rule that applies.
+	// How the change would be rolled out, with one line per step or rule.
 	Rollout []string `protobuf:"bytes,6,rep,name=rollout,proto3" json:"rollout,omitempty"`
-	// Of a job with a schedule: its next times.
+	// Next run times of a scheduled job.
 	NextScheduled []*timestamppb.Timestamp `protobuf:"bytes,7,rep,name=next_scheduled,json=nextScheduled,proto3" json:"next_scheduled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -949,7 +948,7 @@ func (x *PlanJobResponse) GetNextScheduled() []*timestamppb.Timestamp {
 	return nil
 }
 
-// FieldDiff is one field that two versions have different.
+// FieldDiff is a field that differs between two versions.
 type FieldDiff struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Kind  FieldDiff_Kind         `protobuf:"varint,1,opt,name=kind,proto3,enum=berth.v1.FieldDiff_Kind" json:"kind,omitempty"`
@@ -1064,7 +1063,7 @@ func (x *ValidateJobRequest) GetJob() *Job {
 	return nil
 }
 
-// ValidateJobResponse says what is wrong.
+// ValidateJobResponse lists errors and warnings.
 type ValidateJobResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Problems      []*Problem             `protobuf:"bytes,1,rep,name=problems,proto3" json:"problems,omitempty"`
@@ -1121,9 +1120,9 @@ func (x *ValidateJobResponse) GetWarnings() []string {
 type ParseJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Text  string                 `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
-	// "hcl", "json" or "yaml"; empty: by the text.
+	// "hcl", "json" or "yaml". Empty: detect from the text.
 	Format string `protobuf:"bytes,2,opt,name=format,proto3" json:"format,omitempty"`
-	// Name for errors.
+	// File name, for error messages.
 	File          string            `protobuf:"bytes,3,opt,name=file,proto3" json:"file,omitempty"`
 	Variables     map[string]string `protobuf:"bytes,4,rep,name=variables,proto3" json:"variables,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
@@ -1192,15 +1191,15 @@ func (x *ParseJobRequest) GetVariables() map[string]string {
 type StopJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Job   string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// Forget it as well.
+	// Also delete the job.
 	Purge         bool   `protobuf:"varint,2,opt,name=purge,proto3" json:"purge,omitempty"`
 	Check         bool   `protobuf:"varint,3,opt,name=check,proto3" json:"check,omitempty"`
 	CheckRevision uint64 `protobuf:"varint,4,opt,name=check_revision,json=checkRevision,proto3" json:"check_revision,omitempty"`
-	// Stop what was run from it as well.
+	// Also stop its scheduled and dispatched child jobs.
 	Children bool `protobuf:"varint,5,opt,name=children,proto3" json:"children,omitempty"`
-	// With purge: its disks are not kept either, whatever stateful.recycle says.
+	// With purge: also delete its disks, regardless of stateful.recycle.
 	Discard bool `protobuf:"varint,6,opt,name=discard,proto3" json:"discard,omitempty"`
-	// Namespace; empty: "default". Lists: "*" for all.
+	// Namespace. Empty: "default". In lists, "*" selects all namespaces.
 	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1285,7 +1284,7 @@ func (x *StopJobRequest) GetNamespace() string {
 	return ""
 }
 
-// StopJobResponse says what will do it.
+// StopJobResponse identifies the resulting evaluation.
 type StopJobResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	EvaluationId  string                 `protobuf:"bytes,1,opt,name=evaluation_id,json=evaluationId,proto3" json:"evaluation_id,omitempty"`
@@ -1334,14 +1333,14 @@ func (x *StopJobResponse) GetEvaluationId() string {
 type ScaleJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Job   string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// May be empty where the job has one group.
+	// May be empty if the job has one group.
 	Group         string `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`
 	Count         uint32 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
 	Check         bool   `protobuf:"varint,4,opt,name=check,proto3" json:"check,omitempty"`
 	CheckRevision uint64 `protobuf:"varint,5,opt,name=check_revision,json=checkRevision,proto3" json:"check_revision,omitempty"`
-	// Kept with the scaling event.
+	// Recorded in the scaling event.
 	Reason string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
-	// Namespace; empty: "default". Lists: "*" for all.
+	// Namespace. Empty: "default". In lists, "*" selects all namespaces.
 	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1430,11 +1429,11 @@ func (x *ScaleJobRequest) GetNamespace() string {
 type RevertJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Job   string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// 0: the newest stable one before the current.
+	// 0: the latest stable version before the current one.
 	Version       uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	Check         bool   `protobuf:"varint,3,opt,name=check,proto3" json:"check,omitempty"`
 	CheckRevision uint64 `protobuf:"varint,4,opt,name=check_revision,json=checkRevision,proto3" json:"check_revision,omitempty"`
-	// Namespace; empty: "default".
+	// Namespace. Empty: "default".
 	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1505,16 +1504,16 @@ func (x *RevertJobRequest) GetNamespace() string {
 	return ""
 }
 
-// DispatchJobRequest fills in the parameters of a job.
+// DispatchJobRequest supplies the parameters of a job.
 type DispatchJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Job   string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
 	// At most 16 KiB.
 	Payload []byte            `protobuf:"bytes,2,opt,name=payload,proto3" json:"payload,omitempty"`
 	Meta    map[string]string `protobuf:"bytes,3,rep,name=meta,proto3" json:"meta,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// A second dispatch with the same token gives the first one's job and runs nothing.
+	// Idempotency token. A repeated dispatch returns the first child job and launches nothing.
 	Token string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
-	// Namespace; empty: "default".
+	// Namespace. Empty: "default".
 	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1585,12 +1584,12 @@ func (x *DispatchJobRequest) GetNamespace() string {
 	return ""
 }
 
-// DispatchJobResponse names the job that was made.
+// DispatchJobResponse names the child job.
 type DispatchJobResponse struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Job          string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
 	EvaluationId string                 `protobuf:"bytes,2,opt,name=evaluation_id,json=evaluationId,proto3" json:"evaluation_id,omitempty"`
-	// It was dispatched before, with the same token.
+	// The token was used before, and no job was launched.
 	RepeatedToken bool `protobuf:"varint,3,opt,name=repeated_token,json=repeatedToken,proto3" json:"repeated_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1651,7 +1650,7 @@ func (x *DispatchJobResponse) GetRepeatedToken() bool {
 type ForceScheduleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Job   string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// Namespace; empty: "default".
+	// Namespace. Empty: "default".
 	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1701,7 +1700,7 @@ func (x *ForceScheduleRequest) GetNamespace() string {
 	return ""
 }
 
-// ForceScheduleResponse names the job that was made.
+// ForceScheduleResponse names the child job.
 type ForceScheduleResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Job           string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
@@ -1758,15 +1757,15 @@ func (x *ForceScheduleResponse) GetEvaluationId() string {
 type ListScalingEventsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Job   string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// Namespace; empty: "default".
+	// Namespace. Empty: "default".
 	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Answer when the revision has passed this one.
+	// Block until the result's revision exceeds this one.
 	Index uint64 `protobuf:"varint,101,opt,name=index,proto3" json:"index,omitempty"`
-	// How long to wait for that; at most 10m.
+	// Maximum time to block, at most 10m.
 	Wait *durationpb.Duration `protobuf:"bytes,102,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Any server answers, from what it knows.
+	// Let any server answer from its local state.
 	Stale bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
-	// The leader makes sure that it leads before it answers.
+	// Have the leader confirm its leadership before answering.
 	Consistent    bool `protobuf:"varint,104,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1844,7 +1843,7 @@ func (x *ListScalingEventsRequest) GetConsistent() bool {
 	return false
 }
 
-// ListScalingEventsResponse is what is kept: the newest 20 of each group.
+// ListScalingEventsResponse holds the latest 20 events of each group.
 type ListScalingEventsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Events        []*ScalingEvent        `protobuf:"bytes,1,rep,name=events,proto3" json:"events,omitempty"`
@@ -1893,7 +1892,7 @@ func (x *ListScalingEventsResponse) GetEvents() []*ScalingEvent {
 type EvaluateJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Job   string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// Namespace; empty: "default". Lists: "*" for all.
+	// Namespace. Empty: "default". In lists, "*" selects all namespaces.
 	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1992,9 +1991,9 @@ func (x *EvaluateJobResponse) GetEvaluationId() string {
 type ExplainJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Job   string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// Namespace; empty: "default". Lists: "*" for all.
+	// Namespace. Empty: "default". In lists, "*" selects all namespaces.
 	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Any server answers, from what it knows: nothing is looked at again.
+	// Let any server answer from its local state, without a new evaluation.
 	Stale         bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2055,17 +2054,17 @@ func (x *ExplainJobRequest) GetStale() bool {
 type GetJobHistoryRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Job   string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// Give the difference of each version to the one before.
+	// Include each version's difference from its predecessor.
 	Diff bool `protobuf:"varint,2,opt,name=diff,proto3" json:"diff,omitempty"`
-	// Namespace; empty: "default". Lists: "*" for all.
+	// Namespace. Empty: "default". In lists, "*" selects all namespaces.
 	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Answer when the revision has passed this one.
+	// Block until the result's revision exceeds this one.
 	Index uint64 `protobuf:"varint,101,opt,name=index,proto3" json:"index,omitempty"`
-	// How long to wait for that; at most 10m.
+	// Maximum time to block, at most 10m.
 	Wait *durationpb.Duration `protobuf:"bytes,102,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Any server answers, from what it knows.
+	// Let any server answer from its local state.
 	Stale bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
-	// The leader makes sure that it leads before it answers.
+	// Have the leader confirm its leadership before answering.
 	Consistent    bool `protobuf:"varint,104,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2150,7 +2149,7 @@ func (x *GetJobHistoryRequest) GetConsistent() bool {
 	return false
 }
 
-// GetJobHistoryResponse is the versions that are kept.
+// GetJobHistoryResponse holds the retained versions.
 type GetJobHistoryResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Versions      []*JobVersion          `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"`
@@ -2252,15 +2251,15 @@ func (x *JobVersion) GetDiff() []*FieldDiff {
 type GetJobStatusRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Job   string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// Namespace; empty: "default". Lists: "*" for all.
+	// Namespace. Empty: "default". In lists, "*" selects all namespaces.
 	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Answer when the revision has passed this one.
+	// Block until the result's revision exceeds this one.
 	Index uint64 `protobuf:"varint,101,opt,name=index,proto3" json:"index,omitempty"`
-	// How long to wait for that; at most 10m.
+	// Maximum time to block, at most 10m.
 	Wait *durationpb.Duration `protobuf:"bytes,102,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Any server answers, from what it knows.
+	// Let any server answer from its local state.
 	Stale bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
-	// The leader makes sure that it leads before it answers.
+	// Have the leader confirm its leadership before answering.
 	Consistent    bool `protobuf:"varint,104,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2338,22 +2337,22 @@ func (x *GetJobStatusRequest) GetConsistent() bool {
 	return false
 }
 
-// JobStatus is how a job is.
+// JobStatus is the status of a job.
 type JobStatus struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Job    *Job                   `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
 	Groups []*GroupSummary        `protobuf:"bytes,2,rep,name=groups,proto3" json:"groups,omitempty"`
-	// The newest evaluation, with explanations of what waits.
+	// The latest evaluation, with explanations for waiting instances.
 	Evaluation *Evaluation `protobuf:"bytes,3,opt,name=evaluation,proto3" json:"evaluation,omitempty"`
-	// The newest deployment.
+	// The latest deployment.
 	Deployment *Deployment `protobuf:"bytes,4,opt,name=deployment,proto3" json:"deployment,omitempty"`
-	// Of a job with a schedule: when it is run next.
+	// Next run time of a scheduled job.
 	NextScheduled *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=next_scheduled,json=nextScheduled,proto3" json:"next_scheduled,omitempty"`
-	// Of a job with a schedule or parameters: its children by status.
+	// Child jobs of a scheduled or parameterized job, counted by status.
 	ChildrenPending uint32 `protobuf:"varint,6,opt,name=children_pending,json=childrenPending,proto3" json:"children_pending,omitempty"`
 	ChildrenRunning uint32 `protobuf:"varint,7,opt,name=children_running,json=childrenRunning,proto3" json:"children_running,omitempty"`
 	ChildrenDead    uint32 `protobuf:"varint,8,opt,name=children_dead,json=childrenDead,proto3" json:"children_dead,omitempty"`
-	// The newest 20 of them, newest first.
+	// The latest 20 child jobs, newest first.
 	Children      []*JobSummary `protobuf:"bytes,9,rep,name=children,proto3" json:"children,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2452,32 +2451,32 @@ func (x *JobStatus) GetChildren() []*JobSummary {
 	return nil
 }
 
-// ListAllocsRequest asks for allocations.
+// ListAllocsRequest selects allocations.
 type ListAllocsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Only of this job.
+	// Only allocations of this job.
 	Job string `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// Only on this node (id).
+	// Only allocations on the node with this ID.
 	NodeId string `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// Only of this evaluation.
+	// Only allocations placed by this evaluation.
 	EvalId string `protobuf:"bytes,3,opt,name=eval_id,json=evalId,proto3" json:"eval_id,omitempty"`
-	// Namespace; empty: "default". Lists: "*" for all.
+	// Namespace. Empty: "default". In lists, "*" selects all namespaces.
 	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Answer when the revision has passed this one.
+	// Block until the result's revision exceeds this one.
 	Index uint64 `protobuf:"varint,101,opt,name=index,proto3" json:"index,omitempty"`
-	// How long to wait for that; at most 10m.
+	// Maximum time to block, at most 10m.
 	Wait *durationpb.Duration `protobuf:"bytes,102,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Any server answers, from what it knows.
+	// Let any server answer from its local state.
 	Stale bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
-	// The leader makes sure that it leads before it answers.
+	// Have the leader confirm its leadership before answering.
 	Consistent bool `protobuf:"varint,104,opt,name=consistent,proto3" json:"consistent,omitempty"`
-	// Only names (ids) that begin so.
+	// Only names or IDs with this prefix.
 	Prefix string `protobuf:"bytes,111,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	// Only items for which this expression is true: status == "running" and node_name != "n1".
 	Filter string `protobuf:"bytes,112,opt,name=filter,proto3" json:"filter,omitempty"`
-	// Items in a page; 0: 1000, at most 10000.
+	// Items per page, at most 10000. 0: 1000.
 	PageSize uint32 `protobuf:"varint,113,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// next_page_token of the page before.
+	// next_page_token of the previous page.
 	PageToken     string `protobuf:"bytes,114,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2654,13 +2653,13 @@ func (x *ListAllocsResponse) GetNextPageToken() string {
 type GetAllocRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	AllocId string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
-	// Answer when the revision has passed this one.
+	// Block until the result's revision exceeds this one.
 	Index uint64 `protobuf:"varint,101,opt,name=index,proto3" json:"index,omitempty"`
-	// How long to wait for that; at most 10m.
+	// Maximum time to block, at most 10m.
 	Wait *durationpb.Duration `protobuf:"bytes,102,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Any server answers, from what it knows.
+	// Let any server answer from its local state.
 	Stale bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
-	// The leader makes sure that it leads before it answers.
+	// Have the leader confirm its leadership before answering.
 	Consistent    bool `protobuf:"varint,104,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2731,7 +2730,7 @@ func (x *GetAllocRequest) GetConsistent() bool {
 	return false
 }
 
-// SetAllocHealthRequest is an operator's word.
+// SetAllocHealthRequest sets an allocation's health.
 type SetAllocHealthRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	AllocId       string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
@@ -2788,10 +2787,10 @@ func (x *SetAllocHealthRequest) GetHealthy() bool {
 type StopAllocRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	AllocId string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
-	// Place the next one on another node if any fits.
+	// Place the replacement on another node if one fits.
 	Reschedule bool `protobuf:"varint,2,opt,name=reschedule,proto3" json:"reschedule,omitempty"`
-	// Its node is down, and you know that it does not run there any more: it counts as over,
-	// and its successor need not wait for the node (stateful groups).
+	// Confirm that the allocation no longer runs on its unreachable node. It is marked as
+	// terminated, so that a stateful successor can start without waiting for the node.
 	Force         bool `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2852,10 +2851,10 @@ func (x *StopAllocRequest) GetForce() bool {
 type MigrateAllocRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	AllocId string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
-	// Node that it is to move to, by id, name or unique prefix. Empty: the one that fits best.
+	// Target node, by ID, name or unique prefix. Empty: the best fit.
 	NodeId string `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// What cannot move while it runs is begun anew there: its successor is placed, and it is
-	// stopped, where rebalancing and its group's disruption budget allow that.
+	// If live migration is impossible, place a successor and stop this allocation, provided that
+	// rebalancing and the group's disruption budget allow it.
 	Anew          bool `protobuf:"varint,3,opt,name=anew,proto3" json:"anew,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2912,8 +2911,8 @@ func (x *MigrateAllocRequest) GetAnew() bool {
 	return false
 }
 
-// MigrateAllocResponse names the allocation that takes over. Until a task of it has
-// started, the old one is the instance; its tasks' migration says how far it is.
+// MigrateAllocResponse names the successor. The old allocation counts as the instance until a task
+// of the successor has started. The successor's task states report the progress.
 type MigrateAllocResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	AllocId       string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
@@ -3019,24 +3018,24 @@ func (x *StopAllocResponse) GetEvaluationId() string {
 	return ""
 }
 
-// ListNodesRequest asks for nodes.
+// ListNodesRequest selects nodes.
 type ListNodesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Answer when the revision has passed this one.
+	// Block until the result's revision exceeds this one.
 	Index uint64 `protobuf:"varint,101,opt,name=index,proto3" json:"index,omitempty"`
-	// How long to wait for that; at most 10m.
+	// Maximum time to block, at most 10m.
 	Wait *durationpb.Duration `protobuf:"bytes,102,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Any server answers, from what it knows.
+	// Let any server answer from its local state.
 	Stale bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
-	// The leader makes sure that it leads before it answers.
+	// Have the leader confirm its leadership before answering.
 	Consistent bool `protobuf:"varint,104,opt,name=consistent,proto3" json:"consistent,omitempty"`
-	// Only names (ids) that begin so.
+	// Only names or IDs with this prefix.
 	Prefix string `protobuf:"bytes,111,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	// Only items for which this expression is true: status == "running" and node_name != "n1".
 	Filter string `protobuf:"bytes,112,opt,name=filter,proto3" json:"filter,omitempty"`
-	// Items in a page; 0: 1000, at most 10000.
+	// Items per page, at most 10000. 0: 1000.
 	PageSize uint32 `protobuf:"varint,113,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// next_page_token of the page before.
+	// next_page_token of the previous page.
 	PageToken     string `protobuf:"bytes,114,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3185,13 +3184,13 @@ func (x *ListNodesResponse) GetNextPageToken() string {
 type GetNodeRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// Answer when the revision has passed this one.
+	// Block until the result's revision exceeds this one.
 	Index uint64 `protobuf:"varint,101,opt,name=index,proto3" json:"index,omitempty"`
-	// How long to wait for that; at most 10m.
+	// Maximum time to block, at most 10m.
 	Wait *durationpb.Duration `protobuf:"bytes,102,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Any server answers, from what it knows.
+	// Let any server answer from its local state.
 	Stale bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
-	// The leader makes sure that it leads before it answers.
+	// Have the leader confirm its leadership before answering.
 	Consistent    bool `protobuf:"varint,104,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3262,7 +3261,7 @@ func (x *GetNodeRequest) GetConsistent() bool {
 	return false
 }
 
-// SetNodeEligibilityRequest changes it.
+// SetNodeEligibilityRequest sets a node's eligibility.
 type SetNodeEligibilityRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
@@ -3356,9 +3355,9 @@ func (*SetNodeEligibilityResponse) Descriptor() ([]byte, []int) {
 type SetNodeTaintsRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// Added; one with the same key and value takes the new effect.
+	// Taints to add. An existing taint with the same key and value gets the new effect.
 	Add []*Taint `protobuf:"bytes,2,rep,name=add,proto3" json:"add,omitempty"`
-	// Removed, as "key" (whatever the value) or "key=value".
+	// Taints to remove, as "key" (any value) or "key=value".
 	Remove        []string `protobuf:"bytes,3,rep,name=remove,proto3" json:"remove,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3415,17 +3414,17 @@ func (x *SetNodeTaintsRequest) GetRemove() []string {
 	return nil
 }
 
-// DrainNodeRequest empties a node.
+// DrainNodeRequest starts or cancels a drain.
 type DrainNodeRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	NodeId string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// Stop what is left after so long; absent: wait for ever.
+	// Stop the remaining allocations after this long. Absent: no deadline.
 	Deadline *durationpb.Duration `protobuf:"bytes,2,opt,name=deadline,proto3" json:"deadline,omitempty"`
-	// Leave system jobs.
+	// Keep system jobs running.
 	IgnoreSystem bool `protobuf:"varint,3,opt,name=ignore_system,json=ignoreSystem,proto3" json:"ignore_system,omitempty"`
-	// End the drain instead.
+	// Cancel the drain.
 	Disable bool `protobuf:"varint,4,opt,name=disable,proto3" json:"disable,omitempty"`
-	// With disable: nothing new is placed on it all the same.
+	// With disable: keep the node ineligible.
 	KeepIneligible bool   `protobuf:"varint,5,opt,name=keep_ineligible,json=keepIneligible,proto3" json:"keep_ineligible,omitempty"`
 	Reason         string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields  protoimpl.UnknownFields
@@ -3586,28 +3585,28 @@ func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
 	return file_berth_v1_api_proto_rawDescGZIP(), []int{47}
 }
 
-// ListEvaluationsRequest asks for evaluations.
+// ListEvaluationsRequest selects evaluations.
 type ListEvaluationsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Only of this job.
+	// Only evaluations of this job.
 	Job string `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// Namespace; empty: "default". Lists: "*" for all.
+	// Namespace. Empty: "default". In lists, "*" selects all namespaces.
 	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Answer when the revision has passed this one.
+	// Block until the result's revision exceeds this one.
 	Index uint64 `protobuf:"varint,101,opt,name=index,proto3" json:"index,omitempty"`
-	// How long to wait for that; at most 10m.
+	// Maximum time to block, at most 10m.
 	Wait *durationpb.Duration `protobuf:"bytes,102,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Any server answers, from what it knows.
+	// Let any server answer from its local state.
 	Stale bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
-	// The leader makes sure that it leads before it answers.
+	// Have the leader confirm its leadership before answering.
 	Consistent bool `protobuf:"varint,104,opt,name=consistent,proto3" json:"consistent,omitempty"`
-	// Only names (ids) that begin so.
+	// Only names or IDs with this prefix.
 	Prefix string `protobuf:"bytes,111,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	// Only items for which this expression is true: status == "running" and node_name != "n1".
 	Filter string `protobuf:"bytes,112,opt,name=filter,proto3" json:"filter,omitempty"`
-	// Items in a page; 0: 1000, at most 10000.
+	// Items per page, at most 10000. 0: 1000.
 	PageSize uint32 `protobuf:"varint,113,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// next_page_token of the page before.
+	// next_page_token of the previous page.
 	PageToken     string `protobuf:"bytes,114,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3770,13 +3769,13 @@ func (x *ListEvaluationsResponse) GetNextPageToken() string {
 type GetEvaluationRequest struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	EvaluationId string                 `protobuf:"bytes,1,opt,name=evaluation_id,json=evaluationId,proto3" json:"evaluation_id,omitempty"`
-	// Answer when the revision has passed this one.
+	// Block until the result's revision exceeds this one.
 	Index uint64 `protobuf:"varint,101,opt,name=index,proto3" json:"index,omitempty"`
-	// How long to wait for that; at most 10m.
+	// Maximum time to block, at most 10m.
 	Wait *durationpb.Duration `protobuf:"bytes,102,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Any server answers, from what it knows.
+	// Let any server answer from its local state.
 	Stale bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
-	// The leader makes sure that it leads before it answers.
+	// Have the leader confirm its leadership before answering.
 	Consistent    bool `protobuf:"varint,104,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3847,24 +3846,24 @@ func (x *GetEvaluationRequest) GetConsistent() bool {
 	return false
 }
 
-// ListNamespacesRequest asks for namespaces.
+// ListNamespacesRequest selects namespaces.
 type ListNamespacesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Answer when the revision has passed this one.
+	// Block until the result's revision exceeds this one.
 	Index uint64 `protobuf:"varint,101,opt,name=index,proto3" json:"index,omitempty"`
-	// How long to wait for that; at most 10m.
+	// Maximum time to block, at most 10m.
 	Wait *durationpb.Duration `protobuf:"bytes,102,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Any server answers, from what it knows.
+	// Let any server answer from its local state.
 	Stale bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
-	// The leader makes sure that it leads before it answers.
+	// Have the leader confirm its leadership before answering.
 	Consistent bool `protobuf:"varint,104,opt,name=consistent,proto3" json:"consistent,omitempty"`
-	// Only names (ids) that begin so.
+	// Only names or IDs with this prefix.
 	Prefix string `protobuf:"bytes,111,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	// Only items for which this expression is true: status == "running" and node_name != "n1".
 	Filter string `protobuf:"bytes,112,opt,name=filter,proto3" json:"filter,omitempty"`
-	// Items in a page; 0: 1000, at most 10000.
+	// Items per page, at most 10000. 0: 1000.
 	PageSize uint32 `protobuf:"varint,113,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// next_page_token of the page before.
+	// next_page_token of the previous page.
 	PageToken     string `protobuf:"bytes,114,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4013,13 +4012,13 @@ func (x *ListNamespacesResponse) GetNextPageToken() string {
 type GetNamespaceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Answer when the revision has passed this one.
+	// Block until the result's revision exceeds this one.
 	Index uint64 `protobuf:"varint,101,opt,name=index,proto3" json:"index,omitempty"`
-	// How long to wait for that; at most 10m.
+	// Maximum time to block, at most 10m.
 	Wait *durationpb.Duration `protobuf:"bytes,102,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Any server answers, from what it knows.
+	// Let any server answer from its local state.
 	Stale bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
-	// The leader makes sure that it leads before it answers.
+	// Have the leader confirm its leadership before answering.
 	Consistent    bool `protobuf:"varint,104,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4094,7 +4093,7 @@ func (x *GetNamespaceRequest) GetConsistent() bool {
 type GetNamespaceUsageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Any server answers, from what it knows.
+	// Let any server answer from its local state.
 	Stale         bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4144,11 +4143,11 @@ func (x *GetNamespaceUsageRequest) GetStale() bool {
 	return false
 }
 
-// NamespaceUsage is what the allocations of a namespace hold together.
+// NamespaceUsage is the total resource usage of a namespace's allocations.
 type NamespaceUsage struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// What they may hold; absent: no limit.
+	// Absent: unlimited.
 	Quota         *Quota `protobuf:"bytes,2,opt,name=quota,proto3" json:"quota,omitempty"`
 	Used          *Quota `protobuf:"bytes,3,opt,name=used,proto3" json:"used,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4206,7 +4205,7 @@ func (x *NamespaceUsage) GetUsed() *Quota {
 	return nil
 }
 
-// SetNamespaceRequest is a namespace.
+// SetNamespaceRequest holds the namespace to create or update.
 type SetNamespaceRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     *Namespace             `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -4333,7 +4332,7 @@ func (*DeleteNamespaceResponse) Descriptor() ([]byte, []int) {
 	return file_berth_v1_api_proto_rawDescGZIP(), []int{58}
 }
 
-// GetRaftRequest asks for it.
+// GetRaftRequest requests the Raft configuration.
 type GetRaftRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Stale         bool                   `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
@@ -4378,7 +4377,7 @@ func (x *GetRaftRequest) GetStale() bool {
 	return false
 }
 
-// GetRaftResponse is it.
+// GetRaftResponse is the Raft configuration.
 type GetRaftResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Peers         []*RaftPeer            `protobuf:"bytes,1,rep,name=peers,proto3" json:"peers,omitempty"`
@@ -4447,7 +4446,7 @@ func (x *GetRaftResponse) GetCommitted() uint64 {
 	return 0
 }
 
-// RaftPeer is a server in the Raft set.
+// RaftPeer is a server in the Raft configuration.
 type RaftPeer struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Id      string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -4455,9 +4454,9 @@ type RaftPeer struct {
 	Address string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
 	Leader  bool                   `protobuf:"varint,4,opt,name=leader,proto3" json:"leader,omitempty"`
 	Voter   bool                   `protobuf:"varint,5,opt,name=voter,proto3" json:"voter,omitempty"`
-	// Gossip hears it.
+	// The server is alive according to gossip.
 	Alive bool `protobuf:"varint,6,opt,name=alive,proto3" json:"alive,omitempty"`
-	// Entries that it is behind the leader, as the asked server knows.
+	// Number of entries by which the server lags the leader, as seen by the responding server.
 	Behind        uint64 `protobuf:"varint,7,opt,name=behind,proto3" json:"behind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4624,7 +4623,7 @@ func (*RemoveRaftPeerResponse) Descriptor() ([]byte, []int) {
 	return file_berth_v1_api_proto_rawDescGZIP(), []int{63}
 }
 
-// TransferLeadershipRequest may name a server.
+// TransferLeadershipRequest optionally names the new leader.
 type TransferLeadershipRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ServerId      string                 `protobuf:"bytes,1,opt,name=server_id,json=serverId,proto3" json:"server_id,omitempty"`
@@ -4706,7 +4705,7 @@ func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
 	return file_berth_v1_api_proto_rawDescGZIP(), []int{65}
 }
 
-// SaveSnapshotRequest may ask any server.
+// SaveSnapshotRequest requests a snapshot.
 type SaveSnapshotRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Stale         bool                   `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
@@ -4796,7 +4795,7 @@ func (x *SnapshotChunk) GetData() []byte {
 	return nil
 }
 
-// RestoreSnapshotResponse says what was restored.
+// RestoreSnapshotResponse describes the restored snapshot.
 type RestoreSnapshotResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Revision      uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
@@ -4849,7 +4848,7 @@ func (x *RestoreSnapshotResponse) GetClusterId() string {
 	return ""
 }
 
-// GetSchedulerConfigRequest asks for it.
+// GetSchedulerConfigRequest requests the scheduler settings.
 type GetSchedulerConfigRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Stale         bool                   `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
@@ -4894,7 +4893,7 @@ func (x *GetSchedulerConfigRequest) GetStale() bool {
 	return false
 }
 
-// SetSchedulerConfigRequest changes it.
+// SetSchedulerConfigRequest holds the new scheduler settings.
 type SetSchedulerConfigRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Config        *SchedulerConfig       `protobuf:"bytes,1,opt,name=config,proto3" json:"config,omitempty"`
@@ -4955,7 +4954,7 @@ func (x *SetSchedulerConfigRequest) GetCheckRevision() uint64 {
 	return 0
 }
 
-// CollectGarbageRequest asks for it.
+// CollectGarbageRequest is empty.
 type CollectGarbageRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -4992,7 +4991,7 @@ func (*CollectGarbageRequest) Descriptor() ([]byte, []int) {
 	return file_berth_v1_api_proto_rawDescGZIP(), []int{71}
 }
 
-// CollectGarbageResponse says what was forgotten.
+// CollectGarbageResponse counts the deleted objects.
 type CollectGarbageResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Jobs          uint32                 `protobuf:"varint,1,opt,name=jobs,proto3" json:"jobs,omitempty"`
@@ -5061,7 +5060,7 @@ func (x *CollectGarbageResponse) GetNodes() uint32 {
 	return 0
 }
 
-// GetMembersRequest asks for them.
+// GetMembersRequest is empty.
 type GetMembersRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -5098,7 +5097,7 @@ func (*GetMembersRequest) Descriptor() ([]byte, []int) {
 	return file_berth_v1_api_proto_rawDescGZIP(), []int{73}
 }
 
-// GetMembersResponse is them.
+// GetMembersResponse lists the servers.
 type GetMembersResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Members       []*Member              `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
@@ -5143,7 +5142,7 @@ func (x *GetMembersResponse) GetMembers() []*Member {
 	return nil
 }
 
-// Member is a server as gossip sees it.
+// Member is a server in the gossip pool.
 type Member struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -5315,7 +5314,7 @@ func (x *JoinServersRequest) GetAddresses() []string {
 	return nil
 }
 
-// JoinServersResponse counts who answered.
+// JoinServersResponse counts the servers that were contacted.
 type JoinServersResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Joined        uint32                 `protobuf:"varint,1,opt,name=joined,proto3" json:"joined,omitempty"`
@@ -5471,7 +5470,7 @@ func (*GetHealthRequest) Descriptor() ([]byte, []int) {
 	return file_berth_v1_api_proto_rawDescGZIP(), []int{80}
 }
 
-// Health is how the asked server is.
+// Health is the health of the responding server.
 type Health struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Healthy bool                   `protobuf:"varint,1,opt,name=healthy,proto3" json:"healthy,omitempty"`
@@ -5479,7 +5478,7 @@ type Health struct {
 	Leader  bool                   `protobuf:"varint,3,opt,name=leader,proto3" json:"leader,omitempty"`
 	// gRPC address of the leader; empty: none is known.
 	LeaderAddress string `protobuf:"bytes,4,opt,name=leader_address,json=leaderAddress,proto3" json:"leader_address,omitempty"`
-	// Time since the leader was heard.
+	// Time since the last contact with the leader.
 	LastContact   *durationpb.Duration `protobuf:"bytes,5,opt,name=last_contact,json=lastContact,proto3" json:"last_contact,omitempty"`
 	Applied       uint64               `protobuf:"varint,6,opt,name=applied,proto3" json:"applied,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -5699,17 +5698,17 @@ func (x *Version) GetClusterFeatureLevel() uint32 {
 	return 0
 }
 
-// StreamEventsRequest says what to stream.
+// StreamEventsRequest selects the events to stream.
 type StreamEventsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Start after this revision; 0: with what happens next. Older than what is kept: an error
-	// that says from where.
+	// Start after this revision. 0: start with the next change. If the revision is no longer
+	// retained, the error names the oldest available one.
 	Index uint64 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
-	// Only these: "job", "alloc", "node", "evaluation", "namespace". Empty: all.
+	// Topics to include, such as "job", "alloc", "node", "evaluation" and "namespace". Empty: all.
 	Topics []string `protobuf:"bytes,2,rep,name=topics,proto3" json:"topics,omitempty"`
-	// Only of this job.
+	// Only events of this job.
 	Job string `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`
-	// Namespace; empty: "default". Lists: "*" for all.
+	// Namespace. Empty: "default". In lists, "*" selects all namespaces.
 	Namespace     string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5776,18 +5775,18 @@ func (x *StreamEventsRequest) GetNamespace() string {
 // Event is one change.
 type Event struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Resume with it. The revision at which it happened; where more events of that
-	// revision follow, the one before, so that nobody who resumes misses them.
+	// Revision from which to resume. This is the event's own revision, or the previous one if more
+	// events of the same revision follow, so that a resuming client misses none.
 	Index uint64 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
 	Topic string `protobuf:"bytes,2,opt,name=topic,proto3" json:"topic,omitempty"`
 	// "created", "updated" or "deleted".
 	Type string `protobuf:"bytes,3,opt,name=type,proto3" json:"type,omitempty"`
-	// Name or id of what has changed.
+	// Name or ID of the changed object.
 	Key       string                 `protobuf:"bytes,4,opt,name=key,proto3" json:"key,omitempty"`
 	Namespace string                 `protobuf:"bytes,5,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Time      *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=time,proto3" json:"time,omitempty"`
-	// As it is now; absent when deleted. An event without a topic is a heartbeat: the stream
-	// lives, and everything up to its index was sent. The first event is one.
+	// The current object, absent if it was deleted. An event without a topic is a heartbeat, which
+	// confirms that all events up to its index were sent. The first event is a heartbeat.
 	//
 	// Types that are valid to be assigned to Item:
 	//

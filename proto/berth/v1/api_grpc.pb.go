@@ -4,14 +4,13 @@
 // - protoc             (unknown)
 // source: berth/v1/api.proto
 
-// The API. Every method is also REST/JSON under /v1/..., by the annotations.
+// The public API. The annotations also expose every method as REST/JSON under /v1.
 //
-// Reads take index and wait (a blocking query: answer when the revision of what is
-// asked for has passed index, or wait is over), stale (any server answers from its own
-// state) and consistent (the leader makes sure that it still is). The revision of an
-// answer is in its header berth-index; berth-known-leader and berth-last-contact-ms say
-// how stale it may be. Lists take prefix, filter (a boolean expression over the fields
-// of an item), page_size and page_token.
+// Reads accept index and wait (a blocking query, which returns when the result's revision exceeds
+// index or wait expires), stale (any server answers from its own state) and consistent (the leader
+// confirms its leadership first). The berth-index header holds the result's revision;
+// berth-known-leader and berth-last-contact-ms indicate its staleness. Lists accept prefix, filter
+// (a boolean expression over an item's fields), page_size and page_token.
 
 package berthv1
 
@@ -50,17 +49,17 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// JobService is about jobs.
+// JobService manages jobs.
 type JobServiceClient interface {
 	// ListJobs lists jobs.
 	ListJobs(ctx context.Context, in *ListJobsRequest, opts ...grpc.CallOption) (*ListJobsResponse, error)
-	// GetJob gives a job, or one version of it.
+	// GetJob returns a job, or one version of it.
 	GetJob(ctx context.Context, in *GetJobRequest, opts ...grpc.CallOption) (*Job, error)
-	// RegisterJob submits a job: a new one, or a new version.
+	// RegisterJob submits a new job or a new version.
 	RegisterJob(ctx context.Context, in *RegisterJobRequest, opts ...grpc.CallOption) (*RegisterJobResponse, error)
-	// PlanJob says what submitting a job would do, and does nothing.
+	// PlanJob reports what submitting a job would change, without changing anything.
 	PlanJob(ctx context.Context, in *PlanJobRequest, opts ...grpc.CallOption) (*PlanJobResponse, error)
-	// ValidateJob says what is wrong with a job.
+	// ValidateJob returns the errors and warnings of a job.
 	ValidateJob(ctx context.Context, in *ValidateJobRequest, opts ...grpc.CallOption) (*ValidateJobResponse, error)
 	// ParseJob turns a job spec (HCL, JSON or YAML) into a job.
 	ParseJob(ctx context.Context, in *ParseJobRequest, opts ...grpc.CallOption) (*Job, error)
@@ -68,22 +67,22 @@ type JobServiceClient interface {
 	StopJob(ctx context.Context, in *StopJobRequest, opts ...grpc.CallOption) (*StopJobResponse, error)
 	// ScaleJob changes the count of a group.
 	ScaleJob(ctx context.Context, in *ScaleJobRequest, opts ...grpc.CallOption) (*RegisterJobResponse, error)
-	// RevertJob submits the spec of an older version as the newest.
+	// RevertJob resubmits the spec of an earlier version.
 	RevertJob(ctx context.Context, in *RevertJobRequest, opts ...grpc.CallOption) (*RegisterJobResponse, error)
-	// DispatchJob runs a job with parameters.
+	// DispatchJob launches a parameterized job.
 	DispatchJob(ctx context.Context, in *DispatchJobRequest, opts ...grpc.CallOption) (*DispatchJobResponse, error)
-	// ForceSchedule runs a job with a schedule now.
+	// ForceSchedule launches a scheduled job immediately.
 	ForceSchedule(ctx context.Context, in *ForceScheduleRequest, opts ...grpc.CallOption) (*ForceScheduleResponse, error)
-	// ListScalingEvents gives the changes of a job's counts, newest first.
+	// ListScalingEvents lists the changes of a job's counts, newest first.
 	ListScalingEvents(ctx context.Context, in *ListScalingEventsRequest, opts ...grpc.CallOption) (*ListScalingEventsResponse, error)
-	// EvaluateJob has a job looked at again.
+	// EvaluateJob triggers an evaluation of a job.
 	EvaluateJob(ctx context.Context, in *EvaluateJobRequest, opts ...grpc.CallOption) (*EvaluateJobResponse, error)
-	// ExplainJob gives a job's newest evaluation. Where something waits, the leader looks at
-	// it again first: what it says is so now, and modify_time is when that was found.
+	// ExplainJob returns a job's latest evaluation. If instances are waiting, the leader
+	// re-evaluates the job first, and modify_time is the time of that evaluation.
 	ExplainJob(ctx context.Context, in *ExplainJobRequest, opts ...grpc.CallOption) (*Evaluation, error)
-	// GetJobHistory gives the versions of a job, newest first.
+	// GetJobHistory returns the versions of a job, newest first.
 	GetJobHistory(ctx context.Context, in *GetJobHistoryRequest, opts ...grpc.CallOption) (*GetJobHistoryResponse, error)
-	// GetJobStatus gives a job with its allocations counted and why it waits.
+	// GetJobStatus returns a job with its allocation counts and the reasons for waiting.
 	GetJobStatus(ctx context.Context, in *GetJobStatusRequest, opts ...grpc.CallOption) (*JobStatus, error)
 }
 
@@ -259,17 +258,17 @@ func (c *jobServiceClient) GetJobStatus(ctx context.Context, in *GetJobStatusReq
 // All implementations must embed UnimplementedJobServiceServer
 // for forward compatibility.
 //
-// JobService is about jobs.
+// JobService manages jobs.
 type JobServiceServer interface {
 	// ListJobs lists jobs.
 	ListJobs(context.Context, *ListJobsRequest) (*ListJobsResponse, error)
-	// GetJob gives a job, or one version of it.
+	// GetJob returns a job, or one version of it.
 	GetJob(context.Context, *GetJobRequest) (*Job, error)
-	// RegisterJob submits a job: a new one, or a new version.
+	// RegisterJob submits a new job or a new version.
 	RegisterJob(context.Context, *RegisterJobRequest) (*RegisterJobResponse, error)
-	// PlanJob says what submitting a job would do, and does nothing.
+	// PlanJob reports what submitting a job would change, without changing anything.
 	PlanJob(context.Context, *PlanJobRequest) (*PlanJobResponse, error)
-	// ValidateJob says what is wrong with a job.
+	// ValidateJob returns the errors and warnings of a job.
 	ValidateJob(context.Context, *ValidateJobRequest) (*ValidateJobResponse, error)
 	// ParseJob turns a job spec (HCL, JSON or YAML) into a job.
 	ParseJob(context.Context, *ParseJobRequest) (*Job, error)
@@ -277,22 +276,22 @@ type JobServiceServer interface {
 	StopJob(context.Context, *StopJobRequest) (*StopJobResponse, error)
 	// ScaleJob changes the count of a group.
 	ScaleJob(context.Context, *ScaleJobRequest) (*RegisterJobResponse, error)
-	// RevertJob submits the spec of an older version as the newest.
+	// RevertJob resubmits the spec of an earlier version.
 	RevertJob(context.Context, *RevertJobRequest) (*RegisterJobResponse, error)
-	// DispatchJob runs a job with parameters.
+	// DispatchJob launches a parameterized job.
 	DispatchJob(context.Context, *DispatchJobRequest) (*DispatchJobResponse, error)
-	// ForceSchedule runs a job with a schedule now.
+	// ForceSchedule launches a scheduled job immediately.
 	ForceSchedule(context.Context, *ForceScheduleRequest) (*ForceScheduleResponse, error)
-	// ListScalingEvents gives the changes of a job's counts, newest first.
+	// ListScalingEvents lists the changes of a job's counts, newest first.
 	ListScalingEvents(context.Context, *ListScalingEventsRequest) (*ListScalingEventsResponse, error)
-	// EvaluateJob has a job looked at again.
+	// EvaluateJob triggers an evaluation of a job.
 	EvaluateJob(context.Context, *EvaluateJobRequest) (*EvaluateJobResponse, error)
-	// ExplainJob gives a job's newest evaluation. Where something waits, the leader looks at
-	// it again first: what it says is so now, and modify_time is when that was found.
+	// ExplainJob returns a job's latest evaluation. If instances are waiting, the leader
+	// re-evaluates the job first, and modify_time is the time of that evaluation.
 	ExplainJob(context.Context, *ExplainJobRequest) (*Evaluation, error)
-	// GetJobHistory gives the versions of a job, newest first.
+	// GetJobHistory returns the versions of a job, newest first.
 	GetJobHistory(context.Context, *GetJobHistoryRequest) (*GetJobHistoryResponse, error)
-	// GetJobStatus gives a job with its allocations counted and why it waits.
+	// GetJobStatus returns a job with its allocation counts and the reasons for waiting.
 	GetJobStatus(context.Context, *GetJobStatusRequest) (*JobStatus, error)
 	mustEmbedUnimplementedJobServiceServer()
 }
@@ -764,19 +763,18 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// AllocService is about allocations.
+// AllocService manages allocations.
 type AllocServiceClient interface {
 	// ListAllocs lists allocations.
 	ListAllocs(ctx context.Context, in *ListAllocsRequest, opts ...grpc.CallOption) (*ListAllocsResponse, error)
-	// GetAlloc gives an allocation by its id or a unique prefix.
+	// GetAlloc returns an allocation by ID or unique prefix.
 	GetAlloc(ctx context.Context, in *GetAllocRequest, opts ...grpc.CallOption) (*Alloc, error)
 	// StopAlloc stops an allocation; the job replaces it.
 	StopAlloc(ctx context.Context, in *StopAllocRequest, opts ...grpc.CallOption) (*StopAllocResponse, error)
-	// MigrateAlloc moves an allocation to another node while it runs: its successor is placed
-	// there, with all that it needs, and goes on with what it runs. It is refused where there
-	// is no room, or where that cannot be.
+	// MigrateAlloc live-migrates an allocation. A successor is placed on another node and takes over
+	// the running tasks. The call fails if no node has capacity or the tasks cannot be migrated.
 	MigrateAlloc(ctx context.Context, in *MigrateAllocRequest, opts ...grpc.CallOption) (*MigrateAllocResponse, error)
-	// SetAllocHealth says of an allocation with health = "manual" whether it is healthy.
+	// SetAllocHealth sets the health of an allocation with health = "manual".
 	SetAllocHealth(ctx context.Context, in *SetAllocHealthRequest, opts ...grpc.CallOption) (*Alloc, error)
 	// RestartAlloc restarts tasks in place.
 	RestartAlloc(ctx context.Context, in *RestartAllocRequest, opts ...grpc.CallOption) (*RestartAllocResponse, error)
@@ -786,23 +784,24 @@ type AllocServiceClient interface {
 	Logs(ctx context.Context, in *LogsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LogFrame], error)
 	// Exec runs a command in a task. Over HTTP: a WebSocket at /v1/allocs/{alloc_id}/exec with the same frames as JSON.
 	Exec(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ExecFrame, ExecFrame], error)
-	// Attach joins a task's console or display. Over HTTP: a WebSocket at /v1/allocs/{alloc_id}/attach with the same frames as JSON.
+	// Attach connects to a task's console or display. Over HTTP: a WebSocket at
+	// /v1/allocs/{alloc_id}/attach with the same frames as JSON.
 	Attach(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AttachFrame, AttachFrame], error)
-	// ControlAlloc acts on a machine: pause, resume, reset and the like.
+	// ControlAlloc performs a power or execution action on a VM, such as pause, resume or reset.
 	ControlAlloc(ctx context.Context, in *ControlAllocRequest, opts ...grpc.CallOption) (*ControlAllocResponse, error)
-	// ScreenshotAlloc gives what a machine's display shows.
+	// ScreenshotAlloc returns a screenshot of a VM's display.
 	ScreenshotAlloc(ctx context.Context, in *ScreenshotAllocRequest, opts ...grpc.CallOption) (*ScreenshotAllocResponse, error)
-	// SnapshotAlloc keeps the state of a machine's disks, and of its memory.
+	// SnapshotAlloc takes a snapshot of a VM's disks, and optionally of its memory.
 	SnapshotAlloc(ctx context.Context, in *SnapshotAllocRequest, opts ...grpc.CallOption) (*AllocSnapshot, error)
-	// ListAllocSnapshots lists the snapshots of a machine.
+	// ListAllocSnapshots lists the snapshots of a VM.
 	ListAllocSnapshots(ctx context.Context, in *ListAllocSnapshotsRequest, opts ...grpc.CallOption) (*ListAllocSnapshotsResponse, error)
-	// RevertAlloc takes a machine back to a snapshot.
+	// RevertAlloc reverts a VM to a snapshot.
 	RevertAlloc(ctx context.Context, in *RevertAllocRequest, opts ...grpc.CallOption) (*RevertAllocResponse, error)
-	// DeleteAllocSnapshot frees what only a snapshot keeps.
+	// DeleteAllocSnapshot deletes a snapshot and frees the space that only it uses.
 	DeleteAllocSnapshot(ctx context.Context, in *DeleteAllocSnapshotRequest, opts ...grpc.CallOption) (*DeleteAllocSnapshotResponse, error)
 	// ListFiles lists a directory of the allocation.
 	ListFiles(ctx context.Context, in *ListFilesRequest, opts ...grpc.CallOption) (*ListFilesResponse, error)
-	// StatFile gives one file's facts.
+	// StatFile returns a file's metadata.
 	StatFile(ctx context.Context, in *StatFileRequest, opts ...grpc.CallOption) (*FileInfo, error)
 	// GetDiskUsage returns how much of its node's disk an allocation uses.
 	GetDiskUsage(ctx context.Context, in *GetDiskUsageRequest, opts ...grpc.CallOption) (*DiskUsage, error)
@@ -1046,19 +1045,18 @@ type AllocService_ReadFileClient = grpc.ServerStreamingClient[FileChunk]
 // All implementations must embed UnimplementedAllocServiceServer
 // for forward compatibility.
 //
-// AllocService is about allocations.
+// AllocService manages allocations.
 type AllocServiceServer interface {
 	// ListAllocs lists allocations.
 	ListAllocs(context.Context, *ListAllocsRequest) (*ListAllocsResponse, error)
-	// GetAlloc gives an allocation by its id or a unique prefix.
+	// GetAlloc returns an allocation by ID or unique prefix.
 	GetAlloc(context.Context, *GetAllocRequest) (*Alloc, error)
 	// StopAlloc stops an allocation; the job replaces it.
 	StopAlloc(context.Context, *StopAllocRequest) (*StopAllocResponse, error)
-	// MigrateAlloc moves an allocation to another node while it runs: its successor is placed
-	// there, with all that it needs, and goes on with what it runs. It is refused where there
-	// is no room, or where that cannot be.
+	// MigrateAlloc live-migrates an allocation. A successor is placed on another node and takes over
+	// the running tasks. The call fails if no node has capacity or the tasks cannot be migrated.
 	MigrateAlloc(context.Context, *MigrateAllocRequest) (*MigrateAllocResponse, error)
-	// SetAllocHealth says of an allocation with health = "manual" whether it is healthy.
+	// SetAllocHealth sets the health of an allocation with health = "manual".
 	SetAllocHealth(context.Context, *SetAllocHealthRequest) (*Alloc, error)
 	// RestartAlloc restarts tasks in place.
 	RestartAlloc(context.Context, *RestartAllocRequest) (*RestartAllocResponse, error)
@@ -1068,23 +1066,24 @@ type AllocServiceServer interface {
 	Logs(*LogsRequest, grpc.ServerStreamingServer[LogFrame]) error
 	// Exec runs a command in a task. Over HTTP: a WebSocket at /v1/allocs/{alloc_id}/exec with the same frames as JSON.
 	Exec(grpc.BidiStreamingServer[ExecFrame, ExecFrame]) error
-	// Attach joins a task's console or display. Over HTTP: a WebSocket at /v1/allocs/{alloc_id}/attach with the same frames as JSON.
+	// Attach connects to a task's console or display. Over HTTP: a WebSocket at
+	// /v1/allocs/{alloc_id}/attach with the same frames as JSON.
 	Attach(grpc.BidiStreamingServer[AttachFrame, AttachFrame]) error
-	// ControlAlloc acts on a machine: pause, resume, reset and the like.
+	// ControlAlloc performs a power or execution action on a VM, such as pause, resume or reset.
 	ControlAlloc(context.Context, *ControlAllocRequest) (*ControlAllocResponse, error)
-	// ScreenshotAlloc gives what a machine's display shows.
+	// ScreenshotAlloc returns a screenshot of a VM's display.
 	ScreenshotAlloc(context.Context, *ScreenshotAllocRequest) (*ScreenshotAllocResponse, error)
-	// SnapshotAlloc keeps the state of a machine's disks, and of its memory.
+	// SnapshotAlloc takes a snapshot of a VM's disks, and optionally of its memory.
 	SnapshotAlloc(context.Context, *SnapshotAllocRequest) (*AllocSnapshot, error)
-	// ListAllocSnapshots lists the snapshots of a machine.
+	// ListAllocSnapshots lists the snapshots of a VM.
 	ListAllocSnapshots(context.Context, *ListAllocSnapshotsRequest) (*ListAllocSnapshotsResponse, error)
-	// RevertAlloc takes a machine back to a snapshot.
+	// RevertAlloc reverts a VM to a snapshot.
 	RevertAlloc(context.Context, *RevertAllocRequest) (*RevertAllocResponse, error)
-	// DeleteAllocSnapshot frees what only a snapshot keeps.
+	// DeleteAllocSnapshot deletes a snapshot and frees the space that only it uses.
 	DeleteAllocSnapshot(context.Context, *DeleteAllocSnapshotRequest) (*DeleteAllocSnapshotResponse, error)
 	// ListFiles lists a directory of the allocation.
 	ListFiles(context.Context, *ListFilesRequest) (*ListFilesResponse, error)
-	// StatFile gives one file's facts.
+	// StatFile returns a file's metadata.
 	StatFile(context.Context, *StatFileRequest) (*FileInfo, error)
 	// GetDiskUsage returns how much of its node's disk an allocation uses.
 	GetDiskUsage(context.Context, *GetDiskUsageRequest) (*DiskUsage, error)
@@ -1618,21 +1617,21 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// NodeService is about nodes.
+// NodeService manages nodes.
 type NodeServiceClient interface {
 	// ListNodes lists nodes.
 	ListNodes(ctx context.Context, in *ListNodesRequest, opts ...grpc.CallOption) (*ListNodesResponse, error)
-	// GetNode gives a node by its id, a unique prefix of it, or its name.
+	// GetNode returns a node by ID, unique ID prefix or name.
 	GetNode(ctx context.Context, in *GetNodeRequest, opts ...grpc.CallOption) (*Node, error)
-	// GetNodeUsage gives a node, what is free of it, and the allocations that hold the rest.
+	// GetNodeUsage returns a node, its free resources and its active allocations.
 	GetNodeUsage(ctx context.Context, in *GetNodeRequest, opts ...grpc.CallOption) (*NodeUsage, error)
-	// SetNodeEligibility says whether new work is placed on a node.
+	// SetNodeEligibility sets whether new work is placed on a node.
 	SetNodeEligibility(ctx context.Context, in *SetNodeEligibilityRequest, opts ...grpc.CallOption) (*SetNodeEligibilityResponse, error)
-	// DrainNode empties a node, or ends that.
+	// DrainNode starts or cancels a drain.
 	DrainNode(ctx context.Context, in *DrainNodeRequest, opts ...grpc.CallOption) (*Node, error)
-	// SetNodeTaints adds and removes an operator's taints of a node, beside its agent's.
+	// SetNodeTaints adds and removes operator taints, which apply in addition to the agent's.
 	SetNodeTaints(ctx context.Context, in *SetNodeTaintsRequest, opts ...grpc.CallOption) (*Node, error)
-	// RemoveNode forgets a node that is down.
+	// RemoveNode deletes a node that is down.
 	RemoveNode(ctx context.Context, in *RemoveNodeRequest, opts ...grpc.CallOption) (*RemoveNodeResponse, error)
 }
 
@@ -1718,21 +1717,21 @@ func (c *nodeServiceClient) RemoveNode(ctx context.Context, in *RemoveNodeReques
 // All implementations must embed UnimplementedNodeServiceServer
 // for forward compatibility.
 //
-// NodeService is about nodes.
+// NodeService manages nodes.
 type NodeServiceServer interface {
 	// ListNodes lists nodes.
 	ListNodes(context.Context, *ListNodesRequest) (*ListNodesResponse, error)
-	// GetNode gives a node by its id, a unique prefix of it, or its name.
+	// GetNode returns a node by ID, unique ID prefix or name.
 	GetNode(context.Context, *GetNodeRequest) (*Node, error)
-	// GetNodeUsage gives a node, what is free of it, and the allocations that hold the rest.
+	// GetNodeUsage returns a node, its free resources and its active allocations.
 	GetNodeUsage(context.Context, *GetNodeRequest) (*NodeUsage, error)
-	// SetNodeEligibility says whether new work is placed on a node.
+	// SetNodeEligibility sets whether new work is placed on a node.
 	SetNodeEligibility(context.Context, *SetNodeEligibilityRequest) (*SetNodeEligibilityResponse, error)
-	// DrainNode empties a node, or ends that.
+	// DrainNode starts or cancels a drain.
 	DrainNode(context.Context, *DrainNodeRequest) (*Node, error)
-	// SetNodeTaints adds and removes an operator's taints of a node, beside its agent's.
+	// SetNodeTaints adds and removes operator taints, which apply in addition to the agent's.
 	SetNodeTaints(context.Context, *SetNodeTaintsRequest) (*Node, error)
-	// RemoveNode forgets a node that is down.
+	// RemoveNode deletes a node that is down.
 	RemoveNode(context.Context, *RemoveNodeRequest) (*RemoveNodeResponse, error)
 	mustEmbedUnimplementedNodeServiceServer()
 }
@@ -1961,11 +1960,11 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// EvaluationService is about evaluations.
+// EvaluationService reads scheduler evaluations.
 type EvaluationServiceClient interface {
 	// ListEvaluations lists evaluations, newest first within a job.
 	ListEvaluations(ctx context.Context, in *ListEvaluationsRequest, opts ...grpc.CallOption) (*ListEvaluationsResponse, error)
-	// GetEvaluation gives an evaluation by its id or a unique prefix.
+	// GetEvaluation returns an evaluation by ID or unique prefix.
 	GetEvaluation(ctx context.Context, in *GetEvaluationRequest, opts ...grpc.CallOption) (*Evaluation, error)
 }
 
@@ -2001,11 +2000,11 @@ func (c *evaluationServiceClient) GetEvaluation(ctx context.Context, in *GetEval
 // All implementations must embed UnimplementedEvaluationServiceServer
 // for forward compatibility.
 //
-// EvaluationService is about evaluations.
+// EvaluationService reads scheduler evaluations.
 type EvaluationServiceServer interface {
 	// ListEvaluations lists evaluations, newest first within a job.
 	ListEvaluations(context.Context, *ListEvaluationsRequest) (*ListEvaluationsResponse, error)
-	// GetEvaluation gives an evaluation by its id or a unique prefix.
+	// GetEvaluation returns an evaluation by ID or unique prefix.
 	GetEvaluation(context.Context, *GetEvaluationRequest) (*Evaluation, error)
 	mustEmbedUnimplementedEvaluationServiceServer()
 }
@@ -2112,17 +2111,17 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// NamespaceService is about namespaces.
+// NamespaceService manages namespaces.
 type NamespaceServiceClient interface {
 	// ListNamespaces lists namespaces.
 	ListNamespaces(ctx context.Context, in *ListNamespacesRequest, opts ...grpc.CallOption) (*ListNamespacesResponse, error)
-	// GetNamespace gives a namespace.
+	// GetNamespace returns a namespace.
 	GetNamespace(ctx context.Context, in *GetNamespaceRequest, opts ...grpc.CallOption) (*Namespace, error)
-	// GetNamespaceUsage gives what the allocations of a namespace hold, and its quota.
+	// GetNamespaceUsage returns the resource usage and quota of a namespace.
 	GetNamespaceUsage(ctx context.Context, in *GetNamespaceUsageRequest, opts ...grpc.CallOption) (*NamespaceUsage, error)
-	// SetNamespace makes or changes a namespace.
+	// SetNamespace creates or updates a namespace.
 	SetNamespace(ctx context.Context, in *SetNamespaceRequest, opts ...grpc.CallOption) (*Namespace, error)
-	// DeleteNamespace forgets a namespace without jobs.
+	// DeleteNamespace deletes a namespace that has no jobs.
 	DeleteNamespace(ctx context.Context, in *DeleteNamespaceRequest, opts ...grpc.CallOption) (*DeleteNamespaceResponse, error)
 }
 
@@ -2188,17 +2187,17 @@ func (c *namespaceServiceClient) DeleteNamespace(ctx context.Context, in *Delete
 // All implementations must embed UnimplementedNamespaceServiceServer
 // for forward compatibility.
 //
-// NamespaceService is about namespaces.
+// NamespaceService manages namespaces.
 type NamespaceServiceServer interface {
 	// ListNamespaces lists namespaces.
 	ListNamespaces(context.Context, *ListNamespacesRequest) (*ListNamespacesResponse, error)
-	// GetNamespace gives a namespace.
+	// GetNamespace returns a namespace.
 	GetNamespace(context.Context, *GetNamespaceRequest) (*Namespace, error)
-	// GetNamespaceUsage gives what the allocations of a namespace hold, and its quota.
+	// GetNamespaceUsage returns the resource usage and quota of a namespace.
 	GetNamespaceUsage(context.Context, *GetNamespaceUsageRequest) (*NamespaceUsage, error)
-	// SetNamespace makes or changes a namespace.
+	// SetNamespace creates or updates a namespace.
 	SetNamespace(context.Context, *SetNamespaceRequest) (*Namespace, error)
-	// DeleteNamespace forgets a namespace without jobs.
+	// DeleteNamespace deletes a namespace that has no jobs.
 	DeleteNamespace(context.Context, *DeleteNamespaceRequest) (*DeleteNamespaceResponse, error)
 	mustEmbedUnimplementedNamespaceServiceServer()
 }
@@ -2384,25 +2383,25 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// OperatorService is about the servers themselves.
+// OperatorService administers the servers.
 type OperatorServiceClient interface {
-	// GetRaft gives the Raft configuration and how far each server is.
+	// GetRaft returns the Raft configuration and each server's replication lag.
 	GetRaft(ctx context.Context, in *GetRaftRequest, opts ...grpc.CallOption) (*GetRaftResponse, error)
-	// RemoveRaftPeer removes a server from the Raft set.
+	// RemoveRaftPeer removes a server from the Raft configuration.
 	RemoveRaftPeer(ctx context.Context, in *RemoveRaftPeerRequest, opts ...grpc.CallOption) (*RemoveRaftPeerResponse, error)
-	// TransferLeadership has another server lead.
+	// TransferLeadership transfers leadership to another server.
 	TransferLeadership(ctx context.Context, in *TransferLeadershipRequest, opts ...grpc.CallOption) (*TransferLeadershipResponse, error)
 	// SaveSnapshot streams a snapshot of the whole state.
 	SaveSnapshot(ctx context.Context, in *SaveSnapshotRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SnapshotChunk], error)
 	// RestoreSnapshot replaces the whole state. Over HTTP: PUT /v1/operator/snapshot with the file as body.
 	RestoreSnapshot(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[SnapshotChunk, RestoreSnapshotResponse], error)
-	// GetSchedulerConfig gives how the cluster places.
+	// GetSchedulerConfig returns the cluster's scheduler settings.
 	GetSchedulerConfig(ctx context.Context, in *GetSchedulerConfigRequest, opts ...grpc.CallOption) (*SchedulerConfig, error)
-	// SetSchedulerConfig changes how the cluster places.
+	// SetSchedulerConfig updates the cluster's scheduler settings.
 	SetSchedulerConfig(ctx context.Context, in *SetSchedulerConfigRequest, opts ...grpc.CallOption) (*SchedulerConfig, error)
-	// PlanRebalance says what could be moved to free whole nodes; nothing is moved.
+	// PlanRebalance proposes moves that would free whole nodes, without performing them.
 	PlanRebalance(ctx context.Context, in *PlanRebalanceRequest, opts ...grpc.CallOption) (*RebalancePlan, error)
-	// CollectGarbage forgets now what is over.
+	// CollectGarbage runs garbage collection immediately.
 	CollectGarbage(ctx context.Context, in *CollectGarbageRequest, opts ...grpc.CallOption) (*CollectGarbageResponse, error)
 }
 
@@ -2520,25 +2519,25 @@ func (c *operatorServiceClient) CollectGarbage(ctx context.Context, in *CollectG
 // All implementations must embed UnimplementedOperatorServiceServer
 // for forward compatibility.
 //
-// OperatorService is about the servers themselves.
+// OperatorService administers the servers.
 type OperatorServiceServer interface {
-	// GetRaft gives the Raft configuration and how far each server is.
+	// GetRaft returns the Raft configuration and each server's replication lag.
 	GetRaft(context.Context, *GetRaftRequest) (*GetRaftResponse, error)
-	// RemoveRaftPeer removes a server from the Raft set.
+	// RemoveRaftPeer removes a server from the Raft configuration.
 	RemoveRaftPeer(context.Context, *RemoveRaftPeerRequest) (*RemoveRaftPeerResponse, error)
-	// TransferLeadership has another server lead.
+	// TransferLeadership transfers leadership to another server.
 	TransferLeadership(context.Context, *TransferLeadershipRequest) (*TransferLeadershipResponse, error)
 	// SaveSnapshot streams a snapshot of the whole state.
 	SaveSnapshot(*SaveSnapshotRequest, grpc.ServerStreamingServer[SnapshotChunk]) error
 	// RestoreSnapshot replaces the whole state. Over HTTP: PUT /v1/operator/snapshot with the file as body.
 	RestoreSnapshot(grpc.ClientStreamingServer[SnapshotChunk, RestoreSnapshotResponse]) error
-	// GetSchedulerConfig gives how the cluster places.
+	// GetSchedulerConfig returns the cluster's scheduler settings.
 	GetSchedulerConfig(context.Context, *GetSchedulerConfigRequest) (*SchedulerConfig, error)
-	// SetSchedulerConfig changes how the cluster places.
+	// SetSchedulerConfig updates the cluster's scheduler settings.
 	SetSchedulerConfig(context.Context, *SetSchedulerConfigRequest) (*SchedulerConfig, error)
-	// PlanRebalance says what could be moved to free whole nodes; nothing is moved.
+	// PlanRebalance proposes moves that would free whole nodes, without performing them.
 	PlanRebalance(context.Context, *PlanRebalanceRequest) (*RebalancePlan, error)
-	// CollectGarbage forgets now what is over.
+	// CollectGarbage runs garbage collection immediately.
 	CollectGarbage(context.Context, *CollectGarbageRequest) (*CollectGarbageResponse, error)
 	mustEmbedUnimplementedOperatorServiceServer()
 }
@@ -2806,19 +2805,20 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// StatusService is about the server that is asked, and its cluster.
+// StatusService reports on the responding server and its cluster.
 type StatusServiceClient interface {
-	// GetMembers lists the servers that gossip knows.
+	// GetMembers lists the servers in the gossip pool.
 	GetMembers(ctx context.Context, in *GetMembersRequest, opts ...grpc.CallOption) (*GetMembersResponse, error)
-	// JoinServers has the asked server join others.
+	// JoinServers makes the responding server join other servers.
 	JoinServers(ctx context.Context, in *JoinServersRequest, opts ...grpc.CallOption) (*JoinServersResponse, error)
-	// LeaveServer has the asked server leave the cluster for good, in order.
+	// LeaveServer makes the responding server leave the cluster gracefully and permanently.
 	LeaveServer(ctx context.Context, in *LeaveServerRequest, opts ...grpc.CallOption) (*LeaveServerResponse, error)
-	// GetHealth says whether the asked server can serve. HTTP answers 503 where it cannot.
+	// GetHealth reports whether the responding server can serve requests. Over HTTP, the status is
+	// 503 if it cannot.
 	GetHealth(ctx context.Context, in *GetHealthRequest, opts ...grpc.CallOption) (*Health, error)
-	// GetVersion gives the version of the asked server.
+	// GetVersion returns the version of the responding server.
 	GetVersion(ctx context.Context, in *GetVersionRequest, opts ...grpc.CallOption) (*Version, error)
-	// StreamEvents streams what changes, from a revision on, as NDJSON over HTTP.
+	// StreamEvents streams state changes after a revision. Over HTTP, the format is NDJSON.
 	StreamEvents(ctx context.Context, in *StreamEventsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error)
 }
 
@@ -2903,19 +2903,20 @@ type StatusService_StreamEventsClient = grpc.ServerStreamingClient[Event]
 // All implementations must embed UnimplementedStatusServiceServer
 // for forward compatibility.
 //
-// StatusService is about the server that is asked, and its cluster.
+// StatusService reports on the responding server and its cluster.
 type StatusServiceServer interface {
-	// GetMembers lists the servers that gossip knows.
+	// GetMembers lists the servers in the gossip pool.
 	GetMembers(context.Context, *GetMembersRequest) (*GetMembersResponse, error)
-	// JoinServers has the asked server join others.
+	// JoinServers makes the responding server join other servers.
 	JoinServers(context.Context, *JoinServersRequest) (*JoinServersResponse, error)
-	// LeaveServer has the asked server leave the cluster for good, in order.
+	// LeaveServer makes the responding server leave the cluster gracefully and permanently.
 	LeaveServer(context.Context, *LeaveServerRequest) (*LeaveServerResponse, error)
-	// GetHealth says whether the asked server can serve. HTTP answers 503 where it cannot.
+	// GetHealth reports whether the responding server can serve requests. Over HTTP, the status is
+	// 503 if it cannot.
 	GetHealth(context.Context, *GetHealthRequest) (*Health, error)
-	// GetVersion gives the version of the asked server.
+	// GetVersion returns the version of the responding server.
 	GetVersion(context.Context, *GetVersionRequest) (*Version, error)
-	// StreamEvents streams what changes, from a revision on, as NDJSON over HTTP.
+	// StreamEvents streams state changes after a revision. Over HTTP, the format is NDJSON.
 	StreamEvents(*StreamEventsRequest, grpc.ServerStreamingServer[Event]) error
 	mustEmbedUnimplementedStatusServiceServer()
 }

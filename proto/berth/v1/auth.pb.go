@@ -793,7 +793,7 @@ type ListTokensRequest struct {
 	Prefix string `protobuf:"bytes,111,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	// Only items for which this expression is true.
 	Filter string `protobuf:"bytes,112,opt,name=filter,proto3" json:"filter,omitempty"`
-	// Items in a page; 0: 1000, at most 10000.
+	// Items per page, at most 10000. 0: 1000.
 	PageSize uint32 `protobuf:"varint,113,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// next_page_token of the previous page.
 	PageToken     string `protobuf:"bytes,114,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`

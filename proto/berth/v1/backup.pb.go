@@ -4,7 +4,7 @@
 // 	protoc        (unknown)
 // source: berth/v1/backup.proto
 
-// Copies of machines' disks: files for other hypervisors, images of the cluster, backups.
+// Copies of VM disks: exports for other hypervisors, cluster images and backups.
 
 package berthv1
 
@@ -27,17 +27,17 @@ const (
 
 type ExportAllocRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Id or unique prefix.
+	// ID or unique prefix.
 	AllocId string `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
-	// May be empty where the group has one task.
+	// May be empty if the group has one task.
 	Task string `protobuf:"bytes,2,opt,name=task,proto3" json:"task,omitempty"`
-	// Disk. May be empty where the machine has one, and for the whole machine.
+	// Disk to export. May be empty if the VM has one disk, or when exporting the whole VM.
 	Disk string `protobuf:"bytes,3,opt,name=disk,proto3" json:"disk,omitempty"`
-	// "qcow2" (default), "raw", or "ova": the whole machine for another hypervisor.
+	// "qcow2" (default), "raw", or "ova" to export the whole VM.
 	Format string `protobuf:"bytes,4,opt,name=format,proto3" json:"format,omitempty"`
-	// The disks as they were at this snapshot; empty: as they are now.
+	// Export the disks as of this snapshot. Empty: their current state.
 	Snapshot string `protobuf:"bytes,5,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
-	// The guest's agent freezes the file systems for the instant.
+	// Freeze the file systems through the guest agent while the copy starts.
 	Consistent    bool `protobuf:"varint,6,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -115,7 +115,7 @@ func (x *ExportAllocRequest) GetConsistent() bool {
 	return false
 }
 
-// CopyFrame is one message of a copy on its way.
+// CopyFrame is one message of a copy in progress.
 type CopyFrame struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Body:
@@ -216,12 +216,12 @@ type CopyFrame_Chunk struct {
 }
 
 type CopyFrame_Image struct {
-	// An image that the cluster has now.
+	// An image that was added to the cluster.
 	Image *CapturedImage `protobuf:"bytes,3,opt,name=image,proto3,oneof"`
 }
 
 type CopyFrame_Backup struct {
-	// What was made, verified or restored.
+	// The backup that was created, verified or restored.
 	Backup *Backup `protobuf:"bytes,4,opt,name=backup,proto3,oneof"`
 }
 
@@ -233,11 +233,11 @@ func (*CopyFrame_Image) isCopyFrame_Body() {}
 
 func (*CopyFrame_Backup) isCopyFrame_Body() {}
 
-// CopyChunk is a part of a file. What is left out between two parts is zeros. The first part
-// of a file says its size, and the last is empty, at its end.
+// CopyChunk is a part of a file. Gaps between chunks are zeros. A file's first chunk carries its
+// size, and its last chunk is empty and positioned at the end.
 type CopyChunk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Disk that the file is of.
+	// Disk that the file belongs to.
 	Disk          string `protobuf:"bytes,1,opt,name=disk,proto3" json:"disk,omitempty"`
 	Offset        uint64 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
 	Data          []byte `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`
@@ -306,7 +306,7 @@ func (x *CopyChunk) GetSize() uint64 {
 
 type CaptureImagesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of the image of the first disk; that of another one is called "<name>-<disk>".
+	// Name of the first disk's image. Other disks are named "<name>-<disk>".
 	Name        string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Description string `protobuf:"bytes,2,opt,name=description,proto3" json:"description,omitempty"`
 	// Types that are valid to be assigned to From:
@@ -392,7 +392,7 @@ type isCaptureImagesRequest_From interface {
 }
 
 type CaptureImagesRequest_Alloc struct {
-	// A machine; disk and format are not used.
+	// The VM. Its disk and format fields are ignored.
 	Alloc *ExportAllocRequest `protobuf:"bytes,3,opt,name=alloc,proto3,oneof"`
 }
 
@@ -460,12 +460,12 @@ type BackupAllocRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	AllocId string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
 	Task    string                 `protobuf:"bytes,2,opt,name=task,proto3" json:"task,omitempty"`
-	// One of the places that the node's agent is configured with; empty: its first.
+	// A backup location from the agent's configuration. Empty: the first one.
 	Place string `protobuf:"bytes,3,opt,name=place,proto3" json:"place,omitempty"`
-	// A full one, even where it is known what has changed since the last.
+	// Take a full backup even if an incremental one is possible.
 	Full       bool `protobuf:"varint,4,opt,name=full,proto3" json:"full,omitempty"`
 	Consistent bool `protobuf:"varint,5,opt,name=consistent,proto3" json:"consistent,omitempty"`
-	// How many are kept, with what they build on; 0: all.
+	// Number of backups to keep, in addition to their parents. 0: all.
 	Keep          uint32 `protobuf:"varint,6,opt,name=keep,proto3" json:"keep,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -543,29 +543,29 @@ func (x *BackupAllocRequest) GetKeep() uint32 {
 	return 0
 }
 
-// Backup is a copy of a machine's disks that outlives the machine and its cluster.
+// Backup is a copy of a VM's disks that is independent of the VM and its cluster.
 type Backup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// "namespace/job.group[0]/task".
 	Machine string                 `protobuf:"bytes,2,opt,name=machine,proto3" json:"machine,omitempty"`
 	Time    *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=time,proto3" json:"time,omitempty"`
-	// The backup that it adds to; empty: it is full.
+	// Parent of an incremental backup. Empty for a full backup.
 	Parent string `protobuf:"bytes,4,opt,name=parent,proto3" json:"parent,omitempty"`
-	// Why it is full and not incremental.
+	// Why the backup is full rather than incremental.
 	Reason     string        `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
 	Consistent bool          `protobuf:"varint,6,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	Disks      []*BackupDisk `protobuf:"bytes,7,rep,name=disks,proto3" json:"disks,omitempty"`
 	// Driver of the task.
 	Driver string `protobuf:"bytes,8,opt,name=driver,proto3" json:"driver,omitempty"`
-	// What the machine was run by.
+	// Job that ran the VM.
 	Job *Job `protobuf:"bytes,9,opt,name=job,proto3" json:"job,omitempty"`
-	// Group and task of the job that the machine is.
+	// Group and task of the VM.
 	Group string `protobuf:"bytes,12,opt,name=group,proto3" json:"group,omitempty"`
 	Task  string `protobuf:"bytes,13,opt,name=task,proto3" json:"task,omitempty"`
-	// Why it cannot be restored; empty: it can. Set in answers.
+	// Why the backup cannot be restored. Empty if it can. Set in responses.
 	Broken string `protobuf:"bytes,10,opt,name=broken,proto3" json:"broken,omitempty"`
-	// Backups that were removed, as more were there than are kept. Set by BackupAlloc.
+	// Backups deleted to honour keep. Set by BackupAlloc.
 	Removed []string `protobuf:"bytes,11,rep,name=removed,proto3" json:"removed,omitempty"`
 	// Version of the manifest format. Manifests without one are version 1.
 	FormatVersion uint32 `protobuf:"varint,20,opt,name=format_version,json=formatVersion,proto3" json:"format_version,omitempty"`
@@ -704,12 +704,12 @@ func (x *Backup) GetFormatVersion() uint32 {
 type BackupDisk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Its file, beside the manifest; of an incremental one only what has changed is in it.
+	// File in the manifest's directory. In an incremental backup it holds only the changes.
 	File string `protobuf:"bytes,2,opt,name=file,proto3" json:"file,omitempty"`
-	// Bytes of the file, and of the disk that a guest sees.
+	// Size of the file, and virtual size of the disk, in bytes.
 	Size        uint64 `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`
 	VirtualSize uint64 `protobuf:"varint,4,opt,name=virtual_size,json=virtualSize,proto3" json:"virtual_size,omitempty"`
-	// Of the file, in hexadecimal.
+	// Checksum of the file, in hexadecimal.
 	Sha256        string `protobuf:"bytes,5,opt,name=sha256,proto3" json:"sha256,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -780,18 +780,18 @@ func (x *BackupDisk) GetSha256() string {
 	return ""
 }
 
-// BackupRef names backups: of an allocation's machine, or by node and machine.
+// BackupRef selects backups, either by allocation or by node and VM.
 type BackupRef struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	AllocId string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
 	Task    string                 `protobuf:"bytes,2,opt,name=task,proto3" json:"task,omitempty"`
-	// Name or id of a node that reaches the place.
+	// Name or ID of a node that can access the backup location.
 	Node string `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
-	// "namespace/job.group[0]/task". Empty, to list them: of every machine.
+	// "namespace/job.group[0]/task". When listing, empty means all VMs.
 	Machine string `protobuf:"bytes,4,opt,name=machine,proto3" json:"machine,omitempty"`
-	// One of the places that the node's agent is configured with; empty: its first.
+	// A backup location from the agent's configuration. Empty: the first one.
 	Place string `protobuf:"bytes,5,opt,name=place,proto3" json:"place,omitempty"`
-	// Empty: the newest.
+	// Empty: the latest.
 	Id            string `protobuf:"bytes,6,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -918,9 +918,9 @@ type RestoreAllocRequest struct {
 	AllocId string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
 	Task    string                 `protobuf:"bytes,2,opt,name=task,proto3" json:"task,omitempty"`
 	Place   string                 `protobuf:"bytes,3,opt,name=place,proto3" json:"place,omitempty"`
-	// Empty: the newest.
+	// Empty: the latest.
 	Id string `protobuf:"bytes,4,opt,name=id,proto3" json:"id,omitempty"`
-	// Machine that the backup is of; empty: this one.
+	// VM that the backup was taken from. Empty: this one.
 	Machine       string `protobuf:"bytes,5,opt,name=machine,proto3" json:"machine,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -991,7 +991,7 @@ func (x *RestoreAllocRequest) GetMachine() string {
 	return ""
 }
 
-// BackupOrder has an agent make a backup.
+// BackupOrder instructs an agent to take a backup.
 type BackupOrder struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Request       *BackupAllocRequest    `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"`
@@ -1052,7 +1052,7 @@ func (x *BackupOrder) GetJob() *Job {
 	return nil
 }
 
-// CaptureOrder has an agent send all disks of a machine, or of a backup, as qcow2.
+// CaptureOrder instructs an agent to send all disks of a VM or a backup as qcow2.
 type CaptureOrder struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to From:

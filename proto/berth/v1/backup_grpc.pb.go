@@ -4,7 +4,7 @@
 // - protoc             (unknown)
 // source: berth/v1/backup.proto
 
-// Copies of machines' disks: files for other hypervisors, images of the cluster, backups.
+// Copies of VM disks: exports for other hypervisors, cluster images and backups.
 
 package berthv1
 
@@ -33,20 +33,20 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// BackupService is about copies of machines' disks. A machine goes on running while it is
-// copied, and all its disks are copied as they are at one instant.
+// BackupService copies VM disks. The VM keeps running, and all of its disks are copied at the same
+// point in time.
 type BackupServiceClient interface {
-	// ExportAlloc gives a machine's disk, or with format "ova" the machine, as a file.
+	// ExportAlloc streams a VM's disk, or the whole VM with format "ova".
 	ExportAlloc(ctx context.Context, in *ExportAllocRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyFrame], error)
-	// CaptureImages has the cluster keep a machine's disks as images, which jobs can name.
+	// CaptureImages stores a VM's disks as cluster images that jobs can reference.
 	CaptureImages(ctx context.Context, in *CaptureImagesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyFrame], error)
-	// BackupAlloc makes a backup of a machine, on its node.
+	// BackupAlloc backs up a VM on its node.
 	BackupAlloc(ctx context.Context, in *BackupAllocRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyFrame], error)
-	// ListBackups lists the backups of a machine, the oldest first.
+	// ListBackups lists the backups of a VM, oldest first.
 	ListBackups(ctx context.Context, in *BackupRef, opts ...grpc.CallOption) (*ListBackupsResponse, error)
-	// VerifyBackup reads a backup with all that it builds on, and compares it with its sums.
+	// VerifyBackup checks a backup and its parents against their checksums.
 	VerifyBackup(ctx context.Context, in *BackupRef, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyFrame], error)
-	// RestoreAlloc puts a backup's disks in the place of a machine's, and starts it anew.
+	// RestoreAlloc replaces a VM's disks with a backup and restarts the VM.
 	RestoreAlloc(ctx context.Context, in *RestoreAllocRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyFrame], error)
 }
 
@@ -167,20 +167,20 @@ type BackupService_RestoreAllocClient = grpc.ServerStreamingClient[CopyFrame]
 // All implementations must embed UnimplementedBackupServiceServer
 // for forward compatibility.
 //
-// BackupService is about copies of machines' disks. A machine goes on running while it is
-// copied, and all its disks are copied as they are at one instant.
+// BackupService copies VM disks. The VM keeps running, and all of its disks are copied at the same
+// point in time.
 type BackupServiceServer interface {
-	// ExportAlloc gives a machine's disk, or with format "ova" the machine, as a file.
+	// ExportAlloc streams a VM's disk, or the whole VM with format "ova".
 	ExportAlloc(*ExportAllocRequest, grpc.ServerStreamingServer[CopyFrame]) error
-	// CaptureImages has the cluster keep a machine's disks as images, which jobs can name.
+	// CaptureImages stores a VM's disks as cluster images that jobs can reference.
 	CaptureImages(*CaptureImagesRequest, grpc.ServerStreamingServer[CopyFrame]) error
-	// BackupAlloc makes a backup of a machine, on its node.
+	// BackupAlloc backs up a VM on its node.
 	BackupAlloc(*BackupAllocRequest, grpc.ServerStreamingServer[CopyFrame]) error
-	// ListBackups lists the backups of a machine, the oldest first.
+	// ListBackups lists the backups of a VM, oldest first.
 	ListBackups(context.Context, *BackupRef) (*ListBackupsResponse, error)
-	// VerifyBackup reads a backup with all that it builds on, and compares it with its sums.
+	// VerifyBackup checks a backup and its parents against their checksums.
 	VerifyBackup(*BackupRef, grpc.ServerStreamingServer[CopyFrame]) error
-	// RestoreAlloc puts a backup's disks in the place of a machine's, and starts it anew.
+	// RestoreAlloc replaces a VM's disks with a backup and restarts the VM.
 	RestoreAlloc(*RestoreAllocRequest, grpc.ServerStreamingServer[CopyFrame]) error
 	mustEmbedUnimplementedBackupServiceServer()
 }

@@ -21,19 +21,19 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Constraint is what a node must satisfy.
+// Constraint is a condition that a node must satisfy.
 type Constraint struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Node attribute, such as "kernel.version", "node.rack" or "meta.zone".
 	Attribute string `protobuf:"bytes,1,opt,name=attribute,proto3" json:"attribute,omitempty"`
-	// How attribute and value are compared. distinct_property: at most so many instances
-	// (value; 1) share a value of the attribute. same_property: all are where the first is.
-	// apart_from: not where an instance of other groups of the job (value, with commas) is.
+	// Comparison of attribute and value. distinct_property: at most value (default 1) instances
+	// share a value of the attribute. same_property: all instances share the first one's value.
+	// apart_from: avoid the locations of the job's groups listed in value, separated by commas.
 	Operator string `protobuf:"bytes,2,opt,name=operator,proto3" json:"operator,omitempty"`
-	// What it is compared with; any_of takes several, with commas.
+	// Value to compare with. any_of takes a comma-separated list.
 	Value string `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
-	// Name of a placement group, for distinct_hosts, distinct_property and same_property: what
-	// counts are the instances of all groups of the namespace's jobs that name it.
+	// Placement group for distinct_hosts, distinct_property and same_property. The constraint then
+	// covers the instances of all groups in the namespace that use this name.
 	Among         string `protobuf:"bytes,4,opt,name=among,proto3" json:"among,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -97,17 +97,17 @@ func (x *Constraint) GetAmong() string {
 	return ""
 }
 
-// Affinity is what a node should satisfy: it pulls, or pushes when its weight is negative.
+// Affinity is a node preference. A negative weight makes it an anti-affinity.
 type Affinity struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Node attribute, as in a constraint.
 	Attribute string `protobuf:"bytes,1,opt,name=attribute,proto3" json:"attribute,omitempty"`
-	// How attribute and value are compared. distinct_property: rather where few instances of the
-	// placement group (among) are. same_property: rather where there are any.
+	// Comparison of attribute and value. distinct_property prefers values with few instances of the
+	// placement group (among). same_property prefers values that already have one.
 	Operator string `protobuf:"bytes,2,opt,name=operator,proto3" json:"operator,omitempty"`
-	// What it is compared with.
+	// Value to compare with.
 	Value string `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
-	// From -100 to 100, without 0.
+	// From -100 to 100, excluding 0.
 	Weight int32 `protobuf:"varint,4,opt,name=weight,proto3" json:"weight,omitempty"`
 	// Name of a placement group, as in a constraint, for distinct_property and same_property.
 	Among         string `protobuf:"bytes,5,opt,name=among,proto3" json:"among,omitempty"`
@@ -180,14 +180,14 @@ func (x *Affinity) GetAmong() string {
 	return ""
 }
 
-// Spread puts the instances of a group into different values of an attribute.
+// Spread distributes the instances of a group across the values of an attribute.
 type Spread struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Node attribute, such as "node.rack" or "node.id".
 	Attribute string `protobuf:"bytes,1,opt,name=attribute,proto3" json:"attribute,omitempty"`
-	// How strong it is against bin-packing, 1 to 100.
+	// Weight relative to bin packing, from 1 to 100.
 	Weight int32 `protobuf:"varint,2,opt,name=weight,proto3" json:"weight,omitempty"`
-	// Shares wanted per value. None: evenly over the values there are.
+	// Target shares per value. Without targets, instances are spread evenly.
 	Targets       []*SpreadTarget `protobuf:"bytes,3,rep,name=targets,proto3" json:"targets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -249,7 +249,7 @@ type SpreadTarget struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Value of the attribute.
 	Value string `protobuf:"bytes,1,opt,name=value,proto3" json:"value,omitempty"`
-	// Part of the instances; what the targets leave is for the other values.
+	// Percentage of the instances. The remainder goes to values without a target.
 	Percent       uint32 `protobuf:"varint,2,opt,name=percent,proto3" json:"percent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -302,9 +302,9 @@ func (x *SpreadTarget) GetPercent() uint32 {
 // Toleration lets a group be placed on nodes with a taint.
 type Toleration struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Key of the taint; empty, with operator "exists": any taint.
+	// Key of the taint. An empty key with operator "exists" matches every taint.
 	Key string `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	// "=": the taint has this value; "exists": whatever it is.
+	// "=" matches the given value. "exists" matches any value.
 	Operator string `protobuf:"bytes,2,opt,name=operator,proto3" json:"operator,omitempty"`
 	// Value of the taint.
 	Value         string `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`

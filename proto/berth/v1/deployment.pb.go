@@ -24,16 +24,16 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// DeploymentAction is what may be done with a deployment.
+// DeploymentAction is an operation on a deployment.
 type DeploymentAction int32
 
 const (
 	DeploymentAction_DEPLOYMENT_ACTION_NONE DeploymentAction = 0
-	// The canaries take over.
+	// Promote the canaries.
 	DeploymentAction_DEPLOYMENT_ACTION_PROMOTE DeploymentAction = 1
 	DeploymentAction_DEPLOYMENT_ACTION_PAUSE   DeploymentAction = 2
 	DeploymentAction_DEPLOYMENT_ACTION_RESUME  DeploymentAction = 3
-	// It fails, and goes back where it is to revert by itself.
+	// Fail the deployment, and revert if auto_revert is set.
 	DeploymentAction_DEPLOYMENT_ACTION_FAIL DeploymentAction = 4
 )
 
@@ -86,11 +86,11 @@ type Deployment_Status int32
 
 const (
 	Deployment_running Deployment_Status = 0
-	// Nothing more is replaced until it is resumed.
+	// No instances are replaced until the deployment is resumed.
 	Deployment_paused     Deployment_Status = 1
 	Deployment_successful Deployment_Status = 2
 	Deployment_failed     Deployment_Status = 3
-	// A newer version took over, or the job was stopped.
+	// A newer version superseded it, or the job was stopped.
 	Deployment_cancelled Deployment_Status = 4
 )
 
@@ -139,19 +139,19 @@ func (Deployment_Status) EnumDescriptor() ([]byte, []int) {
 	return file_berth_v1_deployment_proto_rawDescGZIP(), []int{0, 0}
 }
 
-// Deployment is the roll-out of one job version.
+// Deployment is the rollout of one job version.
 type Deployment struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Derived from the job and its version: one version has one deployment.
+	// Derived from the job and its version. Each version has one deployment.
 	Id         string            `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Namespace  string            `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Job        string            `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`
 	JobVersion uint64            `protobuf:"varint,4,opt,name=job_version,json=jobVersion,proto3" json:"job_version,omitempty"`
 	Status     Deployment_Status `protobuf:"varint,5,opt,name=status,proto3,enum=berth.v1.Deployment_Status" json:"status,omitempty"`
-	// In words: what it waits for, or why it ended.
+	// Human-readable reason for waiting or for the outcome.
 	StatusReason string             `protobuf:"bytes,6,opt,name=status_reason,json=statusReason,proto3" json:"status_reason,omitempty"`
 	Groups       []*DeploymentGroup `protobuf:"bytes,7,rep,name=groups,proto3" json:"groups,omitempty"`
-	// Version that auto_revert went back to; 0: none.
+	// Version that auto_revert restored. 0: none.
 	RevertedTo     uint64                 `protobuf:"varint,8,opt,name=reverted_to,json=revertedTo,proto3" json:"reverted_to,omitempty"`
 	CreateTime     *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
 	ModifyTime     *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=modify_time,json=modifyTime,proto3" json:"modify_time,omitempty"`
@@ -275,23 +275,23 @@ func (x *Deployment) GetModifyRevision() uint64 {
 	return 0
 }
 
-// DeploymentGroup is how far one group is.
+// DeploymentGroup is the progress of one group.
 type DeploymentGroup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Group string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
-	// Instances of the new version that are wanted, placed, and how they are.
+	// Counts of the new version's instances: desired, placed, and by health.
 	Desired   uint32 `protobuf:"varint,2,opt,name=desired,proto3" json:"desired,omitempty"`
 	Placed    uint32 `protobuf:"varint,3,opt,name=placed,proto3" json:"placed,omitempty"`
 	Healthy   uint32 `protobuf:"varint,4,opt,name=healthy,proto3" json:"healthy,omitempty"`
 	Unhealthy uint32 `protobuf:"varint,5,opt,name=unhealthy,proto3" json:"unhealthy,omitempty"`
 	Canaries  uint32 `protobuf:"varint,6,opt,name=canaries,proto3" json:"canaries,omitempty"`
-	// The canaries take over: by hand, or by their health.
+	// The canaries were promoted, manually or automatically.
 	Promoted bool `protobuf:"varint,7,opt,name=promoted,proto3" json:"promoted,omitempty"`
-	// Since when all canaries are healthy.
+	// Time at which all canaries became healthy.
 	CanariesHealthy *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=canaries_healthy,json=canariesHealthy,proto3" json:"canaries_healthy,omitempty"`
-	// It fails if no instance has become healthy by then.
+	// The deployment fails if no instance has become healthy by this time.
 	ProgressBy *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=progress_by,json=progressBy,proto3" json:"progress_by,omitempty"`
-	// Newest time at which instances were replaced, for stagger.
+	// Time of the latest replacement, used for stagger.
 	ReplacedTime  *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=replaced_time,json=replacedTime,proto3" json:"replaced_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -397,28 +397,28 @@ func (x *DeploymentGroup) GetReplacedTime() *timestamppb.Timestamp {
 	return nil
 }
 
-// ListDeploymentsRequest asks for deployments.
+// ListDeploymentsRequest selects deployments.
 type ListDeploymentsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Only of this job.
+	// Only deployments of this job.
 	Job string `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// Namespace; empty: "default". Lists: "*" for all.
+	// Namespace. Empty: "default". In lists, "*" selects all namespaces.
 	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Answer when the revision has passed this one.
+	// Block until the result's revision exceeds this one.
 	Index uint64 `protobuf:"varint,101,opt,name=index,proto3" json:"index,omitempty"`
-	// How long to wait for that; at most 10m.
+	// Maximum time to block, at most 10m.
 	Wait *durationpb.Duration `protobuf:"bytes,102,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Any server answers, from what it knows.
+	// Let any server answer from its local state.
 	Stale bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
-	// The leader makes sure that it leads before it answers.
+	// Have the leader confirm its leadership before answering.
 	Consistent bool `protobuf:"varint,104,opt,name=consistent,proto3" json:"consistent,omitempty"`
-	// Only names (ids) that begin so.
+	// Only names or IDs with this prefix.
 	Prefix string `protobuf:"bytes,111,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	// Only items for which this expression is true: status == "running" and node_name != "n1".
 	Filter string `protobuf:"bytes,112,opt,name=filter,proto3" json:"filter,omitempty"`
-	// Items in a page; 0: 1000, at most 10000.
+	// Items per page, at most 10000. 0: 1000.
 	PageSize uint32 `protobuf:"varint,113,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// next_page_token of the page before.
+	// next_page_token of the previous page.
 	PageToken     string `protobuf:"bytes,114,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -581,13 +581,13 @@ func (x *ListDeploymentsResponse) GetNextPageToken() string {
 type GetDeploymentRequest struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	DeploymentId string                 `protobuf:"bytes,1,opt,name=deployment_id,json=deploymentId,proto3" json:"deployment_id,omitempty"`
-	// Answer when the revision has passed this one.
+	// Block until the result's revision exceeds this one.
 	Index uint64 `protobuf:"varint,101,opt,name=index,proto3" json:"index,omitempty"`
-	// How long to wait for that; at most 10m.
+	// Maximum time to block, at most 10m.
 	Wait *durationpb.Duration `protobuf:"bytes,102,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Any server answers, from what it knows.
+	// Let any server answer from its local state.
 	Stale bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
-	// The leader makes sure that it leads before it answers.
+	// Have the leader confirm its leadership before answering.
 	Consistent    bool `protobuf:"varint,104,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -663,7 +663,7 @@ type ChangeDeploymentRequest struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	DeploymentId string                 `protobuf:"bytes,1,opt,name=deployment_id,json=deploymentId,proto3" json:"deployment_id,omitempty"`
 	Action       DeploymentAction       `protobuf:"varint,2,opt,name=action,proto3,enum=berth.v1.DeploymentAction" json:"action,omitempty"`
-	// Only these groups (promote); empty: all.
+	// Groups to promote. Empty: all.
 	Groups        []string `protobuf:"bytes,3,rep,name=groups,proto3" json:"groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -720,7 +720,7 @@ func (x *ChangeDeploymentRequest) GetGroups() []string {
 	return nil
 }
 
-// ChangeDeploymentResponse is the deployment as it is now.
+// ChangeDeploymentResponse holds the updated deployment.
 type ChangeDeploymentResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Deployment    *Deployment            `protobuf:"bytes,1,opt,name=deployment,proto3" json:"deployment,omitempty"`

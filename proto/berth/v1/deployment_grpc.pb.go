@@ -28,11 +28,11 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// DeploymentService is about roll-outs.
+// DeploymentService manages rollouts.
 type DeploymentServiceClient interface {
 	// ListDeployments lists deployments, newest first within a job.
 	ListDeployments(ctx context.Context, in *ListDeploymentsRequest, opts ...grpc.CallOption) (*ListDeploymentsResponse, error)
-	// GetDeployment gives a deployment by its id or a unique prefix of it.
+	// GetDeployment returns a deployment by ID or unique prefix.
 	GetDeployment(ctx context.Context, in *GetDeploymentRequest, opts ...grpc.CallOption) (*Deployment, error)
 	// ChangeDeployment promotes, pauses, resumes or fails a deployment.
 	ChangeDeployment(ctx context.Context, in *ChangeDeploymentRequest, opts ...grpc.CallOption) (*ChangeDeploymentResponse, error)
@@ -80,11 +80,11 @@ func (c *deploymentServiceClient) ChangeDeployment(ctx context.Context, in *Chan
 // All implementations must embed UnimplementedDeploymentServiceServer
 // for forward compatibility.
 //
-// DeploymentService is about roll-outs.
+// DeploymentService manages rollouts.
 type DeploymentServiceServer interface {
 	// ListDeployments lists deployments, newest first within a job.
 	ListDeployments(context.Context, *ListDeploymentsRequest) (*ListDeploymentsResponse, error)
-	// GetDeployment gives a deployment by its id or a unique prefix of it.
+	// GetDeployment returns a deployment by ID or unique prefix.
 	GetDeployment(context.Context, *GetDeploymentRequest) (*Deployment, error)
 	// ChangeDeployment promotes, pauses, resumes or fails a deployment.
 	ChangeDeployment(context.Context, *ChangeDeploymentRequest) (*ChangeDeploymentResponse, error)

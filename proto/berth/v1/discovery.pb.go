@@ -23,26 +23,26 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// ListServicesRequest asks for services.
+// ListServicesRequest selects services.
 type ListServicesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Namespace; empty: "default". Lists: "*" for all.
+	// Namespace. Empty: "default". In lists, "*" selects all namespaces.
 	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Answer when the revision has passed this one.
+	// Block until the result's revision exceeds this one.
 	Index uint64 `protobuf:"varint,101,opt,name=index,proto3" json:"index,omitempty"`
-	// How long to wait for that; at most 10m.
+	// Maximum time to block, at most 10m.
 	Wait *durationpb.Duration `protobuf:"bytes,102,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Any server answers, from what it knows.
+	// Let any server answer from its local state.
 	Stale bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
-	// The leader makes sure that it leads before it answers.
+	// Have the leader confirm its leadership before answering.
 	Consistent bool `protobuf:"varint,104,opt,name=consistent,proto3" json:"consistent,omitempty"`
-	// Only names (ids) that begin so.
+	// Only names or IDs with this prefix.
 	Prefix string `protobuf:"bytes,111,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	// Only items for which this expression is true: status == "running" and node_name != "n1".
 	Filter string `protobuf:"bytes,112,opt,name=filter,proto3" json:"filter,omitempty"`
-	// Items in a page; 0: 1000, at most 10000.
+	// Items per page, at most 10000. 0: 1000.
 	PageSize uint32 `protobuf:"varint,113,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// next_page_token of the page before.
+	// next_page_token of the previous page.
 	PageToken     string `protobuf:"bytes,114,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -293,17 +293,17 @@ type GetServiceRequest struct {
 	Service string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	// Only instances with this tag.
 	Tag string `protobuf:"bytes,2,opt,name=tag,proto3" json:"tag,omitempty"`
-	// Only ready ones.
+	// Only ready instances.
 	Ready bool `protobuf:"varint,3,opt,name=ready,proto3" json:"ready,omitempty"`
-	// Namespace; empty: "default".
+	// Namespace. Empty: "default".
 	Namespace string `protobuf:"bytes,100,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// Answer when the revision has passed this one.
+	// Block until the result's revision exceeds this one.
 	Index uint64 `protobuf:"varint,101,opt,name=index,proto3" json:"index,omitempty"`
-	// How long to wait for that; at most 10m.
+	// Maximum time to block, at most 10m.
 	Wait *durationpb.Duration `protobuf:"bytes,102,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Any server answers, from what it knows.
+	// Let any server answer from its local state.
 	Stale bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
-	// The leader makes sure that it leads before it answers.
+	// Have the leader confirm its leadership before answering.
 	Consistent    bool `protobuf:"varint,104,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -460,13 +460,13 @@ func (x *GetServiceResponse) GetInstances() []*ServiceInstance {
 type ListAllocServicesRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	AllocId string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
-	// Answer when the revision has passed this one.
+	// Block until the result's revision exceeds this one.
 	Index uint64 `protobuf:"varint,101,opt,name=index,proto3" json:"index,omitempty"`
-	// How long to wait for that; at most 10m.
+	// Maximum time to block, at most 10m.
 	Wait *durationpb.Duration `protobuf:"bytes,102,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Any server answers, from what it knows.
+	// Let any server answer from its local state.
 	Stale bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
-	// The leader makes sure that it leads before it answers.
+	// Have the leader confirm its leadership before answering.
 	Consistent    bool `protobuf:"varint,104,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -537,7 +537,7 @@ func (x *ListAllocServicesRequest) GetConsistent() bool {
 	return false
 }
 
-// ListAllocServicesResponse is what the allocation offers, by service.
+// ListAllocServicesResponse holds the allocation's instances, by service.
 type ListAllocServicesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Instances     []*ServiceInstance     `protobuf:"bytes,1,rep,name=instances,proto3" json:"instances,omitempty"`

@@ -28,13 +28,13 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// ServiceService is about services: names and who answers to them.
+// ServiceService provides service discovery.
 type ServiceServiceClient interface {
-	// ListServices lists services with their instances counted.
+	// ListServices lists services with their instance counts.
 	ListServices(ctx context.Context, in *ListServicesRequest, opts ...grpc.CallOption) (*ListServicesResponse, error)
-	// GetService gives the instances of a service.
+	// GetService returns the instances of a service.
 	GetService(ctx context.Context, in *GetServiceRequest, opts ...grpc.CallOption) (*GetServiceResponse, error)
-	// ListAllocServices gives what an allocation offers, with the state of its checks.
+	// ListAllocServices lists an allocation's services and the state of their checks.
 	ListAllocServices(ctx context.Context, in *ListAllocServicesRequest, opts ...grpc.CallOption) (*ListAllocServicesResponse, error)
 }
 
@@ -80,13 +80,13 @@ func (c *serviceServiceClient) ListAllocServices(ctx context.Context, in *ListAl
 // All implementations must embed UnimplementedServiceServiceServer
 // for forward compatibility.
 //
-// ServiceService is about services: names and who answers to them.
+// ServiceService provides service discovery.
 type ServiceServiceServer interface {
-	// ListServices lists services with their instances counted.
+	// ListServices lists services with their instance counts.
 	ListServices(context.Context, *ListServicesRequest) (*ListServicesResponse, error)
-	// GetService gives the instances of a service.
+	// GetService returns the instances of a service.
 	GetService(context.Context, *GetServiceRequest) (*GetServiceResponse, error)
-	// ListAllocServices gives what an allocation offers, with the state of its checks.
+	// ListAllocServices lists an allocation's services and the state of their checks.
 	ListAllocServices(context.Context, *ListAllocServicesRequest) (*ListAllocServicesResponse, error)
 	mustEmbedUnimplementedServiceServiceServer()
 }

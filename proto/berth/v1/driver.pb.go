@@ -4,7 +4,7 @@
 // 	protoc        (unknown)
 // source: berth/v1/driver.proto
 
-// What drivers read (their config blocks) and speak (the plugin wire).
+// The config blocks of drivers, and the driver plugin protocol.
 
 package berthv1
 
@@ -26,42 +26,43 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// ExecConfig is the config block of a task that the exec driver runs: a process
-// with a view of the file system of its own.
+// ExecConfig is the config block of the exec driver, which runs a process in its own mount
+// namespace.
 type ExecConfig struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Program: a path inside the task's view, or a name that is looked for in its PATH.
+	// Program to run: a path in the task's file system, or a name to look up in its PATH.
 	Command string   `protobuf:"bytes,1,opt,name=command,proto3" json:"command,omitempty"`
 	Args    []string `protobuf:"bytes,2,rep,name=args,proto3" json:"args,omitempty"`
-	// Working directory inside the task's view.
+	// Working directory in the task's file system.
 	WorkDir string `protobuf:"bytes,3,opt,name=work_dir,json=workDir,proto3" json:"work_dir,omitempty"`
-	// Directory on the host whose content is the task's file system. Empty: the host's
-	// programs and libraries (/bin, /sbin, /lib*, /usr, /etc, /opt), read-only.
+	// Host directory to use as the root file system. Empty: the host's programs and libraries (/bin,
+	// /sbin, /lib*, /usr, /etc, /opt), read-only.
 	Rootfs string `protobuf:"bytes,4,opt,name=rootfs,proto3" json:"rootfs,omitempty"`
-	// The rootfs may not be written to. Always so without one.
+	// Mount the rootfs read-only. Always true without a rootfs.
 	ReadOnlyRootfs bool `protobuf:"varint,5,opt,name=read_only_rootfs,json=readOnlyRootfs,proto3" json:"read_only_rootfs,omitempty"`
-	// Directories and files of the host that the task sees as well.
+	// Host directories and files to mount in the task.
 	Mounts []*ExecMount `protobuf:"bytes,6,rep,name=mounts,proto3" json:"mounts,omitempty"`
-	// "private": the task sees its own processes only.
+	// PID namespace. With "private", the task sees only its own processes.
 	PidMode string `protobuf:"bytes,7,opt,name=pid_mode,json=pidMode,proto3" json:"pid_mode,omitempty"`
-	// "private": its own System V IPC and POSIX message queues.
+	// IPC namespace. With "private", the task has its own System V IPC and POSIX message queues.
 	IpcMode string `protobuf:"bytes,8,opt,name=ipc_mode,json=ipcMode,proto3" json:"ipc_mode,omitempty"`
-	// "private": it may set a host name of its own, where it has the capability.
+	// UTS namespace. With "private", a task with the capability can set its own hostname.
 	UtsMode string `protobuf:"bytes,9,opt,name=uts_mode,json=utsMode,proto3" json:"uts_mode,omitempty"`
-	// Capabilities beyond the default ones ("net_bind_service"), or "all".
+	// Capabilities to add to the defaults, such as "net_bind_service", or "all".
 	CapAdd []string `protobuf:"bytes,10,rep,name=cap_add,json=capAdd,proto3" json:"cap_add,omitempty"`
-	// Default capabilities that it does not get, or "all".
+	// Default capabilities to drop, or "all".
 	CapDrop []string `protobuf:"bytes,11,rep,name=cap_drop,json=capDrop,proto3" json:"cap_drop,omitempty"`
-	// "default" refuses system calls that administer the host.
+	// Seccomp profile. "default" blocks system calls that administer the host.
 	Seccomp string `protobuf:"bytes,12,opt,name=seccomp,proto3" json:"seccomp,omitempty"`
-	// Programs with set-user-id bits or file capabilities give it nothing.
+	// Prevent privilege gains through setuid bits and file capabilities.
 	NoNewPrivileges *bool `protobuf:"varint,13,opt,name=no_new_privileges,json=noNewPrivileges,proto3,oneof" json:"no_new_privileges,omitempty"`
-	// Paths inside the task's view that are made read-only.
+	// Paths in the task's file system to mount read-only.
 	ReadOnlyPaths []string     `protobuf:"bytes,14,rep,name=read_only_paths,json=readOnlyPaths,proto3" json:"read_only_paths,omitempty"`
 	Rlimits       *ExecRlimits `protobuf:"bytes,15,opt,name=rlimits,proto3" json:"rlimits,omitempty"`
-	// -1000 to 1000: who goes first when the host (not the task) runs out of memory.
+	// Adjusts the OOM killer's choice when the host (not the task) runs out of memory, from -1000 to
+	// 1000.
 	OomScoreAdj int32 `protobuf:"varint,16,opt,name=oom_score_adj,json=oomScoreAdj,proto3" json:"oom_score_adj,omitempty"`
-	// Shared cores are a ceiling too, not only a weight against others.
+	// Enforce the shared CPU request as a limit, not only as a weight.
 	CpuHardLimit  bool `protobuf:"varint,17,opt,name=cpu_hard_limit,json=cpuHardLimit,proto3" json:"cpu_hard_limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -216,14 +217,14 @@ func (x *ExecConfig) GetCpuHardLimit() bool {
 	return false
 }
 
-// ExecMount shows a directory or file of the host inside the task's view.
+// ExecMount mounts a host directory or file in the task.
 type ExecMount struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Where it is on the host.
+	// Path on the host.
 	HostPath string `protobuf:"bytes,1,opt,name=host_path,json=hostPath,proto3" json:"host_path,omitempty"`
-	// Where the task sees it.
+	// Path in the task.
 	Path string `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
-	// The task may write to it.
+	// Mount read-write.
 	Writable      bool `protobuf:"varint,3,opt,name=writable,proto3" json:"writable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -280,8 +281,8 @@ func (x *ExecMount) GetWritable() bool {
 	return false
 }
 
-// ExecRlimits are limits of each process, soft and hard alike. What is left out
-// stays as it is for the agent.
+// ExecRlimits are per-process limits, applied as both soft and hard limits. Unset limits are
+// inherited from the agent.
 type ExecRlimits struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Open files.
@@ -290,15 +291,15 @@ type ExecRlimits struct {
 	Nproc *uint64 `protobuf:"varint,2,opt,name=nproc,proto3,oneof" json:"nproc,omitempty"`
 	// Bytes of a core dump.
 	Core *uint64 `protobuf:"varint,3,opt,name=core,proto3,oneof" json:"core,omitempty"`
-	// Bytes that may be locked into memory.
+	// Lockable memory, in bytes.
 	Memlock *uint64 `protobuf:"varint,4,opt,name=memlock,proto3,oneof" json:"memlock,omitempty"`
-	// Bytes of a stack.
+	// Stack size, in bytes.
 	Stack *uint64 `protobuf:"varint,5,opt,name=stack,proto3,oneof" json:"stack,omitempty"`
-	// Bytes of a file that is written.
+	// Maximum file size, in bytes.
 	Fsize *uint64 `protobuf:"varint,6,opt,name=fsize,proto3,oneof" json:"fsize,omitempty"`
-	// Bytes of POSIX message queues of the user.
+	// Total size of the user's POSIX message queues, in bytes.
 	Msgqueue *uint64 `protobuf:"varint,7,opt,name=msgqueue,proto3,oneof" json:"msgqueue,omitempty"`
-	// Signals that may be queued.
+	// Queued signals.
 	Sigpending    *uint64 `protobuf:"varint,8,opt,name=sigpending,proto3,oneof" json:"sigpending,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -395,25 +396,25 @@ type MockConfig struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// How long the task runs. 0: until it is stopped.
 	RunFor *durationpb.Duration `protobuf:"bytes,1,opt,name=run_for,json=runFor,proto3" json:"run_for,omitempty"`
-	// Code that it ends with after run_for.
+	// Exit code after run_for.
 	ExitCode int32 `protobuf:"varint,2,opt,name=exit_code,json=exitCode,proto3" json:"exit_code,omitempty"`
-	// Signal that it ends by after run_for, instead of a code.
+	// Signal that terminates the task after run_for, instead of an exit code.
 	ExitSignal uint32 `protobuf:"varint,3,opt,name=exit_signal,json=exitSignal,proto3" json:"exit_signal,omitempty"`
-	// It ends as one that ran out of memory.
+	// Report the exit as an OOM kill.
 	Oom bool `protobuf:"varint,4,opt,name=oom,proto3" json:"oom,omitempty"`
-	// Start fails with these words.
+	// Make Start fail with this message.
 	StartError string `protobuf:"bytes,5,opt,name=start_error,json=startError,proto3" json:"start_error,omitempty"`
-	// The error of Start is one that trying again may help.
+	// Report the error of Start as retryable.
 	StartErrorTransient bool                 `protobuf:"varint,6,opt,name=start_error_transient,json=startErrorTransient,proto3" json:"start_error_transient,omitempty"`
 	StartDelay          *durationpb.Duration `protobuf:"bytes,7,opt,name=start_delay,json=startDelay,proto3" json:"start_delay,omitempty"`
-	// Prepare fails with these words.
+	// Make Prepare fail with this message.
 	PrepareError string               `protobuf:"bytes,8,opt,name=prepare_error,json=prepareError,proto3" json:"prepare_error,omitempty"`
 	PrepareDelay *durationpb.Duration `protobuf:"bytes,9,opt,name=prepare_delay,json=prepareDelay,proto3" json:"prepare_delay,omitempty"`
-	// Signals do not end it; killing does.
+	// Ignore every signal except SIGKILL.
 	IgnoreSignal bool `protobuf:"varint,10,opt,name=ignore_signal,json=ignoreSignal,proto3" json:"ignore_signal,omitempty"`
-	// How long it takes to end after a signal.
+	// Delay between a signal and the exit.
 	StopDelay *durationpb.Duration `protobuf:"bytes,11,opt,name=stop_delay,json=stopDelay,proto3" json:"stop_delay,omitempty"`
-	// What it writes to its logs as it starts.
+	// Output to write to the logs at start.
 	Stdout        string `protobuf:"bytes,12,opt,name=stdout,proto3" json:"stdout,omitempty"`
 	Stderr        string `protobuf:"bytes,13,opt,name=stderr,proto3" json:"stderr,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -689,7 +690,7 @@ type DriverTask struct {
 	Grant      *TaskGrant             `protobuf:"bytes,11,opt,name=grant,proto3" json:"grant,omitempty"`
 	SharedCpus string                 `protobuf:"bytes,12,opt,name=shared_cpus,json=sharedCpus,proto3" json:"shared_cpus,omitempty"`
 	Dirs       *DriverDirs            `protobuf:"bytes,13,opt,name=dirs,proto3" json:"dirs,omitempty"`
-	// Logs bound what is kept per stream; 0: the driver's default.
+	// Log rotation limits per stream. 0: the driver's default.
 	LogMaxFiles     uint32               `protobuf:"varint,14,opt,name=log_max_files,json=logMaxFiles,proto3" json:"log_max_files,omitempty"`
 	LogMaxFileBytes uint64               `protobuf:"varint,15,opt,name=log_max_file_bytes,json=logMaxFileBytes,proto3" json:"log_max_file_bytes,omitempty"`
 	KillSignal      string               `protobuf:"bytes,16,opt,name=kill_signal,json=killSignal,proto3" json:"kill_signal,omitempty"`
@@ -1635,7 +1636,7 @@ func (x *TaskRef) GetId() string {
 type TaskAndHandle struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Task  *DriverTask            `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"`
-	// Unset: it was lost.
+	// Unset if the handle was lost.
 	Handle        *DriverHandle `protobuf:"bytes,2,opt,name=handle,proto3" json:"handle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2304,7 +2305,7 @@ func (x *DriverScreenshot) GetPng() []byte {
 	return nil
 }
 
-// TaskDescription is what another host's driver must know to receive a task.
+// TaskDescription holds what the destination's driver needs to receive a migrating task.
 type TaskDescription struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Description   []byte                 `protobuf:"bytes,1,opt,name=description,proto3" json:"description,omitempty"`
@@ -2353,7 +2354,7 @@ type ReceiveTaskRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Task        *DriverTask            `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"`
 	Description []byte                 `protobuf:"bytes,2,opt,name=description,proto3" json:"description,omitempty"`
-	// Of this host, for the other one to connect to.
+	// Address of this host, to which the source connects.
 	Address       string `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2410,7 +2411,7 @@ func (x *ReceiveTaskRequest) GetAddress() string {
 	return ""
 }
 
-// TaskOffer is how a task that is to be received is reached.
+// TaskOffer describes how the source reaches the destination of a migration.
 type TaskOffer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Offer         []byte                 `protobuf:"bytes,1,opt,name=offer,proto3" json:"offer,omitempty"`

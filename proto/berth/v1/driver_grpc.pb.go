@@ -4,7 +4,7 @@
 // - protoc             (unknown)
 // source: berth/v1/driver.proto
 
-// What drivers read (their config blocks) and speak (the plugin wire).
+// The config blocks of drivers, and the driver plugin protocol.
 
 package berthv1
 
@@ -54,12 +54,12 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// DriverService is the driver contract (Go package drivers) over the plugin wire.
-// Errors are problems, as everywhere.
+// DriverService is the driver contract (Go package drivers) as a plugin protocol. Errors carry a
+// Problem, as in the other services.
 type DriverServiceClient interface {
 	GetDriver(ctx context.Context, in *GetDriverRequest, opts ...grpc.CallOption) (*GetDriverResponse, error)
 	ProbeDriver(ctx context.Context, in *ProbeDriverRequest, opts ...grpc.CallOption) (*DriverInfo, error)
-	// PrepareTask streams words on its progress and ends when it is done.
+	// PrepareTask streams progress messages and returns when the task is prepared.
 	PrepareTask(ctx context.Context, in *DriverTask, opts ...grpc.CallOption) (grpc.ServerStreamingClient[PrepareProgress], error)
 	// PrefetchTask is drivers.Prefetcher. It streams progress like PrepareTask.
 	PrefetchTask(ctx context.Context, in *DriverTask, opts ...grpc.CallOption) (grpc.ServerStreamingClient[PrepareProgress], error)
@@ -69,11 +69,12 @@ type DriverServiceClient interface {
 	StopTask(ctx context.Context, in *StopTaskRequest, opts ...grpc.CallOption) (*DriverTaskDone, error)
 	RemoveTask(ctx context.Context, in *TaskAndHandle, opts ...grpc.CallOption) (*DriverTaskDone, error)
 	SignalTask(ctx context.Context, in *SignalTaskRequest, opts ...grpc.CallOption) (*DriverTaskDone, error)
-	// ExecTask: the first frame names the task; ending the call kills the command.
+	// ExecTask runs a command. The first frame names the task, and cancelling the call kills the
+	// command.
 	ExecTask(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ExecTaskFrame, ExecTaskFrame], error)
 	GetTaskStats(ctx context.Context, in *TaskRef, opts ...grpc.CallOption) (*DriverStats, error)
 	UpdateTask(ctx context.Context, in *DriverTask, opts ...grpc.CallOption) (*DriverTaskDone, error)
-	// AttachTask: the first frame names the task and the channel; then bytes go both ways.
+	// AttachTask streams bytes in both directions. The first frame names the task and the channel.
 	AttachTask(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AttachTaskFrame, AttachTaskFrame], error)
 	ControlTask(ctx context.Context, in *ControlTaskRequest, opts ...grpc.CallOption) (*DriverTaskDone, error)
 	ScreenshotTask(ctx context.Context, in *TaskRef, opts ...grpc.CallOption) (*DriverScreenshot, error)
@@ -84,9 +85,9 @@ type DriverServiceClient interface {
 	ObserveTask(ctx context.Context, in *TaskRef, opts ...grpc.CallOption) (grpc.ServerStreamingClient[DriverCondition], error)
 	DescribeTask(ctx context.Context, in *TaskRef, opts ...grpc.CallOption) (*TaskDescription, error)
 	ReceiveTask(ctx context.Context, in *ReceiveTaskRequest, opts ...grpc.CallOption) (*TaskOffer, error)
-	// SendTask streams how far it is, and ends when all of the task is there.
+	// SendTask streams migration progress and returns when the transfer is complete.
 	SendTask(ctx context.Context, in *SendTaskRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Migration], error)
-	// CopyTaskDisks streams how far it is, and last what was made.
+	// CopyTaskDisks streams progress, followed by the result.
 	CopyTaskDisks(ctx context.Context, in *CopyTaskDisksRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CopyTaskDisksFrame], error)
 	RestoreTaskDisks(ctx context.Context, in *RestoreTaskDisksRequest, opts ...grpc.CallOption) (*DriverTaskDone, error)
 	JoinDisk(ctx context.Context, in *JoinDiskRequest, opts ...grpc.CallOption) (*DriverTaskDone, error)
@@ -425,12 +426,12 @@ func (c *driverServiceClient) JoinDisk(ctx context.Context, in *JoinDiskRequest,
 // All implementations must embed UnimplementedDriverServiceServer
 // for forward compatibility.
 //
-// DriverService is the driver contract (Go package drivers) over the plugin wire.
-// Errors are problems, as everywhere.
+// DriverService is the driver contract (Go package drivers) as a plugin protocol. Errors carry a
+// Problem, as in the other services.
 type DriverServiceServer interface {
 	GetDriver(context.Context, *GetDriverRequest) (*GetDriverResponse, error)
 	ProbeDriver(context.Context, *ProbeDriverRequest) (*DriverInfo, error)
-	// PrepareTask streams words on its progress and ends when it is done.
+	// PrepareTask streams progress messages and returns when the task is prepared.
 	PrepareTask(*DriverTask, grpc.ServerStreamingServer[PrepareProgress]) error
 	// PrefetchTask is drivers.Prefetcher. It streams progress like PrepareTask.
 	PrefetchTask(*DriverTask, grpc.ServerStreamingServer[PrepareProgress]) error
@@ -440,11 +441,12 @@ type DriverServiceServer interface {
 	StopTask(context.Context, *StopTaskRequest) (*DriverTaskDone, error)
 	RemoveTask(context.Context, *TaskAndHandle) (*DriverTaskDone, error)
 	SignalTask(context.Context, *SignalTaskRequest) (*DriverTaskDone, error)
-	// ExecTask: the first frame names the task; ending the call kills the command.
+	// ExecTask runs a command. The first frame names the task, and cancelling the call kills the
+	// command.
 	ExecTask(grpc.BidiStreamingServer[ExecTaskFrame, ExecTaskFrame]) error
 	GetTaskStats(context.Context, *TaskRef) (*DriverStats, error)
 	UpdateTask(context.Context, *DriverTask) (*DriverTaskDone, error)
-	// AttachTask: the first frame names the task and the channel; then bytes go both ways.
+	// AttachTask streams bytes in both directions. The first frame names the task and the channel.
 	AttachTask(grpc.BidiStreamingServer[AttachTaskFrame, AttachTaskFrame]) error
 	ControlTask(context.Context, *ControlTaskRequest) (*DriverTaskDone, error)
 	ScreenshotTask(context.Context, *TaskRef) (*DriverScreenshot, error)
@@ -455,9 +457,9 @@ type DriverServiceServer interface {
 	ObserveTask(*TaskRef, grpc.ServerStreamingServer[DriverCondition]) error
 	DescribeTask(context.Context, *TaskRef) (*TaskDescription, error)
 	ReceiveTask(context.Context, *ReceiveTaskRequest) (*TaskOffer, error)
-	// SendTask streams how far it is, and ends when all of the task is there.
+	// SendTask streams migration progress and returns when the transfer is complete.
 	SendTask(*SendTaskRequest, grpc.ServerStreamingServer[Migration]) error
-	// CopyTaskDisks streams how far it is, and last what was made.
+	// CopyTaskDisks streams progress, followed by the result.
 	CopyTaskDisks(*CopyTaskDisksRequest, grpc.ServerStreamingServer[CopyTaskDisksFrame]) error
 	RestoreTaskDisks(context.Context, *RestoreTaskDisksRequest) (*DriverTaskDone, error)
 	JoinDisk(context.Context, *JoinDiskRequest) (*DriverTaskDone, error)

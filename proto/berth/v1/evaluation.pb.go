@@ -25,17 +25,17 @@ const (
 type Evaluation_Trigger int32
 
 const (
-	// The job was submitted, scaled, stopped or asked to be looked at.
+	// The job was submitted, scaled or stopped.
 	Evaluation_job_changed Evaluation_Trigger = 0
-	// A node came, went or changed.
+	// A node joined, left or changed.
 	Evaluation_node_changed Evaluation_Trigger = 1
-	// An allocation ended, failed or was lost.
+	// An allocation completed, failed or was lost.
 	Evaluation_alloc_changed Evaluation_Trigger = 2
-	// What was asked for became free.
+	// Requested resources became free.
 	Evaluation_capacity_freed Evaluation_Trigger = 3
-	// A delay (reschedule, disconnect) ran out.
+	// A reschedule or disconnect delay expired.
 	Evaluation_timer Evaluation_Trigger = 4
-	// Somebody asked by hand.
+	// A user requested the evaluation.
 	Evaluation_requested Evaluation_Trigger = 5
 )
 
@@ -89,13 +89,13 @@ func (Evaluation_Trigger) EnumDescriptor() ([]byte, []int) {
 type Evaluation_Status int32
 
 const (
-	// Not looked at yet.
+	// Not yet processed.
 	Evaluation_pending Evaluation_Status = 0
-	// Everything wanted is placed.
+	// All desired instances are placed.
 	Evaluation_complete Evaluation_Status = 1
-	// Something could not be placed; it is looked at again when that may have changed.
+	// Some instances could not be placed. The job is re-evaluated when they might fit.
 	Evaluation_blocked Evaluation_Status = 2
-	// A newer evaluation of the same job took over.
+	// A newer evaluation of the same job replaced this one.
 	Evaluation_superseded Evaluation_Status = 3
 )
 
@@ -142,7 +142,7 @@ func (Evaluation_Status) EnumDescriptor() ([]byte, []int) {
 	return file_berth_v1_evaluation_proto_rawDescGZIP(), []int{0, 1}
 }
 
-// Evaluation is a reason to look at a job again, and what came of it.
+// Evaluation records one scheduling pass over a job: its trigger and its result.
 type Evaluation struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Id           string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -154,7 +154,7 @@ type Evaluation struct {
 	StatusReason string                 `protobuf:"bytes,7,opt,name=status_reason,json=statusReason,proto3" json:"status_reason,omitempty"`
 	CreateTime   *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
 	ModifyTime   *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=modify_time,json=modifyTime,proto3" json:"modify_time,omitempty"`
-	// What came of each group.
+	// Result for each group.
 	Groups         []*GroupOutcome `protobuf:"bytes,10,rep,name=groups,proto3" json:"groups,omitempty"`
 	CreateRevision uint64          `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
 	ModifyRevision uint64          `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
@@ -276,19 +276,19 @@ func (x *Evaluation) GetModifyRevision() uint64 {
 	return 0
 }
 
-// GroupOutcome is what an evaluation did for one group.
+// GroupOutcome is the result of an evaluation for one group.
 type GroupOutcome struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Group string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
-	// Instances that had to be placed.
+	// Instances that needed placement.
 	Wanted  uint32 `protobuf:"varint,2,opt,name=wanted,proto3" json:"wanted,omitempty"`
 	Placed  uint32 `protobuf:"varint,3,opt,name=placed,proto3" json:"placed,omitempty"`
 	Stopped uint32 `protobuf:"varint,4,opt,name=stopped,proto3" json:"stopped,omitempty"`
-	// Changed without being replaced.
+	// Instances updated in place.
 	Updated uint32 `protobuf:"varint,5,opt,name=updated,proto3" json:"updated,omitempty"`
-	// Why the rest was not placed. Absent when nothing is left.
+	// Why the remaining instances were not placed. Absent if all were placed.
 	Explanation *Explanation `protobuf:"bytes,6,opt,name=explanation,proto3" json:"explanation,omitempty"`
-	// What has to give way to it, cheapest first.
+	// Allocations to preempt, cheapest first.
 	Preemptions   []*Preemption `protobuf:"bytes,7,rep,name=preemptions,proto3" json:"preemptions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -373,7 +373,7 @@ func (x *GroupOutcome) GetPreemptions() []*Preemption {
 	return nil
 }
 
-// Preemption is an allocation that is stopped for something of higher priority.
+// Preemption is an allocation that is stopped for a higher-priority job.
 type Preemption struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	AllocId       string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
@@ -474,20 +474,20 @@ func (x *Preemption) GetPriority() uint32 {
 	return 0
 }
 
-// Explanation says why an ask could not be placed, and what would help.
+// Explanation describes why an ask could not be placed, and what would help.
 type Explanation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What one instance needs, in words.
+	// Human-readable requirements of one instance.
 	Needs string `protobuf:"bytes,1,opt,name=needs,proto3" json:"needs,omitempty"`
-	// Nodes that were looked at.
+	// Number of nodes evaluated.
 	Nodes uint32 `protobuf:"varint,2,opt,name=nodes,proto3" json:"nodes,omitempty"`
-	// Nodes that failed, by the first check that they failed; most first.
+	// Rejected nodes, counted by their first failed check, largest count first.
 	Failed []*FailedCheck `protobuf:"bytes,3,rep,name=failed,proto3" json:"failed,omitempty"`
-	// Nodes that came nearest, nearest first, at most 5.
+	// Up to 5 nodes that came closest to fitting, closest first.
 	Nearest []*NearMiss `protobuf:"bytes,4,rep,name=nearest,proto3" json:"nearest,omitempty"`
-	// What would unblock it, most helpful first.
+	// Suggested changes, most helpful first.
 	Remedies []string `protobuf:"bytes,5,rep,name=remedies,proto3" json:"remedies,omitempty"`
-	// Its place among all that waits to be placed, from 1, and how many wait.
+	// Position in the queue of waiting jobs, from 1, and the queue's length.
 	QueuePlace    uint32 `protobuf:"varint,6,opt,name=queue_place,json=queuePlace,proto3" json:"queue_place,omitempty"`
 	QueueLength   uint32 `protobuf:"varint,7,opt,name=queue_length,json=queueLength,proto3" json:"queue_length,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -578,7 +578,7 @@ type FailedCheck struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of the check: "status", "pool", "arch", "driver", "constraint", "cores", "cpu", "memory", ...
 	Check string `protobuf:"bytes,1,opt,name=check,proto3" json:"check,omitempty"`
-	// The check in words: "constraint kernel.version >= 6.1".
+	// Human-readable check, such as "constraint kernel.version >= 6.1".
 	Detail        string `protobuf:"bytes,2,opt,name=detail,proto3" json:"detail,omitempty"`
 	Nodes         uint32 `protobuf:"varint,3,opt,name=nodes,proto3" json:"nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -697,19 +697,19 @@ func (x *NearMiss) GetShortfalls() []*Shortfall {
 	return nil
 }
 
-// Shortfall is what a node lacks.
+// Shortfall is a resource that a node lacks.
 type Shortfall struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// "cpu", "cores", "memory", "hugepages", "port", "disk" or a device kind.
 	Resource string `protobuf:"bytes,1,opt,name=resource,proto3" json:"resource,omitempty"`
-	// Cell that lacks it; -1: the node as a whole.
+	// NUMA cell that lacks the resource. -1: the whole node.
 	Cell int32 `protobuf:"varint,2,opt,name=cell,proto3" json:"cell,omitempty"`
-	// In the resource's unit (milli, cores, MiB, pages, devices).
+	// In the resource's unit (millicores, cores, MiB, pages, devices).
 	Wanted uint64 `protobuf:"varint,3,opt,name=wanted,proto3" json:"wanted,omitempty"`
 	Free   uint64 `protobuf:"varint,4,opt,name=free,proto3" json:"free,omitempty"`
-	// In words: "cell 1: 4 more free cores".
+	// Human-readable description.
 	Text string `protobuf:"bytes,5,opt,name=text,proto3" json:"text,omitempty"`
-	// Allocations that hold it.
+	// Allocations that hold the resource.
 	HeldBy        []string `protobuf:"bytes,6,rep,name=held_by,json=heldBy,proto3" json:"held_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -787,29 +787,29 @@ func (x *Shortfall) GetHeldBy() []string {
 	return nil
 }
 
-// Plan is a set of placements and stops, committed or refused placement by placement.
+// Plan is a set of placements and stops. Each placement is committed or rejected separately.
 type Plan struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Placements; each is a whole new allocation.
+	// New allocations.
 	Placements []*Alloc `protobuf:"bytes,1,rep,name=placements,proto3" json:"placements,omitempty"`
-	// Changes of what is wanted of allocations that exist.
+	// Changes to the desired state of existing allocations.
 	Changes []*AllocChange `protobuf:"bytes,2,rep,name=changes,proto3" json:"changes,omitempty"`
-	// What came of the evaluations that it answers.
+	// Results of the evaluations that produced the plan.
 	Evaluations []*Evaluation `protobuf:"bytes,3,rep,name=evaluations,proto3" json:"evaluations,omitempty"`
-	// Changes of jobs' status.
+	// Job status changes.
 	Jobs []*JobStatusChange `protobuf:"bytes,4,rep,name=jobs,proto3" json:"jobs,omitempty"`
-	// One refused placement refuses all of them (gangs).
+	// Reject all placements if one is rejected. Used for gangs.
 	Atomic bool `protobuf:"varint,5,opt,name=atomic,proto3" json:"atomic,omitempty"`
-	// Who made it: "" is the built-in scheduler.
+	// Scheduler that produced the plan. Empty: the built-in scheduler.
 	Scheduler string `protobuf:"bytes,6,opt,name=scheduler,proto3" json:"scheduler,omitempty"`
 	// More placements in compact rows (package server/rows); entry version 2.
 	Rows []byte `protobuf:"bytes,7,opt,name=rows,proto3" json:"rows,omitempty"`
-	// Part of a gang that takes several entries: its name, and how many parts there are. They
-	// are staged until all have come; then all of the gang is placed, or all of it refused.
+	// For a gang that spans several entries: its name and the number of parts. Parts are staged
+	// until all have arrived, and are then committed or rejected together.
 	Gang      string `protobuf:"bytes,20,opt,name=gang,proto3" json:"gang,omitempty"`
 	GangParts uint32 `protobuf:"varint,21,opt,name=gang_parts,json=gangParts,proto3" json:"gang_parts,omitempty"`
-	// Deployments as they are from now on; revisions are ignored. One that a newer entry has
-	// changed (its modify_revision is another) is refused and looked at again.
+	// Updated deployments. Their revisions are assigned on commit. An update whose modify_revision
+	// is outdated is rejected, and the job is re-evaluated.
 	Deployments   []*Deployment `protobuf:"bytes,22,rep,name=deployments,proto3" json:"deployments,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -915,11 +915,11 @@ func (x *Plan) GetDeployments() []*Deployment {
 	return nil
 }
 
-// StagedGang is a gang of which not all parts have come yet.
+// StagedGang is a gang whose parts have not all arrived.
 type StagedGang struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Gang  string                 `protobuf:"bytes,1,opt,name=gang,proto3" json:"gang,omitempty"`
-	// How many parts have come.
+	// Number of parts received.
 	Seen          uint32         `protobuf:"varint,2,opt,name=seen,proto3" json:"seen,omitempty"`
 	Placements    []*Alloc       `protobuf:"bytes,3,rep,name=placements,proto3" json:"placements,omitempty"`
 	Changes       []*AllocChange `protobuf:"bytes,4,rep,name=changes,proto3" json:"changes,omitempty"`
@@ -985,7 +985,7 @@ func (x *StagedGang) GetChanges() []*AllocChange {
 	return nil
 }
 
-// GangsDropped gives gangs up that will never be whole: their leader is gone.
+// GangsDropped discards staged gangs that cannot complete because their leader was lost.
 type GangsDropped struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Gangs         []string               `protobuf:"bytes,1,rep,name=gangs,proto3" json:"gangs,omitempty"`
@@ -1030,15 +1030,15 @@ func (x *GangsDropped) GetGangs() []string {
 	return nil
 }
 
-// JobStatusChange says what a job has come to.
+// JobStatusChange sets a job's status.
 type JobStatusChange struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Job       string                 `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`
 	Status    Job_Status             `protobuf:"varint,3,opt,name=status,proto3,enum=berth.v1.Job_Status" json:"status,omitempty"`
 	Reason    string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
-	// The job's when this was decided: it says nothing of what was submitted or stopped since. 0: not
-	// known; entry version 4 otherwise.
+	// The job's spec_revision when the status was computed. The change does not apply to a later
+	// submission or stop. 0: unknown. Other values require entry version 4.
 	SpecRevision  uint64 `protobuf:"varint,5,opt,name=spec_revision,json=specRevision,proto3" json:"spec_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1109,27 +1109,27 @@ func (x *JobStatusChange) GetSpecRevision() uint64 {
 	return 0
 }
 
-// AllocChange changes what is wanted of an allocation. Unset fields stay.
+// AllocChange changes an allocation's desired state. Unset fields are unchanged.
 type AllocChange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	AllocId       string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
 	Desired       *Alloc_Desired         `protobuf:"varint,2,opt,name=desired,proto3,enum=berth.v1.Alloc_Desired,oneof" json:"desired,omitempty"`
 	DesiredReason string                 `protobuf:"bytes,3,opt,name=desired_reason,json=desiredReason,proto3" json:"desired_reason,omitempty"`
-	// Set by servers for allocs whose node cannot speak for them: lost, unknown.
+	// Set by servers for allocations on unreachable nodes: lost or unknown.
 	Status       *Alloc_Status `protobuf:"varint,4,opt,name=status,proto3,enum=berth.v1.Alloc_Status,oneof" json:"status,omitempty"`
 	StatusReason string        `protobuf:"bytes,5,opt,name=status_reason,json=statusReason,proto3" json:"status_reason,omitempty"`
 	NextAlloc    string        `protobuf:"bytes,6,opt,name=next_alloc,json=nextAlloc,proto3" json:"next_alloc,omitempty"`
-	// In-place update: the version that it runs from now on.
+	// New job version of an in-place update.
 	JobVersion      uint64                 `protobuf:"varint,7,opt,name=job_version,json=jobVersion,proto3" json:"job_version,omitempty"`
 	RescheduleAfter *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=reschedule_after,json=rescheduleAfter,proto3" json:"reschedule_after,omitempty"`
-	// Evicted for this one: namespace/job/group.
+	// Preempting group, as namespace/job/group.
 	PreemptedBy string `protobuf:"bytes,9,opt,name=preempted_by,json=preemptedBy,proto3" json:"preempted_by,omitempty"`
-	// In-place update of limits, with job_version: what it is granted from now on, on the
-	// same node, in place of what it was granted. Entry version 3.
+	// With job_version: the new grant of an in-place resize, which replaces the old grant on the
+	// same node. Entry version 3.
 	Assignment *Assignment `protobuf:"bytes,10,opt,name=assignment,proto3" json:"assignment,omitempty"`
 	// A canary becomes an ordinary instance.
 	Promote bool `protobuf:"varint,11,opt,name=promote,proto3" json:"promote,omitempty"`
-	// Stopped in order to be placed on another node.
+	// The allocation is stopped to be placed on another node.
 	Moved         bool `protobuf:"varint,12,opt,name=moved,proto3" json:"moved,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -24,30 +24,30 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Image is the image of a machine's disk, or a kernel, that the cluster keeps. Several can
-// have one name: the newest is meant by the name alone, each by "name@sha256:...".
+// Image is a disk image or kernel stored in the cluster. Several images can share a name: the name
+// alone refers to the latest, and "name@sha256:..." to a specific one.
 type Image struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// "sha256:..." of its bytes, which every server keeps or fetches.
+	// Content digest, as "sha256:...". Every server stores the content or fetches it on demand.
 	Digest string `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`
-	// Bytes of it, and of the disk that a guest sees.
+	// Size of the file, and virtual size of the disk, in bytes.
 	Size        uint64 `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`
 	VirtualSize uint64 `protobuf:"varint,4,opt,name=virtual_size,json=virtualSize,proto3" json:"virtual_size,omitempty"`
-	// "qcow2", "raw", "vmdk", "vdi", "vhdx", "iso", "ova", or "file" for what is no disk.
+	// "qcow2", "raw", "vmdk", "vdi", "vhdx", "iso", "ova", or "file" if it is not a disk image.
 	Format string `protobuf:"bytes,5,opt,name=format,proto3" json:"format,omitempty"`
-	// "amd64" or "arm64": machines of this image are placed on nodes of it, unless their job
-	// says otherwise.
+	// "amd64" or "arm64". VMs that use the image are placed on nodes of this architecture, unless
+	// their job specifies another.
 	Arch string `protobuf:"bytes,6,opt,name=arch,proto3" json:"arch,omitempty"`
-	// "linux", "windows", ...; empty: not known.
+	// Operating system, such as "linux" or "windows". Empty: unknown.
 	Os string `protobuf:"bytes,7,opt,name=os,proto3" json:"os,omitempty"`
-	// "uefi" or "bios" where it boots by that only; empty: by either, or not known.
+	// "uefi" or "bios" if the image boots only with that firmware. Empty: either, or unknown.
 	Firmware    string                 `protobuf:"bytes,8,opt,name=firmware,proto3" json:"firmware,omitempty"`
 	Description string                 `protobuf:"bytes,9,opt,name=description,proto3" json:"description,omitempty"`
 	ImportTime  *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=import_time,json=importTime,proto3" json:"import_time,omitempty"`
-	// It is the one that its name alone means. Set in answers.
+	// This is the latest image with its name. Set in responses.
 	Newest bool `protobuf:"varint,11,opt,name=newest,proto3" json:"newest,omitempty"`
-	// Jobs that run by it ("namespace/job"). Set by GetImage.
+	// Jobs that use the image, as "namespace/job". Set by GetImage.
 	Jobs []string `protobuf:"bytes,12,rep,name=jobs,proto3" json:"jobs,omitempty"`
 	// The other disks of the OVA that the image was imported from. They are attached to every VM
 	// that boots from the image.
@@ -260,10 +260,10 @@ func (x *ImageDisk) GetVirtualSize() uint64 {
 // ImportImageRequest is a part of an image.
 type ImportImageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// With the first: name, and arch, os, format and description where they are known.
-	// What is not given is read from the image itself; an arch that it does not tell is amd64.
+	// In the first message: the name and, if known, arch, os, format and description. Missing values
+	// are detected from the content. The architecture defaults to amd64.
 	Image *Image `protobuf:"bytes,1,opt,name=image,proto3" json:"image,omitempty"`
-	// With the first: "sha256:..." or "sha512:..." of the bytes.
+	// In the first message: the content's checksum, as "sha256:..." or "sha512:...".
 	Checksum string `protobuf:"bytes,2,opt,name=checksum,proto3" json:"checksum,omitempty"`
 	// The next bytes, at most 1 MiB.
 	Data          []byte `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`
@@ -322,24 +322,24 @@ func (x *ImportImageRequest) GetData() []byte {
 	return nil
 }
 
-// ListImagesRequest asks for images.
+// ListImagesRequest selects images.
 type ListImagesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Answer when the revision has passed this one.
+	// Block until the result's revision exceeds this one.
 	Index uint64 `protobuf:"varint,101,opt,name=index,proto3" json:"index,omitempty"`
-	// How long to wait for that; at most 10m.
+	// Maximum time to block, at most 10m.
 	Wait *durationpb.Duration `protobuf:"bytes,102,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Any server answers, from what it knows.
+	// Let any server answer from its local state.
 	Stale bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
-	// The leader makes sure that it leads before it answers.
+	// Have the leader confirm its leadership before answering.
 	Consistent bool `protobuf:"varint,104,opt,name=consistent,proto3" json:"consistent,omitempty"`
-	// Only names (ids) that begin so.
+	// Only names or IDs with this prefix.
 	Prefix string `protobuf:"bytes,111,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	// Only items for which this expression is true: status == "running" and node_name != "n1".
 	Filter string `protobuf:"bytes,112,opt,name=filter,proto3" json:"filter,omitempty"`
-	// Items in a page; 0: 1000, at most 10000.
+	// Items per page, at most 10000. 0: 1000.
 	PageSize uint32 `protobuf:"varint,113,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// next_page_token of the page before.
+	// next_page_token of the previous page.
 	PageToken     string `protobuf:"bytes,114,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -431,7 +431,7 @@ func (x *ListImagesRequest) GetPageToken() string {
 	return ""
 }
 
-// ListImagesResponse is a page of images, by name, the newest of each name first.
+// ListImagesResponse is a page of images, sorted by name and then newest first.
 type ListImagesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Images        []*Image               `protobuf:"bytes,1,rep,name=images,proto3" json:"images,omitempty"`
@@ -488,13 +488,13 @@ func (x *ListImagesResponse) GetNextPageToken() string {
 type GetImageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Answer when the revision has passed this one.
+	// Block until the result's revision exceeds this one.
 	Index uint64 `protobuf:"varint,101,opt,name=index,proto3" json:"index,omitempty"`
-	// How long to wait for that; at most 10m.
+	// Maximum time to block, at most 10m.
 	Wait *durationpb.Duration `protobuf:"bytes,102,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Any server answers, from what it knows.
+	// Let any server answer from its local state.
 	Stale bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
-	// The leader makes sure that it leads before it answers.
+	// Have the leader confirm its leadership before answering.
 	Consistent    bool `protobuf:"varint,104,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -565,11 +565,11 @@ func (x *GetImageRequest) GetConsistent() bool {
 	return false
 }
 
-// DeleteImageRequest names an image: by its name alone all that have it.
+// DeleteImageRequest names an image. A name without a digest selects all of its versions.
 type DeleteImageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Even if jobs name it: their next instances will not start.
+	// Delete the image even if jobs reference it. Their new instances will fail to start.
 	Force         bool `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -619,7 +619,7 @@ func (x *DeleteImageRequest) GetForce() bool {
 	return false
 }
 
-// DeleteImageResponse says which were forgotten.
+// DeleteImageResponse lists the deleted images.
 type DeleteImageResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Digests       []string               `protobuf:"bytes,1,rep,name=digests,proto3" json:"digests,omitempty"`
@@ -664,7 +664,7 @@ func (x *DeleteImageResponse) GetDigests() []string {
 	return nil
 }
 
-// ImageRegistered is an image that the cluster keeps from now on, or what is known of it now.
+// ImageRegistered adds an image to the cluster or updates its metadata.
 type ImageRegistered struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Image         *Image                 `protobuf:"bytes,1,opt,name=image,proto3" json:"image,omitempty"`
@@ -709,7 +709,7 @@ func (x *ImageRegistered) GetImage() *Image {
 	return nil
 }
 
-// ImageDeleted forgets images of a name.
+// ImageDeleted deletes images with one name.
 type ImageDeleted struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -762,12 +762,12 @@ func (x *ImageDeleted) GetDigests() []string {
 	return nil
 }
 
-// FetchImageRequest asks for an image's bytes.
+// FetchImageRequest requests an image's content.
 type FetchImageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// "sha256:...".
 	Digest string `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"`
-	// From here on.
+	// Byte offset at which to start.
 	Offset        int64 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -870,7 +870,7 @@ func (x *ImageChunk) GetOffset() int64 {
 	return 0
 }
 
-// ResolveImageRequest asks what a name means now.
+// ResolveImageRequest requests the image that a name currently refers to.
 type ResolveImageRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`

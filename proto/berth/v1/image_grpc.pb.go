@@ -29,15 +29,15 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// ImageService is about the images that the cluster keeps.
+// ImageService manages the cluster's images.
 type ImageServiceClient interface {
-	// ImportImage takes an image in: what it is first, then its bytes.
+	// ImportImage uploads an image: first its metadata, then its content.
 	ImportImage(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[ImportImageRequest, Image], error)
 	// ListImages lists images.
 	ListImages(ctx context.Context, in *ListImagesRequest, opts ...grpc.CallOption) (*ListImagesResponse, error)
-	// GetImage gives an image by its name, or by "name@sha256:...".
+	// GetImage returns an image by name or by "name@sha256:...".
 	GetImage(ctx context.Context, in *GetImageRequest, opts ...grpc.CallOption) (*Image, error)
-	// DeleteImage forgets an image. It is refused while a job names it.
+	// DeleteImage deletes an image. It fails while a job references the image.
 	DeleteImage(ctx context.Context, in *DeleteImageRequest, opts ...grpc.CallOption) (*DeleteImageResponse, error)
 }
 
@@ -96,15 +96,15 @@ func (c *imageServiceClient) DeleteImage(ctx context.Context, in *DeleteImageReq
 // All implementations must embed UnimplementedImageServiceServer
 // for forward compatibility.
 //
-// ImageService is about the images that the cluster keeps.
+// ImageService manages the cluster's images.
 type ImageServiceServer interface {
-	// ImportImage takes an image in: what it is first, then its bytes.
+	// ImportImage uploads an image: first its metadata, then its content.
 	ImportImage(grpc.ClientStreamingServer[ImportImageRequest, Image]) error
 	// ListImages lists images.
 	ListImages(context.Context, *ListImagesRequest) (*ListImagesResponse, error)
-	// GetImage gives an image by its name, or by "name@sha256:...".
+	// GetImage returns an image by name or by "name@sha256:...".
 	GetImage(context.Context, *GetImageRequest) (*Image, error)
-	// DeleteImage forgets an image. It is refused while a job names it.
+	// DeleteImage deletes an image. It fails while a job references the image.
 	DeleteImage(context.Context, *DeleteImageRequest) (*DeleteImageResponse, error)
 	mustEmbedUnimplementedImageServiceServer()
 }

@@ -4,7 +4,7 @@
 // 	protoc        (unknown)
 // source: berth/v1/internal.proto
 
-// Between servers, beside Raft and gossip.
+// Server-to-server calls other than Raft and gossip.
 
 package berthv1
 
@@ -451,7 +451,7 @@ func (x *TouchNodesRequest) GetGone() []string {
 
 type TouchNodesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Nodes that the leader believes down or does not know: the session is to register anew.
+	// Nodes that the leader considers down or does not know. Their sessions must register again.
 	Unknown       []string `protobuf:"bytes,1,rep,name=unknown,proto3" json:"unknown,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -540,7 +540,7 @@ func (x *LocateNodeRequest) GetNodeId() string {
 
 type LocateNodeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Server that holds its session; empty: none does.
+	// Server that holds the node's session. Empty: none.
 	ServerId      string `protobuf:"bytes,1,opt,name=server_id,json=serverId,proto3" json:"server_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

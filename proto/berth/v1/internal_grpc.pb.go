@@ -4,7 +4,7 @@
 // - protoc             (unknown)
 // source: berth/v1/internal.proto
 
-// Between servers, beside Raft and gossip.
+// Server-to-server calls other than Raft and gossip.
 
 package berthv1
 
@@ -34,21 +34,21 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// InternalService is what the servers of a cluster offer each other.
+// InternalService is the API that the servers of a cluster provide to each other.
 type InternalServiceClient interface {
-	// RegisterNode makes a node's registration durable; leader only.
+	// RegisterNode commits a node's registration; leader only.
 	RegisterNode(ctx context.Context, in *RegisterNodeRequest, opts ...grpc.CallOption) (*RegisterNodeResponse, error)
 	// ClaimNode reserves a node for one agent process before its session starts; leader only.
 	ClaimNode(ctx context.Context, in *ClaimNodeRequest, opts ...grpc.CallOption) (*ClaimNodeResponse, error)
-	// ReportAllocs makes agents' reports durable; leader only.
+	// ReportAllocs commits agents' reports; leader only.
 	ReportAllocs(ctx context.Context, in *ReportAllocsRequest, opts ...grpc.CallOption) (*ReportAllocsResponse, error)
-	// TouchNodes tells the leader which nodes a server has heard; leader only.
+	// TouchNodes forwards node heartbeats to the leader; leader only.
 	TouchNodes(ctx context.Context, in *TouchNodesRequest, opts ...grpc.CallOption) (*TouchNodesResponse, error)
-	// LocateNode says which server holds a node's session; leader only.
+	// LocateNode returns the server that holds a node's session; leader only.
 	LocateNode(ctx context.Context, in *LocateNodeRequest, opts ...grpc.CallOption) (*LocateNodeResponse, error)
 	// Relay carries a stream to the server that holds the node's session.
 	Relay(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[StreamFrame, StreamFrame], error)
-	// SendImage gives the bytes of an image that the asked server has.
+	// SendImage streams an image that the responding server stores.
 	SendImage(ctx context.Context, in *FetchImageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ImageChunk], error)
 }
 
@@ -146,21 +146,21 @@ type InternalService_SendImageClient = grpc.ServerStreamingClient[ImageChunk]
 // All implementations must embed UnimplementedInternalServiceServer
 // for forward compatibility.
 //
-// InternalService is what the servers of a cluster offer each other.
+// InternalService is the API that the servers of a cluster provide to each other.
 type InternalServiceServer interface {
-	// RegisterNode makes a node's registration durable; leader only.
+	// RegisterNode commits a node's registration; leader only.
 	RegisterNode(context.Context, *RegisterNodeRequest) (*RegisterNodeResponse, error)
 	// ClaimNode reserves a node for one agent process before its session starts; leader only.
 	ClaimNode(context.Context, *ClaimNodeRequest) (*ClaimNodeResponse, error)
-	// ReportAllocs makes agents' reports durable; leader only.
+	// ReportAllocs commits agents' reports; leader only.
 	ReportAllocs(context.Context, *ReportAllocsRequest) (*ReportAllocsResponse, error)
-	// TouchNodes tells the leader which nodes a server has heard; leader only.
+	// TouchNodes forwards node heartbeats to the leader; leader only.
 	TouchNodes(context.Context, *TouchNodesRequest) (*TouchNodesResponse, error)
-	// LocateNode says which server holds a node's session; leader only.
+	// LocateNode returns the server that holds a node's session; leader only.
 	LocateNode(context.Context, *LocateNodeRequest) (*LocateNodeResponse, error)
 	// Relay carries a stream to the server that holds the node's session.
 	Relay(grpc.BidiStreamingServer[StreamFrame, StreamFrame]) error
-	// SendImage gives the bytes of an image that the asked server has.
+	// SendImage streams an image that the responding server stores.
 	SendImage(*FetchImageRequest, grpc.ServerStreamingServer[ImageChunk]) error
 	mustEmbedUnimplementedInternalServiceServer()
 }

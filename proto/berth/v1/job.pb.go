@@ -27,13 +27,13 @@ const (
 type Job_Type int32
 
 const (
-	// Runs until stopped; what ends is started again.
+	// Runs until stopped. Tasks that exit are restarted.
 	Job_service Job_Type = 0
-	// Runs to completion; what fails is tried again.
+	// Runs to completion. Failed tasks are retried.
 	Job_batch Job_Type = 1
-	// One instance on every node that fits, now and later.
+	// Runs one instance on every eligible node, including nodes that join later.
 	Job_system Job_Type = 2
-	// Like system, to completion.
+	// Like system, but runs to completion.
 	Job_sysbatch Job_Type = 3
 )
 
@@ -83,11 +83,11 @@ func (Job_Type) EnumDescriptor() ([]byte, []int) {
 type Job_Status int32
 
 const (
-	// Nothing of it runs yet.
+	// No allocation is running yet.
 	Job_pending Job_Status = 0
-	// Something of it is placed, or is wanted.
+	// The job has placed or desired allocations.
 	Job_running Job_Status = 1
-	// Stopped, or (batch, sysbatch) complete.
+	// Stopped, or (batch, sysbatch) finished.
 	Job_dead Job_Status = 2
 )
 
@@ -132,60 +132,61 @@ func (Job_Status) EnumDescriptor() ([]byte, []int) {
 	return file_berth_v1_job_proto_rawDescGZIP(), []int{0, 1}
 }
 
-// Job is a versioned description of what should run.
+// Job is a versioned description of a workload.
 type Job struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name, unique in its namespace.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Namespace that the job lives in.
+	// Namespace of the job.
 	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	// What kind of life the job has.
+	// Job type, which determines how instances are placed and restarted.
 	Type Job_Type `protobuf:"varint,3,opt,name=type,proto3,enum=berth.v1.Job_Type" json:"type,omitempty"`
-	// Who goes first, 1 to 100.
+	// Scheduling priority, from 1 to 100. Higher priorities are placed first.
 	Priority uint32 `protobuf:"varint,4,opt,name=priority,proto3" json:"priority,omitempty"`
-	// Architectures (GOARCH names) that the job's images and programs exist for. Empty: any.
+	// Architectures (GOARCH names) that the job's images and programs support. Empty: any.
 	Arch []string `protobuf:"bytes,5,rep,name=arch,proto3" json:"arch,omitempty"`
 	// Node pool that the job is placed in; "all" means every pool.
 	NodePool string `protobuf:"bytes,6,opt,name=node_pool,json=nodePool,proto3" json:"node_pool,omitempty"`
-	// What every group's node must satisfy.
+	// Node constraints for every group.
 	Constraints []*Constraint `protobuf:"bytes,7,rep,name=constraints,proto3" json:"constraints,omitempty"`
-	// What every group's node should satisfy.
+	// Node preferences for every group.
 	Affinities []*Affinity `protobuf:"bytes,8,rep,name=affinities,proto3" json:"affinities,omitempty"`
-	// How the instances of every group are spread.
+	// Spread preferences for the instances of every group.
 	Spreads []*Spread `protobuf:"bytes,9,rep,name=spreads,proto3" json:"spreads,omitempty"`
-	// What is placed together.
+	// Sets of tasks that are placed together.
 	Groups []*Group `protobuf:"bytes,10,rep,name=groups,proto3" json:"groups,omitempty"`
-	// Free words about the job, given to its tasks as BERTH_META_<KEY>.
+	// Key/value metadata, passed to tasks as BERTH_META_<KEY>.
 	Meta map[string]string `protobuf:"bytes,11,rep,name=meta,proto3" json:"meta,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Shares of the instances that the architectures should get. An architecture without
-	// a weight gets none while another fits.
+	// Target share of instances per architecture. An architecture without a weight is used only when
+	// no other fits.
 	ArchWeights []*ArchWeight `protobuf:"bytes,12,rep,name=arch_weights,json=archWeights,proto3" json:"arch_weights,omitempty"`
-	// All instances of all groups are placed together, or none is.
+	// Place all instances of all groups together, or none.
 	Gang bool `protobuf:"varint,13,opt,name=gang,proto3" json:"gang,omitempty"`
-	// How nodes are chosen; "" is as the cluster is configured.
+	// Placement strategy. Empty: the cluster's setting.
 	Strategy string `protobuf:"bytes,14,opt,name=strategy,proto3" json:"strategy,omitempty"`
-	// May take the place of what has a lower priority.
+	// Allow the job to preempt allocations of lower priority.
 	Preempt *bool `protobuf:"varint,15,opt,name=preempt,proto3,oneof" json:"preempt,omitempty"`
-	// Taints that its nodes may have.
+	// Node taints that the job tolerates.
 	Tolerations []*Toleration `protobuf:"bytes,16,rep,name=tolerations,proto3" json:"tolerations,omitempty"`
-	// Reservation whose nodes it must run on.
+	// Reservation whose nodes the job must run on.
 	Reservation string `protobuf:"bytes,17,opt,name=reservation,proto3" json:"reservation,omitempty"`
-	// Who places it: "" is the built-in scheduler, else an external one by its name.
+	// Name of the external scheduler that places the job. Empty: the built-in scheduler.
 	Scheduler string `protobuf:"bytes,18,opt,name=scheduler,proto3" json:"scheduler,omitempty"`
-	// How a new version replaces the old one, for groups that do not say themselves.
+	// Default update strategy of the job's groups.
 	Update *UpdateStrategy `protobuf:"bytes,19,opt,name=update,proto3" json:"update,omitempty"`
-	// It is run by the clock: each time as a job of its own, named after this one.
+	// Runs the job periodically. Each run is a child job named after this one.
 	Schedule *Schedule `protobuf:"bytes,20,opt,name=schedule,proto3" json:"schedule,omitempty"`
-	// It is a form that is filled in and run by berth job dispatch, each time as a job of its own.
+	// Makes the job a template for berth job dispatch. Each dispatch creates a child job.
 	Parameters *Parameters `protobuf:"bytes,21,opt,name=parameters,proto3" json:"parameters,omitempty"`
-	// It cannot be stopped or purged, nor lose instances or groups, until a new version takes this off.
+	// Refuse to stop, purge or scale down the job, or to remove groups, until a new version clears
+	// this field.
 	Protected bool `protobuf:"varint,22,opt,name=protected,proto3" json:"protected,omitempty"`
-	// Number of this version, from 1; decided when it was submitted.
+	// Version number, starting at 1. Assigned on submission.
 	Version uint64 `protobuf:"varint,50,opt,name=version,proto3" json:"version,omitempty"`
-	// The job is to have nothing running.
+	// The job was stopped, and no allocation should run.
 	Stopped bool       `protobuf:"varint,51,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	Status  Job_Status `protobuf:"varint,52,opt,name=status,proto3,enum=berth.v1.Job_Status" json:"status,omitempty"`
-	// Why the status is what it is, in words.
+	// Human-readable reason for the status.
 	StatusReason string `protobuf:"bytes,53,opt,name=status_reason,json=statusReason,proto3" json:"status_reason,omitempty"`
 	// When this version was submitted.
 	SubmitTime *timestamppb.Timestamp `protobuf:"bytes,54,opt,name=submit_time,json=submitTime,proto3" json:"submit_time,omitempty"`
@@ -195,27 +196,27 @@ type Job struct {
 	ModifyRevision uint64 `protobuf:"varint,56,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	// Revision of the last change of the spec: the value for check-and-set.
 	SpecRevision uint64 `protobuf:"varint,57,opt,name=spec_revision,json=specRevision,proto3" json:"spec_revision,omitempty"`
-	// The text that was submitted, kept for `berth job inspect -source`.
+	// The submitted spec, kept for `berth job inspect -source`.
 	Source *JobSource `protobuf:"bytes,58,opt,name=source,proto3" json:"source,omitempty"`
-	// Stopped for good: forgotten as soon as nothing of it runs.
+	// The job is deleted as soon as its last allocation has stopped.
 	Purge bool `protobuf:"varint,59,opt,name=purge,proto3" json:"purge,omitempty"`
-	// Job that it was run from, by its schedule or by dispatch.
+	// Scheduled or parameterized job that created this one.
 	Parent string `protobuf:"bytes,60,opt,name=parent,proto3" json:"parent,omitempty"`
-	// Time of the schedule that it was run for.
+	// Scheduled time of this run.
 	ScheduledTime *timestamppb.Timestamp `protobuf:"bytes,61,opt,name=scheduled_time,json=scheduledTime,proto3" json:"scheduled_time,omitempty"`
-	// What it was dispatched with, at most 16 KiB.
+	// Dispatch payload, at most 16 KiB.
 	Payload []byte `protobuf:"bytes,62,opt,name=payload,proto3" json:"payload,omitempty"`
-	// Token by which dispatching it again is known.
+	// Idempotency token of the dispatch.
 	DispatchToken string `protobuf:"bytes,63,opt,name=dispatch_token,json=dispatchToken,proto3" json:"dispatch_token,omitempty"`
-	// Newest time of the schedule that was run or passed over.
+	// Latest scheduled time that was run or skipped.
 	LastScheduled *timestamppb.Timestamp `protobuf:"bytes,64,opt,name=last_scheduled,json=lastScheduled,proto3" json:"last_scheduled,omitempty"`
-	// This version was rolled out and found healthy: what auto_revert goes back to.
+	// This version was deployed successfully. auto_revert returns to the latest such version.
 	Stable bool `protobuf:"varint,65,opt,name=stable,proto3" json:"stable,omitempty"`
-	// Version whose spec this one took over: berth job revert, or a roll-out that failed. 0: none.
+	// Version whose spec was restored by berth job revert or by a failed deployment. 0: none.
 	RevertedTo uint64 `protobuf:"varint,66,opt,name=reverted_to,json=revertedTo,proto3" json:"reverted_to,omitempty"`
-	// Newest time of the schedule that was passed over, and why.
+	// Latest scheduled time that was skipped, and the reason.
 	LastSkipped *SkippedRun `protobuf:"bytes,67,opt,name=last_skipped,json=lastSkipped,proto3" json:"last_skipped,omitempty"`
-	// It was purged for good: the disks that stateful.recycle would keep go with it.
+	// The purge also deletes the disks that stateful.recycle would keep.
 	Discarded     bool `protobuf:"varint,68,opt,name=discarded,proto3" json:"discarded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -538,7 +539,7 @@ func (x *Job) GetDiscarded() bool {
 	return false
 }
 
-// SkippedRun is a time of a schedule at which nothing was run.
+// SkippedRun is a scheduled time at which no job was launched.
 type SkippedRun struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Time          *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=time,proto3" json:"time,omitempty"`
@@ -591,21 +592,23 @@ func (x *SkippedRun) GetReason() string {
 	return ""
 }
 
-// Schedule runs a job by the clock.
+// Schedule runs a job periodically.
 type Schedule struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// When: cron expressions of five fields (minute hour day month weekday), six with the
-	// seconds first, or @hourly, @daily, @weekly, @monthly, @yearly, "@every 90s".
+	// Cron expressions of five fields (minute hour day month weekday), six with the seconds first,
+	// or @hourly, @daily, @weekly, @monthly, @yearly, "@every 90s".
 	Crons []string `protobuf:"bytes,1,rep,name=crons,proto3" json:"crons,omitempty"`
 	// Time zone of the expressions, such as "Europe/Berlin".
 	TimeZone string `protobuf:"bytes,2,opt,name=time_zone,json=timeZone,proto3" json:"time_zone,omitempty"`
-	// When the run before is not over: "allow" both, "skip" the new one, or "replace" the old one.
+	// Action when the previous run is still active: "allow" both, "skip" the new run, or "replace"
+	// the old one.
 	Overlap string `protobuf:"bytes,3,opt,name=overlap,proto3" json:"overlap,omitempty"`
-	// Times that passed while there was no server to run it: run "none", "one" (the newest) or "all" of them.
+	// Runs to launch for times missed while no server was available: "none", "one" (the latest) or
+	// "all".
 	CatchUp string `protobuf:"bytes,4,opt,name=catch_up,json=catchUp,proto3" json:"catch_up,omitempty"`
-	// Runs that are over and kept, for each of well and badly ended ones.
+	// Number of finished runs to keep, counted separately for successes and failures.
 	Keep *uint32 `protobuf:"varint,5,opt,name=keep,proto3,oneof" json:"keep,omitempty"`
-	// Nothing is run.
+	// Suspend the schedule.
 	Paused        bool `protobuf:"varint,6,opt,name=paused,proto3" json:"paused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -683,16 +686,16 @@ func (x *Schedule) GetPaused() bool {
 	return false
 }
 
-// Parameters are what a job takes when it is dispatched.
+// Parameters describes the inputs of a dispatched job.
 type Parameters struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Whether it takes a payload.
+	// Whether a payload is accepted.
 	Payload string `protobuf:"bytes,1,opt,name=payload,proto3" json:"payload,omitempty"`
-	// Keys of meta that have to be given.
+	// Required meta keys.
 	Required []string `protobuf:"bytes,2,rep,name=required,proto3" json:"required,omitempty"`
-	// Keys of meta that may be given.
+	// Optional meta keys.
 	Optional []string `protobuf:"bytes,3,rep,name=optional,proto3" json:"optional,omitempty"`
-	// Dispatched jobs that are over and kept, for each of well and badly ended ones.
+	// Number of finished child jobs to keep, counted separately for successes and failures.
 	Keep          *uint32 `protobuf:"varint,4,opt,name=keep,proto3,oneof" json:"keep,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -756,33 +759,33 @@ func (x *Parameters) GetKeep() uint32 {
 	return 0
 }
 
-// UpdateStrategy is how a new version of a service replaces the old one. With it each
-// version gets a deployment.
+// UpdateStrategy controls how a new version of a service replaces the old one. Each version of a
+// job with an update strategy gets a deployment.
 type UpdateStrategy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Instances that may be replaced at a time: a number, or a percentage of the count,
 	// rounded down but at least 1.
 	MaxParallel string `protobuf:"bytes,1,opt,name=max_parallel,json=maxParallel,proto3" json:"max_parallel,omitempty"`
-	// Wait between one set of replacements and the next.
+	// Delay between batches of replacements.
 	Stagger *durationpb.Duration `protobuf:"bytes,2,opt,name=stagger,proto3" json:"stagger,omitempty"`
-	// How long an instance must have been healthy to count as such.
+	// How long an instance must pass its checks before it counts as healthy.
 	MinHealthyTime *durationpb.Duration `protobuf:"bytes,3,opt,name=min_healthy_time,json=minHealthyTime,proto3" json:"min_healthy_time,omitempty"`
-	// An instance that is not healthy by then is unhealthy.
+	// Time after which an instance that has not become healthy is marked unhealthy.
 	HealthyDeadline *durationpb.Duration `protobuf:"bytes,4,opt,name=healthy_deadline,json=healthyDeadline,proto3" json:"healthy_deadline,omitempty"`
-	// The roll-out fails when no instance becomes healthy for so long. 0: it fails with the
-	// first unhealthy one.
+	// The deployment fails if no instance becomes healthy for this long. 0: it fails with the first
+	// unhealthy instance.
 	ProgressDeadline *durationpb.Duration `protobuf:"bytes,5,opt,name=progress_deadline,json=progressDeadline,proto3" json:"progress_deadline,omitempty"`
-	// What makes an instance healthy: its tasks run and "checks" pass, its "tasks" run, or
-	// somebody says so ("manual").
+	// Source of an instance's health: running tasks with passing "checks", running "tasks" alone, or
+	// an API call ("manual").
 	Health string `protobuf:"bytes,6,opt,name=health,proto3" json:"health,omitempty"`
-	// Instances of the new version that are placed beside the old ones and get no traffic
-	// until they are promoted: a number, or a percentage of the count ("100%" is blue-green).
+	// Instances of the new version that run in addition to the old ones and receive no traffic until
+	// promoted: a number, or a percentage of the count ("100%" is blue-green).
 	Canary string `protobuf:"bytes,7,opt,name=canary,proto3" json:"canary,omitempty"`
-	// Who promotes the canaries: an operator ("manual"), or their being healthy ("healthy").
+	// How canaries are promoted: by an operator ("manual"), or automatically once "healthy".
 	Promote string `protobuf:"bytes,8,opt,name=promote,proto3" json:"promote,omitempty"`
 	// With promote = "healthy": how long all canaries must have been healthy.
 	PromoteAfter *durationpb.Duration `protobuf:"bytes,9,opt,name=promote_after,json=promoteAfter,proto3" json:"promote_after,omitempty"`
-	// A roll-out that fails goes back to the newest version that was rolled out well.
+	// Revert to the latest stable version if the deployment fails.
 	AutoRevert    bool `protobuf:"varint,10,opt,name=auto_revert,json=autoRevert,proto3" json:"auto_revert,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -943,7 +946,7 @@ func (x *Scaling) GetMax() uint32 {
 	return 0
 }
 
-// ScalingEvent is a change of a count, kept with the job (the newest 20).
+// ScalingEvent records a change of a group's count. The latest 20 are kept per job.
 type ScalingEvent struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -951,7 +954,7 @@ type ScalingEvent struct {
 	Group     string                 `protobuf:"bytes,3,opt,name=group,proto3" json:"group,omitempty"`
 	Previous  uint32                 `protobuf:"varint,4,opt,name=previous,proto3" json:"previous,omitempty"`
 	Count     uint32                 `protobuf:"varint,5,opt,name=count,proto3" json:"count,omitempty"`
-	// In words: who or what asked for it.
+	// Human-readable reason or requester.
 	Reason         string                 `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
 	Time           *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=time,proto3" json:"time,omitempty"`
 	JobVersion     uint64                 `protobuf:"varint,8,opt,name=job_version,json=jobVersion,proto3" json:"job_version,omitempty"`
@@ -1053,19 +1056,19 @@ func (x *ScalingEvent) GetCreateRevision() uint64 {
 	return 0
 }
 
-// Stateful gives instances an identity that outlives their allocations: there are never
-// two of one index at a time.
+// Stateful gives instances an identity that outlives their allocations. At most one allocation per
+// index runs at a time.
 type Stateful struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// How instances are started (0 first, each when the one before is healthy), stopped and
-	// updated (the last first): "ordered", or "parallel".
+	// "ordered" starts instances from index 0, each after the previous one is healthy, and stops and
+	// updates them in reverse order. "parallel" imposes no order.
 	Order string `protobuf:"bytes,1,opt,name=order,proto3" json:"order,omitempty"`
-	// The shared directory alloc/data stays with the index: a successor gets it, on another node by a
-	// copy where the old one can still be reached.
+	// Pass the shared directory alloc/data to the instance's next allocation. It is copied between
+	// nodes if the previous node is reachable.
 	StickyDisk bool `protobuf:"varint,2,opt,name=sticky_disk,json=stickyDisk,proto3" json:"sticky_disk,omitempty"`
-	// How long the disks are kept when the job is stopped or purged, or the instance scaled away:
-	// berth recycle brings them back. Without it, a stopped job keeps its disks until it is purged,
-	// and the recycle bin keeps disks for 7 days.
+	// How long disks are retained after the job is stopped or purged, or the instance is scaled
+	// down. berth recycle restores them. By default, a stopped job keeps its disks until it is
+	// purged, and the recycle bin keeps disks for 7 days.
 	Recycle       *durationpb.Duration `protobuf:"bytes,3,opt,name=recycle,proto3" json:"recycle,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1122,12 +1125,12 @@ func (x *Stateful) GetRecycle() *durationpb.Duration {
 	return nil
 }
 
-// ArchWeight is the share of the instances that one architecture should get.
+// ArchWeight is the target share of instances for one architecture.
 type ArchWeight struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Architecture, as in arch.
 	Arch string `protobuf:"bytes,1,opt,name=arch,proto3" json:"arch,omitempty"`
-	// Its part of the sum of all weights.
+	// Weight relative to the sum of all weights.
 	Weight        uint32 `protobuf:"varint,2,opt,name=weight,proto3" json:"weight,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1183,7 +1186,7 @@ type JobSource struct {
 	// "hcl", "json" or "yaml".
 	Format string `protobuf:"bytes,1,opt,name=format,proto3" json:"format,omitempty"`
 	Text   string `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
-	// Name of the file, for errors.
+	// File name, for error messages.
 	File string `protobuf:"bytes,3,opt,name=file,proto3" json:"file,omitempty"`
 	// Values given by -var and -var-file, as text.
 	Variables     map[string]string `protobuf:"bytes,4,rep,name=variables,proto3" json:"variables,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
@@ -1249,48 +1252,48 @@ func (x *JobSource) GetVariables() map[string]string {
 	return nil
 }
 
-// Group is what is placed together on one node and shares a network.
+// Group is a set of tasks that run on one node and share a network.
 type Group struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name, unique in the job.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Instances wanted. Not for system and sysbatch jobs, which run on every node.
+	// Number of instances. Not allowed in system and sysbatch jobs, which run on every node.
 	Count *uint32 `protobuf:"varint,2,opt,name=count,proto3,oneof" json:"count,omitempty"`
-	// All instances are placed together, or none is.
+	// Place all instances together, or none.
 	Gang bool `protobuf:"varint,3,opt,name=gang,proto3" json:"gang,omitempty"`
-	// How the group's resources must lie in the node's cells.
+	// NUMA alignment of the group's resources.
 	Topology    *TopologyPolicy `protobuf:"bytes,4,opt,name=topology,proto3" json:"topology,omitempty"`
 	Constraints []*Constraint   `protobuf:"bytes,5,rep,name=constraints,proto3" json:"constraints,omitempty"`
 	Affinities  []*Affinity     `protobuf:"bytes,6,rep,name=affinities,proto3" json:"affinities,omitempty"`
 	Spreads     []*Spread       `protobuf:"bytes,7,rep,name=spreads,proto3" json:"spreads,omitempty"`
-	// What the agent does when a task ends that should not have.
+	// How the agent restarts failed tasks.
 	Restart *RestartPolicy `protobuf:"bytes,8,opt,name=restart,proto3" json:"restart,omitempty"`
-	// What the servers do when the group cannot run where it was placed.
+	// How the servers replace failed allocations.
 	Reschedule *ReschedulePolicy `protobuf:"bytes,9,opt,name=reschedule,proto3" json:"reschedule,omitempty"`
-	// What happens when the node loses touch with the servers.
+	// Behaviour when the node loses contact with the servers.
 	OnDisconnect *DisconnectPolicy `protobuf:"bytes,10,opt,name=on_disconnect,json=onDisconnect,proto3" json:"on_disconnect,omitempty"`
 	// Ports and addresses that the group's tasks share.
 	Network *Network `protobuf:"bytes,11,opt,name=network,proto3" json:"network,omitempty"`
 	Tasks   []*Task  `protobuf:"bytes,12,rep,name=tasks,proto3" json:"tasks,omitempty"`
-	// Free words, given to the tasks as BERTH_META_<KEY> over the job's.
+	// Key/value metadata, passed to tasks as BERTH_META_<KEY>. Overrides the job's.
 	Meta map[string]string `protobuf:"bytes,13,rep,name=meta,proto3" json:"meta,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Disk that the group's directory may take.
+	// Disk space for the allocation directory.
 	DiskMib uint64 `protobuf:"varint,14,opt,name=disk_mib,json=diskMib,proto3" json:"disk_mib,omitempty"`
-	// Nothing else is placed on its nodes, and they have nothing when it is placed.
+	// Place each instance on an empty node, and reserve that node for it.
 	WholeNode bool `protobuf:"varint,15,opt,name=whole_node,json=wholeNode,proto3" json:"whole_node,omitempty"`
-	// Taints that its nodes may have, beside the job's.
+	// Node taints that the group tolerates, in addition to the job's.
 	Tolerations []*Toleration `protobuf:"bytes,16,rep,name=tolerations,proto3" json:"tolerations,omitempty"`
-	// What the servers may take away of it at a time.
+	// Disruption budget of the group.
 	Disruption *Disruption `protobuf:"bytes,17,opt,name=disruption,proto3" json:"disruption,omitempty"`
-	// How a new version replaces the old one; in place of the job's.
+	// Update strategy. Overrides the job's.
 	Update *UpdateStrategy `protobuf:"bytes,18,opt,name=update,proto3" json:"update,omitempty"`
-	// What others find by name.
+	// Services to register for discovery.
 	Services []*Service `protobuf:"bytes,19,rep,name=services,proto3" json:"services,omitempty"`
-	// Instances with an identity.
+	// Gives instances a stable identity.
 	Stateful *Stateful `protobuf:"bytes,20,opt,name=stateful,proto3" json:"stateful,omitempty"`
 	// Bounds of the count.
 	Scaling *Scaling `protobuf:"bytes,21,opt,name=scaling,proto3" json:"scaling,omitempty"`
-	// How long an instance that is to stop goes on after it has left discovery.
+	// Delay between deregistering an instance's services and stopping it.
 	ShutdownDelay *durationpb.Duration `protobuf:"bytes,22,opt,name=shutdown_delay,json=shutdownDelay,proto3" json:"shutdown_delay,omitempty"`
 	// Volumes that the tasks can mount. The group runs only on a node that has all of them.
 	Volumes []*VolumeRequest `protobuf:"bytes,40,rep,name=volumes,proto3" json:"volumes,omitempty"`
@@ -1637,13 +1640,12 @@ func (x *VolumeMount) GetReadOnly() bool {
 	return false
 }
 
-// Disruption bounds what the servers take away from a group by their own doing:
-// preemption, drains, rebalancing.
+// Disruption limits voluntary disruptions of a group: preemption, drains and rebalancing.
 type Disruption struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Instances that may be missing at a time: a number, or a percentage such as "25%"
-	// of the count, rounded down but at least 1. "0": none is ever taken away. Without this
-	// block preemption may take all, a drain a quarter at a time.
+	// Instances that may be unavailable at a time: a number, or a percentage of the count such as
+	// "25%", rounded down but at least 1. "0" forbids disruptions. Without this block, preemption
+	// may stop all instances, and a drain moves a quarter at a time.
 	MaxUnavailable string `protobuf:"bytes,1,opt,name=max_unavailable,json=maxUnavailable,proto3" json:"max_unavailable,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -1686,45 +1688,46 @@ func (x *Disruption) GetMaxUnavailable() string {
 	return ""
 }
 
-// Task is one driver's thing: a process, a container, a virtual machine, an install.
+// Task is a unit of work run by one driver: a process, a container, a VM or an OS installation.
 type Task struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name, unique in the group.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Driver that runs it: exec, mock, or a plugin's name.
+	// Driver that runs the task: exec, container, qemu, metal, mock, or a plugin's name.
 	Driver string `protobuf:"bytes,2,opt,name=driver,proto3" json:"driver,omitempty"`
-	// What the driver needs to know; each driver has its own keys.
+	// Driver-specific configuration.
 	Config *structpb.Struct `protobuf:"bytes,3,opt,name=config,proto3" json:"config,omitempty"`
-	// Environment variables; ${...} takes BERTH_ variables and node attributes.
+	// Environment variables. ${...} expands BERTH_ variables and node attributes.
 	Env map[string]string `protobuf:"bytes,4,rep,name=env,proto3" json:"env,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// What the task asks for.
+	// Resources that the task requests.
 	Resources *Resources `protobuf:"bytes,5,opt,name=resources,proto3" json:"resources,omitempty"`
 	// User, or user:group, that the task runs as.
 	User string `protobuf:"bytes,6,opt,name=user,proto3" json:"user,omitempty"`
-	// What the node must satisfy for this task.
+	// Node constraints for this task.
 	Constraints []*Constraint `protobuf:"bytes,7,rep,name=constraints,proto3" json:"constraints,omitempty"`
 	// Signal that asks the task to stop.
 	KillSignal string `protobuf:"bytes,8,opt,name=kill_signal,json=killSignal,proto3" json:"kill_signal,omitempty"`
-	// How long after that signal the task is killed. For a VM the default is 2m, except in a
-	// stateful group with on_disconnect.stop_after.
+	// Time between kill_signal and a forced kill. For a VM the default is 2m, except in a stateful
+	// group with on_disconnect.stop_after.
 	KillTimeout *durationpb.Duration `protobuf:"bytes,9,opt,name=kill_timeout,json=killTimeout,proto3" json:"kill_timeout,omitempty"`
 	// Overrides the group's restart policy.
 	Restart *RestartPolicy `protobuf:"bytes,10,opt,name=restart,proto3" json:"restart,omitempty"`
-	// What is kept of its output.
+	// Log rotation.
 	Logs *LogPolicy `protobuf:"bytes,11,opt,name=logs,proto3" json:"logs,omitempty"`
-	// Free words, given to the task as BERTH_META_<KEY> over the group's.
+	// Key/value metadata, passed to the task as BERTH_META_<KEY>. Overrides the group's.
 	Meta map[string]string `protobuf:"bytes,12,rep,name=meta,proto3" json:"meta,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// When it runs, if not for the whole life of the group.
+	// Runs the task before or after the group's main tasks.
 	Lifecycle *Lifecycle `protobuf:"bytes,13,opt,name=lifecycle,proto3" json:"lifecycle,omitempty"`
-	// When it ends, the group's other tasks are stopped.
+	// Stop the group's other tasks when this one exits.
 	Leader bool `protobuf:"varint,14,opt,name=leader,proto3" json:"leader,omitempty"`
-	// How long the task goes on after it was told to stop, before its kill_signal.
+	// Delay between the order to stop and kill_signal.
 	ShutdownDelay *durationpb.Duration `protobuf:"bytes,15,opt,name=shutdown_delay,json=shutdownDelay,proto3" json:"shutdown_delay,omitempty"`
-	// Fetched before it starts.
+	// Files to download before the task starts.
 	Artifacts []*Artifact `protobuf:"bytes,16,rep,name=artifacts,proto3" json:"artifacts,omitempty"`
-	// Rendered before it starts, and again when what they read has changed.
+	// Files to render before the task starts, and again when their inputs change.
 	Templates []*Template `protobuf:"bytes,17,rep,name=templates,proto3" json:"templates,omitempty"`
-	// File in the task's directory that gets the payload of a dispatched job: "local/payload".
+	// File in the task directory that receives the payload of a dispatched job, such as
+	// "local/payload".
 	PayloadFile string `protobuf:"bytes,18,opt,name=payload_file,json=payloadFile,proto3" json:"payload_file,omitempty"`
 	// Where the group's volumes appear in the task.
 	VolumeMounts []*VolumeMount `protobuf:"bytes,40,rep,name=volume_mounts,json=volumeMounts,proto3" json:"volume_mounts,omitempty"`
@@ -1959,13 +1962,13 @@ func (x *WorkloadIdentity) GetTtl() *durationpb.Duration {
 	return nil
 }
 
-// Lifecycle places a task in the life of its group.
+// Lifecycle sets when a task runs relative to the group's main tasks.
 type Lifecycle struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// "prestart": before the main tasks, which wait for its end (a sidecar's start);
-	// "poststart": after the main tasks have started; "poststop": after they have ended.
+	// "prestart": before the main tasks, which wait until it exits (or, for a sidecar, starts).
+	// "poststart": after the main tasks have started. "poststop": after they have exited.
 	Hook string `protobuf:"bytes,1,opt,name=hook,proto3" json:"hook,omitempty"`
-	// It runs beside the main tasks until they have ended, instead of to its own end.
+	// Keep the task running until the main tasks have exited.
 	Sidecar       bool `protobuf:"varint,2,opt,name=sidecar,proto3" json:"sidecar,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2018,21 +2021,21 @@ func (x *Lifecycle) GetSidecar() bool {
 // Artifact is a file, archive or repository that the agent fetches.
 type Artifact struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Where from: a URL (http, https, file, git::https://...), as go-getter reads it.
+	// Source URL in go-getter syntax (http, https, file, git::https://...).
 	Source string `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
-	// Where to, in the task's directory.
+	// Destination, relative to the task directory.
 	Destination string `protobuf:"bytes,2,opt,name=destination,proto3" json:"destination,omitempty"`
-	// What it is: "file", "dir" (an archive is unpacked), or "any" of them by its name.
+	// Type of the artifact: "file", "dir" (archives are unpacked), or "any" to decide by its name.
 	Mode string `protobuf:"bytes,3,opt,name=mode,proto3" json:"mode,omitempty"`
-	// "sha256:<hex>" of what is fetched. Without one there is a warning.
+	// Checksum of the download, as "sha256:<hex>". Omitting it causes a warning.
 	Checksum string `protobuf:"bytes,4,opt,name=checksum,proto3" json:"checksum,omitempty"`
-	// HTTP headers; ${...} takes what env takes.
+	// HTTP headers. ${...} expands as in env.
 	Headers map[string]string `protobuf:"bytes,5,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Options of go-getter: ref, depth, ...
+	// go-getter options, such as ref and depth.
 	Options map[string]string `protobuf:"bytes,6,rep,name=options,proto3" json:"options,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Most that it may take on disk, unpacked.
+	// Maximum size on disk after unpacking.
 	MaxSizeMib uint64 `protobuf:"varint,7,opt,name=max_size_mib,json=maxSizeMib,proto3" json:"max_size_mib,omitempty"`
-	// Longest time that fetching may take.
+	// Download timeout.
 	Timeout       *durationpb.Duration `protobuf:"bytes,8,opt,name=timeout,proto3" json:"timeout,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2124,32 +2127,33 @@ func (x *Artifact) GetTimeout() *durationpb.Duration {
 	return nil
 }
 
-// Template is a file, or a part of the environment, that is made of what the agent knows.
+// Template renders a file or environment variables from services, nodes and variables.
 type Template struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The template's text: Go's text/template.
+	// Template text, in Go's text/template syntax.
 	Data string `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
-	// File in the task's directory that has the text (an artifact, say); in place of data.
+	// File in the task directory that contains the template, such as an artifact. Alternative to
+	// data.
 	Source string `protobuf:"bytes,2,opt,name=source,proto3" json:"source,omitempty"`
 	// File to write: a path relative to the task directory, or one that starts with
 	// ${BERTH_SECRETS_DIR}/, ${BERTH_TASK_DIR}/ or ${BERTH_ALLOC_DIR}/.
 	Destination string `protobuf:"bytes,3,opt,name=destination,proto3" json:"destination,omitempty"`
-	// What happens when it comes out otherwise while the task runs.
+	// Action when the output changes while the task runs.
 	ChangeMode string `protobuf:"bytes,4,opt,name=change_mode,json=changeMode,proto3" json:"change_mode,omitempty"`
-	// Signal that is sent.
+	// Signal to send with change_mode = "signal".
 	ChangeSignal string `protobuf:"bytes,5,opt,name=change_signal,json=changeSignal,proto3" json:"change_signal,omitempty"`
-	// Command that is run in the task.
+	// Command to run in the task with change_mode = "script".
 	ChangeScript []string `protobuf:"bytes,6,rep,name=change_script,json=changeScript,proto3" json:"change_script,omitempty"`
-	// Its lines, KEY=value, become environment variables of the task.
+	// Set the output's KEY=value lines as environment variables of the task.
 	Env bool `protobuf:"varint,7,opt,name=env,proto3" json:"env,omitempty"`
 	// Permissions of the file, in octal.
 	Perms string `protobuf:"bytes,8,opt,name=perms,proto3" json:"perms,omitempty"`
-	// Longest random wait before what change_mode says, so that not all instances act at once.
+	// Maximum random delay before the change_mode action, so that instances do not all act at the
+	// same time.
 	Splay          *durationpb.Duration `protobuf:"bytes,9,opt,name=splay,proto3" json:"splay,omitempty"`
 	LeftDelimiter  string               `protobuf:"bytes,10,opt,name=left_delimiter,json=leftDelimiter,proto3" json:"left_delimiter,omitempty"`
 	RightDelimiter string               `protobuf:"bytes,11,opt,name=right_delimiter,json=rightDelimiter,proto3" json:"right_delimiter,omitempty"`
-	// A key, service or variable that is not there fails the task, instead of holding it
-	// back until it is there.
+	// Fail the task if a key, service or variable is missing, instead of waiting for it.
 	FailOnMissing bool `protobuf:"varint,12,opt,name=fail_on_missing,json=failOnMissing,proto3" json:"fail_on_missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2269,19 +2273,19 @@ func (x *Template) GetFailOnMissing() bool {
 	return false
 }
 
-// RestartPolicy is how the agent starts a task again on the same node.
+// RestartPolicy controls how the agent restarts a task on the same node.
 type RestartPolicy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Restarts allowed within the interval.
 	Attempts *uint32 `protobuf:"varint,1,opt,name=attempts,proto3,oneof" json:"attempts,omitempty"`
-	// Time in which the attempts are counted.
+	// Window in which attempts are counted.
 	Interval *durationpb.Duration `protobuf:"bytes,2,opt,name=interval,proto3" json:"interval,omitempty"`
-	// Wait before the first restart; doubles with each up to max_delay.
+	// Delay before the first restart. It doubles with each restart, up to max_delay.
 	Delay *durationpb.Duration `protobuf:"bytes,3,opt,name=delay,proto3" json:"delay,omitempty"`
-	// Longest wait.
+	// Maximum delay.
 	MaxDelay *durationpb.Duration `protobuf:"bytes,4,opt,name=max_delay,json=maxDelay,proto3" json:"max_delay,omitempty"`
-	// When the attempts are used up: "fail" gives the allocation up, so that it is
-	// rescheduled; "delay" waits for the interval to end and goes on.
+	// Action when the attempts are exhausted: "fail" fails the allocation, which is then
+	// rescheduled; "delay" waits for the end of the interval and continues.
 	Mode          string `protobuf:"bytes,5,opt,name=mode,proto3" json:"mode,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2352,20 +2356,20 @@ func (x *RestartPolicy) GetMode() string {
 	return ""
 }
 
-// ReschedulePolicy is how a failed allocation is replaced, on another node where there is one.
+// ReschedulePolicy controls how a failed allocation is replaced, preferably on another node.
 type ReschedulePolicy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Replacements allowed within the interval. One for batch jobs that do not say.
+	// Replacements allowed within the interval. Batch jobs default to 1.
 	Attempts *uint32 `protobuf:"varint,1,opt,name=attempts,proto3,oneof" json:"attempts,omitempty"`
-	// Time in which the attempts are counted.
+	// Window in which attempts are counted.
 	Interval *durationpb.Duration `protobuf:"bytes,2,opt,name=interval,proto3" json:"interval,omitempty"`
-	// Wait before the first replacement.
+	// Delay before the first replacement.
 	Delay *durationpb.Duration `protobuf:"bytes,3,opt,name=delay,proto3" json:"delay,omitempty"`
-	// Longest wait.
+	// Maximum delay.
 	MaxDelay *durationpb.Duration `protobuf:"bytes,4,opt,name=max_delay,json=maxDelay,proto3" json:"max_delay,omitempty"`
-	// How the wait grows from one replacement to the next.
+	// How the delay grows with each replacement.
 	Backoff string `protobuf:"bytes,5,opt,name=backoff,proto3" json:"backoff,omitempty"`
-	// No limit on the attempts. True for services unless attempts is given.
+	// Do not limit the attempts. True for services unless attempts is set.
 	Unlimited     *bool `protobuf:"varint,6,opt,name=unlimited,proto3,oneof" json:"unlimited,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2443,16 +2447,16 @@ func (x *ReschedulePolicy) GetUnlimited() bool {
 	return false
 }
 
-// DisconnectPolicy is what happens to a group whose node has lost touch.
+// DisconnectPolicy controls what happens to allocations on an unreachable node.
 type DisconnectPolicy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// How long the servers wait before they replace it. 0: as soon as the node is down.
+	// How long the servers wait before replacing an allocation. 0: as soon as the node is down.
 	LostAfter *durationpb.Duration `protobuf:"bytes,1,opt,name=lost_after,json=lostAfter,proto3" json:"lost_after,omitempty"`
-	// The agent stops the group itself after so long without servers. 0: never.
+	// The agent stops the allocation after this long without contact to a server. 0: never.
 	StopAfter *durationpb.Duration `protobuf:"bytes,2,opt,name=stop_after,json=stopAfter,proto3" json:"stop_after,omitempty"`
-	// Replace it while the node is away.
+	// Start a replacement while the node is unreachable.
 	Replace *bool `protobuf:"varint,3,opt,name=replace,proto3,oneof" json:"replace,omitempty"`
-	// Which one stays when the node comes back and was replaced.
+	// Which allocation to keep when the node reconnects after a replacement was started.
 	Reconcile     string `protobuf:"bytes,4,opt,name=reconcile,proto3" json:"reconcile,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2684,12 +2688,11 @@ func (x *NetworkDNS) GetOptions() []string {
 // Port is a TCP and UDP port on the node.
 type Port struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Name, by which tasks find it: BERTH_PORT_<NAME>.
+	// Name of the port. Tasks read its number from BERTH_PORT_<NAME>.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Fixed port on the node. 0: one is chosen from the node's range.
+	// Fixed port on the node. 0: assign one from the node's dynamic range.
 	Static uint32 `protobuf:"varint,2,opt,name=static,proto3" json:"static,omitempty"`
-	// Port inside the group's network, where that is not the host's, or inside a virtual
-	// machine whose interface has mode "user".
+	// Port inside the group's network namespace, or inside a VM whose interface has mode "user".
 	To            uint32 `protobuf:"varint,3,opt,name=to,proto3" json:"to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2746,12 +2749,12 @@ func (x *Port) GetTo() uint32 {
 	return 0
 }
 
-// LogPolicy bounds what is kept of a task's output, per stream.
+// LogPolicy limits the retained output of a task, per stream.
 type LogPolicy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Files that are kept; the oldest goes first.
+	// Number of files to keep. The oldest is deleted first.
 	MaxFiles uint32 `protobuf:"varint,1,opt,name=max_files,json=maxFiles,proto3" json:"max_files,omitempty"`
-	// Size at which a new file is begun.
+	// Size at which a file is rotated.
 	MaxFileMib    uint64 `protobuf:"varint,2,opt,name=max_file_mib,json=maxFileMib,proto3" json:"max_file_mib,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -4,8 +4,7 @@
 // 	protoc        (unknown)
 // source: berth/v1/log.proto
 
-// The Raft log and the snapshot. What is written here is read by newer servers:
-// fields are added, never reused.
+// The Raft log and snapshots. Newer servers read these formats, so field numbers are never reused.
 
 package berthv1
 
@@ -25,11 +24,11 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// LogEntry is one entry of the Raft log: a fact, in which everything that had to be
-// decided (ids, times, numbers) is decided. At most 64 KiB when encoded, or 2 MiB with a job.
+// LogEntry is a Raft command. IDs, times and version numbers are chosen before it is proposed. Its
+// encoding is at most 64 KiB, or 2 MiB with a job.
 type LogEntry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Version of the format: the oldest one that says everything in the entry.
+	// Oldest format version that can represent the entry.
 	Version uint32 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
 	// When it was proposed, by the proposer's clock.
 	Time *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
@@ -561,10 +560,10 @@ func (*LogEntry_AccessChanged) isLogEntry_Fact() {}
 
 func (*LogEntry_MachineChanged) isLogEntry_Fact() {}
 
-// ClusterCreated is the first leader's first entry. A second one is ignored.
+// ClusterCreated is the first leader's first entry. Later ones are ignored.
 type ClusterCreated struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Identifies the cluster for life.
+	// Permanent ID of the cluster.
 	ClusterId     string `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -655,18 +654,19 @@ func (x *FeatureLevelRaised) GetLevel() uint32 {
 // JobRegistered is a new job, or a new version of one.
 type JobRegistered struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The whole job; job.version is one more than what is stored, or the entry conflicts.
+	// The whole job. The entry conflicts unless job.version is the stored version plus one.
 	Job *Job `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	// The stored job's spec_revision must be this; 0 with check: there must be none.
+	// With check, the stored job's spec_revision must equal check_revision. 0: the job must not
+	// exist.
 	Check         bool        `protobuf:"varint,2,opt,name=check,proto3" json:"check,omitempty"`
 	CheckRevision uint64      `protobuf:"varint,3,opt,name=check_revision,json=checkRevision,proto3" json:"check_revision,omitempty"`
 	Evaluation    *Evaluation `protobuf:"bytes,4,opt,name=evaluation,proto3" json:"evaluation,omitempty"`
-	// The stored job must have no other child with this job's dispatch_token.
+	// Reject the job if its parent has another child with the same dispatch_token.
 	UniqueToken bool `protobuf:"varint,5,opt,name=unique_token,json=uniqueToken,proto3" json:"unique_token,omitempty"`
-	// Set where only counts changed by berth job scale.
+	// Set if only counts were changed, by berth job scale.
 	Scaling *ScalingEvent `protobuf:"bytes,6,opt,name=scaling,proto3" json:"scaling,omitempty"`
-	// Where its instances go, when they had room at once; entry version 4. It is written with the
-	// job or not at all, and answers the evaluation, which is not set then.
+	// Placements of a job that fit immediately; entry version 4. They are committed atomically with
+	// the job and include the evaluation, so the evaluation field is unset.
 	Plan          *Plan `protobuf:"bytes,7,opt,name=plan,proto3" json:"plan,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -751,21 +751,21 @@ func (x *JobRegistered) GetPlan() *Plan {
 	return nil
 }
 
-// ScheduleRun runs a job for one time of its schedule, or passes the time over. It is
-// ignored for a time that is not newer than the parent's last_scheduled.
+// ScheduleRun launches or skips one scheduled run of a job. It is ignored unless its time is later
+// than the parent's last_scheduled.
 type ScheduleRun struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Job       string                 `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`
-	// Time of the schedule; absent: it was run by hand, and last_scheduled stays.
+	// Scheduled time. Absent for a forced run, which leaves last_scheduled unchanged.
 	Time *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=time,proto3" json:"time,omitempty"`
-	// The child; absent: the time is passed over.
+	// The child job. Absent if the run is skipped.
 	Child      *Job        `protobuf:"bytes,4,opt,name=child,proto3" json:"child,omitempty"`
 	Evaluation *Evaluation `protobuf:"bytes,5,opt,name=evaluation,proto3" json:"evaluation,omitempty"`
 	// Children to be stopped first (overlap = "replace").
 	Replaced            []string      `protobuf:"bytes,6,rep,name=replaced,proto3" json:"replaced,omitempty"`
 	ReplacedEvaluations []*Evaluation `protobuf:"bytes,7,rep,name=replaced_evaluations,json=replacedEvaluations,proto3" json:"replaced_evaluations,omitempty"`
-	// Why the time is passed over. Entry version 3.
+	// Why the run is skipped. Entry version 3.
 	Skipped       string `protobuf:"bytes,8,opt,name=skipped,proto3" json:"skipped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -857,7 +857,7 @@ func (x *ScheduleRun) GetSkipped() string {
 	return ""
 }
 
-// DeploymentChanged is what an operator does with a deployment.
+// DeploymentChanged is an operator's action on a deployment.
 type DeploymentChanged struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	DeploymentId  string                 `protobuf:"bytes,1,opt,name=deployment_id,json=deploymentId,proto3" json:"deployment_id,omitempty"`
@@ -918,7 +918,7 @@ func (x *DeploymentChanged) GetGroups() []string {
 	return nil
 }
 
-// AllocHealthSet is an operator's word on allocations with health = "manual".
+// AllocHealthSet sets the health of allocations with health = "manual".
 type AllocHealthSet struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	AllocIds      []string               `protobuf:"bytes,1,rep,name=alloc_ids,json=allocIds,proto3" json:"alloc_ids,omitempty"`
@@ -971,7 +971,7 @@ func (x *AllocHealthSet) GetHealth() Alloc_Health {
 	return Alloc_undecided
 }
 
-// VariableDeleted forgets a variable.
+// VariableDeleted deletes a variable.
 type VariableDeleted struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -1101,17 +1101,17 @@ func (x *VariableSet) GetCheckRevision() uint64 {
 	return 0
 }
 
-// JobStopped says that a job is to have nothing running.
+// JobStopped stops a job.
 type JobStopped struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	Job       string                 `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`
-	// Forget the job as soon as nothing of it runs.
+	// Delete the job as soon as its last allocation has stopped.
 	Purge         bool        `protobuf:"varint,3,opt,name=purge,proto3" json:"purge,omitempty"`
 	Check         bool        `protobuf:"varint,4,opt,name=check,proto3" json:"check,omitempty"`
 	CheckRevision uint64      `protobuf:"varint,5,opt,name=check_revision,json=checkRevision,proto3" json:"check_revision,omitempty"`
 	Evaluation    *Evaluation `protobuf:"bytes,6,opt,name=evaluation,proto3" json:"evaluation,omitempty"`
-	// Its disks are not kept either.
+	// Also delete its disks.
 	Discard       bool `protobuf:"varint,7,opt,name=discard,proto3" json:"discard,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1196,11 +1196,11 @@ func (x *JobStopped) GetDiscard() bool {
 	return false
 }
 
-// NodeRegistered is a new node, or what its agent says that it is now.
+// NodeRegistered adds a node or updates the properties that its agent reports.
 type NodeRegistered struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The server-written fields (status, eligibility, revisions) are ignored but for
-	// a new node's eligibility.
+	// Server-owned fields (status, eligibility, revisions) are ignored, except for a new node's
+	// eligibility.
 	Node          *Node `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1250,15 +1250,15 @@ type NodesChanged struct {
 	Status      *Node_Status           `protobuf:"varint,2,opt,name=status,proto3,enum=berth.v1.Node_Status,oneof" json:"status,omitempty"`
 	Reason      string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
 	Eligibility *Node_Eligibility      `protobuf:"varint,4,opt,name=eligibility,proto3,enum=berth.v1.Node_Eligibility,oneof" json:"eligibility,omitempty"`
-	// Forget the nodes; refused for a node with allocations that are not over.
+	// Delete the nodes. Rejected for a node with active allocations.
 	Remove bool `protobuf:"varint,5,opt,name=remove,proto3" json:"remove,omitempty"`
-	// Operator's taints that are added (in place of one with the same key and value), and
-	// removed: "key", or "key=value".
+	// Operator taints to add, replacing any with the same key and value, and to remove, as "key" or
+	// "key=value".
 	AddTaints    []*Taint `protobuf:"bytes,6,rep,name=add_taints,json=addTaints,proto3" json:"add_taints,omitempty"`
 	RemoveTaints []string `protobuf:"bytes,7,rep,name=remove_taints,json=removeTaints,proto3" json:"remove_taints,omitempty"`
-	// Begins a drain, or is what it has come to; the nodes become ineligible.
+	// Starts a drain or records its progress. The nodes become ineligible.
 	Drain *Drain `protobuf:"bytes,8,opt,name=drain,proto3" json:"drain,omitempty"`
-	// Ends a drain before it is done.
+	// Cancels a drain.
 	EndDrain      bool `protobuf:"varint,9,opt,name=end_drain,json=endDrain,proto3" json:"end_drain,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1357,12 +1357,12 @@ func (x *NodesChanged) GetEndDrain() bool {
 	return false
 }
 
-// AllocsReported is what agents report. A report on an allocation that is unknown, or on
-// another node, is ignored.
+// AllocsReported holds agents' reports. A report on an unknown allocation, or from the wrong node,
+// is ignored.
 type AllocsReported struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Updates []*AllocStatusUpdate   `protobuf:"bytes,1,rep,name=updates,proto3" json:"updates,omitempty"`
-	// More of them in compact rows (package server/rows), in their order; entry version 2.
+	// Further reports in compact rows (package server/rows), in order; entry version 2.
 	Rows          []byte `protobuf:"bytes,2,opt,name=rows,proto3" json:"rows,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1412,7 +1412,7 @@ func (x *AllocsReported) GetRows() []byte {
 	return nil
 }
 
-// EvaluationsCreated asks for jobs to be looked at.
+// EvaluationsCreated requests evaluations of jobs.
 type EvaluationsCreated struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Evaluations   []*Evaluation          `protobuf:"bytes,1,rep,name=evaluations,proto3" json:"evaluations,omitempty"`
@@ -1457,7 +1457,7 @@ func (x *EvaluationsCreated) GetEvaluations() []*Evaluation {
 	return nil
 }
 
-// NamespaceDeleted is refused while jobs are in it.
+// NamespaceDeleted deletes a namespace. It is rejected while the namespace has jobs.
 type NamespaceDeleted struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1502,7 +1502,7 @@ func (x *NamespaceDeleted) GetName() string {
 	return ""
 }
 
-// ReservationDeleted gives the nodes of a reservation back.
+// ReservationDeleted deletes a reservation and releases its nodes.
 type ReservationDeleted struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1547,7 +1547,7 @@ func (x *ReservationDeleted) GetName() string {
 	return ""
 }
 
-// Collected forgets what is over.
+// Collected garbage-collects finished objects.
 type Collected struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	AllocIds      []string               `protobuf:"bytes,1,rep,name=alloc_ids,json=allocIds,proto3" json:"alloc_ids,omitempty"`
@@ -1623,8 +1623,8 @@ type JobRef struct {
 	Job       string                 `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`
 	// 0: the job and all its versions.
 	Version uint64 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
-	// The job's when it was found to be over: one that was submitted again since is kept. 0: not
-	// known; entry version 4 otherwise.
+	// The job's spec_revision when it was found to be finished. A job that was resubmitted since is
+	// kept. 0: unknown. Other values require entry version 4.
 	SpecRevision  uint64 `protobuf:"varint,4,opt,name=spec_revision,json=specRevision,proto3" json:"spec_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1691,11 +1691,11 @@ func (x *JobRef) GetSpecRevision() uint64 {
 // SnapshotHeader is the first record of a snapshot.
 type SnapshotHeader struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Version of the format; 1.
+	// Format version.
 	Version uint32 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
 	// Revision of the state.
 	Revision uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
-	// Identifies the cluster for life; survives restores.
+	// Permanent ID of the cluster. It survives restores.
 	ClusterId string `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// The cluster's feature level if it is above 1; header version 4.
 	FeatureLevel  uint32 `protobuf:"varint,4,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
@@ -2090,7 +2090,7 @@ type SnapshotRecord_Job struct {
 }
 
 type SnapshotRecord_JobVersion struct {
-	// A version of a job other than its newest.
+	// A job version other than the latest.
 	JobVersion *Job `protobuf:"bytes,5,opt,name=job_version,json=jobVersion,proto3,oneof"`
 }
 
@@ -2231,11 +2231,11 @@ func (*SnapshotRecord_FencingPolicy) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_End) isSnapshotRecord_Record() {}
 
-// SnapshotEnd closes a snapshot; without it, it is cut short.
+// SnapshotEnd is the last record. A snapshot without it is truncated.
 type SnapshotEnd struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Records uint64                 `protobuf:"varint,1,opt,name=records,proto3" json:"records,omitempty"`
-	// Hash of the state, as Store.Hash gives it.
+	// Hash of the state, as computed by Store.Hash.
 	Hash          []byte `protobuf:"bytes,2,opt,name=hash,proto3" json:"hash,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -70,13 +70,13 @@ func (SchedulerConfig_Strategy) EnumDescriptor() ([]byte, []int) {
 	return file_berth_v1_namespace_proto_rawDescGZIP(), []int{3, 0}
 }
 
-// Namespace is a room for jobs' names.
+// Namespace is a scope for job names.
 type Namespace struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Name        string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Description string                 `protobuf:"bytes,2,opt,name=description,proto3" json:"description,omitempty"`
 	Meta        map[string]string      `protobuf:"bytes,3,rep,name=meta,proto3" json:"meta,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// What everything in it may hold together. Absent: no limit.
+	// Limits on the total resources of its allocations. Absent: unlimited.
 	Quota *Quota `protobuf:"bytes,4,opt,name=quota,proto3" json:"quota,omitempty"`
 	// Drivers that its jobs may use; empty: any.
 	AllowedDrivers []string `protobuf:"bytes,5,rep,name=allowed_drivers,json=allowedDrivers,proto3" json:"allowed_drivers,omitempty"`
@@ -165,16 +165,16 @@ func (x *Namespace) GetModifyRevision() uint64 {
 	return 0
 }
 
-// Quota is what the allocations of a namespace may hold together. 0 or absent: no limit.
+// Quota limits the total resources of a namespace's allocations. 0 or absent: unlimited.
 type Quota struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Shared and exclusive CPU in thousandths of a thread.
+	// Shared and exclusive CPU in millicores, where one hardware thread is 1000.
 	CpuMilli uint64 `protobuf:"varint,1,opt,name=cpu_milli,json=cpuMilli,proto3" json:"cpu_milli,omitempty"`
 	// Memory and hugepages.
 	MemoryMib uint64 `protobuf:"varint,2,opt,name=memory_mib,json=memoryMib,proto3" json:"memory_mib,omitempty"`
 	DiskMib   uint64 `protobuf:"varint,3,opt,name=disk_mib,json=diskMib,proto3" json:"disk_mib,omitempty"`
 	Allocs    uint64 `protobuf:"varint,4,opt,name=allocs,proto3" json:"allocs,omitempty"`
-	// Devices by kind, in thousandths.
+	// Devices by kind, in milli-devices.
 	DevicesMilli  map[string]uint64 `protobuf:"bytes,5,rep,name=devices_milli,json=devicesMilli,proto3" json:"devices_milli,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -245,17 +245,17 @@ func (x *Quota) GetDevicesMilli() map[string]uint64 {
 	return nil
 }
 
-// Reservation keeps nodes for some jobs: nothing else new is placed on them.
+// Reservation sets nodes aside for certain jobs. No other new work is placed on them.
 type Reservation struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Name        string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Description string                 `protobuf:"bytes,2,opt,name=description,proto3" json:"description,omitempty"`
-	// Who may use it: whole namespaces, or jobs as "namespace/job".
+	// Users of the reservation: whole namespaces, or jobs as "namespace/job".
 	Namespaces []string `protobuf:"bytes,3,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
 	Jobs       []string `protobuf:"bytes,4,rep,name=jobs,proto3" json:"jobs,omitempty"`
-	// Ids of the nodes; chosen by the server where constraints and count were given.
+	// IDs of the nodes. The server chooses them if constraints and a count were given.
 	NodeIds []string `protobuf:"bytes,5,rep,name=node_ids,json=nodeIds,proto3" json:"node_ids,omitempty"`
-	// It holds from start to end; absent: from now on, for ever.
+	// Period of the reservation. By default it starts immediately and never ends.
 	StartTime      *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
 	EndTime        *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
 	CreateRevision uint64                 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
@@ -357,13 +357,13 @@ func (x *Reservation) GetModifyRevision() uint64 {
 	return 0
 }
 
-// SchedulerConfig is how the cluster places.
+// SchedulerConfig holds the cluster's scheduler settings.
 type SchedulerConfig struct {
 	state    protoimpl.MessageState   `protogen:"open.v1"`
 	Strategy SchedulerConfig_Strategy `protobuf:"varint,1,opt,name=strategy,proto3,enum=berth.v1.SchedulerConfig_Strategy" json:"strategy,omitempty"`
-	// Nothing is placed; what runs goes on.
+	// Suspend placement. Running allocations are unaffected.
 	Paused bool `protobuf:"varint,2,opt,name=paused,proto3" json:"paused,omitempty"`
-	// Nothing running gives way to what has a higher priority.
+	// Disable preemption.
 	NoPreemption   bool   `protobuf:"varint,3,opt,name=no_preemption,json=noPreemption,proto3" json:"no_preemption,omitempty"`
 	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields

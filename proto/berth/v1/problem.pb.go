@@ -21,20 +21,20 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Problem is an error as people and programs get it: in the details of a gRPC
-// status, and as {"error": {...}} over HTTP.
+// Problem is a structured error. It appears in the details of a gRPC status, and as {"error":
+// {...}} over HTTP.
 type Problem struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// "invalid", "not_found", "exists", "conflict", "denied", "unauthenticated", "unavailable", "timeout",
 	// "exhausted", "unsupported", "canceled" or "internal"; package problem defines them.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	// What was wrong: a field's path, a name, a place in a file (file:line:col).
+	// Subject of the error: a field path, a name or a position (file:line:col).
 	Field string `protobuf:"bytes,2,opt,name=field,proto3" json:"field,omitempty"`
-	// Why, in one sentence.
+	// The cause, in one sentence.
 	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
-	// What to do about it.
+	// How to fix it.
 	Remedy string `protobuf:"bytes,4,opt,name=remedy,proto3" json:"remedy,omitempty"`
-	// More than one thing was wrong: each of them.
+	// The individual errors, if there are several.
 	Causes        []*Problem `protobuf:"bytes,5,rep,name=causes,proto3" json:"causes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -4,7 +4,7 @@
 // 	protoc        (unknown)
 // source: berth/v1/qemu.proto
 
-// The config block of a task that the qemu driver runs.
+// The config block of the qemu driver.
 
 package berthv1
 
@@ -24,72 +24,72 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// QemuConfig is the config block of a task that the qemu driver runs: a virtual
-// machine. It gets the task's memory, and a vCPU for each CPU that it was granted.
+// QemuConfig is the config block of a VM. The VM gets the task's memory and one vCPU for each
+// granted CPU.
 type QemuConfig struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What the disk "root" holds at first: the name of an image in the cluster's store,
-	// "https://...", "oci://registry/repository:tag", or a path: absolute on the host, or
-	// in the task's directory. Empty: no such disk, unless a disk "root" is described.
+	// Initial content of the disk "root": the name of a cluster image, "https://...",
+	// "oci://registry/repository:tag", or a path that is absolute on the host or relative to the
+	// task directory. Empty: no root disk, unless a disk block named "root" exists.
 	Image string `protobuf:"bytes,1,opt,name=image,proto3" json:"image,omitempty"`
-	// "sha256:..." or "sha512:..." of the image as it is fetched.
+	// Checksum of the downloaded image, as "sha256:..." or "sha512:...".
 	Checksum string `protobuf:"bytes,2,opt,name=checksum,proto3" json:"checksum,omitempty"`
-	// "auto" looks at its content.
+	// Format of the image. "auto" detects it from the content.
 	ImageFormat string `protobuf:"bytes,3,opt,name=image_format,json=imageFormat,proto3" json:"image_format,omitempty"`
-	// Disks. "root" is the image's, described further.
+	// Disks. A disk named "root" configures the image's disk.
 	Disks []*QemuDisk `protobuf:"bytes,4,rep,name=disks,proto3" json:"disks,omitempty"`
 	// CD-ROM drives.
 	Cdroms []*QemuCdrom `protobuf:"bytes,5,rep,name=cdroms,proto3" json:"cdroms,omitempty"`
-	// Network interfaces. None: one in mode "user".
+	// Network interfaces. Default: one in mode "user".
 	Nics []*QemuNic `protobuf:"bytes,6,rep,name=nics,proto3" json:"nics,omitempty"`
-	// minisign's signature of the image as it is fetched: its address, a path, or its text.
-	// Hosts that trust keys want one of every image that is not of the cluster's store.
+	// minisign signature of the downloaded image, as a URL, a path or text. Agents with trusted keys
+	// require one for every image that is not a cluster image.
 	Signature string `protobuf:"bytes,7,opt,name=signature,proto3" json:"signature,omitempty"`
-	// Architecture of the guest, and so of the node; the node's by default. With accel
-	// "tcg" any node that has a QEMU for it will do.
+	// Architecture of the guest, which also constrains the node. Default: the node's. With accel
+	// "tcg", any node with a QEMU for the architecture is eligible.
 	Arch string `protobuf:"bytes,10,opt,name=arch,proto3" json:"arch,omitempty"`
-	// "auto": kvm where it works, else emulation (tcg).
+	// Accelerator. "auto" uses KVM if it works, and emulation (TCG) otherwise.
 	Accel string `protobuf:"bytes,11,opt,name=accel,proto3" json:"accel,omitempty"`
-	// Kind of machine; q35 on amd64, virt on arm64.
+	// QEMU machine type. Default: q35 on amd64, virt on arm64.
 	Machine string `protobuf:"bytes,12,opt,name=machine,proto3" json:"machine,omitempty"`
-	// Default: "uefi" on arm64 and for images that boot only with UEFI, otherwise "bios".
-	// A kernel may do without ("none").
+	// Default: "uefi" on arm64 and for images that boot only with UEFI, otherwise "bios". A directly
+	// booted kernel may use "none".
 	Firmware string `protobuf:"bytes,13,opt,name=firmware,proto3" json:"firmware,omitempty"`
-	// A TPM 2.0, by swtpm.
+	// Add a TPM 2.0, emulated by swtpm.
 	Tpm bool `protobuf:"varint,14,opt,name=tpm,proto3" json:"tpm,omitempty"`
-	// Kernel that is booted directly: an image's name, an address or a path, as for image.
+	// Kernel to boot directly: an image name, a URL or a path, as for image.
 	Kernel string `protobuf:"bytes,15,opt,name=kernel,proto3" json:"kernel,omitempty"`
 	Initrd string `protobuf:"bytes,16,opt,name=initrd,proto3" json:"initrd,omitempty"`
 	// The kernel's command line.
 	Cmdline string `protobuf:"bytes,17,opt,name=cmdline,proto3" json:"cmdline,omitempty"`
-	// What is tried to boot from, in this order, by kind. Disks and NICs with a boot_order come first.
+	// Boot order by device type. Disks and NICs with a boot_order come first.
 	Boot   []string    `protobuf:"bytes,18,rep,name=boot,proto3" json:"boot,omitempty"`
 	Cpu    *QemuCpu    `protobuf:"bytes,20,opt,name=cpu,proto3" json:"cpu,omitempty"`
 	Memory *QemuMemory `protobuf:"bytes,21,opt,name=memory,proto3" json:"memory,omitempty"`
-	// Threads that do the disks' I/O. 0: the main one does.
+	// Number of I/O threads for the disks. 0: use the main thread.
 	IoThreads uint32 `protobuf:"varint,22,opt,name=io_threads,json=ioThreads,proto3" json:"io_threads,omitempty"`
-	// Where QEMU's own threads run when the task has exclusive cores: on the node's
-	// shared cores, or on the first granted one beside its vCPU.
+	// Where QEMU's own threads run if the task has exclusive cores: on the node's shared cores, or
+	// on the first granted core together with its vCPU.
 	EmulatorCores string         `protobuf:"bytes,23,opt,name=emulator_cores,json=emulatorCores,proto3" json:"emulator_cores,omitempty"`
 	CloudInit     *QemuCloudInit `protobuf:"bytes,30,opt,name=cloud_init,json=cloudInit,proto3" json:"cloud_init,omitempty"`
-	// When the task counts as running for health and roll-outs: when QEMU has started,
-	// when the guest's agent answers, or when cloud-init has phoned home.
+	// When the task counts as running for health checks and rollouts: when QEMU has started, when
+	// the guest agent responds, or when cloud-init has phoned home.
 	Ready string `protobuf:"bytes,31,opt,name=ready,proto3" json:"ready,omitempty"`
 	// A channel to qemu-guest-agent in the guest.
 	GuestAgent *bool `protobuf:"varint,32,opt,name=guest_agent,json=guestAgent,proto3,oneof" json:"guest_agent,omitempty"`
 	Rng        *bool `protobuf:"varint,33,opt,name=rng,proto3,oneof" json:"rng,omitempty"`
-	// The guest gives memory back that it does not use.
+	// Let the guest return unused memory to the host.
 	Balloon bool `protobuf:"varint,34,opt,name=balloon,proto3" json:"balloon,omitempty"`
-	// "none" has no display.
+	// Display adapter. "none" disables the display.
 	Display string `protobuf:"bytes,35,opt,name=display,proto3" json:"display,omitempty"`
-	// What happens when the guest's watchdog is not fed any more. Empty: no watchdog.
+	// Action when the guest's watchdog expires. Empty: no watchdog.
 	Watchdog string `protobuf:"bytes,36,opt,name=watchdog,proto3" json:"watchdog,omitempty"`
-	// What happens when the guest's kernel panics.
+	// Action when the guest's kernel panics.
 	OnPanic string `protobuf:"bytes,37,opt,name=on_panic,json=onPanic,proto3" json:"on_panic,omitempty"`
-	// How it moves to another node while it runs.
+	// Live migration settings.
 	Migration *QemuMigration `protobuf:"bytes,38,opt,name=migration,proto3" json:"migration,omitempty"`
-	// Storage that its disks lie on, by the name that agents have it by: other nodes have it as
-	// well, so the machine goes on there when this one is lost. Empty: they lie on the node.
+	// Shared storage for the disks, by its name in the agents' configuration. The VM restarts on
+	// another node with this storage if its node is lost. Empty: the disks are local to the node.
 	Storage       string `protobuf:"bytes,39,opt,name=storage,proto3" json:"storage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -335,17 +335,17 @@ func (x *QemuConfig) GetStorage() string {
 	return ""
 }
 
-// QemuMigration bounds what a live migration takes.
+// QemuMigration limits the impact of a live migration.
 type QemuMigration struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Bytes a second of memory, and as many for each disk, at most. 0: no bound.
+	// Maximum bytes per second for memory, and separately for each disk. 0: unlimited.
 	BandwidthMib uint64 `protobuf:"varint,1,opt,name=bandwidth_mib,json=bandwidthMib,proto3" json:"bandwidth_mib,omitempty"`
-	// How long it may stand still for the last of its memory. What it writes faster than it can
-	// be copied makes it slower until that holds.
+	// Maximum pause for copying the last of the memory. A guest that writes faster than its memory
+	// can be copied is throttled until this limit can be met.
 	MaxDowntime *durationpb.Duration `protobuf:"bytes,2,opt,name=max_downtime,json=maxDowntime,proto3" json:"max_downtime,omitempty"`
-	// Post-copy, for a machine that writes faster than it can be copied: it goes on over there before
-	// all of its memory is, and the rest follows within this time. If either node or the connection
-	// fails meanwhile, the machine is started anew from its disks. Default: no post-copy.
+	// Enables post-copy for a VM that writes faster than its memory can be copied. The VM resumes on
+	// the destination early, and the remaining memory must arrive within this time. If either node
+	// or the connection fails meanwhile, the VM restarts from its disks. Default: no post-copy.
 	PostCopy      *durationpb.Duration `protobuf:"bytes,3,opt,name=post_copy,json=postCopy,proto3" json:"post_copy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -402,39 +402,39 @@ func (x *QemuMigration) GetPostCopy() *durationpb.Duration {
 	return nil
 }
 
-// QemuDisk is a disk of a virtual machine. Where it is not on shared storage it lies in the
-// task's directory, or on the group's sticky disk where there is one.
+// QemuDisk is a disk of a VM. Unless it is on shared storage, it is stored in the task directory,
+// or on the group's sticky disk if there is one.
 type QemuDisk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name; also its serial number in the guest.
+	// Name of the disk, and its serial number in the guest.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// What it holds at first, as QemuConfig.image. Empty: nothing.
+	// Initial content, as in QemuConfig.image. Empty: a blank disk.
 	Image    string `protobuf:"bytes,2,opt,name=image,proto3" json:"image,omitempty"`
 	Checksum string `protobuf:"bytes,3,opt,name=checksum,proto3" json:"checksum,omitempty"`
-	// At least the image's; the guest grows its file systems. A disk never shrinks.
+	// Size, at least that of the image. The guest must grow its file systems. Disks never shrink.
 	SizeMib uint64 `protobuf:"varint,4,opt,name=size_mib,json=sizeMib,proto3" json:"size_mib,omitempty"`
 	Bus     string `protobuf:"bytes,5,opt,name=bus,proto3" json:"bus,omitempty"`
 	Format  string `protobuf:"bytes,6,opt,name=format,proto3" json:"format,omitempty"`
-	// "linked" writes to an overlay over the node's copy of the image, "full" copies it.
+	// "linked" writes to an overlay on the node's cached image. "full" copies the image.
 	Clone string `protobuf:"bytes,7,opt,name=clone,proto3" json:"clone,omitempty"`
 	// Size of a qcow2 cluster.
 	ClusterKib uint64 `protobuf:"varint,8,opt,name=cluster_kib,json=clusterKib,proto3" json:"cluster_kib,omitempty"`
-	// "off" takes space as it is written to.
+	// Preallocation mode. "off" allocates space on first write.
 	Preallocation string `protobuf:"bytes,9,opt,name=preallocation,proto3" json:"preallocation,omitempty"`
-	// Its place in the order of boot, from 1.
+	// Position in the boot order, from 1.
 	BootOrder uint32 `protobuf:"varint,10,opt,name=boot_order,json=bootOrder,proto3" json:"boot_order,omitempty"`
 	ReadOnly  bool   `protobuf:"varint,11,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	Cache     string `protobuf:"bytes,12,opt,name=cache,proto3" json:"cache,omitempty"`
-	// What the guest frees is given back.
+	// Release host storage when the guest discards blocks.
 	Discard *bool `protobuf:"varint,13,opt,name=discard,proto3,oneof" json:"discard,omitempty"`
-	// Operations a second at most, reads and writes; 0: no bound.
+	// Maximum read and write operations per second. 0: unlimited.
 	Iops uint64 `protobuf:"varint,14,opt,name=iops,proto3" json:"iops,omitempty"`
-	// Bytes a second at most; 0: no bound.
+	// Maximum bytes per second. 0: unlimited.
 	BandwidthMib uint64 `protobuf:"varint,15,opt,name=bandwidth_mib,json=bandwidthMib,proto3" json:"bandwidth_mib,omitempty"`
 	// As QemuConfig.signature.
 	Signature string `protobuf:"bytes,16,opt,name=signature,proto3" json:"signature,omitempty"`
-	// As QemuConfig.storage, which it goes over; "local" is the node. All of a machine's disks
-	// that are on shared storage are on the same.
+	// Overrides QemuConfig.storage. "local" selects the node. All shared disks of a VM must use the
+	// same storage.
 	Storage       string `protobuf:"bytes,17,opt,name=storage,proto3" json:"storage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -593,14 +593,14 @@ func (x *QemuDisk) GetStorage() string {
 type QemuCdrom struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// The medium, as QemuConfig.image. Empty: none yet.
+	// The medium, as in QemuConfig.image. Empty: no medium.
 	Image     string `protobuf:"bytes,2,opt,name=image,proto3" json:"image,omitempty"`
 	Checksum  string `protobuf:"bytes,3,opt,name=checksum,proto3" json:"checksum,omitempty"`
 	BootOrder uint32 `protobuf:"varint,4,opt,name=boot_order,json=bootOrder,proto3" json:"boot_order,omitempty"`
 	// As QemuConfig.signature.
 	Signature string `protobuf:"bytes,5,opt,name=signature,proto3" json:"signature,omitempty"`
-	// Installers know "sata" (IDE in a machine pc); the kernels of cloud images may know "scsi"
-	// (virtio) only, as machines virt and microvm do.
+	// Bus of the drive. Installers support "sata" (IDE with machine type pc). Cloud kernels may
+	// support only "scsi" (virtio), as do the machine types virt and microvm.
 	Bus           string `protobuf:"bytes,6,opt,name=bus,proto3" json:"bus,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -682,21 +682,21 @@ func (x *QemuCdrom) GetBus() string {
 type QemuNic struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// "user": behind the host's address; the group's ports lead to it. "bridge": a tap on a
-	// bridge of the host. "vf": the next granted virtual function.
+	// "user": NAT behind the host's address, with the group's ports forwarded. "bridge": a tap
+	// device on a host bridge. "vf": the next granted virtual function.
 	Mode string `protobuf:"bytes,2,opt,name=mode,proto3" json:"mode,omitempty"`
 	// The host's bridge, with mode "bridge". Default: the agent's bridge, if the group's network
 	// has mode "bridge".
 	Bridge string `protobuf:"bytes,3,opt,name=bridge,proto3" json:"bridge,omitempty"`
-	// Made of the allocation's id by default, and so the same after a restart.
+	// MAC address. By default it is generated, and stays the same across restarts.
 	Mac   string `protobuf:"bytes,4,opt,name=mac,proto3" json:"mac,omitempty"`
 	Model string `protobuf:"bytes,5,opt,name=model,proto3" json:"model,omitempty"`
-	// Pairs of queues, with mode "bridge". 0: one for each vCPU, at most 8.
+	// Queue pairs, with mode "bridge". 0: one per vCPU, at most 8.
 	Queues uint32 `protobuf:"varint,6,opt,name=queues,proto3" json:"queues,omitempty"`
-	// Bound of both directions, with mode "bridge". 0: none.
+	// Rate limit for both directions, with mode "bridge". 0: unlimited.
 	RateMbit  uint32 `protobuf:"varint,7,opt,name=rate_mbit,json=rateMbit,proto3" json:"rate_mbit,omitempty"`
 	BootOrder uint32 `protobuf:"varint,8,opt,name=boot_order,json=bootOrder,proto3" json:"boot_order,omitempty"`
-	// Its cable is plugged in.
+	// Whether the link is up.
 	Link          *bool `protobuf:"varint,9,opt,name=link,proto3,oneof" json:"link,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -795,19 +795,19 @@ func (x *QemuNic) GetLink() bool {
 	return false
 }
 
-// QemuCpu is what the guest sees of its CPUs.
+// QemuCpu is the guest's CPU configuration.
 type QemuCpu struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As QEMU names them ("EPYC-v4,+svm"). Default: "host" with kvm, "max" with tcg.
+	// QEMU CPU model and flags, such as "EPYC-v4,+svm". Default: "host" with kvm, "max" with tcg.
 	Model string `protobuf:"bytes,1,opt,name=model,proto3" json:"model,omitempty"`
-	// vCPUs, where the task shares cores. Default: its cpu, rounded up. With exclusive
-	// cores it is as many as there are CPUs in the grant.
+	// Number of vCPUs with shared cores. Default: the task's cpu, rounded up. With exclusive cores,
+	// it equals the number of granted CPUs.
 	Count uint32 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
-	// vCPUs up to which there can be more while it runs.
+	// Maximum number of vCPUs for hot-plug.
 	Max uint32 `protobuf:"varint,3,opt,name=max,proto3" json:"max,omitempty"`
-	// Default: one for each cell of the grant.
+	// Default: one per NUMA cell of the grant.
 	Sockets uint32 `protobuf:"varint,4,opt,name=sockets,proto3" json:"sockets,omitempty"`
-	// Threads of a core. Default: as granted.
+	// Threads per core. Default: as granted.
 	Threads       uint32 `protobuf:"varint,5,opt,name=threads,proto3" json:"threads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -878,12 +878,12 @@ func (x *QemuCpu) GetThreads() uint32 {
 	return 0
 }
 
-// QemuMemory is what the guest sees of its memory, whose size is the task's.
+// QemuMemory is the guest's memory configuration. The size is the task's memory.
 type QemuMemory struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Memory up to which there can be more while it runs.
+	// Maximum memory for hot-plug.
 	MaxMib uint64 `protobuf:"varint,1,opt,name=max_mib,json=maxMib,proto3" json:"max_mib,omitempty"`
-	// Processes of the host may share it (vhost-user).
+	// Allow host processes to share the memory (vhost-user).
 	Shared bool `protobuf:"varint,2,opt,name=shared,proto3" json:"shared,omitempty"`
 	// One NUMA node in the guest for each cell of the grant.
 	Numa          *bool `protobuf:"varint,3,opt,name=numa,proto3,oneof" json:"numa,omitempty"`
@@ -942,7 +942,7 @@ func (x *QemuMemory) GetNuma() bool {
 	return false
 }
 
-// QemuCloudInit is what cloud-init in the guest reads, on a disk of its own.
+// QemuCloudInit is cloud-init data, provided to the guest on a separate disk.
 type QemuCloudInit struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Datasource string                 `protobuf:"bytes,1,opt,name=datasource,proto3" json:"datasource,omitempty"`
@@ -959,7 +959,7 @@ type QemuCloudInit struct {
 	Users         []*QemuUser `protobuf:"bytes,7,rep,name=users,proto3" json:"users,omitempty"`
 	// Public keys of the image's default user.
 	SshKeys []string `protobuf:"bytes,8,rep,name=ssh_keys,json=sshKeys,proto3" json:"ssh_keys,omitempty"`
-	// How long ready = "phone-home" waits.
+	// Timeout for ready = "phone-home".
 	Timeout       *durationpb.Duration `protobuf:"bytes,9,opt,name=timeout,proto3" json:"timeout,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1058,15 +1058,15 @@ func (x *QemuCloudInit) GetTimeout() *durationpb.Duration {
 	return nil
 }
 
-// QemuUser is a user that cloud-init makes.
+// QemuUser is a user that cloud-init creates.
 type QemuUser struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Name    string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	SshKeys []string               `protobuf:"bytes,2,rep,name=ssh_keys,json=sshKeys,proto3" json:"ssh_keys,omitempty"`
 	Groups  []string               `protobuf:"bytes,3,rep,name=groups,proto3" json:"groups,omitempty"`
-	// It may become root without a password.
+	// Allow sudo without a password.
 	Sudo bool `protobuf:"varint,4,opt,name=sudo,proto3" json:"sudo,omitempty"`
-	// A hash as in /etc/shadow; without one there is no password.
+	// Password hash in /etc/shadow format. Without one, the user has no password.
 	PasswordHash  string `protobuf:"bytes,5,opt,name=password_hash,json=passwordHash,proto3" json:"password_hash,omitempty"`
 	Shell         string `protobuf:"bytes,6,opt,name=shell,proto3" json:"shell,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -21,12 +21,12 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// PlanRebalanceRequest asks what could be moved to free whole nodes.
+// PlanRebalanceRequest requests moves that would free whole nodes.
 type PlanRebalanceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Only nodes of this pool are emptied; "" and "all": of every pool.
+	// Empty only nodes of this pool. "" and "all" select every pool.
 	NodePool string `protobuf:"bytes,1,opt,name=node_pool,json=nodePool,proto3" json:"node_pool,omitempty"`
-	// Most moves that the plan may have; 0: 1000.
+	// Maximum number of moves. 0: 1000.
 	MaxMoves      uint32 `protobuf:"varint,2,opt,name=max_moves,json=maxMoves,proto3" json:"max_moves,omitempty"`
 	Stale         bool   `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -84,21 +84,20 @@ func (x *PlanRebalanceRequest) GetStale() bool {
 	return false
 }
 
-// RebalancePlan is moves that would free whole nodes, in an order in which each is
-// possible when those before it are done.
+// RebalancePlan lists moves that would free whole nodes. Each move is feasible once the preceding
+// ones are complete.
 type RebalancePlan struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Moves []*Move                `protobuf:"bytes,1,rep,name=moves,proto3" json:"moves,omitempty"`
-	// Names of the nodes that have nothing left on them afterwards, and that have GPUs,
-	// none of which is granted any more.
+	// Names of the nodes that would become empty, and of the nodes whose GPUs would all become free.
 	Emptied       []string `protobuf:"bytes,2,rep,name=emptied,proto3" json:"emptied,omitempty"`
 	GpuNodesFreed []string `protobuf:"bytes,3,rep,name=gpu_nodes_freed,json=gpuNodesFreed,proto3" json:"gpu_nodes_freed,omitempty"`
-	// Nodes without anything, and with GPUs that are all free: now, and afterwards.
+	// Numbers of empty nodes, and of nodes with all GPUs free, before and after the moves.
 	EmptyBefore        uint32 `protobuf:"varint,4,opt,name=empty_before,json=emptyBefore,proto3" json:"empty_before,omitempty"`
 	EmptyAfter         uint32 `protobuf:"varint,5,opt,name=empty_after,json=emptyAfter,proto3" json:"empty_after,omitempty"`
 	FreeGpuNodesBefore uint32 `protobuf:"varint,6,opt,name=free_gpu_nodes_before,json=freeGpuNodesBefore,proto3" json:"free_gpu_nodes_before,omitempty"`
 	FreeGpuNodesAfter  uint32 `protobuf:"varint,7,opt,name=free_gpu_nodes_after,json=freeGpuNodesAfter,proto3" json:"free_gpu_nodes_after,omitempty"`
-	// Nodes that cannot be emptied although others have the room, by reason.
+	// Nodes that cannot be emptied despite free capacity elsewhere, counted by reason.
 	Kept          map[string]uint32 `protobuf:"bytes,8,rep,name=kept,proto3" json:"kept,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -190,7 +189,7 @@ func (x *RebalancePlan) GetKept() map[string]uint32 {
 	return nil
 }
 
-// Move is one allocation that would go from one node to another.
+// Move is a proposed move of one allocation between nodes.
 type Move struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	AllocId    string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
@@ -202,7 +201,7 @@ type Move struct {
 	FromNode   string                 `protobuf:"bytes,7,opt,name=from_node,json=fromNode,proto3" json:"from_node,omitempty"`
 	ToNodeId   string                 `protobuf:"bytes,8,opt,name=to_node_id,json=toNodeId,proto3" json:"to_node_id,omitempty"`
 	ToNode     string                 `protobuf:"bytes,9,opt,name=to_node,json=toNode,proto3" json:"to_node,omitempty"`
-	// What it would be granted there.
+	// Its grant on the destination.
 	Assignment    *Assignment `protobuf:"bytes,10,opt,name=assignment,proto3" json:"assignment,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

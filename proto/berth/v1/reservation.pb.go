@@ -23,24 +23,24 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// ListReservationsRequest asks for reservations.
+// ListReservationsRequest selects reservations.
 type ListReservationsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Answer when the revision has passed this one.
+	// Block until the result's revision exceeds this one.
 	Index uint64 `protobuf:"varint,101,opt,name=index,proto3" json:"index,omitempty"`
-	// How long to wait for that; at most 10m.
+	// Maximum time to block, at most 10m.
 	Wait *durationpb.Duration `protobuf:"bytes,102,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Any server answers, from what it knows.
+	// Let any server answer from its local state.
 	Stale bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
-	// The leader makes sure that it leads before it answers.
+	// Have the leader confirm its leadership before answering.
 	Consistent bool `protobuf:"varint,104,opt,name=consistent,proto3" json:"consistent,omitempty"`
-	// Only names (ids) that begin so.
+	// Only names or IDs with this prefix.
 	Prefix string `protobuf:"bytes,111,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	// Only items for which this expression is true: status == "running" and node_name != "n1".
 	Filter string `protobuf:"bytes,112,opt,name=filter,proto3" json:"filter,omitempty"`
-	// Items in a page; 0: 1000, at most 10000.
+	// Items per page, at most 10000. 0: 1000.
 	PageSize uint32 `protobuf:"varint,113,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
-	// next_page_token of the page before.
+	// next_page_token of the previous page.
 	PageToken     string `protobuf:"bytes,114,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -189,13 +189,13 @@ func (x *ListReservationsResponse) GetNextPageToken() string {
 type GetReservationRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Answer when the revision has passed this one.
+	// Block until the result's revision exceeds this one.
 	Index uint64 `protobuf:"varint,101,opt,name=index,proto3" json:"index,omitempty"`
-	// How long to wait for that; at most 10m.
+	// Maximum time to block, at most 10m.
 	Wait *durationpb.Duration `protobuf:"bytes,102,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Any server answers, from what it knows.
+	// Let any server answer from its local state.
 	Stale bool `protobuf:"varint,103,opt,name=stale,proto3" json:"stale,omitempty"`
-	// The leader makes sure that it leads before it answers.
+	// Have the leader confirm its leadership before answering.
 	Consistent    bool `protobuf:"varint,104,opt,name=consistent,proto3" json:"consistent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -266,17 +266,17 @@ func (x *GetReservationRequest) GetConsistent() bool {
 	return false
 }
 
-// CreateReservationRequest is a reservation, and how its nodes are chosen where it does
-// not name them.
+// CreateReservationRequest holds a reservation and, if it names no nodes, the criteria for
+// choosing them.
 type CreateReservationRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its node_ids may be ids, unique prefixes of them, or names.
+	// Its node_ids may be IDs, unique prefixes or names.
 	Reservation *Reservation `protobuf:"bytes,1,opt,name=reservation,proto3" json:"reservation,omitempty"`
-	// So many nodes are chosen, the emptiest first; not together with node_ids.
+	// Number of nodes to choose, emptiest first. Cannot be combined with node_ids.
 	Count uint32 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
-	// What a chosen node must satisfy.
+	// Constraints on the chosen nodes.
 	Constraints []*Constraint `protobuf:"bytes,3,rep,name=constraints,proto3" json:"constraints,omitempty"`
-	// Pool that they are chosen from; "" is "default", "all" is every pool.
+	// Pool to choose from. "" means "default", and "all" means every pool.
 	NodePool      string `protobuf:"bytes,4,opt,name=node_pool,json=nodePool,proto3" json:"node_pool,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -29,16 +29,16 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// ReservationService is about nodes that are kept for some jobs.
+// ReservationService manages node reservations.
 type ReservationServiceClient interface {
 	// ListReservations lists reservations.
 	ListReservations(ctx context.Context, in *ListReservationsRequest, opts ...grpc.CallOption) (*ListReservationsResponse, error)
-	// GetReservation gives a reservation.
+	// GetReservation returns a reservation.
 	GetReservation(ctx context.Context, in *GetReservationRequest, opts ...grpc.CallOption) (*Reservation, error)
-	// CreateReservation keeps nodes for some jobs: those that are named, or so many as
-	// meet the constraints, the emptiest first.
+	// CreateReservation reserves the named nodes, or a number of nodes that satisfy the constraints,
+	// emptiest first.
 	CreateReservation(ctx context.Context, in *CreateReservationRequest, opts ...grpc.CallOption) (*Reservation, error)
-	// DeleteReservation gives the nodes of a reservation back to all.
+	// DeleteReservation deletes a reservation and releases its nodes.
 	DeleteReservation(ctx context.Context, in *DeleteReservationRequest, opts ...grpc.CallOption) (*DeleteReservationResponse, error)
 }
 
@@ -94,16 +94,16 @@ func (c *reservationServiceClient) DeleteReservation(ctx context.Context, in *De
 // All implementations must embed UnimplementedReservationServiceServer
 // for forward compatibility.
 //
-// ReservationService is about nodes that are kept for some jobs.
+// ReservationService manages node reservations.
 type ReservationServiceServer interface {
 	// ListReservations lists reservations.
 	ListReservations(context.Context, *ListReservationsRequest) (*ListReservationsResponse, error)
-	// GetReservation gives a reservation.
+	// GetReservation returns a reservation.
 	GetReservation(context.Context, *GetReservationRequest) (*Reservation, error)
-	// CreateReservation keeps nodes for some jobs: those that are named, or so many as
-	// meet the constraints, the emptiest first.
+	// CreateReservation reserves the named nodes, or a number of nodes that satisfy the constraints,
+	// emptiest first.
 	CreateReservation(context.Context, *CreateReservationRequest) (*Reservation, error)
-	// DeleteReservation gives the nodes of a reservation back to all.
+	// DeleteReservation deletes a reservation and releases its nodes.
 	DeleteReservation(context.Context, *DeleteReservationRequest) (*DeleteReservationResponse, error)
 	mustEmbedUnimplementedReservationServiceServer()
 }

@@ -21,26 +21,26 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Resources is what a task asks for.
+// Resources is a task's resource request.
 type Resources struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Shared cores, in thousandths of a core. Not together with cores.
+	// Shared CPU in millicores. Cannot be combined with cores.
 	CpuMilli uint32 `protobuf:"varint,1,opt,name=cpu_milli,json=cpuMilli,proto3" json:"cpu_milli,omitempty"`
 	// Exclusive cores, pinned.
 	Cores uint32 `protobuf:"varint,2,opt,name=cores,proto3" json:"cores,omitempty"`
-	// What one exclusive core is: a whole physical core with all its threads, or one thread.
+	// Unit of cores: a physical core with all its threads, or one thread.
 	CoreUnit string `protobuf:"bytes,3,opt,name=core_unit,json=coreUnit,proto3" json:"core_unit,omitempty"`
-	// Memory that is reserved for the task.
+	// Memory reserved for the task.
 	MemoryMib uint64 `protobuf:"varint,4,opt,name=memory_mib,json=memoryMib,proto3" json:"memory_mib,omitempty"`
-	// Memory that the task may use where there is some left; 0: memory.
+	// Memory limit, if the task may exceed its reservation when memory is free. 0: same as memory.
 	MemoryMaxMib uint64 `protobuf:"varint,5,opt,name=memory_max_mib,json=memoryMaxMib,proto3" json:"memory_max_mib,omitempty"`
-	// Hugepages, beside the memory.
+	// Hugepages, in addition to memory.
 	Hugepages []*Hugepages `protobuf:"bytes,6,rep,name=hugepages,proto3" json:"hugepages,omitempty"`
-	// Devices: GPUs, virtual functions and the like.
+	// Devices, such as GPUs and virtual functions.
 	Devices []*DeviceAsk `protobuf:"bytes,7,rep,name=devices,proto3" json:"devices,omitempty"`
-	// Processes and threads that the task may have.
+	// Maximum number of processes and threads.
 	Pids uint32 `protobuf:"varint,8,opt,name=pids,proto3" json:"pids,omitempty"`
-	// Share of disk bandwidth against others, 1 to 10000; 0: the kernel's default.
+	// Relative weight for disk bandwidth, from 1 to 10000. 0: the kernel's default.
 	IoWeight      uint32 `protobuf:"varint,9,opt,name=io_weight,json=ioWeight,proto3" json:"io_weight,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -194,7 +194,7 @@ func (x *Hugepages) GetCount() uint64 {
 	return 0
 }
 
-// DeviceAsk is a number of devices of one kind.
+// DeviceAsk requests devices of one kind.
 type DeviceAsk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// "gpu", "vf", or a device plugin's kind.
@@ -203,25 +203,25 @@ type DeviceAsk struct {
 	Count uint32 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
 	// Model, with * as wildcard.
 	Model string `protobuf:"bytes,3,opt,name=model,proto3" json:"model,omitempty"`
-	// Memory that each must have at least.
+	// Minimum memory per device.
 	MemoryMib uint64 `protobuf:"varint,4,opt,name=memory_mib,json=memoryMib,proto3" json:"memory_mib,omitempty"`
 	// MIG profile, such as "1g.10gb".
 	Profile string `protobuf:"bytes,5,opt,name=profile,proto3" json:"profile,omitempty"`
-	// Part of one device in thousandths, for kinds that can be shared. 0: whole.
+	// Share of one device in milli-devices, for kinds that can be shared. 0: a whole device.
 	ShareMilli uint32 `protobuf:"varint,6,opt,name=share_milli,json=shareMilli,proto3" json:"share_milli,omitempty"`
-	// How several must be linked to each other: "nvlink", or "pcie" (the same root).
-	// Without it they are chosen as close together as they are free.
+	// Required interconnect between the devices: "nvlink", or "pcie" (the same root complex). By
+	// default, the closest free devices are chosen.
 	Link string `protobuf:"bytes,7,opt,name=link,proto3" json:"link,omitempty"`
 	// Network that a virtual function must reach.
 	Network string `protobuf:"bytes,8,opt,name=network,proto3" json:"network,omitempty"`
-	// They must be able to do RDMA.
+	// Require RDMA support.
 	Rdma bool `protobuf:"varint,9,opt,name=rdma,proto3" json:"rdma,omitempty"`
-	// What each device must satisfy.
+	// Constraints on each device.
 	Constraints []*Constraint `protobuf:"bytes,10,rep,name=constraints,proto3" json:"constraints,omitempty"`
-	// Kind of another device of the task that each of these must be close to: a virtual
-	// function with near = "gpu" sits beside one of the task's GPUs.
+	// Kind of another device of the task that each device must be close to. For example, near =
+	// "gpu" places a virtual function close to one of the task's GPUs.
 	Near string `protobuf:"bytes,11,opt,name=near,proto3" json:"near,omitempty"`
-	// How close that is: under the same PCI root, on the same cell, or on the same socket.
+	// Required proximity: the same PCI root, NUMA cell or socket.
 	Within string `protobuf:"bytes,12,opt,name=within,proto3" json:"within,omitempty"`
 	// Bind the device to vfio-pci for a userspace driver such as DPDK. VMs always use VFIO.
 	Vfio bool `protobuf:"varint,13,opt,name=vfio,proto3" json:"vfio,omitempty"`
@@ -377,18 +377,17 @@ func (x *DeviceAsk) GetRateMbit() uint32 {
 	return 0
 }
 
-// TopologyPolicy says how a group's resources must lie in the node's cells.
+// TopologyPolicy aligns a group's resources with the node's NUMA cells.
 type TopologyPolicy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// none: anywhere on the node; best-effort: few cells; restricted: as few cells as
-	// an empty node would need; single: one cell.
-	// The kubelet's single-numa-node and none, prefer, require are accepted.
+	// none: anywhere on the node. best-effort: prefer few cells. restricted: no more cells than an
+	// empty node would need. single: one cell. The kubelet's single-numa-node is accepted too, as
+	// are prefer and require.
 	Policy string `protobuf:"bytes,1,opt,name=policy,proto3" json:"policy,omitempty"`
-	// Resources that the policy is about.
+	// Resources to align.
 	Align []string `protobuf:"bytes,2,rep,name=align,proto3" json:"align,omitempty"`
-	// Divides what is asked for evenly over exactly so many cells, each with its part of
-	// every aligned resource: a virtual machine that is to see as many NUMA nodes. 0: as
-	// the policy gives.
+	// Divide every aligned resource evenly across exactly this many cells, for example to give a VM
+	// that many NUMA nodes. 0: as determined by the policy.
 	Cells         uint32 `protobuf:"varint,3,opt,name=cells,proto3" json:"cells,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -450,9 +449,9 @@ type Assignment struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Tasks []*TaskGrant           `protobuf:"bytes,1,rep,name=tasks,proto3" json:"tasks,omitempty"`
 	Ports []*PortGrant           `protobuf:"bytes,2,rep,name=ports,proto3" json:"ports,omitempty"`
-	// Disk for the allocation's directory.
+	// Disk space for the allocation directory.
 	DiskMib uint64 `protobuf:"varint,3,opt,name=disk_mib,json=diskMib,proto3" json:"disk_mib,omitempty"`
-	// Nothing else may be granted on the node.
+	// The allocation has the node to itself.
 	WholeNode bool `protobuf:"varint,4,opt,name=whole_node,json=wholeNode,proto3" json:"whole_node,omitempty"`
 	// Claims on volumes of the node, in the order of the group's volumes.
 	Volumes       []*VolumeGrant `protobuf:"bytes,8,rep,name=volumes,proto3" json:"volumes,omitempty"`
@@ -525,11 +524,11 @@ func (x *Assignment) GetVolumes() []*VolumeGrant {
 	return nil
 }
 
-// TaskGrant is what one task may use.
+// TaskGrant holds the resources granted to one task.
 type TaskGrant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Task  string                 `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"`
-	// Per cell; the sums are what was asked for.
+	// Grants per NUMA cell. They add up to the request.
 	Cells         []*CellGrant   `protobuf:"bytes,2,rep,name=cells,proto3" json:"cells,omitempty"`
 	Devices       []*DeviceGrant `protobuf:"bytes,3,rep,name=devices,proto3" json:"devices,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -590,11 +589,11 @@ func (x *TaskGrant) GetDevices() []*DeviceGrant {
 // CellGrant is a task's part of one cell.
 type CellGrant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Number of the cell, as the kernel counts its NUMA nodes.
+	// The kernel's NUMA node number.
 	Cell uint32 `protobuf:"varint,1,opt,name=cell,proto3" json:"cell,omitempty"`
 	// Exclusive CPUs in the kernel's list format ("2-5,34"). Empty: shared only.
 	Cpus string `protobuf:"bytes,2,opt,name=cpus,proto3" json:"cpus,omitempty"`
-	// Shared cores, in thousandths.
+	// Shared CPU in millicores.
 	CpuMilli      uint32       `protobuf:"varint,3,opt,name=cpu_milli,json=cpuMilli,proto3" json:"cpu_milli,omitempty"`
 	MemoryMib     uint64       `protobuf:"varint,4,opt,name=memory_mib,json=memoryMib,proto3" json:"memory_mib,omitempty"`
 	Hugepages     []*Hugepages `protobuf:"bytes,5,rep,name=hugepages,proto3" json:"hugepages,omitempty"`
@@ -671,9 +670,9 @@ func (x *CellGrant) GetHugepages() []*Hugepages {
 type DeviceGrant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Kind  string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	// Id, unique on the node.
+	// ID, unique on the node.
 	Id string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
-	// Thousandths; 1000: the whole device.
+	// Share in milli-devices. 1000: the whole device.
 	ShareMilli    uint32 `protobuf:"varint,3,opt,name=share_milli,json=shareMilli,proto3" json:"share_milli,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -736,9 +735,9 @@ type PortGrant struct {
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Port on the node.
 	Port uint32 `protobuf:"varint,2,opt,name=port,proto3" json:"port,omitempty"`
-	// Port inside the group's network; equal to port in the host's.
+	// Port inside the group's network. Equal to port in host mode.
 	To uint32 `protobuf:"varint,3,opt,name=to,proto3" json:"to,omitempty"`
-	// Address on the node that the port is reached by.
+	// Address of the node at which the port is reachable.
 	Address       string `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

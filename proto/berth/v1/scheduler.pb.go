@@ -27,13 +27,13 @@ const (
 type WantedInstances_Reason int32
 
 const (
-	// There is none of that index.
+	// No instance has this index.
 	WantedInstances_missing WantedInstances_Reason = 0
-	// The one before has failed, was lost or was stopped.
+	// The previous allocation failed, was lost or was stopped.
 	WantedInstances_replacement WantedInstances_Reason = 1
-	// The one before runs an older version, and is stopped when this one is placed.
+	// The previous allocation runs an older version, and is stopped when this one is placed.
 	WantedInstances_update WantedInstances_Reason = 2
-	// Every node that fits gets one (system jobs).
+	// One instance per eligible node (system jobs).
 	WantedInstances_node WantedInstances_Reason = 3
 )
 
@@ -83,30 +83,30 @@ func (WantedInstances_Reason) EnumDescriptor() ([]byte, []int) {
 type PlanConflict_Reason int32
 
 const (
-	// The log has refused it; the problem says why.
+	// The state machine rejected it; see problem.
 	PlanConflict_refused PlanConflict_Reason = 0
-	// Somebody holds what was to be granted: held_by.
+	// Other allocations hold the resources; see held_by.
 	PlanConflict_held PlanConflict_Reason = 1
 	// The namespace's quota would be exceeded.
 	PlanConflict_quota PlanConflict_Reason = 2
-	// The node is unknown, down, or takes nothing new.
+	// The node is unknown, down or ineligible.
 	PlanConflict_node_gone PlanConflict_Reason = 3
 	// The node does not pass the job's checks (constraint, driver, architecture, pool,
 	// taint, reservation, distinct hosts).
 	PlanConflict_not_allowed PlanConflict_Reason = 4
-	// The grant is not what the group asks for, or names what the node does not have.
+	// The grant does not match the group's request, or names resources that the node lacks.
 	PlanConflict_wrong_grant PlanConflict_Reason = 5
-	// Berth finds no room, on the node or at all: explanation.
+	// Berth found no capacity on the node or in the cluster; see explanation.
 	PlanConflict_no_room PlanConflict_Reason = 6
-	// No such instance is wanted (any more), or it is in the plan twice.
+	// The instance is not wanted, or appears twice in the plan.
 	PlanConflict_not_wanted PlanConflict_Reason = 7
-	// It was made from a picture that is out of date: the node has changed since.
+	// The node has changed since the plan's revision.
 	PlanConflict_stale_revision PlanConflict_Reason = 8
 	// Another placement of the gang, or of the atomic plan, is in conflict.
 	PlanConflict_together PlanConflict_Reason = 9
 	// The allocation may not be stopped for this job.
 	PlanConflict_not_preemptable PlanConflict_Reason = 10
-	// The scheduler's configuration says that nothing is placed now.
+	// Placement is paused in the scheduler settings.
 	PlanConflict_paused PlanConflict_Reason = 11
 )
 
@@ -169,22 +169,21 @@ func (PlanConflict_Reason) EnumDescriptor() ([]byte, []int) {
 	return file_berth_v1_scheduler_proto_rawDescGZIP(), []int{24, 0}
 }
 
-// RegisterSchedulerRequest is a scheduler that is there from now on.
+// RegisterSchedulerRequest describes a scheduler.
 type RegisterSchedulerRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What jobs call it: 1 to 64 lower-case letters, digits and hyphens. Several may register
-	// with one name and share its work.
+	// Name used by jobs: 1 to 64 lower-case letters, digits and hyphens. Schedulers that register
+	// with the same name share its work.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// For people.
+	// Human-readable description.
 	Description string `protobuf:"bytes,2,opt,name=description,proto3" json:"description,omitempty"`
-	// Tells those with one name apart, such as host and process id; for people.
+	// Human-readable label for schedulers with the same name, such as a host and process ID.
 	Instance string `protobuf:"bytes,3,opt,name=instance,proto3" json:"instance,omitempty"`
-	// Namespaces whose jobs it takes. Empty: all.
+	// Namespaces whose jobs it schedules. Empty: all.
 	Namespaces []string `protobuf:"bytes,4,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
-	// Node pools whose jobs it takes. Empty: all.
+	// Node pools whose jobs it schedules. Empty: all.
 	NodePools []string `protobuf:"bytes,5,rep,name=node_pools,json=nodePools,proto3" json:"node_pools,omitempty"`
-	// How long the registration and every claim last without being renewed: 1s to 10m; 30s
-	// when absent.
+	// Lifetime of the registration and of each claim unless renewed, from 1s to 10m. Default: 30s.
 	Ttl           *durationpb.Duration `protobuf:"bytes,6,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -262,10 +261,10 @@ func (x *RegisterSchedulerRequest) GetTtl() *durationpb.Duration {
 	return nil
 }
 
-// RegisterSchedulerResponse has the scheduler's key.
+// RegisterSchedulerResponse holds the scheduler's lease.
 type RegisterSchedulerResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// To be sent with every other call, and to be kept from others.
+	// Secret to send with every other call.
 	Lease         string                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
 	Ttl           *durationpb.Duration   `protobuf:"bytes,2,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	ExpireTime    *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
@@ -369,7 +368,7 @@ func (x *DeregisterSchedulerRequest) GetLease() string {
 	return ""
 }
 
-// DeregisterSchedulerResponse says what was given back.
+// DeregisterSchedulerResponse reports the released claims.
 type DeregisterSchedulerResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Released      uint32                 `protobuf:"varint,1,opt,name=released,proto3" json:"released,omitempty"`
@@ -414,10 +413,10 @@ func (x *DeregisterSchedulerResponse) GetReleased() uint32 {
 	return 0
 }
 
-// ListSchedulersRequest asks for schedulers.
+// ListSchedulersRequest selects schedulers.
 type ListSchedulersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Only those of this name.
+	// Only schedulers with this name.
 	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -460,8 +459,8 @@ func (x *ListSchedulersRequest) GetName() string {
 	return ""
 }
 
-// ListSchedulersResponse has the schedulers that are registered, and for each name what
-// waits; names that nobody is registered with among them.
+// ListSchedulersResponse lists the registered schedulers and the queue of each name, including
+// names without a registered scheduler.
 type ListSchedulersResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Schedulers    []*Scheduler           `protobuf:"bytes,1,rep,name=schedulers,proto3" json:"schedulers,omitempty"`
@@ -514,7 +513,7 @@ func (x *ListSchedulersResponse) GetQueues() []*SchedulerQueue {
 	return nil
 }
 
-// Scheduler is one that is registered.
+// Scheduler is a registered scheduler.
 type Scheduler struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Name         string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -524,11 +523,11 @@ type Scheduler struct {
 	NodePools    []string               `protobuf:"bytes,5,rep,name=node_pools,json=nodePools,proto3" json:"node_pools,omitempty"`
 	RegisterTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=register_time,json=registerTime,proto3" json:"register_time,omitempty"`
 	ExpireTime   *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
-	// When it last claimed something; absent: never.
+	// Time of its latest claim. Absent: none.
 	ClaimTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=claim_time,json=claimTime,proto3" json:"claim_time,omitempty"`
-	// What it has claimed now.
+	// Its current claims.
 	Claims []*SchedulerClaim `protobuf:"bytes,9,rep,name=claims,proto3" json:"claims,omitempty"`
-	// Placements since it registered, and those that were conflicts.
+	// Placements and conflicts since it registered.
 	Placed        uint64 `protobuf:"varint,10,opt,name=placed,proto3" json:"placed,omitempty"`
 	Conflicts     uint64 `protobuf:"varint,11,opt,name=conflicts,proto3" json:"conflicts,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -642,7 +641,7 @@ func (x *Scheduler) GetConflicts() uint64 {
 	return 0
 }
 
-// SchedulerClaim is an evaluation in a scheduler's hands.
+// SchedulerClaim is an evaluation that a scheduler has claimed.
 type SchedulerClaim struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	EvaluationId string                 `protobuf:"bytes,1,opt,name=evaluation_id,json=evaluationId,proto3" json:"evaluation_id,omitempty"`
@@ -650,9 +649,9 @@ type SchedulerClaim struct {
 	Job          string                 `protobuf:"bytes,3,opt,name=job,proto3" json:"job,omitempty"`
 	Priority     uint32                 `protobuf:"varint,4,opt,name=priority,proto3" json:"priority,omitempty"`
 	ClaimTime    *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=claim_time,json=claimTime,proto3" json:"claim_time,omitempty"`
-	// It goes to somebody else after that, unless it is renewed.
+	// Time at which the claim expires unless it is renewed.
 	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
-	// Instances that are still to be placed.
+	// Instances that remain to be placed.
 	Left          uint32 `protobuf:"varint,7,opt,name=left,proto3" json:"left,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -737,20 +736,19 @@ func (x *SchedulerClaim) GetLeft() uint32 {
 	return 0
 }
 
-// SchedulerQueue is what there is for one name.
+// SchedulerQueue summarizes the work for one scheduler name.
 type SchedulerQueue struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Scheduler string                 `protobuf:"bytes,1,opt,name=scheduler,proto3" json:"scheduler,omitempty"`
-	// Registered with that name.
+	// Number of schedulers registered with the name.
 	Registered uint32 `protobuf:"varint,2,opt,name=registered,proto3" json:"registered,omitempty"`
-	// Evaluations that can be claimed, that are claimed, and that were given back and rest
-	// until something changes.
+	// Numbers of evaluations that are claimable, claimed, and released until the cluster changes.
 	Open    uint32 `protobuf:"varint,3,opt,name=open,proto3" json:"open,omitempty"`
 	Claimed uint32 `protobuf:"varint,4,opt,name=claimed,proto3" json:"claimed,omitempty"`
 	Resting uint32 `protobuf:"varint,5,opt,name=resting,proto3" json:"resting,omitempty"`
-	// Since when the oldest that can be claimed waits; absent: none does.
+	// Time since which the oldest claimable evaluation has waited. Absent: none is waiting.
 	OldestTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=oldest_time,json=oldestTime,proto3" json:"oldest_time,omitempty"`
-	// When something was last claimed by that name, as far as this leader knows.
+	// Time of the latest claim under this name that the current leader has seen.
 	ClaimTime     *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=claim_time,json=claimTime,proto3" json:"claim_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -898,8 +896,7 @@ func (x *RenewLeaseRequest) GetAll() bool {
 	return false
 }
 
-// RenewLeaseResponse has the claims that were renewed, as they are now, and those that are
-// lost.
+// RenewLeaseResponse lists the renewed claims in their current state, and the lost claims.
 type RenewLeaseResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ExpireTime    *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
@@ -960,7 +957,7 @@ func (x *RenewLeaseResponse) GetLost() []*LostClaim {
 	return nil
 }
 
-// LostClaim is a claim that is not the scheduler's (any more).
+// LostClaim is a claim that the scheduler does not hold.
 type LostClaim struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	EvaluationId  string                 `protobuf:"bytes,1,opt,name=evaluation_id,json=evaluationId,proto3" json:"evaluation_id,omitempty"`
@@ -1013,14 +1010,14 @@ func (x *LostClaim) GetReason() string {
 	return ""
 }
 
-// ClaimEvaluationsRequest asks for work.
+// ClaimEvaluationsRequest requests evaluations.
 type ClaimEvaluationsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Lease string                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
-	// How many at most; 0: 1, at most 64.
+	// Maximum number of evaluations, at most 64. 0: 1.
 	Max uint32 `protobuf:"varint,2,opt,name=max,proto3" json:"max,omitempty"`
-	// How long to wait until there is one; at most 45s. While it waits, the registration
-	// does not expire.
+	// Maximum time to wait for an evaluation, at most 45s. The registration does not expire during
+	// the wait.
 	Wait          *durationpb.Duration `protobuf:"bytes,3,opt,name=wait,proto3" json:"wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1077,8 +1074,8 @@ func (x *ClaimEvaluationsRequest) GetWait() *durationpb.Duration {
 	return nil
 }
 
-// ClaimEvaluationsResponse has the evaluations, the most urgent first; none when the wait
-// was over first.
+// ClaimEvaluationsResponse lists the evaluations, most urgent first. It is empty if the wait timed
+// out.
 type ClaimEvaluationsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Evaluations   []*ClaimedEvaluation   `protobuf:"bytes,1,rep,name=evaluations,proto3" json:"evaluations,omitempty"`
@@ -1123,24 +1120,24 @@ func (x *ClaimEvaluationsResponse) GetEvaluations() []*ClaimedEvaluation {
 	return nil
 }
 
-// ClaimedEvaluation is what a scheduler is to place for one job.
+// ClaimedEvaluation describes the instances to place for one job.
 type ClaimedEvaluation struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	EvaluationId string                 `protobuf:"bytes,1,opt,name=evaluation_id,json=evaluationId,proto3" json:"evaluation_id,omitempty"`
-	// The job as it is now; its version is that of what is placed.
+	// The current job. Placements use its version.
 	Job *Job `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`
-	// Revision of the state that it was made from: a snapshot or change stream that has come
-	// so far has all that it is about.
+	// Revision of the state that the evaluation is based on. A snapshot or change stream at this
+	// revision includes everything that the evaluation refers to.
 	Revision uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
-	// Without renewal it is somebody else's after that.
+	// Time at which the claim expires unless it is renewed.
 	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
-	// What is to be placed; at most 4096 entries.
+	// Instances to place; at most 4096 entries.
 	Wanted []*WantedInstances `protobuf:"bytes,5,rep,name=wanted,proto3" json:"wanted,omitempty"`
-	// There are more than these; they come when these are placed.
+	// More instances follow once these are placed.
 	More bool `protobuf:"varint,6,opt,name=more,proto3" json:"more,omitempty"`
-	// What Berth does for the job by itself, by group: what it stops and updates.
+	// Stops and updates that Berth performs itself, by group.
 	Groups []*GroupOutcome `protobuf:"bytes,7,rep,name=groups,proto3" json:"groups,omitempty"`
-	// How often it was claimed before and given back or lost.
+	// Number of earlier claims that were released or lost.
 	Attempts      uint32 `protobuf:"varint,8,opt,name=attempts,proto3" json:"attempts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1232,20 +1229,20 @@ func (x *ClaimedEvaluation) GetAttempts() uint32 {
 	return 0
 }
 
-// WantedInstances are instances of a group that are to be placed.
+// WantedInstances are instances of a group that need placement.
 type WantedInstances struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Group string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
-	// The first, of so many with indexes in a row.
+	// First index and length of a consecutive range.
 	Index  uint32                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
 	Count  uint32                 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"`
 	Reason WantedInstances_Reason `protobuf:"varint,4,opt,name=reason,proto3,enum=berth.v1.WantedInstances_Reason" json:"reason,omitempty"`
-	// The only node that will do.
+	// The only permitted node.
 	NodeId string `protobuf:"bytes,5,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	// The allocation that it replaces, and its node.
 	PreviousAlloc  string `protobuf:"bytes,6,opt,name=previous_alloc,json=previousAlloc,proto3" json:"previous_alloc,omitempty"`
 	PreviousNodeId string `protobuf:"bytes,7,opt,name=previous_node_id,json=previousNodeId,proto3" json:"previous_node_id,omitempty"`
-	// A node that is better avoided: it failed there.
+	// A node to avoid, because the instance failed there.
 	PenalisedNodeId string `protobuf:"bytes,8,opt,name=penalised_node_id,json=penalisedNodeId,proto3" json:"penalised_node_id,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -1337,18 +1334,18 @@ func (x *WantedInstances) GetPenalisedNodeId() string {
 	return ""
 }
 
-// ReleaseEvaluationRequest gives a claim back.
+// ReleaseEvaluationRequest releases a claim.
 type ReleaseEvaluationRequest struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Lease        string                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
 	EvaluationId string                 `protobuf:"bytes,2,opt,name=evaluation_id,json=evaluationId,proto3" json:"evaluation_id,omitempty"`
-	// Why nothing, or not all, was placed; people see it as the reason why the job waits.
-	// Empty: somebody else is to take it now.
+	// Why some or all instances were not placed. Users see it as the job's reason for waiting.
+	// Empty: the evaluation can be claimed again immediately.
 	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
-	// What would help; people see it.
+	// Suggested changes, shown to users.
 	Remedies []string `protobuf:"bytes,4,rep,name=remedies,proto3" json:"remedies,omitempty"`
-	// With a reason, the evaluation can be claimed again when something that was held is
-	// free, a node has changed, or the job has; and, where this is set, after so long.
+	// With a reason, the evaluation becomes claimable again when resources are freed, or a node or
+	// the job changes. If this field is set, it also becomes claimable after this delay.
 	RetryAfter    *durationpb.Duration `protobuf:"bytes,5,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1419,7 +1416,7 @@ func (x *ReleaseEvaluationRequest) GetRetryAfter() *durationpb.Duration {
 	return nil
 }
 
-// ReleaseEvaluationResponse says that it was given back.
+// ReleaseEvaluationResponse is empty.
 type ReleaseEvaluationResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1456,21 +1453,21 @@ func (*ReleaseEvaluationResponse) Descriptor() ([]byte, []int) {
 	return file_berth_v1_scheduler_proto_rawDescGZIP(), []int{17}
 }
 
-// SubmitPlanRequest is where instances go.
+// SubmitPlanRequest holds proposed placements.
 type SubmitPlanRequest struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Lease        string                 `protobuf:"bytes,1,opt,name=lease,proto3" json:"lease,omitempty"`
 	EvaluationId string                 `protobuf:"bytes,2,opt,name=evaluation_id,json=evaluationId,proto3" json:"evaluation_id,omitempty"`
-	// Revision of the scheduler's picture; 0: not told. Conflicts with what changed after
-	// it are stale_revision.
+	// Revision of the state that the scheduler used. 0: unspecified. Conflicts with later changes
+	// are reported as stale_revision.
 	Revision uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
 	// At most 512.
 	Placements []*PlannedInstance `protobuf:"bytes,4,rep,name=placements,proto3" json:"placements,omitempty"`
-	// Allocations that are to make room, by id: of lower priority (by the rules of
-	// preemption), or the ones that wanted instances replace. What they hold is free when
-	// they have ended, so what takes their place is submitted then.
+	// IDs of allocations to stop: either preemptible allocations of lower priority, or the ones that
+	// the wanted instances replace. Their resources are free only after they have terminated, so
+	// submit the placements that need those resources later.
 	Stops []string `protobuf:"bytes,5,rep,name=stops,proto3" json:"stops,omitempty"`
-	// All placements, or none. Gangs are so anyway.
+	// Commit all placements or none. Gangs are always atomic.
 	Atomic        bool `protobuf:"varint,6,opt,name=atomic,proto3" json:"atomic,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1553,7 +1550,7 @@ type PlannedInstance struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Group string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	Index uint32                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
-	// Id of the node. Empty: Berth chooses.
+	// ID of the node. Empty: Berth chooses.
 	NodeId string `protobuf:"bytes,3,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	// The exact grant. Absent: Berth chooses it on the node.
 	Assignment    *Assignment `protobuf:"bytes,4,opt,name=assignment,proto3" json:"assignment,omitempty"`
@@ -1619,18 +1616,18 @@ func (x *PlannedInstance) GetAssignment() *Assignment {
 	return nil
 }
 
-// SubmitPlanResponse says what became of each part of a plan. What is committed is durable.
+// SubmitPlanResponse reports the result of each part of a plan. Committed parts are durable.
 type SubmitPlanResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In the order of the plan's placements.
 	Placements []*PlacementResult `protobuf:"bytes,1,rep,name=placements,proto3" json:"placements,omitempty"`
 	// In the order of the plan's stops.
 	Stops []*StopResult `protobuf:"bytes,2,rep,name=stops,proto3" json:"stops,omitempty"`
-	// Revision at which it was committed; 0: nothing was.
+	// Revision of the commit. 0: nothing was committed.
 	Revision uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
-	// Nothing is left to place: the claim is over.
+	// All instances are placed, and the claim has ended.
 	Done bool `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`
-	// What is left.
+	// Instances that remain to be placed.
 	Wanted        []*WantedInstances `protobuf:"bytes,5,rep,name=wanted,proto3" json:"wanted,omitempty"`
 	More          bool               `protobuf:"varint,6,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1709,7 +1706,7 @@ func (x *SubmitPlanResponse) GetMore() bool {
 	return false
 }
 
-// PlacementResult is what became of a placement.
+// PlacementResult is the result of a placement.
 type PlacementResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Result:
@@ -1861,7 +1858,7 @@ func (x *CommittedPlacement) GetAssignment() *Assignment {
 	return nil
 }
 
-// StopResult is what became of a stop; without a conflict the allocation is told to stop.
+// StopResult is the result of a stop. Without a conflict, the allocation is being stopped.
 type StopResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	AllocId       string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
@@ -1914,12 +1911,12 @@ func (x *StopResult) GetConflict() *PlanConflict {
 	return nil
 }
 
-// PlanConflict is why something was not done. Nothing of it was written.
+// PlanConflict describes why a placement or stop was rejected. No part of it was written.
 type PlanConflict struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Reason  PlanConflict_Reason    `protobuf:"varint,1,opt,name=reason,proto3,enum=berth.v1.PlanConflict_Reason" json:"reason,omitempty"`
 	Problem *Problem               `protobuf:"bytes,2,opt,name=problem,proto3" json:"problem,omitempty"`
-	// Allocations that hold it.
+	// Allocations that hold the resources.
 	HeldBy        []string     `protobuf:"bytes,3,rep,name=held_by,json=heldBy,proto3" json:"held_by,omitempty"`
 	Explanation   *Explanation `protobuf:"bytes,4,opt,name=explanation,proto3" json:"explanation,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1984,12 +1981,12 @@ func (x *PlanConflict) GetExplanation() *Explanation {
 	return nil
 }
 
-// ReadSnapshotRequest asks for the fleet.
+// ReadSnapshotRequest requests a snapshot of the fleet.
 type ReadSnapshotRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Only nodes of this pool, and what is on them.
+	// Only nodes of this pool, with their allocations.
 	NodePool string `protobuf:"bytes,1,opt,name=node_pool,json=nodePool,proto3" json:"node_pool,omitempty"`
-	// Any server answers, from what it knows.
+	// Let any server answer from its local state.
 	Stale         bool `protobuf:"varint,2,opt,name=stale,proto3" json:"stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2039,8 +2036,8 @@ func (x *ReadSnapshotRequest) GetStale() bool {
 	return false
 }
 
-// FleetRecord is one line of a snapshot: the header, then each node followed by the
-// allocations that hold something on it, then the end. Without an end it is cut short.
+// FleetRecord is one record of a snapshot: the header, then each node followed by its active
+// allocations, then the end. A snapshot without the end record is truncated.
 type FleetRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Record:
@@ -2158,7 +2155,7 @@ func (*FleetRecord_End) isFleetRecord_Record() {}
 // FleetHeader begins a snapshot.
 type FleetHeader struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Everything that follows is as of this revision; StreamChanges goes on from it.
+	// Revision of the snapshot, from which StreamChanges continues.
 	Revision      uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2254,10 +2251,10 @@ func (x *FleetEnd) GetAllocs() uint64 {
 	return 0
 }
 
-// StreamChangesRequest asks for changes.
+// StreamChangesRequest selects changes.
 type StreamChangesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Those after this revision: a snapshot's, or the index of an event. 0: from now on.
+	// Stream changes after this revision, which is a snapshot's or an event's index. 0: start now.
 	Index         uint64 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

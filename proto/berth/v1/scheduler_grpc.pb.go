@@ -34,27 +34,27 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// SchedulerService is for schedulers outside of Berth. A job names its scheduler in
-// Job.scheduler; Berth works out what the job lacks and what it has too much of, and the
-// scheduler says where what is lacking goes. docs/external-schedulers.md walks through it.
+// SchedulerService is the API for external schedulers. A job selects one with Job.scheduler. Berth
+// determines which instances to add and stop, and the scheduler decides where new instances are
+// placed. See docs/external-schedulers.md.
 type SchedulerServiceClient interface {
-	// RegisterScheduler makes a scheduler known; the answer's lease is its key to all else.
+	// RegisterScheduler registers a scheduler. The returned lease authorizes its other calls.
 	RegisterScheduler(ctx context.Context, in *RegisterSchedulerRequest, opts ...grpc.CallOption) (*RegisterSchedulerResponse, error)
-	// DeregisterScheduler gives everything back that a scheduler has claimed, and forgets it.
+	// DeregisterScheduler releases a scheduler's claims and removes its registration.
 	DeregisterScheduler(ctx context.Context, in *DeregisterSchedulerRequest, opts ...grpc.CallOption) (*DeregisterSchedulerResponse, error)
-	// ListSchedulers lists the schedulers, what they have claimed, and what waits for them.
+	// ListSchedulers lists the schedulers with their claims and queues.
 	ListSchedulers(ctx context.Context, in *ListSchedulersRequest, opts ...grpc.CallOption) (*ListSchedulersResponse, error)
 	// RenewLease renews a scheduler's registration and the claims that it names.
 	RenewLease(ctx context.Context, in *RenewLeaseRequest, opts ...grpc.CallOption) (*RenewLeaseResponse, error)
-	// ClaimEvaluations waits for evaluations and gives them to the scheduler alone.
+	// ClaimEvaluations waits for evaluations and claims them exclusively.
 	ClaimEvaluations(ctx context.Context, in *ClaimEvaluationsRequest, opts ...grpc.CallOption) (*ClaimEvaluationsResponse, error)
-	// ReleaseEvaluation gives a claimed evaluation back, and says why nothing came of it.
+	// ReleaseEvaluation releases a claimed evaluation, with the reason why it was not placed.
 	ReleaseEvaluation(ctx context.Context, in *ReleaseEvaluationRequest, opts ...grpc.CallOption) (*ReleaseEvaluationResponse, error)
-	// SubmitPlan proposes where instances of a claimed evaluation go.
+	// SubmitPlan proposes placements for a claimed evaluation.
 	SubmitPlan(ctx context.Context, in *SubmitPlanRequest, opts ...grpc.CallOption) (*SubmitPlanResponse, error)
-	// ReadSnapshot gives all nodes and what is granted on them at one revision.
+	// ReadSnapshot streams all nodes and their grants at one revision.
 	ReadSnapshot(ctx context.Context, in *ReadSnapshotRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FleetRecord], error)
-	// StreamChanges tells what changes of nodes and allocations after a revision.
+	// StreamChanges streams changes to nodes and allocations after a revision.
 	StreamChanges(ctx context.Context, in *StreamChangesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error)
 }
 
@@ -178,27 +178,27 @@ type SchedulerService_StreamChangesClient = grpc.ServerStreamingClient[Event]
 // All implementations must embed UnimplementedSchedulerServiceServer
 // for forward compatibility.
 //
-// SchedulerService is for schedulers outside of Berth. A job names its scheduler in
-// Job.scheduler; Berth works out what the job lacks and what it has too much of, and the
-// scheduler says where what is lacking goes. docs/external-schedulers.md walks through it.
+// SchedulerService is the API for external schedulers. A job selects one with Job.scheduler. Berth
+// determines which instances to add and stop, and the scheduler decides where new instances are
+// placed. See docs/external-schedulers.md.
 type SchedulerServiceServer interface {
-	// RegisterScheduler makes a scheduler known; the answer's lease is its key to all else.
+	// RegisterScheduler registers a scheduler. The returned lease authorizes its other calls.
 	RegisterScheduler(context.Context, *RegisterSchedulerRequest) (*RegisterSchedulerResponse, error)
-	// DeregisterScheduler gives everything back that a scheduler has claimed, and forgets it.
+	// DeregisterScheduler releases a scheduler's claims and removes its registration.
 	DeregisterScheduler(context.Context, *DeregisterSchedulerRequest) (*DeregisterSchedulerResponse, error)
-	// ListSchedulers lists the schedulers, what they have claimed, and what waits for them.
+	// ListSchedulers lists the schedulers with their claims and queues.
 	ListSchedulers(context.Context, *ListSchedulersRequest) (*ListSchedulersResponse, error)
 	// RenewLease renews a scheduler's registration and the claims that it names.
 	RenewLease(context.Context, *RenewLeaseRequest) (*RenewLeaseResponse, error)
-	// ClaimEvaluations waits for evaluations and gives them to the scheduler alone.
+	// ClaimEvaluations waits for evaluations and claims them exclusively.
 	ClaimEvaluations(context.Context, *ClaimEvaluationsRequest) (*ClaimEvaluationsResponse, error)
-	// ReleaseEvaluation gives a claimed evaluation back, and says why nothing came of it.
+	// ReleaseEvaluation releases a claimed evaluation, with the reason why it was not placed.
 	ReleaseEvaluation(context.Context, *ReleaseEvaluationRequest) (*ReleaseEvaluationResponse, error)
-	// SubmitPlan proposes where instances of a claimed evaluation go.
+	// SubmitPlan proposes placements for a claimed evaluation.
 	SubmitPlan(context.Context, *SubmitPlanRequest) (*SubmitPlanResponse, error)
-	// ReadSnapshot gives all nodes and what is granted on them at one revision.
+	// ReadSnapshot streams all nodes and their grants at one revision.
 	ReadSnapshot(*ReadSnapshotRequest, grpc.ServerStreamingServer[FleetRecord]) error
-	// StreamChanges tells what changes of nodes and allocations after a revision.
+	// StreamChanges streams changes to nodes and allocations after a revision.
 	StreamChanges(*StreamChangesRequest, grpc.ServerStreamingServer[Event]) error
 	mustEmbedUnimplementedSchedulerServiceServer()
 }

@@ -72,16 +72,16 @@ func (CheckState_Status) EnumDescriptor() ([]byte, []int) {
 	return file_berth_v1_service_proto_rawDescGZIP(), []int{2, 0}
 }
 
-// Service is a name by which others find the ready instances of a group.
+// Service registers the ready instances of a group for discovery.
 type Service struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name, also in DNS: <name>.<namespace>.berth.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Port of the group's network, by its name. Empty: the service has none.
+	// Name of a port in the group's network. Empty: the service has no port.
 	Port string `protobuf:"bytes,2,opt,name=port,proto3" json:"port,omitempty"`
-	// Words by which instances are chosen, also in DNS: <tag>.<name>.<namespace>.berth.
+	// Tags for selecting instances, also in DNS: <tag>.<name>.<namespace>.berth.
 	Tags []string `protobuf:"bytes,3,rep,name=tags,proto3" json:"tags,omitempty"`
-	// In place of tags for canaries.
+	// Replaces tags for canaries.
 	CanaryTags []string          `protobuf:"bytes,4,rep,name=canary_tags,json=canaryTags,proto3" json:"canary_tags,omitempty"`
 	Meta       map[string]string `protobuf:"bytes,5,rep,name=meta,proto3" json:"meta,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Checks     []*Check          `protobuf:"bytes,6,rep,name=checks,proto3" json:"checks,omitempty"`
@@ -172,41 +172,42 @@ func (x *Service) GetAddressMode() string {
 	return ""
 }
 
-// Check asks an instance how it is.
+// Check is a health check of an instance.
 type Check struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Name among the service's checks.
+	// Name, unique among the service's checks.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// How: "http", "tcp", "grpc" (grpc.health.v1) or "script"; by default what the name says.
+	// "http", "tcp", "grpc" (grpc.health.v1) or "script". Default: the check's name.
 	Type string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
-	// What follows: "readiness" decides on traffic and roll-outs, "liveness" on restarts, "both" on both.
+	// Effect of the result: "readiness" controls traffic and rollouts, "liveness" controls restarts,
+	// and "both" controls all three.
 	On string `protobuf:"bytes,3,opt,name=on,proto3" json:"on,omitempty"`
-	// Port, in place of the service's.
+	// Port to check. Default: the service's.
 	Port     string               `protobuf:"bytes,4,opt,name=port,proto3" json:"port,omitempty"`
 	Interval *durationpb.Duration `protobuf:"bytes,5,opt,name=interval,proto3" json:"interval,omitempty"`
 	Timeout  *durationpb.Duration `protobuf:"bytes,6,opt,name=timeout,proto3" json:"timeout,omitempty"`
-	// How long failures do not count after the tasks have started.
+	// Grace period after the tasks start, during which failures are ignored.
 	StartPeriod *durationpb.Duration `protobuf:"bytes,7,opt,name=start_period,json=startPeriod,proto3" json:"start_period,omitempty"`
-	// Successes in a row after which it passes.
+	// Consecutive successes after which the check passes.
 	SuccessThreshold uint32 `protobuf:"varint,8,opt,name=success_threshold,json=successThreshold,proto3" json:"success_threshold,omitempty"`
-	// Failures in a row after which it fails.
+	// Consecutive failures after which the check fails.
 	FailureThreshold uint32 `protobuf:"varint,9,opt,name=failure_threshold,json=failureThreshold,proto3" json:"failure_threshold,omitempty"`
 	// http: path, method, headers and body of the request.
 	Path    string            `protobuf:"bytes,10,opt,name=path,proto3" json:"path,omitempty"`
 	Method  string            `protobuf:"bytes,11,opt,name=method,proto3" json:"method,omitempty"`
 	Headers map[string]string `protobuf:"bytes,12,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Body    string            `protobuf:"bytes,13,opt,name=body,proto3" json:"body,omitempty"`
-	// http: statuses that are good, such as "200" or "200-299".
+	// http: accepted status codes, such as "200" or "200-299".
 	ExpectStatus string `protobuf:"bytes,14,opt,name=expect_status,json=expectStatus,proto3" json:"expect_status,omitempty"`
-	// http, grpc: speak TLS, and whether to look at the certificate.
+	// http, grpc: whether to use TLS, and whether to skip certificate verification.
 	Tls           bool `protobuf:"varint,15,opt,name=tls,proto3" json:"tls,omitempty"`
 	TlsSkipVerify bool `protobuf:"varint,16,opt,name=tls_skip_verify,json=tlsSkipVerify,proto3" json:"tls_skip_verify,omitempty"`
-	// grpc: service to ask for.
+	// grpc: service name to check.
 	GrpcService string `protobuf:"bytes,17,opt,name=grpc_service,json=grpcService,proto3" json:"grpc_service,omitempty"`
-	// script: command and its arguments, run inside a task; exit code 0 is good.
+	// script: command and arguments to run in a task. Exit code 0 passes.
 	Command []string `protobuf:"bytes,18,rep,name=command,proto3" json:"command,omitempty"`
-	// Task that the script runs in, and that liveness restarts. Empty: the group's only one,
-	// or for liveness all main tasks.
+	// Task in which the script runs, and which a liveness failure restarts. Empty: the group's only
+	// task, or for liveness all main tasks.
 	Task          string `protobuf:"bytes,19,opt,name=task,proto3" json:"task,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -375,16 +376,16 @@ func (x *Check) GetTask() string {
 	return ""
 }
 
-// CheckState is how a check went, written by the agent.
+// CheckState is the result of a check, as reported by the agent.
 type CheckState struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Service string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	Check   string                 `protobuf:"bytes,2,opt,name=check,proto3" json:"check,omitempty"`
 	Status  CheckState_Status      `protobuf:"varint,3,opt,name=status,proto3,enum=berth.v1.CheckState_Status" json:"status,omitempty"`
-	// What came of the last run, at most 1 KiB; of one that passes, of the run by which it
-	// began to pass.
+	// Output of the latest run, at most 1 KiB. For a passing check, the output of the run with which
+	// it started passing.
 	Output string `protobuf:"bytes,4,opt,name=output,proto3" json:"output,omitempty"`
-	// Since when the status is so.
+	// Time of the last status change.
 	Since         *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=since,proto3" json:"since,omitempty"`
 	On            string                 `protobuf:"bytes,6,opt,name=on,proto3" json:"on,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -463,7 +464,7 @@ func (x *CheckState) GetOn() string {
 	return ""
 }
 
-// ServiceInstance is one allocation's part of a service.
+// ServiceInstance is one allocation's registration in a service.
 type ServiceInstance struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -479,15 +480,15 @@ type ServiceInstance struct {
 	Port    uint32            `protobuf:"varint,10,opt,name=port,proto3" json:"port,omitempty"`
 	Tags    []string          `protobuf:"bytes,11,rep,name=tags,proto3" json:"tags,omitempty"`
 	Meta    map[string]string `protobuf:"bytes,12,rep,name=meta,proto3" json:"meta,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// It gets traffic: its tasks run, its readiness checks pass, it is no canary that waits
-	// for promotion, and it was not told to stop.
+	// The instance receives traffic: its tasks are running, its readiness checks pass, it is not an
+	// unpromoted canary, and it is not being stopped.
 	Ready bool `protobuf:"varint,13,opt,name=ready,proto3" json:"ready,omitempty"`
-	// Why it is not ready.
+	// Why the instance is not ready.
 	Reason     string        `protobuf:"bytes,14,opt,name=reason,proto3" json:"reason,omitempty"`
 	Checks     []*CheckState `protobuf:"bytes,15,rep,name=checks,proto3" json:"checks,omitempty"`
 	Canary     bool          `protobuf:"varint,16,opt,name=canary,proto3" json:"canary,omitempty"`
 	JobVersion uint64        `protobuf:"varint,17,opt,name=job_version,json=jobVersion,proto3" json:"job_version,omitempty"`
-	// What its agent last said; ready is that, as far as the servers want the allocation.
+	// Readiness as last reported by the agent. ready also reflects the allocation's desired state.
 	ReportedReady  bool   `protobuf:"varint,18,opt,name=reported_ready,json=reportedReady,proto3" json:"reported_ready,omitempty"`
 	ReportedReason string `protobuf:"bytes,19,opt,name=reported_reason,json=reportedReason,proto3" json:"reported_reason,omitempty"`
 	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`

@@ -4,7 +4,7 @@
 // 	protoc        (unknown)
 // source: berth/v1/session.proto
 
-// Between agents and servers. The agent dials; a session is one stream.
+// The protocol between agents and servers. The agent dials, and a session is one stream.
 
 package berthv1
 
@@ -139,12 +139,12 @@ type AgentMessage_Report struct {
 }
 
 type AgentMessage_Node struct {
-	// The node has changed: all of it, as it is now.
+	// The complete node, after a change.
 	Node *Node `protobuf:"bytes,4,opt,name=node,proto3,oneof"`
 }
 
 type AgentMessage_Watch struct {
-	// What the agent wants to know of the cluster from now on: all of it.
+	// The complete set of topics that the agent subscribes to.
 	Watch *Watch `protobuf:"bytes,5,opt,name=watch,proto3,oneof"`
 }
 
@@ -249,7 +249,7 @@ func (x *Hello) GetInstanceId() string {
 
 type Heartbeat struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// results_in of the newest Assignments that is stored at the agent.
+	// results_in of the latest Assignments that the agent has stored.
 	Revision      uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -292,8 +292,8 @@ func (x *Heartbeat) GetRevision() uint64 {
 	return 0
 }
 
-// StatusReport is answered by ReportAck when its updates are durable; until then the
-// agent keeps and repeats them.
+// StatusReport is acknowledged by ReportAck once its updates are durable. Until then, the agent
+// keeps and resends them.
 type StatusReport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Sequence      uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
@@ -346,9 +346,8 @@ func (x *StatusReport) GetUpdates() []*AllocStatusUpdate {
 	return nil
 }
 
-// Watch names what an agent wants to know: for its DNS, and for its templates. It
-// replaces the one before. The answers are Known messages, one for each topic at once
-// and one each time that it changes.
+// Watch lists the topics that an agent needs for DNS and templates, and replaces the previous
+// list. The server sends a Known message for each topic immediately and after every change.
 type Watch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Topics        []*Topic               `protobuf:"bytes,1,rep,name=topics,proto3" json:"topics,omitempty"`
@@ -393,7 +392,7 @@ func (x *Watch) GetTopics() []*Topic {
 	return nil
 }
 
-// Topic is one thing to know.
+// Topic identifies data that an agent can watch.
 type Topic struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Topic:
@@ -499,7 +498,7 @@ type Topic_Service struct {
 }
 
 type Topic_Address struct {
-	// IP address: the services and the node that have it.
+	// An IP address, to look up the services and the node that have it.
 	Address string `protobuf:"bytes,2,opt,name=address,proto3,oneof"`
 }
 
@@ -683,13 +682,13 @@ func (x *VariableName) GetVariable() string {
 	return ""
 }
 
-// Known is what a server knows of one topic; all absent: there is no such thing.
+// Known is the current data of one topic. If all fields are absent, the object does not exist.
 type Known struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Topic *Topic                 `protobuf:"bytes,1,opt,name=topic,proto3" json:"topic,omitempty"`
-	// Of a service: all instances, ready or not. Of an address: those that have it.
+	// For a service: all instances, ready or not. For an address: the instances that have it.
 	Instances []*ServiceInstance `protobuf:"bytes,2,rep,name=instances,proto3" json:"instances,omitempty"`
-	// Of a node, or an address: name and address of the node.
+	// For a node or an address: the node's name and address.
 	NodeName    string    `protobuf:"bytes,3,opt,name=node_name,json=nodeName,proto3" json:"node_name,omitempty"`
 	NodeAddress string    `protobuf:"bytes,4,opt,name=node_address,json=nodeAddress,proto3" json:"node_address,omitempty"`
 	Variable    *Variable `protobuf:"bytes,5,opt,name=variable,proto3" json:"variable,omitempty"`
@@ -892,7 +891,7 @@ type isServerMessage_Body interface {
 }
 
 type ServerMessage_Welcome struct {
-	// The first message; it comes again when the period of heartbeats is another.
+	// The first message. It is sent again when the heartbeat interval changes.
 	Welcome *Welcome `protobuf:"bytes,1,opt,name=welcome,proto3,oneof"`
 }
 
@@ -913,7 +912,7 @@ type ServerMessage_Open struct {
 }
 
 type ServerMessage_Redirect struct {
-	// The server is going away, or cannot reach the leader: dial another one.
+	// The server is shutting down or cannot reach the leader. The agent dials another server.
 	Redirect *Redirect `protobuf:"bytes,6,opt,name=redirect,proto3,oneof"`
 }
 
@@ -1007,7 +1006,7 @@ func (x *Welcome) GetProtocol() uint32 {
 
 type HeartbeatAck struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The server's clock, so that the agent can tell when its own is wrong.
+	// The server's time, with which the agent detects clock skew.
 	ServerTime *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=server_time,json=serverTime,proto3" json:"server_time,omitempty"`
 	// All servers; empty: unchanged.
 	Servers []string `protobuf:"bytes,2,rep,name=servers,proto3" json:"servers,omitempty"`
@@ -1071,7 +1070,7 @@ func (x *HeartbeatAck) GetAuthorityVersion() uint64 {
 type ReportAck struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Sequence uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
-	// The updates could not be made durable; the agent repeats them later.
+	// The updates could not be committed. The agent retries them later.
 	Problem       *Problem `protobuf:"bytes,2,opt,name=problem,proto3" json:"problem,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1165,19 +1164,18 @@ func (x *Redirect) GetReason() string {
 	return ""
 }
 
-// Assignments is what the node is to run: everything (complete), or what has changed.
-// A delta applies only to the state that applies_to names; otherwise the agent ends the
-// session and dials anew.
+// Assignments holds the node's desired allocations, either in full (complete) or as a delta. A
+// delta applies only to the state that applies_to names. On a mismatch, the agent reconnects.
 type Assignments struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Complete  bool                   `protobuf:"varint,1,opt,name=complete,proto3" json:"complete,omitempty"`
 	AppliesTo uint64                 `protobuf:"varint,2,opt,name=applies_to,json=appliesTo,proto3" json:"applies_to,omitempty"`
 	ResultsIn uint64                 `protobuf:"varint,3,opt,name=results_in,json=resultsIn,proto3" json:"results_in,omitempty"`
-	// Versions of jobs that the allocs name and the agent may not have yet.
+	// Job versions that the allocations reference and that the agent may not have.
 	Jobs []*Job `protobuf:"bytes,4,rep,name=jobs,proto3" json:"jobs,omitempty"`
 	// New or changed.
 	Allocs []*Alloc `protobuf:"bytes,5,rep,name=allocs,proto3" json:"allocs,omitempty"`
-	// To be stopped if they run, and forgotten.
+	// Allocations to stop, if they are running, and delete.
 	Removed       []string `protobuf:"bytes,6,rep,name=removed,proto3" json:"removed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1666,7 +1664,7 @@ type StreamOrder_DeleteSnapshot struct {
 }
 
 type StreamOrder_HandOver struct {
-	// Let the allocation's task go on as its successor's.
+	// Hand the allocation's task over to its successor (live migration).
 	HandOver *HandOverOrder `protobuf:"bytes,17,opt,name=hand_over,json=handOver,proto3,oneof"`
 }
 
@@ -1780,7 +1778,7 @@ func (*StreamOrder_PartitionDevice) isStreamOrder_Order() {}
 
 func (*StreamOrder_Machine) isStreamOrder_Order() {}
 
-// SendDiskOrder names an allocation whose alloc/data is wanted.
+// SendDiskOrder requests the alloc/data directory of an allocation.
 type SendDiskOrder struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	AllocId string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
@@ -1835,10 +1833,10 @@ func (x *SendDiskOrder) GetLineage() []string {
 	return nil
 }
 
-// FetchDiskRequest is from the node of an allocation's successor.
+// FetchDiskRequest is sent by the node of an allocation's successor.
 type FetchDiskRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Node that asks, and the allocation that it runs.
+	// The requesting node and its allocation.
 	NodeId  string `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	AllocId string `protobuf:"bytes,2,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
 	// Fetch this disk from the recycle bin instead of the predecessor's.
@@ -1898,7 +1896,7 @@ func (x *FetchDiskRequest) GetDiskId() string {
 	return ""
 }
 
-// TakeOverRequest is from the node of an allocation that is to take over.
+// TakeOverRequest is sent by the destination of a live migration.
 type TakeOverRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NodeId        string                 `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
@@ -1951,7 +1949,7 @@ func (x *TakeOverRequest) GetAllocId() string {
 	return ""
 }
 
-// HandOverOrder names an allocation, and the one that is to take over from it.
+// HandOverOrder names the source and destination allocations of a live migration.
 type HandOverOrder struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	AllocId       string                 `protobuf:"bytes,1,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
@@ -2004,9 +2002,9 @@ func (x *HandOverOrder) GetSuccessorId() string {
 	return ""
 }
 
-// MoveFrame is what two agents say to each other while a task moves: the one that has it
-// describes it, or says that it is handed over already; the other one offers a place; the
-// task is copied there, and handed over.
+// MoveFrame is a control message between the agents of a live migration. The source describes the
+// task, or reports that it was already handed over. The destination replies with an offer. The
+// task is then copied and handed over.
 type MoveFrame struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Body:
@@ -2121,10 +2119,10 @@ func (*MoveFrame_Progress) isMoveFrame_Body() {}
 
 func (*MoveFrame_HandedOver) isMoveFrame_Body() {}
 
-// HandedOver says that the task belongs to the successor from now on.
+// HandedOver reports that the successor now owns the task.
 type HandedOver struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// How long it has stood still by now; absent: it is not known.
+	// How long the task has been paused so far. Absent: unknown.
 	Downtime      *durationpb.Duration `protobuf:"bytes,1,opt,name=downtime,proto3" json:"downtime,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2438,7 +2436,7 @@ type isStreamFrame_Body interface {
 }
 
 type StreamFrame_StreamId struct {
-	// First frame, from the side that opens: which order this is.
+	// First frame from the opening side: the ID of the order.
 	StreamId string `protobuf:"bytes,1,opt,name=stream_id,json=streamId,proto3,oneof"`
 }
 
@@ -2463,17 +2461,17 @@ type StreamFrame_Chunk struct {
 }
 
 type StreamFrame_Done struct {
-	// Last frame: it went well.
+	// Last frame of a successful stream.
 	Done bool `protobuf:"varint,7,opt,name=done,proto3,oneof"`
 }
 
 type StreamFrame_Problem struct {
-	// Last frame: it did not.
+	// Last frame of a failed stream.
 	Problem *Problem `protobuf:"bytes,8,opt,name=problem,proto3,oneof"`
 }
 
 type StreamFrame_Relay struct {
-	// Between servers, the first frame: for which node, and what.
+	// First frame between servers: the target node and the order.
 	Relay *RelayOrder `protobuf:"bytes,9,opt,name=relay,proto3,oneof"`
 }
 

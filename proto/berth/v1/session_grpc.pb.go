@@ -4,7 +4,7 @@
 // - protoc             (unknown)
 // source: berth/v1/session.proto
 
-// Between agents and servers. The agent dials; a session is one stream.
+// The protocol between agents and servers. The agent dials, and a session is one stream.
 
 package berthv1
 
@@ -33,23 +33,23 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// AgentService is what servers offer to agents.
+// AgentService is the API that servers provide to agents.
 type AgentServiceClient interface {
-	// Session registers the node, then carries assignments down and reports up until
-	// either side ends it. Server: Welcome, a complete Assignments, then deltas.
+	// Session registers the node, then carries assignments and reports until either side closes it.
+	// The server sends Welcome, a complete Assignments message, and then deltas.
 	Session(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AgentMessage, ServerMessage], error)
-	// Stream is opened by the agent when its session got a StreamOrder; the first frame
-	// names the order. Then frames go both ways until done or problem.
+	// Stream is opened by the agent in response to a StreamOrder, which the first frame names.
+	// Frames then flow in both directions until done or problem.
 	Stream(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[StreamFrame, StreamFrame], error)
-	// FetchDisk gives the sticky disk of the allocation that an allocation of the calling
-	// node replaces, as a tar in chunks, from the node that has it.
+	// FetchDisk streams, as a tar archive, the sticky disk of the predecessor of an allocation on
+	// the calling node.
 	FetchDisk(ctx context.Context, in *FetchDiskRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FileChunk], error)
-	// TakeOver is opened by the node of an allocation that is to go on with what its previous
-	// one runs: the first frame says which. Then frames go between the two nodes' agents.
+	// TakeOver is opened by the destination of a live migration. The first frame names the
+	// allocation, and the servers then relay frames between the two agents.
 	TakeOver(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[StreamFrame, StreamFrame], error)
-	// ResolveImage says which image of the cluster's a name means now.
+	// ResolveImage returns the cluster image that a name currently refers to.
 	ResolveImage(ctx context.Context, in *ResolveImageRequest, opts ...grpc.CallOption) (*Image, error)
-	// FetchImage gives the bytes of an image that the cluster keeps.
+	// FetchImage streams the content of a cluster image.
 	FetchImage(ctx context.Context, in *FetchImageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ImageChunk], error)
 }
 
@@ -152,23 +152,23 @@ type AgentService_FetchImageClient = grpc.ServerStreamingClient[ImageChunk]
 // All implementations must embed UnimplementedAgentServiceServer
 // for forward compatibility.
 //
-// AgentService is what servers offer to agents.
+// AgentService is the API that servers provide to agents.
 type AgentServiceServer interface {
-	// Session registers the node, then carries assignments down and reports up until
-	// either side ends it. Server: Welcome, a complete Assignments, then deltas.
+	// Session registers the node, then carries assignments and reports until either side closes it.
+	// The server sends Welcome, a complete Assignments message, and then deltas.
 	Session(grpc.BidiStreamingServer[AgentMessage, ServerMessage]) error
-	// Stream is opened by the agent when its session got a StreamOrder; the first frame
-	// names the order. Then frames go both ways until done or problem.
+	// Stream is opened by the agent in response to a StreamOrder, which the first frame names.
+	// Frames then flow in both directions until done or problem.
 	Stream(grpc.BidiStreamingServer[StreamFrame, StreamFrame]) error
-	// FetchDisk gives the sticky disk of the allocation that an allocation of the calling
-	// node replaces, as a tar in chunks, from the node that has it.
+	// FetchDisk streams, as a tar archive, the sticky disk of the predecessor of an allocation on
+	// the calling node.
 	FetchDisk(*FetchDiskRequest, grpc.ServerStreamingServer[FileChunk]) error
-	// TakeOver is opened by the node of an allocation that is to go on with what its previous
-	// one runs: the first frame says which. Then frames go between the two nodes' agents.
+	// TakeOver is opened by the destination of a live migration. The first frame names the
+	// allocation, and the servers then relay frames between the two agents.
 	TakeOver(grpc.BidiStreamingServer[StreamFrame, StreamFrame]) error
-	// ResolveImage says which image of the cluster's a name means now.
+	// ResolveImage returns the cluster image that a name currently refers to.
 	ResolveImage(context.Context, *ResolveImageRequest) (*Image, error)
-	// FetchImage gives the bytes of an image that the cluster keeps.
+	// FetchImage streams the content of a cluster image.
 	FetchImage(*FetchImageRequest, grpc.ServerStreamingServer[ImageChunk]) error
 	mustEmbedUnimplementedAgentServiceServer()
 }

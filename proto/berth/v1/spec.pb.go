@@ -4,8 +4,8 @@
 // 	protoc        (unknown)
 // source: berth/v1/spec.proto
 
-// Options that make the schema of jobs the one description of the job spec:
-// the parser, the formatter, the errors and the reference page read them.
+// Field options that make the protobuf schema the single definition of the job spec. The parser,
+// the formatter, error messages and the reference page use them.
 
 package berthv1
 
@@ -25,14 +25,14 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Unit is how a number is written by people in a job spec.
+// Unit is the notation of a number in a job spec.
 type Unit int32
 
 const (
 	Unit_UNIT_NONE Unit = 0
 	// Mebibytes, written "256MiB", "64GiB" or a plain number of MiB.
 	Unit_UNIT_MIB Unit = 1
-	// Thousandths of a core, written "500m", "1.5" or 2 (cores).
+	// Millicores, written "500m", "1.5" or 2 (cores).
 	Unit_UNIT_MILLI Unit = 2
 	// Kibibytes, written "2MiB" or "1GiB"; the size of a page.
 	Unit_UNIT_KIB Unit = 3
@@ -81,30 +81,29 @@ func (Unit) EnumDescriptor() ([]byte, []int) {
 	return file_berth_v1_spec_proto_rawDescGZIP(), []int{0}
 }
 
-// SpecOptions says how a field appears in a job spec.
+// SpecOptions describes how a field appears in a job spec.
 type SpecOptions struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Name in HCL, and accepted in JSON and YAML beside the field's own name.
-	// Empty: the field's own name. Repeated messages are blocks and take a
-	// singular name ("group" for groups).
+	// Name in HCL. JSON and YAML accept it in addition to the field name. Empty: the field name.
+	// Repeated messages are blocks with a singular name ("group" for groups).
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Unit in which people write it.
+	// Unit of the value.
 	Unit Unit `protobuf:"varint,2,opt,name=unit,proto3,enum=berth.v1.Unit" json:"unit,omitempty"`
-	// The field is the label of the block that this message is.
+	// The field is the label of its message's block.
 	Label bool `protobuf:"varint,3,opt,name=label,proto3" json:"label,omitempty"`
-	// A spec that leaves it out is an error.
+	// Omitting the field is an error.
 	Required bool `protobuf:"varint,4,opt,name=required,proto3" json:"required,omitempty"`
-	// The servers set it; a spec that names it is told so.
+	// Servers set the field. A spec that sets it gets an error.
 	ServerSet bool `protobuf:"varint,5,opt,name=server_set,json=serverSet,proto3" json:"server_set,omitempty"`
 	// Allowed values of a string. Empty: any.
 	Values []string `protobuf:"bytes,6,rep,name=values,proto3" json:"values,omitempty"`
-	// What a spec that leaves it out gets, as it would be written in HCL.
+	// Default value, in HCL syntax.
 	Default string `protobuf:"bytes,7,opt,name=default,proto3" json:"default,omitempty"`
-	// Bounds of a number, after the unit; 0: none.
+	// Bounds of a number, after unit conversion. 0: none.
 	Min int64 `protobuf:"varint,8,opt,name=min,proto3" json:"min,omitempty"`
 	Max int64 `protobuf:"varint,9,opt,name=max,proto3" json:"max,omitempty"`
-	// Of a driver's config: it can change while the task runs. Blocks with a label can also
-	// come and go then. What else is asked of the driver's power "update".
+	// For a driver config field: it can change while the task runs, and labelled blocks can be added
+	// and removed. The driver must have the "update" capability.
 	Live          bool `protobuf:"varint,10,opt,name=live,proto3" json:"live,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
