@@ -1,0 +1,38 @@
+package netboot
+
+import (
+	"encoding/binary"
+	"net"
+	"slices"
+
+	"golang.org/x/net/icmp"
+	"golang.org/x/net/ipv6"
+	"golang.org/x/sys/unix"
+)
+
+// advertiseNoRouter sends an IPv6 router advertisement without routes or prefixes to one MAC
+// address. iPXE otherwise waits 15 s for one before it loads its script.
+func advertiseNoRouter(link *net.Interface, to net.HardwareAddr) error {
+	mac := link.HardwareAddr
+	if len(mac) != 6 || len(to) != 6 {
+		return nil
+	}
+	source := net.IP{0: 0xfe, 0x80, 8: mac[0] ^ 2, mac[1], mac[2], 0xff, 0xfe, mac[3], mac[4], mac[5]}
+	advertisement := icmp.Message{Type: ipv6.ICMPTypeRouterAdvertisement, Body: &icmp.RawBody{Data: make([]byte, 12)}}
+	body, err := advertisement.Marshal(icmp.IPv6PseudoHeader(source, net.IPv6linklocalallnodes))
+	if err != nil {
+		return err
+	}
+	const version, hopLimit = 6 << 4, 255
+	header := []byte{version, 0, 0, 0, 0, byte(len(body)), unix.IPPROTO_ICMPV6, hopLimit}
+
+	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	protocol := binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, unix.ETH_P_IPV6))
+	address := &unix.SockaddrLinklayer{Protocol: protocol, Ifindex: link.Index, Halen: 6}
+	copy(address.Addr[:], to)
+	return unix.Sendto(fd, slices.Concat(header, source, net.IPv6linklocalallnodes, body), 0, address)
+}
