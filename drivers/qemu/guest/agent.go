@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/berthd/berth/internal/debs"
 )
 
 // agentPackages are qemu-guest-agent and the libraries that it is linked with.
@@ -32,7 +34,7 @@ func (g *Guest) WithAgent(t testing.TB) *Guest {
 // addAgent writes the guest's initramfs with a second archive behind it: the kernel unpacks both.
 func (g *Guest) addAgent(ctx context.Context, path string) error {
 	packages := filepath.Join(filepath.Dir(g.dir), g.Arch+"-agent-packages")
-	if err := once(packages, func(part string) error { return fetch(ctx, g.Arch, part, agentPackages...) }); err != nil {
+	if err := once(packages, func(part string) error { return debs.Unpack(ctx, g.Arch, part, agentPackages...) }); err != nil {
 		return err
 	}
 	initrd, err := os.ReadFile(g.Initrd)

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+
+	"github.com/berthd/berth/internal/debs"
 )
 
 // Sizes of a bootable disk: one FAT partition that begins where a CD can point to.
@@ -40,14 +42,14 @@ func (g *Guest) Disk(ctx context.Context, path string, commands ...string) error
 func (g *Guest) tools(ctx context.Context) (string, error) {
 	dir := filepath.Join(filepath.Dir(g.dir), g.Arch+"-tools")
 	return dir, once(dir, func(part string) error {
-		if err := fetch(ctx, g.Arch, part, "systemd-boot-efi"); err != nil {
+		if err := debs.Unpack(ctx, g.Arch, part, "systemd-boot-efi"); err != nil {
 			return err
 		}
 		packages := []string{"mtools"}
 		if g.hasBIOS() {
 			packages = append(packages, "syslinux", "syslinux-common")
 		}
-		return fetch(ctx, runtime.GOARCH, part, packages...)
+		return debs.Unpack(ctx, runtime.GOARCH, part, packages...)
 	})
 }
 

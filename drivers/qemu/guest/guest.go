@@ -20,6 +20,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/berthd/berth/internal/debs"
 )
 
 // Greeting is a line that the guest writes to its console when it is up, before it does
@@ -103,7 +105,7 @@ func once(dir string, make func(part string) error) error {
 func (g *Guest) build(ctx context.Context, dir string) error {
 	// Packages are kept: the script changes more often than they do.
 	packages := filepath.Join(filepath.Dir(g.dir), g.Arch+"-packages")
-	err := once(packages, func(part string) error { return fetch(ctx, g.Arch, part, kernels[g.Arch], "busybox-static") })
+	err := once(packages, func(part string) error { return debs.Unpack(ctx, g.Arch, part, kernels[g.Arch], "busybox-static") })
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/berthd/berth/internal/debs"
 )
 
 // WithFiles returns the guest with additional executable files, given as host paths by guest path.
@@ -65,7 +67,7 @@ func (g *Guest) WithFullKernel(t testing.TB, modules ...string) *Guest {
 
 func (g *Guest) fullKernel(ctx context.Context, modules []string) (string, []module, error) {
 	packages := filepath.Join(filepath.Dir(g.dir), g.Arch+"-full-kernel")
-	if err := once(packages, func(part string) error { return fetch(ctx, g.Arch, part, "linux-image-"+g.Arch) }); err != nil {
+	if err := once(packages, func(part string) error { return debs.Unpack(ctx, g.Arch, part, "linux-image-"+g.Arch) }); err != nil {
 		return "", nil, err
 	}
 	found, _ := filepath.Glob(filepath.Join(packages, "boot", "vmlinuz-*"))

@@ -1,0 +1,116 @@
+// Package debs downloads Debian packages and unpacks them into a directory. It uses the host's
+// mirrors and keys with private apt state, so it needs no root, runs no package scripts and works
+// for any architecture. The ramdisk builder and test guests use it.
+package debs
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// Unpack extracts packages below dir, without their dependencies. A kernel metapackage such as
+// linux-image-amd64 stands for the kernel that it depends on.
+func Unpack(ctx context.Context, arch, dir string, packages ...string) error {
+	return With(ctx, arch, dir, func(a *Apt) error { return a.Unpack(ctx, packages...) })
+}
+
+// Apt is a private apt with current package lists.
+type Apt struct {
+	target, work string
+	options      []string
+}
+
+// With calls use with an Apt that unpacks below dir, and then removes the Apt's state.
+func With(ctx context.Context, arch, dir string, use func(*Apt) error) error {
+	dir, err := filepath.Abs(dir)
+	if err != nil {
+		return err
+	}
+	work := filepath.Join(dir, "apt")
+	defer os.RemoveAll(work)
+	for _, d := range []string{"state/lists/partial", "cache/archives/partial"} {
+		if err := os.MkdirAll(filepath.Join(work, d), 0o755); err != nil {
+			return err
+		}
+	}
+	if err := os.WriteFile(filepath.Join(work, "status"), nil, 0o644); err != nil {
+		return err
+	}
+	a := &Apt{target: dir, work: work, options: []string{
+		"-o", "APT::Architecture=" + arch, "-o", "APT::Architectures=" + arch, "-o", "APT::Sandbox::User=",
+		"-o", "Dir::State=" + filepath.Join(work, "state"), "-o", "Dir::State::status=" + filepath.Join(work, "status"),
+		"-o", "Dir::Cache=" + filepath.Join(work, "cache"), "-o", "Acquire::Languages=none", "-q",
+	}}
+	if _, err := a.apt(ctx, "apt-get", "update", "--error-on=any"); err != nil {
+		return err
+	}
+	return use(a)
+}
+
+// Has reports whether a package can be downloaded.
+func (a *Apt) Has(ctx context.Context, name string) bool {
+	out, err := a.apt(ctx, "apt-get", "download", "--print-uris", "--", name)
+	return err == nil && out != ""
+}
+
+// Unpack is like the function Unpack.
+func (a *Apt) Unpack(ctx context.Context, packages ...string) error {
+	packages = slices.Clone(packages)
+	for i, p := range packages {
+		if !strings.HasPrefix(p, "linux-image-") {
+			continue
+		}
+		out, err := a.apt(ctx, "apt-cache", "depends", p)
+		if err != nil {
+			return err
+		}
+		if _, after, ok := strings.Cut(out, "Depends: linux-image-"); ok {
+			version, _, _ := strings.Cut(after, "\n")
+			packages[i] = "linux-image-" + strings.TrimSpace(version)
+		}
+	}
+	if _, err := a.apt(ctx, "apt-get", append([]string{"download", "--"}, packages...)...); err != nil {
+		return err
+	}
+	files, err := filepath.Glob(filepath.Join(a.work, "*.deb"))
+	if err != nil || len(files) != len(packages) {
+		return fmt.Errorf("apt-get downloaded %d of %d packages", len(files), len(packages))
+	}
+	for _, file := range files {
+		if _, err := a.run(ctx, "dpkg", "-x", file, a.target); err != nil {
+			return err
+		}
+		if err := os.Remove(file); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (a *Apt) apt(ctx context.Context, program string, args ...string) (string, error) {
+	return a.run(ctx, program, slices.Concat(a.options, args)...)
+}
+
+// run returns a program's output. An error includes the end of its standard error.
+func (a *Apt) run(ctx context.Context, program string, args ...string) (string, error) {
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Dir, cmd.Env = a.work, append(os.Environ(), "LC_ALL=C")
+	var stdout, stderr bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	err := cmd.Run()
+	if errors.Is(err, exec.ErrNotFound) {
+		return "", fmt.Errorf("%s is not installed", program)
+	}
+	if err != nil {
+		text := strings.TrimSpace(stderr.String())
+		return "", fmt.Errorf("%s: %w: %s", program, err, text[max(0, len(text)-300):])
+	}
+	return stdout.String(), nil
+}
