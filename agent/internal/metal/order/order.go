@@ -76,15 +76,16 @@ type Disk struct {
 	Type string `json:"type"`
 	// Removable is set for USB and other removable media, including a BMC's virtual media.
 	Removable bool `json:"removable,omitempty"`
-	// Labels are the names of the disk's GPT partitions.
-	Labels []string `json:"labels,omitempty"`
+	// Blank is set if the first and last MiB are zero.
+	Blank bool `json:"blank,omitempty"`
 }
 
-// DiskID identifies a disk across boots. It needs a serial number or a WWN, and must match
-// exactly one disk in all fields.
+// DiskID identifies a disk across boots. It must match exactly one disk in all fields.
 type DiskID struct {
 	Serial string `json:"serial,omitempty"`
 	WWN    string `json:"wwn,omitempty"`
+	// Path is the bus address. It is set only for a disk that has neither serial number nor WWN.
+	Path string `json:"path,omitempty"`
 	// Size is in bytes.
 	Size int64 `json:"size"`
 }
@@ -97,6 +98,9 @@ func (d DiskID) String() string {
 	}
 	if d.WWN != "" {
 		parts = append(parts, fmt.Sprintf("WWN %q", d.WWN))
+	}
+	if d.Path != "" {
+		parts = append(parts, fmt.Sprintf("path %q", d.Path))
 	}
 	return strings.Join(append(parts, fmt.Sprintf("%d bytes", d.Size)), ", ")
 }
