@@ -27,7 +27,7 @@ func interpret(t *testing.T, files map[string][]byte) map[string]meaning {
 		t.Skip("needs python3")
 	}
 	dir := guest.Unpacked(t, "cloud-init", "python3-yaml", "python3-jinja2", "python3-markupsafe", "python3-jsonpatch", "python3-json-pointer",
-		"python3-requests", "python3-urllib3", "python3-idna", "python3-certifi", "python3-charset-normalizer", "python3-chardet", "python3-six")
+		"python3-requests", "python3-urllib3", "python3-idna", "python3-certifi", "python3-charset-normalizer", "python3-chardet", "python3-six", "python3-configobj")
 	input, err := json.Marshal(files)
 	if err != nil {
 		t.Fatal(err)

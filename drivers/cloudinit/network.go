@@ -2,9 +2,7 @@ package cloudinit
 
 import (
 	"fmt"
-	"maps"
 	"net/netip"
-	"slices"
 	"strings"
 
 	"github.com/goccy/go-yaml"
@@ -17,12 +15,19 @@ import (
 type network struct {
 	Version   int                 `yaml:"version"`
 	Ethernets map[string]ethernet `yaml:"ethernets"`
+	Bonds     map[string]bond     `yaml:"bonds"`
+	VLANs     map[string]vlan     `yaml:"vlans"`
 }
 
 type ethernet struct {
 	Match struct {
 		MAC string `yaml:"macaddress"`
 	} `yaml:"match"`
+	Addressing addressing `yaml:",inline"`
+}
+
+// addressing holds the settings that every kind of link has.
+type addressing struct {
 	DHCP4       boolean  `yaml:"dhcp4"`
 	DHCP6       boolean  `yaml:"dhcp6"`
 	Addresses   []string `yaml:"addresses"`
@@ -101,13 +106,14 @@ func openstackNetwork(text string) (map[string]any, error) {
 	if err != nil {
 		return nil, cannot(yaml.FormatError(err, false, false))
 	}
+	all, err := n.links()
+	if err != nil {
+		return nil, cannot(err.Error())
+	}
 	links, networks, services := []any{}, []any{}, []any{}
-	for _, name := range slices.Sorted(maps.Keys(n.Ethernets)) {
-		e := n.Ethernets[name]
-		if e.Match.MAC == "" {
-			return nil, cannot(name + " has no match: {macaddress: ...}")
-		}
-		link := map[string]any{"id": name, "type": "phy", "ethernet_mac_address": strings.ToLower(e.Match.MAC)}
+	for _, l := range all {
+		name, link, e := l.name, l.fields, l.addressing
+		link["id"] = name
 		if e.MTU > 0 {
 			link["mtu"] = e.MTU
 		}
@@ -125,7 +131,7 @@ func openstackNetwork(text string) (map[string]any, error) {
 }
 
 // networks returns one entry for each static address and for DHCP of each family.
-func (e *ethernet) networks(link string) ([]any, error) {
+func (e *addressing) networks(link string) ([]any, error) {
 	var list []any
 	first := map[bool]map[string]any{} // by family (true: IPv6); it carries the routes
 	add := func(kind string, six bool) map[string]any {
@@ -169,7 +175,7 @@ func (e *ethernet) networks(link string) ([]any, error) {
 }
 
 // routes are those of one family of addresses.
-func (e *ethernet) routes(six bool) ([]any, error) {
+func (e *addressing) routes(six bool) ([]any, error) {
 	routes := []any{}
 	add := func(to netip.Prefix, via string) {
 		routes = append(routes, map[string]any{"network": to.Addr().String(), "netmask": mask(to.Bits(), to.Addr().BitLen()), "gateway": via})

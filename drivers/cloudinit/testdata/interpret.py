@@ -12,6 +12,7 @@ from cloudinit import handlers, helpers, user_data, util
 from cloudinit.handlers.cloud_config import CloudConfigPartHandler
 from cloudinit.handlers.jinja_template import JinjaTemplatePartHandler
 from cloudinit.handlers.shell_script import ShellScriptPartHandler
+from cloudinit.sources.helpers import openstack
 
 
 class Instance:
@@ -37,6 +38,11 @@ for name, data in json.load(sys.stdin).items():
     blob = base64.b64decode(data)
     if name.endswith("meta-data"):
         results[name] = {"config": util.load_yaml(blob)}
+        continue
+    if name.endswith("network_data.json"):
+        links = json.loads(blob)["links"]
+        macs = {link["ethernet_mac_address"]: link["id"] for link in links if link["type"] == "phy"}
+        results[name] = {"config": openstack.convert_net_json(json.loads(blob), known_macs=macs)}
         continue
     with tempfile.TemporaryDirectory() as directory:
         results[name] = interpret(blob, directory)
