@@ -206,7 +206,13 @@ type Deploy struct {
 	Resume bool `json:"resume,omitempty"`
 	// ConfigDrive is an ISO 9660 image, written to a new partition at the end of the disk.
 	ConfigDrive []byte `json:"config_drive,omitempty"`
+	// Agent adds the ramdisk's own berth binary to that partition, as a tar archive at
+	// MaxConfigDrive. Set it if the machine joins the cluster.
+	Agent bool `json:"agent,omitempty"`
 }
+
+// MaxConfigDrive limits Deploy.ConfigDrive, in bytes.
+const MaxConfigDrive = 8 << 20
 
 // Image identifies the contents of a disk.
 type Image struct {
