@@ -1,4 +1,4 @@
-# A batch job: runs to completion, and is tried again where it fails.
+# A batch job runs to completion and is retried if it fails.
 #
 #   berth job run examples/batch.hcl
 #   berth alloc logs ALLOC

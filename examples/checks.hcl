@@ -1,5 +1,5 @@
-# A web service that is asked how it is: who is not ready gets no traffic, who does not
-# live is started again, and a new version counts as good when its checks pass.
+# A web service with health checks. Readiness checks control traffic and rollouts, and a failing
+# liveness check restarts the task.
 #
 #   go build -o /tmp/hello ./examples/hello
 #   berth job run -var hello=/tmp/hello examples/checks.hcl
@@ -7,25 +7,25 @@
 variable "hello" {
   type        = string
   default     = "/usr/local/bin/hello"
-  description = "Where the program lies on every node (examples/hello)."
+  description = "Path of the examples/hello binary on every node.""
 }
 
 job "checks" {
   group "web" {
     count = 2
 
-    # An instance of a new version is healthy when its readiness checks have passed for 3 s
-    # on end, and unhealthy when that has not come about within a minute.
+    # A new instance is healthy once its readiness checks have passed continuously for 3 s, and
+    # unhealthy if that takes more than a minute.
     update {
       min_healthy_time = "3s"
       healthy_deadline = "1m"
     }
 
-    # Told to stop, it leaves discovery at once and goes on for 2 s more, so that whoever
-    # has just looked it up is still served.
+    # A stopping instance leaves discovery immediately and keeps running for 2 s, to serve
+    # clients that have just resolved it.
     shutdown_delay = "2s"
 
-    # A task that does not live is started again by this policy.
+    # This policy also limits restarts after failed liveness checks.
     restart {
       attempts = 5
       interval = "5m"
@@ -44,14 +44,14 @@ job "checks" {
         node = "${node.name}"
       }
 
-      # Readiness, which is what checks are for unless they say otherwise.
+      # Checks are readiness checks by default.
       check "http" {
         path     = "/healthz"
         interval = "2s"
         timeout  = "1s"
       }
 
-      # Inside the task: exit code 0 is good.
+      # The command runs inside the task and passes with exit code 0.
       check "files" {
         type     = "script"
         task     = "server"
@@ -59,7 +59,7 @@ job "checks" {
         interval = "2s"
       }
 
-      # Liveness: after 3 failures in a row the task is started again.
+      # Liveness: three consecutive failures restart the task.
       check "alive" {
         type         = "tcp"
         on           = "liveness"

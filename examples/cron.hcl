@@ -1,22 +1,22 @@
-# A job that is run by the clock. It runs nothing itself: each time a job of its own is
-# registered, named after this one and the time in UTC, such as report.20261102-030000.
+# A scheduled job. Each run is a child job named after this job and the time in UTC, such as
+# report.20261102-030000.
 #
 #   berth job run examples/cron.hcl
-#   berth job status report             # its next time, and its runs
+#   berth job status report             # show the next run and past runs
 #   berth job periodic force report     # run it now
-#   berth job stop report               # no more of it; -children stops what runs as well
+#   berth job stop report               # stop scheduling; -children also stops active runs
 job "report" {
   type = "batch"
 
   schedule {
-    # Five fields: minute, hour, day, month, weekday. With six, the first is seconds.
-    # "@every 90s" counts from 1970, so that the times are the same whoever leads.
+    # The fields are minute, hour, day, month and weekday, optionally preceded by seconds.
+    # "@every 90s" counts from the Unix epoch, so every server computes the same times.
     cron      = ["0 3 * * 1-5", "*/30 * * * * *"]
     time_zone = "Europe/Berlin"
 
-    overlap  = "skip" # the run before is not over: allow | skip | replace
-    catch_up = "one"  # times missed while there was no server: none | one | all
-    keep     = 5      # runs that are over, for each of well and badly ended ones
+    overlap  = "skip" # if the previous run is still active: allow | skip | replace
+    catch_up = "one"  # runs missed while no server was up: none | one | all
+    keep     = 5      # finished runs to keep, separately for successes and failures
   }
 
   group "report" {

@@ -1,5 +1,5 @@
-# The life of a group: tasks before, beside and after the main one. Each writes a line into
-# a diary that they share; the last one reads it out.
+# Lifecycle hooks: tasks that run before, alongside and after the main task. Each appends to a
+# shared file, which the last task prints.
 #
 #   berth job run examples/lifecycle.hcl
 #   berth alloc logs ALLOC clean
@@ -8,7 +8,7 @@ job "lifecycle" {
   type = "batch"
 
   group "life" {
-    # Before: the main task waits until it has ended well.
+    # Prestart: the main task starts after this one succeeds.
     task "prepare" {
       driver = "exec"
       lifecycle { hook = "prestart" }
@@ -19,7 +19,7 @@ job "lifecycle" {
       }
     }
 
-    # Beside: it has started before the main task does, and is stopped when that has ended.
+    # Sidecar: starts before the main task and is stopped after it exits.
     task "proxy" {
       driver = "exec"
       lifecycle {
@@ -38,10 +38,10 @@ job "lifecycle" {
       }
     }
 
-    # The main task: with its end the group's work is done.
+    # The main task. The allocation finishes when it exits.
     task "work" {
       driver = "exec"
-      leader = true # it is the only one, so this says nothing new here
+      leader = true # redundant here, because it is the only main task
 
       config {
         command = "/bin/sh"
@@ -54,7 +54,7 @@ job "lifecycle" {
       }
     }
 
-    # After the start: once the main task runs.
+    # Poststart: runs once the main task has started.
     task "announce" {
       driver = "exec"
       lifecycle { hook = "poststart" }
@@ -65,7 +65,7 @@ job "lifecycle" {
       }
     }
 
-    # After the end: also when the group was stopped, or failed.
+    # Poststop: runs last, even if the allocation was stopped or failed.
     task "clean" {
       driver = "exec"
       lifecycle { hook = "poststop" }

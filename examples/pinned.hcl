@@ -1,5 +1,5 @@
-# A job that wants cores of its own: a whole physical core with its threads, and memory
-# from the same cell (NUMA node). Berth pins it; nobody else runs there.
+# A job pinned to an exclusive physical core, including its threads, with memory from the same
+# NUMA cell.
 #
 #   berth job run examples/pinned.hcl
 #   berth alloc exec ALLOC grep Cpus_allowed_list /proc/self/status

@@ -1,41 +1,41 @@
-# A web service whose new versions are rolled out: first a canary, which gets no traffic
-# until it is promoted, then one instance after the other. A version that does not become
-# healthy is taken back by itself.
+# A web service with rolling updates. A canary starts first and gets no traffic until it is
+# promoted. Then the instances are replaced one at a time. An unhealthy version is reverted
+# automatically.
 #
 #   go build -o /tmp/hello ./examples/hello
 #   berth job run -var hello=/tmp/hello examples/rollout.hcl
 #
-# A new version, by hand (berth job plan with the same words shows it before it happens):
+# Deploy a new version and promote it (berth job plan with the same arguments previews it):
 #
 #   berth job run -var hello=/tmp/hello -var version=v2 examples/rollout.hcl
-#   berth deployment promote DEPLOYMENT   # as it says when the canary is healthy
+#   berth deployment promote DEPLOYMENT   # once the canary is healthy
 #
-# One that does not work; its canary is never healthy, and the job goes back to the last good one:
+# Deploy a broken version. Its canary never becomes healthy, and the job is reverted:
 #
 #   berth job run -var hello=/tmp/hello -var version=v3 -var broken=true -var patience=10s examples/rollout.hcl
 #
 variable "hello" {
   type        = string
   default     = "/usr/local/bin/hello"
-  description = "Where the program lies on every node (examples/hello)."
+  description = "Path of the examples/hello binary on every node.""
 }
 
 variable "version" {
   type        = string
   default     = "v1"
-  description = "What the program calls itself."
+  description = "Version that the program reports.""
 }
 
 variable "patience" {
   type        = string
   default     = "1m"
-  description = "How long a new instance may take to become healthy."
+  description = "Time limit for a new instance to become healthy.""
 }
 
 variable "broken" {
   type        = bool
   default     = false
-  description = "Whether this version says that it is not well."
+  description = "Whether this version fails its health check.""
 }
 
 job "shop" {
@@ -43,20 +43,20 @@ job "shop" {
     count = 3
 
     update {
-      max_parallel     = "1"          # so many are replaced at a time
-      canary           = "1"          # beside the old ones; "100%" is blue-green
-      promote          = "manual"     # by berth deployment promote; "healthy": by itself
-      min_healthy_time = "1s"         # its checks have passed for so long: it is healthy
-      healthy_deadline = var.patience # they have not by then: it is unhealthy
+      max_parallel     = "1"          # instances replaced at a time
+      canary           = "1"          # in addition to the old instances; "100%" is blue-green
+      promote          = "manual"     # with berth deployment promote; "healthy" is automatic
+      min_healthy_time = "1s"         # checks must pass for this long
+      healthy_deadline = var.patience # an instance that takes longer is unhealthy
 
-      # The roll-out fails with the first unhealthy instance. A longer time gives more of
-      # them a chance: it fails when none has become healthy for so long.
+      # 0 fails the rollout on the first unhealthy instance. With a longer deadline, it fails
+      # when no instance has become healthy for that long.
       progress_deadline = "0s"
-      auto_revert       = true # then back to the newest version that was rolled out well
+      auto_revert       = true # on failure, revert to the last successful version
     }
 
-    # An instance leaves discovery before it is stopped, so that whoever has just looked it
-    # up is still served.
+    # An instance leaves discovery before it stops, so that clients that have just resolved it
+    # are still served.
     shutdown_delay = "2s"
 
     spread {

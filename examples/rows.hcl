@@ -1,9 +1,9 @@
-# A job for each row of a table: the columns are the spec's variables.
+# One job per row of a table whose columns are the spec's variables.
 #
 #   berth job run examples/rows.hcl -rows examples/rows.csv
 #   berth job status
 #
-# Every row is checked before the first one is submitted; at the end there is a result for each.
+# All rows are validated before any is submitted, and each gets its own result.
 
 variable "name" { default = "one" }
 
@@ -12,7 +12,7 @@ variable "count" { default = 1 }
 variable "memory" { default = "32MiB" }
 
 job {
-  # A label is fixed; a name that depends on a variable is written inside.
+  # Labels are constant, so a computed name is set as an attribute.
   name = "worker-${var.name}"
 
   group "worker" {

@@ -1,29 +1,29 @@
-# Instances with an identity: three of them, 0, 1 and 2, each with a directory of its own.
+# Three stateful instances with the indexes 0, 1 and 2, each with a persistent directory.
 #
 #   berth job run examples/stateful.hcl
 #
-# Each counts how often it was started, in alloc/data, which stays with its index:
+# Each counts its starts in alloc/data, which follows its index:
 #
 #   berth alloc logs ALLOC
 #
-# They start one after the other, and are updated and moved from the last to the first. There
-# are never two of one index. Try: berth node drain NODE, berth job scale ledger 2.
+# They start in order, and are updated and moved in reverse order. Each index has at most one
+# instance. Try berth node drain NODE, or berth job scale ledger 2.
 job "ledger" {
   group "member" {
     count = 3
 
     stateful {
-      order       = "ordered" # 0 first, each when the one before runs; "parallel": all at once
-      sticky_disk = true      # alloc/data goes with the index, to another node too
+      order       = "ordered" # each starts after the previous one; or "parallel"
+      sticky_disk = true      # alloc/data follows the index, also to another node
     }
 
-    # When its node loses touch, its agent stops it after a minute. The servers place the
-    # successor when that is over; without stop_after they wait for the node to come back.
+    # A disconnected agent stops the instance after a minute, and the servers then place a
+    # replacement. Without stop_after, they wait for the node to return.
     on_disconnect {
       stop_after = "1m"
     }
 
-    # A drain moves one at a time.
+    # A drain moves one instance at a time.
     disruption {
       max_unavailable = "1"
     }

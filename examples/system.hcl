@@ -1,4 +1,4 @@
-# A system job: one instance on every node, now and on those that join later.
+# A system job runs one instance on every node, including nodes that join later.
 #
 #   berth job run examples/system.hcl
 #

@@ -1,9 +1,9 @@
-# Files made of what the agent knows: the node, the instances of a service, a variable. They
-# are rendered anew when that changes, and the task is told.
+# Templates that read the node, a service and a variable. When an input changes, the agent
+# renders the file again and notifies the task.
 #
 #   berth job run examples/template.hcl
 #   berth alloc logs ALLOC            (of the group "reader")
-#   berth var put greeting name=Ada   (the reader reads its file again)
+#   berth var put greeting name=Ada   (the reader reloads its file)
 #
 job "template" {
   group "web" {
@@ -21,7 +21,7 @@ job "template" {
     task "web" {
       driver = "exec"
 
-      # Without a checksum there would be a warning: whatever is there then would be run.
+      # An artifact without a checksum causes a warning, because its content is not verified.
       #
       #   artifact {
       #     source   = "https://example.com/site-1.2.tar.gz"
@@ -39,7 +39,7 @@ job "template" {
     task "reader" {
       driver = "exec"
 
-      # It waits until an instance is ready, and is written again when another one comes.
+      # The task waits for a ready instance. The file is updated when the instances change.
       template {
         destination   = "backends.conf"
         change_mode   = "signal"
@@ -53,8 +53,8 @@ job "template" {
         TEMPLATE
       }
 
-      # A variable that need not be there. Its lines become environment variables; they only
-      # change with a restart.
+      # An optional variable. The rendered lines become environment variables, which change only
+      # on a restart.
       template {
         destination = "${BERTH_SECRETS_DIR}/env"
         env         = true

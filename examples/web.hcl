@@ -1,4 +1,4 @@
-# A web service: three instances on different nodes, each on a port that Berth chooses.
+# A web service with three instances on different nodes, each on a dynamic port.
 #
 #   go build -o /tmp/hello ./examples/hello
 #   berth job run -var hello=/tmp/hello examples/web.hcl
@@ -6,7 +6,7 @@
 variable "hello" {
   type        = string
   default     = "/usr/local/bin/hello"
-  description = "Where the program lies on every node (examples/hello)."
+  description = "Path of the examples/hello binary on every node.""
 }
 
 job "web" {

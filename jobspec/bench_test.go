@@ -2,7 +2,7 @@ package jobspec
 
 import "testing"
 
-// What a server does to every job that it is sent.
+// This measures the work that a server does for every submitted job.
 func BenchmarkValidateAndCanonicalize(b *testing.B) {
 	job, err := Parse([]byte(Example("")), Options{})
 	if err != nil {

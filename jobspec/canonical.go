@@ -9,26 +9,25 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// absent are the blocks whose absence says something: they are not filled in.
-var absent = map[protoreflect.FullName]bool{
-	"berth.v1.Task.restart":  true, // the group's
+// optionalBlocks lists the blocks that get no defaults, because their absence has a meaning.
+var optionalBlocks = map[protoreflect.FullName]bool{
+	"berth.v1.Task.restart":  true, // inherit from the group
 	"berth.v1.Group.network": true, // no ports
 	"berth.v1.Network.dns":   true, // the node's settings
 
-	"berth.v1.Job.update":       true, // a quarter at a time, and no deployment
-	"berth.v1.Group.update":     true, // the job's
-	"berth.v1.Job.schedule":     true, // it is run when it is submitted
-	"berth.v1.Job.parameters":   true, // likewise
-	"berth.v1.Group.stateful":   true, // any instance is as good as another
+	"berth.v1.Job.update":       true, // replace a quarter at a time, without a deployment
+	"berth.v1.Group.update":     true, // inherit from the job
+	"berth.v1.Job.schedule":     true, // run on submission
+	"berth.v1.Job.parameters":   true, // run on submission
+	"berth.v1.Group.stateful":   true, // instances are interchangeable
 	"berth.v1.Group.scaling":    true, // no bounds
-	"berth.v1.Group.disruption": true, // all to preemption, a quarter at a time to a drain
-	"berth.v1.Task.lifecycle":   true, // it is a main task
+	"berth.v1.Group.disruption": true, // preemption may take all, a drain a quarter at a time
+	"berth.v1.Task.lifecycle":   true, // a main task
 	"berth.v1.Task.identity":    true, // no token
 }
 
-// Canonicalize gives a copy of a valid job with every default filled in, and every other
-// spelling replaced by the one that is kept: what is stored, compared and scheduled. It
-// is idempotent, and a canonical job is valid.
+// Canonicalize returns a copy of a valid job with defaults applied and aliases resolved. This form
+// is stored, compared and scheduled. Canonicalize is idempotent, and its result is valid.
 func Canonicalize(job *berthv1.Job) *berthv1.Job {
 	written := job
 	job = proto.CloneOf(job)
@@ -42,7 +41,7 @@ func Canonicalize(job *berthv1.Job) *berthv1.Job {
 	fill(schema.Of(job.ProtoReflect().Descriptor()), job.ProtoReflect())
 	for i, g := range job.GetGroups() {
 		if everyNode(job.GetType()) {
-			// They run once on every node, and are not moved elsewhere.
+			// One instance runs on every node and is never rescheduled.
 			g.Count, g.Reschedule = nil, nil
 		} else {
 			fillReschedule(job.GetType(), g.GetReschedule())
@@ -65,7 +64,7 @@ func Canonicalize(job *berthv1.Job) *berthv1.Job {
 				t.KillSignal = ""
 			}
 			if t.GetResources().GetCores() > 0 {
-				t.Resources.CpuMilli = 0 // the default is for shared cores
+				t.Resources.CpuMilli = 0 // the default applies only to shared cores
 			}
 			if r := t.GetRestart(); r != nil {
 				r.MaxDelay = longer(r.MaxDelay, r.Delay)
@@ -76,7 +75,7 @@ func Canonicalize(job *berthv1.Job) *berthv1.Job {
 	return job
 }
 
-// fill sets what a message leaves out, and goes into all that it holds.
+// fill applies defaults and resolves aliases in msg, recursively.
 func fill(m *schema.Message, msg protoreflect.Message) {
 	for _, f := range m.Fields {
 		switch {
@@ -88,7 +87,7 @@ func fill(m *schema.Message, msg protoreflect.Message) {
 			for i := range list.Len() {
 				fill(f.Message(), list.Get(i).Message())
 			}
-		case msg.Has(f.Desc) || !absent[f.Desc.FullName()]:
+		case msg.Has(f.Desc) || !optionalBlocks[f.Desc.FullName()]:
 			fill(f.Message(), msg.Mutable(f.Desc).Message())
 		}
 	}
@@ -126,7 +125,7 @@ func fillScalar(msg protoreflect.Message, f *schema.Field) {
 	list.Truncate(n)
 }
 
-// setCopy sets the default; messages and lists are copied, since values of the schema
+// setCopy sets a field to its default. Messages and lists are copied, because the schema's values
 // are shared.
 func setCopy(msg protoreflect.Message, f *schema.Field) {
 	switch {
@@ -142,8 +141,7 @@ func setCopy(msg protoreflect.Message, f *schema.Field) {
 	}
 }
 
-// longer gives the longer of two: a first delay above the default for the longest one
-// is the longest.
+// longer returns the longer duration. It raises a default max_delay to the initial delay.
 func longer(a, b *durationpb.Duration) *durationpb.Duration {
 	if b.AsDuration() > a.AsDuration() {
 		return proto.CloneOf(b)
@@ -151,12 +149,11 @@ func longer(a, b *durationpb.Duration) *durationpb.Duration {
 	return a
 }
 
-// batchAttempts is how often a batch job is rescheduled within the interval (of a day)
-// when it does not say.
+// batchAttempts is the default number of times that a batch job is rescheduled per interval.
 const batchAttempts = 1
 
-// fillReschedule fills in what depends on the kind of job: services are replaced as
-// long as it takes, batch jobs once.
+// fillReschedule applies the defaults that depend on the job type: services are rescheduled
+// without limit, batch jobs once.
 func fillReschedule(t berthv1.Job_Type, p *berthv1.ReschedulePolicy) {
 	if p.Unlimited == nil {
 		p.Unlimited = proto.Bool(t == berthv1.Job_service && p.Attempts == nil)
@@ -166,10 +163,10 @@ func fillReschedule(t berthv1.Job_Type, p *berthv1.ReschedulePolicy) {
 	}
 }
 
-// normalizeConfig brings the config of a known driver into its canonical form: the
-// fields' own names and units.
+// normalizeConfig rewrites a known driver's config with proto field names and units. Other configs
+// are left unchanged.
 func normalizeConfig(t *berthv1.Task) {
 	if config := configOf(t); config != nil && t.GetConfig() != nil {
 		t.Config = structOf(config.ProtoReflect())
-	} // else it is left as it is
+	}
 }

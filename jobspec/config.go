@@ -23,8 +23,8 @@ func newConfig(driver string) protoreflect.Message {
 	return nil
 }
 
-// configOf is a task's config as its driver's message; nil where that is not known or the
-// config does not fit it.
+// configOf decodes a task's config into its driver's message. It returns nil if the driver is
+// unknown or the config is invalid.
 func configOf(t *berthv1.Task) protoreflect.ProtoMessage {
 	config := newConfig(t.GetDriver())
 	if config == nil {
@@ -41,7 +41,7 @@ func configOf(t *berthv1.Task) protoreflect.ProtoMessage {
 // taskConfig is the field that holds a driver's config.
 const taskConfig protoreflect.FullName = "berth.v1.Task.config"
 
-// configFor makes an empty message for a Free field of msg; nil: free-form.
+// configFor returns an empty message for a Free field of msg, or nil if the field has no schema.
 func configFor(msg protoreflect.Message, f *schema.Field) protoreflect.Message {
 	if task, ok := msg.Interface().(*berthv1.Task); ok && f.Is(taskConfig) {
 		return newConfig(task.GetDriver())
@@ -57,8 +57,8 @@ func configName(msg protoreflect.Message) string {
 	return "config"
 }
 
-// free decodes a Free field: by the driver's schema when it is known, otherwise as it
-// stands, blocks becoming objects.
+// free decodes a Free field with the driver's schema if it is known. Otherwise the content is kept
+// as is, with blocks as objects.
 func (d *decoder) free(msg protoreflect.Message, f *schema.Field, member *tree.Member, path string) {
 	switch member.Value.Kind {
 	case tree.Invalid:
@@ -80,14 +80,13 @@ func (d *decoder) free(msg protoreflect.Message, f *schema.Field, member *tree.M
 		msg.Set(f.Desc, protoreflect.ValueOfMessage(s.ProtoReflect()))
 		return
 	}
-	// Keys of a known driver's config were written as HCL writes them or as the API
-	// does; in HCL the values of an attribute are an object all the same.
+	// A known driver's config may use HCL or API field names.
 	d.message(config, member.Value, path, configName(msg))
 	msg.Set(f.Desc, protoreflect.ValueOfMessage(structOf(config).ProtoReflect()))
 }
 
-// structOf is a driver's config as the Struct that tasks carry: what protojson makes of
-// it under the fields' own names.
+// structOf converts a driver's config to the Struct stored in a task. The result equals its
+// protojson encoding with proto field names.
 func structOf(m protoreflect.Message) *structpb.Struct {
 	s := &structpb.Struct{Fields: map[string]*structpb.Value{}}
 	for fd, v := range m.Range {
@@ -124,7 +123,7 @@ func valueOf(fd protoreflect.FieldDescriptor, v protoreflect.Value) *structpb.Va
 		return structpb.NewNumberValue(float64(x))
 	case float64:
 		return structpb.NewNumberValue(x)
-	case int64, uint64: // beyond what a JSON number holds
+	case int64, uint64: // too large for a JSON number
 		return structpb.NewStringValue(fmt.Sprint(x))
 	case protoreflect.EnumNumber:
 		if ev := fd.Enum().Values().ByNumber(x); ev != nil {
@@ -139,7 +138,7 @@ func valueOf(fd protoreflect.FieldDescriptor, v protoreflect.Value) *structpb.Va
 	return structpb.NewNullValue()
 }
 
-// durationJSON is a duration as protojson writes it: seconds, with 0, 3, 6 or 9 decimals.
+// durationJSON formats a duration like protojson: seconds with 0, 3, 6 or 9 decimals.
 func durationJSON(d *durationpb.Duration) string {
 	text := fmt.Sprintf("%d.%09d", d.GetSeconds(), d.GetNanos())
 	for range 3 {
@@ -148,8 +147,8 @@ func durationJSON(d *durationpb.Duration) string {
 	return strings.TrimSuffix(text, ".") + "s"
 }
 
-// object makes a free-form Struct. A block is an object under its name, and under its
-// labels inside that; blocks of one name that take no label are a list.
+// object builds a Struct without a schema. A block becomes an object, nested under its name and
+// labels. Repeated unlabelled blocks become a list.
 func (d *decoder) object(n *tree.Node, path string) *structpb.Struct {
 	s := &structpb.Struct{Fields: map[string]*structpb.Value{}}
 	blocks := map[string]int{}
@@ -161,7 +160,7 @@ func (d *decoder) object(n *tree.Node, path string) *structpb.Struct {
 			continue
 		}
 		if _, ok := s.Fields[m.Name]; ok {
-			d.fail(m.Pos, at, "", "%s is given twice", m.Name)
+			d.fail(m.Pos, at, "", "%s is set twice", m.Name)
 			continue
 		}
 		s.Fields[m.Name] = d.value(m.Value, at)
@@ -169,7 +168,7 @@ func (d *decoder) object(n *tree.Node, path string) *structpb.Struct {
 	return s
 }
 
-// nested adds a block to a free-form object; blocks counts those without a label.
+// nested adds a block to a Struct without a schema. blocks counts the unlabelled blocks by name.
 func (d *decoder) nested(s *structpb.Struct, m *tree.Member, path string, blocks map[string]int) {
 	body := structpb.NewStructValue(d.object(m.Value, path))
 	name := m.Name
@@ -179,7 +178,7 @@ func (d *decoder) nested(s *structpb.Struct, m *tree.Member, path string, blocks
 		}
 		inner := s.Fields[name].GetStructValue()
 		if inner == nil || blocks[name] > 0 {
-			d.fail(label.Pos, path, "", "%s is given with and without a label", m.Name)
+			d.fail(label.Pos, path, "", "%s appears both with and without a label", m.Name)
 			return
 		}
 		s, name, blocks = inner, label.Text, map[string]int{}
@@ -189,14 +188,14 @@ func (d *decoder) nested(s *structpb.Struct, m *tree.Member, path string, blocks
 	case before == nil:
 		s.Fields[name] = body
 	case len(m.Labels) > 0:
-		d.fail(m.Pos, path, "", "%s %q is given twice", m.Name, name)
+		d.fail(m.Pos, path, "", "duplicate %s %q", m.Name, name)
 		return
 	case blocks[name] == 1:
 		s.Fields[name] = structpb.NewListValue(&structpb.ListValue{Values: []*structpb.Value{before, body}})
 	case blocks[name] > 1:
 		before.GetListValue().Values = append(before.GetListValue().Values, body)
 	default:
-		d.fail(m.Pos, path, "", "%s is given twice", m.Name)
+		d.fail(m.Pos, path, "", "%s is set twice", m.Name)
 		return
 	}
 	blocks[name]++
@@ -229,7 +228,7 @@ func (d *decoder) value(n *tree.Node, path string) *structpb.Value {
 	return structpb.NewNullValue()
 }
 
-// nodeOf is a Struct's value as a tree.
+// nodeOf converts a Struct value to a tree.
 func nodeOf(v *structpb.Value) *tree.Node {
 	switch k := v.GetKind().(type) {
 	case *structpb.Value_BoolValue:
@@ -250,7 +249,7 @@ func nodeOf(v *structpb.Value) *tree.Node {
 	return &tree.Node{Kind: tree.Null}
 }
 
-// objectOf is a Struct as a tree, its keys in order.
+// objectOf converts a Struct to a tree with sorted keys.
 func objectOf(s *structpb.Struct) *tree.Node {
 	n := &tree.Node{Kind: tree.Object}
 	for _, key := range sortedKeys(s.GetFields()) {

@@ -9,17 +9,17 @@ import (
 	"github.com/berthd/berth/jobspec/internal/tree"
 )
 
-// decoder is the walker: it makes a message of a tree by the schema, and says of
-// everything that does not fit what it is and where. It looks at shapes and types only;
-// the checker, which sees messages from everywhere, looks at values.
+// decoder converts a tree to a message according to the schema, and reports each mismatch with its
+// position. It checks only structure and types. Values are left to checker, which also sees jobs
+// from the API.
 type decoder struct {
 	found *findings
-	// hcl: names are those of HCL alone, blocks are blocks, and what the servers set is
-	// an error. Otherwise fields may have their own names, and what the servers set is
-	// passed over: what the API writes is a spec.
+	// hcl requires HCL names and block syntax, and rejects fields that servers set. Otherwise
+	// proto names are accepted too and server-set fields are ignored, so that API output is a
+	// valid spec.
 	hcl    bool
 	places places
-	// bad holds the paths that were complained about, so that it is done once.
+	// bad holds the paths that have an error, so that each is reported once.
 	bad map[string]bool
 }
 
@@ -32,8 +32,8 @@ func (d *decoder) fail(pos tree.Pos, path, hint, format string, args ...any) {
 	d.found.add(pos, path, hint, format, args...)
 }
 
-// message fills msg from an object or a block's body. where names it in errors:
-// resources, task "server".
+// message fills msg from an object or block body. where names it in errors, for example `task
+// "server"`.
 func (d *decoder) message(msg protoreflect.Message, node *tree.Node, path, where string) {
 	if node.Kind == tree.Invalid {
 		d.bad[path] = true
@@ -51,16 +51,16 @@ func (d *decoder) message(msg protoreflect.Message, node *tree.Node, path, where
 		fieldPath := join(path, string(f.Desc.Name()))
 		if f.Options.GetServerSet() {
 			if d.hcl {
-				d.fail(member.Pos, fieldPath, "leave it out", "%s is set by the servers, not by a spec", f.Name)
+				d.fail(member.Pos, fieldPath, "remove it", "%s is set by the servers and cannot appear in a spec", f.Name)
 			}
 			continue
 		}
 		if node.Body && f == m.Label && msg.Has(f.Desc) {
-			d.fail(member.Pos, fieldPath, "", "%s is the label of %s: write it in front of the brace", f.Name, where)
+			d.fail(member.Pos, fieldPath, "", "%s is the label of %s; write it before the brace", f.Name, where)
 			continue
 		}
 		if seen[f] && !(f.Kind == schema.Block && f.List) {
-			d.fail(member.Pos, fieldPath, "", "%s is given twice in %s", member.Name, where)
+			d.fail(member.Pos, fieldPath, "", "%s is set twice in %s", member.Name, where)
 			continue
 		}
 		if _, ok := d.places[fieldPath]; !ok {
@@ -68,7 +68,7 @@ func (d *decoder) message(msg protoreflect.Message, node *tree.Node, path, where
 		}
 		seen[f] = true
 		if f.Kind == schema.Free {
-			// What it may hold depends on its siblings.
+			// Its schema depends on sibling fields, so it is decoded last.
 			free = append(free, func() { d.free(msg, f, member, fieldPath) })
 			continue
 		}
@@ -79,7 +79,7 @@ func (d *decoder) message(msg protoreflect.Message, node *tree.Node, path, where
 	}
 }
 
-// unknown complains about a name that the schema does not have.
+// unknown reports a name that is not in the schema.
 func (d *decoder) unknown(m *schema.Message, member *tree.Member, path, where string) {
 	what := "attribute"
 	if member.Block {
@@ -105,7 +105,7 @@ func (d *decoder) field(msg protoreflect.Message, f *schema.Field, member *tree.
 		return
 	}
 	if value.Kind == tree.Null {
-		return // as if it were not there
+		return // null means unset
 	}
 	if f.Kind != schema.Block && len(member.Labels) > 0 {
 		d.fail(member.Labels[0].Pos, path, "", "%s takes no label", f.Name)
@@ -147,13 +147,13 @@ func (d *decoder) field(msg protoreflect.Message, f *schema.Field, member *tree.
 
 func (d *decoder) isObject(n *tree.Node, path, name string) bool {
 	if n.Kind != tree.Object {
-		d.fail(n.Pos, path, "", "%s wants an object, not %s", name, n.Kind)
+		d.fail(n.Pos, path, "", "%s must be an object, not %s", name, n.Kind)
 		return false
 	}
 	return true
 }
 
-// scalar decodes one value and gives it to set.
+// scalar decodes one value and passes it to set.
 func (d *decoder) scalar(f *schema.Field, n *tree.Node, member *tree.Member, path string, set func(protoreflect.Value)) {
 	own := member.Name == string(f.Desc.Name()) && member.Name != f.Name
 	v, err := f.FromNode(n, own)
@@ -166,7 +166,7 @@ func (d *decoder) scalar(f *schema.Field, n *tree.Node, member *tree.Member, pat
 		return
 	}
 	if f.Default.IsValid() && !f.Desc.HasPresence() && isZero(v) && !f.List {
-		d.fail(n.Pos, path, "leave it out for the default, "+f.Options.GetDefault(), "%s cannot be %s", member.Name, zeroText(n))
+		d.fail(n.Pos, path, "omit it to use the default, "+f.Options.GetDefault(), "%s cannot be %s", member.Name, zeroText(n))
 		return
 	}
 	set(v)
@@ -201,7 +201,7 @@ func (d *decoder) scalars(msg protoreflect.Message, f *schema.Field, member *tre
 		if member.Value.Kind == tree.String {
 			hint = fmt.Sprintf("write [%q]", member.Value.Text)
 		}
-		d.fail(member.Value.Pos, path, hint, "%s wants a list, not %s", member.Name, member.Value.Kind)
+		d.fail(member.Value.Pos, path, hint, "%s must be a list, not %s", member.Name, member.Value.Kind)
 		return
 	}
 	list := msg.Mutable(f.Desc).List()
@@ -225,13 +225,13 @@ func (d *decoder) stringMap(msg protoreflect.Message, f *schema.Field, n *tree.N
 		key := protoreflect.ValueOfString(m.Name).MapKey()
 		switch {
 		case out.Has(key):
-			d.fail(m.Pos, keyPath, "", "%s is given twice in %s", m.Name, f.Name)
+			d.fail(m.Pos, keyPath, "", "%s is set twice in %s", m.Name, f.Name)
 		case m.Value.Kind == tree.Invalid:
 			d.bad[keyPath] = true
 		case m.Value.Kind == tree.String, m.Value.Kind == tree.Number, m.Value.Kind == tree.Bool:
 			out.Set(key, protoreflect.ValueOfString(m.Value.Text))
 		default:
-			d.fail(m.Value.Pos, keyPath, "", "%s in %s wants a string, not %s", m.Name, f.Name, m.Value.Kind)
+			d.fail(m.Value.Pos, keyPath, "", "%s in %s must be a string, not %s", m.Name, f.Name, m.Value.Kind)
 		}
 	}
 }

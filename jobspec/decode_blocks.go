@@ -9,8 +9,8 @@ import (
 	"github.com/berthd/berth/jobspec/internal/tree"
 )
 
-// blocks decodes what may be there several times: an HCL block is one of them; JSON and
-// YAML have a list of objects, an object whose keys are the labels, or one object.
+// blocks decodes a repeated message field. An HCL block is one element. JSON and YAML use a list
+// of objects, an object keyed by label, or a single object.
 func (d *decoder) blocks(msg protoreflect.Message, f *schema.Field, member *tree.Member, path string) {
 	m := f.Message()
 	value := member.Value
@@ -22,7 +22,7 @@ func (d *decoder) blocks(msg protoreflect.Message, f *schema.Field, member *tree
 			d.element(msg, f, nil, item, item.Pos, path)
 		}
 	case value.Kind != tree.Object:
-		d.fail(value.Pos, path, "", "%s wants a list of objects, not %s", member.Name, value.Kind)
+		d.fail(value.Pos, path, "", "%s must be a list of objects, not %s", member.Name, value.Kind)
 	case m.Label == nil:
 		d.element(msg, f, nil, value, value.Pos, path)
 	default:
@@ -47,7 +47,7 @@ func (d *decoder) hclBlock(msg protoreflect.Message, f *schema.Field, member *tr
 	case m.Label == nil:
 		d.element(msg, f, nil, member.Value, member.Pos, path)
 	case len(member.Labels) == 0:
-		d.fail(member.Pos, path, fmt.Sprintf(`write %s "..." { ... }`, f.Name), "%s needs a label: its %s", f.Name, m.Label.Name)
+		d.fail(member.Pos, path, fmt.Sprintf(`write %s "..." { ... }`, f.Name), "%s needs its %s as a label", f.Name, m.Label.Name)
 	case len(member.Labels) > 1:
 		d.fail(member.Labels[1].Pos, path, "", "%s takes one label", f.Name)
 	default:
@@ -55,7 +55,7 @@ func (d *decoder) hclBlock(msg protoreflect.Message, f *schema.Field, member *tr
 	}
 }
 
-// element decodes one of a list of messages and appends it.
+// element decodes one element of a repeated message field and appends it.
 func (d *decoder) element(msg protoreflect.Message, f *schema.Field, label *tree.Label, n *tree.Node, pos tree.Pos, path string) {
 	if n.Kind == tree.Invalid {
 		d.bad[path] = true
@@ -67,15 +67,15 @@ func (d *decoder) element(msg protoreflect.Message, f *schema.Field, label *tree
 	if n.Kind != tree.Object {
 		hint := ""
 		if f.Message().Label != nil {
-			hint = fmt.Sprintf("the keys of %s are labels, their values objects", f.Name)
+			hint = fmt.Sprintf("the keys of %s are labels, and their values are objects", f.Name)
 		}
-		d.fail(n.Pos, path, hint, "%s wants an object, not %s", f.Name, n.Kind)
+		d.fail(n.Pos, path, hint, "%s must be an object, not %s", f.Name, n.Kind)
 		return
 	}
 	m := f.Message()
 	list := msg.Mutable(f.Desc).List()
 	if list.Len() >= MaxElements {
-		d.fail(pos, path, "", "more than %d of %s", MaxElements, f.Name)
+		d.fail(pos, path, "", "more than %d %s blocks", MaxElements, f.Name)
 		return
 	}
 	element := list.AppendMutable().Message()
@@ -86,7 +86,7 @@ func (d *decoder) element(msg protoreflect.Message, f *schema.Field, label *tree
 	labelPath := fmt.Sprintf("%s[%d]", path, list.Len()-1)
 	if label != nil {
 		if inside := d.labelMember(m, n); inside != nil && inside.Text != label.Text {
-			d.fail(inside.Pos, labelPath, "leave one of them out", "%s is %q by its key and %q inside", f.Name, label.Text, inside.Text)
+			d.fail(inside.Pos, labelPath, "remove one of them", "%s has the key %q but the name %q", f.Name, label.Text, inside.Text)
 		}
 		own := n.Get(m.Label.Name) == nil && n.Get(string(m.Label.Desc.Name())) != nil
 		v, err := m.Label.FromNode(tree.Str(label.Text), own)
@@ -99,7 +99,7 @@ func (d *decoder) element(msg protoreflect.Message, f *schema.Field, label *tree
 	}
 	elementPath := labelPath
 	if text := labelOf(m, element); isKey(text) {
-		// As elementKeys: the first of a label is named by it.
+		// As in elementKeys, the first element with a label is keyed by that label.
 		if named := path + "[" + text + "]"; !d.has(named) {
 			elementPath = named
 		}

@@ -13,9 +13,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Diff tells what is different between two jobs, in the order of the schema; nil stands
-// for no job. What the servers set is passed over, and of what was added or removed as a
-// whole, what it has by default. Compare canonical jobs, or defaults will show.
+// Diff returns the differences between two jobs in schema order. Either job may be nil. It ignores
+// fields that servers set, and omits default values inside blocks that were added or removed.
+// Compare canonical jobs, or defaults appear as differences.
 func Diff(before, after *berthv1.Job) []*berthv1.FieldDiff {
 	if before == nil {
 		before = &berthv1.Job{}
@@ -30,11 +30,10 @@ func Diff(before, after *berthv1.Job) []*berthv1.FieldDiff {
 
 type differ struct {
 	diffs []*berthv1.FieldDiff
-	// whole: all that is being looked at was added or removed. What is as it would be by
-	// default is not told then.
+	// whole is set inside a block that was added or removed, where default values are omitted.
 	whole bool
-	// live: what is being looked at can change while a task runs. lives has that of each diff, but
-	// for those of what is in a block that came or went.
+	// live is set while the current field can change in a running task. lives records it for each
+	// diff, except those inside an added or removed block.
 	live  bool
 	lives map[*berthv1.FieldDiff]bool
 }
@@ -89,7 +88,7 @@ func (d *differ) message(a, b protoreflect.Message, path string) {
 	}
 }
 
-// either is a message, or nil when it is not there.
+// either returns the message, or nil if it is unset.
 func either(v protoreflect.Value, set bool) protoreflect.Message {
 	if !set {
 		return nil
@@ -97,7 +96,7 @@ func either(v protoreflect.Value, set bool) protoreflect.Message {
 	return v.Message()
 }
 
-// scalarText is a value, or a list of them, as people write it; "" when it is not there.
+// scalarText formats a value or list in spec notation. It returns "" if the field is unset.
 func scalarText(f *schema.Field, v protoreflect.Value, set bool) string {
 	if !set {
 		return ""
@@ -132,7 +131,7 @@ func (d *differ) entries(a, b protoreflect.Map, path string) {
 	}
 }
 
-// labelled compares lists of named things: what has the same name is the same thing.
+// labelled compares lists of labelled blocks, matching them by label.
 func (d *differ) labelled(m *schema.Message, a, b protoreflect.List, path string) {
 	live := d.live
 	old := map[string]protoreflect.Message{}
@@ -155,8 +154,8 @@ func (d *differ) labelled(m *schema.Message, a, b protoreflect.List, path string
 	}
 }
 
-// unlabelled compares lists of things without a name: those that are equal are the same,
-// the others are matched in their order.
+// unlabelled compares lists of unlabelled blocks. Equal blocks are matched first, and the rest in
+// order.
 func (d *differ) unlabelled(a, b protoreflect.List, path string) {
 	used := make([]bool, b.Len())
 	var rest []int
@@ -192,8 +191,8 @@ func findEqual(m protoreflect.Message, list protoreflect.List, used []bool) int 
 	return -1
 }
 
-// element compares two of a list; nil: there is none on that side. The thing itself is
-// told, and then what is in it.
+// element compares two list elements, either of which may be nil. It reports the element itself
+// before its fields.
 func (d *differ) element(a, b protoreflect.Message, path string) {
 	defer func(before bool) { d.whole = before }(d.whole)
 	switch {
@@ -230,7 +229,7 @@ func (d *differ) free(a, b *structpb.Struct, path string) {
 	}
 }
 
-// valueText is a free value on one line, as JSON; "" where there is none.
+// valueText formats a value without a schema as one line of JSON, or "" if it is unset.
 func valueText(v *structpb.Value) string {
 	if v == nil {
 		return ""

@@ -12,7 +12,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// TestDiff runs testdata/diff: two jobs, and what Diff says of their canonical forms.
+// TestDiff runs testdata/diff. Each file has two jobs and the expected diff of their canonical
+// forms.
 func TestDiff(t *testing.T) {
 	names, _ := filepath.Glob("testdata/diff/*.txtar")
 	for _, name := range names {
@@ -27,7 +28,7 @@ func TestDiff(t *testing.T) {
 				t.Fatal(err)
 			}
 			job = Canonicalize(job)
-			job.Version = uint64(len(jobs)) // set by the servers: no difference
+			job.Version = uint64(len(jobs)) // set by the servers, so Diff must ignore it
 			jobs = append(jobs, job)
 		}
 		var b strings.Builder

@@ -7,8 +7,7 @@ import (
 	"testing"
 )
 
-// Every job in a fenced block of docs/scheduling.md is read without an error or a warning,
-// and formatted.
+// Every job in docs/scheduling.md must be formatted and parse without errors or warnings.
 func TestGuideSpecs(t *testing.T) {
 	name := filepath.Join("..", "docs", "scheduling.md")
 	text, err := os.ReadFile(name)
@@ -31,6 +30,6 @@ func TestGuideSpecs(t *testing.T) {
 		}
 	}
 	if len(blocks) == 0 {
-		t.Error("no specs in it")
+		t.Error("the page contains no specs")
 	}
 }

@@ -37,5 +37,5 @@ type decodedTask struct {
 // driverRules maps driver names to their rules.
 var driverRules = map[string]configRules{
 	"container": {check: (*checker).container, ownKillSignal: true},
-	"qemu":      {check: (*checker).machine, expand: expandVM, obstacle: vmObstacle, insteadOfVolumes: "add a disk block to the VM's config", defaults: vmDefaults, warnings: vmWarnings, noTaskDirs: true},
+	"qemu":      {check: (*checker).vm, expand: expandVM, obstacle: vmObstacle, insteadOfVolumes: "add a disk block to the VM's config", defaults: vmDefaults, warnings: vmWarnings, noTaskDirs: true},
 }

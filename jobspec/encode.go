@@ -10,9 +10,9 @@ import (
 	"github.com/berthd/berth/jobspec/internal/tree"
 )
 
-// encode makes a tree of a message, as a spec would say it: names of HCL, human units,
-// without what the servers set. With hcl, messages are blocks with labels; without, a
-// list of messages is a list of objects that hold their label.
+// encode converts a message to a tree with spec names and units, omitting fields that servers set.
+// With hcl, messages become labelled blocks. Otherwise a list of messages becomes a list of
+// objects that contain their labels.
 func encode(msg protoreflect.Message, hcl bool) *tree.Node {
 	m := schema.Of(msg.Descriptor())
 	n := &tree.Node{Kind: tree.Object, Body: hcl}
@@ -59,8 +59,7 @@ func mapNode(entries protoreflect.Map) *tree.Node {
 	return n
 }
 
-// freeNode is a driver's config: by its schema where that is known and the config goes
-// by it.
+// freeNode encodes a driver's config, using the driver's schema if the config conforms to it.
 func freeNode(msg protoreflect.Message, f *schema.Field, hcl bool) *tree.Node {
 	s, _ := msg.Get(f.Desc).Message().Interface().(*structpb.Struct)
 	if config := configFor(msg, f); config != nil {

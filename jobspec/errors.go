@@ -13,24 +13,24 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// MaxDiagnostics is how many errors of one spec are told.
+// MaxDiagnostics is the maximum number of errors reported for one spec.
 const MaxDiagnostics = 20
 
-// Diagnostic is one thing that is wrong with a spec, and where.
+// Diagnostic is one error in a spec, with its position.
 type Diagnostic struct {
 	File string
-	// Line and Col count from 1; 0: it is about the whole file.
+	// Line and Col start at 1. They are 0 for an error about the whole file.
 	Line, Col int
-	// Path is the field it is about, as in a problem: groups[web].count. It may be empty.
+	// Path is the affected field, such as groups[web].count. It may be empty.
 	Path    string
 	Summary string
-	// Hint says what to do about it; may be empty.
+	// Hint suggests a fix. It may be empty.
 	Hint string
-	// Snippet is the line of the source; empty where there is none.
+	// Snippet is the source line, if there is one.
 	Snippet string
 }
 
-// Place is "file:line:col", or as much of it as is known.
+// Place returns "file:line:col", or only the file if the position is unknown.
 func (d *Diagnostic) Place() string {
 	if d.Line == 0 {
 		return d.File
@@ -38,7 +38,7 @@ func (d *Diagnostic) Place() string {
 	return fmt.Sprintf("%s:%d:%d", d.File, d.Line, d.Col)
 }
 
-// String is the diagnostic with its snippet, as a terminal shows it:
+// String formats the diagnostic with its snippet:
 //
 //	web.hcl:14:7: unknown attribute "memry" in resources
 //	  14 |       memry = "256MiB"
@@ -65,8 +65,7 @@ func (d *Diagnostic) String() string {
 	return s + "\n" + gutter + line + "\n" + caret
 }
 
-// window cuts a long line to what stands around a column, and gives what of it is
-// before that column.
+// window crops a long line around col. It also returns the part of the result before col.
 func window(line string, col int) (cut, before string) {
 	runes := []rune(strings.Map(func(r rune) rune {
 		if r != '\t' && r < ' ' || r == utf8.RuneError {
@@ -82,14 +81,14 @@ func window(line string, col int) (cut, before string) {
 	return string(runes[from:to]), string(runes[from:at])
 }
 
-// Errors is everything that is wrong with a spec, in the order of the source.
+// Errors holds the errors of a spec in source order.
 type Errors struct {
 	Diagnostics []Diagnostic
-	// More were found than are told.
+	// More is the number of errors omitted from Diagnostics.
 	More int
 }
 
-// Error gives every diagnostic with its snippet.
+// Error formats every diagnostic with its snippet.
 func (e *Errors) Error() string {
 	var b strings.Builder
 	for i := range e.Diagnostics {
@@ -101,7 +100,7 @@ func (e *Errors) Error() string {
 	return strings.TrimSuffix(b.String(), "\n")
 }
 
-// Unwrap gives the same as a problem, so that problem.From finds it.
+// Unwrap returns the diagnostics as a problem, so that problem.From finds it.
 func (e *Errors) Unwrap() error {
 	var causes []*problem.Error
 	for _, d := range e.Diagnostics {
@@ -112,23 +111,23 @@ func (e *Errors) Unwrap() error {
 	return problem.Join(problem.Invalid, fmt.Sprintf("the spec has %d errors", len(causes)+e.More), causes)
 }
 
-// finding is a diagnostic in the making.
+// finding is a diagnostic whose file and snippet are not yet resolved.
 type finding struct {
 	pos     tree.Pos
 	path    string
 	summary string
 	hint    string
-	// file and line are those of another file than the spec's.
+	// file and line are set if the error is in a file other than the spec.
 	file, line string
 }
 
-// findings collects what is wrong.
+// findings collects errors.
 type findings struct {
 	list []finding
 	more int
 }
 
-// maxFindings bounds what is kept before it is sorted and cut to MaxDiagnostics.
+// maxFindings bounds the errors collected before they are sorted and cut to MaxDiagnostics.
 const maxFindings = 5 * MaxDiagnostics
 
 func (f *findings) add(pos tree.Pos, path, hint, format string, args ...any) {
@@ -136,18 +135,18 @@ func (f *findings) add(pos tree.Pos, path, hint, format string, args ...any) {
 		f.more++
 		return
 	}
-	f.list = append(f.list, finding{pos: pos, path: path, summary: short(fmt.Sprintf(format, args...)), hint: short(hint)})
+	f.list = append(f.list, finding{pos: pos, path: path, summary: truncate(fmt.Sprintf(format, args...)), hint: truncate(hint)})
 }
 
-// short bounds a sentence, which may hold what a spec has in it.
-func short(s string) string {
+// truncate bounds a message, which may quote the spec.
+func truncate(s string) string {
 	if len(s) > 500 {
 		return strings.ToValidUTF8(s[:500], "") + "..."
 	}
 	return s
 }
 
-// adopt takes over what was found in another file.
+// adopt adds the errors found in another file.
 func (f *findings) adopt(other *findings, file string, src []byte) {
 	for _, x := range other.list {
 		x.file, x.line = file, lineAt(src, x.pos.Line)
@@ -156,7 +155,7 @@ func (f *findings) adopt(other *findings, file string, src []byte) {
 	f.more += other.more
 }
 
-// lineAt is a line of a source, without its end; "" where there is none.
+// lineAt returns a line of src without its terminator, or "" if there is no such line.
 func lineAt(src []byte, number int) string {
 	for line := range strings.Lines(string(src)) {
 		if number--; number == 0 {
@@ -166,7 +165,7 @@ func lineAt(src []byte, number int) string {
 	return ""
 }
 
-// err makes the error of what was found; nil: nothing was.
+// err returns the collected errors as an *Errors, or nil if there are none.
 func (f *findings) err(file string, src []byte) error {
 	if len(f.list) == 0 {
 		return nil
@@ -194,7 +193,7 @@ func (f *findings) err(file string, src []byte) error {
 	return e
 }
 
-// suggest finds the known word that was most likely meant; "" when none is near.
+// suggest returns the known word closest to word, or "" if none is close.
 func suggest(word string, known []string) string {
 	best, bestDistance := "", max(len(word)/3, 1)+1
 	for _, k := range known {
@@ -205,7 +204,7 @@ func suggest(word string, known []string) string {
 	if best != "" {
 		return best
 	}
-	for _, k := range known { // a part of the name, as in pool for node_pool
+	for _, k := range known { // match part of a name, such as pool for node_pool
 		if word != "" && (strings.HasSuffix(k, "_"+word) || strings.HasPrefix(k, word+"_")) {
 			return k
 		}
@@ -213,7 +212,7 @@ func suggest(word string, known []string) string {
 	return ""
 }
 
-// didYouMean is the hint for a misspelt word; "" when none is near.
+// didYouMean returns a hint for a misspelled word, or "".
 func didYouMean(word string, known []string) string {
 	if s := suggest(word, known); s != "" {
 		return fmt.Sprintf("did you mean %q?", s)

@@ -8,8 +8,8 @@ var shortExample string
 //go:embed examples/full.hcl
 var fullExample string
 
-// Example is a spec to begin with, in HCL: "full" for one that shows everything, with
-// comments; any other kind for a short one.
+// Example returns an example spec in HCL: a commented one with every field if kind is "full",
+// otherwise a short one.
 func Example(kind string) string {
 	if kind == "full" {
 		return fullExample

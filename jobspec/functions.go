@@ -13,9 +13,8 @@ import (
 	"github.com/zclconf/go-cty/cty/function/stdlib"
 )
 
-// library is what expressions may call that reads nothing but its arguments. cost, where
-// there is one, is what a call makes beyond the size of its arguments; the meter is
-// charged for it before the call.
+// library holds the pure functions that expressions can call. The optional cost estimates the size
+// of the result beyond that of the arguments, and is charged before the call.
 var library = map[string]struct {
 	fn   function.Function
 	cost func(args []cty.Value) int
@@ -89,10 +88,10 @@ var library = map[string]struct {
 	"zipmap":          {stdlib.ZipmapFunc, nil},
 }
 
-// fileFunctions read files; a server refuses them.
+// fileFunctions read files, and fail on a server.
 var fileFunctions = []string{"file", "filebase64", "fileexists", "templatefile"}
 
-// Functions are the names of what a spec may call, in order.
+// Functions returns the sorted names of the functions that a spec can call.
 func Functions() []string {
 	names := append(sortedKeys(library), fileFunctions...)
 	names = append(names, "can", "try")
@@ -100,7 +99,7 @@ func Functions() []string {
 	return names
 }
 
-// functions is what a spec may call.
+// functions returns the function table for evaluation.
 func (r *hclReader) functions() map[string]function.Function {
 	out := map[string]function.Function{"try": tryfunc.TryFunc, "can": tryfunc.CanFunc}
 	for name, f := range library {
@@ -109,7 +108,7 @@ func (r *hclReader) functions() map[string]function.Function {
 	read := r.opts.readFile
 	out["file"] = fileFunc(read, func(data []byte) (string, error) {
 		if !utf8.Valid(data) {
-			return "", fmt.Errorf("the file is not UTF-8 text; filebase64 reads any file")
+			return "", fmt.Errorf("the file is not UTF-8 text; use filebase64 for binary files")
 		}
 		return string(data), nil
 	})
@@ -121,7 +120,7 @@ func (r *hclReader) functions() map[string]function.Function {
 	return out
 }
 
-// guard charges the meter for what a call is going to make.
+// guard wraps a function so that the meter is charged before each call.
 func (m *meter) guard(f function.Function, cost func([]cty.Value) int) function.Function {
 	return function.New(&function.Spec{
 		Description: f.Description(),
@@ -159,7 +158,7 @@ func makeTo(want cty.Type) function.Function {
 	})
 }
 
-// length counts the elements of a collection, or the characters of a string.
+// length returns the number of elements in a collection or characters in a string.
 var length = function.New(&function.Spec{
 	Params: []function.Parameter{{Name: "value", Type: cty.DynamicPseudoType}},
 	Type:   function.StaticReturnType(cty.Number),
@@ -178,7 +177,7 @@ var base64Encode = textFunc(func(s string) (string, error) {
 var base64Decode = textFunc(func(s string) (string, error) {
 	data, err := base64.StdEncoding.DecodeString(s)
 	if err != nil || !utf8.Valid(data) {
-		return "", fmt.Errorf("not the base64 of UTF-8 text")
+		return "", fmt.Errorf("the argument is not base64-encoded UTF-8 text")
 	}
 	return string(data), nil
 })

@@ -6,7 +6,7 @@ import (
 	"github.com/zclconf/go-cty/cty"
 )
 
-// textSize is about how long a value is when it is printed.
+// textSize estimates the printed length of a value.
 func textSize(v cty.Value) int {
 	if v.IsNull() || !v.IsKnown() {
 		return 8
@@ -27,7 +27,8 @@ func textSize(v cty.Value) int {
 	return 8
 }
 
-// formatCost: every verb may print every argument once, padded; lists are gone through.
+// formatCost assumes that every verb prints every argument once with padding, for each list
+// element.
 func formatCost(args []cty.Value) int {
 	format := args[0].AsString()
 	size, rounds, width, digits := len(format), 1, 0, 0

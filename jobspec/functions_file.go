@@ -16,7 +16,7 @@ import (
 // readFile reads a file that a spec names, relative to Dir.
 func (o *Options) readFile(name string) ([]byte, error) {
 	if o.Dir == "" {
-		return nil, fmt.Errorf("files cannot be read where this spec is parsed; send the job with the berth command, which reads them on your side")
+		return nil, fmt.Errorf("a server cannot read files for a spec; submit the job with the berth command, which reads them locally")
 	}
 	if !filepath.IsAbs(name) {
 		name = filepath.Join(o.Dir, name)
@@ -65,8 +65,8 @@ func (r *hclReader) fileExists() function.Function {
 	})
 }
 
-// templateFile renders a file as an HCL template, with the given variables and all
-// functions but itself.
+// templateFile renders a file as an HCL template with the given variables. The template can call
+// every function except templatefile.
 func (r *hclReader) templateFile() function.Function {
 	return function.New(&function.Spec{
 		Params: []function.Parameter{{Name: "path", Type: cty.String}, {Name: "vars", Type: cty.DynamicPseudoType}},
@@ -79,7 +79,7 @@ func (r *hclReader) templateFile() function.Function {
 			}
 			vars := args[1]
 			if t := vars.Type(); !t.IsObjectType() && !t.IsMapType() {
-				return cty.StringVal(""), function.NewArgErrorf(1, "wants an object of variables")
+				return cty.StringVal(""), function.NewArgErrorf(1, "must be an object of variables")
 			}
 			s, err := r.render(string(data), name, vars)
 			return cty.StringVal(s), err
@@ -118,7 +118,7 @@ func (r *hclReader) render(text, name string, vars cty.Value) (string, error) {
 	}
 	v, err := convert.Convert(v, cty.String)
 	if err != nil || v.IsNull() || !v.IsKnown() {
-		return "", fmt.Errorf("%s does not make a string", name)
+		return "", fmt.Errorf("%s does not produce a string", name)
 	}
 	return v.AsString(), nil
 }

@@ -12,7 +12,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// seeds gives every spec of the transcripts, and the examples.
+// seeds returns the specs of all transcripts and examples.
 func seeds(f *testing.F, ext string) {
 	names, _ := filepath.Glob("testdata/[ej]*/*.txtar")
 	for _, name := range names {
@@ -47,31 +47,31 @@ func fuzzSyntax(f *testing.F, syntax Syntax) {
 		var errs *Errors
 		if err != nil {
 			if !errors.As(err, &errs) || len(errs.Diagnostics) == 0 || len(errs.Diagnostics) > MaxDiagnostics {
-				t.Fatalf("no list of errors: %v", err)
+				t.Fatalf("the error is not an *Errors: %v", err)
 			}
 			_ = err.Error()
 			return
 		}
 		checkParsed(t, job)
 		if formatted, err := Format(src, "x."+string(syntax)); err != nil {
-			t.Fatalf("it parses, but cannot be formatted: %v", err)
+			t.Fatalf("a parsed spec cannot be formatted: %v", err)
 		} else if again, err := Parse(formatted, Options{Format: syntax}); err != nil || !proto.Equal(job, again) {
-			t.Fatalf("formatting changed it: %v", err)
+			t.Fatalf("formatting changed the job: %v", err)
 		}
 	})
 }
 
-// checkParsed holds what is promised of every job that came out of Parse.
+// checkParsed checks the invariants of a job returned by Parse.
 func checkParsed(t *testing.T, job *berthv1.Job) {
 	if problems := Validate(job); len(problems) > 0 {
-		t.Fatalf("it parses, but is not valid: %v", problems[0])
+		t.Fatalf("a parsed job is invalid: %v", problems[0])
 	}
 	canonical := Canonicalize(job)
 	if problems := Validate(canonical); len(problems) > 0 {
-		t.Fatalf("canonical, it is not valid any more: %v", problems[0])
+		t.Fatalf("the canonical job is invalid: %v", problems[0])
 	}
 	if !proto.Equal(canonical, Canonicalize(canonical)) {
-		t.Fatal("canonical is not canonical")
+		t.Fatal("Canonicalize is not idempotent")
 	}
 	_ = Warnings(job)
 	_ = Diff(job, canonical)
@@ -82,10 +82,10 @@ func checkParsed(t *testing.T, job *berthv1.Job) {
 		}
 		back, err := Parse(text, Options{Format: syntax})
 		if err != nil {
-			t.Fatalf("what Marshal wrote does not parse: %v\n%s", err, text)
+			t.Fatalf("Marshal's output does not parse: %v\n%s", err, text)
 		}
-		if syntax != HCL && !proto.Equal(job, back) { // HCL brings strings into NFC
-			t.Fatalf("%s changed it:\n%s", syntax, text)
+		if syntax != HCL && !proto.Equal(job, back) { // HCL normalizes strings to NFC
+			t.Fatalf("the %s round trip changed the job:\n%s", syntax, text)
 		}
 	}
 }
@@ -94,7 +94,7 @@ func FuzzHCL(f *testing.F)  { fuzzSyntax(f, HCL) }
 func FuzzJSON(f *testing.F) { fuzzSyntax(f, JSON) }
 func FuzzYAML(f *testing.F) { fuzzSyntax(f, YAML) }
 
-// FuzzValidate takes jobs as they come over the wire.
+// FuzzValidate validates jobs decoded from the wire format.
 func FuzzValidate(f *testing.F) {
 	names, _ := filepath.Glob("testdata/jobs/*.txtar")
 	for _, name := range names {
@@ -128,7 +128,7 @@ func FuzzValidate(f *testing.F) {
 			return
 		}
 		if problems := Validate(canonical); len(problems) > 0 {
-			t.Fatalf("canonical, it is not valid any more: %v", problems[0])
+			t.Fatalf("the canonical job is invalid: %v", problems[0])
 		}
 	})
 }

@@ -18,11 +18,9 @@ import (
 
 var update = flag.Bool("update", false, "write what the transcripts should say")
 
-// TestTranscripts runs testdata/jobs and testdata/errors: the first file is a spec, and the last says
-// what comes of it: the job as the API would give it, or the errors as a terminal would
-// show them. Lines "var x=y" before the files give variables, "env x=y" those of the
-// environment; files called vars.* are files of variables; the others are there for
-// file() to read.
+// TestTranscripts runs testdata/jobs and testdata/errors. In each archive, the first file is a
+// spec and the last is the expected job JSON or error text. Header lines "var x=y" and "env x=y"
+// set variables, files named vars.* are variable files, and other files are inputs for file().
 func TestTranscripts(t *testing.T) {
 	names, err := filepath.Glob("testdata/[ej]*/*.txtar")
 	if err != nil || len(names) == 0 {
@@ -45,7 +43,7 @@ func TestTranscripts(t *testing.T) {
 				}
 			}
 			if strings.Contains(name, "errors/") != (parseErr != nil) {
-				t.Errorf("in this folder %v is a surprise", parseErr)
+				t.Errorf("unexpected result for this directory: %v", parseErr)
 			}
 			files := archive.Files
 			last := files[len(files)-1]
@@ -104,7 +102,7 @@ type errorText string
 
 func (e errorText) Error() string { return string(e) }
 
-// apiJSON is a job as the API gives it, indented the same way every time.
+// apiJSON returns a job's API encoding with stable indentation.
 func apiJSON(t interface {
 	Helper()
 	Fatal(...any)

@@ -13,8 +13,7 @@ import (
 	"github.com/berthd/berth/jobspec/internal/tree"
 )
 
-// hclReader makes a tree of an HCL spec: it evaluates the variables, locals and
-// functions, and leaves no expression behind.
+// hclReader converts an HCL spec to a tree, evaluating all variables, locals and functions.
 type hclReader struct {
 	found *findings
 	opts  *Options
@@ -23,7 +22,7 @@ type hclReader struct {
 	scope scope
 }
 
-// readHCL gives the body of the job block; nil when there is none or the text is no HCL.
+// readHCL returns the job block, or nil if there is none or src has syntax errors.
 func readHCL(src []byte, opts *Options, found *findings) *tree.Member {
 	body := parseHCL(src, opts.Filename, found)
 	if body == nil {
@@ -43,27 +42,27 @@ func readHCL(src []byte, opts *Options, found *findings) *tree.Member {
 			locals = append(locals, b)
 		default:
 			found.add(posOf(b.TypeRange), "", didYouMean(b.Type, []string{"job", "variable", "locals"}),
-				"unknown block %q at the top of the file", b.Type)
+				"unknown top-level block %q", b.Type)
 		}
 	}
 	for _, a := range sortedAttributes(body) {
-		found.add(posOf(a.NameRange), "", "only the blocks job, variable and locals stand outside of the job",
-			"unexpected attribute %q at the top of the file", a.Name)
+		found.add(posOf(a.NameRange), "", "only job, variable and locals blocks are allowed at the top level",
+			"unexpected top-level attribute %q", a.Name)
 	}
 	r.variables(variables)
 	r.locals(locals)
 	if len(jobs) == 0 {
-		found.add(tree.Pos{}, "", `begin with job "name" { ... }`, "there is no job in the file")
+		found.add(tree.Pos{}, "", `begin with job "name" { ... }`, "the file has no job block")
 		return nil
 	}
 	for _, b := range jobs[1:] {
-		found.add(posOf(b.TypeRange), "", "a file holds one job", "a second job")
+		found.add(posOf(b.TypeRange), "", "use one file per job", "more than one job block")
 	}
 	return r.block(jobs[0])
 }
 
-// parseHCL checks the bounds of the text before the recursive parser sees it, and
-// parses it. After an error of syntax there is nothing to go on with.
+// parseHCL checks the limits before the recursive parser sees src, and then parses it. It returns
+// nil after any error.
 func parseHCL(src []byte, file string, found *findings) *hclsyntax.Body {
 	if !boundHCL(src, file, found) {
 		return nil
@@ -81,7 +80,7 @@ func parseHCL(src []byte, file string, found *findings) *hclsyntax.Body {
 
 func posOf(r hcl.Range) tree.Pos { return tree.Pos{Line: r.Start.Line, Col: r.Start.Column} }
 
-// addDiags takes over what the HCL library complains about.
+// addDiags records the errors among the HCL library's diagnostics.
 func addDiags(found *findings, diags hcl.Diagnostics) {
 	for _, d := range diags {
 		if d.Severity != hcl.DiagError {
@@ -95,10 +94,10 @@ func addDiags(found *findings, diags hcl.Diagnostics) {
 		if text == "" {
 			text = d.Summary
 		}
-		// The first sentence is the error, the rest what to do about it.
+		// The first sentence is the error and the rest is the hint.
 		text, hint, _ := strings.Cut(strings.Join(strings.Fields(text), " "), ". ")
 		if strings.HasPrefix(text, "Template sequences are not allowed") {
-			hint = `the label of a block is fixed; a job's name may be written inside it instead: job { name = "vm-${var.n}" ... }`
+			hint = `block labels must be constant; to compute a job's name, write job { name = "vm-${var.n}" ... }`
 		}
 		found.add(pos, "", lowerFirst(hint), "%s", lowerFirst(text))
 	}
@@ -145,8 +144,8 @@ func (r *hclReader) body(b *hclsyntax.Body) *tree.Node {
 	return n
 }
 
-// expr makes a node of an expression. Lists and objects that stand there in so many
-// words keep the places of their elements.
+// expr evaluates an expression to a node. Elements of list and object literals keep their own
+// positions.
 func (r *hclReader) expr(e hclsyntax.Expression) *tree.Node {
 	pos := posOf(e.Range())
 	switch e := e.(type) {
@@ -164,7 +163,7 @@ func (r *hclReader) expr(e hclsyntax.Expression) *tree.Node {
 				return key
 			}
 			if key.Kind != tree.String && key.Kind != tree.Number && key.Kind != tree.Bool {
-				r.found.add(key.Pos, "", "", "a key wants to be a string, not %s", key.Kind)
+				r.found.add(key.Pos, "", "", "a key must be a string, not %s", key.Kind)
 				return &tree.Node{Pos: pos}
 			}
 			n.Members = append(n.Members, &tree.Member{Name: key.Text, Pos: key.Pos, Value: r.expr(item.ValueExpr)})
@@ -178,7 +177,7 @@ func (r *hclReader) expr(e hclsyntax.Expression) *tree.Node {
 	return nodeOfCty(v, pos)
 }
 
-// eval gives the value of an expression; false: it was complained about.
+// eval evaluates an expression. It returns false if an error was reported.
 func (r *hclReader) eval(e hclsyntax.Expression, ctx *hcl.EvalContext) (cty.Value, bool) {
 	rw := &rewriter{found: r.found, scope: r.scope, meter: r.meter}
 	e = rw.rewrite(e, nil)
@@ -193,11 +192,11 @@ func (r *hclReader) eval(e hclsyntax.Expression, ctx *hcl.EvalContext) (cty.Valu
 	if diags.HasErrors() {
 		return cty.NilVal, false
 	}
-	// What is not known comes of a variable or local that was complained about.
+	// An unknown value comes from a variable or local whose error was already reported.
 	return v, v.IsWhollyKnown()
 }
 
-// nodeOfCty makes a tree of a value; all of it stands at one place.
+// nodeOfCty converts a value to a tree whose nodes are all at pos.
 func nodeOfCty(v cty.Value, pos tree.Pos) *tree.Node {
 	t := v.Type()
 	switch {
@@ -230,5 +229,5 @@ func nodeOfCty(v cty.Value, pos tree.Pos) *tree.Node {
 	return n
 }
 
-// numberText is a number without an exponent; the meter keeps it short.
+// numberText formats a number without an exponent. The meter bounds its length.
 func numberText(f *big.Float) string { return f.Text('f', -1) }

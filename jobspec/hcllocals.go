@@ -8,7 +8,7 @@ import (
 	"github.com/zclconf/go-cty/cty"
 )
 
-// locals evaluates the locals blocks in the order that they need each other.
+// locals evaluates the locals blocks in dependency order.
 func (r *hclReader) locals(blocks []*hclsyntax.Block) {
 	all := map[string]*hclsyntax.Attribute{}
 	for _, b := range blocks {
@@ -16,11 +16,11 @@ func (r *hclReader) locals(blocks []*hclsyntax.Block) {
 			r.found.add(posOf(label), "", "", "locals takes no label")
 		}
 		for _, inner := range b.Body.Blocks {
-			r.found.add(posOf(inner.TypeRange), "", "write name = value", "locals has no blocks")
+			r.found.add(posOf(inner.TypeRange), "", "write name = value", "locals cannot contain blocks")
 		}
 		for _, a := range sortedAttributes(b.Body) {
 			if all[a.Name] != nil {
-				r.found.add(posOf(a.NameRange), "", "", "a second local %q", a.Name)
+				r.found.add(posOf(a.NameRange), "", "", "duplicate local %q", a.Name)
 				continue
 			}
 			if len(all) >= MaxEntries {
@@ -43,7 +43,7 @@ type localSorter struct {
 	r      *hclReader
 	all    map[string]*hclsyntax.Attribute
 	values map[string]cty.Value
-	state  map[string]int // 1: being looked at, 2: done
+	state  map[string]int // 1: in progress, 2: done
 }
 
 func (s *localSorter) visit(name string, path []string) {
@@ -52,11 +52,11 @@ func (s *localSorter) visit(name string, path []string) {
 	case 2:
 		return
 	case 1:
-		s.r.found.add(posOf(a.NameRange), "", "", "locals need each other in a circle: %s", strings.Join(append(path, name), " -> "))
+		s.r.found.add(posOf(a.NameRange), "", "", "dependency cycle in locals: %s", strings.Join(append(path, name), " -> "))
 		return
 	}
 	s.state[name] = 1
-	s.values[name] = cty.DynamicVal // what needs it all the same is not complained about again
+	s.values[name] = cty.DynamicVal // unknown, so that dependents report no further errors
 	path = append(path[:len(path):len(path)], name)
 	for _, t := range a.Expr.Variables() {
 		if t.RootName() != "local" || len(t) < 2 {

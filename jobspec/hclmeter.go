@@ -9,19 +9,18 @@ import (
 	"github.com/zclconf/go-cty/cty"
 )
 
-// maxMelded bounds what the parser copies: it puts the pieces of a text (lines, and what
-// stands between its % and $) together one by one.
-const maxMelded = 256 << 20
+// maxConcatenated bounds the bytes that the HCL parser copies. It concatenates the pieces of a
+// string (its lines, and the text between % and $ signs) one at a time, at quadratic cost.
+const maxConcatenated = 256 << 20
 
-// boundHCL refuses a text that could exhaust the stack of the recursive parser, or of
-// the evaluation after it.
+// boundHCL rejects source that could exhaust the stack of the recursive parser or evaluator.
 func boundHCL(src []byte, file string, found *findings) bool {
-	tokens, _ := hclsyntax.LexConfig(src, file, hcl.InitialPos) // errors come again from the parser
-	depth, operators, run, melded := 0, 0, 0, 0
+	tokens, _ := hclsyntax.LexConfig(src, file, hcl.InitialPos) // the parser reports these errors again
+	depth, operators, run, concatenated := 0, 0, 0, 0
 	for _, t := range tokens {
 		if t.Type == hclsyntax.TokenQuotedLit || t.Type == hclsyntax.TokenStringLit {
 			run += len(t.Bytes)
-			melded += run
+			concatenated += run
 		} else {
 			run = 0
 		}
@@ -41,8 +40,8 @@ func boundHCL(src []byte, file string, found *findings) bool {
 			hclsyntax.TokenLessThanEq, hclsyntax.TokenGreaterThanEq:
 			operators++
 		}
-		if melded > maxMelded {
-			found.add(posOf(t.Range), "", "keep it in a file and read that with file()", "too long a text in too many lines")
+		if concatenated > maxConcatenated {
+			found.add(posOf(t.Range), "", "move it to a file and read it with file()", "the string has too many long lines")
 			return false
 		}
 		if depth > MaxDepth {
@@ -57,19 +56,18 @@ func boundHCL(src []byte, file string, found *findings) bool {
 	return true
 }
 
-// meter bounds what evaluating a spec may make, so that for expressions and strings
-// that double do not exhaust the memory of the server that reads them.
+// meter bounds the size of the values that evaluation creates, so that nested for expressions and
+// repeatedly doubled strings cannot exhaust a server's memory.
 type meter struct {
-	left  int
-	told  bool
-	large bool // a number with too many digits was made
+	left     int
+	reported bool
+	large    bool // a number exceeded maxExponent
 }
 
-// maxExponent bounds numbers to those of a float64, which have up to 330 digits: their text
-// would be as long.
+// maxExponent limits numbers to the range of a float64, whose decimal form has up to 330 digits.
 const maxExponent = 1080
 
-// charge takes the size of a value from what is left; false: nothing is.
+// charge subtracts the size of v from the budget, and reports whether any budget remains.
 func (m *meter) charge(v cty.Value) bool {
 	m.left -= 32
 	if m.left < 0 || v == cty.NilVal || v.IsNull() || !v.IsKnown() {
@@ -98,35 +96,35 @@ func isLarge(v cty.Value) bool {
 	return f.IsInf() || f.MantExp(nil) > maxExponent || f.MantExp(nil) < -maxExponent
 }
 
-// largeNumber is a text that would become a number with too many digits.
+// largeNumber matches strings that would convert to a number with too many digits.
 var largeNumber = regexp.MustCompile(`^\s*[+-]?\d*\.?\d*[eE][+-]?\d{4,}\s*$`)
 
-// spent complains, once, when nothing is left.
+// spent reports whether the budget is exhausted, and records the error once.
 func (m *meter) spent(found *findings, r hcl.Range) bool {
 	if m.left >= 0 {
 		return false
 	}
-	if !m.told {
-		m.told = true
+	if !m.reported {
+		m.reported = true
 		if m.large {
-			found.add(posOf(r), "", "", "a number here has too many digits")
+			found.add(posOf(r), "", "", "the number has too many digits")
 		} else {
-			found.add(posOf(r), "", fmt.Sprintf("the expressions of a spec make at most %d MiB of values", MaxWork>>20), "this and what was before it make too many values")
+			found.add(posOf(r), "", fmt.Sprintf("all expressions together may produce at most %d MiB", MaxWork>>20), "expressions produce too many values")
 		}
 	}
 	return true
 }
 
-// metered is an expression whose values are charged for. Embedding gives it the rest of
-// the closed interface.
+// metered is an expression whose values are charged to a meter. Embedding supplies the unexported
+// methods of the interface.
 type metered struct {
 	hclsyntax.Expression
 	meter *meter
-	// operand: a string here is about to become a number.
+	// operand is set if a string value will be converted to a number.
 	operand bool
 }
 
-// Value evaluates the expression and charges for what it made.
+// Value evaluates the expression and charges for the result.
 func (e *metered) Value(ctx *hcl.EvalContext) (cty.Value, hcl.Diagnostics) {
 	if e.meter.left < 0 {
 		return cty.DynamicVal, e.exhausted()

@@ -9,8 +9,8 @@ import (
 	"github.com/zclconf/go-cty/cty"
 )
 
-// runtimeRoots are the names that only the agent knows: ${node.rack} in a string stays
-// as it is written until the task starts. So do names that begin with BERTH_.
+// runtimeRoots are the names that the agent resolves. In a string, ${node.rack} is preserved until
+// the task starts, and so are names that start with BERTH_.
 var runtimeRoots = []string{"node", "meta", "attr", "env"}
 
 func isRuntime(root string) bool {
@@ -25,13 +25,13 @@ func isRuntime(root string) bool {
 	return false
 }
 
-// scope is the names that expressions may use.
+// scope holds the declared variables and locals.
 type scope struct {
 	variables, locals map[string]bool
 }
 
-// rewriter prepares an expression for evaluation: what the agent will fill in becomes
-// text, names that do not exist are complained about, and everything else is metered.
+// rewriter prepares an expression for evaluation. It turns runtime references into literal text,
+// reports unknown names and meters everything else.
 type rewriter struct {
 	found  *findings
 	scope  scope
@@ -39,8 +39,8 @@ type rewriter struct {
 	failed bool
 }
 
-// rewrite gives the expression to evaluate instead of e. bound are the names that for
-// expressions around it have made.
+// rewrite returns the expression to evaluate in place of e. bound lists the names declared by
+// enclosing for expressions.
 func (r *rewriter) rewrite(e hclsyntax.Expression, bound []string) hclsyntax.Expression {
 	switch x := e.(type) {
 	case nil:
@@ -65,7 +65,7 @@ func (r *rewriter) rewrite(e hclsyntax.Expression, bound []string) hclsyntax.Exp
 	return &metered{Expression: e, meter: r.meter}
 }
 
-// inside rewrites the expressions that an expression is made of.
+// inside rewrites the subexpressions of e.
 func (r *rewriter) inside(e hclsyntax.Expression, bound []string) {
 	re := func(x hclsyntax.Expression) hclsyntax.Expression { return r.rewrite(x, bound) }
 	switch x := e.(type) {
@@ -111,11 +111,11 @@ func (r *rewriter) inside(e hclsyntax.Expression, bound []string) {
 		x.Tuple = re(x.Tuple)
 	default:
 		r.failed = true
-		r.found.add(posOf(e.Range()), "", "", "this expression is not understood in a job spec")
+		r.found.add(posOf(e.Range()), "", "", "unsupported expression")
 	}
 }
 
-// operand rewrites what an operator takes.
+// operand rewrites an operand of an operator.
 func (r *rewriter) operand(e hclsyntax.Expression, bound []string) hclsyntax.Expression {
 	e = r.rewrite(e, bound)
 	if m, ok := e.(*metered); ok {
@@ -133,7 +133,7 @@ func (r *rewriter) part(e hclsyntax.Expression, bound []string) hclsyntax.Expres
 	return r.rewrite(e, bound)
 }
 
-// runtime gives ${name} as text when the agent is to fill it in.
+// runtime returns ${name} as a literal if the agent resolves the name.
 func (r *rewriter) runtime(e hclsyntax.Expression, bound []string) (hclsyntax.Expression, bool) {
 	x, ok := e.(*hclsyntax.ScopeTraversalExpr)
 	if !ok || !isRuntime(x.Traversal.RootName()) || contains(bound, x.Traversal.RootName()) {
@@ -146,7 +146,7 @@ func (r *rewriter) runtime(e hclsyntax.Expression, bound []string) (hclsyntax.Ex
 	return &hclsyntax.LiteralValueExpr{Val: cty.StringVal("${" + text + "}"), SrcRange: x.SrcRange}, true
 }
 
-// traversalText is a traversal as it is written: node.rack, meta["a b"].
+// traversalText formats a traversal as source text: node.rack, meta["a b"].
 func traversalText(t hcl.Traversal) (string, bool) {
 	var b strings.Builder
 	for _, step := range t {
@@ -171,7 +171,7 @@ func traversalText(t hcl.Traversal) (string, bool) {
 	return b.String(), true
 }
 
-// name complains about a name that does not exist.
+// name reports a reference to an unknown name.
 func (r *rewriter) name(t hcl.Traversal, bound []string) {
 	root := t.RootName()
 	if contains(bound, root) {
@@ -185,8 +185,8 @@ func (r *rewriter) name(t hcl.Traversal, bound []string) {
 	switch {
 	case isRuntime(root):
 		text, _ := traversalText(t)
-		fail(t.SourceRange(), fmt.Sprintf("inside a string it is kept for the agent: \"${%s}\"", text),
-			"%s is known only where the task runs", text)
+		fail(t.SourceRange(), fmt.Sprintf("use it in a string, where the agent resolves it: \"${%s}\"", text),
+			"%s is known only on the node", text)
 	case root != "var" && root != "local":
 		hint := didYouMean(root, append([]string{"var", "local"}, runtimeRoots...))
 		if r.scope.variables[root] {
@@ -194,11 +194,11 @@ func (r *rewriter) name(t hcl.Traversal, bound []string) {
 		} else if r.scope.locals[root] {
 			hint = fmt.Sprintf("did you mean local.%s?", root)
 		} else if hint == "" {
-			hint = "a string is written in quotes"
+			hint = fmt.Sprintf("put strings in quotes; for a shell variable, write $${%s}", root)
 		}
 		fail(t.SourceRange(), hint, "unknown name %q", root)
 	case len(t) < 2:
-		fail(t.SourceRange(), fmt.Sprintf("write %s.NAME", root), "%s alone is no value", root)
+		fail(t.SourceRange(), fmt.Sprintf("write %s.NAME", root), "%s is not a value", root)
 	default:
 		attr, ok := t[1].(hcl.TraverseAttr)
 		if !ok || known[attr.Name] {

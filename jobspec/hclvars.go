@@ -14,12 +14,12 @@ import (
 	"github.com/berthd/berth/jobspec/internal/tree"
 )
 
-// variable is one that a spec declares.
+// variable is a declared variable.
 type variable struct {
 	block    *hclsyntax.Block
 	typ      cty.Type
 	defaults *typeexpr.Defaults
-	value    cty.Value // NilVal: none yet
+	value    cty.Value // NilVal until assigned
 	set      bool
 	// defaultType is the type of a non-null default, or NilType.
 	defaultType cty.Type
@@ -28,7 +28,7 @@ type variable struct {
 // VariableNames returns the variables that a spec declares. Only HCL specs have variables.
 func VariableNames(src []byte, filename string) ([]string, error) {
 	src = bytes.TrimPrefix(src, bom)
-	if len(src) > MaxSource || guess(filename, src) != HCL {
+	if len(src) > MaxSource || detectSyntax(filename, src) != HCL {
 		_, err := Parse(src, Options{Filename: filename})
 		return nil, err
 	}
@@ -58,26 +58,26 @@ func (v *variable) keepsText(text string, value cty.Value) bool {
 	return !value.IsNull() && value.Type().IsPrimitiveType() && nodeOfCty(value, tree.Pos{}).Text != text
 }
 
-// variables evaluates the variable blocks: default, then the environment, then the
-// files in order, then the values given one by one.
+// variables evaluates the variable blocks. In increasing precedence, values come from the default,
+// the environment, the files in order, and Options.Variables.
 func (r *hclReader) variables(blocks []*hclsyntax.Block) {
 	declared := map[string]*variable{}
 	r.scope.variables, r.scope.locals = map[string]bool{}, map[string]bool{}
 	r.ctx.Functions = r.functions()
 	for _, b := range blocks {
 		if len(b.Labels) != 1 {
-			r.found.add(posOf(b.TypeRange), "", `write variable "name" { ... }`, "a variable takes one label, its name")
+			r.found.add(posOf(b.TypeRange), "", `write variable "name" { ... }`, "variable needs its name as its only label")
 			continue
 		}
 		name := b.Labels[0]
 		switch {
 		case !hclsyntax.ValidIdentifier(name):
-			r.found.add(posOf(b.LabelRanges[0]), "", "", "%q cannot be the name of a variable", name)
+			r.found.add(posOf(b.LabelRanges[0]), "", "", "invalid variable name %q", name)
 		case len(declared) >= MaxEntries:
 			r.found.add(posOf(b.LabelRanges[0]), "", "", "more than %d variables", MaxEntries)
 			return
 		case declared[name] != nil:
-			r.found.add(posOf(b.LabelRanges[0]), "", "", "a second variable %q", name)
+			r.found.add(posOf(b.LabelRanges[0]), "", "", "duplicate variable %q", name)
 		default:
 			declared[name] = r.declare(b)
 			r.scope.variables[name] = true
@@ -94,7 +94,7 @@ func (r *hclReader) variables(blocks []*hclsyntax.Block) {
 	for _, name := range sortedKeys(r.opts.Variables) {
 		v := declared[name]
 		if v == nil {
-			r.found.add(tree.Pos{}, "", didYouMean(name, sortedKeys(declared)), "a value is given for the variable %q, which the spec does not declare", name)
+			r.found.add(tree.Pos{}, "", didYouMean(name, sortedKeys(declared)), "variable %q is set but not declared in the spec", name)
 			continue
 		}
 		r.fromText(v, name, r.opts.Variables[name])
@@ -105,7 +105,7 @@ func (r *hclReader) variables(blocks []*hclsyntax.Block) {
 		values[name] = v.value
 		if v.value == cty.NilVal {
 			if !v.set {
-				r.found.add(posOf(v.block.LabelRanges[0]), "", fmt.Sprintf("give it: -var %s=...", name), "the variable %q has no value and no default", name)
+				r.found.add(posOf(v.block.LabelRanges[0]), "", fmt.Sprintf("set it with -var %s=...", name), "variable %q has no value and no default", name)
 			}
 			values[name] = cty.DynamicVal
 		}
@@ -118,7 +118,7 @@ func (r *hclReader) variables(blocks []*hclsyntax.Block) {
 	}
 }
 
-// declare reads a variable block but for its validations, which need all values.
+// declare reads a variable block except for its validations, which need all values.
 func (r *hclReader) declare(b *hclsyntax.Block) *variable {
 	v := &variable{block: b, typ: cty.DynamicPseudoType}
 	if a := b.Body.Attributes["type"]; a != nil {
@@ -144,7 +144,7 @@ func (r *hclReader) declare(b *hclsyntax.Block) *variable {
 			v.set = true
 		case "description":
 			if value, ok := r.eval(a.Expr, &hcl.EvalContext{}); ok && value.Type() != cty.String {
-				r.found.add(posOf(a.Expr.Range()), "", "", "description wants a string")
+				r.found.add(posOf(a.Expr.Range()), "", "", "description must be a string")
 			}
 		default:
 			r.found.add(posOf(a.NameRange), "", didYouMean(a.Name, known), "unknown attribute %q in variable %q", a.Name, b.Labels[0])
@@ -158,7 +158,7 @@ func (r *hclReader) declare(b *hclsyntax.Block) *variable {
 	return v
 }
 
-// assign converts a value to the variable's type and keeps it.
+// assign converts value to the variable's type and stores it.
 func (r *hclReader) assign(v *variable, name string, value cty.Value, pos tree.Pos) {
 	v.set = true
 	if v.defaults != nil && !value.IsNull() {
@@ -166,7 +166,7 @@ func (r *hclReader) assign(v *variable, name string, value cty.Value, pos tree.P
 	}
 	converted, err := convert.Convert(value, v.typ)
 	if err != nil {
-		r.found.add(pos, "", "", "the variable %q wants %s: %v", name, v.typ.FriendlyNameForConstraint(), err)
+		r.found.add(pos, "", "", "variable %q must be of type %s: %v", name, v.typ.FriendlyNameForConstraint(), err)
 		return
 	}
 	if !r.meter.charge(converted) {
@@ -176,8 +176,8 @@ func (r *hclReader) assign(v *variable, name string, value cty.Value, pos tree.P
 	v.value = converted
 }
 
-// fromText takes a value from the command line or the environment: as it stands for a
-// string, otherwise as an HCL expression.
+// fromText assigns a value from the command line or the environment. A string variable takes the
+// text verbatim; for other types it is an HCL expression.
 func (r *hclReader) fromText(v *variable, name, text string) {
 	pos := posOf(v.block.LabelRanges[0])
 	if v.typ == cty.String {
@@ -188,11 +188,11 @@ func (r *hclReader) fromText(v *variable, name, text string) {
 	file := "value of variable " + name
 	fail := func() {
 		if v.typ == cty.DynamicPseudoType {
-			r.assign(v, name, cty.StringVal(text), pos) // words need no quotes where anything goes
+			r.assign(v, name, cty.StringVal(text), pos) // an untyped variable accepts unquoted text
 			return
 		}
 		v.set = true
-		r.found.add(pos, "", "", "the value given for the variable %q is not %s", name, v.typ.FriendlyNameForConstraint())
+		r.found.add(pos, "", "", "the value of variable %q is not a valid %s", name, v.typ.FriendlyNameForConstraint())
 	}
 	if len(text) > MaxSource || !boundHCL([]byte(text), file, found) {
 		fail()
@@ -212,7 +212,7 @@ func (r *hclReader) fromText(v *variable, name, text string) {
 	r.assign(v, name, value, pos)
 }
 
-// varFile takes the values of a file: HCL attributes, or a JSON object.
+// varFile assigns the values in a variable file.
 func (r *hclReader) varFile(declared map[string]*variable, f File) {
 	found := &findings{}
 	set := func(key string, pos tree.Pos, value cty.Value) {
@@ -230,7 +230,7 @@ func (r *hclReader) varFile(declared map[string]*variable, f File) {
 	case strings.HasSuffix(strings.ToLower(f.Name), ".json"):
 		root := readJSON(f.Data, found)
 		if root != nil && root.Kind != tree.Object {
-			found.add(root.Pos, "", "", "a file of variables holds an object, not %s", root.Kind)
+			found.add(root.Pos, "", "", "a variable file must contain an object, not %s", root.Kind)
 		} else if root != nil {
 			for _, m := range root.Members {
 				set(m.Name, m.Pos, ctyOf(m.Value))
@@ -242,7 +242,7 @@ func (r *hclReader) varFile(declared map[string]*variable, f File) {
 			break
 		}
 		for _, b := range body.Blocks {
-			found.add(posOf(b.TypeRange), "", "write name = value", "a file of variables has no blocks")
+			found.add(posOf(b.TypeRange), "", "write name = value", "a variable file cannot contain blocks")
 		}
 		for _, a := range sortedAttributes(body) {
 			sub := &hclReader{found: found, opts: r.opts, meter: r.meter}
@@ -256,7 +256,7 @@ func (r *hclReader) varFile(declared map[string]*variable, f File) {
 	r.found.adopt(found, f.Name, f.Data)
 }
 
-// ctyOf is a tree as a value of HCL.
+// ctyOf converts a tree to an HCL value.
 func ctyOf(n *tree.Node) cty.Value {
 	switch n.Kind {
 	case tree.Bool:
@@ -284,7 +284,7 @@ func ctyOf(n *tree.Node) cty.Value {
 	return cty.NullVal(cty.DynamicPseudoType)
 }
 
-// validations checks a variable's own conditions.
+// validations evaluates a variable's validation blocks.
 func (r *hclReader) validations(v *variable) {
 	for _, b := range v.block.Body.Blocks {
 		if b.Type != "validation" {
@@ -305,9 +305,9 @@ func (r *hclReader) validations(v *variable) {
 			continue
 		}
 		if ok, err := convert.Convert(ok, cty.Bool); err != nil || ok.IsNull() {
-			r.found.add(posOf(condition.Expr.Range()), "", "", "condition wants true or false")
+			r.found.add(posOf(condition.Expr.Range()), "", "", "condition must be true or false")
 		} else if ok.False() {
-			r.found.add(posOf(v.block.LabelRanges[0]), "", "", "the variable %q: %s", v.block.Labels[0], r.message(b))
+			r.found.add(posOf(v.block.LabelRanges[0]), "", "", "variable %q: %s", v.block.Labels[0], r.message(b))
 		}
 	}
 }
@@ -318,5 +318,5 @@ func (r *hclReader) message(b *hclsyntax.Block) string {
 			return v.AsString()
 		}
 	}
-	return "its value is not allowed"
+	return "the value is not allowed"
 }

@@ -34,7 +34,7 @@ func TestExamples(t *testing.T) {
 	}
 }
 
-// What stands in examples/ is read, by name and by the text.
+// Every spec in examples/ must parse, with the syntax detected by name and by content.
 func TestRepositoryExamples(t *testing.T) {
 	names, _ := filepath.Glob("../examples/*.hcl")
 	for _, name := range names {
@@ -50,7 +50,7 @@ func TestRepositoryExamples(t *testing.T) {
 	}
 }
 
-// The full example names everything that the schema has.
+// The full example must mention every field of the schema.
 func TestFullExampleIsFull(t *testing.T) {
 	text := Example("full")
 	var walk func(md protoreflect.MessageDescriptor)
@@ -60,7 +60,7 @@ func TestFullExampleIsFull(t *testing.T) {
 				continue
 			}
 			if !strings.Contains(text, f.Name+" ") {
-				t.Errorf("%s is not in it", f.Desc.FullName())
+				t.Errorf("%s is missing from the full example", f.Desc.FullName())
 			}
 			if f.Kind == schema.Block {
 				walk(f.Desc.Message())
@@ -82,7 +82,7 @@ func TestErrorIsAProblem(t *testing.T) {
 	}
 }
 
-func TestGuess(t *testing.T) {
+func TestDetectSyntax(t *testing.T) {
 	for _, c := range []struct {
 		name, text string
 		want       Syntax
@@ -98,13 +98,13 @@ func TestGuess(t *testing.T) {
 		{"-", "variable \"x\" {\n  a: 1\n}", HCL},
 		{"", "", HCL},
 	} {
-		if got := guess(c.name, []byte(c.text)); got != c.want {
-			t.Errorf("guess(%q, %q) = %q, want %q", c.name, c.text, got, c.want)
+		if got := detectSyntax(c.name, []byte(c.text)); got != c.want {
+			t.Errorf("detectSyntax(%q, %q) = %q, want %q", c.name, c.text, got, c.want)
 		}
 	}
 }
 
-// No spec may take long, or take the process down.
+// No spec may hang or crash the process.
 func TestHostileSpecs(t *testing.T) {
 	rep := func(s string, n int) string { return strings.Repeat(s, n) }
 	n := suite.Size(11_000, 100_000)
@@ -181,7 +181,7 @@ func TestHostileSpecs(t *testing.T) {
 	}
 }
 
-func TestValidateTakesAnything(t *testing.T) {
+func TestValidateAcceptsAnyMessage(t *testing.T) {
 	if p := Validate(nil); len(p) != 1 {
 		t.Errorf("got %v", p)
 	}
@@ -208,7 +208,7 @@ func TestCanonicalize(t *testing.T) {
 	before := proto.CloneOf(job)
 	got := Canonicalize(job)
 	if !proto.Equal(before, job) {
-		t.Error("it changed its argument")
+		t.Error("Canonicalize modified its argument")
 	}
 	want := `namespace default, pool default, priority 50, arch [amd64], count 1, policy single, attempts 1, cpu 0 100, memory 64, mounts 1, max 300`
 	g := got.GetGroups()[0]
@@ -222,7 +222,7 @@ func TestCanonicalize(t *testing.T) {
 		t.Errorf("got  %s\nwant %s", text, want)
 	}
 	if tasks[0].GetRestart() != nil || g.GetNetwork() != nil || g.GetReschedule().GetUnlimited() {
-		t.Error("what says something by being absent was filled in")
+		t.Error("an optional block was filled in")
 	}
 	system := proto.CloneOf(before)
 	system.Type = berthv1.Job_system

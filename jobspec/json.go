@@ -13,25 +13,25 @@ import (
 	"github.com/berthd/berth/jobspec/internal/tree"
 )
 
-// jsonReader makes a tree of JSON, token by token so that places are known.
+// jsonReader builds a tree from JSON tokens, tracking their positions.
 type jsonReader struct {
 	dec   *json.Decoder
 	src   []byte
-	lines []int // offsets at which the lines begin
+	lines []int // offset of each line
 	nodes int
-	// last is the offset that was asked for last, and where it was: lines may be long.
+	// last caches the most recent offset and its position, because lines may be long.
 	last   int
 	lastAt tree.Pos
 }
 
-// readJSON gives the tree; nil: it was complained about.
+// readJSON returns the tree, or nil after reporting an error.
 func readJSON(src []byte, found *findings) *tree.Node {
 	r := &jsonReader{dec: json.NewDecoder(bytes.NewReader(src)), src: src, lines: lineStarts(src)}
 	r.dec.UseNumber()
 	n, err := r.value(0)
 	if err == nil {
 		if _, more := r.dec.Token(); more != io.EOF {
-			err = r.fail(r.next(), "something follows the end of the JSON")
+			err = r.fail(r.next(), "unexpected data after the JSON value")
 		}
 	}
 	var bad *jsonError
@@ -47,7 +47,7 @@ func readJSON(src []byte, found *findings) *tree.Node {
 		case errors.As(err, &syntax):
 			at = max(0, int(syntax.Offset)-1)
 		case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-			text, at = "the text ends in the middle", len(src)
+			text, at = "unexpected end of JSON", len(src)
 		}
 		found.add(r.pos(at), "", "", "not JSON: %s", text)
 		return nil
@@ -76,7 +76,7 @@ func lineStarts(src []byte) []int {
 	return starts
 }
 
-// pos is the line and column of an offset.
+// pos returns the line and column of an offset.
 func (r *jsonReader) pos(at int) tree.Pos {
 	at = min(at, len(r.src))
 	line := sort.SearchInts(r.lines, at+1)
@@ -88,7 +88,7 @@ func (r *jsonReader) pos(at int) tree.Pos {
 	return r.lastAt
 }
 
-// next is the offset at which the next token begins.
+// next returns the offset of the next token.
 func (r *jsonReader) next() int {
 	at := int(r.dec.InputOffset())
 	for at < len(r.src) && strings.IndexByte(" \t\r\n,:", r.src[at]) >= 0 {
@@ -150,10 +150,10 @@ func (r *jsonReader) object(n *tree.Node, depth int) error {
 		}
 		name, ok := key.(string)
 		if !ok {
-			return r.fail(at, "a key wants to be a string")
+			return r.fail(at, "a key must be a string")
 		}
 		if seen[name] {
-			return r.fail(at, "the key %q is given twice", name)
+			return r.fail(at, "duplicate key %q", name)
 		}
 		seen[name] = true
 		value, err := r.value(depth + 1)

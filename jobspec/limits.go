@@ -5,29 +5,28 @@ import (
 	"slices"
 )
 
-// Limits on a spec, so that none can hurt the server that reads it. They are far above
-// what a person writes.
+// Limits that protect the server that parses a spec. Handwritten specs stay far below them.
 const (
-	// MaxSource is the size of a spec's text, and of a file that it reads.
+	// MaxSource is the maximum size of a spec, and of each file that it reads.
 	MaxSource = 1 << 20
-	// MaxDepth is how deep braces, brackets and templates nest.
+	// MaxDepth is the maximum nesting of braces, brackets and templates.
 	MaxDepth = 64
-	// MaxOperators is how many operators, templates and brackets an HCL spec may hold.
+	// MaxOperators is the maximum number of operators, templates and brackets in an HCL spec.
 	MaxOperators = 10_000
-	// MaxWork is how many bytes of values evaluating a spec may make; each value counts
-	// for 32 at least.
+	// MaxWork is the maximum total size in bytes of the values that evaluating a spec creates.
+	// Each value counts as at least 32 bytes.
 	MaxWork = 4 << 20
-	// MaxNodes is how many values a spec may have, after YAML aliases were followed.
+	// MaxNodes is the maximum number of values in a spec, after YAML aliases are expanded.
 	MaxNodes = 100_000
-	// MaxElements is how many there may be of one kind of block in another.
+	// MaxElements is the maximum number of blocks of one kind in a parent block.
 	MaxElements = 256
-	// MaxEntries is how many entries a map (env, meta) may have.
+	// MaxEntries is the maximum number of entries in a map, such as env or meta.
 	MaxEntries = 1024
-	// MaxTasks is how many tasks a job may have over all its groups.
+	// MaxTasks is the maximum number of tasks in all groups of a job.
 	MaxTasks = 1024
-	// MaxText is the size of one string.
+	// MaxText is the maximum size of a string.
 	MaxText = 256 << 10
-	// MaxJob is the size of a job as a message, without its source.
+	// MaxJob is the maximum encoded size of a job, excluding its source.
 	MaxJob = 1 << 20
 )
 

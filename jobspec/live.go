@@ -12,18 +12,18 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Live says how a task that runs comes to the config and the limits of a newer version: what
-// of its config changes while it runs, and what is in the way; "": nothing is. ports says that
-// its group has some. What differs beside these is not looked at.
+// Live reports how a running task can be updated to the config and limits of a newer version. It
+// returns the config changes that apply in place, and the reason why the update is impossible, or
+// "". ports reports whether the group has ports. Other fields are not compared.
 func Live(before, after *berthv1.Task, ports bool) (changes []string, obstacle string) {
 	old, now := configOf(before), configOf(after)
 	if !Lives(after) || old == nil || now == nil {
 		d := &differ{}
 		if d.free(before.GetConfig(), after.GetConfig(), ""); len(d.diffs) > 0 {
-			return nil, "its config is another"
+			return nil, "its config changed"
 		}
 		if !sameDevices(before, after) {
-			return nil, "its devices are others"
+			return nil, "its devices changed"
 		}
 		return nil, ""
 	}
@@ -38,9 +38,9 @@ func Live(before, after *berthv1.Task, ports bool) (changes []string, obstacle s
 	d.message(old.ProtoReflect(), now.ProtoReflect(), "config")
 	var fixed []string
 	for _, diff := range d.diffs {
-		live, told := d.lives[diff]
+		live, reported := d.lives[diff]
 		switch {
-		case !told:
+		case !reported:
 		case live:
 			changes = append(changes, changeWords(diff))
 		default:
@@ -74,7 +74,7 @@ func changeWords(d *berthv1.FieldDiff) string {
 	return fmt.Sprintf("%s %s -> %s", d.GetPath(), d.GetOld(), d.GetNew())
 }
 
-// Lives says that something of a task's config can change while it runs.
+// Lives reports whether any field of a task's config can change while the task runs.
 func Lives(t *berthv1.Task) bool {
 	config := newConfig(t.GetDriver())
 	return config != nil && hasLive(schema.Of(config.Descriptor()))

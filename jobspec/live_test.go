@@ -8,8 +8,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// machineOf is the task of a spec whose config and resources have this too.
-func machineOf(t *testing.T, config, resources string) *berthv1.Task {
+// vmTaskWith returns a VM task with additional config and resources.
+func vmTaskWith(t *testing.T, config, resources string) *berthv1.Task {
 	t.Helper()
 	job, err := jobspec.Parse([]byte(`job "vm" {
   group "g" {
@@ -56,28 +56,28 @@ disk "c" { size = "1GiB" }`, plain, plain,
 		{"a drive", "", `cdrom "cd" {}`, plain, plain, "", "config.cdroms[cd] cannot change while it runs"},
 		{"another machine", "", `machine = "pc"`, plain, plain, "", "config.machine cannot change while it runs"},
 		{"a cable", "", `nic "default" { link = false }`, plain, plain, "config.nics[default].link true -> false", ""},
-		{"a disk of a pc", `machine = "pc"`, "machine = \"pc\"\ndisk \"a\" { size = \"1GiB\" }", plain, plain, "", "disk a comes or goes, and a machine pc must be off for that"},
-		{"a disk on SATA", "", "disk \"a\" {\nsize = \"1GiB\"\nbus = \"sata\"\n}", plain, plain, "", "disk a comes or goes, and is sata: the machine must be off for that"},
+		{"a disk of a pc", `machine = "pc"`, "machine = \"pc\"\ndisk \"a\" { size = \"1GiB\" }", plain, plain, "", "disk a cannot be hot-plugged on machine type pc"},
+		{"a disk on SATA", "", "disk \"a\" {\nsize = \"1GiB\"\nbus = \"sata\"\n}", plain, plain, "", "disk a cannot be hot-plugged, because it is sata"},
 		{"more of all", room, room, plain, "memory = \"2GiB\"\ncpu = 3", "", ""},
 		{"less of all", room, room, "memory = \"2GiB\"\ncpu = 3", plain, "", ""},
-		{"no room for memory", "", "", plain, `memory = "2GiB"`, "", "memory.max leaves no room for 2048 MiB"},
-		{"no room for CPUs", "", "", plain, plain + "\ncpu = 2", "", "cpu.max leaves no room for 2 vCPUs"},
-		{"odd memory", room, room, plain, `memory = "1100MiB"`, "", "a running machine's memory grows by multiples of 128 MiB"},
-		{"no balloon", "", "", plain, `memory = "512MiB"`, "", "without a balloon the guest gives no memory back"},
+		{"above memory.max", "", "", plain, `memory = "2GiB"`, "", "memory.max does not allow 2048 MiB"},
+		{"above cpu.max", "", "", plain, plain + "\ncpu = 2", "", "cpu.max does not allow 2 vCPUs"},
+		{"odd memory", room, room, plain, `memory = "1100MiB"`, "", "a running VM's memory can grow only by multiples of 128 MiB"},
+		{"no balloon", "", "", plain, `memory = "512MiB"`, "", "a running VM's memory cannot shrink without a balloon"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			resources := func(s string) string { return strings.ReplaceAll("\n"+s+"\n", "\n", "\n        ") }
-			before, after := machineOf(t, test.before, resources(test.resources)), machineOf(t, test.after, resources(test.nextResources))
+			before, after := vmTaskWith(t, test.before, resources(test.resources)), vmTaskWith(t, test.after, resources(test.nextResources))
 			changes, obstacle := jobspec.Live(before, after, false)
 			if got := strings.Join(changes, ", "); obstacle != test.obstacle || test.obstacle == "" && got != test.changes {
 				t.Errorf("got  %q, %q\nwant %q, %q", got, obstacle, test.changes, test.obstacle)
 			}
 		})
 	}
-	if _, obstacle := jobspec.Live(machineOf(t, "", plain), machineOf(t, `nic "lan" {
+	if _, obstacle := jobspec.Live(vmTaskWith(t, "", plain), vmTaskWith(t, `nic "lan" {
 mode = "bridge"
 bridge = "br0"
-}`, plain), true); obstacle != "the group's ports lead to the nic default" {
-		t.Errorf("without the interface that ports lead to: %q", obstacle)
+}`, plain), true); obstacle != "the group's ports are forwarded to nic default" {
+		t.Errorf("removing the NIC with forwarded ports: %q", obstacle)
 	}
 }

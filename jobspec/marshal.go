@@ -15,8 +15,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Marshal is the text of a job as a spec, without what the servers set: Parse of it
-// gives the job again.
+// Marshal formats a job as a spec, omitting fields that servers set. Parsing the result returns an
+// equivalent job.
 func Marshal(job *berthv1.Job, syntax Syntax) ([]byte, error) {
 	switch syntax {
 	case HCL, Auto:
@@ -29,7 +29,7 @@ func Marshal(job *berthv1.Job, syntax Syntax) ([]byte, error) {
 		var b, out bytes.Buffer
 		writeJSON(&b, encode(job.ProtoReflect(), false))
 		if err := json.Indent(&out, b.Bytes(), "", "  "); err != nil {
-			return nil, fmt.Errorf("writing the job as JSON: %w", err)
+			return nil, fmt.Errorf("encoding the job as JSON: %w", err)
 		}
 		return append(out.Bytes(), '\n'), nil
 	case YAML:
@@ -40,7 +40,7 @@ func Marshal(job *berthv1.Job, syntax Syntax) ([]byte, error) {
 	return nil, fmt.Errorf("unknown format %q", syntax)
 }
 
-// hclWriter prints a tree as HCL; hclwrite.Format sets it straight afterwards.
+// hclWriter prints a tree as HCL. The caller indents the result with hclwrite.Format.
 type hclWriter struct{ bytes.Buffer }
 
 func (w *hclWriter) member(m *tree.Member) {
@@ -62,10 +62,10 @@ func (w *hclWriter) member(m *tree.Member) {
 	w.WriteString("}\n")
 }
 
-// identifiers says whether the keys can be names of attributes.
+// identifiers reports whether all keys of n are valid attribute names.
 func identifiers(n *tree.Node) bool {
 	for _, m := range n.Members {
-		// The library takes a byte order mark before a name for the file's.
+		// The library accepts a leading byte order mark, which would be lost.
 		if !hclsyntax.ValidIdentifier(m.Name) || strings.HasPrefix(m.Name, "\ufeff") {
 			return false
 		}
@@ -95,7 +95,7 @@ func (w *hclWriter) value(n *tree.Node, open bool) {
 	}
 }
 
-// object prints an object, on lines of its own where open says so.
+// object prints an object, with one member per line if open is set.
 func (w *hclWriter) object(n *tree.Node, open bool) {
 	open = open && len(n.Members) > 0
 	separator, end := ", ", " }"
@@ -119,7 +119,7 @@ func (w *hclWriter) object(n *tree.Node, open bool) {
 	w.WriteString(end)
 }
 
-// escaped is ${...} of the agent's in an escaped string: it needs no escape.
+// escaped matches an escaped runtime reference, which needs no escape in HCL.
 var escaped = regexp.MustCompile(`\$\$\{((?:node|meta|attr|env|BERTH_\w+)(?:\.[A-Za-z_][\w-]*)*)\}`)
 
 func (w *hclWriter) quoted(s string) {
@@ -134,7 +134,7 @@ func jsonString(s string) []byte {
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
 	enc.SetEscapeHTML(false)
-	_ = enc.Encode(s) // a string can always be encoded
+	_ = enc.Encode(s) // encoding a string cannot fail
 	return bytes.TrimSuffix(b.Bytes(), []byte("\n"))
 }
 
@@ -169,7 +169,7 @@ func writeJSON(b *bytes.Buffer, n *tree.Node) {
 	}
 }
 
-// writeYAML prints an object in block style, at an indent.
+// writeYAML prints an object in block style.
 func writeYAML(b *bytes.Buffer, n *tree.Node, indent int) {
 	pad := strings.Repeat("  ", indent)
 	for _, m := range n.Members {
@@ -180,7 +180,7 @@ func writeYAML(b *bytes.Buffer, n *tree.Node, indent int) {
 	}
 }
 
-// yamlValue prints what follows a key and its colon.
+// yamlValue prints the value after a key's colon.
 func yamlValue(b *bytes.Buffer, n *tree.Node, indent int) {
 	switch {
 	case n.Kind == tree.Object && len(n.Members) > 0:
@@ -206,7 +206,7 @@ func yamlValue(b *bytes.Buffer, n *tree.Node, indent int) {
 	}
 }
 
-// yamlItem prints one of a list: an object begins on the line of its dash.
+// yamlItem prints a list item. An object starts on the line of its dash.
 func yamlItem(b *bytes.Buffer, n *tree.Node, indent int) {
 	b.WriteString(strings.Repeat("  ", indent) + "- ")
 	if n.Kind == tree.Object && len(n.Members) > 0 {
@@ -219,8 +219,8 @@ func yamlItem(b *bytes.Buffer, n *tree.Node, indent int) {
 	b.WriteByte('\n')
 }
 
-// yamlInline prints a value on one line; what is not a plain word is JSON, which YAML
-// contains.
+// yamlInline prints a value on one line. Anything but a plain word is printed as JSON, which is
+// valid YAML.
 func yamlInline(b *bytes.Buffer, n *tree.Node) {
 	if n.Kind == tree.String {
 		b.Write(yamlString(n.Text))
@@ -242,11 +242,11 @@ func yamlString(s string) []byte {
 	return jsonString(s)
 }
 
-// Format sets an HCL spec straight: one way to indent and align. It keeps comments and
-// changes no meaning. JSON and YAML are given back as they are.
+// Format returns an HCL spec with canonical indentation and alignment, preserving comments. JSON
+// and YAML specs are returned unchanged.
 func Format(src []byte, filename string) ([]byte, error) {
 	src = bytes.TrimPrefix(src, bom)
-	if len(src) <= MaxSource && guess(filename, src) != HCL {
+	if len(src) <= MaxSource && detectSyntax(filename, src) != HCL {
 		return src, nil
 	}
 	found := &findings{}

@@ -1,15 +1,13 @@
-// Package jobspec is the language of job specs: it makes a berthv1.Job of text in HCL,
-// JSON or YAML, and text of a Job; it checks jobs, fills in what they leave out, and
-// tells two of them apart. The command line, the servers and nobody else call it.
+// Package jobspec parses, validates, canonicalizes, formats and diffs job specs in HCL, JSON and
+// YAML. The CLI and the servers use it.
 //
-// The schema is the proto message Job and its (berth.v1.spec) options; there is no
-// second one here. Three readers make a small positioned tree of their text (package
-// tree), one walker makes the message of it, and what is wrong is said with the place:
-// all of it, not the first thing. What a field may hold beyond its type is checked on
-// the message, by Validate, because jobs come through the API as well.
+// The only schema is the Job message with its (berth.v1.spec) options. A reader per syntax builds
+// a tree with source positions (package tree), and one decoder turns the tree into a Job,
+// reporting every error with its position. Validate checks values on the message itself, because
+// jobs also arrive through the API.
 //
-// Specs come from strangers: everything here is bounded (limits.go), reads no file
-// unless it is told to, and does not panic.
+// Specs are untrusted input: parsing is bounded (limits.go), reads files only if Options.Dir is
+// set, and never panics.
 package jobspec
 
 //go:generate go run ./internal/reference
@@ -26,10 +24,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Syntax is what a spec is written in.
+// Syntax is the format of a spec.
 type Syntax string
 
-// The syntaxes. Auto goes by the file's name, then by the text.
+// Supported syntaxes. Auto detects the syntax from the file name, or else from the content.
 const (
 	Auto Syntax = ""
 	HCL  Syntax = "hcl"
@@ -37,33 +35,34 @@ const (
 	YAML Syntax = "yaml"
 )
 
-// File is a file of values for variables, HCL or (by its name) JSON.
+// File is a variable file: JSON or KEY=value lines if its extension is .json or .env, otherwise
+// HCL.
 type File struct {
 	Name string
 	Data []byte
 }
 
-// Options say how a spec is read. The zero value is right for a server.
+// Options configures Parse. The zero value is safe for a server.
 type Options struct {
-	// Filename is for errors and for Auto.
+	// Filename appears in errors and is used to detect the syntax.
 	Filename string
 	Format   Syntax
-	// Variables are values given one by one (-var); each must be declared. They go over
-	// VarFiles, the later over the earlier, and those over EnvVariables, of which what is
-	// not declared is passed over.
+	// Variables holds individual values (-var), each of which must be declared. They override
+	// VarFiles, where later files override earlier ones, and those override EnvVariables.
+	// Undeclared names in EnvVariables are ignored.
 	Variables    map[string]string
 	VarFiles     []File
 	EnvVariables map[string]string
-	// Dir is where relative names in file() and its like begin. Empty: these functions
-	// are refused.
+	// Dir is the base of relative paths in file() and related functions. If it is empty, these
+	// functions fail.
 	Dir string
 }
 
-// bom begins a text that some editors have saved.
+// bom is the UTF-8 byte order mark.
 var bom = []byte("\ufeff")
 
-// Parse makes a job of a spec, with nothing filled in that the spec leaves out. The
-// error is *Errors, which is a problem of kind Invalid.
+// Parse parses and validates a spec. It does not apply defaults. The error is an *Errors, which
+// unwraps to a problem of kind Invalid.
 func Parse(src []byte, opts Options) (*berthv1.Job, error) {
 	if opts.Filename == "" {
 		opts.Filename = "job"
@@ -81,7 +80,7 @@ func Parse(src []byte, opts Options) (*berthv1.Job, error) {
 	}
 	syntax := opts.Format
 	if syntax == Auto {
-		syntax = guess(opts.Filename, src)
+		syntax = detectSyntax(opts.Filename, src)
 	}
 	d := newDecoder(syntax == HCL)
 	d.found = found
@@ -96,10 +95,10 @@ func Parse(src []byte, opts Options) (*berthv1.Job, error) {
 	return job, nil
 }
 
-// read makes a tree of the text: the job as a member with its label.
+// read parses src and returns the job as a tree member.
 func read(syntax Syntax, src []byte, opts *Options, found *findings) *tree.Member {
 	if syntax != HCL && len(opts.Variables)+len(opts.VarFiles) > 0 {
-		found.add(tree.Pos{}, "", "write the spec in HCL", "a spec in %s has no variables", strings.ToUpper(string(syntax)))
+		found.add(tree.Pos{}, "", "write the spec in HCL", "%s specs do not support variables", strings.ToUpper(string(syntax)))
 		return nil
 	}
 	var root *tree.Node
@@ -111,7 +110,7 @@ func read(syntax Syntax, src []byte, opts *Options, found *findings) *tree.Membe
 	case YAML:
 		root = readYAML(src, found)
 	default:
-		found.add(tree.Pos{}, "", `known are "hcl", "json" and "yaml"`, "unknown format %q", string(syntax))
+		found.add(tree.Pos{}, "", `use "hcl", "json" or "yaml"`, "unknown format %q", string(syntax))
 	}
 	if root == nil {
 		return nil
@@ -119,8 +118,8 @@ func read(syntax Syntax, src []byte, opts *Options, found *findings) *tree.Membe
 	return unwrap(root, found)
 }
 
-// unwrap finds the job in a JSON or YAML document: the object itself, {"job": it}, or
-// {"job": {"name": it}}.
+// unwrap finds the job in a JSON or YAML document, which is one of JOB, {"job": JOB} and {"job":
+// {"name": JOB}}.
 func unwrap(root *tree.Node, found *findings) *tree.Member {
 	job := &tree.Member{Name: "job", Pos: root.Pos, Value: root}
 	if root.Kind == tree.Object && len(root.Members) == 1 && root.Members[0].Name == "job" {
@@ -133,13 +132,13 @@ func unwrap(root *tree.Node, found *findings) *tree.Member {
 		}
 	}
 	if job.Value.Kind != tree.Object {
-		found.add(job.Value.Pos, "", `begin with {"name": "...", "group": {...}}`, "a job is an object, not %s", job.Value.Kind)
+		found.add(job.Value.Pos, "", `begin with {"name": "...", "group": {...}}`, "a job must be an object, not %s", job.Value.Kind)
 		return nil
 	}
 	return job
 }
 
-// job decodes the job itself.
+// job decodes the top-level job block.
 func (d *decoder) job(job *berthv1.Job, m *tree.Member) {
 	d.places[""] = m.Pos
 	where := "job"
@@ -150,31 +149,31 @@ func (d *decoder) job(job *berthv1.Job, m *tree.Member) {
 		where = fmt.Sprintf("job %q", job.Name)
 	case len(m.Labels) > 1:
 		d.fail(m.Labels[1].Pos, "name", "", "job takes one label")
-	case m.Block && m.Value.Get("name") == nil: // inside it may depend on variables, as no label can
-		d.fail(m.Pos, "name", `write job "name" { ... }`, "job needs a label: its name")
+	case m.Block && m.Value.Get("name") == nil: // a name attribute can use variables, unlike a label
+		d.fail(m.Pos, "name", `write job "name" { ... }`, "job needs its name as a label")
 	}
 	if inside := m.Value.Get("name"); len(m.Labels) == 1 && inside != nil && !m.Value.Body && inside.Value.Text != job.Name {
-		d.fail(inside.Pos, "name", "leave one of them out", "the job is %q by its key and %q inside", job.Name, inside.Value.Text)
+		d.fail(inside.Pos, "name", "remove one of them", "the job has the key %q but the name %q", job.Name, inside.Value.Text)
 		return
 	}
 	d.message(job.ProtoReflect(), m.Value, "", where)
 }
 
-// check runs the checks of Validate and puts each problem where the field was written.
+// check runs Validate and reports each problem at the position of its field.
 func (d *decoder) check(job *berthv1.Job) {
 	if len(d.places) == 0 {
-		return // there was no job
+		return // no job was decoded
 	}
 	for _, p := range Validate(job) {
-		if d.complained(p.Field) {
+		if d.hasError(p.Field) {
 			continue
 		}
 		d.found.add(d.places.find(p.Field), p.Field, p.Remedy, "%s", p.Reason)
 	}
 }
 
-// complained says whether the path or anything around it is known to be wrong.
-func (d *decoder) complained(path string) bool {
+// hasError reports whether an error was already reported for path or one of its ancestors.
+func (d *decoder) hasError(path string) bool {
 	for ; path != ""; path = parent(path) {
 		if d.bad[path] {
 			return true
@@ -183,8 +182,8 @@ func (d *decoder) complained(path string) bool {
 	return false
 }
 
-// guess finds the syntax by the file's name, then by how the text begins.
-func guess(name string, src []byte) Syntax {
+// detectSyntax infers the syntax from the file name, or else from the start of the text.
+func detectSyntax(name string, src []byte) Syntax {
 	switch strings.ToLower(filepath.Ext(name)) {
 	case ".json":
 		return JSON

@@ -10,7 +10,7 @@ import (
 	"github.com/berthd/berth/jobspec/internal/tree"
 )
 
-// join makes a path of a path and a field's own name: groups[web].count.
+// join appends a proto field name to a path, as in groups[web].count.
 func join(path, name string) string {
 	if path == "" {
 		return name
@@ -18,8 +18,8 @@ func join(path, name string) string {
 	return path + "." + name
 }
 
-// elementKeys names the elements of a list of messages for paths: by their label, and
-// by their index where there is none or an element before has the same.
+// elementKeys returns the path key of each element of list: its label, or its index if the label
+// is missing or repeats an earlier one.
 func elementKeys(m *schema.Message, list protoreflect.List) []string {
 	keys := make([]string, list.Len())
 	seen := make(map[string]bool, list.Len())
@@ -33,17 +33,17 @@ func elementKeys(m *schema.Message, list protoreflect.List) []string {
 	return keys
 }
 
-// isKey says whether a label can stand in a path.
+// isKey reports whether a label can be used in a path.
 func isKey(label string) bool { return label != "" && len(label) <= 128 }
 
-// elementKeysOf are the keys of a message's field of that name.
+// elementKeysOf returns the elementKeys of the named field of msg.
 func elementKeysOf(msg proto.Message, field protoreflect.Name) []string {
 	m := msg.ProtoReflect()
 	fd := m.Descriptor().Fields().ByName(field)
 	return elementKeys(schema.Of(fd.Message()), m.Get(fd).List())
 }
 
-// labelOf is a message's label as people write it; "" where it has none.
+// labelOf returns a message's label as written in a spec, or "".
 func labelOf(m *schema.Message, msg protoreflect.Message) string {
 	if m.Label == nil || !msg.Has(m.Label.Desc) {
 		return ""
@@ -51,10 +51,10 @@ func labelOf(m *schema.Message, msg protoreflect.Message) string {
 	return m.Label.Human(msg.Get(m.Label.Desc)).Text
 }
 
-// places remembers where each path was written.
+// places maps field paths to source positions.
 type places map[string]tree.Pos
 
-// find gives the place of a path, or of the nearest thing around it.
+// find returns the position of path or of its nearest ancestor.
 func (p places) find(path string) tree.Pos {
 	for {
 		if pos, ok := p[path]; ok {
@@ -67,7 +67,7 @@ func (p places) find(path string) tree.Pos {
 	}
 }
 
-// parent is the path around a path: groups[web].count -> groups[web] -> groups.
+// parent returns the enclosing path: groups[web].count -> groups[web] -> groups.
 func parent(path string) string {
 	depth := 0
 	for i := len(path) - 1; i >= 0; i-- {

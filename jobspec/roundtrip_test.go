@@ -25,11 +25,11 @@ func init() {
 	_ = flag.Set("rapid.shrinktime", "5s")
 }
 
-// generator makes random jobs by the schema, so that a new field is covered as soon as
-// it is there; what no schema can say is set right afterwards.
+// generator builds random jobs from the schema, so that new fields are covered automatically. It
+// then repairs violations of the rules that the schema cannot express.
 type generator struct{ t *rapid.T }
 
-// text is any text that HCL keeps as it is: it brings strings into NFC.
+// text returns a string that is unchanged by HCL's NFC normalization.
 var text = rapid.Custom(func(t *rapid.T) string {
 	s := rapid.OneOf(
 		rapid.StringMatching(`[a-z]{1,8}`),
@@ -179,7 +179,7 @@ func (g generator) value(depth int) *structpb.Value {
 	return structpb.NewStructValue(g.object(depth + 1))
 }
 
-// job makes a valid job.
+// job returns a valid job.
 func (g generator) job() *berthv1.Job {
 	job := &berthv1.Job{Name: "job"}
 	g.message(job.ProtoReflect(), 0)
@@ -197,7 +197,7 @@ func (g generator) job() *berthv1.Job {
 		if group.Disruption.GetMaxUnavailable() != "" {
 			group.Disruption.MaxUnavailable = rapid.SampledFrom([]string{"0", "1", "25%", "100%"}).Draw(g.t, "max_unavailable")
 		}
-		g.life(job, group)
+		g.policies(job, group)
 		if group.Topology != nil {
 			group.Topology.Cells = rapid.Uint32Range(0, 1).Draw(g.t, "cells")
 		}
@@ -250,8 +250,8 @@ func validVolumes(group *berthv1.Group) {
 	}
 }
 
-// life makes valid what the schema alone would let pass.
-func (g generator) life(job *berthv1.Job, group *berthv1.Group) {
+// policies repairs the schedule, update and lifecycle settings.
+func (g generator) policies(job *berthv1.Job, group *berthv1.Group) {
 	if job.Type != berthv1.Job_service {
 		job.Update, group.Update, group.Stateful = nil, nil, nil
 	}
@@ -335,8 +335,8 @@ func (g generator) tolerations(list []*berthv1.Toleration) {
 	}
 }
 
-// machine makes a machine one that can be.
-func (g generator) machine(x *berthv1.QemuConfig) {
+// vm repairs a VM's config.
+func (g generator) vm(x *berthv1.QemuConfig) {
 	x.Image, x.Checksum, x.Initrd, x.Cmdline, x.Ready = "debian", "", "", "", ""
 	if x.Kernel == "" && x.Firmware == "none" {
 		x.Firmware = ""
@@ -375,7 +375,7 @@ func (g generator) task(task *berthv1.Task) {
 	if config := newConfig(task.Driver); config != nil && task.Config != nil {
 		g.message(config, 0)
 		if x, ok := config.Interface().(*berthv1.QemuConfig); ok {
-			g.machine(x)
+			g.vm(x)
 		}
 		task.Config = structOf(config)
 		back := config.New().Interface()
@@ -438,17 +438,17 @@ func spreads(list []*berthv1.Spread) {
 	}
 }
 
-// Parse(Marshal(job)) is the job, in every syntax, as it is and canonical; so is what
-// the API writes.
+// Parse(Marshal(job)) must equal the job in every syntax, before and after canonicalization. The
+// same holds for the API's JSON.
 func TestRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		job := generator{t}.job()
 		if problems := Validate(job); len(problems) > 0 {
-			t.Fatalf("the generator made a job that is not valid: %v", problems[0])
+			t.Fatalf("the generator built an invalid job: %v", problems[0])
 		}
 		canonical := Canonicalize(job)
 		if problems := Validate(canonical); len(problems) > 0 {
-			t.Fatalf("canonical, it is not valid any more: %v", problems[0])
+			t.Fatalf("the canonical job is invalid: %v", problems[0])
 		}
 		if again := Canonicalize(canonical); !proto.Equal(again, canonical) {
 			t.Fatalf("not idempotent: %s", cmp.Diff(canonical, again, protocmp.Transform()))
@@ -470,7 +470,7 @@ func TestRoundTrip(t *testing.T) {
 					t.Fatalf("%s\n%s", cmp.Diff(job, back, protocmp.Transform()), src)
 				}
 				if formatted, err := Format(src, "x."+string(syntax)); err != nil || string(formatted) != string(src) {
-					t.Fatalf("Format changes what Marshal wrote: %v\n%s\n%s", err, src, formatted)
+					t.Fatalf("Format changes Marshal's output: %v\n%s\n%s", err, src, formatted)
 				}
 			}
 			back, err := Parse(apiJSON(t, job), Options{Format: JSON})
@@ -484,7 +484,7 @@ func TestRoundTrip(t *testing.T) {
 	})
 }
 
-// Numbers of a driver's own configuration may be anything that JSON has.
+// A plugin's config can contain any JSON number.
 func TestRoundTripOddNumbers(t *testing.T) {
 	for _, x := range []float64{math.MaxFloat64, -math.MaxFloat64, math.SmallestNonzeroFloat64, -1.5e-305, 1e21, 1 << 53, 0.1} {
 		config, err := structpb.NewStruct(map[string]any{"x": x})
@@ -502,7 +502,7 @@ func TestRoundTripOddNumbers(t *testing.T) {
 	}
 }
 
-// Keys of a driver's own configuration may be anything.
+// A plugin's config can contain any key.
 func TestRoundTripOddKeys(t *testing.T) {
 	for _, key := range []string{"\ufeffA", "\ufeff", "a b", "", "for", "${x}", "ü"} {
 		config, err := structpb.NewStruct(map[string]any{key: false})

@@ -12,10 +12,11 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// A name is part of paths, file names, environment variables and URLs.
-var name = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
+// namePattern restricts names, because they appear in paths, file names, environment variables and
+// URLs.
+var namePattern = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
 
-const nameRule = `letters, digits, "-", "_" and ".", at most 63, with a letter or digit at both ends`
+const nameRule = `at most 63 letters, digits, "-", "_" and ".", starting and ending with a letter or digit`
 
 // architectures are the GOARCH names of Linux.
 var architectures = []string{
@@ -23,7 +24,7 @@ var architectures = []string{
 	"ppc64", "ppc64le", "riscv64", "s390x",
 }
 
-// signals are those that may ask a task to stop.
+// signals lists the signals that a spec can name.
 var signals = []string{
 	"SIGABRT", "SIGALRM", "SIGCHLD", "SIGCONT", "SIGFPE", "SIGHUP", "SIGILL", "SIGINT", "SIGIO",
 	"SIGKILL", "SIGPIPE", "SIGPROF", "SIGPWR", "SIGQUIT", "SIGSEGV", "SIGSTOP", "SIGSYS",
@@ -31,14 +32,14 @@ var signals = []string{
 	"SIGVTALRM", "SIGWINCH", "SIGXCPU", "SIGXFSZ",
 }
 
-// everyNode says whether jobs of the type run on every node that fits.
+// everyNode reports whether jobs of type t run on every eligible node.
 func everyNode(t berthv1.Job_Type) bool {
 	return t == berthv1.Job_system || t == berthv1.Job_sysbatch
 }
 
 func (c *checker) name(s, what, path string) {
-	if s != "" && !name.MatchString(s) {
-		c.add(path, "a name is made of "+nameRule, "%s %q is not a name", what, clip(s))
+	if s != "" && !namePattern.MatchString(s) {
+		c.add(path, "use "+nameRule, "invalid %s name %q", what, clip(s))
 	}
 }
 
@@ -54,13 +55,13 @@ func (c *checker) job(job *berthv1.Job) {
 	c.name(job.GetNamespace(), "namespace", "namespace")
 	c.name(job.GetNodePool(), "node_pool", "node_pool")
 	for _, arch := range job.GetArch() {
-		c.arch(arch, "arch holds", "arch")
+		c.arch(arch, "arch", "arch")
 	}
 	for _, g := range job.GetGroups() {
 		c.groups = append(c.groups, g.GetName())
 	}
 	c.placement(job)
-	c.life(job)
+	c.launch(job)
 	c.update(job.GetType(), job.GetUpdate(), "update")
 	c.keys(job.GetMeta(), "meta")
 	c.constraints(job.GetConstraints(), "", true)
@@ -73,7 +74,7 @@ func (c *checker) job(job *berthv1.Job) {
 		tasks += len(g.GetTasks())
 	}
 	if tasks > MaxTasks {
-		c.add("groups", "", "the job has %d tasks; at most %d", tasks, MaxTasks)
+		c.add("groups", "", "the job has %d tasks; the limit is %d", tasks, MaxTasks)
 	}
 }
 
@@ -82,13 +83,13 @@ func (c *checker) group(job *berthv1.Job, g *berthv1.Group, path string) {
 	if everyNode(job.GetType()) {
 		instead := fmt.Sprintf("a %s job runs once on every node that fits", job.GetType())
 		if g.Count != nil {
-			c.add(path+".count", instead+"; leave count out", "a %s job takes no count", job.GetType())
+			c.add(path+".count", instead+"; remove count", "a %s job cannot have a count", job.GetType())
 		}
 		if g.GetGang() {
 			c.add(path+".gang", instead, "a %s job cannot be a gang", job.GetType())
 		}
 		if g.GetReschedule() != nil {
-			c.add(path+".reschedule", instead+"; a restart policy is what it can have", "a %s job is not rescheduled", job.GetType())
+			c.add(path+".reschedule", instead+"; use a restart block instead", "a %s job cannot be rescheduled", job.GetType())
 		}
 	}
 	c.keys(g.GetMeta(), path+".meta")
@@ -99,7 +100,7 @@ func (c *checker) group(job *berthv1.Job, g *berthv1.Group, path string) {
 	c.restart(g.GetRestart(), path+".restart")
 	c.reschedule(g.GetReschedule(), path+".reschedule")
 	c.network(g, path)
-	c.groupLife(job, g, path)
+	c.groupPolicies(job, g, path)
 	c.services(job, g, path)
 	c.lifecycle(g, path)
 	c.volumes(g, path)
@@ -124,26 +125,26 @@ func (c *checker) task(job *berthv1.Job, t *berthv1.Task, path string) {
 		at := path + ".env[" + key + "]"
 		switch {
 		case strings.ContainsAny(key, "=\x00"):
-			c.add(at, "", "%q cannot be the name of an environment variable", clip(key))
+			c.add(at, "", "invalid environment variable name %q", clip(key))
 		case strings.HasPrefix(key, "BERTH_"):
-			c.add(at, "names that begin with BERTH_ are set by Berth", "%s cannot be set by a spec", clip(key))
+			c.add(at, "the prefix BERTH_ is reserved", "%s cannot be set by a spec", clip(key))
 		case strings.Contains(t.GetEnv()[key], "\x00"):
-			c.add(at, "", "%s holds a zero byte", clip(key))
+			c.add(at, "", "%s contains a NUL byte", clip(key))
 		}
 	}
 	if s := t.GetKillSignal(); s != "" && !slices.Contains(signals, s) {
-		c.add(path+".kill_signal", didYouMean(s, signals), "kill_signal %q is no signal", clip(s))
+		c.add(path+".kill_signal", didYouMean(s, signals), "kill_signal %q is not a known signal", clip(s))
 	}
 	if u := t.GetUser(); strings.Count(u, ":") > 1 || strings.ContainsAny(u, " \t\n/\x00") || len(u) > 128 {
-		c.add(path+".user", `write "user" or "user:group"`, "user %q is no user", clip(u))
+		c.add(path+".user", `write "user" or "user:group"`, "invalid user %q", clip(u))
 	}
 }
 
-// keys checks the keys of meta, which become names of environment variables.
+// keys checks meta keys, which become names of environment variables.
 func (c *checker) keys(meta map[string]string, path string) {
 	for _, key := range sortedKeys(meta) {
 		if strings.ContainsAny(key, "=\x00\n") {
-			c.add(path+"["+key+"]", "", "%q cannot be a key of meta", clip(key))
+			c.add(path+"["+key+"]", "", "invalid meta key %q", clip(key))
 		}
 	}
 }
@@ -154,7 +155,7 @@ func (c *checker) restart(p *berthv1.RestartPolicy, path string) {
 	}
 	c.interval(p.Interval, "restart", path)
 	if p.Attempts != nil && p.GetAttempts() == 0 && p.GetMode() == "delay" {
-		c.add(path+".mode", `allow attempts, or write mode = "fail"`, "restart waits for attempts that it does not allow")
+		c.add(path+".mode", `set attempts above 0, or mode = "fail"`, `restart mode "delay" needs at least one attempt`)
 	}
 	c.delays(p.GetDelay(), p.GetMaxDelay(), "restart", path)
 }
@@ -165,7 +166,7 @@ func (c *checker) interval(d *durationpb.Duration, what, path string) {
 	}
 }
 
-// delays checks a first delay against the longest.
+// delays checks that the initial delay does not exceed the maximum.
 func (c *checker) delays(delay, longest *durationpb.Duration, what, path string) {
 	if longest != nil && delay.AsDuration() > longest.AsDuration() {
 		c.add(path+".max_delay", "", "the max_delay of %s is shorter than its delay", what)
@@ -177,13 +178,13 @@ func (c *checker) reschedule(p *berthv1.ReschedulePolicy, path string) {
 		return
 	}
 	if p.GetUnlimited() && p.GetAttempts() > 0 {
-		c.add(path+".attempts", "leave one of them out", "reschedule has both attempts and unlimited")
+		c.add(path+".attempts", "remove one of them", "reschedule sets both attempts and unlimited")
 	}
 	c.interval(p.Interval, "reschedule", path)
 	c.delays(p.GetDelay(), p.GetMaxDelay(), "reschedule", path)
 }
 
-// envName is a name as part of an environment variable's.
+// envName converts a name for use in an environment variable's name.
 func envName(s string) string {
 	return strings.Map(func(r rune) rune {
 		switch {
@@ -196,12 +197,12 @@ func envName(s string) string {
 	}, s)
 }
 
-// defaultMemory is what a task gets that asks for none.
+// defaultMemory is a task's default memory in MiB.
 var defaultMemory = schema.Of((&berthv1.Resources{}).ProtoReflect().Descriptor()).Lookup("memory").Default.Uint()
 
 func (c *checker) resources(r *berthv1.Resources, path string) {
 	if r.GetCores() > 0 && r.GetCpuMilli() > 0 {
-		c.add(path+".cpu_milli", "ask for exclusive cores, or for a share of the shared ones", "cpu and cores cannot both be asked for")
+		c.add(path+".cpu_milli", "use cores for exclusive cores, or cpu for a share of the shared cores", "cpu and cores cannot both be set")
 	}
 	memory := r.GetMemoryMib()
 	if memory == 0 {
@@ -213,7 +214,7 @@ func (c *checker) resources(r *berthv1.Resources, path string) {
 	for i, h := range r.GetHugepages() {
 		if k := h.GetSizeKib(); k != 0 && (k&(k-1) != 0 || k < 64 || k > 16<<20) {
 			at := path + ".hugepages[" + elementKeysOf(r, "hugepages")[i] + "]"
-			c.add(at+".size_kib", `most hosts have "2MiB" and "1GiB"`, "no kernel has hugepages of that size")
+			c.add(at+".size_kib", `most hosts support "2MiB" and "1GiB"`, "unsupported hugepage size")
 		}
 	}
 	for i, d := range r.GetDevices() {
@@ -221,17 +222,17 @@ func (c *checker) resources(r *berthv1.Resources, path string) {
 		c.name(d.GetKind(), "device", at+".kind")
 		if s := d.GetShareMilli(); s > 0 && s < 1000 {
 			if d.GetCount() > 1 {
-				c.add(at+".share_milli", "", "a share is of one device, not of %d", d.GetCount())
+				c.add(at+".share_milli", "", "share applies to a single device, but count is %d", d.GetCount())
 			}
 			if d.GetProfile() != "" {
-				c.add(at+".share_milli", "leave one of them out", "a device is shared by profile or by share, not by both")
+				c.add(at+".share_milli", "remove one of them", "profile and share cannot both be set")
 			}
 			if d.GetLink() != "" {
-				c.add(at+".link", "leave it out, or ask for whole devices", "a share of one device has nothing to be linked to")
+				c.add(at+".link", "remove link, or request whole devices", "link cannot be combined with share")
 			}
 		}
 		c.deviceAttachment(d, at)
-		c.nearness(r, d, at)
+		c.locality(r, d, at)
 		c.constraints(d.GetConstraints(), at, false)
 	}
 }

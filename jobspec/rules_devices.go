@@ -10,7 +10,7 @@ import (
 
 // deviceAttachment checks the fields that control how a device reaches the task.
 func (c *checker) deviceAttachment(d *berthv1.DeviceAsk, path string) {
-	for _, f := range []mark{{"mac", d.GetMac() != ""}, {"address", d.GetAddress() != ""}, {"rate_mbit", d.GetRateMbit() != 0}} {
+	for _, f := range []fieldFlag{{"mac", d.GetMac() != ""}, {"address", d.GetAddress() != ""}, {"rate_mbit", d.GetRateMbit() != 0}} {
 		switch {
 		case !f.set:
 		case d.GetKind() != "vf":

@@ -112,12 +112,12 @@ func (c *checker) ports(n *berthv1.Network, path string) {
 		at := path + ".ports[" + keys[i] + "]"
 		c.name(p.GetName(), "port", at+".name")
 		if other, ok := statics[p.GetStatic()]; ok && p.GetStatic() != 0 {
-			c.add(at+".static", "", "the ports %q and %q both want %d", other, p.GetName(), p.GetStatic())
+			c.add(at+".static", "", "ports %q and %q both use %d", other, p.GetName(), p.GetStatic())
 		}
 		statics[p.GetStatic()] = p.GetName()
 		variable := envName(p.GetName())
 		if other, ok := variables[variable]; ok && other != p.GetName() {
-			c.add(at+".name", "", "the ports %q and %q would both be BERTH_PORT_%s", other, p.GetName(), variable)
+			c.add(at+".name", "", "ports %q and %q would both set BERTH_PORT_%s", other, p.GetName(), variable)
 		}
 		variables[variable] = p.GetName()
 	}

@@ -9,13 +9,13 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Rules about where a job may go: architectures by weight, gangs, taints, reservations,
-// whole nodes, what may be taken away, and how devices lie to each other.
+// This file checks placement: architecture weights, gangs, tolerations, reservations, disruption
+// budgets, NUMA cells and device locality.
 
-// archAliases are other spellings of architectures.
+// archAliases maps alternative architecture names to GOARCH names.
 var archAliases = schema.Of((&berthv1.Job{}).ProtoReflect().Descriptor()).Lookup("arch").Aliases
 
-// archOf is an architecture as it is kept.
+// archOf returns the canonical name of an architecture.
 func archOf(arch string) string {
 	if kept, ok := archAliases[arch]; ok {
 		return kept
@@ -23,16 +23,16 @@ func archOf(arch string) string {
 	return arch
 }
 
-// arch says whether it is one, and complains where it is not.
+// arch reports whether arch is a known architecture, and adds a problem if not.
 func (c *checker) arch(arch, what, path string) bool {
 	known := arch == "" || slices.Contains(architectures, archOf(arch))
 	if !known {
-		c.add(path, didYouMean(arch, architectures), "%s %q, which is no architecture", what, clip(arch))
+		c.add(path, didYouMean(arch, architectures), "unknown architecture %q in %s", clip(arch), what)
 	}
 	return known
 }
 
-// placement checks what a job says of its placement as a whole.
+// placement checks the job-level placement settings.
 func (c *checker) placement(job *berthv1.Job) {
 	c.name(job.GetReservation(), "reservation", "reservation")
 	c.name(job.GetScheduler(), "scheduler", "scheduler")
@@ -49,7 +49,7 @@ func (c *checker) archWeights(job *berthv1.Job) {
 		return
 	}
 	if everyNode(job.GetType()) {
-		c.add("arch_weights", fmt.Sprintf("a %s job runs once on every node that fits", job.GetType()), "a %s job takes no arch_weight", job.GetType())
+		c.add("arch_weights", fmt.Sprintf("a %s job runs once on every node that fits", job.GetType()), "a %s job cannot have arch_weight", job.GetType())
 	}
 	allowed := make([]string, 0, len(job.GetArch()))
 	for _, a := range job.GetArch() {
@@ -59,15 +59,15 @@ func (c *checker) archWeights(job *berthv1.Job) {
 	keys := elementKeysOf(job, "arch_weights")
 	for i, w := range weights {
 		at, arch := "arch_weights["+keys[i]+"].arch", archOf(w.GetArch())
-		if !c.arch(w.GetArch(), "arch_weight has", at) {
+		if !c.arch(w.GetArch(), "arch_weight", at) {
 			continue
 		}
 		if len(allowed) > 0 && !slices.Contains(allowed, arch) {
-			c.add(at, fmt.Sprintf("arch is %s: add %q to it, or leave the weight out", strings.Join(allowed, ", "), arch),
-				"a weight for %q, which arch does not allow", clip(w.GetArch()))
+			c.add(at, fmt.Sprintf("arch is %s; add %q to it, or remove the weight", strings.Join(allowed, ", "), arch),
+				"arch_weight %q is not listed in arch", clip(w.GetArch()))
 		}
-		if other := spelled[arch]; other != "" && other != w.GetArch() { // the same word twice was said already
-			c.add(at, "leave one of them out", "%q and %q are one architecture", other, w.GetArch())
+		if other := spelled[arch]; other != "" && other != w.GetArch() { // an exact duplicate is already reported
+			c.add(at, "remove one of them", "%q and %q are the same architecture", other, w.GetArch())
 		}
 		spelled[arch] = w.GetArch()
 	}
@@ -84,7 +84,7 @@ func (c *checker) archWeights(job *berthv1.Job) {
 
 func (c *checker) spreadOverArch(s *berthv1.Spread, path string) {
 	if s.GetAttribute() == "node.arch" {
-		c.add(path+".attribute", "leave the spread or the weights out", "arch_weight spreads over node.arch already")
+		c.add(path+".attribute", "remove the spread or the weights", "arch_weight already spreads over node.arch")
 	}
 }
 
@@ -93,18 +93,18 @@ func (c *checker) tolerations(list []*berthv1.Toleration, path string) {
 		at := join(path, fmt.Sprintf("tolerations[%d]", i))
 		switch {
 		case t.GetOperator() == "exists" && t.GetValue() != "":
-			c.add(at+".value", `leave the value out, or write operator = "="`, "a toleration with operator exists takes no value")
+			c.add(at+".value", `remove value, or write operator = "="`, "a toleration with operator exists takes no value")
 		case t.GetOperator() != "exists" && t.GetKey() == "":
-			c.add(at, `name the taint's key; operator = "exists" without a key tolerates every taint`, "the toleration has no key")
+			c.add(at, `set key, or use operator = "exists" without a key to tolerate every taint`, "the toleration has no key")
 		}
 		if strings.Contains(t.GetKey(), "=") {
 			key, value, _ := strings.Cut(t.GetKey(), "=")
-			c.add(at+".key", fmt.Sprintf("write key = %q and value = %q", clip(key), clip(value)), "the key of a taint holds no =")
+			c.add(at+".key", fmt.Sprintf("write key = %q and value = %q", clip(key), clip(value)), `a taint key cannot contain "="`)
 		}
 	}
 }
 
-// groupPlacement checks what a group says of its placement.
+// groupPlacement checks the group-level placement settings.
 func (c *checker) groupPlacement(g *berthv1.Group, path string) {
 	c.tolerations(g.GetTolerations(), path)
 	if d := g.GetDisruption(); d != nil {
@@ -115,12 +115,12 @@ func (c *checker) groupPlacement(g *berthv1.Group, path string) {
 	}
 }
 
-// cells checks that what is asked for can be divided over so many cells.
+// cells checks that the requested resources divide evenly over topology.cells.
 func (c *checker) cells(g *berthv1.Group, path string) {
 	t, n := g.GetTopology(), uint64(g.GetTopology().GetCells())
 	at := path + ".topology.cells"
 	if p := t.GetPolicy(); n > 1 && (p == "single" || p == "single-numa-node" || p == "require") {
-		c.add(at, `leave cells out, or write policy = "restricted"`, "the policy %s puts all into one cell, not into %d", p, n)
+		c.add(at, `remove cells, or write policy = "restricted"`, "policy %s uses one NUMA cell, but cells is %d", p, n)
 	}
 	align := t.GetAlign()
 	if len(align) == 0 {
@@ -128,7 +128,7 @@ func (c *checker) cells(g *berthv1.Group, path string) {
 	}
 	divided := func(resource, what string, count uint64) {
 		if slices.Contains(align, resource) && count%n != 0 {
-			c.add(at, fmt.Sprintf("ask for a multiple of %d, or for other cells", n), "%d %s cannot be divided evenly over %d cells", count, what, n)
+			c.add(at, fmt.Sprintf("request a multiple of %d, or change cells", n), "%d %s cannot be divided evenly over %d cells", count, what, n)
 		}
 	}
 	cores, pages, devices := uint64(0), map[string]uint64{}, map[string]uint64{}
@@ -146,17 +146,17 @@ func (c *checker) cells(g *berthv1.Group, path string) {
 	for _, size := range sortedKeys(pages) {
 		divided("hugepages", size, pages[size])
 	}
-	divided("gpu", `devices "gpu"`, devices["gpu"])
-	divided("nic", `devices "vf"`, devices["vf"])
+	divided("gpu", `"gpu" devices`, devices["gpu"])
+	divided("nic", `"vf" devices`, devices["vf"])
 }
 
-// nearness checks how a task's devices lie to each other.
-func (c *checker) nearness(r *berthv1.Resources, d *berthv1.DeviceAsk, path string) {
+// locality checks a device's near and within fields.
+func (c *checker) locality(r *berthv1.Resources, d *berthv1.DeviceAsk, path string) {
 	near := d.GetNear()
 	c.name(near, "near", path+".near")
 	if near == "" {
 		if w := d.GetWithin(); w != "" && w != "pcie" {
-			c.add(path+".within", `name what it is to be close to: near = "gpu"`, "within says how close near is, and there is no near")
+			c.add(path+".within", `add near, such as near = "gpu"`, "within requires near")
 		}
 		return
 	}
@@ -168,12 +168,12 @@ func (c *checker) nearness(r *berthv1.Resources, d *berthv1.DeviceAsk, path stri
 	}
 	switch {
 	case near == d.GetKind():
-		c.add(path+".near", `link keeps devices of one kind together: link = "pcie"`, "device %q is to be near devices of its own kind", clip(near))
+		c.add(path+".near", `to keep devices of one kind together, use link = "pcie"`, "near cannot name the device's own kind %q", clip(near))
 	case !slices.Contains(others, near):
 		remedy := didYouMean(near, others)
 		if remedy == "" {
-			remedy = fmt.Sprintf("ask for a device %q too", clip(near))
+			remedy = fmt.Sprintf("request a %q device too", clip(near))
 		}
-		c.add(path+".near", remedy, "the task has no device %q to be near", clip(near))
+		c.add(path+".near", remedy, "near names device %q, which the task does not request", clip(near))
 	}
 }

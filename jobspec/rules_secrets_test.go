@@ -16,7 +16,7 @@ func TestSecretRules(t *testing.T) {
 		{template("./local/c"), `write "${BERTH_TASK_DIR}/c"`},
 		{template("${BERTH_JOB_NAME}.conf"), "not interpolated"},
 		{template("/secrets/a"), "is an absolute path"},
-		{template("${BERTH_SECRETS_DIR}/../a"), "leads out"},
+		{template("${BERTH_SECRETS_DIR}/../a"), "is outside the task directory"},
 		{template("${BERTH_SECRETS_DIR}/"), "is a directory"},
 		{template("${BERTH_TASK_DIR}/a") + template("a"), "two templates"},
 		{template("${BERTH_SECRETS_DIR}/identity.jwt") + identity, "would overwrite"},

@@ -9,7 +9,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// A service's name is a label in DNS (RFC 1123).
+// dnsLabel matches a service name, which must be a DNS label (RFC 1123).
 var dnsLabel = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
 
 func (c *checker) services(job *berthv1.Job, g *berthv1.Group, path string) {
@@ -17,13 +17,13 @@ func (c *checker) services(job *berthv1.Job, g *berthv1.Group, path string) {
 	for i, s := range g.GetServices() {
 		at := path + ".services[" + keys[i] + "]"
 		if s.GetName() != "" && !dnsLabel.MatchString(s.GetName()) {
-			c.add(at+".name", `small letters, digits and "-", at most 63, with a letter or digit at both ends`,
-				"service %q cannot be a name in DNS", clip(s.GetName()))
+			c.add(at+".name", `use at most 63 lower-case letters, digits and "-", starting and ending with a letter or digit`,
+				"service name %q is not a valid DNS label", clip(s.GetName()))
 		}
 		c.port(g, s.GetPort(), at+".port")
 		for _, tag := range append(s.GetTags()[:len(s.GetTags()):len(s.GetTags())], s.GetCanaryTags()...) {
 			if tag == "" || len(tag) > 255 || strings.ContainsFunc(tag, unicode.IsSpace) {
-				c.add(at+".tags", "", "tag %q is empty, has a space or is too long", clip(tag))
+				c.add(at+".tags", "", "tag %q is empty, contains whitespace or exceeds 255 bytes", clip(tag))
 			}
 		}
 		c.keys(s.GetMeta(), at+".meta")
@@ -34,7 +34,7 @@ func (c *checker) services(job *berthv1.Job, g *berthv1.Group, path string) {
 	}
 }
 
-// port checks the name of one of the group's ports.
+// port checks a reference to one of the group's ports.
 func (c *checker) port(g *berthv1.Group, name, path string) {
 	if name == "" {
 		return
@@ -48,7 +48,7 @@ func (c *checker) port(g *berthv1.Group, name, path string) {
 	}
 	remedy := didYouMean(name, known)
 	if remedy == "" {
-		remedy = fmt.Sprintf("write port %q {} in the group's network", clip(name))
+		remedy = fmt.Sprintf("add port %q {} to the group's network", clip(name))
 	}
 	c.add(path, remedy, "group %q has no port %q", g.GetName(), clip(name))
 }
@@ -62,34 +62,34 @@ func (c *checker) check(g *berthv1.Group, s *berthv1.Service, k *berthv1.Check, 
 	c.name(k.GetName(), "check", path+".name")
 	switch kind := checkType(k); kind {
 	case "":
-		c.add(path+".type", `"http", "tcp", "grpc" or "script"`, "check %q has no type", clip(k.GetName()))
+		c.add(path+".type", `set type to "http", "tcp", "grpc" or "script"`, "check %q has no type", clip(k.GetName()))
 	case "script":
 		c.script(g, k, path)
 	default:
 		if len(k.GetCommand()) > 0 {
-			c.add(path+".command", `check "script" runs commands`, "a %s check runs no command", kind)
+			c.add(path+".command", `use type = "script"`, "a %s check cannot have a command", kind)
 		}
 		if k.GetPort() == "" && s.GetPort() == "" {
-			c.add(path+".port", "", "a %s check needs a port, and service %q has none", kind, s.GetName())
+			c.add(path+".port", "", "a %s check needs a port, but service %q has none", kind, s.GetName())
 		}
 	}
 	if t := k.GetTask(); t != "" {
 		c.taskOf(g, t, path+".task")
 	}
 	if p := k.GetPath(); p != "" && !strings.HasPrefix(p, "/") {
-		c.add(path+".path", "", "path %q does not begin with /", clip(p))
+		c.add(path+".path", "", "path %q must start with /", clip(p))
 	}
 	if m := k.GetMethod(); m != "" && strings.Trim(m, "ABCDEFGHIJKLMNOPQRSTUVWXYZ") != "" {
-		c.add(path+".method", `such as "GET" or "HEAD"`, "method %q is no HTTP method", clip(m))
+		c.add(path+".method", `use a method such as "GET" or "HEAD"`, "invalid HTTP method %q", clip(m))
 	}
 	if e := k.GetExpectStatus(); e == "" {
 		return
 	} else if _, err := berthv1.ParseStatuses(e); err != nil {
-		c.add(path+".expect_status", `write statuses and ranges, such as "200", "200-299" or "200,404"`, "expect_status %q is no list of statuses", clip(e))
+		c.add(path+".expect_status", `write statuses and ranges, such as "200", "200-299" or "200,404"`, "invalid expect_status %q", clip(e))
 	}
 }
 
-// checkType is how a check asks: check "http" {} need not say it again.
+// checkType returns a check's type, which defaults to its name: check "http" {}.
 func checkType(k *berthv1.Check) string {
 	switch name := k.GetName(); {
 	case k.GetType() != "":
@@ -111,7 +111,7 @@ func (c *checker) script(g *berthv1.Group, k *berthv1.Check, path string) {
 		}
 	}
 	if k.GetTask() == "" && mains > 1 {
-		c.add(path+".task", "", "a script check runs inside a task; group %q has several: name one", g.GetName())
+		c.add(path+".task", "", "a script check must set task, because group %q has several main tasks", g.GetName())
 	}
 }
 

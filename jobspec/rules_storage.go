@@ -7,14 +7,14 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// storageName is as agents' configurations may name storage.
+// storageName matches the names that an agent's configuration allows for shared storage.
 var storageName = regexp.MustCompile(`^[A-Za-z0-9_-]{1,63}$`)
 
-// storage checks a machine whose disks lie on storage that several nodes have.
-func (m *machine) storage(job *berthv1.Job) {
+// storage checks a VM whose disks are on shared storage.
+func (m *vmChecker) storage(job *berthv1.Job) {
 	x := m.config
 	if name := x.GetStorage(); name != "" && !storageName.MatchString(name) {
-		m.bad("storage", "use the name that the agents' configuration has for it", "%q is no name of storage", clip(name))
+		m.bad("storage", "use the name from the agents' configuration", "invalid storage name %q", clip(name))
 		return
 	}
 	shared := m.task.SharedStorage()
@@ -27,16 +27,16 @@ func (m *machine) storage(job *berthv1.Job) {
 		switch on := x.StorageOf(d); {
 		case on == "":
 		case !storageName.MatchString(on):
-			m.bad(at+".storage", "use the name that the agents' configuration has for it", "%q is no name of storage", clip(on))
+			m.bad(at+".storage", "use the name from the agents' configuration", "invalid storage name %q", clip(on))
 		case on != shared:
-			m.bad(at+".storage", `use one of them, or "local"`, "a machine's disks lie on one shared storage, not on %s and %s", shared, on)
+			m.bad(at+".storage", `use one of them, or "local"`, "a VM's disks can use only one shared storage, not both %s and %s", shared, on)
 		case d.GetClone() == "linked":
-			m.bad(at+".clone", "leave it out", "disk %q is on shared storage, and has all of its image there", d.GetName())
+			m.bad(at+".clone", "remove clone", "disk %q is on shared storage and cannot be a linked clone", d.GetName())
 		}
 	}
 	i := slices.IndexFunc(job.GetGroups(), func(g *berthv1.Group) bool { return slices.Contains(g.GetTasks(), m.task) })
 	if i >= 0 && !job.GetGroups()[i].GetStateful().GetStickyDisk() {
 		m.bad("storage", "write stateful { sticky_disk = true } in the group",
-			"disks on shared storage are an instance's, whoever runs it, and the instances of this group have no identity")
+			"disks on shared storage need a stateful group with sticky disks")
 	}
 }

@@ -8,10 +8,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// templateFunctions are all that a template may call, by name.
+// templateFunctions holds the names of the functions that a template can call.
 var templateFunctions = func() map[string]any {
 	names := map[string]any{}
-	for _, name := range append([]string{ // those of text/template
+	for _, name := range append([]string{ // built into text/template
 		"and", "or", "not", "len", "index", "slice", "call", "eq", "ne", "lt", "le", "gt", "ge",
 		"html", "js", "print", "printf", "println", "urlquery",
 	}, berthv1.TemplateFunctions...) {
@@ -20,20 +20,20 @@ var templateFunctions = func() map[string]any {
 	return names
 }()
 
-// templateText checks the syntax of a template, and that the functions which it calls exist.
-// One with a source is seen by the agent only.
+// templateText checks the syntax and function names of an inline template. Only the agent can
+// check a template that has a source.
 func (c *checker) templateText(t *berthv1.Template, path string) {
 	left, right := t.GetLeftDelimiter(), t.GetRightDelimiter()
 	if _, err := parse.Parse("line", t.GetData(), left, right, templateFunctions); err != nil {
-		words := strings.TrimPrefix(err.Error(), "template: line:")
-		c.add(path+".data", "docs/artifacts-templates.md has the functions", "the template cannot be read: its line %s", words)
+		detail := strings.TrimPrefix(err.Error(), "template: line:")
+		c.add(path+".data", "docs/artifacts-templates.md lists the functions", "invalid template: line %s", detail)
 	}
 }
 
-// commits are whole ids of commits, which say what is fetched as well as a checksum does.
+// commits matches full commit IDs, which pin the content like a checksum.
 var commits = regexp.MustCompile(`^[0-9a-f]{40}([0-9a-f]{24})?$`)
 
-// pinned says that always the same is fetched, or nothing.
+// pinned reports whether an artifact's content is fixed by a checksum or commit ID.
 func pinned(a *berthv1.Artifact) bool {
 	return a.GetChecksum() != "" || strings.HasPrefix(a.GetSource(), "git::") && commits.MatchString(a.GetOptions()["ref"])
 }

@@ -13,8 +13,8 @@ func TestTemplateText(t *testing.T) {
 	}
 	for data, want := range map[string]string{
 		"ok {{ range service \"web\" }}{{ if eq .port 1 }}{{ break }}{{ end }}{{ end }}": "",
-		"a\n{{ nothing }}":    `j.hcl:8:9: the template cannot be read: its line 2: function "nothing" not defined`,
-		"{{ if }}{{ end }}":   "its line 1: missing value for if",
+		"a\n{{ nothing }}":    `j.hcl:8:9: invalid template: line 2: function "nothing" not defined`,
+		"{{ if }}{{ end }}":   "line 1: missing value for if",
 		"{{ range service }}": "unexpected EOF",
 		"{{ exec \"sh\" }}":   `function "exec" not defined`,
 		"{{ $x }}":            "undefined variable",

@@ -13,16 +13,16 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// maxProblems bounds what Validate tells.
+// maxProblems bounds the result of Validate.
 const maxProblems = 100
 
-// Validate says what is wrong with a job, however it came to be: as it was written, or
-// canonical. Fields are paths, groups[web].tasks[server].driver, each of kind Invalid.
-// It reads nothing but the job and does not change it.
+// Validate returns the problems of a job, which may be as written or canonical. Each problem has
+// kind Invalid and a field path such as groups[web].tasks[server].driver. Validate reads only the
+// job and does not modify it.
 func Validate(job *berthv1.Job) []*problem.Error {
 	c := &checker{}
 	if job == nil {
-		return []*problem.Error{problem.New(problem.Invalid, "job", "there is no job")}
+		return []*problem.Error{problem.New(problem.Invalid, "job", "job is missing")}
 	}
 	where := "job"
 	if job.GetName() != "" {
@@ -42,22 +42,22 @@ func Validate(job *berthv1.Job) []*problem.Error {
 
 func jobSize(job *berthv1.Job) int { return proto.Size(job) - proto.Size(job.GetSource()) }
 
-// checker collects what is wrong with a job: first by the schema (this file), then what
-// no schema can say (rules.go).
+// checker collects the problems of a job: first against the schema (this file), then against the
+// rules that the schema cannot express (rules*.go).
 type checker struct {
 	problems []*problem.Error
-	groups   []string // names of the job's
+	groups   []string // names of the job's groups
 }
 
 func (c *checker) add(path, remedy, format string, args ...any) {
 	if len(c.problems) < maxProblems {
-		p := problem.New(problem.Invalid, path, "%s", short(fmt.Sprintf(format, args...)))
-		p.Remedy = short(remedy)
+		p := problem.New(problem.Invalid, path, "%s", truncate(fmt.Sprintf(format, args...)))
+		p.Remedy = truncate(remedy)
 		c.problems = append(c.problems, p)
 	}
 }
 
-// message checks a message and all in it by the schema. where names it in words.
+// message checks msg against the schema, recursively. where names it in errors.
 func (c *checker) message(m *schema.Message, msg protoreflect.Message, path, where string) {
 	for _, f := range m.Fields {
 		if !msg.Has(f.Desc) {
@@ -112,8 +112,7 @@ func (c *checker) text(s, name, path string) bool {
 	return false
 }
 
-// scalars checks a list of values; where only some words are known, each may be there
-// once.
+// scalars checks a list of values. A list of enumerated values cannot contain duplicates.
 func (c *checker) scalars(f *schema.Field, list protoreflect.List, path string) {
 	if list.Len() > MaxEntries {
 		c.add(path, "", "%s has more than %d values", f.Name, MaxEntries)
@@ -125,7 +124,7 @@ func (c *checker) scalars(f *schema.Field, list protoreflect.List, path string) 
 		c.scalar(f, v, path)
 		if key := v.Interface(); len(f.Values()) > 0 || f.Aliases != nil {
 			if seen[key] {
-				c.add(path, "", "%s holds %q twice", f.Name, key)
+				c.add(path, "", "%s contains %q twice", f.Name, key)
 			}
 			seen[key] = true
 		}
@@ -145,7 +144,7 @@ func (c *checker) entries(f *schema.Field, entries protoreflect.Map, path string
 		at := path + "[" + k + "]"
 		switch {
 		case k == "":
-			c.add(at, "", "%s has a key without a name", f.Name)
+			c.add(at, "", "%s has an empty key", f.Name)
 		case len(k) > 256:
 			c.add(path, "", "%s has a key longer than 256 bytes", f.Name)
 		case c.text(k, "a key of "+f.Name, at):
@@ -156,7 +155,7 @@ func (c *checker) entries(f *schema.Field, entries protoreflect.Map, path string
 
 func (c *checker) blocks(f *schema.Field, list protoreflect.List, path string) {
 	if list.Len() > MaxElements {
-		c.add(path, "", "more than %d of %s", MaxElements, f.Name)
+		c.add(path, "", "more than %d %s blocks", MaxElements, f.Name)
 		return
 	}
 	m := f.Message()
@@ -167,7 +166,7 @@ func (c *checker) blocks(f *schema.Field, list protoreflect.List, path string) {
 		if label != "" {
 			where = fmt.Sprintf("%s %q", f.Name, label)
 			if seen[label] && !mayRepeat[f.Desc.FullName()] {
-				c.add(join(at, string(m.Label.Desc.Name())), "", "a second %s", where)
+				c.add(join(at, string(m.Label.Desc.Name())), "", "duplicate %s", where)
 			}
 			seen[label] = true
 		}
@@ -175,11 +174,10 @@ func (c *checker) blocks(f *schema.Field, list protoreflect.List, path string) {
 	}
 }
 
-// mayRepeat are blocks whose label is no name: two may have the same.
+// mayRepeat lists the blocks whose labels need not be unique.
 var mayRepeat = map[protoreflect.FullName]bool{"berth.v1.Resources.devices": true}
 
-// free checks a Free field by the driver's schema where that is known, and its bounds
-// anyway.
+// free checks the limits of a Free field and, if the driver is known, its schema.
 func (c *checker) free(msg protoreflect.Message, f *schema.Field, path string) {
 	s, ok := msg.Get(f.Desc).Message().Interface().(*structpb.Struct)
 	if !ok {
@@ -203,17 +201,17 @@ func (c *checker) free(msg protoreflect.Message, f *schema.Field, path string) {
 	inner := &checker{}
 	inner.message(schema.Of(config.Descriptor()), config, path, where)
 	for _, p := range inner.problems {
-		if !d.complained(p.Field) {
+		if !d.hasError(p.Field) {
 			c.add(p.Field, p.Remedy, "%s", p.Reason)
 		}
 	}
 }
 
-// bounds checks a free-form value; values counts.
+// bounds checks the limits of a value without a schema. values is the running count of values.
 func (c *checker) bounds(v *structpb.Value, name, path string, depth int, values *int) {
 	if *values++; *values > MaxNodes {
 		if *values == MaxNodes+1 {
-			c.add(path, "", "%s holds more than %d values", name, MaxNodes)
+			c.add(path, "", "%s contains more than %d values", name, MaxNodes)
 		}
 		return
 	}
@@ -240,6 +238,6 @@ func (c *checker) bounds(v *structpb.Value, name, path string, depth int, values
 			c.bounds(k.StructValue.GetFields()[key], name, join(path, key), depth+1, values)
 		}
 	case nil:
-		c.add(path, "", "a value in %s has no kind", name)
+		c.add(path, "", "a value in %s has no type", name)
 	}
 }

@@ -7,8 +7,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Warnings says what is allowed in a job and probably not meant, in sentences for
-// people.
+// Warnings returns human-readable descriptions of settings that are valid but probably mistakes.
 func Warnings(job *berthv1.Job) []string {
 	var w []string
 	warn := func(format string, args ...any) { w = append(w, fmt.Sprintf(format, args...)) }
@@ -21,12 +20,12 @@ func Warnings(job *berthv1.Job) []string {
 	if instances := countOf(job); job.GetGang() && instances < 2 {
 		warn("gang has no effect with one instance")
 	}
-	clash(job.GetMeta(), "meta", warn)
+	metaCollisions(job.GetMeta(), "meta", warn)
 	for _, g := range job.GetGroups() {
 		in := fmt.Sprintf("group %q", g.GetName())
 		groupWarnings(job, g, in, warn)
 		deviceWarnings(g, in, warn)
-		clash(g.GetMeta(), in+": meta", warn)
+		metaCollisions(g.GetMeta(), in+": meta", warn)
 		for _, t := range g.GetTasks() {
 			taskWarnings(t, fmt.Sprintf("%s, task %q", in, t.GetName()), warn)
 		}
@@ -50,23 +49,23 @@ func groupWarnings(job *berthv1.Job, g *berthv1.Group, in string, warn func(stri
 	networkWarnings(g, in, warn)
 	for _, p := range g.GetNetwork().GetPorts() {
 		if p.GetStatic() != 0 && count > 1 && !distinct {
-			warn("%s: port %q is %d on every node, so its %d instances need as many nodes", in, p.GetName(), p.GetStatic(), count)
+			warn("%s: port %q is static (%d), so each of the %d instances needs its own node", in, p.GetName(), p.GetStatic(), count)
 		}
 	}
 	if p := g.GetTopology(); len(p.GetAlign()) > 0 && (p.GetPolicy() == "" || p.GetPolicy() == "none") && !isDefault(p.GetAlign()) {
 		warn(`%s: align has no effect with the topology policy "none"`, in)
 	}
-	lifeWarnings(g, in, warn)
+	policyWarnings(g, in, warn)
 	volumeWarnings(job, g, in, warn)
 	if d := g.GetOnDisconnect(); g.GetStateful() == nil && d != nil && (d.Replace == nil || d.GetReplace()) {
 		if d.GetStopAfter().AsDuration() > d.GetLostAfter().AsDuration() {
-			warn("%s: on_disconnect replaces it %s after the node is lost, while the lost one goes on for %s",
+			warn("%s: on_disconnect replaces an instance %s after its node is lost, but the old instance keeps running for %s",
 				in, schema.FormatDuration(d.GetLostAfter()), schema.FormatDuration(d.GetStopAfter()))
 		}
 	}
 }
 
-// countOf is how many instances a job has over all its groups.
+// countOf returns the number of instances in all groups of a job.
 func countOf(job *berthv1.Job) (n uint64) {
 	for _, g := range job.GetGroups() {
 		n += uint64(countIn(g))
@@ -81,13 +80,13 @@ func countIn(g *berthv1.Group) uint32 {
 	return g.GetCount()
 }
 
-// isDefault says whether align is what a spec that leaves it out gets.
+// isDefault reports whether align has its default value.
 func isDefault(align []string) bool {
 	return len(align) == 2 && align[0] == "cpu" && align[1] == "memory"
 }
 
 func taskWarnings(t *berthv1.Task, in string, warn func(string, ...any)) {
-	clash(t.GetMeta(), in+": meta", warn)
+	metaCollisions(t.GetMeta(), in+": meta", warn)
 	fileWarnings(t, in, warn)
 	secretWarnings(t, in, warn)
 	if warnings := driverRules[t.GetDriver()].warnings; warnings != nil {
@@ -104,16 +103,16 @@ func taskWarnings(t *berthv1.Task, in string, warn func(string, ...any)) {
 		}
 	}
 	if t.GetKillSignal() == "SIGKILL" {
-		warn("%s: SIGKILL gives the task no chance to end well", in)
+		warn("%s: SIGKILL does not let the task shut down gracefully", in)
 	}
 }
 
-// clash warns of keys of meta that become one environment variable.
-func clash(meta map[string]string, in string, warn func(string, ...any)) {
+// metaCollisions warns about meta keys that map to the same environment variable.
+func metaCollisions(meta map[string]string, in string, warn func(string, ...any)) {
 	seen := map[string]string{}
 	for _, key := range sortedKeys(meta) {
 		if other, ok := seen[envName(key)]; ok {
-			warn("%s: %q and %q are both BERTH_META_%s", in, other, key, envName(key))
+			warn("%s: %q and %q both set BERTH_META_%s", in, other, key, envName(key))
 		}
 		seen[envName(key)] = key
 	}

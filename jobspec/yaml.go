@@ -13,19 +13,18 @@ import (
 	"github.com/berthd/berth/jobspec/internal/tree"
 )
 
-// yamlLine matches a text whose first line that says anything is one of YAML: a key and
-// a colon, or the beginning of a document.
+// yamlLine matches text whose first significant line is a YAML key or document marker.
 var yamlLine = regexp.MustCompile(`^(?:\s*#[^\n]*\n|\s*\n)*(?:---|["']?[A-Za-z_][\w.-]*["']?:(?:\s|$))`)
 
-// yamlReader makes a tree of a YAML document. Aliases are copied, and every copy counts
+// yamlReader builds a tree from a YAML document. Aliases are expanded, and each copy counts
 // against MaxNodes.
 type yamlReader struct {
 	nodes   int
 	anchors map[string]ast.Node
-	inside  map[string]bool // anchors that are being copied
+	inside  map[string]bool // anchors being expanded
 }
 
-// yamlError is what is wrong, and where.
+// yamlError is an error with its position.
 type yamlError struct {
 	pos  tree.Pos
 	text string
@@ -33,11 +32,11 @@ type yamlError struct {
 
 func (e *yamlError) Error() string { return e.text }
 
-// readYAML gives the tree; nil: it was complained about.
+// readYAML returns the tree, or nil after reporting an error.
 func readYAML(src []byte, found *findings) (root *tree.Node) {
 	defer func() {
-		if p := recover(); p != nil { // the library's parser has been seen to
-			found.add(tree.Pos{}, "", "", "the YAML cannot be read")
+		if p := recover(); p != nil { // the library's parser panics on some input
+			found.add(tree.Pos{}, "", "", "invalid YAML")
 			root = nil
 		}
 	}()
@@ -77,21 +76,21 @@ func yamlDocument(src string) (*tree.Node, error) {
 			continue
 		}
 		if root != nil {
-			return nil, &yamlError{tokenPos(doc.Start), "a second document: a file holds one job"}
+			return nil, &yamlError{tokenPos(doc.Start), "more than one YAML document; use one file per job"}
 		}
 		if root, err = r.node(doc.Body, 0); err != nil {
 			return nil, err
 		}
 	}
 	if root == nil {
-		return nil, &yamlError{tree.Pos{}, "there is no job in the file"}
+		return nil, &yamlError{tree.Pos{}, "the file contains no job"}
 	}
 	return root, nil
 }
 
-// boundYAML refuses what would take the recursive parser deep, or long.
+// boundYAML rejects input that would make the recursive parser too deep or too slow.
 func boundYAML(tokens token.Tokens) error {
-	var columns []int // where the lines begin that the current one is inside of
+	var columns []int // indentation of the enclosing lines
 	flow, inLine, line, documents := 0, 0, 0, 0
 	for i, t := range tokens {
 		if i > 4*MaxNodes {
@@ -122,7 +121,7 @@ func boundYAML(tokens token.Tokens) error {
 			return &yamlError{tokenPos(t), fmt.Sprintf("lists and objects nest deeper than %d", MaxDepth)}
 		}
 		if documents > 4 {
-			return &yamlError{tokenPos(t), "a second document: a file holds one job"}
+			return &yamlError{tokenPos(t), "more than one YAML document; use one file per job"}
 		}
 		if (t.Type == token.TagType || t.Type == token.AnchorType) && i > 2 &&
 			isProperty(tokens[i-1]) && (isProperty(tokens[i-2]) || isProperty(tokens[i-3])) {
@@ -150,7 +149,7 @@ func (r *yamlReader) node(n ast.Node, depth int) (*tree.Node, error) {
 		return nil, &yamlError{pos, fmt.Sprintf(format, args...)}
 	}
 	if r.nodes++; r.nodes > MaxNodes {
-		return fail("more than %d values, aliases followed", MaxNodes)
+		return fail("more than %d values after expanding aliases", MaxNodes)
 	}
 	if depth > MaxDepth {
 		return fail("lists and objects nest deeper than %d", MaxDepth)
@@ -168,7 +167,7 @@ func (r *yamlReader) node(n ast.Node, depth int) (*tree.Node, error) {
 		return r.number(n.Token, pos)
 	case *ast.StringNode:
 		if n.Token.Type == token.StringType && plain.MatchString(n.Token.Value) {
-			return r.number(n.Token, pos) // the library takes 1e3 for a string
+			return r.number(n.Token, pos) // the library parses 1e3 as a string
 		}
 		return &tree.Node{Kind: tree.String, Text: n.Value, Pos: pos}, nil
 	case *ast.LiteralNode:
@@ -196,19 +195,19 @@ func (r *yamlReader) node(n ast.Node, depth int) (*tree.Node, error) {
 		if s, ok := n.Value.(ast.ScalarNode); ok && n.Start.Value == "!!str" && s.GetToken() != nil {
 			return &tree.Node{Kind: tree.String, Text: s.GetToken().Value, Pos: pos}, nil
 		}
-		return fail("the tag %s means nothing in a job spec", n.Start.Value)
+		return fail("unsupported YAML tag %s", n.Start.Value)
 	case *ast.InfinityNode, *ast.NanNode:
-		return fail("%s is no number for a job spec", n.GetToken().Value)
+		return fail("unsupported number %s", n.GetToken().Value)
 	}
-	return fail("this is not understood in a job spec")
+	return fail("unsupported YAML construct")
 }
 
-// plain is a number that nobody reads as another one.
+// plain matches the numbers on which all YAML versions agree.
 var plain = regexp.MustCompile(`^-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d{1,3})?$`)
 
 func (r *yamlReader) number(t *token.Token, pos tree.Pos) (*tree.Node, error) {
 	if !plain.MatchString(t.Value) {
-		return nil, &yamlError{pos, fmt.Sprintf("%s may be read as several numbers: write it plainly, or in quotes", t.Value)}
+		return nil, &yamlError{pos, fmt.Sprintf("the number %s is ambiguous in YAML; write it in plain decimal, or quote it", t.Value)}
 	}
 	return &tree.Node{Kind: tree.Number, Text: t.Value, Pos: pos}, nil
 }
@@ -218,15 +217,15 @@ func (r *yamlReader) alias(n *ast.AliasNode, depth int) (*tree.Node, error) {
 	name := n.Value.GetToken().Value
 	value, ok := r.anchors[name]
 	if !ok {
-		return nil, &yamlError{pos, fmt.Sprintf("there is no anchor %q before here", name)}
+		return nil, &yamlError{pos, fmt.Sprintf("undefined anchor %q", name)}
 	}
 	if r.inside[name] {
-		return nil, &yamlError{pos, fmt.Sprintf("the anchor %q holds itself", name)}
+		return nil, &yamlError{pos, fmt.Sprintf("anchor %q contains itself", name)}
 	}
 	r.inside[name] = true
 	defer delete(r.inside, name)
 	copied, err := r.node(value, depth+1)
-	if r.nodes > MaxNodes { // the alias is at fault, not what it stands for
+	if r.nodes > MaxNodes { // report the alias rather than its target
 		return nil, &yamlError{pos, err.Error()}
 	}
 	return copied, err
@@ -253,7 +252,7 @@ func (r *yamlReader) object(values []*ast.MappingValueNode, pos tree.Pos, depth 
 		}
 		if _, ok := v.Key.(*ast.MergeKeyNode); ok {
 			if value.Kind != tree.Object {
-				return nil, &yamlError{at, "<< takes an object"}
+				return nil, &yamlError{at, "<< needs an object"}
 			}
 			merged = append(merged, value.Members...)
 			continue
@@ -263,12 +262,12 @@ func (r *yamlReader) object(values []*ast.MappingValueNode, pos tree.Pos, depth 
 			return nil, err
 		}
 		if seen[key] {
-			return nil, &yamlError{at, fmt.Sprintf("the key %q is given twice", key)}
+			return nil, &yamlError{at, fmt.Sprintf("duplicate key %q", key)}
 		}
 		seen[key] = true
 		n.Members = append(n.Members, &tree.Member{Name: key, Pos: at, Value: value})
 	}
-	for _, m := range merged { // what stands here goes over what is merged
+	for _, m := range merged { // explicit keys override merged ones
 		if !seen[m.Name] {
 			seen[m.Name] = true
 			n.Members = append(n.Members, m)
@@ -277,7 +276,7 @@ func (r *yamlReader) object(values []*ast.MappingValueNode, pos tree.Pos, depth 
 	return n, nil
 }
 
-// key is the text of a key; numbers and bools are taken as they are written.
+// key returns the text of a key. Numbers and booleans are used as written.
 func (r *yamlReader) key(n ast.Node) (string, error) {
 	switch n := n.(type) {
 	case *ast.StringNode:
@@ -287,5 +286,5 @@ func (r *yamlReader) key(n ast.Node) (string, error) {
 	case *ast.MappingKeyNode:
 		return r.key(n.Value)
 	}
-	return "", &yamlError{tokenPos(n.GetToken()), "a key wants to be a string"}
+	return "", &yamlError{tokenPos(n.GetToken()), "a key must be a string"}
 }

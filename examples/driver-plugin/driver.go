@@ -14,8 +14,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// driver runs scripts as children of the plugin's process. That process outlives the
-// agent, and with it do the tasks; when it dies itself, the kernel kills them.
+// driver runs scripts as children of the plugin process. The process and its tasks outlive the
+// agent. If the plugin process dies, the kernel kills the tasks.
 type driver struct {
 	spawner *spawner
 
@@ -23,7 +23,7 @@ type driver struct {
 	tasks map[string]*task
 }
 
-// task is a script that runs or ran.
+// task is a running or finished script.
 type task struct {
 	pid     int
 	started time.Time
@@ -43,7 +43,7 @@ func (d *driver) Probe(context.Context) (*berthv1.DriverInfo, error) {
 	return info, nil
 }
 
-// script reads the config block, which has one key.
+// script returns the only key of the config block.
 func script(t *drivers.Task) (string, error) {
 	for key := range t.Config.GetFields() {
 		if key != "script" {
@@ -81,8 +81,9 @@ func (d *driver) Start(_ context.Context, t *drivers.Task) (*drivers.Handle, err
 	stdout := logs.Open(t.Dirs.Logs, t.Name, "stdout", t.Logs.MaxFiles, t.Logs.MaxFileBytes)
 	stderr := logs.Open(t.Dirs.Logs, t.Name, "stderr", t.Logs.MaxFiles, t.Logs.MaxFileBytes)
 	cmd.Stdout, cmd.Stderr = stdout, stderr
-	cmd.WaitDelay = time.Second // for what a script leaves in the background
-	// A session of its own, so that all of the script can be killed; and none without us.
+	cmd.WaitDelay = time.Second // background processes may keep the output open
+	// A new session lets the driver kill all of the script's processes. Pdeathsig kills the script
+	// if the plugin dies.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
 	if err := d.spawner.start(cmd); err != nil {
 		stdout.Close()
@@ -91,7 +92,7 @@ func (d *driver) Start(_ context.Context, t *drivers.Task) (*drivers.Handle, err
 	}
 	started := &task{pid: cmd.Process.Pid, started: time.Now(), ended: make(chan struct{})}
 	d.tasks[t.ID] = started
-	go func() { // ends with the script; Remove waits for it
+	go func() { // exits with the script; Remove waits for it
 		started.exit = wait(cmd)
 		stdout.Close()
 		stderr.Close()
@@ -100,7 +101,7 @@ func (d *driver) Start(_ context.Context, t *drivers.Task) (*drivers.Handle, err
 	return started.handle(), nil
 }
 
-// wait waits for a script and kills what it left behind.
+// wait waits for a script to exit and kills its remaining processes.
 func wait(cmd *exec.Cmd) drivers.Exit {
 	_ = cmd.Wait()
 	_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
@@ -115,14 +116,14 @@ func (t *task) handle() *drivers.Handle {
 	return &drivers.Handle{Driver: "script", Version: 1, PID: t.pid, StartedAt: t.started}
 }
 
-// find gives a task that this process started: there are no others.
+// find returns a task that this process started. Tasks do not outlive the process.
 func (d *driver) find(id string) (*task, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if t := d.tasks[id]; t != nil {
 		return t, nil
 	}
-	return nil, problem.New(problem.NotFound, "task", "the script driver knows no task %q", id)
+	return nil, problem.New(problem.NotFound, "task", "task %q not found", id)
 }
 
 func (d *driver) Recover(_ context.Context, t *drivers.Task, _ *drivers.Handle) error {
@@ -168,7 +169,7 @@ func (d *driver) Stop(ctx context.Context, id, signal string, timeout time.Durat
 	return nil
 }
 
-// signal sends a signal to the whole script, if it runs.
+// signal signals all processes of a running script.
 func (t *task) signal(sig syscall.Signal) {
 	select {
 	case <-t.ended:
@@ -180,7 +181,7 @@ func (t *task) signal(sig syscall.Signal) {
 func (d *driver) Remove(_ context.Context, t *drivers.Task, _ *drivers.Handle) error {
 	known, err := d.find(t.ID)
 	if err != nil {
-		return nil // what is not there is removed
+		return nil // Remove is idempotent
 	}
 	known.signal(syscall.SIGKILL)
 	<-known.ended

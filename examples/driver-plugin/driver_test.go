@@ -12,7 +12,7 @@ import (
 	"github.com/berthd/berth/plugins"
 )
 
-// TestMain is the plugin as well: the test binary, executed again by the test.
+// TestMain also serves as the plugin, because the test re-executes its own binary.
 func TestMain(m *testing.M) {
 	if os.Getenv("BERTH_PLUGIN") != "" {
 		main()
@@ -25,8 +25,8 @@ func block(format string, args ...any) drivertest.Config {
 	return drivertest.Config{"script": fmt.Sprintf(format, args...)}
 }
 
-// TestConformance holds the driver to the contract, through the wire, with the agent
-// dying between any two steps.
+// TestConformance checks the driver contract over the plugin protocol, with the agent crashing
+// between any two steps.
 func TestConformance(t *testing.T) {
 	self, err := os.Executable()
 	if err != nil {
@@ -57,7 +57,7 @@ func TestConformance(t *testing.T) {
 	})
 }
 
-// attach is an agent that runs until the test ends.
+// attach connects to the plugin as an agent would, until the test ends.
 func attach(t *testing.T, config plugins.Config) drivers.Driver {
 	p := plugins.New(config)
 	ctx, cancel := context.WithCancel(context.Background())

@@ -1,6 +1,6 @@
-// Command berth-driver-script is a driver plugin: it gives agents a driver "script" that
-// runs shell scripts on the host, without any isolation. It is an example of how little a
-// driver needs; drivertest holds it to the same contract as those that come with Berth.
+// Command berth-driver-script is a minimal driver plugin. It adds the driver "script", which runs
+// shell scripts on the host without isolation. It passes the same drivertest suite as the built-in
+// drivers.
 package main
 
 import "github.com/berthd/berth/plugins"

@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// spawner starts processes from one thread that lives as long as the plugin: for the
-// kernel, a process's parent has died when the thread that started it has.
+// spawner starts all processes from one long-lived thread, because the kernel sends Pdeathsig when
+// the thread that started a process exits.
 type spawner struct {
 	mu       sync.Mutex
 	commands chan *exec.Cmd

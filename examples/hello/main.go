@@ -1,7 +1,6 @@
-// Command hello is the web service of the examples: it says which instance answers.
-// It needs nothing but the port that Berth gives it. VERSION is what it calls itself, and
-// with BROKEN=true it says of itself that it is not well. Told to end, it answers what it
-// was asked already.
+// Command hello is the web service used by the examples. It listens on the port that Berth assigns
+// and responds with the name of its instance. VERSION sets the version that it reports, and
+// BROKEN=true makes its health check fail. It finishes requests in flight before it exits.
 package main
 
 import (
@@ -16,8 +15,8 @@ import (
 	"time"
 )
 
-// ending is how long answers may take that have begun when it is told to end.
-const ending = 3 * time.Second
+// shutdownGrace is the time limit for requests in flight during shutdown.
+const shutdownGrace = 3 * time.Second
 
 func main() {
 	who := fmt.Sprintf("hello from %s on %s", os.Getenv("BERTH_ALLOC_NAME"), os.Getenv("BERTH_NODE_NAME"))
@@ -44,7 +43,7 @@ func main() {
 		log.Fatal(err)
 	case <-told.Done():
 	}
-	within, cancel := context.WithTimeout(context.Background(), ending)
+	within, cancel := context.WithTimeout(context.Background(), shutdownGrace)
 	defer cancel()
 	if err := server.Shutdown(within); err != nil && !errors.Is(err, context.DeadlineExceeded) {
 		log.Print(err)

@@ -1,4 +1,4 @@
-# A job that is placed by the scheduler in scheduler.py, not by Berth itself.
+# A job that is placed by the external scheduler in scheduler.py.
 job "hello-example" {
   scheduler = "example"
   group "sleep" {

@@ -1,17 +1,15 @@
 #!/usr/bin/env python3
-"""A scheduler for Berth, complete, with nothing but Python's standard library.
+"""A complete external scheduler for Berth, using only Python's standard library.
 
-It registers under a name, claims the evaluations of jobs that name it, and puts each
-instance on the node with the fewest allocations, one rack after the other. Which cores,
-memory and ports that are it leaves to Berth. It keeps a picture of its own of the nodes
-and of what is on them, from one snapshot and the changes since.
+It registers under a name, claims the evaluations of jobs that select that name, and places
+each instance on the least loaded node of the least loaded rack. Berth chooses the cores,
+memory and ports. The scheduler tracks nodes and allocations with a snapshot and a change stream.
 
     scheduler.py [-api http://127.0.0.1:7460,...] [-name example] [-ttl 10]
 
-What can go wrong is handled where it happens: a conflict (somebody was faster) is tried
-elsewhere; a server that is away or has no leader is tried again, on the next address; a
-lease that is gone (another server leads, or we were too slow) is taken anew. SIGTERM gives
-everything back. docs/external-schedulers.md explains the protocol.
+A placement conflict is retried on another node. If a server is unreachable or has no leader,
+the next address is tried. A lease lost to an election or a timeout is acquired again. SIGTERM
+releases all leases. docs/external-schedulers.md describes the protocol.
 """
 import argparse, collections, json, os, signal, socket, sys, threading, time
 import os
@@ -20,7 +18,7 @@ import urllib.error, urllib.parse, urllib.request
 
 
 class Problem(Exception):
-    """An error of the API: kind says what to do, the text is for people."""
+    """An API error. kind identifies the cause, and the text is human-readable."""
 
     def __init__(self, status, kind, field, text):
         super().__init__(text)
@@ -28,7 +26,7 @@ class Problem(Exception):
 
 
 class API:
-    """Berth over HTTP. Any server answers; one that cannot is left for the next."""
+    """An HTTP client for Berth that fails over between servers."""
 
     def __init__(self, addresses):
         self.addresses = collections.deque(a.rstrip("/") for a in addresses.split(","))
@@ -57,11 +55,11 @@ class API:
             return json.load(answer)
 
 
-class Picture:
-    """The nodes and how many allocations each has, kept up to date by a thread.
+class ClusterView:
+    """The nodes and their allocation counts, updated by a background thread.
 
-    A snapshot says how it is at one revision, the change stream what happened since: the
-    two together never miss anything and never mix revisions.
+    A snapshot gives the state at one revision, and the change stream continues from that
+    revision, so no change is missed or applied twice.
     """
 
     def __init__(self, api):
@@ -76,7 +74,7 @@ class Picture:
                 self.ready.set()
                 self.read_changes()
             except (Problem, OSError, ValueError) as e:
-                print("picture:", e, "- reading it anew", flush=True)
+                print("view:", e, "- reloading", flush=True)
                 time.sleep(0.5)
 
     def read_snapshot(self):
@@ -86,19 +84,19 @@ class Picture:
                 record = json.loads(line)
                 if "header" in record:
                     revision = int(record["header"]["revision"])
-                elif "node" in record:  # also says what is free: record["node"]["cells"] and so on
+                elif "node" in record:  # record["node"]["cells"] and others also report free capacity
                     nodes[record["node"]["node"]["id"]] = record["node"]["node"]
                 elif "alloc" in record:
                     allocs[record["alloc"]["id"]] = record["alloc"]["node_id"]
                 whole = "end" in record
         if not whole:
-            raise ValueError("the snapshot was cut short")
+            raise ValueError("the snapshot is truncated")
         with self.lock:
             self.nodes, self.allocs, self.revision = nodes, allocs, revision
 
     def read_changes(self):
         with self.api.open("/v1/scheduler/changes?index=%d" % self.revision, timeout=30) as lines:
-            for line in lines:  # a heartbeat comes every 10 s, so a dead connection is noticed
+            for line in lines:  # heartbeats every 10 s reveal a dead connection
                 event = json.loads(line)
                 if "error" in event:
                     raise ValueError(event["error"]["reason"])
@@ -114,13 +112,13 @@ class Picture:
                 self.nodes.pop(event["key"], None)
         elif event["topic"] == "alloc":
             alloc = event.get("alloc")
-            if alloc and alloc["status"] not in ("complete", "failed"):  # it holds its grant
+            if alloc and alloc["status"] not in ("complete", "failed"):  # it still holds its grant
                 self.allocs[event["key"]] = alloc["node_id"]
             else:
                 self.allocs.pop(event["key"], None)
 
     def choose(self, without):
-        """The node with the fewest allocations, of the rack that has the fewest."""
+        """Returns the least loaded node of the least loaded rack."""
         with self.lock:
             load = collections.Counter(self.allocs.values())
             nodes = [n for n in self.nodes.values()
@@ -132,7 +130,7 @@ class Picture:
             return min(nodes, key=lambda n: (racks[rack(n)], load[n["id"]], n["id"]), default=None)
 
     def note(self, alloc_id, node_id):
-        """What we have placed counts at once; the change stream says the same a little later."""
+        """Counts a placement immediately, before the change stream reports it."""
         with self.lock:
             self.allocs[alloc_id] = node_id
 
@@ -140,25 +138,25 @@ class Picture:
 class Scheduler:
     def __init__(self, api, name, ttl):
         self.api, self.name, self.ttl = api, name, ttl
-        self.picture, self.lease = Picture(api), None
+        self.view, self.lease = ClusterView(api), None
         self.instance = "%s:%d" % (socket.gethostname(), os.getpid())
 
     def run(self):
-        # The picture has its own connection; an address that fails one need not fail the other.
-        self.picture.api = API(",".join(self.api.addresses))
-        threading.Thread(target=self.picture.follow, daemon=True).start()
+        # The cluster view has its own connection, so the two fail over independently.
+        self.view.api = API(",".join(self.api.addresses))
+        threading.Thread(target=self.view.follow, daemon=True).start()
         threading.Thread(target=self.renew, daemon=True).start()
-        self.picture.ready.wait()
+        self.view.ready.wait()
         while True:
             try:
                 self.work()
             except Problem as e:
                 if e.kind == "not_found" and e.field == "lease":
-                    self.lease = None  # another server leads, or we were too slow
+                    self.lease = None  # the leader changed, or the lease expired
                     continue
                 print("%s: %s" % (self.name, e), flush=True)
                 if e.kind not in ("conflict", "unavailable", "timeout"):
-                    time.sleep(1)  # nothing that passes by itself: do not hammer
+                    time.sleep(1)  # not a transient error, so back off
                 time.sleep(0.2)
 
     def work(self):
@@ -172,20 +170,20 @@ class Scheduler:
             self.place(evaluation)
 
     def place(self, evaluation):
-        """Places what an evaluation lacks, or gives it back with the reason why not."""
+        """Places an evaluation's missing instances, or releases it with a reason."""
         name, eval_id = evaluation["job"]["name"], evaluation["evaluation_id"]
         wanted, refused, last = evaluation["wanted"], collections.defaultdict(set), ""
-        for _ in range(10):  # each time without the nodes that did not do
+        for _ in range(10):  # each attempt excludes the nodes that were rejected
             plan = []
             for w in wanted:
                 for index in range(w["index"], w["index"] + w["count"]):
-                    node_id = w["node_id"]  # system jobs: it must be this one
+                    node_id = w["node_id"]  # system jobs require this node
                     if not node_id or node_id in refused[w["group"]]:
-                        node = self.picture.choose(refused[w["group"]]) if not node_id else None
+                        node = self.view.choose(refused[w["group"]]) if not node_id else None
                         node_id = node["id"] if node else ""
                     if node_id and len(plan) < 512:
                         plan.append({"group": w["group"], "index": index, "node_id": node_id})
-                        self.picture.note("%s/%s/%d" % (eval_id, w["group"], index), node_id)  # until it is answered
+                        self.view.note("%s/%s/%d" % (eval_id, w["group"], index), node_id)  # provisional until the server responds
             if not plan:
                 break
             try:
@@ -193,12 +191,12 @@ class Scheduler:
                                                               "placements": plan})
             finally:
                 for p in plan:
-                    with self.picture.lock:
-                        self.picture.allocs.pop("%s/%s/%d" % (eval_id, p["group"], p["index"]), None)
+                    with self.view.lock:
+                        self.view.allocs.pop("%s/%s/%d" % (eval_id, p["group"], p["index"]), None)
             for p, result in zip(plan, answer["placements"]):
                 if "committed" in result:
                     done = result["committed"]
-                    self.picture.note(done["alloc_id"], done["node_id"])
+                    self.view.note(done["alloc_id"], done["node_id"])
                     print("placed %s.%s[%d] on %s" % (name, p["group"], p["index"], done["node_name"]), flush=True)
                 elif result["conflict"]["reason"] != "not_wanted":
                     last = result["conflict"]["problem"]["reason"]
@@ -207,13 +205,13 @@ class Scheduler:
             if answer["done"]:
                 return
             wanted = answer["wanted"]
-        # It waits now, with this reason, until something is freed or a node changes.
+        # The evaluation waits with this reason until capacity is freed or a node changes.
         self.api.post("/v1/scheduler/release", {"lease": self.lease, "evaluation_id": eval_id,
                                                 "reason": last or "no node is ready",
-                                                "remedies": ["add a node, or stop something"]})
+                                                "remedies": ["add a node, or stop a job"]})
 
     def renew(self):
-        """Keeps the registration and all claims while work is being done."""
+        """Renews the registration and all claims while the main loop works."""
         api = API(",".join(self.api.addresses))
         while True:
             time.sleep(self.ttl / 3)
@@ -221,7 +219,7 @@ class Scheduler:
                 if self.lease:
                     api.post("/v1/scheduler/renew", {"lease": self.lease, "all": True})
             except Problem:
-                pass  # the next call of the main loop meets it, and knows what to do
+                pass  # the main loop gets the same error and handles it
 
     def leave(self):
         if self.lease:
@@ -231,9 +229,9 @@ class Scheduler:
 
 def main():
     flags = argparse.ArgumentParser(description="A scheduler for Berth: fewest allocations first, rack by rack.")
-    flags.add_argument("-api", default="http://127.0.0.1:7460", help="HTTP addresses of servers, with commas between")
-    flags.add_argument("-name", default="example", help="what jobs call it: scheduler = NAME")
-    flags.add_argument("-ttl", type=int, default=10, help="seconds that its leases last without being renewed")
+    flags.add_argument("-api", default="http://127.0.0.1:7460", help="comma-separated HTTP addresses of servers")
+    flags.add_argument("-name", default="example", help="name that jobs select with scheduler = NAME")
+    flags.add_argument("-ttl", type=int, default=10, help="lease duration in seconds")
     args = flags.parse_args()
     scheduler = Scheduler(API(args.api), args.name, args.ttl)
 
@@ -246,7 +244,7 @@ def main():
         try:
             scheduler.leave()
         except Problem as e:
-            print("leaving:", e, "- the leases run out by themselves", flush=True)
+            print("deregistering:", e, "- the leases will expire", flush=True)
         sys.exit(0)
 
 

@@ -1,18 +1,15 @@
-// Package cron knows when a job with a schedule is run: the times of cron expressions in a
-// time zone, across the changes of its clocks. It is pure: it reads no clock.
+// Package cron computes the run times of cron expressions in a time zone, including daylight
+// saving transitions. It never reads the clock.
 //
-// Fields are those of other crons: minute, hour, day of the month, month, day of the week,
-// and before them, where there are six, the second. github.com/robfig/cron reads them and
-// finds the next time on a clock that never changes; what this package adds is the way
-// from there to a real clock:
+// The fields are minute, hour, day of month, month and day of week, optionally preceded by
+// seconds. github.com/robfig/cron parses them and finds the next time in UTC. This package maps
+// that to wall-clock time:
 //
-//   - An expression with a fixed hour runs once a day, whatever the clocks do. A time that
-//     is skipped (02:30 when 02:00 becomes 03:00) runs at the moment of the change; of a
-//     time that comes twice, the first counts.
-//   - An expression whose hour begins with "*" goes by what the clock shows: nothing runs
-//     for the hour that is skipped, and everything twice in the hour that comes twice.
-//   - "@every 90s" counts from the beginning of 1970, UTC, so that the times do not depend
-//     on who asks, or since when.
+//   - An expression with a fixed hour runs once a day. A skipped time (02:30 when 02:00 becomes
+//     03:00) runs at the transition, and a repeated time runs at its first occurrence.
+//   - An expression whose hour starts with "*" follows the wall clock. It does not run in a
+//     skipped hour, and runs twice in a repeated one.
+//   - "@every 90s" counts from the Unix epoch, so that all servers compute the same times.
 package cron
 
 import (
@@ -20,31 +17,31 @@ import (
 	"slices"
 	"strings"
 	"time"
-	_ "time/tzdata" // a host may have no time zones
+	_ "time/tzdata" // the host may lack a time zone database
 
 	"github.com/robfig/cron/v3"
 )
 
-// Schedule is the times of several expressions in one time zone.
+// Schedule is a set of expressions in one time zone.
 type Schedule struct {
 	zone  *time.Location
 	lines []line
 }
 
-// line gives the times of one expression.
+// line computes the times of one expression.
 type line interface {
-	// next is the first time after t; zero: there is none.
+	// next returns the first time after t, or the zero time if there is none.
 	next(t time.Time, zone *time.Location) time.Time
 }
 
-// Parse reads expressions. An empty zone is UTC.
+// Parse parses expressions in a time zone. An empty zone means UTC.
 func Parse(expressions []string, zone string) (*Schedule, error) {
 	if len(expressions) == 0 {
-		return nil, fmt.Errorf("a schedule without a cron expression")
+		return nil, fmt.Errorf("the schedule has no cron expression")
 	}
 	location, err := time.LoadLocation(zone)
 	if err != nil || zone == "Local" {
-		return nil, fmt.Errorf("the time zone %q is not known", zone)
+		return nil, fmt.Errorf("unknown time zone %q", zone)
 	}
 	s := &Schedule{zone: location}
 	for _, e := range expressions {
@@ -57,30 +54,30 @@ func Parse(expressions []string, zone string) (*Schedule, error) {
 	return s, nil
 }
 
-// Check says what is wrong with one expression.
+// Check returns an error if the expression is invalid.
 func Check(expression string) error {
 	_, err := parse(expression)
 	return err
 }
 
-// maxExpression bounds an expression, in bytes.
+// maxExpression is the maximum length of an expression in bytes.
 const maxExpression = 256
 
 var fields = cron.NewParser(cron.SecondOptional | cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor)
 
-// reference is where the search for a first time begins: every day of the calendar comes
-// in the five years after it.
+// reference starts the search for an expression's first match. The five years after it contain
+// every calendar day.
 var reference = time.Date(2024, 1, 1, 0, 0, 0, 0, time.UTC)
 
 func parse(expression string) (line, error) {
 	e := strings.TrimSpace(expression)
 	switch {
 	case e == "":
-		return nil, fmt.Errorf("it is empty")
+		return nil, fmt.Errorf("the expression is empty")
 	case len(e) > maxExpression:
-		return nil, fmt.Errorf("it is longer than %d bytes", maxExpression)
+		return nil, fmt.Errorf("the expression is longer than %d bytes", maxExpression)
 	case strings.HasPrefix(e, "TZ=") || strings.HasPrefix(e, "CRON_TZ="):
-		return nil, fmt.Errorf("the time zone is a field of the schedule: time_zone")
+		return nil, fmt.Errorf("set the time zone with the schedule's time_zone")
 	}
 	if word, ok := strings.CutPrefix(e, "@every"); ok {
 		return parseEvery(strings.TrimSpace(word))
@@ -91,11 +88,11 @@ func parse(expression string) (line, error) {
 	}
 	spec, ok := parsed.(*cron.SpecSchedule)
 	if !ok {
-		return nil, fmt.Errorf("it is not understood")
+		return nil, fmt.Errorf("unsupported expression")
 	}
 	spec.Location = time.UTC
 	if spec.Next(reference).IsZero() {
-		return nil, fmt.Errorf("it never comes")
+		return nil, fmt.Errorf("the expression matches no date")
 	}
 	if everyHour(e) {
 		return byClock{spec}, nil
@@ -103,7 +100,7 @@ func parse(expression string) (line, error) {
 	return byDay{spec}, nil
 }
 
-// everyHour says that the field of hours, the fourth from the end, begins with a star.
+// everyHour reports whether the hour field, the fourth from the end, starts with a wildcard.
 func everyHour(e string) bool {
 	words := strings.Fields(e)
 	return e == "@hourly" || len(words) >= 5 && strings.ContainsAny(words[len(words)-4][:1], "*?")
@@ -115,12 +112,12 @@ func parseEvery(word string) (line, error) {
 	case err != nil:
 		return nil, fmt.Errorf(`write "@every" and a duration, such as "@every 90s"`)
 	case d < time.Second || d%time.Second != 0:
-		return nil, fmt.Errorf("it takes whole seconds, at least one")
+		return nil, fmt.Errorf("the interval must be a whole number of seconds, at least 1")
 	}
 	return every(d / time.Second), nil
 }
 
-// Next is the first time after t, in UTC; zero: there is none.
+// Next returns the first time after t in UTC, or the zero time if there is none.
 func (s *Schedule) Next(t time.Time) time.Time {
 	var first time.Time
 	for _, l := range s.lines {
@@ -131,13 +128,12 @@ func (s *Schedule) Next(t time.Time) time.Time {
 	return first.UTC()
 }
 
-// Newest gives the newest times after one moment, up to and with another, oldest first,
-// at most so many. It looks back in steps that grow, so that it takes little time however
-// long ago after is.
+// Newest returns the latest times in (after, until], oldest first and at most most of them. It
+// searches backwards in growing windows, so its cost does not depend on how old after is.
 func (s *Schedule) Newest(after, until time.Time, most int) []time.Time {
 	for window := time.Minute; ; window *= 4 {
 		start := until.Add(-window)
-		whole := !start.After(after) || window > 1<<57 // some four years
+		whole := !start.After(after) || window > 1<<57 // about four years
 		if whole {
 			start = after
 		}

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// at reads a time as clocks in a zone show it, with its offset.
+// at parses a wall time with its UTC offset.
 func at(t *testing.T, s string) time.Time {
 	t.Helper()
 	v, err := time.Parse("2006-01-02 15:04:05 -07", s)
@@ -16,9 +16,8 @@ func at(t *testing.T, s string) time.Time {
 	return v
 }
 
-// The clocks of Berlin and New York are changed, and each kind of expression does what is
-// promised for it.
-func TestClocksAreChanged(t *testing.T) {
+// Each kind of expression behaves as documented across the transitions in Berlin and New York.
+func TestDaylightSavingTransitions(t *testing.T) {
 	for _, test := range []struct {
 		name, zone, cron, after string
 		want                    []string
@@ -72,8 +71,7 @@ func TestClocksAreChanged(t *testing.T) {
 	}
 }
 
-// Minute by minute, the times of expressions are those at which a clock shows them, and
-// each day of the calendar has each fixed time once.
+// Over a year, wildcard expressions match the wall clock, and fixed times occur once per day.
 func TestEveryMinuteOfAYear(t *testing.T) {
 	for _, zone := range []string{"UTC", "Europe/Berlin", "America/New_York", "Australia/Lord_Howe", "Asia/Kathmandu"} {
 		location, err := time.LoadLocation(zone)
@@ -87,9 +85,9 @@ func TestEveryMinuteOfAYear(t *testing.T) {
 		}
 		next := clock.Next(begin.Add(-1))
 		for m := begin; m.Before(end); m = m.Add(time.Minute) {
-			shown := m.In(location)
-			if due := shown.Minute() == 13 || shown.Minute() == 45; due != m.Equal(next) {
-				t.Fatalf("%s: the clock shows %s, and next is %s", zone, shown, next)
+			wall := m.In(location)
+			if due := wall.Minute() == 13 || wall.Minute() == 45; due != m.Equal(next) {
+				t.Fatalf("%s: the clock shows %s, and next is %s", zone, wall, next)
 			} else if due {
 				next = clock.Next(m)
 			}
@@ -152,22 +150,22 @@ func TestNewest(t *testing.T) {
 	}
 }
 
-func TestWhatIsRefused(t *testing.T) {
+func TestInvalidExpressions(t *testing.T) {
 	for _, e := range []string{
 		"", " ", "* * * *", "* * * * * * *", "60 * * * *", "* * 0 * *", "* * * * 8", "* * * * 8-7", "* * * * 1-7/0", "0 0 30 2 *", ", * * * *", "@often", "@every", "@every 1", "@every 500ms",
 		"@every 1500ms", "@every -1s", "TZ=UTC", "TZ=UTC * * * * *", "CRON_TZ=Europe/Berlin 0 3 * * *", "*/0 * * * *", "5-1 * * * *", strings.Repeat("1,", 200) + "1 * * * *",
 	} {
 		if err := Check(e); err == nil {
-			t.Errorf("%q was taken", e)
+			t.Errorf("%q was accepted", e)
 		}
 	}
 	for _, zone := range []string{"Local", "Berlin", "../etc/passwd"} {
 		if _, err := Parse([]string{"@daily"}, zone); err == nil {
-			t.Errorf("the zone %q was taken", zone)
+			t.Errorf("the zone %q was accepted", zone)
 		}
 	}
 	if _, err := Parse(nil, ""); err == nil {
-		t.Error("no expression was taken")
+		t.Error("an empty list was accepted")
 	}
 }
 

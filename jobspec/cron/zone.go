@@ -8,7 +8,7 @@ import (
 	"github.com/robfig/cron/v3"
 )
 
-// every is a time each so many seconds since the beginning of 1970, UTC.
+// every is an interval in seconds, counted from the Unix epoch.
 type every int64
 
 func (e every) next(t time.Time, _ *time.Location) time.Time {
@@ -19,74 +19,74 @@ func (e every) next(t time.Time, _ *time.Location) time.Time {
 	return time.Unix((n+1)*int64(e), 0)
 }
 
-// byClock goes by what the clock shows, whenever it shows it.
+// byClock runs whenever the wall clock matches.
 type byClock struct{ spec *cron.SpecSchedule }
 
 func (c byClock) next(t time.Time, zone *time.Location) time.Time {
-	shown := face(t, zone)
+	wall := wallClock(t, zone)
 	for {
-		found := c.spec.Next(shown)
+		found := c.spec.Next(wall)
 		if found.IsZero() {
 			return time.Time{}
 		}
 		_, change := t.In(zone).ZoneBounds()
-		at := found.Add(-offset(t, zone)) // unless the clock is changed before
+		at := found.Add(-offset(t, zone)) // valid unless a transition comes first
 		if change.IsZero() || at.Before(change) {
 			return at
 		}
 		t = change
-		shown = face(t, zone).Add(-time.Nanosecond) // the moment of the change counts
+		wall = wallClock(t, zone).Add(-time.Nanosecond) // include the instant of the transition
 	}
 }
 
-// byDay goes by the calendar: each of its times comes once, whatever the clocks do.
+// byDay runs each of its times once per calendar day, regardless of transitions.
 type byDay struct{ spec *cron.SpecSchedule }
 
 func (d byDay) next(t time.Time, zone *time.Location) time.Time {
-	// What is skipped lies behind what a clock shows before the change, so nothing that is
-	// still to come is at or before what it shows now.
-	for shown := face(t, zone); ; {
-		shown = d.spec.Next(shown)
-		if shown.IsZero() {
+	// Skipped times are later than the wall clock before the transition, so no future run has a
+	// wall time at or before the current one.
+	for wall := wallClock(t, zone); ; {
+		wall = d.spec.Next(wall)
+		if wall.IsZero() {
 			return time.Time{}
 		}
-		if at := moment(shown, zone); at.After(t) {
-			return at // otherwise it came before the clock was set back
+		if at := moment(wall, zone); at.After(t) {
+			return at // otherwise it ran before the clock was set back
 		}
 	}
 }
 
-// face is what a clock in a zone shows, as if it were UTC.
-func face(t time.Time, zone *time.Location) time.Time {
+// wallClock returns the wall time of t in zone, as a UTC time.
+func wallClock(t time.Time, zone *time.Location) time.Time {
 	return t.UTC().Add(offset(t, zone))
 }
 
-// offset is by how much a clock in a zone is ahead of UTC.
+// offset returns the zone's offset from UTC at t.
 func offset(t time.Time, zone *time.Location) time.Duration {
 	_, seconds := t.In(zone).Zone()
 	return time.Duration(seconds) * time.Second
 }
 
-// moment is when a clock in a zone first shows something, or, where that is skipped, when
-// it is.
-func moment(shown time.Time, zone *time.Location) time.Time {
-	// What Date gives is right, or next to the change that makes it wrong or ambiguous.
-	near := time.Date(shown.Year(), shown.Month(), shown.Day(), shown.Hour(), shown.Minute(), shown.Second(), shown.Nanosecond(), zone)
+// moment returns the first instant at which the zone has the given wall time, or the transition
+// that skips it.
+func moment(wall time.Time, zone *time.Location) time.Time {
+	// Date's result is correct, or adjacent to the transition that makes it wrong or ambiguous.
+	near := time.Date(wall.Year(), wall.Month(), wall.Day(), wall.Hour(), wall.Minute(), wall.Second(), wall.Nanosecond(), zone)
 	begin, end := near.ZoneBounds()
 	offsets := []time.Duration{offset(near, zone)}
 	for _, change := range []time.Time{begin, end} {
 		if change.IsZero() {
-			continue // the zone has no change on that side
+			continue // no transition on that side
 		}
 		before, after := offset(change.Add(-1), zone), offset(change, zone)
 		offsets = append(offsets, before, after)
-		if skipped := shown.Add(-before); !skipped.Before(change) && shown.Add(-after).Before(change) {
+		if skipped := wall.Add(-before); !skipped.Before(change) && wall.Add(-after).Before(change) {
 			return change
 		}
 	}
 	slices.SortFunc(offsets, func(a, b time.Duration) int { return cmp.Compare(b, a) })
-	for _, o := range offsets { // the farthest ahead shows it first
-		if at := shown.Add(-o); face(at, zone).Equal(shown) {
+	for _, o := range offsets { // the largest offset reaches the wall time first
+		if at := wall.Add(-o); wallClock(at, zone).Equal(wall) {
 			return at
 		}
 	}

@@ -1,97 +1,97 @@
-# Everything that a job spec can say. What is commented out shows the default, or what
-# one might write. The reference is docs/job-spec.md.
+# Every block and field of a job spec. Commented-out lines show defaults or example values.
+# The reference is docs/job-spec.md.
 #
 # Check it with: berth job validate FILE    Run it with: berth job run -var greeting=hello FILE
 
-# Values from outside: -var NAME=VALUE, -var-file FILE, or BERTH_VAR_NAME in the environment.
+# Set variables with -var NAME=VALUE, -var-file FILE, or BERTH_VAR_NAME in the environment.
 variable "greeting" {
   type        = string
   default     = "hello"
-  description = "what the service says"
+  description = "the text that the service prints"
 
   validation {
     condition     = length(var.greeting) > 0
-    error_message = "a service has to say something"
+    error_message = "the greeting cannot be empty"
   }
 }
 
-# Values that are used in several places; functions and other locals may be used.
+# Locals name values for reuse. They can use functions and other locals.
 locals {
-  page = "<p>${upper(var.greeting)} from ${node.name}</p>" # ${node...} is filled in on the node
+  page = "<p>${upper(var.greeting)} from ${node.name}</p>" # ${node...} is resolved on the node
 }
 
 job "example" {
   # namespace = "default"
   # node_pool = "default"     # "all": every pool
   type     = "service" # service | batch | system | sysbatch
-  priority = 50        # 1 to 100; who goes first
+  priority = 50        # 1 to 100; higher priorities are placed first
   arch     = ["amd64", "arm64"]
-  # protected   = true        # it cannot be stopped before a version without this
+  # protected   = true        # the job cannot be stopped until this is removed
   # gang        = true        # all instances of all groups are placed, or none
-  # strategy    = "binpack"   # or "spread"; as the cluster is configured without it
-  # preempt     = true        # may take the place of what has a lower priority
-  # reservation = "training"  # runs on the nodes that are reserved under this name
-  # scheduler   = "mine"      # an external scheduler places it
+  # strategy    = "binpack"   # or "spread"; default: the cluster's setting
+  # preempt     = true        # may preempt allocations of lower priority
+  # reservation = "training"  # run on the nodes of this reservation
+  # scheduler   = "mine"      # name of an external scheduler
 
-  # How a new version replaces the old one, for groups that do not say it themselves.
-  # With it each version gets a deployment: berth deployment list.
+  # The default update strategy of the groups. Each version then gets a deployment:
+  # berth deployment list.
   update {
-    max_parallel      = "25%"    # so many at a time; or a number
-    stagger           = "0s"     # between one set and the next
-    min_healthy_time  = "10s"    # healthy for so long
-    healthy_deadline  = "5m"     # not healthy by then: unhealthy
-    progress_deadline = "10m"    # none healthy for so long: the roll-out fails
+    max_parallel      = "25%"    # instances replaced at a time; or a number
+    stagger           = "0s"     # delay between batches
+    min_healthy_time  = "10s"    # time that an instance must stay healthy
+    healthy_deadline  = "5m"     # an instance that takes longer is unhealthy
+    progress_deadline = "10m"    # the rollout fails after this long without progress
     health            = "checks" # checks | tasks | manual
-    canary            = "1"      # beside the old ones, without traffic; "100%" is blue-green
-    promote           = "manual" # by berth deployment promote, or "healthy"
-    promote_after     = "0s"     # with "healthy": healthy for so long
-    auto_revert       = true     # back to the last good version when it fails
+    canary            = "1"      # extra instances without traffic; "100%" is blue-green
+    promote           = "manual" # with berth deployment promote; or "healthy"
+    promote_after     = "0s"     # with "healthy": time that canaries must stay healthy
+    auto_revert       = true     # on failure, revert to the last successful version
   }
 
-  # Run it by the clock, each time as a job of its own.
+  # Run on a schedule. Each run is a child job.
   # schedule {
   #   cron      = ["0 3 * * *", "@every 90s"] # with six fields, the first is seconds
   #   time_zone = "Europe/Berlin"
-  #   overlap   = "skip"  # allow | skip | replace, while the run before is not over
-  #   catch_up  = "one"   # none | one | all of the times missed without servers
-  #   keep      = 10      # runs that are over
+  #   overlap   = "skip"  # allow | skip | replace, if the previous run is still active
+  #   catch_up  = "one"   # none | one | all of the runs missed while no server was up
+  #   keep      = 10      # finished runs to keep
   #   paused    = false
   # }
 
-  # Or a form, filled in by berth job dispatch.
+  # Or run on demand, with berth job dispatch.
   # parameters {
   #   payload  = "optional" # | required | forbidden
-  #   required = ["input"]  # keys of meta
+  #   required = ["input"]  # meta keys
   #   optional = ["speed"]
   #   keep     = 100
   # }
 
-  # Shares of the architectures: three quarters on x86, the rest on ARM.
+  # Architecture weights: three quarters on x86, the rest on ARM.
   arch_weight "amd64" { weight = 3 }
   arch_weight "arm64" { weight = 1 }
 
-  # Taints that its nodes may have; groups may have more.
+  # Node taints that the job tolerates. Groups can add more.
   toleration {
     key      = "dedicated"
     operator = "=" # or "exists"
     value    = "web"
   }
 
-  # Words for the tasks, as BERTH_META_<KEY>. Groups and tasks may have them too.
+  # Metadata, passed to tasks as BERTH_META_<KEY>. Groups and tasks can override it.
   meta {
     owner = "team-web"
   }
 
-  # What every node must satisfy: = != > >= < <= matches contains any_of is_set not_set
-  # version distinct_hosts distinct_property. With among = "name" the last count the instances
-  # of all jobs that name it.
+  # Node requirements. Operators: = != > >= < <= matches contains any_of is_set not_set
+  # version distinct_hosts distinct_property. With among = "name", the last two count the
+  # instances of all jobs in that placement group.
   constraint {
     attribute = "kernel.name"
     operator  = "="
     value     = "linux"
   }
 
-  # What a node should satisfy; a negative weight pushes away.
+  # Node preferences. A negative weight avoids matching nodes.
   affinity {
     attribute = "node.class"
     # operator = "="
@@ -99,7 +99,7 @@ job "example" {
     weight = 50
   }
 
-  # Put the instances into different values of an attribute; targets are optional.
+  # Spread the instances over the values of an attribute. Targets are optional.
   spread {
     attribute = "node.rack"
     weight    = 50
@@ -107,7 +107,7 @@ job "example" {
     target "r2" { percent = 40 }
   }
 
-  # A group is placed on one node, together.
+  # The tasks of a group run together on one node.
   group "web" {
     count = 2     # not for system and sysbatch jobs
     gang  = false # all instances are placed, or none
@@ -116,29 +116,29 @@ job "example" {
 
     whole_node = false # nothing else runs on its nodes
 
-    # What preemption, drains and rebalancing may take away at a time.
+    # Disruption budget for preemption, drains and rebalancing.
     disruption {
       max_unavailable = "50%" # or a number
     }
 
-    # Bounds of the count, for berth job scale.
+    # Limits of the count, for berth job scale.
     scaling {
       min = 1
       max = 10
     }
 
-    # An identity for each instance: there are never two of one index.
+    # Stateful groups have at most one instance per index.
     # ephemeral = true # discard VM disks with each allocation; excludes sticky_disk
     # stateful {
     #   order       = "ordered" # or "parallel"
-    #   sticky_disk = true      # alloc/data goes with the index
-    #   recycle     = "72h"     # ... and is kept for so long when the job is stopped or purged
+    #   sticky_disk = true      # alloc/data follows the index
+    #   recycle     = "72h"     # retention after the job is stopped or purged
     # }
 
-    # It leaves discovery, and goes on for so long before its tasks are stopped.
+    # Delay between leaving discovery and stopping the tasks.
     shutdown_delay = "2s"
 
-    # What others find: web.default.berth in DNS, and in templates.
+    # A service, available as web.default.berth in DNS and to templates.
     service "web" {
       # address_mode = "node" # | alloc
       port = "http"
@@ -148,19 +148,19 @@ job "example" {
         team = "web"
       }
       check "http" {
-        type     = "http" # http | tcp | grpc | script; by default the name
+        type     = "http" # http | tcp | grpc | script; default: the label
         path     = "/healthz"
-        on       = "readiness" # traffic and roll-outs | liveness: restarts | both
+        on       = "readiness" # traffic and rollouts | liveness: restarts | both
         interval = "10s"
         timeout  = "3s"
         # port              = "admin"
-        # start_period      = "0s"   # failures do not count so long
-        # success_threshold = 1      # in a row
+        # start_period      = "0s"   # initial period in which failures are ignored
+        # success_threshold = 1      # consecutive
         # failure_threshold = 3
         # method            = "GET"
         # body              = "..."
         # expect_status     = "200-399"
-        # tls               = true   # also of grpc
+        # tls               = true   # also for grpc
         # tls_skip_verify   = true
         # grpc_service      = "shop.Cart"
         # command           = ["/bin/check", "-v"] # script: inside a task
@@ -171,25 +171,25 @@ job "example" {
       }
     }
 
-    # How cores, memory and devices must lie in the node's NUMA cells.
+    # Alignment of cores, memory and devices to the node's NUMA cells.
     topology {
       policy = "none" # none | best-effort | restricted | single
       align  = ["cpu", "memory"]
-      # cells = 2              # evenly over exactly two cells
+      # cells = 2              # divide evenly over exactly two cells
     }
 
-    # A task that ends is started again on its node...
+    # Restart a task on its node.
     restart {
       attempts  = 3
       interval  = "10m"
       delay     = "1s" # doubles each time
       max_delay = "1m"
-      mode      = "fail" # fail: give it up; delay: wait for the interval to end
+      mode      = "fail" # when attempts run out: fail | delay until the next interval
     }
 
-    # ...and what is given up is placed elsewhere.
+    # Replace a failed allocation, preferably on another node.
     reschedule {
-      # attempts = 3           # or unlimited, as services are by default
+      # attempts = 3           # or unlimited, the default for services
       unlimited = true
       interval  = "24h"
       delay     = "5s"
@@ -197,10 +197,10 @@ job "example" {
       backoff   = "exponential" # constant | exponential | fibonacci
     }
 
-    # When the node is out of touch.
+    # Behaviour when the node is disconnected.
     on_disconnect {
-      lost_after = "0s" # replaced so long after the node is down
-      stop_after = "0s" # the agent stops it itself; 0: never
+      lost_after = "0s" # delay before replacement
+      stop_after = "0s" # the agent stops the group after this long; 0: never
       replace    = true
       reconcile  = "keep_new" # keep_new | keep_old | best
     }
@@ -209,7 +209,7 @@ job "example" {
       mode = "host" # | bridge | none | cni/NAME
       port "http" {}
       # port "admin" { static = 9000 }
-      # to = 8080              # of a port: inside the group's own network
+      # to = 8080              # in a port block: the port inside the group's network
       # hostname     = "web-${BERTH_ALLOC_INDEX}"
       # extra_hosts  = { "db.internal" = "192.0.2.7" }
       # ingress_mbit = 100
@@ -232,23 +232,23 @@ job "example" {
       # user        = "nobody"
       # kill_signal = "SIGTERM"
       kill_timeout = "5s"
-      # leader         = true # when it ends, the others are stopped
+      # leader         = true # when it exits, the other tasks are stopped
       # shutdown_delay = "1s"
-      # payload_file   = "local/payload" # of a dispatched job
+      # payload_file   = "local/payload" # for a dispatched job
 
-      # When it runs, if not for the whole life of the group.
+      # Run before or after the main tasks.
       # lifecycle {
       #   hook    = "prestart" # | poststart | poststop
-      #   sidecar = true       # beside the main tasks until they have ended
+      #   sidecar = true       # keep running until the main tasks exit
       # }
 
-      # Fetched before it starts.
+      # Downloaded before the task starts.
       # artifact {
       #   source      = "https://example.com/site.tar.gz" # http, https, file, git::...
       #   destination = "local"
       #   mode        = "any" # | file | dir
       #   checksum    = "sha256:..."
-      #   max_size    = "1GiB" # unpacked
+      #   max_size    = "1GiB" # after extraction
       #   timeout     = "30m"
       #   headers { Authorization = "Bearer ..." }
       #   options { depth = "1" }
@@ -260,20 +260,20 @@ job "example" {
       #   ttl      = "1h"
       # }
 
-      # Rendered before it starts, and again when what it reads has changed.
+      # Rendered before the task starts, and again when its inputs change.
       template {
         data          = "{{ range service \"db\" }}server {{ .Address }}:{{ .Port }}\n{{ end }}"
         destination   = "backends"
         change_mode   = "signal" # restart | signal | script | none
         change_signal = "SIGHUP"
-        # source          = "local/backends.tmpl" # in place of data
+        # source          = "local/backends.tmpl" # instead of data
         # change_script   = ["/bin/reload"]
-        # env             = true # its lines KEY=value become environment variables
+        # env             = true # KEY=value lines become environment variables
         # perms           = "0644"
         # splay           = "5s"
         # left_delimiter  = "{{"
         # right_delimiter = "}}"
-        # fail_on_missing = true # fail, instead of waiting for what is missing
+        # fail_on_missing = true # fail instead of waiting for a missing input
       }
 
       config {
@@ -297,7 +297,7 @@ job "example" {
       resources {
         cpu    = "200m" # shared; "500m" is half a core, 2 is two
         memory = "128MiB"
-        # memory_max = "256MiB"  # when the node has it to spare
+        # memory_max = "256MiB"  # usable if the node has free memory
         # cores      = 4         # exclusive, pinned; instead of cpu
         # core_unit  = "core"    # or "thread"
         pids = 4096
@@ -310,10 +310,10 @@ job "example" {
         #   profile = "1g.10gb"
         #   share   = 0.5
         #   link    = "nvlink"
-        #   network = "storage"  # of a virtual function
+        #   network = "storage"  # for a virtual function
         #   rdma    = true
-        #   near    = "gpu"      # of a virtual function: beside one of the task's GPUs,
-        #   within  = "pcie"     # under the same root (or on the same cell or socket)
+        #   near    = "gpu"      # place a virtual function close to one of the task's GPUs
+        #   within  = "pcie"     # | cell | socket
         #
         #   vfio      = true     # bind to vfio-pci, for DPDK
         #   mac       = "02:00:00:12:34:56"

@@ -4,14 +4,14 @@ job "example" {
     count = 1
 
     network {
-      port "http" {} # chosen on the node; the task finds it as BERTH_PORT_HTTP
+      port "http" {} # a dynamic port, passed to the task as BERTH_PORT_HTTP
     }
 
     task "server" {
       driver = "exec"
 
       config {
-        command = "/bin/sh" # stands for your program, which would listen on that port
+        command = "/bin/sh" # replace with a program that listens on that port
         args    = ["-c", "while true; do echo \"$BERTH_ALLOC_NAME has port $BERTH_PORT_HTTP\"; sleep 5; done"]
       }
 

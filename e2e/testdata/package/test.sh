@@ -24,7 +24,7 @@ echo "== the sandboxed server can start its spec parser"
 systemctl start berth-server
 bash -c 'exec 3<>/dev/tcp/127.0.0.1/7460
 	printf "POST /v1/jobs/parse HTTP/1.0\r\nContent-Length: 2\r\n\r\n{}" >&3
-	cat <&3' | grep 'no job in the file'
+	cat <&3' | grep 'the file has no job block'
 systemctl stop berth-server
 rm -r /var/lib/berth-server
 

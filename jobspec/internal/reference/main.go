@@ -1,6 +1,5 @@
-// Command reference writes docs/job-spec.md: the reference of the job spec, from the
-// schema that the parser goes by and the comments of the .proto files. Run it by
-// "go generate ./jobspec"; a test holds that the page is up to date.
+// Command reference generates docs/job-spec.md from the parser's schema and the comments in the
+// .proto files. Run it with "go generate ./jobspec". A test checks that the page is current.
 package main
 
 import (
@@ -27,7 +26,7 @@ var head string
 //go:embed language.md
 var language string
 
-// page is where the reference stands in the repository.
+// page is the path of the reference in the repository.
 const page = "docs/job-spec.md"
 
 func main() {
@@ -44,7 +43,7 @@ func main() {
 	}
 }
 
-// repository finds the folder that holds go.mod, from here upwards.
+// repository returns the nearest enclosing directory that contains go.mod.
 func repository() (string, error) {
 	dir, err := os.Getwd()
 	if err != nil {
@@ -61,7 +60,7 @@ func repository() (string, error) {
 	}
 }
 
-// generate makes the page.
+// generate returns the content of the page.
 func generate(root string) (string, error) {
 	comments, err := readComments(root)
 	if err != nil {
@@ -88,18 +87,18 @@ func generate(root string) (string, error) {
 	for i, name := range names {
 		names[i] = "`" + name + "`"
 	}
-	limits := fmt.Sprintf("| | |\n|---|---|\n| text of a spec, or of a file that it reads | %d MiB |\n"+
+	limits := fmt.Sprintf("| Item | Limit |\n|---|---|\n| size of a spec, or of a file that it reads | %d MiB |\n"+
 		"| nesting of braces, brackets and templates | %d |\n| operators, lists and templates in an HCL spec | %d |\n"+
-		"| values that its expressions make | %d MiB |\n| values in a spec, YAML aliases followed | %d |\n"+
-		"| blocks of one kind in another | %d |\n| entries of a map, locals, variables | %d |\n| tasks in all groups | %d |\n| a string | %d KiB |\n| the job | %d MiB |\n",
+		"| total size of values that expressions produce | %d MiB |\n| values in a spec, after expanding YAML aliases | %d |\n"+
+		"| blocks of one kind in a parent block | %d |\n| entries of a map, locals, variables | %d |\n| tasks in all groups | %d |\n| size of a string | %d KiB |\n| size of the job | %d MiB |\n",
 		jobspec.MaxSource>>20, jobspec.MaxDepth, jobspec.MaxOperators, jobspec.MaxWork>>20, jobspec.MaxNodes,
 		jobspec.MaxElements, jobspec.MaxEntries, jobspec.MaxTasks, jobspec.MaxText>>10, jobspec.MaxJob>>20)
 	text := strings.NewReplacer("FUNCTIONS", strings.Join(names, ", "), "LIMITS", limits).Replace(language)
-	fmt.Fprintf(w, "%s\n## All of it\n\n```hcl\n%s```\n", text, jobspec.Example("full"))
+	fmt.Fprintf(w, "%s\n## Full example\n\n```hcl\n%s```\n", text, jobspec.Example("full"))
 	return w.String(), nil
 }
 
-// readComments gives what stands above each name in the .proto files.
+// readComments returns the leading comment of each name in the .proto files.
 func readComments(root string) (map[protoreflect.FullName]string, error) {
 	compiler := protocompile.Compiler{
 		Resolver: protocompile.CompositeResolver{
@@ -152,11 +151,11 @@ type writer struct {
 	strings.Builder
 	comments map[protoreflect.FullName]string
 	sections []section
-	// places says in which blocks each block may stand.
+	// places lists the parent blocks of each block.
 	places map[protoreflect.FullName][]string
 }
 
-// collect gathers the blocks under a message, each once, outer ones first.
+// collect gathers the blocks below a message, once each and outermost first.
 func (w *writer) collect(name string, md protoreflect.MessageDescriptor) {
 	queue := []section{{name, schema.Of(md)}}
 	for len(queue) > 0 {
@@ -176,7 +175,7 @@ func (w *writer) collect(name string, md protoreflect.MessageDescriptor) {
 	}
 }
 
-// tree draws the blocks as they nest.
+// tree prints the nesting of the blocks.
 func (w *writer) tree(md protoreflect.MessageDescriptor, indent string) {
 	for _, f := range schema.Of(md).Fields {
 		switch f.Kind {
@@ -206,7 +205,7 @@ func (w *writer) section(s section) {
 		fmt.Fprintf(w, "In `%s`. ", strings.Join(in, "`, `"))
 	}
 	fmt.Fprintf(w, "%s\n\n", w.about(s.m.Desc))
-	w.WriteString("| name | type | default | |\n|---|---|---|---|\n")
+	w.WriteString("| Name | Type | Default | Description |\n|---|---|---|---|\n")
 	var enums []*schema.Field
 	for _, f := range s.m.Fields {
 		if f.Kind == schema.Internal {
@@ -216,7 +215,7 @@ func (w *writer) section(s section) {
 		if f == s.m.Label {
 			name += " (label)"
 		}
-		fmt.Fprintf(w, "| %s | %s | %s | %s |\n", name, cell(w.typ(f)), cell(defaultOf(f, s.m)), cell(w.describe(f)+liveWords(f)))
+		fmt.Fprintf(w, "| %s | %s | %s | %s |\n", name, cell(w.typ(f)), cell(defaultOf(f, s.m)), cell(w.describe(f)+liveMarker(f)))
 		if f.Desc.Enum() != nil {
 			enums = append(enums, f)
 		}
@@ -231,15 +230,15 @@ func (w *writer) section(s section) {
 	}
 }
 
-// liveWords mark what can change while a task runs.
-func liveWords(f *schema.Field) string {
+// liveMarker marks the fields that can change while a task runs.
+func liveMarker(f *schema.Field) string {
 	if f.Options.GetLive() {
 		return " **Live**"
 	}
 	return ""
 }
 
-// about is the comment of a message without the name that Go asks for.
+// about returns a message's comment without its leading name.
 func (w *writer) about(md protoreflect.MessageDescriptor) string {
 	text := w.comments[md.FullName()]
 	for _, verb := range []string{" is ", " are ", " "} {
@@ -250,7 +249,7 @@ func (w *writer) about(md protoreflect.MessageDescriptor) string {
 	return text
 }
 
-// typ is the type of a field in words.
+// typ returns the name of a field's type.
 func (w *writer) typ(f *schema.Field) string {
 	list := ""
 	if f.List {
@@ -298,7 +297,7 @@ func defaultOf(f *schema.Field, m *schema.Message) string {
 	return ""
 }
 
-// describe is a field's comment, and what its options add to it.
+// describe returns a field's comment, followed by its allowed values and range.
 func (w *writer) describe(f *schema.Field) string {
 	text := w.comments[f.Desc.FullName()]
 	if f.Kind == schema.Block && text == "" {
@@ -320,8 +319,8 @@ func (w *writer) describe(f *schema.Field) string {
 	return variable.ReplaceAllString(strings.TrimSpace(text), "`$0`")
 }
 
-// variable is a variable's name with a part in angle brackets, which Markdown would take
-// for HTML.
+// variable matches a variable name with a placeholder in angle brackets, which Markdown would
+// treat as HTML.
 var variable = regexp.MustCompile(`BERTH_\w*<\w+>`)
 
 func cell(s string) string { return strings.ReplaceAll(s, "|", `\|`) }

@@ -21,11 +21,11 @@ func TestPageIsUpToDate(t *testing.T) {
 		t.Fatal(err)
 	}
 	if string(got) != want {
-		t.Errorf("%s is not what the schema says; run go generate ./jobspec", page)
+		t.Errorf("%s is out of date; run go generate ./jobspec", page)
 	}
 	for _, word := range []string{"FUNCTIONS", "LIMITS", "``", "<KEY> "} {
 		if strings.Contains(strings.ReplaceAll(want, "```", ""), word) {
-			t.Errorf("the page holds %q", word)
+			t.Errorf("the page contains %q", word)
 		}
 	}
 }

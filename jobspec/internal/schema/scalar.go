@@ -17,7 +17,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// newMessage makes an empty message: the generated type where there is one.
+// newMessage returns an empty message, of the generated type if one is registered.
 func newMessage(md protoreflect.MessageDescriptor) protoreflect.Message {
 	if t, err := protoregistry.GlobalTypes.FindMessageByName(md.FullName()); err == nil {
 		return t.New()
@@ -25,8 +25,8 @@ func newMessage(md protoreflect.MessageDescriptor) protoreflect.Message {
 	return dynamicpb.NewMessage(md)
 }
 
-// Wants says in words what the field takes.
-func (f *Field) Wants() string {
+// Expected describes the field's type for error messages.
+func (f *Field) Expected() string {
 	switch f.Options.GetUnit() {
 	case berthv1.Unit_UNIT_MIB, berthv1.Unit_UNIT_KIB:
 		return `a size such as "256MiB"`
@@ -51,7 +51,7 @@ func (f *Field) Wants() string {
 	return "a whole number"
 }
 
-// Values are the words that the field takes; none: any.
+// Values returns the allowed values, or nil if the field is unrestricted.
 func (f *Field) Values() []string {
 	if f.Desc.Kind() != protoreflect.EnumKind {
 		return f.Options.GetValues()
@@ -63,7 +63,7 @@ func (f *Field) Values() []string {
 	return names
 }
 
-// OneOf lists words: `"a", "b" or "c"`.
+// OneOf formats alternatives: `"a", "b" or "c"`.
 func OneOf(words []string) string {
 	quoted := make([]string, len(words))
 	for i, w := range words {
@@ -77,10 +77,9 @@ func OneOf(words []string) string {
 
 var errType = errors.New("wrong type")
 
-// FromNode makes the field's value of what was written. With own, it was written under
-// the field's own name, as the API writes it: a plain number is in the field's unit.
-// For a list field it makes one element. Errors are said without the field's name:
-// "wants a size such as "256MiB", not a list".
+// FromNode converts a node to the field's value, or to one element of a list field. own is set if
+// the proto field name was used, in which case a plain number is in the proto field's unit. Errors
+// omit the field's name: `must be a string, not a list`.
 func (f *Field) FromNode(n *tree.Node, own bool) (protoreflect.Value, error) {
 	v, err := f.fromNode(n, own)
 	if errors.Is(err, errType) {
@@ -91,7 +90,7 @@ func (f *Field) FromNode(n *tree.Node, own bool) (protoreflect.Value, error) {
 				what = strconv.Quote(text)
 			}
 		}
-		return v, fmt.Errorf("wants %s, not %s", f.Wants(), what)
+		return v, fmt.Errorf("must be %s, not %s", f.Expected(), what)
 	}
 	return v, err
 }
@@ -157,7 +156,7 @@ func (f *Field) fromQuantity(n *tree.Node, own bool) (protoreflect.Value, error)
 	return f.intOf(i)
 }
 
-// intOf makes a value of the field's width, and says so when it does not fit.
+// intOf converts i to the field's integer type, or reports that it is out of range.
 func (f *Field) intOf(i Int) (protoreflect.Value, error) {
 	tooBig := func(limit string) (protoreflect.Value, error) {
 		return protoreflect.Value{}, fmt.Errorf("is out of range: %s", limit)
@@ -195,8 +194,8 @@ func floatOf(fd protoreflect.FieldDescriptor, x float64) protoreflect.Value {
 	return protoreflect.ValueOfFloat64(x)
 }
 
-// Human is the value as people write it in a spec; the other way of FromNode. For a list
-// field it takes one element.
+// Human converts a value, or one element of a list, to spec notation. It is the inverse of
+// FromNode.
 func (f *Field) Human(v protoreflect.Value) *tree.Node {
 	switch f.Desc.Kind() {
 	case protoreflect.BoolKind:
@@ -221,18 +220,18 @@ func (f *Field) Human(v protoreflect.Value) *tree.Node {
 	return tree.Num(strconv.FormatInt(v.Int(), 10))
 }
 
-// Check says what is wrong with a value that has the right type; "" nothing is.
+// Check returns why a well-typed value is invalid, or "".
 func (f *Field) Check(v protoreflect.Value) string {
 	o := f.Options
 	switch f.Desc.Kind() {
 	case protoreflect.EnumKind:
 		if f.Desc.Enum().Values().ByNumber(v.Enum()) == nil {
-			return fmt.Sprintf("wants %s, not %d", OneOf(f.Values()), v.Enum())
+			return fmt.Sprintf("must be %s, not %d", OneOf(f.Values()), v.Enum())
 		}
 	case protoreflect.StringKind:
 		s := v.String()
 		if _, ok := f.Aliases[s]; len(o.GetValues()) > 0 && !ok && !slices.Contains(o.GetValues(), s) {
-			return fmt.Sprintf("wants %s, not %q", OneOf(o.GetValues()), s)
+			return fmt.Sprintf("must be %s, not %q", OneOf(o.GetValues()), s)
 		}
 	case protoreflect.MessageKind:
 		if d, ok := v.Message().Interface().(*durationpb.Duration); ok {
@@ -274,7 +273,7 @@ func (f *Field) checkRange(v protoreflect.Value) string {
 	return ""
 }
 
-// Bound is a bound as people would write it.
+// Bound formats a range limit in spec notation.
 func (f *Field) Bound(b int64) string {
 	if u := f.Options.GetUnit(); u != berthv1.Unit_UNIT_NONE && b >= 0 {
 		return FormatQuantity(uint64(b), u).Text

@@ -1,6 +1,6 @@
-// Package schema reads the job spec's schema off the proto descriptors and their
-// (berth.v1.spec) options. The walker, the printers, the checks and the reference page
-// of package jobspec all go by it, so a new field needs no code of its own.
+// Package schema derives the job spec's schema from the proto descriptors and their
+// (berth.v1.spec) options. The decoder, printers, validation and reference page all use it, so a
+// new field needs no code of its own.
 package schema
 
 import (
@@ -17,24 +17,24 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Kind is what a field takes in a spec.
+// Kind is the shape of a field in a spec.
 type Kind uint8
 
-// The kinds of fields.
+// Field kinds.
 const (
-	Scalar   Kind = iota // string, bool, number, enum or duration; List says several
-	Block                // a message: a block, or several with List
+	Scalar   Kind = iota // a string, bool, number, enum or duration
+	Block                // a message
 	Map                  // map<string, string>
-	Free                 // google.protobuf.Struct: a driver's own keys
-	Internal             // what no spec can say
+	Free                 // google.protobuf.Struct: a driver's config
+	Internal             // not allowed in specs
 )
 
 // Message is a block of the spec.
 type Message struct {
 	Desc protoreflect.MessageDescriptor
-	// Fields in the order of the schema.
+	// Fields is in schema order.
 	Fields []*Field
-	// Label is the field that is the block's label; nil: it has none.
+	// Label is the field used as the block's label, or nil.
 	Label *Field
 
 	byName map[string]*Field
@@ -44,21 +44,21 @@ type Message struct {
 type Field struct {
 	Desc protoreflect.FieldDescriptor
 	Kind Kind
-	// List says that there may be several.
+	// List is set for a repeated field.
 	List bool
-	// Name is what it is called in HCL.
+	// Name is the field's name in HCL.
 	Name string
-	// Options are never nil.
+	// Options is never nil.
 	Options *berthv1.SpecOptions
-	// Aliases maps other spellings of its value to the one that is kept.
+	// Aliases maps alternative values to canonical ones.
 	Aliases map[string]string
-	// Default is what a spec that leaves it out gets; invalid: nothing.
+	// Default is the value of an omitted field. It is invalid if there is no default.
 	Default protoreflect.Value
 
-	message atomic.Pointer[Message] // once it was asked for
+	message atomic.Pointer[Message] // resolved lazily
 }
 
-// aliases are the other spellings that are understood, by field.
+// aliases holds the alternative values of each field.
 var aliases = map[protoreflect.FullName]map[string]string{
 	"berth.v1.TopologyPolicy.policy": {
 		"single-numa-node": "single", "require": "single", "prefer": "best-effort",
@@ -71,8 +71,8 @@ var archAliases = map[string]string{"x86_64": "amd64", "x86-64": "amd64", "aarch
 
 var cache sync.Map // protoreflect.FullName -> *Message
 
-// Of gives the schema of a message. It panics on a schema that contradicts itself: a
-// defect that the tests of this package find.
+// Of returns the schema of a message. It panics if the options are inconsistent, which the tests
+// of this package detect.
 func Of(md protoreflect.MessageDescriptor) *Message {
 	if m, ok := cache.Load(md.FullName()); ok {
 		return m.(*Message)
@@ -85,10 +85,10 @@ func Of(md protoreflect.MessageDescriptor) *Message {
 	return m
 }
 
-// Lookup finds a field by its name in HCL or its own name; nil: there is none.
+// Lookup returns the field with the given HCL or proto name, or nil.
 func (m *Message) Lookup(name string) *Field { return m.byName[name] }
 
-// Names are the names that a spec may use, as in HCL.
+// Names returns the HCL names of the fields allowed in specs.
 func (m *Message) Names() []string {
 	var names []string
 	for _, f := range m.Fields {
@@ -99,7 +99,7 @@ func (m *Message) Names() []string {
 	return names
 }
 
-// Message is the schema of a block's body.
+// Message returns the schema of a block's body.
 func (f *Field) Message() *Message {
 	m := f.message.Load()
 	if m == nil {
@@ -109,7 +109,7 @@ func (f *Field) Message() *Message {
 	return m
 }
 
-// Is says whether the field has that full name.
+// Is reports whether the field has the given full name.
 func (f *Field) Is(name protoreflect.FullName) bool { return f.Desc.FullName() == name }
 
 func compile(md protoreflect.MessageDescriptor) (*Message, error) {
@@ -122,7 +122,7 @@ func compile(md protoreflect.MessageDescriptor) (*Message, error) {
 		m.Fields = append(m.Fields, f)
 		for _, name := range []string{f.Name, string(f.Desc.Name())} {
 			if other := m.byName[name]; other != nil && other != f {
-				return nil, fmt.Errorf("%s: two fields are called %q", md.FullName(), name)
+				return nil, fmt.Errorf("%s: two fields are named %q", md.FullName(), name)
 			}
 			m.byName[name] = f
 		}
@@ -147,8 +147,8 @@ func compileField(fd protoreflect.FieldDescriptor) (*Field, error) {
 	}
 	f.Kind = kindOf(fd, f.Options)
 	if f.Options.GetUnit() != berthv1.Unit_UNIT_NONE && f.Name == string(fd.Name()) {
-		// A plain number means another thing under each of the two names.
-		return nil, fmt.Errorf("%s has a unit and no name of its own for specs", fd.FullName())
+		// The unit of a plain number depends on which name is used, so the names must differ.
+		return nil, fmt.Errorf("%s has a unit but no separate spec name", fd.FullName())
 	}
 	return f, f.compileDefault()
 }
@@ -183,15 +183,15 @@ func kindOf(fd protoreflect.FieldDescriptor, o *berthv1.SpecOptions) Kind {
 	return Block
 }
 
-// compileDefault reads the default option: JSON (which is HCL as well), and after it
-// may stand a remark in parentheses.
+// compileDefault parses the default option: a JSON value, optionally followed by a remark in
+// parentheses.
 func (f *Field) compileDefault() error {
 	text := f.Options.GetDefault()
 	if text == "" {
 		return nil
 	}
 	if f.Kind != Scalar {
-		return fmt.Errorf("%s: a default for what is not a value", f.Desc.FullName())
+		return fmt.Errorf("%s: only scalar fields can have a default", f.Desc.FullName())
 	}
 	dec := json.NewDecoder(strings.NewReader(text))
 	dec.UseNumber()

@@ -12,7 +12,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Every message of the spec compiles, and its defaults pass its own checks.
+// Every message of the spec must compile, and its defaults must be valid.
 func TestSchemaIsSound(t *testing.T) {
 	seen := map[protoreflect.FullName]bool{}
 	var walk func(md protoreflect.MessageDescriptor)
@@ -30,7 +30,7 @@ func TestSchemaIsSound(t *testing.T) {
 				walk(f.Desc.Message())
 			}
 			if f.Kind == Internal && !f.Options.GetServerSet() {
-				t.Errorf("no spec can say %s", f.Desc.FullName())
+				t.Errorf("%s cannot be written in a spec", f.Desc.FullName())
 			}
 			if !f.Default.IsValid() {
 				continue
@@ -75,7 +75,7 @@ func TestQuantities(t *testing.T) {
 		{"999999999999999999PiB", berthv1.Unit_UNIT_MIB, 0, "is out of range"},
 		{"128Mi", berthv1.Unit_UNIT_MIB, 128, ""},
 		{"1G", berthv1.Unit_UNIT_MIB, 954, ""},
-		{"64m", berthv1.Unit_UNIT_MIB, 0, `has the unit "m"; known are B, KiB, MiB, GiB, TiB, PiB, kB, MB, GB, TB, PB`},
+		{"64m", berthv1.Unit_UNIT_MIB, 0, `has unknown unit "m"; use B, KiB, MiB, GiB, TiB, PiB, kB, MB, GB, TB or PB`},
 		{"-1MiB", berthv1.Unit_UNIT_MIB, 0, "is out of range: it cannot be negative"},
 		{"", berthv1.Unit_UNIT_MIB, 0, "wrong type"},
 		{"1e3MiB", berthv1.Unit_UNIT_MIB, 0, "wrong type"},
@@ -83,8 +83,8 @@ func TestQuantities(t *testing.T) {
 		{"2048", berthv1.Unit_UNIT_KIB, 0, `needs a unit: write "2048KiB" or "2048MiB"`},
 		{"500m", berthv1.Unit_UNIT_MILLI, 500, ""},
 		{"1.5", berthv1.Unit_UNIT_MILLI, 1500, ""},
-		{"0.0001", berthv1.Unit_UNIT_MILLI, 0, "is finer than a thousandth of a core"},
-		{"2 cores", berthv1.Unit_UNIT_MILLI, 0, `has the unit "cores"; write "500m" for half a core`},
+		{"0.0001", berthv1.Unit_UNIT_MILLI, 0, "must be a whole number of millicores"},
+		{"2 cores", berthv1.Unit_UNIT_MILLI, 0, `has unknown unit "cores"; write "500m" for half a core`},
 	} {
 		got, err := ParseQuantity(c.text, c.unit)
 		if text := errText(err); text != c.err || got.Abs != c.want {
@@ -132,7 +132,7 @@ func TestInts(t *testing.T) {
 		err  string
 	}{
 		{"3", 3, ""}, {"-3", -3, ""}, {"3.0", 3, ""}, {"1e3", 1000, ""}, {"-0", 0, ""},
-		{"1.5", 0, "wants a whole number, not 1.5"}, {"1e999999999", 0, "is out of range"},
+		{"1.5", 0, "must be a whole number, not 1.5"}, {"1e999999999", 0, "is out of range"},
 		{"--3", 0, "wrong type"}, {"0x10", 0, "wrong type"}, {"nan", 0, "wrong type"}, {"", 0, "wrong type"}, {"inf", 0, "wrong type"},
 	} {
 		got, err := ParseInt(c.text)
@@ -142,7 +142,7 @@ func TestInts(t *testing.T) {
 	}
 }
 
-// Under the field's own name a plain number is in the field's unit.
+// Under the proto field name, a plain number is in that field's unit.
 func TestOwnName(t *testing.T) {
 	cpu := Of((&berthv1.Resources{}).ProtoReflect().Descriptor()).Lookup("cpu")
 	for own, want := range map[bool]uint64{false: 2000, true: 2} {

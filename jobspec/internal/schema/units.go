@@ -17,16 +17,16 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// MaxDuration bounds every duration of a spec: ten years.
+// MaxDuration is the longest duration in a spec: ten years.
 const MaxDuration = 10 * 365 * 24 * time.Hour
 
-// Int is a whole number of either sign, wide enough for every field.
+// Int is an integer wide enough for every field.
 type Int struct {
 	Negative bool
 	Abs      uint64
 }
 
-// Signed is the number as int64; Abs must fit.
+// Signed returns the value as an int64. Abs must fit.
 func (i Int) Signed() int64 {
 	if i.Negative {
 		return -int64(i.Abs)
@@ -34,7 +34,7 @@ func (i Int) Signed() int64 {
 	return int64(i.Abs)
 }
 
-// ParseInt reads a whole number, also one written as 1e3 or 2.0.
+// ParseInt parses an integer, including forms such as 1e3 and 2.0.
 func ParseInt(text string) (Int, error) {
 	s, negative := strings.CutPrefix(text, "-")
 	if u, err := strconv.ParseUint(s, 10, 64); err == nil {
@@ -47,15 +47,15 @@ func ParseInt(text string) (Int, error) {
 	case math.IsInf(x, 0) || x >= 1<<64:
 		return Int{}, fmt.Errorf("is out of range")
 	case x != math.Trunc(x):
-		return Int{}, fmt.Errorf("wants a whole number, not %s", text)
+		return Int{}, fmt.Errorf("must be a whole number, not %s", text)
 	}
 	return Int{negative, uint64(x)}, nil
 }
 
-// quantity is a number, up to 18 digits and 9 decimals, and a unit.
+// quantity matches a number of up to 18 digits and 9 decimals, followed by a unit.
 var quantity = regexp.MustCompile(`^(\d{1,18}(?:\.\d{1,9})?) ?([A-Za-z]*)$`)
 
-// bytes of the units of size.
+// sizes maps size units to bytes.
 var sizes = map[string]int64{
 	"B": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "TiB": 1 << 40, "PiB": 1 << 50,
 	"kB": 1e3, "KB": 1e3, "MB": 1e6, "GB": 1e9, "TB": 1e12, "PB": 1e15,
@@ -64,8 +64,8 @@ var sizes = map[string]int64{
 	"k": 1e3, "M": 1e6, "G": 1e9, "T": 1e12, "P": 1e15,
 }
 
-// ParseQuantity reads a quantity with its unit. Sizes are rounded up to whole MiB or
-// KiB; a plain number is MiB or cores.
+// ParseQuantity parses a number with a unit. Sizes are rounded up to whole MiB or KiB. A plain
+// number means MiB or cores.
 func ParseQuantity(text string, unit berthv1.Unit) (Int, error) {
 	parts := quantity.FindStringSubmatch(text)
 	if parts == nil {
@@ -90,7 +90,7 @@ func ParseQuantity(text string, unit berthv1.Unit) (Int, error) {
 	case parts[2] == "":
 		return Int{}, fmt.Errorf("needs a unit: write %q or %q", text+"KiB", text+"MiB")
 	default:
-		return Int{}, fmt.Errorf("has the unit %q; known are B, KiB, MiB, GiB, TiB, PiB, kB, MB, GB, TB, PB", parts[2])
+		return Int{}, fmt.Errorf("has unknown unit %q; use B, KiB, MiB, GiB, TiB, PiB, kB, MB, GB, TB or PB", parts[2])
 	}
 	n.Mul(n, big.NewRat(scale, base))
 	up := new(big.Int).Div(new(big.Int).Add(n.Num(), new(big.Int).Sub(n.Denom(), big.NewInt(1))), n.Denom())
@@ -106,10 +106,10 @@ func parseMilli(n *big.Rat, unit string) (Int, error) {
 		n.Mul(n, big.NewRat(1000, 1))
 	case "m":
 	default:
-		return Int{}, fmt.Errorf(`has the unit %q; write "500m" for half a core`, unit)
+		return Int{}, fmt.Errorf(`has unknown unit %q; write "500m" for half a core`, unit)
 	}
 	if !n.IsInt() {
-		return Int{}, fmt.Errorf("is finer than a thousandth of a core")
+		return Int{}, fmt.Errorf("must be a whole number of millicores")
 	}
 	if !n.Num().IsInt64() {
 		return Int{}, fmt.Errorf("is out of range")
@@ -117,7 +117,7 @@ func parseMilli(n *big.Rat, unit string) (Int, error) {
 	return Int{Abs: n.Num().Uint64()}, nil
 }
 
-// FormatQuantity is a quantity as people write it.
+// FormatQuantity formats a quantity in spec notation.
 func FormatQuantity(v uint64, unit berthv1.Unit) *tree.Node {
 	if unit == berthv1.Unit_UNIT_MILLI {
 		if v%1000 == 0 && v > 0 {
@@ -139,7 +139,7 @@ func FormatQuantity(v uint64, unit berthv1.Unit) *tree.Node {
 
 var days = regexp.MustCompile(`^(\d{1,6})d(.*)$`)
 
-// ParseDuration reads "30s", "5m", "1h30m", "2d".
+// ParseDuration parses durations such as "30s", "1h30m" and "2d".
 func ParseDuration(text string) (time.Duration, error) {
 	rest, total := text, time.Duration(0)
 	if m := days.FindStringSubmatch(text); m != nil {
@@ -176,8 +176,7 @@ func checkDuration(d *durationpb.Duration) string {
 	return ""
 }
 
-// FormatDuration is a duration as people write it; it takes any message so that callers
-// need not look what they have.
+// FormatDuration formats a duration in spec notation. It returns "" if m is not a Duration.
 func FormatDuration(m proto.Message) string {
 	d, ok := m.(*durationpb.Duration)
 	if !ok {

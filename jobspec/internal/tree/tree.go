@@ -1,19 +1,17 @@
-// Package tree is the small positioned tree that every front end of the job spec (HCL,
-// JSON, YAML) makes of its text, and that every printer reads. It knows no schema: the
-// walker in package jobspec does.
+// Package tree is the syntax tree with source positions that the HCL, JSON and YAML readers
+// produce and the printers consume. It is independent of the schema.
 package tree
 
-// Pos is where something was written. Lines and columns count from 1; columns are
-// characters. Line 0: not known.
+// Pos is a source position. Lines and columns start at 1, and columns count characters. Line 0
+// means unknown.
 type Pos struct {
 	Line, Col int
 }
 
-// Kind is what sort of value a node is.
+// Kind is the type of a node.
 type Kind uint8
 
-// The kinds of nodes. Invalid stands where a value was written that has been complained
-// about already.
+// Node kinds. Invalid replaces a value whose error was already reported.
 const (
 	Invalid Kind = iota
 	Null
@@ -24,7 +22,7 @@ const (
 	Object
 )
 
-// String names the kind as an error message would.
+// String returns the kind's name for error messages.
 func (k Kind) String() string {
 	return [...]string{"nothing", "null", "a bool", "a number", "a string", "a list", "an object"}[k]
 }
@@ -35,11 +33,11 @@ type Node struct {
 	Kind Kind
 	// Text is "true" or "false", the decimal number, or the string.
 	Text string
-	// Items are a list's.
+	// Items holds the elements of a list.
 	Items []*Node
-	// Members are an object's or a block's body, in the order of the source.
+	// Members holds the members of an object or block body, in source order.
 	Members []*Member
-	// Body says that the object is the body of an HCL block.
+	// Body is set if the object is the body of an HCL block.
 	Body bool
 }
 
@@ -47,7 +45,7 @@ type Node struct {
 type Member struct {
 	Name string
 	Pos  Pos
-	// Block says that it was written as a block, with these labels.
+	// Block is set if the member was written as a block.
 	Block  bool
 	Labels []Label
 	Value  *Node
@@ -59,7 +57,7 @@ type Label struct {
 	Pos  Pos
 }
 
-// Get finds the first member of that name; nil: there is none.
+// Get returns the first member with the given name, or nil.
 func (n *Node) Get(name string) *Member {
 	for _, m := range n.Members {
 		if m.Name == name {
@@ -69,13 +67,13 @@ func (n *Node) Get(name string) *Member {
 	return nil
 }
 
-// Str makes a string node.
+// Str returns a string node.
 func Str(s string) *Node { return &Node{Kind: String, Text: s} }
 
-// Num makes a number node of decimal text.
+// Num returns a number node for decimal text.
 func Num(s string) *Node { return &Node{Kind: Number, Text: s} }
 
-// NewBool makes a bool node.
+// NewBool returns a bool node.
 func NewBool(b bool) *Node {
 	if b {
 		return &Node{Kind: Bool, Text: "true"}

@@ -9,12 +9,12 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// dimmMiB is what a machine's memory grows by while it runs: Linux takes no smaller pieces.
+// dimmMiB is the unit of memory hotplug. Linux accepts no smaller blocks.
 const dimmMiB = 128
 
 func vmObstacle(before, after decodedTask, ports bool) string {
-	running := &machine{task: before.task, config: before.config.(*berthv1.QemuConfig)}
-	return running.obstacle(&machine{task: after.task, config: after.config.(*berthv1.QemuConfig)}, ports)
+	running := &vmChecker{task: before.task, config: before.config.(*berthv1.QemuConfig)}
+	return running.obstacle(&vmChecker{task: after.task, config: after.config.(*berthv1.QemuConfig)}, ports)
 }
 
 // expandVM adds the implicit root disk and default NIC to a VM's config.
@@ -28,33 +28,33 @@ func expandVM(config proto.Message) {
 	}
 }
 
-// obstacle says why a running machine cannot come to what next is though each field that
-// differs can change: what it has no room for; "": it can.
-func (m *machine) obstacle(next *machine, ports bool) string {
+// obstacle returns why the running VM cannot be changed to next although every changed field is
+// live, or "".
+func (m *vmChecker) obstacle(next *vmChecker, ports bool) string {
 	if m.task.SharedStorage() != next.task.SharedStorage() {
-		return "a running machine comes to no other shared storage, whose lease it would need"
+		return "a running VM cannot move to other shared storage, which needs another lease"
 	}
-	if why := m.places(next, ports); why != "" {
+	if why := m.hotplugObstacle(next, ports); why != "" {
 		return why
 	}
 	if n, most := next.vcpus(), uint64(m.config.GetCpu().GetMax()); n > m.vcpus() && n > most {
-		return fmt.Sprintf("cpu.max leaves no room for %d vCPUs", n)
+		return fmt.Sprintf("cpu.max does not allow %d vCPUs", n)
 	}
 	from, to := m.memoryMiB(), next.memoryMiB()
 	switch {
 	case len(next.task.GetResources().GetHugepages()) > 0:
 	case to > from && to > m.config.GetMemory().GetMaxMib():
-		return fmt.Sprintf("memory.max leaves no room for %d MiB", to)
+		return fmt.Sprintf("memory.max does not allow %d MiB", to)
 	case to > from && (to-from)%dimmMiB != 0:
-		return fmt.Sprintf("a running machine's memory grows by multiples of %d MiB", dimmMiB)
+		return fmt.Sprintf("a running VM's memory can grow only by multiples of %d MiB", dimmMiB)
 	case to < from && !m.config.GetBalloon():
-		return "without a balloon the guest gives no memory back"
+		return "a running VM's memory cannot shrink without a balloon"
 	}
 	return ""
 }
 
-// places looks at what is plugged in and out.
-func (m *machine) places(next *machine, ports bool) string {
+// hotplugObstacle checks the devices that are added or removed.
+func (m *vmChecker) hotplugObstacle(next *vmChecker, ports bool) string {
 	old, now := map[string]string{}, map[string]string{}
 	for i, config := range []*berthv1.QemuConfig{m.config, next.config} {
 		all := []map[string]string{old, now}[i]
@@ -71,23 +71,23 @@ func (m *machine) places(next *machine, ports bool) string {
 				continue
 			}
 			if kind := m.config.GetMachine(); kind == "pc" || kind == "microvm" {
-				return fmt.Sprintf("%s comes or goes, and a machine %s must be off for that", what, kind)
+				return fmt.Sprintf("%s cannot be hot-plugged on machine type %s", what, kind)
 			}
 			if how := pair[0][what]; how == "sata" || how == "e1000" {
-				return fmt.Sprintf("%s comes or goes, and is %s: the machine must be off for that", what, how)
+				return fmt.Sprintf("%s cannot be hot-plugged, because it is %s", what, how)
 			}
 		}
 	}
 	if kind := m.config.GetMachine(); (kind == "pc" || kind == "microvm") && !sameDevices(m.task, next.task) {
-		return fmt.Sprintf("a device of the host comes or goes, and a machine %s must be off for that", kind)
+		return fmt.Sprintf("host devices cannot be hot-plugged on machine type %s", kind)
 	}
 	if first := userNic(m.config); ports && first != "" && first != userNic(next.config) {
-		return "the group's ports lead to the nic " + first
+		return "the group's ports are forwarded to nic " + first
 	}
 	return ""
 }
 
-// userNic is the interface that ports of the host lead to; "": none.
+// userNic returns the NIC to which the host's ports are forwarded, or "".
 func userNic(c *berthv1.QemuConfig) string {
 	for _, n := range c.GetNics() {
 		if n.GetMode() == "user" {

@@ -1,14 +1,13 @@
-# A template for virtual machines: one spec, and a table with a row for each machine.
+# A template for VMs: one spec, and a table with one row per VM.
 #
-#   berth job run -rows examples/machines.csv -var image=debian-12 examples/machines.hcl
+#   berth job run -rows examples/vms.csv -var image=debian-12 examples/vms.hcl
 #
-# What the machines are alike in stands here, what they differ in is a variable. They keep
-# off each other's hosts, and their disks outlive them: stopped or purged by mistake, a
-# machine comes back by `berth recycle restore <name>`.
+# Variables hold the settings that differ between VMs. The VMs prefer separate hosts. Their
+# disks are retained after a stop or purge; restore them with `berth recycle restore <name>`.
 variable "image" {
   type        = string
   default     = "https://cloud.debian.org/images/cloud/bookworm/latest/debian-12-genericcloud-amd64.qcow2"
-  description = "What the root disk holds at first: an address, a path, or an image's name."
+  description = "Initial content of the root disk: a URL, a path or the name of a cluster image.""
 }
 
 variable "name" {
@@ -28,10 +27,10 @@ variable "protected" {
 
 job {
   name      = var.name
-  protected = var.protected # true: it cannot be stopped before that is taken off
+  protected = var.protected # a protected job cannot be stopped
 
   group "vm" {
-    # Rather not two of them on one host, whichever job they are of.
+    # Prefer separate hosts, across all jobs created from this spec.
     affinity {
       attribute = "node.id"
       operator  = "distinct_property"

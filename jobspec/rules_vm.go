@@ -1,0 +1,296 @@
+package jobspec
+
+import (
+	"net"
+	"regexp"
+	"slices"
+	"strings"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// vmDeviceName matches the name of a disk, CD-ROM drive or NIC. A disk's name is its serial number
+// in the guest, which is limited to 20 characters.
+var vmDeviceName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,19}$`)
+
+const vmDeviceNameRule = `at most 20 letters, digits, "-", "_" and ".", starting with a letter or digit`
+
+var checksum = regexp.MustCompile(`^(sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128})$`)
+
+// machineTypes lists QEMU's machine types by architecture.
+var machineTypes = map[string][]string{"amd64": {"q35", "pc", "microvm"}, "arm64": {"virt"}}
+
+// vmChecker checks the parts of a VM's config that do not depend on the node.
+type vmChecker struct {
+	*checker
+	task   *berthv1.Task
+	config *berthv1.QemuConfig
+	// path is the path of the task.
+	path string
+}
+
+// vm checks a task of the qemu driver. Its config has already passed the schema.
+func (c *checker) vm(job *berthv1.Job, t *berthv1.Task, path string) {
+	config, ok := configOf(t).(*berthv1.QemuConfig)
+	if !ok {
+		return
+	}
+	m := &vmChecker{c, t, config, path}
+	m.start()
+	m.arch(job)
+	m.disks()
+	m.storage(job)
+	m.nics()
+	m.cpus()
+	m.memory()
+	m.microvm()
+	m.guest()
+}
+
+// fieldFlag pairs a field name with whether a condition holds for it.
+type fieldFlag struct {
+	field string
+	set   bool
+}
+
+// bad adds a problem for a field of the config.
+func (m *vmChecker) bad(field, remedy, format string, args ...any) {
+	m.add(m.path+".config."+field, remedy, format, args...)
+}
+
+// interpolated reports whether s is resolved only on the node.
+func interpolated(s string) bool { return strings.Contains(s, "${") }
+
+// start checks the VM's boot source.
+func (m *vmChecker) start() {
+	x := m.config
+	some := x.GetImage() != "" || x.GetKernel() != "" || len(x.GetDisks()) > 0 || len(x.GetCdroms()) > 0
+	if !some {
+		m.bad("image", "set image, or add a disk, a cdrom or a kernel", "the VM has nothing to boot from")
+	}
+	if x.GetKernel() == "" {
+		for _, f := range []fieldFlag{{"initrd", x.GetInitrd() != ""}, {"cmdline", x.GetCmdline() != ""}} {
+			if f.set {
+				m.bad(f.field, "set kernel too", "%s requires kernel", f.field)
+			}
+		}
+		if x.GetFirmware() == "none" {
+			m.bad("firmware", "set kernel, or choose another firmware", `firmware "none" requires kernel`)
+		}
+	}
+	if x.GetFirmware() == "secure-boot" && (x.GetMachine() == "pc" || x.GetMachine() == "virt") {
+		m.bad("firmware", `use "uefi", or machine = "q35"`, "machine type %s does not support secure boot", x.GetMachine())
+	}
+	m.sum(x.GetChecksum(), "checksum")
+	if x.GetChecksum() != "" && x.GetImage() == "" {
+		m.bad("checksum", "", "checksum requires image")
+	}
+}
+
+func (m *vmChecker) sum(s, field string) {
+	if s != "" && !interpolated(s) && !checksum.MatchString(s) {
+		m.bad(field, `write "sha256:" or "sha512:" and the digest in lower-case hexadecimal`, "invalid checksum %q", clip(s))
+	}
+}
+
+// arch checks the machine type against the guest's architecture, and that against the job's.
+func (m *vmChecker) arch(job *berthv1.Job) {
+	x := m.config
+	if kinds := machineTypes[x.GetArch()]; x.GetMachine() != "" && x.GetArch() != "" && !slices.Contains(kinds, x.GetMachine()) {
+		m.bad("machine", "use one of "+strings.Join(kinds, ", "), "%s has no machine type %q", x.GetArch(), x.GetMachine())
+	}
+	if x.GetFirmware() == "bios" && (x.GetArch() == "arm64" || x.GetMachine() == "virt") {
+		m.bad("firmware", `use "uefi"`, "arm64 has no BIOS")
+	}
+	if x.GetArch() == "" || len(job.GetArch()) == 0 || x.GetAccel() == "tcg" {
+		return
+	}
+	if !slices.Contains(job.GetArch(), x.GetArch()) {
+		m.bad("arch", `set accel = "tcg" to emulate it`, "the guest is %s, but the job runs only on %s", x.GetArch(), strings.Join(job.GetArch(), ", "))
+	}
+}
+
+func (m *vmChecker) disks() {
+	keys := elementKeysOf(m.config, "disks")
+	for i, d := range m.config.GetDisks() {
+		at := "disks[" + keys[i] + "]"
+		m.deviceName(d.GetName(), "disk", at)
+		m.sum(d.GetChecksum(), at+".checksum")
+		m.disk(d, at)
+	}
+	keys = elementKeysOf(m.config, "cdroms")
+	for i, d := range m.config.GetCdroms() {
+		at := "cdroms[" + keys[i] + "]"
+		m.deviceName(d.GetName(), "cdrom", at)
+		m.sum(d.GetChecksum(), at+".checksum")
+	}
+}
+
+// rootDisk is the name of the disk that holds the config's image.
+const rootDisk = "root"
+
+func (m *vmChecker) disk(d *berthv1.QemuDisk, at string) {
+	image := d.GetImage()
+	if d.GetName() == rootDisk && m.config.GetImage() != "" {
+		if image != "" {
+			m.bad(at+".image", "remove one of them", "the config already sets the image of disk %q", rootDisk)
+		}
+		image = m.config.GetImage()
+	}
+	if image == "" && d.GetSizeMib() == 0 {
+		m.bad(at+".size_mib", "set size, or image", "disk %q has no size", d.GetName())
+	}
+	if image == "" && d.GetClone() == "linked" {
+		m.bad(at+".clone", "", "disk %q cannot be a linked clone without an image", d.GetName())
+	}
+	if d.GetFormat() == "raw" {
+		for _, f := range []fieldFlag{
+			{"clone", d.GetClone() == "linked"}, {"cluster_kib", d.GetClusterKib() != 0},
+			{"preallocation", d.GetPreallocation() == "metadata"},
+		} {
+			if f.set {
+				m.bad(at+"."+f.field, `use format = "qcow2"`, "raw disk %q does not support this setting", d.GetName())
+			}
+		}
+	}
+	if n := d.GetClusterKib(); n != 0 && n&(n-1) != 0 {
+		m.bad(at+".cluster_kib", `use a size such as "64KiB"`, "cluster_size must be a power of two")
+	}
+	linked := d.GetClone() == "linked" || d.GetClone() == "" && d.GetFormat() != "raw" && image != ""
+	if p := d.GetPreallocation(); linked && (p == "falloc" || p == "full") {
+		m.bad(at+".preallocation", `use clone = "full"`, "a linked clone cannot be preallocated")
+	}
+	if b := d.GetBus(); d.GetReadOnly() && (b == "sata" || b == "nvme") {
+		m.bad(at+".bus", "use virtio or scsi", "read-only disk %q cannot use the bus %s", d.GetName(), b)
+	}
+}
+
+func (m *vmChecker) deviceName(name, what, at string) {
+	if name != "" && !vmDeviceName.MatchString(name) {
+		m.bad(at+".name", "use "+vmDeviceNameRule, "invalid %s name %q", what, clip(name))
+	}
+}
+
+func (m *vmChecker) nics() {
+	functions := 0
+	for _, d := range m.task.GetResources().GetDevices() {
+		if d.GetKind() == "vf" {
+			functions += int(max(d.GetCount(), 1))
+		}
+	}
+	keys := elementKeysOf(m.config, "nics")
+	for i, n := range m.config.GetNics() {
+		at := "nics[" + keys[i] + "]"
+		m.deviceName(n.GetName(), "nic", at)
+		if mac, err := net.ParseMAC(n.GetMac()); n.GetMac() != "" && !interpolated(n.GetMac()) && (err != nil || len(mac) != 6 || mac[0]&1 != 0) {
+			m.bad(at+".mac", `write it like "52:54:00:12:34:56"`, "invalid unicast MAC address %q", clip(n.GetMac()))
+		}
+		bridged := n.GetMode() == "bridge"
+		for _, f := range []fieldFlag{{"bridge", n.GetBridge() != ""}, {"queues", n.GetQueues() != 0}, {"rate_mbit", n.GetRateMbit() != 0}} {
+			if f.set && !bridged {
+				m.bad(at+"."+f.field, `set mode = "bridge"`, `%s requires mode "bridge"`, f.field)
+			}
+		}
+		if n.GetMode() == "vf" {
+			if functions--; functions < 0 {
+				m.bad(at+".mode", `add device "vf" {} to the task's resources`, "nic %q has no virtual function", n.GetName())
+			}
+		}
+	}
+}
+
+// vcpus returns a lower bound on the initial number of vCPUs. Before placement, a whole core is
+// only known to have at least one thread.
+func (m *vmChecker) vcpus() uint64 {
+	r := m.task.GetResources()
+	if r.GetCores() > 0 {
+		return uint64(r.GetCores())
+	}
+	if n := m.config.GetCpu().GetCount(); n > 0 {
+		return uint64(n)
+	}
+	return max(1, (uint64(r.GetCpuMilli())+999)/1000)
+}
+
+func (m *vmChecker) cpus() {
+	cpu, exclusive := m.config.GetCpu(), m.task.GetResources().GetCores() > 0
+	if cpu.GetCount() > 0 && exclusive {
+		m.bad("cpu.count", "remove count; the VM gets one vCPU per granted CPU", "cpu.count cannot be combined with exclusive cores")
+	}
+	count, most := m.vcpus(), uint64(cpu.GetMax())
+	if most > 0 && most < count {
+		m.bad("cpu.max", "", "max is %d, but the VM starts with %d vCPUs", most, count)
+	}
+	most = max(most, count)
+	sockets, threads := uint64(max(cpu.GetSockets(), 1)), uint64(max(cpu.GetThreads(), 1))
+	if !exclusive && (most%(sockets*threads) != 0 || count%threads != 0) {
+		m.bad("cpu", "", "%d vCPUs cannot be divided into %d sockets with %d threads per core", most, sockets, threads)
+	}
+}
+
+// memoryMiB returns the guest's memory, which is the task's hugepages if it has any.
+func (m *vmChecker) memoryMiB() uint64 {
+	var pages uint64
+	for _, h := range m.task.GetResources().GetHugepages() {
+		pages += h.GetCount() * h.GetSizeKib() / 1024
+	}
+	if pages > 0 {
+		return pages
+	}
+	return m.task.GetResources().GetMemoryMib()
+}
+
+func (m *vmChecker) memory() {
+	r := m.task.GetResources()
+	for _, h := range r.GetHugepages() {
+		if h.GetSizeKib() != r.GetHugepages()[0].GetSizeKib() {
+			m.add(m.path+".resources.hugepages", "", "a VM can use only one hugepage size")
+		}
+	}
+	if most := m.config.GetMemory().GetMaxMib(); most > 0 && most < m.memoryMiB() {
+		m.bad("memory.max_mib", "", "max is %d MiB, but the VM starts with %d MiB", most, m.memoryMiB())
+	}
+	for i, d := range r.GetDevices() {
+		if d.GetProfile() != "" || d.GetShareMilli() > 0 && d.GetShareMilli() < 1000 {
+			at := m.path + ".resources.devices[" + elementKeysOf(r, "devices")[i] + "]"
+			m.add(at, "remove share and profile", "a VM can use only whole devices")
+		}
+	}
+}
+
+// microvm rejects features that the microvm machine type lacks.
+func (m *vmChecker) microvm() {
+	x := m.config
+	if x.GetMachine() != "microvm" {
+		return
+	}
+	for _, f := range []fieldFlag{
+		{"tpm", x.GetTpm()},
+		{"watchdog", x.GetWatchdog() != ""},
+		{"display", x.GetDisplay() != "" && x.GetDisplay() != "none"},
+		{"firmware", x.GetFirmware() == "uefi" || x.GetFirmware() == "secure-boot"},
+		{"cpu.max", uint64(x.GetCpu().GetMax()) > m.vcpus()},
+		{"memory.max_mib", x.GetMemory().GetMaxMib() > m.memoryMiB()},
+	} {
+		if f.set {
+			m.bad(f.field, `use machine = "q35"`, "a microvm does not support this setting")
+		}
+	}
+	if len(m.task.GetResources().GetDevices()) > 0 {
+		m.add(m.path+".resources.devices", `use machine = "q35"`, "a microvm cannot use host devices")
+	}
+}
+
+// guest checks the cloud-init and readiness settings.
+func (m *vmChecker) guest() {
+	x := m.config
+	if init := x.GetCloudInit(); init.GetUserData() != "" && init.GetUserDataFile() != "" {
+		m.bad("cloud_init.user_data", "remove one of them", "user_data and user_data_file are both set")
+	}
+	switch {
+	case x.GetReady() == "phone-home" && x.GetCloudInit() == nil:
+		m.bad("ready", "add a cloud_init block", `ready = "phone-home" requires cloud_init`)
+	case x.GetReady() == "guest-agent" && x.GuestAgent != nil && !x.GetGuestAgent():
+		m.bad("ready", "remove guest_agent = false", `ready = "guest-agent" requires the guest agent channel`)
+	}
+}
