@@ -47,6 +47,7 @@ var permissions = map[string]rule{
 	"AllocService/ScreenshotAlloc":     onAlloc(acl.Console),
 
 	"EvaluationService/ListEvaluations": listing(acl.Read),
+	"EvaluationService/GetQueue":        listing(acl.Read),
 	"EvaluationService/GetEvaluation":   onObject(acl.Read, evaluations),
 
 	"DeploymentService/ListDeployments":  listing(acl.Read),

@@ -17,7 +17,7 @@ import (
 const hidden = "(hidden)"
 
 // preemptionRemedy matches the victims in the planner's suggestion to raise a job's priority.
-var preemptionRemedy = regexp.MustCompile(` would move .* and place `)
+var preemptionRemedy = regexp.MustCompile(` would (?:move|preempt) .* and place `)
 
 // visible reports whether an item may appear in a list.
 func visible(p acl.Permissions, item proto.Message) bool {

@@ -276,8 +276,10 @@ type JobSummary struct {
 	// Number of retained disks.
 	Disks uint32 `protobuf:"varint,17,opt,name=disks,proto3" json:"disks,omitempty"`
 	// The job is deleted as soon as no disks are retained.
-	Purged         bool   `protobuf:"varint,15,opt,name=purged,proto3" json:"purged,omitempty"`
-	Protected      bool   `protobuf:"varint,16,opt,name=protected,proto3" json:"protected,omitempty"`
+	Purged    bool `protobuf:"varint,15,opt,name=purged,proto3" json:"purged,omitempty"`
+	Protected bool `protobuf:"varint,16,opt,name=protected,proto3" json:"protected,omitempty"`
+	// The job is dead because an instance failed permanently. Submitting it again reruns the failed instances.
+	Failed         bool   `protobuf:"varint,18,opt,name=failed,proto3" json:"failed,omitempty"`
 	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
 	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields
@@ -429,6 +431,13 @@ func (x *JobSummary) GetPurged() bool {
 func (x *JobSummary) GetProtected() bool {
 	if x != nil {
 		return x.Protected
+	}
+	return false
+}
+
+func (x *JobSummary) GetFailed() bool {
+	if x != nil {
+		return x.Failed
 	}
 	return false
 }
@@ -6074,7 +6083,7 @@ var File_berth_v1_api_proto protoreflect.FileDescriptor
 
 const file_berth_v1_api_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/api.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x18berth/v1/rebalance.proto\x1a\x16berth/v1/service.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x96\x02\n" +
+	"\x12berth/v1/api.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x19berth/v1/deployment.proto\x1a\x19berth/v1/evaluation.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x16berth/v1/machine.proto\x1a\x18berth/v1/namespace.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x14berth/v1/queue.proto\x1a\x18berth/v1/rebalance.proto\x1a\x16berth/v1/service.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1cgoogle/api/annotations.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x96\x02\n" +
 	"\x0fListJobsRequest\x12\x1c\n" +
 	"\tnamespace\x18d \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05index\x18e \x01(\x04R\x05index\x12-\n" +
@@ -6090,7 +6099,7 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"page_token\x18r \x01(\tR\tpageToken\"d\n" +
 	"\x10ListJobsResponse\x12(\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x14.berth.v1.JobSummaryR\x04jobs\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xcb\x05\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xe3\x05\n" +
 	"\n" +
 	"JobSummary\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
@@ -6112,7 +6121,8 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"disksUntil\x12\x14\n" +
 	"\x05disks\x18\x11 \x01(\rR\x05disks\x12\x16\n" +
 	"\x06purged\x18\x0f \x01(\bR\x06purged\x12\x1c\n" +
-	"\tprotected\x18\x10 \x01(\bR\tprotected\x12'\n" +
+	"\tprotected\x18\x10 \x01(\bR\tprotected\x12\x16\n" +
+	"\x06failed\x18\x12 \x01(\bR\x06failed\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"\xea\x01\n" +
 	"\fGroupSummary\x12\x14\n" +
@@ -6593,10 +6603,11 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\tDrainNode\x12\x1a.berth.v1.DrainNodeRequest\x1a\x0e.berth.v1.Node\"$\x82\xd3\xe4\x93\x02\x1e:\x01*\"\x19/v1/nodes/{node_id}/drain\x12f\n" +
 	"\rSetNodeTaints\x12\x1e.berth.v1.SetNodeTaintsRequest\x1a\x0e.berth.v1.Node\"%\x82\xd3\xe4\x93\x02\x1f:\x01*\"\x1a/v1/nodes/{node_id}/taints\x12d\n" +
 	"\n" +
-	"RemoveNode\x12\x1b.berth.v1.RemoveNodeRequest\x1a\x1c.berth.v1.RemoveNodeResponse\"\x1b\x82\xd3\xe4\x93\x02\x15*\x13/v1/nodes/{node_id}2\xf4\x01\n" +
+	"RemoveNode\x12\x1b.berth.v1.RemoveNodeRequest\x1a\x1c.berth.v1.RemoveNodeResponse\"\x1b\x82\xd3\xe4\x93\x02\x15*\x13/v1/nodes/{node_id}2\xbf\x02\n" +
 	"\x11EvaluationService\x12o\n" +
 	"\x0fListEvaluations\x12 .berth.v1.ListEvaluationsRequest\x1a!.berth.v1.ListEvaluationsResponse\"\x17\x82\xd3\xe4\x93\x02\x11\x12\x0f/v1/evaluations\x12n\n" +
-	"\rGetEvaluation\x12\x1e.berth.v1.GetEvaluationRequest\x1a\x14.berth.v1.Evaluation\"'\x82\xd3\xe4\x93\x02!\x12\x1f/v1/evaluations/{evaluation_id}2\xc9\x04\n" +
+	"\rGetEvaluation\x12\x1e.berth.v1.GetEvaluationRequest\x1a\x14.berth.v1.Evaluation\"'\x82\xd3\xe4\x93\x02!\x12\x1f/v1/evaluations/{evaluation_id}\x12I\n" +
+	"\bGetQueue\x12\x19.berth.v1.GetQueueRequest\x1a\x0f.berth.v1.Queue\"\x11\x82\xd3\xe4\x93\x02\v\x12\t/v1/queue2\xc9\x04\n" +
 	"\x10NamespaceService\x12k\n" +
 	"\x0eListNamespaces\x12\x1f.berth.v1.ListNamespacesRequest\x1a .berth.v1.ListNamespacesResponse\"\x16\x82\xd3\xe4\x93\x02\x10\x12\x0e/v1/namespaces\x12a\n" +
 	"\fGetNamespace\x12\x1d.berth.v1.GetNamespaceRequest\x1a\x13.berth.v1.Namespace\"\x1d\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/namespaces/{name}\x12v\n" +
@@ -6767,22 +6778,24 @@ var file_berth_v1_api_proto_goTypes = []any{
 	(*StatFileRequest)(nil),             // 124: berth.v1.StatFileRequest
 	(*GetDiskUsageRequest)(nil),         // 125: berth.v1.GetDiskUsageRequest
 	(*ReadFileRequest)(nil),             // 126: berth.v1.ReadFileRequest
-	(*PlanRebalanceRequest)(nil),        // 127: berth.v1.PlanRebalanceRequest
-	(*RestartAllocResponse)(nil),        // 128: berth.v1.RestartAllocResponse
-	(*SignalAllocResponse)(nil),         // 129: berth.v1.SignalAllocResponse
-	(*LogFrame)(nil),                    // 130: berth.v1.LogFrame
-	(*ControlAllocResponse)(nil),        // 131: berth.v1.ControlAllocResponse
-	(*ScreenshotAllocResponse)(nil),     // 132: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),               // 133: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil),  // 134: berth.v1.ListAllocSnapshotsResponse
-	(*RevertAllocResponse)(nil),         // 135: berth.v1.RevertAllocResponse
-	(*DeleteAllocSnapshotResponse)(nil), // 136: berth.v1.DeleteAllocSnapshotResponse
-	(*ListFilesResponse)(nil),           // 137: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                    // 138: berth.v1.FileInfo
-	(*DiskUsage)(nil),                   // 139: berth.v1.DiskUsage
-	(*FileChunk)(nil),                   // 140: berth.v1.FileChunk
-	(*NodeUsage)(nil),                   // 141: berth.v1.NodeUsage
-	(*RebalancePlan)(nil),               // 142: berth.v1.RebalancePlan
+	(*GetQueueRequest)(nil),             // 127: berth.v1.GetQueueRequest
+	(*PlanRebalanceRequest)(nil),        // 128: berth.v1.PlanRebalanceRequest
+	(*RestartAllocResponse)(nil),        // 129: berth.v1.RestartAllocResponse
+	(*SignalAllocResponse)(nil),         // 130: berth.v1.SignalAllocResponse
+	(*LogFrame)(nil),                    // 131: berth.v1.LogFrame
+	(*ControlAllocResponse)(nil),        // 132: berth.v1.ControlAllocResponse
+	(*ScreenshotAllocResponse)(nil),     // 133: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),               // 134: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil),  // 135: berth.v1.ListAllocSnapshotsResponse
+	(*RevertAllocResponse)(nil),         // 136: berth.v1.RevertAllocResponse
+	(*DeleteAllocSnapshotResponse)(nil), // 137: berth.v1.DeleteAllocSnapshotResponse
+	(*ListFilesResponse)(nil),           // 138: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                    // 139: berth.v1.FileInfo
+	(*DiskUsage)(nil),                   // 140: berth.v1.DiskUsage
+	(*FileChunk)(nil),                   // 141: berth.v1.FileChunk
+	(*NodeUsage)(nil),                   // 142: berth.v1.NodeUsage
+	(*Queue)(nil),                       // 143: berth.v1.Queue
+	(*RebalancePlan)(nil),               // 144: berth.v1.RebalancePlan
 }
 var file_berth_v1_api_proto_depIdxs = []int32{
 	89,  // 0: berth.v1.ListJobsRequest.wait:type_name -> google.protobuf.Duration
@@ -6897,93 +6910,95 @@ var file_berth_v1_api_proto_depIdxs = []int32{
 	47,  // 109: berth.v1.NodeService.RemoveNode:input_type -> berth.v1.RemoveNodeRequest
 	49,  // 110: berth.v1.EvaluationService.ListEvaluations:input_type -> berth.v1.ListEvaluationsRequest
 	51,  // 111: berth.v1.EvaluationService.GetEvaluation:input_type -> berth.v1.GetEvaluationRequest
-	52,  // 112: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
-	54,  // 113: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
-	55,  // 114: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
-	57,  // 115: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
-	58,  // 116: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
-	60,  // 117: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
-	63,  // 118: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
-	65,  // 119: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
-	67,  // 120: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
-	68,  // 121: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
-	70,  // 122: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
-	71,  // 123: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
-	127, // 124: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
-	72,  // 125: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
-	74,  // 126: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
-	77,  // 127: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
-	79,  // 128: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
-	81,  // 129: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
-	83,  // 130: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
-	85,  // 131: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
-	2,   // 132: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
-	93,  // 133: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
-	7,   // 134: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
-	9,   // 135: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
-	12,  // 136: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
-	93,  // 137: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
-	15,  // 138: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
-	7,   // 139: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
-	7,   // 140: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
-	19,  // 141: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
-	21,  // 142: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
-	23,  // 143: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
-	25,  // 144: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
-	97,  // 145: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
-	28,  // 146: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
-	31,  // 147: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
-	33,  // 148: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
-	99,  // 149: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
-	39,  // 150: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
-	38,  // 151: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
-	99,  // 152: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
-	128, // 153: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
-	129, // 154: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
-	130, // 155: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
-	115, // 156: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
-	116, // 157: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
-	131, // 158: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
-	132, // 159: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
-	133, // 160: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
-	134, // 161: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
-	135, // 162: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
-	136, // 163: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
-	137, // 164: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
-	138, // 165: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
-	139, // 166: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
-	140, // 167: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
-	41,  // 168: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
-	100, // 169: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
-	141, // 170: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
-	44,  // 171: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
-	100, // 172: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
-	100, // 173: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
-	48,  // 174: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
-	50,  // 175: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
-	97,  // 176: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
-	53,  // 177: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
-	103, // 178: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
-	56,  // 179: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
-	103, // 180: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
-	59,  // 181: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
-	61,  // 182: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
-	64,  // 183: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
-	66,  // 184: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
-	68,  // 185: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
-	69,  // 186: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
-	105, // 187: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	105, // 188: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
-	142, // 189: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
-	73,  // 190: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
-	75,  // 191: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
-	78,  // 192: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
-	80,  // 193: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
-	82,  // 194: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
-	84,  // 195: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
-	86,  // 196: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
-	132, // [132:197] is the sub-list for method output_type
-	67,  // [67:132] is the sub-list for method input_type
+	127, // 112: berth.v1.EvaluationService.GetQueue:input_type -> berth.v1.GetQueueRequest
+	52,  // 113: berth.v1.NamespaceService.ListNamespaces:input_type -> berth.v1.ListNamespacesRequest
+	54,  // 114: berth.v1.NamespaceService.GetNamespace:input_type -> berth.v1.GetNamespaceRequest
+	55,  // 115: berth.v1.NamespaceService.GetNamespaceUsage:input_type -> berth.v1.GetNamespaceUsageRequest
+	57,  // 116: berth.v1.NamespaceService.SetNamespace:input_type -> berth.v1.SetNamespaceRequest
+	58,  // 117: berth.v1.NamespaceService.DeleteNamespace:input_type -> berth.v1.DeleteNamespaceRequest
+	60,  // 118: berth.v1.OperatorService.GetRaft:input_type -> berth.v1.GetRaftRequest
+	63,  // 119: berth.v1.OperatorService.RemoveRaftPeer:input_type -> berth.v1.RemoveRaftPeerRequest
+	65,  // 120: berth.v1.OperatorService.TransferLeadership:input_type -> berth.v1.TransferLeadershipRequest
+	67,  // 121: berth.v1.OperatorService.SaveSnapshot:input_type -> berth.v1.SaveSnapshotRequest
+	68,  // 122: berth.v1.OperatorService.RestoreSnapshot:input_type -> berth.v1.SnapshotChunk
+	70,  // 123: berth.v1.OperatorService.GetSchedulerConfig:input_type -> berth.v1.GetSchedulerConfigRequest
+	71,  // 124: berth.v1.OperatorService.SetSchedulerConfig:input_type -> berth.v1.SetSchedulerConfigRequest
+	128, // 125: berth.v1.OperatorService.PlanRebalance:input_type -> berth.v1.PlanRebalanceRequest
+	72,  // 126: berth.v1.OperatorService.CollectGarbage:input_type -> berth.v1.CollectGarbageRequest
+	74,  // 127: berth.v1.StatusService.GetMembers:input_type -> berth.v1.GetMembersRequest
+	77,  // 128: berth.v1.StatusService.JoinServers:input_type -> berth.v1.JoinServersRequest
+	79,  // 129: berth.v1.StatusService.LeaveServer:input_type -> berth.v1.LeaveServerRequest
+	81,  // 130: berth.v1.StatusService.GetHealth:input_type -> berth.v1.GetHealthRequest
+	83,  // 131: berth.v1.StatusService.GetVersion:input_type -> berth.v1.GetVersionRequest
+	85,  // 132: berth.v1.StatusService.StreamEvents:input_type -> berth.v1.StreamEventsRequest
+	2,   // 133: berth.v1.JobService.ListJobs:output_type -> berth.v1.ListJobsResponse
+	93,  // 134: berth.v1.JobService.GetJob:output_type -> berth.v1.Job
+	7,   // 135: berth.v1.JobService.RegisterJob:output_type -> berth.v1.RegisterJobResponse
+	9,   // 136: berth.v1.JobService.PlanJob:output_type -> berth.v1.PlanJobResponse
+	12,  // 137: berth.v1.JobService.ValidateJob:output_type -> berth.v1.ValidateJobResponse
+	93,  // 138: berth.v1.JobService.ParseJob:output_type -> berth.v1.Job
+	15,  // 139: berth.v1.JobService.StopJob:output_type -> berth.v1.StopJobResponse
+	7,   // 140: berth.v1.JobService.ScaleJob:output_type -> berth.v1.RegisterJobResponse
+	7,   // 141: berth.v1.JobService.RevertJob:output_type -> berth.v1.RegisterJobResponse
+	19,  // 142: berth.v1.JobService.DispatchJob:output_type -> berth.v1.DispatchJobResponse
+	21,  // 143: berth.v1.JobService.ForceSchedule:output_type -> berth.v1.ForceScheduleResponse
+	23,  // 144: berth.v1.JobService.ListScalingEvents:output_type -> berth.v1.ListScalingEventsResponse
+	25,  // 145: berth.v1.JobService.EvaluateJob:output_type -> berth.v1.EvaluateJobResponse
+	97,  // 146: berth.v1.JobService.ExplainJob:output_type -> berth.v1.Evaluation
+	28,  // 147: berth.v1.JobService.GetJobHistory:output_type -> berth.v1.GetJobHistoryResponse
+	31,  // 148: berth.v1.JobService.GetJobStatus:output_type -> berth.v1.JobStatus
+	33,  // 149: berth.v1.AllocService.ListAllocs:output_type -> berth.v1.ListAllocsResponse
+	99,  // 150: berth.v1.AllocService.GetAlloc:output_type -> berth.v1.Alloc
+	39,  // 151: berth.v1.AllocService.StopAlloc:output_type -> berth.v1.StopAllocResponse
+	38,  // 152: berth.v1.AllocService.MigrateAlloc:output_type -> berth.v1.MigrateAllocResponse
+	99,  // 153: berth.v1.AllocService.SetAllocHealth:output_type -> berth.v1.Alloc
+	129, // 154: berth.v1.AllocService.RestartAlloc:output_type -> berth.v1.RestartAllocResponse
+	130, // 155: berth.v1.AllocService.SignalAlloc:output_type -> berth.v1.SignalAllocResponse
+	131, // 156: berth.v1.AllocService.Logs:output_type -> berth.v1.LogFrame
+	115, // 157: berth.v1.AllocService.Exec:output_type -> berth.v1.ExecFrame
+	116, // 158: berth.v1.AllocService.Attach:output_type -> berth.v1.AttachFrame
+	132, // 159: berth.v1.AllocService.ControlAlloc:output_type -> berth.v1.ControlAllocResponse
+	133, // 160: berth.v1.AllocService.ScreenshotAlloc:output_type -> berth.v1.ScreenshotAllocResponse
+	134, // 161: berth.v1.AllocService.SnapshotAlloc:output_type -> berth.v1.AllocSnapshot
+	135, // 162: berth.v1.AllocService.ListAllocSnapshots:output_type -> berth.v1.ListAllocSnapshotsResponse
+	136, // 163: berth.v1.AllocService.RevertAlloc:output_type -> berth.v1.RevertAllocResponse
+	137, // 164: berth.v1.AllocService.DeleteAllocSnapshot:output_type -> berth.v1.DeleteAllocSnapshotResponse
+	138, // 165: berth.v1.AllocService.ListFiles:output_type -> berth.v1.ListFilesResponse
+	139, // 166: berth.v1.AllocService.StatFile:output_type -> berth.v1.FileInfo
+	140, // 167: berth.v1.AllocService.GetDiskUsage:output_type -> berth.v1.DiskUsage
+	141, // 168: berth.v1.AllocService.ReadFile:output_type -> berth.v1.FileChunk
+	41,  // 169: berth.v1.NodeService.ListNodes:output_type -> berth.v1.ListNodesResponse
+	100, // 170: berth.v1.NodeService.GetNode:output_type -> berth.v1.Node
+	142, // 171: berth.v1.NodeService.GetNodeUsage:output_type -> berth.v1.NodeUsage
+	44,  // 172: berth.v1.NodeService.SetNodeEligibility:output_type -> berth.v1.SetNodeEligibilityResponse
+	100, // 173: berth.v1.NodeService.DrainNode:output_type -> berth.v1.Node
+	100, // 174: berth.v1.NodeService.SetNodeTaints:output_type -> berth.v1.Node
+	48,  // 175: berth.v1.NodeService.RemoveNode:output_type -> berth.v1.RemoveNodeResponse
+	50,  // 176: berth.v1.EvaluationService.ListEvaluations:output_type -> berth.v1.ListEvaluationsResponse
+	97,  // 177: berth.v1.EvaluationService.GetEvaluation:output_type -> berth.v1.Evaluation
+	143, // 178: berth.v1.EvaluationService.GetQueue:output_type -> berth.v1.Queue
+	53,  // 179: berth.v1.NamespaceService.ListNamespaces:output_type -> berth.v1.ListNamespacesResponse
+	103, // 180: berth.v1.NamespaceService.GetNamespace:output_type -> berth.v1.Namespace
+	56,  // 181: berth.v1.NamespaceService.GetNamespaceUsage:output_type -> berth.v1.NamespaceUsage
+	103, // 182: berth.v1.NamespaceService.SetNamespace:output_type -> berth.v1.Namespace
+	59,  // 183: berth.v1.NamespaceService.DeleteNamespace:output_type -> berth.v1.DeleteNamespaceResponse
+	61,  // 184: berth.v1.OperatorService.GetRaft:output_type -> berth.v1.GetRaftResponse
+	64,  // 185: berth.v1.OperatorService.RemoveRaftPeer:output_type -> berth.v1.RemoveRaftPeerResponse
+	66,  // 186: berth.v1.OperatorService.TransferLeadership:output_type -> berth.v1.TransferLeadershipResponse
+	68,  // 187: berth.v1.OperatorService.SaveSnapshot:output_type -> berth.v1.SnapshotChunk
+	69,  // 188: berth.v1.OperatorService.RestoreSnapshot:output_type -> berth.v1.RestoreSnapshotResponse
+	105, // 189: berth.v1.OperatorService.GetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	105, // 190: berth.v1.OperatorService.SetSchedulerConfig:output_type -> berth.v1.SchedulerConfig
+	144, // 191: berth.v1.OperatorService.PlanRebalance:output_type -> berth.v1.RebalancePlan
+	73,  // 192: berth.v1.OperatorService.CollectGarbage:output_type -> berth.v1.CollectGarbageResponse
+	75,  // 193: berth.v1.StatusService.GetMembers:output_type -> berth.v1.GetMembersResponse
+	78,  // 194: berth.v1.StatusService.JoinServers:output_type -> berth.v1.JoinServersResponse
+	80,  // 195: berth.v1.StatusService.LeaveServer:output_type -> berth.v1.LeaveServerResponse
+	82,  // 196: berth.v1.StatusService.GetHealth:output_type -> berth.v1.Health
+	84,  // 197: berth.v1.StatusService.GetVersion:output_type -> berth.v1.Version
+	86,  // 198: berth.v1.StatusService.StreamEvents:output_type -> berth.v1.Event
+	133, // [133:199] is the sub-list for method output_type
+	67,  // [67:133] is the sub-list for method input_type
 	67,  // [67:67] is the sub-list for extension type_name
 	67,  // [67:67] is the sub-list for extension extendee
 	0,   // [0:67] is the sub-list for field type_name
@@ -7004,6 +7019,7 @@ func file_berth_v1_api_proto_init() {
 	file_berth_v1_namespace_proto_init()
 	file_berth_v1_node_proto_init()
 	file_berth_v1_problem_proto_init()
+	file_berth_v1_queue_proto_init()
 	file_berth_v1_rebalance_proto_init()
 	file_berth_v1_service_proto_init()
 	file_berth_v1_variable_proto_init()

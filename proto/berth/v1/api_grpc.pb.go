@@ -1954,6 +1954,7 @@ var NodeService_ServiceDesc = grpc.ServiceDesc{
 const (
 	EvaluationService_ListEvaluations_FullMethodName = "/berth.v1.EvaluationService/ListEvaluations"
 	EvaluationService_GetEvaluation_FullMethodName   = "/berth.v1.EvaluationService/GetEvaluation"
+	EvaluationService_GetQueue_FullMethodName        = "/berth.v1.EvaluationService/GetQueue"
 )
 
 // EvaluationServiceClient is the client API for EvaluationService service.
@@ -1966,6 +1967,8 @@ type EvaluationServiceClient interface {
 	ListEvaluations(ctx context.Context, in *ListEvaluationsRequest, opts ...grpc.CallOption) (*ListEvaluationsResponse, error)
 	// GetEvaluation returns an evaluation by ID or unique prefix.
 	GetEvaluation(ctx context.Context, in *GetEvaluationRequest, opts ...grpc.CallOption) (*Evaluation, error)
+	// GetQueue returns the jobs that wait for placement, in order, and the namespaces' shares.
+	GetQueue(ctx context.Context, in *GetQueueRequest, opts ...grpc.CallOption) (*Queue, error)
 }
 
 type evaluationServiceClient struct {
@@ -1996,6 +1999,16 @@ func (c *evaluationServiceClient) GetEvaluation(ctx context.Context, in *GetEval
 	return out, nil
 }
 
+func (c *evaluationServiceClient) GetQueue(ctx context.Context, in *GetQueueRequest, opts ...grpc.CallOption) (*Queue, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Queue)
+	err := c.cc.Invoke(ctx, EvaluationService_GetQueue_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // EvaluationServiceServer is the server API for EvaluationService service.
 // All implementations must embed UnimplementedEvaluationServiceServer
 // for forward compatibility.
@@ -2006,6 +2019,8 @@ type EvaluationServiceServer interface {
 	ListEvaluations(context.Context, *ListEvaluationsRequest) (*ListEvaluationsResponse, error)
 	// GetEvaluation returns an evaluation by ID or unique prefix.
 	GetEvaluation(context.Context, *GetEvaluationRequest) (*Evaluation, error)
+	// GetQueue returns the jobs that wait for placement, in order, and the namespaces' shares.
+	GetQueue(context.Context, *GetQueueRequest) (*Queue, error)
 	mustEmbedUnimplementedEvaluationServiceServer()
 }
 
@@ -2021,6 +2036,9 @@ func (UnimplementedEvaluationServiceServer) ListEvaluations(context.Context, *Li
 }
 func (UnimplementedEvaluationServiceServer) GetEvaluation(context.Context, *GetEvaluationRequest) (*Evaluation, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetEvaluation not implemented")
+}
+func (UnimplementedEvaluationServiceServer) GetQueue(context.Context, *GetQueueRequest) (*Queue, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetQueue not implemented")
 }
 func (UnimplementedEvaluationServiceServer) mustEmbedUnimplementedEvaluationServiceServer() {}
 func (UnimplementedEvaluationServiceServer) testEmbeddedByValue()                           {}
@@ -2079,6 +2097,24 @@ func _EvaluationService_GetEvaluation_Handler(srv interface{}, ctx context.Conte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _EvaluationService_GetQueue_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetQueueRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(EvaluationServiceServer).GetQueue(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: EvaluationService_GetQueue_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(EvaluationServiceServer).GetQueue(ctx, req.(*GetQueueRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // EvaluationService_ServiceDesc is the grpc.ServiceDesc for EvaluationService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -2093,6 +2129,10 @@ var EvaluationService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetEvaluation",
 			Handler:    _EvaluationService_GetEvaluation_Handler,
+		},
+		{
+			MethodName: "GetQueue",
+			Handler:    _EvaluationService_GetQueue_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

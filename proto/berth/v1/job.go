@@ -3,3 +3,20 @@ package berthv1
 // IsParent says that the job runs nothing itself: it has a schedule or parameters, and what
 // is run from it are jobs of their own, its children.
 func (x *Job) IsParent() bool { return x.GetSchedule() != nil || x.GetParameters() != nil }
+
+// JobStatusComplete is the status reason of a batch job whose instances have all succeeded. It is
+// stored, and must not change.
+const JobStatusComplete = "all instances are complete"
+
+// Failed reports whether the job ran to completion and an instance failed permanently.
+func (x *Job) Failed() bool {
+	return x.GetStatus() == Job_dead && !x.GetStopped() && x.GetStatusReason() != JobStatusComplete
+}
+
+// ReasonTimedOut is the desired reason of an allocation that exceeded its job's max_run_time. It is
+// stored, and must not change.
+const ReasonTimedOut = "exceeded max_run_time"
+
+// TimedOut reports whether the allocation was stopped for exceeding max_run_time. It then counts as
+// failed, whatever status its agent reports.
+func (x *Alloc) TimedOut() bool { return !x.Wanted() && x.GetDesiredReason() == ReasonTimedOut }

@@ -181,6 +181,10 @@ type Job struct {
 	// Refuse to stop, purge or scale down the job, or to remove groups, until a new version clears
 	// this field.
 	Protected bool `protobuf:"varint,22,opt,name=protected,proto3" json:"protected,omitempty"`
+	// Time limit for each allocation of a batch or sysbatch job, counted from its placement. An allocation
+	// that exceeds it is stopped and fails without a retry. A job with a limit may backfill capacity that
+	// is held for another job. Default: no limit.
+	MaxRunTime *durationpb.Duration `protobuf:"bytes,30,opt,name=max_run_time,json=maxRunTime,proto3" json:"max_run_time,omitempty"`
 	// Version number, starting at 1. Assigned on submission.
 	Version uint64 `protobuf:"varint,50,opt,name=version,proto3" json:"version,omitempty"`
 	// The job was stopped, and no allocation should run.
@@ -404,6 +408,13 @@ func (x *Job) GetProtected() bool {
 		return x.Protected
 	}
 	return false
+}
+
+func (x *Job) GetMaxRunTime() *durationpb.Duration {
+	if x != nil {
+		return x.MaxRunTime
+	}
+	return nil
 }
 
 func (x *Job) GetVersion() uint64 {
@@ -2808,7 +2819,7 @@ var File_berth_v1_job_proto protoreflect.FileDescriptor
 
 const file_berth_v1_job_proto_rawDesc = "" +
 	"\n" +
-	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xd4\x10\n" +
+	"\x12berth/v1/job.proto\x12\bberth.v1\x1a\x19berth/v1/constraint.proto\x1a\x18berth/v1/resources.proto\x1a\x16berth/v1/service.proto\x1a\x13berth/v1/spec.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1cgoogle/protobuf/struct.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x97\x11\n" +
 	"\x03Job\x12\x1c\n" +
 	"\x04name\x18\x01 \x01(\tB\b\xea\xe0\x18\x04\x18\x01 \x01R\x04name\x12-\n" +
 	"\tnamespace\x18\x02 \x01(\tB\x0f\xea\xe0\x18\v:\t\"default\"R\tnamespace\x127\n" +
@@ -2846,7 +2857,9 @@ const file_berth_v1_job_proto_rawDesc = "" +
 	"\n" +
 	"parameters\x18\x15 \x01(\v2\x14.berth.v1.ParametersR\n" +
 	"parameters\x12\x1c\n" +
-	"\tprotected\x18\x16 \x01(\bR\tprotected\x12 \n" +
+	"\tprotected\x18\x16 \x01(\bR\tprotected\x12A\n" +
+	"\fmax_run_time\x18\x1e \x01(\v2\x19.google.protobuf.DurationB\x04\xf0\xe0\x18\x02R\n" +
+	"maxRunTime\x12 \n" +
 	"\aversion\x182 \x01(\x04B\x06\xea\xe0\x18\x02(\x01R\aversion\x12 \n" +
 	"\astopped\x183 \x01(\bB\x06\xea\xe0\x18\x02(\x01R\astopped\x124\n" +
 	"\x06status\x184 \x01(\x0e2\x14.berth.v1.Job.StatusB\x06\xea\xe0\x18\x02(\x01R\x06status\x12+\n" +
@@ -3209,8 +3222,8 @@ var file_berth_v1_job_proto_goTypes = []any{
 	(*Affinity)(nil),              // 37: berth.v1.Affinity
 	(*Spread)(nil),                // 38: berth.v1.Spread
 	(*Toleration)(nil),            // 39: berth.v1.Toleration
-	(*timestamppb.Timestamp)(nil), // 40: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 41: google.protobuf.Duration
+	(*durationpb.Duration)(nil),   // 40: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 41: google.protobuf.Timestamp
 	(*TopologyPolicy)(nil),        // 42: berth.v1.TopologyPolicy
 	(*Service)(nil),               // 43: berth.v1.Service
 	(*structpb.Struct)(nil),       // 44: google.protobuf.Struct
@@ -3228,74 +3241,75 @@ var file_berth_v1_job_proto_depIdxs = []int32{
 	6,  // 8: berth.v1.Job.update:type_name -> berth.v1.UpdateStrategy
 	4,  // 9: berth.v1.Job.schedule:type_name -> berth.v1.Schedule
 	5,  // 10: berth.v1.Job.parameters:type_name -> berth.v1.Parameters
-	1,  // 11: berth.v1.Job.status:type_name -> berth.v1.Job.Status
-	40, // 12: berth.v1.Job.submit_time:type_name -> google.protobuf.Timestamp
-	11, // 13: berth.v1.Job.source:type_name -> berth.v1.JobSource
-	40, // 14: berth.v1.Job.scheduled_time:type_name -> google.protobuf.Timestamp
-	40, // 15: berth.v1.Job.last_scheduled:type_name -> google.protobuf.Timestamp
-	3,  // 16: berth.v1.Job.last_skipped:type_name -> berth.v1.SkippedRun
-	40, // 17: berth.v1.SkippedRun.time:type_name -> google.protobuf.Timestamp
-	41, // 18: berth.v1.UpdateStrategy.stagger:type_name -> google.protobuf.Duration
-	41, // 19: berth.v1.UpdateStrategy.min_healthy_time:type_name -> google.protobuf.Duration
-	41, // 20: berth.v1.UpdateStrategy.healthy_deadline:type_name -> google.protobuf.Duration
-	41, // 21: berth.v1.UpdateStrategy.progress_deadline:type_name -> google.protobuf.Duration
-	41, // 22: berth.v1.UpdateStrategy.promote_after:type_name -> google.protobuf.Duration
-	40, // 23: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
-	41, // 24: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
-	29, // 25: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
-	42, // 26: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
-	36, // 27: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
-	37, // 28: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
-	38, // 29: berth.v1.Group.spreads:type_name -> berth.v1.Spread
-	21, // 30: berth.v1.Group.restart:type_name -> berth.v1.RestartPolicy
-	22, // 31: berth.v1.Group.reschedule:type_name -> berth.v1.ReschedulePolicy
-	23, // 32: berth.v1.Group.on_disconnect:type_name -> berth.v1.DisconnectPolicy
-	24, // 33: berth.v1.Group.network:type_name -> berth.v1.Network
-	16, // 34: berth.v1.Group.tasks:type_name -> berth.v1.Task
-	30, // 35: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
-	39, // 36: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
-	15, // 37: berth.v1.Group.disruption:type_name -> berth.v1.Disruption
-	6,  // 38: berth.v1.Group.update:type_name -> berth.v1.UpdateStrategy
-	43, // 39: berth.v1.Group.services:type_name -> berth.v1.Service
-	9,  // 40: berth.v1.Group.stateful:type_name -> berth.v1.Stateful
-	7,  // 41: berth.v1.Group.scaling:type_name -> berth.v1.Scaling
-	41, // 42: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
-	13, // 43: berth.v1.Group.volumes:type_name -> berth.v1.VolumeRequest
-	44, // 44: berth.v1.Task.config:type_name -> google.protobuf.Struct
-	31, // 45: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
-	45, // 46: berth.v1.Task.resources:type_name -> berth.v1.Resources
-	36, // 47: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
-	41, // 48: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
-	21, // 49: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
-	27, // 50: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
-	32, // 51: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
-	18, // 52: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
-	41, // 53: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
-	19, // 54: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
-	20, // 55: berth.v1.Task.templates:type_name -> berth.v1.Template
-	14, // 56: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
-	17, // 57: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
-	41, // 58: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
-	33, // 59: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
-	34, // 60: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
-	41, // 61: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
-	41, // 62: berth.v1.Template.splay:type_name -> google.protobuf.Duration
-	41, // 63: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
-	41, // 64: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
-	41, // 65: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
-	41, // 66: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
-	41, // 67: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
-	41, // 68: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
-	41, // 69: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
-	41, // 70: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
-	26, // 71: berth.v1.Network.ports:type_name -> berth.v1.Port
-	25, // 72: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
-	35, // 73: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
-	74, // [74:74] is the sub-list for method output_type
-	74, // [74:74] is the sub-list for method input_type
-	74, // [74:74] is the sub-list for extension type_name
-	74, // [74:74] is the sub-list for extension extendee
-	0,  // [0:74] is the sub-list for field type_name
+	40, // 11: berth.v1.Job.max_run_time:type_name -> google.protobuf.Duration
+	1,  // 12: berth.v1.Job.status:type_name -> berth.v1.Job.Status
+	41, // 13: berth.v1.Job.submit_time:type_name -> google.protobuf.Timestamp
+	11, // 14: berth.v1.Job.source:type_name -> berth.v1.JobSource
+	41, // 15: berth.v1.Job.scheduled_time:type_name -> google.protobuf.Timestamp
+	41, // 16: berth.v1.Job.last_scheduled:type_name -> google.protobuf.Timestamp
+	3,  // 17: berth.v1.Job.last_skipped:type_name -> berth.v1.SkippedRun
+	41, // 18: berth.v1.SkippedRun.time:type_name -> google.protobuf.Timestamp
+	40, // 19: berth.v1.UpdateStrategy.stagger:type_name -> google.protobuf.Duration
+	40, // 20: berth.v1.UpdateStrategy.min_healthy_time:type_name -> google.protobuf.Duration
+	40, // 21: berth.v1.UpdateStrategy.healthy_deadline:type_name -> google.protobuf.Duration
+	40, // 22: berth.v1.UpdateStrategy.progress_deadline:type_name -> google.protobuf.Duration
+	40, // 23: berth.v1.UpdateStrategy.promote_after:type_name -> google.protobuf.Duration
+	41, // 24: berth.v1.ScalingEvent.time:type_name -> google.protobuf.Timestamp
+	40, // 25: berth.v1.Stateful.recycle:type_name -> google.protobuf.Duration
+	29, // 26: berth.v1.JobSource.variables:type_name -> berth.v1.JobSource.VariablesEntry
+	42, // 27: berth.v1.Group.topology:type_name -> berth.v1.TopologyPolicy
+	36, // 28: berth.v1.Group.constraints:type_name -> berth.v1.Constraint
+	37, // 29: berth.v1.Group.affinities:type_name -> berth.v1.Affinity
+	38, // 30: berth.v1.Group.spreads:type_name -> berth.v1.Spread
+	21, // 31: berth.v1.Group.restart:type_name -> berth.v1.RestartPolicy
+	22, // 32: berth.v1.Group.reschedule:type_name -> berth.v1.ReschedulePolicy
+	23, // 33: berth.v1.Group.on_disconnect:type_name -> berth.v1.DisconnectPolicy
+	24, // 34: berth.v1.Group.network:type_name -> berth.v1.Network
+	16, // 35: berth.v1.Group.tasks:type_name -> berth.v1.Task
+	30, // 36: berth.v1.Group.meta:type_name -> berth.v1.Group.MetaEntry
+	39, // 37: berth.v1.Group.tolerations:type_name -> berth.v1.Toleration
+	15, // 38: berth.v1.Group.disruption:type_name -> berth.v1.Disruption
+	6,  // 39: berth.v1.Group.update:type_name -> berth.v1.UpdateStrategy
+	43, // 40: berth.v1.Group.services:type_name -> berth.v1.Service
+	9,  // 41: berth.v1.Group.stateful:type_name -> berth.v1.Stateful
+	7,  // 42: berth.v1.Group.scaling:type_name -> berth.v1.Scaling
+	40, // 43: berth.v1.Group.shutdown_delay:type_name -> google.protobuf.Duration
+	13, // 44: berth.v1.Group.volumes:type_name -> berth.v1.VolumeRequest
+	44, // 45: berth.v1.Task.config:type_name -> google.protobuf.Struct
+	31, // 46: berth.v1.Task.env:type_name -> berth.v1.Task.EnvEntry
+	45, // 47: berth.v1.Task.resources:type_name -> berth.v1.Resources
+	36, // 48: berth.v1.Task.constraints:type_name -> berth.v1.Constraint
+	40, // 49: berth.v1.Task.kill_timeout:type_name -> google.protobuf.Duration
+	21, // 50: berth.v1.Task.restart:type_name -> berth.v1.RestartPolicy
+	27, // 51: berth.v1.Task.logs:type_name -> berth.v1.LogPolicy
+	32, // 52: berth.v1.Task.meta:type_name -> berth.v1.Task.MetaEntry
+	18, // 53: berth.v1.Task.lifecycle:type_name -> berth.v1.Lifecycle
+	40, // 54: berth.v1.Task.shutdown_delay:type_name -> google.protobuf.Duration
+	19, // 55: berth.v1.Task.artifacts:type_name -> berth.v1.Artifact
+	20, // 56: berth.v1.Task.templates:type_name -> berth.v1.Template
+	14, // 57: berth.v1.Task.volume_mounts:type_name -> berth.v1.VolumeMount
+	17, // 58: berth.v1.Task.identity:type_name -> berth.v1.WorkloadIdentity
+	40, // 59: berth.v1.WorkloadIdentity.ttl:type_name -> google.protobuf.Duration
+	33, // 60: berth.v1.Artifact.headers:type_name -> berth.v1.Artifact.HeadersEntry
+	34, // 61: berth.v1.Artifact.options:type_name -> berth.v1.Artifact.OptionsEntry
+	40, // 62: berth.v1.Artifact.timeout:type_name -> google.protobuf.Duration
+	40, // 63: berth.v1.Template.splay:type_name -> google.protobuf.Duration
+	40, // 64: berth.v1.RestartPolicy.interval:type_name -> google.protobuf.Duration
+	40, // 65: berth.v1.RestartPolicy.delay:type_name -> google.protobuf.Duration
+	40, // 66: berth.v1.RestartPolicy.max_delay:type_name -> google.protobuf.Duration
+	40, // 67: berth.v1.ReschedulePolicy.interval:type_name -> google.protobuf.Duration
+	40, // 68: berth.v1.ReschedulePolicy.delay:type_name -> google.protobuf.Duration
+	40, // 69: berth.v1.ReschedulePolicy.max_delay:type_name -> google.protobuf.Duration
+	40, // 70: berth.v1.DisconnectPolicy.lost_after:type_name -> google.protobuf.Duration
+	40, // 71: berth.v1.DisconnectPolicy.stop_after:type_name -> google.protobuf.Duration
+	26, // 72: berth.v1.Network.ports:type_name -> berth.v1.Port
+	25, // 73: berth.v1.Network.dns:type_name -> berth.v1.NetworkDNS
+	35, // 74: berth.v1.Network.extra_hosts:type_name -> berth.v1.Network.ExtraHostsEntry
+	75, // [75:75] is the sub-list for method output_type
+	75, // [75:75] is the sub-list for method input_type
+	75, // [75:75] is the sub-list for extension type_name
+	75, // [75:75] is the sub-list for extension extendee
+	0,  // [0:75] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_job_proto_init() }

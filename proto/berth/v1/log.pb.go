@@ -564,7 +564,9 @@ func (*LogEntry_MachineChanged) isLogEntry_Fact() {}
 type ClusterCreated struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Permanent ID of the cluster.
-	ClusterId     string `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	ClusterId string `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	// Initial value of SchedulerConfig.fair_share. Set only if every server supports feature level 2.
+	FairShare     bool `protobuf:"varint,2,opt,name=fair_share,json=fairShare,proto3" json:"fair_share,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -604,6 +606,13 @@ func (x *ClusterCreated) GetClusterId() string {
 		return x.ClusterId
 	}
 	return ""
+}
+
+func (x *ClusterCreated) GetFairShare() bool {
+	if x != nil {
+		return x.FairShare
+	}
+	return false
 }
 
 // FeatureLevelRaised records that every server supports a feature level.
@@ -2325,10 +2334,12 @@ const file_berth_v1_log_proto_rawDesc = "" +
 	"\x0evolume_changed\x18_ \x01(\v2\x17.berth.v1.VolumeChangedB\x04\xf0\xe0\x18\x02H\x00R\rvolumeChanged\x12F\n" +
 	"\x0eaccess_changed\x18d \x01(\v2\x17.berth.v1.AccessChangedB\x04\xf0\xe0\x18\x02H\x00R\raccessChanged\x12I\n" +
 	"\x0fmachine_changed\x18x \x01(\v2\x18.berth.v1.MachineChangedB\x04\xf0\xe0\x18\x02H\x00R\x0emachineChangedB\x06\n" +
-	"\x04fact\"/\n" +
+	"\x04fact\"N\n" +
 	"\x0eClusterCreated\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\tR\tclusterId\"*\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1d\n" +
+	"\n" +
+	"fair_share\x18\x02 \x01(\bR\tfairShare\"*\n" +
 	"\x12FeatureLevelRaised\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\"\x9c\x02\n" +
 	"\rJobRegistered\x12\x1f\n" +

@@ -80,8 +80,13 @@ type Namespace struct {
 	Quota *Quota `protobuf:"bytes,4,opt,name=quota,proto3" json:"quota,omitempty"`
 	// Drivers that its jobs may use; empty: any.
 	AllowedDrivers []string `protobuf:"bytes,5,rep,name=allowed_drivers,json=allowedDrivers,proto3" json:"allowed_drivers,omitempty"`
-	CreateRevision uint64   `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
-	ModifyRevision uint64   `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
+	// Fair-share weight, at most 10000. A namespace with twice the weight gets twice the share. 0 means 1.
+	Weight uint32 `protobuf:"varint,6,opt,name=weight,proto3" json:"weight,omitempty"`
+	// Lets the namespace exceed its quota by using the idle quota of other namespaces, which reclaim it by
+	// preemption.
+	Borrow         bool   `protobuf:"varint,7,opt,name=borrow,proto3" json:"borrow,omitempty"`
+	CreateRevision uint64 `protobuf:"varint,50,opt,name=create_revision,json=createRevision,proto3" json:"create_revision,omitempty"`
+	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -149,6 +154,20 @@ func (x *Namespace) GetAllowedDrivers() []string {
 		return x.AllowedDrivers
 	}
 	return nil
+}
+
+func (x *Namespace) GetWeight() uint32 {
+	if x != nil {
+		return x.Weight
+	}
+	return 0
+}
+
+func (x *Namespace) GetBorrow() bool {
+	if x != nil {
+		return x.Borrow
+	}
+	return false
 }
 
 func (x *Namespace) GetCreateRevision() uint64 {
@@ -364,7 +383,10 @@ type SchedulerConfig struct {
 	// Suspend placement. Running allocations are unaffected.
 	Paused bool `protobuf:"varint,2,opt,name=paused,proto3" json:"paused,omitempty"`
 	// Disable preemption.
-	NoPreemption   bool   `protobuf:"varint,3,opt,name=no_preemption,json=noPreemption,proto3" json:"no_preemption,omitempty"`
+	NoPreemption bool `protobuf:"varint,3,opt,name=no_preemption,json=noPreemption,proto3" json:"no_preemption,omitempty"`
+	// Orders waiting jobs of equal priority by their namespace's weighted dominant resource share, instead
+	// of by arrival. It is on in new clusters.
+	FairShare      bool   `protobuf:"varint,4,opt,name=fair_share,json=fairShare,proto3" json:"fair_share,omitempty"`
 	ModifyRevision uint64 `protobuf:"varint,51,opt,name=modify_revision,json=modifyRevision,proto3" json:"modify_revision,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -421,6 +443,13 @@ func (x *SchedulerConfig) GetNoPreemption() bool {
 	return false
 }
 
+func (x *SchedulerConfig) GetFairShare() bool {
+	if x != nil {
+		return x.FairShare
+	}
+	return false
+}
+
 func (x *SchedulerConfig) GetModifyRevision() uint64 {
 	if x != nil {
 		return x.ModifyRevision
@@ -432,13 +461,15 @@ var File_berth_v1_namespace_proto protoreflect.FileDescriptor
 
 const file_berth_v1_namespace_proto_rawDesc = "" +
 	"\n" +
-	"\x18berth/v1/namespace.proto\x12\bberth.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\xcf\x02\n" +
+	"\x18berth/v1/namespace.proto\x12\bberth.v1\x1a\x13berth/v1/spec.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8b\x03\n" +
 	"\tNamespace\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vdescription\x18\x02 \x01(\tR\vdescription\x121\n" +
 	"\x04meta\x18\x03 \x03(\v2\x1d.berth.v1.Namespace.MetaEntryR\x04meta\x12%\n" +
 	"\x05quota\x18\x04 \x01(\v2\x0f.berth.v1.QuotaR\x05quota\x12'\n" +
-	"\x0fallowed_drivers\x18\x05 \x03(\tR\x0eallowedDrivers\x12'\n" +
+	"\x0fallowed_drivers\x18\x05 \x03(\tR\x0eallowedDrivers\x12\x1c\n" +
+	"\x06weight\x18\x06 \x01(\rB\x04\xf0\xe0\x18\x02R\x06weight\x12\x1c\n" +
+	"\x06borrow\x18\a \x01(\bB\x04\xf0\xe0\x18\x02R\x06borrow\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\x1a7\n" +
 	"\tMetaEntry\x12\x10\n" +
@@ -466,11 +497,13 @@ const file_berth_v1_namespace_proto_rawDesc = "" +
 	"start_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\x125\n" +
 	"\bend_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12'\n" +
 	"\x0fcreate_revision\x182 \x01(\x04R\x0ecreateRevision\x12'\n" +
-	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"\xdc\x01\n" +
+	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"\x81\x02\n" +
 	"\x0fSchedulerConfig\x12>\n" +
 	"\bstrategy\x18\x01 \x01(\x0e2\".berth.v1.SchedulerConfig.StrategyR\bstrategy\x12\x16\n" +
 	"\x06paused\x18\x02 \x01(\bR\x06paused\x12#\n" +
-	"\rno_preemption\x18\x03 \x01(\bR\fnoPreemption\x12'\n" +
+	"\rno_preemption\x18\x03 \x01(\bR\fnoPreemption\x12#\n" +
+	"\n" +
+	"fair_share\x18\x04 \x01(\bB\x04\xf0\xe0\x18\x02R\tfairShare\x12'\n" +
 	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"#\n" +
 	"\bStrategy\x12\v\n" +
 	"\abinpack\x10\x00\x12\n" +
@@ -520,6 +553,7 @@ func file_berth_v1_namespace_proto_init() {
 	if File_berth_v1_namespace_proto != nil {
 		return
 	}
+	file_berth_v1_spec_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -174,7 +174,7 @@ func snakeNames() map[string]string {
 		berthv1.File_berth_v1_access_proto, berthv1.File_berth_v1_alloc_proto,
 		berthv1.File_berth_v1_constraint_proto, berthv1.File_berth_v1_evaluation_proto, berthv1.File_berth_v1_job_proto,
 		berthv1.File_berth_v1_namespace_proto, berthv1.File_berth_v1_node_proto, berthv1.File_berth_v1_problem_proto,
-		berthv1.File_berth_v1_rebalance_proto, berthv1.File_berth_v1_resources_proto,
+		berthv1.File_berth_v1_queue_proto, berthv1.File_berth_v1_rebalance_proto, berthv1.File_berth_v1_resources_proto,
 	) {
 		add(file.Messages())
 	}
