@@ -2,7 +2,6 @@ package plan
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -12,24 +11,24 @@ import (
 	"github.com/berthd/berth/server/rows"
 )
 
-// maxPlan bounds an entry's content in bytes, below fsm.MaxEntry by what surrounds it.
+// maxPlan limits an entry's content in bytes, leaving space for the envelope within fsm.MaxEntry.
 const maxPlan = fsm.MaxEntry - 2048
 
-// entry is a plan in the making, for one or several jobs.
+// entry is a log entry being built, with the plans of one or more jobs.
 type entry struct {
-	plan   berthv1.Plan
-	size   int // of all but the rows
-	jobs   map[jobKey]struct{}
-	rows   *rows.PlacementWriter // nil: nothing is placed
-	landed bool                  // it is written: the view will have it
-	gang   *parts                // that it is one of; nil: it stands for itself
-	// request is who has proposed it, where an external scheduler has; nil: this loop.
+	plan      berthv1.Plan
+	size      int // in bytes, without the rows
+	jobs      map[jobKey]struct{}
+	rows      *rows.PlacementWriter // nil if nothing is placed
+	completed bool                  // committed; the view will have it
+	gang      *stagedGang           // set if the entry is one part of a gang
+	// request is the caller that waits for the entry, or nil.
 	request *request
-	// registers is who submits the job that the entry registers, too; nil: it registers none.
+	// registers is the job registration that the entry also carries, or nil.
 	registers *request
 }
 
-// fact is what the entry says.
+// fact fills in the log entry's command.
 func (e *entry) fact(le *berthv1.LogEntry) {
 	le.Fact = &berthv1.LogEntry_Plan{Plan: &e.plan}
 	if r := e.registers; r != nil {
@@ -38,7 +37,7 @@ func (e *entry) fact(le *berthv1.LogEntry) {
 	}
 }
 
-// bytes is about how large the entry is.
+// bytes returns the entry's approximate size.
 func (e *entry) bytes() int {
 	if e.rows == nil {
 		return e.size
@@ -46,7 +45,7 @@ func (e *entry) bytes() int {
 	return e.size + e.rows.Size()
 }
 
-// batch gathers what a round proposes into as few entries as it takes.
+// batch packs a round's proposals into as few entries as possible.
 type batch struct {
 	loop *Loop
 	now  time.Time
@@ -54,8 +53,8 @@ type batch struct {
 	full []*entry
 }
 
-// room gives the entry that takes n more bytes of a job's.
-func (b *batch) room(j *job, n int) *entry {
+// entryFor returns an entry with space for n more bytes of a job's plan.
+func (b *batch) entryFor(j *job, n int) *entry {
 	if b.open != nil && b.open.bytes()+n > maxPlan {
 		b.flush()
 	}
@@ -71,7 +70,7 @@ func (b *batch) room(j *job, n int) *entry {
 	return b.open
 }
 
-// flush closes the entry: what follows goes into another one.
+// flush closes the open entry.
 func (b *batch) flush() {
 	if b.open != nil {
 		b.full = append(b.full, b.open)
@@ -79,7 +78,7 @@ func (b *batch) flush() {
 	}
 }
 
-// has says that something of the job is in an entry that is not sent yet.
+// has reports whether an unsent entry contains part of the job's plan.
 func (b *batch) has(j *job) bool {
 	for _, e := range b.full {
 		if _, ok := e.jobs[j.key]; ok {
@@ -93,107 +92,107 @@ func (b *batch) has(j *job) bool {
 	return ok
 }
 
-// framed is the size of a message inside another one.
+// framed returns the encoded size of an embedded message.
 func framed(m proto.Message) int { return proto.Size(m) + 5 }
 
 func (b *batch) change(j *job, c *berthv1.AllocChange) *entry {
-	e := b.room(j, framed(c))
+	e := b.entryFor(j, framed(c))
 	e.plan.Changes = append(e.plan.Changes, c)
-	b.loop.crowd.tell(c)
+	b.loop.occupancy.markStopping(c)
 	return e
 }
 
 func (b *batch) evaluation(j *job, eval *berthv1.Evaluation) {
-	e := b.room(j, framed(eval))
+	e := b.entryFor(j, framed(eval))
 	e.plan.Evaluations = append(e.plan.Evaluations, eval)
 }
 
-// deployment writes what has become of a deployment; nobody's question is answered by it.
+// deployment adds a deployment update, which does not by itself call for an evaluation record.
 func (b *batch) deployment(j *job, d *berthv1.Deployment) {
 	did := j.work.did
-	e := b.room(j, framed(d))
+	e := b.entryFor(j, framed(d))
 	e.plan.Deployments = append(e.plan.Deployments, d)
 	j.work.did = did
 }
 
 func (b *batch) status(j *job, c *berthv1.JobStatusChange) {
-	e := b.room(j, framed(c))
+	e := b.entryFor(j, framed(c))
 	e.plan.Jobs = append(e.plan.Jobs, c)
 }
 
-// flight is an entry on its way.
-type flight struct {
+// proposal is a log entry in flight, and its result.
+type proposal struct {
 	entry  *entry
 	result fsm.Result
 	err    error
-	// drops are gangs that it gives up; it is no plan then.
+	// drops lists the staged gangs that the entry discards. The entry then has no plan.
 	drops []string
-	// collects says that it is not a plan but what Loop.collect has found.
+	// collects is set for a periodic garbage collection.
 	collects bool
-	// empties is a drained node on which nothing is left; it is no plan then.
-	empties string
+	// drainedNode is the node whose drain the entry completes. The entry then has no plan.
+	drainedNode string
 }
 
-// send proposes the entries; each lands in Loop.landed. They are written in the order in which
-// they were planned: a successor never before the news that its predecessor is lost.
+// send proposes the batch's entries. Results arrive on Loop.completed. Entries are committed in
+// planning order, so a successor never precedes the loss of its predecessor.
 func (l *Loop) send(ctx context.Context, b *batch) {
 	b.flush()
 	for _, e := range b.full {
 		for key := range e.jobs {
 			if j := l.jobs[key]; j != nil {
-				j.flying++
+				j.inFlight++
 			}
 		}
-		l.flying++
-		l.aloft += e.placements()
+		l.inFlight++
+		l.allocsInFlight += e.placements()
 		if e.rows != nil {
 			e.plan.Rows = e.rows.Bytes()
 		}
 		until := ctx
 		if e.registers != nil {
-			until = context.WithoutCancel(ctx) // whoever submits the job is told what became of it
+			until = context.WithoutCancel(ctx) // the submitter must learn the result
 		}
 		outcome := l.cfg.Proposer.Enqueue(until, fsm.NewEntry(b.now, e.fact))
 		go func() {
-			f := &flight{entry: e}
+			f := &proposal{entry: e}
 			f.result, f.err = outcome()
 			if f.err == nil && f.result.Err != nil {
 				f.err = f.result.Err
 			}
-			if r := e.registers; r != nil { // not by the loop, which may have a long round to end
+			if r := e.registers; r != nil { // answered here, because the loop may be in a long round
 				r.result = f.result
 				r.answer(f.err)
 			}
-			l.arrive(ctx, f)
+			l.deliver(ctx, f)
 		}()
 	}
 }
 
-// land takes in what became of an entry. What was not written is taken back out of the
-// fleet, and its jobs are looked at again.
-func (l *Loop) land(f *flight) {
-	l.flying--
-	l.aloft -= f.entry.placements()
-	l.crowd.landed(f.entry.plan.GetChanges())
+// finishProposal processes a proposal's result. Uncommitted placements are rolled back and their jobs are
+// requeued.
+func (l *Loop) finishProposal(f *proposal) {
+	l.inFlight--
+	l.allocsInFlight -= f.entry.placements()
+	l.occupancy.completed(f.entry.plan.GetChanges())
 	if r := f.entry.request; r != nil {
-		r.landed(f)
+		r.completed(f)
 	}
 	if f.collects {
 		l.collecting = false
 	}
-	if f.empties != "" && f.err != nil {
-		l.drains.ended(f.empties) // tried again
+	if f.drainedNode != "" && f.err != nil {
+		l.drains.ended(f.drainedNode) // retry
 	}
 	entries, last := []*entry{f.entry}, true
 	if g := f.entry.gang; g != nil {
-		entries, last = g.entries, l.landPart(g, f)
+		entries, last = g.entries, l.finishPart(g, f)
 	}
 	failed := f.err != nil
 	switch {
 	case !last:
 		failed = false
 	case failed && f.drops != nil:
-		l.drop = append(l.drop, f.drops...) // tried again
+		l.drop = append(l.drop, f.drops...) // retry
 	case failed:
 		l.notWritten(entries, f.err)
 	default:
@@ -204,55 +203,55 @@ func (l *Loop) land(f *flight) {
 		if j == nil {
 			continue
 		}
-		j.flying--
+		j.inFlight--
 		switch {
 		case failed && f.entry.registers != nil:
 			l.unregistered(j)
 		case last && (failed || len(f.result.Refused) > 0):
-			l.upset(j, failed)
+			l.requeue(j, failed)
 		}
-		l.settle(j)
+		l.resume(j)
 	}
 }
 
-// retryFailed is how long nobody hears of what was not written.
-const retryFailed = 100 * time.Millisecond
+// failureDelay delays the handling of a failed proposal.
+const failureDelay = 100 * time.Millisecond
 
-// arrive lands a flight. Whoever hears that something was not written, or of the room that it leaves, plans
-// anew at once; and what kept it from being written may still be so, as while leadership changes hands. So
-// that is told later, but for external schedulers, who have their own pace.
-func (l *Loop) arrive(ctx context.Context, f *flight) {
+// deliver passes a result to the loop. A failure triggers immediate replanning while its cause,
+// such as a leadership change, may persist, so failures are delayed. Those of external schedulers
+// are not, because they pace themselves.
+func (l *Loop) deliver(ctx context.Context, f *proposal) {
 	if (f.err != nil || len(f.result.Refused) > 0) && f.entry.request == nil {
 		select {
-		case <-time.After(retryFailed):
+		case <-time.After(failureDelay):
 		case <-ctx.Done():
 		}
 	}
-	l.landed <- f
+	l.completed <- f
 }
 
-// upset has a job looked at anew after something of its plan was not written.
-func (l *Loop) upset(j *job, failed bool) {
+// requeue re-evaluates a job after part of its plan failed to commit.
+func (l *Loop) requeue(j *job, failed bool) {
 	now := time.Now()
 	if j.work != nil {
 		j.work.drop()
 	}
-	if failed { // the answer to its evaluations may have been in the entry
+	if failed { // the entry may have held the results of its evaluations
 		j.evals, j.blockedEval = nil, nil
 		for e := range l.view.EvaluationsByJob(j.key.namespace, j.key.name) {
 			l.evaluation(e, now)
 		}
 		if j.work != nil {
-			j.work.evals = nil // they are among those
+			j.work.evals = nil // reloaded above
 		}
 	}
 	l.mark(j, now, berthv1.Evaluation_alloc_changed)
 }
 
-// settle gives a job its turn when its last entry has landed and something is left to do.
-func (l *Loop) settle(j *job) {
+// resume continues a job with remaining work once its last proposal has completed.
+func (l *Loop) resume(j *job) {
 	switch {
-	case j.flying > 0 || j.queued:
+	case j.inFlight > 0 || j.queued:
 	case j.work != nil:
 		l.push(j)
 	case j.again:
@@ -261,15 +260,13 @@ func (l *Loop) settle(j *job) {
 	}
 }
 
-// takeBack removes from the fleet what was not written of an allocation.
-func (l *Loop) takeBack(id rows.ID) {
-	l.keepSize(id.String())
+// rollBack rolls back an uncommitted placement or resize.
+func (l *Loop) rollBack(id rows.ID) {
+	l.rollBackResize(id.String())
 	if p, ok := l.pending[id]; ok {
 		delete(l.pending, id)
 		l.fleet.ChangeAlloc(p.alloc(), nil)
 		l.freed(p.node)
-		l.heldLess(p.alloc().GetNamespace(), time.Now())
+		l.usageFell(p.alloc().GetNamespace(), time.Now())
 	}
 }
-
-func updated(spec *berthv1.Job) string { return fmt.Sprintf(reasonUpdated, spec.GetVersion()) }

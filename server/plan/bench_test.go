@@ -17,7 +17,7 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// instant is a log that takes no time: what is left is the loop and one FSM.
+// instant is a log without latency, so that only the loop and one FSM are measured.
 type instant struct{ *cluster }
 
 func (c instant) Propose(_ context.Context, entry *berthv1.LogEntry) (fsm.Result, error) {
@@ -82,22 +82,22 @@ func BenchmarkLoop(b *testing.B) {
 	}
 }
 
-// BenchmarkFindGarbage looks for what is over where nothing is: 200,000 allocations run. The leader does so every minute.
+// BenchmarkFindGarbage measures the leader's periodic scan of 200,000 running allocations.
 func BenchmarkFindGarbage(b *testing.B) {
 	s := state.New()
-	s.Update(1, now, func(tx *state.Tx) {
+	s.Update(1, time.Now(), func(tx *state.Tx) {
 		for j := range 100 {
 			name := fmt.Sprintf("job-%d", j)
 			tx.PutJob(&berthv1.Job{Namespace: "default", Name: name, Version: 1, Status: berthv1.Job_running})
 			for i := range 2000 {
 				tx.PutAlloc(&berthv1.Alloc{Id: uuid.NewString(), Namespace: "default", Job: name, JobVersion: 1, Group: "g", Index: uint32(i),
-					NodeId: fmt.Sprint("n", i), Status: berthv1.Alloc_running, ModifyTime: timestamppb.New(now)})
+					NodeId: fmt.Sprint("n", i), Status: berthv1.Alloc_running, ModifyTime: timestamppb.New(time.Now())})
 			}
 		}
 	})
 	for b.Loop() {
-		if g := FindGarbage(s.View(), now, Keep{}.withDefaults()); len(g.Allocs) > 0 {
-			b.Fatalf("collected are %v", g.Allocs)
+		if g := FindGarbage(s.View(), time.Now(), Keep{}.WithDefaults()); len(g.Allocs) > 0 {
+			b.Fatalf("collected %v", g.Allocs)
 		}
 	}
 }

@@ -12,9 +12,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Jobs come, change, fail and stop, nodes go and come back, entries are lost and leaders
-// change; when that ends, every job has what it wants, nothing was granted twice, every
-// evaluation is answered and nothing more happens.
+// After random job changes, node failures, lost entries and leader changes, the cluster converges:
+// every job has its instances, nothing is granted twice and every evaluation is finished.
 func TestChurn(t *testing.T) {
 	seeds := uint64(8)
 	if suite.Quick() {
@@ -61,7 +60,7 @@ func churn(t *testing.T, r *rand.Rand) {
 	time.Sleep(10 * time.Second)
 	synctest.Wait()
 	if c.entries != before {
-		t.Errorf("%d entries while nothing happened", c.entries-before)
+		t.Errorf("%d entries in an idle cluster", c.entries-before)
 	}
 	stop()
 }
@@ -75,7 +74,7 @@ func churnStep(c *cluster, r *rand.Rand, jobs map[string]*berthv1.Job, stop *fun
 		j.Type = berthv1.Job_Type(int(name[3]) % 3)
 		j.Groups[0].Gang = j.GetType() == berthv1.Job_service && r.IntN(4) == 0
 		jobs[name] = j
-		if _, err := c.run(j); err != nil { // its entry was lost, as some are, or a job of the name was purged meanwhile
+		if _, err := c.run(j); err != nil { // the entry was lost, or the job was purged concurrently
 			c.register(j)
 		}
 	case 3:
@@ -135,7 +134,7 @@ func requireSettled(t *testing.T, c *cluster, jobs map[string]*berthv1.Job) {
 				continue
 			}
 			if taken[place] {
-				t.Errorf("%s has two in place %s", name, place)
+				t.Errorf("%s has two allocations at %s", name, place)
 			}
 			taken[place] = true
 			if a.GetJobVersion() != c.job(name).GetVersion() {

@@ -21,7 +21,7 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// cluster is a real store and FSM behind a log that takes two milliseconds an entry.
+// cluster is a real store and FSM behind a simulated log with a latency of logDelay.
 type cluster struct {
 	t     testing.TB
 	store *state.Store
@@ -31,9 +31,9 @@ type cluster struct {
 	mu      sync.Mutex
 	index   uint64
 	entries int
-	refused int                           // placements whose grant was held
-	fail    func(*berthv1.LogEntry) error // what goes wrong before the log; nil: nothing
-	queued  chan struct{}                 // closed when the newest of the queue is written
+	refused int                           // placements refused because their grant was taken
+	fail    func(*berthv1.LogEntry) error // injects failures before the log; may be nil
+	queued  chan struct{}                 // closed when the last enqueued entry is written
 	ids     int
 }
 
@@ -55,7 +55,7 @@ func (c *cluster) Enqueue(_ context.Context, entry *berthv1.LogEntry) func() (fs
 	return c.enqueue(func(before <-chan struct{}) (fsm.Result, error) { return c.write(entry, before) })
 }
 
-// enqueue tells write when what was queued before is written.
+// enqueue passes write a channel that is closed when the previous entry is written.
 func (c *cluster) enqueue(write func(before <-chan struct{}) (fsm.Result, error)) func() (fsm.Result, error) {
 	before, written := c.queued, make(chan struct{})
 	c.queued = written
@@ -65,7 +65,7 @@ func (c *cluster) enqueue(write func(before <-chan struct{}) (fsm.Result, error)
 	}
 }
 
-// write applies an entry when it is durable, and what is before it is written; nil: nothing.
+// write applies an entry after logDelay, and after before is closed unless it is nil.
 func (c *cluster) write(entry *berthv1.LogEntry, before <-chan struct{}) (fsm.Result, error) {
 	c.mu.Lock()
 	fail := c.fail
@@ -89,7 +89,7 @@ func (c *cluster) apply(entry *berthv1.LogEntry) (fsm.Result, error) {
 		c.t.Errorf("an entry of %d bytes was not split", len(data))
 	}
 	if err != nil {
-		c.t.Errorf("an entry that is too large: %v", err)
+		c.t.Errorf("entry too large: %v", err)
 		return fsm.Result{}, err
 	}
 	c.mu.Lock()
@@ -98,14 +98,14 @@ func (c *cluster) apply(entry *berthv1.LogEntry) (fsm.Result, error) {
 	c.entries++
 	result := c.fsm.Apply(&raft.Log{Index: c.index, Data: data, Type: raft.LogCommand}).(fsm.Result)
 	for _, r := range result.Refused {
-		if short := (*topology.Shortfall)(nil); errors.As(r.Reason, &short) { // not: its node went down meanwhile
+		if short := (*topology.Shortfall)(nil); errors.As(r.Reason, &short) { // ignores nodes that went down concurrently
 			c.refused++
 		}
 	}
 	return result, nil
 }
 
-// must writes a fact at once.
+// must applies an entry immediately.
 func (c *cluster) must(entry *berthv1.LogEntry) {
 	c.t.Helper()
 	if entry.Time == nil {
@@ -151,7 +151,7 @@ func newJob(name string, count uint32, milli uint32, amend ...func(*berthv1.Job)
 	return j
 }
 
-// register submits a job as the API does, and gives the evaluation's id.
+// register submits a job as the API does, and returns the evaluation's ID.
 func (c *cluster) register(j *berthv1.Job) string {
 	j = proto.Clone(j).(*berthv1.Job)
 	j.Version = c.store.View().Job(j.GetNamespace(), j.GetName()).GetVersion() + 1
@@ -177,8 +177,8 @@ func (c *cluster) report(status berthv1.Alloc_Status, ids ...string) {
 	}
 }
 
-// agents does what agents do once: run what is pending, end what is to stop, on nodes
-// that are up.
+// agents simulates one step of the agents of ready nodes: it starts pending allocations and ends
+// stopped ones.
 func (c *cluster) agents() (did bool) {
 	var run, end []string
 	view := c.store.View()
@@ -196,7 +196,7 @@ func (c *cluster) agents() (did bool) {
 	return len(run)+len(end) > 0
 }
 
-// settle lets the loop and the agents do what they will for so long.
+// settle runs the loop and the agents for d, then audits the state.
 func (c *cluster) settle(d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end); {
 		time.Sleep(20 * time.Millisecond)
@@ -219,8 +219,8 @@ func (c *cluster) allocs(name string) (out []*berthv1.Alloc) {
 	return out
 }
 
-// words draws a job's allocations, one a line.
-func (c *cluster) words(name string) string {
+// describe formats a job's allocations, one per line.
+func (c *cluster) describe(name string) string {
 	var b strings.Builder
 	for _, a := range c.allocs(name) {
 		fmt.Fprintf(&b, "%s v%d on %s: %s, %s", a.Name(), a.GetJobVersion(), a.GetNodeName(), a.GetDesired(), a.GetStatus())
@@ -243,7 +243,7 @@ func (c *cluster) running(name string) (n int) {
 
 func (c *cluster) job(name string) *berthv1.Job { return c.store.View().Job("default", name) }
 
-// leads runs a loop in a bubble while test runs.
+// leads runs test in a synctest bubble with a running loop.
 func leads(t *testing.T, test func(c *cluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
@@ -253,7 +253,7 @@ func leads(t *testing.T, test func(c *cluster)) {
 	})
 }
 
-// lead starts a loop; what it returns stops it.
+// lead starts a loop and returns a function that stops it.
 func (c *cluster) lead() func() {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})

@@ -5,25 +5,25 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// demand is what the known jobs want of GPUs, placed or not. The scheduler is told of it
-// when much of it has changed, not at every change: it judges all nodes anew then.
+// demand tracks the device requests of all jobs, placed or not. The fleet rescores every node on
+// an update, so it is updated only after a substantial change.
 type demand struct {
-	byJob   map[jobKey]wantedBy
-	total   int // instances that are wanted
-	told    int // of those, when the scheduler was told
-	changed int // instances that came or went since
+	byJob     map[jobKey]wantedBy
+	total     int // instances requested
+	published int // total at the last update of the fleet
+	changed   int // instances added or removed since then
 }
 
-// wantedBy is what a version of a job wants.
+// wantedBy is the demand of one job version.
 type wantedBy struct {
 	version uint64
 	wanted  []scheduler.Wanted
 }
 
-// demandStep is the part of the demand that must have changed: one eighth.
+// demandStep sets the change that triggers an update: one eighth of the demand.
 const demandStep = 8
 
-// note takes in what a job wants now; spec nil: it is gone.
+// note records a job's current demand. A nil spec removes it.
 func (d *demand) note(j *job, spec *berthv1.Job) {
 	before, known := d.byJob[j.key]
 	over := spec == nil || spec.GetStopped() || spec.GetStatus() == berthv1.Job_dead
@@ -52,24 +52,24 @@ func (d *demand) note(j *job, spec *berthv1.Job) {
 	d.byJob[j.key] = wantedBy{spec.GetVersion(), wanted}
 }
 
-// tell hands the demand on, where it has changed enough.
-func (d *demand) tell(f *scheduler.Fleet) {
-	if d.changed == 0 || d.changed*demandStep < d.told {
+// publish updates the fleet if the demand has changed enough.
+func (d *demand) publish(f *scheduler.Fleet) {
+	if d.changed == 0 || d.changed*demandStep < d.published {
 		return
 	}
-	d.told, d.changed = d.total, 0
+	d.published, d.changed = d.total, 0
 	f.SetDemand(d.all())
 }
 
 func (d *demand) all() []scheduler.Wanted {
 	var all []scheduler.Wanted
-	for _, by := range d.byJob { // their order does not count
+	for _, by := range d.byJob { // the order is irrelevant
 		all = append(all, by.wanted...)
 	}
 	return all
 }
 
-// devicesWanted is what a job's groups want that ask for devices.
+// devicesWanted returns the demand of a job's groups that request devices.
 func devicesWanted(j *job, spec *berthv1.Job) []scheduler.Wanted {
 	var wanted []scheduler.Wanted
 	for _, group := range spec.GetGroups() {

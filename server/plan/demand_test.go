@@ -9,7 +9,7 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// TestDemand follows jobs as they come, grow and go.
+// TestDemand tracks jobs as they are added, scaled and removed.
 func TestDemand(t *testing.T) {
 	version := uint64(0)
 	spec := func(name string, count uint32, devices ...*berthv1.DeviceAsk) *berthv1.Job {
@@ -38,7 +38,7 @@ func TestDemand(t *testing.T) {
 		{"train", train, 10, true},
 		{"train", running, 10, false},
 		{"infer", spec("infer", 1, gpu), 11, false},
-		{"infer", spec("infer", 2, gpu), 12, true}, // 1 came, then 1 went and 2 came
+		{"infer", spec("infer", 2, gpu), 12, true}, // 1 added, then 1 removed and 2 added
 		{"train", dead, 2, true},
 		{"train", spec("train", 10, gpu), 12, true},
 		{"train", stopped, 2, true},
@@ -50,12 +50,12 @@ func TestDemand(t *testing.T) {
 			t.Fatalf("%s: %d instances are wanted, want %d", step.name, d.total, step.total)
 		}
 		before := d.changed
-		d.tell(f)
+		d.publish(f)
 		if told := before > 0 && d.changed == 0; told != step.toTell {
-			t.Fatalf("%s: told %v, want %v (%d of %d changed)", step.name, told, step.toTell, before, d.told)
+			t.Fatalf("%s: published %v, want %v (%d of %d changed)", step.name, told, step.toTell, before, d.published)
 		}
 	}
 	if len(d.byJob) != 0 {
-		t.Errorf("jobs that are gone are remembered: %v", d.byJob)
+		t.Errorf("deleted jobs are still tracked: %v", d.byJob)
 	}
 }

@@ -14,7 +14,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// rolling makes a job with an update strategy; what it runs is env.
+// rollingJob returns a job with an update strategy. Versions differ by env.
 func rollingJob(name string, count uint32, env string, amend ...func(*berthv1.UpdateStrategy)) *berthv1.Job {
 	return newJob(name, count, 100, func(j *berthv1.Job) {
 		u := &berthv1.UpdateStrategy{MaxParallel: "1", Health: "checks", ProgressDeadline: durationpb.New(time.Minute), AutoRevert: true}
@@ -25,8 +25,8 @@ func rollingJob(name string, count uint32, env string, amend ...func(*berthv1.Up
 	})
 }
 
-// doctors does what agents do about health: what runs is healthy, unless it is broken.
-func (c *cluster) doctors() {
+// reportHealth reports running allocations as healthy, unless their version is broken.
+func (c *cluster) reportHealth() {
 	f := &berthv1.AllocsReported{}
 	view := c.store.View()
 	for a := range view.Allocs("") {
@@ -41,17 +41,17 @@ func (c *cluster) doctors() {
 	}
 }
 
-// roll lets the loop, agents and doctors do what they will for so long, and gives how many
-// instances were healthy at least. It looks less often when it has looked for long.
+// roll runs the loop, agents and health reports for d, and returns the lowest number of healthy
+// instances. Its polling interval grows over time.
 func (c *cluster) roll(name string, d time.Duration) (least int) {
 	least = 1 << 30
-	begun := time.Now()
-	for time.Since(begun) < d {
-		time.Sleep(max(50*time.Millisecond, min(time.Second, time.Since(begun)/50)))
+	started := time.Now()
+	for time.Since(started) < d {
+		time.Sleep(max(50*time.Millisecond, min(time.Second, time.Since(started)/50)))
 		synctest.Wait()
 		least = min(least, c.healthy(name))
 		c.agents()
-		c.doctors()
+		c.reportHealth()
 	}
 	synctest.Wait()
 	return least
@@ -59,7 +59,7 @@ func (c *cluster) roll(name string, d time.Duration) (least int) {
 
 func (c *cluster) healthy(name string) (n int) {
 	for _, a := range c.allocs(name) {
-		if a.Wanted() && isHealthy(a) && !a.GetCanary() {
+		if a.Wanted() && a.GetHealth() == berthv1.Alloc_healthy && a.GetStatus() == berthv1.Alloc_running && !a.GetCanary() {
 			n++
 		}
 	}
@@ -73,7 +73,7 @@ func (c *cluster) deployment(name string, version uint64) *berthv1.Deployment {
 func (c *cluster) wantDeployment(name string, version uint64, status berthv1.Deployment_Status) {
 	c.t.Helper()
 	if d := c.deployment(name, version); d.GetStatus() != status || d == nil {
-		c.t.Fatalf("the roll-out of version %d of %s is %v, want %s:\n%s", version, name, d, status, c.words(name))
+		c.t.Fatalf("the rollout of version %d of %s is %v, want %s:\n%s", version, name, d, status, c.describe(name))
 	}
 }
 
@@ -107,12 +107,12 @@ func TestRolledOutAndBack(t *testing.T) {
 		c.wantDeployment("web", 3, berthv1.Deployment_failed)
 		c.wantDeployment("web", 4, berthv1.Deployment_successful)
 		if j := c.job("web"); j.GetRevertedTo() != 2 || j.GetGroups()[0].GetTasks()[0].GetEnv()["E"] != "b" || c.healthy("web") != 4 {
-			t.Errorf("it went back to %v:\n%s", j, c.words("web"))
+			t.Errorf("reverted to %v:\n%s", j, c.describe("web"))
 		}
 		before := c.entries
 		c.roll("web", 5*time.Minute)
 		if c.entries != before {
-			t.Errorf("%d entries while nothing happened", c.entries-before)
+			t.Errorf("%d entries in an idle cluster", c.entries-before)
 		}
 		if c.refused != 0 {
 			t.Errorf("%d placements refused", c.refused)
@@ -130,7 +130,7 @@ func TestCanaryThroughTheLoop(t *testing.T) {
 		c.roll("web", 2*time.Hour)
 		c.wantDeployment("web", 2, berthv1.Deployment_running)
 		if n, all := c.healthy("web"), c.running("web"); n != 4 || all != 6 {
-			t.Fatalf("%d healthy, %d run:\n%s", n, all, c.words("web"))
+			t.Fatalf("%d healthy, %d run:\n%s", n, all, c.describe("web"))
 		}
 		c.operate("web", 2, berthv1.DeploymentAction_DEPLOYMENT_ACTION_PROMOTE)
 		c.roll("web", 2*time.Second)
@@ -142,13 +142,13 @@ func TestCanaryThroughTheLoop(t *testing.T) {
 		c.wantDeployment("web", 3, berthv1.Deployment_failed)
 		c.wantDeployment("web", 4, berthv1.Deployment_successful)
 		if n := c.running("web"); n != 4 {
-			t.Errorf("%d run:\n%s", n, c.words("web"))
+			t.Errorf("%d run:\n%s", n, c.describe("web"))
 		}
 	})
 }
 
-// Whatever happens to leaders, entries and nodes while versions are rolled out, good and
-// broken ones: at the end the job is whole, of one version that works, and at rest.
+// Rollouts of good and broken versions converge to one working version, despite leader changes,
+// lost entries and node failures.
 func TestRolloutsSurviveEverything(t *testing.T) {
 	seeds := uint64(8)
 	if suite.Quick() {
@@ -229,7 +229,7 @@ func rolloutChurn(t *testing.T, r *rand.Rand) {
 	c.roll("web", 10*time.Minute)
 	c.wantDeployment("web", c.job("web").GetVersion(), berthv1.Deployment_successful)
 	if n := c.healthy("web"); n != 5 || c.running("web") != 5 {
-		t.Errorf("%d healthy of %d that run:\n%s", n, c.running("web"), c.words("web"))
+		t.Errorf("%d healthy of %d that run:\n%s", n, c.running("web"), c.describe("web"))
 	}
 	before := c.entries
 	c.roll("web", time.Minute)
@@ -238,8 +238,8 @@ func rolloutChurn(t *testing.T, r *rand.Rand) {
 	}
 }
 
-// requireOneOfEach says when two instances that are wanted have one index, but for a canary
-// beside an ordinary one and a stand-in for one whose node is away.
+// requireOneOfEach fails if two wanted allocations share an index, except for canaries and
+// replacements of disconnected allocations.
 func requireOneOfEach(t *testing.T, c *cluster) {
 	t.Helper()
 	taken := map[string]string{}
@@ -249,14 +249,14 @@ func requireOneOfEach(t *testing.T, c *cluster) {
 		}
 		place := fmt.Sprint(a.GetIndex(), a.GetCanary())
 		if other := taken[place]; other != "" {
-			t.Fatalf("%s and %s are both %s:\n%s", other, a.GetId(), place, c.words("web"))
+			t.Fatalf("%s and %s are both %s:\n%s", other, a.GetId(), place, c.describe("web"))
 		}
 		taken[place] = a.GetId()
 	}
 }
 
-// What stands in for an instance is spread as if that were gone: a job with one instance on
-// each node has one on each after a roll-out, too.
+// A replacement is spread as if its predecessor were gone, so a job with one instance per node
+// keeps that layout through a rollout.
 func TestRolledOutOnePerNode(t *testing.T) {
 	leads(t, func(c *cluster) {
 		for i := range 4 {
@@ -278,7 +278,7 @@ func TestRolledOutOnePerNode(t *testing.T) {
 				}
 			}
 			if len(on) != 4 {
-				t.Errorf("version %d lies on %v", version+1, on)
+				t.Errorf("version %d runs on %v", version+1, on)
 			}
 		}
 	})

@@ -29,10 +29,10 @@ func TestRolloutsAreDescribed(t *testing.T) {
 			{rollingJob("web", 3, "b", func(u *berthv1.UpdateStrategy) {
 				u.Canary, u.AutoRevert, u.Stagger = "1", false, durationpb.New(time.Minute)
 			}),
-				"g: 3 replaced, 1 at a time, 1 min apart, each healthy for 10 s; 1 canary first, promoted by hand"},
+				"g: 3 replaced, 1 at a time, 1 min apart, each healthy for 10 s; 1 canary first, promoted manually"},
 			{rollingJob("web", 4, "b", func(u *berthv1.UpdateStrategy) {
 				u.Canary, u.Promote, u.PromoteAfter, u.MaxParallel, u.Health = "50%", "healthy", durationpb.New(5*time.Minute), "50%", "manual"
-			}), "g: 3 replaced, 1 new, 2 at a time, each when it is said to be healthy; 2 canaries first, promoted when healthy for 5 min; reverts to version 1 if it fails"},
+			}), "g: 3 replaced, 1 new, 2 at a time, each once it is marked healthy; 2 canaries first, promoted when healthy for 5 min; reverts to version 1 if it fails"},
 			{newJob("web", 3, 100), "g: 3 replaced, a quarter at a time"},
 		} {
 			if got := describe(test.job); got != test.want {

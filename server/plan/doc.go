@@ -1,15 +1,16 @@
-// Package plan is the leader's loop: it looks at jobs that something has happened to,
-// works out what should be different, has it placed and proposes the result as facts.
+// Package plan is the leader's scheduling loop. It evaluates the jobs that a state change affects,
+// places their missing instances and proposes the result to the Raft log.
 //
-// Reconcile is the pure half: from a job, its allocations and the nodes' status to
-// stops, updates and asks. Loop is the other: it is made when a server wins leadership,
-// builds its fleet from the state, follows the state's changes, and is thrown away when
-// leadership is lost. It promises that
+// A Loop exists for one term of leadership. It builds its fleet from the replicated state and then
+// follows the state's changes. It guarantees that:
 //
-//   - what it proposes fits: its fleet holds what the state holds and what is on the way;
-//   - a job has at most one plan on the way, made from a state that has all before it;
-//   - large jobs are worked on in slices, so that a small one never waits for long;
-//   - a job that could not be placed is looked at again only when something has changed.
+//   - Proposals fit, because the fleet includes both the committed grants and those in flight.
+//   - A job has at most one plan in flight, computed from a state that includes all earlier ones.
+//   - Large jobs are processed in slices, so that small jobs do not wait long.
+//   - A blocked job is evaluated again only after a relevant change.
 //
-// package server makes a Loop for each term; package api asks DryRun and CollectGarbage.
+// The decisions that need no loop are in internal packages: reconcile (what to stop, update and
+// place), queue (which blocked job goes next) and gc (what has expired).
+//
+// Package server runs the Loop, and uses DryRun and CollectGarbage to serve the API.
 package plan

@@ -7,11 +7,12 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/plan/internal/reconcile"
 	"github.com/berthd/berth/server/state"
 )
 
-// DryRun says what would become of a job's groups if it were registered now. It changes
-// nothing: the fleet is its own, built from the view.
+// DryRun returns the outcome for each group if the job were registered now. It works on a private
+// fleet and changes nothing.
 func DryRun(view *state.View, spec *berthv1.Job, now time.Time) ([]*berthv1.GroupOutcome, error) {
 	fleet := fleetOf(view, now)
 	j := &job{key: jobKey{spec.GetNamespace(), spec.GetName()}}
@@ -23,80 +24,85 @@ func DryRun(view *state.View, spec *berthv1.Job, now time.Time) ([]*berthv1.Grou
 			return nil, err
 		}
 	}
-	compile := func(g *berthv1.Group) (*scheduler.Group, error) { return j.compile(next, g) }
-	in := input(view, j.key, next, now)
-	in.Version = func(v uint64) *berthv1.Job { return view.JobVersion(spec.GetNamespace(), spec.GetName(), v) }
-	in.Feasible = func(g *berthv1.Group) []string {
-		compiled, _ := compile(g)
-		return fleet.Feasible(compiled)
-	}
-	in.Allows = func(g *berthv1.Group, node string) bool {
-		compiled, _ := compile(g)
-		return fleet.Allows(compiled, node)
-	}
-	in.Occupied = occupied(view)
-	result := Reconcile(in)
+	result := Reconcile(input(view, fleet, j, next, now))
 	outcomes := map[string]*berthv1.GroupOutcome{}
 	for _, o := range result.Groups {
 		outcomes[o.GetGroup()] = o
 	}
-	d := dryRun{fleet: fleet, outcomes: outcomes, spec: next, config: view.SchedulerConfig(), crowd: newCrowd(func() *state.View { return view })}
-	d.crowd.resizing = map[string]*resize{}
-	d.trial = d.crowd.trial(fleet)
-	units := identicals(result.Asks, compiler(j, next))
+	d := dryRun{fleet: fleet, outcomes: outcomes, spec: next, config: view.SchedulerConfig(), occupancy: newOccupancy(func() *state.View { return view })}
+	d.occupancy.resizing = map[string]*resize{}
+	d.trial = d.occupancy.trial(fleet)
+	units := groupAsks(result.Asks, compiler(j, next))
 	if next.GetGang() {
 		d.place(units, true)
 		return result.Groups, nil
 	}
-	for _, same := range units {
-		if same.resizes {
-			if same = d.resize(same); same.left == 0 {
+	for _, unit := range units {
+		if unit.resizes {
+			if unit = d.resize(unit); unit.left == 0 {
 				continue
 			}
 		}
-		d.place([]*identical{same}, same.group.Gang)
+		d.place([]*askSet{unit}, unit.group.Gang)
 	}
 	return result.Groups, nil
 }
 
-// resize changes the limits of those whose nodes have room, and gives the others.
-func (d *dryRun) resize(same *identical) *identical {
+// Rollout describes how a job would be rolled out if it were registered now, one line per group.
+func Rollout(view *state.View, spec *berthv1.Job, now time.Time) (lines []string) {
+	stored := view.Job(spec.GetNamespace(), spec.GetName())
+	next := asNext(spec, stored)
+	if next == stored || spec.GetType() != berthv1.Job_service && spec.GetType() != berthv1.Job_system {
+		return nil
+	}
+	fleet, j := fleetOf(view, now), &job{key: jobKey{spec.GetNamespace(), spec.GetName()}}
+	return reconcile.Describe(input(view, fleet, j, next, now), func(g *berthv1.Group, a *berthv1.Alloc) error {
+		compiled, err := j.compile(next, g)
+		if err == nil {
+			_, err = fleet.Resize(compiled, a)
+		}
+		return err
+	})
+}
+
+// resize resizes the allocations that fit their nodes, and returns the other asks.
+func (d *dryRun) resize(unit *askSet) *askSet {
 	var rest []Ask
-	for _, ask := range same.asks {
-		to, err := d.fleet.Resize(same.group, ask.Previous)
+	for _, ask := range unit.asks {
+		to, err := d.fleet.Resize(unit.group, ask.Previous)
 		if err != nil {
 			rest = append(rest, ask)
 			continue
 		}
-		d.crowd.resizing[ask.Previous.GetId()] = &resize{to: to}
-		o := d.outcomes[same.name()]
+		d.occupancy.resizing[ask.Previous.GetId()] = &resize{to: to}
+		o := d.outcomes[unit.name()]
 		o.Updated, o.Wanted = o.Updated+1, o.Wanted-1
 	}
-	return same.replacing(rest)
+	return unit.replacing(rest)
 }
 
-// dryRun is a fleet that is thrown away, and what became of the groups on it.
+// dryRun holds a private fleet and the outcomes of the placements on it.
 type dryRun struct {
-	crowd    *crowd
-	spec     *berthv1.Job
-	config   *berthv1.SchedulerConfig
-	fleet    *scheduler.Fleet
-	trial    *scheduler.Trial
-	outcomes map[string]*berthv1.GroupOutcome
+	occupancy *occupancy
+	spec      *berthv1.Job
+	config    *berthv1.SchedulerConfig
+	fleet     *scheduler.Fleet
+	trial     *scheduler.Trial
+	outcomes  map[string]*berthv1.GroupOutcome
 }
 
-// place places asks, all or none where they belong together; those that replace
-// something may take its place. For what is left it finds who would give way.
-func (d *dryRun) place(units []*identical, together bool) {
+// place places asks, all or none if together is set. A replacement may use its predecessor's
+// resources. For the remainder, place finds preemption victims.
+func (d *dryRun) place(units []*askSet, together bool) {
 	asks := make([]*scheduler.Ask, len(units))
-	for i, same := range units {
-		for _, a := range same.asks {
+	for i, unit := range units {
+		for _, a := range unit.asks {
 			if a.Replaces {
 				d.trial.TakeOut(a.Previous)
-				d.outcomes[same.name()].Stopped++
+				d.outcomes[unit.name()].Stopped++
 			}
 		}
-		asks[i] = same.ask(same.left, false)
+		asks[i] = unit.ask(unit.left, false)
 	}
 	placements, unplaced := scheduler.Place(d.fleet, asks)
 	if together && len(unplaced) > 0 {
@@ -111,7 +117,7 @@ func (d *dryRun) place(units []*identical, together bool) {
 	if len(unplaced) == 0 {
 		return
 	}
-	var rest []*identical
+	var rest []*askSet
 	for _, u := range unplaced {
 		o := d.outcomes[units[u.Ask].name()]
 		o.Explanation = u.Explanation
@@ -121,39 +127,39 @@ func (d *dryRun) place(units []*identical, together bool) {
 	if together {
 		rest = units
 	}
-	for _, same := range rest {
-		for _, a := range same.asks {
+	for _, unit := range rest {
+		for _, a := range unit.asks {
 			if a.Replaces {
-				d.trial.PutBack(a.Previous) // it goes on
+				d.trial.PutBack(a.Previous) // it keeps running
 			}
 		}
 	}
-	var ways []wayOf
+	var ways []preemption
 	if preempts(d.spec, d.config) {
-		ways, _ = findWays(d.trial, rest, maxDryWays, together)
+		ways, _ = findPreemptions(d.trial, rest, maxDryRunPreemptions, together)
 	}
 	if len(ways) == 0 {
-		// A trial of its own: it is undone, and this one is not.
-		enrich(d.fleet, d.crowd, d.crowd.trial(d.fleet), d.spec, d.config, rest,
-			func(same *identical) *berthv1.Explanation { return d.outcomes[same.name()].GetExplanation() }, together)
+		// enrich undoes its trial, so it needs a separate one.
+		enrich(d.fleet, d.occupancy, d.occupancy.trial(d.fleet), d.spec, d.config, rest,
+			func(unit *askSet) *berthv1.Explanation { return d.outcomes[unit.name()].GetExplanation() }, together)
 	}
 	for _, way := range ways {
 		for _, v := range way.Victims {
-			addPreemption(d.outcomes[way.same.name()], v)
+			addPreemption(d.outcomes[way.unit.name()], v)
 		}
 	}
 }
 
-// maxDryWays bounds how many instances others are looked for to give way to.
-const maxDryWays = 512
+// maxDryRunPreemptions limits the instances for which a dry run searches for victims.
+const maxDryRunPreemptions = 512
 
-// asNext is the job as it would be stored: the stored one where nothing is new, else the
-// version after it.
+// asNext returns the job as it would be stored: the stored job if the spec is unchanged, otherwise
+// the next version.
 func asNext(spec, stored *berthv1.Job) *berthv1.Job {
 	if stored != nil && !stored.GetStopped() && proto.Equal(specOf(spec), specOf(stored)) {
 		return stored
 	}
-	next := cloneJob(spec)
+	next := proto.CloneOf(spec)
 	next.Version = stored.GetVersion() + 1
 	next.Stopped, next.Purge, next.Stable, next.RevertedTo = false, false, false, 0
 	next.Status = stored.GetStatus()
@@ -163,9 +169,9 @@ func asNext(spec, stored *berthv1.Job) *berthv1.Job {
 	return next
 }
 
-// specOf is a job without what the servers set.
+// specOf returns a copy of a job without the fields that servers set.
 func specOf(j *berthv1.Job) *berthv1.Job {
-	c := cloneJob(j)
+	c := proto.CloneOf(j)
 	c.Version, c.Stopped, c.Status, c.StatusReason, c.SubmitTime, c.Source, c.Purge = 0, false, 0, "", nil, nil, false
 	c.CreateRevision, c.ModifyRevision, c.SpecRevision, c.Stable, c.RevertedTo = 0, 0, 0, false, 0
 	c.LastScheduled, c.LastSkipped = nil, nil
@@ -176,7 +182,7 @@ func fleetOf(view *state.View, now time.Time) *scheduler.Fleet {
 	fleet := scheduler.NewFleet()
 	fleet.SetStrategy(view.SchedulerConfig().GetStrategy())
 	for n := range view.Nodes("") {
-		_, _ = fleet.UpsertNode(n) // one that makes no sense takes nothing
+		_, _ = fleet.UpsertNode(n) // a node with an invalid inventory accepts nothing
 	}
 	fleet.SetDemand(scheduler.DemandOf(view.Jobs("", "")))
 	limitFleet(fleet, view, now)

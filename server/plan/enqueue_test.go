@@ -8,8 +8,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// A gang has an entry of its own. That what it replaces is lost stands in the one before: it
-// is written first, however long that takes, or an instance would be wanted twice.
+// A gang has its own entry. The earlier entry that marks its predecessors lost must commit first,
+// however slow it is, or an index would be wanted twice.
 func TestEntriesAreWrittenInTheOrderOfTheirPlan(t *testing.T) {
 	leads(t, func(c *cluster) {
 		for _, n := range []string{"n1", "n2", "n3"} {
@@ -23,7 +23,7 @@ func TestEntriesAreWrittenInTheOrderOfTheirPlan(t *testing.T) {
 			if len(e.GetPlan().GetChanges()) > 0 {
 				time.Sleep(10 * logDelay)
 				if news++; len(c.allocs("g")) != 2 {
-					t.Errorf("the successor is there before the news:\n%s", c.words("g"))
+					t.Errorf("the successor was committed before its predecessor's loss:\n%s", c.describe("g"))
 				}
 			}
 			return nil
@@ -32,15 +32,14 @@ func TestEntriesAreWrittenInTheOrderOfTheirPlan(t *testing.T) {
 		c.setNode(c.allocs("g")[0].GetNodeName(), berthv1.Node_down)
 		c.settle(time.Second)
 		if c.wantRunning("g", 2); news == 0 || len(c.allocs("g")) != 3 {
-			t.Errorf("nothing was replaced:\n%s", c.words("g"))
+			t.Errorf("nothing was replaced:\n%s", c.describe("g"))
 		}
 	})
 }
 
-// While leadership changes hands every entry fails at once. What one of them would have placed
-// leaves room, also in a quota, and that must not wake whoever waits for room before anything can be
-// written: the loop would do nothing else.
-func TestFailuresAreNotAnsweredAtOnce(t *testing.T) {
+// During a leadership change, every entry fails immediately. The rollback frees capacity and
+// quota, which must not wake blocked jobs in a busy loop.
+func TestFailedProposalsAreDelayed(t *testing.T) {
 	leads(t, func(c *cluster) {
 		c.quota("default", &berthv1.Quota{CpuMilli: 2000})
 		c.node("n1", 4000, 4000)
@@ -48,7 +47,7 @@ func TestFailuresAreNotAnsweredAtOnce(t *testing.T) {
 		c.mu.Lock()
 		c.fail = func(*berthv1.LogEntry) error {
 			if tries++; tries > 1000 {
-				return nil // it would never end
+				return nil // bounds the test
 			}
 			return errors.New("leadership is changing hands")
 		}

@@ -11,52 +11,52 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// explainEvery is how often it is worked out anew why a blocked job is blocked: it takes
-// a look at every node. Jobs that ask the same share an answer that is younger than
-// shareFor.
+// Explaining a blocked job visits every node, so an explanation is refreshed at most every
+// explainEvery. Jobs with identical asks share an explanation for shareFor.
 const (
 	explainEvery = 10 * time.Second
 	shareFor     = time.Second
 )
 
-// maxWays bounds how many instances are looked for who would give way to.
-const maxWays = 64
+// maxExplained limits the instances for which an explanation searches for victims.
+const maxExplained = 64
 
 // maxNamed bounds the allocations that a remedy names.
 const maxNamed = 2
 
-// enrich completes the explanations of what could not be placed: who holds what is
-// lacking, and which priority would move whom. t is a trial on the fleet as it is.
-func enrich(f *scheduler.Fleet, c *crowd, t *scheduler.Trial, spec *berthv1.Job, config *berthv1.SchedulerConfig, units []*identical,
-	explained func(*identical) *berthv1.Explanation, together bool) {
-	for _, same := range units {
-		if e := explained(same); e != nil {
+// enrich adds to the explanations of unplaced asks: which allocations hold the missing resources,
+// and which priority would preempt them. t is a fresh trial on the fleet.
+func enrich(f *scheduler.Fleet, c *occupancy, t *scheduler.Trial, spec *berthv1.Job, config *berthv1.SchedulerConfig, units []*askSet,
+	explained func(*askSet) *berthv1.Explanation, together bool) {
+	for _, unit := range units {
+		if e := explained(unit); e != nil {
 			scheduler.NameHolders(f, e, c.on)
 		}
 	}
-	words := higher(t, spec, config, units, together)
-	for _, same := range units {
-		if e := explained(same); e != nil && words != "" {
-			e.Remedies = append([]string{words}, e.GetRemedies()...)
+	remedy := priorityRemedy(t, spec, config, units, together)
+	for _, unit := range units {
+		if e := explained(unit); e != nil && remedy != "" {
+			e.Remedies = append([]string{remedy}, e.GetRemedies()...)
 		}
 		if !together {
-			break // each has been asked for alone
+			break // independent asks are explained one at a time
 		}
 	}
 }
 
-// higher says which priority would place how many, and who would move.
-func higher(t *scheduler.Trial, spec *berthv1.Job, config *berthv1.SchedulerConfig, units []*identical, together bool) string {
-	raised := make([]*identical, len(units))
+// priorityRemedy returns a remedy that names the priority needed, its victims and the number of instances
+// placed, or "".
+func priorityRemedy(t *scheduler.Trial, spec *berthv1.Job, config *berthv1.SchedulerConfig, units []*askSet, together bool) string {
+	raised := make([]*askSet, len(units))
 	left := 0
-	for i, same := range units {
-		g := *same.group
-		g.Priority = beyond
-		other := *same
+	for i, unit := range units {
+		g := *unit.group
+		g.Priority = abovePriorities
+		other := *unit
 		other.group = &g
-		raised[i], left = &other, left+same.left
+		raised[i], left = &other, left+unit.left
 	}
-	ways, _ := findWays(t, raised, maxWays, together)
+	ways, _ := findPreemptions(t, raised, maxExplained, together)
 	defer t.Undo()
 	if len(ways) == 0 {
 		return ""
@@ -67,21 +67,21 @@ func higher(t *scheduler.Trial, spec *berthv1.Job, config *berthv1.SchedulerConf
 			needed = max(needed, highestOf(way))
 		}
 	}
-	var moved []string
+	var victims []string
 	places := 0
 	for _, way := range ways {
 		if highestOf(way) <= needed {
 			places++
 			for _, v := range way.Victims {
-				moved = append(moved, v.Alloc.Name())
+				victims = append(victims, v.Alloc.Name())
 			}
 		}
 	}
-	if len(moved) == 0 || needed >= 100 {
+	if len(victims) == 0 || needed >= 100 {
 		return ""
 	}
-	if more := len(moved) - maxNamed; more > 0 {
-		moved = append(moved[:maxNamed], fmt.Sprintf("%d more", more))
+	if more := len(victims) - maxNamed; more > 0 {
+		victims = append(victims[:maxNamed], fmt.Sprintf("%d more", more))
 	}
 	what := fmt.Sprintf("place %d", places)
 	if places >= left && left > 1 || together {
@@ -91,28 +91,28 @@ func higher(t *scheduler.Trial, spec *berthv1.Job, config *berthv1.SchedulerConf
 	switch {
 	case needed >= spec.GetPriority():
 	case config.GetNoPreemption():
-		condition = "preemption, which the cluster does not allow,"
+		condition = "preemption, which is disabled in this cluster,"
 	case !preempts(spec, config):
 		condition = "preempt = true"
 	default:
-		return "" // they give way
+		return "" // the job can already preempt them
 	}
-	return fmt.Sprintf("%s would move %s and %s", condition, strings.Join(moved, ", "), what)
+	return fmt.Sprintf("%s would preempt %s and %s", condition, strings.Join(victims, ", "), what)
 }
 
-// beyond is a priority above all that there are.
-const beyond = 101
+// abovePriorities is higher than any valid priority.
+const abovePriorities = 101
 
-// highestOf is the highest priority that gives way.
-func highestOf(way wayOf) (p uint32) {
+// highestOf returns the highest priority among the victims.
+func highestOf(way preemption) (p uint32) {
 	for _, v := range way.Victims {
 		p = max(p, v.Priority)
 	}
 	return p
 }
 
-// enrich completes what is said of a job that waits for room, once in a while.
-func (l *Loop) enrich(j *job, rest []*identical, together bool) {
+// enrich completes the explanation of a blocked job, unless a recent one can be reused.
+func (l *Loop) enrich(j *job, rest []*askSet, together bool) {
 	w := j.work
 	if w.silent || rest[0].overQuota {
 		return
@@ -124,38 +124,38 @@ func (l *Loop) enrich(j *job, rest []*identical, together bool) {
 		}
 	}
 	l.opened(j, func() {
-		enrich(l.fleet, l.crowd, l.crowd.trial(l.fleet), w.spec, l.view.SchedulerConfig(), rest,
-			func(same *identical) *berthv1.Explanation { return w.outcomes[same.name()].GetExplanation() }, together)
+		enrich(l.fleet, l.occupancy, l.occupancy.trial(l.fleet), w.spec, l.view.SchedulerConfig(), rest,
+			func(unit *askSet) *berthv1.Explanation { return w.outcomes[unit.name()].GetExplanation() }, together)
 	})
 	if !together {
 		l.remember(key, w.outcomes[rest[0].name()].GetExplanation(), w.now)
 	}
 }
 
-// recallFor is what was lately said to a job that asked the same as this one.
-func (l *Loop) recallFor(j *job, same *identical) *berthv1.Explanation {
+// recallFor returns a recent explanation for identical asks, or nil.
+func (l *Loop) recallFor(j *job, unit *askSet) *berthv1.Explanation {
 	if j.work.silent || len(l.shared) == 0 || l.fleet.Quotas().Counts(j.key.namespace) {
 		return nil
 	}
-	return l.recall(shareKey(j.work.spec, same), j.work.now)
+	return l.recall(shareKey(j.work.spec, unit), j.work.now)
 }
 
-// shareKey is the same for asks that get the same explanation.
-func shareKey(spec *berthv1.Job, same *identical) string {
-	return fmt.Sprint(same.left, " ", question(spec, same, preempts(spec, nil)))
+// shareKey returns a key that is equal for asks with the same explanation.
+func shareKey(spec *berthv1.Job, unit *askSet) string {
+	return fmt.Sprint(unit.left, " ", question(spec, unit, preempts(spec, nil)))
 }
 
-// shared is an explanation that was worked out lately.
+// shared is a cached explanation.
 type shared struct {
 	at   time.Time
-	tick uint64 // of the loop: nothing was freed since
+	tick uint64 // valid until capacity is freed
 	e    *berthv1.Explanation
 }
 
-// maxShared bounds how many are kept.
+// maxShared limits the size of the cache.
 const maxShared = 256
 
-// recall gives what was lately said to somebody who asked the same; nil: nothing.
+// recall returns a copy of a valid cached explanation, or nil.
 func (l *Loop) recall(key string, now time.Time) *berthv1.Explanation {
 	if s, ok := l.shared[key]; ok && s.tick == l.tick && now.Sub(s.at) < shareFor {
 		return proto.Clone(s.e).(*berthv1.Explanation)
@@ -172,8 +172,8 @@ func (l *Loop) remember(key string, e *berthv1.Explanation, now time.Time) {
 	}
 }
 
-// fitEvaluation makes an evaluation fit into an entry: what is said of the last groups
-// goes first, the lists before the explanation itself.
+// fitEvaluation truncates an evaluation to fit a log entry. It starts with the last group, and
+// shortens lists before it drops explanations.
 func fitEvaluation(e *berthv1.Evaluation) {
 	shorten := []func(*berthv1.GroupOutcome){
 		func(g *berthv1.GroupOutcome) { g.Preemptions = g.Preemptions[:min(len(g.Preemptions), 8)] },

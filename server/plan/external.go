@@ -15,37 +15,35 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// Jobs that name a scheduler are reconciled like all others: what they have too much of
-// is stopped, what is lost is given up. What they lack is not placed here but offered to
-// that scheduler (External), and what it proposes (Submit) is checked, granted and
-// written by this loop: it owns the fleet, so that nobody's placements can race with
-// anybody else's.
+// A job that names an external scheduler is reconciled like any other, but its asks are offered to
+// that scheduler (External) instead of being placed. The loop validates, grants and commits the
+// scheduler's plans (Submit). It alone owns the fleet, so placements cannot race.
 
-// External is told what schedulers outside of Berth are to place. Its methods are called
-// by the loop's goroutine, must not wait for it, and own what they are given.
+// External receives the work for external schedulers. The loop's goroutine calls its methods,
+// which must not block on the loop and which own their arguments.
 type External interface {
-	// Offer says what a job lacks; it takes the place of what was said of the job before.
+	// Offer announces a job's unplaced instances, replacing any earlier offer for the job.
 	Offer(o Offer)
-	// Withdraw says that nothing of a job is to be placed outside (any more), and why.
+	// Withdraw cancels a job's offer.
 	Withdraw(namespace, job, reason string)
-	// Stirred says that something was freed, or may fit now.
+	// Stirred signals that capacity may have been freed.
 	Stirred()
-	// Reset withdraws everything: all jobs are looked at anew.
+	// Reset withdraws all offers before every job is evaluated again.
 	Reset()
 }
 
-// Offer is what a job lacks, for an external scheduler.
+// Offer lists a job's unplaced instances for an external scheduler.
 type Offer struct {
 	Scheduler  string
-	Evaluation *berthv1.ClaimedEvaluation // without what its claim says
-	// Left counts the instances, those that Evaluation has no room for among them.
+	Evaluation *berthv1.ClaimedEvaluation // without the claim's fields
+	// Left counts all unplaced instances, including those that Evaluation omits.
 	Left int
 }
 
-// BuiltIn is what a job may call the scheduler of the servers; "" is the same.
+// BuiltIn is the name of the built-in scheduler. An empty name also selects it.
 const BuiltIn = "berth"
 
-// IsExternal says that somebody else places a job.
+// IsExternal reports whether an external scheduler places the job.
 func IsExternal(job *berthv1.Job) bool {
 	return job.GetScheduler() != "" && job.GetScheduler() != BuiltIn
 }
@@ -53,42 +51,42 @@ func IsExternal(job *berthv1.Job) bool {
 // maxWanted bounds the entries of an offer.
 const maxWanted = 4096
 
-// offered is what the loop remembers of an offer.
+// offered is the loop's record of an offer.
 type offered struct {
 	evalID  string
 	spec    *berthv1.Job
-	asks    []*identical
+	asks    []*askSet
 	groups  []*berthv1.GroupOutcome
 	trigger berthv1.Evaluation_Trigger
 }
 
 // left counts the instances that are still to be placed.
 func (o *offered) left() (n int) {
-	for _, same := range o.asks {
-		n += same.left
+	for _, unit := range o.asks {
+		n += unit.left
 	}
 	return n
 }
 
-// find gives the asks that an instance belongs to, and its place among them; of a system
-// job's, the one of the node.
-func (o *offered) find(p *berthv1.PlannedInstance) (*identical, int) {
-	for _, same := range o.asks {
-		if same.left == 0 || same.name() != p.GetGroup() {
+// find returns the ask set that contains an instance, and the index of its ask. The ask of a
+// system job must match the node.
+func (o *offered) find(p *berthv1.PlannedInstance) (*askSet, int) {
+	for _, unit := range o.asks {
+		if unit.left == 0 || unit.name() != p.GetGroup() {
 			continue
 		}
-		for i, a := range same.asks {
+		for i, a := range unit.asks {
 			in := p.GetIndex() >= a.Index && int64(p.GetIndex()) < int64(a.Index)+int64(a.Count)
 			if in && (a.Node == "" || a.Node == p.GetNodeId()) {
-				return same, i
+				return unit, i
 			}
 		}
 	}
 	return nil, 0
 }
 
-// pull takes one instance out of the asks.
-func (i *identical) pull(at int, index uint32) Ask {
+// pull removes one instance from the asks and returns its ask.
+func (i *askSet) pull(at int, index uint32) Ask {
 	a := i.asks[at]
 	one := a
 	one.Index, one.Count = index, 1
@@ -106,10 +104,10 @@ func (i *identical) pull(at int, index uint32) Ask {
 	return one
 }
 
-// wanted is what is still to be placed, as schedulers get it.
+// wanted returns the unplaced instances in their API form, and whether the list is truncated.
 func (o *offered) wanted() (out []*berthv1.WantedInstances, more bool) {
-	for _, same := range o.asks {
-		for _, a := range same.asks {
+	for _, unit := range o.asks {
+		for _, a := range unit.asks {
 			if len(out) == maxWanted {
 				return out, true
 			}
@@ -129,12 +127,12 @@ func (o *offered) wanted() (out []*berthv1.WantedInstances, more bool) {
 	return out, false
 }
 
-// handOver offers what a job lacks to its scheduler, where it names one. It says whether
-// anything is lacking: then the evaluations that ask stay as they are until it is placed.
+// handOver offers a job's asks to its external scheduler and reports whether there are any. If so,
+// the job's evaluation stays pending until they are placed.
 func (l *Loop) handOver(j *job, b *batch) bool {
 	w := j.work
 	if j.offer != nil && (len(w.handed) == 0 || j.offer.evalID != w.evalID) {
-		reason := "nothing of the job is to be placed now"
+		reason := "the job has no instances to place"
 		if len(w.handed) > 0 {
 			reason = "evaluation " + w.evalID + " took over"
 		}
@@ -146,7 +144,7 @@ func (l *Loop) handOver(j *job, b *batch) bool {
 	}
 	l.jobStatus(j, b)
 	switch n := len(w.evals); {
-	case n > 0: // the newest is still to be answered
+	case n > 0: // the newest stays pending
 		j.evals = append(slices.Clone(w.evals[n-1:]), j.evals...)
 		l.supersede(j, b, w.evals[n-1])
 		j.blockedEval = nil
@@ -159,7 +157,7 @@ func (l *Loop) handOver(j *job, b *batch) bool {
 	return true
 }
 
-// offer tells what is left of a job's offer.
+// offer publishes the remainder of a job's offer.
 func (l *Loop) offer(j *job) {
 	o := j.offer
 	e := &berthv1.ClaimedEvaluation{EvaluationId: o.evalID, Job: o.spec, Revision: l.view.Revision()}
@@ -170,30 +168,31 @@ func (l *Loop) offer(j *job) {
 	l.cfg.External.Offer(Offer{Scheduler: o.spec.GetScheduler(), Evaluation: e, Left: o.left()})
 }
 
-// noticed tells external schedulers of changes that may make room.
-func (l *Loop) noticed(c *state.Change) {
+// noteFreedCapacity records a change that may free capacity for external schedulers.
+func (l *Loop) noteFreedCapacity(c *state.Change) {
 	switch c.Table {
 	case state.TableNodes, state.TableConfig:
-		l.stirs = true
+		l.notifyExternal = true
 	case state.TableAllocs:
 		before, after := c.Allocs()
-		l.stirs = l.stirs || before.Exists() && before.HoldsGrant() && !(after.Exists() && after.HoldsGrant())
+		l.notifyExternal = l.notifyExternal || before.Exists() && before.HoldsGrant() && !(after.Exists() && after.HoldsGrant())
 	}
 }
 
-// request is something that somebody asks of the loop's goroutine about an offer.
+// request is a call from another goroutine. Exactly one of plan, reason, move, why, queue and
+// registers is set.
 type request struct {
 	namespace, job string
 	evalID         string
-	plan           *Plan                  // one of the two
-	reason         *Reason                //
-	move           *move                  // or neither, and this
-	why            *why                   // or this
-	registers      *berthv1.JobRegistered // or this
+	plan           *Plan
+	reason         *Reason
+	move           *move
+	why            *why
+	registers      *berthv1.JobRegistered
 	reply          chan error
 	outcome        *Outcome
-	result         fsm.Result // of what registers a job
-	entries        int        // on the way
+	result         fsm.Result // of a registration
+	entries        int        // in flight
 }
 
 // Plan is what an external scheduler proposes for an evaluation that it has claimed.
@@ -205,45 +204,45 @@ type Plan struct {
 	Atomic     bool
 }
 
-// Outcome is what became of a plan.
+// Outcome is the result of a plan.
 type Outcome struct {
 	Response *berthv1.SubmitPlanResponse
-	// allocs are the placements on the way, by the id of their allocation.
+	// allocs maps the allocation IDs in flight to their positions in the plan.
 	allocs map[string]int
 }
 
-// Reason is why an offer waits, as people see it.
+// Reason is a human-readable explanation of why an offer is waiting.
 type Reason struct {
 	Text     string
 	Remedies []string
 }
 
-// ErrNotOffered is that an evaluation is not, or not any more, to be placed by an
-// external scheduler.
-var ErrNotOffered = fmt.Errorf("the evaluation is not offered any more")
+// ErrNotOffered is returned for an evaluation that is not, or no longer, offered to an external
+// scheduler.
+var ErrNotOffered = fmt.Errorf("the evaluation is no longer offered")
 
-// Submit checks a plan, writes what fits of it and says what became of each part, when
-// that is durable. It may be called from any goroutine while Run runs.
+// Submit validates a plan, commits the parts that fit and returns the result of each part once it
+// is durable. It is safe for concurrent use while Run runs.
 func (l *Loop) Submit(ctx context.Context, namespace, job, evalID string, p *Plan) (*berthv1.SubmitPlanResponse, error) {
 	r := &request{namespace: namespace, job: job, evalID: evalID, plan: p}
-	if err := l.ask(ctx, r); err != nil {
+	if err := l.call(ctx, r); err != nil {
 		return nil, err
 	}
 	return r.outcome.Response, nil
 }
 
-// Explain has people told why an offer waits.
+// Explain records why an offer is waiting.
 func (l *Loop) Explain(ctx context.Context, namespace, job, evalID string, why *Reason) error {
-	return l.ask(ctx, &request{namespace: namespace, job: job, evalID: evalID, reason: why})
+	return l.call(ctx, &request{namespace: namespace, job: job, evalID: evalID, reason: why})
 }
 
-func (l *Loop) ask(ctx context.Context, r *request) error {
+func (l *Loop) call(ctx context.Context, r *request) error {
 	reply := make(chan error, 1)
 	r.reply = reply
 	select {
 	case l.requests <- r:
 	case <-l.ended:
-		return fmt.Errorf("the term is over: %w", consensus.ErrNotLeader)
+		return fmt.Errorf("leadership was lost: %w", consensus.ErrNotLeader)
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
@@ -251,39 +250,39 @@ func (l *Loop) ask(ctx context.Context, r *request) error {
 	case err := <-reply:
 		return err
 	case <-l.ended:
-		return problem.New(problem.Unavailable, "", "the leader was lost while it carried this out").
-			WithRemedy("it may be done or not: register and claim again, what is still wanted tells")
+		return problem.New(problem.Unavailable, "", "leadership was lost while the request was in progress").
+			WithRemedy("the request may have been applied: register and claim again to see what is still wanted")
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
 }
 
-// serve answers requests about jobs that nothing is on the way of.
+// serve answers requests. A request waits while its job has work or proposals in flight.
 func (l *Loop) serve(ctx context.Context, b *batch, now time.Time) {
-	if l.stirs {
-		l.stirs = false
+	if l.notifyExternal {
+		l.notifyExternal = false
 		l.cfg.External.Stirred()
 	}
 	for more := true; more; {
 		select {
 		case r := <-l.requests:
-			l.asked = append(l.asked, r)
+			l.deferred = append(l.deferred, r)
 		default:
 			more = false
 		}
 	}
-	waiting := l.asked[:0]
-	for _, r := range l.asked {
+	waiting := l.deferred[:0]
+	for _, r := range l.deferred {
 		j := l.jobs[jobKey{r.namespace, r.job}]
 		switch {
 		case r.registers != nil:
 			l.register(ctx, b, r, now)
-		case j != nil && (j.busy() || j.queued || b.has(j)) || l.flying+len(b.full) >= l.cfg.Tuning.Flying:
+		case j != nil && (j.busy() || j.queued || b.has(j)) || l.inFlight+len(b.full) >= l.cfg.Tuning.Flying:
 			waiting = append(waiting, r)
 		case r.move != nil:
 			l.migrate(l.job(r.namespace, r.job), b, r, now)
 		case r.why != nil:
-			if !l.sayWhy(j, r, now) {
+			if !l.serveWhy(j, r, now) {
 				waiting = append(waiting, r)
 			}
 		case j == nil || j.offer == nil || j.offer.evalID != r.evalID:
@@ -291,21 +290,21 @@ func (l *Loop) serve(ctx context.Context, b *batch, now time.Time) {
 		case r.reason != nil:
 			l.explain(j, b, r)
 		default:
-			l.carryOut(j, b, r, now)
+			l.executePlan(j, b, r, now)
 		}
 	}
-	clear(l.asked[len(waiting):])
-	l.asked = waiting
+	clear(l.deferred[len(waiting):])
+	l.deferred = waiting
 }
 
-// explain writes why an offer waits into its evaluation.
+// explain stores an external scheduler's explanation in the evaluation.
 func (l *Loop) explain(j *job, b *batch, r *request) {
 	o := j.offer
 	eval := &berthv1.Evaluation{Id: o.evalID, Namespace: j.key.namespace, Job: j.key.name, JobVersion: o.spec.GetVersion(),
 		Trigger: o.trigger, Status: berthv1.Evaluation_blocked, StatusReason: r.reason.Text}
 	left := map[string]bool{}
-	for _, same := range o.asks {
-		left[same.name()] = left[same.name()] || same.left > 0
+	for _, unit := range o.asks {
+		left[unit.name()] = left[unit.name()] || unit.left > 0
 	}
 	for _, g := range o.groups {
 		g = proto.CloneOf(g)
@@ -324,23 +323,22 @@ func (l *Loop) explain(j *job, b *batch, r *request) {
 	r.reply <- nil
 }
 
-// nobody is External where nobody is.
-type nobody struct{}
+// noopExternal is the External used when none is configured.
+type noopExternal struct{}
 
-func (nobody) Offer(Offer)                     {}
-func (nobody) Withdraw(string, string, string) {}
-func (nobody) Stirred()                        {}
-func (nobody) Reset()                          {}
+func (noopExternal) Offer(Offer)                     {}
+func (noopExternal) Withdraw(string, string, string) {}
+func (noopExternal) Stirred()                        {}
+func (noopExternal) Reset()                          {}
 
-// gangOf is how many instances of an offer are placed together with one of an ask: all
-// of a job that is a gang, all of a group that is; 0: it alone.
-func (o *offered) gangOf(same *identical) (n int) {
+// gangOf returns the size of the gang that an ask set belongs to, or 0 if it is not in a gang.
+func (o *offered) gangOf(unit *askSet) (n int) {
 	switch {
 	case o.spec.GetGang():
 		return o.left()
-	case same.asks[0].Group.GetGang():
+	case unit.asks[0].Group.GetGang():
 		for _, other := range o.asks {
-			if other.name() == same.name() {
+			if other.name() == unit.name() {
 				n += other.left
 			}
 		}
@@ -348,19 +346,19 @@ func (o *offered) gangOf(same *identical) (n int) {
 	return n
 }
 
-// handsOver says that asks are for the job's own scheduler to place, and keeps them for it.
-func (w *work) handsOver(same *identical) bool {
-	if !IsExternal(w.spec) || same.problem != nil {
+// handsOver sets asks aside for the job's external scheduler, and reports whether it did.
+func (w *work) handsOver(unit *askSet) bool {
+	if !IsExternal(w.spec) || unit.problem != nil {
 		return false
 	}
-	w.handed, w.asks = append(w.handed, same), w.asks[1:]
+	w.handed, w.asks = append(w.handed, unit), w.asks[1:]
 	return true
 }
 
-// noticedJob withdraws what was offered of a job that is gone.
-func (l *Loop) noticedJob(before, after *berthv1.Job) {
+// withdrawDeleted withdraws the offer of a deleted job.
+func (l *Loop) withdrawDeleted(before, after *berthv1.Job) {
 	if j := l.jobs[jobKey{before.GetNamespace(), before.GetName()}]; after == nil && j != nil && j.offer != nil {
-		l.cfg.External.Withdraw(j.key.namespace, j.key.name, "the job is gone")
+		l.cfg.External.Withdraw(j.key.namespace, j.key.name, "the job was deleted")
 		j.offer = nil
 	}
 }

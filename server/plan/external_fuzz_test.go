@@ -10,9 +10,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// FuzzExternalPlan: whatever plan an external scheduler makes up, each part of it is
-// answered, the log has nothing to refuse, the state is sound, and Berth's own jobs are
-// placed as before.
+// FuzzExternalPlan checks that every part of an arbitrary plan is answered, that the FSM refuses
+// nothing, that the state stays consistent and that built-in placement is unaffected.
 func FuzzExternalPlan(f *testing.F) {
 	exact := at(2, "n1")
 	exact.Assignment = &berthv1.Assignment{Tasks: []*berthv1.TaskGrant{{Task: "main", Cells: []*berthv1.CellGrant{{CpuMilli: 500, MemoryMib: 64}}}}}
@@ -32,10 +31,10 @@ func FuzzExternalPlan(f *testing.F) {
 		if proto.Unmarshal(data, q) != nil || len(q.GetPlacements())+len(q.GetStops()) > 50 {
 			return
 		}
-		outside(t, func(c *cluster, b *board) {
+		withExternal(t, func(c *cluster, b *board) {
 			c.node("n1", 4000, 4000)
 			c.node("n2", 4000, 4000, func(n *berthv1.Node) { n.Drivers = nil })
-			c.register(newJob("web", 3, 500, mine(func(j *berthv1.Job) {
+			c.register(newJob("web", 3, 500, external(func(j *berthv1.Job) {
 				second := proto.CloneOf(j.Groups[0])
 				second.Name, second.Gang, second.Count = "h", true, proto.Uint32(2)
 				j.Groups = append(j.Groups, second)
@@ -54,10 +53,10 @@ func FuzzExternalPlan(f *testing.F) {
 			c.register(newJob("own", 1, 500))
 			c.settle(100 * time.Millisecond) // audits the state
 			if c.refused > 0 || c.loop.Stats().Refused > 0 {
-				t.Fatal("the log had to refuse something")
+				t.Fatal("the FSM refused a placement")
 			}
 			if n := len(c.allocs("web")); n > 5 {
-				t.Fatalf("%d allocations of 5:\n%s", n, c.words("web"))
+				t.Fatalf("%d allocations of 5:\n%s", n, c.describe("web"))
 			}
 			c.wantRunning("own", 1)
 		})

@@ -10,30 +10,31 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// carrier carries out one plan.
-type carrier struct {
+// planExecutor executes one plan of an external scheduler.
+type planExecutor struct {
 	l   *Loop
 	j   *job
 	o   *offered
 	r   *request
 	out *berthv1.SubmitPlanResponse
-	// forGroup is the group that allocations give way to: the first that lacks something.
+	// forGroup is the group that preemptions are attributed to: the first with unplaced instances.
 	forGroup string
 }
 
-// trial is a placement that the fleet has, and nobody has proposed yet.
-type trial struct {
-	at    int // in the plan
-	same  *identical
+// tentative is a placement that is in the fleet but has not been proposed.
+type tentative struct {
+	at    int // position in the plan
+	unit  *askSet
 	ask   Ask
 	index uint32
 	p     scheduler.Placement
 }
 
-// carryOut checks a plan, proposes what fits of it, and answers when that has landed.
-func (l *Loop) carryOut(j *job, b *batch, r *request, now time.Time) {
+// executePlan validates a plan and proposes the parts that fit. The request is answered when they
+// have committed.
+func (l *Loop) executePlan(j *job, b *batch, r *request, now time.Time) {
 	o := j.offer
-	c := &carrier{l: l, j: j, o: o, r: r, out: &berthv1.SubmitPlanResponse{}, forGroup: o.asks[0].name()}
+	c := &planExecutor{l: l, j: j, o: o, r: r, out: &berthv1.SubmitPlanResponse{}, forGroup: o.asks[0].name()}
 	r.outcome = &Outcome{Response: c.out, allocs: map[string]int{}}
 	for range r.plan.Placements {
 		c.out.Placements = append(c.out.Placements, &berthv1.PlacementResult{})
@@ -42,7 +43,7 @@ func (l *Loop) carryOut(j *job, b *batch, r *request, now time.Time) {
 	first := len(b.full)
 	w := &work{spec: o.spec, result: Result{Groups: o.groups}, outcomes: map[string]*berthv1.GroupOutcome{}, evalID: o.evalID, trigger: o.trigger, evals: j.evals}
 	if stored := l.view.Job(j.key.namespace, j.key.name); stored != nil {
-		w.result.Status = Status{stored.GetStatus(), stored.GetStatusReason()}
+		w.result.Status = Status{Status: stored.GetStatus(), Reason: stored.GetStatusReason()}
 	}
 	for _, g := range o.groups {
 		w.outcomes[g.GetGroup()] = g
@@ -51,7 +52,7 @@ func (l *Loop) carryOut(j *job, b *batch, r *request, now time.Time) {
 	c.placements(b)
 	c.stops(b)
 	if !w.did {
-		j.evals, j.work = w.evals, nil // nothing is done
+		j.evals, j.work = w.evals, nil // nothing to propose
 		c.finish()
 		r.reply <- nil
 		return
@@ -73,25 +74,25 @@ func (l *Loop) carryOut(j *job, b *batch, r *request, now time.Time) {
 	}
 }
 
-// finish says what is left.
-func (c *carrier) finish() {
+// finish adds the remaining instances to the response.
+func (c *planExecutor) finish() {
 	c.out.Done = c.o.left() == 0
 	c.out.Wanted, c.out.More = c.o.wanted()
 }
 
-func (c *carrier) conflict(at int, x *berthv1.PlanConflict) {
+func (c *planExecutor) conflict(at int, x *berthv1.PlanConflict) {
 	c.out.Placements[at].Result = &berthv1.PlacementResult_Conflict{Conflict: x}
 }
 
-// placements places what must be placed together, one set after the other.
-func (c *carrier) placements(b *batch) {
+// placements processes the plan's placements, one atomic set at a time.
+func (c *planExecutor) placements(b *batch) {
 	sets, order := map[string][]int{}, []string{}
 	for at, p := range c.r.plan.Placements {
 		key := ""
-		switch same, _ := c.o.find(p); {
+		switch unit, _ := c.o.find(p); {
 		case c.r.plan.Atomic || c.o.spec.GetGang():
 			key = "all"
-		case same != nil && c.o.gangOf(same) > 0:
+		case unit != nil && c.o.gangOf(unit) > 0:
 			key = "group " + p.GetGroup()
 		default:
 			c.settle(b, c.try([]int{at}), false)
@@ -110,61 +111,61 @@ func (c *carrier) placements(b *batch) {
 	}
 }
 
-// together tries a set of placements that are done all or not at all.
-func (c *carrier) together(set []int) []trial {
+// together tries an atomic set of placements. It returns nil unless all of them fit.
+func (c *planExecutor) together(set []int) []tentative {
 	done := c.try(set)
 	missing := 0
 	if len(done) == len(set) {
-		in := map[*identical]bool{}
+		in := map[*askSet]bool{}
 		for _, t := range done {
-			if gang := c.o.gangOf(t.same); !in[t.same] && gang > c.placedOf(t.same, done) {
+			if gang := c.o.gangOf(t.unit); !in[t.unit] && gang > c.placedOf(t.unit, done) {
 				missing = gang
 			}
-			in[t.same] = true
+			in[t.unit] = true
 		}
 		if missing == 0 {
 			return done
 		}
 	}
 	for _, t := range done {
-		c.l.fleet.Undo(t.same.group, t.p)
+		c.l.fleet.Undo(t.unit.group, t.p)
 		if missing > 0 {
 			c.conflict(t.at, conflict(berthv1.PlanConflict_together, problem.Conflict, "placements",
-				"%d of a gang of %d are in the plan", len(done), missing))
+				"the plan has %d instances of a gang of %d", len(done), missing))
 			continue
 		}
-		c.conflict(t.at, conflict(berthv1.PlanConflict_together, problem.Conflict, "placements", "another placement that goes with it is in conflict"))
+		c.conflict(t.at, conflict(berthv1.PlanConflict_together, problem.Conflict, "placements", "another placement of the same atomic set has a conflict"))
 	}
 	return nil
 }
 
-// placedOf counts the trials that belong to the gang of an ask.
-func (c *carrier) placedOf(same *identical, done []trial) (n int) {
+// placedOf counts the tentative placements that belong to an ask set's gang.
+func (c *planExecutor) placedOf(unit *askSet, done []tentative) (n int) {
 	for _, t := range done {
-		if c.o.spec.GetGang() || t.same.name() == same.name() {
+		if c.o.spec.GetGang() || t.unit.name() == unit.name() {
 			n++
 		}
 	}
 	return n
 }
 
-// try places what it can of a set in the fleet; the rest is in conflict.
-func (c *carrier) try(set []int) (done []trial) {
+// try adds a set of placements to the fleet, and records a conflict for each that does not fit.
+func (c *planExecutor) try(set []int) (done []tentative) {
 	for _, at := range set {
 		p := c.r.plan.Placements[at]
-		same, i := c.o.find(p)
+		unit, i := c.o.find(p)
 		twice := false
 		for _, t := range done {
-			twice = twice || t.same == same && t.index == p.GetIndex() && t.ask.Node == same.asks[i].Node // same is not nil then
+			twice = twice || t.unit == unit && t.index == p.GetIndex() && t.ask.Node == unit.asks[i].Node // unit is not nil if it matches
 		}
 		var x *berthv1.PlanConflict
 		switch {
-		case same == nil || twice:
-			x = conflict(berthv1.PlanConflict_not_wanted, problem.Conflict, "placements", "%s[%d] is not wanted (any more)", p.GetGroup(), p.GetIndex())
-		case same.problem != nil:
-			x = conflict(berthv1.PlanConflict_not_allowed, problem.Conflict, "placements", "%s", same.problem)
+		case unit == nil || twice:
+			x = conflict(berthv1.PlanConflict_not_wanted, problem.Conflict, "placements", "%s[%d] is not wanted, or is already placed", p.GetGroup(), p.GetIndex())
+		case unit.problem != nil:
+			x = conflict(berthv1.PlanConflict_not_allowed, problem.Conflict, "placements", "%s", unit.problem)
 		case c.l.paused:
-			x = conflict(berthv1.PlanConflict_paused, problem.Conflict, "placements", "the scheduler is paused, and nothing is placed")
+			x = conflict(berthv1.PlanConflict_paused, problem.Conflict, "placements", "the scheduler is paused")
 		case c.r.plan.Revision > c.l.view.Revision():
 			x = conflict(berthv1.PlanConflict_stale_revision, problem.Conflict, "revision", "the state is at revision %d: a snapshot was restored", c.l.view.Revision())
 		}
@@ -172,42 +173,42 @@ func (c *carrier) try(set []int) (done []trial) {
 			c.conflict(at, x)
 			continue
 		}
-		placed, x := c.place(same, same.asks[i], p)
+		placed, x := c.place(unit, unit.asks[i], p)
 		if x != nil {
 			c.conflict(at, x)
 			continue
 		}
-		done = append(done, trial{at: at, same: same, ask: same.asks[i], index: p.GetIndex(), p: placed})
+		done = append(done, tentative{at: at, unit: unit, ask: unit.asks[i], index: p.GetIndex(), p: placed})
 	}
 	return done
 }
 
-// place finds the place of one instance: as it is given, or by Berth's own choice of
-// what is left open.
-func (c *carrier) place(same *identical, ask Ask, p *berthv1.PlannedInstance) (scheduler.Placement, *berthv1.PlanConflict) {
+// place places one instance. The built-in scheduler chooses the node and the grant if the plan
+// omits them.
+func (c *planExecutor) place(unit *askSet, ask Ask, p *berthv1.PlannedInstance) (scheduler.Placement, *berthv1.PlanConflict) {
 	f := c.l.fleet
 	switch {
 	case p.GetNodeId() == "" && p.GetAssignment() != nil:
-		return scheduler.Placement{}, conflict(berthv1.PlanConflict_wrong_grant, problem.Invalid, "node_id", "a grant is given, and no node")
+		return scheduler.Placement{}, conflict(berthv1.PlanConflict_wrong_grant, problem.Invalid, "node_id", "node_id is required with an assignment")
 	case p.GetNodeId() != "" && p.GetAssignment() != nil:
-		placed, err := f.PlaceExact(same.group, p.GetNodeId(), p.GetAssignment())
+		placed, err := f.PlaceExact(unit.group, p.GetNodeId(), p.GetAssignment())
 		if err != nil {
 			return placed, c.misfit(err, p)
 		}
 		return placed, nil
 	}
-	one := &scheduler.Ask{Group: same.group, Count: 1, Penalised: same.penalised}
+	one := &scheduler.Ask{Group: unit.group, Count: 1, Penalised: unit.penalised}
 	switch {
 	case p.GetNodeId() != "":
-		if err := f.CheckNode(same.group, p.GetNodeId()); err != nil {
+		if err := f.CheckNode(unit.group, p.GetNodeId()); err != nil {
 			return scheduler.Placement{}, c.misfit(err, p)
 		}
 		one.Nodes = []string{p.GetNodeId()}
 	case ask.Node != "":
 		one.Nodes = []string{ask.Node}
 	}
-	if same.group.Gang { // one at a time: together sees to it that all are
-		alone := *same.group
+	if unit.group.Gang { // placed singly; together checks that the gang is complete
+		alone := *unit.group
 		alone.Gang = false
 		one.Group = &alone
 	}
@@ -218,7 +219,7 @@ func (c *carrier) place(same *identical, ask Ask, p *berthv1.PlannedInstance) (s
 		return scheduler.Placement{}, x
 	}
 	if len(placed) == 0 {
-		x := conflict(berthv1.PlanConflict_no_room, problem.Conflict, "placements", "there is no room for %s[%d]", p.GetGroup(), p.GetIndex())
+		x := conflict(berthv1.PlanConflict_no_room, problem.Conflict, "placements", "not enough free capacity for %s[%d]", p.GetGroup(), p.GetIndex())
 		x.Explanation = unplaced[0].Explanation
 		for _, miss := range x.Explanation.GetNearest() {
 			for _, s := range miss.GetShortfalls() {
@@ -230,17 +231,17 @@ func (c *carrier) place(same *identical, ask Ask, p *berthv1.PlannedInstance) (s
 	return placed[0], nil
 }
 
-// settle proposes what was tried.
-func (c *carrier) settle(b *batch, done []trial, together bool) {
-	begun := 0
+// settle proposes tentative placements.
+func (c *planExecutor) settle(b *batch, done []tentative, together bool) {
+	started := 0
 	if together {
-		begun = b.begin()
+		started = b.begin()
 	}
 	for _, t := range done {
-		// Earlier ones of the set may have divided the asks.
+		// Earlier placements may have split the asks.
 		p := c.r.plan.Placements[t.at]
-		same, i := c.o.find(p)
-		id := c.l.propose(c.j, b, same.pull(i, t.index), t.p).String()
+		unit, i := c.o.find(p)
+		id := c.l.propose(c.j, b, unit.pull(i, t.index), t.p).String()
 		c.r.outcome.allocs[id] = t.at
 		c.out.Placements[t.at].Result = &berthv1.PlacementResult_Committed{Committed: &berthv1.CommittedPlacement{
 			AllocId: id, NodeId: t.p.NodeID, NodeName: t.p.NodeName, Assignment: t.p.Assignment}}
@@ -249,17 +250,17 @@ func (c *carrier) settle(b *batch, done []trial, together bool) {
 		}
 	}
 	if together && len(done) > 0 {
-		b.together(begun)
+		b.together(started)
 	}
-	c.o.asks = slices.DeleteFunc(c.o.asks, func(same *identical) bool { return same.left == 0 })
+	c.o.asks = slices.DeleteFunc(c.o.asks, func(unit *askSet) bool { return unit.left == 0 })
 }
 
 func conflict(reason berthv1.PlanConflict_Reason, kind problem.Kind, field, format string, args ...any) *berthv1.PlanConflict {
 	return &berthv1.PlanConflict{Reason: reason, Problem: problem.New(kind, field, format, args...).Proto()}
 }
 
-// misfit makes a conflict of what the scheduler says.
-func (c *carrier) misfit(err error, p *berthv1.PlannedInstance) *berthv1.PlanConflict {
+// misfit converts a scheduler error into a conflict.
+func (c *planExecutor) misfit(err error, p *berthv1.PlannedInstance) *berthv1.PlanConflict {
 	reasons := map[scheduler.Why]berthv1.PlanConflict_Reason{
 		scheduler.NodeGone: berthv1.PlanConflict_node_gone, scheduler.NotAllowed: berthv1.PlanConflict_not_allowed,
 		scheduler.WrongGrant: berthv1.PlanConflict_wrong_grant, scheduler.Held: berthv1.PlanConflict_held,
@@ -271,7 +272,7 @@ func (c *carrier) misfit(err error, p *berthv1.PlannedInstance) *berthv1.PlanCon
 		x.Reason = reasons[m.Why]
 		switch m.Why {
 		case scheduler.OverQuota:
-			return x // a newer picture of the node says nothing else
+			return x // a newer revision of the node would not help
 		case scheduler.Held:
 			x.HeldBy = c.holders(p)
 		}
@@ -279,9 +280,8 @@ func (c *carrier) misfit(err error, p *berthv1.PlannedInstance) *berthv1.PlanCon
 	return c.stale(x, p)
 }
 
-// stale turns a conflict on a node that has changed since the plan's picture into one
-// that says so.
-func (c *carrier) stale(x *berthv1.PlanConflict, p *berthv1.PlannedInstance) *berthv1.PlanConflict {
+// stale marks a conflict as stale if its node has changed since the plan's revision.
+func (c *planExecutor) stale(x *berthv1.PlanConflict, p *berthv1.PlannedInstance) *berthv1.PlanConflict {
 	n := c.l.nodes[p.GetNodeId()]
 	if c.r.plan.Revision > 0 && n.GetModifyRevision() > c.r.plan.Revision {
 		x.Reason = berthv1.PlanConflict_stale_revision
@@ -289,13 +289,13 @@ func (c *carrier) stale(x *berthv1.PlanConflict, p *berthv1.PlannedInstance) *be
 	return x
 }
 
-// maxHolders bounds who is named.
+// maxHolders limits the allocations that a conflict names.
 const maxHolders = 16
 
-// holders are the allocations on a node that hold a CPU, device or port of a grant, or,
-// where none does, anything in its cells.
-func (c *carrier) holders(p *berthv1.PlannedInstance) (ids []string) {
-	var wanted topologyOf
+// holders returns the allocations that hold a CPU, device or port of the requested grant. If there
+// are none, it returns those in the grant's NUMA cells.
+func (c *planExecutor) holders(p *berthv1.PlannedInstance) (ids []string) {
+	var wanted parsedGrant
 	if wanted.take(p.GetAssignment()) != nil {
 		return nil
 	}
@@ -304,7 +304,7 @@ func (c *carrier) holders(p *berthv1.PlannedInstance) (ids []string) {
 		if !a.HoldsGrant() || a.GetId() == "" {
 			continue
 		}
-		var held topologyOf
+		var held parsedGrant
 		if held.take(a.GetAssignment()) != nil {
 			continue
 		}
@@ -321,9 +321,8 @@ func (c *carrier) holders(p *berthv1.PlannedInstance) (ids []string) {
 	return ids
 }
 
-// landed takes in what became of an entry of a plan; with its last one the plan is
-// answered.
-func (r *request) landed(f *flight) {
+// completed records the result of one of a request's entries, and answers the request after the last.
+func (r *request) completed(f *proposal) {
 	r.entries--
 	if f.err != nil {
 		r.answer(f.err)
@@ -347,7 +346,7 @@ func (r *request) landed(f *flight) {
 	}
 }
 
-// answer answers once.
+// answer replies to the request. Later calls do nothing.
 func (r *request) answer(err error) {
 	if r.reply != nil {
 		r.reply <- err

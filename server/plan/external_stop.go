@@ -7,38 +7,39 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/plan/internal/reconcile"
 	"github.com/berthd/berth/topology"
 )
 
-// stops tells allocations to make room, where they may be: what a wanted instance is to
-// replace anyway, or what has a lower priority.
-func (c *carrier) stops(b *batch) {
+// stops processes the plan's stops. An allocation may be stopped if the job replaces it anyway, or
+// if it has a lower priority.
+func (c *planExecutor) stops(b *batch) {
 	for _, id := range c.r.plan.Stops {
 		result := &berthv1.StopResult{AllocId: id}
 		c.out.Stops = append(c.out.Stops, result)
 		a := c.l.view.Alloc(id)
 		switch {
 		case a == nil || a.Ended() || slices.Contains(c.r.plan.Stops[:len(c.out.Stops)-1], id):
-			result.Conflict = conflict(berthv1.PlanConflict_not_wanted, problem.Conflict, "stops", "allocation %q is over, or was never there, or is in the plan twice", id)
-		case !a.Wanted(): // it is told already
+			result.Conflict = conflict(berthv1.PlanConflict_not_wanted, problem.Conflict, "stops", "allocation %q has exited, does not exist or is listed twice", id)
+		case !a.Wanted(): // already stopping
 		case c.breaksGang(a):
 			result.Conflict = conflict(berthv1.PlanConflict_together, problem.Conflict, "stops",
-				"%s is one of a gang, and not all of that are in the plan: name all or none", a.Name())
+				"%s belongs to a gang: stop all of its allocations or none", a.Name())
 		case c.o.replaces(id):
-			b.change(c.j, &berthv1.AllocChange{AllocId: id, Desired: berthv1.Alloc_stop.Enum(), DesiredReason: updated(c.o.spec)})
+			b.change(c.j, &berthv1.AllocChange{AllocId: id, Desired: berthv1.Alloc_stop.Enum(), DesiredReason: reconcile.UpdatedReason(c.o.spec)})
 		default:
 			if result.Conflict = c.preemptable(a); result.Conflict == nil {
 				by := c.j.key.namespace + "/" + c.j.key.name + "/" + c.forGroup
 				b.change(c.j, &berthv1.AllocChange{AllocId: id, Desired: berthv1.Alloc_evict.Enum(), PreemptedBy: by,
-					DesiredReason: fmt.Sprintf(reasonPreempted+", as scheduler %s has decided", by, c.o.spec.GetPriority(), c.r.plan.Scheduler)})
+					DesiredReason: fmt.Sprintf(reasonPreempted+", at the request of scheduler %s", by, c.o.spec.GetPriority(), c.r.plan.Scheduler)})
 			}
 		}
 	}
 }
 
-// breaksGang says that an allocation belongs to a gang of which the plan leaves some.
-func (c *carrier) breaksGang(a *berthv1.Alloc) bool {
-	if c.l.crowd.holder(a).Gang == "" {
+// breaksGang reports whether the plan stops only part of an allocation's gang.
+func (c *planExecutor) breaksGang(a *berthv1.Alloc) bool {
+	if c.l.occupancy.holder(a).Gang == "" {
 		return false
 	}
 	job := c.l.view.Job(a.GetNamespace(), a.GetJob())
@@ -51,10 +52,10 @@ func (c *carrier) breaksGang(a *berthv1.Alloc) bool {
 	return false
 }
 
-// replaces says that an allocation is to be stopped anyway, when another is placed.
+// replaces reports whether an offered instance replaces the allocation.
 func (o *offered) replaces(id string) bool {
-	for _, same := range o.asks {
-		for _, a := range same.asks {
+	for _, unit := range o.asks {
+		for _, a := range unit.asks {
 			if a.Replaces && a.Previous.GetId() == id {
 				return true
 			}
@@ -63,39 +64,39 @@ func (o *offered) replaces(id string) bool {
 	return false
 }
 
-// preemptable says why an allocation need not give way to the job; nil: it must.
-func (c *carrier) preemptable(a *berthv1.Alloc) *berthv1.PlanConflict {
-	victim, spec := c.l.crowd.holder(a), c.o.spec
+// preemptable returns why the job may not preempt an allocation, or nil.
+func (c *planExecutor) preemptable(a *berthv1.Alloc) *berthv1.PlanConflict {
+	victim, spec := c.l.occupancy.holder(a), c.o.spec
 	no := func(format string, args ...any) *berthv1.PlanConflict {
 		return conflict(berthv1.PlanConflict_not_preemptable, problem.Conflict, "stops", format, args...)
 	}
 	switch {
 	case spec.Preempt != nil && !spec.GetPreempt():
-		return no("job %q takes nobody's place", spec.GetName())
+		return no("job %q sets preempt = false", spec.GetName())
 	case c.l.view.SchedulerConfig().GetNoPreemption():
-		return no("nothing gives way to anything: the scheduler's configuration says so")
+		return no("preemption is disabled in the scheduler configuration")
 	case c.l.paused:
 		return conflict(berthv1.PlanConflict_paused, problem.Conflict, "stops", "the scheduler is paused")
-	case victim.Ending: // another job's doing, on its way into the log
+	case victim.Ending: // another job's stop is in flight
 		return nil
 	case victim.Priority >= spec.GetPriority():
-		return no("%s has priority %d, and gives way only to a higher one", a.Name(), victim.Priority)
+		return no("%s has priority %d, and only a higher priority can preempt it", a.Name(), victim.Priority)
 	case victim.Fixed:
-		return no("the disruption budget of %s allows for none", a.Name())
-	case victim.Bounded && victim.Up && c.l.crowd.budget(scheduler.GroupKey{Namespace: a.GetNamespace(), Job: a.GetJob(), Group: a.GetGroup()}) <= 0:
-		return no("%s has as many instances missing as its disruption budget allows", a.Name())
+		return no("the disruption budget of %s allows no disruption", a.Name())
+	case victim.Bounded && victim.Up && c.l.occupancy.budget(scheduler.GroupKey{Namespace: a.GetNamespace(), Job: a.GetJob(), Group: a.GetGroup()}) <= 0:
+		return no("%s has exhausted its disruption budget", a.Name())
 	}
 	return nil
 }
 
-// holding is what an assignment holds.
-type topologyOf struct{ grant topology.Grant }
+// parsedGrant is a parsed assignment.
+type parsedGrant struct{ grant topology.Grant }
 
-func (t *topologyOf) take(a *berthv1.Assignment) error { return scheduler.GrantInto(&t.grant, a) }
+func (t *parsedGrant) take(a *berthv1.Assignment) error { return scheduler.GrantInto(&t.grant, a) }
 
-// meets says whether two grants want the same CPU, device or port, or else lie in a
-// common cell.
-func (t *topologyOf) meets(o *topologyOf) (exactly, cell bool) {
+// meets reports whether two grants conflict on a CPU, device, port or volume, and whether they
+// share a NUMA cell.
+func (t *parsedGrant) meets(o *parsedGrant) (exactly, cell bool) {
 	for i := range t.grant.Cells {
 		for k := range o.grant.Cells {
 			if a, b := &t.grant.Cells[i], &o.grant.Cells[k]; a.Cell == b.Cell {

@@ -18,7 +18,7 @@ import (
 	"github.com/berthd/berth/server/consensus"
 )
 
-// board is External: it keeps the newest offer of each job.
+// board is an External that keeps the newest offer of each job.
 type board struct {
 	mu        sync.Mutex
 	offers    map[string]Offer
@@ -49,13 +49,13 @@ func (b *board) offer(t testing.TB, job string) Offer {
 	defer b.mu.Unlock()
 	o, ok := b.offers[job]
 	if !ok {
-		t.Fatalf("nothing is offered of %s (withdrawn: %q)", job, b.withdrawn[job])
+		t.Fatalf("no offer for %s (withdrawn: %q)", job, b.withdrawn[job])
 	}
 	return o
 }
 
-// outside runs a loop with a board.
-func outside(t *testing.T, test func(c *cluster, b *board)) {
+// withExternal runs a loop with a board.
+func withExternal(t *testing.T, test func(c *cluster, b *board)) {
 	synctest.Test(t, func(t *testing.T) {
 		c, b := newCluster(t), &board{offers: map[string]Offer{}, withdrawn: map[string]string{}}
 		ctx, cancel := context.WithCancel(context.Background())
@@ -73,7 +73,7 @@ func outside(t *testing.T, test func(c *cluster, b *board)) {
 	})
 }
 
-func mine(amend ...func(*berthv1.Job)) func(*berthv1.Job) {
+func external(amend ...func(*berthv1.Job)) func(*berthv1.Job) {
 	return func(j *berthv1.Job) {
 		j.Scheduler = "mine"
 		for _, a := range amend {
@@ -99,8 +99,8 @@ func at(index uint32, node string) *berthv1.PlannedInstance {
 	return p
 }
 
-// words of what became of a plan: the nodes, or the reasons.
-func became(r *berthv1.SubmitPlanResponse) string {
+// formatResults formats a plan's results as node names and conflict reasons.
+func formatResults(r *berthv1.SubmitPlanResponse) string {
 	var out []string
 	for _, p := range r.GetPlacements() {
 		if x := p.GetConflict(); x != nil {
@@ -122,18 +122,18 @@ func became(r *berthv1.SubmitPlanResponse) string {
 	return fmt.Sprint(out)
 }
 
-func (c *cluster) wantBecame(r *berthv1.SubmitPlanResponse, want string) {
+func (c *cluster) wantResults(r *berthv1.SubmitPlanResponse, want string) {
 	c.t.Helper()
-	if got := became(r); got != want {
+	if got := formatResults(r); got != want {
 		c.t.Fatalf("%s, want %s: %v", got, want, r)
 	}
 }
 
 func TestExternalJobIsOfferedAndPlaced(t *testing.T) {
-	outside(t, func(c *cluster, b *board) {
+	withExternal(t, func(c *cluster, b *board) {
 		c.node("n1", 4000, 4000)
 		c.node("n2", 4000, 4000)
-		eval := c.register(newJob("web", 3, 500, mine()))
+		eval := c.register(newJob("web", 3, 500, external()))
 		c.settle(time.Second)
 		c.wantRunning("web", 0)
 		c.wantEval(eval, berthv1.Evaluation_pending)
@@ -142,7 +142,7 @@ func TestExternalJobIsOfferedAndPlaced(t *testing.T) {
 		if o.Scheduler != "mine" || o.Left != 3 || len(w) != 1 || w[0].GetCount() != 3 || o.Evaluation.GetEvaluationId() != eval {
 			t.Fatalf("offered %v", o)
 		}
-		c.wantBecame(c.submit(b, "web", &Plan{Scheduler: "mine", Placements: []*berthv1.PlannedInstance{at(1, "n2")}}), "[n2]")
+		c.wantResults(c.submit(b, "web", &Plan{Scheduler: "mine", Placements: []*berthv1.PlannedInstance{at(1, "n2")}}), "[n2]")
 		if o := b.offer(t, "web"); o.Left != 2 || len(o.Evaluation.GetWanted()) != 2 {
 			t.Fatalf("left %v", o)
 		}
@@ -169,10 +169,10 @@ func TestExternalJobIsOfferedAndPlaced(t *testing.T) {
 }
 
 func TestExternalJobIsStillReconciled(t *testing.T) {
-	outside(t, func(c *cluster, b *board) {
+	withExternal(t, func(c *cluster, b *board) {
 		c.node("n1", 4000, 4000)
 		c.node("n2", 4000, 4000)
-		c.register(newJob("web", 2, 500, mine()))
+		c.register(newJob("web", 2, 500, external()))
 		c.settle(time.Second)
 		c.submit(b, "web", &Plan{Placements: []*berthv1.PlannedInstance{at(0, "n1"), at(1, "n2")}})
 		c.settle(time.Second)
@@ -182,11 +182,11 @@ func TestExternalJobIsStillReconciled(t *testing.T) {
 		if w := o.Evaluation.GetWanted(); len(w) != 1 || w[0].GetIndex() != 1 || w[0].GetReason() != berthv1.WantedInstances_replacement || w[0].GetPreviousNodeId() != nodeID("n2") {
 			t.Fatal(w)
 		}
-		c.wantBecame(c.submit(b, "web", &Plan{Placements: []*berthv1.PlannedInstance{at(1, "n2")}}), "[node_gone]")
-		c.wantBecame(c.submit(b, "web", &Plan{Placements: []*berthv1.PlannedInstance{at(1, "n1")}}), "[n1 done]")
+		c.wantResults(c.submit(b, "web", &Plan{Placements: []*berthv1.PlannedInstance{at(1, "n2")}}), "[node_gone]")
+		c.wantResults(c.submit(b, "web", &Plan{Placements: []*berthv1.PlannedInstance{at(1, "n1")}}), "[n1 done]")
 		c.settle(time.Second)
 		c.wantRunning("web", 2)
-		c.register(newJob("web", 1, 600, mine())) // a stop, and an update
+		c.register(newJob("web", 1, 600, external())) // one stop and one update
 		c.settle(time.Second)
 		if w := b.offer(t, "web").Evaluation.GetWanted(); len(w) != 1 || w[0].GetReason() != berthv1.WantedInstances_update {
 			t.Fatal(w)
@@ -196,63 +196,63 @@ func TestExternalJobIsStillReconciled(t *testing.T) {
 		c.settle(time.Second)
 		c.wantRunning("web", 1)
 		if a := c.allocs("web"); !a[len(a)-1].Wanted() && !a[1].Wanted() {
-			t.Errorf("\n%s", c.words("web"))
+			t.Errorf("\n%s", c.describe("web"))
 		}
-		c.register(newJob("web", 2, 600)) // from now on Berth's
+		c.register(newJob("web", 2, 600)) // switches to the built-in scheduler
 		c.settle(time.Second)
 		c.wantRunning("web", 2)
-		c.register(newJob("db", 1, 600, mine()))
+		c.register(newJob("db", 1, 600, external()))
 		c.settle(time.Second)
 		b.offer(t, "db")
 		c.stop("db", true)
 		c.settle(time.Second)
 		if _, ok := b.offers["db"]; ok {
-			t.Error("a job that is gone is still offered")
+			t.Error("a deleted job is still offered")
 		}
 	})
 }
 
 func TestExternalConflicts(t *testing.T) {
-	outside(t, func(c *cluster, b *board) {
+	withExternal(t, func(c *cluster, b *board) {
 		c.node("n1", 4000, 4000)
 		c.node("n2", 4000, 4000, func(n *berthv1.Node) { n.Drivers = nil })
 		pinned := func(j *berthv1.Job) { j.Groups[0].Tasks[0].Resources = &berthv1.Resources{Cores: 3, MemoryMib: 64} }
-		c.register(newJob("a", 1, 0, mine(pinned)))
-		c.register(newJob("b", 1, 0, mine(pinned)))
+		c.register(newJob("a", 1, 0, external(pinned)))
+		c.register(newJob("b", 1, 0, external(pinned)))
 		c.settle(time.Second)
 		grant := at(0, "n1")
 		grant.Assignment = &berthv1.Assignment{Tasks: []*berthv1.TaskGrant{{Task: "main", Cells: []*berthv1.CellGrant{{Cpus: "0-2", MemoryMib: 64}}}}}
 		one := func(p *berthv1.PlannedInstance) *Plan { return &Plan{Placements: []*berthv1.PlannedInstance{p}} }
-		c.wantBecame(c.submit(b, "a", one(grant)), "[n1 done]")
+		c.wantResults(c.submit(b, "a", one(grant)), "[n1 done]")
 		r := c.submit(b, "b", one(grant))
-		c.wantBecame(r, "[held]")
+		c.wantResults(r, "[held]")
 		if held := r.GetPlacements()[0].GetConflict().GetHeldBy(); len(held) != 1 || held[0] != c.allocs("a")[0].GetId() {
 			t.Error(r)
 		}
-		c.wantBecame(c.submit(b, "b", one(at(0, "n1"))), "[no_room]")
-		c.wantBecame(c.submit(b, "b", one(at(0, ""))), "[no_room]")
-		c.wantBecame(c.submit(b, "b", one(at(0, "n2"))), "[not_allowed]")
-		c.wantBecame(c.submit(b, "b", one(at(0, "n3"))), "[node_gone]")
-		c.wantBecame(c.submit(b, "b", one(at(9, "n1"))), "[not_wanted]")
+		c.wantResults(c.submit(b, "b", one(at(0, "n1"))), "[no_room]")
+		c.wantResults(c.submit(b, "b", one(at(0, ""))), "[no_room]")
+		c.wantResults(c.submit(b, "b", one(at(0, "n2"))), "[not_allowed]")
+		c.wantResults(c.submit(b, "b", one(at(0, "n3"))), "[node_gone]")
+		c.wantResults(c.submit(b, "b", one(at(9, "n1"))), "[not_wanted]")
 		wrong := proto.CloneOf(grant)
 		wrong.Assignment.Tasks[0].Cells[0].Cpus = "0-3"
-		c.wantBecame(c.submit(b, "b", one(wrong)), "[wrong_grant]")
+		c.wantResults(c.submit(b, "b", one(wrong)), "[wrong_grant]")
 		wrong.NodeId = ""
-		c.wantBecame(c.submit(b, "b", one(wrong)), "[wrong_grant]")
-		c.wantBecame(c.submit(b, "b", &Plan{Revision: 1 << 40, Placements: []*berthv1.PlannedInstance{at(0, "n1")}}), "[stale_revision]")
-		c.wantBecame(c.submit(b, "b", &Plan{Revision: 1, Placements: []*berthv1.PlannedInstance{grant}}), "[stale_revision]")
+		c.wantResults(c.submit(b, "b", one(wrong)), "[wrong_grant]")
+		c.wantResults(c.submit(b, "b", &Plan{Revision: 1 << 40, Placements: []*berthv1.PlannedInstance{at(0, "n1")}}), "[stale_revision]")
+		c.wantResults(c.submit(b, "b", &Plan{Revision: 1, Placements: []*berthv1.PlannedInstance{grant}}), "[stale_revision]")
 		c.wantRunning("b", 0)
 		if c.loop.Stats().Refused != 0 || c.refused != 0 {
-			t.Error("the log had to refuse something")
+			t.Error("the FSM refused a placement")
 		}
 	})
 }
 
 func TestExternalGangsAndAtomicPlans(t *testing.T) {
-	outside(t, func(c *cluster, b *board) {
+	withExternal(t, func(c *cluster, b *board) {
 		c.node("n1", 4000, 4000)
-		c.register(newJob("gang", 3, 1000, mine(func(j *berthv1.Job) { j.Groups[0].Gang = true })))
-		c.register(newJob("web", 3, 1000, mine()))
+		c.register(newJob("gang", 3, 1000, external(func(j *berthv1.Job) { j.Groups[0].Gang = true })))
+		c.register(newJob("web", 3, 1000, external()))
 		c.settle(time.Second)
 		three := func(n ...string) (out []*berthv1.PlannedInstance) {
 			for i, node := range n {
@@ -260,11 +260,11 @@ func TestExternalGangsAndAtomicPlans(t *testing.T) {
 			}
 			return out
 		}
-		c.wantBecame(c.submit(b, "gang", &Plan{Placements: three("n1", "n1")}), "[together together]")
-		c.wantBecame(c.submit(b, "gang", &Plan{Placements: three("n1", "n1", "n9")}), "[together together node_gone]")
-		c.wantBecame(c.submit(b, "gang", &Plan{Placements: three("n1", "", "n1")}), "[n1 n1 n1 done]")
-		c.wantBecame(c.submit(b, "web", &Plan{Atomic: true, Placements: three("n1", "n1")}), "[together no_room]")
-		c.wantBecame(c.submit(b, "web", &Plan{Placements: three("n1", "n1")}), "[n1 no_room]")
+		c.wantResults(c.submit(b, "gang", &Plan{Placements: three("n1", "n1")}), "[together together]")
+		c.wantResults(c.submit(b, "gang", &Plan{Placements: three("n1", "n1", "n9")}), "[together together node_gone]")
+		c.wantResults(c.submit(b, "gang", &Plan{Placements: three("n1", "", "n1")}), "[n1 n1 n1 done]")
+		c.wantResults(c.submit(b, "web", &Plan{Atomic: true, Placements: three("n1", "n1")}), "[together no_room]")
+		c.wantResults(c.submit(b, "web", &Plan{Placements: three("n1", "n1")}), "[n1 no_room]")
 		c.settle(time.Second)
 		c.wantRunning("gang", 3)
 		c.wantRunning("web", 1)
@@ -272,46 +272,46 @@ func TestExternalGangsAndAtomicPlans(t *testing.T) {
 }
 
 func TestExternalStopsFollowTheRulesOfPreemption(t *testing.T) {
-	outside(t, func(c *cluster, b *board) {
+	withExternal(t, func(c *cluster, b *board) {
 		c.node("n1", 4000, 4000)
 		prio := func(n uint32) func(*berthv1.Job) { return func(j *berthv1.Job) { j.Priority = n } }
 		c.register(newJob("low", 3, 1000, prio(10)))
 		c.register(newJob("same", 1, 1000, prio(60)))
 		c.settle(time.Second)
-		c.register(newJob("vip", 1, 1000, mine(prio(60))))
+		c.register(newJob("vip", 1, 1000, external(prio(60))))
 		c.settle(time.Second)
-		low, same := c.allocs("low")[0].GetId(), c.allocs("same")[0].GetId()
-		c.wantBecame(c.submit(b, "vip", &Plan{Scheduler: "mine", Stops: []string{same, "nonsense", low, low}}),
+		low, unit := c.allocs("low")[0].GetId(), c.allocs("same")[0].GetId()
+		c.wantResults(c.submit(b, "vip", &Plan{Scheduler: "mine", Stops: []string{unit, "nonsense", low, low}}),
 			"[stop:not_preemptable stop:not_wanted stop stop:not_wanted]")
 		c.settle(time.Second)
 		if a := c.store.View().Alloc(low); a.GetDesired() != berthv1.Alloc_evict || a.GetPreemptedBy() != "default/vip/g" {
 			t.Fatal(a)
 		}
 		if b.stirred == 0 {
-			t.Error("nobody was told that it has ended")
+			t.Error("the scheduler was not notified of the exit")
 		}
 		c.wantRunning("same", 1)
 	})
 }
 
 func TestExternalStopsLeaveNoPartOfAGang(t *testing.T) {
-	outside(t, func(c *cluster, b *board) {
+	withExternal(t, func(c *cluster, b *board) {
 		c.node("n1", 3000, 4000)
 		c.register(newJob("gang", 2, 1000, func(j *berthv1.Job) { j.Priority, j.Groups[0].Gang = 10, true }))
 		c.settle(time.Second)
-		c.register(newJob("vip", 2, 1000, mine(func(j *berthv1.Job) { j.Priority = 60 })))
+		c.register(newJob("vip", 2, 1000, external(func(j *berthv1.Job) { j.Priority = 60 })))
 		c.settle(time.Second)
 		one, other := c.allocs("gang")[0].GetId(), c.allocs("gang")[1].GetId()
-		c.wantBecame(c.submit(b, "vip", &Plan{Scheduler: "mine", Stops: []string{one}}), "[stop:together]")
+		c.wantResults(c.submit(b, "vip", &Plan{Scheduler: "mine", Stops: []string{one}}), "[stop:together]")
 		c.wantRunning("gang", 2)
-		c.wantBecame(c.submit(b, "vip", &Plan{Scheduler: "mine", Stops: []string{one, other}}), "[stop stop]")
+		c.wantResults(c.submit(b, "vip", &Plan{Scheduler: "mine", Stops: []string{one, other}}), "[stop stop]")
 	})
 }
 
 func TestExternalReasonsAreShown(t *testing.T) {
-	outside(t, func(c *cluster, b *board) {
+	withExternal(t, func(c *cluster, b *board) {
 		c.node("n1", 4000, 4000)
-		eval := c.register(newJob("web", 1, 500, mine()))
+		eval := c.register(newJob("web", 1, 500, external()))
 		c.settle(time.Second)
 		why := &Reason{Text: "scheduler mine: no rack is cool enough", Remedies: []string{"wait for the night"}}
 		for range 2 {
@@ -328,50 +328,49 @@ func TestExternalReasonsAreShown(t *testing.T) {
 		if o := b.offer(t, "web"); o.Evaluation.GetEvaluationId() != eval {
 			t.Fatal(o)
 		}
-		c.wantBecame(c.submit(b, "web", &Plan{Placements: []*berthv1.PlannedInstance{at(0, "")}}), "[n1 done]")
+		c.wantResults(c.submit(b, "web", &Plan{Placements: []*berthv1.PlannedInstance{at(0, "")}}), "[n1 done]")
 		c.settle(time.Second)
 		c.wantEval(eval, berthv1.Evaluation_complete)
 	})
 }
 
 func TestExternalTwoGroups(t *testing.T) {
-	outside(t, func(c *cluster, b *board) {
+	withExternal(t, func(c *cluster, b *board) {
 		c.node("n1", 4000, 4000)
-		eval := c.register(newJob("web", 1, 500, mine(func(j *berthv1.Job) {
+		eval := c.register(newJob("web", 1, 500, external(func(j *berthv1.Job) {
 			second := proto.CloneOf(j.Groups[0])
 			second.Name, second.Gang, second.Count = "h", true, proto.Uint32(2)
 			j.Groups = append(j.Groups, second)
 		})))
 		c.settle(time.Second)
-		c.wantBecame(c.submit(b, "web", &Plan{Placements: []*berthv1.PlannedInstance{at(0, "")}}), "[n1]")
+		c.wantResults(c.submit(b, "web", &Plan{Placements: []*berthv1.PlannedInstance{at(0, "")}}), "[n1]")
 		if err := c.loop.Explain(context.Background(), "default", "web", eval, &Reason{Text: "wait"}); err != nil {
 			t.Fatal(err)
 		}
 		h := func(i uint32) *berthv1.PlannedInstance { return &berthv1.PlannedInstance{Group: "h", Index: i} }
-		c.wantBecame(c.submit(b, "web", &Plan{Placements: []*berthv1.PlannedInstance{h(0)}}), "[together]")
-		c.wantBecame(c.submit(b, "web", &Plan{Placements: []*berthv1.PlannedInstance{h(1), h(0)}}), "[n1 n1 done]")
+		c.wantResults(c.submit(b, "web", &Plan{Placements: []*berthv1.PlannedInstance{h(0)}}), "[together]")
+		c.wantResults(c.submit(b, "web", &Plan{Placements: []*berthv1.PlannedInstance{h(1), h(0)}}), "[n1 n1 done]")
 		c.settle(time.Second)
 		c.wantRunning("web", 3)
 	})
 }
 
 func TestExternalSystemJob(t *testing.T) {
-	outside(t, func(c *cluster, b *board) {
+	withExternal(t, func(c *cluster, b *board) {
 		c.node("n1", 4000, 4000)
 		c.node("n2", 4000, 4000)
-		c.register(newJob("sys", 1, 500, mine(func(j *berthv1.Job) { j.Type = berthv1.Job_system })))
+		c.register(newJob("sys", 1, 500, external(func(j *berthv1.Job) { j.Type = berthv1.Job_system })))
 		c.settle(time.Second)
 		if w := b.offer(t, "sys").Evaluation.GetWanted(); len(w) != 2 || w[0].GetNodeId() == "" {
 			t.Fatal(w)
 		}
-		c.wantBecame(c.submit(b, "sys", &Plan{Placements: []*berthv1.PlannedInstance{at(0, "n1"), at(0, "n2"), at(0, "n1")}}), "[n1 n2 not_wanted done]")
+		c.wantResults(c.submit(b, "sys", &Plan{Placements: []*berthv1.PlannedInstance{at(0, "n1"), at(0, "n2"), at(0, "n1")}}), "[n1 n2 not_wanted done]")
 	})
 }
 
-// TestExternalAndBuiltInShareTheFleet: whatever external schedulers and the built-in one
-// place at the same time, nothing is granted twice: the log refuses nothing.
+// Concurrent external and built-in placements never grant a resource twice.
 func TestExternalAndBuiltInShareTheFleet(t *testing.T) {
-	outside(t, func(c *cluster, b *board) {
+	withExternal(t, func(c *cluster, b *board) {
 		rnd := rand.New(rand.NewPCG(3, 5))
 		for i := range 6 {
 			c.node(fmt.Sprint("n", i), 8000, 8000)
@@ -379,7 +378,7 @@ func TestExternalAndBuiltInShareTheFleet(t *testing.T) {
 		for round := range 30 {
 			c.register(newJob(fmt.Sprint("in", round), uint32(1+rnd.IntN(4)), 700))
 			name := fmt.Sprint("out", round)
-			c.register(newJob(name, uint32(1+rnd.IntN(4)), 700, mine()))
+			c.register(newJob(name, uint32(1+rnd.IntN(4)), 700, external()))
 			time.Sleep(time.Duration(rnd.IntN(30)) * time.Millisecond)
 			synctest.Wait()
 			b.mu.Lock()
@@ -393,7 +392,7 @@ func TestExternalAndBuiltInShareTheFleet(t *testing.T) {
 				p.Placements = append(p.Placements, at(i, fmt.Sprint("n", rnd.IntN(7))))
 			}
 			var wg sync.WaitGroup
-			for range 2 { // twice at the same time
+			for range 2 { // two concurrent submissions
 				wg.Go(func() {
 					_, _ = c.loop.Submit(context.Background(), "default", name, o.Evaluation.GetEvaluationId(), p)
 				})
@@ -411,7 +410,7 @@ func TestExternalAndBuiltInShareTheFleet(t *testing.T) {
 	})
 }
 
-// TestExternalPlanWhenTheTermEnds: nobody waits for a loop that is over.
+// Submit returns when the loop exits.
 func TestExternalPlanWhenTheTermEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, b := newCluster(t), &board{offers: map[string]Offer{}, withdrawn: map[string]string{}}
@@ -420,10 +419,10 @@ func TestExternalPlanWhenTheTermEnds(t *testing.T) {
 		done := make(chan error)
 		go func() { done <- c.loop.Run(ctx) }()
 		c.node("n1", 4000, 4000)
-		eval := c.register(newJob("web", 1, 500, mine()))
+		eval := c.register(newJob("web", 1, 500, external()))
 		c.settle(time.Second)
 		p := &Plan{Placements: []*berthv1.PlannedInstance{at(0, "n1")}}
-		time.AfterFunc(logDelay/2, cancel) // while the plan is on its way
+		time.AfterFunc(logDelay/2, cancel) // while the plan is in flight
 		if _, err := c.loop.Submit(context.Background(), "default", "web", eval, p); !problem.Is(err, problem.Unavailable) {
 			t.Errorf("in the middle: %v", err)
 		}

@@ -9,42 +9,41 @@ import (
 	"github.com/berthd/berth/server/rows"
 )
 
-// parts are the entries of a gang that takes several. The FSM keeps them until all have
-// come; so what one of them came to is known with the last only.
-type parts struct {
+// stagedGang is a gang that spans several log entries. The FSM stages them until all have arrived, so
+// their result is known only with the last.
+type stagedGang struct {
 	name    string
 	entries []*entry
 	left    int
-	err     error // of any that was not written
+	err     error // of any entry that failed
 	refused []fsm.Refusal
 }
 
-// begin closes what is open: what follows is to be written all or not at all. together
-// wants what it gives.
+// begin starts an atomic section and returns the argument for together.
 func (b *batch) begin() int {
 	b.flush()
 	return len(b.full)
 }
 
-// together has the entries since begin written as one.
-func (b *batch) together(begun int) {
+// together makes the entries since begin commit atomically.
+func (b *batch) together(started int) {
 	b.flush()
-	entries := b.full[begun:]
+	entries := b.full[started:]
 	for _, e := range entries {
 		e.plan.Atomic = true
 	}
 	if len(entries) < 2 {
 		return
 	}
-	g := &parts{name: b.loop.cfg.NewID(), entries: entries[:len(entries):len(entries)], left: len(entries)}
+	g := &stagedGang{name: b.loop.cfg.NewID(), entries: entries[:len(entries):len(entries)], left: len(entries)}
 	for _, e := range entries {
 		e.gang, e.plan.Gang, e.plan.GangParts = g, g.name, uint32(len(entries))
 	}
 }
 
-// landPart takes in what became of a part of a gang; false: others are still on the way.
-// With the last one, f is what became of all.
-func (l *Loop) landPart(g *parts, f *flight) bool {
+// finishPart records the result of one entry of a gang and reports whether it was the last. If so,
+// it sets f to the result of the whole gang.
+func (l *Loop) finishPart(g *stagedGang, f *proposal) bool {
 	if f.err != nil {
 		g.err = f.err
 	}
@@ -53,62 +52,62 @@ func (l *Loop) landPart(g *parts, f *flight) bool {
 		return false
 	}
 	f.err, f.result.Refused = g.err, g.refused
-	if g.err != nil { // the parts that were written wait in vain
+	if g.err != nil { // the staged entries can never commit
 		l.drop = append(l.drop, g.name)
 	}
 	return true
 }
 
-// written takes in that the placements of some entries are, but for those refused.
+// written processes committed entries and rolls back the placements that the FSM refused.
 func (l *Loop) written(entries []*entry, refused []fsm.Refusal) {
 	n := 0
 	for _, e := range entries {
 		n += e.placements()
-		e.landed = true
+		e.completed = true
 	}
 	l.stats.placed.Add(uint64(n - min(n, len(refused))))
 	l.stats.refused.Add(uint64(len(refused)))
 	for _, r := range refused {
-		l.log.Warn("a placement was refused", "alloc", r.AllocID, "reason", r.Reason)
+		l.log.Warn("FSM refused a placement", "alloc", r.AllocID, "reason", r.Reason)
 		if id, ok := rows.ParseID(r.AllocID); ok {
-			l.takeBack(id)
+			l.rollBack(id)
 		}
 	}
 }
 
-// notWritten takes what was not written back out of the fleet.
+// notWritten rolls back the placements and resizes of failed entries.
 func (l *Loop) notWritten(entries []*entry, err error) {
 	n := 0
 	for _, e := range entries {
 		n += e.placements()
 		for id, p := range l.pending {
 			if p.entry == e {
-				l.takeBack(id)
+				l.rollBack(id)
 			}
 		}
 		for _, c := range e.plan.GetChanges() {
 			if c.GetAssignment() != nil {
-				l.keepSize(c.GetAllocId())
+				l.rollBackResize(c.GetAllocId())
 			}
 		}
 	}
 	l.stats.failed.Add(uint64(n))
-	l.log.Warn("a plan was not written", "placements", n, "error", err)
+	l.log.Warn("cannot commit plan", "placements", n, "error", err)
 }
 
-// dropGangs gives up gangs of which a part will never come.
+// dropGangs discards staged gangs that can never be completed.
 func (l *Loop) dropGangs(ctx context.Context, now time.Time) {
 	if len(l.drop) == 0 {
 		return
 	}
 	names := l.drop
 	l.drop = nil
-	l.flying++
+	l.inFlight++
 	go func() {
-		f := &flight{entry: &entry{}, drops: names}
+		f := &proposal{entry: &entry{}, drops: names}
 		f.result, f.err = l.cfg.Proposer.Propose(ctx, fsm.NewEntry(now, func(e *berthv1.LogEntry) {
 			e.Fact = &berthv1.LogEntry_GangsDropped{GangsDropped: &berthv1.GangsDropped{Gangs: names}}
 		}))
-		l.arrive(ctx, f)
+		l.deliver(ctx, f)
 	}()
 }

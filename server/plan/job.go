@@ -12,27 +12,26 @@ import (
 
 type jobKey struct{ namespace, name string }
 
-// job is what the loop knows of a job beside the state.
+// job is the loop's own state for a job.
 type job struct {
 	key      jobKey
 	priority uint32
-	allocs   int // how many it has in the state
-	// evals are those that ask to be answered, oldest first; blockedEval is the one that
-	// says that it could not be placed.
+	allocs   int // number of allocations in the state
+	// evals are the pending evaluations, oldest first. blockedEval is the blocked one, or nil.
 	evals       []*berthv1.Evaluation
 	blockedEval *berthv1.Evaluation
 	trigger     berthv1.Evaluation_Trigger
 
-	due     time.Time // when it is to be looked at; zero: not by itself
+	due     time.Time // time of the next evaluation, or zero
 	queued  bool      // it is in Loop.ready
-	again   bool      // it became due while it was being worked on
+	again   bool      // it became due during an evaluation
 	rolling bool      // older allocations wait for newer ones to run
-	bounded bool      // a group of it has a disruption budget
-	// companies are the placement groups that its groups are in.
-	companies []string
-	// overQuota: something of it waits for its namespace's quota.
+	bounded bool      // a group has a disruption budget
+	// placementGroups are the placement groups that the job belongs to.
+	placementGroups []string
+	// overQuota is set if instances are waiting for the namespace's quota.
 	overQuota bool
-	told      time.Time // when that was last explained
+	explained time.Time // time of the last explanation
 
 	// For one that waits: since when, in the order in which jobs began to; Loop.tick when
 	// it was last found not to fit; to how many nodes' changes a look at it has answered
@@ -42,22 +41,23 @@ type job struct {
 	looks         uint64
 	claims        []*claim
 
-	// coming is the job while the entry that registers and places it is on the way; see register.
-	coming *berthv1.Job
-	work   *work    // what is being done; nil: nothing
-	flying int      // entries on the way
-	offer  *offered // what an external scheduler is to place; nil: nothing
+	// registering is the spec while the entry that registers and places it is in flight; see register.
+	registering *berthv1.Job
+	work        *work    // the evaluation in progress, or nil
+	inFlight    int      // entries in flight
+	offer       *offered // the offer to an external scheduler, or nil
 
-	spec   *berthv1.Job // that groups are compiled of
+	spec   *berthv1.Job // the version that groups was compiled from
 	groups map[string]*scheduler.Group
 	// holdsDrain is set while a drain waits for the job's disks to arrive.
 	holdsDrain bool
 }
 
-// busy says that it must not be looked at: its last plan is not in the view yet.
-func (j *job) busy() bool { return j.work != nil || j.flying > 0 }
+// busy reports whether the job's last plan is still missing from the view. A busy job must not be
+// evaluated.
+func (j *job) busy() bool { return j.work != nil || j.inFlight > 0 }
 
-// compile gives a group ready for placement.
+// compile returns a group compiled for placement, from a cache if possible.
 func (j *job) compile(spec *berthv1.Job, group *berthv1.Group) (*scheduler.Group, error) {
 	if j.spec != spec {
 		j.spec, j.groups = spec, map[string]*scheduler.Group{}
@@ -72,7 +72,7 @@ func (j *job) compile(spec *berthv1.Job, group *berthv1.Group) (*scheduler.Group
 	return g, err
 }
 
-// compiler compiles what asks are for, of the job as it is or of an older version.
+// compiler returns a function that compiles an ask's group, of the current or an older version.
 func compiler(j *job, spec *berthv1.Job) func(*Ask) (*scheduler.Group, error) {
 	return func(a *Ask) (*scheduler.Group, error) {
 		if a.Job != nil {
@@ -82,7 +82,7 @@ func compiler(j *job, spec *berthv1.Job) func(*Ask) (*scheduler.Group, error) {
 	}
 }
 
-// job gives what is known of a job, made when it is new.
+// job returns the loop's state for a job, and creates it if needed.
 func (l *Loop) job(namespace, name string) *job {
 	key := jobKey{namespace, name}
 	j := l.jobs[key]
@@ -93,7 +93,7 @@ func (l *Loop) job(namespace, name string) *job {
 	return j
 }
 
-// mark has a job looked at, at the given time or before.
+// mark schedules an evaluation no later than at.
 func (l *Loop) mark(j *job, at time.Time, trigger berthv1.Evaluation_Trigger) {
 	j.trigger = trigger
 	if j.due.IsZero() || at.Before(j.due) {
@@ -102,7 +102,7 @@ func (l *Loop) mark(j *job, at time.Time, trigger berthv1.Evaluation_Trigger) {
 	}
 }
 
-// enqueue gives a job its turn, or another one when it is being worked on.
+// enqueue makes a job ready, or repeats its evaluation if one is in progress.
 func (l *Loop) enqueue(j *job) {
 	j.due = time.Time{}
 	switch {
@@ -120,13 +120,13 @@ func (l *Loop) push(j *job) {
 	l.ready.push(j)
 }
 
-// debounced is when a job is looked at after something happened to one of its
-// allocations: the larger it is, the longer it waits for more.
+// debounced returns when to evaluate a job after an allocation change. Larger jobs wait longer, to
+// batch more changes.
 func (l *Loop) debounced(j *job, now time.Time) time.Time {
 	return now.Add(min(maxDebounce, time.Duration(j.allocs)*l.cfg.Tuning.Debounce))
 }
 
-// timers has the jobs by the time they are due; what is not up to date is skipped.
+// timers is a heap of jobs by due time. Stale entries are skipped.
 type timers []timer
 
 type timer struct {
@@ -149,7 +149,7 @@ func (t *timers) Pop() any {
 	return x
 }
 
-// next is when the next job is due.
+// next returns when the next job is due.
 func (t *timers) next() (time.Time, bool) {
 	for len(*t) > 0 {
 		if first := (*t)[0]; first.job.due.Equal(first.at) {
@@ -160,7 +160,7 @@ func (t *timers) next() (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// due gives the jobs whose time has come.
+// due removes and yields the jobs that are due.
 func (t *timers) due(now time.Time) iter.Seq[*job] {
 	return func(yield func(*job) bool) {
 		for at, ok := t.next(); ok && !at.After(now); at, ok = t.next() {

@@ -11,12 +11,11 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// What keeps jobs off nodes whatever is free there: reservations, which begin and end by
-// the clock, and namespaces' quotas. The fleet knows both and places nothing against
-// them; here it is told, and those that wait for them are looked at again.
+// Reservations and quotas restrict placement regardless of free capacity. The fleet enforces both.
+// This file keeps it up to date and wakes the jobs that wait for them.
 
-// holding are the reservations that hold now, and when that next changes (zero: never).
-func holding(view *state.View, now time.Time) (hold []*berthv1.Reservation, next time.Time) {
+// holding returns the active reservations and the time of the next change, or zero.
+func activeReservations(view *state.View, now time.Time) (hold []*berthv1.Reservation, next time.Time) {
 	for r := range view.Reservations() {
 		if scheduler.ReservationHolds(r, now) {
 			hold = append(hold, r)
@@ -28,10 +27,9 @@ func holding(view *state.View, now time.Time) (hold []*berthv1.Reservation, next
 	return hold, next
 }
 
-// reserve tells the fleet what is reserved now. Who could fit on a node that is for
-// others than before is looked at.
+// reserve updates the fleet's reservations and wakes the jobs that may fit the affected nodes.
 func (l *Loop) reserve(now time.Time) {
-	hold, next := holding(l.view, now)
+	hold, next := activeReservations(l.view, now)
 	l.reserveAt = next
 	changed := l.fleet.Reserve(hold)
 	for _, node := range changed {
@@ -44,18 +42,18 @@ func (l *Loop) reserve(now time.Time) {
 	}
 }
 
-// limit tells the fleet the quotas of namespaces that have changed, when everything else
-// is caught up with the view.
+// limit updates the fleet's quotas for the changed namespaces. The fleet must already match the
+// view.
 func (l *Loop) limit(now time.Time) {
-	for _, namespace := range slices.Sorted(maps.Keys(l.limits)) {
+	for _, namespace := range slices.Sorted(maps.Keys(l.changedQuotas)) {
 		quota := l.view.Namespace(namespace).GetQuota()
 		l.fleet.SetQuota(namespace, quota, l.allocsIn(namespace))
-		l.afforded(namespace, now)
+		l.wakeOverQuota(namespace, now)
 	}
-	clear(l.limits)
+	clear(l.changedQuotas)
 }
 
-// allocsIn are all allocations of a namespace, those on the way among them.
+// allocsIn yields a namespace's allocations, including those in flight.
 func (l *Loop) allocsIn(namespace string) iter.Seq[*berthv1.Alloc] {
 	return func(yield func(*berthv1.Alloc) bool) {
 		for spec := range l.view.Jobs(namespace, "") {
@@ -73,23 +71,22 @@ func (l *Loop) allocsIn(namespace string) iter.Seq[*berthv1.Alloc] {
 	}
 }
 
-// afforded has the jobs of a namespace looked at that wait for its quota, after
-// something of it was freed or it was raised.
-func (l *Loop) afforded(namespace string, now time.Time) {
+// wakeOverQuota wakes the jobs that wait for a namespace's quota, after usage fell or the quota rose.
+func (l *Loop) wakeOverQuota(namespace string, now time.Time) {
 	l.wakeWhere(now, func(j *job) bool { return j.overQuota && j.key.namespace == namespace })
 }
 
-// heldLess notes that something that a namespace held is free.
-func (l *Loop) heldLess(namespace string, now time.Time) {
+// usageFell records that a namespace's usage fell.
+func (l *Loop) usageFell(namespace string, now time.Time) {
 	if l.fleet.Quotas().Counts(namespace) {
-		l.afforded(namespace, now)
+		l.wakeOverQuota(namespace, now)
 	}
 }
 
-// limitFleet tells a fleet of its own what the view says of reservations and quotas;
-// before any allocation is taken in.
+// limitFleet loads reservations and quotas into a fleet that has no allocations yet. It returns
+// the time of the next reservation change.
 func limitFleet(fleet *scheduler.Fleet, view *state.View, now time.Time) (next time.Time) {
-	hold, next := holding(view, now)
+	hold, next := activeReservations(view, now)
 	fleet.Reserve(hold)
 	for ns := range view.Namespaces() {
 		fleet.SetQuota(ns.GetName(), ns.GetQuota(), func(func(*berthv1.Alloc) bool) {})

@@ -15,8 +15,7 @@ func (c *cluster) quota(namespace string, q *berthv1.Quota) {
 	c.must(&berthv1.LogEntry{Fact: &berthv1.LogEntry_NamespaceSet{NamespaceSet: &berthv1.Namespace{Name: namespace, Quota: q}}})
 }
 
-// When a reservation begins, and when it ends, jobs are placed by the clock alone:
-// nothing else happens.
+// The start and the end of a reservation trigger placement without any state change.
 func TestReservationsBeginAndEndByTheClock(t *testing.T) {
 	leads(t, func(c *cluster) {
 		c.node("n1", 2000, 4000)
@@ -27,18 +26,18 @@ func TestReservationsBeginAndEndByTheClock(t *testing.T) {
 		c.register(newJob("own", 1, 1000, func(j *berthv1.Job) { j.Reservation = "night" }))
 		c.settle(time.Second)
 		c.wantRunning("early", 1)
-		c.wantRunning("own", 0) // it does not hold yet
+		c.wantRunning("own", 0) // not active yet
 		pass(59 * time.Minute)
 		if n := len(c.allocs("own")); n != 0 {
-			t.Fatalf("placed before it begins:\n%s", c.words("own"))
+			t.Fatalf("placed before the reservation started:\n%s", c.describe("own"))
 		}
 		pass(2 * time.Minute)
 		if n := len(c.allocs("own")); n != 1 {
-			t.Fatal("it has begun, and nothing is placed")
+			t.Fatal("nothing placed after the reservation started")
 		}
 		c.settle(time.Second)
 		c.wantRunning("own", 1)
-		c.wantRunning("early", 1) // what runs goes on
+		c.wantRunning("early", 1) // running allocations are unaffected
 		c.stop("own", false)
 		c.settle(time.Second)
 		c.register(newJob("late", 1, 1000))
@@ -46,7 +45,7 @@ func TestReservationsBeginAndEndByTheClock(t *testing.T) {
 		c.wantRunning("late", 0)
 		pass(58 * time.Minute)
 		if n := len(c.allocs("late")); n != 0 {
-			t.Fatalf("placed on a node that is reserved:\n%s", c.words("late"))
+			t.Fatalf("placed on a node that is reserved:\n%s", c.describe("late"))
 		}
 		pass(2 * time.Minute)
 		c.settle(time.Second)
@@ -54,7 +53,7 @@ func TestReservationsBeginAndEndByTheClock(t *testing.T) {
 	})
 }
 
-// A new leader has the timer too, and a reservation that is deleted frees its nodes.
+// A new leader restores the reservation timer, and deleting a reservation frees its nodes.
 func TestReservationOutlivesItsLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
@@ -84,9 +83,9 @@ func TestReservationOutlivesItsLeader(t *testing.T) {
 	})
 }
 
-// Who waits for a quota is looked at when something of its namespace ends, when the
-// quota is raised or gone, and at nothing else.
-func TestQuotaWakesWhoWaitsForIt(t *testing.T) {
+// A job blocked by its quota is evaluated only when its namespace's usage falls or its quota
+// changes.
+func TestQuotaChangeWakesBlockedJobs(t *testing.T) {
 	leads(t, func(c *cluster) {
 		c.node("n1", 8000, 8000)
 		c.quota("default", &berthv1.Quota{CpuMilli: 2000})
@@ -102,7 +101,7 @@ func TestQuotaWakesWhoWaitsForIt(t *testing.T) {
 		c.node("n2", 8000, 8000)
 		c.settle(time.Second)
 		if n := c.loop.Stats().Looks; n != looks {
-			t.Errorf("%d looks at what waits for another namespace's quota", n-looks)
+			t.Errorf("%d evaluations after a change in another namespace", n-looks)
 		}
 		c.stop("first", false)
 		c.settle(time.Second)
@@ -117,7 +116,7 @@ func TestQuotaWakesWhoWaitsForIt(t *testing.T) {
 		c.settle(time.Second)
 		c.wantRunning("third", 1)
 		if c.loop.Stats().Refused != 0 {
-			t.Error("the log had to refuse something")
+			t.Error("the FSM refused a placement")
 		}
 	})
 }

@@ -14,48 +14,48 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// Proposer makes facts durable. When Propose returns, the Store has taken the entry in.
+// Proposer commits log entries. When Propose returns, the Store has applied the entry.
 type Proposer interface {
 	Propose(ctx context.Context, entry *berthv1.LogEntry) (fsm.Result, error)
-	// Enqueue proposes an entry behind those of the calls before it, and returns as soon as it
-	// has its place in the log. outcome waits as Propose does; call it once.
+	// Enqueue proposes an entry after those of earlier calls, and returns once its position in the
+	// log is fixed. outcome waits like Propose and must be called once.
 	Enqueue(ctx context.Context, entry *berthv1.LogEntry) (outcome func() (fsm.Result, error))
 }
 
-// Config is what a Loop needs.
+// Config configures a Loop.
 type Config struct {
 	Store    *state.Store
 	Proposer Proposer
 	Logger   *slog.Logger
-	// External is told what others are to place; nil: nobody is.
+	// External receives the work for external schedulers. It may be nil.
 	External External
-	// NewID makes the ids of evaluations, and those that allocations' derive from: UUIDs;
-	// nil: random ones.
+	// NewID returns the UUIDs for evaluations and the base IDs for allocations. Default: random
+	// UUIDs.
 	NewID  func() string
 	Tuning Tuning
 }
 
-// Tuning bounds the loop's work. Zero values take the defaults.
+// Tuning limits the loop's work. Zero values select the defaults.
 type Tuning struct {
-	// Flying is how many entries may be on the way at a time; 16.
+	// Flying is the maximum number of log entries in flight. Default: 16.
 	Flying int
-	// Aloft is how many instances may be on the way in them, of jobs that had a turn
-	// before: whatever is submitted next waits until they are written. First turns may
-	// add another Round. It must be Round or more; 2048.
+	// Aloft is the maximum number of instances in flight for jobs that are past their first slice.
+	// It bounds how long a new job waits for the log. First slices may add another Round. It must
+	// be at least Round. Default: 2048.
 	Aloft int
-	// Slice is how many instances of a job are placed before the next job has its turn; 64.
-	// Jobs that are alike choose the same nodes one after the other: small slices of many
-	// of them in an entry are many instances for each of few nodes.
+	// Slice is the number of instances placed for one job before the next job runs. Similar jobs
+	// choose the same nodes in turn, so small slices give each entry many instances on few nodes.
+	// Default: 64.
 	Slice int
-	// Round is how many instances are placed before the loop looks at what has come back
-	// and what has changed; 1024.
+	// Round is the number of instances placed before the loop processes results and changes.
+	// Default: 1024.
 	Round int
-	// Debounce is how long a job waits for more of its allocations to end, per allocation
-	// that it has, up to a second; 10 us.
+	// Debounce delays an evaluation after an allocation change, per allocation of the job and up
+	// to one second. Default: 10 us.
 	Debounce time.Duration
-	// Collect is how often what is over is collected; 1 min. Below 0: never.
+	// Collect is the garbage collection interval. A negative value disables it. Default: 1 min.
 	Collect time.Duration
-	// Keep is how long what is over is kept.
+	// Keep holds the retention periods.
 	Keep Keep
 }
 
@@ -77,35 +77,35 @@ func (t Tuning) withDefaults() Tuning {
 			*d.v = d.d
 		}
 	}
-	t.Keep = t.Keep.withDefaults()
+	t.Keep = t.Keep.WithDefaults()
 	return t
 }
 
-// maxDebounce bounds how long a job of any size waits.
+// maxDebounce limits the debounce delay.
 const maxDebounce = time.Second
 
-// Loop is the leader's loop, for one term. Its state belongs to the goroutine of Run.
+// Loop schedules jobs for one term of leadership. Only the goroutine of Run accesses its state.
 type Loop struct {
 	cfg   Config
 	log   *slog.Logger
 	fleet *scheduler.Fleet
-	view  *state.View // what the fleet and the jobs are caught up with
-	// changes is memory for those that absorb asks for.
+	view  *state.View // the revision that fleet and jobs reflect
+	// changes is a buffer for applyChanges.
 	changes []state.Change
 	nodes   map[string]*berthv1.Node
 
-	jobs   map[jobKey]*job
-	ready  turns
-	survey []*job // looked at once when nothing else is: who knows what the last leader left
-	timers timers
-	system map[*job]struct{}
-	demand demand // for GPUs
-	paused bool
-	// limits are the namespaces whose quota may have changed; reserveAt is when the next
-	// reservation begins or ends. See limits.go.
-	limits    map[string]bool
-	reserveAt time.Time
-	drains    drains
+	jobs      map[jobKey]*job
+	ready     readyQueue
+	unvisited []*job // jobs not yet evaluated in this term; visited when the loop is idle
+	timers    timers
+	system    map[*job]struct{}
+	demand    demand // for devices
+	paused    bool
+	// changedQuotas has the namespaces whose quota may have changed. reserveAt is when the next
+	// reservation starts or ends. See limits.go.
+	changedQuotas map[string]bool
+	reserveAt     time.Time
+	drains        drains
 
 	// blocked are the jobs that wait for room; dirty the nodes that may have some now, by
 	// id; tick counts their changes, and lastSince the jobs that began to wait. testsLeft:
@@ -115,59 +115,59 @@ type Loop struct {
 	tick      uint64
 	lastSince uint64
 	testsLeft bool
-	// crowd knows who could give way, claims who waits on a node for that, by its id.
-	crowd  *crowd
-	shared map[string]shared // what was said lately of why something waits
-	claims map[string][]*claim
+	// occupancy knows who could give way, claims who waits on a node for that, by its id.
+	occupancy *occupancy
+	shared    map[string]shared // what was said lately of why something waits
+	claims    map[string][]*claim
 
-	// pending are the allocations that are on the way, or not seen in the view yet.
+	// pending has the placements that the view does not show yet.
 	pending map[rows.ID]placed
-	// resizing are the allocations whose other grant is, by id.
-	resizing map[string]*resize
-	flying   int
-	aloft    int // instances in what is flying
-	landed   chan *flight
-	// drop are gangs to be given up.
+	// resizing has the new grants that the view does not show yet, by allocation ID.
+	resizing       map[string]*resize
+	inFlight       int
+	allocsInFlight int // placements in the entries in flight
+	completed      chan *proposal
+	// drop lists the staged gangs to discard.
 	drop []string
-	// collecting says that garbage is being looked for.
+	// collecting is set while a garbage collection runs.
 	collecting bool
 
-	// What external schedulers ask for, and whether they are to be told that something
-	// was freed.
-	requests chan *request
-	asked    []*request
-	stirs    bool
-	ended    chan struct{} // closed when Run returns
+	// requests delivers calls from other goroutines, and deferred has those not yet served.
+	// notifyExternal is set if capacity may have been freed for external schedulers.
+	requests       chan *request
+	deferred       []*request
+	notifyExternal bool
+	ended          chan struct{} // closed when Run returns
 
 	stats counters
 }
 
-// New makes a loop that has seen nothing yet; Run starts it.
+// New returns a Loop. Run starts it.
 func New(cfg Config) *Loop {
 	cfg.Tuning = cfg.Tuning.withDefaults()
 	if cfg.NewID == nil {
 		cfg.NewID = uuid.NewString
 	}
 	if cfg.External == nil {
-		cfg.External = nobody{}
+		cfg.External = noopExternal{}
 	}
 	return &Loop{
 		cfg: cfg, log: cfg.Logger, pending: map[rows.ID]placed{}, resizing: map[string]*resize{}, shared: map[string]shared{},
-		landed: make(chan *flight, cfg.Tuning.Flying), requests: make(chan *request), ended: make(chan struct{}),
+		completed: make(chan *proposal, cfg.Tuning.Flying), requests: make(chan *request), ended: make(chan struct{}),
 	}
 }
 
-// Run plans until ctx ends, and returns when nothing of it is on the way any more.
+// Run schedules jobs until ctx is cancelled, then waits for the proposals in flight.
 func (l *Loop) Run(ctx context.Context) error {
 	defer close(l.ended)
 	defer func() {
-		for ; l.flying > 0; l.flying-- {
-			<-l.landed
+		for ; l.inFlight > 0; l.inFlight-- {
+			<-l.completed
 		}
 	}()
 	l.load(l.cfg.Store.View())
 	for g := range l.view.StagedGangs() {
-		l.drop = append(l.drop, g.GetGang()) // the last leader's
+		l.drop = append(l.drop, g.GetGang()) // staged by the previous leader
 	}
 	collect := time.NewTimer(max(l.cfg.Tuning.Collect, time.Millisecond))
 	if l.cfg.Tuning.Collect < 0 {
@@ -179,7 +179,7 @@ func (l *Loop) Run(ctx context.Context) error {
 		l.catchUp(time.Now())
 		l.drained(ctx, time.Now())
 		l.round(ctx, time.Now())
-		if l.mayGoOn() {
+		if l.hasWork() {
 			watch.Close()
 			continue
 		}
@@ -189,9 +189,9 @@ func (l *Loop) Run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// wait returns when there is something to do.
+// wait blocks until there is work.
 func (l *Loop) wait(ctx context.Context, watch *state.Watch, collect *time.Timer) {
-	l.fleet.CatchUp() // whoever comes next need not wait for it
+	l.fleet.CatchUp() // update the indexes while idle
 	var due <-chan time.Time
 	at, ok := l.timers.next()
 	if r := l.reserveAt; !r.IsZero() && (!ok || r.Before(at)) {
@@ -206,27 +206,27 @@ func (l *Loop) wait(ctx context.Context, watch *state.Watch, collect *time.Timer
 	case <-ctx.Done():
 	case <-watch.C:
 	case <-due:
-	case f := <-l.landed:
-		l.land(f)
+	case f := <-l.completed:
+		l.finishProposal(f)
 	case r := <-l.requests:
-		l.asked = append(l.asked, r)
+		l.deferred = append(l.deferred, r)
 	case <-collect.C:
 		l.collect(ctx, time.Now())
 		collect.Reset(l.cfg.Tuning.Collect)
 	}
 }
 
-// catchUp takes in what has landed, what has changed and what is due.
+// catchUp processes completed proposals, state changes and timers.
 func (l *Loop) catchUp(now time.Time) {
 	for more := true; more; {
 		select {
-		case f := <-l.landed:
-			l.land(f)
+		case f := <-l.completed:
+			l.finishProposal(f)
 		default:
 			more = false
 		}
 	}
-	l.absorb(now)
+	l.applyChanges(now)
 	if !l.reserveAt.IsZero() && !now.Before(l.reserveAt) {
 		l.reserve(now)
 	}

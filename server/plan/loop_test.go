@@ -18,14 +18,14 @@ import (
 func (c *cluster) wantRunning(name string, n int) {
 	c.t.Helper()
 	if got := c.running(name); got != n {
-		c.t.Fatalf("%d of %s run, want %d:\n%s", got, name, n, c.words(name))
+		c.t.Fatalf("%d of %s run, want %d:\n%s", got, name, n, c.describe(name))
 	}
 }
 
 func (c *cluster) wantStatus(name string, s berthv1.Job_Status) {
 	c.t.Helper()
 	if j := c.job(name); j.GetStatus() != s {
-		c.t.Fatalf("%s is %s (%s), want %s:\n%s", name, j.GetStatus(), j.GetStatusReason(), s, c.words(name))
+		c.t.Fatalf("%s is %s (%s), want %s:\n%s", name, j.GetStatus(), j.GetStatusReason(), s, c.describe(name))
 	}
 }
 
@@ -38,7 +38,7 @@ func (c *cluster) wantEval(id string, s berthv1.Evaluation_Status) *berthv1.Eval
 	return e
 }
 
-func TestServiceLives(t *testing.T) {
+func TestServiceLifecycle(t *testing.T) {
 	leads(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.node("n2", 4000, 4000)
@@ -59,7 +59,7 @@ func TestServiceLives(t *testing.T) {
 		c.settle(time.Second)
 		c.wantRunning("web", 1)
 		if a := c.allocs("web")[0]; a.GetIndex() != 0 || a.GetJobVersion() != 2 || !a.Wanted() {
-			t.Errorf("not updated in place:\n%s", c.words("web"))
+			t.Errorf("not updated in place:\n%s", c.describe("web"))
 		}
 		c.register(newJob("web", 4, 700))
 		c.settle(time.Second)
@@ -71,7 +71,7 @@ func TestServiceLives(t *testing.T) {
 		c.stop("web", true)
 		c.settle(time.Second)
 		if c.job("web") != nil || len(c.allocs("web")) != 0 {
-			t.Errorf("purged, but there is %v\n%s", c.job("web"), c.words("web"))
+			t.Errorf("purged, but there is %v\n%s", c.job("web"), c.describe("web"))
 		}
 		if c.refused != 0 {
 			t.Errorf("%d placements refused", c.refused)
@@ -95,7 +95,7 @@ func TestFailuresAreRescheduledWithBackOff(t *testing.T) {
 			time.Sleep(wait - time.Second)
 			synctest.Wait()
 			if n := len(c.allocs("web")); n != len(last) {
-				t.Fatalf("replaced before %s:\n%s", wait, c.words("web"))
+				t.Fatalf("replaced before %s:\n%s", wait, c.describe("web"))
 			}
 			c.settle(2 * time.Second)
 			c.wantRunning("web", 1)
@@ -123,7 +123,7 @@ func TestBatchRunsToCompletion(t *testing.T) {
 		c.settle(time.Second)
 		c.wantStatus("sum", berthv1.Job_dead)
 		if n := len(c.allocs("sum")); n != 3 {
-			t.Errorf("%d allocations\n%s", n, c.words("sum"))
+			t.Errorf("%d allocations\n%s", n, c.describe("sum"))
 		}
 		c.register(newJob("fail", 1, 500, func(j *berthv1.Job) {
 			j.Type = berthv1.Job_batch
@@ -140,7 +140,7 @@ func TestBatchRunsToCompletion(t *testing.T) {
 		}
 		c.settle(2 * time.Second)
 		c.wantStatus("fail", berthv1.Job_dead)
-		if n := len(c.allocs("fail")); n != 3 || c.job("fail").GetStatusReason() != "1 instance failed for good" {
+		if n := len(c.allocs("fail")); n != 3 || c.job("fail").GetStatusReason() != "1 instance failed permanently" {
 			t.Errorf("%d allocations, %s", n, c.job("fail").GetStatusReason())
 		}
 	})
@@ -170,15 +170,15 @@ func TestSystemJobFollowsNodes(t *testing.T) {
 		c.wantRunning("sys", 3)
 		for _, a := range c.allocs("sys") {
 			if want := a.GetNodeName() == "n1"; a.Wanted() && a.GetStatus() == berthv1.Alloc_running && (a.GetJobVersion() == 1) != want {
-				t.Errorf("an update past a node that is not eligible:\n%s", c.words("sys"))
+				t.Errorf("updated on an ineligible node:\n%s", c.describe("sys"))
 			}
 		}
 	})
 }
 
-// A job that waits is not looked at while nothing happens that could help it. Who asks why it
-// waits is told what is so now all the same.
-func TestWhyIsSaidOfTheFleetAsItIs(t *testing.T) {
+// A blocked job is not evaluated after irrelevant changes, but Why still reflects the current
+// fleet.
+func TestWhyReflectsCurrentFleet(t *testing.T) {
 	leads(t, func(c *cluster) {
 		why := func() *berthv1.Evaluation {
 			e, err := c.loop.Why(context.Background(), "default", "b")
@@ -196,27 +196,27 @@ func TestWhyIsSaidOfTheFleetAsItIs(t *testing.T) {
 		c.register(newJob("c", 1, 9000))
 		c.settle(time.Hour)
 		if now := c.wantEval(eval, berthv1.Evaluation_blocked); !proto.Equal(now, stored) {
-			t.Fatalf("looked at although nothing could help: %v", now)
+			t.Fatalf("evaluated after an irrelevant change: %v", now)
 		}
 		e := why()
 		x := e.GetGroups()[0].GetExplanation()
 		if e.GetId() != eval || x.GetNodes() != 2 || x.GetNearest()[0].GetShortfalls()[0].GetFree() != 1000 || x.GetQueueLength() != 2 {
-			t.Errorf("of a fleet that is no more: %v", e)
+			t.Errorf("stale explanation: %v", e)
 		}
 		if e.GetModifyTime().AsTime() != time.Now().UTC() {
-			t.Errorf("found at %s, and it is %s", e.GetModifyTime().AsTime(), time.Now().UTC())
+			t.Errorf("explained at %s, now is %s", e.GetModifyTime().AsTime(), time.Now().UTC())
 		}
 		if now := c.wantEval(eval, berthv1.Evaluation_blocked); now.GetTrigger() != stored.GetTrigger() || now.GetGroups()[0].GetExplanation().GetNodes() != 2 {
 			t.Errorf("stored: %v", now)
 		}
 		before := c.entries
 		if why(); c.entries != before {
-			t.Error("written again, and nothing has changed")
+			t.Error("an unchanged explanation was written again")
 		}
 		c.node("n3", 6000, 4000)
 		c.settle(time.Second)
 		if e := why(); e != nil {
-			t.Errorf("it is placed, but %v", e)
+			t.Errorf("the job is placed, but Why returned %v", e)
 		}
 	})
 }
@@ -237,7 +237,7 @@ func TestBlockedJobIsPlacedWhenThereIsRoom(t *testing.T) {
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if c.entries != before {
-			t.Errorf("%d entries while nothing happened", c.entries-before)
+			t.Errorf("%d entries in an idle cluster", c.entries-before)
 		}
 		c.stop("a", false)
 		c.settle(2 * time.Second)
@@ -282,13 +282,13 @@ func TestLostNodeIsReplacedAndComesBack(t *testing.T) {
 			c.wantRunning(name, 1)
 			all := c.allocs(name)
 			if len(all) != 2 || all[0].Wanted() != (i == 2) {
-				t.Errorf("%s:\n%s", name, c.words(name))
+				t.Errorf("%s:\n%s", name, c.describe(name))
 			}
 		}
 	})
 }
 
-func TestUpdateLeavesWhatRunsAloneWhenItCannotBePlaced(t *testing.T) {
+func TestUnplaceableUpdateKeepsOldVersion(t *testing.T) {
 	leads(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.register(newJob("web", 4, 1000))
@@ -297,20 +297,20 @@ func TestUpdateLeavesWhatRunsAloneWhenItCannotBePlaced(t *testing.T) {
 		c.settle(3 * time.Second)
 		c.wantRunning("web", 4)
 		c.wantEval(eval, berthv1.Evaluation_blocked)
-		// As large as before: it fits in the place of the old ones, one after the other.
+		// The new version has the same size, so each instance fits where its predecessor was.
 		c.register(newJob("web", 4, 999))
 		low := 4
 		for range 400 {
 			c.settle(20 * time.Millisecond)
 			if n := c.running("web"); n < low {
 				low = n
-				t.Log(time.Now(), "\n"+c.words("web"))
+				t.Log(time.Now(), "\n"+c.describe("web"))
 			}
 		}
 		c.wantRunning("web", 4)
 		for _, a := range c.allocs("web") {
 			if a.Wanted() && a.GetJobVersion() != 3 {
-				t.Fatalf("not updated:\n%s", c.words("web"))
+				t.Fatalf("not updated:\n%s", c.describe("web"))
 			}
 		}
 		if low < 2 {
@@ -337,7 +337,7 @@ func TestGangIsPlacedWhole(t *testing.T) {
 		c.wantEval(eval, berthv1.Evaluation_blocked)
 		for _, a := range c.allocs("gang") {
 			if a.GetJobVersion() != 1 || !a.Wanted() {
-				t.Fatalf("a gang that does not fit touched what runs:\n%s", c.words("gang"))
+				t.Fatalf("a gang that does not fit stopped running allocations:\n%s", c.describe("gang"))
 			}
 		}
 		eval = c.register(newJob("gang", 8, 999, gang))
@@ -347,7 +347,7 @@ func TestGangIsPlacedWhole(t *testing.T) {
 	})
 }
 
-func TestStoppedBatchStartsAnew(t *testing.T) {
+func TestStoppedBatchRunsAgain(t *testing.T) {
 	leads(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		sum := newJob("sum", 1, 500, func(j *berthv1.Job) { j.Type = berthv1.Job_batch })
@@ -364,7 +364,7 @@ func TestStoppedBatchStartsAnew(t *testing.T) {
 	})
 }
 
-// What is not written is placed again; nothing is lost or doubled.
+// Placements of failed entries are retried, without losses or duplicates.
 func TestRefusedEntriesAreTriedAgain(t *testing.T) {
 	leads(t, func(c *cluster) {
 		for i := range 10 {
@@ -390,8 +390,8 @@ func TestRefusedEntriesAreTriedAgain(t *testing.T) {
 	})
 }
 
-// A new leader goes on where the last one was.
-func TestNewLeaderGoesOn(t *testing.T) {
+// A new leader continues the previous leader's work.
+func TestNewLeaderContinues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		c.node("n1", 4000, 4000)
@@ -432,7 +432,7 @@ func TestPausedPlacesNothing(t *testing.T) {
 	})
 }
 
-func TestOldThingsAreForgotten(t *testing.T) {
+func TestGarbageIsCollected(t *testing.T) {
 	leads(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.node("n2", 4000, 4000)
@@ -446,7 +446,7 @@ func TestOldThingsAreForgotten(t *testing.T) {
 		synctest.Wait()
 		view := c.store.View()
 		if view.Job("default", "a") != nil || len(c.allocs("a")) != 0 || view.Node(nodeID("n2")) != nil {
-			t.Errorf("kept: %v\n%s%v", view.Job("default", "a"), c.words("a"), view.Node(nodeID("n2")))
+			t.Errorf("kept: %v\n%s%v", view.Job("default", "a"), c.describe("a"), view.Node(nodeID("n2")))
 		}
 		for e := range view.Evaluations("") {
 			t.Errorf("kept: %v", e)

@@ -23,7 +23,7 @@ func priority(p uint32) func(*berthv1.Job) {
 	return func(j *berthv1.Job) { j.Priority = p }
 }
 
-// pass lets the loop do what it will, without the agents.
+// pass runs the loop for d without the agents.
 func pass(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
@@ -38,7 +38,7 @@ func (c *cluster) evicted(name string) (out []*berthv1.Alloc) {
 	return out
 }
 
-// evaluate asks for another look at a job.
+// evaluate requests an evaluation of a job.
 func (c *cluster) evaluate(name string) string {
 	id := c.id("eval")
 	c.must(&berthv1.LogEntry{Fact: &berthv1.LogEntry_EvaluationsCreated{EvaluationsCreated: &berthv1.EvaluationsCreated{
@@ -46,7 +46,7 @@ func (c *cluster) evaluate(name string) string {
 	return id
 }
 
-func TestLowPriorityGivesWay(t *testing.T) {
+func TestLowPriorityIsPreempted(t *testing.T) {
 	leads(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.register(newJob("low", 4, 1000, priority(20)))
@@ -60,25 +60,25 @@ func TestLowPriorityGivesWay(t *testing.T) {
 		pass(time.Second)
 		c.wantRunning("high", 0)
 		if n := len(c.allocs("high")); n != 0 {
-			t.Fatalf("placed before its place was free:\n%s", c.words("high"))
+			t.Fatalf("placed before its victims exited:\n%s", c.describe("high"))
 		}
 		victims := c.evicted("low")
 		if len(victims) != 2 || victims[0].GetPreemptedBy() != "default/high/g" || !strings.Contains(victims[0].GetDesiredReason(), "default/high/g (priority 70)") {
-			t.Fatalf("victims:\n%s", c.words("low"))
+			t.Fatalf("victims:\n%s", c.describe("low"))
 		}
 		e := c.wantEval(eval, berthv1.Evaluation_blocked)
-		if !strings.Contains(e.GetStatusReason(), "wait for 2 allocations to end") || len(e.GetGroups()[0].GetPreemptions()) != 2 {
+		if !strings.Contains(e.GetStatusReason(), "wait for 2 allocations to exit") || len(e.GetGroups()[0].GetPreemptions()) != 2 {
 			t.Errorf("evaluation: %v", e)
 		}
-		// Looked at again and again, it takes nobody else.
+		// Repeated evaluations choose no further victims.
 		for range 5 {
 			c.evaluate("high")
 			pass(100 * time.Millisecond)
 		}
 		if n := len(c.evicted("low")); n != 2 {
-			t.Fatalf("%d victims after more looks:\n%s", n, c.words("low"))
+			t.Fatalf("%d victims after more evaluations:\n%s", n, c.describe("low"))
 		}
-		// One has ended: what it freed is not given away.
+		// Capacity freed by the first victim is not given to another job.
 		c.report(berthv1.Alloc_complete, victims[0].GetId())
 		if groups, err = DryRun(c.store.View(), newJob("late", 1, 1000, priority(20)), time.Now()); err != nil || groups[0].GetPlaced() != 0 {
 			t.Errorf("planned: %v, %v", groups, err)
@@ -86,7 +86,7 @@ func TestLowPriorityGivesWay(t *testing.T) {
 		c.register(newJob("late", 1, 1000, priority(20)))
 		pass(time.Second)
 		if len(c.allocs("late")) != 0 || len(c.allocs("high")) != 0 {
-			t.Fatalf("given away:\n%s%s", c.words("late"), c.words("high"))
+			t.Fatalf("the freed capacity went to another job:\n%s%s", c.describe("late"), c.describe("high"))
 		}
 		c.report(berthv1.Alloc_complete, victims[1].GetId())
 		c.settle(2 * time.Second)
@@ -96,7 +96,7 @@ func TestLowPriorityGivesWay(t *testing.T) {
 		if len(c.loop.claims) != 0 {
 			t.Errorf("claims are left: %v", c.loop.claims)
 		}
-		// Its end gives the others their places back: the older first.
+		// When it stops, the others are placed again, oldest first.
 		c.stop("high", false)
 		c.settle(2 * time.Second)
 		c.wantRunning("low", 4)
@@ -104,7 +104,7 @@ func TestLowPriorityGivesWay(t *testing.T) {
 	})
 }
 
-func TestPreemptionIsLeftOut(t *testing.T) {
+func TestPreemptionLimits(t *testing.T) {
 	leads(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.register(newJob("low", 4, 1000, priority(20), func(j *berthv1.Job) {
@@ -117,7 +117,7 @@ func TestPreemptionIsLeftOut(t *testing.T) {
 		c.register(newJob("big", 1, 2000, priority(70)))
 		c.settle(time.Second)
 		if n := len(c.evicted("low")); n != 0 {
-			t.Fatalf("%d victims, though the budget is one at a time:\n%s", n, c.words("low"))
+			t.Fatalf("%d victims, though the budget is one at a time:\n%s", n, c.describe("low"))
 		}
 		c.stop("meek", false)
 		c.stop("same", false)
@@ -130,9 +130,10 @@ func TestPreemptionIsLeftOut(t *testing.T) {
 		c.settle(2 * time.Second)
 		c.wantRunning("next", 0)
 		if n := len(c.evicted("low")); n != 1 {
-			t.Fatalf("the budget was overdrawn:\n%s", c.words("low"))
+			t.Fatalf("the disruption budget was exceeded:\n%s", c.describe("low"))
 		}
-		// The missing one comes back, so another may go. It may not use the new node.
+		// The missing instance is back, so another may be preempted. The job may not use the new
+		// node.
 		c.register(newJob("next", 1, 1000, priority(70), func(j *berthv1.Job) {
 			j.Constraints = []*berthv1.Constraint{{Attribute: "node.name", Value: "n1"}}
 		}))
@@ -140,7 +141,7 @@ func TestPreemptionIsLeftOut(t *testing.T) {
 		c.settle(2 * time.Second)
 		c.wantRunning("next", 1)
 		if n := len(c.evicted("low")); n != 2 {
-			t.Fatalf("victims:\n%s", c.words("low"))
+			t.Fatalf("victims:\n%s", c.describe("low"))
 		}
 	})
 }
@@ -156,12 +157,12 @@ func TestDisruptionBudgetChangesInPlace(t *testing.T) {
 		}))
 		c.settle(time.Second)
 		if all := c.allocs("low"); len(all) != 2 || all[0].GetJobVersion() != 2 || !all[0].Wanted() {
-			t.Fatalf("replaced:\n%s", c.words("low"))
+			t.Fatalf("replaced:\n%s", c.describe("low"))
 		}
 		c.register(newJob("high", 1, 4000, priority(70)))
 		c.settle(time.Second)
 		if n := len(c.evicted("low")); n != 0 {
-			t.Errorf("%d taken away, none may be", n)
+			t.Errorf("%d preempted, want 0", n)
 		}
 	})
 }
@@ -185,13 +186,13 @@ func TestPreemptionIsConfigured(t *testing.T) {
 	})
 }
 
-func TestGangTakesItsPlacesTogether(t *testing.T) {
+func TestGangPreemptsAllOrNothing(t *testing.T) {
 	leads(t, func(c *cluster) {
 		for i := range 3 {
 			c.node(fmt.Sprint("n", i), 4000, 4000)
 		}
 		c.register(newJob("top", 1, 3000, priority(90)))
-		c.settle(time.Second) // or it has to make two of the others give way
+		c.settle(time.Second) // otherwise it would preempt two of the others
 		c.register(newJob("low", 9, 1000, priority(20)))
 		c.settle(time.Second)
 		gang := func(n uint32) *berthv1.Job {
@@ -200,13 +201,13 @@ func TestGangTakesItsPlacesTogether(t *testing.T) {
 		c.register(gang(3))
 		c.settle(2 * time.Second)
 		if len(c.evicted("low")) != 0 || len(c.allocs("gang")) != 0 {
-			t.Fatalf("a gang that cannot be whole took places:\n%s%s", c.words("low"), c.words("gang"))
+			t.Fatalf("a gang that cannot fit preempted allocations:\n%s%s", c.describe("low"), c.describe("gang"))
 		}
 		c.register(gang(2))
 		pass(time.Second)
 		victims := c.evicted("low")
 		if len(victims) != 8 || len(c.allocs("gang")) != 0 {
-			t.Fatalf("victims:\n%s%s", c.words("low"), c.words("gang"))
+			t.Fatalf("victims:\n%s%s", c.describe("low"), c.describe("gang"))
 		}
 		c.report(berthv1.Alloc_complete, victims[0].GetId())
 		pass(time.Second)
@@ -215,7 +216,7 @@ func TestGangTakesItsPlacesTogether(t *testing.T) {
 		c.wantRunning("gang", 2)
 		c.wantRunning("top", 1)
 		if n := len(c.evicted("low")); n != 8 {
-			t.Fatalf("%d victims:\n%s", n, c.words("low"))
+			t.Fatalf("%d victims:\n%s", n, c.describe("low"))
 		}
 	})
 }
@@ -233,7 +234,7 @@ func TestGangOverGroups(t *testing.T) {
 		eval := c.register(two(1500))
 		c.settle(time.Second)
 		if n := len(c.allocs("pair")); n != 0 {
-			t.Fatalf("a part of a gang was placed:\n%s", c.words("pair"))
+			t.Fatalf("a part of a gang was placed:\n%s", c.describe("pair"))
 		}
 		e := c.wantEval(eval, berthv1.Evaluation_blocked)
 		if e.GetGroups()[0].GetExplanation() == nil || e.GetGroups()[1].GetExplanation() == nil || e.GetGroups()[0].GetPlaced() != 0 {
@@ -246,7 +247,7 @@ func TestGangOverGroups(t *testing.T) {
 	})
 }
 
-func TestSystemJobTakesItsPlaces(t *testing.T) {
+func TestSystemJobPreempts(t *testing.T) {
 	leads(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.node("n2", 4000, 4000)
@@ -262,7 +263,7 @@ func TestSystemJobTakesItsPlaces(t *testing.T) {
 	})
 }
 
-// A leader may be lost after any entry: the next one goes on, with the same victims.
+// After a leader change at any point, the new leader continues with the same victims.
 func TestPreemptionSurvivesItsLeader(t *testing.T) {
 	for after := range 12 {
 		synctest.Test(t, func(t *testing.T) {
@@ -284,7 +285,7 @@ func TestPreemptionSurvivesItsLeader(t *testing.T) {
 				}
 				pass(10 * time.Millisecond)
 				if victims := c.evicted("low"); step%3 == 2 && len(victims) > 0 {
-					for _, v := range victims { // they end one by one
+					for _, v := range victims { // they exit one at a time
 						if !v.Ended() {
 							c.report(berthv1.Alloc_complete, v.GetId())
 							break
@@ -293,14 +294,14 @@ func TestPreemptionSurvivesItsLeader(t *testing.T) {
 				}
 				for _, a := range c.allocs("thief") {
 					if high := len(c.allocs("high")); high < 2 && len(c.evicted("low")) >= 6 {
-						t.Fatalf("after %d: %s was placed before high:\n%s", after, a.Name(), c.words("high"))
+						t.Fatalf("after %d: %s was placed before high:\n%s", after, a.Name(), c.describe("high"))
 					}
 				}
 			}
 			c.settle(2 * time.Second)
 			c.wantRunning("high", 2)
 			if n := len(c.evicted("low")); n > 8 || n < 6 || !changed {
-				t.Errorf("after %d: %d victims\n%s", after, n, c.words("low"))
+				t.Errorf("after %d: %d victims\n%s", after, n, c.describe("low"))
 			}
 			byHigh := 0
 			for _, a := range c.evicted("low") {
@@ -309,14 +310,14 @@ func TestPreemptionSurvivesItsLeader(t *testing.T) {
 				}
 			}
 			if byHigh != 6 {
-				t.Errorf("after %d: %d victims of high, 6 are enough\n%s", after, byHigh, c.words("low"))
+				t.Errorf("after %d: %d victims of high, 6 are enough\n%s", after, byHigh, c.describe("low"))
 			}
 		})
 	}
 }
 
-// What has nothing to do with a job that waits causes no look at it.
-func TestUnrelatedChangesCauseNoLooks(t *testing.T) {
+// Unrelated changes do not trigger evaluations of a blocked job.
+func TestUnrelatedChangesCauseNoEvaluations(t *testing.T) {
 	leads(t, func(c *cluster) {
 		c.node("n1", 4000, 4000)
 		c.node("gpu", 4000, 4000, func(n *berthv1.Node) { n.Pool = "gpus" })
@@ -331,7 +332,7 @@ func TestUnrelatedChangesCauseNoLooks(t *testing.T) {
 		if before.Blocked != 20 {
 			t.Fatalf("%d jobs wait", before.Blocked)
 		}
-		for i, a := range c.allocs("gpus") { // frees on a node that they may not use
+		for i, a := range c.allocs("gpus") { // frees capacity on a node that they cannot use
 			if i < 4 {
 				c.report(berthv1.Alloc_complete, a.GetId())
 			}
@@ -339,29 +340,29 @@ func TestUnrelatedChangesCauseNoLooks(t *testing.T) {
 		c.report(berthv1.Alloc_complete, c.allocs("full")[0].GetId()) // too little for any
 		pass(time.Minute)
 		looks := int(c.loop.Stats().Looks - before.Looks)
-		if looks > 10 { // of the jobs whose instances ended, and their replacements
-			t.Errorf("%d looks", looks)
+		if looks > 10 { // for the jobs whose instances exited
+			t.Errorf("%d evaluations", looks)
 		}
 		before = c.loop.Stats()
 		c.node("gpu", 4000, 4000, func(n *berthv1.Node) { n.Pool, n.Meta = "gpus", map[string]string{"a": "b"} })
 		pass(10 * time.Minute)
 		if now := c.loop.Stats(); now.Looks != before.Looks {
-			t.Errorf("%d looks for a node that does not do", now.Looks-before.Looks)
+			t.Errorf("%d evaluations for an unsuitable node", now.Looks-before.Looks)
 		}
-		// Room for one wakes one.
+		// Capacity for one job wakes one job.
 		before = c.loop.Stats()
 		c.node("n2", 4000, 4000)
 		pass(time.Second)
 		if now := c.loop.Stats(); now.Looks-before.Looks > 2 || now.Blocked != 19 {
-			t.Errorf("%d looks, %d wait", now.Looks-before.Looks, now.Blocked)
+			t.Errorf("%d evaluations, %d blocked", now.Looks-before.Looks, now.Blocked)
 		}
 		if len(c.allocs("waits0")) != 1 {
-			t.Errorf("not the oldest was placed")
+			t.Errorf("the oldest job was not placed")
 		}
 	})
 }
 
-// The first in the queue is who has the highest priority, then who has waited longest.
+// The queue is ordered by priority, then by waiting time.
 func TestQueueIsInOrder(t *testing.T) {
 	leads(t, func(c *cluster) {
 		c.node("n1", 1000, 4000)
@@ -384,8 +385,8 @@ func TestQueueIsInOrder(t *testing.T) {
 	})
 }
 
-// After whatever happens, nothing waits that would fit.
-func TestNobodyIsLeftBehind(t *testing.T) {
+// After any sequence of events, no blocked job would fit.
+func TestNoBlockedJobWouldFit(t *testing.T) {
 	seeds := uint64(3)
 	if suite.Quick() {
 		seeds = 2
@@ -441,22 +442,22 @@ func crowded(t *testing.T, r *rand.Rand) {
 		c.settle(time.Duration(r.IntN(500)) * time.Millisecond)
 		if r.IntN(4) == 0 {
 			c.settle(3 * time.Second)
-			requireNobodyLeft(t, c)
+			requireNoneWouldFit(t, c)
 		}
 	}
 	c.settle(5 * time.Second)
-	requireNobodyLeft(t, c)
+	requireNoneWouldFit(t, c)
 	if c.refused != 0 {
 		t.Errorf("%d placements refused", c.refused)
 	}
 }
 
-// requireNobodyLeft plans each job that waits anew: nothing of it may fit, nor may
-// anybody have to give way who was not told so.
-func requireNobodyLeft(t *testing.T, c *cluster) {
+// requireNoneWouldFit dry-runs every blocked job. None may fit, or need victims that are not already
+// stopping.
+func requireNoneWouldFit(t *testing.T, c *cluster) {
 	t.Helper()
 	pass(time.Second)
-	for c.agents() { // until nothing is on its way or ending
+	for c.agents() { // until nothing is starting or stopping
 		pass(time.Second)
 	}
 	view := c.store.View()
@@ -474,8 +475,8 @@ func requireNobodyLeft(t *testing.T, c *cluster) {
 			t.Fatal(err)
 		}
 		if g := groups[0]; g.GetPlaced() > 0 || len(g.GetPreemptions()) > 0 {
-			t.Fatalf("%s waits, and %d of %d would fit, %v giving way\n%s%s", j.GetName(), g.GetPlaced(), g.GetWanted(), g.GetPreemptions(),
-				c.words(j.GetName()), everything(view.Allocs("")))
+			t.Fatalf("%s is blocked, but %d of %d would fit, preempting %v\n%s%s", j.GetName(), g.GetPlaced(), g.GetWanted(), g.GetPreemptions(),
+				c.describe(j.GetName()), everything(view.Allocs("")))
 		}
 	}
 	for _, err := range fsm.Audit(view) {
@@ -494,7 +495,7 @@ func everything(allocs func(func(*berthv1.Alloc) bool)) string {
 	return b.String()
 }
 
-// A gang that takes several entries is there whole or not at all, whatever is lost.
+// A gang that spans several entries is committed whole or not at all, whichever entry is lost.
 func TestLargeGangIsWrittenWhole(t *testing.T) {
 	const size = 1200
 	for _, lost := range []string{"nothing", "an entry", "the leader"} {
@@ -504,10 +505,10 @@ func TestLargeGangIsWrittenWhole(t *testing.T) {
 			defer func() { stop() }()
 			c.node("n1", 64_000, 1<<20)
 			c.settle(time.Second)
-			var parts atomic.Int64
+			var stagedGang atomic.Int64
 			c.mu.Lock()
 			c.fail = func(e *berthv1.LogEntry) error {
-				if e.GetPlan().GetGang() != "" && parts.Add(1) == 2 && lost != "nothing" {
+				if e.GetPlan().GetGang() != "" && stagedGang.Add(1) == 2 && lost != "nothing" {
 					return errors.New("lost")
 				}
 				return nil
@@ -525,7 +526,7 @@ func TestLargeGangIsWrittenWhole(t *testing.T) {
 				if n := len(c.allocs("gang")); n != 0 && n != size {
 					t.Fatalf("%s lost: %d of a gang of %d are there", lost, n, size)
 				}
-				if lost == "the leader" && parts.Load() == 2 {
+				if lost == "the leader" && stagedGang.Load() == 2 {
 					stop()
 					stop = c.lead()
 				}
@@ -533,9 +534,9 @@ func TestLargeGangIsWrittenWhole(t *testing.T) {
 			c.settle(3 * time.Second)
 			c.wantRunning("gang", size)
 			for g := range c.store.View().StagedGangs() {
-				t.Errorf("%s is staged still", g.GetGang())
+				t.Errorf("%s is still staged", g.GetGang())
 			}
-			if n := parts.Load(); n < 2 {
+			if n := stagedGang.Load(); n < 2 {
 				t.Errorf("%d parts: the test needs several", n)
 			}
 		})

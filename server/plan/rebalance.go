@@ -8,28 +8,28 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// defaultMoves is how many moves a plan has at most where nobody says.
+// defaultMoves is the default limit on the moves in a plan.
 const defaultMoves = 1000
 
-// Rebalance says what could be moved to free whole nodes. It changes nothing: the fleet
-// is its own, built from the view.
+// Rebalance returns moves that would free whole nodes. It works on a private fleet and changes
+// nothing.
 func Rebalance(view *state.View, q *berthv1.PlanRebalanceRequest, now time.Time) *berthv1.RebalancePlan {
 	most := int(q.GetMaxMoves())
 	if most == 0 {
 		most = defaultMoves
 	}
-	m := movers{view: view, crowd: newCrowd(func() *state.View { return view }), groups: map[scheduler.GroupKey]*mover{}}
+	m := movers{view: view, occupancy: newOccupancy(func() *state.View { return view }), groups: map[scheduler.GroupKey]*mover{}}
 	return scheduler.Rebalance(fleetOf(view, now), m.on, q.GetNodePool(), most)
 }
 
-// movers says of a view's allocations whether they can be moved.
+// movers decides which allocations of a view can be moved.
 type movers struct {
-	view   *state.View
-	crowd  *crowd
-	groups map[scheduler.GroupKey]*mover
+	view      *state.View
+	occupancy *occupancy
+	groups    map[scheduler.GroupKey]*mover
 }
 
-// mover is a group, or why its instances stay where they are.
+// mover is a compiled group, with the reason if its instances cannot be moved.
 type mover struct {
 	group *scheduler.Group
 	stays string
@@ -51,7 +51,7 @@ func (m *movers) mover(a *berthv1.Alloc) scheduler.Mover {
 	switch {
 	case mover.Stays != "":
 	case !a.Wanted() || a.GetStatus() != berthv1.Alloc_running:
-		mover.Stays = "something on it does not run"
+		mover.Stays = "one of its allocations is not running"
 	case a.GetJobVersion() != m.view.Job(a.GetNamespace(), a.GetJob()).GetVersion():
 		mover.Stays = "a job on it is being rolled out"
 	}
@@ -69,28 +69,28 @@ func (m *movers) of(a *berthv1.Alloc) *mover {
 	m.groups[key] = found
 	switch t := job.GetType(); {
 	case g == nil || job.GetStopped():
-		found.stays = "something on it is stopping"
+		found.stays = "one of its allocations is stopping"
 	case t == berthv1.Job_system || t == berthv1.Job_sysbatch:
 		found.stays = "a system job runs on it"
 	case t == berthv1.Job_batch:
-		found.stays = "a batch job runs on it, which would begin anew"
+		found.stays = "a batch job runs on it, and would restart"
 	case g.GetStateful() != nil:
-		found.stays = "an instance with an identity runs on it"
+		found.stays = "a stateful instance runs on it"
 	case len(g.GetVolumes()) > 0:
 		found.stays = "an allocation uses one of its volumes"
 	case g.GetWholeNode():
-		found.stays = "it belongs to one job as a whole"
+		found.stays = "a job has the whole node"
 	case job.GetGang() || g.GetGang():
 		found.stays = "a gang runs on it"
-	case m.crowd.budget(key) < 1:
-		found.stays = "a disruption budget allows none of its allocations to be taken away"
+	case m.occupancy.budget(key) < 1:
+		found.stays = "a disruption budget protects one of its allocations"
 	}
 	if g == nil {
 		return found
 	}
 	var err error
 	if found.group, err = scheduler.Compile(job, g); err != nil && found.stays == "" {
-		found.stays = "a job on it does not compile"
+		found.stays = "a job on it has an invalid spec"
 	}
 	return found
 }

@@ -13,29 +13,28 @@ import (
 	"github.com/berthd/berth/server/fsm"
 )
 
-// A new job usually has room at once. Then the entry that registers it says where its
-// instances go, too: they are placed as soon as it is durable, not an entry later
-// (docs/adr/0020). The loop plans such a job like any other, as if the view had it. What is not
-// that simple is registered alone, and planned when the view has it.
+// A new job usually fits immediately. Its registration entry then also carries its placements,
+// which saves one commit (docs/adr/0020). The loop plans the job as if the view already had it.
+// Any other job is registered alone and planned afterwards.
 
 const (
-	// registerPatience is how long a job waits for the loop, which may have a long round to end
-	// or a whole state to read, before it is registered alone.
-	registerPatience = 5 * time.Millisecond
-	// registerFlying is how many entries may be on the way beside. Where there are more, jobs
-	// come so fast that their placements had better share entries.
-	registerFlying = 4
-	// registerMost is how many instances are placed so, at most a slice. With registerSize, that of the
-	// job and that of all grants in bytes, it has all of it fit into one entry.
-	registerMost = 16
-	registerSize = maxPlan / 4
+	// registerTimeout is how long a registration waits for a busy loop before it is proposed
+	// alone.
+	registerTimeout = 5 * time.Millisecond
+	// registerMaxInFlight is the maximum number of other entries in flight. Above it, jobs arrive so
+	// fast that sharing entries is cheaper.
+	registerMaxInFlight = 4
+	// registerMaxInstances limits the instances, and registerSize the bytes of the job and of its grants,
+	// so that everything fits one entry.
+	registerMaxInstances = 16
+	registerSize         = maxPlan / 4
 )
 
-// errAlone is that a job is to be registered alone.
-var errAlone = errors.New("the job is not placed by the entry that registers it")
+// errAlone means that the job must be registered without placements.
+var errAlone = errors.New("the job must be registered without placements")
 
-// Register makes a job durable, and its placements with it where that is simple. It may be
-// called from any goroutine while Run runs.
+// Register commits a job, together with its placements where possible. It is safe for concurrent
+// use while Run runs.
 func (l *Loop) Register(ctx context.Context, fact *berthv1.JobRegistered) (fsm.Result, error) {
 	if simple(fact) {
 		if result, err := l.registerPlaced(ctx, fact); !errors.Is(err, errAlone) {
@@ -47,17 +46,18 @@ func (l *Loop) Register(ctx context.Context, fact *berthv1.JobRegistered) (fsm.R
 	}))
 }
 
-// registerPlaced has the loop register a job; errAlone: it does not, and nothing is on the way.
+// registerPlaced asks the loop to register and place a job. After errAlone, nothing has been
+// proposed.
 func (l *Loop) registerPlaced(ctx context.Context, fact *berthv1.JobRegistered) (fsm.Result, error) {
 	reply := make(chan error, 1)
 	r := &request{namespace: fact.GetJob().GetNamespace(), job: fact.GetJob().GetName(), registers: fact, reply: reply}
-	patience := time.NewTimer(registerPatience)
-	defer patience.Stop()
+	timeout := time.NewTimer(registerTimeout)
+	defer timeout.Stop()
 	select {
 	case l.requests <- r:
 	case <-l.ended:
 		return fsm.Result{}, errAlone
-	case <-patience.C:
+	case <-timeout.C:
 		return fsm.Result{}, errAlone
 	}
 	select {
@@ -70,12 +70,12 @@ func (l *Loop) registerPlaced(ctx context.Context, fact *berthv1.JobRegistered) 
 	select {
 	case err := <-reply:
 		return r.result, err
-	default: // what is proposed is answered before the loop ends
+	default: // the loop answers every proposal before it exits
 		return fsm.Result{}, errAlone
 	}
 }
 
-// simple says that a job is new, small, and placed by this loop, each instance by itself.
+// simple reports whether a job is new, small, not a gang and placed by the built-in scheduler.
 func simple(f *berthv1.JobRegistered) bool {
 	job, count := f.GetJob(), uint64(0)
 	for _, g := range job.GetGroups() {
@@ -85,49 +85,49 @@ func simple(f *berthv1.JobRegistered) bool {
 	}
 	return job.GetVersion() == 1 && f.GetEvaluation() != nil && !job.GetGang() && !IsExternal(job) &&
 		(job.GetType() == berthv1.Job_service || job.GetType() == berthv1.Job_batch) &&
-		count <= registerMost && proto.Size(f) <= registerSize
+		count <= registerMaxInstances && proto.Size(f) <= registerSize
 }
 
-// register plans a job that the view does not have, and has it registered by the entry that
-// places it.
+// register plans a job that the view does not have, and adds its registration to the entry with
+// its placements.
 func (l *Loop) register(ctx context.Context, b *batch, r *request, now time.Time) {
 	fact, spec := r.registers, r.registers.GetJob()
-	if l.jobs[jobKey{r.namespace, r.job}] != nil || l.paused || l.flying+len(b.full) > registerFlying {
+	if l.jobs[jobKey{r.namespace, r.job}] != nil || l.paused || l.inFlight+len(b.full) > registerMaxInFlight {
 		r.answer(errAlone)
 		return
 	}
-	// The state will have this time, and its own revision: this one makes ids that no job of the
-	// name has had.
+	// The FSM stores this time and its own revision. The provisional revision yields IDs that no
+	// earlier job with this name has used.
 	spec.SubmitTime, spec.CreateRevision = timestamppb.New(now), l.view.Revision()+1
 	j := l.job(r.namespace, r.job)
-	j.coming, j.evals, j.trigger = spec, []*berthv1.Evaluation{fact.GetEvaluation()}, fact.GetEvaluation().GetTrigger()
-	l.described(j, spec)
-	if j.work = l.look(j, now); !l.hasRoom(j) {
+	j.registering, j.evals, j.trigger = spec, []*berthv1.Evaluation{fact.GetEvaluation()}, fact.GetEvaluation().GetTrigger()
+	l.trackSpec(j, spec)
+	if j.work = l.evaluate(j, now); !l.fitsNow(j) {
 		j.work = nil
 		l.unregistered(j)
 		r.answer(errAlone)
 		return
 	}
 	b.flush()
-	e := b.room(j, proto.Size(fact))
-	l.turn(ctx, j, b, now)
+	e := b.entryFor(j, proto.Size(fact))
+	l.process(ctx, j, b, now)
 	b.flush()
-	fact.Evaluation = nil // the plan answers it
+	fact.Evaluation = nil // the plan carries the finished evaluation
 	e.registers = r
 }
 
-// hasRoom says that a job lacks only what has a place now.
-func (l *Loop) hasRoom(j *job) bool {
+// fitsNow reports whether all of a job's asks fit now.
+func (l *Loop) fitsNow(j *job) bool {
 	w, n := j.work, 0
 	asks := make([]*scheduler.Ask, len(w.asks))
-	for i, same := range w.asks {
-		if same.problem != nil {
+	for i, unit := range w.asks {
+		if unit.problem != nil {
 			return false
 		}
-		asks[i] = same.ask(same.left, true)
-		n += same.left
+		asks[i] = unit.ask(unit.left, true)
+		n += unit.left
 	}
-	if n == 0 || n > min(registerMost, l.cfg.Tuning.Slice) || w.left > 0 || len(w.changes) > 0 {
+	if n == 0 || n > min(registerMaxInstances, l.cfg.Tuning.Slice) || w.left > 0 || len(w.changes) > 0 {
 		return false
 	}
 	placements, unplaced := l.place(j, asks...)
@@ -139,21 +139,21 @@ func (l *Loop) hasRoom(j *job) bool {
 	return len(unplaced) == 0 && size <= registerSize
 }
 
-// unregistered forgets a job that was not registered, or not so.
+// unregistered drops the loop's state for a registration that did not happen.
 func (l *Loop) unregistered(j *job) {
 	if stored := l.view.Job(j.key.namespace, j.key.name); stored != nil {
-		l.described(j, stored) // somebody else's
+		l.trackSpec(j, stored) // registered by another request
 		return
 	}
-	spec := j.coming
-	j.coming = nil
+	spec := j.registering
+	j.registering = nil
 	l.jobChanged(spec, nil, time.Now())
 }
 
-// specOf is the newest version of a job: the view's, or one that is being registered.
+// specOf returns the newest version of a job, from the view or from a registration in flight.
 func (l *Loop) specOf(j *job) *berthv1.Job {
 	if stored := l.view.Job(j.key.namespace, j.key.name); stored != nil {
 		return stored
 	}
-	return j.coming
+	return j.registering
 }

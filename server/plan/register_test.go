@@ -15,7 +15,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// run registers a job by the loop, and gives the evaluation's id.
+// run registers a job through the loop, and returns the evaluation's ID.
 func (c *cluster) run(j *berthv1.Job) (string, error) {
 	j = proto.CloneOf(j)
 	j.Version = c.job(j.GetName()).GetVersion() + 1
@@ -34,7 +34,7 @@ func (c *cluster) mustRun(j *berthv1.Job) string {
 	return id
 }
 
-// failing has f see each entry before it is written; what it returns is what goes wrong.
+// failing calls f before each entry is written. An error from f fails the entry.
 func (c *cluster) failing(f func(*berthv1.LogEntry) error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -48,7 +48,7 @@ func TestANewJobIsPlacedByTheEntryThatRegistersIt(t *testing.T) {
 		before := c.entries
 		eval := c.mustRun(newJob("web", 2, 500, func(j *berthv1.Job) { j.Groups[0].Update = &berthv1.UpdateStrategy{} }))
 		if n := c.entries - before; n != 1 || len(c.allocs("web")) != 2 {
-			t.Fatalf("%d entries for\n%s", n, c.words("web"))
+			t.Fatalf("%d entries for\n%s", n, c.describe("web"))
 		}
 		e := c.wantEval(eval, berthv1.Evaluation_complete)
 		if a, job := c.allocs("web")[0], c.job("web"); a.GetEvalId() != eval || a.GetCreateRevision() != job.GetSpecRevision() || e.GetGroups()[0].GetPlaced() != 2 {
@@ -57,7 +57,7 @@ func TestANewJobIsPlacedByTheEntryThatRegistersIt(t *testing.T) {
 		c.wantStatus("web", berthv1.Job_running)
 		time.Sleep(10 * time.Millisecond)
 		if n := c.loop.Stats().Looks; n != 1 || c.entries-before != 1 {
-			t.Errorf("%d looks and %d entries for a job that was placed at once", n, c.entries-before)
+			t.Errorf("%d evaluations and %d entries for a job that was placed on registration", n, c.entries-before)
 		}
 		c.settle(time.Second)
 		c.wantRunning("web", 2)
@@ -70,7 +70,7 @@ func TestANewJobIsPlacedByTheEntryThatRegistersIt(t *testing.T) {
 	})
 }
 
-// What does not fit at once is registered alone, and waits like any other.
+// A job that does not fit is registered alone, and is blocked like any other.
 func TestAJobWithoutRoomIsRegisteredAlone(t *testing.T) {
 	leads(t, func(c *cluster) {
 		c.node("n1", 1000, 4000)
@@ -84,20 +84,19 @@ func TestAJobWithoutRoomIsRegisteredAlone(t *testing.T) {
 	})
 }
 
-// Two submit a job of one name at the same time: one is refused, and what it would have had is
-// free again.
+// Of two concurrent registrations of one name, one is refused and its grants are released.
 func TestTheNameIsTakenWhileAJobIsRegistered(t *testing.T) {
 	leads(t, func(c *cluster) {
 		c.node("n1", 1000, 4000)
 		c.settle(time.Second)
-		mine := newJob("web", 1, 600)
+		external := newJob("web", 1, 600)
 		c.failing(func(e *berthv1.LogEntry) error {
 			if e.GetJobRegistered().GetPlan() != nil {
 				c.register(newJob("web", 1, 900))
 			}
 			return nil
 		})
-		if _, err := c.run(mine); !problem.Is(err, problem.Conflict) {
+		if _, err := c.run(external); !problem.Is(err, problem.Conflict) {
 			t.Fatalf("%v", err)
 		}
 		c.settle(time.Second)
@@ -111,7 +110,7 @@ func TestTheNameIsTakenWhileAJobIsRegistered(t *testing.T) {
 	})
 }
 
-// A job that could not be written leaves nothing behind.
+// A failed registration leaves no state behind.
 func TestARegistrationThatFails(t *testing.T) {
 	leads(t, func(c *cluster) {
 		c.node("n1", 1000, 4000)
@@ -123,7 +122,7 @@ func TestARegistrationThatFails(t *testing.T) {
 		c.failing(nil)
 		c.settle(time.Second)
 		if c.job("web") != nil || len(c.allocs("web")) > 0 {
-			t.Errorf("%v\n%s", c.job("web"), c.words("web"))
+			t.Errorf("%v\n%s", c.job("web"), c.describe("web"))
 		}
 		c.mustRun(newJob("other", 1, 1000))
 		c.settle(time.Second)
@@ -131,8 +130,8 @@ func TestARegistrationThatFails(t *testing.T) {
 	})
 }
 
-// Whoever submits a job while the leader is lost is told what became of it, and the next one
-// leaves it as it is.
+// A registration during a leader change gets a definite result, and the next leader accepts its
+// placements.
 func TestTheLeaderIsLostWhileAJobIsRegistered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
@@ -151,12 +150,12 @@ func TestTheLeaderIsLostWhileAJobIsRegistered(t *testing.T) {
 			close(stopped)
 		}()
 		if err := <-told; err != nil || len(c.allocs("web")) != 1 {
-			t.Errorf("%v\n%s", err, c.words("web"))
+			t.Errorf("%v\n%s", err, c.describe("web"))
 		}
 		<-stopped
-		c.mustRun(newJob("late", 1, 500)) // nobody places it yet
+		c.mustRun(newJob("late", 1, 500)) // no loop is running
 		if c.job("late") == nil || len(c.allocs("late")) > 0 {
-			t.Errorf("%v\n%s", c.job("late"), c.words("late"))
+			t.Errorf("%v\n%s", c.job("late"), c.describe("late"))
 		}
 		defer c.lead()()
 		c.settle(time.Second)
@@ -168,8 +167,8 @@ func TestTheLeaderIsLostWhileAJobIsRegistered(t *testing.T) {
 	})
 }
 
-// A loop that reads the whole state anew while a job is on the way knows of it still.
-func TestTheStateIsReadAnewWhileAJobIsRegistered(t *testing.T) {
+// A reload of the state preserves a registration in flight.
+func TestReloadDuringRegistration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		stop := c.lead()
@@ -197,8 +196,8 @@ func TestTheStateIsReadAnewWhileAJobIsRegistered(t *testing.T) {
 		c.wantRunning("other", 1)
 		stop()
 		for key, j := range c.loop.jobs {
-			if j.flying != 0 || j.coming != nil {
-				t.Errorf("%v: %d entries are on the way, of %v", key, j.flying, j.coming)
+			if j.inFlight != 0 || j.registering != nil {
+				t.Errorf("%v: %d entries in flight, registering %v", key, j.inFlight, j.registering)
 			}
 		}
 		if c.refused != 0 || len(c.loop.pending) > 0 {

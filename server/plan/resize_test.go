@@ -14,31 +14,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// What the worlds of the transcripts say of limits:
-//
-//	node ... [full fixed]   full: no room for other limits; fixed: its driver cannot change them
-//	job ...  [memory=MIB]
-
-func (w *world) limitsOfNode(n *berthv1.Node, o map[string]string) {
-	d := &berthv1.DriverInfo{Healthy: true}
-	if o["fixed"] == "" {
-		d.Capabilities = []string{powerUpdate}
-	}
-	n.Drivers = []*berthv1.DriverInfo{d}
-	if w.full == nil {
-		w.full = map[string]bool{}
-	}
-	w.full[n.GetId()] = o["full"] != ""
-}
-
-func limitsOf(w *world, g *berthv1.Group, o map[string]string) {
-	if o["memory"] != "" {
-		g.GetTasks()[0].Resources = &berthv1.Resources{MemoryMib: w.number(o["memory"], 0)}
-	}
-}
-
-// canResize has a node's driver change limits of what runs.
-func canResize(n *berthv1.Node) { n.Drivers[0].Capabilities = []string{powerUpdate} }
+func canResize(n *berthv1.Node) { n.Drivers[0].Capabilities = []string{"update"} }
 
 func sized(name string, count, milli uint32, memory uint64) *berthv1.Job {
 	j := newJob(name, count, milli)
@@ -46,7 +22,7 @@ func sized(name string, count, milli uint32, memory uint64) *berthv1.Job {
 	return j
 }
 
-// granted is the memory of a job's wanted allocations, by index.
+// granted returns the memory of a job's wanted allocations, by index.
 func (c *cluster) granted(name string) (mib []uint64) {
 	for _, a := range c.allocs(name) {
 		if a.Wanted() {
@@ -56,7 +32,7 @@ func (c *cluster) granted(name string) (mib []uint64) {
 	return mib
 }
 
-// fills says how many instances of 100 MiB still find a place: what the fleet has free.
+// fills measures the fleet's free capacity in instances of 100 MiB.
 func (c *cluster) fills() int {
 	c.register(sized("filler", 100, 1, 100))
 	c.settle(time.Second)
@@ -66,7 +42,7 @@ func (c *cluster) fills() int {
 	return n
 }
 
-// What its node has room for changes while it runs; the fleet and the state agree about it.
+// A resize that fits the node happens in place, and the fleet and the state agree on it.
 func TestLimitsChangeInPlace(t *testing.T) {
 	leads(t, func(c *cluster) {
 		c.node("n1", 8000, 4000, canResize)
@@ -78,7 +54,7 @@ func TestLimitsChangeInPlace(t *testing.T) {
 			c.settle(time.Second)
 			for i, a := range c.allocs("web") {
 				if a.GetId() != before[i].GetId() || a.GetStatus() != berthv1.Alloc_running || c.granted("web")[i] != memory {
-					t.Fatalf("with %d MiB it is\n%s", memory, c.words("web"))
+					t.Fatalf("with %d MiB it is\n%s", memory, c.describe("web"))
 				}
 			}
 			if got, want := c.fills(), (4000-4*int(memory))/100; got != want {
@@ -91,7 +67,7 @@ func TestLimitsChangeInPlace(t *testing.T) {
 	})
 }
 
-// One that its node has no room for is replaced, where there is room.
+// An allocation whose new size does not fit its node is replaced elsewhere.
 func TestLimitsThatDoNotFitReplace(t *testing.T) {
 	leads(t, func(c *cluster) {
 		c.node("n1", 8000, 1000, canResize)
@@ -110,25 +86,25 @@ func TestLimitsThatDoNotFitReplace(t *testing.T) {
 		}
 		c.register(web)
 		c.settle(time.Second)
-		if got := c.words("web"); got != "web.g[0] v1 on n1: run, running\n" { // it fits nowhere: it is left alone
+		if got := c.describe("web"); got != "web.g[0] v1 on n1: run, running\n" { // the new size fits nowhere, so it keeps running
 			t.Errorf("without room:\n%s", got)
 		}
-		if got := Rollout(c.store.View(), sized("web", 1, 100, 600), time.Now()); strings.Join(got, "") != "g: 1 in place with other limits, a quarter at a time" {
+		if got := Rollout(c.store.View(), sized("web", 1, 100, 600), time.Now()); strings.Join(got, "") != "g: 1 resized in place, a quarter at a time" {
 			t.Errorf("planned: %q", got)
 		}
 		c.node("n2", 8000, 1000)
 		c.settle(time.Second)
-		if got := c.words("web"); got != "web.g[0] v1 on n1: stop, complete (replaced by version 2)\nweb.g[0] v2 on n2: run, running\n" {
+		if got := c.describe("web"); got != "web.g[0] v1 on n1: stop, complete (replaced by version 2)\nweb.g[0] v2 on n2: run, running\n" {
 			t.Errorf("with room elsewhere:\n%s", got)
 		}
 		web = sized("web", 1, 100, 100)
-		if got := Rollout(c.store.View(), web, time.Now()); strings.Join(got, "") != "g: 1 replaced (the driver mock of n2 cannot change limits of what runs), a quarter at a time" {
+		if got := Rollout(c.store.View(), web, time.Now()); strings.Join(got, "") != "g: 1 replaced (driver mock on n2 cannot change the limits of a running task), a quarter at a time" {
 			t.Errorf("planned: %q", got)
 		}
 	})
 }
 
-// Of a stateful group nothing is stopped that has room where it is.
+// A stateful instance whose new size fits its node is not stopped.
 func TestLimitsOfStatefulGroups(t *testing.T) {
 	leads(t, func(c *cluster) {
 		c.node("n1", 8000, 1000, canResize)
@@ -141,19 +117,19 @@ func TestLimitsOfStatefulGroups(t *testing.T) {
 		c.settle(time.Second)
 		c.register(stateful(450))
 		c.settle(time.Second)
-		if got := c.words("db"); got != "db.g[0] v2 on n1: run, running\ndb.g[1] v2 on n1: run, running\n" {
+		if got := c.describe("db"); got != "db.g[0] v2 on n1: run, running\ndb.g[1] v2 on n1: run, running\n" {
 			t.Errorf("in place:\n%s", got)
 		}
 		c.node("n2", 8000, 1000)
-		c.register(stateful(700)) // one has room when the other is gone
+		c.register(stateful(700)) // one fits after the other has exited
 		c.settle(2 * time.Second)
 		if got := c.granted("db"); !slices.Equal(got, []uint64{700, 700}) || c.refused > 0 {
-			t.Errorf("%d were refused; it is\n%s", c.refused, c.words("db"))
+			t.Errorf("%d were refused; it is\n%s", c.refused, c.describe("db"))
 		}
 	})
 }
 
-// What is not written is taken back, and tried again; so it is when the leader changes.
+// A failed resize is rolled back and retried, also after a leader change.
 func TestLimitsThatAreNotWritten(t *testing.T) {
 	leads(t, func(c *cluster) {
 		c.node("n1", 8000, 4000, canResize)
@@ -180,9 +156,9 @@ func TestLimitsThatAreNotWritten(t *testing.T) {
 	})
 }
 
-// An allocation that is stopped while its other grant is on its way is not changed, and the
-// fleet has neither grant in the end.
-func TestLimitsOfWhatIsStoppedMeanwhile(t *testing.T) {
+// An allocation that is stopped while its resize is in flight is not resized, and both grants are
+// released.
+func TestResizeOfStoppedAllocation(t *testing.T) {
 	leads(t, func(c *cluster) {
 		c.node("n1", 8000, 4000, canResize)
 		c.register(sized("web", 1, 100, 500))
@@ -201,7 +177,7 @@ func TestLimitsOfWhatIsStoppedMeanwhile(t *testing.T) {
 		c.mu.Unlock()
 		c.register(sized("web", 1, 100, 3000))
 		c.settle(2 * time.Second)
-		if got := c.words("web"); !once || !strings.Contains(got, "v2 on n1: run, running") {
+		if got := c.describe("web"); !once || !strings.Contains(got, "v2 on n1: run, running") {
 			t.Errorf("it is\n%s", got)
 		}
 		if got := c.fills(); got != 10 {
@@ -210,12 +186,12 @@ func TestLimitsOfWhatIsStoppedMeanwhile(t *testing.T) {
 	})
 }
 
-// What of a driver's config can change while a task runs changes in place; the rest replaces
-// it, and the plan says what that is.
+// Live config fields change in place. Other fields replace the allocation, and the plan names
+// them.
 func TestConfigsChangeInPlace(t *testing.T) {
 	leads(t, func(c *cluster) {
 		c.node("n1", 8000, 4000, func(n *berthv1.Node) {
-			n.Drivers = []*berthv1.DriverInfo{{Name: "qemu", Healthy: true, Capabilities: []string{powerUpdate}}}
+			n.Drivers = []*berthv1.DriverInfo{{Name: "qemu", Healthy: true, Capabilities: []string{"update"}}}
 		})
 		machine := func(config map[string]any) *berthv1.Job {
 			j := sized("vm", 1, 1000, 512)
@@ -237,7 +213,7 @@ func TestConfigsChangeInPlace(t *testing.T) {
 		c.register(next)
 		c.settle(time.Second)
 		if got := c.allocs("vm"); len(got) != 1 || got[0].GetId() != id || got[0].GetJobVersion() != 2 {
-			t.Errorf("with another disk:\n%s", c.words("vm"))
+			t.Errorf("with another disk:\n%s", c.describe("vm"))
 		}
 		next = machine(map[string]any{"disks": []any{disk("a", 100), disk("b", 0)}, "cmdline": "quiet", "tpm": true})
 		if got := Rollout(c.store.View(), next, time.Now()); strings.Join(got, "") != "g: 1 replaced (config.tpm, config.cmdline cannot change while it runs), a quarter at a time" {

@@ -18,9 +18,8 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// BenchmarkRestart is what a server does to have its state again, and then to lead: a
-// snapshot of up to a million allocations, ten a node, is read, and a loop begins with it.
-// Run it with GOGC=400, as servers do.
+// BenchmarkRestart measures restoring a snapshot of up to a million allocations, ten per node, and
+// starting a loop on it. Run it with GOGC=400, as servers do.
 func BenchmarkRestart(b *testing.B) {
 	for _, size := range []struct {
 		nodes int
@@ -57,8 +56,8 @@ func BenchmarkRestart(b *testing.B) {
 	}
 }
 
-// largeSnapshot makes the snapshot of a cluster that is full of small jobs; with tasks,
-// agents have told of them.
+// largeSnapshot returns the snapshot of a cluster full of small jobs. With tasks, it includes task
+// states.
 func largeSnapshot(b *testing.B, nodes, allocs int, tasks bool) []byte {
 	const entry, ofJob = 64, 1000 // allocations
 	store, at := state.New(), timestamppb.New(time.Unix(1e9, 0))

@@ -40,7 +40,7 @@ func (c *cluster) restartTasks() (updating int) {
 
 func (c *cluster) containerNode(name string) {
 	c.node(name, 8000, 4000, func(n *berthv1.Node) {
-		n.Drivers = []*berthv1.DriverInfo{{Name: "container", Healthy: true, Capabilities: []string{capabilityPrefetch}}}
+		n.Drivers = []*berthv1.DriverInfo{{Name: "container", Healthy: true, Capabilities: []string{"prefetch"}}}
 	})
 }
 
@@ -68,7 +68,7 @@ func TestImageChangeIsPaced(t *testing.T) {
 			c.register(newJob("web", 3, 100, kind, withImage("web:2")))
 			for step, want := range []int{1, 1, 1, 0} {
 				if got := c.restartTasks(); got != want || len(c.allocs("web")) != 3 {
-					t.Errorf("%s, step %d: %d allocations are updating, want %d\n%s", name, step, got, want, c.words("web"))
+					t.Errorf("%s, step %d: %d allocations are updating, want %d\n%s", name, step, got, want, c.describe("web"))
 				}
 			}
 		})
@@ -94,6 +94,6 @@ func TestWhichChangesRestartInPlace(t *testing.T) {
 		c.restartTasks()
 		want("1 in place (task main restarts)", func(t *berthv1.Task) { t.Env = map[string]string{"A": "b"} })
 		want("1 replaced", func(t *berthv1.Task) { t.User = "www" })
-		want("cannot change limits", func(t *berthv1.Task) { t.Resources.MemoryMib = 128 })
+		want("cannot change the limits", func(t *berthv1.Task) { t.Resources.MemoryMib = 128 })
 	})
 }

@@ -7,11 +7,13 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/state"
 )
 
-// input is what Reconcile needs of a view; the questions about nodes are the caller's.
-func input(view *state.View, key jobKey, spec *berthv1.Job, now time.Time) Input {
+// input returns the reconciler's input for a job.
+func input(view *state.View, fleet *scheduler.Fleet, j *job, spec *berthv1.Job, now time.Time) Input {
+	key := j.key
 	return Input{
 		Job:        spec,
 		Deployment: view.DeploymentOf(key.namespace, key.name, spec.GetVersion()),
@@ -19,90 +21,101 @@ func input(view *state.View, key jobKey, spec *berthv1.Job, now time.Time) Input
 		Version:    func(v uint64) *berthv1.Job { return view.JobVersion(key.namespace, key.name, v) },
 		Allocs:     view.AllocsByJob(key.namespace, key.name),
 		Node:       view.Node,
+		Feasible: func(g *berthv1.Group) []string {
+			if compiled, err := j.compile(spec, g); err == nil {
+				return fleet.Feasible(compiled)
+			}
+			return nil
+		},
+		Allows: func(g *berthv1.Group, node string) bool {
+			compiled, err := j.compile(spec, g)
+			return err == nil && fleet.Allows(compiled, node)
+		},
+		Occupied:   occupied(view),
 		Now:        now,
-		noRestarts: view.FeatureLevel() < 2,
+		NoRestarts: view.FeatureLevel() < 2,
 	}
 }
 
-// round gives jobs their turns, until enough is placed or on the way, and proposes it.
+// round processes ready jobs up to the limits in Tuning, and proposes the result.
 func (l *Loop) round(ctx context.Context, now time.Time) {
 	b := &batch{loop: l, now: now}
 	l.dropGangs(ctx, now)
-	for done := 0; done < l.cfg.Tuning.Round && l.flying+len(b.full) < l.cfg.Tuning.Flying; {
+	for done := 0; done < l.cfg.Tuning.Round && l.inFlight+len(b.full) < l.cfg.Tuning.Flying; {
 		j := l.next(done)
 		if j == nil {
 			break
 		}
-		done += 1 + l.turn(ctx, j, b, now)
+		done += 1 + l.process(ctx, j, b, now)
 	}
 	l.serve(ctx, b, now)
 	l.send(ctx, b)
 	l.gauge()
 }
 
-// mayGoOn says that a round would find something to do.
-func (l *Loop) mayGoOn() bool {
-	if l.flying >= l.cfg.Tuning.Flying {
+// hasWork reports whether another round would make progress.
+func (l *Loop) hasWork() bool {
+	if l.inFlight >= l.cfg.Tuning.Flying {
 		return false
 	}
-	return l.testsLeft || len(l.ready.fresh) > 0 && l.firstTurns(0) || (l.ready.len() > 0 || len(l.survey) > 0) && l.moreTurns()
+	return l.testsLeft || len(l.ready.fresh) > 0 && l.admitsFresh(0) || (l.ready.len() > 0 || len(l.unvisited) > 0) && l.admitsStarted()
 }
 
-// moreTurns says whether jobs that had a turn before may go on: there is room for a whole
-// round beside what is on the way.
-func (l *Loop) moreTurns() bool { return l.aloft+l.cfg.Tuning.Round <= l.cfg.Tuning.Aloft }
+// admitsStarted reports whether jobs past their first slice may continue: a whole round fits within
+// Aloft.
+func (l *Loop) admitsStarted() bool { return l.allocsInFlight+l.cfg.Tuning.Round <= l.cfg.Tuning.Aloft }
 
-// firstTurns says whether jobs may have their first turn after so much was done in a
-// round. What they place is little, and they have a lane of their own beside the others.
-func (l *Loop) firstTurns(done int) bool {
-	return l.aloft+done < l.cfg.Tuning.Aloft+l.cfg.Tuning.Round
+// admitsFresh reports whether jobs may run their first slice after done instances in this round.
+// First slices are small, and have an allowance of their own.
+func (l *Loop) admitsFresh(done int) bool {
+	return l.allocsInFlight+done < l.cfg.Tuning.Aloft+l.cfg.Tuning.Round
 }
 
-// next is whose turn it is after so much was done in a round; nil: nobody's.
+// next returns the job to process after done instances in this round, or nil.
 func (l *Loop) next(done int) *job {
-	more := l.moreTurns()
-	if l.firstTurns(done) {
+	more := l.admitsStarted()
+	if l.admitsFresh(done) {
 		if j := l.ready.next(more); j != nil {
 			j.queued = false
 			return j
 		}
 	}
-	for more && len(l.survey) > 0 {
-		j := l.survey[0]
-		l.survey = l.survey[1:]
-		if !j.busy() && !j.queued && l.jobs[j.key] == j { // others have had, or get, their look
+	for more && len(l.unvisited) > 0 {
+		j := l.unvisited[0]
+		l.unvisited = l.unvisited[1:]
+		if !j.busy() && !j.queued && l.jobs[j.key] == j { // the others are evaluated anyway
 			return j
 		}
 	}
 	return nil
 }
 
-// turn works on a job and says how much was done.
-func (l *Loop) turn(ctx context.Context, j *job, b *batch, now time.Time) int {
+// process runs one slice of a job's evaluation and returns the number of instances processed.
+func (l *Loop) process(ctx context.Context, j *job, b *batch, now time.Time) int {
 	if j.work == nil {
 		if l.jobs[j.key] != j {
-			return 0 // forgotten meanwhile
+			return 0 // deleted in the meantime
 		}
-		if j.flying > 0 || b.has(j) {
+		if j.inFlight > 0 || b.has(j) {
 			j.again = true // its last plan is not in the view yet
 			return 0
 		}
-		j.work = l.look(j, now)
+		j.work = l.evaluate(j, now)
 	}
 	w := j.work
 	n := l.advance(j, b, l.cfg.Tuning.Slice)
 	switch {
 	case w.dropped:
-		j.evals = append(w.evals, j.evals...) // they are still to be answered
+		j.evals = append(w.evals, j.evals...) // still pending
 		j.work, j.again = nil, true
 		l.looked(j)
-		l.onceMore(j, b)
+		l.repeatIfDue(j, b)
 		return n
 	case len(w.changes)+len(w.asks) > 0:
 		l.push(j) // behind the others
 		return n
-	case w.spilled && (j.flying > 0 || b.has(j)):
-		return n // answered when all of it has landed: see settle
+	case w.spilled && (j.inFlight > 0 || b.has(j)):
+		return n // resumed when all its entries have completed
 	}
 	if !l.handOver(j, b) {
 		l.answer(j, b, now)
@@ -111,29 +124,29 @@ func (l *Loop) turn(ctx context.Context, j *job, b *batch, now time.Time) int {
 	l.looked(j)
 	if l.unclaim(j, w.claims); w.left == 0 {
 		j.since = 0
-		j.spec, j.groups = nil, nil // soon compiled again; there may be very many jobs
+		j.spec, j.groups = nil, nil // cheap to recompile, and there may be very many jobs
 	}
 	if w.result.Over && w.spec.GetPurge() {
-		l.forget(ctx, j, now)
+		l.purge(ctx, j, now)
 	}
 	if to := w.result.Revert; to != nil {
 		l.revert(ctx, j, w.spec, to, now)
 	}
-	l.onceMore(j, b)
+	l.repeatIfDue(j, b)
 	return n
 }
 
-// onceMore gives a job another turn where it needs one and nothing of it is on the way;
-// otherwise settle does.
-func (l *Loop) onceMore(j *job, b *batch) {
-	if j.again && j.flying == 0 && !b.has(j) {
+// repeatIfDue requeues a job that became due during its evaluation. If it has entries in flight,
+// resume does that later.
+func (l *Loop) repeatIfDue(j *job, b *batch) {
+	if j.again && j.inFlight == 0 && !b.has(j) {
 		j.again = false
 		l.push(j)
 	}
 }
 
-// answer says what came of the work: to the evaluations that asked, to the one that is
-// blocked, or, where it did anything unasked, in a new one.
+// answer records an evaluation's result: in the newest pending evaluation, in the blocked one, or
+// in a new one if the job changed without either.
 func (l *Loop) answer(j *job, b *batch, now time.Time) {
 	w := j.work
 	l.jobStatus(j, b)
@@ -148,9 +161,9 @@ func (l *Loop) answer(j *job, b *batch, now time.Time) {
 		eval.Trigger = w.evals[n-1].GetTrigger()
 	}
 	if w.left > 0 {
-		eval.Status, eval.StatusReason = berthv1.Evaluation_blocked, w.blockedWords()
+		eval.Status, eval.StatusReason = berthv1.Evaluation_blocked, w.blockedReason()
 		if !w.silent {
-			j.told = now
+			j.explained = now
 		}
 		w.keepExplanations(wasBlocked)
 		l.queuePlace(j, eval.GetGroups())
@@ -167,7 +180,7 @@ func (l *Loop) answer(j *job, b *batch, now time.Time) {
 	}
 }
 
-// supersede closes the evaluations that the answer stands for too.
+// supersede closes the other evaluations that the result covers.
 func (l *Loop) supersede(j *job, b *batch, answer *berthv1.Evaluation) {
 	old := j.work.evals
 	if j.blockedEval != nil {
@@ -183,7 +196,7 @@ func (l *Loop) supersede(j *job, b *batch, answer *berthv1.Evaluation) {
 	}
 }
 
-// keepExplanations takes over what was explained before where that was not done again.
+// keepExplanations reuses the previous explanations for groups that got no new one.
 func (w *work) keepExplanations(old *berthv1.Evaluation) {
 	for _, g := range old.GetGroups() {
 		if o := w.outcomes[g.GetGroup()]; o != nil && o.Explanation == nil && o.GetPlaced() < o.GetWanted() {
@@ -192,7 +205,7 @@ func (w *work) keepExplanations(old *berthv1.Evaluation) {
 	}
 }
 
-// sameAnswer says that a blocked evaluation would only be told what it says already.
+// sameAnswer reports whether a adds nothing to the blocked evaluation b.
 func sameAnswer(a, b *berthv1.Evaluation) bool {
 	if b == nil || a.GetStatus() != b.GetStatus() || len(a.GetGroups()) != len(b.GetGroups()) {
 		return false
@@ -206,7 +219,7 @@ func sameAnswer(a, b *berthv1.Evaluation) bool {
 	return true
 }
 
-// sameExplanation says that two explanations differ in the place in the queue at most.
+// sameExplanation reports whether two explanations are equal apart from the queue position.
 func sameExplanation(a, b *berthv1.Explanation) bool {
 	if a == nil || b == nil {
 		return a == b
@@ -216,7 +229,7 @@ func sameExplanation(a, b *berthv1.Explanation) bool {
 	return proto.Equal(c, b)
 }
 
-// queuePlace notes the job's place in the queue where it is said why it waits.
+// queuePlace adds the job's queue position to its explanations.
 func (l *Loop) queuePlace(j *job, groups []*berthv1.GroupOutcome) {
 	place, length := l.blocked.place(j)
 	for _, o := range groups {
@@ -227,7 +240,7 @@ func (l *Loop) queuePlace(j *job, groups []*berthv1.GroupOutcome) {
 	}
 }
 
-// jobStatus proposes what the job has come to, where that is new.
+// jobStatus proposes the job's status if it has changed.
 func (l *Loop) jobStatus(j *job, b *batch) {
 	w := j.work
 	stored := l.specOf(j)

@@ -21,14 +21,17 @@ func stateful(order string, amend ...func(*berthv1.Group)) func(*berthv1.Job) {
 	}
 }
 
+// disconnectMargin is the documented fencing margin.
+const disconnectMargin = 30 * time.Second
+
 func sticky(g *berthv1.Group) { g.Stateful.StickyDisk = true }
 
 func stopAfter(d time.Duration) func(*berthv1.Group) {
 	return func(g *berthv1.Group) { g.OnDisconnect = &berthv1.DisconnectPolicy{StopAfter: durationpb.New(d)} }
 }
 
-// watchOrdinals settles, and fails when two of one index may run at a time: all that have
-// not ended by their agent's word count.
+// watchOrdinals runs the cluster for d, and fails if two allocations with one index may run
+// concurrently. An allocation counts until its agent reports the exit.
 func (c *cluster) watchOrdinals(name string, d time.Duration) {
 	c.t.Helper()
 	for end := time.Now().Add(d); time.Now().Before(end); {
@@ -40,7 +43,7 @@ func (c *cluster) watchOrdinals(name string, d time.Duration) {
 				continue
 			}
 			if holder[a.GetIndex()] != "" {
-				c.t.Fatalf("two of one index:\n%s", c.words(name))
+				c.t.Fatalf("two of one index:\n%s", c.describe(name))
 			}
 			holder[a.GetIndex()] = a.GetId()
 		}
@@ -48,7 +51,7 @@ func (c *cluster) watchOrdinals(name string, d time.Duration) {
 	}
 }
 
-func TestAStatefulGroupLives(t *testing.T) {
+func TestStatefulGroupLifecycle(t *testing.T) {
 	for _, order := range []string{"ordered", "parallel"} {
 		t.Run(order, func(t *testing.T) {
 			leads(t, func(c *cluster) {
@@ -64,7 +67,7 @@ func TestAStatefulGroupLives(t *testing.T) {
 				c.wantRunning("db", 3)
 				for _, a := range c.allocs("db") {
 					if a.Wanted() && (a.GetPreviousAlloc() != first[a.GetIndex()].GetId() || a.GetNodeId() != first[a.GetIndex()].GetNodeId()) {
-						t.Errorf("%s does not follow where its disk is:\n%s", a.Name(), c.words("db"))
+						t.Errorf("%s is not on the node with its disk:\n%s", a.Name(), c.describe("db"))
 					}
 				}
 				c.drain("n1", 0)
@@ -82,8 +85,8 @@ func TestAStatefulGroupLives(t *testing.T) {
 	}
 }
 
-// What could not be placed anew is not stopped, and says so.
-func TestAStatefulInstanceWithoutAnotherPlaceGoesOn(t *testing.T) {
+// An instance whose successor would not fit keeps running, with an explanation.
+func TestUnplaceableStatefulInstanceKeepsRunning(t *testing.T) {
 	leads(t, func(c *cluster) {
 		c.node("n1", 1000, 4000)
 		c.node("n2", 500, 4000)
@@ -101,7 +104,7 @@ func TestAStatefulInstanceWithoutAnotherPlaceGoesOn(t *testing.T) {
 	})
 }
 
-// wantExplained says that the job waits, and why.
+// wantExplained fails unless the job is blocked with an explanation.
 func (c *cluster) wantExplained(name string) {
 	c.t.Helper()
 	for e := range c.store.View().EvaluationsByJob("default", name) {
@@ -109,7 +112,7 @@ func (c *cluster) wantExplained(name string) {
 			return
 		}
 	}
-	c.t.Fatalf("nobody says why %s waits", name)
+	c.t.Fatalf("%s has no explanation", name)
 }
 
 func TestAStatefulInstanceWaitsForItsLostNode(t *testing.T) {
@@ -121,19 +124,19 @@ func TestAStatefulInstanceWaitsForItsLostNode(t *testing.T) {
 		c.setNode("n1", berthv1.Node_down)
 		c.watchOrdinals("db", time.Hour)
 		c.wantExplained("db")
-		c.setNode("n1", berthv1.Node_ready) // it goes on where it was
+		c.setNode("n1", berthv1.Node_ready) // the instance continues
 		c.watchOrdinals("db", time.Second)
 		c.wantRunning("db", 1)
 		if n := len(c.allocs("db")); n != 1 {
-			t.Fatal(c.words("db"))
+			t.Fatal(c.describe("db"))
 		}
 		c.setNode("n1", berthv1.Node_down)
 		c.settle(time.Second)
-		c.changeNode("n1", &berthv1.NodesChanged{Remove: true}) // an operator's word
+		c.changeNode("n1", &berthv1.NodesChanged{Remove: true}) // an operator confirms the loss
 		c.settle(time.Second)
 		c.wantRunning("db", 1)
 		if c.on("n2", "db") != 1 {
-			t.Fatal(c.words("db"))
+			t.Fatal(c.describe("db"))
 		}
 	})
 }
@@ -147,23 +150,23 @@ func TestAStatefulInstanceIsReplacedWhenItsAgentHasStoppedIt(t *testing.T) {
 		c.setNode("n1", berthv1.Node_down)
 		c.settle(time.Minute + 34*time.Second)
 		if n := len(c.allocs("db")); n != 1 {
-			t.Fatalf("too early:\n%s", c.words("db"))
+			t.Fatalf("too early:\n%s", c.describe("db"))
 		}
 		c.settle(2 * time.Second)
 		c.wantRunning("db", 1)
 		if c.on("n2", "db") != 1 {
-			t.Fatal(c.words("db"))
+			t.Fatal(c.describe("db"))
 		}
 		c.setNode("n1", berthv1.Node_ready)
 		c.settle(time.Second)
 		if got := fmt.Sprint(c.on("n1", "db"), c.running("db")); got != "0 1" {
-			t.Fatal(got, c.words("db"))
+			t.Fatal(got, c.describe("db"))
 		}
 	})
 }
 
-// A machine whose disks other nodes have is placed there soon: its agent waits for their lease. Nodes
-// that come back before that go on with theirs.
+// A VM on shared storage is replaced early, because the successor's agent waits for the lease. A
+// node that returns sooner keeps its VM.
 func TestAnInstanceOnSharedStorageIsReplacedSoon(t *testing.T) {
 	leads(t, func(c *cluster) {
 		machine := func(g *berthv1.Group) {
@@ -182,7 +185,7 @@ func TestAnInstanceOnSharedStorageIsReplacedSoon(t *testing.T) {
 			c.setNode("n1", berthv1.Node_down)
 			c.settle(disconnectMargin - time.Second)
 			if n := len(c.allocs("db")); n != 1 {
-				t.Fatalf("too early:\n%s", c.words("db"))
+				t.Fatalf("too early:\n%s", c.describe("db"))
 			}
 			c.setNode("n1", berthv1.Node_ready)
 			c.settle(time.Second)
@@ -190,13 +193,13 @@ func TestAnInstanceOnSharedStorageIsReplacedSoon(t *testing.T) {
 		c.setNode("n1", berthv1.Node_down)
 		c.settle(disconnectMargin + 2*time.Second)
 		if c.on("n2", "db") != 1 {
-			t.Fatal(c.words("db"))
+			t.Fatal(c.describe("db"))
 		}
 	})
 }
 
-// What is not collected: a lost instance that may still run, and its node.
-func TestALostStatefulInstanceIsNotForgotten(t *testing.T) {
+// A lost stateful instance that may still run is not garbage-collected, and neither is its node.
+func TestLostStatefulInstanceIsNotCollected(t *testing.T) {
 	leads(t, func(c *cluster) {
 		c.node("n1", 1000, 4000)
 		c.register(newJob("db", 1, 1000, stateful("ordered")))
@@ -209,7 +212,7 @@ func TestALostStatefulInstanceIsNotForgotten(t *testing.T) {
 		time.Sleep(50 * time.Hour)
 		c.settle(time.Second)
 		if c.store.View().Node(nodeID("n1")) == nil || len(c.allocs("db")) != 1 {
-			t.Fatalf("%v\n%s", c.store.View().Node(nodeID("n1")), c.words("db"))
+			t.Fatalf("%v\n%s", c.store.View().Node(nodeID("n1")), c.describe("db"))
 		}
 	})
 }

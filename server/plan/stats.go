@@ -2,35 +2,34 @@ package plan
 
 import "sync/atomic"
 
-// Stats is what a loop has done and has before it.
+// Stats holds a loop's counters and backlog.
 type Stats struct {
-	// Placed, Refused and Failed count placements: written, refused by the FSM, and in
-	// entries that were not written.
+	// Placed, Refused and Failed count placements that were committed, refused by the FSM, and
+	// part of a failed entry.
 	Placed, Refused, Failed uint64
-	// Looks counts reconciliations, Tests whether something that waits could fit on a
-	// node that has changed.
+	// Looks counts evaluations. Tests counts the checks of a blocked ask against a changed node.
 	Looks, Tests uint64
-	// Ready jobs wait for their turn, Blocked ones for room; Flying entries for the log.
+	// Ready jobs wait for the loop, Blocked jobs for capacity, and Flying entries for the log.
 	Ready, Blocked, Flying int64
 }
 
 type counters struct {
 	placed, refused, failed, looks, tests atomic.Uint64
-	ready, blocked, flying                atomic.Int64
+	ready, blocked, inFlight              atomic.Int64
 }
 
-// Stats may be called from any goroutine.
+// Stats returns the current values. It is safe for concurrent use.
 func (l *Loop) Stats() Stats {
 	c := &l.stats
 	return Stats{
 		Placed: c.placed.Load(), Refused: c.refused.Load(), Failed: c.failed.Load(), Looks: c.looks.Load(), Tests: c.tests.Load(),
-		Ready: c.ready.Load(), Blocked: c.blocked.Load(), Flying: c.flying.Load(),
+		Ready: c.ready.Load(), Blocked: c.blocked.Load(), Flying: c.inFlight.Load(),
 	}
 }
 
-// gauge notes how much is before the loop.
+// gauge publishes the backlog.
 func (l *Loop) gauge() {
-	l.stats.ready.Store(int64(l.ready.len() + len(l.survey)))
+	l.stats.ready.Store(int64(l.ready.len() + len(l.unvisited)))
 	l.stats.blocked.Store(int64(len(l.blocked.jobs)))
-	l.stats.flying.Store(int64(l.flying))
+	l.stats.inFlight.Store(int64(l.inFlight))
 }

@@ -7,13 +7,13 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// stopFirst is for instances that can only be placed when the ones that they stand in for
-// have ended: where they would have a place then, those are told to end, and what follows
-// from that is asked for when they have. It gives the asks of which that is not so.
-func (l *Loop) stopFirst(j *job, b *batch, same *identical, silent bool) (rest []Ask, why *scheduler.Unplaced) {
+// stopFirst handles instances that can be placed only after their predecessors have exited. It
+// stops each predecessor whose successor would then fit, and returns the other asks. The exit
+// triggers the evaluation that places the successor.
+func (l *Loop) stopFirst(j *job, b *batch, unit *askSet, silent bool) (rest []Ask, why *scheduler.Unplaced) {
 	var undo []func()
-	one := *same
-	for _, ask := range same.asks {
+	one := *unit
+	for _, ask := range unit.asks {
 		old := l.view.Alloc(ask.Previous.GetId())
 		if old == nil || !ask.Replaces || !old.HoldsGrant() || !old.Wanted() {
 			continue
@@ -28,7 +28,7 @@ func (l *Loop) stopFirst(j *job, b *batch, same *identical, silent bool) (rest [
 			continue
 		}
 		undo = append(undo, func() {
-			l.fleet.Undo(same.group, placements[0])
+			l.fleet.Undo(unit.group, placements[0])
 			l.fleet.ChangeAlloc(nil, old)
 		})
 		l.stopReplaced(j, b, ask)
@@ -39,43 +39,42 @@ func (l *Loop) stopFirst(j *job, b *batch, same *identical, silent bool) (rest [
 	return rest, why
 }
 
-// stopAhead stops instances that must end before anything is placed in their stead. Those
-// whose successors would have no place go on, and wait.
-func (l *Loop) stopAhead(j *job, b *batch, same *identical) int {
-	n := same.left
-	recalled := l.recallFor(j, same)
-	rest, why := l.stopFirst(j, b, same, j.work.silent || recalled != nil)
+// stopAhead stops the allocations that must exit before their successors are placed. An allocation
+// whose successor would not fit keeps running, and the job is blocked.
+func (l *Loop) stopAhead(j *job, b *batch, unit *askSet) int {
+	n := unit.left
+	recalled := l.recallFor(j, unit)
+	rest, why := l.stopFirst(j, b, unit, j.work.silent || recalled != nil)
 	if len(rest) == 0 {
 		return n
 	}
-	same.asks, same.left, same.overQuota = rest, len(rest), why.OverQuota
+	unit.asks, unit.left, unit.overQuota = rest, len(rest), why.OverQuota
 	if recalled == nil {
 		recalled = why.Explanation
 	}
-	j.work.unplaced(same, recalled)
-	l.waits(j, same, same.left)
+	j.work.unplaced(unit, recalled)
+	l.waits(j, unit, unit.left)
 	return n
 }
 
-// placePreferred places instances on the node that they would rather have, as far as it
-// has room, and gives how many.
-func (l *Loop) placePreferred(j *job, b *batch, same *identical) (n int) {
-	for same.preferred != "" && same.left > 0 {
-		ask := same.ask(1, true)
-		ask.Nodes = []string{same.preferred}
+// placePreferred places as many instances as fit on their preferred node, and returns the number.
+func (l *Loop) placePreferred(j *job, b *batch, unit *askSet) (n int) {
+	for unit.preferred != "" && unit.left > 0 {
+		ask := unit.ask(1, true)
+		ask.Nodes = []string{unit.preferred}
 		placements, _ := l.place(j, ask)
 		if len(placements) == 0 {
 			break
 		}
-		l.propose(j, b, same.take(placements[0]), placements[0])
+		l.propose(j, b, unit.take(placements[0]), placements[0])
 		n++
 	}
 	return n
 }
 
-// stopReplaced tells the allocation to end that an ask replaces.
+// stopReplaced stops the allocation that an ask replaces.
 func (l *Loop) stopReplaced(j *job, b *batch, ask Ask) {
-	b.change(j, &berthv1.AllocChange{AllocId: ask.Previous.GetId(), Desired: berthv1.Alloc_stop.Enum(), DesiredReason: ask.reason(j.work.spec)})
+	b.change(j, &berthv1.AllocChange{AllocId: ask.Previous.GetId(), Desired: berthv1.Alloc_stop.Enum(), DesiredReason: ask.StopReason(j.work.spec)})
 	if o := j.work.outcomes[ask.Group.GetName()]; o != nil {
 		o.Stopped++
 	}

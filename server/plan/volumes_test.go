@@ -11,7 +11,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// withVolumes gives a node the named volume "data" and the read-only host volume "certs".
+// withVolumes adds the named volume "data" and the read-only host volume "certs" to a node.
 func withVolumes(n *berthv1.Node) {
 	n.Volumes = []*berthv1.Volume{
 		{Namespace: "default", Name: "data", Type: berthv1.VolumeNamed},
@@ -43,7 +43,7 @@ func TestVolumeClaims(t *testing.T) {
 			}
 			c.stop("first", true)
 			c.settle(time.Second)
-			if got := c.words("second"); got != "second.g[0] v1 on n2: run, running\n" || c.refused > 0 {
+			if got := c.describe("second"); got != "second.g[0] v1 on n2: run, running\n" || c.refused > 0 {
 				t.Errorf("%s: after the first job stopped (%d refused):\n%s", pair, c.refused, got)
 			}
 		})
@@ -73,7 +73,7 @@ func TestWriterStaysWithItsVolume(t *testing.T) {
 	leads(t, func(c *cluster) {
 		want := func(step string, running, allocs int) {
 			t.Helper()
-			if got := c.words("db"); c.running("db") != running || len(c.allocs("db")) != allocs || strings.Contains(got, "n2") || c.refused > 0 {
+			if got := c.describe("db"); c.running("db") != running || len(c.allocs("db")) != allocs || strings.Contains(got, "n2") || c.refused > 0 {
 				t.Fatalf("%s (%d refused):\n%s", step, c.refused, got)
 			}
 		}
@@ -91,7 +91,7 @@ func TestWriterStaysWithItsVolume(t *testing.T) {
 		c.register(db)
 		time.Sleep(time.Second)
 		if all := c.allocs("db"); len(all) != 1 || all[0].Wanted() {
-			t.Fatalf("the old writer must exit before the new one is placed:\n%s", c.words("db"))
+			t.Fatalf("the old writer must exit before the new one is placed:\n%s", c.describe("db"))
 		}
 		c.settle(time.Second)
 		want("updated", 1, 2)

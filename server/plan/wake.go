@@ -126,7 +126,7 @@ func (q *queue) place(j *job) (place, length int) {
 }
 
 // waits puts what is left of some asks into the queue; ways have been found for some.
-func (l *Loop) waits(j *job, same *identical, ways int) {
+func (l *Loop) waits(j *job, unit *askSet, ways int) {
 	if l.blocked.jobs[j] == nil {
 		j.looked = l.tick
 		if j.since == 0 {
@@ -134,24 +134,24 @@ func (l *Loop) waits(j *job, same *identical, ways int) {
 			j.since = l.lastSince
 		}
 	}
-	w := &waiter{j: j, group: same.group, left: same.left}
-	if same.problem != nil || l.paused || same.overQuota {
+	w := &waiter{j: j, group: unit.group, left: unit.left}
+	if unit.problem != nil || l.paused || unit.overQuota {
 		w.group = nil
 	}
-	j.overQuota = j.overQuota || same.overQuota
-	if len(same.asks) > 0 && same.asks[0].Node != "" {
+	j.overQuota = j.overQuota || unit.overQuota
+	if len(unit.asks) > 0 && unit.asks[0].Node != "" {
 		w.only = map[string]bool{}
-		for _, a := range same.asks {
+		for _, a := range unit.asks {
 			w.only[a.Node] = true
 		}
 	}
-	may := ways < same.left && preempts(j.work.spec, l.view.SchedulerConfig())
-	l.blocked.add(question(j.work.spec, same, may), may, same.replaces, w)
+	may := ways < unit.left && preempts(j.work.spec, l.view.SchedulerConfig())
+	l.blocked.add(question(j.work.spec, unit, may), may, unit.replaces, w)
 }
 
 // question is a key that is the same for asks that want the same of a node.
-func question(spec *berthv1.Job, same *identical, preempts bool) string {
-	g := same.asks[0].Group
+func question(spec *berthv1.Job, unit *askSet, preempts bool) string {
+	g := unit.asks[0].Group
 	q := &berthv1.Job{NodePool: spec.GetNodePool(), Arch: spec.GetArch(), ArchWeights: spec.GetArchWeights(), Constraints: spec.GetConstraints(),
 		Tolerations: spec.GetTolerations(), Reservation: spec.GetReservation(), Priority: spec.GetPriority(), Preempt: &preempts}
 	asked := &berthv1.Group{Topology: g.GetTopology(), Constraints: g.GetConstraints(), Network: g.GetNetwork(), DiskMib: g.GetDiskMib(),
@@ -160,7 +160,7 @@ func question(spec *berthv1.Job, same *identical, preempts bool) string {
 		asked.Tasks = append(asked.Tasks, &berthv1.Task{Driver: t.GetDriver(), Resources: t.GetResources(), Constraints: t.GetConstraints()})
 	}
 	q.Groups = []*berthv1.Group{asked}
-	if same.asks[0].Node != "" || same.replaces || spec.GetReservation() != "" || distinct(spec, g) || len(g.GetVolumes()) > 0 {
+	if unit.asks[0].Node != "" || unit.replaces || spec.GetReservation() != "" || distinct(spec, g) || len(g.GetVolumes()) > 0 {
 		q.Namespace, q.Name, asked.Name = spec.GetNamespace(), spec.GetName(), g.GetName()
 	}
 	key, err := proto.MarshalOptions{Deterministic: true}.Marshal(q)
@@ -222,7 +222,7 @@ func (l *Loop) wake(now time.Time) {
 		clear(l.dirty)
 		return
 	}
-	trial, tests := l.crowd.trial(l.fleet), testsAtOnce
+	trial, tests := l.occupancy.trial(l.fleet), testsAtOnce
 	for _, node := range slices.Sorted(maps.Keys(l.dirty)) {
 		c := l.dirty[node]
 		if c.sent != nil && c.sent.looks == c.looks && l.jobs[c.sent.key] == c.sent {
@@ -289,15 +289,15 @@ func (l *Loop) wakeWhere(now time.Time, so func(*job) bool) {
 	}
 }
 
-// companyChanged has the jobs looked at that wait and are in a placement group with one whose
+// placementGroupChanged has the jobs looked at that wait and are in a placement group with one whose
 // instances have changed: another value of an attribute may be open to them now.
-func (l *Loop) companyChanged(j *job, now time.Time) {
-	if len(j.companies) == 0 || len(l.blocked.jobs) == 0 {
+func (l *Loop) placementGroupChanged(j *job, now time.Time) {
+	if len(j.placementGroups) == 0 || len(l.blocked.jobs) == 0 {
 		return
 	}
 	l.wakeWhere(now, func(o *job) bool {
 		return o != j && o.key.namespace == j.key.namespace &&
-			slices.ContainsFunc(o.companies, func(name string) bool { return slices.Contains(j.companies, name) })
+			slices.ContainsFunc(o.placementGroups, func(name string) bool { return slices.Contains(j.placementGroups, name) })
 	})
 }
 

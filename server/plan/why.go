@@ -10,33 +10,33 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// why asks why something of a job waits.
+// why is a Why request.
 type why struct {
-	looked bool                // the job was looked at for it
-	answer *berthv1.Evaluation // nil: nothing waits
+	looked bool                // the job has been re-evaluated for this request
+	answer *berthv1.Evaluation // nil if the job is not blocked
 }
 
-// Why says why something of a job waits, as the fleet is now: a job that waits is not looked
-// at while nothing changes that could help it, so what was written of it may be old. nil:
-// nothing of it waits for this loop. It may be called from any goroutine while Run runs.
+// Why re-evaluates a blocked job and returns the result, or nil if the job is not blocked in this
+// loop. The stored explanation may be old, because a blocked job is evaluated only after a
+// relevant change. Why is safe for concurrent use while Run runs.
 func (l *Loop) Why(ctx context.Context, namespace, job string) (*berthv1.Evaluation, error) {
 	r := &request{namespace: namespace, job: job, why: &why{}}
-	if err := l.ask(ctx, r); err != nil {
+	if err := l.call(ctx, r); err != nil {
 		return nil, err
 	}
 	return r.why.answer, nil
 }
 
-// sayWhy answers such a request about a job that nothing is on the way of; false: it is
-// looked at first.
-func (l *Loop) sayWhy(j *job, r *request, now time.Time) bool {
+// serveWhy serves a Why request for an idle job. It returns false if the job must be evaluated
+// first.
+func (l *Loop) serveWhy(j *job, r *request, now time.Time) bool {
 	if j == nil || j.blockedEval == nil || j.offer != nil {
 		r.reply <- nil
 		return true
 	}
 	if !r.why.looked {
 		r.why.looked = true
-		j.told, j.trigger = time.Time{}, j.blockedEval.GetTrigger()
+		j.explained, j.trigger = time.Time{}, j.blockedEval.GetTrigger()
 		l.push(j)
 		return false
 	}

@@ -1,0 +1,125 @@
+package plan
+
+import (
+	"cmp"
+	"slices"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+)
+
+// askSet is a set of asks that the scheduler can treat as interchangeable.
+type askSet struct {
+	group   *scheduler.Group
+	asks    []Ask // placed in this order
+	left    int   // number of instances
+	problem error // why the group does not compile
+	// penalised nodes are used only if no other fits.
+	penalised []string
+	// replaces is set if some asks replace running allocations, and moves if a drain is the cause.
+	replaces, moves bool
+	// resizes is set if those allocations may be resized instead.
+	resizes bool
+	// stopsFirst is set if they must exit before their successors are placed.
+	stopsFirst bool
+	// preferred is the node to use if the instances fit there.
+	preferred string
+	// overQuota is set if only the namespace's quota blocks the remaining instances.
+	overQuota bool
+}
+
+func (i *askSet) name() string { return i.asks[0].Group.GetName() }
+
+// groupAsks partitions asks into sets by group and placement requirements. The asks of a gang
+// stay in one set.
+func groupAsks(asks []Ask, compile func(*Ask) (*scheduler.Group, error)) []*askSet {
+	type kind struct {
+		group     string
+		penalised string
+		perNode   bool
+		replaces  bool
+		moves     bool
+		stops     bool
+		resizes   bool
+		preferred string
+		canary    bool
+		incoming  bool
+		job       *berthv1.Job
+	}
+	var out []*askSet
+	index := map[kind]*askSet{}
+	for _, a := range asks {
+		k := kind{a.Group.GetName(), a.Penalised, a.Node != "", a.Replaces, a.Moves, a.StopsFirst, a.Resizes, a.Preferred, a.Canary, a.Incoming, a.Job}
+		if a.Group.GetGang() {
+			k = kind{group: a.Group.GetName(), job: a.Job}
+		}
+		unit := index[k]
+		if unit == nil {
+			unit = &askSet{stopsFirst: a.StopsFirst, resizes: a.Resizes, preferred: a.Preferred}
+			unit.group, unit.problem = compile(&a)
+			index[k] = unit
+			out = append(out, unit)
+		}
+		unit.asks = append(unit.asks, a)
+		unit.left += a.Count
+		unit.replaces, unit.moves = unit.replaces || a.Replaces, unit.moves || a.Moves
+		if a.Penalised != "" && !slices.Contains(unit.penalised, a.Penalised) {
+			unit.penalised = append(unit.penalised, a.Penalised)
+		}
+	}
+	// Missing instances come first.
+	slices.SortStableFunc(out, func(a, b *askSet) int { return cmp.Compare(a.rank(), b.rank()) })
+	return out
+}
+
+// rank orders the sets: missing instances, then canaries, then replacements.
+func (i *askSet) rank() int {
+	switch {
+	case i.replaces:
+		return 2
+	case i.asks[0].Canary:
+		return 1
+	}
+	return 0
+}
+
+// ask returns the scheduler's ask for the first n instances.
+func (i *askSet) ask(n int, silent bool) *scheduler.Ask {
+	ask := &scheduler.Ask{Group: i.group, Count: n, Silent: silent, Penalised: i.penalised}
+	for k := 0; i.asks[0].Incoming && k < min(n, len(i.asks)); k++ {
+		ask.Leaving = append(ask.Leaving, i.asks[k].Previous.GetNodeId())
+	}
+	for k := 0; i.replaces && !i.stopsFirst && k < min(n, len(i.asks)); k++ {
+		if i.asks[k].Replaces {
+			ask.Leaving = append(ask.Leaving, i.asks[k].Previous.GetNodeId())
+		}
+	}
+	if i.asks[0].Node != "" {
+		ask.Nodes = make([]string, n)
+		for k := range n {
+			ask.Nodes[k] = i.asks[k].Node
+		}
+	}
+	return ask
+}
+
+// take removes and returns the ask that a placement satisfies: the first, or the one for its node.
+func (i *askSet) take(p scheduler.Placement) Ask {
+	at := 0
+	if i.asks[0].Node != "" {
+		at = slices.IndexFunc(i.asks, func(a Ask) bool { return a.Node == p.NodeID })
+	}
+	a := i.asks[at]
+	i.left--
+	switch {
+	case a.Count > 1:
+		i.asks[at].Index++
+		i.asks[at].Count--
+		a.Count = 1
+	case at == 0:
+		i.asks = i.asks[1:]
+	default:
+		i.asks = slices.Delete(i.asks, at, at+1)
+	}
+	return a
+}

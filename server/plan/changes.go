@@ -1,0 +1,370 @@
+package plan
+
+import (
+	"cmp"
+	"iter"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/state"
+)
+
+// load rebuilds the loop's state from a view. Proposals in flight are preserved.
+func (l *Loop) load(view *state.View) {
+	l.view, l.fleet = view, scheduler.NewFleet()
+	l.nodes = map[string]*berthv1.Node{}
+	old := l.jobs
+	l.jobs, l.ready, l.unvisited, l.timers = map[jobKey]*job{}, readyQueue{}, nil, nil
+	l.system, l.demand = map[*job]struct{}{}, demand{}
+	l.blocked, l.claims, l.dirty = newQueue(), map[string][]*claim{}, map[string]*changed{}
+	l.occupancy, l.drains = newOccupancy(func() *state.View { return l.view }), drains{}
+	l.occupancy.resizing = l.resizing
+	l.configure(view.SchedulerConfig())
+	for n := range view.Nodes("") {
+		l.upsertNode(n)
+	}
+	now := time.Now()
+	l.changedQuotas, l.reserveAt = map[string]bool{}, limitFleet(l.fleet, view, now)
+	for spec := range view.Jobs("", "") {
+		j := l.job(spec.GetNamespace(), spec.GetName())
+		if was := old[j.key]; was != nil {
+			j.inFlight = was.inFlight // finishProposal looks jobs up by key
+		}
+		l.trackSpec(j, spec)
+		j.trigger = berthv1.Evaluation_node_changed
+		l.unvisited = append(l.unvisited, j)
+	}
+	for key, was := range old {
+		if was.registering != nil && l.jobs[key] == nil { // its registration is still in flight
+			j := l.job(key.namespace, key.name)
+			j.registering, j.inFlight = was.registering, was.inFlight
+			l.trackSpec(j, j.registering)
+		}
+	}
+	l.demand.publish(l.fleet)
+	evicted := l.loadAllocs(view)
+	for id, p := range l.pending {
+		if p.entry.completed { // committed and already garbage-collected
+			delete(l.pending, id)
+			continue
+		}
+		l.fleet.ChangeAlloc(nil, p.alloc())
+	}
+	l.reapplyResizes()
+	for e := range view.Evaluations("") {
+		l.evaluation(e, now)
+	}
+	slices.SortStableFunc(l.unvisited, func(a, b *job) int { return cmp.Compare(b.priority, a.priority) })
+	for _, j := range l.claimAgain(evicted) {
+		l.mark(j, now, berthv1.Evaluation_alloc_changed)
+	}
+}
+
+func (l *Loop) configure(c *berthv1.SchedulerConfig) {
+	l.fleet.SetStrategy(c.GetStrategy())
+	l.paused = c.GetPaused()
+}
+
+// trackSpec updates the loop's record of a job from its spec.
+func (l *Loop) trackSpec(j *job, spec *berthv1.Job) {
+	j.priority = spec.GetPriority()
+	j.bounded = slices.ContainsFunc(spec.GetGroups(), bounded)
+	j.placementGroups = scheduler.Companies(spec)
+	l.fleet.Join(spec)
+	l.demand.note(j, spec)
+	delete(l.system, j)
+	if t := spec.GetType(); t == berthv1.Job_system || t == berthv1.Job_sysbatch {
+		l.system[j] = struct{}{}
+	}
+}
+
+// changeBatch is the number of changes read from the store at a time.
+const changeBatch = 256
+
+// applyChanges applies the store's changes since the last call.
+func (l *Loop) applyChanges(now time.Time) {
+	view := l.cfg.Store.View()
+	seen := l.view.Revision()
+	if seen == view.Revision() {
+		return
+	}
+	regrant := map[string]bool{} // nodes whose hardware has changed
+	for l.view = view; seen < view.Revision(); {
+		changes := l.changes[:0]
+		if !l.cfg.Store.EachChange(seen, changeBatch, func(c *state.Change) { changes = append(changes, *c) }) {
+			l.log.Warn("plan loop fell behind the change log; reloading state", "seen", seen, "revision", view.Revision())
+			l.cfg.External.Reset()
+			l.load(view)
+			return
+		}
+		if l.changes = changes; len(changes) == 0 {
+			break
+		}
+		for i := range changes {
+			if changes[i].Revision > view.Revision() {
+				seen = view.Revision()
+				break
+			}
+			l.change(&changes[i], now, regrant)
+			seen = changes[i].Revision
+		}
+	}
+	for id := range regrant {
+		l.fleet.Regrant(id, l.allocsOn(id))
+	}
+	l.demand.publish(l.fleet)
+	l.limit(now)
+}
+
+// allocsOn yields a node's allocations, including those in flight.
+func (l *Loop) allocsOn(node string) iter.Seq[*berthv1.Alloc] {
+	return func(yield func(*berthv1.Alloc) bool) {
+		for a := range l.view.AllocsByNode(node) {
+			if !yield(l.resizing[a.GetId()].resized(a)) {
+				return
+			}
+		}
+		for _, p := range l.pending {
+			if p.node == node && !yield(p.alloc()) {
+				return
+			}
+		}
+		for _, c := range l.claims[node] {
+			if !yield(c.closing) {
+				return
+			}
+		}
+	}
+}
+
+func (l *Loop) change(c *state.Change, now time.Time, regrant map[string]bool) {
+	l.noteFreedCapacity(c)
+	switch c.Table {
+	case state.TableNodes:
+		before, _ := c.Before().(*berthv1.Node)
+		after, _ := c.Item().(*berthv1.Node)
+		if l.nodeChanged(before, after, now) {
+			regrant[c.Key()] = true
+		}
+	case state.TableAllocs:
+		before, after := c.Allocs()
+		l.allocChanged(before, after, now)
+	case state.TableJobs:
+		before, _ := c.Before().(*berthv1.Job)
+		after, _ := c.Item().(*berthv1.Job)
+		l.jobChanged(before, after, now)
+	case state.TableEvaluations:
+		if e, ok := c.Item().(*berthv1.Evaluation); ok && e != nil {
+			l.evaluation(e, now)
+		}
+	case state.TableDeployments:
+		before, _ := c.Before().(*berthv1.Deployment)
+		after, _ := c.Item().(*berthv1.Deployment)
+		if j := l.jobs[jobKey{after.GetNamespace(), after.GetJob()}]; j != nil && deploymentChanged(before, after) {
+			l.mark(j, now, berthv1.Evaluation_job_changed)
+		}
+	case state.TableNamespaces:
+		l.changedQuotas[c.Key()] = true
+	case state.TableReservations:
+		l.reserve(now)
+	case state.TableConfig:
+		l.configure(l.view.SchedulerConfig())
+		l.wakeWhere(now, func(*job) bool { return true })
+	}
+}
+
+func (l *Loop) upsertNode(n *berthv1.Node) bool {
+	l.nodes[n.GetId()] = n
+	l.drains.follow(n.GetId(), n)
+	regrant, err := l.fleet.UpsertNode(n)
+	if err != nil {
+		l.log.Warn("invalid node inventory; the node accepts no placements", "node", n.GetName(), "error", err)
+	}
+	return regrant
+}
+
+// nodeChanged applies a node change. It reports whether the node's grants must be reloaded.
+func (l *Loop) nodeChanged(before, after *berthv1.Node, now time.Time) (regrant bool) {
+	id := after.GetId()
+	if after == nil {
+		id = before.GetId()
+		delete(l.nodes, id)
+		l.drains.follow(id, nil)
+		l.fleet.RemoveNode(id)
+		for _, namespace := range l.fleet.Quotas().Namespaces() {
+			l.wakeOverQuota(namespace, now) // the node's grants no longer count against the quota
+		}
+	} else {
+		regrant = l.upsertNode(after)
+	}
+	if before != nil && after != nil && before.GetStatus() == after.GetStatus() && sameOffer(before, after) {
+		return regrant
+	}
+	if before == nil || after == nil || before.GetStatus() != after.GetStatus() || drainsChanged(before, after) {
+		for a := range l.view.AllocsByNode(id) {
+			if !a.Terminal() {
+				l.mark(l.job(a.GetNamespace(), a.GetJob()), now, berthv1.Evaluation_node_changed)
+			}
+		}
+	}
+	for j := range l.system {
+		l.mark(j, now.Add(systemDebounce), berthv1.Evaluation_node_changed)
+	}
+	l.wakeClaimants(id, now)
+	if after != nil {
+		l.freed(id)
+	}
+	return regrant
+}
+
+// systemDebounce batches node changes into one evaluation of each system job.
+const systemDebounce = 20 * time.Millisecond
+
+// sameOffer reports whether two versions of a node accept the same placements.
+func sameOffer(a, b *berthv1.Node) bool {
+	x, y := proto.Clone(a).(*berthv1.Node), proto.Clone(b).(*berthv1.Node)
+	for _, n := range []*berthv1.Node{x, y} {
+		n.StatusTime, n.StatusReason, n.ModifyRevision, n.Version, n.BootId = nil, "", 0, "", ""
+		n.RetainedDisks = nil
+	}
+	return proto.Equal(x, y)
+}
+
+// allocChanged applies an allocation change, and schedules an evaluation of its job if the change
+// requires one.
+func (l *Loop) allocChanged(before, after *state.AllocRow, now time.Time) {
+	either := after
+	if !after.Exists() {
+		either = before
+	}
+	j := l.job(either.Namespace(), either.Job())
+	switch {
+	case l.placedHere(before, after):
+		if l.blocked.outranks(j.priority) {
+			l.freed(after.NodeID()) // it could not be preempted while in flight
+		}
+	case !sameToFleet(before, after):
+		l.fleet.ChangeAlloc(l.resizedInView(before, after))
+		l.placementGroupChanged(j, now)
+	}
+	l.occupancy.invalidate(either.NodeID())
+	l.drains.recheck(j)
+	if before.Exists() && before.HoldsGrant() && !(after.Exists() && after.HoldsGrant() && before.Assignment() == after.Assignment()) {
+		l.freed(either.NodeID())
+		l.wakeClaimants(either.NodeID(), now)
+		l.usageFell(either.Namespace(), now)
+	}
+	if before.Exists() && !before.Terminal() && !(after.Exists() && !after.Terminal()) {
+		l.drains.ended(either.NodeID())
+	}
+	switch {
+	case !before.Exists():
+		j.allocs++
+	case !after.Exists():
+		j.allocs--
+		if j.allocs <= 0 && !j.busy() && l.view.Job(j.key.namespace, j.key.name) == nil {
+			delete(l.jobs, j.key)
+		}
+	default:
+		if j.bounded && before.Status() != after.Status() && after.Status() == berthv1.Alloc_running {
+			l.evictable(j) // its disruption budget has grown
+		}
+		if l.matters(j, before, after) {
+			l.mark(j, l.debounced(j, now), berthv1.Evaluation_alloc_changed)
+		}
+	}
+}
+
+// placedHere reports whether the change creates an allocation that this loop placed, which the fleet
+// already has.
+func (l *Loop) placedHere(before, after *state.AllocRow) bool {
+	if before.Exists() {
+		return false
+	}
+	id := after.ID()
+	_, placed := l.pending[id]
+	delete(l.pending, id)
+	return placed
+}
+
+// sameToFleet reports whether a change leaves the grant and the instance count unchanged, so that
+// the fleet can ignore it.
+func sameToFleet(before, after *state.AllocRow) bool {
+	return before.Exists() && after.Exists() && before.HoldsGrant() == after.HoldsGrant() && before.Assignment() == after.Assignment() &&
+		(before.Wanted() && !before.Terminal()) == (after.Wanted() && !after.Terminal())
+}
+
+// matters reports whether an allocation change requires an evaluation. A start does only if other
+// allocations are waiting for it.
+func (l *Loop) matters(j *job, before, after *state.AllocRow) bool {
+	switch {
+	case before.Desired() != after.Desired():
+		return true
+	case before.Health() != after.Health(), before.JobVersion() != after.JobVersion(), before.Canary() != after.Canary():
+		return j.rolling || before.Status() != after.Status()
+	case before.Status() == after.Status():
+		return j.rolling && !before.Plain() && before.Alloc().Updating() && !after.Alloc().Updating()
+	case before.Status() == berthv1.Alloc_pending && after.Status() == berthv1.Alloc_running:
+		return j.rolling
+	}
+	return true
+}
+
+func (l *Loop) jobChanged(before, after *berthv1.Job, now time.Time) {
+	l.withdrawDeleted(before, after)
+	if after == nil {
+		if j := l.jobs[jobKey{before.GetNamespace(), before.GetName()}]; j != nil {
+			l.blocked.remove(j)
+			l.unclaim(j, nil)
+			delete(l.system, j)
+			l.demand.note(j, nil)
+			l.fleet.Leave(before)
+			if j.allocs == 0 && !j.busy() {
+				delete(l.jobs, j.key)
+			}
+		}
+		return
+	}
+	j := l.job(after.GetNamespace(), after.GetName())
+	l.trackSpec(j, after)
+	l.drains.recheck(j)
+	placed := j.registering != nil && proto.Equal(j.registering.GetSubmitTime(), after.GetSubmitTime())
+	if j.registering = nil; placed { // placed by the entry that registered it
+		return
+	}
+	if before.GetSpecRevision() != after.GetSpecRevision() && before != nil {
+		l.occupancy.invalidateAll()
+		l.evictable(j)
+	}
+	if before.GetSpecRevision() != after.GetSpecRevision() || before.GetPurge() != after.GetPurge() {
+		if j.work != nil {
+			j.work.drop()
+		}
+		l.mark(j, now, berthv1.Evaluation_job_changed)
+	}
+}
+
+// evaluation tracks a pending or blocked evaluation.
+func (l *Loop) evaluation(e *berthv1.Evaluation, now time.Time) {
+	j := l.jobs[jobKey{e.GetNamespace(), e.GetJob()}]
+	if j == nil {
+		return
+	}
+	switch e.GetStatus() {
+	case berthv1.Evaluation_pending:
+		j.evals = append(j.evals, e)
+		l.mark(j, now, e.GetTrigger())
+	case berthv1.Evaluation_blocked:
+		if j.blockedEval == nil || j.blockedEval.GetCreateRevision() <= e.GetCreateRevision() {
+			j.blockedEval = e
+		}
+	case berthv1.Evaluation_complete, berthv1.Evaluation_superseded:
+		if j.blockedEval.GetId() == e.GetId() {
+			j.blockedEval = nil
+		}
+	}
+}

@@ -1,0 +1,86 @@
+package plan
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/plan/internal/gc"
+	"github.com/berthd/berth/server/state"
+)
+
+// purgeRetry is the retry interval for deleting a purged job.
+const purgeRetry = 200 * time.Millisecond
+
+// purge deletes a purged job and its allocations once its disks are no longer retained. An
+// allocation that is lost on a registered node delays this until the node reports or is removed.
+func (l *Loop) purge(ctx context.Context, j *job, now time.Time) {
+	spec := l.view.Job(j.key.namespace, j.key.name)
+	if until, _ := l.view.DisksUntil(spec); now.Before(until) {
+		return // left to the periodic collection
+	}
+	g := Garbage{Jobs: []*berthv1.JobRef{{Namespace: j.key.namespace, Job: j.key.name, SpecRevision: spec.GetSpecRevision()}}}
+	for a := range l.view.AllocsByJob(j.key.namespace, j.key.name) {
+		if !a.Collectable(l.nodes[a.GetNodeId()] != nil) {
+			return
+		}
+		g.Allocs = append(g.Allocs, a.GetId())
+	}
+	l.deleteGarbage(ctx, now, &proposal{entry: &entry{}}, func() Garbage { return g })
+	l.mark(j, now.Add(purgeRetry), berthv1.Evaluation_timer)
+}
+
+// collect starts a garbage collection. It scans the whole state, so it runs concurrently with
+// planning.
+func (l *Loop) collect(ctx context.Context, now time.Time) {
+	if l.collecting {
+		return
+	}
+	l.collecting = true
+	view := l.view
+	l.deleteGarbage(ctx, now, &proposal{entry: &entry{}, collects: true}, func() Garbage {
+		return gc.Find(view, now, l.cfg.Tuning.Keep)
+	})
+}
+
+// deleteGarbage proposes deletions in the background, and then delivers f.
+func (l *Loop) deleteGarbage(ctx context.Context, now time.Time, f *proposal, find func() Garbage) {
+	l.inFlight++
+	go func() {
+		f.err = proposeGarbage(ctx, l.cfg.Proposer, now, find())
+		l.deliver(ctx, f)
+	}()
+}
+
+// proposeGarbage commits the deletions, one log entry at a time.
+func proposeGarbage(ctx context.Context, p Proposer, now time.Time, garbage Garbage) error {
+	for _, fact := range garbage.Facts() {
+		result, err := p.Propose(ctx, fsm.NewEntry(now, func(e *berthv1.LogEntry) {
+			e.Fact = &berthv1.LogEntry_Collected{Collected: fact}
+		}))
+		if err = cmp.Or(err, result.Err); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// CollectGarbage deletes expired objects. The zero Keep selects the default retention.
+func CollectGarbage(ctx context.Context, store *state.Store, p Proposer, keep Keep) (Garbage, error) {
+	now := time.Now()
+	garbage := gc.Find(store.View(), now, keep.WithDefaults())
+	if err := proposeGarbage(ctx, p, now, garbage); err != nil {
+		return Garbage{}, err
+	}
+	return garbage, nil
+}
+
+// noRetention is the retention for a collection that an operator requests.
+var noRetention = Keep{Job: -1, Alloc: -1, Evaluation: -1, Node: -1, Versions: 10}
+
+// CollectGarbageNow deletes all finished objects, regardless of age.
+func CollectGarbageNow(ctx context.Context, store *state.Store, p Proposer) (Garbage, error) {
+	return CollectGarbage(ctx, store, p, noRetention)
+}

@@ -1,0 +1,66 @@
+package gc
+
+import berthv1 "github.com/berthd/berth/proto/berth/v1"
+
+// Default numbers of finished children to keep. Successful and failed children are counted
+// separately.
+const (
+	keepScheduled  = 10
+	keepDispatched = 100
+)
+
+// keepOf returns how many successful, and how many failed, children of a job are kept.
+func keepOf(parent *berthv1.Job) int {
+	switch {
+	case parent.GetSchedule() != nil && parent.GetSchedule().Keep != nil:
+		return int(parent.GetSchedule().GetKeep())
+	case parent.GetParameters() != nil && parent.GetParameters().Keep != nil:
+		return int(parent.GetParameters().GetKeep())
+	case parent.GetSchedule() != nil:
+		return keepScheduled
+	}
+	return keepDispatched
+}
+
+// family is the set of names of a job's expired children.
+type family map[string]bool
+
+// expired reports whether a child has expired: enough newer children have the same result, or its
+// parent is gone. Age alone never expires a child.
+func (f *finder) expired(child *berthv1.Job) bool {
+	if child.GetPurge() {
+		return true
+	}
+	key := [2]string{child.GetNamespace(), child.GetParent()}
+	expired, known := f.families[key]
+	if !known {
+		expired = f.family(key[0], key[1])
+		if f.families == nil {
+			f.families = map[[2]string]family{}
+		}
+		f.families[key] = expired
+	}
+	return expired[child.GetName()]
+}
+
+func (f *finder) family(namespace, parent string) family {
+	keep := 0
+	if spec := f.view.Job(namespace, parent); spec != nil {
+		keep = keepOf(spec)
+	}
+	var well, badly int
+	expired := family{}
+	for child := range f.view.Children(namespace, parent) {
+		if child.GetStatus() != berthv1.Job_dead {
+			continue
+		}
+		n := &badly
+		if child.GetStatusReason() == berthv1.JobStatusComplete {
+			n = &well
+		}
+		if *n++; *n > keep {
+			expired[child.GetName()] = true
+		}
+	}
+	return expired
+}

@@ -1,0 +1,196 @@
+// Package gc finds the jobs, allocations, evaluations and nodes whose retention has expired. It only
+// reads a view; package plan proposes the deletions.
+package gc
+
+import (
+	"slices"
+	"time"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/lineage"
+	"github.com/berthd/berth/server/state"
+)
+
+// Keep holds the retention periods. Zero values select the defaults.
+type Keep struct {
+	// Job applies to a dead job and everything that belongs to it. Default: 4 h.
+	Job time.Duration
+	// Alloc applies to a terminal allocation that was replaced. Default: 1 h.
+	Alloc time.Duration
+	// Evaluation applies to a finished evaluation. Default: 1 h.
+	Evaluation time.Duration
+	// Node applies to a down node without allocations that may return. Default: 24 h.
+	Node time.Duration
+	// Versions is the number of job versions to keep, in addition to those in use and the newest
+	// stable one. Default: 10.
+	Versions int
+}
+
+// WithDefaults returns k with the defaults in place of zero values.
+func (k Keep) WithDefaults() Keep {
+	for _, d := range []struct {
+		v *time.Duration
+		d time.Duration
+	}{{&k.Job, 4 * time.Hour}, {&k.Alloc, time.Hour}, {&k.Evaluation, time.Hour}, {&k.Node, 24 * time.Hour}} {
+		if *d.v == 0 {
+			*d.v = d.d
+		}
+	}
+	if k.Versions == 0 {
+		k.Versions = 10
+	}
+	return k
+}
+
+// Garbage lists expired objects. Allocations and evaluations must be deleted before their jobs,
+// and jobs before nodes.
+type Garbage struct {
+	Allocs, Evaluations, Nodes []string
+	Jobs                       []*berthv1.JobRef
+}
+
+// Find returns the objects whose retention has expired.
+func Find(view *state.View, now time.Time, keep Keep) Garbage {
+	f := finder{view: view, now: now, keep: keep, claims: lineage.NewIndex(view)}
+	for j := range view.Jobs("", "") {
+		f.job(j)
+	}
+	for e := range view.Evaluations("") {
+		f.evaluation(e)
+	}
+	for namespace, name := range view.JobsOfAllocs() {
+		if view.Job(namespace, name) != nil {
+			continue
+		}
+		for r := range view.AllocRowsByJob(namespace, name) {
+			if f.collectable(r) {
+				f.out.Allocs = append(f.out.Allocs, r.ID().String())
+			}
+		}
+	}
+	slices.Sort(f.out.Allocs) // rows are unordered
+	for n := range view.Nodes("") {
+		f.node(n)
+	}
+	return f.out
+}
+
+type finder struct {
+	view *state.View
+	now  time.Time
+	keep Keep
+	out  Garbage
+	// claims keep the allocations, and their nodes, that lead to an instance's disks.
+	claims *lineage.Index
+	// dead has the jobs being collected, and families the expired children by parent.
+	dead     map[[2]string]*berthv1.Job
+	families map[[2]string]family
+}
+
+func (f *finder) old(at time.Time, keep time.Duration) bool { return f.now.Sub(at) > keep }
+
+func (f *finder) collectable(r *state.AllocRow) bool {
+	return r.Collectable(func() bool { return f.view.Node(r.NodeID()) != nil })
+}
+
+// job collects a dead job once none of its allocations can return. For other jobs, it collects
+// replaced allocations and unused versions.
+func (f *finder) job(j *berthv1.Job) {
+	var over, replaced []string
+	all, newest := true, j.GetSubmitTime().AsTime()
+	used := map[uint64]bool{}
+	for r := range f.view.AllocRowsByJob(j.GetNamespace(), j.GetName()) {
+		at := r.ModifyTime()
+		if at.After(newest) {
+			newest = at
+		}
+		if !f.collectable(r) { // the common case, in jobs of up to a million
+			all, used[r.JobVersion()] = false, true
+			continue
+		}
+		a := r.Alloc()
+		if f.claims.Claim(a).Holds(f.now) {
+			all, used[r.JobVersion()] = false, true
+			continue
+		}
+		over = append(over, a.GetId())
+		if (a.GetNextAlloc() != "" || !a.Wanted()) && f.old(at, f.keep.Alloc) {
+			replaced = append(replaced, a.GetId())
+		} else {
+			used[a.GetJobVersion()] = true
+		}
+	}
+	if j.GetStatus() == berthv1.Job_dead && all && f.overdue(j, newest) {
+		f.out.Allocs = append(f.out.Allocs, over...)
+		f.out.Jobs = append(f.out.Jobs, &berthv1.JobRef{Namespace: j.GetNamespace(), Job: j.GetName(), SpecRevision: j.GetSpecRevision()})
+		if f.dead == nil {
+			f.dead = map[[2]string]*berthv1.Job{}
+		}
+		f.dead[[2]string{j.GetNamespace(), j.GetName()}] = j
+		return
+	}
+	f.out.Allocs = append(f.out.Allocs, replaced...)
+	stable := f.view.StableBelow(j.GetNamespace(), j.GetName(), j.GetVersion())
+	for i, v := range f.view.JobVersions(j.GetNamespace(), j.GetName()) {
+		if i >= f.keep.Versions && v.GetVersion() != stable.GetVersion() && !used[v.GetVersion()] && v.GetVersion() != j.GetVersion() {
+			f.out.Jobs = append(f.out.Jobs, &berthv1.JobRef{Namespace: j.GetNamespace(), Job: j.GetName(), Version: v.GetVersion()})
+		}
+	}
+}
+
+// overdue reports whether a dead job has expired. newest is the time of its last change.
+func (f *finder) overdue(j *berthv1.Job, newest time.Time) bool {
+	if j.GetParent() != "" {
+		return f.expired(j)
+	}
+	return j.GetPurge() || f.old(newest, f.keep.Job)
+}
+
+func (f *finder) evaluation(e *berthv1.Evaluation) {
+	job := f.dead[[2]string{e.GetNamespace(), e.GetJob()}]
+	if job.GetParent() != "" { // children can be very numerous
+		f.out.Evaluations = append(f.out.Evaluations, e.GetId())
+		return
+	}
+	gone := job != nil || f.view.Job(e.GetNamespace(), e.GetJob()) == nil
+	answered := e.GetStatus() == berthv1.Evaluation_complete || e.GetStatus() == berthv1.Evaluation_superseded
+	if (gone || answered) && f.old(e.GetModifyTime().AsTime(), f.keep.Evaluation) {
+		f.out.Evaluations = append(f.out.Evaluations, e.GetId())
+	}
+}
+
+// node collects an expired down node, unless an allocation may still be running on it.
+func (f *finder) node(n *berthv1.Node) {
+	if n.GetStatus() != berthv1.Node_down || !f.old(n.GetStatusTime().AsTime(), f.keep.Node) {
+		return
+	}
+	for a := range f.view.AllocsByNode(n.GetId()) {
+		// A stateful instance is waited for as long as its node is registered.
+		stateful := f.view.Job(a.GetNamespace(), a.GetJob()).GroupNamed(a.GetGroup()).GetStateful() != nil
+		if !a.Terminal() || stateful && !a.Ended() || f.claims.Claim(a).Holds(f.now) {
+			return
+		}
+	}
+	f.out.Nodes = append(f.out.Nodes, n.GetId())
+}
+
+// batchSize is the number of objects that one log entry deletes. An ID takes 40 bytes, a job
+// reference up to a few hundred.
+const batchSize = 200
+
+// Facts splits the garbage into commands that each fit one log entry.
+func (g Garbage) Facts() (facts []*berthv1.Collected) {
+	for ids := range slices.Chunk(g.Allocs, batchSize) {
+		facts = append(facts, &berthv1.Collected{AllocIds: ids})
+	}
+	for ids := range slices.Chunk(g.Evaluations, batchSize) {
+		facts = append(facts, &berthv1.Collected{EvaluationIds: ids})
+	}
+	for refs := range slices.Chunk(g.Jobs, batchSize/4) {
+		facts = append(facts, &berthv1.Collected{Jobs: refs})
+	}
+	for ids := range slices.Chunk(g.Nodes, batchSize) {
+		facts = append(facts, &berthv1.Collected{NodeIds: ids})
+	}
+	return facts
+}

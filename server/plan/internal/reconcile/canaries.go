@@ -1,0 +1,159 @@
+package reconcile
+
+import (
+	"fmt"
+	"slices"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+)
+
+// A canary is an instance of the new version that runs next to the old instance with the same
+// index. Canaries use indexes 0 to n-1. On promotion, each replaces its old instance. If the
+// rollout fails, the canaries are stopped and the old instances are untouched.
+
+const (
+	reasonRolloutFailed = "rollout of version %d failed"
+	reasonNoCanary      = "not a canary of version %d"
+)
+
+// canariesFor returns the number of canaries that a version starts with. It is 0 for a revert, if
+// no old instance exists, or if an instance already matches the new version.
+func (r *reconciler) canariesFor(g *group) int {
+	count := scheduler.GroupCount(g.spec)
+	n := scheduler.Share(g.spec.GetUpdate().GetCanary(), count, 0)
+	if n == 0 || r.Job.GetRevertedTo() != 0 || g.spec.GetStateful() != nil || r.perNode() {
+		return 0
+	}
+	old := false
+	for _, a := range g.live {
+		switch {
+		case a.GetCanary():
+		case r.stays(g, a):
+			return 0
+		default:
+			old = true
+		}
+	}
+	if !old {
+		return 0
+	}
+	return n
+}
+
+// canaries reconciles a group's canaries and removes them from the lists of ordinary instances.
+func (r *reconciler) canaries(g *group) {
+	wanted := g.rollout.canaries()
+	if !g.canary && wanted == 0 {
+		return
+	}
+	isCanary := (*berthv1.Alloc).GetCanary
+	live, away, ended := extract(&g.live, isCanary), extract(&g.away, isCanary), extract(&g.ended, isCanary)
+	for index, a := range g.stopped {
+		if a.GetCanary() {
+			delete(g.stopped, index)
+		}
+	}
+	if !r.deployment.Active() && r.deployment.GetStatus() != berthv1.Deployment_successful {
+		wanted = 0
+	}
+	positions := indexSet{taken: make([]bool, wanted)}
+	for _, a := range live {
+		switch {
+		case !g.rollout.promoted(r.deployment) && r.draining(a):
+			r.stop(g, a, reasonDrained)
+		case g.rollout.promoted(r.deployment) && a.GetJobVersion() == r.Job.GetVersion():
+			r.takeOver(g, a)
+		case r.stays(g, a) && positions.take(a.GetIndex()):
+			r.live++
+			if a.GetJobVersion() != r.Job.GetVersion() {
+				r.change(a, &berthv1.AllocChange{JobVersion: r.Job.GetVersion()})
+				g.outcome.Updated++
+			}
+		default:
+			r.stop(g, a, r.noCanary())
+		}
+	}
+	for _, a := range away {
+		r.lose(g, a)
+	}
+	if !r.rolling() {
+		return
+	}
+	for i := len(ended) - 1; i >= 0; i-- { // the newest allocation decides for its index
+		a := ended[i]
+		if !positions.free(a.GetIndex()) || a.GetJobVersion() != r.Job.GetVersion() {
+			continue
+		}
+		positions.take(a.GetIndex())
+		switch verdict, at := r.reschedule(g, a); verdict {
+		case waits:
+			r.waiting++
+			r.wake(at)
+		case isDue:
+			r.ask(g, Ask{Canary: true, Index: a.GetIndex(), Previous: a, Penalised: a.GetNodeId(), Reschedules: r.recorded(a)})
+		case exhausted, isDone:
+		}
+	}
+	for index := range wanted {
+		if !positions.taken[index] {
+			r.ask(g, Ask{Canary: true, Index: uint32(index)})
+		}
+	}
+}
+
+// rolling reports whether the rollout is in progress and not paused.
+func (r *reconciler) rolling() bool {
+	return r.deployment != nil && r.deployment.GetStatus() == berthv1.Deployment_running
+}
+
+// promoted reports whether the canaries are to become ordinary instances.
+func (r *rollout) promoted(d *berthv1.Deployment) bool {
+	return r != nil && r.state.GetPromoted() && (d.Active() || d.GetStatus() == berthv1.Deployment_successful)
+}
+
+// noCanary returns the reason for stopping a canary.
+func (r *reconciler) noCanary() string {
+	if r.deployment.GetStatus() == berthv1.Deployment_failed {
+		return fmt.Sprintf(reasonRolloutFailed, r.Job.GetVersion())
+	}
+	return fmt.Sprintf(reasonNoCanary, r.Job.GetVersion())
+}
+
+// takeOver makes a canary the instance of its index. The old instance is stopped first, so that an
+// index never has two. An unhealthy canary waits next to the old instance until it is healthy.
+func (r *reconciler) takeOver(g *group, canary *berthv1.Alloc) {
+	if !isHealthy(canary) || r.deployment.GetStatus() == berthv1.Deployment_paused {
+		r.live++
+		if g.rollout.beside == nil {
+			g.rollout.beside = map[uint32]bool{}
+		}
+		g.rollout.beside[canary.GetIndex()] = true
+		return
+	}
+	for _, old := range extract(&g.live, func(a *berthv1.Alloc) bool { return a.GetIndex() == canary.GetIndex() }) {
+		r.change(old, &berthv1.AllocChange{Desired: berthv1.Alloc_stop.Enum(), DesiredReason: UpdatedReason(r.Job), NextAlloc: canary.GetId()})
+		g.outcome.Stopped++
+		r.live++
+	}
+	for _, a := range g.away {
+		if a.GetIndex() == canary.GetIndex() && a.GetNextAlloc() == "" {
+			r.change(a, &berthv1.AllocChange{NextAlloc: canary.GetId()})
+		}
+	}
+	r.change(canary, &berthv1.AllocChange{Promote: true})
+	g.live = append(g.live, canary)
+}
+
+// extract removes the matching allocations from list and returns them.
+func extract(list *[]*berthv1.Alloc, meant func(*berthv1.Alloc) bool) (out []*berthv1.Alloc) {
+	for _, a := range *list {
+		if meant(a) {
+			out = append(out, a)
+		}
+	}
+	if len(out) > 0 {
+		*list = slices.DeleteFunc(slices.Clone(*list), meant)
+	}
+	return out
+}

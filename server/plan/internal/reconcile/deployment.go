@@ -1,0 +1,363 @@
+package reconcile
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Each version of a service with an update strategy has a deployment, created by the version's
+// first evaluation. An evaluation counts the instances (countHealth), decides whether the rollout
+// has failed or succeeded (updateDeploymentStatus), and then reconciles the groups (rollout.go,
+// canaries.go). All rollout state is in the deployment and the allocations, so a new leader
+// continues where the last one stopped.
+
+// rollout is a group's part in the deployment.
+type rollout struct {
+	strategy *berthv1.UpdateStrategy
+	// state is the group's progress after this evaluation.
+	state *berthv1.DeploymentGroup
+	// steady is set while no instance is updated: canaries await promotion, or the rollout is
+	// paused or has failed. Lost instances are then replaced with the older version.
+	steady bool
+	// complete is set if all instances run the new version and are healthy.
+	complete bool
+	// unhealthy is any unhealthy instance of the new version, or nil.
+	unhealthy *berthv1.Alloc
+	// beside marks the indexes at which a promoted canary waits next to the old instance.
+	beside map[uint32]bool
+}
+
+// canaries returns the number of canaries that should run.
+func (r *rollout) canaries() int {
+	if r == nil || r.state.GetPromoted() {
+		return 0
+	}
+	return int(r.state.GetCanaries())
+}
+
+// rolled reports whether a deployment rolls out the group's versions.
+func rolled(job *berthv1.Job, group *berthv1.Group) bool {
+	return (job.GetType() == berthv1.Job_service || job.GetType() == berthv1.Job_system) && group.GetUpdate() != nil
+}
+
+// deploymentID returns the deterministic ID of the deployment of a job version.
+func deploymentID(job *berthv1.Job) string {
+	return uuid.NewSHA1(uuid.Nil, fmt.Appendf(nil, "%s/%s/%d/%d", job.GetNamespace(), job.GetName(), job.GetCreateRevision(), job.GetVersion())).String()
+}
+
+// deploy loads or creates the deployment and updates its status.
+func (r *reconciler) deploy() {
+	made := r.Deployment == nil
+	for _, spec := range r.Job.GetGroups() {
+		if !rolled(r.Job, spec) {
+			continue
+		}
+		if r.deployment == nil {
+			r.deployment = proto.CloneOf(r.Deployment)
+		}
+		if r.deployment == nil {
+			r.deployment = &berthv1.Deployment{Id: deploymentID(r.Job), Namespace: r.Job.GetNamespace(), Job: r.Job.GetName(), JobVersion: r.Job.GetVersion()}
+		}
+		g := r.groups[spec.GetName()]
+		g.rollout = &rollout{strategy: spec.GetUpdate(), state: r.deployment.GroupNamed(spec.GetName())}
+		if g.rollout.state == nil {
+			g.rollout.state = &berthv1.DeploymentGroup{Group: spec.GetName()}
+			r.deployment.Groups = append(r.deployment.Groups, g.rollout.state)
+		}
+		if made {
+			g.rollout.state.Canaries = uint32(r.canariesFor(g))
+		}
+	}
+	if r.deployment == nil {
+		return
+	}
+	if r.deployment.Active() {
+		r.eachRollout(r.countHealth)
+	}
+	r.updateDeploymentStatus()
+	r.eachRollout(func(g *group) {
+		ro := g.rollout
+		ro.steady = r.deployment.GetStatus() != berthv1.Deployment_successful && (r.deployment.GetStatus() != berthv1.Deployment_running || ro.canaries() > 0)
+		if ro.steady {
+			g.base = r.baseOf(g)
+		}
+	})
+}
+
+func (r *reconciler) eachRollout(do func(*group)) {
+	for _, spec := range r.Job.GetGroups() {
+		if g := r.groups[spec.GetName()]; g.rollout != nil {
+			do(g)
+		}
+	}
+}
+
+// baseOf returns the version of ordinary instances while the new version is unproven: the newest
+// stable version, or else the newest that they run.
+func (r *reconciler) baseOf(g *group) *berthv1.Job {
+	if r.Stable != nil {
+		if stable := r.Stable(); stable.GroupNamed(g.spec.GetName()) != nil {
+			return stable
+		}
+	}
+	newest := uint64(0)
+	for _, list := range [][]*berthv1.Alloc{g.live, g.away, g.ended} {
+		for _, a := range list {
+			if v := a.GetJobVersion(); v != r.Job.GetVersion() && !a.GetCanary() {
+				newest = max(newest, v)
+			}
+		}
+	}
+	if base := r.Version(newest); base.GroupNamed(g.spec.GetName()) != nil {
+		return base
+	}
+	return nil
+}
+
+// countHealth counts a group's healthy and unhealthy instances and updates its deadlines.
+func (r *reconciler) countHealth(g *group) {
+	ro, count := g.rollout, r.size(g)
+	healthyAt := make([]bool, count)
+	var placed, canaries, healthy, unhealthy, old, whole int
+	for _, a := range g.live {
+		position, has := r.position(g, a)
+		if a.GetJobVersion() != r.Job.GetVersion() {
+			if has || !r.perNode() { // an instance on an ineligible node is not updated
+				old++
+			}
+			continue
+		}
+		placed++
+		switch {
+		case a.GetHealth() == berthv1.Alloc_unhealthy || r.missedDeadline(g, a):
+			unhealthy++
+			ro.unhealthy = a
+		case isHealthy(a):
+			healthy++
+			if a.GetCanary() {
+				canaries++
+			} else if has && !healthyAt[position] {
+				healthyAt[position] = true
+				whole++
+			}
+		}
+	}
+	for _, a := range g.ended {
+		if a.GetJobVersion() == r.Job.GetVersion() && a.GetStatus() == berthv1.Alloc_failed {
+			unhealthy++
+			ro.unhealthy = a
+		}
+	}
+	state := ro.state
+	progress := healthy > int(state.GetHealthy())
+	state.Desired, state.Placed, state.Healthy, state.Unhealthy = uint32(count), uint32(placed), uint32(healthy), uint32(unhealthy)
+	ready := ro.canaries() > 0 && canaries >= ro.canaries()
+	ro.complete = ro.canaries() == 0 && whole == count && old == 0
+	if r.deployment.GetStatus() == berthv1.Deployment_paused {
+		return
+	}
+	r.autoPromote(g, ready)
+	r.deadline(g, progress, ro.complete || ready && !state.GetPromoted())
+}
+
+// isHealthy reports whether an instance is running and healthy.
+func isHealthy(a *berthv1.Alloc) bool {
+	return a.GetHealth() == berthv1.Alloc_healthy && a.GetStatus() == berthv1.Alloc_running
+}
+
+// undecidedSince returns when an instance's health became undecided: at its placement, or at an update
+// that changed its health criteria.
+func undecidedSince(a *berthv1.Alloc) time.Time {
+	return latest(a.GetCreateTime().AsTime(), a.GetHealthTime().AsTime())
+}
+
+// missedDeadline reports whether an instance with manual health has passed its healthy deadline.
+// Agents enforce the deadline for all other instances.
+func (r *reconciler) missedDeadline(g *group, a *berthv1.Alloc) bool {
+	if g.rollout.strategy.GetHealth() != "manual" || a.GetHealth() != berthv1.Alloc_undecided || a.GetCreateTime() == nil {
+		return false
+	}
+	by := undecidedSince(a).Add(durationOr(g.rollout.strategy.GetHealthyDeadline(), defaultHealthyDeadline))
+	if r.Now.Before(by) {
+		r.wake(by)
+		return false
+	}
+	return true
+}
+
+// autoPromote promotes canaries that have been healthy for promote_after.
+func (r *reconciler) autoPromote(g *group, ready bool) {
+	state := g.rollout.state
+	switch {
+	case g.rollout.canaries() == 0:
+		return
+	case !ready:
+		state.CanariesHealthy = nil
+		return
+	case state.GetCanariesHealthy() == nil:
+		state.CanariesHealthy = timestamppb.New(r.Now)
+	}
+	if g.rollout.strategy.GetPromote() != "healthy" {
+		return
+	}
+	at := state.GetCanariesHealthy().AsTime().Add(g.rollout.strategy.GetPromoteAfter().AsDuration())
+	if r.Now.Before(at) {
+		r.wake(at)
+		return
+	}
+	state.Promoted = true
+}
+
+// deadline updates the progress deadline. There is none while the rollout only waits for an
+// operator.
+func (r *reconciler) deadline(g *group, progress, idle bool) {
+	state := g.rollout.state
+	most := durationOr(g.rollout.strategy.GetProgressDeadline(), defaultProgressDeadline)
+	switch {
+	case idle || most <= 0:
+		state.ProgressBy = nil
+		return
+	case progress || state.GetProgressBy() == nil:
+		state.ProgressBy = timestamppb.New(r.Now.Add(most))
+	}
+	if r.Now.Before(state.GetProgressBy().AsTime()) {
+		r.wake(state.GetProgressBy().AsTime())
+	}
+}
+
+// defaultProgressDeadline matches the default in the schema.
+const defaultProgressDeadline = 10 * time.Minute
+
+// updateDeploymentStatus decides whether the rollout has failed or succeeded.
+func (r *reconciler) updateDeploymentStatus() {
+	d := r.deployment
+	if d.GetStatus() == berthv1.Deployment_failed {
+		r.revert()
+		return
+	}
+	if d.GetStatus() != berthv1.Deployment_running {
+		return
+	}
+	var waits []string
+	r.eachRollout(func(g *group) {
+		if why := r.failure(g); why != "" && d.GetStatus() == berthv1.Deployment_running {
+			d.Status, d.StatusReason = berthv1.Deployment_failed, why
+		}
+		if !g.rollout.complete {
+			waits = append(waits, describeProgress(g))
+		}
+	})
+	switch {
+	case d.GetStatus() == berthv1.Deployment_failed:
+		if r.reverts() && r.Stable() == nil {
+			d.StatusReason += "; no stable version to revert to"
+		}
+		r.revert()
+	case len(waits) == 0:
+		d.Status, d.StatusReason = berthv1.Deployment_successful, ""
+	default:
+		d.StatusReason = strings.Join(waits, "; ")
+	}
+}
+
+// failure returns why a group's rollout has failed, or "".
+func (r *reconciler) failure(g *group) string {
+	ro := g.rollout
+	most := durationOr(ro.strategy.GetProgressDeadline(), defaultProgressDeadline)
+	switch {
+	case most <= 0 && ro.unhealthy != nil:
+		if r.perNode() {
+			return fmt.Sprintf("%s on %s is unhealthy", g.spec.GetName(), cmp.Or(ro.unhealthy.GetNodeName(), ro.unhealthy.GetNodeId()))
+		}
+		return fmt.Sprintf("%s[%d] is unhealthy", g.spec.GetName(), ro.unhealthy.GetIndex())
+	case ro.state.GetProgressBy() != nil && !r.Now.Before(ro.state.GetProgressBy().AsTime()):
+		return fmt.Sprintf("no instance of %s became healthy for %s", g.spec.GetName(), most)
+	}
+	return ""
+}
+
+// describeProgress describes what a group's rollout is waiting for.
+func describeProgress(g *group) string {
+	ro, name := g.rollout, g.spec.GetName()
+	switch n := ro.canaries(); {
+	case n > 0 && ro.state.GetCanariesHealthy() != nil && ro.strategy.GetPromote() != "healthy":
+		return fmt.Sprintf("%s: %s to be promoted", name, formatCanaries(n))
+	case n > 0:
+		return fmt.Sprintf("%s: %s to be healthy", name, formatCanaries(n))
+	}
+	return fmt.Sprintf("%s: %d of %d healthy", name, ro.state.GetHealthy(), ro.state.GetDesired())
+}
+
+func formatCanaries(n int) string {
+	if n == 1 {
+		return "1 canary is"
+	}
+	return fmt.Sprintf("%d canaries are", n)
+}
+
+// reverts reports whether a failed rollout is reverted automatically. A version that is itself a
+// revert is not, which prevents loops.
+func (r *reconciler) reverts() bool {
+	if r.Job.GetRevertedTo() != 0 || r.Stable == nil {
+		return false
+	}
+	for _, g := range r.Job.GetGroups() {
+		if rolled(r.Job, g) && g.GetUpdate().GetAutoRevert() {
+			return true
+		}
+	}
+	return false
+}
+
+// revert reverts a failed rollout to the newest stable version. It first records the target in the
+// deployment, and requests the revert once that is stored.
+func (r *reconciler) revert() {
+	d := r.deployment
+	if !r.reverts() {
+		return
+	}
+	if d.GetRevertedTo() != 0 {
+		r.result.Revert = r.Version(d.GetRevertedTo())
+		return
+	}
+	if to := r.Stable(); to != nil {
+		d.RevertedTo = to.GetVersion()
+		d.StatusReason += fmt.Sprintf("; reverting to version %d", to.GetVersion())
+	}
+}
+
+// recordDeployment adds the deployment to the result if it has changed.
+func (r *reconciler) recordDeployment() {
+	if r.deployment == nil {
+		return
+	}
+	if !proto.Equal(r.deployment, r.Deployment) {
+		r.result.Deployment = r.deployment
+	}
+	r.result.Rolling = r.result.Rolling || r.deployment.Active()
+}
+
+func durationOr(d *durationpb.Duration, def time.Duration) time.Duration {
+	if d == nil {
+		return def
+	}
+	return d.AsDuration()
+}
+
+// Revert returns the successor of newest that has the spec of the older version to.
+func Revert(newest, to *berthv1.Job) *berthv1.Job {
+	back := proto.CloneOf(to)
+	back.Version, back.RevertedTo = newest.GetVersion()+1, to.GetVersion()
+	back.Protected = back.GetProtected() || newest.GetProtected() // a revert never removes protection
+	back.Stable, back.Stopped, back.Purge, back.StatusReason = false, false, false, ""
+	return back
+}

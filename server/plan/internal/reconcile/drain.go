@@ -1,0 +1,176 @@
+package reconcile
+
+import (
+	"time"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+)
+
+// An allocation on a draining node is replaced: its successor is placed elsewhere and it stops at
+// the same time. The instance is unavailable until the successor is up, and the group's disruption
+// budget limits how many may be. An instance that fits nowhere else keeps running.
+//
+// An instance that supports live migration is migrated (migrate.go) and stays available.
+//
+// Batch jobs may finish, and system jobs stop when nothing else is left on the node (system.go).
+// At the deadline, all remaining allocations are stopped and replaced.
+
+const (
+	reasonDrained  = "its node is draining"
+	reasonDrainDue = "its node reached the drain deadline"
+	// drainShare limits drains of a group without a disruption budget: one in drainShare
+	// instances, but at least one, may be unavailable.
+	drainShare = 4
+	// defaultHealthyDeadline matches the default in the schema.
+	defaultHealthyDeadline = 5 * time.Minute
+	// healthReportGrace is the time allowed, after the healthy deadline, for the agent's report to
+	// arrive.
+	healthReportGrace = 5 * time.Second
+)
+
+// draining reports whether an allocation's node is being drained.
+func (r *reconciler) draining(a *berthv1.Alloc) bool { return r.Node(a.GetNodeId()).GetDrain() != nil }
+
+// drainDue reports whether the drain's deadline has passed. If not, it schedules an evaluation for
+// the deadline.
+func (r *reconciler) drainDue(a *berthv1.Alloc) bool {
+	deadline := r.Node(a.GetNodeId()).GetDrain().GetDeadline()
+	if deadline == nil {
+		return false
+	}
+	if r.Now.Before(deadline.AsTime()) {
+		r.wake(deadline.AsTime())
+		return false
+	}
+	return true
+}
+
+// drain replaces allocations on draining nodes and returns those that stay.
+func (r *reconciler) drain(g *group, live []*berthv1.Alloc, count int) (stay []*berthv1.Alloc) {
+	if !g.drained {
+		return live
+	}
+	var leaving []*berthv1.Alloc
+	for _, a := range live {
+		switch {
+		case !r.draining(a):
+			stay = append(stay, a)
+		case r.drainDue(a):
+			r.stop(g, a, reasonDrainDue)
+			r.ask(g, Ask{Index: a.GetIndex(), Previous: a})
+		case r.toCompletion():
+			stay = append(stay, a)
+		case r.moves(g, a):
+			stay = append(stay, a)
+		default:
+			leaving = append(leaving, a)
+		}
+	}
+	if len(leaving) == 0 {
+		return stay
+	}
+	budget := r.disruptable(g, append(stay[:len(stay):len(stay)], leaving...), count)
+	if budget > 0 && (g.spec.GetGang() || r.Job.GetGang()) {
+		budget = len(leaving) // a gang moves as a whole
+	}
+	for _, a := range leaving {
+		if r.up(g, a) {
+			if budget <= 0 {
+				r.result.Rolling = true
+				stay = append(stay, a)
+				continue
+			}
+			budget--
+		}
+		r.live++
+		r.ask(g, Ask{Index: a.GetIndex(), Previous: a, Replaces: true, Moves: true, Stays: r.notMigratedReason(g, a)})
+	}
+	return stay
+}
+
+// disruptable returns how many available instances a drain may stop now. Instances that are
+// unavailable for any other reason count against the budget.
+func (r *reconciler) disruptable(g *group, live []*berthv1.Alloc, count int) int {
+	most := max(1, count/drainShare)
+	if g.spec.GetDisruption() != nil {
+		most = scheduler.MaxUnavailable(g.spec, count)
+	}
+	up := 0
+	for _, a := range live {
+		if r.up(g, a) {
+			up++
+		}
+	}
+	return most - max(0, count-up)
+}
+
+// up reports whether an instance is available: it runs, is not being stopped and, with an update
+// strategy, is healthy. If its health is still undecided after the deadline, running is enough.
+func (r *reconciler) up(g *group, a *berthv1.Alloc) bool {
+	if a.GetStatus() != berthv1.Alloc_running || a.Updating() || r.Told != nil && r.Told(a.GetId()) {
+		return false
+	}
+	strategy := g.spec.GetUpdate()
+	if strategy == nil {
+		strategy = r.Job.GetUpdate()
+	}
+	if strategy == nil || a.GetHealth() != berthv1.Alloc_undecided {
+		return a.GetHealth() != berthv1.Alloc_unhealthy
+	}
+	if r.unproven(a) && strategy.GetHealth() != "manual" {
+		return false // the agent reports health, timed from the start of the tasks
+	}
+	deadline := defaultHealthyDeadline
+	if d := strategy.GetHealthyDeadline(); d != nil {
+		deadline = d.AsDuration()
+	}
+	judged := undecidedSince(a)
+	for _, t := range a.GetTasks() { // the agent's deadline starts with the tasks
+		if at := t.GetStartTime().AsTime(); t.GetStartTime() != nil && at.After(judged) {
+			judged = at
+		}
+	}
+	if judged = judged.Add(deadline + healthReportGrace); r.Now.Before(judged) {
+		r.wake(judged)
+		return false
+	}
+	return true
+}
+
+// unproven reports whether an instance runs a version whose rollout has not succeeded yet.
+func (r *reconciler) unproven(a *berthv1.Alloc) bool {
+	return r.deployment != nil && r.deployment.GetStatus() != berthv1.Deployment_successful && a.GetJobVersion() == r.Job.GetVersion()
+}
+
+// drainSystem stops a system job's instances on draining nodes that run nothing else, and returns
+// those that stay.
+func (r *reconciler) drainSystem(g *group, live []*berthv1.Alloc) (stay []*berthv1.Alloc) {
+	if !g.drained {
+		return live
+	}
+	for _, a := range live {
+		switch {
+		case !r.draining(a) || r.Node(a.GetNodeId()).GetDrain().GetIgnoreSystem():
+			stay = append(stay, a)
+		case r.drainDue(a):
+			r.stop(g, a, reasonDrainDue)
+		case r.toCompletion() || r.Occupied != nil && r.Occupied(a.GetNodeId()):
+			stay = append(stay, a)
+		default:
+			r.stop(g, a, reasonDrained)
+		}
+	}
+	return stay
+}
+
+// StopReason returns the reason for stopping the allocation that the ask replaces.
+func (a *Ask) StopReason(spec *berthv1.Job) string {
+	switch {
+	case a.Stays != "":
+		return reasonDrained + "; " + a.Stays
+	case a.Moves:
+		return reasonDrained
+	}
+	return UpdatedReason(spec)
+}

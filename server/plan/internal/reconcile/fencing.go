@@ -1,0 +1,145 @@
+package reconcile
+
+import (
+	"fmt"
+	"time"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// An instance of a stateful group on an unreachable node may still be running. Its successor is
+// safe to place only if one of these holds:
+//
+//   - An operator has removed the node (`berth node remove`) or force-stopped the allocation
+//     (`berth alloc stop -force`).
+//   - on_disconnect.stop_after, the group's stop time and a margin have passed since the node was
+//     marked down. The last contact was before that, so the agent has stopped the instance.
+//   - All its data is on shared storage and disconnectMargin has passed. The instance may still
+//     run, but the successor's agent waits for the storage lease before it starts.
+//
+// Without stop_after, the successor waits for the node or for an operator.
+
+// disconnectMargin allows for clock skew between servers and for slow agents.
+const disconnectMargin = 30 * time.Second
+
+// mayRun reports whether an allocation that should have stopped may still be running.
+func (r *reconciler) mayRun(g *group, a *berthv1.Alloc) bool {
+	if a.Ended() || r.Node(a.GetNodeId()) == nil {
+		return false
+	}
+	if r.nodeUp(a) {
+		return true // until its agent reports the exit
+	}
+	return r.before(r.fencedAt(g, a))
+}
+
+// waitsForNode handles an allocation on an unreachable node and reports whether it may still be
+// running. If so, the instance waits, and continues if the node returns.
+func (r *reconciler) waitsForNode(g *group, a *berthv1.Alloc) bool {
+	node := r.Node(a.GetNodeId())
+	over, known := r.fencedAt(g, a)
+	if node != nil && known {
+		over = latest(over, node.GetStatusTime().AsTime().Add(g.spec.GetOnDisconnect().GetLostAfter().AsDuration()))
+	}
+	if node == nil {
+		r.lose(g, a)
+		return false
+	}
+	if !r.before(over, known) {
+		r.change(a, lost(awayReason(g.spec)))
+		g.outcome.Stopped++
+		return false
+	}
+	r.live++
+	if a.GetStatus() != berthv1.Alloc_unknown {
+		why := reasonMayRun
+		if known {
+			why = fmt.Sprintf(reasonNodeAway+": it may keep running there until %s, when %s", over.UTC().Format(time.RFC3339), describeFence(g.spec))
+		}
+		r.change(a, &berthv1.AllocChange{Status: berthv1.Alloc_unknown.Enum(), StatusReason: why})
+	}
+	return true
+}
+
+// before reports whether at is in the future, and if so schedules an evaluation for it. An unknown
+// time never arrives.
+func (r *reconciler) before(at time.Time, known bool) bool {
+	if !known {
+		return true
+	}
+	if r.Now.Before(at) {
+		r.wake(at)
+		return true
+	}
+	return false
+}
+
+// fencedAt returns the time by which the agent of an unreachable node has stopped an allocation. It
+// returns false if the agent does not stop it.
+func (r *reconciler) fencedAt(g *group, a *berthv1.Alloc) (time.Time, bool) {
+	ran := r.Version(a.GetJobVersion()).GroupNamed(a.GetGroup())
+	if ran == nil {
+		ran = g.spec
+	}
+	after := ran.GetOnDisconnect().GetStopAfter().AsDuration()
+	down := r.Node(a.GetNodeId()).GetStatusTime().AsTime()
+	if ran.Leased() {
+		return down.Add(disconnectMargin), true // a node whose agent only restarts is back by then
+	}
+	if after <= 0 {
+		return time.Time{}, false
+	}
+	return down.Add(after + maxStopTime(ran) + disconnectMargin), true
+}
+
+// describeFence describes the event that ends the wait for an instance on an unreachable node.
+func describeFence(g *berthv1.Group) string {
+	if g.Leased() {
+		return "a successor can wait for the lease on its disks"
+	}
+	return "its agent has stopped it (on_disconnect.stop_after)"
+}
+
+// awayReason returns the reason for marking an instance on an unreachable node as lost.
+func awayReason(g *berthv1.Group) string {
+	if g.Leased() {
+		return reasonLeaseDecides
+	}
+	return reasonStoppedAway
+}
+
+// defaultKillTimeout matches the default in the schema.
+const defaultKillTimeout = 5 * time.Second
+
+// maxStopTime returns the longest time that an agent needs to stop a group's tasks in sequence.
+func maxStopTime(g *berthv1.Group) time.Duration {
+	d := g.GetShutdownDelay().AsDuration()
+	for _, t := range g.GetTasks() {
+		d += durationOr(t.GetKillTimeout(), defaultKillTimeout) + t.GetShutdownDelay().AsDuration()
+	}
+	return d
+}
+
+// whyHeld explains why an instance waits for a predecessor that may still be running.
+func (r *reconciler) whyHeld(g *group, holder *berthv1.Alloc) *berthv1.Explanation {
+	node := r.Node(holder.GetNodeId())
+	name := node.GetName()
+	if name == "" {
+		name = holder.GetNodeId()
+	}
+	x := &berthv1.Explanation{
+		Needs: fmt.Sprintf("%s[%d] must not run twice, and allocation %s may still run on %s, which is %s",
+			g.spec.GetName(), holder.GetIndex(), holder.GetId(), name, node.GetStatus()),
+		Remedies: []string{fmt.Sprintf("reconnect %s, so that its agent reports the allocation's status", name)},
+	}
+	if at, known := r.fencedAt(g, holder); known {
+		x.Remedies = append(x.Remedies, fmt.Sprintf("wait until %s: by then %s", at.UTC().Format(time.RFC3339), describeFence(g.spec)))
+	}
+	x.Remedies = append(x.Remedies,
+		fmt.Sprintf("if the node is permanently gone: berth node remove %s", name),
+		fmt.Sprintf("if the allocation has certainly stopped: berth alloc stop -force %s", holder.GetId()))
+	if _, known := r.fencedAt(g, holder); !known {
+		x.Remedies = append(x.Remedies, "set on_disconnect.stop_after, so that a disconnected agent stops the instance")
+	}
+	return x
+}

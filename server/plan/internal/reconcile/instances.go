@@ -1,0 +1,251 @@
+package reconcile
+
+import (
+	"slices"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+)
+
+// instances reconciles a group of a service or batch job: instances 0 to count-1.
+func (r *reconciler) instances(g *group) {
+	count := scheduler.GroupCount(g.spec)
+	r.canaries(g)
+	if g.spec.GetStateful() != nil {
+		r.stateful(g)
+		return
+	}
+	indexes := indexSet{taken: make([]bool, count)}
+	live, unreported := r.reconnected(g)
+	live = r.excess(g, live, unreported, &indexes)
+	live = r.drain(g, live, count)
+	r.disconnected(g, &indexes)
+	r.over(g, &indexes)
+	for index := range count {
+		if !indexes.taken[index] {
+			r.fresh(g, uint32(index))
+		}
+	}
+	if g.rollout != nil {
+		r.roll(g, live, count)
+	} else {
+		r.update(g, live, count) // last, because missing instances count against its budget
+	}
+}
+
+// indexSet marks the indexes of a group that have an allocation or are waiting for one.
+type indexSet struct{ taken []bool }
+
+// take marks an index. It returns false if the index is taken or out of range.
+func (p *indexSet) take(index uint32) bool {
+	if int64(index) >= int64(len(p.taken)) || p.taken[index] {
+		return false
+	}
+	p.taken[index] = true
+	return true
+}
+
+func (p *indexSet) free(index uint32) bool {
+	return int64(index) < int64(len(p.taken)) && !p.taken[index]
+}
+
+// reconnected chooses between a replaced allocation whose node has reconnected and its successor.
+// unheard has the allocations that their agents have not reported yet, by successor ID.
+func (r *reconciler) reconnected(g *group) (live []*berthv1.Alloc, unreported map[string]*berthv1.Alloc) {
+	replaced := map[string]*berthv1.Alloc{}
+	for _, a := range g.live {
+		if a.GetNextAlloc() != "" {
+			replaced[a.GetNextAlloc()] = a
+		}
+	}
+	if len(replaced) == 0 {
+		return g.live, nil
+	}
+	r.followSuccessors(g, replaced)
+	drop, unreported := map[*berthv1.Alloc]bool{}, map[string]*berthv1.Alloc{}
+	for _, successor := range g.live {
+		old := replaced[successor.GetId()]
+		switch {
+		case old == nil || old.GetIndex() != successor.GetIndex() || drop[old] || drop[successor]:
+		case old.GetStatus() == berthv1.Alloc_unknown:
+			drop[old] = true
+			unreported[successor.GetId()] = old
+		case !successor.GetIncoming() && !r.draining(old) && keepsOld(g.spec.GetOnDisconnect().GetReconcile(), old, successor):
+			drop[successor] = true
+			r.stop(g, successor, reasonKeptOld)
+		default:
+			drop[old] = true
+			r.stop(g, old, reasonReplaced)
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(g.live), func(a *berthv1.Alloc) bool { return drop[a] }), unreported
+}
+
+// followSuccessors follows chains of replacements to the successor that is live now.
+func (r *reconciler) followSuccessors(g *group, replaced map[string]*berthv1.Alloc) {
+	live := map[string]*berthv1.Alloc{}
+	for _, a := range g.live {
+		live[a.GetId()] = a
+	}
+	var next map[string]string
+	for _, old := range g.live {
+		if id := old.GetNextAlloc(); id == "" || live[id] != nil {
+			continue
+		}
+		if next == nil {
+			next = map[string]string{}
+			for a := range r.Allocs {
+				next[a.GetId()] = a.GetNextAlloc()
+			}
+		}
+		id := old.GetNextAlloc()
+		for range len(next) {
+			if live[id] != nil || id == "" {
+				break
+			}
+			id = next[id]
+		}
+		if now := live[id]; now != nil && now != old && now.GetIndex() == old.GetIndex() && replaced[id] == nil {
+			replaced[id] = old
+		}
+	}
+}
+
+// keepsOld applies on_disconnect.reconcile. "best" keeps the one that runs, or the older if both
+// do.
+func keepsOld(policy string, old, successor *berthv1.Alloc) bool {
+	switch policy {
+	case "keep_old":
+		return true
+	case "best":
+		return old.GetStatus() == berthv1.Alloc_running || successor.GetStatus() != berthv1.Alloc_running
+	}
+	return false
+}
+
+// excess stops allocations whose index is out of range or taken; the oldest at an index stays. An
+// unheard allocation waits next to its successor if that stays.
+func (r *reconciler) excess(g *group, live []*berthv1.Alloc, unreported map[string]*berthv1.Alloc, indexes *indexSet) []*berthv1.Alloc {
+	kept := live[:0:0]
+	position := func(a *berthv1.Alloc) {
+		switch {
+		case indexes.take(a.GetIndex()):
+			kept = append(kept, a)
+		case int64(a.GetIndex()) >= int64(len(indexes.taken)):
+			r.stop(g, a, reasonCount)
+		default:
+			r.stop(g, a, reasonDuplicate)
+		}
+	}
+	for _, a := range live {
+		position(a)
+	}
+	if len(unreported) == 0 {
+		return kept
+	}
+	for _, a := range slices.Clone(kept) {
+		if unreported[a.GetId()] != nil {
+			r.live++
+			delete(unreported, a.GetId())
+		}
+	}
+	for _, a := range g.live {
+		for _, old := range unreported {
+			if a == old {
+				position(a)
+			}
+		}
+	}
+	return kept
+}
+
+// disconnected handles allocations on unreachable nodes. Each is marked lost, immediately or after
+// lost_after. Until then it gets a replacement if the policy asks for one.
+func (r *reconciler) disconnected(g *group, indexes *indexSet) {
+	policy := g.onDisconnect()
+	for _, a := range g.away {
+		until := r.Node(a.GetNodeId()).GetStatusTime().AsTime().Add(policy.GetLostAfter().AsDuration())
+		if int64(a.GetIndex()) >= int64(len(indexes.taken)) || r.Node(a.GetNodeId()) == nil || policy.GetLostAfter().AsDuration() <= 0 || !r.Now.Before(until) {
+			r.lose(g, a)
+			if indexes.take(a.GetIndex()) {
+				r.ask(g, Ask{Index: a.GetIndex(), Previous: a, Reschedules: a.GetReschedules()})
+			}
+			continue
+		}
+		r.wake(until)
+		r.live++
+		if a.GetStatus() != berthv1.Alloc_unknown {
+			r.change(a, &berthv1.AllocChange{Status: berthv1.Alloc_unknown.Enum(), StatusReason: reasonNodeAway})
+		}
+		if !indexes.take(a.GetIndex()) {
+			continue // already replaced
+		}
+		if policy == nil || policy.Replace == nil || policy.GetReplace() {
+			r.ask(g, Ask{Index: a.GetIndex(), Previous: a, Reschedules: a.GetReschedules()})
+		}
+	}
+}
+
+// over handles allocations that exited on their own and have no successor.
+func (r *reconciler) over(g *group, indexes *indexSet) {
+	for i := len(g.ended) - 1; i >= 0; i-- { // the newest allocation decides for its index
+		a := g.ended[i]
+		if !indexes.free(a.GetIndex()) || r.outdated(g, a) {
+			continue // the index is taken, or a new version starts afresh
+		}
+		switch verdict, at := r.reschedule(g, a); verdict {
+		case isDone:
+			indexes.take(a.GetIndex())
+		case exhausted:
+			indexes.take(a.GetIndex())
+			r.failed++
+			g.missing++
+		case waits:
+			indexes.take(a.GetIndex())
+			r.waiting++
+			g.missing++
+			r.wake(at)
+		case isDue:
+			indexes.take(a.GetIndex())
+			r.ask(g, Ask{Index: a.GetIndex(), Previous: a, Penalised: a.GetNodeId(), Reschedules: r.recorded(a)})
+		}
+	}
+}
+
+// update brings live allocations to the job's version: in place where possible, otherwise by
+// replacing part of the group at a time.
+func (r *reconciler) update(g *group, live []*berthv1.Alloc, count int) {
+	budget := max(1, (count+rollingShare-1)/rollingShare)
+	if r.toCompletion() || g.spec.GetGang() {
+		budget = count // all at the same time
+	}
+	for _, a := range live {
+		r.live++
+		if (a.GetStatus() == berthv1.Alloc_pending || a.Updating()) && a.GetJobVersion() == r.Job.GetVersion() {
+			budget--
+		}
+	}
+	budget -= int(g.outcome.GetWanted()) + g.missing
+	for _, a := range live {
+		switch r.updateOf(g, a) {
+		case upToDate:
+		case inPlace:
+			r.change(a, &berthv1.AllocChange{JobVersion: r.Job.GetVersion()})
+			g.outcome.Updated++
+		case resized, replaced:
+			if _, has := r.position(g, a); r.perNode() && !has {
+				continue // the node accepts no new allocations
+			}
+			if budget <= 0 {
+				r.result.Rolling = true
+				continue
+			}
+			budget--
+			r.ask(g, r.successor(g, a))
+		}
+	}
+}
+
+// rollingShare limits updates without a strategy: one in rollingShare instances, but at least one,
+// may be unavailable.
+const rollingShare = 4

@@ -1,0 +1,194 @@
+package reconcile
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Live migration (docs/adr/0015) first places a successor with its own grant and marks it as
+// incoming (Alloc.Incoming). Until it has taken over, the successor is not an instance of its
+// group: it has no index, is not counted, and stops when its source does. Its agent either
+// receives the task from the source or reports a failure, which leaves the instance where it was.
+//
+// A drain tries this up to moveTries times before it replaces the instance. `berth alloc migrate`
+// requests it through the plan loop.
+
+const (
+	// capabilityMigrate is the driver capability for live migration.
+	capabilityMigrate = "migrate"
+	// moveTries is the number of failed migrations after which a drain stops the allocation.
+	moveTries = 3
+	// migrateRetry is how often a drain checks whether a VM has become migratable.
+	migrateRetry = 5 * time.Second
+
+	reasonNoMove = "the migration source has exited or is no longer migrating"
+)
+
+// migrations tracks the incoming allocations that have never run.
+type migrations struct {
+	list []*berthv1.Alloc
+	// Both maps are keyed by the source allocation's ID: now has its current successor.
+	now    map[string]*berthv1.Alloc
+	failed map[string]failures
+}
+
+// failures counts failed migrations and keeps the reason for the last.
+type failures struct {
+	n   int
+	why string
+}
+
+// classifyIncoming classifies the incoming allocations. One that has taken over counts as an ordinary
+// allocation; the others are not instances.
+func (r *reconciler) classifyIncoming() {
+	if len(r.incoming.list) == 0 {
+		return
+	}
+	r.incoming.now, r.incoming.failed = map[string]*berthv1.Alloc{}, map[string]failures{}
+	before := map[string]*berthv1.Alloc{}
+	for _, a := range r.incoming.list {
+		before[a.GetPreviousAlloc()] = nil
+	}
+	for a := range r.Allocs {
+		if _, wanted := before[a.GetId()]; wanted {
+			before[a.GetId()] = a
+		}
+	}
+	for _, a := range r.incoming.list {
+		old := before[a.GetPreviousAlloc()]
+		stays := old != nil && old.Wanted() && !old.Terminal()
+		switch {
+		case old.MovedTo() == a.GetId():
+			r.sort(a)
+		case a.Terminal():
+			r.incoming.failed[old.GetId()] = failures{r.incoming.failed[old.GetId()].n + 1, a.GetStatusReason()}
+		case !r.nodeUp(a) && !r.mayComeBack(a):
+			r.change(a, lost(r.lostReason(a)))
+		case a.Wanted() && !(stays && !r.ended()):
+			r.change(a, &berthv1.AllocChange{Desired: berthv1.Alloc_stop.Enum(), DesiredReason: reasonNoMove})
+			r.live++
+		default:
+			r.live++
+			if a.Wanted() {
+				r.incoming.now[old.GetId()] = a
+			}
+		}
+	}
+}
+
+// mayComeBack reports whether an allocation's unreachable node is within lost_after.
+func (r *reconciler) mayComeBack(a *berthv1.Alloc) bool {
+	node, g := r.Node(a.GetNodeId()), r.groups[a.GetGroup()]
+	if node == nil || g == nil {
+		return false
+	}
+	return r.before(node.GetStatusTime().AsTime().Add(g.onDisconnect().GetLostAfter().AsDuration()), true)
+}
+
+// moves reports whether an instance on a draining node migrates live, and asks for its successor
+// if needed. An instance that an operator could make migratable stays until the deadline if
+// replacing it would lose state.
+func (r *reconciler) moves(g *group, a *berthv1.Alloc) bool {
+	if r.incoming.now[a.GetId()] != nil {
+		r.result.Rolling = true
+		return true
+	}
+	if r.Told != nil && r.Told(a.GetId()) || r.incoming.failed[a.GetId()].n >= moveTries || MigrationObstacle(r.Job, g.spec, a, r.Node(a.GetNodeId())) != nil {
+		return false
+	}
+	if why := DriverObstacle(a); why != nil {
+		if why.Kind != problem.Conflict || !losesState(g, a) {
+			return false
+		}
+		r.wake(r.Now.Add(migrateRetry))
+		return true
+	}
+	r.ask(g, Ask{Index: a.GetIndex(), Previous: a, Incoming: true})
+	return true
+}
+
+// losesState reports whether replacing an instance loses more than a power failure would: its
+// disks, or the memory of a suspended VM.
+func losesState(g *group, a *berthv1.Alloc) bool {
+	return !g.keepsDisks() || slices.ContainsFunc(a.GetTasks(), func(t *berthv1.TaskState) bool { return t.GetCondition() == "suspended" })
+}
+
+// notMigratedReason returns why a drain replaces a VM instead of migrating it, or "" if the group has no
+// VM.
+func (r *reconciler) notMigratedReason(g *group, a *berthv1.Alloc) string {
+	node := r.Node(a.GetNodeId())
+	if len(movable(g.spec, node)) == 0 {
+		return ""
+	}
+	if f := r.incoming.failed[a.GetId()]; f.n >= moveTries {
+		return fmt.Sprintf("%d live migrations failed, the last with: %s", f.n, cmp.Or(f.why, "it was stopped"))
+	}
+	if err := MigrationObstacle(r.Job, g.spec, a, node); err != nil {
+		return problem.From(err).Reason
+	}
+	if why := DriverObstacle(a); why != nil {
+		return why.Reason
+	}
+	return ""
+}
+
+// DriverObstacle returns the reason, reported by a driver, why an allocation cannot migrate now, or nil.
+func DriverObstacle(a *berthv1.Alloc) *problem.Error {
+	for _, t := range a.GetTasks() {
+		if why := t.GetStays(); why != nil {
+			return problem.New(problem.Kind(why.GetKind()), "alloc_id", "%s cannot migrate live: %s", a.Name(), why.GetReason()).
+				WithRemedy("%s", why.GetRemedy())
+		}
+	}
+	return nil
+}
+
+// MigrationObstacle returns why the spec, the status or the node rules out live migration, or nil.
+// DriverObstacle covers the reasons that only the driver knows.
+func MigrationObstacle(job *berthv1.Job, g *berthv1.Group, a *berthv1.Alloc, node *berthv1.Node) error {
+	unable := func(kind problem.Kind, format string, args ...any) *problem.Error {
+		return problem.New(kind, "alloc_id", a.Name()+" cannot migrate live: "+format, args...).
+			WithRemedy("restart it on another node with berth alloc stop -reschedule")
+	}
+	switch t := job.GetType(); {
+	case g == nil || job.GetStopped() || !a.Wanted():
+		return problem.New(problem.Conflict, "alloc_id", "%s is stopping", a.Name())
+	case a.GetStatus() != berthv1.Alloc_running || !isUp(node):
+		return problem.New(problem.Conflict, "alloc_id", "%s is not running: its status is %s", a.Name(), a.GetStatus())
+	case t == berthv1.Job_system || t == berthv1.Job_sysbatch:
+		return problem.New(problem.Unsupported, "alloc_id", "%s belongs to a %s job, which has one instance on every node", a.Name(), t)
+	case a.GetJobVersion() != job.GetVersion():
+		return unable(problem.Conflict, "it runs version %d of the job and is being replaced by version %d", a.GetJobVersion(), job.GetVersion())
+	case g.GetGang() || job.GetGang():
+		return unable(problem.Unsupported, "it belongs to a gang")
+	case len(g.GetTasks()) > 1 && g.GetStateful() != nil:
+		return unable(problem.Unsupported, "its group is stateful, and its other tasks would run on both nodes for a moment")
+	}
+	vms := movable(g, node)
+	switch len(vms) {
+	case 0:
+		return unable(problem.Unsupported, "no driver of its tasks on %s supports live migration", node.GetName())
+	case 1:
+		return nil
+	}
+	return unable(problem.Unsupported, "its group has several VMs (%s), which cannot switch over together", strings.Join(vms, ", ")).
+		WithRemedy("put each VM in its own group, or restart them on another node with berth alloc stop -reschedule")
+}
+
+// movable returns the names of a group's tasks whose drivers support live migration.
+func movable(g *berthv1.Group, node *berthv1.Node) (names []string) {
+	for _, t := range g.GetTasks() {
+		if slices.ContainsFunc(node.GetDrivers(), func(d *berthv1.DriverInfo) bool {
+			return d.GetName() == t.GetDriver() && slices.Contains(d.GetCapabilities(), capabilityMigrate)
+		}) {
+			names = append(names, t.GetName())
+		}
+	}
+	return names
+}

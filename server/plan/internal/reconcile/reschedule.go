@@ -1,0 +1,140 @@
+package reconcile
+
+import (
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// verdict is the decision about an allocation that exited on its own.
+type verdict uint8
+
+const (
+	isDone    verdict = iota // completed successfully
+	exhausted                // failed, and out of attempts
+	waits                    // to be replaced after a delay
+	isDue                    // to be replaced now
+)
+
+// Defaults of a reschedule policy. The durations match the schema.
+const (
+	defaultInterval      = 24 * time.Hour
+	defaultDelay         = 5 * time.Second
+	defaultMaxDelay      = time.Hour
+	defaultBatchAttempts = 3
+	// maxRecorded bounds Alloc.reschedules.
+	maxRecorded = 50
+)
+
+// reschedule decides about an exited allocation of the current version. For a delayed replacement
+// it returns the time, and records it on the allocation the first time.
+func (r *reconciler) reschedule(g *group, a *berthv1.Alloc) (verdict, time.Time) {
+	if a.GetStatus() == berthv1.Alloc_complete && r.toCompletion() {
+		return isDone, time.Time{}
+	}
+	p := policyOf(g.spec.GetReschedule(), r.toCompletion())
+	before := p.within(a.GetReschedules(), r.Now)
+	if !p.unlimited && before >= p.attempts {
+		if at := p.again(a.GetReschedules(), r.Now); !r.toCompletion() && !at.IsZero() {
+			r.wake(at)
+		}
+		return exhausted, time.Time{}
+	}
+	at := a.GetRescheduleAfter().AsTime()
+	if a.GetRescheduleAfter() == nil {
+		if at = r.Now.Add(p.wait(before)); at.After(r.Now) {
+			r.change(a, &berthv1.AllocChange{RescheduleAfter: timestamppb.New(at)})
+		}
+	}
+	if r.Now.Before(at) {
+		return waits, at
+	}
+	return isDue, at
+}
+
+// recorded returns the reschedule history for a replacement that is created now.
+func (r *reconciler) recorded(a *berthv1.Alloc) []*timestamppb.Timestamp {
+	old := a.GetReschedules()
+	if len(old) >= maxRecorded {
+		old = old[len(old)-maxRecorded+1:]
+	}
+	return append(old[:len(old):len(old)], timestamppb.New(r.Now))
+}
+
+// policy is a reschedule policy with its defaults filled in.
+type policy struct {
+	attempts        int
+	unlimited       bool
+	interval        time.Duration
+	delay, maxDelay time.Duration
+	backoff         string
+}
+
+func policyOf(p *berthv1.ReschedulePolicy, toCompletion bool) policy {
+	out := policy{
+		attempts: int(p.GetAttempts()), interval: defaultInterval, delay: defaultDelay, maxDelay: defaultMaxDelay,
+		backoff: p.GetBackoff(), unlimited: p.GetUnlimited(),
+	}
+	if p.GetInterval() != nil {
+		out.interval = p.GetInterval().AsDuration()
+	}
+	if p.GetDelay() != nil {
+		out.delay = p.GetDelay().AsDuration()
+	}
+	if p.GetMaxDelay() != nil {
+		out.maxDelay = p.GetMaxDelay().AsDuration()
+	}
+	if p == nil || p.Unlimited == nil {
+		out.unlimited = !toCompletion && (p == nil || p.Attempts == nil)
+	}
+	if toCompletion && (p == nil || p.Attempts == nil) {
+		out.attempts = defaultBatchAttempts
+	}
+	return out
+}
+
+// within counts the replacements in the last interval.
+func (p *policy) within(times []*timestamppb.Timestamp, now time.Time) (n int) {
+	for _, t := range times {
+		if now.Sub(t.AsTime()) < p.interval {
+			n++
+		}
+	}
+	return n
+}
+
+// again returns when the policy allows another attempt. Zero means never.
+func (p *policy) again(times []*timestamppb.Timestamp, now time.Time) time.Time {
+	var counted []time.Time
+	for _, t := range times {
+		if at := t.AsTime(); now.Sub(at) < p.interval {
+			counted = append(counted, at)
+		}
+	}
+	if p.attempts == 0 || len(counted) < p.attempts {
+		return time.Time{}
+	}
+	slices.SortFunc(counted, time.Time.Compare)
+	return counted[len(counted)-p.attempts].Add(p.interval)
+}
+
+// wait returns the delay before the n-th replacement, counted from 0.
+func (p *policy) wait(n int) time.Duration {
+	d, next := p.delay, p.delay
+	for range n {
+		if d >= p.maxDelay {
+			break
+		}
+		switch p.backoff {
+		case "constant":
+		case "fibonacci":
+			d, next = next, d+next
+		default:
+			d *= 2
+		}
+	}
+	return max(0, min(d, p.maxDelay))
+}

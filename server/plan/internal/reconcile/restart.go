@@ -1,0 +1,65 @@
+package reconcile
+
+import (
+	"fmt"
+	"slices"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Some drivers take a new config or environment by restarting the one task, so the allocation keeps
+// its address, ports, volumes and other tasks. The planner treats that like a resize: it takes a
+// turn of the rollout and changes the allocation's job version. The allocation counts as
+// unavailable until its agent reports the new version (Alloc.Updating).
+
+// capabilityPrefetch is the driver capability to fetch an image while the old task runs.
+const capabilityPrefetch = "prefetch"
+
+// restartable reports whether a change from old to now is applied by restarting the task.
+func restartable(job *berthv1.Job, old, now *berthv1.Task) bool {
+	longRunning := (job.GetType() == berthv1.Job_service || job.GetType() == berthv1.Job_system) &&
+		(now.GetLifecycle() == nil || now.GetLifecycle().GetSidecar())
+	return longRunning && now.NeedsRestart(old)
+}
+
+// ignoreRestarts copies the fields that a restart applies from after to before, and describes
+// the restarts. Both groups belong to the caller.
+func ignoreRestarts(job *berthv1.Job, before, after *berthv1.Group) (changes []string) {
+	if len(before.GetTasks()) != len(after.GetTasks()) {
+		return nil
+	}
+	for i, now := range after.GetTasks() {
+		old := before.GetTasks()[i]
+		if !restartable(job, old, now) {
+			continue
+		}
+		old.Config = now.GetConfig()
+		// Artifacts and templates can depend on the environment, and outlive a restart.
+		if len(now.GetArtifacts())+len(now.GetTemplates()) == 0 {
+			old.Env = now.GetEnv()
+		}
+		changes = append(changes, fmt.Sprintf("task %s restarts", now.GetName()))
+	}
+	return changes
+}
+
+// restartObstacle returns why a task of an allocation cannot restart in place, or "".
+func (r *reconciler) restartObstacle(a *berthv1.Alloc, t *berthv1.Task) string {
+	node := r.Node(a.GetNodeId())
+	started := slices.ContainsFunc(a.GetTasks(), func(st *berthv1.TaskState) bool { return st.GetTask() == t.GetName() && st.GetUpdate() != nil })
+	switch {
+	case r.NoRestarts:
+		return "restarting in place needs all servers to be upgraded"
+	case !driverCan(node, t.GetDriver(), capabilityPrefetch):
+		return fmt.Sprintf("driver %s on %s cannot restart a task in place", t.GetDriver(), node.GetName())
+	case !started:
+		return fmt.Sprintf("task %s has not started", t.GetName())
+	}
+	return ""
+}
+
+func driverCan(node *berthv1.Node, driver, capability string) bool {
+	return slices.ContainsFunc(node.GetDrivers(), func(d *berthv1.DriverInfo) bool {
+		return d.GetName() == driver && slices.Contains(d.GetCapabilities(), capability)
+	})
+}

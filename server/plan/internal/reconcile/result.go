@@ -1,0 +1,93 @@
+package reconcile
+
+import (
+	"fmt"
+	"time"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// change records a change to an allocation.
+func (r *reconciler) change(a *berthv1.Alloc, c *berthv1.AllocChange) {
+	c.AllocId = a.GetId()
+	r.result.Changes = append(r.result.Changes, c)
+}
+
+// lost returns the change that marks an allocation lost. It is stopped if its node returns.
+func lost(reason string) *berthv1.AllocChange {
+	return &berthv1.AllocChange{
+		Desired: berthv1.Alloc_stop.Enum(), DesiredReason: reason,
+		Status: berthv1.Alloc_lost.Enum(), StatusReason: reason,
+	}
+}
+
+// stop records that an allocation is to stop.
+func (r *reconciler) stop(g *group, a *berthv1.Alloc, reason string) {
+	r.change(a, &berthv1.AllocChange{Desired: berthv1.Alloc_stop.Enum(), DesiredReason: reason})
+	g.outcome.Stopped++
+	r.live++ // until its agent reports the exit
+}
+
+// lose marks an allocation lost.
+func (r *reconciler) lose(g *group, a *berthv1.Alloc) {
+	r.change(a, lost(r.lostReason(a)))
+	g.outcome.Stopped++
+}
+
+// fresh asks for an instance at an empty index, as the successor of a stopped allocation if there
+// is one. Consecutive new instances share one Ask.
+func (r *reconciler) fresh(g *group, index uint32) {
+	if stopped := g.stopped[index]; stopped != nil {
+		ask := Ask{Index: index, Previous: stopped}
+		if stopped.GetMoved() {
+			ask.Penalised = stopped.GetNodeId()
+		}
+		r.ask(g, ask)
+		return
+	}
+	if n := len(r.result.Asks); n > 0 && g.heads[index] == nil {
+		if last := &r.result.Asks[n-1]; last.Group == g.placed() && !last.Canary && last.Previous == nil && last.Node == "" && last.Index+uint32(last.Count) == index {
+			last.Count++
+			g.outcome.Wanted++
+			r.waiting++
+			return
+		}
+	}
+	r.ask(g, Ask{Index: index})
+}
+
+// placed returns the version of the group that ordinary instances are placed from.
+func (g *group) placed() *berthv1.Group {
+	if g.base != nil {
+		return g.base.GroupNamed(g.spec.GetName())
+	}
+	return g.spec
+}
+
+// ask records an instance to be placed.
+func (r *reconciler) ask(g *group, ask Ask) {
+	if !r.followDisks(g, &ask) {
+		r.waiting++
+		g.missing++
+		return
+	}
+	ask.Group, ask.Count = g.spec, 1
+	if g.base != nil && !ask.Canary {
+		ask.Group, ask.Job = g.placed(), g.base
+	}
+	r.result.Asks = append(r.result.Asks, ask)
+	g.outcome.Wanted++
+	if !ask.Replaces && !ask.Incoming {
+		r.waiting++
+	}
+}
+
+// wake schedules another evaluation no later than at.
+func (r *reconciler) wake(at time.Time) {
+	if r.result.Wake.IsZero() || at.Before(r.result.Wake) {
+		r.result.Wake = at
+	}
+}
+
+// UpdatedReason returns the reason for stopping an allocation that spec replaces.
+func UpdatedReason(spec *berthv1.Job) string { return fmt.Sprintf(reasonUpdated, spec.GetVersion()) }

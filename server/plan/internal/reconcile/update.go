@@ -1,0 +1,154 @@
+package reconcile
+
+import (
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/jobspec"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// update is the method by which an allocation reaches a newer job version.
+type update uint8
+
+const (
+	upToDate update = iota
+	inPlace         // the agent adopts the new version without a restart
+	resized         // limits or driver config change in place if they fit the node; otherwise replaced
+	replaced        // stopped and replaced by a new allocation
+)
+
+type updateKey struct {
+	group   string
+	version uint64
+}
+
+// step describes the update of a group from one version to the current one.
+type step struct {
+	update
+	// changes describes the live changes to driver configs, and obstacle what prevents them. Both
+	// are human-readable.
+	changes  []string
+	obstacle string
+}
+
+// updateOf returns how a live allocation reaches the job's version.
+func (r *reconciler) updateOf(g *group, a *berthv1.Alloc) update {
+	if a.GetJobVersion() == r.Job.GetVersion() {
+		return upToDate
+	}
+	u := r.between(g, a.GetJobVersion())
+	switch {
+	case u != replaced && r.Allows != nil && !r.Allows(g.spec, a.GetNodeId()):
+		return replaced
+	case u == resized && r.resizeObstacle(g, a) != "":
+		return replaced
+	}
+	return u
+}
+
+// stays reports whether an allocation reaches the job's version without any disruption.
+func (r *reconciler) stays(g *group, a *berthv1.Alloc) bool {
+	u := r.updateOf(g, a)
+	return u == upToDate || u == inPlace
+}
+
+// outdated reports whether an exited allocation ran a different spec than the current one.
+func (r *reconciler) outdated(g *group, a *berthv1.Alloc) bool {
+	if g.base != nil {
+		return a.GetJobVersion() != g.base.GetVersion()
+	}
+	return a.GetJobVersion() != r.Job.GetVersion() && r.between(g, a.GetJobVersion()) != inPlace
+}
+
+// between compares a group's older version with the current one. Allocations of a pruned or
+// stopped version are always replaced.
+func (r *reconciler) between(g *group, version uint64) update { return r.step(g, version).update }
+
+func (r *reconciler) step(g *group, version uint64) step {
+	key := updateKey{g.spec.GetName(), version}
+	if u, known := r.updates[key]; known {
+		return u
+	}
+	u := step{update: replaced}
+	if old := r.Version(version); old != nil && !old.GetStopped() {
+		u = compare(old, r.Job, old.GroupNamed(g.spec.GetName()), g.spec)
+	}
+	if r.updates == nil {
+		r.updates = map[updateKey]step{}
+	}
+	r.updates[key] = u
+	return u
+}
+
+// compare returns how an allocation of the old version reaches the new one. It is updated in place
+// if only these differ:
+//
+//   - The priority, pool, architectures, constraints, affinities, spreads and tolerations. They
+//     select the node, which must pass the new ones.
+//   - The group's count, gang setting, scaling bounds and disruption budget, and its update,
+//     reschedule, restart and disconnect policies.
+//   - Services and checks, which the agent adopts while the tasks run.
+//   - A task's restart policy, kill signal and kill timeout, which the agent reads when it needs
+//     them. The kill timeout of a stateful group with on_disconnect.stop_after is an exception,
+//     because fencing depends on the value that the agent has (fencing.go).
+//
+// It is resized if the only other differences are limits, live config fields (resize.go) or fields
+// that a task restart applies (restart.go).
+func compare(oldJob, newJob *berthv1.Job, old, now *berthv1.Group) step {
+	if old == nil || oldJob.GetType() != newJob.GetType() || !sameMeta(oldJob.GetMeta(), newJob.GetMeta()) {
+		return step{update: replaced}
+	}
+	before, after := runOf(old), runOf(now)
+	if proto.Equal(before, after) {
+		return step{update: inPlace}
+	}
+	restarts := ignoreRestarts(newJob, before, after)
+	running := proto.CloneOf(before)
+	if !proto.Equal(withoutLimits(before), withoutLimits(after)) {
+		return step{update: replaced}
+	}
+	s := step{update: resized, changes: restarts}
+	for i, t := range now.GetTasks() {
+		changes, obstacle := jobspec.Live(running.GetTasks()[i], t, len(now.GetNetwork().GetPorts()) > 0)
+		s.changes = append(s.changes, changes...)
+		if obstacle != "" {
+			s.update = replaced
+			if jobspec.Lives(t) {
+				s.obstacle = obstacle
+			}
+		}
+	}
+	return s
+}
+
+func sameMeta(a, b map[string]string) bool {
+	if len(a) != len(b) {
+		return false
+	}
+	for k, v := range a {
+		if w, ok := b[k]; !ok || v != w {
+			return false
+		}
+	}
+	return true
+}
+
+// runOf returns a copy of a group with only the fields that affect its running tasks.
+func runOf(g *berthv1.Group) *berthv1.Group {
+	c := proto.Clone(g).(*berthv1.Group)
+	var fence *berthv1.DisconnectPolicy
+	if c.GetStateful() != nil && c.GetOnDisconnect().GetStopAfter().AsDuration() > 0 {
+		fence = &berthv1.DisconnectPolicy{StopAfter: c.GetOnDisconnect().GetStopAfter()}
+	}
+	c.Count, c.Gang, c.Constraints, c.Affinities, c.Spreads = nil, false, nil, nil, nil
+	c.Restart, c.Reschedule, c.OnDisconnect, c.Disruption, c.Tolerations = nil, nil, fence, nil, nil
+	c.Ephemeral = false
+	c.Update, c.Scaling, c.Stateful, c.Services = nil, nil, nil, nil
+	for _, t := range c.GetTasks() {
+		t.Constraints, t.Restart, t.KillSignal = nil, nil, ""
+		if fence == nil {
+			t.KillTimeout = nil
+		}
+	}
+	return c
+}

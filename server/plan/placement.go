@@ -1,0 +1,64 @@
+package plan
+
+import (
+	"google.golang.org/protobuf/proto"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/rows"
+)
+
+// placed is an allocation that the fleet already has. It stays in Loop.pending until the view has
+// it too.
+type placed struct {
+	id     rows.ID
+	entry  *entry
+	job    jobKey
+	group  string
+	index  uint32
+	node   string
+	assign *berthv1.Assignment
+}
+
+// alloc returns the allocation with the fields that the fleet needs.
+func (p *placed) alloc() *berthv1.Alloc {
+	return &berthv1.Alloc{Id: p.id.String(), Namespace: p.job.namespace, Job: p.job.name, Group: p.group,
+		Index: p.index, NodeId: p.node, Assignment: p.assign}
+}
+
+// place adds a placement to an entry.
+func (b *batch) place(j *job, ask Ask, p scheduler.Placement) placed {
+	extra := (*berthv1.Alloc)(nil)
+	if ask.Previous != nil || len(ask.Reschedules) > 0 || ask.Canary || ask.Incoming {
+		extra = &berthv1.Alloc{PreviousAlloc: ask.Previous.GetId(), Reschedules: ask.Reschedules, Canary: ask.Canary, Incoming: ask.Incoming}
+	}
+	if e := b.open; e != nil && e.rows != nil && (e.rows.Rows() == rows.MaxRows || e.size+e.rows.Size() > maxPlan/2 && e.rowsAbove(maxPlan, p, extra)) {
+		b.flush()
+	}
+	e := b.entryFor(j, 0)
+	if e.rows == nil {
+		base, _ := rows.ParseID(b.loop.cfg.NewID())
+		e.rows = rows.NewPlacementWriter(base)
+	}
+	w, spec := j.work, j.work.spec
+	if ask.Job != nil {
+		spec = ask.Job
+	}
+	e.rows.Cohort(rows.Cohort{Namespace: j.key.namespace, Job: j.key.name, Group: ask.Group.GetName(), EvalID: w.evalID, JobVersion: spec.GetVersion()})
+	id := e.rows.Add(p.NodeID, ask.Index, p.Assignment, extra)
+	return placed{id: id, entry: e, job: j.key, group: ask.Group.GetName(), index: ask.Index, node: p.NodeID, assign: p.Assignment}
+}
+
+// rowsAbove reports whether one more row may take the entry above most bytes.
+func (e *entry) rowsAbove(most int, p scheduler.Placement, extra *berthv1.Alloc) bool {
+	const cohort = 512 // four names, usually short
+	return e.size+e.rows.Size()+len(p.NodeID)+proto.Size(p.Assignment)+proto.Size(extra)+cohort > most
+}
+
+// placements returns the number of placements in an entry.
+func (e *entry) placements() int {
+	if e.rows == nil {
+		return 0
+	}
+	return e.rows.Rows()
+}
