@@ -17,25 +17,25 @@
 variable "hello" {
   type        = string
   default     = "/usr/local/bin/hello"
-  description = "Path of the examples/hello binary on every node.""
+  description = "Path of the examples/hello binary on every node."
 }
 
 variable "version" {
   type        = string
   default     = "v1"
-  description = "Version that the program reports.""
+  description = "Version that the program reports."
 }
 
 variable "patience" {
   type        = string
   default     = "1m"
-  description = "Time limit for a new instance to become healthy.""
+  description = "Time limit for a new instance to become healthy."
 }
 
 variable "broken" {
   type        = bool
   default     = false
-  description = "Whether this version fails its health check.""
+  description = "Whether this version fails its health check."
 }
 
 job "shop" {

@@ -7,7 +7,7 @@
 variable "image" {
   type        = string
   default     = "https://cloud.debian.org/images/cloud/bookworm/latest/debian-12-genericcloud-amd64.qcow2"
-  description = "Initial content of the root disk: a URL, a path or the name of a cluster image.""
+  description = "Initial content of the root disk: a URL, a path or the name of a cluster image."
 }
 
 variable "name" {

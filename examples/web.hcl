@@ -6,7 +6,7 @@
 variable "hello" {
   type        = string
   default     = "/usr/local/bin/hello"
-  description = "Path of the examples/hello binary on every node.""
+  description = "Path of the examples/hello binary on every node."
 }
 
 job "web" {
