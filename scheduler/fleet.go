@@ -27,6 +27,10 @@ type Fleet struct {
 	// reserved has the nodes of the reservations that hold, by id; see Reserve.
 	reserved map[string]*berthv1.Reservation
 	quotas   Ledger
+	// holds lists the parts of holds by slot.
+	holds    map[int32][]*nodeHold
+	capacity fleetCapacity
+	empty    emptyFleet
 
 	// changes counts the changes of nodes' static side; changeLog has the slots of the
 	// newest. Cached views and columns catch up from it.
@@ -82,7 +86,7 @@ func NewFleet() *Fleet {
 	return &Fleet{
 		slots: map[string]int32{}, groups: map[GroupKey]*instances{}, companies: map[GroupKey][]GroupKey{}, changes: 1,
 		views: map[string]*staticView{}, columns: map[string]*column{}, domains: map[string]*domains{}, moves: moves{n: 1}, gpuMoves: moves{n: 1},
-		rated: map[string]*index{},
+		rated: map[string]*index{}, holds: map[int32][]*nodeHold{},
 	}
 }
 
@@ -114,6 +118,7 @@ func (f *Fleet) UpsertNode(n *berthv1.Node) (bool, error) {
 	}
 	if known {
 		f.forget(slot)
+		f.dropHolds(slot)
 	}
 	f.nodes[slot] = fleetNode{node: n, usage: f.usages.NewUsage(machine)}
 	f.hashes[slot] = hashString(n.GetId())
@@ -158,6 +163,7 @@ func (f *Fleet) RemoveNode(id string) {
 		}
 	}
 	f.forget(slot)
+	f.dropHolds(slot)
 	f.quotas.DropNode(id)
 	f.nodes[slot], f.hashes[slot] = fleetNode{}, 0
 	f.gpus.set(slot, false)
@@ -221,6 +227,7 @@ func (f *Fleet) Regrant(nodeID string, allocs iter.Seq[*berthv1.Alloc]) {
 	}
 	n := &f.nodes[slot]
 	n.usage = f.usages.NewUsage(n.usage.Machine())
+	f.dropHolds(slot)
 	f.quotas.DropNode(nodeID)
 	for a := range allocs {
 		if a.HoldsGrant() {
@@ -251,6 +258,11 @@ func (f *Fleet) ChangeAlloc(before, after *berthv1.Alloc) {
 		if holds {
 			f.hold(slot, after.GetAssignment())
 			f.quotas.Hold(after.GetNamespace(), after.GetNodeId(), after.GetAssignment())
+		}
+		if len(f.holds) > 0 && holds {
+			f.updateHolds(slot, after.GetId(), after)
+		} else if len(f.holds) > 0 {
+			f.updateHolds(slot, before.GetId(), nil)
 		}
 	}
 	switch was, is := before != nil && counts(before), after != nil && counts(after); {

@@ -1,29 +1,37 @@
 package scheduler
 
 import (
+	"time"
+
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/topology"
 )
 
-// Holder is an allocation that holds its grant, as somebody sees it who needs the room.
+// Holder is an allocation that holds its grant, with what preemption and holds need to know
+// about it.
 type Holder struct {
 	Alloc    *berthv1.Alloc
 	Priority uint32
-	// Ending: it has been told to stop, so what it holds becomes free at no cost.
+	// Ending is set if the allocation is already stopping. Waiting for it has no cost.
 	Ending bool
-	// Gang names what breaks with it; "": nothing. GangSize is how many instances that is.
+	// Gang identifies the allocation's gang, if any. GangSize is the gang's number of instances.
 	Gang     string
 	GangSize int
-	// Fixed: it is never taken away.
+	// Fixed is set if the allocation must never be preempted.
 	Fixed bool
-	// Bounded: its group has a disruption budget, against which it counts while it is Up.
+	// Bounded is set if the group has a disruption budget. Preempting the allocation uses the
+	// budget only if it is Up.
 	Bounded, Up bool
+	// Deadline is when the allocation reaches its maximum run time. Zero means unknown.
+	Deadline time.Time
+	// Endless is set if the allocation is not expected to exit. No hold waits for it.
+	Endless bool
 
 	milli, memory uint64
 }
 
-// HolderOf gives an allocation of a job with the given priority as a holder. It is
-// ending when it is not wanted any more.
+// HolderOf returns the holder for an allocation of a job with the given priority. It sets
+// Ending if the allocation's desired status is not to run.
 func HolderOf(a *berthv1.Alloc, priority uint32) Holder {
 	h := Holder{Alloc: a, Priority: priority, GangSize: 1, Ending: !a.Wanted(), Up: a.GetStatus() == berthv1.Alloc_running}
 	for _, t := range a.GetAssignment().GetTasks() {
@@ -40,5 +48,17 @@ func HolderOf(a *berthv1.Alloc, priority uint32) Holder {
 	return h
 }
 
-// Milli is the CPU that it holds, shared and exclusive, in thousandths of a thread.
+// Milli returns the allocation's shared and exclusive CPU in millicores.
 func (h Holder) Milli() uint64 { return h.milli }
+
+// weight returns the allocation's size as one number: a core counts as 4 GiB, and a device as
+// 16 cores.
+func (h *Holder) weight() uint64 {
+	w := h.milli*4 + h.memory
+	for _, t := range h.Alloc.GetAssignment().GetTasks() {
+		for _, d := range t.GetDevices() {
+			w += 64 * uint64(d.GetShareMilli())
+		}
+	}
+	return w
+}

@@ -32,6 +32,9 @@ func (r *run) lacking(slot int32) (name, detail string, short []*berthv1.Shortfa
 	if u := node.usage; u.Stray() {
 		return "kept", "kept for a higher priority, or with grants on a cell that is gone", nil
 	}
+	if owner, held := r.f.heldAgainst(r.g, slot); held && !r.f.fitsOn(node.usage, r.g) {
+		return "held", "capacity is held for " + owner.Namespace + "/" + owner.Job + ", which is ahead in the queue", nil
+	}
 	if u := node.usage; u.Whole() {
 		return "whole_node", "held as a whole node", nil
 	} else if r.g.wholeNode && u.Used() {

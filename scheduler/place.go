@@ -1,39 +1,11 @@
 package scheduler
 
 import (
-	"cmp"
 	"slices"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/topology"
 )
-
-// Ask is a number of identical instances of a group to be placed.
-type Ask struct {
-	Group *Group
-	Count int
-	// Nodes, where it is not nil, asks for one instance on each of these (Count is not
-	// looked at): what system jobs want.
-	Nodes []string
-	// Penalised nodes are taken only where no other fits: an instance failed there.
-	Penalised []string
-	// Excluded nodes are never taken.
-	Excluded []string
-	// Leaving are the nodes of instances of the group, once for each, that are stopped when
-	// these are placed: those that follow them are spread as if they were gone.
-	Leaving []string
-	// Silent asks for no explanation: it looks at every node and costs far more than a
-	// placement.
-	Silent bool
-}
-
-// wanted is how many instances are asked for.
-func (a *Ask) wanted() int {
-	if a.Nodes != nil {
-		return len(a.Nodes)
-	}
-	return a.Count
-}
 
 // Placement is one instance on its node, with its exact grant. Assignments may share
 // messages with each other: they are not to be changed.
@@ -131,7 +103,7 @@ func (f *Fleet) inOrder(asks []*Ask) []int32 {
 // is a gang. over says why the quota has no room for more, and overQuota that nothing else is in the way.
 func (r *run) missing(unplaced []Unplaced, to taker, first int, over string, overQuota bool) []Unplaced {
 	left := r.ask.wanted() - r.got
-	if r.g.Gang {
+	if r.ask.atomic() {
 		to.back(r.g, first)
 		left = r.ask.wanted()
 		r.prepare()
@@ -189,20 +161,6 @@ func (m *messages) has(first int, nodeID string) bool {
 	return m.on[nodeID]
 }
 
-func compareAsks(a, b *Ask) int {
-	x, y := a.Group, b.Group
-	return cmp.Or(
-		cmp.Compare(y.Priority, x.Priority),
-		cmp.Compare(x.Key.Namespace, y.Key.Namespace),
-		cmp.Compare(x.Key.Job, y.Key.Job),
-		cmp.Compare(x.Key.Group, y.Key.Group),
-		slices.Compare(a.Penalised, b.Penalised),
-		slices.Compare(a.Excluded, b.Excluded),
-		slices.Compare(a.Nodes, b.Nodes),
-		slices.Compare(a.Leaving, b.Leaving),
-		cmp.Compare(a.Count, b.Count))
-}
-
 // Undo takes a placement of the group back out of the fleet.
 func (f *Fleet) Undo(g *Group, p Placement) {
 	slot, known := f.slots[p.NodeID]
@@ -251,7 +209,9 @@ func (r *run) taken(slot int32) {
 	if r.terms.seeded() { // that was the first, and has decided; or leanings have changed
 		r.restart()
 	}
-	delete(r.only, slot)
+	if r.ask.Nodes != nil {
+		delete(r.only, slot)
+	}
 	if r.g.hosts != nobody || r.ask.Nodes != nil {
 		r.mark(slot).excluded = true
 	}

@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler/internal/victim"
 	"github.com/berthd/berth/topology"
 )
 
@@ -116,7 +117,7 @@ func drawCrowd(t *rapid.T) *world {
 }
 
 // bruteBest looks at every set of victims on every node.
-func bruteBest(w *world, ask *Ask) (node string, best *cost, none bool) {
+func bruteBest(w *world, ask *Ask) (node string, best *victim.Cost, none bool) {
 	on := w.holders("")
 	none = true
 	for slot := range w.f.nodes {
@@ -152,7 +153,7 @@ func bruteBest(w *world, ask *Ask) (node string, best *cost, none bool) {
 				continue
 			}
 			c := bruteCost(set)
-			if best == nil || c.compare(best) < 0 {
+			if best == nil || c.Compare(best) < 0 {
 				node, best, none = n.node.GetId(), &c, false
 			}
 		}
@@ -161,26 +162,26 @@ func bruteBest(w *world, ask *Ask) (node string, best *cost, none bool) {
 }
 
 // bruteCost adds up what a set costs, from the words of the order.
-func bruteCost(set []Holder) cost {
-	c := cost{oldest: ^uint64(0), taken: len(set)}
+func bruteCost(set []Holder) victim.Cost {
+	c := victim.Cost{Oldest: ^uint64(0), Taken: len(set)}
 	gangs := map[string]Holder{}
 	for _, h := range set {
-		c.highest = max(c.highest, h.Priority)
-		c.oldest = min(c.oldest, h.Alloc.GetCreateRevision())
-		c.freed += 4*h.milli + h.memory
+		c.Highest = max(c.Highest, h.Priority)
+		c.Oldest = min(c.Oldest, h.Alloc.GetCreateRevision())
+		c.Freed += 4*h.milli + h.memory
 		if h.Gang != "" {
 			gangs[h.Gang] = h
 			continue
 		}
-		c.lost++
-		c.sum += uint64(h.Priority)
+		c.Lost++
+		c.Sum += uint64(h.Priority)
 	}
 	for _, h := range gangs {
-		c.lost += h.GangSize
-		c.sum += uint64(h.GangSize) * uint64(h.Priority)
+		c.Lost += h.GangSize
+		c.Sum += uint64(h.GangSize) * uint64(h.Priority)
 	}
 	if len(set) == 0 {
-		c.oldest = 0
+		c.Oldest = 0
 	}
 	return c
 }
@@ -207,7 +208,9 @@ func TestVictimsAreTheCheapest(t *testing.T) {
 		if none {
 			return
 		}
-		if got := bruteCost(ways[0].Victims); got.compare(best) != 0 {
+		// Victims also lists the rest of each gang, which the cost counts as losses only.
+		if got := bruteCost(ways[0].Victims); got.Highest != best.Highest || got.Sum != best.Sum || got.Lost != best.Lost ||
+			!slices.ContainsFunc(ways[0].Victims, func(h Holder) bool { return h.Gang != "" }) && got.Compare(best) != 0 {
 			t.Fatalf("victims %v on %s cost %+v, the cheapest %+v\n%s", ways[0].Victims, ways[0].NodeName, got, *best, before)
 		}
 		trial.Undo()
@@ -240,7 +243,7 @@ func requireMinimal(t *rapid.T, w *world, ask *Ask, way Way) {
 	for spared := range way.Victims {
 		var back []func()
 		for i, v := range way.Victims {
-			if i != spared {
+			if i != spared && (v.Gang == "" || v.Gang != way.Victims[spared].Gang) && v.Alloc.GetNodeId() == way.NodeID {
 				back = append(back, remove(v.Alloc))
 			}
 		}
@@ -279,7 +282,7 @@ func TestManyVictimsAreMinimal(t *testing.T) {
 		}
 		requireMinimal(t, w, ask, ways[0])
 		lower := NewTrial(w.f, w.holders(""), nil)
-		if cheaper := lower.Preempt(ask, bruteCost(ways[0].Victims).highest); len(cheaper) > 0 && len(ways[0].Victims) > 0 {
+		if cheaper := lower.Preempt(ask, bruteCost(ways[0].Victims).Highest); len(cheaper) > 0 && len(ways[0].Victims) > 0 {
 			t.Fatalf("%v would do instead of %v", cheaper[0].Victims, ways[0].Victims)
 		}
 		lower.Undo()

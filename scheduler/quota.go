@@ -6,7 +6,6 @@ import (
 	"iter"
 	"maps"
 	"slices"
-	"strconv"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/topology"
@@ -20,12 +19,6 @@ type Ledger struct {
 	accounts map[string]*account
 }
 
-type account struct {
-	quota *berthv1.Quota
-	used  Use
-	nodes map[string]*Use // parts of used, by node: gone with the node
-}
-
 // Open begins to count a namespace, from its allocations on nodes that are there, or
 // changes the quota of one that is counted. Without a quota it is not counted any more.
 func (l *Ledger) Open(namespace string, quota *berthv1.Quota, allocs iter.Seq2[string, *berthv1.Assignment]) {
@@ -34,13 +27,14 @@ func (l *Ledger) Open(namespace string, quota *berthv1.Quota, allocs iter.Seq2[s
 		return
 	}
 	if a := l.accounts[namespace]; a != nil {
-		a.quota = quota
+		a.setQuota(quota)
 		return
 	}
 	if l.accounts == nil {
 		l.accounts = map[string]*account{}
 	}
-	l.accounts[namespace] = &account{quota: quota, nodes: map[string]*Use{}}
+	l.accounts[namespace] = &account{nodes: map[string]*Use{}}
+	l.accounts[namespace].setQuota(quota)
 	for node, a := range allocs {
 		l.Hold(namespace, node, a)
 	}
@@ -48,6 +42,20 @@ func (l *Ledger) Open(namespace string, quota *berthv1.Quota, allocs iter.Seq2[s
 
 // Counts says whether a namespace has a quota.
 func (l *Ledger) Counts(namespace string) bool { return l.accounts[namespace] != nil }
+
+// Limited reports whether a namespace's quota limits any resource. An empty quota only counts.
+func (l *Ledger) Limited(namespace string) bool {
+	a := l.accounts[namespace]
+	return a != nil && a.limited
+}
+
+// Usage returns what a counted namespace uses. The caller must not modify DevicesMilli.
+func (l *Ledger) Usage(namespace string) Use {
+	if a := l.accounts[namespace]; a != nil {
+		return a.used
+	}
+	return Use{}
+}
 
 // Namespaces are those that are counted, in order.
 func (l *Ledger) Namespaces() []string { return slices.Sorted(maps.Keys(l.accounts)) }
@@ -113,73 +121,9 @@ func (l *Ledger) DropNode(node string) {
 	}
 }
 
-// OverUse says in words why more would break its namespace's quota: "namespace team: 12
-// of 16 gpu are used, 8 more are asked for"; "" when it would not.
-func (l *Ledger) OverUse(namespace string, more *Use) string {
-	if acc := l.accounts[namespace]; acc != nil {
-		return acc.over(namespace, more)
-	}
-	return ""
-}
-
-// over compares in a fixed order; the first that breaks is told.
-func (acc *account) over(namespace string, more *Use) string {
-	for _, x := range acc.lines(more) {
-		if x.quota > 0 && x.more > 0 && x.used+x.more > x.quota {
-			return fmt.Sprintf("namespace %s: %s of %s are used, %s more are asked for", namespace, x.words(x.used), x.words(x.quota)+x.unit, x.words(x.more))
-		}
-	}
-	return ""
-}
-
-// quotaLine is one kind of thing that a quota is about.
-type quotaLine struct {
-	unit              string
-	used, more, quota uint64
-	words             func(uint64) string
-}
-
-func (acc *account) lines(more *Use) []quotaLine {
-	q, u := acc.quota, &acc.used
-	plain := func(n uint64) string { return strconv.FormatUint(n, 10) }
-	lines := []quotaLine{
-		{" CPU threads", u.CPUMilli, more.CPUMilli, q.GetCpuMilli(), thousandths},
-		{" memory", u.MemoryMiB, more.MemoryMiB, q.GetMemoryMib(), memoryWords},
-		{" disk", u.DiskMiB, more.DiskMiB, q.GetDiskMib(), memoryWords},
-		{" allocations", u.Allocs, more.Allocs, q.GetAllocs(), plain},
-	}
-	for _, kind := range slices.Sorted(maps.Keys(q.GetDevicesMilli())) {
-		lines = append(lines, quotaLine{" " + kind, u.DevicesMilli[kind], more.DevicesMilli[kind], q.GetDevicesMilli()[kind], thousandths})
-	}
-	return lines
-}
-
-// thousandths says them as whole ones: "12", "0.5".
-func thousandths(n uint64) string { return strconv.FormatFloat(float64(n)/1000, 'f', -1, 64) }
-
-// room is how many instances, each of at least so much, a namespace has room for, up to
-// max, and why no more.
-func (l *Ledger) room(namespace string, each *Use, limit int) (int, string) {
-	acc := l.accounts[namespace]
-	if acc == nil {
-		return limit, ""
-	}
-	n := uint64(limit)
-	for _, x := range acc.lines(each) {
-		if x.quota > 0 && x.more > 0 {
-			n = min(n, (x.quota-min(x.used, x.quota))/x.more)
-		}
-	}
-	if n == uint64(limit) {
-		return limit, ""
-	}
-	wanted := each.times(uint64(limit))
-	return int(n), acc.over(namespace, &wanted)
-}
-
-// leastUse is what an instance of the group holds at least: an exclusive core may have
-// more threads than one.
-func (g *Group) leastUse() Use {
+// LeastUse returns the least quota that an instance of the group uses. It uses more if its
+// exclusive cores have several threads.
+func (g *Group) LeastUse() Use {
 	u := Use{CPUMilli: g.total.leastMilli(), MemoryMiB: g.total.memory, DiskMiB: g.diskMiB, Allocs: 1}
 	for _, h := range g.total.hugepages {
 		u.MemoryMiB += h.Count * h.SizeKiB / 1024
@@ -205,6 +149,46 @@ func (f *Fleet) SetQuota(namespace string, quota *berthv1.Quota, allocs iter.Seq
 	})
 }
 
+// SetBorrowing sets whether a namespace may borrow idle quota. Call it after SetQuota.
+func (f *Fleet) SetBorrowing(namespace string, borrows bool) {
+	f.quotas.SetBorrowing(namespace, borrows)
+}
+
+// Borrows reports whether a job must borrow quota to start. It tests all asks of a gang, and
+// otherwise one instance of the first ask.
+func (f *Fleet) Borrows(asks []*Ask) bool {
+	if len(asks) == 0 {
+		return false
+	}
+	a := f.quotas.accounts[asks[0].Group.Key.Namespace]
+	if a == nil || !a.borrows {
+		return false
+	}
+	demand := demandOf(startUnit(asks))
+	return !a.within(&demand)
+}
+
+// greatestDemandOf returns the quota usage of the asks on the nodes with the most threads per core.
+func (f *Fleet) greatestDemandOf(asks []*Ask) Use {
+	demand := demandOf(asks)
+	for _, ask := range asks {
+		if cores := ask.wanted() * ask.Group.total.cores; cores > 0 {
+			demand.CPUMilli += 1000 * uint64(cores*max(f.refreshCapacity().coreThreads-1, 0))
+		}
+	}
+	return demand
+}
+
+// quotaMayBlock reports whether the asks, which belong to one job, may exceed its quota.
+func (f *Fleet) quotaMayBlock(asks []*Ask) bool {
+	namespace := asks[0].Group.Key.Namespace
+	if !f.quotas.Limited(namespace) {
+		return false
+	}
+	demand := f.greatestDemandOf(asks)
+	return f.quotas.OverUse(namespace, &demand) != ""
+}
+
 // Quotas is what is counted for quotas; not to be changed.
 func (f *Fleet) Quotas() *Ledger { return &f.quotas }
 
@@ -212,12 +196,12 @@ func (f *Fleet) Quotas() *Ledger { return &f.quotas }
 // no more: of a gang all or none.
 func (f *Fleet) quotaRoom(ask *Ask) (int, string) {
 	wanted, g := ask.wanted(), ask.Group
-	if !f.quotas.Counts(g.Key.Namespace) {
+	if !f.quotas.Limited(g.Key.Namespace) {
 		return wanted, ""
 	}
-	least := g.leastUse()
+	least := g.LeastUse()
 	room, over := f.quotas.room(g.Key.Namespace, &least, wanted)
-	if g.Gang && room < wanted {
+	if ask.atomic() && room < wanted {
 		room = 0
 	}
 	return room, over
@@ -226,12 +210,11 @@ func (f *Fleet) quotaRoom(ask *Ask) (int, string) {
 // charge counts an instance that was just placed against its namespace's quota. Why it
 // breaks it is the answer; "" when it does not.
 func (f *Fleet) charge(g *Group, slot int32, grant *topology.Grant) string {
-	acc := f.quotas.accounts[g.Key.Namespace]
-	if acc == nil {
+	if !f.quotas.Counts(g.Key.Namespace) {
 		return ""
 	}
 	use := useOfGrant(f.nodes[slot].usage.Machine(), grant)
-	over := acc.over(g.Key.Namespace, &use)
+	over := f.quotas.OverUse(g.Key.Namespace, &use)
 	f.quotas.HoldUse(g.Key.Namespace, f.nodes[slot].node.GetId(), &use)
 	return over
 }
@@ -239,9 +222,9 @@ func (f *Fleet) charge(g *Group, slot int32, grant *topology.Grant) string {
 // overQuota explains what of a group a quota keeps from being placed; why is of the first
 // instance that it kept, where that is only known of it.
 func (f *Fleet) overQuota(g *Group, left int, why string) *berthv1.Explanation {
-	least := g.leastUse()
+	least := g.LeastUse()
 	all := least.times(uint64(left))
-	if over := f.quotas.accounts[g.Key.Namespace].over(g.Key.Namespace, &all); over != "" {
+	if over := f.quotas.OverUse(g.Key.Namespace, &all); over != "" {
 		why = over
 	}
 	return &berthv1.Explanation{Needs: g.needs(), Failed: []*berthv1.FailedCheck{{Check: quotaCheck, Detail: why}}, Remedies: []string{

@@ -42,14 +42,8 @@ func (f *Fleet) Resize(g *Group, a *berthv1.Alloc) (*berthv1.Assignment, error) 
 
 // Growth is what one assignment holds more than another of each thing that quotas are of.
 func Growth(from, to *berthv1.Assignment) Use {
-	more, less := UseOf(to), UseOf(from)
-	grown := func(to, from uint64) uint64 { return to - min(to, from) }
-	more.CPUMilli, more.MemoryMiB = grown(more.CPUMilli, less.CPUMilli), grown(more.MemoryMiB, less.MemoryMiB)
-	more.DiskMiB, more.Allocs = grown(more.DiskMiB, less.DiskMiB), 0
-	for kind, n := range more.DevicesMilli {
-		more.DevicesMilli[kind] = grown(n, less.DevicesMilli[kind])
-	}
-	return more
+	after, before := UseOf(to), UseOf(from)
+	return after.minus(&before)
 }
 
 // resized is the new grant, of what is free without the old one.

@@ -61,10 +61,11 @@ func (r *run) prepare() {
 	r.stamp, r.marked = f.scratch.stamp, false
 	r.own = known.instancesIn(f)
 	r.single()
+	r.terms.confined = r.ask.within != nil
 	r.terms.start(f, known, r.view, r.own, r.ask.wanted())
 	r.shared = assignments{g: r.g}
 	r.apart, r.gathered, r.entry, r.again, r.behind, r.late, r.ahead = r.apart[:0], false, none, none, false, false, r.ahead[:0]
-	r.q.x, r.atLarge = nil, r.ask.Nodes == nil
+	r.q.x, r.atLarge = nil, r.ask.Nodes == nil && r.ask.within == nil
 	if r.rated = f.rates(r.g); r.atLarge && !f.scans {
 		own, level := r.crowdedAt()
 		r.q.ask(f.indexFor(r.g), known, r.view, own, level)
@@ -87,6 +88,11 @@ func (r *run) single() {
 	}
 	if r.ask.Nodes != nil {
 		r.only = f.slotSet(r.ask.Nodes)
+	} else if r.ask.within != nil {
+		r.only = make(map[int32]bool, len(r.ask.within))
+		for _, slot := range r.ask.within {
+			r.only[slot] = true
+		}
 	}
 	for key := range r.g.keys(r.g.hosts) {
 		if i := f.groups[key]; i != nil {
@@ -354,7 +360,7 @@ func (r *run) apartBest() *rank {
 // gather finds the nodes that are looked at apart.
 func (r *run) gather() {
 	r.gathered = true
-	if r.ask.Nodes != nil {
+	if r.ask.Nodes != nil || r.ask.within != nil {
 		for slot := range r.only {
 			r.add(slot)
 		}

@@ -17,6 +17,9 @@ type terms struct {
 	top   int64
 	level int32
 	under int64
+	// confined is set if the ask is confined to nodes that were chosen for it, so that the free
+	// capacity of domains need not be compared.
+	confined bool
 }
 
 // counted is a limit with the counters that it is about. Where each node has a value of

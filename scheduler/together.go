@@ -84,7 +84,9 @@ func (t *terms) seed(f *Fleet, g *Group, v *staticView, wanted int) [][]int64 {
 		if c.kind != together {
 			continue
 		}
-		if t.room[n] = resize(t.room[n], len(c.column.values)); c.number() == 0 {
+		if t.room[n] = resize(t.room[n], len(c.column.values)); c.number() == 0 && t.confined {
+			clear(t.room[n])
+		} else if c.number() == 0 {
 			f.roomByValue(t.room[n], c.limit, c.column, v, wanted, f.rankingOf(g) == evened)
 		} else {
 			for value := range t.room[n] {

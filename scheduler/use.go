@@ -84,6 +84,28 @@ func (u *Use) sub(o *Use) {
 	}
 }
 
+// minus returns u less o, with no resource below 0.
+func (u *Use) minus(o *Use) Use {
+	rest := Use{CPUMilli: saturatingSub(u.CPUMilli, o.CPUMilli), MemoryMiB: saturatingSub(u.MemoryMiB, o.MemoryMiB),
+		DiskMiB: saturatingSub(u.DiskMiB, o.DiskMiB), Allocs: saturatingSub(u.Allocs, o.Allocs)}
+	for kind, n := range u.DevicesMilli {
+		rest.device(kind, saturatingSub(n, o.DevicesMilli[kind]))
+	}
+	return rest
+}
+
+// overlaps reports whether u and o have a positive amount of the same resource.
+func (u *Use) overlaps(o *Use) bool {
+	for kind, n := range u.DevicesMilli {
+		if min(n, o.DevicesMilli[kind]) > 0 {
+			return true
+		}
+	}
+	return min(u.CPUMilli, o.CPUMilli) > 0 || min(u.MemoryMiB, o.MemoryMiB) > 0 || min(u.DiskMiB, o.DiskMiB) > 0 || min(u.Allocs, o.Allocs) > 0
+}
+
+func (u *Use) empty() bool { return !u.overlaps(u) }
+
 // times is n times as much.
 func (u *Use) times(n uint64) Use {
 	out := Use{CPUMilli: u.CPUMilli * n, MemoryMiB: u.MemoryMiB * n, DiskMiB: u.DiskMiB * n, Allocs: u.Allocs * n}

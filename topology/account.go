@@ -248,7 +248,7 @@ func (u *Usage) Force(g *Grant) {
 			u.forceCPUs(i, &cg.CPUs)
 			c.milli -= 1000 * int64(cg.CPUs.Count())
 		}
-		c.milli -= int64(cg.CPUMilli)
+		c.milli -= int64(cg.CPUMilli) - int64(cg.credit)
 		c.memory -= int64(cg.MemoryMiB)
 		u.takeHugepages(i, cg.Hugepages)
 		u.resum(i, was)
@@ -288,7 +288,7 @@ func (u *Usage) give(g *Grant, cells, devices, ports int) {
 			continue
 		}
 		c, of, was := &u.cells[i], &u.machine.layout.cells[i], u.Summary(i)
-		milli := int64(cg.CPUMilli)
+		milli := int64(cg.CPUMilli) - int64(cg.credit)
 		if len(cg.CPUs.words) > 0 {
 			milli += 1000 * int64(u.giveCPUs(i, &cg.CPUs))
 		}

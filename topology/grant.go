@@ -23,6 +23,10 @@ type CellGrant struct {
 	CPUMilli  uint32
 	MemoryMiB uint64
 	Hugepages []Hugepages
+
+	// credit is the part of the CPUs' millicores that Force and Remove do not count. Difference
+	// sets it where the threads must stay free but other grants hold their capacity.
+	credit uint32
 }
 
 // DeviceGrant is one device, or a share of it.
@@ -56,7 +60,7 @@ func (g *Grant) NextCell(id uint32) *CellGrant {
 	}
 	c := &g.Cells[n]
 	c.CPUs.Clear()
-	c.Cell, c.CPUMilli, c.MemoryMiB, c.Hugepages = id, 0, 0, c.Hugepages[:0]
+	c.Cell, c.CPUMilli, c.credit, c.MemoryMiB, c.Hugepages = id, 0, 0, 0, c.Hugepages[:0]
 	return c
 }
 

@@ -1,0 +1,98 @@
+// Package queuepolicy orders pending jobs and decides which of them may use the capacity that is
+// held for the head of the queue. It is pure, and the servers and the simulator share it.
+package queuepolicy
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/berthd/berth/scheduler"
+)
+
+// Job is a pending job.
+type Job struct {
+	Namespace string
+	Priority  uint32
+	// Seq increases in the order in which jobs began to wait.
+	Seq uint64
+	// Borrows is set if the job can start only by borrowing quota.
+	Borrows bool
+	// MaxRunTime is zero if the job has no limit.
+	MaxRunTime time.Duration
+}
+
+// Head is the job for which capacity is held.
+type Head struct {
+	Job
+	// Start is the time by which the held capacity will be complete, or zero if that is unknown.
+	Start time.Time
+	// Progressed is set once the hold has collected capacity from an allocation that exited.
+	Progressed bool
+}
+
+// Policy is the order of the queue. The zero value orders by priority, then by arrival.
+type Policy struct {
+	// Share returns a namespace's weighted dominant share. Nil disables fair share.
+	Share func(namespace string) float64
+}
+
+// Compare returns a negative number if a is ahead of b. Jobs within their quota come before
+// borrowers. Then the higher priority, the lower share and the earlier arrival decide.
+func (p Policy) Compare(a, b Job) int {
+	if c := compareRank(a, b); c != 0 {
+		return c
+	}
+	if p.Share != nil && a.Namespace != b.Namespace {
+		if c := cmp.Compare(p.Share(a.Namespace), p.Share(b.Namespace)); c != 0 {
+			return c
+		}
+	}
+	return cmp.Compare(a.Seq, b.Seq)
+}
+
+func compareRank(a, b Job) int {
+	switch {
+	case a.Borrows == b.Borrows:
+		return cmp.Compare(b.Priority, a.Priority)
+	case a.Borrows:
+		return 1
+	}
+	return -1
+}
+
+// Outranks reports whether a is ahead of b regardless of shares and arrival.
+func (Policy) Outranks(a, b Job) bool { return compareRank(a, b) < 0 }
+
+// Displaces reports whether j replaces the head. Once a hold has progressed, only a job that
+// outranks the head does. Otherwise shares, which change with every placement, could take the
+// hold away each time before it is complete.
+func (p Policy) Displaces(j Job, head Head) bool {
+	return p.Outranks(j, head.Job) || !head.Progressed && p.Compare(j, head.Job) < 0
+}
+
+// MayUseHold reports whether j may be placed in the capacity that is held for the head: if it
+// displaces the head, or as backfill that is certain to exit before the head can start.
+func (p Policy) MayUseHold(j Job, head Head, now time.Time) bool {
+	return p.Displaces(j, head) || j.MaxRunTime > 0 && !head.Start.IsZero() && !now.Add(j.MaxRunTime).After(head.Start)
+}
+
+// DominantShare returns the largest fraction that used takes of any resource in capacity, divided
+// by weight. A weight of 0 counts as 1. resource is "cpu", "memory", "disk" or a device kind, and
+// empty if nothing is used. Among equal fractions, the first name in alphabetical order wins.
+func DominantShare(used, capacity scheduler.Use, weight uint32) (share float64, resource string) {
+	consider := func(name string, used, capacity uint64) {
+		if used == 0 || capacity == 0 {
+			return
+		}
+		if s := float64(used) / float64(capacity); s > share || s == share && name < resource {
+			share, resource = s, name
+		}
+	}
+	consider("cpu", used.CPUMilli, capacity.CPUMilli)
+	consider("memory", used.MemoryMiB, capacity.MemoryMiB)
+	consider("disk", used.DiskMiB, capacity.DiskMiB)
+	for kind, n := range used.DevicesMilli {
+		consider(kind, n, capacity.DevicesMilli[kind])
+	}
+	return share / float64(max(weight, 1)), resource
+}

@@ -1,0 +1,137 @@
+package scheduler
+
+import (
+	"maps"
+	"slices"
+)
+
+// PlaceGang places all asks or none. If they have same_property constraints and do not fit in
+// the preferred topology domain, it tries every other domain. Unplaced lists only the asks
+// that failed.
+func PlaceGang(f *Fleet, asks []*Ask) ([]Placement, []Unplaced) {
+	placed, unplaced := placeAll(f, asks)
+	if len(unplaced) == 0 || slices.ContainsFunc(unplaced, func(u Unplaced) bool { return u.OverQuota }) {
+		return placed, unplaced
+	}
+	for _, confined := range f.confinements(asks) {
+		if !slices.ContainsFunc(confined, func(a *Ask) bool { return a.within != nil }) {
+			break
+		}
+		if placed, failed := placeAll(f, confined); len(failed) == 0 {
+			return placed, nil
+		}
+	}
+	return nil, unplaced
+}
+
+// placeAll is Place, but reverts all placements if any ask fails.
+func placeAll(f *Fleet, asks []*Ask) ([]Placement, []Unplaced) {
+	placed, unplaced := Place(f, asks)
+	if len(unplaced) == 0 {
+		return placed, nil
+	}
+	f.undoAll(asks, placed)
+	return nil, unplaced
+}
+
+func (f *Fleet) undoAll(asks []*Ask, placed []Placement) {
+	for _, p := range placed {
+		f.Undo(asks[p.Ask].Group, p)
+	}
+}
+
+// fitsAll reports whether all asks fit, and leaves the fleet unchanged.
+func (f *Fleet) fitsAll(asks []*Ask) bool {
+	placed, unplaced := placeAll(f, asks)
+	f.undoAll(asks, placed)
+	return len(unplaced) == 0
+}
+
+// maxConfinements limits the combinations of domains when groups choose theirs independently.
+// The first attribute is always enumerated in full. Attributes that would exceed the limit are
+// decided by the first placement.
+const maxConfinements = 256
+
+// domainChoice is one value that a gang must choose: of a same_property attribute, for the asks
+// that share the constraint.
+type domainChoice struct {
+	attribute string
+	owner     GroupKey
+	asks      []int
+}
+
+// confinements returns a silent copy of the asks for each combination of topology domains that
+// they can choose, confined to those domains. Without a choice it returns one unconfined copy.
+func (f *Fleet) confinements(asks []*Ask) [][]*Ask {
+	silent := make([]*Ask, len(asks))
+	for i := range asks {
+		ask := *asks[i]
+		ask.Silent, silent[i] = true, &ask
+	}
+	all := [][]*Ask{silent}
+	for i, choice := range f.domainChoices(asks) {
+		var split [][]*Ask
+		for _, confined := range all {
+			if split = append(split, f.splitBy(choice, confined)...); i > 0 && len(split) > max(len(all), maxConfinements) {
+				return all
+			}
+		}
+		all = split
+	}
+	return all
+}
+
+// domainChoices returns the same_property constraints that no existing instance has decided.
+func (f *Fleet) domainChoices(asks []*Ask) (choices []domainChoice) {
+	for i, ask := range asks {
+		g := ask.Group
+		for k := range g.limits {
+			l := &g.limits[k]
+			owner, _ := l.key(g, 0)
+			if l.scope == sameJob {
+				owner.Group = ""
+			}
+			decided := slices.ContainsFunc(slices.Collect(l.keys(g)), func(key GroupKey) bool { return !f.groups[key].none() })
+			if l.kind != together || decided || ask.Nodes != nil {
+				continue
+			}
+			at := slices.IndexFunc(choices, func(c domainChoice) bool { return c.attribute == l.attribute && c.owner == owner })
+			if at < 0 {
+				at, choices = len(choices), append(choices, domainChoice{attribute: l.attribute, owner: owner})
+			}
+			choices[at].asks = append(choices[at].asks, i)
+		}
+	}
+	return choices
+}
+
+// splitBy returns a copy of the asks for each value in which all asks of the choice have a node,
+// ordered by value.
+func (f *Fleet) splitBy(choice domainChoice, asks []*Ask) (split [][]*Ask) {
+	col := f.column(choice.attribute)
+	slots := map[string][][]int32{} // by value, then by position in choice.asks
+	for k, i := range choice.asks {
+		for slot := range f.slotsFor(asks[i]) {
+			if col.ofSlot[slot] == 0 {
+				continue
+			}
+			value := col.values[col.ofSlot[slot]]
+			if slots[value] == nil {
+				slots[value] = make([][]int32, len(choice.asks))
+			}
+			slots[value][k] = append(slots[value][k], slot)
+		}
+	}
+	for _, value := range slices.Sorted(maps.Keys(slots)) {
+		if slices.ContainsFunc(slots[value], func(s []int32) bool { return s == nil }) {
+			continue
+		}
+		confined := slices.Clone(asks)
+		for k, i := range choice.asks {
+			ask := *asks[i]
+			ask.within, confined[i] = slots[value][k], &ask
+		}
+		split = append(split, confined)
+	}
+	return split
+}

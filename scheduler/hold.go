@@ -1,0 +1,360 @@
+package scheduler
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/topology"
+)
+
+// Hold keeps capacity for a pending job while the allocations in its way exit. On each node it
+// covers the job's planned grants, less what those allocations still hold. It grows when
+// ChangeAlloc reports one's exit, so no other job can take the freed resources. A hold uses no
+// quota. All methods accept a nil Hold.
+type Hold struct {
+	f *Fleet
+	// asks is what the hold is for.
+	asks  []*Ask
+	nodes []*nodeHold
+	// suspended counts the active calls of Suspend.
+	suspended int
+	// broken is set once a node was removed or its hardware changed.
+	broken bool
+	// inherited is set if the hold replaced one that had progressed.
+	inherited bool
+	planned   time.Time
+}
+
+// nodeHold is the part of a hold on one node.
+type nodeHold struct {
+	hold     *Hold
+	slot     int32
+	id       string
+	needs    []topology.Grant
+	blockers map[string]*blocker // by allocation ID
+	// held is what the node's usage includes unless the hold is suspended.
+	held topology.Grant
+}
+
+// blocker is an allocation that a hold waits for.
+type blocker struct {
+	alloc    *berthv1.Alloc // nil once it has exited
+	deadline time.Time      // zero if unknown
+}
+
+// holdTests limits the trial placements for a gang's hold. A hold is planned far more often than
+// a preemption, and a suboptimal one stops no work.
+const holdTests = 256
+
+// HoldCapacity plans where a pending job will fit, and holds that capacity: for all asks of a
+// gang, and otherwise for one instance of the first ask. on returns a node's allocations.
+//
+// The plan waits for the allocations with the earliest deadlines, and then for the fewest. It
+// never waits for Endless allocations, or for those that another hold waits for. HoldCapacity
+// returns nil if no plan exists or the namespace's quota is short. It visits every allocation.
+func (f *Fleet) HoldCapacity(asks []*Ask, on func(nodeID string) []Holder, now time.Time) *Hold {
+	h := f.planHold(startUnit(asks), on, now)
+	h.install()
+	return h
+}
+
+// RenewHold returns h if it still leads to a placement and no plan starts sooner. Otherwise it
+// releases h and returns the new hold, which may be nil.
+func (f *Fleet) RenewHold(h *Hold, on func(nodeID string) []Holder, now time.Time) *Hold {
+	if h == nil {
+		return nil
+	}
+	var next *Hold
+	keep := false
+	h.Suspend(func() {
+		next = f.planHold(h.asks, on, now)
+		keep = h.Valid() && !next.soonerThan(h) && h.suffices()
+	})
+	if keep {
+		return h
+	}
+	if next != nil {
+		next.inherited = h.Progressed()
+	}
+	h.Release()
+	next.install()
+	return next
+}
+
+// planHold searches like preemption, with an allocation's expected exit as its priority.
+func (f *Fleet) planHold(asks []*Ask, on func(nodeID string) []Holder, now time.Time) *Hold {
+	if len(asks) == 0 {
+		return nil
+	}
+	key, demand := asks[0].Group.Key, demandOf(asks)
+	if f.quotas.OverUse(key.Namespace, &demand) != "" {
+		return nil
+	}
+	var buffer []Holder
+	t := NewTrial(f, func(nodeID string) []Holder {
+		buffer = buffer[:0]
+		for _, h := range on(nodeID) {
+			h.Priority, h.Fixed, h.Bounded, h.Gang, h.GangSize = exitRank(h.Deadline, now), h.Endless, false, "", 1
+			buffer = append(buffer, h)
+		}
+		return buffer
+	}, nil)
+	defer t.Undo()
+	// The job's own allocations exit like any others, so rights names no job.
+	ways, ok := t.preemptAll(asks, rights{namespace: key.Namespace, priority: maxPriority + 1, ceiling: maxPriority}, holdTests)
+	if !ok {
+		return nil
+	}
+	return f.newHold(asks, ways, now)
+}
+
+// exitRank maps a deadline to 1..99 in steps of a fifth of the remaining time, and an unknown
+// deadline to 100.
+func exitRank(deadline, now time.Time) uint32 {
+	if deadline.IsZero() {
+		return maxPriority
+	}
+	return min(1+uint32(math.Log(max(deadline.Sub(now).Seconds(), 1))/math.Log(1.2)), maxPriority-1)
+}
+
+func (f *Fleet) newHold(asks []*Ask, ways []Way, now time.Time) *Hold {
+	h := &Hold{f: f, asks: asks, planned: now}
+	byNode := map[string]*nodeHold{}
+	for _, way := range ways {
+		n := byNode[way.NodeID]
+		if n == nil {
+			n = &nodeHold{hold: h, slot: f.slots[way.NodeID], id: way.NodeID, blockers: map[string]*blocker{}}
+			byNode[way.NodeID], h.nodes = n, append(h.nodes, n)
+		}
+		if need, err := GrantOf(way.placement.Assignment); err == nil {
+			n.needs = append(n.needs, need)
+		}
+	}
+	for _, way := range ways {
+		for _, holder := range slices.Concat(way.Victims, way.Ending) {
+			if holder.Ending {
+				holder.Deadline = now
+			}
+			if n := byNode[holder.Alloc.GetNodeId()]; n != nil {
+				n.blockers[holder.Alloc.GetId()] = &blocker{alloc: holder.Alloc, deadline: holder.Deadline}
+			}
+		}
+	}
+	return h
+}
+
+func (h *Hold) install() {
+	for _, n := range h.parts() {
+		h.f.holds[n.slot] = append(h.f.holds[n.slot], n)
+		n.held = n.uncovered()
+		n.apply()
+	}
+}
+
+func (h *Hold) parts() []*nodeHold {
+	if h == nil {
+		return nil
+	}
+	return h.nodes
+}
+
+// Release returns the held capacity to the fleet. Further calls have no effect.
+func (h *Hold) Release() {
+	for _, n := range h.parts() {
+		if !n.installed() {
+			continue
+		}
+		if h.suspended == 0 {
+			h.f.give(n.slot, &n.held)
+		}
+		if h.f.holds[n.slot] = slices.DeleteFunc(h.f.holds[n.slot], func(o *nodeHold) bool { return o == n }); len(h.f.holds[n.slot]) == 0 {
+			delete(h.f.holds, n.slot)
+		}
+		h.broken = true
+	}
+}
+
+// Suspend calls fn while the held capacity is free.
+func (h *Hold) Suspend(fn func()) {
+	if h == nil {
+		fn()
+		return
+	}
+	for _, n := range h.nodes {
+		if h.suspended == 0 && n.installed() {
+			h.f.give(n.slot, &n.held)
+		}
+	}
+	h.suspended++
+	fn()
+	h.suspended--
+	for _, n := range h.nodes {
+		if h.suspended == 0 && n.installed() {
+			n.apply()
+		}
+	}
+}
+
+// Nodes returns the IDs of the nodes on which the job is planned.
+func (h *Hold) Nodes() (ids []string) {
+	for _, n := range h.parts() {
+		ids = append(ids, n.id)
+	}
+	return ids
+}
+
+// Start returns the time by which all allocations in the way will have exited. It is zero if
+// one of them has no deadline.
+func (h *Hold) Start() time.Time {
+	if h == nil {
+		return time.Time{}
+	}
+	start := h.planned
+	for b := range h.blockers {
+		switch {
+		case b.alloc == nil:
+		case b.deadline.IsZero():
+			return time.Time{}
+		case b.deadline.After(start):
+			start = b.deadline
+		}
+	}
+	return start
+}
+
+// Waiting returns the number of allocations that are still in the way.
+func (h *Hold) Waiting() (n int) {
+	for b := range h.blockers {
+		if b.alloc != nil {
+			n++
+		}
+	}
+	return n
+}
+
+// Progressed reports whether an allocation that was in the way has exited.
+func (h *Hold) Progressed() bool {
+	for b := range h.blockers {
+		if b.alloc == nil {
+			return true
+		}
+	}
+	return h != nil && h.inherited
+}
+
+// Valid reports whether the hold still waits for an allocation, and all its nodes are unchanged
+// and available to the job.
+func (h *Hold) Valid() bool {
+	if h == nil || h.broken || h.Waiting() == 0 {
+		return false
+	}
+	for _, n := range h.nodes {
+		if !slices.ContainsFunc(h.asks, func(a *Ask) bool { return h.f.static(&a.Group.checks).ok.has(n.slot) }) {
+			return false
+		}
+	}
+	return true
+}
+
+func (h *Hold) blockers(yield func(*blocker) bool) {
+	for _, n := range h.parts() {
+		for _, b := range n.blockers {
+			if !yield(b) {
+				return
+			}
+		}
+	}
+}
+
+// soonerThan compares start times if either is known, and otherwise the allocations in the way.
+func (h *Hold) soonerThan(other *Hold) bool {
+	start, otherStart := h.Start(), other.Start()
+	switch {
+	case h == nil:
+		return false
+	case start.IsZero():
+		return otherStart.IsZero() && h.Waiting() < other.Waiting()
+	}
+	return otherStart.IsZero() || start.Before(otherStart)
+}
+
+// suffices reports whether the job fits once the allocations in the way have exited. The hold
+// must be suspended.
+func (h *Hold) suffices() bool {
+	t := NewTrial(h.f, nil, nil)
+	defer t.Undo()
+	for _, b := range slices.Collect(h.blockers) {
+		if b.alloc != nil {
+			t.TakeOut(b.alloc)
+		}
+	}
+	return slices.ContainsFunc(h.f.confinements(h.asks), h.f.fitsAll)
+}
+
+func (n *nodeHold) installed() bool { return slices.Contains(n.hold.f.holds[n.slot], n) }
+
+func (n *nodeHold) apply() {
+	n.hold.f.nodes[n.slot].usage.Force(&n.held)
+	n.hold.f.moved(n.slot)
+}
+
+// uncovered returns the part of the planned grants that the blockers do not hold.
+func (n *nodeHold) uncovered() topology.Grant {
+	var covered []topology.Grant
+	for _, b := range n.blockers {
+		if grant, err := GrantOf(b.alloc.GetAssignment()); b.alloc != nil && err == nil {
+			covered = append(covered, grant)
+		}
+	}
+	return topology.Difference(n.needs, covered)
+}
+
+// updateHolds adjusts the holds on a node after the grant of an allocation has changed. a is nil
+// if the allocation has released it.
+func (f *Fleet) updateHolds(slot int32, id string, a *berthv1.Alloc) {
+	for _, n := range f.holds[slot] {
+		b := n.blockers[id]
+		if b == nil {
+			continue
+		}
+		b.alloc = a
+		if n.hold.suspended > 0 {
+			n.held = n.uncovered()
+			continue
+		}
+		f.give(slot, &n.held)
+		n.held = n.uncovered()
+		n.apply()
+	}
+}
+
+// dropHolds forgets the holds on a node whose usage is being replaced.
+func (f *Fleet) dropHolds(slot int32) {
+	for _, n := range f.holds[slot] {
+		n.hold.broken = true
+	}
+	delete(f.holds, slot)
+}
+
+// awaited reports whether a hold that is not suspended waits for the allocation.
+func (f *Fleet) awaited(a *berthv1.Alloc) bool {
+	return len(f.holds) > 0 && slices.ContainsFunc(f.holds[f.Slot(a.GetNodeId())], func(n *nodeHold) bool {
+		return n.hold.suspended == 0 && n.blockers[a.GetId()] != nil
+	})
+}
+
+// heldAgainst returns the job whose hold keeps the group off a node, if the group would fit
+// without the node's holds.
+func (f *Fleet) heldAgainst(g *Group, slot int32) (owner GroupKey, held bool) {
+	u := f.nodes[slot].usage
+	for _, n := range f.holds[slot] {
+		if n.hold.suspended == 0 {
+			owner, held = n.hold.asks[0].Group.Key, true
+			u.Remove(&n.held)
+			defer u.Force(&n.held)
+		}
+	}
+	return owner, held && f.fitsOn(u, g)
+}

@@ -1,0 +1,290 @@
+package scheduler
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/berthd/berth/scheduler/internal/victim"
+)
+
+// Limits of the work that PreemptGang spends on improving its greedy results.
+const (
+	// gangPlacements is the number of trial placements of one instance.
+	gangPlacements = 1 << 16
+	// gangTests is the number of trial placements of the whole gang.
+	gangTests = 1 << 13
+	// exactUnits is the most candidates in a domain for which branch and bound is tried.
+	exactUnits = 48
+)
+
+// PreemptGang finds victims for all instances of the asks, which belong to one job, or for none.
+// It returns a Way for every instance and places them in the trial. Once the victims have
+// exited, PlaceGang succeeds.
+//
+// It compares victim sets for the whole gang in every topology domain, with the rules and costs
+// of Preempt. Each domain gets a greedy solution first. The most promising ones are then
+// improved, up to an exact search, until a fixed budget of trial placements is spent.
+func (t *Trial) PreemptGang(asks []*Ask, priority uint32) ([]Way, bool) {
+	if len(asks) == 0 {
+		return nil, true
+	}
+	demand := demandOf(asks)
+	return t.preemptAll(asks, t.f.rightsOf(asks[0].Group, priority, &demand), gangTests)
+}
+
+// gangSearch is the state of one PreemptGang.
+type gangSearch struct {
+	t      *Trial
+	rights rights
+	// quotaBound is set if the namespace's quota may not cover the gang.
+	quotaBound bool
+	tests      int // remaining trial placements of the gang
+	best       *gangPlan
+}
+
+// gangPlan is a victim set with which the asks fit in one domain.
+type gangPlan struct {
+	asks  []*Ask
+	found bool
+	units []victimUnit
+	cost  victim.Cost
+}
+
+func (t *Trial) preemptAll(asks []*Ask, r rights, tests int) ([]Way, bool) {
+	instances := 0
+	for _, ask := range asks {
+		instances += ask.wanted()
+	}
+	s := gangSearch{t: t, rights: r, quotaBound: t.f.quotaMayBlock(asks), tests: min(tests, gangPlacements/max(instances, 1))}
+	if instances == 1 && !s.quotaBound {
+		s.tests = 0 // the search on each node is already exact
+	}
+	mark := len(t.steps)
+	ending := s.takeOutStopping(asks)
+	var plans []*gangPlan
+	for _, confined := range t.f.confinements(asks) {
+		plan := s.greedy(confined, nodeSearch{rights: r})
+		plans = append(plans, plan)
+		if s.consider(plan); plan.found && len(plan.units) == 0 {
+			break
+		}
+	}
+	slices.SortStableFunc(plans, comparePlans)
+	for _, plan := range plans {
+		if s.tests > 0 && (s.best == nil || len(s.best.units) > 0) {
+			s.improve(plan)
+		}
+	}
+	if s.best != nil {
+		if ways, ok := s.commit(ending); ok {
+			return ways, true
+		}
+	}
+	t.undoTo(mark)
+	return nil, false
+}
+
+// comparePlans orders plans by cost, and failed ones last.
+func comparePlans(a, b *gangPlan) int {
+	return cmp.Or(cmp.Compare(one(b.found), one(a.found)), a.cost.Compare(&b.cost))
+}
+
+func (s *gangSearch) consider(plan *gangPlan) {
+	if plan.found && (s.best == nil || plan.cost.Compare(&s.best.cost) < 0) {
+		s.best = plan
+	}
+}
+
+func newGangPlan(asks []*Ask, units []victimUnit) *gangPlan {
+	return &gangPlan{asks: asks, found: true, units: units, cost: costOfUnits(units)}
+}
+
+// holders returns the allocations whose exit could help the asks: those on their nodes, and
+// those that use their quota if that is short.
+func (s *gangSearch) holders(asks []*Ask, keep func(*Holder) bool) (found []Holder) {
+	t, seen := s.t, map[int32]bool{}
+	add := func(holders []Holder, elsewhere bool) {
+		for i := range holders {
+			h := &holders[i]
+			if keep(h) && !t.unavailable(h) && !(elsewhere && seen[t.f.slots[h.Alloc.GetNodeId()]]) {
+				found = append(found, *h)
+			}
+		}
+	}
+	for _, ask := range asks {
+		for slot := range t.f.slotsFor(ask) {
+			if !seen[slot] {
+				seen[slot] = true
+				add(t.on(t.f.nodes[slot].node.GetId()), false)
+			}
+		}
+	}
+	if s.quotaBound {
+		t.indexHolders()
+		add(t.tenants[s.rights.namespace], true)
+	}
+	return found
+}
+
+// takeOutStopping removes the stopping allocations, which cost nothing, and returns them.
+func (s *gangSearch) takeOutStopping(asks []*Ask) []Holder {
+	ending := s.holders(asks, func(h *Holder) bool { return h.Ending })
+	slices.SortFunc(ending, func(a, b Holder) int { return youngestFirst(&a, &b) })
+	s.t.evict(ending)
+	return ending
+}
+
+// greedy frees quota, and then finds the cheapest victims for one instance after another.
+func (s *gangSearch) greedy(asks []*Ask, node nodeSearch) *gangPlan {
+	t, mark, failed := s.t, len(s.t.steps), &gangPlan{asks: asks}
+	defer t.undoTo(mark)
+	victims := s.freeQuota(asks, &node.rights)
+	for _, ask := range slices.SortedStableFunc(slices.Values(asks), compareAsks) {
+		var ways []Way
+		for _, p := range t.Place(ask) {
+			ways = append(ways, Way{NodeID: p.NodeID})
+		}
+		rest := ask.after(ways)
+		if room, _ := t.f.quotaRoom(rest); room < rest.wanted() {
+			return failed
+		}
+		if rest.wanted() == 0 {
+			continue
+		}
+		search := t.newSearch(rest, node)
+		for range rest.wanted() {
+			way, ok := search.next()
+			if !ok {
+				return failed
+			}
+			victims = append(victims, way.Victims...)
+		}
+	}
+	// PlaceGang does not know the nodes chosen above, so check that it finds a placement.
+	t.undoTo(mark)
+	units := t.unitsOf(victims)
+	if t.evict(victims); !t.f.fitsAll(asks) {
+		return failed
+	}
+	return newGangPlan(asks, units)
+}
+
+// freeQuota evicts the cheapest allocations of the asks' own namespace until its quota covers
+// them, or no useful candidate is left.
+func (s *gangSearch) freeQuota(asks []*Ask, r *rights) (victims []Holder) {
+	if !s.quotaBound {
+		return nil
+	}
+	t, demand := s.t, s.t.f.greatestDemandOf(asks)
+	t.indexHolders()
+	own := slices.DeleteFunc(slices.Clone(t.tenants[r.namespace]), func(h Holder) bool {
+		return t.unavailable(&h) || !r.outranks(&h) || !t.mayPreempt(r, &h)
+	})
+	slices.SortFunc(own, func(a, b Holder) int {
+		return cmp.Or(cmp.Compare(a.Priority, b.Priority), cmp.Compare(a.GangSize, b.GangSize), youngestFirst(&a, &b))
+	})
+	allowance := t.allowance(r)
+	for _, u := range t.unitsOf(own) {
+		lacking, use := t.f.quotas.lacking(r.namespace, &demand), u.use()
+		if lacking.empty() {
+			break
+		}
+		if lacking.overlaps(&use) && allowance.take(u) {
+			t.evict(u)
+			victims = append(victims, u...)
+		}
+	}
+	return victims
+}
+
+// improve looks for cheaper victims in the domain of a greedy plan.
+func (s *gangSearch) improve(plan *gangPlan) {
+	r := s.rights
+	if s.best != nil {
+		r.ceiling = s.best.cost.Highest
+	}
+	if plan.found && plan.cost.Highest <= r.ceiling {
+		s.minimize(plan)
+		// The first pass prefers what is cheap for one instance, and overlooks victims that make
+		// room for several.
+		if other := s.greedy(plan.asks, nodeSearch{rights: r, amortize: true}); other.found {
+			s.minimize(other)
+		}
+	}
+	holders := s.holders(plan.asks, func(h *Holder) bool { return s.t.mayPreempt(&r, h) })
+	slices.SortFunc(holders, func(a, b Holder) int { return youngestFirst(&a, &b) })
+	units := s.t.unitsOf(holders)
+	if len(units) == 0 || len(units) > exactUnits {
+		return
+	}
+	var bound *victim.Cost
+	if s.best != nil {
+		bound = &s.best.cost
+	}
+	if set, found := s.problem(plan.asks, units).Cheapest(bound); found {
+		s.consider(newGangPlan(plan.asks, pick(units, set)))
+	}
+}
+
+func (s *gangSearch) minimize(plan *gangPlan) {
+	s.consider(newGangPlan(plan.asks, pick(plan.units, s.problem(plan.asks, plan.units).Minimize())))
+}
+
+func pick(units []victimUnit, set []int) []victimUnit {
+	picked := make([]victimUnit, len(set))
+	for k, i := range set {
+		picked[k] = units[i]
+	}
+	return picked
+}
+
+// problem describes the choice among units to package victim.
+func (s *gangSearch) problem(asks []*Ask, units []victimUnit) *victim.Gang {
+	f, allowance := s.t.f, s.t.allowance(&s.rights)
+	g := &victim.Gang{
+		Remove: func(i int) {
+			for _, h := range units[i] {
+				f.ChangeAlloc(h.Alloc, nil)
+			}
+		},
+		Restore: func(i int) {
+			for _, h := range units[i] {
+				f.ChangeAlloc(nil, h.Alloc)
+			}
+		},
+		Fits:    func() bool { return f.fitsAll(asks) },
+		Allowed: func(set []int) bool { return allowance.covers(pick(units, set)) },
+		Tests:   &s.tests,
+	}
+	for _, u := range units {
+		allowance.load(u) // before Remove changes the usage of namespaces
+		g.Candidates = append(g.Candidates, u.candidate())
+	}
+	return g
+}
+
+// commit evicts the best plan's victims, places the gang and assigns each victim to a Way.
+func (s *gangSearch) commit(ending []Holder) ([]Way, bool) {
+	t, asks, victims := s.t, s.best.asks, slices.Concat(s.best.units...)
+	t.evict(victims)
+	placed, unplaced := placeAll(t.f, asks)
+	if len(placed) == 0 {
+		return nil, len(unplaced) == 0
+	}
+	ways := make([]Way, len(placed))
+	first := map[string]int{} // the first way on each node
+	for i, p := range slices.Backward(placed) {
+		ways[i], first[p.NodeID] = Way{Ask: p.Ask, NodeID: p.NodeID, NodeName: p.NodeName, placement: p}, i
+		t.steps = append(t.steps, step{group: asks[p.Ask].Group, placement: p})
+	}
+	for _, h := range victims {
+		way := &ways[first[h.Alloc.GetNodeId()]]
+		way.Victims = append(way.Victims, h)
+	}
+	for _, h := range ending {
+		if i, used := first[h.Alloc.GetNodeId()]; used || s.quotaBound && h.Alloc.GetNamespace() == s.rights.namespace {
+			ways[i].Ending = append(ways[i].Ending, h)
+		}
+	}
+	return ways, true
+}

@@ -1,0 +1,214 @@
+package scheduler
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// quotaResource is a resource that a quota can limit.
+type quotaResource struct {
+	name   string // as messages show it; a device's kind
+	device bool
+}
+
+var (
+	quotaCPU    = quotaResource{name: "CPU threads"}
+	quotaMemory = quotaResource{name: "memory"}
+	quotaDisk   = quotaResource{name: "disk"}
+	quotaAllocs = quotaResource{name: "allocations"}
+)
+
+// field returns the field of u for a resource other than a device.
+func (r quotaResource) field(u *Use) *uint64 {
+	switch r {
+	case quotaCPU:
+		return &u.CPUMilli
+	case quotaMemory:
+		return &u.MemoryMiB
+	case quotaDisk:
+		return &u.DiskMiB
+	}
+	return &u.Allocs
+}
+
+func (r quotaResource) of(u *Use) uint64 {
+	if r.device {
+		return u.DevicesMilli[r.name]
+	}
+	return *r.field(u)
+}
+
+func (r quotaResource) add(u *Use, n uint64) {
+	switch {
+	case !r.device:
+		*r.field(u) += n
+	case n > 0:
+		u.device(r.name, n)
+	}
+}
+
+func (r quotaResource) format(n uint64) string {
+	switch r {
+	case quotaMemory, quotaDisk:
+		return memoryWords(n)
+	case quotaAllocs:
+		return strconv.FormatUint(n, 10)
+	}
+	return strconv.FormatFloat(float64(n)/1000, 'f', -1, 64)
+}
+
+// account is the quota and usage of one namespace.
+type account struct {
+	quota Use // 0 means no limit
+	// resources lists what the quota limits, in the order in which violations are reported.
+	resources []quotaResource
+	limited   bool
+	borrows   bool
+	used      Use
+	nodes     map[string]*Use // the parts of used by node, so that DropNode can subtract them
+}
+
+func (a *account) setQuota(q *berthv1.Quota) {
+	a.quota = Use{CPUMilli: q.GetCpuMilli(), MemoryMiB: q.GetMemoryMib(), DiskMiB: q.GetDiskMib(), Allocs: q.GetAllocs(), DevicesMilli: q.GetDevicesMilli()}
+	all := []quotaResource{quotaCPU, quotaMemory, quotaDisk, quotaAllocs}
+	for _, kind := range slices.Sorted(maps.Keys(q.GetDevicesMilli())) {
+		all = append(all, quotaResource{name: kind, device: true})
+	}
+	a.resources = slices.DeleteFunc(all, func(r quotaResource) bool { return r.of(&a.quota) == 0 })
+	a.limited = len(a.resources) > 0
+}
+
+// within reports whether more fits in the account's own quota, without borrowing.
+func (a *account) within(more *Use) bool {
+	return !slices.ContainsFunc(a.resources, func(r quotaResource) bool {
+		return r.of(more) > saturatingSub(r.of(&a.quota), r.of(&a.used))
+	})
+}
+
+// limit returns how much of a resource the account may use now. A borrower gets its own quota
+// plus whatever is idle of all other quotas for that resource together.
+func (l *Ledger) limit(a *account, r quotaResource) uint64 {
+	if !a.borrows {
+		return r.of(&a.quota)
+	}
+	var quota, used uint64
+	for _, other := range l.accounts {
+		if other != a && r.of(&other.quota) > 0 {
+			quota, used = saturatingAdd(quota, r.of(&other.quota)), used+r.of(&other.used)
+		}
+	}
+	return saturatingAdd(r.of(&a.quota), saturatingSub(quota, used))
+}
+
+// available returns how much more of a resource the account may use.
+func (l *Ledger) available(a *account, r quotaResource) uint64 {
+	return saturatingSub(l.limit(a, r), r.of(&a.used))
+}
+
+// limits returns a namespace's account and the resources that its quota limits, if any.
+func (l *Ledger) limits(namespace string) (*account, []quotaResource) {
+	if a := l.accounts[namespace]; a != nil {
+		return a, a.resources
+	}
+	return nil, nil
+}
+
+// OverUse returns why more would exceed the namespace's quota, or "" if it would not.
+func (l *Ledger) OverUse(namespace string, more *Use) string {
+	a, resources := l.limits(namespace)
+	for _, r := range resources {
+		if r.of(more) <= l.available(a, r) {
+			continue
+		}
+		why := fmt.Sprintf("namespace %s: %s of %s %s are used, %s more are asked for",
+			namespace, r.format(r.of(&a.used)), r.format(r.of(&a.quota)), r.name, r.format(r.of(more)))
+		if a.borrows {
+			why += fmt.Sprintf(" (limit with borrowing: %s)", r.format(l.limit(a, r)))
+		}
+		return why
+	}
+	return ""
+}
+
+// room returns how many of wanted instances, each using at least each, the quota covers. If
+// that is not all, it also returns why.
+func (l *Ledger) room(namespace string, each *Use, wanted int) (int, string) {
+	a, resources := l.limits(namespace)
+	n := uint64(wanted)
+	for _, r := range resources {
+		if r.of(each) > 0 {
+			n = min(n, l.available(a, r)/r.of(each))
+		}
+	}
+	if n == uint64(wanted) {
+		return wanted, ""
+	}
+	all := each.times(uint64(wanted))
+	return int(n), l.OverUse(namespace, &all)
+}
+
+// lacking returns how much the namespace must release before more fits in its quota.
+func (l *Ledger) lacking(namespace string, more *Use) (short Use) {
+	a, resources := l.limits(namespace)
+	for _, r := range resources {
+		if r.of(more) > 0 {
+			r.add(&short, saturatingSub(r.of(&a.used)+r.of(more), l.limit(a, r)))
+		}
+	}
+	return short
+}
+
+// couldCover reports whether demand would fit in the namespace's quota if no quota were in use.
+func (l *Ledger) couldCover(namespace string, demand *Use) bool {
+	a, resources := l.limits(namespace)
+	for _, r := range resources {
+		var limit uint64
+		for _, other := range l.accounts {
+			if other == a || a.borrows {
+				limit = saturatingAdd(limit, r.of(&other.quota))
+			}
+		}
+		if r.of(demand) > limit {
+			return false
+		}
+	}
+	return true
+}
+
+// SetBorrowing sets whether a counted namespace may exceed its quota by using the idle quota of
+// other namespaces.
+func (l *Ledger) SetBorrowing(namespace string, borrows bool) {
+	if a := l.accounts[namespace]; a != nil {
+		a.borrows = borrows
+	}
+}
+
+// Borrowed returns how much a namespace that may borrow uses beyond its own quota.
+func (l *Ledger) Borrowed(namespace string) Use { return l.reclaimable(namespace, namespace) }
+
+// borrowing reports whether a namespace currently uses borrowed quota.
+func (l *Ledger) borrowing(namespace string) bool {
+	a, resources := l.limits(namespace)
+	return slices.ContainsFunc(resources, func(r quotaResource) bool { return a.borrows && r.of(&a.used) > r.of(&a.quota) })
+}
+
+// reclaimable returns what borrower uses beyond its quota, of the resources that owner has a
+// quota for.
+func (l *Ledger) reclaimable(owner, borrower string) (borrowed Use) {
+	a, resources := l.limits(borrower)
+	_, owned := l.limits(owner)
+	for _, r := range resources {
+		if a.borrows && slices.Contains(owned, r) {
+			r.add(&borrowed, saturatingSub(r.of(&a.used), r.of(&a.quota)))
+		}
+	}
+	return borrowed
+}
+
+func saturatingSub(a, b uint64) uint64 { return a - min(a, b) }
+
+func saturatingAdd(a, b uint64) uint64 { return a + min(b, ^a) }
