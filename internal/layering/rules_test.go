@@ -40,7 +40,7 @@ var rules = []rule{
 		except: []string{"scheduler", "internal/queuepolicy", "jobspec", "internal/identity", "internal/pki", "topology", "diskimage", "proto", "problem"},
 		why:    "servers decide and run nothing; they meet agents and clients in the proto only"},
 	{from: []string{"agent"}, forbid: []string{"module"},
-		except: []string{"drivers", "plugins", "internal/gpuwire", "internal/identity", "topology", "diskimage", "proto", "problem", "internal/persist", "internal/debs"},
+		except: []string{"drivers", "plugins", "internal/gpuwire", "internal/identity", "topology", "diskimage", "proto", "problem", "internal/persist", "internal/debs", "packaging/systemd"},
 		why:    "an agent runs what was decided; it meets servers in the proto only"},
 	{from: []string{"drivers"}, forbid: []string{"module"}, except: []string{"topology", "diskimage", "proto", "problem", "internal/persist", "internal/debs"},
 		why: "a driver knows the contract and its host, so that it can live out of process"},

@@ -1,0 +1,69 @@
+package ramdisk
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+
+	"github.com/berthd/berth/agent/internal/device/pci"
+	"github.com/berthd/berth/agent/internal/device/pcibus"
+	"github.com/berthd/berth/agent/internal/metal/disk"
+	"github.com/berthd/berth/agent/internal/metal/order"
+	"github.com/berthd/berth/agent/inventory"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// ramdiskAttributes describe the running system rather than the machine.
+var ramdiskAttributes = []string{
+	inventory.AttrCgroup, inventory.AttrCgroupUsable, inventory.AttrDiskTotal, inventory.AttrKernelName, inventory.AttrKernelVersion,
+	inventory.AttrOSID, inventory.AttrOSName, inventory.AttrOSVersion,
+}
+
+// displayVendors make the display adapters of BMCs and hypervisors, which are not usable GPUs:
+// ASPEED, Matrox, Huawei iBMC, QEMU, Cirrus Logic and VMware.
+var displayVendors = []string{"1a03", "102b", "19e5", "1234", "1013", "15ad"}
+
+// inspect describes the machine whose sysfs, procfs and devices are below root.
+func inspect(ctx context.Context, root string, params order.Boot, neighbors []order.Neighbor) *order.Hello {
+	reading := inventory.New(root, root).Read(ctx)
+	for _, name := range ramdiskAttributes {
+		delete(reading.Attributes, name)
+	}
+	reading.Hardware.DiskMib = 0
+	reading.Hardware.Devices = accelerators(root, reading.Hardware)
+	dmi := func(name string) string {
+		data, _ := os.ReadFile(filepath.Join(root, "sys/class/dmi/id", name))
+		return strings.ToValidUTF8(strings.TrimSpace(string(data)), "?")
+	}
+	h := &order.Hello{
+		Version: order.Version, BootID: params.ID, Arch: runtime.GOARCH, Firmware: "bios",
+		System:     order.System{UUID: strings.ToLower(dmi("product_uuid")), Serial: dmi("product_serial"), MAC: params.MAC},
+		Attributes: reading.Attributes, Hardware: reading.Hardware, Neighbors: neighbors,
+	}
+	if _, err := os.Stat(filepath.Join(root, "sys/firmware/efi")); err == nil {
+		h.Firmware = "uefi"
+	}
+	for _, d := range disk.Scan(root) {
+		d.Blank = d.IsBlank()
+		h.Disks = append(h.Disks, d.Disk)
+	}
+	return h
+}
+
+// accelerators lists GPUs and accelerators. They count as healthy although the ramdisk has no
+// drivers for them.
+func accelerators(root string, hardware *berthv1.Hardware) []*berthv1.Device {
+	var list []*berthv1.Device
+	found, _ := pci.Provider{Bus: pcibus.Bus{Root: root}}.Discover(hardware)
+	for _, d := range found {
+		if d.Optional || d.GetKind() == "gpu" && slices.Contains(displayVendors, d.GetAttributes()["pci.vendor"]) {
+			continue
+		}
+		d.Healthy, d.HealthReason = true, ""
+		list = append(list, d.Device)
+	}
+	return list
+}
