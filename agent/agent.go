@@ -23,6 +23,7 @@ import (
 	"github.com/berthd/berth/agent/dns"
 	"github.com/berthd/berth/agent/internal/hook/network"
 	"github.com/berthd/berth/agent/internal/hook/volume"
+	"github.com/berthd/berth/agent/internal/metal/conductor"
 	"github.com/berthd/berth/agent/inventory"
 	"github.com/berthd/berth/agent/runner"
 	"github.com/berthd/berth/agent/session"
@@ -44,6 +45,7 @@ type Agent struct {
 	catalog   *discovery.Catalog
 	volumes   *volume.Manager
 	network   *network.Hook
+	conductor *conductor.Conductor // nil unless Config.Metal is set
 	rebooted  bool
 
 	node  atomic.Pointer[berthv1.Node]
@@ -88,6 +90,10 @@ func New(cfg Config) (*Agent, error) {
 		return nil, err
 	}
 	if a.network, err = a.newNetwork(); err != nil {
+		st.Close()
+		return nil, err
+	}
+	if a.conductor, err = a.newConductor(); err != nil {
 		st.Close()
 		return nil, err
 	}
@@ -166,7 +172,9 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	wg.Go(a.volumes.Resume)
 	wg.Go(func() { a.watch(runCtx, answered) })
 	wg.Go(func() { a.runner.WatchDisk(runCtx, a.setDiskPressure) })
-	err = a.client.Run(sessionCtx)
+	connected, stopConductor := a.runConductor(sessionCtx)
+	err = a.client.Run(connected)
+	stopConductor()
 	close(a.sessionDone)
 	if err == nil {
 		<-ctx.Done()
@@ -204,10 +212,14 @@ func (a *Agent) compose(reports *session.Reports) error {
 	if err != nil {
 		return err
 	}
+	streams := access.New(m, copies, a.log).WithDevices(a.devices).WithVolumes(a.volumes, a.assemble)
+	if a.conductor != nil {
+		streams.WithConductor(a.conductor)
+	}
 	client := session.New(session.Config{
 		Servers: a.cfg.Servers, TLS: a.cfg.TLS, Certificate: a.cfg.Certificate, Dialer: a.cfg.Dialer, Log: a.log,
 		Node: a.node.Load, Assignments: m, Memory: a.store, Reports: reports, Revision: revision,
-		Discovery: a.catalog, Streams: access.New(m, copies, a.log).WithDevices(a.devices).WithVolumes(a.volumes, a.assemble),
+		Discovery: a.catalog, Streams: streams,
 		Contact: m.Disconnected, Clock: a.heardClock,
 	})
 	a.mu.Lock()

@@ -83,6 +83,8 @@ type Config struct {
 	DNS DNS
 	// Network configures the bridge and CNI.
 	Network Network
+	// Metal, if set, makes the agent a conductor of bare-metal machines.
+	Metal *Metal
 	// Dialer replaces the network in tests.
 	Dialer func(ctx context.Context, addr string) (net.Conn, error)
 }

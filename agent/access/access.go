@@ -37,6 +37,8 @@ type Server struct {
 	devices Devices
 	volumes *volumeOrders
 	log     *slog.Logger
+
+	conductor Conductor
 }
 
 // New makes a Server.
@@ -120,6 +122,8 @@ func (s *Server) serve(ctx context.Context, order *berthv1.StreamOrder, out *sen
 		return s.allocs.HandOver(ctx, o.HandOver.GetAllocId(), o.HandOver.GetSuccessorId(), &talk{ctx, out, in})
 	case *berthv1.StreamOrder_DeviceStats, *berthv1.StreamOrder_PartitionDevice:
 		return s.serveDevices(ctx, order, out)
+	case *berthv1.StreamOrder_Machine:
+		return s.serveMetal(ctx, o.Machine, out, in)
 	case *berthv1.StreamOrder_Attach:
 		return s.attach(ctx, order, out, in)
 	}

@@ -119,6 +119,7 @@ type Client struct {
 	servers    []string  // as the servers told; nil: not yet
 	lastHeard  time.Time
 	connected  string                     // address of the server of the session; "": none
+	conn       grpc.ClientConnInterface   // valid while connected
 	rpc        berthv1.AgentServiceClient // of that server; nil: none
 	said       map[string]time.Time       // when a failure was last logged, by its words
 }

@@ -201,7 +201,7 @@ func (l *live) assigned(as *berthv1.Assignments) error {
 	c.mu.Lock()
 	c.revision = as.GetResultsIn()
 	if first {
-		c.connected, c.rpc = l.addr, l.rpc
+		c.connected, c.conn, c.rpc = l.addr, l.conn, l.rpc
 	}
 	c.mu.Unlock()
 	if first {

@@ -71,6 +71,7 @@ type Agent struct {
 	Devices   Devices           `cfg:"devices" doc:"GPUs, SR-IOV and device plugins; see [devices.md](devices.md)."`
 	Fetch     Fetch             `cfg:"fetch" doc:"What artifact, image and backup URLs may reach; see [url-policy.md](url-policy.md)."`
 	Qemu      Qemu              `cfg:"qemu" doc:"The driver of virtual machines."`
+	Metal     Metal             `cfg:"metal" doc:"The conductor of bare-metal machines, enabled by the driver metal; see [bare-metal-conductor.md](bare-metal-conductor.md)."`
 	Container Container         `cfg:"container" doc:"The container driver."`
 
 	HostVolumes map[string]string `cfg:"host_volumes" doc:"Directories that jobs may mount, by name: { media = \"/srv/media\", certs = \"/etc/ssl/certs:ro\" }. The suffix :ro allows only read-only claims."`

@@ -66,7 +66,7 @@ func (d *daemon) newAgent() error {
 		Reserved: d.reserved(),
 		Address:  cfg.Agent.Address, MinPort: uint32(cfg.Agent.MinPort), MaxPort: uint32(cfg.Agent.MaxPort),
 		Disk:    agent.DiskPolicy{Enforce: cfg.Agent.Disk.Enforce, MinFreeMiB: uint64(cfg.Agent.Disk.MinFree)},
-		Network: agent.Network(cfg.Agent.Network),
+		Network: agent.Network(cfg.Agent.Network), Metal: metal(cfg.Agent),
 		Version: d.opts.Version.GetVersion(), MaxDeadAllocs: cfg.Agent.MaxDead, DNS: names, Backups: backups, Storage: cfg.Agent.Storage,
 		HostVolumes: cfg.Agent.HostVolumes, Egress: egressPolicy(cfg),
 	})
@@ -128,9 +128,14 @@ func (d *daemon) drivers() ([]drivers.Driver, error) {
 	}
 	var all []drivers.Driver
 	for _, name := range names {
+		if name == metalDriver {
+			continue
+		}
 		newDriver := builtin[name]
 		if newDriver == nil {
-			return nil, problem.New(problem.Invalid, "agent.drivers", "unknown driver %q; the built-in drivers are %q", name, slices.Sorted(maps.Keys(builtin)))
+			known := slices.AppendSeq([]string{metalDriver}, maps.Keys(builtin))
+			slices.Sort(known)
+			return nil, problem.New(problem.Invalid, "agent.drivers", "unknown driver %q; the built-in drivers are %q", name, known)
 		}
 		driver, err := newDriver(d)
 		if err != nil {

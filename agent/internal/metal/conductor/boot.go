@@ -1,0 +1,73 @@
+package conductor
+
+import (
+	"net/http"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/berthd/berth/agent/internal/metal/netboot"
+	"github.com/berthd/berth/agent/internal/metal/order"
+)
+
+// boot is one netboot of a machine. The gate and the endpoint record evidence in it, and the
+// operation reads the evidence and places orders.
+type boot struct {
+	id      string
+	changed chan struct{}
+
+	mu sync.Mutex
+	bootState
+}
+
+type bootState struct {
+	// stage and offer describe the netboot. refused is why it cannot succeed.
+	stage   netboot.Stage
+	offer   string
+	refused error
+
+	// token is the hash of the only token that the ramdisk may use; "" before the first hello.
+	token string
+	hello *order.Hello
+	// address is the machine's, and server is the conductor's on the same network.
+	address, server netip.Addr
+	report          order.Report
+	heard           time.Time
+	// caller is the address from which the installed system phoned home.
+	caller netip.Addr
+
+	order *order.Order
+	image http.Handler
+}
+
+func newBoot(id, token string) *boot {
+	return &boot{id: id, changed: make(chan struct{}, 1), bootState: bootState{token: token}}
+}
+
+func (b *boot) snapshot() bootState {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.bootState
+}
+
+// update changes the state and wakes the operation.
+func (b *boot) update(change func(*bootState)) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	change(&b.bootState)
+	select {
+	case b.changed <- struct{}{}:
+	default:
+	}
+}
+
+func (b *boot) observe(e netboot.Event) {
+	b.update(func(s *bootState) {
+		if s.stage = max(s.stage, e.Stage); e.Stage == netboot.Offered && s.offer == "" {
+			s.offer = e.Detail
+		}
+		if e.Err != nil {
+			s.refused = e.Err
+		}
+	})
+}

@@ -1,0 +1,150 @@
+package conductor
+
+import (
+	"context"
+	"sync"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/berthd/berth/agent/internal/metal/bmc"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Serve executes an operator's command. It sends the replies with send, and reads console input from in.
+func (c *Conductor) Serve(ctx context.Context, command *berthv1.MachineCommand, send func(*berthv1.StreamFrame) error, in <-chan *berthv1.StreamFrame) error {
+	c.mu.Lock()
+	m := c.machines[command.GetMachineId()]
+	c.mu.Unlock()
+	lost := problem.New(problem.Unavailable, "", "the machine is changing conductors").WithRemedy("try again in a few seconds")
+	term := c.lease.current()
+	if m == nil || term == nil {
+		return lost
+	}
+	order, conn := m.current()
+	if order.GetMachine().GetEpoch() != command.GetEpoch() {
+		return lost
+	}
+	if conn.err != nil {
+		return conn.err
+	}
+	held, cancel := m.within(term)
+	defer cancel()
+	defer context.AfterFunc(ctx, cancel)()
+
+	var err error
+	switch q := command.GetCommand().(type) {
+	case *berthv1.MachineCommand_Power:
+		var power berthv1.Machine_Power
+		if power, err = c.power(held, conn.bmc, q.Power.GetAction()); err == nil {
+			_ = m.reportPower(held, order.GetMachine(), power) // the next poll repeats it
+			err = send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_MachinePower{MachinePower: &berthv1.PowerMachineResponse{Power: power}}})
+		}
+	case *berthv1.MachineCommand_Sensors:
+		var response *berthv1.GetMachineSensorsResponse
+		if response, err = health(held, conn.bmc, q.Sensors.GetEvents()); err == nil {
+			err = send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_MachineSensors{MachineSensors: response}})
+		}
+	case *berthv1.MachineCommand_Console:
+		err = attach(held, conn.console, q.Console.GetRecorded(), send, in)
+	default:
+		err = problem.New(problem.Unsupported, "", "the conductor does not know this command").WithRemedy("upgrade the conductor")
+	}
+	if err != nil && held.Err() != nil {
+		return lost
+	}
+	return err
+}
+
+func (c *Conductor) power(ctx context.Context, b BMC, action string) (berthv1.Machine_Power, error) {
+	ctx, cancel := context.WithTimeout(ctx, bmcTimeout)
+	defer cancel()
+	// Reading first reports a dead BMC immediately, instead of at the timeout.
+	state, err := b.Power(ctx)
+	if err == nil {
+		err = c.lease.check(ctx)
+	}
+	if err != nil {
+		return berthv1.Machine_unknown, err
+	}
+	observe := func(latest bmc.Power) { state = latest }
+	switch action {
+	case "", "status":
+	case "soft":
+		err = b.SetPower(ctx, bmc.Shutdown)
+	case "reset":
+		err = b.SetPower(ctx, bmc.Reset)
+	case "on":
+		err = c.switchPower(ctx, b, bmc.PowerOn, bmc.On, observe)
+	case "off", "cycle":
+		if err = c.switchPower(ctx, b, bmc.PowerOff, bmc.Off, observe); err == nil && action == "cycle" {
+			err = c.switchPower(ctx, b, bmc.PowerOn, bmc.On, observe)
+		}
+	default:
+		err = problem.New(problem.Invalid, "action", "unknown power action %q", action).WithRemedy("use status, on, off, soft, cycle or reset")
+	}
+	return powerStates[state], err
+}
+
+// health reads the sensors and the event log. It fails only if every query does.
+func health(ctx context.Context, b BMC, withEvents bool) (*berthv1.GetMachineSensorsResponse, error) {
+	response := &berthv1.GetMachineSensorsResponse{}
+	sensors, err := b.Sensors(ctx)
+	for _, s := range sensors {
+		sensor := &berthv1.MachineSensor{Name: printable(s.Name), Unit: printable(s.Unit), Status: printable(s.Status)}
+		if s.Status != "unknown" {
+			sensor.Value = &s.Value
+		}
+		response.Sensors = append(response.Sensors, sensor)
+	}
+	if !withEvents {
+		return response, err
+	}
+	events, eventsErr := b.Events(ctx)
+	if err != nil && eventsErr != nil {
+		return nil, err
+	}
+	for _, e := range events {
+		event := &berthv1.MachineEvent{Id: printable(e.ID), Severity: printable(e.Severity), Message: printable(e.Message)}
+		if !e.Time.IsZero() {
+			event.Time = timestamppb.New(e.Time)
+		}
+		response.Events = append(response.Events, event)
+	}
+	for _, err := range []error{err, eventsErr} {
+		if err != nil {
+			response.Warnings = append(response.Warnings, describe(err).GetReason())
+		}
+	}
+	return response, nil
+}
+
+// attach sends the recorded output, or connects an operator to the console until ctx is cancelled.
+func attach(ctx context.Context, c *console, recorded bool, send func(*berthv1.StreamFrame) error, in <-chan *berthv1.StreamFrame) error {
+	sendData := func(data []byte) error {
+		return send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Attach{Attach: &berthv1.AttachFrame{Body: &berthv1.AttachFrame_Data{Data: data}}}})
+	}
+	if recorded {
+		return sendData(c.since(0))
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	offset := c.offset()
+	c.hold(ctx)
+	wg.Go(func() {
+		for {
+			select {
+			case frame := <-in:
+				select {
+				case c.input <- frame.GetAttach().GetData():
+				case <-ctx.Done():
+				}
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+	return c.follow(ctx, offset, sendData)
+}

@@ -1,0 +1,188 @@
+package conductor
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/berthd/berth/agent/internal/metal/bmc"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const (
+	// powerPollInterval is the mean time between power readings of an idle machine.
+	powerPollInterval = 5 * time.Minute
+	// consoleLinger is how long the console is recorded after an operation has started a system.
+	consoleLinger = 2 * time.Minute
+	// refetchDelay is the wait before fetching an order again after the servers refused a report.
+	refetchDelay = 5 * time.Second
+)
+
+// machine is a machine that the conductor holds. One goroutine executes its operations.
+type machine struct {
+	c      *Conductor
+	held   context.Context // cancelled by remove
+	remove context.CancelFunc
+	// revision is the order's revision, or 0 to have the order sent again.
+	revision atomic.Uint64
+
+	mu        sync.Mutex
+	order     *berthv1.MachineOrder
+	conn      *connection
+	interrupt context.CancelFunc // makes the goroutine read the order again
+}
+
+// connection is a machine's BMC and serial console. Both are nil if the address is invalid.
+type connection struct {
+	endpoint bmc.Endpoint
+	bmc      BMC
+	console  *console
+	err      error
+}
+
+func (c *connection) close() {
+	if c != nil && c.err == nil {
+		c.console.close()
+		c.bmc.Close()
+	}
+}
+
+// update takes a new order, and interrupts the work in progress if the order changes it.
+func (m *machine) update(o *berthv1.MachineOrder) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	before, after, spec := m.order.GetMachine(), o.GetMachine(), o.GetMachine().GetSpec()
+	endpoint := bmc.Endpoint{
+		Address: spec.GetBmc(), Username: spec.GetUsername(), Password: o.GetPassword(),
+		CA: m.c.cfg.BMCCA, Insecure: spec.GetInsecureTls(), CipherSuite: uint8(spec.GetCipherSuite()),
+	}
+	reconnect := m.conn == nil || m.conn.endpoint != endpoint
+	if reconnect {
+		m.conn = &connection{endpoint: endpoint}
+		if m.conn.bmc, m.conn.err = m.c.newBMC(endpoint); m.conn.err == nil {
+			m.conn.console = newConsole(m.conn.bmc)
+		}
+	}
+	refetched := m.revision.Swap(after.GetOrderRevision()) == 0
+	m.order = o
+	if reconnect || refetched || after.GetOperation() == nil || !sameOperation(before, after) {
+		m.interrupt()
+	}
+}
+
+func sameOperation(a, b *berthv1.Machine) bool {
+	return a.GetEpoch() == b.GetEpoch() && a.GetOperation().GetId() == b.GetOperation().GetId()
+}
+
+func (m *machine) current() (*berthv1.MachineOrder, *connection) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.order, m.conn
+}
+
+// within returns a context that is cancelled when the term ends or the machine is removed.
+func (m *machine) within(term context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(term)
+	stop := context.AfterFunc(m.held, cancel)
+	if m.held.Err() != nil {
+		cancel()
+	}
+	return ctx, func() { stop(); cancel() }
+}
+
+// run executes the machine's operations until the machine is removed. An operation survives an
+// expired lease in memory, and continues if the next term finds it still assigned.
+func (m *machine) run() {
+	var op *operation
+	var conn *connection
+	defer func() {
+		op.close()
+		m.c.endpoint.forget(m)
+		conn.close()
+	}()
+	for term := m.c.lease.wait(m.held); term != nil; term = m.c.lease.wait(m.held) {
+		ctx, cancel := m.within(term)
+		m.mu.Lock()
+		order, latest := m.order, m.conn
+		m.interrupt = cancel
+		m.mu.Unlock()
+		if conn != latest {
+			conn.close()
+			conn = latest
+		}
+		if op != nil && !sameOperation(op.machine, order.GetMachine()) {
+			op.close()
+			op = nil
+		}
+		if order.GetMachine().GetOperation().GetId() == "" {
+			m.c.endpoint.expect(m, order.GetMachine().GetSpec().GetBootMac(), nil)
+			m.watchPower(ctx, order.GetMachine(), conn)
+		} else {
+			if op == nil {
+				op = newOperation(m, order)
+			}
+			op = m.execute(ctx, term, op, conn)
+		}
+		<-ctx.Done()
+		cancel()
+	}
+}
+
+// execute runs op until it ends or is interrupted, and returns it unless it must be fetched again.
+func (m *machine) execute(ctx, term context.Context, op *operation, conn *connection) *operation {
+	if op.reported {
+		return op
+	}
+	if conn.err == nil && op.kind() != berthv1.MachineOperation_verify {
+		recording, stop := context.WithCancel(term)
+		conn.console.hold(recording)
+		defer func() {
+			if op.power == berthv1.Machine_on && op.failure == nil {
+				conn.console.linger(term, consoleLinger)
+			}
+			stop()
+		}()
+	}
+	err := op.run(ctx, conn)
+	if err == nil || errors.Is(err, errOutdated) {
+		op.close()
+	}
+	if !errors.Is(err, errOutdated) {
+		return op
+	}
+	// Usually a new order is on its way. If none arrives, ask for the current one.
+	if sleep(ctx, refetchDelay) == nil {
+		m.revision.Store(0)
+	}
+	return nil
+}
+
+// watchPower reports changes to the power state of an idle machine until ctx is cancelled.
+func (m *machine) watchPower(ctx context.Context, machine *berthv1.Machine, conn *connection) {
+	if conn.err != nil || machine.GetQuarantine() != nil || machine.GetMaintenance() != "" {
+		return
+	}
+	last := machine.GetPower()
+	for sleep(ctx, powerPollInterval/2+rand.N(powerPollInterval)) == nil {
+		state, err := conn.bmc.Power(ctx)
+		if problem.Is(err, problem.Denied) {
+			return // more logins could lock the account
+		}
+		if power := powerStates[state]; power != berthv1.Machine_unknown && power != last && m.reportPower(ctx, machine, power) == nil {
+			last = power
+		}
+	}
+}
+
+var powerStates = map[bmc.Power]berthv1.Machine_Power{bmc.On: berthv1.Machine_on, bmc.Off: berthv1.Machine_off}
+
+func (m *machine) reportPower(ctx context.Context, machine *berthv1.Machine, power berthv1.Machine_Power) error {
+	_, err := call(ctx, m.c, rpcTimeout, berthv1.ConductorServiceClient.ReportMachine, &berthv1.ReportMachineRequest{
+		NodeId: m.c.cfg.NodeID, MachineId: machine.GetId(), Epoch: machine.GetEpoch(), Power: power,
+	})
+	return err
+}

@@ -1,0 +1,212 @@
+package conductor
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/berthd/berth/agent/internal/metal/netboot"
+	"github.com/berthd/berth/agent/internal/metal/order"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+var defaultConsoles = map[string]string{"amd64": "ttyS0,115200", "arm64": "ttyAMA0,115200"}
+
+// openGate arms the machine's MAC address for the current boot.
+func (o *operation) openGate(ctx context.Context) error {
+	if o.disarm != nil {
+		return nil
+	}
+	target := netboot.Target{Arch: o.arch(), Observe: o.boot.observe, Payload: o.c.ramdiskPayload(o.boot.id, o.mac())}
+	if o.installer() != nil {
+		if _, err := o.fetch(ctx); err != nil {
+			return err
+		}
+		kernel, initrd, id := o.content.kernel, o.content.initrd, o.boot.id
+		target.Payload = func(_ string, server netip.Addr) netboot.Payload {
+			return netboot.Payload{Kernel: kernel, Initrd: initrd, Cmdline: o.installerCmdline(id, server)}
+		}
+	}
+	if err := o.c.lease.check(ctx); err != nil {
+		return err
+	}
+	o.disarm = o.c.gate.Arm(o.mac(), target)
+	return nil
+}
+
+// arch returns the architecture that the machine must netboot with, or "" for any.
+func (o *operation) arch() string {
+	return cmp.Or(o.order.GetImage().GetArch(), o.order.GetKernel().GetArch(), o.machine.GetSpec().GetArch())
+}
+
+func (c *Conductor) ramdiskPayload(id, mac string) func(string, netip.Addr) netboot.Payload {
+	return func(arch string, server netip.Addr) netboot.Payload {
+		parameters := order.Boot{URL: "https://" + netip.AddrPortFrom(server, c.cfg.HTTPSPort).String(), Pin: c.pin, ID: id, MAC: mac}
+		return netboot.Payload{
+			Kernel: filepath.Join(c.cfg.BootDir, arch, order.KernelFile), Initrd: filepath.Join(c.cfg.BootDir, arch, order.InitrdFile),
+			Cmdline: fmt.Sprintf("console=%s %s", cmp.Or(c.cfg.Console, defaultConsoles[arch]), parameters.Cmdline()),
+		}
+	}
+}
+
+// installerCmdline puts the conductor's parameter first, because arguments after "--" are not the kernel's.
+func (o *operation) installerCmdline(id string, server netip.Addr) string {
+	if !o.phonesHome() {
+		return o.installer().GetCmdline()
+	}
+	return "berth.phone_home=" + o.c.phoneHomeURL(id, server) + " " + o.installer().GetCmdline()
+}
+
+func (c *Conductor) phoneHomeURL(id string, server netip.Addr) string {
+	return "http://" + netip.AddrPortFrom(server, c.cfg.HTTPPort).String() + phoneHomePath + id
+}
+
+// await calls check after every change to the boot, and every second, until it is done or fails.
+// It also fails on a kernel panic. It returns expired() when ctx ends.
+func (o *operation) await(ctx context.Context, check func(bootState) (done bool, err error), expired func() error) error {
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for scanned := int64(-1); ; {
+		if done, err := check(o.boot.snapshot()); done || err != nil {
+			return err
+		}
+		select {
+		case <-o.boot.changed:
+		case <-tick.C:
+			if offset := o.conn.console.offset(); offset != scanned {
+				scanned = offset
+				if line := kernelPanic.Find(o.conn.console.since(o.poweredOn)); line != nil {
+					return o.errPanic(strings.TrimSpace(string(line)))
+				}
+			}
+		case <-ctx.Done():
+			return expired()
+		}
+	}
+}
+
+var kernelPanic = regexp.MustCompile(`Kernel panic - [^\r\n]*[\r\n]`)
+
+func (o *operation) errPanic(line string) error {
+	remedy := "read the recorded console, and rebuild the ramdisk with a kernel that supports the machine"
+	if o.installer() != nil || o.steps[o.at].final {
+		remedy = "read the recorded console, and check that the job's image supports the machine"
+	}
+	return problem.New(problem.Internal, "", "the console shows: %s", line).WithRemedy("%s", remedy)
+}
+
+// waited is how long the current step has run.
+func (o *operation) waited() time.Duration {
+	stages := o.progress.GetStages()
+	if len(stages) == 0 {
+		return 0
+	}
+	return time.Since(stages[len(stages)-1].GetStartTime().AsTime()).Round(time.Second)
+}
+
+// awaitNetboot waits until the netboot has reached a stage. A hello also proves that, in case the
+// stage passed while the conductor was restarting.
+func (o *operation) awaitNetboot(stage netboot.Stage) func(context.Context) (string, error) {
+	return func(ctx context.Context) (evidence string, err error) {
+		began := time.Now()
+		err = o.await(ctx, func(s bootState) (bool, error) {
+			if stage == netboot.Offered {
+				evidence = s.offer
+			}
+			if s.stage >= stage || s.hello != nil {
+				return true, nil
+			}
+			return false, s.refused
+		}, func() error { return o.errNetboot(began) })
+		return evidence, err
+	}
+}
+
+func (o *operation) errNetboot(since time.Time) error {
+	switch o.boot.snapshot().stage {
+	case netboot.Scripted:
+		return problem.New(problem.Timeout, "", "the boot loader fetched its script, but not the kernel and initrd within %s", o.waited()).
+			WithRemedy("read the recorded console; check the network's MTU and that the machine has enough memory")
+	case netboot.Offered:
+		return problem.New(problem.Timeout, "", "the firmware was offered a boot file, but fetched no boot script within %s", o.waited()).
+			WithRemedy("allow UDP ports 69 and 4011 and TCP port %d to the conductor, and disable Secure Boot; "+
+				"check that exactly one DHCP server gives the machine an address, and no other a boot file", o.c.cfg.HTTPPort)
+	}
+	var interfaces []string
+	for _, n := range o.c.cfg.Networks {
+		interfaces = append(interfaces, n.Interface)
+	}
+	reason := fmt.Sprintf("no DHCP request from the firmware of %s on %s within %s", o.mac(), strings.Join(interfaces, " or "), o.waited())
+	if others := o.c.gate.Strangers(since); len(others) > 0 {
+		reason += "; requests came from addresses that are not enrolled: " + strings.Join(others[:min(len(others), 5)], ", ")
+	}
+	return problem.New(problem.Timeout, "", "%s", reason).
+		WithRemedy("check the boot MAC address, the cable and VLAN, that the firmware netboots on that interface, and that the BMC really powers the machine on")
+}
+
+// awaitRamdisk waits for the ramdisk's hello and checks that the right machine has booted.
+func (o *operation) awaitRamdisk(ctx context.Context) (string, error) {
+	s, err := o.awaitHello(ctx, o.c.cfg.BootTimeout)
+	if err != nil {
+		return "", err
+	}
+	o.state.Token = s.token
+	if o.order.GetConfig().GetNetwork() == nil { // the installed system will get the same address
+		o.state.Address = s.address.String()
+	}
+	return fmt.Sprintf("hello from %s, %s %s", s.address, s.hello.Arch, s.hello.Firmware), nil
+}
+
+func (o *operation) awaitHello(ctx context.Context, timeout time.Duration) (s bootState, err error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	err = o.await(ctx, func(latest bootState) (bool, error) { s = latest; return s.hello != nil, nil }, func() error {
+		return problem.New(problem.Timeout, "", "the ramdisk did not contact the conductor within %s", o.waited()).
+			WithRemedy("read the recorded console; check that the ramdisk has a driver for the boot interface and can reach TCP port %d", o.c.cfg.HTTPSPort)
+	})
+	if err != nil {
+		return s, err
+	}
+	return s, o.checkHello(s.hello)
+}
+
+func (o *operation) checkHello(hello *order.Hello) error {
+	if hello.Version != order.Version {
+		return problem.New(problem.Unsupported, "", "the ramdisk speaks protocol %d, and the conductor %d", hello.Version, order.Version).
+			WithRemedy("on the conductor, run: berth machine ramdisk build -o %s", o.c.cfg.BootDir)
+	}
+	if arch := o.arch(); arch != "" && arch != hello.Arch {
+		return problem.New(problem.Invalid, "", "wrong architecture: the machine is %s, but %s is required", hello.Arch, arch).
+			WithRemedy("use an image for %s, or enroll the machine with the right architecture", hello.Arch)
+	}
+	if firmware := o.order.GetImage().GetFirmware(); firmware != "" && firmware != hello.Firmware {
+		return problem.New(problem.Invalid, "", "the image boots only with %s, but the machine booted with %s", firmware, hello.Firmware).
+			WithRemedy("change the machine's firmware mode, or use another image")
+	}
+	known, system := o.machine.GetInventory(), hello.System
+	differs := func(inspected, booted string) bool { return inspected != "" && inspected != printable(booted) }
+	if o.kind() != berthv1.MachineOperation_inspect && (differs(known.GetSystemUuid(), system.UUID) || differs(known.GetSerial(), system.Serial)) {
+		return problem.New(problem.Invalid, "", "another machine booted with MAC %s: it has UUID %q and serial %q, but inspection found %q and %q",
+			o.mac(), system.UUID, system.Serial, known.GetSystemUuid(), known.GetSerial()).
+			WithRemedy("if hardware was replaced, run: berth machine inspect %s", o.machine.GetName())
+	}
+	return nil
+}
+
+func (o *operation) awaitPhoneHome(ctx context.Context) (string, error) {
+	err := o.await(ctx, func(s bootState) (bool, error) { return s.caller.IsValid(), nil }, func() error {
+		return problem.New(problem.Timeout, "", "the installed system did not phone home within %s", o.waited()).
+			WithRemedy("read the recorded console; check that the system runs cloud-init and can reach the conductor's TCP port %d, or raise ready_timeout", o.c.cfg.HTTPPort)
+	})
+	if err != nil {
+		return "", err
+	}
+	o.state.Address = o.boot.snapshot().caller.String()
+	return "call from " + o.state.Address, nil
+}

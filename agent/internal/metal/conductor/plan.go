@@ -1,0 +1,123 @@
+package conductor
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/berthd/berth/agent/internal/metal/bmc"
+	"github.com/berthd/berth/agent/internal/metal/netboot"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+const (
+	// bmcTimeout bounds a step that only talks to the BMC. It is long enough for a BMC to restart.
+	bmcTimeout   = 2 * time.Minute
+	fetchTimeout = 2 * time.Hour
+	// diskTimeout bounds writing and erasing while they make progress. Erasing a large disk takes days.
+	diskTimeout         = 7 * 24 * time.Hour
+	defaultReadyTimeout = 20 * time.Minute
+)
+
+// plan returns the steps of the operation.
+func (o *operation) plan() []step {
+	powerOff := step{name: "power off", timeout: bmcTimeout, run: o.powerOff}
+	stopRamdisk := step{name: "stop ramdisk", timeout: bmcTimeout, run: o.stopRamdisk, checkpoint: true}
+	switch o.kind() {
+	case berthv1.MachineOperation_verify:
+		return []step{{name: "log in to BMC", timeout: bmcTimeout, run: o.verify}}
+	case berthv1.MachineOperation_power_off:
+		grace := o.machine.GetOperation().GetGrace().AsDuration()
+		if powerOff.checkpoint = true; grace <= 0 {
+			return []step{powerOff}
+		}
+		return []step{{name: "shut down", timeout: grace, run: o.shutDown}, powerOff}
+	case berthv1.MachineOperation_fence:
+		return []step{{name: "power off", timeout: bmcTimeout, run: o.fence}}
+	case berthv1.MachineOperation_boot:
+		if o.machine.GetOperation().GetRestart() {
+			return append([]step{powerOff}, o.diskBootSteps()...)
+		}
+		return o.diskBootSteps()
+	case berthv1.MachineOperation_inspect:
+		return append(o.ramdiskSteps(), o.orderStep("inspect", o.inspect, false), stopRamdisk)
+	case berthv1.MachineOperation_clean:
+		return append(o.ramdiskSteps(), o.orderStep("clean disks", o.clean, true), stopRamdisk)
+	case berthv1.MachineOperation_rescue:
+		return append(o.ramdiskSteps(), o.orderStep("start shell", o.rescue, false))
+	case berthv1.MachineOperation_deploy:
+		return o.deploySteps(stopRamdisk)
+	}
+	return []step{refuse(problem.New(problem.Unsupported, "", "the conductor does not know operation %s", o.kind()).WithRemedy("upgrade the conductor"))}
+}
+
+func refuse(cause error) step {
+	return step{name: "prepare", timeout: bmcTimeout, run: func(context.Context) (string, error) { return "", cause }}
+}
+
+// netbootSteps take a machine from any state, always through off, to a loaded kernel.
+func (o *operation) netbootSteps() []step {
+	if len(o.c.cfg.Networks) == 0 {
+		return []step{refuse(problem.New(problem.Unsupported, "", "the conductor has no provisioning network").
+			WithRemedy(`add a network block to agent.metal in the conductor's configuration`))}
+	}
+	if o.mac() == "" {
+		return []step{refuse(problem.New(problem.Invalid, "", "the machine has no boot MAC address").WithRemedy("enroll it again with -boot-mac"))}
+	}
+	// An installer may write to any disk as soon as it can boot.
+	timeout, installer := o.c.cfg.BootTimeout, o.installer() != nil
+	return []step{
+		{name: "power off", timeout: bmcTimeout, run: o.powerOff},
+		{name: "boot device pxe", timeout: bmcTimeout, run: o.setBoot(bmc.Network)},
+		{name: "power on", timeout: bmcTimeout, run: o.powerOn, armed: true, tethered: true, writes: installer},
+		{name: "DHCP", timeout: timeout, run: o.awaitNetboot(netboot.Offered), armed: true, tethered: true},
+		{name: "load kernel", timeout: timeout, run: o.awaitNetboot(netboot.Loaded), armed: true, tethered: true},
+	}
+}
+
+func (o *operation) ramdiskSteps() []step {
+	return append(o.netbootSteps(), step{name: "ramdisk", timeout: o.c.cfg.BootTimeout, run: o.awaitRamdisk, armed: true, tethered: true})
+}
+
+func (o *operation) orderStep(name string, run func(context.Context) (string, error), writes bool) step {
+	return step{name: name, timeout: diskTimeout, run: run, tethered: true, writes: writes}
+}
+
+func (o *operation) diskBootSteps() []step {
+	return []step{
+		{name: "boot device disk", timeout: bmcTimeout, run: o.setBoot(bmc.Disk), checkpoint: true},
+		{name: "boot from disk", timeout: bmcTimeout, run: o.powerOn},
+	}
+}
+
+func (o *operation) deploySteps(stopRamdisk step) []step {
+	steps := []step{{name: "fetch image", timeout: fetchTimeout, run: o.fetch}}
+	if o.installer() != nil {
+		// The disk becomes the boot device while the installer runs, for when it reboots.
+		steps = slices.Concat(steps, o.netbootSteps(), o.diskBootSteps()[:1])
+	} else {
+		steps = slices.Concat(steps, o.ramdiskSteps(), []step{o.orderStep("write image", o.writeImage, true), stopRamdisk}, o.diskBootSteps())
+	}
+	if !o.phonesHome() {
+		return steps
+	}
+	// Once the machine has the URL of this conductor, no other can receive its call.
+	for i := slices.IndexFunc(steps, func(s step) bool { return s.tethered }); i > 0 && i < len(steps); i++ {
+		steps[i].tethered = true
+	}
+	// The system may be running and merely unable to call, so it is not installed again.
+	timeout := cmp.Or(o.order.GetConfig().GetReadyTimeout().AsDuration(), defaultReadyTimeout)
+	return append(steps, step{name: "phone home", timeout: timeout, run: o.awaitPhoneHome, tethered: true, final: true})
+}
+
+// installer returns the third-party installer that the operation boots, or nil.
+func (o *operation) installer() *berthv1.MetalNetboot {
+	if o.kind() != berthv1.MachineOperation_deploy {
+		return nil
+	}
+	return o.order.GetConfig().GetNetboot()
+}
+
+func (o *operation) phonesHome() bool { return o.order.GetConfig().GetReady() == "phone-home" }

@@ -1,0 +1,75 @@
+package config
+
+import (
+	"fmt"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Metal configures the conductor of bare-metal machines.
+type Metal struct {
+	Zone         string         `cfg:"zone" check:"word" doc:"Zone whose machines this conductor manages. Default default."`
+	BootDir      string         `cfg:"boot_dir" check:"path" doc:"Output directory of berth machine ramdisk build. Default /var/lib/berth-boot."`
+	HTTPPort     int            `cfg:"http_port" check:"between 1 and 65535" doc:"Port for boot files and phone-home calls. Default 7465."`
+	HTTPSPort    int            `cfg:"https_port" check:"between 1 and 65535" doc:"Port for ramdisks. Default 7466."`
+	Console      string         `cfg:"console" doc:"Serial console of the ramdisk. Default ttyS0,115200 on amd64 and ttyAMA0,115200 on arm64."`
+	BMCCAFile    string         `cfg:"bmc_ca_file" check:"path" doc:"CA certificates of Redfish BMCs. Default: the system's roots."`
+	Attempts     int            `cfg:"attempts" check:"between 1 and 20" doc:"Attempts of an operation before the machine is quarantined. Default 3."`
+	BootTimeout  time.Duration  `cfg:"boot_timeout" doc:"Timeout of each netboot stage: DHCP, kernel download and ramdisk start. Default 10m."`
+	StallTimeout time.Duration  `cfg:"stall_timeout" doc:"How long writing or erasing a disk may make no progress. Default 2m."`
+	LLDPWait     time.Duration  `cfg:"lldp_wait" doc:"How long inspection waits for the switches' LLDP announcements. Default 35s."`
+	ImageCache   Size           `cfg:"image_cache" doc:"Disk space for images that no deployment uses. Default 32GiB."`
+	Networks     []MetalNetwork `cfg:"network" doc:"A provisioning network. The label is its interface."`
+}
+
+// MetalNetwork configures DHCP on one interface.
+type MetalNetwork struct {
+	Name   string
+	Range  string   `cfg:"range" doc:"IPv4 addresses to assign, such as 10.0.0.100-10.0.0.200. Default: none; another DHCP server assigns them (proxy DHCP)."`
+	Router string   `cfg:"router" check:"ip" doc:"Default gateway to announce. Needs range."`
+	DNS    []string `cfg:"dns" check:"ip" doc:"Name servers to announce. Needs range."`
+}
+
+// Addresses returns the first and last address of the range. Both are invalid unless Range is
+// an ascending pair of IPv4 addresses.
+func (n MetalNetwork) Addresses() (first, last netip.Addr) {
+	from, to, _ := strings.Cut(n.Range, "-")
+	first, _ = netip.ParseAddr(strings.TrimSpace(from))
+	last, _ = netip.ParseAddr(strings.TrimSpace(to))
+	if !first.Is4() || !last.Is4() || last.Less(first) {
+		return netip.Addr{}, netip.Addr{}
+	}
+	return first, last
+}
+
+var consolePattern = regexp.MustCompile(`^[A-Za-z0-9,]{0,64}$`)
+
+func (m Metal) check(drivers []string, bad func(field, remedy, format string, args ...any)) {
+	if (len(m.Networks) > 0 || m.Zone != "") && !slices.Contains(drivers, "metal") {
+		bad("agent.metal", `add "metal" to agent.drivers`, "the block has no effect without the metal driver")
+	}
+	if !consolePattern.MatchString(m.Console) {
+		bad("agent.metal.console", `write it like "ttyS1,115200"`, "invalid console %q", m.Console)
+	}
+	if m.HTTPPort != 0 && m.HTTPPort == m.HTTPSPort {
+		bad("agent.metal.https_port", "use two ports", "%d is also the http_port", m.HTTPPort)
+	}
+	for _, n := range m.Networks {
+		field := fmt.Sprintf("agent.metal.network[%s]", n.Name)
+		if first, _ := n.Addresses(); n.Range != "" && !first.IsValid() {
+			bad(field+".range", `write it like "10.0.0.100-10.0.0.200"`, "invalid range %q", n.Range)
+		}
+		announced := slices.DeleteFunc(append([]string{n.Router}, n.DNS...), func(s string) bool { return s == "" })
+		if n.Range == "" && len(announced) > 0 {
+			bad(field, "set range, or configure them in the other DHCP server", "router and dns have no effect with proxy DHCP")
+		}
+		for _, text := range announced {
+			if address, _ := netip.ParseAddr(text); !address.Is4() {
+				bad(field, "use IPv4 addresses for router and dns", "%q is not an IPv4 address", text)
+			}
+		}
+	}
+}
