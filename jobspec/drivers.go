@@ -20,6 +20,8 @@ type configRules struct {
 	// obstacle returns why a change of live fields cannot be applied to a running task, or "".
 	// ports reports whether the group has ports.
 	obstacle func(before, after decodedTask, ports bool) string
+	// live replaces the comparison by schema in Live.
+	live func(before, after proto.Message) (changes []string, obstacle string)
 	// ownKillSignal leaves an unset kill_signal to the driver.
 	ownKillSignal bool
 	// insteadOfVolumes is the remedy for a driver that cannot mount volumes.
@@ -37,5 +39,6 @@ type decodedTask struct {
 // driverRules maps driver names to their rules.
 var driverRules = map[string]configRules{
 	"container": {check: (*checker).container, ownKillSignal: true},
+	"metal":     {check: (*checker).metal, defaults: metalDefaults, live: metalLive, insteadOfVolumes: "mount the storage in the installed system", noTaskDirs: true},
 	"qemu":      {check: (*checker).vm, expand: expandVM, obstacle: vmObstacle, insteadOfVolumes: "add a disk block to the VM's config", defaults: vmDefaults, warnings: vmWarnings, noTaskDirs: true},
 }

@@ -17,6 +17,9 @@ import (
 // "". ports reports whether the group has ports. Other fields are not compared.
 func Live(before, after *berthv1.Task, ports bool) (changes []string, obstacle string) {
 	old, now := configOf(before), configOf(after)
+	if live := driverRules[after.GetDriver()].live; live != nil && old != nil && now != nil {
+		return live(old, now)
+	}
 	if !Lives(after) || old == nil || now == nil {
 		d := &differ{}
 		if d.free(before.GetConfig(), after.GetConfig(), ""); len(d.diffs) > 0 {
@@ -77,7 +80,7 @@ func changeWords(d *berthv1.FieldDiff) string {
 // Lives reports whether any field of a task's config can change while the task runs.
 func Lives(t *berthv1.Task) bool {
 	config := newConfig(t.GetDriver())
-	return config != nil && hasLive(schema.Of(config.Descriptor()))
+	return config != nil && (driverRules[t.GetDriver()].live != nil || hasLive(schema.Of(config.Descriptor())))
 }
 
 func hasLive(m *schema.Message) bool {

@@ -81,7 +81,7 @@ func cellInto(g *topology.Grant, c *berthv1.CellGrant) error {
 // the inventory that makes no sense.
 func MachineOf(n *berthv1.Node) (*topology.Machine, error) {
 	hw := n.GetHardware()
-	m := topology.Machine{DiskMiB: hw.GetDiskMib()}
+	m := topology.Machine{DiskMiB: hw.GetDiskMib(), BareMetal: n.IsMachine()}
 	if n.GetMinPort() > 65535 || n.GetMaxPort() > 65535 || m.DiskMiB > maxMemory {
 		return nil, invalid("node "+n.GetName(), "ports %d-%d or %d MiB of disk are out of bounds", n.GetMinPort(), n.GetMaxPort(), m.DiskMiB)
 	}

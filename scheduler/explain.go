@@ -160,6 +160,8 @@ func relaxWords(check [2]string, x *relaxed) string {
 		return fmt.Sprintf("make the driver work on %s (%s that would fit: %s)", x.name, nodes, check[1])
 	case "network":
 		return fmt.Sprintf("set up the network on %s (%s that would fit: %s)", x.name, nodes, check[1])
+	case "machine":
+		return fmt.Sprintf("see berth machine status %s (%s that would fit: %s)", x.name, nodes, check[1])
 	case "agent":
 		return fmt.Sprintf("upgrade the agent on %s (%s that would fit)", x.name, nodes)
 	case "taint":

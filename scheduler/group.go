@@ -143,6 +143,7 @@ func (g *Group) compileChecks(job *berthv1.Job, group *berthv1.Group) error {
 		constraints = slices.Concat(constraints, t.GetConstraints(), t.ImpliedConstraints())
 	}
 	g.checks = newStaticChecks(job, drivers)
+	g.checks.machine = berthv1.MachineNeedOf(job, group)
 	g.checks.features = berthv1.RequirementOf(group)
 	if mode := group.NetworkMode(); mode != berthv1.NetworkHost {
 		g.checks.network = mode

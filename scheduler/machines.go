@@ -3,6 +3,7 @@ package scheduler
 import (
 	"encoding/binary"
 	"slices"
+	"strconv"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/topology"
@@ -40,6 +41,7 @@ func (s *Machines) Of(n *berthv1.Node) (*topology.Machine, error) {
 // give the same bytes: each text and each list has its length before it.
 func appendMachine(b []byte, n *berthv1.Node) []byte {
 	hw := n.GetHardware()
+	b = strconv.AppendBool(b, n.IsMachine())
 	b = appendNumbers(b, hw.GetDiskMib(), uint64(n.GetMinPort()), uint64(n.GetMaxPort()), uint64(len(n.GetReservedPorts())))
 	for _, p := range n.GetReservedPorts() {
 		b = appendNumbers(b, uint64(p))

@@ -134,6 +134,9 @@ func leftOn(u *topology.Usage, v *vector) {
 
 // keyWith is the key of a node of which so much is left.
 func (k ranking) keyWith(u *topology.Usage, left *vector) uint64 {
+	if u.Machine().BareMetal {
+		return sizeKey(left)
+	}
 	if k == evened {
 		return usedPart(u)
 	}
@@ -150,6 +153,12 @@ func (k ranking) keyWith(u *topology.Usage, left *vector) uint64 {
 		tier, all = emptyNode, 0
 	}
 	return tier | min(uint64(left[dimGPUs]), 1<<7-1)<<55 | part<<30 | min(all, 1<<30-1)
+}
+
+// sizeKey orders bare-metal machines by GPUs, threads, memory and disk, smallest first.
+func sizeKey(left *vector) uint64 {
+	field := func(value uint32, bits int) uint64 { return min(uint64(value), 1<<bits-1) }
+	return emptyNode | field(left[dimGPUs], 7)<<55 | field(left[dimMilli]/1000, 13)<<42 | field(left[dimMemory]>>6, 20)<<22 | field(left[dimDisk]>>10, 22)
 }
 
 // sparedKey is the key of a node with free GPUs; false: it has none.

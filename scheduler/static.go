@@ -27,7 +27,8 @@ type staticChecks struct {
 	tolerations []toleration
 	weighted    []string // architectures with a weight; the others are avoided
 	claim       claim
-	features    berthv1.Requirement // of the agent
+	features    berthv1.Requirement  // of the agent
+	machine     *berthv1.MachineNeed // nil unless the group needs a bare-metal machine
 	key         string
 }
 
@@ -58,6 +59,9 @@ func (s *staticChecks) seal() {
 	}
 	for _, v := range s.volumes {
 		fmt.Fprintf(&b, " %q", []string{v.GetNamespace(), v.GetName(), v.GetAccess()})
+	}
+	if s.machine != nil {
+		fmt.Fprintf(&b, " machine=%q", s.machine.Key())
 	}
 	if s.network != "" {
 		fmt.Fprintf(&b, " network=%q", s.network)
@@ -100,6 +104,9 @@ func (s *staticChecks) failures(n *berthv1.Node, reserved *berthv1.Reservation, 
 		if why := VolumeRefuses(n, v); why != "" && !yield("volume", why) {
 			return
 		}
+	}
+	if why := s.machine.Refuses(n); why != "" && !yield("machine", why) {
+		return
 	}
 	if why := networkFailure(n, s.network); why != "" && !yield("network", why) {
 		return

@@ -75,7 +75,7 @@ func (s *staticChecks) intolerable(n *berthv1.Node, effect berthv1.Taint_Effect)
 // avoids says that a node is taken only where no other fits: it has a taint for that
 // which is not tolerated, or an architecture that got no weight.
 func (s *staticChecks) avoids(n *berthv1.Node) bool {
-	if len(s.weighted) > 0 && !slices.Contains(s.weighted, n.GetArch()) {
+	if s.machine.Avoids(n) || len(s.weighted) > 0 && !slices.Contains(s.weighted, n.GetArch()) {
 		return true
 	}
 	for range s.intolerable(n, berthv1.Taint_avoid) {

@@ -39,6 +39,7 @@ func (l *leader) reign(ctx context.Context, term uint64) {
 	wg.Go(func() { s.cluster.features.run(ctx) })
 	wg.Go(func() { s.trust.Lead(ctx) })
 	wg.Go(func() { s.keyring.Run(ctx) })
+	wg.Go(func() { s.api.RunMachines(ctx) })
 	desk := external.New(s.log.With("part", "schedulers", "term", term))
 	loop := plan.New(plan.Config{Store: s.store, Proposer: s.cluster, External: desk, Logger: s.log.With("part", "plan", "term", term)})
 	l.loop.Store(loop)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/berthd/berth/server/consensus"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/metal"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -23,12 +24,13 @@ func OpenSurvivor(ctx context.Context, dataDir string) (*consensus.Survivor, *st
 		_ = survivor.Close()
 		return nil, nil, replay.err
 	}
+	metal.Distrust(replay.store) // the survivor may lack the latest entries
 	return survivor, replay.store.View(), nil
 }
 
 // Seed fills a new server's data directory with the state of a snapshot file.
 func Seed(dataDir string, snapshot io.Reader) error {
-	return consensus.Seed(dataDir, snapshot, newEmptyFSM())
+	return consensus.Seed(dataDir, snapshot, seedFSM{newReplayFSM()})
 }
 
 // replayFSM is an FSM with its own store, for replaying the log outside Raft.

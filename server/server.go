@@ -65,7 +65,7 @@ func New(cfg Config) (*Server, error) {
 	raftConfig.FSM = fsm.New(s.store, s.fail)
 	raftConfig.NewFSM = newEmptyFSM
 	raftConfig.Logger = cfg.Logger.With("part", "consensus")
-	raftConfig.CheckSnapshot = s.checkSnapshot
+	raftConfig.CheckSnapshot, raftConfig.AmendSnapshot = s.checkSnapshot, amendSnapshot
 	raftConfig.FeatureLevel, raftConfig.MinFeatureLevel = berthv1.FeatureLevel(), s.store.FeatureLevel
 	if s.consensus, err = consensus.New(raftConfig); err != nil {
 		return nil, err
@@ -119,7 +119,7 @@ func (s *Server) makeAPI() (err error) {
 		Auth:  s.cfg.Auth,
 		Store: s.store, Leadership: s.cluster, Raft: s.cluster, Gossip: s.cluster, Proposer: s.leader,
 		Keyring: s.keyring, ExportKeys: s.exportKeys,
-		Planner: s.leader, Streams: streams{s.dispatch}, Logger: s.cfg.Logger.With("part", "api"),
+		Planner: s.leader, Streams: streams{s.dispatch, s.store}, Logger: s.cfg.Logger.With("part", "api"),
 		Version: s.cfg.Version, Desk: s.leader.desk, Metrics: s.metrics, ServerTLS: s.cfg.ServerTLS, ClientTLS: s.cfg.ClientTLS,
 		DialOptions: s.cfg.PeerOptions, Images: files, Cluster: s.trust, CheckFeature: s.cluster.features.checkRequest,
 	})
@@ -248,9 +248,15 @@ func (s *Server) serveHTTP(ctx context.Context) error {
 }
 
 // streams gives dispatch's streams the shape that the API wants.
-type streams struct{ dispatch *dispatch.Dispatcher }
+type streams struct {
+	dispatch *dispatch.Dispatcher
+	store    *state.Store
+}
 
 // Open implements api.Streams.
 func (s streams) Open(ctx context.Context, nodeID string, order *berthv1.StreamOrder) (api.Stream, error) {
+	if err := checkAgent(s.store.NodesOf([]string{nodeID})[0]); err != nil {
+		return nil, err
+	}
 	return s.dispatch.Open(ctx, nodeID, order)
 }

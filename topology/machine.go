@@ -21,6 +21,8 @@ type Machine struct {
 	Cells   []Cell
 	Devices []Device
 	DiskMiB uint64
+	// BareMetal marks a node without an agent, which is granted only as a whole.
+	BareMetal bool
 	// MinPort and MaxPort bound the dynamic ports, inclusive; 0, 0: there are none.
 	MinPort, MaxPort uint16
 	// Reserved ports are never granted.

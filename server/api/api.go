@@ -32,6 +32,7 @@ import (
 	"github.com/berthd/berth/server/external"
 	"github.com/berthd/berth/server/images"
 	"github.com/berthd/berth/server/internal/keyring"
+	"github.com/berthd/berth/server/internal/metal"
 	"github.com/berthd/berth/server/internal/trust"
 	"github.com/berthd/berth/server/peers"
 	"github.com/berthd/berth/server/state"
@@ -108,6 +109,7 @@ type API struct {
 	desk       func() *external.Desk
 	images     *images.Store
 	keyring    *keyring.Keyring
+	metal      *metal.Controller
 	exportKeys func() []byte
 	cluster    berthv1.ClusterServiceServer
 	registry   *prometheus.Registry
@@ -151,6 +153,7 @@ func New(c Config) (*API, error) {
 	if a.cluster = c.Cluster; a.cluster == nil {
 		a.cluster = &trust.Service{}
 	}
+	a.metal = a.newMachineController()
 	if a.leaderWait == 0 {
 		a.leaderWait = defaultLeaderWait
 	}
@@ -206,6 +209,8 @@ func (a *API) Register(r grpc.ServiceRegistrar) {
 	berthv1.RegisterVariableServiceServer(r, variableService{a: a})
 	berthv1.RegisterVolumeServiceServer(r, volumeService{a: a})
 	berthv1.RegisterDeviceServiceServer(r, deviceService{a: a})
+	berthv1.RegisterMachineServiceServer(r, machineService{a: a})
+	berthv1.RegisterConductorServiceServer(r, conductorService{a: a})
 	berthv1.RegisterImageServiceServer(r, imageService{a: a})
 	berthv1.RegisterBackupServiceServer(r, backupService{a: a})
 	berthv1.RegisterOperatorServiceServer(r, operatorService{a: a})

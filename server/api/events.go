@@ -184,6 +184,9 @@ func eventOf(c state.Change) *berthv1.Event {
 		if v, ok := item.(*berthv1.Variable); ok && v.GetEncrypted() != nil {
 			item = keyring.Metadata(v)
 		}
+		if machine, ok := item.(*berthv1.Machine); ok {
+			item = machine.Public()
+		}
 		m := item.ProtoReflect()
 		for i := range eventItems.Len() {
 			if field := eventItems.Get(i); field.Message() == m.Descriptor() {

@@ -61,6 +61,7 @@ func newGateway(a *API) (*gateway, error) {
 		berthv1.RegisterReservationServiceHandler, berthv1.RegisterEvaluationServiceHandler, berthv1.RegisterNamespaceServiceHandler,
 		berthv1.RegisterKeyringServiceHandler,
 		berthv1.RegisterDeviceServiceHandler,
+		berthv1.RegisterMachineServiceHandler,
 		berthv1.RegisterRecycleServiceHandler,
 		berthv1.RegisterVolumeServiceHandler,
 		berthv1.RegisterServiceServiceHandler, berthv1.RegisterVariableServiceHandler, berthv1.RegisterImageServiceHandler, berthv1.RegisterBackupServiceHandler,

@@ -80,6 +80,7 @@ func (g *gateway) madeByHand() []handmade {
 	return []handmade{
 		{http.MethodGet, "/v1/allocs/{alloc_id}/exec", g.exec},
 		{http.MethodGet, "/v1/allocs/{alloc_id}/attach", g.attach},
+		{http.MethodGet, "/v1/machines/{machine}/console", g.machineConsole},
 		{http.MethodGet, "/v1/allocs/{alloc_id}/logs", g.logs},
 		{http.MethodGet, "/v1/allocs/{alloc_id}/read", g.readFile},
 		{http.MethodGet, "/v1/allocs/{alloc_id}/export", g.export},

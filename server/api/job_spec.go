@@ -10,6 +10,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/lineage"
+	"github.com/berthd/berth/server/internal/metal"
 	"github.com/berthd/berth/server/internal/specparse"
 )
 
@@ -42,6 +43,7 @@ func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*be
 	}
 	if resp.GetChanges() {
 		resp.Warnings = append(resp.Warnings, lineage.Warnings(view, job)...)
+		resp.Warnings = append(resp.Warnings, metal.Warnings(view, job)...)
 		outdated, err := s.a.checkDiskSupport(ctx, view, job)
 		if err != nil {
 			return nil, err

@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/internal/lineage"
+	"github.com/berthd/berth/server/internal/metal"
 	"github.com/berthd/berth/server/schedule"
 	"github.com/berthd/berth/server/state"
 )
@@ -91,7 +92,8 @@ func (s jobService) register(ctx context.Context, check bool, checkRevision uint
 				EvaluationId: eval.GetId(), Version: stored.GetVersion(), SpecRevision: stored.GetSpecRevision(), Unchanged: true,
 			}, err
 		}
-		disks := lineage.Warnings(s.a.store.View(), job)
+		view := s.a.store.View()
+		disks := append(lineage.Warnings(view, job), metal.Warnings(view, job)...)
 		resp, err := s.proposeJob(ctx, r, check, checkRevision)
 		if err == nil {
 			resp.Warnings = append(resp.Warnings, disks...)

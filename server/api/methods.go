@@ -57,6 +57,7 @@ var askedServer = map[string]bool{
 	"BackupService/RestoreAlloc":       true,
 	"DeviceService/GetDeviceStats":     true,
 	"DeviceService/PartitionDevice":    true,
+	"MachineService/AttachMachine":     true,
 	"KeyringService/ExportServerKeys":  true,
 	"StatusService/GetMembers":         true,
 	"StatusService/JoinServers":        true,
@@ -72,7 +73,7 @@ var methods = publicMethods()
 
 func publicMethods() map[string]*method {
 	all := map[string]*method{}
-	for _, file := range berthv1.PublicFiles() {
+	for _, file := range append(berthv1.PublicFiles(), berthv1.File_berth_v1_conductor_proto) { // conductors also need forwarding
 		for i := range file.Services().Len() {
 			service := file.Services().Get(i)
 			for j := range service.Methods().Len() {
@@ -129,6 +130,7 @@ var idempotent = map[string]bool{
 	"NodeService/SetNodeEligibility":     true,
 	"NodeService/SetNodeTaints":          true,
 	"NodeService/DrainNode":              true, // the second only counts its deadline anew
+	"MachineService/SetFencingPolicy":    true,
 	"NamespaceService/SetNamespace":      true,
 	"VariableService/SetVariable":        true,
 	"OperatorService/SetSchedulerConfig": true,

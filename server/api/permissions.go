@@ -199,11 +199,12 @@ var permissions = map[string]rule{
 	"GET " + discoveryPath: public(),
 
 	// These routes call an RPC, whose rule applies too. WebSockets are checked before the upgrade.
-	"GET /v1/allocs/{alloc_id}/exec":   inCluster(acl.Exec),
-	"GET /v1/allocs/{alloc_id}/attach": inCluster(acl.Console),
-	"GET /v1/allocs/{alloc_id}/logs":   public(),
-	"GET /v1/allocs/{alloc_id}/read":   public(),
-	"GET /v1/allocs/{alloc_id}/export": public(),
-	"GET /v1/operator/snapshot":        public(),
-	"PUT /v1/operator/snapshot":        public(),
+	"GET /v1/allocs/{alloc_id}/exec":     inCluster(acl.Exec),
+	"GET /v1/allocs/{alloc_id}/attach":   inCluster(acl.Console),
+	"GET /v1/machines/{machine}/console": inCluster(acl.Admin),
+	"GET /v1/allocs/{alloc_id}/logs":     public(),
+	"GET /v1/allocs/{alloc_id}/read":     public(),
+	"GET /v1/allocs/{alloc_id}/export":   public(),
+	"GET /v1/operator/snapshot":          public(),
+	"PUT /v1/operator/snapshot":          public(),
 }

@@ -117,6 +117,10 @@ func (c *call) redactText(m proto.Message) {
 		}
 	case *berthv1.NearMiss:
 		c.redactHolders(m)
+	case *berthv1.MachineOwner:
+		if !p.Allows(acl.Read, m.GetNamespace()) {
+			m.Namespace, m.Job, m.Group, m.Index = hidden, hidden, hidden, 0
+		}
 	case *berthv1.Image:
 		m.Jobs = hideNames(p, m.Jobs...)
 	case *berthv1.Reservation:

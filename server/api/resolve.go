@@ -2,6 +2,7 @@ package api
 
 import (
 	"iter"
+	"slices"
 	"strings"
 
 	"github.com/berthd/berth/problem"
@@ -99,6 +100,9 @@ func findNode(view *state.View, given string) (*berthv1.Node, error) {
 	var named []*berthv1.Node
 	for n := range view.NodesByName(given) {
 		named = append(named, n)
+	}
+	if len(named) > 1 { // a machine that has joined as an agent is two nodes
+		named = slices.DeleteFunc(named, (*berthv1.Node).IsMachine)
 	}
 	switch len(named) {
 	case 0:

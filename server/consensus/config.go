@@ -42,6 +42,9 @@ type Config struct {
 	// is restored, because hashicorp/raft ends the process if FSM.Restore fails then. Nil: the
 	// checksum alone decides.
 	CheckSnapshot func(io.Reader) error
+	// AmendSnapshot may write a changed state to restore in place of an operator's snapshot, and
+	// reports whether it did. It may be nil.
+	AmendSnapshot func(io.Reader, io.Writer) (bool, error)
 	Logger        *slog.Logger
 
 	// Listener is where the other servers' Raft connections come in; Run closes it.

@@ -195,14 +195,31 @@ func (c *Consensus) RestoreSnapshot(ctx context.Context, file io.Reader) (Snapsh
 			return info, fmt.Errorf("checking the snapshot's content: %w", err)
 		}
 	}
-	if _, err := spool.Seek(0, io.SeekStart); err != nil {
-		return info, storeProblem(c.conf.DataDir, filepath.Base(spool.Name()), err)
+	content, err := c.amend(spool, info.Size)
+	if err != nil {
+		return info, fmt.Errorf("preparing the snapshot's content: %w", err)
 	}
-	if err := c.restore(ctx, info, bufio.NewReader(spool)); err != nil {
+	info.Size = content.Size()
+	if err := c.restore(ctx, info, bufio.NewReader(content)); err != nil {
 		return info, err
 	}
 	c.logger.Info("a snapshot was restored", "index", info.Index, "from_cluster", info.Cluster, "written", info.Created)
 	return info, nil
+}
+
+// amend returns the state to restore. An amended one is appended to the size bytes in spool.
+func (c *Consensus) amend(spool *os.File, size int64) (*io.SectionReader, error) {
+	original := io.NewSectionReader(spool, 0, size)
+	if c.conf.AmendSnapshot == nil {
+		return original, nil
+	}
+	tail := io.NewOffsetWriter(spool, size)
+	amended, err := c.conf.AmendSnapshot(bufio.NewReader(io.NewSectionReader(spool, 0, size)), tail)
+	if err != nil || !amended {
+		return original, err
+	}
+	written, err := tail.Seek(0, io.SeekCurrent)
+	return io.NewSectionReader(spool, size, written), err
 }
 
 // restore has Raft take the state. It is not given up half way when ctx ends.

@@ -87,13 +87,19 @@ func tasksOn(view *state.View, nodeID string) iter.Seq2[string, *berthv1.Task] {
 
 // checkImage returns an error unless a task on the calling node references the image by this name
 // or digest. Persistent disks can be based on an image that the job no longer references, so a node
-// with such disks may fetch any digest that it knows.
+// with such disks may fetch any digest that it knows. So may a conductor during a deployment.
 func (d *Dispatcher) checkImage(ctx context.Context, image string, byDigest bool) error {
 	id, certified := callingNode(ctx)
 	if !certified {
 		return nil
 	}
-	for _, task := range tasksOn(d.cfg.Store.View(), id) {
+	view := d.cfg.Store.View()
+	for m := range view.Machines("") {
+		if byDigest && m.GetConductor().GetNodeId() == id && m.GetOperation().GetKind() == berthv1.MachineOperation_deploy {
+			return nil
+		}
+	}
+	for _, task := range tasksOn(view, id) {
 		if byDigest && task.HasPersistentDisks() {
 			return nil
 		}

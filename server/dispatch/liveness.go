@@ -115,7 +115,7 @@ func (l *liveness) late(view *state.View, now time.Time, ttl time.Duration, list
 		if h.at.Before(listens) {
 			h.at = listens.Add(grace)
 		}
-		if node.GetStatus() == berthv1.Node_down {
+		if node.GetStatus() == berthv1.Node_down || node.IsMachine() && view.Machine(node.GetId()) != nil { // machines send no heartbeats
 			continue
 		}
 		if h.at.Before(l.oldest) {

@@ -16,9 +16,9 @@ func LargeJobRequirement() berthv1.Requirement {
 
 // SizeLimit returns the maximum encoded size of the entry in bytes. Plans and reports are split at
 // MaxEntry, but a single item may exceed it because it repeats parts of a large job. Encryption
-// enlarges a variable that may already fill an entry.
+// enlarges a variable that may already fill an entry. A machine can have a large inventory.
 func SizeLimit(e *berthv1.LogEntry) int {
-	if jobOf(e) != nil || e.GetPlan() != nil || e.GetAllocsReported() != nil || e.GetVariableReencrypted() != nil {
+	if jobOf(e) != nil || e.GetPlan() != nil || e.GetAllocsReported() != nil || e.GetVariableReencrypted() != nil || e.GetMachineChanged() != nil {
 		return consensus.MaxLargeEntry
 	}
 	return MaxEntry

@@ -192,7 +192,7 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 	case *berthv1.LogEntry_JobStopped:
 		return a.jobStopped(f.JobStopped)
 	case *berthv1.LogEntry_NodeRegistered:
-		return a.nodeRegistered(f.NodeRegistered)
+		return a.agentRegistered(f.NodeRegistered)
 	case *berthv1.LogEntry_NodesChanged:
 		return a.nodesChanged(f.NodesChanged)
 	case *berthv1.LogEntry_AllocsReported:
@@ -235,13 +235,15 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 	return a.applySecurity(entry)
 }
 
-// applySecurity applies the entries for credentials, keys and variables.
+// applySecurity applies the entries for credentials, keys, variables and machines.
 func (a *applier) applySecurity(entry *berthv1.LogEntry) error {
 	switch f := entry.GetFact().(type) {
 	case *berthv1.LogEntry_AccessChanged:
 		return a.accessChanged(f.AccessChanged)
 	case *berthv1.LogEntry_TrustChanged:
 		return a.trustChanged(f.TrustChanged)
+	case *berthv1.LogEntry_MachineChanged:
+		return a.machineChanged(f.MachineChanged)
 	case *berthv1.LogEntry_KeyringSet:
 		return a.keyringSet(f.KeyringSet)
 	case *berthv1.LogEntry_VariableSet:

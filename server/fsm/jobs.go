@@ -72,6 +72,9 @@ func (a *applier) jobStopped(f *berthv1.JobStopped) error {
 	if f.GetPurge() && f.GetDiscard() && !stored.GetDiscarded() {
 		stored = revised(stored, func(j *berthv1.Job) { j.Discarded = true })
 	}
+	if f.GetPurge() && f.GetDiscard() {
+		a.discardMachines(stored)
+	}
 	a.stopJob(stored, f.GetPurge())
 	a.putEvaluation(f.GetEvaluation())
 	return nil

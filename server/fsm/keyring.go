@@ -21,6 +21,11 @@ func (a *applier) keyringSet(next *berthv1.Keyring) error {
 			return err
 		}
 	}
+	for m := range a.Machines("") {
+		if err := checkMachineKey(next, m); err != nil {
+			return err
+		}
+	}
 	a.PutKeyring(next)
 	return nil
 }

@@ -26,6 +26,8 @@ const (
 	TableTokens
 	TablePolicies
 	TableKeyring
+	TableMachines
+	TableFencing
 	tableCount
 )
 
@@ -38,4 +40,5 @@ var registry = []*schema{
 	authoritySchema, joinTokenSchema, nodeCertificateSchema,
 	tokenSchema, policySchema,
 	keyringSchema,
+	machineSchema, fencingSchema,
 }

@@ -323,7 +323,8 @@ type ReportMachineRequest struct {
 	// Unknown: unchanged.
 	Power   Machine_Power `protobuf:"varint,8,opt,name=power,proto3,enum=berth.v1.Machine_Power" json:"power,omitempty"`
 	BmcInfo *BmcInfo      `protobuf:"bytes,9,opt,name=bmc_info,json=bmcInfo,proto3" json:"bmc_info,omitempty"`
-	// Required by the time that an inspect operation succeeds; ignored for other operations.
+	// Required when an inspect operation succeeds. When a clean operation succeeds, it reveals disks
+	// that were added since the inspection. Ignored otherwise.
 	Inventory *MachineInventory `protobuf:"bytes,10,opt,name=inventory,proto3" json:"inventory,omitempty"`
 	// For deploy: addresses of the installed system.
 	Addresses     []string `protobuf:"bytes,11,rep,name=addresses,proto3" json:"addresses,omitempty"`

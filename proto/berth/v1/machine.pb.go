@@ -319,12 +319,14 @@ type Machine struct {
 	Installation *MachineInstallation `protobuf:"bytes,22,opt,name=installation,proto3" json:"installation,omitempty"`
 	// The disks may hold data, so the machine must be cleaned before it becomes available.
 	Dirty bool `protobuf:"varint,23,opt,name=dirty,proto3" json:"dirty,omitempty"`
-	// What enrollment does with existing data: "keep", "clean" or "adopt".
-	EnrollMode string `protobuf:"bytes,24,opt,name=enroll_mode,json=enrollMode,proto3" json:"enroll_mode,omitempty"`
 	// When the machine was last verified off by fencing.
 	FenceTime *timestamppb.Timestamp `protobuf:"bytes,25,opt,name=fence_time,json=fenceTime,proto3" json:"fence_time,omitempty"`
 	// Why a lost host has not been fenced.
 	FenceBlocked string `protobuf:"bytes,26,opt,name=fence_blocked,json=fenceBlocked,proto3" json:"fence_blocked,omitempty"`
+	// All disks are erased as soon as the machine has no allocation.
+	CleanPending bool `protobuf:"varint,27,opt,name=clean_pending,json=cleanPending,proto3" json:"clean_pending,omitempty"`
+	// The record comes from a snapshot and may be outdated. Nothing is erased until an operator confirms it.
+	Restored bool `protobuf:"varint,28,opt,name=restored,proto3" json:"restored,omitempty"`
 	// The conductor that holds the machine. Absent: none does.
 	Conductor *MachineLease `protobuf:"bytes,30,opt,name=conductor,proto3" json:"conductor,omitempty"`
 	// Incremented whenever the conductor changes. Reports with another epoch are rejected.
@@ -494,13 +496,6 @@ func (x *Machine) GetDirty() bool {
 	return false
 }
 
-func (x *Machine) GetEnrollMode() string {
-	if x != nil {
-		return x.EnrollMode
-	}
-	return ""
-}
-
 func (x *Machine) GetFenceTime() *timestamppb.Timestamp {
 	if x != nil {
 		return x.FenceTime
@@ -513,6 +508,20 @@ func (x *Machine) GetFenceBlocked() string {
 		return x.FenceBlocked
 	}
 	return ""
+}
+
+func (x *Machine) GetCleanPending() bool {
+	if x != nil {
+		return x.CleanPending
+	}
+	return false
+}
+
+func (x *Machine) GetRestored() bool {
+	if x != nil {
+		return x.Restored
+	}
+	return false
 }
 
 func (x *Machine) GetConductor() *MachineLease {
@@ -1895,7 +1904,7 @@ func (x *LldpNeighbor) GetVlan() uint32 {
 type FencingPolicy struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Enabled bool                   `protobuf:"varint,1,opt,name=enabled,proto3" json:"enabled,omitempty"`
-	// How long a host must be down or disconnected before it is fenced. Default: 1m.
+	// How long a host must be down or disconnected before it is fenced. Default: 2m.
 	Delay *durationpb.Duration `protobuf:"bytes,2,opt,name=delay,proto3" json:"delay,omitempty"`
 	// At most budget hosts are fenced in any window. Defaults: 1 and 1h.
 	Budget uint32               `protobuf:"varint,3,opt,name=budget,proto3" json:"budget,omitempty"`
@@ -2001,9 +2010,7 @@ type MachineChanged struct {
 	Delete bool `protobuf:"varint,4,opt,name=delete,proto3" json:"delete,omitempty"`
 	// Registers or updates the machine's node.
 	Node *Node `protobuf:"bytes,5,opt,name=node,proto3" json:"node,omitempty"`
-	// The change is refused if the machine's node has a live allocation other than machine.alloc_id.
-	Exclusive bool `protobuf:"varint,6,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
-	// Status of allocations on the machine, or on the host that it was fenced as.
+	// Status of allocations on the machine.
 	Allocs []*AllocStatusUpdate `protobuf:"bytes,7,rep,name=allocs,proto3" json:"allocs,omitempty"`
 	// Replaces the policy that has this modify_revision.
 	Fencing       *FencingPolicy `protobuf:"bytes,8,opt,name=fencing,proto3" json:"fencing,omitempty"`
@@ -2076,13 +2083,6 @@ func (x *MachineChanged) GetNode() *Node {
 	return nil
 }
 
-func (x *MachineChanged) GetExclusive() bool {
-	if x != nil {
-		return x.Exclusive
-	}
-	return false
-}
-
 func (x *MachineChanged) GetAllocs() []*AllocStatusUpdate {
 	if x != nil {
 		return x.Allocs
@@ -2101,8 +2101,7 @@ var File_berth_v1_machine_proto protoreflect.FileDescriptor
 
 const file_berth_v1_machine_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/machine.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x17berth/v1/variable.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xef\n" +
-	"\n" +
+	"\x16berth/v1/machine.proto\x12\bberth.v1\x1a\x14berth/v1/alloc.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x17berth/v1/variable.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x8f\v\n" +
 	"\aMachine\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
@@ -2127,12 +2126,12 @@ const file_berth_v1_machine_proto_rawDesc = "" +
 	"\x05owner\x18\x14 \x01(\v2\x16.berth.v1.MachineOwnerR\x05owner\x12\x19\n" +
 	"\balloc_id\x18\x15 \x01(\tR\aallocId\x12A\n" +
 	"\finstallation\x18\x16 \x01(\v2\x1d.berth.v1.MachineInstallationR\finstallation\x12\x14\n" +
-	"\x05dirty\x18\x17 \x01(\bR\x05dirty\x12\x1f\n" +
-	"\venroll_mode\x18\x18 \x01(\tR\n" +
-	"enrollMode\x129\n" +
+	"\x05dirty\x18\x17 \x01(\bR\x05dirty\x129\n" +
 	"\n" +
 	"fence_time\x18\x19 \x01(\v2\x1a.google.protobuf.TimestampR\tfenceTime\x12#\n" +
-	"\rfence_blocked\x18\x1a \x01(\tR\ffenceBlocked\x124\n" +
+	"\rfence_blocked\x18\x1a \x01(\tR\ffenceBlocked\x12#\n" +
+	"\rclean_pending\x18\x1b \x01(\bR\fcleanPending\x12\x1a\n" +
+	"\brestored\x18\x1c \x01(\bR\brestored\x124\n" +
 	"\tconductor\x18\x1e \x01(\v2\x16.berth.v1.MachineLeaseR\tconductor\x12\x14\n" +
 	"\x05epoch\x18\x1f \x01(\x04R\x05epoch\x12%\n" +
 	"\x0eorder_revision\x18  \x01(\x04R\rorderRevision\x12;\n" +
@@ -2327,14 +2326,13 @@ const file_berth_v1_machine_proto_rawDesc = "" +
 	"\x06window\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x06window\x12(\n" +
 	"\x10max_lost_percent\x18\x05 \x01(\rR\x0emaxLostPercent\x122\n" +
 	"\x06recent\x18\x06 \x03(\v2\x1a.google.protobuf.TimestampR\x06recent\x12'\n" +
-	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"\xc3\x02\n" +
+	"\x0fmodify_revision\x183 \x01(\x04R\x0emodifyRevision\"\xa5\x02\n" +
 	"\x0eMachineChanged\x12+\n" +
 	"\amachine\x18\x01 \x01(\v2\x11.berth.v1.MachineR\amachine\x12%\n" +
 	"\x0esame_inventory\x18\x02 \x01(\bR\rsameInventory\x12\x1b\n" +
 	"\tnew_order\x18\x03 \x01(\bR\bnewOrder\x12\x16\n" +
 	"\x06delete\x18\x04 \x01(\bR\x06delete\x12\"\n" +
-	"\x04node\x18\x05 \x01(\v2\x0e.berth.v1.NodeR\x04node\x12\x1c\n" +
-	"\texclusive\x18\x06 \x01(\bR\texclusive\x123\n" +
+	"\x04node\x18\x05 \x01(\v2\x0e.berth.v1.NodeR\x04node\x123\n" +
 	"\x06allocs\x18\a \x03(\v2\x1b.berth.v1.AllocStatusUpdateR\x06allocs\x121\n" +
 	"\afencing\x18\b \x01(\v2\x17.berth.v1.FencingPolicyR\afencingB0Z.github.com/berthd/berth/proto/berth/v1;berthv1b\x06proto3"
 

@@ -464,7 +464,7 @@ func (x *OperateMachineRequest) GetCheckRevision() uint64 {
 type DeleteMachineRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Machine string                 `protobuf:"bytes,1,opt,name=machine,proto3" json:"machine,omitempty"`
-	// Delete it even if it has an allocation, which becomes lost, or an operation in progress.
+	// Delete it even if it has an allocation, which then fails, or an operation in progress.
 	Force         bool `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

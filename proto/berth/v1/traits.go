@@ -29,6 +29,7 @@ type driverTraits interface {
 var knownDrivers = map[string]driverTraits{
 	"container": containerTraits{},
 	"exec":      execTraits{},
+	"metal":     metalTraits{},
 	"mock":      mockTraits{},
 	"qemu":      qemuTraits{},
 }

@@ -41,7 +41,9 @@ var safeCapabilities = []any{"net_bind_service", "NET_BIND_SERVICE", "CAP_NET_BI
 // interpret its config.
 var driverRules = map[string]driverRule{
 	"mock": {},
-	"qemu": {settings: map[string]setting{"nics.bridge": {capability: Privileged}}},
+	// An installed system is root on hardware with access to its BMC and the provisioning network.
+	"metal": {settings: map[string]setting{"image": {capability: Privileged}, "netboot": {capability: Privileged}}},
+	"qemu":  {settings: map[string]setting{"nics.bridge": {capability: Privileged}}},
 	"exec": {hostUsers: true, settings: map[string]setting{
 		"rootfs":            {capability: HostMount},
 		"mounts":            {capability: HostMount},

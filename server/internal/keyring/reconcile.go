@@ -43,7 +43,7 @@ func (k *Keyring) reconcile(ctx context.Context) error {
 	return cmp.Or(k.reencrypt(ctx), ignoreConflict(k.update(ctx, k.prune)))
 }
 
-// reencrypt encrypts every variable with the active key.
+// reencrypt encrypts every variable and BMC password with the active key.
 func (k *Keyring) reencrypt(ctx context.Context) error {
 	view := k.cfg.Store.View()
 	ring := view.Keyring()
@@ -68,6 +68,11 @@ func (k *Keyring) reencrypt(ctx context.Context) error {
 				e.Fact = &berthv1.LogEntry_VariableReencrypted{VariableReencrypted: v}
 			}))
 		})
+	}
+	for m := range view.Machines("") {
+		if m.GetCredential().GetKeyId() != ring.Active().GetId() && ctx.Err() == nil {
+			group.Go(func() error { return k.reencryptMachine(ctx, view, m) })
+		}
 	}
 	return cmp.Or(group.Wait(), ctx.Err())
 }

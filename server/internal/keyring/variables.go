@@ -82,11 +82,14 @@ func Metadata(v *berthv1.Variable) *berthv1.Variable {
 	return v
 }
 
-// usage counts the variables by the ID of their key, which is empty for plain text.
+// usage counts the variables and BMC passwords by the ID of their key, which is empty for plain text.
 func usage(view *state.View) map[string]uint32 {
 	counts := map[string]uint32{}
 	for v := range view.VariablesFrom("", "") {
 		counts[v.GetEncrypted().GetKeyId()]++
+	}
+	for m := range view.Machines("") {
+		counts[m.GetCredential().GetKeyId()]++
 	}
 	return counts
 }

@@ -49,6 +49,8 @@ func hasInstance(job *berthv1.Job, group string, index uint32) bool {
 func instanceWarnings(ran, next *berthv1.Job, head *berthv1.Alloc) (warnings []string) {
 	g := next.GroupNamed(head.GetGroup())
 	switch {
+	case ran.GroupNamed(head.GetGroup()).MetalTask() != nil: // see metal.Warnings
+		return nil
 	case g == nil:
 		return []string{"the group is removed; its disks go to the recycle bin"}
 	case !next.KeepsDisks(g.GetName()):

@@ -1,0 +1,193 @@
+package jobspec
+
+import (
+	"net"
+	"net/netip"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+var (
+	storedImage = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*(@sha256:[0-9a-f]{64})?$`)
+	linkName    = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,14}$`)
+)
+
+// metalDefaults grants whole machines, and allows for the time that they take to boot and shut down.
+func metalDefaults(g *berthv1.Group, t *berthv1.Task) {
+	g.WholeNode = true
+	if t.GetKillTimeout() == nil {
+		t.KillTimeout = durationpb.New(berthv1.DefaultVMShutdownTimeout)
+	}
+	if u := g.GetUpdate(); u != nil && u.HealthyDeadline == nil && u.ProgressDeadline == nil {
+		u.HealthyDeadline, u.ProgressDeadline = durationpb.New(45*time.Minute), durationpb.New(time.Hour)
+	}
+}
+
+// metalLive applies every change without touching the machine, except one that reinstalls it.
+func metalLive(before, after proto.Message) (changes []string, obstacle string) {
+	old, now := before.(*berthv1.MetalConfig), after.(*berthv1.MetalConfig)
+	switch {
+	case !now.SameSystem(old.Payload(), old.GetGeneration()):
+		return nil, "another image or generation reinstalls the machine"
+	case !proto.Equal(old, now):
+		return []string{"the config applies at the next installation"}, ""
+	}
+	return nil, ""
+}
+
+// metalTask checks one task with the metal driver.
+type metalTask struct {
+	*checker
+	path string
+}
+
+func (m metalTask) bad(field, remedy, format string, args ...any) {
+	m.add(m.path+".config."+field, remedy, format, args...)
+}
+
+func (c *checker) metal(job *berthv1.Job, t *berthv1.Task, at string) {
+	config, ok := configOf(t).(*berthv1.MetalConfig)
+	if !ok {
+		return
+	}
+	m := metalTask{c, at}
+	for _, g := range job.GetGroups() {
+		if slices.Contains(g.GetTasks(), t) {
+			m.surroundings(job, g, t)
+		}
+	}
+	m.payload(config)
+	m.disks(config)
+	m.links(config.GetNetwork())
+}
+
+// surroundings rejects the settings that need an agent, or that would move instances off their machines.
+func (m metalTask) surroundings(job *berthv1.Job, g *berthv1.Group, t *berthv1.Task) {
+	const inSystem = "set it up in the installed system, with cloud_init"
+	canary := func(u *berthv1.UpdateStrategy) bool { return strings.Trim(u.GetCanary(), "0%") != "" }
+	for _, s := range []struct {
+		set          bool
+		what, remedy string
+	}{
+		{job.GetType() != berthv1.Job_service, "job type " + job.GetType().String(), `use type = "service"`},
+		{len(g.GetTasks()) > 1, "other tasks in the group", "use a join block, and run them as another job"},
+		{g.GetGang() || job.GetGang(), "gang", "use a reservation to hold the machines"},
+		{canary(g.GetUpdate()) || g.GetUpdate() == nil && canary(job.GetUpdate()), "canaries", "use max_parallel"},
+		{g.GetEphemeral(), "ephemeral", "erase the disks with berth job stop -purge -discard"},
+		{g.GetStateful().GetStickyDisk() || g.GetStateful().GetRecycle() != nil, "sticky_disk and recycle", "a machine keeps its disks until it is cleaned"},
+		{g.GetNetwork() != nil, "the group's network block", "use the network block in config"},
+		{len(g.GetServices()) > 0, "services", inSystem},
+		{len(t.GetArtifacts())+len(t.GetTemplates()) > 0, "artifacts and templates", inSystem},
+		{len(t.GetEnv()) > 0 || t.GetUser() != "", "env and user", inSystem},
+	} {
+		if s.set {
+			m.add(m.path+".driver", s.remedy, "driver metal does not support %s", s.what)
+		}
+	}
+}
+
+func (m metalTask) payload(config *berthv1.MetalConfig) {
+	boot := config.GetNetboot()
+	if (config.GetImage() == "") == (boot == nil) {
+		m.bad("image", "", "set exactly one of image and netboot")
+	}
+	for _, ref := range [][2]string{{"image", config.GetImage()}, {"netboot.kernel", boot.GetKernel()}, {"netboot.initrd", boot.GetInitrd()}} {
+		if ref[1] != "" && !storedImage.MatchString(ref[1]) {
+			m.bad(ref[0], "import it with berth image import, and use its name", "%q is not the name of an image", clip(ref[1]))
+		}
+	}
+	if strings.ContainsFunc(boot.GetCmdline(), unicode.IsControl) {
+		m.bad("netboot.cmdline", "write it on one line", "the command line contains a control character")
+	}
+	imageOnly := config.GetRootDisk() != nil || len(config.GetKeepDisks())+len(config.GetWipeDisks()) > 0 ||
+		config.GetCloudInit() != nil || config.GetNetwork() != nil || config.GetJoin() != nil
+	if boot != nil && imageOnly {
+		m.bad("netboot", "configure the installer through cmdline", "root_disk, keep_disks, wipe_disks, cloud_init, network and join apply only to an image")
+	}
+	if hostname := config.GetCloudInit().GetHostname(); !strings.Contains(hostname, "${") {
+		m.name(hostname, "hostname", m.path+".config.cloud_init.hostname")
+	}
+	m.name(config.GetJoin().GetPool(), "pool", m.path+".config.join.pool")
+	m.keys(config.GetJoin().GetMeta(), m.path+".config.join.meta")
+}
+
+func (m metalTask) disks(config *berthv1.MetalConfig) {
+	hints := config.GetRootDisk()
+	if limit := hints.GetMaxSizeMib(); limit > 0 && limit < hints.GetMinSizeMib() {
+		m.bad("root_disk.max_size", "", "max_size is below min_size")
+	}
+	m.globs("root_disk.model", hints.GetModel())
+	m.globs("keep_disks", config.GetKeepDisks()...)
+	m.globs("wipe_disks", config.GetWipeDisks()...)
+}
+
+func (m metalTask) globs(field string, patterns ...string) {
+	for _, pattern := range patterns {
+		if _, err := path.Match(pattern, ""); err != nil {
+			m.bad(field, "", "invalid glob pattern %q", clip(pattern))
+		}
+	}
+}
+
+func (m metalTask) links(n *berthv1.MetalNetwork) {
+	kinds := map[string]string{}
+	declare := func(kind, name string, ip *berthv1.MetalAddressing) string {
+		field := "network." + kind + "s[" + name + "]"
+		if !linkName.MatchString(name) || kinds[name] != "" {
+			m.bad(field, "use a unique name of at most 15 letters, digits, dots, hyphens and underscores", "invalid or duplicate link name %q", clip(name))
+		}
+		kinds[name] = kind
+		m.addressing(field+".ip", ip)
+		return field
+	}
+	for _, link := range n.GetInterfaces() {
+		field := declare("interface", link.GetName(), link.GetIp())
+		if _, err := net.ParseMAC(link.GetMac()); err != nil && isLiteral(link.GetMac()) {
+			m.bad(field+".mac", "", "invalid MAC address %q", clip(link.GetMac()))
+		}
+		m.globs(field, link.GetSwitch(), link.GetPort())
+	}
+	for _, bond := range n.GetBonds() {
+		field := declare("bond", bond.GetName(), bond.GetIp())
+		for _, member := range bond.GetInterfaces() {
+			if kinds[member] != "interface" {
+				m.bad(field+".interfaces", "declare it with an interface block", "%q is not an interface, or is already in a bond", clip(member))
+			}
+			kinds[member] = "member"
+		}
+	}
+	for _, vlan := range n.GetVlans() {
+		field := declare("vlan", vlan.GetName(), vlan.GetIp())
+		if kind := kinds[vlan.GetLink()]; kind != "interface" && kind != "bond" && vlan.GetLink() != "" {
+			m.bad(field+".link", "", "%q is neither a bond nor an interface outside a bond", clip(vlan.GetLink()))
+		}
+	}
+	for _, address := range n.GetNameservers() {
+		if _, err := netip.ParseAddr(address); err != nil {
+			m.bad("network.nameservers", "", "invalid IP address %q", clip(address))
+		}
+	}
+}
+
+// isLiteral reports whether text is set and has no reference, which is checked once it is expanded.
+func isLiteral(text string) bool { return text != "" && !strings.Contains(text, "${") }
+
+func (m metalTask) addressing(field string, ip *berthv1.MetalAddressing) {
+	for _, address := range ip.GetAddresses() {
+		if _, err := netip.ParsePrefix(address); err != nil && !strings.Contains(address, "${") {
+			m.bad(field+".addresses", `use the form "10.0.0.5/24"`, "invalid address %q", clip(address))
+		}
+	}
+	if _, err := netip.ParseAddr(ip.GetGateway()); err != nil && isLiteral(ip.GetGateway()) {
+		m.bad(field+".gateway", "", "invalid IP address %q", clip(ip.GetGateway()))
+	}
+}

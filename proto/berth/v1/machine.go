@@ -1,0 +1,139 @@
+package berthv1
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+)
+
+// Attributes of a machine's node that placement depends on.
+const (
+	// MachineAttribute is the machine's ID.
+	MachineAttribute = "machine.id"
+	// MachineOwnerAttribute is the MachineOwner.Key of the group whose data is on the disks.
+	MachineOwnerAttribute = "machine.owner"
+	// MachineUnavailableAttribute is why nothing can be placed on the machine.
+	MachineUnavailableAttribute = "machine.unavailable"
+)
+
+// IsMachine reports whether the node is a bare-metal machine.
+func (x *Node) IsMachine() bool { return x.GetAttributes()[MachineAttribute] != "" }
+
+// Public returns a copy without credentials, conductor state and console output.
+func (x *Machine) Public() *Machine {
+	m := proto.CloneOf(x)
+	m.Credential = nil
+	if m.Quarantine != nil {
+		m.Quarantine.Console = nil
+	}
+	for _, op := range []*MachineOperation{m.Operation, m.LastOperation} {
+		if p := op.GetProgress(); p != nil {
+			p.Nonce, p.State = "", nil
+		}
+	}
+	return m
+}
+
+// Busy reports whether the machine has an operation that its conductor should execute.
+func (x *Machine) Busy() bool {
+	return x.GetOperation() != nil && x.GetQuarantine() == nil && x.GetMaintenance() == ""
+}
+
+// Collision returns an error if another machine has the same name, BMC or boot MAC address.
+func (x *Machine) Collision(other *Machine) error {
+	a, b := x.GetSpec(), other.GetSpec()
+	switch {
+	case x.GetId() == other.GetId():
+	case x.GetName() == other.GetName():
+		return fmt.Errorf("machine %s already exists", x.GetName())
+	case a.GetBmc() == b.GetBmc() && a.GetZone() == b.GetZone():
+		return fmt.Errorf("BMC %s already belongs to machine %s", a.GetBmc(), other.GetName())
+	case a.GetBootMac() != "" && a.GetBootMac() == b.GetBootMac():
+		return fmt.Errorf("MAC address %s already belongs to machine %s", a.GetBootMac(), other.GetName())
+	}
+	return nil
+}
+
+// Destructive reports whether the operation may write to a disk.
+func (x *MachineOperation) Destructive() bool {
+	return x.GetKind() == MachineOperation_clean || x.GetKind() == MachineOperation_deploy
+}
+
+// Key identifies the owner's group without revealing its name. It is empty for nil.
+func (x *MachineOwner) Key() string {
+	if x == nil {
+		return ""
+	}
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q%q%q", x.GetNamespace(), x.GetJob(), x.GetGroup()))
+	return hex.EncodeToString(sum[:16])
+}
+
+// Instance returns the instance's name, such as "db.main[0]".
+func (x *MachineOwner) Instance() string {
+	return fmt.Sprintf("%s.%s[%d]", x.GetJob(), x.GetGroup(), x.GetIndex())
+}
+
+// Same reports whether both describe the same physical disk.
+func (x *MachineDisk) Same(other *MachineDisk) bool {
+	if x == nil || other == nil {
+		return false
+	}
+	identified := x.GetSerial() != "" || x.GetWwn() != ""
+	return x.GetSerial() == other.GetSerial() && x.GetWwn() == other.GetWwn() && x.GetSizeBytes() == other.GetSizeBytes() &&
+		(identified || x.GetPath() == other.GetPath())
+}
+
+// Label returns the disk's name, identity and size, such as "sda (S/N S64F, 894.3 GiB)".
+func (x *MachineDisk) Label() string {
+	id := "path " + x.GetPath()
+	if x.GetSerial() != "" {
+		id = "S/N " + x.GetSerial()
+	} else if x.GetWwn() != "" {
+		id = "WWN " + x.GetWwn()
+	}
+	if x.GetSizeBytes() < 1<<30 {
+		return fmt.Sprintf("%s (%s, %d MiB)", x.GetName(), id, x.GetSizeBytes()>>20)
+	}
+	return fmt.Sprintf("%s (%s, %.1f GiB)", x.GetName(), id, float64(x.GetSizeBytes())/(1<<30))
+}
+
+// MatchesAny reports whether a glob pattern matches the disk's serial, WWN or model.
+func (x *MachineDisk) MatchesAny(patterns []string) bool {
+	return slices.ContainsFunc(patterns, func(p string) bool {
+		return MatchGlob(p, x.GetSerial()) || MatchGlob(p, x.GetWwn()) || MatchGlob(p, x.GetModel())
+	})
+}
+
+// MatchGlob is path.Match in which "/" is an ordinary character. A malformed pattern matches nothing.
+func MatchGlob(pattern, text string) bool {
+	ok, _ := path.Match(strings.ReplaceAll(pattern, "/", "\x00"), strings.ReplaceAll(text, "/", "\x00"))
+	return ok
+}
+
+// NodeDisk returns the disk as the machine's node lists it.
+func (x *MachineDisk) NodeDisk() *Disk {
+	return &Disk{Name: x.GetName(), Model: x.GetModel(), Serial: x.GetSerial(), Wwn: x.GetWwn(),
+		SizeMib: x.GetSizeBytes() >> 20, Rotational: x.GetType() == "hdd", Cell: -1}
+}
+
+// MachineDiskTypeAttribute returns the node attribute that holds the type of the i-th disk.
+func MachineDiskTypeAttribute(i int) string { return fmt.Sprintf("machine.disk.%d.type", i) }
+
+// machineDisks is the inverse of NodeDisk, to the precision that root disk hints need.
+func machineDisks(n *Node) (disks []*MachineDisk) {
+	for i, d := range n.GetHardware().GetDisks() {
+		disks = append(disks, &MachineDisk{Name: d.GetName(), Model: d.GetModel(), Serial: d.GetSerial(), Wwn: d.GetWwn(),
+			SizeBytes: d.GetSizeMib() << 20, Type: n.GetAttributes()[MachineDiskTypeAttribute(i)]})
+	}
+	return disks
+}
+
+func compareDisks(a, b *MachineDisk) int {
+	return cmp.Or(cmp.Compare(a.GetSerial(), b.GetSerial()), cmp.Compare(a.GetWwn(), b.GetWwn()), cmp.Compare(a.GetPath(), b.GetPath()))
+}

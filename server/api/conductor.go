@@ -1,0 +1,77 @@
+package api
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/berthd/berth/internal/identity"
+	"github.com/berthd/berth/internal/pki"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/metal"
+)
+
+// machineTokenTTL covers writing an image and booting it. The token stays on the machine's disk.
+const machineTokenTTL = 2 * time.Hour
+
+// RunMachines reconciles bare-metal machines until ctx is cancelled. The leader runs it in each term.
+func (a *API) RunMachines(ctx context.Context) { a.metal.Run(ctx) }
+
+func (a *API) newMachineController() *metal.Controller {
+	return metal.New(metal.Config{
+		Store: a.store, Keyring: a.keyring, Log: a.logger, Propose: a.proposer.Propose,
+		VerifyLeader: a.leadership.VerifyLeader, JoinToken: a.machineJoinToken,
+	})
+}
+
+func (a *API) machineJoinToken(ctx context.Context) (*berthv1.IssueMachineTokenResponse, error) {
+	resp := &berthv1.IssueMachineTokenResponse{}
+	for _, m := range a.gossip.Members() {
+		if m.GetState() == "alive" && m.GetGrpcAddress() != "" {
+			resp.Servers = append(resp.Servers, m.GetGrpcAddress())
+		}
+	}
+	if a.store.View().Authority() == nil {
+		return resp, nil
+	}
+	token, err := a.cluster.CreateJoinToken(ctx, &berthv1.CreateJoinTokenRequest{Role: pki.RoleAgent, Ttl: durationpb.New(machineTokenTTL)})
+	resp.Secret = token.GetSecret()
+	return resp, err
+}
+
+// conductorService is the protocol of agents that manage machines.
+type conductorService struct {
+	berthv1.UnimplementedConductorServiceServer
+	a *API
+}
+
+// checkConductor returns an error if the caller's certificate names another node.
+func checkConductor(ctx context.Context, nodeID string) error {
+	if p := identity.FromContext(ctx); p.Kind == identity.Node && p.ID != nodeID {
+		return problem.New(problem.Invalid, "node_id", "the certificate belongs to node %s, not to node %s", p.ID, nodeID)
+	}
+	return nil
+}
+
+func (s conductorService) SyncMachines(ctx context.Context, q *berthv1.SyncMachinesRequest) (*berthv1.SyncMachinesResponse, error) {
+	if err := checkConductor(ctx, q.GetNodeId()); err != nil {
+		return nil, err
+	}
+	return s.a.metal.Sync(ctx, q)
+}
+
+func (s conductorService) ReportMachine(ctx context.Context, q *berthv1.ReportMachineRequest) (*berthv1.ReportMachineResponse, error) {
+	if err := checkConductor(ctx, q.GetNodeId()); err != nil {
+		return nil, err
+	}
+	return &berthv1.ReportMachineResponse{}, s.a.metal.Report(ctx, q)
+}
+
+func (s conductorService) IssueMachineToken(ctx context.Context, q *berthv1.IssueMachineTokenRequest) (*berthv1.IssueMachineTokenResponse, error) {
+	if err := checkConductor(ctx, q.GetNodeId()); err != nil {
+		return nil, err
+	}
+	return s.a.metal.IssueToken(ctx, q)
+}

@@ -1,0 +1,106 @@
+package api
+
+import (
+	"context"
+	"iter"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/metal"
+	"github.com/berthd/berth/server/state"
+)
+
+// machineService manages bare-metal machines.
+type machineService struct {
+	berthv1.UnimplementedMachineServiceServer
+	a *API
+}
+
+var machines = kind[*berthv1.Machine]{
+	noun: "machine", field: "machine", list: "berth machine list",
+	get:   func(v *state.View, id string) (*berthv1.Machine, bool) { m := v.Machine(id); return m, m != nil },
+	from:  func(v *state.View, id string) iter.Seq[*berthv1.Machine] { return v.MachinesByID(id) },
+	id:    (*berthv1.Machine).GetId,
+	words: (*berthv1.Machine).GetName,
+}
+
+// findMachine returns the machine with a name, an ID or a unique ID prefix.
+func findMachine(view *state.View, given string) (*berthv1.Machine, error) {
+	if m := view.MachineNamed(given); m != nil {
+		return m, nil
+	}
+	if given != "" && len(given) < minPrefix {
+		return nil, problem.New(problem.NotFound, "machine", "machine %q does not exist", given).WithRemedy("%s shows them", machines.list)
+	}
+	return machines.find(view, given)
+}
+
+func publicMachine(m *berthv1.Machine, err error) (*berthv1.Machine, error) {
+	if err != nil {
+		return nil, err
+	}
+	if m == nil {
+		return nil, problem.New(problem.NotFound, "machine", "the machine was deleted concurrently")
+	}
+	return m.Public(), nil
+}
+
+func (s machineService) EnrollMachine(ctx context.Context, q *berthv1.EnrollMachineRequest) (*berthv1.Machine, error) {
+	return publicMachine(s.a.metal.Enroll(ctx, q))
+}
+
+func (s machineService) ListMachines(ctx context.Context, q *berthv1.ListMachinesRequest) (*berthv1.ListMachinesResponse, error) {
+	p, err := newPager(q, &berthv1.Machine{})
+	if err != nil {
+		return nil, err
+	}
+	return read(ctx, s.a, q, []state.Topic{{Table: state.TableMachines}}, func(view *state.View) (*berthv1.ListMachinesResponse, error) {
+		// Credentials are removed before filtering, which would reveal them.
+		public := func(yield func(*berthv1.Machine) bool) {
+			for m := range within(view.Machines(p.start()), p.prefix, (*berthv1.Machine).GetName, true) {
+				if !yield(m.Public()) {
+					return
+				}
+			}
+		}
+		page, next, err := p.page(ctx, public, (*berthv1.Machine).GetName)
+		return &berthv1.ListMachinesResponse{Machines: page, NextPageToken: next}, err
+	})
+}
+
+func (s machineService) GetMachine(ctx context.Context, q *berthv1.GetMachineRequest) (*berthv1.Machine, error) {
+	m, err := findMachine(s.a.store.View(), q.GetMachine())
+	if err != nil {
+		return nil, err
+	}
+	return read(ctx, s.a, q, []state.Topic{{Table: state.TableMachines, Key: m.GetId()}}, func(view *state.View) (*berthv1.Machine, error) {
+		return publicMachine(machines.find(view, m.GetId()))
+	})
+}
+
+func (s machineService) OperateMachine(ctx context.Context, q *berthv1.OperateMachineRequest) (*berthv1.Machine, error) {
+	m, err := findMachine(s.a.store.View(), q.GetMachine())
+	if err != nil {
+		return nil, err
+	}
+	return publicMachine(s.a.metal.Operate(ctx, m.GetId(), q))
+}
+
+func (s machineService) DeleteMachine(ctx context.Context, q *berthv1.DeleteMachineRequest) (*berthv1.DeleteMachineResponse, error) {
+	m, err := findMachine(s.a.store.View(), q.GetMachine())
+	if err != nil {
+		return nil, err
+	}
+	return &berthv1.DeleteMachineResponse{}, s.a.metal.Delete(ctx, m.GetId(), q.GetForce())
+}
+
+func (s machineService) GetFencingPolicy(context.Context, *berthv1.GetFencingPolicyRequest) (*berthv1.FencingPolicy, error) {
+	return metal.Policy(s.a.store.View()), nil
+}
+
+func (s machineService) SetFencingPolicy(ctx context.Context, q *berthv1.SetFencingPolicyRequest) (*berthv1.FencingPolicy, error) {
+	if err := s.a.metal.SetPolicy(ctx, q.GetPolicy()); err != nil {
+		return nil, err
+	}
+	return metal.Policy(s.a.store.View()), nil
+}

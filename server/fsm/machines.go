@@ -1,0 +1,120 @@
+package fsm
+
+import (
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Package metal decides every transition of a machine. The FSM checks that the decision was based
+// on the current record, which is what makes a conductor's epoch a fence.
+
+func (a *applier) machineChanged(f *berthv1.MachineChanged) error {
+	policy := f.GetFencing()
+	if stored := a.FencingPolicy().GetModifyRevision(); policy != nil && policy.GetModifyRevision() != stored {
+		return checkFailed("fencing policy", policy.GetModifyRevision(), stored)
+	}
+	if f.GetMachine() != nil {
+		if err := a.checkMachine(f); err != nil {
+			return err
+		}
+		if err := a.writeMachine(f); err != nil {
+			return err
+		}
+	}
+	if policy != nil {
+		a.PutFencingPolicy(revised(policy, func(p *berthv1.FencingPolicy) { p.ModifyRevision = a.Revision() }))
+	}
+	return nil
+}
+
+func (a *applier) checkMachine(f *berthv1.MachineChanged) error {
+	m := f.GetMachine()
+	stored := a.Machine(m.GetId())
+	switch {
+	case m.GetId() == "" || m.GetName() == "" || stored != nil && stored.GetName() != m.GetName():
+		return problem.New(problem.Invalid, "machine", "a machine needs an ID and a name, which cannot change")
+	case stored.GetModifyRevision() != m.GetModifyRevision():
+		return checkFailed("machine "+m.GetName(), m.GetModifyRevision(), stored.GetModifyRevision())
+	case f.GetDelete():
+		return nil
+	}
+	if stored == nil || !proto.Equal(m.GetSpec(), stored.GetSpec()) {
+		for other := range a.Machines("") {
+			if err := m.Collision(other); err != nil {
+				return problem.New(problem.Exists, "machine", "%w", err)
+			}
+		}
+	}
+	return checkMachineKey(a.Keyring(), m)
+}
+
+// writeMachine writes nothing if it returns an error.
+func (a *applier) writeMachine(f *berthv1.MachineChanged) error {
+	m := f.GetMachine() // decoded from the entry, so it is not shared
+	if f.GetNode() != nil {
+		if err := a.nodeRegistered(&berthv1.NodeRegistered{Node: f.GetNode()}); err != nil {
+			return err
+		}
+	}
+	for _, u := range f.GetAllocs() {
+		a.reported(u)
+	}
+	if f.GetDelete() {
+		a.deleteMachine(m.GetId())
+		return nil
+	}
+	stored := a.Machine(m.GetId())
+	if stored == nil {
+		m.CreateRevision = a.Revision()
+	}
+	if f.GetSameInventory() {
+		m.Inventory = stored.GetInventory()
+	}
+	if f.GetNewOrder() {
+		m.OrderRevision = a.Revision()
+	}
+	m.ModifyRevision = a.Revision()
+	a.PutMachine(m)
+	return nil
+}
+
+// deleteMachine also ends allocations that were placed while the deletion was in flight.
+func (a *applier) deleteMachine(id string) {
+	for _, alloc := range slices.Collect(a.AllocsByNode(id)) {
+		if !alloc.Ended() {
+			a.reported(&berthv1.AllocStatusUpdate{AllocId: alloc.GetId(), Status: berthv1.Alloc_failed, StatusReason: "its machine was deleted", StatusTime: a.timestamp})
+		}
+	}
+	a.DeleteMachine(id)
+	a.DeleteNode(id)
+	a.grants.deleteNode(id)
+}
+
+// agentRegistered keeps an agent from taking the place of a machine's node.
+func (a *applier) agentRegistered(f *berthv1.NodeRegistered) error {
+	if m := a.Machine(f.GetNode().GetId()); m != nil {
+		return problem.New(problem.Exists, "node", "node ID %s belongs to machine %s", m.GetId(), m.GetName())
+	}
+	return a.nodeRegistered(f)
+}
+
+// discardMachines marks a job's machines for cleaning. The purged job may be gone before the
+// controller sees it.
+func (a *applier) discardMachines(job *berthv1.Job) {
+	for _, m := range slices.Collect(a.Machines("")) {
+		if owner := m.GetOwner(); owner.GetNamespace() == job.GetNamespace() && owner.GetJob() == job.GetName() {
+			a.PutMachine(revised(m, func(n *berthv1.Machine) { n.CleanPending, n.ModifyRevision = true, a.Revision() }))
+		}
+	}
+}
+
+func checkMachineKey(keyring *berthv1.Keyring, m *berthv1.Machine) error {
+	if id := m.GetCredential().GetKeyId(); id != "" && len(keyring.Key(id).GetEncryptionKey()) == 0 {
+		return problem.New(problem.Conflict, "machine", "machine %s needs key %s, which was rotated concurrently", m.GetName(), id).WithRemedy("try again")
+	}
+	return nil
+}

@@ -1,0 +1,96 @@
+package metal
+
+import (
+	"time"
+
+	"github.com/google/uuid"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/state"
+)
+
+// Stages at which the servers themselves quarantine a machine. They are stored.
+const (
+	stagePlan      = "plan"
+	stageRestore   = "snapshot restore"
+	stageInventory = "inventory"
+)
+
+// change is a pending change to one machine.
+type change struct {
+	view    *state.View
+	now     time.Time
+	before  *berthv1.Machine // nil for a new machine
+	m       *berthv1.Machine // a private copy
+	allocs  []*berthv1.AllocStatusUpdate
+	fencing *berthv1.FencingPolicy
+	deleted bool
+	dryRun  bool
+}
+
+func newChange(view *state.View, stored *berthv1.Machine, now time.Time) *change {
+	return &change{view: view, now: now, before: stored, m: proto.CloneOf(stored)}
+}
+
+func (c *change) timestamp() *timestamppb.Timestamp { return timestamppb.New(c.now) }
+
+func (c *change) setPhase(phase berthv1.Machine_Phase) {
+	if c.m.GetPhase() != phase {
+		c.m.Phase, c.m.PhaseTime = phase, c.timestamp()
+	}
+}
+
+// start replaces the machine's operation, and lifts a quarantine.
+func (c *change) start(phase berthv1.Machine_Phase, kind berthv1.MachineOperation_Kind, reason string) *berthv1.MachineOperation {
+	c.setPhase(phase)
+	c.m.Quarantine = nil
+	c.m.Operation = &berthv1.MachineOperation{Id: uuid.NewString(), Kind: kind, CreateTime: c.timestamp(), Reason: reason}
+	return c.m.Operation
+}
+
+func (c *change) quarantine(stage string, err error) {
+	c.m.Quarantine = &berthv1.MachineFailure{Stage: stage, Problem: problem.From(err).Proto(), Time: c.timestamp()}
+}
+
+// assign gives the machine to a conductor, or to none.
+func (c *change) assign(holder *berthv1.MachineLease) {
+	if !proto.Equal(holder, c.m.GetConductor()) {
+		c.m.Conductor = holder
+		c.m.Epoch++
+	}
+	if c.m.GetPhase() == berthv1.Machine_enrolled && holder != nil {
+		c.setPhase(berthv1.Machine_verifying)
+	}
+}
+
+// entry returns the log entry for the change, or nil if nothing has changed.
+func (c *change) entry() *berthv1.MachineChanged {
+	e := &berthv1.MachineChanged{Machine: c.m, Delete: c.deleted, Fencing: c.fencing, NewOrder: !sameOrder(c.before, c.m)}
+	if c.deleted {
+		return e
+	}
+	e.Allocs = c.allocs
+	if u := c.allocStatus(); u != nil {
+		e.Allocs = append(e.Allocs, u)
+	}
+	if node := nodeOf(c.m); node != nil && !sameNode(c.view.Node(node.GetId()), node) {
+		e.Node = node
+	}
+	if e.Node == nil && len(e.Allocs) == 0 && c.fencing == nil && proto.Equal(c.before, c.m) {
+		return nil
+	}
+	if c.m.GetInventory() != nil && proto.Equal(c.before.GetInventory(), c.m.GetInventory()) {
+		e.Machine, e.SameInventory = proto.CloneOf(c.m), true
+		e.Machine.Inventory = nil
+	}
+	return e
+}
+
+// sameOrder reports whether the conductor need not be told of the change from a to b.
+func sameOrder(a, b *berthv1.Machine) bool {
+	return a != nil && a.GetEpoch() == b.GetEpoch() && a.Busy() == b.Busy() && a.GetOperation().GetId() == b.GetOperation().GetId() &&
+		proto.Equal(a.GetSpec(), b.GetSpec()) && proto.Equal(a.GetCredential(), b.GetCredential())
+}

@@ -1,0 +1,177 @@
+// Package metal is the servers' side of bare metal. It decides which operation each machine needs
+// and which disks that operation may write, assigns machines to conductors, derives nodes and
+// allocation status from machines, and fences lost hosts.
+//
+// Every decision is a change to one machine, computed from one view and committed with
+// check-and-set. Only conductor liveness is kept outside the replicated state. Package server runs
+// the controller on the leader, and package api calls it. See docs/bare-metal.md.
+package metal
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/internal/keyring"
+	"github.com/berthd/berth/server/state"
+)
+
+const (
+	passInterval = time.Second            // detects expired leases, lost hosts and health deadlines
+	passGap      = 100 * time.Millisecond // between passes that allocations trigger
+	maxInFlight  = 32                     // changes, which then share log syncs
+	maxConflicts = 16                     // retries of a change that lost a race
+)
+
+// Config configures a Controller.
+type Config struct {
+	Store   *state.Store
+	Keyring *keyring.Keyring
+	Log     *slog.Logger
+	Propose func(context.Context, *berthv1.LogEntry) (fsm.Result, error)
+	// VerifyLeader returns an error unless a quorum confirms that this server leads.
+	VerifyLeader func(context.Context) error
+	// JoinToken returns the credentials with which an installed machine joins the cluster.
+	JoinToken func(context.Context) (*berthv1.IssueMachineTokenResponse, error)
+}
+
+// Controller manages machines. Its methods are for the leader, and are safe for concurrent use.
+type Controller struct {
+	cfg    Config
+	leases *leases
+	wake   chan struct{} // capacity 1: a pass is due
+}
+
+// New returns a Controller.
+func New(cfg Config) *Controller {
+	return &Controller{cfg: cfg, leases: newLeases(), wake: make(chan struct{}, 1)}
+}
+
+// Run reconciles the machines until ctx is cancelled. It runs once per term of leadership.
+func (c *Controller) Run(ctx context.Context) {
+	c.leases.reset()
+	defer c.leases.reset()
+	since := time.Now()
+	for ctx.Err() == nil {
+		topics, timeout := c.topics()
+		watch := c.cfg.Store.Watch(topics...)
+		if timeout == nil && c.cfg.Store.View().HasMachines() {
+			watch.Close()
+			continue
+		}
+		c.pass(ctx, since)
+		select {
+		case <-watch.C:
+		case <-c.wake:
+		case <-timeout:
+		case <-ctx.Done():
+		}
+		watch.Close()
+		select {
+		case <-time.After(passGap):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// topics returns what triggers the next pass. A cluster without machines has no timer.
+func (c *Controller) topics() (topics []state.Topic, timeout <-chan time.Time) {
+	for m := range c.cfg.Store.View().Machines("") {
+		topics = append(topics, state.Topic{Table: state.TableAllocs, Key: state.NodeKey(m.GetId())})
+	}
+	if len(topics) == 0 {
+		return []state.Topic{{Table: state.TableMachines}}, nil
+	}
+	return topics, time.After(passInterval)
+}
+
+func (c *Controller) poke() {
+	select {
+	case c.wake <- struct{}{}:
+	default:
+	}
+}
+
+// pass reconciles every machine. since is when this server became the leader.
+func (c *Controller) pass(ctx context.Context, since time.Time) {
+	view := c.cfg.Store.View()
+	c.leases.expire(view, time.Now())
+	hosts := surveyHosts(view, since)
+	var group errgroup.Group
+	group.SetLimit(maxInFlight)
+	for m := range view.Machines("") {
+		group.Go(func() error {
+			updated, err := c.update(ctx, m.GetId(), func(ch *change) error { ch.fence(hosts); return nil })
+			if err == nil {
+				err = c.releaseHost(ctx, updated, hosts)
+			}
+			if err != nil && ctx.Err() == nil && !problem.Is(err, problem.NotFound) {
+				c.cfg.Log.Warn("cannot reconcile a machine; retrying", "machine", m.GetName(), "error", err)
+			}
+			return nil
+		})
+	}
+	_ = group.Wait()
+}
+
+// update applies edit and everything that follows from it to a machine, and returns the result.
+// edit may be called again if the machine changed concurrently.
+func (c *Controller) update(ctx context.Context, id string, edit func(*change) error) (*berthv1.Machine, error) {
+	for try := 0; ; try++ {
+		view := c.cfg.Store.View()
+		stored := view.Machine(id)
+		if stored == nil {
+			return nil, problem.New(problem.NotFound, "machine", "machine %s does not exist", id)
+		}
+		ch := newChange(view, stored, time.Now())
+		if err := edit(ch); err != nil {
+			return nil, err
+		}
+		m, err := c.commit(ctx, ch)
+		if !problem.Is(err, problem.Conflict) {
+			return m, err
+		}
+		if try == maxConflicts { // not a conflict: that would tell a conductor to stop
+			return nil, problem.New(problem.Unavailable, "machine", "machine %s keeps changing concurrently", stored.GetName()).WithRemedy("try again")
+		}
+	}
+}
+
+func (c *Controller) commit(ctx context.Context, ch *change) (*berthv1.Machine, error) {
+	if !ch.deleted {
+		ch.assign(c.leases.holderOf(ch.m))
+		ch.advance()
+	}
+	entry := ch.entry()
+	if entry == nil || ch.dryRun {
+		return ch.m, nil
+	}
+	err := c.propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_MachineChanged{MachineChanged: entry} })
+	if err != nil {
+		return nil, err
+	}
+	c.logChange(ch.before, ch.m)
+	return c.cfg.Store.View().Machine(ch.m.GetId()), nil
+}
+
+func (c *Controller) logChange(before, m *berthv1.Machine) {
+	switch op, failure := m.GetOperation(), m.GetQuarantine(); {
+	case failure != nil && before.GetQuarantine() == nil:
+		c.cfg.Log.Warn("quarantined a machine", "machine", m.GetName(), "stage", failure.GetStage(), "reason", failure.GetProblem().GetReason())
+	case op != nil && op.GetId() != before.GetOperation().GetId():
+		c.cfg.Log.Info("started a machine operation", "machine", m.GetName(), "operation", op.GetKind(), "reason", op.GetReason(), "disks", len(op.GetDisks()))
+	}
+}
+
+func (c *Controller) propose(ctx context.Context, set func(*berthv1.LogEntry)) error {
+	result, err := c.cfg.Propose(ctx, fsm.NewEntry(time.Now(), set))
+	if err != nil {
+		return err
+	}
+	return result.Err
+}

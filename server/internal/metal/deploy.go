@@ -1,0 +1,135 @@
+package metal
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/state"
+)
+
+// deploy starts an installation for the machine's allocation, or quarantines the machine with the
+// reason why the spec does not fit it.
+func (c *change) deploy(reason string) {
+	op := c.start(berthv1.Machine_deploying, berthv1.MachineOperation_deploy, reason)
+	op.JobVersion = c.alloc().GetJobVersion()
+	order, err := deployOrder(c.view, c.m, c.task())
+	if err == nil {
+		op.Disks, err = planDisks(c.m, order.GetConfig(), order.GetImage())
+	}
+	if err != nil {
+		c.quarantine(stagePlan, err)
+		return
+	}
+	config := order.GetConfig()
+	op.Installation = &berthv1.MachineInstallation{Image: config.Payload(), Generation: config.GetGeneration()}
+	if config.GetJoin() != nil {
+		op.Installation.NodeName = config.GetCloudInit().GetHostname()
+	}
+	if len(op.GetDisks()) > 0 {
+		op.Installation.RootDisk = op.GetDisks()[0].GetDisk()
+	}
+}
+
+// planDisks returns the writes of an installation, the root disk first. A netboot has none, because
+// the installer chooses its disks.
+func planDisks(m *berthv1.Machine, config *berthv1.MetalConfig, image *berthv1.Image) ([]*berthv1.MachineDiskAction, error) {
+	if config.GetImage() == "" {
+		return nil, nil
+	}
+	disks := m.GetInventory().GetDisks()
+	root, err := rootDisk(m, config)
+	if err != nil {
+		return nil, err
+	}
+	if need := image.GetVirtualSize(); root.GetSizeBytes() < need {
+		return nil, problem.New(problem.Invalid, "", "disk %s is too small for image %s, which needs %d MiB", root.Label(), image.GetName(), (need+1<<20-1)>>20).
+			WithRemedy("set root_disk.min_size, or use a smaller image")
+	}
+	actions := []*berthv1.MachineDiskAction{{Disk: proto.CloneOf(root), Action: berthv1.MachineDiskAction_write_image}}
+	for _, d := range disks {
+		if d != root && d.MatchesAny(config.GetWipeDisks()) && !d.MatchesAny(config.GetKeepDisks()) {
+			actions = append(actions, &berthv1.MachineDiskAction{Disk: proto.CloneOf(d), Action: berthv1.MachineDiskAction_metadata})
+		}
+	}
+	return actions, nil
+}
+
+// rootDisk prefers the current root disk, so that adding a disk never redirects a reinstallation.
+func rootDisk(m *berthv1.Machine, config *berthv1.MetalConfig) (*berthv1.MachineDisk, error) {
+	if m.GetInventory() == nil {
+		return nil, errNotInspected(m)
+	}
+	disks := m.GetInventory().GetDisks()
+	if i := slices.IndexFunc(disks, m.GetInstallation().GetRootDisk().Same); i >= 0 && config.MayBeRoot(disks[i]) {
+		return disks[i], nil
+	}
+	root, err := config.SelectRootDisk(disks)
+	if err != nil {
+		return nil, problem.New(problem.Invalid, "", "%w; the disks are: %s", err, diskList(disks)).WithRemedy("correct root_disk or keep_disks in the job")
+	}
+	if previous := m.GetInstallation().GetRootDisk(); previous != nil && !root.GetBlank() && config.GetRootDisk().GetSerial()+config.GetRootDisk().GetWwn() == "" &&
+		!root.MatchesAny(config.GetWipeDisks()) {
+		return nil, problem.New(problem.Invalid, "", "root_disk now selects data disk %s instead of %s", root.Label(), previous.Label()).
+			WithRemedy("correct root_disk, or add the disk to wipe_disks to overwrite it")
+	}
+	return root, nil
+}
+
+func errNotInspected(m *berthv1.Machine) error {
+	return problem.New(problem.Conflict, "machine", "the disks of machine %s are unknown", m.GetName()).
+		WithRemedy("run berth machine inspect %s, which reboots it", m.GetName())
+}
+
+func diskList(disks []*berthv1.MachineDisk) string {
+	labels := []string{"none"}
+	for i, d := range disks {
+		labels = append(labels[:i], d.Label())
+	}
+	return strings.Join(labels, ", ")
+}
+
+// Warnings describes what registering a job, whose images are resolved, would do to machines.
+func Warnings(view *state.View, job *berthv1.Job) (warnings []string) {
+	for m := range view.Machines("") {
+		owner := m.GetOwner()
+		if owner.GetNamespace() != job.GetNamespace() || owner.GetJob() != job.GetName() || m.GetCleanPending() {
+			continue
+		}
+		g := job.GroupNamed(owner.GetGroup())
+		if m.GetAllocId() != "" && (g.MetalTask() == nil || g.Count != nil && owner.GetIndex() >= g.GetCount()) {
+			warnings = append(warnings, fmt.Sprintf("machine %s is powered off; its disks are kept until berth machine clean", m.GetName()))
+		} else if w := installWarning(view, m, g.MetalTask()); w != "" {
+			warnings = append(warnings, fmt.Sprintf("machine %s (%s) %s", m.GetName(), owner.Instance(), w))
+		}
+	}
+	return warnings
+}
+
+// installWarning names the disks that are wiped if the task runs on a machine of its group.
+func installWarning(view *state.View, m *berthv1.Machine, task *berthv1.Task) string {
+	config, err := task.MetalConfig()
+	installed := m.GetInstallation()
+	if m.GetOperation().GetKind() == berthv1.MachineOperation_deploy && m.Busy() {
+		installed = m.GetOperation().GetInstallation()
+	}
+	if task == nil || err != nil || !m.GetDirty() || awaitsJob(m) || installed != nil && config.SameSystem(installed.GetImage(), installed.GetGeneration()) {
+		return ""
+	}
+	if config.GetImage() == "" {
+		return "boots an installer, which may wipe any disk: " + diskList(m.GetInventory().GetDisks())
+	}
+	actions, err := planDisks(m, config, view.Image(config.GetImage()))
+	if err != nil {
+		return "cannot be reinstalled: " + problem.From(err).Reason
+	}
+	var wiped []*berthv1.MachineDisk
+	for _, a := range actions {
+		wiped = append(wiped, a.GetDisk())
+	}
+	return "is reinstalled, which wipes " + diskList(wiped)
+}

@@ -1,0 +1,129 @@
+package metal
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/state"
+)
+
+const (
+	// leaseDuration is how long a conductor may act after it has sent a sync request.
+	leaseDuration = 15 * time.Second
+	// takeoverAfter is how long the leader waits after a sync before it reassigns machines. The
+	// difference covers clock rates and BMC commands in flight.
+	takeoverAfter = 20 * time.Second
+)
+
+type holderKey struct{ node, instance string }
+
+func keyOf(l *berthv1.MachineLease) holderKey { return holderKey{l.GetNodeId(), l.GetInstanceId()} }
+
+// conductor is the leader's record of a conductor process.
+type conductor struct {
+	lease *berthv1.MachineLease
+	zone  string // empty: it has not synced with this leader
+	seen  time.Time
+	// expired is final while a machine names the conductor, because a reassignment may be in flight.
+	expired bool
+}
+
+// leases tracks conductors on the leader. A holder that the leader does not know, as after an
+// election, counts as just seen.
+type leases struct {
+	mu  sync.Mutex
+	all map[holderKey]*conductor
+}
+
+func newLeases() *leases { return &leases{all: map[holderKey]*conductor{}} }
+
+func (l *leases) reset() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	clear(l.all)
+}
+
+// renew extends a conductor's lease unless it has expired, and reports whether the conductor is new.
+func (l *leases) renew(lease *berthv1.MachineLease, zone string, now time.Time) (ok, isNew bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	known := l.all[keyOf(lease)]
+	if known != nil && known.expired {
+		return false, false
+	}
+	l.all[keyOf(lease)] = &conductor{lease: lease, zone: zone, seen: now}
+	return true, known == nil || known.zone != zone
+}
+
+// release ends the lease of a conductor that has stopped acting.
+func (l *leases) release(lease *berthv1.MachineLease) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.all[keyOf(lease)] = &conductor{lease: lease, expired: true}
+}
+
+// expire marks silent conductors, and deletes the marked ones that hold no machine.
+func (l *leases) expire(view *state.View, now time.Time) {
+	holders := map[holderKey]bool{}
+	for m := range view.Machines("") {
+		if m.GetConductor() != nil {
+			holders[keyOf(m.GetConductor())] = true
+		}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for key := range holders {
+		if l.all[key] == nil {
+			l.all[key] = &conductor{seen: now}
+		}
+	}
+	for key, c := range l.all {
+		if c.expired = c.expired || now.Sub(c.seen) > takeoverAfter; c.expired && !holders[key] {
+			delete(l.all, key)
+		}
+	}
+}
+
+// holderOf returns the conductor that should hold a machine, or nil. A machine changes hands only
+// after its holder's lease has expired.
+func (l *leases) holderOf(m *berthv1.Machine) *berthv1.MachineLease {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if holder := m.GetConductor(); holder != nil {
+		switch c := l.all[keyOf(holder)]; {
+		case c != nil && c.expired:
+		case c != nil && c.zone != "" && !c.serves(m):
+			return revoked(m)
+		default:
+			return holder
+		}
+	}
+	// Rendezvous hashing spreads machines over conductors without counting.
+	var best *berthv1.MachineLease
+	var highest [sha256.Size]byte
+	for key, c := range l.all {
+		if !c.expired && c.serves(m) {
+			if rank := sha256.Sum256([]byte(m.GetId() + key.node + key.instance)); bytes.Compare(rank[:], highest[:]) >= 0 {
+				best, highest = c.lease, rank
+			}
+		}
+	}
+	return best
+}
+
+func (c *conductor) serves(m *berthv1.Machine) bool {
+	allowed := m.GetSpec().GetConductors()
+	return c.zone == m.GetSpec().GetZone() &&
+		(len(allowed) == 0 || slices.Contains(allowed, c.lease.GetNodeId()) || slices.Contains(allowed, c.lease.GetNodeName()))
+}
+
+// revoked returns a holder that never syncs. It takes a machine from its conductor immediately, and
+// keeps the next one waiting until the lease must have expired.
+func revoked(m *berthv1.Machine) *berthv1.MachineLease {
+	return &berthv1.MachineLease{InstanceId: fmt.Sprintf("revoked/%s/%d", m.GetId(), m.GetEpoch())}
+}

@@ -1,0 +1,169 @@
+package metal
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+)
+
+// Limits of what conductors report, in bytes.
+const (
+	maxConsole   = 32 << 10
+	maxProgress  = 32 << 10
+	maxInventory = 512 << 10
+)
+
+// Report persists the progress or the result of an operation.
+func (c *Controller) Report(ctx context.Context, q *berthv1.ReportMachineRequest) error {
+	size := proto.Size(q.GetProgress()) + proto.Size(q.GetBmcInfo()) + proto.Size(q.GetFailure().GetProblem())
+	if size > maxProgress || len(q.GetAddresses()) > 64 {
+		return problem.New(problem.Invalid, "progress", "the report exceeds %d KiB or 64 addresses", maxProgress>>10)
+	}
+	_, err := c.update(ctx, q.GetMachineId(), func(ch *change) error { return ch.report(proto.CloneOf(q)) })
+	return err
+}
+
+func checkHolder(m *berthv1.Machine, nodeID string, epoch uint64) error {
+	if m.GetConductor() == nil || m.GetConductor().GetNodeId() != nodeID || m.GetEpoch() != epoch {
+		return problem.New(problem.Conflict, "epoch", "node %s does not hold machine %s in epoch %d", nodeID, m.GetName(), epoch)
+	}
+	return nil
+}
+
+func (c *change) report(q *berthv1.ReportMachineRequest) error {
+	m, op := c.m, c.m.GetOperation()
+	if err := checkHolder(m, q.GetNodeId(), q.GetEpoch()); err != nil {
+		return err
+	}
+	id, result := q.GetOperationId(), q.GetResult()
+	switch {
+	case id == "":
+	case result == berthv1.ReportMachineRequest_succeeded && id == m.GetLastOperation().GetId(),
+		result == berthv1.ReportMachineRequest_failed && id == op.GetId() && m.GetQuarantine() != nil:
+		return nil // a repeated result
+	case id != op.GetId() || !m.Busy():
+		return problem.New(problem.Conflict, "operation_id", "operation %s of machine %s was cancelled", id, m.GetName())
+	}
+	m.Power, m.BmcInfo = cmp.Or(q.GetPower(), m.GetPower()), cmp.Or(q.GetBmcInfo(), m.GetBmcInfo())
+	if id == "" {
+		return nil
+	}
+	op.Progress = cmp.Or(q.GetProgress(), op.GetProgress())
+	if op.Destructive() && (op.GetProgress().GetDisksWritten() || result == berthv1.ReportMachineRequest_succeeded) {
+		c.writing(op)
+	}
+	switch result {
+	case berthv1.ReportMachineRequest_succeeded:
+		c.succeeded(op, q)
+	case berthv1.ReportMachineRequest_failed:
+		f := q.GetFailure()
+		m.Quarantine = &berthv1.MachineFailure{
+			Stage:   cmp.Or(f.GetStage(), op.GetProgress().GetStep()),
+			Problem: cmp.Or(f.GetProblem(), &berthv1.Problem{Reason: "the conductor reported no cause"}),
+			Console: f.GetConsole()[max(0, len(f.GetConsole())-maxConsole):], Time: c.timestamp(),
+		}
+	case berthv1.ReportMachineRequest_running:
+	}
+	return nil
+}
+
+func (c *change) succeeded(op *berthv1.MachineOperation, q *berthv1.ReportMachineRequest) {
+	m := c.m
+	m.Operation, m.LastOperation = nil, op
+	switch op.GetKind() {
+	case berthv1.MachineOperation_inspect:
+		if err := c.inspected(q.GetInventory()); err != nil {
+			m.Operation, m.LastOperation = op, c.before.GetLastOperation()
+			c.quarantine(stageInventory, err)
+		}
+	case berthv1.MachineOperation_clean:
+		c.cleaned(op, q.GetInventory())
+	case berthv1.MachineOperation_deploy:
+		m.Installation = proto.CloneOf(op.GetInstallation())
+		m.Installation.Time, m.Installation.Addresses = c.timestamp(), q.GetAddresses()
+		fallthrough
+	case berthv1.MachineOperation_boot:
+		m.Power = berthv1.Machine_on
+		if m.GetAllocId() != "" {
+			c.setPhase(berthv1.Machine_active)
+		}
+	case berthv1.MachineOperation_power_off:
+		c.endAlloc(c.alloc(), berthv1.Alloc_complete, "powered off; the disks are kept")
+		m.AllocId, m.Power = "", berthv1.Machine_off
+	case berthv1.MachineOperation_fence:
+		m.FenceTime, m.Power = c.timestamp(), berthv1.Machine_off
+	case berthv1.MachineOperation_verify, berthv1.MachineOperation_rescue, berthv1.MachineOperation_none:
+	}
+}
+
+func (c *change) inspected(inventory *berthv1.MachineInventory) error {
+	m := c.m
+	if err := c.setInventory(inventory); err != nil {
+		return err
+	}
+	switch found := holdsData(inventory); {
+	case m.GetInstallation() != nil, m.GetOwner() != nil && m.GetDirty():
+		c.soil()
+	case found: // not written by the owner, so the owner must not overwrite it
+		c.endAlloc(c.alloc(), berthv1.Alloc_failed, "machine "+m.GetName()+" holds unknown data")
+		m.Dirty, m.Owner, m.AllocId = true, nil, ""
+	default:
+		m.Dirty = false
+	}
+	if awaitsJob(m) && !m.GetCleanPending() {
+		c.start(berthv1.Machine_adopted, berthv1.MachineOperation_boot, "the inspection is complete")
+	}
+	return nil
+}
+
+// setInventory stores an inventory that the scheduler can use, or changes nothing.
+func (c *change) setInventory(inventory *berthv1.MachineInventory) error {
+	if hw := inventory.GetHardware(); hw != nil {
+		hw.Pci, hw.Disks, hw.Nics = nil, nil, nil
+	}
+	invalid := func(format string, args ...any) error {
+		return problem.New(problem.Invalid, "", format, args...).WithRemedy("rebuild the ramdisk with this version of berth, then run berth machine retry %s", c.m.GetName())
+	}
+	switch arch := c.m.GetSpec().GetArch(); {
+	case inventory.GetArch() == "" || len(inventory.GetHardware().GetCells()) == 0:
+		return invalid("the inventory has no architecture or no CPUs")
+	case proto.Size(inventory) > maxInventory:
+		return invalid("the inventory exceeds %d KiB", maxInventory>>10)
+	case arch != "" && arch != inventory.GetArch():
+		return problem.New(problem.Invalid, "", "the machine is %s, but was enrolled as %s", inventory.GetArch(), arch).
+			WithRemedy("check the BMC and MAC addresses, or run berth machine enroll %s -update -arch %s", c.m.GetName(), inventory.GetArch())
+	}
+	if _, err := scheduler.MachineOf(&berthv1.Node{Name: c.m.GetName(), Hardware: inventory.GetHardware()}); err != nil {
+		return invalid("the inventory is invalid: %w", err)
+	}
+	inventory.Time = c.timestamp()
+	c.m.Inventory = inventory
+	c.m.Class = classOf(c.m)
+	return nil
+}
+
+// cleaned records erased disks. seen is the inventory during the operation, or nil.
+func (c *change) cleaned(op *berthv1.MachineOperation, seen *berthv1.MachineInventory) {
+	m, inventory := c.m, c.m.GetInventory()
+	for _, d := range inventory.GetDisks() {
+		d.Blank = d.GetBlank() || writes(op, d)
+	}
+	if covers(op, inventory.GetDisks()) || !holdsData(inventory) {
+		m.CleanPending, m.Installation = false, nil
+		if m.GetAllocId() == "" {
+			m.Owner = nil
+		}
+	}
+	for _, d := range seen.GetDisks() {
+		if !slices.ContainsFunc(inventory.GetDisks(), d.Same) {
+			inventory.Disks = append(inventory.Disks, d)
+		}
+	}
+	m.Dirty, m.Class = holdsData(inventory), classOf(m)
+}

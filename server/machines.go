@@ -1,0 +1,40 @@
+package server
+
+import (
+	"io"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/metal"
+	"github.com/berthd/berth/server/state"
+)
+
+// amendSnapshot implements consensus.Config.AmendSnapshot.
+func amendSnapshot(r io.Reader, w io.Writer) (bool, error) {
+	restored, err := state.Read(r)
+	if err != nil || !metal.Distrust(restored) {
+		return false, err
+	}
+	return true, restored.View().Write(w)
+}
+
+// seedFSM amends the snapshot that a new cluster starts from.
+type seedFSM struct{ *replayFSM }
+
+// Restore implements raft.FSM.
+func (f seedFSM) Restore(r io.ReadCloser) error {
+	err := f.replayFSM.Restore(r)
+	if err == nil {
+		metal.Distrust(f.store)
+	}
+	return err
+}
+
+// checkAgent returns an error if a node is a machine, which has no agent to open a stream to.
+func checkAgent(node *berthv1.Node) error {
+	if !node.IsMachine() {
+		return nil
+	}
+	return problem.New(problem.Unsupported, "node", "%s is a bare-metal machine and has no agent", node.GetName()).
+		WithRemedy("use berth machine console, power or sensors")
+}

@@ -1,0 +1,72 @@
+package state
+
+import (
+	"cmp"
+	"iter"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// The fencing table has at most one item, and publishes no events.
+var (
+	machinesByID    = newIndex(func(a, b *berthv1.Machine) int { return cmp.Compare(a.GetId(), b.GetId()) })
+	machinesByName  = newIndex(func(a, b *berthv1.Machine) int { return cmp.Compare(a.GetName(), b.GetName()) })
+	fencingPolicies = newIndex(func(_, _ *berthv1.FencingPolicy) int { return 0 })
+
+	machineSchema = &schema{
+		table: TableMachines, topic: "machine", scope: ScopeCluster,
+		revised:  revisedItem((*tables).Machine),
+		snapshot: recordsOf("machine", machinesByID.all, (*Tx).PutMachine),
+	}
+	fencingSchema = &schema{
+		table: TableFencing, topic: "fencing",
+		snapshot: recordsOf("fencing_policy", fencingPolicies.all, (*Tx).PutFencingPolicy),
+	}
+)
+
+// Machine returns a bare-metal machine, or nil.
+func (t *tables) Machine(id string) *berthv1.Machine {
+	return get(machinesByID.in(t), &berthv1.Machine{Id: id})
+}
+
+// MachineNamed returns the machine with a name, or nil.
+func (t *tables) MachineNamed(name string) *berthv1.Machine {
+	return get(machinesByName.in(t), &berthv1.Machine{Name: name})
+}
+
+// Machines iterates over the machines by name, starting at the first that is not below start.
+func (t *tables) Machines(start string) iter.Seq[*berthv1.Machine] {
+	return from(machinesByName.in(t), &berthv1.Machine{Name: start}, nil)
+}
+
+// HasMachines reports whether any machine is enrolled.
+func (t *tables) HasMachines() bool { return machinesByID.in(t).Len() > 0 }
+
+// MachinesByID iterates over the machines by ID, starting at the first that is not below start.
+func (t *tables) MachinesByID(start string) iter.Seq[*berthv1.Machine] {
+	return from(machinesByID.in(t), &berthv1.Machine{Id: start}, nil)
+}
+
+// PutMachine stores a machine. Its name must be unique and never change.
+func (tx *Tx) PutMachine(m *berthv1.Machine) {
+	before, replaced := machinesByID.in(tx.tables).Set(m)
+	machinesByName.put(tx, m)
+	tx.changed(change{table: TableMachines, key: m.GetId(), after: m, before: orNil(before, replaced)})
+}
+
+// DeleteMachine deletes a machine.
+func (tx *Tx) DeleteMachine(id string) {
+	if before, ok := machinesByID.in(tx.tables).Delete(&berthv1.Machine{Id: id}); ok {
+		machinesByName.in(tx.tables).Delete(before)
+		tx.changed(change{table: TableMachines, key: id, before: before})
+	}
+}
+
+// FencingPolicy returns the fencing policy, or nil.
+func (t *tables) FencingPolicy() *berthv1.FencingPolicy { return get(fencingPolicies.in(t), nil) }
+
+// PutFencingPolicy replaces the fencing policy.
+func (tx *Tx) PutFencingPolicy(p *berthv1.FencingPolicy) {
+	before, replaced := fencingPolicies.in(tx.tables).Set(p)
+	tx.changed(change{table: TableFencing, after: p, before: orNil(before, replaced)})
+}
