@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 
@@ -61,6 +62,27 @@ func useOfMachine(m *topology.Machine) Use {
 		}
 	}
 	return u
+}
+
+// Free returns the resources that are free on a node, in the units of quotas. An instance fits
+// only if they cover its LeastUse. Allocs is 0.
+func (f *Fleet) Free(nodeID string) Use {
+	slot, known := f.slots[nodeID]
+	if !known {
+		return Use{}
+	}
+	u := f.nodes[slot].usage
+	free := Use{CPUMilli: u.Sum().Milli, MemoryMiB: u.Sum().Memory + u.SumHugeMiB(), DiskMiB: u.FreeDisk()}
+	for i := range u.Machine().Devices {
+		free.device(u.Machine().Devices[i].Kind, uint64(u.FreeDevice(i)))
+	}
+	return free
+}
+
+// Shape returns a key that is equal for groups with the same static checks and resource needs.
+// It does not cover constraints between instances, such as distinct_hosts.
+func (g *Group) Shape() string {
+	return fmt.Sprintf("%q %d %q", g.checks.key, g.total.memory, g.shape)
 }
 
 // CanEverFit reports whether a job could start if the available nodes were empty and no quota

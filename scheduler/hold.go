@@ -46,7 +46,7 @@ type blocker struct {
 
 // holdTests limits the trial placements for a gang's hold. A hold is planned far more often than
 // a preemption, and a suboptimal one stops no work.
-const holdTests = 256
+const holdTests = 32
 
 // HoldCapacity plans where a pending job will fit, and holds that capacity: for all asks of a
 // gang, and otherwise for one instance of the first ask. on returns a node's allocations.
@@ -58,6 +58,40 @@ func (f *Fleet) HoldCapacity(asks []*Ask, on func(nodeID string) []Holder, now t
 	h := f.planHold(startUnit(asks), on, now)
 	h.install()
 	return h
+}
+
+// HoldWays holds the capacity of ways that a trial has found, while their victims stop. The trial
+// must have been undone. asks identifies the job.
+func (f *Fleet) HoldWays(asks []*Ask, ways []Way, now time.Time) *Hold {
+	if len(asks) == 0 || len(ways) == 0 {
+		return nil
+	}
+	h := f.newHold(asks, ways, now)
+	for b := range h.blockers {
+		b.deadline = now // victims stop now, so nothing may backfill
+	}
+	h.install()
+	return h
+}
+
+// CopyTo installs a copy of the hold on another fleet with the same allocations, and returns it.
+// It skips the nodes that the fleet does not have.
+func (h *Hold) CopyTo(f *Fleet) *Hold {
+	if h == nil {
+		return nil
+	}
+	c := &Hold{f: f, asks: h.asks, inherited: h.inherited, planned: h.planned}
+	for _, n := range h.nodes {
+		if slot := f.Slot(n.id); slot != none && n.installed() {
+			blockers := make(map[string]*blocker, len(n.blockers))
+			for id, b := range n.blockers {
+				blockers[id] = &blocker{alloc: b.alloc, deadline: b.deadline}
+			}
+			c.nodes = append(c.nodes, &nodeHold{hold: c, slot: slot, id: n.id, needs: n.needs, blockers: blockers})
+		}
+	}
+	c.install()
+	return c
 }
 
 // RenewHold returns h if it still leads to a placement and no plan starts sooner. Otherwise it

@@ -113,6 +113,25 @@ func TestRenewHold(t *testing.T) {
 	}
 }
 
+func TestHoldWays(t *testing.T) {
+	fleet := func() *cluster {
+		c := newCluster(t, "node a; cell 4x1 400")
+		c.mustStart("low prio=10 mem=200 runs=900")
+		return c
+	}
+	c, other := fleet(), fleet()
+	const high = "high prio=90 mem=300"
+	h := c.f.HoldWays(c.asks(high), c.preempt(high), epoch)
+	if h.CopyTo(other.f); !h.Start().Equal(epoch) {
+		t.Errorf("the hold permits backfill until %v", h.Start())
+	}
+	for _, c := range []*cluster{c, other} {
+		if c.exit("low"); c.f.Free("id-a").MemoryMiB != 100 {
+			t.Errorf("free after the victim exited: %+v", c.f.Free("id-a"))
+		}
+	}
+}
+
 // However many other jobs arrive, the job fits once the allocations in its way have exited, and
 // the hold leaves no trace.
 func TestHoldPreventsStarvation(t *testing.T) {

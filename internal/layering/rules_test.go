@@ -34,7 +34,7 @@ var rules = []rule{
 		why: "servers and drivers judge images by the same code; it knows bytes only"},
 	{from: []string{"jobspec"}, forbid: []string{"module"}, except: []string{"proto", "problem"},
 		why: "a spec is text that becomes a Job; it knows no cluster"},
-	{from: []string{"scheduler"}, forbid: []string{"module"}, except: []string{"topology", "proto", "problem", "internal/queuepolicy"},
+	{from: []string{"scheduler"}, forbid: []string{"module"}, except: []string{"topology", "proto", "problem"},
 		why: "the scheduler is used by the servers, by what-if questions and by simulations alike"},
 	{from: []string{"server"}, forbid: []string{"module"},
 		except: []string{"scheduler", "internal/queuepolicy", "jobspec", "internal/identity", "internal/pki", "topology", "diskimage", "proto", "problem"},

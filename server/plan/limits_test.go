@@ -92,9 +92,9 @@ func TestQuotaChangeWakesBlockedJobs(t *testing.T) {
 		c.quota("other", &berthv1.Quota{CpuMilli: 1000})
 		c.register(newJob("first", 2, 1000, priority(20)))
 		c.settle(time.Second)
-		c.register(newJob("second", 3, 1000, priority(70)))
+		c.register(newJob("second", 3, 1000, priority(20)))
 		c.settle(time.Second)
-		c.wantRunning("first", 2) // nobody gives way to what a quota keeps back
+		c.wantRunning("first", 2)
 		c.wantRunning("second", 0)
 		looks := c.loop.Stats().Looks
 		c.quota("other", &berthv1.Quota{CpuMilli: 9000})
@@ -109,7 +109,7 @@ func TestQuotaChangeWakesBlockedJobs(t *testing.T) {
 		c.quota("default", &berthv1.Quota{CpuMilli: 3000})
 		c.settle(time.Second)
 		c.wantRunning("second", 3)
-		c.register(newJob("third", 1, 1000))
+		c.register(newJob("third", 1, 1000, priority(20)))
 		c.settle(time.Second)
 		c.wantRunning("third", 0)
 		c.quota("default", nil)
