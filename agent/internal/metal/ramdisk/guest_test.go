@@ -41,7 +41,7 @@ func bootGuest(t *testing.T, params order.Boot, disks string) (keyboard io.Write
 	must(t, err)
 	params.URL = strings.Replace(params.URL, "127.0.0.1", "10.0.2.2", 1)
 	args := strings.Fields("-M q35 -accel tcg -cpu qemu64 -m 512 -nodefaults -display none -serial stdio -no-reboot -device virtio-rng-pci " +
-		"-netdev user,id=net,ipv6=off -device e1000e,netdev=net,mac=" + bootMAC + " -device virtio-scsi-pci,id=hba -device virtio-gpu-pci -device VGA " +
+		"-netdev user,id=net,ipv6=off -device e1000e,netdev=net,mac=" + bootMAC + " -device virtio-scsi-pci,id=hba -device VGA -device ati-vga,romfile= " +
 		"-uuid 11111111-2222-3333-4444-555555555555 -smbios type=1,serial=SYS1")
 	for _, d := range guestDisks {
 		path := filepath.Join(disks, d.serial)
@@ -70,12 +70,11 @@ func TestGuest(t *testing.T) {
 	if want := (order.System{UUID: "11111111-2222-3333-4444-555555555555", Serial: "SYS1", MAC: bootMAC}); hello.System != want {
 		t.Errorf("system is %+v, want %+v", hello.System, want)
 	}
-	if gpus := hello.Hardware.GetDevices(); len(gpus) != 1 || !strings.Contains(gpus[0].GetModel(), "GPU") {
-		t.Errorf("devices are %v, want only the virtio GPU", gpus)
+	if gpus := hello.Hardware.GetDevices(); len(gpus) != 1 || !strings.Contains(gpus[0].GetModel(), "Rage") {
+		t.Errorf("devices are %v, want only the ATI card", gpus)
 	}
 	ids := map[string]order.DiskID{}
 	for _, d := range hello.Disks {
-		t.Logf("%+v %+v", d.Name, d.DiskID)
 		ids[d.Serial] = d.DiskID
 	}
 	img, content := c.offer()

@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"strings"
 
 	"github.com/berthd/berth/agent/internal/device/pci"
@@ -21,10 +20,6 @@ var ramdiskAttributes = []string{
 	inventory.AttrCgroup, inventory.AttrCgroupUsable, inventory.AttrDiskTotal, inventory.AttrKernelName, inventory.AttrKernelVersion,
 	inventory.AttrOSID, inventory.AttrOSName, inventory.AttrOSVersion,
 }
-
-// displayVendors make the display adapters of BMCs and hypervisors, which are not usable GPUs:
-// ASPEED, Matrox, Huawei iBMC, QEMU, Cirrus Logic and VMware.
-var displayVendors = []string{"1a03", "102b", "19e5", "1234", "1013", "15ad"}
 
 // inspect describes the machine whose sysfs, procfs and devices are below root.
 func inspect(ctx context.Context, root string, params order.Boot, neighbors []order.Neighbor) *order.Hello {
@@ -59,7 +54,7 @@ func accelerators(root string, hardware *berthv1.Hardware) []*berthv1.Device {
 	var list []*berthv1.Device
 	found, _ := pci.Provider{Bus: pcibus.Bus{Root: root}}.Discover(hardware)
 	for _, d := range found {
-		if d.Optional || d.GetKind() == "gpu" && slices.Contains(displayVendors, d.GetAttributes()["pci.vendor"]) {
+		if d.Optional {
 			continue
 		}
 		d.Healthy, d.HealthReason = true, ""

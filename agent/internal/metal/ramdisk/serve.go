@@ -1,6 +1,7 @@
 package ramdisk
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"net/http"
@@ -110,7 +111,7 @@ func (m *machine) start(ctx context.Context, c *client, o *order.Order) *executi
 		m.log.Info("order accepted", "order", o.ID)
 		result := m.execute(ctx, o, c.fetch, func(p order.Progress) {
 			if last := e.snapshot().Progress; p.Stage != last.Stage || p.Disk != last.Disk {
-				m.log.Info(p.Stage, "disk", p.Disk.String())
+				m.log.Info(p.Stage, "disk", cmp.Or(p.Disk.Serial, p.Disk.WWN, p.Disk.Path))
 			}
 			e.update(func(r *order.Report) { r.Progress = p })
 		})
