@@ -14,44 +14,44 @@ import (
 )
 
 func (a *app) allocBackups() *cobra.Command {
-	return a.group("backup", "Backups of a virtual machine's disks",
-		"A backup lies in a place that the configuration of the machine's node names (agent.backups): a directory, or a web server. The first is full, the next ones have what has changed. "+
-			"Where the machine is gone, -node names a node that reaches the place, and -machine the machine.",
+	return a.group("backup", "Manage backups of a VM's disks",
+		"Backups are stored in a directory or on a web server that the node's agent.backups setting lists. The first backup is full and later ones are incremental. "+
+			"If the VM no longer exists, use -node to choose a node that can reach the destination, and -machine to select the VM.",
 		a.allocBackupCreate(), a.allocBackupList(), a.allocBackupVerify(), a.allocBackupRestore())
 }
 
 func (a *app) allocBackupCreate() *cobra.Command {
 	var o output
 	req := &berthv1.BackupAllocRequest{}
-	cmd := a.leaf("create ALLOC", "Make a backup of a virtual machine's disks, while it runs",
-		"All disks are copied as they are at one instant: what has changed since the last backup, or all where that is not known for sure.",
+	cmd := a.leaf("create ALLOC", "Back up the disks of a running VM",
+		"All disks are captured at the same instant. The backup is incremental if the changes since the previous one are known, and full otherwise.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
 				return err
 			}
 			req.AllocId = args[0]
-			f := a.newCopying(&o)
+			f := a.newCopyTracker(&o)
 			if err := f.follow(c.Backups.BackupAlloc(ctx, req)); err != nil {
 				return err
 			}
 			return a.show(&o, f.backup, func() error {
-				kind := "what has changed since " + f.backup.GetParent()
+				kind := "incremental from " + f.backup.GetParent()
 				if f.backup.GetParent() == "" {
 					kind = "full: " + ui.OneLine(f.backup.GetReason())
 				}
-				a.printf("Backup %s of %s is made (%s; %s).\n", f.backup.GetId(), f.backup.GetMachine(), ui.Bytes(backupBytes(f.backup)), kind)
+				a.printf("Created backup %s of %s (%s; %s).\n", f.backup.GetId(), f.backup.GetMachine(), ui.Bytes(backupBytes(f.backup)), kind)
 				if old := f.backup.GetRemoved(); len(old) > 0 {
 					a.printf("Removed: %s.\n", strings.Join(old, ", "))
 				}
 				return nil
 			})
 		})
-	registerTask(cmd, &req.Task, "the only one")
-	cmd.Flags().StringVar(&req.Place, "place", "", "`directory or URL`, one of those that the node is configured with (default its first)")
-	cmd.Flags().BoolVar(&req.Full, "full", false, "copy all, even where it is known what has changed")
-	cmd.Flags().BoolVar(&req.Consistent, "consistent", false, "have the guest's agent freeze the file systems for the instant")
-	cmd.Flags().Uint32Var(&req.Keep, "keep", 0, "keep the newest `n`, and what they build on, and remove the others (default all)")
+	registerTask(cmd, &req.Task, "the only task")
+	cmd.Flags().StringVar(&req.Place, "place", "", "destination `directory or URL` from the node's agent.backups (default the first)")
+	cmd.Flags().BoolVar(&req.Full, "full", false, "make a full backup even if an incremental one is possible")
+	cmd.Flags().BoolVar(&req.Consistent, "consistent", false, "freeze the guest's file systems through the guest agent during the capture")
+	cmd.Flags().Uint32Var(&req.Keep, "keep", 0, "keep the newest `n` backups and their parents, and delete the rest (default keep all)")
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeAllocs
 	return cmd
@@ -64,24 +64,24 @@ func backupBytes(b *berthv1.Backup) (bytes uint64) {
 	return bytes
 }
 
-// registerRef says which backups are meant, beside the allocation.
+// registerRef adds the flags that select a set of backups.
 func registerRef(cmd *cobra.Command, ref *berthv1.BackupRef) {
-	registerTask(cmd, &ref.Task, "the only one")
-	cmd.Flags().StringVar(&ref.Place, "place", "", "`directory or URL`, one of those that the node is configured with (default its first)")
-	cmd.Flags().StringVar(&ref.Node, "node", "", "`node` that reaches the place (default the allocation's)")
-	cmd.Flags().StringVar(&ref.Machine, "machine", "", "`namespace/job.group[0]/task` that the backups are of (default the allocation's)")
+	registerTask(cmd, &ref.Task, "the only task")
+	cmd.Flags().StringVar(&ref.Place, "place", "", "destination `directory or URL` from the node's agent.backups (default the first)")
+	cmd.Flags().StringVar(&ref.Node, "node", "", "`node` that can reach the destination (default the allocation's)")
+	cmd.Flags().StringVar(&ref.Machine, "machine", "", "VM that was backed up, as `namespace/job.group[0]/task` (default the allocation's)")
 }
 
 func registerBackupID(cmd *cobra.Command, ref *berthv1.BackupRef) {
-	cmd.Flags().StringVar(&ref.Id, "id", "", "`id` of the backup (default the newest)")
+	cmd.Flags().StringVar(&ref.Id, "id", "", "backup `ID` (default the newest)")
 }
 
-// backupsOf fills in the allocation, if one is named, and gives whom to ask for its backups.
+// backupsOf sets ref's allocation from args and returns the API client.
 func (a *app) backupsOf(ref *berthv1.BackupRef, args []string) (*client.Client, error) {
 	if len(args) > 0 {
 		ref.AllocId = args[0]
 	} else if ref.GetNode() == "" {
-		return nil, problem.New(problem.Invalid, "ALLOC", "is missing").WithRemedy("name an allocation, or a node with -node")
+		return nil, problem.New(problem.Invalid, "ALLOC", "missing argument").WithRemedy("specify an allocation, or a node with -node")
 	}
 	return a.api()
 }
@@ -89,7 +89,7 @@ func (a *app) backupsOf(ref *berthv1.BackupRef, args []string) (*client.Client, 
 func (a *app) allocBackupList() *cobra.Command {
 	var o output
 	ref := &berthv1.BackupRef{}
-	cmd := a.leaf("list [ALLOC]", "List the backups of a virtual machine, or of all in a place", "",
+	cmd := a.leaf("list [ALLOC]", "List the backups of a VM, or all backups at a destination", "",
 		func(ctx context.Context, args []string) error {
 			c, err := a.backupsOf(ref, args)
 			if err != nil {
@@ -109,17 +109,17 @@ func (a *app) allocBackupList() *cobra.Command {
 
 func (a *app) printBackups(backups []*berthv1.Backup) error {
 	if len(backups) == 0 {
-		a.printf("There are no backups. berth alloc backup create makes one.\n")
+		a.printf("No backups found. Create one with: berth alloc backup create ALLOC\n")
 		return nil
 	}
-	t := ui.NewTable(ui.Column{Title: "BACKUP"}, ui.Column{Title: "MADE"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "KIND"}, ui.Column{Title: "MACHINE", Drop: 1})
+	t := ui.NewTable(ui.Column{Title: "BACKUP"}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "KIND"}, ui.Column{Title: "VM", Drop: 1})
 	for _, b := range backups {
 		kind := "full"
 		switch {
 		case b.GetBroken() != "":
 			kind = "broken: " + ui.OneLine(b.GetBroken())
 		case b.GetParent() != "":
-			kind = "changes"
+			kind = "incremental"
 		}
 		t.Add(b.GetId(), ui.Ago(b.GetTime(), time.Now()), ui.Bytes(backupBytes(b)), kind, b.GetMachine())
 	}
@@ -129,19 +129,19 @@ func (a *app) printBackups(backups []*berthv1.Backup) error {
 func (a *app) allocBackupVerify() *cobra.Command {
 	var o output
 	ref := &berthv1.BackupRef{}
-	cmd := a.leaf("verify [ALLOC]", "Read a backup, and compare it with its sums",
-		"Reads what it builds on too.",
+	cmd := a.leaf("verify [ALLOC]", "Verify a backup against its checksums",
+		"Also verifies the backups that it depends on.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.backupsOf(ref, args)
 			if err != nil {
 				return err
 			}
-			f := a.newCopying(&o)
+			f := a.newCopyTracker(&o)
 			if err := f.follow(c.Backups.VerifyBackup(ctx, ref)); err != nil {
 				return err
 			}
 			return a.show(&o, f.backup, func() error {
-				a.printf("Backup %s is as it was written.\n", f.backup.GetId())
+				a.printf("Verified backup %s.\n", f.backup.GetId())
 				return nil
 			})
 		})
@@ -171,13 +171,13 @@ func (a *app) allocBackupRestore() *cobra.Command {
 				return a.runClone(ctx, c, from, job, func(b *berthv1.Backup) (*berthv1.Job, string, string) { return b.GetJob(), b.GetGroup(), b.GetTask() }, &o, &w)
 			}
 			if ref.GetAllocId() == "" || ref.GetNode() != "" {
-				return problem.New(problem.Invalid, "ALLOC", "a machine gets its disks from its own node").WithRemedy("name an allocation without -node, or a new job with -job")
+				return problem.New(problem.Invalid, "ALLOC", "an in-place restore runs on the VM's own node").WithRemedy("specify an allocation without -node, or a new job with -job")
 			}
 			a.warn(restoreWarnings(ctx, c, ref))
 			if err := a.confirm(yes, "Replace the disks of %s with the backup, and delete its snapshots?", args[0]); err != nil {
 				return err
 			}
-			f := a.newCopying(&o)
+			f := a.newCopyTracker(&o)
 			err = f.follow(c.Backups.RestoreAlloc(ctx, &berthv1.RestoreAllocRequest{
 				AllocId: ref.GetAllocId(), Task: ref.GetTask(), Place: ref.GetPlace(), Id: ref.GetId(), Machine: ref.GetMachine(),
 			}))
@@ -191,8 +191,8 @@ func (a *app) allocBackupRestore() *cobra.Command {
 		})
 	registerRef(cmd, ref)
 	registerBackupID(cmd, ref)
-	cmd.Flags().StringVar(&job, "job", "", "`name` of a new job for a new machine")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask before something is lost for good")
+	cmd.Flags().StringVar(&job, "job", "", "start a new VM as a job with this `name`")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	w.register(cmd)
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeAllocs

@@ -18,7 +18,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// consoleFlags are those of `alloc console`.
+// consoleFlags are the flags of `alloc console`.
 type consoleFlags struct {
 	vnc    bool
 	listen string
@@ -27,10 +27,10 @@ type consoleFlags struct {
 
 func (a *app) allocConsole() *cobra.Command {
 	var f consoleFlags
-	cmd := a.leaf("console ALLOC [TASK]", "Join the serial console of a virtual machine, or its display",
-		"What the console has shown last comes first. At a terminal every key goes to the machine; Ctrl-] leaves, and so does ~. at the beginning of a line. "+
-			"In a pipe, standard input is typed, and -linger after its end the console is left. Leaving changes nothing for the machine.\n\n"+
-			"With -vnc a local port leads to the machine's display until Ctrl-C; a VNC viewer shows it.",
+	cmd := a.leaf("console ALLOC [TASK]", "Attach to a VM's serial console or display",
+		"Prints recent console output first. On a terminal, all keys go to the VM; detach with Ctrl-], or with ~. at the start of a line. "+
+			"In a pipe, standard input is sent to the console, and the command detaches -linger after the input ends. Detaching does not affect the VM.\n\n"+
+			"With -vnc, forwards a local port to the VM's display for a VNC viewer, until you press Ctrl-C.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -47,14 +47,14 @@ func (a *app) allocConsole() *cobra.Command {
 			return a.console(ctx, c, start, f.linger)
 		})
 	cmd.Example = "  berth alloc console 8f3a\n  printf 'uname -a\\n' | berth alloc console -linger 1s 8f3a\n  berth alloc console -vnc 8f3a"
-	cmd.Flags().BoolVar(&f.vnc, "vnc", false, "open a local port to the machine's display")
-	cmd.Flags().StringVar(&f.listen, "listen", "127.0.0.1:0", "`address` of that port; port 0 takes a free one")
-	cmd.Flags().DurationVar(&f.linger, "linger", 2*time.Second, "in a pipe: how `long` to stay after the end of the input")
+	cmd.Flags().BoolVar(&f.vnc, "vnc", false, "forward a local port to the VM's display")
+	cmd.Flags().StringVar(&f.listen, "listen", "127.0.0.1:0", "local `address` for -vnc; port 0 picks a free port")
+	cmd.Flags().DurationVar(&f.linger, "linger", 2*time.Second, "in a pipe, `duration` to stay attached after the input ends")
 	cmd.ValidArgsFunction = a.completeAllocs
 	return cmd
 }
 
-// console joins a serial console to this program's streams.
+// console connects a serial console to the standard streams.
 func (a *app) console(ctx context.Context, c *client.Client, start *berthv1.AttachStart, linger time.Duration) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -62,27 +62,27 @@ func (a *app) console(ctx context.Context, c *client.Client, start *berthv1.Atta
 	if a.term.In && a.term.Out {
 		in, ok := a.In.(*os.File)
 		if !ok {
-			return problem.New(problem.Internal, "", "the terminal is no file")
+			return problem.New(problem.Internal, "", "standard input is not a file")
 		}
 		before, err := term.MakeRaw(int(in.Fd()))
 		if err != nil {
-			return problem.New(problem.Unsupported, "", "the terminal cannot be switched to raw mode: %w", err)
+			return problem.New(problem.Unsupported, "", "cannot put the terminal in raw mode: %w", err)
 		}
 		defer func() { _ = term.Restore(int(in.Fd()), before) }()
-		// Raw: a line ends with \r\n.
-		fmt.Fprintf(a.Err, "The console of %s. Ctrl-] leaves it.\r\n", name)
-		keys := &keys{from: a.In, leave: cancel, fresh: true}
-		err = c.Attach(ctx, start, keys, a.Out)
+		// In raw mode, lines need a carriage return.
+		fmt.Fprintf(a.Err, "Attached to the console of %s. Press Ctrl-] to detach.\r\n", name)
+		input := &escapeReader{from: a.In, leave: cancel, fresh: true}
+		err = c.Attach(ctx, start, input, a.Out)
 		switch {
-		case keys.hasLeft():
-			fmt.Fprintf(a.Err, "\r\nLeft the console of %s; the machine goes on.\r\n", name)
+		case input.hasLeft():
+			fmt.Fprintf(a.Err, "\r\nDetached from the console of %s. The VM keeps running.\r\n", name)
 			return nil
 		case err == nil:
-			fmt.Fprintf(a.Err, "\r\nThe console of %s has ended: the machine does not run any more.\r\n", name)
+			fmt.Fprintf(a.Err, "\r\nThe console of %s closed because the VM stopped.\r\n", name)
 		}
 		return err
 	}
-	ended := &tail{from: a.In, ended: func() { time.AfterFunc(linger, cancel) }}
+	ended := &eofReader{from: a.In, ended: func() { time.AfterFunc(linger, cancel) }}
 	err := c.Attach(ctx, start, ended, a.Out)
 	if ended.is() && ctx.Err() != nil {
 		return nil
@@ -90,27 +90,27 @@ func (a *app) console(ctx context.Context, c *client.Client, start *berthv1.Atta
 	return err
 }
 
-// keys is what somebody types, up to Ctrl-], or to ~. at the beginning of a line.
-type keys struct {
+// escapeReader passes on typed input until it sees Ctrl-], or ~. at the start of a line.
+type escapeReader struct {
 	from  io.Reader
 	leave func()
-	// fresh: a line begins; tilde: with a ~ that was not handed on yet.
+	// fresh is set at the start of a line, and tilde while a leading ~ is held back.
 	fresh, tilde bool
-	ready        []byte // to be handed on
+	ready        []byte // input not yet returned
 	mu           sync.Mutex
 	left         bool
 }
 
 const ctrlBracket = 0x1d
 
-func (k *keys) hasLeft() bool {
+func (k *escapeReader) hasLeft() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.left
 }
 
-// Read gives io.EOF once it was left.
-func (k *keys) Read(p []byte) (int, error) {
+// Read returns io.EOF after the escape sequence.
+func (k *escapeReader) Read(p []byte) (int, error) {
 	for len(k.ready) == 0 {
 		if k.hasLeft() {
 			return 0, io.EOF
@@ -126,8 +126,8 @@ func (k *keys) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// take sorts out what was typed.
-func (k *keys) take(typed []byte) {
+// take scans typed input for the escape sequence.
+func (k *escapeReader) take(typed []byte) {
 	for _, b := range typed {
 		switch {
 		case b == ctrlBracket, k.tilde && b == '.':
@@ -139,7 +139,7 @@ func (k *keys) take(typed []byte) {
 		case k.fresh && !k.tilde && b == '~':
 			k.tilde = true
 			continue
-		case k.tilde && b != '~': // ~~ is one ~
+		case k.tilde && b != '~': // ~~ sends one ~
 			k.ready = append(k.ready, '~')
 		}
 		k.tilde = false
@@ -148,15 +148,15 @@ func (k *keys) take(typed []byte) {
 	}
 }
 
-// tail tells when its reader has come to its end.
-type tail struct {
+// eofReader calls ended when its reader is exhausted.
+type eofReader struct {
 	from  io.Reader
 	ended func()
 	mu    sync.Mutex
 	done  bool
 }
 
-func (t *tail) Read(p []byte) (int, error) {
+func (t *eofReader) Read(p []byte) (int, error) {
 	n, err := t.from.Read(p)
 	if err != nil {
 		t.mu.Lock()
@@ -170,14 +170,13 @@ func (t *tail) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (t *tail) is() bool {
+func (t *eofReader) is() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.done
 }
 
-// vnc serves a local port that leads to a display, each connection by itself, until ctx
-// ends.
+// vnc forwards each connection on a local port to the VM's display until ctx is cancelled.
 func (a *app) vnc(ctx context.Context, c *client.Client, start *berthv1.AttachStart, listen string) error {
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", listen)
 	if err != nil {
@@ -187,7 +186,7 @@ func (a *app) vnc(ctx context.Context, c *client.Client, start *berthv1.AttachSt
 	defer stop()
 	defer l.Close()
 	host, port, _ := net.SplitHostPort(l.Addr().String())
-	a.printf("The display of %s is at %s (vncviewer %s::%s). Ctrl-C ends this.\n", start.GetAllocId(), l.Addr(), host, port)
+	a.printf("Forwarding the display of %s to %s (vncviewer %s::%s). Press Ctrl-C to stop.\n", start.GetAllocId(), l.Addr(), host, port)
 	var viewers sync.WaitGroup
 	defer viewers.Wait()
 	refused := make(chan error, 1)
@@ -210,12 +209,12 @@ func (a *app) vnc(ctx context.Context, c *client.Client, start *berthv1.AttachSt
 			defer unblock()
 			ctx, cancel := context.WithCancel(ctx)
 			defer cancel()
-			in := &tail{from: conn, ended: cancel}
+			in := &eofReader{from: conn, ended: cancel}
 			err := c.Attach(ctx, start, in, conn)
 			if err == nil || ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
 				return
 			}
-			select { // nobody will get further than this one
+			select { // later connections would fail in the same way
 			case refused <- err:
 				_ = l.Close()
 			default:

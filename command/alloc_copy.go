@@ -17,23 +17,23 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// copying follows a copy on its way, and shows how far it is.
-type copying struct {
-	progress *ui.Progress // nil: nobody looks
+// copyTracker consumes a stream of copy frames and displays its progress.
+type copyTracker struct {
+	progress *ui.Progress // nil for machine-readable output
 	images   []*berthv1.CapturedImage
 	backup   *berthv1.Backup
-	file     *client.CopyWriter // nil: no file comes
+	file     *client.CopyWriter // nil unless the stream carries a file
 }
 
-func (a *app) newCopying(o *output) *copying {
-	c := &copying{}
-	if o == nil || !o.forPrograms() {
+func (a *app) newCopyTracker(o *output) *copyTracker {
+	c := &copyTracker{}
+	if o == nil || !o.structured() {
 		c.progress = a.newProgress()
 	}
 	return c
 }
 
-func (c *copying) follow(stream grpc.ServerStreamingClient[berthv1.CopyFrame], err error) error {
+func (c *copyTracker) follow(stream grpc.ServerStreamingClient[berthv1.CopyFrame], err error) error {
 	if err != nil {
 		return err
 	}
@@ -49,32 +49,32 @@ func (c *copying) follow(stream grpc.ServerStreamingClient[berthv1.CopyFrame], e
 			if err := c.file.Take(f.GetChunk()); err != nil {
 				return err
 			}
-			c.show("sending the copy", c.file.Done, c.file.Size)
+			c.show("downloading", c.file.Done, c.file.Size)
 		}
 		return nil
 	})
 }
 
-// show shows what takes long enough to be looked at.
-func (c *copying) show(step string, done, total uint64) {
+// show displays progress for copies of at least 8 MiB.
+func (c *copyTracker) show(step string, done, total uint64) {
 	if c.progress != nil && max(done, total) >= 8<<20 {
 		c.progress.Update([]ui.Stage{{Label: "MiB", Done: int(done >> 20), Total: int(max(done, total) >> 20), Detail: step}})
 	}
 }
 
-// registerCopied says which state of the disks is meant.
-func registerCopied(cmd *cobra.Command, req *berthv1.ExportAllocRequest) {
-	registerTask(cmd, &req.Task, "the only one")
-	cmd.Flags().StringVar(&req.Snapshot, "snapshot", "", "the disks as they were at this `snapshot`, not as they are now")
-	cmd.Flags().BoolVar(&req.Consistent, "consistent", false, "have the guest's agent freeze the file systems for the instant")
+// registerCopyFlags adds the flags that select which state of the disks is copied.
+func registerCopyFlags(cmd *cobra.Command, req *berthv1.ExportAllocRequest) {
+	registerTask(cmd, &req.Task, "the only task")
+	cmd.Flags().StringVar(&req.Snapshot, "snapshot", "", "copy the disks as they were at this `snapshot`")
+	cmd.Flags().BoolVar(&req.Consistent, "consistent", false, "freeze the guest's file systems through the guest agent during the capture")
 }
 
 func (a *app) allocExport() *cobra.Command {
 	var image string
 	req := &berthv1.ExportAllocRequest{}
-	cmd := a.leaf("export ALLOC [FILE]", "Copy a virtual machine's disk to a file, or into the cluster's images",
-		"The machine goes on; the copy is of one instant. FILE is a qcow2, raw or OVA as its name ends (.qcow2, .raw or .img, .ova) or -format says; - is standard output. "+
-			"An OVA is the whole machine, for other hypervisors. With -image the disks become images of the cluster, which jobs can name.",
+	cmd := a.leaf("export ALLOC [FILE]", "Export a VM's disk to a file or to a cluster image",
+		"Takes a point-in-time copy while the VM keeps running. The format follows from -format or the extension of FILE (.qcow2, .raw, .img or .ova); - is standard output. "+
+			"An OVA contains the whole VM, for use with other hypervisors. With -image, the disks become cluster images that jobs can reference.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -83,40 +83,40 @@ func (a *app) allocExport() *cobra.Command {
 			req.AllocId = args[0]
 			switch {
 			case image != "" && (len(args) > 1 || req.GetFormat() != "" || req.GetDisk() != ""):
-				return problem.New(problem.Invalid, "-image", "images are of all disks, and no file").WithRemedy("leave out FILE, -format and -disk")
+				return problem.New(problem.Invalid, "-image", "the flag exports all disks to the cluster, not to a file").WithRemedy("omit FILE, -format and -disk")
 			case image != "":
 				return a.capture(ctx, c, &berthv1.CaptureImagesRequest{Name: image, From: &berthv1.CaptureImagesRequest_Alloc{Alloc: req}})
 			case len(args) < 2:
-				return problem.New(problem.Invalid, "FILE", "is missing").WithRemedy("name a file, or an image with -image")
+				return problem.New(problem.Invalid, "FILE", "missing argument").WithRemedy("specify a file, or an image name with -image")
 			}
 			if req.Format == "" {
 				req.Format = cmp.Or(map[string]string{".raw": "raw", ".img": "raw", ".ova": "ova"}[strings.ToLower(filepath.Ext(args[1]))], "qcow2")
 			}
 			return a.exportTo(ctx, c, req, args[1])
 		})
-	registerCopied(cmd, req)
-	cmd.Flags().StringVar(&req.Disk, "disk", "", "`name` of the disk (default the only one)")
-	cmd.Flags().StringVar(&req.Format, "format", "", "`qcow2, raw or ova` (default as the file's name ends)")
-	cmd.Flags().StringVar(&image, "image", "", "`name` of an image of the cluster to make; further disks become <name>-<disk>")
+	registerCopyFlags(cmd, req)
+	cmd.Flags().StringVar(&req.Disk, "disk", "", "`name` of the disk; optional if the VM has one disk")
+	cmd.Flags().StringVar(&req.Format, "format", "", "file `format`: qcow2, raw or ova (default from the file extension)")
+	cmd.Flags().StringVar(&image, "image", "", "create a cluster image with this `name`; additional disks become <name>-<disk>")
 	cmd.ValidArgsFunction = a.completeAllocs
 	return cmd
 }
 
-// exportTo writes a file that is whole or not there.
+// exportTo writes the export to path atomically.
 func (a *app) exportTo(ctx context.Context, c *client.Client, req *berthv1.ExportAllocRequest, path string) error {
 	if path == "-" {
 		if a.term.Out {
-			return problem.New(problem.Invalid, "FILE", "a disk is not for a terminal").WithRemedy("name a file")
+			return problem.New(problem.Invalid, "FILE", "refusing to write a disk image to a terminal").WithRemedy("specify a file")
 		}
-		return a.receiveFile(ctx, c, req, &copying{}, a.Out)
+		return a.receiveFile(ctx, c, req, &copyTracker{}, a.Out)
 	}
 	part, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".part-*")
 	if err != nil {
 		return problem.New(problem.Invalid, "FILE", "%w", err)
 	}
-	defer os.Remove(part.Name()) // not there when all went well
+	defer os.Remove(part.Name()) // already renamed on success
 	defer part.Close()
-	if err := a.receiveFile(ctx, c, req, a.newCopying(nil), part); err != nil {
+	if err := a.receiveFile(ctx, c, req, a.newCopyTracker(nil), part); err != nil {
 		return err
 	}
 	info, err := part.Stat()
@@ -129,11 +129,11 @@ func (a *app) exportTo(ctx context.Context, c *client.Client, req *berthv1.Expor
 	if err != nil {
 		return problem.New(problem.Invalid, "FILE", "%w", err)
 	}
-	a.printf("%s is a copy of %s (%s, %s).\n", path, req.GetAllocId(), req.GetFormat(), ui.Bytes(uint64(info.Size())))
+	a.printf("Exported %s to %s (%s, %s).\n", req.GetAllocId(), path, req.GetFormat(), ui.Bytes(uint64(info.Size())))
 	return nil
 }
 
-func (a *app) receiveFile(ctx context.Context, c *client.Client, req *berthv1.ExportAllocRequest, f *copying, to io.Writer) error {
+func (a *app) receiveFile(ctx context.Context, c *client.Client, req *berthv1.ExportAllocRequest, f *copyTracker, to io.Writer) error {
 	f.file = &client.CopyWriter{To: to}
 	if err := f.follow(c.Backups.ExportAlloc(ctx, req)); err != nil {
 		return err
@@ -141,14 +141,14 @@ func (a *app) receiveFile(ctx context.Context, c *client.Client, req *berthv1.Ex
 	return f.file.Close()
 }
 
-// capture has the cluster keep disks as images.
+// capture stores disks as cluster images.
 func (a *app) capture(ctx context.Context, c *client.Client, req *berthv1.CaptureImagesRequest) error {
-	f := a.newCopying(nil)
+	f := a.newCopyTracker(nil)
 	if err := f.follow(c.Backups.CaptureImages(ctx, req)); err != nil {
 		return err
 	}
 	for _, i := range f.images {
-		a.printf("%s@%s has the disk %s.\n", i.GetImage().GetName(), i.GetImage().GetDigest(), i.GetDisk())
+		a.printf("Created image %s@%s from disk %s.\n", i.GetImage().GetName(), i.GetImage().GetDigest(), i.GetDisk())
 	}
 	return nil
 }
@@ -157,9 +157,9 @@ func (a *app) allocClone() *cobra.Command {
 	var w watchFlags
 	var o output
 	req := &berthv1.ExportAllocRequest{}
-	cmd := a.leaf("clone ALLOC JOB", "Start a new virtual machine from a copy of another one's disks",
-		"JOB is a new job of one instance, with the spec of the other's group. Its disks begin as images that the cluster keeps (clone-JOB), made of the disks at one instant. "+
-			"It is somebody else in the network: new MAC addresses, a new instance-id and host name for cloud-init, other ports of the host.",
+	cmd := a.leaf("clone ALLOC JOB", "Start a new VM from a copy of another VM's disks",
+		"Creates JOB with one instance of the original's group. Its disks start from cluster images (clone-JOB) that are point-in-time copies of the original's. "+
+			"The clone gets new MAC addresses and host ports, and a new cloud-init instance-id and hostname.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -181,7 +181,7 @@ func (a *app) allocClone() *cobra.Command {
 			from := &berthv1.CaptureImagesRequest{From: &berthv1.CaptureImagesRequest_Alloc{Alloc: req}, Description: "disks of " + alloc.Name()}
 			return a.runClone(ctx, c, from, args[1], func(*berthv1.Backup) (*berthv1.Job, string, string) { return job, alloc.GetGroup(), task }, &o, &w)
 		})
-	registerCopied(cmd, req)
+	registerCopyFlags(cmd, req)
 	w.register(cmd)
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeAllocs
@@ -194,35 +194,35 @@ func onlyTask(job *berthv1.Job, group, task string) (string, error) {
 		return tasks[0].GetName(), nil
 	}
 	if task == "" {
-		return "", problem.New(problem.Invalid, "-task", "the group %q has %d tasks", group, len(tasks)).WithRemedy("name one")
+		return "", problem.New(problem.Invalid, "-task", "group %q has %d tasks", group, len(tasks)).WithRemedy("specify one")
 	}
 	return task, nil
 }
 
-// runClone makes images of disks and runs a new job that begins with them. of gives the
-// job, group and task that the disks are of; a backup knows its own.
+// runClone captures disks as images and runs a new job that boots from them. of returns the job,
+// group and task that the disks belong to; a backup records its own.
 func (a *app) runClone(ctx context.Context, c *client.Client, from *berthv1.CaptureImagesRequest, name string, of func(*berthv1.Backup) (*berthv1.Job, string, string), o *output, w *watchFlags) error {
 	if taken, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: name}); err == nil && !taken.GetStopped() {
-		return problem.New(problem.Conflict, "JOB", "there is a job %q already", name).WithRemedy("use another name")
+		return problem.New(problem.Conflict, "JOB", "job %q already exists", name).WithRemedy("choose another name")
 	} else if err != nil && !problem.Is(err, problem.NotFound) {
 		return err
 	}
 	from.Name = "clone-" + strings.ToLower(name)
-	f := a.newCopying(o)
+	f := a.newCopyTracker(o)
 	if err := f.follow(c.Backups.CaptureImages(ctx, from)); err != nil {
 		return err
 	}
 	job, group, task := of(f.backup)
 	clone := job.MachineClone(name, group, task, f.images)
 	if clone == nil {
-		return problem.New(problem.NotFound, "-task", "the job %q has no task %q", job.GetName(), task)
+		return problem.New(problem.NotFound, "-task", "job %q has no task %q", job.GetName(), task)
 	}
 	clone.Namespace = c.Namespace()
 	r, err := c.Jobs.RegisterJob(ctx, &berthv1.RegisterJobRequest{Job: clone})
 	if err != nil {
 		return err
 	}
-	if o.forPrograms() {
+	if o.structured() {
 		return a.show(o, r, nil)
 	}
 	a.warn(r.GetWarnings())

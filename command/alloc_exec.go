@@ -15,7 +15,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// execFlags are those of `alloc exec`.
+// execFlags are the flags of `alloc exec`.
 type execFlags struct {
 	task             string
 	interactive, tty bool
@@ -26,8 +26,8 @@ type execFlags struct {
 func (a *app) allocExec() *cobra.Command {
 	var f execFlags
 	cmd := a.leaf("exec ALLOC COMMAND...", "Run a command inside a task",
-		"Everything after ALLOC and its flags is the command, and its exit code is this one's (a signal n gives 128+n). "+
-			"When typed at a terminal, -i and -t are on; in a pipe only -i is. Turn them off by -i=false, -t=false.",
+		"All arguments after ALLOC and its flags form the command. Exits with the command's exit code, or 128+n if signal n killed it. "+
+			"On a terminal, -i and -t are on by default; in a pipe, only -i is. Disable them with -i=false and -t=false.",
 		nil)
 	cmd.Annotations = map[string]string{annotationStopAfter: "1"}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -36,10 +36,10 @@ func (a *app) allocExec() *cobra.Command {
 		return a.exec(cmd.Context(), args[0], &f)
 	}
 	cmd.Example = "  berth alloc exec 8f3a sh\n  berth alloc exec -task server 8f3a cat /etc/hostname\n  tar c . | berth alloc exec 8f3a tar x -C /local"
-	registerTask(cmd, &f.task, "the only one")
-	cmd.Flags().BoolVarP(&f.interactive, "interactive", "i", true, "pass standard input on")
-	cmd.Flags().BoolVarP(&f.tty, "tty", "t", false, "give the command a terminal (default on at a terminal)")
-	cmd.Flags().StringArrayVarP(&f.env, "env", "e", nil, "environment variable, `NAME=value`, beside the task's; may be repeated")
+	registerTask(cmd, &f.task, "the only task")
+	cmd.Flags().BoolVarP(&f.interactive, "interactive", "i", true, "pass standard input to the command")
+	cmd.Flags().BoolVarP(&f.tty, "tty", "t", false, "allocate a pseudo-terminal (default true on a terminal)")
+	cmd.Flags().StringArrayVarP(&f.env, "env", "e", nil, "set an additional environment variable, as `NAME=value`; repeatable")
 	cmd.ValidArgsFunction = a.completeAllocs
 	return cmd
 }
@@ -49,7 +49,7 @@ func (a *app) exec(ctx context.Context, allocID string, f *execFlags) error {
 		f.tty = a.term.In && a.term.Out && f.interactive
 	}
 	if f.tty && f.ttyGiven && !a.term.In {
-		return problem.New(problem.Invalid, "-t", "standard input is not a terminal").WithRemedy("leave out -t")
+		return problem.New(problem.Invalid, "-t", "standard input is not a terminal").WithRemedy("omit -t")
 	}
 	c, err := a.api()
 	if err != nil {
@@ -59,7 +59,7 @@ func (a *app) exec(ctx context.Context, allocID string, f *execFlags) error {
 	for _, pair := range f.env {
 		name, value, ok := strings.Cut(pair, "=")
 		if !ok || name == "" {
-			return problem.New(problem.Invalid, "-env", "%q is not NAME=value", pair)
+			return problem.New(problem.Invalid, "-env", "expected NAME=value, got %q", pair)
 		}
 		start.Env[name] = value
 	}
@@ -88,12 +88,12 @@ func (a *app) exec(ctx context.Context, allocID string, f *execFlags) error {
 	return nil
 }
 
-// rawTerminal hands the terminal over to the command: every key goes there, Ctrl-C
-// too. restore takes it back and ends the watch of its size.
+// rawTerminal puts the terminal in raw mode, so that every key including Ctrl-C reaches the
+// command, and reports size changes. restore undoes both.
 func (a *app) rawTerminal(start *berthv1.ExecStart) (restore func(), resize <-chan *berthv1.TerminalSize, err error) {
 	in, ok := a.In.(*os.File)
 	if !ok {
-		return nil, nil, problem.New(problem.Invalid, "-t", "standard input is not a terminal").WithRemedy("leave out -t")
+		return nil, nil, problem.New(problem.Invalid, "-t", "standard input is not a terminal").WithRemedy("omit -t")
 	}
 	start.Size = terminalSize(in)
 	if _, set := start.Env["TERM"]; !set && a.Getenv("TERM") != "" {
@@ -101,7 +101,7 @@ func (a *app) rawTerminal(start *berthv1.ExecStart) (restore func(), resize <-ch
 	}
 	before, err := term.MakeRaw(int(in.Fd()))
 	if err != nil {
-		return nil, nil, problem.New(problem.Unsupported, "-t", "the terminal cannot be switched to raw mode: %w", err)
+		return nil, nil, problem.New(problem.Unsupported, "-t", "cannot put the terminal in raw mode: %w", err)
 	}
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGWINCH)

@@ -16,7 +16,7 @@ import (
 func (a *app) allocLogs() *cobra.Command {
 	var req berthv1.LogsRequest
 	var stderr bool
-	cmd := a.leaf("logs ALLOC [TASK]", "Print a task's output", "TASK may be left out where the allocation has one task. Without -n, -c or -all: the last 10 KiB.",
+	cmd := a.leaf("logs ALLOC [TASK]", "Print a task's output", "TASK is optional if the allocation has one task. By default, prints the last 10 KiB.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -30,7 +30,7 @@ func (a *app) allocLogs() *cobra.Command {
 				req.Stream = "stderr"
 			}
 			if req.TailLines < 0 || req.TailBytes < 0 {
-				return problem.New(problem.Invalid, "-n, -c", "a number below 0 of lines or bytes")
+				return problem.New(problem.Invalid, "-n, -c", "the number of lines or bytes must not be negative")
 			}
 			err = c.FollowLogs(ctx, &req, func(f *berthv1.LogFrame) error {
 				if f.GetNotice() != "" {
@@ -40,16 +40,16 @@ func (a *app) allocLogs() *cobra.Command {
 				return err
 			})
 			if ctx.Err() != nil && req.Follow {
-				return nil // Ctrl-C is how following ends
+				return nil // Ctrl-C is the normal way to stop following
 			}
 			return err
 		})
-	cmd.Flags().BoolVarP(&req.Follow, "follow", "f", false, "go on with what is written from now on")
-	cmd.Flags().Int64VarP(&req.TailLines, "lines", "n", 0, "begin `n` lines before the end")
-	cmd.Flags().Int64VarP(&req.TailBytes, "bytes", "c", 0, "begin `n` bytes before the end")
-	cmd.Flags().BoolVar(&req.FromStart, "all", false, "begin at the oldest output that is kept")
-	cmd.Flags().BoolVar(&stderr, "stderr", false, "its standard error instead of its standard output")
-	registerTask(cmd, &req.Task, "the only one")
+	cmd.Flags().BoolVarP(&req.Follow, "follow", "f", false, "stream new output")
+	cmd.Flags().Int64VarP(&req.TailLines, "lines", "n", 0, "start `n` lines before the end")
+	cmd.Flags().Int64VarP(&req.TailBytes, "bytes", "c", 0, "start `n` bytes before the end")
+	cmd.Flags().BoolVar(&req.FromStart, "all", false, "start at the oldest retained output")
+	cmd.Flags().BoolVar(&stderr, "stderr", false, "print standard error instead of standard output")
+	registerTask(cmd, &req.Task, "the only task")
 	cmd.ValidArgsFunction = a.completeAllocs
 	return cmd
 }
@@ -58,7 +58,7 @@ func (a *app) allocFS() *cobra.Command {
 	var o output
 	var stat, follow bool
 	cmd := a.leaf("fs ALLOC [PATH]", "List an allocation's files, or print one",
-		"PATH is inside the allocation's directory; a directory is listed, a file printed.",
+		"PATH is relative to the allocation's directory. Directories are listed and files are printed.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -90,8 +90,8 @@ func (a *app) allocFS() *cobra.Command {
 			}
 			return err
 		})
-	cmd.Flags().BoolVar(&stat, "stat", false, "only the facts about PATH")
-	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "go on with what is written to the file from now on")
+	cmd.Flags().BoolVar(&stat, "stat", false, "show the metadata of PATH instead of its content")
+	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "stream data that is appended to the file")
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeAllocs
 	return cmd

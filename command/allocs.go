@@ -16,28 +16,28 @@ import (
 )
 
 func (a *app) allocCommands() *cobra.Command {
-	cmd := a.group("alloc", "Look into allocations and act on them", "",
+	cmd := a.group("alloc", "Inspect and control allocations", "",
 		a.allocStatus(), a.allocLogs(), a.allocExec(), a.allocStop(), a.allocStartEmpty(), a.allocMigrate(), a.allocRestart(), a.allocSignal(), a.allocFS(),
 		a.allocConsole(), a.allocScreenshot(), a.allocSnapshots(), a.allocExport(), a.allocClone(), a.allocBackups())
 	cmd.AddCommand(a.allocControls()...)
 	return cmd
 }
 
-// printAllocs is the table of allocations; withJob says whose they are.
+// printAllocs prints a table of allocations, with a job column if withJob is set.
 func (a *app) printAllocs(allocs []*berthv1.Alloc, long, withJob bool) error {
 	jobDrop := 9
 	if withJob {
 		jobDrop = 0
 	}
 	t := ui.NewTable(ui.Column{Title: "ALLOC"}, ui.Column{Title: "JOB", Shrink: 8, Drop: jobDrop}, ui.Column{Title: "GROUP", Shrink: 8, Drop: 3}, ui.Column{Title: "NODE", Shrink: 6, Drop: 2},
-		ui.Column{Title: "VERSION", Right: true, Drop: 5}, ui.Column{Title: "WANTED", Drop: 6}, ui.Column{Title: "STATUS"}, ui.Column{Title: "SINCE", Drop: 4}, ui.Column{Title: "REASON", Shrink: 8, Drop: 1})
+		ui.Column{Title: "VERSION", Right: true, Drop: 5}, ui.Column{Title: "DESIRED", Drop: 6}, ui.Column{Title: "STATUS"}, ui.Column{Title: "SINCE", Drop: 4}, ui.Column{Title: "REASON", Shrink: 8, Drop: 1})
 	if !withJob {
 		t.Columns = append(t.Columns[:1], t.Columns[2:]...)
 	}
 	for _, alloc := range allocs {
-		row := []any{idOf(alloc.GetId(), long), alloc.GetJob(), instanceWord(alloc),
-			nodeWord(alloc.GetNodeName(), alloc.GetNodeId()), alloc.GetJobVersion(), alloc.GetDesired(), ui.Status(alloc.GetStatus().String()),
-			ui.Ago(or2(alloc.GetStatusTime(), alloc.GetCreateTime()), time.Now()), reason(alloc)}
+		row := []any{formatID(alloc.GetId(), long), alloc.GetJob(), instanceName(alloc),
+			nodeLabel(alloc.GetNodeName(), alloc.GetNodeId()), alloc.GetJobVersion(), alloc.GetDesired(), ui.Status(alloc.GetStatus().String()),
+			ui.Ago(firstNonNil(alloc.GetStatusTime(), alloc.GetCreateTime()), time.Now()), reason(alloc)}
 		if !withJob {
 			row = append(row[:1], row[2:]...)
 		}
@@ -46,8 +46,8 @@ func (a *app) printAllocs(allocs []*berthv1.Alloc, long, withJob bool) error {
 	return a.table(t)
 }
 
-// instanceWord names an instance, "web[2]", and says whether it is a canary.
-func instanceWord(alloc *berthv1.Alloc) string {
+// instanceName returns a name such as "web[2]" or "web[2] canary".
+func instanceName(alloc *berthv1.Alloc) string {
 	name := fmt.Sprintf("%s[%d]", alloc.GetGroup(), alloc.GetIndex())
 	if alloc.GetCanary() {
 		name += " canary"
@@ -55,7 +55,7 @@ func instanceWord(alloc *berthv1.Alloc) string {
 	return name
 }
 
-func or2[T any](a, b *T) *T {
+func firstNonNil[T any](a, b *T) *T {
 	if a != nil {
 		return a
 	}
@@ -72,8 +72,8 @@ func reason(alloc *berthv1.Alloc) string {
 	return alloc.GetStatusReason()
 }
 
-// replacedAt is when another one is to take the place of what has failed, by its group's
-// reschedule policy; nil: there is one, or none is to come.
+// replacedAt returns when a failed allocation will be rescheduled. It returns nil if it has been
+// replaced already or never will be.
 func replacedAt(alloc *berthv1.Alloc) *timestamppb.Timestamp {
 	at := alloc.GetRescheduleAfter()
 	if at == nil || alloc.GetNextAlloc() != "" || alloc.GetDesired() != berthv1.Alloc_run || time.Until(at.AsTime()) < time.Second {
@@ -86,8 +86,8 @@ func (a *app) allocStatus() *cobra.Command {
 	var o output
 	var long bool
 	var filter string
-	cmd := a.leaf("status [ALLOC]", "Show allocations, or one with its tasks",
-		"ALLOC is an id or a unique prefix of one. Without it: all allocations of the namespace.",
+	cmd := a.leaf("status [ALLOC]", "Show an allocation and its tasks",
+		"ALLOC is an ID or a unique prefix. Without it, lists the allocations in the namespace.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -136,15 +136,15 @@ func (a *app) printAlloc(alloc *berthv1.Alloc) {
 	if r := alloc.GetStatusReason(); r != "" {
 		a.printf(" (%s)", ui.OneLine(r))
 	}
-	a.printf("\nid %s  on %s  placed %s\n", alloc.GetId(), nodeWord(alloc.GetNodeName(), alloc.GetNodeId()), ui.Ago(alloc.GetCreateTime(), time.Now()))
+	a.printf("\nid %s  on %s  placed %s\n", alloc.GetId(), nodeLabel(alloc.GetNodeName(), alloc.GetNodeId()), ui.Ago(alloc.GetCreateTime(), time.Now()))
 	if alloc.GetCanary() {
-		a.printf("a canary: it waits to be promoted\n")
+		a.printf("canary, waiting for promotion\n")
 	}
 	if h := alloc.GetHealth(); h != berthv1.Alloc_undecided {
 		a.printf("%s since %s\n", a.status(h.String()), ui.Ago(alloc.GetHealthTime(), time.Now()))
 	}
 	if alloc.GetDesired() != berthv1.Alloc_run {
-		verb := "to " + alloc.GetDesired().String()
+		verb := "desired status " + alloc.GetDesired().String()
 		if alloc.GetDesired() == berthv1.Alloc_evict {
 			verb = "evicted"
 		}
@@ -153,7 +153,7 @@ func (a *app) printAlloc(alloc *berthv1.Alloc) {
 	if p := alloc.GetPreviousAlloc(); p != "" {
 		what := "replaces"
 		if alloc.Awaits() {
-			what = "is to take over from"
+			what = "will take over from"
 		}
 		a.printf("%s %s\n", what, ui.ShortID(p))
 	}
@@ -161,7 +161,7 @@ func (a *app) printAlloc(alloc *berthv1.Alloc) {
 		a.printf("replaced by %s\n", ui.ShortID(n))
 	}
 	if at := replacedAt(alloc); at != nil {
-		a.printf("to be replaced %s (reschedule), as %s before it\n", ui.Ago(at, time.Now()), ui.Count(len(alloc.GetReschedules()), "other"))
+		a.printf("will be rescheduled %s, after %s\n", ui.Ago(at, time.Now()), ui.Count(len(alloc.GetReschedules()), "previous attempt"))
 	}
 	for _, p := range alloc.GetAssignment().GetPorts() {
 		a.printf("port %s  %s:%d", p.GetName(), cmp.Or(p.GetAddress(), "*"), p.GetPort())
@@ -178,7 +178,7 @@ func (a *app) printAlloc(alloc *berthv1.Alloc) {
 		a.printTask(t, grants[t.GetTask()])
 		delete(grants, t.GetTask())
 	}
-	for _, name := range sortedKeys(grants) { // those that its agent has not told of yet
+	for _, name := range sortedKeys(grants) { // tasks that the agent has not reported yet
 		a.printTask(&berthv1.TaskState{Task: name}, grants[name])
 	}
 }
@@ -202,36 +202,36 @@ func (a *app) printTask(t *berthv1.TaskState, grant *berthv1.TaskGrant) {
 	for _, address := range t.GetAddresses() {
 		a.printf("  address %s\n", address)
 	}
-	if g := guestWords(t.GetGuest()); g != "" {
+	if g := formatGuest(t.GetGuest()); g != "" {
 		a.printf("  guest %s\n", g)
 	}
 	if m := t.GetMigration(); m != nil {
-		a.printf("  %s\n", migrationWords(m))
+		a.printf("  %s\n", formatMigration(m))
 	}
 	if why := t.GetStays(); why != nil {
-		a.printf("  cannot move while it runs: %s\n", ui.OneLine(problem.FromProto(why).Error()))
+		a.printf("  cannot migrate live: %s\n", ui.OneLine(problem.FromProto(why).Error()))
 	}
-	if g := grantWords(grant); g != "" {
-		a.printf("  has %s\n", g)
+	if g := formatGrant(grant); g != "" {
+		a.printf("  granted %s\n", g)
 	}
 	for _, e := range t.GetEvents() {
-		a.printf("  %-9s  %s\n", ui.Ago(e.GetTime(), time.Now()), eventWords(e))
+		a.printf("  %-9s  %s\n", ui.Ago(e.GetTime(), time.Now()), formatEvent(e))
 	}
 }
 
-// guestWords is what a guest says of itself.
-func guestWords(g *berthv1.Guest) string {
+// formatGuest formats the information from the guest agent.
+func formatGuest(g *berthv1.Guest) string {
 	var parts []string
-	for _, words := range append([]string{g.GetHostname(), g.GetOs()}, g.GetAddresses()...) {
-		if words != "" {
-			parts = append(parts, words)
+	for _, field := range append([]string{g.GetHostname(), g.GetOs()}, g.GetAddresses()...) {
+		if field != "" {
+			parts = append(parts, field)
 		}
 	}
 	return strings.Join(parts, ", ")
 }
 
-// grantWords is what a task was given, exactly.
-func grantWords(g *berthv1.TaskGrant) string {
+// formatGrant formats the exact resources granted to a task.
+func formatGrant(g *berthv1.TaskGrant) string {
 	var parts []string
 	for _, c := range g.GetCells() {
 		var what []string
@@ -257,16 +257,16 @@ func grantWords(g *berthv1.TaskGrant) string {
 
 func (a *app) allocStop() *cobra.Command {
 	var detach, reschedule, force, yes bool
-	cmd := a.leaf("stop ALLOC", "Stop an allocation; its job replaces it",
-		"To have nothing in its place, stop the job or scale it down. With -force an allocation counts as over whose node is down and cannot say so: "+
-			"the successors of stateful groups wait for that. Make sure that it does not run there any more.",
+	cmd := a.leaf("stop ALLOC", "Stop an allocation and let its job replace it",
+		"To avoid a replacement, stop the job or scale it down. With -force, an allocation on a node that is down is marked as terminated, "+
+			"which lets a stateful group start its replacement. First make sure that the allocation is no longer running.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
 				return err
 			}
 			if force {
-				if err := a.confirm(yes, "Is it certain that %s does not run any more?", args[0]); err != nil {
+				if err := a.confirm(yes, "Are you sure that %s is no longer running?", args[0]); err != nil {
 					return err
 				}
 			}
@@ -275,7 +275,7 @@ func (a *app) allocStop() *cobra.Command {
 				return err
 			}
 			if detach || r.GetEvaluationId() == "" {
-				a.printf("%s is being stopped.\n", args[0])
+				a.printf("Stopping %s.\n", args[0])
 				return nil
 			}
 			e, err := c.WaitEvaluation(ctx, r.GetEvaluationId())
@@ -285,17 +285,17 @@ func (a *app) allocStop() *cobra.Command {
 			a.printEvaluation(e)
 			return nil
 		})
-	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait for what comes of it")
-	cmd.Flags().BoolVar(&reschedule, "reschedule", false, "place the next one on another node, if any other has room")
-	cmd.Flags().BoolVar(&force, "force", false, "its node is down: take it for over, which asks first")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask before something is lost for good")
+	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait for the evaluation")
+	cmd.Flags().BoolVar(&reschedule, "reschedule", false, "place the replacement on another node, if one has capacity")
+	cmd.Flags().BoolVar(&force, "force", false, "mark an allocation on a node that is down as terminated; asks for confirmation")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	cmd.ValidArgsFunction = a.completeAllocs
 	return cmd
 }
 
 func (a *app) allocRestart() *cobra.Command {
 	var task string
-	cmd := a.leaf("restart ALLOC", "Restart an allocation's tasks where they are", "",
+	cmd := a.leaf("restart ALLOC", "Restart an allocation's tasks in place", "",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -304,10 +304,10 @@ func (a *app) allocRestart() *cobra.Command {
 			if _, err := c.Allocs.RestartAlloc(ctx, &berthv1.RestartAllocRequest{AllocId: args[0], Task: task}); err != nil {
 				return err
 			}
-			a.printf("%s was restarted.\n", cmp.Or(task, "Every task of "+args[0]))
+			a.printf("Restarted %s.\n", cmp.Or(task, "all tasks of "+args[0]))
 			return nil
 		})
-	registerTask(cmd, &task, "every task")
+	registerTask(cmd, &task, "all tasks")
 	cmd.ValidArgsFunction = a.completeAllocs
 	return cmd
 }
@@ -328,16 +328,16 @@ func (a *app) allocSignal() *cobra.Command {
 			if _, err := c.Allocs.SignalAlloc(ctx, &berthv1.SignalAllocRequest{AllocId: args[0], Task: task, Signal: signalName(signal)}); err != nil {
 				return err
 			}
-			a.printf("%s was sent to %s.\n", signalName(signal), cmp.Or(task, "every task of "+args[0]))
+			a.printf("Sent %s to %s.\n", signalName(signal), cmp.Or(task, "all tasks of "+args[0]))
 			return nil
 		})
 	cmd.Flags().StringVarP(&signal, "signal", "s", "SIGHUP", "`signal` to send, such as SIGHUP or USR1")
-	registerTask(cmd, &task, "every task")
+	registerTask(cmd, &task, "all tasks")
 	cmd.ValidArgsFunction = a.completeAllocs
 	return cmd
 }
 
-// signalName lets the SIG of a signal's name be left out.
+// signalName normalizes a signal name, adding the SIG prefix if it is missing.
 func signalName(s string) string {
 	s = strings.ToUpper(strings.TrimSpace(s))
 	if s == "" || strings.HasPrefix(s, "SIG") || strings.Trim(s, "0123456789") == "" {

@@ -9,15 +9,13 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// annotationStopAfter is the number of positional arguments of a command after which the
-// next one begins what belongs to somebody else: `alloc exec ID command -its -own -flags`.
-// normalize puts a "--" there.
+// annotationStopAfter is the number of positional arguments after which the rest of the line
+// belongs to another program: `alloc exec ID command -its -flags`. normalize inserts "--" there.
 const annotationStopAfter = "stop-after"
 
-// normalize lets long flags be written with one dash, as in -json: pflag would read that
-// as the one-letter flags j, s, o and n. Only words that are a long flag of the command
-// that the line names are changed, so -it and -n20 stay what they are; values of flags,
-// and everything after "--", are left alone.
+// normalize rewrites single-dash long flags such as -json, which pflag would read as -j -s -o -n.
+// It changes only the long flags of the selected command, so -it and -n20 keep their meaning. Flag
+// values and everything after "--" are left alone.
 func normalize(root *cobra.Command, args []string) []string {
 	out := make([]string, len(args))
 	copy(out, args)
@@ -50,7 +48,7 @@ func normalize(root *cobra.Command, args []string) []string {
 	return out
 }
 
-// isCompletion says that the line is a shell's question what may follow.
+// isCompletion reports whether arg starts a shell completion request.
 func isCompletion(arg string) bool {
 	return arg == cobra.ShellCompRequestCmd || arg == cobra.ShellCompNoDescRequestCmd
 }
@@ -64,8 +62,8 @@ func child(cmd *cobra.Command, name string) *cobra.Command {
 	return nil
 }
 
-// longForm is arg with the dashes that pflag wants: two for a long flag of cmd that was
-// written with one, one for a letter that was written with two.
+// longForm returns arg with the dashes that pflag expects: two for a long flag and one for a
+// letter. It reports false if arg needs no change.
 func longForm(cmd *cobra.Command, arg string) (string, bool) {
 	if letter, long := strings.CutPrefix(arg, "--"); long {
 		name, _, _ := strings.Cut(letter, "=")
@@ -81,7 +79,7 @@ func longForm(cmd *cobra.Command, arg string) (string, bool) {
 	return "-" + arg, true
 }
 
-// wantsValue says whether the argument after this flag is its value.
+// wantsValue reports whether the next argument is the value of the flag arg.
 func wantsValue(cmd *cobra.Command, arg string) bool {
 	if strings.Contains(arg, "=") {
 		return false
@@ -90,8 +88,8 @@ func wantsValue(cmd *cobra.Command, arg string) bool {
 		f := lookup(cmd, name)
 		return f != nil && f.NoOptDefVal == ""
 	}
-	// One-letter flags: the first that takes a value takes the rest of the word, or the
-	// next one when there is no rest.
+	// In a cluster of letters, the first that takes a value consumes the rest of the word, or else
+	// the next argument.
 	letters := arg[1:]
 	for i := range len(letters) {
 		f := lookupLetter(cmd, letters[i:i+1])

@@ -18,15 +18,15 @@ import (
 )
 
 func (a *app) benchCommands() *cobra.Command {
-	return a.group("bench", "Measure Berth on this machine", "", a.benchPlane(), a.benchAgent(), a.benchContainer(), a.benchDispatch(), a.benchFleet(), a.benchMember())
+	return a.group("bench", "Run benchmarks on this host", "", a.benchPlane(), a.benchAgent(), a.benchContainer(), a.benchDispatch(), a.benchFleet(), a.benchMember())
 }
 
 func (a *app) benchPlane() *cobra.Command {
 	p := bench.Plane{Apart: true}
 	var asJSON, verbose, compare bool
-	cmd := a.leaf("plane", "Measure the control plane: servers, placement, Raft, dispatch",
-		"Starts servers with their data on disk in this process and simulated agents in another, submits jobs through the API, and waits until every allocation is durable and acknowledged by its agent. Put -dir on the kind of disk that the servers will have.\n"+
-			"Rates count from the first submission until the last allocation is durable; one_submit figures are those of single jobs on the idle cluster afterwards.",
+	cmd := a.leaf("plane", "Benchmark the control plane: placement, Raft and dispatch",
+		"Starts servers in this process and simulated agents in another, submits jobs through the API, and waits until every allocation is durable and acknowledged. Put -dir on the same kind of disk as the servers will use.\n"+
+			"Rates are measured from the first submission until the last allocation is durable. The one_submit figures are for single jobs on the idle cluster afterwards.",
 		func(ctx context.Context, _ []string) error {
 			p.Progress = a.Err
 			if asJSON {
@@ -51,22 +51,22 @@ func (a *app) benchPlane() *cobra.Command {
 	f := cmd.Flags()
 	f.IntVar(&p.Servers, "servers", 3, "`number` of servers")
 	f.IntVar(&p.Nodes, "nodes", 1000, "`number` of simulated nodes")
-	f.IntVar(&p.Allocs, "allocs", 100000, "`number` of allocations in all")
-	f.IntVar(&p.Jobs, "jobs", 100, "`number` of jobs that they belong to")
-	f.StringVar(&p.Dir, "dir", "", "`directory` for the servers' data, which is removed at the end (default the system's for temporary files)")
-	f.DurationVar(&p.Timeout, "timeout", 10*time.Minute, "`duration` after which to give up")
-	f.StringVar(&p.CPUProfile, "cpuprofile", "", "`file` for a CPU profile of the servers; FILE.opening takes the time until all sessions are open, FILE.restart a server's restart, FILE.agents the simulated agents' (go tool pprof reads them)")
+	f.IntVar(&p.Allocs, "allocs", 100000, "total `number` of allocations")
+	f.IntVar(&p.Jobs, "jobs", 100, "`number` of jobs")
+	f.StringVar(&p.Dir, "dir", "", "parent `directory` for the servers' temporary data (default $TMPDIR)")
+	f.DurationVar(&p.Timeout, "timeout", 10*time.Minute, "maximum `duration` of the run")
+	f.StringVar(&p.CPUProfile, "cpuprofile", "", "write a CPU profile of the servers to `file`; FILE.opening covers session setup, FILE.restart a server restart and FILE.agents the simulated agents")
 	f.BoolVar(&p.Secured, "secured", false, "use mTLS with one connection per node, tokens and the audit log")
 	f.BoolVar(&compare, "compare-secured", false, "run unsecured and secured, and print the ratios")
-	f.BoolVar(&verbose, "verbose", false, "print what the servers log to stderr")
-	f.BoolVar(&asJSON, "json", false, "print the figures as JSON")
+	f.BoolVar(&verbose, "verbose", false, "print server logs to standard error")
+	f.BoolVar(&asJSON, "json", false, "print the results as JSON")
 	return cmd
 }
 
-// benchFleet is what "bench plane" runs its simulated agents with.
+// benchFleet is the subprocess in which `bench plane` runs its simulated agents.
 func (a *app) benchFleet() *cobra.Command {
 	f := bench.Fleet{}
-	cmd := a.leaf("fleet ADDRESSES", "Simulated agents for bench plane, until stdin ends", "",
+	cmd := a.leaf("fleet ADDRESSES", "Run simulated agents for bench plane until standard input closes", "",
 		func(ctx context.Context, args []string) error {
 			f.Servers = strings.Split(args[0], ",")
 			return f.Run(ctx, a.In, a.Out)
@@ -79,11 +79,11 @@ func (a *app) benchFleet() *cobra.Command {
 	return cmd
 }
 
-// benchMember is what "bench plane" restarts a server as.
+// benchMember is the subprocess in which `bench plane` restarts a server.
 func (a *app) benchMember() *cobra.Command {
 	m := bench.Member{}
 	var verbose bool
-	cmd := a.leaf("member DIRECTORY", "A server that comes back to the cluster of bench plane, until stdin ends", "",
+	cmd := a.leaf("member DIRECTORY", "Run a restarted server for bench plane until standard input closes", "",
 		func(ctx context.Context, args []string) error {
 			if m.Dir = args[0]; verbose {
 				m.Log = slog.NewTextHandler(a.Err, nil)
@@ -96,17 +96,17 @@ func (a *app) benchMember() *cobra.Command {
 	f.IntVar(&m.Nodes, "nodes", 1000, "`number` of nodes")
 	f.StringSliceVar(&m.Ports, "ports", nil, "`addresses` for gRPC, HTTP, Raft and gossip")
 	f.StringVar(&m.Join, "join", "", "gossip `address` of another server")
-	f.Uint64Var(&m.Revision, "revision", 0, "`revision` of the state that it waits for")
+	f.Uint64Var(&m.Revision, "revision", 0, "state `revision` to wait for")
 	f.StringVar(&m.CPUProfile, "cpuprofile", "", "`file` for a CPU profile")
-	f.BoolVar(&verbose, "verbose", false, "print what it logs to stderr")
+	f.BoolVar(&verbose, "verbose", false, "print logs to standard error")
 	return cmd
 }
 
 func (a *app) benchAgent() *cobra.Command {
 	b := bench.Agent{Single: 30, Settle: 5 * time.Second, Nap: 10 * time.Second}
-	cmd := a.benchOnHost("agent", "Measure the agent: memory, start of tasks, what a sleeping task costs",
-		"Starts a server and an agent as processes of their own on loopback, has the agent run real tasks with the exec driver, and looks at its processes. Needs root. At the end, and on Ctrl-C, everything is stopped and removed.\n"+
-			"Times end when the API tells the submitter that the tasks run. The memory of a task is its share of the shims and of what the agent has grown by; what the task itself takes is not counted.",
+	cmd := a.benchOnHost("agent", "Benchmark the agent: task start time, memory and idle CPU",
+		"Starts a server and an agent as separate processes on loopback, runs tasks with the exec driver, and measures the agent's processes. Requires root. Everything is stopped and removed on exit.\n"+
+			"Times end when the API reports the tasks as running. Memory per task is its share of the shims and of the agent's growth, and excludes the task's own memory.",
 		5*time.Minute, func(ctx context.Context, h benchHost) (fmt.Stringer, error) {
 			b.Dir, b.Timeout, b.Progress = h.dir, h.timeout, h.progress
 			return b.Run(ctx)
@@ -118,8 +118,8 @@ func (a *app) benchAgent() *cobra.Command {
 
 func (a *app) benchDispatch() *cobra.Command {
 	b := bench.Dispatch{}
-	cmd := a.benchOnHost("dispatch", "Measure short jobs: dispatched, run and forgotten by the thousand",
-		"Starts a server and an agent as processes of their own on loopback and dispatches a job with parameters, many times. Each run is a real task of the exec driver. Fails unless each has run once, and waits until neither the server nor the agent has anything of them any more. Needs root. At the end, and on Ctrl-C, everything is stopped and removed.",
+	cmd := a.benchOnHost("dispatch", "Benchmark the throughput of short dispatched jobs",
+		"Starts a server and an agent as separate processes on loopback and dispatches a parameterized exec job many times. Fails unless every run executes exactly once, then waits until all runs are garbage-collected. Requires root. Everything is stopped and removed on exit.",
 		30*time.Minute, func(ctx context.Context, h benchHost) (fmt.Stringer, error) {
 			b.Dir, b.Timeout, b.Progress = h.dir, h.timeout, h.progress
 			return b.Run(ctx)
@@ -128,9 +128,9 @@ func (a *app) benchDispatch() *cobra.Command {
 	return cmd
 }
 
-// benchHost is what the benches have in common that start a server and an agent.
+// benchHost holds the options of the benchmarks that start a server and an agent.
 type benchHost struct {
-	dir      string // empty, and removed at the end
+	dir      string // temporary, initially empty
 	timeout  time.Duration
 	progress io.Writer
 }
@@ -144,7 +144,7 @@ func (a *app) benchOnHost(name, short, long string, timeout time.Duration, run f
 			h.progress = io.Discard
 		}
 		if h.dir, err = os.MkdirTemp(dir, "berth-bench-"); err != nil {
-			return problem.New(problem.Invalid, "-dir", "no directory for the data can be made: %w", err)
+			return problem.New(problem.Invalid, "-dir", "cannot create a data directory: %w", err)
 		}
 		defer func() {
 			if removeErr := daemon.RemoveTree(h.dir); err == nil && removeErr != nil {
@@ -158,9 +158,9 @@ func (a *app) benchOnHost(name, short, long string, timeout time.Duration, run f
 		return a.printBench(result, asJSON)
 	})
 	f := cmd.Flags()
-	f.StringVar(&dir, "dir", "", "`directory` for the data of server and agent, which is removed at the end (default the system's for temporary files)")
-	f.DurationVar(&h.timeout, "timeout", timeout, "`duration` after which to give up")
-	f.BoolVar(&asJSON, "json", false, "print the figures as JSON")
+	f.StringVar(&dir, "dir", "", "parent `directory` for temporary data (default $TMPDIR)")
+	f.DurationVar(&h.timeout, "timeout", timeout, "maximum `duration` of the run")
+	f.BoolVar(&asJSON, "json", false, "print the results as JSON")
 	return cmd
 }
 

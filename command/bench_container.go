@@ -12,7 +12,7 @@ import (
 
 func (a *app) benchContainer() *cobra.Command {
 	b := bench.Container{}
-	cmd := a.benchOnHost("container", "Measure container start time and agent memory",
+	cmd := a.benchOnHost("container", "Benchmark container start time and agent memory",
 		"Starts a server, an agent and a private containerd on this host. Compares the time from submitting a job until its container runs with ctr run, for a cached image. Needs root.",
 		10*time.Minute, func(ctx context.Context, h benchHost) (fmt.Stringer, error) {
 			b.Dir, b.Timeout, b.Progress = h.dir, h.timeout, h.progress

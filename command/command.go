@@ -1,14 +1,13 @@
-// Package command is the berth program: its commands, flags, environment, output and
-// exit codes. It is the only place that composes a server and an agent into a process,
-// and the only caller of package client in this module.
+// Package command implements the berth program: its commands, flags, environment variables and
+// exit codes. Subpackages of command/internal assemble the daemons and format output.
 //
-// Main is the whole program as a function of its arguments and streams. Commands ask the
-// API through package client and never share state with a daemon in another process.
+// Main runs the whole program from its arguments and streams. Commands call the API through
+// package client and never share state with a daemon in another process.
 //
-// What every command promises: flags take one dash or two; -json and -t print exactly
-// what the API says; an error is one plain paragraph on stderr that says what, where, why
-// and what to do; tables fit the terminal; nothing that is lost for good is done without
-// a question or -yes. docs/cli.md is generated from the command tree.
+// All commands follow the same conventions. Flags take one dash or two. -json and -t print the
+// API's response unchanged. An error is one paragraph on standard error with the object, the cause
+// and the fix. Tables fit the terminal. Destructive actions need confirmation or -yes. docs/cli.md
+// is generated from the command tree.
 package command
 
 import (
@@ -18,6 +17,7 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/grpclog"
@@ -26,20 +26,19 @@ import (
 	"github.com/berthd/berth/command/internal/ui"
 )
 
-// The exit codes, beside those of `job plan` and `job run`, and of `alloc exec`, which
-// gives the code of the command that it ran.
+// Exit codes. `alloc exec` and `job run -follow` also pass on the exit code of the task.
 const (
 	exitOK          = 0
 	exitError       = 1
-	exitNotPlaced   = 2   // job run: something cannot be placed now
-	exitChanges     = 1   // job plan: something would change
-	exitPlanError   = 255 // job plan: the plan could not be made
-	exitUsage       = 64  // EX_USAGE of sysexits.h: the call itself was wrong
+	exitNotPlaced   = 2   // job run: some instances cannot be placed now
+	exitChanges     = 1   // job plan: there are changes
+	exitPlanError   = 255 // job plan: error
+	exitUsage       = 64  // EX_USAGE in sysexits.h
 	exitCloned      = 78  // EX_CONFIG: the agent is a clone and must not be restarted
-	exitInterrupted = 130 // as shells say it of SIGINT
+	exitInterrupted = 130 // 128 + SIGINT
 )
 
-// Streams are what a process has; tests give their own.
+// Streams holds the standard streams and the environment of a process.
 type Streams struct {
 	In       io.Reader
 	Out, Err io.Writer
@@ -47,20 +46,20 @@ type Streams struct {
 	Environ  func() []string
 }
 
-// OSStreams are those of this process.
+// OSStreams returns the Streams of this process.
 func OSStreams() Streams {
 	return Streams{In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Getenv: os.Getenv, Environ: os.Environ}
 }
 
-// Main runs the program with its arguments (without its name) and returns its exit code.
-// SIGINT and SIGTERM end ctx; a second one ends the process at once.
+// Main runs the program with args, which exclude the program name, and returns its exit code. The
+// first SIGINT or SIGTERM cancels ctx, and a second one terminates the process.
 func Main(ctx context.Context, args []string, streams Streams) int {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	context.AfterFunc(ctx, stop)
 	if streams.Err == os.Stderr && streams.Getenv("GRPC_GO_LOG_SEVERITY_LEVEL") == "" {
-		// grpc writes to this process's stderr, and what it would say of connections comes as
-		// errors of the calls anyway. Its logger is a global: not for tests to change.
+		// Silence gRPC, whose connection errors are also returned from calls. Its logger is
+		// global, so leave it alone in tests.
 		grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard))
 	}
 
@@ -69,7 +68,7 @@ func Main(ctx context.Context, args []string, streams Streams) int {
 	root := a.root()
 	root.SetArgs(normalize(root, args))
 	ran, err := root.ExecuteContextC(ctx)
-	a.tellStaleness()
+	a.printStaleness()
 	if err == nil {
 		return exitOK
 	}
@@ -86,7 +85,7 @@ func Main(ctx context.Context, args []string, streams Streams) int {
 	return exit.code
 }
 
-// exitStatus ends the program with a code; err, when there is one, is printed.
+// exitStatus is an error that sets the exit code. err is printed unless it is nil.
 type exitStatus struct {
 	code int
 	err  error
@@ -101,13 +100,13 @@ func (e *exitStatus) Error() string {
 
 func (e *exitStatus) Unwrap() error { return e.err }
 
-// app is one run of the program.
+// app holds the state of one invocation.
 type app struct {
 	Streams
 	term   ui.Terminal
 	flags  connectionFlags
 	client *client.Client
-	// stalest is the stalest answer of a run with -stale; nil: there was none.
+	// stalest is the stalest response received with -stale, or nil.
 	stalest *client.Freshness
 }
 
@@ -121,7 +120,7 @@ func (a *app) close() {
 	}
 }
 
-// api is the client of the servers, made when the first call needs it.
+// api returns the API client, creating it on first use.
 func (a *app) api() (*client.Client, error) {
 	if a.client == nil {
 		cfg, err := a.flags.config(a.Getenv)
@@ -138,29 +137,34 @@ func (a *app) api() (*client.Client, error) {
 	return a.client, nil
 }
 
-// observe remembers the stalest of the answers that -stale allowed.
+// observe records the stalest response.
 func (a *app) observe(f client.Freshness) {
 	if a.stalest == nil || f.LastContact > a.stalest.LastContact || !f.KnownLeader {
 		a.stalest = &f
 	}
 }
 
-// tellStaleness says on stderr how old what was shown may be.
-func (a *app) tellStaleness() {
+// neverContacted is the LastContact of a server that has not seen a leader since it started.
+const neverContacted = 24 * time.Hour
+
+// printStaleness prints how outdated the output may be.
+func (a *app) printStaleness() {
 	switch f := a.stalest; {
 	case f == nil:
+	case f.LastContact >= neverContacted:
+		a.note("Stale read: the server has had no recent contact with a leader.")
 	case !f.KnownLeader:
-		a.note("Stale: the server that answered knows of no leader; it last heard one %s ago.", ui.Seconds(f.LastContact))
+		a.note("Stale read: the server has no leader; last contact was %s ago.", ui.Seconds(f.LastContact))
 	case f.LastContact > 0:
-		a.note("Stale by at most %s: that long ago the server that answered heard the leader.", ui.Seconds(f.LastContact))
+		a.note("Stale read: the server's last contact with the leader was %s ago.", ui.Seconds(f.LastContact))
 	}
 }
 
-// root is the tree of commands.
+// root returns the command tree.
 func (a *app) root() *cobra.Command {
-	root := a.group("berth", "One pool of hosts and machines, and what runs on it",
+	root := a.group("berth", "Schedule containers, VMs and processes on a pool of hosts",
 		"Berth places jobs on a fleet of hosts and keeps them running.\n"+
-			"For a first look: `berth agent -dev` in one terminal, `berth job init` and `berth job run` in another.",
+			"To try it, run `berth agent -dev` in one terminal, then `berth job init` and `berth run example.hcl` in another.",
 		a.jobCommands(), a.recycleCommands(), a.allocCommands(), a.nodeCommands(), a.namespaceCommands(), a.varCommands(), a.volumeCommands(), a.imageCommands(), a.reservationCommands(), a.deploymentCommands(), a.serviceCommands(), a.evalCommands(),
 		a.explainCommand(), a.eventsCommand(),
 		a.loginCommand(), a.logoutCommand(), a.whoamiCommand(), a.tokenCommands(), a.policyCommands(),

@@ -11,13 +11,13 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// completeFor bounds what a shell waits for us.
-const completeFor = 2 * time.Second
+// completeTimeout bounds how long a shell waits for completions.
+const completeTimeout = 2 * time.Second
 
-// completeCount bounds what is offered.
+// completeCount is the maximum number of completions.
 const completeCount = 200
 
-// completer offers names that begin with what is typed.
+// completer returns the names that start with prefix.
 type completer func(ctx context.Context, c *client.Client, prefix string) ([]string, error)
 
 func (a *app) complete(from completer) cobra.CompletionFunc {
@@ -29,7 +29,7 @@ func (a *app) complete(from completer) cobra.CompletionFunc {
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveError
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), completeFor)
+		ctx, cancel := context.WithTimeout(context.Background(), completeTimeout)
 		defer cancel()
 		names, err := from(ctx, c, typed)
 		if err != nil {
@@ -63,11 +63,11 @@ func (a *app) completeAllocs(cmd *cobra.Command, args []string, typed string) ([
 
 func (a *app) completeNodes(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
 	return a.complete(func(ctx context.Context, c *client.Client, _ string) ([]string, error) {
-		// Nodes go by name as well as by id, and prefix is one of ids.
+		// The API's prefix matches only IDs, but nodes are also completed by name.
 		r, err := c.Nodes.ListNodes(ctx, &berthv1.ListNodesRequest{PageSize: completeCount, Stale: true})
 		var names []string
 		for _, n := range r.GetNodes() {
-			names = append(names, nodeWord(n.GetName(), n.GetId())+"\t"+n.GetStatus().String())
+			names = append(names, nodeLabel(n.GetName(), n.GetId())+"\t"+n.GetStatus().String())
 		}
 		return names, err
 	})(cmd, args, typed)
@@ -107,8 +107,8 @@ func (a *app) completePeers(cmd *cobra.Command, args []string, typed string) ([]
 }
 
 func (a *app) completionCommand() *cobra.Command {
-	cmd := a.leaf("completion SHELL", "Print a script that lets a shell complete berth's commands",
-		"SHELL is bash, zsh or fish. Names of jobs, allocations, nodes and so on are asked of the servers.\n"+
+	cmd := a.leaf("completion SHELL", "Print a shell completion script",
+		"SHELL is bash, zsh or fish. The names of jobs, allocations, nodes and other objects are fetched from the servers.\n"+
 			"  bash: source <(berth completion bash)\n  zsh:  berth completion zsh > \"${fpath[1]}/_berth\"\n  fish: berth completion fish > ~/.config/fish/completions/berth.fish", nil)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		switch root := cmd.Root(); args[0] {
@@ -119,7 +119,7 @@ func (a *app) completionCommand() *cobra.Command {
 		case "fish":
 			return root.GenFishCompletion(a.Out, true)
 		}
-		return usageError(cmd, "there is no completion for %q; there is for bash, zsh and fish", args[0])
+		return usageError(cmd, "unsupported shell %q; use bash, zsh or fish", args[0])
 	}
 	cmd.ValidArgs = []string{"bash", "zsh", "fish"}
 	cmd.ValidArgsFunction = nil

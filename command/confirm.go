@@ -8,15 +8,15 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// confirm asks before something is lost for good. Without somebody to ask it refuses.
+// confirm asks before a destructive action. Without a terminal, it fails unless yes is set.
 func (a *app) confirm(yes bool, format string, args ...any) error {
 	if yes {
 		return nil
 	}
 	question := fmt.Sprintf(format, args...)
 	if !a.term.In || !a.term.Err {
-		return problem.New(problem.Invalid, "", "this loses something for good, and nobody is there to ask: %s", question).
-			WithRemedy("add -yes if you mean it")
+		return problem.New(problem.Invalid, "", "confirmation is required, but there is no terminal: %s", question).
+			WithRemedy("add -yes to confirm")
 	}
 	fmt.Fprintf(a.Err, "%s [y/N] ", question)
 	answer, _ := bufio.NewReader(a.In).ReadString('\n')
@@ -24,5 +24,5 @@ func (a *app) confirm(yes bool, format string, args ...any) error {
 	case "y", "yes":
 		return nil
 	}
-	return problem.New(problem.Canceled, "", "nothing was done")
+	return problem.New(problem.Canceled, "", "cancelled")
 }

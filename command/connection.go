@@ -14,15 +14,14 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// connectionFlags say which cluster is meant. Each has an environment variable that it
-// overrides.
+// connectionFlags select the cluster and the credentials. They override environment variables.
 type connectionFlags struct {
 	address, namespace, token     string
 	caCert, cert, key, serverName string
 	stale, noColor                bool
 }
 
-// environment names the variable of each flag; the help and docs/cli.md show it.
+// environment maps flags to their environment variables.
 var environment = map[string]string{
 	"addr":            "BERTH_ADDR",
 	"namespace":       "BERTH_NAMESPACE",
@@ -35,18 +34,18 @@ var environment = map[string]string{
 }
 
 func (f *connectionFlags) register(flags *pflag.FlagSet) {
-	flags.StringVar(&f.address, "addr", "", "gRPC `address` of a server, host:port; several separated by commas are tried in turn (default "+client.DefaultAddress+")")
-	flags.StringVar(&f.namespace, "namespace", "", "`namespace` that is meant (default \"default\"); \"*\" lists all")
-	flags.StringVar(&f.token, "token", "", "API `token` (default: that of the saved login)")
-	flags.StringVar(&f.caCert, "ca-cert", "", "`file` with the CA certificates that servers are checked against; turns TLS on")
-	flags.StringVar(&f.cert, "client-cert", "", "`file` with the certificate to show to servers")
-	flags.StringVar(&f.key, "client-key", "", "`file` with its key")
-	flags.StringVar(&f.serverName, "tls-server-name", "", "`name` that the server's certificate must have, where it is not the host of -addr")
-	flags.BoolVar(&f.stale, "stale", false, "let any server answer reads from what it knows, even without a leader")
-	flags.BoolVar(&f.noColor, "no-color", false, "no colours")
+	flags.StringVar(&f.address, "addr", "", "server `address`: host:port of the gRPC API, or its HTTP URL; a comma-separated list is tried in order (default "+client.DefaultAddress+")")
+	flags.StringVar(&f.namespace, "namespace", "", "`namespace` to use (default \"default\"); \"*\" lists all namespaces")
+	flags.StringVar(&f.token, "token", "", "API `token` (default from the saved login)")
+	flags.StringVar(&f.caCert, "ca-cert", "", "`file` with CA certificates for verifying servers; enables TLS")
+	flags.StringVar(&f.cert, "client-cert", "", "`file` with the client certificate")
+	flags.StringVar(&f.key, "client-key", "", "`file` with the client certificate's key")
+	flags.StringVar(&f.serverName, "tls-server-name", "", "`name` to verify in the server's certificate (default the host in -addr)")
+	flags.BoolVar(&f.stale, "stale", false, "allow any server to answer reads, even without a leader")
+	flags.BoolVar(&f.noColor, "no-color", false, "disable colours")
 }
 
-// config puts flags and environment together.
+// config combines the flags, the environment and the saved login.
 func (f *connectionFlags) config(getenv func(string) string) (client.Config, error) {
 	get := func(flag, name string) string {
 		if flag != "" {
@@ -67,7 +66,7 @@ func (f *connectionFlags) config(getenv func(string) string) (client.Config, err
 	cfg.Address, cfg.Namespace = cmp.Or(cfg.Address, saved.Address), cmp.Or(cfg.Namespace, saved.Namespace)
 	cfg.Token = strings.TrimSpace(cmp.Or(cfg.Token, saved.Token))
 	if strings.ContainsFunc(cfg.Token, func(c rune) bool { return c < ' ' || c > '~' }) {
-		return cfg, problem.New(problem.Invalid, "-token", "malformed token: it has characters that are not printable ASCII")
+		return cfg, problem.New(problem.Invalid, "-token", "malformed token: it contains characters that are not printable ASCII")
 	}
 	caFile, serverName := get(f.caCert, "ca-cert"), cmp.Or(get(f.serverName, "tls-server-name"), saved.ServerName)
 	cfg.TLS, err = loadTLS(caFile, get(f.cert, "client-cert"), get(f.key, "client-key"), serverName)
@@ -99,7 +98,7 @@ func (f *connectionFlags) savedLogin(getenv func(string) string) (login, error) 
 	return saved, nil
 }
 
-// loadTLS is nil when nothing is given: a plain connection.
+// loadTLS returns nil, which means plaintext, if no file is given.
 func loadTLS(caCert, cert, key, serverName string) (*tls.Config, error) {
 	if caCert == "" && cert == "" && key == "" {
 		return nil, nil
@@ -112,12 +111,12 @@ func loadTLS(caCert, cert, key, serverName string) (*tls.Config, error) {
 		}
 		cfg.RootCAs = x509.NewCertPool()
 		if !cfg.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, problem.New(problem.Invalid, caCert, "there is no PEM certificate in this file")
+			return nil, problem.New(problem.Invalid, caCert, "the file contains no PEM certificate")
 		}
 	}
 	if (cert == "") != (key == "") {
-		return nil, problem.New(problem.Invalid, "-client-cert, -client-key", "one of the two is missing").
-			WithRemedy("give both, or neither")
+		return nil, problem.New(problem.Invalid, "-client-cert, -client-key", "only one of the two is set").
+			WithRemedy("set both or neither")
 	}
 	if cert != "" {
 		pair, err := tls.LoadX509KeyPair(cert, key)
@@ -129,8 +128,8 @@ func loadTLS(caCert, cert, key, serverName string) (*tls.Config, error) {
 	return cfg, nil
 }
 
-// namespaceMeant returns the namespace of the flag, the environment or the saved login, or "".
-func (f *connectionFlags) namespaceMeant(getenv func(string) string) string {
+// currentNamespace returns the namespace from the flag, the environment or the saved login, or "".
+func (f *connectionFlags) currentNamespace(getenv func(string) string) string {
 	saved, _ := f.savedLogin(getenv) // config reports an unreadable login
 	return cmp.Or(f.namespace, cmp.Or(getenv(environment["namespace"]), saved.Namespace))
 }

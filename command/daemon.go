@@ -16,12 +16,12 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// annotationDaemon marks commands that run a daemon; `berth server` has commands below
-// it and runs one itself.
+// annotationDaemon marks commands that run a daemon. `berth server` does so and also has
+// subcommands.
 const annotationDaemon = "daemon"
 
-// daemonFlags are the flags of `berth server` and `berth agent`. Each but config and dev
-// stands for a setting of the configuration and goes over it.
+// daemonFlags are the flags of `berth server` and `berth agent`. Most of them override a
+// configuration setting.
 type daemonFlags struct {
 	role    string // "server" or "agent"
 	config  []string
@@ -29,31 +29,31 @@ type daemonFlags struct {
 	dataDir string
 	// fakeHardware names a profile of simulated hardware.
 	fakeHardware string
-	// settings has the text of each flag that was given, by its name.
+	// settings holds the values of the flags that were set, by flag name.
 	settings map[string]string
 }
 
-// flagSettings says which setting a flag stands for.
+// flagSettings maps each flag to its configuration setting and help text.
 var flagSettings = map[string]struct{ path, doc string }{
-	"data-dir":         {"data_dir", "`directory` for everything that is kept (default /var/lib/berth; with -dev a temporary one)"},
-	"name":             {"name", "`name` of this server and node (default the host's name)"},
-	"log-level":        {"log_level", "how much is logged: `level` debug, info, warn or error (default info)"},
-	"log-format":       {"log_format", "how logs are written: `format` text or json (default text)"},
-	"bind":             {"bind", "IP `address` that everything listens on (default 127.0.0.1)"},
+	"data-dir":         {"data_dir", "`directory` for persistent state (default /var/lib/berth, or a temporary one with -dev)"},
+	"name":             {"name", "`name` of this server or node (default the hostname)"},
+	"log-level":        {"log_level", "log `level`: debug, info, warn or error (default info)"},
+	"log-format":       {"log_format", "log `format`: text or json (default text)"},
+	"bind":             {"bind", "IP `address` to listen on (default 127.0.0.1)"},
 	"http-addr":        {"addresses.http", "`address` for HTTP, host or host:port (default port 7460)"},
 	"grpc-addr":        {"addresses.grpc", "`address` for gRPC, host or host:port (default port 7461)"},
 	"raft-addr":        {"addresses.raft", "`address` for Raft, host or host:port (default port 7462)"},
 	"gossip-addr":      {"addresses.gossip", "`address` for gossip, host or host:port (default port 7463)"},
-	"bootstrap-expect": {"server.bootstrap_expect", "`number` of servers that make the first Raft set together: 1, 3 or 5 (default 0: join one that is there)"},
+	"bootstrap-expect": {"server.bootstrap_expect", "`number` of servers that bootstrap the cluster: 1, 3 or 5 (default 0, which joins an existing cluster)"},
 	"join":             {"server.join", "gossip `addresses` of other servers, host or host:port, separated by commas"},
 	"servers":          {"agent.servers", "gRPC `addresses` of servers, host or host:port, separated by commas"},
-	"pool":             {"agent.pool", "node `pool` (default default)"},
-	"meta":             {"agent.meta", "words about the node, `key=value`, separated by commas"},
-	"drivers":          {"agent.drivers", "built-in `drivers` to offer, separated by commas (default container,exec,qemu)"},
-	"plugin-dir":       {"agent.plugin_dir", "`directory` of driver plugins, executables named berth-driver-<name>"},
+	"pool":             {"agent.pool", "node `pool` (default \"default\")"},
+	"meta":             {"agent.meta", "node metadata as `key=value` pairs, separated by commas"},
+	"drivers":          {"agent.drivers", "built-in `drivers` to enable, separated by commas (default container,exec,qemu)"},
+	"plugin-dir":       {"agent.plugin_dir", "`directory` of driver plugins, which are executables named berth-driver-<name>"},
 }
 
-// The flags of the two roles.
+// Flag names by role.
 var (
 	commonFlags = []string{"data-dir", "name", "log-level", "log-format"}
 	serverFlags = []string{"bind", "http-addr", "grpc-addr", "raft-addr", "gossip-addr", "bootstrap-expect", "join"}
@@ -61,7 +61,7 @@ var (
 )
 
 func (f *daemonFlags) register(cmd *cobra.Command, names ...[]string) {
-	cmd.Flags().StringArrayVar(&f.config, "config", nil, "configuration `file` or directory; may be repeated (default "+config.DefaultDir+", if it is there)")
+	cmd.Flags().StringArrayVar(&f.config, "config", nil, "configuration `file` or directory; repeatable (default "+config.DefaultDir+", if it exists)")
 	values := map[string]*string{}
 	for _, name := range slices.Concat(names...) {
 		values[name] = cmd.Flags().String(name, "", flagSettings[name].doc)
@@ -79,7 +79,7 @@ func (f *daemonFlags) register(cmd *cobra.Command, names ...[]string) {
 	}
 }
 
-// load reads the configuration: files, the environment over them, the flags over both.
+// load reads the configuration. Flags override the environment, which overrides files.
 func (f *daemonFlags) load(getenv func(string) string) (*config.Config, error) {
 	cfg, err := config.Load(f.config, getenv)
 	if err != nil {
@@ -105,7 +105,7 @@ func (f *daemonFlags) load(getenv func(string) string) (*config.Config, error) {
 	return cfg, cfg.Check()
 }
 
-// makeDev makes a configuration that of a dev agent: both roles, alone, on loopback.
+// makeDev configures a single server and agent on loopback.
 func (f *daemonFlags) makeDev(cfg *config.Config, getenv func(string) string) error {
 	cfg.Server.Enabled, cfg.Agent.Enabled = true, true
 	cfg.Server.BootstrapExpect, cfg.Server.Join, cfg.Agent.Servers = 1, nil, nil
@@ -115,7 +115,7 @@ func (f *daemonFlags) makeDev(cfg *config.Config, getenv func(string) string) er
 	}
 	cfg.Server.KeysFile, cfg.Agent.KeysFile = "", ""
 	if f.dataDir == "" && getenv("BERTH_DATA_DIR") == "" {
-		cfg.DataDir = "" // a temporary one; never the one of a real daemon on this host
+		cfg.DataDir = "" // use a temporary directory, never that of a real daemon on this host
 	}
 	for _, listen := range []string{cfg.Bind, cfg.Addresses.HTTP, cfg.Addresses.GRPC, cfg.Addresses.Raft, cfg.Addresses.Gossip} {
 		host := listen
@@ -123,8 +123,8 @@ func (f *daemonFlags) makeDev(cfg *config.Config, getenv func(string) string) er
 			host = h
 		}
 		if ip := net.ParseIP(strings.Trim(host, "[]")); host != "" && host != "localhost" && (ip == nil || !ip.IsLoopback()) {
-			return problem.New(problem.Invalid, "-dev", "it listens on loopback only, and %s is not", host).
-				WithRemedy("leave out the address, or run `berth server` and `berth agent` without -dev")
+			return problem.New(problem.Invalid, "-dev", "development mode listens only on loopback, and %s is not a loopback address", host).
+				WithRemedy("omit the address, or run `berth server` and `berth agent` without -dev")
 		}
 	}
 	return nil
@@ -145,9 +145,9 @@ func (a *app) runDaemon(ctx context.Context, f *daemonFlags) error {
 
 func (a *app) serverCommands() *cobra.Command {
 	f := &daemonFlags{role: "server"}
-	cmd := a.leaf("server", "Run a server, or look after those of the cluster",
-		"Without a command below it: runs a server in the foreground until SIGTERM or SIGINT. SIGHUP reads the configuration again and says what it changed.\n"+
-			"A first server: berth server -bootstrap-expect 1. Three: -bootstrap-expect 3 on each, and -join with one of the others.",
+	cmd := a.leaf("server", "Run a server, or manage the cluster's servers",
+		"Without a subcommand, runs a server in the foreground until SIGTERM or SIGINT. SIGHUP reloads the configuration and logs the changes.\n"+
+			"For a single server, pass -bootstrap-expect 1. For three, pass -bootstrap-expect 3 to each, and -join with the address of another.",
 		func(ctx context.Context, _ []string) error { return a.runDaemon(ctx, f) })
 	f.register(cmd, commonFlags, serverFlags)
 	cmd.Annotations = map[string]string{annotationDaemon: "yes"}
@@ -163,29 +163,29 @@ func (a *app) serverCommands() *cobra.Command {
 
 func (a *app) agentCommand() *cobra.Command {
 	f := &daemonFlags{role: "agent"}
-	cmd := a.leaf("agent", "Run an agent, or with -dev a whole cluster in one process",
-		"Runs an agent in the foreground until SIGTERM or SIGINT; what it runs goes on after that, and the next agent with the same data directory takes it up again. "+
-			"SIGHUP reads the configuration again and says what it changed.\n"+
-			"With -dev: a server and an agent in one process on loopback, with a temporary data directory; at the end its workloads are stopped and the directory is removed.",
+	cmd := a.leaf("agent", "Run an agent, or a development cluster with -dev",
+		"Runs an agent in the foreground until SIGTERM or SIGINT. Workloads keep running after it exits, and the next agent with the same data directory recovers them. "+
+			"SIGHUP reloads the configuration and logs the changes.\n"+
+			"With -dev, runs a server and an agent in one process on loopback, with a temporary data directory. On exit, it stops all workloads and removes the directory.",
 		func(ctx context.Context, _ []string) error { return a.runDaemon(ctx, f) })
 	f.register(cmd, commonFlags, agentFlags, serverFlags[:5])
 	cmd.Flags().StringVar(&f.fakeHardware, "fake-hardware", "", "simulate the CPUs and devices of a `profile`: h100, a100-pcie, a100-mig or sriov (requires -dev)")
-	cmd.Flags().BoolVar(&f.dev, "dev", false, "a server and an agent in one process, on loopback, to try things out")
+	cmd.Flags().BoolVar(&f.dev, "dev", false, "run a server and an agent in one process on loopback, for development")
 	cmd.Annotations = map[string]string{annotationDaemon: "yes"}
 	return cmd
 }
 
 func (a *app) configCommands() *cobra.Command {
-	validate := a.leaf("validate [FILE...]", "Check configuration files of daemons",
-		"FILE is a file or a directory of *.hcl; without one: "+config.DefaultDir+". Checks them together with the BERTH_ variables that are set.",
+	validate := a.leaf("validate [FILE...]", "Validate server and agent configuration files",
+		"FILE is a file or a directory of *.hcl files (default "+config.DefaultDir+"). BERTH_* environment variables are applied as well.",
 		func(_ context.Context, args []string) error {
 			files, err := config.Files(args)
 			if err != nil {
 				return err
 			}
 			if len(files) == 0 {
-				return problem.New(problem.NotFound, cmp.Or(strings.Join(args, ", "), config.DefaultDir), "there are no *.hcl files").
-					WithRemedy("name a file or a directory")
+				return problem.New(problem.NotFound, cmp.Or(strings.Join(args, ", "), config.DefaultDir), "no *.hcl files found").
+					WithRemedy("specify a file or a directory")
 			}
 			cfg, err := config.Load(args, a.Getenv)
 			if err != nil {
@@ -194,9 +194,9 @@ func (a *app) configCommands() *cobra.Command {
 			if err := cfg.Check(); err != nil {
 				return err
 			}
-			a.printf("%s: right.\n", strings.Join(files, ", "))
+			a.printf("%s: valid.\n", strings.Join(files, ", "))
 			return nil
 		})
 	validate.ValidArgsFunction = nil
-	return a.group("config", "Check configuration files", "", validate)
+	return a.group("config", "Validate configuration files", "", validate)
 }

@@ -23,7 +23,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// devEnv gives every port to the kernel to choose, and temporary files a place to look at.
+// devEnv returns an environment with ephemeral ports, and the directory for temporary files.
 func devEnv(t *testing.T, more map[string]string) (getenv func(string) string, tmp string) {
 	tmp = t.TempDir()
 	t.Setenv("TMPDIR", tmp)
@@ -32,7 +32,7 @@ func devEnv(t *testing.T, more map[string]string) (getenv func(string) string, t
 	return func(name string) string { return env[name] }, tmp
 }
 
-// certificates makes a CA and a certificate of this host, both ways, and names the files.
+// certificates writes a self-signed server and client certificate, and returns the file names.
 func certificates(t *testing.T) (ca, cert, key string) {
 	t.Helper()
 	check := func(err error) {
@@ -61,8 +61,7 @@ func certificates(t *testing.T) (ca, cert, key string) {
 	return cert, cert, write("key.pem", "PRIVATE KEY", private)
 }
 
-// TestDevWithTLS: with certificates everything in the process speaks TLS, and who has
-// none is told so.
+// TestDevWithTLS checks that certificates enable TLS, and that a plaintext client gets a clear error.
 func TestDevWithTLS(t *testing.T) {
 	ca, cert, key := certificates(t)
 	env := map[string]string{"BERTH_TLS_CA_FILE": ca, "BERTH_TLS_CERT_FILE": cert, "BERTH_TLS_KEY_FILE": key}
@@ -88,7 +87,7 @@ func TestDevWithTLS(t *testing.T) {
 	})
 }
 
-// TestDev composes a real server and a real agent and sees the node ready.
+// TestDev starts a real server and agent and waits for the node to be ready.
 func TestDev(t *testing.T) {
 	runDev(t, nil, func(address string) {
 		c, err := client.New(client.Config{Address: address})
@@ -100,8 +99,8 @@ func TestDev(t *testing.T) {
 	})
 }
 
-// runDev runs a dev agent while use looks at it, and sees that it ends well and leaves
-// nothing behind.
+// runDev calls use while a dev agent runs, then checks that the agent exits cleanly and removes its
+// data directory.
 func runDev(t *testing.T, env map[string]string, use func(address string)) {
 	t.Helper()
 	getenv, tmp := devEnv(t, env)
@@ -116,7 +115,7 @@ func runDev(t *testing.T, env map[string]string, use func(address string)) {
 	select {
 	case <-up:
 	case code := <-ended:
-		t.Fatalf("it ended with %d: %s", code, log.b.String())
+		t.Fatalf("the agent exited with %d: %s", code, log.b.String())
 	}
 	use(regexp.MustCompile(`API +(\S+)`).FindStringSubmatch(out.String())[1])
 	if dirs, _ := filepath.Glob(filepath.Join(tmp, "berth-dev-*")); len(dirs) != 1 {
@@ -127,7 +126,7 @@ func runDev(t *testing.T, env map[string]string, use func(address string)) {
 		t.Errorf("exit code %d\n%s", code, log)
 	}
 	if left, _ := filepath.Glob(filepath.Join(tmp, "*")); len(left) != 0 {
-		t.Errorf("%q is left behind", left)
+		t.Errorf("leftover files: %q", left)
 	}
 }
 

@@ -16,22 +16,22 @@ import (
 )
 
 func (a *app) deploymentCommands() *cobra.Command {
-	return a.group("deployment", "Look at roll-outs and act on them", "",
+	return a.group("deployment", "Inspect and control deployments (rolling updates)", "",
 		a.deploymentList(), a.deploymentStatus(),
-		a.deploymentAct("promote", "Let the canaries of a roll-out take over", "All canaries must be healthy. With -group: only those of some groups.",
+		a.deploymentAct("promote", "Promote the canaries of a deployment", "All canaries must be healthy. Use -group to promote only some groups.",
 			berthv1.DeploymentAction_DEPLOYMENT_ACTION_PROMOTE),
-		a.deploymentAct("pause", "Have a roll-out replace nothing more until it is resumed", "",
+		a.deploymentAct("pause", "Pause a deployment", "",
 			berthv1.DeploymentAction_DEPLOYMENT_ACTION_PAUSE),
-		a.deploymentAct("resume", "Let a roll-out that was paused go on", "",
+		a.deploymentAct("resume", "Resume a paused deployment", "",
 			berthv1.DeploymentAction_DEPLOYMENT_ACTION_RESUME),
-		a.deploymentAct("fail", "End a roll-out as one that failed", "Canaries are stopped. A job with auto_revert goes back to the newest version that was rolled out well.",
+		a.deploymentAct("fail", "Mark a deployment as failed", "Stops the canaries. A job with auto_revert reverts to its latest successfully deployed version.",
 			berthv1.DeploymentAction_DEPLOYMENT_ACTION_FAIL))
 }
 
 func (a *app) deploymentList() *cobra.Command {
 	var o output
 	var job, filter string
-	cmd := a.leaf("list", "List roll-outs", "", func(ctx context.Context, _ []string) error {
+	cmd := a.leaf("list", "List deployments", "", func(ctx context.Context, _ []string) error {
 		c, err := a.api()
 		if err != nil {
 			return err
@@ -45,27 +45,27 @@ func (a *app) deploymentList() *cobra.Command {
 		}
 		return showList(a, &o, list, func() error {
 			if len(list) == 0 {
-				a.printf("No roll-outs in namespace %s. Jobs with an update strategy have them.\n", c.Namespace())
+				a.printf("No deployments in namespace %s. Only jobs with an update block have deployments.\n", c.Namespace())
 				return nil
 			}
 			t := ui.NewTable(ui.Column{Title: "DEPLOYMENT"}, ui.Column{Title: "JOB", Shrink: 8}, ui.Column{Title: "VERSION", Right: true},
-				ui.Column{Title: "STATUS"}, ui.Column{Title: "HEALTHY", Right: true}, ui.Column{Title: "BEGUN", Drop: 2}, ui.Column{Title: "REASON", Shrink: 8, Drop: 1})
+				ui.Column{Title: "STATUS"}, ui.Column{Title: "HEALTHY", Right: true}, ui.Column{Title: "STARTED", Drop: 2}, ui.Column{Title: "REASON", Shrink: 8, Drop: 1})
 			for _, d := range list {
-				healthy, desired := tallies(d)
+				healthy, desired := deploymentTotals(d)
 				t.Add(ui.ShortID(d.GetId()), d.GetJob(), d.GetJobVersion(), ui.Status(d.GetStatus().String()), fmt.Sprintf("%d/%d", healthy, desired),
 					ui.Ago(d.GetCreateTime(), time.Now()), d.GetStatusReason())
 			}
 			return a.table(t)
 		})
 	})
-	cmd.Flags().StringVar(&job, "job", "", "only those of a `job`")
+	cmd.Flags().StringVar(&job, "job", "", "list only the deployments of this `job`")
 	registerFilter(cmd, &filter)
 	o.register(cmd)
 	return cmd
 }
 
-// tallies are how many instances of all groups are healthy and wanted.
-func tallies(d *berthv1.Deployment) (healthy, desired uint32) {
+// deploymentTotals sums the healthy and desired instances of all groups.
+func deploymentTotals(d *berthv1.Deployment) (healthy, desired uint32) {
 	for _, g := range d.GetGroups() {
 		healthy, desired = healthy+g.GetHealthy(), desired+g.GetDesired()
 	}
@@ -75,8 +75,8 @@ func tallies(d *berthv1.Deployment) (healthy, desired uint32) {
 func (a *app) deploymentStatus() *cobra.Command {
 	var o output
 	var monitor bool
-	cmd := a.leaf("status DEPLOYMENT", "Show how far a roll-out is",
-		"DEPLOYMENT is an id or a unique prefix of one. With -monitor: follows it until it is over; the exit code is 0 if it was successful, 1 if not, 130 if watching was stopped.",
+	cmd := a.leaf("status DEPLOYMENT", "Show the progress of a deployment",
+		"DEPLOYMENT is an ID or a unique prefix. With -monitor, waits until the deployment finishes, and exits with 0 on success, 1 on failure or 130 if interrupted.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -91,7 +91,7 @@ func (a *app) deploymentStatus() *cobra.Command {
 			}
 			return a.show(&o, d, func() error { return a.printDeployment(d) })
 		})
-	cmd.Flags().BoolVar(&monitor, "monitor", false, "follow it until it is over")
+	cmd.Flags().BoolVar(&monitor, "monitor", false, "wait until the deployment finishes")
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeDeployments
 	return cmd
@@ -103,9 +103,9 @@ func (a *app) printDeployment(d *berthv1.Deployment) error {
 	if r := d.GetStatusReason(); r != "" {
 		a.printf(" (%s)", ui.OneLine(r))
 	}
-	a.printf("\nid %s  begun %s\n\n", d.GetId(), ui.Ago(d.GetCreateTime(), time.Now()))
+	a.printf("\nid %s  started %s\n\n", d.GetId(), ui.Ago(d.GetCreateTime(), time.Now()))
 	number := func(title string, drop int) ui.Column { return ui.Column{Title: title, Right: true, Drop: drop} }
-	t := ui.NewTable(ui.Column{Title: "GROUP", Shrink: 8}, number("WANTED", 0), number("PLACED", 3), number("HEALTHY", 0), number("UNHEALTHY", 2),
+	t := ui.NewTable(ui.Column{Title: "GROUP", Shrink: 8}, number("DESIRED", 0), number("PLACED", 3), number("HEALTHY", 0), number("UNHEALTHY", 2),
 		number("CANARIES", 1), ui.Column{Title: "PROMOTED", Drop: 4}, ui.Column{Title: "DEADLINE", Drop: 5})
 	for _, g := range d.GetGroups() {
 		promoted := "-"
@@ -119,21 +119,21 @@ func (a *app) printDeployment(d *berthv1.Deployment) error {
 		if g.GetProgressBy() != nil {
 			deadline = ui.Ago(g.GetProgressBy(), time.Now())
 		}
-		t.Add(g.GetGroup(), g.GetDesired(), g.GetPlaced(), g.GetHealthy(), dash(g.GetUnhealthy()), g.GetCanaries(), promoted, deadline)
+		t.Add(g.GetGroup(), g.GetDesired(), g.GetPlaced(), g.GetHealthy(), nonZero(g.GetUnhealthy()), g.GetCanaries(), promoted, deadline)
 	}
 	if err := a.table(t); err != nil {
 		return err
 	}
-	if line := waitsForPeople(d); line != "" && d.Active() {
+	if line := pendingAction(d); line != "" && d.Active() {
 		a.printf("\n%s\n", line)
 	}
 	return nil
 }
 
-// monitorDeployment shows how a roll-out goes on until it is over.
+// monitorDeployment displays a deployment's progress until it finishes.
 func (a *app) monitorDeployment(ctx context.Context, c *client.Client, o *output, d *berthv1.Deployment) error {
-	p, told := a.newProgress(), ""
-	if !o.forPrograms() {
+	p, printed := a.newProgress(), ""
+	if !o.structured() {
 		a.printf("%s v%d\n", d.GetJob(), d.GetJobVersion())
 	}
 	err := client.Watch(ctx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
@@ -143,23 +143,23 @@ func (a *app) monitorDeployment(ctx context.Context, c *client.Client, o *output
 			return 0, false, err
 		}
 		d = now
-		if !o.forPrograms() {
+		if !o.structured() {
 			p.Update(rolloutStages(d))
-			if line := waitsForPeople(d); line != "" && line != told && d.Active() {
-				told = line
+			if line := pendingAction(d); line != "" && line != printed && d.Active() {
+				printed = line
 				p.Printf("  %s", line)
 			}
 		}
 		return client.FreshnessOf(header).Index, !d.Active(), nil
 	})
 	if ctx.Err() != nil {
-		a.printf("Stopped watching; the roll-out goes on. berth deployment status %s\n", ui.ShortID(d.GetId()))
+		a.printf("Stopped watching; the deployment continues. berth deployment status %s\n", ui.ShortID(d.GetId()))
 		return &exitStatus{code: exitInterrupted}
 	}
 	if err != nil {
 		return err
 	}
-	if err := a.show(o, d, func() error { a.tellEnd(d); return nil }); err != nil {
+	if err := a.show(o, d, func() error { a.printDeploymentResult(d); return nil }); err != nil {
 		return err
 	}
 	if d.GetStatus() != berthv1.Deployment_successful {
@@ -168,7 +168,7 @@ func (a *app) monitorDeployment(ctx context.Context, c *client.Client, o *output
 	return nil
 }
 
-func (a *app) tellEnd(d *berthv1.Deployment) {
+func (a *app) printDeploymentResult(d *berthv1.Deployment) {
 	a.printf("%s", a.status(d.GetStatus().String()))
 	if r := d.GetStatusReason(); r != "" {
 		a.printf(": %s", ui.OneLine(r))
@@ -188,32 +188,32 @@ func (a *app) deploymentAct(name, short, long string, action berthv1.DeploymentA
 		if err != nil {
 			return err
 		}
-		return a.show(&o, r.GetDeployment(), func() error { a.tellDeploymentChanged(action, r.GetDeployment()); return nil })
+		return a.show(&o, r.GetDeployment(), func() error { a.printDeploymentChange(action, r.GetDeployment()); return nil })
 	})
 	if action == berthv1.DeploymentAction_DEPLOYMENT_ACTION_PROMOTE {
-		cmd.Flags().StringArrayVar(&groups, "group", nil, "`group` whose canaries take over; may be repeated (default all)")
+		cmd.Flags().StringArrayVar(&groups, "group", nil, "`group` to promote; repeatable (default all)")
 	}
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeDeployments
 	return cmd
 }
 
-// tellDeploymentChanged says what an operator has done. How many instances there are is not
-// counted anew by that.
-func (a *app) tellDeploymentChanged(action berthv1.DeploymentAction, d *berthv1.Deployment) {
+// printDeploymentChange confirms an action. It omits instance counts, which the action does not
+// update.
+func (a *app) printDeploymentChange(action berthv1.DeploymentAction, d *berthv1.Deployment) {
 	id, what := ui.ShortID(d.GetId()), ""
 	switch action {
 	case berthv1.DeploymentAction_DEPLOYMENT_ACTION_PROMOTE:
-		what = fmt.Sprintf("is promoted: its canaries take over. berth deployment status %s -monitor", id)
+		what = fmt.Sprintf("is promoted. berth deployment status %s -monitor", id)
 	case berthv1.DeploymentAction_DEPLOYMENT_ACTION_PAUSE:
-		what = fmt.Sprintf("is paused: nothing more is replaced. berth deployment resume %s", id)
+		what = fmt.Sprintf("is paused. Resume with: berth deployment resume %s", id)
 	case berthv1.DeploymentAction_DEPLOYMENT_ACTION_RESUME:
-		what = fmt.Sprintf("goes on. berth deployment status %s -monitor", id)
+		what = fmt.Sprintf("is resumed. berth deployment status %s -monitor", id)
 	case berthv1.DeploymentAction_DEPLOYMENT_ACTION_FAIL:
-		what = fmt.Sprintf("is ended as one that failed. berth job status %s", d.GetJob())
+		what = fmt.Sprintf("is marked as failed. berth job status %s", d.GetJob())
 	case berthv1.DeploymentAction_DEPLOYMENT_ACTION_NONE:
 	}
-	a.printf("The roll-out of %s v%d %s\n", d.GetJob(), d.GetJobVersion(), what)
+	a.printf("The deployment of %s v%d %s\n", d.GetJob(), d.GetJobVersion(), what)
 }
 
 func (a *app) completeDeployments(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
@@ -227,14 +227,14 @@ func (a *app) completeDeployments(cmd *cobra.Command, args []string, typed strin
 	})(cmd, args, typed)
 }
 
-// printRollout says how the roll-out of the newest version is.
+// printRollout prints a one-line summary of a job's latest deployment.
 func (a *app) printRollout(d *berthv1.Deployment) {
 	if d == nil {
 		return
 	}
-	healthy, desired := tallies(d)
+	healthy, desired := deploymentTotals(d)
 	status := d.GetStatus().String()
-	a.printf("roll-out of v%d  %s  %d/%d healthy", d.GetJobVersion(), a.status(status), healthy, desired)
+	a.printf("deployment of v%d  %s  %d/%d healthy", d.GetJobVersion(), a.status(status), healthy, desired)
 	if r := d.GetStatusReason(); r != "" {
 		a.printf("  (%s)", ui.OneLine(r))
 	}

@@ -7,12 +7,11 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// reference is the program's description in Markdown, made of its command tree. A test
-// holds docs/cli.md against it.
+// reference renders the command tree as Markdown. A test compares it with docs/cli.md.
 func reference(root *cobra.Command) string {
 	var b strings.Builder
 	b.WriteString(referenceHead)
-	b.WriteString("\n## Flags of every command\n\n")
+	b.WriteString("\n## Global flags\n\n")
 	writeFlagTable(&b, flagPairs(root.PersistentFlags()))
 	writeCommands(&b, root)
 	return b.String()
@@ -92,18 +91,18 @@ func writeCommands(b *strings.Builder, parent *cobra.Command) {
 }
 
 func writeFlagTable(b *strings.Builder, flags []pair) {
-	b.WriteString("| flag | meaning |\n| --- | --- |\n")
+	b.WriteString("| Flag | Description |\n| --- | --- |\n")
 	for _, f := range flags {
 		fmt.Fprintf(b, "| `%s` | %s |\n", f.name, strings.ReplaceAll(f.text, "|", "\\|"))
 	}
 }
 
-// escape keeps Markdown from seeing tags in <name>.
+// escape converts help text to Markdown, escaping <name> so that it is not read as a tag.
 func escape(text string) string {
 	lines := strings.Split(text, "\n")
 	for i, l := range lines {
 		if strings.HasPrefix(l, "  ") {
-			lines[i] = "    " + strings.TrimSpace(l) // an indented block
+			lines[i] = "    " + strings.TrimSpace(l) // a code block
 			if i > 0 && lines[i-1] != "" && !strings.HasPrefix(lines[i-1], "    ") {
 				lines[i] = "\n" + lines[i]
 			}

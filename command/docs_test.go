@@ -10,16 +10,16 @@ import (
 	"github.com/spf13/cobra"
 )
 
-var update = flag.Bool("update", false, "write golden files anew")
+var update = flag.Bool("update", false, "rewrite golden files")
 
-// testApp is the program with its output in strings.
+// testApp returns an app that writes its output to strings.
 func testApp() (*app, *strings.Builder, *strings.Builder) {
 	var out, err strings.Builder
 	none := func(string) string { return "" }
 	return newApp(Streams{In: strings.NewReader(""), Out: &out, Err: &err, Getenv: none, Environ: func() []string { return nil }}), &out, &err
 }
 
-// TestReference holds docs/cli.md against the command tree; -update writes it.
+// TestReference compares docs/cli.md with the command tree. -update rewrites it.
 func TestReference(t *testing.T) {
 	const file = "../docs/cli.md"
 	a, _, _ := testApp()
@@ -31,17 +31,17 @@ func TestReference(t *testing.T) {
 	}
 	got, _ := os.ReadFile(file)
 	if diff := cmp.Diff(want, string(got)); diff != "" {
-		t.Errorf("docs/cli.md is not current; go test ./command -update writes it\n%s", diff)
+		t.Errorf("docs/cli.md is outdated; run go test ./command -update\n%s", diff)
 	}
 }
 
-// TestTree holds every command to what they all promise.
+// TestTree checks the conventions that apply to every command.
 func TestTree(t *testing.T) {
 	a, _, _ := testApp()
 	var visit func(*cobra.Command)
 	visit = func(cmd *cobra.Command) {
 		if cmd.Short == "" || strings.HasSuffix(cmd.Short, ".") || cmd.Short[:1] != strings.ToUpper(cmd.Short[:1]) {
-			t.Errorf("%s: its short description is %q", cmd.CommandPath(), cmd.Short)
+			t.Errorf("%s: invalid short description %q", cmd.CommandPath(), cmd.Short)
 		}
 		if !cmd.HasSubCommands() && cmd.RunE == nil {
 			t.Errorf("%s does nothing", cmd.CommandPath())

@@ -43,14 +43,14 @@ func (a *app) doctorCommand() *cobra.Command {
 			}
 			return nil
 		})
-	cmd.Flags().StringArrayVar(&files, "config", nil, "configuration `file` or directory; may be repeated (default "+config.DefaultDir+")")
+	cmd.Flags().StringArrayVar(&files, "config", nil, "configuration `file` or directory; repeatable (default "+config.DefaultDir+")")
 	cmd.Flags().StringVar(&role, "role", "", "check only one `role`: server or agent (default both)")
 	o.register(cmd)
 	return cmd
 }
 
 func (a *app) printChecks(o *output, results []doctor.Result) error {
-	if o.forPrograms() {
+	if o.structured() {
 		raw, err := json.Marshal(results)
 		if err != nil {
 			return err

@@ -11,10 +11,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// defaultDrain is how long a drain takes at most where nobody says.
-const defaultDrain = time.Hour
+// defaultDrainDeadline applies when no deadline flag is given.
+const defaultDrainDeadline = time.Hour
 
-// drainFlags say what is to be done with a drain.
+// drainFlags are the flags of `node drain`.
 type drainFlags struct {
 	output
 	enable, disable, keepIneligible bool
@@ -26,36 +26,36 @@ type drainFlags struct {
 
 func (a *app) nodeDrain() *cobra.Command {
 	var f drainFlags
-	cmd := a.leaf("drain NODE", "Empty a node: move what runs there to other nodes",
-		"Nothing new is placed on the node, and what runs there is moved: as many of a group at a time as its disruption budget allows, each stopped when its "+
-			"successor has been placed elsewhere. What fits nowhere else waits. Batch jobs are left to finish, and system jobs go last. At the deadline all that is left "+
-			"is stopped. The node stays ineligible until `berth node drain -disable` or `berth node eligibility -enable`.\n\n"+
-			"Exit code: 0 nothing is left, 2 nothing is left and something has found no other place yet, 1 error, 130 watching was interrupted (the drain goes on).", nil)
+	cmd := a.leaf("drain NODE", "Move all allocations off a node",
+		"Marks the node ineligible and moves its allocations, within each group's disruption budget. An allocation is stopped only after its "+
+			"replacement is placed, and waits if no other node has capacity. Batch jobs run to completion, and system jobs stop last. At the deadline, all remaining allocations "+
+			"are stopped. The node stays ineligible until `berth node drain -disable` or `berth node eligibility -enable`.\n\n"+
+			"Exit codes: 0 the node is empty, 2 some replacements are not placed yet, 1 error, 130 interrupted (the drain continues).", nil)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if why := f.wrong(cmd); why != "" {
+		if why := f.conflict(cmd); why != "" {
 			return usageError(cmd, "%s", why)
 		}
 		return a.drain(cmd.Context(), args[0], &f)
 	}
 	flags := cmd.Flags()
-	flags.BoolVar(&f.enable, "enable", false, "begin to drain (default), or change a drain that goes on")
-	flags.BoolVar(&f.disable, "disable", false, "end the drain, and let new work be placed on the node; what was moved does not come back")
-	flags.BoolVar(&f.keepIneligible, "keep-ineligible", false, "with -disable: place nothing new on it all the same")
-	flags.DurationVar(&f.deadline, "deadline", defaultDrain, "stop what is left after so `long`, whatever disruption budgets say")
-	flags.BoolVar(&f.noDeadline, "no-deadline", false, "wait for ever")
-	flags.BoolVar(&f.force, "force", false, "stop everything now, batch jobs too; asks first")
-	flags.BoolVar(&f.ignoreSystem, "ignore-system", false, "leave the instances of system jobs")
-	flags.StringVar(&f.reason, "reason", "", "why, for others to `read`")
-	flags.BoolVar(&f.detach, "detach", false, "return at once, without waiting until the node is empty")
-	flags.BoolVar(&f.monitor, "monitor", false, "only watch a drain that goes on")
-	flags.BoolVar(&f.yes, "yes", false, "do not ask before something is lost for good")
+	flags.BoolVar(&f.enable, "enable", false, "start a drain (the default), or update one in progress")
+	flags.BoolVar(&f.disable, "disable", false, "cancel the drain and mark the node eligible; moved allocations do not return")
+	flags.BoolVar(&f.keepIneligible, "keep-ineligible", false, "with -disable, leave the node ineligible")
+	flags.DurationVar(&f.deadline, "deadline", defaultDrainDeadline, "stop the remaining allocations after this `duration`, regardless of disruption budgets")
+	flags.BoolVar(&f.noDeadline, "no-deadline", false, "wait indefinitely")
+	flags.BoolVar(&f.force, "force", false, "stop all allocations immediately, including batch jobs; asks for confirmation")
+	flags.BoolVar(&f.ignoreSystem, "ignore-system", false, "leave system jobs running")
+	flags.StringVar(&f.reason, "reason", "", "`text` that records why the node is drained")
+	flags.BoolVar(&f.detach, "detach", false, "do not wait until the node is empty")
+	flags.BoolVar(&f.monitor, "monitor", false, "watch a drain in progress without changing it")
+	flags.BoolVar(&f.yes, "yes", false, "do not ask for confirmation")
 	f.register(cmd)
 	cmd.ValidArgsFunction = a.completeNodes
 	return cmd
 }
 
-// wrong says why the flags make no sense together; "": they do.
-func (f *drainFlags) wrong(cmd *cobra.Command) string {
+// conflict describes an invalid combination of flags, or returns "".
+func (f *drainFlags) conflict(cmd *cobra.Command) string {
 	given := func(name string) bool { return cmd.Flags().Changed(name) }
 	deadlines := 0
 	for _, name := range []string{"deadline", "no-deadline", "force"} {
@@ -65,17 +65,17 @@ func (f *drainFlags) wrong(cmd *cobra.Command) string {
 	}
 	switch {
 	case f.enable && f.disable || f.monitor && (f.enable || f.disable):
-		return "give one of -enable, -disable and -monitor"
+		return "-enable, -disable and -monitor are mutually exclusive"
 	case deadlines > 1:
-		return "give one of -deadline, -no-deadline and -force"
+		return "-deadline, -no-deadline and -force are mutually exclusive"
 	case (f.disable || f.monitor) && (deadlines > 0 || f.ignoreSystem || f.reason != ""):
-		return "-deadline, -no-deadline, -force, -ignore-system and -reason are for a drain that begins"
+		return "-deadline, -no-deadline, -force, -ignore-system and -reason apply only when starting a drain"
 	case f.keepIneligible && !f.disable:
-		return "-keep-ineligible goes with -disable"
+		return "-keep-ineligible requires -disable"
 	case f.monitor && f.detach:
-		return "give either -monitor or -detach"
+		return "-monitor and -detach are mutually exclusive"
 	case f.deadline < 0:
-		return "-deadline is negative"
+		return "-deadline must not be negative"
 	}
 	return ""
 }
@@ -102,13 +102,13 @@ func (a *app) drain(ctx context.Context, name string, f *drainFlags) error {
 		return err
 	}
 	if f.force {
-		if err := a.confirm(f.yes, "Stop everything on node %s (%s) now?", nodeWord(n.GetName(), n.GetId()), ui.ShortID(n.GetId())); err != nil {
+		if err := a.confirm(f.yes, "Stop all allocations on node %s (%s) now?", nodeLabel(n.GetName(), n.GetId()), ui.ShortID(n.GetId())); err != nil {
 			return err
 		}
 	}
-	w := &drainWatch{app: a, client: c, quiet: f.forPrograms(), known: map[string]*berthv1.Alloc{}, told: map[string]bool{}, jobs: map[string]*berthv1.Job{}}
+	w := &drainWatch{app: a, client: c, quiet: f.structured(), known: map[string]*berthv1.Alloc{}, printed: map[string]bool{}, jobs: map[string]*berthv1.Job{}}
 	if !f.disable && !f.detach {
-		if err := w.begin(ctx, n); err != nil { // before the first of it has gone
+		if err := w.begin(ctx, n); err != nil { // before the first allocation moves
 			return err
 		}
 	}
@@ -119,12 +119,12 @@ func (a *app) drain(ctx context.Context, name string, f *drainFlags) error {
 	}
 	switch {
 	case f.disable:
-		return a.show(&f.output, n, func() error { a.drainEnded(n); return nil })
+		return a.show(&f.output, n, func() error { a.printDrainDisabled(n); return nil })
 	case f.detach:
 		return a.show(&f.output, n, func() error { a.printDrain(n); return nil })
 	}
 	n, err = w.run(ctx, n)
-	if f.forPrograms() && n != nil {
+	if f.structured() && n != nil {
 		if serr := a.show(&f.output, n, nil); serr != nil {
 			return serr
 		}
@@ -132,15 +132,15 @@ func (a *app) drain(ctx context.Context, name string, f *drainFlags) error {
 	return err
 }
 
-func (a *app) drainEnded(n *berthv1.Node) {
+func (a *app) printDrainDisabled(n *berthv1.Node) {
 	if n.GetEligibility() == berthv1.Node_ineligible {
-		a.printf("%s is not drained any more; nothing new is placed on it.\n", nodeWord(n.GetName(), n.GetId()))
+		a.printf("Disabled the drain of %s. The node remains ineligible.\n", nodeLabel(n.GetName(), n.GetId()))
 		return
 	}
-	a.printf("%s is not drained any more; new work may be placed on it.\n", nodeWord(n.GetName(), n.GetId()))
+	a.printf("Disabled the drain of %s. The node is eligible.\n", nodeLabel(n.GetName(), n.GetId()))
 }
 
-// printDrain is what a node's drain is and has come to.
+// printDrain prints the state of a node's drain.
 func (a *app) printDrain(n *berthv1.Node) {
 	d := n.GetDrain()
 	if d == nil {
@@ -149,12 +149,12 @@ func (a *app) printDrain(n *berthv1.Node) {
 	now := time.Now()
 	switch {
 	case d.GetDoneTime() != nil:
-		a.printf("%s: nothing is left to be moved since %s", a.paint(ui.Warn, "drained"), ui.Ago(d.GetDoneTime(), now))
+		a.printf("%s: finished %s", a.paint(ui.Warn, "drained"), ui.Ago(d.GetDoneTime(), now))
 	default:
-		a.printf("%s since %s, %s", a.paint(ui.Warn, "drained"), ui.Ago(d.GetStartTime(), now), deadlineWords(d, now))
+		a.printf("%s: started %s, %s", a.paint(ui.Warn, "draining"), ui.Ago(d.GetStartTime(), now), formatDeadline(d, now))
 	}
 	if d.GetIgnoreSystem() {
-		a.printf("; system jobs stay")
+		a.printf("; ignoring system jobs")
 	}
 	if d.GetReason() != "" {
 		a.printf("; %s", ui.OneLine(d.GetReason()))
@@ -162,13 +162,13 @@ func (a *app) printDrain(n *berthv1.Node) {
 	a.printf("\n")
 }
 
-// deadlineWords says how long a drain may still take.
-func deadlineWords(d *berthv1.Drain, now time.Time) string {
+// formatDeadline describes the time left for a drain.
+func formatDeadline(d *berthv1.Drain, now time.Time) string {
 	switch at := d.GetDeadline(); {
 	case at == nil:
-		return "without a deadline"
+		return "no deadline"
 	case !at.AsTime().After(now):
-		return "and the deadline has come"
+		return "deadline reached"
 	default:
 		return "deadline in " + ui.Age(at.AsTime().Sub(now)+time.Second/2)
 	}

@@ -24,14 +24,14 @@ func (w *drainWatch) awaitDisks(ctx context.Context, n *berthv1.Node, allocs []*
 		if err != nil {
 			return err
 		}
-		why := "no other node has taken the instance yet: berth job status " + a.GetJob()
+		why := "the replacement is not placed yet: berth job status " + a.GetJob()
 		if next != nil {
 			a.NextAlloc = next.GetId() // it may have been placed since a was listed
-			why = "not in use on " + nodeWord(next.GetNodeName(), next.GetNodeId()) + " yet: berth alloc status " + ui.ShortID(next.GetId())
+			why = "not in use on " + nodeLabel(next.GetNodeName(), next.GetNodeId()) + " yet: berth alloc status " + ui.ShortID(next.GetId())
 		}
-		if !w.told[a.GetId()+why] {
-			w.told[a.GetId()+why] = true
-			w.say("  %-8s disks of %s: %s\n", "waits", a.Name(), why)
+		if !w.printed[a.GetId()+why] {
+			w.printed[a.GetId()+why] = true
+			w.say("  %-8s disks of %s: %s\n", "waiting", a.Name(), why)
 		}
 	}
 	return nil
@@ -44,7 +44,7 @@ func (w *drainWatch) copying(a *berthv1.Alloc) bool {
 
 // stranded reports whether only disks are left on the node, and none of them has anywhere to go.
 func (w *drainWatch) stranded(allocs []*berthv1.Alloc) bool {
-	return w.tally.homeless > 0 && len(w.known) == 0 && len(w.disks.GetAwaitedAllocs()) > 0 && !slices.ContainsFunc(allocs, w.copying)
+	return w.tally.unplaced > 0 && len(w.known) == 0 && len(w.disks.GetAwaitedAllocs()) > 0 && !slices.ContainsFunc(allocs, w.copying)
 }
 
 // noteRemainingDisks warns about the data of instances that are not running, which a drain does not move.

@@ -19,24 +19,24 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// drainWatch tells of a drain: a line for each allocation that goes, and one whenever
-// something waits for something else than before.
+// drainWatch reports the progress of a drain: one line for each allocation that leaves, and one
+// whenever a group's reason for waiting changes.
 type drainWatch struct {
 	*app
-	client *client.Client
-	quiet  bool
-	began  time.Time
-	known  map[string]*berthv1.Alloc          // what is on the node, by id
-	until  time.Time                          // how long a look may wait for successors, all together
-	told   map[string]bool                    // what was said of what waits
-	jobs   map[string]*berthv1.Job            // by namespace and name
-	disks  *berthv1.ListRetainedDisksResponse // unused disks on the node
-	tally  struct{ moved, stopped, ended, lost, homeless int }
+	client  *client.Client
+	quiet   bool
+	began   time.Time
+	known   map[string]*berthv1.Alloc          // allocations on the node, by ID
+	until   time.Time                          // deadline of the current poll for finding replacements
+	printed map[string]bool                    // waiting reasons already printed
+	jobs    map[string]*berthv1.Job            // by namespace and name
+	disks   *berthv1.ListRetainedDisksResponse // unused disks on the node
+	tally   struct{ moved, stopped, ended, lost, unplaced int }
 }
 
-// drainLook is the longest time between two looks: the node and the jobs may change
-// though its allocations do not.
-const drainLook = 2 * time.Second
+// drainPollInterval bounds the time between polls, because the node and its jobs can change while
+// its allocations do not.
+const drainPollInterval = 2 * time.Second
 
 func (w *drainWatch) say(format string, args ...any) {
 	if !w.quiet {
@@ -44,7 +44,7 @@ func (w *drainWatch) say(format string, args ...any) {
 	}
 }
 
-// begin notes what is on the node.
+// begin records the node's allocations.
 func (w *drainWatch) begin(ctx context.Context, n *berthv1.Node) error {
 	w.began = time.Now()
 	allocs, _, err := w.allocs(ctx, n, 0)
@@ -56,26 +56,26 @@ func (w *drainWatch) begin(ctx context.Context, n *berthv1.Node) error {
 	return err
 }
 
-// run watches until the drain is done or ended, and gives the node as it is then.
+// run watches until the drain completes or is cancelled, and returns the node's final state.
 func (w *drainWatch) run(ctx context.Context, n *berthv1.Node) (*berthv1.Node, error) {
-	name := nodeWord(n.GetName(), n.GetId())
+	name := nodeLabel(n.GetName(), n.GetId())
 	if n.GetDrain() == nil {
-		return n, problem.New(problem.Conflict, name, "the node is not drained").WithRemedy("berth node drain %s", name)
+		return n, problem.New(problem.Conflict, name, "the node is not draining").WithRemedy("start a drain with: berth node drain %s", name)
 	}
-	w.say("%s is being drained, %s: %s on it\n", name, deadlineWords(n.GetDrain(), time.Now()), ui.Count(len(w.known), "allocation"))
+	w.say("Draining %s, %s: %s\n", name, formatDeadline(n.GetDrain(), time.Now()), ui.Count(len(w.known), "allocation"))
 	var index uint64
 	for {
 		allocs, next, err := w.allocs(ctx, n, index)
 		index = next
 		if err == nil {
-			err = w.gone(ctx, n, allocs)
+			err = w.reportDepartures(ctx, n, allocs)
 		}
 		var now *berthv1.Node
 		if err == nil {
 			now, err = w.client.Nodes.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: n.GetId()})
 		}
 		if ctx.Err() != nil {
-			w.say("Stopped watching; the drain goes on. berth node drain -monitor %s\n", name)
+			w.say("Stopped watching; the drain continues. berth node drain -monitor %s\n", name)
 			return nil, &exitStatus{code: exitInterrupted}
 		}
 		if err != nil {
@@ -84,25 +84,25 @@ func (w *drainWatch) run(ctx context.Context, n *berthv1.Node) (*berthv1.Node, e
 		n = now
 		switch {
 		case n.GetDrain() == nil:
-			return n, problem.New(problem.Conflict, name, "somebody has ended the drain; %s left on the node", ui.Count(len(w.known), "allocation"))
+			return n, problem.New(problem.Conflict, name, "the drain was cancelled with %s left on the node", ui.Count(len(w.known), "allocation"))
 		case n.GetDrain().GetDoneTime() != nil:
 			return n, w.done(ctx, n)
 		case w.stranded(allocs):
-			w.say("%s is not drained: it has the disks of instances that fit nowhere else. The drain continues.\n", name)
+			w.say("%s is not drained: it holds the disks of instances that fit on no other node. The drain continues.\n", name)
 			return n, &exitStatus{code: exitNotPlaced}
 		}
-		if err := w.waits(ctx, n); err != nil {
+		if err := w.reportWaiting(ctx, n); err != nil {
 			return nil, err
 		}
 	}
 }
 
-// allocs gives the node's allocations when they have changed since index, or after a while.
+// allocs returns the node's allocations once they change after index, or after the poll interval.
 func (w *drainWatch) allocs(ctx context.Context, n *berthv1.Node, index uint64) (all []*berthv1.Alloc, next uint64, err error) {
 	all, err = collect(func(token string) ([]*berthv1.Alloc, string, error) {
 		req := &berthv1.ListAllocsRequest{Namespace: "*", NodeId: n.GetId(), PageToken: token}
 		if token == "" && index > 0 {
-			req.Index, req.Wait = index, durationpb.New(drainLook)
+			req.Index, req.Wait = index, durationpb.New(drainPollInterval)
 		}
 		var header metadata.MD
 		r, err := w.client.Allocs.ListAllocs(ctx, req, grpc.Header(&header))
@@ -114,9 +114,9 @@ func (w *drainWatch) allocs(ctx context.Context, n *berthv1.Node, index uint64) 
 	return all, next, err
 }
 
-// gone tells of what has gone since the last look.
-func (w *drainWatch) gone(ctx context.Context, n *berthv1.Node, allocs []*berthv1.Alloc) error {
-	w.until = time.Now().Add(drainLook)
+// reportDepartures reports the allocations that have left since the last poll.
+func (w *drainWatch) reportDepartures(ctx context.Context, n *berthv1.Node, allocs []*berthv1.Alloc) error {
+	w.until = time.Now().Add(drainPollInterval)
 	if err := w.awaitDisks(ctx, n, allocs); err != nil {
 		return err
 	}
@@ -130,15 +130,15 @@ func (w *drainWatch) gone(ctx context.Context, n *berthv1.Node, allocs []*berthv
 			w.known[id] = a
 			continue
 		}
-		if a == nil { // over and forgotten meanwhile
+		if a == nil { // already garbage-collected
 			a = w.known[id]
 		}
 		delete(w.known, id)
-		if err := w.went(ctx, a); err != nil {
+		if err := w.reportDeparture(ctx, a); err != nil {
 			return err
 		}
 	}
-	for id, a := range now { // placed just before the drain began
+	for id, a := range now { // placed just before the drain started
 		if !a.Terminal() {
 			w.known[id] = a
 		}
@@ -146,8 +146,8 @@ func (w *drainWatch) gone(ctx context.Context, n *berthv1.Node, allocs []*berthv
 	return nil
 }
 
-// went tells what has become of an allocation that is not on the node any more.
-func (w *drainWatch) went(ctx context.Context, a *berthv1.Alloc) error {
+// reportDeparture reports the outcome for an allocation that has left the node.
+func (w *drainWatch) reportDeparture(ctx context.Context, a *berthv1.Alloc) error {
 	what, how := "stopped", ""
 	job, err := w.job(ctx, a)
 	if err != nil {
@@ -158,22 +158,22 @@ func (w *drainWatch) went(ctx context.Context, a *berthv1.Alloc) error {
 	case err != nil:
 		return err
 	case next != nil:
-		what, how = "moved", fmt.Sprintf("to %s as %s", nodeWord(next.GetNodeName(), next.GetNodeId()), ui.ShortID(next.GetId()))
+		what, how = "moved", fmt.Sprintf("to %s as %s", nodeLabel(next.GetNodeName(), next.GetNodeId()), ui.ShortID(next.GetId()))
 		if a.MovedTo() != "" {
-			how += ", while it ran"
+			how += ", live"
 		} else if _, why, special := strings.Cut(ui.OneLine(a.GetDesiredReason()), "; "); special {
-			how += ", started anew: " + why
+			how += ", restarted: " + why
 		}
 		w.tally.moved++
 	case a.GetStatus() == berthv1.Alloc_lost:
-		what, how = "lost", cmp.Or(ui.OneLine(a.GetStatusReason()), "its node does not answer")
+		what, how = "lost", cmp.Or(ui.OneLine(a.GetStatusReason()), "the node is unreachable")
 		w.tally.lost++
 	case a.Wanted():
-		what, how = "ended", a.GetStatus().String()
+		what, how = "finished", a.GetStatus().String()
 		w.tally.ended++
 	case job.GetType() == berthv1.Job_service || job.GetType() == berthv1.Job_batch:
-		how = "its successor has no place yet: berth job status " + a.GetJob()
-		w.tally.homeless++
+		how = "the replacement is not placed yet: berth job status " + a.GetJob()
+		w.tally.unplaced++
 	default:
 		w.tally.stopped++
 	}
@@ -181,9 +181,9 @@ func (w *drainWatch) went(ctx context.Context, a *berthv1.Alloc) error {
 	return nil
 }
 
-// successor gives what was placed in an allocation's stead; nil: nothing.
+// successor returns the allocation that replaces a, or nil.
 func (w *drainWatch) successor(ctx context.Context, a *berthv1.Alloc) (*berthv1.Alloc, error) {
-	for { // it may be a moment behind the end of what it replaces
+	for { // the replacement may be placed shortly after a stops
 		if id := cmp.Or(a.MovedTo(), a.GetNextAlloc()); id != "" {
 			next, err := w.client.Allocs.GetAlloc(ctx, &berthv1.GetAllocRequest{AllocId: id})
 			if problem.Is(err, problem.NotFound) {
@@ -218,8 +218,8 @@ func (w *drainWatch) job(ctx context.Context, a *berthv1.Alloc) (*berthv1.Job, e
 	return w.jobs[key], nil
 }
 
-// waits tells what is left, and what it waits for, where that was not said yet.
-func (w *drainWatch) waits(ctx context.Context, n *berthv1.Node) error {
+// reportWaiting prints each new reason for which the remaining allocations wait.
+func (w *drainWatch) reportWaiting(ctx context.Context, n *berthv1.Node) error {
 	if w.quiet {
 		return nil
 	}
@@ -238,15 +238,15 @@ func (w *drainWatch) waits(ctx context.Context, n *berthv1.Node) error {
 		others = others || job.GetType() != berthv1.Job_system
 	}
 	for _, key := range slices.Sorted(maps.Keys(left)) {
-		why, explanation, err := w.why(ctx, n, left[key], others)
+		why, explanation, err := w.waitReason(ctx, n, left[key], others)
 		if err != nil {
 			return err
 		}
-		if why == "" || w.told[key+why] {
+		if why == "" || w.printed[key+why] {
 			continue
 		}
-		w.told[key+why] = true
-		w.say("  %-8s %s of %s: %s\n", "waits", ui.Count(len(left[key]), "instance"), strings.TrimPrefix(key, "default/"), why)
+		w.printed[key+why] = true
+		w.say("  %-8s %s of %s: %s\n", "waiting", ui.Count(len(left[key]), "instance"), strings.TrimPrefix(key, "default/"), why)
 		if explanation != nil {
 			w.printExplanation(explanation)
 		}
@@ -254,10 +254,11 @@ func (w *drainWatch) waits(ctx context.Context, n *berthv1.Node) error {
 	return nil
 }
 
-// why says what the instances of a group wait for; "": nothing, or nobody needs to know.
-func (w *drainWatch) why(ctx context.Context, n *berthv1.Node, left []*berthv1.Alloc, others bool) (string, *berthv1.Explanation, error) {
+// waitReason returns why a group's instances remain on the node, or "" if there is nothing to
+// report.
+func (w *drainWatch) waitReason(ctx context.Context, n *berthv1.Node, left []*berthv1.Alloc, others bool) (string, *berthv1.Explanation, error) {
 	if !slices.ContainsFunc(left, (*berthv1.Alloc).Wanted) {
-		return "", nil, nil // they are stopping
+		return "", nil, nil // already stopping
 	}
 	job, err := w.job(ctx, left[0])
 	if err != nil {
@@ -269,17 +270,17 @@ func (w *drainWatch) why(ctx context.Context, n *berthv1.Node, left []*berthv1.A
 		case n.GetDrain().GetIgnoreSystem():
 			return "", nil, nil
 		case others:
-			return "a system job goes when nothing else is left", nil, nil
+			return "system jobs stop last", nil, nil
 		}
 		return "", nil, nil
 	case berthv1.Job_batch, berthv1.Job_sysbatch:
-		return "left to finish, " + deadlineWords(n.GetDrain(), n.GetDrain().GetStartTime().AsTime()), nil, nil
+		return "running to completion, " + formatDeadline(n.GetDrain(), n.GetDrain().GetStartTime().AsTime()), nil, nil
 	}
-	if to, err := w.moving(ctx, left); to != "" || err != nil {
+	if to, err := w.migrating(ctx, left); to != "" || err != nil {
 		return to, nil, err
 	}
-	if why := staying(left); why != "" {
-		return why + "; " + deadlineWords(n.GetDrain(), n.GetDrain().GetStartTime().AsTime()), nil, nil
+	if why := migrationBlocker(left); why != "" {
+		return why + "; " + formatDeadline(n.GetDrain(), n.GetDrain().GetStartTime().AsTime()), nil, nil
 	}
 	s, err := w.client.Jobs.GetJobStatus(ctx, &berthv1.GetJobStatusRequest{Namespace: left[0].GetNamespace(), Job: left[0].GetJob()})
 	if err != nil {
@@ -291,18 +292,18 @@ func (w *drainWatch) why(ctx context.Context, n *berthv1.Node, left []*berthv1.A
 	if e := s.GetEvaluation(); e.GetStatus() == berthv1.Evaluation_blocked {
 		for _, g := range e.GetGroups() {
 			if g.GetGroup() == left[0].GetGroup() && g.GetExplanation() != nil {
-				return "no other node has room", g.GetExplanation(), nil
+				return "no other node has capacity", g.GetExplanation(), nil
 			}
 		}
 	}
 	if !slices.ContainsFunc(left, func(a *berthv1.Alloc) bool { return a.Wanted() && a.GetStatus() == berthv1.Alloc_running }) {
 		return "", nil, nil
 	}
-	return "their turn, " + budgetWords(job, left[0].GetGroup()), nil, nil
+	return "disruption budget, " + formatBudget(job, left[0].GetGroup()), nil, nil
 }
 
-// moving says where those go that move while they run; "": none does.
-func (w *drainWatch) moving(ctx context.Context, left []*berthv1.Alloc) (string, error) {
+// migrating describes the live migrations in progress, or returns "".
+func (w *drainWatch) migrating(ctx context.Context, left []*berthv1.Alloc) (string, error) {
 	all, err := collect(func(token string) ([]*berthv1.Alloc, string, error) {
 		r, err := w.client.Allocs.ListAllocs(ctx, &berthv1.ListAllocsRequest{Namespace: left[0].GetNamespace(), Job: left[0].GetJob(), PageToken: token})
 		return r.GetAllocs(), r.GetNextPageToken(), err
@@ -313,51 +314,51 @@ func (w *drainWatch) moving(ctx context.Context, left []*berthv1.Alloc) (string,
 	var to []string
 	for _, a := range all {
 		if a.Awaits() && slices.ContainsFunc(left, func(old *berthv1.Alloc) bool { return old.GetId() == a.GetPreviousAlloc() }) {
-			to = append(to, nodeWord(a.GetNodeName(), a.GetNodeId()))
+			to = append(to, nodeLabel(a.GetNodeName(), a.GetNodeId()))
 		}
 	}
 	if len(to) == 0 {
 		return "", nil
 	}
 	slices.Sort(to)
-	return "moving while they run, to " + strings.Join(slices.Compact(to), ", "), nil
+	return "live-migrating to " + strings.Join(slices.Compact(to), ", "), nil
 }
 
-// staying says what keeps machines from moving while they run; "": nothing does.
-func staying(left []*berthv1.Alloc) string {
+// migrationBlocker returns why a VM cannot be live-migrated, or "".
+func migrationBlocker(left []*berthv1.Alloc) string {
 	for _, a := range left {
 		for _, t := range a.GetTasks() {
 			if why := t.GetStays(); why != nil && a.Wanted() {
-				return "cannot move while it runs: " + ui.OneLine(problem.FromProto(why).Error())
+				return "cannot migrate live: " + ui.OneLine(problem.FromProto(why).Error())
 			}
 		}
 	}
 	return ""
 }
 
-// budgetWords is how many of a group may be missing at a time.
-func budgetWords(job *berthv1.Job, group string) string {
+// formatBudget describes a group's disruption budget.
+func formatBudget(job *berthv1.Job, group string) string {
 	for _, g := range job.GetGroups() {
 		switch {
 		case g.GetName() != group:
 		case g.GetStateful() != nil:
-			return "one after the other"
+			return "one instance at a time"
 		case g.GetDisruption() == nil:
-			return "a quarter of the group may be missing at a time"
+			return "at most 25% unavailable"
 		case g.GetDisruption().GetMaxUnavailable() == "0":
-			return "but none may be missing (max_unavailable = 0)"
+			return "no instance may be unavailable (max_unavailable = 0)"
 		default:
-			return cmp.Or(g.GetDisruption().GetMaxUnavailable(), "100%") + " of the group may be missing at a time (max_unavailable)"
+			return "at most " + cmp.Or(g.GetDisruption().GetMaxUnavailable(), "100%") + " unavailable (max_unavailable)"
 		}
 	}
-	return "within the disruption budget"
+	return "limit unknown"
 }
 
-// done takes a last look, and sums up.
+// done polls once more and prints a summary.
 func (w *drainWatch) done(ctx context.Context, n *berthv1.Node) error {
-	allocs, _, err := w.allocs(ctx, n, 0) // the last ones may have gone since
+	allocs, _, err := w.allocs(ctx, n, 0) // the last ones may have just left
 	if err == nil {
-		err = w.gone(ctx, n, allocs)
+		err = w.reportDepartures(ctx, n, allocs)
 	}
 	if err != nil {
 		return err
@@ -366,17 +367,17 @@ func (w *drainWatch) done(ctx context.Context, n *berthv1.Node) error {
 	for _, p := range []struct {
 		n    int
 		what string
-	}{{w.tally.moved, "moved"}, {w.tally.homeless, "stopped without another place"}, {w.tally.ended, "ended"}, {w.tally.stopped, "stopped"}, {w.tally.lost, "lost"}} {
+	}{{w.tally.moved, "moved"}, {w.tally.unplaced, "stopped without a replacement"}, {w.tally.ended, "finished"}, {w.tally.stopped, "stopped"}, {w.tally.lost, "lost"}} {
 		if p.n > 0 {
 			parts = append(parts, fmt.Sprintf("%d %s", p.n, p.what))
 		}
 	}
 	if n := len(w.known); n > 0 {
-		parts = append(parts, fmt.Sprintf("%d left on it", n))
+		parts = append(parts, fmt.Sprintf("%d remaining", n))
 	}
-	w.say("%s is drained after %s: %s.\n", nodeWord(n.GetName(), n.GetId()), ui.Seconds(time.Since(w.began)), cmp.Or(strings.Join(parts, ", "), "nothing was on it"))
+	w.say("Drained %s in %s: %s.\n", nodeLabel(n.GetName(), n.GetId()), ui.Seconds(time.Since(w.began)), cmp.Or(strings.Join(parts, ", "), "no allocations"))
 	w.noteRemainingDisks(allocs)
-	if w.tally.homeless > 0 {
+	if w.tally.unplaced > 0 {
 		return &exitStatus{code: exitNotPlaced}
 	}
 	return nil

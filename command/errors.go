@@ -13,8 +13,8 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// printError writes an error as one plain paragraph: where, what, why, what to do. When
-// several things are wrong, each gets its own, and the sum comes last.
+// printError prints an error as one paragraph with the object, the cause and the fix. Multiple
+// causes get a paragraph each, followed by a summary.
 func (a *app) printError(err error) {
 	last := ""
 	if errors.As(err, new(specError)) {
@@ -22,7 +22,7 @@ func (a *app) printError(err error) {
 	}
 	var found *jobspec.Errors
 	if errors.As(err, &found) {
-		// Each comes with its line and a mark under what was wrong.
+		// Each diagnostic includes its source line and a marker.
 		fmt.Fprintf(a.Err, "%s\n%s.%s\n", found.Error(), ui.Count(len(found.Diagnostics)+found.More, "error"), last)
 		return
 	}
@@ -57,7 +57,7 @@ func (a *app) paragraph(prefix string, p *problem.Error) string {
 	return ui.Wrap(text+fullStop(text), width, "")
 }
 
-// fullStop is what ends a sentence that has no end yet.
+// fullStop returns "." unless text already ends a sentence.
 func fullStop(text string) string {
 	if strings.HasSuffix(text, "?") || strings.HasSuffix(text, "!") || strings.HasSuffix(text, ".") {
 		return ""
@@ -65,7 +65,7 @@ func fullStop(text string) string {
 	return "."
 }
 
-// flatten is the leaves of a tree of problems.
+// flatten returns the leaves of a tree of problems.
 func flatten(causes []*problem.Error) []*problem.Error {
 	var leaves []*problem.Error
 	for _, c := range causes {
@@ -78,7 +78,7 @@ func flatten(causes []*problem.Error) []*problem.Error {
 	return leaves
 }
 
-// sentence gives text a capital letter, unless it begins with a command or a quote.
+// sentence capitalizes text, unless it starts with a command or a quote.
 func sentence(text string) string {
 	if text == "" || text[0] < 'a' || text[0] > 'z' || strings.HasPrefix(text, "berth ") {
 		return text
@@ -86,15 +86,14 @@ func sentence(text string) string {
 	return strings.ToUpper(text[:1]) + text[1:]
 }
 
-// usageError says that the call was wrong, and how a right one looks.
+// usageError returns an error with exit code 64 that includes the command's usage.
 func usageError(cmd *cobra.Command, format string, args ...any) error {
 	e := problem.New(problem.Invalid, cmd.CommandPath(), format, args...).
-		WithRemedy("usage: %s; `%s -help` tells more", useLine(cmd), cmd.CommandPath())
+		WithRemedy("usage: %s; see `%s -help`", useLine(cmd), cmd.CommandPath())
 	return &exitStatus{code: exitUsage, err: e}
 }
 
-// flagError puts pflag's words into ours: flags have one dash here, and a near miss is
-// named.
+// flagError rewrites a pflag error to use single dashes and to suggest a similar flag.
 func flagError(cmd *cobra.Command, err error) error {
 	text := err.Error()
 	name := ""
@@ -111,7 +110,7 @@ func flagError(cmd *cobra.Command, err error) error {
 	}
 	name, _, _ = strings.Cut(name, "=")
 	if near := nearestFlag(cmd, name); near != "" {
-		return usageError(cmd, "there is no flag -%s; did you mean -%s?", name, near)
+		return usageError(cmd, "unknown flag -%s; did you mean -%s?", name, near)
 	}
-	return usageError(cmd, "there is no flag -%s", name)
+	return usageError(cmd, "unknown flag -%s", name)
 }

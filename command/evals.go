@@ -15,13 +15,13 @@ import (
 )
 
 func (a *app) evalCommands() *cobra.Command {
-	return a.group("eval", "Look at evaluations: why jobs were looked at, and what came of it", "",
+	return a.group("eval", "Inspect scheduler evaluations: their triggers and results", "",
 		a.evalStatus(), a.evalList())
 }
 
 func (a *app) evalStatus() *cobra.Command {
 	var o output
-	cmd := a.leaf("status EVALUATION", "Show an evaluation, and why it waits", "EVALUATION is an id or a unique prefix of one.",
+	cmd := a.leaf("status EVALUATION", "Show an evaluation and why it is blocked", "EVALUATION is an ID or a unique prefix.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -57,7 +57,7 @@ func (a *app) evalList() *cobra.Command {
 			}
 			return showList(a, &o, evals, func() error { return a.printEvaluations(evals, long) })
 		})
-	cmd.Flags().StringVar(&job, "job", "", "only those of this `job`")
+	cmd.Flags().StringVar(&job, "job", "", "list only the evaluations of this `job`")
 	registerLong(cmd, &long)
 	o.register(cmd)
 	return cmd
@@ -75,21 +75,21 @@ func (a *app) printEvaluations(evals []*berthv1.Evaluation, long bool) error {
 		for _, g := range e.GetGroups() {
 			wanted, placed = wanted+g.GetWanted(), placed+g.GetPlaced()
 		}
-		t.Add(idOf(e.GetId(), long), e.GetJob(), e.GetJobVersion(), spaced(e.GetTrigger().String()), ui.Status(e.GetStatus().String()),
+		t.Add(formatID(e.GetId(), long), e.GetJob(), e.GetJobVersion(), spaced(e.GetTrigger().String()), ui.Status(e.GetStatus().String()),
 			fmt.Sprintf("%d/%d", placed, wanted), ui.Ago(e.GetCreateTime(), time.Now()))
 	}
 	return a.table(t)
 }
 
-// idOf is an id as tables show it.
-func idOf(id string, long bool) string {
+// formatID returns id in full if long is set, and shortened otherwise.
+func formatID(id string, long bool) string {
 	if long {
 		return id
 	}
 	return ui.ShortID(id)
 }
 
-// spaced is the name of an enum's value as words.
+// spaced replaces the underscores in an enum value's name with spaces.
 func spaced(name string) string { return strings.ReplaceAll(name, "_", " ") }
 
 func (a *app) printEvaluation(e *berthv1.Evaluation) {
@@ -100,16 +100,16 @@ func (a *app) printEvaluation(e *berthv1.Evaluation) {
 	}
 	a.printf("\n%s, %s\n", spaced(e.GetTrigger().String()), ui.Ago(e.GetCreateTime(), time.Now()))
 	if s := e.GetStatus(); s == berthv1.Evaluation_blocked || s == berthv1.Evaluation_superseded {
-		a.printf("what follows was so %s; berth explain %s says what is so now\n", ui.Ago(e.GetModifyTime(), time.Now()), e.GetJob())
+		a.printf("last evaluated %s; for the current state, run: berth explain %s\n", ui.Ago(e.GetModifyTime(), time.Now()), e.GetJob())
 	}
 	for _, g := range e.GetGroups() {
-		a.printf("\n%s: %s\n", g.GetGroup(), outcome(g))
+		a.printf("\n%s: %s\n", g.GetGroup(), formatOutcome(g))
 		a.printBlocked(g)
 	}
 }
 
-// outcome is what was done for a group: "2 of 4 placed, 1 stopped".
-func outcome(g *berthv1.GroupOutcome) string {
+// formatOutcome summarizes the result for a group: "2 of 4 placed, 1 stopped".
+func formatOutcome(g *berthv1.GroupOutcome) string {
 	var parts []string
 	if g.GetWanted() > 0 || g.GetPlaced() > 0 {
 		parts = append(parts, fmt.Sprintf("%d of %d placed", g.GetPlaced(), g.GetWanted()))
@@ -123,16 +123,16 @@ func outcome(g *berthv1.GroupOutcome) string {
 	return cmp.Or(strings.Join(parts, ", "), "nothing to do")
 }
 
-// notPlaced says how many of a group have no place.
-func notPlaced(g *berthv1.GroupOutcome) string {
+// formatUnplaced states how many instances of a group cannot be placed.
+func formatUnplaced(g *berthv1.GroupOutcome) string {
 	missing := g.GetWanted() - min(g.GetPlaced(), g.GetWanted())
 	if g.GetPlaced() == 0 && g.GetWanted() > 1 {
-		return fmt.Sprintf("none of the %d of %s can be placed now.", missing, g.GetGroup())
+		return fmt.Sprintf("None of the %d instances of %s can be placed now.", missing, g.GetGroup())
 	}
-	return fmt.Sprintf("%d of %s cannot be placed now.", missing, g.GetGroup())
+	return fmt.Sprintf("%s of %s cannot be placed now.", ui.Count(missing, "instance"), g.GetGroup())
 }
 
-// printBlocked shows what of a group waits: why, and what gives way to it.
+// printBlocked prints why a group is blocked and which allocations it preempts.
 func (a *app) printBlocked(g *berthv1.GroupOutcome) {
 	if g.GetExplanation() != nil {
 		a.printf("\n")
@@ -141,69 +141,68 @@ func (a *app) printBlocked(g *berthv1.GroupOutcome) {
 	a.printPreemptions(g.GetPreemptions())
 }
 
-// maxVictims bounds how many allocations that give way are listed.
+// maxVictims is the number of preempted allocations that are listed.
 const maxVictims = 12
 
-// printPreemptions shows which allocations give way.
 func (a *app) printPreemptions(list []*berthv1.Preemption) {
 	if len(list) == 0 {
 		return
 	}
-	a.printf("  gives way to it      %s\n", ui.Count(uint32(len(list)), "allocation"))
+	a.printf("  preempts             %s\n", ui.Count(uint32(len(list)), "allocation"))
 	width := 0
 	for _, p := range list[:min(len(list), maxVictims)] {
-		width = max(width, len(victimWords(p)))
+		width = max(width, len(victimName(p)))
 	}
 	for _, p := range list[:min(len(list), maxVictims)] {
-		a.printf("    %-*s  on %s  priority %d\n", width, victimWords(p), nodeWord(p.GetNode(), p.GetNodeId()), p.GetPriority())
+		a.printf("    %-*s  on %s  priority %d\n", width, victimName(p), nodeLabel(p.GetNode(), p.GetNodeId()), p.GetPriority())
 	}
 	if more := len(list) - maxVictims; more > 0 {
 		a.printf("    and %d more\n", more)
 	}
 }
 
-// victimWords is an allocation that gives way: "batch.render[3]".
-func victimWords(p *berthv1.Preemption) string {
+// victimName returns the name of a preempted allocation: "batch.render[3]".
+func victimName(p *berthv1.Preemption) string {
 	return fmt.Sprintf("%s.%s[%d]", p.GetJob(), p.GetGroup(), p.GetIndex())
 }
 
-// printExplanation shows why an ask was not placed: what it needs, how many nodes failed
-// which check, which came nearest, and what would help.
+// printExplanation prints why an ask was not placed: its requirements, the number of nodes that
+// failed each check, the closest nodes and possible remedies.
 func (a *app) printExplanation(x *berthv1.Explanation) {
 	if x.GetNeeds() != "" {
 		a.printf("  needs per instance   %s\n", ui.OneLine(x.GetNeeds()))
 	}
-	a.printf("  %s looked at\n", ui.Count(x.GetNodes(), "node"))
+	a.printf("  %s evaluated\n", ui.Count(x.GetNodes(), "node"))
 	for _, f := range x.GetFailed() {
 		a.printf("  %6d  %s\n", f.GetNodes(), ui.OneLine(cmp.Or(f.GetDetail(), f.GetCheck())))
 	}
 	if len(x.GetNearest()) > 0 {
-		a.printf("  nearest\n")
+		a.printf("  closest nodes\n")
 		width := 0
 		for _, n := range x.GetNearest() {
-			width = max(width, len(nodeWord(n.GetNode(), n.GetNodeId())))
+			width = max(width, len(nodeLabel(n.GetNode(), n.GetNodeId())))
 		}
 		for _, n := range x.GetNearest() {
-			a.printf("    %-*s  %s\n", width, nodeWord(n.GetNode(), n.GetNodeId()), shortfalls(n.GetShortfalls()))
+			a.printf("    %-*s  %s\n", width, nodeLabel(n.GetNode(), n.GetNodeId()), shortfalls(n.GetShortfalls()))
 		}
 	}
 	if len(x.GetRemedies()) > 0 {
-		a.printf("  what would do\n")
+		a.printf("  possible remedies\n")
 		for _, r := range x.GetRemedies() {
 			a.printf("    %s\n", ui.OneLine(r))
 		}
 	}
 	if x.GetQueueLength() > 1 {
-		a.printf("  place %d of %d in the queue\n", x.GetQueuePlace(), x.GetQueueLength())
+		a.printf("  queue position %d of %d\n", x.GetQueuePlace(), x.GetQueueLength())
 	}
 }
 
-func nodeWord(name, id string) string { return cmp.Or(name, ui.ShortID(id)) }
+func nodeLabel(name, id string) string { return cmp.Or(name, ui.ShortID(id)) }
 
 func shortfalls(lacks []*berthv1.Shortfall) string {
 	var parts []string
 	for _, s := range lacks {
-		text := cmp.Or(ui.OneLine(s.GetText()), fmt.Sprintf("%s: %d wanted, %d free", s.GetResource(), s.GetWanted(), s.GetFree()))
+		text := cmp.Or(ui.OneLine(s.GetText()), fmt.Sprintf("%s: %d requested, %d free", s.GetResource(), s.GetWanted(), s.GetFree()))
 		if len(s.GetHeldBy()) > 0 {
 			text += " -> " + strings.Join(s.GetHeldBy(), ", ")
 		}
@@ -212,11 +211,10 @@ func shortfalls(lacks []*berthv1.Shortfall) string {
 	return cmp.Or(strings.Join(parts, "; "), "fits")
 }
 
-// explainCommand says why something of a job waits, or waited when an evaluation was made.
 func (a *app) explainCommand() *cobra.Command {
 	var o output
-	cmd := a.leaf("explain JOB|EVALUATION", "Say why something of a job waits, and what would help",
-		"Takes the name of a job, or the id of one of its evaluations. What waits is looked at again, so that it is said what is so now; an evaluation that is over says what was so then.",
+	cmd := a.leaf("explain JOB|EVALUATION", "Explain why a job is not placed, and what would help",
+		"Takes a job name or an evaluation ID. A blocked job is re-evaluated, so the explanation is current. A finished evaluation shows its original result.",
 		func(ctx context.Context, args []string) error {
 			e, err := a.findEvaluation(ctx, args[0])
 			if err != nil {
@@ -240,7 +238,7 @@ func (a *app) findEvaluation(ctx context.Context, name string) (*berthv1.Evaluat
 	}
 	e, evalErr := c.Evaluations.GetEvaluation(ctx, &berthv1.GetEvaluationRequest{EvaluationId: name})
 	if evalErr != nil {
-		return nil, err // that there is no such job is the better answer
+		return nil, err // "job not found" is the more useful error
 	}
 	if e.GetStatus() == berthv1.Evaluation_blocked {
 		return c.Jobs.ExplainJob(ctx, &berthv1.ExplainJobRequest{Namespace: e.GetNamespace(), Job: e.GetJob()})
@@ -252,33 +250,34 @@ func (a *app) printExplained(ctx context.Context, e *berthv1.Evaluation) error {
 	job, looked := fmt.Sprintf("%s v%d", e.GetJob(), e.GetJobVersion()), ui.Ago(e.GetModifyTime(), time.Now())
 	switch e.GetStatus() {
 	case berthv1.Evaluation_pending:
-		a.printf("%s has not been looked at yet.\n", job)
+		a.printf("%s has not been evaluated yet.\n", job)
 	case berthv1.Evaluation_complete:
 		if any, err := a.printFailed(ctx, e); any || err != nil {
 			return err
 		}
-		a.printf("%s: nothing waits. What was wanted is placed (%s).\n", job, looked)
+		a.printf("%s: all instances are placed (evaluated %s).\n", job, looked)
 	case berthv1.Evaluation_superseded:
 		a.printEvaluation(e)
 	case berthv1.Evaluation_blocked:
-		a.printf("%s waits. Looked at %s.\n", job, looked)
+		a.printf("%s is blocked (evaluated %s).\n", job, looked)
 		a.printWaiting(e.GetGroups())
 	}
 	return nil
 }
 
-// printWaiting says of each group of which something waits why it does.
+// printWaiting prints an explanation for each group with unplaced instances.
 func (a *app) printWaiting(groups []*berthv1.GroupOutcome) {
 	for _, g := range groups {
 		if g.GetExplanation() == nil && g.GetPlaced() >= g.GetWanted() {
 			continue
 		}
-		a.printf("\n%s\n", notPlaced(g))
+		a.printf("\n%s\n", formatUnplaced(g))
 		a.printBlocked(g)
 	}
 }
 
-// printFailed tells what of an evaluation's job has failed and is to be replaced later.
+// printFailed prints the failed allocations of an evaluation's job that will be rescheduled, and
+// reports whether there are any.
 func (a *app) printFailed(ctx context.Context, e *berthv1.Evaluation) (any bool, err error) {
 	c, err := a.api()
 	if err != nil {
@@ -291,7 +290,7 @@ func (a *app) printFailed(ctx context.Context, e *berthv1.Evaluation) (any bool,
 	for _, alloc := range allocs {
 		if at := replacedAt(alloc); at != nil {
 			any = true
-			a.printf("%s v%d: %s has failed and is replaced %s. berth alloc status %s\n", e.GetJob(), e.GetJobVersion(), instanceWord(alloc), ui.Ago(at, time.Now()), ui.ShortID(alloc.GetId()))
+			a.printf("%s v%d: %s failed and will be rescheduled %s. berth alloc status %s\n", e.GetJob(), e.GetJobVersion(), instanceName(alloc), ui.Ago(at, time.Now()), ui.ShortID(alloc.GetId()))
 		}
 	}
 	return any, err

@@ -17,7 +17,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// watchFlags say how long a command stays to see what becomes of a job.
+// watchFlags control how long a command watches a submitted job.
 type watchFlags struct {
 	detach bool
 	wait   time.Duration
@@ -25,23 +25,22 @@ type watchFlags struct {
 }
 
 func (w *watchFlags) register(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&w.detach, "detach", false, "return when the job is accepted, without waiting for it to run")
-	cmd.Flags().DurationVar(&w.wait, "wait", 0, "how long to wait for what cannot be placed now (default on a terminal: until Ctrl-C; elsewhere: not at all)")
-	cmd.Flags().DurationVar(&w.settle, "settle", time.Second, "how long a service must go on without a restart before it counts as running")
+	cmd.Flags().BoolVar(&w.detach, "detach", false, "return as soon as the job is accepted")
+	cmd.Flags().DurationVar(&w.wait, "wait", 0, "maximum `duration` to wait for blocked placements (default until Ctrl-C on a terminal, otherwise no wait)")
+	cmd.Flags().DurationVar(&w.settle, "settle", time.Second, "`duration` that a service must run without restarting to count as started")
 }
 
-// sight is a job as one look at the servers showed it.
-type sight struct {
+// observation is the state of a job at one poll.
+type observation struct {
 	status *berthv1.JobStatus
 	allocs []*berthv1.Alloc
 	err    error
 }
 
-// followVersion shows what a command has written: to programs the answer, to people how far
-// the version is.
+// followVersion prints r if the output is machine-readable, and otherwise watches the new version.
 func (a *app) followVersion(ctx context.Context, c *client.Client, name string, r *berthv1.RegisterJobResponse, o *output, w *watchFlags) error {
 	a.warn(r.GetWarnings())
-	if o.forPrograms() {
+	if o.structured() {
 		return a.show(o, r, nil)
 	}
 	job, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: name, Version: r.GetVersion()})
@@ -51,15 +50,15 @@ func (a *app) followVersion(ctx context.Context, c *client.Client, name string, 
 	return a.follow(ctx, job, r, w)
 }
 
-// follow watches a job that was just written until it runs, fails, or cannot be placed.
+// follow watches a submitted job until it runs, fails or is blocked.
 func (a *app) follow(ctx context.Context, job *berthv1.Job, r *berthv1.RegisterJobResponse, w *watchFlags) error {
 	c, err := a.api()
 	if err != nil {
 		return err
 	}
-	a.printf("%s\n", jobWords(job, r.GetVersion()))
+	a.printf("%s\n", formatJob(job, r.GetVersion()))
 	if r.GetUnchanged() {
-		a.printf("  unchanged: this is what v%d says already\n", r.GetVersion())
+		a.printf("  unchanged: identical to v%d\n", r.GetVersion())
 	}
 	if w.detach {
 		a.printf("Accepted (evaluation %s). berth job status %s\n", ui.ShortID(r.GetEvaluationId()), job.GetName())
@@ -75,53 +74,53 @@ func (a *app) follow(ctx context.Context, job *berthv1.Job, r *berthv1.RegisterJ
 	return f.run(ctx)
 }
 
-// follower is one watch of a job.
+// follower holds the state of one watch.
 type follower struct {
 	*app
 	client   *client.Client
 	job      *berthv1.Job
-	version  uint64 // of the job that was written
+	version  uint64 // the submitted version
 	evalID   string
-	wait     time.Duration // for what cannot be placed; negative: without end
+	wait     time.Duration // for blocked placements; negative means no limit
 	progress *ui.Progress
 	handover handover
 
-	evalRevision uint64 // allocs made since are ours
+	evalRevision uint64 // allocations created since belong to this submission
 	known        map[string]berthv1.Alloc_Status
-	told         []string // restarts that were told of
+	printed      []string // lines already printed
 	preparing    map[string]preparingLine
 	blockedSince time.Time
 	blocked      bool
 	settle       time.Duration
-	runningSince time.Time // everything has run since; zero: it does not
+	runningSince time.Time // when all instances were first seen running, or zero
 }
 
 func (f *follower) run(ctx context.Context) error {
 	watching, cancel := context.WithCancel(ctx)
-	sights := make(chan sight)
+	observations := make(chan observation)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		f.look(watching, sights)
+		f.poll(watching, observations)
 	}()
 	defer func() { cancel(); <-done }()
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
 	for {
 		select {
-		case s := <-sights:
+		case s := <-observations:
 			if ctx.Err() != nil {
 				return f.interrupted()
 			}
 			if s.err != nil {
 				return s.err
 			}
-			if over, err := f.judge(ctx, s); over {
+			if over, err := f.handle(ctx, s); over {
 				return err
 			}
 		case <-tick.C:
 			if s := f.handover.deferred; s != nil {
-				if over, err := f.judge(ctx, *s); over {
+				if over, err := f.handle(ctx, *s); over {
 					return err
 				}
 			}
@@ -141,18 +140,18 @@ func (f *follower) run(ctx context.Context) error {
 }
 
 func (f *follower) interrupted() error {
-	f.printf("Stopped watching; the job is not touched. berth job status %s\n", f.job.GetName())
+	f.printf("Stopped watching; the job is not affected. berth job status %s\n", f.job.GetName())
 	if f.blocked {
 		return &exitStatus{code: exitNotPlaced}
 	}
 	return &exitStatus{code: exitInterrupted}
 }
 
-// look sends what the servers say of the job whenever it has changed.
-func (f *follower) look(ctx context.Context, sights chan<- sight) {
-	send := func(s sight) bool {
+// poll sends an observation whenever the job changes.
+func (f *follower) poll(ctx context.Context, observations chan<- observation) {
+	send := func(s observation) bool {
 		select {
-		case sights <- s:
+		case observations <- s:
 			return true
 		case <-ctx.Done():
 			return false
@@ -160,7 +159,7 @@ func (f *follower) look(ctx context.Context, sights chan<- sight) {
 	}
 	eval, err := f.client.WaitEvaluation(ctx, f.evalID)
 	if err != nil {
-		send(sight{err: err})
+		send(observation{err: err})
 		return
 	}
 	f.evalRevision = eval.GetCreateRevision()
@@ -175,17 +174,17 @@ func (f *follower) look(ctx context.Context, sights chan<- sight) {
 		if err != nil {
 			return 0, false, err
 		}
-		return client.FreshnessOf(header).Index, !send(sight{status: s, allocs: allocs}), nil
+		return client.FreshnessOf(header).Index, !send(observation{status: s, allocs: allocs}), nil
 	})
 	if err != nil && !errors.Is(err, context.Canceled) {
-		send(sight{err: err})
+		send(observation{err: err})
 	}
 }
 
-// judge shows a sight, and says whether it is the last one.
-func (f *follower) judge(ctx context.Context, s sight) (bool, error) {
+// handle displays an observation and reports whether the watch is finished.
+func (f *follower) handle(ctx context.Context, s observation) (bool, error) {
 	f.printPreparing(s.allocs)
-	if f.tellUpdates(s.allocs) && !f.rollsOut() {
+	if f.reportUpdates(s.allocs) && !f.rollsOut() {
 		f.printf("\nUpdate failed. Submit a corrected job, or roll back with: berth job revert %s VERSION\n", f.job.GetName())
 		return true, &exitStatus{code: exitError}
 	}
@@ -194,17 +193,17 @@ func (f *follower) judge(ctx context.Context, s sight) (bool, error) {
 		return false, nil
 	}
 	if f.rollsOut() {
-		return f.judgeRollout(s)
+		return f.handleRollout(s)
 	}
 	stages, running := f.stages(s)
-	restarted := f.tellRestarts(s.allocs)
+	restarted := f.reportRestarts(s.allocs)
 	if failed := f.newFailures(s.allocs); len(failed) > 0 {
 		f.progress.Update(stages)
-		return true, f.tellFailures(ctx, failed)
+		return true, f.reportFailures(ctx, failed)
 	}
 	e := s.status.GetEvaluation()
 	if e.GetStatus() == berthv1.Evaluation_blocked {
-		return f.tellBlocked(stages, e)
+		return f.reportBlocked(stages, e)
 	}
 	if f.blocked {
 		f.blocked = false
@@ -223,8 +222,8 @@ func (f *follower) judge(ctx context.Context, s sight) (bool, error) {
 	return false, nil
 }
 
-// settled says whether everything has run for long enough: a program that cannot work
-// is often seen running before it ends.
+// settled reports whether all instances have run for long enough. A broken program is often seen
+// running briefly before it exits.
 func (f *follower) settled() bool {
 	return !f.runningSince.IsZero() && time.Since(f.runningSince) >= f.settle
 }
@@ -234,8 +233,8 @@ func (f *follower) done() error {
 	return nil
 }
 
-// stages counts what is placed and what runs, and says whether everything does.
-func (f *follower) stages(s sight) ([]ui.Stage, bool) {
+// stages counts the placed and running instances, and reports whether all are running.
+func (f *follower) stages(s observation) ([]ui.Stage, bool) {
 	var wanted, placed, running int
 	for _, g := range s.status.GetGroups() {
 		wanted += int(g.GetWanted())
@@ -250,7 +249,7 @@ func (f *follower) stages(s sight) ([]ui.Stage, bool) {
 		case berthv1.Alloc_failed, berthv1.Alloc_lost:
 			continue
 		case berthv1.Alloc_running:
-			if !toCompletion && (restarts(alloc) || f.awaitsUpdate(alloc)) {
+			if !toCompletion && (isRestarting(alloc) || f.awaitsUpdate(alloc)) {
 				break
 			}
 			running++
@@ -261,7 +260,7 @@ func (f *follower) stages(s sight) ([]ui.Stage, bool) {
 			running++
 		}
 		placed++
-		nodes = append(nodes, nodeWord(alloc.GetNodeName(), alloc.GetNodeId()))
+		nodes = append(nodes, nodeLabel(alloc.GetNodeName(), alloc.GetNodeId()))
 	}
 	slices.Sort(nodes)
 	detail := strings.Join(slices.Compact(nodes), " ")
@@ -271,10 +270,9 @@ func (f *follower) stages(s sight) ([]ui.Stage, bool) {
 	}, running >= wanted
 }
 
-// restarts says that a task of an alloc that runs does not at the moment, though it did:
-// it waits for its restart, or has failed. Tasks that come before the main ones or after
-// them are over, or have not begun.
-func restarts(alloc *berthv1.Alloc) bool {
+// isRestarting reports whether a task of a running allocation has failed or is waiting to restart.
+// Lifecycle tasks that have finished or not yet started do not count.
+func isRestarting(alloc *berthv1.Alloc) bool {
 	return slices.ContainsFunc(alloc.GetTasks(), func(t *berthv1.TaskState) bool {
 		switch t.GetPhase() {
 		case berthv1.TaskState_waiting, berthv1.TaskState_preparing:
@@ -284,8 +282,8 @@ func restarts(alloc *berthv1.Alloc) bool {
 	})
 }
 
-// tellBlocked says why the rest is not placed, once, and whether that is the end.
-func (f *follower) tellBlocked(stages []ui.Stage, e *berthv1.Evaluation) (bool, error) {
+// reportBlocked explains blocked placements once, and reports whether the watch is finished.
+func (f *follower) reportBlocked(stages []ui.Stage, e *berthv1.Evaluation) (bool, error) {
 	if f.blocked {
 		return false, nil
 	}
@@ -295,26 +293,25 @@ func (f *follower) tellBlocked(stages []ui.Stage, e *berthv1.Evaluation) (bool, 
 	}
 	f.printWaiting(e.GetGroups())
 	if f.wait == 0 {
-		f.printf("\nNot placed; the job waits for a change. berth explain %s\n", f.job.GetName())
+		f.printf("\nNot placed. The job is queued until capacity is available. berth explain %s\n", f.job.GetName())
 		return true, &exitStatus{code: exitNotPlaced}
 	}
-	f.printf("\nWaiting for a change; Ctrl-C stops watching, not the job. berth explain %s\n", f.job.GetName())
+	f.printf("\nWaiting for capacity. Ctrl-C stops watching; the job stays queued. berth explain %s\n", f.job.GetName())
 	return false, nil
 }
 
-// tellRestarts says once for each restart that a task was started again, and whether
-// there was one.
-func (f *follower) tellRestarts(allocs []*berthv1.Alloc) (restarted bool) {
+// reportRestarts prints each task restart once, and reports whether there was a new one.
+func (f *follower) reportRestarts(allocs []*berthv1.Alloc) (restarted bool) {
 	for _, alloc := range allocs {
 		for _, t := range alloc.GetTasks() {
 			if t.GetRestarts() == 0 || alloc.GetDesired() != berthv1.Alloc_run {
 				continue
 			}
-			line := restartWords(alloc, t)
-			if line == "" || slices.Contains(f.told, line) || alloc.GetCreateRevision() < f.evalRevision {
+			line := formatRestart(alloc, t)
+			if line == "" || slices.Contains(f.printed, line) || alloc.GetCreateRevision() < f.evalRevision {
 				continue
 			}
-			f.told = append(f.told, line)
+			f.printed = append(f.printed, line)
 			f.progress.Printf("  %s", line)
 			restarted = true
 		}

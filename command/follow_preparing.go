@@ -31,7 +31,7 @@ func (f *follower) printPreparing(allocs []*berthv1.Alloc) {
 			seen[key] = event.GetType() == "preparing" || event.GetType() == "setup failed"
 			if seen[key] && event.GetMessage() != last.message && time.Since(last.at) >= preparingInterval {
 				f.preparing[key] = preparingLine{event.GetMessage(), time.Now()}
-				f.progress.Printf("  %s on %s: %s", t.GetTask(), nodeWord(alloc.GetNodeName(), alloc.GetNodeId()), event.GetMessage())
+				f.progress.Printf("  %s on %s: %s", t.GetTask(), nodeLabel(alloc.GetNodeName(), alloc.GetNodeId()), event.GetMessage())
 			}
 		}
 	}

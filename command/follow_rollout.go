@@ -8,28 +8,28 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// rollsOut says whether the job's versions have deployments: then it is watched until
-// that of its version is over.
+// rollsOut reports whether the job uses deployments. Such a job is watched until the deployment of
+// the submitted version finishes.
 func (f *follower) rollsOut() bool {
 	t := f.job.GetType()
 	return (t == berthv1.Job_service || t == berthv1.Job_system) && (f.job.GetUpdate() != nil ||
 		slices.ContainsFunc(f.job.GetGroups(), func(g *berthv1.Group) bool { return g.GetUpdate() != nil }))
 }
 
-// judgeRollout is judge for a job with an update strategy.
-func (f *follower) judgeRollout(s sight) (bool, error) {
+// handleRollout is handle for a job that uses deployments.
+func (f *follower) handleRollout(s observation) (bool, error) {
 	job, d, e := s.status.GetJob(), s.status.GetDeployment(), s.status.GetEvaluation()
 	f.printRolloutFailures(s.allocs)
 	if job.GetVersion() > f.version {
-		return true, f.overtaken(job)
+		return true, f.superseded(job)
 	}
-	f.tellRestarts(s.allocs)
+	f.reportRestarts(s.allocs)
 	if d.GetJobVersion() != f.version {
-		return false, nil // it is not begun yet
+		return false, nil // the deployment has not started yet
 	}
 	stages := rolloutStages(d)
 	if e.GetStatus() == berthv1.Evaluation_blocked && d.Active() {
-		return f.tellBlocked(stages, e)
+		return f.reportBlocked(stages, e)
 	}
 	if f.blocked {
 		f.blocked, f.progress = false, f.newProgress()
@@ -40,21 +40,21 @@ func (f *follower) judgeRollout(s sight) (bool, error) {
 		return true, f.done()
 	case berthv1.Deployment_failed:
 		if d.GetRevertedTo() != 0 {
-			return false, nil // the return is on its way
+			return false, nil // the automatic revert is about to be submitted
 		}
-		f.printf("The roll-out of v%d failed: %s. berth deployment status %s\n", f.version, d.GetStatusReason(), ui.ShortID(d.GetId()))
+		f.printf("The deployment of v%d failed: %s. berth deployment status %s\n", f.version, d.GetStatusReason(), ui.ShortID(d.GetId()))
 		return true, &exitStatus{code: exitError}
 	case berthv1.Deployment_cancelled:
-		f.printf("The roll-out of v%d was cancelled: %s.\n", f.version, d.GetStatusReason())
+		f.printf("The deployment of v%d was cancelled: %s.\n", f.version, d.GetStatusReason())
 		return true, &exitStatus{code: exitError}
 	case berthv1.Deployment_running, berthv1.Deployment_paused:
 		if d.GetStatus() == berthv1.Deployment_running && f.onlyPromotionLeft(d) {
-			f.printf("v%d waits to be promoted. %[2]s promote %[3]s lets its canaries take over, %[2]s fail %[3]s ends it.\n",
+			f.printf("v%d is waiting for promotion. Promote it with `%[2]s promote %[3]s`, or abort with `%[2]s fail %[3]s`.\n",
 				f.version, "berth deployment", ui.ShortID(d.GetId()))
 			return true, nil
 		}
-		if line := waitsForPeople(d); line != "" && !slices.Contains(f.told, line) {
-			f.told = append(f.told, line)
+		if line := pendingAction(d); line != "" && !slices.Contains(f.printed, line) {
+			f.printed = append(f.printed, line)
 			f.progress.Printf("  %s", line)
 		}
 	}
@@ -67,17 +67,17 @@ func (f *follower) printRolloutFailures(allocs []*berthv1.Alloc) {
 	for _, alloc := range f.newFailures(allocs) {
 		cause := ui.OneLine(alloc.GetStatusReason())
 		key := alloc.GetGroup() + " failed: " + cause
-		if alloc.GetJobVersion() != f.version || slices.Contains(f.told, key) {
+		if alloc.GetJobVersion() != f.version || slices.Contains(f.printed, key) {
 			continue
 		}
-		f.told = append(f.told, key)
-		f.progress.Printf("  %s failed on %s: %s (alloc %s)", instanceWord(alloc),
-			nodeWord(alloc.GetNodeName(), alloc.GetNodeId()), cause, ui.ShortID(alloc.GetId()))
+		f.printed = append(f.printed, key)
+		f.progress.Printf("  %s failed on %s: %s (alloc %s)", instanceName(alloc),
+			nodeLabel(alloc.GetNodeName(), alloc.GetNodeId()), cause, ui.ShortID(alloc.GetId()))
 	}
 }
 
-// onlyPromotionLeft says that a roll-out goes no further before somebody promotes it: its
-// canaries are healthy and not promoted by themselves, and its other groups are done.
+// onlyPromotionLeft reports whether a deployment needs only a manual promotion: its canaries are
+// healthy and not promoted automatically, and its other groups are done.
 func (f *follower) onlyPromotionLeft(d *berthv1.Deployment) bool {
 	waits := false
 	for _, g := range d.GetGroups() {
@@ -95,18 +95,19 @@ func (f *follower) onlyPromotionLeft(d *berthv1.Deployment) bool {
 	return waits
 }
 
-// overtaken says that the version that is watched is not the newest any more.
-func (f *follower) overtaken(job *berthv1.Job) error {
+// superseded reports that a newer version has replaced the watched one.
+func (f *follower) superseded(job *berthv1.Job) error {
 	if to := job.GetRevertedTo(); to != 0 {
-		f.printf("The roll-out of v%d failed; %s goes back to v%d (as v%d). berth deployment list -job %s\n",
+		f.printf("The deployment of v%d failed; reverting %s to v%d (as v%d). berth deployment list -job %s\n",
 			f.version, job.GetName(), to, job.GetVersion(), job.GetName())
 	} else {
-		f.printf("v%d took over from v%d. berth job status %s\n", job.GetVersion(), f.version, job.GetName())
+		f.printf("v%d superseded v%d. berth job status %s\n", job.GetVersion(), f.version, job.GetName())
 	}
 	return &exitStatus{code: exitError}
 }
 
-// rolloutStages is how far a roll-out is: the canaries while they wait, and all instances.
+// rolloutStages returns the progress of the canaries until promotion, and of all instances after
+// it.
 func rolloutStages(d *berthv1.Deployment) []ui.Stage {
 	var canaries, canariesHealthy, desired, placed, healthy int
 	for _, g := range d.GetGroups() {
@@ -124,10 +125,10 @@ func rolloutStages(d *berthv1.Deployment) []ui.Stage {
 	return []ui.Stage{{Label: "placed", Done: placed, Total: desired, Detail: fmt.Sprintf("v%d", d.GetJobVersion())}, {Label: "healthy", Done: healthy, Total: desired}}
 }
 
-// waitsForPeople says what somebody can do for a roll-out to go on; "": nothing.
-func waitsForPeople(d *berthv1.Deployment) string {
+// pendingAction describes the operator action that a deployment waits for, or returns "".
+func pendingAction(d *berthv1.Deployment) string {
 	if d.GetStatus() == berthv1.Deployment_paused {
-		return fmt.Sprintf("paused. berth deployment resume %s", ui.ShortID(d.GetId()))
+		return fmt.Sprintf("paused. Resume with: berth deployment resume %s", ui.ShortID(d.GetId()))
 	}
 	waiting := 0
 	for _, g := range d.GetGroups() {
@@ -141,5 +142,5 @@ func waitsForPeople(d *berthv1.Deployment) string {
 	if waiting == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%s healthy. berth deployment promote %s has them take over now", ui.Count(waiting, "canary"), ui.ShortID(d.GetId()))
+	return fmt.Sprintf("%s healthy. Promote now with: berth deployment promote %s", ui.Count(waiting, "canary"), ui.ShortID(d.GetId()))
 }

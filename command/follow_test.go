@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// watchedWriter cancels when what it was waiting for is written.
+// watchedWriter calls cancel once text has been written.
 type watchedWriter struct {
 	mu     sync.Mutex
 	b      strings.Builder
@@ -33,14 +33,13 @@ func (w *watchedWriter) String() string {
 	return w.b.String()
 }
 
-// TestInterrupt: Ctrl-C, which cancels the context, ends the watching and says that the
-// job is not touched.
+// TestInterrupt checks that Ctrl-C stops the watch and leaves the job alone.
 func TestInterrupt(t *testing.T) {
 	for _, c := range []struct {
 		job, at string
 		code    int
 	}{
-		{"huge", "Waiting for a change", exitNotPlaced},
+		{"huge", "Waiting for capacity", exitNotPlaced},
 		{"stuck", "placed", exitInterrupted},
 	} {
 		spec := filepath.Join(t.TempDir(), "x.hcl")
@@ -54,7 +53,7 @@ func TestInterrupt(t *testing.T) {
 		a, _, stderr := testApp()
 		a.Out = out
 		code := Main(ctx, []string{"-addr", serveFake(t, newFakeCluster()), "job", "run", "-wait", "1h", spec}, a.Streams)
-		if code != c.code || !strings.Contains(out.String(), "Stopped watching; the job is not touched. berth job status "+c.job) {
+		if code != c.code || !strings.Contains(out.String(), "Stopped watching; the job is not affected. berth job status "+c.job) {
 			t.Errorf("%s: exit code %d, want %d\n%s%s", c.job, code, c.code, out.String(), stderr)
 		}
 	}

@@ -13,8 +13,8 @@ func (f *follower) awaitsUpdate(alloc *berthv1.Alloc) bool {
 	return slices.ContainsFunc(alloc.GetTasks(), func(t *berthv1.TaskState) bool { return t.Behind(f.version) })
 }
 
-// tellUpdates prints the progress of restarts in place, and reports whether one has failed.
-func (f *follower) tellUpdates(allocs []*berthv1.Alloc) (failed bool) {
+// reportUpdates prints the progress of restarts in place, and reports whether one has failed.
+func (f *follower) reportUpdates(allocs []*berthv1.Alloc) (failed bool) {
 	for _, alloc := range allocs {
 		for _, t := range alloc.GetTasks() {
 			if !alloc.Wanted() || alloc.GetJobVersion() != f.version || !t.Behind(f.version) {
@@ -30,8 +30,8 @@ func (f *follower) tellUpdates(allocs []*berthv1.Alloc) (failed bool) {
 				continue
 			}
 			line := fmt.Sprintf("%s[%d] task %s: %s", alloc.GetGroup(), alloc.GetIndex(), t.GetTask(), ui.OneLine(text))
-			if !slices.Contains(f.told, line) {
-				f.told = append(f.told, line)
+			if !slices.Contains(f.printed, line) {
+				f.printed = append(f.printed, line)
 				f.progress.Printf("  %s", line)
 			}
 		}

@@ -13,12 +13,12 @@ const handoverGrace = 10 * time.Second
 // handover tracks an update that waits for the job's own old allocation to release a volume.
 // The evaluation is blocked meanwhile, but that is not a placement failure.
 type handover struct {
-	deferred *sight // judged again on every tick
+	deferred *observation // handled again on every tick
 	released time.Time
 }
 
 // pending reports whether s is blocked by a handover.
-func (h *handover) pending(s sight) bool {
+func (h *handover) pending(s observation) bool {
 	e := s.status.GetEvaluation()
 	old := slices.DeleteFunc(slices.Clone(s.allocs), func(a *berthv1.Alloc) bool {
 		return a.Wanted() || len(a.GetAssignment().GetVolumes()) == 0 || a.GetStatus() == berthv1.Alloc_unknown ||

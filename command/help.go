@@ -11,8 +11,7 @@ import (
 	"github.com/berthd/berth/command/internal/ui"
 )
 
-// help prints what `-help` shows: what the command is for, how it is called, what is
-// below it, its flags, and examples.
+// help prints a command's description, usage, subcommands, flags and examples.
 func (a *app) help(cmd *cobra.Command, _ []string) {
 	width := a.term.Width
 	if width == 0 {
@@ -33,14 +32,14 @@ func (a *app) help(cmd *cobra.Command, _ []string) {
 		writePairs(&b, own, width)
 	}
 	if !cmd.HasParent() {
-		b.WriteString("\nFlags of every command:\n")
+		b.WriteString("\nGlobal flags:\n")
 		writePairs(&b, flagPairs(cmd.PersistentFlags()), width)
 	}
 	if cmd.Example != "" {
 		fmt.Fprintf(&b, "\nExamples:\n%s\n", cmd.Example)
 	}
 	if cmd.HasParent() {
-		b.WriteString("\nFlags that every command takes (which cluster, which namespace): berth -help\n")
+		b.WriteString("\nFor global flags such as -addr and -namespace, run: berth help\n")
 	}
 	_, _ = io.WriteString(a.Out, b.String())
 }
@@ -58,7 +57,7 @@ func useLine(cmd *cobra.Command) string {
 	return path + " [flags]" + strings.TrimRight(rest, " ")
 }
 
-// pair is a name and what it means.
+// pair is a name and its description.
 type pair struct{ name, text string }
 
 func subcommands(cmd *cobra.Command) []pair {
@@ -71,7 +70,7 @@ func subcommands(cmd *cobra.Command) []pair {
 	return pairs
 }
 
-// flagPairs describes flags the way they are meant to be typed.
+// flagPairs returns the single-dash spelling and description of each flag.
 func flagPairs(flags *pflag.FlagSet) []pair {
 	var pairs []pair
 	flags.VisitAll(func(f *pflag.Flag) {
@@ -97,7 +96,7 @@ func flagPairs(flags *pflag.FlagSet) []pair {
 	return pairs
 }
 
-// annotationNoEnv marks a flag that has the name of a connection flag and is not one.
+// annotationNoEnv marks a flag that only shares its name with a connection flag.
 const annotationNoEnv = "no-env"
 
 func hasDefault(f *pflag.Flag) bool {
@@ -109,7 +108,7 @@ func hasDefault(f *pflag.Flag) bool {
 }
 
 func writePairs(b *strings.Builder, pairs []pair, width int) {
-	const most = 30 // characters of a name that others are lined up with
+	const most = 30 // longer names get a line of their own
 	left := 0
 	for _, p := range pairs {
 		if len(p.name) <= most {
@@ -126,7 +125,7 @@ func writePairs(b *strings.Builder, pairs []pair, width int) {
 	}
 }
 
-// wrapParagraphs wraps each line of text on its own.
+// wrapParagraphs wraps each line of text, except indented ones.
 func wrapParagraphs(text string, width int) string {
 	lines := strings.Split(text, "\n")
 	for i, l := range lines {

@@ -16,8 +16,8 @@ import (
 )
 
 func (a *app) imageCommands() *cobra.Command {
-	return a.group("image", "Look after the images of virtual machines that the cluster keeps",
-		"A job names an image (image = \"debian-12\"), and every host that runs it fetches it from the servers. All instances of a version of a job run by the same bytes: those that the name meant when the job was submitted.",
+	return a.group("image", "Manage VM images stored in the cluster",
+		"A job references an image by name (image = \"debian-12\"), and nodes download it from the servers. The name is resolved to a digest at submission, so all instances of a job version use the same content.",
 		a.imageImport(), a.imageList(), a.imageInspect(), a.imageDelete())
 }
 
@@ -25,13 +25,13 @@ func (a *app) imageImport() *cobra.Command {
 	var o output
 	var checksum string
 	image := &berthv1.Image{}
-	cmd := a.leaf("import NAME FILE", "Take an image in",
-		"FILE is a disk image (qcow2, raw, VMDK, VDI, VHDX, ISO or OVA; what it is, its content tells) or, with -format file, a kernel or initrd. \"-\" reads standard input. "+
+	cmd := a.leaf("import NAME FILE", "Import an image",
+		"FILE is a disk image (qcow2, raw, VMDK, VDI, VHDX, ISO or OVA, detected from its content) or, with -format file, a kernel or initrd. \"-\" reads standard input. "+
 			"The additional disks of an OVA become the images NAME-disk2, NAME-disk3 and so on, and are attached to VMs that boot from NAME. "+
-			"Images that have a backing file, or are cut off, are refused. A name may be imported again: jobs that were submitted before keep theirs.", nil)
+			"Truncated images and images with a backing file are rejected. Importing a name again does not affect jobs that were already submitted.", nil)
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if len(args) != 2 {
-			return usageError(cmd, "%s is missing", []string{"NAME", "FILE", "nothing else"}[min(len(args), 2)])
+			return usageError(cmd, "missing argument %s", []string{"NAME", "FILE", "nothing else"}[min(len(args), 2)])
 		}
 		return nil
 	}
@@ -46,8 +46,8 @@ func (a *app) imageImport() *cobra.Command {
 		}
 		defer from.Close()
 		image.Name = args[0]
-		if !o.forPrograms() {
-			from = &meter{ReadCloser: from, progress: a.newProgress(), size: size}
+		if !o.structured() {
+			from = &progressReader{ReadCloser: from, progress: a.newProgress(), size: size}
 		}
 		got, err := c.ImportImage(cmd.Context(), image, checksum, from)
 		if err != nil {
@@ -55,29 +55,29 @@ func (a *app) imageImport() *cobra.Command {
 		}
 		return a.show(&o, got, func() error {
 			a.printf("%s@%s\n", got.GetName(), got.GetDigest())
-			a.printf("%s\n", strings.Join(aboutImage(got), ", "))
+			a.printf("%s\n", strings.Join(describeImage(got), ", "))
 			return nil
 		})
 	}
-	cmd.Flags().StringVar(&checksum, "checksum", "", "`sha256:...` or sha512:... of the file")
-	cmd.Flags().StringVar(&image.Arch, "arch", "", "`amd64 or arm64`; default: what its partitions say, else amd64")
-	cmd.Flags().StringVar(&image.Os, "os", "", "operating system in it, such as `linux`; default: what it says itself")
-	cmd.Flags().StringVar(&image.Format, "format", "auto", "`format` that it is to have; file: no disk")
-	cmd.Flags().StringVar(&image.Description, "description", "", "`words` for people")
+	cmd.Flags().StringVar(&checksum, "checksum", "", "expected `digest` of the file, as sha256:HEX or sha512:HEX")
+	cmd.Flags().StringVar(&image.Arch, "arch", "", "`architecture`: amd64 or arm64 (default detected from the partitions, else amd64)")
+	cmd.Flags().StringVar(&image.Os, "os", "", "operating system `name`, such as linux (default detected from the image)")
+	cmd.Flags().StringVar(&image.Format, "format", "auto", "expected `format`; use file for a kernel or initrd")
+	cmd.Flags().StringVar(&image.Description, "description", "", "`text` that describes the image")
 	cmd.ValidArgsFunction = completeAnyFile
 	o.register(cmd)
 	return cmd
 }
 
-// meter shows how much of a file is read, in MiB.
-type meter struct {
+// progressReader displays how many MiB have been read.
+type progressReader struct {
 	io.ReadCloser
 	progress *ui.Progress
-	size     int64 // 0: not known
+	size     int64 // 0 if unknown
 	done     int64
 }
 
-func (m *meter) Read(p []byte) (int, error) {
+func (m *progressReader) Read(p []byte) (int, error) {
 	n, err := m.ReadCloser.Read(p)
 	m.done += int64(n)
 	if err == nil {
@@ -86,39 +86,39 @@ func (m *meter) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// openImage opens a file, or standard input; size is 0 where it is not known.
+// openImage opens a file, or standard input for "-". size is 0 if unknown.
 func (a *app) openImage(path string) (from io.ReadCloser, size int64, err error) {
 	if path == "-" {
 		return io.NopCloser(a.In), 0, nil
 	}
 	f, err := os.Open(path)
 	if err != nil {
-		return nil, 0, problem.New(problem.Invalid, path, "the image cannot be read: %w", ui.PathCause(err))
+		return nil, 0, problem.New(problem.Invalid, path, "cannot read the image: %w", ui.PathCause(err))
 	}
 	info, err := f.Stat()
 	if err != nil || info.IsDir() {
 		_ = f.Close()
-		return nil, 0, problem.New(problem.Invalid, path, "it is no file")
+		return nil, 0, problem.New(problem.Invalid, path, "not a regular file")
 	}
 	return f, info.Size(), nil
 }
 
-// aboutImage is what an image is, in words.
-func aboutImage(i *berthv1.Image) []string {
-	words := []string{i.GetFormat(), ui.Bytes(i.GetSize()) + " to fetch"}
+// describeImage returns an image's properties for display.
+func describeImage(i *berthv1.Image) []string {
+	parts := []string{i.GetFormat(), ui.Bytes(i.GetSize()) + " download"}
 	if i.GetFormat() != "file" {
-		words = append(words, "a disk of "+ui.Bytes(i.GetVirtualSize()))
+		parts = append(parts, ui.Bytes(i.GetVirtualSize())+" disk")
 	}
 	for _, w := range []string{i.GetArch(), i.GetOs(), i.GetFirmware()} {
 		if w != "" {
-			words = append(words, w)
+			parts = append(parts, w)
 		}
 	}
 	for _, d := range i.GetExtraDisks() {
 		name, _, _ := strings.Cut(d.GetImage(), "@")
-		words = append(words, d.GetName()+" of "+ui.Bytes(d.GetVirtualSize())+" ("+cmp.Or(name, "blank")+")")
+		parts = append(parts, d.GetName()+" of "+ui.Bytes(d.GetVirtualSize())+" ("+cmp.Or(name, "blank")+")")
 	}
-	return words
+	return parts
 }
 
 func (a *app) imageList() *cobra.Command {
@@ -149,19 +149,19 @@ func (a *app) imageList() *cobra.Command {
 			return a.table(t)
 		})
 	})
-	cmd.Flags().StringVar(&prefix, "prefix", "", "only names that begin with `words`")
+	cmd.Flags().StringVar(&prefix, "prefix", "", "list only names that start with `prefix`")
 	o.register(cmd)
 	return cmd
 }
 
-// shortDigest is enough of a digest to tell it from others.
+// shortDigest abbreviates a digest to 12 hex digits.
 func shortDigest(digest string) string {
 	return digest[:min(len(digest), len("sha256:")+12)]
 }
 
 func (a *app) imageInspect() *cobra.Command {
 	var o output
-	cmd := a.leaf("inspect NAME", "Show an image, and which jobs run by it", `NAME is "debian-12", or "debian-12@sha256:..." for one that is not the newest of its name.`,
+	cmd := a.leaf("inspect NAME", "Show an image and the jobs that use it", `NAME is "debian-12", or "debian-12@sha256:..." for an older version.`,
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -173,7 +173,7 @@ func (a *app) imageInspect() *cobra.Command {
 			}
 			return a.show(&o, i, func() error {
 				a.printf("%s@%s\n", a.paint(ui.Bold, i.GetName()), i.GetDigest())
-				a.printf("%s\nimported %s\n", strings.Join(aboutImage(i), ", "), ui.Ago(i.GetImportTime(), time.Now()))
+				a.printf("%s\nimported %s\n", strings.Join(describeImage(i), ", "), ui.Ago(i.GetImportTime(), time.Now()))
 				if i.GetDescription() != "" {
 					a.printf("%s\n", ui.OneLine(i.GetDescription()))
 				}
@@ -189,7 +189,7 @@ func (a *app) imageInspect() *cobra.Command {
 
 func (a *app) imageDelete() *cobra.Command {
 	var force bool
-	cmd := a.leaf("delete NAME", "Forget an image", `"debian-12" forgets all of that name, "debian-12@sha256:..." one. What jobs name stays, unless -force: machines that run go on.`,
+	cmd := a.leaf("delete NAME", "Delete an image", `"debian-12" deletes all versions, and "debian-12@sha256:..." deletes one. Images that jobs reference are deleted only with -force. Running VMs are not affected.`,
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -201,10 +201,10 @@ func (a *app) imageDelete() *cobra.Command {
 			}
 			name, _, _ := strings.Cut(args[0], "@")
 			for _, digest := range r.GetDigests() {
-				a.printf("Image %s@%s is forgotten.\n", name, shortDigest(digest))
+				a.printf("Deleted image %s@%s.\n", name, shortDigest(digest))
 			}
 			return nil
 		})
-	cmd.Flags().BoolVar(&force, "force", false, "even if jobs name it: their next instances will not start")
+	cmd.Flags().BoolVar(&force, "force", false, "delete the image even if jobs reference it; their new instances will fail to start")
 	return cmd
 }

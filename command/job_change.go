@@ -15,9 +15,9 @@ import (
 func (a *app) jobStop() *cobra.Command {
 	var purge, children, yes, detach bool
 	cmd := a.leaf("stop JOB", "Stop a job",
-		"Stops every allocation of the job. The job and its history stay until they are collected; `berth job run` starts it again. "+
-			"With -purge the job is forgotten as well, which asks first.\n"+
-			"Of a job with a schedule or parameters nothing more is run; what runs already goes on, unless -children is given. What was run from a purged job is forgotten when it is over.",
+		"Stops all allocations of the job. The job and its history remain until they are garbage-collected, and `berth job start` starts it again. "+
+			"With -purge, the job is also deleted, after confirmation.\n"+
+			"A periodic or parameterized job launches no more runs. Runs in progress continue unless -children is set. The runs of a purged job are deleted when they finish.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -27,8 +27,8 @@ func (a *app) jobStop() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if purge && recycled(job) == 0 {
-				if err := a.confirm(yes, "Forget job %s and its history for good?", args[0]); err != nil {
+			if purge && diskRetention(job) == 0 {
+				if err := a.confirm(yes, "Permanently delete job %s and its history?", args[0]); err != nil {
 					return err
 				}
 			}
@@ -38,15 +38,15 @@ func (a *app) jobStop() *cobra.Command {
 			}
 			a.noteKeptDisks(job, purge)
 			if detach {
-				a.printf("%s is being stopped (evaluation %s).\n", args[0], ui.ShortID(r.GetEvaluationId()))
+				a.printf("Stopping job %s (evaluation %s).\n", args[0], ui.ShortID(r.GetEvaluationId()))
 				return nil
 			}
-			return a.watchStop(ctx, c, args[0], purge, recycled(job))
+			return a.watchStop(ctx, c, args[0], purge, diskRetention(job))
 		})
-	cmd.Flags().BoolVar(&purge, "purge", false, "forget the job and its history as well")
-	cmd.Flags().BoolVar(&children, "children", false, "stop what was run from it as well")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask before something is lost for good")
-	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait until everything has stopped")
+	cmd.Flags().BoolVar(&purge, "purge", false, "also delete the job and its history")
+	cmd.Flags().BoolVar(&children, "children", false, "also stop the job's periodic or dispatched runs")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait for the allocations to stop")
 	cmd.ValidArgsFunction = a.completeJobs
 	return cmd
 }
@@ -57,18 +57,18 @@ func (a *app) jobScale() *cobra.Command {
 	var check checkFlag
 	var reason string
 	var events bool
-	cmd := a.leaf("scale JOB [GROUP] COUNT", "Change how many instances of a group run",
-		"GROUP may be left out where the job has one group. A group with scaling { min max } stays within these bounds.\n"+
-			"`berth job scale -events JOB` shows the newest 20 changes of each group.", nil)
+	cmd := a.leaf("scale JOB [GROUP] COUNT", "Change the instance count of a group",
+		"GROUP is optional if the job has one group. COUNT must be within the min and max of the group's scaling block, if it has one.\n"+
+			"`berth job scale -events JOB` shows the last 20 changes of each group.", nil)
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if events && len(args) == 1 {
 			return nil
 		}
 		if len(args) < 2 {
-			return usageError(cmd, "%s is missing", []string{"JOB", "COUNT"}[len(args)])
+			return usageError(cmd, "missing argument %s", []string{"JOB", "COUNT"}[len(args)])
 		}
 		if len(args) > 3 {
-			return usageError(cmd, "%q is one argument too many", args[3])
+			return usageError(cmd, "unexpected argument %q", args[3])
 		}
 		return nil
 	}
@@ -95,8 +95,8 @@ func (a *app) jobScale() *cobra.Command {
 		}
 		return a.followVersion(ctx, c, args[0], r, &o, &w)
 	}
-	cmd.Flags().StringVar(&reason, "reason", "", "why, in `words`; kept with the change")
-	cmd.Flags().BoolVar(&events, "events", false, "show the changes that were made")
+	cmd.Flags().StringVar(&reason, "reason", "", "`text` to record with the change")
+	cmd.Flags().BoolVar(&events, "events", false, "show the scaling history")
 	w.register(cmd)
 	check.register(cmd)
 	o.register(cmd)
@@ -119,25 +119,25 @@ func (a *app) scalingEvents(ctx context.Context, o *output, job string) error {
 func parseCount(text string) (uint32, error) {
 	var n uint32
 	if _, err := fmt.Sscanf(text+"\n", "%d\n", &n); err != nil || strings.TrimLeft(text, "0123456789") != "" {
-		return 0, problem.New(problem.Invalid, "COUNT", "%q is not a number of instances", text).
-			WithRemedy("give a whole number from 0 to 1000000")
+		return 0, problem.New(problem.Invalid, "COUNT", "invalid instance count %q", text).
+			WithRemedy("use an integer from 0 to 1000000")
 	}
 	return n, nil
 }
 
-// checkFlag is -check-index: do it only if nobody changed the job since.
+// checkFlag is -check-index, which makes a write conditional on the job's revision.
 type checkFlag struct{ revision uint64 }
 
 func (f *checkFlag) register(cmd *cobra.Command) {
-	cmd.Flags().Uint64Var(&f.revision, "check-index", 0, "do it only if the job's spec_revision is still `revision`; 0: only if there is no such job")
+	cmd.Flags().Uint64Var(&f.revision, "check-index", 0, "proceed only if the job's spec_revision equals `revision`; 0 requires that the job does not exist")
 }
 
 func (f *checkFlag) given(cmd *cobra.Command) bool { return cmd.Flags().Changed("check-index") }
 
 func (a *app) jobEval() *cobra.Command {
 	var o output
-	cmd := a.leaf("eval JOB", "Have a job looked at again",
-		"Useful after something outside Berth changed. Prints what came of it.",
+	cmd := a.leaf("eval JOB", "Re-evaluate a job",
+		"Use this after a change outside Berth. Prints the result of the evaluation.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {

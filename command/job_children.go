@@ -22,13 +22,13 @@ func (a *app) jobDispatch() *cobra.Command {
 	var w watchFlags
 	var meta []string
 	var payload, token string
-	cmd := a.leaf("dispatch JOB", "Run a job with parameters",
-		"Each run is a job of its own. Shows how far it is until everything runs; Ctrl-C stops watching, not the job. Exit codes are those of `berth job run`.\n"+
-			"With -once a second dispatch with the same token runs nothing: it follows the first.",
+	cmd := a.leaf("dispatch JOB", "Dispatch a run of a parameterized job",
+		"Each run is a separate job. Shows progress until the run has started; Ctrl-C only stops watching. Exit codes are those of `berth job run`.\n"+
+			"With -once, repeating a dispatch with the same token watches the first run instead of starting another.",
 		func(ctx context.Context, args []string) error {
 			q := &berthv1.DispatchJobRequest{Job: args[0], Token: token}
 			var err error
-			if q.Meta, err = metaOf(meta); err != nil {
+			if q.Meta, err = parseMeta(meta); err != nil {
 				return err
 			}
 			if q.Payload, err = a.readPayload(payload); err != nil {
@@ -42,21 +42,21 @@ func (a *app) jobDispatch() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if o.forPrograms() {
+			if o.structured() {
 				return a.show(&o, r, nil)
 			}
 			return a.followChild(ctx, c, r.GetJob(), r.GetEvaluationId(), r.GetRepeatedToken(), &w)
 		})
-	cmd.Flags().StringArrayVar(&meta, "meta", nil, "`key=value` that the job takes; may be repeated")
-	cmd.Flags().StringVar(&payload, "payload", "", "`file` that the job gets as its payload, at most 16 KiB; - is stdin")
-	cmd.Flags().StringVar(&token, "once", "", "`token` by which this dispatch is known if it is made again")
+	cmd.Flags().StringArrayVar(&meta, "meta", nil, "`key=value` parameter for the run; repeatable")
+	cmd.Flags().StringVar(&payload, "payload", "", "`file` with the payload, at most 16 KiB; - is standard input")
+	cmd.Flags().StringVar(&token, "once", "", "idempotency `token`")
 	w.register(cmd)
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeJobs
 	return cmd
 }
 
-// maxPayload is a little more than servers take: they say that it is too much.
+// maxPayload exceeds the servers' limit, so that they report an oversized payload.
 const maxPayload = 32 << 10
 
 func (a *app) readPayload(name string) ([]byte, error) {
@@ -67,52 +67,52 @@ func (a *app) readPayload(name string) ([]byte, error) {
 	if name != "-" {
 		f, err := os.Open(name)
 		if err != nil {
-			return nil, problem.New(problem.Invalid, "-payload", "the payload cannot be read: %w", ui.PathCause(err))
+			return nil, problem.New(problem.Invalid, "-payload", "cannot read the payload: %w", ui.PathCause(err))
 		}
 		defer f.Close()
 		in = f
 	}
 	data, err := io.ReadAll(io.LimitReader(in, maxPayload))
 	if err != nil {
-		return nil, problem.New(problem.Invalid, "-payload", "the payload cannot be read: %w", ui.PathCause(err))
+		return nil, problem.New(problem.Invalid, "-payload", "cannot read the payload: %w", ui.PathCause(err))
 	}
 	return data, nil
 }
 
-// metaOf reads flags of key=value.
-func metaOf(pairs []string) (map[string]string, error) {
+// parseMeta parses key=value flags.
+func parseMeta(pairs []string) (map[string]string, error) {
 	meta := map[string]string{}
 	for _, pair := range pairs {
 		key, value, ok := strings.Cut(pair, "=")
 		if !ok || key == "" {
-			return nil, problem.New(problem.Invalid, "-meta", "%q is not key=value", pair)
+			return nil, problem.New(problem.Invalid, "-meta", "expected key=value, got %q", pair)
 		}
 		meta[key] = value
 	}
 	return meta, nil
 }
 
-// followChild watches a job that was just run from another.
+// followChild watches a dispatched or periodic run.
 func (a *app) followChild(ctx context.Context, c *client.Client, name, evalID string, again bool, w *watchFlags) error {
 	job, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: name})
 	if err != nil {
 		return err
 	}
 	if again {
-		a.printf("Dispatched before with this token.\n")
+		a.printf("Already dispatched with this token.\n")
 	}
 	return a.follow(ctx, job, &berthv1.RegisterJobResponse{EvaluationId: evalID, Version: job.GetVersion()}, w)
 }
 
 func (a *app) jobPeriodic() *cobra.Command {
-	return a.group("periodic", "Look after jobs with a schedule", "", a.periodicList(), a.periodicForce())
+	return a.group("periodic", "Manage periodic jobs", "", a.periodicList(), a.periodicForce())
 }
 
 func (a *app) periodicForce() *cobra.Command {
 	var o output
 	var w watchFlags
-	cmd := a.leaf("force JOB", "Run a job with a schedule now",
-		"The schedule goes on as it was. Where it says overlap = \"skip\" and a run is not over, this is refused; with \"replace\" that run is stopped.",
+	cmd := a.leaf("force JOB", "Run a periodic job now",
+		"The schedule is unchanged. If a run is in progress, overlap = \"skip\" rejects the request and overlap = \"replace\" stops that run.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -122,7 +122,7 @@ func (a *app) periodicForce() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if o.forPrograms() {
+			if o.structured() {
 				return a.show(&o, r, nil)
 			}
 			return a.followChild(ctx, c, r.GetJob(), r.GetEvaluationId(), false, &w)
@@ -135,7 +135,7 @@ func (a *app) periodicForce() *cobra.Command {
 
 func (a *app) periodicList() *cobra.Command {
 	var o output
-	cmd := a.leaf("list", "List jobs with a schedule, and when they are run next", "", func(ctx context.Context, _ []string) error {
+	cmd := a.leaf("list", "List periodic jobs and their next run times", "", func(ctx context.Context, _ []string) error {
 		c, err := a.api()
 		if err != nil {
 			return err
@@ -150,7 +150,7 @@ func (a *app) periodicList() *cobra.Command {
 		return showList(a, &o, jobs, func() error {
 			t := ui.NewTable(ui.Column{Title: "JOB", Shrink: 12}, ui.Column{Title: "STATUS"}, ui.Column{Title: "NEXT"}, ui.Column{Title: "IN", Right: true})
 			for _, j := range jobs {
-				t.Add(j.GetName(), ui.Status(jobWord(j.GetStatus(), j.GetStopped())), clock(j.GetNextScheduled()), until(j.GetNextScheduled()))
+				t.Add(j.GetName(), ui.Status(jobStatusText(j.GetStatus(), j.GetStopped())), localTime(j.GetNextScheduled()), until(j.GetNextScheduled()))
 			}
 			return a.table(t)
 		})
@@ -159,15 +159,15 @@ func (a *app) periodicList() *cobra.Command {
 	return cmd
 }
 
-// clock is a time as this machine's clock shows it.
-func clock(t *timestamppb.Timestamp) string {
+// localTime formats t in the local time zone.
+func localTime(t *timestamppb.Timestamp) string {
 	if t == nil {
 		return "never"
 	}
 	return t.AsTime().Local().Format("2006-01-02 15:04:05 MST")
 }
 
-// until is how long it is to a time.
+// until formats the time remaining until t.
 func until(t *timestamppb.Timestamp) string {
 	if t == nil {
 		return "-"
@@ -175,31 +175,31 @@ func until(t *timestamppb.Timestamp) string {
 	return ui.Age(max(0, time.Until(t.AsTime())))
 }
 
-// tellParent says what becomes of a job that runs nothing itself.
-func (a *app) tellParent(job *berthv1.Job, s *berthv1.JobStatus) {
+// printParent explains how a periodic or parameterized job is launched.
+func (a *app) printParent(job *berthv1.Job, s *berthv1.JobStatus) {
 	switch {
 	case job.GetParameters() != nil:
-		a.printf("It is run by berth job dispatch %s\n", job.GetName())
+		a.printf("Dispatch a run with: berth job dispatch %s\n", job.GetName())
 	case s.GetNextScheduled() == nil:
-		a.printf("It is not run: its schedule is paused, or has no more times.\n")
+		a.printf("No run is scheduled: the schedule is paused or has no future times.\n")
 	default:
-		a.printf("It is run next at %s, in %s. berth job status %s\n", clock(s.GetNextScheduled()), until(s.GetNextScheduled()), job.GetName())
+		a.printf("Next run at %s, in %s. berth job status %s\n", localTime(s.GetNextScheduled()), until(s.GetNextScheduled()), job.GetName())
 	}
 }
 
-// printChildren shows what was run from a job.
+// printChildren prints a job's schedule and runs.
 func (a *app) printChildren(s *berthv1.JobStatus) error {
 	j := s.GetJob()
 	if j.GetSchedule() != nil {
-		a.printf("schedule %s  %s  next %s\n", strings.Join(j.GetSchedule().GetCrons(), ", "), cmp.Or(j.GetSchedule().GetTimeZone(), "UTC"), clock(s.GetNextScheduled()))
+		a.printf("schedule %s  %s  next %s\n", strings.Join(j.GetSchedule().GetCrons(), ", "), cmp.Or(j.GetSchedule().GetTimeZone(), "UTC"), localTime(s.GetNextScheduled()))
 		if skipped := j.GetLastSkipped(); skipped != nil {
-			a.printf("passed over %s: %s\n", clock(skipped.GetTime()), ui.OneLine(skipped.GetReason()))
+			a.printf("skipped %s: %s\n", localTime(skipped.GetTime()), ui.OneLine(skipped.GetReason()))
 		}
 	}
 	if !j.IsParent() && len(s.GetChildren()) == 0 {
 		return nil
 	}
-	a.printf("runs: %d pending, %d running, %d over\n", s.GetChildrenPending(), s.GetChildrenRunning(), s.GetChildrenDead())
+	a.printf("runs: %d pending, %d running, %d finished\n", s.GetChildrenPending(), s.GetChildrenRunning(), s.GetChildrenDead())
 	if len(s.GetChildren()) == 0 {
 		return nil
 	}
@@ -210,12 +210,12 @@ func (a *app) printChildren(s *berthv1.JobStatus) error {
 		for _, g := range child.GetGroups() {
 			sum.Running, sum.Complete, sum.Failed = sum.Running+g.GetRunning(), sum.Complete+g.GetComplete(), sum.Failed+g.GetFailed()
 		}
-		t.Add(child.GetName(), ui.Status(jobWord(child.GetStatus(), child.GetStopped())), sum.GetRunning(), sum.GetComplete(), dash(sum.GetFailed()), ui.Ago(child.GetSubmitTime(), time.Now()))
+		t.Add(child.GetName(), ui.Status(jobStatusText(child.GetStatus(), child.GetStopped())), sum.GetRunning(), sum.GetComplete(), nonZero(sum.GetFailed()), ui.Ago(child.GetSubmitTime(), time.Now()))
 	}
 	return a.table(t)
 }
 
-// printScaling shows the changes of a job's counts.
+// printScaling prints a job's scaling history.
 func (a *app) printScaling(events []*berthv1.ScalingEvent) error {
 	t := ui.NewTable(ui.Column{Title: "GROUP"}, ui.Column{Title: "FROM", Right: true}, ui.Column{Title: "TO", Right: true}, ui.Column{Title: "VERSION", Right: true, Drop: 1}, ui.Column{Title: "WHEN"}, ui.Column{Title: "REASON", Shrink: 10})
 	for _, e := range events {

@@ -14,15 +14,15 @@ func (a *app) jobRevert() *cobra.Command {
 	var w watchFlags
 	var check checkFlag
 	var cmd *cobra.Command
-	cmd = a.leaf("revert JOB [VERSION]", "Go back to an older version of a job",
-		"Submits what VERSION said as the newest version, and watches it as `berth job run` does. Without VERSION: the newest one before that was rolled out well.",
+	cmd = a.leaf("revert JOB [VERSION]", "Revert a job to an earlier version",
+		"Submits VERSION again as a new version, and watches it like `berth job run`. VERSION defaults to the latest earlier version that deployed successfully.",
 		func(ctx context.Context, args []string) error {
 			q := &berthv1.RevertJobRequest{Job: args[0], Check: check.given(cmd), CheckRevision: check.revision}
 			if len(args) == 2 {
 				n, err := parseCount(args[1])
 				if err != nil || n == 0 {
-					return problem.New(problem.Invalid, "VERSION", "%q is not the number of a version", args[1]).
-						WithRemedy("berth job history %s shows those that are kept", args[0])
+					return problem.New(problem.Invalid, "VERSION", "invalid version number %q", args[1]).
+						WithRemedy("list the versions with: berth job history %s", args[0])
 				}
 				q.Version = uint64(n)
 			}

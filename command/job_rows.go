@@ -93,7 +93,7 @@ func (a *app) loadRows(spec, file string, f *specFlags) ([]*rowJob, error) {
 		}
 		job, err := a.parseSpec(spec, dir, src, flags)
 		if err == nil {
-			job.Namespace = cmp.Or(job.GetNamespace(), cmp.Or(a.flags.namespaceMeant(a.Getenv), "default"))
+			job.Namespace = cmp.Or(job.GetNamespace(), cmp.Or(a.flags.currentNamespace(a.Getenv), "default"))
 		}
 		where := fmt.Sprintf("%s:%d", file, values.Line)
 		if err != nil {
@@ -173,7 +173,7 @@ func (r *rowJob) await(ctx, waiting context.Context, c *client.Client) {
 		r.fail(err)
 		return
 	}
-	r.judge(eval)
+	r.handle(eval)
 	if r.Result == "placed" {
 		return
 	}
@@ -184,7 +184,7 @@ func (r *rowJob) await(ctx, waiting context.Context, c *client.Client) {
 			return 0, false, err
 		}
 		if s.GetEvaluation().GetStatus() != berthv1.Evaluation_pending {
-			r.judge(s.GetEvaluation())
+			r.handle(s.GetEvaluation())
 		}
 		return client.FreshnessOf(header).Index, r.Result == "placed", nil
 	})
@@ -193,15 +193,15 @@ func (r *rowJob) await(ctx, waiting context.Context, c *client.Client) {
 	}
 }
 
-// judge takes over what an evaluation says of the job. Those after the first are about what was
+// handle takes over what an evaluation says of the job. Those after the first are about what was
 // left.
-func (r *rowJob) judge(eval *berthv1.Evaluation) {
+func (r *rowJob) handle(eval *berthv1.Evaluation) {
 	var wanted, missing uint32
 	r.Result, r.Problem = "placed", ""
 	for _, g := range eval.GetGroups() {
 		wanted, missing = wanted+g.GetWanted(), missing+g.GetWanted()-g.GetPlaced()
 		if r.Problem == "" && g.GetExplanation() != nil {
-			r.Problem = notPlaced(g) + " berth explain " + r.Job
+			r.Problem = formatUnplaced(g) + " berth explain " + r.Job
 		}
 	}
 	r.Wanted = max(r.Wanted, wanted)
@@ -212,7 +212,7 @@ func (r *rowJob) judge(eval *berthv1.Evaluation) {
 }
 
 func (a *app) showRows(o *output, rows []*rowJob) error {
-	if o.forPrograms() {
+	if o.structured() {
 		raw, err := json.Marshal(rows)
 		if err != nil {
 			return err

@@ -19,7 +19,7 @@ func TestRowsCountAllLooks(t *testing.T) {
 		{berthv1.Evaluation_blocked, 3, 1, "not placed", 3},
 		{berthv1.Evaluation_complete, 2, 2, "placed", 5},
 	} {
-		r.judge(&berthv1.Evaluation{Status: look.status, Groups: []*berthv1.GroupOutcome{{Group: "g", Wanted: look.wanted, Placed: look.placed}}})
+		r.handle(&berthv1.Evaluation{Status: look.status, Groups: []*berthv1.GroupOutcome{{Group: "g", Wanted: look.wanted, Placed: look.placed}}})
 		if r.Result != look.result || r.Placed != look.all || r.Wanted != 5 {
 			t.Errorf("%s, %d of %d; want %s, %d of 5", r.Result, r.Placed, r.Wanted, look.result, look.all)
 		}

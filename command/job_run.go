@@ -8,15 +8,15 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// annotationPlan marks `job plan`, whose errors have an exit code of their own.
+// annotationPlan marks `job plan`, which has its own exit code for errors.
 const annotationPlan = "plan"
 
 func (a *app) jobPlan() *cobra.Command {
 	var f specFlags
 	var o output
 	diff := true
-	cmd := a.leaf("plan FILE", "Say what running a job spec would do, and do nothing",
-		"Exit codes: 0 nothing would change, 1 something would, 255 the plan could not be made. The last line names the revision for `berth job run -check-index`.",
+	cmd := a.leaf("plan FILE", "Preview the changes that a job spec would make",
+		"Exit codes: 0 no changes, 1 changes, 255 error. The last line shows the revision to pass to `berth job run -check-index`.",
 		func(ctx context.Context, args []string) error {
 			job, err := a.loadJob(args[0], &f)
 			if err != nil {
@@ -30,7 +30,7 @@ func (a *app) jobPlan() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.show(&o, r, func() error { a.printPlan(job, f.words()+" "+shellWord(args[0]), r); return nil }); err != nil {
+			if err := a.show(&o, r, func() error { a.printPlan(job, f.commandLine()+" "+shellQuote(args[0]), r); return nil }); err != nil {
 				return err
 			}
 			if r.GetChanges() {
@@ -40,7 +40,7 @@ func (a *app) jobPlan() *cobra.Command {
 		})
 	cmd.Annotations = map[string]string{annotationPlan: "yes"}
 	f.register(cmd)
-	cmd.Flags().BoolVar(&diff, "diff", true, "show the fields that would change")
+	cmd.Flags().BoolVar(&diff, "diff", true, "show the changed fields")
 	o.register(cmd)
 	return cmd
 }
@@ -49,26 +49,26 @@ func (a *app) printPlan(job *berthv1.Job, spec string, r *berthv1.PlanJobRespons
 	a.warn(r.GetWarnings())
 	switch {
 	case !r.GetChanges():
-		a.printf("%s: nothing would change.\n", job.GetName())
+		a.printf("%s: no changes.\n", job.GetName())
 		a.printWaiting(r.GetGroups())
 		return
 	case r.GetSpecRevision() == 0:
-		a.printf("%s: a new job.\n", job.GetName())
+		a.printf("%s: new job.\n", job.GetName())
 	default:
 		a.printf("%s would change:\n", job.GetName())
 	}
 	a.printDiff(r.GetDiff())
 	for _, g := range r.GetGroups() {
-		a.printf("%s: %s\n", g.GetGroup(), outcome(g))
+		a.printf("%s: %s\n", g.GetGroup(), formatOutcome(g))
 		a.printBlocked(g)
 	}
 	for _, line := range r.GetRollout() {
 		a.printf("rollout %s\n", line)
 	}
 	for _, at := range r.GetNextScheduled() {
-		a.printf("runs at %s\n", clock(at))
+		a.printf("runs at %s\n", localTime(at))
 	}
-	a.printf("\nberth job run -check-index %d%s   does this, unless the job is changed before\n", r.GetSpecRevision(), spec)
+	a.printf("\nTo apply this plan unless the job changes first, run:\n  berth job run -check-index %d%s\n", r.GetSpecRevision(), spec)
 }
 
 func (a *app) jobRun() *cobra.Command {
@@ -79,8 +79,8 @@ func (a *app) jobRun() *cobra.Command {
 	var rows string
 	var cmd *cobra.Command
 	cmd = a.leaf("run FILE", "Submit a job spec and watch it start",
-		"FILE is a job spec in HCL, JSON or YAML; - is stdin. Shows how far it is until everything runs; Ctrl-C stops watching, not the job.\n"+
-			"Exit codes: 0 everything is placed and running (or accepted, with -detach, or waits to be promoted), 2 something cannot be placed now, 1 an error, or a task failed; 130 watching was stopped.",
+		"FILE is a job spec in HCL, JSON or YAML; - is standard input. Shows progress until all instances run. Ctrl-C only stops watching.\n"+
+			"Exit codes: 0 all instances are running (or the job is accepted with -detach, or awaits promotion), 1 error or failed task, 2 some instances cannot be placed now, 130 interrupted.",
 		func(ctx context.Context, args []string) error {
 			if rows != "" {
 				return a.runRows(ctx, args[0], rows, &f, &o, &w)
@@ -97,7 +97,7 @@ func (a *app) jobRun() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if o.forPrograms() {
+			if o.structured() {
 				return a.show(&o, r, nil)
 			}
 			a.warn(r.GetWarnings())
@@ -106,8 +106,8 @@ func (a *app) jobRun() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				a.printf("%s\n", jobWords(job, r.GetVersion()))
-				a.tellParent(job, s)
+				a.printf("%s\n", formatJob(job, r.GetVersion()))
+				a.printParent(job, s)
 				return nil
 			}
 			return a.follow(ctx, job, r, &w)
@@ -116,7 +116,7 @@ func (a *app) jobRun() *cobra.Command {
 	w.register(cmd)
 	check.register(cmd)
 	o.register(cmd)
-	cmd.Flags().StringVar(&rows, "rows", "", "run the spec once for each row of a CSV or xlsx `file`, whose header names the variables that its columns fill in; nothing is submitted unless every row is valid, and -wait is for all rows together (default not at all)")
+	cmd.Flags().StringVar(&rows, "rows", "", "submit the spec once per row of a CSV or xlsx `file` whose header names the variables; nothing is submitted unless all rows are valid, and -wait applies to all rows together (default no wait)")
 	cmd.MarkFlagsMutuallyExclusive("rows", "check-index")
 	return cmd
 }

@@ -16,7 +16,7 @@ import (
 )
 
 func (a *app) jobCommands() *cobra.Command {
-	return a.group("job", "Write, submit and look after jobs", "",
+	return a.group("job", "Submit, inspect and manage jobs", "",
 		a.jobInit(), a.jobValidate(), a.jobFmt(), a.jobPlan(), a.jobRun(),
 		a.jobStatus(), a.jobStop(), a.jobHistory(), a.jobRevert(), a.jobScale(), a.jobDispatch(), a.jobPeriodic(), a.jobInspect(), a.jobEval(),
 	)
@@ -25,8 +25,8 @@ func (a *app) jobCommands() *cobra.Command {
 func (a *app) jobStatus() *cobra.Command {
 	var o output
 	var long bool
-	cmd := a.leaf("status [JOB]", "Show jobs, or one job with its allocations",
-		"Without a name: all jobs of the namespace. With one: the job, its groups, its allocations, and why something waits.",
+	cmd := a.leaf("status [JOB]", "Show a job and its allocations",
+		"Shows the job's groups and allocations, and why any instances are not placed. Without JOB, lists the jobs in the namespace.",
 		func(ctx context.Context, args []string) error {
 			if len(args) == 0 {
 				return a.listJobs(ctx, &o)
@@ -39,9 +39,9 @@ func (a *app) jobStatus() *cobra.Command {
 	return cmd
 }
 
-// registerLong adds -long: whole ids.
+// registerLong adds the -long flag.
 func registerLong(cmd *cobra.Command, long *bool) {
-	cmd.Flags().BoolVarP(long, "long", "l", false, "show ids whole")
+	cmd.Flags().BoolVarP(long, "long", "l", false, "show full IDs")
 }
 
 func (a *app) listJobs(ctx context.Context, o *output) error {
@@ -58,7 +58,7 @@ func (a *app) listJobs(ctx context.Context, o *output) error {
 	}
 	return showList(a, o, jobs, func() error {
 		if len(jobs) == 0 {
-			a.printf("No jobs in namespace %s. `berth job init` writes an example.\n", c.Namespace())
+			a.printf("No jobs in namespace %s. Write an example spec with: berth job init\n", c.Namespace())
 			return nil
 		}
 		t := ui.NewTable(ui.Column{Title: "JOB", Shrink: 12}, ui.Column{Title: "NAMESPACE", Drop: 3, Shrink: 9},
@@ -69,19 +69,19 @@ func (a *app) listJobs(ctx context.Context, o *output) error {
 			for _, g := range j.GetGroups() {
 				sum.Wanted, sum.Running, sum.Queued = sum.Wanted+g.GetWanted(), sum.Running+g.GetRunning(), sum.Queued+g.GetQueued()
 			}
-			namespace := "" // the one that was asked for
+			namespace := "" // the column is dropped when it is empty
 			if c.Namespace() == "*" {
 				namespace = j.GetNamespace()
 			}
-			t.Add(j.GetName(), namespace, kindOf(j), ui.Status(jobWord(j.GetStatus(), j.GetStopped())),
-				fmt.Sprintf("%d/%d", sum.GetRunning(), sum.GetWanted()), dash(sum.GetQueued()), j.GetVersion(), ui.Ago(j.GetSubmitTime(), time.Now()))
+			t.Add(j.GetName(), namespace, jobKind(j), ui.Status(jobStatusText(j.GetStatus(), j.GetStopped())),
+				fmt.Sprintf("%d/%d", sum.GetRunning(), sum.GetWanted()), nonZero(sum.GetQueued()), j.GetVersion(), ui.Ago(j.GetSubmitTime(), time.Now()))
 		}
 		return a.table(t)
 	})
 }
 
-// kindOf is a job's type, and how it is run if that is not at once.
-func kindOf(j *berthv1.JobSummary) string {
+// jobKind returns a job's type, with a suffix for periodic and parameterized jobs.
+func jobKind(j *berthv1.JobSummary) string {
 	switch {
 	case j.GetScheduled():
 		return j.GetType().String() + "/periodic"
@@ -91,23 +91,23 @@ func kindOf(j *berthv1.JobSummary) string {
 	return j.GetType().String()
 }
 
-// jobWord is a job's status, and that somebody stopped it.
-func jobWord(s berthv1.Job_Status, stopped bool) string {
+// jobStatusText returns a job's status for display.
+func jobStatusText(s berthv1.Job_Status, stopped bool) string {
 	if stopped {
 		return "stopped"
 	}
 	return s.String()
 }
 
-// dash is a number that is only worth looking at when it is not 0.
-func dash(n uint32) ui.Cell {
+// nonZero highlights n, or returns a dash for 0.
+func nonZero(n uint32) ui.Cell {
 	if n == 0 {
 		return ui.Cell{Text: "-", Style: ui.Faint}
 	}
 	return ui.Cell{Text: fmt.Sprint(n), Style: ui.Warn}
 }
 
-// collect walks all pages of a list.
+// collect returns the items of all pages of a list.
 func collect[T any](page func(token string) ([]T, string, error)) ([]T, error) {
 	var all []T
 	for item, err := range client.Pages(page) {
@@ -128,7 +128,7 @@ func (a *app) showJob(ctx context.Context, o *output, name string, long bool) er
 	if err != nil {
 		return err
 	}
-	if s.GetEvaluation().GetStatus() == berthv1.Evaluation_blocked { // it may say what was so long ago
+	if s.GetEvaluation().GetStatus() == berthv1.Evaluation_blocked { // the stored explanation may be outdated
 		if s.Evaluation, err = c.Jobs.ExplainJob(ctx, &berthv1.ExplainJobRequest{Job: name}); err != nil {
 			return err
 		}
@@ -170,7 +170,7 @@ func jobAllocs(ctx context.Context, c *client.Client, namespace, job string) ([]
 
 func (a *app) printJob(s *berthv1.JobStatus) {
 	j := s.GetJob()
-	status := jobWord(j.GetStatus(), j.GetStopped())
+	status := jobStatusText(j.GetStatus(), j.GetStopped())
 	a.printf("%s  v%d  %s  %s", a.paint(ui.Bold, j.GetName()), j.GetVersion(), j.GetType(), a.status(status))
 	if r := j.GetStatusReason(); r != "" {
 		a.printf(" (%s)", ui.OneLine(r))
@@ -178,12 +178,12 @@ func (a *app) printJob(s *berthv1.JobStatus) {
 	a.printf("\nnamespace %s  priority %d  pool %s  submitted %s\n",
 		cmp.Or(j.GetNamespace(), "default"), j.GetPriority(), cmp.Or(j.GetNodePool(), "default"), ui.Ago(j.GetSubmitTime(), time.Now()))
 	if j.GetProtected() {
-		a.printf("protected: it cannot be stopped before a version without that\n")
+		a.printf("protected: submit a version without protection before stopping it\n")
 	}
 	if j.GetParent() != "" {
-		a.printf("run from %s", j.GetParent())
+		a.printf("launched by %s", j.GetParent())
 		if at := j.GetScheduledTime(); at != nil {
-			a.printf(" for %s", clock(at))
+			a.printf(" for %s", localTime(at))
 		}
 		a.printf("\n")
 	}
@@ -195,11 +195,11 @@ func (a *app) printGroups(s *berthv1.JobStatus) error {
 	}
 	a.printf("\n")
 	number := func(title string, drop int) ui.Column { return ui.Column{Title: title, Right: true, Drop: drop} }
-	t := ui.NewTable(ui.Column{Title: "GROUP", Shrink: 8}, number("WANTED", 0), number("RUNNING", 0), number("PENDING", 5),
+	t := ui.NewTable(ui.Column{Title: "GROUP", Shrink: 8}, number("DESIRED", 0), number("RUNNING", 0), number("PENDING", 5),
 		number("COMPLETE", 6), number("FAILED", 3), number("LOST", 7), number("UNKNOWN", 8), number("WAITING", 2))
 	for _, g := range s.GetGroups() {
-		t.Add(g.GetGroup(), g.GetWanted(), g.GetRunning(), dash(g.GetPending()), g.GetComplete(),
-			dash(g.GetFailed()), dash(g.GetLost()), dash(g.GetUnknown()), dash(g.GetQueued()))
+		t.Add(g.GetGroup(), g.GetWanted(), g.GetRunning(), nonZero(g.GetPending()), g.GetComplete(),
+			nonZero(g.GetFailed()), nonZero(g.GetLost()), nonZero(g.GetUnknown()), nonZero(g.GetQueued()))
 	}
 	return a.table(t)
 }
@@ -207,7 +207,7 @@ func (a *app) printGroups(s *berthv1.JobStatus) error {
 func (a *app) jobHistory() *cobra.Command {
 	var o output
 	var diff bool
-	cmd := a.leaf("history JOB", "Show the versions of a job", "Newest first. With -diff: what each changed.",
+	cmd := a.leaf("history JOB", "Show the versions of a job", "Lists the newest version first.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -225,28 +225,28 @@ func (a *app) jobHistory() *cobra.Command {
 				return nil
 			})
 		})
-	cmd.Flags().BoolVar(&diff, "diff", false, "show what each version changed")
+	cmd.Flags().BoolVar(&diff, "diff", false, "show the changes in each version")
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeJobs
 	return cmd
 }
 
-// printDiff shows fields that differ, + added, - removed, ~ edited.
+// printDiff prints changed fields: + added, - removed, ~ modified.
 func (a *app) printDiff(diff []*berthv1.FieldDiff) {
 	for _, d := range diff {
 		switch d.GetKind() {
 		case berthv1.FieldDiff_added:
-			a.printf("  %s\n", a.paint(ui.Good, "+ "+fieldWords(d.GetPath(), d.GetNew())))
+			a.printf("  %s\n", a.paint(ui.Good, "+ "+formatField(d.GetPath(), d.GetNew())))
 		case berthv1.FieldDiff_removed:
-			a.printf("  %s\n", a.paint(ui.Bad, "- "+fieldWords(d.GetPath(), d.GetOld())))
+			a.printf("  %s\n", a.paint(ui.Bad, "- "+formatField(d.GetPath(), d.GetOld())))
 		default:
 			a.printf("  %s\n", a.paint(ui.Warn, "~ "+d.GetPath()+" = "+ui.OneLine(d.GetOld())+" -> "+ui.OneLine(d.GetNew())))
 		}
 	}
 }
 
-// fieldWords is a field and its value; a block has none.
-func fieldWords(path, value string) string {
+// formatField formats a field and its value. Blocks have no value.
+func formatField(path, value string) string {
 	if value == "" {
 		return path
 	}
@@ -257,8 +257,8 @@ func (a *app) jobInspect() *cobra.Command {
 	var o output
 	var version uint64
 	var source bool
-	cmd := a.leaf("inspect JOB", "Show a job as the servers keep it",
-		"Prints JSON. With -source: the text that was submitted.",
+	cmd := a.leaf("inspect JOB", "Print the stored definition of a job",
+		"Prints JSON, or the submitted spec with -source.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -273,14 +273,14 @@ func (a *app) jobInspect() *cobra.Command {
 				return a.show(&o, job, nil)
 			}
 			if job.GetSource().GetText() == "" {
-				return problem.New(problem.NotFound, args[0], "the job was submitted without its text").
-					WithRemedy("leave out -source to see it as JSON")
+				return problem.New(problem.NotFound, args[0], "the job was submitted without its source").
+					WithRemedy("omit -source to print it as JSON")
 			}
 			a.printf("%s\n", strings.TrimRight(job.GetSource().GetText(), "\n"))
 			return nil
 		})
-	cmd.Flags().Uint64Var(&version, "version", 0, "a `version` of the job; 0: the newest")
-	cmd.Flags().BoolVar(&source, "source", false, "print the text that was submitted")
+	cmd.Flags().Uint64Var(&version, "version", 0, "job `version` (default the latest)")
+	cmd.Flags().BoolVar(&source, "source", false, "print the submitted spec")
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeJobs
 	return cmd

@@ -10,14 +10,14 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// memberCommands are the commands below `berth server`, which itself runs one.
+// memberCommands returns the subcommands of `berth server`.
 func (a *app) memberCommands() []*cobra.Command {
 	return []*cobra.Command{a.serverMembers(), a.serverJoin(), a.serverLeave()}
 }
 
 func (a *app) serverMembers() *cobra.Command {
 	var o output
-	cmd := a.leaf("members", "List the servers that gossip knows", "", func(ctx context.Context, _ []string) error {
+	cmd := a.leaf("members", "List the servers in the gossip pool", "", func(ctx context.Context, _ []string) error {
 		c, err := a.api()
 		if err != nil {
 			return err
@@ -44,7 +44,7 @@ func (a *app) serverMembers() *cobra.Command {
 }
 
 func (a *app) serverJoin() *cobra.Command {
-	return a.leaf("join ADDRESS...", "Have the asked server join others", "ADDRESS is the gossip address (host:port, port 7463 unless configured otherwise) of a server that is in the cluster.",
+	return a.leaf("join ADDRESS...", "Join the server at -addr to a cluster", "ADDRESS is the gossip address of a server in that cluster, as host:port (default port 7463).",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -61,13 +61,13 @@ func (a *app) serverJoin() *cobra.Command {
 
 func (a *app) serverLeave() *cobra.Command {
 	var yes bool
-	cmd := a.leaf("leave", "Have the asked server leave the cluster for good", "It hands leadership over, leaves the Raft set and ends. Agents go on with the other servers.",
+	cmd := a.leaf("leave", "Permanently remove the server at -addr from the cluster", "The server transfers leadership, leaves the Raft configuration and exits. Agents reconnect to the other servers.",
 		func(ctx context.Context, _ []string) error {
 			c, err := a.api()
 			if err != nil {
 				return err
 			}
-			if err := a.confirm(yes, "Take this server out of the cluster for good?"); err != nil {
+			if err := a.confirm(yes, "Permanently remove this server from the cluster?"); err != nil {
 				return err
 			}
 			if _, err := c.Status.LeaveServer(ctx, &berthv1.LeaveServerRequest{}); err != nil {
@@ -76,6 +76,6 @@ func (a *app) serverLeave() *cobra.Command {
 			a.printf("The server has left the cluster.\n")
 			return nil
 		})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask before something is lost for good")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }

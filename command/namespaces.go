@@ -12,7 +12,7 @@ import (
 )
 
 func (a *app) namespaceCommands() *cobra.Command {
-	return a.group("namespace", "Look after namespaces", "",
+	return a.group("namespace", "Manage namespaces and their quotas", "",
 		a.namespaceList(), a.namespaceStatus(), a.namespaceApply(), a.namespaceDelete())
 }
 
@@ -44,7 +44,7 @@ func (a *app) namespaceList() *cobra.Command {
 
 func (a *app) namespaceStatus() *cobra.Command {
 	var o output
-	cmd := a.leaf("status NAME", "Show a namespace with what is used of its quota", "", func(ctx context.Context, args []string) error {
+	cmd := a.leaf("status NAME", "Show a namespace and its quota usage", "", func(ctx context.Context, args []string) error {
 		c, err := a.api()
 		if err != nil {
 			return err
@@ -81,7 +81,7 @@ func (a *app) namespaceStatus() *cobra.Command {
 func (a *app) namespaceApply() *cobra.Command {
 	var o output
 	var f namespaceFlags
-	cmd := a.leaf("apply NAME", "Make a namespace, or change one", "What no flag names stays as it is; -meta key= takes a key away. "+quotaHelp, nil)
+	cmd := a.leaf("apply NAME", "Create or update a namespace", "Settings without a flag are unchanged. -meta key= removes a key. "+quotaHelp, nil)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
 		c, err := a.api()
@@ -105,32 +105,32 @@ func (a *app) namespaceApply() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.show(&o, n, func() error { a.printf("Namespace %s is there.\n", n.GetName()); return nil })
+		return a.show(&o, n, func() error { a.printf("Applied namespace %s.\n", n.GetName()); return nil })
 	}
-	cmd.Flags().StringVar(&f.description, "description", "", "what it is for, in `words`")
-	cmd.Flags().StringArrayVar(&f.meta, "meta", nil, "`key=value` to keep with it; may be repeated")
-	cmd.Flags().StringSliceVar(&f.quota, "quota", nil, "`what=amount` that it may hold, such as cpu=64 or gpu=16; several by commas, or again")
-	cmd.Flags().StringSliceVar(&f.drivers, "allow-drivers", nil, "`drivers` that its jobs may use, and no others; several by commas, or again")
-	cmd.Flags().BoolVar(&f.anyDriver, "allow-any-driver", false, "let its jobs use any driver")
-	cmd.Flags().BoolVar(&f.noQuota, "no-quota", false, "take away every limit")
+	cmd.Flags().StringVar(&f.description, "description", "", "`text` that describes the namespace")
+	cmd.Flags().StringArrayVar(&f.meta, "meta", nil, "metadata as `key=value`; repeatable")
+	cmd.Flags().StringSliceVar(&f.quota, "quota", nil, "limit as `resource=amount`, such as cpu=64 or gpu=16; comma-separated or repeated")
+	cmd.Flags().StringSliceVar(&f.drivers, "allow-drivers", nil, "restrict jobs to these `drivers`; comma-separated or repeated")
+	cmd.Flags().BoolVar(&f.anyDriver, "allow-any-driver", false, "allow all drivers")
+	cmd.Flags().BoolVar(&f.noQuota, "no-quota", false, "remove all limits")
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeNamespaces
 	return cmd
 }
 
-// namespaceFlags say what is to be changed of a namespace.
+// namespaceFlags are the flags of `namespace apply`.
 type namespaceFlags struct {
 	description          string
 	meta, quota, drivers []string
 	noQuota, anyDriver   bool
 }
 
-// change makes the changes, but for the description, which may become empty.
+// change applies the flags to n, except for the description, which may be set to empty.
 func (f *namespaceFlags) change(n *berthv1.Namespace) error {
 	for _, pair := range f.meta {
 		key, value, ok := strings.Cut(pair, "=")
 		if !ok || key == "" {
-			return problem.New(problem.Invalid, "-meta", "%q is not key=value", pair)
+			return problem.New(problem.Invalid, "-meta", "expected key=value, got %q", pair)
 		}
 		if n.Meta == nil {
 			n.Meta = map[string]string{}
@@ -161,7 +161,7 @@ func (f *namespaceFlags) change(n *berthv1.Namespace) error {
 }
 
 func (a *app) namespaceDelete() *cobra.Command {
-	cmd := a.leaf("delete NAME", "Forget a namespace that has no jobs", "", func(ctx context.Context, args []string) error {
+	cmd := a.leaf("delete NAME", "Delete a namespace that has no jobs", "", func(ctx context.Context, args []string) error {
 		c, err := a.api()
 		if err != nil {
 			return err
@@ -169,7 +169,7 @@ func (a *app) namespaceDelete() *cobra.Command {
 		if _, err := c.Namespaces.DeleteNamespace(ctx, &berthv1.DeleteNamespaceRequest{Name: args[0]}); err != nil {
 			return err
 		}
-		a.printf("Namespace %s is forgotten.\n", args[0])
+		a.printf("Deleted namespace %s.\n", args[0])
 		return nil
 	})
 	cmd.ValidArgsFunction = a.completeNamespaces

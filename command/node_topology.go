@@ -16,8 +16,8 @@ import (
 func (a *app) nodeTopology() *cobra.Command {
 	var o output
 	var long bool
-	cmd := a.leaf("topology NODE", "Show a node's cells and devices, and who holds what of them",
-		"A cell is a NUMA node: CPUs with the memory and the devices that are near to them. What is\nfree is what the next placement can have. Of the CPUs, █ are somebody's alone, ▒ granted as\nshared ones, ░ free.",
+	cmd := a.leaf("topology NODE", "Show a node's NUMA cells and devices, and their allocations",
+		"A cell is a NUMA node: a set of CPUs with their local memory and devices. Free resources are available to the next placement. In the CPU bar, █ is exclusive, ▒ is shared and ░ is free.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -38,7 +38,7 @@ func (a *app) nodeTopology() *cobra.Command {
 func (a *app) printTopology(u *berthv1.NodeUsage, long bool) error {
 	a.printNodeLine(u.GetNode())
 	if i := slices.IndexFunc(u.GetAllocs(), func(x *berthv1.Alloc) bool { return x.GetAssignment().GetWholeNode() }); i >= 0 {
-		a.printf("%s has the whole node: nothing else is placed on it.\n", allocWord(u.GetAllocs()[i]))
+		a.printf("%s holds the whole node.\n", allocName(u.GetAllocs()[i]))
 	}
 	a.printf("\n")
 	if err := a.printCells(u); err != nil {
@@ -50,13 +50,13 @@ func (a *app) printTopology(u *berthv1.NodeUsage, long bool) error {
 	return a.printHolders(u, long)
 }
 
-func allocWord(x *berthv1.Alloc) string { return x.GetJob() + "/" + instanceWord(x) }
+func allocName(x *berthv1.Alloc) string { return x.GetJob() + "/" + instanceName(x) }
 
 func (a *app) printCells(u *berthv1.NodeUsage) error {
 	t := ui.NewTable(ui.Column{Title: "CELL", Right: true}, ui.Column{Title: "CPUS", Shrink: 8, Drop: 3}, ui.Column{Title: "USE", Drop: 2}, ui.Column{Title: "FREE CPUS", Right: true},
 		ui.Column{Title: "FREE MEMORY", Right: true}, ui.Column{Title: "FREE HUGEPAGES", Drop: 1})
 	for _, c := range u.GetNode().GetHardware().GetCells() {
-		free := &berthv1.CellFree{} // nothing, where the answer does not have the cell
+		free := &berthv1.CellFree{} // zero if the response omits the cell
 		if i := slices.IndexFunc(u.GetCells(), func(f *berthv1.CellFree) bool { return f.GetCell() == c.GetId() }); i >= 0 {
 			free = u.GetCells()[i]
 		}
@@ -70,11 +70,10 @@ func (a *app) printCells(u *berthv1.NodeUsage) error {
 	return a.table(t)
 }
 
-// barWidth is how many characters stand for all CPUs of a cell.
+// barWidth is the width of a cell's CPU bar in characters.
 const barWidth = 16
 
-// useBar draws a cell's CPUs: those that somebody has alone, what is granted of the
-// others, and what is free.
+// useBar draws a cell's exclusive, shared and free CPUs.
 func useBar(threads int, free *berthv1.CellFree) string {
 	all := uint64(threads) * 1000
 	if all == 0 {
@@ -82,12 +81,12 @@ func useBar(threads int, free *berthv1.CellFree) string {
 	}
 	alone := all - min(all, uint64(cpusOf(free.GetCpus()).Count())*1000)
 	used := max(alone, all-min(all, free.GetCpuMilli()))
-	part := func(milli uint64) int { return int((milli*barWidth + all - 1) / all) } // a little is seen, too
+	part := func(milli uint64) int { return int((milli*barWidth + all - 1) / all) } // round up to keep small grants visible
 	return strings.Repeat("█", part(alone)) + strings.Repeat("▒", part(used)-part(alone)) + strings.Repeat("░", barWidth-part(used))
 }
 
 func pagesFree(all, free []*berthv1.Hugepages) string {
-	var words []string
+	var parts []string
 	for _, h := range all {
 		left := uint64(0)
 		for _, f := range free {
@@ -95,9 +94,9 @@ func pagesFree(all, free []*berthv1.Hugepages) string {
 				left = f.GetCount()
 			}
 		}
-		words = append(words, fmt.Sprintf("%d of %d (%s)", left, h.GetCount(), ui.Bytes(h.GetSizeKib()<<10)))
+		parts = append(parts, fmt.Sprintf("%d of %d (%s)", left, h.GetCount(), ui.Bytes(h.GetSizeKib()<<10)))
 	}
-	return strings.Join(words, ", ")
+	return strings.Join(parts, ", ")
 }
 
 func (a *app) printDevices(u *berthv1.NodeUsage) error {
@@ -120,50 +119,50 @@ func linksOf(d *berthv1.Device) string {
 	for _, l := range d.GetLinks() {
 		peers[l.GetType()] = append(peers[l.GetType()], l.GetPeer())
 	}
-	var words []string
+	var parts []string
 	for _, kind := range sortedKeys(peers) {
 		to := peers[kind][0]
 		if len(peers[kind]) > 1 {
 			to = ui.Count(len(peers[kind]), "device")
 		}
-		words = append(words, kind+" to "+to)
+		parts = append(parts, kind+" to "+to)
 	}
 	for _, name := range []string{"network", "pf", "parent"} {
 		if value := d.GetAttributes()[name]; value != "" {
-			words = append(words, name+" "+value)
+			parts = append(parts, name+" "+value)
 		}
 	}
-	return strings.Join(words, ", ")
+	return strings.Join(parts, ", ")
 }
 
 func deviceHolders(d *berthv1.Device, allocs []*berthv1.Alloc) ui.Cell {
-	var words []string
+	var parts []string
 	for _, x := range allocs {
 		for _, task := range x.GetAssignment().GetTasks() {
 			for _, g := range task.GetDevices() {
 				switch {
 				case g.GetId() != d.GetId():
 				case g.GetShareMilli() < 1000:
-					words = append(words, fmt.Sprintf("%s (%s)", allocWord(x), ui.Milli(uint64(g.GetShareMilli()))))
+					parts = append(parts, fmt.Sprintf("%s (%s)", allocName(x), ui.Milli(uint64(g.GetShareMilli()))))
 				default:
-					words = append(words, allocWord(x))
+					parts = append(parts, allocName(x))
 				}
 			}
 		}
 	}
 	switch {
 	case !d.GetHealthy():
-		return ui.Cell{Text: strings.Join(append(words, "unhealthy: "+ui.OneLine(d.GetHealthReason())), ", "), Style: ui.Bad}
-	case len(words) == 0:
+		return ui.Cell{Text: strings.Join(append(parts, "unhealthy: "+ui.OneLine(d.GetHealthReason())), ", "), Style: ui.Bad}
+	case len(parts) == 0:
 		return ui.Cell{Text: "free", Style: ui.Plain}
 	}
-	return ui.Cell{Text: strings.Join(words, ", "), Style: ui.Plain}
+	return ui.Cell{Text: strings.Join(parts, ", "), Style: ui.Plain}
 }
 
-// printHolders shows what each task has, cell by cell.
+// printHolders prints each task's grants by cell.
 func (a *app) printHolders(u *berthv1.NodeUsage, long bool) error {
 	if len(u.GetAllocs()) == 0 {
-		a.printf("\nNothing is placed on it.\n")
+		a.printf("\nNo allocations that you can read are on this node.\n")
 		return nil
 	}
 	type part struct {
@@ -180,7 +179,7 @@ func (a *app) printHolders(u *berthv1.NodeUsage, long bool) error {
 		}
 	}
 	slices.SortStableFunc(parts, func(x, y part) int {
-		return cmp.Or(cmp.Compare(x.cell.GetCell(), y.cell.GetCell()), cmp.Compare(allocWord(x.alloc), allocWord(y.alloc)))
+		return cmp.Or(cmp.Compare(x.cell.GetCell(), y.cell.GetCell()), cmp.Compare(allocName(x.alloc), allocName(y.alloc)))
 	})
 	a.printf("\n")
 	t := ui.NewTable(ui.Column{Title: "CELL", Right: true}, ui.Column{Title: "CPUS", Shrink: 8}, ui.Column{Title: "MEMORY", Right: true}, ui.Column{Title: "HUGEPAGES", Drop: 1},
@@ -194,7 +193,7 @@ func (a *app) printHolders(u *berthv1.NodeUsage, long bool) error {
 		for _, h := range p.cell.GetHugepages() {
 			pages = append(pages, fmt.Sprintf("%d (%s)", h.GetCount(), ui.Bytes(h.GetSizeKib()<<10)))
 		}
-		t.Add(p.cell.GetCell(), cpus, ui.MiB(p.cell.GetMemoryMib()), strings.Join(pages, ", "), allocWord(p.alloc), p.task, idOf(p.alloc.GetId(), long))
+		t.Add(p.cell.GetCell(), cpus, ui.MiB(p.cell.GetMemoryMib()), strings.Join(pages, ", "), allocName(p.alloc), p.task, formatID(p.alloc.GetId(), long))
 	}
 	return a.table(t)
 }

@@ -15,7 +15,7 @@ import (
 )
 
 func (a *app) nodeCommands() *cobra.Command {
-	return a.group("node", "Look at nodes, and say whether work is placed on them", "",
+	return a.group("node", "Inspect, drain and manage nodes", "",
 		a.nodeStatus(), a.nodeTopology(), a.nodeInventory(), a.nodeDevice(), a.nodeEligibility(), a.nodeDrain(), a.nodeTaint(), a.nodeRemove())
 }
 
@@ -23,8 +23,8 @@ func (a *app) nodeStatus() *cobra.Command {
 	var o output
 	var long bool
 	var filter string
-	cmd := a.leaf("status [NODE]", "Show nodes, or one node with what runs on it",
-		"NODE is a name, an id or a unique prefix of an id. Without it: all nodes.",
+	cmd := a.leaf("status [NODE]", "Show a node and its allocations",
+		"NODE is a name, an ID or a unique ID prefix. Without it, lists all nodes.",
 		func(ctx context.Context, args []string) error {
 			if len(args) == 0 {
 				return a.listNodes(ctx, &o, filter, long)
@@ -38,9 +38,9 @@ func (a *app) nodeStatus() *cobra.Command {
 	return cmd
 }
 
-// registerFilter adds -filter to a command that lists.
+// registerFilter adds the -filter flag to a list command.
 func registerFilter(cmd *cobra.Command, filter *string) {
-	cmd.Flags().StringVar(filter, "filter", "", "only those for which the `expression` is true, such as 'status == \"ready\"'; -json shows the fields")
+	cmd.Flags().StringVar(filter, "filter", "", "list only items that match `expression`, such as 'status == \"ready\"'; -json shows the fields")
 }
 
 func (a *app) listNodes(ctx context.Context, o *output, filter string, long bool) error {
@@ -57,7 +57,7 @@ func (a *app) listNodes(ctx context.Context, o *output, filter string, long bool
 	}
 	return showList(a, o, nodes, func() error {
 		if len(nodes) == 0 {
-			a.printf("No nodes. `berth agent` on a host makes it one.\n")
+			a.printf("No nodes. Run `berth agent` on a host to add one.\n")
 			return nil
 		}
 		t := ui.NewTable(ui.Column{Title: "NODE"}, ui.Column{Title: "NAME", Shrink: 8}, ui.Column{Title: "STATUS"}, ui.Column{Title: "ELIGIBLE", Drop: 5},
@@ -69,14 +69,14 @@ func (a *app) listNodes(ctx context.Context, o *output, filter string, long bool
 			if n.GetHardware().GetSimulated() != "" {
 				status.Text += " (simulated)"
 			}
-			t.Add(idOf(n.GetId(), long), n.GetName(), status, eligibleWord(n), n.GetPool(), n.GetArch(),
+			t.Add(formatID(n.GetId(), long), n.GetName(), status, eligibilityCell(n), n.GetPool(), n.GetArch(),
 				cores, ui.MiB(memory), strings.Join(healthyDrivers(n), " "), n.GetAddress(), n.GetVersion())
 		}
 		return a.table(t)
 	})
 }
 
-func eligibleWord(n *berthv1.Node) ui.Cell {
+func eligibilityCell(n *berthv1.Node) ui.Cell {
 	switch {
 	case n.GetEligibility() == berthv1.Node_eligible:
 		return ui.Cell{Text: "yes", Style: ui.Plain}
@@ -88,7 +88,7 @@ func eligibleWord(n *berthv1.Node) ui.Cell {
 	return ui.Cell{Text: "no", Style: ui.Warn}
 }
 
-// hardwareSums adds up cores, threads and memory (MiB) over a node's cells.
+// hardwareSums returns a node's total cores, threads and memory in MiB.
 func hardwareSums(h *berthv1.Hardware) (cores, threads int, memory uint64) {
 	for _, c := range h.GetCells() {
 		cores += len(c.GetCores())
@@ -100,7 +100,7 @@ func hardwareSums(h *berthv1.Hardware) (cores, threads int, memory uint64) {
 	return cores, threads, memory
 }
 
-// cpusOf reads a list of CPUs in the kernel's format; what is not one has none.
+// cpusOf parses a CPU list in the kernel's format. An invalid list yields the empty set.
 func cpusOf(list string) topology.CPUSet {
 	set, _ := topology.ParseCPUSet(list)
 	return set
@@ -138,7 +138,7 @@ func (a *app) showNode(ctx context.Context, o *output, name string, long bool) e
 			return err
 		}
 		if len(allocs) == 0 {
-			a.printf("\nNothing is placed on it.\n")
+			a.printf("\nNo allocations that you can read are on this node.\n")
 			return nil
 		}
 		a.printf("\n")
@@ -146,11 +146,11 @@ func (a *app) showNode(ctx context.Context, o *output, name string, long bool) e
 	})
 }
 
-// printNodeLine says which node it is, how it is, and what it is made of.
+// printNodeLine prints a node's name, status and hardware summary.
 func (a *app) printNodeLine(n *berthv1.Node) {
 	cores, threads, memory := hardwareSums(n.GetHardware())
 	status := n.GetStatus().String()
-	a.printf("%s  %s", a.paint(ui.Bold, nodeWord(n.GetName(), n.GetId())), a.status(status))
+	a.printf("%s  %s", a.paint(ui.Bold, nodeLabel(n.GetName(), n.GetId())), a.status(status))
 	if r := n.GetStatusReason(); r != "" {
 		a.printf(" (%s)", ui.OneLine(r))
 	}
@@ -164,7 +164,7 @@ func (a *app) printNode(n *berthv1.Node) {
 	a.printf("id %s  pool %s  address %s  since %s\n", n.GetId(), cmp.Or(n.GetPool(), "default"), cmp.Or(n.GetAddress(), "-"), ui.Ago(n.GetStatusTime(), time.Now()))
 	a.printDrain(n)
 	if n.GetEligibility() == berthv1.Node_ineligible {
-		a.printf("%s: nothing new is placed on it; berth node eligibility -enable %s\n", a.paint(ui.Warn, "ineligible"), nodeWord(n.GetName(), n.GetId()))
+		a.printf("%s for new allocations. Enable with: berth node eligibility -enable %s\n", a.paint(ui.Warn, "ineligible"), nodeLabel(n.GetName(), n.GetId()))
 	}
 	a.printTaints(n)
 	for _, c := range n.GetHardware().GetCells() {
@@ -183,7 +183,7 @@ func (a *app) printNode(n *berthv1.Node) {
 	}
 }
 
-// coreList is a cell's CPUs, as far as they can be said in a line.
+// coreList returns a cell's CPUs, truncated to fit on a line.
 func coreList(c *berthv1.Cell) string {
 	return ui.Truncate(strings.Join(c.GetCores(), ","), 40)
 }
@@ -193,7 +193,7 @@ func (a *app) printDrivers(n *berthv1.Node) error {
 		return nil
 	}
 	a.printf("\n")
-	t := ui.NewTable(ui.Column{Title: "DRIVER"}, ui.Column{Title: "HEALTH"}, ui.Column{Title: "VERSION", Drop: 2}, ui.Column{Title: "CAN", Drop: 1, Shrink: 6}, ui.Column{Title: "MESSAGE", Shrink: 10})
+	t := ui.NewTable(ui.Column{Title: "DRIVER"}, ui.Column{Title: "HEALTH"}, ui.Column{Title: "VERSION", Drop: 2}, ui.Column{Title: "CAPABILITIES", Drop: 1, Shrink: 6}, ui.Column{Title: "MESSAGE", Shrink: 10})
 	for _, d := range n.GetDrivers() {
 		health := ui.Status("healthy")
 		if !d.GetHealthy() {
@@ -206,11 +206,11 @@ func (a *app) printDrivers(n *berthv1.Node) error {
 
 func (a *app) nodeEligibility() *cobra.Command {
 	var enable, disable bool
-	cmd := a.leaf("eligibility NODE", "Say whether new work is placed on a node",
-		"Give -enable or -disable. What runs on the node is not touched either way.", nil)
+	cmd := a.leaf("eligibility NODE", "Enable or disable new placements on a node",
+		"Pass -enable or -disable. Running allocations are not affected.", nil)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if enable == disable {
-			return usageError(cmd, "give either -enable or -disable")
+			return usageError(cmd, "specify either -enable or -disable")
 		}
 		c, err := a.api()
 		if err != nil {
@@ -224,21 +224,21 @@ func (a *app) nodeEligibility() *cobra.Command {
 			return err
 		}
 		if enable {
-			a.printf("New work may be placed on %s.\n", args[0])
+			a.printf("Node %s is eligible for new allocations.\n", args[0])
 			return nil
 		}
-		a.printf("Nothing new is placed on %s; what runs there goes on.\n", args[0])
+		a.printf("Node %s is ineligible for new allocations. Running allocations are not affected.\n", args[0])
 		return nil
 	}
-	cmd.Flags().BoolVar(&enable, "enable", false, "place new work on it")
-	cmd.Flags().BoolVar(&disable, "disable", false, "place nothing new on it")
+	cmd.Flags().BoolVar(&enable, "enable", false, "allow new placements")
+	cmd.Flags().BoolVar(&disable, "disable", false, "prevent new placements")
 	cmd.ValidArgsFunction = a.completeNodes
 	return cmd
 }
 
 func (a *app) nodeRemove() *cobra.Command {
 	var yes bool
-	cmd := a.leaf("remove NODE", "Forget a node that is down for good", "A node that comes back later registers itself again.",
+	cmd := a.leaf("remove NODE", "Remove a node that is permanently down", "If the node returns, it registers again.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -249,19 +249,19 @@ func (a *app) nodeRemove() *cobra.Command {
 				return err
 			}
 			if n.GetStatus() != berthv1.Node_down {
-				return problem.New(problem.Conflict, args[0], "the node is %s, and only nodes that are down are forgotten", n.GetStatus()).
+				return problem.New(problem.Conflict, args[0], "the node is %s, and only nodes that are down can be removed", n.GetStatus()).
 					WithRemedy("stop its agent first")
 			}
-			if err := a.confirm(yes, "Forget node %s (%s)?", nodeWord(n.GetName(), n.GetId()), ui.ShortID(n.GetId())); err != nil {
+			if err := a.confirm(yes, "Remove node %s (%s)?", nodeLabel(n.GetName(), n.GetId()), ui.ShortID(n.GetId())); err != nil {
 				return err
 			}
 			if _, err := c.Nodes.RemoveNode(ctx, &berthv1.RemoveNodeRequest{NodeId: n.GetId()}); err != nil {
 				return err
 			}
-			a.printf("%s is forgotten.\n", nodeWord(n.GetName(), n.GetId()))
+			a.printf("Removed node %s.\n", nodeLabel(n.GetName(), n.GetId()))
 			return nil
 		})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask before something is lost for good")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	cmd.ValidArgsFunction = a.completeNodes
 	return cmd
 }

@@ -12,10 +12,10 @@ import (
 )
 
 func (a *app) operatorCommands() *cobra.Command {
-	return a.group("operator", "Look after the servers themselves", "",
-		a.group("raft", "The Raft set", "", a.raftList(), a.raftRecover(), a.raftRemove(), a.raftTransfer()),
-		a.group("snapshot", "Back the whole state up, and restore it", "", a.snapshotSave(), a.snapshotRestore(), a.snapshotInspect()),
-		a.group("scheduler", "How the cluster places", "", a.schedulerGet(), a.schedulerSet()),
+	return a.group("operator", "Administer Raft, snapshots, keys and scheduler settings", "",
+		a.group("raft", "Manage the Raft configuration", "", a.raftList(), a.raftRecover(), a.raftRemove(), a.raftTransfer()),
+		a.group("snapshot", "Save, inspect and restore snapshots of the cluster state", "", a.snapshotSave(), a.snapshotRestore(), a.snapshotInspect()),
+		a.group("scheduler", "Show or change the scheduler settings", "", a.schedulerGet(), a.schedulerSet()),
 		a.keyringCommands(),
 		a.operatorRebalance(),
 	)
@@ -23,7 +23,7 @@ func (a *app) operatorCommands() *cobra.Command {
 
 func (a *app) raftList() *cobra.Command {
 	var o output
-	cmd := a.leaf("list", "List the servers of the Raft set, and how far each is", "", func(ctx context.Context, _ []string) error {
+	cmd := a.leaf("list", "List the Raft peers and their replication lag", "", func(ctx context.Context, _ []string) error {
 		c, err := a.api()
 		if err != nil {
 			return err
@@ -33,7 +33,7 @@ func (a *app) raftList() *cobra.Command {
 			return err
 		}
 		return a.show(&o, r, func() error {
-			t := ui.NewTable(ui.Column{Title: "SERVER"}, ui.Column{Title: "NAME", Shrink: 8}, ui.Column{Title: "ADDRESS", Drop: 2}, ui.Column{Title: "ROLE"}, ui.Column{Title: "HEARD"}, ui.Column{Title: "BEHIND", Right: true, Drop: 1})
+			t := ui.NewTable(ui.Column{Title: "SERVER"}, ui.Column{Title: "NAME", Shrink: 8}, ui.Column{Title: "ADDRESS", Drop: 2}, ui.Column{Title: "ROLE"}, ui.Column{Title: "REACHABLE"}, ui.Column{Title: "LAG", Right: true, Drop: 1})
 			for _, p := range r.GetPeers() {
 				role, heard := ui.Cell{Text: "follower"}, ui.Cell{Text: "yes", Style: ui.Good}
 				if !p.GetVoter() {
@@ -60,7 +60,7 @@ func (a *app) raftList() *cobra.Command {
 
 func (a *app) raftRemove() *cobra.Command {
 	var yes bool
-	cmd := a.leaf("remove SERVER", "Take a server out of the Raft set for good", "For a server that is dead: one that lives leaves by `berth server leave`. SERVER is an id, a unique prefix of one, or a name.",
+	cmd := a.leaf("remove SERVER", "Permanently remove a dead server from the Raft configuration", "For a running server, use `berth server leave`. SERVER is a name, an ID or a unique ID prefix.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -74,21 +74,21 @@ func (a *app) raftRemove() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.confirm(yes, "Take server %s (%s) out of the Raft set for good?", cmp.Or(p.GetName(), p.GetId()), p.GetAddress()); err != nil {
+			if err := a.confirm(yes, "Permanently remove server %s (%s) from the Raft configuration?", cmp.Or(p.GetName(), p.GetId()), p.GetAddress()); err != nil {
 				return err
 			}
 			if _, err := c.Operator.RemoveRaftPeer(ctx, &berthv1.RemoveRaftPeerRequest{ServerId: p.GetId()}); err != nil {
 				return err
 			}
-			a.printf("%s is out of the Raft set.\n", cmp.Or(p.GetName(), p.GetId()))
+			a.printf("Removed %s from the Raft configuration.\n", cmp.Or(p.GetName(), p.GetId()))
 			return nil
 		})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask before something is lost for good")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	cmd.ValidArgsFunction = a.completePeers
 	return cmd
 }
 
-// findPeer finds a server by its id, name, address or a unique prefix of its id.
+// findPeer finds a server by its ID, name, address or a unique ID prefix.
 func findPeer(peers []*berthv1.RaftPeer, name string) (*berthv1.RaftPeer, error) {
 	var found []*berthv1.RaftPeer
 	for _, p := range peers {
@@ -103,14 +103,14 @@ func findPeer(peers []*berthv1.RaftPeer, name string) (*berthv1.RaftPeer, error)
 	case 1:
 		return found[0], nil
 	case 0:
-		return nil, problem.New(problem.NotFound, name, "no server of the Raft set has this id or name").
-			WithRemedy("`berth operator raft list` shows them")
+		return nil, problem.New(problem.NotFound, name, "no Raft peer has this ID or name").
+			WithRemedy("list the peers with: berth operator raft list")
 	}
-	return nil, problem.New(problem.Invalid, name, "%d servers have ids that begin so", len(found)).WithRemedy("give more of the id")
+	return nil, problem.New(problem.Invalid, name, "the prefix matches %d servers", len(found)).WithRemedy("use a longer prefix")
 }
 
 func (a *app) raftTransfer() *cobra.Command {
-	cmd := a.leaf("transfer [SERVER]", "Have another server lead", "Without SERVER: the one that is furthest.",
+	cmd := a.leaf("transfer [SERVER]", "Transfer leadership to another server", "SERVER defaults to the most up-to-date follower.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -132,7 +132,7 @@ func (a *app) raftTransfer() *cobra.Command {
 			if _, err := c.Operator.TransferLeadership(ctx, req); err != nil {
 				return err
 			}
-			a.printf("Leadership goes to %s.\n", to)
+			a.printf("Transferred leadership to %s.\n", to)
 			return nil
 		})
 	cmd.ValidArgsFunction = a.completePeers
@@ -141,7 +141,7 @@ func (a *app) raftTransfer() *cobra.Command {
 
 func (a *app) schedulerGet() *cobra.Command {
 	var o output
-	cmd := a.leaf("get", "Show how the cluster places", "", func(ctx context.Context, _ []string) error {
+	cmd := a.leaf("get", "Show the scheduler settings", "", func(ctx context.Context, _ []string) error {
 		c, err := a.api()
 		if err != nil {
 			return err
@@ -160,12 +160,12 @@ func (a *app) printScheduler(cfg *berthv1.SchedulerConfig) {
 	a.printf("strategy    %s\n", cfg.GetStrategy())
 	paused := "no"
 	if cfg.GetPaused() {
-		paused = a.paint(ui.Warn, "yes") + ": nothing is placed; what runs goes on"
+		paused = a.paint(ui.Warn, "yes") + ": no new placements; running allocations are not affected"
 	}
 	a.printf("paused      %s\n", paused)
 	preemption := "yes"
 	if cfg.GetNoPreemption() {
-		preemption = "no: nothing running gives way to what has a higher priority"
+		preemption = "no: higher-priority jobs do not preempt running allocations"
 	}
 	a.printf("preemption  %s\n", preemption)
 }
@@ -174,12 +174,12 @@ func (a *app) schedulerSet() *cobra.Command {
 	var o output
 	var strategy string
 	var paused, preemption bool
-	cmd := a.leaf("set", "Change how the cluster places", "What no flag names stays as it is.", nil)
+	cmd := a.leaf("set", "Change the scheduler settings", "Settings without a flag are unchanged.", nil)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		ctx := cmd.Context()
 		changed := cmd.Flags().Changed
 		if !changed("strategy") && !changed("paused") && !changed("preemption") {
-			return usageError(cmd, "nothing to change was given")
+			return usageError(cmd, "specify at least one setting")
 		}
 		c, err := a.api()
 		if err != nil {
@@ -192,7 +192,7 @@ func (a *app) schedulerSet() *cobra.Command {
 		if changed("strategy") {
 			n, ok := berthv1.SchedulerConfig_Strategy_value[strategy]
 			if !ok {
-				return problem.New(problem.Invalid, "-strategy", "there is no strategy %q", strategy).WithRemedy("use binpack or spread")
+				return problem.New(problem.Invalid, "-strategy", "unknown strategy %q", strategy).WithRemedy("use binpack or spread")
 			}
 			cfg.Strategy = berthv1.SchedulerConfig_Strategy(n)
 		}
@@ -202,16 +202,16 @@ func (a *app) schedulerSet() *cobra.Command {
 		if changed("preemption") {
 			cfg.NoPreemption = !preemption
 		}
-		// Checked: somebody else's change in between is not lost.
+		// Compare-and-set, so that a concurrent change is not lost.
 		req := &berthv1.SetSchedulerConfigRequest{Config: cfg, Check: true, CheckRevision: cfg.GetModifyRevision()}
 		if cfg, err = c.Operator.SetSchedulerConfig(ctx, req); err != nil {
 			return err
 		}
 		return a.show(&o, cfg, func() error { a.printScheduler(cfg); return nil })
 	}
-	cmd.Flags().StringVar(&strategy, "strategy", "", "`strategy`: binpack fills nodes one after another, spread evens out the load")
-	cmd.Flags().BoolVar(&paused, "paused", false, "place nothing; -paused=false goes on")
-	cmd.Flags().BoolVar(&preemption, "preemption", true, "what runs gives way to what has a higher priority; -preemption=false: nothing does")
+	cmd.Flags().StringVar(&strategy, "strategy", "", "placement `strategy`: binpack fills nodes in turn, spread balances the load")
+	cmd.Flags().BoolVar(&paused, "paused", false, "pause all placement; -paused=false resumes it")
+	cmd.Flags().BoolVar(&preemption, "preemption", true, "allow higher-priority jobs to preempt running allocations; -preemption=false disables this")
 	o.register(cmd)
 	return cmd
 }

@@ -12,26 +12,25 @@ import (
 	"github.com/berthd/berth/command/internal/ui"
 )
 
-// output is how a command's answer is printed: for people, as JSON, or by a template.
-// JSON and template see the same thing: the API's messages with their own field names,
-// everything that has a default spelled out; a list is an array.
+// output selects a command's output format: text, JSON or a template. JSON and templates see the
+// same data: API messages with proto field names and default values. A list is an array.
 type output struct {
 	json     bool
 	template string
 }
 
 func (o *output) register(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&o.json, "json", false, "print the answer as JSON")
-	cmd.Flags().StringVarP(&o.template, "template", "t", "", "print the answer by a Go `template` over the JSON, such as '{{.name}}'")
+	cmd.Flags().BoolVar(&o.json, "json", false, "print the result as JSON")
+	cmd.Flags().StringVarP(&o.template, "template", "t", "", "format the JSON result with a Go `template`, such as '{{.name}}'")
 }
 
-// forPrograms says that no word but the answer belongs on stdout.
-func (o *output) forPrograms() bool { return o.json || o.template != "" }
+// structured reports whether standard output must contain only JSON or template output.
+func (o *output) structured() bool { return o.json || o.template != "" }
 
-// show prints one message: as asked for by o, or by people.
-func (a *app) show(o *output, m proto.Message, people func() error) error {
-	if !o.forPrograms() {
-		return people()
+// show prints m in the structured format that o selects, or else calls text.
+func (a *app) show(o *output, m proto.Message, text func() error) error {
+	if !o.structured() {
+		return text()
 	}
 	raw, err := ui.JSON(m)
 	if err != nil {
@@ -40,10 +39,10 @@ func (a *app) show(o *output, m proto.Message, people func() error) error {
 	return ui.PrintJSON(a.Out, raw, o.template)
 }
 
-// showList prints a list of messages: as asked for by o, or by people.
-func showList[M proto.Message](a *app, o *output, items []M, people func() error) error {
-	if !o.forPrograms() {
-		return people()
+// showList is like show for a list of messages.
+func showList[M proto.Message](a *app, o *output, items []M, text func() error) error {
+	if !o.structured() {
+		return text()
 	}
 	raw, err := ui.JSONList(items)
 	if err != nil {
@@ -52,13 +51,13 @@ func showList[M proto.Message](a *app, o *output, items []M, people func() error
 	return ui.PrintJSON(a.Out, raw, o.template)
 }
 
-// table prints a table as wide as the terminal.
+// table prints t at the terminal's width.
 func (a *app) table(t *ui.Table) error { return t.Render(a.Out, a.term.Width, a.paint) }
 
-// printf prints for people.
+// printf prints to standard output.
 func (a *app) printf(format string, args ...any) { fmt.Fprintf(a.Out, format, args...) }
 
-// note prints what is not the answer itself, on stderr.
+// note prints a line to standard error.
 func (a *app) note(format string, args ...any) { fmt.Fprintf(a.Err, format+"\n", args...) }
 
 // paint applies a style to text if colour is enabled.

@@ -21,7 +21,7 @@ func (a *app) policyApply() *cobra.Command {
 	var policy berthv1.Policy
 	var rules []string
 	cmd := a.leaf("apply NAME", "Create or replace a policy",
-		"The change applies to existing tokens. Example: berth policy apply deploy -allow shop=submit,logs -cluster cluster-read",
+		"The change applies to existing tokens.",
 		func(ctx context.Context, args []string) error {
 			policy.Name = args[0]
 			for _, rule := range rules {

@@ -11,14 +11,14 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-const quotaHelp = "A quota is what all allocations of the namespace may hold together: cpu (in threads, or as \"500m\"), memory (with hugepages), disk, allocs, " +
-	"and devices by their kind, such as gpu=16. What a quota does not name has no limit; an amount that is left out (\"gpu=\") takes one away, and -no-quota all of them."
+const quotaHelp = "A quota limits the total resources of the namespace's allocations: cpu (in threads, or as \"500m\"), memory (including hugepages), disk, allocs, " +
+	"and devices by kind, such as gpu=16. Resources without a limit are unrestricted. An empty amount (\"gpu=\") removes one limit, and -no-quota removes all."
 
-// setQuota changes a quota by a word such as "gpu=16".
+// setQuota applies a limit such as "gpu=16" to q.
 func setQuota(q *berthv1.Quota, word string) error {
 	key, text, ok := strings.Cut(word, "=")
 	if !ok || key == "" {
-		return problem.New(problem.Invalid, "-quota", "%q is not what=amount", word).WithRemedy("write it like cpu=64, memory=256GiB or gpu=16")
+		return problem.New(problem.Invalid, "-quota", "expected resource=amount, got %q", word).WithRemedy("for example: cpu=64, memory=256GiB or gpu=16")
 	}
 	amount := func(unit berthv1.Unit) (n uint64, err error) {
 		if text == "" {
@@ -41,7 +41,7 @@ func setQuota(q *berthv1.Quota, word string) error {
 		q.Allocs, err = 0, nil
 		if text != "" {
 			if q.Allocs, err = strconv.ParseUint(text, 10, 64); err != nil {
-				err = problem.New(problem.Invalid, "-quota", "%q is not a number of allocations", text)
+				err = problem.New(problem.Invalid, "-quota", "invalid allocation count %q", text)
 			}
 		}
 	default:
@@ -57,15 +57,15 @@ func setQuota(q *berthv1.Quota, word string) error {
 	return err
 }
 
-// printQuota shows what is held of a quota.
+// printQuota prints a namespace's usage and limits.
 func (a *app) printQuota(u *berthv1.NamespaceUsage) error {
-	t := ui.NewTable(ui.Column{Title: "HELD"}, ui.Column{Title: "USED", Right: true}, ui.Column{Title: "QUOTA", Right: true}, ui.Column{Title: "LEFT", Right: true})
-	row := func(what string, used, quota uint64, words func(uint64) string) {
+	t := ui.NewTable(ui.Column{Title: "RESOURCE"}, ui.Column{Title: "USED", Right: true}, ui.Column{Title: "QUOTA", Right: true}, ui.Column{Title: "LEFT", Right: true})
+	row := func(what string, used, quota uint64, format func(uint64) string) {
 		limit, left := "-", "-"
 		if quota > 0 {
-			limit, left = words(quota), words(quota-min(used, quota))
+			limit, left = format(quota), format(quota-min(used, quota))
 		}
-		t.Add(what, words(used), limit, left)
+		t.Add(what, format(used), limit, left)
 	}
 	q, used := u.GetQuota(), u.GetUsed()
 	threads := func(n uint64) string { return strconv.FormatFloat(float64(n)/1000, 'f', -1, 64) }

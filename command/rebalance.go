@@ -17,20 +17,20 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-const rebalanceHelp = "Shows moves of service allocations that would free whole nodes: first the GPUs of nodes of which few are granted, then nodes as a whole. " +
-	"Each move is possible when those before it are done. System and batch jobs, gangs, whole nodes, and what a disruption budget keeps in its place stay where they are. " +
-	"With -plan nothing is moved. With -apply the moves are carried out, one after the other: virtual machines that can go on while they run do; " +
-	"others are stopped when their successor is placed. It ends at the first that does not go as planned; what was moved stays where it is."
+const rebalanceHelp = "Computes moves of service allocations that would free whole nodes: first the GPUs of lightly used GPU nodes, then entire nodes. " +
+	"Each move depends on the ones before it. System and batch jobs, gangs, whole-node allocations and allocations protected by a disruption budget are not moved. " +
+	"-plan only prints the moves. -apply performs them in order: VMs are live-migrated where possible, " +
+	"and other allocations are stopped once their replacement is placed. It stops at the first failure and does not undo completed moves."
 
 func (a *app) operatorRebalance() *cobra.Command {
 	var o output
 	var plan, apply bool
 	var pool string
 	var most uint32
-	cmd := a.leaf("rebalance", "Show, or carry out, moves that free whole nodes", rebalanceHelp, nil)
+	cmd := a.leaf("rebalance", "Plan or apply moves that free whole nodes", rebalanceHelp, nil)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if plan == apply {
-			return usageError(cmd, "give -plan to see the moves, or -apply to carry them out")
+			return usageError(cmd, "specify either -plan or -apply")
 		}
 		c, err := a.api()
 		if err != nil {
@@ -45,16 +45,16 @@ func (a *app) operatorRebalance() *cobra.Command {
 		}
 		return a.applyRebalance(cmd.Context(), c, p.GetMoves())
 	}
-	cmd.Flags().BoolVar(&plan, "plan", false, "show the moves")
-	cmd.Flags().BoolVar(&apply, "apply", false, "carry the moves out")
-	cmd.Flags().StringVar(&pool, "pool", "", "only nodes of this `pool` (default every pool)")
-	cmd.Flags().Uint32Var(&most, "max-moves", 0, "most `moves` that are shown (default 1000)")
+	cmd.Flags().BoolVar(&plan, "plan", false, "print the moves")
+	cmd.Flags().BoolVar(&apply, "apply", false, "perform the moves")
+	cmd.Flags().StringVar(&pool, "pool", "", "consider only the nodes in this `pool` (default all pools)")
+	cmd.Flags().Uint32Var(&most, "max-moves", 0, "maximum `number` of moves (default 1000)")
 	o.register(cmd)
 	return cmd
 }
 
-// applyRebalance moves one allocation after the other: each needs what those before it have
-// left, and a disruption budget counts what does not run yet.
+// applyRebalance performs the moves sequentially. Each needs the capacity that earlier ones freed,
+// and disruption budgets count replacements that are not yet running.
 func (a *app) applyRebalance(ctx context.Context, c *client.Client, moves []*berthv1.Move) error {
 	for i, m := range moves {
 		err := a.applyMove(ctx, c, m)
@@ -66,7 +66,7 @@ func (a *app) applyRebalance(ctx context.Context, c *client.Client, moves []*ber
 	return nil
 }
 
-// applyMove returns when the successor runs and what it replaces has ended.
+// applyMove returns when the replacement is running and the original has stopped.
 func (a *app) applyMove(ctx context.Context, c *client.Client, m *berthv1.Move) error {
 	r, err := c.Allocs.MigrateAlloc(ctx, &berthv1.MigrateAllocRequest{AllocId: m.GetAllocId(), NodeId: m.GetToNodeId(), Anew: true})
 	if err != nil {
@@ -79,14 +79,14 @@ func (a *app) applyMove(ctx context.Context, c *client.Client, m *berthv1.Move) 
 		return err
 	}
 	if next.GetStatus() != berthv1.Alloc_running {
-		return problem.New(problem.Conflict, "", "it does not run there: %s", cmp.Or(ui.OneLine(reason(next)), "no reason given")).
-			WithRemedy("berth alloc status %s has the steps; nothing more was moved", ui.ShortID(next.GetId()))
+		return problem.New(problem.Conflict, "", "the replacement did not start: %s", cmp.Or(ui.OneLine(reason(next)), "no reason given")).
+			WithRemedy("no further moves were made; for details, run: berth alloc status %s", ui.ShortID(next.GetId()))
 	}
 	_, err = awaitAlloc(ctx, c, m.GetAllocId(), (*berthv1.Alloc).Terminal)
 	return err
 }
 
-// awaitAlloc gives an allocation when it is as is says.
+// awaitAlloc waits until is returns true for the allocation, and returns it.
 func awaitAlloc(ctx context.Context, c *client.Client, id string, is func(*berthv1.Alloc) bool) (*berthv1.Alloc, error) {
 	var now *berthv1.Alloc
 	for now == nil || !is(now) {
@@ -116,9 +116,9 @@ func (a *app) printRebalance(_ context.Context, p *berthv1.RebalancePlan) error 
 	if err := a.table(t); err != nil {
 		return err
 	}
-	a.printf("\n%s: %s emptied (%d of all are empty then, %d now)", ui.Count(len(p.GetMoves()), "move"), ui.Count(len(p.GetEmptied()), "node"), p.GetEmptyAfter(), p.GetEmptyBefore())
+	a.printf("\n%s: %s emptied (empty nodes: %d after, %d before)", ui.Count(len(p.GetMoves()), "move"), ui.Count(len(p.GetEmptied()), "node"), p.GetEmptyAfter(), p.GetEmptyBefore())
 	if n := len(p.GetGpuNodesFreed()); n > 0 {
-		a.printf(", %s (%d then, %d now)", ui.Count(n, "whole GPU set"), p.GetFreeGpuNodesAfter(), p.GetFreeGpuNodesBefore())
+		a.printf(", %s (%d after, %d before)", ui.Count(n, "whole GPU set"), p.GetFreeGpuNodesAfter(), p.GetFreeGpuNodesBefore())
 	}
 	a.printf("\n")
 	if len(p.GetEmptied()) > 0 {

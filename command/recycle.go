@@ -53,11 +53,11 @@ func (a *app) recycleList() *cobra.Command {
 			t := ui.NewTable(ui.Column{Title: "JOB", Shrink: 12}, ui.Column{Title: "NAMESPACE", Drop: 1}, ui.Column{Title: "STATUS"}, ui.Column{Title: "DISKS", Right: true},
 				ui.Column{Title: "KEPT UNTIL"}, ui.Column{Title: "IN", Right: true})
 			for _, j := range jobs {
-				status := jobWord(j.GetStatus(), j.GetStopped())
+				status := jobStatusText(j.GetStatus(), j.GetStopped())
 				if j.GetPurged() {
 					status = "purged"
 				}
-				t.Add(j.GetName(), j.GetNamespace(), ui.Status(status), j.GetDisks(), clock(j.GetDisksUntil()), until(j.GetDisksUntil()))
+				t.Add(j.GetName(), j.GetNamespace(), ui.Status(status), j.GetDisks(), localTime(j.GetDisksUntil()), until(j.GetDisksUntil()))
 			}
 			return a.table(t)
 		})
@@ -87,7 +87,7 @@ func (a *app) recycleRestore() *cobra.Command {
 				return err
 			}
 			if !job.GetStopped() {
-				return problem.New(problem.Conflict, args[0], "the job is not stopped: it has its disks").
+				return problem.New(problem.Conflict, args[0], "the job is not stopped and still has its disks").
 					WithRemedy("to restore earlier disks, pass an ID from berth recycle list")
 			}
 			r, err := c.Jobs.RegisterJob(ctx, &berthv1.RegisterJobRequest{Job: job, Check: true, CheckRevision: job.GetSpecRevision()})
@@ -120,22 +120,22 @@ func (a *app) recycleDelete() *cobra.Command {
 		if !job.GetStopped() {
 			return problem.New(problem.Conflict, args[0], "the job is not stopped").WithRemedy("berth job stop %s", args[0])
 		}
-		if err := a.confirm(yes, "Delete the disks of job %s for good?", args[0]); err != nil {
+		if err := a.confirm(yes, "Permanently delete the disks of job %s?", args[0]); err != nil {
 			return err
 		}
 		_, err = c.Jobs.StopJob(ctx, &berthv1.StopJobRequest{Job: args[0], Purge: true, Discard: true, Check: true, CheckRevision: job.GetSpecRevision()})
 		if err == nil {
-			a.printf("%s and its disks are being deleted.\n", args[0])
+			a.printf("Deleting job %s and its disks.\n", args[0])
 		}
 		return err
 	})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask before something is lost for good")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	cmd.ValidArgsFunction = a.completeJobs
 	return cmd
 }
 
-// recycled is how long the disks of a job's instances are kept at most; 0: not at all.
-func recycled(job *berthv1.Job) (longest time.Duration) {
+// diskRetention returns the longest explicit retention of a job's disks, or 0.
+func diskRetention(job *berthv1.Job) (longest time.Duration) {
 	for _, g := range job.GetGroups() {
 		if s := g.GetStateful(); job.KeepsDisks(g.GetName()) {
 			longest = max(longest, s.GetRecycle().AsDuration())

@@ -31,7 +31,7 @@ func (a *app) diskTable(disks []*berthv1.RetainedDisk) error {
 	for _, d := range disks {
 		kept := "no expiry"
 		if d.GetExpireTime() != nil {
-			kept = clock(d.GetExpireTime())
+			kept = localTime(d.GetExpireTime())
 		}
 		reason := ui.OneLine(d.GetReason())
 		if d.GetOrphaned() && d.GetCopiedTo() != "" {

@@ -16,7 +16,7 @@ import (
 )
 
 func (a *app) reservationCommands() *cobra.Command {
-	return a.group("reservation", "Keep nodes for some jobs", "",
+	return a.group("reservation", "Reserve nodes for specific jobs", "",
 		a.reservationList(), a.reservationStatus(), a.reservationCreate(), a.reservationDelete())
 }
 
@@ -36,12 +36,12 @@ func (a *app) reservationList() *cobra.Command {
 		}
 		return showList(a, &o, list, func() error {
 			if len(list) == 0 {
-				a.printf("No reservations. `berth reservation create` makes one.\n")
+				a.printf("No reservations. Create one with: berth reservation create NAME\n")
 				return nil
 			}
-			t := ui.NewTable(ui.Column{Title: "RESERVATION"}, ui.Column{Title: "HOLDS"}, ui.Column{Title: "NODES", Right: true}, ui.Column{Title: "FOR", Shrink: 10}, ui.Column{Title: "DESCRIPTION", Shrink: 11, Drop: 1})
+			t := ui.NewTable(ui.Column{Title: "RESERVATION"}, ui.Column{Title: "ACTIVE"}, ui.Column{Title: "NODES", Right: true}, ui.Column{Title: "FOR", Shrink: 10}, ui.Column{Title: "DESCRIPTION", Shrink: 11, Drop: 1})
 			for _, r := range list {
-				t.Add(r.GetName(), holdsWords(r, time.Now()), len(r.GetNodeIds()), usersOf(r), r.GetDescription())
+				t.Add(r.GetName(), formatPeriod(r, time.Now()), len(r.GetNodeIds()), usersOf(r), r.GetDescription())
 			}
 			return a.table(t)
 		})
@@ -50,13 +50,13 @@ func (a *app) reservationList() *cobra.Command {
 	return cmd
 }
 
-// holdsWords says when a reservation holds.
-func holdsWords(r *berthv1.Reservation, now time.Time) string {
+// formatPeriod describes when a reservation is active.
+func formatPeriod(r *berthv1.Reservation, now time.Time) string {
 	const layout = "2006-01-02 15:04"
 	start, end := r.GetStartTime(), r.GetEndTime()
 	switch {
 	case end != nil && !now.Before(end.AsTime()):
-		return "over since " + end.AsTime().Local().Format(layout)
+		return "ended " + end.AsTime().Local().Format(layout)
 	case start != nil && now.Before(start.AsTime()):
 		return "from " + start.AsTime().Local().Format(layout)
 	case end != nil:
@@ -66,16 +66,16 @@ func holdsWords(r *berthv1.Reservation, now time.Time) string {
 }
 
 func usersOf(r *berthv1.Reservation) string {
-	words := append([]string{}, r.GetJobs()...)
+	parts := append([]string{}, r.GetJobs()...)
 	for _, n := range r.GetNamespaces() {
-		words = append(words, n+"/*")
+		parts = append(parts, n+"/*")
 	}
-	return strings.Join(words, " ")
+	return strings.Join(parts, " ")
 }
 
 func (a *app) reservationStatus() *cobra.Command {
 	var o output
-	cmd := a.leaf("status NAME", "Show a reservation with its nodes", "", func(ctx context.Context, args []string) error {
+	cmd := a.leaf("status NAME", "Show a reservation and its nodes", "", func(ctx context.Context, args []string) error {
 		c, err := a.api()
 		if err != nil {
 			return err
@@ -92,11 +92,11 @@ func (a *app) reservationStatus() *cobra.Command {
 }
 
 func (a *app) printReservation(ctx context.Context, c *client.Client, r *berthv1.Reservation) error {
-	a.printf("%s  %s", a.paint(ui.Bold, r.GetName()), holdsWords(r, time.Now()))
+	a.printf("%s  %s", a.paint(ui.Bold, r.GetName()), formatPeriod(r, time.Now()))
 	if r.GetDescription() != "" {
 		a.printf("  %s", ui.OneLine(r.GetDescription()))
 	}
-	a.printf("\nfor %s; a job says reservation = %q\n\n", usersOf(r), r.GetName())
+	a.printf("\nfor %s; use it in a job with reservation = %q\n\n", usersOf(r), r.GetName())
 	t := ui.NewTable(ui.Column{Title: "NODE"}, ui.Column{Title: "NAME", Shrink: 8}, ui.Column{Title: "STATUS"})
 	for _, id := range r.GetNodeIds() {
 		n, err := c.Nodes.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: id})
@@ -112,22 +112,22 @@ func (a *app) printReservation(ctx context.Context, c *client.Client, r *berthv1
 	return a.table(t)
 }
 
-const reservationHelp = "From its start to its end, nothing new is placed on the nodes but allocations of jobs that name the reservation (reservation = \"NAME\") and may use it. " +
-	"What runs there already goes on. Nodes are given by name, id or a unique prefix of an id; with -count the servers choose so many, the emptiest first, that meet the constraints. " +
-	"A constraint is attribute=value, or attribute OPERATOR value with spaces. Times are as in 2026-12-24T08:00:00Z, or how long from now: 2h."
+const reservationHelp = "While the reservation is active, only permitted jobs that set reservation = \"NAME\" are placed on its nodes. " +
+	"Running allocations are not affected. NODE is a name, an ID or a unique ID prefix. With -count, the servers choose the emptiest nodes that meet the constraints. " +
+	"A constraint is attribute=value, or \"attribute OPERATOR value\". A time is in RFC 3339 format (2026-12-24T08:00:00Z) or a duration from now (2h)."
 
 func (a *app) reservationCreate() *cobra.Command {
 	var o output
 	var description, pool, start, end string
 	var jobs, namespaces, constraints []string
 	var number uint32
-	cmd := a.leaf("create NAME [NODE...]", "Keep nodes for some jobs", reservationHelp, nil)
+	cmd := a.leaf("create NAME [NODE...]", "Create a reservation", reservationHelp, nil)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		q := &berthv1.CreateReservationRequest{Count: number, NodePool: pool, Reservation: &berthv1.Reservation{
 			Name: args[0], Description: description, NodeIds: args[1:], Namespaces: namespaces}}
 		for _, job := range jobs {
 			if !strings.Contains(job, "/") {
-				job = cmp.Or(a.flags.namespaceMeant(a.Getenv), "default") + "/" + job
+				job = cmp.Or(a.flags.currentNamespace(a.Getenv), "default") + "/" + job
 			}
 			q.Reservation.Jobs = append(q.Reservation.Jobs, job)
 		}
@@ -151,19 +151,19 @@ func (a *app) reservationCreate() *cobra.Command {
 		}
 		return a.show(&o, r, func() error { return a.printReservation(cmd.Context(), c, r) })
 	}
-	cmd.Flags().StringVar(&description, "description", "", "what it is for, in `words`")
-	cmd.Flags().StringArrayVar(&jobs, "job", nil, "`job` that may use it, or namespace/job; may be repeated")
-	cmd.Flags().StringArrayVar(&namespaces, "for-namespace", nil, "`namespace` whose jobs may all use it; may be repeated")
+	cmd.Flags().StringVar(&description, "description", "", "`text` that describes the reservation")
+	cmd.Flags().StringArrayVar(&jobs, "job", nil, "`job` or namespace/job that may use the reservation; repeatable")
+	cmd.Flags().StringArrayVar(&namespaces, "for-namespace", nil, "`namespace` whose jobs may use the reservation; repeatable")
 	cmd.Flags().Uint32Var(&number, "count", 0, "`number` of nodes to choose")
-	cmd.Flags().StringArrayVar(&constraints, "constraint", nil, "what a chosen node must `satisfy`, such as node.arch=arm64; may be repeated")
-	cmd.Flags().StringVar(&pool, "pool", "", "node `pool` to choose from (default default; all: every pool)")
-	cmd.Flags().StringVar(&start, "start", "", "`time` from which it holds (default now)")
-	cmd.Flags().StringVar(&end, "end", "", "`time` at which it is over (default never)")
+	cmd.Flags().StringArrayVar(&constraints, "constraint", nil, "`constraint` on the chosen nodes, such as node.arch=arm64; repeatable")
+	cmd.Flags().StringVar(&pool, "pool", "", "node `pool` to choose from, or \"all\" (default \"default\")")
+	cmd.Flags().StringVar(&start, "start", "", "start `time` (default now)")
+	cmd.Flags().StringVar(&end, "end", "", "end `time` (default never)")
 	o.register(cmd)
 	return cmd
 }
 
-// parseConstraint reads "attribute=value", or "attribute operator value".
+// parseConstraint parses "attribute=value" or "attribute operator value".
 func parseConstraint(text string) *berthv1.Constraint {
 	if f := strings.Fields(text); len(f) >= 2 {
 		return &berthv1.Constraint{Attribute: f[0], Operator: f[1], Value: strings.Join(f[2:], " ")}
@@ -172,7 +172,7 @@ func parseConstraint(text string) *berthv1.Constraint {
 	return &berthv1.Constraint{Attribute: attribute, Operator: "=", Value: value}
 }
 
-// parseTime reads a time, or how long it is from now; nil: none was given.
+// parseTime parses an RFC 3339 time or a duration from now. It returns nil for empty text.
 func parseTime(flag, text string, now time.Time) (*timestamppb.Timestamp, error) {
 	if text == "" {
 		return nil, nil
@@ -182,13 +182,13 @@ func parseTime(flag, text string, now time.Time) (*timestamppb.Timestamp, error)
 	}
 	d, err := time.ParseDuration(text)
 	if err != nil || d < 0 {
-		return nil, problem.New(problem.Invalid, flag, "%q is not a time", text).WithRemedy("write it like 2026-12-24T08:00:00Z, or how long from now: 2h")
+		return nil, problem.New(problem.Invalid, flag, "invalid time %q", text).WithRemedy("use a time such as 2026-12-24T08:00:00Z, or a duration from now such as 2h")
 	}
 	return timestamppb.New(now.Add(d)), nil
 }
 
 func (a *app) reservationDelete() *cobra.Command {
-	cmd := a.leaf("delete NAME", "Give the nodes of a reservation back to all", "What runs there goes on.", func(ctx context.Context, args []string) error {
+	cmd := a.leaf("delete NAME", "Delete a reservation and release its nodes", "Running allocations are not affected.", func(ctx context.Context, args []string) error {
 		c, err := a.api()
 		if err != nil {
 			return err
@@ -196,7 +196,7 @@ func (a *app) reservationDelete() *cobra.Command {
 		if _, err := c.Reservations.DeleteReservation(ctx, &berthv1.DeleteReservationRequest{Name: args[0]}); err != nil {
 			return err
 		}
-		a.printf("Reservation %s is no more; its nodes are for all.\n", args[0])
+		a.printf("Deleted reservation %s.\n", args[0])
 		return nil
 	})
 	cmd.ValidArgsFunction = a.completeReservations

@@ -13,14 +13,14 @@ import (
 )
 
 func (a *app) schedulerCommands() *cobra.Command {
-	return a.group("scheduler", "Look at schedulers outside of Berth",
-		"Jobs that name a scheduler (scheduler = \"mine\") are placed by it, not by Berth. `berth operator scheduler` is how Berth itself places.",
+	return a.group("scheduler", "Inspect external schedulers",
+		"A job that sets scheduler = \"NAME\" is placed by that external scheduler. To configure the built-in scheduler, use `berth operator scheduler`.",
 		a.schedulerList())
 }
 
 func (a *app) schedulerList() *cobra.Command {
 	var o output
-	cmd := a.leaf("list [NAME]", "List the schedulers that are registered, what they have claimed, and what waits for whom", "",
+	cmd := a.leaf("list [NAME]", "List external schedulers with their queues and claims", "",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -43,11 +43,11 @@ func (a *app) schedulerList() *cobra.Command {
 
 func (a *app) printSchedulers(r *berthv1.ListSchedulersResponse) error {
 	if len(r.GetQueues()) == 0 {
-		a.printf("No schedulers but Berth's own.\n")
+		a.printf("No external schedulers.\n")
 		return nil
 	}
 	t := ui.NewTable(ui.Column{Title: "SCHEDULER"}, ui.Column{Title: "REGISTERED", Right: true}, ui.Column{Title: "OPEN", Right: true},
-		ui.Column{Title: "CLAIMED", Right: true}, ui.Column{Title: "RESTING", Right: true, Drop: 1}, ui.Column{Title: "LAST CLAIM"})
+		ui.Column{Title: "CLAIMED", Right: true}, ui.Column{Title: "BACKOFF", Right: true, Drop: 1}, ui.Column{Title: "LAST CLAIM"})
 	now := time.Now()
 	for _, q := range r.GetQueues() {
 		registered := fmt.Sprint(q.GetRegistered())
@@ -64,7 +64,7 @@ func (a *app) printSchedulers(r *berthv1.ListSchedulersResponse) error {
 		if s.GetInstance() != "" {
 			a.printf("  %s", ui.OneLine(s.GetInstance()))
 		}
-		a.printf("  lease runs out in %s, %d placed, %s", ui.Seconds(s.GetExpireTime().AsTime().Sub(now)), s.GetPlaced(), ui.Count(uint32(s.GetConflicts()), "conflict"))
+		a.printf("  lease expires in %s, %d placed, %s", ui.Seconds(s.GetExpireTime().AsTime().Sub(now)), s.GetPlaced(), ui.Count(uint32(s.GetConflicts()), "conflict"))
 		for _, part := range []struct {
 			what string
 			list []string
@@ -78,7 +78,7 @@ func (a *app) printSchedulers(r *berthv1.ListSchedulersResponse) error {
 			a.printf("  %s\n", ui.OneLine(s.GetDescription()))
 		}
 		for _, claim := range s.GetClaims() {
-			a.printf("  has %s  %s  %s to place, for %s, lease %s\n", ui.ShortID(claim.GetEvaluationId()), claim.GetJob(), ui.Count(claim.GetLeft(), "instance"),
+			a.printf("  claimed %s  %s  %s to place, held for %s, lease %s\n", ui.ShortID(claim.GetEvaluationId()), claim.GetJob(), ui.Count(claim.GetLeft(), "instance"),
 				ui.Seconds(now.Sub(claim.GetClaimTime().AsTime())), ui.Seconds(claim.GetExpireTime().AsTime().Sub(now)))
 		}
 	}

@@ -17,8 +17,8 @@ func TestMain(m *testing.M) {
 	})
 }
 
-// TestScripts runs berth as a process of its own against a fake cluster: what people see,
-// and the exit codes.
+// TestScripts runs berth as a subprocess against a fake cluster, and checks its output and exit
+// codes.
 func TestScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir:                 "testdata/script",
@@ -56,7 +56,7 @@ func cmdExits(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// cmdElecting lets the next calls find no leader: electing 2
+// cmdElecting makes the next calls fail with "no leader": electing 2
 func cmdElecting(ts *testscript.TestScript, _ bool, args []string) {
 	n, err := strconv.Atoi(args[0])
 	ts.Check(err)

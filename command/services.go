@@ -16,14 +16,14 @@ import (
 )
 
 func (a *app) serviceCommands() *cobra.Command {
-	return a.group("service", "Services: who answers to a name", "", a.serviceList(), a.serviceInfo())
+	return a.group("service", "Inspect registered services", "", a.serviceList(), a.serviceInfo())
 }
 
 func (a *app) serviceList() *cobra.Command {
 	var o output
 	var filter string
 	cmd := a.leaf("list", "List services with their ready instances",
-		"A service is here while an allocation offers it. In DNS it is <service>.<namespace>.berth, asked of any agent.",
+		"A service is listed while an allocation provides it. Every agent resolves it in DNS as <service>.<namespace>.berth.",
 		func(ctx context.Context, _ []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -38,7 +38,7 @@ func (a *app) serviceList() *cobra.Command {
 			}
 			return showList(a, &o, list, func() error {
 				if len(list) == 0 {
-					a.printf("No services in namespace %s. A group of a job offers one: service \"web\" { port = \"http\" }\n", c.Namespace())
+					a.printf("No services in namespace %s. Declare one in a job's group: service \"web\" { port = \"http\" }\n", c.Namespace())
 					return nil
 				}
 				t := ui.NewTable(ui.Column{Title: "SERVICE"}, ui.Column{Title: "NAMESPACE", Drop: 2}, ui.Column{Title: "READY", Right: true}, ui.Column{Title: "TAGS", Shrink: 8, Drop: 1})
@@ -85,7 +85,7 @@ func (a *app) printService(s *berthv1.GetServiceResponse) error {
 	a.printf("%s  %d of %d ready  %s.%s.berth\n\n", a.paint(ui.Bold, s.GetName()), ready, len(s.GetInstances()), s.GetName(), s.GetNamespace())
 	t := ui.NewTable(ui.Column{Title: "ALLOC"}, ui.Column{Title: "JOB", Shrink: 8, Drop: 3}, ui.Column{Title: "ADDRESS"}, ui.Column{Title: "NODE", Shrink: 6, Drop: 2}, ui.Column{Title: "TAGS", Shrink: 6, Drop: 4}, ui.Column{Title: "READY"}, ui.Column{Title: "REASON", Shrink: 10, Drop: 1})
 	for _, i := range s.GetInstances() {
-		t.Add(ui.ShortID(i.GetAllocId()), fmt.Sprintf("%s.%s[%d]", i.GetJob(), i.GetGroup(), i.GetIndex()), endpoint(i), i.GetNodeName(), strings.Join(i.GetTags(), " "), ui.Status(readyWord(i)), ui.OneLine(i.GetReason()))
+		t.Add(ui.ShortID(i.GetAllocId()), fmt.Sprintf("%s.%s[%d]", i.GetJob(), i.GetGroup(), i.GetIndex()), endpoint(i), i.GetNodeName(), strings.Join(i.GetTags(), " "), ui.Status(readiness(i)), ui.OneLine(i.GetReason()))
 	}
 	return a.table(t)
 }
@@ -97,7 +97,7 @@ func endpoint(i *berthv1.ServiceInstance) string {
 	return net.JoinHostPort(i.GetAddress(), strconv.Itoa(int(i.GetPort())))
 }
 
-func readyWord(i *berthv1.ServiceInstance) string {
+func readiness(i *berthv1.ServiceInstance) string {
 	switch {
 	case i.GetReady():
 		return "ready"
@@ -107,10 +107,10 @@ func readyWord(i *berthv1.ServiceInstance) string {
 	return "not ready"
 }
 
-// printAllocServices says what an allocation offers, and how its checks are.
+// printAllocServices prints an allocation's services and their checks.
 func (a *app) printAllocServices(instances []*berthv1.ServiceInstance) error {
 	for _, i := range instances {
-		a.printf("\nservice %s  %s  %s", a.paint(ui.Bold, i.GetService()), endpoint(i), a.status(readyWord(i)))
+		a.printf("\nservice %s  %s  %s", a.paint(ui.Bold, i.GetService()), endpoint(i), a.status(readiness(i)))
 		if i.GetReason() != "" {
 			a.printf(" (%s)", ui.OneLine(i.GetReason()))
 		}

@@ -18,7 +18,7 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// snapshotContent is what a snapshot file holds.
+// snapshotContent summarizes a snapshot file.
 type snapshotContent struct {
 	consensus.SnapshotInfo
 	ClusterID   string `json:"cluster_id"`
@@ -38,7 +38,7 @@ type snapshotContent struct {
 func (a *app) snapshotInspect() *cobra.Command {
 	var o output
 	var passphraseFile string
-	cmd := a.leaf("inspect FILE", "Check a snapshot and show what it holds", "Reads the whole file, as a restore would, and asks no server.",
+	cmd := a.leaf("inspect FILE", "Verify a snapshot and summarize its content", "Reads the whole file as a restore would, without contacting a server.",
 		func(_ context.Context, args []string) error {
 			content, err := readSnapshotFile(args[0])
 			if err == nil && passphraseFile != "" {
@@ -47,7 +47,7 @@ func (a *app) snapshotInspect() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if o.forPrograms() {
+			if o.structured() {
 				raw, err := json.Marshal(content)
 				if err != nil {
 					return err
@@ -55,7 +55,7 @@ func (a *app) snapshotInspect() *cobra.Command {
 				return ui.PrintJSON(a.Out, raw, o.template)
 			}
 			a.printf("%s  saved %s by server %s (berth %s)\n", args[0], ui.Ago(timestamppb.New(content.Created), time.Now()), ui.ShortID(content.Server), content.Version)
-			a.printf("cluster %s  revision %d  state %s  complete, its checksum is right\n", ui.ShortID(content.ClusterID), content.Revision, ui.Bytes(uint64(content.Size)))
+			a.printf("cluster %s  revision %d  state %s  checksum verified\n", ui.ShortID(content.ClusterID), content.Revision, ui.Bytes(uint64(content.Size)))
 			a.printf("%s, %s, %s, %s, %s\n", ui.Count(content.Namespaces, "namespace"), ui.Count(content.Jobs, "job"), ui.Count(content.Allocs, "allocation"),
 				ui.Count(content.Evaluations, "evaluation"), ui.Count(content.Nodes, "node"))
 			switch {
@@ -74,11 +74,11 @@ func (a *app) snapshotInspect() *cobra.Command {
 	return cmd
 }
 
-// readSnapshotFile says what a snapshot holds.
+// readSnapshotFile verifies and summarizes a snapshot file.
 func readSnapshotFile(name string) (*snapshotContent, error) {
 	f, err := os.Open(name)
 	if err != nil {
-		return nil, problem.New(problem.Invalid, name, "the snapshot cannot be read: %w", ui.PathCause(err))
+		return nil, problem.New(problem.Invalid, name, "cannot read the snapshot: %w", ui.PathCause(err))
 	}
 	defer f.Close()
 	wrapped, snapshot, err := splitBackup(f, name)
@@ -94,7 +94,7 @@ func readSnapshotFile(name string) (*snapshotContent, error) {
 		Namespaces: size(v.Namespaces()), Jobs: size(v.Jobs("", "")), Nodes: size(v.Nodes("")), Evaluations: size(v.Evaluations("")), Allocs: size(v.Allocs(""))}, nil
 }
 
-// readSnapshot reads a snapshot the way a server restores it. Name is for errors.
+// readSnapshot loads a snapshot as a server would restore it. name is used in errors.
 func readSnapshot(f io.Reader, name string) (consensus.SnapshotInfo, *state.View, error) {
 	_, f, err := splitBackup(f, name)
 	if err != nil {
@@ -108,7 +108,7 @@ func readSnapshot(f io.Reader, name string) (consensus.SnapshotInfo, *state.View
 	read := make(chan result, 1)
 	go func() {
 		store, err := state.Read(bufio.NewReader(r))
-		_ = r.CloseWithError(err) // what is left is not waited for
+		_ = r.CloseWithError(err) // unblock the writer
 		read <- result{store, err}
 	}()
 	info, err := consensus.ReadSnapshot(f, w)

@@ -26,7 +26,7 @@ const (
 )
 
 func addPassphraseFlag(cmd *cobra.Command, file *string, purpose string) {
-	cmd.Flags().StringVar(file, passphraseFlag, "", purpose+" with the passphrase in `file` (- is stdin)")
+	cmd.Flags().StringVar(file, passphraseFlag, "", purpose+" with the passphrase in `file` (- is standard input)")
 }
 
 func (a *app) readPassphrase(file string) (string, error) {

@@ -14,7 +14,7 @@ import (
 
 func (a *app) snapshotSave() *cobra.Command {
 	var passphraseFile string
-	cmd := a.leaf("save [FILE]", "Save a snapshot of the whole state", "FILE is berth-<time>.snap unless named; - is stdout. The file is complete or not there.",
+	cmd := a.leaf("save [FILE]", "Save a snapshot of the cluster state", "FILE defaults to berth-<time>.snap; - is standard output. The file is written atomically.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -29,7 +29,7 @@ func (a *app) snapshotSave() *cobra.Command {
 				return err
 			}
 			wrong := func(err error) error {
-				return problem.New(problem.Invalid, name, "the snapshot cannot be written: %w", ui.PathCause(err))
+				return problem.New(problem.Invalid, name, "cannot write the snapshot: %w", ui.PathCause(err))
 			}
 			tmp, err := os.CreateTemp(filepath.Dir(name), ".berth-*")
 			if err != nil {
@@ -47,7 +47,7 @@ func (a *app) snapshotSave() *cobra.Command {
 			if err := os.Rename(tmp.Name(), name); err != nil {
 				return wrong(err)
 			}
-			a.printf("Saved %s (%s). `berth operator snapshot restore %s` restores it.\n", name, ui.Bytes(uint64(size)), name)
+			a.printf("Saved %s (%s). Restore with: berth operator snapshot restore %s\n", name, ui.Bytes(uint64(size)), name)
 			return nil
 		})
 	addPassphraseFlag(cmd, &passphraseFile, "include the server keys, encrypted")
@@ -62,8 +62,8 @@ func completeAnyFile(_ *cobra.Command, _ []string, _ string) ([]string, cobra.Sh
 func (a *app) snapshotRestore() *cobra.Command {
 	var o output
 	var yes bool
-	cmd := a.leaf("restore FILE", "Replace the whole state of the cluster by a snapshot",
-		"Everything written since the snapshot was saved is lost. Workloads go on; agents stop what the restored state does not know.",
+	cmd := a.leaf("restore FILE", "Restore the cluster state from a snapshot",
+		"All changes since the snapshot are lost. Workloads keep running, except that agents stop allocations that are not in the restored state.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -71,14 +71,14 @@ func (a *app) snapshotRestore() *cobra.Command {
 			}
 			f, err := os.Open(args[0])
 			if err != nil {
-				return problem.New(problem.Invalid, args[0], "the snapshot cannot be read: %w", ui.PathCause(err))
+				return problem.New(problem.Invalid, args[0], "cannot read the snapshot: %w", ui.PathCause(err))
 			}
 			defer f.Close()
 			_, snapshot, err := splitBackup(f, args[0])
 			if err != nil {
 				return err
 			}
-			if err := a.confirm(yes, "Replace the whole state of the cluster by %s?", args[0]); err != nil {
+			if err := a.confirm(yes, "Replace the entire cluster state with %s?", args[0]); err != nil {
 				return err
 			}
 			r, err := c.RestoreSnapshot(ctx, snapshot)
@@ -90,7 +90,7 @@ func (a *app) snapshotRestore() *cobra.Command {
 				return nil
 			})
 		})
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask before something is lost for good")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	o.register(cmd)
 	cmd.ValidArgsFunction = completeAnyFile
 	return cmd

@@ -11,10 +11,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// variablePrefix begins the names of environment variables that fill in a spec's.
+// variablePrefix marks environment variables that set spec variables.
 const variablePrefix = "BERTH_VAR_"
 
-// parseSpec makes a job of a spec's text.
+// parseSpec parses a job spec, with variables from the flags and the environment.
 func (a *app) parseSpec(name, dir string, src []byte, f *specFlags) (*berthv1.Job, error) {
 	opts := jobspec.Options{Filename: name, Dir: dir, Variables: map[string]string{}, EnvVariables: map[string]string{}}
 	if name == "-" {
@@ -23,14 +23,14 @@ func (a *app) parseSpec(name, dir string, src []byte, f *specFlags) (*berthv1.Jo
 	for _, pair := range f.vars {
 		key, value, ok := strings.Cut(pair, "=")
 		if !ok || key == "" {
-			return nil, problem.New(problem.Invalid, "-var", "%q is not name=value", pair)
+			return nil, problem.New(problem.Invalid, "-var", "expected name=value, got %q", pair)
 		}
 		opts.Variables[key] = value
 	}
 	for _, file := range f.varFiles {
 		data, err := os.ReadFile(file)
 		if err != nil {
-			return nil, problem.New(problem.Invalid, "-var-file "+file, "the file cannot be read: %w", ui.PathCause(err))
+			return nil, problem.New(problem.Invalid, "-var-file "+file, "cannot read the file: %w", ui.PathCause(err))
 		}
 		opts.VarFiles = append(opts.VarFiles, jobspec.File{Name: file, Data: data})
 	}
@@ -47,7 +47,7 @@ func (a *app) parseSpec(name, dir string, src []byte, f *specFlags) (*berthv1.Jo
 	return job, nil
 }
 
-// formatOf is the format that a spec's name tells; "": its text has to.
+// formatOf returns the spec format for a file name, or "" if it must be detected from the content.
 func formatOf(name string) string {
 	switch ext := strings.TrimPrefix(strings.ToLower(filepath.Ext(name)), "."); ext {
 	case "hcl", "json", "yaml":
@@ -58,7 +58,7 @@ func formatOf(name string) string {
 	return ""
 }
 
-// formatSpec is a spec in the canonical layout.
+// formatSpec returns a spec in canonical format.
 func formatSpec(name string, src []byte) ([]byte, error) {
 	if name == "-" {
 		name = "stdin.hcl"

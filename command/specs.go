@@ -16,31 +16,31 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// specFlags are what fills in a spec's variables.
+// specFlags set a spec's variables.
 type specFlags struct {
 	vars, varFiles []string
 }
 
 func (f *specFlags) register(cmd *cobra.Command) {
-	cmd.Flags().StringArrayVar(&f.vars, "var", nil, "value of a variable, `name=value`; may be repeated; over -var-file, which is over BERTH_VAR_<name>")
-	cmd.Flags().StringArrayVar(&f.varFiles, "var-file", nil, "`file` with values of variables; may be repeated")
+	cmd.Flags().StringArrayVar(&f.vars, "var", nil, "set a variable, as `name=value`; repeatable; overrides -var-file, which overrides BERTH_VAR_<name>")
+	cmd.Flags().StringArrayVar(&f.varFiles, "var-file", nil, "`file` with variable values; repeatable")
 	cmd.ValidArgsFunction = completeFiles
 }
 
-// words are the flags as a shell takes them, each with a space before it.
-func (f *specFlags) words() string {
+// commandLine returns the flags quoted for a shell, each with a leading space.
+func (f *specFlags) commandLine() string {
 	var b strings.Builder
 	for _, v := range f.vars {
-		b.WriteString(" -var " + shellWord(v))
+		b.WriteString(" -var " + shellQuote(v))
 	}
 	for _, v := range f.varFiles {
-		b.WriteString(" -var-file " + shellWord(v))
+		b.WriteString(" -var-file " + shellQuote(v))
 	}
 	return b.String()
 }
 
-// shellWord writes text as one word of a shell's command line.
-func shellWord(text string) string {
+// shellQuote quotes text as one shell word.
+func shellQuote(text string) string {
 	plain := func(r rune) bool {
 		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("-_=.,:/@%+", r)
 	}
@@ -57,10 +57,11 @@ func completeFiles(_ *cobra.Command, args []string, _ string) ([]string, cobra.S
 	return []string{"hcl", "json", "yaml", "yml"}, cobra.ShellCompDirectiveFilterFileExt
 }
 
-// maxSpecBytes bounds a spec; the longest that make sense are a thousandth of it.
+// maxSpecBytes limits the size of a spec, at about a thousand times that of a large one.
 const maxSpecBytes = 16 << 20
 
-// readSpec reads a spec's text; "-" is stdin. dir is where its relative paths begin.
+// readSpec reads a spec, from standard input for "-". Relative paths in it are resolved against
+// dir.
 func (a *app) readSpec(name string) (src []byte, dir string, err error) {
 	in := a.In
 	dir = filepath.Dir(name)
@@ -69,22 +70,22 @@ func (a *app) readSpec(name string) (src []byte, dir string, err error) {
 	} else {
 		f, err := os.Open(name)
 		if err != nil {
-			return nil, "", problem.New(problem.Invalid, name, "the job spec cannot be read: %w", ui.PathCause(err))
+			return nil, "", problem.New(problem.Invalid, name, "cannot read the job spec: %w", ui.PathCause(err))
 		}
 		defer f.Close()
 		in = f
 	}
 	src, err = io.ReadAll(io.LimitReader(in, maxSpecBytes+1))
 	if err != nil {
-		return nil, "", problem.New(problem.Invalid, name, "the job spec cannot be read: %w", ui.PathCause(err))
+		return nil, "", problem.New(problem.Invalid, name, "cannot read the job spec: %w", ui.PathCause(err))
 	}
 	if len(src) > maxSpecBytes {
-		return nil, "", problem.New(problem.Invalid, name, "the job spec is longer than %s", ui.Bytes(maxSpecBytes))
+		return nil, "", problem.New(problem.Invalid, name, "the job spec is larger than %s", ui.Bytes(maxSpecBytes))
 	}
 	return src, dir, nil
 }
 
-// loadJob turns the named spec into a job in the namespace that is meant.
+// loadJob parses the named spec, and sets the current namespace if the spec has none.
 func (a *app) loadJob(name string, f *specFlags) (*berthv1.Job, error) {
 	src, dir, err := a.readSpec(name)
 	if err != nil {
@@ -95,7 +96,7 @@ func (a *app) loadJob(name string, f *specFlags) (*berthv1.Job, error) {
 		return nil, err
 	}
 	if job.GetNamespace() == "" {
-		job.Namespace = cmp.Or(a.flags.namespaceMeant(a.Getenv), "default")
+		job.Namespace = cmp.Or(a.flags.currentNamespace(a.Getenv), "default")
 	}
 	return job, nil
 }
@@ -103,7 +104,7 @@ func (a *app) loadJob(name string, f *specFlags) (*berthv1.Job, error) {
 func (a *app) jobInit() *cobra.Command {
 	var force, full bool
 	cmd := a.leaf("init [FILE]", "Write an example job spec",
-		"Writes an example that runs to FILE (example.hcl unless named; - is stdout). With -full: one that shows everything there is, explained.",
+		"Writes a runnable example to FILE (default example.hcl; - is standard output). With -full, the example documents every field.",
 		func(_ context.Context, args []string) error {
 			name := "example.hcl"
 			if len(args) > 0 {
@@ -120,23 +121,23 @@ func (a *app) jobInit() *cobra.Command {
 			}
 			f, err := os.OpenFile(name, flags, 0o644)
 			if os.IsExist(err) {
-				return problem.New(problem.Exists, name, "the file is there already").WithRemedy("name another one, or add -force")
+				return problem.New(problem.Exists, name, "the file already exists").WithRemedy("choose another name, or add -force")
 			}
 			if err != nil {
-				return problem.New(problem.Invalid, name, "the example cannot be written: %w", ui.PathCause(err))
+				return problem.New(problem.Invalid, name, "cannot write the example: %w", ui.PathCause(err))
 			}
 			if _, err := f.WriteString(text); err != nil {
 				_ = f.Close()
-				return problem.New(problem.Invalid, name, "the example cannot be written: %w", ui.PathCause(err))
+				return problem.New(problem.Invalid, name, "cannot write the example: %w", ui.PathCause(err))
 			}
 			if err := f.Close(); err != nil {
-				return problem.New(problem.Invalid, name, "the example cannot be written: %w", ui.PathCause(err))
+				return problem.New(problem.Invalid, name, "cannot write the example: %w", ui.PathCause(err))
 			}
-			a.printf("Wrote %s. `berth job run %s` runs it.\n", name, name)
+			a.printf("Wrote %s. Run it with: berth job run %s\n", name, name)
 			return nil
 		})
-	cmd.Flags().BoolVar(&full, "full", false, "show everything that a spec can say")
-	cmd.Flags().BoolVar(&force, "force", false, "overwrite the file if it is there")
+	cmd.Flags().BoolVar(&full, "full", false, "include every field, with comments")
+	cmd.Flags().BoolVar(&force, "force", false, "overwrite an existing file")
 	return cmd
 }
 
@@ -144,8 +145,8 @@ func (a *app) jobValidate() *cobra.Command {
 	var f specFlags
 	var o output
 	var local bool
-	cmd := a.leaf("validate FILE", "Check a job spec",
-		"FILE is a job spec in HCL, JSON or YAML; - is stdin. What can only be known by the servers is asked of them, unless -local is given.",
+	cmd := a.leaf("validate FILE", "Validate a job spec",
+		"FILE is a job spec in HCL, JSON or YAML; - is standard input. Checks that depend on the cluster run on a server, unless -local is set.",
 		func(ctx context.Context, args []string) error {
 			job, err := a.loadJob(args[0], &f)
 			if err != nil {
@@ -159,14 +160,14 @@ func (a *app) jobValidate() *cobra.Command {
 				}
 				r, err = c.Jobs.ValidateJob(ctx, &berthv1.ValidateJobRequest{Job: job})
 				if problem.Is(err, problem.Unavailable) {
-					a.note("No server was asked (%s); the spec itself is what was checked.", problem.From(err).Field)
+					a.note("No server is reachable (%s), so only local checks were run.", problem.From(err).Field)
 					r, err = &berthv1.ValidateJobResponse{}, nil
 				}
 				if err != nil {
 					return err
 				}
 			}
-			if o.forPrograms() {
+			if o.structured() {
 				if err := a.show(&o, r, nil); err != nil {
 					return err
 				}
@@ -177,19 +178,19 @@ func (a *app) jobValidate() *cobra.Command {
 			}
 			a.warn(r.GetWarnings())
 			if len(r.GetProblems()) > 0 {
-				return joined(r.GetProblems())
+				return joinProblems(r.GetProblems())
 			}
 			a.printf("%s is a valid job spec.\n", args[0])
 			return nil
 		})
 	f.register(cmd)
-	cmd.Flags().BoolVar(&local, "local", false, "do not ask the servers")
+	cmd.Flags().BoolVar(&local, "local", false, "run only local checks")
 	o.register(cmd)
 	return cmd
 }
 
-// joined makes one problem of those that the API listed.
-func joined(problems []*berthv1.Problem) error {
+// joinProblems combines the problems from the API into one error.
+func joinProblems(problems []*berthv1.Problem) error {
 	causes := make([]*problem.Error, 0, len(problems))
 	for _, p := range problems {
 		causes = append(causes, problem.FromProto(p))
@@ -197,12 +198,12 @@ func joined(problems []*berthv1.Problem) error {
 	return nothingSubmitted(problem.Join(problem.Invalid, ui.Count(len(causes), "error"), causes))
 }
 
-// specError is an error about a spec: what was wrong is followed by what that meant.
+// specError marks an error after which "Nothing was submitted." is printed.
 type specError struct{ error }
 
 func (e specError) Unwrap() error { return e.error }
 
-// nothingSubmitted says that because of err nothing was submitted.
+// nothingSubmitted wraps err in a specError.
 func nothingSubmitted(err error) error { return specError{err} }
 
 func (a *app) warn(warnings []string) {
@@ -214,7 +215,7 @@ func (a *app) warn(warnings []string) {
 func (a *app) jobFmt() *cobra.Command {
 	var check bool
 	cmd := a.leaf("fmt FILE...", "Format job specs",
-		"Rewrites HCL files in the canonical layout; - formats stdin to stdout. With -check nothing is written, and the exit code is 1 if something would be.",
+		"Rewrites HCL files in canonical format; - formats standard input to standard output. With -check, writes nothing and exits with 1 if a file needs formatting.",
 		func(_ context.Context, args []string) error {
 			changed := 0
 			for _, name := range args {
@@ -231,7 +232,7 @@ func (a *app) jobFmt() *cobra.Command {
 			}
 			return nil
 		})
-	cmd.Flags().BoolVar(&check, "check", false, "only say which files are not formatted")
+	cmd.Flags().BoolVar(&check, "check", false, "only list the files that need formatting")
 	cmd.ValidArgsFunction = nil
 	return cmd
 }
@@ -260,14 +261,14 @@ func (a *app) formatFile(name string, check bool) (changed bool, err error) {
 	return true, writeFile(name, out)
 }
 
-// writeFile replaces a file's content and never leaves half of it.
+// writeFile atomically replaces a file's content.
 func writeFile(name string, data []byte) error {
 	mode := os.FileMode(0o644)
 	if info, err := os.Stat(name); err == nil {
 		mode = info.Mode().Perm()
 	}
 	wrong := func(err error) error {
-		return problem.New(problem.Invalid, name, "the file cannot be written: %w", ui.PathCause(err))
+		return problem.New(problem.Invalid, name, "cannot write the file: %w", ui.PathCause(err))
 	}
 	tmp, err := os.CreateTemp(filepath.Dir(name), ".berth-*")
 	if err != nil {

@@ -13,12 +13,12 @@ import (
 )
 
 func (a *app) systemCommands() *cobra.Command {
-	return a.group("system", "Look after what the cluster keeps", "", a.systemGC(), a.systemShutdownVMs())
+	return a.group("system", "Run cluster and host maintenance", "", a.systemGC(), a.systemShutdownVMs())
 }
 
 func (a *app) systemGC() *cobra.Command {
 	var o output
-	cmd := a.leaf("gc", "Forget now what is over", "Dead jobs, ended allocations, old evaluations and nodes that are down are forgotten by themselves after a while; this does it at once.",
+	cmd := a.leaf("gc", "Run garbage collection now", "Deletes dead jobs, terminal allocations, old evaluations and down nodes without waiting for their retention to expire.",
 		func(ctx context.Context, _ []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -29,7 +29,7 @@ func (a *app) systemGC() *cobra.Command {
 				return err
 			}
 			return a.show(&o, r, func() error {
-				a.printf("Forgot %s, %s, %s and %s.\n", ui.Count(r.GetJobs(), "job"), ui.Count(r.GetAllocs(), "allocation"), ui.Count(r.GetEvaluations(), "evaluation"), ui.Count(r.GetNodes(), "node"))
+				a.printf("Deleted %s, %s, %s and %s.\n", ui.Count(r.GetJobs(), "job"), ui.Count(r.GetAllocs(), "allocation"), ui.Count(r.GetEvaluations(), "evaluation"), ui.Count(r.GetNodes(), "node"))
 				return nil
 			})
 		})
@@ -37,18 +37,18 @@ func (a *app) systemGC() *cobra.Command {
 	return cmd
 }
 
-// eventTopics are those of the API.
+// eventTopics are the topics of the event stream.
 var eventTopics = []string{"job", "alloc", "node", "evaluation", "namespace", "reservation", "deployment", "service", "variable", "image", "volume"}
 
 func (a *app) eventsCommand() *cobra.Command {
 	var req berthv1.StreamEventsRequest
-	cmd := a.leaf("events", "Follow what changes, as one line of JSON per change",
-		"Goes on until Ctrl-C, also when a server goes away. Each line has an index; -index goes on after one.", nil)
+	cmd := a.leaf("events", "Stream cluster events, one JSON object per line",
+		"Runs until Ctrl-C and reconnects if a server fails. Each event has an index; use -index to resume after one.", nil)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		ctx := cmd.Context()
 		for _, t := range req.GetTopics() {
 			if !slices.Contains(eventTopics, t) {
-				return usageError(cmd, "there is no topic %q; the topics are %s", t, strings.Join(eventTopics, ", "))
+				return usageError(cmd, "unknown topic %q; the topics are %s", t, strings.Join(eventTopics, ", "))
 			}
 		}
 		c, err := a.api()
@@ -69,8 +69,8 @@ func (a *app) eventsCommand() *cobra.Command {
 		}
 		return err
 	}
-	cmd.Flags().Uint64Var(&req.Index, "index", 0, "begin after this `revision`; 0: with what happens next")
-	cmd.Flags().StringSliceVar(&req.Topics, "topic", nil, "only these `topics`: "+strings.Join(eventTopics, ", "))
-	cmd.Flags().StringVar(&req.Job, "job", "", "only what concerns this `job`")
+	cmd.Flags().Uint64Var(&req.Index, "index", 0, "start after this `revision` (default only new events)")
+	cmd.Flags().StringSliceVar(&req.Topics, "topic", nil, "stream only these `topics`: "+strings.Join(eventTopics, ", "))
+	cmd.Flags().StringVar(&req.Job, "job", "", "stream only the events of this `job`")
 	return cmd
 }

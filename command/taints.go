@@ -7,8 +7,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// taintWord is a taint as it is written.
-func taintWord(t *berthv1.Taint) string {
+// formatTaint formats t as key=value:effect.
+func formatTaint(t *berthv1.Taint) string {
 	text := t.GetKey()
 	if t.GetValue() != "" {
 		text += "=" + t.GetValue()
@@ -19,9 +19,9 @@ func taintWord(t *berthv1.Taint) string {
 func (a *app) nodeTaint() *cobra.Command {
 	var o output
 	var add, remove []string
-	cmd := a.leaf("taint NODE", "Keep work off a node that does not tolerate it",
-		"A taint is key=value:effect. With keep_off (default) nothing new is placed on the node that does not tolerate the taint; with avoid only what fits nowhere else. "+
-			"What runs there goes on. These taints stay with the node when its agent starts anew; others come from the agent's configuration (agent.taints).", nil)
+	cmd := a.leaf("taint NODE", "Add or remove node taints",
+		"A taint is key=value:effect. With keep_off (the default), only jobs that tolerate the taint are placed on the node. With avoid, other jobs are placed there only if they fit nowhere else. "+
+			"Running allocations are not affected. These taints survive agent restarts, and add to those in the agent's configuration (agent.taints).", nil)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		taints, err := config.ParseTaints(add)
 		if err != nil {
@@ -37,14 +37,14 @@ func (a *app) nodeTaint() *cobra.Command {
 		}
 		return a.show(&o, n, func() error {
 			if len(n.GetTaints())+len(n.GetOperatorTaints()) == 0 {
-				a.printf("%s has no taints.\n", nodeWord(n.GetName(), n.GetId()))
+				a.printf("%s has no taints.\n", nodeLabel(n.GetName(), n.GetId()))
 			}
 			a.printTaints(n)
 			return nil
 		})
 	}
-	cmd.Flags().StringArrayVar(&add, "add", nil, "`taint` to add, key=value:effect; may be repeated")
-	cmd.Flags().StringArrayVar(&remove, "remove", nil, "`taint` to remove, key or key=value; may be repeated")
+	cmd.Flags().StringArrayVar(&add, "add", nil, "`taint` to add, key=value:effect; repeatable")
+	cmd.Flags().StringArrayVar(&remove, "remove", nil, "`taint` to remove, key or key=value; repeatable")
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeNodes
 	return cmd
@@ -52,9 +52,9 @@ func (a *app) nodeTaint() *cobra.Command {
 
 func (a *app) printTaints(n *berthv1.Node) {
 	for _, t := range n.GetTaints() {
-		a.printf("taint %s  of the agent's configuration\n", taintWord(t))
+		a.printf("taint %s  (from the agent's configuration)\n", formatTaint(t))
 	}
 	for _, t := range n.GetOperatorTaints() {
-		a.printf("taint %s\n", taintWord(t))
+		a.printf("taint %s\n", formatTaint(t))
 	}
 }

@@ -11,8 +11,7 @@ import (
 	"github.com/creack/pty"
 )
 
-// atTerminal runs berth at a terminal of 80 columns into which keys are typed, and gives
-// what it showed.
+// atTerminal runs berth on an 80-column terminal, types keys, and returns the output and exit code.
 func atTerminal(t *testing.T, address, keys string, env map[string]string, args ...string) (string, int) {
 	t.Helper()
 	ptmx, tty, err := pty.Open()
@@ -38,7 +37,7 @@ func atTerminal(t *testing.T, address, keys string, env map[string]string, args 
 		return env[name]
 	}
 	code := Main(t.Context(), args, Streams{In: tty, Out: tty, Err: tty, Getenv: getenv, Environ: func() []string { return nil }})
-	// A Read of stdin may be left behind (see client.Exec), so closing ends nothing.
+	// A Read of stdin may still be pending (see client.Exec), so mark the end of the output instead of closing.
 	if _, err := tty.WriteString("\x00"); err != nil {
 		t.Fatal(err)
 	}
@@ -61,14 +60,14 @@ func TestTerminal(t *testing.T) {
 		{name: "progress is drawn in place", args: []string{"job", "run", spec},
 			want: []string{"  placed     3/3   n1 n2", "\x1b[2A\x1b[J", "  running    3/3", "Done. berth job status api"}},
 		{name: "statuses have colours", args: []string{"node", "status"}, want: []string{"\x1b[32mready\x1b[0m"}},
-		{name: "unless they are not wanted", env: noColor, args: []string{"node", "status"}, want: []string{"ready"}, not: []string{"\x1b["}},
-		{name: "or by a flag", args: []string{"node", "status", "-no-color"}, want: []string{"ready"}, not: []string{"\x1b["}},
+		{name: "NO_COLOR disables colours", env: noColor, args: []string{"node", "status"}, want: []string{"ready"}, not: []string{"\x1b["}},
+		{name: "a flag disables colours", args: []string{"node", "status", "-no-color"}, want: []string{"ready"}, not: []string{"\x1b["}},
 		{name: "columns that do not fit are dropped", env: noColor, args: []string{"node", "status", "-long"}, want: []string{"30000000-aaaa-4000-8000-000000000000", "DRIVERS"}, not: []string{"VERSION"}},
-		{name: "no is no", keys: "n\n", args: []string{"job", "stop", "-purge", "web"}, code: exitError,
-			want: []string{"Forget job web and its history for good? [y/N]", "nothing was done"}},
-		{name: "yes is yes", keys: "y\n", args: []string{"job", "stop", "-purge", "web"}, want: []string{"web is stopped, and is forgotten"}},
-		{name: "exec has a terminal by itself", keys: "typed\n", env: map[string]string{"TERM": "vt100"}, args: []string{"alloc", "exec", "a0000000", "head"}, want: []string{"typed"}},
-		{name: "and hands on what it is", env: map[string]string{"TERM": "vt100"}, args: []string{"alloc", "exec", "a0000000", "show"}, want: []string{"tty=true env=map[TERM:vt100]"}},
+		{name: "confirmation declined", keys: "n\n", args: []string{"job", "stop", "-purge", "web"}, code: exitError,
+			want: []string{"Permanently delete job web and its history? [y/N]", "cancelled"}},
+		{name: "confirmation accepted", keys: "y\n", args: []string{"job", "stop", "-purge", "web"}, want: []string{"Stopped and purged job web"}},
+		{name: "exec allocates a terminal", keys: "typed\n", env: map[string]string{"TERM": "vt100"}, args: []string{"alloc", "exec", "a0000000", "head"}, want: []string{"typed"}},
+		{name: "exec passes TERM", env: map[string]string{"TERM": "vt100"}, args: []string{"alloc", "exec", "a0000000", "show"}, want: []string{"tty=true env=map[TERM:vt100]"}},
 		{name: "long errors are wrapped", args: []string{"-addr", "127.0.0.1:1", "node", "status"}, code: exitError, want: []string{"Start a server\n(`berth"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -105,7 +104,7 @@ func TestKeys(t *testing.T) {
 	} {
 		for _, size := range []int{1, 3, 100} {
 			left := ""
-			k := &keys{from: strings.NewReader(typed), leave: func() { left = "|" }, fresh: true}
+			k := &escapeReader{from: strings.NewReader(typed), leave: func() { left = "|" }, fresh: true}
 			var out strings.Builder
 			for p := make([]byte, size); ; {
 				n, err := k.Read(p)
@@ -123,12 +122,12 @@ func TestKeys(t *testing.T) {
 
 func TestConsoleAtTerminal(t *testing.T) {
 	for keys, want := range map[string]string{
-		"uname\x1d":  "Left the console of a0000000; the machine goes on.",
-		"uname\r~.":  "Left the console of a0000000; the machine goes on.",
-		"uname\rbye": "The console of a0000000 has ended",
+		"uname\x1d":  "Detached from the console of a0000000. The VM keeps running.",
+		"uname\r~.":  "Detached from the console of a0000000. The VM keeps running.",
+		"uname\rbye": "The console of a0000000 closed",
 	} {
 		got, code := atTerminal(t, serveFake(t, newFakeCluster()), keys, nil, "alloc", "console", "a0000000")
-		if code != 0 || !strings.Contains(got, "Ctrl-] leaves it.") || !strings.Contains(got, want) {
+		if code != 0 || !strings.Contains(got, "Press Ctrl-] to detach.") || !strings.Contains(got, want) {
 			t.Errorf("%q: %d %q", keys, code, got)
 		}
 	}

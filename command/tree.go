@@ -9,11 +9,11 @@ import (
 	"github.com/berthd/berth/command/near"
 )
 
-// run is what a command does with its arguments.
+// run is the body of a command.
 type run func(ctx context.Context, args []string) error
 
-// leaf makes a command that does something. The words of use after the name are its
-// arguments: JOB must be there, [JOB] may, and ARG... may be repeated.
+// leaf returns a runnable command. The words after the name in use declare its arguments: JOB is
+// required, [JOB] is optional and ARG... is repeatable.
 func (a *app) leaf(use, short, long string, do run) *cobra.Command {
 	return &cobra.Command{
 		Use: use, Short: short, Long: long,
@@ -24,7 +24,7 @@ func (a *app) leaf(use, short, long string, do run) *cobra.Command {
 	}
 }
 
-// group makes a command that only holds others; called alone it shows them.
+// group returns a command that only has subcommands. Without arguments, it prints its help.
 func (a *app) group(use, short, long string, commands ...*cobra.Command) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: use, Short: short, Long: long,
@@ -48,13 +48,13 @@ func unknownCommand(parent *cobra.Command, typed string) error {
 			names = append(names, c.Name())
 		}
 	}
-	if meant := near.Word(typed, names); meant != "" {
-		return usageError(parent, "there is no command %q; did you mean %q?", typed, meant)
+	if suggestion := near.Word(typed, names); suggestion != "" {
+		return usageError(parent, "unknown command %q; did you mean %q?", typed, suggestion)
 	}
-	return usageError(parent, "there is no command %q; there are %s", typed, strings.Join(names, ", "))
+	return usageError(parent, "unknown command %q; the commands are %s", typed, strings.Join(names, ", "))
 }
 
-// checkArgs holds a call against the words of the command's use line.
+// checkArgs validates the number of arguments against the command's use line.
 func checkArgs(cmd *cobra.Command, args []string) error {
 	_, rest, _ := strings.Cut(cmd.Use, " ")
 	words := strings.Fields(rest)
@@ -64,11 +64,11 @@ func checkArgs(cmd *cobra.Command, args []string) error {
 			most = max(len(args), i)
 		}
 		if !strings.HasPrefix(w, "[") && i >= len(args) {
-			return usageError(cmd, "%s is missing", strings.TrimSuffix(w, "..."))
+			return usageError(cmd, "missing argument %s", strings.TrimSuffix(w, "..."))
 		}
 	}
 	if len(args) > most {
-		return usageError(cmd, "%q is one argument too many", args[most])
+		return usageError(cmd, "unexpected argument %q", args[most])
 	}
 	return nil
 }

@@ -52,7 +52,7 @@ func (a *app) varList() *cobra.Command {
 func (a *app) varGet() *cobra.Command {
 	var o output
 	var key string
-	cmd := a.leaf("get NAME", "Show a variable", "With -key: that value alone, as it is.", func(ctx context.Context, args []string) error {
+	cmd := a.leaf("get NAME", "Show a variable", "With -key, prints only that value, unmodified.", func(ctx context.Context, args []string) error {
 		c, err := a.api()
 		if err != nil {
 			return err
@@ -64,7 +64,7 @@ func (a *app) varGet() *cobra.Command {
 		if key != "" {
 			value, ok := v.GetItems()[key]
 			if !ok {
-				return problem.New(problem.NotFound, "-key", "variable %q has no key %q", v.GetName(), key).WithRemedy("it has %s", strings.Join(sortedKeys(v.GetItems()), ", "))
+				return problem.New(problem.NotFound, "-key", "variable %q has no key %q", v.GetName(), key).WithRemedy("available keys: %s", strings.Join(sortedKeys(v.GetItems()), ", "))
 			}
 			a.printf("%s", value)
 			return nil
@@ -85,11 +85,11 @@ func (a *app) varGet() *cobra.Command {
 func (a *app) varPut() *cobra.Command {
 	var o output
 	var check checkRevision
-	cmd := a.leaf("put NAME KEY=VALUE...", "Write a variable",
-		"The variable gets these keys and no others. KEY=@FILE reads the value from a file, and KEY=@- from stdin.", nil)
+	cmd := a.leaf("put NAME KEY=VALUE...", "Create or replace a variable",
+		"Replaces all keys of the variable. KEY=@FILE reads a value from a file, and KEY=@- from standard input.", nil)
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if len(args) < 2 {
-			return usageError(cmd, "%s is missing", []string{"NAME", "KEY=VALUE"}[len(args)])
+			return usageError(cmd, "missing argument %s", []string{"NAME", "KEY=VALUE"}[len(args)])
 		}
 		return nil
 	}
@@ -109,7 +109,7 @@ func (a *app) varPut() *cobra.Command {
 			return err
 		}
 		return a.show(&o, v, func() error {
-			a.printf("%s is at revision %d.\n", v.GetName(), v.GetModifyRevision())
+			a.printf("Wrote variable %s (revision %d).\n", v.GetName(), v.GetModifyRevision())
 			return nil
 		})
 	}
@@ -128,7 +128,7 @@ func (a *app) itemsOf(pairs []string) (map[string]string, error) {
 		if file, ok := strings.CutPrefix(value, "@"); ok {
 			data, err := a.readValue(file)
 			if err != nil {
-				return nil, problem.New(problem.Invalid, key, "the value cannot be read: %w", ui.PathCause(err))
+				return nil, problem.New(problem.Invalid, key, "cannot read the value: %w", ui.PathCause(err))
 			}
 			value = string(data)
 		}
@@ -158,18 +158,18 @@ func (a *app) varDelete() *cobra.Command {
 		if _, err := c.Variables.DeleteVariable(cmd.Context(), &berthv1.DeleteVariableRequest{Name: args[0], Check: check.given(cmd), CheckRevision: check.revision}); err != nil {
 			return err
 		}
-		a.printf("Variable %s is forgotten.\n", args[0])
+		a.printf("Deleted variable %s.\n", args[0])
 		return nil
 	}
 	check.register(cmd)
 	return cmd
 }
 
-// checkRevision is -check: do it only if nobody changed the variable since.
+// checkRevision is -check, which makes a write conditional on the variable's revision.
 type checkRevision struct{ revision uint64 }
 
 func (f *checkRevision) register(cmd *cobra.Command) {
-	cmd.Flags().Uint64Var(&f.revision, "check", 0, "do it only if the variable is still at `revision`; 0: only if there is none")
+	cmd.Flags().Uint64Var(&f.revision, "check", 0, "proceed only if the variable is at `revision`; 0 requires that it does not exist")
 }
 
 func (f *checkRevision) given(cmd *cobra.Command) bool { return cmd.Flags().Changed("check") }

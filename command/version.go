@@ -10,11 +10,11 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Version is the version of this build; releases set it by
-// -ldflags "-X github.com/berthd/berth/command.Version=1.2.3".
+// Version is the version of this build. Releases set it with -ldflags "-X
+// github.com/berthd/berth/command.Version=1.2.3".
 var Version = "0.0.0-dev"
 
-// build says what this program is.
+// build returns the version and build information of this program.
 func build() *berthv1.Version {
 	v := &berthv1.Version{FeatureLevel: berthv1.FeatureLevel(), Version: Version, Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
 	info, ok := debug.ReadBuildInfo()
@@ -35,7 +35,7 @@ func build() *berthv1.Version {
 func (a *app) versionCommand() *cobra.Command {
 	var o output
 	var server bool
-	cmd := a.leaf("version", "Show the version of this program, or of a server", "",
+	cmd := a.leaf("version", "Show the version of this program or of a server", "",
 		func(ctx context.Context, _ []string) error {
 			v := build()
 			if server {
@@ -65,7 +65,7 @@ func (a *app) versionCommand() *cobra.Command {
 				return nil
 			})
 		})
-	cmd.Flags().BoolVar(&server, "server", false, "ask the server for its version")
+	cmd.Flags().BoolVar(&server, "server", false, "show the server's version")
 	o.register(cmd)
 	return cmd
 }

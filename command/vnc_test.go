@@ -9,18 +9,18 @@ import (
 	"testing"
 )
 
-// TestVNC has two viewers at the local port that leads to a display.
+// TestVNC connects two viewers to the forwarded display.
 func TestVNC(t *testing.T) {
 	address := serveFake(t, newFakeCluster())
 	ctx, cancel := context.WithCancel(t.Context())
-	says, said := io.Pipe()
+	reader, writer := io.Pipe()
 	code := make(chan int)
 	go func() {
 		code <- Main(ctx, []string{"-addr", address, "alloc", "console", "-vnc", "a0000000"},
-			Streams{In: bytes.NewReader(nil), Out: said, Err: said, Getenv: func(string) string { return "" }, Environ: func() []string { return nil }})
+			Streams{In: bytes.NewReader(nil), Out: writer, Err: writer, Getenv: func(string) string { return "" }, Environ: func() []string { return nil }})
 	}()
 	buf := make([]byte, 200)
-	n, err := says.Read(buf)
+	n, err := reader.Read(buf)
 	if err != nil {
 		t.Fatal(err)
 	}

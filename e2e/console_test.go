@@ -44,7 +44,7 @@ func cmdConsole(ts *testscript.TestScript, _ bool, args []string) {
 		_, err := f.WriteString(text)
 		ts.Check(err)
 	}
-	s.wait(ts, `Ctrl-\] leaves it`)
+	s.wait(ts, `Press Ctrl-\] to detach`)
 	for _, words := range args[1:] {
 		if typed, ok := strings.CutPrefix(words, ">"); ok {
 			say(typed + "\r")
@@ -53,7 +53,7 @@ func cmdConsole(ts *testscript.TestScript, _ bool, args []string) {
 		s.wait(ts, words)
 	}
 	say("\x1d")
-	s.wait(ts, `Left the console`)
+	s.wait(ts, `Detached from the console`)
 	err = cmd.Wait()
 	<-read
 	fmt.Fprintf(ts.Stdout(), "%s\n", s.text)

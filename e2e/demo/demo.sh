@@ -14,7 +14,7 @@ dir=$(mktemp -d /tmp/berth-demo.XXXXXX)
 servers=127.0.0.1:17461,127.0.0.1:27461,127.0.0.1:37461
 export BERTH_ADDR=$servers BERTH_AGENT_ADDRESS=127.0.0.1 NO_COLOR=1
 export BERTH_LOGIN_FILE=$dir/login.json BERTH_CACERT=$dir/s1.d/cluster-ca.pem BERTH_TOKEN=
-declare -A pids # of the daemons, by name
+declare -A pids # daemon PIDs by name
 began=$SECONDS
 
 bold='' plain=''
@@ -22,7 +22,7 @@ bold='' plain=''
 say() { printf '\n%s== %s%s  (%d s)\n' "$bold" "$*" "$plain" $((SECONDS - began)); }
 note() { printf '   %s\n' "$*"; }
 
-# stop NAME SIGNAL: end a daemon of this demo and wait until it has ended.
+# stop NAME SIGNAL signals a daemon of this demo and waits for it to exit.
 stop() {
   local pid=${pids[$1]:-}
   [ -n "$pid" ] || return 0
@@ -40,14 +40,14 @@ cleanup() {
     tail -n 15 "$dir"/*.log 2>/dev/null || true
   fi
   for job in shop web primes watch-load vm hello; do "$berth" job stop -purge -yes -detach "$job" >/dev/null 2>&1 || true; done
-  for _ in $(seq 50); do # the agents stop what they run
+  for _ in $(seq 50); do # wait for the agents to stop their tasks
     [ "$(shims)" -eq 0 ] && break
     sleep 0.2
   done
   for name in "${!pids[@]}"; do kill "${pids[$name]}" 2>/dev/null || true; done
   for name in "${!pids[@]}"; do wait "${pids[$name]}" 2>/dev/null || true; done
   if [ "$(shims)" -ne 0 ]; then
-    printf 'tasks of this demo are left: %s\n' "$(pgrep -f "$dir" | tr '\n' ' ')"
+    printf 'tasks of this demo are still running: %s\n' "$(pgrep -f "$dir" | tr '\n' ' ')"
     code=1
   fi
   rm -rf "$dir"
@@ -56,7 +56,7 @@ cleanup() {
 trap cleanup EXIT
 trap 'exit 130' INT TERM
 
-# shims counts the task supervisors and machines that belong to this demo, by the directory that they work in.
+# shims counts this demo's task supervisors and VMs, identified by their working directory.
 shims() {
   local n=0 pid
   for pid in $(pgrep -f '^berth-shim|containerd-shim|^[^ ]*qemu-system' || true); do
@@ -65,7 +65,7 @@ shims() {
   echo "$n"
 }
 
-enroll_server() { # enroll_server N init|join [TOKEN]: its ports begin with N
+enroll_server() { # enroll_server N init|join [TOKEN]: its ports start with N
   local n=$1
   "$berth" cluster "$2" -name "s$n" -config-dir "$dir/s$n.d" -data-dir "$dir/s$n" -bind 127.0.0.1 \
     -http-addr "127.0.0.1:${n}7460" -grpc-addr "127.0.0.1:${n}7461" -raft-addr "127.0.0.1:${n}7462" -gossip-addr "127.0.0.1:${n}7463" "${@:3}"
@@ -77,7 +77,7 @@ server() { # server N
   pids[s$n]=$!
 }
 
-agent() { # agent N: its ports also begin with N
+agent() { # agent N: its ports also start with N
   local n=$1
   printf 'agent {\n  min_port = %s2000\n  max_port = %s2999\n  dns {\n    address = "127.0.0.1:%s7464"\n  }\n  qemu {\n    image_dirs = ["%s"]\n  }\n  container {\n    private = true\n    image_dirs = ["%s"]\n  }\n}\n' "$n" "$n" "$n" "$PWD/.build" "$PWD/.build" >"$dir/a$n.hcl"
   "$berth" agent -config "$dir/n$n.d" -config "$dir/a$n.hcl" >>"$dir/n$n.log" 2>&1 &
@@ -89,7 +89,7 @@ until_true() {
   local deadline=$((SECONDS + $1))
   shift
   until "$@" >/dev/null 2>&1; do
-    [ "$SECONDS" -lt "$deadline" ] || { note "waited too long for: $*"; return 1; }
+    [ "$SECONDS" -lt "$deadline" ] || { note "timed out waiting for: $*"; return 1; }
     sleep 0.1
   done
 }
@@ -107,7 +107,7 @@ web_answers() { web_runs && for url in $(web_urls); do curl -fsS --max-time 2 "$
 
 # shop FLAG...: runs a version of the service of examples/rollout.hcl.
 shop() { "$berth" job run -var hello="$PWD/.build/hello" -var patience=10s "$@" examples/rollout.hcl; }
-# ask_shop asks each instance that gets traffic, and prints what versions answer.
+# ask_shop queries each ready instance and counts the responses by version.
 ask_shop() {
   local at
   for at in $("$berth" service info -ready -t '{{range .instances}}{{.address}}:{{.port}} {{end}}' shop); do
@@ -115,9 +115,9 @@ ask_shop() {
   done | awk '{ print $NF }' | sort | uniq -c | awk '{ printf "%s%d of %s", sep, $1, $2; sep = ", " } END { print "" }'
 }
 shop_is() { [ "$(ask_shop)" = "$1" ]; }
-# rollout prints the id of the newest roll-out.
+# rollout prints the ID of the latest deployment.
 rollout() { "$berth" job status -t '{{.deployment.id}}' shop; }
-canary_waits() { "$berth" deployment status "$(rollout)" | grep -q 'to be promoted'; }
+canary_waits() { "$berth" deployment status "$(rollout)" | grep -q 'Promote now'; }
 
 say "3 servers and 3 agents form a secured cluster on loopback"
 enroll_server 1 init
@@ -149,7 +149,7 @@ if BERTH_TOKEN='' "$berth" job status; then exit 1; fi
 start_vm
 show_container
 
-say "a web service of 3, on different nodes"
+say "a web service with 3 instances on different nodes"
 "$berth" job run -wait 30s -var hello="$PWD/.build/hello" examples/web.hcl
 until_true 20 web_answers
 web_answers | sed 's/^/   /'
@@ -191,12 +191,12 @@ kill -9 "$pid"
 restarted() { "$berth" alloc status -t '{{range .tasks}}{{if and (eq .phase "started") .restarts}}yes{{end}}{{end}}' "$id" | grep -q yes; }
 until_true 20 restarted
 until_true 20 web_answers
-note "process $pid was killed; allocation ${id%%-*} runs again, and all 3 answer"
+note "process $pid was killed; allocation ${id%%-*} is running again, and all 3 instances respond"
 
 say "an agent is killed: its tasks keep running and are recovered"
 before=$(pgrep -f "$PWD/.build/hello|^/hello" | sort | tr '\n' ' ')
 stop n1 KILL
-web_answers >/dev/null && note "the agent of n1 is dead; all 3 still answer"
+web_answers >/dev/null && note "the agent of n1 is dead; all 3 instances still respond"
 agent 1
 until_true 30 nodes_ready
 until_true 20 web_answers

@@ -5,7 +5,7 @@
 running() { "$berth" alloc status -filter "job == \"$1\" and status == \"running\" and desired == \"run\"" -t "{{range .}}$2{{end}}"; }
 
 show_container() {
-  say "a container runs from an image built on this machine"
+  say "a container runs from an image built on this host"
   "$berth" job run -wait 30s -var image="oci-archive:$PWD/.build/hello.tar" e2e/demo/hello.hcl
   local url
   url=$(running hello '{{range .assignment.ports}}http://{{.address}}:{{.port}}/{{end}}')

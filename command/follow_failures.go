@@ -16,14 +16,14 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// How much of a failed task is shown: enough to see what happened, not to read it all.
+// Limits on the output for failed tasks.
 const (
 	shownFailures = 3
 	shownEvents   = 5
 	shownLogLines = 10
 )
 
-// newFailures are the allocs that failed since the watch began.
+// newFailures returns the allocations that have failed since the watch started.
 func (f *follower) newFailures(allocs []*berthv1.Alloc) []*berthv1.Alloc {
 	var failed []*berthv1.Alloc
 	for _, alloc := range allocs {
@@ -39,14 +39,14 @@ func (f *follower) newFailures(allocs []*berthv1.Alloc) []*berthv1.Alloc {
 	return failed
 }
 
-// tellFailures shows what the failed tasks did last, and what they said.
-func (f *follower) tellFailures(ctx context.Context, failed []*berthv1.Alloc) error {
+// reportFailures prints the last events and log lines of the failed tasks.
+func (f *follower) reportFailures(ctx context.Context, failed []*berthv1.Alloc) error {
 	for i, alloc := range failed {
 		if i == shownFailures {
 			f.printf("  ... and %d more\n", len(failed)-i)
 			break
 		}
-		f.printf("\n  %s[%d] failed on %s", alloc.GetGroup(), alloc.GetIndex(), nodeWord(alloc.GetNodeName(), alloc.GetNodeId()))
+		f.printf("\n  %s[%d] failed on %s", alloc.GetGroup(), alloc.GetIndex(), nodeLabel(alloc.GetNodeName(), alloc.GetNodeId()))
 		if r := alloc.GetStatusReason(); r != "" {
 			f.printf(": %s", ui.OneLine(r))
 		}
@@ -58,7 +58,7 @@ func (f *follower) tellFailures(ctx context.Context, failed []*berthv1.Alloc) er
 			}
 		}
 	}
-	f.printf("\nFailed. The job stays submitted; berth job stop %s stops it.\n", f.job.GetName())
+	f.printf("\nFailed. The job remains registered. Stop it with: berth job stop %s\n", f.job.GetName())
 	return &exitStatus{code: exitError}
 }
 
@@ -69,13 +69,13 @@ func (a *app) printTaskEvents(t *berthv1.TaskState) {
 	}
 	a.printf("  task %s, last events\n", t.GetTask())
 	for _, e := range events {
-		a.printf("    %-9s  %s\n", ui.Ago(e.GetTime(), time.Now()), eventWords(e))
+		a.printf("    %-9s  %s\n", ui.Ago(e.GetTime(), time.Now()), formatEvent(e))
 	}
 }
 
-// eventWords is one event of a task: "exited with code 1: ...". What the agent's message
-// says already is not said twice.
-func eventWords(e *berthv1.TaskEvent) string {
+// formatEvent formats a task event, such as "exited with code 1: ...", without repeating details
+// that the agent's message contains.
+func formatEvent(e *berthv1.TaskEvent) string {
 	text, message := e.GetType(), ui.OneLine(e.GetMessage())
 	said := strings.HasPrefix(message, "exit code") || strings.HasPrefix(message, "ended by")
 	switch {
@@ -93,8 +93,8 @@ func eventWords(e *berthv1.TaskEvent) string {
 	return text
 }
 
-// printLastOutput shows the last lines of a task's stderr, or of its stdout where that
-// is empty. That they cannot be read is not worth an error here.
+// printLastOutput prints the last lines of a task's stderr, or of its stdout if stderr is empty.
+// Read errors are ignored.
 func (a *app) printLastOutput(ctx context.Context, c *client.Client, allocID, task string) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -116,20 +116,20 @@ func (a *app) printLastOutput(ctx context.Context, c *client.Client, allocID, ta
 	}
 }
 
-// restartWords says that a task was started again, and after what.
-func restartWords(alloc *berthv1.Alloc, t *berthv1.TaskState) string {
+// formatRestart describes a task's latest restart and its cause.
+func formatRestart(alloc *berthv1.Alloc, t *berthv1.TaskState) string {
 	events := slices.Clone(t.GetEvents())
 	slices.Reverse(events)
 	for _, e := range events {
 		if e.GetType() == "exited" || e.GetType() == "setup failed" || e.GetExitCode() != 0 || e.GetSignal() != 0 {
 			return fmt.Sprintf("%s[%d] on %s: %s %s; restart %d", alloc.GetGroup(), alloc.GetIndex(),
-				nodeWord(alloc.GetNodeName(), alloc.GetNodeId()), t.GetTask(), eventWords(e), t.GetRestarts())
+				nodeLabel(alloc.GetNodeName(), alloc.GetNodeId()), t.GetTask(), formatEvent(e), t.GetRestarts())
 		}
 	}
 	return ""
 }
 
-// watchStop waits until nothing of a job runs any more.
+// watchStop waits until all allocations of a job have stopped.
 func (a *app) watchStop(ctx context.Context, c *client.Client, job string, purge bool, kept time.Duration) error {
 	p := a.newProgress()
 	total := -1
@@ -149,26 +149,25 @@ func (a *app) watchStop(ctx context.Context, c *client.Client, job string, purge
 		return live == 0
 	})
 	if ctx.Err() != nil {
-		a.printf("Stopped watching; the job goes on being stopped. berth job status %s\n", job)
+		a.printf("Stopped watching; the job is still stopping. berth job status %s\n", job)
 		return &exitStatus{code: exitInterrupted}
 	}
 	if err != nil {
 		return err
 	}
 	if kept > 0 {
-		a.printf("%s is stopped. Its disks are kept for %s: berth recycle restore %s\n", job, ui.Age(kept), job)
+		a.printf("Stopped job %s. Its disks are kept for %s: berth recycle restore %s\n", job, ui.Age(kept), job)
 		return nil
 	}
 	if purge {
-		a.printf("%s is stopped, and is forgotten.\n", job)
+		a.printf("Stopped and purged job %s.\n", job)
 		return nil
 	}
-	a.printf("%s is stopped. `berth job run` starts it again; `berth job stop -purge %s` forgets it.\n", job, job)
+	a.printf("Stopped job %s. Start it again with: berth job start %s\n", job, job)
 	return nil
 }
 
-// watchAllocs hands a job's allocs to seen whenever they have changed, until it is
-// satisfied.
+// watchAllocs calls seen with a job's allocations after every change, until seen returns true.
 func watchAllocs(ctx context.Context, c *client.Client, job string, seen func([]*berthv1.Alloc) bool) error {
 	return client.Watch(ctx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
 		var header metadata.MD

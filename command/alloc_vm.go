@@ -13,22 +13,22 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// machineActions are the commands that ControlAlloc serves.
-var machineActions = []struct{ action, short, done string }{
-	{"pause", "Have a virtual machine stand still", "%s stands still. berth alloc resume %s lets it go on."},
-	{"resume", "Let a virtual machine go on that was paused or suspended", "%s goes on."},
-	{"reset", "Press a virtual machine's reset button", "%s was reset."},
-	{"powerdown", "Press a virtual machine's power button; its guest decides", "The power button of %s was pressed. Its guest decides what follows."},
-	{"nmi", "Send a non-maskable interrupt, for a guest's crash dump", "%s got a non-maskable interrupt."},
-	{"suspend", "Move a virtual machine's memory to disk, so that it uses none", "%s is on disk. berth alloc resume %s takes it up again."},
-	{"freeze", "Have the guest write out and freeze its file systems", "The file systems of %s stand still. berth alloc thaw %s lets them go on."},
-	{"thaw", "Let a guest's file systems go on that were frozen", "The file systems of %s go on."},
+// vmActions are the commands that call ControlAlloc.
+var vmActions = []struct{ action, short, done string }{
+	{"pause", "Pause a VM", "Paused %s. Resume with: berth alloc resume %s"},
+	{"resume", "Resume a paused or suspended VM", "Resumed %s."},
+	{"reset", "Hard-reset a VM", "Reset %s."},
+	{"powerdown", "Send an ACPI power button event to a VM", "Sent a power button event to %s. The guest decides whether to shut down."},
+	{"nmi", "Send a non-maskable interrupt to a VM, to trigger a crash dump", "Sent a non-maskable interrupt to %s."},
+	{"suspend", "Suspend a VM to disk", "Suspended %s to disk. Resume with: berth alloc resume %s"},
+	{"freeze", "Flush and freeze a guest's file systems", "Froze the file systems of %s. Thaw with: berth alloc thaw %s"},
+	{"thaw", "Thaw a guest's frozen file systems", "Thawed the file systems of %s."},
 }
 
 func (a *app) allocControls() []*cobra.Command {
-	commands := make([]*cobra.Command, 0, len(machineActions))
-	for _, m := range machineActions {
-		cmd := a.leaf(m.action+" ALLOC [TASK]", m.short, "TASK may be left out where the group has one task.",
+	commands := make([]*cobra.Command, 0, len(vmActions))
+	for _, m := range vmActions {
+		cmd := a.leaf(m.action+" ALLOC [TASK]", m.short, "TASK is optional if the group has one task.",
 			func(ctx context.Context, args []string) error {
 				c, err := a.api()
 				if err != nil {
@@ -52,11 +52,11 @@ func (a *app) allocControls() []*cobra.Command {
 
 func (a *app) allocScreenshot() *cobra.Command {
 	var file string
-	cmd := a.leaf("screenshot ALLOC [TASK]", "Save what a virtual machine's display shows",
-		"The picture is a PNG. With -o - it goes to standard output.",
+	cmd := a.leaf("screenshot ALLOC [TASK]", "Save a screenshot of a VM's display",
+		"Writes a PNG file. Use -o - for standard output.",
 		func(ctx context.Context, args []string) error {
 			if file == "-" && a.term.Out {
-				return problem.New(problem.Invalid, "-o", "a picture is not for a terminal").WithRemedy("name a file")
+				return problem.New(problem.Invalid, "-o", "refusing to write an image to a terminal").WithRemedy("specify a file")
 			}
 			c, err := a.api()
 			if err != nil {
@@ -77,7 +77,7 @@ func (a *app) allocScreenshot() *cobra.Command {
 			if err := os.WriteFile(file, r.GetPng(), 0o644); err != nil {
 				return problem.New(problem.Invalid, "-o", "%w", err)
 			}
-			a.printf("%s has the display of %s (%s).\n", file, args[0], ui.Bytes(uint64(len(r.GetPng()))))
+			a.printf("Saved a screenshot of %s to %s (%s).\n", args[0], file, ui.Bytes(uint64(len(r.GetPng()))))
 			return nil
 		})
 	cmd.Flags().StringVarP(&file, "output", "o", "screenshot.png", "`file` to write to")
@@ -86,15 +86,15 @@ func (a *app) allocScreenshot() *cobra.Command {
 }
 
 func (a *app) allocSnapshots() *cobra.Command {
-	return a.group("snapshot", "Snapshots of a virtual machine's disks and memory", "",
+	return a.group("snapshot", "Manage snapshots of a VM's disks and memory", "",
 		a.allocSnapshotCreate(), a.allocSnapshotList(), a.allocSnapshotRevert(), a.allocSnapshotDelete())
 }
 
 func (a *app) allocSnapshotCreate() *cobra.Command {
 	var o output
 	req := &berthv1.SnapshotAllocRequest{}
-	cmd := a.leaf("create ALLOC NAME", "Keep the state of a virtual machine's disks",
-		"The machine goes on. Without -consistent the disks are kept as a loss of power would leave them.",
+	cmd := a.leaf("create ALLOC NAME", "Create a snapshot of a VM",
+		"The VM keeps running. Without -consistent, the snapshot is crash-consistent.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -106,14 +106,14 @@ func (a *app) allocSnapshotCreate() *cobra.Command {
 				return err
 			}
 			return a.show(&o, made, func() error {
-				a.printf("Snapshot %s of %s is made. berth alloc snapshot revert %s %s goes back to it.\n", made.GetName(), args[0], args[0], made.GetName())
+				a.printf("Created snapshot %s of %s. Revert with: berth alloc snapshot revert %s %s\n", made.GetName(), args[0], args[0], made.GetName())
 				return nil
 			})
 		})
-	registerTask(cmd, &req.Task, "the only one")
-	cmd.Flags().StringVar(&req.Description, "description", "", "`words` to go with it")
-	cmd.Flags().BoolVar(&req.Memory, "memory", false, "keep the memory too: reverting goes on from that instant")
-	cmd.Flags().BoolVar(&req.Consistent, "consistent", false, "have the guest's agent freeze the file systems meanwhile")
+	registerTask(cmd, &req.Task, "the only task")
+	cmd.Flags().StringVar(&req.Description, "description", "", "`text` that describes the snapshot")
+	cmd.Flags().BoolVar(&req.Memory, "memory", false, "include memory, so that a revert resumes the VM instead of rebooting it")
+	cmd.Flags().BoolVar(&req.Consistent, "consistent", false, "freeze the guest's file systems through the guest agent during the snapshot")
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeAllocs
 	return cmd
@@ -122,7 +122,7 @@ func (a *app) allocSnapshotCreate() *cobra.Command {
 func (a *app) allocSnapshotList() *cobra.Command {
 	var o output
 	var task string
-	cmd := a.leaf("list ALLOC", "List the snapshots of a virtual machine", "",
+	cmd := a.leaf("list ALLOC", "List the snapshots of a VM", "",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -134,7 +134,7 @@ func (a *app) allocSnapshotList() *cobra.Command {
 			}
 			return showList(a, &o, r.GetSnapshots(), func() error { return a.printSnapshots(r.GetSnapshots()) })
 		})
-	registerTask(cmd, &task, "the only one")
+	registerTask(cmd, &task, "the only task")
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeAllocs
 	return cmd
@@ -142,10 +142,10 @@ func (a *app) allocSnapshotList() *cobra.Command {
 
 func (a *app) printSnapshots(snapshots []*berthv1.AllocSnapshot) error {
 	if len(snapshots) == 0 {
-		a.printf("There are no snapshots. berth alloc snapshot create makes one.\n")
+		a.printf("No snapshots found. Create one with: berth alloc snapshot create ALLOC NAME\n")
 		return nil
 	}
-	t := ui.NewTable(ui.Column{Title: "SNAPSHOT"}, ui.Column{Title: "MADE"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "HAS", Drop: 2}, ui.Column{Title: "DESCRIPTION", Shrink: 8, Drop: 1})
+	t := ui.NewTable(ui.Column{Title: "SNAPSHOT"}, ui.Column{Title: "CREATED"}, ui.Column{Title: "SIZE", Right: true}, ui.Column{Title: "CONTENT", Drop: 2}, ui.Column{Title: "DESCRIPTION", Shrink: 8, Drop: 1})
 	for _, s := range snapshots {
 		has := "disks"
 		if s.GetMemory() {
@@ -162,31 +162,31 @@ func (a *app) printSnapshots(snapshots []*berthv1.AllocSnapshot) error {
 func (a *app) allocSnapshotRevert() *cobra.Command {
 	var task string
 	var yes bool
-	cmd := a.leaf("revert ALLOC NAME", "Take a virtual machine back to a snapshot",
-		"What was written since is lost. With the memory in it the machine goes on from that instant, without it is started anew.",
+	cmd := a.leaf("revert ALLOC NAME", "Revert a VM to a snapshot",
+		"Discards all data written since the snapshot. The VM resumes if the snapshot includes memory, and reboots otherwise.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
 				return err
 			}
-			if err := a.confirm(yes, "Lose all that %s has written since the snapshot %s?", args[0], args[1]); err != nil {
+			if err := a.confirm(yes, "Discard all data that %s has written since snapshot %s?", args[0], args[1]); err != nil {
 				return err
 			}
 			if _, err := c.Allocs.RevertAlloc(ctx, &berthv1.RevertAllocRequest{AllocId: args[0], Task: task, Name: args[1]}); err != nil {
 				return err
 			}
-			a.printf("%s is as it was at the snapshot %s.\n", args[0], args[1])
+			a.printf("Reverted %s to snapshot %s.\n", args[0], args[1])
 			return nil
 		})
-	registerTask(cmd, &task, "the only one")
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask before something is lost for good")
+	registerTask(cmd, &task, "the only task")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	cmd.ValidArgsFunction = a.completeAllocs
 	return cmd
 }
 
 func (a *app) allocSnapshotDelete() *cobra.Command {
 	var task string
-	cmd := a.leaf("delete ALLOC NAME", "Delete a snapshot of a virtual machine", "The machine is not touched.",
+	cmd := a.leaf("delete ALLOC NAME", "Delete a snapshot of a VM", "The VM is not affected.",
 		func(ctx context.Context, args []string) error {
 			c, err := a.api()
 			if err != nil {
@@ -195,10 +195,10 @@ func (a *app) allocSnapshotDelete() *cobra.Command {
 			if _, err := c.Allocs.DeleteAllocSnapshot(ctx, &berthv1.DeleteAllocSnapshotRequest{AllocId: args[0], Task: task, Name: args[1]}); err != nil {
 				return err
 			}
-			a.printf("Snapshot %s is deleted.\n", args[1])
+			a.printf("Deleted snapshot %s.\n", args[1])
 			return nil
 		})
-	registerTask(cmd, &task, "the only one")
+	registerTask(cmd, &task, "the only task")
 	cmd.ValidArgsFunction = a.completeAllocs
 	return cmd
 }

@@ -9,9 +9,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// groupWords says what instances of a group are asked for: "4 of gpu (2 gpu + 8 cores +
-// 80 GiB each, gang)".
-func groupWords(job *berthv1.Job, g *berthv1.Group) string {
+// formatGroup summarizes a group's request: "4 of gpu (2 GPU + 8 cores + 80 GiB each, gang)".
+func formatGroup(job *berthv1.Job, g *berthv1.Group) string {
 	many := fmt.Sprintf("%d of %s", groupCount(g), g.GetName())
 	if job.GetType() == berthv1.Job_system || job.GetType() == berthv1.Job_sysbatch {
 		many = g.GetName() + " on every node"
@@ -36,7 +35,7 @@ func groupCount(g *berthv1.Group) uint32 {
 	return g.GetCount()
 }
 
-// groupNeeds sums up what one instance asks for, scarcest first.
+// groupNeeds summarizes the resources of one instance, scarcest first.
 func groupNeeds(g *berthv1.Group) string {
 	var cores, shared uint32
 	var memory uint64
@@ -75,11 +74,11 @@ func groupNeeds(g *berthv1.Group) string {
 	return strings.Join(parts, " + ")
 }
 
-// jobWords is the line that a run begins with.
-func jobWords(job *berthv1.Job, version uint64) string {
+// formatJob returns the first line of `job run` output.
+func formatJob(job *berthv1.Job, version uint64) string {
 	groups := make([]string, 0, len(job.GetGroups()))
 	for _, g := range job.GetGroups() {
-		groups = append(groups, groupWords(job, g))
+		groups = append(groups, formatGroup(job, g))
 	}
 	return fmt.Sprintf("%s v%d: %s", job.GetName(), version, strings.Join(groups, ", "))
 }
