@@ -72,6 +72,7 @@ type Client struct {
 	Recycle      berthv1.RecycleServiceClient
 	Keyring      berthv1.KeyringServiceClient
 	Variables    berthv1.VariableServiceClient
+	Machines     berthv1.MachineServiceClient
 	Volumes      berthv1.VolumeServiceClient
 	Devices      berthv1.DeviceServiceClient
 	Images       berthv1.ImageServiceClient
@@ -128,6 +129,7 @@ func New(cfg Config) (*Client, error) {
 		Recycle:      berthv1.NewRecycleServiceClient(conn),
 		Keyring:      berthv1.NewKeyringServiceClient(conn),
 		Variables:    berthv1.NewVariableServiceClient(conn),
+		Machines:     berthv1.NewMachineServiceClient(conn),
 		Volumes:      berthv1.NewVolumeServiceClient(conn),
 		Devices:      berthv1.NewDeviceServiceClient(conn),
 		Images:       berthv1.NewImageServiceClient(conn),

@@ -174,6 +174,7 @@ func (a *app) root() *cobra.Command {
 	)
 	a.flags.register(root.PersistentFlags())
 	root.CompletionOptions.DisableDefaultCmd = true
+	root.AddCommand(a.machineCommands())
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.SetHelpCommand(&cobra.Command{Hidden: true})
 	root.SetHelpFunc(a.help)

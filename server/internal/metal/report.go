@@ -54,9 +54,16 @@ func (c *change) report(q *berthv1.ReportMachineRequest) error {
 	if id == "" {
 		return nil
 	}
-	op.Progress = cmp.Or(q.GetProgress(), op.GetProgress())
+	if p := q.GetProgress(); p != nil {
+		p.DisksWritten = p.GetDisksWritten() || op.GetProgress().GetDisksWritten()
+		op.Progress = p
+	}
 	if op.Destructive() && (op.GetProgress().GetDisksWritten() || result == berthv1.ReportMachineRequest_succeeded) {
 		c.writing(op)
+	}
+	if err := c.observed(op, q); err != nil {
+		c.quarantine(stageInventory, err)
+		return nil
 	}
 	switch result {
 	case berthv1.ReportMachineRequest_succeeded:
@@ -78,12 +85,11 @@ func (c *change) succeeded(op *berthv1.MachineOperation, q *berthv1.ReportMachin
 	m.Operation, m.LastOperation = nil, op
 	switch op.GetKind() {
 	case berthv1.MachineOperation_inspect:
-		if err := c.inspected(q.GetInventory()); err != nil {
-			m.Operation, m.LastOperation = op, c.before.GetLastOperation()
-			c.quarantine(stageInventory, err)
+		if awaitsJob(m) && !m.GetCleanPending() {
+			c.start(berthv1.Machine_adopted, berthv1.MachineOperation_boot, "the inspection is complete")
 		}
 	case berthv1.MachineOperation_clean:
-		c.cleaned(op, q.GetInventory())
+		c.cleaned(op)
 	case berthv1.MachineOperation_deploy:
 		m.Installation = proto.CloneOf(op.GetInstallation())
 		m.Installation.Time, m.Installation.Addresses = c.timestamp(), q.GetAddresses()
@@ -102,6 +108,23 @@ func (c *change) succeeded(op *berthv1.MachineOperation, q *berthv1.ReportMachin
 	}
 }
 
+// observed records the inventory of a report.
+func (c *change) observed(op *berthv1.MachineOperation, q *berthv1.ReportMachineRequest) error {
+	seen, stored := q.GetInventory(), c.m.GetInventory()
+	missing := stored == nil && q.GetResult() == berthv1.ReportMachineRequest_succeeded
+	switch {
+	case op.GetKind() == berthv1.MachineOperation_inspect && (seen != nil || missing):
+		return c.inspected(seen)
+	case op.GetKind() == berthv1.MachineOperation_clean && proto.Size(seen) <= maxInventory:
+		for _, d := range seen.GetDisks() { // a disk added since the inspection must not reach the next job unnoticed
+			if !slices.ContainsFunc(stored.GetDisks(), d.Same) {
+				stored.Disks = append(stored.Disks, d)
+			}
+		}
+	}
+	return nil
+}
+
 func (c *change) inspected(inventory *berthv1.MachineInventory) error {
 	m := c.m
 	if err := c.setInventory(inventory); err != nil {
@@ -115,9 +138,6 @@ func (c *change) inspected(inventory *berthv1.MachineInventory) error {
 		m.Dirty, m.Owner, m.AllocId = true, nil, ""
 	default:
 		m.Dirty = false
-	}
-	if awaitsJob(m) && !m.GetCleanPending() {
-		c.start(berthv1.Machine_adopted, berthv1.MachineOperation_boot, "the inspection is complete")
 	}
 	return nil
 }
@@ -148,21 +168,16 @@ func (c *change) setInventory(inventory *berthv1.MachineInventory) error {
 	return nil
 }
 
-// cleaned records erased disks. seen is the inventory during the operation, or nil.
-func (c *change) cleaned(op *berthv1.MachineOperation, seen *berthv1.MachineInventory) {
+// cleaned records erased disks.
+func (c *change) cleaned(op *berthv1.MachineOperation) {
 	m, inventory := c.m, c.m.GetInventory()
 	for _, d := range inventory.GetDisks() {
 		d.Blank = d.GetBlank() || writes(op, d)
 	}
-	if covers(op, inventory.GetDisks()) || !holdsData(inventory) {
+	if !holdsData(inventory) {
 		m.CleanPending, m.Installation = false, nil
 		if m.GetAllocId() == "" {
 			m.Owner = nil
-		}
-	}
-	for _, d := range seen.GetDisks() {
-		if !slices.ContainsFunc(inventory.GetDisks(), d.Same) {
-			inventory.Disks = append(inventory.Disks, d)
 		}
 	}
 	m.Dirty, m.Class = holdsData(inventory), classOf(m)

@@ -4,14 +4,15 @@ package main
 // they are over HTTP. A test of package api compares them with what is served.
 func handmade() map[string]map[string]object {
 	return map[string]map[string]object{
-		"/v1/allocs/{alloc_id}/exec":   {"get": execRoute()},
-		"/v1/allocs/{alloc_id}/attach": {"get": attachRoute()},
-		"/v1/allocs/{alloc_id}/logs":   {"get": logsRoute()},
-		"/v1/allocs/{alloc_id}/read":   {"get": readRoute()},
-		"/v1/allocs/{alloc_id}/export": {"get": exportRoute()},
-		"/v1/operator/snapshot":        {"get": saveRoute(), "put": restoreRoute()},
-		"/v1/metrics":                  {"get": metricsRoute()},
-		"/v1/openapi.json":             {"get": openAPIRoute()},
+		"/v1/allocs/{alloc_id}/exec":     {"get": execRoute()},
+		"/v1/machines/{machine}/console": {"get": machineConsoleRoute()},
+		"/v1/allocs/{alloc_id}/attach":   {"get": attachRoute()},
+		"/v1/allocs/{alloc_id}/logs":     {"get": logsRoute()},
+		"/v1/allocs/{alloc_id}/read":     {"get": readRoute()},
+		"/v1/allocs/{alloc_id}/export":   {"get": exportRoute()},
+		"/v1/operator/snapshot":          {"get": saveRoute(), "put": restoreRoute()},
+		"/v1/metrics":                    {"get": metricsRoute()},
+		"/v1/openapi.json":               {"get": openAPIRoute()},
 
 		"/.well-known/jwks.json":            {"get": wellKnownRoute("JWKS", "The public keys that verify workload identities.")},
 		"/.well-known/openid-configuration": {"get": wellKnownRoute("Discovery", "OpenID Connect discovery, if server.identity_issuer is set.")},
@@ -53,6 +54,15 @@ func attachRoute() object {
 	op["description"] = "Every message is an AttachFrame as JSON text. The first one, from the client, is " +
 		"{\"start\": {\"task\": ..., \"channel\": \"console\"}} (or \"vnc\"). Then both sides send {\"data\": <base64>}, " +
 		"and the server last {\"done\": true}. A session that fails ends with an Error and a close."
+	op["responses"] = object{"101": object{"description": "The session begins."}}
+	return op
+}
+
+func machineConsoleRoute() object {
+	op := operation("MachineService_AttachMachine", "Machine", "AttachMachine connects to a machine's serial console over a WebSocket.",
+		[]any{parameter("path", "machine", "Name, ID or unique ID prefix.", "string")}, object{})
+	op["description"] = "Every message is a MachineConsoleFrame as JSON text. The client's first is {\"start\": {\"recorded\": false}}. " +
+		"Then both sides send {\"data\": <base64>}. A session that fails ends with an Error and a close."
 	op["responses"] = object{"101": object{"description": "The session begins."}}
 	return op
 }

@@ -1,0 +1,189 @@
+package command
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// specField is a part of a machine's spec: a column of `machine import` and, with hyphens, a flag.
+type specField struct {
+	name, usage string
+	set         func(*berthv1.MachineSpec, string) error
+}
+
+func textField(name, usage string, field func(*berthv1.MachineSpec) *string) specField {
+	return specField{name, usage, func(s *berthv1.MachineSpec, value string) error { *field(s) = value; return nil }}
+}
+
+var machineFields = []specField{
+	textField("bmc", "`address` of the BMC: ipmi://HOST[:PORT] or redfish://HOST[:PORT][/PATH]", func(s *berthv1.MachineSpec) *string { return &s.Bmc }),
+	textField("username", "`user` on the BMC", func(s *berthv1.MachineSpec) *string { return &s.Username }),
+	textField("boot_mac", "MAC `address` of the interface that netboots", func(s *berthv1.MachineSpec) *string { return &s.BootMac }),
+	textField("firmware", "boot `mode`: bios or uefi (default: unchanged)", func(s *berthv1.MachineSpec) *string { return &s.Firmware }),
+	textField("arch", "`architecture`: amd64 or arm64 (default: detected)", func(s *berthv1.MachineSpec) *string { return &s.Arch }),
+	textField("zone", "`zone` of the conductors that can reach it", func(s *berthv1.MachineSpec) *string { return &s.Zone }),
+	textField("pool", "node `pool`", func(s *berthv1.MachineSpec) *string { return &s.Pool }),
+	textField("rack", "`rack`, which constraints see as node.rack", func(s *berthv1.MachineSpec) *string { return &s.Rack }),
+	textField("class", "hardware `class` (default: derived from the inventory)", func(s *berthv1.MachineSpec) *string { return &s.Class }),
+	textField("clean_method", "default cleaning `method`: metadata, discard or secure-erase", func(s *berthv1.MachineSpec) *string { return &s.CleanMethod }),
+	textField("host_node", "`name` of the agent that runs on it, for fencing", func(s *berthv1.MachineSpec) *string { return &s.HostNode }),
+	{"conductors", "only these `nodes`, separated by commas, may manage it", func(s *berthv1.MachineSpec, value string) error {
+		s.Conductors = strings.Fields(strings.ReplaceAll(value, ",", " "))
+		return nil
+	}},
+	{"meta", "metadata as `KEY=VALUE`, separated by commas; an empty value removes the key", setMachineMeta},
+	{"cipher_suite", "IPMI cipher `suite` (default: negotiated)", func(s *berthv1.MachineSpec, value string) error {
+		n, err := strconv.ParseUint(value, 10, 8)
+		s.CipherSuite = uint32(n)
+		return errors.Unwrap(err)
+	}},
+	{"insecure_tls", "do not verify the BMC's TLS certificate", func(s *berthv1.MachineSpec, value string) (err error) {
+		s.InsecureTls, err = strconv.ParseBool(value)
+		return errors.Unwrap(err)
+	}},
+}
+
+func setMachineMeta(s *berthv1.MachineSpec, list string) error {
+	for entry := range strings.SplitSeq(list, ",") {
+		key, value, ok := strings.Cut(strings.TrimSpace(entry), "=")
+		if !ok {
+			return errors.New("expected KEY=VALUE")
+		}
+		if s.Meta == nil {
+			s.Meta = map[string]string{}
+		}
+		if s.Meta[key] = value; value == "" {
+			delete(s.Meta, key)
+		}
+	}
+	return nil
+}
+
+// enrollFlags are the flags of `machine enroll` and `machine import`.
+type enrollFlags struct {
+	machineFlags
+	edits                [][2]string // field and value, in order
+	passwordFile         string
+	clean, adopt, update bool
+}
+
+func (f *enrollFlags) register(cmd *cobra.Command) {
+	for _, field := range machineFields {
+		define := cmd.Flags().Func
+		if field.name == "insecure_tls" {
+			define = cmd.Flags().BoolFunc
+		}
+		define(strings.ReplaceAll(field.name, "_", "-"), field.usage, func(value string) error {
+			f.edits = append(f.edits, [2]string{field.name, value})
+			return field.set(&berthv1.MachineSpec{}, value)
+		})
+	}
+	cmd.Flags().StringVar(&f.passwordFile, "password-file", "", "read the BMC password from `file`, or from standard input with -")
+	cmd.Flags().BoolVar(&f.clean, "clean", false, "erase all disks after the inspection")
+	cmd.Flags().BoolVar(&f.adopt, "adopt", false, "keep the running system: do not reboot or inspect")
+	cmd.Flags().BoolVar(&f.update, "update", false, "change the given settings of a machine that is already enrolled")
+	f.machineFlags.register(cmd, true)
+}
+
+// request returns the enrollment of a machine. row overrides the flags, which override the stored spec.
+func (f *enrollFlags) request(name string, stored *berthv1.Machine, row map[string]string) (*berthv1.EnrollMachineRequest, error) {
+	q := &berthv1.EnrollMachineRequest{Name: name, Spec: proto.CloneOf(cmp.Or(stored.GetSpec(), &berthv1.MachineSpec{})), Update: stored != nil}
+	switch {
+	case f.clean && f.adopt, f.update && (f.clean || f.adopt):
+		return nil, problem.New(problem.Invalid, "", "-clean, -adopt and -update cannot be combined")
+	case f.clean:
+		q.Mode = "clean"
+	case f.adopt:
+		q.Mode = "adopt"
+	}
+	for _, field := range machineFields {
+		for _, edit := range f.edits {
+			if edit[0] == field.name {
+				_ = field.set(q.Spec, edit[1]) // checked when the flag was parsed
+			}
+		}
+		if value := row[field.name]; value != "" {
+			if err := field.set(q.Spec, value); err != nil {
+				return nil, problem.New(problem.Invalid, field.name, "invalid value %q: %w", value, err)
+			}
+		}
+	}
+	return q, nil
+}
+
+// bmcPassword reads -password-file. Without it, it prompts if prompt is set and there is a terminal.
+func (a *app) bmcPassword(file string, prompt bool) (string, error) {
+	in := a.In
+	switch tty, isFile := in.(*os.File); {
+	case file == "" && prompt && isFile && a.term.In:
+		fmt.Fprint(a.Err, "BMC password: ")
+		password, err := term.ReadPassword(int(tty.Fd()))
+		fmt.Fprintln(a.Err)
+		return string(password), err
+	case file == "":
+		return "", nil
+	case file != "-":
+		opened, err := os.Open(file)
+		if err != nil {
+			return "", problem.New(problem.Invalid, "-password-file", "cannot read %s: %w", file, ui.PathCause(err))
+		}
+		defer opened.Close()
+		in = opened
+	}
+	const limit = 1024
+	data, err := io.ReadAll(io.LimitReader(in, limit+1))
+	if len(data) > limit {
+		return "", problem.New(problem.Invalid, "-password-file", "the password exceeds %d bytes", limit)
+	}
+	return strings.TrimRight(string(data), "\r\n"), err
+}
+
+func (a *app) machineEnroll() *cobra.Command {
+	var f enrollFlags
+	cmd := a.machineLeaf("enroll NAME", "Add a machine by its BMC, and inspect it",
+		"Enrolling reboots the machine into the inspection ramdisk, unless -adopt is set. It erases nothing without -clean: "+
+			"a machine with data on its disks waits for `berth machine clean`.",
+		func(ctx context.Context, c *client.Client, args []string) (err error) {
+			var stored *berthv1.Machine
+			if f.update {
+				if stored, err = c.Machines.GetMachine(ctx, &berthv1.GetMachineRequest{Machine: args[0]}); err != nil {
+					return err
+				}
+			}
+			q, err := f.request(cmp.Or(stored.GetName(), args[0]), stored, nil)
+			if err != nil {
+				return err
+			}
+			if q.Password, err = a.bmcPassword(f.passwordFile, !f.update); err != nil {
+				return err
+			}
+			if err := a.confirm(f.yes || !f.clean, "Erase all disks of machine %s?", q.GetName()); err != nil {
+				return err
+			}
+			m, err := c.Machines.EnrollMachine(ctx, q)
+			if err != nil {
+				return err
+			}
+			f.detach = f.detach || f.update
+			return a.finishMachines(ctx, c, &f.machineFlags, m)
+		})
+	cmd.Example = "  berth machine enroll m14 -bmc ipmi://10.0.9.14 -username admin -password-file bmc.txt -boot-mac 3c:ec:ef:01:02:03\n" +
+		"  berth machine enroll m14 -update -password-file new.txt"
+	f.register(cmd)
+	return cmd
+}
