@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/drivers/qemu/guest"
 	"github.com/berthd/berth/internal/suite"
 	"github.com/berthd/berth/internal/testimage"
 	"github.com/berthd/berth/problem"
@@ -179,12 +180,13 @@ func TestGrantAndResize(t *testing.T) {
 // The master process binds port 80, chowns directories and switches its workers to another user.
 func TestNginxStartsWithDefaultCapabilities(t *testing.T) {
 	suite.Full(t)
-	needPrograms(t, "nginx", "nsenter")
-	nginx, _ := exec.LookPath("nginx")
+	needPrograms(t, "nsenter")
+	// The package is only unpacked, because installing it starts a service.
+	nginx := filepath.Join(guest.Unpacked(t, "nginx"), "usr/sbin/nginx")
 	n := newNode(t)
 	d := n.driver(t)
 	task := n.task(t, d, block{"image": n.image(t, testimage.Spec{
-		Busybox: true, Programs: []string{"nginx"},
+		Busybox: true, Programs: []string{nginx},
 		Text: map[string]string{
 			"/etc/passwd": "nginx:x:101:101::/:/bin/false\n", "/etc/group": "nginx:x:101:\n", "/var/lib/nginx/.keep": "", "/run/.keep": "",
 			"/etc/nginx/nginx.conf": "user nginx; error_log /dev/stderr; events {} http { access_log /dev/stdout; server { listen 80; return 200 welcome; } }",
