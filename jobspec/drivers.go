@@ -38,7 +38,8 @@ type decodedTask struct {
 
 // driverRules maps driver names to their rules.
 var driverRules = map[string]configRules{
-	"container": {check: (*checker).container, ownKillSignal: true},
+	"container": {check: (*checker).container, warnings: commandWarnings, ownKillSignal: true},
+	"exec":      {check: (*checker).exec, warnings: commandWarnings},
 	"metal":     {check: (*checker).metal, defaults: metalDefaults, live: metalLive, insteadOfVolumes: "mount the storage in the installed system", noTaskDirs: true},
 	"qemu":      {check: (*checker).vm, expand: expandVM, obstacle: vmObstacle, insteadOfVolumes: "add a disk block to the VM's config", defaults: vmDefaults, warnings: vmWarnings, noTaskDirs: true},
 }

@@ -20,6 +20,7 @@ type hclReader struct {
 	meter *meter
 	ctx   *hcl.EvalContext
 	scope scope
+	bound []string // top-level names defined by the caller of an Evaluator
 }
 
 // readHCL returns the job block, or nil if there is none or src has syntax errors.
@@ -180,7 +181,7 @@ func (r *hclReader) expr(e hclsyntax.Expression) *tree.Node {
 // eval evaluates an expression. It returns false if an error was reported.
 func (r *hclReader) eval(e hclsyntax.Expression, ctx *hcl.EvalContext) (cty.Value, bool) {
 	rw := &rewriter{found: r.found, scope: r.scope, meter: r.meter}
-	e = rw.rewrite(e, nil)
+	e = rw.rewrite(e, r.bound)
 	if rw.failed {
 		return cty.NilVal, false
 	}

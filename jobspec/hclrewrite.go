@@ -45,6 +45,8 @@ func (r *rewriter) rewrite(e hclsyntax.Expression, bound []string) hclsyntax.Exp
 	switch x := e.(type) {
 	case nil:
 		return nil
+	case *metered: // evaluated before
+		return x
 	case *hclsyntax.LiteralValueExpr:
 		if x.Val.Type() == cty.Number && !r.meter.charge(x.Val) {
 			r.failed = true

@@ -3,6 +3,7 @@ package jobspec
 import (
 	"bytes"
 	"fmt"
+	"regexp"
 	"strings"
 
 	"github.com/hashicorp/hcl/v2"
@@ -11,6 +12,7 @@ import (
 	"github.com/zclconf/go-cty/cty"
 	"github.com/zclconf/go-cty/cty/convert"
 
+	"github.com/berthd/berth/internal/envfile"
 	"github.com/berthd/berth/jobspec/internal/tree"
 )
 
@@ -224,9 +226,17 @@ func (r *hclReader) varFile(declared map[string]*variable, f File) {
 		found.add(pos, "", didYouMean(key, sortedKeys(declared)), "the spec declares no variable %q", key)
 	}
 	f.Data = bytes.TrimPrefix(f.Data, bom)
-	switch {
+	switch env := envVariables(f); {
 	case len(f.Data) > MaxSource:
 		found.add(tree.Pos{}, "", "", "the file is larger than %d MiB", MaxSource>>20)
+	case env != nil:
+		for _, key := range sortedKeys(env) {
+			if v := declared[key]; v != nil {
+				r.fromText(v, key, env[key])
+			} else {
+				set(key, tree.Pos{}, cty.NilVal)
+			}
+		}
 	case strings.HasSuffix(strings.ToLower(f.Name), ".json"):
 		root := readJSON(f.Data, found)
 		if root != nil && root.Kind != tree.Object {
@@ -255,6 +265,18 @@ func (r *hclReader) varFile(declared map[string]*variable, f File) {
 	}
 	r.found.adopt(found, f.Name, f.Data)
 }
+
+// envVariables returns the values of a .env file. It returns nil for other files, and for a .env
+// file that must be parsed as HCL: one with spaces around an "=", or with other syntax.
+func envVariables(f File) map[string]string {
+	if !strings.HasSuffix(strings.ToLower(f.Name), ".env") || len(f.Data) > MaxSource || hclAssignment.Match(f.Data) {
+		return nil
+	}
+	env, _ := envfile.Parse(string(f.Data)) // the HCL parser reports the error
+	return env
+}
+
+var hclAssignment = regexp.MustCompile(`(?m)^\s*[\w-]+ += `)
 
 // ctyOf converts a tree to an HCL value.
 func ctyOf(n *tree.Node) cty.Value {

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"github.com/hashicorp/hcl/v2/hclwrite"
 	"github.com/zclconf/go-cty/cty"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/jobspec/internal/tree"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -20,6 +21,8 @@ import (
 func Marshal(job *berthv1.Job, syntax Syntax) ([]byte, error) {
 	switch syntax {
 	case HCL, Auto:
+		job = proto.CloneOf(job)
+		rewriteScriptVariables(job, "${env.") // HCL has no other way to leave them to the agent
 		w := &hclWriter{}
 		w.member(&tree.Member{
 			Name: "job", Block: true, Labels: []tree.Label{{Text: job.GetName()}}, Value: encode(job.ProtoReflect(), true),

@@ -87,6 +87,9 @@ func Parse(src []byte, opts Options) (*berthv1.Job, error) {
 	job := &berthv1.Job{}
 	if member := read(syntax, src, &opts, found); member != nil {
 		d.job(job, member)
+		if syntax == HCL {
+			rewriteScriptVariables(job, "$${")
+		}
 	}
 	d.check(job)
 	if err := found.err(opts.Filename, src); err != nil {

@@ -34,7 +34,7 @@ var text = rapid.Custom(func(t *rapid.T) string {
 	s := rapid.OneOf(
 		rapid.StringMatching(`[a-z]{1,8}`),
 		rapid.SampledFrom([]string{
-			"${node.rack}", "${BERTH_PORT_http}/x", "$${node.x}", "$$", "${", "%{if}", "a\nb\n", "a\n", "line\n  two\n\nthree\n",
+			"${node.rack}", "${BERTH_ALLOC_ID}/x", "$${node.x}", "$$", "${", "%{if}", "a\nb\n", "a\n", "line\n  two\n\nthree\n",
 			"true", "null", "~", "0x10", "010", "1e5", "yes", "- a", "a: b", "#c", " lead", "trail ", "\t", "\"q\"", "\\", "é", "漢", "\u0001",
 			"@x", "*x", "&x", "!x", "|", ">", "[", "{", "'", "\u2028", "\u0085", "\ufeff", "😀", "${meta[\"a\"]}", "//", "/* */", "<<EOT",
 		}),
@@ -234,6 +234,16 @@ func (g generator) job() *berthv1.Job {
 	return job
 }
 
+func validExec(x *berthv1.ExecConfig) {
+	x.WorkDir, x.Rootfs, x.CapAdd, x.CapDrop = "/"+x.WorkDir, "/"+x.Rootfs, []string{"net_admin"}, nil
+	for i, p := range x.ReadOnlyPaths {
+		x.ReadOnlyPaths[i] = "/" + p
+	}
+	for _, m := range x.Mounts {
+		m.HostPath, m.Path = "/"+m.HostPath, "/"+m.Path
+	}
+}
+
 func validVolumes(group *berthv1.Group) {
 	for i, v := range group.Volumes {
 		if v.Source != "" {
@@ -304,9 +314,12 @@ func (g generator) files(task *berthv1.Task) {
 	}
 	for i, a := range task.Artifacts {
 		a.Source, a.Destination, a.Checksum = "https://example.com/a", fmt.Sprint("local/", i), ""
+		if len(a.Options) > 0 {
+			a.Options = map[string]string{"archive": "zip"}
+		}
 	}
 	for i, t := range task.Templates {
-		t.Data, t.Source, t.Destination = "x", "", fmt.Sprint("local/t", i)
+		t.Data, t.Source, t.Destination = "A=x", "", fmt.Sprint("local/t", i)
 		t.ChangeMode, t.ChangeSignal, t.Perms, t.LeftDelimiter, t.RightDelimiter = "", "", "", "", ""
 	}
 }
@@ -376,6 +389,9 @@ func (g generator) task(task *berthv1.Task) {
 		g.message(config, 0)
 		if x, ok := config.Interface().(*berthv1.QemuConfig); ok {
 			g.vm(x)
+		}
+		if x, ok := config.Interface().(*berthv1.ExecConfig); ok {
+			validExec(x)
 		}
 		task.Config = structOf(config)
 		back := config.New().Interface()

@@ -106,7 +106,9 @@ func (c *checker) group(job *berthv1.Job, g *berthv1.Group, path string) {
 	c.volumes(g, path)
 	keys := elementKeysOf(g, "tasks")
 	for i, t := range g.GetTasks() {
-		c.task(job, t, path+".tasks["+keys[i]+"]")
+		at := path + ".tasks[" + keys[i] + "]"
+		c.task(job, t, at)
+		c.references(job, g, t, at)
 	}
 }
 

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/hashicorp/go-version"
+
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -91,6 +93,10 @@ func (c *checker) comparison(attribute, op, value, path string) {
 			c.add(path+".value", "remove value", "%s takes no value", op)
 		}
 		return
+	case "version":
+		if _, err := version.NewConstraint(value); err != nil && value != "" {
+			c.add(path+".value", `write it like ">= 6.1, < 7"`, "invalid version constraint %q", clip(value))
+		}
 	case "matches":
 		if len(value) > 1000 {
 			c.add(path+".value", "", "the pattern is longer than 1000 characters")

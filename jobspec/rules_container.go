@@ -25,6 +25,8 @@ func (c *checker) container(job *berthv1.Job, t *berthv1.Task, path string) {
 	if strings.Contains(config.GetAuthVariable(), "${") { // servers authorize the node by this name
 		c.add(path+".config.auth_variable", "write the variable's path", "auth_variable cannot be interpolated on the node")
 	}
+	c.capabilities(config.GetCapAdd(), path+".config.cap_add")
+	c.capabilities(config.GetCapDrop(), path+".config.cap_drop")
 	image := config.GetImage()
 	if transport, file, _ := strings.Cut(image, ":"); transport == "oci-archive" || transport == "docker-archive" {
 		if !strings.HasPrefix(file, "/") {

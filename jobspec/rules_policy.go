@@ -2,7 +2,6 @@ package jobspec
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -195,28 +194,6 @@ func (c *checker) within(p, what, path string) {
 	clean := strings.Split(p, "/")
 	if strings.HasPrefix(p, "/") || slices.Contains(clean, "..") || strings.Contains(p, "\x00") {
 		c.add(path, `use a relative path, such as "conf/app.conf"`, "%s %q is outside the task directory", what, clip(p))
-	}
-}
-
-// sources matches the artifact sources that agents support. Interpolated sources are checked on
-// the node.
-var sources = regexp.MustCompile(`^((git::)?(https?://|file:///)|.*\$\{)`)
-
-var checksums = map[string]int{"md5": 32, "sha1": 40, "sha256": 64, "sha512": 128}
-
-func (c *checker) artifact(a *berthv1.Artifact, path string) {
-	c.within(a.GetDestination(), "destination", path+".destination")
-	if s := a.GetSource(); s != "" && !sources.MatchString(s) {
-		c.add(path+".source", "use http://, https://, file:/// or git::https://", "unsupported artifact source %q", clip(s))
-	}
-	if a.GetChecksum() == "" || strings.HasPrefix(a.GetChecksum(), "file:") {
-		return
-	}
-	kind, sum, ok := strings.Cut(a.GetChecksum(), ":")
-	hex := strings.Trim(strings.ToLower(sum), "0123456789abcdef") == ""
-	if !ok || checksums[kind] != len(sum) || !hex {
-		c.add(path+".checksum", `write "sha256:" and 64 hexadecimal digits (also md5, sha1, sha512, or "file:" and the URL of a list of checksums)`,
-			"invalid checksum %q", clip(a.GetChecksum()))
 	}
 }
 

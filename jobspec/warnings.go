@@ -89,6 +89,8 @@ func taskWarnings(t *berthv1.Task, in string, warn func(string, ...any)) {
 	metaCollisions(t.GetMeta(), in+": meta", warn)
 	fileWarnings(t, in, warn)
 	secretWarnings(t, in, warn)
+	unitWarnings(t, in, warn)
+	envWarnings(t, in, warn)
 	if warnings := driverRules[t.GetDriver()].warnings; warnings != nil {
 		for _, w := range warnings(t) {
 			warn("%s: %s", in, w)

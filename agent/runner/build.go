@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/agent/inventory"
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/storage"
+	"github.com/berthd/berth/internal/placeholder"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/topology"
 )
@@ -169,11 +170,13 @@ func (s *spec) environment() map[string]string {
 	}
 	s.addPorts(env)
 	s.addResources(env)
+	n, metaEnv := names{node: s.node, env: env}, map[string]string{}
 	for _, meta := range []map[string]string{s.job.GetMeta(), s.group.GetMeta(), s.task.GetMeta()} {
 		for k, v := range meta {
-			env["BERTH_META_"+variableName(k)] = v
+			metaEnv["BERTH_META_"+variableName(k)] = placeholder.ExpandReserved(v, n.lookup)
 		}
 	}
+	maps.Copy(env, metaEnv)
 	return env
 }
 

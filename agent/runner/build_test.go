@@ -80,17 +80,18 @@ func TestDriversSeeWhatTheGrantMeans(t *testing.T) {
 
 func TestUnknownNamesFailTheTask(t *testing.T) {
 	for text, want := range map[string]string{
-		"${nothing}":          "groups[g].tasks[t].config.command: ${nothing} is not known on this node",
-		"${meta.none}":        "${meta.none} is not known",
-		"${open":              "has a ${ that is not closed",
-		"fine ${node.id}":     "",
-		"$${literal}":         "",
-		"$$${node.name}":      "", // $${ comes first
-		"100%$ {no}":          "",
-		"${ node.name }":      "",
-		"${BERTH_META_WHO}":   "",
-		"${env.BERTH_CPUS}":   "",
-		"${BERTH_NO_SUCH_IP}": "${BERTH_NO_SUCH_IP} is not known",
+		"${env.nothing}":        "groups[g].tasks[t].config.command: ${env.nothing} is not defined on this node",
+		"${f} ${f%.txt} ${open": "", // left for a shell
+		"${meta.none}":          "${meta.none} is not defined",
+		"${node.name":           "has no closing brace",
+		"fine ${node.id}":       "",
+		"$${literal}":           "",
+		"$$${node.name}":        "", // $${ comes first
+		"100%$ {no}":            "",
+		"${ node.name }":        "",
+		"${BERTH_META_WHO}":     "",
+		"${env.BERTH_CPUS}":     "",
+		"${BERTH_NO_SUCH_IP}":   "${BERTH_NO_SUCH_IP} is not defined",
 	} {
 		s := testSpec()
 		s.task.Config.Fields["command"] = structpb.NewStringValue(text)
@@ -101,6 +102,15 @@ func TestUnknownNamesFailTheTask(t *testing.T) {
 		if dt == nil || dt.ID != "a1/t" {
 			t.Errorf("%q: the task cannot be stopped: %v", text, dt)
 		}
+	}
+}
+
+func TestMetaIsInterpolated(t *testing.T) {
+	s := testSpec()
+	s.task.Meta = map[string]string{"host": "${node.name} ${BERTH_TASK_NAME} ${meta.none} $${node.name}"}
+	want := s.node.GetName() + " t ${meta.none} ${node.name}"
+	if dt, err := s.build(); err != nil || dt.Env["BERTH_META_HOST"] != want {
+		t.Errorf("got %q, %v; want %q", dt.Env["BERTH_META_HOST"], err, want)
 	}
 }
 

@@ -405,7 +405,7 @@ func TestBrokenAssignments(t *testing.T) {
 		badName := jobOf(berthv1.Job_service, map[string]map[string]any{"../../etc": {}})
 		badName.Name = "bad-name"
 		badEnv := jobOf(berthv1.Job_service, map[string]map[string]any{"t": {}})
-		badEnv.Name, badEnv.Groups[0].Tasks[0].Env = "bad-env", map[string]string{"A": "${nothing}"}
+		badEnv.Name, badEnv.Groups[0].Tasks[0].Env = "bad-env", map[string]string{"A": "${env.nothing}"}
 		noJob := jobOf(berthv1.Job_service, nil)
 		noJob.Name = "not-sent"
 		as := complete(1, good, noGroup, allocOf(noDriver, "no-driver"), allocOf(badName, "bad-name"), allocOf(badEnv, "bad-env"), allocOf(noJob, "no-job"))

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/berthd/berth/internal/placeholder"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -43,35 +44,14 @@ func (n names) lookup(name string) (string, bool) {
 	return v, ok
 }
 
-// expand replaces every ${name} of text; $${ stands for ${ itself. field is for errors.
+// expand resolves the ${...} references in text. field locates the text in errors.
 func (n names) expand(field, text string) (string, error) {
-	var b strings.Builder
-	rest := text
-	for {
-		before, after, found := strings.Cut(rest, "${")
-		if !found {
-			b.WriteString(rest)
-			return b.String(), nil
-		}
-		if escaped, ok := strings.CutSuffix(before, "$"); ok {
-			b.WriteString(escaped + "${")
-			rest = after
-			continue
-		}
-		b.WriteString(before)
-		name, tail, closed := strings.Cut(after, "}")
-		if !closed {
-			return "", problem.New(problem.Invalid, field, "%q has a ${ that is not closed", clip(text)).
-				WithRemedy("close it with }, or write $${ for a literal ${")
-		}
-		v, ok := n.lookup(strings.TrimSpace(name))
-		if !ok {
-			return "", problem.New(problem.Invalid, field, "${%s} is not known on this node", clip(name)).
-				WithRemedy("use node.*, meta.*, a node attribute or a BERTH_ variable, or write $${ for a literal ${")
-		}
-		b.WriteString(v)
-		rest = tail
+	out, err := placeholder.Expand(text, n.lookup)
+	if err != nil {
+		return "", problem.New(problem.Invalid, field, "%w on this node", err).
+			WithRemedy("correct the name, or add a constraint on the attribute")
 	}
+	return out, nil
 }
 
 // expandStruct expands every string in a config block; the block itself is not changed.

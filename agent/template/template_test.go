@@ -133,7 +133,7 @@ func TestParseEnv(t *testing.T) {
 	if err != nil || !maps.Equal(env, want) {
 		t.Errorf("%q, %v", env, err)
 	}
-	for _, bad := range []string{"A", "=1", "1A=1", "A-B=1", "A=\"x", "A='", "A=\x00"} {
+	for _, bad := range []string{"A", "=1", "1A=1", "A B=1", "A=\"x", "A='", "A=\x00"} {
 		if env, err := ParseEnv("f", []byte(bad)); err == nil {
 			t.Errorf("%q: %q", bad, env)
 		}

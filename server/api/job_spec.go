@@ -79,7 +79,7 @@ func (s jobService) ValidateJob(_ context.Context, q *berthv1.ValidateJobRequest
 		}
 		return resp, nil
 	}
-	return &berthv1.ValidateJobResponse{Warnings: jobspec.Warnings(job)}, nil
+	return &berthv1.ValidateJobResponse{Warnings: append(jobspec.Warnings(job), missingDrivers(s.a.store.View(), job)...)}, nil
 }
 
 // ParseJob reads a spec as it is: no file beside it, and no environment.

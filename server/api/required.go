@@ -18,6 +18,8 @@ func checkRequired(data []byte, request any) error {
 		field, example = "healthy", "true"
 	case *berthv1.PartitionDeviceRequest:
 		field, example = "profiles", `["1g.10gb"]`
+	case *berthv1.SetNodeEligibilityRequest:
+		field, example = "eligibility", `"eligible"`
 	default:
 		return nil
 	}

@@ -7,6 +7,7 @@ func TestOmittedFieldIsNotZero(t *testing.T) {
 	for _, tc := range []struct{ path, field, zero string }{
 		{"/v1/jobs/web/scale", "count", "0"},
 		{"/v1/allocs/a0000000/health", "healthy", "false"},
+		{"/v1/nodes/a0000000/eligibility", "eligibility", `"eligible"`},
 		{"/v1/nodes/a0000000/devices/partition", "profiles", `[], "device_id": "gpu0"`},
 	} {
 		for _, body := range []string{"", "{}", `{"` + tc.field + `": null}`} {

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/berthd/berth/internal/placeholder"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -30,10 +31,14 @@ func Forced(parent *berthv1.Job, id string) *berthv1.Job { return childOf(parent
 func Dispatched(parent *berthv1.Job, id string, payload []byte, meta map[string]string, token string) *berthv1.Job {
 	child := childOf(parent, id)
 	child.Payload, child.DispatchToken = payload, token
-	if len(meta) > 0 && child.Meta == nil {
-		child.Meta = map[string]string{}
+	child.Meta = map[string]string{}
+	for _, key := range parent.GetParameters().GetOptional() {
+		child.Meta[key] = ""
 	}
-	maps.Copy(child.Meta, meta)
+	maps.Copy(child.Meta, parent.GetMeta())
+	for key, value := range meta {
+		child.Meta[key] = placeholder.EscapeReserved(value) // the caller's data is not interpolated
+	}
 	return child
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/berthd/berth/agent/internal/hook"
 	"github.com/berthd/berth/agent/internal/taskfile"
 	"github.com/berthd/berth/agent/template"
+	"github.com/berthd/berth/internal/placeholder"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -97,7 +98,12 @@ func (r *renderer) input(t *hook.Task) template.Input {
 	maps.Copy(env, r.env)
 	meta := map[string]string{}
 	for _, m := range []map[string]string{t.Job.GetMeta(), t.Group.GetMeta(), t.Spec.GetMeta()} {
-		maps.Copy(meta, m)
+		for key, value := range m {
+			meta[key] = placeholder.ExpandReserved(value, func(name string) (string, bool) {
+				v, err := t.Expand("meta", "${"+name+"}")
+				return v, err == nil && !strings.HasPrefix(name, "env.") && !strings.HasPrefix(name, "BERTH_META_")
+			})
+		}
 	}
 	ports := map[string]any{}
 	for _, p := range t.Assigned.GetAssignment().GetPorts() {

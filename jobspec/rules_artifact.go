@@ -1,0 +1,58 @@
+package jobspec
+
+import (
+	"net/url"
+	"regexp"
+	"strings"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// sources matches the artifact sources that agents support. Interpolated sources are checked on the node.
+var sources = regexp.MustCompile(`^((git::)?(https?://|file:///)|.*\$\{)`)
+
+// checksumLengths maps hash names to their number of hexadecimal digits.
+var checksumLengths = map[string]int{"md5": 32, "sha1": 40, "sha256": 64, "sha512": 128}
+
+func (c *checker) artifact(a *berthv1.Artifact, path string) {
+	c.within(a.GetDestination(), "destination", path+".destination")
+	switch s := a.GetSource(); {
+	case s == "" || interpolated(s):
+	case !sources.MatchString(s):
+		c.add(path+".source", "use http://, https://, file:/// or git::https://", "unsupported artifact source %q", clip(s))
+	default:
+		c.artifactOptions(a, path)
+	}
+	if a.GetChecksum() == "" || strings.HasPrefix(a.GetChecksum(), "file:") || interpolated(a.GetChecksum()) {
+		return
+	}
+	kind, sum, ok := strings.Cut(a.GetChecksum(), ":")
+	hex := strings.Trim(strings.ToLower(sum), "0123456789abcdef") == ""
+	if !ok || checksumLengths[kind] != len(sum) || !hex {
+		c.add(path+".checksum", `write "sha256:" and 64 hexadecimal digits (also md5, sha1, sha512, or "file:" and the URL of a list of checksums)`,
+			"invalid checksum %q", clip(a.GetChecksum()))
+	}
+}
+
+// artifactOptions rejects the combinations of source and options that every agent rejects.
+func (c *checker) artifactOptions(a *berthv1.Artifact, path string) {
+	source, git := strings.CutPrefix(a.GetSource(), "git::")
+	if u, err := url.Parse(source); err == nil && u.Query().Has("checksum") {
+		c.add(path+".source", "move it to the artifact's checksum field", "the source URL contains a checksum")
+	}
+	if git && a.GetChecksum() != "" {
+		c.add(path+".checksum", "set options.ref to a full commit ID", "a git repository cannot have a checksum")
+	}
+	if git && a.GetMode() == "file" {
+		c.add(path+".mode", `remove mode, or write "dir"`, "a git repository is not a file")
+	}
+	for _, key := range sortedKeys(a.GetOptions()) {
+		switch at := path + ".options[" + key + "]"; {
+		case git && (key == "ref" || key == "depth"), !git && key == "archive":
+		case key == "checksum":
+			c.add(at, "move it to the artifact's checksum field", "checksum is not an option")
+		default:
+			c.add(at, "git sources support ref and depth, and other sources archive", "unknown artifact option %q", clip(key))
+		}
+	}
+}

@@ -1,0 +1,40 @@
+package api
+
+import (
+	"fmt"
+	"slices"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/state"
+)
+
+// missingDrivers returns a warning for each of the job's drivers that no node has.
+func missingDrivers(view *state.View, job *berthv1.Job) (warnings []string) {
+	var missing, present []string
+	for _, g := range job.GetGroups() {
+		for _, t := range g.GetTasks() {
+			if !slices.Contains(missing, t.GetDriver()) {
+				missing = append(missing, t.GetDriver())
+			}
+		}
+	}
+	for node := range view.Nodes("") {
+		for _, d := range node.GetDrivers() {
+			if !slices.Contains(present, d.GetName()) {
+				present = append(present, d.GetName())
+				missing = slices.DeleteFunc(missing, func(name string) bool { return name == d.GetName() })
+			}
+		}
+		if len(missing) == 0 {
+			return nil
+		}
+	}
+	if len(present) == 0 {
+		return nil // a cluster without nodes shows nothing about the job
+	}
+	slices.Sort(present)
+	for _, driver := range missing {
+		warnings = append(warnings, fmt.Sprintf("no node has the driver %q; use %s, or add a node that has it", driver, orList(present)))
+	}
+	return warnings
+}
