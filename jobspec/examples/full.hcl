@@ -33,6 +33,8 @@ job "example" {
   # reservation = "training"  # run on the nodes of this reservation
   # scheduler   = "mine"      # name of an external scheduler
 
+  # max_run_time = "2h" # time limit for each allocation of a batch job
+
   # The default update strategy of the groups. Each version then gets a deployment:
   # berth deployment list.
   update {
