@@ -35,7 +35,7 @@ func (a *app) finishMachines(ctx context.Context, c *client.Client, f *machineFl
 	}
 	m, awaited := machines[0], machines[0].Busy() && !f.detach
 	if awaited {
-		if m, err = a.awaitMachine(ctx, c, m, !f.forPrograms()); err != nil {
+		if m, err = a.awaitMachine(ctx, c, m, !f.structured()); err != nil {
 			return err
 		}
 	}
@@ -59,7 +59,7 @@ func (a *app) finishMachineList(ctx context.Context, c *client.Client, f *machin
 			exit = quarantineExit(machines[i])
 		}
 	}
-	if len(machines) == 0 && !f.forPrograms() {
+	if len(machines) == 0 && !f.structured() {
 		return nil
 	}
 	if err := showList(a, &f.output, machines, func() error { return a.printMachines(machines) }); err != nil {

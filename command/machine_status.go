@@ -28,7 +28,7 @@ func (a *app) machineStatus() *cobra.Command {
 			}
 			m, err := c.Machines.GetMachine(ctx, &berthv1.GetMachineRequest{Machine: args[0]})
 			if err == nil && wait {
-				m, err = a.awaitMachine(ctx, c, m, m.Busy() && !o.forPrograms())
+				m, err = a.awaitMachine(ctx, c, m, m.Busy() && !o.structured())
 			}
 			if err != nil {
 				return err

@@ -16,7 +16,7 @@ func (a *app) machineCommands() *cobra.Command {
 		`A machine is a server behind a BMC. Enroll it, then install an operating system on it with a job whose driver is "metal".`,
 		a.machineEnroll(), a.machineImport(), a.machineList(), a.machineStatus(), a.machineInspect(), a.machinePower(), a.machineConsole(),
 		a.machineSensors(), a.machineClean(), a.machineReinstall(), a.machineAdopt(), a.machineRescue(), a.machineMaintenance(),
-		a.machineRetry(), a.machineDelete(), a.machineFencing())
+		a.machineRetry(), a.machineDelete(), a.machineFencing(), a.machineRamdisk())
 }
 
 // machineLeaf is leaf for a command that needs a client and whose first argument is a machine.

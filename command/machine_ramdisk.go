@@ -1,0 +1,60 @@
+package command
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/agent"
+	"github.com/berthd/berth/command/internal/ui"
+)
+
+func (a *app) machineRamdisk() *cobra.Command {
+	var o output
+	var options agent.RamdiskOptions
+	build := a.leaf("build", "Build the kernel, ramdisk and boot loaders for one architecture",
+		"Run it on each conductor, and again after upgrading Berth. It downloads Debian's kernel and firmware with apt and installs nothing. "+
+			"With -root it uses the files of an installed system instead. The ramdisk's init is a static berth binary.",
+		func(ctx context.Context, _ []string) error {
+			if options.Root == "" && !o.structured() {
+				a.note("Downloading the kernel and boot loaders.")
+			}
+			result, err := agent.BuildRamdisk(ctx, options)
+			if err != nil {
+				return err
+			}
+			return a.showRamdisk(&o, result)
+		})
+	build.Example = "  berth machine ramdisk build\n  berth machine ramdisk build -root / -modules usb_storage\n" +
+		"  berth machine ramdisk build -arch arm64 -binary ./arm64/berth"
+	f := build.Flags()
+	f.StringVarP(&options.Dir, "output", "o", "/var/lib/berth-boot", "boot `directory`, as in agent.metal.boot_dir")
+	f.StringVar(&options.Arch, "arch", "", "`architecture` of the machines: amd64 or arm64 (default: this host's)")
+	f.StringVar(&options.Root, "root", "", "take the kernel, firmware and boot loaders from this `directory`, such as /")
+	f.StringVar(&options.Kernel, "kernel", "", "kernel `version`, if -root has several")
+	f.StringSliceVar(&options.Modules, "modules", nil, "additional kernel `modules`, separated by commas")
+	f.StringVar(&options.Binary, "binary", "", "static berth `file` for the architecture (default: this program)")
+	o.register(build)
+	return a.group("ramdisk", "Manage the ramdisk that inspects, installs and cleans machines", "", build)
+}
+
+func (a *app) showRamdisk(o *output, r *agent.RamdiskResult) error {
+	if o.structured() {
+		raw, err := json.Marshal(r)
+		if err != nil {
+			return err
+		}
+		return ui.PrintJSON(a.Out, raw, o.template)
+	}
+	a.printf("Built %s from Linux %s, with %s and %s.\n", r.Dir, r.Kernel, ui.Count(r.Modules, "module"), ui.Count(r.Firmware, "firmware file"))
+	for _, name := range slices.Sorted(maps.Keys(r.Files)) {
+		a.printf("  %-14s %s\n", name, ui.Bytes(uint64(r.Files[name])))
+	}
+	for _, warning := range r.Warnings {
+		a.note("Warning: %s.", warning)
+	}
+	return nil
+}
