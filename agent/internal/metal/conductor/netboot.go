@@ -153,6 +153,9 @@ func (o *operation) errNetboot(since time.Time) error {
 // awaitRamdisk waits for the ramdisk's hello and checks that the right machine has booted.
 func (o *operation) awaitRamdisk(ctx context.Context) (string, error) {
 	s, err := o.awaitHello(ctx, o.c.cfg.BootTimeout)
+	if err == nil {
+		err = o.checkRootDisk(s.hello)
+	}
 	if err != nil {
 		return "", err
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -50,6 +51,21 @@ func (o *operation) rootDisk() (order.DiskID, error) {
 	return roots[0], nil
 }
 
+// checkRootDisk refuses to overwrite data that the servers do not know of, as after they were
+// restored from a snapshot or a disk was moved.
+func (o *operation) checkRootDisk(hello *order.Hello) error {
+	for _, d := range o.machine.GetOperation().GetDisks() {
+		if d.GetAction() != berthv1.MachineDiskAction_write_image || !d.GetDisk().GetBlank() || o.progress.DisksWritten {
+			continue
+		}
+		if id := diskID(d.GetDisk()); slices.ContainsFunc(hello.Disks, func(found order.Disk) bool { return found.DiskID == id && !found.Blank }) {
+			return problem.New(problem.Invalid, "", "the root disk (%s) is recorded as blank, but holds data", id).
+				WithRemedy("run: berth machine inspect %s", o.machine.GetName())
+		}
+	}
+	return nil
+}
+
 func (o *operation) inspect(ctx context.Context) (string, error) {
 	result, err := o.command(ctx, order.Order{ListenSeconds: int(o.c.cfg.LLDPWait.Seconds())}, nil)
 	if err != nil {
@@ -61,6 +77,9 @@ func (o *operation) inspect(ctx context.Context) (string, error) {
 
 func (o *operation) clean(ctx context.Context) (string, error) {
 	result, err := o.command(ctx, order.Order{Clean: o.cleanOrders()}, nil)
+	if err == nil { // the servers look for disks that were added since the inspection
+		o.inventory = convertInventory(o.boot.snapshot().hello, nil)
+	}
 	return strings.Join(result.Notes, "; "), err
 }
 
