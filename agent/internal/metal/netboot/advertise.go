@@ -17,9 +17,10 @@ func advertiseNoRouter(link *net.Interface, to net.HardwareAddr) error {
 	if len(mac) != 6 || len(to) != 6 {
 		return nil
 	}
-	source := net.IP{0: 0xfe, 0x80, 8: mac[0] ^ 2, mac[1], mac[2], 0xff, 0xfe, mac[3], mac[4], mac[5]}
+	// iPXE drops a unicast frame unless it is for one of its own addresses.
+	source, destination := linkLocal(mac), linkLocal(to)
 	advertisement := icmp.Message{Type: ipv6.ICMPTypeRouterAdvertisement, Body: &icmp.RawBody{Data: make([]byte, 12)}}
-	body, err := advertisement.Marshal(icmp.IPv6PseudoHeader(source, net.IPv6linklocalallnodes))
+	body, err := advertisement.Marshal(icmp.IPv6PseudoHeader(source, destination))
 	if err != nil {
 		return err
 	}
@@ -34,5 +35,10 @@ func advertiseNoRouter(link *net.Interface, to net.HardwareAddr) error {
 	protocol := binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, unix.ETH_P_IPV6))
 	address := &unix.SockaddrLinklayer{Protocol: protocol, Ifindex: link.Index, Halen: 6}
 	copy(address.Addr[:], to)
-	return unix.Sendto(fd, slices.Concat(header, source, net.IPv6linklocalallnodes, body), 0, address)
+	return unix.Sendto(fd, slices.Concat(header, source, destination, body), 0, address)
+}
+
+// linkLocal returns the IPv6 link-local address that is derived from a MAC address.
+func linkLocal(mac net.HardwareAddr) net.IP {
+	return net.IP{0: 0xfe, 0x80, 8: mac[0] ^ 2, mac[1], mac[2], 0xff, 0xfe, mac[3], mac[4], mac[5]}
 }
