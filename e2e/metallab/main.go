@@ -57,7 +57,7 @@ func dispatch(ctx context.Context, args []string) error {
 	case len(args) == 1 && args[0] == "network":
 		// The veth pair keeps the bridge's carrier up while all machines are off.
 		return ip("link set lo up", "link add "+bridge+" address 52:54:00:77:00:00 up type bridge mcast_snooping 0",
-			"link add carrier0 up master "+bridge+" type veth peer name carrier1", "link set carrier1 up", "address add 10.77.0.1/24 dev "+bridge)
+			"link add carrier0 up master "+bridge+" type veth peer name carrier1", "link set carrier1 arp off up", "address add 10.77.0.1/24 dev "+bridge)
 	case len(args) > 1 && args[0] == "run":
 		return run(ctx, args[1:])
 	case len(args) > 2 && args[0] == "chassis":
