@@ -168,6 +168,9 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 		responder := dns.New(dns.Config{Address: a.cfg.DNS.Address, TTL: a.cfg.DNS.TTL, Region: a.cfg.Region, Catalog: a.catalog, Log: a.log, Listening: a.dnsListens})
 		wg.Go(func() { _ = responder.Run(runCtx) })
 	}
+	if a.cfg.MetricsAddress != "" {
+		wg.Go(func() { a.serveMetrics(runCtx) })
+	}
 	wg.Go(func() { a.runDevices(runCtx) })
 	wg.Go(a.volumes.Resume)
 	wg.Go(func() { a.watch(runCtx, answered) })

@@ -81,6 +81,8 @@ type Config struct {
 	Watch time.Duration
 	// DNS is how names of services are answered on this node.
 	DNS DNS
+	// MetricsAddress serves Prometheus metrics over HTTP. Empty disables them.
+	MetricsAddress string
 	// Network configures the bridge and CNI.
 	Network Network
 	// Metal, if set, makes the agent a conductor of bare-metal machines.

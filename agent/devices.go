@@ -2,17 +2,13 @@ package agent
 
 import (
 	"context"
-	"errors"
 	"maps"
-	"net/http"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"sync"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/agent/internal/device"
@@ -42,8 +38,6 @@ type Devices struct {
 	NVIDIADriverRoot string
 	// FatalXids fail a GPU, in addition to the built-in list.
 	FatalXids []int
-	// MetricsAddress serves device metrics over HTTP. Empty disables them.
-	MetricsAddress string
 	// FakeProfile replaces the node's hardware with a simulated profile.
 	FakeProfile string
 }
@@ -141,9 +135,6 @@ func (a *Agent) runDevices(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { a.devices.Run(ctx) })
-	if address := a.cfg.Devices.MetricsAddress; address != "" {
-		wg.Go(func() { a.serveDeviceMetrics(ctx, address) })
-	}
 	if err := a.devices.WatchKernel(ctx); err != nil {
 		a.log.Warn("cannot receive kernel events; polling for hardware changes", "error", err, "interval", a.cfg.Watch)
 	}
@@ -171,17 +162,6 @@ func (a *Agent) followHardware(ctx context.Context, d time.Duration) bool {
 		a.addOwn(n)
 		a.publish(n)
 		a.nodeMu.Unlock()
-	}
-}
-
-func (a *Agent) serveDeviceMetrics(ctx context.Context, address string) {
-	registry, mux := prometheus.NewRegistry(), http.NewServeMux()
-	registry.MustRegister(a.devices.Manager)
-	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
-	server := &http.Server{Addr: address, Handler: mux, ReadHeaderTimeout: 10 * time.Second}
-	defer context.AfterFunc(ctx, func() { _ = server.Close() })()
-	if err := server.ListenAndServe(); !errors.Is(err, http.ErrServerClosed) {
-		a.log.Error("cannot serve device metrics", "error", err)
 	}
 }
 

@@ -62,6 +62,7 @@ func newCluster(env *testscript.Env) error {
 	repo, err := filepath.Abs("..")
 	env.Setenv("REPO", repo)
 	env.Setenv("RELEASED", os.Getenv("BERTH_RELEASED_BINARY"))
+	env.Setenv("SCREENSHOTS", os.Getenv("BERTH_SCREENSHOTS"))
 	env.Defer(c.end)
 	return err
 }

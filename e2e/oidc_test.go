@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"os"
 
 	"github.com/oauth2-proxy/mockoidc"
@@ -15,6 +16,6 @@ func cmdOIDCProvider(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Defer(func() { _ = provider.Shutdown() })
 	settings := map[string]string{"ISSUER": provider.Issuer(), "CLIENT_ID": provider.ClientID, "SECRET_FILE": ts.MkAbs("client-secret")}
 	ts.Check(os.WriteFile(settings["SECRET_FILE"], []byte(provider.ClientSecret), 0o600))
-	config := os.Expand(ts.ReadFile(args[0]), func(key string) string { return settings[key] })
+	config := os.Expand(ts.ReadFile(args[0]), func(key string) string { return cmp.Or(settings[key], ts.Getenv(key)) })
 	ts.Check(os.WriteFile(ts.MkAbs(args[1]), []byte(config), 0o600))
 }

@@ -108,6 +108,8 @@ func (s *Server) serve(ctx context.Context, order *berthv1.StreamOrder, out *sen
 		return s.statFile(o.StatFile, out)
 	case *berthv1.StreamOrder_DiskUsage:
 		return s.diskUsage(ctx, o.DiskUsage, out)
+	case *berthv1.StreamOrder_AllocStats:
+		return s.stats(ctx, o.AllocStats, out)
 	case *berthv1.StreamOrder_ReadFile:
 		return s.readFile(ctx, o.ReadFile, out)
 	case *berthv1.StreamOrder_CreateVolume, *berthv1.StreamOrder_DeleteVolume:

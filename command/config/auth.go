@@ -19,5 +19,6 @@ type OIDC struct {
 	Scopes           []string          `cfg:"scopes" doc:"Scopes to request in addition to openid. Default: profile, email and groups."`
 	GroupsClaim      string            `cfg:"groups_claim" doc:"Claim that holds the user's groups. Default groups."`
 	Groups           map[string]string `cfg:"groups" doc:"Comma-separated roles and policies by group: { sre = \"operator\", shop = \"developer:shop\" }."`
+	ConsoleURLs      []string          `cfg:"console_urls" doc:"Addresses of the web console, such as https://berth.example.org:7460/ui/. Register each as a redirect URI with the provider."`
 	TTL              time.Duration     `cfg:"ttl" doc:"Lifetime of a login. Default 8h."`
 }

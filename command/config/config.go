@@ -68,6 +68,7 @@ type Agent struct {
 	Reserved  Reserved          `cfg:"reserved" doc:"What is kept for the system."`
 	Network   Network           `cfg:"network" doc:"Bridge and CNI networks of allocations."`
 	DNS       DNS               `cfg:"dns" doc:"Answers for names of services and nodes: web.default.berth."`
+	Metrics   Metrics           `cfg:"metrics" doc:"Prometheus metrics of the host, its tasks and its devices; see [monitoring.md](monitoring.md)."`
 	Devices   Devices           `cfg:"devices" doc:"GPUs, SR-IOV and device plugins; see [devices.md](devices.md)."`
 	Fetch     Fetch             `cfg:"fetch" doc:"What artifact, image and backup URLs may reach; see [url-policy.md](url-policy.md)."`
 	Qemu      Qemu              `cfg:"qemu" doc:"The driver of virtual machines."`
@@ -93,6 +94,11 @@ type Qemu struct {
 type Disk struct {
 	Enforce bool `cfg:"enforce" doc:"Evict every group that exceeds its disk size. By default such groups are evicted only under disk pressure."`
 	MinFree Size `cfg:"min_free" doc:"Free space below which the node is under disk pressure and accepts no new allocations. Default: 5% of the filesystem, at most 2GiB."`
+}
+
+// Metrics configures the agent's Prometheus endpoint.
+type Metrics struct {
+	Address string `cfg:"address" check:"hostport" doc:"Address that serves /metrics without authentication, such as 127.0.0.1:7465. Default: disabled."`
 }
 
 // DNS is the agent's responder.

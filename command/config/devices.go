@@ -14,7 +14,6 @@ type Devices struct {
 	KubeletPluginDir string   `cfg:"kubelet_plugin_dir" check:"path" doc:"Directory where kubelet device plugins register, usually /var/lib/kubelet/device-plugins. Default: plugins are disabled."`
 	NVIDIADriverRoot string   `cfg:"nvidia_driver_root" check:"path" doc:"Root of the NVIDIA driver installation. Default /."`
 	FatalXids        []int    `cfg:"fatal_xids" check:"between 1 and 999" doc:"Xid errors that fail a GPU, in addition to the built-in list."`
-	MetricsAddress   string   `cfg:"metrics_address" doc:"IP address and port that serve device metrics at /metrics. Default: disabled."`
 	SRIOV            []SRIOV  `cfg:"sriov" doc:"The VFs of one physical function (PF). The label is its interface name or PCI address."`
 }
 
@@ -36,9 +35,6 @@ func (d Devices) check(bad func(field, remedy, format string, args ...any)) {
 		if _, err := path.Match(pattern, ""); err != nil {
 			bad("agent.devices", `write it like "0000:3b:*" or "gpu"`, "invalid device pattern %q", pattern)
 		}
-	}
-	if _, err := netip.ParseAddrPort(d.MetricsAddress); err != nil && d.MetricsAddress != "" {
-		bad("agent.devices.metrics_address", `write it like "127.0.0.1:7465"`, "invalid address %q", d.MetricsAddress)
 	}
 	d.checkAddresses(bad)
 }

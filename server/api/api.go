@@ -34,6 +34,7 @@ import (
 	"github.com/berthd/berth/server/internal/keyring"
 	"github.com/berthd/berth/server/internal/metal"
 	"github.com/berthd/berth/server/internal/trust"
+	"github.com/berthd/berth/server/internal/usage"
 	"github.com/berthd/berth/server/peers"
 	"github.com/berthd/berth/server/state"
 )
@@ -119,6 +120,7 @@ type API struct {
 	features   func(berthv1.Requirement) error
 
 	auth    *accessControl
+	usage   usage.Cache
 	peers   *peers.Pool
 	pipe    *bufconn.Listener // between the HTTP side and the gRPC side
 	inner   *grpc.Server      // what is at the pipe's other end
@@ -199,6 +201,7 @@ func (a *API) Register(r grpc.ServiceRegistrar) {
 	berthv1.RegisterClusterServiceServer(r, a.cluster)
 	berthv1.RegisterAllocServiceServer(r, allocService{a: a})
 	berthv1.RegisterKeyringServiceServer(r, keyringService{a: a})
+	berthv1.RegisterUsageServiceServer(r, usageService{a: a})
 	berthv1.RegisterNodeServiceServer(r, nodeService{a: a})
 	berthv1.RegisterEvaluationServiceServer(r, evaluationService{a: a})
 	berthv1.RegisterNamespaceServiceServer(r, namespaceService{a: a})

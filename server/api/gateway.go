@@ -59,7 +59,7 @@ func newGateway(a *API) (*gateway, error) {
 		berthv1.RegisterJobServiceHandler, berthv1.RegisterAllocServiceHandler, berthv1.RegisterNodeServiceHandler,
 		berthv1.RegisterDeploymentServiceHandler, berthv1.RegisterClusterServiceHandler,
 		berthv1.RegisterReservationServiceHandler, berthv1.RegisterEvaluationServiceHandler, berthv1.RegisterNamespaceServiceHandler,
-		berthv1.RegisterKeyringServiceHandler,
+		berthv1.RegisterKeyringServiceHandler, berthv1.RegisterUsageServiceHandler,
 		berthv1.RegisterDeviceServiceHandler,
 		berthv1.RegisterMachineServiceHandler,
 		berthv1.RegisterRecycleServiceHandler,

@@ -15,6 +15,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/internal/console"
 )
 
 // How long the HTTP port waits: for a request's headers, for a JSON body, for the next
@@ -47,6 +48,14 @@ func (a *API) Handler() http.Handler {
 		route := h.verb + " " + h.path
 		routes.Handle(route, a.guardRoute(route, h.handler))
 	}
+	routes.Handle("GET "+console.Prefix, console.Handler())
+	routes.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) {
+		if strings.Contains(r.Header.Get("Accept"), "text/html") {
+			http.Redirect(w, r, console.Prefix, http.StatusFound)
+			return
+		}
+		a.gateway.ServeHTTP(w, r)
+	})
 	routes.Handle("/", a.gateway)
 	guard := http.NewCrossOriginProtection() // a page on another site must not steer the cluster
 	guard.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -58,7 +67,7 @@ func (a *API) Handler() http.Handler {
 // cleanPaths refuses paths that http.ServeMux would answer with a redirect.
 func cleanPaths(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if clean := path.Clean("/" + r.URL.Path); clean != r.URL.Path {
+		if clean := path.Clean("/" + r.URL.Path); clean != r.URL.Path && r.URL.Path != console.Prefix {
 			writeProblem(w, problem.New(problem.NotFound, "path", "there is nothing at %s", r.URL.Path).
 				WithRemedy("use %s, if that is what you mean", clean))
 			return

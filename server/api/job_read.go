@@ -116,6 +116,7 @@ func (s jobService) GetJobStatus(ctx context.Context, q *berthv1.GetJobStatusReq
 		}
 		status := &berthv1.JobStatus{
 			Job:        job,
+			Failed:     job.Failed(),
 			Groups:     groupsOf(view, job),
 			Evaluation: newestEvaluation(view, job),
 			Deployment: newestDeployment(view, job),

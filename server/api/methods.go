@@ -50,6 +50,7 @@ var askedServer = map[string]bool{
 	"AllocService/StatFile":            true,
 	"AllocService/GetDiskUsage":        true,
 	"AllocService/ReadFile":            true,
+	"UsageService/GetAllocStats":       true,
 	"BackupService/ExportAlloc":        true,
 	"BackupService/BackupAlloc":        true,
 	"BackupService/ListBackups":        true,

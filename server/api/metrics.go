@@ -2,6 +2,8 @@ package api
 
 import (
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/berthd/berth/server/internal/usage"
 )
 
 // metrics is what the API tells of itself.
@@ -41,7 +43,7 @@ func newMetrics(registry *prometheus.Registry, a *API) (*metrics, error) {
 	contact := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "berth_leader_last_contact_seconds", Help: "How long ago this server has heard the leader; 0 on the leader.",
 	}, func() float64 { return a.leadership.LastContact().Seconds() })
-	for _, c := range []prometheus.Collector{m.calls, m.seconds, m.inFlight, leader, revision, contact} {
+	for _, c := range []prometheus.Collector{m.calls, m.seconds, m.inFlight, leader, revision, contact, usage.Collector(a.leaderUsage)} {
 		if err := registry.Register(c); err != nil {
 			return nil, err
 		}

@@ -68,7 +68,7 @@ func (d *daemon) newAgent() error {
 		Disk:    agent.DiskPolicy{Enforce: cfg.Agent.Disk.Enforce, MinFreeMiB: uint64(cfg.Agent.Disk.MinFree)},
 		Network: agent.Network(cfg.Agent.Network), Metal: metal(cfg.Agent),
 		Version: d.opts.Version.GetVersion(), MaxDeadAllocs: cfg.Agent.MaxDead, DNS: names, Backups: backups, Storage: cfg.Agent.Storage,
-		HostVolumes: cfg.Agent.HostVolumes, Egress: egressPolicy(cfg),
+		HostVolumes: cfg.Agent.HostVolumes, Egress: egressPolicy(cfg), MetricsAddress: cfg.Agent.Metrics.Address,
 	})
 	if err != nil {
 		return err
@@ -150,7 +150,7 @@ func (d *daemon) drivers() ([]drivers.Driver, error) {
 func Devices(c config.Devices, fakeProfile string) *agent.Devices {
 	d := &agent.Devices{
 		Include: c.Include, Exclude: c.Exclude, KubeletPluginDir: c.KubeletPluginDir, NVIDIADriverRoot: c.NVIDIADriverRoot,
-		FatalXids: c.FatalXids, MetricsAddress: c.MetricsAddress, FakeProfile: fakeProfile,
+		FatalXids: c.FatalXids, FakeProfile: fakeProfile,
 	}
 	for _, pf := range c.SRIOV {
 		first, _ := netip.ParsePrefix(pf.FirstAddress)

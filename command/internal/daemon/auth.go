@@ -66,7 +66,7 @@ func openAuditLog(path string) (io.WriteCloser, error) {
 func oidcConfig(cfg config.OIDC) (*api.OIDCConfig, error) {
 	c := &api.OIDCConfig{
 		Issuer: cfg.Issuer, ClientID: cfg.ClientID, Scopes: cfg.Scopes, GroupsClaim: cfg.GroupsClaim, TTL: cfg.TTL,
-		Groups: map[string][]string{},
+		Groups: map[string][]string{}, ConsoleURLs: cfg.ConsoleURLs,
 	}
 	for group, policies := range cfg.Groups {
 		c.Groups[group] = strings.Fields(strings.ReplaceAll(policies, ",", " "))

@@ -2362,7 +2362,9 @@ type JobStatus struct {
 	ChildrenRunning uint32 `protobuf:"varint,7,opt,name=children_running,json=childrenRunning,proto3" json:"children_running,omitempty"`
 	ChildrenDead    uint32 `protobuf:"varint,8,opt,name=children_dead,json=childrenDead,proto3" json:"children_dead,omitempty"`
 	// The latest 20 child jobs, newest first.
-	Children      []*JobSummary `protobuf:"bytes,9,rep,name=children,proto3" json:"children,omitempty"`
+	Children []*JobSummary `protobuf:"bytes,9,rep,name=children,proto3" json:"children,omitempty"`
+	// The job ran to completion, and an instance failed permanently.
+	Failed        bool `protobuf:"varint,10,opt,name=failed,proto3" json:"failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2458,6 +2460,13 @@ func (x *JobStatus) GetChildren() []*JobSummary {
 		return x.Children
 	}
 	return nil
+}
+
+func (x *JobStatus) GetFailed() bool {
+	if x != nil {
+		return x.Failed
+	}
+	return false
 }
 
 // ListAllocsRequest selects allocations.
@@ -6276,7 +6285,7 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x05stale\x18g \x01(\bR\x05stale\x12\x1e\n" +
 	"\n" +
 	"consistent\x18h \x01(\bR\n" +
-	"consistent\"\xb8\x03\n" +
+	"consistent\"\xd0\x03\n" +
 	"\tJobStatus\x12\x1f\n" +
 	"\x03job\x18\x01 \x01(\v2\r.berth.v1.JobR\x03job\x12.\n" +
 	"\x06groups\x18\x02 \x03(\v2\x16.berth.v1.GroupSummaryR\x06groups\x124\n" +
@@ -6290,7 +6299,9 @@ const file_berth_v1_api_proto_rawDesc = "" +
 	"\x10children_pending\x18\x06 \x01(\rR\x0fchildrenPending\x12)\n" +
 	"\x10children_running\x18\a \x01(\rR\x0fchildrenRunning\x12#\n" +
 	"\rchildren_dead\x18\b \x01(\rR\fchildrenDead\x120\n" +
-	"\bchildren\x18\t \x03(\v2\x14.berth.v1.JobSummaryR\bchildren\"\xdc\x02\n" +
+	"\bchildren\x18\t \x03(\v2\x14.berth.v1.JobSummaryR\bchildren\x12\x16\n" +
+	"\x06failed\x18\n" +
+	" \x01(\bR\x06failed\"\xdc\x02\n" +
 	"\x11ListAllocsRequest\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\tR\x06nodeId\x12\x17\n" +

@@ -432,7 +432,7 @@ func (x *Caller) GetPermissions() *Policy {
 // StartLoginRequest begins an OIDC authorization code flow.
 type StartLoginRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A loopback URL that receives the code.
+	// URL that receives the code: on loopback, or one of auth.oidc.console_urls.
 	RedirectUri string `protobuf:"bytes,1,opt,name=redirect_uri,json=redirectUri,proto3" json:"redirect_uri,omitempty"`
 	State       string `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
 	Nonce       string `protobuf:"bytes,3,opt,name=nonce,proto3" json:"nonce,omitempty"`

@@ -1285,6 +1285,7 @@ type StreamOrder struct {
 	//	*StreamOrder_DeleteVolume
 	//	*StreamOrder_Recycle
 	//	*StreamOrder_DiskUsage
+	//	*StreamOrder_AllocStats
 	//	*StreamOrder_DeviceStats
 	//	*StreamOrder_PartitionDevice
 	//	*StreamOrder_Machine
@@ -1571,6 +1572,15 @@ func (x *StreamOrder) GetDiskUsage() *GetDiskUsageRequest {
 	return nil
 }
 
+func (x *StreamOrder) GetAllocStats() *GetAllocStatsRequest {
+	if x != nil {
+		if x, ok := x.Order.(*StreamOrder_AllocStats); ok {
+			return x.AllocStats
+		}
+	}
+	return nil
+}
+
 func (x *StreamOrder) GetDeviceStats() *GetDeviceStatsRequest {
 	if x != nil {
 		if x, ok := x.Order.(*StreamOrder_DeviceStats); ok {
@@ -1708,6 +1718,10 @@ type StreamOrder_DiskUsage struct {
 	DiskUsage *GetDiskUsageRequest `protobuf:"bytes,60,opt,name=disk_usage,json=diskUsage,proto3,oneof"`
 }
 
+type StreamOrder_AllocStats struct {
+	AllocStats *GetAllocStatsRequest `protobuf:"bytes,61,opt,name=alloc_stats,json=allocStats,proto3,oneof"`
+}
+
 type StreamOrder_DeviceStats struct {
 	DeviceStats *GetDeviceStatsRequest `protobuf:"bytes,40,opt,name=device_stats,json=deviceStats,proto3,oneof"`
 }
@@ -1771,6 +1785,8 @@ func (*StreamOrder_DeleteVolume) isStreamOrder_Order() {}
 func (*StreamOrder_Recycle) isStreamOrder_Order() {}
 
 func (*StreamOrder_DiskUsage) isStreamOrder_Order() {}
+
+func (*StreamOrder_AllocStats) isStreamOrder_Order() {}
 
 func (*StreamOrder_DeviceStats) isStreamOrder_Order() {}
 
@@ -2187,6 +2203,7 @@ type StreamFrame struct {
 	//	*StreamFrame_Copy
 	//	*StreamFrame_Backups
 	//	*StreamFrame_DiskUsage
+	//	*StreamFrame_AllocStats
 	//	*StreamFrame_DeviceStats
 	//	*StreamFrame_PartitionDevice
 	//	*StreamFrame_MachinePower
@@ -2395,6 +2412,15 @@ func (x *StreamFrame) GetDiskUsage() *DiskUsage {
 	return nil
 }
 
+func (x *StreamFrame) GetAllocStats() *AllocStats {
+	if x != nil {
+		if x, ok := x.Body.(*StreamFrame_AllocStats); ok {
+			return x.AllocStats
+		}
+	}
+	return nil
+}
+
 func (x *StreamFrame) GetDeviceStats() *GetDeviceStatsResponse {
 	if x != nil {
 		if x, ok := x.Body.(*StreamFrame_DeviceStats); ok {
@@ -2511,6 +2537,10 @@ type StreamFrame_DiskUsage struct {
 	DiskUsage *DiskUsage `protobuf:"bytes,60,opt,name=disk_usage,json=diskUsage,proto3,oneof"`
 }
 
+type StreamFrame_AllocStats struct {
+	AllocStats *AllocStats `protobuf:"bytes,61,opt,name=alloc_stats,json=allocStats,proto3,oneof"`
+}
+
 type StreamFrame_DeviceStats struct {
 	DeviceStats *GetDeviceStatsResponse `protobuf:"bytes,40,opt,name=device_stats,json=deviceStats,proto3,oneof"`
 }
@@ -2562,6 +2592,8 @@ func (*StreamFrame_Copy) isStreamFrame_Body() {}
 func (*StreamFrame_Backups) isStreamFrame_Body() {}
 
 func (*StreamFrame_DiskUsage) isStreamFrame_Body() {}
+
+func (*StreamFrame_AllocStats) isStreamFrame_Body() {}
 
 func (*StreamFrame_DeviceStats) isStreamFrame_Body() {}
 
@@ -2627,7 +2659,7 @@ var File_berth_v1_session_proto protoreflect.FileDescriptor
 
 const file_berth_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x16berth/v1/service.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf5\x01\n" +
+	"\x16berth/v1/session.proto\x12\bberth.v1\x1a\x15berth/v1/access.proto\x1a\x14berth/v1/alloc.proto\x1a\x15berth/v1/backup.proto\x1a\x18berth/v1/conductor.proto\x1a\x15berth/v1/device.proto\x1a\x14berth/v1/image.proto\x1a\x12berth/v1/job.proto\x1a\x1aberth/v1/machine_api.proto\x1a\x13berth/v1/node.proto\x1a\x16berth/v1/problem.proto\x1a\x16berth/v1/recycle.proto\x1a\x16berth/v1/service.proto\x1a\x14berth/v1/usage.proto\x1a\x17berth/v1/variable.proto\x1a\x15berth/v1/volume.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xf5\x01\n" +
 	"\fAgentMessage\x12'\n" +
 	"\x05hello\x18\x01 \x01(\v2\x0f.berth.v1.HelloH\x00R\x05hello\x123\n" +
 	"\theartbeat\x18\x02 \x01(\v2\x13.berth.v1.HeartbeatH\x00R\theartbeat\x120\n" +
@@ -2707,7 +2739,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"results_in\x18\x03 \x01(\x04R\tresultsIn\x12!\n" +
 	"\x04jobs\x18\x04 \x03(\v2\r.berth.v1.JobR\x04jobs\x12'\n" +
 	"\x06allocs\x18\x05 \x03(\v2\x0f.berth.v1.AllocR\x06allocs\x12\x18\n" +
-	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xfd\r\n" +
+	"\aremoved\x18\x06 \x03(\tR\aremoved\"\xc0\x0e\n" +
 	"\vStreamOrder\x12\x1b\n" +
 	"\tstream_id\x18\x01 \x01(\tR\bstreamId\x12+\n" +
 	"\x04logs\x18\x02 \x01(\v2\x15.berth.v1.LogsRequestH\x00R\x04logs\x12)\n" +
@@ -2740,7 +2772,9 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\rdelete_volume\x18$ \x01(\v2\x1d.berth.v1.DeleteVolumeRequestH\x00R\fdeleteVolume\x122\n" +
 	"\arecycle\x18\x1e \x01(\v2\x16.berth.v1.RecycleOrderH\x00R\arecycle\x12>\n" +
 	"\n" +
-	"disk_usage\x18< \x01(\v2\x1d.berth.v1.GetDiskUsageRequestH\x00R\tdiskUsage\x12D\n" +
+	"disk_usage\x18< \x01(\v2\x1d.berth.v1.GetDiskUsageRequestH\x00R\tdiskUsage\x12A\n" +
+	"\valloc_stats\x18= \x01(\v2\x1e.berth.v1.GetAllocStatsRequestH\x00R\n" +
+	"allocStats\x12D\n" +
 	"\fdevice_stats\x18( \x01(\v2\x1f.berth.v1.GetDeviceStatsRequestH\x00R\vdeviceStats\x12M\n" +
 	"\x10partition_device\x18) \x01(\v2 .berth.v1.PartitionDeviceRequestH\x00R\x0fpartitionDevice\x124\n" +
 	"\amachine\x18F \x01(\v2\x18.berth.v1.MachineCommandH\x00R\amachineB\a\n" +
@@ -2767,7 +2801,7 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x04body\"C\n" +
 	"\n" +
 	"HandedOver\x125\n" +
-	"\bdowntime\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bdowntime\"\xa8\t\n" +
+	"\bdowntime\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bdowntime\"\xe1\t\n" +
 	"\vStreamFrame\x12\x1d\n" +
 	"\tstream_id\x18\x01 \x01(\tH\x00R\bstreamId\x12&\n" +
 	"\x03log\x18\x02 \x01(\v2\x12.berth.v1.LogFrameH\x00R\x03log\x12)\n" +
@@ -2790,7 +2824,9 @@ const file_berth_v1_session_proto_rawDesc = "" +
 	"\x04copy\x18\x10 \x01(\v2\x13.berth.v1.CopyFrameH\x00R\x04copy\x129\n" +
 	"\abackups\x18\x11 \x01(\v2\x1d.berth.v1.ListBackupsResponseH\x00R\abackups\x124\n" +
 	"\n" +
-	"disk_usage\x18< \x01(\v2\x13.berth.v1.DiskUsageH\x00R\tdiskUsage\x12E\n" +
+	"disk_usage\x18< \x01(\v2\x13.berth.v1.DiskUsageH\x00R\tdiskUsage\x127\n" +
+	"\valloc_stats\x18= \x01(\v2\x14.berth.v1.AllocStatsH\x00R\n" +
+	"allocStats\x12E\n" +
 	"\fdevice_stats\x18( \x01(\v2 .berth.v1.GetDeviceStatsResponseH\x00R\vdeviceStats\x12N\n" +
 	"\x10partition_device\x18) \x01(\v2!.berth.v1.PartitionDeviceResponseH\x00R\x0fpartitionDevice\x12E\n" +
 	"\rmachine_power\x18F \x01(\v2\x1e.berth.v1.PowerMachineResponseH\x00R\fmachinePower\x12N\n" +
@@ -2880,30 +2916,32 @@ var file_berth_v1_session_proto_goTypes = []any{
 	(*DeleteVolumeRequest)(nil),        // 54: berth.v1.DeleteVolumeRequest
 	(*RecycleOrder)(nil),               // 55: berth.v1.RecycleOrder
 	(*GetDiskUsageRequest)(nil),        // 56: berth.v1.GetDiskUsageRequest
-	(*GetDeviceStatsRequest)(nil),      // 57: berth.v1.GetDeviceStatsRequest
-	(*PartitionDeviceRequest)(nil),     // 58: berth.v1.PartitionDeviceRequest
-	(*MachineCommand)(nil),             // 59: berth.v1.MachineCommand
-	(*Migration)(nil),                  // 60: berth.v1.Migration
-	(*LogFrame)(nil),                   // 61: berth.v1.LogFrame
-	(*ExecFrame)(nil),                  // 62: berth.v1.ExecFrame
-	(*ListFilesResponse)(nil),          // 63: berth.v1.ListFilesResponse
-	(*FileInfo)(nil),                   // 64: berth.v1.FileInfo
-	(*FileChunk)(nil),                  // 65: berth.v1.FileChunk
-	(*AttachFrame)(nil),                // 66: berth.v1.AttachFrame
-	(*ScreenshotAllocResponse)(nil),    // 67: berth.v1.ScreenshotAllocResponse
-	(*AllocSnapshot)(nil),              // 68: berth.v1.AllocSnapshot
-	(*ListAllocSnapshotsResponse)(nil), // 69: berth.v1.ListAllocSnapshotsResponse
-	(*CopyFrame)(nil),                  // 70: berth.v1.CopyFrame
-	(*ListBackupsResponse)(nil),        // 71: berth.v1.ListBackupsResponse
-	(*DiskUsage)(nil),                  // 72: berth.v1.DiskUsage
-	(*GetDeviceStatsResponse)(nil),     // 73: berth.v1.GetDeviceStatsResponse
-	(*PartitionDeviceResponse)(nil),    // 74: berth.v1.PartitionDeviceResponse
-	(*PowerMachineResponse)(nil),       // 75: berth.v1.PowerMachineResponse
-	(*GetMachineSensorsResponse)(nil),  // 76: berth.v1.GetMachineSensorsResponse
-	(*ResolveImageRequest)(nil),        // 77: berth.v1.ResolveImageRequest
-	(*FetchImageRequest)(nil),          // 78: berth.v1.FetchImageRequest
-	(*Image)(nil),                      // 79: berth.v1.Image
-	(*ImageChunk)(nil),                 // 80: berth.v1.ImageChunk
+	(*GetAllocStatsRequest)(nil),       // 57: berth.v1.GetAllocStatsRequest
+	(*GetDeviceStatsRequest)(nil),      // 58: berth.v1.GetDeviceStatsRequest
+	(*PartitionDeviceRequest)(nil),     // 59: berth.v1.PartitionDeviceRequest
+	(*MachineCommand)(nil),             // 60: berth.v1.MachineCommand
+	(*Migration)(nil),                  // 61: berth.v1.Migration
+	(*LogFrame)(nil),                   // 62: berth.v1.LogFrame
+	(*ExecFrame)(nil),                  // 63: berth.v1.ExecFrame
+	(*ListFilesResponse)(nil),          // 64: berth.v1.ListFilesResponse
+	(*FileInfo)(nil),                   // 65: berth.v1.FileInfo
+	(*FileChunk)(nil),                  // 66: berth.v1.FileChunk
+	(*AttachFrame)(nil),                // 67: berth.v1.AttachFrame
+	(*ScreenshotAllocResponse)(nil),    // 68: berth.v1.ScreenshotAllocResponse
+	(*AllocSnapshot)(nil),              // 69: berth.v1.AllocSnapshot
+	(*ListAllocSnapshotsResponse)(nil), // 70: berth.v1.ListAllocSnapshotsResponse
+	(*CopyFrame)(nil),                  // 71: berth.v1.CopyFrame
+	(*ListBackupsResponse)(nil),        // 72: berth.v1.ListBackupsResponse
+	(*DiskUsage)(nil),                  // 73: berth.v1.DiskUsage
+	(*AllocStats)(nil),                 // 74: berth.v1.AllocStats
+	(*GetDeviceStatsResponse)(nil),     // 75: berth.v1.GetDeviceStatsResponse
+	(*PartitionDeviceResponse)(nil),    // 76: berth.v1.PartitionDeviceResponse
+	(*PowerMachineResponse)(nil),       // 77: berth.v1.PowerMachineResponse
+	(*GetMachineSensorsResponse)(nil),  // 78: berth.v1.GetMachineSensorsResponse
+	(*ResolveImageRequest)(nil),        // 79: berth.v1.ResolveImageRequest
+	(*FetchImageRequest)(nil),          // 80: berth.v1.FetchImageRequest
+	(*Image)(nil),                      // 81: berth.v1.Image
+	(*ImageChunk)(nil),                 // 82: berth.v1.ImageChunk
 }
 var file_berth_v1_session_proto_depIdxs = []int32{
 	1,  // 0: berth.v1.AgentMessage.hello:type_name -> berth.v1.Hello
@@ -2958,50 +2996,52 @@ var file_berth_v1_session_proto_depIdxs = []int32{
 	54, // 49: berth.v1.StreamOrder.delete_volume:type_name -> berth.v1.DeleteVolumeRequest
 	55, // 50: berth.v1.StreamOrder.recycle:type_name -> berth.v1.RecycleOrder
 	56, // 51: berth.v1.StreamOrder.disk_usage:type_name -> berth.v1.GetDiskUsageRequest
-	57, // 52: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
-	58, // 53: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
-	59, // 54: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
-	60, // 55: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
-	22, // 56: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
-	29, // 57: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
-	61, // 58: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
-	62, // 59: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
-	63, // 60: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
-	64, // 61: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
-	65, // 62: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
-	31, // 63: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
-	24, // 64: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
-	66, // 65: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
-	67, // 66: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
-	68, // 67: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
-	69, // 68: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
-	19, // 69: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
-	21, // 70: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
-	70, // 71: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
-	71, // 72: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
-	72, // 73: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
-	73, // 74: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
-	74, // 75: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
-	75, // 76: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
-	76, // 77: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
-	16, // 78: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
-	0,  // 79: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
-	23, // 80: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
-	18, // 81: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
-	23, // 82: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
-	77, // 83: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
-	78, // 84: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
-	10, // 85: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
-	23, // 86: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
-	65, // 87: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
-	23, // 88: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
-	79, // 89: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
-	80, // 90: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
-	85, // [85:91] is the sub-list for method output_type
-	79, // [79:85] is the sub-list for method input_type
-	79, // [79:79] is the sub-list for extension type_name
-	79, // [79:79] is the sub-list for extension extendee
-	0,  // [0:79] is the sub-list for field type_name
+	57, // 52: berth.v1.StreamOrder.alloc_stats:type_name -> berth.v1.GetAllocStatsRequest
+	58, // 53: berth.v1.StreamOrder.device_stats:type_name -> berth.v1.GetDeviceStatsRequest
+	59, // 54: berth.v1.StreamOrder.partition_device:type_name -> berth.v1.PartitionDeviceRequest
+	60, // 55: berth.v1.StreamOrder.machine:type_name -> berth.v1.MachineCommand
+	61, // 56: berth.v1.MoveFrame.progress:type_name -> berth.v1.Migration
+	22, // 57: berth.v1.MoveFrame.handed_over:type_name -> berth.v1.HandedOver
+	29, // 58: berth.v1.HandedOver.downtime:type_name -> google.protobuf.Duration
+	62, // 59: berth.v1.StreamFrame.log:type_name -> berth.v1.LogFrame
+	63, // 60: berth.v1.StreamFrame.exec:type_name -> berth.v1.ExecFrame
+	64, // 61: berth.v1.StreamFrame.files:type_name -> berth.v1.ListFilesResponse
+	65, // 62: berth.v1.StreamFrame.file:type_name -> berth.v1.FileInfo
+	66, // 63: berth.v1.StreamFrame.chunk:type_name -> berth.v1.FileChunk
+	31, // 64: berth.v1.StreamFrame.problem:type_name -> berth.v1.Problem
+	24, // 65: berth.v1.StreamFrame.relay:type_name -> berth.v1.RelayOrder
+	67, // 66: berth.v1.StreamFrame.attach:type_name -> berth.v1.AttachFrame
+	68, // 67: berth.v1.StreamFrame.screenshot:type_name -> berth.v1.ScreenshotAllocResponse
+	69, // 68: berth.v1.StreamFrame.snapshot:type_name -> berth.v1.AllocSnapshot
+	70, // 69: berth.v1.StreamFrame.snapshots:type_name -> berth.v1.ListAllocSnapshotsResponse
+	19, // 70: berth.v1.StreamFrame.take_over:type_name -> berth.v1.TakeOverRequest
+	21, // 71: berth.v1.StreamFrame.move:type_name -> berth.v1.MoveFrame
+	71, // 72: berth.v1.StreamFrame.copy:type_name -> berth.v1.CopyFrame
+	72, // 73: berth.v1.StreamFrame.backups:type_name -> berth.v1.ListBackupsResponse
+	73, // 74: berth.v1.StreamFrame.disk_usage:type_name -> berth.v1.DiskUsage
+	74, // 75: berth.v1.StreamFrame.alloc_stats:type_name -> berth.v1.AllocStats
+	75, // 76: berth.v1.StreamFrame.device_stats:type_name -> berth.v1.GetDeviceStatsResponse
+	76, // 77: berth.v1.StreamFrame.partition_device:type_name -> berth.v1.PartitionDeviceResponse
+	77, // 78: berth.v1.StreamFrame.machine_power:type_name -> berth.v1.PowerMachineResponse
+	78, // 79: berth.v1.StreamFrame.machine_sensors:type_name -> berth.v1.GetMachineSensorsResponse
+	16, // 80: berth.v1.RelayOrder.order:type_name -> berth.v1.StreamOrder
+	0,  // 81: berth.v1.AgentService.Session:input_type -> berth.v1.AgentMessage
+	23, // 82: berth.v1.AgentService.Stream:input_type -> berth.v1.StreamFrame
+	18, // 83: berth.v1.AgentService.FetchDisk:input_type -> berth.v1.FetchDiskRequest
+	23, // 84: berth.v1.AgentService.TakeOver:input_type -> berth.v1.StreamFrame
+	79, // 85: berth.v1.AgentService.ResolveImage:input_type -> berth.v1.ResolveImageRequest
+	80, // 86: berth.v1.AgentService.FetchImage:input_type -> berth.v1.FetchImageRequest
+	10, // 87: berth.v1.AgentService.Session:output_type -> berth.v1.ServerMessage
+	23, // 88: berth.v1.AgentService.Stream:output_type -> berth.v1.StreamFrame
+	66, // 89: berth.v1.AgentService.FetchDisk:output_type -> berth.v1.FileChunk
+	23, // 90: berth.v1.AgentService.TakeOver:output_type -> berth.v1.StreamFrame
+	81, // 91: berth.v1.AgentService.ResolveImage:output_type -> berth.v1.Image
+	82, // 92: berth.v1.AgentService.FetchImage:output_type -> berth.v1.ImageChunk
+	87, // [87:93] is the sub-list for method output_type
+	81, // [81:87] is the sub-list for method input_type
+	81, // [81:81] is the sub-list for extension type_name
+	81, // [81:81] is the sub-list for extension extendee
+	0,  // [0:81] is the sub-list for field type_name
 }
 
 func init() { file_berth_v1_session_proto_init() }
@@ -3021,6 +3061,7 @@ func file_berth_v1_session_proto_init() {
 	file_berth_v1_problem_proto_init()
 	file_berth_v1_recycle_proto_init()
 	file_berth_v1_service_proto_init()
+	file_berth_v1_usage_proto_init()
 	file_berth_v1_variable_proto_init()
 	file_berth_v1_volume_proto_init()
 	file_berth_v1_session_proto_msgTypes[0].OneofWrappers = []any{
@@ -3073,6 +3114,7 @@ func file_berth_v1_session_proto_init() {
 		(*StreamOrder_DeleteVolume)(nil),
 		(*StreamOrder_Recycle)(nil),
 		(*StreamOrder_DiskUsage)(nil),
+		(*StreamOrder_AllocStats)(nil),
 		(*StreamOrder_DeviceStats)(nil),
 		(*StreamOrder_PartitionDevice)(nil),
 		(*StreamOrder_Machine)(nil),
@@ -3102,6 +3144,7 @@ func file_berth_v1_session_proto_init() {
 		(*StreamFrame_Copy)(nil),
 		(*StreamFrame_Backups)(nil),
 		(*StreamFrame_DiskUsage)(nil),
+		(*StreamFrame_AllocStats)(nil),
 		(*StreamFrame_DeviceStats)(nil),
 		(*StreamFrame_PartitionDevice)(nil),
 		(*StreamFrame_MachinePower)(nil),

@@ -4,6 +4,7 @@ import (
 	"crypto/x509"
 	"net"
 	"net/url"
+	"slices"
 	"time"
 
 	"github.com/berthd/berth/internal/identity"
@@ -21,6 +22,8 @@ type Config struct {
 	GroupsClaim string
 	// Groups maps a group to its roles and policies.
 	Groups map[string][]string
+	// ConsoleURLs are the addresses of the web console, to which a login may return.
+	ConsoleURLs []string
 	// TTL is the lifetime of a login; 0: 8 hours.
 	TTL time.Duration
 }
@@ -36,7 +39,18 @@ func (c Config) check() error {
 	case c.TTL < 0 || c.TTL > identity.MaxTTL:
 		return problem.New(problem.Invalid, "auth.oidc.ttl", "invalid lifetime %s", c.TTL).WithRemedy("use at most 10 years")
 	}
+	for _, address := range c.ConsoleURLs {
+		if u, err := url.Parse(address); err != nil || u.Scheme != "https" || u.Host == "" || u.Path != "/ui/" {
+			return problem.New(problem.Invalid, "auth.oidc.console_urls", "invalid console URL %q", address).
+				WithRemedy(`write it like "https://berth.example.org:7460/ui/"`)
+		}
+	}
 	return nil
+}
+
+// allowsRedirect reports whether a login may return to address: the CLI on loopback, or the console.
+func (c Config) allowsRedirect(address string) bool {
+	return isLoopbackHTTP(address) || slices.Contains(c.ConsoleURLs, address)
 }
 
 func isLoopbackHTTP(address string) bool {

@@ -84,8 +84,9 @@ func (c *Client) AuthURL(ctx context.Context, q *berthv1.StartLoginRequest) (str
 	switch {
 	case err != nil:
 		return "", err
-	case !isLoopbackHTTP(q.GetRedirectUri()):
-		return "", problem.New(problem.Invalid, "redirect_uri", "%q is not an http URL on loopback", q.GetRedirectUri())
+	case !c.config.allowsRedirect(q.GetRedirectUri()):
+		return "", problem.New(problem.Invalid, "redirect_uri", "%q is not an http URL on loopback or a configured console URL", q.GetRedirectUri()).
+			WithRemedy("for the web console, add it to auth.oidc.console_urls on every server")
 	case q.GetState() == "" || q.GetNonce() == "" || q.GetCodeChallenge() == "":
 		return "", problem.New(problem.Invalid, "", "state, nonce and code_challenge are required")
 	}
@@ -120,8 +121,8 @@ func (c *Client) Login(ctx context.Context, q *berthv1.LoginRequest) (User, erro
 }
 
 func (c *Client) exchange(ctx context.Context, p *gooidc.Provider, q *berthv1.LoginRequest) (string, error) {
-	if q.GetCode() == "" || q.GetCodeVerifier() == "" || q.GetNonce() == "" || !isLoopbackHTTP(q.GetRedirectUri()) {
-		return "", problem.New(problem.Invalid, "", "a login needs id_token, or code, code_verifier, nonce and a loopback redirect_uri")
+	if q.GetCode() == "" || q.GetCodeVerifier() == "" || q.GetNonce() == "" || !c.config.allowsRedirect(q.GetRedirectUri()) {
+		return "", problem.New(problem.Invalid, "", "a login needs id_token, or code, code_verifier, nonce and an allowed redirect_uri")
 	}
 	token, err := c.oauth(p, q.GetRedirectUri()).Exchange(gooidc.ClientContext(ctx, c.http), q.GetCode(), oauth2.VerifierOption(q.GetCodeVerifier()))
 	if refused, ok := errors.AsType[*oauth2.RetrieveError](err); ok {

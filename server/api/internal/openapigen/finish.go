@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -170,14 +171,10 @@ func snakeNames() map[string]string {
 			add(messages.Get(i).Messages())
 		}
 	}
-	for _, file := range append(berthv1.PublicFiles(),
-		berthv1.File_berth_v1_access_proto, berthv1.File_berth_v1_alloc_proto,
-		berthv1.File_berth_v1_constraint_proto, berthv1.File_berth_v1_evaluation_proto, berthv1.File_berth_v1_job_proto,
-		berthv1.File_berth_v1_namespace_proto, berthv1.File_berth_v1_node_proto, berthv1.File_berth_v1_problem_proto,
-		berthv1.File_berth_v1_queue_proto, berthv1.File_berth_v1_rebalance_proto, berthv1.File_berth_v1_resources_proto,
-	) {
+	protoregistry.GlobalFiles.RangeFilesByPackage("berth.v1", func(file protoreflect.FileDescriptor) bool {
 		add(file.Messages())
-	}
+		return true
+	})
 	return names
 }
 

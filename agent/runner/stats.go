@@ -1,0 +1,51 @@
+package runner
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/berthd/berth/drivers"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// Stats measures the running tasks of the allocation with this ID or unique prefix. It omits tasks
+// that their driver cannot measure, or that exit during the call.
+func (m *Manager) Stats(ctx context.Context, prefix string) (*berthv1.AllocStats, error) {
+	a, err := m.find(prefix)
+	if err != nil {
+		return nil, err
+	}
+	stats := &berthv1.AllocStats{}
+	for _, t := range a.tasks {
+		d, task, err := m.Running(a.id, t.def)
+		if err != nil {
+			continue
+		}
+		reader, ok := d.(drivers.StatsReader)
+		if !ok {
+			continue
+		}
+		if s, err := reader.Stats(ctx, task.ID); err == nil {
+			stats.Tasks = append(stats.Tasks, &berthv1.TaskStats{
+				Task: t.def, Time: timestamppb.New(s.Time), CpuTime: durationpb.New(s.CPUTime), MemoryBytes: s.MemoryBytes, Pids: s.PIDs,
+			})
+		}
+	}
+	return stats, nil
+}
+
+// Allocs returns the node's allocations in no particular order.
+func (m *Manager) Allocs() []*berthv1.Alloc {
+	m.mu.Lock()
+	running := slices.Collect(maps.Values(m.allocs))
+	m.mu.Unlock()
+	allocs := make([]*berthv1.Alloc, len(running))
+	for i, a := range running {
+		allocs[i] = a.current()
+	}
+	return allocs
+}
