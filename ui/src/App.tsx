@@ -1,0 +1,160 @@
+import { useContext, useEffect, useLayoutEffect, useState } from "react";
+import { Link, Redirect, Route, Switch, useLocation } from "wouter";
+import { api, kindOf, polled, token, useQuery } from "./api/client";
+import { useLiveUpdates } from "./api/events";
+import { Login } from "./auth/Login";
+import { CallerContext, useCan } from "./auth/session";
+import { Page } from "./components/layout";
+import { Empty, Load } from "./components/Load";
+import logo from "./logo.svg";
+import { Alloc } from "./pages/alloc/Alloc";
+import { Allocs } from "./pages/alloc/Allocs";
+import { Images } from "./pages/Images";
+import { Job } from "./pages/job/Job";
+import { Jobs } from "./pages/job/Jobs";
+import { NewJob } from "./pages/job/NewJob";
+import { Machine } from "./pages/machine/Machine";
+import { Machines } from "./pages/machine/Machines";
+import { Node } from "./pages/node/Node";
+import { Nodes } from "./pages/node/Nodes";
+import { Overview } from "./pages/Overview";
+import { Queue } from "./pages/Queue";
+import { Quotas } from "./pages/Quotas";
+import { Recycle } from "./pages/Recycle";
+import { Variables } from "./pages/Variables";
+import { Volumes } from "./pages/Volumes";
+
+/** menu lists the pages by section. Those marked true need the cluster-read capability. */
+const menu: Record<string, [path: string, name: string, cluster?: boolean][]> = {
+  Fleet: [
+    ["/", "Overview", true],
+    ["/nodes", "Nodes", true],
+    ["/machines", "Machines", true],
+  ],
+  Workloads: [
+    ["/jobs", "Jobs"],
+    ["/allocs", "Allocations"],
+    ["/queue", "Queue"],
+    ["/quotas", "Quotas"],
+  ],
+  Data: [
+    ["/images", "Images", true],
+    ["/volumes", "Volumes"],
+    ["/recycle", "Recycle bin"],
+    ["/variables", "Variables"],
+  ],
+};
+
+export function App({ loginError }: { loginError: unknown }) {
+  const theme = useTheme();
+  const caller = useQuery("get", "/v1/auth/caller", { params: { query: { stale: true } } }, polled(30_000));
+  if (kindOf(caller.error) === "unauthenticated") return <Login reason={loginError ?? (token.get() && caller.error)} />;
+  if (!caller.data) return <Load query={caller}>{() => null}</Load>;
+  return (
+    <CallerContext value={caller.data}>
+      <div className="app">
+        <a className="skip" href="#content">
+          Skip to content
+        </a>
+        <Sidebar {...theme} />
+        <Content />
+      </div>
+    </CallerContext>
+  );
+}
+
+function useTheme() {
+  const preferred = () => (matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "light");
+  const [theme, setTheme] = useState(() => localStorage.getItem("berth.theme") ?? preferred());
+  useLayoutEffect(() => void (document.documentElement.dataset.theme = theme), [theme]);
+  const other = theme === "dark" ? "light" : "dark";
+  const toggle = () => {
+    localStorage.setItem("berth.theme", other);
+    setTheme(other);
+  };
+  return { other, toggle };
+}
+
+function Sidebar({ other, toggle }: ReturnType<typeof useTheme>) {
+  const [path] = useLocation();
+  const account = useContext(CallerContext)?.token;
+  const can = useCan();
+  const signOut = async () => {
+    // A token from an OIDC login exists only in this browser. Any other may be in use elsewhere.
+    if (account?.created_by.startsWith("oidc:")) await api.POST("/v1/auth/logout", { body: {} }).catch(() => undefined);
+    token.clear();
+    location.assign("/ui/");
+  };
+  return (
+    <aside>
+      <Link href="/" className="brand">
+        <img src={logo} alt="" /> Berth
+      </Link>
+      <nav aria-label="Main">
+        {Object.entries(menu).map(([section, pages]) => {
+          const allowed = pages.filter(([, , cluster]) => !cluster || can("cluster-read"));
+          return (
+            allowed.length > 0 && (
+              <div key={section}>
+                <small>{section}</small>
+                {allowed.map(([href, name]) => (
+                  <Link key={href} href={href} aria-current={`/${path.split("/")[1]}` === href && "page"}>
+                    {name}
+                  </Link>
+                ))}
+              </div>
+            )
+          );
+        })}
+      </nav>
+      <footer className="stack">
+        <small>{account ? `Signed in as ${account.name}` : "Not authenticated"}</small>
+        <button onClick={toggle}>Use {other} theme</button>
+        {account && <button onClick={() => void signOut()}>Sign out</button>}
+      </footer>
+    </aside>
+  );
+}
+
+function Content() {
+  const live = useLiveUpdates();
+  const can = useCan();
+  const [path] = useLocation();
+  useEffect(() => void scrollTo(0, 0), [path]);
+  return (
+    <main id="content" className="stack">
+      {!live && (
+        <p className="notice warn" role="status">
+          Live updates are interrupted. Reconnecting…
+        </p>
+      )}
+      <Switch>
+        <Route path="/">{can("cluster-read") ? <Overview /> : <Redirect to="/jobs" replace />}</Route>
+        <Route path="/nodes" component={Nodes} />
+        <Route path="/nodes/:id">{({ id }) => <Node key={id} id={id} />}</Route>
+        <Route path="/machines" component={Machines} />
+        <Route path="/machines/:name/:tab?">{({ name, tab }) => <Machine key={name} name={name} tab={tab} />}</Route>
+        <Route path="/jobs" component={Jobs} />
+        <Route path="/new/:kind?">{({ kind }) => <NewJob key={kind} kind={kind} />}</Route>
+        <Route path="/jobs/:namespace/:job/:tab?">
+          {({ namespace, job, tab }) => (
+            <Job key={`${namespace}/${job}`} namespace={namespace} name={decodeURIComponent(job)} tab={tab} />
+          )}
+        </Route>
+        <Route path="/allocs" component={Allocs} />
+        <Route path="/allocs/:id/:tab?">{({ id, tab }) => <Alloc key={id} id={id} tab={tab} />}</Route>
+        <Route path="/queue" component={Queue} />
+        <Route path="/quotas" component={Quotas} />
+        <Route path="/images" component={Images} />
+        <Route path="/volumes" component={Volumes} />
+        <Route path="/recycle" component={Recycle} />
+        <Route path="/variables" component={Variables} />
+        <Route>
+          <Page title="Page not found">
+            <Empty>Choose a page from the menu.</Empty>
+          </Page>
+        </Route>
+      </Switch>
+    </main>
+  );
+}

@@ -1,0 +1,75 @@
+import { QueryClient } from "@tanstack/react-query";
+import createClient from "openapi-fetch";
+import createHooks from "openapi-react-query";
+import type { Api, Paths } from "./types";
+
+const tokenKey = "berth.token";
+
+export const token = {
+  get: () => localStorage.getItem(tokenKey),
+  set: (secret: string) => localStorage.setItem(tokenKey, secret),
+  clear: () => localStorage.removeItem(tokenKey),
+};
+
+/** ApiError is an error that the API returned. */
+export class ApiError extends Error {
+  constructor(readonly problem: Api<"Problem">) {
+    super(problem.reason);
+  }
+}
+
+export const kindOf = (error: unknown) => (error instanceof ApiError ? error.problem.kind : undefined);
+
+export const queries = new QueryClient({
+  defaultOptions: {
+    queries: {
+      // Retry only what an election or a restart can cause.
+      retry: (failures, error) => failures < 2 && [undefined, "unavailable", "timeout"].includes(kindOf(error)),
+      networkMode: "always", // the cluster may be reachable without an Internet connection
+    },
+    mutations: { networkMode: "always" },
+  },
+});
+
+/** send performs an authenticated request, and throws unless it succeeds. */
+export async function send(request: Request): Promise<Response> {
+  const secret = token.get();
+  if (secret && !request.headers.has("Authorization")) request.headers.set("Authorization", `Bearer ${secret}`);
+  const response = await fetch(request);
+  if (response.ok) return response;
+  if (response.status === 401 && !request.url.includes("/v1/auth/")) {
+    void queries.invalidateQueries({ queryKey: ["get", "/v1/auth/caller"] }); // returns to the login page
+  }
+  const body = (await response.json().catch(() => ({}))) as { error?: Api<"Problem"> };
+  throw body.error ? new ApiError(body.error) : new Error(`The server responded with status ${response.status}.`);
+}
+
+export const api = createClient<Paths>({ baseUrl: location.origin, fetch: send });
+
+export const { useQuery, queryOptions } = createHooks(api);
+
+/** result returns the body of a successful call. */
+export async function result<T>(call: Promise<{ data?: T }>): Promise<T> {
+  return (await call).data as T;
+}
+
+/** polled are the options of a query whose data changes without events. */
+export const polled = (ms: number) => ({ refetchInterval: ms, meta: { polled: true } });
+
+let refreshing = false;
+let outdated = false;
+
+/**
+ * refresh reloads the queries that depend on the cluster's state. A call during a reload causes one
+ * more, because the responses in flight may predate the change.
+ */
+export async function refresh(): Promise<void> {
+  outdated = true;
+  if (refreshing) return;
+  refreshing = true;
+  while (outdated) {
+    outdated = false;
+    await queries.invalidateQueries({ predicate: (query) => !query.meta?.polled });
+  }
+  refreshing = false;
+}

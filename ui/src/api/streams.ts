@@ -1,0 +1,62 @@
+import { ApiError, send, token } from "./client";
+import type { Api } from "./types";
+
+export const encode = (bytes: Uint8Array) => btoa(Array.from(bytes, (b) => String.fromCharCode(b)).join(""));
+
+export const decode = (base64: string) => Uint8Array.from(atob(base64), (c) => c.charCodeAt(0));
+
+export const get = (path: string, query: Record<string, string>, signal?: AbortSignal) =>
+  send(new Request(`${path}?${new URLSearchParams(query)}`, { signal }));
+
+/** text yields a response body as it arrives. */
+export async function* text(response: Response): AsyncGenerator<string> {
+  const reader = response.body!.pipeThrough(new TextDecoderStream()).getReader();
+  for (let part = await reader.read(); !part.done; part = await reader.read()) yield part.value;
+}
+
+export const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
+
+/** Frame is a WebSocket message of an exec or console session. */
+export interface Frame {
+  data?: string;
+  stdout?: string;
+  stderr?: string;
+  exit?: { code: number; signal: number };
+  error?: Api<"Problem">;
+}
+
+export interface Session {
+  send(frame: object): void;
+  close(): void;
+}
+
+/** connect opens a session. onClose is not called after close. */
+export function connect(
+  path: string,
+  start: object,
+  onFrame: (frame: Frame) => void,
+  onClose: (error?: Error) => void,
+): Session {
+  const secret = token.get();
+  const url = location.origin.replace(/^http/, "ws") + path;
+  const socket = new WebSocket(url, secret ? ["berth", `berth.bearer.${secret}`] : ["berth"]);
+  const pending: object[] = [{ start }];
+  let error: Error | undefined;
+  socket.onopen = () => pending.splice(0).forEach((frame) => socket.send(JSON.stringify(frame)));
+  socket.onmessage = (message: MessageEvent<string>) => {
+    const frame = JSON.parse(message.data) as Frame;
+    if (frame.error) error = new ApiError(frame.error);
+    else onFrame(frame);
+  };
+  socket.onclose = (event) => onClose(error ?? (event.wasClean ? undefined : new Error("The connection was lost.")));
+  return {
+    send(frame) {
+      if (socket.readyState === WebSocket.OPEN) socket.send(JSON.stringify(frame));
+      else if (socket.readyState === WebSocket.CONNECTING) pending.push(frame);
+    },
+    close() {
+      socket.onclose = socket.onmessage = null;
+      socket.close();
+    },
+  };
+}

@@ -1,0 +1,25 @@
+import { createContext, useContext } from "react";
+import type { Api } from "../api/types";
+
+export const CallerContext = createContext<Api<"Caller"> | undefined>(undefined);
+
+/** Need is a capability, and for a namespace capability its namespace ("*": any). */
+export type Need = readonly [capability: string, namespace?: string];
+
+const matches = (pattern: string, namespace: string) =>
+  namespace === "*" || (pattern.endsWith("*") ? namespace.startsWith(pattern.slice(0, -1)) : pattern === namespace);
+
+/** useCan reports whether the user holds a capability. It only shapes the page: the server decides. */
+export function useCan(): (...need: Need) => boolean {
+  const caller = useContext(CallerContext);
+  return (capability, namespace) => {
+    if (caller?.kind === "anonymous") return caller.mode !== "enforce";
+    const { cluster = [], namespaces = [] } = caller?.permissions ?? {};
+    return (
+      cluster.includes("admin") ||
+      (namespace === undefined
+        ? cluster.includes(capability)
+        : namespaces.some((rule) => matches(rule.name, namespace) && rule.capabilities.includes(capability)))
+    );
+  };
+}

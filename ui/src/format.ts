@@ -1,0 +1,42 @@
+import type { Api } from "./api/types";
+
+type Numeric = number | string | undefined; // the API sends 64-bit numbers as strings
+
+export const num = (n: Numeric) => Number(n ?? 0);
+
+export const count = (n: Numeric) => num(n).toLocaleString("en", { maximumFractionDigits: 2 });
+
+export const milli = (n: Numeric) => (num(n) / 1000).toLocaleString("en", { maximumFractionDigits: 3 });
+
+export const plural = (n: number, noun: string) => `${count(n)} ${noun}${n === 1 ? "" : "s"}`;
+
+export function bytes(n: Numeric): string {
+  const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+  const exponent = Math.min(units.length - 1, Math.floor(Math.log2(Math.max(1, num(n))) / 10));
+  return `${(num(n) / 1024 ** exponent).toLocaleString("en", { maximumFractionDigits: 1 })} ${units[exponent]}`;
+}
+
+export const mib = (n: Numeric) => bytes(num(n) * 2 ** 20);
+
+export const ratio = (used: Numeric, total: Numeric) => (num(total) > 0 ? num(used) / num(total) : 0);
+
+export const percent = (fraction: number) => `${Math.round(fraction * 100)}%`;
+
+export const time = (t: string | undefined) =>
+  t ? new Date(t).toLocaleString(undefined, { dateStyle: "medium", timeStyle: "medium" }) : "";
+
+export const shortId = (id: string) => id.slice(0, 8);
+
+export const allocName = (a: { job: string; group: string; index: number }) => `${a.job}.${a.group}[${a.index}]`;
+
+export const sum = <T>(items: T[], value: (item: T) => Numeric) => items.reduce((n, item) => n + num(value(item)), 0);
+
+export type Totals = Api<"ResourceTotals">;
+
+/** resources are the fields of ResourceTotals. */
+export const resources = [
+  { key: "cpu_milli", name: "CPU", format: milli, unit: "threads" },
+  { key: "memory_mib", name: "Memory", format: mib, unit: "" },
+  { key: "gpu_milli", name: "GPUs", format: milli, unit: "" },
+  { key: "vf_milli", name: "VFs", format: milli, unit: "" },
+] as const;

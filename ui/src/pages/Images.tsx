@@ -1,0 +1,54 @@
+import { api, useQuery } from "../api/client";
+import { Action } from "../components/Action";
+import { Badge, Page } from "../components/layout";
+import { listOptions, Pager, Search, useList } from "../components/lists";
+import { Load } from "../components/Load";
+import { Table } from "../components/Table";
+import { bytes, time } from "../format";
+
+export function Images() {
+  const images = useQuery("get", "/v1/images", { params: { query: useList("name") } }, listOptions);
+  return (
+    <Page title="Images" actions={<Search label="Search images" />}>
+      <Load query={images}>
+        {(page) => (
+          <div className="card stack">
+            <Table
+              rows={page.images}
+              id={(i) => i.name + i.digest}
+              empty="No images match. Add one with berth image import."
+              columns={{
+                Name: (i) => (
+                  <>
+                    {i.name} {!i.newest && <Badge status="older" />}
+                  </>
+                ),
+                Digest: (i) => <code title={i.digest}>{i.digest.slice(7, 19)}</code>,
+                Format: (i) => i.format,
+                Arch: (i) => i.arch,
+                Size: (i) => bytes(i.size),
+                Imported: (i) => time(i.import_time),
+                Description: (i) => i.description,
+                Actions: (i) => (
+                  <Action
+                    label="Delete"
+                    tone="danger"
+                    title={`Delete image ${i.name}?`}
+                    need={["image-write"]}
+                    run={() => api.DELETE("/v1/images/{name}", { params: { path: { name: `${i.name}@${i.digest}` } } })}
+                  >
+                    <p>
+                      The version imported on {time(i.import_time)} ({bytes(i.size)}) is permanently deleted from every
+                      server. This fails while a job uses it.
+                    </p>
+                  </Action>
+                ),
+              }}
+            />
+            <Pager next={page.next_page_token} />
+          </div>
+        )}
+      </Load>
+    </Page>
+  );
+}

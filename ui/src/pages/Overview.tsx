@@ -1,0 +1,178 @@
+import { Link } from "wouter";
+import { polled, useQuery } from "../api/client";
+import type { Api } from "../api/types";
+import { Badge, Card, Meter, Page } from "../components/layout";
+import { Empty, Load } from "../components/Load";
+import { byId, Table } from "../components/Table";
+import { count, num, percent, plural, ratio, resources } from "../format";
+import { allocUrl, jobUrl, nodeUrl, useParam } from "../routes";
+
+type Fleet = Api<"FleetUsage">;
+
+export function Overview() {
+  const fleet = useQuery("get", "/v1/fleet");
+  return (
+    <Page title="Overview">
+      <Load query={fleet}>
+        {(data) => (
+          <>
+            <Capacity fleet={data} />
+            <HeatMap fleet={data} />
+            <div className="columns">
+              <Failing fleet={data} />
+              <Waiting />
+            </div>
+          </>
+        )}
+      </Load>
+      <Servers />
+    </Page>
+  );
+}
+
+function Capacity({ fleet }: { fleet: Fleet }) {
+  return (
+    <div className="tiles">
+      {resources.map(({ key, name, format, unit }) => {
+        const [used, total] = [fleet.allocated?.[key], fleet.capacity?.[key]];
+        return (
+          <Card key={key} title={name}>
+            <strong className="figure">{num(total) > 0 ? percent(ratio(used, total)) : "None"}</strong>
+            <Meter used={used} total={total} label={`${format(used)} of ${format(total)} ${unit} allocated`} />
+          </Card>
+        );
+      })}
+    </div>
+  );
+}
+
+function HeatMap({ fleet }: { fleet: Fleet }) {
+  const [chosen, choose] = useParam("resource", "CPU");
+  const { key } = resources.find((r) => r.name === chosen) ?? resources[0];
+  const buttons = resources.map(({ name }) => (
+    <button key={name} aria-pressed={name === chosen} onClick={() => choose(name)}>
+      {name}
+    </button>
+  ));
+  const statuses = Object.entries(fleet.nodes).map(([status, n]) => `${count(n)} ${status}`);
+  const perTile = fleet.ranges[0]?.nodes ?? 0;
+  return (
+    <Card title="Fleet" actions={buttons}>
+      {perTile === 0 && <Empty>No node has joined. Start an agent with berth cluster join.</Empty>}
+      <div className={fleet.ranges.length <= 48 && perTile === 1 ? "heat named" : "heat"}>
+        {fleet.ranges.map((range) => {
+          const load = ratio(range.allocated?.[key], range.capacity?.[key]);
+          const absent = num(range.capacity?.[key]) === 0;
+          const name = range.nodes > 1 ? `${range.first_name} to ${range.last_name}` : range.first_name;
+          const state = absent ? "none" : percent(load);
+          const label = `${name}: ${state}${range.unreachable ? `, ${range.unreachable} unreachable` : ""}`;
+          const href =
+            range.nodes > 1 ? `/nodes?${new URLSearchParams({ from: range.first_name })}` : nodeUrl(range.first_id);
+          return (
+            <Link
+              key={range.first_id}
+              href={href}
+              title={label}
+              aria-label={label}
+              className={`${range.unreachable ? "unreachable" : ""} ${absent ? "absent" : ""} ${load > 0.6 ? "hot" : ""}`}
+              style={{
+                backgroundColor: `color-mix(in oklab, var(--accent) ${8 + Math.min(1, load) * 92}%, var(--surface))`,
+              }}
+            >
+              <span>{name}</span>
+              <span>{range.unreachable ? "unreachable" : state}</span>
+            </Link>
+          );
+        })}
+      </div>
+      <small>
+        Nodes: {statuses.join(", ") || "none"}. {plural(fleet.allocs, "allocation")}. Each tile is{" "}
+        {plural(perTile, "node")}; a stronger colour is more allocated, and a red outline marks unreachable nodes.
+      </small>
+    </Card>
+  );
+}
+
+function Failing({ fleet }: { fleet: Fleet }) {
+  const down = (fleet.nodes.down ?? 0) + (fleet.nodes.disconnected ?? 0);
+  return (
+    <Card title="Failing">
+      {down > 0 && (
+        <Link className="notice bad" href={`/nodes?status=${fleet.nodes.down ? "down" : "disconnected"}`}>
+          {plural(down, "unreachable node")}
+        </Link>
+      )}
+      {fleet.unhealthy_devices > 0 && (
+        <Link className="notice bad" href="/nodes?devices=unhealthy">
+          {plural(fleet.unhealthy_devices, "unhealthy device")}
+        </Link>
+      )}
+      <Table
+        rows={fleet.failing_jobs}
+        id={(f) => `${f.namespace}/${f.job}`}
+        empty="No job is failing."
+        columns={{
+          Job: (f) => <Link href={jobUrl(f.namespace, f.job)}>{f.job}</Link>,
+          Instances: (f) => f.instances,
+          Reason: (f) => <Link href={allocUrl(f.alloc_id)}>{f.reason}</Link>,
+        }}
+      />
+    </Card>
+  );
+}
+
+function Waiting() {
+  const queue = useQuery(
+    "get",
+    "/v1/queue",
+    { params: { query: { namespace: "*", limit: 5 } } },
+    { refetchInterval: 5000 },
+  );
+  return (
+    <Card title="Waiting" actions={<Link href="/queue">Queue ({count(queue.data?.total)})</Link>}>
+      <Load query={queue}>
+        {({ jobs }) => (
+          <Table
+            rows={jobs}
+            id={(j) => j.position}
+            empty="No job is waiting."
+            columns={{
+              Job: (j) => <Link href={jobUrl(j.namespace, j.job)}>{j.job}</Link>,
+              Instances: (j) => j.instances,
+              Reason: (j) => j.detail,
+            }}
+          />
+        )}
+      </Load>
+    </Card>
+  );
+}
+
+function Servers() {
+  const raft = useQuery("get", "/v1/operator/raft", { params: { query: { stale: true } } }, polled(3000));
+  return (
+    <Card title="Servers">
+      <Load query={raft}>
+        {({ peers }) => (
+          <>
+            {!peers.some((p) => p.leader) && (
+              <p className="notice bad">The cluster has no leader. Running tasks are unaffected.</p>
+            )}
+            <Table
+              rows={peers}
+              id={byId}
+              empty="The server has not joined a cluster."
+              columns={{
+                Name: (p) => p.name,
+                Address: (p) => p.address,
+                Role: (p) => (p.leader ? "leader" : p.voter ? "follower" : "non-voter"),
+                Health: (p) => <Badge status={p.alive ? "healthy" : "unreachable"} />,
+                "Entries behind": (p) => count(p.behind),
+              }}
+            />
+          </>
+        )}
+      </Load>
+    </Card>
+  );
+}

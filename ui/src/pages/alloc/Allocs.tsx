@@ -1,0 +1,71 @@
+import { Link } from "wouter";
+import { useQuery } from "../../api/client";
+import type { Api } from "../../api/types";
+import { Badge, Page } from "../../components/layout";
+import { Filter, listOptions, NamespaceFilter, Pager, Search, useList, useNamespace } from "../../components/lists";
+import { Load } from "../../components/Load";
+import { byId, Table } from "../../components/Table";
+import { allocName, shortId, time } from "../../format";
+import { allocUrl, nodeUrl } from "../../routes";
+
+export const isActive = (a: Api<"Alloc">) => a.status === "pending" || a.status === "running" || a.status === "unknown";
+
+export function AllocStatus({ alloc }: { alloc: Api<"Alloc"> }) {
+  const stopped = alloc.desired !== "run" && (isActive(alloc) ? "stopping" : alloc.status === "complete" && "stopped");
+  const condition = isActive(alloc) && alloc.tasks.find((t) => t.condition)?.condition;
+  return (
+    <span className="row tight">
+      <Badge status={stopped || condition || alloc.status} />
+      {alloc.canary && <Badge status="canary" />}
+      {alloc.health === "unhealthy" && <Badge status="unhealthy" />}
+    </span>
+  );
+}
+
+export function Allocs() {
+  return (
+    <Page title="Allocations">
+      <div className="row">
+        <Search label="Search by job" />
+        <NamespaceFilter />
+        <Filter param="status" options={["pending", "running", "complete", "failed", "lost", "unknown"]} />
+      </div>
+      <div className="card stack">
+        <AllocList namespace={useNamespace()} />
+      </div>
+    </Page>
+  );
+}
+
+export function AllocList(scope: { namespace: string; job?: string }) {
+  const allocs = useQuery(
+    "get",
+    "/v1/allocs",
+    { params: { query: { ...useList("job", "status"), ...scope } } },
+    listOptions,
+  );
+  const order = (a: Api<"Alloc">, b: Api<"Alloc">) =>
+    Number(isActive(b)) - Number(isActive(a)) || allocName(a).localeCompare(allocName(b), "en", { numeric: true });
+  return (
+    <Load query={allocs}>
+      {(page) => (
+        <>
+          <Table
+            rows={page.allocs.toSorted(order)}
+            id={byId}
+            empty="No allocations match."
+            columns={{
+              Instance: (a) => <Link href={allocUrl(a.id)}>{allocName(a)}</Link>,
+              ID: (a) => <code>{shortId(a.id)}</code>,
+              Status: (a) => <AllocStatus alloc={a} />,
+              Version: (a) => a.job_version,
+              Node: (a) => <Link href={`${nodeUrl(a.node_id)}?alloc=${a.id}`}>{a.node_name}</Link>,
+              Created: (a) => time(a.create_time),
+            }}
+          />
+          <Pager next={page.next_page_token} />
+        </>
+      )}
+    </Load>
+  );
+}

@@ -1,0 +1,45 @@
+import type { Api } from "../../api/types";
+import { bytes, mib, milli, num, percent } from "../../format";
+
+function describe(task: Api<"TaskGrant">): string {
+  const cells = task.cells.map((cell) => {
+    const parts = [
+      cell.cpus && `CPUs ${cell.cpus}`,
+      cell.cpu_milli > 0 && `${milli(cell.cpu_milli)} shared CPU`,
+      num(cell.memory_mib) > 0 && mib(cell.memory_mib),
+      ...cell.hugepages.map((pages) => `${pages.count} × ${bytes(num(pages.size_kib) * 1024)} pages`),
+    ];
+    return `cell ${cell.cell}: ${parts.filter(Boolean).join(", ")}`;
+  });
+  const devices = task.devices.map((d) =>
+    d.share_milli < 1000 ? `${percent(d.share_milli / 1000)} of ${d.id}` : d.id,
+  );
+  return [...cells, devices.join(", ")].filter(Boolean).join(" · ");
+}
+
+/** Grant lists the exact resources of an allocation. */
+export function Grant({ assignment }: { assignment?: Api<"Assignment"> }) {
+  const { tasks = [], ports = [], volumes = [], whole_node } = assignment ?? {};
+  return (
+    <div>
+      {whole_node && <p>The whole node</p>}
+      {tasks.map((task) => (
+        <p key={task.task}>
+          {tasks.length > 1 && <b>{task.task} </b>}
+          {describe(task)}
+        </p>
+      ))}
+      {ports.map((p) => (
+        <p key={p.name}>
+          port {p.name}: {p.address}:{p.port}
+          {p.to !== p.port && ` → ${p.to}`}
+        </p>
+      ))}
+      {volumes.map((v) => (
+        <p key={v.name}>
+          volume {v.name} ({v.access})
+        </p>
+      ))}
+    </div>
+  );
+}

@@ -1,0 +1,59 @@
+import { Link } from "wouter";
+import type { Api } from "../../api/types";
+import { Card, Facts } from "../../components/layout";
+import { byIndex, Table } from "../../components/Table";
+import { count, plural } from "../../format";
+import { nodeUrl } from "../../routes";
+
+/** Explanation shows why a group's instances cannot be placed. It is empty if they all can. */
+export function Explanation({ outcome }: { outcome: Api<"GroupOutcome"> }) {
+  const why = outcome.explanation;
+  if (!why) return null;
+  return (
+    <Card title={`${plural(outcome.wanted - outcome.placed, "instance")} of ${outcome.group} cannot be placed`}>
+      <Facts
+        facts={{
+          "Needs per instance": why.needs,
+          "Nodes evaluated": count(why.nodes),
+          "Queue position": why.queue_place > 0 && (
+            <Link href="/queue">
+              {why.queue_place} of {why.queue_length}
+            </Link>
+          ),
+        }}
+      />
+      <div className="columns">
+        <Table
+          rows={why.failed}
+          id={byIndex}
+          empty="No node was rejected."
+          columns={{ "Rejected by": (f) => f.detail || f.check, Nodes: (f) => count(f.nodes) }}
+        />
+        <Table
+          rows={why.nearest}
+          id={byIndex}
+          empty="No node comes close."
+          columns={{
+            "Closest node": (n) => <Link href={nodeUrl(n.node_id)}>{n.node}</Link>,
+            Lacks: (n) =>
+              n.shortfalls.map((s, i) => (
+                <p key={i}>
+                  {s.text} <small className="remedy">{s.held_by.join("; ")}</small>
+                </p>
+              )),
+          }}
+        />
+      </div>
+      {why.remedies.length > 0 && (
+        <div className="notice warn">
+          <strong>Suggestions</strong>
+          <ul>
+            {why.remedies.map((remedy) => (
+              <li key={remedy}>{remedy}</li>
+            ))}
+          </ul>
+        </div>
+      )}
+    </Card>
+  );
+}

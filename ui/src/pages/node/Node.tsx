@@ -1,0 +1,139 @@
+import { Link } from "wouter";
+import { polled, useQuery } from "../../api/client";
+import type { Api } from "../../api/types";
+import { Badge, Card, Facts, Page } from "../../components/layout";
+import { Empty, Load, Warnings } from "../../components/Load";
+import { byId, Table } from "../../components/Table";
+import { allocUrl, jobUrl, useParam } from "../../routes";
+import { shortId } from "../../format";
+import { Grant } from "../alloc/Grant";
+import { DrainActions, DrainProgress } from "./Drain";
+import { holdersOf } from "./model";
+import { Topology } from "./Topology";
+
+export function Node({ id }: { id: string }) {
+  const usage = useQuery("get", "/v1/nodes/{node_id}/usage", { params: { path: { node_id: id } } });
+  return <Load query={usage}>{(data) => data.node && <Details node={data.node} usage={data} />}</Load>;
+}
+
+function Details({ node, usage }: { node: Api<"Node">; usage: Api<"NodeUsage"> }) {
+  const taints = [...node.taints, ...node.operator_taints].map(
+    (t) => `${t.key}${t.value && `=${t.value}`} (${t.effect})`,
+  );
+  const status = (
+    <>
+      <Badge status={node.status} />
+      {node.eligibility === "ineligible" && <Badge status="ineligible" />}
+      {node.hardware?.simulated && <Badge status="simulated" />}
+    </>
+  );
+  return (
+    <Page title={node.name} status={status} actions={<DrainActions node={node} allocs={usage.allocs} />}>
+      <Facts
+        facts={{
+          Pool: node.pool,
+          Architecture: node.arch,
+          Address: node.address,
+          Kernel: node.attributes["kernel.version"],
+          Agent: node.version,
+          Taints: taints.join(", "),
+          Status: node.status_reason,
+        }}
+      />
+      <Warnings warnings={node.hardware?.warnings ?? []} />
+      {node.drain && <DrainProgress id={node.id} drain={node.drain} allocs={usage.allocs} />}
+      <Hardware node={node} usage={usage} />
+      <Card title="Drivers">
+        <Table
+          rows={node.drivers}
+          id={(d) => d.name}
+          empty="The node has no drivers."
+          columns={{
+            Driver: (d) => d.name,
+            Health: (d) => <Badge status={d.healthy ? "healthy" : "unhealthy"} />,
+            Details: (d) => d.message,
+          }}
+        />
+      </Card>
+      <details className="card">
+        <summary>Attributes and metadata</summary>
+        <Facts
+          facts={{
+            ...node.attributes,
+            ...Object.fromEntries(Object.entries(node.meta).map(([k, v]) => [`meta.${k}`, v])),
+          }}
+        />
+      </details>
+    </Page>
+  );
+}
+
+function Hardware({ node, usage }: { node: Api<"Node">; usage: Api<"NodeUsage"> }) {
+  const [param, select] = useParam("alloc");
+  const holders = holdersOf(usage.allocs);
+  const selected = holders.has(param) ? param : "";
+  const enabled = node.status === "ready" && Boolean(node.hardware?.devices.some((d) => d.kind === "gpu"));
+  const stats = useQuery(
+    "get",
+    "/v1/nodes/{node_id}/devices/stats",
+    { params: { path: { node_id: node.id } } },
+    { ...polled(3000), enabled },
+  );
+  const legend = (
+    <>
+      <small>
+        <span className="swatch" />
+        Free or shared
+      </small>
+      <small>
+        <span className="swatch reserved" />
+        Reserved
+      </small>
+      <small>
+        <span className="swatch hidden" />
+        Other namespaces
+      </small>
+    </>
+  );
+  const order = [...holders.keys()];
+  return (
+    <>
+      <Card title="Topology" actions={legend}>
+        {node.hardware?.cells.length ? (
+          <Topology
+            usage={usage}
+            holders={holders}
+            selected={selected}
+            select={select}
+            stats={stats.data?.devices ?? []}
+          />
+        ) : (
+          <Empty>The node has not reported its hardware.</Empty>
+        )}
+      </Card>
+      <Card title="Allocations" actions={<small>Select an allocation to highlight its grant.</small>}>
+        <Table
+          rows={usage.allocs.toSorted((a, b) => order.indexOf(a.id) - order.indexOf(b.id))}
+          id={byId}
+          empty="Nothing runs on this node."
+          columns={{
+            Instance: (a) => (
+              <button aria-pressed={a.id === selected} onClick={() => select(a.id === selected ? "" : a.id)}>
+                <span className="swatch" style={{ background: holders.get(a.id)?.color }} />
+                {holders.get(a.id)?.name}
+              </button>
+            ),
+            Status: (a) => <Badge status={a.desired === "run" ? a.status : "stopping"} />,
+            Grant: (a) => <Grant assignment={a.assignment} />,
+            ID: (a) => (
+              <Link href={allocUrl(a.id)}>
+                <code>{shortId(a.id)}</code>
+              </Link>
+            ),
+            Job: (a) => <Link href={jobUrl(a.namespace, a.job)}>{a.job}</Link>,
+          }}
+        />
+      </Card>
+    </>
+  );
+}

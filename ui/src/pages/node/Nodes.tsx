@@ -1,0 +1,69 @@
+import { Link } from "wouter";
+import { useQuery } from "../../api/client";
+import type { Api } from "../../api/types";
+import { Badge, Meter, Page } from "../../components/layout";
+import { Filter, listOptions, Pager, Search, useList } from "../../components/lists";
+import { Load } from "../../components/Load";
+import { byId, Table } from "../../components/Table";
+import { num, plural, resources } from "../../format";
+import { nodeUrl, useParam } from "../../routes";
+
+type Summary = Api<"NodeSummary">;
+
+const usageColumns = Object.fromEntries(
+  resources.map(({ key, name, format }) => [
+    name,
+    (n: Summary) => {
+      const [used, total] = [n.allocated?.[key], n.capacity?.[key]];
+      return num(total) > 0 && <Meter used={used} total={total} label={`${format(used)} / ${format(total)}`} />;
+    },
+  ]),
+);
+
+export function Nodes() {
+  const list = useList("name", "status", "arch");
+  const [from, setFrom] = useParam("from");
+  const [devices] = useParam("devices");
+  const filter = [list.filter, devices && "unhealthy_devices != 0"].filter(Boolean).join(" and ");
+  const nodes = useQuery("get", "/v1/fleet/nodes", { params: { query: { ...list, filter, from } } }, listOptions);
+  return (
+    <Page title="Nodes">
+      <div className="row">
+        <Search label="Search nodes" />
+        <Filter param="status" options={["ready", "initializing", "disconnected", "down"]} />
+        <Filter param="arch" options={["amd64", "arm64"]} />
+        <Filter param="devices" options={["unhealthy"]} />
+        {from && <button onClick={() => setFrom("")}>From {from} ✕</button>}
+      </div>
+      <Load query={nodes}>
+        {(page) => (
+          <div className="card stack">
+            <Table
+              rows={page.nodes}
+              id={byId}
+              empty="No nodes match."
+              columns={{
+                Name: (n) => <Link href={nodeUrl(n.id)}>{n.name}</Link>,
+                Status: (n) => (
+                  <div className="row tight">
+                    <Badge status={n.status} />
+                    {n.eligibility === "ineligible" && <Badge status={n.draining ? "draining" : "ineligible"} />}
+                    {n.simulated && <Badge status="simulated" />}
+                    {n.unhealthy_devices > 0 && (
+                      <span className="badge bad">{plural(n.unhealthy_devices, "unhealthy device")}</span>
+                    )}
+                  </div>
+                ),
+                Pool: (n) => n.pool,
+                Arch: (n) => n.arch,
+                Allocations: (n) => n.allocs,
+                ...usageColumns,
+              }}
+            />
+            <Pager next={page.next_page_token} />
+          </div>
+        )}
+      </Load>
+    </Page>
+  );
+}

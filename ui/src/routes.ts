@@ -1,0 +1,21 @@
+import { useSearchParams } from "wouter";
+
+const segment = encodeURIComponent;
+
+export const jobUrl = (namespace: string, job: string) => `/jobs/${segment(namespace)}/${segment(job)}`;
+export const allocUrl = (id: string) => `/allocs/${segment(id)}`;
+export const nodeUrl = (id: string) => `/nodes/${segment(id)}`;
+export const machineUrl = (name: string) => `/machines/${segment(name)}`;
+
+/** useParam keeps a piece of view state in the URL. A change returns to the first page of a list. */
+export function useParam(name: string, fallback = ""): [string, (value: string) => void] {
+  const [params, setParams] = useSearchParams();
+  const set = (value: string) => {
+    const next = new URLSearchParams(params);
+    next.delete("page");
+    if (value === fallback) next.delete(name);
+    else next.set(name, value);
+    setParams(next, { replace: name !== "page" });
+  };
+  return [params.get(name) ?? fallback, set];
+}

@@ -1,0 +1,276 @@
+import { expect } from "@playwright/test";
+import { allocOf, berth, confirm, shot, signIn, test } from "./fixtures";
+
+const { ADMIN, VIEWER } = process.env;
+const markup = "<img src=/injected>";
+const tab = (page, name) => page.getByRole("navigation", { name: "Sections" }).getByRole("link", { name }).click();
+const open = (page, name) => page.getByRole("navigation", { name: "Main" }).getByRole("link", { name }).click();
+const card = (page, name) => page.getByRole("region", { name });
+const button = (scope, name) => scope.getByRole("button", { name, exact: true });
+
+const spec = (version) => `job "web" {
+  meta = { note = "${markup}" }
+  update {
+    canary           = 1
+    min_healthy_time = "0s"
+  }
+  group "web" {
+    task "server" {
+      driver = "exec"
+      config {
+        command = "/bin/sh"
+        args    = ["-c", "echo '${version} ${markup}' | tee '${markup.replace("/", "")}.html' page.html; while sleep 1; do echo tick $((n += 1)); done"]
+      }
+    }
+  }
+}`;
+
+async function plan(page, text) {
+  await page.getByRole("textbox", { name: "Job spec" }).fill(text);
+  await button(page, "Plan").click();
+}
+
+test("a wrong token is refused with the reason", async ({ page }) => {
+  const response = await page.goto("");
+  expect(response.headers()["content-security-policy"]).toContain("default-src 'none'; script-src 'self';");
+  await page.getByLabel("Token").fill("wrong");
+  await button(page, "Sign in").click();
+  await expect(page.getByRole("alert")).toContainText("malformed token");
+  await shot(page, "login");
+});
+
+test("submit a job, read its logs and files, and use a terminal", async ({ page }) => {
+  await signIn(page, ADMIN, "new");
+  await page.getByRole("textbox", { name: "Job spec" }).fill(spec("v1").replace("driver", "drivr"));
+  await expect(page.locator(".cm-lintRange-error").filter({ hasText: "drivr" })).toBeVisible();
+  await shot(page, "editor-error");
+  await plan(page, spec("v1"));
+  await button(card(page, "Plan for new job default/web"), "Run").click();
+  await expect(card(page, "Rollout of version 1")).toContainText("1 of 1 healthy");
+  await expect(card(page, "Metadata")).toContainText(markup);
+
+  await page.getByRole("link", { name: "web.web[0]" }).click();
+  await expect(card(page, "Task server")).toContainText("started");
+  await shot(page, "alloc");
+  await tab(page, "Logs");
+  await expect(page.getByRole("log")).toContainText(`v1 ${markup}`);
+  const ticks = (await page.getByRole("log").textContent()).split("tick").length;
+  await expect(page.getByRole("log")).toContainText(`tick ${ticks}\n`);
+  await shot(page, "logs");
+
+  await tab(page, "Files");
+  await page.getByRole("link", { name: "server/" }).click();
+  await page
+    .getByRole("link", { name: "task/" })
+    .or(page.getByRole("link", { name: "page.html" }))
+    .waitFor();
+  await expect(page.getByRole("link", { name: "<img src=injected>.html" })).toBeVisible();
+  await shot(page, "files");
+  await page.getByRole("link", { name: "page.html" }).click();
+  await expect(page.locator("pre")).toContainText(markup);
+
+  await tab(page, "Usage");
+  await expect(page.getByRole("img", { name: /^Memory: [1-9].*iB/ })).toBeVisible();
+  await expect(page.getByRole("img", { name: /^CPU: .* cores/ })).toBeVisible();
+  await shot(page, "usage");
+
+  await tab(page, "Terminal");
+  await expect(page.locator(".xterm-rows")).toContainText(/[$#]/);
+  await page.keyboard.type("echo $((6 * 7))answer\n");
+  await expect(page.locator(".xterm-rows")).toContainText("42answer");
+  await shot(page, "terminal");
+  await page.keyboard.type("exit 3\n");
+  await expect(page.locator(".xterm-rows")).toContainText("exited with code 3");
+});
+
+test("promote a canary, then revert, scale, stop and start", async ({ page }) => {
+  await signIn(page, ADMIN, "jobs/default/web/spec");
+  await plan(page, spec("v2"));
+  await expect(page.locator("ins")).toContainText("v2");
+  await shot(page, "plan");
+  await button(page, "Run").click();
+  const rollout = card(page, "Rollout of version 2");
+  await expect(rollout).toContainText("1 of 1 healthy");
+  await expect(card(page, "Allocations")).toContainText("canary");
+  await shot(page, "job");
+  await button(rollout, "Promote").click();
+  await expect(rollout).toContainText("successful");
+
+  await button(page, "Scale").click();
+  await page.getByLabel("Instances").fill("2");
+  await page.keyboard.press("Enter");
+  await expect(page.getByRole("link", { name: "web.web[1]" })).toBeVisible();
+  await confirm(page, page, "Stop", "non-persistent files are lost");
+  await button(page, "Start").click();
+  await expect(button(page, "Stop")).toBeVisible();
+  await tab(page, "Versions");
+  await expect(card(page, "Version 2").locator("del")).toContainText("v1");
+  await shot(page, "versions");
+  await confirm(page, card(page, "Version 1"), "Revert", "updated or replaced");
+  expect(berth("job", "inspect", "web")).toContain("v1 ");
+});
+
+test("a VM has a screen, a serial console, power and snapshots", async ({ page }) => {
+  await signIn(page, ADMIN, `allocs/${allocOf("vm")}/serial`);
+  await expect(page.locator(".xterm-rows")).toContainText("hello from the VM");
+  await shot(page, "serial");
+  await tab(page, "Screen");
+  const litPixels = () =>
+    page.locator(".screen canvas").evaluate((canvas: HTMLCanvasElement) => {
+      if (canvas.width < 640) return 0;
+      const { data } = canvas.getContext("2d").getImageData(0, 0, canvas.width, canvas.height);
+      return data.filter((value, i) => i % 4 === 0 && value > 0).length;
+    });
+  await expect.poll(litPixels).toBeGreaterThan(500); // the firmware's text
+  await shot(page, "screen");
+
+  await tab(page, "Snapshots");
+  await button(page, "Take snapshot").click();
+  await page.getByLabel("Name").fill("before");
+  await page.getByLabel("Description").fill(markup);
+  await page.keyboard.press("Enter");
+  await expect(page.getByRole("row", { name: "before" })).toContainText(markup);
+  await shot(page, "snapshots");
+  await confirm(page, page.getByRole("row", { name: "before" }), "Delete", "is lost");
+  await expect(page.getByText("The VM has no snapshots.")).toBeVisible();
+  await button(page, "Pause").click();
+  await button(page, "Resume").click();
+  await expect(button(page, "Pause")).toBeVisible();
+});
+
+test("the node page highlights an exact grant, and a waiting job is explained", async ({ page }) => {
+  await signIn(page, ADMIN);
+  await expect(card(page, "GPUs")).toContainText("4 of 8");
+  await expect(card(page, "Waiting")).toContainText("training");
+  await expect(card(page, "Servers").getByText("healthy")).toHaveCount(3);
+  await shot(page, "overview");
+  await card(page, "Fleet").getByRole("link", { name: "gpu1" }).click();
+  await expect(page.locator("[data-device^=gpu]")).toHaveCount(8);
+  await shot(page, "node");
+
+  const alloc = JSON.parse(berth("alloc", "status", "-json", allocOf("inference")));
+  await button(page, `inference.model[${alloc.index}]`).press("Enter");
+  await page.reload(); // the selection is part of the URL
+  await expect(page.locator(".links path.selected")).toHaveCount(1);
+  const titles = await page.locator(".grant.selected").evaluateAll((all) => all.map((e) => e.title.split(":")[0]));
+  const { cells, devices } = alloc.assignment.tasks[0];
+  const cpus = cells[0].cpus.split(",").flatMap((range) => {
+    const [first, last = first] = range.split("-").map(Number);
+    return Array.from({ length: last - first + 1 }, (_, i) => `CPU ${first + i}`);
+  });
+  expect(titles.sort()).toEqual([...cpus, ...devices.map((d) => d.id), "Memory 64 GiB", "1 GiB pages 16"].sort());
+  await button(page, "Use dark theme").click();
+  await expect(page.locator("body")).toHaveCSS("background-color", "rgb(14, 18, 24)");
+  await shot(page, "node-dark");
+  await button(page, "Use light theme").click();
+
+  await open(page, "Queue");
+  await expect(card(page, "Waiting jobs")).toContainText("training");
+  await shot(page, "queue");
+  await page.getByRole("link", { name: "training" }).click();
+  await expect(card(page, "cannot be placed").getByRole("link", { name: "gpu1" })).toBeVisible();
+  await shot(page, "explanation");
+});
+
+test("forms and lists", async ({ page }) => {
+  await signIn(page, ADMIN, "new/container");
+  await page.getByLabel("Name", { exact: true }).fill("shop");
+  await page.getByLabel("Image").fill('a"${b}');
+  await expect(page.locator("pre")).toContainText('image = "a\\"$${b}"');
+  await page.getByLabel("Image").fill("nginx:1.27");
+  await page.getByLabel("Container port").fill("80");
+  await shot(page, "form");
+  await button(page, "Review").click();
+  await button(page, "Plan").click();
+  await expect(card(page, "Plan for new job default/shop")).toBeVisible();
+  await tab(page, "VM");
+  await page.getByLabel("Name", { exact: true }).fill("guest");
+  await page.getByLabel("Image").fill("tiny");
+  await page.getByLabel("Disk size").fill("1GiB");
+  await page.getByLabel("SSH public key").fill(`ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI${"A".repeat(43)} test`);
+  await button(page, "Review").click();
+  await button(page, "Plan").click();
+  await expect(card(page, "Plan for new job default/guest")).toBeVisible();
+
+  await open(page, "Variables");
+  await button(page, "Create").click();
+  await page.getByLabel("Name", { exact: true }).fill("app/db");
+  await page.getByLabel("Key").fill("password");
+  await page.getByLabel("Value").fill(markup);
+  await shot(page, "dialog");
+  await button(page.getByRole("dialog"), "Create").click();
+  await expect(page.getByRole("row", { name: "app/db" })).toContainText("password");
+  expect(berth("var", "get", "app/db")).toContain(markup);
+  await shot(page, "variables");
+  await confirm(page, page, "Delete", "values of password are permanently deleted");
+  await expect(page.getByText("No variables match.")).toBeVisible();
+
+  const pages = {
+    Nodes: "gpu1",
+    Allocations: "vm.vm[0]",
+    Quotas: "default",
+    Images: "tiny",
+    Volumes: "data",
+    "Recycle bin": "is empty",
+  };
+  for (const [name, text] of Object.entries({ ...pages, Machines: "No machines match", Jobs: "inference" })) {
+    await open(page, name);
+    await expect(page.getByRole("heading", { name, level: 1 })).toBeVisible();
+    await expect(page.getByRole("main")).toContainText(text);
+    await expect(page.getByRole("alert")).toHaveCount(0);
+    await shot(page, name.toLowerCase());
+  }
+  await page.getByLabel("Search jobs").fill("train");
+  await expect(page.getByRole("row")).toHaveCount(2);
+  await page.goto("jobs/default/absent");
+  await expect(page.getByRole("alert")).toContainText("absent");
+});
+
+test("enroll and delete a machine", async ({ page }) => {
+  await signIn(page, ADMIN, "machines");
+  await button(page, "Enroll").click();
+  const fields = { Name: "m1", "BMC address": "ipmi://127.0.0.1:1", "BMC user": "admin", "BMC password": "secret" };
+  for (const [label, value] of Object.entries(fields)) await page.getByLabel(label, { exact: true }).fill(value);
+  await page.getByLabel("MAC address").fill("52:54:00:00:00:01");
+  await page.keyboard.press("Enter");
+  await expect(page.getByRole("heading", { name: "m1" })).toBeVisible();
+  await shot(page, "machine");
+  await confirm(page, page, "Delete", "BMC credentials");
+  await expect(page.getByText("No machines match")).toBeVisible();
+});
+
+test("a viewer is refused", async ({ page }) => {
+  await signIn(page, VIEWER, "jobs/default/web");
+  for (const name of ["Stop", "Purge", "Scale"]) await expect(button(page, name)).toBeDisabled();
+  await page.goto(`allocs/${allocOf("inference")}/terminal`);
+  await expect(page.getByText("requires the exec capability")).toBeVisible();
+  await open(page, "Variables");
+  await expect(page.getByRole("alert")).toContainText('needs capability "secret-read"');
+  berth("token", "revoke", "viewer");
+  await expect(page.getByRole("alert")).toContainText("was revoked");
+  await expect(page.getByLabel("Token")).toBeVisible();
+});
+
+test("an OIDC login returns to the requested page, and signing out revokes it", async ({ page }) => {
+  await page.goto("jobs?type=service");
+  await button(page, "Sign in with OIDC").click();
+  await expect(page.getByRole("link", { name: "inference" })).toBeVisible();
+  expect(page.url()).toMatch(/\/ui\/jobs\?type=service$/);
+  await button(page, "Sign out").click();
+  await expect(page.getByLabel("Token")).toBeVisible();
+  expect(berth("token", "list")).toMatch(/developer +revoked/);
+});
+
+test("a drain shows its progress after the leader has changed", async ({ page }) => {
+  await signIn(page, ADMIN, "nodes/gpu1");
+  const leader = () => berth("operator", "raft", "list", "-t", "{{range .peers}}{{if .leader}}{{.name}}{{end}}{{end}}");
+  const before = leader();
+  berth("operator", "raft", "transfer");
+  await expect.poll(leader).not.toBe(before);
+  await confirm(page, page, "Drain", "inference.model[0]");
+  await expect(card(page, "Drain")).toContainText(/\d allocations? left/);
+  await shot(page, "drain");
+  berth("job", "stop", "-yes", "inference");
+  berth("job", "stop", "-yes", "web");
+  await expect(card(page, "Drain")).toContainText("Drain complete");
+});

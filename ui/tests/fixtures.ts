@@ -1,0 +1,47 @@
+import { test as base, expect } from "@playwright/test";
+import { execFileSync } from "node:child_process";
+
+export const berth = (...args) => execFileSync("berth", args, { encoding: "utf8", cwd: process.env.WORK }).trim();
+
+export const allocOf = (job) =>
+  JSON.parse(berth("alloc", "status", "-json", "-filter", `job == "${job}" and status == "running"`))[0].id;
+
+export async function signIn(page, token, path = "") {
+  await page.goto(path);
+  await page.getByLabel("Token").fill(token);
+  await page.keyboard.press("Enter");
+  await expect(page.getByText("Signed in as")).toBeVisible();
+}
+
+/** confirm clicks an action and accepts its dialog, which must mention `consequence`. */
+export async function confirm(page, scope, label, consequence) {
+  await scope.getByRole("button", { name: label, exact: true }).click();
+  const dialog = page.getByRole("dialog");
+  await expect(dialog).toContainText(consequence);
+  await dialog.getByRole("button", { name: label, exact: true }).click();
+  await expect(dialog).toBeHidden();
+}
+
+/** shot saves a screenshot if SCREENSHOTS names a directory. */
+export async function shot(page, name) {
+  if (!process.env.SCREENSHOTS) return;
+  await expect(page.getByText("Loading…")).toHaveCount(0);
+  await page.screenshot({ path: `${process.env.SCREENSHOTS}/${name}.png`, fullPage: true, animations: "disabled" });
+}
+
+/** Every test fails on a script error, a policy violation, injected markup or a request to another host. */
+export const test = base.extend({
+  page: async ({ page, baseURL }, use) => {
+    const faults = [];
+    page.on("pageerror", (error) => faults.push(error.message));
+    page.on("console", (message) => message.text().includes("Content Security Policy") && faults.push(message.text()));
+    page.on("request", (request) => {
+      const url = request.url();
+      const foreign =
+        url.startsWith("http") && !url.startsWith(new URL(baseURL).origin) && !request.isNavigationRequest();
+      if (foreign || url.endsWith("/injected")) faults.push(`requested ${url}`);
+    });
+    await use(page);
+    expect(faults).toEqual([]);
+  },
+});
