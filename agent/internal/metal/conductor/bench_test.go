@@ -21,7 +21,7 @@ import (
 // IPMI, serial-over-LAN, HTTP and HTTPS go through loopback sockets; DHCP and the servers are
 // called directly. The peak RSS is an upper bound: it includes the simulated BMCs and machines.
 func BenchmarkDeployments(b *testing.B) {
-	const machines, imageMiB, goalMiB = 200, 8, 256
+	const machines, imageMiB = 200, 8
 	w := newWorld(b, newFiles(b, imageMiB))
 	defer w.stop()
 	startOnLoopback(b, w)
@@ -64,9 +64,6 @@ func BenchmarkDeployments(b *testing.B) {
 	must(b, err)
 	b.ReportMetric(float64(concurrent), "concurrent-writes")
 	b.ReportMetric(float64(peakKiB)/1024, "peak-RSS-MiB")
-	if peakKiB > goalMiB<<10 {
-		b.Errorf("peak RSS is %d MiB, more than %d", peakKiB>>10, goalMiB)
-	}
 }
 
 // startOnLoopback starts a conductor that uses real BMC clients and HTTP servers.

@@ -15,6 +15,8 @@ import (
 type boot struct {
 	id      string
 	changed chan struct{}
+	// settled is closed once the servers have the operation's result.
+	settled chan struct{}
 
 	mu sync.Mutex
 	bootState
@@ -41,7 +43,7 @@ type bootState struct {
 }
 
 func newBoot(id, token string) *boot {
-	return &boot{id: id, changed: make(chan struct{}, 1), bootState: bootState{token: token}}
+	return &boot{id: id, changed: make(chan struct{}, 1), settled: make(chan struct{}), bootState: bootState{token: token}}
 }
 
 func (b *boot) snapshot() bootState {

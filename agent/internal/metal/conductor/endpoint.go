@@ -1,6 +1,7 @@
 package conductor
 
 import (
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -16,8 +17,10 @@ import (
 
 const (
 	phoneHomePath = "/phone-home/"
-	// maxHello bounds a hello, which anyone on the network can send, in bytes.
-	maxHello = 4 << 20
+	// phoneHomeWait is shorter than cloud-init's timeout of 5 s.
+	phoneHomeWait = 4 * time.Second
+	// maxRequest bounds a request, which anyone on the network can send, in bytes.
+	maxRequest = 4 << 20
 	// minToken is the length of the shortest token that a ramdisk may choose.
 	minToken = 16
 )
@@ -122,7 +125,7 @@ func (e *endpoint) hello(w http.ResponseWriter, r *http.Request) {
 	hello, token := &order.Hello{}, tokenHash(r)
 	if token == "" {
 		http.Error(w, "a bearer token is required", http.StatusBadRequest)
-	} else if decode(w, r, maxHello, hello) {
+	} else if decode(w, r, maxRequest, hello) {
 		w.WriteHeader(e.bind(hello, token, r))
 	}
 }
@@ -162,7 +165,7 @@ func host(hostPort string) netip.Addr {
 
 func report(b *boot, w http.ResponseWriter, r *http.Request) {
 	var received order.Report
-	if !decode(w, r, maxHello, &received) {
+	if !decode(w, r, maxRequest, &received) {
 		return
 	}
 	var reply order.Reply
@@ -176,15 +179,29 @@ func report(b *boot, w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(reply)
 }
 
-// phoneHome records the call of an installed system. It needs no lease, because it only observes.
+// phoneHome records the call of an installed system. It confirms the call only once the servers
+// have the result, so the system calls again if the conductor dies before that.
 func (e *endpoint) phoneHome(w http.ResponseWriter, r *http.Request) {
+	if b := e.bootByID(r.PathValue("id")); b != nil {
+		b.update(func(s *bootState) { s.caller = host(r.RemoteAddr) })
+		ctx, cancel := context.WithTimeout(r.Context(), phoneHomeWait)
+		defer cancel()
+		select {
+		case <-b.settled:
+			return
+		case <-ctx.Done():
+		}
+	}
+	http.Error(w, "the call is not recorded yet", http.StatusServiceUnavailable)
+}
+
+func (e *endpoint) bootByID(id string) *boot {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, x := range e.machines {
-		if x.boot != nil && x.boot.id == r.PathValue("id") {
-			x.boot.update(func(s *bootState) { s.caller = host(r.RemoteAddr) })
-			return
+		if x.boot != nil && x.boot.id == id {
+			return x.boot
 		}
 	}
-	http.Error(w, "no machine is expected to call", http.StatusServiceUnavailable)
+	return nil
 }

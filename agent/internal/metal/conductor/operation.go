@@ -117,6 +117,7 @@ func (o *operation) takeOver() {
 	cause := problem.New(problem.Unavailable, "", "the conductor changed during %q", o.progress.Step).
 		WithRemedy("check why the conductors of the zone restart or lose contact with the servers")
 	if o.state.Takeovers++; o.state.Takeovers > maxTakeovers {
+		o.expectBoot()
 		o.fail(cause)
 		return
 	}
@@ -190,6 +191,9 @@ func (o *operation) runStep(ctx context.Context, s step) (evidence string, err e
 		o.shutGate()
 	}
 	if err := o.persist(ctx); err != nil {
+		return "", err
+	}
+	if err := o.c.lease.check(ctx); err != nil {
 		return "", err
 	}
 	// The deadline may come from the clock of another host, or have passed while no conductor ran.

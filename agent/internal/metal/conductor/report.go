@@ -28,7 +28,7 @@ func (o *operation) newReport(result berthv1.ReportMachineRequest_Result) *berth
 // send returns once a report is durable or refused.
 func (o *operation) send(ctx context.Context, report *berthv1.ReportMachineRequest) error {
 	_, err := callUntilAnswered(ctx, o.c, berthv1.ConductorServiceClient.ReportMachine, report)
-	if ctx.Err() != nil {
+	if err != nil && ctx.Err() != nil {
 		return ctx.Err()
 	}
 	o.info, o.inventory = nil, nil // stored, or the cause of the refusal
@@ -63,6 +63,7 @@ func (o *operation) reportResult(ctx context.Context) error {
 	switch {
 	case err == nil:
 		o.reported = true
+		close(o.boot.settled)
 		o.log.Info("operation ended", "result", report.Result.String())
 	case isPermanent(err) && o.failure == nil:
 		o.fail(err)

@@ -171,7 +171,9 @@ func (w *world) RoundTrip(r *http.Request) (*http.Response, error) {
 			} else if p.secure.ServeHTTP(recorder, r); w.loseRamdiskReply.Swap(false) {
 				break
 			}
-			return recorder.Result(), nil
+			if response := recorder.Result(); !p.dead.Load() && response.ContentLength <= int64(recorder.Body.Len()) {
+				return response, nil
+			}
 		}
 	}
 	return nil, errUnreachable
