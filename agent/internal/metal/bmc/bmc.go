@@ -250,6 +250,12 @@ func (c *Client) do(ctx context.Context, what string, timeout time.Duration, com
 }
 
 func (c *Client) try(ctx context.Context, command func(context.Context) error) (err error) {
+	defer func() { // a malformed response must not crash the agent in a library's parser
+		if cause := recover(); cause != nil {
+			c.disconnect()
+			err = problem.New(problem.Internal, "", "malformed response: %v", cause).WithRemedy("update the BMC's firmware")
+		}
+	}()
 	if time.Since(c.rejectedAt) < loginBackoff {
 		return c.rejected
 	}

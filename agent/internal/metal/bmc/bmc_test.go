@@ -281,6 +281,14 @@ func TestSessionLifetime(t *testing.T) {
 	})
 }
 
+func TestParserPanicIsAnError(t *testing.T) {
+	p := &countingProtocol{t: t} // its sensors method dereferences nil
+	_, err := (&Client{proto: p, turn: make(chan struct{}, 1)}).Sensors(t.Context())
+	if err == nil || !strings.Contains(err.Error(), "malformed response") || p.logouts != 1 {
+		t.Errorf("%d logouts: %v", p.logouts, err)
+	}
+}
+
 type countingConn struct {
 	net.Conn
 	packets atomic.Int32

@@ -105,6 +105,13 @@ func (c pacedConn) Write(packet []byte) (int, error) {
 	return c.Conn.Write(packet)
 }
 
+// Close always returns an error. After a successful Close, go-ipmi sets its socket to nil, and a
+// keepalive that is in flight would panic.
+func (c pacedConn) Close() error {
+	c.Conn.Close()
+	return net.ErrClosed
+}
+
 // completion turns an IPMI completion code into a problem, and returns other errors unchanged.
 func completion(err error) error {
 	response, ok := types.IsResponseError(err)

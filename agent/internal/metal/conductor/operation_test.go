@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/berthd/berth/agent/internal/metal/bmc"
@@ -222,6 +223,7 @@ func TestSecretsGoOnlyToTheBoundRamdisk(t *testing.T) {
 
 		// The binding survives a restart, even if the other host is first.
 		p.crash()
+		synctest.Wait()
 		p = w.newProcess(1, nil)
 		w.beforeReport = onStep("write image", func() { request(http.MethodPost, order.PathHello, replay, http.StatusForbidden) })
 		p.start()
