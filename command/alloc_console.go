@@ -56,9 +56,13 @@ func (a *app) allocConsole() *cobra.Command {
 
 // console connects a serial console to the standard streams.
 func (a *app) console(ctx context.Context, c *client.Client, start *berthv1.AttachStart, linger time.Duration) error {
+	return a.attachConsole(ctx, start.GetAllocId(), "VM", linger, func(ctx context.Context, in io.Reader) error { return c.Attach(ctx, start, in, a.Out) })
+}
+
+// attachConsole runs attach with standard input until the user detaches. kind is "VM" or "machine".
+func (a *app) attachConsole(ctx context.Context, name, kind string, linger time.Duration, attach func(context.Context, io.Reader) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	name := start.GetAllocId()
 	if a.term.In && a.term.Out {
 		in, ok := a.In.(*os.File)
 		if !ok {
@@ -72,18 +76,18 @@ func (a *app) console(ctx context.Context, c *client.Client, start *berthv1.Atta
 		// In raw mode, lines need a carriage return.
 		fmt.Fprintf(a.Err, "Attached to the console of %s. Press Ctrl-] to detach.\r\n", name)
 		input := &escapeReader{from: a.In, leave: cancel, fresh: true}
-		err = c.Attach(ctx, start, input, a.Out)
+		err = attach(ctx, input)
 		switch {
 		case input.hasLeft():
-			fmt.Fprintf(a.Err, "\r\nDetached from the console of %s. The VM keeps running.\r\n", name)
+			fmt.Fprintf(a.Err, "\r\nDetached from the console of %s. The %s keeps running.\r\n", name, kind)
 			return nil
 		case err == nil:
-			fmt.Fprintf(a.Err, "\r\nThe console of %s closed because the VM stopped.\r\n", name)
+			fmt.Fprintf(a.Err, "\r\nThe console of %s closed because the %s stopped.\r\n", name, kind)
 		}
 		return err
 	}
 	ended := &eofReader{from: a.In, ended: func() { time.AfterFunc(linger, cancel) }}
-	err := c.Attach(ctx, start, ended, a.Out)
+	err := attach(ctx, ended)
 	if ended.is() && ctx.Err() != nil {
 		return nil
 	}

@@ -183,6 +183,9 @@ func (f *follower) poll(ctx context.Context, observations chan<- observation) {
 
 // handle displays an observation and reports whether the watch is finished.
 func (f *follower) handle(ctx context.Context, s observation) (bool, error) {
+	if f.reportQuarantines(s.allocs) {
+		return true, &exitStatus{code: exitError}
+	}
 	f.printPreparing(s.allocs)
 	if f.reportUpdates(s.allocs) && !f.rollsOut() {
 		f.printf("\nUpdate failed. Submit a corrected job, or roll back with: berth job revert %s VERSION\n", f.job.GetName())

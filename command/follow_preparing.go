@@ -28,7 +28,7 @@ func (f *follower) printPreparing(allocs []*berthv1.Alloc) {
 				continue
 			}
 			event, last := events[len(events)-1], f.preparing[key]
-			seen[key] = event.GetType() == "preparing" || event.GetType() == "setup failed"
+			seen[key] = event.GetType() == "preparing" || event.GetType() == "setup failed" || isMachineWait(f.job, alloc, event)
 			if seen[key] && event.GetMessage() != last.message && time.Since(last.at) >= preparingInterval {
 				f.preparing[key] = preparingLine{event.GetMessage(), time.Now()}
 				f.progress.Printf("  %s on %s: %s", t.GetTask(), nodeLabel(alloc.GetNodeName(), alloc.GetNodeId()), event.GetMessage())

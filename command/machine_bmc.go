@@ -48,7 +48,7 @@ func (a *app) machineConsole() *cobra.Command {
 			if start.GetRecorded() {
 				return c.AttachMachine(ctx, &start, nil, a.Out)
 			}
-			return a.attachConsole(ctx, args[0], linger, func(ctx context.Context, in io.Reader) error { return c.AttachMachine(ctx, &start, in, a.Out) })
+			return a.attachConsole(ctx, args[0], "machine", linger, func(ctx context.Context, in io.Reader) error { return c.AttachMachine(ctx, &start, in, a.Out) })
 		})
 	cmd.Example = "  berth machine console m14\n  berth machine console -recorded m14"
 	cmd.Flags().BoolVar(&start.Recorded, "recorded", false, "print the output recorded during the last operation")

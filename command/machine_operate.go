@@ -118,9 +118,8 @@ func (a *app) machineAdopt() *cobra.Command {
 			if owner.GetJob()+owner.GetGroup() == "" {
 				return nil
 			}
-			cfg, err := a.flags.config(a.Getenv)
-			owner.Namespace, q.Owner = cmp.Or(cfg.Namespace, "default"), owner
-			return err
+			owner.Namespace, q.Owner = cmp.Or(a.flags.currentNamespace(a.Getenv), "default"), owner
+			return nil
 		})
 	cmd.Example += "\n  berth machine adopt m14 m15 -job storage -group machine"
 	cmd.Flags().StringVar(&owner.Job, "job", "", "`job` that takes over the system")

@@ -248,7 +248,7 @@ func (a *app) nodeRemove() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if n.GetStatus() != berthv1.Node_down {
+			if n.GetStatus() != berthv1.Node_down && !n.IsMachine() { // the servers explain how to delete a machine
 				return problem.New(problem.Conflict, args[0], "the node is %s, and only nodes that are down can be removed", n.GetStatus()).
 					WithRemedy("stop its agent first")
 			}

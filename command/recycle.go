@@ -120,7 +120,11 @@ func (a *app) recycleDelete() *cobra.Command {
 		if !job.GetStopped() {
 			return problem.New(problem.Conflict, args[0], "the job is not stopped").WithRemedy("berth job stop %s", args[0])
 		}
-		if err := a.confirm(yes, "Permanently delete the disks of job %s?", args[0]); err != nil {
+		machines, err := ownedMachines(ctx, c, job)
+		if err != nil {
+			return err
+		}
+		if err := a.confirm(yes, "Permanently delete the disks of job %s%s?", args[0], machines); err != nil {
 			return err
 		}
 		_, err = c.Jobs.StopJob(ctx, &berthv1.StopJobRequest{Job: args[0], Purge: true, Discard: true, Check: true, CheckRevision: job.GetSpecRevision()})

@@ -122,6 +122,8 @@ func (a *app) allocStartEmpty() *cobra.Command {
 func (a *app) noteKeptDisks(job *berthv1.Job, purge bool) {
 	for _, g := range job.GetGroups() {
 		switch _, explicit := g.DiskRetention(); {
+		case g.MetalTask() != nil:
+			a.printf("The machines of group %s are powered off, and keep their disks until: berth machine clean NAME\n", g.GetName())
 		case explicit || !job.KeepsDisks(g.GetName()):
 		case purge:
 			a.printf("The disks of group %s go to the recycle bin: berth recycle list\n", g.GetName())

@@ -38,7 +38,7 @@ func (a *app) systemGC() *cobra.Command {
 }
 
 // eventTopics are the topics of the event stream.
-var eventTopics = []string{"job", "alloc", "node", "evaluation", "namespace", "reservation", "deployment", "service", "variable", "image", "volume"}
+var eventTopics = []string{"job", "alloc", "node", "evaluation", "namespace", "reservation", "deployment", "service", "variable", "image", "volume", "machine"}
 
 func (a *app) eventsCommand() *cobra.Command {
 	var req berthv1.StreamEventsRequest

@@ -82,7 +82,7 @@ func (m metalTask) surroundings(job *berthv1.Job, g *berthv1.Group, t *berthv1.T
 		{len(g.GetTasks()) > 1, "other tasks in the group", "use a join block, and run them as another job"},
 		{g.GetGang() || job.GetGang(), "gang", "use a reservation to hold the machines"},
 		{canary(g.GetUpdate()) || g.GetUpdate() == nil && canary(job.GetUpdate()), "canaries", "use max_parallel"},
-		{g.GetEphemeral(), "ephemeral", "erase the disks with berth job stop -purge -discard"},
+		{g.GetEphemeral(), "ephemeral", "erase the disks with berth machine clean"},
 		{g.GetStateful().GetStickyDisk() || g.GetStateful().GetRecycle() != nil, "sticky_disk and recycle", "a machine keeps its disks until it is cleaned"},
 		{g.GetNetwork() != nil, "the group's network block", "use the network block in config"},
 		{len(g.GetServices()) > 0, "services", inSystem},

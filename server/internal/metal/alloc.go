@@ -104,8 +104,10 @@ func headline(m *berthv1.Machine) (event, message string) {
 		return "waiting", "the machine is in phase " + m.GetPhase().String()
 	case m.GetConductor() == nil:
 		return "waiting", fmt.Sprintf("zone %s has no conductor", m.GetSpec().GetZone())
+	case m.GetPhase() == berthv1.Machine_releasing:
+		return "stopping", cmp.Or(op.GetProgress().GetStep(), op.GetReason())
 	default:
-		return m.GetPhase().String(), cmp.Or(op.GetProgress().GetStep(), op.GetReason())
+		return "preparing", m.GetPhase().String() + ": " + cmp.Or(op.GetProgress().GetStep(), op.GetReason())
 	}
 }
 
