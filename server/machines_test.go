@@ -51,6 +51,10 @@ func TestBMCPasswordReachesOnlyTheConductor(t *testing.T) {
 	}
 
 	node, other := s.newNode(), s.newNode()
+	orPanic(machines.EnrollMachine(s.admin, &berthv1.EnrollMachineRequest{Name: "m2", Mode: "adopt", Spec: &berthv1.MachineSpec{Bmc: "ipmi://m2.invalid", Zone: "other"}}))
+	if listed := orPanic(s.rpc.ListCertificates(s.admin, &berthv1.ListCertificatesRequest{})).GetCertificates(); len(listed) != 2 {
+		t.Errorf("a machine's node needs no certificate, but the list is %v", listed)
+	}
 	conductor := berthv1.NewConductorServiceClient(s.dial(node.keys.ClientTLS()))
 	s.want(errorOf(conductor.SyncMachines(s.ctx, &berthv1.SyncMachinesRequest{NodeId: other.id, InstanceId: "i"})), "the certificate belongs to")
 	var orders []*berthv1.MachineOrder

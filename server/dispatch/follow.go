@@ -158,7 +158,8 @@ func nodeKnown(k *berthv1.Known, view *state.View, is func(*berthv1.Node) bool) 
 		if !is(n) {
 			continue
 		}
-		if ready := n.GetStatus() == berthv1.Node_ready; ready || k.GetNodeName() == "" {
+		// A machine shares its name with the agent that runs on it, which knows the address.
+		if ready := n.GetStatus() == berthv1.Node_ready && !n.IsMachine(); ready || k.GetNodeName() == "" {
 			k.NodeName, k.NodeAddress = n.GetName(), n.GetAddress()
 			if ready {
 				return

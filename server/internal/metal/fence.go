@@ -48,12 +48,13 @@ type hosts struct {
 	// byName has one node per name: a ready one, or else the newest. A reinstalled machine joins
 	// under its old name, and the node that it leaves behind must not get it fenced.
 	byName map[string]*berthv1.Node
-	lost   int       // not counting fenced hosts
-	since  time.Time // when this server became the leader
+	claims map[string]int // machines by host name
+	lost   int            // not counting fenced hosts
+	since  time.Time      // when this server became the leader
 }
 
 func surveyHosts(view *state.View, since time.Time) *hosts {
-	h := &hosts{byName: map[string]*berthv1.Node{}, since: since}
+	h := &hosts{byName: map[string]*berthv1.Node{}, claims: map[string]int{}, since: since}
 	if !view.FencingPolicy().GetEnabled() || !view.HasMachines() {
 		return h
 	}
@@ -65,6 +66,7 @@ func surveyHosts(view *state.View, since time.Time) *hosts {
 	}
 	accounted := map[string]bool{}
 	for m := range view.Machines("") {
+		h.claims[hostName(m)]++
 		accounted[hostName(m)] = fenced(m, h.byName[hostName(m)])
 	}
 	for name, n := range h.byName {
@@ -114,6 +116,8 @@ func (c *change) fence(h *hosts) {
 	switch {
 	case halted(m):
 		m.FenceBlocked = "the machine " + unavailable(m)
+	case h.claims[host.GetName()] > 1: // powering off the wrong one would release allocations that still run
+		m.FenceBlocked = "several machines name host " + host.GetName()
 	case h.lost > 1 && h.lost*100 > len(h.byName)*int(p.GetMaxLostPercent()):
 		m.FenceBlocked = fmt.Sprintf("%d of %d hosts are lost, which suggests a network partition", h.lost, len(h.byName))
 	case len(p.GetRecent()) >= int(p.GetBudget()):

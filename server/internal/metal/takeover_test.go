@@ -129,6 +129,14 @@ func TestFencingHoldsBack(t *testing.T) {
 		f.equal(c.work(), "")
 		f.setStatus(berthv1.Node_ready, hosts[1])
 
+		spec := proto.CloneOf(f.machine("m7").GetSpec())
+		spec.HostNode = "host-m6"
+		f.must(errorOf(f.Enroll(f.t.Context(), &berthv1.EnrollMachineRequest{Name: "m7", Spec: spec, Update: true})))
+		f.setStatus(berthv1.Node_down, hosts[6])
+		f.sleep(3 * time.Minute)
+		f.contains(f.machine("m6").GetFenceBlocked(), "several machines")
+		f.setStatus(berthv1.Node_ready, hosts[6])
+
 		f.setStatus(berthv1.Node_down, hosts[4:6]...)
 		f.sleep(10 * time.Minute)
 		f.equal(strings.Count(c.work(), "fence"), "1")

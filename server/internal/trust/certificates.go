@@ -65,7 +65,7 @@ func (s *Service) ListCertificates(ctx context.Context, _ *berthv1.ListCertifica
 func certificates(view *state.View) []*berthv1.NodeCertificate {
 	all := slices.Collect(view.NodeCertificates())
 	for node := range view.Nodes("") {
-		if view.NodeCertificate(node.GetId()) == nil {
+		if view.NodeCertificate(node.GetId()) == nil && view.Machine(node.GetId()) == nil {
 			all = append(all, &berthv1.NodeCertificate{NodeId: node.GetId(), NodeName: node.GetName()})
 		}
 	}
