@@ -141,6 +141,7 @@ until_true 30 three_voters
 until_true 30 nodes_ready
 "$berth" server members
 "$berth" node status
+note "while the demo runs, the web console is at https://127.0.0.1:17460/ui/ (the token is in $BERTH_LOGIN_FILE)"
 note "a request without a token is refused:"
 if BERTH_TOKEN='' "$berth" job status; then exit 1; fi
 

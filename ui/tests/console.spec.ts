@@ -1,5 +1,5 @@
 import { expect } from "@playwright/test";
-import { allocOf, berth, confirm, shot, signIn, test } from "./fixtures";
+import { berth, confirm, runningAlloc, shot, signIn, test } from "./fixtures";
 
 const { ADMIN, VIEWER } = process.env;
 const markup = "<img src=/injected>";
@@ -59,11 +59,8 @@ test("submit a job, read its logs and files, and use a terminal", async ({ page 
   await shot(page, "logs");
 
   await tab(page, "Files");
+  await page.getByRole("link", { name: "tasks/" }).click();
   await page.getByRole("link", { name: "server/" }).click();
-  await page
-    .getByRole("link", { name: "task/" })
-    .or(page.getByRole("link", { name: "page.html" }))
-    .waitFor();
   await expect(page.getByRole("link", { name: "<img src=injected>.html" })).toBeVisible();
   await shot(page, "files");
   await page.getByRole("link", { name: "page.html" }).click();
@@ -111,7 +108,7 @@ test("promote a canary, then revert, scale, stop and start", async ({ page }) =>
 });
 
 test("a VM has a screen, a serial console, power and snapshots", async ({ page }) => {
-  await signIn(page, ADMIN, `allocs/${allocOf("vm")}/serial`);
+  await signIn(page, ADMIN, `allocs/${runningAlloc("vm").id}/serial`);
   await expect(page.locator(".xterm-rows")).toContainText("hello from the VM");
   await shot(page, "serial");
   await tab(page, "Screen");
@@ -136,40 +133,6 @@ test("a VM has a screen, a serial console, power and snapshots", async ({ page }
   await button(page, "Pause").click();
   await button(page, "Resume").click();
   await expect(button(page, "Pause")).toBeVisible();
-});
-
-test("the node page highlights an exact grant, and a waiting job is explained", async ({ page }) => {
-  await signIn(page, ADMIN);
-  await expect(card(page, "GPUs")).toContainText("4 of 8");
-  await expect(card(page, "Waiting")).toContainText("training");
-  await expect(card(page, "Servers").getByText("healthy")).toHaveCount(3);
-  await shot(page, "overview");
-  await card(page, "Fleet").getByRole("link", { name: "gpu1" }).click();
-  await expect(page.locator("[data-device^=gpu]")).toHaveCount(8);
-  await shot(page, "node");
-
-  const alloc = JSON.parse(berth("alloc", "status", "-json", allocOf("inference")));
-  await button(page, `inference.model[${alloc.index}]`).press("Enter");
-  await page.reload(); // the selection is part of the URL
-  await expect(page.locator(".links path.selected")).toHaveCount(1);
-  const titles = await page.locator(".grant.selected").evaluateAll((all) => all.map((e) => e.title.split(":")[0]));
-  const { cells, devices } = alloc.assignment.tasks[0];
-  const cpus = cells[0].cpus.split(",").flatMap((range) => {
-    const [first, last = first] = range.split("-").map(Number);
-    return Array.from({ length: last - first + 1 }, (_, i) => `CPU ${first + i}`);
-  });
-  expect(titles.sort()).toEqual([...cpus, ...devices.map((d) => d.id), "Memory 64 GiB", "1 GiB pages 16"].sort());
-  await button(page, "Use dark theme").click();
-  await expect(page.locator("body")).toHaveCSS("background-color", "rgb(14, 18, 24)");
-  await shot(page, "node-dark");
-  await button(page, "Use light theme").click();
-
-  await open(page, "Queue");
-  await expect(card(page, "Waiting jobs")).toContainText("training");
-  await shot(page, "queue");
-  await page.getByRole("link", { name: "training" }).click();
-  await expect(card(page, "cannot be placed").getByRole("link", { name: "gpu1" })).toBeVisible();
-  await shot(page, "explanation");
 });
 
 test("forms and lists", async ({ page }) => {
@@ -206,21 +169,21 @@ test("forms and lists", async ({ page }) => {
   await expect(page.getByText("No variables match.")).toBeVisible();
 
   const pages = {
-    Nodes: "gpu1",
+    Nodes: "n1",
     Allocations: "vm.vm[0]",
     Quotas: "default",
     Images: "tiny",
     Volumes: "data",
     "Recycle bin": "is empty",
   };
-  for (const [name, text] of Object.entries({ ...pages, Machines: "No machines match", Jobs: "inference" })) {
+  for (const [name, text] of Object.entries({ ...pages, Machines: "No machines match", Jobs: "web" })) {
     await open(page, name);
     await expect(page.getByRole("heading", { name, level: 1 })).toBeVisible();
     await expect(page.getByRole("main")).toContainText(text);
     await expect(page.getByRole("alert")).toHaveCount(0);
     await shot(page, name.toLowerCase());
   }
-  await page.getByLabel("Search jobs").fill("train");
+  await page.getByLabel("Search jobs").fill("we");
   await expect(page.getByRole("row")).toHaveCount(2);
   await page.goto("jobs/default/absent");
   await expect(page.getByRole("alert")).toContainText("absent");
@@ -242,7 +205,7 @@ test("enroll and delete a machine", async ({ page }) => {
 test("a viewer is refused", async ({ page }) => {
   await signIn(page, VIEWER, "jobs/default/web");
   for (const name of ["Stop", "Purge", "Scale"]) await expect(button(page, name)).toBeDisabled();
-  await page.goto(`allocs/${allocOf("inference")}/terminal`);
+  await page.goto(`allocs/${runningAlloc("web").id}/terminal`);
   await expect(page.getByText("requires the exec capability")).toBeVisible();
   await open(page, "Variables");
   await expect(page.getByRole("alert")).toContainText('needs capability "secret-read"');
@@ -254,7 +217,7 @@ test("a viewer is refused", async ({ page }) => {
 test("an OIDC login returns to the requested page, and signing out revokes it", async ({ page }) => {
   await page.goto("jobs?type=service");
   await button(page, "Sign in with OIDC").click();
-  await expect(page.getByRole("link", { name: "inference" })).toBeVisible();
+  await expect(page.getByRole("link", { name: "web" })).toBeVisible();
   expect(page.url()).toMatch(/\/ui\/jobs\?type=service$/);
   await button(page, "Sign out").click();
   await expect(page.getByLabel("Token")).toBeVisible();
@@ -262,15 +225,54 @@ test("an OIDC login returns to the requested page, and signing out revokes it", 
 });
 
 test("a drain shows its progress after the leader has changed", async ({ page }) => {
-  await signIn(page, ADMIN, "nodes/gpu1");
+  await signIn(page, ADMIN);
+  await expect(card(page, "Servers").getByText("healthy")).toHaveCount(3);
+  await card(page, "Fleet").getByRole("link", { name: "n1" }).click();
   const leader = () => berth("operator", "raft", "list", "-t", "{{range .peers}}{{if .leader}}{{.name}}{{end}}{{end}}");
   const before = leader();
   berth("operator", "raft", "transfer");
   await expect.poll(leader).not.toBe(before);
-  await confirm(page, page, "Drain", "inference.model[0]");
+  await confirm(page, page, "Drain", "vm.vm[0]");
   await expect(card(page, "Drain")).toContainText(/\d allocations? left/);
   await shot(page, "drain");
-  berth("job", "stop", "-yes", "inference");
+  berth("job", "stop", "-yes", "-purge", "vm");
   berth("job", "stop", "-yes", "web");
   await expect(card(page, "Drain")).toContainText("Drain complete");
+});
+
+test.describe("development cluster", () => {
+  test.use({ baseURL: `http://${process.env.gpu1_http}/ui/` });
+
+  test("the node page highlights an exact grant, and a waiting job is explained", async ({ page }) => {
+    await page.goto("");
+    await expect(card(page, "GPUs")).toContainText("4.75 of 8");
+    await expect(card(page, "Waiting")).toContainText("training");
+    await shot(page, "overview");
+    await card(page, "Fleet").getByRole("link", { name: "gpu1" }).click();
+    await expect(page.locator("[data-device^=gpu]")).toHaveCount(8);
+    await shot(page, "node");
+
+    const alloc = runningAlloc("inference", "-addr", process.env.gpu1_grpc);
+    await button(page, `inference.model[${alloc.index}]`).press("Enter");
+    await page.reload(); // the selection is part of the URL
+    await expect(page.locator(".links path.selected")).toHaveCount(1);
+    const titles = await page.locator(".grant.selected").evaluateAll((all) => all.map((e) => e.title.split(":")[0]));
+    const { cells, devices } = alloc.assignment.tasks[0];
+    const cpus = cells[0].cpus.split(",").flatMap((range) => {
+      const [first, last = first] = range.split("-").map(Number);
+      return Array.from({ length: last - first + 1 }, (_, i) => `CPU ${first + i}`);
+    });
+    expect(titles.sort()).toEqual([...cpus, ...devices.map((d) => d.id), "Memory 64 GiB", "1 GiB pages 16"].sort());
+    await button(page, "Use dark theme").click();
+    await expect(page.locator("body")).toHaveCSS("background-color", "rgb(14, 18, 24)");
+    await shot(page, "node-dark");
+    await button(page, "Use light theme").click();
+
+    await open(page, "Queue");
+    await expect(card(page, "Waiting jobs")).toContainText("training");
+    await shot(page, "queue");
+    await page.getByRole("link", { name: "training" }).click();
+    await expect(card(page, "cannot be placed").getByRole("link", { name: "gpu1" })).toBeVisible();
+    await shot(page, "explanation");
+  });
 });

@@ -3,8 +3,9 @@ import { execFileSync } from "node:child_process";
 
 export const berth = (...args) => execFileSync("berth", args, { encoding: "utf8", cwd: process.env.WORK }).trim();
 
-export const allocOf = (job) =>
-  JSON.parse(berth("alloc", "status", "-json", "-filter", `job == "${job}" and status == "running"`))[0].id;
+/** runningAlloc returns an allocation of the job. `flags` may select another cluster. */
+export const runningAlloc = (job, ...flags) =>
+  JSON.parse(berth("alloc", "status", ...flags, "-json", "-filter", `job == "${job}" and status == "running"`))[0];
 
 export async function signIn(page, token, path = "") {
   await page.goto(path);

@@ -1,0 +1,65 @@
+# Example alerting rules for one Berth cluster. See docs/monitoring.md.
+groups:
+  - name: berth
+    rules:
+      - alert: BerthNoLeader
+        expr: sum(berth_leader) != 1 or absent(berth_leader)
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The cluster has no leader, so no work is placed. Running tasks are unaffected.
+
+      - alert: BerthFrequentElections
+        expr: sum(increase(berth_raft_elections_won_total[15m])) > 3
+        labels: { severity: warning }
+        annotations:
+          summary: Leadership changes often. Check the servers' disks and network.
+
+      - alert: BerthNodeNotReady
+        expr: max by (node) (berth_node_ready) == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Node {{ $labels.node }} is not ready.
+
+      - alert: BerthPoolNearlyFull
+        expr: sum by (pool, resource) (berth_node_allocated) / sum by (pool, resource) (berth_node_capacity) > 0.9
+        for: 30m
+        labels: { severity: info }
+        annotations:
+          summary: Over 90% of {{ $labels.resource }} in pool {{ $labels.pool }} is allocated.
+
+      - alert: BerthJobsFailing
+        expr: max(berth_jobs_failing) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: Jobs have failed instances that were not replaced. The console's overview lists them.
+
+      - alert: BerthJobsBlocked
+        expr: max(berth_plan_jobs_blocked) > 0
+        for: 30m
+        labels: { severity: info }
+        annotations:
+          summary: Jobs are waiting for capacity. Run berth queue for the reasons.
+
+      - alert: BerthHostLowMemory
+        expr: berth_host_memory_available_bytes / berth_host_memory_bytes < 0.05
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Host {{ $labels.instance }} has less than 5% of its memory available.
+
+      - alert: BerthDeviceUnhealthy
+        expr: berth_device_healthy == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: Device {{ $labels.id }} on {{ $labels.instance }} is unhealthy.
+
+      - alert: BerthGPUHot
+        expr: berth_device_temperature_celsius > 85
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: GPU {{ $labels.id }} on {{ $labels.instance }} is above 85 °C.
