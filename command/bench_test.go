@@ -12,8 +12,8 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// TestBenchAgent measures this test's own program, which is berth when it is called so
-// (see TestMain), and sees that all it started has ended.
+// TestBenchAgent benchmarks the test binary, which acts as berth (see TestMain), and checks that
+// no process is left behind.
 func TestBenchAgent(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("the exec driver needs root")
@@ -31,7 +31,7 @@ func TestBenchAgent(t *testing.T) {
 	}
 }
 
-// Ctrl-C in the middle, and what cannot be: nothing is left, and the reason is told.
+// TestBenchAgentEnds checks the error and the cleanup after an interrupt and after a failure.
 func TestBenchAgentEnds(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("the exec driver needs root")
@@ -46,7 +46,7 @@ func TestBenchAgentEnds(t *testing.T) {
 		t.Errorf("left behind after an interrupt: %s", left)
 	}
 	b.Dir, b.Progress, b.Tasks = t.TempDir(), io.Discard, 1_000_000
-	if _, err := b.Run(t.Context()); !problem.Is(err, problem.Exhausted) || !strings.Contains(err.Error(), "not for 1000000") {
+	if _, err := b.Run(t.Context()); !problem.Is(err, problem.Exhausted) || !strings.Contains(err.Error(), "but 1000000 are needed") {
 		t.Errorf("a million tasks: %v", err)
 	}
 	if left := processesIn(t, b.Dir); left != "" {
@@ -54,7 +54,7 @@ func TestBenchAgentEnds(t *testing.T) {
 	}
 }
 
-// processesIn tells of processes that work in a directory.
+// processesIn lists the processes whose working directory is in dir.
 func processesIn(t *testing.T, dir string) (found string) {
 	t.Helper()
 	entries, err := os.ReadDir("/proc")

@@ -13,50 +13,48 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Agent is what to measure of the agent: `berth bench agent` starts this program as a
-// server and as an agent, has real tasks run by the exec driver, and looks at the
-// processes from outside.
+// Agent configures `berth bench agent`, which starts this program as a server and an agent, runs
+// tasks with the exec driver, and measures the processes from outside.
 type Agent struct {
-	// Tasks are submitted as one job, against the clock; then Sleeping tasks are left to
-	// sleep; Single jobs of one task tell the latency.
+	// Tasks is the size of the job whose start is timed, Sleeping the number of idle tasks, and
+	// Single the number of one-task jobs for the latency measurement.
 	Tasks, Sleeping, Single int
-	// Settle is how long processes are left alone before they are looked at, Nap how long
-	// the CPU time of sleeping tasks is measured.
+	// Settle is the delay before memory is measured, and Nap the period over which the CPU time of
+	// sleeping tasks is measured.
 	Settle, Nap time.Duration
-	// Dir is an empty directory for the data of both; the caller removes it. Nothing is
-	// mounted in it once Run has returned without an error.
+	// Dir is an empty data directory that the caller removes. It contains no mounts after Run
+	// succeeds.
 	Dir string
-	// Timeout bounds the whole run but its end.
+	// Timeout bounds the run, excluding cleanup.
 	Timeout time.Duration
-	// Progress takes words for people; may be io.Discard.
+	// Progress receives progress messages. It may be io.Discard.
 	Progress io.Writer
 }
 
-// AgentResult is what was measured.
+// AgentResult holds the measurements of Agent.
 type AgentResult struct {
 	CPUs     int `json:"cpus"`
 	Tasks    int `json:"tasks"`
 	Sleeping int `json:"sleeping"`
 	Single   int `json:"single"`
-	// The idle agent: with what it shares with the server, which is the same program, and without.
+	// Memory of the idle agent, with and without the pages that it shares with the server.
 	IdleRSSBytes     uint64 `json:"agent_idle_rss_bytes"`
 	IdlePrivateBytes uint64 `json:"agent_idle_private_bytes"`
-	// From the submission of a job of one task until the API tells its caller that it runs.
+	// Time from submitting a one-task job until the API reports it as running.
 	SubmitToRunning Quantiles `json:"task_submit_to_running_ms"`
-	// From the submission of one job until the API tells its caller that all its tasks run.
+	// Time from submitting one job until the API reports all its tasks as running.
 	AllRunning float64 `json:"tasks_all_running_ms"`
-	// CPU time that one task takes from its submission until nothing of it is left, of
-	// the agent, the shim and the task: unlike the times above it tells much the same on a busy machine.
+	// CPU time of the agent, the shim and the task over a task's whole life. Unlike wall time, it
+	// changes little on a busy host.
 	CPUPerTask float64 `json:"cpu_ms_per_task"`
-	// What a sleeping task costs beside its own process: its share of the shims' memory
-	// and of what the agent has grown by since it was idle.
+	// Overhead of a sleeping task: its share of the shims' memory and of the agent's growth.
 	MemoryPerTask    uint64  `json:"memory_per_task_bytes"`
 	ProcessesPerTask float64 `json:"processes_per_task"`
-	// CPU time of the agent and all shims over time, while every task sleeps.
+	// CPU usage of the agent and all shims while every task sleeps.
 	SleepingCPU float64 `json:"sleeping_cpu_cores"`
 }
 
-// Run measures. Everything that it starts has ended when it returns, also when it fails.
+// Run runs the benchmark and stops everything that it started, even on failure.
 func (a Agent) Run(ctx context.Context) (*AgentResult, error) {
 	if a.Tasks < 1 || a.Sleeping < 1 || a.Single < 1 {
 		return nil, problem.New(problem.Invalid, "", "bench agent needs at least one task of each kind")
@@ -68,7 +66,7 @@ func (a Agent) Run(ctx context.Context) (*AgentResult, error) {
 	return r, nil
 }
 
-func (a Agent) say(format string, args ...any) { say(a.Progress, format, args...) }
+func (a Agent) logf(format string, args ...any) { logf(a.Progress, format, args...) }
 
 func (a Agent) measure(h *host, r *AgentResult) error {
 	for _, count := range []int{a.Tasks, a.Sleeping} {
@@ -76,8 +74,8 @@ func (a Agent) measure(h *host, r *AgentResult) error {
 			return err
 		}
 	}
-	a.say("a server and an agent are up; leaving them alone for %s", a.Settle)
-	if err := h.rest(a.Settle); err != nil {
+	a.logf("server and agent are running; waiting %s", a.Settle)
+	if err := h.sleep(a.Settle); err != nil {
 		return err
 	}
 	idle, err := memoryOf(h.agent.pid())
@@ -85,22 +83,22 @@ func (a Agent) measure(h *host, r *AgentResult) error {
 		return err
 	}
 	r.IdleRSSBytes, r.IdlePrivateBytes = idle.rss, idle.private
-	a.say("%d single tasks, one after another", a.Single)
+	a.logf("starting %d tasks sequentially", a.Single)
 	if r.SubmitToRunning, err = a.singles(h); err != nil {
 		return err
 	}
-	a.say("%d tasks at once", a.Tasks)
+	a.logf("starting %d tasks concurrently", a.Tasks)
 	if err := a.together(h, r); err != nil {
 		return err
 	}
-	a.say("%d sleeping tasks, looked at for %s", a.Sleeping, a.Nap)
+	a.logf("measuring %d sleeping tasks for %s", a.Sleeping, a.Nap)
 	if err := h.runJob(job("sleeping", a.Sleeping)); err != nil {
 		return err
 	}
 	return a.sleeping(h, r, idle)
 }
 
-// singles gives the latency of jobs of one task on a machine that has nothing else to do.
+// singles measures the start latency of one-task jobs on an idle host.
 func (a Agent) singles(h *host) (Quantiles, error) {
 	delays := newTracker()
 	for i := range a.Single {
@@ -114,7 +112,7 @@ func (a Agent) singles(h *host) (Quantiles, error) {
 	return delays.quantiles(), h.stopJobs(h.ctx)
 }
 
-// together has many tasks start, and end, at the same time.
+// together starts and stops many tasks concurrently.
 func (a Agent) together(h *host, r *AgentResult) error {
 	used, err := familyTime(h.agent.pid())
 	if err != nil {
@@ -133,9 +131,9 @@ func (a Agent) together(h *host, r *AgentResult) error {
 	return err
 }
 
-// sleeping looks at the agent and the shims while the tasks sleep.
+// sleeping measures the agent and the shims while the tasks sleep.
 func (a Agent) sleeping(h *host, r *AgentResult, idle memory) error {
-	if err := h.rest(a.Settle); err != nil {
+	if err := h.sleep(a.Settle); err != nil {
 		return err
 	}
 	shims, err := h.shims()
@@ -144,7 +142,7 @@ func (a Agent) sleeping(h *host, r *AgentResult, idle memory) error {
 	}
 	all := append(shims, h.agent.pid())
 	before, began := cpuTimeOf(all), time.Now()
-	if err := h.rest(a.Nap); err != nil {
+	if err := h.sleep(a.Nap); err != nil {
 		return err
 	}
 	r.SleepingCPU = (cpuTimeOf(all) - before).Seconds() / time.Since(began).Seconds()
@@ -156,7 +154,7 @@ func (a Agent) sleeping(h *host, r *AgentResult, idle memory) error {
 	for _, pid := range shims {
 		m, err := memoryOf(pid)
 		if err != nil {
-			return fmt.Errorf("the shim of a task that should sleep has ended: %w", err)
+			return fmt.Errorf("the shim of a sleeping task exited: %w", err)
 		}
 		bytes += m.share
 	}
@@ -168,7 +166,7 @@ func (a Agent) sleeping(h *host, r *AgentResult, idle memory) error {
 	return nil
 }
 
-// job makes a job of tasks that sleep, and ask for so little that any machine has room.
+// job returns a job of sleeping tasks that are small enough for any host.
 func job(name string, count int) *berthv1.Job {
 	n := uint32(count)
 	return &berthv1.Job{Name: name, Groups: []*berthv1.Group{{

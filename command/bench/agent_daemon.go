@@ -15,16 +15,16 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// daemon is this program as a child process.
+// daemon is a child process that runs this program.
 type daemon struct {
-	cmd   *exec.Cmd
-	log   string
-	told  atomic.Bool // to end
-	ended chan struct{}
+	cmd      *exec.Cmd
+	log      string
+	stopping atomic.Bool // an exit is expected
+	ended    chan struct{}
 }
 
-// startDaemon starts this program with args and its output in the file log. failed is
-// called when it ends without being told to.
+// startDaemon starts this program with args and writes its output to the file log. It calls failed
+// if the process exits unexpectedly.
 func startDaemon(log string, failed context.CancelCauseFunc, args ...string) (*daemon, error) {
 	program, err := os.Executable()
 	if err != nil {
@@ -34,15 +34,15 @@ func startDaemon(log string, failed context.CancelCauseFunc, args ...string) (*d
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = out.Close() }() // the child has it
+	defer func() { _ = out.Close() }() // the child has its own descriptor
 	d := &daemon{cmd: exec.Command(program), log: log, ended: make(chan struct{})}
 	d.cmd.Args = append([]string{"berth"}, args...)
 	d.cmd.Stdout, d.cmd.Stderr = out, out
-	// A process group of its own: Ctrl-C is for the bench, which ends its daemons in order.
+	// A separate process group keeps Ctrl-C from the daemons, so that they are stopped in order.
 	d.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	d.cmd.Env = []string{"BERTH_AGENT_CONTAINER_PRIVATE=true"} // leave the host's containerd alone
 	for _, e := range os.Environ() {
-		if !strings.HasPrefix(e, "BERTH_") { // settings of other daemons
+		if !strings.HasPrefix(e, "BERTH_") { // those configure the host's real daemons
 			d.cmd.Env = append(d.cmd.Env, e)
 		}
 	}
@@ -51,8 +51,8 @@ func startDaemon(log string, failed context.CancelCauseFunc, args ...string) (*d
 	}
 	go func() {
 		err := d.cmd.Wait()
-		if !d.told.Load() {
-			failed(problem.New(problem.Internal, "", "the %s has ended by itself (%v)%s", args[0], err, d.lastWords()))
+		if !d.stopping.Load() {
+			failed(problem.New(problem.Internal, "", "the %s exited unexpectedly (%v)%s", args[0], err, d.logTail()))
 		}
 		close(d.ended)
 	}()
@@ -61,8 +61,8 @@ func startDaemon(log string, failed context.CancelCauseFunc, args ...string) (*d
 
 func (d *daemon) pid() int { return d.cmd.Process.Pid }
 
-// lastWords is the end of its log.
-func (d *daemon) lastWords() string {
+// logTail returns the end of the daemon's log.
+func (d *daemon) logTail() string {
 	data, err := os.ReadFile(d.log)
 	if err != nil || len(data) == 0 {
 		return ""
@@ -71,16 +71,16 @@ func (d *daemon) lastWords() string {
 	return ": " + string(bytes.Join(lines[max(0, len(lines)-5):], []byte("\n")))
 }
 
-// end asks it to end, and kills it when it does not.
-func (d *daemon) end() error {
-	d.told.Store(true)
-	_ = d.cmd.Process.Signal(syscall.SIGTERM) // an error means that it has ended
+// stop sends SIGTERM, and kills the process if it does not exit in time.
+func (d *daemon) stop() error {
+	d.stopping.Store(true)
+	_ = d.cmd.Process.Signal(syscall.SIGTERM) // fails only if it has already exited
 	select {
 	case <-d.ended:
 		return nil
-	case <-time.After(endTime):
+	case <-time.After(stopTimeout):
 	}
 	_ = d.cmd.Process.Kill()
 	<-d.ended
-	return errors.New("the " + d.cmd.Args[1] + " had to be killed" + d.lastWords())
+	return errors.New("the " + d.cmd.Args[1] + " had to be killed" + d.logTail())
 }

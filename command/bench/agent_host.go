@@ -19,51 +19,50 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// host is a server and an agent on this machine, as processes of their own.
+// host is a server and an agent that run as child processes.
 type host struct {
-	ctx    context.Context // ends when the bench is to end, or a daemon has
+	ctx    context.Context // cancelled when the benchmark ends or a daemon exits
 	failed context.CancelCauseFunc
 	dir    string
 	api    *client.Client
 	server *daemon
 	agent  *daemon
-	jobs   []string // that were submitted and not stopped
+	jobs   []string // submitted and not yet stopped
 }
 
-// endTime bounds how long tasks are given to end, and then each daemon.
-const endTime = 20 * time.Second
+// stopTimeout bounds the time to stop the tasks, and then each daemon.
+const stopTimeout = 20 * time.Second
 
-// onHost has measure look at a server and an agent of its own. Everything that was started has
-// ended when it returns, also when it fails.
+// onHost calls measure with a new server and agent, and stops them afterwards, even on failure.
 func onHost(ctx context.Context, dir string, most time.Duration, progress io.Writer, measure func(*host) error) (err error) {
 	if os.Geteuid() != 0 {
-		return problem.New(problem.Denied, "", "this runs real tasks with the exec driver, which makes cgroups and namespaces: that takes root").
-			WithRemedy("run it as root, or with sudo")
+		return problem.New(problem.Denied, "", "this benchmark needs root, because the exec driver creates cgroups and namespaces").
+			WithRemedy("run it with sudo")
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, most, problem.New(problem.Timeout, "", "the bench has not ended after %s", most))
+	ctx, cancel := context.WithTimeoutCause(ctx, most, problem.New(problem.Timeout, "", "the benchmark did not finish within %s", most))
 	defer cancel()
 	h, err := startHost(ctx, dir)
 	if err != nil {
 		return fmt.Errorf("starting a server and an agent: %w", err)
 	}
 	defer func() {
-		say(progress, "stopping everything")
-		err = errors.Join(err, h.end())
+		logf(progress, "stopping everything")
+		err = errors.Join(err, h.stop())
 	}()
 	return measure(h)
 }
 
-func say(progress io.Writer, format string, args ...any) {
+func logf(progress io.Writer, format string, args ...any) {
 	fmt.Fprintf(progress, format+"\n", args...)
 }
 
-// startHost starts both and waits until the node is ready; on failure nothing is left.
+// startHost starts both daemons and waits until the node is ready. It cleans up on failure.
 func startHost(ctx context.Context, dir string) (*host, error) {
 	addresses, err := freeAddresses(4)
 	if err != nil {
 		return nil, err
 	}
-	// An empty directory of configuration: the daemons of this machine have another.
+	// An empty configuration directory keeps the host's real configuration from being read.
 	config := filepath.Join(dir, "config")
 	if err := os.MkdirAll(config, 0o755); err != nil {
 		return nil, err
@@ -85,14 +84,14 @@ func startHost(ctx context.Context, dir string) (*host, error) {
 		err = h.waitReady()
 	}
 	if err != nil {
-		return nil, errors.Join(err, h.end())
+		return nil, errors.Join(err, h.stop())
 	}
 	return h, nil
 }
 
 func (h *host) agentDir() string { return filepath.Join(h.dir, "agent") }
 
-// freeAddresses gives loopback addresses that nobody listens on.
+// freeAddresses returns n unused loopback addresses.
 func freeAddresses(n int) ([]string, error) {
 	addresses := make([]string, n)
 	for i := range addresses {
@@ -100,13 +99,13 @@ func freeAddresses(n int) ([]string, error) {
 		if err != nil {
 			return nil, fmt.Errorf("listening on loopback: %w", err)
 		}
-		defer func() { _ = l.Close() }() // the next one gets another port
+		defer func() { _ = l.Close() }() // held until return, so that the ports differ
 		addresses[i] = l.Addr().String()
 	}
 	return addresses, nil
 }
 
-// waitReady waits until the servers place on the node.
+// waitReady waits until the node accepts placements.
 func (h *host) waitReady() error {
 	for {
 		r, err := h.api.Nodes.ListNodes(h.ctx, &berthv1.ListNodesRequest{})
@@ -116,26 +115,26 @@ func (h *host) waitReady() error {
 		if n := r.GetNodes(); len(n) == 1 && n[0].GetStatus() == berthv1.Node_ready {
 			return nil
 		}
-		if err := h.rest(50 * time.Millisecond); err != nil {
+		if err := h.sleep(50 * time.Millisecond); err != nil {
 			return err
 		}
 	}
 }
 
-// until waits until something is so.
-func (h *host) until(so func() (bool, error)) error {
+// until polls cond until it returns true.
+func (h *host) until(cond func() (bool, error)) error {
 	for {
-		if is, err := so(); err != nil || is {
+		if is, err := cond(); err != nil || is {
 			return h.cause(err)
 		}
-		if err := h.rest(250 * time.Millisecond); err != nil {
+		if err := h.sleep(250 * time.Millisecond); err != nil {
 			return err
 		}
 	}
 }
 
-// rest does nothing for a while.
-func (h *host) rest(d time.Duration) error {
+// sleep waits for d or until the benchmark is cancelled.
+func (h *host) sleep(d time.Duration) error {
 	select {
 	case <-time.After(d):
 		return nil
@@ -144,7 +143,7 @@ func (h *host) rest(d time.Duration) error {
 	}
 }
 
-// cause is why a call failed: err, unless the bench or a daemon has ended.
+// cause returns err, or the cancellation cause if the benchmark was cancelled or a daemon exited.
 func (h *host) cause(err error) error {
 	if err == nil {
 		return nil
@@ -155,7 +154,7 @@ func (h *host) cause(err error) error {
 	return err
 }
 
-// runJob submits a job and waits, by blocking queries, until all its tasks run.
+// runJob submits a job and waits until all its tasks run.
 func (h *host) runJob(job *berthv1.Job) error {
 	h.jobs = append(h.jobs, job.GetName())
 	if _, err := h.api.Jobs.RegisterJob(h.ctx, &berthv1.RegisterJobRequest{Job: job}); err != nil {
@@ -170,12 +169,12 @@ func (h *host) runJob(job *berthv1.Job) error {
 	case err != nil:
 		return fmt.Errorf("waiting for job %s to run: %w", job.GetName(), h.cause(err))
 	case ended:
-		return problem.New(problem.Internal, "", "a task that should sleep has ended%s", h.lastEvent(job.GetName()))
+		return problem.New(problem.Internal, "", "a sleeping task exited%s", h.lastEvent(job.GetName()))
 	}
 	return nil
 }
 
-// fits says whether the node has room for a job, which is not submitted.
+// fits plans a job and returns an error if the node lacks capacity for it.
 func (h *host) fits(job *berthv1.Job) error {
 	plan, err := h.api.Jobs.PlanJob(h.ctx, &berthv1.PlanJobRequest{Job: job})
 	if err != nil {
@@ -188,11 +187,11 @@ func (h *host) fits(job *berthv1.Job) error {
 	if failed := outcome.GetExplanation().GetFailed(); outcome.GetPlaced() == 0 && len(failed) > 0 {
 		return problem.New(problem.Unavailable, "", "the agent cannot run these tasks here: %s: %s", failed[0].GetCheck(), failed[0].GetDetail())
 	}
-	return problem.New(problem.Exhausted, "", "this machine has room for %d tasks of 16 MiB and 2 thousandths of a core, not for %d", outcome.GetPlaced(), outcome.GetWanted()).
-		WithRemedy("ask for fewer, by -tasks and -sleeping")
+	return problem.New(problem.Exhausted, "", "this host fits %d tasks of 16 MiB and 2 millicores, but %d are needed", outcome.GetPlaced(), outcome.GetWanted()).
+		WithRemedy("reduce -tasks and -sleeping")
 }
 
-// lastEvent is the last that befell a task of a job, for an error.
+// lastEvent returns the last event of a job's terminal task, for use in an error.
 func (h *host) lastEvent(job string) string {
 	r, err := h.api.Allocs.ListAllocs(h.ctx, &berthv1.ListAllocsRequest{Job: job, Filter: `status == "failed" or status == "complete"`})
 	if err != nil {
@@ -208,8 +207,8 @@ func (h *host) lastEvent(job string) string {
 	return ""
 }
 
-// stopJobs stops all jobs and waits until the agent has said that nothing of them is
-// left: a task counts as ended when its cgroup and all else has been removed.
+// stopJobs stops all jobs and waits until the agent reports their tasks as terminated, which it
+// does after removing their cgroups and other resources.
 func (h *host) stopJobs(ctx context.Context) error {
 	for _, name := range h.jobs {
 		_, err := h.api.Jobs.StopJob(ctx, &berthv1.StopJobRequest{Job: name})
@@ -220,14 +219,14 @@ func (h *host) stopJobs(ctx context.Context) error {
 	for _, name := range h.jobs {
 		err := h.watch(ctx, name, func(g *berthv1.GroupSummary) bool { return g.GetPending()+g.GetRunning() == 0 })
 		if err != nil && !problem.Is(err, problem.NotFound) {
-			return fmt.Errorf("waiting for job %s to end: %w", name, err)
+			return fmt.Errorf("waiting for job %s to stop: %w", name, err)
 		}
 	}
 	h.jobs = nil
 	return nil
 }
 
-// watch follows the only group of a job, by blocking queries, until done.
+// watch waits until done returns true for the job's only group.
 func (h *host) watch(ctx context.Context, job string, done func(*berthv1.GroupSummary) bool) error {
 	return client.Watch(ctx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
 		var header metadata.MD
@@ -239,22 +238,22 @@ func (h *host) watch(ctx context.Context, job string, done func(*berthv1.GroupSu
 	})
 }
 
-// end stops the tasks and both daemons, by force where they do not end in order.
-func (h *host) end() error {
+// stop stops the tasks and both daemons, by force if necessary.
+func (h *host) stop() error {
 	defer h.failed(nil)
 	var errs []error
 	if h.api != nil {
 		errs = append(errs, within(h.ctx, h.stopJobs), h.api.Close())
 	}
 	if h.agent != nil {
-		errs = append(errs, h.agent.end())
+		errs = append(errs, h.agent.stop())
 	}
-	return errors.Join(append(errs, h.server.end(), within(h.ctx, h.killShims))...)
+	return errors.Join(append(errs, h.server.stop(), within(h.ctx, h.killShims))...)
 }
 
-// within gives do the time to end something, also when ctx has ended.
+// within runs a cleanup with stopTimeout, even if ctx is cancelled.
 func within(ctx context.Context, do func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), endTime)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
 	return do(ctx)
 }

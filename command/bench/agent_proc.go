@@ -11,18 +11,18 @@ import (
 	"time"
 )
 
-// memory is that of a process, in bytes.
+// memory is a process's memory usage in bytes.
 type memory struct {
-	rss     uint64 // resident, shared or not
-	private uint64 // resident and of no other process
-	share   uint64 // private, and its share of what several processes have (PSS)
+	rss     uint64 // resident, including shared pages
+	private uint64 // resident and not shared
+	share   uint64 // proportional set size (PSS)
 }
 
-// memoryOf reads it from /proc/<pid>/smaps_rollup (proc(5)), whose figures are in KiB.
+// memoryOf reads /proc/<pid>/smaps_rollup, whose values are in KiB (proc(5)).
 func memoryOf(pid int) (memory, error) {
 	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/smaps_rollup", pid))
 	if err != nil {
-		return memory{}, fmt.Errorf("reading how much memory process %d has: %w", pid, err)
+		return memory{}, fmt.Errorf("reading the memory usage of process %d: %w", pid, err)
 	}
 	return parseRollup(string(data)), nil
 }
@@ -46,13 +46,13 @@ func parseRollup(text string) (m memory) {
 	return m
 }
 
-// cpuTimeOf is the CPU time of processes: the first figure of each thread's schedstat,
-// in nanoseconds. The clock ticks of /proc/<pid>/stat are too coarse for what sleeps.
+// cpuTimeOf sums the first field, in nanoseconds, of each thread's schedstat. The clock ticks of
+// /proc/<pid>/stat are too coarse for idle processes.
 func cpuTimeOf(pids []int) (total time.Duration) {
 	for _, pid := range pids {
 		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
 		for _, name := range threads {
-			data, _ := os.ReadFile(name) // a thread may end meanwhile
+			data, _ := os.ReadFile(name) // the thread may have exited
 			ran, _, _ := strings.Cut(string(data), " ")
 			ns, _ := strconv.ParseInt(ran, 10, 64)
 			total += time.Duration(ns)
@@ -61,17 +61,17 @@ func cpuTimeOf(pids []int) (total time.Duration) {
 	return total
 }
 
-// tick is the unit of times in /proc/<pid>/stat, USER_HZ: 100 to the second wherever Go runs.
+// tick is USER_HZ, the time unit of /proc/<pid>/stat. It is 100 Hz on all Go platforms.
 const tick = time.Second / 100
 
-// familyTime is the CPU time of a process and of all its children that have ended.
+// familyTime returns the CPU time of a process and its exited children.
 func familyTime(pid int) (time.Duration, error) {
 	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0, fmt.Errorf("reading the CPU time of process %d: %w", pid, err)
 	}
-	// The name in parentheses may hold anything; behind it, from the 3rd field on (proc(5)),
-	// utime, stime, cutime and cstime are the 14th to 17th.
+	// The name in parentheses may contain any character, and field 3 follows it. Fields 14 to 17
+	// are utime, stime, cutime and cstime (proc(5)).
 	fields := strings.Fields(string(data[strings.LastIndexByte(string(data), ')')+1:]))
 	var ticks int64
 	for _, f := range fields[min(11, len(fields)):min(15, len(fields))] {
@@ -81,8 +81,7 @@ func familyTime(pid int) (time.Duration, error) {
 	return time.Duration(ticks) * tick, nil
 }
 
-// shims finds the processes that supervise tasks of this host's agent, by their name and
-// in a directory of the agent.
+// shims returns the PIDs of the agent's task supervisors, identified by name and directory.
 func (h *host) shims() ([]int, error) {
 	dir, err := filepath.EvalSymlinks(h.agentDir())
 	if err != nil {
@@ -94,7 +93,7 @@ func (h *host) shims() ([]int, error) {
 	}
 	var pids []int
 	for _, p := range processes {
-		name, _ := os.ReadFile(filepath.Join(p, "cmdline")) // it may have ended
+		name, _ := os.ReadFile(filepath.Join(p, "cmdline")) // the process may have exited
 		cwd, _ := os.Readlink(filepath.Join(p, "cwd"))
 		if pid, err := strconv.Atoi(filepath.Base(p)); err == nil && string(name) == "berth-shim\x00" && strings.HasPrefix(cwd, dir+"/") {
 			pids = append(pids, pid)
@@ -103,21 +102,20 @@ func (h *host) shims() ([]int, error) {
 	return pids, nil
 }
 
-// killShims ends what is left of tasks when the agent has not done so. Their processes
-// die with their shims.
+// killShims kills the shims that the agent left behind. Their tasks die with them.
 func (h *host) killShims(ctx context.Context) error {
 	killed := map[int]bool{}
 	for {
 		shims, err := h.shims()
 		if err != nil {
-			return nil //nolint:nilerr // the agent has not even made its directory
+			return nil //nolint:nilerr // the agent never created its directory
 		}
 		if len(shims) == 0 {
 			break
 		}
 		for _, pid := range shims {
 			killed[pid] = true
-			_ = syscall.Kill(pid, syscall.SIGKILL) // an error means that it has ended
+			_ = syscall.Kill(pid, syscall.SIGKILL) // fails only if it has already exited
 		}
 		select {
 		case <-time.After(50 * time.Millisecond):
@@ -126,7 +124,7 @@ func (h *host) killShims(ctx context.Context) error {
 		}
 	}
 	if len(killed) > 0 {
-		return fmt.Errorf("%d tasks had to be killed by the bench; empty cgroups of theirs may be left", len(killed))
+		return fmt.Errorf("%d tasks had to be killed; their empty cgroups may remain", len(killed))
 	}
 	return nil
 }

@@ -15,7 +15,7 @@ func TestParseRollup(t *testing.T) {
 	}
 }
 
-// The figures are those of a process that has worked, by both ways to count.
+// TestCPUTimes checks both ways to measure CPU time on a busy process.
 func TestCPUTimes(t *testing.T) {
 	for n := 0; cpuTimeOf([]int{os.Getpid()}) < 5*tick; n++ {
 		_ = parseRollup("Rss: 1 kB")
@@ -24,11 +24,11 @@ func TestCPUTimes(t *testing.T) {
 		t.Errorf("%v, %v", got, err)
 	}
 	if _, err := familyTime(-1); err == nil {
-		t.Error("a process that is not there has CPU time")
+		t.Error("a nonexistent process has CPU time")
 	}
 }
 
-func TestAgentRefusesNonsense(t *testing.T) {
+func TestAgentRejectsInvalidOptions(t *testing.T) {
 	if _, err := (Agent{Tasks: 1, Sleeping: 0, Single: 1}).Run(context.Background()); !problem.Is(err, problem.Invalid) {
 		t.Errorf("no sleeping tasks: %v", err)
 	}

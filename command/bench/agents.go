@@ -17,29 +17,29 @@ import (
 	"github.com/berthd/berth/server/dispatch"
 )
 
-// conns is how many connections the simulated agents share, per server: as many
-// sessions as wanted fit one HTTP/2 connection, but a few spread the work.
+// conns is the number of shared connections per server. One HTTP/2 connection could carry all
+// sessions, but a few spread the work.
 const conns = 2
 
-// opening bounds how many sessions are being opened at a time, for each server: a fleet does not
-// come within one millisecond, and what is measured is how fast servers take it in.
+// opening limits concurrent session setups per server. A real fleet does not connect in one
+// instant, and the measurement is the servers' admission rate.
 const opening = 256
 
-// agents are simulated: sessions that acknowledge what they are assigned as running,
-// without running it. They look at no more of a message than that takes, so that what is
-// measured is the servers.
+// agents simulates sessions that report their assignments as running without running them. They
+// decode as little as possible, so that the servers dominate the measurement.
 type agents struct {
 	nodes []*berthv1.Node
-	// seen is told of n new allocations of a job that have come to an agent with its
-	// session at a server (by its place among the servers).
+	// seen is called when n new allocations of a job reach an agent whose session is on the server
+	// with that index.
 	seen func(job string, server, n int, at time.Time)
 
 	dir      string // see Fleet
 	ownConns bool
-	keys     *pki.ServerKeys // nil: unsecured
+	keys     *pki.ServerKeys // nil if unsecured
 }
 
-// newNode makes a node, whose session will be at server i modulo their number: of 2 cells with 32 threads and 128 GiB each.
+// newNode returns node i, with 2 cells of 32 threads and 128 GiB. Its session is on server i
+// modulo servers.
 func newNode(i, servers int) *berthv1.Node {
 	cell := func(id uint32) *berthv1.Cell {
 		c := &berthv1.Cell{Id: id, MemoryMib: 128 << 10, Distances: []uint32{10 + 10*id, 20 - 10*id}}
@@ -62,7 +62,7 @@ func connect(target string, options ...grpc.DialOption) (*grpc.ClientConn, error
 	return grpc.NewClient(target, append(options, grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(64<<20), grpc.ForceCodecV2(dispatch.Codec())))...)
 }
 
-// run holds a session for each node until ctx ends; ready is called once all are open.
+// run keeps a session open for each node until ctx is cancelled. It calls ready once all are open.
 func (a *agents) run(ctx context.Context, servers []string, ready func()) (err error) {
 	if a.keys, err = loadKeys(a.dir); err != nil {
 		return err
@@ -74,7 +74,7 @@ func (a *agents) run(ctx context.Context, servers []string, ready func()) (err e
 			if err != nil {
 				return fmt.Errorf("connecting to %s: %w", address, err)
 			}
-			defer func() { _ = conn.Close() }() // the bench is over then
+			defer func() { _ = conn.Close() }()
 			clients = append(clients, link{conn, i})
 		}
 	}

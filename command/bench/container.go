@@ -84,7 +84,7 @@ func (c Container) job(name string, count int) *berthv1.Job {
 
 // measureStarts alternates between the two sides, so both see the same load.
 func (c Container) measureStarts(h *host, r *ContainerResult) error {
-	say(c.Progress, "starting %d containers with Berth and with ctr", c.Starts)
+	logf(c.Progress, "starting %d containers with Berth and with ctr", c.Starts)
 	image, err := h.ctr("images", "list", "--quiet")
 	if err != nil {
 		return err
@@ -116,7 +116,7 @@ func (c Container) measureStarts(h *host, r *ContainerResult) error {
 }
 
 func (c Container) measureMemory(h *host, r *ContainerResult) error {
-	say(c.Progress, "starting %d idle containers", c.Idle)
+	logf(c.Progress, "starting %d idle containers", c.Idle)
 	before, err := memoryOf(h.agent.pid())
 	if err != nil {
 		return err
@@ -124,7 +124,7 @@ func (c Container) measureMemory(h *host, r *ContainerResult) error {
 	if err := h.runJob(c.job("idle", c.Idle)); err != nil {
 		return err
 	}
-	if err := h.rest(5 * time.Second); err != nil {
+	if err := h.sleep(5 * time.Second); err != nil {
 		return err
 	}
 	after, err := memoryOf(h.agent.pid())

@@ -18,41 +18,41 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Dispatch is what to measure of short jobs: `berth bench dispatch` has an agent run
-// thousands of them, sees that each ran once, and waits until nothing of them is left.
+// Dispatch configures `berth bench dispatch`, which runs thousands of short jobs on one agent,
+// checks that each ran once, and waits until they are garbage-collected.
 type Dispatch struct {
 	Runs int
-	// Dir is an empty directory for the data of server and agent; the caller removes it.
+	// Dir is an empty data directory that the caller removes.
 	Dir string
-	// Timeout bounds the whole run but its end.
+	// Timeout bounds the run, excluding cleanup.
 	Timeout time.Duration
-	// Progress takes words for people; may be io.Discard.
+	// Progress receives progress messages. It may be io.Discard.
 	Progress io.Writer
 }
 
-// DispatchResult is what was measured.
+// DispatchResult holds the measurements of Dispatch.
 type DispatchResult struct {
 	CPUs int `json:"cpus"`
 	Runs int `json:"runs"`
-	// From the first dispatch until the last one is durable, and until all runs are over.
+	// Time from the first dispatch until the last is durable, and until all runs have finished.
 	Dispatched float64 `json:"dispatched_seconds"`
 	Over       float64 `json:"over_seconds"`
-	// From the purge of the job until neither the server nor the agent has anything of it.
+	// Time from purging the job until the server and the agent have removed all of it.
 	Forgotten float64 `json:"forgotten_seconds"`
-	// CPU time until then.
+	// CPU time over the whole run.
 	ServerCPU float64 `json:"server_cpu_ms_per_run"`
 	AgentCPU  float64 `json:"agent_cpu_ms_per_run"`
 }
 
 const (
-	form        = "form" // the job that is dispatched
-	dispatchers = 8      // that dispatch at a time
+	form        = "form" // the parameterized job
+	dispatchers = 8      // concurrent clients
 )
 
-// Run measures. Everything that it starts has ended when it returns, also when it fails.
+// Run runs the benchmark and stops everything that it started, even on failure.
 func (d Dispatch) Run(ctx context.Context) (*DispatchResult, error) {
 	if d.Runs < 1 {
-		return nil, problem.New(problem.Invalid, "-runs", "there is nothing to dispatch")
+		return nil, problem.New(problem.Invalid, "-runs", "the number of runs must be positive")
 	}
 	r := &DispatchResult{CPUs: runtime.NumCPU(), Runs: d.Runs}
 	err := onHost(ctx, d.Dir, d.Timeout, d.Progress, func(h *host) error { return d.measure(h, r) })
@@ -63,34 +63,34 @@ func (d Dispatch) Run(ctx context.Context) (*DispatchResult, error) {
 }
 
 func (d Dispatch) measure(h *host, r *DispatchResult) error {
-	diary := filepath.Join(d.Dir, "runs")
-	if err := errors.Join(os.Mkdir(diary, 0o755), os.Chmod(diary, 0o777)); err != nil { // tasks are nobody
+	outDir := filepath.Join(d.Dir, "runs")
+	if err := errors.Join(os.Mkdir(outDir, 0o755), os.Chmod(outDir, 0o777)); err != nil { // tasks run as user nobody
 		return err
 	}
-	if _, err := h.api.Jobs.RegisterJob(h.ctx, &berthv1.RegisterJobRequest{Job: formJob(diary)}); err != nil {
+	if _, err := h.api.Jobs.RegisterJob(h.ctx, &berthv1.RegisterJobRequest{Job: formJob(outDir)}); err != nil {
 		return fmt.Errorf("submitting the job: %w", h.cause(err))
 	}
-	say(d.Progress, "dispatching %d runs", d.Runs)
+	logf(d.Progress, "dispatching %d runs", d.Runs)
 	began := time.Now()
 	if err := d.dispatch(h); err != nil {
 		return err
 	}
 	r.Dispatched = time.Since(began).Seconds()
-	say(d.Progress, "all are dispatched after %.1f s; waiting until they are over", r.Dispatched)
-	if err := h.until(h.runsOver); err != nil {
+	logf(d.Progress, "dispatched in %.1f s; waiting for the runs to finish", r.Dispatched)
+	if err := h.until(h.runsFinished); err != nil {
 		return fmt.Errorf("waiting for the runs: %w", err)
 	}
 	r.Over = time.Since(began).Seconds()
-	if err := d.ranOnce(diary); err != nil {
+	if err := d.ranOnce(outDir); err != nil {
 		return err
 	}
-	say(d.Progress, "all are over after %.1f s; waiting until nothing is left", r.Over)
+	logf(d.Progress, "finished in %.1f s; waiting for garbage collection", r.Over)
 	began = time.Now()
 	if _, err := h.api.Jobs.StopJob(h.ctx, &berthv1.StopJobRequest{Job: form, Purge: true}); err != nil {
 		return fmt.Errorf("purging the job: %w", h.cause(err))
 	}
-	if err := h.until(h.nothingLeft); err != nil {
-		return fmt.Errorf("waiting until nothing is left: %w", err)
+	if err := h.until(h.collected); err != nil {
+		return fmt.Errorf("waiting for garbage collection: %w", err)
 	}
 	r.Forgotten = time.Since(began).Seconds()
 	var err error
@@ -100,7 +100,7 @@ func (d Dispatch) measure(h *host, r *DispatchResult) error {
 	return err
 }
 
-// perRun is the CPU time of a daemon and its children, in milliseconds for each run.
+// perRun returns the CPU time of a daemon and its children in milliseconds per run.
 func perRun(d *daemon, runs int) (float64, error) {
 	used, err := familyTime(d.pid())
 	return float64(used.Microseconds()) / 1000 / float64(runs), err
@@ -124,29 +124,28 @@ func (d Dispatch) dispatch(h *host) error {
 	return group.Wait()
 }
 
-// ranOnce looks at what the runs have written: each has a file of its own, with one line.
-func (d Dispatch) ranOnce(diary string) error {
+// ranOnce checks that each run wrote exactly one line to its file.
+func (d Dispatch) ranOnce(outDir string) error {
 	for i := range d.Runs {
-		info, err := os.Stat(filepath.Join(diary, strconv.Itoa(i)))
+		info, err := os.Stat(filepath.Join(outDir, strconv.Itoa(i)))
 		if err != nil {
-			return problem.New(problem.Internal, "", "run %d counts as over and has not run: %w", i, err)
+			return problem.New(problem.Internal, "", "run %d is reported as finished but did not execute: %w", i, err)
 		}
 		if info.Size() != 1 {
-			return problem.New(problem.Internal, "", "run %d has run %d times", i, info.Size())
+			return problem.New(problem.Internal, "", "run %d executed %d times", i, info.Size())
 		}
 	}
 	return nil
 }
 
-// runsOver says whether no run waits or runs.
-func (h *host) runsOver() (bool, error) {
+// runsFinished reports whether no run is pending or running.
+func (h *host) runsFinished() (bool, error) {
 	s, err := h.api.Jobs.GetJobStatus(h.ctx, &berthv1.GetJobStatusRequest{Job: form})
 	return s.GetChildrenPending()+s.GetChildrenRunning() == 0, err
 }
 
-// nothingLeft says whether the servers have forgotten every job and allocation, and the
-// agent has no directory of one any more.
-func (h *host) nothingLeft() (bool, error) {
+// collected reports whether all jobs, allocations and allocation directories are gone.
+func (h *host) collected() (bool, error) {
 	if _, err := h.api.Operator.CollectGarbage(h.ctx, &berthv1.CollectGarbageRequest{}); err != nil {
 		return false, err
 	}
@@ -166,17 +165,17 @@ func (h *host) nothingLeft() (bool, error) {
 	return true, nil
 }
 
-// formJob is a job whose runs each write a line into a file of their own.
-func formJob(diary string) *berthv1.Job {
+// formJob returns a parameterized job whose runs each append a line to their own file.
+func formJob(outDir string) *berthv1.Job {
 	j := job(form, 1)
 	j.Type = berthv1.Job_batch
 	j.Parameters = &berthv1.Parameters{Required: []string{"run"}}
 	t := j.GetGroups()[0].GetTasks()[0]
-	t.Config, _ = structpb.NewStruct(map[string]any{ // an error would be a type that JSON has not
+	t.Config, _ = structpb.NewStruct(map[string]any{ // fails only for non-JSON types
 		"command": "/bin/sh",
 		"args":    []any{"-c", "echo >> /runs/$BERTH_META_RUN"},
-		"mount":   []any{map[string]any{"host_path": diary, "path": "/runs", "writable": true}},
+		"mount":   []any{map[string]any{"host_path": outDir, "path": "/runs", "writable": true}},
 	})
-	t.Resources.CpuMilli = 20 // so many at a time as the machine can start
+	t.Resources.CpuMilli = 20 // limits concurrency to what the host can start
 	return j
 }

@@ -17,12 +17,12 @@ import (
 	"time"
 )
 
-// Fleet is the simulated agents in a process of their own, so that their CPU time and
-// memory are not the servers'.
+// Fleet runs the simulated agents in a separate process, so that their CPU time and memory are not
+// attributed to the servers.
 type Fleet struct {
-	Servers []string // addresses of gRPC
+	Servers []string // gRPC addresses
 	Nodes   int
-	// CPUProfile takes a profile of the agents. Empty: none.
+	// CPUProfile is the file for a CPU profile of the agents, or empty.
 	CPUProfile string
 	// Dir is the directory of the run. It holds the keys if the run is secured.
 	Dir string
@@ -30,13 +30,13 @@ type Fleet struct {
 	OwnConns bool
 }
 
-// Run holds the sessions until in ends, and writes what happens to out: "ready" once all
-// are open, then for allocations that have come "job server number unix-nanoseconds".
+// Run keeps the sessions open until in is closed. It writes "ready" to out once all are open, and
+// then a line "job server count unix-nanoseconds" for each batch of arrived allocations.
 func (f Fleet) Run(ctx context.Context, in io.Reader, out io.Writer) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	// Half of the processors, for the servers want all of them: on more, the agents would spend their time on waking
-	// each other up for the little that a message takes.
+	// Leave half of the CPUs to the servers. With more threads, the agents would spend most of
+	// their time waking each other for very little work.
 	runtime.GOMAXPROCS(max(runtime.NumCPU()/2, 1))
 	if f.Nodes <= fewAgents {
 		debug.SetGCPercent(fleetGC)
@@ -47,26 +47,26 @@ func (f Fleet) Run(ctx context.Context, in io.Reader, out io.Writer) (err error)
 	}
 	defer func() { err = errors.Join(err, stopProfile()) }()
 	go func() {
-		_, _ = io.Copy(io.Discard, in) // until the bench ends, however it does
+		_, _ = io.Copy(io.Discard, in) // until the parent exits
 		cancel()
 	}()
 	var mu sync.Mutex
-	come := map[arrival]arrived{}
+	counted := map[arrival]arrived{}
 	buffered := bufio.NewWriterSize(out, 1<<16)
 	a := newAgents(f.Nodes, len(f.Servers), func(job string, server, n int, at time.Time) {
 		mu.Lock()
 		defer mu.Unlock()
 		of := arrival{job, server}
-		come[of] = arrived{come[of].n + n, at}
+		counted[of] = arrived{counted[of].n + n, at}
 	})
 	a.dir, a.ownConns = f.Dir, f.OwnConns
 	go func() {
-		for tick := time.NewTicker(tellEvery); ctx.Err() == nil; <-tick.C {
+		for tick := time.NewTicker(reportInterval); ctx.Err() == nil; <-tick.C {
 			mu.Lock()
-			for of, a := range come {
-				_, _ = buffered.Write(appendArrival(buffered.AvailableBuffer(), of.job, of.server, a.n, a.at)) // without a reader there is no bench
+			for of, a := range counted {
+				_, _ = buffered.Write(appendArrival(buffered.AvailableBuffer(), of.job, of.server, a.n, a.at)) // fails only if the parent has exited
 			}
-			clear(come)
+			clear(counted)
 			_ = buffered.Flush()
 			mu.Unlock()
 		}
@@ -78,17 +78,17 @@ func (f Fleet) Run(ctx context.Context, in io.Reader, out io.Writer) (err error)
 	})
 }
 
-// tellEvery is how often arrivals are told, and not for each agent: the servers' CPU time is what reads
-// them. Those of a job within that time count as having come with the last.
-const tellEvery = 10 * time.Millisecond
+// reportInterval batches arrivals, because reading them costs the servers' process CPU time. A
+// job's arrivals within one interval get the timestamp of the last.
+const reportInterval = 10 * time.Millisecond
 
-// arrival is what has come of a job to agents with their session at a server.
+// arrival identifies a job and the server through which its allocations arrived.
 type arrival struct {
 	job    string
 	server int
 }
 
-// arrived says how many allocations have come, and when the last did.
+// arrived holds the number of arrivals and the time of the last.
 type arrived struct {
 	n  int
 	at time.Time
@@ -102,7 +102,7 @@ func newAgents(nodes, servers int, seen func(job string, server, n int, at time.
 	return a
 }
 
-// appendArrival appends a line of what has come; readArrival reads it.
+// appendArrival appends one line in the format that readArrival parses.
 func appendArrival(b []byte, job string, server, n int, at time.Time) []byte {
 	b = append(append(b, job...), ' ')
 	b = append(strconv.AppendInt(b, int64(server), 10), ' ')
@@ -123,14 +123,14 @@ func readArrival(line string) (job string, server, n int, at time.Time, err erro
 	return job, server, n, time.Unix(0, nanos), err
 }
 
-// The heap of few simulated agents is little and may grow a while: their garbage must not
-// take the machine from the servers.
+// A small fleet has a small heap, which may grow so that garbage collection does not take CPU time
+// from the servers.
 const (
-	fleetGC   = 800    // per cent
-	fewAgents = 10_000 // some 30 KB each
+	fleetGC   = 800    // percent
+	fewAgents = 10_000 // about 30 KB each
 )
 
-// self is another process of this program, for a command of "berth bench".
+// self returns a command that runs a `berth bench` subcommand of this program.
 func self(ctx context.Context, args ...string) (*exec.Cmd, error) {
 	program, err := os.Executable()
 	if err != nil {
@@ -138,19 +138,19 @@ func self(ctx context.Context, args ...string) (*exec.Cmd, error) {
 	}
 	cmd := exec.CommandContext(ctx, program, append([]string{"bench"}, args...)...)
 	cmd.Stderr = os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C is for the bench, which ends it
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // the parent handles Ctrl-C
 	cmd.WaitDelay = 5 * time.Second
 	return cmd, nil
 }
 
-// startFleet starts this program as a Fleet and follows what it says.
+// startFleet starts a Fleet subprocess and reads its reports.
 func (r *run) startFleet(ctx context.Context, ready chan<- struct{}) error {
-	cmd, err := self(ctx, "fleet", "-nodes", fmt.Sprint(r.plane.Nodes), "-cpuprofile="+added(r.plane.CPUProfile, ".agents"),
+	cmd, err := self(ctx, "fleet", "-nodes", fmt.Sprint(r.plane.Nodes), "-cpuprofile="+withSuffix(r.plane.CPUProfile, ".agents"),
 		"-dir", r.dir, fmt.Sprint("-own-conns=", r.plane.ownConns), strings.Join(r.address, ","))
 	if err != nil {
 		return err
 	}
-	stdin, err := cmd.StdinPipe() // closed when this process ends
+	stdin, err := cmd.StdinPipe() // closed when this process exits
 	if err != nil {
 		return err
 	}
@@ -170,12 +170,12 @@ func (r *run) startFleet(ctx context.Context, ready chan<- struct{}) error {
 		}
 		job, server, n, at, err := readArrival(lines.Text())
 		if err != nil {
-			return fmt.Errorf("the simulated agents said %q: %w", lines.Text(), err)
+			return fmt.Errorf("invalid report %q from the simulated agents: %w", lines.Text(), err)
 		}
 		r.seen(job, server, n, at)
 	}
 	if err := cmd.Wait(); err != nil && ctx.Err() == nil {
-		return errors.Join(errors.New("the simulated agents have ended by themselves"), err)
+		return errors.Join(errors.New("the simulated agents exited unexpectedly"), err)
 	}
 	return nil
 }

@@ -6,32 +6,30 @@ import (
 	"time"
 )
 
-// Legs is where the time of a job of one allocation goes, from its submission until its
-// allocation is at its agent.
+// Legs breaks down the latency of a one-allocation job from submission to its agent.
 type Legs struct {
-	// ToLeader: until the leader proposes the job; Registered: from there until it is in the
-	// leader's state; Placed: until its allocation is, too (0: with the job); ToAgent: until its
-	// agent has it.
+	// The legs are consecutive. They end when the leader proposes the job, applies the job,
+	// applies its allocation (0 if in the same entry), and when the agent receives it.
 	ToLeader   Quantiles `json:"to_leader"`
 	Registered Quantiles `json:"registered"`
 	Placed     Quantiles `json:"placed"`
 	ToAgent    Quantiles `json:"to_agent"`
 }
 
-// legs takes down when what happened to jobs of one allocation. The time that the log has is the
-// leader's, which is this process.
+// legs records the timestamps of one-allocation jobs. Log timestamps are comparable, because the
+// leader runs in this process.
 type legs struct {
 	mu   sync.Mutex
-	jobs map[string]*journey
+	jobs map[string]*timeline
 }
 
-// journey is one job's.
-type journey struct{ submitted, proposed, registered, placed, arrived time.Time }
+// timeline holds the timestamps of one job.
+type timeline struct{ submitted, proposed, registered, placed, arrived time.Time }
 
-func newLegs() *legs { return &legs{jobs: map[string]*journey{}} }
+func newLegs() *legs { return &legs{jobs: map[string]*timeline{}} }
 
-// note is for jobs that are called so; others are passed over.
-func (l *legs) note(job string, note func(*journey)) {
+// note updates the timeline of a one-allocation job, and ignores other jobs.
+func (l *legs) note(job string, note func(*timeline)) {
 	if !strings.HasPrefix(job, onePrefix) && !strings.HasPrefix(job, smallPrefix) {
 		return
 	}
@@ -39,13 +37,13 @@ func (l *legs) note(job string, note func(*journey)) {
 	defer l.mu.Unlock()
 	j := l.jobs[job]
 	if j == nil {
-		j = &journey{}
+		j = &timeline{}
 		l.jobs[job] = j
 	}
 	note(j)
 }
 
-// result is over the jobs whose names begin so, and that have arrived.
+// result summarizes the arrived jobs whose names start with prefix.
 func (l *legs) result(prefix string) Legs {
 	l.mu.Lock()
 	defer l.mu.Unlock()

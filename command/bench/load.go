@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// cpuTimes is what was used so far. Agents in this process count as servers.
+// cpuTimes is cumulative CPU time. In-process agents count as servers.
 type cpuTimes struct{ servers, agents time.Duration }
 
 func (r *run) cpu() (t cpuTimes) {
@@ -24,19 +24,19 @@ func (r *run) cpu() (t cpuTimes) {
 	return t
 }
 
-// heapAfterGC is what is in use once all garbage is gone.
+// heapAfterGC returns the size of the live heap.
 func heapAfterGC() uint64 {
 	runtime.GC()
-	runtime.GC() // what finalizers and pools held
+	runtime.GC() // a second cycle frees objects held by finalizers and pools
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return m.HeapAlloc
 }
 
-// smallEvery is how often a job of one allocation is submitted under load.
+// smallEvery is the interval between one-allocation jobs under load.
 const smallEvery = 50 * time.Millisecond
 
-// submitSmall submits jobs of one allocation beside the large ones, until stop is called.
+// submitSmall submits one-allocation jobs concurrently with the large ones, until stop is called.
 func (r *run) submitSmall(ctx context.Context, group *errgroup.Group) (stop func()) {
 	inner, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})

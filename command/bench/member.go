@@ -13,21 +13,21 @@ import (
 	"github.com/berthd/berth/server"
 )
 
-// Member is a server that comes back to a cluster, in a process of its own.
+// Member is a restarted server that runs in a separate process.
 type Member struct {
-	Servers, Nodes int // of the cluster
+	Servers, Nodes int // cluster size
 	Dir            string
-	Ports          []string // that it had
+	Ports          []string // its previous ports
 	Join           string   // gossip address of another server
-	// Revision is the state that it is to have again.
+	// Revision is the state revision to catch up to.
 	Revision uint64
-	// CPUProfile takes a profile of it. Empty: none.
+	// CPUProfile is the file for a CPU profile, or empty.
 	CPUProfile string
-	// Log takes what it logs; nil: nobody reads it.
+	// Log receives the server's log. If it is nil, the log is discarded.
 	Log slog.Handler
 }
 
-// Run serves until in ends, and writes a line to out once the state is there.
+// Run serves until in is closed, and writes a line to out once it has caught up.
 func (m Member) Run(ctx context.Context, in io.Reader, out io.Writer) (err error) {
 	stopProfile, err := profile(m.CPUProfile, "")
 	if err != nil {
@@ -43,7 +43,7 @@ func (m Member) Run(ctx context.Context, in io.Reader, out io.Writer) (err error
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
-		_, _ = io.Copy(io.Discard, in) // until the bench ends, however it does
+		_, _ = io.Copy(io.Discard, in) // until the parent exits
 		cancel()
 	}()
 	go func() {
@@ -59,30 +59,29 @@ func (m Member) Run(ctx context.Context, in io.Reader, out io.Writer) (err error
 	return s.Run(ctx)
 }
 
-// restart starts the i-th server again, which has ended, and gives how long it takes until that has
-// a revision. Then it may end.
+// restart starts the stopped server i, and returns how long it takes to reach revision.
 func (r *run) restart(ctx context.Context, i int, revision uint64) (time.Duration, error) {
 	m := Member{Servers: r.plane.Servers, Nodes: r.plane.Nodes, Dir: r.dirOf(i), Ports: r.ports[i], Join: r.ports[(i+1)%len(r.ports)][gossipPort],
-		Revision: revision, CPUProfile: added(r.plane.CPUProfile, ".restart"), Log: r.plane.Log}
+		Revision: revision, CPUProfile: withSuffix(r.plane.CPUProfile, ".restart"), Log: r.plane.Log}
 	in, end := io.Pipe()
 	said, out := io.Pipe()
 	ended := make(chan error, 1)
 	began := time.Now()
 	go func() {
 		err := r.runMember(ctx, m, in, out)
-		_ = out.Close() // it never fails
+		_ = out.Close() // never fails
 		ended <- err
 	}()
 	back := bufio.NewScanner(said).Scan()
 	took := time.Since(began)
-	_ = end.Close() // likewise
+	_ = end.Close() // never fails
 	if err := <-ended; err != nil || !back {
-		return 0, errors.Join(errors.New("a restarted server has ended before it had its state"), err, ctx.Err())
+		return 0, errors.Join(errors.New("a restarted server exited before it caught up"), err, ctx.Err())
 	}
 	return took, nil
 }
 
-// runMember runs it as a process, where the agents are one, too.
+// runMember runs m, as a subprocess if the agents are in one too.
 func (r *run) runMember(ctx context.Context, m Member, in io.Reader, out io.Writer) error {
 	if !r.plane.Apart {
 		return m.Run(ctx, in, out)

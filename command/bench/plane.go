@@ -1,7 +1,7 @@
-// Package bench measures the real control plane on one machine: `berth bench plane`
-// starts servers with their stores on disk, opens sessions for simulated agents, submits
-// jobs through the API and waits until every allocation is durable and at its agent. It
-// sizes a cluster before it is bought, and holds the goals of the design.
+// Package bench implements the `berth bench` commands, which help to size a cluster. `bench plane`
+// starts real servers with on-disk stores, opens sessions for simulated agents, submits jobs
+// through the API, and waits until every allocation is durable and has reached its agent. The
+// other benchmarks run real tasks on an agent.
 package bench
 
 import (
@@ -26,21 +26,21 @@ import (
 	"github.com/berthd/berth/server/fsm"
 )
 
-// Plane is what to measure.
+// Plane configures the control plane benchmark.
 type Plane struct {
 	Servers, Nodes, Allocs, Jobs int
-	// Dir takes the servers' data; it should be on the kind of disk that servers get.
+	// Dir holds the servers' data. It should be on the kind of disk that production servers use.
 	Dir string
 	// Timeout bounds the whole run.
 	Timeout time.Duration
-	// Apart has this program run the simulated agents as a process of their own.
+	// Apart runs the simulated agents in a separate process.
 	Apart bool
-	// CPUProfile takes a profile of the servers, from the first submission until all run;
-	// the agents' goes to the same name with ".agents" added. Empty: none.
+	// CPUProfile is the file for a CPU profile of the servers under load, or empty. The agents'
+	// profile gets the suffix ".agents".
 	CPUProfile string
-	// Log takes what the servers log; nil: nobody reads it.
+	// Log receives the servers' logs. If it is nil, they are discarded.
 	Log slog.Handler
-	// Progress takes words for people; may be io.Discard.
+	// Progress receives progress messages. It may be io.Discard.
 	Progress io.Writer
 	// Secured turns on mTLS, tokens and the audit log.
 	Secured bool
@@ -48,8 +48,8 @@ type Plane struct {
 	ownConns bool // each agent has its own connection; implied by Secured
 }
 
-// Result is what was measured. Rates count from the first submission to the last
-// allocation being durable; CPU until every agent's acknowledgement is in the state, too.
+// Result holds the measurements of Plane. Rates are measured from the first submission until the
+// last allocation is durable. CPU time is measured until every acknowledgement is durable too.
 type Result struct {
 	Servers         int     `json:"servers"`
 	Nodes           int     `json:"nodes"`
@@ -60,14 +60,13 @@ type Result struct {
 	AllocsPerSecond float64 `json:"allocs_per_second"`
 	JobsPerSecond   float64 `json:"jobs_per_second"`
 	SettledSeconds  float64 `json:"all_running_seconds"`
-	// CPUPerAlloc is of the servers; of the agents too where they are not apart. PlacedCPU
-	// is the part of it until all are durable.
+	// CPUPerAlloc covers the servers, and also the agents unless Apart is set. PlacedCPUPerAlloc
+	// is the part spent until all allocations are durable.
 	CPUPerAlloc       float64 `json:"cpu_us_per_alloc"`
 	PlacedCPUPerAlloc float64 `json:"cpu_until_durable_us_per_alloc"`
 	AgentsCPUPerAlloc float64 `json:"agents_cpu_us_per_alloc"`
-	// AllocsPerCPUSecond is the rate that does not depend on who else uses the machine: by
-	// the CPU time of servers and agents until all are durable. CPUsUsed is what they had
-	// of the machine meanwhile.
+	// AllocsPerCPUSecond divides by the CPU time of servers and agents, so it does not depend on
+	// other load on the host. CPUsUsed is their average CPU usage in that period.
 	AllocsPerCPUSecond float64 `json:"allocs_per_cpu_second"`
 	CPUsUsed           float64 `json:"cpus_used"`
 
@@ -97,16 +96,16 @@ type Result struct {
 	DoubleGrants      int     `json:"double_grants"`
 }
 
-// Opening is what it takes to have a session for every agent: its node registered as a
-// fact of its own, and all that it is to run sent.
+// Opening is the cost of opening all sessions, which includes one log entry per node registration
+// and sending its initial assignments.
 type Opening struct {
 	Seconds       float64 `json:"seconds"`
-	CPUPerSession float64 `json:"cpu_us_per_session"`        // of all servers
-	HeapPerNode   float64 `json:"heap_bytes_per_node"`       // of all servers
-	AgentsCPU     float64 `json:"agents_cpu_us_per_session"` // of the simulated agents
+	CPUPerSession float64 `json:"cpu_us_per_session"`        // all servers
+	HeapPerNode   float64 `json:"heap_bytes_per_node"`       // all servers
+	AgentsCPU     float64 `json:"agents_cpu_us_per_session"` // simulated agents
 }
 
-// Run measures. Everything that it starts has ended when it returns, and its data is gone.
+// Run runs the benchmark, stops everything that it started and deletes its data.
 func (p Plane) Run(ctx context.Context) (*Result, error) {
 	if p.Servers < 1 || p.Nodes < 1 || p.Jobs < 1 || p.Allocs < p.Jobs {
 		return nil, errors.New("bench plane needs at least one server, one node, one job, and an allocation for each job")
@@ -114,9 +113,9 @@ func (p Plane) Run(ctx context.Context) (*Result, error) {
 	server.TuneGC()
 	dir, err := os.MkdirTemp(p.Dir, "berth-bench-")
 	if err != nil {
-		return nil, fmt.Errorf("making a folder for the servers' data: %w", err)
+		return nil, fmt.Errorf("creating the servers' data directory: %w", err)
 	}
-	defer func() { _ = os.RemoveAll(dir) }() // nothing more can be done about it
+	defer func() { _ = os.RemoveAll(dir) }()
 	ctx, cancel := context.WithTimeout(ctx, p.Timeout)
 	defer cancel()
 	group, ctx := errgroup.WithContext(ctx)
@@ -137,34 +136,34 @@ func (p Plane) Run(ctx context.Context) (*Result, error) {
 	return run.result, nil
 }
 
-// run is one measurement under way.
+// run is the state of one benchmark run.
 type run struct {
 	plane   Plane
 	servers []*server.Server
-	address []string // of gRPC, by server
+	address []string // gRPC addresses, by server
 	conns   map[string]*grpc.ClientConn
 	connsMu sync.Mutex
 	placed  *tracker // allocations that are durable
-	arrived *tracker // allocations that their agent has
+	arrived *tracker // allocations that reached their agent
 	running *tracker // allocations whose agent's acknowledgement is durable
-	small   *tracker // small jobs under load that are durable
-	legs    *legs    // of jobs of one allocation
-	// atLeader and atFollower are the arrived ones of the single jobs.
+	small   *tracker // durable small jobs under load
+	legs    *legs    // timelines of one-allocation jobs
+	// atLeader and atFollower track single jobs by the role of their agent's server.
 	atLeader, atFollower *tracker
-	leader               atomic.Int32         // which of the servers leads
+	leader               atomic.Int32         // index of the leader
 	ports                [][]string           // by server
 	stops                []context.CancelFunc // by server
 	ended                []chan struct{}
 	dir                  string
-	fleet                atomic.Int64 // process id; 0: the agents are in this process
+	fleet                atomic.Int64 // PID, or 0 if the agents are in this process
 	result               *Result
 	dialOptions          []grpc.DialOption // of the API client
 }
 
-// dirOf is where the i-th server has its data.
+// dirOf returns the data directory of server i.
 func (r *run) dirOf(i int) string { return filepath.Join(r.dir, fmt.Sprint("s", i+1)) }
 
-func (r *run) say(format string, args ...any) { fmt.Fprintf(r.plane.Progress, format+"\n", args...) }
+func (r *run) logf(format string, args ...any) { fmt.Fprintf(r.plane.Progress, format+"\n", args...) }
 
 func (r *run) measure(ctx context.Context, group *errgroup.Group) error {
 	if err := r.createCredentials(); err != nil {
@@ -182,7 +181,7 @@ func (r *run) measure(ctx context.Context, group *errgroup.Group) error {
 	if err := r.importToken(ctx); err != nil {
 		return err
 	}
-	r.say("%d servers are up", r.plane.Servers)
+	r.logf("started %d servers", r.plane.Servers)
 	opening, err := r.open(ctx, group)
 	if err != nil {
 		return err
@@ -216,9 +215,9 @@ func (r *run) open(ctx context.Context, group *errgroup.Group) (o Opening, err e
 	}
 	took, after := time.Since(began), r.cpu()
 	if err := stopProfile(); err != nil {
-		return o, fmt.Errorf("ending the CPU profile: %w", err)
+		return o, fmt.Errorf("stopping the CPU profile: %w", err)
 	}
-	r.say("%d agents have a session, %.1f s", r.plane.Nodes, took.Seconds())
+	r.logf("opened %d sessions in %.1f s", r.plane.Nodes, took.Seconds())
 	n := float64(r.plane.Nodes)
 	return Opening{
 		Seconds: took.Seconds(), CPUPerSession: float64((after.servers - before.servers).Microseconds()) / n,
@@ -226,7 +225,7 @@ func (r *run) open(ctx context.Context, group *errgroup.Group) (o Opening, err e
 	}, nil
 }
 
-// flood submits all jobs at once and measures until all of their allocations run.
+// flood submits all jobs concurrently and measures until all allocations are running.
 func (r *run) flood(ctx context.Context, group *errgroup.Group, leader *server.Server) (*Result, error) {
 	heap := heapAfterGC()
 	stopProfile, err := profile(r.plane.CPUProfile, "")
@@ -239,20 +238,20 @@ func (r *run) flood(ctx context.Context, group *errgroup.Group, leader *server.S
 	if err := r.submit(ctx); err != nil {
 		return nil, err
 	}
-	r.say("%d jobs are submitted, %.1f s", r.plane.Jobs, time.Since(began).Seconds())
+	r.logf("submitted %d jobs in %.1f s", r.plane.Jobs, time.Since(began).Seconds())
 	if err := r.placed.wait(ctx, r.plane.Allocs); err != nil {
-		return nil, fmt.Errorf("waiting for allocations to be durable (%d of %d are): %w", r.placed.count(), r.plane.Allocs, err)
+		return nil, fmt.Errorf("waiting for allocations to be durable (%d of %d): %w", r.placed.count(), r.plane.Allocs, err)
 	}
 	seconds, durable := r.placed.last().Sub(began).Seconds(), r.cpu()
 	stopSmall()
-	r.say("%d allocations are durable, %.1f s", r.plane.Allocs, seconds)
-	if err := r.allRun(ctx); err != nil {
+	r.logf("%d allocations durable after %.1f s", r.plane.Allocs, seconds)
+	if err := r.waitRunning(ctx); err != nil {
 		return nil, err
 	}
 	settled := time.Since(began).Seconds()
 	after, cpu := leader.Stats(), r.cpu()
 	if err := stopProfile(); err != nil {
-		return nil, fmt.Errorf("ending the CPU profile: %w", err)
+		return nil, fmt.Errorf("stopping the CPU profile: %w", err)
 	}
 	own, err := memoryOf(os.Getpid())
 	if err != nil {
@@ -273,25 +272,25 @@ func (r *run) flood(ctx context.Context, group *errgroup.Group, leader *server.S
 	}, nil
 }
 
-// allRun returns when every allocation is at its agent, and running.
-func (r *run) allRun(ctx context.Context) error {
+// waitRunning waits until every allocation has reached its agent and is running.
+func (r *run) waitRunning(ctx context.Context) error {
 	if err := r.arrived.wait(ctx, r.plane.Allocs); err != nil {
-		return fmt.Errorf("waiting for allocations to reach their agents (%d of %d have): %w", r.arrived.count(), r.plane.Allocs, err)
+		return fmt.Errorf("waiting for allocations to reach their agents (%d of %d): %w", r.arrived.count(), r.plane.Allocs, err)
 	}
 	if err := r.running.wait(ctx, r.plane.Allocs); err != nil {
-		return fmt.Errorf("waiting for allocations to be running (%d of %d are): %w", r.running.count(), r.plane.Allocs, err)
+		return fmt.Errorf("waiting for allocations to be running (%d of %d): %w", r.running.count(), r.plane.Allocs, err)
 	}
 	return nil
 }
 
-// oneJobs is how many single jobs measure the latency of an idle plane.
+// oneJobs is the number of single jobs in the idle latency measurement.
 const oneJobs = 200
 
-// measureOne submits jobs of one allocation, each when the one before it runs.
+// measureOne submits one-allocation jobs sequentially.
 func (r *run) measureOne(ctx context.Context, result *Result) error {
-	placed, arrived, running := r.placed.fork(), r.arrived.fork(), r.running.fork()
+	placed, arrived, running := r.placed.mark(), r.arrived.mark(), r.running.mark()
 	for i := range oneJobs {
-		// Half of them on a node with its session at the leader, where there is another.
+		// Alternate between nodes whose sessions are on the leader and on other servers.
 		at := (int(r.leader.Load()) + i) % r.plane.Servers % r.plane.Nodes
 		where := &berthv1.Constraint{Attribute: "sim.server", Operator: "=", Value: fmt.Sprint(at)}
 		if err := r.submitJob(ctx, r.address[i%len(r.address)], fmt.Sprintf(onePrefix+"%03d", i), 1, where); err != nil {
@@ -323,9 +322,9 @@ func (r *run) startAgents(ctx context.Context, group *errgroup.Group) error {
 	}
 }
 
-// seen is told of allocations that have come to an agent with its session at a server.
+// seen records allocations that reached an agent through a server.
 func (r *run) seen(job string, server, n int, at time.Time) {
-	r.legs.note(job, func(j *journey) { j.arrived = at })
+	r.legs.note(job, func(j *timeline) { j.arrived = at })
 	if strings.HasPrefix(job, smallPrefix) {
 		return
 	}
@@ -339,13 +338,13 @@ func (r *run) seen(job string, server, n int, at time.Time) {
 	}
 }
 
-// Names of jobs begin so.
+// Job name prefixes.
 const (
 	onePrefix   = "one-"
 	smallPrefix = "small-"
 )
 
-// submitters is how many clients submit jobs side by side.
+// submitters is the number of concurrent API clients.
 const submitters = 16
 
 // submit submits all jobs through all servers.
@@ -374,7 +373,7 @@ func (r *run) submitJob(ctx context.Context, address, name string, count int, wh
 		Tasks: []*berthv1.Task{{Name: "t", Driver: "mock", Resources: &berthv1.Resources{CpuMilli: 10, MemoryMib: 16}}},
 	}}}
 	now := time.Now()
-	r.legs.note(name, func(j *journey) { j.submitted = now })
+	r.legs.note(name, func(j *timeline) { j.submitted = now })
 	for _, t := range []*tracker{r.placed, r.arrived, r.running, r.small, r.atLeader, r.atFollower} {
 		t.submitted(name, now)
 	}
@@ -400,6 +399,6 @@ func (r *run) conn(address string) (*grpc.ClientConn, error) {
 
 func (r *run) close() {
 	for _, c := range r.conns {
-		_ = c.Close() // the bench is over
+		_ = c.Close()
 	}
 }

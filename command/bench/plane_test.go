@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// The bench must measure what it says on the smallest cluster there is.
+// TestPlaneMeasures runs the benchmark on a minimal cluster.
 func TestPlaneMeasures(t *testing.T) {
 	r, err := Plane{Servers: 1, Nodes: 5, Allocs: 40, Jobs: 4, Dir: t.TempDir(), Timeout: 2 * time.Minute, Progress: io.Discard}.Run(context.Background())
 	if err != nil {
@@ -28,7 +28,7 @@ func TestPlaneSecured(t *testing.T) {
 	}
 }
 
-func TestPlaneRefusesNonsense(t *testing.T) {
+func TestPlaneRejectsInvalidOptions(t *testing.T) {
 	if _, err := (Plane{Servers: 1, Nodes: 1, Allocs: 1, Jobs: 2}).Run(context.Background()); err == nil {
 		t.Error("more jobs than allocations were accepted")
 	}

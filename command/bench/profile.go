@@ -6,18 +6,18 @@ import (
 	"runtime/pprof"
 )
 
-// profile writes a CPU profile of this process to a file, with something added to its name, until
-// stop is called; without a file it does nothing.
+// profile writes a CPU profile of this process to file plus a suffix until stop is called. It does
+// nothing if file is empty.
 func profile(file, of string) (stop func() error, err error) {
 	if file == "" {
 		return func() error { return nil }, nil
 	}
 	f, err := os.Create(file + of)
 	if err != nil {
-		return nil, fmt.Errorf("making the file of the CPU profile: %w", err)
+		return nil, fmt.Errorf("creating the CPU profile: %w", err)
 	}
 	if err := pprof.StartCPUProfile(f); err != nil {
-		_ = f.Close() // the error that matters is the first
+		_ = f.Close()
 		return nil, fmt.Errorf("starting the CPU profile: %w", err)
 	}
 	return func() error {
@@ -26,8 +26,8 @@ func profile(file, of string) (stop func() error, err error) {
 	}, nil
 }
 
-// added is the name of a profile beside another ("": there is none).
-func added(file, to string) string {
+// withSuffix returns the name of a related profile, or "" if file is empty.
+func withSuffix(file, to string) string {
 	if file == "" {
 		return ""
 	}

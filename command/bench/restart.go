@@ -12,11 +12,10 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// measureRestart takes a snapshot of the state, restores it into an empty one, then
-// restarts a server that does not lead, as a process of its own as in a real cluster, and waits
-// until it has its state again.
+// measureRestart snapshots the state and restores it into an empty store. It then restarts a
+// follower as a separate process, as in a real cluster, and waits until it has caught up.
 func (r *run) measureRestart(ctx context.Context, result *Result) error {
-	if _, err := r.waitLeader(ctx); err != nil { // on a busy machine it may be another one by now
+	if _, err := r.waitLeader(ctx); err != nil { // leadership may have moved on a busy host
 		return err
 	}
 	i := len(r.servers) - 1
@@ -28,7 +27,7 @@ func (r *run) measureRestart(ctx context.Context, result *Result) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = file.Close() }() // it goes with its folder
+	defer func() { _ = file.Close() }()
 	began := time.Now()
 	if err := store.View().Write(file); err != nil {
 		return err
@@ -63,8 +62,8 @@ func (r *run) measureRestart(ctx context.Context, result *Result) error {
 	return err
 }
 
-// failover waits until all agents have heard what they are to run from another server than the
-// one that has ended, where there is one, and gives the seconds.
+// failover returns the seconds until all agents have received their assignments from a server
+// other than the stopped one, if there is another.
 func (r *run) failover(ctx context.Context, ended int) (float64, error) {
 	began := time.Now()
 	for tick := time.NewTicker(time.Millisecond); len(r.servers) > 1; {
@@ -80,15 +79,14 @@ func (r *run) failover(ctx context.Context, ended int) (float64, error) {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return 0, fmt.Errorf("waiting for the agents of a stopped server to find another (%d of %d have): %w", sessions, r.plane.Nodes, ctx.Err())
+			return 0, fmt.Errorf("waiting for the agents of a stopped server to reconnect (%d of %d): %w", sessions, r.plane.Nodes, ctx.Err())
 		}
 	}
 	return time.Since(began).Seconds(), nil
 }
 
-// pause is how long the log is held up while a view is made of a state that has just
-// changed, which is all that a snapshot does before it is written beside. In ms, the
-// longest of some.
+// pause returns the longest of several times, in milliseconds, to create a view of a just-modified
+// state. That is the only part of a snapshot that blocks the log.
 func pause(store *state.Store) (longest float64) {
 	for i := range 20 {
 		store.Update(store.Revision()+1, time.Now(), func(tx *state.Tx) { tx.SetClusterID(fmt.Sprint("c", i)) })

@@ -17,10 +17,10 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// freePorts stands for four free ports of loopback: gRPC, HTTP, Raft, gossip.
+// freePorts requests ephemeral loopback ports for gRPC, HTTP, Raft and gossip.
 var freePorts = []string{"127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"}
 
-// startServer starts one server on ports of loopback, with its stores on disk.
+// startServer starts a server on loopback with on-disk stores.
 func (r *run) startServer(ctx context.Context, group *errgroup.Group, dir string) error {
 	join := ""
 	if len(r.ports) > 0 {
@@ -39,16 +39,16 @@ func (r *run) startServer(ctx context.Context, group *errgroup.Group, dir string
 		if err := s.Run(own); ctx.Err() != nil || own.Err() == nil {
 			return err
 		}
-		return nil // it was stopped
+		return nil // stopped on purpose
 	})
 	return nil
 }
 
-// gossipPort is the place of that port among a server's.
+// gossipPort is the index of the gossip address among a server's addresses.
 const gossipPort = 3
 
-// server makes a server on ports as freePorts, and gives those that it has. join is the gossip
-// address of another server; empty: there is none yet.
+// server creates a server on ports, ordered as in freePorts, and returns the bound addresses. join
+// is the gossip address of another server, or empty for the first.
 func (p *Plane) server(dir string, ports []string, join string) (*server.Server, []string, error) {
 	listeners := make([]net.Listener, len(ports))
 	at := make([]string, len(ports))
@@ -62,7 +62,7 @@ func (p *Plane) server(dir string, ports []string, join string) (*server.Server,
 	if err := listeners[gossipPort].Close(); err != nil {
 		return nil, nil, err
 	}
-	logger := slog.New(slog.DiscardHandler) // what matters ends the run with an error
+	logger := slog.New(slog.DiscardHandler) // serious failures are returned as errors
 	if p.Log != nil {
 		logger = slog.New(p.Log).With("server", filepath.Base(dir))
 	}
@@ -73,7 +73,7 @@ func (p *Plane) server(dir string, ports []string, join string) (*server.Server,
 			GRPCAddress: at[0], HTTPAddress: at[1], BootstrapExpect: p.Servers,
 		},
 	}
-	if p.Nodes > fewAgents { // they share one process, and one garbage collector, with a large heap
+	if p.Nodes > fewAgents { // the servers share one process and one garbage collector, with a large heap
 		cfg.Consensus.Timing.Heartbeat = 2 * time.Second
 	}
 	if join != "" {
@@ -84,12 +84,12 @@ func (p *Plane) server(dir string, ports []string, join string) (*server.Server,
 	}
 	s, err := server.New(cfg)
 	if err != nil {
-		return nil, nil, fmt.Errorf("making a server: %w", err)
+		return nil, nil, fmt.Errorf("creating a server: %w", err)
 	}
 	return s, at, nil
 }
 
-// waitLeader waits until a server leads and the others have heard of the cluster.
+// waitLeader waits until there is a leader and all servers have joined the cluster.
 func (r *run) waitLeader(ctx context.Context) (*server.Server, error) {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
@@ -116,11 +116,11 @@ func (r *run) waitLeader(ctx context.Context) (*server.Server, error) {
 	}
 }
 
-// watchPlacements notes when allocations become durable, and when their agents'
-// acknowledgements do, by the leader's state.
+// watchPlacements records when allocations and their acknowledgements become durable on the
+// leader.
 func (r *run) watchPlacements(ctx context.Context, leader *server.Server) error {
 	store, seen := leader.Store(), leader.Store().Revision()
-	placed, running := map[string]int{}, map[string]int{} // of the changes at hand, by job
+	placed, running := map[string]int{}, map[string]int{} // counts in the current batch of changes, by job
 	for {
 		watch := store.Watch(state.Topic{Table: state.TableAny})
 		before, now := seen, time.Time{}
@@ -130,13 +130,13 @@ func (r *run) watchPlacements(ctx context.Context, leader *server.Server) error 
 			}
 			r.count(c, placed, running, now)
 		})
-		if !ok { // it was outrun: count anew
+		if !ok { // the watch fell behind, so recount
 			view := store.View()
 			seen = view.Revision()
 			r.recount(view)
 		}
 		for job := range placed {
-			r.legs.note(job, func(j *journey) { j.placed = now })
+			r.legs.note(job, func(j *timeline) { j.placed = now })
 		}
 		r.placed.addAll(placed, now)
 		r.running.addAll(running, now)
@@ -152,8 +152,8 @@ func (r *run) watchPlacements(ctx context.Context, leader *server.Server) error 
 	}
 }
 
-// count counts an allocation of a large job that a change has placed, or says to be running. Jobs, and the
-// allocations of small ones, are noted at once.
+// count tallies a change that places an allocation of a large job or marks it as running. Jobs and
+// the allocations of small jobs are recorded immediately.
 func (r *run) count(c *state.Change, placed, running map[string]int, now time.Time) {
 	switch before, after := c.Allocs(); {
 	case c.Table == state.TableJobs:
@@ -161,7 +161,7 @@ func (r *run) count(c *state.Change, placed, running map[string]int, now time.Ti
 	case !after.Exists():
 	case c.Kind == state.Created && strings.HasPrefix(after.Job(), smallPrefix):
 		r.small.add(after.Job(), 1, now)
-		r.legs.note(after.Job(), func(j *journey) { j.placed = now })
+		r.legs.note(after.Job(), func(j *timeline) { j.placed = now })
 	case strings.HasPrefix(after.Job(), smallPrefix):
 	case c.Kind == state.Created:
 		placed[after.Job()]++
@@ -170,14 +170,14 @@ func (r *run) count(c *state.Change, placed, running map[string]int, now time.Ti
 	}
 }
 
-// registered notes that a job has come to the leader's state.
+// registered records that the leader has applied a job.
 func (r *run) registered(c *state.Change, now time.Time) {
 	if job, _ := c.Item().(*berthv1.Job); c.Kind == state.Created {
-		r.legs.note(job.GetName(), func(j *journey) { j.proposed, j.registered = job.GetSubmitTime().AsTime(), now })
+		r.legs.note(job.GetName(), func(j *timeline) { j.proposed, j.registered = job.GetSubmitTime().AsTime(), now })
 	}
 }
 
-// recount notes what the changes that were missed must have been.
+// recount derives the missed changes from a view.
 func (r *run) recount(view *state.View) {
 	placed, running := map[string]int{}, map[string]int{}
 	for a := range view.AllocRows() {

@@ -31,22 +31,22 @@ type simulated struct {
 	agents *agents
 	creds  credentials.TransportCredentials
 	node   *berthv1.Node
-	server int // that it dialled last
+	server int // index of the server that was dialed last
 	known  map[rows.ID]struct{}
 	serial uint64
-	// As a real agent it has one report on its way at a time, reported, which it repeats until it is
-	// durable; what there is to tell meanwhile gathers in updates, encoded.
+	// Like a real agent, it has one report in flight (reported), and repeats it until it is
+	// durable. Later updates accumulate, already encoded, in updates.
 	reported mem.SliceBuffer
 	updates  []byte
 
-	period  atomic.Int64 // of heartbeats, in ns; 0: the session has not begun
-	told    atomic.Int64 // when the last report was sent, in ns since 1970
-	sending sync.Mutex   // of stream.SendMsg
-	stream  grpc.ClientStream
+	period     atomic.Int64 // heartbeat period in ns; 0 before the session starts
+	lastReport atomic.Int64 // when the last report was sent, in Unix ns
+	sending    sync.Mutex   // guards stream.SendMsg
+	stream     grpc.ClientStream
 }
 
-// session is one node's. It dials one of the links, and the one after it when its stream ends, as
-// agents do that lose their server.
+// session runs one node's session. Like a real agent, it dials the next link whenever its stream
+// ends.
 func (a *agents) session(ctx context.Context, links []link, at int, node *berthv1.Node, opened func()) error {
 	once := sync.OnceFunc(opened)
 	defer once()
@@ -59,7 +59,7 @@ func (a *agents) session(ctx context.Context, links []link, at int, node *berthv
 	for ; ; at++ {
 		began, to := time.Now(), links[at%len(links)]
 		s.server = to.server
-		_ = s.dial(ctx, to, once) // it dials again, whatever ended the stream
+		_ = s.dial(ctx, to, once) // reconnect after any error
 		if pause = min(2*pause, longestPause); time.Since(began) > longestPause {
 			pause = shortestPause
 		}
@@ -71,7 +71,7 @@ func (a *agents) session(ctx context.Context, links []link, at int, node *berthv
 	}
 }
 
-// Agents pause before they dial again, some more, some less, and longer when that did not help.
+// Reconnects use jittered exponential backoff.
 const (
 	shortestPause = 200 * time.Millisecond
 	longestPause  = 5 * time.Second
@@ -81,7 +81,7 @@ func (s *simulated) dial(ctx context.Context, to link, opened func()) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	s.period.Store(0)
-	s.reported, s.updates = nil, nil // a new session begins with everything, and so does what is to be told
+	s.reported, s.updates = nil, nil // a new session starts with a full exchange
 	var err error
 	if s.agents.ownConns || s.agents.keys != nil {
 		// The buffer sizes are those of a real agent.
@@ -106,7 +106,7 @@ func (s *simulated) dial(ctx context.Context, to link, opened func()) error {
 		m := received.ReadOnlyData()
 		field, _, n := protowire.ConsumeTag(m)
 		if n < 0 {
-			return fmt.Errorf("a message that is none")
+			return fmt.Errorf("malformed message")
 		}
 		body, _ := protowire.ConsumeBytes(m[n:])
 		switch field {
@@ -120,7 +120,7 @@ func (s *simulated) dial(ctx context.Context, to link, opened func()) error {
 		case 2: // assignments
 			opened()
 			err = s.accept(body)
-		case 3: // the acknowledgement of a report
+		case 3: // report acknowledgement
 			err = s.acknowledged(body)
 		}
 		received.Free()
@@ -134,16 +134,16 @@ func (s *simulated) send(m mem.SliceBuffer) error {
 	return s.stream.SendMsg(m)
 }
 
-// beat sends a heartbeat each period until ctx ends, or in some periods a report does for it, as with
-// real agents; without a goroutine that waits, of which there would be as many as nodes. The last one was sent at beaten.
+// beat sends a heartbeat each period until ctx is cancelled; as with real agents, a report can
+// replace one. It uses timers to avoid one goroutine per node. beaten is the time of the last.
 func (s *simulated) beat(ctx context.Context, beaten time.Time) {
 	if ctx.Err() != nil {
 		return
 	}
 	period := max(time.Duration(s.period.Load()), 100*time.Millisecond)
-	next := min(period-time.Since(time.Unix(0, s.told.Load())), 5*period-time.Since(beaten))
+	next := min(period-time.Since(time.Unix(0, s.lastReport.Load())), 5*period-time.Since(beaten))
 	if next <= 0 {
-		if s.send(heartbeat) != nil { // RecvMsg tells why not
+		if s.send(heartbeat) != nil { // RecvMsg returns the cause
 			return
 		}
 		next, beaten = period, time.Now()
@@ -154,25 +154,24 @@ func (s *simulated) beat(ctx context.Context, beaten time.Time) {
 // heartbeat is an AgentMessage.
 var heartbeat = mem.SliceBuffer(protowire.AppendBytes(protowire.AppendTag(nil, 2, protowire.BytesType), nil))
 
-// acknowledged goes on to what there is to tell after a report that is durable, and repeats one
-// that is not.
+// acknowledged sends the next report after a durable one, and repeats one that was not durable.
 func (s *simulated) acknowledged(body []byte) error {
 	ack := &berthv1.ReportAck{}
 	if err := proto.Unmarshal(body, ack); err != nil {
 		return err
 	}
 	switch {
-	case ack.GetSequence() != s.serial: // of an earlier session
+	case ack.GetSequence() != s.serial: // from an earlier session
 		return nil
 	case ack.GetProblem() != nil:
-		time.Sleep(100 * time.Millisecond) // as an agent that waits for a new leader
+		time.Sleep(100 * time.Millisecond) // like an agent that waits for a new leader
 		return s.send(s.reported)
 	}
 	s.reported = nil
 	return s.report()
 }
 
-// report tells what there is to tell, unless a report is on its way.
+// report sends the pending updates, unless a report is in flight.
 func (s *simulated) report() error {
 	if s.reported != nil || len(s.updates) == 0 {
 		return nil
@@ -183,14 +182,15 @@ func (s *simulated) report() error {
 	b = protowire.AppendTag(protowire.AppendVarint(b, uint64(size)), 1, protowire.VarintType)
 	s.reported = append(protowire.AppendVarint(b, s.serial), s.updates...)
 	s.updates = s.updates[:0]
-	s.told.Store(time.Now().UnixNano())
+	s.lastReport.Store(time.Now().UnixNano())
 	return s.send(s.reported)
 }
 
-// accept takes assignments in and says that what is new runs, and what is to stop has.
+// accept processes assignments, reporting new allocations as running and stopped ones as
+// terminated.
 func (s *simulated) accept(assignments []byte) error {
 	now := time.Now()
-	s.updates = slices.Grow(s.updates, len(assignments)/5) // about what it takes
+	s.updates = slices.Grow(s.updates, len(assignments)/5) // an estimate
 	var job []byte
 	count := 0
 	arrived := func() {
@@ -211,7 +211,7 @@ func (s *simulated) accept(assignments []byte) error {
 				}
 				count++
 			}
-			if status := a.becomes(); status != a.status {
+			if status := a.nextStatus(); status != a.status {
 				s.updates = appendUpdate(s.updates, a.idText, status, now)
 			}
 		case 6: // removed
@@ -224,7 +224,7 @@ func (s *simulated) accept(assignments []byte) error {
 	return s.report()
 }
 
-// appendUpdate appends the field of a StatusReport with an update.
+// appendUpdate appends one update field of a StatusReport.
 func appendUpdate(b, id []byte, status berthv1.Alloc_Status, at time.Time) []byte {
 	var when, update [80]byte
 	t := protowire.AppendVarint(protowire.AppendTag(when[:0], 1, protowire.VarintType), uint64(at.Unix()))
@@ -235,16 +235,16 @@ func appendUpdate(b, id []byte, status berthv1.Alloc_Status, at time.Time) []byt
 	return protowire.AppendBytes(protowire.AppendTag(b, 2, protowire.BytesType), u)
 }
 
-// simAlloc is what a simulated agent looks at of an allocation.
+// simAlloc holds the fields of an allocation that a simulated agent decodes.
 type simAlloc struct {
 	id          rows.ID
-	idText, job []byte // in the message
+	idText, job []byte // slices of the message
 	status      berthv1.Alloc_Status
 	desired     berthv1.Alloc_Desired
 }
 
-// becomes is the status that it is to report.
-func (a *simAlloc) becomes() berthv1.Alloc_Status {
+// nextStatus returns the status to report.
+func (a *simAlloc) nextStatus() berthv1.Alloc_Status {
 	switch {
 	case a.status == berthv1.Alloc_complete || a.status == berthv1.Alloc_failed:
 		return a.status
@@ -258,7 +258,7 @@ func assigned(alloc []byte) (a simAlloc) {
 	for len(alloc) > 0 {
 		field, kind, n := protowire.ConsumeTag(alloc)
 		size := protowire.ConsumeFieldValue(field, kind, alloc[max(n, 0):])
-		if n < 0 || size < 0 || field > 14 { // they are in order
+		if n < 0 || size < 0 || field > 14 { // fields are in ascending order
 			return a
 		}
 		value := alloc[n : n+size]
@@ -280,7 +280,7 @@ func assigned(alloc []byte) (a simAlloc) {
 	return a
 }
 
-// fields iterates over the fields of a message that have bytes.
+// fields iterates over the length-delimited fields of a message.
 func fields(m []byte) func(func(protowire.Number, []byte) bool) {
 	return func(yield func(protowire.Number, []byte) bool) {
 		for len(m) > 0 {

@@ -13,20 +13,20 @@ type Quantiles struct {
 	P99 float64 `json:"p99"`
 }
 
-// tracker knows when jobs were submitted, and how long after that each of their
-// allocations came somewhere.
+// tracker records when jobs were submitted, and how long each of their allocations took to reach
+// one stage.
 type tracker struct {
 	mu      sync.Mutex
 	since   map[string]time.Time // by job
 	counts  map[string]int       // by job
 	delays  []delay
-	come    int // allocations in delays
+	counted int // number of allocations in delays
 	newest  time.Time
 	target  int
 	reached chan struct{}
 }
 
-// delay is how long after the submission of their job so many allocations have come.
+// delay is the latency of a batch of allocations.
 type delay struct {
 	time.Duration
 	n int
@@ -46,17 +46,17 @@ func (t *tracker) add(job string, n int, at time.Time) {
 	t.addLocked(job, n, at)
 }
 
-// addAll notes what has come, by job, and empties it.
-func (t *tracker) addAll(come map[string]int, at time.Time) {
+// addAll records the counts by job, and clears the map.
+func (t *tracker) addAll(counted map[string]int, at time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for job, n := range come {
+	for job, n := range counted {
 		t.addLocked(job, n, at)
 	}
-	clear(come)
+	clear(counted)
 }
 
-// reach notes that n of a job's have come by now, of which some may be known.
+// reach records that n allocations of a job have arrived in total, including known ones.
 func (t *tracker) reach(job string, n int, at time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -68,12 +68,12 @@ func (t *tracker) addLocked(job string, n int, at time.Time) {
 		return
 	}
 	t.counts[job] += n
-	t.come += n
+	t.counted += n
 	t.delays = append(t.delays, delay{at.Sub(t.since[job]), n})
 	if at.After(t.newest) {
 		t.newest = at
 	}
-	if t.reached != nil && t.come >= t.target {
+	if t.reached != nil && t.counted >= t.target {
 		close(t.reached)
 		t.reached = nil
 	}
@@ -82,11 +82,11 @@ func (t *tracker) addLocked(job string, n int, at time.Time) {
 func (t *tracker) count() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.come
+	return t.counted
 }
 
-// fork is where the next measurement begins.
-func (t *tracker) fork() int { return t.count() }
+// mark returns the position at which the next measurement starts.
+func (t *tracker) mark() int { return t.count() }
 
 func (t *tracker) last() time.Time {
 	t.mu.Lock()
@@ -94,10 +94,10 @@ func (t *tracker) last() time.Time {
 	return t.newest
 }
 
-// wait waits until n have come; for one caller at a time.
+// wait waits until n allocations have arrived. It supports one caller at a time.
 func (t *tracker) wait(ctx context.Context, n int) error {
 	t.mu.Lock()
-	if t.come >= n {
+	if t.counted >= n {
 		t.mu.Unlock()
 		return nil
 	}
@@ -114,11 +114,11 @@ func (t *tracker) wait(ctx context.Context, n int) error {
 
 func (t *tracker) quantiles() Quantiles { return t.quantilesFrom(0) }
 
-// quantilesFrom is over what came from the nth on.
+// quantilesFrom returns the quantiles of the arrivals from position n on.
 func (t *tracker) quantilesFrom(n int) Quantiles {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	delays := make([]time.Duration, 0, max(t.come-n, 0))
+	delays := make([]time.Duration, 0, max(t.counted-n, 0))
 	for _, d := range t.delays {
 		passed := min(n, d.n)
 		n -= passed

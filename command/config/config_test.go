@@ -15,7 +15,7 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-var update = flag.Bool("update", false, "write golden files anew")
+var update = flag.Bool("update", false, "rewrite golden files")
 
 func noEnv(string) string { return "" }
 
@@ -74,7 +74,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// TestErrors holds what is said of each file in testdata/wrong against the .txt beside it.
+// TestErrors compares the errors for each file in testdata/wrong with its .txt file.
 func TestErrors(t *testing.T) {
 	files, err := filepath.Glob("testdata/wrong/*.hcl")
 	if err != nil || len(files) == 0 {
@@ -95,7 +95,7 @@ func TestErrors(t *testing.T) {
 			t.Errorf("%s: the error is %s", file, problem.KindOf(err))
 		}
 		if diff := cmp.Diff(Default(), c); diff != "" {
-			t.Errorf("%s: half of a wrong file was applied\n%s", file, diff)
+			t.Errorf("%s: an invalid file was partly applied\n%s", file, diff)
 		}
 		golden := strings.TrimSuffix(file, ".hcl") + ".txt"
 		if *update {
@@ -143,10 +143,10 @@ func TestWrongEnvironmentAndFlags(t *testing.T) {
 	c := Default()
 	err := c.ReadEnv(func(k string) string { return env[k] })
 	if n := len(problem.From(err).Causes); n != len(env) {
-		t.Errorf("%d errors for %d wrong variables: %v", n, len(env), err)
+		t.Errorf("%d errors for %d invalid variables: %v", n, len(env), err)
 	}
 	if diff := cmp.Diff(Default(), c); diff != "" {
-		t.Error("half of a wrong environment was applied", diff)
+		t.Error("an invalid environment was partly applied", diff)
 	}
 	if err := c.Set("-log-level", "log_level", "loud"); problem.From(err).Field != "-log-level" {
 		t.Error(err)
@@ -185,8 +185,8 @@ func TestDifferences(t *testing.T) {
 	}
 }
 
-// FuzzParse: whatever the file, there is an answer, every error has a place in it, and
-// nothing of a wrong file is applied.
+// FuzzParse checks that parsing terminates, that every error has a position, and that an invalid
+// file changes nothing.
 func FuzzParse(f *testing.F) {
 	f.Add(full)
 	files, _ := filepath.Glob("testdata/wrong/*.hcl")
@@ -207,12 +207,12 @@ func FuzzParse(f *testing.F) {
 		}
 		_ = err.Error()
 		if diff := cmp.Diff(Default(), c); diff != "" {
-			t.Fatalf("half of a wrong file was applied: %s", diff)
+			t.Fatalf("an invalid file was partly applied: %s", diff)
 		}
 	})
 }
 
-// TestReference holds docs/config.md against the tags; -update writes it.
+// TestReference compares docs/config.md with the struct tags. -update rewrites it.
 func TestReference(t *testing.T) {
 	const file = "../../docs/config.md"
 	if *update {
@@ -225,7 +225,7 @@ func TestReference(t *testing.T) {
 	}
 	got, _ := os.ReadFile(file)
 	if diff := cmp.Diff(Reference(), string(got)); diff != "" {
-		t.Errorf("docs/config.md is not current; go test ./command/config -update writes it\n%s", diff)
+		t.Errorf("docs/config.md is outdated; run go test ./command/config -update\n%s", diff)
 	}
 	walk(Default(), func(f field) {
 		if f.doc == "" {
@@ -234,7 +234,7 @@ func TestReference(t *testing.T) {
 	})
 }
 
-// TestSamples holds the files that packages install right.
+// TestSamples validates the configuration files that the packages install.
 func TestSamples(t *testing.T) {
 	c, err := Load([]string{"../../packaging/berth.d"}, noEnv)
 	if err != nil {
@@ -244,6 +244,6 @@ func TestSamples(t *testing.T) {
 		t.Error(err)
 	}
 	if len(c.Server.Join) != 3 || len(c.Agent.Servers) != 3 {
-		t.Errorf("the samples say %+v", c)
+		t.Errorf("unexpected sample configuration %+v", c)
 	}
 }

@@ -5,10 +5,10 @@ import (
 	"strings"
 )
 
-// field is one thing that can be set, as the tags describe it.
+// field is a setting or a block, as described by its struct tags.
 type field struct {
-	name   string // in its block
-	path   string // from the top: agent.reserved.memory
+	name   string // name within its block
+	path   string // full path, such as agent.reserved.memory
 	doc    string
 	check  string
 	reload bool
@@ -16,7 +16,7 @@ type field struct {
 	value  reflect.Value
 }
 
-// fieldsOf lists what is in a block.
+// fieldsOf returns the fields of a block.
 func fieldsOf(block reflect.Value, path string) []field {
 	var fields []field
 	for i := range block.NumField() {
@@ -50,19 +50,19 @@ func walkBlock(block reflect.Value, path string, visit func(field)) {
 	}
 }
 
-// variable is the environment variable of a path: agent.min_port is BERTH_AGENT_MIN_PORT.
+// variable returns the environment variable for a path: BERTH_AGENT_MIN_PORT for agent.min_port.
 func variable(path string) string {
 	return "BERTH_" + strings.ToUpper(strings.ReplaceAll(path, ".", "_"))
 }
 
-// Difference is a setting that two configurations have different.
+// Difference is a setting that differs between two configurations.
 type Difference struct {
 	Path string
-	// Reload says that SIGHUP applies it.
+	// Reload reports whether SIGHUP applies the setting.
 	Reload bool
 }
 
-// Differences lists what is different in other, in the order of the reference.
+// Differences returns the settings that differ in other, in the order of the reference.
 func (c *Config) Differences(other *Config) []Difference {
 	var before []reflect.Value
 	walk(c, func(f field) { before = append(before, f.value) })

@@ -14,14 +14,15 @@ import (
 	"github.com/berthd/berth/jobspec"
 )
 
-// MaxFileBytes bounds a configuration file, and with it what the recursive HCL parser can be made to do.
+// MaxFileBytes limits the size of a configuration file, which also bounds the work of the
+// recursive HCL parser.
 const MaxFileBytes = 64 << 10
 
-// Parse reads one file over c. On an error, which is a *jobspec.Errors, c is unchanged.
+// Parse applies one file to c. On failure it returns a *jobspec.Errors and leaves c unchanged.
 func (c *Config) Parse(name string, src []byte) error {
 	p := &parser{name: name, lines: strings.Split(string(src), "\n")}
 	if len(src) > MaxFileBytes {
-		p.add(hcl.Range{}, "the file is longer than 64 KiB", "")
+		p.add(hcl.Range{}, "the file is larger than 64 KiB", "")
 		return p.err()
 	}
 	if err := nesting(src); err != "" {
@@ -42,7 +43,7 @@ func (c *Config) Parse(name string, src []byte) error {
 	next := *c
 	body, ok := file.Body.(*hclsyntax.Body)
 	if !ok {
-		p.add(hcl.Range{}, "the file is not HCL", "")
+		p.add(hcl.Range{}, "the file is not valid HCL", "")
 		return p.err()
 	}
 	p.body(body, reflect.ValueOf(&next).Elem(), "")
@@ -53,8 +54,8 @@ func (c *Config) Parse(name string, src []byte) error {
 	return nil
 }
 
-// maxNesting is far beyond what a configuration needs, and far below what would exhaust
-// the stack of the HCL parser, which recurses.
+// maxNesting is more than any configuration needs, and keeps the HCL parser from overflowing its
+// stack.
 const maxNesting = 100
 
 func nesting(src []byte) string {
@@ -72,7 +73,7 @@ func nesting(src []byte) string {
 	return ""
 }
 
-// parser collects what is wrong with one file.
+// parser collects the errors in one file.
 type parser struct {
 	name  string
 	lines []string
@@ -96,7 +97,7 @@ func (p *parser) err() error {
 	return e
 }
 
-// body reads a block into the struct that describes it.
+// body decodes a block into its struct.
 func (p *parser) body(body *hclsyntax.Body, block reflect.Value, path string) {
 	fields := fieldsOf(block, path)
 	where := or(path, "the configuration")
@@ -134,7 +135,7 @@ func (p *parser) body(body *hclsyntax.Body, block reflect.Value, path string) {
 		case len(b.Labels) > 0:
 			p.add(b.LabelRanges[0], fmt.Sprintf("the block %q takes no label", b.Type), "")
 		case seen[b.Type]:
-			p.add(b.TypeRange, fmt.Sprintf("the block %q is there twice in this file", b.Type), "put both into one")
+			p.add(b.TypeRange, fmt.Sprintf("duplicate block %q", b.Type), "merge the two blocks")
 		default:
 			seen[b.Type] = true
 			p.body(b.Body, f.value, f.path)
@@ -147,13 +148,13 @@ func suggestion(typed string, fields []field) string {
 	for _, f := range fields {
 		names = append(names, f.name)
 	}
-	if meant := near.Word(typed, names); meant != "" {
-		return fmt.Sprintf("did you mean %q?", meant)
+	if match := near.Word(typed, names); match != "" {
+		return fmt.Sprintf("did you mean %q?", match)
 	}
-	return "there are " + strings.Join(names, ", ")
+	return "expected one of: " + strings.Join(names, ", ")
 }
 
-// attribute evaluates one attribute and sets what it is for.
+// attribute evaluates an attribute and sets its field.
 func (p *parser) attribute(attr *hclsyntax.Attribute, f *field) {
 	rng := attr.Expr.StartRange()
 	v := cty.DynamicVal
@@ -162,11 +163,11 @@ func (p *parser) attribute(attr *hclsyntax.Attribute, f *field) {
 		v, diags = attr.Expr.Value(nil)
 	}
 	if diags.HasErrors() || !isPlain(attr.Expr) {
-		p.add(rng, fmt.Sprintf("%s must be a plain value: variables and functions do not exist here", f.path), "")
+		p.add(rng, fmt.Sprintf("%s must be a literal value: variables and functions are not supported", f.path), "")
 		return
 	}
 	if !v.IsWhollyKnown() || v.IsNull() {
-		p.add(rng, f.path+" has no value", "leave it out for its default")
+		p.add(rng, f.path+" has no value", "omit it to use the default")
 		return
 	}
 	if w := f.setValue(v); w != nil {

@@ -12,11 +12,11 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// DefaultDir is where files are looked for when none is named.
+// DefaultDir is the configuration directory that is used when none is specified.
 const DefaultDir = "/etc/berth.d"
 
-// Load makes a configuration of the defaults, the named files and directories, and the
-// environment. Without names it reads DefaultDir, if that is there.
+// Load applies the named files and directories, and then the environment, to the defaults. Without
+// names, it reads DefaultDir if that exists.
 func Load(names []string, getenv func(string) string) (*Config, error) {
 	files, err := Files(names)
 	if err != nil {
@@ -29,7 +29,7 @@ func Load(names []string, getenv func(string) string) (*Config, error) {
 	return c, c.ReadEnv(getenv)
 }
 
-// Files lists the files that names stand for: a directory for its *.hcl, by name.
+// Files expands each directory in names to its *.hcl files, sorted by name.
 func Files(names []string) ([]string, error) {
 	if len(names) == 0 {
 		found, err := inDir(DefaultDir)
@@ -77,10 +77,10 @@ func unreadable(name string, err error) error {
 	if errors.As(err, &p) {
 		err = p.Err
 	}
-	return problem.New(problem.Invalid, name, "the configuration cannot be read: %w", err)
+	return problem.New(problem.Invalid, name, "cannot read the configuration: %w", err)
 }
 
-// ReadFiles reads files over c, and tells the errors of all of them.
+// ReadFiles applies files to c, and reports the errors in all of them.
 func (c *Config) ReadFiles(files []string) error {
 	all := &jobspec.Errors{}
 	for _, name := range files {
@@ -115,7 +115,7 @@ func readFile(name string) ([]byte, error) {
 	return src, nil
 }
 
-// ReadEnv reads the variables that are set over c: BERTH_DATA_DIR, BERTH_PORTS_HTTP, ...
+// ReadEnv applies environment variables such as BERTH_DATA_DIR and BERTH_PORTS_HTTP to c.
 func (c *Config) ReadEnv(getenv func(string) string) error {
 	next := *c
 	var causes []*problem.Error
@@ -129,13 +129,13 @@ func (c *Config) ReadEnv(getenv func(string) string) error {
 		}
 	})
 	if len(causes) > 0 {
-		return problem.Join(problem.Invalid, "the environment is wrong", causes)
+		return problem.Join(problem.Invalid, "invalid environment variables", causes)
 	}
 	*c = next
 	return nil
 }
 
-// Set sets one thing by its path, as a flag does; flag is what the error names.
+// Set sets the setting at path from a flag's value. Errors name flag.
 func (c *Config) Set(flag, path, text string) error {
 	var err error
 	walk(c, func(f field) {
@@ -149,7 +149,7 @@ func (c *Config) Set(flag, path, text string) error {
 	return err
 }
 
-// Check says what is wrong between settings that are each right.
+// Check validates the constraints between settings.
 func (c *Config) Check() error {
 	var causes []*problem.Error
 	bad := func(field, remedy, format string, args ...any) {
@@ -165,16 +165,16 @@ func (c *Config) Check() error {
 		high = 32000
 	}
 	if low > high {
-		bad("agent.min_port", "make it at most agent.max_port", "dynamic ports from %d to %d are none at all", low, high)
+		bad("agent.min_port", "set it to at most agent.max_port", "the dynamic port range %d-%d is empty", low, high)
 	}
 	if first, last := c.Agent.Qemu.MigrationMinPort, c.Agent.Qemu.MigrationMaxPort; first+last != 0 && (first == 0 || last <= first) {
 		bad("agent.qemu.migration_min_port", "set migration_min_port and migration_max_port to a range of at least two ports", "invalid migration port range %d-%d", first, last)
 	}
 	if (c.TLS.CertFile == "") != (c.TLS.KeyFile == "") {
-		bad("tls", "give cert_file and key_file, or neither", "a certificate without its key, or a key without its certificate")
+		bad("tls", "set both or neither", "only one of cert_file and key_file is set")
 	}
 	if n := c.Server.BootstrapExpect; n > 0 && n%2 == 0 {
-		bad("server.bootstrap_expect", "use 1, 3 or 5", "an even number of servers, %d, survives no more losses than %d", n, n-1)
+		bad("server.bootstrap_expect", "use 1, 3 or 5", "%d servers tolerate no more failures than %d", n, n-1)
 	}
 	ports := map[int]string{}
 	for _, p := range []struct {
@@ -182,9 +182,9 @@ func (c *Config) Check() error {
 		port int
 	}{{"http", c.Ports.HTTP}, {"grpc", c.Ports.GRPC}, {"raft", c.Ports.Raft}, {"gossip", c.Ports.Gossip}} {
 		if other := ports[p.port]; other != "" && p.port != 0 {
-			bad("ports."+p.name, "give each its own", "port %d is that of %s already", p.port, other)
+			bad("ports."+p.name, "use a different port for each", "port %d is already used for %s", p.port, other)
 		}
 		ports[p.port] = p.name
 	}
-	return problem.Join(problem.Invalid, "the configuration is impossible", causes)
+	return problem.Join(problem.Invalid, "invalid configuration", causes)
 }

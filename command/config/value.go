@@ -10,8 +10,8 @@ import (
 	"github.com/zclconf/go-cty/cty"
 )
 
-// isPlain says whether an expression is a value written out, and not a computation,
-// which could take as long as it likes.
+// isPlain reports whether an expression is a literal. Other expressions are rejected, because
+// their evaluation time is unbounded.
 func isPlain(e hclsyntax.Expression) bool {
 	all := func(list []hclsyntax.Expression) bool {
 		return !slices.ContainsFunc(list, func(e hclsyntax.Expression) bool { return !isPlain(e) })
@@ -40,22 +40,22 @@ func isPlain(e hclsyntax.Expression) bool {
 	return false
 }
 
-// setValue sets an attribute from a file's value; its type must be the right one.
-func (f *field) setValue(v cty.Value) *wrong {
-	mistyped := func(want string) *wrong {
-		return &wrong{fmt.Sprintf("this is %s, and %s is needed", typeWord(v.Type()), want), ""}
+// setValue sets an attribute from an HCL value of the matching type.
+func (f *field) setValue(v cty.Value) *invalid {
+	mistyped := func(want string) *invalid {
+		return &invalid{fmt.Sprintf("expected %s, got %s", want, describeType(v.Type())), ""}
 	}
 	kind, t := f.value.Kind(), v.Type()
 	switch {
 	case f.value.Type() == durationType, f.value.Type() == sizeType, kind == reflect.String:
 		if t != cty.String {
-			return mistyped("a string in quotes")
+			return mistyped("a quoted string")
 		}
 		return f.setString(v.AsString())
 	case kind == reflect.Int:
 		n, exact := number(v)
 		if t != cty.Number || !exact {
-			return mistyped("a whole number")
+			return mistyped("an integer")
 		}
 		return f.setInt(n)
 	case kind == reflect.Bool:
@@ -70,7 +70,7 @@ func (f *field) setValue(v cty.Value) *wrong {
 	return f.setTuple(v, mistyped)
 }
 
-func (f *field) setTuple(v cty.Value, mistyped func(string) *wrong) *wrong {
+func (f *field) setTuple(v cty.Value, mistyped func(string) *invalid) *invalid {
 	if !v.Type().IsTupleType() {
 		return mistyped("a list in brackets")
 	}
@@ -84,22 +84,22 @@ func (f *field) setTuple(v cty.Value, mistyped func(string) *wrong) *wrong {
 		case !numbers && item.Type() == cty.String && !item.IsNull():
 			parts = append(parts, item.AsString())
 		case numbers:
-			return &wrong{"every item must be a whole number", ""}
+			return &invalid{"every item must be an integer", ""}
 		default:
-			return &wrong{"every item must be a string in quotes", ""}
+			return &invalid{"every item must be a quoted string", ""}
 		}
 	}
 	return f.setList(parts)
 }
 
-func (f *field) setObject(v cty.Value, mistyped func(string) *wrong) *wrong {
+func (f *field) setObject(v cty.Value, mistyped func(string) *invalid) *invalid {
 	if !v.Type().IsObjectType() {
-		return mistyped("a map, { key = \"value\" },")
+		return mistyped("a map such as { key = \"value\" }")
 	}
 	m := map[string]string{}
 	for key, item := range v.AsValueMap() {
 		if item.Type() != cty.String || item.IsNull() {
-			return &wrong{fmt.Sprintf("the value of %q must be a string in quotes", key), ""}
+			return &invalid{fmt.Sprintf("the value of %q must be a quoted string", key), ""}
 		}
 		m[key] = item.AsString()
 	}
@@ -107,7 +107,7 @@ func (f *field) setObject(v cty.Value, mistyped func(string) *wrong) *wrong {
 	return nil
 }
 
-// number is v as a whole number, if it is one.
+// number converts v to an integer, if it is one.
 func number(v cty.Value) (int64, bool) {
 	if v.Type() != cty.Number || v.IsNull() || !v.IsKnown() {
 		return 0, false
@@ -120,18 +120,18 @@ func number(v cty.Value) (int64, bool) {
 	return n, accuracy == 0
 }
 
-func typeWord(t cty.Type) string {
+func describeType(t cty.Type) string {
 	switch {
 	case t == cty.String:
 		return "a string"
 	case t == cty.Number:
 		return "a number"
 	case t == cty.Bool:
-		return "true or false"
+		return "a boolean"
 	case t.IsTupleType():
 		return "a list"
 	case t.IsObjectType():
 		return "a map"
 	}
-	return "something else"
+	return "an unsupported value"
 }
