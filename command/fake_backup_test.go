@@ -11,7 +11,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// fakeBackups copies machines whose one disk has "a disk", zeros up to 4 KiB, and "end".
+// fakeBackups copies VMs whose only disk holds "a disk", zeros up to 4 KiB, and "end".
 type fakeBackups struct {
 	berthv1.UnimplementedBackupServiceServer
 	f    *fakeCluster

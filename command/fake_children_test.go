@@ -15,7 +15,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// child makes a job that is run from another one.
+// child creates a periodic or dispatched run.
 func (f *fakeCluster) child(parent, name string) (*berthv1.Job, string) {
 	f.revision++
 	j := proto.CloneOf(f.jobs[parent])
@@ -57,7 +57,7 @@ func (f *fakeCluster) ListScalingEvents(_ context.Context, r *berthv1.ListScalin
 	}}, nil
 }
 
-// children fills in what a job's status says of its runs.
+// children adds a job's runs to its status.
 func (f *fakeCluster) children(s *berthv1.JobStatus) {
 	if s.GetJob().GetSchedule() != nil {
 		s.NextScheduled = timestamppb.New(time.Now().Add(90 * time.Minute))

@@ -12,8 +12,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// fakeDeployments are the roll-outs of a fake cluster: of the job "shop" one that has a
-// canary, which ends well when it is promoted, and one that is over.
+// fakeDeployments has two deployments of the job "shop": a finished one, and one with a canary
+// that succeeds once it is promoted.
 type fakeDeployments struct {
 	berthv1.UnimplementedDeploymentServiceServer
 	f    *fakeCluster
@@ -44,7 +44,7 @@ func (d *fakeDeployments) ListDeployments(context.Context, *berthv1.ListDeployme
 	return &berthv1.ListDeploymentsResponse{Deployments: d.list}, nil
 }
 
-// GetDeployment has a promoted one end with the third look.
+// GetDeployment completes a promoted deployment on the third call.
 func (d *fakeDeployments) GetDeployment(_ context.Context, q *berthv1.GetDeploymentRequest) (*berthv1.Deployment, error) {
 	i, err := d.find(q.GetDeploymentId())
 	if err != nil {
@@ -85,9 +85,8 @@ func (d *fakeDeployments) ChangeDeployment(_ context.Context, q *berthv1.ChangeD
 	return &berthv1.ChangeDeploymentResponse{Deployment: x}, nil
 }
 
-// rollout is how the roll-out of a job with an update strategy is, which goes a step with
-// each look: "rotten" fails, "goesback" goes back to version 1, "careful"
-// waits to be promoted, others end well.
+// rollout advances a job's deployment by one step per call. "rotten" fails, "goesback" reverts to
+// version 1, "careful" waits for promotion, and other jobs succeed.
 func (f *fakeCluster) rollout(s *berthv1.JobStatus) {
 	j := s.GetJob()
 	if j.GetUpdate() == nil {

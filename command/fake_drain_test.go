@@ -10,7 +10,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// DrainNode empties a node at once: what is on n1 goes to n2, elsewhere it has no place.
+// DrainNode empties a node immediately. Allocations on n1 move to n2; others get no replacement.
 func (f *fakeCluster) DrainNode(_ context.Context, q *berthv1.DrainNodeRequest) (*berthv1.Node, error) {
 	n, err := f.node(q.GetNodeId())
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Attach has a console that shows its scrollback and echoes in capitals until it reads
-// "bye", and a display that says its first words and echoes.
+// Attach serves a console that prints its scrollback and echoes in upper case until it reads
+// "bye", and a display that sends a greeting and echoes.
 func (f *fakeCluster) Attach(s grpc.BidiStreamingServer[berthv1.AttachFrame, berthv1.AttachFrame]) error {
 	first, err := s.Recv()
 	if err != nil {
@@ -51,7 +51,8 @@ func (f *fakeCluster) Attach(s grpc.BidiStreamingServer[berthv1.AttachFrame, ber
 	}
 }
 
-// machine finds an allocation, whose task can only be the server. f.mu is held, as in every call with one answer.
+// machine checks that an allocation exists and that task names its only task. The caller holds
+// f.mu, as in every unary call.
 func (f *fakeCluster) machine(alloc, task string) error {
 	if _, err := f.alloc(alloc); err != nil {
 		return err

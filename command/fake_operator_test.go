@@ -92,8 +92,8 @@ func (f *fakeCluster) GetVersion(context.Context, *berthv1.GetVersionRequest) (*
 	return &berthv1.Version{Version: "0.1.0", Platform: "linux/arm64", Go: "go1.26", ClusterId: "c0000000-aaaa", Region: "eu", FeatureLevel: berthv1.FeatureLevel()}, nil
 }
 
-// StreamEvents sends three events and then loses the connection once, so that going on
-// after the last one is seen; it ends with a refusal.
+// StreamEvents sends three events and drops the connection once, to test resumption. It then ends
+// with a permanent error.
 func (f *fakeCluster) StreamEvents(r *berthv1.StreamEventsRequest, s grpc.ServerStreamingServer[berthv1.Event]) error {
 	if r.GetIndex() >= 203 {
 		return problem.New(problem.Denied, "", "that is all")

@@ -24,9 +24,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// fakeCluster answers the API from a canned state, over real gRPC. What becomes of a job
-// that is submitted to it is told by the job's name: "huge" cannot be placed, "crash"
-// fails, "stuck" never starts, "flaky" is restarted once, everything else advances by one step each time its status is asked for.
+// fakeCluster serves the API from canned state over real gRPC. A submitted job's name selects its
+// fate: "huge" is blocked, "crash" fails, "stuck" never starts and "flaky" restarts once. Other
+// jobs advance by one step on each status request.
 type fakeCluster struct {
 	berthv1.UnimplementedJobServiceServer
 	berthv1.UnimplementedAllocServiceServer
@@ -45,9 +45,9 @@ type fakeCluster struct {
 	nodes      []*berthv1.Node
 	namespaces map[string]*berthv1.Namespace
 	scheduler  *berthv1.SchedulerConfig
-	steps      map[string]int // how often a job's status was asked for
-	electing   int            // so many calls find no leader
-	tokens     []string       // tokens that calls brought
+	steps      map[string]int // status requests by job
+	electing   int            // number of calls that will fail with "no leader"
+	tokens     []string       // tokens received
 
 	allocSnapshots []*berthv1.AllocSnapshot
 }
@@ -134,7 +134,7 @@ func newFakeCluster() *fakeCluster {
 				Tasks: []*berthv1.TaskGrant{{Task: "server", Cells: []*berthv1.CellGrant{{Cpus: "2-3", MemoryMib: 256}}}}},
 			Tasks: []*berthv1.TaskState{{Task: "server", Phase: berthv1.TaskState_started, Pid: 4242, Events: []*berthv1.TaskEvent{{Type: "started", Time: at(3 * time.Hour)}}}},
 		}
-		if i == 1 { // its agent has not told of all tasks yet
+		if i == 1 { // its agent has not reported all tasks yet
 			grants := f.allocs[id].Assignment
 			grants.Tasks = append(grants.Tasks, &berthv1.TaskGrant{Task: "proxy", Cells: []*berthv1.CellGrant{{CpuMilli: 250, MemoryMib: 64}}})
 		}
@@ -204,7 +204,7 @@ func (f *fakeCluster) RegisterJob(_ context.Context, r *berthv1.RegisterJobReque
 	return &berthv1.RegisterJobResponse{EvaluationId: f.evaluate(j), Version: j.Version, SpecRevision: f.revision}, nil
 }
 
-// evaluate decides what becomes of a job.
+// evaluate decides the outcome for a job.
 func (f *fakeCluster) evaluate(j *berthv1.Job) string {
 	id := fmt.Sprintf("e%07d-bbbb-4000-8000-000000000000", f.revision)
 	e := &berthv1.Evaluation{Id: id, Namespace: j.GetNamespace(), Job: j.GetName(), JobVersion: j.GetVersion(), Status: berthv1.Evaluation_complete,
@@ -260,7 +260,7 @@ func (f *fakeCluster) GetJobStatus(_ context.Context, r *berthv1.GetJobStatusReq
 	return s, nil
 }
 
-// ExplainJob finds that a node has come since a job was found to wait.
+// ExplainJob reports one more node than the stored explanation.
 func (f *fakeCluster) ExplainJob(ctx context.Context, r *berthv1.ExplainJobRequest) (*berthv1.Evaluation, error) {
 	s, err := f.GetJobStatus(ctx, &berthv1.GetJobStatusRequest{Job: r.GetJob()})
 	if err != nil || s.GetEvaluation().GetStatus() != berthv1.Evaluation_blocked {
@@ -276,7 +276,7 @@ func (f *fakeCluster) ExplainJob(ctx context.Context, r *berthv1.ExplainJobReque
 func (f *fakeCluster) advance(j *berthv1.Job) {
 	f.steps[j.GetName()]++
 	if f.steps[j.GetName()] > 4 {
-		return // nothing new: a client that asks again slows down by itself
+		return // no change; the client backs off
 	}
 	f.revision++
 	if j.GetName() == "flaky" && f.steps["flaky"] == 4 {
@@ -402,7 +402,7 @@ func (f *fakeCluster) ListAllocs(_ context.Context, r *berthv1.ListAllocsRequest
 		if (r.GetJob() != "" && r.GetJob() != a.GetJob()) || (r.GetNodeId() != "" && r.GetNodeId() != a.GetNodeId()) || !strings.HasPrefix(id, r.GetPrefix()) || id <= r.GetPageToken() {
 			continue
 		}
-		// Pages of one, so that every list is walked.
+		// Use a page size of one to exercise pagination.
 		resp.Allocs = append(resp.Allocs, proto.Clone(a).(*berthv1.Alloc))
 		resp.NextPageToken = id
 		return resp, nil
@@ -435,13 +435,13 @@ func (f *fakeCluster) StopAlloc(_ context.Context, r *berthv1.StopAllocRequest) 
 	return &berthv1.StopAllocResponse{EvaluationId: "e0000001-aaaa-4000-8000-000000000000"}, err
 }
 
-// PlanRebalance has one move, which MigrateAlloc does not do.
+// PlanRebalance returns one move, for which MigrateAlloc fails.
 func (f *fakeCluster) PlanRebalance(context.Context, *berthv1.PlanRebalanceRequest) (*berthv1.RebalancePlan, error) {
 	return &berthv1.RebalancePlan{EmptyAfter: 1, Emptied: []string{"n1"}, Moves: []*berthv1.Move{{
 		AllocId: "a0000000-aaaa-4000-8000-000000000000", Job: "web", Group: "web", FromNode: "n1", ToNode: "n2", ToNodeId: f.nodes[1].GetId()}}}, nil
 }
 
-// MigrateAlloc has the successor there at once: with -node it has failed to take over.
+// MigrateAlloc completes immediately. With -node, the migration fails.
 func (f *fakeCluster) MigrateAlloc(_ context.Context, r *berthv1.MigrateAllocRequest) (*berthv1.MigrateAllocResponse, error) {
 	old, err := f.alloc(r.GetAllocId())
 	if err != nil {
@@ -495,8 +495,8 @@ func (f *fakeCluster) Logs(r *berthv1.LogsRequest, s grpc.ServerStreamingServer[
 	return nil
 }
 
-// Exec knows a few commands: cat echoes stdin, head the first line of it, exit N ends so,
-// killed ends by a signal, and all others print what they got.
+// Exec implements a few commands: cat echoes stdin, head echoes its first line, exit N exits with
+// that code, and killed dies from a signal. Other commands print their arguments.
 func (f *fakeCluster) Exec(s grpc.BidiStreamingServer[berthv1.ExecFrame, berthv1.ExecFrame]) error {
 	first, err := s.Recv()
 	if err != nil {

@@ -7,8 +7,8 @@ import (
 	"github.com/berthd/berth/server/external"
 )
 
-// GetNodeUsage knows g1 beside the cluster's nodes: two cells, three GPUs, one of them
-// ill, and what has most of it.
+// GetNodeUsage adds the node g1, which has two cells and three GPUs, one of them unhealthy, and is
+// mostly allocated.
 func (f *fakeCluster) GetNodeUsage(_ context.Context, r *berthv1.GetNodeRequest) (*berthv1.NodeUsage, error) {
 	if r.GetNodeId() != "g1" {
 		n, err := f.node(r.GetNodeId())

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// unit is the settings of a systemd unit, by "Section.Key".
+// unit returns the settings of a systemd unit, by "Section.Key".
 func unit(t *testing.T, file string) map[string][]string {
 	t.Helper()
 	src, err := os.ReadFile(file)
@@ -26,7 +26,7 @@ func unit(t *testing.T, file string) map[string][]string {
 		default:
 			key, value, ok := strings.Cut(line, "=")
 			if !ok || section == "" {
-				t.Fatalf("%s:%d: %q is no setting", file, n+1, line)
+				t.Fatalf("%s:%d: invalid setting %q", file, n+1, line)
 			}
 			settings[section+"."+key] = append(settings[section+"."+key], value)
 		}
@@ -34,8 +34,8 @@ func unit(t *testing.T, file string) map[string][]string {
 	return settings
 }
 
-// TestUnits holds the systemd units to what Berth promises: their commands exist, and
-// stopping an agent leaves its workloads alone.
+// TestUnits checks that the systemd units run valid commands, and that stopping an agent leaves
+// its workloads running.
 func TestUnits(t *testing.T) {
 	files, _ := filepath.Glob("../packaging/systemd/*.service")
 	if len(files) != 3 {
@@ -48,11 +48,11 @@ func TestUnits(t *testing.T) {
 		root := a.root()
 		cmd, rest, err := root.Find(normalize(root, words[1:]))
 		if err != nil || cmd.Annotations[annotationDaemon] == "" || cmd.ParseFlags(rest) != nil {
-			t.Errorf("%s: %q is no call of a daemon: %v", file, words, err)
+			t.Errorf("%s: %q does not start a daemon: %v", file, words, err)
 		}
 		restart := "always"
 		if strings.Contains(file, "server") {
-			restart = "on-failure" // one that has left the cluster stays away
+			restart = "on-failure" // a server that has left the cluster must not restart
 		}
 		for key, want := range map[string]string{"Service.Type": "notify", "Service.Restart": restart, "Install.WantedBy": "multi-user.target"} {
 			if got := strings.Join(u[key], " "); got != want {
@@ -80,7 +80,7 @@ func TestUnits(t *testing.T) {
 	}
 	for _, key := range []string{"ProtectSystem", "PrivateTmp", "PrivateDevices", "NoNewPrivileges", "SystemCallFilter", "OOMScoreAdjust", "MemoryDenyWriteExecute"} {
 		if agent["Service."+key] != nil {
-			t.Errorf("the agent's %s would hold for its tasks", key)
+			t.Errorf("the agent's %s would also apply to its tasks", key)
 		}
 	}
 	if analyze, err := exec.LookPath("systemd-analyze"); err == nil && !testing.Short() {

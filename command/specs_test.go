@@ -2,7 +2,7 @@ package command
 
 import "testing"
 
-// What a plan tells people to type gives the same variables to a shell.
+// The command line that a plan prints must give a shell the same variables.
 func TestSpecFlagsInWords(t *testing.T) {
 	f := specFlags{vars: []string{"count=3", "greeting=it's two words", "empty="}, varFiles: []string{"/etc/my vars.hcl", ""}}
 	const want = ` -var count=3 -var 'greeting=it'\''s two words' -var empty= -var-file '/etc/my vars.hcl' -var-file ''`

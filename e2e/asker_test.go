@@ -20,45 +20,43 @@ import (
 
 const (
 	askEvery = 5 * time.Millisecond
-	// patience is how long one request may take: a machine under load is slow, and that is
-	// no failure of what is asked.
-	patience = 20 * time.Second
-	// most requests at once; the next one waits.
+	// requestTimeout is generous, because a slow test host is not a failure of the service.
+	requestTimeout = 20 * time.Second
+	// maximum number of concurrent requests
 	most = 200
 )
 
-// asker asks a web service again and again, and looks it up in DNS each time: in SRV
-// records for one of its instances, at one agent after the other. It keeps nothing of
-// what it was told.
+// asker sends a steady stream of requests to a web service. It resolves an instance through SRV
+// records for each request, rotating through the agents, and caches nothing.
 type asker struct {
-	service  string   // as DNS has it
-	agents   []string // the addresses of their DNS
+	service  string   // DNS name
+	agents   []string // DNS server addresses
 	resolver *net.Resolver
 	client   *http.Client
-	next     atomic.Int64 // the agent to ask
+	next     atomic.Int64 // index of the next agent
 
 	cancel context.CancelFunc
 	ended  chan struct{}
 
 	mu       sync.Mutex
-	answers  int            // all so far
-	failures []string       // of requests
-	seen     map[string]int // answers by version, since they were asked for
-	last     string         // version that has answered last
-	row      int            // its answers without another's between them
+	answers  int            // total responses
+	failures []string       // request errors
+	seen     map[string]int // responses by version since the last check
+	last     string         // version of the last response
+	row      int            // consecutive responses from that version
 }
 
-// askerOf gives the script's asker, which cmdAsk has put there.
+// askerOf returns the asker that cmdAsk started.
 func askerOf(ts *testscript.TestScript) *asker {
 	a := clusterOf(ts).asker
 	if a == nil {
-		ts.Fatalf("nobody asks: ask SERVICE AGENT...")
+		ts.Fatalf("no requests are being sent; use: ask SERVICE AGENT...")
 	}
 	return a
 }
 
-// cmdAsk begins to ask a service, every 5 ms until the script ends, by the DNS of agents:
-// ask web.default.berth. n1 n2
+// cmdAsk sends a request to a service every 5 ms until the script ends, using the DNS servers of
+// the given agents: ask web.default.berth. n1 n2
 func cmdAsk(ts *testscript.TestScript, _ bool, args []string) {
 	a := &asker{service: args[0], ended: make(chan struct{}), seen: map[string]int{}}
 	for _, name := range args[1:] {
@@ -68,18 +66,18 @@ func cmdAsk(ts *testscript.TestScript, _ bool, args []string) {
 		var d net.Dialer
 		return d.DialContext(ctx, network, a.agents[int(a.next.Add(1))%len(a.agents)])
 	}}
-	a.client = &http.Client{Timeout: patience, Transport: &http.Transport{DisableKeepAlives: true}}
+	a.client = &http.Client{Timeout: requestTimeout, Transport: &http.Transport{DisableKeepAlives: true}}
 	ctx, cancel := context.WithCancel(context.Background())
 	a.cancel = cancel
 	clusterOf(ts).asker = a
 	go a.run(ctx)
-	ts.Defer(func() { // before the cluster ends, and with it who is asked
+	ts.Defer(func() { // runs before the cluster is stopped
 		a.cancel()
 		<-a.ended
 	})
 }
 
-// run asks until ctx ends, and until all that was asked is answered.
+// run sends requests until ctx is cancelled, and waits for those in flight.
 func (a *asker) run(ctx context.Context) {
 	defer close(a.ended)
 	var asking sync.WaitGroup
@@ -96,7 +94,7 @@ func (a *asker) run(ctx context.Context) {
 		room <- struct{}{}
 		asking.Go(func() {
 			defer func() { <-room }()
-			// A request that was begun is seen through.
+			// A request in flight is not cancelled.
 			began := time.Now()
 			version, err := a.request(context.WithoutCancel(ctx))
 			a.note(began, version, err)
@@ -104,10 +102,10 @@ func (a *asker) run(ctx context.Context) {
 	}
 }
 
-// request looks the service up and asks one of its instances. It gives the last word of
-// the answer, the version.
+// request resolves the service and queries one instance. It returns the version, which is the last
+// word of the response.
 func (a *asker) request(ctx context.Context) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	_, found, err := a.resolver.LookupSRV(ctx, "", "", a.service)
 	if err != nil {
@@ -156,30 +154,28 @@ func (a *asker) note(began time.Time, version string, err error) {
 	a.row++
 }
 
-// until waits until enough is true of what was answered; a request that failed ends the
-// script.
+// until waits until enough returns true. A failed request fails the script.
 func (a *asker) until(ts *testscript.TestScript, what string, enough func() bool) {
-	for deadline := time.Now().Add(endWithin); ; time.Sleep(look) {
+	for deadline := time.Now().Add(endWithin); ; time.Sleep(pollInterval) {
 		a.mu.Lock()
 		failures, is := a.failures, enough()
 		answers, seen := a.answers, fmt.Sprint(a.seen)
 		a.mu.Unlock()
 		if len(failures) > 0 {
-			ts.Fatalf("%d requests failed, %d were answered:\n%s", len(failures), answers, strings.Join(failures[:min(len(failures), 20)], "\n"))
+			ts.Fatalf("%d requests failed, %d succeeded:\n%s", len(failures), answers, strings.Join(failures[:min(len(failures), 20)], "\n"))
 		}
 		if is {
-			ts.Logf("[%d answers so far, none failed; by version since the last look: %s]", answers, seen)
+			ts.Logf("[%d responses, no failures; by version since the last check: %s]", answers, seen)
 			return
 		}
 		if time.Now().After(deadline) {
-			ts.Fatalf("waited %v for %s; answers by version: %s", endWithin, what, seen)
+			ts.Fatalf("waited %v for %s; responses by version: %s", endWithin, what, seen)
 		}
 	}
 }
 
-// cmdAsked waits until so many more requests are answered, and checks that none has
-// failed, and who has answered since the last time: all of these versions, and no others:
-// asked 100 v1 v3
+// cmdAsked waits for a number of further responses. It checks that no request has failed and that
+// exactly the given versions responded since the last check: asked 100 v1 v3
 func cmdAsked(ts *testscript.TestScript, _ bool, args []string) {
 	a := askerOf(ts)
 	more, err := strconv.Atoi(args[0])
@@ -192,12 +188,12 @@ func cmdAsked(ts *testscript.TestScript, _ bool, args []string) {
 	defer a.mu.Unlock()
 	want := slices.Sorted(slices.Values(args[1:]))
 	if got := slices.Sorted(maps.Keys(a.seen)); !slices.Equal(got, want) {
-		ts.Fatalf("%v have answered, want %v", a.seen, want)
+		ts.Fatalf("got responses from %v, want %v", a.seen, want)
 	}
 	a.seen = map[string]int{}
 }
 
-// cmdSettled waits until so many answers in a row are one version's: settled 100 v3
+// cmdSettled waits for a number of consecutive responses from one version: settled 100 v3
 func cmdSettled(ts *testscript.TestScript, _ bool, args []string) {
 	a := askerOf(ts)
 	row, err := strconv.Atoi(args[0])

@@ -21,27 +21,26 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// Bounds of waiting for what must happen; a machine under load is slow, so they are
-// generous, and nothing waits longer than it has to.
+// The timeouts are generous for busy hosts. Every wait returns as soon as its condition holds.
 const (
-	startWithin = 20 * time.Second
-	endWithin   = 40 * time.Second
-	look        = 50 * time.Millisecond // between two looks
+	startWithin  = 20 * time.Second
+	endWithin    = 40 * time.Second
+	pollInterval = 50 * time.Millisecond
 )
 
-// cluster is what one script has started.
+// cluster holds the daemons of one script.
 type cluster struct {
 	t    testing.TB
 	work string // the script's directory, with a data directory and a log per daemon
 
 	daemons map[string]*daemon
-	servers []string // names of servers in the order in which they got ports
-	address string   // of those servers, as BERTH_ADDR has it at first
+	servers []string // server names, in the order in which they were assigned ports
+	address string   // their addresses, the initial BERTH_ADDR
 
-	asker *asker // asks a service all the time; nil: nobody does
+	asker *asker // nil unless the script sends requests
 }
 
-// daemon is a process that lasts; the same name may be started again.
+// daemon is a long-running process. A name can be reused after it exits.
 type daemon struct {
 	name  string
 	cmd   *exec.Cmd
@@ -49,7 +48,7 @@ type daemon struct {
 	err   error
 }
 
-// newCluster gives a script its environment, and cleans up after it.
+// newCluster sets up a script's environment and its cleanup.
 func newCluster(env *testscript.Env) error {
 	c := &cluster{t: env.T().(testing.TB), work: env.WorkDir, daemons: map[string]*daemon{}}
 	env.Values[clusterKey{}] = c
@@ -63,7 +62,7 @@ func newCluster(env *testscript.Env) error {
 	env.Setenv("REPO", repo)
 	env.Setenv("RELEASED", os.Getenv("BERTH_RELEASED_BINARY"))
 	env.Setenv("SCREENSHOTS", os.Getenv("BERTH_SCREENSHOTS"))
-	env.Defer(c.end)
+	env.Defer(c.cleanup)
 	return err
 }
 
@@ -71,13 +70,13 @@ type clusterKey struct{}
 
 func clusterOf(ts *testscript.TestScript) *cluster { return ts.Value(clusterKey{}).(*cluster) }
 
-// ports begins where neither the kernel's ephemeral ports nor the agent's default ones lie.
+// ports allocates below the kernel's ephemeral range and the agent's default range.
 var ports = struct {
 	sync.Mutex
 	next int
 }{next: 10000 + rand.IntN(8000)}
 
-// takePorts gives n ports in a row that nobody listens on.
+// takePorts returns the first of n consecutive unused ports.
 func takePorts(n int) int {
 	ports.Lock()
 	defer ports.Unlock()
@@ -104,9 +103,9 @@ func allFree(first, n int) bool {
 	return true
 }
 
-// givePorts chooses the ports of a server, tells the script (NAME_http and so on), and
-// lets berth ask this server too.
-func (c *cluster) givePorts(ts *testscript.TestScript, name string) {
+// assignPorts assigns a server's ports, exports them as NAME_http and so on, and adds the server
+// to BERTH_ADDR.
+func (c *cluster) assignPorts(ts *testscript.TestScript, name string) {
 	if slices.Contains(c.servers, name) {
 		return
 	}
@@ -126,7 +125,7 @@ func (c *cluster) log(name string) string { return filepath.Join(c.work, name+".
 
 var upLine = regexp.MustCompile(`berth is starting`)
 
-// start starts a daemon and waits until it says that it is up.
+// start starts a daemon and waits for its startup log line.
 func (c *cluster) start(ts *testscript.TestScript, name string, env []string, args ...string) error {
 	log, err := os.OpenFile(c.log(name), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
 	if err != nil {
@@ -148,7 +147,7 @@ func (c *cluster) start(ts *testscript.TestScript, name string, env []string, ar
 	if err := d.cmd.Start(); err != nil {
 		return err
 	}
-	go func() { // ends with the process, for which end waits
+	go func() { // exits with the process, which cleanup waits for
 		d.err = d.cmd.Wait()
 		close(d.ended)
 	}()
@@ -162,18 +161,18 @@ func (c *cluster) start(ts *testscript.TestScript, name string, env []string, ar
 		select {
 		case <-d.ended:
 			text, _ = os.ReadFile(c.log(name))
-			return fmt.Errorf("%s has ended: %w\n%s", name, d.err, text[before:])
-		case <-time.After(look):
+			return fmt.Errorf("%s exited: %w\n%s", name, d.err, text[before:])
+		case <-time.After(pollInterval):
 		}
 	}
-	return fmt.Errorf("%s says nothing after %v", name, startWithin)
+	return fmt.Errorf("%s did not start within %v", name, startWithin)
 }
 
-// signal sends a signal, and waits for the end when it is one that ends daemons.
+// signal sends a signal to a daemon, and waits for it to exit if the signal is fatal.
 func (c *cluster) signal(name string, sig syscall.Signal) error {
 	d := c.daemons[name]
 	if d == nil {
-		return fmt.Errorf("%s does not run", name)
+		return fmt.Errorf("%s is not running", name)
 	}
 	if err := d.cmd.Process.Signal(sig); err != nil {
 		return err
@@ -185,18 +184,18 @@ func (c *cluster) signal(name string, sig syscall.Signal) error {
 	select {
 	case <-d.ended:
 	case <-time.After(endWithin):
-		_ = d.cmd.Process.Signal(syscall.SIGQUIT) // its goroutines go to its log
+		_ = d.cmd.Process.Signal(syscall.SIGQUIT) // dumps its goroutines to its log
 		<-d.ended
-		return fmt.Errorf("%s has not ended %v after %v", name, endWithin, sig)
+		return fmt.Errorf("%s did not exit within %v of %v", name, endWithin, sig)
 	}
 	if d.err != nil && sig != syscall.SIGKILL {
-		return fmt.Errorf("%s has ended badly: %w", name, d.err)
+		return fmt.Errorf("%s exited with an error: %w", name, d.err)
 	}
 	return nil
 }
 
-// end stops the jobs and the daemons of a script and sees to it that nothing is left.
-func (c *cluster) end() {
+// cleanup stops a script's jobs and daemons, and checks that nothing is left behind.
+func (c *cluster) cleanup() {
 	if !c.t.Failed() {
 		c.stopJobs()
 	}
@@ -204,7 +203,7 @@ func (c *cluster) end() {
 		d := c.daemons[name]
 		select {
 		case <-d.ended:
-			c.t.Errorf("%s had ended by itself: %v", name, d.err)
+			c.t.Errorf("%s exited unexpectedly: %v", name, d.err)
 			delete(c.daemons, name)
 			continue
 		default:
@@ -253,19 +252,19 @@ func (c *cluster) stopJobs() {
 		}
 	}
 	left := func() string { return fmt.Sprint(tasksBelow(c.work), cgroupsBelow(c.work)) }
-	for deadline := time.Now().Add(endWithin); left() != "[] []"; time.Sleep(look) {
+	for deadline := time.Now().Add(endWithin); left() != "[] []"; time.Sleep(pollInterval) {
 		if time.Now().After(deadline) {
-			c.t.Errorf("there are tasks %v after their jobs were stopped: %v\n%s%s", endWithin, tasksBelow(c.work), stuck(c.work), c.dump())
+			c.t.Errorf("tasks remain %v after their jobs were stopped: %v\n%s%s", endWithin, tasksBelow(c.work), stuck(c.work), c.dump())
 			return
 		}
 	}
 }
 
-// dump ends the daemons and tells what their tasks were waiting for.
+// dump kills the daemons and returns the stacks of their task goroutines.
 func (c *cluster) dump() string {
 	var b strings.Builder
 	for name, d := range c.daemons {
-		_ = d.cmd.Process.Signal(syscall.SIGQUIT) // its goroutines go to its log
+		_ = d.cmd.Process.Signal(syscall.SIGQUIT) // dumps its goroutines to its log
 		<-d.ended
 		delete(c.daemons, name)
 		text, _ := os.ReadFile(c.log(name))

@@ -19,8 +19,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// commands are what scripts have beside testscript's own. Those that run a program or make
-// a request leave its output where `stdout` and `cp stdout` find it.
+// commands extend testscript's built-in commands. Those that run a program or send a request make
+// its output available to `stdout` and `cp stdout`.
 var commands = map[string]func(*testscript.TestScript, bool, []string){
 	"oidc-provider": cmdOIDCProvider,
 
@@ -51,10 +51,10 @@ var commands = map[string]func(*testscript.TestScript, bool, []string){
 	"reboot":   cmdReboot,
 }
 
-// cmdPorts gives servers their ports before they run: ports s1 s2 s3
+// cmdPorts assigns ports to servers before they start: ports s1 s2 s3
 func cmdPorts(ts *testscript.TestScript, _ bool, args []string) {
 	for _, name := range args {
-		clusterOf(ts).givePorts(ts, name)
+		clusterOf(ts).assignPorts(ts, name)
 	}
 }
 
@@ -67,17 +67,17 @@ func cmdDev(ts *testscript.TestScript, _ bool, args []string) {
 // cmdServer starts a server: server s1 -bootstrap-expect 1
 func cmdServer(ts *testscript.TestScript, _ bool, args []string) {
 	c, name := clusterOf(ts), args[0]
-	c.givePorts(ts, name)
+	c.assignPorts(ts, name)
 	all := append([]string{"server", "-name", name, "-data-dir", filepath.Join(c.work, name)}, listenOn(ts, name)...)
 	ts.Check(c.start(ts, name, nil, append(all, args[1:]...)...))
 }
 
-// cmdAgent starts an agent with ports of its own for tasks and DNS, as many share this host: agent n1
+// cmdAgent starts an agent with its own task and DNS ports, since agents share the host: agent n1
 func cmdAgent(ts *testscript.TestScript, _ bool, args []string) {
 	c, name := clusterOf(ts), args[0]
 	all := []string{"agent", "-name", name, "-data-dir", filepath.Join(c.work, name)}
 	if len(args) > 1 && args[1] == "-dev" {
-		c.givePorts(ts, name)
+		c.assignPorts(ts, name)
 		all = append(all, listenOn(ts, name)...)
 	} else {
 		all = append(all, "-servers", ts.Getenv("BERTH_ADDR"))
@@ -91,7 +91,7 @@ func cmdAgent(ts *testscript.TestScript, _ bool, args []string) {
 	first, _ := strconv.Atoi(ts.Getenv(name + "_first"))
 	env := []string{"BERTH_AGENT_MIN_PORT=" + strconv.Itoa(first), "BERTH_AGENT_MAX_PORT=" + strconv.Itoa(first+span-1),
 		"BERTH_AGENT_DNS_ADDRESS=" + ts.Getenv(name+"_dns")}
-	if kernel := ts.Getenv("KERNEL"); kernel != "" { // of cmdGuest; with -dev they may be anywhere
+	if kernel := ts.Getenv("KERNEL"); kernel != "" { // set by cmdGuest; -dev allows any directory
 		env = append(env, "BERTH_AGENT_QEMU_IMAGE_DIRS="+filepath.Dir(kernel))
 	}
 	ts.Check(c.start(ts, name, env, append(all, args[1:]...)...))
@@ -105,8 +105,8 @@ func listenOn(ts *testscript.TestScript, name string) []string {
 	return flags
 }
 
-// cmdSignal sends a signal to a daemon, and waits for its end where it is to end:
-// signal n1 KILL; or to another process: signal 1234 USR1
+// cmdSignal signals a daemon and waits for it to exit if the signal is fatal: signal n1 KILL. It
+// also accepts a PID: signal 1234 USR1
 func cmdSignal(ts *testscript.TestScript, neg bool, args []string) {
 	sig := unix.SignalNum("SIG" + args[1])
 	if pid, err := strconv.Atoi(args[0]); err == nil {
@@ -116,31 +116,31 @@ func cmdSignal(ts *testscript.TestScript, neg bool, args []string) {
 	err := clusterOf(ts).signal(args[0], sig)
 	if neg {
 		if err == nil {
-			ts.Fatalf("%s ended well", args[0])
+			ts.Fatalf("%s exited successfully", args[0])
 		}
 		return
 	}
 	ts.Check(err)
 }
 
-// cmdGone waits until a daemon has ended well, by itself: gone s4
+// cmdGone waits until a daemon exits successfully on its own: gone s4
 func cmdGone(ts *testscript.TestScript, _ bool, args []string) {
 	c := clusterOf(ts)
 	d := c.daemons[args[0]]
 	if d == nil {
-		ts.Fatalf("%s does not run", args[0])
+		ts.Fatalf("%s is not running", args[0])
 	}
 	select {
 	case <-d.ended:
 		delete(c.daemons, args[0])
 		ts.Check(d.err)
 	case <-time.After(endWithin):
-		ts.Fatalf("%s still runs", args[0])
+		ts.Fatalf("%s is still running", args[0])
 	}
 }
 
-// cmdWaitFor tries a command until it succeeds, and until its output matches or no longer
-// does: wait-for 10s [-out REGEXP] [-not REGEXP] berth alloc status
+// cmdWaitFor retries a command until it succeeds and its output matches -out and not -not:
+// wait-for 10s [-out REGEXP] [-not REGEXP] berth alloc status
 func cmdWaitFor(ts *testscript.TestScript, neg bool, args []string) {
 	within, err := time.ParseDuration(args[0])
 	ts.Check(err)
@@ -156,7 +156,7 @@ func cmdWaitFor(ts *testscript.TestScript, neg bool, args []string) {
 		args = args[2:]
 	}
 	if neg {
-		ts.Fatalf("! wait-for: there is -not, or wait for the opposite")
+		ts.Fatalf("! wait-for is not supported; use -not")
 	}
 	began := time.Now()
 	for {
@@ -169,13 +169,13 @@ func cmdWaitFor(ts *testscript.TestScript, neg bool, args []string) {
 			return
 		}
 		if time.Since(began) > within {
-			ts.Fatalf("waited %v for %v (-out %v -not %v); the last was: %v\n%s%s", within, args, want, not, err, stdout, stderr)
+			ts.Fatalf("waited %v for %v (-out %v -not %v); last result: %v\n%s%s", within, args, want, not, err, stdout, stderr)
 		}
-		time.Sleep(look)
+		time.Sleep(pollInterval)
 	}
 }
 
-// output runs a program in the script's environment, or one of the commands http and exits.
+// output runs a program in the script's environment. It also handles http and exits.
 func output(ts *testscript.TestScript, args []string) (stdout, stderr string, err error) {
 	if args[0] == "http" {
 		stdout, err = request(ts, args[1:])
@@ -200,7 +200,7 @@ func program(name string) string {
 	return name
 }
 
-// environment is what programs must have of the script's environment.
+// environment returns the script's variables that programs need.
 func environment(ts *testscript.TestScript) []string {
 	var env []string
 	for _, name := range []string{"PATH", "HOME", "TMPDIR", "NO_COLOR", "TZ", "BERTH_ADDR", "BERTH_NAMESPACE", "BERTH_LOGIN_FILE"} {
@@ -235,7 +235,7 @@ func expectExit(ts *testscript.TestScript, args []string) (stdout, stderr string
 	return stdout, stderr, nil
 }
 
-// cmdCapture sets a variable to what a program prints: capture ID berth alloc status ...
+// cmdCapture stores a program's output in a variable: capture ID berth alloc status ...
 func cmdCapture(ts *testscript.TestScript, _ bool, args []string) {
 	stdout, stderr, err := output(ts, args[1:])
 	if err != nil || strings.TrimSpace(stdout) == "" {
@@ -245,18 +245,17 @@ func cmdCapture(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Logf("%s = %s", args[0], strings.TrimSpace(stdout))
 }
 
-// cmdAlive checks that processes live: alive 1234
+// cmdAlive checks that processes are running: alive 1234
 func cmdAlive(ts *testscript.TestScript, neg bool, args []string) {
 	for _, pid := range args {
 		data, err := os.ReadFile("/proc/" + pid + "/cmdline")
 		if (err == nil && len(data) > 0) == neg {
-			ts.Fatalf("process %s lives: %v", pid, !neg)
+			ts.Fatalf("process %s: want alive = %v", pid, !neg)
 		}
 	}
 }
 
-// cmdTTY runs a program at a terminal of 100x30 and types a text, in which \n is Enter:
-// tty 'stty size\nexit 3\n' berth alloc exec ...
+// cmdTTY runs a program on a 100x30 terminal and types a text, with \n for Enter: tty 'exit\n' sh
 func cmdTTY(ts *testscript.TestScript, _ bool, args []string) {
 	cmd := exec.Command(program(args[1]), args[2:]...)
 	cmd.Env = append(append(os.Environ(), environment(ts)...), "TERM=xterm")
@@ -267,21 +266,20 @@ func cmdTTY(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Check(err)
 	timer := time.AfterFunc(20*time.Second, func() { _ = cmd.Process.Kill() })
 	defer timer.Stop()
-	shown, _ := io.ReadAll(f) // ends with EIO when the program has
+	shown, _ := io.ReadAll(f) // returns EIO when the program exits
 	err = cmd.Wait()
 	text := strings.ReplaceAll(string(shown), "\r\n", "\n")
 	fmt.Fprintf(ts.Stdout(), "%s\n[%v]\n", text, err)
 }
 
-// cmdTmpfs mounts a small file system on a directory of the script, until its end:
-// tmpfs n1 8m
+// cmdTmpfs mounts a small tmpfs on a directory until the script ends: tmpfs n1 8m
 func cmdTmpfs(ts *testscript.TestScript, _ bool, args []string) {
 	dir := ts.MkAbs(args[0])
 	ts.Check(os.MkdirAll(dir, 0o755))
 	ts.Check(unix.Mount("berth-e2e", dir, "tmpfs", 0, "size="+args[1]))
 	c := clusterOf(ts)
 	ts.Defer(func() {
-		// Before the cluster's own end looks for mounts, which is after this.
+		// This runs before the cluster's cleanup checks for mounts.
 		if !c.t.Failed() {
 			c.stopJobs()
 		}
@@ -297,7 +295,7 @@ func cmdTmpfs(ts *testscript.TestScript, _ bool, args []string) {
 	})
 }
 
-// cmdFill fills the file system of a directory, and gives the space back with !: fill n1
+// cmdFill fills a directory's file system, or frees the space again with !: fill n1
 func cmdFill(ts *testscript.TestScript, neg bool, args []string) {
 	name := filepath.Join(ts.MkAbs(args[0]), "filler")
 	if neg {
@@ -330,7 +328,7 @@ func cmdCorrupt(ts *testscript.TestScript, _ bool, args []string) {
 	}
 }
 
-// cmdBuild builds a Go program of the repository: build examples/driver-plugin plugins/x
+// cmdBuild builds a Go program from the repository: build examples/driver-plugin plugins/x
 func cmdBuild(ts *testscript.TestScript, _ bool, args []string) {
 	out := ts.MkAbs(args[1])
 	ts.Check(os.MkdirAll(filepath.Dir(out), 0o755))

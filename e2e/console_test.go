@@ -13,12 +13,13 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// consoleWithin is how long an answer on a console is waited for: emulated guests are slow.
+// consoleWithin is the timeout for console output. Emulated guests are slow.
 const consoleWithin = 90 * time.Second
 
-// cmdConsole talks on a console, at a terminal: words are waited for (a regular
-// expression), or typed where they begin with >, and at the end it is left by Ctrl-]:
-// console $ALLOC 'guest# ' '>uname -m' x86_64
+// cmdConsole attaches to a console on a terminal. It types arguments that start with >, waits for
+// the others as regular expressions, and detaches with Ctrl-]:
+//
+//	console $ALLOC 'guest# ' '>uname -m' x86_64
 func cmdConsole(ts *testscript.TestScript, _ bool, args []string) {
 	cmd := exec.Command(program("berth"), "alloc", "console", args[0])
 	cmd.Env = append(append(os.Environ(), environment(ts)...), "TERM=xterm")
@@ -29,7 +30,7 @@ func cmdConsole(ts *testscript.TestScript, _ bool, args []string) {
 	defer timer.Stop()
 	s := &screen{}
 	read := make(chan struct{})
-	go func() { // ends with EIO when the program has ended
+	go func() { // returns on EIO when the program exits
 		defer close(read)
 		buf := make([]byte, 4096)
 		for {
@@ -60,11 +61,11 @@ func cmdConsole(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Check(err)
 }
 
-// screen is what a terminal has shown.
+// screen holds a terminal's output.
 type screen struct {
 	mu   sync.Mutex
 	text string
-	seen int // up to where it was looked at
+	seen int // offset after the last match
 }
 
 func (s *screen) add(text string) {
@@ -73,10 +74,10 @@ func (s *screen) add(text string) {
 	s.text += text
 }
 
-// wait waits for words after those that were waited for before.
+// wait waits for a pattern to appear after the previous match.
 func (s *screen) wait(ts *testscript.TestScript, words string) {
 	want := regexp.MustCompile(words)
-	for deadline := time.Now().Add(consoleWithin); ; time.Sleep(look) {
+	for deadline := time.Now().Add(consoleWithin); ; time.Sleep(pollInterval) {
 		s.mu.Lock()
 		at := want.FindStringIndex(s.text[s.seen:])
 		if at != nil {
@@ -87,7 +88,7 @@ func (s *screen) wait(ts *testscript.TestScript, words string) {
 		rest := s.text[s.seen:]
 		s.mu.Unlock()
 		if time.Now().After(deadline) {
-			ts.Fatalf("the console has not shown %q; since the last words: %q", words, rest)
+			ts.Fatalf("the console did not show %q; output since the last match: %q", words, rest)
 		}
 	}
 }

@@ -1,12 +1,12 @@
-// Package e2e tests the real binary: daemons on loopback, tasks in the exec driver, and
-// what people and programs see of them. It has tests only; e2e/virtual is the cluster in
-// virtual time, e2e/demo the one to look at.
+// Package e2e tests the real binary through its CLI and API, with daemons on loopback and real
+// tasks. It contains only tests. e2e/virtual runs a cluster in virtual time, and e2e/demo is the
+// demo.
 //
-// Each file in testdata/script is a cluster of its own and the story of it, in the language
-// of testscript (https://pkg.go.dev/github.com/rogpeppe/go-internal/testscript) and the
-// commands of commands_test.go. At its end its jobs are stopped, its daemons ended, and
-// the test fails when a process, a control group or a mount of it is left.
+// Each file in testdata/script runs its own cluster. Scripts use testscript
+// (https://pkg.go.dev/github.com/rogpeppe/go-internal/testscript) with the commands in
+// commands_test.go. Afterwards, the jobs and daemons are stopped, and the test fails if a process,
+// cgroup or mount is left behind.
 //
-// The binary is the one that BERTH_BINARY names, else one that is built here. Linux and
-// root are needed, because the agent makes namespaces and control groups.
+// The tests use the binary in BERTH_BINARY, or else build one. They need Linux and root, because
+// the agent creates namespaces and cgroups.
 package e2e

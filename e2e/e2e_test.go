@@ -14,15 +14,15 @@ import (
 )
 
 var (
-	update = flag.Bool("update", false, "rewrite what scripts compare with")
+	update = flag.Bool("update", false, "rewrite the expected output in scripts")
 	keep   = flag.Bool("keep", false, "keep the scripts' directories, with the logs of the daemons")
 )
 
-// root holds everything that the scripts make; bin, in it, comes first in their PATH.
+// root holds all files that scripts create. bin is inside it, and first in their PATH.
 var root, bin string
 
 func TestMain(m *testing.M) {
-	// Scripts wait more than they work, so a few at once do no harm on a small machine.
+	// Scripts mostly wait, so several can run concurrently on a small host.
 	_ = flag.Set("test.parallel", "4")
 	flag.Parse()
 	os.Exit(run(m))
@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 
 func run(m *testing.M) int {
 	if unable() != "" {
-		return m.Run() // the tests say why they are skipped
+		return m.Run() // each test logs why it is skipped
 	}
 	var err error
 	if root, err = os.MkdirTemp("", "berth-e2e-"); err != nil {
@@ -54,7 +54,7 @@ func run(m *testing.M) int {
 	return code
 }
 
-// unable says why nothing can be tested here; "" when it can.
+// unable returns why the tests cannot run here, or "".
 func unable() string {
 	switch {
 	case runtime.GOOS != "linux":
@@ -67,7 +67,7 @@ func unable() string {
 	return ""
 }
 
-// binary puts berth into the directory bin.
+// binary installs berth in bin.
 func binary() error {
 	if err := os.Mkdir(bin, 0o755); err != nil {
 		return err
@@ -89,11 +89,10 @@ func build(dir, pkg, out string) error {
 	return nil
 }
 
-// removeTree removes a directory, unless something is mounted in it: what a mount shows
-// would be removed with it.
+// removeTree removes dir unless it contains a mount point, whose content would be deleted too.
 func removeTree(dir string) error {
 	if left := mountsBelow(dir); len(left) > 0 {
-		return fmt.Errorf("not removed, because it is mounted: %s", strings.Join(left, ", "))
+		return fmt.Errorf("not removed, because it contains mounts: %s", strings.Join(left, ", "))
 	}
 	return os.RemoveAll(dir)
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/berthd/berth/internal/suite"
 )
 
-// condition says what scripts ask beside testscript's own conditions: [arm64-guests] and
-// [uefi], whether this machine can run such guests.
+// condition evaluates custom script conditions, such as [arm64-guests] and [uefi], which report
+// whether this host can run such guests.
 func condition(words string) (bool, error) {
 	switch words {
 	case "full":
@@ -27,7 +27,7 @@ func condition(words string) (bool, error) {
 	case "uefi":
 		return isFile("/usr/share/OVMF/OVMF_CODE_4M.fd"), nil
 	}
-	return false, fmt.Errorf("there is no condition %q", words)
+	return false, fmt.Errorf("unknown condition %q", words)
 }
 
 func isFile(path string) bool {
@@ -35,22 +35,22 @@ func isFile(path string) bool {
 	return err == nil
 }
 
-// cmdGuest makes what a machine boots from, or skips the script where it cannot be made:
+// cmdGuest creates boot media for a VM, or skips the script if that is not possible:
 //
-//	guest kernel               sets KERNEL and INITRD
-//	guest disk amd64 x.raw 'poweroff -f'   a disk whose guest runs these commands; iso makes a CD
-//	guest debian               sets DEBIAN, a disk; only in the full suite
-//	guest sector x.raw words   a disk that says these words and powers off; stays does not
+//	guest kernel                          sets KERNEL and INITRD
+//	guest disk amd64 x.raw 'poweroff -f'  a disk whose guest runs the commands; iso creates a CD
+//	guest debian                          sets DEBIAN to a disk; only in the full suite
+//	guest sector x.raw text               a disk that prints text and powers off; stays keeps running
 func cmdGuest(ts *testscript.TestScript, _ bool, args []string) {
 	c := clusterOf(ts)
 	if _, err := exec.LookPath("qemu-system-x86_64"); err != nil {
-		c.t.Skip("there is no qemu-system-x86_64")
+		c.t.Skip("qemu-system-x86_64 is not installed")
 	}
 	ctx := context.Background()
 	build := func(arch string) *guest.Guest {
 		g, err := guest.Build(ctx, arch)
 		if err != nil {
-			c.t.Skipf("there is no guest to boot: %v", err)
+			c.t.Skipf("cannot build a guest: %v", err)
 		}
 		return g
 	}
@@ -71,7 +71,7 @@ func cmdGuest(ts *testscript.TestScript, _ bool, args []string) {
 	case "sector", "stays":
 		ts.Check(guest.Sector(ts.MkAbs(args[1]), args[2], args[0] == "sector"))
 	default:
-		ts.Fatalf("guest %s?", args[0])
+		ts.Fatalf("unknown kind of guest %q", args[0])
 	}
 	fmt.Fprintln(ts.Stdout(), args)
 }

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// process is one of the host's.
+// process is a process on the host.
 type process struct {
 	pid     int
 	command string
@@ -20,14 +20,14 @@ type process struct {
 
 func (p process) String() string { return fmt.Sprintf("%d %s", p.pid, p.command) }
 
-// processes gives those that want accepts, zombies not among them.
+// processes returns the processes that want accepts, excluding zombies.
 func processes(want func(dir, command string) bool) []process {
 	var found []process
 	dirs, _ := filepath.Glob("/proc/[0-9]*")
 	for _, dir := range dirs {
 		data, err := os.ReadFile(filepath.Join(dir, "cmdline"))
 		if err != nil || len(data) == 0 {
-			continue // it is gone, or a thread of the kernel, or a zombie
+			continue // exited, a kernel thread or a zombie
 		}
 		command := string(bytes.TrimSpace(bytes.ReplaceAll(data, []byte{0}, []byte{' '})))
 		if pid, _ := strconv.Atoi(filepath.Base(dir)); pid != os.Getpid() && want(dir, command) {
@@ -37,12 +37,12 @@ func processes(want func(dir, command string) bool) []process {
 	return found
 }
 
-// below says whether a process belongs to a script: its words or its directory do. Shims
-// work in the data directory of their agent.
+// below matches the processes of a script by their command line or working directory. Shims run in
+// their agent's data directory.
 func below(work string) func(dir, command string) bool {
 	return func(dir, command string) bool {
 		cwd, _ := os.Readlink(filepath.Join(dir, "cwd"))
-		// With the slash: "schedule" is not "scheduler".
+		// The slash keeps "schedule" from matching "scheduler".
 		return strings.Contains(command, work+"/") || strings.HasPrefix(cwd+"/", work+"/")
 	}
 }
@@ -52,7 +52,7 @@ func isShim(command string) bool {
 	return strings.HasPrefix(command, "berth-shim") || strings.Contains(command, "containerd-shim-")
 }
 
-// tasksBelow gives the supervisors of tasks of a script's agents.
+// tasksBelow returns the task supervisors of a script's agents.
 func tasksBelow(work string) []process {
 	mine := below(work)
 	return processes(func(dir, command string) bool {
@@ -60,7 +60,7 @@ func tasksBelow(work string) []process {
 	})
 }
 
-// allocsBelow gives the ids of the allocations that a script's agents have known.
+// allocsBelow returns the IDs of all allocations that a script's agents have run.
 func allocsBelow(work string) []string {
 	var ids []string
 	for _, pattern := range []string{"allocs", "private"} {
@@ -73,7 +73,7 @@ func allocsBelow(work string) []string {
 	return slices.Compact(ids)
 }
 
-// cgroupsBelow gives the control groups of those allocations that are there.
+// cgroupsBelow returns the remaining cgroups of those allocations.
 func cgroupsBelow(work string) []string {
 	var all []string
 	for _, id := range allocsBelow(work) {
@@ -85,8 +85,8 @@ func cgroupsBelow(work string) []string {
 	return all
 }
 
-// stuck tells of each allocation with control groups what its agents have logged, and of each
-// process in them what the kernel does for it.
+// stuck describes each allocation that still has cgroups: its agent's log lines, and the kernel
+// state of its processes.
 func stuck(work string) string {
 	var b strings.Builder
 	logs, _ := filepath.Glob(filepath.Join(work, "*.log"))
@@ -118,10 +118,10 @@ func stuck(work string) string {
 	return b.String()
 }
 
-// leftovers gives what a script's cluster has left on the host.
+// leftovers lists the processes, mounts and cgroups that a script left behind.
 func leftovers(work string) []string {
 	var left []string
-	for deadline := time.Now().Add(3 * time.Second); ; time.Sleep(look) {
+	for deadline := time.Now().Add(3 * time.Second); ; time.Sleep(pollInterval) {
 		left = left[:0]
 		for _, p := range processes(below(work)) {
 			left = append(left, "process "+p.String())
@@ -136,7 +136,7 @@ func leftovers(work string) []string {
 	}
 }
 
-// killBelow kills what a script has left, so that one failure is not the next one's.
+// killBelow kills a script's leftover processes, so that they cannot fail other tests.
 func killBelow(work string) {
 	for _, p := range processes(below(work)) {
 		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", p.pid))
@@ -157,7 +157,7 @@ func killBelow(work string) {
 	}
 }
 
-// mountsBelow gives the mount points under a directory.
+// mountsBelow returns the mount points under a directory.
 func mountsBelow(dir string) []string {
 	data, _ := os.ReadFile("/proc/self/mountinfo")
 	var found []string

@@ -12,9 +12,8 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// cmdHTTP makes a request and checks the status (200 unless it says otherwise):
-// http [-status 404] [-on s1] GET /v1/jobs [BODYFILE|@TEXT]. The answer's status and headers
-// come first, then an empty line and the body.
+// cmdHTTP sends a request and checks its status (default 200): http [-status 404] [-on s1] GET
+// /v1/jobs [BODYFILE|@TEXT]. It prints the status and the headers, an empty line and the body.
 func cmdHTTP(ts *testscript.TestScript, _ bool, args []string) {
 	answer, err := request(ts, args)
 	_, _ = io.WriteString(ts.Stdout(), answer)
@@ -75,7 +74,8 @@ func request(ts *testscript.TestScript, args []string) (string, error) {
 	return answer.String(), nil
 }
 
-// cmdJSON checks that files, or stdout, are JSON; with -lines every line is: json stdout
+// cmdJSON checks that files or stdout are valid JSON, or with -lines that each line is: json
+// stdout
 func cmdJSON(ts *testscript.TestScript, neg bool, args []string) {
 	lines := len(args) > 0 && args[0] == "-lines"
 	if lines {

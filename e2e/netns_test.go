@@ -43,7 +43,7 @@ func (c *cluster) checkNetworkLeaks() {
 		return
 	}
 	c.stopJobs()
-	for deadline := time.Now().Add(endWithin); netnstest.Leaks(c.t) != ""; time.Sleep(look) {
+	for deadline := time.Now().Add(endWithin); netnstest.Leaks(c.t) != ""; time.Sleep(pollInterval) {
 		if time.Now().After(deadline) {
 			c.t.Errorf("leaked:\n%s", netnstest.Leaks(c.t))
 			return
