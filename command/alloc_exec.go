@@ -36,12 +36,16 @@ func (a *app) allocExec() *cobra.Command {
 		return a.exec(cmd.Context(), args[0], &f)
 	}
 	cmd.Example = "  berth alloc exec 8f3a sh\n  berth alloc exec -task server 8f3a cat /etc/hostname\n  tar c . | berth alloc exec 8f3a tar x -C /local"
+	f.register(cmd)
+	cmd.ValidArgsFunction = a.completeAllocs
+	return cmd
+}
+
+func (f *execFlags) register(cmd *cobra.Command) {
 	registerTask(cmd, &f.task, "the only task")
 	cmd.Flags().BoolVarP(&f.interactive, "interactive", "i", true, "pass standard input to the command")
 	cmd.Flags().BoolVarP(&f.tty, "tty", "t", false, "allocate a pseudo-terminal (default true on a terminal)")
 	cmd.Flags().StringArrayVarP(&f.env, "env", "e", nil, "set an additional environment variable, as `NAME=value`; repeatable")
-	cmd.ValidArgsFunction = a.completeAllocs
-	return cmd
 }
 
 func (a *app) exec(ctx context.Context, allocID string, f *execFlags) error {

@@ -46,6 +46,7 @@ func (a *app) allocLogs() *cobra.Command {
 		})
 	cmd.Flags().BoolVarP(&req.Follow, "follow", "f", false, "stream new output")
 	cmd.Flags().Int64VarP(&req.TailLines, "lines", "n", 0, "start `n` lines before the end")
+	cmd.Flags().Int64Var(&req.TailLines, "tail", 0, "same as -lines `n`")
 	cmd.Flags().Int64VarP(&req.TailBytes, "bytes", "c", 0, "start `n` bytes before the end")
 	cmd.Flags().BoolVar(&req.FromStart, "all", false, "start at the oldest retained output")
 	cmd.Flags().BoolVar(&stderr, "stderr", false, "print standard error instead of standard output")

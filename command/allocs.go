@@ -17,7 +17,7 @@ import (
 
 func (a *app) allocCommands() *cobra.Command {
 	cmd := a.group("alloc", "Inspect and control allocations", "",
-		a.allocStatus(), a.allocLogs(), a.allocExec(), a.allocStop(), a.allocStartEmpty(), a.allocMigrate(), a.allocRestart(), a.allocSignal(), a.allocFS(),
+		listOf(a.allocStatus(), "List allocations"), a.allocStatus(), a.allocLogs(), a.allocExec(), a.allocStop(), a.allocStartEmpty(), a.allocMigrate(), a.allocRestart(), a.allocSignal(), a.allocFS(),
 		a.allocConsole(), a.allocScreenshot(), a.allocSnapshots(), a.allocExport(), a.allocClone(), a.allocBackups())
 	cmd.AddCommand(a.allocControls()...)
 	return cmd

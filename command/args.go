@@ -37,7 +37,9 @@ func normalize(root *cobra.Command, args []string) []string {
 				positionals++
 			}
 		default:
-			if long, ok := longForm(cmd, arg); ok {
+			if value, ok := namespaceShorthand(cmd, arg); ok {
+				out[i] = "--namespace" + value
+			} else if long, ok := longForm(cmd, arg); ok {
 				out[i] = long
 			}
 			if wantsValue(cmd, out[i]) {
@@ -46,6 +48,13 @@ func normalize(root *cobra.Command, args []string) []string {
 		}
 	}
 	return out
+}
+
+// namespaceShorthand reports whether arg is -n or -n=VALUE and stands for -namespace, and returns
+// the rest of arg. pflag cannot declare this shorthand, because `alloc logs` has its own -n.
+func namespaceShorthand(cmd *cobra.Command, arg string) (string, bool) {
+	rest, ok := strings.CutPrefix(arg, "-n")
+	return rest, ok && (rest == "" || rest[0] == '=') && lookupLetter(cmd, "n") == nil
 }
 
 // isCompletion reports whether arg starts a shell completion request.

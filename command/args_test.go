@@ -26,6 +26,9 @@ func TestNormalize(t *testing.T) {
 		{"alloc exec id -- -json", "alloc exec id -- -json"},
 		{"agent -dev -data-dir /x", "agent --dev --data-dir /x"},
 		{"server -join a,b members", "server --join a,b members"},
+		{"-n shop logs -n=x -f web", "--namespace shop logs --namespace=x -f web"},
+		{"-n shop alloc logs -n 5 x", "--namespace shop alloc logs -n 5 x"},
+		{"exec -n shop web ls -n", "exec --namespace shop web -- ls -n"},
 		{"job status job", "job status job"},
 		{"job run -", "job run -"},
 		{"job run -nope", "job run -nope"},
@@ -36,13 +39,13 @@ func TestNormalize(t *testing.T) {
 	} {
 		a, _, _ := testApp()
 		if got := strings.Join(normalize(a.root(), strings.Fields(c.in)), " "); got != c.want {
-			t.Errorf("%q becomes %q, want %q", c.in, got, c.want)
+			t.Errorf("normalize(%q) = %q, want %q", c.in, got, c.want)
 		}
 	}
 }
 
-// FuzzNormalize: whatever is typed, words are kept, normalising twice is normalising
-// once, and parsing what comes out ends without a panic.
+// FuzzNormalize checks that normalize changes only the spelling of flags, that it is idempotent,
+// and that parsing its result does not panic.
 func FuzzNormalize(f *testing.F) {
 	for _, s := range []string{"job status -json web", "alloc exec -it id sh -json", "-addr x -- -json", "job -= --= - -- -n", "alloc logs -fn20 -\x00 -é"} {
 		f.Add(s)
@@ -55,7 +58,7 @@ func FuzzNormalize(f *testing.F) {
 		bare := func(words []string) (out []string) {
 			for _, w := range words {
 				if w != "--" {
-					out = append(out, strings.TrimLeft(w, "-"))
+					out = append(out, strings.ReplaceAll(strings.TrimLeft(w, "-"), "namespace", "n"))
 				}
 			}
 			return out
@@ -73,15 +76,15 @@ func FuzzNormalize(f *testing.F) {
 	})
 }
 
-// FuzzMain: a whole call with a server that is not there. Commands that run a daemon or
-// write files are left out.
+// FuzzMain runs command lines against an unreachable server. It skips commands that run a daemon,
+// write files or name another address.
 func FuzzMain(f *testing.F) {
 	f.Add("job status web -json")
 	f.Add("node eligibility -enable x")
 	f.Fuzz(func(t *testing.T, line string) {
 		args := strings.Split(line, " ")
 		for _, w := range args {
-			if slices.Contains([]string{"agent", "server", "init", "save", "fmt", "bench", "sim"}, w) {
+			if slices.Contains([]string{"agent", "server", "init", "save", "fmt", "bench", "sim", "join", "ramdisk"}, w) || strings.Contains(w, "-addr") {
 				t.Skip()
 			}
 		}
@@ -89,7 +92,7 @@ func FuzzMain(f *testing.F) {
 		a.Getenv = func(name string) string { return map[string]string{"BERTH_ADDR": "127.0.0.1:1"}[name] }
 		code := Main(context.Background(), args, a.Streams)
 		if code != exitOK && stderr.Len() == 0 {
-			t.Fatalf("%q: exit code %d, and not a word why", args, code)
+			t.Fatalf("%q: exit code %d without a message", args, code)
 		}
 	})
 }

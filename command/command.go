@@ -19,7 +19,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/spf13/cobra"
 	"google.golang.org/grpc/grpclog"
 
 	"github.com/berthd/berth/client"
@@ -158,29 +157,4 @@ func (a *app) printStaleness() {
 	case f.LastContact > 0:
 		a.note("Stale read: the server's last contact with the leader was %s ago.", ui.Seconds(f.LastContact))
 	}
-}
-
-// root returns the command tree.
-func (a *app) root() *cobra.Command {
-	root := a.group("berth", "Schedule containers, VMs and processes on a pool of hosts",
-		"Berth places jobs on a fleet of hosts and keeps them running.\n"+
-			"To try it, run `berth agent -dev` in one terminal, then `berth job init` and `berth run example.hcl` in another.",
-		a.jobCommands(), a.recycleCommands(), a.allocCommands(), a.nodeCommands(), a.namespaceCommands(), a.varCommands(), a.volumeCommands(), a.imageCommands(), a.reservationCommands(), a.deploymentCommands(), a.serviceCommands(), a.evalCommands(),
-		a.explainCommand(), a.eventsCommand(),
-		a.loginCommand(), a.logoutCommand(), a.whoamiCommand(), a.tokenCommands(), a.policyCommands(),
-		a.clusterCommands(), a.serverCommands(), a.agentCommand(), a.configCommands(), a.benchCommands(), a.simCommands(),
-		a.operatorCommands(), a.schedulerCommands(), a.systemCommands(),
-		a.doctorCommand(), a.versionCommand(), a.completionCommand(),
-	)
-	a.flags.register(root.PersistentFlags())
-	root.CompletionOptions.DisableDefaultCmd = true
-	root.AddCommand(a.machineCommands())
-	root.SilenceErrors, root.SilenceUsage = true, true
-	root.SetHelpCommand(&cobra.Command{Hidden: true})
-	root.SetHelpFunc(a.help)
-	root.SetFlagErrorFunc(flagError)
-	root.SetOut(a.Out)
-	root.SetErr(a.Err)
-	root.SetIn(a.In)
-	return root
 }

@@ -19,6 +19,8 @@ type connectionFlags struct {
 	address, namespace, token     string
 	caCert, cert, key, serverName string
 	stale, noColor                bool
+	// resolved caches the gRPC address of each HTTP URL.
+	resolved map[string]string
 }
 
 // environment maps flags to their environment variables.
@@ -47,12 +49,7 @@ func (f *connectionFlags) register(flags *pflag.FlagSet) {
 
 // config combines the flags, the environment and the saved login.
 func (f *connectionFlags) config(getenv func(string) string) (client.Config, error) {
-	get := func(flag, name string) string {
-		if flag != "" {
-			return flag
-		}
-		return getenv(environment[name])
-	}
+	get := func(flag, name string) string { return cmp.Or(flag, getenv(environment[name])) }
 	cfg := client.Config{
 		Address:   get(f.address, "addr"),
 		Namespace: get(f.namespace, "namespace"),
@@ -63,21 +60,36 @@ func (f *connectionFlags) config(getenv func(string) string) (client.Config, err
 	if err != nil {
 		return cfg, err
 	}
+	wantsTLS := strings.Contains(strings.ToLower(cfg.Address), "https://")
+	if cfg.Address, err = f.resolveURLs(cfg.Address, getenv); err != nil {
+		return cfg, err
+	}
 	cfg.Address, cfg.Namespace = cmp.Or(cfg.Address, saved.Address), cmp.Or(cfg.Namespace, saved.Namespace)
 	cfg.Token = strings.TrimSpace(cmp.Or(cfg.Token, saved.Token))
 	if strings.ContainsFunc(cfg.Token, func(c rune) bool { return c < ' ' || c > '~' }) {
 		return cfg, problem.New(problem.Invalid, "-token", "malformed token: it contains characters that are not printable ASCII")
 	}
+	cfg.TLS, err = f.tlsConfig(getenv, saved, wantsTLS)
+	return cfg, err
+}
+
+// tlsConfig returns the TLS configuration of the flags and the saved login. If they have none, it
+// returns nil, or a configuration with the system's roots if required is set.
+func (f *connectionFlags) tlsConfig(getenv func(string) string, saved login, required bool) (*tls.Config, error) {
+	get := func(flag, name string) string { return cmp.Or(flag, getenv(environment[name])) }
 	caFile, serverName := get(f.caCert, "ca-cert"), cmp.Or(get(f.serverName, "tls-server-name"), saved.ServerName)
-	cfg.TLS, err = loadTLS(caFile, get(f.cert, "client-cert"), get(f.key, "client-key"), serverName)
-	if err != nil || caFile != "" || saved.CACert == "" {
-		return cfg, err
+	cfg, err := loadTLS(caFile, get(f.cert, "client-cert"), get(f.key, "client-key"), serverName)
+	if err != nil {
+		return nil, err
 	}
-	if cfg.TLS == nil {
-		cfg.TLS = &tls.Config{MinVersion: tls.VersionTLS13, ServerName: serverName}
+	if cfg == nil && (required || saved.CACert != "") {
+		cfg = &tls.Config{MinVersion: tls.VersionTLS13, ServerName: serverName}
 	}
-	if cfg.TLS.RootCAs = x509.NewCertPool(); !cfg.TLS.RootCAs.AppendCertsFromPEM([]byte(saved.CACert)) {
-		return cfg, problem.New(problem.Invalid, loginPath(getenv), "the saved CA certificate is invalid").WithRemedy("run `berth login -ca-cert FILE`")
+	if caFile != "" || saved.CACert == "" {
+		return cfg, nil
+	}
+	if cfg.RootCAs = x509.NewCertPool(); !cfg.RootCAs.AppendCertsFromPEM([]byte(saved.CACert)) {
+		return nil, problem.New(problem.Invalid, loginPath(getenv), "the saved CA certificate is invalid").WithRemedy("run `berth login -ca-cert FILE`")
 	}
 	return cfg, nil
 }
@@ -87,8 +99,11 @@ func (f *connectionFlags) config(getenv func(string) string) (client.Config, err
 func (f *connectionFlags) savedLogin(getenv func(string) string) (login, error) {
 	saved, err := loadLogin(getenv)
 	address := cmp.Or(f.address, getenv(environment["addr"]))
-	if err != nil || address == "" {
+	if err != nil || address == "" || saved == (login{}) {
 		return saved, err
+	}
+	if address, err = f.resolveURLs(address, getenv); err != nil {
+		return login{}, err
 	}
 	known, _ := client.ParseAddress(saved.Address)
 	wanted, _ := client.ParseAddress(address) // client.New reports an invalid address

@@ -52,6 +52,9 @@ func TestTree(t *testing.T) {
 			}
 		}
 		for _, c := range cmd.Commands() {
+			if !cmd.HasParent() && c.GroupID == "" {
+				t.Errorf("%s is not in a section of the help", c.CommandPath())
+			}
 			if !c.Hidden {
 				visit(c)
 			}

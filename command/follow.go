@@ -20,6 +20,7 @@ import (
 // watchFlags control how long a command watches a submitted job.
 type watchFlags struct {
 	detach bool
+	follow bool // stream logs until the job finishes
 	wait   time.Duration
 	settle time.Duration
 }
@@ -56,6 +57,9 @@ func (a *app) follow(ctx context.Context, job *berthv1.Job, r *berthv1.RegisterJ
 	if err != nil {
 		return err
 	}
+	if w.follow {
+		return a.runToCompletion(ctx, c, job, r, w.wait)
+	}
 	a.printf("%s\n", formatJob(job, r.GetVersion()))
 	if r.GetUnchanged() {
 		a.printf("  unchanged: identical to v%d\n", r.GetVersion())
@@ -65,7 +69,8 @@ func (a *app) follow(ctx context.Context, job *berthv1.Job, r *berthv1.RegisterJ
 		return nil
 	}
 	f := &follower{app: a, client: c, job: job, version: r.GetVersion(), evalID: r.GetEvaluationId(), wait: w.wait, settle: w.settle, progress: a.newProgress(), known: map[string]berthv1.Alloc_Status{}}
-	if job.GetType() == berthv1.Job_batch || job.GetType() == berthv1.Job_sysbatch {
+	f.unchanged = r.GetUnchanged()
+	if isBatch(job) {
 		f.settle = 0
 	}
 	if f.wait == 0 && a.term.Out {
@@ -77,13 +82,14 @@ func (a *app) follow(ctx context.Context, job *berthv1.Job, r *berthv1.RegisterJ
 // follower holds the state of one watch.
 type follower struct {
 	*app
-	client   *client.Client
-	job      *berthv1.Job
-	version  uint64 // the submitted version
-	evalID   string
-	wait     time.Duration // for blocked placements; negative means no limit
-	progress *ui.Progress
-	handover handover
+	client    *client.Client
+	job       *berthv1.Job
+	version   uint64 // the submitted version
+	evalID    string
+	unchanged bool          // the submission created no new version
+	wait      time.Duration // for blocked placements; negative means no limit
+	progress  *ui.Progress
+	handover  handover
 
 	evalRevision uint64 // allocations created since belong to this submission
 	known        map[string]berthv1.Alloc_Status
@@ -163,22 +169,27 @@ func (f *follower) poll(ctx context.Context, observations chan<- observation) {
 		return
 	}
 	f.evalRevision = eval.GetCreateRevision()
-	namespace, name := f.job.GetNamespace(), f.job.GetName()
-	err = client.Watch(ctx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
-		var header metadata.MD
-		s, err := f.client.Jobs.GetJobStatus(ctx, &berthv1.GetJobStatusRequest{Namespace: namespace, Job: name, Index: index, Wait: wait}, grpc.Header(&header))
-		if err != nil {
-			return 0, false, err
-		}
-		allocs, err := jobAllocs(ctx, f.client, namespace, name)
-		if err != nil {
-			return 0, false, err
-		}
-		return client.FreshnessOf(header).Index, !send(observation{status: s, allocs: allocs}), nil
-	})
+	err = watchJob(ctx, f.client, f.job, func(s observation) bool { return !send(s) })
 	if err != nil && !errors.Is(err, context.Canceled) {
 		send(observation{err: err})
 	}
+}
+
+// watchJob calls seen with the state of a job after every change, until seen returns true.
+func watchJob(ctx context.Context, c *client.Client, job *berthv1.Job, seen func(observation) bool) error {
+	namespace, name := job.GetNamespace(), job.GetName()
+	return client.Watch(ctx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
+		var header metadata.MD
+		s, err := c.Jobs.GetJobStatus(ctx, &berthv1.GetJobStatusRequest{Namespace: namespace, Job: name, Index: index, Wait: wait}, grpc.Header(&header))
+		if err != nil {
+			return 0, false, err
+		}
+		allocs, err := jobAllocs(ctx, c, namespace, name)
+		if err != nil {
+			return 0, false, err
+		}
+		return client.FreshnessOf(header).Index, seen(observation{status: s, allocs: allocs}), nil
+	})
 }
 
 // handle displays an observation and reports whether the watch is finished.
@@ -208,6 +219,9 @@ func (f *follower) handle(ctx context.Context, s observation) (bool, error) {
 	if e.GetStatus() == berthv1.Evaluation_blocked {
 		return f.reportBlocked(stages, e)
 	}
+	if job := s.status.GetJob(); job.GetStatus() == berthv1.Job_dead && e.GetStatus() != berthv1.Evaluation_pending && (f.unchanged || job.Failed() || job.GetStopped()) {
+		return true, f.reportFinished(job)
+	}
 	if f.blocked {
 		f.blocked = false
 		f.progress = f.newProgress()
@@ -232,19 +246,41 @@ func (f *follower) settled() bool {
 }
 
 func (f *follower) done() error {
-	f.printf("Done. berth job status %s\n", f.job.GetName())
+	if isBatch(f.job) {
+		f.printf("Started. Follow its output with: berth logs -f %s\n", f.job.GetName())
+	} else {
+		f.printf("Done. berth job status %s\n", f.job.GetName())
+	}
 	return nil
+}
+
+// reportFinished reports a job that has nothing left to start.
+func (f *follower) reportFinished(job *berthv1.Job) error {
+	if job.GetStopped() || job.Failed() {
+		f.printf("%s\n", formatResult(job))
+		return &exitStatus{code: exitError}
+	}
+	f.printf("Job %s has already completed. Run it again with: berth job restart %s\n", job.GetName(), job.GetName())
+	return nil
+}
+
+// isBatch reports whether a job runs to completion.
+func isBatch(job *berthv1.Job) bool {
+	return job.GetType() == berthv1.Job_batch || job.GetType() == berthv1.Job_sysbatch
 }
 
 // stages counts the placed and running instances, and reports whether all are running.
 func (f *follower) stages(s observation) ([]ui.Stage, bool) {
-	var wanted, placed, running int
+	var wanted, queued, placed, running int
 	for _, g := range s.status.GetGroups() {
-		wanted += int(g.GetWanted())
+		wanted, queued = wanted+int(g.GetWanted()), queued+int(g.GetQueued())
 	}
-	toCompletion := f.job.GetType() == berthv1.Job_batch || f.job.GetType() == berthv1.Job_sysbatch
+	allocs, toCompletion := s.allocs, isBatch(f.job)
+	if toCompletion {
+		allocs = latestAllocs(f.job, allocs)
+	}
 	var nodes []string
-	for _, alloc := range s.allocs {
+	for _, alloc := range allocs {
 		if alloc.GetDesired() != berthv1.Alloc_run {
 			continue
 		}
@@ -264,6 +300,10 @@ func (f *follower) stages(s observation) ([]ui.Stage, bool) {
 		}
 		placed++
 		nodes = append(nodes, nodeLabel(alloc.GetNodeName(), alloc.GetNodeId()))
+	}
+	if toCompletion { // an instance that waits to run again still has its completed allocation
+		placed = max(0, min(placed, wanted-queued))
+		running = min(running, placed)
 	}
 	slices.Sort(nodes)
 	detail := strings.Join(slices.Compact(nodes), " ")

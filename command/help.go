@@ -3,6 +3,7 @@ package command
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -23,23 +24,22 @@ func (a *app) help(cmd *cobra.Command, _ []string) {
 		fmt.Fprintf(&b, "%s\n\n", wrapParagraphs(cmd.Long, width))
 	}
 	fmt.Fprintf(&b, "Usage: %s\n", useLine(cmd))
-	if cmd.HasAvailableSubCommands() {
-		b.WriteString("\nCommands:\n")
-		writePairs(&b, subcommands(cmd), width)
-	}
+	writeSubcommands(&b, cmd, width)
 	if own := flagPairs(cmd.NonInheritedFlags()); len(own) > 0 && cmd.HasParent() {
 		b.WriteString("\nFlags:\n")
 		writePairs(&b, own, width)
 	}
 	if !cmd.HasParent() {
 		b.WriteString("\nGlobal flags:\n")
-		writePairs(&b, flagPairs(cmd.PersistentFlags()), width)
+		writePairs(&b, flagPairs(cmd.LocalFlags()), width)
 	}
 	if cmd.Example != "" {
 		fmt.Fprintf(&b, "\nExamples:\n%s\n", cmd.Example)
 	}
 	if cmd.HasParent() {
 		b.WriteString("\nFor global flags such as -addr and -namespace, run: berth help\n")
+	} else {
+		b.WriteString("\nFor details on a command, run: berth help COMMAND\n")
 	}
 	_, _ = io.WriteString(a.Out, b.String())
 }
@@ -60,16 +60,6 @@ func useLine(cmd *cobra.Command) string {
 // pair is a name and its description.
 type pair struct{ name, text string }
 
-func subcommands(cmd *cobra.Command) []pair {
-	var pairs []pair
-	for _, c := range cmd.Commands() {
-		if c.IsAvailableCommand() {
-			pairs = append(pairs, pair{c.Name(), c.Short})
-		}
-	}
-	return pairs
-}
-
 // flagPairs returns the single-dash spelling and description of each flag.
 func flagPairs(flags *pflag.FlagSet) []pair {
 	var pairs []pair
@@ -81,6 +71,8 @@ func flagPairs(flags *pflag.FlagSet) []pair {
 		name := "-" + f.Name
 		if f.Shorthand != "" {
 			name = "-" + f.Shorthand + ", " + name
+		} else if f.Name == "namespace" {
+			name = "-n, " + name // see normalize
 		}
 		if f.NoOptDefVal == "" && value != "" {
 			name += " " + value
@@ -134,4 +126,38 @@ func wrapParagraphs(text string, width int) string {
 		}
 	}
 	return strings.Join(lines, "\n")
+}
+
+// writeSubcommands lists the subcommands of cmd, under the headings of its groups if it has any.
+func writeSubcommands(b *strings.Builder, cmd *cobra.Command, width int) {
+	for _, group := range append(slices.Clone(cmd.Groups()), &cobra.Group{Title: "Commands"}) {
+		var pairs []pair
+		for _, c := range cmd.Commands() {
+			if c.IsAvailableCommand() && c.GroupID == group.ID {
+				pairs = append(pairs, pair{c.Name(), c.Short})
+			}
+		}
+		if len(pairs) > 0 {
+			fmt.Fprintf(b, "\n%s:\n", group.Title)
+			writePairs(b, pairs, width)
+		}
+	}
+}
+
+// helpFor prints the help of the command that path names below parent.
+func helpFor(parent *cobra.Command, path []string) error {
+	for _, name := range path {
+		sub := child(parent, name)
+		if sub == nil {
+			return unknownCommand(parent, name)
+		}
+		parent = sub
+	}
+	return parent.Help()
+}
+
+func (a *app) helpCommand() *cobra.Command {
+	cmd := a.leaf("help [COMMAND...]", "Show the help of a command", "", nil)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error { return helpFor(cmd.Root(), args) }
+	return cmd
 }

@@ -52,6 +52,7 @@ func (a *app) jobDispatch() *cobra.Command {
 	cmd.Flags().StringVar(&token, "once", "", "idempotency `token`")
 	w.register(cmd)
 	o.register(cmd)
+	w.registerFollow(cmd)
 	cmd.ValidArgsFunction = a.completeJobs
 	return cmd
 }
@@ -98,7 +99,7 @@ func (a *app) followChild(ctx context.Context, c *client.Client, name, evalID st
 	if err != nil {
 		return err
 	}
-	if again {
+	if again && !w.follow { // with -follow, standard output belongs to the job
 		a.printf("Already dispatched with this token.\n")
 	}
 	return a.follow(ctx, job, &berthv1.RegisterJobResponse{EvaluationId: evalID, Version: job.GetVersion()}, w)
@@ -129,6 +130,7 @@ func (a *app) periodicForce() *cobra.Command {
 		})
 	w.register(cmd)
 	o.register(cmd)
+	w.registerFollow(cmd)
 	cmd.ValidArgsFunction = a.completeJobs
 	return cmd
 }
@@ -150,7 +152,7 @@ func (a *app) periodicList() *cobra.Command {
 		return showList(a, &o, jobs, func() error {
 			t := ui.NewTable(ui.Column{Title: "JOB", Shrink: 12}, ui.Column{Title: "STATUS"}, ui.Column{Title: "NEXT"}, ui.Column{Title: "IN", Right: true})
 			for _, j := range jobs {
-				t.Add(j.GetName(), ui.Status(jobStatusText(j.GetStatus(), j.GetStopped())), localTime(j.GetNextScheduled()), until(j.GetNextScheduled()))
+				t.Add(j.GetName(), ui.Status(jobStatusText(j.GetStatus(), j.GetStopped(), j.GetFailed())), localTime(j.GetNextScheduled()), until(j.GetNextScheduled()))
 			}
 			return a.table(t)
 		})
@@ -210,7 +212,7 @@ func (a *app) printChildren(s *berthv1.JobStatus) error {
 		for _, g := range child.GetGroups() {
 			sum.Running, sum.Complete, sum.Failed = sum.Running+g.GetRunning(), sum.Complete+g.GetComplete(), sum.Failed+g.GetFailed()
 		}
-		t.Add(child.GetName(), ui.Status(jobStatusText(child.GetStatus(), child.GetStopped())), sum.GetRunning(), sum.GetComplete(), nonZero(sum.GetFailed()), ui.Ago(child.GetSubmitTime(), time.Now()))
+		t.Add(child.GetName(), ui.Status(jobStatusText(child.GetStatus(), child.GetStopped(), child.GetFailed())), sum.GetRunning(), sum.GetComplete(), nonZero(sum.GetFailed()), ui.Ago(child.GetSubmitTime(), time.Now()))
 	}
 	return a.table(t)
 }

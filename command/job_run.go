@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/berthd/berth/client"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -79,14 +80,19 @@ func (a *app) jobRun() *cobra.Command {
 	var rows string
 	var cmd *cobra.Command
 	cmd = a.leaf("run FILE", "Submit a job spec and watch it start",
-		"FILE is a job spec in HCL, JSON or YAML; - is standard input. Shows progress until all instances run. Ctrl-C only stops watching.\n"+
-			"Exit codes: 0 all instances are running (or the job is accepted with -detach, or awaits promotion), 1 error or failed task, 2 some instances cannot be placed now, 130 interrupted.",
+		"FILE is a job spec in HCL, JSON or YAML; - is standard input. Shows progress until all instances run. Ctrl-C only stops watching. "+
+			"Submitting a failed batch job again reruns its failed instances.\n"+
+			"Exit codes: 0 all instances are running (or the job is accepted with -detach, or awaits promotion), 1 error or failed task, 2 some instances cannot be placed now, 130 interrupted. "+
+			"With -follow, the exit code is 0 if the job completes, and otherwise that of the failed task.",
 		func(ctx context.Context, args []string) error {
 			if rows != "" {
 				return a.runRows(ctx, args[0], rows, &f, &o, &w)
 			}
 			job, err := a.loadJob(args[0], &f)
 			if err != nil {
+				return nothingSubmitted(err)
+			}
+			if err := w.checkFollow(job); err != nil {
 				return nothingSubmitted(err)
 			}
 			c, err := a.api()
@@ -97,20 +103,7 @@ func (a *app) jobRun() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if o.structured() {
-				return a.show(&o, r, nil)
-			}
-			a.warn(r.GetWarnings())
-			if job.IsParent() {
-				s, err := c.Jobs.GetJobStatus(ctx, &berthv1.GetJobStatusRequest{Namespace: job.GetNamespace(), Job: job.GetName()})
-				if err != nil {
-					return err
-				}
-				a.printf("%s\n", formatJob(job, r.GetVersion()))
-				a.printParent(job, s)
-				return nil
-			}
-			return a.follow(ctx, job, r, &w)
+			return a.reportSubmission(ctx, c, job, r, &o, &w)
 		})
 	f.register(cmd)
 	w.register(cmd)
@@ -118,5 +111,24 @@ func (a *app) jobRun() *cobra.Command {
 	o.register(cmd)
 	cmd.Flags().StringVar(&rows, "rows", "", "submit the spec once per row of a CSV or xlsx `file` whose header names the variables; nothing is submitted unless all rows are valid, and -wait applies to all rows together (default no wait)")
 	cmd.MarkFlagsMutuallyExclusive("rows", "check-index")
+	w.registerFollow(cmd)
 	return cmd
+}
+
+// reportSubmission prints the response to a registration, or watches the job start.
+func (a *app) reportSubmission(ctx context.Context, c *client.Client, job *berthv1.Job, r *berthv1.RegisterJobResponse, o *output, w *watchFlags) error {
+	if o.structured() {
+		return a.show(o, r, nil)
+	}
+	a.warn(r.GetWarnings())
+	if job.IsParent() {
+		s, err := c.Jobs.GetJobStatus(ctx, &berthv1.GetJobStatusRequest{Namespace: job.GetNamespace(), Job: job.GetName()})
+		if err != nil {
+			return err
+		}
+		a.printf("%s\n", formatJob(job, r.GetVersion()))
+		a.printParent(job, s)
+		return nil
+	}
+	return a.follow(ctx, job, r, w)
 }

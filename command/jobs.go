@@ -18,7 +18,7 @@ import (
 func (a *app) jobCommands() *cobra.Command {
 	return a.group("job", "Submit, inspect and manage jobs", "",
 		a.jobInit(), a.jobValidate(), a.jobFmt(), a.jobPlan(), a.jobRun(),
-		a.jobStatus(), a.jobStop(), a.jobHistory(), a.jobRevert(), a.jobScale(), a.jobDispatch(), a.jobPeriodic(), a.jobInspect(), a.jobEval(),
+		listOf(a.jobStatus(), "List jobs"), a.jobStatus(), a.jobLogs(), a.jobExec(), a.jobStart(), a.jobRestart(), a.jobStop(), a.jobHistory(), a.jobRevert(), a.jobScale(), a.jobDispatch(), a.jobPeriodic(), a.jobInspect(), a.jobEval(),
 	)
 }
 
@@ -73,7 +73,7 @@ func (a *app) listJobs(ctx context.Context, o *output) error {
 			if c.Namespace() == "*" {
 				namespace = j.GetNamespace()
 			}
-			t.Add(j.GetName(), namespace, jobKind(j), ui.Status(jobStatusText(j.GetStatus(), j.GetStopped())),
+			t.Add(j.GetName(), namespace, jobKind(j), ui.Status(jobStatusText(j.GetStatus(), j.GetStopped(), j.GetFailed())),
 				fmt.Sprintf("%d/%d", sum.GetRunning(), sum.GetWanted()), nonZero(sum.GetQueued()), j.GetVersion(), ui.Ago(j.GetSubmitTime(), time.Now()))
 		}
 		return a.table(t)
@@ -92,9 +92,12 @@ func jobKind(j *berthv1.JobSummary) string {
 }
 
 // jobStatusText returns a job's status for display.
-func jobStatusText(s berthv1.Job_Status, stopped bool) string {
-	if stopped {
+func jobStatusText(s berthv1.Job_Status, stopped, failed bool) string {
+	switch {
+	case stopped:
 		return "stopped"
+	case failed:
+		return "failed"
 	}
 	return s.String()
 }
@@ -170,7 +173,7 @@ func jobAllocs(ctx context.Context, c *client.Client, namespace, job string) ([]
 
 func (a *app) printJob(s *berthv1.JobStatus) {
 	j := s.GetJob()
-	status := jobStatusText(j.GetStatus(), j.GetStopped())
+	status := jobStatusText(j.GetStatus(), j.GetStopped(), j.Failed())
 	a.printf("%s  v%d  %s  %s", a.paint(ui.Bold, j.GetName()), j.GetVersion(), j.GetType(), a.status(status))
 	if r := j.GetStatusReason(); r != "" {
 		a.printf(" (%s)", ui.OneLine(r))

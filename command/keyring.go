@@ -11,7 +11,7 @@ import (
 )
 
 func (a *app) keyringCommands() *cobra.Command {
-	return a.group("keyring", "Manage the keys for variables and workload identities", "", a.keyringStatus(), a.keyringRotate())
+	return a.group("keyring", "Manage the keys for variables and workload identities", "", listOf(a.keyringStatus(), "List the keys (same as status)"), a.keyringStatus(), a.keyringRotate())
 }
 
 func (a *app) keyringStatus() *cobra.Command {

@@ -12,7 +12,7 @@ import (
 
 // memberCommands returns the subcommands of `berth server`.
 func (a *app) memberCommands() []*cobra.Command {
-	return []*cobra.Command{a.serverMembers(), a.serverJoin(), a.serverLeave()}
+	return []*cobra.Command{listOf(a.serverMembers(), "List servers (same as members)"), a.serverMembers(), a.serverJoin(), a.serverLeave()}
 }
 
 func (a *app) serverMembers() *cobra.Command {

@@ -12,7 +12,26 @@ import (
 )
 
 func (a *app) nodeDevice() *cobra.Command {
-	return a.group("device", "Inspect and partition the GPUs of a node", "", a.deviceStats(), a.devicePartition())
+	return a.group("device", "Inspect and partition the GPUs of a node", "", a.deviceList(), a.deviceStats(), a.devicePartition())
+}
+
+func (a *app) deviceList() *cobra.Command {
+	var o output
+	cmd := a.leaf("list NODE", "List the devices that a node offers", "", func(ctx context.Context, args []string) error {
+		c, err := a.api()
+		if err != nil {
+			return err
+		}
+		n, err := c.Nodes.GetNode(ctx, &berthv1.GetNodeRequest{NodeId: args[0]})
+		if err != nil {
+			return err
+		}
+		devices := n.GetHardware().GetDevices()
+		return showList(a, &o, devices, func() error { return a.printDeviceList(devices) })
+	})
+	o.register(cmd)
+	cmd.ValidArgsFunction = a.completeNodes
+	return cmd
 }
 
 func (a *app) deviceStats() *cobra.Command {

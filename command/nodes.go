@@ -16,7 +16,7 @@ import (
 
 func (a *app) nodeCommands() *cobra.Command {
 	return a.group("node", "Inspect, drain and manage nodes", "",
-		a.nodeStatus(), a.nodeTopology(), a.nodeInventory(), a.nodeDevice(), a.nodeEligibility(), a.nodeDrain(), a.nodeTaint(), a.nodeRemove())
+		listOf(a.nodeStatus(), "List nodes"), a.nodeStatus(), a.nodeTopology(), a.nodeInventory(), a.nodeDevice(), a.nodeEligibility(), a.nodeDrain(), a.nodeTaint(), a.nodeRemove())
 }
 
 func (a *app) nodeStatus() *cobra.Command {

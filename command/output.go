@@ -2,11 +2,14 @@ package command
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/command/internal/ui"
@@ -20,8 +23,29 @@ type output struct {
 }
 
 func (o *output) register(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&o.json, "json", false, "print the result as JSON")
+	cmd.Flags().BoolVar(&o.json, "json", false, "print the result as JSON; same as -o json")
 	cmd.Flags().StringVarP(&o.template, "template", "t", "", "format the JSON result with a Go `template`, such as '{{.name}}'")
+}
+
+// formatFlag is -o, another spelling of a command's -json flag.
+type formatFlag struct{ json pflag.Value }
+
+// addFormatFlag adds -o to a command that has -json, unless the command has its own -o.
+func addFormatFlag(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	if json := flags.Lookup("json"); json != nil && flags.Lookup("output") == nil && flags.ShorthandLookup("o") == nil {
+		flags.VarPF(formatFlag{json.Value}, "output", "o", "output `format`: json or text").Hidden = true
+	}
+}
+
+func (formatFlag) String() string { return "" }
+func (formatFlag) Type() string   { return "format" }
+
+func (f formatFlag) Set(format string) error {
+	if format != "json" && format != "text" {
+		return errors.New("use json or text, or -t for a template")
+	}
+	return f.json.Set(strconv.FormatBool(format == "json"))
 }
 
 // structured reports whether standard output must contain only JSON or template output.

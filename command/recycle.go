@@ -53,7 +53,7 @@ func (a *app) recycleList() *cobra.Command {
 			t := ui.NewTable(ui.Column{Title: "JOB", Shrink: 12}, ui.Column{Title: "NAMESPACE", Drop: 1}, ui.Column{Title: "STATUS"}, ui.Column{Title: "DISKS", Right: true},
 				ui.Column{Title: "KEPT UNTIL"}, ui.Column{Title: "IN", Right: true})
 			for _, j := range jobs {
-				status := jobStatusText(j.GetStatus(), j.GetStopped())
+				status := jobStatusText(j.GetStatus(), j.GetStopped(), j.GetFailed())
 				if j.GetPurged() {
 					status = "purged"
 				}

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/berthd/berth/command/near"
 )
@@ -31,8 +32,11 @@ func (a *app) group(use, short, long string, commands ...*cobra.Command) *cobra.
 		DisableFlagsInUseLine: true,
 		Args:                  cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 0 {
+			switch {
+			case len(args) == 0:
 				return cmd.Help()
+			case args[0] == "help":
+				return helpFor(cmd, args[1:])
 			}
 			return unknownCommand(cmd, args[0])
 		},
@@ -71,4 +75,21 @@ func checkArgs(cmd *cobra.Command, args []string) error {
 		return usageError(cmd, "unexpected argument %q", args[most])
 	}
 	return nil
+}
+
+func nearestFlag(cmd *cobra.Command, typed string) string {
+	var names []string
+	visit := func(f *pflag.Flag) { names = append(names, f.Name) }
+	cmd.Flags().VisitAll(visit)
+	for c := cmd; c != nil; c = c.Parent() {
+		c.PersistentFlags().VisitAll(visit)
+	}
+	return near.Word(typed, names)
+}
+
+// listOf turns a status command, which lists all objects when it has no argument, into a list command.
+func listOf(status *cobra.Command, short string) *cobra.Command {
+	status.Use, status.Short, status.Long = "list", short, ""
+	status.ValidArgsFunction = cobra.NoFileCompletions
+	return status
 }

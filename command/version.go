@@ -47,25 +47,26 @@ func (a *app) versionCommand() *cobra.Command {
 					return err
 				}
 			}
-			return a.show(&o, v, func() error {
-				a.printf("berth %s  %s  %s", v.GetVersion(), v.GetPlatform(), v.GetGo())
-				if c := v.GetCommit(); c != "" {
-					a.printf("  commit %s", c)
-				}
-				if c := v.GetClusterId(); c != "" {
-					a.printf("  cluster %s", c)
-				}
-				if r := v.GetRegion(); r != "" {
-					a.printf("  region %s", r)
-				}
-				if level := v.GetClusterFeatureLevel(); level > 0 {
-					a.printf("  feature level %d of %d", level, v.GetFeatureLevel())
-				}
-				a.printf("\n")
-				return nil
-			})
+			return a.show(&o, v, func() error { a.printVersion(v); return nil })
 		})
 	cmd.Flags().BoolVar(&server, "server", false, "show the server's version")
 	o.register(cmd)
 	return cmd
+}
+
+func (a *app) printVersion(v *berthv1.Version) {
+	a.printf("berth %s  %s  %s", v.GetVersion(), v.GetPlatform(), v.GetGo())
+	if c := v.GetCommit(); c != "" {
+		a.printf("  commit %s", c)
+	}
+	if c := v.GetClusterId(); c != "" {
+		a.printf("  cluster %s", c)
+	}
+	if r := v.GetRegion(); r != "" {
+		a.printf("  region %s", r)
+	}
+	if level := v.GetClusterFeatureLevel(); level > 0 {
+		a.printf("  feature level %d of %d", level, v.GetFeatureLevel())
+	}
+	a.printf("\n")
 }

@@ -227,6 +227,7 @@ func (s *Server) serveGRPC(ctx context.Context) error {
 
 func (s *Server) serveHTTP(ctx context.Context) error {
 	h := s.api.HTTPServer()
+	h.Handler = s.announceGRPCPort(h.Handler)
 	stop := context.AfterFunc(ctx, func() {
 		grace, cancel := context.WithTimeout(context.Background(), s.cfg.StopTimeout)
 		defer cancel()

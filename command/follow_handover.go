@@ -10,7 +10,7 @@ import (
 // handoverGrace is how long the scheduler gets to re-evaluate a job after a volume was released.
 const handoverGrace = 10 * time.Second
 
-// handover tracks an update that waits for the job's own old allocation to release a volume.
+// handover tracks an update that waits for the job's old allocation to release a port or a volume.
 // The evaluation is blocked meanwhile, but that is not a placement failure.
 type handover struct {
 	deferred *observation // handled again on every tick
@@ -25,6 +25,8 @@ func (h *handover) pending(s observation) bool {
 			a.Terminal() && a.GetModifyRevision() <= e.GetModifyRevision()
 	})
 	switch {
+	case awaitsPredecessor(e):
+		*h = handover{deferred: &s}
 	case e.GetStatus() != berthv1.Evaluation_blocked || len(old) == 0:
 		*h = handover{}
 	case slices.ContainsFunc(old, func(a *berthv1.Alloc) bool { return !a.Terminal() }):
@@ -37,4 +39,20 @@ func (h *handover) pending(s observation) bool {
 		h.deferred = nil
 	}
 	return h.deferred != nil
+}
+
+// awaitsPredecessor reports whether e is blocked only by allocations of its own job that are stopping.
+func awaitsPredecessor(e *berthv1.Evaluation) bool {
+	waits := false
+	for _, g := range e.GetGroups() {
+		if g.GetExplanation() == nil {
+			continue
+		}
+		failed := g.GetExplanation().GetFailed()
+		if len(failed) == 0 || failed[0].GetCheck() != "predecessor" {
+			return false
+		}
+		waits = true
+	}
+	return waits && e.GetStatus() == berthv1.Evaluation_blocked
 }

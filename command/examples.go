@@ -1,0 +1,65 @@
+package command
+
+import (
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+// examples holds the example command lines for the help, by command path. A test parses each one.
+var examples = map[string][]string{
+	"job run":      {"berth run web.hcl", "berth run -var version=1.4 -wait 5m web.hcl", "berth run -follow report.hcl > report.txt"},
+	"job status":   {"berth status", "berth status -n shop web", "berth status -o json web"},
+	"job logs":     {"berth logs web", "berth logs -f -tail 20 web", "berth logs -index 2 web proxy"},
+	"job exec":     {"berth exec web sh", "berth exec -index 1 -task proxy web cat /local/proxy.conf"},
+	"job stop":     {"berth stop web", "berth stop -purge -yes web"},
+	"job start":    {"berth job start web", "berth job start -follow report"},
+	"job restart":  {"berth job restart web", "berth job restart -group api -timeout 10m shop"},
+	"job list":     {"berth job list", "berth job list -n '*'"},
+	"job plan":     {"berth job plan -var version=1.4 web.hcl"},
+	"job scale":    {"berth job scale web 5", "berth job scale -reason 'sale' shop api 20"},
+	"job revert":   {"berth job revert web", "berth job revert web 3"},
+	"job dispatch": {"berth job dispatch -meta input=a.png -follow convert"},
+	"explain":      {"berth explain training"},
+
+	"alloc list":            {`berth alloc list -filter 'job == "web" and status == "running"'`},
+	"alloc logs":            {"berth alloc logs -f -tail 20 8f3a", "berth alloc logs -stderr 8f3a proxy"},
+	"alloc migrate":         {"berth alloc migrate -node n2 8f3a"},
+	"alloc snapshot create": {"berth alloc snapshot create -memory 8f3a before-upgrade"},
+	"alloc backup create":   {"berth alloc backup create -consistent -keep 7 8f3a"},
+	"deployment promote":    {"berth deployment promote 51c2"},
+
+	"var put":       {"berth var put shop/db user=shop password=@password.txt"},
+	"var get":       {"berth var get -key password shop/db"},
+	"volume create": {"berth volume create -node n1 -owner 999:999 postgres"},
+	"image import":  {"berth image import debian-12 debian-12-generic-amd64.qcow2"},
+
+	"node list":          {`berth node list -filter 'status == "down"'`},
+	"node drain":         {"berth node drain -deadline 30m -reason 'kernel update' n1", "berth node drain -disable n1"},
+	"node taint":         {"berth node taint -add dedicated=gpu:keep_off n1", "berth node taint -remove dedicated n1"},
+	"namespace apply":    {"berth namespace apply -quota cpu=64,memory=256GiB,gpu=8 research"},
+	"reservation create": {"berth reservation create -count 4 -job training -end 48h big-run"},
+
+	"login":        {"berth login -addr https://berth.example.org:7460 -ca-cert cluster-ca.pem"},
+	"token create": {"berth token create -ttl 720h ci developer:shop"},
+	"policy apply": {"berth policy apply -allow shop=submit,logs -cluster cluster-read deploy"},
+
+	"agent":                  {"berth agent -dev", "berth agent -servers 10.0.0.1,10.0.0.2,10.0.0.3 -meta rack=r1"},
+	"server":                 {"berth server -bootstrap-expect 1", "berth server -config /etc/berth.d"},
+	"cluster init":           {"berth cluster init -advertise 10.0.0.1"},
+	"cluster token create":   {"berth cluster token create", "berth cluster token create -role server"},
+	"operator snapshot save": {"berth operator snapshot save -passphrase-file passphrase.txt cluster.backup"},
+	"events":                 {"berth events -topic job,deployment"},
+}
+
+// addExample sets the examples of cmd. A top-level shortcut shares those of its job subcommand.
+func addExample(cmd *cobra.Command) {
+	path := strings.TrimPrefix(cmd.CommandPath(), "berth ")
+	lines := examples[path]
+	if lines == nil {
+		lines = examples["job "+path]
+	}
+	if lines != nil {
+		cmd.Example = "  " + strings.Join(lines, "\n  ")
+	}
+}

@@ -1,0 +1,163 @@
+package command
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/client"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// errStillBlocked cancels a watch whose -wait has expired.
+var errStillBlocked = errors.New("still blocked")
+
+// registerFollow adds -follow. Call it after registering the flags that it excludes.
+func (w *watchFlags) registerFollow(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&w.follow, "follow", false, "stream a batch job's output until it finishes, and exit with its result; waits for capacity unless -wait limits that")
+	validate := cmd.Args
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		for _, name := range []string{"detach", "json", "template", "rows"} {
+			if other := cmd.Flags().Lookup(name); w.follow && other != nil && other.Value.String() != other.DefValue {
+				return usageError(cmd, "-follow and -%s are mutually exclusive", name)
+			}
+		}
+		return validate(cmd, args)
+	}
+}
+
+// checkFollow returns an error if -follow is set for a job that never finishes.
+func (w *watchFlags) checkFollow(job *berthv1.Job) error {
+	switch {
+	case !w.follow:
+	case job.IsParent():
+		return problem.New(problem.Invalid, "-follow", "a periodic or parameterized job does not run by itself").
+			WithRemedy("omit the flag, and pass it to `berth job dispatch` or `berth job periodic force`")
+	case !isBatch(job):
+		return problem.New(problem.Invalid, "-follow", "a %s job does not run to completion", job.GetType()).
+			WithRemedy("omit the flag, and stream its output with: berth logs -f %s", job.GetName())
+	}
+	return nil
+}
+
+// runToCompletion streams the output of a submitted batch job until it finishes, and returns its
+// result as an exit status. Standard output receives only the tasks' standard output. A positive
+// wait limits how long the job may be blocked.
+func (a *app) runToCompletion(ctx context.Context, c *client.Client, job *berthv1.Job, r *berthv1.RegisterJobResponse, wait time.Duration) error {
+	logs := a.newLogStreams(c, job, &instanceFlags{}, &berthv1.LogsRequest{Follow: true})
+	status := &app{Streams: Streams{Out: logs.stderr(), Err: logs.stderr()}}
+	status.printf("%s\n", formatJob(job, r.GetVersion()))
+
+	watching, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	last, err := status.streamUntilFinished(watching, logs, r, wait, cancel)
+	if err != nil {
+		cancel(err)
+	}
+	logs.wg.Wait()
+	switch {
+	case ctx.Err() != nil:
+		status.printf("Stopped watching; the job is not affected. berth job status %s\n", job.GetName())
+		return &exitStatus{code: exitInterrupted}
+	case errors.Is(context.Cause(watching), errStillBlocked):
+		status.printf("Not placed. The job is queued until capacity is available. berth explain %s\n", job.GetName())
+		return &exitStatus{code: exitNotPlaced}
+	case err != nil:
+		return err
+	}
+	if code := status.reportResult(last, r.GetUnchanged()); code != exitOK {
+		return &exitStatus{code: code}
+	}
+	return logs.result()
+}
+
+// streamUntilFinished starts the log streams of a submission, and returns the job's final state.
+func (a *app) streamUntilFinished(ctx context.Context, logs *logStreams, r *berthv1.RegisterJobResponse, wait time.Duration, cancel context.CancelCauseFunc) (last observation, err error) {
+	eval, err := logs.client.WaitEvaluation(ctx, r.GetEvaluationId())
+	if err != nil {
+		return last, err
+	}
+	blocked := false
+	deadline := time.AfterFunc(time.Hour, func() { cancel(errStillBlocked) })
+	deadline.Stop() // started while the job is blocked
+	defer deadline.Stop()
+	err = watchJob(ctx, logs.client, logs.job, func(s observation) bool {
+		last = s
+		// Skip the output of earlier runs, unless the submission started nothing new.
+		allocs := slices.DeleteFunc(slices.Clone(s.allocs), func(alloc *berthv1.Alloc) bool {
+			return alloc.GetJobVersion() < r.GetVersion() && alloc.GetCreateRevision() < eval.GetCreateRevision() && (alloc.Terminal() || !alloc.Wanted())
+		})
+		logs.start(ctx, allocs, true)
+		logs.cancelLost(s.allocs)
+
+		e := s.status.GetEvaluation()
+		switch now := e.GetStatus() == berthv1.Evaluation_blocked && !awaitsPredecessor(e); {
+		case now && !blocked:
+			blocked = true
+			a.printWaiting(e.GetGroups())
+			if wait > 0 {
+				deadline.Reset(wait)
+			}
+		case !now && e.GetStatus() != berthv1.Evaluation_pending:
+			blocked = false
+			deadline.Stop()
+		}
+		return s.status.GetJob().GetStatus() == berthv1.Job_dead && e.GetStatus() != berthv1.Evaluation_pending
+	})
+	return last, err
+}
+
+// reportResult prints the outcome of a finished job, and returns its exit code.
+func (a *app) reportResult(s observation, unchanged bool) int {
+	job := s.status.GetJob()
+	if !job.Failed() && !job.GetStopped() {
+		if unchanged {
+			a.printf("Job %s is unchanged and has completed. Run it again with: berth job restart %s\n", job.GetName(), job.GetName())
+		} else {
+			a.printf("Job %s completed.\n", job.GetName())
+		}
+		return exitOK
+	}
+	code := 0
+	for _, alloc := range latestAllocs(job, s.allocs) {
+		if job.GetStopped() || alloc.GetStatus() != berthv1.Alloc_failed && !alloc.TimedOut() {
+			continue
+		}
+		a.printf("%s failed on %s: %s\n", instanceName(alloc), nodeLabel(alloc.GetNodeName(), alloc.GetNodeId()), ui.OneLine(reason(alloc)))
+		code = cmp.Or(code, exitCodeOf(alloc))
+	}
+	a.printf("%s\n", formatResult(job))
+	return cmp.Or(code, exitError)
+}
+
+// exitCodeOf returns the last exit code of an allocation's first failed task, as a shell reports
+// it. It returns 0 if no task exited unsuccessfully.
+func exitCodeOf(alloc *berthv1.Alloc) int {
+	for _, t := range alloc.GetTasks() {
+		for _, e := range slices.Backward(t.GetEvents()) {
+			switch {
+			case !t.GetFailed():
+			case e.GetSignal() != 0:
+				return min(128+int(e.GetSignal()), 255)
+			case e.GetExitCode() != 0:
+				return min(max(int(e.GetExitCode()), 1), 255)
+			}
+		}
+	}
+	return 0
+}
+
+// formatResult describes a job that failed or was stopped.
+func formatResult(job *berthv1.Job) string {
+	if job.GetStopped() {
+		return fmt.Sprintf("Job %s was stopped.", job.GetName())
+	}
+	return fmt.Sprintf("Job %s failed: %s. Run it again with: berth job start %[1]s", job.GetName(), ui.OneLine(job.GetStatusReason()))
+}

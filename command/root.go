@@ -1,0 +1,73 @@
+package command
+
+import (
+	"github.com/spf13/cobra"
+)
+
+// section is a heading of the top-level help and its commands.
+type section struct {
+	title    string
+	commands []*cobra.Command
+}
+
+// sections lists all top-level commands by purpose.
+func (a *app) sections() []section {
+	list := func(commands ...*cobra.Command) []*cobra.Command { return commands }
+	return []section{
+		{"Common commands", list(a.jobRun(), a.jobStatus(), a.jobLogs(), a.jobExec(), a.jobStop(), a.explainCommand())},
+		{"Workloads", list(a.jobCommands(), a.allocCommands(), a.deploymentCommands(), a.serviceCommands())},
+		{"Data", list(a.varCommands(), a.volumeCommands(), a.imageCommands(), a.recycleCommands())},
+		{"Capacity and scheduling", list(a.nodeCommands(), a.machineCommands(), a.namespaceCommands(), a.reservationCommands(), a.evalCommands(), a.schedulerCommands())},
+		{"Access control", list(a.loginCommand(), a.logoutCommand(), a.whoamiCommand(), a.tokenCommands(), a.policyCommands())},
+		{"Cluster administration", list(a.agentCommand(), a.serverCommands(), a.clusterCommands(), a.configCommands(), a.doctorCommand(),
+			a.operatorCommands(), a.systemCommands(), a.eventsCommand())},
+		{"Tools", list(a.simCommands(), a.benchCommands(), a.completionCommand(), a.versionCommand())},
+	}
+}
+
+// root returns the command tree.
+func (a *app) root() *cobra.Command {
+	root := a.group("berth", "Run containers, VMs and processes on a pool of hosts and bare-metal machines",
+		"To try Berth, run `sudo berth agent -dev` in one terminal, then `berth job init` and `berth run example.hcl` in another.")
+	for _, s := range a.sections() {
+		root.AddGroup(&cobra.Group{ID: s.title, Title: s.title})
+		for _, cmd := range s.commands {
+			cmd.GroupID = s.title
+			root.AddCommand(cmd)
+		}
+	}
+	walk(root, func(cmd *cobra.Command) {
+		addFormatFlag(cmd)
+		addExample(cmd)
+		if cmd.Name() == "list" {
+			cmd.Aliases = append(cmd.Aliases, "ls")
+		}
+	})
+
+	version, dispatch := root.Flags().Bool("version", false, "print the version"), root.RunE
+	root.RunE = func(cmd *cobra.Command, args []string) error {
+		if *version && len(args) == 0 {
+			a.printVersion(build())
+			return nil
+		}
+		return dispatch(cmd, args)
+	}
+	a.flags.register(root.PersistentFlags())
+	root.CompletionOptions.DisableDefaultCmd = true
+	root.SilenceErrors, root.SilenceUsage = true, true
+	root.SetHelpCommand(a.helpCommand())
+	root.SetHelpFunc(a.help)
+	root.SetFlagErrorFunc(flagError)
+	root.SetOut(a.Out)
+	root.SetErr(a.Err)
+	root.SetIn(a.In)
+	return root
+}
+
+// walk calls visit for cmd and all its descendants.
+func walk(cmd *cobra.Command, visit func(*cobra.Command)) {
+	visit(cmd)
+	for _, sub := range cmd.Commands() {
+		walk(sub, visit)
+	}
+}
