@@ -83,6 +83,17 @@ demo: build ## Run jobs, a container and a VM on a local cluster, and recover fr
 	$(GO) run ./hack/guest $(BUILD)/tiny.img || rm -f $(BUILD)/tiny.img
 	BERTH_BINARY=$(abspath $(BUILD)/berth) ./e2e/demo/demo.sh
 
+# The guest takes its host name from the config drive and shows a login prompt.
+METAL_GUEST := 'hostname $$(seed | grep hostname | tr -dc a-z0-9 | cut -c9-)' 'getty 115200 ttyS0'
+.PHONY: demo-metal
+demo-metal: build ## Enroll, install and clean an emulated server through its IPMI BMC
+	@hack/need qemu-system-x86_64 qemu-system-x86
+	@hack/need /usr/lib/ipxe/qemu/efi-virtio.rom ipxe-qemu
+	@hack/need ip iproute2
+	$(GO) build -o $(BUILD)/metallab ./e2e/metallab
+	$(GO) run ./hack/guest $(BUILD)/metal.img $(METAL_GUEST)
+	./e2e/demo/metal.sh
+
 .PHONY: clean
 clean: ## Remove what was built here (tools stay in the user's cache)
 	rm -rf $(BUILD) drivers/exec/program/berth-shim
@@ -157,7 +168,7 @@ export PATH := $(PATH):/usr/sbin:$(abspath $(TOOLS))/registry/usr/bin
 components:
 	@for need in 'gcc gcc libc6-dev' 'containerd containerd' 'runc runc' 'tini-static tini' 'busybox busybox-static' \
 		'ip iproute2' 'iptables iptables' '/usr/lib/cni/bridge containernetworking-plugins' 'redis-cli redis-tools' \
-		'lstopo-no-graphics hwloc-nox' 'python3 python3' 'curl curl' 'bzip2 bzip2' 'xz xz-utils'; do \
+		'lstopo-no-graphics hwloc-nox' 'python3 python3' 'curl curl' 'bzip2 bzip2' 'xz xz-utils' 'sfdisk fdisk'; do \
 		hack/need $$need || echo 'tests that need it are skipped'; done
 	@command -v docker-registry >/dev/null || (mkdir -p $(TOOLS)/registry && cd $(TOOLS)/registry && \
 		apt-get download docker-registry && dpkg -x docker-registry_*.deb .) || echo 'tests that need docker-registry are skipped'
@@ -221,7 +232,7 @@ bench: build qemu components ## Measure against the goals: the scheduler, the co
 ##### Lint and generate
 
 SCRIPTS = hack/dist $(wildcard packaging/scripts/*.sh e2e/testdata/package/*.sh) \
-	hack/compat hack/qemu-igb hack/released e2e/demo/workloads.sh $(wildcard e2e/testdata/hosts/*.sh)
+	hack/compat hack/qemu-igb hack/released e2e/demo/workloads.sh e2e/demo/metal.sh $(wildcard e2e/testdata/hosts/*.sh)
 
 .PHONY: lint
 lint: $(call tool,golangci-lint) ## Lint the Go code and the scripts
