@@ -140,6 +140,24 @@ func TestInterruptedWriteContinues(t *testing.T) {
 	}
 }
 
+// TestExpiredLeaseEndsAStep partitions a conductor that keeps repeating a power command. The
+// simulated BMC fails the test if the command still arrives after the machine was reassigned.
+func TestExpiredLeaseEndsAStep(t *testing.T) {
+	simulate(t, newFiles(t, imageChunks), func(t *testing.T, w *world, h *hardware) {
+		h.set(func(s *hardwareState) { s.ignoresPower = true })
+		p := w.newProcess(1, nil).start()
+		w.assign(h, scenarios["fence"])
+		w.awaitStep(h, "power off")
+		p.detached.Store(true)
+		w.newProcess(2, nil).start()
+		time.Sleep(time.Minute)
+		h.set(func(s *hardwareState) { s.ignoresPower = false })
+		if result := w.awaitResult(h); result.Failure != nil || result.NodeId != "node2" || h.Powered() {
+			t.Error(result)
+		}
+	})
+}
+
 func TestTakeoversAreBounded(t *testing.T) {
 	simulate(t, newFiles(t, imageChunks), func(t *testing.T, w *world, h *hardware) {
 		w.assign(h, deployImage)
