@@ -13,14 +13,14 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// checker watches the promises: nothing is granted twice, no instance is wanted twice,
-// no allocation is lost from the state before it is over.
+// checker verifies invariants: no resource is granted twice, no instance is desired twice, and no
+// allocation disappears from the state before it is terminal.
 type checker struct {
 	c    *cluster
-	last map[*server.Server]uint64 // the revision at which a server's state was looked at last
-	seen map[state.AllocID]bool    // allocations of the newest state so far -> it could be collected
+	last map[*server.Server]uint64 // last checked revision of each server
+	seen map[state.AllocID]bool    // allocations in the newest state, and whether each may be garbage-collected
 	top  uint64                    // revision of that state
-	// evicted are all that were told to give way; full: the quota was used up once.
+	// evicted holds all preempted allocations. full is set once the quota has been exhausted.
 	evicted map[state.AllocID]bool
 	full    bool
 }
@@ -29,8 +29,7 @@ func newChecker(c *cluster) *checker {
 	return &checker{c: c, last: map[*server.Server]uint64{}, seen: map[state.AllocID]bool{}, evicted: map[state.AllocID]bool{}}
 }
 
-// check looks at every server's state as it is now; one that has not changed since was
-// looked at.
+// check verifies the state of each server that has changed since the last check.
 func (k *checker) check() {
 	k.c.t.Helper()
 	for _, s := range k.c.servers {
@@ -54,7 +53,7 @@ func (k *checker) check() {
 	}
 }
 
-// instances says that each instance of a service is wanted once.
+// instances checks that each instance of a service has at most one desired allocation.
 func (k *checker) instances(name string, view *state.View) {
 	k.c.t.Helper()
 	type instance struct {
@@ -72,14 +71,14 @@ func (k *checker) instances(name string, view *state.View) {
 		}
 		i := instance{a.Namespace(), a.Job(), a.Group(), a.Index(), a.Canary()}
 		if other, twice := wanted[i]; twice {
-			k.c.t.Fatalf("%s at revision %d: %v is wanted twice, as %s and %s", name, view.Revision(), i, a.ID(), other)
+			k.c.t.Fatalf("%s at revision %d: %v is desired twice, as %s and %s", name, view.Revision(), i, a.ID(), other)
 		}
 		wanted[i] = a.ID()
 	}
 }
 
-// moving says that an allocation is no instance, for what it runs moves while it runs: it is
-// to take over and has not, or somebody has taken over from it.
+// moving reports whether an allocation is the inactive side of a live migration: a destination
+// before the switchover, or a source after it.
 func moving(view *state.View, row *state.AllocRow) bool {
 	if row.Plain() {
 		return false
@@ -89,12 +88,12 @@ func moving(view *state.View, row *state.AllocRow) bool {
 		a.MovedTo() != "" || view.Alloc(a.GetNextAlloc()).GetIncoming()
 }
 
-// remember says that what was there before is there still, or was over.
+// remember checks that only terminal allocations have disappeared since the last check.
 func (k *checker) remember(name string, view *state.View) {
 	k.c.t.Helper()
 	for id, over := range k.seen {
 		if row := view.AllocRowOf(id); !over && !row.Exists() {
-			k.c.t.Fatalf("%s at revision %d: allocation %s is gone, and was not over", name, view.Revision(), id)
+			k.c.t.Fatalf("%s at revision %d: non-terminal allocation %s disappeared", name, view.Revision(), id)
 		}
 	}
 	clear(k.seen)
@@ -104,7 +103,7 @@ func (k *checker) remember(name string, view *state.View) {
 	k.top = view.Revision()
 }
 
-// converged says what is not yet as it should be; "": everything is.
+// converged returns a difference between the actual and the desired state, or "".
 func (c *cluster) converged(jobs map[string]int) string {
 	leader := c.leader()
 	view := leader.proc.Store().View()
@@ -131,8 +130,8 @@ func (c *cluster) converged(jobs map[string]int) string {
 	return ""
 }
 
-// jobDiffers says that a job does not have what it should: all that it asks for, or, of
-// the workload, all that there is room for.
+// jobDiffers describes how a job falls short of its count or, for the random workload, of the
+// instances that fit. It returns "" if it does not.
 func jobDiffers(view *state.View, name string, count int) string {
 	running, namespace := 0, job(name, 0).GetNamespace()
 	if namespace == "" {
@@ -143,7 +142,7 @@ func jobDiffers(view *state.View, name string, count int) string {
 		case a.Wanted() && a.GetStatus() == berthv1.Alloc_running:
 			running++
 		case !a.Terminal():
-			return fmt.Sprintf("%s is %s, and wanted to %s", a.Name(), a.GetStatus(), a.GetDesired())
+			return fmt.Sprintf("%s is %s, with desired status %s", a.Name(), a.GetStatus(), a.GetDesired())
 		}
 	}
 	switch n, err := couldPlace(view, namespace, name); {
@@ -157,7 +156,7 @@ func jobDiffers(view *state.View, name string, count int) string {
 	return ""
 }
 
-// hostDiffers compares what runs on a host with what should.
+// hostDiffers compares a host's running tasks with its allocations.
 func (c *cluster) hostDiffers(view *state.View, a *agentHost) string {
 	if a.proc == nil {
 		return a.name + " is down"
@@ -174,7 +173,7 @@ func (c *cluster) hostDiffers(view *state.View, a *agentHost) string {
 		running++
 		for _, task := range alloc.GetTasks() {
 			if !a.host.Has(alloc.GetId() + "/" + task.GetTask()) {
-				return fmt.Sprintf("%s of %s does not run on %s", task.GetTask(), alloc.GetId(), a.name)
+				return fmt.Sprintf("%s of %s is not running on %s", task.GetTask(), alloc.GetId(), a.name)
 			}
 		}
 	}
@@ -184,8 +183,7 @@ func (c *cluster) hostDiffers(view *state.View, a *agentHost) string {
 	return ""
 }
 
-// waitConverged fails unless everything is as it should be within the limit, and stays
-// so for a while.
+// waitConverged fails unless the cluster converges within limit and then stays converged.
 func (c *cluster) waitConverged(jobs map[string]int, limit time.Duration) {
 	c.t.Helper()
 	deadline, good, why := time.Now().Add(limit), 0, ""
@@ -202,7 +200,7 @@ func (c *cluster) waitConverged(jobs map[string]int, limit time.Duration) {
 	}
 }
 
-// describe gives the leader's state for a person.
+// describe formats the leader's state for a failure message.
 func (c *cluster) describe() string {
 	view := c.leader().proc.Store().View()
 	var lines []string

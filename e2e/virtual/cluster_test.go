@@ -22,30 +22,30 @@ import (
 	"github.com/berthd/berth/server/consensus/consensustest"
 )
 
-// cluster is servers s1.. and agents a1.., and what lies between them.
+// cluster consists of servers s1, s2, ..., agents a1, a2, ..., and the network between them.
 type cluster struct {
 	t       *testing.T
 	fabric  *fabric
 	net     *consensustest.Network
 	servers []*serverHost
 	agents  []*agentHost
-	user    map[string]*grpc.ClientConn // a user's connections, by server
+	user    map[string]*grpc.ClientConn // client connections, by server
 	log     *slog.Logger
 }
 
-// serverHost is a machine for a server: its disk outlives the process.
+// serverHost is a server's host. Its disk outlives the process.
 type serverHost struct {
 	c      *cluster
 	name   string
 	stores *consensus.Stores
 	disk   *consensustest.SlowLog
 	lives  int
-	proc   *server.Server // nil: it is down
+	proc   *server.Server // nil while the server is down
 	cancel context.CancelFunc
 	done   chan struct{}
 }
 
-// agentHost is a machine for an agent: its disk and its tasks outlive the process.
+// agentHost is an agent's host. Its disk and tasks outlive the process.
 type agentHost struct {
 	c      *cluster
 	name   string
@@ -68,7 +68,8 @@ func newCluster(t *testing.T, servers, agents int) *cluster {
 	return newClusterOf(t, servers, agents, mock.NewHost)
 }
 
-// newClusterOf makes a cluster on hosts that tasks may move between.
+// newClusterOf creates a cluster whose mock hosts come from host, so tasks can migrate between
+// them.
 func newClusterOf(t *testing.T, servers, agents int, host func() *mock.Host) *cluster {
 	c := &cluster{t: t, fabric: newFabric(), net: consensustest.NewNetwork(), user: map[string]*grpc.ClientConn{}, log: logger()}
 	for i := range servers {
@@ -96,7 +97,7 @@ func newClusterOf(t *testing.T, servers, agents int, host func() *mock.Host) *cl
 	return c
 }
 
-// close ends every process; the bubble must be empty when the test returns.
+// close stops every process, because the bubble must be empty when the test returns.
 func (c *cluster) close() {
 	for _, conn := range c.user {
 		_ = conn.Close()
@@ -107,7 +108,7 @@ func (c *cluster) close() {
 	for _, s := range c.servers {
 		s.crash()
 	}
-	time.Sleep(time.Minute) // Raft's calls to those that are gone run into their time limits
+	time.Sleep(time.Minute) // let Raft's calls to stopped servers time out
 }
 
 func (s *serverHost) start() {
@@ -139,13 +140,12 @@ func (s *serverHost) start() {
 	go func() {
 		defer close(done)
 		if err := proc.Run(ctx); err != nil {
-			t.Errorf("%s ended: %v", s.name, err)
+			t.Errorf("%s exited: %v", s.name, err)
 		}
 	}()
 }
 
-// crash ends the server as a power cut does: nothing that it would say on its way out
-// gets through.
+// crash stops the server like a power failure: nothing that it sends while exiting is delivered.
 func (s *serverHost) crash() {
 	if s.proc == nil {
 		return
@@ -179,7 +179,7 @@ func (a *agentHost) start() {
 	go func() {
 		defer close(done)
 		if err := proc.Run(ctx); err != nil {
-			a.c.t.Errorf("%s ended: %v", a.name, err)
+			a.c.t.Errorf("%s exited: %v", a.name, err)
 		}
 	}()
 }
@@ -194,14 +194,15 @@ func (a *agentHost) crash() {
 	a.proc = nil
 }
 
-// setCut cuts an agent off from all servers, or heals it.
+// setCut partitions an agent from all servers, or heals the partition.
 func (a *agentHost) setCut(cut bool) {
 	for _, s := range a.c.servers {
 		a.c.fabric.setCut(a.name, s.name, cut)
 	}
 }
 
-// isolate cuts servers off from the rest of the servers, in Raft, gossip and gRPC; nobody: all is whole.
+// isolate partitions the named servers from the others in Raft, gossip and gRPC. Without names, it
+// heals the partition.
 func (c *cluster) isolate(names ...string) {
 	in := map[string]bool{}
 	for _, n := range names {
@@ -221,7 +222,7 @@ func (c *cluster) isolate(names ...string) {
 	}
 }
 
-// leader waits for one and gives it.
+// leader waits for a leader and returns it.
 func (c *cluster) leader() *serverHost {
 	c.t.Helper()
 	for range 3000 {
@@ -232,11 +233,11 @@ func (c *cluster) leader() *serverHost {
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
-	c.t.Fatal("there is no leader after 5 minutes")
+	c.t.Fatal("no leader after 5 minutes")
 	return nil
 }
 
-// anyServer gives a server that is up; one always is.
+// anyServer returns a running server. At least one always runs.
 func (c *cluster) anyServer() *serverHost {
 	for _, s := range c.servers {
 		if s.proc != nil {
@@ -247,7 +248,7 @@ func (c *cluster) anyServer() *serverHost {
 	return nil
 }
 
-// call calls the API at each server in turn until one answers.
+// call tries an API call on each server until one responds.
 func call[Req, Resp any](c *cluster, method func(context.Context, grpc.ClientConnInterface, Req) (Resp, error), req Req) (Resp, error) {
 	var resp Resp
 	var err error

@@ -1,5 +1,4 @@
-// Package virtual holds the virtual-time cluster: real servers and real agents with the
-// mock driver, in one testing/synctest bubble, over a network, disks and hosts that can
-// fail. Hours pass in seconds; a checker watches the promises all the while. It has no
-// code but tests.
+// Package virtual tests a cluster in virtual time: real servers and agents with the mock driver
+// run in one testing/synctest bubble, with a network, disks and hosts that can fail. Hours pass in
+// seconds while a checker verifies invariants. It contains only tests.
 package virtual

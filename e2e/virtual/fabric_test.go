@@ -9,18 +9,18 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 )
 
-// fabric is the network that gRPC runs over. A cut between two hosts holds back what is
-// sent, as a dead wire does; healed, it arrives. A host that crashes resets everything.
+// fabric is the simulated network for gRPC. A partition between two hosts delays their traffic
+// until it is healed. A host crash resets its connections.
 type fabric struct {
 	mu        sync.Mutex
-	listeners map[string]*bufconn.Listener // by address; an address is its host's name
-	cut       map[[2]string]bool           // by the two hosts, in order
+	listeners map[string]*bufconn.Listener // by address, which is the host's name
+	cut       map[[2]string]bool           // by sorted pair of hosts
 	conns     map[*gatedConn]struct{}
 	changed   chan struct{}
 }
 
-// buffered is how many bytes a wire takes that nobody has read. Each connection makes its
-// buffers at once, and hosts that are cut off dial again and again.
+// buffered is the number of unread bytes that a connection holds. Each connection allocates its
+// buffers up front, and partitioned hosts dial repeatedly.
 const buffered = 32 << 10
 
 func newFabric() *fabric {
@@ -42,7 +42,7 @@ func pair(a, b string) [2]string {
 	return [2]string{a, b}
 }
 
-// setCut cuts or heals the wire between two hosts.
+// setCut partitions two hosts, or heals the partition.
 func (f *fabric) setCut(a, b string, cut bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -51,7 +51,7 @@ func (f *fabric) setCut(a, b string, cut bool) {
 	f.changed = make(chan struct{})
 }
 
-// crash drops every connection of a host, and its listener.
+// crash closes a host's listener and connections.
 func (f *fabric) crash(host string) {
 	f.mu.Lock()
 	var gone []*gatedConn
@@ -67,7 +67,7 @@ func (f *fabric) crash(host string) {
 	}
 }
 
-// dialer dials from a host.
+// dialer returns a dial function for a host.
 func (f *fabric) dialer(from string) func(context.Context, string) (net.Conn, error) {
 	return func(ctx context.Context, to string) (net.Conn, error) {
 		for {
@@ -97,7 +97,7 @@ func (f *fabric) dialer(from string) func(context.Context, string) (net.Conn, er
 	}
 }
 
-// gatedConn is the dialling end of a connection; its gate holds back both directions.
+// gatedConn is the client end of a connection. A partition blocks both of its directions.
 type gatedConn struct {
 	net.Conn
 	fabric   *fabric
@@ -106,7 +106,7 @@ type gatedConn struct {
 	closed   chan struct{}
 }
 
-// pass waits until the wire is whole.
+// pass waits until the two hosts are not partitioned.
 func (c *gatedConn) pass() error {
 	for {
 		c.fabric.mu.Lock()

@@ -15,8 +15,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Tasks move while they run, asked for by hand and by drains, while leaders are lost, agents
-// die and hosts are cut off: none ever runs twice, and none is ever started anew.
+// TestLiveMovesUnderFaults live-migrates tasks, manually and by drains, during leader failures,
+// agent crashes and partitions. No task may run twice or be restarted.
 func TestLiveMovesUnderFaults(t *testing.T) {
 	for seed := range seeds(2) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
@@ -32,7 +32,7 @@ func liveMoves(t *testing.T, seed uint64) {
 	defer c.close()
 	k := newChecker(c)
 	vm := service("vm", count)
-	// Who is cut off is waited for: a stand-in would be a second one, by the job's own wish.
+	// Wait for partitioned nodes, because a replacement would legitimately be a second copy.
 	vm.Groups[0].OnDisconnect = &berthv1.DisconnectPolicy{LostAfter: durationpb.New(time.Hour), Replace: new(bool)}
 	c.register(vm)
 	c.waitConverged(map[string]int{"vm": count}, 2*time.Minute)
@@ -58,14 +58,14 @@ func liveMoves(t *testing.T, seed uint64) {
 			}
 			k.check()
 			if n := c.running(); n > count {
-				t.Fatalf("%d tasks run, of %d:\n%s", n, count, c.describe())
+				t.Fatalf("%d tasks are running, want %d:\n%s", n, count, c.describe())
 			}
 		}
 		c.waitConverged(map[string]int{"vm": count}, 5*time.Minute)
 		if drained != "" {
 			for _, h := range c.agents {
 				if h.name == drained && c.hosts(h, "vm") {
-					t.Fatalf("something is left on %s:\n%s", drained, c.describe())
+					t.Fatalf("allocations remain on %s:\n%s", drained, c.describe())
 				}
 			}
 			c.drain(&berthv1.DrainNodeRequest{NodeId: drained, Disable: true})
@@ -77,14 +77,14 @@ func liveMoves(t *testing.T, seed uint64) {
 		}
 	}
 	if now := c.began("vm"); now != began {
-		t.Errorf("the tasks began %s, and now they say %s", began, now)
+		t.Errorf("start times changed from %s to %s", began, now)
 	}
 	if moved < 6 {
-		t.Errorf("only %d moves came about", moved)
+		t.Errorf("only %d migrations completed", moved)
 	}
 }
 
-// migrate moves one instance of a job; that it cannot be now is fine.
+// migrate tries to migrate one instance of a job. A rejection is acceptable.
 func (c *cluster) migrate(rng *rand.Rand, name string) {
 	var ids []string
 	for a := range c.anyServer().proc.Store().View().AllocsByJob("default", name) {
@@ -100,7 +100,7 @@ func (c *cluster) migrate(rng *rand.Rand, name string) {
 	}
 }
 
-// trouble is one fault that no task ends by.
+// trouble injects one fault that does not kill tasks.
 func (c *cluster) trouble(rng *rand.Rand) {
 	a := c.agents[rng.IntN(len(c.agents))]
 	switch rng.IntN(5) {
@@ -118,7 +118,7 @@ func (c *cluster) trouble(rng *rand.Rand) {
 	}
 }
 
-// running counts what runs on all hosts.
+// running counts the running tasks on all hosts.
 func (c *cluster) running() (n int) {
 	for _, a := range c.agents {
 		n += a.host.Running()
@@ -126,7 +126,7 @@ func (c *cluster) running() (n int) {
 	return n
 }
 
-// places is which host has each instance.
+// places returns the host of each instance.
 func (c *cluster) places(name string) map[uint32]string {
 	places := map[uint32]string{}
 	for a := range c.leader().proc.Store().View().AllocsByJob("default", name) {
@@ -137,7 +137,7 @@ func (c *cluster) places(name string) map[uint32]string {
 	return places
 }
 
-// began is when the tasks of a job's instances were started for the first time.
+// began returns the original start times of a job's tasks.
 func (c *cluster) began(name string) string {
 	times := make([]time.Duration, 4)
 	zero := time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)

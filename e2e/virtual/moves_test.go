@@ -31,8 +31,8 @@ func (c *cluster) node(name string) *berthv1.Node {
 	return nil
 }
 
-// Drains while servers crash, are cut off and slow: of a group of six never more than one
-// is missing, and every drain ends.
+// TestDrainsKeepToTheBudgetUnderFaults drains nodes while servers crash, are partitioned and are
+// slow. At most one of six instances may be unavailable, and every drain must complete.
 func TestDrainsKeepToTheBudgetUnderFaults(t *testing.T) {
 	for seed := range seeds(2) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
@@ -86,7 +86,7 @@ func drains(t *testing.T, seed uint64) {
 	}
 }
 
-// budgetHolds says that enough of a job is wanted and runs.
+// budgetHolds checks that enough instances of a job are desired and running.
 func (c *cluster) budgetHolds(name string, least int) {
 	c.t.Helper()
 	running := 0
@@ -96,11 +96,11 @@ func (c *cluster) budgetHolds(name string, least int) {
 		}
 	}
 	if running < least {
-		c.t.Fatalf("%d of %s run, at least %d must:\n%s", running, name, least, c.describe())
+		c.t.Fatalf("%d instances of %s are running, want at least %d:\n%s", running, name, least, c.describe())
 	}
 }
 
-// ordinalsOnce says that no two of one index run, on the hosts themselves.
+// ordinalsOnce checks on the hosts that no index is running twice.
 func (c *cluster) ordinalsOnce(name string) {
 	c.t.Helper()
 	runs := map[uint32]string{}
@@ -110,14 +110,14 @@ func (c *cluster) ordinalsOnce(name string) {
 				continue
 			}
 			if other := runs[a.GetIndex()]; other != "" {
-				c.t.Fatalf("two of %s run:\n%s on %s and %s\n%s", a.Name(), other, h.name, a.GetId(), c.describe())
+				c.t.Fatalf("%s is running twice:\n%s on %s and %s\n%s", a.Name(), other, h.name, a.GetId(), c.describe())
 			}
 			runs[a.GetIndex()] = a.GetId()
 		}
 	}
 }
 
-// hosts says whether a wanted allocation of a job runs on a host.
+// hosts reports whether a desired allocation of a job runs on a host.
 func (c *cluster) hosts(a *agentHost, name string) bool {
 	for al := range c.anyServer().proc.Store().View().AllocsByJob("default", name) {
 		if al.Wanted() && a.host.Has(al.GetId()+"/t") {
@@ -127,8 +127,8 @@ func (c *cluster) hosts(a *agentHost, name string) bool {
 	return false
 }
 
-// Hosts are cut off, reboot and come back, and servers fail: of a stateful group never two
-// of one index run anywhere, whether agents stop them by themselves or the servers wait.
+// TestNeverTwoOfOneOrdinal checks that no index of a stateful group ever runs twice during
+// partitions, reboots and server failures, both with agent-side fencing and with waiting servers.
 func TestNeverTwoOfOneOrdinal(t *testing.T) {
 	for seed := range seeds(2) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
@@ -174,7 +174,7 @@ func ordinals(t *testing.T, seed uint64) {
 		}
 		watch(5 + rng.IntN(120))
 	}
-	// Chance may have replaced nothing: one that runs is cut off for longer than its fence.
+	// The random faults may have replaced nothing, so partition one instance beyond its fence.
 	c.heal()
 	c.waitConverged(both, 20*time.Minute)
 	for _, a := range c.agents {
@@ -195,12 +195,12 @@ func ordinals(t *testing.T, seed uint64) {
 	c.ordinalsOnce("fenced")
 	c.ordinalsOnce("waits")
 	if replaced == 0 {
-		t.Error("nothing was replaced: the test is void")
+		t.Error("nothing was replaced, so the test checked nothing")
 	}
 }
 
-// A node is away for a while, and a stand-in runs: when it is back exactly one is left, the
-// one that the policy says.
+// TestWhoStaysWhenANodeIsBack replaces an allocation while its node is disconnected. When the node
+// returns, only the allocation that the policy selects may remain.
 func TestWhoStaysWhenANodeIsBack(t *testing.T) {
 	for _, policy := range []string{"keep_new", "keep_old", "best"} {
 		t.Run(policy, func(t *testing.T) {
@@ -219,13 +219,13 @@ func TestWhoStaysWhenANodeIsBack(t *testing.T) {
 				home.setCut(true)
 				time.Sleep(2 * time.Minute)
 				if n := c.agents[0].host.Running() + c.agents[1].host.Running(); n != 2 {
-					t.Fatalf("%d run while the node is away, want it and a stand-in:\n%s", n, c.describe())
+					t.Fatalf("%d tasks run while the node is disconnected, want the original and a replacement:\n%s", n, c.describe())
 				}
 				home.setCut(false)
 				c.waitConverged(map[string]int{"web": 1}, 5*time.Minute)
 				k.check()
 				if stayed := home.host.Running() == 1; stayed != (policy != "keep_new") {
-					t.Fatalf("the old one stayed: %t\n%s", stayed, c.describe())
+					t.Fatalf("original kept: %t\n%s", stayed, c.describe())
 				}
 			})
 		})

@@ -10,22 +10,22 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// promises are what roll-outs and drains of one group keep to, seen step by step. Its count
-// does not change while it is watched.
+// promises checks the invariants of deployments and drains of one group after each step. The
+// group's count must not change meanwhile.
 type promises struct {
 	k          *checker
-	job, reads string // reads is a job whose template lists the instances of the service
+	job, reads string // reads is a job whose template lists the service's instances
 	count      int
-	budget     int // how many may be missing by our own doing
-	// grace is for how long an instance that a fault took away still counts as there; 0:
-	// there are no faults of hosts, so whoever is missing is missing by our own doing.
+	budget     int // instances that Berth itself may make unavailable
+	// grace is how long an instance lost to a fault still counts as available. It is 0 without
+	// host faults, when every unavailable instance is Berth's doing.
 	grace time.Duration
 
-	served map[state.AllocID]time.Time // when each served last
-	wanted map[state.AllocID]bool      // of the newest state so far
-	canary map[state.AllocID]bool      // those that ever were one, and were not promoted yet
+	served map[state.AllocID]time.Time // when each allocation last served
+	wanted map[state.AllocID]bool      // desired allocations in the newest state
+	canary map[state.AllocID]bool      // current or former canaries that were not promoted
 	top    uint64
-	listed int // lines that were read of the template
+	listed int // template lines read so far
 }
 
 func (k *checker) watch(job, reads string, count, budget int, grace time.Duration) *promises {
@@ -33,7 +33,7 @@ func (k *checker) watch(job, reads string, count, budget int, grace time.Duratio
 		served: map[state.AllocID]time.Time{}, wanted: map[state.AllocID]bool{}, canary: map[state.AllocID]bool{}}
 }
 
-// check looks at the newest state that any server has.
+// check verifies the newest state on any server.
 func (p *promises) check() {
 	p.k.c.t.Helper()
 	p.k.check()
@@ -47,7 +47,7 @@ func (p *promises) check() {
 		}
 	}
 	if newest.Revision() < p.top {
-		return // who knew more is down
+		return // the server with the newest state is down
 	}
 	p.top = newest.Revision()
 	p.canaries(newest)
@@ -56,7 +56,7 @@ func (p *promises) check() {
 	p.enough(newest)
 }
 
-// canaries notes who is on trial: a canary until its deployment is promoted.
+// canaries tracks each canary until its deployment is promoted.
 func (p *promises) canaries(view *state.View) {
 	for a := range view.AllocRowsByJob("default", p.job) {
 		switch d := view.DeploymentOf("default", p.job, a.JobVersion()); {
@@ -68,17 +68,17 @@ func (p *promises) canaries(view *state.View) {
 	}
 }
 
-// traffic says that nobody on trial is ready to be called, whatever became of the trial.
+// traffic checks that no unpromoted canary is ready, regardless of its deployment's outcome.
 func (p *promises) traffic(view *state.View) {
 	p.k.c.t.Helper()
 	for i := range view.ServiceInstances("default", p.job) {
 		if id, _ := state.ParseAllocID(i.GetAllocId()); i.GetReady() && p.canary[id] {
-			p.k.c.t.Fatalf("revision %d: %s is called, and is a canary that was not promoted:\n%s", view.Revision(), i.GetAllocId(), p.k.c.describe())
+			p.k.c.t.Fatalf("revision %d: unpromoted canary %s is ready:\n%s", view.Revision(), i.GetAllocId(), p.k.c.describe())
 		}
 	}
 }
 
-// lists says the same of what agents give to tasks.
+// lists checks the same for the templates that agents render.
 func (p *promises) lists(view *state.View) {
 	p.k.c.t.Helper()
 	for a := range view.AllocsByJob("default", p.reads) {
@@ -90,20 +90,20 @@ func (p *promises) lists(view *state.View) {
 			for line := range strings.Lines(string(text)) {
 				p.listed++
 				if id, ok := state.ParseAllocID(strings.TrimSpace(line)); !ok || p.canary[id] {
-					p.k.c.t.Fatalf("%s lists %q, a canary that was not promoted:\n%s", h.name, line, p.k.c.describe())
+					p.k.c.t.Fatalf("%s lists the unpromoted canary %q:\n%s", h.name, line, p.k.c.describe())
 				}
 			}
 		}
 	}
 }
 
-// enough says that never more are missing than the budget has, by our own doing: when one
-// that served was told to stop, the others must have been there.
+// enough checks the budget: whenever Berth stops a serving instance, enough others must have been
+// available.
 func (p *promises) enough(view *state.View) {
 	p.k.c.t.Helper()
-	now, took := time.Now(), uint64(0) // the revision that told the last one to stop
+	now, took := time.Now(), uint64(0) // revision of the latest stop
 	there, wanted := map[uint32]bool{}, map[state.AllocID]bool{}
-	lost := map[uint32]uint64{} // those whose node was found down since the last look, and the revision
+	lost := map[uint32]uint64{} // revision at which an instance's node went down, since the last check
 	for a := range view.AllocRowsByJob("default", p.job) {
 		id := a.ID()
 		if a.Wanted() {
@@ -117,7 +117,7 @@ func (p *promises) enough(view *state.View) {
 			continue
 		}
 		switch served := now.Sub(p.served[id]); {
-		case !p.wanted[id] || p.canary[id]: // a canary is one more, until it is promoted
+		case !p.wanted[id] || p.canary[id]: // a canary is an extra instance until it is promoted
 		case a.Alloc().GetDesiredReason() != "its node is down":
 			if served < 2*time.Second {
 				took = max(took, a.AssignRevision())
@@ -128,9 +128,9 @@ func (p *promises) enough(view *state.View) {
 	}
 	p.wanted = wanted
 	for index, at := range lost {
-		there[index] = there[index] || at > took // a fault took it later: it was there
+		there[index] = there[index] || at > took // lost to a fault only after the stop
 	}
 	if len(there) < p.count-p.budget && (took > 0 || p.grace == 0) {
-		p.k.c.t.Fatalf("revision %d: %d of %d of %s serve, and %d may be missing:\n%s", view.Revision(), len(there), p.count, p.job, p.budget, p.k.c.describe())
+		p.k.c.t.Fatalf("revision %d: %d of %d instances of %s are serving, with a budget of %d:\n%s", view.Revision(), len(there), p.count, p.job, p.budget, p.k.c.describe())
 	}
 }

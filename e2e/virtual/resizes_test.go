@@ -16,9 +16,9 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// Two jobs share the cores of each node. Again and again one loses a core and the other gets it,
-// while leaders and agents are lost at any point: everything runs on, no task has a core that
-// another one still has by its driver's word, and each comes to have what its job asks for.
+// TestLimitsUnderFaults repeatedly moves cores between two jobs on each node while leaders and
+// agents fail. Tasks must keep running, no driver may give one core to two tasks, and each task
+// must eventually get what its job requests.
 func TestLimitsUnderFaults(t *testing.T) {
 	for seed := range seeds(2) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
@@ -28,7 +28,7 @@ func TestLimitsUnderFaults(t *testing.T) {
 }
 
 func resizes(t *testing.T, seed uint64) {
-	const nodes, most = 2, 3 // of the 4 cores of a node one job has 1 and the other the rest
+	const nodes, most = 2, 3 // of a node's 4 cores, one job has 1 and the other has the rest
 	rng := rand.New(rand.NewPCG(seed, 5))
 	c := newCluster(t, 3, nodes)
 	defer c.close()
@@ -38,7 +38,7 @@ func resizes(t *testing.T, seed uint64) {
 		j.Groups[0].Constraints = []*berthv1.Constraint{{Operator: "distinct_hosts"}}
 		j.Groups[0].Tasks[0].Resources = &berthv1.Resources{Cores: uint32(cores), MemoryMib: uint64(64 * (1 + rng.IntN(8)))}
 		c.register(j)
-		for !c.granted(name) { // who is to get the cores is replaced where they are not free
+		for !c.granted(name) { // the growing job is replaced if the cores are not free yet
 			time.Sleep(time.Millisecond)
 		}
 	}
@@ -69,7 +69,7 @@ func resizes(t *testing.T, seed uint64) {
 		small, large = large, small
 	}
 	for a := range c.leader().proc.Store().View().Allocs("") {
-		// A node may be given up that had its session with a server that was cut off.
+		// A node whose session was on a partitioned server may be marked down.
 		if !a.Wanted() && a.GetDesiredReason() != "its node is down" {
 			t.Errorf("%s was stopped: %s", a.Name(), a.GetDesiredReason())
 		}
@@ -83,7 +83,7 @@ func resizes(t *testing.T, seed uint64) {
 	}
 }
 
-// granted says whether every instance of a job has what its newest version asks for.
+// granted reports whether every instance of a job has the resources of its latest version.
 func (c *cluster) granted(name string) bool {
 	view, n := c.leader().proc.Store().View(), 0
 	for a := range view.AllocRowsByJob("default", name) {
@@ -94,7 +94,7 @@ func (c *cluster) granted(name string) bool {
 	return n == len(c.agents)
 }
 
-// tardy takes its time to take cores away.
+// tardy is a driver that is slow to take cores away.
 type tardy struct{ *mock.Driver }
 
 func (d tardy) Update(ctx context.Context, t *drivers.Task) error {
@@ -107,7 +107,7 @@ func (d tardy) Update(ctx context.Context, t *drivers.Task) error {
 	}
 }
 
-// coresHaveOneOwner says that no driver has given two tasks the same core.
+// coresHaveOneOwner checks that no driver has given the same core to two tasks.
 func (c *cluster) coresHaveOneOwner() {
 	c.t.Helper()
 	for _, a := range c.agents {
@@ -124,7 +124,7 @@ func (c *cluster) coresHaveOneOwner() {
 	}
 }
 
-// haveTheirLimits says that drivers know what is granted, and that this is what is asked for.
+// haveTheirLimits checks that requests, grants and the drivers' limits agree.
 func (c *cluster) haveTheirLimits() {
 	c.t.Helper()
 	view := c.leader().proc.Store().View()
@@ -138,7 +138,7 @@ func (c *cluster) haveTheirLimits() {
 			cell := granted.GetCells()[0]
 			cpus, err := topology.ParseCPUSet(cell.GetCpus())
 			if known := grants[alloc.GetId()+"/t"]; !proto.Equal(known, granted) || err != nil || cpus.Count() != int(asked.GetCores()) || cell.GetMemoryMib() != asked.GetMemoryMib() {
-				c.t.Errorf("%s on %s: asked for %v, granted %v, its driver knows of %v", alloc.Name(), a.name, asked, granted, known)
+				c.t.Errorf("%s on %s: requested %v, granted %v, driver has %v", alloc.Name(), a.name, asked, granted, known)
 			}
 		}
 	}

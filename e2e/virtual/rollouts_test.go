@@ -17,8 +17,8 @@ import (
 
 const webs = 4
 
-// web is the next version of the service that is rolled out, by a strategy of any kind. A
-// bad one never passes its check.
+// web returns the next version of the service, with a random update strategy. A bad version never
+// passes its check.
 func web(rng *rand.Rand, version int, good bool) *berthv1.Job {
 	j := service("web", webs)
 	g := j.Groups[0]
@@ -38,7 +38,7 @@ func web(rng *rand.Rand, version int, good bool) *berthv1.Job {
 	return j
 }
 
-// reader is a job whose template lists who can be called.
+// reader returns a job whose template lists the ready instances.
 func reader() *berthv1.Job {
 	j := service("reader", 1)
 	j.Groups[0].Tasks[0].Templates = []*berthv1.Template{{
@@ -47,9 +47,9 @@ func reader() *berthv1.Job {
 	return j
 }
 
-// Versions good and bad are rolled out by every strategy, while leaders are lost at any
-// point, nodes are drained and operators act: each roll-out ends, a good one well, one that
-// goes back comes to where it began, and the promises hold at every step.
+// TestRolloutsUnderLostLeaders deploys good and bad versions with every strategy during leader
+// failures, drains and operator actions. Every deployment must finish, good ones must succeed, a
+// revert must restore the stable version, and the invariants must hold at every step.
 func TestRolloutsUnderLostLeaders(t *testing.T) {
 	for seed := range seeds(2) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
@@ -58,7 +58,8 @@ func TestRolloutsUnderLostLeaders(t *testing.T) {
 	}
 }
 
-// The same while hosts are cut off, reboot and lose tasks: then a good version may fail.
+// TestRolloutsUnderLostHosts adds partitions, reboots and task crashes, so a good version may
+// fail.
 func TestRolloutsUnderLostHosts(t *testing.T) {
 	for seed := range seeds(2) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
@@ -67,14 +68,14 @@ func TestRolloutsUnderLostHosts(t *testing.T) {
 	}
 }
 
-// release is one roll-out under faults.
+// release is one deployment under faults.
 type release struct {
 	*promises
 	c    *cluster
 	rng  *rand.Rand
-	job  *berthv1.Job // as the servers have it
+	job  *berthv1.Job // as stored by the servers
 	good bool
-	// failed says that an operator has said so.
+	// failed is set if an operator marked the deployment as failed.
 	failed  bool
 	drained string // a node that is being drained
 }
@@ -90,7 +91,7 @@ func rollouts(t *testing.T, seed uint64, grace time.Duration) {
 	c.waitConverged(both, 5*time.Minute)
 	p := k.watch("web", "reader", webs, 1, grace)
 	ends := map[string]int{}
-	// It goes on while chance had no good version, or none that went back.
+	// Continue until there has been both a good version and a revert.
 	void := func() bool { return ends["successful"] == 0 || ends["reverted"] == 0 || p.listed == 0 }
 	for version := 1; version <= 12 || void() && version <= 48; version++ {
 		good := rng.IntN(2) == 0
@@ -108,16 +109,16 @@ func rollouts(t *testing.T, seed uint64, grace time.Duration) {
 	p.check()
 	t.Log(ends, p.listed)
 	if void() {
-		t.Errorf("roll-outs ended %v, %d instances were listed: the test is void", ends, p.listed)
+		t.Errorf("deployment results %v, %d instances listed: the test checked too little", ends, p.listed)
 	}
 }
 
-// newest is a job as the leader has it.
+// newest returns the leader's current version of a job.
 func (c *cluster) newest(name string) *berthv1.Job {
 	return c.leader().proc.Store().View().Job("default", name)
 }
 
-// stable is the newest version of a job that was rolled out well.
+// stable returns the latest successfully deployed version of a job.
 func (c *cluster) stable(name string) *berthv1.Job {
 	j := c.newest(name)
 	if j.GetStable() {
@@ -130,7 +131,7 @@ func (r *release) deployment() *berthv1.Deployment {
 	return r.c.leader().proc.Store().View().DeploymentOf("default", "web", r.job.GetVersion())
 }
 
-// run goes on until the roll-out has ended, and says how.
+// run steps until the deployment finishes, and returns its outcome.
 func (r *release) run(stable *berthv1.Job) string {
 	const faults, limit = 3 * time.Minute, 45 * time.Minute
 	began, healed := time.Now(), false
@@ -141,7 +142,7 @@ func (r *release) run(stable *berthv1.Job) string {
 		}
 		switch since := time.Since(began); {
 		case since > limit:
-			r.c.t.Fatalf("version %d is rolled out for %s: %v\n%s", r.job.GetVersion(), since, d, r.c.describe())
+			r.c.t.Fatalf("version %d is still deploying after %s: %v\n%s", r.job.GetVersion(), since, d, r.c.describe())
 		case since < faults:
 			r.fault()
 			r.operate(d, 20)
@@ -156,7 +157,7 @@ func (r *release) run(stable *berthv1.Job) string {
 	}
 }
 
-// step lets up to so many milliseconds pass, at a time that nothing foresees.
+// step advances time by a random number of milliseconds, up to most.
 func (r *release) step(most int) {
 	r.c.t.Helper()
 	time.Sleep(time.Duration(1+r.rng.IntN(most)) * time.Millisecond)
@@ -171,8 +172,8 @@ func (r *release) heal() {
 	}
 }
 
-// settle heals, and gives a server that has come back time to be one of three again: the
-// others must know its new address before they can do without one more.
+// settle heals all faults and lets a restarted server rejoin. The others must learn its new
+// address before they can tolerate another failure.
 func (r *release) settle() {
 	r.c.heal()
 	for end := time.Now().Add(5 * time.Second); time.Now().Before(end); {
@@ -180,7 +181,7 @@ func (r *release) settle() {
 	}
 }
 
-// fault makes one fault, or heals, now and then.
+// fault occasionally injects or heals a fault.
 func (r *release) fault() {
 	s, a := r.c.servers[r.rng.IntN(3)], r.c.agents[r.rng.IntN(4)]
 	switch r.rng.IntN(60) {
@@ -216,8 +217,8 @@ func (r *release) fault() {
 	}
 }
 
-// operate does what an operator might, one time in so many: canaries that wait for them
-// are promoted, what is paused is resumed.
+// operate performs a random operator action with probability 1/rarely. It also promotes waiting
+// canaries and resumes a paused deployment.
 func (r *release) operate(d *berthv1.Deployment, rarely int) {
 	if d == nil || r.rng.IntN(rarely) > 0 {
 		return
@@ -234,12 +235,12 @@ func (r *release) operate(d *berthv1.Deployment, rarely int) {
 	change := func(ctx context.Context, conn grpc.ClientConnInterface, req *berthv1.ChangeDeploymentRequest) (*berthv1.ChangeDeploymentResponse, error) {
 		return berthv1.NewDeploymentServiceClient(conn).ChangeDeployment(ctx, req)
 	}
-	// Refused where it cannot be done now.
+	// The action may be rejected in the current state.
 	_, _ = call(r.c, change, &berthv1.ChangeDeploymentRequest{DeploymentId: d.GetId(), Action: do})
 	r.failed = r.failed || do == berthv1.DeploymentAction_DEPLOYMENT_ACTION_FAIL
 }
 
-// ended holds a roll-out's end against what it should be.
+// ended checks a finished deployment against the expected outcome.
 func (r *release) ended(d *berthv1.Deployment, stable *berthv1.Job) string {
 	t := r.c.t
 	t.Helper()
@@ -255,7 +256,7 @@ func (r *release) ended(d *berthv1.Deployment, stable *berthv1.Job) string {
 	return "reverted"
 }
 
-// wentBack says that the job came to the version where it began, and runs that.
+// wentBack checks that the job was reverted to the stable version and runs it.
 func (r *release) wentBack(stable *berthv1.Job) {
 	t := r.c.t
 	t.Helper()
@@ -268,7 +269,7 @@ func (r *release) wentBack(stable *berthv1.Job) {
 	r.heal()
 	back := r.c.newest("web")
 	if back.GetVersion() != r.job.GetVersion()+1 || back.GetRevertedTo() != stable.GetVersion() || !sameSpec(back, stable) {
-		t.Fatalf("version %d follows, back to %d; want %d, back to %d\n%v\n%v", back.GetVersion(), back.GetRevertedTo(), r.job.GetVersion()+1, stable.GetVersion(), back, stable)
+		t.Fatalf("got version %d reverting to %d; want %d reverting to %d\n%v\n%v", back.GetVersion(), back.GetRevertedTo(), r.job.GetVersion()+1, stable.GetVersion(), back, stable)
 	}
 	r.job = back
 	for range 3600 {
@@ -285,7 +286,7 @@ func (r *release) wentBack(stable *berthv1.Job) {
 	}
 }
 
-// sameSpec says whether two versions ask for the same.
+// sameSpec reports whether two versions have the same spec.
 func sameSpec(a, b *berthv1.Job) bool {
 	return proto.Equal(&berthv1.Job{Name: a.GetName(), Groups: a.GetGroups(), Update: a.GetUpdate(), Meta: a.GetMeta(), Priority: a.GetPriority(), Type: a.GetType()},
 		&berthv1.Job{Name: b.GetName(), Groups: b.GetGroups(), Update: b.GetUpdate(), Meta: b.GetMeta(), Priority: b.GetPriority(), Type: b.GetType()})

@@ -13,8 +13,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// While leaders crash, are cut off and come back, a schedule is run for each of its times,
-// once.
+// TestASchedulesTimesAreRunOnceUnderAnyLeader checks that each scheduled time launches exactly one
+// run while leaders crash, are partitioned and return.
 func TestASchedulesTimesAreRunOnceUnderAnyLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(7, 7))
@@ -58,8 +58,8 @@ func TestASchedulesTimesAreRunOnceUnderAnyLeader(t *testing.T) {
 			}
 		}
 		if len(times) < 60 || complete < len(times)-10 {
-			t.Errorf("%d runs under %d leaders, %d are over", len(times), terms, complete)
+			t.Errorf("%d runs under %d leaders, %d complete", len(times), terms, complete)
 		}
-		t.Logf("%d runs under %d leaders, %d are over", len(times), terms, complete)
+		t.Logf("%d runs under %d leaders, %d complete", len(times), terms, complete)
 	})
 }

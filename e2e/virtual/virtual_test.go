@@ -20,13 +20,14 @@ import (
 	"github.com/berthd/berth/server/consensus/consensustest"
 )
 
-// TestMain collects garbage as servers do: with Go's default that is a seventh of these tests' CPU.
+// TestMain tunes the garbage collector as servers do. With Go's default, it takes a seventh of
+// these tests' CPU time.
 func TestMain(m *testing.M) {
 	server.TuneGC()
 	m.Run()
 }
 
-// service is a job of the mock driver that runs until it is stopped.
+// service returns a mock driver job that runs until it is stopped.
 func service(name string, count int) *berthv1.Job {
 	n := uint32(count)
 	return &berthv1.Job{Name: name, Groups: []*berthv1.Group{{
@@ -121,7 +122,7 @@ func TestEachSingleFaultHeals(t *testing.T) {
 	}
 }
 
-// endTask ends one of the host's tasks as if it crashed.
+// endTask crashes one of the host's tasks.
 func (a *agentHost) endTask(rng *rand.Rand) {
 	if a.proc == nil {
 		return
@@ -146,8 +147,8 @@ func seeds(n int) int {
 	return n
 }
 
-// TestFaultsForHours lets random faults happen for simulated hours, then heals everything
-// and expects the cluster to be as it was asked to be.
+// TestFaultsForHours injects random faults for simulated hours, heals them, and expects the
+// cluster to converge.
 func TestFaultsForHours(t *testing.T) {
 	hours, seeds := 2, seeds(2)
 	if suite.Quick() {
@@ -168,14 +169,14 @@ func chaos(t *testing.T, seed uint64, duration time.Duration) {
 	c.openTeam()
 	jobs := map[string]int{}
 	end := time.Now().Add(duration)
-	// It goes on while nothing was evicted or the quota never used up: what it is to hold has not been seen.
+	// Continue until both preemption and the quota have been exercised.
 	void := func() bool { return len(k.evicted) == 0 || !k.full }
 	for time.Now().Before(end) || void() && time.Now().Before(end.Add(3*duration)) {
 		c.fault(rng)
 		if rng.IntN(3) == 0 {
 			name := names[rng.IntN(len(names))]
 			jobs[name] = rng.IntN(8)
-			// Without a quorum it fails, and may be durable all the same; see below.
+			// Without a quorum, the call fails but the write may still be durable; see below.
 			_, _ = call(c, registerJob, &berthv1.RegisterJobRequest{Job: job(name, jobs[name])})
 		}
 		for range 1 + rng.IntN(40) {
@@ -190,11 +191,11 @@ func chaos(t *testing.T, seed uint64, duration time.Duration) {
 	c.waitConverged(jobs, 30*time.Minute)
 	k.check()
 	if void() {
-		t.Errorf("%d were evicted, the quota was used up: %t: the test is void", len(k.evicted), k.full)
+		t.Errorf("%d allocations preempted, quota exhausted: %t; the test checked too little", len(k.evicted), k.full)
 	}
 }
 
-// quorum says whether the servers can lead now.
+// quorum reports whether the servers can currently elect a leader.
 func (c *cluster) quorum() bool {
 	up := 0
 	for _, s := range c.servers {
@@ -205,7 +206,7 @@ func (c *cluster) quorum() bool {
 	return up > len(c.servers)/2
 }
 
-// fault makes one random fault, or heals one.
+// fault injects or heals one random fault.
 func (c *cluster) fault(rng *rand.Rand) {
 	s, a := c.servers[rng.IntN(len(c.servers))], c.agents[rng.IntN(len(c.agents))]
 	switch rng.IntN(12) {

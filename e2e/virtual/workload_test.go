@@ -11,13 +11,13 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// team is a namespace with a quota, below what its job may ask for.
+// team is a namespace whose quota is less than its job may request.
 const team = "team"
 
 var teamQuota = &berthv1.Quota{Allocs: 5, CpuMilli: 3000}
 
-// The jobs of the random workload: together they ask for more than there is, so that the
-// higher priorities take places, a gang waits until all of it fits, and a quota ends.
+// The jobs of the random workload together exceed the cluster's capacity, to exercise preemption,
+// gang scheduling and the quota.
 var workload = map[string]func(*berthv1.Job){
 	"low":  func(j *berthv1.Job) { j.Priority = 20; need(j, 1200) },
 	"mid":  func(j *berthv1.Job) { j.Priority = 50; need(j, 700) },
@@ -26,12 +26,12 @@ var workload = map[string]func(*berthv1.Job){
 	"kept": func(j *berthv1.Job) { j.Priority = 50; need(j, 600); j.Namespace = team },
 }
 
-// names are the workload's, in order.
+// The names of the workload's jobs, in order.
 var names = []string{"low", "mid", "high", "gang", "kept"}
 
 func need(j *berthv1.Job, milli uint32) { j.Groups[0].Tasks[0].Resources.CpuMilli = milli }
 
-// job is one of the workload, or any other service.
+// job returns the workload job with the given name, or else a plain service.
 func job(name string, count int) *berthv1.Job {
 	j := service(name, count)
 	if amend := workload[name]; amend != nil {
@@ -50,8 +50,8 @@ func (c *cluster) openTeam() {
 	}
 }
 
-// evictions says that whatever was told to give way did so to a higher priority, which
-// of a job of the workload never changes.
+// evictions checks that every preempted allocation had a lower priority than its preemptor. The
+// workload's priorities never change.
 func (k *checker) evictions(name string, view *state.View) {
 	k.c.t.Helper()
 	for row := range view.AllocRows() {
@@ -67,13 +67,13 @@ func (k *checker) evictions(name string, view *state.View) {
 			}
 		}
 		if victim := view.Job(a.GetNamespace(), a.GetJob()); by.GetPriority() <= victim.GetPriority() {
-			k.c.t.Fatalf("%s at revision %d: %s (priority %d) gives way to %q (priority %d)", name, view.Revision(), a.Name(),
+			k.c.t.Fatalf("%s at revision %d: %s (priority %d) was preempted by %q (priority %d)", name, view.Revision(), a.Name(),
 				victim.GetPriority(), a.GetPreemptedBy(), by.GetPriority())
 		}
 	}
 }
 
-// quotas says that the team holds no more than it may.
+// quotas checks that the team is within its quota.
 func (k *checker) quotas(name string, view *state.View) {
 	k.c.t.Helper()
 	allocs, milli := uint64(0), uint64(0)
@@ -89,14 +89,13 @@ func (k *checker) quotas(name string, view *state.View) {
 		}
 	}
 	if allocs > teamQuota.GetAllocs() || milli > teamQuota.GetCpuMilli() {
-		k.c.t.Fatalf("%s at revision %d: the team holds %d allocations and %d thousandths", name, view.Revision(), allocs, milli)
+		k.c.t.Fatalf("%s at revision %d: the team holds %d allocations and %d millicores", name, view.Revision(), allocs, milli)
 	}
 	k.full = k.full || milli == teamQuota.GetCpuMilli()
 }
 
-// couldPlace says how many more instances of a job would be placed by somebody who looks
-// at the whole state anew. A claim that is kept for nobody, or somebody who waits and was
-// forgotten, shows as one.
+// couldPlace returns how many more instances of a job a fresh scheduler would place on the current
+// state. A positive result reveals a leaked claim or a blocked job that was never woken.
 func couldPlace(view *state.View, namespace, name string) (n uint32, err error) {
 	outcomes, err := plan.DryRun(view, view.Job(namespace, name), time.Now())
 	for _, o := range outcomes {
