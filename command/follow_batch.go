@@ -109,7 +109,9 @@ func (a *app) streamUntilFinished(ctx context.Context, logs *logStreams, r *bert
 			blocked = false
 			deadline.Stop()
 		}
-		return s.status.GetJob().GetStatus() == berthv1.Job_dead && e.GetStatus() != berthv1.Evaluation_pending
+		// Until the latest evaluation is complete, the status may still be that of the previous run.
+		job, open := s.status.GetJob(), e.GetStatus() == berthv1.Evaluation_pending || e.GetStatus() == berthv1.Evaluation_blocked
+		return job.GetStatus() == berthv1.Job_dead && (job.GetStopped() || !open)
 	})
 	return last, err
 }

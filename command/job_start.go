@@ -33,7 +33,7 @@ func (a *app) jobStart() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := w.checkFollow(job); err != nil {
+			if err := checkResubmit(job, &w); err != nil {
 				return err
 			}
 			return a.resubmit(ctx, c, job, &o, &w)
@@ -43,6 +43,16 @@ func (a *app) jobStart() *cobra.Command {
 	w.registerFollow(cmd)
 	cmd.ValidArgsFunction = a.completeJobs
 	return cmd
+}
+
+// checkResubmit returns an error if a stored job cannot be submitted again. A run's link to its
+// parent and its payload are set by the servers, so a submitted copy would lose them.
+func checkResubmit(job *berthv1.Job, w *watchFlags) error {
+	if parent := job.GetParent(); parent != "" {
+		return problem.New(problem.Invalid, job.GetName(), "a periodic or dispatched run cannot be started again").
+			WithRemedy("launch a new run with `berth job dispatch %s` or `berth job periodic force %[1]s`", parent)
+	}
+	return w.checkFollow(job)
 }
 
 // resubmit registers a stored job again, unless it has changed since it was read.
@@ -97,7 +107,7 @@ func (a *app) jobRestart() *cobra.Command {
 // rerun runs all instances of a stopped or finished job again. Completed instances count as done
 // until the job is stopped, so it stops the job first.
 func (a *app) rerun(ctx context.Context, c *client.Client, job *berthv1.Job, w *watchFlags) error {
-	if err := w.checkFollow(job); err != nil {
+	if err := checkResubmit(job, w); err != nil {
 		return err
 	}
 	if !job.GetStopped() {
