@@ -17,12 +17,12 @@ import (
 const (
 	// defaultPort is the servers' gRPC port.
 	defaultPort = "7461"
-	// scheme names our resolver to grpc, which only has to hold a list of addresses.
+	// scheme is the gRPC scheme of the resolver, which holds a static address list.
 	scheme = "berth"
 )
 
-// ParseAddress takes the address of one or more servers apart and fills in what was
-// left out. It refuses URLs: they belong to the REST API, which listens on another port.
+// ParseAddress parses a comma-separated list of server addresses and fills in defaults. It rejects
+// URLs, which belong to the REST API on another port.
 func ParseAddress(text string) ([]string, error) {
 	if strings.TrimSpace(text) == "" {
 		return []string{DefaultAddress}, nil
@@ -39,47 +39,47 @@ func ParseAddress(text string) ([]string, error) {
 }
 
 func parseOne(text string) (string, error) {
-	wrong := func(format string, args ...any) error {
+	invalid := func(format string, args ...any) error {
 		return problem.New(problem.Invalid, strconv.Quote(text), format, args...).
-			WithRemedy("give host:port, such as %s", DefaultAddress)
+			WithRemedy("use host:port, such as %s", DefaultAddress)
 	}
 	switch {
 	case text == "":
-		return "", wrong("one of the server addresses is empty")
+		return "", invalid("one of the server addresses is empty")
 	case strings.Contains(text, "://"):
 		host := "the server's host"
 		if u, err := url.Parse(text); err == nil && u.Hostname() != "" {
 			host = net.JoinHostPort(u.Hostname(), defaultPort)
 		}
-		return "", problem.New(problem.Invalid, text, "the server's address is a URL, and this client speaks gRPC, not HTTP").
+		return "", problem.New(problem.Invalid, text, "the server address is a URL, but this client uses gRPC, not HTTP").
 			WithRemedy("use the gRPC address: %s", host)
 	}
 	host, port, err := net.SplitHostPort(text)
 	if err != nil {
-		// A host alone; IPv6 addresses with or without their brackets.
+		// A host without a port. Brackets around an IPv6 address are optional.
 		host, port = strings.Trim(text, "[]"), defaultPort
 		if strings.Contains(host, ":") && net.ParseIP(host) == nil {
-			return "", wrong("not a server address")
+			return "", invalid("invalid server address")
 		}
 	}
 	if host == "" {
 		host = "127.0.0.1"
 	}
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
-		return "", wrong("the port %q of the server address is not a number from 1 to 65535", port)
+		return "", invalid("invalid port %q in the server address: must be a number from 1 to 65535", port)
 	}
 	if strings.ContainsFunc(host, notInHost) {
-		return "", wrong("%q is not a host name", host)
+		return "", invalid("invalid host name %q", host)
 	}
 	return net.JoinHostPort(host, port), nil
 }
 
-// notInHost says that a rune cannot be part of a host's name or address.
+// notInHost reports whether r is invalid in a host name or IP address.
 func notInHost(r rune) bool {
 	return unicode.IsSpace(r) || unicode.IsControl(r) || strings.ContainsRune("/?#@[]", r)
 }
 
-// newResolver hands grpc the addresses, which it tries in their order.
+// newResolver returns a static resolver. gRPC tries the addresses in order.
 func newResolver(addresses []string, config *tls.Config) resolver.Builder {
 	r := manual.NewBuilderWithScheme(scheme)
 	var state resolver.State

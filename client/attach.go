@@ -9,11 +9,11 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Attach joins a task's console or display to in and out until the task's side ends it
-// (nil), out fails, or ctx ends. The end of in does not end it; in may be nil.
+// Attach connects in and out to a task's console or display. It returns nil when the task side
+// closes the session, and an error if out fails or ctx is cancelled. EOF on in does not end the
+// session; in may be nil.
 //
-// One goroutine copies in. It may be left behind in a Read that never returns; it touches
-// nothing but in then.
+// The goroutine that reads in may outlive the call if Read blocks. It then uses nothing but in.
 func (c *Client) Attach(ctx context.Context, start *berthv1.AttachStart, in io.Reader, out io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -33,7 +33,7 @@ func (c *Client) Attach(ctx context.Context, start *berthv1.AttachStart, in io.R
 				if n > 0 && ctx.Err() == nil {
 					frame := &berthv1.AttachFrame{Body: &berthv1.AttachFrame_Data{Data: buf[:n]}}
 					if stream.Send(frame) != nil {
-						return // the receiving side says why
+						return // Recv reports the error
 					}
 				}
 				if err != nil || ctx.Err() != nil {
@@ -46,7 +46,7 @@ func (c *Client) Attach(ctx context.Context, start *berthv1.AttachStart, in io.R
 		frame, err := stream.Recv()
 		switch {
 		case errors.Is(err, io.EOF):
-			return problem.New(problem.Unavailable, "", "the session ended without a word")
+			return problem.New(problem.Unavailable, "", "the session closed unexpectedly")
 		case err != nil:
 			return err
 		case frame.GetDone():

@@ -18,13 +18,13 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// caller is what happens around every call: defaults into the request, the token beside
-// it, reads tried again, errors made problems.
+// caller intercepts every call. It fills in request defaults, adds the token, retries reads and
+// converts errors to *problem.Error.
 type caller struct {
 	cfg       Config
 	addresses []string
-	// connected is set once any call was answered: from then on a refused connection is
-	// an outage that may pass, before it is a wrong address.
+	// connected is set after the first response. Before that, a refused connection suggests a
+	// wrong address; afterwards it is treated as a transient outage.
 	connected atomic.Bool
 }
 
@@ -48,8 +48,8 @@ func (c *caller) unary(ctx context.Context, method string, req, reply any, conn 
 			}
 			return nil
 		}
-		again := isRead(method) && c.mayPass(err) || isRateLimited(err)
-		if !again || time.Now().Add(delay).After(giveUp) || !sleep(ctx, delay) {
+		retry := isRead(method) && c.isTransient(err) || isRateLimited(err)
+		if !retry || time.Now().Add(delay).After(giveUp) || !sleep(ctx, delay) {
 			return c.decode(context.Cause(ctx), err)
 		}
 	}
@@ -60,37 +60,37 @@ func (c *caller) stream(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.C
 	if err != nil {
 		return nil, c.decode(context.Cause(ctx), err)
 	}
-	// The stream's own context has ended whenever the stream has.
-	return &decodingStream{ClientStream: stream, caller: c, asked: func() error { return context.Cause(ctx) }}, nil
+	// Use the caller's context: the stream's own is cancelled whenever the stream ends.
+	return &decodingStream{ClientStream: stream, caller: c, cancelCause: func() error { return context.Cause(ctx) }}, nil
 }
 
-// decodingStream makes problems of a stream's errors.
+// decodingStream converts a stream's errors to *problem.Error.
 type decodingStream struct {
 	grpc.ClientStream
-	caller *caller
-	asked  func() error // why whoever asked has given up; nil: he has not
-	heard  bool
+	caller      *caller
+	cancelCause func() error // the cause of the caller's cancellation, or nil
+	received    bool
 }
 
 func (s *decodingStream) SendMsg(m any) error {
 	s.caller.fill(m)
-	return s.caller.decode(s.asked(), s.ClientStream.SendMsg(m))
+	return s.caller.decode(s.cancelCause(), s.ClientStream.SendMsg(m))
 }
 
 func (s *decodingStream) RecvMsg(m any) error {
 	err := s.ClientStream.RecvMsg(m)
 	if err == nil {
-		s.heard = true
+		s.received = true
 		s.caller.connected.Store(true)
 		return nil
 	}
-	if s.heard && s.asked() == nil && status.Code(err) == codes.Unavailable && !fromServer(err) {
-		return problem.New(problem.Unavailable, "", "the connection to the server was lost").WithRemedy("try again; any other server will do")
+	if s.received && s.cancelCause() == nil && status.Code(err) == codes.Unavailable && !fromServer(err) {
+		return problem.New(problem.Unavailable, "", "retry with any server").WithRemedy("try again; any other server will do")
 	}
-	return s.caller.decode(s.asked(), err)
+	return s.caller.decode(s.cancelCause(), err)
 }
 
-// fill sets what the configuration says for every request that can hold it.
+// fill applies the configured defaults to requests that have the matching fields.
 func (c *caller) fill(req any) {
 	m, ok := req.(proto.Message)
 	if !ok {
@@ -113,9 +113,9 @@ func (c *caller) authorize(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+c.cfg.Token)
 }
 
-// mayPass says whether the same read may be answered in a moment: a server said so (it
-// has no leader just now), or servers that did answer have become unreachable.
-func (c *caller) mayPass(err error) bool {
+// isTransient reports whether a failed read is worth retrying: the server reported a transient error
+// such as a missing leader, or previously reachable servers are now unreachable.
+func (c *caller) isTransient(err error) bool {
 	if problem.KindOf(err) != problem.Unavailable {
 		return false
 	}
@@ -127,7 +127,7 @@ func isRateLimited(err error) bool {
 	return problem.Is(err, problem.Exhausted) && problem.From(err).Field == "rate_limit"
 }
 
-// isRead says whether a method changes nothing, so that it can be called twice.
+// isRead reports whether a method has no side effects and is therefore safe to retry.
 func isRead(method string) bool {
 	name := method[strings.LastIndexByte(method, '/')+1:]
 	for _, verb := range []string{"Get", "List", "Plan", "Validate", "Parse", "Stat"} {
@@ -138,8 +138,8 @@ func isRead(method string) bool {
 	return false
 }
 
-// decode makes a problem of what a call returned; io.EOF, the good end of a stream, and
-// nil stay what they are. cause is why whoever called has given up, if he has.
+// decode converts a call's error to a *problem.Error. It passes nil and io.EOF through. cause is
+// the cause of the caller's cancellation, or nil.
 func (c *caller) decode(cause, err error) error {
 	if err == nil || errors.Is(err, io.EOF) {
 		return err
@@ -150,7 +150,7 @@ func (c *caller) decode(cause, err error) error {
 	return explain(err, c.addresses, c.cfg.TLS != nil)
 }
 
-// sleep waits, and says whether it was for the whole time.
+// sleep waits for d and reports whether it did so before ctx was cancelled.
 func sleep(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()

@@ -1,18 +1,17 @@
-// Package client is the Go client of Berth's API. It owns the connection to the
-// servers and what every caller would otherwise write again: addresses, TLS, the token,
-// the default namespace, errors as problems, retries over a leader election, and the
-// protocols of the streaming calls (logs, exec, files, snapshots, events).
+// Package client is the Go client for the Berth API. It handles server addresses, TLS, the token,
+// the default namespace, error conversion, retries during leader elections, and the streaming
+// protocols (logs, exec, files, snapshots, events).
 //
 //	c, err := client.New(client.Config{Address: "127.0.0.1:7461"})
 //	defer c.Close()
 //	job, err := c.Jobs.GetJob(ctx, &berthv1.GetJobRequest{Job: "web"})
 //
-// The fields of Client are the generated services, so every call of the API is there;
-// the helpers beside them are for what takes more than one message. Every error that a
-// call returns holds a *problem.Error (see problem.From).
+// The fields of Client are the generated service clients, which cover the whole API. Its methods
+// wrap calls that take more than one message. Every returned error contains a *problem.Error (see
+// problem.From).
 //
-// A Client is safe for use by several goroutines. New does not connect; the first call
-// does. The CLI (package command) is the first caller, other programs are welcome.
+// A Client is safe for concurrent use. It connects on the first call, not in New. The CLI (package
+// command) uses this package, and so can other programs.
 package client
 
 import (
@@ -27,40 +26,39 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// DefaultAddress is where a server on this machine answers gRPC.
+// DefaultAddress is the gRPC address of a server on the local host.
 const DefaultAddress = "127.0.0.1:7461"
 
-// DefaultRetryFor is how long reads are tried again while the servers have no leader:
-// an election takes one to two seconds, two in a row are not rare.
+// DefaultRetryFor is how long reads are retried while the cluster has no leader. An election takes
+// one to two seconds, and two in a row are common.
 const DefaultRetryFor = 5 * time.Second
 
-// maxMessage bounds one message in either direction. A page of the API is far smaller.
+// maxMessage limits the message size in both directions. API pages are far smaller.
 const maxMessage = 64 << 20
 
-// Config is what a Client needs to know. The zero value is a client of the server on
-// this machine.
+// Config configures a Client. The zero value connects to a server on the local host.
 type Config struct {
-	// Address is the gRPC address of a server: "host:port", or "host" for the default
-	// port. Several, separated by commas, are tried in turn. Empty: DefaultAddress.
+	// Address is a server's gRPC address: "host:port", or "host" for the default port. Several
+	// comma-separated addresses are tried in order. Empty means DefaultAddress.
 	Address string
 	// TLS, when not nil, encrypts the connection.
 	TLS *tls.Config
-	// Namespace is filled into requests that have one and leave it empty.
+	// Namespace is the default for requests whose namespace is empty.
 	Namespace string
 	// Token is sent with every call.
 	Token string
-	// Stale lets any server answer reads from what it knows, even without a leader.
+	// Stale lets any server answer reads from its local state, even without a leader.
 	Stale bool
-	// RetryFor bounds the retries of reads. 0: DefaultRetryFor; negative: none.
+	// RetryFor limits how long reads are retried. Zero means DefaultRetryFor; a negative value
+	// disables retries.
 	RetryFor time.Duration
-	// Observe, when not nil, is told how fresh each answer was. It is called from the
-	// goroutine that made the call.
+	// Observe, if not nil, receives the freshness of each response, on the calling goroutine.
 	Observe func(Freshness)
-	// DialOptions are added to the connection's own; for tests.
+	// DialOptions are appended to the client's own options. They are meant for tests.
 	DialOptions []grpc.DialOption
 }
 
-// Client is a connection to the servers and the services that they offer on it.
+// Client is a connection to the servers, with a client for each service.
 type Client struct {
 	Auth         berthv1.AuthServiceClient
 	Jobs         berthv1.JobServiceClient
@@ -89,7 +87,7 @@ type Client struct {
 	retryFor  time.Duration
 }
 
-// New makes a client. The only errors are wrong addresses: nothing is dialled yet.
+// New returns a client without connecting. It fails only if an address is invalid.
 func New(cfg Config) (*Client, error) {
 	addresses, err := ParseAddress(cfg.Address)
 	if err != nil {
@@ -109,8 +107,7 @@ func New(cfg Config) (*Client, error) {
 		grpc.WithChainUnaryInterceptor(calls.unary),
 		grpc.WithChainStreamInterceptor(calls.stream),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessage), grpc.MaxCallSendMsgSize(maxMessage)),
-		// A follower of logs may hear nothing for hours; this is how it notices that the
-		// server's machine is gone.
+		// A log stream can be idle for hours. Keepalives detect a server host that has died.
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 30 * time.Second, Timeout: 10 * time.Second}),
 		grpc.WithUserAgent("berth"),
 	}, cfg.DialOptions...)
@@ -146,7 +143,7 @@ func New(cfg Config) (*Client, error) {
 	}, nil
 }
 
-// Namespace is the namespace that the client fills in; "default" when none was given.
+// Namespace returns the client's default namespace, which is "default" unless configured.
 func (c *Client) Namespace() string {
 	if c.namespace == "" {
 		return "default"
@@ -154,5 +151,5 @@ func (c *Client) Namespace() string {
 	return c.namespace
 }
 
-// Close ends the connection and every call on it.
+// Close closes the connection and cancels all calls in flight.
 func (c *Client) Close() error { return c.conn.Close() }

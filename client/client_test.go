@@ -110,8 +110,8 @@ func TestParseAddress(t *testing.T) {
 		"http://h:7460": "!h:7461", "https://[::1]/v1": "![::1]:7461", "h:0": "!", "h:x": "!", "a b": "!", "a,,b": "!", "a:b:c": "!", "unix:///x": "!",
 	} {
 		got, err := ParseAddress(in)
-		if wrong, bad := strings.CutPrefix(want, "!"); bad {
-			if !problem.Is(err, problem.Invalid) || !strings.Contains(err.Error(), wrong) {
+		if invalid, bad := strings.CutPrefix(want, "!"); bad {
+			if !problem.Is(err, problem.Invalid) || !strings.Contains(err.Error(), invalid) {
 				t.Errorf("%q: %v, %v", in, got, err)
 			}
 			continue
@@ -129,9 +129,9 @@ func FuzzParseAddress(f *testing.F) {
 		if err != nil {
 			return
 		}
-		again, err := ParseAddress(strings.Join(addresses, ","))
-		if err != nil || strings.Join(again, " ") != strings.Join(addresses, " ") {
-			t.Fatalf("%q gives %q, and that %q, %v", text, addresses, again, err)
+		retry, err := ParseAddress(strings.Join(addresses, ","))
+		if err != nil || strings.Join(retry, " ") != strings.Join(addresses, " ") {
+			t.Fatalf("%q gives %q, and that %q, %v", text, addresses, retry, err)
 		}
 	})
 }
@@ -287,9 +287,9 @@ func TestPages(t *testing.T) {
 	if len(got) != 3 {
 		t.Error(got)
 	}
-	wrong := errors.New("wrong")
-	for _, err := range Pages(func(string) ([]int, string, error) { return nil, "", wrong }) {
-		if !errors.Is(err, wrong) {
+	invalid := errors.New("wrong")
+	for _, err := range Pages(func(string) ([]int, string, error) { return nil, "", invalid }) {
+		if !errors.Is(err, invalid) {
 			t.Error(err)
 		}
 	}
@@ -298,12 +298,12 @@ func TestPages(t *testing.T) {
 // TestWatchBeginsAnew: an index that goes back (a restored state) is not waited for.
 func TestWatchBeginsAnew(t *testing.T) {
 	answers := []uint64{5, 3, 4}
-	var asked []uint64
+	var cancelCause []uint64
 	err := Watch(t.Context(), func(index uint64, _ *durationpb.Duration) (uint64, bool, error) {
-		asked = append(asked, index)
-		return answers[len(asked)-1], len(asked) == len(answers), nil
+		cancelCause = append(cancelCause, index)
+		return answers[len(cancelCause)-1], len(cancelCause) == len(answers), nil
 	})
-	if err != nil || len(asked) != 3 || asked[1] != 5 || asked[2] != 0 {
-		t.Errorf("asked after %v, %v", asked, err)
+	if err != nil || len(cancelCause) != 3 || cancelCause[1] != 5 || cancelCause[2] != 0 {
+		t.Errorf("asked after %v, %v", cancelCause, err)
 	}
 }

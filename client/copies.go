@@ -10,27 +10,27 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// FollowCopy hands each frame of a copy on its way to each, until it is done. The context
-// that the stream was begun with ends it.
+// FollowCopy calls each for every frame of a disk copy until the copy completes. Cancel the
+// stream's context to abort it.
 func FollowCopy(stream grpc.ServerStreamingClient[berthv1.CopyFrame], each func(*berthv1.CopyFrame) error) error {
 	return receive(stream.Recv, each)
 }
 
-// CopyWriter writes the file that chunks are parts of.
+// CopyWriter reassembles a file from chunks.
 type CopyWriter struct {
-	// To gets it. A regular file keeps its holes.
+	// To receives the data. A regular file is written sparsely.
 	To io.Writer
-	// Size is the whole file's, from the first chunk on; Done is how much of it has come.
+	// Size is the file's total size, known after the first chunk. Done counts the bytes received.
 	Size, Done uint64
 	whole      bool
 }
 
-// Take takes the next chunk.
+// Take writes the next chunk.
 func (w *CopyWriter) Take(c *berthv1.CopyChunk) (err error) {
 	if w.Size == 0 {
 		w.Size = c.GetSize()
 	}
-	if f := regular(w.To); f != nil && c.GetOffset() > w.Done {
+	if f := regularFile(w.To); f != nil && c.GetOffset() > w.Done {
 		if _, err = f.Seek(int64(c.GetOffset()-w.Done), io.SeekCurrent); err == nil && len(c.GetData()) == 0 {
 			err = f.Truncate(int64(c.GetOffset()))
 		}
@@ -46,16 +46,16 @@ func (w *CopyWriter) Take(c *berthv1.CopyChunk) (err error) {
 	return nil
 }
 
-// Close says whether all has come.
+// Close returns an error if the file is incomplete.
 func (w *CopyWriter) Close() error {
 	if !w.whole {
-		return problem.New(problem.Unavailable, "", "the copy ended too early: %d of %d bytes came", w.Done, w.Size)
+		return problem.New(problem.Unavailable, "", "the copy is incomplete: received %d of %d bytes", w.Done, w.Size)
 	}
 	return nil
 }
 
-// regular gives a writer as the file on a disk that it is, or nil.
-func regular(w io.Writer) *os.File {
+// regularFile returns w as an *os.File if it is a regular file, and nil otherwise.
+func regularFile(w io.Writer) *os.File {
 	f, ok := w.(*os.File)
 	if !ok {
 		return nil

@@ -10,8 +10,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// fromServer says whether a server answered with this error, instead of grpc making it
-// up because none could be reached.
+// fromServer reports whether err came from a server rather than from the gRPC transport.
 func fromServer(err error) bool {
 	s, ok := status.FromError(err)
 	if !ok {
@@ -25,8 +24,8 @@ func fromServer(err error) bool {
 	return false
 }
 
-// explain makes a problem of a call's error. What a server said stays as it is; grpc's
-// own words about a connection are put into words that name what to do.
+// explain converts a call's error to a *problem.Error. Server errors are unchanged; gRPC's
+// connection errors are replaced by messages with a remedy.
 func explain(err error, addresses []string, encrypted bool) error {
 	p := problem.From(err)
 	s, ok := status.FromError(err)
@@ -49,27 +48,27 @@ func explain(err error, addresses []string, encrypted bool) error {
 	}
 	switch {
 	case has("looked like an HTTP/1.1 header", "HTTP/1"):
-		return unreachable("what answers there is an HTTP server, and this client speaks gRPC",
-			"give the server's gRPC address (port %s unless configured otherwise) by -addr or BERTH_ADDR", defaultPort)
+		return unreachable("the address belongs to an HTTP server, but this client uses gRPC",
+			"set -addr or BERTH_ADDR to the server's gRPC address (default port %s)", defaultPort)
 	case has("first record does not look like a TLS handshake"):
-		return unreachable("the server there speaks without TLS, and this client was told to use it",
-			"leave out -ca-cert, -client-cert and -client-key, and BERTH_CACERT, BERTH_CLIENT_CERT and BERTH_CLIENT_KEY")
+		return unreachable("the client is configured for TLS, but the server does not use it",
+			"remove -ca-cert, -client-cert and -client-key, and unset BERTH_CACERT, BERTH_CLIENT_CERT and BERTH_CLIENT_KEY")
 	case has("x509:", "authentication handshake failed"):
-		return unreachable("the server there was not accepted: "+innermost(text),
+		return unreachable("TLS handshake failed: "+innermost(text),
 			"check BERTH_CACERT and BERTH_TLS_SERVER_NAME")
 	case has("connection refused"):
-		return unreachable("nothing listens there (connection refused)",
-			"start a server (`berth agent -dev` for a first look), or name another one by -addr or BERTH_ADDR")
+		return unreachable("no server is listening (connection refused)",
+			"start a server (`berth agent -dev` to try Berth), or set -addr or BERTH_ADDR")
 	case has("no such host", "Temporary failure in name resolution", "server misbehaving"):
-		return unreachable("there is no host of that name", "check -addr or BERTH_ADDR")
+		return unreachable("no such host", "check -addr or BERTH_ADDR")
 	case has("server preface", "EOF", "connection reset") && !encrypted:
-		return unreachable("the connection was closed before the server said anything: it may be going down, or want TLS ("+innermost(text)+")",
-			"give the CA certificate by -ca-cert or BERTH_CACERT if the cluster uses TLS")
+		return unreachable("the server closed the connection without responding: it may be shutting down or require TLS ("+innermost(text)+")",
+			"if the cluster uses TLS, set -ca-cert or BERTH_CACERT")
 	}
-	return unreachable("no server can be reached: "+innermost(text), "check -addr or BERTH_ADDR, and the network between here and there")
+	return unreachable("no server can be reached: "+innermost(text), "check -addr or BERTH_ADDR, and the network connection")
 }
 
-// innermost is what is left of grpc's message without the layers around it.
+// innermost strips gRPC's wrapping from an error message.
 func innermost(text string) string {
 	if i := strings.LastIndex(text, "desc = "); i >= 0 {
 		text = strings.Trim(text[i+len("desc = "):], `"`)

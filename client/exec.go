@@ -12,21 +12,20 @@ import (
 
 // Exec is a command to run inside a running task.
 type Exec struct {
-	// Start says where and what; with Start.Tty all output comes on Stdout.
+	// Start specifies the task and the command. With Start.Tty all output goes to Stdout.
 	Start *berthv1.ExecStart
-	// Stdin is copied to the command until its end; nil: there is none.
+	// Stdin, if not nil, is copied to the command until EOF.
 	Stdin io.Reader
-	// Stdout and Stderr take the command's output; nil: thrown away.
+	// Stdout and Stderr receive the command's output; nil discards it.
 	Stdout, Stderr io.Writer
-	// Resize says that the terminal has a new size; may be nil.
+	// Resize, if not nil, delivers terminal size changes.
 	Resize <-chan *berthv1.TerminalSize
 }
 
-// Exec runs a command inside a task and returns how it ended. Cancelling ctx kills the
-// command.
+// Exec runs a command inside a task and returns its exit status. Cancelling ctx kills the command.
 //
-// One goroutine copies Stdin. It may be left behind in a Read that never returns (that
-// of a terminal does not); it touches nothing but Stdin then.
+// The goroutine that reads Stdin may outlive the call if Read blocks, as it does on a terminal. It
+// then uses nothing but Stdin.
 func (c *Client) Exec(ctx context.Context, e Exec) (*berthv1.ExecExit, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -50,7 +49,7 @@ func (c *Client) Exec(ctx context.Context, e Exec) (*berthv1.ExecExit, error) {
 	return exit, err
 }
 
-// execSender lets the goroutines of a session share its sending side.
+// execSender serializes sends on an exec stream.
 type execSender struct {
 	mu     sync.Mutex
 	stream interface {
@@ -64,8 +63,8 @@ func (s *execSender) send(f *berthv1.ExecFrame) error {
 	return s.stream.Send(f)
 }
 
-// copyStdin ends at the end of stdin, at an error of it, and when the session is over. What
-// goes wrong in sending is told by the receiving side.
+// copyStdin forwards stdin until EOF, a read error or the end of the session. Recv reports send
+// errors.
 func (s *execSender) copyStdin(ctx context.Context, stdin io.Reader) {
 	buf := make([]byte, chunkBytes)
 	for stdin != nil {
@@ -104,7 +103,7 @@ func receiveExec(stream interface {
 	for {
 		frame, err := stream.Recv()
 		if errors.Is(err, io.EOF) {
-			return nil, problem.New(problem.Unavailable, "", "the session ended without saying how the command did")
+			return nil, problem.New(problem.Unavailable, "", "the session closed without an exit status")
 		}
 		if err != nil {
 			return nil, err

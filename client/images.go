@@ -9,8 +9,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// ImportImage has the cluster keep the image in r. checksum is "sha256:...", "sha512:..."
-// or "".
+// ImportImage uploads the image in r to the cluster's image store. checksum is "sha256:...",
+// "sha512:..." or empty.
 func (c *Client) ImportImage(ctx context.Context, image *berthv1.Image, checksum string, r io.Reader) (*berthv1.Image, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -27,7 +27,7 @@ func (c *Client) ImportImage(ctx context.Context, image *berthv1.Image, checksum
 		}
 		part.Data = buf[:n]
 		if sendErr := stream.Send(part); errors.Is(sendErr, io.EOF) {
-			break // the server has said no already; CloseAndRecv tells why
+			break // the server has rejected the upload; CloseAndRecv returns the error
 		} else if sendErr != nil {
 			return nil, sendErr
 		}
@@ -39,5 +39,5 @@ func (c *Client) ImportImage(ctx context.Context, image *berthv1.Image, checksum
 	return stream.CloseAndRecv()
 }
 
-// importBytes is how much of an image a message carries.
+// importBytes is the chunk size of an image upload.
 const importBytes = 256 << 10

@@ -13,13 +13,13 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// chunkBytes is how much of a file goes into one message.
+// chunkBytes is the chunk size of a file upload.
 const chunkBytes = 64 << 10
 
 func headerInto(header *metadata.MD) grpc.CallOption { return grpc.Header(header) }
 
-// FollowLogs hands each piece of a task's output to each until it ends (without
-// req.Follow: at its end; with it: when the task is gone), ctx ends, or each fails.
+// FollowLogs calls each for every frame of a task's output. It returns at the end of the log (with
+// req.Follow, when the task is gone), when ctx is cancelled or when each fails.
 func (c *Client) FollowLogs(ctx context.Context, req *berthv1.LogsRequest, each func(*berthv1.LogFrame) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -44,8 +44,7 @@ func (c *Client) ReadFile(ctx context.Context, req *berthv1.ReadFileRequest, w i
 	})
 }
 
-// SaveSnapshot writes a snapshot of the whole state of the cluster to w and returns its
-// size in bytes.
+// SaveSnapshot writes a snapshot of the cluster state to w and returns its size in bytes.
 func (c *Client) SaveSnapshot(ctx context.Context, w io.Writer) (int64, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -62,7 +61,7 @@ func (c *Client) SaveSnapshot(ctx context.Context, w io.Writer) (int64, error) {
 	return size, err
 }
 
-// RestoreSnapshot replaces the whole state of the cluster by the snapshot in r.
+// RestoreSnapshot replaces the cluster state with the snapshot in r.
 func (c *Client) RestoreSnapshot(ctx context.Context, r io.Reader) (*berthv1.RestoreSnapshotResponse, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -76,7 +75,7 @@ func (c *Client) RestoreSnapshot(ctx context.Context, r io.Reader) (*berthv1.Res
 		if n > 0 {
 			sendErr := stream.Send(&berthv1.SnapshotChunk{Data: buf[:n]})
 			if errors.Is(sendErr, io.EOF) {
-				break // the server has said no already; CloseAndRecv tells why
+				break // the server has rejected the upload; CloseAndRecv returns the error
 			}
 			if sendErr != nil {
 				return nil, sendErr
@@ -92,17 +91,17 @@ func (c *Client) RestoreSnapshot(ctx context.Context, r io.Reader) (*berthv1.Res
 	return stream.CloseAndRecv()
 }
 
-// Events hands every change after req.Index to each, until ctx ends or each fails. When
-// the connection is lost it goes on where it was, at another server if need be, for as
-// long as the client's RetryFor; heartbeats are swallowed.
+// Events calls each for every event after req.Index, until ctx is cancelled or each fails. After a
+// lost connection it resumes at the last index, on any server, retrying for up to RetryFor.
+// Heartbeats are not delivered.
 func (c *Client) Events(ctx context.Context, req *berthv1.StreamEventsRequest, each func(*berthv1.Event) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	at := &berthv1.StreamEventsRequest{Index: req.GetIndex(), Topics: req.GetTopics(), Job: req.GetJob(), Namespace: req.GetNamespace()}
-	lastHeard := time.Now()
-	for heard := false; ; {
+	lastReceived := time.Now()
+	for received := false; ; {
 		err := c.eventsOnce(ctx, at, func(e *berthv1.Event) error {
-			heard, lastHeard = true, time.Now()
+			received, lastReceived = true, time.Now()
 			if e.GetIndex() != 0 {
 				at.Index = e.GetIndex()
 			}
@@ -112,11 +111,11 @@ func (c *Client) Events(ctx context.Context, req *berthv1.StreamEventsRequest, e
 			return each(e)
 		})
 		if err == nil {
-			err = problem.New(problem.Unavailable, "", "the server ended the stream of events")
+			err = problem.New(problem.Unavailable, "", "the server closed the event stream")
 		}
-		// Without an index to go on from, trying again would lose what happened meanwhile.
-		again := heard && at.Index != 0 && problem.Is(err, problem.Unavailable) && time.Since(lastHeard) < c.retryFor
-		if !again || !sleep(ctx, 200*time.Millisecond) {
+		// Without an index to resume from, a retry would miss events.
+		retry := received && at.Index != 0 && problem.Is(err, problem.Unavailable) && time.Since(lastReceived) < c.retryFor
+		if !retry || !sleep(ctx, 200*time.Millisecond) {
 			return err
 		}
 	}
@@ -130,7 +129,7 @@ func (c *Client) eventsOnce(ctx context.Context, req *berthv1.StreamEventsReques
 	return receive(stream.Recv, each)
 }
 
-// receive hands each message of a stream to each; nil when the stream ended well.
+// receive calls each for every message of a stream. It returns nil at EOF.
 func receive[T any](next func() (T, error), each func(T) error) error {
 	for {
 		m, err := next()

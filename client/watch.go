@@ -12,29 +12,30 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// The headers of an answer; see proto/berth/v1/api.proto.
+// Response headers; see proto/berth/v1/api.proto.
 const (
 	headerIndex       = "berth-index"
 	headerKnownLeader = "berth-known-leader"
 	headerLastContact = "berth-last-contact-ms"
 )
 
-// blockFor is how long one blocking query waits before it is asked again. Short enough
-// that proxies on the way keep the connection, long enough to cost nothing.
-const blockFor = time.Minute
+// blockingQueryWait is the timeout of one blocking query: short enough for proxies to keep the connection
+// open, and long enough to make polling cheap.
+const blockingQueryWait = time.Minute
 
-// Freshness says how an answer relates to now. It is in the header that grpc.Header
-// collects.
+// Freshness describes how current a response is. It is sent in the response header (see
+// grpc.Header).
 type Freshness struct {
-	// Index is the revision that the answer shows; a blocking query waits for a later one.
+	// Index is the revision of the response. A blocking query waits for a later one.
 	Index uint64
-	// KnownLeader says that the server that answered knew of a leader.
+	// KnownLeader reports whether the responding server knew a leader.
 	KnownLeader bool
-	// LastContact is how long ago that server heard the leader: the answer may be so old.
+	// LastContact is the time since that server's last contact with the leader, which bounds the
+	// response's staleness.
 	LastContact time.Duration
 }
 
-// FreshnessOf reads the header of an answer.
+// FreshnessOf parses a response header.
 func FreshnessOf(header metadata.MD) Freshness {
 	first := func(key string) string {
 		if v := header.Get(key); len(v) > 0 {
@@ -50,22 +51,21 @@ func FreshnessOf(header metadata.MD) Freshness {
 	return f
 }
 
-// Watch calls query again and again, each time with the index to wait after and how
-// long, until it says that it is done, fails, or ctx ends. query puts both into its
-// request (a blocking query) and returns the index of the answer (see FreshnessOf).
+// Watch runs a blocking query in a loop until query reports done or fails, or ctx is cancelled.
+// query must put index and wait into its request and return the response's index (see
+// FreshnessOf).
 func Watch(ctx context.Context, query func(index uint64, wait *durationpb.Duration) (next uint64, done bool, err error)) error {
 	var index uint64
 	for {
 		began := time.Now()
-		next, done, err := query(index, durationpb.New(blockFor))
+		next, done, err := query(index, durationpb.New(blockingQueryWait))
 		if err != nil || done {
 			return err
 		}
 		if next < index {
-			next = 0 // the state was restored to an older one: begin again
+			next = 0 // an older state was restored: start over
 		}
-		// A server that answers a blocking query at once, without news, would be asked in
-		// a busy loop: be slower than that.
+		// Avoid a busy loop if the server responds immediately without a change.
 		if next == index && time.Since(began) < time.Second && !sleep(ctx, time.Second) {
 			return context.Cause(ctx)
 		}
@@ -73,8 +73,7 @@ func Watch(ctx context.Context, query func(index uint64, wait *durationpb.Durati
 	}
 }
 
-// WaitEvaluation waits until an evaluation has been looked at, and returns what came of
-// it: complete, blocked or superseded.
+// WaitEvaluation waits until an evaluation is complete, blocked or superseded, and returns it.
 func (c *Client) WaitEvaluation(ctx context.Context, id string) (*berthv1.Evaluation, error) {
 	var eval *berthv1.Evaluation
 	err := Watch(ctx, func(index uint64, wait *durationpb.Duration) (uint64, bool, error) {
@@ -87,8 +86,8 @@ func (c *Client) WaitEvaluation(ctx context.Context, id string) (*berthv1.Evalua
 	return eval, err
 }
 
-// Pages walks a list over all its pages. page asks for the page of a token ("" for the
-// first) and returns its items and the token of the next one.
+// Pages iterates over a paginated list. page fetches the page for a token (empty for the first)
+// and returns its items and the next token.
 func Pages[T any](page func(token string) (items []T, next string, err error)) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		for token := ""; ; {

@@ -5,75 +5,75 @@ import (
 	"time"
 )
 
-// CapCopy is the power of a Copier.
+// CapCopy is the capability of a Copier.
 const CapCopy Capability = "copy"
 
-// Copier is the power CapCopy: a task's disks as files that outlive it. The files are on
-// the driver's own host; whoever asks for them takes them from there.
+// Copier exports a task's disks to files and restores them. The files are on the driver's host;
+// the caller transfers them.
 type Copier interface {
-	// Copy writes the task's disks, all as they are at one instant, to files in a directory.
-	// The task goes on running. progress, may be nil, is told the bytes done and their
-	// total. What it leaves in the directory when it fails is the caller's to remove; it
-	// writes nothing there after it has returned, nor after the next Recover.
+	// Copy writes a point-in-time copy of the task's disks to a directory while the task keeps
+	// running. progress, if not nil, receives the bytes done and the total. After a failure the
+	// caller cleans up the directory. Copy writes nothing there after it returns or after the next
+	// Recover.
 	Copy(ctx context.Context, id string, req *CopyRequest, progress func(done, total uint64)) (*Copy, error)
-	// RestoreDisks puts copies in the place of a running task's disks, and starts it anew.
-	// Disks that are not named stay as they are.
+	// RestoreDisks replaces the named disks of a running task with copies and restarts the task.
+	// Other disks are unchanged.
 	RestoreDisks(ctx context.Context, id string, disks []DiskLayers) error
-	// JoinDisk makes one file of a full copy of a disk and the changes that follow it. It
-	// needs no task.
+	// JoinDisk merges a full copy of a disk and its incremental copies into one file. It needs no
+	// task.
 	JoinDisk(ctx context.Context, files []string, to string) error
 }
 
 // The formats of a copy.
 const (
-	// FormatQcow2 and FormatRaw are a file a disk.
+	// FormatQcow2 and FormatRaw produce one file per disk.
 	FormatQcow2 = "qcow2"
 	FormatRaw   = "raw"
-	// FormatOVA is a description and a file a disk, in the order of an OVA archive.
+	// FormatOVA produces an OVF descriptor and one file per disk, in OVA archive order.
 	FormatOVA = "ova"
 )
 
-// CopyRequest says what to copy, and to where.
+// CopyRequest specifies the disks to copy and the destination.
 type CopyRequest struct {
 	// Dir is an empty directory.
 	Dir string
-	// Format is one of the formats above; "" is FormatQcow2.
+	// Format is one of the Format constants; empty means FormatQcow2.
 	Format string
-	// Disk is the only one to copy; "" is every one that the task writes to.
+	// Disk selects one disk; empty means all writable disks.
 	Disk string
-	// Snapshot is what to copy the disks of; "": as they are now.
+	// Snapshot selects a snapshot to copy; empty means the current contents.
 	Snapshot string
-	// Consistent has the guest's agent freeze its file systems for the instant.
+	// Consistent makes the guest agent freeze the file systems while the copy starts.
 	Consistent bool
-	// Mark, where it is set, is a name for the instant: what is written from then on is
-	// remembered, for a copy that says Since. A few marks are kept, the oldest (by name) go.
+	// Mark, if set, names a checkpoint: later writes are tracked for a copy that passes the name
+	// in Since. Only a few checkpoints are kept; the oldest by name are dropped.
 	Mark string
-	// Since is the mark of an earlier copy: only what was written since is copied. Where
-	// that is not known of every disk, the copy is full and says why.
+	// Since is the Mark of an earlier copy, and requests an incremental copy. If any disk lacks
+	// the checkpoint, the copy is full and Copy.Reason explains why.
 	Since string
 }
 
-// Copy is what was copied.
+// Copy describes a finished copy.
 type Copy struct {
 	At time.Time
-	// Since is the mark that the files build on; "": they are whole.
+	// Since is the checkpoint that the files are based on; empty for a full copy.
 	Since string
-	// Reason is why they are whole though the request says Since.
+	// Reason explains why a request with Since produced a full copy.
 	Reason string
 	Files  []DiskFile
 }
 
 // DiskFile is a file of a Copy.
 type DiskFile struct {
-	// Disk is its name; "": the file is about the whole task.
+	// Disk is the disk's name; empty for a file that describes the whole task.
 	Disk string
-	// File is its name in the directory.
+	// File is the file's name in the directory.
 	File string
-	// Size of the disk that a guest sees, in bytes.
+	// Size is the disk's virtual size in bytes.
 	Size uint64
 }
 
-// DiskLayers are the files that make a disk: a full copy, then changes, the oldest first.
+// DiskLayers lists the files of one disk: a full copy, then incremental copies, oldest first.
 type DiskLayers struct {
 	Disk  string
 	Files []string

@@ -1,28 +1,31 @@
-// Package drivers is the contract between the agent and what runs tasks. Each driver
-// lives in a folder of its own; drivertest is the suite that every driver must pass, in
-// process and through the plugin wire. The agent's runner is the only caller.
+// Package drivers defines the interface between the agent and task drivers. Each driver has its
+// own subdirectory and must pass the drivertest suite, both in process and as a plugin. The
+// agent's runner drives the task lifecycle.
 //
-// # The life of a task
+// # Task lifecycle
 //
 //	Prepare -> Start -> (Wait | Stop)* -> Remove
 //	               \-> agent restarts -> Recover -> (Wait | Stop)* -> Remove
 //
-// The runner calls one operation at a time per task and stores what it got before it
-// goes on, so a crash between any two calls is followed by the same call again.
-// Therefore every operation is idempotent by Task.ID: what is done already is found,
-// not done twice, and Remove of what is not there succeeds.
+// The runner calls one operation at a time per task and persists the result before it continues,
+// so after a crash it repeats the last call. Every operation is therefore idempotent by Task.ID,
+// and removing a task that does not exist succeeds.
+//
+// # Capabilities
+//
+// Optional features are capabilities. A driver lists them in Info and implements the matching
+// interfaces. Callers detect them with Has and As, never with a type assertion.
 //
 // # Errors
 //
-// Errors are problems (package problem). Invalid: the task's config is wrong and trying
-// again is useless. NotFound: the driver knows no such task (it is gone). Unavailable:
-// trying again later may help. A driver never leaves anything behind on the host when
-// Prepare or Start fails: what it had done is undone.
+// Errors are *problem.Error values. Invalid means that the task's config is wrong and a retry
+// cannot help. NotFound means that the driver does not know the task. Unavailable means that a
+// later retry may succeed. A failed Prepare or Start undoes its changes to the host.
 //
-// # What outlives the agent
+// # Agent restarts
 //
-// What Start started goes on when the agent ends for whatever reason. Handle is all
-// that is needed to find it again; the agent stores it without looking inside.
+// A started task keeps running when the agent exits for any reason. Its Handle is sufficient to
+// find it again; the agent stores the handle as opaque data.
 package drivers
 
 import (
@@ -35,47 +38,46 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Driver runs tasks of one kind. Methods are called from several goroutines for
-// different tasks, never concurrently for one task but for Wait, which may run beside
-// any other, and the optional powers.
+// Driver runs tasks of one kind. Methods are called concurrently for different tasks. Calls for
+// one task are serialized, except for Wait and the methods of optional capabilities.
 type Driver interface {
-	// Info says who the driver is. It does no I/O and never changes.
+	// Info identifies the driver. It does no I/O and its result never changes.
 	Info() Info
-	// Probe looks whether the driver can work on this host. It is called at start and
-	// every now and then; it must return within seconds.
+	// Probe checks whether the driver can work on this host. It is called at startup and then
+	// periodically, and must return within seconds.
 	Probe(ctx context.Context) (*berthv1.DriverInfo, error)
-	// Prepare makes ready what Start needs and may take long (images); progress, may be
-	// nil, takes words for people. Cancelling ctx ends it without leftovers.
+	// Prepare does the slow work that Start depends on, such as fetching images. progress, if not
+	// nil, receives human-readable messages. Cancelling ctx aborts Prepare and cleans up.
 	Prepare(ctx context.Context, task *Task, progress func(string)) error
-	// Start starts the task and returns when it runs, or failed to.
+	// Start starts the task and returns once it is running or has failed to start.
 	Start(ctx context.Context, task *Task) (*Handle, error)
-	// Recover takes a task up again after the agent was restarted. NotFound: neither the
-	// task nor a record of how it ended exists. A task that ended while the agent was
-	// away is recovered, and Wait tells how it ended.
+	// Recover reattaches to a task after an agent restart. It returns NotFound if neither the task
+	// nor its exit record exists. A task that exited while the agent was down is recovered, and
+	// Wait returns its exit status.
 	Recover(ctx context.Context, task *Task, handle *Handle) error
-	// Wait returns when the task has ended; as often as it is called.
+	// Wait blocks until the task exits. It may be called any number of times.
 	Wait(ctx context.Context, id string) (*Exit, error)
-	// Stop asks the task to end by the signal and kills it after the timeout. It returns
-	// when the task has ended; at once if it has already. timeout 0 kills at once.
+	// Stop sends the signal and kills the task after the timeout; a zero timeout kills it
+	// immediately. Stop returns once the task has exited.
 	Stop(ctx context.Context, id string, signal string, timeout time.Duration) error
-	// Remove undoes Prepare and Start: nothing of the task is left on the host but its
-	// directory, which is the agent's. A running task is killed first.
+	// Remove undoes Prepare and Start, killing the task if it is running. Only the task's
+	// directory remains, because the agent owns it.
 	Remove(ctx context.Context, task *Task, handle *Handle) error
 }
 
-// Info is who a driver is.
+// Info identifies a driver.
 type Info struct {
 	Name    string
 	Version string
-	// Capabilities are the optional powers that it has; see Capability.
+	// Capabilities lists the optional features that the driver supports.
 	Capabilities []Capability
 }
 
-// Capability names an optional power. The servers know them from Node.drivers and
-// refuse early what a driver cannot do.
+// Capability names an optional driver feature. Servers read capabilities from Node.drivers and
+// reject unsupported requests early.
 type Capability string
 
-// The powers of any driver, each an interface below; those of machines are in powers.go.
+// Capabilities that apply to any kind of task. Those of VM drivers are in vm.go.
 const (
 	CapSignal Capability = "signal"
 	CapExec   Capability = "exec"
@@ -83,36 +85,35 @@ const (
 	CapUpdate Capability = "update"
 )
 
-// Task is what a driver gets to run: everything is resolved.
+// Task is the fully resolved description of a task that a driver runs.
 type Task struct {
-	// ID is unique on the host and stays with the task: "<alloc id>/<task name>".
+	// ID is stable and unique on the host: "<alloc id>/<task name>".
 	ID string
 	// AllocID, Name, Job, Group and Namespace are for names and labels.
 	AllocID, Name, Job, Group, Namespace string
 	// Config is the task's config block.
 	Config *structpb.Struct
-	// Env is the whole environment.
+	// Env is the task's complete environment.
 	Env map[string]string
 	// User is "user", "uid", "user:group" or "" for the driver's default.
 	User string
-	// Resources is what was asked for; Grant what it got: exact cores, memory, devices.
+	// Resources is the request. Grant is the assignment: exact cores, memory and devices.
 	Resources *berthv1.Resources
 	Grant     *berthv1.TaskGrant
-	// Ports lead to the task: those of its group, on the node and inside.
+	// Ports are the ports of the task's group, with their host and task-side numbers.
 	Ports []*berthv1.PortGrant
-	// Devices describes those of the grant, in its order.
+	// Devices describes the granted devices, in the order of Grant.
 	Devices []*berthv1.Device
-	// Cells are the node's, ascending.
+	// Cells are the node's NUMA cells in ascending order.
 	Cells []*berthv1.Cell
-	// SharedCPUs are the CPUs that tasks without exclusive ones run on, in list format;
-	// empty: all.
+	// SharedCPUs is the CPU list for tasks without exclusive CPUs; empty means all CPUs.
 	SharedCPUs string
-	// Dirs are the task's directories on the host; the agent has made them.
+	// Dirs are the task's directories on the host. The agent creates them.
 	Dirs Dirs
-	// Logs bounds what is kept of its output.
+	// Logs limits how much output is retained.
 	Logs LogPolicy
-	// KillSignal and KillTimeout are for a driver whose supervisor must end the task by
-	// itself; Stop gets them too.
+	// KillSignal and KillTimeout are for a driver whose supervisor may have to stop the task
+	// without the agent. Stop receives the same values.
 	KillSignal  string
 	KillTimeout time.Duration
 
@@ -131,74 +132,73 @@ type Task struct {
 
 // Dirs are absolute paths on the host.
 type Dirs struct {
-	// Alloc is the allocation's directory; Shared is for all its tasks to share.
+	// Alloc is the allocation's directory. Shared is shared by the allocation's tasks.
 	Alloc, Shared string
-	// Task is the task's own: its working directory unless its config says otherwise.
+	// Task is the task's private directory and its default working directory.
 	Task string
-	// Secrets is on memory where the host has tmpfs.
+	// Secrets is memory-backed if the host has tmpfs.
 	Secrets string
-	// Logs takes <task>.stdout.N and <task>.stderr.N, N rising from 0.
+	// Logs holds <task>.stdout.N and <task>.stderr.N, with N counting up from 0.
 	Logs string
-	// State is the driver's own: sockets, pid files, what Recover needs. Not visible to
-	// the task.
+	// State holds the driver's sockets, pid files and recovery data. The task cannot see it.
 	State string
-	// Storage are the directories that other hosts have as well, by their names; Place is the
-	// task's in each of them, which its successors on whatever host have, too. See package storage.
+	// Storage maps the names of shared storage to their directories. Place is the task's
+	// subdirectory in each; its replacements on any host use the same one. See package storage.
 	Storage map[string]string
 	Place   string
 }
 
-// LogPolicy bounds a task's logs, per stream. The driver writes <task>.<stream>.<n> in
-// Dirs.Logs, goes on to n+1 at MaxFileBytes and deletes the oldest beyond MaxFiles.
+// LogPolicy limits a task's logs, per stream. The driver writes <task>.<stream>.<n> in Dirs.Logs,
+// rotates to n+1 at MaxFileBytes and deletes the oldest files beyond MaxFiles.
 type LogPolicy struct {
 	MaxFiles     int
 	MaxFileBytes int64
 }
 
-// Handle is what finds a started task again.
+// Handle holds the data that Recover needs to find a started task.
 type Handle struct {
-	// Driver and Version say who made State, so that a newer driver can read it.
+	// Driver and Version identify the writer of State, so that a newer driver can read it.
 	Driver  string `json:"driver"`
 	Version int    `json:"version"`
-	// PID is the task's process on the host; 0 where it has none.
+	// PID is the task's process on the host, or 0 if it has none.
 	PID int `json:"pid"`
-	// StartedAt is when it was started.
+	// StartedAt is the task's start time.
 	StartedAt time.Time `json:"started_at"`
-	// State is the driver's own, at most 64 KiB.
+	// State is opaque driver data of at most 64 KiB.
 	State []byte `json:"state"`
 }
 
-// Exit is how a task ended.
+// Exit is a task's exit status.
 type Exit struct {
-	// Code is its exit code; meaningful when Signal is 0.
+	// Code is the exit code. It is meaningful only if Signal is 0.
 	Code int
-	// Signal ended it; 0: none.
+	// Signal is the signal that terminated the task, or 0.
 	Signal int
-	// OOMKilled says that it ran out of the memory that it was granted.
+	// OOMKilled reports whether the task exceeded its memory limit.
 	OOMKilled bool
-	// At is when it ended.
+	// At is the exit time.
 	At time.Time
-	// Err says why the code is not known, or what went wrong beside it.
+	// Err explains why the code is unknown, or describes an additional failure.
 	Err string
 }
 
-// OK says whether the task ended well.
+// OK reports whether the task exited successfully.
 func (e *Exit) OK() bool { return e.Code == 0 && e.Signal == 0 && !e.OOMKilled && e.Err == "" }
 
-// Signaler is the power CapSignal.
+// Signaler is the interface of CapSignal.
 type Signaler interface {
 	// Signal sends a signal by name ("SIGHUP") to the task's main process.
 	Signal(ctx context.Context, id string, signal string) error
 }
 
-// Execer is the power CapExec: another command inside a running task.
+// Execer is the interface of CapExec. It runs a command inside a running task.
 type Execer interface {
-	// Exec runs until the command ends; cancelling ctx kills it.
+	// Exec blocks until the command exits. Cancelling ctx kills the command.
 	Exec(ctx context.Context, id string, req *ExecRequest) (*Exit, error)
 }
 
 // ExecRequest is a command to run inside a task. Stdout and Stderr are written until
-// Exec returns; with TTY all output comes on Stdout. Resize may be nil.
+// Exec returns; with TTY all output goes to Stdout. Resize may be nil.
 type ExecRequest struct {
 	Command []string
 	Env     map[string]string
@@ -213,26 +213,26 @@ type ExecRequest struct {
 // TerminalSize is in characters.
 type TerminalSize struct{ Columns, Rows uint16 }
 
-// StatsReader is the power CapStats.
+// StatsReader is the interface of CapStats.
 type StatsReader interface {
-	// Stats reads the task's use of resources now.
+	// Stats returns the task's current resource usage.
 	Stats(ctx context.Context, id string) (*Stats, error)
 }
 
-// Stats is a task's use of resources.
+// Stats is a task's resource usage.
 type Stats struct {
 	Time        time.Time
-	CPUTime     time.Duration // since its start, over all its processes
-	MemoryBytes uint64        // charged to it now, without page cache that can go
+	CPUTime     time.Duration // total of all processes since the task started
+	MemoryBytes uint64        // currently charged, excluding reclaimable page cache
 	PIDs        uint64
 }
 
-// Updater is the power CapUpdate: change a running task in place.
+// Updater is the interface of CapUpdate. It changes a running task in place.
 type Updater interface {
-	// Update applies the task's new Grant, Resources and SharedCPUs, and of its Config what the
-	// schema says can change while it runs (live). It is called again when the agent has died in
-	// the middle. After a Conflict the task is within its new limits, but something else of it
-	// could not be changed yet: the agent calls it again in a while. After other errors it is as it was,
-	// and started again if its limits are others.
+	// Update applies the task's new Grant, Resources and SharedCPUs, and the Config fields that
+	// the schema marks as live. It is repeated if the agent crashes during the call. Conflict
+	// means that the new limits are in force but another change is still pending; the agent
+	// retries later. After any other error the task is unchanged, and the agent restarts it if its
+	// limits differ.
 	Update(ctx context.Context, task *Task) error
 }

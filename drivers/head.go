@@ -5,8 +5,8 @@ import (
 	"sync"
 )
 
-// Head keeps the beginning of what a command in a task writes: its first Max bytes. Its
-// output and errors may come at once.
+// Head is a writer that keeps the first Max bytes of a command's output. It is safe for concurrent
+// use, so stdout and stderr can share one.
 type Head struct {
 	Max int
 
@@ -22,7 +22,7 @@ func (h *Head) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// String is what was kept, as text without blanks around it.
+// String returns the retained output as valid UTF-8 without surrounding white space.
 func (h *Head) String() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -5,46 +5,47 @@ import (
 	"time"
 )
 
-// Migrator is the power CapMigrate: a running task moves to another host and goes on there.
+// Migrator is the interface of CapMigrate. It live-migrates a task to another host.
 //
-//	here:   Describe -> Send ------------------------> Remove
-//	                      \-> it failed: it goes on     \-> or Recover: it goes on here
-//	there:             Receive -----------------------> Start
-//	                      \-> Remove
+//	source:      Describe -> Send ---------------------> Remove
+//	                           \-> error: keeps running   \-> or Recover: resumes
+//	destination:          Receive ---------------------> Start
+//	                           \-> Remove
 //
-// Between Send and what follows the task runs nowhere, and both hosts have all of it; or, where its
-// config allows that, the other one lacks what it gets until Remove returns here. The
-// caller decides, once and for good, which of the two goes on, and tells only that one to:
-// Start there has Remove follow here, Recover here has Remove follow there. An agent that
-// dies before that is decided leaves the task here: its next life calls Recover.
+// After Send the task is paused and both hosts hold its complete state. The exception is
+// post-copy, if the config allows it: the destination then fetches the remainder until Remove
+// returns on the source. The caller decides exactly once which side continues. Start on the
+// destination is followed by Remove on the source; Recover on the source is followed by Remove on
+// the destination. If the agent crashes before the decision, the task stays on the source, where
+// the restarted agent calls Recover.
 type Migrator interface {
-	// Describe says what the other host's driver must know. Unsupported, Conflict: the task
-	// cannot move (now).
+	// Describe returns the data that the destination's driver needs. Unsupported means that the
+	// task cannot migrate, and Conflict that it cannot migrate now.
 	Describe(ctx context.Context, id string) ([]byte, error)
-	// Receive makes ready for a task that comes, in the place of Prepare, and says how it is
-	// reached. Called again it begins anew. Start then has the task go on, or, where what
-	// came is gone since, starts it from what it had on its disks.
+	// Receive replaces Prepare for an incoming task and returns an offer that tells the source how
+	// to connect. A repeated call starts over. Start then resumes the task, or boots it from its
+	// disks if the received state has been lost.
 	Receive(ctx context.Context, t *Task, req *ReceiveRequest) (offer []byte, err error)
-	// Send copies the task to where the offer leads while it runs, and returns when it stands
-	// still and can go on there. On an error, or when ctx ends before, it goes on here.
-	Send(ctx context.Context, id string, offer []byte, told func(MoveProgress)) error
+	// Send copies the running task to the offer's destination and returns once the task is paused
+	// and can resume there. After an error or cancellation the task keeps running on the source.
+	Send(ctx context.Context, id string, offer []byte, onProgress func(MoveProgress)) error
 }
 
-// ReceiveRequest says what comes.
+// ReceiveRequest describes an incoming task.
 type ReceiveRequest struct {
-	// Description is what Describe gave.
+	// Description is the result of Describe.
 	Description []byte
-	// Address is an IP address of this host that the other one can connect to.
+	// Address is an IP address of this host that the source can connect to.
 	Address string
 }
 
-// MoveProgress is how far a task's copy is.
+// MoveProgress is the progress of a migration.
 type MoveProgress struct {
 	// Phase is "disks", "memory" or "switching".
 	Phase string
-	// TotalBytes are those of its disks and memory, SentBytes those that are there as they
-	// are here: fewer than before, perhaps, when the task has written meanwhile.
+	// TotalBytes is the size of the disks and memory. SentBytes is the part that is up to date on
+	// the destination; it can decrease when the task writes.
 	TotalBytes, SentBytes uint64
-	// StillSince is when it was stopped; zero: it runs.
+	// StillSince is when the task was paused; zero while it runs.
 	StillSince time.Time
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// ParseSignal gives the signal of a name as people write it: "SIGTERM", "term". "" is
-// SIGTERM. An unknown name is an Invalid problem.
+// ParseSignal parses a signal name such as "SIGTERM" or "term". An empty name means SIGTERM. An
+// unknown name is an Invalid error.
 func ParseSignal(name string) (syscall.Signal, error) {
 	if name == "" {
 		return syscall.SIGTERM, nil
@@ -23,5 +23,5 @@ func ParseSignal(name string) (syscall.Signal, error) {
 		return s, nil
 	}
 	return 0, problem.New(problem.Invalid, "signal", "%q is not a signal", name).
-		WithRemedy("name one such as SIGTERM, SIGHUP or SIGUSR1")
+		WithRemedy("use a name such as SIGTERM, SIGHUP or SIGUSR1")
 }

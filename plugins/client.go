@@ -23,7 +23,7 @@ var (
 	_ drivers.Updater     = (*Plugin)(nil)
 )
 
-// asProblem is a call's error as the caller gets it: the context's own when that ended.
+// asProblem converts a call's error for the caller. A cancelled context takes precedence.
 func (p *Plugin) asProblem(ctx context.Context, err error) error {
 	if err == nil {
 		return nil
@@ -33,12 +33,12 @@ func (p *Plugin) asProblem(ctx context.Context, err error) error {
 	}
 	e := *problem.From(err)
 	if e.Kind == problem.Timeout {
-		// The other side may see the caller's own deadline a moment before it is here.
+		// The plugin may see the caller's deadline expire slightly before this process does.
 		if end, ok := ctx.Deadline(); ok && time.Until(end) < time.Second {
 			<-ctx.Done()
 			return ctx.Err()
 		}
-		return problem.New(problem.Unavailable, e.Field, "plugin %s did not answer in time", p.cfg.Name)
+		return problem.New(problem.Unavailable, e.Field, "plugin %s timed out", p.cfg.Name)
 	}
 	if e.Kind == problem.Internal || e.Kind == problem.Unavailable && e.Field == "" {
 		e.Reason = "plugin " + p.cfg.Name + ": " + e.Reason
@@ -46,7 +46,7 @@ func (p *Plugin) asProblem(ctx context.Context, err error) error {
 	return &e
 }
 
-// call makes one call that ought to be short.
+// call makes a call that is limited by CallTimeout.
 func (p *Plugin) call(ctx context.Context, do func(context.Context, *link) error) error {
 	l, err := p.current()
 	if err != nil {
@@ -64,7 +64,8 @@ func (p *Plugin) Info() drivers.Info {
 	return p.info
 }
 
-// Probe implements drivers.Driver. A plugin that does not run is no error: it is not healthy.
+// Probe implements drivers.Driver. A plugin that is not running is reported as unhealthy, not as
+// an error.
 func (p *Plugin) Probe(ctx context.Context) (info *berthv1.DriverInfo, err error) {
 	err = p.call(ctx, func(ctx context.Context, l *link) error {
 		info, err = l.service.ProbeDriver(ctx, &berthv1.ProbeDriverRequest{})
@@ -77,7 +78,7 @@ func (p *Plugin) Probe(ctx context.Context) (info *berthv1.DriverInfo, err error
 		}
 		info = &berthv1.DriverInfo{Message: err.Error()}
 	}
-	// Who the driver is was settled at the handshake.
+	// The driver's identity is fixed at the handshake.
 	info.Name, info.Version, info.Plugin, info.Capabilities = own.Name, own.Version, true, nil
 	for _, c := range own.Capabilities {
 		info.Capabilities = append(info.Capabilities, string(c))
@@ -132,7 +133,7 @@ func (p *Plugin) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 		return nil, p.asProblem(ctx, err)
 	}
 	handle := handleFromWire(h)
-	p.remember(t, handle)
+	p.trackTask(t, handle)
 	return handle, nil
 }
 
@@ -140,7 +141,7 @@ func (p *Plugin) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 func (p *Plugin) Recover(ctx context.Context, t *drivers.Task, h *drivers.Handle) error {
 	err := p.call(ctx, func(ctx context.Context, l *link) error { return l.recover(ctx, t, h) })
 	if err == nil {
-		p.remember(t, h)
+		p.trackTask(t, h)
 	}
 	return err
 }
@@ -150,12 +151,12 @@ func (l *link) recover(ctx context.Context, t *drivers.Task, h *drivers.Handle) 
 	return err
 }
 
-// Wait implements drivers.Driver. When the plugin dies it waits for the next one, which
-// has recovered the task before it takes calls.
+// Wait implements drivers.Driver. If the plugin process dies, Wait continues with its replacement,
+// which recovers the task before it accepts calls.
 func (p *Plugin) Wait(ctx context.Context, id string) (*drivers.Exit, error) {
 	for {
-		if !p.knows(id) {
-			return nil, problem.New(problem.NotFound, "task", "plugin %s knows no task %q", p.cfg.Name, id)
+		if !p.hasTask(id) {
+			return nil, problem.New(problem.NotFound, "task", "plugin %s has no task %q", p.cfg.Name, id)
 		}
 		l, err := p.current()
 		if err == nil {
@@ -166,7 +167,7 @@ func (p *Plugin) Wait(ctx context.Context, id string) (*drivers.Exit, error) {
 				}
 				return exitFromWire(exit), nil
 			}
-			if !l.dies(ctx, err) {
+			if !l.hasExited(ctx, err) {
 				return nil, p.asProblem(ctx, err)
 			}
 		}
@@ -176,25 +177,25 @@ func (p *Plugin) Wait(ctx context.Context, id string) (*drivers.Exit, error) {
 	}
 }
 
-// dies says whether the plugin's process is gone, of which a call that failed with err
-// may be the first to hear.
-func (l *link) dies(ctx context.Context, err error) bool {
-	// Canceled: the link was closed for that very reason.
+// hasExited reports whether the plugin process has exited. A call that failed with err may have noticed
+// the exit before go-plugin does.
+func (l *link) hasExited(ctx context.Context, err error) bool {
+	// Canceled means that the connection was closed because the process exited.
 	if !problem.Is(err, problem.Unavailable) && !problem.Is(err, problem.Canceled) || ctx.Err() != nil {
 		return false
 	}
-	const patience = 2 * time.Second // go-plugin looks for an attached process once a second
+	const exitGrace = 2 * time.Second // go-plugin polls a reattached process once a second
 	select {
 	case <-l.gone:
 		return true
-	case <-time.After(patience):
+	case <-time.After(exitGrace):
 		return false
 	case <-ctx.Done():
 		return false
 	}
 }
 
-func (p *Plugin) knows(id string) bool {
+func (p *Plugin) hasTask(id string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	_, ok := p.tasks[id]
@@ -207,7 +208,7 @@ func (p *Plugin) Stop(ctx context.Context, id, signal string, timeout time.Durat
 	if err != nil {
 		return err
 	}
-	// The driver waits for timeout before it kills; then it ought to be short.
+	// The driver waits for timeout before it kills the task; CallTimeout covers the rest.
 	limited, cancel := context.WithTimeout(ctx, timeout+p.cfg.CallTimeout)
 	defer cancel()
 	_, err = l.service.StopTask(limited, &berthv1.StopTaskRequest{Id: id, Signal: signal, Timeout: durationpb.New(timeout)})
@@ -221,7 +222,7 @@ func (p *Plugin) Remove(ctx context.Context, t *drivers.Task, h *drivers.Handle)
 		return err
 	})
 	if err == nil {
-		p.forget(t.ID)
+		p.untrackTask(t.ID)
 	}
 	return err
 }
@@ -267,15 +268,15 @@ func (p *Plugin) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 		return nil, p.asProblem(ctx, err)
 	}
 	start := &berthv1.ExecTaskStart{Id: id, Command: req.Command, Env: req.Env, Tty: req.TTY, Size: sizeToWire(req.Size)}
-	// An error of Send is told by Recv, in the driver's words.
+	// Recv reports a failed Send, with the driver's error.
 	_ = stream.Send(&berthv1.ExecTaskFrame{Frame: &berthv1.ExecTaskFrame_Start{Start: start}})
 	go sendInput(streamCtx, stream, req)
 	exit, err := receiveOutput(stream, req)
 	return exit, p.asProblem(ctx, err)
 }
 
-// sendInput sends input and sizes until the call ends. A read of input that blocks then
-// is left behind: it ends with the caller's reader.
+// sendInput forwards stdin and terminal sizes until the call ends. A blocked read outlives the
+// call until the caller closes its reader.
 func sendInput(ctx context.Context, stream grpc.BidiStreamingClient[berthv1.ExecTaskFrame, berthv1.ExecTaskFrame], req *drivers.ExecRequest) {
 	chunks := make(chan []byte)
 	go func() {
@@ -321,13 +322,13 @@ func sendInput(ctx context.Context, stream grpc.BidiStreamingClient[berthv1.Exec
 func receiveOutput(stream grpc.BidiStreamingClient[berthv1.ExecTaskFrame, berthv1.ExecTaskFrame], req *drivers.ExecRequest) (*drivers.Exit, error) {
 	write := func(to io.Writer, b []byte) {
 		if to != nil {
-			_, _ = to.Write(b) // a caller who does not read does not stop the command
+			_, _ = to.Write(b) // a failing writer does not stop the command
 		}
 	}
 	for {
 		f, err := stream.Recv()
 		if errors.Is(err, io.EOF) {
-			return nil, garbage("a command ended without a word how")
+			return nil, contractViolation("the exec stream ended without an exit status")
 		}
 		if err != nil {
 			return nil, err

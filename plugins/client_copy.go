@@ -15,8 +15,8 @@ import (
 var _ drivers.Copier = (*Plugin)(nil)
 
 // Copy implements drivers.Copier.
-func (p *Plugin) Copy(ctx context.Context, id string, r *drivers.CopyRequest, progress func(done, total uint64)) (made *drivers.Copy, err error) {
-	err = p.long(ctx, func(ctx context.Context, l *link) error {
+func (p *Plugin) Copy(ctx context.Context, id string, r *drivers.CopyRequest, progress func(done, total uint64)) (result *drivers.Copy, err error) {
+	err = p.callUnbounded(ctx, func(ctx context.Context, l *link) error {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		stream, err := l.service.CopyTaskDisks(ctx, &berthv1.CopyTaskDisksRequest{
@@ -26,7 +26,7 @@ func (p *Plugin) Copy(ctx context.Context, id string, r *drivers.CopyRequest, pr
 			var f *berthv1.CopyTaskDisksFrame
 			f, err = stream.Recv()
 			if c := f.GetCopy(); c != nil {
-				made = copyFromWire(c)
+				result = copyFromWire(c)
 			} else if at := f.GetProgress(); at != nil && progress != nil {
 				progress(at.GetDone(), at.GetTotal())
 			}
@@ -34,15 +34,15 @@ func (p *Plugin) Copy(ctx context.Context, id string, r *drivers.CopyRequest, pr
 		if !errors.Is(err, io.EOF) {
 			return err
 		}
-		if made == nil {
-			return problem.New(problem.Internal, "", "the driver does not say what it has copied")
+		if result == nil {
+			return problem.New(problem.Internal, "", "the driver returned no result for the copy")
 		}
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	return made, nil
+	return result, nil
 }
 
 // RestoreDisks implements drivers.Copier.
@@ -51,7 +51,7 @@ func (p *Plugin) RestoreDisks(ctx context.Context, id string, disks []drivers.Di
 	for _, d := range disks {
 		req.Disks = append(req.Disks, &berthv1.DriverDiskLayers{Disk: d.Disk, Files: d.Files})
 	}
-	return p.long(ctx, func(ctx context.Context, l *link) error {
+	return p.callUnbounded(ctx, func(ctx context.Context, l *link) error {
 		_, err := l.service.RestoreTaskDisks(ctx, req)
 		return err
 	})
@@ -59,7 +59,7 @@ func (p *Plugin) RestoreDisks(ctx context.Context, id string, disks []drivers.Di
 
 // JoinDisk implements drivers.Copier.
 func (p *Plugin) JoinDisk(ctx context.Context, files []string, to string) error {
-	return p.long(ctx, func(ctx context.Context, l *link) error {
+	return p.callUnbounded(ctx, func(ctx context.Context, l *link) error {
 		_, err := l.service.JoinDisk(ctx, &berthv1.JoinDiskRequest{Files: files, To: to})
 		return err
 	})
@@ -74,7 +74,7 @@ func copyToWire(c *drivers.Copy) *berthv1.DriverCopy {
 }
 
 func copyFromWire(w *berthv1.DriverCopy) *drivers.Copy {
-	c := &drivers.Copy{At: instant(w.GetAt()), Since: w.GetSince(), Reason: w.GetReason()}
+	c := &drivers.Copy{At: timeFromWire(w.GetAt()), Since: w.GetSince(), Reason: w.GetReason()}
 	for _, f := range w.GetFiles() {
 		c.Files = append(c.Files, drivers.DiskFile{Disk: f.GetDisk(), File: f.GetFile(), Size: f.GetSize()})
 	}

@@ -63,7 +63,7 @@ func handleFromWire(h *berthv1.DriverHandle) *drivers.Handle {
 	}
 	return &drivers.Handle{
 		Driver: h.GetDriver(), Version: int(h.GetVersion()), PID: int(h.GetPid()),
-		StartedAt: instant(h.GetStartedAt()), State: h.GetState(),
+		StartedAt: timeFromWire(h.GetStartedAt()), State: h.GetState(),
 	}
 }
 
@@ -78,7 +78,7 @@ func exitToWire(e *drivers.Exit) *berthv1.DriverExit {
 
 func exitFromWire(e *berthv1.DriverExit) *drivers.Exit {
 	return &drivers.Exit{
-		Code: int(e.GetCode()), Signal: int(e.GetSignal()), OOMKilled: e.GetOomKilled(), At: instant(e.GetAt()), Err: e.GetErr(),
+		Code: int(e.GetCode()), Signal: int(e.GetSignal()), OOMKilled: e.GetOomKilled(), At: timeFromWire(e.GetAt()), Err: e.GetErr(),
 	}
 }
 
@@ -90,7 +90,7 @@ func statsToWire(s *drivers.Stats) *berthv1.DriverStats {
 
 func statsFromWire(s *berthv1.DriverStats) *drivers.Stats {
 	return &drivers.Stats{
-		Time: instant(s.GetTime()), CPUTime: s.GetCpuTime().AsDuration(), MemoryBytes: s.GetMemoryBytes(), PIDs: s.GetPids(),
+		Time: timeFromWire(s.GetTime()), CPUTime: s.GetCpuTime().AsDuration(), MemoryBytes: s.GetMemoryBytes(), PIDs: s.GetPids(),
 	}
 }
 
@@ -103,25 +103,25 @@ func sizeFromWire(s *berthv1.TerminalSize) drivers.TerminalSize {
 	return drivers.TerminalSize{Columns: uint16(min(s.GetColumns(), most)), Rows: uint16(min(s.GetRows(), most))}
 }
 
-// instant is the zero time for one that was not given.
-func instant(t *timestamppb.Timestamp) time.Time {
+// timeFromWire converts a timestamp; nil becomes the zero time.
+func timeFromWire(t *timestamppb.Timestamp) time.Time {
 	if t == nil {
 		return time.Time{}
 	}
 	return t.AsTime()
 }
 
-// checkHandle refuses what a driver may not hand out.
+// checkHandle rejects a handle that violates the driver contract.
 func checkHandle(h *berthv1.DriverHandle) error {
 	switch {
 	case h.GetDriver() == "":
-		return garbage("its handle names no driver")
+		return contractViolation("the handle has no driver name")
 	case len(h.GetState()) > maxHandleState:
-		return garbage("its handle has more than 64 KiB")
+		return contractViolation("the handle exceeds 64 KiB")
 	case h.GetStartedAt() == nil || !h.GetStartedAt().IsValid():
-		return garbage("its handle has no time of start")
+		return contractViolation("the handle has no start time")
 	case h.GetPid() > 1<<30:
-		return garbage("its handle's pid is not one")
+		return contractViolation("the handle has an invalid pid")
 	}
 	return nil
 }
@@ -129,15 +129,15 @@ func checkHandle(h *berthv1.DriverHandle) error {
 func checkExit(e *berthv1.DriverExit) error {
 	switch {
 	case e.GetSignal() > 127:
-		return garbage("a task ended by a signal that does not exist")
+		return contractViolation("the exit status has an invalid signal")
 	case e.GetAt() == nil || !e.GetAt().IsValid():
-		return garbage("a task ended at no time")
+		return contractViolation("the exit status has no time")
 	}
 	return nil
 }
 
-// garbage is the problem of a plugin that answers what the contract does not allow.
-func garbage(what string) error {
-	return problem.New(problem.Internal, "", "the plugin's answer breaks the driver contract: %s", what).
-		WithRemedy("the fault is in the plugin: ask whoever made it")
+// contractViolation returns the error for a response that violates the driver contract.
+func contractViolation(what string) error {
+	return problem.New(problem.Internal, "", "the plugin's response violates the driver contract: %s", what).
+		WithRemedy("report this to the plugin's author")
 }

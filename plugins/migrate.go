@@ -14,7 +14,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// The power to move tasks to other hosts, on both sides of the wire.
+// The client and server sides of drivers.Migrator.
 
 var _ drivers.Migrator = (*Plugin)(nil)
 
@@ -30,7 +30,7 @@ func (p *Plugin) Describe(ctx context.Context, id string) (description []byte, e
 
 // Receive implements drivers.Migrator.
 func (p *Plugin) Receive(ctx context.Context, t *drivers.Task, req *drivers.ReceiveRequest) (offer []byte, err error) {
-	err = p.long(ctx, func(ctx context.Context, l *link) error {
+	err = p.callUnbounded(ctx, func(ctx context.Context, l *link) error {
 		o, err := l.service.ReceiveTask(ctx, &berthv1.ReceiveTaskRequest{Task: taskToWire(t), Description: req.Description, Address: req.Address})
 		offer = o.GetOffer()
 		return err
@@ -39,8 +39,8 @@ func (p *Plugin) Receive(ctx context.Context, t *drivers.Task, req *drivers.Rece
 }
 
 // Send implements drivers.Migrator.
-func (p *Plugin) Send(ctx context.Context, id string, offer []byte, told func(drivers.MoveProgress)) error {
-	return p.long(ctx, func(ctx context.Context, l *link) error {
+func (p *Plugin) Send(ctx context.Context, id string, offer []byte, notify func(drivers.MoveProgress)) error {
+	return p.callUnbounded(ctx, func(ctx context.Context, l *link) error {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		stream, err := l.service.SendTask(ctx, &berthv1.SendTaskRequest{Id: id, Offer: offer})
@@ -51,7 +51,7 @@ func (p *Plugin) Send(ctx context.Context, id string, offer []byte, told func(dr
 				if m.GetDowntime() != nil {
 					now.StillSince = time.Now().Add(-m.GetDowntime().AsDuration())
 				}
-				told(now)
+				notify(now)
 			}
 		}
 		if errors.Is(err, io.EOF) {
@@ -69,7 +69,7 @@ func (s *server) migrator() (drivers.Migrator, error) {
 	return p, nil
 }
 
-// DescribeTask answers for Migrator.Describe.
+// DescribeTask serves Migrator.Describe.
 func (s *server) DescribeTask(ctx context.Context, r *berthv1.TaskRef) (*berthv1.TaskDescription, error) {
 	p, err := s.migrator()
 	if err != nil {
@@ -79,7 +79,7 @@ func (s *server) DescribeTask(ctx context.Context, r *berthv1.TaskRef) (*berthv1
 	return &berthv1.TaskDescription{Description: d}, problem.Wire(err)
 }
 
-// ReceiveTask answers for Migrator.Receive.
+// ReceiveTask serves Migrator.Receive.
 func (s *server) ReceiveTask(ctx context.Context, r *berthv1.ReceiveTaskRequest) (*berthv1.TaskOffer, error) {
 	p, err := s.migrator()
 	if err != nil {
@@ -89,7 +89,7 @@ func (s *server) ReceiveTask(ctx context.Context, r *berthv1.ReceiveTaskRequest)
 	return &berthv1.TaskOffer{Offer: o}, problem.Wire(err)
 }
 
-// SendTask answers for Migrator.Send.
+// SendTask serves Migrator.Send.
 func (s *server) SendTask(r *berthv1.SendTaskRequest, stream grpc.ServerStreamingServer[berthv1.Migration]) error {
 	p, err := s.migrator()
 	if err != nil {
@@ -100,6 +100,6 @@ func (s *server) SendTask(r *berthv1.SendTaskRequest, stream grpc.ServerStreamin
 		if !now.StillSince.IsZero() {
 			m.Downtime = durationpb.New(time.Since(now.StillSince))
 		}
-		_ = stream.Send(m) // a stream that is broken has ended the context
+		_ = stream.Send(m) // a broken stream cancels the context
 	}))
 }

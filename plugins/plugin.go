@@ -11,51 +11,52 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// Config is one plugin of the agent's configuration.
+// Config configures one plugin.
 type Config struct {
-	// Name is the driver's: the plugin must give itself the same.
+	// Name must match the name that the plugin's driver reports.
 	Name string
 	// Path is the executable.
 	Path string
 	Args []string
 	// Env is added to a minimal environment.
 	Env []string
-	// StateDir is the agent's, where the plugin's process is found again.
+	// StateDir holds the record that lets a restarted agent reattach to the plugin process.
 	StateDir string
-	// SocketDir is where the socket is made; "" is the system's temporary directory.
+	// SocketDir is the parent of the socket's directory; empty means the system's temporary
+	// directory.
 	SocketDir string
-	// StartTimeout bounds the handshake; 0: 10 s. CallTimeout bounds a call that ought
-	// to be short, such as Probe; 0: 30 s.
+	// StartTimeout limits the handshake (default 10 s). CallTimeout limits short calls such as
+	// Probe (default 30 s).
 	StartTimeout, CallTimeout time.Duration
-	// MinPause and MaxPause bound the pause before a plugin that died is started again;
-	// 0: 500 ms and 1 min.
+	// MinPause and MaxPause bound the backoff before a dead plugin is restarted (defaults 500 ms
+	// and 1 min).
 	MinPause, MaxPause time.Duration
-	// Log gets the plugin's own words and what becomes of it; nil: nobody does.
+	// Log receives the plugin's output and lifecycle events; nil discards them.
 	Log *slog.Logger
 }
 
-// Plugin is a driver out of process. It is usable as long as Run runs. It has the
-// methods of every power; Info says which the driver has, and the others answer that it
-// has not.
+// Plugin is an out-of-process driver, usable while Run is running. It has the methods of every
+// capability, so use drivers.As or drivers.Has to find out which ones the driver supports. The
+// others return an Unsupported error.
 type Plugin struct {
 	cfg Config
 	log *slog.Logger
 
 	mu      sync.Mutex
-	up      chan struct{} // closed while link is there; a new one when it goes
+	up      chan struct{} // closed while link is set; replaced when link is cleared
 	link    *link
-	lastErr error // why there is no link
+	lastErr error // why link is nil
 	info    drivers.Info
-	tasks   map[string]known // started or recovered through this Plugin
+	tasks   map[string]trackedTask // started or recovered through this Plugin
 }
 
-// known is a task that a plugin started anew must recover.
-type known struct {
+// trackedTask is a task that a restarted plugin must recover.
+type trackedTask struct {
 	task   *drivers.Task
 	handle *drivers.Handle
 }
 
-// New makes a plugin; it starts nothing.
+// New returns a plugin without starting it.
 func New(cfg Config) *Plugin {
 	for d, byDefault := range map[*time.Duration]time.Duration{
 		&cfg.StartTimeout: 10 * time.Second, &cfg.CallTimeout: 30 * time.Second,
@@ -69,13 +70,13 @@ func New(cfg Config) *Plugin {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 	return &Plugin{
-		cfg: cfg, log: cfg.Log.With("plugin", cfg.Name), up: make(chan struct{}), tasks: map[string]known{},
+		cfg: cfg, log: cfg.Log.With("plugin", cfg.Name), up: make(chan struct{}), tasks: map[string]trackedTask{},
 		info: drivers.Info{Name: cfg.Name}, lastErr: problem.New(problem.Unavailable, "", "plugin %s has not been started yet", cfg.Name),
 	}
 }
 
-// Run keeps the plugin's process running until ctx ends, and leaves it running then: its
-// tasks may need it. Use End for a plugin that is not wanted any more.
+// Run keeps the plugin process running until ctx is cancelled. The process then stays alive,
+// because its tasks may need it. Use End to terminate it.
 func (p *Plugin) Run(ctx context.Context) error {
 	pause := p.cfg.MinPause
 	for {
@@ -85,13 +86,13 @@ func (p *Plugin) Run(ctx context.Context) error {
 			if p.serve(ctx, l); ctx.Err() != nil {
 				return nil
 			}
-			err = problem.New(problem.Unavailable, "", "plugin %s died", p.cfg.Name)
+			err = problem.New(problem.Unavailable, "", "plugin %s exited", p.cfg.Name)
 		}
 		if time.Since(begun) > p.cfg.MaxPause {
-			pause = p.cfg.MinPause // it did well for a while
+			pause = p.cfg.MinPause // it ran long enough to reset the backoff
 		}
-		p.log.Warn("the plugin does not run", "error", err, "again_in", pause)
-		p.down(problem.New(problem.Unavailable, "", "%w; it is started again in %s", err, pause))
+		p.log.Warn("plugin is not running", "error", err, "retry_in", pause)
+		p.down(problem.New(problem.Unavailable, "", "%w; restarting in %s", err, pause))
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():
@@ -101,11 +102,11 @@ func (p *Plugin) Run(ctx context.Context) error {
 	}
 }
 
-// serve lets calls through until the plugin or ctx ends.
+// serve accepts calls until the plugin exits or ctx is cancelled.
 func (p *Plugin) serve(ctx context.Context, l *link) {
 	defer l.conn.Close()
 	if err := p.recoverTasks(ctx, l); err != nil {
-		p.log.Warn("a plugin's tasks could not all be recovered", "error", err)
+		p.log.Warn("failed to recover some plugin tasks", "error", err)
 	}
 	p.mu.Lock()
 	p.link, p.lastErr = l, nil
@@ -118,7 +119,7 @@ func (p *Plugin) serve(ctx context.Context, l *link) {
 	p.down(problem.New(problem.Unavailable, "", "plugin %s is not running", p.cfg.Name))
 }
 
-// down stops calls.
+// down makes new calls fail with err.
 func (p *Plugin) down(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -128,10 +129,10 @@ func (p *Plugin) down(err error) {
 	p.lastErr = err
 }
 
-// recoverTasks gives a process that is new to this Plugin what was given to the last one.
+// recoverTasks passes the known tasks to a newly connected process.
 func (p *Plugin) recoverTasks(ctx context.Context, l *link) error {
 	p.mu.Lock()
-	tasks := make([]known, 0, len(p.tasks))
+	tasks := make([]trackedTask, 0, len(p.tasks))
 	for _, k := range p.tasks {
 		tasks = append(tasks, k)
 	}
@@ -148,7 +149,8 @@ func (p *Plugin) recoverTasks(ctx context.Context, l *link) error {
 	return problem.Join(problem.Unavailable, "some tasks were not recovered", causes)
 }
 
-// Ready returns when the plugin takes calls, or with why it does not when ctx ends.
+// Ready blocks until the plugin accepts calls. If ctx is cancelled first, it returns the reason
+// why the plugin is down.
 func (p *Plugin) Ready(ctx context.Context) error {
 	p.mu.Lock()
 	up := p.up
@@ -166,7 +168,7 @@ func (p *Plugin) Ready(ctx context.Context) error {
 	}
 }
 
-// current gives the link to call by.
+// current returns the active connection.
 func (p *Plugin) current() (*link, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -176,13 +178,13 @@ func (p *Plugin) current() (*link, error) {
 	return p.link, nil
 }
 
-func (p *Plugin) remember(t *drivers.Task, h *drivers.Handle) {
+func (p *Plugin) trackTask(t *drivers.Task, h *drivers.Handle) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.tasks[t.ID] = known{task: t, handle: h}
+	p.tasks[t.ID] = trackedTask{task: t, handle: h}
 }
 
-func (p *Plugin) forget(id string) {
+func (p *Plugin) untrackTask(id string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.tasks, id)

@@ -1,17 +1,17 @@
-// Package plugins runs drivers out of process, so that anybody can write one and a fault
-// in it harms nothing else. A plugin is an executable that calls Serve; the agent makes a
-// Plugin of its path, and that is a drivers.Driver like any other.
+// Package plugins runs drivers out of process, so that third parties can write them and their
+// faults are contained. A plugin is an executable that calls Serve. The agent wraps it in a
+// Plugin, which implements drivers.Driver.
 //
-// The wire is gRPC (DriverService in driver.proto) on a Unix socket, with the handshake
-// of hashicorp/go-plugin. Any driver can be served: NewServer mirrors the contract of
-// package drivers, Plugin mirrors it back, and drivertest runs through both.
+// The protocol is gRPC (DriverService in driver.proto) on a Unix socket, with the handshake of
+// hashicorp/go-plugin. NewServer exposes any driver as that service, Plugin is its client, and
+// drivertest runs through both.
 //
-// # What outlives what
+// # Process lifetime
 //
-// A plugin's process outlives the agent, for some drivers can keep their tasks only in
-// it: the next agent finds it by a file in its state directory and attaches again. When
-// the process itself dies it is started anew, with growing pauses, and given every task
-// that it had to recover; who waits for a task's end does not notice.
+// A plugin process outlives the agent, because some drivers hold their tasks in memory. A
+// restarted agent finds the process through a file in its state directory and reattaches. If the
+// plugin process dies, it is restarted with exponential backoff and recovers its tasks. Callers
+// blocked in Wait are not affected.
 package plugins
 
 import (
@@ -24,38 +24,38 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// handshake tells a plugin from a program that was started by mistake.
+// handshake distinguishes a plugin from an unrelated program.
 var handshake = goplugin.HandshakeConfig{
 	ProtocolVersion:  minProtocol,
 	MagicCookieKey:   "BERTH_PLUGIN",
 	MagicCookieValue: "driver",
 }
 
-// pluginName is what the wire calls its one service.
+// pluginName is the go-plugin name of the only service.
 const pluginName = "driver"
 
-// maxHandleState is the most that a driver's handle may hold: the agent stores it.
+// maxHandleState limits the handle state that the agent stores for a driver.
 const maxHandleState = 64 << 10
 
-// wire is the plugin in go-plugin's sense: on the one side a server, on the other a link.
-type wire struct {
+// grpcPlugin implements go-plugin's interface: a server in the plugin, and a client in the agent.
+type grpcPlugin struct {
 	goplugin.NetRPCUnsupportedPlugin
 	server berthv1.DriverServiceServer
 }
 
-var _ goplugin.GRPCPlugin = (*wire)(nil)
+var _ goplugin.GRPCPlugin = (*grpcPlugin)(nil)
 
 // GRPCServer implements goplugin.GRPCPlugin.
-func (w *wire) GRPCServer(_ *goplugin.GRPCBroker, s *grpc.Server) error {
+func (w *grpcPlugin) GRPCServer(_ *goplugin.GRPCBroker, s *grpc.Server) error {
 	if w.server == nil {
-		return errors.New("nothing to serve")
+		return errors.New("no driver to serve")
 	}
 	berthv1.RegisterDriverServiceServer(s, w.server)
 	return nil
 }
 
-// GRPCClient implements goplugin.GRPCPlugin; ctx ends with the plugin's process.
-func (w *wire) GRPCClient(ctx context.Context, _ *goplugin.GRPCBroker, conn *grpc.ClientConn) (any, error) {
+// GRPCClient implements goplugin.GRPCPlugin. ctx is cancelled when the plugin process exits.
+func (w *grpcPlugin) GRPCClient(ctx context.Context, _ *goplugin.GRPCBroker, conn *grpc.ClientConn) (any, error) {
 	return &link{conn: conn, service: berthv1.NewDriverServiceClient(conn), gone: ctx.Done()}, nil
 }
 

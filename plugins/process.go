@@ -20,10 +20,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// running is the file by which a plugin's process is found again.
-type running struct {
+// processRecord is the stored record that identifies a running plugin process.
+type processRecord struct {
 	PID int `json:"pid"`
-	// Start and Boot tell the process from a later one of the same pid.
+	// Start and Boot detect pid reuse.
 	Start   string `json:"start"`
 	Boot    string `json:"boot"`
 	Network string `json:"network"`
@@ -34,37 +34,37 @@ type running struct {
 
 func (p *Plugin) file() string { return filepath.Join(p.cfg.StateDir, "plugin-"+p.cfg.Name+".json") }
 
-// connect attaches to the plugin's process, or starts it.
+// connect reattaches to the plugin process, or starts a new one.
 func (p *Plugin) connect(ctx context.Context) (*link, error) {
-	if r, ok := p.readRunning(); ok {
+	if r, ok := p.readRecord(); ok {
 		l, err := p.attach(ctx, r)
 		if err == nil {
-			p.log.Info("attached to the plugin", "pid", r.PID)
+			p.log.Info("reattached to plugin", "pid", r.PID)
 			return l, nil
 		}
 		if ctx.Err() != nil {
-			return nil, ctx.Err() // the agent ends, not the plugin
+			return nil, ctx.Err() // the agent is shutting down; the plugin is not at fault
 		}
-		// It is ours, alive and does not answer: two of it would fight over the tasks.
-		p.log.Warn("the plugin's process does not answer and is killed", "pid", r.PID, "error", err)
+		// The process is alive but unresponsive. Kill it, so that two never manage the same tasks.
+		p.log.Warn("killing unresponsive plugin process", "pid", r.PID, "error", err)
 		if r.alive() {
 			_ = syscall.Kill(r.PID, syscall.SIGKILL)
 		}
 	}
-	p.clearRunning()
+	p.clearRecord()
 	return p.launch(ctx)
 }
 
 func (p *Plugin) clientConfig() *goplugin.ClientConfig {
 	return &goplugin.ClientConfig{
-		HandshakeConfig: handshake, VersionedPlugins: versions(&wire{}),
+		HandshakeConfig: handshake, VersionedPlugins: versions(&grpcPlugin{}),
 		AllowedProtocols: []goplugin.Protocol{goplugin.ProtocolGRPC}, StartTimeout: p.cfg.StartTimeout,
 		Logger: hclog.NewNullLogger(), Stderr: &lineLog{log: p.log},
 		SyncStdout: &lineLog{log: p.log}, SyncStderr: &lineLog{log: p.log},
 	}
 }
 
-func (p *Plugin) attach(ctx context.Context, r *running) (*link, error) {
+func (p *Plugin) attach(ctx context.Context, r *processRecord) (*link, error) {
 	c := p.clientConfig()
 	protocol := min(max(r.Protocol, minProtocol), maxProtocol)
 	c.Plugins = c.VersionedPlugins[protocol] // go-plugin does not negotiate when it reattaches
@@ -83,10 +83,10 @@ func (p *Plugin) launch(ctx context.Context) (*link, error) {
 	if info, err := os.Stat(p.cfg.Path); err != nil || info.IsDir() || info.Mode()&0o111 == 0 {
 		return nil, problem.New(problem.Unavailable, "plugin."+p.cfg.Name, "%s is not an executable", p.cfg.Path)
 	}
-	// Nobody else may connect: go-plugin would put the socket where everybody can.
+	// Use a private directory: go-plugin's default location is accessible to all users.
 	socketDir, err := os.MkdirTemp(p.cfg.SocketDir, "berth-plugin-")
 	if err != nil {
-		return nil, problem.New(problem.Unavailable, "", "making a directory for the socket of plugin %s: %w", p.cfg.Name, err)
+		return nil, problem.New(problem.Unavailable, "", "creating the socket directory of plugin %s: %w", p.cfg.Name, err)
 	}
 	l, err := p.launchIn(ctx, socketDir)
 	if err != nil {
@@ -96,7 +96,7 @@ func (p *Plugin) launch(ctx context.Context) (*link, error) {
 	return l, nil
 }
 
-// removeSocket removes a directory with nothing but a socket in it.
+// removeSocket removes a directory that contains only a socket.
 func removeSocket(dir string) {
 	sockets, _ := filepath.Glob(filepath.Join(dir, "plugin*"))
 	for _, s := range sockets {
@@ -111,7 +111,7 @@ func (p *Plugin) launchIn(ctx context.Context, socketDir string) (*link, error) 
 	c.Cmd.Env = append([]string{
 		"PATH=" + os.Getenv("PATH"), "HOME=" + os.Getenv("HOME"), goplugin.EnvUnixSocketDir + "=" + socketDir,
 	}, p.cfg.Env...)
-	// In a session of its own no signal to the agent's terminal reaches it.
+	// A new session shields the plugin from signals sent to the agent's terminal.
 	c.Cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	c.SkipHostEnv = true
 	client := goplugin.NewClient(c)
@@ -121,25 +121,25 @@ func (p *Plugin) launchIn(ctx context.Context, socketDir string) (*link, error) 
 		return nil, err
 	}
 	l.protocol = client.NegotiatedVersion()
-	if err := p.writeRunning(client.ReattachConfig(), l.protocol); err != nil {
+	if err := p.writeRecord(client.ReattachConfig(), l.protocol); err != nil {
 		l.conn.Close()
 		client.Kill()
-		return nil, problem.New(problem.Unavailable, "", "noting where plugin %s runs: %w", p.cfg.Name, err)
+		return nil, problem.New(problem.Unavailable, "", "recording the process of plugin %s: %w", p.cfg.Name, err)
 	}
-	p.log.Info("started the plugin", "pid", client.ReattachConfig().Pid)
+	p.log.Info("started plugin", "pid", client.ReattachConfig().Pid)
 	return l, nil
 }
 
-// open connects and makes sure that it is the driver that was configured.
+// open connects and verifies that the plugin is the configured driver.
 func (p *Plugin) open(ctx context.Context, client *goplugin.Client) (*link, error) {
 	protocol, err := client.Client()
 	if err != nil {
-		return nil, problem.New(problem.Unavailable, "plugin."+p.cfg.Name, "%s does not behave as a plugin: %s", p.cfg.Path, firstLine(err)).
-			WithRemedy("is it built with package plugins, of a version that fits?")
+		return nil, problem.New(problem.Unavailable, "plugin."+p.cfg.Name, "%s failed the plugin handshake: %s", p.cfg.Path, firstLine(err)).
+			WithRemedy("build it with a compatible version of package plugins")
 	}
 	raw, err := protocol.Dispense(pluginName)
 	if err != nil {
-		return nil, problem.New(problem.Unavailable, "plugin."+p.cfg.Name, "%s is no driver plugin: %s", p.cfg.Path, firstLine(err))
+		return nil, problem.New(problem.Unavailable, "plugin."+p.cfg.Name, "%s is not a driver plugin: %s", p.cfg.Path, firstLine(err))
 	}
 	l := raw.(*link)
 	limited, cancel := context.WithTimeout(ctx, p.cfg.CallTimeout)
@@ -151,8 +151,8 @@ func (p *Plugin) open(ctx context.Context, client *goplugin.Client) (*link, erro
 	}
 	if got.GetName() != p.cfg.Name || got.GetVersion() == "" {
 		l.conn.Close()
-		return nil, problem.New(problem.Invalid, "plugin."+p.cfg.Name, "%s says that it is driver %q, version %q", p.cfg.Path, got.GetName(), got.GetVersion()).
-			WithRemedy("name the plugin as its driver names itself")
+		return nil, problem.New(problem.Invalid, "plugin."+p.cfg.Name, "%s identifies itself as driver %q, version %q", p.cfg.Path, got.GetName(), got.GetVersion()).
+			WithRemedy("give the plugin the same name as its driver")
 	}
 	info := drivers.Info{Name: got.GetName(), Version: got.GetVersion()}
 	for _, c := range got.GetCapabilities() {
@@ -164,7 +164,7 @@ func (p *Plugin) open(ctx context.Context, client *goplugin.Client) (*link, erro
 	return l, nil
 }
 
-// firstLine keeps an error readable: go-plugin's advise at length.
+// firstLine shortens go-plugin's errors, which include lengthy advice.
 func firstLine(err error) string {
 	for line := range strings.Lines(err.Error()) {
 		if line = strings.TrimSpace(line); line != "" {
@@ -174,33 +174,33 @@ func firstLine(err error) string {
 	return "no reason given"
 }
 
-// End ends the plugin's process; its tasks are its own affair. Call it when Run has returned.
+// End terminates the plugin process without stopping its tasks. Call it after Run has returned.
 func (p *Plugin) End() error {
-	if r, ok := p.readRunning(); ok {
+	if r, ok := p.readRecord(); ok {
 		if err := syscall.Kill(r.PID, syscall.SIGKILL); err != nil && !errors.Is(err, syscall.ESRCH) {
-			return problem.New(problem.Internal, "", "ending plugin %s: %w", p.cfg.Name, err)
+			return problem.New(problem.Internal, "", "terminating plugin %s: %w", p.cfg.Name, err)
 		}
 	}
-	p.clearRunning()
+	p.clearRecord()
 	return nil
 }
 
-// clearRunning removes what is left of a process that is gone. The note of the socket is
-// not trusted with more than that.
-func (p *Plugin) clearRunning() {
+// clearRecord removes the record and socket of a dead process. The recorded path is not trusted,
+// so nothing but a socket is deleted.
+func (p *Plugin) clearRecord() {
 	b, err := os.ReadFile(p.file())
 	if err != nil {
 		return
 	}
-	var r running
+	var r processRecord
 	if json.Unmarshal(b, &r) == nil && strings.HasPrefix(filepath.Base(filepath.Dir(r.Address)), "berth-plugin-") {
 		removeSocket(filepath.Dir(r.Address))
 	}
 	_ = os.Remove(p.file())
 }
 
-func (p *Plugin) writeRunning(c *goplugin.ReattachConfig, protocol int) error {
-	r := running{PID: c.Pid, Start: startOf(c.Pid), Boot: bootID(), Network: c.Addr.Network(), Address: c.Addr.String(), Protocol: protocol}
+func (p *Plugin) writeRecord(c *goplugin.ReattachConfig, protocol int) error {
+	r := processRecord{PID: c.Pid, Start: processStartTime(c.Pid), Boot: bootID(), Network: c.Addr.Network(), Address: c.Addr.String(), Protocol: protocol}
 	b, err := json.Marshal(r)
 	if err != nil {
 		return err
@@ -211,32 +211,32 @@ func (p *Plugin) writeRunning(c *goplugin.ReattachConfig, protocol int) error {
 	return os.Rename(p.file()+".new", p.file())
 }
 
-// readRunning gives the process that is noted, if it is alive.
-func (p *Plugin) readRunning() (*running, bool) {
+// readRecord returns the recorded process if it is alive.
+func (p *Plugin) readRecord() (*processRecord, bool) {
 	b, err := os.ReadFile(p.file())
 	if err != nil {
 		return nil, false
 	}
-	r := &running{}
+	r := &processRecord{}
 	if err := json.Unmarshal(b, r); err != nil || r.PID <= 1 || r.Address == "" {
-		p.log.Warn("the note of where the plugin runs is damaged", "file", p.file())
+		p.log.Warn("plugin process record is corrupt", "file", p.file())
 		return nil, false
 	}
 	return r, r.alive()
 }
 
-func (r *running) alive() bool {
-	return r.Boot == bootID() && r.Start != "" && r.Start == startOf(r.PID)
+func (r *processRecord) alive() bool {
+	return r.Boot == bootID() && r.Start != "" && r.Start == processStartTime(r.PID)
 }
 
-// startOf gives when a process was started, in the kernel's ticks; "": there is none, or
-// it is dead and not reaped.
-func startOf(pid int) string {
+// processStartTime returns a process's start time in clock ticks, or "" if the process does not exist or is
+// a zombie.
+func processStartTime(pid int) string {
 	b, err := os.ReadFile(filepath.Join("/proc", itoa(pid), "stat"))
 	if err != nil {
 		return ""
 	}
-	// The second field is a name in parentheses that may have anything in it.
+	// The second field is the command name in parentheses, which may contain any character.
 	text := string(b)
 	f := strings.Fields(text[strings.LastIndexByte(text, ')')+1:])
 	if len(f) < 20 || f[0] == "Z" || f[0] == "X" {
@@ -250,7 +250,7 @@ func bootID() string {
 	return strings.TrimSpace(string(b))
 }
 
-// lineLog makes log records of a plugin's words.
+// lineLog turns each line of a plugin's output into a log record.
 type lineLog struct {
 	log  *slog.Logger
 	rest string
@@ -264,7 +264,7 @@ func (w *lineLog) Write(b []byte) (int, error) {
 			return len(b), nil
 		}
 		if w.rest = rest; strings.TrimSpace(line) != "" {
-			w.log.Info("the plugin says", "words", strings.TrimSpace(line))
+			w.log.Info("plugin output", "line", strings.TrimSpace(line))
 		}
 	}
 }

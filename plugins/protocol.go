@@ -18,7 +18,7 @@ const (
 const sandboxProtocol = 2
 
 // versions offers w under every supported protocol version. The versions differ only in added fields.
-func versions(w *wire) map[int]goplugin.PluginSet {
+func versions(w *grpcPlugin) map[int]goplugin.PluginSet {
 	sets := map[int]goplugin.PluginSet{}
 	for v := minProtocol; v <= maxProtocol; v++ {
 		sets[v] = goplugin.PluginSet{pluginName: w}

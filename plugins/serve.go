@@ -12,22 +12,21 @@ import (
 	"github.com/berthd/berth/drivers"
 )
 
-// Serve is the whole main function of a driver plugin:
+// Serve is the main function of a driver plugin:
 //
 //	func main() { plugins.Serve(mydriver.New()) }
 //
-// It serves the driver until the agent tells the plugin to end, and does not return
-// before. Started by hand it says what it is and exits with code 1. What the driver
-// writes to its standard error is in the agent's log for as long as there is an agent;
-// a plugin must not depend on it being read.
+// It serves the driver until the agent terminates the plugin. If the program is run directly,
+// Serve prints an explanation and exits with code 1. The driver's standard error goes to the
+// agent's log while the agent is running; a plugin must not depend on it being read.
 func Serve(d drivers.Driver) {
-	// The agent may die and the plugin goes on: writing to its pipe must not kill it.
+	// The plugin outlives the agent, so a write to the agent's closed pipe must not kill it.
 	signal.Ignore(syscall.SIGPIPE, syscall.SIGHUP)
 	goplugin.Serve(&goplugin.ServeConfig{
 		HandshakeConfig:  handshake,
-		VersionedPlugins: versions(&wire{server: NewServer(d)}),
+		VersionedPlugins: versions(&grpcPlugin{server: NewServer(d)}),
 		GRPCServer: func(opts []grpc.ServerOption) *grpc.Server {
-			return grpc.NewServer(append(opts, grpc.UnaryInterceptor(guardUnary), grpc.StreamInterceptor(guardStream))...)
+			return grpc.NewServer(append(opts, grpc.UnaryInterceptor(recoverUnary), grpc.StreamInterceptor(recoverStream))...)
 		},
 		Logger: hclog.New(&hclog.LoggerOptions{Level: hclog.Warn, Output: os.Stderr}),
 	})

@@ -15,21 +15,21 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// server makes a service of any driver.
+// server exposes a driver as a DriverService.
 type server struct {
 	berthv1.UnimplementedDriverServiceServer
-	driver drivers.Driver
-	turns  turns
+	driver    drivers.Driver
+	taskLocks taskLocks
 }
 
-// NewServer serves a driver on the wire.
+// NewServer returns the gRPC service for a driver.
 func NewServer(d drivers.Driver) berthv1.DriverServiceServer {
-	return &server{driver: d, turns: turns{busy: map[string]chan struct{}{}}}
+	return &server{driver: d, taskLocks: taskLocks{busy: map[string]chan struct{}{}}}
 }
 
 var done = &berthv1.DriverTaskDone{}
 
-// GetDriver answers for Driver.Info.
+// GetDriver serves Driver.Info.
 func (s *server) GetDriver(context.Context, *berthv1.GetDriverRequest) (*berthv1.GetDriverResponse, error) {
 	info := s.driver.Info()
 	r := &berthv1.GetDriverResponse{Name: info.Name, Version: info.Version}
@@ -39,15 +39,15 @@ func (s *server) GetDriver(context.Context, *berthv1.GetDriverRequest) (*berthv1
 	return r, nil
 }
 
-// ProbeDriver answers for Driver.Probe.
+// ProbeDriver serves Driver.Probe.
 func (s *server) ProbeDriver(ctx context.Context, _ *berthv1.ProbeDriverRequest) (*berthv1.DriverInfo, error) {
 	info, err := s.driver.Probe(ctx)
 	return info, problem.Wire(err)
 }
 
-// PrepareTask answers for Driver.Prepare.
+// PrepareTask serves Driver.Prepare.
 func (s *server) PrepareTask(t *berthv1.DriverTask, stream grpc.ServerStreamingServer[berthv1.PrepareProgress]) error {
-	return problem.Wire(s.turns.do(stream.Context(), t.GetId(), func() error {
+	return problem.Wire(s.taskLocks.do(stream.Context(), t.GetId(), func() error {
 		return s.driver.Prepare(stream.Context(), taskFromWire(t), progressTo(stream))
 	}))
 }
@@ -71,42 +71,42 @@ func progressTo(stream grpc.ServerStreamingServer[berthv1.PrepareProgress]) func
 	}
 }
 
-// StartTask answers for Driver.Start.
+// StartTask serves Driver.Start.
 func (s *server) StartTask(ctx context.Context, t *berthv1.DriverTask) (*berthv1.DriverHandle, error) {
 	var h *drivers.Handle
-	err := s.turns.do(ctx, t.GetId(), func() (err error) {
+	err := s.taskLocks.do(ctx, t.GetId(), func() (err error) {
 		h, err = s.driver.Start(ctx, taskFromWire(t))
 		return err
 	})
 	return handleToWire(h), problem.Wire(err)
 }
 
-// RecoverTask answers for Driver.Recover.
+// RecoverTask serves Driver.Recover.
 func (s *server) RecoverTask(ctx context.Context, r *berthv1.TaskAndHandle) (*berthv1.DriverTaskDone, error) {
-	return done, problem.Wire(s.turns.do(ctx, r.GetTask().GetId(), func() error {
+	return done, problem.Wire(s.taskLocks.do(ctx, r.GetTask().GetId(), func() error {
 		return s.driver.Recover(ctx, taskFromWire(r.GetTask()), handleFromWire(r.GetHandle()))
 	}))
 }
 
-// WaitTask answers for Driver.Wait.
+// WaitTask serves Driver.Wait.
 func (s *server) WaitTask(ctx context.Context, r *berthv1.TaskRef) (*berthv1.DriverExit, error) {
 	e, err := s.driver.Wait(ctx, r.GetId())
 	return exitToWire(e), problem.Wire(err)
 }
 
-// StopTask answers for Driver.Stop.
+// StopTask serves Driver.Stop.
 func (s *server) StopTask(ctx context.Context, r *berthv1.StopTaskRequest) (*berthv1.DriverTaskDone, error) {
 	return done, problem.Wire(s.driver.Stop(ctx, r.GetId(), r.GetSignal(), r.GetTimeout().AsDuration()))
 }
 
-// RemoveTask answers for Driver.Remove.
+// RemoveTask serves Driver.Remove.
 func (s *server) RemoveTask(ctx context.Context, r *berthv1.TaskAndHandle) (*berthv1.DriverTaskDone, error) {
-	return done, problem.Wire(s.turns.do(ctx, r.GetTask().GetId(), func() error {
+	return done, problem.Wire(s.taskLocks.do(ctx, r.GetTask().GetId(), func() error {
 		return s.driver.Remove(ctx, taskFromWire(r.GetTask()), handleFromWire(r.GetHandle()))
 	}))
 }
 
-// SignalTask answers for Signaler.Signal.
+// SignalTask serves Signaler.Signal.
 func (s *server) SignalTask(ctx context.Context, r *berthv1.SignalTaskRequest) (*berthv1.DriverTaskDone, error) {
 	p, ok := s.driver.(drivers.Signaler)
 	if !ok {
@@ -115,7 +115,7 @@ func (s *server) SignalTask(ctx context.Context, r *berthv1.SignalTaskRequest) (
 	return done, problem.Wire(p.Signal(ctx, r.GetId(), r.GetSignal()))
 }
 
-// GetTaskStats answers for StatsReader.Stats.
+// GetTaskStats serves StatsReader.Stats.
 func (s *server) GetTaskStats(ctx context.Context, r *berthv1.TaskRef) (*berthv1.DriverStats, error) {
 	p, ok := s.driver.(drivers.StatsReader)
 	if !ok {
@@ -128,7 +128,7 @@ func (s *server) GetTaskStats(ctx context.Context, r *berthv1.TaskRef) (*berthv1
 	return statsToWire(stats), nil
 }
 
-// UpdateTask answers for Updater.Update.
+// UpdateTask serves Updater.Update.
 func (s *server) UpdateTask(ctx context.Context, t *berthv1.DriverTask) (*berthv1.DriverTaskDone, error) {
 	p, ok := s.driver.(drivers.Updater)
 	if !ok {
@@ -141,7 +141,7 @@ func lacks(c drivers.Capability) error {
 	return problem.New(problem.Unsupported, "", "the driver has no power %q", c)
 }
 
-// ExecTask answers for Execer.Exec.
+// ExecTask serves Execer.Exec.
 func (s *server) ExecTask(stream grpc.BidiStreamingServer[berthv1.ExecTaskFrame, berthv1.ExecTaskFrame]) error {
 	p, ok := s.driver.(drivers.Execer)
 	if !ok {
@@ -153,13 +153,13 @@ func (s *server) ExecTask(stream grpc.BidiStreamingServer[berthv1.ExecTaskFrame,
 	}
 	start := first.GetStart()
 	if start == nil {
-		return problem.Wire(problem.New(problem.Invalid, "start", "the first frame does not say what to run"))
+		return problem.Wire(problem.New(problem.Invalid, "start", "the first frame must specify the command"))
 	}
 	stdin, input := io.Pipe()
 	resize := make(chan drivers.TerminalSize)
 	ended := make(chan struct{})
 	var receiver sync.WaitGroup
-	// Ends with the stream, which ends when this method returns: nobody waits for it.
+	// The goroutine exits when this method's return closes the stream, so it is not waited for.
 	receiver.Go(func() { receiveInput(stream, input, resize, ended) })
 	var mu sync.Mutex
 	exit, err := p.Exec(stream.Context(), start.GetId(), &drivers.ExecRequest{
@@ -186,7 +186,7 @@ func (s *server) ExecTask(stream grpc.BidiStreamingServer[berthv1.ExecTaskFrame,
 	return stream.Send(&berthv1.ExecTaskFrame{Frame: &berthv1.ExecTaskFrame_Exit{Exit: exitToWire(exit)}})
 }
 
-// receiveInput passes frames on until the stream or the command ends.
+// receiveInput forwards frames until the stream closes or the command exits.
 func receiveInput(stream grpc.BidiStreamingServer[berthv1.ExecTaskFrame, berthv1.ExecTaskFrame],
 	input *io.PipeWriter, resize chan<- drivers.TerminalSize, ended <-chan struct{},
 ) {
@@ -199,7 +199,7 @@ func receiveInput(stream grpc.BidiStreamingServer[berthv1.ExecTaskFrame, berthv1
 		switch f := f.GetFrame().(type) {
 		case *berthv1.ExecTaskFrame_Stdin:
 			if _, err := input.Write(f.Stdin); err != nil {
-				return // the command has ended
+				return // the command has exited
 			}
 		case *berthv1.ExecTaskFrame_StdinEof:
 			input.Close()
@@ -213,7 +213,7 @@ func receiveInput(stream grpc.BidiStreamingServer[berthv1.ExecTaskFrame, berthv1
 	}
 }
 
-// frameWriter makes frames of what is written, each small enough for a message.
+// frameWriter splits writes into frames that fit in a message.
 type frameWriter func([]byte) error
 
 func (w frameWriter) Write(p []byte) (int, error) {
@@ -226,19 +226,19 @@ func (w frameWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// guard turns a panic of the driver into an error: the process may hold other tasks.
-func guard(err *error) {
+// recoverPanic converts a driver panic to an error, because the process may hold other tasks.
+func recoverPanic(err *error) {
 	if r := recover(); r != nil {
 		*err = status.Errorf(codes.Internal, "the driver panicked: %v\n%s", r, debug.Stack())
 	}
 }
 
-func guardUnary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (answer any, err error) {
-	defer guard(&err)
+func recoverUnary(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (answer any, err error) {
+	defer recoverPanic(&err)
 	return next(ctx, req)
 }
 
-func guardStream(srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, next grpc.StreamHandler) (err error) {
-	defer guard(&err)
+func recoverStream(srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, next grpc.StreamHandler) (err error) {
+	defer recoverPanic(&err)
 	return next(srv, stream)
 }

@@ -18,26 +18,26 @@ func (s *server) copier() (drivers.Copier, error) {
 	return p, nil
 }
 
-// CopyTaskDisks answers for Copier.Copy.
+// CopyTaskDisks serves Copier.Copy.
 func (s *server) CopyTaskDisks(r *berthv1.CopyTaskDisksRequest, stream grpc.ServerStreamingServer[berthv1.CopyTaskDisksFrame]) error {
 	p, err := s.copier()
 	if err != nil {
 		return err
 	}
-	made, err := p.Copy(stream.Context(), r.GetId(), &drivers.CopyRequest{
+	result, err := p.Copy(stream.Context(), r.GetId(), &drivers.CopyRequest{
 		Dir: r.GetDir(), Format: r.GetFormat(), Disk: r.GetDisk(), Snapshot: r.GetSnapshot(),
 		Consistent: r.GetConsistent(), Mark: r.GetMark(), Since: r.GetSince(),
 	}, func(done, total uint64) {
-		// A stream that is broken has ended the context.
+		// A broken stream cancels the context.
 		_ = stream.Send(&berthv1.CopyTaskDisksFrame{Frame: &berthv1.CopyTaskDisksFrame_Progress{Progress: &berthv1.CopyProgress{Done: done, Total: total}}})
 	})
 	if err != nil {
 		return problem.Wire(err)
 	}
-	return stream.Send(&berthv1.CopyTaskDisksFrame{Frame: &berthv1.CopyTaskDisksFrame_Copy{Copy: copyToWire(made)}})
+	return stream.Send(&berthv1.CopyTaskDisksFrame{Frame: &berthv1.CopyTaskDisksFrame_Copy{Copy: copyToWire(result)}})
 }
 
-// RestoreTaskDisks answers for Copier.RestoreDisks.
+// RestoreTaskDisks serves Copier.RestoreDisks.
 func (s *server) RestoreTaskDisks(ctx context.Context, r *berthv1.RestoreTaskDisksRequest) (*berthv1.DriverTaskDone, error) {
 	p, err := s.copier()
 	if err != nil {
@@ -50,7 +50,7 @@ func (s *server) RestoreTaskDisks(ctx context.Context, r *berthv1.RestoreTaskDis
 	return done, problem.Wire(p.RestoreDisks(ctx, r.GetId(), disks))
 }
 
-// JoinDisk answers for Copier.JoinDisk.
+// JoinDisk serves Copier.JoinDisk.
 func (s *server) JoinDisk(ctx context.Context, r *berthv1.JoinDiskRequest) (*berthv1.DriverTaskDone, error) {
 	p, err := s.copier()
 	if err != nil {

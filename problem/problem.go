@@ -1,9 +1,9 @@
-// Package problem is the one kind of error that crosses Berth's walls: it says what
-// was wrong (Kind), where (Field), why (Reason) and what to do about it (Remedy).
+// Package problem defines the error type that crosses Berth's component boundaries. An Error has a
+// category (Kind), a location (Field), a cause (Reason) and a suggested fix (Remedy).
 //
-// Inside a package errors are wrapped with %w as usual; at an edge (API, CLI, plugin
-// wire) From finds the Problem in the chain, or makes an internal one. Kinds map once
-// to gRPC codes and HTTP statuses, here.
+// Within a package, wrap errors with %w as usual. At a boundary (API, CLI, plugin protocol), From
+// finds the Error in the chain or creates an Internal one. This package holds the only mapping
+// from kinds to gRPC codes and HTTP statuses.
 package problem
 
 import (
@@ -12,13 +12,12 @@ import (
 	"strings"
 )
 
-// Kind is what sort of thing was wrong. The strings are part of the API.
+// Kind is the category of an error. The string values are part of the API.
 type Kind string
 
-// The kinds. Who gets one knows: Invalid, NotFound, Exists, Denied, Unsupported are
-// the caller's to fix; Conflict: read again and decide anew; Exhausted: ask for less
-// or later; Unavailable, Timeout: the same call may go through later; Internal: a
-// defect of Berth.
+// The kinds. The caller must fix Invalid, NotFound, Exists, Denied and Unsupported. After
+// Conflict, read the state again and retry. After Exhausted, request less or retry later.
+// Unavailable and Timeout are transient. Internal indicates a bug in Berth.
 const (
 	Invalid     Kind = "invalid"
 	NotFound    Kind = "not_found"
@@ -36,31 +35,30 @@ const (
 	Unauthenticated Kind = "unauthenticated"
 )
 
-// Error is a problem. Causes, when there are any, are each a problem of their own and
-// Reason sums them up.
+// Error is a structured error. If it has Causes, Reason summarizes them.
 type Error struct {
 	Kind   Kind
 	Field  string // path of a field, a name, or file:line:col
 	Reason string // one sentence, without a full stop
-	Remedy string // what to do about it; may be empty
+	Remedy string // suggested fix; may be empty
 	Causes []*Error
 
 	wrapped error
 }
 
-// New makes a problem; format and args make its reason. A %w in it is kept in the chain.
+// New returns an Error whose reason is formatted as by fmt.Errorf, including %w.
 func New(kind Kind, field, format string, args ...any) *Error {
 	err := fmt.Errorf(format, args...)
 	return &Error{Kind: kind, Field: field, Reason: err.Error(), wrapped: errors.Unwrap(err)}
 }
 
-// WithRemedy says what to do about it and returns e.
+// WithRemedy sets the suggested fix and returns e.
 func (e *Error) WithRemedy(format string, args ...any) *Error {
 	e.Remedy = fmt.Sprintf(format, args...)
 	return e
 }
 
-// Error is the problem on one line: "field: reason (remedy)".
+// Error formats e on one line: "field: reason (remedy)".
 func (e *Error) Error() string {
 	var b strings.Builder
 	if e.Field != "" {
@@ -73,11 +71,11 @@ func (e *Error) Error() string {
 	return b.String()
 }
 
-// Unwrap gives the error that was wrapped by %w, if any.
+// Unwrap returns the error wrapped by %w, if any.
 func (e *Error) Unwrap() error { return e.wrapped }
 
-// KindOf gives the kind of the first problem in err's chain; Internal without one, and
-// "" for nil.
+// KindOf returns the kind of the first Error in err's chain, Internal if there is none, and "" if
+// err is nil.
 func KindOf(err error) Kind {
 	if err == nil {
 		return ""
@@ -85,11 +83,11 @@ func KindOf(err error) Kind {
 	return From(err).Kind
 }
 
-// Is says whether err's chain holds a problem of that kind.
+// Is reports whether err is non-nil and has the given kind.
 func Is(err error, kind Kind) bool { return err != nil && KindOf(err) == kind }
 
-// From gives err as a problem. Words that were wrapped around a problem become part of
-// its reason; context errors and gRPC statuses are understood; the rest is Internal.
+// From converts err to an Error. Text wrapped around an Error becomes part of its reason. Context
+// errors and gRPC statuses map to their kinds; any other error is Internal.
 func From(err error) *Error {
 	if err == nil {
 		return nil
@@ -107,7 +105,7 @@ func From(err error) *Error {
 	return fromForeign(err)
 }
 
-// Join makes one problem of several: nil of none, the only one of one.
+// Join combines causes into one error. It returns nil for no cause and the cause itself for one.
 func Join(kind Kind, reason string, causes []*Error) error {
 	switch len(causes) {
 	case 0:

@@ -12,7 +12,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// mapping is the one table between kinds, gRPC codes and HTTP statuses.
+// mapping relates kinds to gRPC codes and HTTP statuses.
 var mapping = []struct {
 	kind Kind
 	code codes.Code
@@ -32,7 +32,7 @@ var mapping = []struct {
 	{Internal, codes.Internal, http.StatusInternalServerError},
 }
 
-// Code is the gRPC code of a kind.
+// Code returns the kind's gRPC code.
 func (k Kind) Code() codes.Code {
 	for _, m := range mapping {
 		if m.kind == k {
@@ -42,7 +42,7 @@ func (k Kind) Code() codes.Code {
 	return codes.Internal
 }
 
-// HTTP is the HTTP status of a kind.
+// HTTP returns the kind's HTTP status.
 func (k Kind) HTTP() int {
 	for _, m := range mapping {
 		if m.kind == k {
@@ -52,7 +52,7 @@ func (k Kind) HTTP() int {
 	return http.StatusInternalServerError
 }
 
-// GRPCStatus lets grpc send the problem whole; it is found again by From.
+// GRPCStatus returns a status that carries the whole Error, which From decodes.
 func (e *Error) GRPCStatus() *status.Status {
 	s := status.New(e.Kind.Code(), e.Error())
 	if d, err := s.WithDetails(e.Proto()); err == nil {
@@ -61,7 +61,7 @@ func (e *Error) GRPCStatus() *status.Status {
 	return s
 }
 
-// Proto is the problem on the wire.
+// Proto converts e to its protobuf message.
 func (e *Error) Proto() *berthv1.Problem {
 	if e == nil {
 		return nil
@@ -73,7 +73,7 @@ func (e *Error) Proto() *berthv1.Problem {
 	return p
 }
 
-// FromProto is the problem that came over the wire; nil for nil.
+// FromProto converts a protobuf message to an Error. It returns nil for nil.
 func FromProto(p *berthv1.Problem) *Error {
 	if p == nil {
 		return nil
@@ -85,7 +85,7 @@ func FromProto(p *berthv1.Problem) *Error {
 	return e
 }
 
-// Wire is err as an error for grpc to return: nil stays nil.
+// Wire converts err for return from a gRPC handler. It returns nil for nil.
 func Wire(err error) error {
 	if err == nil {
 		return nil
@@ -93,7 +93,7 @@ func Wire(err error) error {
 	return From(err).GRPCStatus().Err()
 }
 
-// fromForeign makes a problem of an error that holds none.
+// fromForeign converts an error whose chain holds no Error.
 func fromForeign(err error) *Error {
 	switch {
 	case errors.Is(err, context.Canceled):

@@ -11,9 +11,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// The powers of machines, as the driver's side answers for them.
+// The server side of the VM capabilities.
 
-// AttachTask answers for Attacher.Attach.
+// AttachTask serves Attacher.Attach.
 func (s *server) AttachTask(stream grpc.BidiStreamingServer[berthv1.AttachTaskFrame, berthv1.AttachTaskFrame]) error {
 	p, ok := s.driver.(drivers.Attacher)
 	if !ok {
@@ -25,22 +25,22 @@ func (s *server) AttachTask(stream grpc.BidiStreamingServer[berthv1.AttachTaskFr
 	}
 	start := first.GetStart()
 	if start == nil {
-		return problem.Wire(problem.New(problem.Invalid, "start", "the first frame does not say what to attach to"))
+		return problem.Wire(problem.New(problem.Invalid, "start", "the first frame must specify the task and channel"))
 	}
 	return problem.Wire(p.Attach(stream.Context(), start.GetId(), drivers.Capability(start.GetChannel()), &attachment{stream: stream}))
 }
 
-// attachment is a stream of frames as a stream of bytes.
+// attachment adapts a stream of frames to an io.ReadWriter.
 type attachment struct {
 	stream grpc.BidiStreamingServer[berthv1.AttachTaskFrame, berthv1.AttachTaskFrame]
-	rest   []byte // of the last frame
+	rest   []byte // unread part of the last frame
 }
 
 func (a *attachment) Read(p []byte) (int, error) {
 	for len(a.rest) == 0 {
 		f, err := a.stream.Recv()
 		if err != nil {
-			return 0, io.EOF // however the caller has left
+			return 0, io.EOF // treat any disconnect as EOF
 		}
 		a.rest = f.GetData()
 	}
@@ -55,7 +55,7 @@ func (a *attachment) Write(p []byte) (int, error) {
 	}).Write(p)
 }
 
-// ControlTask answers for Controller.Control.
+// ControlTask serves Controller.Control.
 func (s *server) ControlTask(ctx context.Context, r *berthv1.ControlTaskRequest) (*berthv1.DriverTaskDone, error) {
 	p, ok := s.driver.(drivers.Controller)
 	if !ok {
@@ -64,7 +64,7 @@ func (s *server) ControlTask(ctx context.Context, r *berthv1.ControlTaskRequest)
 	return done, problem.Wire(p.Control(ctx, r.GetId(), drivers.Action(r.GetAction())))
 }
 
-// ScreenshotTask answers for Screenshotter.Screenshot.
+// ScreenshotTask serves Screenshotter.Screenshot.
 func (s *server) ScreenshotTask(ctx context.Context, r *berthv1.TaskRef) (*berthv1.DriverScreenshot, error) {
 	p, ok := s.driver.(drivers.Screenshotter)
 	if !ok {
@@ -82,7 +82,7 @@ func (s *server) snapshotter() (drivers.Snapshotter, error) {
 	return p, nil
 }
 
-// SnapshotTask answers for Snapshotter.Snapshot.
+// SnapshotTask serves Snapshotter.Snapshot.
 func (s *server) SnapshotTask(ctx context.Context, r *berthv1.SnapshotTaskRequest) (*berthv1.DriverSnapshot, error) {
 	p, err := s.snapshotter()
 	if err != nil {
@@ -97,7 +97,7 @@ func (s *server) SnapshotTask(ctx context.Context, r *berthv1.SnapshotTaskReques
 	return snapshotToWire(snapshot), nil
 }
 
-// ListTaskSnapshots answers for Snapshotter.Snapshots.
+// ListTaskSnapshots serves Snapshotter.Snapshots.
 func (s *server) ListTaskSnapshots(ctx context.Context, r *berthv1.TaskRef) (*berthv1.DriverSnapshots, error) {
 	p, err := s.snapshotter()
 	if err != nil {
@@ -111,7 +111,7 @@ func (s *server) ListTaskSnapshots(ctx context.Context, r *berthv1.TaskRef) (*be
 	return list, problem.Wire(err)
 }
 
-// RevertTask answers for Snapshotter.Revert.
+// RevertTask serves Snapshotter.Revert.
 func (s *server) RevertTask(ctx context.Context, r *berthv1.TaskSnapshotRef) (*berthv1.DriverTaskDone, error) {
 	p, err := s.snapshotter()
 	if err != nil {
@@ -120,7 +120,7 @@ func (s *server) RevertTask(ctx context.Context, r *berthv1.TaskSnapshotRef) (*b
 	return done, problem.Wire(p.Revert(ctx, r.GetId(), r.GetName()))
 }
 
-// DeleteTaskSnapshot answers for Snapshotter.DeleteSnapshot.
+// DeleteTaskSnapshot serves Snapshotter.DeleteSnapshot.
 func (s *server) DeleteTaskSnapshot(ctx context.Context, r *berthv1.TaskSnapshotRef) (*berthv1.DriverTaskDone, error) {
 	p, err := s.snapshotter()
 	if err != nil {
@@ -129,13 +129,13 @@ func (s *server) DeleteTaskSnapshot(ctx context.Context, r *berthv1.TaskSnapshot
 	return done, problem.Wire(p.DeleteSnapshot(ctx, r.GetId(), r.GetName()))
 }
 
-// ObserveTask answers for Observer.Observe.
+// ObserveTask serves Observer.Observe.
 func (s *server) ObserveTask(r *berthv1.TaskRef, stream grpc.ServerStreamingServer[berthv1.DriverCondition]) error {
 	p, ok := s.driver.(drivers.Observer)
 	if !ok {
 		return problem.Wire(lacks(drivers.CapObserve))
 	}
 	return problem.Wire(p.Observe(stream.Context(), r.GetId(), func(c drivers.Condition) {
-		_ = stream.Send(conditionToWire(c)) // a stream that is broken has ended the context
+		_ = stream.Send(conditionToWire(c)) // a broken stream cancels the context
 	}))
 }

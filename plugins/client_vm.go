@@ -11,7 +11,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// The powers of machines, as the agent calls them.
+// The client side of the VM capabilities.
 var (
 	_ drivers.Attacher      = (*Plugin)(nil)
 	_ drivers.Controller    = (*Plugin)(nil)
@@ -36,9 +36,9 @@ func (p *Plugin) Attach(ctx context.Context, id string, channel drivers.Capabili
 		return p.asProblem(ctx, err)
 	}
 	start := &berthv1.AttachTaskStart{Id: id, Channel: string(channel)}
-	// An error of Send is told by Recv, in the driver's words.
+	// Recv reports a failed Send, with the driver's error.
 	_ = stream.Send(&berthv1.AttachTaskFrame{Frame: &berthv1.AttachTaskFrame_Start{Start: start}})
-	go sendTyped(stream, rw) // ends with the stream at the latest when the caller's side does
+	go forwardInput(stream, rw) // exits with the stream, or at the latest when the caller closes rw
 	for {
 		f, err := stream.Recv()
 		if errors.Is(err, io.EOF) {
@@ -48,13 +48,13 @@ func (p *Plugin) Attach(ctx context.Context, id string, channel drivers.Capabili
 			return p.asProblem(ctx, err)
 		}
 		if _, err := rw.Write(f.GetData()); err != nil {
-			return nil // the caller has left
+			return nil // the caller has disconnected
 		}
 	}
 }
 
-// sendTyped sends what comes from the caller; its end is the end of the whole.
-func sendTyped(stream attachStream, r io.Reader) {
+// forwardInput forwards the caller's input. EOF ends the session.
+func forwardInput(stream attachStream, r io.Reader) {
 	buf := make([]byte, 32<<10)
 	for {
 		n, err := r.Read(buf)
@@ -71,8 +71,8 @@ func sendTyped(stream attachStream, r io.Reader) {
 	}
 }
 
-// long makes one call that takes as long as the task needs: the caller's context bounds it.
-func (p *Plugin) long(ctx context.Context, do func(context.Context, *link) error) error {
+// callUnbounded makes a call that is limited only by the caller's context.
+func (p *Plugin) callUnbounded(ctx context.Context, do func(context.Context, *link) error) error {
 	l, err := p.current()
 	if err != nil {
 		return err
@@ -80,10 +80,10 @@ func (p *Plugin) long(ctx context.Context, do func(context.Context, *link) error
 	return p.asProblem(ctx, do(ctx, l))
 }
 
-// Control implements drivers.Controller. To suspend a machine takes as long as its memory
-// is large.
+// Control implements drivers.Controller. It has no timeout, because the time to suspend a VM grows
+// with its memory.
 func (p *Plugin) Control(ctx context.Context, id string, action drivers.Action) error {
-	return p.long(ctx, func(ctx context.Context, l *link) error {
+	return p.callUnbounded(ctx, func(ctx context.Context, l *link) error {
 		_, err := l.service.ControlTask(ctx, &berthv1.ControlTaskRequest{Id: id, Action: string(action)})
 		return err
 	})
@@ -101,7 +101,7 @@ func (p *Plugin) Screenshot(ctx context.Context, id string) (png []byte, err err
 
 // Snapshot implements drivers.Snapshotter.
 func (p *Plugin) Snapshot(ctx context.Context, id string, req *drivers.SnapshotRequest) (snapshot *drivers.Snapshot, err error) {
-	err = p.long(ctx, func(ctx context.Context, l *link) error {
+	err = p.callUnbounded(ctx, func(ctx context.Context, l *link) error {
 		s, err := l.service.SnapshotTask(ctx, &berthv1.SnapshotTaskRequest{
 			Id: id, Name: req.Name, Description: req.Description, Memory: req.Memory, Consistent: req.Consistent,
 		})
@@ -127,7 +127,7 @@ func (p *Plugin) Snapshots(ctx context.Context, id string) (all []*drivers.Snaps
 
 // Revert implements drivers.Snapshotter.
 func (p *Plugin) Revert(ctx context.Context, id, name string) error {
-	return p.long(ctx, func(ctx context.Context, l *link) error {
+	return p.callUnbounded(ctx, func(ctx context.Context, l *link) error {
 		_, err := l.service.RevertTask(ctx, &berthv1.TaskSnapshotRef{Id: id, Name: name})
 		return err
 	})
@@ -135,22 +135,22 @@ func (p *Plugin) Revert(ctx context.Context, id, name string) error {
 
 // DeleteSnapshot implements drivers.Snapshotter.
 func (p *Plugin) DeleteSnapshot(ctx context.Context, id, name string) error {
-	return p.long(ctx, func(ctx context.Context, l *link) error {
+	return p.callUnbounded(ctx, func(ctx context.Context, l *link) error {
 		_, err := l.service.DeleteTaskSnapshot(ctx, &berthv1.TaskSnapshotRef{Id: id, Name: name})
 		return err
 	})
 }
 
 // Observe implements drivers.Observer.
-func (p *Plugin) Observe(ctx context.Context, id string, told func(drivers.Condition)) error {
-	return p.long(ctx, func(ctx context.Context, l *link) error {
+func (p *Plugin) Observe(ctx context.Context, id string, notify func(drivers.Condition)) error {
+	return p.callUnbounded(ctx, func(ctx context.Context, l *link) error {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		stream, err := l.service.ObserveTask(ctx, &berthv1.TaskRef{Id: id})
 		for err == nil {
 			var c *berthv1.DriverCondition
 			if c, err = stream.Recv(); err == nil {
-				told(conditionFromWire(c))
+				notify(conditionFromWire(c))
 			}
 		}
 		if errors.Is(err, io.EOF) {

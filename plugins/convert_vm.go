@@ -17,7 +17,7 @@ func snapshotToWire(s *drivers.Snapshot) *berthv1.DriverSnapshot {
 
 func snapshotFromWire(s *berthv1.DriverSnapshot) *drivers.Snapshot {
 	return &drivers.Snapshot{
-		Name: s.GetName(), Description: s.GetDescription(), At: instant(s.GetAt()),
+		Name: s.GetName(), Description: s.GetDescription(), At: timeFromWire(s.GetAt()),
 		Memory: s.GetMemory(), Consistent: s.GetConsistent(), Bytes: s.GetBytes(),
 	}
 }

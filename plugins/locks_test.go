@@ -14,18 +14,18 @@ import (
 type late struct {
 	drivers.Driver
 	begun, end chan struct{}
-	made       int // what Start has made and Remove has not removed
+	result     int // what Start has made and Remove has not removed
 }
 
 func (d *late) Start(ctx context.Context, _ *drivers.Task) (*drivers.Handle, error) {
 	close(d.begun)
 	<-d.end
-	d.made++
+	d.result++
 	return nil, ctx.Err()
 }
 
 func (d *late) Remove(context.Context, *drivers.Task, *drivers.Handle) error {
-	d.made = 0
+	d.result = 0
 	return nil
 }
 
@@ -61,18 +61,18 @@ func TestRemoveAfterCancelledStart(t *testing.T) {
 		}
 		close(d.end)
 		synctest.Wait()
-		if !removed || d.made != 0 {
-			t.Errorf("removed %v, left %d", removed, d.made)
+		if !removed || d.result != 0 {
+			t.Errorf("removed %v, left %d", removed, d.result)
 		}
 		// Closing begun once more would panic.
-		if _, err := s.StartTask(left, task); err == nil || d.made != 0 {
-			t.Errorf("a Start whose caller has left was begun: %v, left %d", err, d.made)
+		if _, err := s.StartTask(left, task); err == nil || d.result != 0 {
+			t.Errorf("a Start whose caller has left was begun: %v, left %d", err, d.result)
 		}
 	})
 }
 
 func TestTurnsKeepNothing(t *testing.T) {
-	ts := turns{busy: map[string]chan struct{}{}}
+	ts := taskLocks{busy: map[string]chan struct{}{}}
 	want := errors.New("no")
 	if err := ts.do(t.Context(), "t", func() error { return want }); !errors.Is(err, want) || len(ts.busy) != 0 {
 		t.Errorf("do = %v, keeps %d", err, len(ts.busy))

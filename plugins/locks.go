@@ -1,0 +1,45 @@
+package plugins
+
+import (
+	"context"
+	"sync"
+)
+
+// taskLocks serializes the operations that change a task. The agent does so too, but an RPC can return
+// before its operation has finished: a cancelled Start may still be running here when the
+// following Remove arrives.
+type taskLocks struct {
+	mu   sync.Mutex
+	busy map[string]chan struct{} // by task ID; closed when the operation finishes
+}
+
+// do runs the operation after the task's earlier operations have finished. It skips the operation
+// if ctx is cancelled first, because the caller's next operation may already have run.
+func (t *taskLocks) do(ctx context.Context, id string, operation func() error) error {
+	over := make(chan struct{})
+	for {
+		t.mu.Lock()
+		before, busy := t.busy[id]
+		if !busy {
+			t.busy[id] = over
+			t.mu.Unlock()
+			break
+		}
+		t.mu.Unlock()
+		select {
+		case <-before:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	defer func() {
+		t.mu.Lock()
+		delete(t.busy, id)
+		t.mu.Unlock()
+		close(over)
+	}()
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	return operation()
+}
