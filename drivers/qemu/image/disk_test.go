@@ -386,7 +386,7 @@ func TestSignature(t *testing.T) {
 	s := newStore(t, func(c *Config) { c.Keys = []string{read("one.pub")} })
 	src := Source{Ref: "./image", Dir: dir}
 	for says, signature := range map[string]string{
-		"signed images only": "", "does not trust": "./by-two", "whole image in memory": "./legacy", "not of minisign": "x\ny",
+		"signed images only": "", "does not trust": "./by-two", "whole image in memory": "./legacy", "not a minisign signature": "x\ny",
 		"does not match the image": strings.Replace(good, "of a test", "of a fest", 1),
 	} {
 		src.Signature = signature

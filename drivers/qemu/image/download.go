@@ -11,8 +11,6 @@ import (
 	"regexp"
 	"strings"
 
-	"golang.org/x/crypto/blake2b"
-
 	"github.com/berthd/berth/problem"
 )
 
@@ -26,15 +24,11 @@ type download struct {
 	told  int64
 	total int64 // expected; 0: not known
 
-	sha256, sha512, blake hash.Hash
+	sha256, sha512 hash.Hash
 }
 
 func newDownload(f *os.File, limit int64, room func(int64) error, tell Progress) *download {
-	blake, err := blake2b.New512(nil)
-	if err != nil {
-		panic(err) // a key that is too long; there is none
-	}
-	return &download{file: f, limit: limit, room: room, tell: tell, sha256: sha256.New(), sha512: sha512.New(), blake: blake}
+	return &download{file: f, limit: limit, room: room, tell: tell, sha256: sha256.New(), sha512: sha512.New()}
 }
 
 // expect says how many bytes there will be in all.
@@ -52,7 +46,7 @@ func (d *download) Write(p []byte) (int, error) {
 	if d.size+int64(len(p)) > d.limit {
 		return 0, problem.New(problem.Invalid, "image", "it is more than %s", size(d.limit))
 	}
-	for _, h := range []hash.Hash{d.sha256, d.sha512, d.blake} {
+	for _, h := range []hash.Hash{d.sha256, d.sha512} {
 		_, _ = h.Write(p) // never fails
 	}
 	for n := 0; n < len(p); {

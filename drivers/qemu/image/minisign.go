@@ -1,35 +1,28 @@
 package image
 
 import (
-	"bytes"
 	"context"
-	"crypto/ed25519"
-	"encoding/base64"
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+
+	"aead.dev/minisign"
 
 	"github.com/berthd/berth/problem"
 )
 
-// publicKey is one of minisign's.
-type publicKey struct {
-	id  [8]byte
-	key ed25519.PublicKey
-}
-
-// parseKey reads the line of a minisign.pub that begins with "RW".
-func parseKey(text string) (publicKey, error) {
-	var k publicKey
+// parseKey parses a minisign.pub file, or only its last line, which begins with "RW".
+func parseKey(text string) (minisign.PublicKey, error) {
+	var key minisign.PublicKey
 	lines := strings.Split(strings.TrimSpace(text), "\n")
-	b, err := base64.StdEncoding.DecodeString(strings.TrimSpace(lines[len(lines)-1]))
-	if err != nil || len(b) != 2+8+ed25519.PublicKeySize || string(b[:2]) != "Ed" {
-		return k, fmt.Errorf("is no public key of minisign (\"RW...\")")
+	if err := key.UnmarshalText([]byte(strings.TrimSpace(lines[len(lines)-1]))); err != nil {
+		return key, errors.New(`not a minisign public key ("RW...")`)
 	}
-	copy(k.id[:], b[2:])
-	k.key = b[10:]
-	return k, nil
+	return key, nil
 }
 
 // signed says whether what o holds must be signed. What the cluster keeps was let in there.
@@ -59,7 +52,7 @@ func (s *Store) checkSignature(ctx context.Context, w *wanted, d *download, dir 
 			return fmt.Errorf("signature: %w", err)
 		}
 	}
-	return verify(s.keys, text, d.blake.Sum(nil))
+	return verify(ctx, s.keys, text, io.NewSectionReader(d.file, 0, d.size))
 }
 
 // fetchSignature gives the text that w.Signature names.
@@ -80,32 +73,35 @@ func (s *Store) fetchSignature(ctx context.Context, w *wanted, path string) (str
 	return string(b), err
 }
 
-// verify checks minisign's signature of what has that BLAKE2b-512 sum.
-func verify(keys []publicKey, signature string, sum []byte) error {
-	bad := func(format string, args ...any) *problem.Error {
+// verify checks a minisign signature of the image, which is streamed rather than held in memory.
+func verify(ctx context.Context, keys []minisign.PublicKey, signature string, image io.Reader) error {
+	denied := func(format string, args ...any) *problem.Error {
 		return problem.New(problem.Denied, "signature", format, args...)
 	}
-	lines := strings.Split(strings.ReplaceAll(strings.TrimSpace(signature), "\r", ""), "\n")
-	if len(lines) != 4 || !strings.HasPrefix(lines[2], "trusted comment: ") {
-		return bad("is not of minisign")
+	text := []byte(strings.TrimSpace(signature))
+	var sig minisign.Signature
+	if err := sig.UnmarshalText(text); err != nil {
+		return denied("not a minisign signature")
 	}
-	sig, err := base64.StdEncoding.DecodeString(lines[1])
-	global, gerr := base64.StdEncoding.DecodeString(lines[3])
-	if err != nil || gerr != nil || len(sig) != 2+8+ed25519.SignatureSize || len(global) != ed25519.SignatureSize {
-		return bad("is not of minisign")
+	if sig.Algorithm != minisign.HashEdDSA {
+		return denied("legacy signatures are not supported: they need the whole image in memory").
+			WithRemedy("sign the image with minisign 0.10 or later, or with -H")
 	}
-	if string(sig[:2]) != "ED" {
-		return bad("is of a kind that needs the whole image in memory").WithRemedy("sign it with minisign 0.10 or newer, or with -H")
+	i := slices.IndexFunc(keys, func(k minisign.PublicKey) bool { return k.ID() == sig.KeyID })
+	if i < 0 {
+		return denied("this host does not trust the signing key %016X", sig.KeyID)
 	}
-	for _, k := range keys {
-		if !bytes.Equal(k.id[:], sig[2:10]) {
-			continue
+	r := minisign.NewReader(image)
+	for ctx.Err() == nil {
+		switch _, err := io.CopyN(io.Discard, r, 64<<20); {
+		case err == nil:
+		case !errors.Is(err, io.EOF):
+			return fmt.Errorf("reading the image: %w", err)
+		case r.Verify(keys[i], text):
+			return nil
+		default:
+			return denied("does not match the image")
 		}
-		comment := append(bytes.Clone(sig[10:]), strings.TrimPrefix(lines[2], "trusted comment: ")...)
-		if !ed25519.Verify(k.key, sum, sig[10:]) || !ed25519.Verify(k.key, comment, global) {
-			return bad("does not match the image")
-		}
-		return nil
 	}
-	return bad("is of a key that this host does not trust (%X)", sig[2:10])
+	return ctx.Err()
 }

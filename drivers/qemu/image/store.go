@@ -14,6 +14,8 @@ import (
 	"sync"
 	"time"
 
+	"aead.dev/minisign"
+
 	"github.com/berthd/berth/diskimage"
 	"github.com/berthd/berth/problem"
 )
@@ -26,7 +28,7 @@ import (
 //	temp/                                 what is not complete; emptied by New
 type Store struct {
 	cfg    Config
-	keys   []publicKey
+	keys   []minisign.PublicKey
 	client *http.Client
 
 	// mu guards what follows and names in bases/: it is held over a rename, a look or a
