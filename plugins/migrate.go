@@ -62,7 +62,7 @@ func (p *Plugin) Send(ctx context.Context, id string, offer []byte, notify func(
 }
 
 func (s *server) migrator() (drivers.Migrator, error) {
-	p, ok := s.driver.(drivers.Migrator)
+	p, ok := drivers.As[drivers.Migrator](s.driver, drivers.CapMigrate)
 	if !ok {
 		return nil, problem.Wire(lacks(drivers.CapMigrate))
 	}

@@ -54,7 +54,7 @@ func (s *server) PrepareTask(t *berthv1.DriverTask, stream grpc.ServerStreamingS
 
 // PrefetchTask serves Prefetcher.Prefetch.
 func (s *server) PrefetchTask(t *berthv1.DriverTask, stream grpc.ServerStreamingServer[berthv1.PrepareProgress]) error {
-	p, ok := s.driver.(drivers.Prefetcher)
+	p, ok := drivers.As[drivers.Prefetcher](s.driver, drivers.CapPrefetch)
 	if !ok {
 		return problem.Wire(lacks(drivers.CapPrefetch))
 	}
@@ -108,7 +108,7 @@ func (s *server) RemoveTask(ctx context.Context, r *berthv1.TaskAndHandle) (*ber
 
 // SignalTask serves Signaler.Signal.
 func (s *server) SignalTask(ctx context.Context, r *berthv1.SignalTaskRequest) (*berthv1.DriverTaskDone, error) {
-	p, ok := s.driver.(drivers.Signaler)
+	p, ok := drivers.As[drivers.Signaler](s.driver, drivers.CapSignal)
 	if !ok {
 		return nil, problem.Wire(lacks(drivers.CapSignal))
 	}
@@ -117,7 +117,7 @@ func (s *server) SignalTask(ctx context.Context, r *berthv1.SignalTaskRequest) (
 
 // GetTaskStats serves StatsReader.Stats.
 func (s *server) GetTaskStats(ctx context.Context, r *berthv1.TaskRef) (*berthv1.DriverStats, error) {
-	p, ok := s.driver.(drivers.StatsReader)
+	p, ok := drivers.As[drivers.StatsReader](s.driver, drivers.CapStats)
 	if !ok {
 		return nil, problem.Wire(lacks(drivers.CapStats))
 	}
@@ -130,7 +130,7 @@ func (s *server) GetTaskStats(ctx context.Context, r *berthv1.TaskRef) (*berthv1
 
 // UpdateTask serves Updater.Update.
 func (s *server) UpdateTask(ctx context.Context, t *berthv1.DriverTask) (*berthv1.DriverTaskDone, error) {
-	p, ok := s.driver.(drivers.Updater)
+	p, ok := drivers.As[drivers.Updater](s.driver, drivers.CapUpdate)
 	if !ok {
 		return nil, problem.Wire(lacks(drivers.CapUpdate))
 	}
@@ -138,12 +138,12 @@ func (s *server) UpdateTask(ctx context.Context, t *berthv1.DriverTask) (*berthv
 }
 
 func lacks(c drivers.Capability) error {
-	return problem.New(problem.Unsupported, "", "the driver has no power %q", c)
+	return problem.New(problem.Unsupported, "", "the driver does not have the capability %q", c)
 }
 
 // ExecTask serves Execer.Exec.
 func (s *server) ExecTask(stream grpc.BidiStreamingServer[berthv1.ExecTaskFrame, berthv1.ExecTaskFrame]) error {
-	p, ok := s.driver.(drivers.Execer)
+	p, ok := drivers.As[drivers.Execer](s.driver, drivers.CapExec)
 	if !ok {
 		return problem.Wire(lacks(drivers.CapExec))
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 func (s *server) copier() (drivers.Copier, error) {
-	p, ok := s.driver.(drivers.Copier)
+	p, ok := drivers.As[drivers.Copier](s.driver, drivers.CapCopy)
 	if !ok {
 		return nil, problem.Wire(lacks(drivers.CapCopy))
 	}

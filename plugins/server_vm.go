@@ -15,7 +15,7 @@ import (
 
 // AttachTask serves Attacher.Attach.
 func (s *server) AttachTask(stream grpc.BidiStreamingServer[berthv1.AttachTaskFrame, berthv1.AttachTaskFrame]) error {
-	p, ok := s.driver.(drivers.Attacher)
+	p, ok := drivers.As[drivers.Attacher](s.driver, drivers.CapConsole, drivers.CapVNC)
 	if !ok {
 		return problem.Wire(lacks(drivers.CapConsole))
 	}
@@ -57,7 +57,7 @@ func (a *attachment) Write(p []byte) (int, error) {
 
 // ControlTask serves Controller.Control.
 func (s *server) ControlTask(ctx context.Context, r *berthv1.ControlTaskRequest) (*berthv1.DriverTaskDone, error) {
-	p, ok := s.driver.(drivers.Controller)
+	p, ok := drivers.As[drivers.Controller](s.driver, drivers.CapPause, drivers.CapReset, drivers.CapPowerdown, drivers.CapNMI, drivers.CapSuspend, drivers.CapFreeze)
 	if !ok {
 		return nil, problem.Wire(lacks(drivers.CapPause))
 	}
@@ -66,7 +66,7 @@ func (s *server) ControlTask(ctx context.Context, r *berthv1.ControlTaskRequest)
 
 // ScreenshotTask serves Screenshotter.Screenshot.
 func (s *server) ScreenshotTask(ctx context.Context, r *berthv1.TaskRef) (*berthv1.DriverScreenshot, error) {
-	p, ok := s.driver.(drivers.Screenshotter)
+	p, ok := drivers.As[drivers.Screenshotter](s.driver, drivers.CapScreenshot)
 	if !ok {
 		return nil, problem.Wire(lacks(drivers.CapScreenshot))
 	}
@@ -75,7 +75,7 @@ func (s *server) ScreenshotTask(ctx context.Context, r *berthv1.TaskRef) (*berth
 }
 
 func (s *server) snapshotter() (drivers.Snapshotter, error) {
-	p, ok := s.driver.(drivers.Snapshotter)
+	p, ok := drivers.As[drivers.Snapshotter](s.driver, drivers.CapSnapshot)
 	if !ok {
 		return nil, problem.Wire(lacks(drivers.CapSnapshot))
 	}
@@ -131,7 +131,7 @@ func (s *server) DeleteTaskSnapshot(ctx context.Context, r *berthv1.TaskSnapshot
 
 // ObserveTask serves Observer.Observe.
 func (s *server) ObserveTask(r *berthv1.TaskRef, stream grpc.ServerStreamingServer[berthv1.DriverCondition]) error {
-	p, ok := s.driver.(drivers.Observer)
+	p, ok := drivers.As[drivers.Observer](s.driver, drivers.CapObserve)
 	if !ok {
 		return problem.Wire(lacks(drivers.CapObserve))
 	}

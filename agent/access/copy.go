@@ -126,7 +126,7 @@ func (s *Server) sendBackup(ctx context.Context, ref *berthv1.BackupRef, out *se
 	if err != nil {
 		return err
 	}
-	copier, ok := s.disks.Driver(b.GetDriver()).(drivers.Copier)
+	copier, ok := drivers.As[drivers.Copier](s.disks.Driver(b.GetDriver()), drivers.CapCopy)
 	if !ok {
 		return problem.New(problem.Unsupported, "node", "the node has no driver %q that reads the backup", b.GetDriver()).
 			WithRemedy("use a node that has it")

@@ -18,7 +18,7 @@ func (s *Server) exec(ctx context.Context, start *berthv1.ExecStart, out *sender
 	if err != nil {
 		return err
 	}
-	execer, ok := d.(drivers.Execer)
+	execer, ok := drivers.As[drivers.Execer](d, drivers.CapExec)
 	if !ok {
 		return problem.New(problem.Unsupported, task.Name, "the driver %q cannot run commands in a task", d.Info().Name)
 	}

@@ -3,7 +3,6 @@ package access
 import (
 	"context"
 	"io"
-	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -13,7 +12,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// What is done to machines: tasks whose driver has the powers of drivers/powers.go.
+// What is done to machines: tasks whose driver has the powers of drivers/vm.go.
 
 // power gives a running task and what its driver can do beyond the contract: an interface
 // of package drivers, where the driver says that it has what the order needs.
@@ -24,9 +23,12 @@ func power[P any](s *Server, allocID, task string, order *berthv1.StreamOrder) (
 		return none, nil, err
 	}
 	needed := berthv1.CapabilitiesFor(order)
-	has := func(c string) bool { return slices.Contains(d.Info().Capabilities, drivers.Capability(c)) }
-	p, ok := d.(P)
-	if !ok || !slices.ContainsFunc(needed, has) {
+	anyOf := make([]drivers.Capability, len(needed))
+	for i, c := range needed {
+		anyOf[i] = drivers.Capability(c)
+	}
+	p, ok := drivers.As[P](d, anyOf...)
+	if !ok {
 		return none, nil, problem.New(problem.Unsupported, t.Name, "the driver %q has no %s", d.Info().Name, strings.Join(needed, " or "))
 	}
 	return p, t, nil

@@ -46,7 +46,7 @@ type Tell func(step string, done, total uint64)
 
 // Make makes a backup of a running task.
 func (k *Keeper) Make(ctx context.Context, o *berthv1.BackupOrder, d drivers.Driver, t *drivers.Task, tell Tell) (*berthv1.Backup, error) {
-	copier, ok := d.(drivers.Copier)
+	copier, ok := drivers.As[drivers.Copier](d, drivers.CapCopy)
 	if !ok {
 		return nil, problem.New(problem.Unsupported, "task", "the driver %q cannot copy disks", d.Info().Name)
 	}

@@ -157,7 +157,7 @@ func (m *Manager) Signal(ctx context.Context, prefix, name, signal string) error
 		if err != nil {
 			return err
 		}
-		s, ok := d.(drivers.Signaler)
+		s, ok := drivers.As[drivers.Signaler](d, drivers.CapSignal)
 		if !ok {
 			return problem.New(problem.Unsupported, t.def, "the driver %q cannot send signals", d.Info().Name)
 		}

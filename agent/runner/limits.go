@@ -37,7 +37,7 @@ func (t *task) update(ctx context.Context, wakes uint64) error {
 	}
 	changed := t.rec.Limits != "" && t.rec.Limits != words
 	err = errors.New("its driver cannot do that")
-	if u, can := d.(drivers.Updater); can {
+	if u, can := drivers.As[drivers.Updater](d, drivers.CapUpdate); can {
 		opCtx, release := t.interruptible(ctx, wakes, true)
 		err = u.Update(opCtx, dt)
 		interrupted := stoppedBy(opCtx, err)

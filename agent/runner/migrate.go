@@ -82,7 +82,7 @@ func (m *Manager) HandOver(ctx context.Context, id, successor string, talk Talk)
 func (a *alloc) mover() int {
 	return max(0, slices.IndexFunc(a.tasks, func(t *task) bool {
 		d := a.m.cfg.Driver(findTask(a.group, t.def).GetDriver())
-		return d != nil && slices.Contains(d.Info().Capabilities, drivers.CapMigrate)
+		return d != nil && d.Info().Has(drivers.CapMigrate)
 	}))
 }
 
@@ -96,7 +96,7 @@ func (t *task) handOver(ctx context.Context, successor string, talk Talk) error 
 	if err != nil {
 		return err
 	}
-	m, ok := d.(drivers.Migrator)
+	m, ok := drivers.As[drivers.Migrator](d, drivers.CapMigrate)
 	if !ok {
 		return problem.New(problem.Unsupported, t.def, "the driver %q moves no tasks while they run", d.Info().Name)
 	}
@@ -205,7 +205,7 @@ func (t *task) send(ctx context.Context, wakes uint64, dep *departure) error {
 	if err != nil {
 		return err
 	}
-	m, ok := d.(drivers.Migrator)
+	m, ok := drivers.As[drivers.Migrator](d, drivers.CapMigrate)
 	if !ok {
 		return problem.New(problem.Unsupported, t.def, "the driver %q moves no tasks while they run", d.Info().Name)
 	}
@@ -306,7 +306,7 @@ var certain = []problem.Kind{problem.Conflict, problem.Unsupported, problem.Inva
 
 // takeOver asks the node that has the task for it, and returns when it is this one's.
 func (t *task) takeOver(ctx context.Context, d drivers.Driver, dt *drivers.Task) error {
-	m, ok := d.(drivers.Migrator)
+	m, ok := drivers.As[drivers.Migrator](d, drivers.CapMigrate)
 	if !ok {
 		return problem.New(problem.Unsupported, t.def, "the driver %q moves no tasks while they run", d.Info().Name)
 	}

@@ -2,7 +2,6 @@ package runner
 
 import (
 	"context"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -42,8 +41,8 @@ type sight struct {
 // before that is known.
 func (t *task) lookAt(ctx context.Context, d drivers.Driver) {
 	t.lookAway()
-	o, ok := d.(drivers.Observer)
-	if !ok || !slices.Contains(d.Info().Capabilities, drivers.CapObserve) {
+	o, ok := drivers.As[drivers.Observer](d, drivers.CapObserve)
+	if !ok {
 		return
 	}
 	ctx, cancel := context.WithCancel(ctx)

@@ -104,7 +104,7 @@ func (t *task) startReconfigure(ctx context.Context, s *spec) {
 	dt, err := t.build()
 	go func() {
 		defer close(r.done)
-		if d, ok := t.m.cfg.Driver(s.task.GetDriver()).(drivers.Prefetcher); ok && err == nil {
+		if d, ok := drivers.As[drivers.Prefetcher](t.m.cfg.Driver(s.task.GetDriver()), drivers.CapPrefetch); ok && err == nil {
 			err = prefetch(ctx, d, dt, func(progress string) { report(reconfigureStatus{progress: progress}) })
 		}
 		if ctx.Err() != nil {

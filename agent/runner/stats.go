@@ -25,7 +25,7 @@ func (m *Manager) Stats(ctx context.Context, prefix string) (*berthv1.AllocStats
 		if err != nil {
 			continue
 		}
-		reader, ok := d.(drivers.StatsReader)
+		reader, ok := drivers.As[drivers.StatsReader](d, drivers.CapStats)
 		if !ok {
 			continue
 		}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -32,7 +31,7 @@ func (t *task) driver() (drivers.Driver, error) {
 func (t *task) build() (*drivers.Task, error) {
 	s := t.specAfter(t.m.hooks)
 	dt, err := s.build()
-	if d := t.m.cfg.Driver(s.task.GetDriver()); d != nil && slices.Contains(d.Info().Capabilities, drivers.CapRootFS) {
+	if d := t.m.cfg.Driver(s.task.GetDriver()); d != nil && d.Info().Has(drivers.CapRootFS) {
 		dt.KillSignal = s.task.GetKillSignal() // empty selects the image's stop signal
 	}
 	return dt, err

@@ -174,7 +174,7 @@ func (a *alloc) scripts(c *berthv1.Check) (health.ExecFunc, string) {
 		return nil, fmt.Sprintf("the group has no task %q", in[0])
 	}
 	name := findTask(a.group, t.def).GetDriver()
-	d, ok := a.m.cfg.Driver(name).(drivers.Execer)
+	d, ok := drivers.As[drivers.Execer](a.m.cfg.Driver(name), drivers.CapExec)
 	if !ok {
 		return nil, fmt.Sprintf("the driver %q cannot run commands in a task", name)
 	}

@@ -36,7 +36,7 @@ func (m *Manager) attach(ctx context.Context, t *hook.Task, running bool) (hook.
 	}
 	for _, p := range m.cfg.Providers {
 		r := &Request{
-			NodeID: t.Node.GetId(), NetNS: t.Resolved.Network.Namespace, RootFS: slices.Contains(t.Driver.Capabilities, drivers.CapRootFS),
+			NodeID: t.Node.GetId(), NetNS: t.Resolved.Network.Namespace, RootFS: t.Driver.Has(drivers.CapRootFS),
 			Grants: slices.DeleteFunc(slices.Clone(grants), func(g *Grant) bool { return g.Provider != p.Name() }),
 		}
 		if len(r.Grants) > 0 {

@@ -8,7 +8,6 @@ package network
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync"
 
 	"github.com/berthd/berth/agent/dns"
@@ -42,7 +41,7 @@ func (h *Hook) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
 	if !applies(t) {
 		return hook.Result{}, nil
 	}
-	if !slices.Contains(t.Driver.Capabilities, drivers.CapNetwork) {
+	if !t.Driver.Has(drivers.CapNetwork) {
 		return hook.Result{}, problem.New(problem.Unsupported, "", "driver %q supports only the node's network", t.Driver.Name).
 			WithRemedy(`set mode = "host", without hostname, dns and extra_hosts`)
 	}
@@ -63,7 +62,7 @@ func (h *Hook) Setup(ctx context.Context, t *hook.Task) (hook.Result, error) {
 
 // applies reports whether a task needs anything but the node's network and /etc.
 func applies(t *hook.Task) bool {
-	return t.Group.ConfiguresNetwork() || slices.Contains(t.Driver.Capabilities, drivers.CapRootFS)
+	return t.Group.ConfiguresNetwork() || t.Driver.Has(drivers.CapRootFS)
 }
 
 // create replaces whatever a crash or reboot has left with a new attachment.

@@ -150,7 +150,7 @@ func notify(ctx context.Context, t *hook.Task, d drivers.Driver, changed []file)
 }
 
 func sendSignal(ctx context.Context, d drivers.Driver, id, signal string) error {
-	s, ok := d.(drivers.Signaler)
+	s, ok := drivers.As[drivers.Signaler](d, drivers.CapSignal)
 	if !ok {
 		return errors.New("the driver does not support signals")
 	}
@@ -158,7 +158,7 @@ func sendSignal(ctx context.Context, d drivers.Driver, id, signal string) error 
 }
 
 func runScript(ctx context.Context, d drivers.Driver, id string, command []string) error {
-	x, ok := d.(drivers.Execer)
+	x, ok := drivers.As[drivers.Execer](d, drivers.CapExec)
 	if !ok {
 		return errors.New("the driver does not support exec")
 	}

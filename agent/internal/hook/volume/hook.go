@@ -90,7 +90,7 @@ func (m *Manager) holder(except string, match func(*berthv1.VolumeGrant) bool) s
 }
 
 func (m *Manager) mount(ctx context.Context, t *hook.Task, spec *berthv1.VolumeMount) (drivers.Mount, error) {
-	if can := t.Driver.Capabilities; !slices.Contains(can, drivers.CapMounts) && !slices.Contains(can, drivers.CapRootFS) {
+	if !t.Driver.Has(drivers.CapMounts) && !t.Driver.Has(drivers.CapRootFS) {
 		return drivers.Mount{}, problem.New(problem.Unsupported, "volume_mount", "driver %q cannot mount volumes", t.Driver.Name).
 			WithRemedy("use the container or exec driver")
 	}
