@@ -194,10 +194,10 @@ func TestWrongServers(t *testing.T) {
 		cfg  Config
 		want string
 	}{
-		{"an HTTP server", Config{Address: at(web.URL)}, "is an HTTP server"},
+		{"an HTTP server", Config{Address: at(web.URL)}, "belongs to an HTTP server"},
 		{"a TLS server, plain", Config{Address: at(secure.URL)}, "-ca-cert"},
-		{"a plain server, TLS", Config{Address: serve(t, &fake{}), TLS: &tls.Config{}}, "speaks without TLS"},
-		{"an unknown CA", Config{Address: at(secure.URL), TLS: &tls.Config{}}, "was not accepted"},
+		{"a plain server, TLS", Config{Address: serve(t, &fake{}), TLS: &tls.Config{}}, "the server does not use it"},
+		{"an unknown CA", Config{Address: at(secure.URL), TLS: &tls.Config{}}, "TLS handshake failed"},
 		{"nobody", Config{Address: closed.Addr().String()}, "connection refused"},
 	} {
 		_, err := dial(t, c.cfg).Jobs.GetJob(t.Context(), &berthv1.GetJobRequest{Job: "web"})

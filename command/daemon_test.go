@@ -81,7 +81,7 @@ func TestDevWithTLS(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer plain.Close()
-		if _, err := plain.Nodes.ListNodes(t.Context(), &berthv1.ListNodesRequest{}); !problem.Is(err, problem.Unavailable) || !strings.Contains(err.Error(), "want TLS") {
+		if _, err := plain.Nodes.ListNodes(t.Context(), &berthv1.ListNodesRequest{}); !problem.Is(err, problem.Unavailable) || !strings.Contains(err.Error(), "require TLS") {
 			t.Errorf("a client without TLS: %v", err)
 		}
 	})

@@ -264,10 +264,10 @@ func TestPluginRestart(t *testing.T) {
 // What is no plugin is a problem in words, not healthy, and no panic.
 func TestBadPlugins(t *testing.T) {
 	for _, tt := range []struct{ behaviour, words string }{
-		{"garbage", "does not behave as a plugin"},
-		{"silent", "does not behave as a plugin: timeout"},
-		{"dies", "does not behave as a plugin"},
-		{"mock", `says that it is driver "mock"`},
+		{"garbage", "failed the plugin handshake"},
+		{"silent", "failed the plugin handshake: timeout"},
+		{"dies", "failed the plugin handshake"},
+		{"mock", `identifies itself as driver "mock"`},
 	} {
 		t.Run(tt.behaviour, func(t *testing.T) {
 			c := config(t, "other", tt.behaviour)
