@@ -16,16 +16,17 @@ import (
 )
 
 const (
-	// greetTime is how long the guest's agent has to show that it is there.
+	// agentConnectTimeout limits the handshake with the guest agent.
 	greetTime = 5 * time.Second
-	// askTime is how long it may take for what takes it no time.
+	// agentCallTimeout limits guest agent calls that normally complete immediately.
 	askTime = 30 * time.Second
 )
 
-// ask talks to the guest's agent. Unavailable: there is none.
+// withAgent calls do with a connection to the guest agent. It returns Unavailable if no agent
+// responds.
 func (t *task) ask(ctx context.Context, do func(context.Context, *qga.Agent) error) error {
 	if t.config.GuestAgent != nil && !t.config.GetGuestAgent() {
-		return problem.New(problem.Unsupported, "config.guest_agent", "the machine has no channel to an agent in its guest").
+		return problem.New(problem.Unsupported, "config.guest_agent", "the VM has no guest agent channel").
 			WithRemedy("set guest_agent = true")
 	}
 	release, err := hold(ctx, t.asking)
@@ -51,9 +52,8 @@ func (t *task) ask(ctx context.Context, do func(context.Context, *qga.Agent) err
 	return asProblem(ctx, do(ctx, a))
 }
 
-// Exec implements drivers.Execer, by the guest's agent: the input is read to its end
-// before the command starts, the output comes when it has ended. A command whose
-// caller has left is killed.
+// Exec implements drivers.Execer through the guest agent. Stdin is read to EOF before the command
+// starts, and the output is returned after it exits. Cancelling ctx kills the command.
 func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) (*drivers.Exit, error) {
 	t, err := d.task(id)
 	if err != nil {
@@ -66,8 +66,8 @@ func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 		return nil, problem.New(problem.Invalid, "command", "is missing")
 	}
 	if req.TTY {
-		return nil, problem.New(problem.Unsupported, "tty", "the guest's agent has no terminals").
-			WithRemedy("leave the terminal out, or use the console")
+		return nil, problem.New(problem.Unsupported, "tty", "the guest agent does not support terminals").
+			WithRemedy("run the command without a terminal, or use the console")
 	}
 	input, err := wholeInput(ctx, req.Stdin)
 	if err != nil {
@@ -85,8 +85,8 @@ func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 			pid, err = a.Start(ctx, command)
 			return refusedCommand(err)
 		})
-		// Others are heard while it runs, a copy that has the file systems frozen among them. It is
-		// asked for rarely in the end: the guest's journal has a line for each time.
+		// Release the agent between polls, so that other callers such as a consistent copy can use
+		// it. Back off, because each poll adds a line to the guest's journal.
 		for wait := qga.Poll; err == nil && result == nil; wait = min(2*wait, time.Second) {
 			pause(ctx, wait)
 			err = t.ask(ctx, func(ctx context.Context, a *qga.Agent) (err error) {
@@ -94,7 +94,7 @@ func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 				return err
 			})
 			if errors.Is(err, qga.ErrNoAgent) && ctx.Err() == nil {
-				err = nil // the guest is busy; an agent that was started anew does not know the command
+				err = nil // the guest is busy; a restarted agent would instead report an unknown pid
 			}
 		}
 		return err
@@ -115,32 +115,32 @@ func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 	}
 	exit := &drivers.Exit{Code: result.Code, Signal: result.Signal, At: time.Now()}
 	if result.Cut {
-		exit.Err = "the guest's agent kept only the beginning of the output"
+		exit.Err = "the guest agent truncated the output"
 	}
 	return exit, nil
 }
 
-// endCommand ends a command in the guest whose caller has left.
+// killCommand kills a guest command whose caller has disconnected.
 func (t *task) endCommand(ctx context.Context, pid int) {
 	limited, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
 	err := t.ask(limited, func(ctx context.Context, a *qga.Agent) error { return a.Kill(ctx, pid) })
 	if err != nil {
-		t.d.log.Warn("a command in the guest goes on, though nobody waits for it", "task", t.id, "pid", pid, "error", err)
+		t.d.log.Warn("cannot kill an abandoned guest command", "task", t.id, "pid", pid, "error", err)
 	}
 }
 
-// wholeInput reads a command's input. One of which nothing has come within a second is
-// taken for none: a terminal at which nobody types does not hold a command up.
+// readInput reads a command's stdin. If nothing arrives within a second, the input counts as
+// empty, so that an idle terminal does not block the command.
 func wholeInput(ctx context.Context, r io.Reader) ([]byte, error) {
 	if r == nil {
 		return nil, nil
 	}
-	const most = 8 << 20 // the agent's own bound is not far above, in base64
+	const most = 8 << 20 // close to the agent's own limit after base64 encoding
 	begun, done := make(chan struct{}), make(chan struct{})
 	var input bytes.Buffer
 	var err error
-	go func() { // ends with the caller's reader
+	go func() { // exits when the caller closes its reader
 		defer close(done)
 		first := make([]byte, 4<<10)
 		var n int
@@ -164,7 +164,7 @@ func wholeInput(ctx context.Context, r io.Reader) ([]byte, error) {
 		return nil, ctx.Err()
 	}
 	if input.Len() > most {
-		return nil, problem.New(problem.Invalid, "stdin", "the guest's agent takes at most %d MiB of input", most>>20)
+		return nil, problem.New(problem.Invalid, "stdin", "the guest agent accepts at most %d MiB of input", most>>20)
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, problem.New(problem.Invalid, "stdin", "reading the command's input: %w", err)
@@ -172,19 +172,19 @@ func wholeInput(ctx context.Context, r io.Reader) ([]byte, error) {
 	return input.Bytes(), nil
 }
 
-// refusedCommand is what the agent says of a command that it cannot start.
+// commandError converts the agent's error for a command that it cannot start.
 func refusedCommand(err error) error {
 	var refusal *qga.Error
 	if errors.As(err, &refusal) && refusal.Command == "guest-exec" {
 		if strings.Contains(refusal.Reason, "frozen") {
-			return problem.New(problem.Conflict, "", "the guest's file systems are frozen").WithRemedy("let them go on first: berth alloc thaw")
+			return problem.New(problem.Conflict, "", "the guest's file systems are frozen").WithRemedy("thaw them first: berth alloc thaw")
 		}
 		return problem.New(problem.Invalid, "command", "%s", refusal.Reason)
 	}
 	return err
 }
 
-// untilEnd does something that is given up when the task ends.
+// untilExit calls do with a context that is cancelled when the task exits.
 func (t *task) untilEnd(ctx context.Context, do func(context.Context) error) error {
 	limited, cancel := context.WithCancel(ctx)
 	defer cancel()

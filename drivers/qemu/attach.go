@@ -14,8 +14,8 @@ import (
 // Attach implements drivers.Attacher.
 func (d *Driver) Attach(ctx context.Context, id string, channel drivers.Capability, rw io.ReadWriter) error {
 	if channel != drivers.CapConsole && channel != drivers.CapVNC {
-		return problem.New(problem.Invalid, "channel", "a machine has no channel %q", channel).
-			WithRemedy("it has %q and %q", drivers.CapConsole, drivers.CapVNC)
+		return problem.New(problem.Invalid, "channel", "unknown channel %q", channel).
+			WithRemedy("use %q or %q", drivers.CapConsole, drivers.CapVNC)
 	}
 	t, err := d.task(id)
 	if err != nil {
@@ -28,7 +28,7 @@ func (d *Driver) Attach(ctx context.Context, id string, channel drivers.Capabili
 	k := t.keeper
 	t.mu.Unlock()
 	if k == nil {
-		return problem.New(problem.Unavailable, "", "the machine is going away")
+		return problem.New(problem.Unavailable, "", "the VM is shutting down")
 	}
 	if channel == drivers.CapConsole {
 		return k.console.attach(ctx, rw, t.ended)
@@ -36,21 +36,21 @@ func (d *Driver) Attach(ctx context.Context, id string, channel drivers.Capabili
 	return t.display(ctx, rw)
 }
 
-// display joins the machine's VNC server, which takes several viewers by itself.
+// display connects rw to the VM's VNC server, which supports several viewers.
 func (t *task) display(ctx context.Context, rw io.ReadWriter) error {
 	if _, err := os.Stat(t.dir.path(machine.VNCSocket)); err != nil {
-		return problem.New(problem.Unsupported, "config.display", "the machine has no display").
+		return problem.New(problem.Unsupported, "config.display", "the VM has no display").
 			WithRemedy(`set display = "virtio" or "std"`)
 	}
 	conn, err := sock.Dial(ctx, string(t.dir), machine.VNCSocket)
 	if err != nil {
-		return unavailable("connecting to the machine's display", err)
+		return unavailable("connecting to the VM's display", err)
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	go func() { // ends with the caller's side
+	go func() { // exits when the caller closes rw
 		_, _ = io.Copy(conn, rw)
-		_ = conn.CloseRead() // the caller has left: so does the copy below
+		_ = conn.CloseRead() // the caller has disconnected: stop the copy below
 		_ = conn.Close()
 	}()
 	_, _ = io.Copy(rw, conn)

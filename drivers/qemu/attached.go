@@ -10,11 +10,10 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// What a machine has of its host changes with it: taps on bridges, and functions that the
-// driver vfio-pci has. What is new is made before QEMU is told, and written down first; what
-// nobody uses any more is given back afterwards.
+// An update also changes the VM's host resources: taps, and PCI functions bound to vfio-pci. New
+// resources are recorded and then created before QEMU uses them. Unused ones are released last.
 
-// network makes the taps that are new, and puts the others where they are to be now.
+// network creates new taps and updates the existing ones.
 func (u *updating) network() error {
 	had := tapsOf(u.spec, u.r.Config, u.want)
 	for _, tap := range tapsOf(u.spec, u.config, u.want) {
@@ -32,7 +31,7 @@ func (u *updating) network() error {
 			}
 			continue
 		}
-		// An agent that died may have left it half made.
+		// A crashed agent may have left the tap half-configured.
 		if err := errors.Join(removeTaps(tap.names()), tap.make()); err != nil {
 			return err
 		}
@@ -44,7 +43,7 @@ func (t *tap) same(o tap) bool {
 	return t.nic == o.nic && t.bridge == o.bridge && t.rateMbit == o.rateMbit
 }
 
-// devices gives vfio-pci the functions that are new.
+// devices binds newly granted PCI functions to vfio-pci.
 func (u *updating) devices() error {
 	var more []string
 	for _, address := range u.want.Passthrough {
@@ -66,7 +65,7 @@ func (u *updating) devices() error {
 	return bind(plan, u.t.d.cfg.User)
 }
 
-// free gives back what the machine had of its host and has not any more.
+// free releases the host resources that the VM no longer uses.
 func (u *updating) free() error {
 	var used []string
 	for _, tap := range tapsOf(u.spec, u.r.Config, u.want) {
@@ -74,7 +73,7 @@ func (u *updating) free() error {
 	}
 	unused := without(u.r.Taps, used)
 	if err := removeTaps(unused); err != nil {
-		return unavailable("removing network interfaces that the machine had", err)
+		return unavailable("removing unused network interfaces", err)
 	}
 	u.r.Taps = without(u.r.Taps, unused)
 	var kept, gone []bound
@@ -86,7 +85,7 @@ func (u *updating) free() error {
 		}
 	}
 	if err := unbind(gone, u.t.d.cfg.User); err != nil {
-		return unavailable("giving back devices that the machine had", err)
+		return unavailable("releasing unused devices", err)
 	}
 	if len(unused)+len(gone) == 0 {
 		return nil
@@ -99,11 +98,11 @@ func without(names, others []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(n string) bool { return slices.Contains(others, n) })
 }
 
-// change puts a tap that QEMU has open on its bridge, with its rate.
+// Update moves a tap that QEMU has open to its bridge and applies its rate limit.
 func (t *tap) change() error {
 	link, err := netlink.LinkByName(t.name)
 	if err != nil {
-		return problem.New(problem.Unavailable, t.field, "the interface %s is gone from the node: %w", t.name, err)
+		return problem.New(problem.Unavailable, t.field, "interface %s no longer exists on the node: %w", t.name, err)
 	}
 	bridge, err := t.onBridge()
 	if err != nil {
@@ -111,16 +110,16 @@ func (t *tap) change() error {
 	}
 	if link.Attrs().MasterIndex != bridge.Attrs().Index {
 		if err := attachTap(link, bridge); err != nil {
-			return problem.New(problem.Unavailable, t.field, "putting interface %s on bridge %s: %w", t.name, t.bridge, err)
+			return problem.New(problem.Unavailable, t.field, "attaching interface %s to bridge %s: %w", t.name, t.bridge, err)
 		}
 	}
 	if err := errors.Join(t.unbound(link), t.bound(link)); err != nil {
-		return problem.New(problem.Unavailable, t.field, "bounding the rate of interface %s: %w", t.name, err)
+		return problem.New(problem.Unavailable, t.field, "limiting the rate of interface %s: %w", t.name, err)
 	}
 	return nil
 }
 
-// unbound takes the bounds of both directions away, if there are some.
+// removeRateLimit removes any rate limit in both directions.
 func (t *tap) unbound(link netlink.Link) error {
 	all, err := netlink.QdiscList(link)
 	if err != nil {

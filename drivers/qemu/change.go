@@ -14,15 +14,15 @@ import (
 )
 
 const (
-	// letGoTime is how long a guest may take to let go of what is unplugged: Linux takes 5 s
-	// over it, for somebody may change his mind.
+	// unplugTimeout is how long a guest may take to release a device. Linux waits 5 s to allow the
+	// request to be cancelled.
 	letGoTime = 20 * time.Second
-	// deflateTime is how long it may take to give memory back.
+	// balloonTimeout is how long a guest may take to release memory.
 	deflateTime = time.Minute
 )
 
-// do does the steps, and notes each that was done. One that the guest or QEMU refuses does not
-// keep the others from being done; of what is granted by the servers that is an error.
+// do performs the steps and records each completed one. A step that the guest or QEMU rejects does
+// not stop the others, but is an error if it concerns resources granted by the servers.
 func (u *updating) do(ctx context.Context) error {
 	there, err := peripherals(ctx, u.mon)
 	if err != nil {
@@ -62,7 +62,7 @@ func (u *updating) do(ctx context.Context) error {
 	return nil
 }
 
-// partWords names a part for people.
+// formatPart returns a human-readable name for a part.
 func partWords(p *machine.Part) string {
 	kind, name, _ := strings.Cut(p.ID, "-")
 	switch kind {
@@ -79,7 +79,7 @@ func partWords(p *machine.Part) string {
 	return p.ID
 }
 
-// lateWords say what was not done, doneWords what was.
+// formatPending describes a step that was not performed, and formatDone one that was.
 func lateWords(s *machine.Step) string {
 	switch s.Do {
 	case machine.Plug:
@@ -102,7 +102,7 @@ func doneWords(s *machine.Step) string {
 	return partWords(&s.Part) + " was changed"
 }
 
-// ask asks the guest to let go of all that is to be unplugged, at once.
+// requestUnplug requests all unplugs up front, so that the guest handles them concurrently.
 func (u *updating) ask(ctx context.Context, there []string) error {
 	for _, s := range u.steps {
 		if s.Do != machine.Unplug || !slices.Contains(there, s.Part.ID) || u.r.Paused {
@@ -110,13 +110,13 @@ func (u *updating) ask(ctx context.Context, there []string) error {
 		}
 		var refused *qmp.Error
 		if err := commands(ctx, u.mon, s.Commands); err != nil && !errors.As(err, &refused) {
-			return err // refused: it was asked a moment ago
+			return err // QEMU rejects a request that is already pending
 		}
 	}
 	return nil
 }
 
-// unplug waits until the guest has let go, and removes what was behind it.
+// unplug waits until the guest has released a device, then removes its backend.
 func (u *updating) unplug(ctx context.Context, s *machine.Step) error {
 	for begun := time.Now(); ; {
 		there, err := peripherals(ctx, u.mon)
@@ -127,10 +127,10 @@ func (u *updating) unplug(ctx context.Context, s *machine.Step) error {
 			return commands(ctx, u.mon, s.After)
 		}
 		if u.r.Paused {
-			return problem.New(problem.Conflict, "", "the machine is paused, and its guest cannot let go of it")
+			return problem.New(problem.Conflict, "", "cannot hot-unplug the device while the VM is paused")
 		}
 		if time.Since(begun) > letGoTime {
-			return problem.New(problem.Conflict, "", "the guest has not let go of it in %s; it is asked again", letGoTime)
+			return problem.New(problem.Conflict, "", "the guest did not release the device within %s; the request will be retried", letGoTime)
 		}
 		select {
 		case <-time.After(50 * time.Millisecond):
@@ -140,7 +140,7 @@ func (u *updating) unplug(ctx context.Context, s *machine.Step) error {
 	}
 }
 
-// grow makes a disk larger, never smaller.
+// grow enlarges a disk. It never shrinks one.
 func (u *updating) grow(ctx context.Context, s *machine.Step) error {
 	var nodes []struct {
 		Name  string `json:"node-name"`
@@ -159,8 +159,8 @@ func (u *updating) grow(ctx context.Context, s *machine.Step) error {
 	return commands(ctx, u.mon, s.Commands)
 }
 
-// plug plugs a part in. It is written down first: an agent that dies then is followed by one
-// that finds out whether it is there (plugged).
+// plug hotplugs a part. It records the attempt first, so that a restarted agent can determine the
+// outcome (resolveHotplug).
 func (u *updating) plug(ctx context.Context, s *machine.Step) error {
 	there, err := peripherals(ctx, u.mon)
 	if err != nil || slices.Contains(there, s.Part.ID) {
@@ -178,7 +178,7 @@ func (u *updating) plug(ctx context.Context, s *machine.Step) error {
 	return err
 }
 
-// findPlugged is plugged for one who has neither the record nor the turn.
+// recoverHotplug takes the operation lock, loads the record and calls resolveHotplug.
 func (t *task) findPlugged(ctx context.Context, mon *qmp.Monitor) error {
 	if r, err := t.dir.record(); err != nil || r == nil || r.Plugging == nil {
 		return err
@@ -195,8 +195,8 @@ func (t *task) findPlugged(ctx context.Context, mon *qmp.Monitor) error {
 	return t.plugged(ctx, mon, r)
 }
 
-// plugged finds out whether what an agent was plugging in when it died is there; the caller
-// has the turn.
+// resolveHotplug determines whether a hotplug that an agent crash interrupted has completed. The
+// caller holds the operation lock.
 func (t *task) plugged(ctx context.Context, mon *qmp.Monitor, r *record) error {
 	if r.Plugging == nil {
 		return nil
@@ -215,14 +215,14 @@ func (t *task) plugged(ctx context.Context, mon *qmp.Monitor, r *record) error {
 	return t.dir.write(recordFile, r)
 }
 
-// balloon has the guest go on with as much memory as it is to have.
+// balloon resizes the balloon to the target memory size.
 func (u *updating) balloon(ctx context.Context) error {
 	m := u.r.Machine
 	if u.want.MemoryMiB == m.GuestMiB() {
 		return nil
 	}
 	if !m.Balloon {
-		return problem.New(problem.Unsupported, "config.balloon", "the guest gives no memory back while it runs: it has no balloon")
+		return problem.New(problem.Unsupported, "config.balloon", "cannot reclaim memory from a running VM without a balloon")
 	}
 	before := m.GuestMiB()
 	if err := u.mon.Run(ctx, "balloon", map[string]uint64{"value": u.want.MemoryMiB << 20}, nil); err != nil {
@@ -238,7 +238,7 @@ func (u *updating) balloon(ctx context.Context) error {
 		}
 		if time.Since(begun) > deflateTime {
 			_ = u.mon.Run(ctx, "balloon", map[string]uint64{"value": before << 20}, nil)
-			return problem.New(problem.Unavailable, "memory", "the guest goes on with %d MiB, and does not give back more", now.Actual>>20)
+			return problem.New(problem.Unavailable, "memory", "the guest did not shrink below %d MiB", now.Actual>>20)
 		}
 		select {
 		case <-time.After(50 * time.Millisecond):
@@ -250,7 +250,7 @@ func (u *updating) balloon(ctx context.Context) error {
 	return u.t.dir.write(recordFile, u.r)
 }
 
-// commands has QEMU execute them in their order.
+// commands executes QMP commands in order.
 func commands(ctx context.Context, mon *qmp.Monitor, all []machine.Command) error {
 	for _, c := range all {
 		var refused *qmp.Error
@@ -261,7 +261,7 @@ func commands(ctx context.Context, mon *qmp.Monitor, all []machine.Command) erro
 	return nil
 }
 
-// peripherals are the ids of the devices that were plugged in, at the start or later.
+// peripherals returns the IDs of the VM's cold-plugged and hotplugged devices.
 func peripherals(ctx context.Context, mon *qmp.Monitor) (ids []string, err error) {
 	var all []struct{ Name string }
 	err = mon.Run(ctx, "qom-list", map[string]string{"path": "/machine/peripheral"}, &all)

@@ -19,11 +19,10 @@ import (
 	"github.com/berthd/berth/drivers/qemu/sock"
 )
 
-// console moves a machine's output into the task's logs, and shares its serial console.
+// console copies a VM's output to the task's logs and shares its serial console.
 //
-// All output, also that which viewers see, comes from the file that QEMU writes: so what
-// is scrollback and what is new never overlap. The socket is for what is typed; that
-// something comes out of it tells that there is more in the file.
+// All output, including that for viewers, is read from QEMU's log file, so scrollback and live
+// output never overlap. The socket carries input. Its output only signals that the file has grown.
 //
 // The socket is connected only while there are viewers. When its buffer is full, QEMU retries
 // the write and logs the byte again, which would duplicate output whenever the agent is slow.
@@ -31,18 +30,18 @@ type console struct {
 	dir  stateDir
 	task *drivers.Task
 
-	wake   chan struct{} // holds one word when there may be output
+	wake   chan struct{} // signals that there may be new output
 	viewed chan struct{} // signals that a viewer has joined
 	joins  chan *attach.Viewer
-	done   chan struct{} // closed when the console has ended
+	done   chan struct{} // closed when run returns
 
 	mu   sync.Mutex
 	all  map[*attach.Viewer]bool
-	conn net.Conn      // nil: not connected
-	open chan struct{} // closed when conn is set; made anew when it breaks
+	conn net.Conn      // nil if not connected
+	open chan struct{} // closed when conn is set; replaced when the connection breaks
 }
 
-// scrollback is what a viewer gets first at most, in bytes.
+// scrollback is the maximum history sent to a new viewer, in bytes.
 const scrollback = 64 << 10
 
 func newConsole(dir stateDir, t *drivers.Task) *console {
@@ -52,7 +51,7 @@ func newConsole(dir stateDir, t *drivers.Task) *console {
 	}
 }
 
-// run works until ctx ends; then it moves what is left.
+// run copies output until ctx is cancelled, then flushes the remainder.
 func (c *console) run(ctx context.Context) {
 	defer close(c.done)
 	var reader sync.WaitGroup
@@ -179,7 +178,7 @@ func (c *console) listen(ctx context.Context) {
 	}
 }
 
-// typed writes to the serial line. A guest that does not read it makes it wait.
+// sendInput writes to the serial port. It blocks while the guest is not reading.
 func (c *console) typed(b []byte) {
 	for len(b) > 0 {
 		c.mu.Lock()
@@ -223,7 +222,7 @@ func (c *console) attach(ctx context.Context, rw io.ReadWriter, ended <-chan str
 	return v.Serve(ctx, rw, c.typed, ended, c.done)
 }
 
-// newest is the end of a task's standard output, from its log files.
+// recentOutput returns the end of a task's standard output from its log files.
 func newest(t *drivers.Task, most int) []byte {
 	prefix := filepath.Join(t.Dirs.Logs, t.Name+".stdout.")
 	names, _ := filepath.Glob(prefix + "*")

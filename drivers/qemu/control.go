@@ -27,7 +27,7 @@ func (d *Driver) Control(ctx context.Context, id string, action drivers.Action) 
 		return t.freeze(ctx, action)
 	case drivers.ActionPause, drivers.ActionResume, drivers.ActionReset, drivers.ActionPowerdown, drivers.ActionNMI, drivers.ActionSuspend:
 	default:
-		return problem.New(problem.Invalid, "action", "a machine has no action %q", action)
+		return problem.New(problem.Invalid, "action", "unknown action %q", action)
 	}
 	release, err := t.take(ctx)
 	if err != nil {
@@ -46,7 +46,7 @@ func (d *Driver) Control(ctx context.Context, id string, action drivers.Action) 
 	return t.press(ctx, action)
 }
 
-// runs gives the record of a machine whose CPUs run; Conflict: they do not.
+// checkRunning returns the VM's record, or a Conflict error if its vCPUs are not running.
 func (t *task) runs() (*record, error) {
 	r, err := t.dir.record()
 	if err != nil {
@@ -56,14 +56,15 @@ func (t *task) runs() (*record, error) {
 	case r == nil:
 		return nil, notFound(t.id)
 	case r.Phase == suspended:
-		return nil, problem.New(problem.Conflict, "action", "the machine is suspended").WithRemedy("resume it first")
+		return nil, problem.New(problem.Conflict, "action", "the VM is suspended").WithRemedy("resume it first")
 	case r.Paused:
-		return nil, problem.New(problem.Conflict, "action", "the machine is paused").WithRemedy("resume it first")
+		return nil, problem.New(problem.Conflict, "action", "the VM is paused").WithRemedy("resume it first")
 	}
 	return r, nil
 }
 
-// pause has the CPUs stand still. It is written down first: whoever finds them running sees to it.
+// pause stops the vCPUs. The intent is recorded first, so the supervisor enforces it after a
+// crash.
 func (t *task) pause(ctx context.Context) error {
 	mon, err := t.monitor(ctx)
 	if err != nil {
@@ -79,7 +80,7 @@ func (t *task) pause(ctx context.Context) error {
 	return nil
 }
 
-// resume has the CPUs go on; those of a suspended machine are brought back first.
+// resume starts the vCPUs, restoring a suspended VM first.
 func (t *task) resume(ctx context.Context) error {
 	r, err := t.update(func(r *record) { r.Paused, r.Why = false, "" })
 	if err != nil {
@@ -96,7 +97,7 @@ func (t *task) resume(ctx context.Context) error {
 	}
 	if status, err := mon.Status(ctx); err != nil || status != "running" {
 		if status == "guest-panicked" {
-			// Only a reset gets it out of that.
+			// Only a reset leaves this state.
 			if err := mon.Reset(ctx); err != nil {
 				return asProblem(ctx, err)
 			}
@@ -109,7 +110,7 @@ func (t *task) resume(ctx context.Context) error {
 	return nil
 }
 
-// press does what needs a machine that runs.
+// press performs an action that needs a running VM.
 func (t *task) press(ctx context.Context, action drivers.Action) error {
 	if _, err := t.runs(); err != nil {
 		return err

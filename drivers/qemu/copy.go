@@ -17,11 +17,11 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// A copy is made by QEMU beside the running guest: jobs that begin in one transaction write
-// the disks as they were then to files that the driver has opened for it. Which disks there
-// are, and what is known of their changes, QEMU is asked: nothing of it is written down here.
+// QEMU copies disks while the guest runs. Backup jobs started in one transaction write a
+// point-in-time copy to files that the driver has opened. The driver stores nothing about copies:
+// it queries QEMU for the disks and their dirty bitmaps.
 
-// liveDisk is a disk that the machine writes to, as QEMU has it.
+// liveDisk is a writable disk as reported by QEMU.
 type liveDisk struct {
 	name, node, format string
 	size, used         uint64
@@ -53,7 +53,7 @@ func (d *Driver) Copy(ctx context.Context, id string, req *drivers.CopyRequest, 
 		}
 	}
 	if len(disks) == 0 {
-		return nil, problem.New(problem.Unsupported, "disk", "the machine has no disk that it writes to")
+		return nil, problem.New(problem.Unsupported, "disk", "the VM has no writable disk")
 	}
 	if err := room(req.Dir, disks); err != nil {
 		return nil, err
@@ -76,18 +76,18 @@ func (d *Driver) Copy(ctx context.Context, id string, req *drivers.CopyRequest, 
 	return made, nil
 }
 
-// lockDisks is for who needs the disks to be whole for a while: copies, snapshots, and what
-// ends QEMU to go on with another one. Nobody waits for it: a copy may take hours.
+// lockDisks reserves the disks for a copy, a snapshot or an operation that replaces the QEMU
+// process. It fails rather than waits, because a copy can take hours.
 func (t *task) lockDisks() (release func(), err error) {
 	select {
 	case t.copying <- struct{}{}:
 		return func() { <-t.copying }, nil
 	default:
-		return nil, problem.New(problem.Conflict, "", "the machine's disks are being copied").WithRemedy("wait until that is done, or end it")
+		return nil, problem.New(problem.Conflict, "", "the VM's disks are being copied").WithRemedy("wait for the copy to finish, or cancel it")
 	}
 }
 
-// liveDisks are the machine's disks but for those that are only read, by name, "root" first.
+// liveDisks returns the VM's writable disks sorted by name, with "root" first.
 func liveDisks(ctx context.Context, mon *qmp.Monitor) ([]liveDisk, error) {
 	var nodes []struct {
 		Name     string `json:"node-name"`
@@ -131,31 +131,31 @@ func only(disks []liveDisk, name string) ([]liveDisk, error) {
 		}
 		names = append(names, d.name)
 	}
-	return nil, problem.New(problem.NotFound, "disk", "the machine writes to no disk %q", name).WithRemedy("it has %s", strings.Join(names, ", "))
+	return nil, problem.New(problem.NotFound, "disk", "the VM has no writable disk %q", name).WithRemedy("use one of: %s", strings.Join(names, ", "))
 }
 
-// spare is what stays free on a file system that copies are written to, in bytes: it may be
-// that of the machines' disks, which stand still when it is full.
+// reservedBytes is the space that a copy leaves free. The file system may also hold VM disks, and
+// VMs pause when it is full.
 const spare = 256 << 20
 
-// room refuses a copy that would fill the disk, as far as that is known before.
+// checkFreeSpace rejects a copy whose estimated size does not fit.
 func room(dir string, disks []liveDisk) error {
 	var fs unix.Statfs_t
 	if err := unix.Statfs(dir, &fs); err != nil {
-		return unavailable("looking for room for a copy", err)
+		return unavailable("checking free space for the copy", err)
 	}
 	var needed uint64
 	for _, d := range disks {
 		needed += d.used
 	}
 	if free := fs.Bavail * uint64(fs.Bsize); free < needed+spare {
-		return problem.New(problem.Exhausted, "", "no space for a copy: it takes about %d MiB, and %d are free, of which %d stay free", needed>>20, free>>20, spare>>20).
-			WithRemedy("free some, or use another place")
+		return problem.New(problem.Exhausted, "", "no space for the copy: it needs about %d MiB, and %d MiB are free, of which %d MiB are reserved", needed>>20, free>>20, spare>>20).
+			WithRemedy("free some space, or use another destination")
 	}
 	return nil
 }
 
-// file is the name of a disk's file in a copy.
+// file returns the name of the disk's file in a copy.
 func (d *liveDisk) file(format string) string {
 	if format == drivers.FormatRaw {
 		return d.name + ".raw"
@@ -163,7 +163,7 @@ func (d *liveDisk) file(format string) string {
 	return d.name + ".qcow2"
 }
 
-// imageFormat is what QEMU writes for a format; an OVA is made of that.
+// imageFormat returns the format that QEMU writes for a copy. An OVA is converted from it.
 func imageFormat(format string) (string, error) {
 	switch format {
 	case "", drivers.FormatQcow2, drivers.FormatOVA:
@@ -171,10 +171,10 @@ func imageFormat(format string) (string, error) {
 	case drivers.FormatRaw:
 		return "raw", nil
 	}
-	return "", problem.New(problem.Invalid, "format", "a disk cannot be copied as %q", format).WithRemedy("use qcow2, raw or ova")
+	return "", problem.New(problem.Invalid, "format", "unsupported copy format %q", format).WithRemedy("use qcow2, raw or ova")
 }
 
-// copySnapshot copies disks as they were at a snapshot.
+// copySnapshot copies the disks of a snapshot.
 func (t *task) copySnapshot(ctx context.Context, disks []liveDisk, req *drivers.CopyRequest) (*drivers.Copy, error) {
 	format, err := imageFormat(req.Format)
 	if err != nil {
@@ -206,13 +206,13 @@ func (t *task) copySnapshot(ctx context.Context, disks []liveDisk, req *drivers.
 // JoinDisk implements drivers.Copier.
 func (d *Driver) JoinDisk(ctx context.Context, files []string, to string) error {
 	if len(files) == 0 {
-		return problem.New(problem.Invalid, "files", "there is nothing to join")
+		return problem.New(problem.Invalid, "files", "no files to merge")
 	}
 	return image.Join(ctx, files, "qcow2", to)
 }
 
-// RestoreDisks implements drivers.Copier. From when the index says so, whoever starts the
-// machine next takes the new disks first (bringDisksBack).
+// RestoreDisks implements drivers.Copier. Once the index records the restore, any later start
+// installs the new disks first (applyPendingRestore).
 func (d *Driver) RestoreDisks(ctx context.Context, id string, disks []drivers.DiskLayers) error {
 	t, err := d.task(id)
 	if err != nil {
@@ -243,5 +243,5 @@ func (d *Driver) RestoreDisks(ctx context.Context, id string, disks []drivers.Di
 		dropRestored(t.spec)
 		return err
 	}
-	return t.startAnew(ctx, &snapshotIndex{Restore: true}, "started anew from a backup at "+time.Now().Format(time.TimeOnly))
+	return t.startAnew(ctx, &snapshotIndex{Restore: true}, "restarted from a backup at "+time.Now().Format(time.TimeOnly))
 }

@@ -15,11 +15,11 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// copyName begins the names of what copies make in QEMU: jobs ("berth-copy.MARK.0") and the
-// nodes of their files ("berth-copy.0"). By it endDiskJobs finds what a dead agent has left.
+// copyName prefixes the QEMU jobs ("berth-copy.MARK.0") and target nodes ("berth-copy.0") of a
+// copy, so that cancelCopyJobs can find those left by a crashed agent.
 const copyName = "berth-copy."
 
-// copyNow copies disks as they are now, or what of them was written since a mark.
+// copyNow copies the disks' current contents, or their changes since a mark.
 func (t *task) copyNow(ctx context.Context, mon *qmp.Monitor, disks []liveDisk, req *drivers.CopyRequest, progress func(done, total uint64)) (*drivers.Copy, error) {
 	format, err := imageFormat(req.Format)
 	if err != nil {
@@ -31,7 +31,7 @@ func (t *task) copyNow(ctx context.Context, mon *qmp.Monitor, disks []liveDisk, 
 			made.Since = ""
 		}
 	}
-	if err := endDiskJobs(ctx, mon); err != nil { // a dead agent's
+	if err := endDiskJobs(ctx, mon); err != nil { // left by a crashed agent
 		return nil, err
 	}
 	if err = t.beginCopy(ctx, mon, disks, req, format, made); err == nil {
@@ -41,10 +41,10 @@ func (t *task) copyNow(ctx context.Context, mon *qmp.Monitor, disks []liveDisk, 
 		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
 		defer cancel()
 		if e := endDiskJobs(after, mon); e != nil && t.hasEnded() == nil {
-			t.d.log.Error("ending a copy", "task", t.id, "error", e)
+			t.d.log.Error("cannot clean up a disk copy", "task", t.id, "error", e)
 		}
 		if ended := t.hasEnded(); ended != nil && ctx.Err() == nil {
-			err = problem.New(problem.Unavailable, "", "the machine ended while its disks were copied")
+			err = problem.New(problem.Unavailable, "", "the VM exited while its disks were being copied")
 		}
 		return nil, err
 	}
@@ -64,11 +64,11 @@ func syncFile(path string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-// copyWorkers are how many requests of 1 MiB each a copied disk has under way. QEMU's own 64 are more
-// memory than is reserved for it: on a slow disk the kernel killed the machine.
+// copyWorkers is the number of 1 MiB requests in flight per disk. QEMU's default of 64 exceeds the
+// memory reserved for QEMU, which gets the VM OOM-killed if the target is slow.
 const copyWorkers = 8
 
-// beginCopy opens the files for QEMU, and has the jobs begin at one instant.
+// beginCopy opens the target files and starts all jobs in one transaction.
 func (t *task) beginCopy(ctx context.Context, mon *qmp.Monitor, disks []liveDisk, req *drivers.CopyRequest, format string, made *drivers.Copy) error {
 	var actions []any
 	for i, d := range disks {
@@ -118,7 +118,7 @@ func (t *task) beginCopy(ctx context.Context, mon *qmp.Monitor, disks []liveDisk
 	return begin()
 }
 
-// openIn has QEMU write to a file.
+// addTarget adds a file to QEMU as a block node.
 func openIn(ctx context.Context, mon *qmp.Monitor, node, format, path string) error {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
@@ -154,7 +154,7 @@ func diskJobs(ctx context.Context, mon *qmp.Monitor) ([]copyJob, error) {
 	return ours, err
 }
 
-// followCopies waits until all jobs have done their work, and puts away what they needed.
+// waitCopyJobs waits for all jobs to finish and releases their resources.
 func followCopies(ctx context.Context, mon *qmp.Monitor, progress func(done, total uint64)) error {
 	for {
 		jobs, err := diskJobs(ctx, mon)
@@ -185,7 +185,7 @@ func followCopies(ctx context.Context, mon *qmp.Monitor, progress func(done, tot
 	}
 }
 
-// putCopiesAway forgets jobs that are over, and closes their files.
+// dismissCopyJobs dismisses concluded jobs and closes their files.
 func putCopiesAway(ctx context.Context, mon *qmp.Monitor, jobs []copyJob) error {
 	for _, j := range jobs {
 		if err := mon.Run(ctx, "job-dismiss", map[string]string{"id": j.ID}, nil); err != nil {
@@ -206,7 +206,7 @@ func putCopiesAway(ctx context.Context, mon *qmp.Monitor, jobs []copyJob) error 
 	return nil
 }
 
-// endDiskJobs takes back copies that were not finished: their jobs, files and marks.
+// cancelCopyJobs cancels unfinished copies and removes their jobs, nodes and marks.
 func endDiskJobs(ctx context.Context, mon *qmp.Monitor) error {
 	asked := map[string]bool{}
 	for {
@@ -218,7 +218,7 @@ func endDiskJobs(ctx context.Context, mon *qmp.Monitor) error {
 		for _, j := range jobs {
 			working = working || !j.over()
 			if !j.over() && !asked[j.ID] {
-				// It may be over by now: then there is nothing to cancel.
+				// The job may have concluded in the meantime.
 				asked[j.ID] = mon.Run(ctx, "job-cancel", map[string]string{"id": j.ID}, nil) == nil
 			}
 		}
@@ -236,12 +236,12 @@ func endDiskJobs(ctx context.Context, mon *qmp.Monitor) error {
 	}
 }
 
-// endCopiesAfterDeath ends a copy that an agent has left that died. Nobody else has the
-// monitor yet, so there is none that somebody waits for.
+// cancelInterruptedCopy cancels a copy left by a crashed agent. The monitor is not shared yet, so
+// no running copy can have a caller.
 func (t *task) endCopiesAfterDeath(ctx context.Context, mon *qmp.Monitor) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	if err := errors.Join(endDiskJobs(ctx, mon), takeBackAll(ctx, mon)); err != nil && ctx.Err() == nil && t.dir.alive() {
-		t.d.log.Error("ending the copy of an agent that died", "task", t.id, "error", err)
+		t.d.log.Error("cannot cancel an interrupted disk copy", "task", t.id, "error", err)
 	}
 }

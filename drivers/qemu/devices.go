@@ -15,15 +15,15 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// sysPCI is where the kernel shows PCI functions.
+// sysPCI is the sysfs directory of the PCI bus.
 const sysPCI = "/sys/bus/pci"
 
-// devicesOf are the granted devices that have a PCI address, with their IOMMU groups.
+// devicesOf returns the granted devices, with the IOMMU groups of those that have a PCI address.
 func devicesOf(t *drivers.Task) ([]machine.Device, error) {
 	var all []machine.Device
 	for i, grant := range t.Grant.GetDevices() {
 		if i >= len(t.Devices) || t.Devices[i].GetId() != grant.GetId() {
-			return nil, problem.New(problem.Unavailable, "resources.devices", "the node has no device %s any more", grant.GetId())
+			return nil, problem.New(problem.Unavailable, "resources.devices", "device %s no longer exists on the node", grant.GetId())
 		}
 		d := t.Devices[i]
 		dev := machine.Device{ID: d.GetId(), Kind: d.GetKind(), Address: d.GetPciAddress(), Cell: int(d.GetCell())}
@@ -35,7 +35,7 @@ func devicesOf(t *drivers.Task) ([]machine.Device, error) {
 	return all, nil
 }
 
-// groupOf lists the functions of a function's IOMMU group; none where there is no IOMMU.
+// groupOf lists the members of a function's IOMMU group. It is empty without an IOMMU.
 func groupOf(sys, address string) []machine.Function {
 	members, _ := os.ReadDir(filepath.Join(sys, "devices", address, "iommu_group", "devices"))
 	var group []machine.Function
@@ -53,7 +53,7 @@ func word(dir, file string) string {
 	return strings.TrimSpace(string(b))
 }
 
-// bound is a function that a machine has, and the driver that had it before; "": none.
+// binding is a PCI function assigned to a VM, and its previous driver, if any.
 type bound struct {
 	Address string `json:"address"`
 	Driver  string `json:"driver,omitempty"`
@@ -69,18 +69,18 @@ func driverOf(address string) string {
 	return filepath.Base(link)
 }
 
-// planBinding looks at what vfio-pci is to have; nothing is changed. A group that somebody
-// else has open is refused.
+// planBinding determines the functions to bind to vfio-pci, without changing anything. It rejects
+// an IOMMU group that another process has open.
 func planBinding(addresses []string) ([]bound, error) {
 	var plan []bound
 	for _, a := range addresses {
 		if !exists(filepath.Join(sysPCI, "devices", a)) {
-			return nil, problem.New(problem.Unavailable, "resources.devices", "the node has no PCI function %s any more", a)
+			return nil, problem.New(problem.Unavailable, "resources.devices", "PCI function %s no longer exists on the node", a)
 		}
 		group, err := os.Readlink(filepath.Join(sysPCI, "devices", a, "iommu_group"))
 		if err != nil {
-			return nil, problem.New(problem.Unavailable, "resources.devices", "%s is in no IOMMU group", a).
-				WithRemedy("switch the IOMMU on: in the firmware, and by intel_iommu=on or amd_iommu=on")
+			return nil, problem.New(problem.Unavailable, "resources.devices", "%s has no IOMMU group", a).
+				WithRemedy("enable the IOMMU in the firmware, and boot with intel_iommu=on or amd_iommu=on")
 		}
 		if err := groupFree(filepath.Base(group)); err != nil {
 			return nil, problem.New(problem.Unavailable, "resources.devices", "%s: %w", a, err)
@@ -90,7 +90,7 @@ func planBinding(addresses []string) ([]bound, error) {
 	return plan, nil
 }
 
-// groupFree says that nobody has a group open; vfio lets one process have it.
+// checkGroupFree fails if an IOMMU group is in use. VFIO allows only one process to open it.
 func groupFree(group string) error {
 	f, err := os.OpenFile("/dev/vfio/"+group, os.O_RDWR, 0)
 	if errors.Is(err, syscall.EBUSY) {
@@ -99,29 +99,29 @@ func groupFree(group string) error {
 	if err == nil {
 		f.Close()
 	}
-	return nil // it appears when vfio-pci has the functions
+	return nil // the file exists only while vfio-pci has the functions
 }
 
-// bind gives the functions to vfio-pci, and their groups to the user that QEMU becomes (Config.User):
-// it opens by itself what is plugged in later, as vfio-pci takes no file that is handed over.
+// bind binds the functions to vfio-pci and makes Config.User the owner of their groups. QEMU must
+// open hotplugged devices itself, because its vfio-pci device does not accept a descriptor.
 func bind(plan []bound, runAs string) error {
 	for _, b := range plan {
 		if b.Driver == vfio {
 			continue
 		}
 		if err := rebind(b.Address, b.Driver, vfio); err != nil {
-			return problem.New(problem.Unavailable, "resources.devices", "giving %s to vfio-pci: %w", b.Address, err).
-				WithRemedy("load the module vfio-pci on the node")
+			return problem.New(problem.Unavailable, "resources.devices", "binding %s to vfio-pci: %w", b.Address, err).
+				WithRemedy("load the vfio-pci module on the node")
 		}
 	}
 	return ownGroups(sysPCI, "/dev/vfio", plan, runAs)
 }
 
-// unbind gives the functions back to the drivers that had them.
+// unbind returns the functions to their previous drivers.
 func unbind(plan []bound, runAs string) error {
 	var errs []error
 	if runAs != "" {
-		// Those that vfio-pci had before stay there.
+		// Functions that were already bound to vfio-pci stay bound, so reset their owner.
 		errs = append(errs, ownGroups(sysPCI, "/dev/vfio", plan, "0:0"))
 	}
 	for _, b := range plan {
@@ -135,8 +135,8 @@ func unbind(plan []bound, runAs string) error {
 	return errors.Join(errs...)
 }
 
-// ownGroups makes a user ("name", or "uid:gid"; "": nothing is done) the owner of the functions'
-// IOMMU groups, each of which is a file in dev while vfio-pci has functions of it.
+// ownGroups changes the owner of the functions' IOMMU group files in dev. runAs is "name" or
+// "uid:gid"; if it is empty, nothing changes.
 func ownGroups(sys, dev string, plan []bound, runAs string) error {
 	if runAs == "" || len(plan) == 0 {
 		return nil
@@ -151,13 +151,13 @@ func ownGroups(sys, dev string, plan []bound, runAs string) error {
 			err = os.Chown(filepath.Join(dev, filepath.Base(group)), uid, gid)
 		}
 		if err != nil && !errors.Is(err, os.ErrNotExist) {
-			return unavailable("giving QEMU's user a device", err)
+			return unavailable("changing the owner of a VFIO device", err)
 		}
 	}
 	return nil
 }
 
-// idsOf reads a user as QEMU's option runas does.
+// idsOf parses a user in the format of QEMU's -runas option.
 func idsOf(words string) (uid, gid int, err error) {
 	u, g, numbers := strings.Cut(words, ":")
 	if !numbers {
@@ -172,12 +172,12 @@ func idsOf(words string) (uid, gid int, err error) {
 	return uid, gid, errors.Join(uerr, gerr)
 }
 
-// rebind takes a function from a driver and gives it to another; either may be "".
+// rebind moves a function from one driver to another. Either name may be empty.
 func rebind(address, from, to string) error {
 	write := func(file, words string) error { return os.WriteFile(file, []byte(words), 0) }
 	override := to
 	if to != vfio {
-		override = "" // what the kernel would choose
+		override = "" // let the kernel choose
 	}
 	if err := write(filepath.Join(sysPCI, "devices", address, "driver_override"), override+"\n"); err != nil {
 		return err

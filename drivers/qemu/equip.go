@@ -13,7 +13,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// equip makes what a machine needs of its host. What is to be undone is written down first.
+// setUpHost creates the VM's host resources. It records each change before making it.
 func (d *Driver) equip(t *drivers.Task, c *berthv1.QemuConfig, r *record, group *cgroup.Group) error {
 	dir := stateDir(t.Dirs.State)
 	taps := tapsOf(t, c, r.Machine)
@@ -31,10 +31,10 @@ func (d *Driver) equip(t *drivers.Task, c *berthv1.QemuConfig, r *record, group 
 		return err
 	}
 	if err := group.Make(); err != nil {
-		return unavailable("making the machine's cgroup", err)
+		return unavailable("creating the VM's cgroup", err)
 	}
 	if err := group.Set(limits(t, r.Machine)); err != nil {
-		return problem.New(problem.Unavailable, "resources", "limiting the machine: %w", err)
+		return problem.New(problem.Unavailable, "resources", "applying the VM's resource limits: %w", err)
 	}
 	for _, tap := range taps {
 		if err := tap.make(); err != nil {
@@ -47,8 +47,8 @@ func (d *Driver) equip(t *drivers.Task, c *berthv1.QemuConfig, r *record, group 
 	return bind(r.Bound, d.cfg.User)
 }
 
-// limits are what the machine's cgroup gets. Its guest's processes are the guest's, so
-// none are counted; what the guest has of memory is the grant's.
+// limits returns the VM's cgroup limits. There is no pids limit, because guest processes are not
+// host processes. The guest's memory comes from the grant.
 func limits(t *drivers.Task, m *machine.Machine) cgroup.Limits {
 	r := t.Resources
 	l := cgroup.Limits{
@@ -82,8 +82,8 @@ func limits(t *drivers.Task, m *machine.Machine) cgroup.Limits {
 	return l
 }
 
-// enoughHugepages refuses a machine for whose memory there are not as many pages as it was
-// granted: something beside Berth has taken them.
+// checkHugepages fails if fewer hugepages are free than were granted, which means that a process
+// outside Berth has taken them.
 func enoughHugepages(grant *berthv1.TaskGrant) error {
 	for _, cell := range grant.GetCells() {
 		for _, h := range cell.GetHugepages() {
@@ -91,9 +91,9 @@ func enoughHugepages(grant *berthv1.TaskGrant) error {
 			b, err := os.ReadFile(path)
 			free, _ := strconv.ParseUint(strings.TrimSpace(string(b)), 10, 64)
 			if err != nil || free < h.GetCount() {
-				return problem.New(problem.Unavailable, "resources.hugepages", "cell %d has %d free hugepages of %d KiB, and the machine was granted %d",
+				return problem.New(problem.Unavailable, "resources.hugepages", "NUMA cell %d has %d free hugepages of %d KiB, but the VM was granted %d",
 					cell.GetCell(), free, h.GetSizeKib(), h.GetCount()).
-					WithRemedy("something beside Berth uses them: end it, or reserve more")
+					WithRemedy("stop the process outside Berth that uses them, or reserve more")
 			}
 		}
 	}

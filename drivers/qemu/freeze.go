@@ -12,13 +12,13 @@ import (
 )
 
 const (
-	// freezeTime is how long a guest may take to write out what it has in memory.
+	// freezeTimeout is how long a guest may take to flush its page cache.
 	freezeTime = 2 * time.Minute
-	// frozenFile is there as long as file systems that a copy has frozen are to go on.
+	// frozenFile exists while file systems that a copy has frozen still need to be thawed.
 	frozenFile = "frozen"
 )
 
-// freeze has the guest's file systems stand still, or go on, as somebody asks for.
+// freeze freezes or thaws the guest's file systems on a user's request.
 func (t *task) freeze(ctx context.Context, action drivers.Action) error {
 	return t.ask(ctx, func(ctx context.Context, a *qga.Agent) error {
 		limited, cancel := context.WithTimeout(ctx, freezeTime)
@@ -37,9 +37,9 @@ func (t *task) freeze(ctx context.Context, action drivers.Action) error {
 	})
 }
 
-// whileFrozen does something while the guest's file systems stand still; nobody else speaks to
-// its agent meanwhile. That they are to go on is written down first: whatever becomes of the
-// conversation, or of this process, the keeper sees to it (thaw).
+// whileFrozen calls do while the guest's file systems are frozen, holding the guest agent
+// throughout. It first records the need to thaw, so that the supervisor thaws them if the
+// connection or this process fails.
 func (t *task) whileFrozen(ctx context.Context, do func() error) error {
 	if _, err := t.runs(); err != nil {
 		return err
@@ -50,22 +50,22 @@ func (t *task) whileFrozen(ctx context.Context, do func() error) error {
 		if frozen, err := a.Frozen(limited); err != nil {
 			return err
 		} else if frozen {
-			return do() // by somebody who lets them go on himself
+			return do() // frozen by a user, who is responsible for thawing
 		}
 		if err := os.WriteFile(t.dir.path(frozenFile), nil, 0o600); err != nil {
-			return unavailable("writing down that file systems are frozen", err)
+			return unavailable("recording the file system freeze", err)
 		}
 		if _, err := a.Freeze(limited); err != nil {
 			if limited.Err() != nil && ctx.Err() == nil {
-				return problem.New(problem.Unavailable, "", "the guest has not frozen its file systems in %s", freezeTime).
-					WithRemedy("look at what it writes, or copy without -consistent")
+				return problem.New(problem.Unavailable, "", "the guest did not freeze its file systems within %s", freezeTime).
+					WithRemedy("check the guest's write load, or copy without -consistent")
 			}
 			return err
 		}
 		err := do()
 		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), askTime)
 		defer cancel()
-		_ = t.letGoOn(after, a) // else it is tried again, below and by the keeper
+		_ = t.letGoOn(after, a) // a failure is retried below and by the supervisor
 		return err
 	})
 	if _, missing := os.Stat(t.dir.path(frozenFile)); missing == nil {
@@ -76,14 +76,14 @@ func (t *task) whileFrozen(ctx context.Context, do func() error) error {
 	return err
 }
 
-// thaw lets file systems go on that a copy has frozen, if there are any. Without an agent in the guest
-// that answers they wait for the next time; the keeper calls it again and again.
+// thaw thaws any file systems that a copy has frozen. If the guest agent does not respond, they
+// stay frozen until the supervisor's next call.
 func (t *task) thaw(ctx context.Context) {
 	if _, err := os.Stat(t.dir.path(frozenFile)); err != nil {
 		return
 	}
 	if err := t.ask(ctx, t.letGoOn); err != nil && ctx.Err() == nil {
-		t.d.log.Error("the guest's file systems stay frozen until its agent answers", "task", t.id, "error", err)
+		t.d.log.Error("the guest's file systems stay frozen until the guest agent responds", "task", t.id, "error", err)
 	}
 }
 
@@ -92,7 +92,7 @@ func (t *task) letGoOn(ctx context.Context, a *qga.Agent) error {
 		return err
 	}
 	if err := os.Remove(t.dir.path(frozenFile)); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return unavailable("writing down that file systems go on", err)
+		return unavailable("recording the file system thaw", err)
 	}
 	return nil
 }

@@ -14,11 +14,11 @@ import (
 	"github.com/berthd/berth/drivers/qemu/qmp"
 )
 
-// A QEMU that runs may be somebody who can open nothing of the host's (Config.User). So what
-// it is to open from then on is opened here, and handed over.
+// A running QEMU may have dropped its privileges (Config.User). The driver therefore opens files
+// for it and passes the descriptors.
 
-// handOver gives QEMU an open file, to be named where a path is wanted. done takes it back;
-// what QEMU has opened by then stays open.
+// passFile passes an open file to QEMU and returns a name that QEMU accepts as a path. done
+// removes the fd set; descriptors that QEMU has opened from it stay valid.
 func handOver(ctx context.Context, mon *qmp.Monitor, f *os.File) (name string, done func(), err error) {
 	var set struct {
 		ID int `json:"fdset-id"`
@@ -32,8 +32,8 @@ func handOver(ctx context.Context, mon *qmp.Monitor, f *os.File) (name string, d
 	return "/dev/fdset/" + itoa(set.ID), done, nil
 }
 
-// takeBackAll closes what an agent has handed over that died before it took it back: QEMU would
-// keep it open, and a file that was removed would go on taking space.
+// removeFDSets removes the fd sets left by a crashed agent. QEMU would otherwise keep them open,
+// and deleted files would keep using disk space.
 func takeBackAll(ctx context.Context, mon *qmp.Monitor) error {
 	var sets []struct {
 		ID int `json:"fdset-id"`
@@ -45,13 +45,13 @@ func takeBackAll(ctx context.Context, mon *qmp.Monitor) error {
 	return err
 }
 
-// handing is what is handed over for one command.
+// fdPasser tracks the descriptors passed for one command.
 type handing struct {
 	mon  *qmp.Monitor
 	done []func()
 }
 
-// execute has QEMU execute a command, with what that names opened.
+// execute runs a QMP command, replacing the files and taps that it names with descriptors.
 func execute(ctx context.Context, mon *qmp.Monitor, c *machine.Command) error {
 	if c.Name != "blockdev-add" && c.Name != "netdev_add" {
 		return mon.Run(ctx, c.Name, c.Args, nil)
@@ -113,7 +113,7 @@ func (h *handing) files(ctx context.Context, node map[string]any, direct bool) e
 	return nil
 }
 
-// tap opens each queue of one, and of the kernel's half of it where that is used.
+// tap opens each queue of a tap, and of vhost-net if it is used.
 func (h *handing) tap(ctx context.Context, netdev map[string]any) error {
 	queues, _ := netdev["queues"].(float64)
 	name, _ := netdev["ifname"].(string)
@@ -122,18 +122,18 @@ func (h *handing) tap(ctx context.Context, netdev map[string]any) error {
 		err = h.queues(ctx, netdev, "vhostfds", max(1, int(queues)), func() (*os.File, error) { return os.OpenFile("/dev/vhost-net", os.O_RDWR, 0) })
 	}
 	for _, option := range []string{"ifname", "script", "downscript", "queues"} {
-		delete(netdev, option) // they are for a QEMU that opens it
+		delete(netdev, option) // these apply only if QEMU opens the tap itself
 	}
 	return err
 }
 
-// queues opens n files, and names them in an option. QEMU takes each once.
+// queues passes n descriptors and lists them in an option. QEMU consumes each name once.
 func (h *handing) queues(ctx context.Context, netdev map[string]any, option string, n int, open func() (*os.File, error)) error {
 	var names []string
 	for i := range n {
 		f, err := open()
 		if err != nil {
-			return unavailable("opening an interface", err)
+			return unavailable("opening a network interface", err)
 		}
 		names = append(names, fmt.Sprintf("%s%d", option, i))
 		err = h.mon.RunWithFile(ctx, "getfd", map[string]string{"fdname": names[i]}, f, nil)
@@ -146,7 +146,7 @@ func (h *handing) queues(ctx context.Context, netdev map[string]any, option stri
 	return nil
 }
 
-// openTap opens a queue of a tap that is there.
+// OpenTap opens a queue of an existing tap.
 func openTap(name string, several bool) (*os.File, error) {
 	f, err := os.OpenFile("/dev/net/tun", os.O_RDWR, 0)
 	if err != nil {

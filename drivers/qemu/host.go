@@ -18,20 +18,20 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// hostProbe remembers what the host can do.
+// hostProbe caches the host's capabilities.
 type hostProbe struct {
-	// cache is the file that keeps what was found out about KVM since the host's boot.
+	// cache is the file that holds the KVM probe's result until the host reboots.
 	cache string
 	files installation
 
 	mu   sync.Mutex
 	host *machine.Host
 	at   time.Time
-	// programs are the QEMUs that have said what they are, by their paths.
+	// programs caches the probed QEMU binaries by path.
 	programs map[string]program
 }
 
-// program is what a QEMU says of itself, for as long as its file is the same.
+// program describes a QEMU binary. It is valid until the file changes.
 type program struct {
 	size     int64
 	changed  time.Time
@@ -39,10 +39,10 @@ type program struct {
 	machines map[string]string
 }
 
-// fresh is how long what was found out about the host is believed.
+// probeTTL is how long a probe result is reused.
 const fresh = time.Minute
 
-// get looks what the host can do, unless it did so a moment ago.
+// get returns the host's capabilities, probing again if the cached result has expired.
 func (p *hostProbe) get(ctx context.Context) *machine.Host {
 	p.mu.Lock()
 	host, at := p.host, p.at
@@ -88,8 +88,8 @@ func isAMD() bool {
 
 var versionWords = regexp.MustCompile(`version (\d+\.\d+\.\d+)`)
 
-// program asks a QEMU what it is, once: on a busy host it takes seconds, so that what one
-// probe had no time for is left for the next.
+// program probes a QEMU binary once. That takes seconds on a busy host, so a probe that times out
+// leaves the remaining binaries to the next one.
 func (p *hostProbe) program(ctx context.Context, path string) (program, error) {
 	file, err := os.Stat(path)
 	if err != nil {
@@ -108,7 +108,7 @@ func (p *hostProbe) program(ctx context.Context, path string) (program, error) {
 	}
 	m := versionWords.FindSubmatch(out)
 	if m == nil {
-		return known, fmt.Errorf("%s does not say its version", path)
+		return known, fmt.Errorf("%s did not report its version", path)
 	}
 	known.version = string(m[1])
 	if out, err = exec.CommandContext(ctx, path, "-machine", "help").Output(); err != nil {
@@ -142,7 +142,7 @@ func (d *Driver) Probe(ctx context.Context) (*berthv1.DriverInfo, error) {
 		info.Capabilities = append(info.Capabilities, string(c))
 	}
 	if os.Geteuid() != 0 {
-		info.Message = "the agent does not run as root, which cgroups need"
+		info.Message = "the agent must run as root to create cgroups"
 		return info, nil
 	}
 	host := d.host.get(ctx)
@@ -150,7 +150,7 @@ func (d *Driver) Probe(ctx context.Context) (*berthv1.DriverInfo, error) {
 		return nil, ctx.Err()
 	}
 	if len(host.Guests) == 0 {
-		info.Message = "there is no QEMU (on Debian: qemu-system-x86, qemu-system-arm; on RHEL: qemu-kvm)"
+		info.Message = "QEMU is not installed (on Debian: qemu-system-x86, qemu-system-arm; on RHEL: qemu-kvm)"
 		return info, nil
 	}
 	if _, err := d.cgroups(); err != nil {
@@ -169,20 +169,20 @@ func (d *Driver) Probe(ctx context.Context) (*berthv1.DriverInfo, error) {
 	info.Attributes = attributesOf(host)
 	var words []string
 	for _, arch := range slices.Sorted(maps.Keys(host.Guests)) {
-		words = append(words, fmt.Sprintf("%s guests by QEMU %s", arch, host.Guests[arch].Version))
+		words = append(words, fmt.Sprintf("%s guests with QEMU %s", arch, host.Guests[arch].Version))
 	}
 	if host.KVM {
 		words = append(words, "accelerated by kvm")
 	} else {
-		words = append(words, "emulated (tcg), for kvm does not work: "+host.KVMReason)
+		words = append(words, "emulated (tcg) because kvm is unusable: "+host.KVMReason)
 	}
 	info.Message = strings.Join(words, "; ")
 	return info, nil
 }
 
-// attributesOf are what constraints name ("driver.qemu.accel"); berthv1's
-// Task.ImpliedConstraints does. Lists have commas. Names without an architecture are of
-// the node's own.
+// attributesOf returns the attributes for constraints, such as "driver.qemu.accel" (see
+// berthv1.Task.ImpliedConstraints). Lists are comma-separated. Names without an architecture refer
+// to the node's own.
 func attributesOf(h *machine.Host) map[string]string {
 	all := map[string]string{
 		"accel": "tcg", "tpm": fmt.Sprint(h.TPM),

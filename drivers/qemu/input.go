@@ -12,7 +12,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// input is everything that is known of a task, for machine.Build.
+// input collects the arguments of machine.Build for a task.
 func (d *Driver) input(ctx context.Context, t *drivers.Task, c *berthv1.QemuConfig, p *prepared) (*machine.Input, error) {
 	who, err := originOf(t)
 	if err != nil {
@@ -28,7 +28,7 @@ func (d *Driver) input(ctx context.Context, t *drivers.Task, c *berthv1.QemuConf
 		return nil, err
 	}
 	if len(disks) != len(p.Disks) || len(c.GetCdroms()) != len(p.Cdroms) {
-		return nil, problem.New(problem.Internal, "", "the machine was prepared from another config")
+		return nil, problem.New(problem.Internal, "", "the VM was prepared from a different config")
 	}
 	for i, disk := range disks {
 		made := p.Disks[i]
@@ -44,7 +44,7 @@ func (d *Driver) input(ctx context.Context, t *drivers.Task, c *berthv1.QemuConf
 	return in, err
 }
 
-// nicsOf are the machine's interfaces: one in mode "user" where the config has none.
+// nicsOf returns the VM's interfaces. The default is one interface in mode "user".
 func nicsOf(t *drivers.Task, uuid string, c *berthv1.QemuConfig, devices []machine.Device) ([]machine.Nic, error) {
 	nics := c.GetNics()
 	if len(nics) == 0 {
@@ -69,7 +69,7 @@ func nicsOf(t *drivers.Task, uuid string, c *berthv1.QemuConfig, devices []machi
 		case "vf":
 			if len(functions) == 0 {
 				return nil, problem.New(problem.Invalid, fmt.Sprintf("config.nic[%d].mode", i), "the task was granted no virtual function for interface %q", n.GetName()).
-					WithRemedy(`ask for one in resources: device "vf"`)
+					WithRemedy(`request one in resources: device "vf"`)
 			}
 			nic.VF, functions = functions[0], functions[1:]
 		}

@@ -14,21 +14,21 @@ import (
 	"github.com/berthd/berth/drivers/qemu/qmp"
 )
 
-// keeper holds the connections to one QEMU. It ends with QEMU, or when the driver lets go.
+// supervisor owns the connections to one QEMU. It runs until QEMU exits or the driver detaches.
 type keeper struct {
 	t       *task
 	console *console
-	process *process // nil: QEMU is not this process's child
+	process *process // nil if QEMU is not a child of this process
 	cancel  context.CancelFunc
-	gone    chan struct{} // closed when the keeper has ended
+	gone    chan struct{} // closed when run returns
 
 	connected chan struct{} // closed when mon is set
 	mon       *qmp.Monitor
-	again     chan struct{} // holds one word when the keeper is to look again
-	waits     bool          // for the rest of its memory; run's
+	again     chan struct{} // signals that the VM should be checked again
+	waits     bool          // waiting for post-copy memory; used only by run
 }
 
-// keep starts the keeper; the task has none.
+// supervise starts the supervisor. The task must not have one.
 func (t *task) keep(p *process) {
 	ctx, cancel := context.WithCancel(context.Background())
 	k := &keeper{
@@ -41,7 +41,7 @@ func (t *task) keep(p *process) {
 	go k.run(ctx)
 }
 
-// letGo ends the keeper, and returns when it has; QEMU goes on.
+// stopSupervisor stops the supervisor and waits for it. QEMU keeps running.
 func (t *task) letGo() {
 	t.mu.Lock()
 	k := t.keeper
@@ -53,7 +53,7 @@ func (t *task) letGo() {
 	}
 }
 
-// look has the keeper look at the machine again.
+// recheck makes the supervisor check the VM again.
 func (t *task) look() {
 	t.mu.Lock()
 	k := t.keeper
@@ -85,7 +85,7 @@ func (k *keeper) run(ctx context.Context) {
 			k.process.reap()
 		}
 	}
-	// The console's last words are moved when the context ends.
+	// Cancelling the context flushes the console's remaining output.
 	k.cancel()
 	helpers.Wait()
 	if k.mon != nil {
@@ -101,7 +101,7 @@ func (k *keeper) run(ctx context.Context) {
 	}
 }
 
-// attend follows the machine until it has ended; nil: until ctx has.
+// watchVM supervises the VM and returns its exit status, or nil if ctx is cancelled first.
 func (k *keeper) attend(ctx context.Context) *drivers.Exit {
 	if exit := k.t.dir.exit(); exit != nil {
 		return exit
@@ -120,7 +120,7 @@ func (k *keeper) attend(ctx context.Context) *drivers.Exit {
 		case !k.t.dir.alive():
 			return k.t.crashed(k.process)
 		default:
-			k.t.d.log.Debug("connecting to a machine's monitor", "task", k.t.id, "error", err)
+			k.t.d.log.Debug("cannot connect to the VM's monitor", "task", k.t.id, "error", err)
 			pause(ctx, 100*time.Millisecond)
 		}
 	}
@@ -144,9 +144,9 @@ func (k *keeper) attend(ctx context.Context) *drivers.Exit {
 	return k.follow(ctx, heard)
 }
 
-// follow looks at the machine after each event.
+// watchEvents checks the VM after each event.
 func (k *keeper) follow(ctx context.Context, heard <-chan qmp.Event) *drivers.Exit {
-	// Looked at now and then beside the events, for what QEMU does not tell.
+	// Also poll, for changes that QEMU reports no event for.
 	const period = 10 * time.Second
 	for {
 		exit, err := k.see(ctx)
@@ -174,17 +174,17 @@ func (k *keeper) follow(ctx context.Context, heard <-chan qmp.Event) *drivers.Ex
 	}
 }
 
-// see asks QEMU how the machine is, and does what follows from that.
+// checkStatus queries the VM's run state and acts on it.
 func (k *keeper) see(ctx context.Context) (*drivers.Exit, error) {
 	if why := lease.Standing(string(k.t.dir)); why != "" {
-		k.t.watch.fail(why + "; the machine stands still until it can")
+		k.t.watch.fail(why + "; the VM is paused until this is resolved")
 		return nil, nil
 	}
 	status, err := k.mon.Status(ctx)
 	select {
 	case k.t.turn <- struct{}{}:
 	default:
-		return nil, err // somebody is changing the machine, and has it looked at again
+		return nil, err // an operation is in progress, and triggers another check when it finishes
 	}
 	defer func() { <-k.t.turn }()
 	if exit := k.awaitRest(ctx); exit != nil || err != nil {
@@ -193,8 +193,8 @@ func (k *keeper) see(ctx context.Context) (*drivers.Exit, error) {
 	return k.react(ctx, status)
 }
 
-// crashed writes down how a QEMU has ended that is gone; nil: the machine has not, it is
-// suspended.
+// recordCrash records the exit status of a QEMU that is gone. It returns nil if the VM is
+// suspended rather than terminated.
 func (t *task) crashed(p *process) *drivers.Exit {
 	if exit := t.dir.exit(); exit != nil {
 		return exit
@@ -210,7 +210,7 @@ func (t *task) crashed(p *process) *drivers.Exit {
 	case cgroup.OOMKills(t.group.OOMFile()) > 0:
 		e.Signal, e.OOMKilled = 9, true
 	default:
-		e.Code, e.Err = 1, "QEMU ended by itself"
+		e.Code, e.Err = 1, "QEMU exited unexpectedly"
 		if p != nil {
 			p.reap()
 			e.Err += " (" + p.how() + ")"
@@ -223,23 +223,23 @@ func (t *task) crashed(p *process) *drivers.Exit {
 	return e
 }
 
-// back leaves a machine suspended whose QEMU has died before any of its CPUs ran.
+// revertToSuspended keeps a VM suspended if its QEMU died before any vCPU ran.
 func (t *task) back() *drivers.Exit {
 	if _, err := t.update(func(r *record) { r.Phase, r.PID = suspended, 0 }); err != nil {
-		t.d.log.Error("writing down that a machine is suspended", "task", t.id, "error", err)
+		t.d.log.Error("cannot record that the VM is suspended", "task", t.id, "error", err)
 	}
 	t.watch.become(stateSuspended, "")
 	return nil
 }
 
-// end writes down how the task ended. From then on QEMU is worth nothing.
+// recordExit persists the task's exit status. Any remaining QEMU is then stale.
 func (t *task) end(e *drivers.Exit) {
 	if _, err := os.Stat(string(t.dir)); err != nil {
-		return // it was removed
+		return // the task was removed
 	}
 	if err := t.dir.write(exitFile, e); err != nil {
-		// An agent that is started anew sees a QEMU that crashed.
-		t.d.log.Error("writing down how a machine ended", "task", t.id, "error", fmt.Errorf("%w", err))
+		// A restarted agent will treat this as a QEMU crash.
+		t.d.log.Error("cannot record the VM's exit status", "task", t.id, "error", fmt.Errorf("%w", err))
 	}
 }
 

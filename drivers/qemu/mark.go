@@ -11,12 +11,12 @@ import (
 	"github.com/berthd/berth/drivers/qemu/qmp"
 )
 
-// A mark is a dirty bitmap of QEMU's on every disk, made at the instant of a copy: what was
-// written since. In qcow2 images it outlives a QEMU that ends in order; one that was killed
-// leaves it inconsistent. A disk that lacks the mark, because it was plugged in since, came
-// from another host or went back to a snapshot, makes the next copy a full one.
+// A mark is a QEMU dirty bitmap, created on every disk when a copy starts, that tracks later
+// writes. In a qcow2 image it survives a clean QEMU exit; a killed QEMU leaves it inconsistent. A
+// disk that was hotplugged, migrated or reverted since then lacks the mark, which makes the next
+// copy a full one.
 
-// mark is as much of a bitmap as is looked at.
+// mark is the relevant part of a dirty bitmap's description.
 type mark struct {
 	Name         string `json:"name"`
 	Recording    bool   `json:"recording"`
@@ -26,29 +26,29 @@ type mark struct {
 
 const (
 	markPrefix = "berth-"
-	// keptMarks is how many are kept before a new one: for copies to several places.
+	// keptMarks is the number of old marks to keep, for backups to several destinations.
 	keptMarks = 3
 )
 
 func markName(name string) string { return markPrefix + name }
 
-// unmarked says why it is not known what was written since a mark; "": it is.
+// fullCopyReason explains why an incremental copy since a mark is impossible, or returns "".
 func unmarked(disks []liveDisk, since string) string {
 	for _, d := range disks {
 		i := slices.IndexFunc(d.marks, func(m mark) bool { return m.Name == markName(since) })
 		switch {
 		case i < 0:
-			return fmt.Sprintf("what was written to the disk %s since %s is not known: it is new, came from another host, or was put back", d.name, since)
+			return fmt.Sprintf("the changes to disk %s since %s are unknown: the disk is new, migrated or restored", d.name, since)
 		case d.marks[i].Inconsistent || !d.marks[i].Recording:
-			return fmt.Sprintf("what was written to the disk %s since %s was lost when QEMU was killed", d.name, since)
+			return fmt.Sprintf("the record of changes to disk %s since %s was lost when QEMU was killed", d.name, since)
 		case d.marks[i].Busy:
-			return fmt.Sprintf("what was written to the disk %s since %s is in use", d.name, since)
+			return fmt.Sprintf("the record of changes to disk %s since %s is in use", d.name, since)
 		}
 	}
 	return ""
 }
 
-// forgetMarks makes room for a copy's mark: what is worth nothing goes, and the oldest.
+// pruneMarks removes unusable marks and the oldest ones before a copy adds its own.
 func forgetMarks(ctx context.Context, mon *qmp.Monitor, disks []liveDisk, req *drivers.CopyRequest) error {
 	if req.Mark == "" {
 		return nil
@@ -81,7 +81,7 @@ func removeMark(ctx context.Context, mon *qmp.Monitor, node, name string) error 
 	return mon.Run(ctx, "block-dirty-bitmap-remove", map[string]string{"node": node, "name": name}, nil)
 }
 
-// dropMarks removes the marks that unfinished copies were to leave.
+// dropMarks removes the marks of unfinished copies.
 func dropMarks(ctx context.Context, mon *qmp.Monitor, jobs []copyJob) error {
 	drop := map[string]bool{}
 	for _, j := range jobs {
@@ -91,7 +91,7 @@ func dropMarks(ctx context.Context, mon *qmp.Monitor, jobs []copyJob) error {
 	return eachMark(ctx, mon, func(name string) bool { return drop[name] })
 }
 
-// eachMark removes the marks of all disks that which says yes to.
+// removeMarks removes the marks that match from all disks.
 func eachMark(ctx context.Context, mon *qmp.Monitor, which func(name string) bool) error {
 	disks, err := liveDisks(ctx, mon)
 	if err != nil {
@@ -109,17 +109,17 @@ func eachMark(ctx context.Context, mon *qmp.Monitor, which func(name string) boo
 	return nil
 }
 
-// dropAllMarks is for disks that become others: the marks would be wrong, and QEMU does not
-// go back to a snapshot of a disk that has some.
+// dropAllMarks removes all marks before the disks' contents are replaced. The marks would be
+// wrong, and QEMU refuses to revert a disk that has any.
 func dropAllMarks(ctx context.Context, mon *qmp.Monitor) error {
 	return eachMark(ctx, mon, func(string) bool { return true })
 }
 
-// closeTime is how long QEMU may take to close its disks.
+// closeTimeout is how long QEMU may take to close its disks.
 const closeTime = 10 * time.Second
 
-// closeDisks has a QEMU whose guest has ended write the marks into the images, where there
-// are some, and end. Whoever kills it then finds it gone, or loses nothing but them.
+// closeDisks quits QEMU after the guest has exited, so that QEMU saves any marks in the images. If
+// QEMU is killed before it finishes, only the marks are lost.
 func (t *task) closeDisks(ctx context.Context, mon *qmp.Monitor) {
 	ctx, cancel := context.WithTimeout(ctx, closeTime)
 	defer cancel()

@@ -20,22 +20,21 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// A machine moves from QEMU to QEMU (docs/adr/0015): migrate_out.go is the side that has
-// it, migrate_in.go the one that it comes to. Its disks are copied by NBD, then its memory
-// while it runs; both connections are encrypted with a key made for this one move.
+// Live migration (docs/adr/0015). migrate_out.go is the source side and migrate_in.go the
+// destination side. Both maintain the task's record; package migration drives QEMU.
 
-// origin is who a machine was on the host that it came from, in a file beside its disks:
-// its guest is to see no other machine, also when it is booted again.
+// identity is stored next to a VM's disks, so that the guest sees the same hardware on every host
+// and after every boot.
 type origin struct {
-	// ID is that of the task as which it was first started.
+	// ID is the task ID of the VM's first start.
 	ID string `json:"id"`
-	// Disks are the sizes in bytes of those that were copied, and need no image any more.
+	// Disks holds the sizes in bytes of the migrated disks, which no longer need their images.
 	Disks map[string]int64 `json:"disks,omitempty"`
 }
 
 const originFile = persist.IdentityFile
 
-// originOf gives who the task's machine is.
+// identityOf returns the identity of the task's VM.
 func originOf(t *drivers.Task) (*origin, error) {
 	o := &origin{}
 	if _, err := stateDir(place(t)).read(originFile, o); err != nil {
@@ -54,64 +53,63 @@ func originOf(t *drivers.Task) (*origin, error) {
 	return o, nil
 }
 
-// description is what the host must know that a machine is to come to.
+// description is the data that the destination needs to receive a VM.
 type description struct {
 	Origin origin `json:"origin"`
-	// Machine is what runs, with all that came and went since it was started.
+	// Machine is the VM's current hardware, including hotplug changes.
 	Machine *machine.Machine `json:"machine"`
-	// Host is what of the host's CPUs the guest sees; "": nothing.
+	// Host is the fingerprint of the host CPU features that the guest sees; empty if it sees none.
 	Host  string `json:"host,omitempty"`
 	Ready bool   `json:"ready,omitempty"`
-	// Paused says that its CPUs are to stand still there too, Why for what reason.
+	// Paused keeps the VM paused on the destination. Why is the reason.
 	Paused bool   `json:"paused,omitempty"`
 	Why    string `json:"why,omitempty"`
-	// Task is the one that it moves from, which has the lease on disks that both hosts have.
+	// Task is the source task, which holds the lease on shared disks.
 	Task string `json:"task,omitempty"`
 	// MissingFeatures are the features of the CPU model that the guest does not have. It is nil
 	// if the source agent is too old to report them.
 	MissingFeatures []string `json:"missing_features"`
 }
 
-// offer is how a QEMU is reached that waits for a machine.
+// Offer tells the source how to connect to the destination's QEMU.
 type offer struct {
 	Host string `json:"host"`
-	// Memory and Disks are the ports for the two.
+	// Memory and Disks are the ports of the memory stream and the NBD server.
 	Memory string `json:"memory"`
 	Disks  string `json:"disks"`
-	// Key is for TLS with a key that both sides share, in hex.
+	// Key is the TLS pre-shared key, in hex.
 	Key string `json:"key"`
-	// PostCopy says that the machine can go on there before all of its memory is.
+	// PostCopy allows the VM to resume on the destination before all memory has arrived.
 	PostCopy bool `json:"post_copy,omitempty"`
-	// Machine is the sum of the one that is awaited (sumOfMachine).
+	// Machine is the Fingerprint of the expected VM.
 	Machine string `json:"machine"`
 }
 
-// sumOfMachine tells machines apart: one that was changed since it was described cannot go on
-// as what was made for it.
+// Fingerprint identifies a VM's hardware. A VM that has changed since it was described no longer
+// matches the QEMU that was started for it.
 func sumOfMachine(m *machine.Machine) string {
 	b, err := json.Marshal(m)
 	if err != nil {
-		return err.Error() // none that was read is like that
+		return err.Error() // unreachable for a decoded value
 	}
 	sum := sha256.Sum256(b)
 	return hex.EncodeToString(sum[:8])
 }
 
-// moveID is the id of all that is made in QEMU for a move, or its beginning.
+// objectID is the ID, or the ID prefix, of every QEMU object that a migration creates.
 const moveID = "berth-move"
 
-// channels is how many connections the memory is copied by.
+// channels is the number of multifd connections.
 const channels = 2
 
-// travelling is a disk that is copied, or ("") the firmware's variables.
+// Disk is a disk to copy. An empty Name stands for the UEFI variable store.
 type travelling struct {
 	name string
-	// node is what its writes go through, image the node of its image.
+	// Node is the block node that receives the guest's writes. Image is the image's node.
 	node, image string
 }
 
-// travellingOf are a task's disks that can be written to and that the other host does not have, and
-// what else is like them.
+// migratedDisks returns the writable disks and UEFI variables that are not on shared storage.
 func travellingOf(t *drivers.Task) ([]travelling, error) {
 	c, err := decode(t)
 	if err != nil {
@@ -138,7 +136,8 @@ func travellingOf(t *drivers.Task) ([]travelling, error) {
 	return all, nil
 }
 
-// hostCPU names what a guest sees of the host's CPUs where its own are said to be like them.
+// HostCPU returns a fingerprint of the host's CPU features if the VM passes them through, and ""
+// otherwise.
 func hostCPU(m *machine.Machine) string {
 	i := slices.Index(m.Args, "-cpu")
 	if m.Accel != "kvm" || i < 0 || !strings.HasPrefix(m.Args[i+1], "host") {
@@ -154,8 +153,8 @@ func hostCPU(m *machine.Machine) string {
 	return "unknown"
 }
 
-// useKey makes the credentials of a move in QEMU, for its "server" or "client" end. The
-// files lie where a QEMU that has become another user can read them, until endMove.
+// addKey creates the TLS credentials for the "server" or "client" end. The key file is stored
+// under vmDir, where QEMU can read it after dropping privileges, until Reset.
 func useKey(ctx context.Context, mon *qmp.Monitor, t *drivers.Task, key, end string) error {
 	dir := filepath.Join(place(t), moveID)
 	err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o711))
@@ -163,7 +162,7 @@ func useKey(ctx context.Context, mon *qmp.Monitor, t *drivers.Task, key, end str
 		err = os.WriteFile(filepath.Join(dir, "keys.psk"), []byte("berth:"+key+"\n"), 0o644)
 	}
 	if err != nil {
-		return unavailable("writing the key of a move", err)
+		return unavailable("writing the migration key", err)
 	}
 	creds := map[string]any{"qom-type": "tls-creds-psk", "id": moveID, "dir": dir, "endpoint": end}
 	if end == "client" {
@@ -172,7 +171,7 @@ func useKey(ctx context.Context, mon *qmp.Monitor, t *drivers.Task, key, end str
 	return mon.Run(ctx, "object-add", creds, nil)
 }
 
-// prepareMove sets what both sides of a migration must agree on.
+// configure sets the capabilities and parameters that both sides must agree on.
 func prepareMove(ctx context.Context, mon *qmp.Monitor, parameters map[string]any, capabilities ...string) error {
 	var set []map[string]any
 	for _, c := range capabilities {
@@ -185,8 +184,8 @@ func prepareMove(ctx context.Context, mon *qmp.Monitor, parameters map[string]an
 	return mon.Run(ctx, "migrate-set-parameters", parameters, nil)
 }
 
-// endMove sets back what prepareMove has set, for a machine may be suspended later, and removes
-// the credentials. Done twice it is done once.
+// Reset restores QEMU's migration settings, which a later suspend also uses, and removes the
+// credentials. It is idempotent.
 func endMove(ctx context.Context, mon *qmp.Monitor, t *drivers.Task) error {
 	var set []map[string]any
 	for _, c := range []string{"pause-before-switchover", "auto-converge", "late-block-activate", "return-path", "multifd", "postcopy-ram"} {
@@ -194,23 +193,23 @@ func endMove(ctx context.Context, mon *qmp.Monitor, t *drivers.Task) error {
 	}
 	err := mon.Run(ctx, "migrate-set-capabilities", map[string]any{"capabilities": set}, nil)
 	err = errors.Join(err, mon.Run(ctx, "migrate-set-parameters", map[string]any{"tls-creds": ""}, nil))
-	_ = mon.Run(ctx, "object-del", map[string]string{"id": moveID}, nil) // there may be none
+	_ = mon.Run(ctx, "object-del", map[string]string{"id": moveID}, nil) // the object may not exist
 	return errors.Join(err, os.RemoveAll(filepath.Join(place(t), moveID)))
 }
 
-// migration is as much of a migration's state as is looked at.
+// Status is the relevant part of the query-migrate response.
 type migration struct {
 	Status string `json:"status"`
 	Reason string `json:"error-desc"`
 	RAM    struct {
 		Total     uint64 `json:"total"`
 		Remaining uint64 `json:"remaining"`
-		// Passes is how many times over it was copied.
+		// Passes counts the iterations over the memory.
 		Passes int `json:"dirty-sync-count"`
-		// After is how many bytes were sent after the devices were.
+		// After is the number of bytes sent during post-copy.
 		After uint64 `json:"postcopy-bytes"`
 	} `json:"ram"`
-	// Downtime is in ms, when it is over.
+	// Downtime is in milliseconds, and is set on completion.
 	Downtime int64 `json:"downtime"`
 	Sockets  []struct {
 		Port string `json:"port"`
@@ -222,18 +221,18 @@ func askMigration(ctx context.Context, mon *qmp.Monitor) (*migration, error) {
 	return m, mon.Run(ctx, "query-migrate", nil, m)
 }
 
-// over says that the migration has come to an end that is none: why.
+// failure returns the error of a failed or cancelled migration, and nil otherwise.
 func (m *migration) over() error {
 	if !slices.Contains([]string{"failed", "cancelled", "cancelling", "postcopy-paused"}, m.Status) {
 		return nil
 	}
 	if m.Reason == "" {
-		m.Reason = "the connection between the two QEMUs broke"
+		m.Reason = "the connection between the two QEMU processes was lost"
 	}
-	return problem.New(problem.Unavailable, "", "copying the machine's memory failed: %s", m.Reason)
+	return problem.New(problem.Unavailable, "", "copying the VM's memory failed: %s", m.Reason)
 }
 
-// until asks QEMU again and again, ever less often, until it is so.
+// Until polls cond until it returns true or an error. The interval doubles from 1 ms to maxWait.
 func until(ctx context.Context, most time.Duration, so func() (bool, error)) error {
 	for wait := time.Millisecond; ; wait = min(2*wait, most) {
 		if yes, err := so(); yes || err != nil {
@@ -245,7 +244,7 @@ func until(ctx context.Context, most time.Duration, so func() (bool, error)) err
 	}
 }
 
-// goOnFrom has the CPUs run if they stand still in one of these ways.
+// continueFrom resumes the vCPUs if QEMU is in one of the given run states.
 func goOnFrom(ctx context.Context, mon *qmp.Monitor, states ...string) error {
 	status, err := mon.Status(ctx)
 	if err != nil || !slices.Contains(states, status) {

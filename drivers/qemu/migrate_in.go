@@ -15,18 +15,18 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// Receive implements drivers.Migrator: it starts a QEMU that is like the one that has the
-// machine, with empty disks, and that waits for it.
+// Receive implements drivers.Migrator. It starts a QEMU with the source's hardware and empty
+// disks, which waits for the VM.
 func (d *Driver) Receive(ctx context.Context, t *drivers.Task, req *drivers.ReceiveRequest) ([]byte, error) {
 	about := &description{}
 	if err := readJSON(req.Description, "description", about); err != nil {
 		return nil, err
 	}
 	if net.ParseIP(req.Address) == nil {
-		return nil, problem.New(problem.Invalid, "address", "the node's address %q is no IP address", req.Address).
+		return nil, problem.New(problem.Invalid, "address", "the node address %q is not an IP address", req.Address).
 			WithRemedy("set the agent's address")
 	}
-	if err := d.undo(ctx, t); err != nil { // of an earlier try
+	if err := d.undo(ctx, t); err != nil { // clean up an earlier attempt
 		return nil, err
 	}
 	o, err := d.receive(ctx, t, about, req.Address)
@@ -61,7 +61,7 @@ func (d *Driver) receive(ctx context.Context, t *drivers.Task, about *descriptio
 		return nil, err
 	}
 	in.Type = about.Machine.Type
-	for _, n := range c.GetNics() { // it has as many as there were vCPUs when it was started
+	for _, n := range c.GetNics() { // the queue count follows the vCPU count at boot, not the current one
 		n.Queues = uint32(about.Machine.Queues(n.GetName()))
 	}
 	m, err := machine.Build(*in)
@@ -69,8 +69,8 @@ func (d *Driver) receive(ctx context.Context, t *drivers.Task, about *descriptio
 		return nil, err
 	}
 	if about.Host != hostCPU(m) {
-		return nil, problem.New(problem.Conflict, "config.cpu.model", "its guest sees the CPUs of its host, and this node has others").
-			WithRemedy(`name a model that all nodes have, such as cpu { model = "EPYC-v4" }`)
+		return nil, problem.New(problem.Conflict, "config.cpu.model", "the guest uses the host CPU model, and this node has a different CPU").
+			WithRemedy(`use a model that all nodes support, such as cpu { model = "EPYC-v4" }`)
 	}
 	if m, err = m.Like(about.Machine); err != nil {
 		return nil, err
@@ -98,7 +98,7 @@ func (d *Driver) receive(ctx context.Context, t *drivers.Task, about *descriptio
 	return known.listen(ctx, mon, &offer{Host: address, Machine: sumOfMachine(about.Machine)}, about.Paused)
 }
 
-// listen opens QEMU's ports for the disks and the memory.
+// listen makes QEMU accept the VM's disks and memory.
 func (t *task) listen(ctx context.Context, mon *qmp.Monitor, o *offer, paused bool) (*offer, error) {
 	key := make([]byte, 32)
 	_, _ = rand.Read(key) // it does not fail
@@ -186,15 +186,15 @@ func (t *task) export(ctx context.Context, mon *qmp.Monitor, o *offer) error {
 	return nil
 }
 
-// arrive lets a machine go on that has come from another host. Where its QEMU is gone, it is
-// booted from its disks: they are whole, and nobody else has it any more.
+// resumeIncoming resumes a migrated VM. If its QEMU is gone, the VM is booted from its disks,
+// which are complete and no longer used by the source.
 func (d *Driver) arrive(ctx context.Context, t *drivers.Task, r *record) (*drivers.Handle, error) {
 	known, err := d.takeUp(t, r, nil)
 	if err != nil {
 		return nil, err
 	}
 	beginning := ctx
-	if known.config.GetMigration().GetPostCopy() != nil { // QEMU may wait for memory that never comes, and not answer
+	if known.config.GetMigration().GetPostCopy() != nil { // QEMU may block on memory that never arrives
 		limited, cancel := context.WithTimeout(ctx, patience)
 		defer cancel()
 		beginning = limited
@@ -209,7 +209,7 @@ func (d *Driver) arrive(ctx context.Context, t *drivers.Task, r *record) (*drive
 	if ctx.Err() != nil {
 		return nil, err
 	}
-	d.log.Error("what came of a machine cannot go on; it is booted from its disks", "task", t.ID, "error", err)
+	d.log.Error("cannot resume the migrated VM; booting it from its disks", "task", t.ID, "error", err)
 	if err := d.undo(ctx, t, preparedFile); err != nil {
 		return nil, err
 	}
@@ -227,7 +227,7 @@ func (t *task) begin(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := migrated(ctx, mon, "receiving the machine"); err != nil {
+	if err := migrated(ctx, mon, "receiving the VM"); err != nil {
 		return err
 	}
 	r, err := t.dir.record()
@@ -239,7 +239,7 @@ func (t *task) begin(ctx context.Context) error {
 			return err
 		}
 	}
-	// An error says that there is none: it has no disks, or this was done before.
+	// This fails harmlessly if the VM has no disks or the server is already stopped.
 	_ = mon.Run(ctx, "nbd-server-stop", nil, nil)
 	m, err := askMigration(ctx, mon)
 	if err != nil {
@@ -250,7 +250,7 @@ func (t *task) begin(ctx context.Context) error {
 		if _, err := t.update(func(r *record) { r.RestBy = by }); err != nil {
 			return err
 		}
-		t.watch.tell("runs here; a part of its memory follows")
+		t.watch.tell("running on this node; post-copy is fetching the remaining memory")
 	}
 	if r, err = t.settle(); err != nil {
 		return err
@@ -261,10 +261,10 @@ func (t *task) begin(ctx context.Context) error {
 		}
 	}
 	if m.incomplete() {
-		return nil // the keeper does the rest
+		return nil // the supervisor completes the migration
 	}
 	if err := endMove(ctx, mon, t.spec); err != nil {
-		t.d.log.Warn("after a move", "task", t.id, "error", err)
+		t.d.log.Warn("cannot reset migration settings", "task", t.id, "error", err)
 	}
 	return nil
 }

@@ -65,8 +65,8 @@ func (d *Driver) Describe(ctx context.Context, id string) ([]byte, error) {
 	return json.Marshal(&about)
 }
 
-// Send implements drivers.Migrator. It keeps the turn of a machine that was sent, so that
-// nothing touches it until it is removed, or recovered (goOn).
+// Send implements drivers.Migrator. On success it keeps the operation lock, so that nothing
+// changes the VM until Remove or Recover (resumeAfterSend).
 func (d *Driver) Send(ctx context.Context, id string, to []byte, told func(drivers.MoveProgress)) error {
 	t, err := d.task(id)
 	if err != nil {
@@ -103,7 +103,7 @@ func (t *task) send(ctx context.Context, o *offer, told func(drivers.MoveProgres
 		return err
 	}
 	if sumOfMachine(r.Machine) != o.Machine {
-		return problem.New(problem.Unavailable, "", "the machine was changed as it was to be sent")
+		return problem.New(problem.Unavailable, "", "the VM changed while its migration was being prepared")
 	}
 	mon, err := t.monitor(ctx)
 	if err != nil {
@@ -126,17 +126,17 @@ func (t *task) send(ctx context.Context, o *offer, told func(drivers.MoveProgres
 	return nil
 }
 
-// sender copies one machine.
+// Sender copies a running VM to the destination.
 type sender struct {
 	t     *task
 	mon   *qmp.Monitor
 	to    *offer
 	disks []travelling
-	// limits are the config's, as it is now.
+	// Limits are the migration settings of the current config.
 	limits *berthv1.QemuMigration
 	told   func(drivers.MoveProgress)
 	now    drivers.MoveProgress
-	// diskBytes are those of the disks.
+	// diskBytes is the total size of the disks.
 	diskBytes uint64
 }
 
@@ -145,8 +145,8 @@ func (s *sender) tell(phase string, total, sent uint64) {
 	s.told(s.now)
 }
 
-// copyDisks begins to mirror the disks, and returns when the copies are like them. What is
-// written from then on is written to both.
+// copyDisks starts mirroring the disks and returns when the mirrors are synchronized. Later writes
+// go to both sides.
 func (s *sender) copyDisks(ctx context.Context) error {
 	if err := useKey(ctx, s.mon, s.t.spec, s.to.Key, "client"); err != nil {
 		return err
@@ -188,13 +188,13 @@ func (s *sender) copyDisks(ctx context.Context) error {
 	})
 }
 
-// copyMemory returns when the machine stands still, and all but the last of its memory is there.
+// copyMemory returns when QEMU has paused the VM for the switchover.
 func (s *sender) copyMemory(ctx context.Context) error {
 	parameters := map[string]any{"downtime-limit": s.limits.GetMaxDowntime().AsDuration().Milliseconds(), "max-bandwidth": int64(1 << 40)}
 	if n := s.limits.GetBandwidthMib(); n > 0 {
 		parameters["max-bandwidth"], parameters["max-postcopy-bandwidth"] = n<<20, n<<20
 	}
-	// By the return path the other QEMU says whether it could read all of it.
+	// The return path lets the destination confirm that it has loaded the state.
 	capabilities := []string{"pause-before-switchover", "return-path", copying(s.to.PostCopy)}
 	if !s.to.PostCopy {
 		capabilities = append(capabilities, "auto-converge")
@@ -222,8 +222,8 @@ func (s *sender) copyMemory(ctx context.Context) error {
 	})
 }
 
-// finish closes the copies of the disks, and sends the rest. From then on this QEMU and the
-// other one are the same machine, and both stand still.
+// finish closes the disk mirrors and sends the remaining state. Afterwards both sides hold the
+// same VM, paused.
 func (s *sender) finish(ctx context.Context) error {
 	s.now.StillSince = time.Now()
 	s.tell("switching", s.now.TotalBytes, s.now.SentBytes)
@@ -247,7 +247,7 @@ func (s *sender) finish(ctx context.Context) error {
 	return err
 }
 
-// copyJob is a job that mirrors a disk.
+// Job is an entry of the query-jobs response.
 type copyJob struct {
 	ID      string `json:"id"`
 	Status  string `json:"status"`
@@ -262,7 +262,8 @@ func moveJobs(ctx context.Context, mon *qmp.Monitor) ([]copyJob, error) {
 	return slices.DeleteFunc(jobs, func(j copyJob) bool { return !strings.HasPrefix(j.ID, moveID) }), err
 }
 
-// endCopies ends the mirrors and disconnects them: whole, or by force whatever they have come to.
+// StopMirrors stops the disk mirrors and disconnects them. Without force it waits until the copies
+// are complete.
 func endCopies(ctx context.Context, mon *qmp.Monitor, force bool) error {
 	asked := map[string]bool{}
 	err := until(ctx, 20*time.Millisecond, func() (bool, error) {
@@ -279,7 +280,7 @@ func endCopies(ctx context.Context, mon *qmp.Monitor, force bool) error {
 				asked[j.ID] = true
 				err = mon.Run(ctx, "block-job-cancel", map[string]any{"device": j.ID, "force": force}, nil)
 				if force {
-					err = nil // it may be ending
+					err = nil // the job may already be finishing
 				}
 			}
 		}
@@ -302,8 +303,8 @@ func endCopies(ctx context.Context, mon *qmp.Monitor, force bool) error {
 	return nil
 }
 
-// stay has a machine go on here that was to move; the caller has the turn. Whatever of the
-// move is under way is ended first. Done twice it is done once.
+// abortMigration cancels any migration in progress and resumes the VM on the source. It is
+// idempotent. The caller holds the operation lock.
 func (t *task) stay(mon *qmp.Monitor) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience+t.config.GetMigration().GetPostCopy().AsDuration())
 	defer cancel()
@@ -316,9 +317,9 @@ func (t *task) stay(mon *qmp.Monitor) {
 		case "", "none", "completed", "failed", "cancelled":
 			return true, nil
 		case "postcopy-active":
-			return false, nil // QEMU lets it go on when all of its memory has left, not before
+			return false, nil // QEMU cannot resume the source until it has sent all memory
 		case "postcopy-paused":
-			t.end(lostMemory("the node that it was to go to has failed"))
+			t.end(lostMemory("the destination node failed"))
 			return false, t.dir.kill(ctx, t.group)
 		}
 		return false, mon.Run(ctx, "migrate_cancel", nil, nil)
@@ -335,12 +336,12 @@ func (t *task) stay(mon *qmp.Monitor) {
 		err = goOnFrom(ctx, mon, "paused", "postmigrate", "finish-migrate")
 	}
 	if err != nil {
-		// The keeper looks at the machine again, and tries the rest.
-		t.d.log.Error("a machine that was to move goes on here", "task", t.id, "error", err)
+		// The supervisor checks the VM again and retries the remaining steps.
+		t.d.log.Error("cannot resume the VM after an aborted migration", "task", t.id, "error", err)
 	}
 }
 
-// stayAfterDeath is stay for a move that the agent's death has interrupted.
+// abortInterruptedMigration aborts a migration that an agent crash interrupted.
 func (t *task) stayAfterDeath(ctx context.Context, mon *qmp.Monitor) {
 	r, err := t.dir.record()
 	if err != nil || r == nil || r.Phase != sending {
@@ -354,7 +355,7 @@ func (t *task) stayAfterDeath(ctx context.Context, mon *qmp.Monitor) {
 	t.stay(mon)
 }
 
-// goOn has a machine go on here that Send has stopped.
+// resumeAfterSend resumes a VM that Send has paused, and releases the operation lock.
 func (t *task) goOn(ctx context.Context) error {
 	if !t.sent.CompareAndSwap(true, false) {
 		return nil

@@ -18,24 +18,24 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// tap is a machine's interface on a bridge of the host.
+// Tap is the host side of a VM's interface on a bridge.
 type tap struct {
-	nic          string // the interface in the config
+	nic          string // the interface's name in the config
 	name, bridge string
 	taskID       string // the tap's alias, by which the agent's DHCP server identifies the VM
-	field        string // of the config, for problems
-	queues       bool   // it has several
+	field        string // the config field that errors refer to
+	queues       bool
 	rateMbit     uint32
 }
 
-// tapName is the same for the same interface of the same task. With what "beside" adds it has
-// the 15 characters that the kernel allows.
+// TapName returns a stable name for a task's interface. With the suffix of ifbName it has the 15
+// characters that the kernel allows.
 func tapName(taskID, nic string) string { return TapPrefix(taskID) + shortSum(nic, 4) }
 
-// TapPrefix is how the names of a task's taps begin.
+// TapPrefix returns the common name prefix of a task's taps.
 func TapPrefix(taskID string) string { return "bt" + shortSum(taskID, 8) }
 
-// shortSum gives n characters, of 5 bits each.
+// shortSum returns a hash of n characters, 5 bits each.
 func shortSum(text string, n int) string {
 	sum := sha256.Sum256([]byte(text))
 	return base32.HexEncoding.EncodeToString(sum[:])[:n]
@@ -54,7 +54,7 @@ func tapsOf(t *drivers.Task, c *berthv1.QemuConfig, m *machine.Machine) []tap {
 	return taps
 }
 
-// make makes the tap on its bridge; QEMU opens it by its name.
+// Create creates the tap and attaches it to its bridge. QEMU opens it by name.
 func (t *tap) make() error {
 	bridge, err := t.onBridge()
 	if err != nil {
@@ -70,16 +70,16 @@ func (t *tap) make() error {
 		link.Flags |= netlink.TUNTAP_ONE_QUEUE
 	}
 	if err := netlink.LinkAdd(link); err != nil {
-		return problem.New(problem.Unavailable, t.field, "making interface %s: %w", t.name, err)
+		return problem.New(problem.Unavailable, t.field, "creating interface %s: %w", t.name, err)
 	}
 	for _, f := range link.Fds {
-		_ = f.Close() // it is persistent: QEMU opens it anew
+		_ = f.Close() // the tap is persistent, and QEMU reopens it
 	}
 	if err := errors.Join(netlink.LinkSetAlias(link, t.taskID), attachTap(link, bridge), netlink.LinkSetUp(link)); err != nil {
-		return problem.New(problem.Unavailable, t.field, "putting interface %s on bridge %s: %w", t.name, t.bridge, err)
+		return problem.New(problem.Unavailable, t.field, "attaching interface %s to bridge %s: %w", t.name, t.bridge, err)
 	}
 	if err := t.bound(link); err != nil {
-		return problem.New(problem.Unavailable, t.field, "bounding the rate of interface %s: %w", t.name, err)
+		return problem.New(problem.Unavailable, t.field, "limiting the rate of interface %s: %w", t.name, err)
 	}
 	return nil
 }
@@ -103,17 +103,17 @@ func attachTap(link, bridge netlink.Link) error {
 	return netlink.LinkSetMaster(link, bridge)
 }
 
-// onBridge gives the bridge that it is to be on.
+// findBridge looks up the tap's bridge.
 func (t *tap) onBridge() (netlink.Link, error) {
 	bridge, err := netlink.LinkByName(t.bridge)
 	if err != nil || bridge.Type() != "bridge" {
 		return nil, problem.New(problem.Unavailable, t.field, "the node has no bridge %q", t.bridge).
-			WithRemedy("make it on the node, or constrain the job to nodes that have it")
+			WithRemedy("create it on the node, or constrain the job to nodes that have it")
 	}
 	return bridge, nil
 }
 
-// names are those of the interfaces that it is made of.
+// Links returns the names of the host interfaces that Create creates.
 func (t *tap) names() []string {
 	if t.rateMbit > 0 {
 		return []string{t.name, t.beside()}
@@ -121,15 +121,15 @@ func (t *tap) names() []string {
 	return []string{t.name}
 }
 
-// bound bounds each direction by a token bucket: what goes to the guest on the tap, what
-// comes from it on an interface beside, to which it is led first.
+// limitRate limits each direction with a token bucket. Traffic to the guest is shaped on the tap.
+// Traffic from the guest is redirected to an IFB device and shaped there.
 func (t *tap) bound(link netlink.Link) error {
 	if t.rateMbit == 0 {
 		return nil
 	}
 	beside := &netlink.Ifb{LinkAttrs: netlink.LinkAttrs{Name: t.beside(), MTU: link.Attrs().MTU}}
 	if err := netlink.LinkAdd(beside); err != nil {
-		return fmt.Errorf("making interface %s: %w", beside.Name, err)
+		return fmt.Errorf("creating interface %s: %w", beside.Name, err)
 	}
 	if err := netlink.LinkSetUp(beside); err != nil {
 		return err
@@ -152,12 +152,12 @@ func (t *tap) bound(link netlink.Link) error {
 	})
 }
 
-// beside is the name of the interface by which what comes from the guest is bounded.
+// ifbName returns the name of the IFB device that shapes traffic from the guest.
 func (t *tap) beside() string { return t.name + "i" }
 
-// bucket bounds what is sent on an interface, with room for a hundredth of a second.
+// addTokenBucket limits an interface's egress rate, with a burst of 10 ms.
 func (t *tap) bucket(index int) error {
-	rate := uint64(t.rateMbit) * 1e6 / 8 // bytes a second
+	rate := uint64(t.rateMbit) * 1e6 / 8 // bytes per second
 	burst := uint32(min(max(rate/100, 16<<10), math.MaxUint32/8))
 	return netlink.QdiscAdd(&netlink.Tbf{
 		QdiscAttrs: netlink.QdiscAttrs{LinkIndex: index, Handle: netlink.MakeHandle(1, 0), Parent: netlink.HANDLE_ROOT},
@@ -165,7 +165,7 @@ func (t *tap) bucket(index int) error {
 	})
 }
 
-// removeTaps removes those that are there.
+// RemoveLinks removes the named interfaces and ignores those that do not exist.
 func removeTaps(names []string) error {
 	var errs []error
 	for _, name := range names {

@@ -16,7 +16,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu/qga"
 )
 
-// watchers keeps a machine's condition and tells it.
+// watchers holds a VM's condition and notifies observers of changes.
 type watchers struct {
 	mu  sync.Mutex
 	now drivers.Condition
@@ -25,16 +25,17 @@ type watchers struct {
 	pending string
 }
 
-// watcher is one who observes.
+// watcher is one observer.
 type watcher struct {
-	news []drivers.Condition // not told yet
+	news []drivers.Condition // not yet delivered
 	more chan struct{}
 }
 
-// maxNews is how much news waits for an observer; the oldest is dropped.
+// maxQueued limits an observer's queue. The oldest update is dropped first.
 const maxNews = 64
 
-// newWatchers begins with what is recorded; ready says that a machine is as soon as it runs.
+// newWatchers derives the initial condition from the record. If ready is set, the VM counts as
+// ready as soon as it runs.
 func newWatchers(r *record, ready bool) *watchers {
 	w := &watchers{all: map[*watcher]bool{}}
 	w.now.Ready = ready
@@ -48,7 +49,7 @@ func newWatchers(r *record, ready bool) *watchers {
 	return w
 }
 
-// change changes the condition; it is told if it has changed or something has happened.
+// change modifies the condition, and notifies observers if it differs or event is not empty.
 func (w *watchers) change(event string, change func(*drivers.Condition)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -72,7 +73,7 @@ func (w *watchers) change(event string, change func(*drivers.Condition)) {
 
 func (w *watchers) become(state, event string) {
 	w.change(event, func(c *drivers.Condition) {
-		// A panicked or failing machine is also one that stands still.
+		// A panicked VM is also paused; keep the more specific state.
 		if !(state == statePaused && c.State == statePanicked) {
 			c.State = state
 		}
@@ -82,7 +83,7 @@ func (w *watchers) become(state, event string) {
 	})
 }
 
-// fail says once that the machine cannot go on by itself, and why.
+// fail reports once that the VM cannot continue without intervention.
 func (w *watchers) fail(why string) {
 	w.mu.Lock()
 	known := w.now.State == stateFailing
@@ -140,13 +141,13 @@ func (d *Driver) Observe(ctx context.Context, id string, told func(drivers.Condi
 	}
 }
 
-// inquire finds out whether the guest is ready, and what it says of itself.
+// pollGuest determines whether the guest is ready, and collects the details that it reports.
 func (k *keeper) inquire(ctx context.Context) {
 	t := k.t
 	const soon, later = time.Second, 10 * time.Second
-	late := time.AfterFunc(t.phoneTime(), func() { t.watch.tell("cloud-init has not said in time that it is through") })
+	late := time.AfterFunc(t.phoneTime(), func() { t.watch.tell("cloud-init did not report completion in time") })
 	defer late.Stop()
-	heard := t.config.GetReady() != "phone-home" // there is nothing to hear
+	heard := t.config.GetReady() != "phone-home" // only phone-home has a report to wait for
 	for wait := soon; ; wait = min(2*wait, later) {
 		t.thaw(ctx)
 		pause(ctx, wait)
@@ -168,7 +169,7 @@ func (k *keeper) inquire(ctx context.Context) {
 	}
 }
 
-// phoneTime is how long cloud-init may take from now on.
+// phoneHomeTimeout returns how much longer cloud-init may take.
 func (t *task) phoneTime() time.Duration {
 	const standard = 10 * time.Minute
 	if d := t.config.GetCloudInit().GetTimeout(); d != nil {
@@ -177,7 +178,7 @@ func (t *task) phoneTime() time.Duration {
 	return standard
 }
 
-// phoned looks whether cloud-init has said that it is through, well or not.
+// phonedHome reports whether cloud-init has finished, successfully or not.
 func (t *task) phoned() bool {
 	said, err := os.ReadFile(t.dir.path(machine.ReadyLog))
 	if err != nil || len(said) == 0 {
@@ -186,7 +187,7 @@ func (t *task) phoned() bool {
 	ready := bytes.Contains(said, []byte(cloudinit.ReadyLine))
 	event := ""
 	if !ready && bytes.Contains(said, []byte(cloudinit.FailedLine)) {
-		event = "cloud-init has failed in the guest"
+		event = "cloud-init failed in the guest"
 	}
 	t.watch.mu.Lock()
 	known := t.watch.now.Ready == ready

@@ -19,8 +19,8 @@ import (
 	"github.com/berthd/berth/drivers/qemu/machine"
 )
 
-// An OVA has the disks as VMDKs that can be read from their beginning, and hardware that
-// every hypervisor has: SATA disks and an E1000, whatever the machine has here.
+// An OVA contains stream-optimized VMDK disks and describes hardware that every hypervisor
+// supports: SATA disks and an E1000, regardless of the VM's actual devices.
 
 //go:embed machine.ovf.tmpl
 var ovfText string
@@ -34,7 +34,7 @@ var ovf = template.Must(template.New("ovf").Funcs(template.FuncMap{
 	"add": func(a, b int) int { return a + b },
 }).Parse(ovfText))
 
-// appliance is what a description says of a machine.
+// appliance is the data of the OVF template.
 type appliance struct {
 	Name, Arch string
 	VCPUs      int
@@ -45,12 +45,12 @@ type appliance struct {
 
 type applianceDisk struct {
 	Name, File string
-	Size       uint64 // that a guest sees
-	Bytes      int64  // of the file
+	Size       uint64 // virtual size
+	Bytes      int64  // file size
 }
 
-// packOVA makes of copied disks the members of an OVA, in their order: the description, the
-// sums, the disks.
+// packOVA converts copied disks to the members of an OVA, in archive order: descriptor, manifest,
+// disks.
 func (t *task) packOVA(ctx context.Context, dir string, made *drivers.Copy) error {
 	r, err := t.dir.record()
 	if err != nil {
@@ -86,7 +86,7 @@ func (t *task) packOVA(ctx context.Context, dir string, made *drivers.Copy) erro
 	}
 	var description bytes.Buffer
 	if err := ovf.Execute(&description, a); err != nil {
-		return fmt.Errorf("describing the machine: %w", err)
+		return fmt.Errorf("generating the OVF descriptor: %w", err)
 	}
 	all := description.Bytes()
 	first := fmt.Sprintf("SHA256(%s.ovf)= %x\n", a.Name, sha256.Sum256(all))
@@ -100,7 +100,7 @@ func (t *task) packOVA(ctx context.Context, dir string, made *drivers.Copy) erro
 	return nil
 }
 
-// addSum adds a file to a manifest, and gives its size.
+// addSum adds a file to a manifest and returns its size.
 func addSum(sums *strings.Builder, path string) (int64, error) {
 	f, err := os.Open(path)
 	if err != nil {

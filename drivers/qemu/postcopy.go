@@ -9,25 +9,26 @@ import (
 	"github.com/berthd/berth/drivers/qemu/qmp"
 )
 
-// Post-copy (docs/adr/0019): a machine that writes faster than its memory can be copied goes on
-// on the other host before all of that is there. Its disks are. The rest follows: the old QEMU
-// stays for it (sendRest), and the new one's keeper gives up a machine that waits in vain.
+// Post-copy (docs/adr/0019): a VM that dirties memory faster than it can be copied resumes on the
+// destination once its disks are there, and the remaining memory follows. The source QEMU keeps
+// running to serve it (finishPostCopySend). If it does not arrive in time, the destination's
+// supervisor fails the task.
 
-// passes is how many times over the memory is copied before the machine goes on without all of it.
+// preCopyPasses is the number of memory passes before the switch to post-copy.
 const passes = 4
 
-// copying are the capabilities for how memory is copied.
+// transport returns the QEMU capability that selects how memory is copied.
 func copying(postCopy bool) string {
 	if postCopy {
-		return "postcopy-ram" // by one connection: QEMU has no more for it
+		return "postcopy-ram" // QEMU does not support multifd with post-copy
 	}
 	return "multifd"
 }
 
-// incomplete says that the machine goes on, or may, while its memory is on both hosts.
+// InPostCopy reports whether the VM's memory is split between the two hosts.
 func (m *migration) incomplete() bool { return m.Status == "postcopy-active" }
 
-// sendRest returns when the other host has the rest of the memory, or will get no more of it.
+// finishPostCopySend waits until the destination has all memory, or post-copy fails or times out.
 func (d *Driver) sendRest(ctx context.Context, t *drivers.Task) error {
 	dir := stateDir(t.Dirs.State)
 	r, err := dir.record()
@@ -51,33 +52,33 @@ func (d *Driver) sendRest(ctx context.Context, t *drivers.Task) error {
 		})
 	}
 	if err != nil && ctx.Err() == nil {
-		d.log.Warn("the rest of a machine's memory", "task", t.ID, "error", err)
+		d.log.Warn("cannot finish sending the VM's memory", "task", t.ID, "error", err)
 	}
 	return ctx.Err()
 }
 
-// awaitRest looks after a machine that runs before all of its memory is here; the caller has the
-// turn. It gives how the machine has ended if the rest does not come. QEMU may not answer: it waits
-// for that memory itself.
+// checkPostCopy checks the progress of an incoming post-copy migration, and returns the task's
+// exit status if it has failed. QEMU may not respond while it waits for a page. The caller holds
+// the operation lock.
 func (k *keeper) awaitRest(ctx context.Context) *drivers.Exit {
 	r, err := k.t.dir.record()
 	if k.waits = err == nil && r != nil && !r.RestBy.IsZero(); !k.waits {
 		return nil
 	}
 	m, err := askMigration(ctx, k.mon)
-	why := "it did not come in time"
+	why := "post-copy timed out"
 	switch {
 	case err == nil && m.Status == "completed":
 		if _, err = k.t.update(func(r *record) { r.RestBy = time.Time{} }); err == nil {
 			err = endMove(ctx, k.mon, k.t.spec)
 		}
 		if err != nil {
-			k.t.d.log.Warn("after a move", "task", k.t.id, "error", err)
+			k.t.d.log.Warn("cannot reset migration settings", "task", k.t.id, "error", err)
 		}
-		k.t.watch.tell("all of its memory is here")
+		k.t.watch.tell("post-copy complete")
 		return nil
 	case err == nil && !m.incomplete():
-		why = "the connection to the node that it came from broke"
+		why = "the connection to the source node was lost"
 	case ctx.Err() != nil || time.Now().Before(r.RestBy):
 		return nil
 	}
@@ -85,5 +86,5 @@ func (k *keeper) awaitRest(ctx context.Context) *drivers.Exit {
 }
 
 func lostMemory(why string) *drivers.Exit {
-	return &drivers.Exit{Code: 1, At: time.Now(), Err: "the machine's memory was lost as it moved: " + why}
+	return &drivers.Exit{Code: 1, At: time.Now(), Err: "the VM's memory was lost during migration: " + why}
 }

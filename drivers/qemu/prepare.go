@@ -25,13 +25,13 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// prepared is what Prepare made, in the order of the config.
+// prepared lists the files that Prepare created, in config order.
 type prepared struct {
-	// For is the sum of the config that it was made for (sumOf).
+	// For is the hash of the config that the files were created for (configHash).
 	For    string         `json:"for"`
 	Disks  []preparedDisk `json:"disks,omitempty"`
-	Cdroms []string       `json:"cdroms,omitempty"` // paths; "": no medium
-	// Kernel, Initrd and Seed are paths; "": none.
+	Cdroms []string       `json:"cdroms,omitempty"` // paths; empty for an empty drive
+	// Kernel, Initrd and Seed are paths; empty if unused.
 	Kernel   string           `json:"kernel,omitempty"`
 	Initrd   string           `json:"initrd,omitempty"`
 	Seed     string           `json:"seed,omitempty"`
@@ -46,7 +46,7 @@ type preparedDisk struct {
 	Buffered bool            `json:"buffered,omitempty"`
 }
 
-// disksOf are the disks of a config; the image's, "root", comes first.
+// disksOf returns a config's disks, starting with "root" if there is an image.
 func disksOf(c *berthv1.QemuConfig) ([]*berthv1.QemuDisk, error) {
 	disks := slices.Clone(c.GetDisks())
 	root := slices.IndexFunc(disks, func(d *berthv1.QemuDisk) bool { return d.GetName() == "root" })
@@ -58,7 +58,7 @@ func disksOf(c *berthv1.QemuConfig) ([]*berthv1.QemuDisk, error) {
 		r = disks[root]
 		disks = slices.Delete(disks, root, root+1)
 	} else if err := config.Decode(nil, r); err != nil && !problem.Is(err, problem.Invalid) {
-		return nil, err // Invalid: it has no name yet
+		return nil, err // an Invalid error: the disk has no name yet
 	}
 	r.Name = "root"
 	r.Bus, r.Format, r.Cache = cmp.Or(r.GetBus(), "virtio"), cmp.Or(r.GetFormat(), "qcow2"), cmp.Or(r.GetCache(), "none")
@@ -83,18 +83,18 @@ func place(t *drivers.Task) string {
 
 func makePlace(t *drivers.Task) error {
 	if err := os.MkdirAll(place(t), 0o711); err != nil {
-		return unavailable("making the machine's directory", err)
+		return unavailable("creating the VM's directory", err)
 	}
 	return nil
 }
 
-// preparer makes one machine's files.
+// preparer creates one VM's files.
 type preparer struct {
 	d     *Driver
 	t     *drivers.Task
 	c     *berthv1.QemuConfig
 	store *image.Store
-	// dir is for what is made anew on each host, home for what the machine keeps.
+	// dir holds files that are recreated on each host. home holds the VM's persistent files.
 	dir, home string
 	comes     bool
 	progress  func(string)
@@ -102,15 +102,15 @@ type preparer struct {
 	p         prepared
 }
 
-// Prepare implements drivers.Driver: it fetches images and makes disks, the medium for
-// cloud-init, and UEFI's variables. What is there already stays as it is.
+// Prepare implements drivers.Driver. It fetches images and creates the disks, the cloud-init seed
+// and the UEFI variables. Existing files are kept.
 func (d *Driver) Prepare(ctx context.Context, t *drivers.Task, progress func(string)) error {
 	_, err := d.prepare(ctx, t, progress, false)
 	return err
 }
 
-// prepare makes a machine's files. comes says that it runs on another host, which has the lease on
-// the disks that both have: they are there, and left alone.
+// prepare creates a VM's files. migrating means that the VM still runs on another host, which
+// holds the lease on the shared disks; those already exist and are not touched.
 func (d *Driver) prepare(ctx context.Context, t *drivers.Task, progress func(string), comes bool) (*prepared, error) {
 	c, err := decode(t)
 	if err != nil {
@@ -126,7 +126,7 @@ func (d *Driver) prepare(ctx context.Context, t *drivers.Task, progress func(str
 	if err := m.open(); err != nil {
 		return nil, err
 	}
-	if comes || stateDir(t.Dirs.State).alive() { // a machine that runs has the lease itself
+	if comes || stateDir(t.Dirs.State).alive() { // a running VM already holds the lease
 		err = m.make(ctx)
 	} else {
 		err = leased(ctx, t, progress, m.make)
@@ -155,11 +155,11 @@ func (m *preparer) origin(context.Context) (err error) {
 	return stateDir(m.home).write(originFile, &origin{ID: m.who.ID})
 }
 
-// sumOf tells configs apart.
+// configHash identifies a config.
 func sumOf(c *berthv1.QemuConfig) string {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(c)
 	if err != nil {
-		return err.Error() // no config that was read is like that
+		return err.Error() // unreachable for a decoded config
 	}
 	sum := sha256.Sum256(b)
 	return hex.EncodeToString(sum[:8])
@@ -167,12 +167,12 @@ func sumOf(c *berthv1.QemuConfig) string {
 
 func (m *preparer) open() (err error) {
 	if m.store, err = m.d.store(); err != nil {
-		return unavailable("opening the store of images", err)
+		return unavailable("opening the image store", err)
 	}
 	return makePlace(m.t)
 }
 
-// check builds the machine as it will be: what cannot be is refused before anything is fetched.
+// check builds the VM's definition, to reject an invalid config before any download.
 func (m *preparer) check(ctx context.Context) error {
 	disks, err := disksOf(m.c)
 	if err != nil {
@@ -207,7 +207,7 @@ func (m *preparer) ensure(ctx context.Context, field string, src image.Source) (
 	base, release, err := m.store.Ensure(ctx, src, m.progress)
 	if err != nil && ctx.Err() == nil {
 		if p := problem.From(err); p.Field == "" || !strings.HasPrefix(p.Field, "config.") {
-			// Problems of the store name no field, or one of the source's.
+			// The store's errors have no field, or one that is relative to the source.
 			named := *p
 			named.Field = "config." + field
 			return nil, nil, &named
@@ -276,7 +276,7 @@ func (m *preparer) disk(ctx context.Context, d *berthv1.QemuDisk, i int) error {
 		}
 	}
 	if base != nil {
-		m.progress("making the disk " + d.GetName())
+		m.progress("creating disk " + d.GetName())
 		if d.GetName() == "root" {
 			if err := setNeedsUEFI(m.t, base.Hints.Firmware == "uefi"); err != nil {
 				return err
@@ -290,12 +290,12 @@ func (m *preparer) disk(ctx context.Context, d *berthv1.QemuDisk, i int) error {
 	return nil
 }
 
-// link makes an image readable in the machine's directory; "" of no image.
+// link makes an image readable in the VM's directory. It returns "" if src is empty.
 func (m *preparer) link(ctx context.Context, field string, src image.Source, file string) (string, error) {
 	return m.linkAs(ctx, field, src, func(string) string { return file })
 }
 
-// linkAs is link to a file that is named by the image's digest.
+// linkAs is like link, but derives the file name from the image's digest.
 func (m *preparer) linkAs(ctx context.Context, field string, src image.Source, name func(digest string) string) (string, error) {
 	if src.Ref == "" {
 		return "", nil
@@ -328,8 +328,8 @@ func (m *preparer) cdroms(ctx context.Context) error {
 	return nil
 }
 
-// medium is link for a CD-ROM drive's, whose file is named by what it holds: by its path it is
-// known whether another one is to be put in.
+// medium links a CD-ROM image under a content-based name, so that a changed path indicates a
+// changed medium.
 func (m *preparer) medium(ctx context.Context, field string, src image.Source, drive string) (string, error) {
 	return m.linkAs(ctx, field, src, func(digest string) string {
 		_, sum, _ := strings.Cut(digest, ":")
@@ -345,7 +345,7 @@ func (m *preparer) kernel(ctx context.Context) (err error) {
 	return err
 }
 
-// firmware gives the machine variables of its own, once.
+// firmware creates the VM's UEFI variable store if it does not exist.
 func (m *preparer) firmware(ctx context.Context) error {
 	host := m.d.host.get(ctx)
 	choice, err := machine.Choose(withImageFirmware(m.t, m.c), host, m.c.GetKernel() != "")
@@ -356,14 +356,14 @@ func (m *preparer) firmware(ctx context.Context) error {
 	vars := filepath.Join(m.home, machine.FirmwareVars)
 	if !exists(vars) {
 		if err := copyFile(m.p.Firmware.Vars, vars); err != nil {
-			return unavailable("copying the firmware's variables", err)
+			return unavailable("copying the UEFI variables", err)
 		}
 	}
 	m.p.Firmware.Vars = vars
 	return nil
 }
 
-// copyFile makes a copy that is whole or not there.
+// copyFile copies a file atomically.
 func copyFile(from, to string) error {
 	b, err := os.ReadFile(from)
 	if err != nil {
@@ -373,7 +373,7 @@ func copyFile(from, to string) error {
 	return errors.Join(os.WriteFile(part, b, 0o600), os.Rename(part, to))
 }
 
-// direct says whether a directory's file system takes direct I/O.
+// supportsDirectIO reports whether a directory's file system supports direct I/O.
 func direct(dir string) bool {
 	path := filepath.Join(dir, fmt.Sprintf(".direct-%d", time.Now().UnixNano()))
 	fd, err := unix.Open(path, unix.O_RDWR|unix.O_CREAT|unix.O_EXCL|unix.O_DIRECT|unix.O_CLOEXEC, 0o600)

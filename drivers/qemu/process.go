@@ -20,26 +20,25 @@ import (
 // process is a child of this process.
 type process struct {
 	pid  int
-	done chan struct{} // closed when it has ended
+	done chan struct{} // closed when the process has exited
 	cmd  *exec.Cmd
 }
 
-// join joins cgroups and becomes QEMU; $1 is how many files there are to write to. Should
-// it be late, for the agent has died and another has cleared up, it cannot join and ends.
-// What vfio pins of the guest's memory counts as locked, and is bounded for a QEMU that is not
-// root any more.
+// joinScript joins the cgroups and executes QEMU; $1 is the number of cgroup.procs files. If a
+// restarted agent has already removed the cgroups, the script exits. It lifts the locked-memory
+// limit because guest memory pinned by VFIO counts against it once QEMU has dropped root.
 const join = `umask 077; ulimit -l unlimited 2>/dev/null; n=$1; shift
 while [ "$n" -gt 0 ]; do echo 0 >"$1" || exit 125; shift; n=$((n-1)); done
 exec "$@"`
 
-// incoming is what a machine goes on from instead of being booted.
+// incoming is the saved state that a VM resumes from instead of booting.
 type incoming struct {
-	memory *os.File // of a suspended one; nil: it comes from another host
+	memory *os.File // the suspend file; nil for a migration
 }
 
-// spawn starts QEMU in the group, in a session of its own. It holds the lock from now on.
+// spawn starts QEMU in the cgroup and in a new session. QEMU inherits the lock.
 //
-// Where its disks are under a lease, its parent is a guard that keeps that (package lease).
+// If the disks are leased, QEMU's parent is a guard that renews the lease (package lease).
 func spawn(dir stateDir, m *machine.Machine, group *cgroup.Group, lock *os.File, from *incoming, under *underLease) (*process, error) {
 	args := m.Line()
 	files := []*os.File{lock}
@@ -59,13 +58,14 @@ func spawn(dir stateDir, m *machine.Machine, group *cgroup.Group, lock *os.File,
 	return start(dir, group, files, syscall.CLONE_NEWPID, fmt.Sprintf("/proc/%d/exe", os.Getpid()), args)
 }
 
-// underLease is whose the lease on a machine's disks is, and of which directory.
+// leaseSpec identifies the holder and directory of the lease on a VM's disks.
 type underLease struct {
 	dir    string
 	holder lease.Holder
 }
 
-// qemuPID is QEMU's pid, whose parent may be a guard: that of who listens at its monitor.
+// qemuPID returns the pid of the process that listens on the monitor socket. The driver's child
+// may be the guard instead.
 func qemuPID(ctx context.Context, dir stateDir) (int, error) {
 	c, err := sock.Dial(ctx, string(dir), machine.SpareQMPSocket)
 	if err != nil {
@@ -85,8 +85,7 @@ func qemuPID(ctx context.Context, dir stateDir) (int, error) {
 	return int(peer.Pid), nil
 }
 
-// start starts a program that lives in the machine's cgroup and directory, in the new namespaces
-// that flags name.
+// start starts a program in the VM's cgroup and directory, with the new namespaces in flags.
 func start(dir stateDir, group *cgroup.Group, files []*os.File, flags uintptr, program string, args []string) (*process, error) {
 	procs := group.Procs()
 	line := append([]string{"-c", join, "sh", strconv.Itoa(len(procs))}, procs...)
@@ -104,15 +103,15 @@ func start(dir stateDir, group *cgroup.Group, files []*os.File, flags uintptr, p
 		return nil, err
 	}
 	p := &process{pid: cmd.Process.Pid, done: make(chan struct{}), cmd: cmd}
-	go func() { // ends with the process
+	go func() { // exits with the process
 		defer close(p.done)
 		_ = cmd.Wait()
 	}()
 	return p, nil
 }
 
-// reap waits for the end of a process that is ending.
+// reap waits for the process to exit.
 func (p *process) reap() { <-p.done }
 
-// how says how it ended.
+// exitStatus describes how the process exited.
 func (p *process) how() string { return p.cmd.ProcessState.String() }

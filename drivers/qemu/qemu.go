@@ -1,17 +1,19 @@
-// Package qemu is the driver that runs virtual machines by QEMU.
+// Package qemu is the driver that runs VMs with QEMU.
 //
-// A machine is one QEMU process that belongs to nobody (docs/adr/0011): it outlives the
-// agent, and whatever is known of it is in the task's state directory. Beside it the
-// driver keeps one goroutine a machine (the keeper, keep.go) that holds the connections
-// to its monitor and console, notes how the guest ends, and moves output into the task's
-// logs. Close lets go of all machines as the agent's death does.
+// A VM is a detached QEMU process (docs/adr/0011). It outlives the agent, and all its state is in
+// the task's state directory. The driver runs one supervisor goroutine per VM, which owns the
+// monitor and console connections, records the guest's exit and copies output to the task's logs.
+// Close detaches from all VMs, as an agent crash would.
 //
-//	machine/  QEMU's arguments from all that is known (pure)
-//	qmp/ qga/ sock/  how QEMU and the guest's agent are spoken to
-//	image/    disks and the images they are made of
+//	machine             builds QEMU's arguments, without I/O
+//	qmp, qga, sock      talk to QEMU and the guest agent
+//	image               caches images and creates disks
+//	internal/migration  runs QEMU's live migration protocol
+//	internal/snapshot   manages qcow2 snapshots
+//	internal/network    manages taps and VF addresses
 //
-// A task's disks, UEFI variables and TPM lie in its own directory and outlive Remove: a
-// task that is started again is the same machine. They go with the allocation.
+// A task's disks, UEFI variables and TPM state survive Remove, so a restarted task is the same VM.
+// They are removed with the allocation.
 package qemu
 
 import (
@@ -32,25 +34,26 @@ import (
 const (
 	name    = "qemu"
 	version = "1"
-	// handleVersion is the version of what is in a state directory.
+	// handleVersion is the format version of the state directory.
 	handleVersion = 1
 )
 
-// Config is what the agent's configuration says about the driver.
+// Config is the driver's part of the agent configuration.
 type Config struct {
-	// CgroupParent is the cgroup that machines live under; "" is cgroup.DefaultParent.
+	// CgroupParent is the parent cgroup of the VMs; empty means cgroup.DefaultParent.
 	CgroupParent string
-	// Images is of the store of images; its Dir is required.
+	// Images configures the image store. Its Dir is required.
 	Images image.Config
-	// User is who QEMU becomes when it has opened everything; "": it stays who the agent is.
+	// User is the user that QEMU switches to after opening its files; empty keeps the agent's
+	// user.
 	User string
 	// MigrationPorts are the ports on which incoming migrations listen.
 	MigrationPorts PortRange
-	// Log gets what goes wrong beside the way; nil: nobody does.
+	// Log receives background errors; nil discards them.
 	Log *slog.Logger
 }
 
-// Driver implements drivers.Driver and its powers.
+// Driver implements drivers.Driver and the VM capabilities.
 type Driver struct {
 	cfg     Config
 	log     *slog.Logger
@@ -77,7 +80,7 @@ var (
 	_ drivers.Copier        = (*Driver)(nil)
 )
 
-// New makes the driver; it starts nothing.
+// New returns a driver without starting anything.
 func New(cfg Config) *Driver {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
@@ -103,7 +106,7 @@ func (d *Driver) Info() drivers.Info {
 	}}
 }
 
-// Close lets go of all machines, which go on: what the agent's death does.
+// Close detaches from all VMs, which keep running.
 func (d *Driver) Close() {
 	d.mu.Lock()
 	d.closed = true
@@ -120,7 +123,7 @@ func (d *Driver) Close() {
 // Recover implements drivers.Driver.
 func (d *Driver) Recover(ctx context.Context, t *drivers.Task, h *drivers.Handle) error {
 	if h != nil && h.Version > handleVersion {
-		return problem.New(problem.Unsupported, "handle", "the machine was started by a newer qemu driver (its record is version %d)", h.Version).
+		return problem.New(problem.Unsupported, "handle", "the VM was started by a newer qemu driver (record version %d)", h.Version).
 			WithRemedy("upgrade the agent")
 	}
 	r, err := stateDir(t.Dirs.State).find()
@@ -133,8 +136,8 @@ func (d *Driver) Recover(ctx context.Context, t *drivers.Task, h *drivers.Handle
 	return d.find(ctx, t, r)
 }
 
-// find takes up a task that was started before. An agent that died as it suspended the machine, or brought it
-// back, may have left a QEMU that is worth nothing, and may not have written down that the machine is suspended.
+// find tracks a previously started task. An agent that crashed during a suspend or resume may have
+// left a stale QEMU, and may not have recorded that the VM is suspended.
 func (d *Driver) find(ctx context.Context, t *drivers.Task, r *record) error {
 	known, err := d.takeUp(t, r, nil)
 	if err == nil {
@@ -175,7 +178,7 @@ func (d *Driver) Remove(ctx context.Context, t *drivers.Task, _ *drivers.Handle)
 	return nil
 }
 
-// undo kills a machine and undoes all that Start has done; keep are files that stay.
+// undo kills a VM and reverts Start. The files in keep remain.
 func (d *Driver) undo(ctx context.Context, t *drivers.Task, keep ...string) error {
 	d.mu.Lock()
 	known := d.tasks[t.ID]
@@ -186,7 +189,7 @@ func (d *Driver) undo(ctx context.Context, t *drivers.Task, keep ...string) erro
 	}
 	host, err := d.cgroups()
 	if err != nil {
-		return unavailable("finding the cgroups", err)
+		return unavailable("detecting cgroups", err)
 	}
 	dir := stateDir(t.Dirs.State)
 	if _, err := os.Stat(string(dir)); err != nil {
@@ -206,22 +209,22 @@ func (d *Driver) undo(ctx context.Context, t *drivers.Task, keep ...string) erro
 	return dir.clear(keep...)
 }
 
-// free kills QEMU and gives back what it used of the host; r may be nil.
+// free kills QEMU and releases its host resources. r may be nil.
 func (d *Driver) free(ctx context.Context, dir stateDir, group *cgroup.Group, r *record) error {
 	if err := dir.kill(ctx, group); err != nil {
 		return err
 	}
 	if err := group.Remove(); err != nil {
-		return unavailable("removing the machine's cgroup", err)
+		return unavailable("removing the VM's cgroup", err)
 	}
 	if r == nil {
 		return nil
 	}
 	if err := removeTaps(r.Taps); err != nil {
-		return unavailable("removing the machine's network interfaces", err)
+		return unavailable("removing the VM's network interfaces", err)
 	}
 	if err := unbind(r.Bound, d.cfg.User); err != nil {
-		return unavailable("giving the machine's devices back", err)
+		return unavailable("releasing the VM's devices", err)
 	}
 	return nil
 }
@@ -236,7 +239,7 @@ func (d *Driver) task(id string) (*task, error) {
 }
 
 func notFound(id string) error {
-	return problem.New(problem.NotFound, "task", "the qemu driver knows no task %q", id)
+	return problem.New(problem.NotFound, "task", "the qemu driver has no task %q", id)
 }
 
 func decode(t *drivers.Task) (*berthv1.QemuConfig, error) {

@@ -19,8 +19,8 @@ const (
 	stateFailing   = "failing"
 )
 
-// react does what follows from QEMU's state; the caller has the turn. It gives how the
-// task ended if it has.
+// reconcile acts on QEMU's run state, and returns the exit status if the task has exited. The
+// caller holds the operation lock.
 func (k *keeper) react(ctx context.Context, status string) (*drivers.Exit, error) {
 	t := k.t
 	switch status {
@@ -31,7 +31,7 @@ func (k *keeper) react(ctx context.Context, status string) (*drivers.Exit, error
 	case "watchdog":
 		return k.bitten(ctx)
 	case "internal-error":
-		return k.finish(&drivers.Exit{Code: 1, Err: "QEMU: internal error (the CPU cannot go on): " + t.dir.lastWords()}), nil
+		return k.finish(&drivers.Exit{Code: 1, Err: "QEMU: internal error (a vCPU cannot continue): " + t.dir.lastWords()}), nil
 	case "io-error":
 		t.watch.become(stateFailing, "")
 		return nil, nil
@@ -39,9 +39,9 @@ func (k *keeper) react(ctx context.Context, status string) (*drivers.Exit, error
 		return nil, nil
 	}
 	if r, err := t.dir.record(); err != nil || r != nil && r.Phase == receiving {
-		return nil, err // it may still be another host's
+		return nil, err // another host may still own the VM
 	}
-	// "running", or one of the ways to stand still: "prelaunch", "paused", "postmigrate".
+	// The state is "running", "prelaunch", "paused" or "postmigrate".
 	r, err := t.settle()
 	if err != nil {
 		return nil, err
@@ -64,8 +64,8 @@ func (k *keeper) react(ctx context.Context, status string) (*drivers.Exit, error
 	return nil, nil
 }
 
-// settle takes back a suspension that the agent's death has interrupted, and finishes a
-// resumption: QEMU is there, so it is the machine.
+// commitRunning records that the live QEMU holds the VM's state. This rolls back an interrupted
+// suspend and completes a resume.
 func (t *task) settle() (*record, error) {
 	r, err := t.dir.record()
 	if err != nil {
@@ -85,14 +85,14 @@ func (t *task) settle() (*record, error) {
 	return r, nil
 }
 
-// finish writes down that the task has ended by itself, while QEMU is still there.
+// finish records that the guest has exited while QEMU is still running.
 func (k *keeper) finish(e *drivers.Exit) *drivers.Exit {
 	e.At = time.Now()
 	k.t.end(e)
 	return e
 }
 
-// panicked does what the config says about a guest whose kernel has panicked.
+// handlePanic applies the configured action for a guest kernel panic.
 func (k *keeper) panicked(ctx context.Context) (*drivers.Exit, error) {
 	switch k.t.config.GetOnPanic() {
 	case "reset":
@@ -107,15 +107,15 @@ func (k *keeper) panicked(ctx context.Context) (*drivers.Exit, error) {
 	return k.finish(&drivers.Exit{Code: 1, Err: "the guest's kernel panicked"}), nil
 }
 
-// bitten does what the config says about a guest that has not fed its watchdog.
+// handleWatchdog applies the configured action for an expired watchdog.
 func (k *keeper) bitten(context.Context) (*drivers.Exit, error) {
 	if k.t.config.GetWatchdog() == "pause" {
-		return nil, k.stand(statePaused, "the guest's watchdog was not fed")
+		return nil, k.stand(statePaused, "the guest's watchdog expired")
 	}
-	return k.finish(&drivers.Exit{Code: 1, Err: "the guest's watchdog was not fed"}), nil
+	return k.finish(&drivers.Exit{Code: 1, Err: "the guest's watchdog expired"}), nil
 }
 
-// stand leaves a machine standing still until somebody resumes it.
+// leavePaused keeps a VM paused until a user resumes it.
 func (k *keeper) stand(state, why string) error {
 	r, err := k.t.dir.record()
 	if err != nil || r == nil {
@@ -130,7 +130,7 @@ func (k *keeper) stand(state, why string) error {
 	return err
 }
 
-// hear tells observers of an event; the state that it leads to is looked at afterwards.
+// handleEvent forwards a QMP event to observers. The caller checks the resulting state.
 func (k *keeper) hear(e qmp.Event) {
 	switch e.Name {
 	case "RESET":
@@ -142,17 +142,17 @@ func (k *keeper) hear(e qmp.Event) {
 	case "GUEST_PANICKED":
 		k.t.watch.tell("the guest's kernel panicked")
 	case "BLOCK_IO_ERROR":
-		words := fmt.Sprintf("the disk %s fails: %s", e.Text("device"), e.Text("reason"))
+		words := fmt.Sprintf("I/O error on disk %s: %s", e.Text("device"), e.Text("reason"))
 		if e.Data["nospace"] == true {
 			words = "the host's disk is full"
 		}
 		if e.Text("action") == "stop" {
-			words += "; the machine stands still until it is resumed"
+			words += "; the VM is paused until it is resumed"
 		}
 		k.t.watch.tell(words)
 	case "MEMORY_FAILURE":
-		k.t.watch.tell("the host's memory fails")
+		k.t.watch.tell("hardware memory error on the host")
 	case qmp.Missed:
-		k.t.d.log.Warn("events of a machine were missed", "task", k.t.id)
+		k.t.d.log.Warn("missed VM events", "task", k.t.id)
 	}
 }

@@ -14,11 +14,11 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// restoredSuffix is of a disk that lies beside the machine's own, to take its place. It does
-// when the index of snapshots says so; otherwise it is not whole, and worth nothing.
+// restoredSuffix marks a staged replacement for a disk. The file is valid only once the snapshot
+// index records the restore.
 const restoredSuffix = ".restored"
 
-// preparedDisks are the machine's disks, with their names.
+// preparedDisks returns the VM's disks and their names.
 func preparedDisks(spec *drivers.Task) (names []string, disks []preparedDisk, err error) {
 	c, err := decode(spec)
 	if err != nil {
@@ -38,7 +38,7 @@ func preparedDisks(spec *drivers.Task) (names []string, disks []preparedDisk, er
 	return names, p.Disks[:len(names)], nil
 }
 
-// restorable gives the machine's disk for each that is to be put back.
+// restorable returns the VM's disk for each disk to restore.
 func restorable(spec *drivers.Task, disks []drivers.DiskLayers) (own []preparedDisk, err error) {
 	names, all, err := preparedDisks(spec)
 	if err != nil {
@@ -47,15 +47,15 @@ func restorable(spec *drivers.Task, disks []drivers.DiskLayers) (own []preparedD
 	for _, d := range disks {
 		i := slices.Index(names, d.Disk)
 		if i < 0 || len(d.Files) == 0 {
-			return nil, problem.New(problem.Invalid, "disk", "the machine has no disk %q", d.Disk).
-				WithRemedy("add it to the job first, or restore into a new machine")
+			return nil, problem.New(problem.Invalid, "disk", "the VM has no disk %q", d.Disk).
+				WithRemedy("add it to the job first, or restore into a new VM")
 		}
 		own = append(own, all[i])
 	}
 	return own, nil
 }
 
-// makeRestored writes a disk beside the machine's own, over the same image.
+// stageRestored writes a replacement next to a disk, with the same backing image.
 func makeRestored(ctx context.Context, own preparedDisk, files []string) error {
 	path := own.Path + restoredSuffix
 	if err := image.Join(ctx, files, own.Format, path); err != nil {
@@ -67,8 +67,8 @@ func makeRestored(ctx context.Context, own preparedDisk, files []string) error {
 	return nil
 }
 
-// takeRestored puts the disks into their places; no QEMU has them open. Done twice it is
-// done once. Snapshots were in the disks that were there before.
+// installRestored replaces the disks with the staged ones, and clears the index because the
+// snapshots were in the old disks. It is idempotent. No QEMU may have the disks open.
 func takeRestored(spec *drivers.Task) error {
 	_, disks, err := preparedDisks(spec)
 	if err != nil {
@@ -82,13 +82,13 @@ func takeRestored(spec *drivers.Task) error {
 			}
 		}
 		if err := os.Rename(d.Path+restoredSuffix, d.Path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return unavailable("putting a disk back", err)
+			return unavailable("installing a restored disk", err)
 		}
 	}
 	return stateDir(home(spec)).write(indexFile, &snapshotIndex{})
 }
 
-// dropRestored removes disks that are not to take their places.
+// dropRestored removes the staged disks of an abandoned restore.
 func dropRestored(spec *drivers.Task) {
 	_, disks, _ := preparedDisks(spec)
 	for _, d := range disks {

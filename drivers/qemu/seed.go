@@ -14,7 +14,7 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// seed writes the medium that cloud-init in the guest reads.
+// seed writes the cloud-init seed image.
 func (m *preparer) seed(context.Context) error {
 	c := m.c.GetCloudInit()
 	if c == nil {
@@ -47,12 +47,12 @@ func (m *preparer) seed(context.Context) error {
 	}
 	m.p.Seed = filepath.Join(m.dir, "seed.iso")
 	if err := os.WriteFile(m.p.Seed, iso, 0o600); err != nil {
-		return unavailable("writing the medium for cloud-init", err)
+		return unavailable("writing the cloud-init seed", err)
 	}
 	return nil
 }
 
-// hostname makes a host name of an allocation's: "web.group[0]" is web-group-0.
+// hostname derives a host name from an allocation name: "web.group[0]" becomes web-group-0.
 func hostname(words string) string {
 	clean := strings.Map(func(r rune) rune {
 		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' {
@@ -63,7 +63,7 @@ func hostname(words string) string {
 	return strings.Trim(clean[:min(len(clean), 63)], "-")
 }
 
-// readInside reads a file of a directory that may not lead out of it.
+// readInside reads a file whose path must not escape dir.
 func readInside(dir, file string) (string, error) {
 	const most = 1 << 20
 	root, err := os.OpenRoot(dir)
@@ -78,7 +78,7 @@ func readInside(dir, file string) (string, error) {
 	defer f.Close()
 	b, err := io.ReadAll(io.LimitReader(f, most+1))
 	if err == nil && len(b) > most {
-		err = fmt.Errorf("%s has more than %d KiB", file, most>>10)
+		err = fmt.Errorf("%s is larger than %d KiB", file, most>>10)
 	}
 	return string(b), err
 }

@@ -15,17 +15,16 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// A machine may have disks on storage that other hosts have as well (docs/adr/0016). Whoever runs
-// it next, on whatever host, finds them there, and beside them all else that the machine keeps:
-// who it is, its snapshots, UEFI's variables, its TPM. Whatever writes there has the lease on the
-// machine's directory: Prepare for a while, then QEMU's guard, which is its parent.
+// A VM's disks can be on shared storage (docs/adr/0016). Its identity, snapshots, UEFI variables
+// and TPM state are then stored there too, so that any host can run it next. Every writer holds
+// the lease on the VM's directory: first Prepare, then the guard that is QEMU's parent.
 
-// sharedOf is the name of the storage that the task shares with other hosts; "": none.
+// sharedOf returns the name of the task's shared storage, or "".
 func sharedOf(t *drivers.Task) string {
 	return (&berthv1.Task{Driver: name, Config: t.Config}).SharedStorage()
 }
 
-// home is where lies what outlives a machine's host, where that can be.
+// homeDir returns the directory of the VM's persistent files, on shared storage if it has any.
 func home(t *drivers.Task) string {
 	if shared := sharedOf(t); shared != "" {
 		return filepath.Join(t.Dirs.Storage[shared], t.Dirs.Place)
@@ -33,18 +32,18 @@ func home(t *drivers.Task) string {
 	return place(t)
 }
 
-// holderOf is who the task is to others who want its disks.
+// holderOf returns the task's identity as a lease holder.
 func holderOf(t *drivers.Task, term time.Duration) lease.Holder {
 	return lease.Holder{ID: t.ID, Node: t.Env["BERTH_NODE_NAME"], Term: term}
 }
 
-// openHome makes the machine's directory on its shared storage, and gives the term of the lease.
+// openHome creates the VM's directory on shared storage and returns the lease term.
 func openHome(t *drivers.Task) (time.Duration, error) {
 	shared := sharedOf(t)
 	root := t.Dirs.Storage[shared]
 	if root == "" {
 		return 0, problem.New(problem.Unavailable, "config.storage", "the node has no storage %q", shared).
-			WithRemedy("name it in the agent's configuration: agent { storage = { %s = ... } }", shared)
+			WithRemedy("add it to the agent's configuration: agent { storage = { %s = ... } }", shared)
 	}
 	term, err := storage.Open(root, shared)
 	if err == nil {
@@ -53,10 +52,10 @@ func openHome(t *drivers.Task) (time.Duration, error) {
 	return term, err
 }
 
-// guardedBy is what the machine's guard is to keep; nil: there is nothing to be kept.
+// guardedBy returns the lease that the VM's guard must renew, or nil.
 func guardedBy(t *drivers.Task) (*underLease, error) {
 	if sharedOf(t) == "" {
-		return nil, nil //nolint:nilnil // there is none, and that is no error
+		return nil, nil // no lease is needed
 	}
 	term, err := openHome(t)
 	if err != nil {
@@ -65,11 +64,11 @@ func guardedBy(t *drivers.Task) (*underLease, error) {
 	return &underLease{home(t), holderOf(t, term)}, nil
 }
 
-// takeLease takes the lease on the machine's disks; nil: it shares none. from has given it up to
-// the task; "": nobody has.
+// takeLease acquires the lease on the VM's shared disks, or returns nil if there are none. from,
+// if not empty, is the task that has handed the lease over.
 func takeLease(ctx context.Context, t *drivers.Task, from string, told func(string)) (*lease.Lease, error) {
 	if sharedOf(t) == "" {
-		return nil, nil //nolint:nilnil // there is none, and that is no error
+		return nil, nil // no lease is needed
 	}
 	type answer struct {
 		l   *lease.Lease
@@ -78,7 +77,7 @@ func takeLease(ctx context.Context, t *drivers.Task, from string, told func(stri
 	taken := make(chan answer, 1)
 	tell, hush := whileHeard(told)
 	defer hush()
-	go func() { // storage may hang; who waits for it need not
+	go func() { // storage can hang, and must not block the caller
 		var a answer
 		term, err := openHome(t)
 		if a.err = err; err == nil {
@@ -89,7 +88,7 @@ func takeLease(ctx context.Context, t *drivers.Task, from string, told func(stri
 	select {
 	case a := <-taken:
 		if a.err != nil && ctx.Err() == nil {
-			return nil, unavailable("taking the lease on the machine's disks", a.err)
+			return nil, unavailable("acquiring the lease on the VM's disks", a.err)
 		}
 		return a.l, a.err
 	case <-ctx.Done():
@@ -97,7 +96,7 @@ func takeLease(ctx context.Context, t *drivers.Task, from string, told func(stri
 	}
 }
 
-// whileHeard gives a told that may still be called when who asked has gone, and what to do then.
+// mutable wraps a callback that may be invoked after the caller has returned. mute disables it.
 func whileHeard(told func(string)) (tell func(string), hush func()) {
 	var mu sync.Mutex
 	tell = func(words string) {
@@ -114,7 +113,7 @@ func whileHeard(told func(string)) (tell func(string), hush func()) {
 	}
 }
 
-// leased runs do, which writes to the machine's disks, under their lease, and leaves that taken.
+// leased calls do, which writes to the VM's disks, under their lease. The lease stays acquired.
 func leased(ctx context.Context, t *drivers.Task, told func(string), do func(context.Context) error) error {
 	l, err := takeLease(ctx, t, "", told)
 	switch {
@@ -126,28 +125,27 @@ func leased(ctx context.Context, t *drivers.Task, told func(string), do func(con
 	return l.While(ctx, do)
 }
 
-// giveBackTime is how long storage may take to hear that the machine has ended. If it does not,
-// the lease runs out.
+// releaseTimeout limits the attempt to release a lease. If it fails, the lease expires.
 const giveBackTime = 5 * time.Second
 
-// giveBack lets other hosts have the disks at once; the machine does not run.
+// releaseLease lets other hosts use the disks immediately. The VM must not be running.
 func (d *Driver) giveBack(t *drivers.Task) {
 	if sharedOf(t) == "" {
 		return
 	}
 	done := make(chan error, 1)
 	go func() { done <- lease.GiveBack(home(t), t.ID) }()
-	err := errors.New("the storage does not answer")
+	err := errors.New("the storage is not responding")
 	select {
 	case err = <-done:
 	case <-time.After(giveBackTime):
 	}
 	if err != nil {
-		d.log.Warn("the lease on a machine's disks is not given back, and runs out", "task", t.ID, "error", err)
+		d.log.Warn("cannot release the lease on the VM's disks; it will expire", "task", t.ID, "error", err)
 	}
 }
 
-// comeHome has the machine's guard keep the lease that the task had which the machine came from.
+// adoptLease transfers the lease from the migration source to this VM's guard.
 func (t *task) comeHome(ctx context.Context, from string) error {
 	l, err := takeLease(ctx, t.spec, from, nil)
 	if err != nil || l == nil {

@@ -11,15 +11,15 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// A snapshot lies inside of the machine's qcow2 images, one in each under the same name,
-// with the memory in the first. What is promised of it is in a file beside them
-// (snapshotIndex): one that an agent's death has interrupted is taken back by the next.
+// This file implements drivers.Snapshotter on top of package snapshot. An index file next to the
+// disks records which snapshots are committed, so that a restarted agent can roll back an
+// interrupted one.
 
 // Snapshot implements drivers.Snapshotter.
 func (d *Driver) Snapshot(ctx context.Context, id string, req *drivers.SnapshotRequest) (*drivers.Snapshot, error) {
 	if !snapshotName.MatchString(req.Name) {
-		return nil, problem.New(problem.Invalid, "name", "%q is no name of a snapshot", req.Name).
-			WithRemedy("use at most 63 letters, digits, dots, hyphens and underscores, the first a letter or digit")
+		return nil, problem.New(problem.Invalid, "name", "invalid snapshot name %q", req.Name).
+			WithRemedy("use at most 63 letters, digits, dots, hyphens and underscores, starting with a letter or digit")
 	}
 	t, mon, done, err := d.holdDisks(ctx, id)
 	if err != nil {
@@ -36,8 +36,7 @@ func (d *Driver) Snapshot(ctx context.Context, id string, req *drivers.SnapshotR
 	return t.snapshot(ctx, mon, disks, req)
 }
 
-// holdDisks gives a running task whose disks nobody else copies, moves or changes, and whose
-// turn it is, until done is called.
+// holdDisks takes the disk lock and the operation lock of a running task, until done is called.
 func (d *Driver) holdDisks(ctx context.Context, id string) (t *task, mon *qmp.Monitor, done func(), err error) {
 	if t, err = d.task(id); err != nil {
 		return nil, nil, nil, err
@@ -63,14 +62,14 @@ func (d *Driver) holdDisks(ctx context.Context, id string) (t *task, mon *qmp.Mo
 	return t, mon, done, nil
 }
 
-// snapshot takes one; the caller has the turn.
+// takeSnapshot creates and commits a snapshot. The caller holds the operation lock.
 func (t *task) snapshot(ctx context.Context, mon *qmp.Monitor, disks []snapshotDisk, req *drivers.SnapshotRequest) (*drivers.Snapshot, error) {
 	index, err := t.snapshots()
 	if err != nil {
 		return nil, err
 	}
 	if index.find(req.Name) != nil {
-		return nil, problem.New(problem.Conflict, "name", "there is a snapshot %q already", req.Name).WithRemedy("delete it, or use another name")
+		return nil, problem.New(problem.Conflict, "name", "snapshot %q already exists", req.Name).WithRemedy("delete it, or use another name")
 	}
 	r, err := t.dir.record()
 	if err != nil || r == nil {
@@ -97,7 +96,7 @@ func (t *task) snapshot(ctx context.Context, mon *qmp.Monitor, disks []snapshotD
 		return nil, errors.Join(asProblem(ctx, err), t.mend(after, mon))
 	}
 	if e.Bytes, err = stateSize(ctx, mon, disks, e.tag()); err != nil {
-		t.d.log.Warn("the size of a snapshot", "task", t.id, "error", err)
+		t.d.log.Warn("cannot determine the snapshot's size", "task", t.id, "error", err)
 	}
 	e.Whole = true
 	if err := t.keepSnapshots(index); err != nil {
@@ -108,10 +107,10 @@ func (t *task) snapshot(ctx context.Context, mon *qmp.Monitor, disks []snapshotD
 	return &s, nil
 }
 
-// make has QEMU keep the state of all disks at one instant.
+// saveSnapshot makes QEMU snapshot all disks atomically.
 func (t *task) make(ctx context.Context, mon *qmp.Monitor, disks []snapshotDisk, e *keptSnapshot) error {
 	if e.Memory {
-		// What the guest has not written out yet is in the memory: nothing is to be frozen.
+		// Unflushed data is part of the saved memory, so no freeze is needed.
 		return runJob(ctx, mon, "snapshot-save", map[string]any{
 			"tag": e.tag(), "vmstate": disks[0].format, "devices": formatsOf(disks),
 		})
@@ -196,29 +195,29 @@ func (d *Driver) Revert(ctx context.Context, id string, name string) error {
 		return err
 	}
 	if r.Machine != nil && e.Type != "" && r.Machine.Type != e.Type {
-		return problem.New(problem.Conflict, "name", "the snapshot is of a machine %s, and this is a %s", e.Type, r.Machine.Type)
+		return problem.New(problem.Conflict, "name", "the snapshot was taken with machine type %s, but the VM has type %s", e.Type, r.Machine.Type)
 	}
 	err = runJob(ctx, mon, "snapshot-load", map[string]any{"tag": e.tag(), "vmstate": disks[0].format, "devices": formatsOf(disks)})
 	if err != nil {
 		if ctx.Err() != nil {
 			return err
 		}
-		// The machine is neither the one nor the other now; its disks are the snapshot's.
-		err = problem.New(problem.Unavailable, "", "the snapshot's memory could not be loaded, so the machine was started anew from its disks: %w", err)
+		// The VM's memory is now undefined, but its disks are those of the snapshot.
+		err = problem.New(problem.Unavailable, "", "cannot load the snapshot's memory, so the VM was restarted from the snapshot's disks: %w", err)
 		return errors.Join(err, t.startFrom(ctx, index, e))
 	}
-	t.watch.become(stateRunning, "back at snapshot "+name)
+	t.watch.become(stateRunning, "reverted to snapshot "+name)
 	return nil
 }
 
-// startFrom starts the machine anew from a snapshot's disks; the caller has the turn.
+// restartFromSnapshot boots the VM from a snapshot's disks. The caller holds the operation lock.
 func (t *task) startFrom(ctx context.Context, index *snapshotIndex, e *keptSnapshot) error {
 	index.Revert = e.Name
-	return t.startAnew(ctx, index, "started anew from snapshot "+e.Name)
+	return t.startAnew(ctx, index, "restarted from snapshot "+e.Name)
 }
 
-// startAnew starts the machine anew from the disks that the index says; the caller has the
-// turn. From when it is written down, whoever starts the machine next brings them first.
+// restartFrom boots the VM from the disks that index selects. Once the index is saved, any later
+// start restores those disks first. The caller holds the operation lock.
 func (t *task) startAnew(ctx context.Context, index *snapshotIndex, words string) error {
 	if err := t.keepSnapshots(index); err != nil {
 		return err
@@ -232,7 +231,7 @@ func (t *task) startAnew(ctx context.Context, index *snapshotIndex, words string
 		return err
 	}
 	if err := t.d.bringDisksBack(ctx, t.now); err != nil {
-		t.keep(nil) // it finds that the machine has ended
+		t.keep(nil) // the supervisor detects that QEMU has exited
 		return err
 	}
 	r.Phase, r.Boot, r.Taps, r.Bound, r.Paused, r.Why = starting, bootID(), nil, nil, false, ""
@@ -245,15 +244,16 @@ func (t *task) startAnew(ctx context.Context, index *snapshotIndex, words string
 	return nil
 }
 
-// snapshotDisk is a disk that snapshots are in.
+// Disk is a qcow2 disk that holds snapshots.
 type snapshotDisk struct {
-	// node is the block node that a snapshot of disks alone is asked of. format is the one of the image, for those
-	// with memory: QEMU that goes back to one by node makes that anew, and dies when it next drains it.
+	// Node is the block node for disk-only snapshots. FormatNode is the image's node, for
+	// snapshots with memory: loading one through Node makes QEMU recreate that node and crash at
+	// its next drain.
 	node, format string
 	path         string
 }
 
-// snapshotDisks are the disks that can be written to, the first for the memory.
+// snapshotDisks returns the writable disks. The first one stores the memory.
 func (t *task) snapshotDisks() ([]snapshotDisk, error) { return snapshotDisksOf(t.now) }
 
 func snapshotDisksOf(spec *drivers.Task) ([]snapshotDisk, error) {
@@ -275,15 +275,15 @@ func snapshotDisksOf(spec *drivers.Task) ([]snapshotDisk, error) {
 			continue
 		}
 		if p.Disks[i].Format != "qcow2" {
-			return nil, problem.New(problem.Unsupported, "config.disk", "the disk %q is %s, and has no snapshots", disk.GetName(), p.Disks[i].Format).
+			return nil, problem.New(problem.Unsupported, "config.disk", "disk %q has format %s, which does not support snapshots", disk.GetName(), p.Disks[i].Format).
 				WithRemedy(`use format = "qcow2"`)
 		}
 		id := machine.DiskID(disk.GetName())
 		disks = append(disks, snapshotDisk{node: machine.NodeOf(id), format: id, path: p.Disks[i].Path})
 	}
 	if len(disks) == 0 {
-		return nil, problem.New(problem.Unsupported, "config.disk", "the machine has no disk that a snapshot could be kept in").
-			WithRemedy("give it a disk of format qcow2")
+		return nil, problem.New(problem.Unsupported, "config.disk", "the VM has no disk that can hold a snapshot").
+			WithRemedy("add a qcow2 disk")
 	}
 	return disks, nil
 }

@@ -17,27 +17,29 @@ import (
 
 var snapshotName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$`)
 
-// snapshotIndex is what is promised of a machine's snapshots. It lies beside the disks,
-// and lives as long as they do.
+// Index lists a VM's snapshots and any pending restore. It is stored next to the disks and has
+// their lifetime.
 type snapshotIndex struct {
-	// List is in the order in which they were taken.
+	// List is in order of creation.
 	List []*keptSnapshot `json:"list,omitempty"`
-	// Revert is the snapshot whose disks are brought back before the machine starts again.
+	// Revert names the snapshot to restore before the VM's next start.
 	Revert string `json:"revert,omitempty"`
-	// Restore: the disks beside the machine's take their place before it starts again.
+	// Restore means that staged backup disks replace the VM's disks before its next start.
 	Restore bool `json:"restore,omitempty"`
 }
 
-// keptSnapshot is one of them.
+// Entry is a snapshot in an Index.
 type keptSnapshot struct {
 	drivers.Snapshot
-	// Type is the machine's.
+	// Type is the VM's machine type.
 	Type string `json:"type,omitempty"`
-	// Whole: it is promised. Otherwise it is being taken or deleted, and to be removed.
+	// Committed is false while the snapshot is being created or deleted. Uncommitted snapshots are
+	// removed during recovery.
 	Whole bool `json:"whole,omitempty"`
 }
 
-// tag is the snapshot's name in the images; no number, which would be taken for an id.
+// Tag returns the snapshot's name in the images. The prefix keeps QEMU from treating a numeric
+// name as an ID.
 func (e *keptSnapshot) tag() string { return "berth-" + e.Name }
 
 const indexFile = "snapshots.json"
@@ -62,7 +64,7 @@ func (i *snapshotIndex) find(name string) *keptSnapshot {
 	return i.List[at]
 }
 
-// whole finds a snapshot that is promised.
+// committedSnapshot returns the index and the named snapshot, which must be committed.
 func (t *task) whole(name string) (*snapshotIndex, *keptSnapshot, error) {
 	index, err := t.snapshots()
 	if err != nil {
@@ -70,12 +72,12 @@ func (t *task) whole(name string) (*snapshotIndex, *keptSnapshot, error) {
 	}
 	e := index.find(name)
 	if e == nil || !e.Whole {
-		return nil, nil, problem.New(problem.NotFound, "name", "the machine has no snapshot %q", name)
+		return nil, nil, problem.New(problem.NotFound, "name", "the VM has no snapshot %q", name)
 	}
 	return index, e, nil
 }
 
-// mend removes what is not promised; the caller has the turn.
+// pruneSnapshots removes uncommitted snapshots. The caller holds the operation lock.
 func (t *task) mend(ctx context.Context, mon *qmp.Monitor) error {
 	index, err := t.snapshots()
 	if err != nil || !slices.ContainsFunc(index.List, func(e *keptSnapshot) bool { return !e.Whole }) {
@@ -100,11 +102,10 @@ func (t *task) mend(ctx context.Context, mon *qmp.Monitor) error {
 	return t.keepSnapshots(index)
 }
 
-// mendAfterDeath finds out what was plugged in when the agent died, and takes back a snapshot
-// that was interrupted.
+// recoverInterrupted resolves a hotplug and rolls back a snapshot that an agent crash interrupted.
 func (t *task) mendAfterDeath(ctx context.Context, mon *qmp.Monitor) {
 	if err := t.findPlugged(ctx, mon); err != nil && ctx.Err() == nil {
-		t.d.log.Error("finding out what a machine has", "task", t.id, "error", err)
+		t.d.log.Error("cannot resolve an interrupted hotplug", "task", t.id, "error", err)
 	}
 	index, err := t.snapshots()
 	if err != nil || !slices.ContainsFunc(index.List, func(e *keptSnapshot) bool { return !e.Whole }) {
@@ -116,11 +117,11 @@ func (t *task) mendAfterDeath(ctx context.Context, mon *qmp.Monitor) {
 	}
 	defer release()
 	if err := t.mend(ctx, mon); err != nil && ctx.Err() == nil {
-		t.d.log.Error("taking back a snapshot", "task", t.id, "error", err)
+		t.d.log.Error("cannot roll back an interrupted snapshot", "task", t.id, "error", err)
 	}
 }
 
-// blockNode is as much of a block node as is looked at.
+// BlockNode is the relevant part of a query-named-block-nodes entry.
 type blockNode struct {
 	Name  string `json:"node-name"`
 	Image struct {
@@ -136,7 +137,7 @@ func blockNodes(ctx context.Context, mon *qmp.Monitor) (nodes []blockNode, err e
 	return nodes, err
 }
 
-// remove removes a snapshot from the disks that have it.
+// Delete removes a snapshot from the disks that have it.
 func remove(ctx context.Context, mon *qmp.Monitor, disks []snapshotDisk, tag string) error {
 	nodes, err := blockNodes(ctx, mon)
 	if err != nil {
@@ -161,7 +162,7 @@ func remove(ctx context.Context, mon *qmp.Monitor, disks []snapshotDisk, tag str
 	return nil
 }
 
-// stateSize is how much a snapshot takes by itself: its memory.
+// StateSize returns the size of a snapshot's saved memory in bytes.
 func stateSize(ctx context.Context, mon *qmp.Monitor, disks []snapshotDisk, tag string) (uint64, error) {
 	nodes, err := blockNodes(ctx, mon)
 	var size uint64
@@ -175,10 +176,10 @@ func stateSize(ctx context.Context, mon *qmp.Monitor, disks []snapshotDisk, tag 
 	return size, err
 }
 
-// snapshotJob is the id of the job that writes or reads a snapshot's memory.
+// jobID is the ID of the QEMU job that saves or loads a snapshot with memory.
 const snapshotJob = "berth-snapshot"
 
-// runJob has QEMU do a job, and returns when it is done.
+// runJob runs a QEMU job to completion.
 func runJob(ctx context.Context, mon *qmp.Monitor, command string, args map[string]any) error {
 	if err := endJobs(ctx, mon); err != nil {
 		return err
@@ -197,7 +198,7 @@ type job struct {
 	Error  string `json:"error"`
 }
 
-// endJobs waits for the end of the job, if there is one, and gives its error.
+// WaitJob waits for the snapshot job, if there is one, and returns its error.
 func endJobs(ctx context.Context, mon *qmp.Monitor) error {
 	for {
 		var jobs []job
@@ -225,8 +226,8 @@ func endJobs(ctx context.Context, mon *qmp.Monitor) error {
 	}
 }
 
-// bringDisksBack makes the disks those of the snapshot, or backup, that the index says the
-// machine is to start from. No QEMU has them open. Done twice it is done once.
+// applyPendingRestore restores the snapshot or backup that the index selects. It is idempotent. No
+// QEMU may have the disks open.
 func (d *Driver) bringDisksBack(ctx context.Context, spec *drivers.Task) error {
 	return leased(ctx, spec, nil, func(ctx context.Context) error { return takeDisksBack(ctx, spec) })
 }
@@ -246,12 +247,12 @@ func takeDisksBack(ctx context.Context, spec *drivers.Task) error {
 	}
 	for _, disk := range disks {
 		if e == nil {
-			break // it was deleted since
+			break // the snapshot has been deleted
 		}
 		options := "driver=qcow2,file.driver=file,file.filename=" + strings.ReplaceAll(disk.path, ",", ",,")
 		c := exec.CommandContext(ctx, "qemu-img", "snapshot", "--image-opts", "-a", e.tag(), options)
 		if out, err := c.CombinedOutput(); err != nil {
-			return problem.New(problem.Unavailable, "", "bringing back the disk %s: %w: %s", filepath.Base(disk.path), errors.Join(ctx.Err(), err), out)
+			return problem.New(problem.Unavailable, "", "reverting disk %s: %w: %s", filepath.Base(disk.path), errors.Join(ctx.Err(), err), out)
 		}
 	}
 	index.Revert = ""

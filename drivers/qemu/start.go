@@ -26,7 +26,7 @@ func (d *Driver) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 		}
 		return r.handle(), nil
 	}
-	// What is in the directory is of another boot, or of a start that failed half-way.
+	// The directory's contents are from an earlier host boot or a failed start.
 	if err := d.undo(ctx, t, preparedFile); err != nil {
 		return nil, err
 	}
@@ -35,7 +35,7 @@ func (d *Driver) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*killTime)
 		defer cancel()
 		if cerr := d.undo(cleanup, t); cerr != nil {
-			d.log.Error("clearing up after a failed start", "task", t.ID, "error", cerr)
+			d.log.Error("cannot clean up after a failed start", "task", t.ID, "error", cerr)
 		}
 		return nil, err
 	}
@@ -50,7 +50,7 @@ func (d *Driver) start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	p := &prepared{}
 	if _, err := stateDir(t.Dirs.State).read(preparedFile, p); err != nil {
 		return nil, err
-	} else if p.For != sumOf(c) { // its config may have changed since
+	} else if p.For != sumOf(c) { // the config has changed since Prepare
 		if p, err = d.prepare(ctx, t, nil, false); err != nil {
 			return nil, err
 		}
@@ -79,20 +79,19 @@ func (d *Driver) start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	return r.handle(), nil
 }
 
-// launch starts the QEMU of a record, whose CPUs stand still until the record says that
-// it runs. from is nil for a machine that is booted. What it
-// leaves when it fails, free removes.
+// launch starts the QEMU for a record. Its vCPUs stay paused until the record's phase is running.
+// from is nil for a normal boot. After a failure, the caller cleans up with free.
 func (d *Driver) launch(ctx context.Context, t *drivers.Task, c *berthv1.QemuConfig, r *record, from *incoming) (*process, error) {
 	dir := stateDir(t.Dirs.State)
 	lock, err := dir.lock()
 	if err != nil {
 		return nil, err
 	}
-	// QEMU inherits it. Until this one is closed QEMU seems to be alive.
+	// QEMU inherits the lock. Until this copy is closed, QEMU appears to be alive.
 	defer lock.Close()
 	host, err := d.cgroups()
 	if err != nil {
-		return nil, unavailable("finding the cgroups", err)
+		return nil, unavailable("detecting cgroups", err)
 	}
 	defer host.Hold()()
 	group := host.Group(t.ID)
@@ -141,7 +140,7 @@ func (d *Driver) launch(ctx context.Context, t *drivers.Task, c *berthv1.QemuCon
 	return process, nil
 }
 
-// monitor waits until QEMU answers, or has ended.
+// monitor waits until QEMU responds or exits.
 func (p *process) monitor(ctx context.Context, dir stateDir) (*qmp.Monitor, error) {
 	for {
 		if exists(dir.path(machine.QMPSocket)) {
@@ -156,7 +155,7 @@ func (p *process) monitor(ctx context.Context, dir stateDir) (*qmp.Monitor, erro
 			if words == "" {
 				words = p.how()
 			}
-			return nil, problem.New(problem.Unavailable, "", "QEMU does not start: %s", words)
+			return nil, problem.New(problem.Unavailable, "", "QEMU failed to start: %s", words)
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		case <-time.After(2 * time.Millisecond):

@@ -19,72 +19,72 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// stateDir is a task's state directory, QEMU's working directory: the truth about the
-// task. What is written there is written before the step that it names.
+// stateDir is a task's state directory and QEMU's working directory. It is the source of truth for
+// the task: each step is recorded there before it is performed.
 type stateDir string
 
-// Files of the driver's beside those of package machine.
+// The driver's files. Package machine defines the others.
 const (
-	lockFile     = "lock"          // held by QEMU as long as it lives
+	lockFile     = "lock"          // locked for the lifetime of QEMU
 	recordFile   = "machine.json"  // record
-	exitFile     = "exit.json"     // how the task ended; its existence ends the task
-	preparedFile = "prepared.json" // what Prepare made
-	errorsFile   = "qemu.log"      // QEMU's own words
-	suspendFile  = "suspended"     // memory and devices of a suspended machine
-	partSuffix   = ".part"         // of a file that is not whole
+	exitFile     = "exit.json"     // the exit status; the task has exited once it exists
+	preparedFile = "prepared.json" // the result of Prepare
+	errorsFile   = "qemu.log"      // QEMU's own output
+	suspendFile  = "suspended"     // memory and device state of a suspended VM
+	partSuffix   = ".part"         // marks an incomplete file
 )
 
 // Phases of a record.
 const (
-	// starting: nothing is promised yet; whatever there is is undone by the next Start.
+	// starting: nothing is committed; the next Start cleans up.
 	starting = "starting"
-	// running: QEMU has been started, and its CPUs may have run.
+	// running: QEMU has started, and its vCPUs may have run.
 	running = "running"
-	// suspending: the memory is being written to suspendFile.part. The machine is whole.
+	// suspending: memory is being written to suspendFile.part. QEMU holds the valid state.
 	suspending = "suspending"
-	// suspended: suspendFile is the machine; a QEMU that is still there is worth nothing.
+	// suspended: suspendFile holds the valid state; any remaining QEMU is stale.
 	suspended = "suspended"
-	// resuming: a QEMU reads suspendFile, which is still the machine: no CPU has run.
+	// resuming: QEMU is loading suspendFile, which is still valid because no vCPU has run.
 	resuming = "resuming"
-	// sending: it is being copied to another host, and is whole here (migrate_out.go).
+	// sending: the VM is migrating away, and is still complete here (migrate_out.go).
 	sending = "sending"
-	// receiving: it comes from another host, or has; no CPU has run here (migrate_in.go).
+	// receiving: the VM is arriving or has arrived; no vCPU has run here (migrate_in.go).
 	receiving = "receiving"
 )
 
-// record is what is known of a task that was started.
+// record is the persistent state of a started task.
 type record struct {
 	Version int       `json:"version"`
 	Phase   string    `json:"phase"`
 	Boot    string    `json:"boot"` // the host's boot id
 	PID     int       `json:"pid"`
 	Started time.Time `json:"started"`
-	// Paused says that the CPUs are to stand still; Why is for people.
+	// Paused means that the vCPUs should be stopped. Why is the human-readable reason.
 	Paused bool   `json:"paused,omitempty"`
 	Why    string `json:"why,omitempty"`
-	// Killed says that QEMU is being killed on purpose.
+	// Killed means that the driver is killing QEMU.
 	Killed bool `json:"killed,omitempty"`
-	// RestBy is when all of the memory must have come of a machine that runs before; zero: it is
-	// here (postcopy.go).
+	// RestBy is the deadline of an incoming post-copy migration; zero once all memory has arrived
+	// (postcopy.go).
 	RestBy time.Time `json:"rest_by,omitzero"`
-	// Ready says that the machine was ready where it came from.
+	// Ready means that the VM was ready on the migration source.
 	Ready bool `json:"ready,omitempty"`
-	// From is the task that the machine came from, on another host.
+	// From is the source task of a migration.
 	From string `json:"from,omitempty"`
-	// Machine is what runs now, and what a QEMU is started with that goes on with it; Config is
-	// what of the task's config that is.
+	// Machine is the VM's current hardware, which a QEMU that resumes it must match. Config is the
+	// corresponding part of the task's config.
 	Machine *machine.Machine    `json:"machine,omitempty"`
 	Config  *berthv1.QemuConfig `json:"config,omitempty"`
-	// Plugging is what is being plugged in; whether it is there, QEMU knows.
+	// Plugging is a hotplug in progress. Only QEMU knows whether it has completed.
 	Plugging *machine.Part `json:"plugging,omitempty"`
-	// Taps and Bound are changes of the host that are to be undone.
+	// Taps and Bound are host changes to undo.
 	Taps  []string `json:"taps,omitempty"`
 	Bound []bound  `json:"bound,omitempty"`
 }
 
 func (s stateDir) path(file string) string { return filepath.Join(string(s), file) }
 
-// write makes a file whole or not at all, also after a loss of power.
+// write replaces a file atomically and durably.
 func (s stateDir) write(file string, v any) error {
 	b, err := json.Marshal(v)
 	if err != nil {
@@ -92,17 +92,17 @@ func (s stateDir) write(file string, v any) error {
 	}
 	f, err := os.OpenFile(s.path(file+partSuffix), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
-		return unavailable("writing down the machine's state", err)
+		return unavailable("saving the VM's state", err)
 	}
 	defer f.Close()
 	_, err = f.Write(b)
 	if err := errors.Join(err, f.Sync(), os.Rename(f.Name(), s.path(file))); err != nil {
-		return unavailable("writing down the machine's state", err)
+		return unavailable("saving the VM's state", err)
 	}
 	return nil
 }
 
-// read reads a file into v; false: it is not there.
+// read decodes a file into v and reports whether the file exists.
 func (s stateDir) read(file string, v any) (bool, error) {
 	b, err := os.ReadFile(s.path(file))
 	if errors.Is(err, os.ErrNotExist) {
@@ -111,12 +111,12 @@ func (s stateDir) read(file string, v any) (bool, error) {
 		err = json.Unmarshal(b, v)
 	}
 	if err != nil {
-		return false, problem.New(problem.Internal, "", "reading the machine's state: %w", err)
+		return false, problem.New(problem.Internal, "", "reading the VM's state: %w", err)
 	}
 	return true, nil
 }
 
-// record gives what is recorded; nil: nothing that the task could be found by.
+// record returns the task's record, or nil if there is none.
 func (s stateDir) record() (*record, error) {
 	r := &record{}
 	ok, err := s.read(recordFile, r)
@@ -124,14 +124,14 @@ func (s stateDir) record() (*record, error) {
 		return nil, err
 	}
 	if r.Version > handleVersion {
-		return nil, problem.New(problem.Unsupported, "", "the machine was started by a newer qemu driver (its record is version %d)", r.Version).
+		return nil, problem.New(problem.Unsupported, "", "the VM was started by a newer qemu driver (record version %d)", r.Version).
 			WithRemedy("upgrade the agent")
 	}
 	return r, nil
 }
 
-// find gives the record of a task that was started, running or not; nil: there is none
-// that is true. What has ended stays so, what is suspended outlives the host's boot.
+// find returns the record of a started task, or nil if there is no valid one. The records of
+// exited and suspended VMs stay valid across host reboots.
 func (s stateDir) find() (*record, error) {
 	r, err := s.record()
 	if r == nil || err != nil {
@@ -140,7 +140,7 @@ func (s stateDir) find() (*record, error) {
 	if s.exit() != nil {
 		return r, nil
 	}
-	again := r.Boot != bootID() // since then the host was booted
+	again := r.Boot != bootID() // the host has rebooted
 	switch r.Phase {
 	case starting:
 		return nil, nil
@@ -162,7 +162,7 @@ func (r *record) handle() *drivers.Handle {
 	return &drivers.Handle{Driver: name, Version: handleVersion, PID: r.PID, StartedAt: r.Started}
 }
 
-// exit is how the task ended; nil: that is not written down.
+// exit returns the recorded exit status, or nil.
 func (s stateDir) exit() *drivers.Exit {
 	e := &drivers.Exit{}
 	if ok, err := s.read(exitFile, e); !ok || err != nil {
@@ -171,8 +171,7 @@ func (s stateDir) exit() *drivers.Exit {
 	return e
 }
 
-// alive says whether a QEMU runs, by whether its lock is held. There is no pid in this,
-// so none can be mistaken for another.
+// alive reports whether QEMU holds its lock. Unlike a pid check, this is safe against pid reuse.
 func (s stateDir) alive() bool {
 	f, err := os.Open(s.path(lockFile))
 	if err != nil {
@@ -190,12 +189,12 @@ func (s stateDir) lock() (*os.File, error) {
 	}
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		f.Close()
-		return nil, problem.New(problem.Conflict, "task", "somebody else is starting the machine")
+		return nil, problem.New(problem.Conflict, "task", "another process is starting the VM")
 	}
 	return f, nil
 }
 
-// clear removes all files but those to be kept.
+// clear removes all files except those in keep.
 func (s stateDir) clear(keep ...string) error {
 	entries, err := os.ReadDir(string(s))
 	if errors.Is(err, os.ErrNotExist) {
@@ -216,14 +215,14 @@ func (s stateDir) clear(keep ...string) error {
 	return nil
 }
 
-// killTime is how long what was killed may take to be gone.
+// killTimeout is how long killed processes may take to exit.
 const killTime = 15 * time.Second
 
-// kill kills QEMU with all that belongs to it and returns when it is gone.
+// kill kills QEMU and its helpers, and waits for QEMU to exit.
 func (s stateDir) kill(ctx context.Context, group *cgroup.Group) error {
 	killer := group.Killer()
 	for begun := time.Now(); ; {
-		// One that is only being started joins the group in a moment.
+		// Kill repeatedly: a QEMU that is still starting may not have joined the cgroup yet.
 		if err := killer.Kill(); err != nil {
 			return unavailable("killing QEMU", err)
 		}
@@ -231,7 +230,7 @@ func (s stateDir) kill(ctx context.Context, group *cgroup.Group) error {
 			return nil
 		}
 		if time.Since(begun) > killTime {
-			return problem.New(problem.Unavailable, "", "QEMU does not die within %s", killTime)
+			return problem.New(problem.Unavailable, "", "QEMU did not exit within %s of being killed", killTime)
 		}
 		select {
 		case <-time.After(5 * time.Millisecond):
@@ -241,7 +240,7 @@ func (s stateDir) kill(ctx context.Context, group *cgroup.Group) error {
 	}
 }
 
-// lastWords are the last lines that QEMU wrote; "": none.
+// logTail returns the last lines of QEMU's output.
 func (s stateDir) lastWords() string {
 	const most = 500
 	f, err := os.Open(s.path(errorsFile))

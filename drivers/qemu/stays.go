@@ -8,9 +8,7 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// What keeps a machine, or its memory, where it is.
-
-// mayMove gives the record of a machine that can move now.
+// checkMigratable returns the VM's record, or the reason why the VM cannot migrate now.
 func (t *task) mayMove() (*record, error) {
 	r, err := t.dir.record()
 	if err != nil || r == nil {
@@ -20,19 +18,19 @@ func (t *task) mayMove() (*record, error) {
 		return nil, asleep()
 	}
 	if r.Config.GetTpm() && sharedOf(t.spec) != "" {
-		return nil, problem.New(problem.Unsupported, "config.tpm", "the machine's TPM is on storage that both nodes have, and only one can have it open").
-			WithRemedy("stop it and start it elsewhere: berth alloc stop -reschedule")
+		return nil, problem.New(problem.Unsupported, "config.tpm", "the VM's TPM state is on shared storage, and only one node can open it at a time").
+			WithRemedy("restart it on another node: berth alloc stop -reschedule")
 	}
 	if t.spec.Network.Bridge != "" {
 		return nil, problem.New(problem.Unsupported, "network.mode", "the VM's address belongs to this node's bridge").
-			WithRemedy("stop it and start it elsewhere: berth alloc stop -reschedule")
+			WithRemedy("restart it on another node: berth alloc stop -reschedule")
 	}
 	if r.Plugging != nil {
-		return nil, problem.New(problem.Unavailable, "", "something is being plugged into the machine")
+		return nil, problem.New(problem.Unavailable, "", "a device is being hotplugged into the VM")
 	}
 	if r.Machine == nil || len(r.Machine.Passthrough) > 0 {
-		return nil, problem.New(problem.Unsupported, "", "the machine has devices of its host, which stay there").
-			WithRemedy("stop it and start it elsewhere: berth alloc stop -reschedule")
+		return nil, problem.New(problem.Unsupported, "", "a VM with passthrough devices cannot migrate").
+			WithRemedy("restart it on another node: berth alloc stop -reschedule")
 	}
 	if err := memoryMayLeave(r); err != nil {
 		return nil, err
@@ -44,19 +42,19 @@ func (t *task) mayMove() (*record, error) {
 	if disks, err := travellingOf(t.now); err != nil {
 		return nil, err
 	} else if len(index.List) > 0 && len(disks) > 0 {
-		return nil, problem.New(problem.Conflict, "", "the machine has snapshots, which lie inside its disks and would stay behind").
+		return nil, problem.New(problem.Conflict, "", "the VM has snapshots, which cannot migrate with its disks").
 			WithRemedy("delete them first: berth alloc snapshot delete")
 	}
 	return r, nil
 }
 
-// asleep is why a suspended machine stays where it is.
+// errSuspended explains why a suspended VM cannot migrate.
 func asleep() *problem.Error {
-	return problem.New(problem.Conflict, "", "the machine is suspended: its memory is a file of this node").WithRemedy("resume it first")
+	return problem.New(problem.Conflict, "", "the VM is suspended to a file on this node").WithRemedy("resume it first")
 }
 
-// tellStays has observers know what keeps the machine from moving, if anything lasting does; the
-// caller has the turn.
+// publishMigrationBlocker reports any lasting reason why the VM cannot migrate to observers. The
+// caller holds the operation lock.
 func (t *task) tellStays() {
 	var stays *problem.Error
 	if _, err := t.mayMove(); problem.Is(err, problem.Conflict) || problem.Is(err, problem.Unsupported) {
@@ -65,15 +63,15 @@ func (t *task) tellStays() {
 	t.watch.change("", func(c *drivers.Condition) { c.Stays = stays })
 }
 
-// memoryMayLeave refuses what QEMU can neither write to a file nor send: how far the host's devices and
-// its own NVMe drives are.
+// checkStateSavable rejects a VM whose device state QEMU can neither save nor migrate: one with
+// passthrough devices or emulated NVMe drives.
 func memoryMayLeave(r *record) error {
 	if r.Machine != nil && len(r.Machine.Passthrough) > 0 {
-		return problem.New(problem.Unsupported, "resources.devices", "the machine has devices of its host, whose state cannot be kept")
+		return problem.New(problem.Unsupported, "resources.devices", "cannot save the state of the VM's passthrough devices")
 	}
 	for i, d := range r.Config.GetDisks() {
 		if d.GetBus() == "nvme" {
-			return problem.New(problem.Unsupported, fmt.Sprintf("config.disk[%d].bus", i), "QEMU does not keep the state of an NVMe drive, which the disk %q is", d.GetName()).
+			return problem.New(problem.Unsupported, fmt.Sprintf("config.disk[%d].bus", i), "QEMU cannot save the state of the NVMe disk %q", d.GetName()).
 				WithRemedy(`use bus = "virtio" or "scsi"`)
 		}
 	}

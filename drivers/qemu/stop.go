@@ -9,15 +9,15 @@ import (
 )
 
 const (
-	// pressEvery is how often the power button is pressed: a guest that is still booting
-	// does not feel it.
+	// powerButtonInterval is the time between ACPI power button presses. A booting guest misses
+	// them.
 	pressEvery = 2 * time.Second
-	// askAfter is when the guest's agent is asked as well.
+	// agentShutdownDelay is the time before the guest agent is also asked to shut down.
 	askAfter = 10 * time.Second
 )
 
-// Stop implements drivers.Driver: the power button, then the guest's agent, then the end
-// of QEMU. The signal says nothing to a guest, but must be one.
+// Stop implements drivers.Driver. It escalates from the power button to the guest agent to killing
+// QEMU. The signal must be valid, but is otherwise ignored.
 func (d *Driver) Stop(ctx context.Context, id, signal string, timeout time.Duration) error {
 	t, err := d.task(id)
 	if err != nil {
@@ -37,13 +37,13 @@ func (d *Driver) Stop(ctx context.Context, id, signal string, timeout time.Durat
 	return t.kill(ctx)
 }
 
-// shutDown asks the guest to end, and waits for that as long as it may take.
+// shutDown asks the guest to shut down and waits up to timeout.
 func (t *task) shutDown(ctx context.Context, timeout time.Duration) (ended bool, err error) {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	t.wakeUp(limited)
 	asking := time.AfterFunc(min(askAfter, timeout/3), func() {
-		// Whether there is an agent or not: the power button goes on being pressed.
+		// Keep pressing the power button, whether or not an agent responds.
 		_ = t.ask(limited, func(ctx context.Context, a *qga.Agent) error { return a.Shutdown(ctx) })
 	})
 	defer asking.Stop()
@@ -61,7 +61,7 @@ func (t *task) shutDown(ctx context.Context, timeout time.Duration) (ended bool,
 	}
 }
 
-// wakeUp lets a machine run that stands still, so that its guest can end.
+// wakeUp resumes a paused VM, so that its guest can shut down.
 func (t *task) wakeUp(ctx context.Context) {
 	release, err := t.take(ctx)
 	if err != nil {
@@ -71,12 +71,12 @@ func (t *task) wakeUp(ctx context.Context) {
 	defer release()
 	if r, err := t.dir.record(); err == nil && r != nil && (r.Paused || r.Phase == suspended) {
 		if err := t.resume(ctx); err != nil {
-			t.d.log.Warn("resuming a machine that is to be stopped", "task", t.id, "error", err)
+			t.d.log.Warn("cannot resume the VM for shutdown", "task", t.id, "error", err)
 		}
 	}
 }
 
-// kill ends QEMU at once.
+// kill terminates QEMU immediately.
 func (t *task) kill(ctx context.Context) error {
 	release, err := t.take(ctx)
 	if err != nil {
@@ -102,7 +102,7 @@ func (t *task) kill(ctx context.Context) error {
 		return err
 	}
 	select {
-	case <-t.ended: // the keeper has seen it, and moved its last words
+	case <-t.ended: // the supervisor has seen the exit and flushed the output
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()

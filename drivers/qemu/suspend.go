@@ -10,9 +10,9 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// suspend writes the memory and the devices to a file and ends QEMU; the caller has the
-// turn. Until the file is whole the machine is QEMU, and from then on the file: an agent
-// that dies in between leaves one or the other (settle, stateDir.find).
+// suspend saves memory and device state to a file and terminates QEMU. QEMU holds the valid state
+// until the file is complete, so an agent crash leaves one or the other (commitRunning,
+// stateDir.find). The caller holds the operation lock.
 func (t *task) suspend(ctx context.Context) error {
 	r, err := t.dir.record()
 	if err != nil {
@@ -54,7 +54,7 @@ func (t *task) suspend(ctx context.Context) error {
 	return t.putAway(ctx)
 }
 
-// putAway ends the QEMU of a machine that is in its file, and frees what it used.
+// releaseQEMU terminates a QEMU whose state is no longer needed, and frees its resources.
 func (t *task) putAway(ctx context.Context) error {
 	t.letGo()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*killTime)
@@ -66,11 +66,11 @@ func (t *task) putAway(ctx context.Context) error {
 	return t.d.free(ctx, t.dir, t.group, r)
 }
 
-// writeOut writes the machine to its file, which is whole when it returns.
+// saveState writes the VM's state to the suspend file, which is complete on return.
 func (t *task) writeOut(ctx context.Context, mon *qmp.Monitor) error {
 	f, err := os.OpenFile(t.dir.path(suspendFile+partSuffix), os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
-		return unavailable("making the file for the machine's memory", err)
+		return unavailable("creating the suspend file", err)
 	}
 	defer f.Close()
 	if err := mon.Stop(ctx); err != nil {
@@ -79,35 +79,36 @@ func (t *task) writeOut(ctx context.Context, mon *qmp.Monitor) error {
 	if err := mon.RunWithFile(ctx, "getfd", map[string]string{"fdname": "suspend"}, f, nil); err != nil {
 		return err
 	}
-	// As fast as the disk takes it: nobody else waits for it.
+	// Lift the bandwidth limit: the target is a local disk.
 	if err := mon.Run(ctx, "migrate-set-parameters", map[string]int64{"max-bandwidth": 1 << 40}, nil); err != nil {
 		return err
 	}
 	if err := mon.Run(ctx, "migrate", map[string]string{"uri": "fd:suspend"}, nil); err != nil {
 		return err
 	}
-	if err := migrated(ctx, mon, "writing the machine's memory"); err != nil {
+	if err := migrated(ctx, mon, "saving the VM's memory"); err != nil {
 		return err
 	}
 	if err := f.Sync(); err != nil {
-		return unavailable("writing the machine's memory", err)
+		return unavailable("saving the VM's memory", err)
 	}
 	return os.Rename(f.Name(), t.dir.path(suspendFile))
 }
 
-// takeBack lets a machine go on that could not be suspended.
+// abortSuspend rolls back a failed suspend.
 func (t *task) takeBack(mon *qmp.Monitor) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	_ = mon.Run(ctx, "migrate_cancel", nil, nil)
 	_, err := t.settle()
 	if err != nil {
-		t.d.log.Error("taking back a suspension", "task", t.id, "error", err)
+		t.d.log.Error("cannot roll back a failed suspend", "task", t.id, "error", err)
 	}
-	// The keeper sees to the rest: it finds the CPUs standing still.
+	// The supervisor finds the vCPUs paused and resumes them.
 }
 
-// migrated waits for the end of a migration.
+// Wait waits until a migration has completed or entered post-copy. doing names the operation in
+// errors.
 func migrated(ctx context.Context, mon *qmp.Monitor, doing string) error {
 	for {
 		var m struct {
@@ -122,7 +123,7 @@ func migrated(ctx context.Context, mon *qmp.Monitor, doing string) error {
 			return nil
 		case "failed", "cancelled", "postcopy-paused":
 			if m.Reason == "" {
-				m.Reason = "QEMU does not say why (is the disk full?)"
+				m.Reason = "QEMU reported no reason (is the disk full?)"
 			}
 			return problem.New(problem.Unavailable, "", "%s failed: %s", doing, m.Reason)
 		}
@@ -134,18 +135,18 @@ func migrated(ctx context.Context, mon *qmp.Monitor, doing string) error {
 	}
 }
 
-// bringBack starts a QEMU from the file of a suspended machine; the caller has the turn.
-// No CPU runs before the record says that QEMU is the machine (settle).
+// resumeSuspended starts a QEMU from the suspend file. No vCPU runs until commitRunning has
+// updated the record. The caller holds the operation lock.
 func (t *task) bringBack(ctx context.Context, r *record) error {
-	if err := t.putAway(ctx); err != nil { // of an agent that died as it suspended
+	if err := t.putAway(ctx); err != nil { // left by an agent that crashed during the suspend
 		return err
 	}
 	if r.Machine == nil {
-		return problem.New(problem.Internal, "", "nothing is recorded of how the machine was started")
+		return problem.New(problem.Internal, "", "the record has no VM definition")
 	}
 	memory, err := os.Open(t.dir.path(suspendFile))
 	if err != nil {
-		return unavailable("opening the machine's memory", err)
+		return unavailable("opening the suspend file", err)
 	}
 	defer memory.Close()
 	r.Phase, r.Boot, r.Taps, r.Bound = resuming, bootID(), nil, nil
@@ -156,7 +157,7 @@ func (t *task) bringBack(ctx context.Context, r *record) error {
 	t.keep(p)
 	mon, err := t.monitor(ctx)
 	if err == nil {
-		if err = migrated(ctx, mon, "reading the machine's memory"); err == nil {
+		if err = migrated(ctx, mon, "loading the VM's memory"); err == nil {
 			_, err = t.settle()
 		}
 	}
@@ -169,7 +170,7 @@ func (t *task) bringBack(ctx context.Context, r *record) error {
 	return nil
 }
 
-// stayAway leaves a machine suspended that could not be brought back.
+// abortResume keeps a VM suspended after a failed resume.
 func (t *task) stayAway(cause error) error {
 	_, err := t.update(func(r *record) { r.Phase, r.PID = suspended, 0 })
 	return errors.Join(cause, err, t.putAway(context.Background()))

@@ -11,10 +11,9 @@ import (
 	"github.com/berthd/berth/drivers/logs"
 )
 
-// tail moves what QEMU appends to a file into the task's logs, and gives back the disk
-// that the file takes by punching holes into what was moved. How far it has come is in a
-// file beside it, so that nothing is lost or comes twice when the agent dies between two
-// pieces.
+// tail copies the data that QEMU appends to a file into the task's logs, and frees disk space by
+// punching holes in the copied part. It persists its offset in a second file, so that an agent
+// crash between two chunks neither loses nor duplicates output.
 type tail struct {
 	file, place *os.File
 	at, punched int64
@@ -22,10 +21,10 @@ type tail struct {
 	buf         []byte
 }
 
-// placeSuffix names the file that says how far a file has been moved.
+// offsetSuffix names the file that holds the offset.
 const placeSuffix = ".moved"
 
-// openTail goes on where the last one stopped.
+// openTail resumes at the saved offset.
 func openTail(path string, w *logs.Writer) (*tail, error) {
 	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -53,7 +52,7 @@ func (t *tail) close() {
 	t.logs.Close()
 }
 
-// move moves all that there is; seen gets it as well.
+// move copies all available data, and also passes it to seen.
 func (t *tail) move(seen func([]byte)) error {
 	for {
 		n, err := t.file.ReadAt(t.buf, t.at)
@@ -77,8 +76,8 @@ func (t *tail) move(seen func([]byte)) error {
 	}
 }
 
-// punch gives back what was moved, a good piece at a time. Where the file system cannot,
-// the file keeps its size.
+// punch deallocates the copied data in large steps. If the file system cannot punch holes, the
+// file keeps its size.
 func (t *tail) punch() {
 	const piece = 256 << 10
 	if n := (t.at - t.punched) &^ (piece - 1); n > 0 {

@@ -13,35 +13,37 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// task is what this instance knows of a task.
+// task is the driver's in-memory state of a task.
 type task struct {
 	id  string
 	d   *Driver
 	dir stateDir
-	// spec is as it was taken up: what of it does not change. now is the newest, and the turn's.
+	// spec is the task as first tracked; use it only for fields that never change. now is the
+	// latest version, guarded by opLock.
 	spec, now *drivers.Task
 	config    *berthv1.QemuConfig
 	group     *cgroup.Group
 	watch     *watchers
 
-	// ended is closed when exit is set, or the task was removed (exit stays nil).
+	// ended is closed when exit is set, or when the task is removed (exit stays nil).
 	ended chan struct{}
 	exit  *drivers.Exit
 	once  sync.Once
-	// turn is held by who changes the machine: Control, Stop, the keeper's decisions.
+	// opLock, the operation lock, serializes changes to the VM by Control, Stop and the
+	// supervisor.
 	turn chan struct{}
-	// sent says that Send has the turn: the machine is somewhere else as well.
+	// sent means that Send still holds opLock, because the VM also exists on another host.
 	sent atomic.Bool
-	// asking is held by who talks to the guest's agent, which hears one at a time.
+	// agentLock serializes access to the guest agent, which serves one client at a time.
 	asking chan struct{}
-	// copying is held by who needs the disks to stay as they are (lockDisks).
+	// diskLock is held by operations that need stable disks (lockDisks).
 	copying chan struct{}
 
 	mu     sync.Mutex
-	keeper *keeper // nil: none is there to keep (suspended, ended, let go)
+	keeper *keeper // nil if the VM is suspended, has exited or was released by Close
 }
 
-// takeUp makes a started task known to this instance; process may be nil.
+// track registers a started task with the driver. process may be nil.
 func (d *Driver) takeUp(t *drivers.Task, r *record, process *process) (*task, error) {
 	c, err := decode(t)
 	if err != nil {
@@ -49,12 +51,12 @@ func (d *Driver) takeUp(t *drivers.Task, r *record, process *process) (*task, er
 	}
 	host, err := d.cgroups()
 	if err != nil {
-		return nil, unavailable("finding the cgroups", err)
+		return nil, unavailable("detecting cgroups", err)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.closed {
-		return nil, problem.New(problem.Unavailable, "", "the driver was closed")
+		return nil, problem.New(problem.Unavailable, "", "the driver is closed")
 	}
 	if known := d.tasks[t.ID]; known != nil {
 		return known, nil
@@ -89,7 +91,7 @@ func (d *Driver) Wait(ctx context.Context, id string) (*drivers.Exit, error) {
 	}
 }
 
-// over makes known how the task ended.
+// setExit publishes the task's exit status.
 func (t *task) over(exit *drivers.Exit) {
 	t.once.Do(func() {
 		t.exit = exit
@@ -97,25 +99,25 @@ func (t *task) over(exit *drivers.Exit) {
 	})
 }
 
-// forgotten ends what waits for a task that was removed.
+// markRemoved wakes the waiters of a removed task.
 func (t *task) forgotten() { t.over(nil) }
 
-// hasEnded is a NotFound problem when the task is over.
+// checkNotExited returns a NotFound error if the task has exited.
 func (t *task) hasEnded() error {
 	select {
 	case <-t.ended:
-		return problem.New(problem.NotFound, "task", "task %q has ended", t.id)
+		return problem.New(problem.NotFound, "task", "task %q has exited", t.id)
 	default:
 		return nil
 	}
 }
 
-// take takes the turn to change the machine; release gives it back.
+// acquire takes the operation lock.
 func (t *task) take(ctx context.Context) (release func(), err error) {
 	return hold(ctx, t.turn)
 }
 
-// hold takes a place in a channel of one.
+// acquireSlot locks a semaphore of capacity one.
 func hold(ctx context.Context, place chan struct{}) (release func(), err error) {
 	select {
 	case place <- struct{}{}:
@@ -125,7 +127,7 @@ func hold(ctx context.Context, place chan struct{}) (release func(), err error) 
 	}
 }
 
-// monitor gives the machine's monitor. Conflict: it is suspended.
+// monitor returns the VM's QMP connection, or a Conflict error if the VM is suspended.
 func (t *task) monitor(ctx context.Context) (*qmp.Monitor, error) {
 	t.mu.Lock()
 	k := t.keeper
@@ -134,7 +136,7 @@ func (t *task) monitor(ctx context.Context) (*qmp.Monitor, error) {
 		return nil, err
 	}
 	if k == nil {
-		return nil, problem.New(problem.Conflict, "", "the machine is suspended").WithRemedy("resume it first")
+		return nil, problem.New(problem.Conflict, "", "the VM is suspended").WithRemedy("resume it first")
 	}
 	select {
 	case <-k.connected:
@@ -142,13 +144,13 @@ func (t *task) monitor(ctx context.Context) (*qmp.Monitor, error) {
 	case <-t.ended:
 		return nil, t.hasEnded()
 	case <-k.gone:
-		return nil, problem.New(problem.Unavailable, "", "the driver lets go of the machine")
+		return nil, problem.New(problem.Unavailable, "", "the driver is detaching from the VM")
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 }
 
-// update changes the record; the caller has the turn.
+// update modifies and saves the record. The caller holds the operation lock.
 func (t *task) update(change func(*record)) (*record, error) {
 	r, err := t.dir.record()
 	if err != nil {
@@ -161,7 +163,7 @@ func (t *task) update(change func(*record)) (*record, error) {
 	return r, t.dir.write(recordFile, r)
 }
 
-// asProblem is an error of QEMU's as the driver's caller gets it.
+// asProblem converts an unclassified QEMU error to Unavailable.
 func asProblem(ctx context.Context, err error) error {
 	if err == nil || ctx.Err() != nil {
 		return err
@@ -172,5 +174,5 @@ func asProblem(ctx context.Context, err error) error {
 	return problem.New(problem.Unavailable, "", "%w", err)
 }
 
-// patience is how long QEMU may take for what takes it no time.
+// qmpTimeout limits QEMU operations that normally complete immediately.
 const patience = 30 * time.Second

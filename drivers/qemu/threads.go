@@ -15,8 +15,8 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// placeThreads puts QEMU's threads where they belong, before the guest runs: each vCPU on its
-// core, all others on the emulator's.
+// placeThreads pins each vCPU thread to its core, and all other threads to the emulator's CPUs. It
+// runs before the guest starts.
 func placeThreads(ctx context.Context, mon *qmp.Monitor, pid int, m *machine.Machine) error {
 	vcpus, err := mon.VCPUs(ctx)
 	if err != nil {
@@ -44,13 +44,13 @@ func placeThreads(ctx context.Context, mon *qmp.Monitor, pid int, m *machine.Mac
 			cpus = m.Emulator
 		}
 		if err := pin(thread, cpus); err != nil {
-			return unavailable("placing QEMU's threads", err)
+			return unavailable("pinning QEMU's threads", err)
 		}
 	}
 	return nil
 }
 
-// insideID is a thread's id as QEMU itself knows it, which may have a PID namespace of its own.
+// insideID returns a thread's ID in QEMU's own PID namespace.
 func insideID(pid, thread int) int {
 	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/status", pid, thread))
 	for line := range strings.Lines(string(b)) {
@@ -64,7 +64,7 @@ func insideID(pid, thread int) int {
 	return thread
 }
 
-// pin has a thread run on the CPUs alone; "": wherever its cgroup may.
+// pin sets a thread's CPU affinity. An empty list allows all CPUs of its cgroup.
 func pin(thread int, cpus string) error {
 	if cpus == "" {
 		return nil
@@ -79,7 +79,7 @@ func pin(thread int, cpus string) error {
 	}
 	err = unix.SchedSetaffinity(thread, &set)
 	if err == unix.ESRCH { //nolint:errorlint // a bare errno
-		return nil // a thread that came for a moment
+		return nil // the thread has already exited
 	}
 	if err != nil {
 		return fmt.Errorf("on CPUs %s: %w", cpus, err)

@@ -15,7 +15,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// startTPM starts swtpm, which ends with QEMU's connection and lives in its cgroup.
+// startTPM starts swtpm in the VM's cgroup. It exits when QEMU disconnects.
 func (d *Driver) startTPM(ctx context.Context, t *drivers.Task, c *berthv1.QemuConfig, group *cgroup.Group) error {
 	if !c.GetTpm() {
 		return nil
@@ -23,13 +23,13 @@ func (d *Driver) startTPM(ctx context.Context, t *drivers.Task, c *berthv1.QemuC
 	dir := stateDir(t.Dirs.State)
 	state := filepath.Join(home(t), "tpm")
 	if err := os.MkdirAll(state, 0o700); err != nil {
-		return unavailable("making the TPM's directory", err)
+		return unavailable("creating the TPM state directory", err)
 	}
 	program, err := exec.LookPath("swtpm")
 	if err != nil {
-		return problem.New(problem.Invalid, "config.tpm", "the node has no swtpm").WithRemedy("install swtpm on it")
+		return problem.New(problem.Invalid, "config.tpm", "swtpm is not installed on the node").WithRemedy("install swtpm")
 	}
-	_ = os.Remove(dir.path(machine.TPMSocket)) // of an earlier one
+	_ = os.Remove(dir.path(machine.TPMSocket)) // left by an earlier swtpm
 	p, err := start(dir, group, nil, 0, program, []string{
 		"socket", "--tpm2", "--tpmstate", "dir=" + state, "--ctrl", "type=unixio,path=" + machine.TPMSocket, "--terminate",
 	})
@@ -39,7 +39,7 @@ func (d *Driver) startTPM(ctx context.Context, t *drivers.Task, c *berthv1.QemuC
 	for !exists(dir.path(machine.TPMSocket)) {
 		select {
 		case <-p.done:
-			return explainAppArmor(problem.New(problem.Unavailable, "config.tpm", "swtpm does not start: %s", cmp.Or(dir.lastWords(), p.how())), dir, state)
+			return explainAppArmor(problem.New(problem.Unavailable, "config.tpm", "swtpm failed to start: %s", cmp.Or(dir.lastWords(), p.how())), dir, state)
 		case <-time.After(2 * time.Millisecond):
 		case <-ctx.Done():
 			return ctx.Err()

@@ -16,7 +16,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Stats implements drivers.StatsReader. A suspended machine uses nothing.
+// Stats implements drivers.StatsReader. A suspended VM reports zero usage.
 func (d *Driver) Stats(_ context.Context, id string) (*drivers.Stats, error) {
 	t, err := d.task(id)
 	if err != nil {
@@ -28,14 +28,13 @@ func (d *Driver) Stats(_ context.Context, id string) (*drivers.Stats, error) {
 	}
 	s, err := t.group.Stats()
 	if err != nil {
-		return nil, unavailable("measuring the machine", err)
+		return nil, unavailable("reading the VM's resource usage", err)
 	}
 	now.CPUTime, now.MemoryBytes, now.PIDs = s.CPUTime, s.MemoryBytes, s.PIDs
 	return now, nil
 }
 
-// Update implements drivers.Updater: the machine becomes what would be started now, as far as
-// that can be while it runs.
+// Update implements drivers.Updater. It applies every change that is possible without a restart.
 func (d *Driver) Update(ctx context.Context, t *drivers.Task) error {
 	known, err := d.task(t.ID)
 	if err != nil {
@@ -58,7 +57,7 @@ func (d *Driver) Update(ctx context.Context, t *drivers.Task) error {
 	var mon *qmp.Monitor
 	if r.Phase != suspended {
 		if mon, err = known.monitor(ctx); err == nil {
-			err = known.plugged(ctx, mon, r) // what it has is known from here on
+			err = known.plugged(ctx, mon, r) // the record is accurate from here on
 		}
 		if err != nil {
 			return asProblem(ctx, err)
@@ -68,8 +67,8 @@ func (d *Driver) Update(ctx context.Context, t *drivers.Task) error {
 	if err != nil {
 		return err
 	}
-	// What cannot be made (an image that does not exist) is no reason to end a machine whose
-	// limits change with it: then it goes on as it is, within them.
+	// A change that cannot be prepared, such as a missing image, must not cause a restart just
+	// because the limits changed too. In that case apply only the limits.
 	why := known.updateTo(ctx, t, r, mon, next)
 	if why == nil || ctx.Err() != nil || problem.Is(why, problem.Conflict) || proto.Equal(config.Live(r.Config, next), r.Config) {
 		return asProblem(ctx, why)
@@ -80,26 +79,24 @@ func (d *Driver) Update(ctx context.Context, t *drivers.Task) error {
 	return problem.New(problem.Conflict, "", "%w", why)
 }
 
-// updating is a machine that is brought, while it runs, to what its task asks for. Whatever it
-// has done is in the record, so an agent that dies in the middle is followed by one that does
-// the rest.
+// updater applies a task's new definition to its running VM. It records each completed step, so
+// that a restarted agent can perform the rest.
 type updating struct {
 	t    *task
 	spec *drivers.Task
 	r    *record
 	mon  *qmp.Monitor
-	// config is what is to run: what runs, with what may change as the task has it now.
+	// config is the running config with the task's live fields applied.
 	config   *berthv1.QemuConfig
 	prepared *prepared
-	// want is what would be started of it, steps lead there.
+	// want is the VM that config describes, and steps lead to it.
 	want  *machine.Machine
 	steps []machine.Step
-	// late is what could not be done yet, and why.
+	// late describes the steps that are still pending, and why.
 	late []string
 }
 
-// updateTo brings the machine to a config, as far as that can change while it runs, and to what
-// it is granted.
+// updateTo applies the grant and the live fields of a config to the VM.
 func (t *task) updateTo(ctx context.Context, spec *drivers.Task, r *record, mon *qmp.Monitor, next *berthv1.QemuConfig) error {
 	u := &updating{t: t, spec: spec, r: r, mon: mon, config: config.Live(r.Config, next)}
 	if err := u.plan(ctx); err != nil {
@@ -110,12 +107,12 @@ func (t *task) updateTo(ctx context.Context, spec *drivers.Task, r *record, mon 
 		return u.run(ctx)
 	}
 	if len(u.steps) == 0 && u.want.MemoryMiB == r.Machine.GuestMiB() {
-		return nil // the rest is done when it is resumed
+		return nil // the rest is applied when the VM resumes
 	}
-	return problem.New(problem.Conflict, "", "the machine is suspended, and changed when it runs again")
+	return problem.New(problem.Conflict, "", "the VM is suspended; the change is applied when it resumes")
 }
 
-// plan makes ready what the machine is to have, and works out what is to be done.
+// plan prepares new files and computes the steps.
 func (u *updating) plan(ctx context.Context) (err error) {
 	if u.prepared, err = u.t.d.prepareMore(ctx, u.spec, u.config, u.r); err != nil {
 		return err
@@ -131,8 +128,8 @@ func (u *updating) plan(ctx context.Context) (err error) {
 	return err
 }
 
-// prepareMore makes ready what a machine that runs does not have yet. Its disks are QEMU's, so
-// they stay as they are; so does a medium whose image is not to be had any more.
+// prepareMore prepares the files that a running VM lacks. It does not touch existing disks, which
+// QEMU has open, and keeps a medium whose image is no longer available.
 func (d *Driver) prepareMore(ctx context.Context, t *drivers.Task, c *berthv1.QemuConfig, runs *record) (*prepared, error) {
 	who, err := originOf(t)
 	if err != nil {
@@ -169,7 +166,7 @@ func (d *Driver) prepareMore(ctx context.Context, t *drivers.Task, c *berthv1.Qe
 	return &m.p, nil
 }
 
-// run does it. Memory is taken back before the limits fall, and given after they have risen.
+// run applies the plan. Memory is reclaimed before the limits shrink, and added after they grow.
 func (u *updating) run(ctx context.Context) error {
 	if u.want.MemoryMiB < u.r.Machine.GuestMiB() {
 		if err := u.balloon(ctx); err != nil {
@@ -177,7 +174,7 @@ func (u *updating) run(ctx context.Context) error {
 		}
 	}
 	if err := u.t.group.Set(limits(u.spec, u.want)); err != nil {
-		return problem.New(problem.Unavailable, "resources", "changing the machine's limits: %w", err)
+		return problem.New(problem.Unavailable, "resources", "changing the VM's resource limits: %w", err)
 	}
 	if err := u.network(); err != nil {
 		return err
@@ -198,7 +195,7 @@ func (u *updating) run(ctx context.Context) error {
 	return u.finish()
 }
 
-// finish writes down what runs now: what the guest did not let go of among it.
+// finish records the resulting VM, including devices that the guest has not released.
 func (u *updating) finish() error {
 	left := proto.CloneOf(u.config)
 	for _, disk := range u.r.Config.GetDisks() {
