@@ -85,7 +85,7 @@ func (s *decodingStream) RecvMsg(m any) error {
 		return nil
 	}
 	if s.received && s.cancelCause() == nil && status.Code(err) == codes.Unavailable && !fromServer(err) {
-		return problem.New(problem.Unavailable, "", "retry with any server").WithRemedy("try again; any other server will do")
+		return problem.New(problem.Unavailable, "", "the connection to the server was lost").WithRemedy("retry with any server")
 	}
 	return s.caller.decode(s.cancelCause(), err)
 }

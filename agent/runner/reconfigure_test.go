@@ -17,6 +17,12 @@ import (
 // puller stands in for the container driver. A task's image is its variable IMAGE, and a pull takes a minute.
 type puller struct{ *recorder }
 
+func (p puller) Info() drivers.Info {
+	info := p.recorder.Info()
+	info.Capabilities = append(info.Capabilities, drivers.CapPrefetch)
+	return info
+}
+
 func (p puller) Prefetch(ctx context.Context, t *drivers.Task, progress func(string)) error {
 	switch t.Env["IMAGE"] {
 	case "unknown":

@@ -25,7 +25,7 @@ func (d *Driver) Attach(ctx context.Context, id string, channel drivers.Capabili
 		return err
 	}
 	t.mu.Lock()
-	k := t.keeper
+	k := t.supervisor
 	t.mu.Unlock()
 	if k == nil {
 		return problem.New(problem.Unavailable, "", "the VM is shutting down")

@@ -62,14 +62,14 @@ func (c *console) run(ctx context.Context) {
 		return // the directory is gone
 	}
 	defer out.close()
-	words, err := c.tail(errorsFile, "stderr")
+	text, err := c.tail(errorsFile, "stderr")
 	if err != nil {
 		return
 	}
-	defer words.close()
+	defer text.close()
 	move := func() {
 		_ = out.move(c.show)
-		_ = words.move(func([]byte) {})
+		_ = text.move(func([]byte) {})
 	}
 	// QEMU writes to the socket a moment before it writes to the file.
 	const soon, rarely = 5 * time.Millisecond, 500 * time.Millisecond
@@ -89,7 +89,7 @@ func (c *console) run(ctx context.Context) {
 			}
 		case v := <-c.joins:
 			move()
-			v.Add(newest(c.task, scrollback))
+			v.Add(recentOutput(c.task, scrollback))
 			c.mu.Lock()
 			c.all[v] = true
 			c.mu.Unlock()
@@ -179,7 +179,7 @@ func (c *console) listen(ctx context.Context) {
 }
 
 // sendInput writes to the serial port. It blocks while the guest is not reading.
-func (c *console) typed(b []byte) {
+func (c *console) sendInput(b []byte) {
 	for len(b) > 0 {
 		c.mu.Lock()
 		conn, open := c.conn, c.open
@@ -219,11 +219,11 @@ func (c *console) attach(ctx context.Context, rw io.ReadWriter, ended <-chan str
 		defer c.mu.Unlock()
 		delete(c.all, v)
 	}()
-	return v.Serve(ctx, rw, c.typed, ended, c.done)
+	return v.Serve(ctx, rw, c.sendInput, ended, c.done)
 }
 
 // recentOutput returns the end of a task's standard output from its log files.
-func newest(t *drivers.Task, most int) []byte {
+func recentOutput(t *drivers.Task, limit int) []byte {
 	prefix := filepath.Join(t.Dirs.Logs, t.Name+".stdout.")
 	names, _ := filepath.Glob(prefix + "*")
 	number := func(name string) int {
@@ -234,10 +234,10 @@ func newest(t *drivers.Task, most int) []byte {
 	var all []byte
 	for _, name := range names {
 		b, err := os.ReadFile(name)
-		if err != nil || len(all) >= most {
+		if err != nil || len(all) >= limit {
 			break
 		}
 		all = append(b, all...)
 	}
-	return all[max(0, len(all)-most):]
+	return all[max(0, len(all)-limit):]
 }

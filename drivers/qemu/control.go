@@ -16,12 +16,12 @@ func (d *Driver) Control(ctx context.Context, id string, action drivers.Action) 
 	if err != nil {
 		return err
 	}
-	if err := t.hasEnded(); err != nil {
+	if err := t.checkNotExited(); err != nil {
 		return err
 	}
 	switch action {
 	case drivers.ActionFreeze, drivers.ActionThaw:
-		if _, err := t.runs(); err != nil {
+		if _, err := t.checkRunning(); err != nil {
 			return err
 		}
 		return t.freeze(ctx, action)
@@ -29,11 +29,11 @@ func (d *Driver) Control(ctx context.Context, id string, action drivers.Action) 
 	default:
 		return problem.New(problem.Invalid, "action", "unknown action %q", action)
 	}
-	release, err := t.take(ctx)
+	release, err := t.acquire(ctx)
 	if err != nil {
 		return err
 	}
-	defer t.look()
+	defer t.recheck()
 	defer release()
 	switch action {
 	case drivers.ActionPause:
@@ -47,7 +47,7 @@ func (d *Driver) Control(ctx context.Context, id string, action drivers.Action) 
 }
 
 // checkRunning returns the VM's record, or a Conflict error if its vCPUs are not running.
-func (t *task) runs() (*record, error) {
+func (t *task) checkRunning() (*record, error) {
 	r, err := t.dir.record()
 	if err != nil {
 		return nil, err
@@ -87,7 +87,7 @@ func (t *task) resume(ctx context.Context) error {
 		return err
 	}
 	if r.Phase == suspended {
-		if err := t.bringBack(ctx, r); err != nil {
+		if err := t.resumeSuspended(ctx, r); err != nil {
 			return err
 		}
 	}
@@ -112,7 +112,7 @@ func (t *task) resume(ctx context.Context) error {
 
 // press performs an action that needs a running VM.
 func (t *task) press(ctx context.Context, action drivers.Action) error {
-	if _, err := t.runs(); err != nil {
+	if _, err := t.checkRunning(); err != nil {
 		return err
 	}
 	mon, err := t.monitor(ctx)
@@ -122,7 +122,7 @@ func (t *task) press(ctx context.Context, action drivers.Action) error {
 	switch action {
 	case drivers.ActionReset:
 		err = mon.Reset(ctx)
-		t.watch.tell("reset")
+		t.watch.emit("reset")
 	case drivers.ActionPowerdown:
 		err = mon.Powerdown(ctx)
 	default:

@@ -12,6 +12,7 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/qemu/image"
+	"github.com/berthd/berth/drivers/qemu/internal/snapshot"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qmp"
 	"github.com/berthd/berth/problem"
@@ -55,33 +56,33 @@ func (d *Driver) Copy(ctx context.Context, id string, req *drivers.CopyRequest, 
 	if len(disks) == 0 {
 		return nil, problem.New(problem.Unsupported, "disk", "the VM has no writable disk")
 	}
-	if err := room(req.Dir, disks); err != nil {
+	if err := checkFreeSpace(req.Dir, disks); err != nil {
 		return nil, err
 	}
 	if progress == nil {
 		progress = func(uint64, uint64) {}
 	}
-	var made *drivers.Copy
+	var result *drivers.Copy
 	if req.Snapshot != "" {
-		made, err = t.copySnapshot(ctx, disks, req)
+		result, err = t.copySnapshot(ctx, disks, req)
 	} else {
-		made, err = t.copyNow(ctx, mon, disks, req, progress)
+		result, err = t.copyNow(ctx, mon, disks, req, progress)
 	}
 	if err == nil && req.Format == drivers.FormatOVA {
-		err = t.packOVA(ctx, req.Dir, made)
+		err = t.packOVA(ctx, req.Dir, result)
 	}
 	if err != nil {
 		return nil, asProblem(ctx, err)
 	}
-	return made, nil
+	return result, nil
 }
 
 // lockDisks reserves the disks for a copy, a snapshot or an operation that replaces the QEMU
 // process. It fails rather than waits, because a copy can take hours.
 func (t *task) lockDisks() (release func(), err error) {
 	select {
-	case t.copying <- struct{}{}:
-		return func() { <-t.copying }, nil
+	case t.diskLock <- struct{}{}:
+		return func() { <-t.diskLock }, nil
 	default:
 		return nil, problem.New(problem.Conflict, "", "the VM's disks are being copied").WithRemedy("wait for the copy to finish, or cancel it")
 	}
@@ -136,10 +137,10 @@ func only(disks []liveDisk, name string) ([]liveDisk, error) {
 
 // reservedBytes is the space that a copy leaves free. The file system may also hold VM disks, and
 // VMs pause when it is full.
-const spare = 256 << 20
+const reservedBytes = 256 << 20
 
 // checkFreeSpace rejects a copy whose estimated size does not fit.
-func room(dir string, disks []liveDisk) error {
+func checkFreeSpace(dir string, disks []liveDisk) error {
 	var fs unix.Statfs_t
 	if err := unix.Statfs(dir, &fs); err != nil {
 		return unavailable("checking free space for the copy", err)
@@ -148,8 +149,8 @@ func room(dir string, disks []liveDisk) error {
 	for _, d := range disks {
 		needed += d.used
 	}
-	if free := fs.Bavail * uint64(fs.Bsize); free < needed+spare {
-		return problem.New(problem.Exhausted, "", "no space for the copy: it needs about %d MiB, and %d MiB are free, of which %d MiB are reserved", needed>>20, free>>20, spare>>20).
+	if free := fs.Bavail * uint64(fs.Bsize); free < needed+reservedBytes {
+		return problem.New(problem.Exhausted, "", "no space for the copy: it needs about %d MiB, and %d MiB are free, of which %d MiB are reserved", needed>>20, free>>20, reservedBytes>>20).
 			WithRemedy("free some space, or use another destination")
 	}
 	return nil
@@ -180,7 +181,7 @@ func (t *task) copySnapshot(ctx context.Context, disks []liveDisk, req *drivers.
 	if err != nil {
 		return nil, err
 	}
-	_, e, err := t.whole(req.Snapshot)
+	_, e, err := t.committedSnapshot(req.Snapshot)
 	if err != nil {
 		return nil, err
 	}
@@ -190,17 +191,17 @@ func (t *task) copySnapshot(ctx context.Context, disks []liveDisk, req *drivers.
 	}
 	paths := map[string]string{}
 	for _, k := range kept {
-		paths[k.format] = k.path
+		paths[k.FormatNode] = k.Path
 	}
-	made := &drivers.Copy{At: e.At}
+	result := &drivers.Copy{At: e.At}
 	for _, d := range disks {
 		f := drivers.DiskFile{Disk: d.name, File: d.file(format), Size: d.size}
-		if err := image.FromSnapshot(ctx, paths[d.node], e.tag(), int64(d.size), format, filepath.Join(req.Dir, f.File)); err != nil {
+		if err := image.FromSnapshot(ctx, paths[d.node], e.Tag(), int64(d.size), format, filepath.Join(req.Dir, f.File)); err != nil {
 			return nil, err
 		}
-		made.Files = append(made.Files, f)
+		result.Files = append(result.Files, f)
 	}
-	return made, nil
+	return result, nil
 }
 
 // JoinDisk implements drivers.Copier.
@@ -223,25 +224,25 @@ func (d *Driver) RestoreDisks(ctx context.Context, id string, disks []drivers.Di
 		return err
 	}
 	defer unlock()
-	made, err := restorable(t.spec, disks)
+	result, err := restorable(t.spec, disks)
 	if err != nil {
 		return err
 	}
 	for i, disk := range disks {
-		if err := makeRestored(ctx, made[i], disk.Files); err != nil {
+		if err := stageRestored(ctx, result[i], disk.Files); err != nil {
 			dropRestored(t.spec)
 			return asProblem(ctx, err)
 		}
 	}
-	release, err := t.take(ctx)
+	release, err := t.acquire(ctx)
 	if err != nil {
 		return err
 	}
-	defer t.look()
+	defer t.recheck()
 	defer release()
-	if err := t.hasEnded(); err != nil {
+	if err := t.checkNotExited(); err != nil {
 		dropRestored(t.spec)
 		return err
 	}
-	return t.startAnew(ctx, &snapshotIndex{Restore: true}, "restarted from a backup at "+time.Now().Format(time.TimeOnly))
+	return t.restartFrom(ctx, &snapshot.Index{Restore: true}, "restarted from a backup at "+time.Now().Format(time.TimeOnly))
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/qemu/image"
+	"github.com/berthd/berth/drivers/qemu/internal/query"
 	"github.com/berthd/berth/drivers/qemu/qmp"
 	"github.com/berthd/berth/problem"
 )
@@ -25,35 +26,35 @@ func (t *task) copyNow(ctx context.Context, mon *qmp.Monitor, disks []liveDisk, 
 	if err != nil {
 		return nil, err
 	}
-	made := &drivers.Copy{Since: req.Since}
+	result := &drivers.Copy{Since: req.Since}
 	if req.Since != "" {
-		if made.Reason = unmarked(disks, req.Since); made.Reason != "" {
-			made.Since = ""
+		if result.Reason = fullCopyReason(disks, req.Since); result.Reason != "" {
+			result.Since = ""
 		}
 	}
-	if err := endDiskJobs(ctx, mon); err != nil { // left by a crashed agent
+	if err := cancelCopyJobs(ctx, mon); err != nil { // left by a crashed agent
 		return nil, err
 	}
-	if err = t.beginCopy(ctx, mon, disks, req, format, made); err == nil {
-		err = followCopies(ctx, mon, progress)
+	if err = t.beginCopy(ctx, mon, disks, req, format, result); err == nil {
+		err = waitCopyJobs(ctx, mon, progress)
 	}
 	if err != nil {
-		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
+		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), qmpTimeout)
 		defer cancel()
-		if e := endDiskJobs(after, mon); e != nil && t.hasEnded() == nil {
+		if e := cancelCopyJobs(after, mon); e != nil && t.checkNotExited() == nil {
 			t.d.log.Error("cannot clean up a disk copy", "task", t.id, "error", e)
 		}
-		if ended := t.hasEnded(); ended != nil && ctx.Err() == nil {
+		if ended := t.checkNotExited(); ended != nil && ctx.Err() == nil {
 			err = problem.New(problem.Unavailable, "", "the VM exited while its disks were being copied")
 		}
 		return nil, err
 	}
-	for _, f := range made.Files {
+	for _, f := range result.Files {
 		if err := syncFile(filepath.Join(req.Dir, f.File)); err != nil {
 			return nil, unavailable("writing a copy", err)
 		}
 	}
-	return made, nil
+	return result, nil
 }
 
 func syncFile(path string) error {
@@ -69,23 +70,23 @@ func syncFile(path string) error {
 const copyWorkers = 8
 
 // beginCopy opens the target files and starts all jobs in one transaction.
-func (t *task) beginCopy(ctx context.Context, mon *qmp.Monitor, disks []liveDisk, req *drivers.CopyRequest, format string, made *drivers.Copy) error {
+func (t *task) beginCopy(ctx context.Context, mon *qmp.Monitor, disks []liveDisk, req *drivers.CopyRequest, format string, result *drivers.Copy) error {
 	var actions []any
 	for i, d := range disks {
 		node := fmt.Sprintf("%s%d", copyName, i)
 		f := drivers.DiskFile{Disk: d.name, File: d.file(format), Size: d.size}
 		backing := ""
-		if made.Since != "" {
-			backing = filepath.Join("..", made.Since, f.File)
+		if result.Since != "" {
+			backing = filepath.Join("..", result.Since, f.File)
 		}
 		path := filepath.Join(req.Dir, f.File)
 		if err := image.Create(ctx, path, format, int64(d.size), backing); err != nil {
 			return err
 		}
-		if err := openIn(ctx, mon, node, format, path); err != nil {
+		if err := addTarget(ctx, mon, node, format, path); err != nil {
 			return err
 		}
-		made.Files = append(made.Files, f)
+		result.Files = append(result.Files, f)
 		if req.Mark != "" {
 			actions = append(actions, map[string]any{"type": "block-dirty-bitmap-add", "data": map[string]any{
 				"node": d.node, "name": markName(req.Mark), "persistent": d.format == "qcow2",
@@ -95,37 +96,37 @@ func (t *task) beginCopy(ctx context.Context, mon *qmp.Monitor, disks []liveDisk
 			"job-id": fmt.Sprintf("%s%s.%d", copyName, req.Mark, i), "device": d.node, "target": node, "sync": "full", "auto-dismiss": false,
 			"x-perf": map[string]int{"max-workers": copyWorkers},
 		}
-		if made.Since != "" {
-			job["sync"], job["bitmap"], job["bitmap-mode"] = "bitmap", markName(made.Since), "never"
+		if result.Since != "" {
+			job["sync"], job["bitmap"], job["bitmap-mode"] = "bitmap", markName(result.Since), "never"
 		}
 		actions = append(actions, map[string]any{"type": "blockdev-backup", "data": job})
 	}
-	release, err := t.take(ctx)
+	release, err := t.acquire(ctx)
 	if err != nil {
 		return err
 	}
 	defer release()
-	if err := forgetMarks(ctx, mon, disks, req); err != nil {
+	if err := pruneMarks(ctx, mon, disks, req); err != nil {
 		return err
 	}
-	begin := func() error {
-		made.At = time.Now()
+	completeIncoming := func() error {
+		result.At = time.Now()
 		return mon.Run(ctx, "transaction", map[string]any{"actions": actions}, nil)
 	}
 	if req.Consistent {
-		return t.whileFrozen(ctx, begin)
+		return t.whileFrozen(ctx, completeIncoming)
 	}
-	return begin()
+	return completeIncoming()
 }
 
 // addTarget adds a file to QEMU as a block node.
-func openIn(ctx context.Context, mon *qmp.Monitor, node, format, path string) error {
+func addTarget(ctx context.Context, mon *qmp.Monitor, node, format, path string) error {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return unavailable("opening a file for a copy", err)
 	}
 	defer f.Close()
-	name, done, err := handOver(ctx, mon, f)
+	name, done, err := passFile(ctx, mon, f)
 	if err != nil {
 		return err
 	}
@@ -141,23 +142,10 @@ func openIn(ctx context.Context, mon *qmp.Monitor, node, format, path string) er
 	return mon.Run(ctx, "blockdev-add", options, nil)
 }
 
-func (j *copyJob) over() bool { return j.Status == "concluded" }
-
-func diskJobs(ctx context.Context, mon *qmp.Monitor) ([]copyJob, error) {
-	var all, ours []copyJob
-	err := mon.Run(ctx, "query-jobs", nil, &all)
-	for _, j := range all {
-		if strings.HasPrefix(j.ID, copyName) {
-			ours = append(ours, j)
-		}
-	}
-	return ours, err
-}
-
 // waitCopyJobs waits for all jobs to finish and releases their resources.
-func followCopies(ctx context.Context, mon *qmp.Monitor, progress func(done, total uint64)) error {
+func waitCopyJobs(ctx context.Context, mon *qmp.Monitor, progress func(done, total uint64)) error {
 	for {
-		jobs, err := diskJobs(ctx, mon)
+		jobs, err := query.Jobs(ctx, mon, copyName)
 		if err != nil {
 			return err
 		}
@@ -171,11 +159,11 @@ func followCopies(ctx context.Context, mon *qmp.Monitor, progress func(done, tot
 				}
 				return problem.New(kind, "", "copying the disks: %s", j.Error)
 			}
-			done, total, working = done+j.Current, total+j.Total, working || !j.over()
+			done, total, working = done+j.Current, total+j.Total, working || !j.Concluded()
 		}
 		progress(done, total)
 		if !working {
-			return putCopiesAway(ctx, mon, jobs)
+			return dismissCopyJobs(ctx, mon, jobs)
 		}
 		select {
 		case <-time.After(50 * time.Millisecond):
@@ -186,13 +174,13 @@ func followCopies(ctx context.Context, mon *qmp.Monitor, progress func(done, tot
 }
 
 // dismissCopyJobs dismisses concluded jobs and closes their files.
-func putCopiesAway(ctx context.Context, mon *qmp.Monitor, jobs []copyJob) error {
+func dismissCopyJobs(ctx context.Context, mon *qmp.Monitor, jobs []query.Job) error {
 	for _, j := range jobs {
 		if err := mon.Run(ctx, "job-dismiss", map[string]string{"id": j.ID}, nil); err != nil {
 			return err
 		}
 	}
-	nodes, err := blockNodes(ctx, mon)
+	nodes, err := query.BlockNodes(ctx, mon)
 	if err != nil {
 		return err
 	}
@@ -207,17 +195,17 @@ func putCopiesAway(ctx context.Context, mon *qmp.Monitor, jobs []copyJob) error 
 }
 
 // cancelCopyJobs cancels unfinished copies and removes their jobs, nodes and marks.
-func endDiskJobs(ctx context.Context, mon *qmp.Monitor) error {
+func cancelCopyJobs(ctx context.Context, mon *qmp.Monitor) error {
 	asked := map[string]bool{}
 	for {
-		jobs, err := diskJobs(ctx, mon)
+		jobs, err := query.Jobs(ctx, mon, copyName)
 		if err != nil {
 			return err
 		}
 		working := false
 		for _, j := range jobs {
-			working = working || !j.over()
-			if !j.over() && !asked[j.ID] {
+			working = working || !j.Concluded()
+			if !j.Concluded() && !asked[j.ID] {
 				// The job may have concluded in the meantime.
 				asked[j.ID] = mon.Run(ctx, "job-cancel", map[string]string{"id": j.ID}, nil) == nil
 			}
@@ -226,7 +214,7 @@ func endDiskJobs(ctx context.Context, mon *qmp.Monitor) error {
 			if err := dropMarks(ctx, mon, jobs); err != nil {
 				return err
 			}
-			return putCopiesAway(ctx, mon, jobs)
+			return dismissCopyJobs(ctx, mon, jobs)
 		}
 		select {
 		case <-time.After(20 * time.Millisecond):
@@ -238,10 +226,10 @@ func endDiskJobs(ctx context.Context, mon *qmp.Monitor) error {
 
 // cancelInterruptedCopy cancels a copy left by a crashed agent. The monitor is not shared yet, so
 // no running copy can have a caller.
-func (t *task) endCopiesAfterDeath(ctx context.Context, mon *qmp.Monitor) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (t *task) cancelInterruptedCopy(ctx context.Context, mon *qmp.Monitor) {
+	ctx, cancel := context.WithTimeout(ctx, qmpTimeout)
 	defer cancel()
-	if err := errors.Join(endDiskJobs(ctx, mon), takeBackAll(ctx, mon)); err != nil && ctx.Err() == nil && t.dir.alive() {
+	if err := errors.Join(cancelCopyJobs(ctx, mon), removeFDSets(ctx, mon)); err != nil && ctx.Err() == nil && t.dir.alive() {
 		t.d.log.Error("cannot cancel an interrupted disk copy", "task", t.id, "error", err)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/drivers/qemu/internal/network"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/problem"
 )
@@ -42,19 +43,19 @@ func groupOf(sys, address string) []machine.Function {
 	for _, m := range members {
 		of := filepath.Join(sys, "devices", m.Name())
 		group = append(group, machine.Function{
-			Address: m.Name(), Class: word(of, "class"), Words: word(of, "vendor") + ":" + word(of, "device"),
+			Address: m.Name(), Class: readAttribute(of, "class"), Words: readAttribute(of, "vendor") + ":" + readAttribute(of, "device"),
 		})
 	}
 	return group
 }
 
-func word(dir, file string) string {
+func readAttribute(dir, file string) string {
 	b, _ := os.ReadFile(filepath.Join(dir, file))
 	return strings.TrimSpace(string(b))
 }
 
 // binding is a PCI function assigned to a VM, and its previous driver, if any.
-type bound struct {
+type binding struct {
 	Address string `json:"address"`
 	Driver  string `json:"driver,omitempty"`
 }
@@ -71,8 +72,8 @@ func driverOf(address string) string {
 
 // planBinding determines the functions to bind to vfio-pci, without changing anything. It rejects
 // an IOMMU group that another process has open.
-func planBinding(addresses []string) ([]bound, error) {
-	var plan []bound
+func planBinding(addresses []string) ([]binding, error) {
+	var plan []binding
 	for _, a := range addresses {
 		if !exists(filepath.Join(sysPCI, "devices", a)) {
 			return nil, problem.New(problem.Unavailable, "resources.devices", "PCI function %s no longer exists on the node", a)
@@ -82,16 +83,16 @@ func planBinding(addresses []string) ([]bound, error) {
 			return nil, problem.New(problem.Unavailable, "resources.devices", "%s has no IOMMU group", a).
 				WithRemedy("enable the IOMMU in the firmware, and boot with intel_iommu=on or amd_iommu=on")
 		}
-		if err := groupFree(filepath.Base(group)); err != nil {
+		if err := checkGroupFree(filepath.Base(group)); err != nil {
 			return nil, problem.New(problem.Unavailable, "resources.devices", "%s: %w", a, err)
 		}
-		plan = append(plan, bound{Address: a, Driver: driverOf(a)})
+		plan = append(plan, binding{Address: a, Driver: driverOf(a)})
 	}
 	return plan, nil
 }
 
 // checkGroupFree fails if an IOMMU group is in use. VFIO allows only one process to open it.
-func groupFree(group string) error {
+func checkGroupFree(group string) error {
 	f, err := os.OpenFile("/dev/vfio/"+group, os.O_RDWR, 0)
 	if errors.Is(err, syscall.EBUSY) {
 		return fmt.Errorf("its IOMMU group %s is in use by another process", group)
@@ -104,7 +105,7 @@ func groupFree(group string) error {
 
 // bind binds the functions to vfio-pci and makes Config.User the owner of their groups. QEMU must
 // open hotplugged devices itself, because its vfio-pci device does not accept a descriptor.
-func bind(plan []bound, runAs string) error {
+func bind(plan []binding, runAs string) error {
 	for _, b := range plan {
 		if b.Driver == vfio {
 			continue
@@ -118,7 +119,7 @@ func bind(plan []bound, runAs string) error {
 }
 
 // unbind returns the functions to their previous drivers.
-func unbind(plan []bound, runAs string) error {
+func unbind(plan []binding, runAs string) error {
 	var errs []error
 	if runAs != "" {
 		// Functions that were already bound to vfio-pci stay bound, so reset their owner.
@@ -137,7 +138,7 @@ func unbind(plan []bound, runAs string) error {
 
 // ownGroups changes the owner of the functions' IOMMU group files in dev. runAs is "name" or
 // "uid:gid"; if it is empty, nothing changes.
-func ownGroups(sys, dev string, plan []bound, runAs string) error {
+func ownGroups(sys, dev string, plan []binding, runAs string) error {
 	if runAs == "" || len(plan) == 0 {
 		return nil
 	}
@@ -158,10 +159,10 @@ func ownGroups(sys, dev string, plan []bound, runAs string) error {
 }
 
 // idsOf parses a user in the format of QEMU's -runas option.
-func idsOf(words string) (uid, gid int, err error) {
-	u, g, numbers := strings.Cut(words, ":")
+func idsOf(text string) (uid, gid int, err error) {
+	u, g, numbers := strings.Cut(text, ":")
 	if !numbers {
-		known, err := user.Lookup(words)
+		known, err := user.Lookup(text)
 		if err != nil {
 			return 0, 0, err
 		}
@@ -174,7 +175,7 @@ func idsOf(words string) (uid, gid int, err error) {
 
 // rebind moves a function from one driver to another. Either name may be empty.
 func rebind(address, from, to string) error {
-	write := func(file, words string) error { return os.WriteFile(file, []byte(words), 0) }
+	write := func(file, text string) error { return os.WriteFile(file, []byte(text), 0) }
 	override := to
 	if to != vfio {
 		override = "" // let the kernel choose
@@ -191,4 +192,17 @@ func rebind(address, from, to string) error {
 		return nil
 	}
 	return write(filepath.Join(sysPCI, "drivers_probe"), address)
+}
+
+// setVFMACs gives the VFs among functions the MAC addresses of their nic blocks. QEMU cannot do
+// that for a passed-through function. The agent restores the address when it releases the VF.
+func setVFMACs(functions []binding, macs map[string]string) error {
+	for _, f := range functions {
+		if mac := macs[f.Address]; mac != "" {
+			if err := network.SetVFMAC(f.Address, mac); err != nil {
+				return problem.New(problem.Unavailable, "config.nic", "setting the MAC address of VF %s: %w", f.Address, err)
+			}
+		}
+	}
+	return nil
 }

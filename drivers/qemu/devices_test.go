@@ -17,7 +17,7 @@ func TestOwnGroups(t *testing.T) {
 		t.Skip("only root gives files away")
 	}
 	sys, dev := t.TempDir(), t.TempDir()
-	plan := []bound{{Address: "0000:41:00.0"}, {Address: "0000:41:00.1"}, {Address: "0000:42:00.0"}}
+	plan := []binding{{Address: "0000:41:00.0"}, {Address: "0000:41:00.1"}, {Address: "0000:42:00.0"}}
 	for address, group := range map[string]string{"0000:41:00.0": "7", "0000:41:00.1": "7", "0000:42:00.0": "8"} {
 		of := filepath.Join(sys, "devices", address)
 		if err := os.MkdirAll(of, 0o700); err != nil {
@@ -59,7 +59,7 @@ func TestMemoryMayLeave(t *testing.T) {
 		"resources.devices":  {Machine: &machine.Machine{Passthrough: []string{"0000:41:00.0"}}, Config: &berthv1.QemuConfig{}},
 		"config.disk[2].bus": {Machine: &machine.Machine{}, Config: &berthv1.QemuConfig{Disks: append(disks, &berthv1.QemuDisk{Name: "c", Bus: "nvme"})}},
 	} {
-		err := memoryMayLeave(r)
+		err := checkStateSavable(r)
 		if (err == nil) != (field == "") || err != nil && problem.From(err).Field != field {
 			t.Errorf("%q: %v", field, err)
 		}

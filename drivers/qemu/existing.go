@@ -4,12 +4,9 @@ import (
 	"context"
 	"maps"
 	"path/filepath"
-	"slices"
 
 	"github.com/berthd/berth/drivers/qemu/image"
 	"github.com/berthd/berth/drivers/qemu/machine"
-	"github.com/berthd/berth/drivers/qemu/qmp"
-	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -69,28 +66,4 @@ func (m *preparer) lastMedium(src image.Source) string {
 		}
 	}
 	return ""
-}
-
-// checkSnapshotComplete refuses a snapshot that predates one of the disks: reverting to it
-// would fail half-way, and leave the VM unable to start.
-func checkSnapshotComplete(ctx context.Context, mon *qmp.Monitor, disks []snapshotDisk, e *keptSnapshot) error {
-	nodes, err := blockNodes(ctx, mon)
-	if err != nil {
-		return asProblem(ctx, err)
-	}
-	var have []string
-	for _, n := range nodes {
-		for _, s := range n.Image.Snapshots {
-			if s.Name == e.tag() {
-				have = append(have, n.Name)
-			}
-		}
-	}
-	for _, d := range disks {
-		if !slices.Contains(have, d.format) {
-			return problem.New(problem.Conflict, "name", "disk %s was added or replaced after snapshot %q was taken", filepath.Base(d.path), e.Name).
-				WithRemedy("revert the job to the version that the snapshot was taken with")
-		}
-	}
-	return nil
 }

@@ -13,15 +13,15 @@ import (
 
 const (
 	// freezeTimeout is how long a guest may take to flush its page cache.
-	freezeTime = 2 * time.Minute
+	freezeTimeout = 2 * time.Minute
 	// frozenFile exists while file systems that a copy has frozen still need to be thawed.
 	frozenFile = "frozen"
 )
 
 // freeze freezes or thaws the guest's file systems on a user's request.
 func (t *task) freeze(ctx context.Context, action drivers.Action) error {
-	return t.ask(ctx, func(ctx context.Context, a *qga.Agent) error {
-		limited, cancel := context.WithTimeout(ctx, freezeTime)
+	return t.withAgent(ctx, func(ctx context.Context, a *qga.Agent) error {
+		limited, cancel := context.WithTimeout(ctx, freezeTimeout)
 		defer cancel()
 		frozen, err := a.Frozen(limited)
 		if err != nil {
@@ -41,11 +41,11 @@ func (t *task) freeze(ctx context.Context, action drivers.Action) error {
 // throughout. It first records the need to thaw, so that the supervisor thaws them if the
 // connection or this process fails.
 func (t *task) whileFrozen(ctx context.Context, do func() error) error {
-	if _, err := t.runs(); err != nil {
+	if _, err := t.checkRunning(); err != nil {
 		return err
 	}
-	err := t.ask(ctx, func(ctx context.Context, a *qga.Agent) error {
-		limited, cancel := context.WithTimeout(ctx, freezeTime)
+	err := t.withAgent(ctx, func(ctx context.Context, a *qga.Agent) error {
+		limited, cancel := context.WithTimeout(ctx, freezeTimeout)
 		defer cancel()
 		if frozen, err := a.Frozen(limited); err != nil {
 			return err
@@ -57,19 +57,19 @@ func (t *task) whileFrozen(ctx context.Context, do func() error) error {
 		}
 		if _, err := a.Freeze(limited); err != nil {
 			if limited.Err() != nil && ctx.Err() == nil {
-				return problem.New(problem.Unavailable, "", "the guest did not freeze its file systems within %s", freezeTime).
+				return problem.New(problem.Unavailable, "", "the guest did not freeze its file systems within %s", freezeTimeout).
 					WithRemedy("check the guest's write load, or copy without -consistent")
 			}
 			return err
 		}
 		err := do()
-		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), askTime)
+		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), agentCallTimeout)
 		defer cancel()
-		_ = t.letGoOn(after, a) // a failure is retried below and by the supervisor
+		_ = t.thawWith(after, a) // a failure is retried below and by the supervisor
 		return err
 	})
 	if _, missing := os.Stat(t.dir.path(frozenFile)); missing == nil {
-		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), askTime)
+		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), agentCallTimeout)
 		defer cancel()
 		t.thaw(after)
 	}
@@ -82,12 +82,12 @@ func (t *task) thaw(ctx context.Context) {
 	if _, err := os.Stat(t.dir.path(frozenFile)); err != nil {
 		return
 	}
-	if err := t.ask(ctx, t.letGoOn); err != nil && ctx.Err() == nil {
+	if err := t.withAgent(ctx, t.thawWith); err != nil && ctx.Err() == nil {
 		t.d.log.Error("the guest's file systems stay frozen until the guest agent responds", "task", t.id, "error", err)
 	}
 }
 
-func (t *task) letGoOn(ctx context.Context, a *qga.Agent) error {
+func (t *task) thawWith(ctx context.Context, a *qga.Agent) error {
 	if _, err := a.Thaw(ctx); err != nil {
 		return err
 	}

@@ -40,17 +40,17 @@ type program struct {
 }
 
 // probeTTL is how long a probe result is reused.
-const fresh = time.Minute
+const probeTTL = time.Minute
 
 // get returns the host's capabilities, probing again if the cached result has expired.
 func (p *hostProbe) get(ctx context.Context) *machine.Host {
 	p.mu.Lock()
 	host, at := p.host, p.at
 	p.mu.Unlock()
-	if host != nil && time.Since(at) < fresh {
+	if host != nil && time.Since(at) < probeTTL {
 		return host
 	}
-	host = p.look(ctx)
+	host = p.probe(ctx)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if ctx.Err() == nil {
@@ -59,7 +59,7 @@ func (p *hostProbe) get(ctx context.Context) *machine.Host {
 	return host
 }
 
-func (p *hostProbe) look(ctx context.Context) *machine.Host {
+func (p *hostProbe) probe(ctx context.Context) *machine.Host {
 	h := &machine.Host{Arch: runtime.GOARCH, AMD: isAMD(), Guests: map[string]machine.Guest{}}
 	for arch := range qemuArch {
 		path, err := p.files.binary(arch)
@@ -86,7 +86,7 @@ func isAMD() bool {
 	return strings.Contains(string(b[:min(len(b), 4096)]), "AuthenticAMD")
 }
 
-var versionWords = regexp.MustCompile(`version (\d+\.\d+\.\d+)`)
+var versionPattern = regexp.MustCompile(`version (\d+\.\d+\.\d+)`)
 
 // program probes a QEMU binary once. That takes seconds on a busy host, so a probe that times out
 // leaves the remaining binaries to the next one.
@@ -106,7 +106,7 @@ func (p *hostProbe) program(ctx context.Context, path string) (program, error) {
 	if err != nil {
 		return known, err
 	}
-	m := versionWords.FindSubmatch(out)
+	m := versionPattern.FindSubmatch(out)
 	if m == nil {
 		return known, fmt.Errorf("%s did not report its version", path)
 	}
@@ -115,8 +115,8 @@ func (p *hostProbe) program(ctx context.Context, path string) (program, error) {
 		return known, err
 	}
 	for line := range strings.Lines(string(out)) {
-		kind, words, _ := strings.Cut(line, " ")
-		_, alias, ok := strings.Cut(words, "(alias of ")
+		kind, text, _ := strings.Cut(line, " ")
+		_, alias, ok := strings.Cut(text, "(alias of ")
 		switch {
 		case ok && slices.Contains([]string{"q35", "pc", "virt"}, kind):
 			known.machines[kind] = strings.Trim(alias, ")\n ")
@@ -167,16 +167,16 @@ func (d *Driver) Probe(ctx context.Context) (*berthv1.DriverInfo, error) {
 	}
 	info.Healthy = true
 	info.Attributes = attributesOf(host)
-	var words []string
+	var text []string
 	for _, arch := range slices.Sorted(maps.Keys(host.Guests)) {
-		words = append(words, fmt.Sprintf("%s guests with QEMU %s", arch, host.Guests[arch].Version))
+		text = append(text, fmt.Sprintf("%s guests with QEMU %s", arch, host.Guests[arch].Version))
 	}
 	if host.KVM {
-		words = append(words, "accelerated by kvm")
+		text = append(text, "accelerated by kvm")
 	} else {
-		words = append(words, "emulated (tcg) because kvm is unusable: "+host.KVMReason)
+		text = append(text, "emulated (tcg) because kvm is unusable: "+host.KVMReason)
 	}
-	info.Message = strings.Join(words, "; ")
+	info.Message = strings.Join(text, "; ")
 	return info, nil
 }
 

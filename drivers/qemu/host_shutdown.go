@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/berthd/berth/drivers/qemu/internal/query"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qga"
 	"github.com/berthd/berth/drivers/qemu/qmp"
@@ -51,7 +52,7 @@ func ShutDownGuests(ctx context.Context, stateDirs []string, timeout time.Durati
 
 // shutDownGuest waits for the guest to power off, then quits QEMU, which flushes its disks.
 func (s stateDir) shutDownGuest(ctx context.Context, timeout time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout+patience)
+	ctx, cancel := context.WithTimeout(ctx, timeout+qmpTimeout)
 	defer cancel()
 	mon, err := qmp.Dial(ctx, string(s), machine.QMPSocket)
 	if err != nil {
@@ -60,22 +61,22 @@ func (s stateDir) shutDownGuest(ctx context.Context, timeout time.Duration) erro
 	defer mon.Close()
 	err = s.powerDown(ctx, mon, timeout)
 	_ = mon.Quit(ctx) // QEMU may exit before it replies
-	return errors.Join(err, until(ctx, 100*time.Millisecond, func() (bool, error) { return !s.alive(), nil }))
+	return errors.Join(err, query.Until(ctx, 100*time.Millisecond, func() (bool, error) { return !s.alive(), nil }))
 }
 
 func (s stateDir) powerDown(ctx context.Context, mon *qmp.Monitor, timeout time.Duration) error {
 	// A VM that is stopped for a migration may already be running on another host.
 	if r, err := s.record(); err == nil && r != nil && r.Phase == running {
-		if err := goOnFrom(ctx, mon, "paused"); err != nil {
+		if err := continueFrom(ctx, mon, "paused"); err != nil {
 			return err
 		}
 	}
 	limited, cancel := context.WithTimeout(ctx, timeout)
-	var asking sync.WaitGroup
-	defer asking.Wait()
+	var agentLock sync.WaitGroup
+	defer agentLock.Wait()
 	defer cancel()
-	asking.Go(func() {
-		pause(limited, min(askAfter, timeout/3))
+	agentLock.Go(func() {
+		pause(limited, min(agentShutdownDelay, timeout/3))
 		if a, err := qga.Dial(limited, string(s), machine.AgentSocket); err == nil {
 			defer a.Close()
 			_, _ = a.Thaw(limited)
@@ -92,6 +93,6 @@ func (s stateDir) powerDown(ctx context.Context, mon *qmp.Monitor, timeout time.
 			return fmt.Errorf("powered off, because the guest did not shut down within %s (agent.qemu.shutdown_timeout)", timeout)
 		}
 		_ = mon.Powerdown(ctx) // the next Status reports a broken connection
-		pause(limited, pressEvery)
+		pause(limited, powerButtonInterval)
 	}
 }

@@ -18,9 +18,9 @@ const uefiFile = "needs-uefi"
 
 func setNeedsUEFI(t *drivers.Task, uefi bool) error {
 	if uefi {
-		return stateDir(home(t)).write(uefiFile, true)
+		return stateDir(homeDir(t)).write(uefiFile, true)
 	}
-	if err := os.Remove(filepath.Join(home(t), uefiFile)); err != nil && !os.IsNotExist(err) {
+	if err := os.Remove(filepath.Join(homeDir(t), uefiFile)); err != nil && !os.IsNotExist(err) {
 		return unavailable("recording the image's firmware", err)
 	}
 	return nil
@@ -38,7 +38,7 @@ func inheritFirmware(t *drivers.Task, source *machine.Machine) error {
 // withImageFirmware returns c with the firmware that the root disk needs, unless c specifies how
 // the VM boots.
 func withImageFirmware(t *drivers.Task, c *berthv1.QemuConfig) *berthv1.QemuConfig {
-	if c.GetFirmware() != "" || c.GetKernel() != "" || c.GetMachine() == "microvm" || !exists(filepath.Join(home(t), uefiFile)) {
+	if c.GetFirmware() != "" || c.GetKernel() != "" || c.GetMachine() == "microvm" || !exists(filepath.Join(homeDir(t), uefiFile)) {
 		return c
 	}
 	c = proto.CloneOf(c)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/config"
+	"github.com/berthd/berth/drivers/qemu/internal/network"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -14,7 +15,7 @@ import (
 
 // input collects the arguments of machine.Build for a task.
 func (d *Driver) input(ctx context.Context, t *drivers.Task, c *berthv1.QemuConfig, p *prepared) (*machine.Input, error) {
-	who, err := originOf(t)
+	who, err := identityOf(t)
 	if err != nil {
 		return nil, err
 	}
@@ -31,8 +32,8 @@ func (d *Driver) input(ctx context.Context, t *drivers.Task, c *berthv1.QemuConf
 		return nil, problem.New(problem.Internal, "", "the VM was prepared from a different config")
 	}
 	for i, disk := range disks {
-		made := p.Disks[i]
-		in.Disks = append(in.Disks, machine.Disk{Config: disk, Path: made.Path, Format: made.Format, Base: made.Base, Buffered: made.Buffered})
+		result := p.Disks[i]
+		in.Disks = append(in.Disks, machine.Disk{Config: disk, Path: result.Path, Format: result.Format, Base: result.Base, Buffered: result.Buffered})
 	}
 	for i, cdrom := range c.GetCdroms() {
 		in.Cdroms = append(in.Cdroms, machine.Cdrom{Config: cdrom, Path: p.Cdroms[i]})
@@ -65,7 +66,7 @@ func nicsOf(t *drivers.Task, uuid string, c *berthv1.QemuConfig, devices []machi
 		nic := machine.Nic{Config: n, MAC: cmp.Or(n.GetMac(), machine.MAC(uuid, n.GetName()))}
 		switch n.GetMode() {
 		case "bridge":
-			nic.Tap, nic.Vhost = tapName(t.ID, n.GetName()), exists("/dev/vhost-net")
+			nic.Tap, nic.Vhost = network.TapName(t.ID, n.GetName()), exists("/dev/vhost-net")
 		case "vf":
 			if len(functions) == 0 {
 				return nil, problem.New(problem.Invalid, fmt.Sprintf("config.nic[%d].mode", i), "the task was granted no virtual function for interface %q", n.GetName()).

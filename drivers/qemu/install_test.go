@@ -21,7 +21,7 @@ func TestRHELInstallation(t *testing.T) {
 	install("/usr/libexec/qemu-kvm", "#!/bin/sh\necho 'QEMU emulator version 9.1.0 (qemu-kvm-9.1.0-15.el9)'\n"+
 		"echo 'q35    RHEL-9.6.0 PC (Q35 + ICH9, 2009) (alias of pc-q35-rhel9.6.0)'\n")
 	install("/usr/share/ipxe/qemu/efi-virtio.rom", "")
-	host := p.look(t.Context())
+	host := p.probe(t.Context())
 	if g := host.Guests[runtime.GOARCH]; len(host.Guests) != 1 || g.Version != "9.1.0" || g.Machines["q35"] != "pc-q35-rhel9.6.0" || !host.NetworkROMs {
 		t.Errorf("host = %+v", host)
 	}

@@ -278,7 +278,7 @@ func TestKilledFromOutside(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if exit := f.wait(task); exit.OK() || exit.OOMKilled || !strings.Contains(exit.Err, "QEMU ended by itself") {
+		if exit := f.wait(task); exit.OK() || exit.OOMKilled || !strings.Contains(exit.Err, "QEMU exited unexpectedly") {
 			t.Errorf("ended with %+v", exit)
 		} else {
 			t.Log(exit.Err)

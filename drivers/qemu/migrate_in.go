@@ -2,14 +2,14 @@ package qemu
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"net"
+	"strings"
 	"time"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/drivers/qemu/internal/migration"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qmp"
 	"github.com/berthd/berth/problem"
@@ -31,18 +31,18 @@ func (d *Driver) Receive(ctx context.Context, t *drivers.Task, req *drivers.Rece
 	}
 	o, err := d.receive(ctx, t, about, req.Address)
 	if err != nil {
-		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*killTime)
+		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*killTimeout)
 		defer cancel()
 		return nil, errors.Join(asProblem(ctx, err), d.undo(cleanup, t))
 	}
 	return json.Marshal(o)
 }
 
-func (d *Driver) receive(ctx context.Context, t *drivers.Task, about *description, address string) (*offer, error) {
-	if err := makePlace(t); err != nil {
+func (d *Driver) receive(ctx context.Context, t *drivers.Task, about *description, address string) (*migration.Offer, error) {
+	if err := makeLocalDir(t); err != nil {
 		return nil, err
 	}
-	if err := stateDir(place(t)).write(originFile, &about.Origin); err != nil {
+	if err := stateDir(localDir(t)).write(identityFile, &about.Origin); err != nil {
 		return nil, err
 	}
 	if err := inheritFirmware(t, about.Machine); err != nil {
@@ -68,14 +68,14 @@ func (d *Driver) receive(ctx context.Context, t *drivers.Task, about *descriptio
 	if err != nil {
 		return nil, err
 	}
-	if about.Host != hostCPU(m) {
+	if about.Host != migration.HostCPU(m) {
 		return nil, problem.New(problem.Conflict, "config.cpu.model", "the guest uses the host CPU model, and this node has a different CPU").
 			WithRemedy(`use a model that all nodes support, such as cpu { model = "EPYC-v4" }`)
 	}
 	if m, err = m.Like(about.Machine); err != nil {
 		return nil, err
 	}
-	disableFeatures(m, about.MissingFeatures)
+	migration.DisableFeatures(m, about.MissingFeatures)
 	r := &record{
 		Version: handleVersion, Phase: receiving, Boot: bootID(), Started: time.Now(), Machine: m, Config: c,
 		Ready: about.Ready, From: about.Task, Paused: about.Paused, Why: about.Why,
@@ -84,7 +84,7 @@ func (d *Driver) receive(ctx context.Context, t *drivers.Task, about *descriptio
 	if err != nil {
 		return nil, err
 	}
-	known, err := d.takeUp(t, r, process)
+	known, err := d.track(t, r, process)
 	if err != nil {
 		return nil, err
 	}
@@ -95,111 +95,41 @@ func (d *Driver) receive(ctx context.Context, t *drivers.Task, about *descriptio
 	if err != nil {
 		return nil, err
 	}
-	return known.listen(ctx, mon, &offer{Host: address, Machine: sumOfMachine(about.Machine)}, about.Paused)
+	return known.listen(ctx, mon, &migration.Offer{Host: address, Machine: migration.Fingerprint(about.Machine)}, about.Paused)
 }
 
 // listen makes QEMU accept the VM's disks and memory.
-func (t *task) listen(ctx context.Context, mon *qmp.Monitor, o *offer, paused bool) (*offer, error) {
-	key := make([]byte, 32)
-	_, _ = rand.Read(key) // it does not fail
-	o.Key = hex.EncodeToString(key)
-	if err := useKey(ctx, mon, t.spec, o.Key, "server"); err != nil {
+func (t *task) listen(ctx context.Context, mon *qmp.Monitor, o *migration.Offer, paused bool) (*migration.Offer, error) {
+	disks, err := migratedDisks(t.now)
+	if err != nil {
 		return nil, err
 	}
-	if err := t.export(ctx, mon, o); err != nil {
-		return nil, err
-	}
-	var late []string
 	shared := sharedOf(t.spec) != ""
-	if !paused || shared {
-		// The disks are this QEMU's when it runs, not before. One that stands still would
-		// not have them until then.
-		late = append(late, "late-block-activate")
-	}
-	// With post-copy QEMU takes the disks when it has the devices, be they another host's still.
+	// With post-copy, QEMU activates the disks as soon as it has the device state, even if another
+	// host still owns them.
 	o.PostCopy = !paused && !shared && t.config.GetMigration().GetPostCopy() != nil
-	err := prepareMove(ctx, mon, map[string]any{}, append(late, copying(o.PostCopy))...)
-	var refused *qmp.Error
-	if o.PostCopy && errors.As(err, &refused) {
-		t.d.log.Warn("this host can have no post-copy", "task", t.id, "error", err)
-		o.PostCopy = false
-		err = prepareMove(ctx, mon, map[string]any{}, append(late, copying(false))...)
+	r := &migration.Receiver{
+		Monitor: mon, Dir: localDir(t.spec), Disks: disks, Ports: t.d.cfg.MigrationPorts, Log: t.d.log.With("task", t.id),
+		// A VM that stays paused would otherwise have no active local disks until it resumes.
+		LateActivate: !paused || shared,
 	}
-	if err != nil {
-		return nil, err
-	}
-	uri, err := t.d.cfg.MigrationPorts.uri(o.Host)
-	if err != nil {
-		return nil, err
-	}
-	if err := mon.Run(ctx, "migrate-incoming", map[string]string{"uri": uri}, nil); err != nil {
-		return nil, err
-	}
-	m, err := askMigration(ctx, mon)
-	if err != nil {
-		return nil, err
-	}
-	if len(m.Sockets) == 0 {
-		return nil, problem.New(problem.Unavailable, "", "QEMU does not say where it listens")
-	}
-	o.Memory = m.Sockets[0].Port
-	return o, nil
-}
-
-// export opens a port for the disks. QEMU gets it open, for it does not tell which one it
-// has chosen.
-func (t *task) export(ctx context.Context, mon *qmp.Monitor, o *offer) error {
-	disks, err := travellingOf(t.now)
-	if err != nil || len(disks) == 0 {
-		return err
-	}
-	l, err := t.d.cfg.MigrationPorts.listen(o.Host)
-	if err != nil {
-		return err
-	}
-	defer l.Close()
-	listener, ok := l.(*net.TCPListener)
-	if !ok {
-		return problem.New(problem.Internal, "", "no TCP")
-	}
-	f, err := listener.File()
-	if err != nil {
-		return unavailable("listening for the machine's disks", err)
-	}
-	defer f.Close()
-	o.Disks = portOf(listener.Addr().(*net.TCPAddr).Port) //nolint:forcetypeassert // a TCP listener's
-	if err := mon.RunWithFile(ctx, "getfd", map[string]string{"fdname": moveID}, f, nil); err != nil {
-		return err
-	}
-	addr := map[string]any{"type": "fd", "data": map[string]string{"str": moveID}}
-	if err := mon.Run(ctx, "nbd-server-start", map[string]any{"addr": addr, "tls-creds": moveID}, nil); err != nil {
-		return err
-	}
-	for _, d := range disks {
-		err := mon.Run(ctx, "block-export-add", map[string]any{
-			"type": "nbd", "id": moveID + "-" + d.image, "node-name": d.image, "name": d.image, "writable": true,
-		}, nil)
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	return o, r.Listen(ctx, o)
 }
 
 // resumeIncoming resumes a migrated VM. If its QEMU is gone, the VM is booted from its disks,
 // which are complete and no longer used by the source.
-func (d *Driver) arrive(ctx context.Context, t *drivers.Task, r *record) (*drivers.Handle, error) {
-	known, err := d.takeUp(t, r, nil)
+func (d *Driver) resumeIncoming(ctx context.Context, t *drivers.Task, r *record) (*drivers.Handle, error) {
+	known, err := d.track(t, r, nil)
 	if err != nil {
 		return nil, err
 	}
 	beginning := ctx
 	if known.config.GetMigration().GetPostCopy() != nil { // QEMU may block on memory that never arrives
-		limited, cancel := context.WithTimeout(ctx, patience)
+		limited, cancel := context.WithTimeout(ctx, qmpTimeout)
 		defer cancel()
 		beginning = limited
 	}
-	err = known.begin(beginning)
+	err = known.completeIncoming(beginning)
 	if err == nil {
 		if r, err = known.dir.record(); err != nil {
 			return nil, err
@@ -216,18 +146,18 @@ func (d *Driver) arrive(ctx context.Context, t *drivers.Task, r *record) (*drive
 	return d.Start(ctx, t)
 }
 
-func (t *task) begin(ctx context.Context) error {
-	release, err := t.take(ctx)
+func (t *task) completeIncoming(ctx context.Context) error {
+	release, err := t.acquire(ctx)
 	if err != nil {
 		return err
 	}
-	defer t.look()
+	defer t.recheck()
 	defer release()
 	mon, err := t.monitor(ctx)
 	if err != nil {
 		return err
 	}
-	if err := migrated(ctx, mon, "receiving the VM"); err != nil {
+	if err := migration.Wait(ctx, mon, "receiving the VM"); err != nil {
 		return err
 	}
 	r, err := t.dir.record()
@@ -235,36 +165,68 @@ func (t *task) begin(ctx context.Context) error {
 		return err
 	}
 	if r != nil && r.Phase == receiving {
-		if err := t.comeHome(ctx, r.From); err != nil {
+		if err := t.adoptLease(ctx, r.From); err != nil {
 			return err
 		}
 	}
 	// This fails harmlessly if the VM has no disks or the server is already stopped.
 	_ = mon.Run(ctx, "nbd-server-stop", nil, nil)
-	m, err := askMigration(ctx, mon)
+	m, err := migration.Query(ctx, mon)
 	if err != nil {
 		return err
 	}
-	if m.incomplete() {
+	if m.InPostCopy() {
 		by := time.Now().Add(t.config.GetMigration().GetPostCopy().AsDuration())
 		if _, err := t.update(func(r *record) { r.RestBy = by }); err != nil {
 			return err
 		}
-		t.watch.tell("running on this node; post-copy is fetching the remaining memory")
+		t.watch.emit("running on this node; post-copy is fetching the remaining memory")
 	}
-	if r, err = t.settle(); err != nil {
+	if r, err = t.commitRunning(); err != nil {
 		return err
 	}
 	if !r.Paused {
-		if err := goOnFrom(ctx, mon, "paused", "inmigrate", "prelaunch", "postmigrate"); err != nil {
+		if err := continueFrom(ctx, mon, "paused", "inmigrate", "prelaunch", "postmigrate"); err != nil {
 			return err
 		}
 	}
-	if m.incomplete() {
+	if m.InPostCopy() {
 		return nil // the supervisor completes the migration
 	}
-	if err := endMove(ctx, mon, t.spec); err != nil {
+	if err := migration.Reset(ctx, mon, localDir(t.spec)); err != nil {
 		t.d.log.Warn("cannot reset migration settings", "task", t.id, "error", err)
 	}
 	return nil
+}
+
+// checkFeatures refuses an incoming VM whose guest would lose CPU features.
+func (t *task) checkFeatures(ctx context.Context, mon *qmp.Monitor, source *description) error {
+	if source.MissingFeatures == nil {
+		t.reportMissingFeatures(ctx)
+		return nil
+	}
+	lost, err := migration.MissingFeatures(ctx, mon)
+	if lost = without(lost, source.MissingFeatures); err != nil || len(lost) == 0 {
+		return err
+	}
+	return problem.New(problem.Conflict, "config.cpu.model", "the target node lacks CPU features that the guest has: %s", strings.Join(lost, ", ")).
+		WithRemedy("migrate to another node, or use a CPU model that all nodes support")
+}
+
+// reportMissingFeatures emits a task event if the guest lacks features of its CPU model.
+func (t *task) reportMissingFeatures(ctx context.Context) {
+	model := t.config.GetCpu().GetModel()
+	if model == "" {
+		return
+	}
+	var missing []string
+	mon, err := t.monitor(ctx)
+	if err == nil {
+		missing, err = migration.MissingFeatures(ctx, mon)
+	}
+	if err != nil {
+		t.d.log.Warn("cannot query CPU features", "task", t.id, "error", err)
+	} else if len(missing) > 0 {
+		t.watch.announce("this node lacks features of CPU model " + model + ": " + strings.Join(missing, ", "))
+	}
 }

@@ -27,12 +27,12 @@ type watchers struct {
 
 // watcher is one observer.
 type watcher struct {
-	news []drivers.Condition // not yet delivered
-	more chan struct{}
+	queue []drivers.Condition // not yet delivered
+	more  chan struct{}
 }
 
 // maxQueued limits an observer's queue. The oldest update is dropped first.
-const maxNews = 64
+const maxQueued = 64
 
 // newWatchers derives the initial condition from the record. If ready is set, the VM counts as
 // ready as soon as it runs.
@@ -42,7 +42,7 @@ func newWatchers(r *record, ready bool) *watchers {
 	w.now.State = stateRunning
 	switch {
 	case r.Phase == suspended:
-		w.now.State, w.now.Stays = stateSuspended, asleep()
+		w.now.State, w.now.Stays = stateSuspended, errSuspended()
 	case r.Paused:
 		w.now.State = statePaused
 	}
@@ -62,8 +62,8 @@ func (w *watchers) change(event string, change func(*drivers.Condition)) {
 	}
 	n.Event = event
 	for one := range w.all {
-		one.news = append(one.news, n)
-		one.news = one.news[max(0, len(one.news)-maxNews):]
+		one.queue = append(one.queue, n)
+		one.queue = one.queue[max(0, len(one.queue)-maxQueued):]
 		select {
 		case one.more <- struct{}{}:
 		default:
@@ -78,7 +78,7 @@ func (w *watchers) become(state, event string) {
 			c.State = state
 		}
 		if state == stateSuspended {
-			c.Stays = asleep()
+			c.Stays = errSuspended()
 		}
 	})
 }
@@ -93,7 +93,7 @@ func (w *watchers) fail(why string) {
 	}
 }
 
-func (w *watchers) tell(event string) { w.change(event, func(*drivers.Condition) {}) }
+func (w *watchers) emit(event string) { w.change(event, func(*drivers.Condition) {}) }
 
 // announce queues an event for the first observer, which attaches after the task has started.
 func (w *watchers) announce(event string) {
@@ -103,12 +103,12 @@ func (w *watchers) announce(event string) {
 }
 
 // Observe implements drivers.Observer.
-func (d *Driver) Observe(ctx context.Context, id string, told func(drivers.Condition)) error {
+func (d *Driver) Observe(ctx context.Context, id string, notify func(drivers.Condition)) error {
 	t, err := d.task(id)
 	if err != nil {
 		return err
 	}
-	if err := t.hasEnded(); err != nil {
+	if err := t.checkNotExited(); err != nil {
 		return err
 	}
 	w, one := t.watch, &watcher{more: make(chan struct{}, 1)}
@@ -122,14 +122,14 @@ func (d *Driver) Observe(ctx context.Context, id string, told func(drivers.Condi
 		defer w.mu.Unlock()
 		delete(w.all, one)
 	}()
-	told(now)
+	notify(now)
 	for {
 		w.mu.Lock()
-		news := one.news
-		one.news = nil
+		queue := one.queue
+		one.queue = nil
 		w.mu.Unlock()
-		for _, c := range news {
-			told(c)
+		for _, c := range queue {
+			notify(c)
 		}
 		select {
 		case <-one.more:
@@ -142,25 +142,25 @@ func (d *Driver) Observe(ctx context.Context, id string, told func(drivers.Condi
 }
 
 // pollGuest determines whether the guest is ready, and collects the details that it reports.
-func (k *keeper) inquire(ctx context.Context) {
+func (k *supervisor) pollGuest(ctx context.Context) {
 	t := k.t
 	const soon, later = time.Second, 10 * time.Second
-	late := time.AfterFunc(t.phoneTime(), func() { t.watch.tell("cloud-init did not report completion in time") })
+	late := time.AfterFunc(t.phoneHomeTimeout(), func() { t.watch.emit("cloud-init did not report completion in time") })
 	defer late.Stop()
-	heard := t.config.GetReady() != "phone-home" // only phone-home has a report to wait for
+	reported := t.config.GetReady() != "phone-home" // only phone-home has a report to wait for
 	for wait := soon; ; wait = min(2*wait, later) {
 		t.thaw(ctx)
 		pause(ctx, wait)
 		if ctx.Err() != nil {
 			return
 		}
-		if heard = heard || t.phoned(); heard {
+		if reported = reported || t.phonedHome(); reported {
 			late.Stop()
 		}
 		if t.config.GuestAgent != nil && !t.config.GetGuestAgent() {
 			continue
 		}
-		if about, err := t.askAbout(ctx); err == nil {
+		if about, err := t.queryGuestInfo(ctx); err == nil {
 			t.watch.change("", func(c *drivers.Condition) {
 				c.Hostname, c.OS, c.Addresses = about.Hostname, about.OS, about.Addresses
 				c.Ready = c.Ready || t.config.GetReady() == "guest-agent"
@@ -170,7 +170,7 @@ func (k *keeper) inquire(ctx context.Context) {
 }
 
 // phoneHomeTimeout returns how much longer cloud-init may take.
-func (t *task) phoneTime() time.Duration {
+func (t *task) phoneHomeTimeout() time.Duration {
 	const standard = 10 * time.Minute
 	if d := t.config.GetCloudInit().GetTimeout(); d != nil {
 		return d.AsDuration()
@@ -179,7 +179,7 @@ func (t *task) phoneTime() time.Duration {
 }
 
 // phonedHome reports whether cloud-init has finished, successfully or not.
-func (t *task) phoned() bool {
+func (t *task) phonedHome() bool {
 	said, err := os.ReadFile(t.dir.path(machine.ReadyLog))
 	if err != nil || len(said) == 0 {
 		return false
@@ -198,8 +198,8 @@ func (t *task) phoned() bool {
 	return ready || event != ""
 }
 
-func (t *task) askAbout(ctx context.Context) (about *qga.About, err error) {
-	err = t.ask(ctx, func(ctx context.Context, a *qga.Agent) error {
+func (t *task) queryGuestInfo(ctx context.Context) (about *qga.About, err error) {
+	err = t.withAgent(ctx, func(ctx context.Context, a *qga.Agent) error {
 		about, err = a.About(ctx)
 		return err
 	})

@@ -51,7 +51,7 @@ type applianceDisk struct {
 
 // packOVA converts copied disks to the members of an OVA, in archive order: descriptor, manifest,
 // disks.
-func (t *task) packOVA(ctx context.Context, dir string, made *drivers.Copy) error {
+func (t *task) packOVA(ctx context.Context, dir string, result *drivers.Copy) error {
 	r, err := t.dir.record()
 	if err != nil {
 		return err
@@ -68,7 +68,7 @@ func (t *task) packOVA(ctx context.Context, dir string, made *drivers.Copy) erro
 		VCPUs: max(len(r.Machine.VCPUs), 1), MemoryMiB: t.spec.Resources.GetMemoryMib(),
 	}
 	sums := &strings.Builder{}
-	for i, f := range made.Files {
+	for i, f := range result.Files {
 		vmdk := f.Disk + ".vmdk"
 		from, to := filepath.Join(dir, f.File), filepath.Join(dir, vmdk)
 		if err := image.Join(ctx, []string{from}, "vmdk", to); err != nil {
@@ -82,7 +82,7 @@ func (t *task) packOVA(ctx context.Context, dir string, made *drivers.Copy) erro
 			return unavailable("reading a copy", err)
 		}
 		a.Disks = append(a.Disks, applianceDisk{Name: f.Disk, File: vmdk, Size: f.Size, Bytes: bytes})
-		made.Files[i].File = vmdk
+		result.Files[i].File = vmdk
 	}
 	var description bytes.Buffer
 	if err := ovf.Execute(&description, a); err != nil {
@@ -96,7 +96,7 @@ func (t *task) packOVA(ctx context.Context, dir string, made *drivers.Copy) erro
 			return unavailable("writing an OVA", err)
 		}
 	}
-	made.Files = append(members, made.Files...)
+	result.Files = append(members, result.Files...)
 	return nil
 }
 

@@ -70,9 +70,9 @@ func disksOf(c *berthv1.QemuConfig) ([]*berthv1.QemuDisk, error) {
 	return append([]*berthv1.QemuDisk{r}, disks...), nil
 }
 
-// place returns the directory of a VM's own files. They are created in the allocation's persistent
+// localDir returns the directory of a VM's own files. They are created in the allocation's persistent
 // directory if it has one, and otherwise in the task's. Existing files are used where they are.
-func place(t *drivers.Task) string {
+func localDir(t *drivers.Task) string {
 	data := filepath.Join(t.Dirs.Shared, "data")
 	kept, own := persist.DiskDir(data, t.Name), persist.TaskDiskDir(t.Dirs.Task)
 	if exists(kept) || exists(data) && !exists(own) {
@@ -81,8 +81,8 @@ func place(t *drivers.Task) string {
 	return own
 }
 
-func makePlace(t *drivers.Task) error {
-	if err := os.MkdirAll(place(t), 0o711); err != nil {
+func makeLocalDir(t *drivers.Task) error {
+	if err := os.MkdirAll(localDir(t), 0o711); err != nil {
 		return unavailable("creating the VM's directory", err)
 	}
 	return nil
@@ -96,9 +96,9 @@ type preparer struct {
 	store *image.Store
 	// dir holds files that are recreated on each host. home holds the VM's persistent files.
 	dir, home string
-	comes     bool
+	migrating bool
 	progress  func(string)
-	who       *origin
+	who       *identity
 	p         prepared
 }
 
@@ -111,7 +111,7 @@ func (d *Driver) Prepare(ctx context.Context, t *drivers.Task, progress func(str
 
 // prepare creates a VM's files. migrating means that the VM still runs on another host, which
 // holds the lease on the shared disks; those already exist and are not touched.
-func (d *Driver) prepare(ctx context.Context, t *drivers.Task, progress func(string), comes bool) (*prepared, error) {
+func (d *Driver) prepare(ctx context.Context, t *drivers.Task, progress func(string), migrating bool) (*prepared, error) {
 	c, err := decode(t)
 	if err != nil {
 		return nil, err
@@ -119,18 +119,18 @@ func (d *Driver) prepare(ctx context.Context, t *drivers.Task, progress func(str
 	if progress == nil {
 		progress = func(string) {}
 	}
-	m := &preparer{d: d, t: t, c: c, dir: place(t), home: home(t), comes: comes, progress: progress, p: prepared{For: sumOf(c)}}
+	m := &preparer{d: d, t: t, c: c, dir: localDir(t), home: homeDir(t), migrating: migrating, progress: progress, p: prepared{For: configHash(c)}}
 	if err := m.check(ctx); err != nil {
 		return nil, err
 	}
 	if err := m.open(); err != nil {
 		return nil, err
 	}
-	if comes || stateDir(t.Dirs.State).alive() { // a running VM already holds the lease
+	if migrating || stateDir(t.Dirs.State).alive() { // a running VM already holds the lease
 		err = m.make(ctx)
 	} else {
 		err = leased(ctx, t, progress, m.make)
-		d.giveBack(t)
+		d.releaseLease(t)
 	}
 	if err != nil {
 		return nil, err
@@ -139,7 +139,7 @@ func (d *Driver) prepare(ctx context.Context, t *drivers.Task, progress func(str
 }
 
 func (m *preparer) make(ctx context.Context) error {
-	for _, step := range []func(context.Context) error{m.origin, m.disks, m.cdroms, m.kernel, m.seed, m.firmware} {
+	for _, step := range []func(context.Context) error{m.identity, m.disks, m.cdroms, m.kernel, m.seed, m.firmware} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -147,16 +147,16 @@ func (m *preparer) make(ctx context.Context) error {
 	return nil
 }
 
-// origin determines the VM's identity and stores it next to the disks, for the next allocation.
-func (m *preparer) origin(context.Context) (err error) {
-	if m.who, err = originOf(m.t); err != nil || m.comes || exists(filepath.Join(m.home, originFile)) {
+// identity determines the VM's identity and stores it next to the disks, for the next allocation.
+func (m *preparer) identity(context.Context) (err error) {
+	if m.who, err = identityOf(m.t); err != nil || m.migrating || exists(filepath.Join(m.home, identityFile)) {
 		return err
 	}
-	return stateDir(m.home).write(originFile, &origin{ID: m.who.ID})
+	return stateDir(m.home).write(identityFile, &identity{ID: m.who.ID})
 }
 
 // configHash identifies a config.
-func sumOf(c *berthv1.QemuConfig) string {
+func configHash(c *berthv1.QemuConfig) string {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(c)
 	if err != nil {
 		return err.Error() // unreachable for a decoded config
@@ -169,7 +169,7 @@ func (m *preparer) open() (err error) {
 	if m.store, err = m.d.store(); err != nil {
 		return unavailable("opening the image store", err)
 	}
-	return makePlace(m.t)
+	return makeLocalDir(m.t)
 }
 
 // check builds the VM's definition, to reject an invalid config before any download.
@@ -235,23 +235,23 @@ func (m *preparer) disk(ctx context.Context, d *berthv1.QemuDisk, i int) error {
 		dir = m.home
 	}
 	created := cmp.Or(existingFormat(dir, d), d.GetFormat())
-	made := preparedDisk{Name: d.GetName(), Path: filepath.Join(dir, d.GetName()+"."+created), Format: created, Buffered: !direct(dir)}
-	if shared && (m.comes || d.GetSizeMib() == 0 && exists(made.Path)) {
-		m.p.Disks = append(m.p.Disks, made)
+	result := preparedDisk{Name: d.GetName(), Path: filepath.Join(dir, d.GetName()+"."+created), Format: created, Buffered: !supportsDirectIO(dir)}
+	if shared && (m.migrating || d.GetSizeMib() == 0 && exists(result.Path)) {
+		m.p.Disks = append(m.p.Disks, result)
 		return nil
 	}
 	spec := image.DiskSpec{
-		Path: made.Path, SizeBytes: int64(d.GetSizeMib()) << 20, Format: d.GetFormat(),
+		Path: result.Path, SizeBytes: int64(d.GetSizeMib()) << 20, Format: d.GetFormat(),
 		ClusterBytes: int64(d.GetClusterKib()) << 10, Preallocation: d.GetPreallocation(),
 	}
 	var base *image.Base
 	var copied int64 // the size of a disk that a live migration is about to fill
-	if m.comes {
+	if m.migrating {
 		copied = m.who.Disks[d.GetName()]
 	}
 	spec.SizeBytes = max(spec.SizeBytes, copied)
-	if exists(made.Path) {
-		return m.reopen(ctx, made, spec.SizeBytes)
+	if exists(result.Path) {
+		return m.reopen(ctx, result, spec.SizeBytes)
 	}
 	if d.GetImage() != "" && copied == 0 {
 		field, format := fmt.Sprintf("disk[%d].image", i), "auto"
@@ -272,7 +272,7 @@ func (m *preparer) disk(ctx context.Context, d *berthv1.QemuDisk, i int) error {
 			}
 		}
 		if spec.Clone == "linked" {
-			made.Base = []machine.Layer{{Path: made.Path + ".base", Format: base.Format}}
+			result.Base = []machine.Layer{{Path: result.Path + ".base", Format: base.Format}}
 		}
 	}
 	if base != nil {
@@ -286,7 +286,7 @@ func (m *preparer) disk(ctx context.Context, d *berthv1.QemuDisk, i int) error {
 	if err := m.store.MakeDisk(ctx, base, spec); err != nil {
 		return err
 	}
-	m.p.Disks = append(m.p.Disks, made)
+	m.p.Disks = append(m.p.Disks, result)
 	return nil
 }
 
@@ -374,7 +374,7 @@ func copyFile(from, to string) error {
 }
 
 // supportsDirectIO reports whether a directory's file system supports direct I/O.
-func direct(dir string) bool {
+func supportsDirectIO(dir string) bool {
 	path := filepath.Join(dir, fmt.Sprintf(".direct-%d", time.Now().UnixNano()))
 	fd, err := unix.Open(path, unix.O_RDWR|unix.O_CREAT|unix.O_EXCL|unix.O_DIRECT|unix.O_CLOEXEC, 0o600)
 	defer os.Remove(path)

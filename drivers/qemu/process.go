@@ -27,7 +27,7 @@ type process struct {
 // joinScript joins the cgroups and executes QEMU; $1 is the number of cgroup.procs files. If a
 // restarted agent has already removed the cgroups, the script exits. It lifts the locked-memory
 // limit because guest memory pinned by VFIO counts against it once QEMU has dropped root.
-const join = `umask 077; ulimit -l unlimited 2>/dev/null; n=$1; shift
+const joinScript = `umask 077; ulimit -l unlimited 2>/dev/null; n=$1; shift
 while [ "$n" -gt 0 ]; do echo 0 >"$1" || exit 125; shift; n=$((n-1)); done
 exec "$@"`
 
@@ -39,7 +39,7 @@ type incoming struct {
 // spawn starts QEMU in the cgroup and in a new session. QEMU inherits the lock.
 //
 // If the disks are leased, QEMU's parent is a guard that renews the lease (package lease).
-func spawn(dir stateDir, m *machine.Machine, group *cgroup.Group, lock *os.File, from *incoming, under *underLease) (*process, error) {
+func spawn(dir stateDir, m *machine.Machine, group *cgroup.Group, lock *os.File, from *incoming, under *leaseSpec) (*process, error) {
 	args := m.Line()
 	files := []*os.File{lock}
 	switch {
@@ -53,13 +53,13 @@ func spawn(dir stateDir, m *machine.Machine, group *cgroup.Group, lock *os.File,
 	if under == nil {
 		return start(dir, group, files, 0, m.Binary, args)
 	}
-	comes := from != nil && from.memory == nil
-	args = lease.Guarded(under.dir, under.holder, comes, len(files), m.Binary, args)
+	migrating := from != nil && from.memory == nil
+	args = lease.Guarded(under.dir, under.holder, migrating, len(files), m.Binary, args)
 	return start(dir, group, files, syscall.CLONE_NEWPID, fmt.Sprintf("/proc/%d/exe", os.Getpid()), args)
 }
 
 // leaseSpec identifies the holder and directory of the lease on a VM's disks.
-type underLease struct {
+type leaseSpec struct {
 	dir    string
 	holder lease.Holder
 }
@@ -88,7 +88,7 @@ func qemuPID(ctx context.Context, dir stateDir) (int, error) {
 // start starts a program in the VM's cgroup and directory, with the new namespaces in flags.
 func start(dir stateDir, group *cgroup.Group, files []*os.File, flags uintptr, program string, args []string) (*process, error) {
 	procs := group.Procs()
-	line := append([]string{"-c", join, "sh", strconv.Itoa(len(procs))}, procs...)
+	line := append([]string{"-c", joinScript, "sh", strconv.Itoa(len(procs))}, procs...)
 	line = append(append(line, program), args...)
 	log, err := os.OpenFile(dir.path(errorsFile), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
@@ -114,4 +114,4 @@ func start(dir stateDir, group *cgroup.Group, files []*os.File, flags uintptr, p
 func (p *process) reap() { <-p.done }
 
 // exitStatus describes how the process exited.
-func (p *process) how() string { return p.cmd.ProcessState.String() }
+func (p *process) exitStatus() string { return p.cmd.ProcessState.String() }

@@ -27,6 +27,8 @@ import (
 	"github.com/berthd/berth/drivers/cgroup"
 	"github.com/berthd/berth/drivers/config"
 	"github.com/berthd/berth/drivers/qemu/image"
+	"github.com/berthd/berth/drivers/qemu/internal/migration"
+	"github.com/berthd/berth/drivers/qemu/internal/network"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -52,6 +54,9 @@ type Config struct {
 	// Log receives background errors; nil discards them.
 	Log *slog.Logger
 }
+
+// PortRange is an inclusive range of TCP ports. With the zero value, the kernel chooses.
+type PortRange = migration.PortRange
 
 // Driver implements drivers.Driver and the VM capabilities.
 type Driver struct {
@@ -116,7 +121,7 @@ func (d *Driver) Close() {
 	}
 	d.mu.Unlock()
 	for _, t := range all {
-		t.letGo()
+		t.stopSupervisor()
 	}
 }
 
@@ -139,31 +144,31 @@ func (d *Driver) Recover(ctx context.Context, t *drivers.Task, h *drivers.Handle
 // find tracks a previously started task. An agent that crashed during a suspend or resume may have
 // left a stale QEMU, and may not have recorded that the VM is suspended.
 func (d *Driver) find(ctx context.Context, t *drivers.Task, r *record) error {
-	known, err := d.takeUp(t, r, nil)
+	known, err := d.track(t, r, nil)
 	if err == nil {
-		err = known.goOn(ctx)
+		err = known.resumeAfterSend(ctx)
 	}
 	if err != nil || r.Phase != suspended {
 		return err
 	}
-	release, err := known.take(ctx)
+	release, err := known.acquire(ctx)
 	if err != nil {
 		return err
 	}
 	defer release()
 	now, err := known.dir.find()
-	if err != nil || now == nil || now.Phase != suspended || known.hasEnded() != nil {
+	if err != nil || now == nil || now.Phase != suspended || known.checkNotExited() != nil {
 		return err
 	}
 	if _, err := known.update(func(r *record) { r.Phase, r.PID = suspended, 0 }); err != nil || !known.dir.alive() {
 		return err
 	}
-	return known.putAway(ctx)
+	return known.releaseQEMU(ctx)
 }
 
 // Remove implements drivers.Driver.
 func (d *Driver) Remove(ctx context.Context, t *drivers.Task, _ *drivers.Handle) error {
-	if err := d.sendRest(ctx, t); err != nil {
+	if err := d.finishPostCopySend(ctx, t); err != nil {
 		return err
 	}
 	if err := d.undo(ctx, t); err != nil {
@@ -185,7 +190,7 @@ func (d *Driver) undo(ctx context.Context, t *drivers.Task, keep ...string) erro
 	delete(d.tasks, t.ID)
 	d.mu.Unlock()
 	if known != nil {
-		known.letGo()
+		known.stopSupervisor()
 	}
 	host, err := d.cgroups()
 	if err != nil {
@@ -203,9 +208,9 @@ func (d *Driver) undo(ctx context.Context, t *drivers.Task, keep ...string) erro
 		return err
 	}
 	if known != nil {
-		known.forgotten()
+		known.markRemoved()
 	}
-	d.giveBack(t)
+	d.releaseLease(t)
 	return dir.clear(keep...)
 }
 
@@ -220,7 +225,7 @@ func (d *Driver) free(ctx context.Context, dir stateDir, group *cgroup.Group, r 
 	if r == nil {
 		return nil
 	}
-	if err := removeTaps(r.Taps); err != nil {
+	if err := network.RemoveLinks(r.Taps); err != nil {
 		return unavailable("removing the VM's network interfaces", err)
 	}
 	if err := unbind(r.Bound, d.cfg.User); err != nil {
@@ -249,3 +254,6 @@ func decode(t *drivers.Task) (*berthv1.QemuConfig, error) {
 	}
 	return c, nil
 }
+
+// TapPrefix returns the common name prefix of a task's taps.
+func TapPrefix(taskID string) string { return network.TapPrefix(taskID) }

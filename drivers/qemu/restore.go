@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/qemu/image"
+	"github.com/berthd/berth/drivers/qemu/internal/snapshot"
 	"github.com/berthd/berth/internal/persist"
 	"github.com/berthd/berth/problem"
 )
@@ -56,7 +57,7 @@ func restorable(spec *drivers.Task, disks []drivers.DiskLayers) (own []preparedD
 }
 
 // stageRestored writes a replacement next to a disk, with the same backing image.
-func makeRestored(ctx context.Context, own preparedDisk, files []string) error {
+func stageRestored(ctx context.Context, own preparedDisk, files []string) error {
 	path := own.Path + restoredSuffix
 	if err := image.Join(ctx, files, own.Format, path); err != nil {
 		return err
@@ -69,15 +70,15 @@ func makeRestored(ctx context.Context, own preparedDisk, files []string) error {
 
 // installRestored replaces the disks with the staged ones, and clears the index because the
 // snapshots were in the old disks. It is idempotent. No QEMU may have the disks open.
-func takeRestored(spec *drivers.Task) error {
+func installRestored(spec *drivers.Task) error {
 	_, disks, err := preparedDisks(spec)
 	if err != nil {
 		return err
 	}
 	for _, d := range disks {
-		persistent := filepath.Dir(d.Path) == place(spec) && exists(filepath.Join(spec.Dirs.Shared, "data"))
+		persistent := filepath.Dir(d.Path) == localDir(spec) && exists(filepath.Join(spec.Dirs.Shared, "data"))
 		if persistent && exists(d.Path+restoredSuffix) {
-			if _, err := persist.Preserve(place(spec), d.Name); err != nil {
+			if _, err := persist.Preserve(localDir(spec), d.Name); err != nil {
 				return unavailable("keeping the replaced disk for the recycle bin", err)
 			}
 		}
@@ -85,7 +86,7 @@ func takeRestored(spec *drivers.Task) error {
 			return unavailable("installing a restored disk", err)
 		}
 	}
-	return stateDir(home(spec)).write(indexFile, &snapshotIndex{})
+	return stateDir(homeDir(spec)).write(indexFile, &snapshot.Index{})
 }
 
 // dropRestored removes the staged disks of an abandoned restore.

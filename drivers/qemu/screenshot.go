@@ -37,7 +37,7 @@ func (d *Driver) Screenshot(ctx context.Context, id string) ([]byte, error) {
 		return nil, unavailable("opening the screenshot buffer", err)
 	}
 	defer canvas.Close()
-	name, done, err := handOver(ctx, mon, canvas)
+	name, done, err := passFile(ctx, mon, canvas)
 	if err != nil {
 		return nil, asProblem(ctx, err)
 	}

@@ -53,19 +53,19 @@ func (m *preparer) seed(context.Context) error {
 }
 
 // hostname derives a host name from an allocation name: "web.group[0]" becomes web-group-0.
-func hostname(words string) string {
+func hostname(text string) string {
 	clean := strings.Map(func(r rune) rune {
 		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' {
 			return r
 		}
 		return '-'
-	}, words)
+	}, text)
 	return strings.Trim(clean[:min(len(clean), 63)], "-")
 }
 
 // readInside reads a file whose path must not escape dir.
 func readInside(dir, file string) (string, error) {
-	const most = 1 << 20
+	const limit = 1 << 20
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return "", err
@@ -76,9 +76,9 @@ func readInside(dir, file string) (string, error) {
 		return "", err
 	}
 	defer f.Close()
-	b, err := io.ReadAll(io.LimitReader(f, most+1))
-	if err == nil && len(b) > most {
-		err = fmt.Errorf("%s is larger than %d KiB", file, most>>10)
+	b, err := io.ReadAll(io.LimitReader(f, limit+1))
+	if err == nil && len(b) > limit {
+		err = fmt.Errorf("%s is larger than %d KiB", file, limit>>10)
 	}
 	return string(b), err
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/drivers/qemu/internal/snapshot"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qmp"
 	"github.com/berthd/berth/problem"
@@ -17,7 +18,7 @@ import (
 
 // Snapshot implements drivers.Snapshotter.
 func (d *Driver) Snapshot(ctx context.Context, id string, req *drivers.SnapshotRequest) (*drivers.Snapshot, error) {
-	if !snapshotName.MatchString(req.Name) {
+	if !snapshot.ValidName(req.Name) {
 		return nil, problem.New(problem.Invalid, "name", "invalid snapshot name %q", req.Name).
 			WithRemedy("use at most 63 letters, digits, dots, hyphens and underscores, starting with a letter or digit")
 	}
@@ -30,10 +31,10 @@ func (d *Driver) Snapshot(ctx context.Context, id string, req *drivers.SnapshotR
 	if err != nil {
 		return nil, err
 	}
-	if err := t.mend(ctx, mon); err != nil {
+	if err := t.pruneSnapshots(ctx, mon); err != nil {
 		return nil, err
 	}
-	return t.snapshot(ctx, mon, disks, req)
+	return t.takeSnapshot(ctx, mon, disks, req)
 }
 
 // holdDisks takes the disk lock and the operation lock of a running task, until done is called.
@@ -45,14 +46,14 @@ func (d *Driver) holdDisks(ctx context.Context, id string) (t *task, mon *qmp.Mo
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	release, err := t.take(ctx)
+	release, err := t.acquire(ctx)
 	if err != nil {
 		unlock()
 		return nil, nil, nil, err
 	}
 	done = func() {
 		release()
-		t.look()
+		t.recheck()
 		unlock()
 	}
 	if mon, err = t.monitor(ctx); err != nil {
@@ -63,12 +64,12 @@ func (d *Driver) holdDisks(ctx context.Context, id string) (t *task, mon *qmp.Mo
 }
 
 // takeSnapshot creates and commits a snapshot. The caller holds the operation lock.
-func (t *task) snapshot(ctx context.Context, mon *qmp.Monitor, disks []snapshotDisk, req *drivers.SnapshotRequest) (*drivers.Snapshot, error) {
+func (t *task) takeSnapshot(ctx context.Context, mon *qmp.Monitor, disks []snapshot.Disk, req *drivers.SnapshotRequest) (*drivers.Snapshot, error) {
 	index, err := t.snapshots()
 	if err != nil {
 		return nil, err
 	}
-	if index.find(req.Name) != nil {
+	if index.Find(req.Name) != nil {
 		return nil, problem.New(problem.Conflict, "name", "snapshot %q already exists", req.Name).WithRemedy("delete it, or use another name")
 	}
 	r, err := t.dir.record()
@@ -76,57 +77,48 @@ func (t *task) snapshot(ctx context.Context, mon *qmp.Monitor, disks []snapshotD
 		return nil, errors.Join(err, notFound(t.id))
 	}
 	if req.Memory {
-		if err := memoryMayLeave(r); err != nil {
+		if err := checkStateSavable(r); err != nil {
 			return nil, err
 		}
 	}
-	e := &keptSnapshot{Snapshot: drivers.Snapshot{
+	e := &snapshot.Entry{Snapshot: drivers.Snapshot{
 		Name: req.Name, Description: req.Description, At: time.Now(), Memory: req.Memory, Consistent: req.Consistent,
 	}}
 	if r.Machine != nil {
 		e.Type = r.Machine.Type
 	}
 	index.List = append(index.List, e)
-	if err := t.keepSnapshots(index); err != nil {
+	if err := t.saveSnapshotIndex(index); err != nil {
 		return nil, err
 	}
-	if err := t.make(ctx, mon, disks, e); err != nil {
-		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
+	if err := t.saveSnapshot(ctx, mon, disks, e); err != nil {
+		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), qmpTimeout)
 		defer cancel()
-		return nil, errors.Join(asProblem(ctx, err), t.mend(after, mon))
+		return nil, errors.Join(asProblem(ctx, err), t.pruneSnapshots(after, mon))
 	}
-	if e.Bytes, err = stateSize(ctx, mon, disks, e.tag()); err != nil {
+	if e.Bytes, err = snapshot.StateSize(ctx, mon, disks, e.Tag()); err != nil {
 		t.d.log.Warn("cannot determine the snapshot's size", "task", t.id, "error", err)
 	}
-	e.Whole = true
-	if err := t.keepSnapshots(index); err != nil {
+	e.Committed = true
+	if err := t.saveSnapshotIndex(index); err != nil {
 		return nil, err
 	}
-	t.watch.tell("snapshot " + e.Name)
+	t.watch.emit("snapshot " + e.Name)
 	s := e.Snapshot
 	return &s, nil
 }
 
 // saveSnapshot makes QEMU snapshot all disks atomically.
-func (t *task) make(ctx context.Context, mon *qmp.Monitor, disks []snapshotDisk, e *keptSnapshot) error {
+func (t *task) saveSnapshot(ctx context.Context, mon *qmp.Monitor, disks []snapshot.Disk, e *snapshot.Entry) error {
 	if e.Memory {
 		// Unflushed data is part of the saved memory, so no freeze is needed.
-		return runJob(ctx, mon, "snapshot-save", map[string]any{
-			"tag": e.tag(), "vmstate": disks[0].format, "devices": formatsOf(disks),
-		})
+		return snapshot.SaveVM(ctx, mon, disks, e.Tag())
 	}
-	var actions []any
-	for _, d := range disks {
-		actions = append(actions, map[string]any{
-			"type": "blockdev-snapshot-internal-sync",
-			"data": map[string]string{"device": d.node, "name": e.tag()},
-		})
-	}
-	take := func() error { return mon.Run(ctx, "transaction", map[string]any{"actions": actions}, nil) }
+	save := func() error { return snapshot.SaveDisks(ctx, mon, disks, e.Tag()) }
 	if e.Consistent {
-		return t.whileFrozen(ctx, take)
+		return t.whileFrozen(ctx, save)
 	}
-	return take()
+	return save()
 }
 
 // Snapshots implements drivers.Snapshotter.
@@ -141,7 +133,7 @@ func (d *Driver) Snapshots(_ context.Context, id string) ([]*drivers.Snapshot, e
 	}
 	var all []*drivers.Snapshot
 	for _, e := range index.List {
-		if e.Whole {
+		if e.Committed {
 			all = append(all, &e.Snapshot)
 		}
 	}
@@ -155,15 +147,15 @@ func (d *Driver) DeleteSnapshot(ctx context.Context, id string, name string) err
 		return err
 	}
 	defer done()
-	index, e, err := t.whole(name)
+	index, e, err := t.committedSnapshot(name)
 	if err != nil {
 		return err
 	}
-	e.Whole = false
-	if err := t.keepSnapshots(index); err != nil {
+	e.Committed = false
+	if err := t.saveSnapshotIndex(index); err != nil {
 		return err
 	}
-	return t.mend(ctx, mon)
+	return t.pruneSnapshots(ctx, mon)
 }
 
 // Revert implements drivers.Snapshotter.
@@ -173,7 +165,7 @@ func (d *Driver) Revert(ctx context.Context, id string, name string) error {
 		return err
 	}
 	defer done()
-	index, e, err := t.whole(name)
+	index, e, err := t.committedSnapshot(name)
 	if err != nil {
 		return err
 	}
@@ -181,14 +173,14 @@ func (d *Driver) Revert(ctx context.Context, id string, name string) error {
 	if err != nil {
 		return err
 	}
-	if err := checkSnapshotComplete(ctx, mon, disks, e); err != nil {
-		return err
+	if err := snapshot.CheckComplete(ctx, mon, disks, e); err != nil {
+		return asProblem(ctx, err)
 	}
 	if err := dropAllMarks(ctx, mon); err != nil {
 		return asProblem(ctx, err)
 	}
 	if !e.Memory {
-		return t.startFrom(ctx, index, e)
+		return t.restartFromSnapshot(ctx, index, e)
 	}
 	r, err := t.update(func(r *record) { r.Paused, r.Why = false, "" })
 	if err != nil {
@@ -197,66 +189,57 @@ func (d *Driver) Revert(ctx context.Context, id string, name string) error {
 	if r.Machine != nil && e.Type != "" && r.Machine.Type != e.Type {
 		return problem.New(problem.Conflict, "name", "the snapshot was taken with machine type %s, but the VM has type %s", e.Type, r.Machine.Type)
 	}
-	err = runJob(ctx, mon, "snapshot-load", map[string]any{"tag": e.tag(), "vmstate": disks[0].format, "devices": formatsOf(disks)})
+	err = snapshot.LoadVM(ctx, mon, disks, e.Tag())
 	if err != nil {
 		if ctx.Err() != nil {
 			return err
 		}
 		// The VM's memory is now undefined, but its disks are those of the snapshot.
 		err = problem.New(problem.Unavailable, "", "cannot load the snapshot's memory, so the VM was restarted from the snapshot's disks: %w", err)
-		return errors.Join(err, t.startFrom(ctx, index, e))
+		return errors.Join(err, t.restartFromSnapshot(ctx, index, e))
 	}
 	t.watch.become(stateRunning, "reverted to snapshot "+name)
 	return nil
 }
 
 // restartFromSnapshot boots the VM from a snapshot's disks. The caller holds the operation lock.
-func (t *task) startFrom(ctx context.Context, index *snapshotIndex, e *keptSnapshot) error {
+func (t *task) restartFromSnapshot(ctx context.Context, index *snapshot.Index, e *snapshot.Entry) error {
 	index.Revert = e.Name
-	return t.startAnew(ctx, index, "restarted from snapshot "+e.Name)
+	return t.restartFrom(ctx, index, "restarted from snapshot "+e.Name)
 }
 
 // restartFrom boots the VM from the disks that index selects. Once the index is saved, any later
 // start restores those disks first. The caller holds the operation lock.
-func (t *task) startAnew(ctx context.Context, index *snapshotIndex, words string) error {
-	if err := t.keepSnapshots(index); err != nil {
+func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, text string) error {
+	if err := t.saveSnapshotIndex(index); err != nil {
 		return err
 	}
 	r, err := t.dir.record()
 	if err != nil || r == nil {
 		return errors.Join(err, notFound(t.id))
 	}
-	if err := t.putAway(ctx); err != nil {
-		t.keep(nil)
+	if err := t.releaseQEMU(ctx); err != nil {
+		t.supervise(nil)
 		return err
 	}
-	if err := t.d.bringDisksBack(ctx, t.now); err != nil {
-		t.keep(nil) // the supervisor detects that QEMU has exited
+	if err := t.d.applyPendingRestore(ctx, t.now); err != nil {
+		t.supervise(nil) // the supervisor detects that QEMU has exited
 		return err
 	}
 	r.Phase, r.Boot, r.Taps, r.Bound, r.Paused, r.Why = starting, bootID(), nil, nil, false, ""
 	p, err := t.d.launch(ctx, t.now, r.Config, r, nil)
-	t.keep(p)
+	t.supervise(p)
 	if err != nil {
 		return asProblem(ctx, err)
 	}
-	t.watch.become(stateRunning, words)
+	t.watch.become(stateRunning, text)
 	return nil
 }
 
-// Disk is a qcow2 disk that holds snapshots.
-type snapshotDisk struct {
-	// Node is the block node for disk-only snapshots. FormatNode is the image's node, for
-	// snapshots with memory: loading one through Node makes QEMU recreate that node and crash at
-	// its next drain.
-	node, format string
-	path         string
-}
-
 // snapshotDisks returns the writable disks. The first one stores the memory.
-func (t *task) snapshotDisks() ([]snapshotDisk, error) { return snapshotDisksOf(t.now) }
+func (t *task) snapshotDisks() ([]snapshot.Disk, error) { return snapshotDisksOf(t.now) }
 
-func snapshotDisksOf(spec *drivers.Task) ([]snapshotDisk, error) {
+func snapshotDisksOf(spec *drivers.Task) ([]snapshot.Disk, error) {
 	c, err := decode(spec)
 	if err != nil {
 		return nil, err
@@ -269,7 +252,7 @@ func snapshotDisksOf(spec *drivers.Task) ([]snapshotDisk, error) {
 	if err != nil {
 		return nil, err
 	}
-	var disks []snapshotDisk
+	var disks []snapshot.Disk
 	for i, disk := range configs {
 		if disk.GetReadOnly() || i >= len(p.Disks) {
 			continue
@@ -279,18 +262,11 @@ func snapshotDisksOf(spec *drivers.Task) ([]snapshotDisk, error) {
 				WithRemedy(`use format = "qcow2"`)
 		}
 		id := machine.DiskID(disk.GetName())
-		disks = append(disks, snapshotDisk{node: machine.NodeOf(id), format: id, path: p.Disks[i].Path})
+		disks = append(disks, snapshot.Disk{Node: machine.NodeOf(id), FormatNode: id, Path: p.Disks[i].Path})
 	}
 	if len(disks) == 0 {
 		return nil, problem.New(problem.Unsupported, "config.disk", "the VM has no disk that can hold a snapshot").
 			WithRemedy("add a qcow2 disk")
 	}
 	return disks, nil
-}
-
-func formatsOf(disks []snapshotDisk) (nodes []string) {
-	for _, d := range disks {
-		nodes = append(nodes, d.format)
-	}
-	return nodes
 }

@@ -19,7 +19,7 @@ func (d *Driver) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	}
 	if r != nil {
 		if r.Phase == receiving {
-			return d.arrive(ctx, t, r)
+			return d.resumeIncoming(ctx, t, r)
 		}
 		if err := d.find(ctx, t, r); err != nil {
 			return nil, err
@@ -32,7 +32,7 @@ func (d *Driver) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	}
 	handle, err := d.start(ctx, t)
 	if err != nil {
-		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*killTime)
+		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*killTimeout)
 		defer cancel()
 		if cerr := d.undo(cleanup, t); cerr != nil {
 			d.log.Error("cannot clean up after a failed start", "task", t.ID, "error", cerr)
@@ -50,12 +50,12 @@ func (d *Driver) start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	p := &prepared{}
 	if _, err := stateDir(t.Dirs.State).read(preparedFile, p); err != nil {
 		return nil, err
-	} else if p.For != sumOf(c) { // the config has changed since Prepare
+	} else if p.For != configHash(c) { // the config has changed since Prepare
 		if p, err = d.prepare(ctx, t, nil, false); err != nil {
 			return nil, err
 		}
 	}
-	if err := d.bringDisksBack(ctx, t); err != nil {
+	if err := d.applyPendingRestore(ctx, t); err != nil {
 		return nil, err
 	}
 	in, err := d.input(ctx, t, c, p)
@@ -71,7 +71,7 @@ func (d *Driver) start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	if err != nil {
 		return nil, err
 	}
-	known, err := d.takeUp(t, r, process)
+	known, err := d.track(t, r, process)
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +95,7 @@ func (d *Driver) launch(ctx context.Context, t *drivers.Task, c *berthv1.QemuCon
 	}
 	defer host.Hold()()
 	group := host.Group(t.ID)
-	if err := d.equip(t, c, r, group); err != nil {
+	if err := d.setUpHost(t, c, r, group); err != nil {
 		return nil, err
 	}
 	if err := d.startTPM(ctx, t, c, group); err != nil {
@@ -151,11 +151,11 @@ func (p *process) monitor(ctx context.Context, dir stateDir) (*qmp.Monitor, erro
 		}
 		select {
 		case <-p.done:
-			words := dir.lastWords()
-			if words == "" {
-				words = p.how()
+			text := dir.logTail()
+			if text == "" {
+				text = p.exitStatus()
 			}
-			return nil, problem.New(problem.Unavailable, "", "QEMU failed to start: %s", words)
+			return nil, problem.New(problem.Unavailable, "", "QEMU failed to start: %s", text)
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		case <-time.After(2 * time.Millisecond):

@@ -65,7 +65,7 @@ type record struct {
 	// Killed means that the driver is killing QEMU.
 	Killed bool `json:"killed,omitempty"`
 	// RestBy is the deadline of an incoming post-copy migration; zero once all memory has arrived
-	// (postcopy.go).
+	// (migrate_postcopy.go).
 	RestBy time.Time `json:"rest_by,omitzero"`
 	// Ready means that the VM was ready on the migration source.
 	Ready bool `json:"ready,omitempty"`
@@ -78,8 +78,8 @@ type record struct {
 	// Plugging is a hotplug in progress. Only QEMU knows whether it has completed.
 	Plugging *machine.Part `json:"plugging,omitempty"`
 	// Taps and Bound are host changes to undo.
-	Taps  []string `json:"taps,omitempty"`
-	Bound []bound  `json:"bound,omitempty"`
+	Taps  []string  `json:"taps,omitempty"`
+	Bound []binding `json:"bound,omitempty"`
 }
 
 func (s stateDir) path(file string) string { return filepath.Join(string(s), file) }
@@ -216,7 +216,7 @@ func (s stateDir) clear(keep ...string) error {
 }
 
 // killTimeout is how long killed processes may take to exit.
-const killTime = 15 * time.Second
+const killTimeout = 15 * time.Second
 
 // kill kills QEMU and its helpers, and waits for QEMU to exit.
 func (s stateDir) kill(ctx context.Context, group *cgroup.Group) error {
@@ -229,8 +229,8 @@ func (s stateDir) kill(ctx context.Context, group *cgroup.Group) error {
 		if !s.alive() {
 			return nil
 		}
-		if time.Since(begun) > killTime {
-			return problem.New(problem.Unavailable, "", "QEMU did not exit within %s of being killed", killTime)
+		if time.Since(begun) > killTimeout {
+			return problem.New(problem.Unavailable, "", "QEMU did not exit within %s of being killed", killTimeout)
 		}
 		select {
 		case <-time.After(5 * time.Millisecond):
@@ -241,23 +241,23 @@ func (s stateDir) kill(ctx context.Context, group *cgroup.Group) error {
 }
 
 // logTail returns the last lines of QEMU's output.
-func (s stateDir) lastWords() string {
-	const most = 500
+func (s stateDir) logTail() string {
+	const limit = 500
 	f, err := os.Open(s.path(errorsFile))
 	if err != nil {
 		return ""
 	}
 	defer f.Close()
 	end, _ := f.Seek(0, 2)
-	b := make([]byte, min(end, most))
+	b := make([]byte, min(end, limit))
 	_, _ = f.ReadAt(b, end-int64(len(b)))
-	words := strings.Trim(strings.ToValidUTF8(string(b), "?"), "\x00 \n")
-	if end > most {
-		if _, whole, ok := strings.Cut(words, "\n"); ok {
-			words = whole
+	text := strings.Trim(strings.ToValidUTF8(string(b), "?"), "\x00 \n")
+	if end > limit {
+		if _, whole, ok := strings.Cut(text, "\n"); ok {
+			text = whole
 		}
 	}
-	return words
+	return text
 }
 
 func bootID() string {

@@ -11,9 +11,9 @@ import (
 const (
 	// powerButtonInterval is the time between ACPI power button presses. A booting guest misses
 	// them.
-	pressEvery = 2 * time.Second
+	powerButtonInterval = 2 * time.Second
 	// agentShutdownDelay is the time before the guest agent is also asked to shut down.
-	askAfter = 10 * time.Second
+	agentShutdownDelay = 10 * time.Second
 )
 
 // Stop implements drivers.Driver. It escalates from the power button to the guest agent to killing
@@ -26,7 +26,7 @@ func (d *Driver) Stop(ctx context.Context, id, signal string, timeout time.Durat
 	if _, err := drivers.ParseSignal(signal); err != nil {
 		return err
 	}
-	if t.hasEnded() != nil {
+	if t.checkNotExited() != nil {
 		return nil
 	}
 	if timeout > 0 {
@@ -42,11 +42,11 @@ func (t *task) shutDown(ctx context.Context, timeout time.Duration) (ended bool,
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	t.wakeUp(limited)
-	asking := time.AfterFunc(min(askAfter, timeout/3), func() {
+	agentLock := time.AfterFunc(min(agentShutdownDelay, timeout/3), func() {
 		// Keep pressing the power button, whether or not an agent responds.
-		_ = t.ask(limited, func(ctx context.Context, a *qga.Agent) error { return a.Shutdown(ctx) })
+		_ = t.withAgent(limited, func(ctx context.Context, a *qga.Agent) error { return a.Shutdown(ctx) })
 	})
-	defer asking.Stop()
+	defer agentLock.Stop()
 	for {
 		if mon, err := t.monitor(limited); err == nil {
 			_ = mon.Powerdown(limited)
@@ -54,7 +54,7 @@ func (t *task) shutDown(ctx context.Context, timeout time.Duration) (ended bool,
 		select {
 		case <-t.ended:
 			return true, nil
-		case <-time.After(pressEvery):
+		case <-time.After(powerButtonInterval):
 		case <-limited.Done():
 			return false, ctx.Err()
 		}
@@ -63,11 +63,11 @@ func (t *task) shutDown(ctx context.Context, timeout time.Duration) (ended bool,
 
 // wakeUp resumes a paused VM, so that its guest can shut down.
 func (t *task) wakeUp(ctx context.Context) {
-	release, err := t.take(ctx)
+	release, err := t.acquire(ctx)
 	if err != nil {
 		return
 	}
-	defer t.look()
+	defer t.recheck()
 	defer release()
 	if r, err := t.dir.record(); err == nil && r != nil && (r.Paused || r.Phase == suspended) {
 		if err := t.resume(ctx); err != nil {
@@ -78,12 +78,12 @@ func (t *task) wakeUp(ctx context.Context) {
 
 // kill terminates QEMU immediately.
 func (t *task) kill(ctx context.Context) error {
-	release, err := t.take(ctx)
+	release, err := t.acquire(ctx)
 	if err != nil {
 		return err
 	}
 	defer release()
-	if t.hasEnded() != nil {
+	if t.checkNotExited() != nil {
 		return nil
 	}
 	r, err := t.update(func(r *record) { r.Killed = true })
@@ -95,7 +95,7 @@ func (t *task) kill(ctx context.Context) error {
 		if err := t.dir.write(exitFile, exit); err != nil {
 			return err
 		}
-		t.over(exit)
+		t.setExit(exit)
 		return nil
 	}
 	if err := t.dir.kill(ctx, t.group); err != nil {

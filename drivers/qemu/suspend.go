@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"os"
-	"time"
 
+	"github.com/berthd/berth/drivers/qemu/internal/migration"
 	"github.com/berthd/berth/drivers/qemu/qmp"
 	"github.com/berthd/berth/problem"
 )
@@ -24,7 +24,7 @@ func (t *task) suspend(ctx context.Context) error {
 	if r.Phase == suspended {
 		return nil
 	}
-	if err := memoryMayLeave(r); err != nil {
+	if err := checkStateSavable(r); err != nil {
 		return err
 	}
 	unlock, err := t.lockDisks()
@@ -36,28 +36,28 @@ func (t *task) suspend(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := t.plugged(ctx, mon, r); err != nil {
+	if err := t.resolveHotplug(ctx, mon, r); err != nil {
 		return asProblem(ctx, err)
 	}
 	if _, err := t.update(func(r *record) { r.Phase = suspending }); err != nil {
 		return err
 	}
-	if err := t.writeOut(ctx, mon); err != nil {
-		t.takeBack(mon)
+	if err := t.saveState(ctx, mon); err != nil {
+		t.abortSuspend(mon)
 		return asProblem(ctx, err)
 	}
 	if _, err = t.update(func(r *record) { r.Phase, r.PID = suspended, 0 }); err != nil {
-		t.takeBack(mon)
+		t.abortSuspend(mon)
 		return err
 	}
 	t.watch.become(stateSuspended, "")
-	return t.putAway(ctx)
+	return t.releaseQEMU(ctx)
 }
 
 // releaseQEMU terminates a QEMU whose state is no longer needed, and frees its resources.
-func (t *task) putAway(ctx context.Context) error {
-	t.letGo()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*killTime)
+func (t *task) releaseQEMU(ctx context.Context) error {
+	t.stopSupervisor()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*killTimeout)
 	defer cancel()
 	r, err := t.dir.record()
 	if err != nil {
@@ -67,7 +67,7 @@ func (t *task) putAway(ctx context.Context) error {
 }
 
 // saveState writes the VM's state to the suspend file, which is complete on return.
-func (t *task) writeOut(ctx context.Context, mon *qmp.Monitor) error {
+func (t *task) saveState(ctx context.Context, mon *qmp.Monitor) error {
 	f, err := os.OpenFile(t.dir.path(suspendFile+partSuffix), os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return unavailable("creating the suspend file", err)
@@ -86,7 +86,7 @@ func (t *task) writeOut(ctx context.Context, mon *qmp.Monitor) error {
 	if err := mon.Run(ctx, "migrate", map[string]string{"uri": "fd:suspend"}, nil); err != nil {
 		return err
 	}
-	if err := migrated(ctx, mon, "saving the VM's memory"); err != nil {
+	if err := migration.Wait(ctx, mon, "saving the VM's memory"); err != nil {
 		return err
 	}
 	if err := f.Sync(); err != nil {
@@ -96,49 +96,21 @@ func (t *task) writeOut(ctx context.Context, mon *qmp.Monitor) error {
 }
 
 // abortSuspend rolls back a failed suspend.
-func (t *task) takeBack(mon *qmp.Monitor) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+func (t *task) abortSuspend(mon *qmp.Monitor) {
+	ctx, cancel := context.WithTimeout(context.Background(), qmpTimeout)
 	defer cancel()
 	_ = mon.Run(ctx, "migrate_cancel", nil, nil)
-	_, err := t.settle()
+	_, err := t.commitRunning()
 	if err != nil {
 		t.d.log.Error("cannot roll back a failed suspend", "task", t.id, "error", err)
 	}
 	// The supervisor finds the vCPUs paused and resumes them.
 }
 
-// Wait waits until a migration has completed or entered post-copy. doing names the operation in
-// errors.
-func migrated(ctx context.Context, mon *qmp.Monitor, doing string) error {
-	for {
-		var m struct {
-			Status string `json:"status"`
-			Reason string `json:"error-desc"`
-		}
-		if err := mon.Run(ctx, "query-migrate", nil, &m); err != nil {
-			return err
-		}
-		switch m.Status {
-		case "completed", "postcopy-active":
-			return nil
-		case "failed", "cancelled", "postcopy-paused":
-			if m.Reason == "" {
-				m.Reason = "QEMU reported no reason (is the disk full?)"
-			}
-			return problem.New(problem.Unavailable, "", "%s failed: %s", doing, m.Reason)
-		}
-		select {
-		case <-time.After(10 * time.Millisecond):
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-}
-
 // resumeSuspended starts a QEMU from the suspend file. No vCPU runs until commitRunning has
 // updated the record. The caller holds the operation lock.
-func (t *task) bringBack(ctx context.Context, r *record) error {
-	if err := t.putAway(ctx); err != nil { // left by an agent that crashed during the suspend
+func (t *task) resumeSuspended(ctx context.Context, r *record) error {
+	if err := t.releaseQEMU(ctx); err != nil { // left by an agent that crashed during the suspend
 		return err
 	}
 	if r.Machine == nil {
@@ -152,26 +124,26 @@ func (t *task) bringBack(ctx context.Context, r *record) error {
 	r.Phase, r.Boot, r.Taps, r.Bound = resuming, bootID(), nil, nil
 	p, err := t.d.launch(ctx, t.now, r.Config, r, &incoming{memory: memory})
 	if err != nil {
-		return t.stayAway(err)
+		return t.abortResume(err)
 	}
-	t.keep(p)
+	t.supervise(p)
 	mon, err := t.monitor(ctx)
 	if err == nil {
-		if err = migrated(ctx, mon, "loading the VM's memory"); err == nil {
-			_, err = t.settle()
+		if err = migration.Wait(ctx, mon, "loading the VM's memory"); err == nil {
+			_, err = t.commitRunning()
 		}
 	}
 	if err != nil {
-		if words := t.dir.lastWords(); words != "" && ctx.Err() == nil {
-			err = problem.New(problem.Unavailable, "", "%w: %s", err, words)
+		if text := t.dir.logTail(); text != "" && ctx.Err() == nil {
+			err = problem.New(problem.Unavailable, "", "%w: %s", err, text)
 		}
-		return t.stayAway(asProblem(ctx, err))
+		return t.abortResume(asProblem(ctx, err))
 	}
 	return nil
 }
 
 // abortResume keeps a VM suspended after a failed resume.
-func (t *task) stayAway(cause error) error {
+func (t *task) abortResume(cause error) error {
 	_, err := t.update(func(r *record) { r.Phase, r.PID = suspended, 0 })
-	return errors.Join(cause, err, t.putAway(context.Background()))
+	return errors.Join(cause, err, t.releaseQEMU(context.Background()))
 }

@@ -15,14 +15,14 @@ import (
 // punching holes in the copied part. It persists its offset in a second file, so that an agent
 // crash between two chunks neither loses nor duplicates output.
 type tail struct {
-	file, place *os.File
-	at, punched int64
-	logs        *logs.Writer
-	buf         []byte
+	file, offsetFile *os.File
+	at, punched      int64
+	logs             *logs.Writer
+	buf              []byte
 }
 
 // offsetSuffix names the file that holds the offset.
-const placeSuffix = ".moved"
+const offsetSuffix = ".moved"
 
 // openTail resumes at the saved offset.
 func openTail(path string, w *logs.Writer) (*tail, error) {
@@ -30,14 +30,14 @@ func openTail(path string, w *logs.Writer) (*tail, error) {
 	if err != nil {
 		return nil, err
 	}
-	place, err := os.OpenFile(path+placeSuffix, os.O_RDWR|os.O_CREATE, 0o600)
+	offsetFile, err := os.OpenFile(path+offsetSuffix, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		file.Close()
 		return nil, err
 	}
-	t := &tail{file: file, place: place, logs: w, buf: make([]byte, 32<<10)}
+	t := &tail{file: file, offsetFile: offsetFile, logs: w, buf: make([]byte, 32<<10)}
 	var b [8]byte
-	if _, err := place.ReadAt(b[:], 0); err == nil {
+	if _, err := offsetFile.ReadAt(b[:], 0); err == nil {
 		t.at = int64(binary.LittleEndian.Uint64(b[:]))
 	}
 	if size, err := file.Seek(0, io.SeekEnd); err == nil {
@@ -48,7 +48,7 @@ func openTail(path string, w *logs.Writer) (*tail, error) {
 
 func (t *tail) close() {
 	t.file.Close()
-	t.place.Close()
+	t.offsetFile.Close()
 	t.logs.Close()
 }
 
@@ -61,7 +61,7 @@ func (t *tail) move(seen func([]byte)) error {
 			t.at += int64(n)
 			var b [8]byte
 			binary.LittleEndian.PutUint64(b[:], uint64(t.at))
-			if _, err := t.place.WriteAt(b[:], 0); err != nil {
+			if _, err := t.offsetFile.WriteAt(b[:], 0); err != nil {
 				return err
 			}
 			seen(t.buf[:n])

@@ -31,20 +31,20 @@ type task struct {
 	once  sync.Once
 	// opLock, the operation lock, serializes changes to the VM by Control, Stop and the
 	// supervisor.
-	turn chan struct{}
+	opLock chan struct{}
 	// sent means that Send still holds opLock, because the VM also exists on another host.
 	sent atomic.Bool
 	// agentLock serializes access to the guest agent, which serves one client at a time.
-	asking chan struct{}
+	agentLock chan struct{}
 	// diskLock is held by operations that need stable disks (lockDisks).
-	copying chan struct{}
+	diskLock chan struct{}
 
-	mu     sync.Mutex
-	keeper *keeper // nil if the VM is suspended, has exited or was released by Close
+	mu         sync.Mutex
+	supervisor *supervisor // nil if the VM is suspended, has exited or was released by Close
 }
 
 // track registers a started task with the driver. process may be nil.
-func (d *Driver) takeUp(t *drivers.Task, r *record, process *process) (*task, error) {
+func (d *Driver) track(t *drivers.Task, r *record, process *process) (*task, error) {
 	c, err := decode(t)
 	if err != nil {
 		return nil, err
@@ -64,11 +64,11 @@ func (d *Driver) takeUp(t *drivers.Task, r *record, process *process) (*task, er
 	known := &task{
 		id: t.ID, d: d, dir: stateDir(t.Dirs.State), spec: t, now: t, config: c, group: host.Group(t.ID),
 		watch: newWatchers(r, r.Ready || c.GetReady() == "" || c.GetReady() == "started"), ended: make(chan struct{}),
-		turn: make(chan struct{}, 1), asking: make(chan struct{}, 1), copying: make(chan struct{}, 1),
+		opLock: make(chan struct{}, 1), agentLock: make(chan struct{}, 1), diskLock: make(chan struct{}, 1),
 	}
 	d.tasks[t.ID] = known
 	if r.Phase != suspended || known.dir.exit() != nil {
-		known.keep(process)
+		known.supervise(process)
 	}
 	return known, nil
 }
@@ -92,7 +92,7 @@ func (d *Driver) Wait(ctx context.Context, id string) (*drivers.Exit, error) {
 }
 
 // setExit publishes the task's exit status.
-func (t *task) over(exit *drivers.Exit) {
+func (t *task) setExit(exit *drivers.Exit) {
 	t.once.Do(func() {
 		t.exit = exit
 		close(t.ended)
@@ -100,10 +100,10 @@ func (t *task) over(exit *drivers.Exit) {
 }
 
 // markRemoved wakes the waiters of a removed task.
-func (t *task) forgotten() { t.over(nil) }
+func (t *task) markRemoved() { t.setExit(nil) }
 
 // checkNotExited returns a NotFound error if the task has exited.
-func (t *task) hasEnded() error {
+func (t *task) checkNotExited() error {
 	select {
 	case <-t.ended:
 		return problem.New(problem.NotFound, "task", "task %q has exited", t.id)
@@ -113,15 +113,15 @@ func (t *task) hasEnded() error {
 }
 
 // acquire takes the operation lock.
-func (t *task) take(ctx context.Context) (release func(), err error) {
-	return hold(ctx, t.turn)
+func (t *task) acquire(ctx context.Context) (release func(), err error) {
+	return acquireSlot(ctx, t.opLock)
 }
 
 // acquireSlot locks a semaphore of capacity one.
-func hold(ctx context.Context, place chan struct{}) (release func(), err error) {
+func acquireSlot(ctx context.Context, slot chan struct{}) (release func(), err error) {
 	select {
-	case place <- struct{}{}:
-		return func() { <-place }, nil
+	case slot <- struct{}{}:
+		return func() { <-slot }, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
@@ -130,9 +130,9 @@ func hold(ctx context.Context, place chan struct{}) (release func(), err error) 
 // monitor returns the VM's QMP connection, or a Conflict error if the VM is suspended.
 func (t *task) monitor(ctx context.Context) (*qmp.Monitor, error) {
 	t.mu.Lock()
-	k := t.keeper
+	k := t.supervisor
 	t.mu.Unlock()
-	if err := t.hasEnded(); err != nil {
+	if err := t.checkNotExited(); err != nil {
 		return nil, err
 	}
 	if k == nil {
@@ -142,7 +142,7 @@ func (t *task) monitor(ctx context.Context) (*qmp.Monitor, error) {
 	case <-k.connected:
 		return k.mon, nil
 	case <-t.ended:
-		return nil, t.hasEnded()
+		return nil, t.checkNotExited()
 	case <-k.gone:
 		return nil, problem.New(problem.Unavailable, "", "the driver is detaching from the VM")
 	case <-ctx.Done():
@@ -175,4 +175,4 @@ func asProblem(ctx context.Context, err error) error {
 }
 
 // qmpTimeout limits QEMU operations that normally complete immediately.
-const patience = 30 * time.Second
+const qmpTimeout = 30 * time.Second

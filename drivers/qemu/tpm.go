@@ -21,7 +21,7 @@ func (d *Driver) startTPM(ctx context.Context, t *drivers.Task, c *berthv1.QemuC
 		return nil
 	}
 	dir := stateDir(t.Dirs.State)
-	state := filepath.Join(home(t), "tpm")
+	state := filepath.Join(homeDir(t), "tpm")
 	if err := os.MkdirAll(state, 0o700); err != nil {
 		return unavailable("creating the TPM state directory", err)
 	}
@@ -39,7 +39,7 @@ func (d *Driver) startTPM(ctx context.Context, t *drivers.Task, c *berthv1.QemuC
 	for !exists(dir.path(machine.TPMSocket)) {
 		select {
 		case <-p.done:
-			return explainAppArmor(problem.New(problem.Unavailable, "config.tpm", "swtpm failed to start: %s", cmp.Or(dir.lastWords(), p.how())), dir, state)
+			return explainAppArmor(problem.New(problem.Unavailable, "config.tpm", "swtpm failed to start: %s", cmp.Or(dir.logTail(), p.exitStatus())), dir, state)
 		case <-time.After(2 * time.Millisecond):
 		case <-ctx.Done():
 			return ctx.Err()

@@ -40,14 +40,14 @@ func (d *Driver) Update(ctx context.Context, t *drivers.Task) error {
 	if err != nil {
 		return err
 	}
-	if err := known.hasEnded(); err != nil {
+	if err := known.checkNotExited(); err != nil {
 		return err
 	}
-	release, err := known.take(ctx)
+	release, err := known.acquire(ctx)
 	if err != nil {
 		return err
 	}
-	defer known.look()
+	defer known.recheck()
 	defer release()
 	known.now = t
 	r, err := known.dir.record()
@@ -57,7 +57,7 @@ func (d *Driver) Update(ctx context.Context, t *drivers.Task) error {
 	var mon *qmp.Monitor
 	if r.Phase != suspended {
 		if mon, err = known.monitor(ctx); err == nil {
-			err = known.plugged(ctx, mon, r) // the record is accurate from here on
+			err = known.resolveHotplug(ctx, mon, r) // the record is accurate from here on
 		}
 		if err != nil {
 			return asProblem(ctx, err)
@@ -81,7 +81,7 @@ func (d *Driver) Update(ctx context.Context, t *drivers.Task) error {
 
 // updater applies a task's new definition to its running VM. It records each completed step, so
 // that a restarted agent can perform the rest.
-type updating struct {
+type updater struct {
 	t    *task
 	spec *drivers.Task
 	r    *record
@@ -98,11 +98,11 @@ type updating struct {
 
 // updateTo applies the grant and the live fields of a config to the VM.
 func (t *task) updateTo(ctx context.Context, spec *drivers.Task, r *record, mon *qmp.Monitor, next *berthv1.QemuConfig) error {
-	u := &updating{t: t, spec: spec, r: r, mon: mon, config: config.Live(r.Config, next)}
+	u := &updater{t: t, spec: spec, r: r, mon: mon, config: config.Live(r.Config, next)}
 	if err := u.plan(ctx); err != nil {
 		return err
 	}
-	u.prepared.For = sumOf(next)
+	u.prepared.For = configHash(next)
 	if r.Phase != suspended {
 		return u.run(ctx)
 	}
@@ -113,7 +113,7 @@ func (t *task) updateTo(ctx context.Context, spec *drivers.Task, r *record, mon 
 }
 
 // plan prepares new files and computes the steps.
-func (u *updating) plan(ctx context.Context) (err error) {
+func (u *updater) plan(ctx context.Context) (err error) {
 	if u.prepared, err = u.t.d.prepareMore(ctx, u.spec, u.config, u.r); err != nil {
 		return err
 	}
@@ -131,27 +131,27 @@ func (u *updating) plan(ctx context.Context) (err error) {
 // prepareMore prepares the files that a running VM lacks. It does not touch existing disks, which
 // QEMU has open, and keeps a medium whose image is no longer available.
 func (d *Driver) prepareMore(ctx context.Context, t *drivers.Task, c *berthv1.QemuConfig, runs *record) (*prepared, error) {
-	who, err := originOf(t)
+	who, err := identityOf(t)
 	if err != nil {
 		return nil, err
 	}
-	m := &preparer{d: d, t: t, c: c, dir: place(t), home: home(t), progress: func(string) {}, who: who}
+	m := &preparer{d: d, t: t, c: c, dir: localDir(t), home: homeDir(t), progress: func(string) {}, who: who}
 	if _, err := stateDir(t.Dirs.State).read(preparedFile, &m.p); err != nil {
 		return nil, err
 	}
 	if err := m.open(); err != nil {
 		return nil, err
 	}
-	made, media := m.p.Disks, m.p.Cdroms
+	result, media := m.p.Disks, m.p.Cdroms
 	m.p.Disks, m.p.Cdroms = nil, nil
 	disks, err := disksOf(c)
 	if err != nil {
 		return nil, err
 	}
 	for i, disk := range disks {
-		at := slices.IndexFunc(made, func(p preparedDisk) bool { return p.Name == disk.GetName() })
+		at := slices.IndexFunc(result, func(p preparedDisk) bool { return p.Name == disk.GetName() })
 		if at >= 0 && runs.Machine.Part(machine.DiskID(disk.GetName())) != nil {
-			m.p.Disks = append(m.p.Disks, made[at])
+			m.p.Disks = append(m.p.Disks, result[at])
 		} else if err := m.disk(ctx, disk, i); err != nil {
 			return nil, err
 		}
@@ -167,7 +167,7 @@ func (d *Driver) prepareMore(ctx context.Context, t *drivers.Task, c *berthv1.Qe
 }
 
 // run applies the plan. Memory is reclaimed before the limits shrink, and added after they grow.
-func (u *updating) run(ctx context.Context) error {
+func (u *updater) run(ctx context.Context) error {
 	if u.want.MemoryMiB < u.r.Machine.GuestMiB() {
 		if err := u.balloon(ctx); err != nil {
 			return err
@@ -196,7 +196,7 @@ func (u *updating) run(ctx context.Context) error {
 }
 
 // finish records the resulting VM, including devices that the guest has not released.
-func (u *updating) finish() error {
+func (u *updater) finish() error {
 	left := proto.CloneOf(u.config)
 	for _, disk := range u.r.Config.GetDisks() {
 		if id := machine.DiskID(disk.GetName()); u.want.Part(id) == nil && u.r.Machine.Part(id) != nil {

@@ -9,13 +9,13 @@ import (
 )
 
 // checkMigratable returns the VM's record, or the reason why the VM cannot migrate now.
-func (t *task) mayMove() (*record, error) {
+func (t *task) checkMigratable() (*record, error) {
 	r, err := t.dir.record()
 	if err != nil || r == nil {
 		return nil, errors.Join(err, notFound(t.id))
 	}
 	if r.Phase == suspended {
-		return nil, asleep()
+		return nil, errSuspended()
 	}
 	if r.Config.GetTpm() && sharedOf(t.spec) != "" {
 		return nil, problem.New(problem.Unsupported, "config.tpm", "the VM's TPM state is on shared storage, and only one node can open it at a time").
@@ -32,14 +32,14 @@ func (t *task) mayMove() (*record, error) {
 		return nil, problem.New(problem.Unsupported, "", "a VM with passthrough devices cannot migrate").
 			WithRemedy("restart it on another node: berth alloc stop -reschedule")
 	}
-	if err := memoryMayLeave(r); err != nil {
+	if err := checkStateSavable(r); err != nil {
 		return nil, err
 	}
 	index, err := t.snapshots()
 	if err != nil {
 		return nil, err
 	}
-	if disks, err := travellingOf(t.now); err != nil {
+	if disks, err := migratedDisks(t.now); err != nil {
 		return nil, err
 	} else if len(index.List) > 0 && len(disks) > 0 {
 		return nil, problem.New(problem.Conflict, "", "the VM has snapshots, which cannot migrate with its disks").
@@ -49,15 +49,15 @@ func (t *task) mayMove() (*record, error) {
 }
 
 // errSuspended explains why a suspended VM cannot migrate.
-func asleep() *problem.Error {
+func errSuspended() *problem.Error {
 	return problem.New(problem.Conflict, "", "the VM is suspended to a file on this node").WithRemedy("resume it first")
 }
 
 // publishMigrationBlocker reports any lasting reason why the VM cannot migrate to observers. The
 // caller holds the operation lock.
-func (t *task) tellStays() {
+func (t *task) publishMigrationBlocker() {
 	var stays *problem.Error
-	if _, err := t.mayMove(); problem.Is(err, problem.Conflict) || problem.Is(err, problem.Unsupported) {
+	if _, err := t.checkMigratable(); problem.Is(err, problem.Conflict) || problem.Is(err, problem.Unsupported) {
 		stays = problem.From(err)
 	}
 	t.watch.change("", func(c *drivers.Condition) { c.Stays = stays })
@@ -65,7 +65,7 @@ func (t *task) tellStays() {
 
 // checkStateSavable rejects a VM whose device state QEMU can neither save nor migrate: one with
 // passthrough devices or emulated NVMe drives.
-func memoryMayLeave(r *record) error {
+func checkStateSavable(r *record) error {
 	if r.Machine != nil && len(r.Machine.Passthrough) > 0 {
 		return problem.New(problem.Unsupported, "resources.devices", "cannot save the state of the VM's passthrough devices")
 	}

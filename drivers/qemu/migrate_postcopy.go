@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/drivers/qemu/internal/migration"
+	"github.com/berthd/berth/drivers/qemu/internal/query"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qmp"
 )
@@ -14,22 +16,8 @@ import (
 // running to serve it (finishPostCopySend). If it does not arrive in time, the destination's
 // supervisor fails the task.
 
-// preCopyPasses is the number of memory passes before the switch to post-copy.
-const passes = 4
-
-// transport returns the QEMU capability that selects how memory is copied.
-func copying(postCopy bool) string {
-	if postCopy {
-		return "postcopy-ram" // QEMU does not support multifd with post-copy
-	}
-	return "multifd"
-}
-
-// InPostCopy reports whether the VM's memory is split between the two hosts.
-func (m *migration) incomplete() bool { return m.Status == "postcopy-active" }
-
 // finishPostCopySend waits until the destination has all memory, or post-copy fails or times out.
-func (d *Driver) sendRest(ctx context.Context, t *drivers.Task) error {
+func (d *Driver) finishPostCopySend(ctx context.Context, t *drivers.Task) error {
 	dir := stateDir(t.Dirs.State)
 	r, err := dir.record()
 	if err != nil || r == nil || r.Phase != sending || r.Config.GetMigration().GetPostCopy() == nil {
@@ -46,9 +34,9 @@ func (d *Driver) sendRest(ctx context.Context, t *drivers.Task) error {
 		}
 	}
 	if mon != nil && err == nil {
-		err = until(limited, 100*time.Millisecond, func() (bool, error) {
-			m, err := askMigration(limited, mon)
-			return !m.incomplete(), err
+		err = query.Until(limited, 100*time.Millisecond, func() (bool, error) {
+			m, err := migration.Query(limited, mon)
+			return !m.InPostCopy(), err
 		})
 	}
 	if err != nil && ctx.Err() == nil {
@@ -60,24 +48,24 @@ func (d *Driver) sendRest(ctx context.Context, t *drivers.Task) error {
 // checkPostCopy checks the progress of an incoming post-copy migration, and returns the task's
 // exit status if it has failed. QEMU may not respond while it waits for a page. The caller holds
 // the operation lock.
-func (k *keeper) awaitRest(ctx context.Context) *drivers.Exit {
+func (k *supervisor) checkPostCopy(ctx context.Context) *drivers.Exit {
 	r, err := k.t.dir.record()
-	if k.waits = err == nil && r != nil && !r.RestBy.IsZero(); !k.waits {
+	if k.inPostCopy = err == nil && r != nil && !r.RestBy.IsZero(); !k.inPostCopy {
 		return nil
 	}
-	m, err := askMigration(ctx, k.mon)
+	m, err := migration.Query(ctx, k.mon)
 	why := "post-copy timed out"
 	switch {
 	case err == nil && m.Status == "completed":
 		if _, err = k.t.update(func(r *record) { r.RestBy = time.Time{} }); err == nil {
-			err = endMove(ctx, k.mon, k.t.spec)
+			err = migration.Reset(ctx, k.mon, localDir(k.t.spec))
 		}
 		if err != nil {
 			k.t.d.log.Warn("cannot reset migration settings", "task", k.t.id, "error", err)
 		}
-		k.t.watch.tell("post-copy complete")
+		k.t.watch.emit("post-copy complete")
 		return nil
-	case err == nil && !m.incomplete():
+	case err == nil && !m.InPostCopy():
 		why = "the connection to the source node was lost"
 	case ctx.Err() != nil || time.Now().Before(r.RestBy):
 		return nil

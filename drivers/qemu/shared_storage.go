@@ -25,11 +25,11 @@ func sharedOf(t *drivers.Task) string {
 }
 
 // homeDir returns the directory of the VM's persistent files, on shared storage if it has any.
-func home(t *drivers.Task) string {
+func homeDir(t *drivers.Task) string {
 	if shared := sharedOf(t); shared != "" {
 		return filepath.Join(t.Dirs.Storage[shared], t.Dirs.Place)
 	}
-	return place(t)
+	return localDir(t)
 }
 
 // holderOf returns the task's identity as a lease holder.
@@ -47,13 +47,13 @@ func openHome(t *drivers.Task) (time.Duration, error) {
 	}
 	term, err := storage.Open(root, shared)
 	if err == nil {
-		err = os.MkdirAll(home(t), 0o711)
+		err = os.MkdirAll(homeDir(t), 0o711)
 	}
 	return term, err
 }
 
 // guardedBy returns the lease that the VM's guard must renew, or nil.
-func guardedBy(t *drivers.Task) (*underLease, error) {
+func guardedBy(t *drivers.Task) (*leaseSpec, error) {
 	if sharedOf(t) == "" {
 		return nil, nil // no lease is needed
 	}
@@ -61,12 +61,12 @@ func guardedBy(t *drivers.Task) (*underLease, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &underLease{home(t), holderOf(t, term)}, nil
+	return &leaseSpec{homeDir(t), holderOf(t, term)}, nil
 }
 
 // takeLease acquires the lease on the VM's shared disks, or returns nil if there are none. from,
 // if not empty, is the task that has handed the lease over.
-func takeLease(ctx context.Context, t *drivers.Task, from string, told func(string)) (*lease.Lease, error) {
+func takeLease(ctx context.Context, t *drivers.Task, from string, notify func(string)) (*lease.Lease, error) {
 	if sharedOf(t) == "" {
 		return nil, nil // no lease is needed
 	}
@@ -75,13 +75,13 @@ func takeLease(ctx context.Context, t *drivers.Task, from string, told func(stri
 		err error
 	}
 	taken := make(chan answer, 1)
-	tell, hush := whileHeard(told)
-	defer hush()
+	wrapped, mute := withMute(notify)
+	defer mute()
 	go func() { // storage can hang, and must not block the caller
 		var a answer
 		term, err := openHome(t)
 		if a.err = err; err == nil {
-			a.l, a.err = lease.Take(ctx, home(t), holderOf(t, term), from, tell)
+			a.l, a.err = lease.Take(ctx, homeDir(t), holderOf(t, term), from, wrapped)
 		}
 		taken <- a
 	}()
@@ -96,26 +96,26 @@ func takeLease(ctx context.Context, t *drivers.Task, from string, told func(stri
 	}
 }
 
-// mutable wraps a callback that may be invoked after the caller has returned. mute disables it.
-func whileHeard(told func(string)) (tell func(string), hush func()) {
+// withMute wraps a callback that may be invoked after the caller has returned. mute disables it.
+func withMute(notify func(string)) (wrapped func(string), mute func()) {
 	var mu sync.Mutex
-	tell = func(words string) {
+	wrapped = func(text string) {
 		mu.Lock()
 		defer mu.Unlock()
-		if told != nil {
-			told(words)
+		if notify != nil {
+			notify(text)
 		}
 	}
-	return tell, func() {
+	return wrapped, func() {
 		mu.Lock()
 		defer mu.Unlock()
-		told = nil
+		notify = nil
 	}
 }
 
 // leased calls do, which writes to the VM's disks, under their lease. The lease stays acquired.
-func leased(ctx context.Context, t *drivers.Task, told func(string), do func(context.Context) error) error {
-	l, err := takeLease(ctx, t, "", told)
+func leased(ctx context.Context, t *drivers.Task, notify func(string), do func(context.Context) error) error {
+	l, err := takeLease(ctx, t, "", notify)
 	switch {
 	case err != nil:
 		return err
@@ -126,19 +126,19 @@ func leased(ctx context.Context, t *drivers.Task, told func(string), do func(con
 }
 
 // releaseTimeout limits the attempt to release a lease. If it fails, the lease expires.
-const giveBackTime = 5 * time.Second
+const releaseTimeout = 5 * time.Second
 
 // releaseLease lets other hosts use the disks immediately. The VM must not be running.
-func (d *Driver) giveBack(t *drivers.Task) {
+func (d *Driver) releaseLease(t *drivers.Task) {
 	if sharedOf(t) == "" {
 		return
 	}
 	done := make(chan error, 1)
-	go func() { done <- lease.GiveBack(home(t), t.ID) }()
+	go func() { done <- lease.GiveBack(homeDir(t), t.ID) }()
 	err := errors.New("the storage is not responding")
 	select {
 	case err = <-done:
-	case <-time.After(giveBackTime):
+	case <-time.After(releaseTimeout):
 	}
 	if err != nil {
 		d.log.Warn("cannot release the lease on the VM's disks; it will expire", "task", t.ID, "error", err)
@@ -146,7 +146,7 @@ func (d *Driver) giveBack(t *drivers.Task) {
 }
 
 // adoptLease transfers the lease from the migration source to this VM's guard.
-func (t *task) comeHome(ctx context.Context, from string) error {
+func (t *task) adoptLease(ctx context.Context, from string) error {
 	l, err := takeLease(ctx, t.spec, from, nil)
 	if err != nil || l == nil {
 		return err

@@ -1,8 +1,9 @@
-package qemu
+package migration
 
 import (
 	"errors"
 	"net"
+	"strconv"
 	"syscall"
 
 	"github.com/berthd/berth/problem"
@@ -14,7 +15,7 @@ type PortRange struct{ Min, Max int }
 // listen listens on the first free port of the range.
 func (r PortRange) listen(host string) (net.Listener, error) {
 	for port := r.Min; port <= r.Max; port++ {
-		l, err := net.Listen("tcp", net.JoinHostPort(host, portOf(port)))
+		l, err := net.Listen("tcp", net.JoinHostPort(host, strconv.Itoa(port)))
 		if err == nil {
 			return l, nil
 		}
@@ -28,7 +29,7 @@ func (r PortRange) listen(host string) (net.Listener, error) {
 
 // uri returns an address at which QEMU listens on the first free port of the range.
 func (r PortRange) uri(host string) (string, error) {
-	uri := "tcp:" + net.JoinHostPort(host, portOf(r.Min))
+	uri := "tcp:" + net.JoinHostPort(host, strconv.Itoa(r.Min))
 	if r.Max == 0 {
 		return uri, nil
 	}
@@ -36,5 +37,5 @@ func (r PortRange) uri(host string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return uri + ",to=" + portOf(r.Max), l.Close()
+	return uri + ",to=" + strconv.Itoa(r.Max), l.Close()
 }

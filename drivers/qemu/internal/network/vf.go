@@ -1,4 +1,4 @@
-package qemu
+package network
 
 import (
 	"errors"
@@ -8,29 +8,15 @@ import (
 	"strconv"
 
 	"github.com/vishvananda/netlink"
-
-	"github.com/berthd/berth/problem"
 )
 
-// setVFMACs gives the VFs among functions the MAC addresses of their nic blocks. QEMU cannot do
-// that for a passed-through function. The agent restores the address when it releases the VF.
-func setVFMACs(functions []bound, macs map[string]string) error {
-	for _, f := range functions {
-		if mac := macs[f.Address]; mac != "" {
-			if err := setVFMAC(f.Address, mac); err != nil {
-				return problem.New(problem.Unavailable, "config.nic", "setting the MAC address of VF %s: %w", f.Address, err)
-			}
-		}
-	}
-	return nil
-}
-
-func setVFMAC(vf, text string) error {
+// SetVFMAC sets the MAC address of the virtual function at a PCI address, through its PF.
+func SetVFMAC(vf, text string) error {
 	mac, err := net.ParseMAC(text)
 	if err != nil {
 		return err
 	}
-	pf, index := filepath.Join(sysPCI, "devices", vf, "physfn"), 0
+	pf, index := filepath.Join("/sys/bus/pci/devices", vf, "physfn"), 0
 	for ; ; index++ {
 		target, err := os.Readlink(pf + "/virtfn" + strconv.Itoa(index))
 		if err != nil {

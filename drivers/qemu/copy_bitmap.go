@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/drivers/qemu/internal/query"
 	"github.com/berthd/berth/drivers/qemu/qmp"
 )
 
@@ -33,7 +34,7 @@ const (
 func markName(name string) string { return markPrefix + name }
 
 // fullCopyReason explains why an incremental copy since a mark is impossible, or returns "".
-func unmarked(disks []liveDisk, since string) string {
+func fullCopyReason(disks []liveDisk, since string) string {
 	for _, d := range disks {
 		i := slices.IndexFunc(d.marks, func(m mark) bool { return m.Name == markName(since) })
 		switch {
@@ -49,7 +50,7 @@ func unmarked(disks []liveDisk, since string) string {
 }
 
 // pruneMarks removes unusable marks and the oldest ones before a copy adds its own.
-func forgetMarks(ctx context.Context, mon *qmp.Monitor, disks []liveDisk, req *drivers.CopyRequest) error {
+func pruneMarks(ctx context.Context, mon *qmp.Monitor, disks []liveDisk, req *drivers.CopyRequest) error {
 	if req.Mark == "" {
 		return nil
 	}
@@ -82,17 +83,17 @@ func removeMark(ctx context.Context, mon *qmp.Monitor, node, name string) error 
 }
 
 // dropMarks removes the marks of unfinished copies.
-func dropMarks(ctx context.Context, mon *qmp.Monitor, jobs []copyJob) error {
+func dropMarks(ctx context.Context, mon *qmp.Monitor, jobs []query.Job) error {
 	drop := map[string]bool{}
 	for _, j := range jobs {
 		name := strings.TrimPrefix(j.ID, copyName)
 		drop[markName(name[:strings.LastIndex(name, ".")])] = true
 	}
-	return eachMark(ctx, mon, func(name string) bool { return drop[name] })
+	return removeMarks(ctx, mon, func(name string) bool { return drop[name] })
 }
 
 // removeMarks removes the marks that match from all disks.
-func eachMark(ctx context.Context, mon *qmp.Monitor, which func(name string) bool) error {
+func removeMarks(ctx context.Context, mon *qmp.Monitor, which func(name string) bool) error {
 	disks, err := liveDisks(ctx, mon)
 	if err != nil {
 		return err
@@ -112,16 +113,16 @@ func eachMark(ctx context.Context, mon *qmp.Monitor, which func(name string) boo
 // dropAllMarks removes all marks before the disks' contents are replaced. The marks would be
 // wrong, and QEMU refuses to revert a disk that has any.
 func dropAllMarks(ctx context.Context, mon *qmp.Monitor) error {
-	return eachMark(ctx, mon, func(string) bool { return true })
+	return removeMarks(ctx, mon, func(string) bool { return true })
 }
 
 // closeTimeout is how long QEMU may take to close its disks.
-const closeTime = 10 * time.Second
+const closeTimeout = 10 * time.Second
 
 // closeDisks quits QEMU after the guest has exited, so that QEMU saves any marks in the images. If
 // QEMU is killed before it finishes, only the marks are lost.
 func (t *task) closeDisks(ctx context.Context, mon *qmp.Monitor) {
-	ctx, cancel := context.WithTimeout(ctx, closeTime)
+	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 	defer cancel()
 	disks, err := liveDisks(ctx, mon)
 	if err != nil || !slices.ContainsFunc(disks, func(d liveDisk) bool { return len(d.marks) > 0 }) {

@@ -1,4 +1,7 @@
-package qemu
+// Package network manages the host side of a VM's network interfaces for the qemu driver: taps on
+// bridges, their rate limits, and the MAC addresses of SR-IOV virtual functions. It keeps no state:
+// the driver records interface names before they are created, so that it can clean up after a crash.
+package network
 
 import (
 	"cmp"
@@ -6,8 +9,8 @@ import (
 	"encoding/base32"
 	"errors"
 	"fmt"
-	"math"
 	"net"
+	"os"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -19,18 +22,18 @@ import (
 )
 
 // Tap is the host side of a VM's interface on a bridge.
-type tap struct {
-	nic          string // the interface's name in the config
+type Tap struct {
+	NIC          string // the interface's name in the config
 	name, bridge string
 	taskID       string // the tap's alias, by which the agent's DHCP server identifies the VM
 	field        string // the config field that errors refer to
-	queues       bool
+	multiQueue   bool
 	rateMbit     uint32
 }
 
 // TapName returns a stable name for a task's interface. With the suffix of ifbName it has the 15
 // characters that the kernel allows.
-func tapName(taskID, nic string) string { return TapPrefix(taskID) + shortSum(nic, 4) }
+func TapName(taskID, nic string) string { return TapPrefix(taskID) + shortSum(nic, 4) }
 
 // TapPrefix returns the common name prefix of a task's taps.
 func TapPrefix(taskID string) string { return "bt" + shortSum(taskID, 8) }
@@ -41,13 +44,14 @@ func shortSum(text string, n int) string {
 	return base32.HexEncoding.EncodeToString(sum[:])[:n]
 }
 
-func tapsOf(t *drivers.Task, c *berthv1.QemuConfig, m *machine.Machine) []tap {
-	var taps []tap
+// Taps returns the taps of a VM's bridged interfaces.
+func Taps(t *drivers.Task, c *berthv1.QemuConfig, m *machine.Machine) []Tap {
+	var taps []Tap
 	for i, n := range c.GetNics() {
 		if n.GetMode() == "bridge" {
-			taps = append(taps, tap{
-				nic: n.GetName(), name: tapName(t.ID, n.GetName()), bridge: cmp.Or(n.GetBridge(), t.Network.Bridge), field: fmt.Sprintf("config.nic[%d].bridge", i),
-				queues: m.Queues(n.GetName()) > 1, rateMbit: n.GetRateMbit(), taskID: t.ID,
+			taps = append(taps, Tap{
+				NIC: n.GetName(), name: TapName(t.ID, n.GetName()), bridge: cmp.Or(n.GetBridge(), t.Network.Bridge), field: fmt.Sprintf("config.nic[%d].bridge", i),
+				multiQueue: m.Queues(n.GetName()) > 1, rateMbit: n.GetRateMbit(), taskID: t.ID,
 			})
 		}
 	}
@@ -55,8 +59,8 @@ func tapsOf(t *drivers.Task, c *berthv1.QemuConfig, m *machine.Machine) []tap {
 }
 
 // Create creates the tap and attaches it to its bridge. QEMU opens it by name.
-func (t *tap) make() error {
-	bridge, err := t.onBridge()
+func (t *Tap) Create() error {
+	bridge, err := t.findBridge()
 	if err != nil {
 		return err
 	}
@@ -64,7 +68,7 @@ func (t *tap) make() error {
 		LinkAttrs: netlink.LinkAttrs{Name: t.name}, Mode: netlink.TUNTAP_MODE_TAP,
 		Flags: netlink.TUNTAP_NO_PI | netlink.TUNTAP_VNET_HDR,
 	}
-	if t.queues {
+	if t.multiQueue {
 		link.Flags |= netlink.TUNTAP_MULTI_QUEUE
 	} else {
 		link.Flags |= netlink.TUNTAP_ONE_QUEUE
@@ -78,7 +82,33 @@ func (t *tap) make() error {
 	if err := errors.Join(netlink.LinkSetAlias(link, t.taskID), attachTap(link, bridge), netlink.LinkSetUp(link)); err != nil {
 		return problem.New(problem.Unavailable, t.field, "attaching interface %s to bridge %s: %w", t.name, t.bridge, err)
 	}
-	if err := t.bound(link); err != nil {
+	if err := t.limitRate(link); err != nil {
+		return problem.New(problem.Unavailable, t.field, "limiting the rate of interface %s: %w", t.name, err)
+	}
+	return nil
+}
+
+// Same reports whether o is the same interface, with the same bridge and rate limit.
+func (t *Tap) Same(o Tap) bool {
+	return t.NIC == o.NIC && t.bridge == o.bridge && t.rateMbit == o.rateMbit
+}
+
+// Update moves a tap that QEMU has open to its bridge and applies its rate limit.
+func (t *Tap) Update() error {
+	link, err := netlink.LinkByName(t.name)
+	if err != nil {
+		return problem.New(problem.Unavailable, t.field, "interface %s no longer exists on the node: %w", t.name, err)
+	}
+	bridge, err := t.findBridge()
+	if err != nil {
+		return err
+	}
+	if link.Attrs().MasterIndex != bridge.Attrs().Index {
+		if err := attachTap(link, bridge); err != nil {
+			return problem.New(problem.Unavailable, t.field, "attaching interface %s to bridge %s: %w", t.name, t.bridge, err)
+		}
+	}
+	if err := errors.Join(t.removeRateLimit(link), t.limitRate(link)); err != nil {
 		return problem.New(problem.Unavailable, t.field, "limiting the rate of interface %s: %w", t.name, err)
 	}
 	return nil
@@ -104,7 +134,7 @@ func attachTap(link, bridge netlink.Link) error {
 }
 
 // findBridge looks up the tap's bridge.
-func (t *tap) onBridge() (netlink.Link, error) {
+func (t *Tap) findBridge() (netlink.Link, error) {
 	bridge, err := netlink.LinkByName(t.bridge)
 	if err != nil || bridge.Type() != "bridge" {
 		return nil, problem.New(problem.Unavailable, t.field, "the node has no bridge %q", t.bridge).
@@ -114,59 +144,15 @@ func (t *tap) onBridge() (netlink.Link, error) {
 }
 
 // Links returns the names of the host interfaces that Create creates.
-func (t *tap) names() []string {
+func (t *Tap) Links() []string {
 	if t.rateMbit > 0 {
-		return []string{t.name, t.beside()}
+		return []string{t.name, t.ifbName()}
 	}
 	return []string{t.name}
 }
 
-// limitRate limits each direction with a token bucket. Traffic to the guest is shaped on the tap.
-// Traffic from the guest is redirected to an IFB device and shaped there.
-func (t *tap) bound(link netlink.Link) error {
-	if t.rateMbit == 0 {
-		return nil
-	}
-	beside := &netlink.Ifb{LinkAttrs: netlink.LinkAttrs{Name: t.beside(), MTU: link.Attrs().MTU}}
-	if err := netlink.LinkAdd(beside); err != nil {
-		return fmt.Errorf("creating interface %s: %w", beside.Name, err)
-	}
-	if err := netlink.LinkSetUp(beside); err != nil {
-		return err
-	}
-	for _, l := range []netlink.Link{link, beside} {
-		if err := t.bucket(l.Attrs().Index); err != nil {
-			return err
-		}
-	}
-	index := link.Attrs().Index
-	if err := netlink.QdiscAdd(&netlink.Ingress{
-		QdiscAttrs: netlink.QdiscAttrs{LinkIndex: index, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_INGRESS},
-	}); err != nil {
-		return err
-	}
-	return netlink.FilterAdd(&netlink.U32{
-		FilterAttrs: netlink.FilterAttrs{LinkIndex: index, Parent: netlink.MakeHandle(0xffff, 0), Priority: 1, Protocol: unix.ETH_P_ALL},
-		Sel:         &netlink.TcU32Sel{Flags: netlink.TC_U32_TERMINAL, Nkeys: 1, Keys: []netlink.TcU32Key{{}}},
-		Actions:     []netlink.Action{netlink.NewMirredAction(beside.Attrs().Index)},
-	})
-}
-
-// ifbName returns the name of the IFB device that shapes traffic from the guest.
-func (t *tap) beside() string { return t.name + "i" }
-
-// addTokenBucket limits an interface's egress rate, with a burst of 10 ms.
-func (t *tap) bucket(index int) error {
-	rate := uint64(t.rateMbit) * 1e6 / 8 // bytes per second
-	burst := uint32(min(max(rate/100, 16<<10), math.MaxUint32/8))
-	return netlink.QdiscAdd(&netlink.Tbf{
-		QdiscAttrs: netlink.QdiscAttrs{LinkIndex: index, Handle: netlink.MakeHandle(1, 0), Parent: netlink.HANDLE_ROOT},
-		Rate:       rate, Buffer: burst, Limit: burst * 4,
-	})
-}
-
 // RemoveLinks removes the named interfaces and ignores those that do not exist.
-func removeTaps(names []string) error {
+func RemoveLinks(names []string) error {
 	var errs []error
 	for _, name := range names {
 		link, err := netlink.LinkByName(name)
@@ -180,4 +166,26 @@ func removeTaps(names []string) error {
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
+}
+
+// OpenTap opens a queue of an existing tap.
+func OpenTap(name string, multiQueue bool) (*os.File, error) {
+	f, err := os.OpenFile("/dev/net/tun", os.O_RDWR, 0)
+	if err != nil {
+		return nil, err
+	}
+	request, err := unix.NewIfreq(name)
+	if err == nil {
+		flags := uint16(unix.IFF_TAP | unix.IFF_NO_PI | unix.IFF_VNET_HDR)
+		if multiQueue {
+			flags |= unix.IFF_MULTI_QUEUE
+		}
+		request.SetUint16(flags)
+		err = unix.IoctlIfreq(int(f.Fd()), unix.TUNSETIFF, request)
+	}
+	if err != nil {
+		f.Close()
+		return nil, err
+	}
+	return f, nil
 }

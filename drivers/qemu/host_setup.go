@@ -8,17 +8,18 @@ import (
 
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/cgroup"
+	"github.com/berthd/berth/drivers/qemu/internal/network"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // setUpHost creates the VM's host resources. It records each change before making it.
-func (d *Driver) equip(t *drivers.Task, c *berthv1.QemuConfig, r *record, group *cgroup.Group) error {
+func (d *Driver) setUpHost(t *drivers.Task, c *berthv1.QemuConfig, r *record, group *cgroup.Group) error {
 	dir := stateDir(t.Dirs.State)
-	taps := tapsOf(t, c, r.Machine)
+	taps := network.Taps(t, c, r.Machine)
 	for _, tap := range taps {
-		r.Taps = append(r.Taps, tap.names()...)
+		r.Taps = append(r.Taps, tap.Links()...)
 	}
 	var err error
 	if r.Bound, err = planBinding(r.Machine.Passthrough); err != nil {
@@ -27,7 +28,7 @@ func (d *Driver) equip(t *drivers.Task, c *berthv1.QemuConfig, r *record, group 
 	if err := dir.write(recordFile, r); err != nil {
 		return err
 	}
-	if err := enoughHugepages(t.Grant); err != nil {
+	if err := checkHugepages(t.Grant); err != nil {
 		return err
 	}
 	if err := group.Make(); err != nil {
@@ -37,7 +38,7 @@ func (d *Driver) equip(t *drivers.Task, c *berthv1.QemuConfig, r *record, group 
 		return problem.New(problem.Unavailable, "resources", "applying the VM's resource limits: %w", err)
 	}
 	for _, tap := range taps {
-		if err := tap.make(); err != nil {
+		if err := tap.Create(); err != nil {
 			return err
 		}
 	}
@@ -84,7 +85,7 @@ func limits(t *drivers.Task, m *machine.Machine) cgroup.Limits {
 
 // checkHugepages fails if fewer hugepages are free than were granted, which means that a process
 // outside Berth has taken them.
-func enoughHugepages(grant *berthv1.TaskGrant) error {
+func checkHugepages(grant *berthv1.TaskGrant) error {
 	for _, cell := range grant.GetCells() {
 		for _, h := range cell.GetHugepages() {
 			path := fmt.Sprintf("/sys/devices/system/node/node%d/hugepages/hugepages-%dkB/free_hugepages", cell.GetCell(), h.GetSizeKib())

@@ -16,19 +16,19 @@ import (
 const (
 	// unplugTimeout is how long a guest may take to release a device. Linux waits 5 s to allow the
 	// request to be cancelled.
-	letGoTime = 20 * time.Second
+	unplugTimeout = 20 * time.Second
 	// balloonTimeout is how long a guest may take to release memory.
-	deflateTime = time.Minute
+	balloonTimeout = time.Minute
 )
 
 // do performs the steps and records each completed one. A step that the guest or QEMU rejects does
 // not stop the others, but is an error if it concerns resources granted by the servers.
-func (u *updating) do(ctx context.Context) error {
+func (u *updater) do(ctx context.Context) error {
 	there, err := peripherals(ctx, u.mon)
 	if err != nil {
 		return err
 	}
-	if err := u.ask(ctx, there); err != nil {
+	if err := u.requestUnplug(ctx, there); err != nil {
 		return err
 	}
 	for i := range u.steps {
@@ -48,11 +48,11 @@ func (u *updating) do(ctx context.Context) error {
 		case err == nil:
 			u.r.Machine.Take(s)
 			u.r.Plugging = nil
-			u.t.watch.tell(doneWords(s))
+			u.t.watch.emit(formatDone(s))
 		case ctx.Err() != nil || s.Part.Granted() || !errors.As(err, &refused) && !problem.Is(err, problem.Conflict):
 			return err
 		default:
-			u.late = append(u.late, lateWords(s)+": "+err.Error())
+			u.late = append(u.late, formatPending(s)+": "+err.Error())
 			continue
 		}
 		if err := u.t.dir.write(recordFile, u.r); err != nil {
@@ -63,7 +63,7 @@ func (u *updating) do(ctx context.Context) error {
 }
 
 // formatPart returns a human-readable name for a part.
-func partWords(p *machine.Part) string {
+func formatPart(p *machine.Part) string {
 	kind, name, _ := strings.Cut(p.ID, "-")
 	switch kind {
 	case "disk", "nic":
@@ -80,30 +80,30 @@ func partWords(p *machine.Part) string {
 }
 
 // formatPending describes a step that was not performed, and formatDone one that was.
-func lateWords(s *machine.Step) string {
+func formatPending(s *machine.Step) string {
 	switch s.Do {
 	case machine.Plug:
-		return partWords(&s.Part) + " is not plugged in"
+		return formatPart(&s.Part) + " is not plugged in"
 	case machine.Unplug:
-		return partWords(&s.Part) + " is still plugged in"
+		return formatPart(&s.Part) + " is still plugged in"
 	}
-	return partWords(&s.Part) + " is not changed"
+	return formatPart(&s.Part) + " is not changed"
 }
 
-func doneWords(s *machine.Step) string {
+func formatDone(s *machine.Step) string {
 	switch s.Do {
 	case machine.Plug:
-		return partWords(&s.Part) + " was plugged in"
+		return formatPart(&s.Part) + " was plugged in"
 	case machine.Unplug:
-		return partWords(&s.Part) + " was unplugged"
+		return formatPart(&s.Part) + " was unplugged"
 	case machine.Grow:
-		return fmt.Sprintf("%s has %d MiB", partWords(&s.Part), s.Part.Bytes>>20)
+		return fmt.Sprintf("%s has %d MiB", formatPart(&s.Part), s.Part.Bytes>>20)
 	}
-	return partWords(&s.Part) + " was changed"
+	return formatPart(&s.Part) + " was changed"
 }
 
 // requestUnplug requests all unplugs up front, so that the guest handles them concurrently.
-func (u *updating) ask(ctx context.Context, there []string) error {
+func (u *updater) requestUnplug(ctx context.Context, there []string) error {
 	for _, s := range u.steps {
 		if s.Do != machine.Unplug || !slices.Contains(there, s.Part.ID) || u.r.Paused {
 			continue
@@ -117,7 +117,7 @@ func (u *updating) ask(ctx context.Context, there []string) error {
 }
 
 // unplug waits until the guest has released a device, then removes its backend.
-func (u *updating) unplug(ctx context.Context, s *machine.Step) error {
+func (u *updater) unplug(ctx context.Context, s *machine.Step) error {
 	for begun := time.Now(); ; {
 		there, err := peripherals(ctx, u.mon)
 		if err != nil {
@@ -129,8 +129,8 @@ func (u *updating) unplug(ctx context.Context, s *machine.Step) error {
 		if u.r.Paused {
 			return problem.New(problem.Conflict, "", "cannot hot-unplug the device while the VM is paused")
 		}
-		if time.Since(begun) > letGoTime {
-			return problem.New(problem.Conflict, "", "the guest did not release the device within %s; the request will be retried", letGoTime)
+		if time.Since(begun) > unplugTimeout {
+			return problem.New(problem.Conflict, "", "the guest did not release the device within %s; the request will be retried", unplugTimeout)
 		}
 		select {
 		case <-time.After(50 * time.Millisecond):
@@ -141,7 +141,7 @@ func (u *updating) unplug(ctx context.Context, s *machine.Step) error {
 }
 
 // grow enlarges a disk. It never shrinks one.
-func (u *updating) grow(ctx context.Context, s *machine.Step) error {
+func (u *updater) grow(ctx context.Context, s *machine.Step) error {
 	var nodes []struct {
 		Name  string `json:"node-name"`
 		Image struct {
@@ -161,7 +161,7 @@ func (u *updating) grow(ctx context.Context, s *machine.Step) error {
 
 // plug hotplugs a part. It records the attempt first, so that a restarted agent can determine the
 // outcome (resolveHotplug).
-func (u *updating) plug(ctx context.Context, s *machine.Step) error {
+func (u *updater) plug(ctx context.Context, s *machine.Step) error {
 	there, err := peripherals(ctx, u.mon)
 	if err != nil || slices.Contains(there, s.Part.ID) {
 		return err
@@ -179,11 +179,11 @@ func (u *updating) plug(ctx context.Context, s *machine.Step) error {
 }
 
 // recoverHotplug takes the operation lock, loads the record and calls resolveHotplug.
-func (t *task) findPlugged(ctx context.Context, mon *qmp.Monitor) error {
+func (t *task) recoverHotplug(ctx context.Context, mon *qmp.Monitor) error {
 	if r, err := t.dir.record(); err != nil || r == nil || r.Plugging == nil {
 		return err
 	}
-	release, err := t.take(ctx)
+	release, err := t.acquire(ctx)
 	if err != nil {
 		return err
 	}
@@ -192,12 +192,12 @@ func (t *task) findPlugged(ctx context.Context, mon *qmp.Monitor) error {
 	if err != nil || r == nil {
 		return err
 	}
-	return t.plugged(ctx, mon, r)
+	return t.resolveHotplug(ctx, mon, r)
 }
 
 // resolveHotplug determines whether a hotplug that an agent crash interrupted has completed. The
 // caller holds the operation lock.
-func (t *task) plugged(ctx context.Context, mon *qmp.Monitor, r *record) error {
+func (t *task) resolveHotplug(ctx context.Context, mon *qmp.Monitor, r *record) error {
 	if r.Plugging == nil {
 		return nil
 	}
@@ -216,7 +216,7 @@ func (t *task) plugged(ctx context.Context, mon *qmp.Monitor, r *record) error {
 }
 
 // balloon resizes the balloon to the target memory size.
-func (u *updating) balloon(ctx context.Context) error {
+func (u *updater) balloon(ctx context.Context) error {
 	m := u.r.Machine
 	if u.want.MemoryMiB == m.GuestMiB() {
 		return nil
@@ -236,7 +236,7 @@ func (u *updating) balloon(ctx context.Context) error {
 		if now.Actual <= u.want.MemoryMiB<<20 {
 			break
 		}
-		if time.Since(begun) > deflateTime {
+		if time.Since(begun) > balloonTimeout {
 			_ = u.mon.Run(ctx, "balloon", map[string]uint64{"value": before << 20}, nil)
 			return problem.New(problem.Unavailable, "memory", "the guest did not shrink below %d MiB", now.Actual>>20)
 		}

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/berthd/berth/drivers/qemu/internal/network"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qmp"
 )
@@ -19,7 +20,7 @@ import (
 
 // passFile passes an open file to QEMU and returns a name that QEMU accepts as a path. done
 // removes the fd set; descriptors that QEMU has opened from it stay valid.
-func handOver(ctx context.Context, mon *qmp.Monitor, f *os.File) (name string, done func(), err error) {
+func passFile(ctx context.Context, mon *qmp.Monitor, f *os.File) (name string, done func(), err error) {
 	var set struct {
 		ID int `json:"fdset-id"`
 	}
@@ -34,7 +35,7 @@ func handOver(ctx context.Context, mon *qmp.Monitor, f *os.File) (name string, d
 
 // removeFDSets removes the fd sets left by a crashed agent. QEMU would otherwise keep them open,
 // and deleted files would keep using disk space.
-func takeBackAll(ctx context.Context, mon *qmp.Monitor) error {
+func removeFDSets(ctx context.Context, mon *qmp.Monitor) error {
 	var sets []struct {
 		ID int `json:"fdset-id"`
 	}
@@ -46,7 +47,7 @@ func takeBackAll(ctx context.Context, mon *qmp.Monitor) error {
 }
 
 // fdPasser tracks the descriptors passed for one command.
-type handing struct {
+type fdPasser struct {
 	mon  *qmp.Monitor
 	done []func()
 }
@@ -60,7 +61,7 @@ func execute(ctx context.Context, mon *qmp.Monitor, c *machine.Command) error {
 	if err := json.Unmarshal(c.Args, &args); err != nil {
 		return err
 	}
-	h := &handing{mon: mon}
+	h := &fdPasser{mon: mon}
 	defer func() {
 		for _, done := range h.done {
 			done()
@@ -80,7 +81,7 @@ func execute(ctx context.Context, mon *qmp.Monitor, c *machine.Command) error {
 
 // files opens those of a block node and of all below it. A node inherits direct from its parent
 // unless it has its own cache options.
-func (h *handing) files(ctx context.Context, node map[string]any, direct bool) error {
+func (h *fdPasser) files(ctx context.Context, node map[string]any, direct bool) error {
 	if cache, ok := node["cache"].(map[string]any); ok {
 		direct = cache["direct"] == true
 	}
@@ -97,7 +98,7 @@ func (h *handing) files(ctx context.Context, node map[string]any, direct bool) e
 			return unavailable("opening a disk", err)
 		}
 		defer f.Close()
-		name, done, err := handOver(ctx, h.mon, f)
+		name, done, err := passFile(ctx, h.mon, f)
 		if err != nil {
 			return err
 		}
@@ -114,10 +115,10 @@ func (h *handing) files(ctx context.Context, node map[string]any, direct bool) e
 }
 
 // tap opens each queue of a tap, and of vhost-net if it is used.
-func (h *handing) tap(ctx context.Context, netdev map[string]any) error {
+func (h *fdPasser) tap(ctx context.Context, netdev map[string]any) error {
 	queues, _ := netdev["queues"].(float64)
 	name, _ := netdev["ifname"].(string)
-	err := h.queues(ctx, netdev, "fds", max(1, int(queues)), func() (*os.File, error) { return openTap(name, queues > 1) })
+	err := h.queues(ctx, netdev, "fds", max(1, int(queues)), func() (*os.File, error) { return network.OpenTap(name, queues > 1) })
 	if err == nil && netdev["vhost"] == true {
 		err = h.queues(ctx, netdev, "vhostfds", max(1, int(queues)), func() (*os.File, error) { return os.OpenFile("/dev/vhost-net", os.O_RDWR, 0) })
 	}
@@ -128,7 +129,7 @@ func (h *handing) tap(ctx context.Context, netdev map[string]any) error {
 }
 
 // queues passes n descriptors and lists them in an option. QEMU consumes each name once.
-func (h *handing) queues(ctx context.Context, netdev map[string]any, option string, n int, open func() (*os.File, error)) error {
+func (h *fdPasser) queues(ctx context.Context, netdev map[string]any, option string, n int, open func() (*os.File, error)) error {
 	var names []string
 	for i := range n {
 		f, err := open()
@@ -144,26 +145,4 @@ func (h *handing) queues(ctx context.Context, netdev map[string]any, option stri
 	}
 	netdev[option] = strings.Join(names, ":")
 	return nil
-}
-
-// OpenTap opens a queue of an existing tap.
-func openTap(name string, several bool) (*os.File, error) {
-	f, err := os.OpenFile("/dev/net/tun", os.O_RDWR, 0)
-	if err != nil {
-		return nil, err
-	}
-	request, err := unix.NewIfreq(name)
-	if err == nil {
-		flags := uint16(unix.IFF_TAP | unix.IFF_NO_PI | unix.IFF_VNET_HDR)
-		if several {
-			flags |= unix.IFF_MULTI_QUEUE
-		}
-		request.SetUint16(flags)
-		err = unix.IoctlIfreq(int(f.Fd()), unix.TUNSETIFF, request)
-	}
-	if err != nil {
-		f.Close()
-		return nil, err
-	}
-	return f, nil
 }

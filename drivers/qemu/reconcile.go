@@ -21,17 +21,17 @@ const (
 
 // reconcile acts on QEMU's run state, and returns the exit status if the task has exited. The
 // caller holds the operation lock.
-func (k *keeper) react(ctx context.Context, status string) (*drivers.Exit, error) {
+func (k *supervisor) reconcile(ctx context.Context, status string) (*drivers.Exit, error) {
 	t := k.t
 	switch status {
 	case "shutdown":
 		return k.finish(&drivers.Exit{}), nil
 	case "guest-panicked":
-		return k.panicked(ctx)
+		return k.handlePanic(ctx)
 	case "watchdog":
-		return k.bitten(ctx)
+		return k.handleWatchdog(ctx)
 	case "internal-error":
-		return k.finish(&drivers.Exit{Code: 1, Err: "QEMU: internal error (a vCPU cannot continue): " + t.dir.lastWords()}), nil
+		return k.finish(&drivers.Exit{Code: 1, Err: "QEMU: internal error (a vCPU cannot continue): " + t.dir.logTail()}), nil
 	case "io-error":
 		t.watch.become(stateFailing, "")
 		return nil, nil
@@ -42,7 +42,7 @@ func (k *keeper) react(ctx context.Context, status string) (*drivers.Exit, error
 		return nil, err // another host may still own the VM
 	}
 	// The state is "running", "prelaunch", "paused" or "postmigrate".
-	r, err := t.settle()
+	r, err := t.commitRunning()
 	if err != nil {
 		return nil, err
 	}
@@ -60,13 +60,13 @@ func (k *keeper) react(ctx context.Context, status string) (*drivers.Exit, error
 	} else {
 		t.watch.become(stateRunning, "")
 	}
-	t.tellStays()
+	t.publishMigrationBlocker()
 	return nil, nil
 }
 
 // commitRunning records that the live QEMU holds the VM's state. This rolls back an interrupted
 // suspend and completes a resume.
-func (t *task) settle() (*record, error) {
+func (t *task) commitRunning() (*record, error) {
 	r, err := t.dir.record()
 	if err != nil {
 		return nil, err
@@ -86,14 +86,14 @@ func (t *task) settle() (*record, error) {
 }
 
 // finish records that the guest has exited while QEMU is still running.
-func (k *keeper) finish(e *drivers.Exit) *drivers.Exit {
+func (k *supervisor) finish(e *drivers.Exit) *drivers.Exit {
 	e.At = time.Now()
-	k.t.end(e)
+	k.t.recordExit(e)
 	return e
 }
 
 // handlePanic applies the configured action for a guest kernel panic.
-func (k *keeper) panicked(ctx context.Context) (*drivers.Exit, error) {
+func (k *supervisor) handlePanic(ctx context.Context) (*drivers.Exit, error) {
 	switch k.t.config.GetOnPanic() {
 	case "reset":
 		k.t.watch.become(stateRunning, "the guest's kernel panicked: reset")
@@ -102,21 +102,21 @@ func (k *keeper) panicked(ctx context.Context) (*drivers.Exit, error) {
 		}
 		return nil, k.mon.Continue(ctx)
 	case "pause":
-		return nil, k.stand(statePanicked, "the guest's kernel panicked")
+		return nil, k.leavePaused(statePanicked, "the guest's kernel panicked")
 	}
 	return k.finish(&drivers.Exit{Code: 1, Err: "the guest's kernel panicked"}), nil
 }
 
 // handleWatchdog applies the configured action for an expired watchdog.
-func (k *keeper) bitten(context.Context) (*drivers.Exit, error) {
+func (k *supervisor) handleWatchdog(context.Context) (*drivers.Exit, error) {
 	if k.t.config.GetWatchdog() == "pause" {
-		return nil, k.stand(statePaused, "the guest's watchdog expired")
+		return nil, k.leavePaused(statePaused, "the guest's watchdog expired")
 	}
 	return k.finish(&drivers.Exit{Code: 1, Err: "the guest's watchdog expired"}), nil
 }
 
 // leavePaused keeps a VM paused until a user resumes it.
-func (k *keeper) stand(state, why string) error {
+func (k *supervisor) leavePaused(state, why string) error {
 	r, err := k.t.dir.record()
 	if err != nil || r == nil {
 		return err
@@ -131,27 +131,27 @@ func (k *keeper) stand(state, why string) error {
 }
 
 // handleEvent forwards a QMP event to observers. The caller checks the resulting state.
-func (k *keeper) hear(e qmp.Event) {
+func (k *supervisor) handleEvent(e qmp.Event) {
 	switch e.Name {
 	case "RESET":
 		if e.Data["guest"] == true {
-			k.t.watch.tell("the guest has rebooted")
+			k.t.watch.emit("the guest has rebooted")
 		}
 	case "WATCHDOG":
-		k.t.watch.tell("watchdog: " + e.Text("action"))
+		k.t.watch.emit("watchdog: " + e.Text("action"))
 	case "GUEST_PANICKED":
-		k.t.watch.tell("the guest's kernel panicked")
+		k.t.watch.emit("the guest's kernel panicked")
 	case "BLOCK_IO_ERROR":
-		words := fmt.Sprintf("I/O error on disk %s: %s", e.Text("device"), e.Text("reason"))
+		text := fmt.Sprintf("I/O error on disk %s: %s", e.Text("device"), e.Text("reason"))
 		if e.Data["nospace"] == true {
-			words = "the host's disk is full"
+			text = "the host's disk is full"
 		}
 		if e.Text("action") == "stop" {
-			words += "; the VM is paused until it is resumed"
+			text += "; the VM is paused until it is resumed"
 		}
-		k.t.watch.tell(words)
+		k.t.watch.emit(text)
 	case "MEMORY_FAILURE":
-		k.t.watch.tell("hardware memory error on the host")
+		k.t.watch.emit("hardware memory error on the host")
 	case qmp.Missed:
 		k.t.d.log.Warn("missed VM events", "task", k.t.id)
 	}

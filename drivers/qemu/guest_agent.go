@@ -17,24 +17,24 @@ import (
 
 const (
 	// agentConnectTimeout limits the handshake with the guest agent.
-	greetTime = 5 * time.Second
+	agentConnectTimeout = 5 * time.Second
 	// agentCallTimeout limits guest agent calls that normally complete immediately.
-	askTime = 30 * time.Second
+	agentCallTimeout = 30 * time.Second
 )
 
 // withAgent calls do with a connection to the guest agent. It returns Unavailable if no agent
 // responds.
-func (t *task) ask(ctx context.Context, do func(context.Context, *qga.Agent) error) error {
+func (t *task) withAgent(ctx context.Context, do func(context.Context, *qga.Agent) error) error {
 	if t.config.GuestAgent != nil && !t.config.GetGuestAgent() {
 		return problem.New(problem.Unsupported, "config.guest_agent", "the VM has no guest agent channel").
 			WithRemedy("set guest_agent = true")
 	}
-	release, err := hold(ctx, t.asking)
+	release, err := acquireSlot(ctx, t.agentLock)
 	if err != nil {
 		return err
 	}
 	defer release()
-	greeting, cancel := context.WithTimeout(ctx, greetTime)
+	greeting, cancel := context.WithTimeout(ctx, agentConnectTimeout)
 	defer cancel()
 	a, err := qga.Dial(greeting, string(t.dir), machine.AgentSocket)
 	if err != nil {
@@ -59,7 +59,7 @@ func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 	if err != nil {
 		return nil, err
 	}
-	if err := t.hasEnded(); err != nil {
+	if err := t.checkNotExited(); err != nil {
 		return nil, err
 	}
 	if len(req.Command) == 0 {
@@ -69,7 +69,7 @@ func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 		return nil, problem.New(problem.Unsupported, "tty", "the guest agent does not support terminals").
 			WithRemedy("run the command without a terminal, or use the console")
 	}
-	input, err := wholeInput(ctx, req.Stdin)
+	input, err := readInput(ctx, req.Stdin)
 	if err != nil {
 		return nil, err
 	}
@@ -80,16 +80,16 @@ func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 	slices.Sort(command.Env)
 	var result *qga.Result
 	pid := 0
-	err = t.untilEnd(ctx, func(ctx context.Context) error {
-		err := t.ask(ctx, func(ctx context.Context, a *qga.Agent) (err error) {
+	err = t.untilExit(ctx, func(ctx context.Context) error {
+		err := t.withAgent(ctx, func(ctx context.Context, a *qga.Agent) (err error) {
 			pid, err = a.Start(ctx, command)
-			return refusedCommand(err)
+			return commandError(err)
 		})
 		// Release the agent between polls, so that other callers such as a consistent copy can use
 		// it. Back off, because each poll adds a line to the guest's journal.
 		for wait := qga.Poll; err == nil && result == nil; wait = min(2*wait, time.Second) {
 			pause(ctx, wait)
-			err = t.ask(ctx, func(ctx context.Context, a *qga.Agent) (err error) {
+			err = t.withAgent(ctx, func(ctx context.Context, a *qga.Agent) (err error) {
 				result, err = a.Ended(ctx, pid)
 				return err
 			})
@@ -101,7 +101,7 @@ func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 	})
 	if err != nil {
 		if pid != 0 && ctx.Err() != nil {
-			t.endCommand(context.WithoutCancel(ctx), pid)
+			t.killCommand(context.WithoutCancel(ctx), pid)
 		}
 		return nil, err
 	}
@@ -121,10 +121,10 @@ func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 }
 
 // killCommand kills a guest command whose caller has disconnected.
-func (t *task) endCommand(ctx context.Context, pid int) {
-	limited, cancel := context.WithTimeout(ctx, askTime)
+func (t *task) killCommand(ctx context.Context, pid int) {
+	limited, cancel := context.WithTimeout(ctx, agentCallTimeout)
 	defer cancel()
-	err := t.ask(limited, func(ctx context.Context, a *qga.Agent) error { return a.Kill(ctx, pid) })
+	err := t.withAgent(limited, func(ctx context.Context, a *qga.Agent) error { return a.Kill(ctx, pid) })
 	if err != nil {
 		t.d.log.Warn("cannot kill an abandoned guest command", "task", t.id, "pid", pid, "error", err)
 	}
@@ -132,11 +132,11 @@ func (t *task) endCommand(ctx context.Context, pid int) {
 
 // readInput reads a command's stdin. If nothing arrives within a second, the input counts as
 // empty, so that an idle terminal does not block the command.
-func wholeInput(ctx context.Context, r io.Reader) ([]byte, error) {
+func readInput(ctx context.Context, r io.Reader) ([]byte, error) {
 	if r == nil {
 		return nil, nil
 	}
-	const most = 8 << 20 // close to the agent's own limit after base64 encoding
+	const limit = 8 << 20 // close to the agent's own limit after base64 encoding
 	begun, done := make(chan struct{}), make(chan struct{})
 	var input bytes.Buffer
 	var err error
@@ -148,7 +148,7 @@ func wholeInput(ctx context.Context, r io.Reader) ([]byte, error) {
 		close(begun)
 		input.Write(first[:n])
 		if err == nil {
-			_, err = io.Copy(&input, io.LimitReader(r, most+1))
+			_, err = io.Copy(&input, io.LimitReader(r, limit+1))
 		}
 	}()
 	select {
@@ -163,8 +163,8 @@ func wholeInput(ctx context.Context, r io.Reader) ([]byte, error) {
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	if input.Len() > most {
-		return nil, problem.New(problem.Invalid, "stdin", "the guest agent accepts at most %d MiB of input", most>>20)
+	if input.Len() > limit {
+		return nil, problem.New(problem.Invalid, "stdin", "the guest agent accepts at most %d MiB of input", limit>>20)
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, problem.New(problem.Invalid, "stdin", "reading the command's input: %w", err)
@@ -173,7 +173,7 @@ func wholeInput(ctx context.Context, r io.Reader) ([]byte, error) {
 }
 
 // commandError converts the agent's error for a command that it cannot start.
-func refusedCommand(err error) error {
+func commandError(err error) error {
 	var refusal *qga.Error
 	if errors.As(err, &refusal) && refusal.Command == "guest-exec" {
 		if strings.Contains(refusal.Reason, "frozen") {
@@ -185,7 +185,7 @@ func refusedCommand(err error) error {
 }
 
 // untilExit calls do with a context that is cancelled when the task exits.
-func (t *task) untilEnd(ctx context.Context, do func(context.Context) error) error {
+func (t *task) untilExit(ctx context.Context, do func(context.Context) error) error {
 	limited, cancel := context.WithCancel(ctx)
 	defer cancel()
 	done := make(chan struct{})
@@ -199,7 +199,7 @@ func (t *task) untilEnd(ctx context.Context, do func(context.Context) error) err
 	}()
 	err := do(limited)
 	if err != nil && ctx.Err() == nil {
-		if over := t.hasEnded(); over != nil {
+		if over := t.checkNotExited(); over != nil {
 			return over
 		}
 	}

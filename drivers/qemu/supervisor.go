@@ -15,37 +15,37 @@ import (
 )
 
 // supervisor owns the connections to one QEMU. It runs until QEMU exits or the driver detaches.
-type keeper struct {
+type supervisor struct {
 	t       *task
 	console *console
 	process *process // nil if QEMU is not a child of this process
 	cancel  context.CancelFunc
 	gone    chan struct{} // closed when run returns
 
-	connected chan struct{} // closed when mon is set
-	mon       *qmp.Monitor
-	again     chan struct{} // signals that the VM should be checked again
-	waits     bool          // waiting for post-copy memory; used only by run
+	connected  chan struct{} // closed when mon is set
+	mon        *qmp.Monitor
+	again      chan struct{} // signals that the VM should be checked again
+	inPostCopy bool          // waiting for post-copy memory; used only by run
 }
 
 // supervise starts the supervisor. The task must not have one.
-func (t *task) keep(p *process) {
+func (t *task) supervise(p *process) {
 	ctx, cancel := context.WithCancel(context.Background())
-	k := &keeper{
+	k := &supervisor{
 		t: t, console: newConsole(t.dir, t.spec), process: p, cancel: cancel, gone: make(chan struct{}),
 		connected: make(chan struct{}), again: make(chan struct{}, 1),
 	}
 	t.mu.Lock()
-	t.keeper = k
+	t.supervisor = k
 	t.mu.Unlock()
 	go k.run(ctx)
 }
 
 // stopSupervisor stops the supervisor and waits for it. QEMU keeps running.
-func (t *task) letGo() {
+func (t *task) stopSupervisor() {
 	t.mu.Lock()
-	k := t.keeper
-	t.keeper = nil
+	k := t.supervisor
+	t.supervisor = nil
 	t.mu.Unlock()
 	if k != nil {
 		k.cancel()
@@ -54,9 +54,9 @@ func (t *task) letGo() {
 }
 
 // recheck makes the supervisor check the VM again.
-func (t *task) look() {
+func (t *task) recheck() {
 	t.mu.Lock()
-	k := t.keeper
+	k := t.supervisor
 	t.mu.Unlock()
 	if k == nil {
 		return
@@ -67,13 +67,13 @@ func (t *task) look() {
 	}
 }
 
-func (k *keeper) run(ctx context.Context) {
+func (k *supervisor) run(ctx context.Context) {
 	defer close(k.gone)
 	defer k.cancel()
 	var helpers sync.WaitGroup
 	helpers.Go(func() { k.console.run(ctx) })
-	helpers.Go(func() { k.inquire(ctx) })
-	exit := k.attend(ctx)
+	helpers.Go(func() { k.pollGuest(ctx) })
+	exit := k.watchVM(ctx)
 	if exit != nil {
 		if k.mon != nil && exit.Signal == 0 {
 			k.t.closeDisks(ctx, k.mon)
@@ -92,33 +92,33 @@ func (k *keeper) run(ctx context.Context) {
 		k.mon.Close()
 	}
 	if exit != nil {
-		k.t.over(exit)
+		k.t.setExit(exit)
 	}
 	k.t.mu.Lock()
 	defer k.t.mu.Unlock()
-	if k.t.keeper == k && exit == nil {
-		k.t.keeper = nil
+	if k.t.supervisor == k && exit == nil {
+		k.t.supervisor = nil
 	}
 }
 
 // watchVM supervises the VM and returns its exit status, or nil if ctx is cancelled first.
-func (k *keeper) attend(ctx context.Context) *drivers.Exit {
+func (k *supervisor) watchVM(ctx context.Context) *drivers.Exit {
 	if exit := k.t.dir.exit(); exit != nil {
 		return exit
 	}
 	for k.mon == nil {
-		dialing, cancel := context.WithTimeout(ctx, patience)
+		dialing, cancel := context.WithTimeout(ctx, qmpTimeout)
 		mon, err := qmp.Dial(dialing, string(k.t.dir), machine.QMPSocket)
 		cancel()
 		switch {
 		case err == nil:
 			k.mon = mon
-			k.t.endCopiesAfterDeath(ctx, mon)
+			k.t.cancelInterruptedCopy(ctx, mon)
 			close(k.connected)
 		case ctx.Err() != nil:
 			return nil
 		case !k.t.dir.alive():
-			return k.t.crashed(k.process)
+			return k.t.recordCrash(k.process)
 		default:
 			k.t.d.log.Debug("cannot connect to the VM's monitor", "task", k.t.id, "error", err)
 			pause(ctx, 100*time.Millisecond)
@@ -126,30 +126,30 @@ func (k *keeper) attend(ctx context.Context) *drivers.Exit {
 	}
 	events, cancel := k.mon.Subscribe()
 	defer cancel()
-	heard := make(chan qmp.Event)
+	eventCh := make(chan qmp.Event)
 	var listener sync.WaitGroup
 	listening, stop := context.WithCancel(ctx)
 	listener.Go(func() {
 		for e, err := events.Next(listening); err == nil; e, err = events.Next(listening) {
 			select {
-			case heard <- e:
+			case eventCh <- e:
 			case <-listening.Done():
 			}
 		}
 	})
 	defer listener.Wait()
 	defer stop()
-	k.t.mendAfterDeath(ctx, k.mon)
-	k.t.stayAfterDeath(ctx, k.mon)
-	return k.follow(ctx, heard)
+	k.t.recoverInterrupted(ctx, k.mon)
+	k.t.abortInterruptedMigration(ctx, k.mon)
+	return k.watchEvents(ctx, eventCh)
 }
 
 // watchEvents checks the VM after each event.
-func (k *keeper) follow(ctx context.Context, heard <-chan qmp.Event) *drivers.Exit {
+func (k *supervisor) watchEvents(ctx context.Context, events <-chan qmp.Event) *drivers.Exit {
 	// Also poll, for changes that QEMU reports no event for.
 	const period = 10 * time.Second
 	for {
-		exit, err := k.see(ctx)
+		exit, err := k.checkStatus(ctx)
 		wait := period
 		switch {
 		case ctx.Err() != nil:
@@ -157,15 +157,15 @@ func (k *keeper) follow(ctx context.Context, heard <-chan qmp.Event) *drivers.Ex
 		case exit != nil:
 			return exit
 		case err != nil && !k.t.dir.alive():
-			return k.t.crashed(k.process)
+			return k.t.recordCrash(k.process)
 		case err != nil:
 			wait = 50 * time.Millisecond
-		case k.waits:
+		case k.inPostCopy:
 			wait = time.Second
 		}
 		select {
-		case e := <-heard:
-			k.hear(e)
+		case e := <-events:
+			k.handleEvent(e)
 		case <-k.again:
 		case <-time.After(wait):
 		case <-ctx.Done():
@@ -175,34 +175,34 @@ func (k *keeper) follow(ctx context.Context, heard <-chan qmp.Event) *drivers.Ex
 }
 
 // checkStatus queries the VM's run state and acts on it.
-func (k *keeper) see(ctx context.Context) (*drivers.Exit, error) {
+func (k *supervisor) checkStatus(ctx context.Context) (*drivers.Exit, error) {
 	if why := lease.Standing(string(k.t.dir)); why != "" {
 		k.t.watch.fail(why + "; the VM is paused until this is resolved")
 		return nil, nil
 	}
 	status, err := k.mon.Status(ctx)
 	select {
-	case k.t.turn <- struct{}{}:
+	case k.t.opLock <- struct{}{}:
 	default:
 		return nil, err // an operation is in progress, and triggers another check when it finishes
 	}
-	defer func() { <-k.t.turn }()
-	if exit := k.awaitRest(ctx); exit != nil || err != nil {
+	defer func() { <-k.t.opLock }()
+	if exit := k.checkPostCopy(ctx); exit != nil || err != nil {
 		return exit, err
 	}
-	return k.react(ctx, status)
+	return k.reconcile(ctx, status)
 }
 
 // recordCrash records the exit status of a QEMU that is gone. It returns nil if the VM is
 // suspended rather than terminated.
-func (t *task) crashed(p *process) *drivers.Exit {
+func (t *task) recordCrash(p *process) *drivers.Exit {
 	if exit := t.dir.exit(); exit != nil {
 		return exit
 	}
 	e := &drivers.Exit{At: time.Now()}
 	r, err := t.dir.record()
 	if err == nil && r != nil && (r.Phase == suspended || r.Phase == resuming) {
-		return t.back()
+		return t.revertToSuspended()
 	}
 	switch {
 	case err == nil && r != nil && r.Killed:
@@ -213,18 +213,18 @@ func (t *task) crashed(p *process) *drivers.Exit {
 		e.Code, e.Err = 1, "QEMU exited unexpectedly"
 		if p != nil {
 			p.reap()
-			e.Err += " (" + p.how() + ")"
+			e.Err += " (" + p.exitStatus() + ")"
 		}
-		if words := t.dir.lastWords(); words != "" {
-			e.Err += ": " + words
+		if text := t.dir.logTail(); text != "" {
+			e.Err += ": " + text
 		}
 	}
-	t.end(e)
+	t.recordExit(e)
 	return e
 }
 
 // revertToSuspended keeps a VM suspended if its QEMU died before any vCPU ran.
-func (t *task) back() *drivers.Exit {
+func (t *task) revertToSuspended() *drivers.Exit {
 	if _, err := t.update(func(r *record) { r.Phase, r.PID = suspended, 0 }); err != nil {
 		t.d.log.Error("cannot record that the VM is suspended", "task", t.id, "error", err)
 	}
@@ -233,7 +233,7 @@ func (t *task) back() *drivers.Exit {
 }
 
 // recordExit persists the task's exit status. Any remaining QEMU is then stale.
-func (t *task) end(e *drivers.Exit) {
+func (t *task) recordExit(e *drivers.Exit) {
 	if _, err := os.Stat(string(t.dir)); err != nil {
 		return // the task was removed
 	}

@@ -1,4 +1,4 @@
-package qemu
+package network
 
 import (
 	"errors"
@@ -34,13 +34,13 @@ func TestTapLeavesBridgeUnchanged(t *testing.T) {
 			t.Errorf("%s has MTU %d and address %s, want %d and %s", name, a.MTU, a.HardwareAddr, mtu, mac)
 		}
 	}
-	nic := &tap{name: "tap0", rateMbit: 10}
-	attach := nic.make
+	nic := &Tap{name: "tap0", rateMbit: 10}
+	attach := nic.Create
 	for _, nic.bridge = range []string{"jumbo", "small", "jumbo"} {
 		if err := attach(); err != nil {
 			t.Fatal(err)
 		}
-		attach = nic.change
+		attach = nic.Update
 		check(nic.name, mtus[nic.bridge], tapMAC)
 		for name, mtu := range mtus {
 			check(name, mtu, mac)

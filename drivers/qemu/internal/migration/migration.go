@@ -1,0 +1,119 @@
+// Package migration runs QEMU's live migration protocol for the qemu driver (docs/adr/0015). Disks
+// are mirrored over NBD, then memory is copied while the VM runs. Both connections use TLS with a
+// pre-shared key that is generated for each migration.
+//
+// The package keeps no persistent state. The driver records the phase of a migration and decides
+// which side resumes the VM.
+package migration
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"os"
+	"path/filepath"
+
+	"github.com/berthd/berth/drivers/qemu/machine"
+	"github.com/berthd/berth/drivers/qemu/qmp"
+	"github.com/berthd/berth/problem"
+)
+
+// objectID is the ID, or the ID prefix, of every QEMU object that a migration creates.
+const objectID = "berth-move"
+
+// channels is the number of multifd connections.
+const channels = 2
+
+// Offer tells the source how to connect to the destination's QEMU.
+type Offer struct {
+	Host string `json:"host"`
+	// Memory and Disks are the ports of the memory stream and the NBD server.
+	Memory string `json:"memory"`
+	Disks  string `json:"disks"`
+	// Key is the TLS pre-shared key, in hex.
+	Key string `json:"key"`
+	// PostCopy allows the VM to resume on the destination before all memory has arrived.
+	PostCopy bool `json:"post_copy,omitempty"`
+	// Machine is the Fingerprint of the expected VM.
+	Machine string `json:"machine"`
+}
+
+func (o *Offer) server(port string) map[string]any {
+	return map[string]any{"type": "inet", "host": o.Host, "port": port}
+}
+
+// Fingerprint identifies a VM's hardware. A VM that has changed since it was described no longer
+// matches the QEMU that was started for it.
+func Fingerprint(m *machine.Machine) string {
+	b, err := json.Marshal(m)
+	if err != nil {
+		return err.Error() // unreachable for a decoded value
+	}
+	sum := sha256.Sum256(b)
+	return hex.EncodeToString(sum[:8])
+}
+
+// Disk is a disk to copy. An empty Name stands for the UEFI variable store.
+type Disk struct {
+	Name string
+	// Node is the block node that receives the guest's writes. Image is the image's node.
+	Node, Image string
+}
+
+// addKey creates the TLS credentials for the "server" or "client" end. The key file is stored
+// under vmDir, where QEMU can read it after dropping privileges, until Reset.
+func addKey(ctx context.Context, mon *qmp.Monitor, vmDir, key, end string) error {
+	dir := filepath.Join(vmDir, objectID)
+	err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o711))
+	if err == nil {
+		err = os.WriteFile(filepath.Join(dir, "keys.psk"), []byte("berth:"+key+"\n"), 0o644)
+	}
+	if err != nil {
+		return unavailable("writing the migration key", err)
+	}
+	creds := map[string]any{"qom-type": "tls-creds-psk", "id": objectID, "dir": dir, "endpoint": end}
+	if end == "client" {
+		creds["username"] = "berth"
+	}
+	return mon.Run(ctx, "object-add", creds, nil)
+}
+
+// configure sets the capabilities and parameters that both sides must agree on.
+func configure(ctx context.Context, mon *qmp.Monitor, parameters map[string]any, capabilities ...string) error {
+	var set []map[string]any
+	for _, c := range capabilities {
+		set = append(set, map[string]any{"capability": c, "state": true})
+	}
+	if err := mon.Run(ctx, "migrate-set-capabilities", map[string]any{"capabilities": set}, nil); err != nil {
+		return err
+	}
+	parameters["tls-creds"], parameters["multifd-channels"] = objectID, channels
+	return mon.Run(ctx, "migrate-set-parameters", parameters, nil)
+}
+
+// transport returns the QEMU capability that selects how memory is copied.
+func transport(postCopy bool) string {
+	if postCopy {
+		return "postcopy-ram" // QEMU does not support multifd with post-copy
+	}
+	return "multifd"
+}
+
+// Reset restores QEMU's migration settings, which a later suspend also uses, and removes the
+// credentials. It is idempotent.
+func Reset(ctx context.Context, mon *qmp.Monitor, vmDir string) error {
+	var set []map[string]any
+	for _, c := range []string{"pause-before-switchover", "auto-converge", "late-block-activate", "return-path", "multifd", "postcopy-ram"} {
+		set = append(set, map[string]any{"capability": c, "state": false})
+	}
+	err := mon.Run(ctx, "migrate-set-capabilities", map[string]any{"capabilities": set}, nil)
+	err = errors.Join(err, mon.Run(ctx, "migrate-set-parameters", map[string]any{"tls-creds": ""}, nil))
+	_ = mon.Run(ctx, "object-del", map[string]string{"id": objectID}, nil) // the object may not exist
+	return errors.Join(err, os.RemoveAll(filepath.Join(vmDir, objectID)))
+}
+
+func unavailable(doing string, err error) error {
+	return problem.New(problem.Unavailable, "", "%s: %w", doing, err)
+}

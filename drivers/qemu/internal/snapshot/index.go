@@ -1,0 +1,55 @@
+// Package snapshot creates, loads and deletes VM snapshots for the qemu driver. A snapshot is a
+// qcow2 internal snapshot with the same tag in every writable disk; the first disk also holds the
+// memory. The driver persists the Index and serializes all operations on a VM.
+package snapshot
+
+import (
+	"regexp"
+	"slices"
+
+	"github.com/berthd/berth/drivers"
+)
+
+var namePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$`)
+
+// ValidName reports whether name is a valid snapshot name.
+func ValidName(name string) bool { return namePattern.MatchString(name) }
+
+// Index lists a VM's snapshots and any pending restore. It is stored next to the disks and has
+// their lifetime.
+type Index struct {
+	// List is in order of creation.
+	List []*Entry `json:"list,omitempty"`
+	// Revert names the snapshot to restore before the VM's next start.
+	Revert string `json:"revert,omitempty"`
+	// Restore means that staged backup disks replace the VM's disks before its next start.
+	Restore bool `json:"restore,omitempty"`
+}
+
+// Entry is a snapshot in an Index.
+type Entry struct {
+	drivers.Snapshot
+	// Type is the VM's machine type.
+	Type string `json:"type,omitempty"`
+	// Committed is false while the snapshot is being created or deleted. Uncommitted snapshots are
+	// removed during recovery.
+	Committed bool `json:"whole,omitempty"`
+}
+
+// Tag returns the snapshot's name in the images. The prefix keeps QEMU from treating a numeric
+// name as an ID.
+func (e *Entry) Tag() string { return "berth-" + e.Name }
+
+// Find returns the named snapshot, committed or not, or nil.
+func (i *Index) Find(name string) *Entry {
+	at := slices.IndexFunc(i.List, func(e *Entry) bool { return e.Name == name })
+	if at < 0 {
+		return nil
+	}
+	return i.List[at]
+}
+
+// HasUncommitted reports whether any snapshot is not committed.
+func (i *Index) HasUncommitted() bool {
+	return slices.ContainsFunc(i.List, func(e *Entry) bool { return !e.Committed })
+}

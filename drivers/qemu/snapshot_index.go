@@ -1,0 +1,110 @@
+package qemu
+
+import (
+	"context"
+	"slices"
+
+	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/drivers/qemu/internal/snapshot"
+	"github.com/berthd/berth/drivers/qemu/qmp"
+	"github.com/berthd/berth/problem"
+)
+
+const indexFile = "snapshots.json"
+
+func (t *task) snapshots() (*snapshot.Index, error) { return snapshotsOf(t.spec) }
+
+func snapshotsOf(spec *drivers.Task) (*snapshot.Index, error) {
+	index := &snapshot.Index{}
+	_, err := stateDir(homeDir(spec)).read(indexFile, index)
+	return index, err
+}
+
+func (t *task) saveSnapshotIndex(index *snapshot.Index) error {
+	return stateDir(homeDir(t.spec)).write(indexFile, index)
+}
+
+// committedSnapshot returns the index and the named snapshot, which must be committed.
+func (t *task) committedSnapshot(name string) (*snapshot.Index, *snapshot.Entry, error) {
+	index, err := t.snapshots()
+	if err != nil {
+		return nil, nil, err
+	}
+	e := index.Find(name)
+	if e == nil || !e.Committed {
+		return nil, nil, problem.New(problem.NotFound, "name", "the VM has no snapshot %q", name)
+	}
+	return index, e, nil
+}
+
+// pruneSnapshots removes uncommitted snapshots. The caller holds the operation lock.
+func (t *task) pruneSnapshots(ctx context.Context, mon *qmp.Monitor) error {
+	index, err := t.snapshots()
+	if err != nil || !index.HasUncommitted() {
+		return err
+	}
+	if err := snapshot.WaitJob(ctx, mon); err != nil {
+		return err
+	}
+	disks, err := t.snapshotDisks()
+	if err != nil {
+		return err
+	}
+	for _, e := range slices.Clone(index.List) {
+		if e.Committed {
+			continue
+		}
+		if err := snapshot.Delete(ctx, mon, disks, e.Tag()); err != nil {
+			return asProblem(ctx, err)
+		}
+		index.List = slices.DeleteFunc(index.List, func(other *snapshot.Entry) bool { return other == e })
+	}
+	return t.saveSnapshotIndex(index)
+}
+
+// recoverInterrupted resolves a hotplug and rolls back a snapshot that an agent crash interrupted.
+func (t *task) recoverInterrupted(ctx context.Context, mon *qmp.Monitor) {
+	if err := t.recoverHotplug(ctx, mon); err != nil && ctx.Err() == nil {
+		t.d.log.Error("cannot resolve an interrupted hotplug", "task", t.id, "error", err)
+	}
+	index, err := t.snapshots()
+	if err != nil || !index.HasUncommitted() {
+		return
+	}
+	release, err := t.acquire(ctx)
+	if err != nil {
+		return
+	}
+	defer release()
+	if err := t.pruneSnapshots(ctx, mon); err != nil && ctx.Err() == nil {
+		t.d.log.Error("cannot roll back an interrupted snapshot", "task", t.id, "error", err)
+	}
+}
+
+// applyPendingRestore restores the snapshot or backup that the index selects. It is idempotent. No
+// QEMU may have the disks open.
+func (d *Driver) applyPendingRestore(ctx context.Context, spec *drivers.Task) error {
+	return leased(ctx, spec, nil, func(ctx context.Context) error { return restoreFromIndex(ctx, spec) })
+}
+
+func restoreFromIndex(ctx context.Context, spec *drivers.Task) error {
+	index, err := snapshotsOf(spec)
+	if err == nil && index.Restore {
+		return installRestored(spec)
+	}
+	if err != nil || index.Revert == "" {
+		return err
+	}
+	e := index.Find(index.Revert)
+	disks, err := snapshotDisksOf(spec)
+	if err != nil {
+		return err
+	}
+	if e != nil { // nil if the snapshot has been deleted
+		if err := snapshot.RevertOffline(ctx, disks, e.Tag()); err != nil {
+			return err
+		}
+	}
+	index.Revert = ""
+	return stateDir(homeDir(spec)).write(indexFile, index)
+}
