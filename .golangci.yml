@@ -170,6 +170,8 @@ linters:
           list-mode: lax
           files: ["**/jobspec/**", "!$test"]
           allow:
+            - github.com/berthd/berth/internal/envfile
+            - github.com/berthd/berth/internal/placeholder
             - github.com/berthd/berth/jobspec
             - github.com/berthd/berth/problem
             - github.com/berthd/berth/proto

@@ -22,9 +22,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// rowJob is the job that one row of a table makes of the spec, and what came of it.
+// rowJob is the job for one row of a table, with the result of submitting it.
 type rowJob struct {
-	// Row is its line in the file.
+	// Row is the line number in the file.
 	Row       int    `json:"row"`
 	Namespace string `json:"namespace"`
 	Job       string `json:"job"`
@@ -34,16 +34,15 @@ type rowJob struct {
 	Result string `json:"result"`
 	Placed uint32 `json:"placed"`
 	Wanted uint32 `json:"wanted"`
-	// Problem is why it failed, or why it is not placed.
+	// Problem is why the job failed or was not placed.
 	Problem string `json:"problem"`
 
 	job *berthv1.Job
 }
 
-// runRows submits the spec once for each row of a table, whose columns are the spec's
-// variables. Nothing is submitted unless every row makes a valid spec.
-//
-// All rows together wait for as long as w says for what cannot be placed at once.
+// runRows submits the spec once for each row of a table whose columns are the spec's variables.
+// Nothing is submitted unless every row produces a valid job. w.wait bounds the total wait for all
+// rows.
 func (a *app) runRows(ctx context.Context, spec, file string, f *specFlags, o *output, w *watchFlags) error {
 	rows, err := a.loadRows(spec, file, f)
 	if err != nil {
@@ -69,7 +68,7 @@ func (a *app) runRows(ctx context.Context, spec, file string, f *specFlags, o *o
 	return rowsExit(ctx, rows)
 }
 
-// loadRows makes the jobs. What is wrong with any row is told of all of them at once.
+// loadRows builds the jobs, and reports the errors of all rows together.
 func (a *app) loadRows(spec, file string, f *specFlags) ([]*rowJob, error) {
 	src, dir, err := a.readSpec(spec)
 	if err != nil {
@@ -84,7 +83,7 @@ func (a *app) loadRows(spec, file string, f *specFlags) ([]*rowJob, error) {
 		return nil, err
 	}
 	var rows []*rowJob
-	var wrong []*problem.Error
+	var problems []*problem.Error
 	seen := map[string]int{}
 	for _, values := range table {
 		flags := &specFlags{vars: slices.Clone(f.vars), varFiles: f.varFiles}
@@ -97,27 +96,27 @@ func (a *app) loadRows(spec, file string, f *specFlags) ([]*rowJob, error) {
 		}
 		where := fmt.Sprintf("%s:%d", file, values.Line)
 		if err != nil {
-			wrong = append(wrong, problem.New(problem.Invalid, where, "%s", inShort(err)))
+			problems = append(problems, problem.New(problem.Invalid, where, "%s", summarizeErrors(err)))
 			continue
 		}
 		key := job.GetNamespace() + "/" + job.GetName()
 		if before := seen[key]; before > 0 {
-			wrong = append(wrong, problem.New(problem.Invalid, where, "it makes the job %q, as line %d does", job.GetName(), before).
-				WithRemedy("let the job's name in the spec depend on a variable that differs from row to row: job \"vm-${var.name}\""))
+			problems = append(problems, problem.New(problem.Invalid, where, "job %q is already defined by line %d", job.GetName(), before).
+				WithRemedy("compute the job's name from a column: job { name = \"vm-${var.name}\" ... }"))
 			continue
 		}
 		seen[key] = values.Line
 		rows = append(rows, &rowJob{Row: values.Line, Namespace: job.GetNamespace(), Job: job.GetName(), job: job})
 	}
-	if len(wrong) > 0 {
-		return nil, problem.Join(problem.Invalid, ui.Count(len(wrong), "row"), wrong)
+	if len(problems) > 0 {
+		return nil, problem.Join(problem.Invalid, ui.Count(len(problems), "row"), problems)
 	}
 	return rows, nil
 }
 
-// inShort is what is wrong with a spec, without the lines of it: they are the same for
-// every row.
-func inShort(err error) string {
+// summarizeErrors formats a spec's errors without source snippets, which are the same for every
+// row.
+func summarizeErrors(err error) string {
 	var found *jobspec.Errors
 	if !errors.As(err, &found) {
 		return err.Error()
@@ -162,8 +161,8 @@ func (r *rowJob) submit(ctx context.Context, c *client.Client) {
 
 func (r *rowJob) fail(err error) { r.Result, r.Problem = "failed", problem.From(err).Error() }
 
-// await waits until the servers have looked at the row's job, and for what they cannot
-// place then until waiting ends.
+// await waits for the job's first evaluation, and then for its placement until waiting is
+// cancelled.
 func (r *rowJob) await(ctx, waiting context.Context, c *client.Client) {
 	if r.Result != "accepted" || r.EvalID == "" {
 		return
@@ -193,8 +192,8 @@ func (r *rowJob) await(ctx, waiting context.Context, c *client.Client) {
 	}
 }
 
-// handle takes over what an evaluation says of the job. Those after the first are about what was
-// left.
+// handle records the result of an evaluation. Later evaluations cover only the instances that
+// remain unplaced.
 func (r *rowJob) handle(eval *berthv1.Evaluation) {
 	var wanted, missing uint32
 	r.Result, r.Problem = "placed", ""
@@ -249,7 +248,7 @@ func (a *app) showRows(o *output, rows []*rowJob) error {
 	return nil
 }
 
-// rowsExit is the exit code of the worst row.
+// rowsExit returns the exit status for the worst result.
 func rowsExit(ctx context.Context, rows []*rowJob) error {
 	code := 0
 	for _, r := range rows {

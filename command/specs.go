@@ -92,7 +92,7 @@ func (a *app) loadJob(name string, f *specFlags) (*berthv1.Job, error) {
 		return nil, err
 	}
 	job, err := a.parseSpec(name, dir, src, f)
-	if err != nil {
+	if err = a.suggestConvert(name, src, err); err != nil {
 		return nil, err
 	}
 	if job.GetNamespace() == "" {
@@ -152,7 +152,7 @@ func (a *app) jobValidate() *cobra.Command {
 			if err != nil {
 				return nothingSubmitted(err)
 			}
-			r := &berthv1.ValidateJobResponse{}
+			r := &berthv1.ValidateJobResponse{Warnings: jobspec.Warnings(job)}
 			if !local {
 				c, err := a.api()
 				if err != nil {
@@ -161,7 +161,7 @@ func (a *app) jobValidate() *cobra.Command {
 				r, err = c.Jobs.ValidateJob(ctx, &berthv1.ValidateJobRequest{Job: job})
 				if problem.Is(err, problem.Unavailable) {
 					a.note("No server is reachable (%s), so only local checks were run.", problem.From(err).Field)
-					r, err = &berthv1.ValidateJobResponse{}, nil
+					r, err = &berthv1.ValidateJobResponse{Warnings: jobspec.Warnings(job)}, nil
 				}
 				if err != nil {
 					return err

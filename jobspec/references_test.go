@@ -102,6 +102,7 @@ func TestCertainFailuresAndLikelyMistakes(t *testing.T) {
 		plain + "artifact {\nsource = \"https://a.example/x\"\noptions { checksum = \"a\" }\n}":          "checksum is not an option",
 		plain + "artifact {\nsource = \"https://a.example/x\"\noptions { ref = \"a\" }\n}":               `unknown artifact option "ref"`,
 		plain + "constraint {\nattribute = \"a\"\noperator = \"version\"\nvalue = \"new\"\n}":            "invalid version constraint",
+		plain + `artifact { source = "https://a.example/dir/" }`:                                         "has no file name",
 	} {
 		job, err := parseExecTask(body)
 		got := strings.Join(Warnings(job), "\n")

@@ -37,8 +37,12 @@ func (c *checker) artifact(a *berthv1.Artifact, path string) {
 // artifactOptions rejects the combinations of source and options that every agent rejects.
 func (c *checker) artifactOptions(a *berthv1.Artifact, path string) {
 	source, git := strings.CutPrefix(a.GetSource(), "git::")
-	if u, err := url.Parse(source); err == nil && u.Query().Has("checksum") {
+	switch u, err := url.Parse(source); {
+	case err != nil:
+	case u.Query().Has("checksum"):
 		c.add(path+".source", "move it to the artifact's checksum field", "the source URL contains a checksum")
+	case !git && (u.Path == "" || strings.HasSuffix(u.Path, "/") && !strings.Contains(u.Path, "//")):
+		c.add(path+".source", "name a file; download a directory as an archive or with git", "the source URL has no file name")
 	}
 	if git && a.GetChecksum() != "" {
 		c.add(path+".checksum", "set options.ref to a full commit ID", "a git repository cannot have a checksum")

@@ -83,6 +83,8 @@ var rules = []rule{
 		why: "people's text is read in jobspec and, for config files, in command; the rest gets messages"},
 	{but: []string{"jobspec", "command", "drivers/cloudinit"}, forbid: []string{"lib:github.com/goccy/go-yaml"},
 		why: "people's text is read in jobspec and, for config files, in command; a cloud-config is YAML to the end"},
+	{but: []string{"command/internal/convert"}, forbid: []string{"lib:github.com/compose-spec/compose-go"},
+		why: "only the converter reads Compose files"},
 	{but: []string{"drivers/cloudinit"}, forbid: []string{"lib:github.com/kdomanski/iso9660"},
 		why: "small media are made in one place"},
 	{but: []string{"plugins"}, forbid: []string{"lib:github.com/hashicorp/go-plugin"},

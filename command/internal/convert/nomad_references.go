@@ -1,0 +1,191 @@
+package convert
+
+import (
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// nomadAttributes maps Nomad's node attributes to Berth's.
+var nomadAttributes = map[string]string{
+	"node.unique.id": "node.id", "node.unique.name": "node.name", "attr.unique.hostname": "node.name",
+	"node.pool": "node.pool", "node.region": "node.region", "attr.cpu.arch": "node.arch",
+	"node.datacenter": "meta.datacenter", "node.class": "meta.class",
+	"attr.cpu.numcores": "cpu.count", "attr.cpu.modelname": "cpu.model", "attr.numa.node.count": "numa.cells",
+	"attr.kernel.name": "kernel.name", "attr.kernel.version": "kernel.version",
+	"attr.os.name": "os.id", "attr.os.version": "os.version",
+}
+
+// nomadVariables maps Nomad's environment variables to their values in a Berth spec.
+var nomadVariables = map[string]string{
+	"NOMAD_TASK_DIR": "/local", "NOMAD_ALLOC_DIR": "/alloc", "NOMAD_SECRETS_DIR": "/secrets",
+	"NOMAD_ALLOC_ID": "${BERTH_ALLOC_ID}", "NOMAD_SHORT_ALLOC_ID": "${BERTH_ALLOC_ID}",
+	"NOMAD_ALLOC_NAME": "${BERTH_ALLOC_NAME}", "NOMAD_ALLOC_INDEX": "${BERTH_ALLOC_INDEX}",
+	"NOMAD_JOB_NAME": "${BERTH_JOB_NAME}", "NOMAD_JOB_ID": "${BERTH_JOB_NAME}",
+	"NOMAD_GROUP_NAME": "${BERTH_GROUP_NAME}", "NOMAD_TASK_NAME": "${BERTH_TASK_NAME}",
+	"NOMAD_NAMESPACE": "${BERTH_NAMESPACE}", "NOMAD_REGION": "${BERTH_REGION}",
+	"NOMAD_MEMORY_LIMIT": "${BERTH_MEMORY_MIB}", "NOMAD_CPU_LIMIT": "${BERTH_CPU_MILLI}", "NOMAD_CPU_CORES": "${BERTH_CPUS}",
+}
+
+// portVariables maps the prefixes of Nomad's port variables to Berth's.
+var portVariables = map[string]string{
+	"NOMAD_PORT_": "BERTH_PORT_", "NOMAD_ALLOC_PORT_": "BERTH_PORT_", "NOMAD_HOST_PORT_": "BERTH_HOST_PORT_",
+	"NOMAD_IP_": "BERTH_IP_", "NOMAD_HOST_IP_": "BERTH_IP_", "NOMAD_ADDR_": "BERTH_ADDR_", "NOMAD_HOST_ADDR_": "BERTH_ADDR_",
+}
+
+// attribute returns the Berth node attribute for a Nomad attribute, with or without its ${}.
+func (c *nomad) attribute(b *block, n *node, name string) (string, bool) {
+	name = strings.TrimSuffix(strings.TrimPrefix(name, "${"), "}")
+	if strings.HasPrefix(name, "meta.") && !strings.ContainsAny(name, "${}") {
+		return name, true
+	}
+	attribute, ok := nomadAttributes[name]
+	if key, isMeta := strings.CutPrefix(attribute, "meta."); isMeta {
+		c.noteOnce(b, n, "%s is now %s; start each agent with -meta %s=NAME", name, attribute, key)
+	}
+	return attribute, ok
+}
+
+// nomadScope resolves Nomad's runtime references for a job, a group or a task.
+type nomadScope struct {
+	*nomad
+	// group and task are nil outside a group or task.
+	group *nomadGroup
+	task  *node
+	// command is the program of an exec task.
+	command string
+}
+
+// resolve returns the text that replaces a runtime variable or node attribute.
+func (s *nomadScope) resolve(b *block, n *node, name string) (string, bool) {
+	switch name {
+	case "NOMAD_DC":
+		name = "node.datacenter"
+	case "attr.unique.network.ip-address":
+		return "${node.address}", true
+	}
+	if value, ok := nomadVariables[name]; ok {
+		return value, true
+	}
+	if key, ok := strings.CutPrefix(name, "NOMAD_META_"); ok {
+		return "${BERTH_META_" + envName(key) + "}", s.hasMeta(key)
+	}
+	for prefix, berth := range portVariables {
+		if label, ok := strings.CutPrefix(name, prefix); ok {
+			port := s.port(label)
+			return "${" + berth + envName(port) + "}", port != ""
+		}
+	}
+	attribute, ok := s.attribute(b, n, name)
+	if !strings.HasPrefix(attribute, "meta.") && !strings.HasPrefix(attribute, "node.") {
+		attribute = "attr." + attribute
+	}
+	return "${" + attribute + "}", ok
+}
+
+func (s *nomadScope) hasMeta(key string) bool {
+	owners := []*node{s.job, s.task}
+	if s.group != nil {
+		owners = append(owners, s.group.node)
+	}
+	parameters := s.job.peek("parameterized")
+	keys := slices.Concat(parameters.texts("meta_required"), parameters.texts("meta_optional"))
+	for _, owner := range owners {
+		for _, entry := range owner.entries("meta") {
+			keys = append(keys, entry.name)
+		}
+	}
+	return slices.ContainsFunc(keys, func(k string) bool { return envName(k) == envName(key) })
+}
+
+// port returns the Berth name of the port that a label refers to, or "".
+func (s *nomadScope) port(label string) string {
+	if s.group == nil {
+		return ""
+	}
+	if s.task != nil {
+		if p := s.group.ports[envName(s.task.label+"_"+label)]; p != nil {
+			return p.label
+		}
+	}
+	if p := s.group.ports[envName(label)]; p != nil {
+		return p.label
+	}
+	return ""
+}
+
+var (
+	nomadReference = regexp.MustCompile(`\$\{\s*((?:NOMAD_|node\.|attr\.|meta\.|env\.)[\w./-]+)\s*\}`)
+	nomadVariable  = regexp.MustCompile(`\bNOMAD_\w+(-\w+)*`)
+)
+
+// interpolate translates the runtime references in a scalar.
+func (s *nomadScope) interpolate(b *block, n *node) string {
+	return nomadReference.ReplaceAllStringFunc(n.text(), func(reference string) string {
+		name := strings.TrimPrefix(nomadReference.FindStringSubmatch(reference)[1], "env.")
+		if value, ok := s.resolve(b, n, name); ok {
+			return value
+		}
+		if strings.Contains(reference, "env.") || s.setsEnv(name) {
+			return "${" + name + "}"
+		}
+		s.note(b, n, "%s has no value in Berth and is passed as text", reference)
+		return "$" + reference
+	})
+}
+
+func (s *nomadScope) setsEnv(name string) bool {
+	return slices.ContainsFunc(s.task.entries("env"), func(entry *node) bool { return entry.name == name })
+}
+
+// interpolateList translates the runtime references in a list of n.
+func (s *nomadScope) interpolateList(b *block, n *node, name string) (texts []string) {
+	for _, item := range n.all(scalarNode, name) {
+		texts = append(texts, s.interpolate(b, item))
+	}
+	return texts
+}
+
+// entries converts a map of n, such as env or meta.
+func (s *nomadScope) entries(b *block, n *node, name string) {
+	for _, entry := range n.entries(name) {
+		b.setEntry(name, entry.name, s.interpolate(b, entry))
+	}
+}
+
+// aliasVariables sets the NOMAD_ variables that the task's scripts and templates read.
+func (s *nomadScope) aliasVariables(b *block) {
+	names := map[string]bool{}
+	collect := func(text string) {
+		for _, name := range nomadVariable.FindAllString(text, -1) {
+			names[name] = true
+		}
+	}
+	for _, child := range s.task.children {
+		if child.name == "template" {
+			child.walk(collect)
+		} else {
+			child.walk(func(text string) { collect(nomadReference.ReplaceAllString(text, "")) })
+		}
+	}
+	var unknown []string
+	for _, name := range slices.Sorted(maps.Keys(names)) {
+		if s.setsEnv(name) {
+			continue
+		}
+		value, ok := s.resolve(b, s.task, name)
+		for !ok && strings.Contains(name, "-") { // a shell's $NOMAD_X-suffix
+			name = name[:strings.LastIndex(name, "-")]
+			value, ok = s.resolve(b, s.task, name)
+		}
+		if ok {
+			b.setEntry("env", name, value)
+		} else {
+			unknown = append(unknown, name)
+		}
+	}
+	if len(unknown) > 0 {
+		s.note(b, s.task, "Berth does not set %s", strings.Join(unknown, ", "))
+	}
+}

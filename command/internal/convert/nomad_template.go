@@ -1,0 +1,314 @@
+package convert
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"text/template/parse"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// valueKind is what the translator knows about a value in a template.
+type valueKind int
+
+const (
+	unknownValue valueKind = iota
+	serviceList
+	serviceInstance
+	nomadItems // the result of nomadVar
+	vaultSecret
+)
+
+// templateFunctions maps consul-template's functions to Berth functions that take the same arguments.
+var templateFunctions = map[string]string{
+	"toLower": "lower", "toUpper": "upper", "trimSpace": "trim", "replaceAll": "replace", "multiply": "mul",
+	"add": "add", "join": "join", "split": "split", "indent": "indent", "toJSON": "toJSON", "parseJSON": "parseJSON",
+	"base64Encode": "base64Encode", "base64Decode": "base64Decode",
+	"sprig_default": "default", "sprig_quote": "quote", "sprig_lower": "lower", "sprig_upper": "upper", "sprig_trim": "trim",
+}
+
+var builtinFunctions = []string{"and", "or", "not", "len", "index", "slice", "eq", "ne", "lt", "le", "gt", "ge", "html", "js", "print", "printf", "println", "urlquery"}
+
+var instanceFields = map[string]string{"Address": "address", "Port": "port", "Tags": "tags", "Node": "node", "ServiceMeta": "meta", "AllocID": "alloc", "JobID": "job"}
+
+// templateTranslator rewrites the pipelines of a consul-template template in place, so that the
+// text and layout around them are preserved.
+type templateTranslator struct {
+	edits     []edit
+	remarks   []string
+	variables map[string]valueKind
+	err       error
+}
+
+// edit replaces the pipeline that starts at an offset of the source.
+type edit struct {
+	start int
+	text  string
+}
+
+// translateTemplate returns a template with Berth's functions, and remarks for the user.
+func translateTemplate(text, left, right string) (string, []string, error) {
+	if strings.Count(text, "(") > maxTemplateNesting {
+		return "", nil, fmt.Errorf("it has more than %d parentheses", maxTemplateNesting)
+	}
+	tree, trees := parse.New("line"), map[string]*parse.Tree{}
+	tree.Mode = parse.SkipFuncCheck
+	if _, err := tree.Parse(text, left, right, trees); err != nil {
+		return "", nil, fmt.Errorf("line %s", strings.TrimPrefix(err.Error(), "template: line:"))
+	}
+	if len(trees) > 1 {
+		return "", nil, fmt.Errorf("nested templates are not translated")
+	}
+	t := &templateTranslator{variables: map[string]valueKind{}}
+	t.list(tree.Root, unknownValue)
+	if t.err != nil {
+		return "", nil, t.err
+	}
+	if right == "" {
+		right = "}}"
+	}
+	var b strings.Builder
+	done := 0
+	for _, e := range t.edits {
+		b.WriteString(text[done:e.start] + e.text)
+		done = e.start + pipelineLength(text[e.start:], right)
+	}
+	return b.String() + text[done:], t.remarks, nil
+}
+
+const maxTemplateNesting = 10_000
+
+// pipelineLength returns the length of the pipeline at the start of text, without the spaces and
+// trim marker before the delimiter.
+func pipelineLength(text, right string) int {
+	i := 0
+	for i < len(text) && !strings.HasPrefix(text[i:], right) {
+		if quoted, err := strconv.QuotedPrefix(text[i:]); err == nil {
+			i += len(quoted)
+		} else {
+			i++
+		}
+	}
+	return len(strings.TrimRight(strings.TrimSuffix(text[:i], "-"), " \t\r\n"))
+}
+
+func (t *templateTranslator) fail(format string, args ...any) {
+	if t.err == nil {
+		t.err = fmt.Errorf(format, args...)
+	}
+}
+
+func (t *templateTranslator) remark(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(t.remarks, text) {
+		t.remarks = append(t.remarks, text)
+	}
+}
+
+func (t *templateTranslator) list(list *parse.ListNode, dot valueKind) {
+	if list == nil {
+		return
+	}
+	for _, n := range list.Nodes {
+		switch n := n.(type) {
+		case *parse.ActionNode:
+			t.action(n.Pipe, dot, false)
+		case *parse.IfNode:
+			t.action(n.Pipe, dot, false)
+			t.list(n.List, dot)
+			t.list(n.ElseList, dot)
+		case *parse.WithNode:
+			t.list(n.List, t.action(n.Pipe, dot, false))
+			t.list(n.ElseList, dot)
+		case *parse.RangeNode:
+			t.list(n.List, t.action(n.Pipe, dot, true))
+			t.list(n.ElseList, dot)
+		case *parse.TemplateNode:
+			t.fail("nested templates are not translated")
+		}
+	}
+}
+
+// action translates a top-level pipeline. It returns the kind of its value, or with iterate, of its elements.
+func (t *templateTranslator) action(pipe *parse.PipeNode, dot valueKind, iterate bool) valueKind {
+	text, kind := t.pipeline(pipe, dot)
+	if iterate {
+		kind = element(kind)
+	}
+	if len(pipe.Decl) > 0 {
+		t.variables[pipe.Decl[len(pipe.Decl)-1].Ident[0]] = kind
+	}
+	var original []string
+	for _, command := range pipe.Cmds {
+		original = append(original, command.String())
+	}
+	if text != strings.Join(original, " | ") {
+		t.edits = append(t.edits, edit{int(pipe.Cmds[0].Position()), text})
+	}
+	return kind
+}
+
+func element(kind valueKind) valueKind {
+	if kind == serviceList {
+		return serviceInstance
+	}
+	return unknownValue
+}
+
+func (t *templateTranslator) pipeline(pipe *parse.PipeNode, dot valueKind) (text string, kind valueKind) {
+	for i, command := range pipe.Cmds {
+		var part string
+		if part, kind = t.command(command, dot, i > 0); i > 0 {
+			part = " | " + part
+		}
+		text += part
+	}
+	return text, kind
+}
+
+func (t *templateTranslator) command(command *parse.CommandNode, dot valueKind, piped bool) (string, valueKind) {
+	var args []string
+	var kinds []valueKind
+	for _, arg := range command.Args[1:] {
+		text, kind := t.operand(arg, dot)
+		args, kinds = append(args, text), append(kinds, kind)
+	}
+	function, ok := command.Args[0].(*parse.IdentifierNode)
+	switch {
+	case !ok && len(args) == 0:
+		return t.operand(command.Args[0], dot)
+	case !ok:
+		t.fail("method calls such as %s are not translated", command.Args[0])
+		return "", unknownValue
+	case function.Ident == "index" && len(args) == 2:
+		return "index " + strings.Join(args, " "), element(kinds[0])
+	case slices.Contains(builtinFunctions, function.Ident):
+		return strings.Join(append([]string{function.Ident}, args...), " "), unknownValue
+	case templateFunctions[function.Ident] != "":
+		return strings.Join(append([]string{templateFunctions[function.Ident]}, args...), " "), unknownValue
+	case piped || len(args) == 0:
+		t.fail("Berth has no equivalent of %s", function.Ident)
+		return "", unknownValue
+	}
+	return t.lookup(function.Ident, args)
+}
+
+// lookup translates a function that reads the environment, a service, a variable or a secret.
+func (t *templateTranslator) lookup(function string, args []string) (string, valueKind) {
+	name, err := strconv.Unquote(args[0])
+	literal := err == nil
+	switch call := fmt.Sprint(function, "/", len(args)); call {
+	case "env/1":
+		if literal {
+			return t.env(name), unknownValue
+		}
+		t.remark("env gets a computed name; the task has only the NOMAD_ variables in its env block")
+		return "env " + args[0], unknownValue
+	case "envOrDefault/2":
+		return fmt.Sprintf("or (env %s) %s", args[0], args[1]), unknownValue
+	case "service/1", "nomadService/1":
+		if tag, service, tagged := strings.Cut(name, "."); literal && tagged && !strings.ContainsAny(name, "@|~") {
+			return fmt.Sprintf("tryService %q %q", service, tag), serviceList
+		} else if !strings.ContainsAny(name, "@|~") {
+			return "tryService " + args[0], serviceList
+		}
+	case "nomadVar/1", "nomadVarExists/1":
+		t.remark("create the variable %s with berth var put", args[0])
+		return map[string]string{"nomadVar": "var ", "nomadVarExists": "tryVar "}[function] + args[0], nomadItems
+	case "secret/1":
+		t.remark("the Vault secret %s is now a variable; create it with berth var put", args[0])
+		return "var " + variablePath(args[0]), vaultSecret
+	case "key/1", "keyExists/1", "keyOrDefault/2":
+		t.remark(`the Consul key %s is now the item "value" of a variable; create it with berth var put`, args[0])
+		path := variablePath(args[0])
+		switch function {
+		case "key":
+			return fmt.Sprintf("(var %s).value", path), unknownValue
+		case "keyExists":
+			return "tryVar " + path, unknownValue
+		}
+		return fmt.Sprintf(`or (index (tryVar %s) "value") %s`, path, args[1]), unknownValue
+	}
+	t.fail("Berth has no equivalent of %s %s", function, strings.Join(args, " "))
+	return "", unknownValue
+}
+
+// variablePath removes the leading slash that Vault and Consul allow in a quoted path.
+func variablePath(arg string) string {
+	if rest, ok := strings.CutPrefix(arg, `"/`); ok {
+		return `"` + rest
+	}
+	return arg
+}
+
+// env translates env "name". NOMAD_ variables keep their names, because the task's env defines them.
+func (t *templateTranslator) env(name string) string {
+	attribute, known := nomadAttributes[name]
+	if strings.HasPrefix(name, "meta.") {
+		attribute, known = name, true
+	}
+	switch kind, key, _ := strings.Cut(attribute, "."); {
+	case name == "attr.unique.network.ip-address":
+		return "$.node.address"
+	case kind == "meta":
+		return fmt.Sprintf("index $.node.meta %q", key)
+	case kind == "node" && key != "region":
+		return "$.node." + key
+	case known:
+		return fmt.Sprintf("index $.node.attributes %q", attribute)
+	case strings.HasPrefix(name, "attr.") || strings.HasPrefix(name, "node."):
+		t.remark("Berth has no node attribute like %s, so it is empty", name)
+	}
+	return fmt.Sprintf("env %q", name)
+}
+
+func (t *templateTranslator) operand(n parse.Node, dot valueKind) (string, valueKind) {
+	switch n := n.(type) {
+	case *parse.DotNode:
+		return ".", dot
+	case *parse.FieldNode:
+		return t.fields("", dot, n.Ident)
+	case *parse.VariableNode:
+		return t.fields(n.Ident[0], t.variables[n.Ident[0]], n.Ident[1:])
+	case *parse.ChainNode:
+		base, kind := t.operand(n.Node, dot)
+		return t.fields(base, kind, n.Field)
+	case *parse.PipeNode:
+		if len(n.Decl) > 0 {
+			t.fail("declarations in parentheses are not translated")
+		}
+		text, kind := t.pipeline(n, dot)
+		return "(" + text + ")", kind
+	case *parse.IdentifierNode:
+		if !slices.Contains(builtinFunctions, n.Ident) && !slices.Contains(berthv1.TemplateFunctions, n.Ident) {
+			t.fail("Berth has no equivalent of %s", n.Ident)
+		}
+	}
+	return n.String(), unknownValue
+}
+
+// fields translates the selection of fields from base, which is "" for the dot.
+func (t *templateTranslator) fields(base string, kind valueKind, names []string) (string, valueKind) {
+	if len(names) == 0 {
+		return base, kind
+	}
+	names = slices.Clone(names)
+	switch {
+	case kind == serviceInstance && instanceFields[names[0]] != "":
+		names[0] = instanceFields[names[0]]
+	case kind == vaultSecret && names[0] == "Data":
+		if names = names[1:]; len(names) > 0 && names[0] == "data" { // version 2 of the KV engine
+			names = names[1:]
+		}
+	case kind == nomadItems && len(names) == 2 && names[1] == "Value":
+		names = names[:1]
+	case kind == nomadItems && !slices.Contains([]string{"Keys", "Values", "Tuples", "Metadata", "Parent"}, names[0]):
+	case kind != unknownValue || slices.Contains([]string{"Key", "Value", "K", "V"}, names[len(names)-1]):
+		t.fail("Berth has no equivalent of .%s", strings.Join(names, "."))
+	}
+	if len(names) == 0 && base != "" {
+		return base, unknownValue
+	}
+	return base + "." + strings.Join(names, "."), unknownValue
+}

@@ -1,0 +1,100 @@
+package command
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/command/internal/convert"
+	"github.com/berthd/berth/command/internal/ui"
+	"github.com/berthd/berth/jobspec"
+	"github.com/berthd/berth/problem"
+)
+
+func (a *app) jobConvert() *cobra.Command {
+	var vars, varFiles []string
+	var opts convert.Options
+	cmd := a.leaf("convert FILE", "Convert a Nomad job or Compose file to a job spec",
+		"Prints a job spec in HCL for a Nomad job (HCL) or a Compose file; - is stdin. Settings that are not converted or need attention "+
+			"are listed on stderr and marked with \"# CONVERT:\" in the spec. No server is contacted.\n"+
+			"Exit codes: 0 the spec is valid, 1 the file cannot be read or the printed spec needs fixes.",
+		func(ctx context.Context, args []string) (err error) {
+			var src []byte
+			if src, opts.Dir, err = a.readSpec(args[0]); err != nil {
+				return err
+			}
+			if opts.MHzPerCore < 0 {
+				return problem.New(problem.Invalid, "-mhz-per-core", "the clock rate cannot be negative")
+			}
+			opts.Filename, opts.Environ, opts.Namespace = args[0], a.Environ(), a.flags.currentNamespace(a.Getenv)
+			opts.Variables = map[string]string{}
+			for _, pair := range vars {
+				name, value, ok := strings.Cut(pair, "=")
+				if !ok || name == "" {
+					return problem.New(problem.Invalid, "-var", "%q is not name=value", pair)
+				}
+				opts.Variables[name] = value
+			}
+			for _, file := range varFiles {
+				data, err := os.ReadFile(file)
+				if err != nil {
+					return problem.New(problem.Invalid, "-var-file "+file, "cannot read the file: %w", ui.PathCause(err))
+				}
+				opts.VarFiles = append(opts.VarFiles, jobspec.File{Name: file, Data: data})
+			}
+			result, err := convert.Convert(ctx, src, opts)
+			if err != nil {
+				return problem.New(problem.Invalid, args[0], "%w", err)
+			}
+			return a.printConversion(args[0], result)
+		})
+	cmd.Example = "  berth job convert web.nomad.hcl > web.hcl\n  berth job convert compose.yaml | berth job run -"
+	cmd.ValidArgsFunction = nil
+	cmd.Flags().StringArrayVar(&vars, "var", nil, "set a Nomad input variable or a Compose environment variable, as `name=value`; may be repeated")
+	cmd.Flags().StringArrayVar(&varFiles, "var-file", nil, "read variables from a `file`: HCL for Nomad, KEY=value lines for Compose; may be repeated")
+	cmd.Flags().IntVar(&opts.MHzPerCore, "mhz-per-core", 0,
+		fmt.Sprintf("clock rate in `MHz` at which Nomad's cpu is converted to cores (default %d)", convert.DefaultMHzPerCore))
+	return cmd
+}
+
+func (a *app) printConversion(file string, result *convert.Result) error {
+	if _, err := a.Out.Write(result.Spec); err != nil {
+		return err
+	}
+	for _, n := range result.Notes {
+		where := file
+		if n.Line > 0 {
+			where = fmt.Sprintf("%s:%d", file, n.Line)
+		}
+		fmt.Fprintf(a.Err, "%s: %s: %s\n", where, n.Path, n.Text)
+	}
+	if len(result.Notes) > 0 {
+		a.note("%s to review, marked with \"# CONVERT:\" in the spec.", ui.Count(len(result.Notes), "note"))
+	}
+	if result.Invalid != nil {
+		a.note("The spec needs fixes before it can run:")
+		return result.Invalid
+	}
+	a.warn(jobspec.Warnings(result.Job))
+	return nil
+}
+
+// suggestConvert points to job convert if src is a Nomad job or Compose file. It returns the
+// error to report in place of parseErr, which may be nil.
+func (a *app) suggestConvert(name string, src []byte, parseErr error) error {
+	var found *jobspec.Errors
+	switch format := convert.Detect(name, src); {
+	case format == "":
+	case parseErr == nil:
+		a.note("%s looks like a %s. If it is one, convert it with: berth job convert %s", name, format, shellQuote(name))
+	case errors.As(parseErr, &found):
+		first := found.Diagnostics[0]
+		return problem.New(problem.Invalid, first.Place(), "%s; the file looks like a %s", first.Summary, format).
+			WithRemedy("convert it with: berth job convert %s", shellQuote(name))
+	}
+	return parseErr
+}

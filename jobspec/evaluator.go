@@ -1,0 +1,38 @@
+package jobspec
+
+import (
+	"errors"
+
+	"github.com/hashicorp/hcl/v2"
+	"github.com/hashicorp/hcl/v2/hclsyntax"
+	"github.com/zclconf/go-cty/cty"
+)
+
+// Evaluator evaluates HCL expressions outside a job spec, with the functions and limits of job
+// specs. MaxWork applies to all of its evaluations together.
+type Evaluator struct {
+	meter     *meter
+	functions *hcl.EvalContext
+}
+
+// NewEvaluator returns an Evaluator whose file functions read relative to dir, or fail if dir is empty.
+func NewEvaluator(dir string) *Evaluator {
+	r := &hclReader{opts: &Options{Dir: dir}, meter: &meter{left: MaxWork}, ctx: &hcl.EvalContext{}}
+	r.ctx.Functions = r.functions()
+	return &Evaluator{meter: r.meter, functions: r.ctx}
+}
+
+// Eval returns the value of expr. It modifies expr, which can afterwards only be passed to Eval again.
+func (e *Evaluator) Eval(expr hclsyntax.Expression, variables map[string]cty.Value) (cty.Value, error) {
+	r := &hclReader{found: &findings{}, meter: e.meter, bound: sortedKeys(variables)}
+	ctx := e.functions.NewChild()
+	ctx.Variables = variables
+	v, ok := r.eval(expr, ctx)
+	switch {
+	case ok:
+		return v, nil
+	case len(r.found.list) > 0:
+		return cty.NilVal, errors.New(r.found.list[0].summary)
+	}
+	return cty.NilVal, errors.New("expressions produce too many values")
+}
