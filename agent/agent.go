@@ -1,11 +1,10 @@
-// Package agent is the daemon on a host: it tells the servers what the node is, pulls
-// what it was assigned, runs that through drivers and reports how it is.
+// Package agent is the daemon on each host. It registers the node, pulls its assignments, runs
+// them through drivers and reports their status.
 //
-// It promises that an agent that ends, for whatever reason, never touches a workload:
-// the next one takes it up again. It dials the servers and is never dialled. The parts
-// are packages of their own: session (the way to the servers), runner (allocations and
-// tasks), store (what is remembered), inventory (what the node is made of), access
-// (logs, exec and files for people). Package command composes and runs it.
+// Workloads keep running when the agent exits for any reason, and the next agent recovers them.
+// The agent dials the servers; servers never dial it. Its parts are separate packages: session
+// (the server connection), runner (allocations and tasks), store (persistent state), inventory
+// (hardware) and access (logs, exec and files). Package command configures and runs it.
 package agent
 
 import (
@@ -50,14 +49,14 @@ type Agent struct {
 
 	node  atomic.Pointer[berthv1.Node]
 	words atomic.Pointer[words]
-	// nodeMu makes one change of node follow the other.
+	// nodeMu serializes updates of node.
 	nodeMu sync.Mutex
 	clock  clock
 	// retained is the content of the recycle bin; guarded by nodeMu.
 	retained []*berthv1.RetainedDisk
-	// storages are looked at with the node.
+	// storages are probed whenever the node is fingerprinted.
 	storages storages
-	// dnsAddress is where names are answered; nil or "": nowhere.
+	// dnsAddress is the DNS listener's address; nil or "" if there is none.
 	dnsAddress   atomic.Pointer[string]
 	diskPressure atomic.Bool
 
@@ -66,7 +65,7 @@ type Agent struct {
 	sessionDone chan struct{}
 }
 
-// New opens the agent's data directory; it starts nothing. Run closes it again.
+// New opens the agent's data directory, and starts nothing. Run closes the directory.
 func New(cfg Config) (*Agent, error) {
 	cfg, err := cfg.complete()
 	if err != nil {
@@ -105,20 +104,21 @@ func New(cfg Config) (*Agent, error) {
 	return a, nil
 }
 
-// NodeID is the node's id.
+// NodeID returns the node's ID.
 func (a *Agent) NodeID() string { return a.store.NodeID() }
 
-// Node is the node as it was last seen; nil before Run has looked. It must not be changed.
+// Node returns the latest node description, or nil before Run has built one. Callers must not
+// modify it.
 func (a *Agent) Node() *berthv1.Node { return a.node.Load() }
 
-// words are what the configuration says of the node, and can be changed.
+// words holds the node settings that can be reloaded.
 type words struct {
 	meta   map[string]string
 	taints []*berthv1.Taint
 }
 
-// Reconfigure changes what can be changed while the agent runs: the node's meta words and
-// taints. The servers are told at once. Neither argument may be changed afterwards.
+// Reconfigure replaces the node's metadata and taints, and notifies the servers immediately.
+// Callers must not modify the arguments afterwards.
 func (a *Agent) Reconfigure(meta map[string]string, taints []*berthv1.Taint) {
 	a.words.Store(&words{meta, taints})
 	if a.node.Load() != nil {
@@ -126,10 +126,10 @@ func (a *Agent) Reconfigure(meta map[string]string, taints []*berthv1.Taint) {
 	}
 }
 
-// Close gives the data directory back where Run was never called.
+// Close releases the data directory of an agent that was never run.
 func (a *Agent) Close() error { return a.store.Close() }
 
-// Connected is the address of the server that the agent has a session with; "": none.
+// Connected returns the address of the server that holds the session, or "".
 func (a *Agent) Connected() string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -139,8 +139,8 @@ func (a *Agent) Connected() string {
 	return a.client.Connected()
 }
 
-// Run runs the agent until ctx ends. The workloads go on; StopWorkloads before that
-// stops them.
+// Run runs the agent until ctx is cancelled. Workloads keep running unless StopWorkloads was
+// called first.
 func (a *Agent) Run(ctx context.Context) (err error) {
 	defer func() {
 		if cerr := a.store.Close(); err == nil && cerr != nil {
@@ -153,7 +153,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	if err := a.compose(reports); err != nil {
 		return err
 	}
-	// The session ends first, then what it calls.
+	// Stop the session before the components that it calls.
 	sessionCtx, stopSession := context.WithCancel(ctx)
 	defer stopSession()
 	runCtx, stopRun := context.WithCancel(context.WithoutCancel(ctx))
@@ -189,7 +189,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	return err
 }
 
-// compose makes the parts that need the node to be known.
+// compose creates the components that depend on the node description.
 func (a *Agent) compose(reports *session.Reports) error {
 	m := runner.New(runner.Config{
 		Store: a.store, Reporter: reports, Log: a.log, Rebooted: a.rebooted, MaxDead: a.cfg.MaxDeadAllocs, Disk: a.cfg.Disk,
@@ -231,14 +231,14 @@ func (a *Agent) compose(reports *session.Reports) error {
 	return nil
 }
 
-// StopWorkloads closes the session and stops everything that runs here; it returns when
-// all has ended, or ctx has. Call it while Run runs, and end Run afterwards.
+// StopWorkloads closes the session and stops all workloads. It returns when they have exited or
+// ctx is cancelled. Call it while Run is running, and cancel Run afterwards.
 func (a *Agent) StopWorkloads(ctx context.Context) error {
 	a.mu.Lock()
 	stop, m := a.stopSession, a.runner
 	a.mu.Unlock()
 	if stop == nil || m == nil {
-		return nil // nothing was taken up yet
+		return nil // nothing has been started or recovered
 	}
 	stop()
 	select {
@@ -246,10 +246,10 @@ func (a *Agent) StopWorkloads(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	return m.StopAll(ctx, "the agent was told to stop its workloads")
+	return m.StopAll(ctx, "the agent is stopping its workloads")
 }
 
-// noteBoot finds out whether the machine was booted since the agent last ran.
+// noteBoot detects whether the host has rebooted since the agent last ran.
 func (a *Agent) noteBoot() {
 	now, before := a.node.Load().GetBootId(), a.store.BootID()
 	if now == "" || now == before {
@@ -257,14 +257,14 @@ func (a *Agent) noteBoot() {
 	}
 	a.rebooted = before != ""
 	if a.rebooted {
-		a.log.Warn("the machine was rebooted since the agent last ran; what is still wanted is started again")
+		a.log.Warn("the host has rebooted since the agent last ran; restarting its allocations")
 	}
 	if err := a.store.SetBootID(now); err != nil {
-		a.log.Warn("the boot's id cannot be stored", "error", err)
+		a.log.Warn("cannot store the boot ID", "error", err)
 	}
 }
 
-// dnsListens takes where names are answered, for tasks to ask: "" is nowhere.
+// dnsListens records the DNS address for tasks to use; "" if there is none.
 func (a *Agent) dnsListens(address string) {
 	a.dnsAddress.Store(&address)
 	a.assemble()
@@ -278,25 +278,24 @@ func (a *Agent) heardClock(ahead time.Duration) {
 }
 
 const (
-	// clockLimit is how far the clocks may differ before it is said.
+	// clockLimit is the clock skew above which the agent warns.
 	clockLimit = 5 * time.Second
-	// clockJump is how far the node's clock may move against its monotonic one between
-	// two heartbeats.
+	// clockJump is how far the wall clock may move against the monotonic clock between two
+	// heartbeats without a warning.
 	clockJump = 2 * time.Second
 )
 
-// clock watches the node's clock. Nothing here is timed by it; it is for people, and
-// for what tasks see.
+// clock monitors the node's wall clock for operators and tasks. No agent timer depends on it.
 type clock struct {
 	log *slog.Logger
 
 	mu    sync.Mutex
-	last  time.Time // with its monotonic reading
+	last  time.Time // includes the monotonic reading
 	ahead time.Duration
 	wrong bool
 }
 
-// heard takes one comparison and says whether the node's attribute changes.
+// heard records a skew measurement and reports whether the node attribute changes.
 func (c *clock) heard(ahead time.Duration) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -304,7 +303,7 @@ func (c *clock) heard(ahead time.Duration) bool {
 	if !c.last.IsZero() {
 		jump := now.Round(0).Sub(c.last.Round(0)) - now.Sub(c.last)
 		if math.Abs(float64(jump)) > float64(clockJump) {
-			c.log.Warn("the node's clock has jumped; no timer of the agent depends on it", "by", jump.Round(time.Millisecond))
+			c.log.Warn("the node's clock jumped; the agent's timers are unaffected", "by", jump.Round(time.Millisecond))
 		}
 	}
 	c.last = now
@@ -315,14 +314,14 @@ func (c *clock) heard(ahead time.Duration) bool {
 	}
 	c.wrong, c.ahead = wrong, ahead.Round(time.Second)
 	if wrong {
-		c.log.Warn("the node's clock differs from the servers'; correct it (NTP)", "servers_ahead", c.ahead)
+		c.log.Warn("the node's clock differs from the servers'; synchronize it with NTP", "servers_ahead", c.ahead)
 	} else {
 		c.log.Info("the node's clock agrees with the servers' again")
 	}
 	return true
 }
 
-// skew is how far the servers are ahead; false: it agrees.
+// skew returns how far the servers are ahead, and false if the clocks agree.
 func (c *clock) skew() (time.Duration, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -22,64 +22,65 @@ const (
 	defaultMinPort = 20000
 	defaultMaxPort = 32000
 	defaultPool    = "default"
-	// defaultWatch is how often the node is looked at for changes.
+	// defaultWatch is how often the node is fingerprinted.
 	defaultWatch = 30 * time.Second
 )
 
-// Config is what an agent works with.
+// Config configures an agent.
 type Config struct {
-	// DataDir is absolute; the agent keeps its state and the allocations there.
+	// DataDir is the absolute path of the agent's state and allocation directories.
 	DataDir string
-	// Name of the node; empty: the host's name. Pool: empty: "default".
+	// Name defaults to the hostname, and Pool to "default".
 	Name, Pool string
-	// Meta are words for constraints ("meta.<key>"); Taints keep off what does not
-	// tolerate them.
+	// Meta is metadata for constraints ("meta.<key>"). Taints repel work that does not tolerate
+	// them.
 	Meta   map[string]string
 	Taints []*berthv1.Taint
-	// Servers are gRPC addresses, host:port, to begin with.
+	// Servers are the initial gRPC addresses, as host:port.
 	Servers []string
-	// TLS for the way to the servers; nil: plain.
+	// TLS secures the connection to the servers; nil disables it.
 	TLS *tls.Config
 	// Certificate renews the certificate behind TLS. May be nil.
 	Certificate session.Certificate
 	// Logger is required.
 	Logger *slog.Logger
-	// Drivers that this agent has.
+	// Drivers are the available task drivers.
 	Drivers []drivers.Driver
-	// Root has the sys and proc to read the node's hardware from; empty: "/".
+	// Root is the directory whose sys and proc describe the hardware. It defaults to "/".
 	Root string
 	// Devices configures GPUs, VFs and device plugins. If it is nil, the node offers no devices.
 	Devices *Devices
 	// Reserved is kept for the system.
 	Reserved Reserved
-	// Address by which others reach what runs here; empty: that of the default route.
+	// Address is the IP address at which workloads are reachable. It defaults to the source
+	// address of the default route.
 	Address string
-	// MinPort and MaxPort bound dynamic ports, inclusive; 0: 20000 and 32000.
+	// MinPort and MaxPort are the inclusive range of dynamic ports, by default 20000 to 32000.
 	MinPort, MaxPort uint32
-	// Region that the node belongs to: its attribute node.region, and BERTH_REGION of tasks.
+	// Region sets the attribute node.region and the tasks' BERTH_REGION.
 	Region string
-	// Version of this binary, for the servers.
+	// Version is the binary's version, which is reported to the servers.
 	Version string
-	// SecretsDir is where tasks' secrets are kept; empty: below /run where that is on
-	// memory, else below DataDir.
+	// SecretsDir holds the tasks' secrets. By default it is under /run if that is memory-backed,
+	// and otherwise under DataDir.
 	SecretsDir string
-	// Backups are the places where machines' disks may be kept: absolute directories, and
-	// URLs of web servers that take files by PUT. The first is the default.
+	// Backups lists the locations for VM backups: absolute directories, and URLs of HTTP servers
+	// that support PUT. The first is the default.
 	Backups []string
 	// Egress restricts what artifact and backup URLs may reach.
 	Egress *egress.Policy
-	// Storage are the directories that other hosts have as well, by the storage's name; see
-	// package drivers/storage.
+	// Storage maps names to directories that are shared with other hosts; see package
+	// drivers/storage.
 	Storage map[string]string
 	// HostVolumes maps the names of host volumes to "PATH" or "PATH:ro".
 	HostVolumes map[string]string
-	// MaxDeadAllocs is how many ended allocations keep their directories; 0: 50.
+	// MaxDeadAllocs is how many terminated allocations keep their directories, by default 50.
 	MaxDeadAllocs int
 	// Disk protects the filesystem of DataDir.
 	Disk DiskPolicy
-	// Watch is how often the node is looked at for changes; 0: 30 s.
+	// Watch is how often the node is fingerprinted, by default every 30 s.
 	Watch time.Duration
-	// DNS is how names of services are answered on this node.
+	// DNS configures the resolver for service names.
 	DNS DNS
 	// MetricsAddress serves Prometheus metrics over HTTP. Empty disables them.
 	MetricsAddress string
@@ -91,20 +92,20 @@ type Config struct {
 	Dialer func(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// Reserved is what of the node is never given out.
+// Reserved lists the resources that are never granted.
 type Reserved struct {
 	// CPUs in list format ("0,64").
 	CPUs string
-	// MemoryMiB and DiskMiB are taken off what the node has.
+	// MemoryMiB and DiskMiB are subtracted from the node's capacity.
 	MemoryMiB, DiskMiB uint64
 	Ports              []uint32
 }
 
 // DNS is the agent's responder for names in "berth.".
 type DNS struct {
-	// Address to listen on, UDP and TCP; empty: nothing is answered.
+	// Address is the UDP and TCP listen address. Empty disables DNS.
 	Address string
-	// TTL is how long askers may keep an answer, in whole seconds.
+	// TTL is how long clients may cache an answer, in whole seconds.
 	TTL time.Duration
 }
 
@@ -136,7 +137,7 @@ func (c Config) complete() (Config, error) {
 		c.Watch = defaultWatch
 	}
 	if c.MinPort > c.MaxPort || c.MaxPort > 65535 {
-		bad("max_port", "%d to %d is not a range of ports", c.MinPort, c.MaxPort)
+		bad("max_port", "invalid port range %d to %d", c.MinPort, c.MaxPort)
 	}
 	if _, err := topology.ParseCPUSet(c.Reserved.CPUs); err != nil {
 		bad("reserved.cpus", "%v", err)
@@ -153,27 +154,27 @@ func (c Config) complete() (Config, error) {
 		bad("dns.address", "%q is not an address with a port", c.DNS.Address)
 	}
 	if c.DNS.TTL < 0 || c.DNS.TTL%time.Second != 0 {
-		bad("dns.ttl", "%s is no number of seconds", c.DNS.TTL)
+		bad("dns.ttl", "%s is not a whole number of seconds", c.DNS.TTL)
 	}
 	checkStorage(c.Storage, bad)
 	seen := map[string]bool{}
 	for i, d := range c.Drivers {
 		name := d.Info().Name
 		if name == "" || seen[name] {
-			bad(fmt.Sprintf("drivers[%d]", i), "%q is the name of two drivers, or empty", name)
+			bad(fmt.Sprintf("drivers[%d]", i), "driver name %q is empty or duplicated", name)
 		}
 		seen[name] = true
 	}
-	return c, problem.Join(problem.Invalid, "the agent's configuration is wrong", causes)
+	return c, problem.Join(problem.Invalid, "invalid agent configuration", causes)
 }
 
-// storageLetters are those of a storage's name, which specs and attributes have.
+// storageLetters are the characters allowed in a storage name, which specs and attributes use.
 const storageLetters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_"
 
 func checkStorage(dirs map[string]string, bad func(field, format string, args ...any)) {
 	for name, dir := range dirs {
 		if name == "" || name == berthv1.LocalStorage || strings.Trim(name, storageLetters) != "" {
-			bad("storage", "%q cannot be the name of storage", name)
+			bad("storage", "invalid storage name %q", name)
 		}
 		if !filepath.IsAbs(dir) {
 			bad("storage."+name, "%q is not an absolute path", dir)

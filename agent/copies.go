@@ -10,15 +10,15 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// copies makes the place for copies of disks on their way, without those of the agent's last
-// life.
+// copies creates the staging directory for disk copies, and deletes those that a previous agent
+// left.
 func (a *Agent) copies() (access.Copies, error) {
 	temp := filepath.Join(a.cfg.DataDir, "copies")
 	if err := os.RemoveAll(temp); err != nil {
-		return access.Copies{}, problem.New(problem.Unavailable, "data_dir", "removing copies that were not finished: %w", err)
+		return access.Copies{}, problem.New(problem.Unavailable, "data_dir", "deleting incomplete disk copies: %w", err)
 	}
 	if err := os.MkdirAll(temp, 0o700); err != nil {
-		return access.Copies{}, problem.New(problem.Unavailable, "data_dir", "making a directory for copies: %w", err)
+		return access.Copies{}, problem.New(problem.Unavailable, "data_dir", "creating the directory for disk copies: %w", err)
 	}
 	keeper := &backup.Keeper{Places: a.cfg.Backups, Temp: temp, Egress: a.cfg.Egress}
 	keeper.Tidy()

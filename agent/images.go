@@ -5,7 +5,7 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// Images gives the images that the cluster keeps. Unavailable: the agent has not begun yet.
+// Images returns a client for the cluster's images, or Unavailable before the agent has started.
 func (a *Agent) Images() (*session.Images, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

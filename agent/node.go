@@ -26,13 +26,13 @@ import (
 const (
 	// probeTimeout bounds a driver's Probe.
 	probeTimeout = 10 * time.Second
-	// askAgain is when a driver is asked again that has not answered: nothing is placed on
-	// it until it does. Each time that it does not doubles the wait.
+	// askAgain is the initial delay before probing an unresponsive driver again. It doubles with
+	// each failure. No work is placed on the driver until it responds.
 	askAgain = time.Second
 )
 
-// watch looks at the node every now and then, until ctx ends, and tells the servers of
-// changes as they are seen. answered is what the look before it said.
+// watch fingerprints the node periodically and reports changes until ctx is cancelled. answered is
+// the result of the previous fingerprint.
 func (a *Agent) watch(ctx context.Context, answered bool) {
 	again := askAgain
 	for {
@@ -50,7 +50,7 @@ func (a *Agent) watch(ctx context.Context, answered bool) {
 	}
 }
 
-// look reads the node's inventory and probes its drivers; it says whether all have answered.
+// look reads the inventory and probes the drivers. It reports whether all drivers responded.
 func (a *Agent) look(ctx context.Context) (answered bool) {
 	reading := a.inventory.Read(ctx)
 	a.devices.addTo(reading)
@@ -58,7 +58,7 @@ func (a *Agent) look(ctx context.Context) (answered bool) {
 	storages := a.storages.attributes(ctx)
 	a.volumes.Probe(ctx)
 	if ctx.Err() != nil && a.node.Load() != nil {
-		return answered // what was read may be cut short
+		return answered // the reading may be incomplete
 	}
 	n := a.describe(reading, infos)
 	maps.Copy(n.Attributes, storages)
@@ -70,7 +70,7 @@ func (a *Agent) look(ctx context.Context) (answered bool) {
 	return answered
 }
 
-// assemble publishes the node anew with what the agent itself knows of it.
+// assemble publishes the node again with the agent's current settings and conditions.
 func (a *Agent) assemble() {
 	a.nodeMu.Lock()
 	defer a.nodeMu.Unlock()
@@ -88,7 +88,7 @@ func (a *Agent) publish(n *berthv1.Node) {
 	client := a.client
 	a.mu.Unlock()
 	if old != nil && client != nil && !proto.Equal(old, n) {
-		a.log.Info("the node has changed", "what", changedWords(old, n))
+		a.log.Info("the node has changed", "fields", changedWords(old, n))
 		client.NodeChanged()
 	}
 }
@@ -102,7 +102,7 @@ func (a *Agent) warnUnhealthy(old, n *berthv1.Node) {
 	}
 }
 
-// changedWords names what differs between two looks at the node.
+// changedWords lists the differences between two node descriptions.
 func changedWords(old, n *berthv1.Node) []string {
 	var words []string
 	if !proto.Equal(old.GetHardware(), n.GetHardware()) {
@@ -132,7 +132,7 @@ func changedWords(old, n *berthv1.Node) []string {
 	return words
 }
 
-// describe makes the node of what was read, found and configured.
+// describe builds the node from the inventory, the driver probes and the configuration.
 func (a *Agent) describe(r *inventory.Reading, infos []*berthv1.DriverInfo) *berthv1.Node {
 	n := &berthv1.Node{
 		Id: a.store.NodeID(), Name: a.cfg.Name, Pool: a.cfg.Pool, Arch: r.Arch,
@@ -167,7 +167,7 @@ func (a *Agent) describe(r *inventory.Reading, infos []*berthv1.DriverInfo) *ber
 	return n
 }
 
-// addOwn adds what the agent is configured with and has noticed itself.
+// addOwn adds the agent's settings and conditions to the node.
 func (a *Agent) addOwn(n *berthv1.Node) {
 	n.RetainedDisks = a.retained
 	n.Volumes = a.volumes.List()
@@ -187,10 +187,10 @@ func (a *Agent) addOwn(n *berthv1.Node) {
 	}
 }
 
-// reserve takes what is kept for the system off what is given out: CPUs where they are,
-// memory from the cells in proportion to theirs.
+// reserve marks the system's resources as reserved: CPUs in their cells, and memory in proportion
+// to each cell's size.
 func reserve(hw *berthv1.Hardware, r Reserved) {
-	reserved, _ := topology.ParseCPUSet(r.CPUs) // checked before
+	reserved, _ := topology.ParseCPUSet(r.CPUs) // already validated
 	var total uint64
 	for _, c := range hw.GetCells() {
 		total += c.GetMemoryMib()
@@ -214,7 +214,7 @@ func reserve(hw *berthv1.Hardware, r Reserved) {
 	hw.DiskMib -= min(hw.DiskMib, r.DiskMiB)
 }
 
-// probe asks every driver how it is, at the same time. all says that each has answered.
+// probe probes all drivers concurrently. all reports whether every driver responded.
 func (a *Agent) probe(ctx context.Context) (infos []*berthv1.DriverInfo, all bool) {
 	infos = make([]*berthv1.DriverInfo, len(a.cfg.Drivers))
 	var silent atomic.Bool
@@ -224,7 +224,7 @@ func (a *Agent) probe(ctx context.Context) (infos []*berthv1.DriverInfo, all boo
 			var err error
 			if infos[i], err = probeOne(ctx, d); err != nil {
 				silent.Store(true)
-				a.log.Warn("a driver does not say how it is; it is asked again soon", "driver", infos[i].GetName(), "error", err)
+				a.log.Warn("a driver probe failed; retrying", "driver", infos[i].GetName(), "error", err)
 			}
 		})
 	}
@@ -233,13 +233,13 @@ func (a *Agent) probe(ctx context.Context) (infos []*berthv1.DriverInfo, all boo
 	return infos, !silent.Load()
 }
 
-// probeOne makes an unhealthy driver of one that does not answer, and returns the error too.
+// probeOne reports an unresponsive driver as unhealthy, and also returns the error.
 func probeOne(ctx context.Context, d drivers.Driver) (*berthv1.DriverInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	info, err := d.Probe(ctx)
 	if errors.Is(err, context.DeadlineExceeded) {
-		err = fmt.Errorf("it has not answered within %v", probeTimeout)
+		err = fmt.Errorf("no response within %v", probeTimeout)
 	}
 	if err != nil {
 		info = &berthv1.DriverInfo{Message: problem.From(err).Error()}
@@ -259,8 +259,8 @@ func probeOne(ctx context.Context, d drivers.Driver) (*berthv1.DriverInfo, error
 	return info, err
 }
 
-// defaultAddress is the address that packets to elsewhere would come from, else the
-// first one of a NIC that is up, else loopback. Nothing is sent.
+// defaultAddress returns the source address of the default route. It falls back to the first
+// address of a NIC that is up, and then to loopback. It sends no packets.
 func defaultAddress(nics []*berthv1.Nic) string {
 	for _, target := range []string{"192.0.2.1:9", "[2001:db8::1]:9"} {
 		conn, err := net.Dial("udp", target)

@@ -8,19 +8,19 @@ import (
 	"github.com/berthd/berth/drivers/storage"
 )
 
-// storageTime is how long storage may take to answer; one that is gone may never do.
+// storageTime is the timeout for probing shared storage, which may hang indefinitely.
 const storageTime = 5 * time.Second
 
-// storages looks at the storage that other hosts have as well.
+// storages probes the shared storage.
 type storages struct {
 	dirs map[string]string
 
 	mu      sync.Mutex
-	looking map[string]chan error // what has not answered yet
+	looking map[string]chan error // probes in flight
 }
 
-// attributes are what constraints ask for: "storage.<name>" is "true" where it can be used,
-// otherwise "storage.<name>.reason" says why not.
+// attributes returns "storage.<name>" = "true" for usable storage, and "storage.<name>.reason" for
+// the rest.
 func (s *storages) attributes(ctx context.Context) map[string]string {
 	all := map[string]string{}
 	ctx, cancel := context.WithTimeout(ctx, storageTime)
@@ -36,7 +36,7 @@ func (s *storages) attributes(ctx context.Context) map[string]string {
 			delete(s.looking, name)
 			s.mu.Unlock()
 		case <-ctx.Done():
-			reason = s.dirs[name] + " does not answer"
+			reason = s.dirs[name] + " is not responding"
 		}
 		if all["storage."+name] = "true"; reason != "" {
 			all["storage."+name], all["storage."+name+".reason"] = "false", reason
@@ -45,7 +45,8 @@ func (s *storages) attributes(ctx context.Context) map[string]string {
 	return all
 }
 
-// look begins to look at each that nobody looks at. What hangs ends when the storage answers.
+// look starts a probe for each storage that has none in flight. A hung probe returns when the
+// storage responds.
 func (s *storages) look() map[string]chan error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

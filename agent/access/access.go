@@ -1,11 +1,9 @@
-// Package access serves what people do inside an allocation: reading logs and files,
-// running commands, signals and restarts, and what is done to machines: consoles,
-// displays, control, snapshots, copies of disks. Orders come by the agent's session; each is
-// served on a stream that the agent has opened to the server.
+// Package access serves user requests on allocations: logs, files, exec, signals and restarts, and
+// for VMs consoles, displays, power control, snapshots and disk copies. Orders arrive over the
+// agent's session, and each is served on a stream that the agent opens to the server.
 //
-// It promises that nothing outside of an allocation's directory can be reached by any
-// path or symbolic link, that only regular files are read, and that whoever goes away
-// leaves nothing running: an exec is killed with its stream.
+// No path or symbolic link reaches outside an allocation's directory, and only regular files are
+// read. An exec is killed when its stream closes.
 package access
 
 import (
@@ -21,7 +19,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Allocs is what this package needs of the runner.
+// Allocs is the part of the runner that this package uses.
 type Allocs interface {
 	Find(prefix string) (*runner.AllocInfo, error)
 	Running(prefix, task string) (drivers.Driver, *drivers.Task, error)
@@ -41,7 +39,7 @@ type Server struct {
 	conductor Conductor
 }
 
-// New makes a Server.
+// New returns a Server.
 func New(allocs Allocs, copies Copies, log *slog.Logger) *Server {
 	return &Server{allocs: allocs, disks: copies, log: log}
 }
@@ -49,7 +47,7 @@ func New(allocs Allocs, copies Copies, log *slog.Logger) *Server {
 // clientStream is the agent's end of a stream.
 type clientStream = grpc.BidiStreamingClient[berthv1.StreamFrame, berthv1.StreamFrame]
 
-// sender sends frames; grpc allows one Send at a time.
+// sender serializes sends, because gRPC allows only one at a time.
 type sender struct {
 	mu     sync.Mutex
 	stream clientStream
@@ -61,8 +59,8 @@ func (s *sender) send(f *berthv1.StreamFrame) error {
 	return s.stream.Send(f)
 }
 
-// Serve serves one order and says at the end how it went. It returns when that is done,
-// or when ctx or the stream ends.
+// Serve serves one order and sends its result in the last frame. It returns when the order is
+// complete, ctx is cancelled or the stream closes.
 func (s *Server) Serve(ctx context.Context, order *berthv1.StreamOrder, stream grpc.BidiStreamingClient[berthv1.StreamFrame, berthv1.StreamFrame]) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -70,7 +68,7 @@ func (s *Server) Serve(ctx context.Context, order *berthv1.StreamOrder, stream g
 	incoming, served := make(chan *berthv1.StreamFrame), make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		defer cancel() // the other side has gone
+		defer cancel() // the client disconnected
 		for {
 			f, err := stream.Recv()
 			if err != nil {
@@ -78,7 +76,7 @@ func (s *Server) Serve(ctx context.Context, order *berthv1.StreamOrder, stream g
 			}
 			select {
 			case incoming <- f:
-			case <-served: // nobody is interested any more
+			case <-served: // discard frames that arrive after the order is complete
 			case <-ctx.Done():
 				return
 			}
@@ -88,12 +86,12 @@ func (s *Server) Serve(ctx context.Context, order *berthv1.StreamOrder, stream g
 	close(served)
 	last := &berthv1.StreamFrame{Body: &berthv1.StreamFrame_Done{Done: true}}
 	if err != nil {
-		s.log.Debug("an order for an allocation ended with an error", "error", err)
+		s.log.Debug("allocation request failed", "error", err)
 		last.Body = &berthv1.StreamFrame_Problem{Problem: problem.From(err).Proto()}
 	}
 	_ = out.send(last)
 	_ = stream.CloseSend()
-	wg.Wait() // the server ends the stream when it has read the last frame
+	wg.Wait() // the server closes the stream after reading the last frame
 }
 
 func (s *Server) serve(ctx context.Context, order *berthv1.StreamOrder, out *sender, in <-chan *berthv1.StreamFrame) error {

@@ -17,14 +17,14 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Copies is what copies of machines' disks need beside the machines.
+// Copies holds the dependencies of VM disk copies.
 type Copies struct {
 	Backups *backup.Keeper
-	// Driver gives a driver of the node; nil: it has none of this name.
+	// Driver returns the named driver, or nil.
 	Driver func(name string) drivers.Driver
 }
 
-// copies serves the orders about copies of disks; false: it is none of them.
+// copies serves the orders for disk copies. It returns false for any other order.
 func (s *Server) copies(ctx context.Context, order *berthv1.StreamOrder, out *sender) (bool, error) {
 	switch o := order.GetOrder().(type) {
 	case *berthv1.StreamOrder_Export:
@@ -56,7 +56,7 @@ func copyFrame(f *berthv1.CopyFrame) *berthv1.StreamFrame {
 	return &berthv1.StreamFrame{Body: &berthv1.StreamFrame_Copy{Copy: f}}
 }
 
-// made sends what was done to a backup, the last frame but one.
+// made sends the result of a backup operation, which precedes the final frame.
 func (s *sender) made(b *berthv1.Backup, err error) error {
 	if err != nil {
 		return err
@@ -64,10 +64,10 @@ func (s *sender) made(b *berthv1.Backup, err error) error {
 	return s.send(copyFrame(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Backup{Backup: b}}))
 }
 
-// tellEvery is how often people are told how far a step is.
+// tellEvery is the interval between progress updates.
 const tellEvery = 200 * time.Millisecond
 
-// tell gives what sends progress, now and then. An error of it is found by what follows.
+// tell returns a rate-limited progress callback. A failed send is detected by the next one.
 func (s *sender) tell() backup.Tell {
 	var mu sync.Mutex
 	var last time.Time
@@ -85,7 +85,7 @@ func (s *sender) tell() backup.Tell {
 	}
 }
 
-// export sends a machine's disks: all of a capture, one of an export, or an OVA.
+// export sends a VM's disks: all of them for a capture, and one disk or an OVA for an export.
 func (s *Server) export(ctx context.Context, req *berthv1.ExportAllocRequest, order *berthv1.StreamOrder, out *sender) error {
 	c, task, err := power[drivers.Copier](s, req.GetAllocId(), req.GetTask(), order)
 	if err != nil {
@@ -93,10 +93,10 @@ func (s *Server) export(ctx context.Context, req *berthv1.ExportAllocRequest, or
 	}
 	dir, err := os.MkdirTemp(s.disks.Backups.Temp, "export-")
 	if err != nil {
-		return problem.New(problem.Unavailable, "", "making a directory for the copy: %w", err)
+		return problem.New(problem.Unavailable, "", "creating a directory for the copy: %w", err)
 	}
 	defer os.RemoveAll(dir)
-	s.log.Info("a machine's disks are copied", "alloc", task.AllocID, "task", task.Name)
+	s.log.Info("copying a VM's disks", "alloc", task.AllocID, "task", task.Name)
 	tell := out.tell()
 	made, err := c.Copy(ctx, task.ID, &drivers.CopyRequest{
 		Dir: dir, Format: req.GetFormat(), Disk: req.GetDisk(), Snapshot: req.GetSnapshot(), Consistent: req.GetConsistent(),
@@ -108,8 +108,8 @@ func (s *Server) export(ctx context.Context, req *berthv1.ExportAllocRequest, or
 		return out.archive(ctx, dir, made.Files)
 	}
 	if order.GetExport() != nil && len(made.Files) > 1 {
-		return problem.New(problem.Invalid, "disk", "the machine has %d disks", len(made.Files)).
-			WithRemedy("name one, such as %q, or use the format ova", made.Files[0].Disk)
+		return problem.New(problem.Invalid, "disk", "the VM has %d disks", len(made.Files)).
+			WithRemedy("specify one, such as %q, or use the format ova", made.Files[0].Disk)
 	}
 	for _, f := range made.Files {
 		if err := out.file(ctx, f.Disk, filepath.Join(dir, f.File)); err != nil {
@@ -128,12 +128,12 @@ func (s *Server) sendBackup(ctx context.Context, ref *berthv1.BackupRef, out *se
 	}
 	copier, ok := drivers.As[drivers.Copier](s.disks.Driver(b.GetDriver()), drivers.CapCopy)
 	if !ok {
-		return problem.New(problem.Unsupported, "node", "the node has no driver %q that reads the backup", b.GetDriver()).
-			WithRemedy("use a node that has it")
+		return problem.New(problem.Unsupported, "node", "the node lacks the driver %q, which is needed to read the backup", b.GetDriver()).
+			WithRemedy("use a node that has the driver")
 	}
 	dir, err := os.MkdirTemp(s.disks.Backups.Temp, "join-")
 	if err != nil {
-		return problem.New(problem.Unavailable, "", "making a directory for the disks: %w", err)
+		return problem.New(problem.Unavailable, "", "creating a directory for the disks: %w", err)
 	}
 	defer os.RemoveAll(dir)
 	if err := out.made(b, nil); err != nil {
@@ -163,7 +163,7 @@ func (s *Server) backup(ctx context.Context, o *berthv1.BackupOrder, order *bert
 	if err != nil {
 		return err
 	}
-	s.log.Info("a backup is made", "alloc", task.AllocID, "task", task.Name)
+	s.log.Info("backing up a VM", "alloc", task.AllocID, "task", task.Name)
 	return out.made(s.disks.Backups.Make(ctx, o, d, task, out.tell()))
 }
 
@@ -177,12 +177,12 @@ func (s *Server) restore(ctx context.Context, req *berthv1.RestoreAllocRequest, 
 	if err != nil {
 		return err
 	}
-	s.log.Info("a machine gets the disks of a backup", "alloc", task.AllocID, "task", task.Name, "backup", b.GetId())
+	s.log.Info("restoring a VM's disks from a backup", "alloc", task.AllocID, "task", task.Name, "backup", b.GetId())
 	out.tell()("writing the disks", 0, 0)
 	return out.made(b, c.RestoreDisks(ctx, task.ID, disks))
 }
 
-// fileSender sends a file in parts, and leaves out those that are zeros.
+// fileSender sends a file in chunks, and omits chunks of zeros.
 type fileSender struct {
 	out    *sender
 	disk   string
@@ -210,7 +210,7 @@ func (f *fileSender) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// pour writes a whole file to w, as long as ctx lasts.
+// pour copies a file to w until ctx is cancelled.
 func pour(ctx context.Context, w io.Writer, path string) error {
 	from, err := os.Open(path)
 	if err != nil {
@@ -249,7 +249,7 @@ func (s *sender) file(ctx context.Context, disk, path string) error {
 	return f.part(nil, 0)
 }
 
-// archive sends files as one OVA, which is a tar.
+// archive sends files as an OVA, which is a tar archive.
 func (s *sender) archive(ctx context.Context, dir string, files []drivers.DiskFile) error {
 	const block = 512
 	size := uint64(2 * block)
@@ -261,7 +261,7 @@ func (s *sender) archive(ctx context.Context, dir string, files []drivers.DiskFi
 		}
 		size += block + (uint64(info.Size())+block-1)/block*block
 		h := &tar.Header{Name: f.File, Size: info.Size(), Mode: 0o644, ModTime: info.ModTime().Truncate(time.Second), Format: tar.FormatUSTAR}
-		if h.Size >= 8<<30 { // does not fit into the older header
+		if h.Size >= 8<<30 { // too large for the ustar format
 			h.Format = tar.FormatGNU
 		}
 		headers = append(headers, h)

@@ -12,7 +12,7 @@ import (
 // exec runs a command inside a running task. The command is killed when the stream ends.
 func (s *Server) exec(ctx context.Context, start *berthv1.ExecStart, out *sender, in <-chan *berthv1.StreamFrame) error {
 	if len(start.GetCommand()) == 0 || start.GetCommand()[0] == "" {
-		return problem.New(problem.Invalid, "command", "there is no command to run")
+		return problem.New(problem.Invalid, "command", "no command specified")
 	}
 	d, task, err := s.allocs.Running(start.GetAllocId(), start.GetTask())
 	if err != nil {
@@ -27,7 +27,7 @@ func (s *Server) exec(ctx context.Context, start *berthv1.ExecStart, out *sender
 	stdin, input := io.Pipe()
 	defer stdin.Close()
 	resize := make(chan drivers.TerminalSize, 1)
-	go feed(ctx, in, input, resize) // ends with ctx, or the input
+	go feed(ctx, in, input, resize) // returns when ctx is cancelled or the input is closed
 	s.log.Info("exec in a task", "alloc", task.AllocID, "task", task.Name, "command", start.GetCommand()[0])
 	exit, err := execer.Exec(ctx, task.ID, &drivers.ExecRequest{
 		Command: start.GetCommand(), Env: start.GetEnv(), TTY: start.GetTty(),
@@ -43,13 +43,13 @@ func (s *Server) exec(ctx context.Context, start *berthv1.ExecStart, out *sender
 		return err
 	}
 	if exit.Err != "" {
-		return problem.New(problem.Unavailable, task.Name, "the command's end is not known: %s", exit.Err)
+		return problem.New(problem.Unavailable, task.Name, "the command's exit status is unknown: %s", exit.Err)
 	}
 	last := &berthv1.ExecExit{Code: int32(exit.Code), Signal: uint32(exit.Signal)}
 	return out.send(execFrame(&berthv1.ExecFrame{Body: &berthv1.ExecFrame_Exit{Exit: last}}))
 }
 
-// feed passes on what the person sends.
+// feed forwards the client's input and terminal size.
 func feed(ctx context.Context, in <-chan *berthv1.StreamFrame, stdin *io.PipeWriter, resize chan drivers.TerminalSize) {
 	defer stdin.Close()
 	for {
@@ -62,13 +62,13 @@ func feed(ctx context.Context, in <-chan *berthv1.StreamFrame, stdin *io.PipeWri
 		switch body := f.GetExec().GetBody().(type) {
 		case *berthv1.ExecFrame_Stdin:
 			if _, err := stdin.Write(body.Stdin); err != nil {
-				continue // the command does not read any more; its end is still to come
+				continue // the command has closed its input, but has not exited yet
 			}
 		case *berthv1.ExecFrame_StdinClose:
 			stdin.Close()
 		case *berthv1.ExecFrame_Resize:
 			select {
-			case <-resize: // only the newest size counts
+			case <-resize: // only the latest size matters
 			default:
 			}
 			resize <- size(body.Resize)

@@ -19,16 +19,15 @@ import (
 )
 
 const (
-	// chunk is how much of a file one frame carries, in bytes.
+	// chunk is the number of file bytes per frame.
 	chunk = 32 << 10
-	// pollPeriod is how often a followed file is looked at.
+	// pollPeriod is how often a followed file is polled.
 	pollPeriod = 200 * time.Millisecond
 	// maxList bounds a directory listing.
 	maxList = 10000
 )
 
-// openAlloc opens an alloc's directory; everything below is reached through it, and
-// nothing else can be.
+// openAlloc opens an allocation's directory as a root that paths cannot escape.
 func (s *Server) openAlloc(alloc string) (*os.Root, error) {
 	info, err := s.allocs.Find(alloc)
 	if err != nil {
@@ -36,12 +35,12 @@ func (s *Server) openAlloc(alloc string) (*os.Root, error) {
 	}
 	root, err := os.OpenRoot(info.Dir)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, problem.New(problem.NotFound, info.ID, "the allocation has no directory on the node: it has not begun, or was deleted to make room")
+		return nil, problem.New(problem.NotFound, info.ID, "the allocation has no directory on the node: it has not started, or was garbage-collected")
 	}
 	return root, err
 }
 
-// inside makes a path that a person gave relative to the alloc's directory.
+// inside converts a user's path to one relative to the allocation directory.
 func inside(name string) string {
 	clean := strings.TrimPrefix(path.Clean("/"+name), "/")
 	if clean == "" {
@@ -50,8 +49,7 @@ func inside(name string) string {
 	return clean
 }
 
-// openRegular opens a regular file for reading. It does not wait for the other end of a
-// pipe, and opens no device.
+// openRegular opens a regular file for reading. It never blocks on a pipe or opens a device.
 func openRegular(root *os.Root, name string) (*os.File, fs.FileInfo, error) {
 	f, err := root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK|syscall.O_NOCTTY, 0)
 	if err != nil {
@@ -59,7 +57,7 @@ func openRegular(root *os.Root, name string) (*os.File, fs.FileInfo, error) {
 	}
 	info, err := f.Stat()
 	if err == nil && !info.Mode().IsRegular() {
-		err = problem.New(problem.Invalid, name, "it is not a regular file (%s)", info.Mode().Type())
+		err = problem.New(problem.Invalid, name, "not a regular file (%s)", info.Mode().Type())
 	}
 	if err != nil {
 		f.Close()
@@ -68,13 +66,13 @@ func openRegular(root *os.Root, name string) (*os.File, fs.FileInfo, error) {
 	return f, info, nil
 }
 
-// pathProblem makes words of an error about a path.
+// pathProblem converts a path error to a user-facing problem.
 func pathProblem(name string, err error) error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR):
-		return problem.New(problem.NotFound, name, "there is no such file in the allocation's directory")
+		return problem.New(problem.NotFound, name, "no such file in the allocation directory")
 	case strings.Contains(err.Error(), "path escapes"):
-		return problem.New(problem.Denied, name, "the path leads out of the allocation's directory")
+		return problem.New(problem.Denied, name, "the path is outside the allocation directory")
 	}
 	return problem.New(problem.Invalid, name, "%w", err)
 }
@@ -97,7 +95,7 @@ func (s *Server) listFiles(req *berthv1.ListFilesRequest, out *sender) error {
 		return pathProblem(name, err)
 	}
 	if !info.IsDir() {
-		return problem.New(problem.Invalid, name, "it is not a directory")
+		return problem.New(problem.Invalid, name, "not a directory")
 	}
 	dir, err := root.Open(name)
 	if err != nil {
@@ -109,11 +107,11 @@ func (s *Server) listFiles(req *berthv1.ListFilesRequest, out *sender) error {
 		return pathProblem(name, err)
 	}
 	if len(entries) > maxList {
-		return problem.New(problem.Exhausted, name, "it has more than %d entries", maxList)
+		return problem.New(problem.Exhausted, name, "the directory has more than %d entries", maxList)
 	}
 	resp := &berthv1.ListFilesResponse{}
 	for _, e := range entries {
-		if info, err := e.Info(); err == nil { // it may be gone by now
+		if info, err := e.Info(); err == nil { // the file may have been deleted
 			resp.Files = append(resp.Files, fileInfo(e.Name(), info))
 		}
 	}
@@ -171,7 +169,7 @@ func (s *Server) readFile(ctx context.Context, req *berthv1.ReadFileRequest, out
 		}
 		info, serr := f.Stat()
 		if serr == nil && info.Size() < offset && req.GetFollow() {
-			offset = 0 // it was truncated
+			offset = 0 // the file was truncated
 			continue
 		}
 		if !req.GetFollow() || !s.more(ctx, req.GetAllocId()) {
@@ -181,8 +179,8 @@ func (s *Server) readFile(ctx context.Context, req *berthv1.ReadFileRequest, out
 	return nil
 }
 
-// more waits until a followed file may have grown; false: it will not, because the
-// alloc has ended, or ctx has.
+// more waits until a followed file may have grown. It returns false if the allocation has
+// terminated or ctx is cancelled.
 func (s *Server) more(ctx context.Context, alloc string) bool {
 	if info, err := s.allocs.Find(alloc); err != nil || info.Ended {
 		return false

@@ -17,16 +17,16 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// defaultTail is what is shown of a log when nothing else is asked for, in bytes.
+// defaultTail is the number of trailing log bytes that are returned by default.
 const defaultTail = 10 << 10
 
-// logReader reads one stream's files, <task>.<stream>.<n>, as one text. A file stays
-// open until its successor has been seen, so nothing that was written to it is missed.
+// logReader concatenates the files of one stream, <task>.<stream>.<n>. A file stays open until its
+// successor exists, so no output is missed.
 type logReader struct {
 	root   *os.Root
 	prefix string // "logs/<task>.<stream>."
 	file   *os.File
-	index  int // of file; -1: none yet
+	index  int // index of file; -1 if none is open
 	offset int64
 	out    *sender
 	buf    []byte
@@ -66,7 +66,7 @@ func (s *Server) logs(ctx context.Context, req *berthv1.LogsRequest, out *sender
 		return err
 	}
 	for {
-		// Looked up before the last read, so that what was written until then is read.
+		// Check before the last read, so that all output up to the exit is included.
 		now, err := s.allocs.Find(info.ID)
 		ended := err != nil || now.Ended
 		if err := r.drain(); err != nil {
@@ -78,7 +78,7 @@ func (s *Server) logs(ctx context.Context, req *berthv1.LogsRequest, out *sender
 	}
 }
 
-// waitForDir waits until the alloc has begun.
+// waitForDir waits until the allocation directory exists.
 func (s *Server) waitForDir(ctx context.Context, alloc string) (*os.Root, error) {
 	for {
 		if !s.more(ctx, alloc) {
@@ -90,7 +90,7 @@ func (s *Server) waitForDir(ctx context.Context, alloc string) (*os.Root, error)
 	}
 }
 
-// pickTask finds the task that is meant; "" is the only one.
+// pickTask resolves a task name. "" selects the only task.
 func pickTask(info *runner.AllocInfo, name string) (string, error) {
 	switch {
 	case slices.Contains(info.Tasks, name):
@@ -98,12 +98,12 @@ func pickTask(info *runner.AllocInfo, name string) (string, error) {
 	case name == "" && len(info.Tasks) == 1:
 		return info.Tasks[0], nil
 	case name == "":
-		return "", problem.New(problem.Invalid, "task", "the allocation has several tasks").WithRemedy("name one of %s", strings.Join(info.Tasks, ", "))
+		return "", problem.New(problem.Invalid, "task", "the allocation has several tasks").WithRemedy("specify one of %s", strings.Join(info.Tasks, ", "))
 	}
-	return "", problem.New(problem.NotFound, "task", "the allocation has no task %q", name).WithRemedy("it has %s", strings.Join(info.Tasks, ", "))
+	return "", problem.New(problem.NotFound, "task", "the allocation has no task %q", name).WithRemedy("its tasks are %s", strings.Join(info.Tasks, ", "))
 }
 
-// indexes lists the files that there are, oldest first.
+// indexes lists the existing files, oldest first.
 func (r *logReader) indexes() ([]int, error) {
 	entries, err := fs.ReadDir(r.root.FS(), path.Dir(r.prefix))
 	if err != nil {
@@ -140,7 +140,7 @@ func (r *logReader) close() {
 	}
 }
 
-// seek goes to where the request begins.
+// seek moves to the start position of the request.
 func (r *logReader) seek(req *berthv1.LogsRequest) error {
 	all, err := r.indexes()
 	if err != nil || len(all) == 0 {
@@ -158,7 +158,7 @@ func (r *logReader) seek(req *berthv1.LogsRequest) error {
 	}
 	for i := len(all) - 1; i >= 0; i-- {
 		if err := r.open(all[i]); err != nil {
-			continue // rotated away just now
+			continue // the file was just rotated away
 		}
 		info, err := r.file.Stat()
 		if err != nil {
@@ -173,9 +173,9 @@ func (r *logReader) seek(req *berthv1.LogsRequest) error {
 	return nil
 }
 
-// seekLines goes back so many lines from the end.
+// seekLines moves to the given number of lines before the end.
 func (r *logReader) seekLines(all []int, lines int64) error {
-	first := true // the newline at the very end ends a line and begins none
+	first := true // a trailing newline does not start a line
 	for i := len(all) - 1; i >= 0; i-- {
 		if err := r.open(all[i]); err != nil {
 			continue
@@ -208,7 +208,7 @@ func (r *logReader) seekLines(all []int, lines int64) error {
 	return nil
 }
 
-// drain sends everything that is there, over rotations.
+// drain sends all available output, across rotations.
 func (r *logReader) drain() error {
 	for {
 		all, err := r.indexes()
@@ -227,7 +227,7 @@ func (r *logReader) drain() error {
 		before := r.index
 		if err := r.open(all[i]); err != nil {
 			if problem.Is(err, problem.NotFound) {
-				continue // rotated away between the listing and now
+				continue // rotated away since the listing
 			}
 			return err
 		}

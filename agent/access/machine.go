@@ -12,10 +12,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// What is done to machines: tasks whose driver has the powers of drivers/vm.go.
+// This file serves VM operations, which need the optional capabilities of package drivers.
 
-// power gives a running task and what its driver can do beyond the contract: an interface
-// of package drivers, where the driver says that it has what the order needs.
+// power returns a running task and its driver as the optional interface P, if the driver declares
+// the capability that the order needs.
 func power[P any](s *Server, allocID, task string, order *berthv1.StreamOrder) (P, *drivers.Task, error) {
 	var none P
 	d, t, err := s.allocs.Running(allocID, task)
@@ -34,7 +34,7 @@ func power[P any](s *Server, allocID, task string, order *berthv1.StreamOrder) (
 	return p, t, nil
 }
 
-// machine serves the orders that have at most one answer; nil: there is none.
+// machine serves the orders that have at most one response, which may be nil.
 func (s *Server) machine(ctx context.Context, order *berthv1.StreamOrder) (*berthv1.StreamFrame, error) {
 	switch o := order.GetOrder().(type) {
 	case *berthv1.StreamOrder_Control:
@@ -42,7 +42,7 @@ func (s *Server) machine(ctx context.Context, order *berthv1.StreamOrder) (*bert
 		if err != nil {
 			return nil, err
 		}
-		s.log.Info("a machine is controlled", "alloc", task.AllocID, "task", task.Name, "action", o.Control.GetAction())
+		s.log.Info("VM control action", "alloc", task.AllocID, "task", task.Name, "action", o.Control.GetAction())
 		return nil, c.Control(ctx, task.ID, drivers.Action(o.Control.GetAction()))
 	case *berthv1.StreamOrder_Screenshot:
 		c, task, err := power[drivers.Screenshotter](s, o.Screenshot.GetAllocId(), o.Screenshot.GetTask(), order)
@@ -54,7 +54,7 @@ func (s *Server) machine(ctx context.Context, order *berthv1.StreamOrder) (*bert
 	return s.snapshots(ctx, order)
 }
 
-// maxScreenshot is what fits into a message of the API, in bytes.
+// maxScreenshot is the largest screenshot that fits in an API message, in bytes.
 const maxScreenshot = 3 << 20
 
 func screenshot(ctx context.Context, s drivers.Screenshotter, task *drivers.Task) (*berthv1.StreamFrame, error) {
@@ -63,7 +63,7 @@ func screenshot(ctx context.Context, s drivers.Screenshotter, task *drivers.Task
 		return nil, err
 	}
 	if len(png) > maxScreenshot {
-		return nil, problem.New(problem.Unsupported, task.Name, "the picture is larger than %d MiB", maxScreenshot>>20).WithRemedy("berth alloc console -vnc shows the display")
+		return nil, problem.New(problem.Unsupported, task.Name, "the screenshot is larger than %d MiB", maxScreenshot>>20).WithRemedy("use berth alloc console -vnc")
 	}
 	return &berthv1.StreamFrame{Body: &berthv1.StreamFrame_Screenshot{Screenshot: &berthv1.ScreenshotAllocResponse{Png: png}}}, nil
 }
@@ -71,7 +71,7 @@ func screenshot(ctx context.Context, s drivers.Screenshotter, task *drivers.Task
 func (s *Server) snapshots(ctx context.Context, order *berthv1.StreamOrder) (*berthv1.StreamFrame, error) {
 	named, ok := snapshotOrder(order)
 	if !ok {
-		return nil, problem.New(problem.Unsupported, "order", "this agent does not know the order").WithRemedy("upgrade the agent")
+		return nil, problem.New(problem.Unsupported, "order", "this agent does not support the request").WithRemedy("upgrade the agent")
 	}
 	p, task, err := power[drivers.Snapshotter](s, named.GetAllocId(), named.GetTask(), order)
 	if err != nil {
@@ -79,7 +79,7 @@ func (s *Server) snapshots(ctx context.Context, order *berthv1.StreamOrder) (*be
 	}
 	switch o := order.GetOrder().(type) {
 	case *berthv1.StreamOrder_Snapshot:
-		s.log.Info("a snapshot is made", "alloc", task.AllocID, "task", task.Name, "snapshot", o.Snapshot.GetName())
+		s.log.Info("taking a snapshot", "alloc", task.AllocID, "task", task.Name, "snapshot", o.Snapshot.GetName())
 		made, err := p.Snapshot(ctx, task.ID, &drivers.SnapshotRequest{
 			Name: o.Snapshot.GetName(), Description: o.Snapshot.GetDescription(),
 			Memory: o.Snapshot.GetMemory(), Consistent: o.Snapshot.GetConsistent(),
@@ -89,7 +89,7 @@ func (s *Server) snapshots(ctx context.Context, order *berthv1.StreamOrder) (*be
 		}
 		return &berthv1.StreamFrame{Body: &berthv1.StreamFrame_Snapshot{Snapshot: snapshotToProto(made)}}, nil
 	case *berthv1.StreamOrder_Revert:
-		s.log.Info("a task goes back to a snapshot", "alloc", task.AllocID, "task", task.Name, "snapshot", o.Revert.GetName())
+		s.log.Info("reverting to a snapshot", "alloc", task.AllocID, "task", task.Name, "snapshot", o.Revert.GetName())
 		return nil, p.Revert(ctx, task.ID, o.Revert.GetName())
 	case *berthv1.StreamOrder_DeleteSnapshot:
 		return nil, p.DeleteSnapshot(ctx, task.ID, o.DeleteSnapshot.GetName())
@@ -132,7 +132,7 @@ func snapshotToProto(s *drivers.Snapshot) *berthv1.AllocSnapshot {
 	}
 }
 
-// attach joins a console or display to the stream, until either has ended.
+// attach connects a console or display to the stream until either is closed.
 func (s *Server) attach(ctx context.Context, order *berthv1.StreamOrder, out *sender, in <-chan *berthv1.StreamFrame) error {
 	start := order.GetAttach()
 	a, task, err := power[drivers.Attacher](s, start.GetAllocId(), start.GetTask(), order)
@@ -143,7 +143,7 @@ func (s *Server) attach(ctx context.Context, order *berthv1.StreamOrder, out *se
 	defer cancel()
 	typed, input := io.Pipe()
 	defer typed.Close()
-	go func() { // ends with ctx, or when nobody reads any more
+	go func() { // returns when ctx is cancelled or the reader is closed
 		defer input.Close()
 		for {
 			select {
@@ -156,7 +156,7 @@ func (s *Server) attach(ctx context.Context, order *berthv1.StreamOrder, out *se
 			}
 		}
 	}()
-	s.log.Info("somebody joins a machine", "alloc", task.AllocID, "task", task.Name, "channel", start.GetChannel())
+	s.log.Info("attaching to a VM", "alloc", task.AllocID, "task", task.Name, "channel", start.GetChannel())
 	shown := writerFunc(func(b []byte) (int, error) {
 		return sendChunks(b, out, func(b []byte) *berthv1.StreamFrame {
 			return attachFrame(&berthv1.AttachFrame{Body: &berthv1.AttachFrame_Data{Data: b}})

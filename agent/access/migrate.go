@@ -7,7 +7,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// talk is the stream on which the successor's agent is heard.
+// talk is the migration control stream to the successor's agent.
 type talk struct {
 	ctx context.Context //nolint:containedctx // of the stream
 	out *sender
@@ -23,7 +23,7 @@ func (t *talk) Recv() (*berthv1.MoveFrame, error) {
 	case f := <-t.in:
 		return f.GetMove(), nil
 	case <-t.ctx.Done():
-		return nil, problem.New(problem.Unavailable, "", "the other node has left")
+		return nil, problem.New(problem.Unavailable, "", "the other node disconnected")
 	}
 }
 

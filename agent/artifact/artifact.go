@@ -1,14 +1,12 @@
-// Package artifact fetches what a task needs into the task's directory: a file, an archive
-// that is unpacked, or a git repository.
+// Package artifact downloads a file, an archive or a git repository into a task's directory.
 //
-// It promises that nothing outside of the task's directory is written, whatever the source
-// holds and whatever links the task has made; that a source cannot fill the disk beyond
-// its max_size; and that what is fetched is complete or not there: it is fetched into a
-// directory of the agent's own and moved when it is whole. What was fetched once with the
-// same definition is not fetched anew.
+// Nothing is written outside that directory, regardless of the source's content or links created
+// by the task. A source cannot use more disk than its max_size. Downloads are staged in a private
+// directory and moved into place when complete. An artifact with an unchanged definition is not
+// downloaded again.
 //
-// Sources are http, https, file and git (through the host's git). All else that go-getter
-// can do is off.
+// The supported sources are http, https, file and git (using the host's git). All other go-getter
+// features are disabled.
 package artifact
 
 import (
@@ -30,33 +28,33 @@ import (
 )
 
 const (
-	// maxFiles bounds files and directories of one artifact.
+	// maxFiles limits the number of files and directories in one artifact.
 	maxFiles = 100_000
-	// defaultMaxMiB and defaultTimeout stand for what a definition leaves out.
+	// defaultMaxMiB and defaultTimeout apply if the definition sets no limits.
 	defaultMaxMiB  = 1024
 	defaultTimeout = 30 * time.Minute
 )
 
 // Request is one artifact to fetch.
 type Request struct {
-	// Artifact is the definition, every ${...} in it replaced.
+	// Artifact is the definition, after ${...} interpolation.
 	Artifact *berthv1.Artifact
 	// TaskDir is the task's directory.
 	TaskDir string
-	// Private is a directory that only the agent can reach, on TaskDir's file system. It
-	// keeps what is not complete yet, and marks of what is.
+	// Private is an agent-only directory on TaskDir's file system. It holds partial downloads and
+	// completion markers.
 	Private string
-	// User is the task's user: what is fetched belongs to it if it is a number ("1000",
-	// "1000:1000"); else all may read it.
+	// User is the task's user. If it is numeric ("1000", "1000:1000"), it owns the files.
+	// Otherwise they are world-readable.
 	User string
 	// Egress restricts the addresses and host files that the source may name.
 	Egress *egress.Policy
-	// Progress is told now and then how far it is. It may be nil.
+	// Progress receives periodic progress messages. It may be nil.
 	Progress func(words string)
 }
 
-// Fetch fetches an artifact and says whether it had to. A problem of the kinds Invalid and
-// Unsupported will be the same at the next try.
+// Fetch downloads an artifact unless it is already present, and reports whether it did. Problems
+// of kind Invalid and Unsupported are not retryable.
 func Fetch(ctx context.Context, r Request) (fetched bool, err error) {
 	j, err := newJob(r)
 	if err != nil {
@@ -67,18 +65,18 @@ func Fetch(ctx context.Context, r Request) (fetched bool, err error) {
 	}
 	defer func() {
 		if rerr := os.RemoveAll(j.temp); err == nil && rerr != nil {
-			err = fmt.Errorf("tidying after an artifact: %w", rerr)
+			err = fmt.Errorf("cleaning up after an artifact: %w", rerr)
 		}
 	}()
-	// What an agent left here that was killed is of no use: nobody knows how far it was.
+	// Discard any partial download that a killed agent left behind.
 	if err := errors.Join(os.RemoveAll(j.temp), os.MkdirAll(j.temp, 0o700)); err != nil {
-		return false, fmt.Errorf("making room for an artifact: %w", err)
+		return false, fmt.Errorf("creating the artifact's staging directory: %w", err)
 	}
 	timeout := r.Artifact.GetTimeout().AsDuration()
 	if timeout <= 0 {
 		timeout = defaultTimeout
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, timeout, problem.New(problem.Timeout, "timeout", "it took longer than %s", timeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, problem.New(problem.Timeout, "timeout", "the download took longer than %s", timeout))
 	defer cancel()
 	tree, err := j.get(ctx)
 	if cause := context.Cause(ctx); err != nil && cause != nil && !errors.Is(cause, context.Canceled) {
@@ -89,12 +87,12 @@ func Fetch(ctx context.Context, r Request) (fetched bool, err error) {
 	}
 	placed, err := j.place(tree)
 	if err != nil {
-		return false, fmt.Errorf("putting %s into %q: %w", j.from, j.destination, err)
+		return false, fmt.Errorf("moving %s to %q: %w", j.from, j.destination, err)
 	}
 	return true, j.mark(placed)
 }
 
-// job is one artifact on its way.
+// job is a download in progress.
 type job struct {
 	Request
 	from        *source
@@ -114,7 +112,7 @@ func newJob(r Request) (*job, error) {
 		j.destination = "local"
 	}
 	if !filepath.IsLocal(j.destination) || j.destination == "." && r.Artifact.GetMode() == "file" {
-		return nil, problem.New(problem.Invalid, "destination", "%q is not in the task's directory", r.Artifact.GetDestination()).
+		return nil, problem.New(problem.Invalid, "destination", "%q is outside the task directory", r.Artifact.GetDestination()).
 			WithRemedy(`write a relative path such as "local"`)
 	}
 	j.maxBytes = defaultMaxMiB << 20
@@ -131,7 +129,7 @@ func newJob(r Request) (*job, error) {
 	return j, nil
 }
 
-// done says that the same was fetched before, and is still there.
+// done reports whether the same definition was downloaded and its files still exist.
 func (j *job) done() bool {
 	var placed []string
 	b, err := os.ReadFile(j.marker)
@@ -151,7 +149,7 @@ func (j *job) done() bool {
 	return true
 }
 
-// mark remembers what is there now.
+// mark records the files of a completed download.
 func (j *job) mark(placed []string) error {
 	b, err := json.Marshal(placed)
 	if err == nil {
@@ -161,7 +159,7 @@ func (j *job) mark(placed []string) error {
 		err = os.Rename(j.marker+".new", j.marker)
 	}
 	if err != nil {
-		return fmt.Errorf("remembering that an artifact was fetched: %w", err)
+		return fmt.Errorf("recording the downloaded artifact: %w", err)
 	}
 	return nil
 }

@@ -20,14 +20,14 @@ import (
 )
 
 const (
-	// lookPeriod is how often the size of what is fetched is looked at.
+	// lookPeriod is how often the size of a download is checked.
 	lookPeriod = 500 * time.Millisecond
-	// sayPeriod is how often progress is told.
+	// sayPeriod is how often progress is reported.
 	sayPeriod = 15 * time.Second
 )
 
-// get fetches and unpacks into the temporary directory, and gives a directory whose
-// content is what belongs at the destination.
+// get downloads and unpacks into the staging directory. It returns the directory whose content
+// belongs at the destination.
 func (j *job) get(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -51,7 +51,7 @@ func (j *job) get(ctx context.Context) (string, error) {
 	return tree, inspect(tree, j.maxBytes, j.User)
 }
 
-// bring has go-getter do its work.
+// bring downloads the source with go-getter.
 func (j *job) bring(ctx context.Context) (string, error) {
 	if j.from.url.Scheme == "file" {
 		real, err := j.Egress.ResolveFile(j.from.url.Path)
@@ -81,7 +81,7 @@ func (j *job) bring(ctx context.Context) (string, error) {
 	u := *j.from.url
 	if sum := j.Artifact.GetChecksum(); sum != "" {
 		if list, ok := strings.CutPrefix(sum, "file:"); ok && !strings.HasPrefix(list, "http://") && !strings.HasPrefix(list, "https://") {
-			return "", problem.New(problem.Invalid, "checksum", "a list of checksums is fetched by http or https")
+			return "", problem.New(problem.Invalid, "checksum", "a checksum file must be an http or https URL")
 		}
 		q := u.Query()
 		q.Set("checksum", sum)
@@ -99,11 +99,11 @@ func (j *job) bring(ctx context.Context) (string, error) {
 		target = filepath.Join(tree, strings.TrimSuffix(name, "."+j.from.archive))
 	}
 	if err := unpack.Decompress(target, download, many, 0); err != nil {
-		return "", fmt.Errorf("unpacking it: %w", err)
+		return "", fmt.Errorf("unpacking: %w", err)
 	}
 	if many {
 		if err := relink(ctx, tree, download, j.from.archive); err != nil {
-			return "", fmt.Errorf("unpacking it: %w", err)
+			return "", fmt.Errorf("unpacking: %w", err)
 		}
 	}
 	return tree, ctx.Err()
@@ -123,7 +123,7 @@ func (g *sourceFile) GetFile(ctx context.Context, r *getter.Request) error {
 	return g.FileGetter.GetFile(ctx, r)
 }
 
-// request asks go-getter, with nothing but what is wanted of it.
+// request runs go-getter with only the required features enabled.
 func (j *job) request(ctx context.Context, from, to string) error {
 	header := http.Header{}
 	for k, v := range j.Artifact.GetHeaders() {
@@ -163,7 +163,7 @@ func webClient(transport http.RoundTripper, headers map[string]string) *http.Cli
 			case len(via) > 10:
 				return errors.New("more than 10 redirects")
 			case first.Scheme == "https" && req.URL.Scheme != "https":
-				return errors.New("it is redirected from https to " + req.URL.Scheme)
+				return errors.New("refusing a redirect from https to " + req.URL.Scheme)
 			case req.URL.Host != first.Host:
 				for k := range headers {
 					req.Header.Del(k)
@@ -174,7 +174,7 @@ func webClient(transport http.RoundTripper, headers map[string]string) *http.Cli
 	}
 }
 
-// limited bounds the bodies of answers.
+// limited limits the size of response bodies.
 type limited struct {
 	http.RoundTripper
 	maxBytes int64
@@ -208,17 +208,17 @@ func (b *body) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// tooLarge says that an artifact is larger than this many bytes.
+// tooLarge is the error for an artifact that exceeds this many bytes.
 type tooLarge int64
 
 func errTooLarge(maxBytes int64) error { return tooLarge(maxBytes) }
 
 func (t tooLarge) Error() string {
-	return fmt.Sprintf("it is larger than its max_size of %d MiB", int64(t)>>20)
+	return fmt.Sprintf("the artifact exceeds its max_size of %d MiB", int64(t)>>20)
 }
 
-// final marks what no retry can mend. For what go-getter refuses in archives it has nothing
-// but words.
+// final marks errors that are not retryable. go-getter has no typed errors for rejected archives,
+// so their messages are matched.
 func final(err error, maxBytes int64) error {
 	large, words := tooLarge(0), err.Error()
 	switch {
@@ -230,13 +230,13 @@ func final(err error, maxBytes int64) error {
 	return err
 }
 
-// plain makes one line of an error: go-getter says what git said over many.
+// plain reduces an error to one line, because go-getter includes git's multi-line output.
 func plain(err error) error {
 	if large := tooLarge(0); errors.As(err, &large) {
 		return large
 	}
 	if sum := (*getter.ChecksumError)(nil); errors.As(err, &sum) {
-		return fmt.Errorf("its checksum is %x, and should be %x", sum.Actual, sum.Expected)
+		return fmt.Errorf("checksum mismatch: got %x, want %x", sum.Actual, sum.Expected)
 	}
 	words := strings.Join(strings.Fields(err.Error()), " ")
 	if words == err.Error() && len(words) < 500 {
@@ -245,7 +245,8 @@ func plain(err error) error {
 	return errors.New(words[:min(len(words), 500)])
 }
 
-// watch ends what takes more room than it may (git knows no limit), and tells progress.
+// watch reports progress, and cancels a download that exceeds its size limit. git has no such
+// limit.
 func (j *job) watch(ctx context.Context, end context.CancelCauseFunc) {
 	look := time.NewTicker(lookPeriod)
 	defer look.Stop()
@@ -257,7 +258,7 @@ func (j *job) watch(ctx context.Context, end context.CancelCauseFunc) {
 		case <-look.C:
 		}
 		size := sizeOf(j.temp)
-		// A download and what is unpacked of it may lie there at once.
+		// The archive and its unpacked content may exist at the same time.
 		if size > 2*j.maxBytes || j.from.git && size > j.maxBytes {
 			end(errTooLarge(j.maxBytes))
 			return
@@ -272,7 +273,7 @@ func (j *job) watch(ctx context.Context, end context.CancelCauseFunc) {
 func sizeOf(dir string) (size int64) {
 	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
-			return nil // it may be gone by now
+			return nil // the file may have been deleted
 		}
 		if info, err := d.Info(); err == nil {
 			size += info.Size()

@@ -21,18 +21,18 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// go-getter unpacks a link as a file that is empty, or has the link's target in it. So when
-// it is done the archive is read once more, and links are made where those files are: what
-// the archive has was all unpacked before there is any link that it could have gone through.
+// go-getter unpacks a link as a file that is empty or contains the link's target. The archive is
+// therefore read a second time to replace those files with links. Creating links last also ensures
+// that no entry is unpacked through one.
 
-// link is one of an archive.
+// link is a link in an archive.
 type link struct {
 	name, target string
 	hard         bool // target is a name in the archive
 }
 
-// relink makes the links of an archive in the tree that was unpacked of it. Whether they
-// lead out of it, inspect says.
+// relink creates an archive's links in its unpacked tree. inspect later checks that they stay
+// inside the tree.
 func relink(ctx context.Context, tree, archive, kind string) error {
 	links, err := linksOf(ctx, archive, kind)
 	if err != nil || len(links) == 0 {
@@ -45,7 +45,7 @@ func relink(ctx context.Context, tree, archive, kind string) error {
 	defer root.Close()
 	for _, l := range links {
 		if err := l.make(root); err != nil {
-			return problem.New(problem.Invalid, "source", "the link %q in it leads out of it, or to nothing: %v", l.name, err)
+			return problem.New(problem.Invalid, "source", "link %q points outside the artifact or to a missing file: %v", l.name, err)
 		}
 	}
 	return nil
@@ -53,7 +53,7 @@ func relink(ctx context.Context, tree, archive, kind string) error {
 
 func (l link) make(root *os.Root) error {
 	if l.hard && l.target == l.name {
-		return errors.New("it is a link to itself")
+		return errors.New("the link points to itself")
 	}
 	if err := root.Remove(l.name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -64,8 +64,8 @@ func (l link) make(root *os.Root) error {
 	return root.Symlink(l.target, l.name)
 }
 
-// noter notes the links of an archive in their order. What comes later under the same name
-// takes the place of what came before.
+// noter collects an archive's links in order. A later entry replaces an earlier one with the same
+// name.
 type noter struct {
 	ctx   context.Context
 	links []link
@@ -75,7 +75,7 @@ type noter struct {
 func (n *noter) note(name, target string, symbolic, hard bool) error {
 	name = local(name)
 	if i, before := n.at[name]; before {
-		n.links[i].name = "" // it was replaced
+		n.links[i].name = "" // replaced
 		delete(n.at, name)
 	}
 	if hard {
@@ -88,8 +88,8 @@ func (n *noter) note(name, target string, symbolic, hard bool) error {
 	return n.ctx.Err()
 }
 
-// local is a name in an archive, from its root; like go-getter, which joins names to the
-// tree, it takes an absolute one as one from there.
+// local returns an entry's path relative to the archive root. Like go-getter, it treats absolute
+// paths as relative.
 func local(name string) string { return path.Clean(strings.TrimLeft(name, "/")) }
 
 func linksOf(ctx context.Context, archive, kind string) ([]link, error) {
@@ -128,7 +128,7 @@ func (n *noter) tar(archive, kind string) error {
 	}
 }
 
-// uncompressed reads what a tar of a kind is compressed of.
+// uncompressed returns a decompressing reader for a tar archive of the given kind.
 func uncompressed(r io.Reader, kind string) (io.Reader, func(), error) {
 	none := func() {}
 	switch strings.TrimPrefix(strings.TrimPrefix(kind, "tar."), "t") {
@@ -150,7 +150,7 @@ func uncompressed(r io.Reader, kind string) (io.Reader, func(), error) {
 	return r, none, nil
 }
 
-// maxTarget bounds the target of a link; Linux takes no longer path.
+// maxTarget is Linux's limit on the length of a link target.
 const maxTarget = 4096
 
 func (n *noter) zip(archive string) error {
@@ -174,7 +174,7 @@ func (n *noter) zip(archive string) error {
 	return nil
 }
 
-// targetIn reads where a link of a zip leads: that is what the file has.
+// targetIn returns the target of a zip link, which is stored as the entry's content.
 func targetIn(f *zip.File) (string, error) {
 	r, err := f.Open()
 	if err != nil {
@@ -183,7 +183,7 @@ func targetIn(f *zip.File) (string, error) {
 	defer r.Close()
 	b, err := io.ReadAll(io.LimitReader(r, maxTarget+1))
 	if err == nil && len(b) > maxTarget {
-		err = errors.New("its target is too long")
+		err = errors.New("the link target is too long")
 	}
 	return string(b), err
 }

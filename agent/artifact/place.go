@@ -14,20 +14,20 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// subdirectory gives a directory of what was fetched, not by way of links.
+// subdirectory returns a directory of the download without following links.
 func subdirectory(tree, sub string) (string, error) {
 	at := tree
 	for part := range strings.SplitSeq(filepath.Clean(sub), "/") {
 		at = filepath.Join(at, part)
 		if info, err := os.Lstat(at); err != nil || !info.IsDir() {
-			return "", problem.New(problem.Invalid, "source", "it has no directory %q", sub)
+			return "", problem.New(problem.Invalid, "source", "the artifact has no directory %q", sub)
 		}
 	}
 	return at, nil
 }
 
-// inspect refuses what must not come to the task's directory, and gives the rest to its
-// user: no devices, pipes or sockets, no set-id bits, no links out of the tree.
+// inspect rejects devices, pipes, sockets, set-ID bits and links that leave the tree, and assigns
+// the remaining files to the task's user.
 func inspect(tree string, maxBytes int64, user string) error {
 	uid, gid, owned := owner(user)
 	files, size := 0, int64(0)
@@ -41,7 +41,7 @@ func inspect(tree string, maxBytes int64, user string) error {
 		}
 		name, _ := filepath.Rel(tree, path)
 		if files++; files > maxFiles {
-			return problem.New(problem.Invalid, "source", "it has more than %d files", maxFiles)
+			return problem.New(problem.Invalid, "source", "the artifact has more than %d files", maxFiles)
 		}
 		mode := info.Mode()
 		switch {
@@ -55,7 +55,7 @@ func inspect(tree string, maxBytes int64, user string) error {
 				return err
 			}
 		default:
-			return problem.New(problem.Invalid, "source", "%q in it is neither a file nor a directory", name)
+			return problem.New(problem.Invalid, "source", "%q in the artifact is not a file or directory", name)
 		}
 		if mode&fs.ModeSymlink == 0 {
 			if err := os.Chmod(path, permissions(mode, owned)); err != nil {
@@ -69,8 +69,8 @@ func inspect(tree string, maxBytes int64, user string) error {
 	})
 }
 
-// permissions are what a file gets: without an owner of its own it is open to all, as the
-// task's directory is.
+// permissions returns a file's mode. A file without a specific owner is accessible to all users,
+// like the task directory.
 func permissions(mode fs.FileMode, owned bool) fs.FileMode {
 	perm := mode.Perm() | 0o400
 	switch {
@@ -88,7 +88,7 @@ func permissions(mode fs.FileMode, owned bool) fs.FileMode {
 	return perm
 }
 
-// checkLink refuses links that are absolute, lead out of the tree, or to nothing.
+// checkLink rejects links that are absolute, leave the tree or dangle.
 func checkLink(tree, path, name string) error {
 	target, err := os.Readlink(path)
 	if err != nil {
@@ -101,12 +101,12 @@ func checkLink(tree, path, name string) error {
 	real, err := filepath.EvalSymlinks(path)
 	rel, rerr := filepath.Rel(base, real)
 	if filepath.IsAbs(target) || err != nil || rerr != nil || !filepath.IsLocal(rel) {
-		return problem.New(problem.Invalid, "source", "the link %q in it leads out of it, or to nothing", name)
+		return problem.New(problem.Invalid, "source", "link %q points outside the artifact or to a missing file", name)
 	}
 	return nil
 }
 
-// owner reads a user that is a number; names belong to the driver.
+// owner parses a numeric user. Only the driver can resolve user names.
 func owner(user string) (uid, gid int, ok bool) {
 	u, g, both := strings.Cut(user, ":")
 	n, err := strconv.ParseUint(u, 10, 31)
@@ -122,8 +122,8 @@ func owner(user string) (uid, gid int, ok bool) {
 	return int(n), int(m), true
 }
 
-// place moves a tree's content to the destination, file by file where there is something
-// already, and gives the paths in the task's directory that it consists of.
+// place moves a tree to the destination, merging it with existing directories. It returns the
+// artifact's paths within the task directory.
 func (j *job) place(tree string) ([]string, error) {
 	root, err := os.OpenRoot(j.TaskDir)
 	if err != nil {
@@ -153,7 +153,7 @@ func (j *job) place(tree string) ([]string, error) {
 	return placed, merge(tree, at)
 }
 
-// makeParents makes directories that every task user may write into, as the task's own is.
+// makeParents creates directories that any task user can write to, like the task directory.
 func makeParents(root *os.Root, dir string) error {
 	if dir == "." {
 		return nil
@@ -166,18 +166,18 @@ func makeParents(root *os.Root, dir string) error {
 	case err == nil && info.IsDir():
 		return nil
 	case err == nil:
-		return problem.New(problem.Invalid, "destination", "%q is there and no directory (links are not followed)", dir)
+		return problem.New(problem.Invalid, "destination", "%q exists and is not a directory (links are not followed)", dir)
 	case !errors.Is(err, fs.ErrNotExist):
 		return err
 	}
 	if err := root.Mkdir(dir, 0o777); err != nil {
 		return err
 	}
-	return root.Chmod(dir, 0o777) // past the umask
+	return root.Chmod(dir, 0o777) // override the umask
 }
 
-// merge moves what is in a directory of the agent's into one of the task's. The last part
-// of a path is never followed, the parts before it are held open.
+// merge moves the content of a staging directory into a task's directory. The last path element is
+// never followed, and its parents are held open.
 func merge(from string, to *os.Root) error {
 	src, err := os.Open(from)
 	if err != nil {
@@ -207,7 +207,7 @@ func merge(from string, to *os.Root) error {
 			}
 			continue
 		case err == nil && there.IsDir():
-			return problem.New(problem.Invalid, "destination", "%q is a directory, and a file in what was fetched", name)
+			return problem.New(problem.Invalid, "destination", "%q is a directory at the destination but a file in the artifact", name)
 		case err == nil && e.IsDir():
 			if err := to.Remove(name); err != nil {
 				return err

@@ -15,17 +15,17 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// source is where an artifact comes from.
+// source is a parsed artifact source.
 type source struct {
 	git bool
 	url *url.URL
-	// sub is the directory of it that is wanted; "": all.
+	// sub selects a subdirectory; "" selects everything.
 	sub string
-	// name is what a single file is called.
+	// name is the file name of a single-file download.
 	name string
-	// archive is the kind of archive that is unpacked; "": it is left as it is.
+	// archive is the archive type to unpack; "" leaves the file as it is.
 	archive string
-	// alone says that the archive is one compressed file.
+	// alone is set for a single compressed file.
 	alone bool
 }
 
@@ -39,20 +39,20 @@ func (s *source) String() string {
 }
 
 var (
-	// refs are branches, tags and commits; what begins with - would be an option of git.
+	// refs matches branches, tags and commits. git would read a leading "-" as an option.
 	refs = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._/-]{0,199}$`)
-	// archives are the endings that say how a file is unpacked, the longest of a kind first.
+	// archives lists archive extensions, longer ones first.
 	archives = []string{"tar.bz2", "tar.gz", "tar.xz", "tar.zst", "tbz2", "tgz", "txz", "tzst", "tar", "zip"}
-	// alone are the endings of single files.
+	// alone lists the extensions of single compressed files.
 	alone = []string{"bz2", "gz", "xz", "zst"}
 )
 
-// parse reads a definition, and refuses what is not allowed.
+// parse parses and validates a definition.
 func parse(a *berthv1.Artifact) (*source, error) {
 	invalid := func(field, remedy, format string, args ...any) error {
 		return problem.New(problem.Invalid, field, format, args...).WithRemedy("%s", remedy)
 	}
-	const sources = "http://, https://, file:/// and git::https:// are fetched"
+	const sources = "use http://, https://, file:/// or git::https://"
 	text, git := strings.CutPrefix(a.GetSource(), "git::")
 	text, sub := getter.SourceDirSubdir(text)
 	u, err := url.Parse(text)
@@ -62,17 +62,17 @@ func parse(a *berthv1.Artifact) (*source, error) {
 	s := &source{git: git, url: u, sub: sub, name: path.Base(u.Path)}
 	switch {
 	case u.Scheme == "file" && u.Host != "":
-		return nil, invalid("source", "write file:///path", "a file of another host (%q) cannot be fetched", u.Host)
+		return nil, invalid("source", "write file:///path", "cannot fetch a file from another host (%q)", u.Host)
 	case u.Scheme != "http" && u.Scheme != "https" && u.Scheme != "file":
-		return nil, invalid("source", sources, "%q sources are not fetched", u.Scheme)
+		return nil, invalid("source", sources, "%q sources are not supported", u.Scheme)
 	case sub != "" && !filepath.IsLocal(sub):
-		return nil, invalid("source", "", "the part after // leads out of what is fetched")
+		return nil, invalid("source", "", "the subdirectory after // is outside the artifact")
 	case !git && (s.name == "." || s.name == "/" || strings.HasSuffix(u.Path, "/")):
-		return nil, invalid("source", "name a file; a directory is fetched as an archive or by git", "the source has no file name")
+		return nil, invalid("source", "name a file; fetch a directory as an archive or with git", "the source has no file name")
 	case a.GetMode() == "file" && (git || sub != ""):
-		return nil, invalid("mode", `leave it out, or write "dir"`, "a directory is fetched, not a file")
+		return nil, invalid("mode", `omit it, or use "dir"`, "the source is a directory, not a file")
 	case git && a.GetChecksum() != "":
-		return nil, invalid("checksum", "write the whole commit id as options.ref", "a repository has no checksum")
+		return nil, invalid("checksum", "set options.ref to a full commit ID", "a repository has no checksum")
 	}
 	options := map[string]string{}
 	for k, v := range u.Query() {
@@ -88,15 +88,15 @@ func parse(a *berthv1.Artifact) (*source, error) {
 	}
 	s.unpacking(a.GetMode(), options["archive"])
 	if sub != "" && !git && s.archive == "" {
-		return nil, invalid("source", "", "a part after // is for archives and repositories, and %q is neither", s.name)
+		return nil, invalid("source", "", "a subdirectory after // requires an archive or a repository, and %q is neither", s.name)
 	}
 	if a.GetMode() == "dir" && !git && (s.archive == "" || s.alone) {
-		return nil, invalid("mode", "options.archive says of what kind it is, if its name does not", "%q is no archive that could be unpacked into a directory", s.name)
+		return nil, invalid("mode", "if the name does not show its type, set options.archive", "%q is not an archive that can be unpacked into a directory", s.name)
 	}
 	return s, nil
 }
 
-// take checks the options, and leaves those that are git's in the URL.
+// take validates the options, and keeps git's options in the URL.
 func (s *source) take(options map[string]string) error {
 	query := s.url.Query()
 	for k, v := range options {
@@ -111,10 +111,10 @@ func (s *source) take(options map[string]string) error {
 			ok = v == "false" || known(v)
 			query.Del(k)
 		case k == "checksum":
-			return problem.New(problem.Invalid, "source", "the checksum stands in the source").WithRemedy("write it as checksum")
+			return problem.New(problem.Invalid, "source", "the source URL contains a checksum").WithRemedy("move it to the checksum attribute")
 		default:
-			return problem.New(problem.Invalid, "options."+k, "there is no such option here").
-				WithRemedy("git takes ref and depth, the others archive")
+			return problem.New(problem.Invalid, "options."+k, "unknown option for this source").
+				WithRemedy("git sources accept ref and depth; other sources accept archive")
 		}
 		if !ok {
 			return problem.New(problem.Invalid, "options."+k, "%q is not allowed", v)
@@ -138,7 +138,7 @@ func known(archive string) bool {
 	return false
 }
 
-// unpacking finds out how it is unpacked: by the option, else by its name.
+// unpacking determines the archive type from the option or, without one, from the file name.
 func (s *source) unpacking(mode, option string) {
 	if s.git || mode == "file" || option == "false" {
 		return
@@ -156,8 +156,8 @@ func (s *source) unpacking(mode, option string) {
 	}
 }
 
-// openToAll refuses files of the host that not everybody may read: the agent is root, who
-// submits a job is not.
+// openToAll rejects host files that are not world-readable, because the agent runs as root and the
+// job's submitter does not.
 func openToAll(real string) error {
 	for at, need := real, os.FileMode(0o004); ; at, need = filepath.Dir(at), 0o001 {
 		info, err := os.Stat(at)

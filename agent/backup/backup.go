@@ -1,15 +1,16 @@
-// Package backup keeps copies of machines' disks in the places that the agent's configuration
-// names: directories of the host, and web servers that take files by PUT.
+// Package backup stores VM backups in the locations that the agent's configuration names: host
+// directories, and HTTP servers that support PUT.
 //
 //	<place>/<namespace>/<job.group[0]>/<task>/<id>/manifest.json
 //	                                              /<disk>.qcow2
 //
-// The manifest comes last: without it there is no backup. An incremental one has what was
-// written since its parent, whose files back its own ("../<parent>/<disk>.qcow2"), so that
-// qemu-img alone can read it. Drivers make the files (drivers.Copier) and know what was
-// written since; whenever that, or the parent, is not beyond doubt the next backup is full.
+// The manifest is written last, and a backup without one does not exist. An incremental backup
+// holds the changes since its parent, whose files are its backing files
+// ("../<parent>/<disk>.qcow2"), so qemu-img alone can read it. Drivers create the files
+// (drivers.Copier) and track changes. If the tracked changes or the parent are in any doubt, the
+// next backup is full.
 //
-// package access calls it for people.
+// Package access calls it on behalf of users.
 package backup
 
 import (
@@ -27,24 +28,23 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// longest is how many backups may build on each other where none is ever removed.
+// longest limits the length of an incremental chain when all backups are kept.
 const longest = 30
 
-// Keeper makes, reads and removes backups.
+// Keeper creates, reads and deletes backups.
 type Keeper struct {
-	// Places are absolute directories and URLs that end in a slash. The first is meant where
-	// none is named.
+	// Places are absolute directories, and URLs that end in a slash. The first is the default.
 	Places []string
-	// Temp is a directory for files on their way; it exists.
+	// Temp is an existing directory for staging files.
 	Temp string
 	// Egress restricts the addresses that URLs may resolve or redirect to.
 	Egress *egress.Policy
 }
 
-// Tell is told how far a step is, in bytes; 0 of 0: not known.
+// Tell receives the progress of a step in bytes. 0 of 0 means unknown.
 type Tell func(step string, done, total uint64)
 
-// Make makes a backup of a running task.
+// Make backs up a running task.
 func (k *Keeper) Make(ctx context.Context, o *berthv1.BackupOrder, d drivers.Driver, t *drivers.Task, tell Tell) (*berthv1.Backup, error) {
 	copier, ok := drivers.As[drivers.Copier](d, drivers.CapCopy)
 	if !ok {
@@ -72,7 +72,7 @@ func (k *Keeper) Make(ctx context.Context, o *berthv1.BackupOrder, d drivers.Dri
 	if err != nil {
 		return nil, err
 	}
-	defer os.RemoveAll(dir) // not there after it was kept in a directory
+	defer os.RemoveAll(dir) // no-op if the directory was renamed into place
 	made, err := copier.Copy(ctx, t.ID, &drivers.CopyRequest{
 		Dir: dir, Consistent: b.GetConsistent(), Mark: b.GetId(), Since: b.GetParent(),
 	}, func(done, total uint64) { tell("copying the disks", done, total) })
@@ -94,11 +94,11 @@ func (k *Keeper) Make(ctx context.Context, o *berthv1.BackupOrder, d drivers.Dri
 		return nil, err
 	}
 	b.Removed, err = retire(ctx, s, append(all, b), int(o.GetRequest().GetKeep()))
-	b.Job = nil // the asker has it
+	b.Job = nil // the caller has the job
 	return b, err
 }
 
-// newID is of a time, and sorts behind the one before it even if the clock was put back.
+// newID returns a time-based ID that sorts after all existing ones, even if the clock went back.
 func newID(now time.Time, all []*berthv1.Backup) string {
 	id := strings.Replace(now.UTC().Format("20060102-150405.000"), ".", "-", 1)
 	if len(all) > 0 && id <= all[len(all)-1].GetId() {
@@ -107,29 +107,28 @@ func newID(now time.Time, all []*berthv1.Backup) string {
 	return id
 }
 
-// parentOf gives the backup that a new one can build on, or why there is none.
+// parentOf returns the parent for an incremental backup, or the reason for a full one.
 func parentOf(all []*berthv1.Backup, req *berthv1.BackupAllocRequest) (id, reason string) {
 	if len(all) == 0 {
-		return "", "it is the first"
+		return "", "it is the first backup"
 	}
 	most := longest
 	if keep := int(req.GetKeep()); keep > 0 {
-		most = keep // else the first one would be needed for ever
+		most = keep // otherwise the first backup could never be deleted
 	}
 	last := all[len(all)-1]
 	switch chain, err := chainOf(all, last.GetId()); {
 	case req.GetFull():
-		return "", "it was asked for"
+		return "", "a full backup was requested"
 	case err != nil:
-		return "", "the one before it is broken: " + problem.From(err).Reason
+		return "", "the previous backup is broken: " + problem.From(err).Reason
 	case len(chain) >= most:
-		return "", "enough build on the last full one"
+		return "", "the incremental chain has reached its maximum length"
 	}
 	return last.GetId(), ""
 }
 
-// List gives the backups of a machine, or of all, the oldest first; what is wrong with them
-// is said in each.
+// List returns the backups of one VM or of all, oldest first. Broken backups carry the reason.
 func (k *Keeper) List(ctx context.Context, place, machine string) ([]*berthv1.Backup, error) {
 	machines := []string{machine}
 	if machine == "" {
@@ -149,15 +148,15 @@ func (k *Keeper) List(ctx context.Context, place, machine string) ([]*berthv1.Ba
 			return nil, err
 		}
 		for _, b := range all {
-			b.Job = nil // it is for who restores one
+			b.Job = nil // only a restore needs the job
 			found = append(found, b)
 		}
 	}
 	return found, nil
 }
 
-// Verify reads a backup, "" is the newest, and all that it builds on, and compares them with
-// their sums.
+// Verify checks a backup and its ancestors against their checksums. An empty id selects the
+// latest.
 func (k *Keeper) Verify(ctx context.Context, place, machine, id string, tell Tell) (*berthv1.Backup, error) {
 	s, chain, err := k.chain(ctx, place, machine, id)
 	if err != nil {
@@ -176,16 +175,16 @@ func (k *Keeper) Verify(ctx context.Context, place, machine, id string, tell Tel
 				return nil, err
 			}
 			if size != d.GetSize() || sum != d.GetSha256() {
-				return nil, problem.New(problem.Conflict, "id", "%s is damaged: its content is not what was written", name).
-					WithRemedy("make a new backup, with -full, and look after the disk that this one lies on")
+				return nil, problem.New(problem.Conflict, "id", "%s is damaged: checksum mismatch", name).
+					WithRemedy("take a new backup with -full, and check the disk that stores this one")
 			}
 		}
 	}
 	return chain[len(chain)-1], nil
 }
 
-// Layers gives the files of a backup's disks, as they lie on this host or are fetched to it.
-// done, never nil, removes what was fetched.
+// Layers returns local paths of a backup's disk files, downloading them if necessary. done deletes
+// the downloads, and is never nil.
 func (k *Keeper) Layers(ctx context.Context, place, machine, id string, tell Tell) (b *berthv1.Backup, disks []drivers.DiskLayers, done func(), err error) {
 	done = func() {}
 	s, chain, err := k.chain(ctx, place, machine, id)
@@ -194,7 +193,7 @@ func (k *Keeper) Layers(ctx context.Context, place, machine, id string, tell Tel
 	}
 	temp, err := os.MkdirTemp(k.Temp, "restore-")
 	if err != nil {
-		return nil, nil, done, problem.New(problem.Unavailable, "", "making a directory: %w", err)
+		return nil, nil, done, problem.New(problem.Unavailable, "", "creating a directory: %w", err)
 	}
 	done = func() { _ = os.RemoveAll(temp) }
 	b = chain[len(chain)-1]

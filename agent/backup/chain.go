@@ -14,13 +14,13 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// manifest is the file that makes a backup of the files beside it.
+// manifest is the name of the file that describes a backup and marks it complete.
 const manifest = "manifest.json"
 
-// maxManifest bounds one, in bytes.
+// maxManifest is the maximum size of a manifest in bytes.
 const maxManifest = 4 << 20
 
-// list reads a machine's backups, the oldest first, and finds out which are broken.
+// list reads a VM's backups, oldest first, and marks the broken ones.
 func list(ctx context.Context, s shelf) ([]*berthv1.Backup, error) {
 	ids, err := s.ids(ctx)
 	if err != nil {
@@ -46,7 +46,7 @@ func list(ctx context.Context, s shelf) ([]*berthv1.Backup, error) {
 	return all, nil
 }
 
-// read reads a manifest, and sees whether its files are there.
+// read reads a manifest and checks that its files exist.
 func read(ctx context.Context, s shelf, id string) (*berthv1.Backup, error) {
 	r, err := s.open(ctx, id, manifest)
 	if err != nil {
@@ -62,11 +62,11 @@ func read(ctx context.Context, s shelf, id string) (*berthv1.Backup, error) {
 		return b, err
 	}
 	if b.GetId() != id || len(b.GetDisks()) == 0 {
-		return nil, problem.New(problem.Invalid, "", "its manifest is of something else")
+		return nil, problem.New(problem.Invalid, "", "its manifest belongs to another backup")
 	}
 	for _, d := range b.GetDisks() {
 		if !plain(d.GetFile()) {
-			return nil, problem.New(problem.Invalid, "", "its manifest names a file %q", d.GetFile())
+			return nil, problem.New(problem.Invalid, "", "its manifest has an invalid file name %q", d.GetFile())
 		}
 		size, err := s.size(ctx, id, d.GetFile())
 		if err == nil && size != d.GetSize() {
@@ -79,20 +79,20 @@ func read(ctx context.Context, s shelf, id string) (*berthv1.Backup, error) {
 	return b, nil
 }
 
-// chainOf gives a backup and those that it builds on, the full one first.
+// chainOf returns a backup and its ancestors, starting with the full backup.
 func chainOf(all []*berthv1.Backup, id string) ([]*berthv1.Backup, error) {
 	var chain []*berthv1.Backup
 	for next := id; len(chain) <= len(all); {
 		i := slices.IndexFunc(all, func(b *berthv1.Backup) bool { return b.GetId() == next })
 		switch {
 		case i < 0 && next == id:
-			return nil, problem.New(problem.NotFound, "id", "there is no backup %q of the machine", id).WithRemedy("berth alloc backup list shows them")
+			return nil, problem.New(problem.NotFound, "id", "the VM has no backup %q", id).WithRemedy("list the backups with berth alloc backup list")
 		case i < 0:
-			return nil, problem.New(problem.Conflict, "id", "%s, which it builds on, is gone", next)
+			return nil, problem.New(problem.Conflict, "id", "parent backup %s is missing", next)
 		case all[i].GetBroken() != "" && next == id:
 			return nil, problem.New(problem.Conflict, "id", "backup %s is broken: %s", id, all[i].GetBroken())
 		case all[i].GetBroken() != "":
-			return nil, problem.New(problem.Conflict, "id", "%s, which it builds on, is broken: %s", next, all[i].GetBroken())
+			return nil, problem.New(problem.Conflict, "id", "parent backup %s is broken: %s", next, all[i].GetBroken())
 		}
 		chain = append(chain, all[i])
 		if next = all[i].GetParent(); next == "" {
@@ -100,11 +100,11 @@ func chainOf(all []*berthv1.Backup, id string) ([]*berthv1.Backup, error) {
 			return chain, nil
 		}
 	}
-	return nil, problem.New(problem.Invalid, "id", "backup %s builds on itself", id)
+	return nil, problem.New(problem.Invalid, "id", "backup %s is its own ancestor", id)
 }
 
-// retire removes what is neither one of the newest nor needed by one; keep 0 keeps all.
-// It removes nothing while a backup has a newer format, because its parents are unknown.
+// retire deletes all backups except the latest keep and their ancestors; 0 keeps all. It deletes
+// nothing while a backup has a newer format, because its parents are unknown.
 func retire(ctx context.Context, s shelf, all []*berthv1.Backup, keep int) (removed []string, err error) {
 	if keep == 0 || len(all) <= keep || slices.ContainsFunc(all, hasNewerFormat) {
 		return nil, nil
@@ -116,12 +116,12 @@ func retire(ctx context.Context, s shelf, all []*berthv1.Backup, keep int) (remo
 			needed[part.GetId()] = true
 		}
 	}
-	for _, b := range slices.Backward(all) { // what others build on goes last
+	for _, b := range slices.Backward(all) { // delete parents last
 		if needed[b.GetId()] {
 			continue
 		}
 		if err := s.remove(ctx, b); err != nil {
-			return removed, fmt.Errorf("the backup was made; removing the old one %s: %w", b.GetId(), err)
+			return removed, fmt.Errorf("the backup succeeded, but deleting the old backup %s failed: %w", b.GetId(), err)
 		}
 		removed = append(removed, b.GetId())
 	}
@@ -141,7 +141,7 @@ func sumOf(ctx context.Context, path string, tell func(done, total uint64)) (uin
 	return readAll(ctx, f, uint64(info.Size()), tell)
 }
 
-// readAll gives how much there is to read, and its sum.
+// readAll returns the size and checksum of r's content.
 func readAll(ctx context.Context, r io.Reader, total uint64, tell func(done, total uint64)) (size uint64, sum string, err error) {
 	h := sha256.New()
 	buf := make([]byte, 1<<20)

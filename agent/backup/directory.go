@@ -15,10 +15,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// partPrefix begins the name of a backup's directory that is not whole.
+// partPrefix is the name prefix of an incomplete backup's directory.
 const partPrefix = ".part-"
 
-// directory is a shelf on the host, or on what is mounted there.
+// directory stores backups in a local or mounted directory.
 type directory struct{ root string }
 
 func unwritable(err error) error {
@@ -47,10 +47,10 @@ func (d *directory) path(id, file string) string { return filepath.Join(d.root, 
 func (d *directory) size(_ context.Context, id, file string) (uint64, error) {
 	info, err := os.Lstat(d.path(id, file))
 	if err != nil {
-		return 0, problem.New(problem.NotFound, "", "its file %s is not there", file)
+		return 0, problem.New(problem.NotFound, "", "its file %s is missing", file)
 	}
 	if !info.Mode().IsRegular() {
-		return 0, problem.New(problem.Invalid, "", "its file %s is no plain file", file)
+		return 0, problem.New(problem.Invalid, "", "its file %s is not a regular file", file)
 	}
 	return uint64(info.Size()), nil
 }
@@ -58,7 +58,7 @@ func (d *directory) size(_ context.Context, id, file string) (uint64, error) {
 func (d *directory) open(_ context.Context, id, file string) (io.ReadCloser, error) {
 	f, err := os.OpenFile(d.path(id, file), os.O_RDONLY|unix.O_NOFOLLOW, 0)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, problem.New(problem.NotFound, "", "its file %s is not there", file)
+		return nil, problem.New(problem.NotFound, "", "its file %s is missing", file)
 	}
 	if err != nil {
 		return nil, problem.New(problem.Unavailable, "", "opening a backup: %w", err)
@@ -70,7 +70,7 @@ func (d *directory) local(_ context.Context, b *berthv1.Backup, file, _ string, 
 	return d.path(b.GetId(), file), nil
 }
 
-// lock holds a lock that ends with the agent; what a dead one has left is removed then.
+// lock takes a lock that is released if the agent dies, and deletes incomplete backups.
 func (d *directory) lock() (func(), error) {
 	if err := os.MkdirAll(d.root, 0o700); err != nil {
 		return nil, unwritable(err)
@@ -81,7 +81,7 @@ func (d *directory) lock() (func(), error) {
 	}
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		f.Close()
-		return nil, problem.New(problem.Conflict, "", "another backup of the machine is being made").WithRemedy("wait until that is done, or end it")
+		return nil, problem.New(problem.Conflict, "", "another backup of the VM is in progress").WithRemedy("wait for it to finish, or cancel it")
 	}
 	left, _ := os.ReadDir(d.root)
 	for _, e := range left {
@@ -124,12 +124,12 @@ func syncPath(path string) error {
 }
 
 func (d *directory) remove(_ context.Context, b *berthv1.Backup) error {
-	// Under a name that is no backup's, should it be interrupted.
+	// Rename first, so that an interruption leaves no partial backup.
 	part := filepath.Join(d.root, partPrefix+b.GetId())
 	return errors.Join(os.Rename(filepath.Join(d.root, b.GetId()), part), os.RemoveAll(part))
 }
 
-// Tidy removes what backups have left in directories that an agent's death has interrupted.
+// Tidy deletes incomplete backups that a crashed agent left in backup directories.
 func (k *Keeper) Tidy() {
 	for _, place := range k.Places {
 		if isURL(place) {

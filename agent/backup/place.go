@@ -14,29 +14,29 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// shelf is where one machine's backups lie in a place.
+// shelf stores the backups of one VM in a backup location.
 type shelf interface {
-	// ids are those of whole backups, in any order.
+	// ids lists the complete backups in any order.
 	ids(ctx context.Context) ([]string, error)
-	// size and open are about a file of a backup.
+	// size and open access a file of a backup.
 	size(ctx context.Context, id, file string) (uint64, error)
 	open(ctx context.Context, id, file string) (io.ReadCloser, error)
-	// local gives a file of a backup as one of this host; what must be fetched goes to temp.
+	// local returns a local path for a backup's file, downloading it to temp if necessary.
 	local(ctx context.Context, b *berthv1.Backup, file, temp string, tell Tell) (string, error)
 
-	// lock keeps others of this host, and of those that share a directory, from writing.
+	// lock excludes other writers on this host and on hosts that share the directory.
 	lock() (release func(), err error)
-	// begin gives an empty directory. What it has is the backup when keep has returned.
+	// begin returns an empty directory, whose content becomes the backup when keep returns.
 	begin(ctx context.Context, id string) (dir string, err error)
 	keep(ctx context.Context, b *berthv1.Backup, dir string, tell Tell) error
-	// remove removes a backup: the manifest first.
+	// remove deletes a backup, starting with its manifest.
 	remove(ctx context.Context, b *berthv1.Backup) error
 }
 
-// place finds the place that is meant: only those that are configured can be.
+// place resolves a backup location. Only configured locations are allowed.
 func (k *Keeper) place(name string) (string, error) {
 	if len(k.Places) == 0 {
-		return "", problem.New(problem.Unsupported, "place", "the node has no place for backups").
+		return "", problem.New(problem.Unsupported, "place", "the node has no backup location").
 			WithRemedy(`name directories or URLs in its agent's configuration: agent { backups = ["/srv/backups"] }`)
 	}
 	if name == "" {
@@ -46,11 +46,11 @@ func (k *Keeper) place(name string) (string, error) {
 	if i := slices.IndexFunc(k.Places, same); i >= 0 {
 		return k.Places[i], nil
 	}
-	return "", problem.New(problem.Denied, "place", "%q is no place for backups of this node", name).
-		WithRemedy("use %s, or name it in the agent's configuration (agent.backups)", strings.Join(k.names(), " or "))
+	return "", problem.New(problem.Denied, "place", "%q is not a backup location of this node", name).
+		WithRemedy("use %s, or add it to agent.backups in the agent's configuration", strings.Join(k.names(), " or "))
 }
 
-// names are the places without passwords.
+// names returns the locations with passwords redacted.
 func (k *Keeper) names() []string {
 	var names []string
 	for _, p := range k.Places {
@@ -71,14 +71,14 @@ func (k *Keeper) shelf(name, machine string) (shelf, error) {
 	}
 	parts := strings.Split(machine, "/")
 	if len(parts) != 3 || slices.ContainsFunc(parts, func(p string) bool { return !plain(p) }) {
-		return nil, problem.New(problem.Invalid, "machine", "%q is no machine", machine).WithRemedy("write namespace/job.group[0]/task")
+		return nil, problem.New(problem.Invalid, "machine", "invalid VM name %q", machine).WithRemedy("write namespace/job.group[0]/task")
 	}
 	if !isURL(place) {
 		return &directory{root: filepath.Join(place, filepath.Join(parts...))}, nil
 	}
 	base, err := url.Parse(place)
 	if err != nil {
-		return nil, problem.New(problem.Invalid, "place", "the place is no URL")
+		return nil, problem.New(problem.Invalid, "place", "the backup location is not a valid URL")
 	}
 	client := &http.Client{Transport: k.Egress.Transport(), CheckRedirect: checkRedirect}
 	return &website{base: base.JoinPath(escaped(parts)...), temp: k.Temp, client: client}, nil
@@ -92,19 +92,19 @@ func escaped(parts []string) []string {
 	return out
 }
 
-// plain says that a name is one of a file, not a way to elsewhere.
+// plain reports whether name is a single path element.
 func plain(name string) bool {
 	return name != "" && name[0] != '.' && !strings.ContainsAny(name, "/\\\x00") && path.Base(name) == name
 }
 
-// machines are those that have backups in a directory.
+// machines lists the VMs that have backups in a directory.
 func (k *Keeper) machines(name string) ([]string, error) {
 	place, err := k.place(name)
 	if err != nil {
 		return nil, err
 	}
 	if isURL(place) {
-		return nil, problem.New(problem.Unsupported, "machine", "a web server does not list its machines").WithRemedy("name one")
+		return nil, problem.New(problem.Unsupported, "machine", "cannot list the VMs of an HTTP backup location").WithRemedy("specify a VM")
 	}
 	found, err := filepath.Glob(filepath.Join(escapeGlob(place), "*", "*", "*"))
 	var machines []string

@@ -17,22 +17,22 @@ import (
 )
 
 const (
-	// index is the file that lists a machine's backups on a web server, which does not.
+	// index lists a VM's backups, because HTTP has no directory listing.
 	index = "index.json"
-	// newest is the manifest of the one that was sent last, whole or not.
+	// newest is the manifest of the latest upload, which may be incomplete.
 	newest = "newest.json"
 )
 
-// website is a shelf on a web server that takes files by PUT and gives them by GET: WebDAV,
-// an object store behind a proxy, or a few lines of nginx. Files lie in temp first.
+// website stores backups on an HTTP server that supports PUT and GET, such as WebDAV, nginx or an
+// object store behind a proxy. Files are staged in temp.
 type website struct {
 	base   *url.URL
 	temp   string
 	client *http.Client
 }
 
-// checkRedirect follows a redirect if that is meant for what is sent, too: 307 and 308. After others
-// a PUT would go on as a GET, which succeeds.
+// checkRedirect follows only redirects that preserve the method, 307 and 308. Others would turn a
+// PUT into a GET that appears to succeed.
 func checkRedirect(next *http.Request, via []*http.Request) error {
 	const most = 10
 	if next.Method != via[0].Method || len(via) >= most {
@@ -41,10 +41,10 @@ func checkRedirect(next *http.Request, via []*http.Request) error {
 	return nil
 }
 
-// content opens what is sent: more than once where the server says that it belongs elsewhere.
+// content opens a request body. It is called again after a redirect.
 type content func() (io.ReadCloser, error)
 
-// do makes a request. NotFound: there is no such file. The caller closes the body.
+// do sends a request, and returns NotFound for a missing file. The caller closes the body.
 func (w *website) do(ctx context.Context, method, file string, body content, size int64) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, w.base.JoinPath(file).String(), nil)
 	if err != nil {
@@ -52,21 +52,21 @@ func (w *website) do(ctx context.Context, method, file string, body content, siz
 	}
 	if u := w.base.User; u != nil {
 		password, _ := u.Password()
-		req.SetBasicAuth(u.Username(), password) // stays when the server sends us on to itself
+		req.SetBasicAuth(u.Username(), password) // kept on redirects to the same host
 	}
 	if body != nil {
 		if req.Body, err = body(); err != nil {
 			return nil, err
 		}
 		req.GetBody, req.ContentLength = body, size
-		req.Header.Set("Expect", "100-continue") // a server that refuses it says so before it is sent
+		req.Header.Set("Expect", "100-continue") // lets the server reject the upload before it is sent
 	}
 	resp, err := w.client.Do(req)
 	if blocked, ok := errors.AsType[*problem.Error](err); ok {
 		return nil, blocked
 	}
 	if err != nil {
-		return nil, problem.New(problem.Unavailable, "place", "the web server for backups: %w", err) // without the password
+		return nil, problem.New(problem.Unavailable, "place", "contacting the backup server: %w", err) // err omits the password
 	}
 	if resp.StatusCode < 300 {
 		return resp, nil
@@ -75,22 +75,22 @@ func (w *website) do(ctx context.Context, method, file string, body content, siz
 	return nil, refusal(method, file, resp)
 }
 
-// refusal is what an answer other than success means.
+// refusal converts an error response to a problem.
 func refusal(method, file string, resp *http.Response) error {
-	p := problem.New(problem.Unavailable, "place", "the web server for backups answers %s %s with %s", method, file, resp.Status)
+	p := problem.New(problem.Unavailable, "place", "the backup server responded to %s %s with %s", method, file, resp.Status)
 	switch resp.StatusCode {
 	case http.StatusNotFound, http.StatusGone:
 		p.Kind = problem.NotFound
 	case http.StatusInsufficientStorage, http.StatusRequestEntityTooLarge:
 		p.Kind = problem.Exhausted
-		return p.WithRemedy("make room there, or raise the server's bound for the size of a file")
+		return p.WithRemedy("free space on the server, or raise its limit on the file size")
 	case http.StatusUnauthorized, http.StatusForbidden:
-		return p.WithRemedy("write a user who may do that into the place, in the agent's configuration: https://user:password@host/path/")
+		return p.WithRemedy("add authorized credentials to the location in the agent's configuration: https://user:password@host/path/")
 	case http.StatusMethodNotAllowed, http.StatusNotImplemented:
-		return p.WithRemedy("let the server take files by PUT, as WebDAV does")
+		return p.WithRemedy("enable PUT on the server, as for WebDAV")
 	}
 	if to, err := resp.Location(); err == nil {
-		return p.WithRemedy("it sends us on to %s: name that in the agent's configuration", to.Redacted())
+		return p.WithRemedy("the server redirects to %s: use that URL in the agent's configuration", to.Redacted())
 	}
 	return p
 }
@@ -118,7 +118,7 @@ func (w *website) ids(ctx context.Context) ([]string, error) {
 	defer resp.Body.Close()
 	var ids []string
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxManifest)).Decode(&ids); err != nil {
-		return nil, problem.New(problem.Invalid, "place", "the list of the machine's backups cannot be read: %w", err)
+		return nil, problem.New(problem.Invalid, "place", "cannot read the VM's backup index: %w", err)
 	}
 	return slices.DeleteFunc(ids, func(id string) bool { return !plain(id) }), nil
 }
@@ -166,15 +166,15 @@ func (w *website) local(ctx context.Context, b *berthv1.Backup, file, temp strin
 	}
 	size, sum, err := readAll(ctx, io.TeeReader(from, to), b.GetDisks()[i].GetSize(), func(done, total uint64) { tell("fetching "+file, done, total) })
 	if err == nil && (size != b.GetDisks()[i].GetSize() || sum != b.GetDisks()[i].GetSha256()) {
-		err = problem.New(problem.Conflict, "id", "%s/%s is damaged: its content is not what was written", b.GetId(), file)
+		err = problem.New(problem.Conflict, "id", "%s/%s is damaged: checksum mismatch", b.GetId(), file)
 	}
 	return path, err
 }
 
-// lock: two agents do not run one machine, and the driver copies its disks once at a time.
+// lock is a no-op: only one agent runs a VM, and the driver serializes its copies.
 func (w *website) lock() (func(), error) { return func() {}, nil }
 
-// begin finds out whether the server takes files before disks are copied for it.
+// begin checks that the server accepts uploads before any disk is copied.
 func (w *website) begin(ctx context.Context, _ string) (string, error) {
 	ids, err := w.ids(ctx)
 	if err != nil {
@@ -207,11 +207,11 @@ func (w *website) keep(ctx context.Context, b *berthv1.Backup, dir string, tell 
 	return w.putIDs(ctx, append(ids, b.GetId()))
 }
 
-// forgetPart deletes what an agent has sent that died before it was whole.
+// forgetPart deletes an incomplete upload that a crashed agent left behind.
 func (w *website) forgetPart(ctx context.Context, whole []string) {
 	resp, err := w.do(ctx, http.MethodGet, newest, nil, 0)
 	if err != nil {
-		return // there is none, or the next request fails as well
+		return // there is none, or the next request will fail too
 	}
 	defer resp.Body.Close()
 	text, err := io.ReadAll(io.LimitReader(resp.Body, maxManifest))
@@ -220,7 +220,7 @@ func (w *website) forgetPart(ctx context.Context, whole []string) {
 	}
 }
 
-// sendAll sends a backup, the manifest last, and before all what is to be deleted if that fails.
+// sendAll uploads a backup: first the list of files to delete on failure, and last the manifest.
 func (w *website) sendAll(ctx context.Context, b *berthv1.Backup, text []byte, dir string, tell Tell) error {
 	if err := w.putText(ctx, newest, text); err != nil {
 		return err
@@ -241,7 +241,7 @@ func (w *website) sendAll(ctx context.Context, b *berthv1.Backup, text []byte, d
 	return w.putText(ctx, b.GetId()+"/"+manifest, text)
 }
 
-// told tells how much was read.
+// told reports the progress of a reader.
 type told struct {
 	*os.File
 	done uint64
@@ -267,7 +267,7 @@ func (w *website) remove(ctx context.Context, b *berthv1.Backup) error {
 	return nil
 }
 
-// forget deletes the files of what is no backup any more, as far as the server does that.
+// forget deletes the files of a removed backup, if the server supports DELETE.
 func (w *website) forget(ctx context.Context, b *berthv1.Backup) {
 	names := []string{manifest}
 	for _, d := range b.GetDisks() {

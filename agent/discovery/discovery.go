@@ -1,10 +1,9 @@
-// Package discovery is what the agent knows of the cluster beyond its own node: services
-// and their instances, nodes by name and address, variables. The servers tell it through
-// the session, topic by topic, at once and again with every change.
+// Package discovery caches cluster data on the agent: service instances, nodes by name and
+// address, and variables. The servers send each topic over the session when it is first requested,
+// and again after every change.
 //
-// It promises that what was known stays known while no server is there, and that a topic
-// is followed as long as somebody is subscribed to it, or asked for it not long ago. The
-// agent's DNS responder and its templates read it; the session carries it.
+// Cached data stays available while no server is reachable. A topic is watched while it has a
+// subscriber or was looked up recently. The DNS responder and templates read the cache.
 package discovery
 
 import (
@@ -18,41 +17,40 @@ import (
 )
 
 const (
-	// followed is how long a topic is followed after it was last looked up.
+	// followed is how long a topic is watched after its last lookup.
 	followed = 10 * time.Minute
-	// maxTopics bounds what is followed at a time; the servers' limit is the same. What was
-	// looked up longest ago goes first, subscriptions never.
+	// maxTopics limits the watched topics, and equals the servers' limit. The least recently used
+	// topic is evicted first, and subscribed topics never are.
 	maxTopics = 512
 )
 
-// Catalog is what is known. The zero value is not usable; see New.
+// Catalog is the cache. Create one with New.
 type Catalog struct {
 	now func() time.Time
 
 	mu      sync.Mutex
 	topics  map[string]*topic
-	changed chan struct{} // capacity 1: Topics gives something else than before
+	changed chan struct{} // capacity 1; signals that Topics has changed
 }
 
-// topic is one thing that is followed.
+// topic is one watched topic.
 type topic struct {
 	is      *berthv1.Topic
-	known   *berthv1.Known // nil: not told yet
-	asked   time.Time      // when it was last looked up
+	known   *berthv1.Known // nil until the first response
+	asked   time.Time      // time of the last lookup
 	holders map[*Subscription]struct{}
 	told    chan struct{} // closed when known is first set
 }
 
-// New makes a catalog that knows nothing.
+// New returns an empty catalog.
 func New() *Catalog {
 	return &Catalog{now: time.Now, topics: map[string]*topic{}, changed: make(chan struct{}, 1)}
 }
 
-// Changed has something when Topics gives something else than before.
+// Changed signals that the result of Topics has changed.
 func (c *Catalog) Changed() <-chan struct{} { return c.changed }
 
-// Topics are what is to be followed, in an order that does not matter. What nobody wants
-// any more is forgotten.
+// Topics evicts unused topics and returns the others in no particular order.
 func (c *Catalog) Topics() []*berthv1.Topic {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -64,7 +62,7 @@ func (c *Catalog) Topics() []*berthv1.Topic {
 	return all
 }
 
-// forget drops what was not asked for in a while, and the oldest where there is too much.
+// forget evicts expired topics, and the least recently used ones beyond maxTopics.
 func (c *Catalog) forget() {
 	var idle []*topic
 	for _, t := range c.topics {
@@ -80,7 +78,7 @@ func (c *Catalog) forget() {
 	}
 }
 
-// Know takes what a server tells of a topic. What nobody wants is passed over.
+// Know stores a server's data for a topic. Topics that are not watched are ignored.
 func (c *Catalog) Know(k *berthv1.Known) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -97,7 +95,7 @@ func (c *Catalog) Know(k *berthv1.Known) {
 	}
 }
 
-// follow gives a topic, which is followed from now on.
+// follow returns a topic and starts watching it.
 func (c *Catalog) follow(is *berthv1.Topic) *topic {
 	key := is.Key()
 	t := c.topics[key]
@@ -119,8 +117,8 @@ func (c *Catalog) poke() {
 	}
 }
 
-// Lookup gives what is known of a topic; a new topic waits for the servers' answer.
-// Unavailable: none came before ctx ended.
+// Lookup returns a topic's data, and waits for the servers if the topic is new. It returns
+// Unavailable if ctx is cancelled first.
 func (c *Catalog) Lookup(ctx context.Context, is *berthv1.Topic) (*berthv1.Known, error) {
 	c.mu.Lock()
 	t := c.follow(is)
@@ -131,7 +129,7 @@ func (c *Catalog) Lookup(ctx context.Context, is *berthv1.Topic) (*berthv1.Known
 		select {
 		case <-t.told:
 		case <-ctx.Done():
-			return nil, problem.New(problem.Unavailable, is.Key(), "no server has said anything of it yet")
+			return nil, problem.New(problem.Unavailable, is.Key(), "no server has responded yet")
 		}
 	}
 	c.mu.Lock()

@@ -4,9 +4,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Subscription follows some topics for somebody who is told of changes.
+// Subscription watches a set of topics and signals their changes.
 type Subscription struct {
-	// C has something when any of the topics may have changed.
+	// C signals that a topic may have changed.
 	C <-chan struct{}
 
 	c       chan struct{} // capacity 1
@@ -14,14 +14,14 @@ type Subscription struct {
 	topics  map[string]*berthv1.Topic // guarded by the catalog's lock
 }
 
-// Subscribe makes a subscription without topics. It must be closed.
+// Subscribe returns a subscription without topics. The caller must close it.
 func (c *Catalog) Subscribe() *Subscription {
 	s := &Subscription{c: make(chan struct{}, 1), catalog: c, topics: map[string]*berthv1.Topic{}}
 	s.C = s.c
 	return s
 }
 
-// Want sets the topics that are followed.
+// Want replaces the set of watched topics.
 func (s *Subscription) Want(topics []*berthv1.Topic) {
 	c := s.catalog
 	c.mu.Lock()
@@ -40,7 +40,7 @@ func (s *Subscription) Want(topics []*berthv1.Topic) {
 	s.topics = wanted
 }
 
-// Get gives what is known of a topic; nil: nothing was told yet, or it is not followed.
+// Get returns a topic's data, or nil if none has arrived or the topic is not watched.
 func (s *Subscription) Get(is *berthv1.Topic) *berthv1.Known {
 	s.catalog.mu.Lock()
 	defer s.catalog.mu.Unlock()

@@ -1,10 +1,8 @@
-// Package disk moves a directory from one node to another: Pack writes its content as a
-// tar, Unpack makes a directory of one.
+// Package disk transfers a directory between nodes as a tar stream.
 //
-// Unpack promises that nothing outside of the directory is read or written, whatever the
-// tar says, and that it has nothing but files, directories and links. Owners, modes, times
-// and hard links are kept; what is nothing but zeros takes no room. Extended attributes are
-// not kept.
+// Unpack never reads or writes outside the directory, regardless of the archive's content, and
+// creates only files, directories and links. Owners, modes, times and hard links are preserved,
+// and runs of zeros become holes. Extended attributes are not preserved.
 package disk
 
 import (
@@ -18,8 +16,8 @@ import (
 	"time"
 )
 
-// Pack writes the content of a directory to w, as a tar. Nothing may change it meanwhile.
-// Sockets, pipes and devices are left out: they mean nothing elsewhere.
+// Pack writes a directory to w as a tar archive. The directory must not change meanwhile. Sockets,
+// pipes and devices are omitted, because they are specific to a host.
 func Pack(ctx context.Context, w io.Writer, dir string) error {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -49,13 +47,13 @@ func Pack(ctx context.Context, w io.Writer, dir string) error {
 	return nil
 }
 
-// inode is one file, whatever its names.
+// inode identifies a file across its hard links.
 type inode struct{ device, number uint64 }
 
 type packer struct {
 	root  *os.Root
 	out   *tar.Writer
-	first map[inode]string // the first name of files that have several
+	first map[inode]string // first path of each hard-linked file
 }
 
 // add writes one entry.
@@ -75,7 +73,7 @@ func (p *packer) add(name string, info fs.FileInfo) error {
 	if err != nil {
 		return err
 	}
-	// Users have other names elsewhere; the times of the last look are nobody's.
+	// User names differ between hosts, and access and change times cannot be restored.
 	h.Name, h.Uname, h.Gname, h.AccessTime, h.ChangeTime, h.Format = name, "", "", time.Time{}, time.Time{}, tar.FormatPAX
 	if sys, ok := info.Sys().(*syscall.Stat_t); ok && kind == 0 && sys.Nlink > 1 {
 		id := inode{sys.Dev, sys.Ino}

@@ -16,20 +16,20 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// blockSize is what a file is written in; a block of zeros is left out of it.
+// blockSize is the unit of writes. A block of zeros becomes a hole.
 const blockSize = 64 << 10
 
 var zeros [blockSize]byte
 
-// Count is what was unpacked.
+// Count is the progress of Unpack.
 type Count struct {
-	Files int   // and directories and links
-	Bytes int64 // that take room
+	Files int   // including directories and links
+	Bytes int64 // excluding holes
 }
 
-// Unpack makes the content of dir, which is empty, of a tar. limit bounds what it takes, in
-// bytes (0: nothing does); progress is told every block. What it has made when it fails is
-// left to the caller. Invalid: the tar has what it must not have.
+// Unpack extracts a tar archive into the empty directory dir. limit is the maximum number of
+// bytes, or 0 for no limit. progress is called after every block. On failure, the caller cleans up
+// dir. A forbidden entry causes a problem of kind Invalid.
 func Unpack(ctx context.Context, r io.Reader, dir string, limit int64, progress func(Count)) (Count, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
@@ -53,12 +53,12 @@ func Unpack(ctx context.Context, r io.Reader, dir string, limit int64, progress 
 		}
 		u.count.Files++
 	}
-	// Whoever sends may say only now that it is not whole.
+	// The sender may report an incomplete transfer only at the end of the stream.
 	if _, err := io.Copy(io.Discard, r); err != nil {
 		return u.count, fmt.Errorf("reading the disk: %w", err)
 	}
-	// Directories come last, the inner ones first: what is made in them changes their time,
-	// and who may not write into them could make nothing there.
+	// Finish directories last, deepest first: creating entries changes a directory's time, and its
+	// final mode may not allow writing.
 	for _, h := range slices.Backward(u.dirs) {
 		if err := u.finish(h); err != nil {
 			return u.count, fmt.Errorf("unpacking %q: %w", h.Name, err)
@@ -78,11 +78,11 @@ type unpacker struct {
 	count    Count
 }
 
-// entry makes one entry.
+// entry extracts one entry.
 func (u *unpacker) entry(h *tar.Header) error {
 	h.Name = path.Clean(h.Name)
 	if !filepath.IsLocal(h.Name) {
-		return problem.New(problem.Invalid, "", "the name leads out of the disk")
+		return problem.New(problem.Invalid, "", "the path is outside the disk")
 	}
 	switch h.Typeflag {
 	case tar.TypeDir:
@@ -94,20 +94,20 @@ func (u *unpacker) entry(h *tar.Header) error {
 	case tar.TypeReg:
 		return u.file(h)
 	case tar.TypeSymlink:
-		if err := u.root.Symlink(h.Linkname, h.Name); err != nil { // it is never followed out of here
+		if err := u.root.Symlink(h.Linkname, h.Name); err != nil { // root never follows it outside the directory
 			return err
 		}
 		return owned(u.root.Lchown(h.Name, h.Uid, h.Gid))
 	case tar.TypeLink:
 		if !filepath.IsLocal(h.Linkname) {
-			return problem.New(problem.Invalid, "", "the link leads out of the disk")
+			return problem.New(problem.Invalid, "", "the link points outside the disk")
 		}
 		return u.root.Link(path.Clean(h.Linkname), h.Name)
 	}
-	return problem.New(problem.Invalid, "", "a disk has files, directories and links only; this is a %q", h.Typeflag)
+	return problem.New(problem.Invalid, "", "unsupported entry type %q: a disk may contain only files, directories and links", h.Typeflag)
 }
 
-// file makes a regular file.
+// file extracts a regular file.
 func (u *unpacker) file(h *tar.Header) error {
 	f, err := u.root.OpenFile(h.Name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
@@ -120,7 +120,7 @@ func (u *unpacker) file(h *tar.Header) error {
 	return u.finish(h)
 }
 
-// content writes a file's content; what is zeros becomes a hole.
+// content writes a file's content, with holes for zeros.
 func (u *unpacker) content(f *os.File, size int64) error {
 	for at := int64(0); at < size; {
 		block := u.buf[:min(size-at, blockSize)]
@@ -129,8 +129,8 @@ func (u *unpacker) content(f *os.File, size int64) error {
 		}
 		if !bytes.Equal(block, zeros[:len(block)]) {
 			if u.count.Bytes += int64(len(block)); u.limit > 0 && u.count.Bytes > u.limit {
-				return problem.New(problem.Exhausted, "disk", "it is larger than the group's disk of %d MiB", u.limit>>20).
-					WithRemedy("give the group a larger disk")
+				return problem.New(problem.Exhausted, "disk", "the data exceeds the group's disk size of %d MiB", u.limit>>20).
+					WithRemedy("increase the group's disk")
 			}
 			if _, err := f.WriteAt(block, at); err != nil {
 				return err
@@ -145,20 +145,19 @@ func (u *unpacker) content(f *os.File, size int64) error {
 	return f.Truncate(size)
 }
 
-// finish gives a file or directory its owner, mode and time.
+// finish sets the owner, mode and time of a file or directory.
 func (u *unpacker) finish(h *tar.Header) error {
 	if err := owned(u.root.Lchown(h.Name, h.Uid, h.Gid)); err != nil {
 		return err
 	}
-	// After the owner: a change of it takes special bits away.
+	// Set the mode after the owner, because chown clears the set-ID bits.
 	if err := u.root.Chmod(h.Name, h.FileInfo().Mode()&^fs.ModeType); err != nil {
 		return err
 	}
 	return u.root.Chtimes(h.Name, h.ModTime, h.ModTime)
 }
 
-// owned is the outcome of a change of owner: an agent that is not root can make none, and
-// goes on.
+// owned ignores the chown error of an agent that is not root.
 func owned(err error) error {
 	if errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0 {
 		return nil

@@ -12,14 +12,14 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// answer is what is said to a question.
+// answer is the response to a question.
 type answer struct {
 	rcode  int
 	answer []dns.RR
 	extra  []dns.RR
 }
 
-// answer finds what there is to say. Only ready instances are given.
+// answer resolves a question. Only ready instances are returned.
 func (s *Server) answer(ctx context.Context, q dns.Question) answer {
 	n := parse(q.Name, s.cfg.Region)
 	var topic *berthv1.Topic
@@ -64,7 +64,7 @@ func (s *Server) apex(q dns.Question) answer {
 	return answer{}
 }
 
-// itself answers for the name of the responder, where it has one address.
+// itself answers for the responder's own name, if it listens on a single address.
 func (s *Server) itself(q dns.Question) answer {
 	at, err := netip.ParseAddrPort(s.cfg.Address)
 	if err != nil || at.Addr().IsUnspecified() {
@@ -73,9 +73,8 @@ func (s *Server) itself(q dns.Question) answer {
 	return answer{answer: s.addresses(q, []netip.Addr{at.Addr()})}
 }
 
-// service answers for the instances of a service: those with the tag, where one was
-// asked for. A name that no instance has does not exist; one whose instances are not
-// ready exists and has nothing.
+// service answers with a service's instances, filtered by tag if the name has one. A name without
+// instances does not exist. A name without ready instances exists and has no records.
 func (s *Server) service(q dns.Question, n name, instances []*berthv1.ServiceInstance) answer {
 	if n.tag != "" {
 		instances = slices.DeleteFunc(slices.Clone(instances), func(i *berthv1.ServiceInstance) bool {
@@ -99,7 +98,7 @@ func (s *Server) service(q dns.Question, n name, instances []*berthv1.ServiceIns
 	return answer{answer: s.addresses(q, slices.Compact(at))}
 }
 
-// ports are the SRV records of instances, in random order, with their addresses.
+// ports returns the instances' SRV records in random order, with their address records.
 func (s *Server) ports(q dns.Question, instances []*berthv1.ServiceInstance, at []netip.Addr) (a answer) {
 	told := map[netip.Addr]bool{}
 	for _, i := range rand.Perm(len(instances)) {
@@ -127,8 +126,8 @@ func (s *Server) node(q dns.Question, known *berthv1.Known) answer {
 	return answer{answer: s.addresses(q, []netip.Addr{at})}
 }
 
-// reverse names the node with an address, and the services there. An address that nobody
-// has is not ours to speak of.
+// reverse returns the node and the services that have an address. The responder is not
+// authoritative for other addresses.
 func (s *Server) reverse(q dns.Question, known *berthv1.Known) answer {
 	var names []string
 	if known.GetNodeName() != "" {
@@ -152,7 +151,7 @@ func (s *Server) reverse(q dns.Question, known *berthv1.Known) answer {
 	return a
 }
 
-// addresses are the records of the asked type, in random order.
+// addresses returns the records of the queried type in random order.
 func (s *Server) addresses(q dns.Question, at []netip.Addr) []dns.RR {
 	var records []dns.RR
 	for _, i := range rand.Perm(len(at)) {
@@ -175,10 +174,10 @@ func (s *Server) header(owner string, t uint16) dns.RR_Header {
 	return dns.RR_Header{Name: owner, Rrtype: t, Class: dns.ClassINET, Ttl: uint32(s.cfg.TTL.Seconds())}
 }
 
-// nameserver is this responder; every agent is one.
+// nameserver is the name of the responder on every agent.
 const nameserver = "ns." + zone
 
-// soa goes with answers that have nothing: they may be kept as long as others (RFC 2308).
+// soa accompanies empty answers, so that they can be cached like others (RFC 2308).
 func (s *Server) soa() dns.RR {
 	ttl := uint32(s.cfg.TTL.Seconds())
 	h := s.header(zone, dns.TypeSOA)

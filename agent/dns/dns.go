@@ -1,11 +1,10 @@
-// Package dns answers questions for names in "berth.": services, nodes and addresses, from
-// what the agent knows of the cluster (package discovery). It is authoritative for that
-// zone and knows nothing else: who asks for other names is refused, and asks elsewhere.
-// A Forwarder is the resolver of one allocation, and also relays those other queries.
+// Package dns is the authoritative server for the zone "berth.". It resolves services, nodes and
+// addresses from the agent's cache (package discovery), and refuses other names. A Forwarder is
+// the resolver of one allocation, and also relays those other queries.
 //
-// It promises answers of ready instances only, in random order, that fit the asker's
-// packet or say that they were cut (TCP has them whole), and that last known answers go
-// on while no server is there. The agent runs it; tasks and the host's resolver ask it.
+// Answers contain only ready instances, in random order. An answer that exceeds the client's UDP
+// size is marked as truncated, and is complete over TCP. Cached answers are served while no server
+// is reachable. Tasks and the host's resolver are its clients.
 package dns
 
 import (
@@ -22,46 +21,45 @@ import (
 )
 
 const (
-	// patience is how long a question waits for the servers' word on a new name.
+	// patience is how long a query for an uncached name waits for the servers.
 	patience = 2 * time.Second
-	// tryAgain is the wait before an address that is in use is tried again.
+	// tryAgain is the delay before retrying an address that is in use.
 	tryAgain = 5 * time.Second
-	// packet is the largest answer by UDP that is sent whole: what passes every network
-	// (DNS flag day 2020).
+	// packet is the maximum size of a UDP answer, which avoids fragmentation (DNS flag day 2020).
 	packet = 1232
-	// ending is how long questions that are being answered may take when Run ends.
+	// ending is how long queries in flight may take during shutdown.
 	ending = time.Second
 )
 
-// Catalog is where answers come from.
+// Catalog is the source of answers.
 type Catalog interface {
 	Lookup(ctx context.Context, topic *berthv1.Topic) (*berthv1.Known, error)
 }
 
-// Config is what a Server is made of.
+// Config configures a Server.
 type Config struct {
 	// Address to listen on, UDP and TCP: "127.0.0.1:7453".
 	Address string
-	// TTL is how long askers may keep an answer. Whole seconds; 0: not at all.
+	// TTL is how long clients may cache an answer, in whole seconds. 0 disables caching.
 	TTL time.Duration
-	// Region of the node: names may have it before the zone. Empty: none.
+	// Region may appear in names as the label before the zone. It may be empty.
 	Region  string
 	Catalog Catalog
 	Log     *slog.Logger
-	// Listening is told the address when it is listened on, and "" when it is no more.
+	// Listening is called with the address when listening starts, and with "" when it stops.
 	Listening func(address string)
 }
 
-// Server answers.
+// Server is a DNS responder.
 type Server struct {
 	cfg Config
 }
 
-// New makes a server; it listens on nothing yet.
+// New returns a server that is not yet listening.
 func New(cfg Config) *Server { return &Server{cfg: cfg} }
 
-// Run answers until ctx ends. An address that cannot be listened on is tried again and
-// again: an agent is of use without DNS.
+// Run serves until ctx is cancelled. It retries a failed listen indefinitely, because the agent
+// works without DNS.
 func (s *Server) Run(ctx context.Context) error {
 	said := ""
 	for ctx.Err() == nil {
@@ -70,7 +68,7 @@ func (s *Server) Run(ctx context.Context) error {
 			break
 		}
 		if words := err.Error(); words != said {
-			s.cfg.Log.Warn("DNS is not answered here; that is tried again", "address", s.cfg.Address, "error", err)
+			s.cfg.Log.Warn("cannot serve DNS; retrying", "address", s.cfg.Address, "error", err)
 			said = words
 		}
 		timer := time.NewTimer(tryAgain)
@@ -83,7 +81,7 @@ func (s *Server) Run(ctx context.Context) error {
 	return nil
 }
 
-// serve listens on both protocols until either fails or ctx ends.
+// serve listens on UDP and TCP until either fails or ctx is cancelled.
 func (s *Server) serve(ctx context.Context) error {
 	udp, err := net.ListenPacket("udp", s.cfg.Address)
 	if err != nil {
@@ -103,7 +101,7 @@ func (s *Server) serve(ctx context.Context) error {
 	for _, one := range servers {
 		go func() { ended <- one.ActivateAndServe() }()
 	}
-	s.cfg.Log.Info("DNS is answered", "address", tcp.Addr().String(), "zone", zone)
+	s.cfg.Log.Info("serving DNS", "address", tcp.Addr().String(), "zone", zone)
 	left := len(servers)
 	select {
 	case <-ctx.Done():
@@ -113,7 +111,7 @@ func (s *Server) serve(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), ending)
 	defer cancel()
 	for _, one := range servers {
-		_ = one.ShutdownContext(limited) // one of them may have ended by itself
+		_ = one.ShutdownContext(limited) // one of them may have stopped already
 	}
 	udp.Close()
 	tcp.Close()
@@ -121,7 +119,7 @@ func (s *Server) serve(ctx context.Context) error {
 		<-ended
 	}
 	if err == nil {
-		err = errors.New("it ended")
+		err = errors.New("the listener stopped")
 	}
 	return err
 }
@@ -144,11 +142,11 @@ func (s *Server) write(w dns.ResponseWriter, q, m *dns.Msg) {
 	}
 	m.Truncate(limit)
 	if err := w.WriteMsg(m); err != nil {
-		s.cfg.Log.Debug("a DNS answer could not be sent", "to", w.RemoteAddr(), "error", err)
+		s.cfg.Log.Debug("cannot send a DNS response", "to", w.RemoteAddr(), "error", err)
 	}
 }
 
-// reply makes the whole message.
+// reply builds the response message.
 func (s *Server) reply(ctx context.Context, q *dns.Msg) *dns.Msg {
 	m := new(dns.Msg)
 	m.SetReply(q)

@@ -8,15 +8,15 @@ import (
 	"github.com/miekg/dns"
 )
 
-// zone is where all names live.
+// zone is the DNS zone of all cluster names.
 const zone = "berth."
 
-// kind is what a name is about.
+// kind is the type of a name.
 type kind int
 
 const (
-	outside     kind = iota // no name of ours
-	nothing                 // in the zone, and nobody's
+	outside     kind = iota // outside the zone
+	nothing                 // in the zone, but not a valid name
 	apex                    // the zone itself
 	serverName              // ns.berth., this responder
 	serviceName             // <service>.<namespace>.berth. or <tag>.<service>.<namespace>.berth.
@@ -25,7 +25,7 @@ const (
 	reverseName             // 7.0.0.10.in-addr.arpa.
 )
 
-// name is a name that was taken apart.
+// name is a parsed name.
 type name struct {
 	kind               kind
 	tag                string
@@ -34,8 +34,8 @@ type name struct {
 	address            netip.Addr
 }
 
-// parse takes a name apart; names know no case. Each name may have the region before the
-// zone, where it is a label more: web.default.eu.berth. is web.default.berth. in region eu.
+// parse parses a name case-insensitively. The region is an optional label before the zone:
+// web.default.eu.berth. is web.default.berth. in region eu.
 func parse(qname, region string) name {
 	qname = strings.ToLower(dns.Fqdn(qname))
 	if address, ok := reversed(qname); ok {
@@ -83,10 +83,10 @@ func addressOf(digits string) name {
 	return name{kind: addressName, address: address}
 }
 
-// targetOf is the name of an address, for SRV records.
+// targetOf returns the name of an address, for SRV records.
 func targetOf(a netip.Addr) string { return hex.EncodeToString(a.AsSlice()) + ".addr." + zone }
 
-// reversed reads the name under which an address is looked up (RFC 1035 3.5, RFC 3596 2.5).
+// reversed parses a reverse lookup name (RFC 1035 3.5, RFC 3596 2.5).
 func reversed(qname string) (netip.Addr, bool) {
 	if rest, ok := strings.CutSuffix(qname, ".in-addr.arpa."); ok {
 		labels := strings.Split(rest, ".")

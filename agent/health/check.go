@@ -9,27 +9,26 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// eager is how often a check is run, at most, while it has not come to a status yet: what
-// starts within a second is ready within two, whatever the interval. Failures count only
-// once an interval all the same.
+// eager is the maximum interval of a check that is still pending, so that a task that starts
+// within a second is ready within two. Failures still count at most once per configured interval.
 const eager = time.Second
 
-// Pool runs the checks of a node, so many at a time.
+// Pool limits how many of a node's checks run concurrently.
 type Pool struct {
 	slots   chan struct{}
 	clients clients
 	wg      sync.WaitGroup // one for each armed timer and each run
 }
 
-// NewPool makes a pool that runs at most n checks at the same time; it starts nothing.
+// NewPool returns a pool that runs at most n checks concurrently.
 func NewPool(n int) *Pool {
 	return &Pool{slots: make(chan struct{}, n), clients: newClients()}
 }
 
-// Wait returns when every check that was started has been stopped, and has come to its end.
+// Wait blocks until every check has been stopped and has finished.
 func (p *Pool) Wait() { p.wg.Wait() }
 
-// Check is a check that is run again and again until it is stopped.
+// Check runs a probe periodically until it is stopped.
 type Check struct {
 	pool    *Pool
 	probe   Prober
@@ -45,21 +44,21 @@ type Check struct {
 	timer   *time.Timer
 }
 
-// Start begins to run a check that stands so. changed is called, by one goroutine at a
-// time, when the status has changed, and when the output of one that does not pass has.
+// Start runs a check from the given state. changed is called, never concurrently, when the status
+// changes or the output of a non-passing check changes.
 func (p *Pool) Start(probe Prober, rules Rules, from State, changed func(State)) *Check {
-	ctx, cancel := context.WithCancel(context.Background()) // ended by Stop
+	ctx, cancel := context.WithCancel(context.Background()) // cancelled by Stop
 	c := &Check{pool: p, probe: probe, rules: rules, state: from, changed: changed, began: time.Now(), ctx: ctx, cancel: cancel}
 	c.counted = c.began
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	p.wg.Add(1)
-	// Checks that are started together are not run together.
+	// Jitter spreads out checks that start together.
 	c.timer = time.AfterFunc(rand.N(min(rules.Interval, eager)), c.run)
 	return c
 }
 
-// Stop ends the check. It does not wait: changed may be called once more meanwhile.
+// Stop stops the check without waiting, so changed may be called once more.
 func (c *Check) Stop() {
 	c.cancel()
 	c.mu.Lock()
@@ -91,7 +90,7 @@ func (c *Check) run() {
 	c.arm()
 }
 
-// take makes an outcome count.
+// take applies an outcome.
 func (c *Check) take(o Outcome) (before, after State) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -105,8 +104,7 @@ func (c *Check) take(o Outcome) (before, after State) {
 	return before, c.state
 }
 
-// arm sets the timer for the next run, a little off the interval, so that what fell
-// together once falls apart.
+// arm schedules the next run, with jitter so that checks do not stay synchronized.
 func (c *Check) arm() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// grpcCheck passes when a grpc.health.v1 service says SERVING.
+// grpcCheck passes if a grpc.health.v1 service reports SERVING.
 type grpcCheck struct {
 	address, service string
 	creds            credentials.TransportCredentials
@@ -44,7 +44,7 @@ func (g *grpcCheck) Probe(ctx context.Context) Outcome {
 	case codes.OK:
 		return Outcome{OK: resp.GetStatus() == healthpb.HealthCheckResponse_SERVING, Output: resp.GetStatus().String()}
 	case codes.DeadlineExceeded:
-		return Outcome{Output: "no answer in time"}
+		return Outcome{Output: "timed out"}
 	}
 	return Outcome{Output: status.Code(err).String() + ": " + status.Convert(err).Message()}
 }

@@ -1,10 +1,9 @@
-// Package health asks the tasks of this node how they are: it runs checks (http, tcp,
-// grpc, script) and says when their status changes. What follows from that, it leaves to
-// its caller, the runner.
+// Package health runs http, tcp, grpc and script checks, and reports changes of their status. The
+// runner decides what to do about them.
 //
-// How a status comes of outcomes is a pure function (State.After); how one outcome is got
-// is a Prober; when, is a Check, which has no goroutine of its own but a timer. A Pool
-// bounds how many run at the same time on a node and is what waits for them.
+// A Prober produces one outcome, and the pure function State.After derives the status from
+// outcomes. A Check schedules probes with a timer instead of a goroutine. A Pool limits their
+// concurrency and waits for them.
 package health
 
 import (
@@ -19,28 +18,28 @@ import (
 // maxOutput bounds Outcome.Output, in bytes.
 const maxOutput = 1 << 10
 
-// Outcome is what came of one run of a check.
+// Outcome is the result of one run of a check.
 type Outcome struct {
 	OK bool
-	// Output is for people, at most 1 KiB.
+	// Output is human-readable, and at most 1 KiB.
 	Output string
 }
 
-// Prober runs a check once. ctx bounds it in time.
+// Prober runs a check once, within the deadline of ctx.
 type Prober interface {
 	Probe(ctx context.Context) Outcome
 }
 
-// Rules say when a check is run, and what becomes of its outcomes.
+// Rules holds a check's timing and thresholds.
 type Rules struct {
 	Interval, Timeout time.Duration
-	// StartPeriod is how long failures do not count at first.
+	// StartPeriod is the initial period in which failures are ignored.
 	StartPeriod time.Duration
-	// Successes and Failures in a row change the status.
+	// Successes and Failures are the consecutive outcomes that change the status.
 	Successes, Failures int
 }
 
-// RulesOf reads the rules of a check, with every default filled in.
+// RulesOf returns a check's rules with defaults applied.
 func RulesOf(c *berthv1.Check) Rules {
 	or := func(d, missing time.Duration) time.Duration {
 		if d <= 0 {
@@ -63,7 +62,7 @@ func RulesOf(c *berthv1.Check) Rules {
 	}
 }
 
-// Type is how a check asks: what it says, else what its name says.
+// Type returns a check's type, which defaults to its name.
 func Type(c *berthv1.Check) string {
 	if c.GetType() != "" {
 		return c.GetType()
@@ -71,20 +70,20 @@ func Type(c *berthv1.Check) string {
 	return c.GetName()
 }
 
-// State is how a check stands.
+// State is the current state of a check.
 type State struct {
 	Status berthv1.CheckState_Status
 	// Output of the last run.
 	Output string
-	// Since is when the status became so; zero while it is pending.
+	// Since is the time of the last status change; zero while pending.
 	Since time.Time
-	// row is how many outcomes in a row were against the status: successes while it does
-	// not pass, failures while it does. While it is pending, failures have their own.
+	// row counts consecutive outcomes that contradict the status: successes while it is not
+	// passing, and failures while it is. While it is pending, failures are counted separately.
 	row, failures int
 }
 
-// After is the state after one more outcome: pure. A failure that does not count (it came
-// too early) changes nothing but the output, and ends a row of successes.
+// After returns the state after one more outcome. A failure that does not count, because it came
+// too early, only updates the output and resets the consecutive successes.
 func (s State) After(o Outcome, r Rules, counts bool, now time.Time) State {
 	s.Output = o.Output
 	turn := func(status berthv1.CheckState_Status) {
@@ -122,7 +121,7 @@ func (s State) After(o Outcome, r Rules, counts bool, now time.Time) State {
 	return s
 }
 
-// clip makes words fit for Output: valid, at most maxOutput bytes, without space around.
+// clip returns trimmed, valid UTF-8 of at most maxOutput bytes.
 func clip(words string) string {
 	words = strings.ToValidUTF8(strings.ReplaceAll(words, "\x00", ""), "\uFFFD")
 	words = strings.TrimSpace(words)

@@ -14,10 +14,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// maxBody is how much of a response is read.
+// maxBody is the number of response bytes that are read.
 const maxBody = 64 << 10
 
-// clients are shared by all checks of a node. No connection outlives its check's run.
+// clients are shared by all checks of a node. Connections are not reused between runs.
 type clients struct{ strict, lax *http.Client }
 
 func newClients() clients {
@@ -28,7 +28,7 @@ func newClients() clients {
 				DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
 					return dialerOf(ctx)(ctx, network, address)
 				},
-				// The service speaks for itself: no proxy, no other protocol.
+				// Contact the service directly, without a proxy or a protocol upgrade.
 				Proxy:                  nil,
 				MaxResponseHeaderBytes: maxBody,
 				TLSClientConfig:        &tls.Config{InsecureSkipVerify: lax}, //nolint:gosec // tls_skip_verify of the spec
@@ -39,8 +39,8 @@ func newClients() clients {
 	return clients{client(false), client(true)}
 }
 
-// redirect follows a few redirects, but never to another host: a check is of one
-// instance. The redirect itself is the answer then.
+// redirect follows a few redirects on the same host, because a check tests one instance. Otherwise
+// the redirect is the response.
 func redirect(req *http.Request, via []*http.Request) error {
 	if req.URL.Host != via[0].URL.Host || len(via) > 5 {
 		return http.ErrUseLastResponse
@@ -48,7 +48,7 @@ func redirect(req *http.Request, via []*http.Request) error {
 	return nil
 }
 
-// httpCheck passes when a request is answered with an expected status.
+// httpCheck passes if the response has an expected status.
 type httpCheck struct {
 	client      *http.Client
 	method, url string
@@ -69,7 +69,7 @@ func (p *Pool) newHTTP(c *berthv1.Check, address string) Prober {
 	if expect == "" {
 		expect = "200-399"
 	}
-	h.expect, _ = berthv1.ParseStatuses(expect) // specs with another list are refused; it would pass nothing
+	h.expect, _ = berthv1.ParseStatuses(expect) // validated with the spec; an invalid list matches nothing
 	scheme := "http://"
 	if c.GetTls() {
 		scheme = "https://"

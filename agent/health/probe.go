@@ -12,18 +12,19 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Target is what a check asks.
+// Target is what a check probes.
 type Target struct {
-	// Address is host:port; empty: there is no such port, and Why says it.
+	// Address is host:port. If the port does not exist, it is empty and Why has the reason.
 	Address string
-	// Exec runs a script in the check's task; nil: it cannot, and Why says it.
+	// Exec runs a script in the check's task. If that is impossible, it is nil and Why has the
+	// reason.
 	Exec ExecFunc
 	Why  string
 	// Dial connects to Address; nil connects from the host.
 	Dial DialFunc
 }
 
-// Prober makes what runs a check.
+// Prober returns the prober for a check.
 func (p *Pool) Prober(c *berthv1.Check, t Target) Prober {
 	if dial := t.Dial; dial != nil {
 		t.Dial = nil
@@ -42,15 +43,15 @@ func (p *Pool) Prober(c *berthv1.Check, t Target) Prober {
 	case kind == "grpc":
 		return newGRPC(c, t.Address)
 	}
-	return failing(fmt.Sprintf("this agent knows no check of the type %q", kind))
+	return failing(fmt.Sprintf("this agent does not support checks of type %q", kind))
 }
 
-// failing is a check that cannot be run; its words say why.
+// failing is a check that cannot run. Its value is the reason.
 type failing string
 
 func (f failing) Probe(context.Context) Outcome { return Outcome{Output: string(f)} }
 
-// tcp passes when the address takes a connection.
+// tcp passes if the address accepts a connection.
 type tcp string
 
 func (a tcp) Probe(ctx context.Context) Outcome {
@@ -62,13 +63,13 @@ func (a tcp) Probe(ctx context.Context) Outcome {
 	return Outcome{OK: true, Output: "connected to " + string(a)}
 }
 
-// plain finds the words that matter in an error of the network.
+// plain returns the essential part of a network error.
 func plain(err error) string {
 	var errno syscall.Errno
 	var timeout interface{ Timeout() bool }
 	switch {
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded), errors.As(err, &timeout) && timeout.Timeout():
-		return "no answer in time"
+		return "timed out"
 	case errors.As(err, &errno):
 		return errno.Error()
 	}

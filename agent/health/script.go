@@ -14,10 +14,10 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// ExecFunc runs a command inside a task until it ends or ctx does.
+// ExecFunc runs a command in a task until it exits or ctx is cancelled.
 type ExecFunc func(ctx context.Context, req *drivers.ExecRequest) (*drivers.Exit, error)
 
-// script passes when a command inside a task ends with code 0.
+// script passes if a command in a task exits with code 0.
 type script struct {
 	exec    ExecFunc
 	command []string
@@ -36,13 +36,13 @@ func (s *script) Probe(ctx context.Context) Outcome {
 	}
 	switch {
 	case ctx.Err() != nil && errors.Is(ctx.Err(), context.DeadlineExceeded), problem.Is(err, problem.Timeout):
-		return Outcome{Output: words(fmt.Sprintf("did not end within %s", s.timeout))}
+		return Outcome{Output: words(fmt.Sprintf("timed out after %s", s.timeout))}
 	case err != nil:
-		return Outcome{Output: words("cannot be run: " + err.Error())}
+		return Outcome{Output: words("cannot run: " + err.Error())}
 	case exit.OK():
 		return Outcome{OK: true, Output: said}
 	case exit.Signal != 0:
-		return Outcome{Output: words("ended by " + unix.SignalName(syscall.Signal(exit.Signal)))}
+		return Outcome{Output: words("terminated by " + unix.SignalName(syscall.Signal(exit.Signal)))}
 	case exit.Err != "":
 		return Outcome{Output: words(exit.Err)}
 	}

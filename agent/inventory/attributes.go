@@ -9,10 +9,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Attribute is a fact that constraints can name.
+// Attribute is a node property that constraints can refer to.
 type Attribute struct{ Name, Meaning string }
 
-// The names. Those that end in a dot are beginnings.
+// Attribute names. Those that end in a dot are prefixes.
 const (
 	AttrAgentVersion   = "agent.version"
 	AttrBIOSVersion    = "bios.version"
@@ -46,43 +46,43 @@ const (
 	AttrVirtualization = "virtualization"
 )
 
-// Attributes is every attribute that an agent reports, for the reference page; drivers
-// add "driver.<name>" and what they say of themselves below it.
+// Attributes lists the attributes that an agent reports, for the reference page. Drivers add
+// "driver.<name>" and "driver.<name>.<key>".
 var Attributes = []Attribute{
 	{AttrAgentVersion, "Version of the agent."},
-	{AttrBIOSVersion, "Version of the firmware, as DMI says."},
+	{AttrBIOSVersion, "Firmware version, from DMI."},
 	{AttrBMC, `"true" where the machine shows a management controller (IPMI) to its system.`},
 	{AttrCgroup, `"1", "2", or "hybrid" (controllers are on version 1).`},
-	{AttrCgroupUsable, "Controllers that can be used, with commas between."},
-	{AttrClockSkew, "How far the servers' clock is ahead of the node's; only where they differ by more than 5 s."},
-	{AttrCPUArch, "Architecture, as Go calls it: amd64, arm64."},
+	{AttrCgroupUsable, "Usable cgroup controllers, separated by commas."},
+	{AttrClockSkew, "How far the servers' clock is ahead of the node's. Set only if they differ by more than 5 s."},
+	{AttrCPUArch, "Architecture, as a GOARCH name: amd64, arm64."},
 	{AttrCPUCores, "Physical cores that are online."},
 	{AttrCPUCount, "Threads (logical CPUs) that are online."},
 	{AttrCPUFlag, `"true" for each of the CPU's abilities that programs ask for, such as cpu.flag.avx512f.`},
-	{AttrCPUModel, "Name of the CPU."},
+	{AttrCPUModel, "CPU model name."},
 	{AttrCPUSockets, "Sockets with an online CPU."},
-	{AttrCPUVendor, "Maker of the CPU, as it says itself."},
-	{AttrDiskTotal, "Disk for allocations, in MiB."},
-	{AttrDNSAddress, "Address and port where the agent answers for names in berth."},
+	{AttrCPUVendor, "CPU vendor ID."},
+	{AttrDiskTotal, "Disk space for allocations, in MiB."},
+	{AttrDNSAddress, "Address and port of the agent's DNS responder."},
 	{AttrHugepages, "Number of hugepages of a size: hugepages.2048k, hugepages.1048576k."},
 	{AttrIOMMU, `"true" where devices can be given to virtual machines.`},
 	{AttrKernelName, "Name of the kernel: linux."},
 	{AttrKernelVersion, "Release of the kernel."},
-	{AttrMachineProduct, "Product name of the machine, as DMI says."},
-	{AttrMachineSerial, "Serial number of the machine, as DMI says."},
-	{AttrMachineVendor, "Maker of the machine, as DMI says."},
+	{AttrMachineProduct, "Product name of the host, from DMI."},
+	{AttrMachineSerial, "Serial number of the host, from DMI."},
+	{AttrMachineVendor, "Vendor of the host, from DMI."},
 	{AttrMemoryTotal, "Memory of all cells, in MiB."},
 	{AttrRegion, "Region that the agent is configured for."},
 	{AttrNumaCells, "Number of cells (NUMA nodes)."},
 	{AttrOSID, "Identifier of the operating system: debian, fedora."},
-	{AttrOSName, "Name of the operating system for people."},
+	{AttrOSName, "Human-readable name of the operating system."},
 	{AttrOSVersion, "Version of the operating system."},
 	{AttrSimulated, "Name of the profile on a node with simulated hardware."},
 	{AttrVirtualization, `What the node is a guest of (kvm, vmware, ...), or "none".`},
 }
 
-// flags are the CPU abilities that become attributes; the rest of the hundreds would
-// only be load.
+// flags are the CPU features that become attributes. The hundreds of others would only enlarge the
+// node.
 var flags = map[string]bool{
 	"aes": true, "avx": true, "avx2": true, "avx512f": true, "avx512bw": true, "avx512vl": true, "avx512_vnni": true,
 	"avx512_bf16": true, "amx_tile": true, "amx_int8": true, "amx_bf16": true, "bmi2": true, "fma": true, "sha_ni": true,
@@ -90,7 +90,7 @@ var flags = map[string]bool{
 	"asimd": true, "sve": true, "sve2": true, "bf16": true, "i8mm": true, "crc32": true, "atomics": true, "sha2": true, "vsx": true, "altivec": true,
 }
 
-// attributes collects; empty values are left out.
+// attributes collects non-empty values.
 type attributes map[string]string
 
 func (a attributes) text(name, value string) {
@@ -157,7 +157,7 @@ func (a attributes) cpu(t tree, c *cpus) {
 	a[AttrVirtualization] = virtualization(t, guest)
 }
 
-// firstCPU reads the first CPU's entries of /proc/cpuinfo, and those for all CPUs.
+// firstCPU returns the first CPU's entries and the global entries of /proc/cpuinfo.
 func firstCPU(cpuinfo string) map[string]string {
 	info := map[string]string{}
 	for line := range strings.Lines(cpuinfo) {
@@ -170,7 +170,7 @@ func firstCPU(cpuinfo string) map[string]string {
 	return info
 }
 
-// virtualization says what the node is a guest of.
+// virtualization returns the hypervisor that the node runs on.
 func virtualization(t tree, guest bool) string {
 	vendor := strings.ToLower(t.text("sys/class/dmi/id/sys_vendor") + " " + t.text("sys/class/dmi/id/product_name") + " " + t.text("sys/class/dmi/id/bios_vendor"))
 	for _, known := range []struct{ word, name string }{
@@ -237,7 +237,7 @@ func (a attributes) cgroups(t tree) {
 	a.text(AttrCgroupUsable, strings.Join(slices.Compact(v1), ","))
 }
 
-// known are the version 1 controllers, among the mount options beside them.
+// known distinguishes cgroup v1 controllers from other mount options.
 var known = map[string]bool{
 	"blkio": true, "cpu": true, "cpuacct": true, "cpuset": true, "devices": true, "freezer": true, "hugetlb": true,
 	"memory": true, "net_cls": true, "net_prio": true, "perf_event": true, "pids": true, "rdma": true, "misc": true,

@@ -33,7 +33,7 @@ func (c *cpus) sockets() map[uint32]bool {
 	return all
 }
 
-// cores are the distinct cores among some CPUs, by their lowest thread.
+// cores returns the distinct cores of a CPU set, ordered by their lowest thread.
 func (c *cpus) cores(of topology.CPUSet) []topology.CPUSet {
 	var cores []topology.CPUSet
 	var seen topology.CPUSet
@@ -41,7 +41,7 @@ func (c *cpus) cores(of topology.CPUSet) []topology.CPUSet {
 		if seen.Contains(cpu) {
 			continue
 		}
-		// A core belongs to one cell; threads that the kernel puts into two are parted.
+		// A core belongs to one cell, so split it if the kernel lists its threads in two.
 		threads := c.core[cpu].Intersect(of).Minus(seen)
 		threads.Add(cpu)
 		cores = append(cores, threads)
@@ -79,8 +79,8 @@ func readCPUs(t tree, allowed topology.CPUSet) *cpus {
 	return c
 }
 
-// onlineCPUs finds the CPUs that run: by the kernel's list, else one by one, else by
-// /proc/cpuinfo.
+// onlineCPUs reads the kernel's list of online CPUs. It falls back to each CPU's online file, and
+// then to /proc/cpuinfo.
 func onlineCPUs(t tree) topology.CPUSet {
 	var present topology.CPUSet
 	for _, n := range t.numbered(cpuDir, "cpu") {
@@ -107,7 +107,7 @@ func onlineCPUs(t tree) topology.CPUSet {
 	return present
 }
 
-// cellSigns is a text that changes when CPUs, memory or hugepages do.
+// cellSigns returns a fingerprint that changes with CPUs, memory or hugepages.
 func cellSigns(t tree, allowed cpuset) string {
 	online := t.text(cpuDir + "/online")
 	if online == "" {
@@ -153,7 +153,7 @@ func readCells(t tree, c *cpus, mems topology.CPUSet) []*berthv1.Cell {
 	return cells
 }
 
-// cpusOf are a cell's CPUs.
+// cpusOf returns a cell's CPUs.
 func cpusOf(cell *berthv1.Cell) topology.CPUSet {
 	var set topology.CPUSet
 	for _, core := range cell.GetCores() {
@@ -184,7 +184,7 @@ func memTotal(meminfo string) uint64 {
 	return 0
 }
 
-// readHugepages reads the pages that exist, by ascending size.
+// readHugepages returns the configured pages by ascending size.
 func readHugepages(t tree, dir string) []*berthv1.Hugepages {
 	var pages []*berthv1.Hugepages
 	for _, name := range t.names(dir) {

@@ -8,9 +8,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// readNICs reads the network interfaces that are hardware. Those that only software
-// made, and virtual functions beside their physical one, come and go with workloads and
-// are no part of the node.
+// readNICs returns the physical network interfaces. It omits software interfaces and the VFs of
+// local PFs, which come and go with workloads.
 func readNICs(t tree) []*berthv1.Nic {
 	var nics []*berthv1.Nic
 	for _, name := range t.names("sys/class/net") {
@@ -33,10 +32,10 @@ func readNICs(t tree) []*berthv1.Nic {
 	return nics
 }
 
-// notDisks are block devices that are no disk of the host.
+// notDisks matches block devices that are not physical disks.
 var notDisks = regexp.MustCompile(`^(loop|ram|zram|dm-|md|sr|fd|nbd|rbd|drbd|zd|mtdblock)\d*|^mmcblk\d+(boot|rpmb)`)
 
-// readDisks reads the block devices that are hardware.
+// readDisks returns the physical block devices.
 func readDisks(t tree) []*berthv1.Disk {
 	var disks []*berthv1.Disk
 	for _, name := range t.names("sys/block") {
@@ -45,7 +44,7 @@ func readDisks(t tree) []*berthv1.Disk {
 			continue
 		}
 		d := t.device(class)
-		size := t.count(class+"/size") / 2048 // of 512 bytes, whatever the disk's own are
+		size := t.count(class+"/size") / 2048 // sysfs counts 512-byte sectors for every disk
 		if d.path == "" || size == 0 || t.count(class+"/removable") == 1 && strings.HasPrefix(name, "sr") {
 			continue
 		}

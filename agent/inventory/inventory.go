@@ -1,13 +1,12 @@
-// Package inventory reads what a node is made of: its cells with cores, caches, memory
-// and hugepages, the PCI tree, NICs, disks, firmware, kernel and operating system.
+// Package inventory describes a node's hardware and system: NUMA cells with their cores, caches,
+// memory and hugepages, the PCI tree, NICs, disks, firmware, kernel and operating system.
 //
-// It reads sysfs and procfs below a root, which tests point at a captured machine; what
-// those do not tell (disk space, addresses, the platform) it takes from the system's
-// libraries, on the real root only. It never fails: what cannot be read is left out,
-// and the rest is still true. What it returns is valid in itself: no CPU is in two
-// cells, every list has the kernel's order.
+// It reads sysfs and procfs under a root directory, which tests point at a snapshot. Disk space,
+// addresses and the platform come from system calls, and only for the real root. Reading never
+// fails: unreadable data is omitted. The result is consistent: no CPU is in two cells, and lists
+// are in the kernel's order.
 //
-// The agent looks every now and then and tells the servers when something has changed.
+// The agent reads it periodically and reports changes to the servers.
 package inventory
 
 import (
@@ -26,22 +25,22 @@ type Inventory struct {
 	path    string
 	dataDir string
 	disk    diskSpace
-	// platform is what the system's libraries say of it, once.
+	// platform caches the operating system's description.
 	platform map[string]string
 	names    pciNames
 
-	// What the last look found of CPUs and cells, and the signs by which a change of
-	// them would be noticed: reading them whole is a hundred files a CPU.
+	// The CPUs and cells of the last read, and their fingerprint. Reading them costs about a
+	// hundred files per CPU.
 	signs string
 	cpus  *cpus
 	cells []*berthv1.Cell
 }
 
-// New makes an Inventory of the machine below root ("/": this one). dataDir is where
-// allocations lie, for the disk that they may take.
+// New returns an Inventory of the system under root ("/" for this host). The file system of
+// dataDir determines the disk space for allocations.
 func New(root, dataDir string) *Inventory { return &Inventory{path: root, dataDir: dataDir} }
 
-// Reading is one look at a node.
+// Reading is the result of one read.
 type Reading struct {
 	Hostname, Arch, BootID string
 	// Attributes are named as in the table Attributes.
@@ -49,7 +48,7 @@ type Reading struct {
 	Hardware   *berthv1.Hardware
 }
 
-// Read looks at the node.
+// Read reads the node's current hardware and attributes.
 func (i *Inventory) Read(ctx context.Context) *Reading {
 	r := &Reading{Attributes: map[string]string{}, Hardware: &berthv1.Hardware{}}
 	dir, err := os.Open(i.path)
@@ -80,7 +79,7 @@ func warnIfEmpty(hw *berthv1.Hardware) {
 	}
 }
 
-// read fills in what the files tell.
+// read fills in the data from sysfs and procfs.
 func (i *Inventory) read(t tree, r *Reading) {
 	allowed := readCpuset(t)
 	if signs := cellSigns(t, allowed); signs != i.signs || i.cells == nil {
@@ -90,7 +89,7 @@ func (i *Inventory) read(t tree, r *Reading) {
 	}
 	cpus := i.cpus
 	for _, c := range i.cells {
-		r.Hardware.Cells = append(r.Hardware.Cells, proto.CloneOf(c)) // the caller may change it
+		r.Hardware.Cells = append(r.Hardware.Cells, proto.CloneOf(c)) // the caller may modify it
 	}
 	r.Hardware.Sockets = uint32(len(cpus.sockets()))
 	r.Hardware.Nics = readNICs(t)

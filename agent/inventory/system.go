@@ -16,7 +16,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// ask fills in what sysfs and procfs did not tell, from the running system.
+// ask queries the running system for data that sysfs and procfs lack.
 func (i *Inventory) ask(ctx context.Context, r *Reading) {
 	r.Arch = runtime.GOARCH
 	r.Attributes[AttrCPUArch] = runtime.GOARCH
@@ -52,7 +52,7 @@ func protectAddressed(functions []*berthv1.PciFunction) {
 	}
 }
 
-// askPlatform asks for what does not change while the system runs.
+// askPlatform queries the properties that do not change until a reboot.
 func askPlatform(ctx context.Context, known map[string]string) map[string]string {
 	p := map[string]string{}
 	if known[AttrOSID] == "" || known[AttrOSVersion] == "" { // gopsutil may run lsb_release, which is slow
@@ -69,8 +69,8 @@ func askPlatform(ctx context.Context, known map[string]string) map[string]string
 	return p
 }
 
-// addAddresses gives NICs their addresses, with prefix lengths. A NIC that is part of a
-// bridge or bond has those of its master.
+// addAddresses adds addresses in CIDR notation to NICs. A member of a bridge or bond gets the
+// addresses of its master.
 func addAddresses(nics []*berthv1.Nic) {
 	for _, nic := range nics {
 		link, err := netlink.LinkByName(nic.GetName())

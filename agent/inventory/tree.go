@@ -11,26 +11,25 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// maxText bounds what is read of a file: sysfs files are small, /proc/cpuinfo of a big
-// machine is not.
+// maxText limits the bytes read from a file. It allows for /proc/cpuinfo on large hosts.
 const maxText = 8 << 20
 
-// tree reads files below a root. What is not there reads as nothing.
+// tree reads files under a root. Missing files read as empty.
 type tree struct{ fs fs.FS }
 
-// text is a file's content without white space around it.
+// text returns a file's content without surrounding white space.
 func (t tree) text(name string) string {
 	b, _ := fs.ReadFile(t.fs, name)
 	return strings.TrimSpace(strings.ToValidUTF8(strings.TrimRight(string(b), "\x00"), "?"))
 }
 
-// number is a file's content as a number; false when it is none.
+// number parses a file's content as an integer.
 func (t tree) number(name string) (int64, bool) {
 	n, err := strconv.ParseInt(t.text(name), 0, 64)
 	return n, err == nil
 }
 
-// count is a file's content as a number that is not negative; 0 when it is none.
+// count parses a file's content as a non-negative integer, or returns 0.
 func (t tree) count(name string) uint64 {
 	n, ok := t.number(name)
 	if !ok || n < 0 {
@@ -70,10 +69,10 @@ func (t tree) numbered(dir, prefix string) []int {
 	return all
 }
 
-// maxCPU bounds CPU and node numbers, against nonsense.
+// maxCPU bounds CPU and node numbers, to reject corrupt input.
 const maxCPU = 1 << 14
 
-// cpus reads a set from a list file, or from a mask file where there is no list.
+// cpus reads a CPU set from a list file, or from a mask file if the list is missing.
 func (t tree) cpus(list, mask string) (topology.CPUSet, bool) {
 	if text := t.text(list); text != "" {
 		set, err := topology.ParseCPUSet(text)
@@ -82,8 +81,8 @@ func (t tree) cpus(list, mask string) (topology.CPUSet, bool) {
 	return parseMask(t.text(mask))
 }
 
-// parseMask reads the kernel's mask format: 32-bit hexadecimal words, the highest first,
-// with commas between.
+// parseMask parses the kernel's mask format: comma-separated 32-bit hexadecimal words, most
+// significant first.
 func parseMask(mask string) (topology.CPUSet, bool) {
 	var set topology.CPUSet
 	words := strings.Split(mask, ",")
@@ -106,11 +105,11 @@ func parseMask(mask string) (topology.CPUSet, bool) {
 
 var pciAddress = regexp.MustCompile(`^[0-9a-f]{4,8}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-7]$`)
 
-// device is where a class device ("sys/class/net/eth0") hangs in the device tree.
+// device locates a class device, such as "sys/class/net/eth0", in the device tree.
 type device struct {
-	path string // of the device itself, below the root; "": only software made it
-	pci  string // address of the PCI function that it belongs to; "": none
-	cell int32  // -1: not known
+	path string // relative to the root; "" for a software device
+	pci  string // address of its PCI function; "" if it has none
+	cell int32  // -1 if unknown
 }
 
 // device follows a class entry to its device and up to its PCI function.
@@ -120,7 +119,7 @@ func (t tree) device(class string) device {
 	if target == "" {
 		target = class
 	}
-	// Captured machines do not always have the link to the device.
+	// Snapshots do not always include the device link.
 	if !t.exists(path.Join(class, "device")) && (target == class || strings.Contains(target, "/virtual/")) {
 		return d
 	}
@@ -135,7 +134,7 @@ func (t tree) device(class string) device {
 			}
 		}
 	}
-	if d.pci == "" { // old kernels: the class entry is a directory, and device the link
+	if d.pci == "" { // on old kernels, the class entry is a directory with a device link
 		if base := path.Base(t.follow(d.path)); pciAddress.MatchString(base) {
 			d.pci = base
 		}
@@ -148,7 +147,7 @@ func (t tree) device(class string) device {
 	return d
 }
 
-// follow resolves the last link of a path; "" when it is none.
+// follow resolves a symbolic link, or returns "" if name is not one.
 func (t tree) follow(name string) string {
 	target, err := fs.ReadLink(t.fs, name)
 	if err != nil {
@@ -160,7 +159,7 @@ func (t tree) follow(name string) string {
 	return path.Join(path.Dir(name), target)
 }
 
-// base is the last part of where a link points to; "" when it is none.
+// base returns the last element of a link's target, or "" if it is not a link.
 func (t tree) base(link string) string {
 	if target := t.follow(link); target != "" {
 		return strings.ToValidUTF8(path.Base(target), "?")

@@ -12,18 +12,18 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// AllocInfo is what serving people's requests needs to know of an alloc.
+// AllocInfo describes an allocation for serving user requests.
 type AllocInfo struct {
 	ID    string
 	Tasks []string
-	// Dir is what may be looked into; Logs is inside it.
+	// Dir is the directory that users can read. It contains Logs.
 	Dir, Logs string
-	// Data is its sticky disk; "": it has none.
+	// Data is the sticky disk's directory, or "".
 	Data  string
 	Ended bool
 }
 
-// Find gives the alloc with this id, or the only one whose id begins so.
+// Find returns the allocation with this ID or unique prefix.
 func (m *Manager) Find(prefix string) (*AllocInfo, error) {
 	a, err := m.find(prefix)
 	if err != nil {
@@ -36,7 +36,7 @@ func (m *Manager) Find(prefix string) (*AllocInfo, error) {
 	for _, t := range a.tasks {
 		info.Tasks = append(info.Tasks, t.def)
 	}
-	if len(a.tasks) == 0 { // it ended in a former life of the store
+	if len(a.tasks) == 0 { // terminated before the store was rebuilt
 		for _, st := range a.current().GetTasks() {
 			info.Tasks = append(info.Tasks, st.GetTask())
 		}
@@ -56,7 +56,7 @@ func (m *Manager) find(prefix string) (*alloc, error) {
 			continue
 		}
 		if found != nil {
-			return nil, problem.New(problem.Invalid, prefix, "several allocations on this node begin so").WithRemedy("give more of the id")
+			return nil, problem.New(problem.Invalid, prefix, "the prefix matches several allocations on this node").WithRemedy("use a longer prefix")
 		}
 		found = a
 	}
@@ -66,7 +66,7 @@ func (m *Manager) find(prefix string) (*alloc, error) {
 	return found, nil
 }
 
-// Running gives the driver's task of a running task, and its driver.
+// Running returns the driver and the driver task of a running task.
 func (m *Manager) Running(prefix, name string) (drivers.Driver, *drivers.Task, error) {
 	a, err := m.find(prefix)
 	if err != nil {
@@ -77,7 +77,7 @@ func (m *Manager) Running(prefix, name string) (drivers.Driver, *drivers.Task, e
 		return nil, nil, err
 	}
 	if len(ts) != 1 {
-		return nil, nil, problem.New(problem.Invalid, "task", "the allocation has %d tasks: %s", len(ts), a.taskNames()).WithRemedy("name one")
+		return nil, nil, problem.New(problem.Invalid, "task", "the allocation has %d tasks: %s", len(ts), a.taskNames()).WithRemedy("specify one")
 	}
 	t := ts[0]
 	if !a.started(t.def) {
@@ -91,14 +91,14 @@ func (m *Manager) Running(prefix, name string) (drivers.Driver, *drivers.Task, e
 	return d, dt, nil
 }
 
-// started says that a task runs, by what is published of it.
+// started reports whether a task's published state is started.
 func (a *alloc) started(name string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.states[name].GetPhase() == berthv1.TaskState_started
 }
 
-// pick gives the named task, or all of them for "".
+// pick returns the named task, or all tasks for "".
 func (a *alloc) pick(name string) ([]*task, error) {
 	if name == "" {
 		return a.tasks, nil
@@ -106,7 +106,7 @@ func (a *alloc) pick(name string) ([]*task, error) {
 	if t := a.find(name); t != nil {
 		return []*task{t}, nil
 	}
-	return nil, problem.New(problem.NotFound, name, "the allocation has no such task").WithRemedy("it has %s", a.taskNames())
+	return nil, problem.New(problem.NotFound, name, "the allocation has no such task").WithRemedy("its tasks are %s", a.taskNames())
 }
 
 func (a *alloc) taskNames() string {
@@ -118,8 +118,7 @@ func (a *alloc) taskNames() string {
 	return strings.Join(names, ", ")
 }
 
-// Restart has a task, or every task for "", stopped and started again. It returns when
-// that is ordered, not when it is done.
+// Restart restarts a task, or all tasks for "". It does not wait for the restart.
 func (m *Manager) Restart(prefix, name string) error {
 	a, err := m.find(prefix)
 	if err != nil {
@@ -130,10 +129,10 @@ func (m *Manager) Restart(prefix, name string) error {
 		return err
 	}
 	if a.terminal() {
-		return problem.New(problem.Conflict, a.id, "the allocation has ended and cannot be restarted")
+		return problem.New(problem.Conflict, a.id, "the allocation has terminated and cannot be restarted")
 	}
 	for _, t := range ts {
-		t.order(func() { t.restart = "somebody ordered it" })
+		t.order(func() { t.restart = "requested by a user" })
 	}
 	return nil
 }
@@ -167,13 +166,13 @@ func (m *Manager) Signal(ctx context.Context, prefix, name, signal string) error
 		sent++
 	}
 	if sent == 0 {
-		return problem.New(problem.Conflict, a.id, "no such task of the allocation is running")
+		return problem.New(problem.Conflict, a.id, "no matching task is running")
 	}
 	return nil
 }
 
-// StopAll stops every workload and returns when all have ended, or ctx has. Nothing new
-// is taken afterwards. Run must be running.
+// StopAll stops all workloads, and returns when they have exited or ctx is cancelled. No new
+// allocations are accepted afterwards. Run must be running.
 func (m *Manager) StopAll(ctx context.Context, why string) error {
 	m.mu.Lock()
 	m.stopping = true

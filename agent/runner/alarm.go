@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// alarm calls ring, in a goroutine that wg counts, at the newest time that was set. Its
-// owner's lock guards it.
+// alarm calls ring at the most recently set time, in a goroutine that wg tracks. Its owner's lock
+// guards it.
 type alarm struct {
 	wg    *sync.WaitGroup
 	ring  func()
-	timer *time.Timer // nil: none is set, or it rings
+	timer *time.Timer // nil if the alarm is unset or has fired
 	at    time.Time
 }
 
-// set replaces the time; the zero time is none. A ring that has begun is not taken back.
+// set replaces the time; the zero time clears it. A ring in progress is not cancelled.
 func (l *alarm) set(at, now time.Time) {
 	if l.timer != nil && at.Equal(l.at) {
 		return

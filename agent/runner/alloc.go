@@ -17,21 +17,21 @@ import (
 type alloc struct {
 	m     *Manager
 	id    string
-	tasks []*task // never changes
+	tasks []*task // immutable
 	hooks allocHooks
 
 	mu     sync.Mutex
 	cur    *berthv1.Alloc
 	job    *berthv1.Job
 	group  *berthv1.Group
-	broken string // why it cannot run at all
-	past   bool   // it ended in a former life of the store; nothing is known but that
+	broken string // why the allocation cannot run
+	past   bool   // terminated before the store was rebuilt; nothing else is known
 	states map[string]*berthv1.TaskState
-	// stopWhy is why the group is to end by the servers' will; empty: it is not.
+	// stopWhy is the servers' reason for stopping the group, or empty.
 	stopWhy string
 	watch   watch
 	status  berthv1.Alloc_Status
-	since   time.Time // of status
+	since   time.Time // time of the last status change
 	last    *berthv1.AllocStatusUpdate
 
 	removed   bool     // the servers have forgotten it
@@ -44,13 +44,13 @@ type alloc struct {
 	talk *handOvers // the last about its move to another node; guarded by mu
 }
 
-// pending is an alloc that is not run (yet).
+// pending is an allocation that has not been started.
 type pending struct {
 	alloc *berthv1.Alloc
 	job   *berthv1.Job
 }
 
-// newAlloc makes an alloc and its tasks from what is stored of them (nil: nothing).
+// newAlloc creates an allocation and its tasks from their stored state, which may be nil.
 func newAlloc(m *Manager, p pending, stored *store.Content) *alloc {
 	a := &alloc{m: m, id: p.alloc.GetId(), cur: p.alloc, job: p.job, states: map[string]*berthv1.TaskState{}, since: time.Now()}
 	a.group = findGroup(p.job, p.alloc.GetGroup())
@@ -75,7 +75,7 @@ func newAlloc(m *Manager, p pending, stored *store.Content) *alloc {
 	return a
 }
 
-// statusTime finds out since when an alloc that is taken up again has its status.
+// statusTime derives the time of a recovered allocation's last status change.
 func statusTime(status berthv1.Alloc_Status, states []*berthv1.TaskState) time.Time {
 	var last time.Time
 	for _, s := range states {
@@ -93,7 +93,7 @@ func statusTime(status berthv1.Alloc_Status, states []*berthv1.TaskState) time.T
 	return last
 }
 
-// check says why an alloc cannot run at all; "" when it can.
+// check returns why an allocation cannot run, or "".
 func (a *alloc) check() string {
 	switch {
 	case a.job == nil:
@@ -131,12 +131,12 @@ func findGroup(job *berthv1.Job, name string) *berthv1.Group {
 	return nil
 }
 
-// wantsStop says that the servers do not want it to run.
+// wantsStop reports whether the servers want the allocation stopped.
 func wantsStop(a *berthv1.Alloc) bool {
 	return !a.Wanted() || a.GetStatus() == berthv1.Alloc_lost
 }
 
-// update takes a newer version of the alloc, and of its job, in place.
+// update applies a newer version of the allocation and its job in place.
 func (a *alloc) update(p pending) {
 	a.mu.Lock()
 	old := a.cur
@@ -144,7 +144,7 @@ func (a *alloc) update(p pending) {
 	a.cur = p.alloc
 	if g := findGroup(p.job, p.alloc.GetGroup()); g != nil && hasTasks(g, a.tasks) {
 		if t := &a.watch.trial; t.version == old.GetJobVersion() && g.SameHealth(a.group) {
-			t.version = p.alloc.GetJobVersion() // it is the same question
+			t.version = p.alloc.GetJobVersion() // the health result still applies
 		}
 		a.job, a.group = p.job, g
 	}
@@ -156,7 +156,7 @@ func (a *alloc) update(p pending) {
 	a.plan()
 	a.mu.Unlock()
 	if wantsStop(p.alloc) {
-		// What was given up for lost runs elsewhere by now.
+		// A lost allocation has already been replaced, so skip the shutdown delay.
 		a.stop(stopReason(p.alloc), p.alloc.GetStatus() != berthv1.Alloc_lost)
 		return
 	}
@@ -167,7 +167,7 @@ func (a *alloc) update(p pending) {
 	}
 }
 
-// hasTasks says that a new version of the group still has every task that runs.
+// hasTasks reports whether a new version of the group still has all the given tasks.
 func hasTasks(g *berthv1.Group, tasks []*task) bool {
 	names := map[string]bool{}
 	for _, t := range g.GetTasks() {
@@ -181,9 +181,9 @@ func hasTasks(g *berthv1.Group, tasks []*task) bool {
 	return true
 }
 
-// stop has the group stopped for good: it leaves discovery at once, its tasks are stopped
-// then. patient waits for its shutdown_delay in between, where there is something that
-// others may still use.
+// stop stops the group permanently. It is deregistered from discovery immediately, and then its
+// tasks are stopped. If patient is set, shutdown_delay passes in between, provided that clients
+// may still be using it.
 func (a *alloc) stop(why string, patient bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -205,8 +205,8 @@ func (a *alloc) stop(why string, patient bool) {
 	a.plan()
 }
 
-// told is when the group was told to stop: now, or in an earlier life of the agent. Its
-// tasks remember it. It is called with mu held.
+// told returns when the stop was ordered, which may predate an agent restart because tasks persist
+// it. It is called with mu held.
 func (a *alloc) told(now time.Time) time.Time {
 	began := now
 	for _, t := range a.tasks {
@@ -222,8 +222,8 @@ func (a *alloc) told(now time.Time) time.Time {
 	return began
 }
 
-// stopping says that a task which ends now need not be started again, for its group is to
-// stop: it is within the shutdown_delay, perhaps since the agent was restarted.
+// stopping reports whether the group is within its shutdown_delay, in which case a task that exits
+// is not restarted. The delay may have begun before an agent restart.
 func (a *alloc) stopping(task string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -231,12 +231,12 @@ func (a *alloc) stopping(task string) bool {
 	return a.stopWhy != "" && !part.sidecar() && part != partLast
 }
 
-// steer tells each task what its group says to it now. It is called with mu held, so
-// that what one task hears is never older than what it heard before.
+// steer sends each task its current directive. It is called with mu held, so that directives
+// arrive in order.
 func (a *alloc) steer() {
 	why := a.stopWhy
 	if a.watch.stopAt.After(time.Now()) {
-		why = "" // not yet
+		why = "" // the shutdown delay has not passed
 	}
 	for i, d := range direct(a.members(), why) {
 		t := a.tasks[i]
@@ -244,8 +244,8 @@ func (a *alloc) steer() {
 	}
 }
 
-// giveUp has the group stopped, and the alloc failed. What goes beside the main tasks and
-// after them is stopped and run as for any failure.
+// giveUp stops the group and fails the allocation. Sidecars and poststop tasks are handled as for
+// any other failure.
 func (a *alloc) giveUp(why string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -256,14 +256,14 @@ func (a *alloc) giveUp(why string) {
 	}
 }
 
-// terminal says that every task is over and cleaned up.
+// terminal reports whether every task has exited and been cleaned up.
 func (a *alloc) terminal() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.broken != "" || a.status == berthv1.Alloc_complete || a.status == berthv1.Alloc_failed
 }
 
-// publish takes a task's newest state, and reports when that changes the alloc's.
+// publish records a task's latest state, and reports the allocation if that changes it.
 func (a *alloc) publish(st *berthv1.TaskState, urgent bool) {
 	a.mu.Lock()
 	attached := a.attachment()
@@ -283,13 +283,13 @@ func (a *alloc) publish(st *berthv1.TaskState, urgent bool) {
 	}
 }
 
-// reportAgain reports the alloc as it is where the servers know it otherwise: they may
-// have lost what was reported (a restored backup).
+// reportAgain resends the allocation's status if the servers' copy differs, as after a snapshot
+// restore.
 func (a *alloc) reportAgain(known *berthv1.Alloc) {
 	a.mu.Lock()
-	defer a.mu.Unlock() // held over Report, so that a newer report comes after this one
+	defer a.mu.Unlock() // held during Report to keep reports in order
 	u := a.compose()
-	// What the servers know of its services is not to be seen from here.
+	// The servers' copy of its service instances cannot be compared here.
 	otherHealth := u.GetHealth() != known.GetHealth() && u.GetHealth() != berthv1.Alloc_undecided
 	if u.GetStatus() != known.GetStatus() || !sameStates(u.GetTasks(), known.GetTasks()) || otherHealth || u.GetHasServices() {
 		a.last = u
@@ -297,14 +297,14 @@ func (a *alloc) reportAgain(known *berthv1.Alloc) {
 	}
 }
 
-// report is the newest report of the alloc.
+// report returns the allocation's latest status.
 func (a *alloc) report() *berthv1.AllocStatusUpdate {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.compose()
 }
 
-// compose is called with mu held. The message that it returns is not changed any more.
+// compose builds an immutable status report. It is called with mu held.
 func (a *alloc) compose() *berthv1.AllocStatusUpdate {
 	status, reason := rollUp(a.members())
 	if a.broken != "" {
@@ -321,7 +321,7 @@ func (a *alloc) compose() *berthv1.AllocStatusUpdate {
 	return u
 }
 
-// members are the tasks as the group sees them, in the order of tasks.
+// members returns the lifecycle view of the tasks, in the order of tasks.
 func (a *alloc) members() []member {
 	group := make([]member, len(a.tasks))
 	for i, t := range a.tasks {
@@ -345,14 +345,14 @@ func (a *alloc) orderedStates() []*berthv1.TaskState {
 	return states
 }
 
-// spec gives what a task is built from.
+// spec returns the inputs from which a driver task is built.
 func (a *alloc) spec(name string) *spec {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.specLocked(name)
 }
 
-// specLocked is spec with mu held; for "" it is of no task.
+// specLocked is spec with mu held. For name "", the result has no task.
 func (a *alloc) specLocked(name string) *spec {
 	return &spec{node: a.m.cfg.Node(), alloc: a.cur, job: a.job, group: a.group, task: findTask(a.group, name), attached: a.attachment()}
 }
@@ -378,7 +378,7 @@ func findTask(g *berthv1.Group, name string) *berthv1.Task {
 	return nil
 }
 
-// stopAfter is how long it goes on without servers; 0: for ever.
+// stopAfter returns how long the allocation may run without servers; 0 means indefinitely.
 func (a *alloc) stopAfter() time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()

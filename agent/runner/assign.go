@@ -9,9 +9,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Apply takes assignments as the session brings them: it stores them, then acts. It is
-// called by one goroutine at a time. An error means that nothing was done and that the
-// session should begin anew.
+// Apply stores assignments from the session and then acts on them. It must not be called
+// concurrently. After an error, nothing has changed and the session should reconnect.
 func (m *Manager) Apply(as *berthv1.Assignments) error {
 	change, err := m.plan(as)
 	if err != nil {
@@ -19,7 +18,7 @@ func (m *Manager) Apply(as *berthv1.Assignments) error {
 	}
 	storeErr := m.cfg.Store.Assign(change.stored)
 	if storeErr != nil {
-		m.log.Error("new assignments cannot be stored, so they are not run; what runs goes on", "error", storeErr)
+		m.log.Error("cannot store new assignments, so they are not started; running tasks are unaffected", "error", storeErr)
 	}
 	m.mu.Lock()
 	for _, j := range as.GetJobs() {
@@ -50,7 +49,7 @@ func (m *Manager) Apply(as *berthv1.Assignments) error {
 	return nil
 }
 
-// start runs allocs that were added, when the shared CPUs are known.
+// start runs newly added allocations. The shared CPU set must be up to date.
 func (m *Manager) start(added []*alloc) {
 	m.spreadCPUs()
 	m.mu.Lock()
@@ -62,13 +61,13 @@ func (m *Manager) start(added []*alloc) {
 	}
 }
 
-// change is what assignments mean for this node.
+// change is the effect of assignments on this node.
 type change struct {
 	fresh, known []pending
 	stored       store.Assignments
 }
 
-// plan works out a change and touches nothing.
+// plan computes a change without applying it.
 func (m *Manager) plan(as *berthv1.Assignments) (*change, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -121,7 +120,7 @@ func (m *Manager) plan(as *berthv1.Assignments) (*change, error) {
 	return c, nil
 }
 
-// add takes in a new alloc, to be started; mu is held.
+// add registers a new allocation without starting it; mu is held.
 func (m *Manager) add(p pending) *alloc {
 	delete(m.refused, p.alloc.GetId())
 	a := newAlloc(m, p, &store.Content{})
@@ -130,7 +129,7 @@ func (m *Manager) add(p pending) *alloc {
 	return a
 }
 
-// refuse keeps an alloc that could not be stored, and says so; mu is held.
+// refuse keeps an allocation that could not be stored for a retry, and reports it; mu is held.
 func (m *Manager) refuse(p pending, why error) {
 	id := p.alloc.GetId()
 	_, again := m.refused[id]
@@ -138,13 +137,13 @@ func (m *Manager) refuse(p pending, why error) {
 	if !again {
 		m.cfg.Reporter.Report(&berthv1.AllocStatusUpdate{
 			AllocId: id, Status: berthv1.Alloc_pending, StatusTime: timestamppb.Now(),
-			StatusReason: "the node cannot take it yet: " + why.Error(),
+			StatusReason: "the node cannot accept the allocation yet: " + why.Error(),
 		}, true)
 	}
 	m.poke()
 }
 
-// update gives a known alloc its newer version.
+// update applies a newer version of a known allocation.
 func (m *Manager) update(p pending, complete bool) {
 	m.mu.Lock()
 	a := m.allocs[p.alloc.GetId()]
@@ -178,7 +177,7 @@ func sameStates(a, b []*berthv1.TaskState) bool {
 	return true
 }
 
-// remove stops an alloc that the servers have forgotten, then deletes it.
+// remove stops and then deletes an allocation that is no longer assigned to the node.
 func (m *Manager) remove(id string, collected bool) {
 	m.mu.Lock()
 	a := m.allocs[id]
@@ -192,5 +191,5 @@ func (m *Manager) remove(id string, collected bool) {
 		m.wg.Go(a.maybeCleanUp)
 	}
 	m.mu.Unlock()
-	a.stop("the servers have forgotten it", false)
+	a.stop("the allocation is no longer assigned to this node", false)
 }

@@ -24,7 +24,7 @@ const (
 	defaultLogFileMiB  = 10
 )
 
-// spec is what a task is built from.
+// spec holds the inputs from which a driver task is built.
 type spec struct {
 	node  *berthv1.Node
 	alloc *berthv1.Alloc
@@ -32,7 +32,7 @@ type spec struct {
 	group *berthv1.Group
 	task  *berthv1.Task
 	dirs  drivers.Dirs
-	// shared are the CPUs for tasks without their own; "": all.
+	// shared is the CPU list for tasks without exclusive cores; "" means all CPUs.
 	shared string
 	// setup is the merged result of the allocation hooks.
 	setup     hook.Result
@@ -49,13 +49,13 @@ func (s *spec) grant() *berthv1.TaskGrant {
 	return &berthv1.TaskGrant{Task: s.task.GetName()}
 }
 
-// devices describes those of the grant. Of one that the node has no longer only what the
-// grant says is known.
+// devices describes the granted devices. A device that has disappeared has only the grant's
+// fields.
 func (s *spec) devices() []*berthv1.Device {
 	grants := s.grant().GetDevices()
 	devices := make([]*berthv1.Device, len(grants))
 	for i, g := range grants {
-		devices[i] = &berthv1.Device{Id: g.GetId(), Kind: g.GetKind(), Cell: -1, HealthReason: "the node does not have it"}
+		devices[i] = &berthv1.Device{Id: g.GetId(), Kind: g.GetKind(), Cell: -1, HealthReason: "the device is missing from the node"}
 		for _, d := range s.node.GetHardware().GetDevices() {
 			if d.GetId() == g.GetId() {
 				devices[i] = d
@@ -65,8 +65,8 @@ func (s *spec) devices() []*berthv1.Device {
 	return devices
 }
 
-// build makes the driver's task. What it returns beside an error is complete but for
-// what could not be resolved: enough to recover, stop and remove, not to start.
+// build returns the driver task. With an error, the task lacks the unresolved values: it can be
+// recovered, stopped and removed, but not started.
 func (s *spec) build() (*drivers.Task, error) {
 	t := &drivers.Task{
 		ID:          taskID(s.alloc.GetId(), s.task.GetName()),
@@ -146,7 +146,7 @@ func logPolicy(l *berthv1.LogPolicy) drivers.LogPolicy {
 	return p
 }
 
-// environment is every BERTH_ variable of a task.
+// environment returns a task's BERTH_ variables.
 func (s *spec) environment() map[string]string {
 	a := s.alloc
 	env := map[string]string{
@@ -180,7 +180,7 @@ func (s *spec) environment() map[string]string {
 	return env
 }
 
-// addPorts names each port as the job does and in upper case.
+// addPorts adds variables for each port, with the name as written and in upper case.
 func (s *spec) addPorts(env map[string]string) {
 	for _, p := range s.alloc.GetAssignment().GetPorts() {
 		ip := p.GetAddress()
@@ -222,8 +222,7 @@ func (s *spec) addResources(env map[string]string) {
 	}
 }
 
-// variableName makes a name fit for an environment variable: upper case, and _ for
-// what is not a letter or digit.
+// variableName converts a name to upper case, and replaces non-alphanumeric characters with _.
 func variableName(name string) string {
 	return strings.Map(func(r rune) rune {
 		switch {

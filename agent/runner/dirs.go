@@ -13,32 +13,31 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// Layout is where allocations lie on the disk:
+// Layout describes the directories of allocations:
 //
-//	allocs/<id>/shared        for all tasks of the alloc
-//	allocs/<id>/shared/data   what a successor takes over, with a sticky disk
-//	allocs/<id>/logs          <task>.<stream>.<n>
-//	allocs/<id>/tasks/<task>  one task's own, its working directory
-//	private/<id>/<task>/state the driver's own
-//	private/<id>/<task>.handle  second copy of the task's handle
+//	allocs/<id>/shared          shared by the allocation's tasks
+//	allocs/<id>/shared/data     the sticky disk, which a successor inherits
+//	allocs/<id>/logs            <task>.<stream>.<n>
+//	allocs/<id>/tasks/<task>    a task's working directory
+//	private/<id>/<task>/state   the driver's state
+//	private/<id>/<task>.handle  backup copy of the task's handle
 //	private/<id>/.hooks/<hook>  state of an allocation hook
 //
-// What people may look into with `berth alloc fs` is all under allocs/<id>; what they
-// may not is elsewhere.
+// `berth alloc fs` can read only allocs/<id>.
 type Layout struct {
 	// Data is the agent's data directory.
 	Data string
-	// Secrets is where tasks' secrets directories are made, best on a tmpfs; empty: in
-	// private/.
+	// Secrets is the parent of the tasks' secrets directories, preferably on a tmpfs. If it is
+	// empty, they are under private/.
 	Secrets string
-	// Storage are the directories that other hosts have as well, by the storage's name.
+	// Storage maps names to directories that are shared with other hosts.
 	Storage map[string]string
 }
 
-// AllocDir is what people may look into.
+// AllocDir returns the directory that users can read.
 func (l Layout) AllocDir(alloc string) string { return filepath.Join(l.Data, "allocs", alloc) }
 
-// LogsDir is where an alloc's logs are.
+// LogsDir returns the directory of an allocation's logs.
 func (l Layout) LogsDir(alloc string) string { return filepath.Join(l.AllocDir(alloc), "logs") }
 
 func (l Layout) privateDir(alloc string) string { return filepath.Join(l.Data, "private", alloc) }
@@ -77,15 +76,15 @@ func (l Layout) dirs(key store.TaskKey) drivers.Dirs {
 	}
 }
 
-// checkName refuses what must not become part of a path.
+// checkName rejects names that are unsafe as path elements.
 func checkName(field, name string) error {
 	if name == "" || name == "." || name == ".." || len(name) > 255 || strings.ContainsAny(name, "/\x00") {
-		return problem.New(problem.Invalid, field, "%q cannot be the name of a directory", clip(name))
+		return problem.New(problem.Invalid, field, "invalid directory name %q", clip(name))
 	}
 	return nil
 }
 
-// writeHandle keeps a second copy of a handle, for the day that the store is lost.
+// writeHandle stores a backup copy of a handle, in case the store is lost.
 func (l Layout) writeHandle(key store.TaskKey, h *drivers.Handle) error {
 	b, err := json.Marshal(h)
 	if err != nil {
@@ -98,7 +97,7 @@ func (l Layout) writeHandle(key store.TaskKey, h *drivers.Handle) error {
 	return store.WriteFile(path, b, 0o600)
 }
 
-// readHandle reads the second copy; nil when there is none that can be read.
+// readHandle returns the backup copy of a handle, or nil if it is missing or unreadable.
 func (l Layout) readHandle(key store.TaskKey) *drivers.Handle {
 	b, err := os.ReadFile(l.handlePath(key))
 	if err != nil {
@@ -119,17 +118,17 @@ func (l Layout) dropHandle(key store.TaskKey) error {
 	return err
 }
 
-// dropSecrets deletes a task's secrets, which have no use after it.
+// dropSecrets deletes the secrets of a terminated task.
 func (l Layout) dropSecrets(key store.TaskKey) error {
 	dir := l.dirs(key).Secrets
 	if err := os.RemoveAll(dir); err != nil {
 		return err
 	}
-	_ = os.Remove(filepath.Dir(dir)) // the alloc's, when this was the last task
+	_ = os.Remove(filepath.Dir(dir)) // succeeds only after the allocation's last task
 	return nil
 }
 
-// removeAlloc deletes everything of an alloc from the disk.
+// removeAlloc deletes all of an allocation's directories.
 func (l Layout) removeAlloc(alloc string) error {
 	return errors.Join(os.RemoveAll(l.AllocDir(alloc)), os.RemoveAll(l.privateDir(alloc)), os.RemoveAll(l.secretsDir(alloc)))
 }

@@ -1,23 +1,20 @@
-// Package runner owns what runs on a node: it turns assignments into tasks of drivers,
-// keeps them as they should be, and says how they are.
+// Package runner runs a node's allocations: it turns assignments into driver tasks, keeps them in
+// their desired state and reports their status.
 //
-// A task is stepped by one goroutine of its own, one driver operation at a time. What
-// to do next is decided by a pure function (next) of the stored record and what is
-// wanted; records go forward and are stored before and after each operation, so the
-// agent can be killed at any point and goes on where it was. Nothing here kills a
-// workload because the agent ends, or because servers are away.
+// Each task has one goroutine, which performs one driver operation at a time. The pure function
+// next chooses the operation from the stored record and the desired state. Records only advance,
+// and are stored before and after each operation, so an agent that is killed at any point resumes
+// where it stopped. Workloads are not stopped when the agent exits or servers are unreachable.
 //
-// Before each start, the allocation hooks (package hook) set up directories, disks, volumes,
-// the network, devices and files. They are torn down when the last task has exited.
+// Before each start, the allocation hooks (package hook) set up directories, disks, volumes, the
+// network, devices and files. They are torn down when the last task has exited.
 //
-// What a task does for its group (before the main tasks, beside them, after them) is
-// decided by another pure function (direct) of what is published of the group's tasks.
+// The pure function direct orders prestart, sidecar, main and poststop tasks from their published
+// states.
 //
-// What services and checks bring (watch) is pure in the same way: what is offered
-// (instances) and whether the alloc is healthy (trial) follow from what is published of the
-// tasks and from the state of the checks, which package health runs. It needs no goroutine
-// of an alloc's own, but one alarm.
+// Service instances and the allocation's health are likewise derived from task states and from the
+// checks that package health runs. This needs one timer per allocation, and no goroutine.
 //
-// The agent calls it: Restore, then Run, and Apply with what the session brings. The
-// store is where it remembers; a Reporter takes what servers should know.
+// The agent calls Restore, then Run, and then Apply for each assignment from the session. State is
+// kept in the store, and status goes to a Reporter.
 package runner

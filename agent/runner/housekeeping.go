@@ -16,14 +16,13 @@ import (
 )
 
 const (
-	// housekeepingPeriod is how often the disk is looked at when nothing happens.
+	// housekeepingPeriod is how often disk usage is checked while the node is idle.
 	housekeepingPeriod = 5 * time.Minute
 	refusedRetry       = 10 * time.Second
 )
 
-// housekeeping does what belongs to no single alloc, until ctx ends: assignments that
-// could not be stored are tried again, allocs that may not go on without servers are
-// stopped, and old directories are deleted.
+// housekeeping performs node-wide maintenance until ctx is cancelled. It retries assignments that
+// could not be stored, enforces on_disconnect.stop_after and deletes old directories.
 func (m *Manager) housekeeping(ctx context.Context) {
 	for {
 		m.deleteOldDirs()
@@ -41,7 +40,8 @@ func (m *Manager) housekeeping(ctx context.Context) {
 	}
 }
 
-// retryRefused tries to store and run what was refused, and says when to try again.
+// retryRefused retries assignments that could not be stored, and returns the delay until the next
+// retry.
 func (m *Manager) retryRefused() time.Duration {
 	m.mu.Lock()
 	as := store.Assignments{Revision: m.revision}
@@ -62,7 +62,7 @@ func (m *Manager) retryRefused() time.Duration {
 	m.mu.Lock()
 	for _, def := range as.Allocs {
 		if p, ok := m.refused[def.GetId()]; ok {
-			m.log.Info("an alloc that had been refused can be stored now", "alloc", def.GetId())
+			m.log.Info("stored a previously refused allocation", "alloc", def.GetId())
 			added = append(added, m.add(p))
 		}
 	}
@@ -71,7 +71,7 @@ func (m *Manager) retryRefused() time.Duration {
 	return housekeepingPeriod
 }
 
-// Disconnected tells when the servers were last heard; the zero time: they are heard now.
+// Disconnected records the time of the last server contact. The zero time means connected.
 func (m *Manager) Disconnected(since time.Time) {
 	m.mu.Lock()
 	m.lostAt = since
@@ -79,8 +79,8 @@ func (m *Manager) Disconnected(since time.Time) {
 	m.poke()
 }
 
-// stopDisconnected stops the allocs whose on_disconnect.stop_after has passed, and says
-// when the next one's will.
+// stopDisconnected stops the allocations whose on_disconnect.stop_after has passed, and returns
+// the delay until the next one.
 func (m *Manager) stopDisconnected() time.Duration {
 	soonest := housekeepingPeriod
 	m.mu.Lock()
@@ -99,14 +99,14 @@ func (m *Manager) stopDisconnected() time.Duration {
 		case away < after:
 			soonest = min(soonest, after-away)
 		default:
-			m.log.Warn("no server was heard for as long as the group may go on without; it is stopped", "alloc", a.id, "stop_after", after)
-			a.giveUp("no server was heard for " + after.String() + " (on_disconnect.stop_after)")
+			m.log.Warn("stopping an allocation because no server is reachable", "alloc", a.id, "stop_after", after)
+			a.giveUp("no contact with a server for " + after.String() + " (on_disconnect.stop_after)")
 		}
 	}
 	return soonest
 }
 
-// allocEnded is called when an alloc's last task is over.
+// allocEnded is called when an allocation's last task has terminated.
 func (m *Manager) allocEnded(a *alloc) {
 	m.log.Info("alloc ended", "alloc", a.id)
 	m.mu.Lock()
@@ -118,8 +118,8 @@ func (m *Manager) allocEnded(a *alloc) {
 	m.poke()
 }
 
-// maybeCleanUp deletes an alloc that the servers have forgotten, once all its tasks are
-// over. A crash in between is followed by the same again.
+// maybeCleanUp deletes an unassigned allocation once all its tasks have terminated. It is repeated
+// after a crash.
 func (a *alloc) maybeCleanUp() {
 	m := a.m
 	m.mu.Lock()
@@ -151,7 +151,7 @@ func (a *alloc) maybeCleanUp() {
 		if err == nil {
 			break
 		}
-		m.log.Warn("an alloc that the servers have forgotten cannot be deleted yet", "alloc", a.id, "error", err)
+		m.log.Warn("cannot delete an unassigned allocation yet", "alloc", a.id, "error", err)
 		timer := time.NewTimer(wait)
 		select {
 		case <-ctx.Done():
@@ -165,14 +165,14 @@ func (a *alloc) maybeCleanUp() {
 	}
 }
 
-// forgotten drops an alloc that is gone from disk and store, and runs it anew when it
-// was assigned again meanwhile.
+// forgotten drops an allocation that was deleted from disk and from the store, and restarts it if
+// it was reassigned meanwhile.
 func (m *Manager) forgotten(a *alloc) {
 	a.halt()
 	m.cfg.Reporter.Forget(a.id)
 	m.mu.Lock()
 	delete(m.allocs, a.id)
-	if m.removing--; m.removing == 0 { // thousands go at a time, and this looks at all that stay
+	if m.removing--; m.removing == 0 { // once per batch, because this scans all remaining allocations
 		m.forgetJobs(a.again)
 	}
 	if a.again != nil {
@@ -183,8 +183,7 @@ func (m *Manager) forgotten(a *alloc) {
 	m.log.Info("alloc deleted", "alloc", a.id)
 }
 
-// forgetJobs drops the jobs that no alloc runs any more, nor one that is to run again; mu is
-// held.
+// forgetJobs drops the job versions that no current or reassigned allocation uses; mu is held.
 func (m *Manager) forgetJobs(again *pending) {
 	used := map[store.JobKey]bool{}
 	for _, a := range m.allocs {
@@ -197,9 +196,9 @@ func (m *Manager) forgetJobs(again *pending) {
 	}
 }
 
-// deleteOldDirs deletes the directories of ended allocs, oldest first, as long as there
-// are too many of them or the disk is too full; those with a disk that a successor may want
-// are left. Their records stay until the servers forget them.
+// deleteOldDirs deletes the directories of terminated allocations, oldest first, while there are
+// too many or the disk is too full. It keeps those with a disk that a successor may need. Records
+// remain until the servers unassign the allocation.
 func (m *Manager) deleteOldDirs() {
 	type deadAlloc struct {
 		id    string
@@ -226,15 +225,15 @@ func (m *Manager) deleteOldDirs() {
 			return
 		}
 		if err := m.cfg.Layout.removeAlloc(d.id); err != nil {
-			m.log.Warn("the directory of an ended alloc cannot be deleted", "alloc", d.id, "error", err)
+			m.log.Warn("cannot delete the directory of a terminated allocation", "alloc", d.id, "error", err)
 			return
 		}
-		m.log.Info("deleted the directory of an ended alloc to make room", "alloc", d.id)
+		m.log.Info("garbage-collected the directory of a terminated allocation", "alloc", d.id)
 	}
 }
 
-// isBare says that nothing of an alloc that has ended is on the disk, and remembers it: there may
-// be thousands, and one more ends at every moment.
+// isBare reports whether a terminated allocation has no files left. The result is cached, because
+// there may be thousands of them.
 func (m *Manager) isBare(a *alloc) bool {
 	if !m.cfg.Layout.untouched(a.id) {
 		return false
@@ -254,8 +253,8 @@ func (a *alloc) endedAt() time.Time {
 	return a.since
 }
 
-// sweep deletes the directories that belong to no alloc: the store that knew them was
-// lost, and the servers have forgotten them. Where a task may still run in one it stays.
+// sweep deletes orphaned directories, which neither the store nor the servers know. It keeps a
+// directory in which a task may still be running.
 func (m *Manager) sweep() {
 	known := map[string]bool{}
 	m.mu.Lock()
@@ -278,17 +277,17 @@ func (m *Manager) sweep() {
 			}
 			handles, _ := filepath.Glob(filepath.Join(m.cfg.Layout.privateDir(id), "*.handle"))
 			if len(handles) > 0 {
-				m.log.Warn("something may still run here that neither the agent's store nor the servers know; it is left alone", "alloc", id, "handles", handles)
+				m.log.Warn("keeping an unknown allocation that may still be running", "alloc", id, "handles", handles)
 				continue
 			}
 			if err := m.removeOrphan(id); err != nil {
-				m.log.Warn("a directory that belongs to no alloc cannot be deleted", "alloc", id, "error", err)
+				m.log.Warn("cannot delete an orphaned allocation directory", "alloc", id, "error", err)
 			}
 		}
 	}
 }
 
-// untouched says that nothing of an alloc is on the disk.
+// untouched reports whether an allocation has no files.
 func (l Layout) untouched(alloc string) bool {
 	for _, dir := range []string{l.AllocDir(alloc), l.privateDir(alloc)} {
 		if _, err := os.Lstat(filepath.Clean(dir)); err == nil {
@@ -298,9 +297,8 @@ func (l Layout) untouched(alloc string) bool {
 	return true
 }
 
-// diskPercent is how full the disk of a directory is, as df counts it: what is used of
-// what is used or can be had by us, whatever else the disk keeps back. 0 when that is not
-// known.
+// diskPercent returns the usage of a directory's file system as df computes it: used space divided
+// by used plus available space. It returns 0 if unknown.
 func diskPercent(dir string) int {
 	var st unix.Statfs_t
 	if unix.Statfs(dir, &st) != nil {

@@ -12,14 +12,14 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// names are what ${...} may stand for in a task's env and config.
+// names holds the values that ${...} can refer to in a task's env and config.
 type names struct {
 	node *berthv1.Node
 	env  map[string]string
 }
 
-// lookup gives the value of a name: node.*, meta.* (the node's), attr.* or a bare
-// attribute, env.* or a bare variable.
+// lookup resolves a name: node.*, the node's meta.*, attr.* or a bare attribute, and env.* or a
+// bare variable.
 func (n names) lookup(name string) (string, bool) {
 	if v, ok := n.env[strings.TrimPrefix(name, "env.")]; ok {
 		return v, true
@@ -54,7 +54,7 @@ func (n names) expand(field, text string) (string, error) {
 	return out, nil
 }
 
-// expandStruct expands every string in a config block; the block itself is not changed.
+// expandStruct returns a copy of a config block with every string expanded.
 func (n names) expandStruct(field string, s *structpb.Struct) (*structpb.Struct, error) {
 	if s == nil {
 		return nil, nil
@@ -101,7 +101,7 @@ func sortedKeys[V any](m map[string]V) []string {
 	return keys
 }
 
-// clip keeps a text that somebody else wrote short enough for a message.
+// clip shortens untrusted text for use in a message.
 func clip(s string) string {
 	if len(s) > 80 {
 		return s[:77] + "..."

@@ -8,20 +8,20 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// part is what a task is in the life of its group, in the order in which they start.
+// part is a task's role in its group's lifecycle. The constants are in start order.
 type part int
 
 const (
-	// partBefore ends before the main tasks start.
+	// partBefore exits before the main tasks start.
 	partBefore part = iota
-	// partBeforeSidecar has started before the main tasks do, and runs beside them.
+	// partBeforeSidecar starts before the main tasks and runs concurrently with them.
 	partBeforeSidecar
 	partMain
-	// partAfter starts when the main tasks have, and runs to its own end.
+	// partAfter starts after the main tasks and runs to completion.
 	partAfter
-	// partAfterSidecar starts when the main tasks have, and runs beside them.
+	// partAfterSidecar starts after the main tasks and runs concurrently with them.
 	partAfterSidecar
-	// partLast runs when all others have ended.
+	// partLast runs after all other tasks have exited.
 	partLast
 )
 
@@ -46,11 +46,11 @@ func partOf(t *berthv1.Task) part {
 
 func (p part) sidecar() bool { return p == partBeforeSidecar || p == partAfterSidecar }
 
-// member is a task as its group sees it.
+// member is the lifecycle view of a task.
 type member struct {
 	part   part
 	leader bool
-	// comes says that it runs on another node and is awaited here.
+	// comes is set while the task is being migrated to this node.
 	comes bool
 	state *berthv1.TaskState
 }
@@ -58,33 +58,32 @@ type member struct {
 func (m member) dead() bool   { return m.state.GetPhase() == berthv1.TaskState_dead }
 func (m member) failed() bool { return m.dead() && m.state.GetFailed() }
 
-// ran says that it was started at least once.
+// ran reports whether the task has started at least once.
 func (m member) ran() bool { return m.state.GetStartTime() != nil }
 
-// up says that who waits for its start need not wait any more.
+// up reports whether tasks that wait for this one's start may proceed.
 func (m member) up() bool { return m.ran() || m.dead() }
 
-// directive is what the group says to one of its tasks.
+// directive is the group's instruction to one task.
 type directive struct {
-	// hold: it is not to start yet.
+	// hold delays the task's start.
 	hold bool
-	// stop: why it is to end; empty: it is not.
+	// stop is the reason to stop the task, or empty.
 	stop string
 }
 
-// direct says to each task of a group what it is to do: pure. stop is why the group as a
-// whole is to end; empty: it is not. It needs nothing but what is published of the tasks,
-// so an agent that was restarted goes on where the last one was.
+// direct returns the directive for each task of a group. stop is the reason to stop the whole
+// group, or empty. It is a pure function of the tasks' published states, so a restarted agent
+// continues where the previous one stopped.
 //
-//   - prestart tasks start at once; main tasks when those have ended and the sidecars
-//     among them have started; poststart tasks when all main tasks have started;
-//   - a group ends when it is told to, when a task failed for good, or with its leader:
-//     everything but the sidecars is stopped at once. It also ends when all main tasks
-//     have;
-//   - sidecars are stopped after that, one by one, the last that started first;
-//   - poststop tasks run when all others have ended, if anything ever ran. Nothing stops
-//     them;
-//   - where a task comes from another node while it runs, the others wait until it is here.
+//   - Prestart tasks start immediately. Main tasks start when those have exited, or for sidecars
+//     started. Poststart tasks start when all main tasks have started.
+//   - A group stops on request, when a task fails permanently, when its leader exits, or when all
+//     main tasks have exited. All tasks except sidecars are then stopped concurrently.
+//   - Sidecars are stopped afterwards, one at a time in reverse start order.
+//   - Poststop tasks run after all others have exited, if any task ever ran. They are never
+//     stopped.
+//   - While a task is being migrated to this node, the others wait for it.
 func direct(group []member, stop string) []directive {
 	if stop == "" {
 		stop = ending(group)
@@ -112,7 +111,7 @@ func direct(group []member, stop string) []directive {
 		case partBeforeSidecar, partAfterSidecar:
 			why := stop
 			if why == "" && all(group, func(m member) bool { return m.part != partMain || m.dead() }) {
-				why = "the main tasks have ended"
+				why = "the main tasks have exited"
 			}
 			d.hold = !m.up() && (why != "" || m.part == partAfterSidecar && !mainsUp)
 			if why != "" && lastUp(group, i) {
@@ -121,14 +120,14 @@ func direct(group []member, stop string) []directive {
 		case partLast:
 			d.hold = !othersDead
 			if othersDead && all(group, func(m member) bool { return !m.ran() }) {
-				d.stop = "nothing of its group ever ran"
+				d.stop = "no task of its group ever ran"
 			}
 		}
 	}
 	return out
 }
 
-// ending says why a group ends by itself, before its main tasks have; empty: it does not.
+// ending returns why a group must stop before its main tasks have exited, or "".
 func ending(group []member) string {
 	for _, m := range group {
 		switch {
@@ -138,14 +137,14 @@ func ending(group []member) string {
 		case m.failed():
 			return fmt.Sprintf("the task %q of its group failed", m.state.GetTask())
 		case m.leader && m.dead():
-			return fmt.Sprintf("the leader of its group, %q, has ended", m.state.GetTask())
+			return fmt.Sprintf("the leader of its group, %q, has exited", m.state.GetTask())
 		}
 	}
 	return ""
 }
 
-// lastUp says that of all that ends before the sidecar i nothing is left: the tasks that
-// are no sidecars, and the sidecars that start after it.
+// lastUp reports whether every task that must stop before sidecar i has exited: all non-sidecars,
+// and the sidecars that start after it.
 func lastUp(group []member, i int) bool {
 	for j, m := range group {
 		before := m.part != partLast && (!m.part.sidecar() || m.part > group[i].part || m.part == group[i].part && j > i)
@@ -165,9 +164,8 @@ func all(group []member, is func(member) bool) bool {
 	return true
 }
 
-// rollUp makes the alloc's status of its tasks': pure. It runs once each main task has
-// been started, and has ended when every task has. A poststop task changes nothing of how
-// it ended: its work was done, or had failed, before.
+// rollUp derives the allocation's status from its tasks. It is running once every main task has
+// started, and terminal once every task has exited. Poststop tasks do not affect the outcome.
 func rollUp(group []member) (berthv1.Alloc_Status, string) {
 	var failed, failedLast, waiting *berthv1.TaskState
 	before, odd := "", ""
@@ -200,9 +198,9 @@ func rollUp(group []member) (berthv1.Alloc_Status, string) {
 	}
 	switch {
 	case waiting != nil:
-		reason = fmt.Sprintf("task %q waits to be started again", waiting.GetTask())
+		reason = fmt.Sprintf("task %q is waiting to restart", waiting.GetTask())
 	case status == berthv1.Alloc_pending && before != "":
-		reason = fmt.Sprintf("the prestart task %q comes first", before)
+		reason = fmt.Sprintf("waiting for the prestart task %q", before)
 	case status == berthv1.Alloc_running:
 		reason = odd
 	}
@@ -231,7 +229,7 @@ func failedWords(s *berthv1.TaskState) string {
 	return fmt.Sprintf("task %q failed: %s", s.GetTask(), whyFailed(s))
 }
 
-// whyFailed finds the words for a failure: how it last ended, then why not again.
+// whyFailed describes a failure: the last exit, and why the task was not restarted.
 func whyFailed(s *berthv1.TaskState) string {
 	why, last, ill := "", "", ""
 	for _, e := range s.GetEvents() {

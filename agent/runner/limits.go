@@ -11,10 +11,10 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// update tells the driver what a running task may use from now on, and its config. What the
-// servers have given it less of belongs to others from then on: a task that cannot be brought to
-// its new limits while it runs is started again with them. Where only something else cannot be
-// changed yet (a guest does not let go of a disk), it runs on, and that is tried again.
+// update applies a running task's new limits and config through its driver. Resources that the
+// task gives up may be granted to others, so a task whose limits cannot be changed live is
+// restarted. If only another change fails, such as a disk that the guest does not release, the
+// task keeps running and the update is retried.
 func (t *task) update(ctx context.Context, wakes uint64) error {
 	t.mu.Lock()
 	t.outdated = false
@@ -36,14 +36,14 @@ func (t *task) update(ctx context.Context, wakes uint64) error {
 		return nil
 	}
 	changed := t.rec.Limits != "" && t.rec.Limits != words
-	err = errors.New("its driver cannot do that")
+	err = errors.New("the driver does not support live updates")
 	if u, can := drivers.As[drivers.Updater](d, drivers.CapUpdate); can {
 		opCtx, release := t.interruptible(ctx, wakes, true)
 		err = u.Update(opCtx, dt)
 		interrupted := stoppedBy(opCtx, err)
 		release()
 		if ctx.Err() != nil || interrupted || problem.Is(err, problem.NotFound) {
-			return nil // the agent ends, or the task is to stop, or has ended
+			return nil // the agent is stopping, or the task is stopping or has exited
 		}
 	} else if !changed {
 		return nil
@@ -51,18 +51,18 @@ func (t *task) update(ctx context.Context, wakes uint64) error {
 	within := err == nil || problem.Is(err, problem.Conflict)
 	switch {
 	case changed && !within:
-		t.rec.Restart = "its limits could not be changed while it ran"
-		t.event("driver error", fmt.Sprintf("changing its limits from %s to %s failed, so it is started again: %v", t.rec.Limits, words, err))
+		t.rec.Restart = "its limits could not be changed live"
+		t.event("driver error", fmt.Sprintf("changing limits from %s to %s failed, so the task is restarted: %v", t.rec.Limits, words, err))
 	case err != nil:
 		t.updateLater(err)
 	default:
 		t.succeeded()
 	}
 	if within {
-		t.m.owners.has(t, ownCPUs(words)) // else it has them all until it has ended
+		t.m.owners.has(t, ownCPUs(words)) // otherwise it keeps both sets until it exits
 	}
 	if t.rec.Limits == words || !within && !changed {
-		return nil // its shared CPUs may be others, or its config
+		return nil // only its shared CPUs or its config changed
 	}
 	if changed && within {
 		t.event("limits changed", fmt.Sprintf("from %s to %s", t.rec.Limits, words))
@@ -71,28 +71,28 @@ func (t *task) update(ctx context.Context, wakes uint64) error {
 	return t.settle("limits changed")
 }
 
-// updateLater has the driver told once more in a while; until then it is waited for the task's end.
+// updateLater schedules a retry of the update.
 func (t *task) updateLater(why error) {
 	d := min(retryMin<<min(t.failures, 10), retryMax)
 	t.failures++
 	t.mu.Lock()
-	if !t.outdated { // else there is something newer to be told at once
+	if !t.outdated { // a newer update is applied immediately instead
 		t.outdated, t.updateAt = true, time.Now().Add(d)
 	}
 	t.mu.Unlock()
 	if words := why.Error(); words != t.saidWhy {
 		t.saidWhy = words
-		t.log.Warn("a running task could not be changed and is tried again", "error", why, "in", d)
-		t.event("not changed", words+"; it is tried again")
+		t.log.Warn("cannot update a running task; retrying", "error", why, "in", d)
+		t.event("not changed", words+"; retrying")
 		t.publish(false)
 	}
 }
 
-// cpuWord is before each list of CPUs in limitWords' words.
+// cpuWord precedes each CPU list in the result of limitWords.
 const cpuWord = "CPUs "
 
-// limitWords says what of a task's limits can change while it runs, in words that are the
-// same for the same limits.
+// limitWords formats the limits that can change while a task runs. The result is stored and
+// compared, so its format must not change.
 func limitWords(t *drivers.Task) string {
 	var words []string
 	var memory uint64

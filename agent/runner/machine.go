@@ -12,15 +12,15 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// op is the one thing to do next for a task.
+// op is a task's next operation.
 type op string
 
 const (
-	// opIdle: nothing until something changes.
+	// opIdle waits for a change.
 	opIdle op = "idle"
-	// opHold: nothing until its group lets it start.
+	// opHold waits until the group allows the task to start.
 	opHold op = "hold"
-	// opSleep: nothing until the task's NotBefore.
+	// opSleep waits until the task's NotBefore.
 	opSleep   op = "sleep"
 	opPrepare op = "prepare"
 	opStart   op = "start"
@@ -33,36 +33,35 @@ const (
 	opRemove  op = "remove"
 )
 
-// situation is all that the next step depends on.
+// situation is the input of the state machine.
 type situation struct {
 	rec *store.Task
-	// hold says that the task's group does not let it start yet.
+	// hold is set while the group does not allow the task to start.
 	hold bool
-	// stop says that the task is not to run (any more), but for its shutdown delay, which
-	// ends at stopAt.
+	// stop is set if the task must stop once its shutdown delay expires at stopAt.
 	stop   bool
 	stopAt time.Time
-	// attached says that the driver has this task in hand since the agent started.
+	// attached is set once the driver has started or recovered the task in this agent process.
 	attached bool
-	// stopped says that the driver was told to stop it, and did; its exit is to be read.
+	// stopped is set after the driver has stopped the task, until its exit is read.
 	stopped bool
-	// outdated says that the driver has not been told of the task's newest grant.
+	// outdated is set while the driver lacks the task's latest grant.
 	outdated bool
-	// updateAt is before when that is not to be tried again; zero: now.
+	// updateAt is the earliest time to retry the update; zero means immediately.
 	updateAt time.Time
-	// changed says that what its templates read may have changed; renderAt is when the task
-	// is told of what has. Zero: nothing has.
+	// changed is set if the templates' inputs may have changed. renderAt is when to notify the
+	// task of changed output, or zero.
 	changed  bool
 	renderAt time.Time
-	// departs says that another node is to take the task over.
+	// departs is set if the task is to be migrated to another node.
 	departs bool
 	now     time.Time
 }
 
-// lingers says that the task was told to stop and may still go on.
+// lingers reports whether the task is within its shutdown delay.
 func (s situation) lingers() bool { return s.stop && !s.stopped && s.now.Before(s.stopAt) }
 
-// next is the state machine of a task: pure, and at most one driver operation a step.
+// next is a task's state machine. It is pure, and each step is at most one driver operation.
 func next(s situation) op {
 	switch s.rec.Phase {
 	case store.Waiting:
@@ -103,8 +102,7 @@ func next(s situation) op {
 	return opIdle
 }
 
-// until is when next says something else of a task that it has wait, though nothing has
-// happened; zero: never.
+// until returns when the result of next changes through time alone, or zero.
 func (s situation) until() time.Time {
 	var at time.Time
 	sooner := func(t time.Time) {
@@ -124,16 +122,16 @@ func (s situation) until() time.Time {
 	return at
 }
 
-// policy is how a task is started again, with every default filled in.
+// policy is a restart policy with defaults applied.
 type policy struct {
 	attempts        int
 	interval        time.Duration
 	delay, maxDelay time.Duration
 	waitOut         bool // mode "delay"
-	onSuccess       bool // what ended well is started again too
+	onSuccess       bool // restart after a successful exit too
 }
 
-// policyFor reads the policy of a task: its own, else its group's, else the defaults.
+// policyFor returns a task's policy, falling back to the group's and then to the defaults.
 func policyFor(job *berthv1.Job, group *berthv1.Group, task *berthv1.Task) policy {
 	r := task.GetRestart()
 	if r == nil {
@@ -163,7 +161,7 @@ func policyFor(job *berthv1.Job, group *berthv1.Group, task *berthv1.Task) polic
 	return p
 }
 
-// verdict is what becomes of a task that has ended.
+// verdict is the decision about a task that has exited.
 type verdict struct {
 	again  bool
 	at     time.Time // earliest start
@@ -172,12 +170,12 @@ type verdict struct {
 	why    string
 }
 
-// judge decides whether a task that has ended is started again: pure.
+// judge decides whether a task that has exited is restarted. It is pure.
 func judge(rec *store.Task, p policy, stop bool, now time.Time) verdict {
 	ok := (rec.Exit == nil || rec.Exit.OK()) && rec.Unhealthy == ""
 	switch {
 	case rec.State.GetMovedTo() != "":
-		return verdict{} // it goes on elsewhere
+		return verdict{} // the task continues on another node
 	case rec.GiveUp != "":
 		return verdict{failed: true, why: rec.GiveUp}
 	case stop:
@@ -192,12 +190,12 @@ func judge(rec *store.Task, p policy, stop bool, now time.Time) verdict {
 		return verdict{again: true, counts: true, at: now.Add(backOff(p, len(recent)))}
 	}
 	if p.waitOut && len(recent) > 0 {
-		return verdict{again: true, counts: true, at: recent[0].Add(p.interval), why: "the restarts of this interval are used up"}
+		return verdict{again: true, counts: true, at: recent[0].Add(p.interval), why: "restart attempts are exhausted for this interval"}
 	}
-	return verdict{failed: true, why: "the restarts that the policy allows are used up"}
+	return verdict{failed: true, why: "restart attempts are exhausted"}
 }
 
-// backOff is the wait before the n-th restart of an interval, from 0.
+// backOff returns the delay before the n-th restart of an interval, counting from 0.
 func backOff(p policy, n int) time.Duration {
 	d := p.delay
 	for range n {
@@ -209,8 +207,8 @@ func backOff(p policy, n int) time.Duration {
 	return min(d, p.maxDelay)
 }
 
-// recentRestarts are those within the interval, by a clock that may have jumped: times
-// in the future count as now.
+// recentRestarts returns the restarts within the interval. Times in the future count as now,
+// because the clock may have jumped.
 func recentRestarts(all []time.Time, interval time.Duration, now time.Time) []time.Time {
 	var recent []time.Time
 	for _, t := range all {
@@ -224,19 +222,19 @@ func recentRestarts(all []time.Time, interval time.Duration, now time.Time) []ti
 	return recent
 }
 
-// describe says in words how a task ended.
+// describe returns a human-readable exit status.
 func describe(e *drivers.Exit) string {
 	switch {
 	case e == nil:
-		return "it never ran"
+		return "never started"
 	case e.Err != "":
 		return e.Err
 	case e.OOMKilled:
 		return "OOM-killed: the task exceeded its memory limit (raise memory or memory_max in resources)"
 	case e.Signal != 0:
-		return "ended by " + unix.SignalName(syscall.Signal(e.Signal))
+		return "terminated by " + unix.SignalName(syscall.Signal(e.Signal))
 	case e.Code != 0:
 		return fmt.Sprintf("exit code %d", e.Code)
 	}
-	return "ended well"
+	return "exited successfully"
 }

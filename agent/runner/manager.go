@@ -20,59 +20,59 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// checksAtOnce bounds the checks that run at the same time on a node.
+// checksAtOnce limits the number of concurrent checks on a node.
 const checksAtOnce = 64
 
-// Reporter takes what the servers should know.
+// Reporter delivers status updates to the servers.
 type Reporter interface {
-	// Report hands on an alloc's newest status; urgent ones go at once, others when it
-	// suits. It does not block, and the message is not changed afterwards.
+	// Report queues an allocation's latest status. Urgent updates are sent immediately, and others
+	// are batched. It does not block, and the message is immutable.
 	Report(u *berthv1.AllocStatusUpdate, urgent bool)
-	// Forget drops what was reported of an alloc that the servers do not know any more.
+	// Forget drops the queued status of an allocation that is no longer assigned.
 	Forget(allocID string)
 }
 
-// Config is what a Manager works with.
+// Config configures a Manager.
 type Config struct {
 	Store    *store.Store
 	Layout   Layout
 	Reporter Reporter
 	Log      *slog.Logger
-	// Driver gives a driver by name; nil: there is none.
+	// Driver returns the named driver, or nil.
 	Driver func(name string) drivers.Driver
-	// Node gives the node as it is now; what it returns is not changed.
+	// Node returns the current node, which is immutable.
 	Node func() *berthv1.Node
-	// FetchDisk gives the sticky disk for an alloc from the node that has it, as a tar.
-	// NotFound: there is none to be had, now or ever.
+	// FetchDisk streams an allocation's sticky disk, as a tar archive, from the node that has it.
+	// NotFound means that it will never be available.
 	FetchDisk func(ctx context.Context, allocID string) (io.ReadCloser, error)
 	// FetchRetainedDisk is like FetchDisk, for a disk in another node's recycle bin.
 	FetchRetainedDisk func(ctx context.Context, allocID, diskID string) (io.ReadCloser, error)
 	// ReportDisks, if set, receives the node's retained disks whenever they change.
 	ReportDisks func([]*berthv1.RetainedDisk)
-	// TakeOver begins the talk with the agent that has what an alloc is to go on with.
+	// TakeOver opens the migration control stream to the agent of an allocation's predecessor.
 	TakeOver func(ctx context.Context, allocID string) (Talk, error)
-	// Catalog is what is known of services and variables; nil: nothing ever is.
+	// Catalog provides services and variables. It may be nil.
 	Catalog *discovery.Catalog
 	// Hooks run after the directories exist, and before artifacts and templates.
 	Hooks []hook.Hook
 	// Egress restricts what artifact URLs may reach.
 	Egress *egress.Policy
-	// Rebooted says that the machine was booted since the agent last ran.
+	// Rebooted is set if the host has rebooted since the agent last ran.
 	Rebooted bool
-	// MaxDead is how many ended allocs keep their directories; 0: 50.
+	// MaxDead is how many terminated allocations keep their directories, by default 50.
 	MaxDead int
-	// MaxDiskPercent is the use of the data directory's disk above which ended allocs
-	// lose their directories early; 0: 80.
+	// MaxDiskPercent is the disk usage above which the directories of terminated allocations are
+	// deleted early, by default 80.
 	MaxDiskPercent int
 	// Disk is the policy that WatchDisk applies.
 	Disk DiskPolicy
-	// Prober, in tests, runs checks in place of package health.
+	// Prober replaces package health's probers in tests.
 	Prober func(c *berthv1.Check, t health.Target) health.Prober
-	// Fault, in tests, ends a task's goroutine at a named point as a crash would.
+	// Fault is a test hook that simulates a crash of a task's goroutine at a named point.
 	Fault func(point string) error
 }
 
-// Manager owns the allocs of a node. Apply and its like may be called while Run runs.
+// Manager owns a node's allocations. Its methods may be called concurrently with Run.
 type Manager struct {
 	cfg Config
 	log *slog.Logger
@@ -81,24 +81,24 @@ type Manager struct {
 	disks  *disks.Keeper
 	pool   *health.Pool
 	owners owners
-	ticks  sync.WaitGroup // the allocs' alarms, waited for by Run
+	ticks  sync.WaitGroup // the allocations' alarms; Run waits for them
 
 	diskPressure atomic.Bool
 
 	mu       sync.Mutex
-	ctx      context.Context // of Run; nil before it
-	wg       sync.WaitGroup  // every goroutine, waited for by Run
+	ctx      context.Context // Run's context; nil before Run
+	wg       sync.WaitGroup  // all goroutines; Run waits for them
 	allocs   map[string]*alloc
 	jobs     map[store.JobKey]*berthv1.Job
 	refused  map[string]pending
-	removing int           // allocs that the servers have forgotten, and this node has not
-	stopping bool          // StopAll was called: nothing new is taken
-	lostAt   time.Time     // when the last server was heard; zero: one is heard now
-	revision uint64        // of the newest assignments
-	wake     chan struct{} // something for housekeeping
+	removing int           // unassigned allocations that are not deleted yet
+	stopping bool          // StopAll was called; no new allocations are accepted
+	lostAt   time.Time     // time of the last server contact; zero while connected
+	revision uint64        // revision of the latest assignments
+	wake     chan struct{} // wakes housekeeping
 }
 
-// New makes a Manager; it starts nothing.
+// New returns a Manager, and starts nothing.
 func New(cfg Config) *Manager {
 	if cfg.MaxDead == 0 {
 		cfg.MaxDead = 50
@@ -120,11 +120,11 @@ func New(cfg Config) *Manager {
 	return m
 }
 
-// Restore takes up what is stored. Call it once, before Run.
+// Restore loads the stored allocations. Call it once, before Run.
 func (m *Manager) Restore() error {
 	c, err := m.cfg.Store.Load()
 	if err != nil {
-		return fmt.Errorf("loading what was assigned to this node: %w", err)
+		return fmt.Errorf("loading the node's assignments: %w", err)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -142,12 +142,13 @@ func (m *Manager) Restore() error {
 		m.cfg.Reporter.Report(u, true)
 	}
 	if len(c.Allocs) > 0 {
-		m.log.Info("took up what was assigned before", "allocs", len(c.Allocs), "rebooted", m.cfg.Rebooted)
+		m.log.Info("restored the stored assignments", "allocs", len(c.Allocs), "rebooted", m.cfg.Rebooted)
 	}
 	return nil
 }
 
-// Run runs the allocs until ctx ends, then waits for its goroutines. Workloads go on.
+// Run runs the allocations until ctx is cancelled, and then waits for its goroutines. Workloads
+// keep running.
 func (m *Manager) Run(ctx context.Context) error {
 	m.spreadCPUs()
 	m.mu.Lock()
@@ -169,8 +170,8 @@ func (m *Manager) Run(ctx context.Context) error {
 	return nil
 }
 
-// launch starts an alloc's goroutines, once; mu is held and Run is running. An alloc that
-// is added while Run begins is seen by both Run and Apply.
+// launch starts an allocation's goroutines; mu is held and Run is running. It is idempotent,
+// because both Run and Apply see an allocation that is added while Run starts.
 func (m *Manager) launch(a *alloc) {
 	if a.launched {
 		return
@@ -198,10 +199,10 @@ func stopReason(a *berthv1.Alloc) string {
 	if a.GetDesiredReason() != "" {
 		return a.GetDesiredReason()
 	}
-	return "the servers ordered it"
+	return "stopped by the servers"
 }
 
-// spreadCPUs computes the shared CPUs anew and tells the tasks whose share has changed.
+// spreadCPUs recomputes the shared CPU pool and notifies the affected tasks.
 func (m *Manager) spreadCPUs() {
 	m.mu.Lock()
 	var grants []*berthv1.Assignment

@@ -16,14 +16,13 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// A task moves to another node while it runs (docs/adr/0015). The successor's agent asks
-// for it, through the servers; the two talk until the task is handed over. One record
-// decides whose it is, that of the task that has it: until MovedTo is stored there it goes
-// on here whatever happens, from then on only the successor may run it, and is told so as
-// often as it asks.
+// Live migration (ADR 15). The successor's agent requests the task through the servers, and the
+// two agents exchange control messages until the handover. The source task's record decides
+// ownership. Until MovedTo is stored, the task stays with the source whatever happens. Afterwards
+// only the successor may run it, and every repeated request is answered accordingly.
 
-// Talk carries what two agents say to each other while a task moves. Recv gives what went
-// wrong on either side, or on the way.
+// Talk is the control stream between the two agents of a migration. Recv returns errors from
+// either side and from the transport.
 type Talk interface {
 	Send(*berthv1.MoveFrame) error
 	Recv() (*berthv1.MoveFrame, error)
@@ -31,35 +30,35 @@ type Talk interface {
 }
 
 const (
-	// moveTries is how often a task is sent before its successor gives up.
+	// moveTries is the number of transfer attempts before the successor gives up.
 	moveTries = 4
-	// movePeriod is how often it is said how far a move is.
+	// movePeriod is the interval between progress reports.
 	movePeriod = time.Second
 )
 
-// departure is that a task is to be sent to where an offer leads.
+// departure is a request to send a task to the destination of an offer.
 type departure struct {
-	ctx   context.Context //nolint:containedctx // of the talk, which ends the sending
+	ctx   context.Context //nolint:containedctx // closing the control stream cancels the transfer
 	to    string          // the successor
 	offer []byte
 	told  func(drivers.MoveProgress)
 	done  chan error
 }
 
-// handOvers has one talk at a time about an alloc: a newer one ends the one before.
+// handOvers allows one control stream per allocation. A new stream cancels the previous one.
 type handOvers struct {
 	cancel context.CancelFunc
 	over   chan struct{}
 }
 
-// HandOver lets an alloc's task go on as its successor's. It returns when that is so, or
-// when it goes on here.
+// HandOver migrates an allocation's task to its successor. It returns when the task has been
+// handed over or has resumed here.
 func (m *Manager) HandOver(ctx context.Context, id, successor string, talk Talk) error {
 	m.mu.Lock()
 	a := m.allocs[id]
 	m.mu.Unlock()
 	if a == nil || len(a.tasks) == 0 {
-		return problem.New(problem.NotFound, "alloc_id", "the node knows no tasks of allocation %s", id)
+		return problem.New(problem.NotFound, "alloc_id", "the node has no tasks of allocation %s", id)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -76,9 +75,9 @@ func (m *Manager) HandOver(ctx context.Context, id, successor string, talk Talk)
 	return t.handOver(ctx, successor, talk)
 }
 
-// mover is the task of a group that moves while it runs; the others end there and start anew
-// here. The servers move no group with several that can; of one with none it is any, which says
-// that it cannot. It is called with mu held.
+// mover returns the index of the task that migrates live. The group's other tasks are restarted on
+// the destination. The servers never migrate a group with several such tasks. If there is none, an
+// arbitrary task is returned, and reports that it cannot migrate. It is called with mu held.
 func (a *alloc) mover() int {
 	return max(0, slices.IndexFunc(a.tasks, func(t *task) bool {
 		d := a.m.cfg.Driver(findTask(a.group, t.def).GetDriver())
@@ -98,11 +97,11 @@ func (t *task) handOver(ctx context.Context, successor string, talk Talk) error 
 	}
 	m, ok := drivers.As[drivers.Migrator](d, drivers.CapMigrate)
 	if !ok {
-		return problem.New(problem.Unsupported, t.def, "the driver %q moves no tasks while they run", d.Info().Name)
+		return problem.New(problem.Unsupported, t.def, "the driver %q does not support live migration", d.Info().Name)
 	}
 	about, err := m.Describe(ctx, taskID(t.key.Alloc, t.key.Task))
-	if problem.Is(err, problem.NotFound) { // not recovered yet, or being started again
-		return problem.New(problem.Unavailable, t.def, "the task does not run just now")
+	if problem.Is(err, problem.NotFound) { // not recovered yet, or restarting
+		return problem.New(problem.Unavailable, t.def, "the task is not running")
 	}
 	if err != nil {
 		return err
@@ -119,7 +118,7 @@ func (t *task) handOver(ctx context.Context, successor string, talk Talk) error 
 	dep.told = spaced(func(p drivers.MoveProgress) {
 		_ = talk.Send(&berthv1.MoveFrame{Body: &berthv1.MoveFrame_Progress{Progress: &berthv1.Migration{
 			Phase: p.Phase, TotalBytes: p.TotalBytes, SentBytes: p.SentBytes,
-		}}}) // a talk that is broken has ended ctx
+		}}}) // a broken stream cancels ctx
 	}, &still)
 	t.order(func() { t.departs = dep })
 	select {
@@ -128,7 +127,7 @@ func (t *task) handOver(ctx context.Context, successor string, talk Talk) error 
 		select {
 		case err = <-dep.done:
 		default:
-			err = problem.New(problem.Unavailable, "", "the task's agent ends, or the task has ended")
+			err = problem.New(problem.Unavailable, "", "the agent is stopping, or the task has exited")
 		}
 	}
 	if err != nil {
@@ -137,8 +136,8 @@ func (t *task) handOver(ctx context.Context, successor string, talk Talk) error 
 	return talk.Send(handedOver(&still))
 }
 
-// spaced passes on news of another phase, and others once in movePeriod. still is when the
-// task was stopped; it is read when the news have ended.
+// spaced forwards phase changes immediately, and other progress once per movePeriod. It sets still
+// to the time at which the task was paused; read it after the last update.
 func spaced(tell func(drivers.MoveProgress), still *time.Time) func(drivers.MoveProgress) {
 	var last time.Time
 	phase := ""
@@ -159,7 +158,7 @@ func handedOver(still *time.Time) *berthv1.MoveFrame {
 	return &berthv1.MoveFrame{Body: &berthv1.MoveFrame_HandedOver{HandedOver: h}}
 }
 
-// handedOver says whether the task was handed over to that successor.
+// handedOver reports whether the task was handed over to this successor.
 func (t *task) handedOver(successor string) (bool, error) {
 	t.alloc.mu.Lock()
 	defer t.alloc.mu.Unlock()
@@ -173,7 +172,7 @@ func (t *task) handedOver(successor string) (bool, error) {
 	}
 }
 
-// depart sends the task, and makes it the successor's.
+// depart transfers the task and hands it over to the successor.
 func (t *task) depart(ctx context.Context, wakes uint64) error {
 	t.mu.Lock()
 	dep := t.departs
@@ -187,8 +186,8 @@ func (t *task) depart(ctx context.Context, wakes uint64) error {
 		err = t.giveAway(dep.to)
 	}
 	if err != nil {
-		t.attached = false // Recover has it go on, should it stand still
-		t.event("migration", "goes on here: "+err.Error())
+		t.attached = false // Recover resumes the task if it is paused
+		t.event("migration", "the task stays on this node: "+err.Error())
 		t.publish(false)
 		dep.done <- err
 		return nil
@@ -207,9 +206,9 @@ func (t *task) send(ctx context.Context, wakes uint64, dep *departure) error {
 	}
 	m, ok := drivers.As[drivers.Migrator](d, drivers.CapMigrate)
 	if !ok {
-		return problem.New(problem.Unsupported, t.def, "the driver %q moves no tasks while they run", d.Info().Name)
+		return problem.New(problem.Unsupported, t.def, "the driver %q does not support live migration", d.Info().Name)
 	}
-	t.event("migration", "is being copied to another node, as allocation "+dep.to)
+	t.event("migration", "migrating to allocation "+dep.to)
 	t.publish(false)
 	opCtx, release := t.interruptible(ctx, wakes, true)
 	defer release()
@@ -218,58 +217,58 @@ func (t *task) send(ctx context.Context, wakes uint64, dep *departure) error {
 	defer context.AfterFunc(dep.ctx, cancel)()
 	if err := m.Send(opCtx, taskID(t.key.Alloc, t.key.Task), dep.offer, dep.told); err != nil {
 		if opCtx.Err() != nil {
-			return problem.New(problem.Unavailable, "", "the move was called off")
+			return problem.New(problem.Unavailable, "", "the migration was cancelled")
 		}
 		return err
 	}
 	if dep.ctx.Err() != nil {
-		return problem.New(problem.Unavailable, "", "the other node has left")
+		return problem.New(problem.Unavailable, "", "the other node disconnected")
 	}
 	return nil
 }
 
-// giveAway stores that the task is the successor's. If that cannot be stored, it is not.
+// giveAway persists the handover. If that fails, the task stays here.
 func (t *task) giveAway(to string) error {
 	rec := t.rec.Clone()
 	rec.Phase, rec.State.MovedTo = store.Exited, to
 	err := t.m.cfg.Store.SaveTask(t.key, rec, func() *berthv1.AllocStatusUpdate { return nil })
 	if err != nil {
-		t.unsaved = true // what is stored is to be what is so, by all means
+		t.unsaved = true // the failed write may have reached the disk, so overwrite it
 		return problem.New(problem.Unavailable, "", "the task could not be handed over: %w", err)
 	}
 	t.rec, t.attached = rec, false
 	t.lookAway()
-	t.event("migration", "has moved to another node, and goes on as allocation "+to)
-	t.publish(true) // before anybody can ask again: who was told "it is here" throws away what has come
+	t.event("migration", "migrated to allocation "+to)
+	t.publish(true) // before any repeated request: a successor that is told otherwise discards its copy
 	return nil
 }
 
-// refuse answers a departure that cannot be now.
+// refuse rejects a departure that is currently impossible.
 func (t *task) refuse() {
 	t.mu.Lock()
 	dep := t.departs
 	t.departs = nil
 	t.mu.Unlock()
 	if dep != nil {
-		dep.done <- problem.New(problem.Unavailable, "", "the task is started or stopped just now")
+		dep.done <- problem.New(problem.Unavailable, "", "the task is starting or stopping")
 	}
 }
 
-// comes says that the task comes from another node while it runs, and is not here yet.
+// comes reports whether the task is being migrated to this node and has not arrived.
 func (t *task) comes() bool {
 	t.alloc.mu.Lock()
 	defer t.alloc.mu.Unlock()
 	return t.alloc.cur.GetIncoming() && !t.rec.Arrived && t.alloc.tasks[t.alloc.mover()] == t
 }
 
-// arrival is a task that has just come.
+// arrival describes a task that has just been received.
 type arrival struct {
 	at    time.Time
-	still *durationpb.Duration // how long it had stood still by then; nil: it is not known
+	still *durationpb.Duration // downtime so far; nil if unknown
 }
 
-// comeOver takes the task over in the place of preparing it. Only what says for certain
-// that it stays where it is has the alloc fail: what is in doubt is asked again.
+// comeOver receives the task instead of preparing it. The allocation fails only if the task
+// certainly stays on the source. Uncertain outcomes are retried.
 func (t *task) comeOver(ctx context.Context, wakes uint64, d drivers.Driver, dt *drivers.Task) error {
 	opCtx, release := t.interruptible(ctx, wakes, true)
 	err := t.takeOver(opCtx, d, dt)
@@ -281,10 +280,10 @@ func (t *task) comeOver(ctx context.Context, wakes uint64, d drivers.Driver, dt 
 	case err != nil && called:
 		return nil
 	case err != nil && slices.Contains(certain, problem.KindOf(err)):
-		t.rec.GiveUp = "it stays where it is: " + err.Error()
+		t.rec.GiveUp = "migration failed, and the task stays on its node: " + err.Error()
 		return nil
 	case err != nil:
-		t.tryAgain(ctx, "migration", "coming from another node", err)
+		t.tryAgain(ctx, "migration", "receiving the task", err)
 		return nil
 	}
 	if err := t.m.fault("taken over"); err != nil {
@@ -293,22 +292,22 @@ func (t *task) comeOver(ctx context.Context, wakes uint64, d drivers.Driver, dt 
 	t.rec.Phase, t.rec.Arrived = store.Starting, true
 	if err := t.save("taken over"); err != nil {
 		t.rec.Phase, t.rec.Arrived = store.Waiting, false
-		t.retry(ctx, "storing the task's state", err) // it is told again that it has the task
+		t.retry(ctx, "storing the task's state", err) // the source confirms the handover again
 		return nil
 	}
 	t.succeeded()
 	return nil
 }
 
-// certain are the kinds of problems that the other side, or this one before it has offered
-// a place, ends a move with.
+// certain lists the problem kinds that end a migration definitively, whether they come from the
+// source, or from this side before it has made an offer.
 var certain = []problem.Kind{problem.Conflict, problem.Unsupported, problem.Invalid, problem.NotFound, problem.Denied}
 
-// takeOver asks the node that has the task for it, and returns when it is this one's.
+// takeOver requests the task from the source, and returns when it has been handed over.
 func (t *task) takeOver(ctx context.Context, d drivers.Driver, dt *drivers.Task) error {
 	m, ok := drivers.As[drivers.Migrator](d, drivers.CapMigrate)
 	if !ok {
-		return problem.New(problem.Unsupported, t.def, "the driver %q moves no tasks while they run", d.Info().Name)
+		return problem.New(problem.Unsupported, t.def, "the driver %q does not support live migration", d.Info().Name)
 	}
 	if t.rec.State.Migration == nil {
 		t.rec.State.Migration = &berthv1.Migration{Phase: "preparing", StartTime: timestamppb.Now()}
@@ -326,9 +325,10 @@ func (t *task) takeOver(ctx context.Context, d drivers.Driver, dt *drivers.Task)
 		}
 		switch body := f.GetBody().(type) {
 		case *berthv1.MoveFrame_Description:
-			// It is there, and nobody sends it: now, and only now, this one may give up.
+			// The source has the task and no transfer is in flight. Only now is it safe to give
+			// up.
 			if t.tries++; t.tries > moveTries {
-				return problem.New(problem.Conflict, "", "it did not succeed %d times; at last: %s", moveTries, t.saidWhy)
+				return problem.New(problem.Conflict, "", "%d attempts failed; the last error was: %s", moveTries, t.saidWhy)
 			}
 			offer, err := m.Receive(ctx, dt, &drivers.ReceiveRequest{Description: body.Description, Address: t.m.cfg.Node().GetAddress()})
 			if err != nil {
@@ -352,7 +352,7 @@ func (t *task) takeOver(ctx context.Context, d drivers.Driver, dt *drivers.Task)
 	}
 }
 
-// cameOver notes how a move went, when the task goes on here.
+// cameOver records a completed migration after the task has resumed here.
 func (t *task) cameOver() {
 	m := t.rec.State.GetMigration()
 	if m == nil || m.GetFinishTime() != nil {
@@ -361,15 +361,15 @@ func (t *task) cameOver() {
 	done := &berthv1.Migration{
 		Phase: "done", TotalBytes: m.GetTotalBytes(), SentBytes: m.GetTotalBytes(), StartTime: m.GetStartTime(), FinishTime: timestamppb.Now(),
 	}
-	words := "came from another node while it ran"
+	words := "migrated live from another node"
 	if a := t.arrived; a != nil && a.still != nil {
 		down := a.still.AsDuration() + time.Since(a.at)
 		done.Downtime = durationpb.New(down)
-		words += fmt.Sprintf(", and stood still for %s", down.Round(time.Millisecond))
+		words += fmt.Sprintf(" with %s of downtime", down.Round(time.Millisecond))
 	}
 	t.arrived, t.rec.State.Migration = nil, done
 	t.mu.Lock()
-	t.outdated = true // it is as it was there, and its job may have changed since
+	t.outdated = true // the job may have changed since the source last updated the task
 	t.mu.Unlock()
 	t.event("migration", words)
 }

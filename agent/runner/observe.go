@@ -15,30 +15,27 @@ import (
 )
 
 const (
-	// firstLook is how long a driver's first word on a task's condition is waited for.
+	// firstLook is how long to wait for a driver's first condition report.
 	firstLook = 2 * time.Second
-	// A driver may tell oftenAtOnce conditions in a row, then one each tellSpacing: each
-	// is stored and reported, and guests have a say in them.
+	// A driver may report a burst of oftenAtOnce conditions, and then one per tellSpacing. Each is
+	// stored and reported, and guests can trigger them.
 	oftenAtOnce = 20
 	tellSpacing = time.Second
-	// maxGuestWords bounds what a guest says of itself, in bytes; maxAddresses how many
-	// addresses it has.
+	// maxGuestWords limits each string from a guest, in bytes. maxAddresses limits its addresses.
 	maxGuestWords = 255
 	maxAddresses  = 16
-	// notReady is TaskState.condition of a task that runs and is not what its config calls
-	// ready.
+	// notReady is the condition of a running task that has not met its config's ready setting.
 	notReady = "not ready"
 )
 
-// sight follows the condition of a running task, where its driver can tell.
+// sight watches the condition of a running task whose driver reports one.
 type sight struct {
 	cancel context.CancelFunc
-	done   chan struct{} // closed when its goroutine has ended
+	done   chan struct{} // closed when its goroutine has returned
 }
 
-// lookAt begins to follow the task's condition until lookAway, or ctx ends. It returns
-// when the driver has told it for the first time, so that nobody takes the task for ready
-// before that is known.
+// lookAt watches the task's condition until lookAway is called or ctx is cancelled. It waits for
+// the first report, so that the task is not considered ready prematurely.
 func (t *task) lookAt(ctx context.Context, d drivers.Driver) {
 	t.lookAway()
 	o, ok := drivers.As[drivers.Observer](d, drivers.CapObserve)
@@ -56,12 +53,12 @@ func (t *task) lookAt(ctx context.Context, d drivers.Driver) {
 	case <-t.sight.done:
 	case <-ctx.Done():
 	case <-timer.C:
-		t.rec.State.Condition = notReady // until it is told otherwise
+		t.rec.State.Condition = notReady // until the driver reports otherwise
 	}
 	t.takeConditions()
 }
 
-// lookAway ends what lookAt has begun.
+// lookAway stops the watch that lookAt started.
 func (t *task) lookAway() {
 	if t.sight == nil {
 		return
@@ -76,7 +73,7 @@ func (t *task) lookAway() {
 
 func (t *task) observe(ctx context.Context, o drivers.Observer, done chan struct{}, heard func()) {
 	defer close(done)
-	var spent time.Time // up to when its conditions are spread over time
+	var spent time.Time // the rate limit is used up until this time
 	for wait := retryMin; ; wait = min(2*wait, retryMax) {
 		err := o.Observe(ctx, taskID(t.key.Alloc, t.key.Task), func(c drivers.Condition) {
 			now := time.Now()
@@ -86,7 +83,7 @@ func (t *task) observe(ctx context.Context, o drivers.Observer, done chan struct
 			heard()
 		})
 		if err == nil || ctx.Err() != nil || problem.Is(err, problem.NotFound) {
-			return // the task has ended: Wait tells how
+			return // the task has exited, and Wait reports how
 		}
 		pause(ctx, wait)
 	}
@@ -102,7 +99,7 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// takeConditions moves what the driver has told into the record.
+// takeConditions applies the driver's pending conditions to the record.
 func (t *task) takeConditions() {
 	t.mu.Lock()
 	told := t.conditions
@@ -117,8 +114,8 @@ func (t *task) takeConditions() {
 	}
 }
 
-// noteCondition puts a condition into a task's state. It gives the event that it makes,
-// and whether anything has changed: pure.
+// noteCondition applies a condition to a task's state. It returns the resulting event, and whether
+// the state changed.
 func noteCondition(st *berthv1.TaskState, c drivers.Condition) (event *berthv1.TaskEvent, changed bool) {
 	before, now := st.GetCondition(), plainWords(c.State)
 	switch {
@@ -130,7 +127,7 @@ func noteCondition(st *berthv1.TaskState, c drivers.Condition) (event *berthv1.T
 	st.Condition = now
 	guest := guestOf(c)
 	if guest == nil {
-		guest = st.GetGuest() // what it does not say again
+		guest = st.GetGuest() // keep the previous values
 	}
 	stays := c.Stays.Proto()
 	changed = before != now || !proto.Equal(guest, st.GetGuest()) || !proto.Equal(stays, st.GetStays())
@@ -149,7 +146,7 @@ func noteCondition(st *berthv1.TaskState, c drivers.Condition) (event *berthv1.T
 	return &berthv1.TaskEvent{Type: "resumed", Message: words}, true
 }
 
-// guestOf is what a guest says of itself; nil: nothing.
+// guestOf returns the guest's self-description, or nil.
 func guestOf(c drivers.Condition) *berthv1.Guest {
 	g := &berthv1.Guest{Hostname: plainWords(c.Hostname), Os: plainWords(c.OS)}
 	for _, a := range c.Addresses[:min(len(c.Addresses), maxAddresses)] {
@@ -161,8 +158,8 @@ func guestOf(c drivers.Condition) *berthv1.Guest {
 	return g
 }
 
-// plainWords makes what a guest may have chosen fit to be stored and shown: short, valid,
-// and without codes that terminals obey.
+// plainWords makes guest-controlled text safe to store and display: short, valid UTF-8, and free
+// of control characters.
 func plainWords(s string) string {
 	s = strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) || r == unicode.ReplacementChar {
@@ -176,13 +173,13 @@ func plainWords(s string) string {
 	return s
 }
 
-// stands says that a task's machine stands still because somebody wants it to: nothing is
-// asked of it meanwhile.
+// stands reports whether a VM was deliberately paused or suspended, in which case its checks do
+// not run.
 func stands(st *berthv1.TaskState) bool {
 	return st.GetCondition() == "paused" || st.GetCondition() == "suspended"
 }
 
-// conditionWords say how a running task is that is not as it should be; "" when it is.
+// conditionWords describes a running task's abnormal condition, or returns "".
 func conditionWords(st *berthv1.TaskState) string {
 	if st.GetPhase() != berthv1.TaskState_started || st.GetCondition() == "" {
 		return ""

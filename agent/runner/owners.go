@@ -10,15 +10,15 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// owners knows which CPUs running tasks have for themselves, by their drivers' word. The
-// servers give CPUs to the next task as soon as the one before is to have less of them; it
-// may only start on them when the driver has taken them away.
+// owners tracks the exclusive CPUs that running tasks actually hold. The servers grant CPUs to the
+// next task as soon as the previous one is resized, but it may use them only after the driver has
+// released them.
 type owners struct {
 	mu   sync.Mutex
 	cpus map[*task]topology.CPUSet
 }
 
-// take gives a task CPUs beside those that it has; false: another one still has some of them.
+// take adds CPUs to a task's set. It returns false if another task still holds some of them.
 func (o *owners) take(t *task, cpus topology.CPUSet) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -31,7 +31,7 @@ func (o *owners) take(t *task, cpus topology.CPUSet) bool {
 	return true
 }
 
-// has says which CPUs a task has from now on, and no others.
+// has replaces a task's set of CPUs.
 func (o *owners) has(t *task, cpus topology.CPUSet) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -43,13 +43,13 @@ func (o *owners) has(t *task, cpus topology.CPUSet) {
 }
 
 const (
-	ownersLook = 20 * time.Millisecond // between two looks whether CPUs are free by now
-	// exchangeTime is how long a running task waits for CPUs of others at most: two may be
-	// waiting for each other's.
+	ownersLook = 20 * time.Millisecond // polling interval while CPUs are held by another task
+	// exchangeTime limits how long a running task waits for CPUs, because two tasks may be waiting
+	// for each other's.
 	exchangeTime = 5 * time.Second
 )
 
-// takeCPUs takes the CPUs that a task is to have for itself; false: not yet.
+// takeCPUs acquires a task's exclusive CPUs. It returns false if they are not free yet.
 func (t *task) takeCPUs(ctx context.Context, cpus topology.CPUSet) bool {
 	waited := time.Since(t.asked)
 	switch {
@@ -59,7 +59,7 @@ func (t *task) takeCPUs(ctx context.Context, cpus topology.CPUSet) bool {
 	case t.asked.IsZero():
 		t.asked = time.Now()
 	case waited > time.Second && t.saidWhy == "":
-		t.saidWhy = "another task still has some of its CPUs"
+		t.saidWhy = "another task still holds some of its CPUs"
 		t.event("waiting", t.saidWhy)
 		t.publish(false)
 	}
@@ -67,11 +67,11 @@ func (t *task) takeCPUs(ctx context.Context, cpus topology.CPUSet) bool {
 	return false
 }
 
-// ownCPUs are the CPUs in limitWords' words.
+// ownCPUs extracts the CPUs from the result of limitWords.
 func ownCPUs(limits string) (cpus topology.CPUSet) {
 	for word := range strings.SplitSeq(limits, ", ") {
 		if list, ok := strings.CutPrefix(word, cpuWord); ok {
-			set, _ := topology.ParseCPUSet(list) // the words are ours
+			set, _ := topology.ParseCPUSet(list) // limitWords wrote the list
 			cpus.AddAll(set)
 		}
 	}

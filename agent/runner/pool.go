@@ -5,15 +5,14 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// pool is the node's CPUs that nobody has for himself, per cell. It is computed anew
-// from the allocs whenever exclusive grants come or go, and never kept.
+// pool holds each cell's CPUs that have no exclusive grant. It is recomputed whenever exclusive
+// grants change, and is never stored.
 type pool struct {
 	cells map[uint32]topology.CPUSet
 	all   topology.CPUSet
 }
 
-// newPool takes the exclusive CPUs of the grants out of the node's; reserved ones were
-// never in.
+// newPool subtracts reserved CPUs and exclusive grants from the node's CPUs.
 func newPool(hw *berthv1.Hardware, grants []*berthv1.Assignment) pool {
 	p := pool{cells: map[uint32]topology.CPUSet{}}
 	var taken topology.CPUSet
@@ -43,7 +42,7 @@ func newPool(hw *berthv1.Hardware, grants []*berthv1.Assignment) pool {
 	return p
 }
 
-// hasOwnCPUs says that a grant has exclusive CPUs.
+// hasOwnCPUs reports whether a grant has exclusive CPUs.
 func hasOwnCPUs(a *berthv1.Assignment) bool {
 	for _, t := range a.GetTasks() {
 		for _, c := range t.GetCells() {
@@ -55,13 +54,13 @@ func hasOwnCPUs(a *berthv1.Assignment) bool {
 	return false
 }
 
-// sharedFor is where a task with this grant runs beside others: the shared CPUs of its
-// cells, or of the whole node where its cells have none left.
+// sharedFor returns the shared CPUs of a grant's cells, or of the whole node if those cells have
+// none left.
 func (p pool) sharedFor(g *berthv1.TaskGrant) string {
 	var cpus topology.CPUSet
 	for _, c := range g.GetCells() {
 		if c.GetCpus() != "" {
-			return "" // it has CPUs of its own
+			return "" // the task has exclusive CPUs
 		}
 		cpus.AddAll(p.cells[c.GetCell()])
 	}

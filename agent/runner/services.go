@@ -17,11 +17,11 @@ import (
 // checkKey names a check of a group.
 type checkKey struct{ service, check string }
 
-// isReadiness and isLiveness say what follows from a check.
+// isReadiness and isLiveness report the effects of a check.
 func isReadiness(c *berthv1.Check) bool { return c.GetOn() != "liveness" }
 func isLiveness(c *berthv1.Check) bool  { return c.GetOn() == "liveness" || c.GetOn() == "both" }
 
-// targets are the tasks that a check is of: it is run while they are, and liveness
+// targets returns the tasks of a check. It runs while they are running, and a liveness failure
 // restarts them.
 func targets(group *berthv1.Group, c *berthv1.Check) []string {
 	if c.GetTask() != "" {
@@ -36,8 +36,8 @@ func targets(group *berthv1.Group, c *berthv1.Check) []string {
 	return names
 }
 
-// runOf names one run of tasks, by when they were started; "" unless all of them run, and
-// none of them stands still.
+// runOf identifies the current run of tasks by their start times. It returns "" unless all are
+// running and none is paused.
 func runOf(states map[string]*berthv1.TaskState, tasks []string) string {
 	var run strings.Builder
 	for _, name := range tasks {
@@ -85,7 +85,7 @@ func (s *spec) address(service *berthv1.Service, port string) (string, uint32) {
 	return cmp.Or(grant.GetAddress(), s.node.GetAddress()), grant.GetPort()
 }
 
-// target is what a check of a service asks, but for scripts.
+// target returns the address that a non-script check probes.
 func (s *spec) target(service *berthv1.Service, c *berthv1.Check) health.Target {
 	name := c.GetPort()
 	if name == "" {
@@ -102,8 +102,8 @@ func (s *spec) target(service *berthv1.Service, c *berthv1.Check) health.Target 
 	return target
 }
 
-// services are what the alloc offers, but for how that is at the moment. Who they belong
-// to is known to the servers.
+// services returns the static part of the allocation's service instances. The servers add their
+// owner.
 func (s *spec) services() []*berthv1.ServiceInstance {
 	var list []*berthv1.ServiceInstance
 	n := names{node: s.node, env: s.environment()}
@@ -111,7 +111,7 @@ func (s *spec) services() []*berthv1.ServiceInstance {
 		if v, err := n.expand("", text); err == nil {
 			return v
 		}
-		return text // people see what is wrong with it
+		return text // show the unexpanded text, so that users see the mistake
 	}
 	for _, service := range s.group.GetServices() {
 		i := &berthv1.ServiceInstance{Service: service.GetName(), Canary: s.alloc.GetCanary()}
@@ -134,14 +134,14 @@ func (s *spec) services() []*berthv1.ServiceInstance {
 	return list
 }
 
-// condition is how an alloc is at the moment.
+// condition is an allocation's current condition.
 type condition struct {
-	stopping string // why it is to stop; empty: it is not
+	stopping string // reason for stopping, or empty
 	group    []member
 	checks   map[checkKey]health.State
 }
 
-// instances completes what an alloc offers with how that is: pure. offered is not changed.
+// instances returns copies of the offered instances with their current readiness. It is pure.
 func instances(g *berthv1.Group, offered []*berthv1.ServiceInstance, c condition) []*berthv1.ServiceInstance {
 	list := make([]*berthv1.ServiceInstance, 0, len(offered))
 	for i, o := range offered {
@@ -168,14 +168,14 @@ func instances(g *berthv1.Group, offered []*berthv1.ServiceInstance, c condition
 	return list
 }
 
-// unready says why an instance gets no traffic; empty: it does.
+// unready returns why an instance gets no traffic, or "".
 func unready(def *berthv1.Service, inst *berthv1.ServiceInstance, c condition) string {
 	if c.stopping != "" {
-		return "it is to stop: " + c.stopping
+		return "stopping: " + c.stopping
 	}
 	for _, m := range c.group {
 		if m.part == partMain && m.state.GetPhase() != berthv1.TaskState_started {
-			return fmt.Sprintf("task %q does not run", m.state.GetTask())
+			return fmt.Sprintf("task %q is not running", m.state.GetTask())
 		}
 		if m.state.GetUpdate().GetDraining() {
 			return fmt.Sprintf("task %q is restarting for an update", m.state.GetTask())
@@ -195,7 +195,7 @@ func unready(def *berthv1.Service, inst *berthv1.ServiceInstance, c condition) s
 		}
 	}
 	if def.GetPort() != "" && inst.GetPort() == 0 {
-		return fmt.Sprintf("it was granted no port %q", def.GetPort())
+		return fmt.Sprintf("port %q was not granted", def.GetPort())
 	}
 	if inst.GetCanary() {
 		return "it is a canary that is not promoted"

@@ -17,7 +17,7 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// driver gives the task's driver.
+// driver returns the task's driver.
 func (t *task) driver() (drivers.Driver, error) {
 	name := t.alloc.taskSpec(t.def).GetDriver()
 	if d := t.m.cfg.Driver(name); d != nil {
@@ -27,7 +27,7 @@ func (t *task) driver() (drivers.Driver, error) {
 		WithRemedy("constrain the job to nodes that have it (attribute driver.%s)", name)
 }
 
-// build makes the driver's task as it is wanted now.
+// build returns the driver task for the current desired state.
 func (t *task) build() (*drivers.Task, error) {
 	s := t.specAfter(t.m.hooks)
 	dt, err := s.build()
@@ -88,7 +88,7 @@ func (t *task) prepare(ctx context.Context, wakes uint64) error {
 	}
 	t.rec.Phase = store.Starting
 	if err := t.save("prepared"); err != nil {
-		// Nothing starts that would not be remembered.
+		// Never start a task whose record could not be stored.
 		t.rec.Phase = store.Waiting
 		t.retry(ctx, "storing the task's state", err)
 		return nil
@@ -98,9 +98,9 @@ func (t *task) prepare(ctx context.Context, wakes uint64) error {
 	return t.m.fault("after save prepared")
 }
 
-// preparing has people read what a driver says while it prepares the task, until heard is called.
+// preparing publishes the driver's progress messages until heard is called.
 func (t *task) preparing() (told func(string), heard func()) {
-	var mu sync.Mutex // a driver may say it from any goroutine
+	var mu sync.Mutex // a driver may report from any goroutine
 	over, last := false, ""
 	told = func(words string) {
 		mu.Lock()
@@ -130,7 +130,7 @@ func (t *task) start(ctx context.Context, wakes uint64) error {
 		}
 	}
 	t.mu.Lock()
-	t.outdated = false // what is built now is the newest
+	t.outdated = false // the task is built from the latest state
 	t.mu.Unlock()
 	dt, err := t.build()
 	if err != nil {
@@ -154,7 +154,7 @@ func (t *task) start(ctx context.Context, wakes uint64) error {
 		return err
 	}
 	if err := t.m.cfg.Layout.writeHandle(t.key, handle); err != nil {
-		t.log.Warn("the second copy of the task's handle cannot be written", "error", err)
+		t.log.Warn("cannot write the backup copy of the task's handle", "error", err)
 	}
 	t.rec.Phase, t.rec.Handle = store.Running, handle
 	st := t.rec.State
@@ -176,9 +176,9 @@ func (t *task) start(ctx context.Context, wakes uint64) error {
 
 // cannot records that a task could not be prepared or started.
 func (t *task) cannot(what string, err error) error {
-	why := fmt.Sprintf("the driver could not %s it: %v", what, err)
+	why := fmt.Sprintf("the driver could not %s the task: %v", what, err)
 	if problem.Is(err, problem.Invalid) || problem.Is(err, problem.Unsupported) {
-		t.rec.GiveUp = why // trying again is useless
+		t.rec.GiveUp = why // not retryable
 	}
 	t.ended(&drivers.Exit{Err: why, At: time.Now()}, "driver error")
 	return t.settle("not started")
@@ -190,7 +190,7 @@ func (t *task) recover(ctx context.Context) error {
 		t.retry(ctx, "recover", err)
 		return nil
 	}
-	dt, _ := t.build() // what cannot be resolved any more does not matter to what runs
+	dt, _ := t.build() // unresolved values do not matter to a running task
 	err = d.Recover(ctx, dt, t.rec.Handle)
 	switch {
 	case err == nil:
@@ -198,7 +198,7 @@ func (t *task) recover(ctx context.Context) error {
 		t.succeeded()
 		t.hooks.recover(ctx, d)
 		t.rec.State.Phase, t.rec.State.Pid = berthv1.TaskState_started, uint32(max(0, t.rec.Handle.PID))
-		t.event("recovered", "the agent was restarted and found it again, "+pidWords(t.rec.Handle))
+		t.event("recovered", "recovered after an agent restart, "+pidWords(t.rec.Handle))
 		t.log.Info("task recovered", "pid", t.rec.Handle.PID)
 		t.lookAt(ctx, d)
 		t.publish(false)
@@ -209,16 +209,16 @@ func (t *task) recover(ctx context.Context) error {
 		t.retry(ctx, "recover", err)
 		return nil
 	}
-	exit := &drivers.Exit{Err: "gone while the agent was away", At: time.Now()}
+	exit := &drivers.Exit{Err: "disappeared while the agent was down", At: time.Now()}
 	if t.m.cfg.Rebooted {
-		exit.Err = "gone: the machine was rebooted"
-		t.rec.Restart = "the machine was rebooted" // that is not the task's failure
+		exit.Err = "lost in a host reboot"
+		t.rec.Restart = "the host was rebooted" // not a failure of the task
 	}
 	t.ended(exit, "lost")
 	return t.settle("gone")
 }
 
-// wait returns when the task has ended, or something else is to be done.
+// wait returns when the task has exited or another operation is needed.
 func (t *task) wait(ctx context.Context, wakes uint64, s situation) error {
 	d, err := t.driver()
 	if err != nil {
@@ -237,19 +237,19 @@ func (t *task) wait(ctx context.Context, wakes uint64, s situation) error {
 		t.ended(exit, "exited")
 		return t.settle("exited")
 	case problem.Is(err, problem.NotFound):
-		t.ended(&drivers.Exit{Err: "the driver lost it: " + err.Error(), At: time.Now()}, "lost")
+		t.ended(&drivers.Exit{Err: "the driver lost the task: " + err.Error(), At: time.Now()}, "lost")
 		return t.settle("exited")
 	case interrupted:
 		return nil
 	}
-	// The driver cannot say (a plugin that was restarted, perhaps): find the task again.
+	// The driver has lost track, for example after a plugin restart. Recover the task.
 	t.attached, t.stopped = false, false
 	t.retry(ctx, "wait", err)
 	return nil
 }
 
-// waitContext ends when the task is to be looked at again though nobody wakes it: there is
-// something else to do then, or its record is still to be stored.
+// waitContext returns a context that expires when the next timed action is due, or when storing
+// the record must be retried.
 func (t *task) waitContext(ctx context.Context, s situation) (context.Context, context.CancelFunc) {
 	if at := s.until(); !at.IsZero() {
 		return context.WithTimeout(ctx, t.patienceOf(at.Sub(s.now)))
@@ -286,7 +286,7 @@ func (t *task) doStop(ctx context.Context) error {
 	return nil
 }
 
-// remove has the driver clean up, then decides what becomes of the task.
+// remove cleans up through the driver, and then decides whether to restart the task.
 func (t *task) remove(ctx context.Context) error {
 	if d, err := t.driver(); err == nil {
 		dt, _ := t.build()
@@ -302,7 +302,7 @@ func (t *task) remove(ctx context.Context) error {
 		return err
 	}
 	if err := t.m.cfg.Layout.dropHandle(t.key); err != nil {
-		t.log.Warn("the second copy of the task's handle cannot be deleted", "error", err)
+		t.log.Warn("cannot delete the backup copy of the task's handle", "error", err)
 	}
 	s := t.situation()
 	v := judge(t.rec, t.alloc.policy(t.def), s.stop || t.alloc.stopping(t.def), s.now)
@@ -321,7 +321,7 @@ func (t *task) remove(ctx context.Context) error {
 	t.conclude(v, s.now)
 	if t.rec.Phase == store.Dead {
 		if err := t.m.cfg.Layout.dropSecrets(t.key); err != nil {
-			t.log.Warn("the task's secrets directory cannot be deleted", "error", err)
+			t.log.Warn("cannot delete the task's secrets directory", "error", err)
 		}
 	}
 	t.succeeded()
@@ -356,7 +356,7 @@ func (t *task) conclude(v verdict, now time.Time) {
 	}
 	if v.failed {
 		t.event("failed", v.why)
-		t.log.Warn("task failed for good", "why", v.why)
+		t.log.Warn("task failed permanently", "why", v.why)
 	}
 }
 

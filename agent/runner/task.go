@@ -19,15 +19,15 @@ import (
 const (
 	// maxEvents bounds TaskState.events.
 	maxEvents = 10
-	// saveRetry is the wait before a record that could not be stored is tried again.
+	// saveRetry is the delay before retrying to store a record.
 	saveRetry = 10 * time.Second
-	// A driver operation that failed is tried again after retryMin, doubling to retryMax.
+	// A failed driver operation is retried after retryMin, doubling up to retryMax.
 	retryMin = time.Second
 	retryMax = 30 * time.Second
 )
 
-// task is one task of an alloc. Its goroutine (run) alone touches rec and what is
-// beside it; the rest is guarded by mu.
+// task is one task of an allocation. Only its goroutine (run) accesses rec and the adjacent
+// fields. mu guards the rest.
 type task struct {
 	m     *Manager
 	alloc *alloc
@@ -39,9 +39,9 @@ type task struct {
 	attached bool
 	stopped  bool
 	unsaved  bool // rec is newer than what is stored
-	failures int  // of the same operation, in a row
+	failures int  // consecutive failures of the same operation
 	saidWhy  string
-	asked    time.Time // since when it waits for its CPUs; zero: it does not
+	asked    time.Time // when it began to wait for its CPUs, or zero
 
 	hooks   taskHooks
 	pending *reconfiguration // nil unless a restart in place is being prepared
@@ -50,25 +50,25 @@ type task struct {
 	sight   *sight           // nil: its driver does not tell how it is, or it does not run
 
 	mu       sync.Mutex
-	hold     bool // its group wants it to wait
+	hold     bool // the group does not allow it to start yet
 	stop     bool
 	stopWhy  string
-	stopAt   time.Time // when it may be stopped: its shutdown_delay after it was told
+	stopAt   time.Time // end of the shutdown_delay
 	told     stopTimes
 	giveUp   string
 	restart  string
 	ill      illness
 	outdated bool
-	updateAt time.Time // outdated, but not to be told before then
-	// conditions are what the driver has told and the record does not have yet.
+	updateAt time.Time // earliest time to retry an update
+	// conditions are driver reports that are not yet in the record.
 	conditions []drivers.Condition
-	departs    *departure // nil: it stays
+	departs    *departure // pending migration, or nil
 	shared     string
-	wakes      uint64             // counts the wakes, so that none is missed
-	cancel     context.CancelFunc // ends the operation in progress; nil when none may be ended
-	patient    bool               // that operation is ended by a stop only
+	wakes      uint64             // counts wake-ups, so that none is missed
+	cancel     context.CancelFunc // cancels the current operation; nil if it cannot be cancelled
+	patient    bool               // only a stop cancels the current operation
 	wake       chan struct{}
-	done       chan struct{} // closed when the goroutine has ended
+	done       chan struct{} // closed when the goroutine has returned
 }
 
 func newTask(a *alloc, name string, rec *store.Task) *task {
@@ -83,24 +83,24 @@ func newTask(a *alloc, name string, rec *store.Task) *task {
 	if rec == nil {
 		t.rec = t.firstRecord()
 	} else if rec.Phase == store.Starting && a.m.cfg.Rebooted {
-		// What Prepare had made ready may be gone with the boot.
+		// The results of Prepare may not have survived the reboot.
 		t.rec.Phase = store.Waiting
 	}
 	if t.rec.Phase == store.Dead {
 		a.hooks.finish(name)
 	}
 	if t.rec.Phase == store.Running {
-		t.outdated = true // what was assigned last may not have come to the driver
+		t.outdated = true // the driver may not have received the latest assignment
 		a.m.owners.has(t, ownCPUs(t.rec.Limits))
 	}
 	if p := policyFor(a.job, a.group, findTask(a.group, name)); time.Until(t.rec.NotBefore) > p.maxDelay+p.interval {
-		t.rec.NotBefore = time.Time{} // the clock went back while the agent was away
+		t.rec.NotBefore = time.Time{} // the clock went back while the agent was down
 	}
 	return t
 }
 
-// firstRecord is the record of a task that the store knows nothing of: mostly a new one,
-// but the store may have been lost.
+// firstRecord returns the record of a task that is not in the store: a new task, or one whose
+// store was lost.
 func (t *task) firstRecord() *store.Task {
 	rec := &store.Task{Phase: store.Waiting, State: &berthv1.TaskState{Task: t.def}}
 	if h := t.m.cfg.Layout.readHandle(t.key); h != nil {
@@ -123,7 +123,8 @@ func (t *task) firstRecord() *store.Task {
 	return rec
 }
 
-// run steps the task until it is dead or ctx ends. Ending ctx leaves the workload alone.
+// run steps the task until it is dead or ctx is cancelled. Cancellation leaves the workload
+// running.
 func (t *task) run(ctx context.Context) {
 	defer close(t.done)
 	defer t.lookAway()
@@ -146,7 +147,7 @@ func (t *task) run(ctx context.Context) {
 	}
 }
 
-// order changes what is wanted of the task and wakes it.
+// order changes the task's desired state and wakes it.
 func (t *task) order(change func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -161,8 +162,7 @@ func (t *task) order(change func()) {
 	}
 }
 
-// follow does what the group says. What is to stop once is never wanted again; delay is
-// how long it goes on after that.
+// follow applies the group's directive. A stop is irreversible, and takes effect after delay.
 func (t *task) follow(d directive, delay time.Duration) {
 	t.mu.Lock()
 	same := t.hold == d.hold && (t.stop || d.stop == "")
@@ -182,12 +182,10 @@ func (t *task) follow(d directive, delay time.Duration) {
 	})
 }
 
-// stopTimes are when a task's group, and when the task itself, was told to stop; zero: it
-// was not.
+// stopTimes records when the group and the task were ordered to stop, or zero.
 type stopTimes struct{ group, own time.Time }
 
-// notAfter is when something began that may be stored: it is now where it is not, or by a
-// clock that has jumped.
+// notAfter returns a stored start time, or now if it is unset or in the future.
 func notAfter(began, now time.Time) time.Time {
 	if began.IsZero() || began.After(now) {
 		return now
@@ -195,19 +193,19 @@ func notAfter(began, now time.Time) time.Time {
 	return began
 }
 
-// illness is what a liveness check says of a task.
+// illness is a failed liveness check.
 type illness struct {
 	why string
-	of  time.Time // when the run that it says it of was started
+	of  time.Time // start time of the run that failed the check
 }
 
-// unwell has the task stopped, and judged by its policy as if it had failed.
+// unwell stops the task and applies its restart policy as for a failure.
 func (t *task) unwell(why string, of time.Time) {
 	t.order(func() { t.ill = illness{why, of} })
 }
 
-// takeOrders moves orders into the record. It gives the count of wakes: what comes later, be it
-// while the record is stored, is not in it yet, and has the next operation interrupted.
+// takeOrders moves pending orders into the record and returns the wake-up count. A later order,
+// even one that arrives while the record is stored, interrupts the next operation.
 func (t *task) takeOrders() uint64 {
 	t.mu.Lock()
 	restart, giveUp, stop, ill, told, wakes := t.restart, t.giveUp, t.stop, t.ill, t.told, t.wakes
@@ -247,7 +245,8 @@ func (t *task) situation() situation {
 	}
 }
 
-// step does the one next thing; wakes is what takeOrders gave. An error comes from a failpoint alone.
+// step performs the next operation. wakes is the result of takeOrders. Only a failpoint causes an
+// error.
 func (t *task) step(ctx context.Context, wakes uint64) error {
 	s := t.situation()
 	o := next(s)
@@ -286,7 +285,7 @@ func (t *task) step(ctx context.Context, wakes uint64) error {
 	return nil
 }
 
-// sleep waits for a wake, at most d.
+// sleep waits for a wake-up, for at most d.
 func (t *task) sleep(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -297,8 +296,7 @@ func (t *task) sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// patienceOf is how long something may take that comes to no end by itself: less than d
-// while the record is still to be stored.
+// patienceOf returns the timeout for an open-ended wait: d, or less while the record is unsaved.
 func (t *task) patienceOf(d time.Duration) time.Duration {
 	if t.unsaved {
 		return min(d, saveRetry)
@@ -306,9 +304,8 @@ func (t *task) patienceOf(d time.Duration) time.Duration {
 	return d
 }
 
-// interruptible gives a context for an operation that an order should end; a patient one
-// is ended by a stop only. wakes is the count that the decision for the operation was
-// made on.
+// interruptible returns a context that a new order cancels, or if patient is set, only a stop.
+// wakes is the count at which the operation was chosen.
 func (t *task) interruptible(ctx context.Context, wakes uint64, patient bool) (context.Context, func()) {
 	opCtx, cancel := context.WithCancel(ctx)
 	t.mu.Lock()
@@ -325,18 +322,18 @@ func (t *task) interruptible(ctx context.Context, wakes uint64, patient bool) (c
 	}
 }
 
-// retry says why an operation failed and waits before it is tried again.
+// retry reports a failed operation and waits before the next attempt.
 func (t *task) retry(ctx context.Context, what string, err error) {
 	t.tryAgain(ctx, "driver error", what, err)
 }
 
-// tryAgain is retry with an event of another kind.
+// tryAgain is retry with a custom event type.
 func (t *task) tryAgain(ctx context.Context, kind, what string, err error) {
 	d := min(retryMin<<min(t.failures, 10), retryMax)
 	t.failures++
 	if why := what + ": " + err.Error(); why != t.saidWhy {
 		t.saidWhy = why
-		t.log.Warn("a task's operation failed and is tried again", "operation", what, "error", err, "in", d)
+		t.log.Warn("a task operation failed; retrying", "operation", what, "error", err, "in", d)
 		t.event(kind, why)
 		t.publish(false)
 	}
@@ -362,7 +359,7 @@ func (t *task) progress(kind, message string) {
 	t.publish(false)
 }
 
-// publish makes the task's state known to its alloc, and so to the servers.
+// publish passes the task's state to its allocation, which reports it to the servers.
 func (t *task) publish(urgent bool) { t.alloc.publish(proto.CloneOf(t.rec.State), urgent) }
 
 // save publishes and stores the record.
@@ -370,12 +367,12 @@ func (t *task) save(point string) error {
 	t.publish(t.rec.Phase == store.Running || t.rec.Phase == store.Dead)
 	err := t.m.cfg.Store.SaveTask(t.key, t.rec, t.alloc.report)
 	if err != nil {
-		t.log.Error("a task's state cannot be stored; it goes on and storing is tried again", "at", point, "error", err)
+		t.log.Error("cannot store a task's state; continuing and retrying", "at", point, "error", err)
 	}
 	return err
 }
 
-// settle stores a step that has been taken already: what failed is tried again later.
+// settle stores a step that was already taken. A failed write is retried later.
 func (t *task) settle(point string) error {
 	if err := t.m.fault("before save " + point); err != nil {
 		return err
@@ -384,7 +381,7 @@ func (t *task) settle(point string) error {
 	return t.m.fault("after save " + point)
 }
 
-// ended records that the task has ended, or could not be started.
+// ended records that the task has exited or could not be started.
 func (t *task) ended(exit *drivers.Exit, kind string) {
 	t.rec.Phase, t.rec.Exit = store.Exited, exit
 	e := t.event(kind, describe(exit))
@@ -392,10 +389,10 @@ func (t *task) ended(exit *drivers.Exit, kind string) {
 	t.attached, t.stopped = false, false
 	t.lookAway()
 	t.rec.State.Condition, t.rec.State.Guest, t.rec.State.Stays = "", nil, nil
-	t.log.Info("task ended", "how", describe(exit))
+	t.log.Info("task exited", "status", describe(exit))
 }
 
-// stoppedBy tells that an operation was ended by an order or by the agent's end.
+// stoppedBy reports whether an operation was cancelled by an order or by the agent's shutdown.
 func stoppedBy(ctx context.Context, err error) bool {
 	return ctx.Err() != nil && (errors.Is(err, ctx.Err()) || problem.Is(err, problem.Canceled) || problem.Is(err, problem.Timeout))
 }

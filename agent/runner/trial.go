@@ -8,15 +8,15 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// strategy is how it is found out whether an alloc is healthy.
+// strategy holds the rules for deciding an allocation's health.
 type strategy struct {
-	// least is how long it must have been well without a break; after deadline it is
-	// unhealthy.
+	// least is how long the allocation must be continuously healthy. It is unhealthy after
+	// deadline.
 	least, deadline time.Duration
-	checks          bool // its readiness checks count
+	checks          bool // readiness checks count
 }
 
-// strategyFor reads the strategy of a group; nil: nobody asks, or somebody else answers.
+// strategyFor returns a group's strategy, or nil if it has no update strategy or manual health.
 func strategyFor(job *berthv1.Job, group *berthv1.Group) *strategy {
 	u := group.GetUpdate()
 	if u == nil {
@@ -35,30 +35,29 @@ func strategyFor(job *berthv1.Job, group *berthv1.Group) *strategy {
 	return s
 }
 
-// trial is the question whether an alloc is healthy with one version of its job. It is
-// decided once.
+// trial tracks an allocation's health for one job version. The result is decided once.
 type trial struct {
 	version uint64
 	verdict berthv1.Alloc_Health
-	at      time.Time // of the verdict
-	// began is when this agent began to look, well since when it has been well without a
-	// break. They are kept in memory only, by a clock that does not jump: a restarted
-	// agent looks anew.
+	at      time.Time // time of the result
+	// began is when this agent started tracking, and well is the start of the current healthy
+	// period. Both use the monotonic clock and are not stored, so a restarted agent starts over.
 	began, well time.Time
-	run         string // that has been well
+	run         string // identifies the run that has been healthy
 }
 
-// evidence is what a trial is decided on.
+// evidence is the input of a health decision.
 type evidence struct {
 	version uint64
-	// ended: the tasks are over, though nobody wanted that.
+	// ended is set if the tasks exited without being stopped.
 	ended bool
-	// run names what is well now; "": something is not.
+	// run identifies the current healthy run, or is "".
 	run string
 	now time.Time
 }
 
-// hear is the trial after more evidence, and when to look again (zero: never): pure.
+// hear returns the state after new evidence, and the time of the next evaluation or zero. It is
+// pure.
 func (t trial) hear(s *strategy, e evidence) (trial, time.Time) {
 	if t.version != e.version || t.began.IsZero() && t.verdict == berthv1.Alloc_undecided {
 		if t.version != e.version {
@@ -88,9 +87,9 @@ func (t trial) hear(s *strategy, e evidence) (trial, time.Time) {
 	return t, time.Time{}
 }
 
-// wellness names what is well of a group: its main tasks run, their drivers find nothing
-// wrong with that and, where they count, its readiness checks pass. "" unless all are. What was not so for a moment has another name
-// afterwards.
+// wellness identifies a group's current healthy run: its main tasks are running, their drivers
+// report no abnormal condition, and any required readiness checks pass. Otherwise it returns "".
+// The value changes after any interruption.
 func wellness(g *berthv1.Group, s *strategy, c condition, states map[string]*berthv1.TaskState) string {
 	run := runOf(states, targets(g, nil))
 	for _, name := range targets(g, nil) {

@@ -14,13 +14,13 @@ import (
 )
 
 const (
-	// newsSpacing is the least time between two reports that checks cause, of one alloc.
+	// newsSpacing is the minimum interval between an allocation's check-triggered reports.
 	newsSpacing = time.Second
-	// wordsSpacing is the same where only the words of a check that does not pass change.
+	// wordsSpacing applies instead if only the output of a non-passing check changed.
 	wordsSpacing = 30 * time.Second
 )
 
-// news is what has changed by checks and is not reported yet.
+// news classifies the check changes that are not reported yet.
 type news int
 
 const (
@@ -29,36 +29,35 @@ const (
 	newStatus
 )
 
-// watch is what an alloc does by the clock: its checks, the trial whether it is healthy,
-// and the delay before it is stopped. alloc.mu guards it.
+// watch holds an allocation's timed work: checks, health tracking and the shutdown delay. alloc.mu
+// guards it.
 type watch struct {
-	live    bool // from the alloc's launch to the end of this life of the agent
+	live    bool // true from the allocation's launch until the agent stops
 	alarm   alarm
 	ticking bool
-	// stopAt is when the tasks are to be stopped: the group's shutdown_delay after it was
-	// told to.
+	// stopAt is the end of the group's shutdown_delay.
 	stopAt  time.Time
 	checks  map[checkKey]*watched
-	before  map[checkKey]health.State // as the last agent left them
+	before  map[checkKey]health.State // as stored by the previous agent
 	offered []*berthv1.ServiceInstance
-	offers  bool // it has, or had, services
+	offers  bool // the allocation has or had services
 	trial   trial
 	news    news
-	told    time.Time // when news were last reported
-	unsaved time.Time // when to try again to store what could not be; zero: all is
+	told    time.Time // time of the last check-triggered report
+	unsaved time.Time // when to retry a failed store, or zero
 }
 
-// watched is a check that is being run.
+// watched is a running check.
 type watched struct {
 	service *berthv1.Service
 	spec    *berthv1.Check
 	target  health.Target
-	run     string // of the tasks that it is of
+	run     string // identifies the run of its tasks
 	check   *health.Check
 	state   health.State
 }
 
-// goLive begins what needs the clock.
+// goLive starts the timed work.
 func (a *alloc) goLive() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -68,7 +67,7 @@ func (a *alloc) goLive() {
 	a.plan()
 }
 
-// halt ends what needs the clock.
+// halt stops the timed work.
 func (a *alloc) halt() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -80,8 +79,8 @@ func (a *alloc) halt() {
 	}
 }
 
-// renew starts and stops checks so that those run that should: each as long as its tasks
-// do, and none of an alloc that is to stop. Called with mu held.
+// renew starts and stops checks. A check runs while its tasks do, unless the allocation is
+// stopping. It is called with mu held.
 func (a *alloc) renew() {
 	if !a.watch.live {
 		return
@@ -115,7 +114,7 @@ func (a *alloc) renew() {
 	}
 }
 
-// wantedChecks are the checks that should run.
+// wantedChecks returns the checks that should run.
 func (a *alloc) wantedChecks() map[checkKey]*watched {
 	if a.stopWhy != "" || len(a.group.GetServices()) == 0 {
 		return nil
@@ -132,7 +131,7 @@ func (a *alloc) wantedChecks() map[checkKey]*watched {
 	return wanted
 }
 
-// sameQuestion says that two checks ask the same, be it at other times.
+// sameQuestion reports whether two checks differ at most in their timing.
 func sameQuestion(a, b *berthv1.Check) bool {
 	a, b = proto.CloneOf(a), proto.CloneOf(b)
 	for _, c := range []*berthv1.Check{a, b} {
@@ -141,7 +140,7 @@ func sameQuestion(a, b *berthv1.Check) bool {
 	return proto.Equal(a, b)
 }
 
-// startedLast is when the last of a check's tasks was started.
+// startedLast returns the latest start time of a check's tasks.
 func (a *alloc) startedLast(c *berthv1.Check) time.Time {
 	var last time.Time
 	for _, name := range targets(a.group, c) {
@@ -152,7 +151,7 @@ func (a *alloc) startedLast(c *berthv1.Check) time.Time {
 	return last
 }
 
-// prober makes what runs a check.
+// prober returns the prober for a check.
 func (a *alloc) prober(w *watched) health.Prober {
 	if health.Type(w.spec) == "script" {
 		w.target.Exec, w.target.Why = a.scripts(w.spec)
@@ -163,11 +162,11 @@ func (a *alloc) prober(w *watched) health.Prober {
 	return a.m.pool.Prober(w.spec, w.target)
 }
 
-// scripts gives what runs a check's script inside its task; else why it cannot.
+// scripts returns a function that runs a script in the check's task, or why that is impossible.
 func (a *alloc) scripts(c *berthv1.Check) (health.ExecFunc, string) {
 	in := targets(a.group, c)
 	if len(in) != 1 {
-		return nil, fmt.Sprintf("the group has %d main tasks: the check must name the one that its script runs in", len(in))
+		return nil, fmt.Sprintf("the group has %d main tasks, so the script check must specify its task", len(in))
 	}
 	t := a.find(in[0])
 	if t == nil {
@@ -184,12 +183,12 @@ func (a *alloc) scripts(c *berthv1.Check) (health.ExecFunc, string) {
 	}, ""
 }
 
-// checked takes what a check has to say.
+// checked handles a check's new state.
 func (a *alloc) checked(key checkKey, w *watched, s health.State) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.watch.checks[key] != w {
-		return // it was stopped meanwhile
+		return // the check was stopped meanwhile
 	}
 	before := w.state
 	w.state = s
@@ -215,14 +214,14 @@ func (a *alloc) condition() condition {
 		c.checks[key] = w.state
 	}
 	if !a.watch.live {
-		for key, s := range a.watch.before { // as far as it is known before they run
+		for key, s := range a.watch.before { // use the stored states until the checks have run
 			c.checks[key] = s
 		}
 	}
 	return c
 }
 
-// addHealth puts into a report what checks and time have brought; mu is held.
+// addHealth adds service instances and health to a report; mu is held.
 func (a *alloc) addHealth(u *berthv1.AllocStatusUpdate) {
 	if t := a.watch.trial; t.verdict != berthv1.Alloc_undecided && t.version == a.cur.GetJobVersion() && strategyFor(a.job, a.group) != nil {
 		u.Health, u.HealthTime, u.HealthVersion = t.verdict, timestamppb.New(t.at), t.version
@@ -238,7 +237,7 @@ func (a *alloc) addHealth(u *berthv1.AllocStatusUpdate) {
 	u.Services = instances(a.group, a.watch.offered, a.condition())
 }
 
-// hear puts the alloc's trial to what is known now; mu is held.
+// hear updates the health tracker with the current evidence; mu is held.
 func (a *alloc) hear(now time.Time) (trial, time.Time) {
 	if a.stopWhy != "" || a.past || a.broken != "" {
 		return a.watch.trial, time.Time{}
@@ -251,7 +250,7 @@ func (a *alloc) hear(now time.Time) (trial, time.Time) {
 	return a.watch.trial.hear(s, e.withUpdates(a.states))
 }
 
-// plan sets the alarm for what comes next; mu is held.
+// plan sets the alarm for the next due action; mu is held.
 func (a *alloc) plan() {
 	w := &a.watch
 	if !w.live || w.ticking {
@@ -268,7 +267,7 @@ func (a *alloc) plan() {
 	if t.verdict == berthv1.Alloc_undecided || t == w.trial {
 		w.trial = t
 	} else {
-		wake = now // it is decided, and that is stored first
+		wake = now // decided; it must be stored before it is reported
 	}
 	soonest(wake)
 	soonest(w.unsaved)
@@ -291,9 +290,8 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// tick does what is due. What the checks and the trial have come to is stored before it
-// is reported, so that an agent that is restarted neither takes a ready instance out of
-// traffic nor decides twice.
+// tick performs the due actions. Check states and health are stored before they are reported, so
+// that a restarted agent neither deregisters a ready instance nor decides twice.
 func (a *alloc) tick() {
 	a.mu.Lock()
 	w := &a.watch
@@ -321,7 +319,7 @@ func (a *alloc) tick() {
 		}
 		if err := a.m.cfg.Store.SaveHealth(u); err != nil {
 			retry = now.Add(saveRetry)
-			a.m.log.Error("what checks came to cannot be stored; it is reported all the same", "alloc", a.id, "error", err)
+			a.m.log.Error("cannot store check results; reporting them anyway", "alloc", a.id, "error", err)
 		}
 		if a.m.fault("after save health") != nil {
 			return
@@ -340,7 +338,7 @@ func (a *alloc) tick() {
 	a.plan()
 }
 
-// say reports the alloc when it is otherwise than it was said last; mu is held.
+// say reports the allocation if it has changed since the last report; mu is held.
 func (a *alloc) say(urgent bool) {
 	before := a.status
 	u := a.compose()
@@ -352,7 +350,7 @@ func (a *alloc) say(urgent bool) {
 	a.m.cfg.Reporter.Report(u, urgent)
 }
 
-// sameReady says that the same of an alloc's services get traffic.
+// sameReady reports whether the same service instances are ready.
 func sameReady(a, b []*berthv1.ServiceInstance) bool {
 	if len(a) != len(b) {
 		return false
@@ -365,19 +363,19 @@ func sameReady(a, b []*berthv1.ServiceInstance) bool {
 	return true
 }
 
-// restored takes up what the last agent had stored, or else what the servers know.
+// restored loads the health that the previous agent stored, or else the servers' copy.
 func (a *alloc) restored(u *berthv1.AllocStatusUpdate) {
 	w := &a.watch
 	switch {
 	case u.GetHealth() != berthv1.Alloc_undecided && u.GetHealthVersion() == a.cur.GetJobVersion():
 		w.trial = trial{version: u.GetHealthVersion(), verdict: u.GetHealth(), at: u.GetHealthTime().AsTime()}
-	case a.cur.GetHealth() != berthv1.Alloc_undecided: // of a version before, perhaps, that asked the same
+	case a.cur.GetHealth() != berthv1.Alloc_undecided: // possibly from an earlier, equivalent version
 		w.trial = trial{version: a.cur.GetJobVersion(), verdict: a.cur.GetHealth(), at: a.cur.GetHealthTime().AsTime()}
 	}
 	w.offers = u.GetHasServices()
 	for _, i := range u.GetServices() {
 		for _, c := range i.GetChecks() {
-			// What failed is to fail again before anything follows from it.
+			// A failing check must fail again before it has any effect.
 			if c.GetStatus() == berthv1.CheckState_passing {
 				if w.before == nil {
 					w.before = map[checkKey]health.State{}

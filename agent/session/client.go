@@ -1,15 +1,14 @@
-// Package session keeps an agent in touch with the servers: it dials one of them, says
-// who the node is, takes assignments down and reports up, and dials another one when
-// that ends. The agent dials, always.
+// Package session maintains the agent's connection to the servers. It dials one, registers the
+// node, receives assignments and sends reports, and dials another when the stream closes. Servers
+// never dial the agent.
 //
-// It promises that assignments are applied whole and in order (a complete one, then
-// deltas that chain; a gap ends the session), that a server that has fallen behind or
-// belongs to another cluster does not take anything away, and that a report is repeated
-// until a server has made it durable. Being without servers is not an error: Run goes
-// on dialling until its context ends.
+// Assignments are applied atomically and in order: a complete set, then chained deltas. A gap
+// closes the session. A server that lags or belongs to another cluster cannot remove allocations.
+// A report is resent until a server has committed it. Run keeps dialling until its context is
+// cancelled.
 //
-// The agent composes it with the runner (Assignments), the store (Memory) and the
-// access package (Streams).
+// The agent connects it to the runner (Assignments), the store (Memory) and package access
+// (Streams).
 package session
 
 import (
@@ -36,29 +35,29 @@ import (
 const (
 	// The range of protocol versions that this agent speaks.
 	minProtocol, maxProtocol = 1, 2
-	// The wait between rounds over all servers grows from dialMin to dialMax. With its
-	// jitter that is well below what a new leader gives agents to be heard (TTL and Grace in
-	// package dispatch, 10.5 s): who waits longer is down after every loss of the quorum.
+	// The delay between passes over all servers grows from dialMin to dialMax. With jitter, it
+	// must stay well below a new leader's grace period (TTL plus Grace in package dispatch, 10.5
+	// s), or nodes would be marked down after every loss of quorum.
 	dialMin = 100 * time.Millisecond
 	dialMax = 4 * time.Second
-	// steady is how long a session must have lasted for the next dial not to wait.
+	// steady is how long a session must last to reset the backoff.
 	steady = 10 * time.Second
-	// stalePatience is how long assignments older than what is held are refused. A
-	// lagging server catches up. A restored cluster of protocol 1 servers does not.
+	// stalePatience is how long outdated assignments are refused. A lagging server catches up, but
+	// a restored cluster of protocol 1 servers does not.
 	stalePatience = time.Minute
-	// sayAgain is how long a failure that repeats itself is not repeated in the log.
+	// sayAgain is the interval between warnings about the same failure.
 	sayAgain = 10 * time.Minute
-	// maxMessage bounds a message from a server, in bytes: a complete Assignments with
-	// all its jobs.
+	// maxMessage limits a server message in bytes. The largest is a complete Assignments with its
+	// jobs.
 	maxMessage = 256 << 20
 )
 
-// Assignments takes what the node is to run. An error ends the session.
+// Assignments receives the node's desired allocations. An error closes the session.
 type Assignments interface {
 	Apply(*berthv1.Assignments) error
 }
 
-// Memory is what outlives the agent.
+// Memory persists session state across agent restarts.
 type Memory interface {
 	Servers() []string
 	SetServers([]string) error
@@ -67,45 +66,45 @@ type Memory interface {
 	Confirm([]*berthv1.AllocStatusUpdate) error
 }
 
-// Streams serves what people ask of allocations; it returns when the stream is done.
+// Streams serves user requests on allocations. Serve returns when the stream is complete.
 type Streams interface {
 	Serve(ctx context.Context, order *berthv1.StreamOrder, stream grpc.BidiStreamingClient[berthv1.StreamFrame, berthv1.StreamFrame])
 }
 
-// Discovery is what the agent wants to know of the cluster beside its assignments, and
-// takes the answers.
+// Discovery provides the topics that the agent watches, and receives their data.
 type Discovery interface {
 	Topics() []*berthv1.Topic
-	// Changed has something when Topics gives something else than before.
+	// Changed signals that the result of Topics has changed.
 	Changed() <-chan struct{}
 	Know(*berthv1.Known)
 }
 
-// Config is what a Client works with.
+// Config configures a Client.
 type Config struct {
-	// Servers are the gRPC addresses to begin with; those that servers tell are added.
+	// Servers are the initial gRPC addresses. Addresses learned from servers are added.
 	Servers []string
-	TLS     *tls.Config // nil: plain
+	TLS     *tls.Config // nil disables TLS
 	// Certificate renews the certificate behind TLS. May be nil.
 	Certificate Certificate
-	// Dialer replaces the network in tests; nil: TCP.
+	// Dialer replaces TCP in tests.
 	Dialer      func(ctx context.Context, addr string) (net.Conn, error)
 	Node        func() *berthv1.Node
 	Assignments Assignments
 	Memory      Memory
 	Reports     *Reports
 	Streams     Streams
-	Discovery   Discovery // nil: nothing
-	// Contact is told when the servers were last heard; the zero time: they are heard.
+	Discovery   Discovery // may be nil
+	// Contact is called with the time of the last server contact, or the zero time while
+	// connected.
 	Contact func(lost time.Time)
-	// Clock is told how far the servers' clock is ahead of the node's, at every heartbeat.
+	// Clock is called at every heartbeat with how far the servers' clock is ahead.
 	Clock func(ahead time.Duration)
 	Log   *slog.Logger
-	// Revision is what the agent holds when it starts.
+	// Revision is the revision of the stored assignments.
 	Revision uint64
 }
 
-// Client keeps the sessions of one agent.
+// Client maintains the sessions of one agent.
 type Client struct {
 	cfg Config
 	log *slog.Logger
@@ -114,17 +113,17 @@ type Client struct {
 	nodeChanged chan struct{}
 
 	mu         sync.Mutex
-	revision   uint64    // results_in of what is held
-	staleSince time.Time // since when only older assignments were offered
-	servers    []string  // as the servers told; nil: not yet
+	revision   uint64    // results_in of the current assignments
+	staleSince time.Time // since when servers have offered only older assignments
+	servers    []string  // learned from the servers; nil until then
 	lastHeard  time.Time
-	connected  string                     // address of the server of the session; "": none
+	connected  string                     // address of the session's server, or ""
 	conn       grpc.ClientConnInterface   // valid while connected
-	rpc        berthv1.AgentServiceClient // of that server; nil: none
-	said       map[string]time.Time       // when a failure was last logged, by its words
+	rpc        berthv1.AgentServiceClient // client for that server, or nil
+	said       map[string]time.Time       // when each failure message was last logged
 }
 
-// New makes a Client; it dials nothing yet.
+// New returns a Client without dialling.
 func New(cfg Config) *Client {
 	if cfg.Contact == nil {
 		cfg.Contact = func(time.Time) {}
@@ -135,7 +134,7 @@ func New(cfg Config) *Client {
 	return &Client{cfg: cfg, log: cfg.Log, instanceID: uuid.NewString(), revision: cfg.Revision, nodeChanged: make(chan struct{}, 1)}
 }
 
-// NodeChanged has the node sent again, as Config.Node gives it.
+// NodeChanged resends the node from Config.Node.
 func (c *Client) NodeChanged() {
 	select {
 	case c.nodeChanged <- struct{}{}:
@@ -143,22 +142,22 @@ func (c *Client) NodeChanged() {
 	}
 }
 
-// Connected is the address of the server that the agent has a session with; "": none.
+// Connected returns the address of the session's server, or "".
 func (c *Client) Connected() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.connected
 }
 
-// errRedirect ends a session whose server said to dial another one.
-var errRedirect = errors.New("the server asks to dial another one")
+// errRedirect closes a session whose server sent a redirect.
+var errRedirect = errors.New("redirected to another server")
 
 // Run keeps a session until ctx ends. It returns an error of kind Exists if another running agent
 // has this node's id: a clone that kept dialling would take over when the original restarts.
 func (c *Client) Run(ctx context.Context) error {
 	if len(c.addresses()) == 0 {
-		return problem.New(problem.Invalid, "servers", "the agent knows no server").
-			WithRemedy("name at least one with -servers or in the configuration")
+		return problem.New(problem.Invalid, "servers", "no server is configured").
+			WithRemedy("specify at least one with -servers or in the configuration")
 	}
 	c.mu.Lock()
 	c.servers = c.cfg.Memory.Servers()
@@ -191,7 +190,7 @@ func (c *Client) Run(ctx context.Context) error {
 	return nil
 }
 
-// ended says why a session ended.
+// ended logs why a session was closed.
 func (c *Client) ended(ctx context.Context, addr string, err error) {
 	c.mu.Lock()
 	was, heard := c.connected, c.lastHeard
@@ -202,15 +201,15 @@ func (c *Client) ended(ctx context.Context, addr string, err error) {
 	}
 	switch {
 	case ctx.Err() != nil:
-		c.log.Info("the session was closed because the agent ends; workloads go on", "server", addr)
+		c.log.Info("closed the session because the agent is stopping; workloads keep running", "server", addr)
 	case was != "":
-		c.log.Warn("the session with the server ended; workloads go on, another server is dialled", "server", addr, "why", err)
+		c.log.Warn("the session with the server ended; reconnecting, workloads keep running", "server", addr, "why", err)
 	default:
-		c.log.Log(ctx, c.loudness(addr+": "+err.Error()), "no session with this server; workloads go on, dialling goes on", "server", addr, "why", err)
+		c.log.Log(ctx, c.loudness(addr+": "+err.Error()), "cannot establish a session with this server; retrying, workloads keep running", "server", addr, "why", err)
 	}
 }
 
-// loudness lets the same words be a warning once in sayAgain only.
+// loudness returns the log level of a message, which is a warning at most once per sayAgain.
 func (c *Client) loudness(words string) slog.Level {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -224,7 +223,7 @@ func (c *Client) loudness(words string) slog.Level {
 	return slog.LevelWarn
 }
 
-// addresses are all servers that the agent knows of.
+// addresses returns all known servers.
 func (c *Client) addresses() []string {
 	c.mu.Lock()
 	told := c.servers
@@ -241,7 +240,7 @@ func (c *Client) addresses() []string {
 	return all
 }
 
-// shuffled are the addresses in random order, the one just lost at the end.
+// shuffled returns the addresses in random order, with the last used one at the end.
 func (c *Client) shuffled(last string) []string {
 	all := c.addresses()
 	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
@@ -257,7 +256,7 @@ func (c *Client) shuffled(last string) []string {
 	return all
 }
 
-// dial makes the connection of one session. It connects when it is first used.
+// dial creates the connection for one session. It connects on first use.
 func (c *Client) dial(addr string) (*grpc.ClientConn, error) {
 	creds := insecure.NewCredentials()
 	if c.cfg.TLS != nil {
@@ -279,16 +278,16 @@ func (c *Client) dial(addr string) (*grpc.ClientConn, error) {
 	return conn, nil
 }
 
-// heard notes that a server said something.
+// heard records contact with a server.
 func (c *Client) heard() {
 	c.mu.Lock()
 	c.lastHeard = time.Now()
 	c.mu.Unlock()
 }
 
-// learn remembers the servers' addresses.
+// learn stores the servers' addresses.
 func (c *Client) learn(servers []string) {
-	servers = slices.Sorted(slices.Values(servers)) // each server may have its own order
+	servers = slices.Sorted(slices.Values(servers)) // servers may list them in different orders
 	c.mu.Lock()
 	same := len(servers) == 0 || slices.Equal(servers, c.servers)
 	if !same {
@@ -298,13 +297,13 @@ func (c *Client) learn(servers []string) {
 	if same {
 		return
 	}
-	c.log.Info("the servers are", "servers", servers)
+	c.log.Info("updated the server list", "servers", servers)
 	if err := c.cfg.Memory.SetServers(servers); err != nil {
-		c.log.Warn("the servers' addresses cannot be stored", "error", err)
+		c.log.Warn("cannot store the servers' addresses", "error", err)
 	}
 }
 
-// pause waits, or until ctx ends.
+// pause waits for d, or until ctx is cancelled.
 func pause(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -314,5 +313,5 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// jitter gives between half of d and one and a half.
+// jitter returns a random duration between 0.5d and 1.5d.
 func jitter(d time.Duration) time.Duration { return d/2 + rand.N(d) }

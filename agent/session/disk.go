@@ -11,9 +11,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// FetchDisk gives the sticky disk for an allocation of this node from the node that has it,
-// as a tar, through the server of the session. NotFound: there is none to be had, now or
-// ever. What was read is whole only when it ends with io.EOF.
+// FetchDisk streams a local allocation's sticky disk, as a tar archive, from the node that has it.
+// NotFound means that it will never be available. The data is complete only if reading ends with
+// io.EOF.
 func (c *Client) FetchDisk(ctx context.Context, allocID string) (io.ReadCloser, error) {
 	return c.FetchRetainedDisk(ctx, allocID, "")
 }
@@ -46,10 +46,10 @@ type diskReader struct {
 	cancel context.CancelFunc
 	left   []byte
 	offset int64
-	err    error // of the stream, when nothing is left
+	err    error // the stream's error, returned after the buffered data
 }
 
-// next takes the next chunk.
+// next receives the next chunk.
 func (d *diskReader) next() {
 	c, err := d.stream.Recv()
 	switch {
@@ -58,7 +58,7 @@ func (d *diskReader) next() {
 	case err != nil:
 		d.err = problem.From(err)
 	case c.GetOffset() != d.offset:
-		d.err = problem.New(problem.Internal, "", "a part of the disk was left out on the way, at byte %d", d.offset)
+		d.err = problem.New(problem.Internal, "", "the disk transfer has a gap at byte %d", d.offset)
 	default:
 		d.left = c.GetData()
 		d.offset += int64(len(d.left))
@@ -77,7 +77,7 @@ func (d *diskReader) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// Close ends the stream.
+// Close closes the stream.
 func (d *diskReader) Close() error {
 	d.cancel()
 	return nil

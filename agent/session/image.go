@@ -9,11 +9,11 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Images are the images that the cluster keeps, as an agent sees them: through the server
-// of its session. The qemu driver's store of images fetches by it.
+// Images accesses the cluster's images through the session's server. The qemu driver's image cache
+// uses it.
 type Images struct{ client *Client }
 
-// Images gives the cluster's images.
+// Images returns a client for the cluster's images.
 func (c *Client) Images() *Images { return &Images{client: c} }
 
 func (i *Images) rpc() (berthv1.AgentServiceClient, error) {
@@ -25,7 +25,7 @@ func (i *Images) rpc() (berthv1.AgentServiceClient, error) {
 	return i.client.rpc, nil
 }
 
-// Resolve gives the digest that a name has now.
+// Resolve returns the digest that a name currently refers to.
 func (i *Images) Resolve(ctx context.Context, name string) (string, error) {
 	rpc, err := i.rpc()
 	if err != nil {
@@ -38,7 +38,7 @@ func (i *Images) Resolve(ctx context.Context, name string) (string, error) {
 	return image.GetDigest(), nil
 }
 
-// Fetch writes an image's bytes from offset on. Unavailable: it may go on from where it broke off.
+// Fetch writes an image's content, starting at offset. After Unavailable, the caller may resume.
 func (i *Images) Fetch(ctx context.Context, digest string, offset int64, to io.Writer) error {
 	rpc, err := i.rpc()
 	if err != nil {
@@ -58,7 +58,7 @@ func (i *Images) Fetch(ctx context.Context, digest string, offset int64, to io.W
 		case err != nil:
 			return problem.From(err)
 		case chunk.GetOffset() != offset:
-			return problem.New(problem.Internal, "", "a part of the image was left out on the way, at byte %d", offset)
+			return problem.New(problem.Internal, "", "the image transfer has a gap at byte %d", offset)
 		}
 		n, err := to.Write(chunk.GetData())
 		if offset += int64(n); err != nil {

@@ -9,14 +9,13 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Talk carries what two agents say to each other while a task moves, through the servers.
+// Talk is the control stream between the two agents of a migration, relayed by the servers.
 type Talk struct {
 	stream grpc.BidiStreamingClient[berthv1.StreamFrame, berthv1.StreamFrame]
 	cancel context.CancelFunc
 }
 
-// TakeOver begins the talk with the agent that has what an allocation of this node is to go
-// on with.
+// TakeOver opens the control stream to the agent of a local allocation's predecessor.
 func (c *Client) TakeOver(ctx context.Context, allocID string) (*Talk, error) {
 	c.mu.Lock()
 	rpc := c.rpc
@@ -31,12 +30,12 @@ func (c *Client) TakeOver(ctx context.Context, allocID string) (*Talk, error) {
 		return nil, problem.From(err)
 	}
 	request := &berthv1.TakeOverRequest{NodeId: c.cfg.Node().GetId(), AllocId: allocID}
-	// An error of Send is told by Recv, in the server's words.
+	// If Send fails, Recv returns the server's error.
 	_ = stream.Send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_TakeOver{TakeOver: request}})
 	return &Talk{stream, cancel}, nil
 }
 
-// Send says something to the other agent.
+// Send sends a message to the other agent.
 func (t *Talk) Send(m *berthv1.MoveFrame) error {
 	if err := t.stream.Send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Move{Move: m}}); err != nil {
 		_, err = t.stream.Recv() // the reason
@@ -45,7 +44,7 @@ func (t *Talk) Send(m *berthv1.MoveFrame) error {
 	return nil
 }
 
-// Recv hears the other agent, or why it says nothing more.
+// Recv returns the other agent's next message, or why the stream closed.
 func (t *Talk) Recv() (*berthv1.MoveFrame, error) {
 	f, err := t.stream.Recv()
 	switch body := f.GetBody().(type) {
@@ -54,13 +53,13 @@ func (t *Talk) Recv() (*berthv1.MoveFrame, error) {
 	case *berthv1.StreamFrame_Problem:
 		return nil, problem.FromProto(body.Problem)
 	}
-	if err == nil || problem.KindOf(err) == problem.Internal { // io.EOF among them
-		return nil, problem.New(problem.Unavailable, "", "the talk with the other node ended too early")
+	if err == nil || problem.KindOf(err) == problem.Internal { // includes io.EOF
+		return nil, problem.New(problem.Unavailable, "", "the migration stream to the other node closed unexpectedly")
 	}
 	return nil, problem.From(err)
 }
 
-// Close ends the talk.
+// Close closes the stream.
 func (t *Talk) Close() error {
 	t.cancel()
 	return nil

@@ -11,33 +11,33 @@ import (
 )
 
 const (
-	// The least time between two reports: under load, that is after a report of more
-	// than a few updates, they coalesce.
+	// The minimum interval between reports. The longer one applies after a report with more than a
+	// few updates, so that updates coalesce under load.
 	shortSpacing, longSpacing = 5 * time.Millisecond, 50 * time.Millisecond
 	few                       = 4
-	// patience is how long a report that is not urgent waits for company.
+	// patience is how long a non-urgent report waits to be batched.
 	patience = 250 * time.Millisecond
 	// maxReport bounds one report, in updates and bytes.
 	maxReport      = 512
 	maxReportBytes = 1 << 20
 )
 
-// Reports is what the servers have not confirmed yet: of each alloc only the newest
-// status, so it is bounded by the number of allocs on the node.
+// Reports queues unacknowledged status updates. It keeps only the latest one per allocation, so
+// its size is bounded by the node's allocations.
 type Reports struct {
 	mu      sync.Mutex
 	pending map[string]*berthv1.AllocStatusUpdate
-	order   []string  // alloc ids, longest waiting first
-	due     time.Time // when the next report should go; zero: nothing waits
+	order   []string  // allocation IDs, oldest first
+	due     time.Time // when to send the next report; zero if the queue is empty
 	wake    chan struct{}
 }
 
-// NewReports makes an empty queue.
+// NewReports returns an empty queue.
 func NewReports() *Reports {
 	return &Reports{pending: map[string]*berthv1.AllocStatusUpdate{}, wake: make(chan struct{}, 1)}
 }
 
-// Report takes an alloc's newest status, in place of an older one.
+// Report queues an allocation's status, replacing an older one.
 func (r *Reports) Report(u *berthv1.AllocStatusUpdate, urgent bool) {
 	r.mu.Lock()
 	if _, ok := r.pending[u.GetAllocId()]; !ok {
@@ -58,7 +58,7 @@ func (r *Reports) Report(u *berthv1.AllocStatusUpdate, urgent bool) {
 	}
 }
 
-// Forget drops what waits of an alloc.
+// Forget drops an allocation's queued status.
 func (r *Reports) Forget(allocID string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -66,7 +66,7 @@ func (r *Reports) Forget(allocID string) {
 	r.order = slices.DeleteFunc(r.order, func(id string) bool { return id == allocID })
 }
 
-// retry makes everything that waits due at a time.
+// retry schedules all queued updates for the given time.
 func (r *Reports) retry(at time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -75,7 +75,7 @@ func (r *Reports) retry(at time.Time) {
 	}
 }
 
-// dueIn says how long the next report may wait; false: nothing waits.
+// dueIn returns the delay until the next report, and false if the queue is empty.
 func (r *Reports) dueIn() (time.Duration, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -85,7 +85,7 @@ func (r *Reports) dueIn() (time.Duration, bool) {
 	return max(0, time.Until(r.due)), true
 }
 
-// batch gives the updates of the next report and leaves them pending.
+// batch returns the updates for the next report without dequeuing them.
 func (r *Reports) batch() []*berthv1.AllocStatusUpdate {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -102,7 +102,7 @@ func (r *Reports) batch() []*berthv1.AllocStatusUpdate {
 	return updates
 }
 
-// confirm drops updates that a server has made durable, unless newer ones have come.
+// confirm dequeues acknowledged updates, unless newer ones have replaced them.
 func (r *Reports) confirm(updates []*berthv1.AllocStatusUpdate) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -17,21 +17,20 @@ import (
 const (
 	// greetTimeout is how long a server may take to welcome the agent.
 	greetTimeout = 10 * time.Second
-	// A server that was not heard for silentPeriods heartbeats, and at least
-	// silentMin, is given up.
+	// The session is closed after silentPeriods heartbeat intervals without a message, but not
+	// before silentMin.
 	silentPeriods = 3
 	silentMin     = 3 * time.Second
-	// mostPeriods is after how many periods a heartbeat is sent however many reports are: its answer has
-	// the server's clock, and the other servers.
+	// mostPeriods is the maximum number of intervals between heartbeats while reports substitute
+	// for them. A heartbeat's response carries the server's time and the server list.
 	mostPeriods = 5
-	// reportRetry is the wait before a report that a server could not make durable is
-	// repeated.
+	// reportRetry is the delay before resending a report that could not be committed.
 	reportRetry = 2 * time.Second
-	// maxStreams bounds what people do on this node at once.
+	// maxStreams limits the concurrent user streams on a node.
 	maxStreams = 64
 )
 
-// live is one session. Its loop alone sends; its receiver applies assignments.
+// live is one session. Only its loop sends, and its receiver applies assignments.
 type live struct {
 	c        *Client
 	addr     string
@@ -39,24 +38,24 @@ type live struct {
 	stream   grpc.BidiStreamingClient[berthv1.AgentMessage, berthv1.ServerMessage]
 	rpc      berthv1.AgentServiceClient
 	cancel   context.CancelCauseFunc
-	silent   *time.Timer // ends the session when the server says nothing
+	silent   *time.Timer // closes the session if the server is silent
 	patience time.Duration
 
 	acks    chan *berthv1.ReportAck
-	welcome chan time.Duration // the heartbeat period, each time that it is another
+	welcome chan time.Duration // receives the heartbeat interval whenever it changes
 
-	chained    bool // a complete Assignments was applied; used by the receiver alone
+	chained    bool // a complete Assignments was applied; only the receiver uses it
 	sequence   uint64
-	inFlight   []*berthv1.AllocStatusUpdate // of the report that waits for its ack
-	nextReport time.Time                    // not before
+	inFlight   []*berthv1.AllocStatusUpdate // updates of the unacknowledged report
+	nextReport time.Time                    // earliest time of the next report
 
-	slots chan struct{} // one for each stream that is open
+	slots chan struct{} // one per open stream
 	wg    sync.WaitGroup
 
 	renewing atomic.Bool
 }
 
-// session runs one session with one server, to its end.
+// session runs a session with one server until it closes.
 func (c *Client) session(ctx context.Context, addr string) error {
 	conn, err := c.dial(addr)
 	if err != nil {
@@ -70,7 +69,7 @@ func (c *Client) session(ctx context.Context, addr string) error {
 		acks: make(chan *berthv1.ReportAck, 1), welcome: make(chan time.Duration, 1), slots: make(chan struct{}, maxStreams),
 	}
 	l.silent = time.AfterFunc(greetTimeout, func() {
-		cancel(problem.New(problem.Timeout, addr, "the server says nothing any more"))
+		cancel(problem.New(problem.Timeout, addr, "the server stopped responding"))
 	})
 	defer l.silent.Stop()
 	if l.stream, err = l.rpc.Session(ctx); err != nil {
@@ -91,7 +90,7 @@ func (c *Client) session(ctx context.Context, addr string) error {
 	return context.Cause(ctx)
 }
 
-// cause prefers why the session was ended to what that did to the stream.
+// cause returns the reason for the cancellation in preference to the resulting stream error.
 func cause(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -105,7 +104,7 @@ func (c *Client) held() uint64 {
 	return c.revision
 }
 
-// receive takes messages until the session ends, and returns why it did.
+// receive handles messages until the session closes, and returns the reason.
 func (l *live) receive(ctx context.Context) error {
 	for {
 		m, err := l.stream.Recv()
@@ -117,7 +116,7 @@ func (l *live) receive(ctx context.Context) error {
 		if err := l.take(ctx, m); err != nil {
 			return err
 		}
-		l.silent.Reset(l.patience) // what was taken may have lasted
+		l.silent.Reset(l.patience) // handling the message may have taken a while
 	}
 }
 
@@ -147,7 +146,7 @@ func (l *live) take(ctx context.Context, m *berthv1.ServerMessage) error {
 	case *berthv1.ServerMessage_Redirect:
 		return fmt.Errorf("%w: %s", errRedirect, body.Redirect.GetReason())
 	}
-	return nil // a newer server may say what this agent does not understand
+	return nil // ignore unknown messages from a newer server
 }
 
 func (l *live) welcomed(w *berthv1.Welcome) error {
@@ -161,7 +160,7 @@ func (l *live) welcomed(w *berthv1.Welcome) error {
 			WithRemedy("correct the agent's servers; to move the node to that cluster, stop the agent and delete its data directory")
 	} else if have == "" && w.GetClusterId() != "" {
 		if err := mem.SetClusterID(w.GetClusterId()); err != nil {
-			l.c.log.Warn("the cluster's id cannot be stored", "error", err)
+			l.c.log.Warn("cannot store the cluster ID", "error", err)
 		}
 	}
 	l.c.learn(w.GetServers())
@@ -171,14 +170,14 @@ func (l *live) welcomed(w *berthv1.Welcome) error {
 	}
 	l.patience = max(silentPeriods*period, silentMin)
 	select {
-	case <-l.welcome: // nobody has read the one before
+	case <-l.welcome: // discard an unread value
 	default:
 	}
 	l.welcome <- period
 	return nil
 }
 
-// assigned applies assignments, if they follow what is held.
+// assigned applies assignments if they follow the current ones.
 func (l *live) assigned(as *berthv1.Assignments) error {
 	c := l.c
 	held := c.held()
@@ -188,11 +187,11 @@ func (l *live) assigned(as *berthv1.Assignments) error {
 			return err
 		}
 	case !l.chained:
-		return problem.New(problem.Conflict, "assignments", "the server sent a change before the whole")
+		return problem.New(problem.Conflict, "assignments", "the server sent a delta before the complete assignments")
 	case as.GetAppliesTo() != held:
 		return problem.New(problem.Conflict, "assignments", "there is a gap: the change applies to revision %d, the agent holds %d", as.GetAppliesTo(), held)
 	}
-	l.silent.Stop() // a slow disk is not the server's silence
+	l.silent.Stop() // do not blame the server for a slow disk
 	if err := c.cfg.Assignments.Apply(as); err != nil {
 		return fmt.Errorf("applying assignments: %w", err)
 	}
@@ -206,14 +205,14 @@ func (l *live) assigned(as *berthv1.Assignments) error {
 	c.mu.Unlock()
 	if first {
 		c.cfg.Contact(time.Time{})
-		c.log.Info("session with a server", "server", l.addr, "revision", as.GetResultsIn(), "allocs", len(as.GetAllocs()))
+		c.log.Info("session with a server established", "server", l.addr, "revision", as.GetResultsIn(), "allocs", len(as.GetAllocs()))
 	}
 	return nil
 }
 
-// checkFresh refuses a server that has fallen behind what the agent was told already:
-// what it does not know yet would be stopped. When nobody offers anything newer for
-// stalePatience, the cluster itself went back (a restored backup), and is believed.
+// checkFresh refuses a server whose state is older than the agent's, because it would stop
+// allocations that it does not know yet. If no server has anything newer for stalePatience, the
+// cluster was restored from a snapshot, and the agent accepts its state.
 func (c *Client) checkFresh(revision uint64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -227,13 +226,13 @@ func (c *Client) checkFresh(revision uint64) error {
 	if time.Since(c.staleSince) < stalePatience {
 		return problem.New(problem.Unavailable, "assignments", "the server has fallen behind: it is at revision %d, the agent was at %d", revision, c.revision)
 	}
-	c.log.Warn("every server is behind what the agent was told before; the cluster was restored, it seems, and is followed",
+	c.log.Warn("all servers are behind the agent; assuming that the cluster was restored from a snapshot",
 		"revision", revision, "held", c.revision)
 	c.staleSince = time.Time{}
 	return nil
 }
 
-// loop sends heartbeats, reports and the node's changes until the session ends.
+// loop sends heartbeats, reports and node changes until the session closes.
 func (l *live) loop(ctx context.Context) {
 	var period time.Duration
 	select {
@@ -245,7 +244,7 @@ func (l *live) loop(ctx context.Context) {
 	defer beat.Stop()
 	report := time.NewTimer(time.Hour)
 	defer report.Stop()
-	l.c.cfg.Reports.retry(time.Now()) // what an earlier session left unconfirmed
+	l.c.cfg.Reports.retry(time.Now()) // resend what an earlier session left unacknowledged
 	topics := newTopics(l.c.cfg.Discovery)
 	defer topics.timer.Stop()
 	for {
@@ -266,7 +265,7 @@ func (l *live) loop(ctx context.Context) {
 			l.acknowledged(ack)
 		case <-l.c.cfg.Reports.wake:
 		case <-report.C:
-			if m = l.report(); m != nil { // the server hears that as well
+			if m = l.report(); m != nil { // a report also counts as a heartbeat
 				beat.Reset(min(period, time.Until(beaten.Add(mostPeriods*period))))
 			}
 		case <-topics.changed:
@@ -278,14 +277,14 @@ func (l *live) loop(ctx context.Context) {
 			continue
 		}
 		if err := l.stream.Send(m); err != nil {
-			// Recv has the reason and ends the session.
+			// Recv gets the error and closes the session.
 			<-ctx.Done()
 			return
 		}
 	}
 }
 
-// schedule sets the timer of the next report: none while one waits for its ack.
+// schedule sets the timer for the next report, unless one is awaiting its acknowledgement.
 func (l *live) schedule(timer *time.Timer) {
 	d, any := l.c.cfg.Reports.dueIn()
 	if !any || l.inFlight != nil {
@@ -311,22 +310,22 @@ func (l *live) report() *berthv1.AgentMessage {
 
 func (l *live) acknowledged(ack *berthv1.ReportAck) {
 	if ack.GetSequence() != l.sequence || l.inFlight == nil {
-		return // doubled
+		return // duplicate acknowledgement
 	}
 	updates := l.inFlight
 	l.inFlight = nil
 	if p := problem.FromProto(ack.GetProblem()); p != nil {
-		l.c.log.Warn("the server could not make a report durable; it is repeated", "reason", p)
+		l.c.log.Warn("the server could not commit a report; retrying", "reason", p)
 		l.c.cfg.Reports.retry(time.Now().Add(reportRetry))
 		return
 	}
 	l.c.cfg.Reports.confirm(updates)
 	if err := l.c.cfg.Memory.Confirm(updates); err != nil {
-		l.c.log.Debug("confirmed reports cannot be forgotten yet; they are repeated after a restart", "error", err)
+		l.c.log.Debug("cannot delete acknowledged reports; they will be resent after a restart", "error", err)
 	}
 }
 
-// open serves a stream beside the session.
+// open serves a stream concurrently with the session.
 func (l *live) open(ctx context.Context, order *berthv1.StreamOrder) {
 	busy := false
 	select {
@@ -345,7 +344,7 @@ func (l *live) open(ctx context.Context, order *berthv1.StreamOrder) {
 			err = stream.Send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_StreamId{StreamId: order.GetStreamId()}})
 		}
 		if err != nil {
-			l.c.log.Warn("a stream that the server ordered cannot be opened", "error", err)
+			l.c.log.Warn("cannot open a stream that the server requested", "error", err)
 			return
 		}
 		if busy {
@@ -355,6 +354,6 @@ func (l *live) open(ctx context.Context, order *berthv1.StreamOrder) {
 			l.c.cfg.Streams.Serve(ctx, order, stream)
 		}
 		_ = stream.CloseSend()
-		_, _ = stream.Recv() // until the server has read everything and ends the stream
+		_, _ = stream.Recv() // wait for the server to read everything and close the stream
 	})
 }

@@ -7,22 +7,21 @@ import (
 )
 
 const (
-	// topicsPause gathers what the agent begins to want to know.
+	// topicsPause batches new topics.
 	topicsPause = 5 * time.Millisecond
-	// topicsAgain is how often it is looked at by itself: what nobody asked for in a while is
-	// not followed any more.
+	// topicsAgain is how often unused topics are expired.
 	topicsAgain = time.Minute
 )
 
-// topics tells one session's server what the agent wants to know.
+// topics sends the watched topics to one session's server.
 type topics struct {
 	from    Discovery
-	changed <-chan struct{} // nil where there is no Discovery
-	timer   *time.Timer     // when it is told
+	changed <-chan struct{} // nil without a Discovery
+	timer   *time.Timer     // fires when the list is to be sent
 	told    map[string]bool
 }
 
-// newTopics has what is wanted told at once: the server knows nothing yet.
+// newTopics sends the list immediately, because a new server has no state for this agent.
 func newTopics(from Discovery) *topics {
 	t := &topics{from: from, timer: time.NewTimer(0), told: map[string]bool{}}
 	if from == nil {
@@ -33,7 +32,7 @@ func newTopics(from Discovery) *topics {
 	return t
 }
 
-// message is what is wanted now; nil: that is what was told before.
+// message returns the current list, or nil if it is unchanged.
 func (t *topics) message() *berthv1.AgentMessage {
 	t.timer.Reset(topicsAgain)
 	wanted := t.from.Topics()

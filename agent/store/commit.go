@@ -11,13 +11,13 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// update runs fn in a write transaction. Callers that arrive while one transaction is
-// being synced share the next one. When one of several fails, each is run alone, so
-// that an error reaches only who caused it.
+// update runs fn in a write transaction. Callers that arrive during a sync share the next
+// transaction. If a shared transaction fails, each write is retried alone, so that only the faulty
+// one gets the error.
 func (s *Store) update(fn func(*bbolt.Tx) error) error { return s.updateThen(fn, nil) }
 
-// updateThen is update with something that needs to be done once for all who share the
-// transaction, after them: last is the same for all who give one.
+// updateThen is update with a function that runs once per shared transaction, after all writes.
+// Every caller that passes last must pass the same function.
 func (s *Store) updateThen(fn, last func(*bbolt.Tx) error) error {
 	w := &write{fn: fn, last: last}
 	s.pendingMu.Lock()
@@ -51,8 +51,8 @@ func (s *Store) commit(batch []*write) {
 	}
 }
 
-// transact commits one transaction. A panic in bbolt means that the file's structure is
-// not what it should be: nothing is written to it any more, and the next Open will look.
+// transact commits one transaction. A panic in bbolt indicates a damaged file, so further writes
+// are refused, and the next Open checks it.
 func (s *Store) transact(batch []*write) (err error) {
 	if s.broken != nil {
 		return s.broken
@@ -61,8 +61,8 @@ func (s *Store) transact(batch []*write) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			s.broken = problem.New(problem.Internal, s.db.Path(), "the agent's store is damaged: %v", r).
-				WithRemedy("restart the agent; it moves the file aside and recovers what runs")
-			s.log.Error("the agent's store is damaged; workloads go on, nothing new is accepted", "reason", fmt.Sprint(r))
+				WithRemedy("restart the agent, which moves the file aside and recovers running tasks")
+			s.log.Error("the agent's store is damaged; workloads keep running, but no new ones are accepted", "reason", fmt.Sprint(r))
 			err = s.broken
 		}
 	}()
@@ -83,7 +83,7 @@ func (s *Store) transact(batch []*write) (err error) {
 	})
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 		return problem.New(problem.Exhausted, s.db.Path(), "the disk of the agent's data directory is full: %w", err).
-			WithRemedy("free space there; the agent tries again by itself")
+			WithRemedy("free some space; the agent retries automatically")
 	}
 	return err
 }

@@ -20,16 +20,15 @@ const (
 	metaCluster  = "cluster_id"
 )
 
-// Content is everything that was remembered.
+// Content is the entire stored state.
 type Content struct {
 	Allocs  []*berthv1.Alloc
 	Jobs    []*berthv1.Job
 	Tasks   map[TaskKey]*Task
 	Reports []*berthv1.AllocStatusUpdate
-	// Removed are the allocs that the servers have forgotten and that still need
-	// cleaning up.
+	// Removed holds the unassigned allocations that still need cleanup.
 	Removed map[string]bool
-	// Health is what SaveHealth has stored, by alloc.
+	// Health holds the results of SaveHealth by allocation.
 	Health   map[string]*berthv1.AllocStatusUpdate
 	Revision uint64
 }
@@ -45,10 +44,10 @@ type JobKey struct {
 	Version         uint64
 }
 
-// KeyOf is the key of a job's version.
+// KeyOf returns the key of a job version.
 func KeyOf(j *berthv1.Job) JobKey { return JobKey{j.GetNamespace(), j.GetName(), j.GetVersion()} }
 
-// KeyFor is the key of the version that an alloc runs.
+// KeyFor returns the key of the job version that an allocation runs.
 func KeyFor(a *berthv1.Alloc) JobKey {
 	return JobKey{a.GetNamespace(), a.GetJob(), a.GetJobVersion()}
 }
@@ -59,7 +58,7 @@ func (k JobKey) bytes() []byte {
 	return binary.BigEndian.AppendUint64(b, k.Version)
 }
 
-// Load reads everything.
+// Load reads the entire state.
 func (s *Store) Load() (*Content, error) {
 	var c *Content
 	err := s.view(func(tx *bbolt.Tx) (err error) {
@@ -146,7 +145,7 @@ func loadRest(tx *bbolt.Tx, c *Content) error {
 	})
 }
 
-// Assignments is a change of what the node is to run, stored before it is acted on.
+// Assignments is a change to the node's allocations. It is stored before it is applied.
 type Assignments struct {
 	Revision uint64
 	Allocs   []*berthv1.Alloc
@@ -154,7 +153,7 @@ type Assignments struct {
 	Removed  []string
 }
 
-// Assign stores a change as a whole, or nothing of it.
+// Assign stores a change atomically.
 func (s *Store) Assign(a Assignments) error {
 	return s.update(func(tx *bbolt.Tx) error {
 		for _, j := range a.Jobs {
@@ -179,9 +178,9 @@ func (s *Store) Assign(a Assignments) error {
 	})
 }
 
-// SaveTask stores how far a task is and, in the same transaction, the report that
-// follows from it (nil: none). report is called inside the transaction, so that of two
-// tasks that are saved at once the later one's report holds both.
+// SaveTask stores a task's record and, in the same transaction, the resulting report. report may
+// be nil. It is called inside the transaction, so that the later of two concurrent saves reports
+// both tasks.
 func (s *Store) SaveTask(key TaskKey, t *Task, report func() *berthv1.AllocStatusUpdate) error {
 	value, err := t.encode()
 	if err != nil {
@@ -199,15 +198,15 @@ func (s *Store) SaveTask(key TaskKey, t *Task, report func() *berthv1.AllocStatu
 	})
 }
 
-// SaveReport stores a report that no server has confirmed yet.
+// SaveReport stores an unacknowledged report.
 func (s *Store) SaveReport(u *berthv1.AllocStatusUpdate) error {
 	return s.update(func(tx *bbolt.Tx) error {
 		return putProto(tx, bucketReports, []byte(u.GetAllocId()), u)
 	})
 }
 
-// SaveHealth stores a report that no server has confirmed yet, and of it, for as long as
-// the alloc is known, its health and the state of its checks.
+// SaveHealth stores an unacknowledged report, and keeps its health and check states until the
+// allocation is deleted.
 func (s *Store) SaveHealth(u *berthv1.AllocStatusUpdate) error {
 	keep := &berthv1.AllocStatusUpdate{
 		AllocId: u.GetAllocId(), Health: u.GetHealth(), HealthTime: u.GetHealthTime(), HealthVersion: u.GetHealthVersion(), HasServices: u.GetHasServices(),
@@ -220,7 +219,7 @@ func (s *Store) SaveHealth(u *berthv1.AllocStatusUpdate) error {
 	return s.update(func(tx *bbolt.Tx) error {
 		id := []byte(u.GetAllocId())
 		if bucket(tx, bucketAllocs).Get(id) == nil {
-			return nil // it was forgotten meanwhile
+			return nil // the allocation was deleted meanwhile
 		}
 		if err := putProto(tx, bucketHealth, id, keep); err != nil {
 			return err
@@ -229,8 +228,7 @@ func (s *Store) SaveHealth(u *berthv1.AllocStatusUpdate) error {
 	})
 }
 
-// Confirm forgets reports that a server has made durable, unless newer ones have taken
-// their place.
+// Confirm deletes acknowledged reports, unless newer ones have replaced them.
 func (s *Store) Confirm(updates []*berthv1.AllocStatusUpdate) error {
 	return s.update(func(tx *bbolt.Tx) error {
 		b := bucket(tx, bucketReports)
@@ -252,7 +250,7 @@ func (s *Store) Confirm(updates []*berthv1.AllocStatusUpdate) error {
 	})
 }
 
-// Forget deletes everything about allocs, and the jobs that no other one runs.
+// Forget deletes allocations, and the jobs that no other allocation uses.
 func (s *Store) Forget(ids ...string) error {
 	return s.updateThen(func(tx *bbolt.Tx) error {
 		for _, id := range ids {
@@ -269,7 +267,7 @@ func (s *Store) Forget(ids ...string) error {
 	}, forgetJobs)
 }
 
-// forgetJobs deletes the jobs that no alloc runs any more: it looks at all of them.
+// forgetJobs deletes unused jobs. It scans all allocations.
 func forgetJobs(tx *bbolt.Tx) error {
 	used := map[string]bool{}
 	err := each(tx, bucketAllocs, nil, func(_, v []byte) error {
@@ -312,7 +310,7 @@ func deletePrefix(tx *bbolt.Tx, name, prefix []byte) error {
 	return nil
 }
 
-// Servers are the servers' addresses as they were last heard of.
+// Servers returns the last known server addresses.
 func (s *Store) Servers() []string {
 	b, err := s.meta(metaServers)
 	if err != nil || len(b) == 0 {
@@ -321,30 +319,30 @@ func (s *Store) Servers() []string {
 	return strings.Split(string(b), "\n")
 }
 
-// SetServers remembers the servers' addresses.
+// SetServers stores the server addresses.
 func (s *Store) SetServers(addrs []string) error {
 	return s.setMeta(metaServers, []byte(strings.Join(addrs, "\n")))
 }
 
-// ClusterID is the cluster that the node belongs to; "" before it has joined one.
+// ClusterID returns the ID of the node's cluster, or "" before it has joined one.
 func (s *Store) ClusterID() string {
 	b, _ := s.meta(metaCluster)
 	return string(b)
 }
 
-// SetClusterID remembers the cluster.
+// SetClusterID stores the cluster ID.
 func (s *Store) SetClusterID(id string) error { return s.setMeta(metaCluster, []byte(id)) }
 
-// BootID is the boot in which the agent last ran; "" before its first.
+// BootID returns the ID of the boot in which the agent last ran, or "".
 func (s *Store) BootID() string {
 	b, _ := s.meta(metaBootID)
 	return string(b)
 }
 
-// SetBootID remembers the boot in which the agent runs.
+// SetBootID stores the ID of the current boot.
 func (s *Store) SetBootID(id string) error { return s.setMeta(metaBootID, []byte(id)) }
 
-// meta gives a value of the meta bucket; nil: none.
+// meta returns a value of the meta bucket, or nil.
 func (s *Store) meta(key string) (value []byte, err error) {
 	err = s.view(func(tx *bbolt.Tx) error {
 		sealed := bucket(tx, bucketMeta).Get([]byte(key))

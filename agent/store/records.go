@@ -18,75 +18,72 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// The buckets, inside one that is named after the format ("v1").
+// The buckets, nested in one that is named after the format ("v1").
 var (
 	bucketMeta    = []byte("meta")
 	bucketAllocs  = []byte("allocs")  // alloc id -> Alloc
 	bucketJobs    = []byte("jobs")    // namespace 0 name 0 version -> Job
 	bucketTasks   = []byte("tasks")   // alloc id / task -> Task
-	bucketReports = []byte("reports") // alloc id -> AllocStatusUpdate that no server has confirmed
-	bucketRemoved = []byte("removed") // alloc id: the servers have forgotten it, clean it up
+	bucketReports = []byte("reports") // alloc id -> unacknowledged AllocStatusUpdate
+	bucketRemoved = []byte("removed") // alloc id: unassigned, awaiting cleanup
 	buckets       = [][]byte{bucketMeta, bucketAllocs, bucketJobs, bucketTasks, bucketReports, bucketRemoved}
-	// Added later: a file of an older agent does not have them.
+	// Files from older agents lack these buckets.
 	bucketHealth = []byte("health") // alloc id -> AllocStatusUpdate: its health and checks
 	laterBuckets = [][]byte{bucketHealth}
 )
 
-// Phase is how far a task is. It goes forward, and back to Waiting only by a restart.
+// Phase is the stage of a task. It only advances, except that a restart returns it to Waiting.
 type Phase string
 
-// The phases, in their order.
+// The phases, in order.
 const (
-	// Waiting: nothing is started. The driver may have begun to prepare.
+	// Waiting: the task is not started. The driver may have begun to prepare it.
 	Waiting Phase = "waiting"
-	// Starting: prepared; the driver may have been told to start.
+	// Starting: the task is prepared, and Start may have been called.
 	Starting Phase = "starting"
-	// Running: the driver gave a handle.
+	// Running: the driver returned a handle.
 	Running Phase = "running"
-	// Exited: it ended, or never started; the driver has still to clean up.
+	// Exited: the task exited or never started, and the driver has yet to clean up.
 	Exited Phase = "exited"
-	// Dead: over for good and cleaned up.
+	// Dead: the task has terminated permanently and was cleaned up.
 	Dead Phase = "dead"
 )
 
-// Task is what is remembered of one task.
+// Task is the stored record of a task.
 type Task struct {
 	Phase  Phase           `json:"phase"`
 	Handle *drivers.Handle `json:"handle,omitempty"`
-	// Exit is how it ended, in Exited.
+	// Exit is the exit status, in phase Exited.
 	Exit *drivers.Exit `json:"exit,omitempty"`
 	// Restarts are the times of the restarts that count against the policy, oldest first.
 	Restarts []time.Time `json:"restarts,omitempty"`
 	// NotBefore is when a waiting task may start.
 	NotBefore time.Time `json:"not_before,omitzero"`
-	// Restart says why the task is to be started again whatever its policy says, until
-	// that has happened.
+	// Restart is the reason for a pending restart that bypasses the restart policy.
 	Restart string `json:"restart,omitempty"`
-	// Unhealthy says why it is to be stopped and judged by its policy as if it had failed,
-	// until that has happened.
+	// Unhealthy is the reason for a pending stop that the restart policy treats as a failure.
 	Unhealthy string `json:"unhealthy,omitempty"`
-	// Limits are what its driver was last told that it may use while it runs, in words; "":
-	// not known.
+	// Limits is the formatted limits that the driver last applied, or "" if unknown.
 	Limits string `json:"limits,omitempty"`
 	// Config is the digest of the config that was prepared last, for a task that restarts in place.
 	Config string `json:"config,omitempty"`
-	// GroupStop is when its group was told to stop, Stop when it was told itself; zero: it
-	// was not. What is left of a shutdown_delay follows from them.
+	// GroupStop and Stop are when the group and the task were ordered to stop, or zero. They
+	// determine the remaining shutdown_delay.
 	GroupStop time.Time `json:"group_stop,omitzero"`
 	Stop      time.Time `json:"stop,omitzero"`
-	// GiveUp says why the task must not be started again, whatever its policy.
+	// GiveUp is the reason not to restart the task, regardless of its policy.
 	GiveUp string `json:"give_up,omitempty"`
-	// Arrived says that a task that was to come from another node while it ran is this one's.
+	// Arrived is set once an incoming live migration has handed the task over.
 	Arrived bool `json:"arrived,omitempty"`
 	// Setup holds the results of the allocation hooks, by hook name.
 	Setup map[string]hook.Result `json:"setup,omitempty"`
-	// State is what is told to the servers.
+	// State is the state that is reported to the servers.
 	State *berthv1.TaskState `json:"-"`
 	// Wire is State, encoded.
 	Wire []byte `json:"state,omitempty"`
 }
 
-// Clone copies the record deeply enough to change the copy.
+// Clone returns a copy that can be modified.
 func (t *Task) Clone() *Task {
 	c := *t
 	c.Restarts = append([]time.Time(nil), t.Restarts...)
@@ -123,14 +120,14 @@ func decodeTask(b []byte) (*Task, error) {
 
 var crcTable = crc32.MakeTable(crc32.Castagnoli)
 
-// seal puts a checksum of key and value before the value.
+// seal prefixes a value with a checksum of key and value.
 func seal(key, value []byte) []byte {
 	b := make([]byte, 4, 4+len(value))
 	binary.BigEndian.PutUint32(b, crc32.Update(crc32.Checksum(key, crcTable), crcTable, value))
 	return append(b, value...)
 }
 
-// unseal checks the checksum and gives the value, valid as long as sealed is.
+// unseal verifies the checksum and returns the value, which aliases sealed.
 func unseal(key, sealed []byte) ([]byte, error) {
 	if len(sealed) < 4 || binary.BigEndian.Uint32(sealed) != crc32.Update(crc32.Checksum(key, crcTable), crcTable, sealed[4:]) {
 		return nil, corruptf("the record %q has a wrong checksum", key)
@@ -167,11 +164,11 @@ func putProto(tx *bbolt.Tx, name, key []byte, m proto.Message) error {
 	return put(tx, name, key, b)
 }
 
-// each calls fn for every record of a bucket that begins with prefix, values unsealed.
+// each calls fn with the unsealed value of every record in a bucket whose key has the prefix.
 func each(tx *bbolt.Tx, name, prefix []byte, fn func(key, value []byte) error) error {
 	b := bucket(tx, name)
 	if b == nil {
-		return nil // a file of an older agent that is being checked
+		return nil // an older agent's file lacks the bucket
 	}
 	c := b.Cursor()
 	for k, v := c.Seek(prefix); k != nil && bytes.HasPrefix(k, prefix); k, v = c.Next() {
@@ -186,16 +183,16 @@ func each(tx *bbolt.Tx, name, prefix []byte, fn func(key, value []byte) error) e
 	return nil
 }
 
-// checkAll reads every record of a file that another run of the agent wrote, then has
-// bbolt check its pages. In this order: bbolt checks in a goroutine of its own, where a
-// panic could not be caught, and what reads well does not panic there.
+// checkAll reads every record of an existing file, and then runs bbolt's page check. The order
+// matters: bbolt checks in its own goroutine, where a panic cannot be recovered, and a file that
+// reads cleanly does not panic there.
 func checkAll(db *bbolt.DB) error {
 	return db.View(func(tx *bbolt.Tx) error {
 		if err := checkRecords(tx, db.Path()); err != nil {
 			return err
 		}
 		var first error
-		for err := range tx.Check() { // to its end, or its goroutine stays
+		for err := range tx.Check() { // drain the channel, or its goroutine leaks
 			if first == nil {
 				first = corruptf("its pages are inconsistent: %v", err)
 			}
@@ -212,7 +209,7 @@ func checkRecords(tx *bbolt.Tx, path string) error {
 		}
 		if v > format {
 			return problem.New(problem.Unsupported, path, "the agent's store was written by a newer version of berth (format %d)", v).
-				WithRemedy("run that version, or newer")
+				WithRemedy("run that version or a newer one")
 		}
 		return nil
 	})

@@ -1,14 +1,11 @@
-// Package store is what an agent remembers across its own restarts: who its node is,
-// what it was assigned, how far each task is, and what it has not reported yet. It is
-// one bbolt file and, beside it, the node's id as plain text.
+// Package store persists an agent's state across restarts: the node ID, assignments, task records
+// and unacknowledged reports. It uses one bbolt file, and keeps a plain-text copy of the node ID.
 //
-// It promises that what a write reported as done is found again after a crash, that a
-// file which cannot be trusted is noticed when it is opened and moved aside (never
-// read half), and that writers who come at the same time share one sync of the disk.
-// Every value carries a checksum, because bbolt has none for its data.
+// A completed write survives a crash. A corrupt file is detected when it is opened and moved
+// aside, never partially read. Concurrent writers share one disk sync. Every value has a checksum,
+// because bbolt has none for data.
 //
-// The runner writes assignments here before it acts on them; the agent composes. No
-// secret is ever stored here.
+// The runner stores assignments here before acting on them. Secrets are never stored.
 package store
 
 import (
@@ -31,38 +28,37 @@ import (
 const (
 	fileName   = "state.db"
 	nodeIDName = "node-id"
-	// lockWait is how long Open waits for another agent to let go of the file.
+	// lockWait is how long Open waits for another agent to release the file.
 	lockWait = time.Second
-	// format is the version of the layout; it is the name of the bucket that holds all.
+	// format is the layout version, and names the root bucket.
 	format = 1
 )
 
-// Store is an open store. Its methods may be called from several goroutines.
+// Store is an open store. It is safe for concurrent use.
 type Store struct {
 	db     *bbolt.DB
 	log    *slog.Logger
 	nodeID string
-	lost   string // why the file before this one was moved aside; "": it was not
+	lost   string // why the previous file was moved aside, or ""
 
 	pendingMu sync.Mutex
 	pending   []*write
 	commitMu  sync.Mutex
-	broken    error // guarded by commitMu: the file may not be written any more
+	broken    error // set when writes are no longer allowed; guarded by commitMu
 }
 
 // write is one caller's change, waiting for its commit.
 type write struct {
 	fn   func(*bbolt.Tx) error
-	last func(*bbolt.Tx) error // runs once, after every fn of the transaction; nil: nothing
+	last func(*bbolt.Tx) error // runs once after all writes of the transaction; may be nil
 	done bool
 	err  error
 }
 
-// Open opens the store in dir and makes it when it is not there. A file that is corrupt
-// is moved aside, and Lost says so afterwards.
+// Open opens or creates the store in dir. A corrupt file is moved aside, which Lost reports.
 func Open(dir string, log *slog.Logger) (*Store, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("making the agent's state directory: %w", err)
+		return nil, fmt.Errorf("creating the agent's state directory: %w", err)
 	}
 	s := &Store{log: log}
 	path := filepath.Join(dir, fileName)
@@ -84,7 +80,7 @@ func Open(dir string, log *slog.Logger) (*Store, error) {
 	return s, nil
 }
 
-// Close closes the file. Writes that come later fail.
+// Close closes the file. Later writes fail.
 func (s *Store) Close() error {
 	s.commitMu.Lock()
 	defer s.commitMu.Unlock()
@@ -94,13 +90,13 @@ func (s *Store) Close() error {
 	return s.db.Close()
 }
 
-// NodeID is the node's id, made when the data directory was first used.
+// NodeID returns the node's ID, which is generated when the data directory is first used.
 func (s *Store) NodeID() string { return s.nodeID }
 
-// Lost says why what was remembered before is gone; "" when it is not.
+// Lost returns why the previous state was discarded, or "".
 func (s *Store) Lost() string { return s.lost }
 
-// corruptError says that a store file cannot be trusted.
+// corruptError reports a corrupt store file.
 type corruptError struct{ reason string }
 
 func (e *corruptError) Error() string { return e.reason }
@@ -109,10 +105,10 @@ func corruptf(format string, args ...any) error {
 	return &corruptError{fmt.Sprintf(format, args...)}
 }
 
-// openChecked opens the file, makes its buckets and reads everything in it once, so
-// that damage shows now and not in the middle of work.
+// openChecked opens the file, creates its buckets and reads all of it, so that damage is detected
+// at startup.
 func openChecked(path string) (db *bbolt.DB, err error) {
-	// Damaged pages make bbolt read outside of its map; that must be an error here.
+	// Damaged pages make bbolt read outside its memory map. Turn that fault into an error.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if r := recover(); r != nil {
@@ -122,10 +118,10 @@ func openChecked(path string) (db *bbolt.DB, err error) {
 	db, err = bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockWait, FreelistType: bbolt.FreelistMapType})
 	switch {
 	case errors.Is(err, berrors.ErrTimeout):
-		return nil, problem.New(problem.Conflict, path, "another agent has this data directory in use").
+		return nil, problem.New(problem.Conflict, path, "another agent is using this data directory").
 			WithRemedy("stop it, or give this agent another -data-dir")
 	case errors.Is(err, berrors.ErrInvalid), errors.Is(err, berrors.ErrVersionMismatch), errors.Is(err, berrors.ErrChecksum):
-		return nil, corruptf("it is not a whole store file: %v", err)
+		return nil, corruptf("the file is truncated or not a store: %v", err)
 	case err != nil && isIO(err):
 		return nil, fmt.Errorf("opening the agent's store %s: %w", path, err)
 	case err != nil:
@@ -140,7 +136,7 @@ func openChecked(path string) (db *bbolt.DB, err error) {
 	return db, nil
 }
 
-// isIO tells an error of the system (no permission, disk full) from one of the content.
+// isIO distinguishes system errors, such as a full disk, from corrupt content.
 func isIO(err error) bool {
 	var path *os.PathError
 	return errors.As(err, &path)
@@ -156,14 +152,14 @@ func moveAside(path string, log *slog.Logger, why error) error {
 		if err := os.Rename(path, aside); err != nil {
 			return fmt.Errorf("moving the corrupt store aside: %w", err)
 		}
-		log.Error("the agent's store is corrupt and was moved aside; what runs here goes on and is found again with the servers' help",
+		log.Error("the agent's store is corrupt and was moved aside; workloads keep running and will be recovered from the servers' state",
 			"file", path, "moved_to", aside, "reason", why.Error())
 		return nil
 	}
 }
 
-// loadNodeID finds the node's id in the store, else in the plain file, else makes one;
-// then both have it.
+// loadNodeID reads the node ID from the store or the plain file, or generates one. It then writes
+// it to both.
 func (s *Store) loadNodeID(path string) error {
 	stored, err := s.meta(metaNodeID)
 	if err != nil {
@@ -174,7 +170,7 @@ func (s *Store) loadNodeID(path string) error {
 		if id, err := uuid.ParseBytes(trimSpace(b)); err == nil {
 			plain = id.String()
 		} else {
-			s.log.Warn("the node-id file does not hold a node id and is written anew", "file", path)
+			s.log.Warn("rewriting the node-id file, which has no valid ID", "file", path)
 		}
 	}
 	switch {
@@ -202,13 +198,13 @@ func (s *Store) loadNodeID(path string) error {
 	return nil
 }
 
-// WriteFile writes a small file so that a crash leaves the old content or the new.
+// WriteFile replaces a small file atomically.
 func WriteFile(path string, data []byte, mode os.FileMode) error {
 	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*")
 	if err != nil {
 		return err
 	}
-	defer os.Remove(f.Name()) // it is gone when the rename went well
+	defer os.Remove(f.Name()) // no-op after a successful rename
 	_, err = f.Write(data)
 	err = errors.Join(err, f.Chmod(mode), f.Sync(), f.Close())
 	if err != nil {

@@ -18,10 +18,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// stepName is called where something may go on for long; see bound.
+// stepName is the function that bound inserts into loops and template calls.
 const stepName = "_step"
 
-// run is one rendering.
+// run is the state of one rendering.
 type run struct {
 	in               Input
 	read             map[string]*berthv1.Topic
@@ -31,10 +31,10 @@ type run struct {
 	end              time.Time
 }
 
-// step counts. What it gives is written as nothing.
+// step enforces the limits on steps and time. It renders as an empty string.
 func (r *run) step() (string, error) {
 	if r.steps++; r.steps > maxSteps {
-		return "", errLimit(fmt.Sprintf("its loops have more than %d rounds", maxSteps))
+		return "", errLimit(fmt.Sprintf("the template exceeds %d loop iterations", maxSteps))
 	}
 	if time.Now().After(r.end) {
 		return "", errLimit(fmt.Sprintf("rendering takes longer than %s", maxTime))
@@ -42,8 +42,8 @@ func (r *run) step() (string, error) {
 	return "", nil
 }
 
-// functions are those of berthv1.TemplateFunctions, the step, and those of text/template
-// that could make very long texts of short ones.
+// functions returns berthv1.TemplateFunctions, step, and bounded replacements for the
+// text/template built-ins that can amplify their input.
 func (r *run) functions() template.FuncMap {
 	return template.FuncMap{
 		stepName:     r.step,
@@ -85,7 +85,7 @@ func (r *run) functions() template.FuncMap {
 	}
 }
 
-// know reads a topic.
+// know returns a topic's data and records the dependency.
 func (r *run) know(topic *berthv1.Topic, words string) (*berthv1.Known, bool) {
 	r.read[topic.Key()] = topic
 	k := r.in.Know(topic)
@@ -101,7 +101,7 @@ func (r *run) note(list *[]string, words string) {
 	}
 }
 
-// service gives the ready instances that have all the tags, by job, group, index and id.
+// service returns the ready instances that have all the tags, sorted by job, group, index and ID.
 func (r *run) service(name string, tags []string, must bool) ([]map[string]any, error) {
 	words := fmt.Sprintf("service %q", name)
 	k, ok := r.know(berthv1.ServiceTopic(r.in.Namespace, name), words)
@@ -149,7 +149,7 @@ func (r *run) variable(name string, must bool) (map[string]string, error) {
 	return items, nil
 }
 
-// short refuses texts that are too long.
+// short rejects strings that exceed the output limit.
 func short(s string) (string, error) {
 	if len(s) > maxText {
 		return "", errTooLong
@@ -157,14 +157,14 @@ func short(s string) (string, error) {
 	return s, nil
 }
 
-// texts makes a list of strings of any list.
+// texts converts any list to a list of strings.
 func texts(list any) ([]string, error) {
 	v := reflect.ValueOf(list)
 	if !v.IsValid() {
 		return nil, nil
 	}
 	if v.Kind() != reflect.Slice {
-		return nil, fmt.Errorf("%T is no list", list)
+		return nil, fmt.Errorf("%T is not a list", list)
 	}
 	out, size := make([]string, v.Len()), 0
 	for i := range out {
@@ -202,14 +202,14 @@ func replace(old, with, s string) (string, error) {
 
 func indent(n int, s string) (string, error) {
 	if n < 0 || n > 1000 {
-		return "", fmt.Errorf("an indent is from 0 to 1000")
+		return "", fmt.Errorf("the indent must be between 0 and 1000")
 	}
 	pad := strings.Repeat(" ", n)
 	s, err := replace("\n", "\n"+pad, s)
 	return pad + s, err
 }
 
-// orElse gives value, or the default where it is empty.
+// orElse returns value, or the default if value is empty.
 func orElse(otherwise, value any) any {
 	if truth, ok := template.IsTrue(value); !ok || !truth {
 		return otherwise
@@ -249,11 +249,11 @@ func sorted(list any) ([]string, error) {
 	return all, err
 }
 
-// at gives the first or the last of a list; nil of an empty one.
+// at returns the first or last element of a list, or nil if it is empty.
 func at(list any, i int) (any, error) {
 	v := reflect.ValueOf(list)
 	if v.Kind() != reflect.Slice {
-		return nil, fmt.Errorf("%T is no list", list)
+		return nil, fmt.Errorf("%T is not a list", list)
 	}
 	if v.Len() == 0 {
 		return nil, nil
@@ -261,7 +261,7 @@ func at(list any, i int) (any, error) {
 	return v.Index((i + v.Len()) % v.Len()).Interface(), nil
 }
 
-// printed prints arguments that are not too long together.
+// printed formats arguments unless their total size exceeds the limit.
 func printed(sprint func(...any) string, more int, args []any) (string, error) {
 	size := more
 	for _, a := range args {
@@ -275,7 +275,7 @@ func printed(sprint func(...any) string, more int, args []any) (string, error) {
 	return short(sprint(args...))
 }
 
-// printf refuses formats by which a short text becomes a very long one.
+// printf rejects formats that would greatly amplify their input.
 func printf(format string, args ...any) (string, error) {
 	longest := 100
 	for _, a := range args {
@@ -287,7 +287,7 @@ func printf(format string, args ...any) (string, error) {
 			digits = 0
 		}
 		if c == '*' || digits > 3 {
-			return "", fmt.Errorf("a width is at most 999")
+			return "", fmt.Errorf("the width must be at most 999")
 		}
 	}
 	if len(format)+strings.Count(format, "%")*(longest*4+1000) > 16*maxText {

@@ -1,10 +1,9 @@
-// Package template makes files of what an agent knows: the node, the allocation, services
-// and variables. The language is Go's text/template.
+// Package template renders Go text/template templates from node, allocation, service and variable
+// data.
 //
-// It is pure: Render is a function of its arguments, runs no command, reads no file and
-// opens no connection. It promises to end within bounds whatever the template says: so
-// many steps, so much output. What a template read of the cluster is given back, so that
-// the caller can follow it and render again.
+// Render is pure: it runs no command, reads no file and opens no connection. Its steps and output
+// are bounded for any template. It returns the topics that the template read, so that the caller
+// can watch them and render again.
 package template
 
 import (
@@ -24,34 +23,34 @@ import (
 const (
 	// MaxSource bounds a template's text, in bytes.
 	MaxSource = 1 << 20
-	// maxText bounds what comes of it, and each value on the way, in bytes.
+	// maxText limits the output and every intermediate value, in bytes.
 	maxText = 1 << 20
-	// maxSteps bounds rounds of loops and calls of other templates.
+	// maxSteps limits loop iterations and template calls.
 	maxSteps = 100_000
-	// maxTime bounds how long it takes.
+	// maxTime limits the rendering time.
 	maxTime = 2 * time.Second
 )
 
-// Input is what a template can read.
+// Input is the data that a template can read.
 type Input struct {
-	// Values are what stands behind the first dot: node, alloc, env.
+	// Values are the top-level fields: node, alloc and env.
 	Values map[string]any
-	// Env is what the function env reads.
+	// Env is read by the function env.
 	Env map[string]string
 	// Namespace is where services and variables are looked up.
 	Namespace string
-	// Know gives what is known of a topic; nil: nobody has said anything of it yet.
+	// Know returns a topic's data, or nil if none has arrived yet.
 	Know func(*berthv1.Topic) *berthv1.Known
 }
 
-// Output is what came of a template.
+// Output is the result of a rendering.
 type Output struct {
-	// Text is what is to be written; it has no meaning when something is missing.
+	// Text is the output. It is meaningless if anything is missing.
 	Text []byte
-	// Topics are what it read, in the order of their keys.
+	// Topics are the topics that the template read, sorted by key.
 	Topics []*berthv1.Topic
-	// Missing says in words what it wanted that is not there; Unknown, what no server
-	// has said anything of yet.
+	// Missing describes required data that does not exist. Unknown describes data that has not
+	// arrived yet.
 	Missing, Unknown []string
 }
 
@@ -59,7 +58,7 @@ type Output struct {
 func Render(spec *berthv1.Template, text string, in Input) (Output, error) {
 	r := &run{in: in, read: map[string]*berthv1.Topic{}, end: time.Now().Add(maxTime)}
 	if len(text) > MaxSource {
-		return Output{}, problem.New(problem.Invalid, spec.GetDestination(), "the template has more than %d KiB", MaxSource>>10)
+		return Output{}, problem.New(problem.Invalid, spec.GetDestination(), "the template exceeds %d KiB", MaxSource>>10)
 	}
 	t, err := template.New("template").Delims(spec.GetLeftDelimiter(), spec.GetRightDelimiter()).
 		Option("missingkey=error").Funcs(r.functions()).Parse(text)
@@ -82,7 +81,7 @@ func Render(spec *berthv1.Template, text string, in Input) (Output, error) {
 	case err == nil:
 		return out, nil
 	case len(out.Missing)+len(out.Unknown) > 0:
-		return out, nil // it went on with nothing in place of something
+		return out, nil // the error stems from a placeholder for missing data
 	case r.readsVariable && strings.Contains(err.Error(), "map has no entry for key"):
 		out.Missing = append(out.Missing, "a variable's item: "+words(err))
 		return out, nil
@@ -94,7 +93,7 @@ func Render(spec *berthv1.Template, text string, in Input) (Output, error) {
 // come from a variable.
 var quotedValue = regexp.MustCompile(`(?s)(can't iterate over|can't use|non-comparable types?|invalid character|cannot unmarshal number) .*`)
 
-// words makes of an error of text/template what people read: "line 3: ...".
+// words converts a text/template error to the form "line 3: ...".
 func words(err error) string {
 	s := err.Error()
 	if limit := (errLimit)(""); errors.As(err, &limit) {
@@ -109,12 +108,12 @@ func words(err error) string {
 	return "line " + s
 }
 
-// errLimit says which bound a template goes beyond.
+// errLimit reports an exceeded limit.
 type errLimit string
 
 func (e errLimit) Error() string { return string(e) }
 
-// limited takes output up to maxText.
+// limited collects output up to maxText.
 type limited struct{ text []byte }
 
 func (l *limited) Write(b []byte) (int, error) {
@@ -125,9 +124,9 @@ func (l *limited) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-var errTooLong = errLimit(fmt.Sprintf("what comes of it has more than %d KiB", maxText>>10))
+var errTooLong = errLimit(fmt.Sprintf("the output exceeds %d KiB", maxText>>10))
 
-// bound has every round of a loop and every call of a template counted.
+// bound inserts a step into every loop iteration and template call.
 func bound(list *parse.ListNode) {
 	if list == nil {
 		return
