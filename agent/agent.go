@@ -47,8 +47,8 @@ type Agent struct {
 	conductor *conductor.Conductor // nil unless Config.Metal is set
 	rebooted  bool
 
-	node  atomic.Pointer[berthv1.Node]
-	words atomic.Pointer[words]
+	node       atomic.Pointer[berthv1.Node]
+	reloadable atomic.Pointer[reloadable]
 	// nodeMu serializes updates of node.
 	nodeMu sync.Mutex
 	clock  clock
@@ -82,7 +82,7 @@ func New(cfg Config) (*Agent, error) {
 	a := &Agent{
 		cfg: cfg, log: cfg.Logger, store: st, volumes: volumes, drivers: map[string]drivers.Driver{},
 		inventory: inventory.New(cfg.Root, cfg.DataDir), sessionDone: make(chan struct{}),
-		catalog: discovery.New(), storages: storages{dirs: cfg.Storage, looking: map[string]chan error{}},
+		catalog: discovery.New(), storages: storages{dirs: cfg.Storage, inFlight: map[string]chan error{}},
 	}
 	if a.devices, err = newDevices(cfg.Devices, cfg.Root, cfg.DataDir); err != nil {
 		st.Close()
@@ -97,7 +97,7 @@ func New(cfg Config) (*Agent, error) {
 		return nil, err
 	}
 	a.clock.log = cfg.Logger
-	a.words.Store(&words{cfg.Meta, cfg.Taints})
+	a.reloadable.Store(&reloadable{cfg.Meta, cfg.Taints})
 	for _, d := range cfg.Drivers {
 		a.drivers[d.Info().Name] = d
 	}
@@ -111,8 +111,8 @@ func (a *Agent) NodeID() string { return a.store.NodeID() }
 // modify it.
 func (a *Agent) Node() *berthv1.Node { return a.node.Load() }
 
-// words holds the node settings that can be reloaded.
-type words struct {
+// reloadable holds the node settings that can be reloaded.
+type reloadable struct {
 	meta   map[string]string
 	taints []*berthv1.Taint
 }
@@ -120,7 +120,7 @@ type words struct {
 // Reconfigure replaces the node's metadata and taints, and notifies the servers immediately.
 // Callers must not modify the arguments afterwards.
 func (a *Agent) Reconfigure(meta map[string]string, taints []*berthv1.Taint) {
-	a.words.Store(&words{meta, taints})
+	a.reloadable.Store(&reloadable{meta, taints})
 	if a.node.Load() != nil {
 		a.assemble()
 	}
@@ -147,7 +147,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 			err = fmt.Errorf("closing the agent's store: %w", cerr)
 		}
 	}()
-	answered := a.look(ctx)
+	answered := a.fingerprint(ctx)
 	a.noteBoot()
 	reports := session.NewReports()
 	if err := a.compose(reports); err != nil {
@@ -165,7 +165,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = a.runner.Run(runCtx) })
 	if a.cfg.DNS.Address != "" {
-		responder := dns.New(dns.Config{Address: a.cfg.DNS.Address, TTL: a.cfg.DNS.TTL, Region: a.cfg.Region, Catalog: a.catalog, Log: a.log, Listening: a.dnsListens})
+		responder := dns.New(dns.Config{Address: a.cfg.DNS.Address, TTL: a.cfg.DNS.TTL, Region: a.cfg.Region, Catalog: a.catalog, Log: a.log, Listening: a.setDNSAddress})
 		wg.Go(func() { _ = responder.Run(runCtx) })
 	}
 	if a.cfg.MetricsAddress != "" {
@@ -223,7 +223,7 @@ func (a *Agent) compose(reports *session.Reports) error {
 		Servers: a.cfg.Servers, TLS: a.cfg.TLS, Certificate: a.cfg.Certificate, Dialer: a.cfg.Dialer, Log: a.log,
 		Node: a.node.Load, Assignments: m, Memory: a.store, Reports: reports, Revision: revision,
 		Discovery: a.catalog, Streams: streams,
-		Contact: m.Disconnected, Clock: a.heardClock,
+		Contact: m.Disconnected, Clock: a.checkClock,
 	})
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -264,15 +264,15 @@ func (a *Agent) noteBoot() {
 	}
 }
 
-// dnsListens records the DNS address for tasks to use; "" if there is none.
-func (a *Agent) dnsListens(address string) {
+// setDNSAddress records the DNS address for tasks to use; "" if there is none.
+func (a *Agent) setDNSAddress(address string) {
 	a.dnsAddress.Store(&address)
 	a.assemble()
 }
 
-// heardClock compares the servers' clock with the node's.
-func (a *Agent) heardClock(ahead time.Duration) {
-	if a.clock.heard(ahead) {
+// checkClock compares the servers' clock with the node's.
+func (a *Agent) checkClock(ahead time.Duration) {
+	if a.clock.observe(ahead) {
 		a.assemble()
 	}
 }
@@ -295,8 +295,8 @@ type clock struct {
 	wrong bool
 }
 
-// heard records a skew measurement and reports whether the node attribute changes.
-func (c *clock) heard(ahead time.Duration) bool {
+// observe records a skew measurement and reports whether the node attribute changes.
+func (c *clock) observe(ahead time.Duration) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()

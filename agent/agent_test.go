@@ -86,7 +86,7 @@ func TestSessionMovesToAnotherServer(t *testing.T) {
 		job := mockJob("web", nil)
 		c.change(job, nil, allocOf(job, "a1"))
 		wantStatus(t, c, "a1", berthv1.Alloc_running)
-		// A redirect: the other one is back.
+		// Redirect the agent once the other server is back.
 		c.startServer(first)
 		c.mu.Lock()
 		c.broadcast(&berthv1.ServerMessage{Body: &berthv1.ServerMessage_Redirect{Redirect: &berthv1.Redirect{Reason: "going away"}}})
@@ -110,8 +110,8 @@ func TestGapAndDoubledMessages(t *testing.T) {
 		c.mu.Lock()
 		c.skip = true
 		c.mu.Unlock()
-		c.change(job, nil, allocOf(job, "a1")) // lost on the way
-		c.change(nil, nil, allocOf(job, "a2")) // shows the gap
+		c.change(job, nil, allocOf(job, "a1")) // this delta is lost
+		c.change(nil, nil, allocOf(job, "a2")) // this one reveals the gap
 		time.Sleep(5 * time.Second)
 		wantStatus(t, c, "a1", berthv1.Alloc_running)
 		wantStatus(t, c, "a2", berthv1.Alloc_running)
@@ -149,7 +149,7 @@ func TestServersLostAndLagging(t *testing.T) {
 		if h.mock.Running() != 1 {
 			t.Fatal("the workload did not outlive the servers' absence")
 		}
-		// They are back but lag: nothing is taken away for a while.
+		// The servers return with older state, which must not remove allocations yet.
 		c.mu.Lock()
 		c.lag = 5
 		c.mu.Unlock()
@@ -211,7 +211,7 @@ func TestReportsAreRepeatedUntilDurable(t *testing.T) {
 		if u := c.status("a1"); u != nil {
 			t.Fatalf("reported %v although nothing is durable", u)
 		}
-		h.end() // the report survives the agent
+		h.end() // the report survives an agent restart
 		c.mu.Lock()
 		c.refuse = false
 		c.mu.Unlock()
@@ -244,7 +244,7 @@ func TestReportsCoalesce(t *testing.T) {
 	})
 }
 
-// The servers say how often heartbeats are to come, and reports that come as often stand for most of them.
+// The servers set the heartbeat interval, and frequent reports replace most heartbeats.
 func TestHeartbeatsAreAsOftenAsNeeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "s1")

@@ -58,8 +58,8 @@ func (c *cluster) waitRunning(n int, from int) {
 	}
 }
 
-// BenchmarkAssignToRunning is the agent's own part of a start: assignment to the report
-// that the tasks run, with every step on the disk, and no process started.
+// BenchmarkAssignToRunning measures the agent's share of a start, from the assignment to the
+// running report. It includes all disk writes, and starts no process.
 func BenchmarkAssignToRunning(b *testing.B) {
 	for _, n := range []int{1, 100} {
 		b.Run(fmt.Sprintf("%d", n), func(b *testing.B) {
@@ -80,8 +80,8 @@ func BenchmarkAssignToRunning(b *testing.B) {
 	}
 }
 
-// BenchmarkIdle is what 300 tasks that sleep cost the agent: CPU as a part of a core
-// (the fake server's included), and memory.
+// BenchmarkIdle measures the CPU (in cores, including the fake server) and memory that 300
+// sleeping tasks cost the agent.
 func BenchmarkIdle(b *testing.B) {
 	c, stop := benchAgent(b)
 	defer stop()

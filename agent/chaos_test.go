@@ -12,9 +12,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// TestChaos changes what is wanted while servers go and come, messages are lost and
-// doubled, tasks die and the agent is restarted, for a simulated day or so. When it is
-// quiet again exactly what is wanted runs, and the servers know it.
+// TestChaos changes assignments for about a simulated day, while servers fail, messages are lost
+// and duplicated, tasks die and the agent restarts. Afterwards, exactly the desired allocations
+// must be running and reported.
 func TestChaos(t *testing.T) {
 	seeds := uint64(12)
 	if suite.Quick() {
@@ -91,7 +91,7 @@ func chaos(t *testing.T, rnd *rand.Rand) {
 	c.skip, c.double, c.refuse = false, false, false
 	c.mu.Unlock()
 	for _, name := range names {
-		c.stopServer(name) // every session begins anew
+		c.stopServer(name) // every session reconnects
 		c.startServer(name)
 	}
 	time.Sleep(3 * time.Minute)

@@ -22,7 +22,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// cluster is a set of fake servers that share what they know, as a test dictates.
+// cluster is a set of fake servers with shared, test-controlled state.
 type cluster struct {
 	t *testing.T
 
@@ -33,7 +33,7 @@ type cluster struct {
 	jobs     map[string]*berthv1.Job
 	allocs   map[string]*berthv1.Alloc
 	reported map[string]*berthv1.AllocStatusUpdate
-	refuse   bool // reports are not made durable
+	refuse   bool // reports are not committed
 	reports  int  // StatusReports received
 	beats    int  // heartbeats received
 	hellos   []string
@@ -97,7 +97,7 @@ func (c *cluster) dial(ctx context.Context, addr string) (net.Conn, error) {
 	return s.lis.DialContext(ctx)
 }
 
-// change makes allocs and jobs what the servers want, and sends the delta.
+// change sets the desired allocations and jobs, and sends the delta.
 func (c *cluster) change(job *berthv1.Job, removed []string, allocs ...*berthv1.Alloc) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -236,7 +236,7 @@ func (s *fakeServer) receive(stream grpc.BidiStreamingServer[berthv1.AgentMessag
 
 func (s *fakeServer) Stream(stream grpc.BidiStreamingServer[berthv1.StreamFrame, berthv1.StreamFrame]) error {
 	s.opened <- stream
-	// The test reads and writes; this ends it some time after.
+	// Close the stream after the test has had time to use it.
 	select {
 	case <-stream.Context().Done():
 	case <-time.After(time.Second):
@@ -244,7 +244,7 @@ func (s *fakeServer) Stream(stream grpc.BidiStreamingServer[berthv1.StreamFrame,
 	return nil
 }
 
-// host is a host with an agent that can be ended and started.
+// host runs an agent that can be stopped and restarted.
 type host struct {
 	t       *testing.T
 	cluster *cluster

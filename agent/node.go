@@ -26,19 +26,19 @@ import (
 const (
 	// probeTimeout bounds a driver's Probe.
 	probeTimeout = 10 * time.Second
-	// askAgain is the initial delay before probing an unresponsive driver again. It doubles with
+	// probeRetry is the initial delay before probing an unresponsive driver again. It doubles with
 	// each failure. No work is placed on the driver until it responds.
-	askAgain = time.Second
+	probeRetry = time.Second
 )
 
 // watch fingerprints the node periodically and reports changes until ctx is cancelled. answered is
 // the result of the previous fingerprint.
 func (a *Agent) watch(ctx context.Context, answered bool) {
-	again := askAgain
+	again := probeRetry
 	for {
 		wait := a.cfg.Watch
 		if answered {
-			again = askAgain
+			again = probeRetry
 		} else {
 			wait = min(again, wait)
 			again = 2 * wait
@@ -46,12 +46,12 @@ func (a *Agent) watch(ctx context.Context, answered bool) {
 		if !a.followHardware(ctx, wait) {
 			return
 		}
-		answered = a.look(ctx)
+		answered = a.fingerprint(ctx)
 	}
 }
 
-// look reads the inventory and probes the drivers. It reports whether all drivers responded.
-func (a *Agent) look(ctx context.Context) (answered bool) {
+// fingerprint reads the inventory and probes the drivers. It reports whether all drivers responded.
+func (a *Agent) fingerprint(ctx context.Context) (answered bool) {
 	reading := a.inventory.Read(ctx)
 	a.devices.addTo(reading)
 	infos, answered := a.probe(ctx)
@@ -88,7 +88,7 @@ func (a *Agent) publish(n *berthv1.Node) {
 	client := a.client
 	a.mu.Unlock()
 	if old != nil && client != nil && !proto.Equal(old, n) {
-		a.log.Info("the node has changed", "fields", changedWords(old, n))
+		a.log.Info("the node has changed", "fields", changedFields(old, n))
 		client.NodeChanged()
 	}
 }
@@ -102,34 +102,34 @@ func (a *Agent) warnUnhealthy(old, n *berthv1.Node) {
 	}
 }
 
-// changedWords lists the differences between two node descriptions.
-func changedWords(old, n *berthv1.Node) []string {
-	var words []string
+// changedFields lists the differences between two node descriptions.
+func changedFields(old, n *berthv1.Node) []string {
+	var reloadable []string
 	if !proto.Equal(old.GetHardware(), n.GetHardware()) {
-		words = append(words, "hardware")
+		reloadable = append(reloadable, "hardware")
 	}
 	for _, d := range n.GetDrivers() {
 		for _, o := range old.GetDrivers() {
 			if o.GetName() == d.GetName() && !proto.Equal(o, d) {
-				words = append(words, "driver "+d.GetName()+": "+d.GetMessage())
+				reloadable = append(reloadable, "driver "+d.GetName()+": "+d.GetMessage())
 			}
 		}
 	}
 	for k, v := range n.GetAttributes() {
 		if old.GetAttributes()[k] != v {
-			words = append(words, k)
+			reloadable = append(reloadable, k)
 		}
 	}
 	for k := range old.GetAttributes() {
 		if _, ok := n.GetAttributes()[k]; !ok {
-			words = append(words, k)
+			reloadable = append(reloadable, k)
 		}
 	}
 	if len(old.GetRetainedDisks()) != len(n.GetRetainedDisks()) {
-		words = append(words, "recycle bin")
+		reloadable = append(reloadable, "recycle bin")
 	}
-	sort.Strings(words)
-	return words
+	sort.Strings(reloadable)
+	return reloadable
 }
 
 // describe builds the node from the inventory, the driver probes and the configuration.
@@ -171,7 +171,7 @@ func (a *Agent) describe(r *inventory.Reading, infos []*berthv1.DriverInfo) *ber
 func (a *Agent) addOwn(n *berthv1.Node) {
 	n.RetainedDisks = a.retained
 	n.Volumes = a.volumes.List()
-	w := a.words.Load()
+	w := a.reloadable.Load()
 	n.Meta, n.Taints = w.meta, a.withPressureTaint(w.taints)
 	delete(n.Attributes, inventory.AttrClockSkew)
 	if ahead, wrong := a.clock.skew(); wrong {

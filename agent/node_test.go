@@ -80,8 +80,7 @@ func TestProbe(t *testing.T) {
 	}
 }
 
-// slowDriver answers after some of its probes have run out of time, as on a host that is
-// busy when its agent starts.
+// slowDriver responds only after several probes have timed out, as on a busy host.
 type slowDriver struct {
 	*mock.Driver
 	late int
@@ -104,8 +103,8 @@ func TestSilentDriverIsAskedAgainSoon(t *testing.T) {
 		}
 		defer a.Close()
 		began := time.Now()
-		answered := a.look(t.Context())
-		if info := a.Node().GetDrivers()[0]; answered || info.GetHealthy() || info.GetMessage() != "it has not answered within 10s" {
+		answered := a.fingerprint(t.Context())
+		if info := a.Node().GetDrivers()[0]; answered || info.GetHealthy() || info.GetMessage() != "no response within 10s" {
 			t.Errorf("a driver that does not answer: %v", info)
 		}
 		ctx, stop := context.WithCancel(t.Context())
@@ -122,7 +121,7 @@ func TestSilentDriverIsAskedAgainSoon(t *testing.T) {
 	})
 }
 
-// TestRebootAndReconfigure runs the part of Run that looks at the node, twice.
+// TestRebootAndReconfigure runs the fingerprinting part of Run twice.
 func TestRebootAndReconfigure(t *testing.T) {
 	dir, root := t.TempDir(), t.TempDir()
 	life := func(boot string) *Agent {
@@ -139,7 +138,7 @@ func TestRebootAndReconfigure(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = a.Close() })
-		a.look(t.Context())
+		a.fingerprint(t.Context())
 		a.noteBoot()
 		return a
 	}

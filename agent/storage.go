@@ -8,24 +8,24 @@ import (
 	"github.com/berthd/berth/drivers/storage"
 )
 
-// storageTime is the timeout for probing shared storage, which may hang indefinitely.
-const storageTime = 5 * time.Second
+// storageTimeout is the timeout for probing shared storage, which may hang indefinitely.
+const storageTimeout = 5 * time.Second
 
 // storages probes the shared storage.
 type storages struct {
 	dirs map[string]string
 
-	mu      sync.Mutex
-	looking map[string]chan error // probes in flight
+	mu       sync.Mutex
+	inFlight map[string]chan error // probes in flight
 }
 
 // attributes returns "storage.<name>" = "true" for usable storage, and "storage.<name>.reason" for
 // the rest.
 func (s *storages) attributes(ctx context.Context) map[string]string {
 	all := map[string]string{}
-	ctx, cancel := context.WithTimeout(ctx, storageTime)
+	ctx, cancel := context.WithTimeout(ctx, storageTimeout)
 	defer cancel()
-	for name, answer := range s.look() {
+	for name, answer := range s.fingerprint() {
 		reason := ""
 		select {
 		case err := <-answer:
@@ -33,7 +33,7 @@ func (s *storages) attributes(ctx context.Context) map[string]string {
 				reason = err.Error()
 			}
 			s.mu.Lock()
-			delete(s.looking, name)
+			delete(s.inFlight, name)
 			s.mu.Unlock()
 		case <-ctx.Done():
 			reason = s.dirs[name] + " is not responding"
@@ -45,17 +45,17 @@ func (s *storages) attributes(ctx context.Context) map[string]string {
 	return all
 }
 
-// look starts a probe for each storage that has none in flight. A hung probe returns when the
+// fingerprint starts a probe for each storage that has none in flight. A hung probe returns when the
 // storage responds.
-func (s *storages) look() map[string]chan error {
+func (s *storages) fingerprint() map[string]chan error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all := map[string]chan error{}
 	for name, dir := range s.dirs {
-		answer := s.looking[name]
+		answer := s.inFlight[name]
 		if answer == nil {
 			answer = make(chan error, 1)
-			s.looking[name] = answer
+			s.inFlight[name] = answer
 			go func() {
 				_, err := storage.Open(dir, name)
 				answer <- err

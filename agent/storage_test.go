@@ -10,18 +10,18 @@ import (
 	"github.com/berthd/berth/drivers/storage"
 )
 
-// Storage that hangs holds nobody up, and is there when it answers.
+// Hung storage does not block the probe, and becomes available when it responds.
 func TestStorageThatHangs(t *testing.T) {
 	dir := t.TempDir()
 	mark := dir + "/" + storage.MarkFile
-	if err := syscall.Mkfifo(mark, 0o600); err != nil { // it is opened when somebody writes
+	if err := syscall.Mkfifo(mark, 0o600); err != nil { // opening the FIFO blocks until it has a writer
 		t.Fatal(err)
 	}
-	s := storages{dirs: map[string]string{"fast": dir}, looking: map[string]chan error{}}
+	s := storages{dirs: map[string]string{"fast": dir}, inFlight: map[string]chan error{}}
 	late, cancel := context.WithCancel(t.Context())
 	cancel()
 	for range 2 {
-		if got := s.attributes(late); got["storage.fast"] != "false" || !strings.Contains(got["storage.fast.reason"], "does not answer") {
+		if got := s.attributes(late); got["storage.fast"] != "false" || !strings.Contains(got["storage.fast.reason"], "not responding") {
 			t.Errorf("it hangs: %v", got)
 		}
 	}

@@ -77,11 +77,12 @@ func (a *app) printTaskEvents(t *berthv1.TaskState) {
 // that the agent's message contains.
 func formatEvent(e *berthv1.TaskEvent) string {
 	text, message := e.GetType(), ui.OneLine(e.GetMessage())
-	said := strings.HasPrefix(message, "exit code") || strings.HasPrefix(message, "ended by")
+	// Agents of the first release write "ended by".
+	hasStatus := strings.HasPrefix(message, "exit code") || strings.HasPrefix(message, "terminated by") || strings.HasPrefix(message, "ended by")
 	switch {
 	case e.GetOomKilled() && !strings.Contains(message, "memory"):
 		text += ", out of memory"
-	case said:
+	case hasStatus:
 	case e.GetSignal() != 0:
 		text += fmt.Sprintf(" by signal %d", e.GetSignal())
 	case e.GetExitCode() != 0:

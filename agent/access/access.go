@@ -25,7 +25,7 @@ type Allocs interface {
 	Running(prefix, task string) (drivers.Driver, *drivers.Task, error)
 	Signal(ctx context.Context, prefix, task, signal string) error
 	Restart(prefix, task string) error
-	HandOver(ctx context.Context, id, successor string, talk runner.Talk) error
+	HandOver(ctx context.Context, id, successor string, migrationStream runner.Talk) error
 }
 
 // Server serves streams.
@@ -119,7 +119,7 @@ func (s *Server) serve(ctx context.Context, order *berthv1.StreamOrder, out *sen
 	case *berthv1.StreamOrder_SendDisk, *berthv1.StreamOrder_Recycle:
 		return s.serveDisks(ctx, order, out)
 	case *berthv1.StreamOrder_HandOver:
-		return s.allocs.HandOver(ctx, o.HandOver.GetAllocId(), o.HandOver.GetSuccessorId(), &talk{ctx, out, in})
+		return s.allocs.HandOver(ctx, o.HandOver.GetAllocId(), o.HandOver.GetSuccessorId(), &migrationStream{ctx, out, in})
 	case *berthv1.StreamOrder_DeviceStats, *berthv1.StreamOrder_PartitionDevice:
 		return s.serveDevices(ctx, order, out)
 	case *berthv1.StreamOrder_Machine:

@@ -53,9 +53,9 @@ func (o *oneAlloc) Signal(_ context.Context, _, task, signal string) error {
 	return nil
 }
 
-func (o *oneAlloc) HandOver(_ context.Context, _, successor string, talk runner.Talk) error {
+func (o *oneAlloc) HandOver(_ context.Context, _, successor string, migrationStream runner.Talk) error {
 	o.did = append(o.did, "hand over to "+successor)
-	return talk.Send(&berthv1.MoveFrame{})
+	return migrationStream.Send(&berthv1.MoveFrame{})
 }
 
 func (o *oneAlloc) Restart(_, task string) error {
@@ -63,7 +63,7 @@ func (o *oneAlloc) Restart(_, task string) error {
 	return nil
 }
 
-// pipe is the agent's end of a stream; the test has the other.
+// pipe is the agent's end of a stream. The test holds the other end.
 type pipe struct {
 	grpc.ClientStream
 	ctx      context.Context
@@ -76,7 +76,7 @@ func newPipe(ctx context.Context) *pipe {
 
 func (p *pipe) Send(f *berthv1.StreamFrame) error {
 	select {
-	case p.up <- proto.CloneOf(f): // as the wire does
+	case p.up <- proto.CloneOf(f): // copy, as a real transport does
 		return nil
 	case <-p.ctx.Done():
 		return io.EOF
@@ -100,7 +100,7 @@ func (p *pipe) CloseSend() error {
 	return nil
 }
 
-// serve serves an order to its end; the other side hangs up after the last frame.
+// serve serves an order to completion. The client disconnects after the last frame.
 func serve(t *testing.T, s *Server, order *berthv1.StreamOrder) (frames []*berthv1.StreamFrame, last *berthv1.StreamFrame) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -191,7 +191,7 @@ func TestLogsFollowAcrossRotation(t *testing.T) {
 		defer cancel()
 		p := newPipe(ctx)
 		served := make(chan struct{})
-		go func() { // before there is any file
+		go func() { // before any log file exists
 			defer close(served)
 			s.Serve(ctx, logsOrder(&berthv1.LogsRequest{Follow: true}), p)
 		}()
@@ -286,7 +286,7 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-// TestConfinement tries every way out of the directory that a task could prepare.
+// TestConfinement tries every escape from the directory that a task could prepare.
 func TestConfinement(t *testing.T) {
 	s, o := newServer(t)
 	outside := filepath.Join(filepath.Dir(o.dir), "outside")
@@ -425,7 +425,7 @@ func TestExecEndsWithItsStream(t *testing.T) {
 		began := time.Now()
 		go func() {
 			time.Sleep(time.Minute)
-			close(p.down) // the person has gone
+			close(p.down) // the client disconnects
 		}()
 		s.Serve(t.Context(), &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Exec{Exec: &berthv1.ExecStart{AllocId: "a1", Command: []string{"sleep", "10h"}}}}, p)
 		if took := time.Since(began); took != time.Minute {

@@ -44,8 +44,8 @@ func (s *Server) copies(ctx context.Context, order *berthv1.StreamOrder, out *se
 		return true, out.send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Backups{Backups: &berthv1.ListBackupsResponse{Backups: all}}})
 	case *berthv1.StreamOrder_VerifyBackup:
 		ref := o.VerifyBackup
-		b, err := s.disks.Backups.Verify(ctx, ref.GetPlace(), ref.GetMachine(), ref.GetId(), out.tell())
-		return true, out.made(b, err)
+		b, err := s.disks.Backups.Verify(ctx, ref.GetPlace(), ref.GetMachine(), ref.GetId(), out.progress())
+		return true, out.result(b, err)
 	case *berthv1.StreamOrder_Restore:
 		return true, s.restore(ctx, o.Restore, order, out)
 	}
@@ -56,26 +56,26 @@ func copyFrame(f *berthv1.CopyFrame) *berthv1.StreamFrame {
 	return &berthv1.StreamFrame{Body: &berthv1.StreamFrame_Copy{Copy: f}}
 }
 
-// made sends the result of a backup operation, which precedes the final frame.
-func (s *sender) made(b *berthv1.Backup, err error) error {
+// result sends the result of a backup operation, which precedes the final frame.
+func (s *sender) result(b *berthv1.Backup, err error) error {
 	if err != nil {
 		return err
 	}
 	return s.send(copyFrame(&berthv1.CopyFrame{Body: &berthv1.CopyFrame_Backup{Backup: b}}))
 }
 
-// tellEvery is the interval between progress updates.
-const tellEvery = 200 * time.Millisecond
+// progressInterval is the interval between progress updates.
+const progressInterval = 200 * time.Millisecond
 
-// tell returns a rate-limited progress callback. A failed send is detected by the next one.
-func (s *sender) tell() backup.Tell {
+// progress returns a rate-limited progress callback. A failed send is detected by the next one.
+func (s *sender) progress() backup.Tell {
 	var mu sync.Mutex
 	var last time.Time
 	var step string
 	return func(now string, done, total uint64) {
 		mu.Lock()
 		defer mu.Unlock()
-		if now == step && done != total && time.Since(last) < tellEvery {
+		if now == step && done != total && time.Since(last) < progressInterval {
 			return
 		}
 		step, last = now, time.Now()
@@ -87,7 +87,7 @@ func (s *sender) tell() backup.Tell {
 
 // export sends a VM's disks: all of them for a capture, and one disk or an OVA for an export.
 func (s *Server) export(ctx context.Context, req *berthv1.ExportAllocRequest, order *berthv1.StreamOrder, out *sender) error {
-	c, task, err := power[drivers.Copier](s, req.GetAllocId(), req.GetTask(), order)
+	c, task, err := driverFor[drivers.Copier](s, req.GetAllocId(), req.GetTask(), order)
 	if err != nil {
 		return err
 	}
@@ -97,21 +97,21 @@ func (s *Server) export(ctx context.Context, req *berthv1.ExportAllocRequest, or
 	}
 	defer os.RemoveAll(dir)
 	s.log.Info("copying a VM's disks", "alloc", task.AllocID, "task", task.Name)
-	tell := out.tell()
-	made, err := c.Copy(ctx, task.ID, &drivers.CopyRequest{
+	progress := out.progress()
+	result, err := c.Copy(ctx, task.ID, &drivers.CopyRequest{
 		Dir: dir, Format: req.GetFormat(), Disk: req.GetDisk(), Snapshot: req.GetSnapshot(), Consistent: req.GetConsistent(),
-	}, func(done, total uint64) { tell("copying the disks", done, total) })
+	}, func(done, total uint64) { progress("copying the disks", done, total) })
 	if err != nil {
 		return err
 	}
 	if req.GetFormat() == drivers.FormatOVA {
-		return out.archive(ctx, dir, made.Files)
+		return out.archive(ctx, dir, result.Files)
 	}
-	if order.GetExport() != nil && len(made.Files) > 1 {
-		return problem.New(problem.Invalid, "disk", "the VM has %d disks", len(made.Files)).
-			WithRemedy("specify one, such as %q, or use the format ova", made.Files[0].Disk)
+	if order.GetExport() != nil && len(result.Files) > 1 {
+		return problem.New(problem.Invalid, "disk", "the VM has %d disks", len(result.Files)).
+			WithRemedy("specify one, such as %q, or use the format ova", result.Files[0].Disk)
 	}
-	for _, f := range made.Files {
+	for _, f := range result.Files {
 		if err := out.file(ctx, f.Disk, filepath.Join(dir, f.File)); err != nil {
 			return err
 		}
@@ -121,7 +121,7 @@ func (s *Server) export(ctx context.Context, req *berthv1.ExportAllocRequest, or
 
 // sendBackup sends the disks of a backup, each as one file.
 func (s *Server) sendBackup(ctx context.Context, ref *berthv1.BackupRef, out *sender) error {
-	b, disks, done, err := s.disks.Backups.Layers(ctx, ref.GetPlace(), ref.GetMachine(), ref.GetId(), out.tell())
+	b, disks, done, err := s.disks.Backups.Layers(ctx, ref.GetPlace(), ref.GetMachine(), ref.GetId(), out.progress())
 	defer done()
 	if err != nil {
 		return err
@@ -136,7 +136,7 @@ func (s *Server) sendBackup(ctx context.Context, ref *berthv1.BackupRef, out *se
 		return problem.New(problem.Unavailable, "", "creating a directory for the disks: %w", err)
 	}
 	defer os.RemoveAll(dir)
-	if err := out.made(b, nil); err != nil {
+	if err := out.result(b, nil); err != nil {
 		return err
 	}
 	for _, d := range disks {
@@ -155,7 +155,7 @@ func (s *Server) sendBackup(ctx context.Context, ref *berthv1.BackupRef, out *se
 }
 
 func (s *Server) backup(ctx context.Context, o *berthv1.BackupOrder, order *berthv1.StreamOrder, out *sender) error {
-	_, task, err := power[drivers.Copier](s, o.GetRequest().GetAllocId(), o.GetRequest().GetTask(), order)
+	_, task, err := driverFor[drivers.Copier](s, o.GetRequest().GetAllocId(), o.GetRequest().GetTask(), order)
 	if err != nil {
 		return err
 	}
@@ -164,22 +164,22 @@ func (s *Server) backup(ctx context.Context, o *berthv1.BackupOrder, order *bert
 		return err
 	}
 	s.log.Info("backing up a VM", "alloc", task.AllocID, "task", task.Name)
-	return out.made(s.disks.Backups.Make(ctx, o, d, task, out.tell()))
+	return out.result(s.disks.Backups.Make(ctx, o, d, task, out.progress()))
 }
 
 func (s *Server) restore(ctx context.Context, req *berthv1.RestoreAllocRequest, order *berthv1.StreamOrder, out *sender) error {
-	c, task, err := power[drivers.Copier](s, req.GetAllocId(), req.GetTask(), order)
+	c, task, err := driverFor[drivers.Copier](s, req.GetAllocId(), req.GetTask(), order)
 	if err != nil {
 		return err
 	}
-	b, disks, done, err := s.disks.Backups.Layers(ctx, req.GetPlace(), req.GetMachine(), req.GetId(), out.tell())
+	b, disks, done, err := s.disks.Backups.Layers(ctx, req.GetPlace(), req.GetMachine(), req.GetId(), out.progress())
 	defer done()
 	if err != nil {
 		return err
 	}
 	s.log.Info("restoring a VM's disks from a backup", "alloc", task.AllocID, "task", task.Name, "backup", b.GetId())
-	out.tell()("writing the disks", 0, 0)
-	return out.made(b, c.RestoreDisks(ctx, task.ID, disks))
+	out.progress()("writing the disks", 0, 0)
+	return out.result(b, c.RestoreDisks(ctx, task.ID, disks))
 }
 
 // fileSender sends a file in chunks, and omits chunks of zeros.
@@ -210,8 +210,8 @@ func (f *fileSender) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// pour copies a file to w until ctx is cancelled.
-func pour(ctx context.Context, w io.Writer, path string) error {
+// copyFile copies a file to w until ctx is cancelled.
+func copyFile(ctx context.Context, w io.Writer, path string) error {
 	from, err := os.Open(path)
 	if err != nil {
 		return problem.New(problem.Unavailable, "", "opening a copy: %w", err)
@@ -243,7 +243,7 @@ func (s *sender) file(ctx context.Context, disk, path string) error {
 	if err := f.part(nil, uint64(info.Size())); err != nil {
 		return err
 	}
-	if err := pour(ctx, f, path); err != nil {
+	if err := copyFile(ctx, f, path); err != nil {
 		return err
 	}
 	return f.part(nil, 0)
@@ -275,7 +275,7 @@ func (s *sender) archive(ctx context.Context, dir string, files []drivers.DiskFi
 		if err := t.WriteHeader(h); err != nil {
 			return problem.New(problem.Unsupported, "format", "%s does not fit into an OVA: %w", h.Name, err).WithRemedy("export disk by disk, as qcow2")
 		}
-		if err := pour(ctx, t, filepath.Join(dir, h.Name)); err != nil {
+		if err := copyFile(ctx, t, filepath.Join(dir, h.Name)); err != nil {
 			return err
 		}
 	}

@@ -14,7 +14,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// newMachine serves a mock machine that has shown words on its console, which are its disk.
+// newMachine serves a mock VM whose disk holds its console output.
 func newMachine(t *testing.T, words string) *Server {
 	s, o := newServer(t)
 	d := mock.New(mock.NewHost())
@@ -29,7 +29,7 @@ func newMachine(t *testing.T, words string) *Server {
 	return s
 }
 
-// files puts the files of a copy together.
+// files reassembles the files of a copy.
 func files(t *testing.T, frames []*berthv1.StreamFrame) map[string]string {
 	t.Helper()
 	all, at, size := map[string]*bytes.Buffer{}, map[string]uint64{}, map[string]uint64{}
@@ -89,8 +89,8 @@ func TestExport(t *testing.T) {
 func TestBackupOrders(t *testing.T) {
 	const machine = "default/web.web[0]/web"
 	s := newMachine(t, "hello")
-	made := &berthv1.BackupOrder{Request: &berthv1.BackupAllocRequest{AllocId: "a1"}, Machine: machine, Job: &berthv1.Job{Name: "web"}}
-	frames, last := serve(t, s, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Backup{Backup: made}})
+	result := &berthv1.BackupOrder{Request: &berthv1.BackupAllocRequest{AllocId: "a1"}, Machine: machine, Job: &berthv1.Job{Name: "web"}}
+	frames, last := serve(t, s, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Backup{Backup: result}})
 	if !last.GetDone() || frames[len(frames)-1].GetCopy().GetBackup().GetId() == "" {
 		t.Fatalf("the backup: %v %v", frames, last)
 	}

@@ -25,9 +25,9 @@ func TestSendDisk(t *testing.T) {
 			}
 		}
 		refused("other", problem.NotFound)
-		refused("a1", problem.Conflict) // it runs
+		refused("a1", problem.Conflict) // still running
 		o.ended.Store(true)
-		refused("a1", problem.NotFound) // it has none
+		refused("a1", problem.NotFound) // no sticky disk
 		o.data = t.TempDir()
 		content := bytes.Repeat([]byte("0123456789"), 20000)
 		if err := os.WriteFile(o.data+"/file", content, 0o600); err != nil {

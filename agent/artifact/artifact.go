@@ -50,7 +50,7 @@ type Request struct {
 	// Egress restricts the addresses and host files that the source may name.
 	Egress *egress.Policy
 	// Progress receives periodic progress messages. It may be nil.
-	Progress func(words string)
+	Progress func(text string)
 }
 
 // Fetch downloads an artifact unless it is already present, and reports whether it did. Problems

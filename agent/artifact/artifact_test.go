@@ -24,7 +24,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// entry is one thing in an archive.
+// entry is an archive entry.
 type entry struct{ name, text string }
 
 func tgz(t *testing.T, entries ...entry) []byte {
@@ -58,7 +58,7 @@ func zipped(t *testing.T, entries ...entry) []byte {
 	return b.Bytes()
 }
 
-// site serves files, counts requests and wants a header for what begins with /secret.
+// site serves files and counts requests. Paths under /secret require a header.
 type site struct {
 	files map[string][]byte
 	asked int
@@ -110,7 +110,7 @@ func TestFetch(t *testing.T) {
 		a     *berthv1.Artifact // its source gets the server's address
 		want  map[string]string // file -> text
 		fails string            // part of the error
-		final bool              // no retry can mend it
+		final bool              // not retryable
 	}{
 		"file":              {a: &berthv1.Artifact{Source: "/page", Checksum: sum(page)}, want: map[string]string{"local/page": "hello"}},
 		"file by name":      {a: &berthv1.Artifact{Source: "/page", Destination: "a/b", Mode: "file"}, want: map[string]string{"a/b": "hello"}},
@@ -123,16 +123,16 @@ func TestFetch(t *testing.T) {
 		"archive by abs":    {a: &berthv1.Artifact{Source: "/root.tar.gz"}, want: map[string]string{"local/etc/abs": "x"}},
 		"no header":         {a: &berthv1.Artifact{Source: "/secret/page"}, fails: "403"},
 		"not there":         {a: &berthv1.Artifact{Source: "/nothing"}, fails: "404"},
-		"wrong checksum":    {a: &berthv1.Artifact{Source: "/page", Checksum: sum([]byte("other"))}, fails: "its checksum is 2cf24dba"},
+		"wrong checksum":    {a: &berthv1.Artifact{Source: "/page", Checksum: sum([]byte("other"))}, fails: "checksum mismatch: got 2cf24dba"},
 		"leads up":          {a: &berthv1.Artifact{Source: "/up.tar.gz"}, fails: "..", final: true},
 		"zip leads up":      {a: &berthv1.Artifact{Source: "/up.zip"}, fails: "..", final: true},
 		"bomb":              {a: &berthv1.Artifact{Source: "/bomb.tar.gz", MaxSizeMib: 1}, fails: "max_size of 1 MiB", final: true},
 		"zip bomb":          {a: &berthv1.Artifact{Source: "/bomb.zip", MaxSizeMib: 1}, fails: "max_size of 1 MiB", final: true},
 		"too large":         {a: &berthv1.Artifact{Source: "/big", MaxSizeMib: 1}, fails: "max_size of 1 MiB", final: true},
 		"too slow":          {a: &berthv1.Artifact{Source: "/slow", Timeout: durationpb.New(50 * time.Millisecond)}, fails: "longer than"},
-		"no archive":        {a: &berthv1.Artifact{Source: "/page", Mode: "dir"}, fails: "no archive"},
-		"unknown option":    {a: &berthv1.Artifact{Source: "/page", Options: map[string]string{"ref": "x"}}, fails: "no such option"},
-		"destination leads": {a: &berthv1.Artifact{Source: "/page", Destination: "../x"}, fails: "not in the task's directory"},
+		"no archive":        {a: &berthv1.Artifact{Source: "/page", Mode: "dir"}, fails: "not an archive"},
+		"unknown option":    {a: &berthv1.Artifact{Source: "/page", Options: map[string]string{"ref": "x"}}, fails: "unknown option"},
+		"destination leads": {a: &berthv1.Artifact{Source: "/page", Destination: "../x"}, fails: "outside the task directory"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			tc.a.Source = server.URL + tc.a.Source
@@ -163,7 +163,7 @@ func TestFetch(t *testing.T) {
 			if left, _ := filepath.Glob(r.Private + "/*.part"); len(left) > 0 {
 				t.Errorf("left behind: %v", left)
 			}
-			// Again: nothing is asked; gone: it is.
+			// A second fetch makes no request, unless the files were deleted.
 			before := s.asked
 			if again, err := Fetch(t.Context(), r); again || err != nil || s.asked != before {
 				t.Errorf("fetched again: %v, %v", again, err)
@@ -181,16 +181,16 @@ func TestSourcesThatAreRefused(t *testing.T) {
 	for source, fails := range map[string]string{
 		"":                          "not a URL",
 		"github.com/a/b":            "not a URL",
-		"s3::https://a/b":           "not fetched",
-		"s3://a/b":                  "not fetched",
-		"hg::http://a/b":            "not fetched",
-		"git::ssh://a/b":            "not fetched",
-		"git::ext::sh":              "not fetched",
+		"s3::https://a/b":           "not supported",
+		"s3://a/b":                  "not supported",
+		"hg::http://a/b":            "not supported",
+		"git::ssh://a/b":            "not supported",
+		"git::ext::sh":              "not supported",
 		"git::-u./x":                "not a URL",
-		"git::https://a/b?sshkey=x": "no such option",
+		"git::https://a/b?sshkey=x": "unknown option",
 		"git::https://a/b?ref=-x":   "not allowed",
-		"git::https://a/b//../x":    "leads out",
-		"https://a/b?checksum=x":    "checksum stands in the source",
+		"git::https://a/b//../x":    "outside the artifact",
+		"https://a/b?checksum=x":    "source URL contains a checksum",
 		"https://a/":                "no file name",
 		"file://host/x":             "another host",
 	} {
@@ -220,7 +220,7 @@ func TestFilesOfTheHost(t *testing.T) {
 	}
 }
 
-// TestLinksOfTheTask: a task that was here before leaves links where the artifact goes.
+// TestLinksOfTheTask has an earlier task leave links at the artifact's destination.
 func TestLinksOfTheTask(t *testing.T) {
 	src := public(t)
 	write(t, src+"/f", 0o644)
@@ -282,7 +282,7 @@ func TestGit(t *testing.T) {
 		t.Error(err)
 	}
 	r = request(t, &berthv1.Artifact{Source: "git::file://" + repo})
-	if _, err := Fetch(t.Context(), r); err == nil || !strings.Contains(err.Error(), "leads out") {
+	if _, err := Fetch(t.Context(), r); err == nil || !strings.Contains(err.Error(), "points outside") {
 		t.Errorf("a link out of the repository: %v", err)
 	}
 	t.Setenv("PATH", "")
@@ -310,7 +310,7 @@ func write(t *testing.T, path string, mode os.FileMode) {
 	_ = os.Chmod(filepath.Dir(path), 0o755)
 }
 
-// public is a directory that everybody may look into.
+// public returns a world-readable directory.
 func public(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()

@@ -20,10 +20,10 @@ import (
 )
 
 const (
-	// lookPeriod is how often the size of a download is checked.
-	lookPeriod = 500 * time.Millisecond
-	// sayPeriod is how often progress is reported.
-	sayPeriod = 15 * time.Second
+	// sizeCheckInterval is how often the size of a download is checked.
+	sizeCheckInterval = 500 * time.Millisecond
+	// progressInterval is how often progress is reported.
+	progressInterval = 15 * time.Second
 )
 
 // get downloads and unpacks into the staging directory. It returns the directory whose content
@@ -33,7 +33,7 @@ func (j *job) get(ctx context.Context) (string, error) {
 	defer cancel(nil)
 	var watch sync.WaitGroup
 	watch.Go(func() { j.watch(ctx, cancel) })
-	tree, err := j.bring(ctx)
+	tree, err := j.download(ctx)
 	cause := context.Cause(ctx)
 	cancel(nil)
 	watch.Wait()
@@ -51,12 +51,12 @@ func (j *job) get(ctx context.Context) (string, error) {
 	return tree, inspect(tree, j.maxBytes, j.User)
 }
 
-// bring downloads the source with go-getter.
-func (j *job) bring(ctx context.Context) (string, error) {
+// download downloads the source with go-getter.
+func (j *job) download(ctx context.Context) (string, error) {
 	if j.from.url.Scheme == "file" {
 		real, err := j.Egress.ResolveFile(j.from.url.Path)
 		if err == nil {
-			err = openToAll(real)
+			err = checkWorldReadable(real)
 		}
 		if err != nil {
 			return "", err
@@ -94,7 +94,7 @@ func (j *job) bring(ctx context.Context) (string, error) {
 		return tree, nil
 	}
 	unpack := getter.LimitedDecompressors(maxFiles, j.maxBytes)[j.from.archive]
-	target, many := tree, !j.from.alone
+	target, many := tree, !j.from.singleFile
 	if !many {
 		target = filepath.Join(tree, strings.TrimSuffix(name, "."+j.from.archive))
 	}
@@ -220,11 +220,11 @@ func (t tooLarge) Error() string {
 // final marks errors that are not retryable. go-getter has no typed errors for rejected archives,
 // so their messages are matched.
 func final(err error, maxBytes int64) error {
-	large, words := tooLarge(0), err.Error()
+	large, text := tooLarge(0), err.Error()
 	switch {
-	case errors.As(err, &large), strings.Contains(words, "larger than limit"):
+	case errors.As(err, &large), strings.Contains(text, "larger than limit"):
 		return problem.New(problem.Invalid, "max_size", "%s", errTooLarge(maxBytes))
-	case strings.Contains(words, "entry contains '..'"), strings.Contains(words, "too many files"):
+	case strings.Contains(text, "entry contains '..'"), strings.Contains(text, "too many files"):
 		return problem.New(problem.Invalid, "source", "%w", err)
 	}
 	return err
@@ -238,17 +238,17 @@ func plain(err error) error {
 	if sum := (*getter.ChecksumError)(nil); errors.As(err, &sum) {
 		return fmt.Errorf("checksum mismatch: got %x, want %x", sum.Actual, sum.Expected)
 	}
-	words := strings.Join(strings.Fields(err.Error()), " ")
-	if words == err.Error() && len(words) < 500 {
+	text := strings.Join(strings.Fields(err.Error()), " ")
+	if text == err.Error() && len(text) < 500 {
 		return err
 	}
-	return errors.New(words[:min(len(words), 500)])
+	return errors.New(text[:min(len(text), 500)])
 }
 
 // watch reports progress, and cancels a download that exceeds its size limit. git has no such
 // limit.
 func (j *job) watch(ctx context.Context, end context.CancelCauseFunc) {
-	look := time.NewTicker(lookPeriod)
+	look := time.NewTicker(sizeCheckInterval)
 	defer look.Stop()
 	last, said := time.Now(), int64(0)
 	for {
@@ -263,7 +263,7 @@ func (j *job) watch(ctx context.Context, end context.CancelCauseFunc) {
 			end(errTooLarge(j.maxBytes))
 			return
 		}
-		if time.Since(last) >= sayPeriod && j.Progress != nil && said != size {
+		if time.Since(last) >= progressInterval && j.Progress != nil && said != size {
 			last, said = time.Now(), size
 			j.Progress(fmt.Sprintf("%s: %d MiB", j.from, size>>20))
 		}

@@ -64,15 +64,15 @@ func (l link) make(root *os.Root) error {
 	return root.Symlink(l.target, l.name)
 }
 
-// noter collects an archive's links in order. A later entry replaces an earlier one with the same
+// linkCollector collects an archive's links in order. A later entry replaces an earlier one with the same
 // name.
-type noter struct {
+type linkCollector struct {
 	ctx   context.Context
 	links []link
 	at    map[string]int // by name
 }
 
-func (n *noter) note(name, target string, symbolic, hard bool) error {
+func (n *linkCollector) note(name, target string, symbolic, hard bool) error {
 	name = local(name)
 	if i, before := n.at[name]; before {
 		n.links[i].name = "" // replaced
@@ -93,7 +93,7 @@ func (n *noter) note(name, target string, symbolic, hard bool) error {
 func local(name string) string { return path.Clean(strings.TrimLeft(name, "/")) }
 
 func linksOf(ctx context.Context, archive, kind string) ([]link, error) {
-	n := noter{ctx: ctx, at: map[string]int{}}
+	n := linkCollector{ctx: ctx, at: map[string]int{}}
 	var err error
 	if kind == "zip" {
 		err = n.zip(archive)
@@ -103,7 +103,7 @@ func linksOf(ctx context.Context, archive, kind string) ([]link, error) {
 	return slices.DeleteFunc(n.links, func(l link) bool { return l.name == "" }), err
 }
 
-func (n *noter) tar(archive, kind string) error {
+func (n *linkCollector) tar(archive, kind string) error {
 	f, err := os.Open(archive)
 	if err != nil {
 		return err
@@ -153,7 +153,7 @@ func uncompressed(r io.Reader, kind string) (io.Reader, func(), error) {
 // maxTarget is Linux's limit on the length of a link target.
 const maxTarget = 4096
 
-func (n *noter) zip(archive string) error {
+func (n *linkCollector) zip(archive string) error {
 	z, err := zip.OpenReader(archive)
 	if err != nil {
 		return err

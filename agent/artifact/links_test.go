@@ -15,12 +15,12 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// linked is an archive with links: "name" a file that has its name, "name -> target" a
-// symbolic link, "name => target" a hard one.
-func linked(t *testing.T, words ...string) []byte {
+// linked builds an archive. "name" is a file that contains its name, "name -> target" a symbolic
+// link, and "name => target" a hard link.
+func linked(t *testing.T, text ...string) []byte {
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
-	for _, word := range words {
+	for _, word := range text {
 		h := tar.Header{Name: word, Mode: 0o644, Typeflag: tar.TypeReg, Size: int64(len(word))}
 		if name, target, ok := strings.Cut(word, " -> "); ok {
 			h = tar.Header{Name: name, Linkname: target, Mode: 0o777, Typeflag: tar.TypeSymlink}
@@ -62,14 +62,14 @@ func zippedLink(t *testing.T, name, target string) []byte {
 }
 
 func TestLinksInArchives(t *testing.T) {
-	const outside = "leads out of it, or to nothing"
+	const outside = "points outside the artifact or to a missing file"
 	s := &site{files: map[string][]byte{}}
 	server := httptest.NewServer(s)
 	defer server.Close()
 	for name, tc := range map[string]struct {
 		file  string
 		data  []byte
-		want  map[string]string // link -> what is read there
+		want  map[string]string // link -> content read through it
 		fails string
 	}{
 		"inside":                 {"a.tar", linked(t, "lib/so.1", "./lib/so -> so.1", "top -> lib/so"), map[string]string{"lib/so": "lib/so.1", "top": "lib/so.1"}, ""},
@@ -118,7 +118,7 @@ func TestLinksInArchives(t *testing.T) {
 	}
 }
 
-// Archives as tar makes them, of every compression that is here.
+// Archives created by tar, with every available compression.
 func TestLinksInRealArchives(t *testing.T) {
 	from := t.TempDir()
 	for _, err := range []error{

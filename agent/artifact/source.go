@@ -25,8 +25,8 @@ type source struct {
 	name string
 	// archive is the archive type to unpack; "" leaves the file as it is.
 	archive string
-	// alone is set for a single compressed file.
-	alone bool
+	// singleFile is set for a single compressed file.
+	singleFile bool
 }
 
 func (s *source) String() string {
@@ -43,8 +43,8 @@ var (
 	refs = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._/-]{0,199}$`)
 	// archives lists archive extensions, longer ones first.
 	archives = []string{"tar.bz2", "tar.gz", "tar.xz", "tar.zst", "tbz2", "tgz", "txz", "tzst", "tar", "zip"}
-	// alone lists the extensions of single compressed files.
-	alone = []string{"bz2", "gz", "xz", "zst"}
+	// singleFile lists the extensions of single compressed files.
+	singleFile = []string{"bz2", "gz", "xz", "zst"}
 )
 
 // parse parses and validates a definition.
@@ -90,7 +90,7 @@ func parse(a *berthv1.Artifact) (*source, error) {
 	if sub != "" && !git && s.archive == "" {
 		return nil, invalid("source", "", "a subdirectory after // requires an archive or a repository, and %q is neither", s.name)
 	}
-	if a.GetMode() == "dir" && !git && (s.archive == "" || s.alone) {
+	if a.GetMode() == "dir" && !git && (s.archive == "" || s.singleFile) {
 		return nil, invalid("mode", "if the name does not show its type, set options.archive", "%q is not an archive that can be unpacked into a directory", s.name)
 	}
 	return s, nil
@@ -128,7 +128,7 @@ func (s *source) take(options map[string]string) error {
 }
 
 func known(archive string) bool {
-	for _, list := range [][]string{archives, alone} {
+	for _, list := range [][]string{archives, singleFile} {
 		for _, k := range list {
 			if k == archive {
 				return true
@@ -144,21 +144,21 @@ func (s *source) unpacking(mode, option string) {
 		return
 	}
 	s.archive = option
-	for _, list := range [][]string{archives, alone} {
+	for _, list := range [][]string{archives, singleFile} {
 		for _, k := range list {
 			if s.archive == "" && strings.HasSuffix(s.name, "."+k) {
 				s.archive = k
 			}
 		}
 	}
-	for _, k := range alone {
-		s.alone = s.alone || s.archive == k
+	for _, k := range singleFile {
+		s.singleFile = s.singleFile || s.archive == k
 	}
 }
 
-// openToAll rejects host files that are not world-readable, because the agent runs as root and the
+// checkWorldReadable rejects host files that are not world-readable, because the agent runs as root and the
 // job's submitter does not.
-func openToAll(real string) error {
+func checkWorldReadable(real string) error {
 	for at, need := real, os.FileMode(0o004); ; at, need = filepath.Dir(at), 0o001 {
 		info, err := os.Stat(at)
 		if err != nil {

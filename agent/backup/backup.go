@@ -28,8 +28,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// longest limits the length of an incremental chain when all backups are kept.
-const longest = 30
+// maxChain limits the length of an incremental chain when all backups are kept.
+const maxChain = 30
 
 // Keeper creates, reads and deletes backups.
 type Keeper struct {
@@ -45,12 +45,12 @@ type Keeper struct {
 type Tell func(step string, done, total uint64)
 
 // Make backs up a running task.
-func (k *Keeper) Make(ctx context.Context, o *berthv1.BackupOrder, d drivers.Driver, t *drivers.Task, tell Tell) (*berthv1.Backup, error) {
+func (k *Keeper) Make(ctx context.Context, o *berthv1.BackupOrder, d drivers.Driver, t *drivers.Task, progress Tell) (*berthv1.Backup, error) {
 	copier, ok := drivers.As[drivers.Copier](d, drivers.CapCopy)
 	if !ok {
 		return nil, problem.New(problem.Unsupported, "task", "the driver %q cannot copy disks", d.Info().Name)
 	}
-	s, err := k.shelf(o.GetRequest().GetPlace(), o.GetMachine())
+	s, err := k.location(o.GetRequest().GetPlace(), o.GetMachine())
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +75,7 @@ func (k *Keeper) Make(ctx context.Context, o *berthv1.BackupOrder, d drivers.Dri
 	defer os.RemoveAll(dir) // no-op if the directory was renamed into place
 	made, err := copier.Copy(ctx, t.ID, &drivers.CopyRequest{
 		Dir: dir, Consistent: b.GetConsistent(), Mark: b.GetId(), Since: b.GetParent(),
-	}, func(done, total uint64) { tell("copying the disks", done, total) })
+	}, func(done, total uint64) { progress("copying the disks", done, total) })
 	if err != nil {
 		return nil, err
 	}
@@ -84,16 +84,16 @@ func (k *Keeper) Make(ctx context.Context, o *berthv1.BackupOrder, d drivers.Dri
 		b.Reason = made.Reason
 	}
 	for _, f := range made.Files {
-		size, sum, err := sumOf(ctx, filepath.Join(dir, f.File), func(done, total uint64) { tell("reading "+f.File, done, total) })
+		size, sum, err := sumOf(ctx, filepath.Join(dir, f.File), func(done, total uint64) { progress("reading "+f.File, done, total) })
 		if err != nil {
 			return nil, err
 		}
 		b.Disks = append(b.Disks, &berthv1.BackupDisk{Name: f.Disk, File: f.File, Size: size, VirtualSize: f.Size, Sha256: sum})
 	}
-	if err := s.keep(ctx, b, dir, tell); err != nil {
+	if err := s.keep(ctx, b, dir, progress); err != nil {
 		return nil, err
 	}
-	b.Removed, err = retire(ctx, s, append(all, b), int(o.GetRequest().GetKeep()))
+	b.Removed, err = prune(ctx, s, append(all, b), int(o.GetRequest().GetKeep()))
 	b.Job = nil // the caller has the job
 	return b, err
 }
@@ -112,7 +112,7 @@ func parentOf(all []*berthv1.Backup, req *berthv1.BackupAllocRequest) (id, reaso
 	if len(all) == 0 {
 		return "", "it is the first backup"
 	}
-	most := longest
+	most := maxChain
 	if keep := int(req.GetKeep()); keep > 0 {
 		most = keep // otherwise the first backup could never be deleted
 	}
@@ -139,7 +139,7 @@ func (k *Keeper) List(ctx context.Context, place, machine string) ([]*berthv1.Ba
 	}
 	var found []*berthv1.Backup
 	for _, m := range machines {
-		s, err := k.shelf(place, m)
+		s, err := k.location(place, m)
 		if err != nil {
 			return nil, err
 		}
@@ -157,7 +157,7 @@ func (k *Keeper) List(ctx context.Context, place, machine string) ([]*berthv1.Ba
 
 // Verify checks a backup and its ancestors against their checksums. An empty id selects the
 // latest.
-func (k *Keeper) Verify(ctx context.Context, place, machine, id string, tell Tell) (*berthv1.Backup, error) {
+func (k *Keeper) Verify(ctx context.Context, place, machine, id string, progress Tell) (*berthv1.Backup, error) {
 	s, chain, err := k.chain(ctx, place, machine, id)
 	if err != nil {
 		return nil, err
@@ -169,7 +169,7 @@ func (k *Keeper) Verify(ctx context.Context, place, machine, id string, tell Tel
 			if err != nil {
 				return nil, err
 			}
-			size, sum, err := readAll(ctx, r, d.GetSize(), func(done, total uint64) { tell("reading "+name, done, total) })
+			size, sum, err := readAll(ctx, r, d.GetSize(), func(done, total uint64) { progress("reading "+name, done, total) })
 			_ = r.Close()
 			if err != nil {
 				return nil, err
@@ -185,7 +185,7 @@ func (k *Keeper) Verify(ctx context.Context, place, machine, id string, tell Tel
 
 // Layers returns local paths of a backup's disk files, downloading them if necessary. done deletes
 // the downloads, and is never nil.
-func (k *Keeper) Layers(ctx context.Context, place, machine, id string, tell Tell) (b *berthv1.Backup, disks []drivers.DiskLayers, done func(), err error) {
+func (k *Keeper) Layers(ctx context.Context, place, machine, id string, progress Tell) (b *berthv1.Backup, disks []drivers.DiskLayers, done func(), err error) {
 	done = func() {}
 	s, chain, err := k.chain(ctx, place, machine, id)
 	if err != nil {
@@ -200,7 +200,7 @@ func (k *Keeper) Layers(ctx context.Context, place, machine, id string, tell Tel
 	for _, d := range b.GetDisks() {
 		layers := drivers.DiskLayers{Disk: d.GetName()}
 		for _, part := range chain {
-			path, err := s.local(ctx, part, d.GetFile(), temp, tell)
+			path, err := s.local(ctx, part, d.GetFile(), temp, progress)
 			if err != nil {
 				return nil, nil, done, err
 			}
@@ -211,8 +211,8 @@ func (k *Keeper) Layers(ctx context.Context, place, machine, id string, tell Tel
 	return b, disks, done, nil
 }
 
-func (k *Keeper) chain(ctx context.Context, place, machine, id string) (shelf, []*berthv1.Backup, error) {
-	s, err := k.shelf(place, machine)
+func (k *Keeper) chain(ctx context.Context, place, machine, id string) (location, []*berthv1.Backup, error) {
+	s, err := k.location(place, machine)
 	if err != nil {
 		return nil, nil, err
 	}

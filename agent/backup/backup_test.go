@@ -19,7 +19,7 @@ import (
 
 const machine = "default/db.vm[0]/db"
 
-// fixture is a machine whose disk is what its console has shown.
+// fixture is a mock VM whose disk holds its console output.
 type fixture struct {
 	*testing.T
 	k    *Keeper
@@ -55,7 +55,7 @@ func (f *fixture) make(req *berthv1.BackupAllocRequest) *berthv1.Backup {
 	return b
 }
 
-// content is what a backup restores.
+// content returns the data that a backup restores.
 func (f *fixture) content(id string) string {
 	f.Helper()
 	_, disks, done, err := f.k.Layers(f.Context(), "", machine, id, quiet)
@@ -86,7 +86,7 @@ func (f *fixture) ids() (ids []string) {
 	return ids
 }
 
-// The same happens in a directory and on a web server.
+// Directories and HTTP servers behave the same.
 func TestBackups(t *testing.T) {
 	for name, place := range map[string]string{"directory": t.TempDir(), "web": serve(t, &webdav{})} {
 		t.Run(name, func(t *testing.T) {
@@ -107,7 +107,8 @@ func TestBackups(t *testing.T) {
 			if b, err := f.k.Verify(t.Context(), "", machine, "", quiet); err != nil || b.GetId() != made[2].GetId() {
 				t.Errorf("Verify = %v, %v", b, err)
 			}
-			// Two are kept: the chain ends, and when both are on the new one the old one goes.
+			// With keep = 2, a new chain starts, and the old one is deleted once both backups are
+			// in the new one.
 			var removed []string
 			for range 3 {
 				f.write()
@@ -131,7 +132,7 @@ func TestBackups(t *testing.T) {
 	}
 }
 
-// What is damaged is found, and nothing builds on it.
+// Damage is detected, and a damaged backup is never used as a parent.
 func TestBrokenChain(t *testing.T) {
 	f := setUp(t, t.TempDir())
 	f.write()
@@ -173,13 +174,13 @@ func TestInterruptedBackup(t *testing.T) {
 	if _, err := f.k.Make(t.Context(), order, failing{f.d}, f.task, quiet); err == nil {
 		t.Fatal("it succeeded")
 	}
-	shelf := filepath.Join(f.k.Places[0], machine)
-	left := filepath.Join(shelf, partPrefix+"x")
-	if err := os.Mkdir(left, 0o700); err != nil { // of an agent that died
+	location := filepath.Join(f.k.Places[0], machine)
+	left := filepath.Join(location, partPrefix+"x")
+	if err := os.Mkdir(left, 0o700); err != nil { // left by a crashed agent
 		t.Fatal(err)
 	}
 	f.k.Tidy()
-	entries, _ := os.ReadDir(shelf)
+	entries, _ := os.ReadDir(location)
 	if len(entries) != 1 || entries[0].Name() != ".lock" || len(f.ids()) > 0 {
 		t.Errorf("left behind: %v", entries)
 	}

@@ -21,7 +21,7 @@ const manifest = "manifest.json"
 const maxManifest = 4 << 20
 
 // list reads a VM's backups, oldest first, and marks the broken ones.
-func list(ctx context.Context, s shelf) ([]*berthv1.Backup, error) {
+func list(ctx context.Context, s location) ([]*berthv1.Backup, error) {
 	ids, err := s.ids(ctx)
 	if err != nil {
 		return nil, err
@@ -47,7 +47,7 @@ func list(ctx context.Context, s shelf) ([]*berthv1.Backup, error) {
 }
 
 // read reads a manifest and checks that its files exist.
-func read(ctx context.Context, s shelf, id string) (*berthv1.Backup, error) {
+func read(ctx context.Context, s location, id string) (*berthv1.Backup, error) {
 	r, err := s.open(ctx, id, manifest)
 	if err != nil {
 		return nil, err
@@ -103,9 +103,9 @@ func chainOf(all []*berthv1.Backup, id string) ([]*berthv1.Backup, error) {
 	return nil, problem.New(problem.Invalid, "id", "backup %s is its own ancestor", id)
 }
 
-// retire deletes all backups except the latest keep and their ancestors; 0 keeps all. It deletes
+// prune deletes all backups except the latest keep and their ancestors; 0 keeps all. It deletes
 // nothing while a backup has a newer format, because its parents are unknown.
-func retire(ctx context.Context, s shelf, all []*berthv1.Backup, keep int) (removed []string, err error) {
+func prune(ctx context.Context, s location, all []*berthv1.Backup, keep int) (removed []string, err error) {
 	if keep == 0 || len(all) <= keep || slices.ContainsFunc(all, hasNewerFormat) {
 		return nil, nil
 	}
@@ -128,7 +128,7 @@ func retire(ctx context.Context, s shelf, all []*berthv1.Backup, keep int) (remo
 	return removed, nil
 }
 
-func sumOf(ctx context.Context, path string, tell func(done, total uint64)) (uint64, string, error) {
+func sumOf(ctx context.Context, path string, progress func(done, total uint64)) (uint64, string, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return 0, "", problem.New(problem.Unavailable, "", "reading a copy: %w", err)
@@ -138,18 +138,18 @@ func sumOf(ctx context.Context, path string, tell func(done, total uint64)) (uin
 	if err != nil {
 		return 0, "", problem.New(problem.Unavailable, "", "reading a copy: %w", err)
 	}
-	return readAll(ctx, f, uint64(info.Size()), tell)
+	return readAll(ctx, f, uint64(info.Size()), progress)
 }
 
 // readAll returns the size and checksum of r's content.
-func readAll(ctx context.Context, r io.Reader, total uint64, tell func(done, total uint64)) (size uint64, sum string, err error) {
+func readAll(ctx context.Context, r io.Reader, total uint64, progress func(done, total uint64)) (size uint64, sum string, err error) {
 	h := sha256.New()
 	buf := make([]byte, 1<<20)
 	for {
 		n, err := r.Read(buf)
 		_, _ = h.Write(buf[:n]) // never fails
 		size += uint64(n)
-		tell(size, max(total, size))
+		progress(size, max(total, size))
 		switch {
 		case errors.Is(err, io.EOF):
 			return size, hex.EncodeToString(h.Sum(nil)), nil

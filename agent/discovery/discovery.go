@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// followed is how long a topic is watched after its last lookup.
-	followed = 10 * time.Minute
+	// watchTTL is how long a topic is watched after its last lookup.
+	watchTTL = 10 * time.Minute
 	// maxTopics limits the watched topics, and equals the servers' limit. The least recently used
 	// topic is evicted first, and subscribed topics never are.
 	maxTopics = 512
@@ -35,11 +35,11 @@ type Catalog struct {
 
 // topic is one watched topic.
 type topic struct {
-	is      *berthv1.Topic
-	known   *berthv1.Known // nil until the first response
-	asked   time.Time      // time of the last lookup
-	holders map[*Subscription]struct{}
-	told    chan struct{} // closed when known is first set
+	is       *berthv1.Topic
+	known    *berthv1.Known // nil until the first response
+	lastUsed time.Time      // time of the last lookup
+	holders  map[*Subscription]struct{}
+	received chan struct{} // closed when known is first set
 }
 
 // New returns an empty catalog.
@@ -54,7 +54,7 @@ func (c *Catalog) Changed() <-chan struct{} { return c.changed }
 func (c *Catalog) Topics() []*berthv1.Topic {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.forget()
+	c.evict()
 	all := make([]*berthv1.Topic, 0, len(c.topics))
 	for _, t := range c.topics {
 		all = append(all, t.is)
@@ -62,17 +62,17 @@ func (c *Catalog) Topics() []*berthv1.Topic {
 	return all
 }
 
-// forget evicts expired topics, and the least recently used ones beyond maxTopics.
-func (c *Catalog) forget() {
+// evict evicts expired topics, and the least recently used ones beyond maxTopics.
+func (c *Catalog) evict() {
 	var idle []*topic
 	for _, t := range c.topics {
 		if len(t.holders) == 0 {
 			idle = append(idle, t)
 		}
 	}
-	slices.SortFunc(idle, func(a, b *topic) int { return a.asked.Compare(b.asked) })
+	slices.SortFunc(idle, func(a, b *topic) int { return a.lastUsed.Compare(b.lastUsed) })
 	for _, t := range idle {
-		if len(c.topics) > maxTopics || c.now().Sub(t.asked) > followed {
+		if len(c.topics) > maxTopics || c.now().Sub(t.lastUsed) > watchTTL {
 			delete(c.topics, t.is.Key())
 		}
 	}
@@ -87,7 +87,7 @@ func (c *Catalog) Know(k *berthv1.Known) {
 		return
 	}
 	if t.known == nil {
-		close(t.told)
+		close(t.received)
 	}
 	t.known = k
 	for s := range t.holders {
@@ -100,13 +100,13 @@ func (c *Catalog) follow(is *berthv1.Topic) *topic {
 	key := is.Key()
 	t := c.topics[key]
 	if t == nil {
-		t = &topic{is: is, holders: map[*Subscription]struct{}{}, told: make(chan struct{})}
+		t = &topic{is: is, holders: map[*Subscription]struct{}{}, received: make(chan struct{})}
 		c.topics[key] = t
-		t.asked = c.now()
-		c.forget()
+		t.lastUsed = c.now()
+		c.evict()
 		c.poke()
 	}
-	t.asked = c.now()
+	t.lastUsed = c.now()
 	return t
 }
 
@@ -124,10 +124,10 @@ func (c *Catalog) Lookup(ctx context.Context, is *berthv1.Topic) (*berthv1.Known
 	t := c.follow(is)
 	c.mu.Unlock()
 	select {
-	case <-t.told:
+	case <-t.received:
 	default:
 		select {
-		case <-t.told:
+		case <-t.received:
 		case <-ctx.Done():
 			return nil, problem.New(problem.Unavailable, is.Key(), "no server has responded yet")
 		}

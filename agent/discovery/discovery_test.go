@@ -10,7 +10,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// known is an answer that can be told from others.
+// known returns a distinguishable answer.
 func known(topic *berthv1.Topic, number int) *berthv1.Known {
 	return &berthv1.Known{Topic: topic, NodeName: fmt.Sprint(number)}
 }
@@ -32,7 +32,7 @@ func TestLookupWaitsForTheFirstAnswer(t *testing.T) {
 		if k, err := c.Lookup(ctx, web); err != nil || k.GetNodeName() != "7" {
 			t.Fatalf("%v, %v", k, err)
 		}
-		// From then on it answers at once, and without servers.
+		// Later lookups are answered from the cache, even without servers.
 		gone, end := context.WithCancel(t.Context())
 		end()
 		if k, err := c.Lookup(gone, web); err != nil || k.GetNodeName() != "7" {
@@ -58,12 +58,12 @@ func TestTopicsAreForgotten(t *testing.T) {
 		if n := len(c.Topics()); n != maxTopics {
 			t.Errorf("%d topics", n)
 		}
-		time.Sleep(followed + time.Second)
+		time.Sleep(watchTTL + time.Second)
 		if topics := c.Topics(); len(topics) != 1 || topics[0].GetVariable() == nil {
 			t.Errorf("after a while: %v", topics)
 		}
 		sub.Close()
-		time.Sleep(followed + time.Second)
+		time.Sleep(watchTTL + time.Second)
 		if topics := c.Topics(); len(topics) != 0 {
 			t.Errorf("after all have gone: %v", topics)
 		}
@@ -76,7 +76,7 @@ func TestSubscriptionIsTold(t *testing.T) {
 	sub := c.Subscribe()
 	defer sub.Close()
 	sub.Want([]*berthv1.Topic{web})
-	told := func() bool {
+	received := func() bool {
 		select {
 		case <-sub.C:
 			return true
@@ -84,18 +84,18 @@ func TestSubscriptionIsTold(t *testing.T) {
 			return false
 		}
 	}
-	c.Know(known(db, 1)) // nobody wants it
-	if told() || sub.Get(db) != nil || sub.Get(web) != nil {
+	c.Know(known(db, 1)) // not watched
+	if received() || sub.Get(db) != nil || sub.Get(web) != nil {
 		t.Error("told of what it does not want")
 	}
 	c.Know(known(web, 2))
 	c.Know(known(web, 3))
-	if !told() || told() || sub.Get(web).GetNodeName() != "3" {
+	if !received() || received() || sub.Get(web).GetNodeName() != "3" {
 		t.Errorf("not told once: %v", sub.Get(web))
 	}
 	sub.Want([]*berthv1.Topic{db})
 	c.Know(known(web, 4))
-	if told() {
+	if received() {
 		t.Error("told of what it wants no more")
 	}
 }

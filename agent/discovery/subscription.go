@@ -64,7 +64,7 @@ func (s *Subscription) Close() {
 func (s *Subscription) release(key string) {
 	if t := s.catalog.topics[key]; t != nil {
 		delete(t.holders, s)
-		t.asked = s.catalog.now()
+		t.lastUsed = s.catalog.now()
 	}
 }
 

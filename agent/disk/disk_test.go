@@ -42,7 +42,7 @@ func must(t *testing.T, errs ...error) {
 
 func TestWhatIsPackedIsUnpackedTheSame(t *testing.T) {
 	from, at := t.TempDir(), time.Date(2001, 2, 3, 4, 5, 6, 789000000, time.UTC)
-	large := bytes.Repeat([]byte("0123456789"), 20000) // no multiple of a block
+	large := bytes.Repeat([]byte("0123456789"), 20000) // not a multiple of the block size
 	must(t, os.Mkdir(from+"/sub", 0o755), os.Mkdir(from+"/sub/empty", 0o755),
 		os.WriteFile(from+"/sub/large", large, 0o600), os.WriteFile(from+"/nothing", nil, 0o644),
 		os.Chmod(from+"/sub/large", 0o640|fs.ModeSetuid), os.Symlink("/etc/passwd", from+"/link"), os.Symlink("sub/large", from+"/near"),
@@ -97,7 +97,7 @@ func TestWhatIsPackedIsUnpackedTheSame(t *testing.T) {
 	}
 }
 
-// tarOf makes a tar of headers; files have their name as content.
+// tarOf builds a tar archive from headers. Each file contains its name.
 func tarOf(t *testing.T, headers ...tar.Header) *bytes.Buffer {
 	t.Helper()
 	var b bytes.Buffer
@@ -160,7 +160,7 @@ func TestWhatIsTooLargeOrCutShortIsRefused(t *testing.T) {
 			t.Errorf("%d bytes of the tar were enough", size)
 		}
 	}
-	// A last block that is cut in the middle of a file's short end.
+	// Truncate the last block in the middle of a file.
 	must(t, os.WriteFile(from+"/a", bytes.Repeat([]byte("x"), 100000), 0o600))
 	whole = pack(t, from).Bytes()
 	for size := len(whole) - 70000; size < 99000; size += 5000 {

@@ -26,12 +26,12 @@ func (s *Server) answer(ctx context.Context, q dns.Question) answer {
 	switch n.kind {
 	case outside:
 		return answer{rcode: dns.RcodeRefused}
-	case nothing:
+	case invalidName:
 		return answer{rcode: dns.RcodeNameError}
 	case apex:
 		return s.apex(q)
 	case serverName:
-		return s.itself(q)
+		return s.selfAnswer(q)
 	case addressName:
 		return answer{answer: s.addresses(q, []netip.Addr{n.address})}
 	case serviceName:
@@ -64,8 +64,8 @@ func (s *Server) apex(q dns.Question) answer {
 	return answer{}
 }
 
-// itself answers for the responder's own name, if it listens on a single address.
-func (s *Server) itself(q dns.Question) answer {
+// selfAnswer answers for the responder's own name, if it listens on a single address.
+func (s *Server) selfAnswer(q dns.Question) answer {
 	at, err := netip.ParseAddrPort(s.cfg.Address)
 	if err != nil || at.Addr().IsUnspecified() {
 		return answer{}

@@ -21,14 +21,14 @@ import (
 )
 
 const (
-	// patience is how long a query for an uncached name waits for the servers.
-	patience = 2 * time.Second
-	// tryAgain is the delay before retrying an address that is in use.
-	tryAgain = 5 * time.Second
+	// lookupTimeout is how long a query for an uncached name waits for the servers.
+	lookupTimeout = 2 * time.Second
+	// listenRetry is the delay before retrying an address that is in use.
+	listenRetry = 5 * time.Second
 	// packet is the maximum size of a UDP answer, which avoids fragmentation (DNS flag day 2020).
 	packet = 1232
-	// ending is how long queries in flight may take during shutdown.
-	ending = time.Second
+	// shutdownTimeout is how long queries in flight may take during shutdown.
+	shutdownTimeout = time.Second
 )
 
 // Catalog is the source of answers.
@@ -71,7 +71,7 @@ func (s *Server) Run(ctx context.Context) error {
 			s.cfg.Log.Warn("cannot serve DNS; retrying", "address", s.cfg.Address, "error", err)
 			said = words
 		}
-		timer := time.NewTimer(tryAgain)
+		timer := time.NewTimer(listenRetry)
 		select {
 		case <-ctx.Done():
 		case <-timer.C:
@@ -108,7 +108,7 @@ func (s *Server) serve(ctx context.Context) error {
 	case err = <-ended:
 		left--
 	}
-	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), ending)
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
 	defer cancel()
 	for _, one := range servers {
 		_ = one.ShutdownContext(limited) // one of them may have stopped already
@@ -126,7 +126,7 @@ func (s *Server) serve(ctx context.Context) error {
 
 // handle answers one question.
 func (s *Server) handle(ctx context.Context, w dns.ResponseWriter, q *dns.Msg) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	s.write(w, q, s.reply(ctx, q))
 }

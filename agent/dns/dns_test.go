@@ -17,7 +17,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// cluster is a catalog that knows a few things by their topics' keys.
+// cluster is a catalog with fixed data by topic key.
 type cluster map[string]*berthv1.Known
 
 func (c cluster) Lookup(ctx context.Context, topic *berthv1.Topic) (*berthv1.Known, error) {
@@ -75,7 +75,7 @@ func serve(t *testing.T) string {
 	return <-listening
 }
 
-// said is an answer in a line.
+// said formats an answer on one line.
 func said(m *dns.Msg) string {
 	var words []string
 	for _, rr := range m.Answer {
@@ -167,7 +167,7 @@ func TestSRVBringsAddresses(t *testing.T) {
 	}
 }
 
-// What does not fit is cut and says so; TCP has the whole.
+// An oversized UDP answer is marked as truncated, and is complete over TCP.
 func TestLargeAnswers(t *testing.T) {
 	address := serve(t)
 	for _, tt := range []struct {
@@ -218,7 +218,7 @@ func TestOddQuestions(t *testing.T) {
 	}
 }
 
-// The resolver of Go, as programs use it.
+// Query through Go's resolver, as programs do.
 func TestGoResolves(t *testing.T) {
 	address := serve(t)
 	r := &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {

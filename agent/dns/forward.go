@@ -70,7 +70,7 @@ func (f *Forwarder) Listen(address netip.AddrPort) (stop func(), err error) {
 }
 
 func (f *Forwarder) resolve(ctx context.Context, client net.Addr, q *dns.Msg) *dns.Msg {
-	lookup, cancel := context.WithTimeout(ctx, patience)
+	lookup, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	m := f.Server.reply(lookup, q)
 	m.RecursionAvailable = true

@@ -16,7 +16,7 @@ type kind int
 
 const (
 	outside     kind = iota // outside the zone
-	nothing                 // in the zone, but not a valid name
+	invalidName             // in the zone, but not a valid name
 	apex                    // the zone itself
 	serverName              // ns.berth., this responder
 	serviceName             // <service>.<namespace>.berth. or <tag>.<service>.<namespace>.berth.
@@ -69,7 +69,7 @@ func parse(qname, region string) name {
 	case len(labels) == 3:
 		return name{kind: serviceName, tag: labels[0], service: labels[1], namespace: labels[2]}
 	}
-	return name{kind: nothing}
+	return name{kind: invalidName}
 }
 
 func isProtocol(label string) bool { return label == "_tcp" || label == "_udp" }
@@ -78,7 +78,7 @@ func addressOf(digits string) name {
 	b, err := hex.DecodeString(digits)
 	address, ok := netip.AddrFromSlice(b)
 	if err != nil || !ok {
-		return name{kind: nothing}
+		return name{kind: invalidName}
 	}
 	return name{kind: addressName, address: address}
 }

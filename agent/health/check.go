@@ -9,9 +9,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// eager is the maximum interval of a check that is still pending, so that a task that starts
+// pendingInterval is the maximum interval of a check that is still pending, so that a task that starts
 // within a second is ready within two. Failures still count at most once per configured interval.
-const eager = time.Second
+const pendingInterval = time.Second
 
 // Pool limits how many of a node's checks run concurrently.
 type Pool struct {
@@ -54,7 +54,7 @@ func (p *Pool) Start(probe Prober, rules Rules, from State, changed func(State))
 	defer c.mu.Unlock()
 	p.wg.Add(1)
 	// Jitter spreads out checks that start together.
-	c.timer = time.AfterFunc(rand.N(min(rules.Interval, eager)), c.run)
+	c.timer = time.AfterFunc(rand.N(min(rules.Interval, pendingInterval)), c.run)
 	return c
 }
 
@@ -113,7 +113,7 @@ func (c *Check) arm() {
 	}
 	wait := c.rules.Interval
 	if c.state.Status == berthv1.CheckState_pending {
-		wait = min(wait, eager)
+		wait = min(wait, pendingInterval)
 	}
 	c.pool.wg.Add(1)
 	c.timer.Reset(wait - wait/40 + rand.N(wait/20+1))

@@ -15,7 +15,7 @@ type probeFunc func(ctx context.Context) Outcome
 
 func (f probeFunc) Probe(ctx context.Context) Outcome { return f(ctx) }
 
-// history notes what a check says, and when.
+// history records a check's state changes and their times.
 type history struct {
 	mu    sync.Mutex
 	began time.Time
@@ -84,8 +84,8 @@ func TestFailuresCountOnceAnInterval(t *testing.T) {
 	}
 }
 
-// TestManyChecksAreSpread starts a thousand checks at once: they do not run at once, and
-// never more than the pool's number.
+// TestManyChecksAreSpread starts a thousand checks together. Their runs must be spread out, and
+// never exceed the pool's limit.
 func TestManyChecksAreSpread(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n, width = 1000, 16
@@ -145,7 +145,7 @@ func TestStopEndsARun(t *testing.T) {
 		block := probeFunc(func(ctx context.Context) Outcome { <-ctx.Done(); return Outcome{Output: ctx.Err().Error()} })
 		rules := Rules{Interval: time.Second, Timeout: time.Hour, Successes: 1, Failures: 1}
 		a := p.Start(block, rules, State{}, func(State) { said = true })
-		b := p.Start(block, rules, State{}, func(State) { said = true }) // waits for its turn
+		b := p.Start(block, rules, State{}, func(State) { said = true }) // queued behind the pool's limit
 		time.Sleep(5 * time.Second)
 		a.Stop()
 		b.Stop()

@@ -122,15 +122,15 @@ func (s State) After(o Outcome, r Rules, counts bool, now time.Time) State {
 }
 
 // clip returns trimmed, valid UTF-8 of at most maxOutput bytes.
-func clip(words string) string {
-	words = strings.ToValidUTF8(strings.ReplaceAll(words, "\x00", ""), "\uFFFD")
-	words = strings.TrimSpace(words)
-	if len(words) <= maxOutput {
-		return words
+func clip(text string) string {
+	text = strings.ToValidUTF8(strings.ReplaceAll(text, "\x00", ""), "\uFFFD")
+	text = strings.TrimSpace(text)
+	if len(text) <= maxOutput {
+		return text
 	}
 	cut := maxOutput
-	for !utf8.RuneStart(words[cut]) {
+	for !utf8.RuneStart(text[cut]) {
 		cut--
 	}
-	return words[:cut]
+	return text[:cut]
 }

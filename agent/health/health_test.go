@@ -11,8 +11,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// TestState plays outcomes: + success, - failure, , failure that does not count. What is
-// wanted is the status after each: . pending, P passing, F failing.
+// TestState replays outcomes: "+" success, "-" failure, "," ignored failure. The expected status
+// after each is "." pending, "P" passing or "F" failing.
 func TestState(t *testing.T) {
 	for _, tc := range []struct {
 		name                string

@@ -99,12 +99,12 @@ func (h *httpCheck) Probe(ctx context.Context) Outcome {
 	}
 	defer resp.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxBody))
-	words := "status " + resp.Status
-	if text := strings.TrimSpace(string(body[:min(len(body), maxOutput)])); text != "" {
-		words += ": " + text
+	text := "status " + resp.Status
+	if excerpt := strings.TrimSpace(string(body[:min(len(body), maxOutput)])); excerpt != "" {
+		text += ": " + excerpt
 	}
 	if err != nil {
 		return Outcome{Output: fmt.Sprintf("status %s, then: %s", resp.Status, plain(err))}
 	}
-	return Outcome{OK: h.expect.Has(resp.StatusCode), Output: words}
+	return Outcome{OK: h.expect.Has(resp.StatusCode), Output: text}
 }

@@ -73,9 +73,9 @@ func plain(err error) string {
 	case errors.As(err, &errno):
 		return errno.Error()
 	}
-	words := err.Error()
+	text := err.Error()
 	if op := (*net.OpError)(nil); errors.As(err, &op) {
-		words = op.Err.Error()
+		text = op.Err.Error()
 	}
-	return strings.TrimSpace(words)
+	return strings.TrimSpace(text)
 }

@@ -27,7 +27,7 @@ func probe(t *testing.T, c *berthv1.Check, target Target) Outcome {
 	return NewPool(1).Prober(c, target).Probe(ctx)
 }
 
-// closed is an address that refuses.
+// closed returns an address that refuses connections.
 func closed(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -76,7 +76,7 @@ func TestHTTP(t *testing.T) {
 		check *berthv1.Check
 		to    string
 		ok    bool
-		words string
+		text  string
 	}{
 		{"ok", &berthv1.Check{Path: "/ok"}, at, true, "status 200 OK: fine"},
 		{"bad", &berthv1.Check{Path: "/bad"}, at, false, "status 503 Service Unavailable: no database"},
@@ -87,7 +87,7 @@ func TestHTTP(t *testing.T) {
 		{"redirect to another host", &berthv1.Check{Path: "/elsewhere"}, at, true, "status 302"},
 		{"redirect without end", &berthv1.Check{Path: "/round", ExpectStatus: "200"}, at, false, "status 302"},
 		{"flood", &berthv1.Check{Path: "/flood"}, at, true, "status 200"},
-		{"slow", &berthv1.Check{Path: "/slow"}, at, false, "no answer in time"},
+		{"slow", &berthv1.Check{Path: "/slow"}, at, false, "timed out"},
 		{"refused", &berthv1.Check{Path: "/ok"}, closed(t), false, "connection refused"},
 		{"not http", &berthv1.Check{}, at, true, "status 200"},
 		{"tls", &berthv1.Check{Path: "/ok", Tls: true, TlsSkipVerify: true}, strings.TrimPrefix(secure.URL, "https://"), true, "fine"},
@@ -97,7 +97,7 @@ func TestHTTP(t *testing.T) {
 	} {
 		tc.check.Name = "http"
 		o := probe(t, tc.check, Target{Address: tc.to, Why: "the group has no such port"})
-		if o.OK != tc.ok || !strings.Contains(o.Output, tc.words) || len(clip(o.Output)) > maxOutput {
+		if o.OK != tc.ok || !strings.Contains(o.Output, tc.text) || len(clip(o.Output)) > maxOutput {
 			t.Errorf("%s: %v %q", tc.name, o.OK, clip(o.Output))
 		}
 	}
@@ -131,14 +131,14 @@ func TestGRPC(t *testing.T) {
 	for _, tc := range []struct {
 		service, to string
 		ok          bool
-		words       string
+		text        string
 	}{
 		{"", l.Addr().String(), true, "SERVING"}, {"good", l.Addr().String(), true, "SERVING"},
 		{"bad", l.Addr().String(), false, "NOT_SERVING"}, {"other", l.Addr().String(), false, "NotFound: unknown service"},
 		{"", closed(t), false, "connection refused"},
 	} {
 		o := probe(t, &berthv1.Check{Name: "grpc", GrpcService: tc.service}, Target{Address: tc.to})
-		if o.OK != tc.ok || !strings.Contains(o.Output, tc.words) {
+		if o.OK != tc.ok || !strings.Contains(o.Output, tc.text) {
 			t.Errorf("%q: %+v", tc.service, o)
 		}
 	}
@@ -146,25 +146,25 @@ func TestGRPC(t *testing.T) {
 
 func TestScript(t *testing.T) {
 	for _, tc := range []struct {
-		name  string
-		exit  *drivers.Exit
-		err   error
-		out   string
-		ok    bool
-		words string
+		name string
+		exit *drivers.Exit
+		err  error
+		out  string
+		ok   bool
+		text string
 	}{
 		{"good", &drivers.Exit{}, nil, "fine\n", true, "fine"},
 		{"bad", &drivers.Exit{Code: 2}, nil, "no disk", false, "exit code 2: no disk"},
-		{"killed", &drivers.Exit{Signal: 9}, nil, "", false, "ended by SIGKILL"},
+		{"killed", &drivers.Exit{Signal: 9}, nil, "", false, "terminated by SIGKILL"},
 		{"lost", &drivers.Exit{Err: "not known"}, nil, "", false, "not known"},
-		{"cannot", nil, errors.New("no such program"), "", false, "cannot be run: no such program"},
+		{"cannot", nil, errors.New("no such program"), "", false, "cannot run: no such program"},
 		{"long", &drivers.Exit{Code: 1}, nil, strings.Repeat("x", 5000), false, "exit code 1: xxx"},
 	} {
 		o := probe(t, &berthv1.Check{Name: "script", Command: []string{"c"}}, Target{Exec: func(_ context.Context, req *drivers.ExecRequest) (*drivers.Exit, error) {
 			fmt.Fprint(req.Stdout, tc.out)
 			return tc.exit, tc.err
 		}})
-		if o.OK != tc.ok || !strings.HasPrefix(o.Output, tc.words) || len(o.Output) > 1100 {
+		if o.OK != tc.ok || !strings.HasPrefix(o.Output, tc.text) || len(o.Output) > 1100 {
 			t.Errorf("%s: %+v", tc.name, o)
 		}
 	}
@@ -172,7 +172,7 @@ func TestScript(t *testing.T) {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	if o := probe(t, &berthv1.Check{Name: "script"}, Target{Exec: slow}); o.OK || o.Output != "did not end within 3s" {
+	if o := probe(t, &berthv1.Check{Name: "script"}, Target{Exec: slow}); o.OK || o.Output != "timed out after 3s" {
 		t.Errorf("%+v", o)
 	}
 	if o := probe(t, &berthv1.Check{Name: "script"}, Target{Why: "the driver cannot"}); o.OK || o.Output != "the driver cannot" {

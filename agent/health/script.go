@@ -28,7 +28,7 @@ func (s *script) Probe(ctx context.Context) Outcome {
 	out := &drivers.Head{Max: maxOutput}
 	exit, err := s.exec(ctx, &drivers.ExecRequest{Command: s.command, Stdin: strings.NewReader(""), Stdout: out, Stderr: out})
 	said := out.String()
-	words := func(how string) string {
+	text := func(how string) string {
 		if said == "" {
 			return how
 		}
@@ -36,15 +36,15 @@ func (s *script) Probe(ctx context.Context) Outcome {
 	}
 	switch {
 	case ctx.Err() != nil && errors.Is(ctx.Err(), context.DeadlineExceeded), problem.Is(err, problem.Timeout):
-		return Outcome{Output: words(fmt.Sprintf("timed out after %s", s.timeout))}
+		return Outcome{Output: text(fmt.Sprintf("timed out after %s", s.timeout))}
 	case err != nil:
-		return Outcome{Output: words("cannot run: " + err.Error())}
+		return Outcome{Output: text("cannot run: " + err.Error())}
 	case exit.OK():
 		return Outcome{OK: true, Output: said}
 	case exit.Signal != 0:
-		return Outcome{Output: words("terminated by " + unix.SignalName(syscall.Signal(exit.Signal)))}
+		return Outcome{Output: text("terminated by " + unix.SignalName(syscall.Signal(exit.Signal)))}
 	case exit.Err != "":
-		return Outcome{Output: words(exit.Err)}
+		return Outcome{Output: text(exit.Err)}
 	}
-	return Outcome{Output: words(fmt.Sprintf("exit code %d", exit.Code))}
+	return Outcome{Output: text(fmt.Sprintf("exit code %d", exit.Code))}
 }

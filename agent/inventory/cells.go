@@ -107,28 +107,28 @@ func onlineCPUs(t tree) topology.CPUSet {
 	return present
 }
 
-// cellSigns returns a fingerprint that changes with CPUs, memory or hugepages.
-func cellSigns(t tree, allowed cpuset) string {
+// cellFingerprint returns a fingerprint that changes with CPUs, memory or hugepages.
+func cellFingerprint(t tree, allowed cpuset) string {
 	online := t.text(cpuDir + "/online")
 	if online == "" {
 		online = onlineCPUs(t).String()
 	}
-	signs := fmt.Sprintln(online, memTotal(t.text("proc/meminfo")), t.text(nodeDir+"/online"), allowed.cpus.String(), allowed.mems.String())
+	fingerprint := fmt.Sprintln(online, memTotal(t.text("proc/meminfo")), t.text(nodeDir+"/online"), allowed.cpus.String(), allowed.mems.String())
 	ids := t.numbered(nodeDir, "node")
 	for _, id := range ids {
 		dir := path.Join(nodeDir, fmt.Sprintf("node%d", id))
-		signs += fmt.Sprintf(";%d", id)
+		fingerprint += fmt.Sprintf(";%d", id)
 		if len(ids) > 1 {
-			signs += fmt.Sprintf(":%d", memTotal(t.text(dir+"/meminfo")))
+			fingerprint += fmt.Sprintf(":%d", memTotal(t.text(dir+"/meminfo")))
 		}
 		for _, h := range readHugepages(t, dir+"/hugepages") {
-			signs += fmt.Sprintf(",%d:%d", h.GetSizeKib(), h.GetCount())
+			fingerprint += fmt.Sprintf(",%d:%d", h.GetSizeKib(), h.GetCount())
 		}
 	}
 	for _, h := range readHugepages(t, "sys/kernel/mm/hugepages") {
-		signs += fmt.Sprintf(",%d:%d", h.GetSizeKib(), h.GetCount())
+		fingerprint += fmt.Sprintf(",%d:%d", h.GetSizeKib(), h.GetCount())
 	}
-	return signs
+	return fingerprint
 }
 
 // readCells returns one cell for each usable NUMA node.

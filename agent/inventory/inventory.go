@@ -31,9 +31,9 @@ type Inventory struct {
 
 	// The CPUs and cells of the last read, and their fingerprint. Reading them costs about a
 	// hundred files per CPU.
-	signs string
-	cpus  *cpus
-	cells []*berthv1.Cell
+	fingerprint string
+	cpus        *cpus
+	cells       []*berthv1.Cell
 }
 
 // New returns an Inventory of the system under root ("/" for this host). The file system of
@@ -58,7 +58,7 @@ func (i *Inventory) Read(ctx context.Context) *Reading {
 	defer dir.Close()
 	i.read(tree{rootFS{dir}}, r)
 	if i.path == "/" {
-		i.ask(ctx, r)
+		i.querySystem(ctx, r)
 	}
 	warnIfEmpty(r.Hardware)
 	r.Hardware.DiskMib = i.disk.readMiB(i.dataDir)
@@ -82,10 +82,10 @@ func warnIfEmpty(hw *berthv1.Hardware) {
 // read fills in the data from sysfs and procfs.
 func (i *Inventory) read(t tree, r *Reading) {
 	allowed := readCpuset(t)
-	if signs := cellSigns(t, allowed); signs != i.signs || i.cells == nil {
+	if fingerprint := cellFingerprint(t, allowed); fingerprint != i.fingerprint || i.cells == nil {
 		i.cpus = readCPUs(t, allowed.cpus)
 		i.cells = readCells(t, i.cpus, allowed.mems)
-		i.signs = signs
+		i.fingerprint = fingerprint
 	}
 	cpus := i.cpus
 	for _, c := range i.cells {

@@ -11,7 +11,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// with adds CPUs to a machine: one line each, "cpu socket core-threads".
+// with adds CPUs to a host, one per line: "cpu socket core-threads".
 func (m *memory) with(cpus string) *memory {
 	for line := range strings.Lines(cpus) {
 		f := strings.Fields(line)
@@ -144,7 +144,7 @@ func TestDevices(t *testing.T) {
 		file(pf+"/net/ens1/address", "aa:bb:cc:00:11:22\n").file(pf+"/net/ens1/mtu", "9000").
 		file(pf+"/net/ens1/speed", "100000").file(pf+"/net/ens1/operstate", "up\n").symlink(pf+"/net/ens1/device", "../../../0000:3b:00.0").
 		symlink("sys/class/net/ens1", "../../devices/pci0000:3a/0000:3a:00.0/0000:3b:00.0/net/ens1").
-		// Its virtual function, and what software made.
+		// Its virtual function, and software interfaces.
 		symlink("sys/devices/pci0000:3a/0000:3a:00.0/0000:3b:00.2/physfn", "../0000:3b:00.0").
 		file("sys/devices/pci0000:3a/0000:3a:00.0/0000:3b:00.2/net/ens1v0/mtu", "1500").
 		symlink("sys/devices/pci0000:3a/0000:3a:00.0/0000:3b:00.2/net/ens1v0/device", "../../../0000:3b:00.2").
@@ -242,7 +242,7 @@ func TestThisMachine(t *testing.T) {
 	}
 }
 
-// FuzzFiles puts nonsense into the files that are parsed.
+// FuzzFiles feeds arbitrary content to the parsed files.
 func FuzzFiles(f *testing.F) {
 	f.Add("0-1", "MemTotal: 5 kB", "10 20", "ffffffff,00000001")
 	f.Add("0-99999999999", "MemTotal:", "-1", ",,,")

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// memory is a file system in memory, with symbolic links: a captured machine has tens
-// of thousands of small files, which a disk takes minutes for.
+// memory is an in-memory file system with symbolic links. A snapshot has tens of thousands of
+// small files, which take minutes to write to disk.
 type memory struct{ top *entry }
 
 // entry is a directory (below is not nil), a link or a file.
@@ -24,7 +24,7 @@ type entry struct {
 
 func newMemory() *memory { return &memory{&entry{below: map[string]*entry{}}} }
 
-// file adds a file, and the directories that lead to it.
+// file adds a file and its parent directories.
 func (m *memory) file(name, text string) *memory { m.add(name, &entry{data: []byte(text)}); return m }
 
 func (m *memory) symlink(name, target string) *memory { m.add(name, &entry{link: target}); return m }
@@ -56,7 +56,7 @@ func split(name string) []string {
 	return strings.Split(clean, "/")
 }
 
-// machine finds the folder that has sys or proc in it.
+// machine finds the directory that contains sys or proc.
 func (m *memory) machine(t *testing.T) *memory {
 	t.Helper()
 	todo := []*entry{m.top}
@@ -76,7 +76,7 @@ func (m *memory) machine(t *testing.T) *memory {
 	return nil
 }
 
-// find walks to a name; the last link is followed when asked for.
+// find resolves a path, and optionally follows a final link.
 func (m *memory) find(name string, follow bool) *entry {
 	var done []string
 	todo := split(name)

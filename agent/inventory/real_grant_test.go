@@ -12,8 +12,8 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// Real machines are filled to the last core, cell by cell, and what one cell cannot hold
-// lies in the fewest that can.
+// Snapshots of real hosts are filled to the last core, cell by cell. A request that exceeds one
+// cell spans as few cells as possible.
 func TestRealMachinesAreFilled(t *testing.T) {
 	dir := filepath.Join(testdata(t), "topo", "hwloc", "linux")
 	archives, err := filepath.Glob(filepath.Join(dir, "*.tar.bz2"))
@@ -39,7 +39,7 @@ func TestRealMachinesAreFilled(t *testing.T) {
 			sum := 0
 			for k := range min(len(cores), 4) {
 				if cores[k] == 0 {
-					break // cells of memory alone
+					break // memory-only cells
 				}
 				sum += cores[k]
 				placed := fill(t, node, "best-effort", sum, 1)
@@ -53,7 +53,7 @@ func TestRealMachinesAreFilled(t *testing.T) {
 	}
 }
 
-// fill asks an empty node for exclusive cores so many times.
+// fill places the given number of exclusive-core requests on an empty node.
 func fill(t *testing.T, node *berthv1.Node, policy string, cores, count int) []scheduler.Placement {
 	t.Helper()
 	f := scheduler.NewFleet()
@@ -75,7 +75,7 @@ func fill(t *testing.T, node *berthv1.Node, policy string, cores, count int) []s
 	return placed
 }
 
-// coresIn is how many cells exclusive cores are granted in.
+// coresIn returns the number of cells that a grant's exclusive cores span.
 func coresIn(t *testing.T, p scheduler.Placement) (cells int) {
 	t.Helper()
 	for _, c := range p.Assignment.GetTasks()[0].GetCells() {

@@ -17,8 +17,8 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// testdata finds the folder with captured machines: $BERTH_TESTDATA, or shared/data
-// beside the repository. A test that needs it is skipped where it is not.
+// testdata returns the directory of host snapshots: $BERTH_TESTDATA, or shared/data next to the
+// repository. It skips the test if there is none.
 func testdata(t testing.TB) string {
 	t.Helper()
 	if dir := os.Getenv("BERTH_TESTDATA"); dir != "" {
@@ -42,7 +42,7 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// capture reads a captured machine from its archive.
+// capture reads a host snapshot from its archive.
 func capture(t *testing.T, archive string) *Reading {
 	t.Helper()
 	return readMemory(unpack(t, archive).machine(t))
@@ -94,7 +94,7 @@ func readMemory(m *memory) *Reading {
 	return r
 }
 
-// checkSound checks what must be true of every reading.
+// checkSound checks the invariants of a reading.
 func checkSound(t *testing.T, r *Reading) {
 	t.Helper()
 	var seen topology.CPUSet
@@ -137,7 +137,7 @@ func coreCount(cells []*berthv1.Cell) int {
 	return n
 }
 
-// TestLscpu compares with what lscpu says of its own captured machines.
+// TestLscpu compares the inventory with lscpu's output for lscpu's own snapshots.
 func TestLscpu(t *testing.T) {
 	dir := filepath.Join(testdata(t), "topo", "util-linux-lscpu")
 	archives, err := filepath.Glob(filepath.Join(dir, "dumps", "*.tar.gz"))

@@ -16,12 +16,12 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// ask queries the running system for data that sysfs and procfs lack.
-func (i *Inventory) ask(ctx context.Context, r *Reading) {
+// querySystem queries the running system for data that sysfs and procfs lack.
+func (i *Inventory) querySystem(ctx context.Context, r *Reading) {
 	r.Arch = runtime.GOARCH
 	r.Attributes[AttrCPUArch] = runtime.GOARCH
 	if i.platform == nil {
-		i.platform = askPlatform(ctx, r.Attributes)
+		i.platform = queryPlatform(ctx, r.Attributes)
 	}
 	for name, value := range i.platform {
 		if v := r.Attributes[name]; v == "" || name == AttrVirtualization && v == "unknown" {
@@ -52,8 +52,8 @@ func protectAddressed(functions []*berthv1.PciFunction) {
 	}
 }
 
-// askPlatform queries the properties that do not change until a reboot.
-func askPlatform(ctx context.Context, known map[string]string) map[string]string {
+// queryPlatform queries the properties that do not change until a reboot.
+func queryPlatform(ctx context.Context, known map[string]string) map[string]string {
 	p := map[string]string{}
 	if known[AttrOSID] == "" || known[AttrOSVersion] == "" { // gopsutil may run lsb_release, which is slow
 		if id, _, version, err := host.PlatformInformationWithContext(ctx); err == nil {

@@ -41,7 +41,7 @@ type alloc struct {
 	launched  bool     // its goroutines were started; guarded by Manager.mu
 	bare      bool     // it has ended, and nothing of it is on the disk any more; guarded by Manager.mu
 
-	talk *handOvers // the last about its move to another node; guarded by mu
+	control *handOvers // the last about its move to another node; guarded by mu
 }
 
 // pending is an allocation that has not been started.
@@ -71,7 +71,7 @@ func newAlloc(m *Manager, p pending, stored *store.Content) *alloc {
 	a.restored(stored.Health[a.id])
 	a.status, _ = rollUp(a.members())
 	a.since = statusTime(a.status, a.orderedStates())
-	a.steer()
+	a.sendDirectives()
 	return a
 }
 
@@ -105,7 +105,7 @@ func (a *alloc) check() string {
 	}
 	seen, mains := map[string]bool{}, 0
 	for _, t := range a.group.GetTasks() {
-		if partOf(t) == partMain {
+		if roleOf(t) == roleMain {
 			mains++
 		}
 		if err := checkName("task", t.GetName()); err != nil {
@@ -143,15 +143,15 @@ func (a *alloc) update(p pending) {
 	changed := !proto.Equal(old.GetAssignment(), p.alloc.GetAssignment()) || old.GetJobVersion() != p.alloc.GetJobVersion()
 	a.cur = p.alloc
 	if g := findGroup(p.job, p.alloc.GetGroup()); g != nil && hasTasks(g, a.tasks) {
-		if t := &a.watch.trial; t.version == old.GetJobVersion() && g.SameHealth(a.group) {
+		if t := &a.watch.healthTracker; t.version == old.GetJobVersion() && g.SameHealth(a.group) {
 			t.version = p.alloc.GetJobVersion() // the health result still applies
 		}
 		a.job, a.group = p.job, g
 	}
 	a.watch.offered = nil
-	a.renew()
+	a.syncChecks()
 	if a.watch.live && a.watch.offers {
-		a.say(false)
+		a.reportIfChanged(false)
 	}
 	a.plan()
 	a.mu.Unlock()
@@ -191,17 +191,17 @@ func (a *alloc) stop(why string, patient bool) {
 	if a.stopWhy == "" {
 		a.stopWhy, a.watch.stopAt = why, now
 		delay := a.group.GetShutdownDelay().AsDuration()
-		if patient && delay > 0 && slices.ContainsFunc(a.members(), func(m member) bool { return m.part == partMain && m.state.GetPhase() == berthv1.TaskState_started }) {
+		if patient && delay > 0 && slices.ContainsFunc(a.members(), func(m member) bool { return m.role == roleMain && m.state.GetPhase() == berthv1.TaskState_started }) {
 			a.watch.stopAt = a.told(now).Add(delay)
 		}
 	} else if !patient {
 		a.watch.stopAt = now
 	}
-	a.renew()
+	a.syncChecks()
 	if a.watch.live && a.watch.offers {
-		a.say(true)
+		a.reportIfChanged(true)
 	}
-	a.steer()
+	a.sendDirectives()
 	a.plan()
 }
 
@@ -227,13 +227,13 @@ func (a *alloc) told(now time.Time) time.Time {
 func (a *alloc) stopping(task string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	part := partOf(findTask(a.group, task))
-	return a.stopWhy != "" && !part.sidecar() && part != partLast
+	role := roleOf(findTask(a.group, task))
+	return a.stopWhy != "" && !role.sidecar() && role != rolePoststop
 }
 
-// steer sends each task its current directive. It is called with mu held, so that directives
+// sendDirectives sends each task its current directive. It is called with mu held, so that directives
 // arrive in order.
-func (a *alloc) steer() {
+func (a *alloc) sendDirectives() {
 	why := a.stopWhy
 	if a.watch.stopAt.After(time.Now()) {
 		why = "" // the shutdown delay has not passed
@@ -250,7 +250,7 @@ func (a *alloc) giveUp(why string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for i, m := range a.members() {
-		if t := a.tasks[i]; !m.part.sidecar() && m.part != partLast {
+		if t := a.tasks[i]; !m.role.sidecar() && m.role != rolePoststop {
 			t.order(func() { t.giveUp = why })
 		}
 	}
@@ -271,10 +271,10 @@ func (a *alloc) publish(st *berthv1.TaskState, urgent bool) {
 	if a.attachment() != attached {
 		a.watch.offered = nil
 	}
-	a.steer()
+	a.sendDirectives()
 	before := a.status
-	a.renew()
-	a.say(urgent)
+	a.syncChecks()
+	a.reportIfChanged(urgent)
 	a.plan()
 	status := a.status
 	a.mu.Unlock()
@@ -326,11 +326,11 @@ func (a *alloc) members() []member {
 	group := make([]member, len(a.tasks))
 	for i, t := range a.tasks {
 		def := findTask(a.group, t.def)
-		group[i] = member{part: partOf(def), leader: def.GetLeader(), state: a.states[t.def]}
+		group[i] = member{role: roleOf(def), leader: def.GetLeader(), state: a.states[t.def]}
 	}
 	if a.cur.GetIncoming() && len(group) > 0 {
 		m := &group[a.mover()]
-		m.comes = !m.ran() && !m.dead()
+		m.incoming = !m.ran() && !m.dead()
 	}
 	return group
 }

@@ -21,9 +21,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// BenchmarkAllocs is what an alloc costs the agent, with a task in memory only, without
-// and with one http check every 10 s that is answered: bytes an alloc, and CPU as a part of
-// a core for 1000 of them (the answering server's part included).
+// BenchmarkAllocs measures the overhead of an allocation with an in-memory task, without and with
+// an HTTP check every 10 s. It reports bytes per allocation, and cores per 1000 allocations
+// including the HTTP server.
 func BenchmarkAllocs(b *testing.B) {
 	for _, checks := range []int{0, 1} {
 		b.Run(fmt.Sprintf("checks=%d", checks), func(b *testing.B) { benchAllocs(b, checks) })
@@ -84,7 +84,7 @@ func benchAllocs(b *testing.B, checks int) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// settled says that n allocs run, and are ready where they offer something.
+// settled reports whether n allocations are running and their services are ready.
 func (m *Manager) settled(n int, services bool) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -149,7 +149,7 @@ func TestSharedCPUs(t *testing.T) {
 		{nil, on(0, 1), "1-3,5-7"},
 		{nil, on(), "1-3,5-7"},
 		{[]*berthv1.Assignment{grant(1, "2,6")}, on(1), "3,7"},
-		{[]*berthv1.Assignment{grant(1, "2-3,6-7")}, on(1), "1,5"}, // nothing is left on its cell
+		{[]*berthv1.Assignment{grant(1, "2-3,6-7")}, on(1), "1,5"}, // its cell has no shared CPUs left
 		{[]*berthv1.Assignment{grant(1, "2,6")}, grant(1, "2,6").GetTasks()[0], ""},
 	} {
 		if got := newPool(hw, tc.taken).sharedFor(tc.on); got != tc.want {

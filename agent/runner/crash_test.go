@@ -17,21 +17,21 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// crashCase is a life that is the same with a crash in it as without.
+// crashCase is a scenario whose outcome must not depend on a crash.
 type crashCase struct {
 	name string
 	job  *berthv1.Job
-	// stop has the alloc stopped after ten seconds.
+	// stop stops the allocation after ten seconds.
 	stop bool
 	end  berthv1.Alloc_Status
-	// starts are the processes of each task that there must have been at the end.
+	// starts is the expected number of starts per task.
 	starts map[string]int
-	// order are pairs of tasks: the first has ended before the second was started ("a<b"),
-	// was started before it ("a,b"), or ended before it did ("a>b").
+	// order lists pairs of tasks: a exits before b starts ("a<b"), starts before b ("a,b"), or
+	// exits before b ("a>b").
 	order []string
-	// health is what must have been reported at the end.
+	// health is the expected final health.
 	health berthv1.Alloc_Health
-	// resize is another version with other limits, which it comes to after four seconds.
+	// resize is a version with other limits, which is assigned after four seconds.
 	resize *berthv1.Job
 }
 
@@ -78,7 +78,7 @@ func with(m map[string]int, key string, n int) map[string]int {
 	return c
 }
 
-// groupJob has one task of every part, and a main task with this config.
+// groupJob has one task of every role, and a main task with this config.
 func groupJob(kind berthv1.Job_Type, main map[string]any) *berthv1.Job {
 	job := jobOf(kind, map[string]map[string]any{
 		"a-pre": {"run_for": "2s"}, "b-proxy": {"stop_delay": "1s"}, "main": main,
@@ -102,18 +102,17 @@ func groupJob(kind berthv1.Job_Type, main map[string]any) *berthv1.Job {
 	return job
 }
 
-// TestCrashAnywhere kills the agent at every point between two steps of the tasks' lives,
-// starts it again, and wants the same end as without the crash: nothing is started
-// twice, nothing is lost, nothing is out of order, nothing is left behind.
+// TestCrashAnywhere kills and restarts the agent at every failpoint. The outcome must equal that
+// without a crash: no task is started twice, lost or reordered, and nothing is left behind.
 func TestCrashAnywhere(t *testing.T) {
 	for _, tc := range crashCases() {
 		t.Run(tc.name, func(t *testing.T) {
-			t.Parallel() // the disk is what it waits for
+			t.Parallel() // the test mostly waits for the disk
 			step := 1
 			if suite.Quick() {
 				step = 5
 			}
-			// The n-th point is where it crashes; n grows until a life has none.
+			// Crash at the n-th failpoint, for growing n until a run has no such point.
 			for n := 1; ; n += step {
 				crashed := false
 				synctest.Test(t, func(t *testing.T) { crashed = tc.crashAt(t, n) })
@@ -215,7 +214,7 @@ func (tc *crashCase) crashAt(t *testing.T, at int) bool {
 			t.Errorf("crash at %d (%s): %s does not hold: %v", at, where, rule, u)
 		}
 	}
-	// The servers forget it; that can crash as well.
+	// Unassign the allocation. The cleanup can crash too.
 	n.assign(&berthv1.Assignments{AppliesTo: 2, ResultsIn: 3, Removed: []string{"a1"}})
 	for range 5 {
 		restartIfCrashed()
@@ -230,7 +229,7 @@ func (tc *crashCase) crashAt(t *testing.T, at int) bool {
 	return crashed
 }
 
-// follows says whether a rule of crashCase.order holds, by the times that are reported.
+// follows reports whether the reported times satisfy a rule of crashCase.order.
 func follows(u *berthv1.AllocStatusUpdate, rule string) bool {
 	i := strings.IndexAny(rule, "<,>")
 	find := func(name string) *berthv1.TaskState {

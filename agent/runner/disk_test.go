@@ -15,8 +15,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// TestFullDisk fills the disk below a running agent: what runs goes on and can be
-// stopped, what is new is refused with a reason, and taken when there is room again.
+// TestFullDisk fills the disk under a running agent. Running tasks continue and can be stopped.
+// New allocations are refused with a reason, and accepted once there is space.
 func TestFullDisk(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("mounting a small disk needs root")
@@ -43,7 +43,7 @@ func TestFullDisk(t *testing.T) {
 
 		filler := filepath.Join(dir, "filler")
 		fillUp(t, filler)
-		for i := range uint64(20) { // bbolt has some free pages yet
+		for i := range uint64(20) { // bbolt still has some free pages
 			more := proto.CloneOf(job)
 			more.Version = i + 2
 			a := allocOf(more, fmt.Sprintf("new-%d", i))

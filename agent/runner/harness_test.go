@@ -22,7 +22,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// node is an agent's disk and host, which outlive the agent's lives.
+// node is an agent's disk and host, which survive agent restarts.
 type node struct {
 	t        *testing.T
 	dir      string
@@ -31,35 +31,35 @@ type node struct {
 	rebooted bool
 	hooks    []hook.Hook
 
-	// Of the life that runs now.
+	// State of the current agent.
 	m      *Manager
 	store  *store.Store
 	driver *recorder
 	cancel context.CancelFunc
 	done   chan struct{}
 	fault  func(point string) error
-	onNode func() // called once, when the runner next asks for its node
+	onNode func() // called once, when the runner next reads its node
 
-	answers sync.Map // topic -> *berthv1.Known; what is not there does not exist
+	answers sync.Map // topic -> *berthv1.Known; missing topics do not exist
 	catalog *discovery.Catalog
 
 	takeOver func(ctx context.Context, alloc string) (Talk, error)
 
-	probes sync.Map // check name -> health.Outcome; what is not there passes
+	probes sync.Map // check name -> health.Outcome; missing checks pass
 }
 
 func newNode(t *testing.T) *node {
 	return &node{t: t, dir: t.TempDir(), host: mock.NewHost(), reports: &reports{last: map[string]*berthv1.AllocStatusUpdate{}}}
 }
 
-// start begins a life of the agent.
+// start starts an agent.
 func (n *node) start() {
 	n.t.Helper()
 	n.load()
 	n.run()
 }
 
-// load makes a life of the agent that does not run yet.
+// load creates an agent without running it.
 func (n *node) load() {
 	n.t.Helper()
 	log := slog.New(slog.NewTextHandler(n.t.Output(), nil))
@@ -78,7 +78,7 @@ func (n *node) load() {
 				return n.driver
 			case "container":
 				return puller{n.driver}
-			case "bare": // it has no power beyond the contract
+			case "bare": // a driver without optional capabilities
 				return bare{n.driver}
 			}
 			return nil
@@ -103,7 +103,7 @@ type bare struct{ drivers.Driver }
 
 func (b bare) Info() drivers.Info { return drivers.Info{Name: "bare"} }
 
-// run runs what load made.
+// run runs the agent that load created.
 func (n *node) run() {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.cancel, n.done = cancel, make(chan struct{})
@@ -114,7 +114,7 @@ func (n *node) run() {
 	go n.tell(ctx, n.catalog)
 }
 
-// tell is the servers' part of discovery.
+// tell plays the servers' side of discovery.
 func (n *node) tell(ctx context.Context, c *discovery.Catalog) {
 	for {
 		select {
@@ -135,13 +135,13 @@ func (n *node) answer(topic *berthv1.Topic) *berthv1.Known {
 	return &berthv1.Known{Topic: topic}
 }
 
-// know sets what is known of a topic.
+// know sets a topic's data.
 func (n *node) know(k *berthv1.Known) {
 	n.answers.Store(k.GetTopic().Key(), k)
 	n.catalog.Know(k)
 }
 
-// prober runs scripts as they are and gives other checks what the test has set.
+// prober runs script checks for real, and returns preset outcomes for the others.
 func (n *node) prober(c *berthv1.Check, t health.Target) health.Prober {
 	if health.Type(c) == "script" || t.Address == "" {
 		return n.m.pool.Prober(c, t)
@@ -165,7 +165,7 @@ func (n *node) faultAt(p string) error {
 	return n.fault(p)
 }
 
-// end ends the life; workloads go on.
+// end stops the agent. Workloads keep running.
 func (n *node) end() {
 	n.cancel()
 	<-n.done
@@ -174,7 +174,7 @@ func (n *node) end() {
 	}
 }
 
-// restart ends the life and begins another.
+// restart restarts the agent.
 func (n *node) restart() {
 	n.end()
 	n.start()
@@ -187,7 +187,7 @@ func (n *node) assign(as *berthv1.Assignments) {
 	}
 }
 
-// status waits until nothing moves without time passing, and gives the alloc's report.
+// status waits until all goroutines are idle, and returns the allocation's report.
 func (n *node) status(id string) *berthv1.AllocStatusUpdate {
 	synctest.Wait()
 	n.reports.mu.Lock()
@@ -206,11 +206,11 @@ func (n *node) want(id string, status berthv1.Alloc_Status) *berthv1.AllocStatus
 
 // reports keeps the newest report of each alloc.
 type reports struct {
-	mu        sync.Mutex
-	last      map[string]*berthv1.AllocStatusUpdate
-	forgotten []string
-	all       []reported
-	heard     func(*berthv1.AllocStatusUpdate) // nil: nobody listens
+	mu          sync.Mutex
+	last        map[string]*berthv1.AllocStatusUpdate
+	dropDeleted []string
+	all         []reported
+	heard       func(*berthv1.AllocStatusUpdate) // nil: nobody listens
 }
 
 type reported struct {
@@ -229,7 +229,7 @@ func (r *reports) Report(u *berthv1.AllocStatusUpdate, urgent bool) {
 	r.all = append(r.all, reported{u, time.Now(), urgent})
 }
 
-// since gives the reports that have come since a time.
+// since returns the reports received since a time.
 func (r *reports) since(at time.Time) []reported {
 	synctest.Wait()
 	r.mu.Lock()
@@ -246,18 +246,18 @@ func (r *reports) since(at time.Time) []reported {
 func (r *reports) Forget(id string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.forgotten = append(r.forgotten, id)
+	r.dropDeleted = append(r.dropDeleted, id)
 }
 
-// recorder notes every process that was started, over all lives.
+// recorder records every task start, across agent restarts.
 type recorder struct {
 	*mock.Driver
 	mu   sync.Mutex
 	pids map[string][]int
 	last map[string]*drivers.Task
-	fail error         // what Update gives; nil: it does its work
-	slow time.Duration // that Update takes
-	// observe says how tasks are; nil: the mock driver does.
+	fail error         // error for Update to return; nil runs the real one
+	slow time.Duration // duration of Update
+	// observe reports task conditions; nil uses the mock driver's.
 	observe func(ctx context.Context, told func(drivers.Condition)) error
 }
 
@@ -291,7 +291,7 @@ func (r *recorder) Update(ctx context.Context, t *drivers.Task) error {
 	return r.Driver.Update(ctx, t)
 }
 
-// refuse is what Update gives from now on; what it was told before is forgotten.
+// refuse sets the result of later Update calls, and clears the recorded ones.
 func (r *recorder) refuse(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -317,7 +317,7 @@ func testNode(id string) *berthv1.Node {
 	}
 }
 
-// jobOf makes a job with one group "g" whose tasks have these mock configs, by name.
+// jobOf returns a job with one group "g", whose tasks have these mock configs by name.
 func jobOf(kind berthv1.Job_Type, tasks map[string]map[string]any) *berthv1.Job {
 	g := &berthv1.Group{Name: "g"}
 	for _, name := range sortedKeys(tasks) {

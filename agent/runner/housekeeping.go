@@ -161,19 +161,19 @@ func (a *alloc) maybeCleanUp() {
 		}
 	}
 	if ready {
-		m.forgotten(a)
+		m.dropDeleted(a)
 	}
 }
 
-// forgotten drops an allocation that was deleted from disk and from the store, and restarts it if
+// dropDeleted drops an allocation that was deleted from disk and from the store, and restarts it if
 // it was reassigned meanwhile.
-func (m *Manager) forgotten(a *alloc) {
-	a.halt()
+func (m *Manager) dropDeleted(a *alloc) {
+	a.stopTimers()
 	m.cfg.Reporter.Forget(a.id)
 	m.mu.Lock()
 	delete(m.allocs, a.id)
 	if m.removing--; m.removing == 0 { // once per batch, because this scans all remaining allocations
-		m.forgetJobs(a.again)
+		m.pruneJobs(a.again)
 	}
 	if a.again != nil {
 		m.refused[a.id] = *a.again
@@ -183,8 +183,8 @@ func (m *Manager) forgotten(a *alloc) {
 	m.log.Info("alloc deleted", "alloc", a.id)
 }
 
-// forgetJobs drops the job versions that no current or reassigned allocation uses; mu is held.
-func (m *Manager) forgetJobs(again *pending) {
+// pruneJobs drops the job versions that no current or reassigned allocation uses; mu is held.
+func (m *Manager) pruneJobs(again *pending) {
 	used := map[store.JobKey]bool{}
 	for _, a := range m.allocs {
 		used[store.KeyFor(a.current())] = true

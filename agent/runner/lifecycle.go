@@ -8,51 +8,51 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// part is a task's role in its group's lifecycle. The constants are in start order.
-type part int
+// role is a task's role in its group's lifecycle. The constants are in start order.
+type role int
 
 const (
-	// partBefore exits before the main tasks start.
-	partBefore part = iota
-	// partBeforeSidecar starts before the main tasks and runs concurrently with them.
-	partBeforeSidecar
-	partMain
-	// partAfter starts after the main tasks and runs to completion.
-	partAfter
-	// partAfterSidecar starts after the main tasks and runs concurrently with them.
-	partAfterSidecar
-	// partLast runs after all other tasks have exited.
-	partLast
+	// rolePrestart exits before the main tasks start.
+	rolePrestart role = iota
+	// rolePrestartSidecar starts before the main tasks and runs concurrently with them.
+	rolePrestartSidecar
+	roleMain
+	// rolePoststart starts after the main tasks and runs to completion.
+	rolePoststart
+	// rolePoststartSidecar starts after the main tasks and runs concurrently with them.
+	rolePoststartSidecar
+	// rolePoststop runs after all other tasks have exited.
+	rolePoststop
 )
 
-func partOf(t *berthv1.Task) part {
+func roleOf(t *berthv1.Task) role {
 	sidecar := t.GetLifecycle().GetSidecar()
 	switch t.GetLifecycle().GetHook() {
 	case "prestart":
 		if sidecar {
-			return partBeforeSidecar
+			return rolePrestartSidecar
 		}
-		return partBefore
+		return rolePrestart
 	case "poststart":
 		if sidecar {
-			return partAfterSidecar
+			return rolePoststartSidecar
 		}
-		return partAfter
+		return rolePoststart
 	case "poststop":
-		return partLast
+		return rolePoststop
 	}
-	return partMain
+	return roleMain
 }
 
-func (p part) sidecar() bool { return p == partBeforeSidecar || p == partAfterSidecar }
+func (p role) sidecar() bool { return p == rolePrestartSidecar || p == rolePoststartSidecar }
 
 // member is the lifecycle view of a task.
 type member struct {
-	part   part
+	role   role
 	leader bool
-	// comes is set while the task is being migrated to this node.
-	comes bool
-	state *berthv1.TaskState
+	// incoming is set while the task is being migrated to this node.
+	incoming bool
+	state    *berthv1.TaskState
 }
 
 func (m member) dead() bool   { return m.state.GetPhase() == berthv1.TaskState_dead }
@@ -89,35 +89,35 @@ func direct(group []member, stop string) []directive {
 		stop = ending(group)
 	}
 	prepared := all(group, func(m member) bool {
-		return m.part > partBeforeSidecar || m.dead() || m.part == partBeforeSidecar && m.up()
+		return m.role > rolePrestartSidecar || m.dead() || m.role == rolePrestartSidecar && m.up()
 	})
-	mainsUp := all(group, func(m member) bool { return m.part != partMain || m.up() })
-	othersDead := all(group, func(m member) bool { return m.part == partLast || m.dead() })
-	awaited := slices.ContainsFunc(group, func(m member) bool { return m.comes })
+	mainsUp := all(group, func(m member) bool { return m.role != roleMain || m.up() })
+	othersDead := all(group, func(m member) bool { return m.role == rolePoststop || m.dead() })
+	awaited := slices.ContainsFunc(group, func(m member) bool { return m.incoming })
 	out := make([]directive, len(group))
 	for i, m := range group {
 		d := &out[i]
-		if awaited && (m.comes || stop == "") {
-			d.hold, d.stop = !m.comes, stop
+		if awaited && (m.incoming || stop == "") {
+			d.hold, d.stop = !m.incoming, stop
 			continue
 		}
-		switch m.part {
-		case partBefore:
+		switch m.role {
+		case rolePrestart:
 			d.stop = stop
-		case partMain:
+		case roleMain:
 			d.hold, d.stop = !prepared, stop
-		case partAfter:
+		case rolePoststart:
 			d.hold, d.stop = !mainsUp, stop
-		case partBeforeSidecar, partAfterSidecar:
+		case rolePrestartSidecar, rolePoststartSidecar:
 			why := stop
-			if why == "" && all(group, func(m member) bool { return m.part != partMain || m.dead() }) {
+			if why == "" && all(group, func(m member) bool { return m.role != roleMain || m.dead() }) {
 				why = "the main tasks have exited"
 			}
-			d.hold = !m.up() && (why != "" || m.part == partAfterSidecar && !mainsUp)
+			d.hold = !m.up() && (why != "" || m.role == rolePoststartSidecar && !mainsUp)
 			if why != "" && lastUp(group, i) {
 				d.stop = why
 			}
-		case partLast:
+		case rolePoststop:
 			d.hold = !othersDead
 			if othersDead && all(group, func(m member) bool { return !m.ran() }) {
 				d.stop = "no task of its group ever ran"
@@ -133,7 +133,7 @@ func ending(group []member) string {
 		switch {
 		case m.state.GetMovedTo() != "":
 			return fmt.Sprintf("%q has moved to another node", m.state.GetTask())
-		case m.part == partLast:
+		case m.role == rolePoststop:
 		case m.failed():
 			return fmt.Sprintf("the task %q of its group failed", m.state.GetTask())
 		case m.leader && m.dead():
@@ -147,7 +147,7 @@ func ending(group []member) string {
 // and the sidecars that start after it.
 func lastUp(group []member, i int) bool {
 	for j, m := range group {
-		before := m.part != partLast && (!m.part.sidecar() || m.part > group[i].part || m.part == group[i].part && j > i)
+		before := m.role != rolePoststop && (!m.role.sidecar() || m.role > group[i].role || m.role == group[i].role && j > i)
 		if before && !m.dead() {
 			return false
 		}
@@ -171,29 +171,29 @@ func rollUp(group []member) (berthv1.Alloc_Status, string) {
 	before, odd := "", ""
 	for _, m := range group {
 		switch {
-		case m.failed() && m.part == partLast:
+		case m.failed() && m.role == rolePoststop:
 			failedLast = m.state
 		case m.failed() && failed == nil:
 			failed = m.state
 		case m.state.GetPhase() == berthv1.TaskState_waiting && m.state.GetRestarts() > 0:
 			waiting = m.state
-		case m.part == partBefore && !m.dead():
+		case m.role == rolePrestart && !m.dead():
 			before = m.state.GetTask()
 		case odd == "":
-			odd = conditionWords(m.state)
+			odd = formatCondition(m.state)
 		}
 	}
 	if len(group) > 0 && all(group, member.dead) {
 		switch {
 		case failed != nil:
-			return berthv1.Alloc_failed, failedWords(failed)
+			return berthv1.Alloc_failed, formatFailure(failed)
 		case failedLast != nil:
-			return berthv1.Alloc_complete, failedWords(failedLast)
+			return berthv1.Alloc_complete, formatFailure(failedLast)
 		}
 		return berthv1.Alloc_complete, ""
 	}
 	status, reason := berthv1.Alloc_pending, ""
-	if len(group) > 0 && all(group, func(m member) bool { return m.part != partMain || m.up() }) {
+	if len(group) > 0 && all(group, func(m member) bool { return m.role != roleMain || m.up() }) {
 		status = berthv1.Alloc_running
 	}
 	switch {
@@ -225,7 +225,7 @@ const (
 	eventTeardownFailed = "teardown failed"
 )
 
-func failedWords(s *berthv1.TaskState) string {
+func formatFailure(s *berthv1.TaskState) string {
 	return fmt.Sprintf("task %q failed: %s", s.GetTask(), whyFailed(s))
 }
 

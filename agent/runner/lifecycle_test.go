@@ -12,16 +12,16 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// groupOf reads a group from words, one a task: its part (pre, pre+, main, leader, post,
-// post+, last; + is a sidecar) and how it is: - not started yet, > started, . ended well,
-// ! failed, x ended without ever having been started.
-func groupOf(words string) []member {
-	parts := map[string]part{
-		"pre": partBefore, "pre+": partBeforeSidecar, "main": partMain, "leader": partMain,
-		"post": partAfter, "post+": partAfterSidecar, "last": partLast,
+// groupOf parses a group with one word per task: its role (pre, pre+, main, leader, post, post+,
+// last; + marks a sidecar), then its state: - not started, > running, . succeeded, ! failed, x
+// dead without having started.
+func groupOf(text string) []member {
+	parts := map[string]role{
+		"pre": rolePrestart, "pre+": rolePrestartSidecar, "main": roleMain, "leader": roleMain,
+		"post": rolePoststart, "post+": rolePoststartSidecar, "last": rolePoststop,
 	}
 	var group []member
-	for i, word := range strings.Fields(words) {
+	for i, word := range strings.Fields(text) {
 		name, how := word[:len(word)-1], word[len(word)-1]
 		st := &berthv1.TaskState{Task: fmt.Sprintf("t%d", i)}
 		if strings.ContainsRune(">.!", rune(how)) {
@@ -34,12 +34,12 @@ func groupOf(words string) []member {
 		if !ok {
 			panic(word)
 		}
-		group = append(group, member{part: p, leader: name == "leader", state: st})
+		group = append(group, member{role: p, leader: name == "leader", state: st})
 	}
 	return group
 }
 
-// TestDirect is what a group says to its tasks: h hold, g go, s stop.
+// TestDirect checks the directives: h hold, g go, s stop.
 func TestDirect(t *testing.T) {
 	for _, tc := range []struct {
 		name, group, want string
@@ -97,9 +97,8 @@ func TestDirect(t *testing.T) {
 	}
 }
 
-// TestDirectNeverSticks plays groups of every shape to their end: whatever ends when,
-// and when the group is told to stop, everything is over in the end, in the promised
-// order.
+// TestDirectNeverSticks runs groups of every shape to completion. Regardless of when tasks exit or
+// the group is stopped, all tasks must terminate in the documented order.
 func TestDirectNeverSticks(t *testing.T) {
 	parts := []string{"pre", "pre+", "main", "leader", "post", "post+", "last"}
 	shapes := [][]string{{"main"}}
@@ -119,8 +118,8 @@ func TestDirectNeverSticks(t *testing.T) {
 	}
 }
 
-// play runs a group in steps, one change a step; the task with the index fails comes to a
-// bad end, and the group is told to stop at step stopAt.
+// play runs a group with one change per step. The task at index fails exits with an error, and the
+// group is stopped at step stopAt.
 func play(t *testing.T, shape []string, stopAt, fails int) {
 	t.Helper()
 	var log []string
@@ -141,7 +140,7 @@ func play(t *testing.T, shape []string, stopAt, fails int) {
 			case !group[i].ran() && !d.hold:
 				checkStart(t, shape, log, group, i)
 				st.StartTime, st.Phase, moved = nowPB(), berthv1.TaskState_started, true
-			case group[i].ran() && (!group[i].part.sidecar() || i == fails):
+			case group[i].ran() && (!group[i].role.sidecar() || i == fails):
 				st.Phase, st.Failed, moved = berthv1.TaskState_dead, i == fails, true
 			}
 			if moved {
@@ -158,18 +157,18 @@ func play(t *testing.T, shape []string, stopAt, fails int) {
 	}
 }
 
-// checkStart holds what must be so when a task starts.
+// checkStart checks the preconditions of a task's start.
 func checkStart(t *testing.T, shape, log []string, group []member, i int) {
 	t.Helper()
 	for j, m := range group {
 		bad := false
-		switch group[i].part {
-		case partMain:
-			bad = m.part == partBefore && !m.dead() || m.part == partBeforeSidecar && !m.up()
-		case partAfter, partAfterSidecar:
-			bad = m.part == partMain && !m.up()
-		case partLast:
-			bad = m.part != partLast && !m.dead()
+		switch group[i].role {
+		case roleMain:
+			bad = m.role == rolePrestart && !m.dead() || m.role == rolePrestartSidecar && !m.up()
+		case rolePoststart, rolePoststartSidecar:
+			bad = m.role == roleMain && !m.up()
+		case rolePoststop:
+			bad = m.role != rolePoststop && !m.dead()
 		}
 		if bad {
 			t.Errorf("%v: %s%d starts before %s%d: %v", shape, shape[i], i, shape[j], j, log)
@@ -204,7 +203,7 @@ func TestRollUp(t *testing.T) {
 	}
 }
 
-// TestRestartsWithinAGroup: what a task's own restart means for the others, namely nothing.
+// TestRestartsWithinAGroup checks that a task's restart does not affect the others.
 func TestRestartsWithinAGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
@@ -228,7 +227,7 @@ func TestRestartsWithinAGroup(t *testing.T) {
 				t.Errorf("%s was restarted %d times, want %d", name, restarts[name], want)
 			}
 		}
-		if want := `task "main" failed: exit code 1; the restarts that the policy allows are used up`; u.GetStatusReason() != want {
+		if want := `task "main" failed: exit code 1; restart attempts are exhausted`; u.GetStatusReason() != want {
 			t.Errorf("%q, want %q", u.GetStatusReason(), want)
 		}
 	})
@@ -255,12 +254,12 @@ func TestPrestartIsTriedAgain(t *testing.T) {
 	})
 }
 
-// TestShutdownDelayOfATask: it goes on for so long after it was told to stop, and may end
-// by itself meanwhile.
+// TestShutdownDelayOfATask checks that a task keeps running for its delay, and may exit on its own
+// meanwhile.
 func TestShutdownDelayOfATask(t *testing.T) {
 	for name, tc := range map[string]struct {
 		config map[string]any
-		end    time.Duration // after it was told to stop
+		end    time.Duration // after the stop order
 		signal bool
 	}{
 		"is stopped":       {nil, 4 * time.Second, true},

@@ -28,14 +28,14 @@ func (t *task) update(ctx context.Context, wakes uint64) error {
 		return nil
 	}
 	dt, _ := t.build()
-	words := limitWords(dt)
-	if !t.takeCPUs(ctx, ownCPUs(words)) {
+	text := formatLimits(dt)
+	if !t.takeCPUs(ctx, ownCPUs(text)) {
 		t.mu.Lock()
 		t.outdated = true
 		t.mu.Unlock()
 		return nil
 	}
-	changed := t.rec.Limits != "" && t.rec.Limits != words
+	changed := t.rec.Limits != "" && t.rec.Limits != text
 	err = errors.New("the driver does not support live updates")
 	if u, can := drivers.As[drivers.Updater](d, drivers.CapUpdate); can {
 		opCtx, release := t.interruptible(ctx, wakes, true)
@@ -52,22 +52,22 @@ func (t *task) update(ctx context.Context, wakes uint64) error {
 	switch {
 	case changed && !within:
 		t.rec.Restart = "its limits could not be changed live"
-		t.event("driver error", fmt.Sprintf("changing limits from %s to %s failed, so the task is restarted: %v", t.rec.Limits, words, err))
+		t.event("driver error", fmt.Sprintf("changing limits from %s to %s failed, so the task is restarted: %v", t.rec.Limits, text, err))
 	case err != nil:
 		t.updateLater(err)
 	default:
 		t.succeeded()
 	}
 	if within {
-		t.m.owners.has(t, ownCPUs(words)) // otherwise it keeps both sets until it exits
+		t.m.owners.has(t, ownCPUs(text)) // otherwise it keeps both sets until it exits
 	}
-	if t.rec.Limits == words || !within && !changed {
+	if t.rec.Limits == text || !within && !changed {
 		return nil // only its shared CPUs or its config changed
 	}
 	if changed && within {
-		t.event("limits changed", fmt.Sprintf("from %s to %s", t.rec.Limits, words))
+		t.event("limits changed", fmt.Sprintf("from %s to %s", t.rec.Limits, text))
 	}
-	t.rec.Limits = words
+	t.rec.Limits = text
 	return t.settle("limits changed")
 }
 
@@ -80,43 +80,43 @@ func (t *task) updateLater(why error) {
 		t.outdated, t.updateAt = true, time.Now().Add(d)
 	}
 	t.mu.Unlock()
-	if words := why.Error(); words != t.saidWhy {
-		t.saidWhy = words
+	if text := why.Error(); text != t.lastReason {
+		t.lastReason = text
 		t.log.Warn("cannot update a running task; retrying", "error", why, "in", d)
-		t.event("not changed", words+"; retrying")
+		t.event("not changed", text+"; retrying")
 		t.publish(false)
 	}
 }
 
-// cpuWord precedes each CPU list in the result of limitWords.
-const cpuWord = "CPUs "
+// cpuPrefix precedes each CPU list in the result of formatLimits.
+const cpuPrefix = "CPUs "
 
-// limitWords formats the limits that can change while a task runs. The result is stored and
+// formatLimits formats the limits that can change while a task runs. The result is stored and
 // compared, so its format must not change.
-func limitWords(t *drivers.Task) string {
-	var words []string
+func formatLimits(t *drivers.Task) string {
+	var text []string
 	var memory uint64
 	for _, c := range t.Grant.GetCells() {
 		memory += c.GetMemoryMib()
 		if c.GetCpus() != "" {
-			words = append(words, cpuWord+c.GetCpus())
+			text = append(text, cpuPrefix+c.GetCpus())
 		}
 	}
 	if n := t.Resources.GetCpuMilli(); n > 0 {
-		words = append(words, fmt.Sprintf("%dm of CPU", n))
+		text = append(text, fmt.Sprintf("%dm of CPU", n))
 	}
 	if memory == 0 {
 		memory = t.Resources.GetMemoryMib()
 	}
-	words = append(words, fmt.Sprintf("%d MiB", memory))
+	text = append(text, fmt.Sprintf("%d MiB", memory))
 	if most := t.Resources.GetMemoryMaxMib(); most > 0 {
-		words = append(words, fmt.Sprintf("up to %d MiB", most))
+		text = append(text, fmt.Sprintf("up to %d MiB", most))
 	}
 	for _, d := range t.Grant.GetDevices() {
-		words = append(words, d.GetKind()+" "+d.GetId())
+		text = append(text, d.GetKind()+" "+d.GetId())
 	}
 	if n := t.Resources.GetPids(); n > 0 {
-		words = append(words, fmt.Sprintf("%d processes", n))
+		text = append(text, fmt.Sprintf("%d processes", n))
 	}
-	return strings.Join(words, ", ")
+	return strings.Join(text, ", ")
 }

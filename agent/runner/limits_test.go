@@ -13,7 +13,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// withMemory is another version of a job, whose tasks have so much memory.
+// withMemory returns a new version of a job whose tasks have this much memory.
 func withMemory(job *berthv1.Job, version, mib uint64) *berthv1.Job {
 	job = proto.CloneOf(job)
 	job.Version = version
@@ -23,7 +23,7 @@ func withMemory(job *berthv1.Job, version, mib uint64) *berthv1.Job {
 	return job
 }
 
-// resizedAlloc is an allocation that is to run a version, with what that asks for.
+// resizedAlloc returns an allocation with the grant that a job version requests.
 func resizedAlloc(job *berthv1.Job, a *berthv1.Alloc) *berthv1.Alloc {
 	a = a.ShallowCopy()
 	a.JobVersion, a.Assignment = job.GetVersion(), &berthv1.Assignment{}
@@ -34,13 +34,13 @@ func resizedAlloc(job *berthv1.Job, a *berthv1.Alloc) *berthv1.Alloc {
 	return a
 }
 
-// eventsOf are what has happened to a task, "type: message" each.
+// eventsOf returns a task's events as "type: message".
 func eventsOf(u *berthv1.AllocStatusUpdate) string {
-	var words []string
+	var text []string
 	for _, e := range u.GetTasks()[0].GetEvents() {
-		words = append(words, e.GetType()+": "+e.GetMessage())
+		text = append(text, e.GetType()+": "+e.GetMessage())
 	}
-	return strings.Join(words, "\n")
+	return strings.Join(text, "\n")
 }
 
 func TestLimitsChangeWhileItRuns(t *testing.T) {
@@ -51,8 +51,8 @@ func TestLimitsChangeWhileItRuns(t *testing.T) {
 		event  string
 	}{
 		"it can":           {driver: "mock", starts: 1, event: "limits changed: from 100m of CPU, 64 MiB to 100m of CPU, 128 MiB"},
-		"the kernel won't": {driver: "mock", fail: problem.New(problem.Unavailable, "", "busy"), starts: 2, event: "failed, so it is started again: busy"},
-		"no such power":    {driver: "bare", starts: 2, event: "so it is started again: its driver cannot do that"},
+		"the kernel won't": {driver: "mock", fail: problem.New(problem.Unavailable, "", "busy"), starts: 2, event: "failed, so the task is restarted: busy"},
+		"no such power":    {driver: "bare", starts: 2, event: "so the task is restarted: the driver does not support live updates"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -89,8 +89,8 @@ func TestLimitsChangeWhileItRuns(t *testing.T) {
 	}
 }
 
-// CPUs that a task loses are another's when the driver has taken them away, not before,
-// whatever befalls the agent or the driver meanwhile.
+// CPUs pass to another task only after the driver has released them, even if the agent or the
+// driver fails meanwhile.
 func TestCPUsChangeHands(t *testing.T) {
 	withCPUs := func(a *berthv1.Alloc, cpus string) *berthv1.Alloc {
 		a = a.ShallowCopy()
@@ -132,7 +132,7 @@ func TestCPUsChangeHands(t *testing.T) {
 	}
 }
 
-// Two that exchange their CPUs do not wait for each other for ever.
+// Two tasks that swap CPUs do not deadlock.
 func TestCPUsAreExchanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
@@ -156,7 +156,7 @@ func TestCPUsAreExchanged(t *testing.T) {
 	})
 }
 
-// What cannot be changed yet is tried again, and the task runs on.
+// A change that is not possible yet is retried while the task keeps running.
 func TestWhatCannotBeChangedYet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
@@ -174,9 +174,9 @@ func TestWhatCannotBeChangedYet(t *testing.T) {
 		if got := n.driver.started("a1/t"); len(got) != 1 {
 			t.Errorf("it was started %d times", len(got))
 		}
-		words := eventsOf(u)
-		if strings.Count(words, "not changed: the guest holds the disk; it is tried again") != 1 || !strings.Contains(words, "limits changed: ") {
-			t.Errorf("its events are\n%s", words)
+		text := eventsOf(u)
+		if strings.Count(text, "not changed: the guest holds the disk; retrying") != 1 || !strings.Contains(text, "limits changed: ") {
+			t.Errorf("its events are\n%s", text)
 		}
 		n.driver.refuse(nil)
 		time.Sleep(time.Minute)
@@ -186,7 +186,7 @@ func TestWhatCannotBeChangedYet(t *testing.T) {
 	})
 }
 
-// What is left of a shutdown_delay is the same with an agent that is restarted in it.
+// An agent restart does not change the remaining shutdown_delay.
 func TestShutdownDelayOverARestart(t *testing.T) {
 	for _, of := range []string{"group", "task", "both"} {
 		t.Run(of, func(t *testing.T) {

@@ -20,8 +20,8 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// checksAtOnce limits the number of concurrent checks on a node.
-const checksAtOnce = 64
+// maxConcurrentChecks limits the number of concurrent checks on a node.
+const maxConcurrentChecks = 64
 
 // Reporter delivers status updates to the servers.
 type Reporter interface {
@@ -110,7 +110,7 @@ func New(cfg Config) *Manager {
 		cfg.Catalog = discovery.New()
 	}
 	m := &Manager{
-		cfg: cfg, log: cfg.Log, pool: health.NewPool(checksAtOnce),
+		cfg: cfg, log: cfg.Log, pool: health.NewPool(maxConcurrentChecks),
 		owners: owners{cpus: map[*task]topology.CPUSet{}},
 		allocs: map[string]*alloc{}, jobs: map[store.JobKey]*berthv1.Job{}, refused: map[string]pending{},
 		wake: make(chan struct{}, 1),
@@ -162,7 +162,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	m.wg.Wait()
 	m.mu.Lock()
 	for _, a := range m.allocs {
-		a.halt()
+		a.stopTimers()
 	}
 	m.mu.Unlock()
 	m.pool.Wait()
@@ -180,7 +180,7 @@ func (m *Manager) launch(a *alloc) {
 	if cur := a.current(); wantsStop(cur) || a.removed {
 		a.stop(stopReason(cur), !a.removed && cur.GetStatus() != berthv1.Alloc_lost)
 	}
-	a.goLive()
+	a.startTimers()
 	for _, t := range a.tasks {
 		m.wg.Go(func() {
 			t.run(m.ctx)

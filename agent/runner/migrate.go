@@ -30,10 +30,10 @@ type Talk interface {
 }
 
 const (
-	// moveTries is the number of transfer attempts before the successor gives up.
-	moveTries = 4
-	// movePeriod is the interval between progress reports.
-	movePeriod = time.Second
+	// migrationAttempts is the number of transfer attempts before the successor gives up.
+	migrationAttempts = 4
+	// progressInterval is the interval between progress reports.
+	progressInterval = time.Second
 )
 
 // departure is a request to send a task to the destination of an offer.
@@ -53,7 +53,7 @@ type handOvers struct {
 
 // HandOver migrates an allocation's task to its successor. It returns when the task has been
 // handed over or has resumed here.
-func (m *Manager) HandOver(ctx context.Context, id, successor string, talk Talk) error {
+func (m *Manager) HandOver(ctx context.Context, id, successor string, control Talk) error {
 	m.mu.Lock()
 	a := m.allocs[id]
 	m.mu.Unlock()
@@ -65,14 +65,14 @@ func (m *Manager) HandOver(ctx context.Context, id, successor string, talk Talk)
 	now := &handOvers{cancel, make(chan struct{})}
 	defer close(now.over)
 	a.mu.Lock()
-	before, t := a.talk, a.tasks[a.mover()]
-	a.talk = now
+	before, t := a.control, a.tasks[a.mover()]
+	a.control = now
 	a.mu.Unlock()
 	if before != nil {
 		before.cancel()
 		<-before.over
 	}
-	return t.handOver(ctx, successor, talk)
+	return t.handOver(ctx, successor, control)
 }
 
 // mover returns the index of the task that migrates live. The group's other tasks are restarted on
@@ -85,11 +85,11 @@ func (a *alloc) mover() int {
 	}))
 }
 
-func (t *task) handOver(ctx context.Context, successor string, talk Talk) error {
+func (t *task) handOver(ctx context.Context, successor string, control Talk) error {
 	if said, err := t.handedOver(successor); err != nil {
 		return err
 	} else if said {
-		return talk.Send(handedOver(nil))
+		return control.Send(handedOver(nil))
 	}
 	d, err := t.driver()
 	if err != nil {
@@ -106,17 +106,17 @@ func (t *task) handOver(ctx context.Context, successor string, talk Talk) error 
 	if err != nil {
 		return err
 	}
-	if err := talk.Send(&berthv1.MoveFrame{Body: &berthv1.MoveFrame_Description{Description: about}}); err != nil {
+	if err := control.Send(&berthv1.MoveFrame{Body: &berthv1.MoveFrame_Description{Description: about}}); err != nil {
 		return err
 	}
-	answer, err := talk.Recv()
+	answer, err := control.Recv()
 	if err != nil {
 		return err
 	}
 	var still time.Time
 	dep := &departure{ctx: ctx, to: successor, offer: answer.GetOffer(), done: make(chan error, 1)}
-	dep.told = spaced(func(p drivers.MoveProgress) {
-		_ = talk.Send(&berthv1.MoveFrame{Body: &berthv1.MoveFrame_Progress{Progress: &berthv1.Migration{
+	dep.told = throttleProgress(func(p drivers.MoveProgress) {
+		_ = control.Send(&berthv1.MoveFrame{Body: &berthv1.MoveFrame_Progress{Progress: &berthv1.Migration{
 			Phase: p.Phase, TotalBytes: p.TotalBytes, SentBytes: p.SentBytes,
 		}}}) // a broken stream cancels ctx
 	}, &still)
@@ -133,17 +133,17 @@ func (t *task) handOver(ctx context.Context, successor string, talk Talk) error 
 	if err != nil {
 		return err
 	}
-	return talk.Send(handedOver(&still))
+	return control.Send(handedOver(&still))
 }
 
-// spaced forwards phase changes immediately, and other progress once per movePeriod. It sets still
+// throttleProgress forwards phase changes immediately, and other progress once per progressInterval. It sets still
 // to the time at which the task was paused; read it after the last update.
-func spaced(tell func(drivers.MoveProgress), still *time.Time) func(drivers.MoveProgress) {
+func throttleProgress(tell func(drivers.MoveProgress), still *time.Time) func(drivers.MoveProgress) {
 	var last time.Time
 	phase := ""
 	return func(p drivers.MoveProgress) {
 		*still = p.StillSince
-		if p.StillSince.IsZero() && (p.Phase != phase || time.Since(last) >= movePeriod) {
+		if p.StillSince.IsZero() && (p.Phase != phase || time.Since(last) >= progressInterval) {
 			phase, last = p.Phase, time.Now()
 			tell(p)
 		}
@@ -183,7 +183,7 @@ func (t *task) depart(ctx context.Context, wakes uint64) error {
 		if err := t.m.fault("sent"); err != nil {
 			return err
 		}
-		err = t.giveAway(dep.to)
+		err = t.commitHandover(dep.to)
 	}
 	if err != nil {
 		t.attached = false // Recover resumes the task if it is paused
@@ -227,8 +227,8 @@ func (t *task) send(ctx context.Context, wakes uint64, dep *departure) error {
 	return nil
 }
 
-// giveAway persists the handover. If that fails, the task stays here.
-func (t *task) giveAway(to string) error {
+// commitHandover persists the handover. If that fails, the task stays here.
+func (t *task) commitHandover(to string) error {
 	rec := t.rec.Clone()
 	rec.Phase, rec.State.MovedTo = store.Exited, to
 	err := t.m.cfg.Store.SaveTask(t.key, rec, func() *berthv1.AllocStatusUpdate { return nil })
@@ -237,7 +237,7 @@ func (t *task) giveAway(to string) error {
 		return problem.New(problem.Unavailable, "", "the task could not be handed over: %w", err)
 	}
 	t.rec, t.attached = rec, false
-	t.lookAway()
+	t.unwatchCondition()
 	t.event("migration", "migrated to allocation "+to)
 	t.publish(true) // before any repeated request: a successor that is told otherwise discards its copy
 	return nil
@@ -254,8 +254,8 @@ func (t *task) refuse() {
 	}
 }
 
-// comes reports whether the task is being migrated to this node and has not arrived.
-func (t *task) comes() bool {
+// incoming reports whether the task is being migrated to this node and has not arrived.
+func (t *task) incoming() bool {
 	t.alloc.mu.Lock()
 	defer t.alloc.mu.Unlock()
 	return t.alloc.cur.GetIncoming() && !t.rec.Arrived && t.alloc.tasks[t.alloc.mover()] == t
@@ -267,9 +267,9 @@ type arrival struct {
 	still *durationpb.Duration // downtime so far; nil if unknown
 }
 
-// comeOver receives the task instead of preparing it. The allocation fails only if the task
+// receive receives the task instead of preparing it. The allocation fails only if the task
 // certainly stays on the source. Uncertain outcomes are retried.
-func (t *task) comeOver(ctx context.Context, wakes uint64, d drivers.Driver, dt *drivers.Task) error {
+func (t *task) receive(ctx context.Context, wakes uint64, d drivers.Driver, dt *drivers.Task) error {
 	opCtx, release := t.interruptible(ctx, wakes, true)
 	err := t.takeOver(opCtx, d, dt)
 	called := opCtx.Err() != nil
@@ -313,13 +313,13 @@ func (t *task) takeOver(ctx context.Context, d drivers.Driver, dt *drivers.Task)
 		t.rec.State.Migration = &berthv1.Migration{Phase: "preparing", StartTime: timestamppb.Now()}
 		t.publish(false)
 	}
-	talk, err := t.m.cfg.TakeOver(ctx, t.alloc.id)
+	control, err := t.m.cfg.TakeOver(ctx, t.alloc.id)
 	if err != nil {
 		return err
 	}
-	defer talk.Close()
+	defer control.Close()
 	for {
-		f, err := talk.Recv()
+		f, err := control.Recv()
 		if err != nil {
 			return err
 		}
@@ -327,8 +327,8 @@ func (t *task) takeOver(ctx context.Context, d drivers.Driver, dt *drivers.Task)
 		case *berthv1.MoveFrame_Description:
 			// The source has the task and no transfer is in flight. Only now is it safe to give
 			// up.
-			if t.tries++; t.tries > moveTries {
-				return problem.New(problem.Conflict, "", "%d attempts failed; the last error was: %s", moveTries, t.saidWhy)
+			if t.tries++; t.tries > migrationAttempts {
+				return problem.New(problem.Conflict, "", "%d attempts failed; the last error was: %s", migrationAttempts, t.lastReason)
 			}
 			offer, err := m.Receive(ctx, dt, &drivers.ReceiveRequest{Description: body.Description, Address: t.m.cfg.Node().GetAddress()})
 			if err != nil {
@@ -337,7 +337,7 @@ func (t *task) takeOver(ctx context.Context, d drivers.Driver, dt *drivers.Task)
 			if err := t.m.hookFault("received"); err != nil {
 				return err
 			}
-			if err := talk.Send(&berthv1.MoveFrame{Body: &berthv1.MoveFrame_Offer{Offer: offer}}); err != nil {
+			if err := control.Send(&berthv1.MoveFrame{Body: &berthv1.MoveFrame_Offer{Offer: offer}}); err != nil {
 				return err
 			}
 		case *berthv1.MoveFrame_Progress:
@@ -352,8 +352,8 @@ func (t *task) takeOver(ctx context.Context, d drivers.Driver, dt *drivers.Task)
 	}
 }
 
-// cameOver records a completed migration after the task has resumed here.
-func (t *task) cameOver() {
+// recordArrival records a completed migration after the task has resumed here.
+func (t *task) recordArrival() {
 	m := t.rec.State.GetMigration()
 	if m == nil || m.GetFinishTime() != nil {
 		return
@@ -361,15 +361,15 @@ func (t *task) cameOver() {
 	done := &berthv1.Migration{
 		Phase: "done", TotalBytes: m.GetTotalBytes(), SentBytes: m.GetTotalBytes(), StartTime: m.GetStartTime(), FinishTime: timestamppb.Now(),
 	}
-	words := "migrated live from another node"
+	text := "migrated live from another node"
 	if a := t.arrived; a != nil && a.still != nil {
 		down := a.still.AsDuration() + time.Since(a.at)
 		done.Downtime = durationpb.New(down)
-		words += fmt.Sprintf(" with %s of downtime", down.Round(time.Millisecond))
+		text += fmt.Sprintf(" with %s of downtime", down.Round(time.Millisecond))
 	}
 	t.arrived, t.rec.State.Migration = nil, done
 	t.mu.Lock()
 	t.outdated = true // the job may have changed since the source last updated the task
 	t.mu.Unlock()
-	t.event("migration", words)
+	t.event("migration", text)
 }

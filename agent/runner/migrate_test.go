@@ -14,12 +14,12 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// line is one end of a talk; what one end sends the other one hears.
+// line is one end of a migration control stream.
 type line struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
 	in, out chan *berthv1.MoveFrame
-	why     *atomic.Pointer[error] // what the other agent ended it with
+	why     *atomic.Pointer[error] // the error with which the other agent closed it
 }
 
 func (l *line) Send(f *berthv1.MoveFrame) error {
@@ -45,13 +45,13 @@ func (l *line) Recv() (*berthv1.MoveFrame, error) {
 
 func (l *line) Close() error { l.cancel(); return nil }
 
-// pair is two nodes that a task moves between, and what the servers do for them.
+// pair is the two nodes of a migration, with a stand-in for the servers.
 type pair struct {
 	old, next *node
 	talks     sync.WaitGroup
 }
 
-// takeOver joins the successor's agent to the other one.
+// takeOver connects the successor's agent to the source.
 func (p *pair) takeOver(ctx context.Context, alloc string) (Talk, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	up, down, why := make(chan *berthv1.MoveFrame), make(chan *berthv1.MoveFrame), new(atomic.Pointer[error])
@@ -65,8 +65,8 @@ func (p *pair) takeOver(ctx context.Context, alloc string) (Talk, error) {
 	return &line{ctx: ctx, cancel: cancel, in: down, out: up, why: why}, nil
 }
 
-// TestMoveCrashAnywhere kills one of the two agents at every point of a task's move, and
-// starts it again: the task moves, is never started a second time, and never runs twice.
+// TestMoveCrashAnywhere kills and restarts either agent at every failpoint of a migration. The
+// task must migrate, and must never restart or run twice.
 func TestMoveCrashAnywhere(t *testing.T) {
 	for n := 1; ; n += suite.Size(3, 1) {
 		crashed := false
@@ -82,7 +82,7 @@ func moveCrashAt(t *testing.T, at int) bool {
 	network := new(mock.Network)
 	p := &pair{old: newNode(t), next: newNode(t)}
 	p.next.takeOver = p.takeOver
-	// The machine moves; what is beside it ends there, and starts anew here.
+	// The VM migrates, and the group's other tasks restart on the destination.
 	job := jobOf(berthv1.Job_service, map[string]map[string]any{"t": nil, "beside": nil, "first": {"run_for": "1s"}})
 	for _, task := range job.GetGroups()[0].GetTasks() {
 		switch task.GetName() {
@@ -94,8 +94,8 @@ func moveCrashAt(t *testing.T, at int) bool {
 		}
 	}
 	var mu sync.Mutex
-	var moving, again bool // the move has begun; who died has its next life
-	var dead *node         // the agent that has died
+	var moving, again bool // the migration has started, and the crashed agent has restarted
+	var dead *node         // the agent that crashed
 	count, where := 0, ""
 	for _, n := range []*node{p.old, p.next} {
 		n.host = network.NewHost()
@@ -165,10 +165,10 @@ func moveCrashAt(t *testing.T, at int) bool {
 	return dead != nil
 }
 
-// machineOf is the task that moves: the last by its name.
+// machineOf returns the migrating task, which is the last by name.
 func machineOf(u *berthv1.AllocStatusUpdate) *berthv1.TaskState { return u.GetTasks()[2] }
 
-// What says that a task cannot move has the successor fail; the task goes on.
+// A definitive refusal fails the successor, and the task keeps running.
 func TestMoveRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		next := newNode(t)
@@ -180,7 +180,7 @@ func TestMoveRefused(t *testing.T) {
 		defer next.end()
 		successor := allocOf(job, "next")
 		successor.PreviousAlloc, successor.Incoming = "old", true
-		unknown := allocOf(job, "unknown") // its job's version did not come with it
+		unknown := allocOf(job, "unknown") // its job version was not sent
 		unknown.JobVersion, unknown.Incoming = 2, true
 		next.assign(complete(1, job, successor, unknown))
 		time.Sleep(time.Second)

@@ -15,42 +15,42 @@ import (
 )
 
 const (
-	// firstLook is how long to wait for a driver's first condition report.
-	firstLook = 2 * time.Second
-	// A driver may report a burst of oftenAtOnce conditions, and then one per tellSpacing. Each is
+	// firstConditionTimeout is how long to wait for a driver's first condition report.
+	firstConditionTimeout = 2 * time.Second
+	// A driver may report a burst of conditionBurst conditions, and then one per conditionInterval. Each is
 	// stored and reported, and guests can trigger them.
-	oftenAtOnce = 20
-	tellSpacing = time.Second
-	// maxGuestWords limits each string from a guest, in bytes. maxAddresses limits its addresses.
-	maxGuestWords = 255
-	maxAddresses  = 16
+	conditionBurst    = 20
+	conditionInterval = time.Second
+	// maxGuestText limits each string from a guest, in bytes. maxAddresses limits its addresses.
+	maxGuestText = 255
+	maxAddresses = 16
 	// notReady is the condition of a running task that has not met its config's ready setting.
 	notReady = "not ready"
 )
 
-// sight watches the condition of a running task whose driver reports one.
-type sight struct {
+// conditionWatch watches the condition of a running task whose driver reports one.
+type conditionWatch struct {
 	cancel context.CancelFunc
 	done   chan struct{} // closed when its goroutine has returned
 }
 
-// lookAt watches the task's condition until lookAway is called or ctx is cancelled. It waits for
+// watchCondition watches the task's condition until unwatchCondition is called or ctx is cancelled. It waits for
 // the first report, so that the task is not considered ready prematurely.
-func (t *task) lookAt(ctx context.Context, d drivers.Driver) {
-	t.lookAway()
+func (t *task) watchCondition(ctx context.Context, d drivers.Driver) {
+	t.unwatchCondition()
 	o, ok := drivers.As[drivers.Observer](d, drivers.CapObserve)
 	if !ok {
 		return
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	t.sight = &sight{cancel: cancel, done: make(chan struct{})}
+	t.conditionWatch = &conditionWatch{cancel: cancel, done: make(chan struct{})}
 	first := make(chan struct{})
-	go t.observe(ctx, o, t.sight.done, sync.OnceFunc(func() { close(first) }))
-	timer := time.NewTimer(firstLook)
+	go t.observe(ctx, o, t.conditionWatch.done, sync.OnceFunc(func() { close(first) }))
+	timer := time.NewTimer(firstConditionTimeout)
 	defer timer.Stop()
 	select {
 	case <-first:
-	case <-t.sight.done:
+	case <-t.conditionWatch.done:
 	case <-ctx.Done():
 	case <-timer.C:
 		t.rec.State.Condition = notReady // until the driver reports otherwise
@@ -58,14 +58,14 @@ func (t *task) lookAt(ctx context.Context, d drivers.Driver) {
 	t.takeConditions()
 }
 
-// lookAway stops the watch that lookAt started.
-func (t *task) lookAway() {
-	if t.sight == nil {
+// unwatchCondition stops the watch that watchCondition started.
+func (t *task) unwatchCondition() {
+	if t.conditionWatch == nil {
 		return
 	}
-	t.sight.cancel()
-	<-t.sight.done
-	t.sight = nil
+	t.conditionWatch.cancel()
+	<-t.conditionWatch.done
+	t.conditionWatch = nil
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.conditions = nil
@@ -77,8 +77,8 @@ func (t *task) observe(ctx context.Context, o drivers.Observer, done chan struct
 	for wait := retryMin; ; wait = min(2*wait, retryMax) {
 		err := o.Observe(ctx, taskID(t.key.Alloc, t.key.Task), func(c drivers.Condition) {
 			now := time.Now()
-			spent = later(spent, now).Add(tellSpacing)
-			pause(ctx, spent.Sub(now)-oftenAtOnce*tellSpacing)
+			spent = later(spent, now).Add(conditionInterval)
+			pause(ctx, spent.Sub(now)-conditionBurst*conditionInterval)
 			t.order(func() { t.conditions = append(t.conditions, c) })
 			heard()
 		})
@@ -117,7 +117,7 @@ func (t *task) takeConditions() {
 // noteCondition applies a condition to a task's state. It returns the resulting event, and whether
 // the state changed.
 func noteCondition(st *berthv1.TaskState, c drivers.Condition) (event *berthv1.TaskEvent, changed bool) {
-	before, now := st.GetCondition(), plainWords(c.State)
+	before, now := st.GetCondition(), sanitize(c.State)
 	switch {
 	case now == "running" && c.Ready, now == "":
 		now = ""
@@ -132,25 +132,25 @@ func noteCondition(st *berthv1.TaskState, c drivers.Condition) (event *berthv1.T
 	stays := c.Stays.Proto()
 	changed = before != now || !proto.Equal(guest, st.GetGuest()) || !proto.Equal(stays, st.GetStays())
 	st.Guest, st.Stays = guest, stays
-	words := plainWords(c.Event)
+	text := sanitize(c.Event)
 	switch {
-	case before == now && words == "", now == notReady && words == "":
+	case before == now && text == "", now == notReady && text == "":
 		return nil, changed
 	case before == now || now == notReady:
-		return &berthv1.TaskEvent{Type: "machine", Message: words}, true
+		return &berthv1.TaskEvent{Type: "machine", Message: text}, true
 	case now != "":
-		return &berthv1.TaskEvent{Type: now, Message: words}, true
+		return &berthv1.TaskEvent{Type: now, Message: text}, true
 	case before == notReady:
-		return &berthv1.TaskEvent{Type: "ready", Message: words}, true
+		return &berthv1.TaskEvent{Type: "ready", Message: text}, true
 	}
-	return &berthv1.TaskEvent{Type: "resumed", Message: words}, true
+	return &berthv1.TaskEvent{Type: "resumed", Message: text}, true
 }
 
 // guestOf returns the guest's self-description, or nil.
 func guestOf(c drivers.Condition) *berthv1.Guest {
-	g := &berthv1.Guest{Hostname: plainWords(c.Hostname), Os: plainWords(c.OS)}
+	g := &berthv1.Guest{Hostname: sanitize(c.Hostname), Os: sanitize(c.OS)}
 	for _, a := range c.Addresses[:min(len(c.Addresses), maxAddresses)] {
-		g.Addresses = append(g.Addresses, plainWords(a))
+		g.Addresses = append(g.Addresses, sanitize(a))
 	}
 	if g.Hostname == "" && g.Os == "" && len(g.Addresses) == 0 {
 		return nil
@@ -158,29 +158,29 @@ func guestOf(c drivers.Condition) *berthv1.Guest {
 	return g
 }
 
-// plainWords makes guest-controlled text safe to store and display: short, valid UTF-8, and free
+// sanitize makes guest-controlled text safe to store and display: short, valid UTF-8, and free
 // of control characters.
-func plainWords(s string) string {
+func sanitize(s string) string {
 	s = strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) || r == unicode.ReplacementChar {
 			return '?'
 		}
 		return r
 	}, s)
-	if len(s) > maxGuestWords {
-		s = strings.ToValidUTF8(s[:maxGuestWords], "")
+	if len(s) > maxGuestText {
+		s = strings.ToValidUTF8(s[:maxGuestText], "")
 	}
 	return s
 }
 
-// stands reports whether a VM was deliberately paused or suspended, in which case its checks do
+// isPaused reports whether a VM was deliberately paused or suspended, in which case its checks do
 // not run.
-func stands(st *berthv1.TaskState) bool {
+func isPaused(st *berthv1.TaskState) bool {
 	return st.GetCondition() == "paused" || st.GetCondition() == "suspended"
 }
 
-// conditionWords describes a running task's abnormal condition, or returns "".
-func conditionWords(st *berthv1.TaskState) string {
+// formatCondition describes a running task's abnormal condition, or returns "".
+func formatCondition(st *berthv1.TaskState) string {
 	if st.GetPhase() != berthv1.TaskState_started || st.GetCondition() == "" {
 		return ""
 	}

@@ -56,7 +56,7 @@ func TestNoteCondition(t *testing.T) {
 func TestGuestOf(t *testing.T) {
 	long := drivers.Condition{Hostname: strings.Repeat("ä", 200), OS: "a\nb", Addresses: make([]string, 100)}
 	g := guestOf(long)
-	if len(g.GetHostname()) > maxGuestWords || g.GetOs() != "a?b" || len(g.GetAddresses()) != maxAddresses {
+	if len(g.GetHostname()) > maxGuestText || g.GetOs() != "a?b" || len(g.GetAddresses()) != maxAddresses {
 		t.Errorf("%v", g)
 	}
 	if _, err := proto.Marshal(g); err != nil {
@@ -64,8 +64,8 @@ func TestGuestOf(t *testing.T) {
 	}
 }
 
-// TestMachineStandsStill pauses a machine and ends the agent meanwhile.
-func TestMachineStandsStill(t *testing.T) {
+// TestPausedVM pauses a VM and restarts the agent meanwhile.
+func TestPausedVM(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
 		n.start()
@@ -82,18 +82,18 @@ func TestMachineStandsStill(t *testing.T) {
 		state := func(condition string, ready bool) {
 			t.Helper()
 			u := n.want("a1", berthv1.Alloc_running)
-			words := ""
+			text := ""
 			if condition != "" {
-				words = fmt.Sprintf(`task "web" is %s`, condition)
+				text = fmt.Sprintf(`task "web" is %s`, condition)
 			}
-			if st := u.GetTasks()[0]; st.GetCondition() != condition || u.GetStatusReason() != words || web(t, u).GetReady() != ready || st.GetGuest().GetHostname() != "mock" {
+			if st := u.GetTasks()[0]; st.GetCondition() != condition || u.GetStatusReason() != text || web(t, u).GetReady() != ready || st.GetGuest().GetHostname() != "mock" {
 				t.Errorf("want %q, ready %v: %v", condition, ready, u)
 			}
 		}
 		time.Sleep(2 * time.Second)
 		state("", true)
 		control(drivers.ActionPause)
-		n.fail("http", "it does not answer") // and does not cost it its life
+		n.fail("http", "it does not answer") // must not restart the paused VM
 		time.Sleep(time.Minute)
 		state("paused", false)
 		n.restart()
@@ -124,7 +124,7 @@ func TestMachineStandsStill(t *testing.T) {
 	})
 }
 
-// TestNotReadyIsNotHealthy has a driver that says "not ready" for a while.
+// TestNotReadyIsNotHealthy uses a driver that reports "not ready" for a while.
 func TestNotReadyIsNotHealthy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
@@ -152,8 +152,8 @@ func TestNotReadyIsNotHealthy(t *testing.T) {
 	})
 }
 
-// TestToldWhileStored has a driver that tells something while what it told before is being stored.
-func TestToldWhileStored(t *testing.T) {
+// TestConditionDuringSave reports a condition while the previous one is being stored.
+func TestConditionDuringSave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
 		n.load()
@@ -188,7 +188,7 @@ func TestToldWhileStored(t *testing.T) {
 	})
 }
 
-// TestGuestCannotFlood has a driver that tells something new all the time.
+// TestGuestCannotFlood uses a driver that reports new conditions continuously.
 func TestGuestCannotFlood(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
@@ -205,14 +205,14 @@ func TestGuestCannotFlood(t *testing.T) {
 		began := time.Now()
 		n.assign(complete(1, job, allocOf(job, "a1")))
 		time.Sleep(time.Minute)
-		if told := len(n.reports.since(began)); told > 70+oftenAtOnce {
+		if told := len(n.reports.since(began)); told > 70+conditionBurst {
 			t.Errorf("%d reports in a minute", told)
 		}
 	})
 }
 
-// TestFirstLookIsBounded has a driver that says nothing.
-func TestFirstLookIsBounded(t *testing.T) {
+// TestFirstConditionTimeout uses a driver that never reports a condition.
+func TestFirstConditionTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
 		n.load()
@@ -221,7 +221,7 @@ func TestFirstLookIsBounded(t *testing.T) {
 		defer n.end()
 		job := jobOf(berthv1.Job_service, map[string]map[string]any{"web": {}})
 		n.assign(complete(1, job, allocOf(job, "a1")))
-		time.Sleep(firstLook + time.Second)
+		time.Sleep(firstConditionTimeout + time.Second)
 		if st := n.want("a1", berthv1.Alloc_running).GetTasks()[0]; st.GetCondition() != notReady {
 			t.Errorf("it is %v", st)
 		}

@@ -43,35 +43,35 @@ func (o *owners) has(t *task, cpus topology.CPUSet) {
 }
 
 const (
-	ownersLook = 20 * time.Millisecond // polling interval while CPUs are held by another task
-	// exchangeTime limits how long a running task waits for CPUs, because two tasks may be waiting
+	cpuPollInterval = 20 * time.Millisecond // polling interval while CPUs are held by another task
+	// cpuWaitTimeout limits how long a running task waits for CPUs, because two tasks may be waiting
 	// for each other's.
-	exchangeTime = 5 * time.Second
+	cpuWaitTimeout = 5 * time.Second
 )
 
 // takeCPUs acquires a task's exclusive CPUs. It returns false if they are not free yet.
 func (t *task) takeCPUs(ctx context.Context, cpus topology.CPUSet) bool {
 	waited := time.Since(t.asked)
 	switch {
-	case cpus.Empty(), t.m.owners.take(t, cpus), !t.asked.IsZero() && t.rec.Phase == store.Running && waited > exchangeTime:
+	case cpus.Empty(), t.m.owners.take(t, cpus), !t.asked.IsZero() && t.rec.Phase == store.Running && waited > cpuWaitTimeout:
 		t.asked = time.Time{}
 		return true
 	case t.asked.IsZero():
 		t.asked = time.Now()
-	case waited > time.Second && t.saidWhy == "":
-		t.saidWhy = "another task still holds some of its CPUs"
-		t.event("waiting", t.saidWhy)
+	case waited > time.Second && t.lastReason == "":
+		t.lastReason = "another task still holds some of its CPUs"
+		t.event("waiting", t.lastReason)
 		t.publish(false)
 	}
-	t.sleep(ctx, ownersLook)
+	t.sleep(ctx, cpuPollInterval)
 	return false
 }
 
-// ownCPUs extracts the CPUs from the result of limitWords.
+// ownCPUs extracts the CPUs from the result of formatLimits.
 func ownCPUs(limits string) (cpus topology.CPUSet) {
 	for word := range strings.SplitSeq(limits, ", ") {
-		if list, ok := strings.CutPrefix(word, cpuWord); ok {
-			set, _ := topology.ParseCPUSet(list) // limitWords wrote the list
+		if list, ok := strings.CutPrefix(word, cpuPrefix); ok {
+			set, _ := topology.ParseCPUSet(list) // formatLimits wrote the list
 			cpus.AddAll(set)
 		}
 	}

@@ -115,7 +115,7 @@ func (t *task) startReconfigure(ctx context.Context, s *spec) {
 			return
 		}
 		// Readiness depends on main tasks only, so a sidecar restarts without draining.
-		delay, draining := s.task.GetShutdownDelay().AsDuration(), partOf(s.task) == partMain
+		delay, draining := s.task.GetShutdownDelay().AsDuration(), roleOf(s.task) == roleMain
 		if draining {
 			delay += s.group.GetShutdownDelay().AsDuration()
 		}

@@ -10,8 +10,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// TestAssignedWhileItStarts brings assignments before Run begins, and has Run begin
-// between taking them in and starting them: each task is started once.
+// TestAssignedWhileItStarts starts Run between storing and launching assignments. Each task must
+// start exactly once.
 func TestAssignedWhileItStarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
@@ -82,7 +82,7 @@ func TestBatchCompletesAndRestartsOnFailureOnly(t *testing.T) {
 		if got := u.GetTasks()[0].GetRestarts(); got != 2 {
 			t.Errorf("%d restarts, want 2", got)
 		}
-		if want := `task "bad" failed: exit code 3; the restarts that the policy allows are used up`; u.GetStatusReason() != want {
+		if want := `task "bad" failed: exit code 3; restart attempts are exhausted`; u.GetStatusReason() != want {
 			t.Errorf("reason %q, want %q", u.GetStatusReason(), want)
 		}
 	})
@@ -104,7 +104,7 @@ func TestAgentRestartRecoversTheSameProcess(t *testing.T) {
 		if calls := n.driver.Calls(); calls["Start"] != 0 || calls["Recover"] != 1 {
 			t.Errorf("driver calls %v", calls)
 		}
-		// It ends while the agent is away.
+		// The task exits while the agent is down.
 		n.end()
 		n.host.End("a1/web", drivers.Exit{Code: 1})
 		n.start()
@@ -132,7 +132,7 @@ func TestRebootIsSaidAndDoesNotCount(t *testing.T) {
 		u := n.want("a1", berthv1.Alloc_running)
 		said := false
 		for _, e := range u.GetTasks()[0].GetEvents() {
-			said = said || e.GetMessage() == "gone: the machine was rebooted"
+			said = said || e.GetMessage() == "lost in a host reboot"
 		}
 		if !said {
 			t.Errorf("the reboot is not among the events: %v", u)
@@ -162,7 +162,7 @@ func TestStoreLostIsRecoveredFromHandles(t *testing.T) {
 		defer n.end()
 		b = b.ShallowCopy()
 		b.Status, b.Tasks = u.GetStatus(), u.GetTasks()
-		n.assign(complete(6, job, a, b)) // the job of what has ended is not sent
+		n.assign(complete(6, job, a, b)) // the job of a terminated allocation is not sent
 		if got := n.want("a1", berthv1.Alloc_running).GetTasks()[0].GetPid(); got != pid {
 			t.Errorf("pid %d after the store was lost, want %d", got, pid)
 		}

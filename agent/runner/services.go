@@ -29,20 +29,20 @@ func targets(group *berthv1.Group, c *berthv1.Check) []string {
 	}
 	var names []string
 	for _, t := range group.GetTasks() {
-		if partOf(t) == partMain {
+		if roleOf(t) == roleMain {
 			names = append(names, t.GetName())
 		}
 	}
 	return names
 }
 
-// runOf identifies the current run of tasks by their start times. It returns "" unless all are
+// runID identifies the current run of tasks by their start times. It returns "" unless all are
 // running and none is paused.
-func runOf(states map[string]*berthv1.TaskState, tasks []string) string {
+func runID(states map[string]*berthv1.TaskState, tasks []string) string {
 	var run strings.Builder
 	for _, name := range tasks {
 		st := states[name]
-		if st.GetPhase() != berthv1.TaskState_started || stands(st) {
+		if st.GetPhase() != berthv1.TaskState_started || isPaused(st) {
 			return ""
 		}
 		fmt.Fprintf(&run, "%s %d\n", name, st.GetStartTime().AsTime().UnixNano())
@@ -174,13 +174,13 @@ func unready(def *berthv1.Service, inst *berthv1.ServiceInstance, c condition) s
 		return "stopping: " + c.stopping
 	}
 	for _, m := range c.group {
-		if m.part == partMain && m.state.GetPhase() != berthv1.TaskState_started {
+		if m.role == roleMain && m.state.GetPhase() != berthv1.TaskState_started {
 			return fmt.Sprintf("task %q is not running", m.state.GetTask())
 		}
 		if m.state.GetUpdate().GetDraining() {
 			return fmt.Sprintf("task %q is restarting for an update", m.state.GetTask())
 		}
-		if why := conditionWords(m.state); why != "" && m.part == partMain {
+		if why := formatCondition(m.state); why != "" && m.role == roleMain {
 			return why
 		}
 	}

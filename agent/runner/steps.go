@@ -68,8 +68,8 @@ func (t *task) prepare(ctx context.Context, wakes uint64) error {
 		t.rec.GiveUp = err.Error()
 		return nil
 	}
-	if t.comes() {
-		return t.comeOver(ctx, wakes, d, dt)
+	if t.incoming() {
+		return t.receive(ctx, wakes, d, dt)
 	}
 	opCtx, release := t.interruptible(ctx, wakes, true)
 	told, heard := t.preparing()
@@ -102,15 +102,15 @@ func (t *task) prepare(ctx context.Context, wakes uint64) error {
 func (t *task) preparing() (told func(string), heard func()) {
 	var mu sync.Mutex // a driver may report from any goroutine
 	over, last := false, ""
-	told = func(words string) {
+	told = func(text string) {
 		mu.Lock()
 		defer mu.Unlock()
-		if over || words == last {
+		if over || text == last {
 			return
 		}
-		last = words
-		t.log.Debug("preparing", "progress", words)
-		t.progress("preparing", words)
+		last = text
+		t.log.Debug("preparing", "progress", text)
+		t.progress("preparing", text)
 	}
 	return told, func() {
 		mu.Lock()
@@ -140,7 +140,7 @@ func (t *task) start(ctx context.Context, wakes uint64) error {
 	if t.rec.Config != configDigest(s.task) {
 		return t.prepareAgain()
 	}
-	if !t.takeCPUs(ctx, ownCPUs(limitWords(dt))) {
+	if !t.takeCPUs(ctx, ownCPUs(formatLimits(dt))) {
 		return nil
 	}
 	handle, err := d.Start(ctx, dt)
@@ -163,13 +163,13 @@ func (t *task) start(ctx context.Context, wakes uint64) error {
 	if handle.StartedAt.IsZero() {
 		st.StartTime = timestamppb.Now()
 	}
-	t.event("started", pidWords(handle))
-	t.cameOver()
+	t.event("started", formatPID(handle))
+	t.recordArrival()
 	t.applied(s)
-	t.rec.Limits = limitWords(dt)
+	t.rec.Limits = formatLimits(dt)
 	t.attached = true
 	t.succeeded()
-	t.lookAt(ctx, d)
+	t.watchCondition(ctx, d)
 	t.log.Info("task started", "driver", handle.Driver, "pid", handle.PID)
 	return t.settle("started")
 }
@@ -198,9 +198,9 @@ func (t *task) recover(ctx context.Context) error {
 		t.succeeded()
 		t.hooks.recover(ctx, d)
 		t.rec.State.Phase, t.rec.State.Pid = berthv1.TaskState_started, uint32(max(0, t.rec.Handle.PID))
-		t.event("recovered", "recovered after an agent restart, "+pidWords(t.rec.Handle))
+		t.event("recovered", "recovered after an agent restart, "+formatPID(t.rec.Handle))
 		t.log.Info("task recovered", "pid", t.rec.Handle.PID)
-		t.lookAt(ctx, d)
+		t.watchCondition(ctx, d)
 		t.publish(false)
 		return nil
 	case stoppedBy(ctx, err):
@@ -252,7 +252,7 @@ func (t *task) wait(ctx context.Context, wakes uint64, s situation) error {
 // the record must be retried.
 func (t *task) waitContext(ctx context.Context, s situation) (context.Context, context.CancelFunc) {
 	if at := s.until(); !at.IsZero() {
-		return context.WithTimeout(ctx, t.patienceOf(at.Sub(s.now)))
+		return context.WithTimeout(ctx, t.waitTimeout(at.Sub(s.now)))
 	}
 	if t.unsaved {
 		return context.WithTimeout(ctx, saveRetry)
@@ -271,7 +271,7 @@ func (t *task) doStop(ctx context.Context) error {
 		t.mu.Lock()
 		why := t.stopWhy
 		t.mu.Unlock()
-		t.event("killing", killWords(dt, why))
+		t.event("killing", formatKill(dt, why))
 		t.publish(false)
 	}
 	err = d.Stop(ctx, dt.ID, dt.KillSignal, dt.KillTimeout)
@@ -305,7 +305,7 @@ func (t *task) remove(ctx context.Context) error {
 		t.log.Warn("cannot delete the backup copy of the task's handle", "error", err)
 	}
 	s := t.situation()
-	v := judge(t.rec, t.alloc.policy(t.def), s.stop || t.alloc.stopping(t.def), s.now)
+	v := decideRestart(t.rec, t.alloc.policy(t.def), s.stop || t.alloc.stopping(t.def), s.now)
 	if !v.again {
 		if v.failed {
 			t.rec.GiveUp = v.why // keeps the verdict while teardown is retried
@@ -339,14 +339,14 @@ func (t *task) conclude(v verdict, now time.Time) {
 		t.rec.Phase, t.rec.NotBefore, t.rec.Exit, t.rec.Restart, t.rec.Unhealthy = store.Waiting, v.at, nil, "", ""
 		st.Phase = berthv1.TaskState_waiting
 		st.Restarts++
-		words := "now"
+		text := "now"
 		if d := v.at.Sub(now); d > 0 {
-			words = "in " + d.Round(time.Millisecond).String()
+			text = "in " + d.Round(time.Millisecond).String()
 		}
 		if v.why != "" {
-			words += ": " + v.why
+			text += ": " + v.why
 		}
-		t.event("restarting", words)
+		t.event("restarting", text)
 		return
 	}
 	t.rec.Phase, st.Phase, st.Failed = store.Dead, berthv1.TaskState_dead, v.failed
@@ -360,17 +360,17 @@ func (t *task) conclude(v verdict, now time.Time) {
 	}
 }
 
-func pidWords(h *drivers.Handle) string {
+func formatPID(h *drivers.Handle) string {
 	if h.PID > 0 {
 		return fmt.Sprintf("pid %d", h.PID)
 	}
 	return "no process of its own"
 }
 
-func killWords(dt *drivers.Task, why string) string {
-	words := fmt.Sprintf("%s, and after %s SIGKILL", cmp.Or(dt.KillSignal, "the image's stop signal"), dt.KillTimeout)
+func formatKill(dt *drivers.Task, why string) string {
+	text := fmt.Sprintf("%s, and after %s SIGKILL", cmp.Or(dt.KillSignal, "the image's stop signal"), dt.KillTimeout)
 	if why != "" {
-		words = why + ": " + words
+		text = why + ": " + text
 	}
-	return words
+	return text
 }

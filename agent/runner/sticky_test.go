@@ -25,7 +25,7 @@ func stickyJob() *berthv1.Job {
 	return job
 }
 
-// successor is an alloc in the place of another.
+// successor returns an allocation that replaces another.
 func successor(job *berthv1.Job, id, before string) *berthv1.Alloc {
 	a := allocOf(job, id)
 	a.PreviousAlloc = before
@@ -34,14 +34,14 @@ func successor(job *berthv1.Job, id, before string) *berthv1.Alloc {
 
 func (n *node) data(id string) string { return Layout{Data: n.dir}.DataDir(id) }
 
-// startWith begins a life whose disks come from fetch.
+// startWith starts an agent that gets disks from fetch.
 func (n *node) startWith(fetch func(ctx context.Context, id string) (io.ReadCloser, error)) {
 	n.load()
 	n.m.cfg.FetchDisk = fetch
 	n.run()
 }
 
-// left has an alloc run that leaves a disk with one file, "id" in it.
+// left runs an allocation that leaves a disk with one file, "id".
 func (n *node) left(job *berthv1.Job, a *berthv1.Alloc) {
 	n.t.Helper()
 	n.assign(complete(1, job, a))
@@ -70,20 +70,20 @@ func (n *node) wantData(id, want string) {
 	}
 }
 
-// said gives what the events of an alloc's tasks say of its disk.
+// said returns the disk-related events of an allocation's tasks.
 func said(u *berthv1.AllocStatusUpdate) string {
-	var words []string
+	var text []string
 	for _, st := range u.GetTasks() {
 		for _, e := range st.GetEvents() {
 			if strings.Contains(e.GetType(), "disk") {
-				words = append(words, e.GetType()+": "+e.GetMessage())
+				text = append(text, e.GetType()+": "+e.GetMessage())
 			}
 		}
 	}
-	return strings.Join(words, "; ")
+	return strings.Join(text, "; ")
 }
 
-// packed is a disk on its way that has come from another node.
+// packed returns a disk as it arrives from another node.
 func packed(t *testing.T, id string) []byte {
 	dir := t.TempDir()
 	if err := os.WriteFile(dir+"/id", []byte(id), 0o600); err != nil {
@@ -105,7 +105,7 @@ func TestDiskStaysOnItsNode(t *testing.T) {
 		if info, err := os.Stat(n.data("a1")); err != nil || info.Mode().Perm() != 0o777 {
 			t.Errorf("a new disk: %v, %v", info, err)
 		}
-		n.m.cfg.MaxDead = -1 // every ended one is too many
+		n.m.cfg.MaxDead = -1 // every terminated allocation exceeds the limit
 		n.m.deleteOldDirs()
 		n.wantData("a1", "a1")
 		n.restart()
@@ -120,7 +120,7 @@ func TestDiskStaysOnItsNode(t *testing.T) {
 		if !n.m.cfg.Layout.untouched("a1") {
 			t.Error("what nobody wants any more is still there")
 		}
-		// A task takes it away and is started anew: what is gone is not looked for.
+		// A task deletes the data and restarts. The agent does not fetch it again.
 		if err := os.RemoveAll(n.data("a2")); err != nil {
 			t.Fatal(err)
 		}
@@ -134,7 +134,7 @@ func TestDiskStaysOnItsNode(t *testing.T) {
 	})
 }
 
-// An alloc that has not ended keeps its disk; one that never ran never had the newest.
+// An active allocation keeps its disk, and one that never ran never had the latest data.
 func TestDiskOfTheNewestThatRan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, job := newNode(t), stickyJob()
@@ -169,9 +169,9 @@ func TestDiskComesFromAnotherNode(t *testing.T) {
 				t.Errorf("asked for %s", id)
 			case tries == 1:
 				return nil, problem.New(problem.Unavailable, "", "node n7 is away")
-			case tries == 2: // cut short
+			case tries == 2: // truncated
 				return io.NopCloser(io.MultiReader(bytes.NewReader(whole[:600]), failing{})), nil
-			case tries == 3: // the last words are that it was not whole
+			case tries == 3: // the stream ends with an error
 				return io.NopCloser(io.MultiReader(bytes.NewReader(whole), failing{})), nil
 			}
 			return io.NopCloser(bytes.NewReader(whole)), nil
@@ -229,7 +229,7 @@ func TestDiskThatIsTooLargeAndOneThatIsStopped(t *testing.T) {
 		defer n.end()
 		slow := successor(job, "slow", "far")
 		n.assign(complete(1, job, successor(job, "large", "far"), slow))
-		if s := said(n.want("large", berthv1.Alloc_pending)); !strings.Contains(s, "larger than the group's disk of 1 MiB") {
+		if s := said(n.want("large", berthv1.Alloc_pending)); !strings.Contains(s, "exceeds the group's disk size of 1 MiB") {
 			t.Errorf("said %q", s)
 		}
 		n.want("slow", berthv1.Alloc_pending)
@@ -238,8 +238,8 @@ func TestDiskThatIsTooLargeAndOneThatIsStopped(t *testing.T) {
 	})
 }
 
-// The agent is killed at every point between two steps of a move, and started again: the
-// disk is there once, whole, and its tasks are started once.
+// The agent is killed and restarted at every failpoint of a disk transfer. The disk must arrive
+// once and complete, and the tasks must start once.
 func TestDiskSurvivesACrashAnywhere(t *testing.T) {
 	for name, from := range map[string]string{"same node": "a1", "other node": "far", "gone": "none"} {
 		t.Run(name, func(t *testing.T) {

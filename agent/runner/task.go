@@ -35,19 +35,19 @@ type task struct {
 	key   store.TaskKey
 	log   *slog.Logger
 
-	rec      *store.Task
-	attached bool
-	stopped  bool
-	unsaved  bool // rec is newer than what is stored
-	failures int  // consecutive failures of the same operation
-	saidWhy  string
-	asked    time.Time // when it began to wait for its CPUs, or zero
+	rec        *store.Task
+	attached   bool
+	stopped    bool
+	unsaved    bool // rec is newer than what is stored
+	failures   int  // consecutive failures of the same operation
+	lastReason string
+	asked      time.Time // when it began to wait for its CPUs, or zero
 
-	hooks   taskHooks
-	pending *reconfiguration // nil unless a restart in place is being prepared
-	tries   int              // of taking it over from another node
-	arrived *arrival         // nil: it has not just come from there
-	sight   *sight           // nil: its driver does not tell how it is, or it does not run
+	hooks          taskHooks
+	pending        *reconfiguration // nil unless a restart in place is being prepared
+	tries          int              // of taking it over from another node
+	arrived        *arrival         // nil: it has not just come from there
+	conditionWatch *conditionWatch  // nil: its driver does not tell how it is, or it does not run
 
 	mu       sync.Mutex
 	hold     bool // the group does not allow it to start yet
@@ -57,7 +57,7 @@ type task struct {
 	told     stopTimes
 	giveUp   string
 	restart  string
-	ill      illness
+	ill      livenessFailure
 	outdated bool
 	updateAt time.Time // earliest time to retry an update
 	// conditions are driver reports that are not yet in the record.
@@ -127,7 +127,7 @@ func (t *task) firstRecord() *store.Task {
 // running.
 func (t *task) run(ctx context.Context) {
 	defer close(t.done)
-	defer t.lookAway()
+	defer t.unwatchCondition()
 	defer t.cancelReconfigure()
 	hookCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
@@ -193,15 +193,15 @@ func notAfter(began, now time.Time) time.Time {
 	return began
 }
 
-// illness is a failed liveness check.
-type illness struct {
+// livenessFailure is a failed liveness check.
+type livenessFailure struct {
 	why string
 	of  time.Time // start time of the run that failed the check
 }
 
-// unwell stops the task and applies its restart policy as for a failure.
-func (t *task) unwell(why string, of time.Time) {
-	t.order(func() { t.ill = illness{why, of} })
+// failLiveness stops the task and applies its restart policy as for a failure.
+func (t *task) failLiveness(why string, of time.Time) {
+	t.order(func() { t.ill = livenessFailure{why, of} })
 }
 
 // takeOrders moves pending orders into the record and returns the wake-up count. A later order,
@@ -209,7 +209,7 @@ func (t *task) unwell(why string, of time.Time) {
 func (t *task) takeOrders() uint64 {
 	t.mu.Lock()
 	restart, giveUp, stop, ill, told, wakes := t.restart, t.giveUp, t.stop, t.ill, t.told, t.wakes
-	t.restart, t.giveUp, t.ill = "", "", illness{}
+	t.restart, t.giveUp, t.ill = "", "", livenessFailure{}
 	t.mu.Unlock()
 	if !told.group.Equal(t.rec.GroupStop) || !told.own.Equal(t.rec.Stop) {
 		t.rec.GroupStop, t.rec.Stop = told.group, told.own
@@ -260,7 +260,7 @@ func (t *task) step(ctx context.Context, wakes uint64) error {
 	case opSleep:
 		t.sleep(ctx, time.Until(t.rec.NotBefore))
 	case opHold:
-		t.sleep(ctx, t.patienceOf(housekeepingPeriod))
+		t.sleep(ctx, t.waitTimeout(housekeepingPeriod))
 	case opPrepare:
 		return t.prepare(ctx, wakes)
 	case opStart:
@@ -296,8 +296,8 @@ func (t *task) sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// patienceOf returns the timeout for an open-ended wait: d, or less while the record is unsaved.
-func (t *task) patienceOf(d time.Duration) time.Duration {
+// waitTimeout returns the timeout for an open-ended wait: d, or less while the record is unsaved.
+func (t *task) waitTimeout(d time.Duration) time.Duration {
 	if t.unsaved {
 		return min(d, saveRetry)
 	}
@@ -331,8 +331,8 @@ func (t *task) retry(ctx context.Context, what string, err error) {
 func (t *task) tryAgain(ctx context.Context, kind, what string, err error) {
 	d := min(retryMin<<min(t.failures, 10), retryMax)
 	t.failures++
-	if why := what + ": " + err.Error(); why != t.saidWhy {
-		t.saidWhy = why
+	if why := what + ": " + err.Error(); why != t.lastReason {
+		t.lastReason = why
 		t.log.Warn("a task operation failed; retrying", "operation", what, "error", err, "in", d)
 		t.event(kind, why)
 		t.publish(false)
@@ -340,7 +340,7 @@ func (t *task) tryAgain(ctx context.Context, kind, what string, err error) {
 	t.sleep(ctx, d)
 }
 
-func (t *task) succeeded() { t.failures, t.saidWhy = 0, "" }
+func (t *task) succeeded() { t.failures, t.lastReason = 0, "" }
 
 // event adds an event to the task's state.
 func (t *task) event(kind, message string) *berthv1.TaskEvent {
@@ -387,7 +387,7 @@ func (t *task) ended(exit *drivers.Exit, kind string) {
 	e := t.event(kind, describe(exit))
 	e.ExitCode, e.Signal, e.OomKilled = int32(exit.Code), uint32(exit.Signal), exit.OOMKilled
 	t.attached, t.stopped = false, false
-	t.lookAway()
+	t.unwatchCondition()
 	t.rec.State.Condition, t.rec.State.Guest, t.rec.State.Stays = "", nil, nil
 	t.log.Info("task exited", "status", describe(exit))
 }

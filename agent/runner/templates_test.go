@@ -47,14 +47,14 @@ func (n *node) file(name string) string {
 	return string(b)
 }
 
-// events are the last events of a kind, as words.
-func events(u *berthv1.AllocStatusUpdate, kind string) (words []string) {
+// events returns the messages of the latest events of a type.
+func events(u *berthv1.AllocStatusUpdate, kind string) (text []string) {
 	for _, e := range u.GetTasks()[0].GetEvents() {
 		if e.GetType() == kind {
-			words = append(words, e.GetMessage())
+			text = append(text, e.GetMessage())
 		}
 	}
-	return words
+	return text
 }
 
 func TestTemplateWaitsAndRestarts(t *testing.T) {
@@ -79,7 +79,7 @@ func TestTemplateWaitsAndRestarts(t *testing.T) {
 		if n.file("local/a") != "10.0.0.1 " || n.driver.task("a1/t").Env["SECRET"] != "1" {
 			t.Errorf("%q, %q", n.file("local/a"), n.driver.task("a1/t").Env["SECRET"])
 		}
-		// Both change: it is restarted once, and that counts as no failure.
+		// Both change: the task restarts once, which does not count as a failure.
 		n.know(service("db", "10.0.0.1", "10.0.0.2"))
 		n.know(variable("v", "2"))
 		time.Sleep(20 * time.Second)
@@ -88,21 +88,21 @@ func TestTemplateWaitsAndRestarts(t *testing.T) {
 			t.Errorf("%v, %q", u.GetTasks()[0], n.file("local/a"))
 		}
 		pid = u.GetTasks()[0].GetPid()
-		// What was read is gone: the file stays.
+		// The data is deleted: the file is kept.
 		n.know(service("db"))
 		time.Sleep(20 * time.Second)
 		u = n.want("a1", berthv1.Alloc_running)
 		if u.GetTasks()[0].GetPid() != pid || n.file("local/a") != "10.0.0.1 10.0.0.2 " || len(events(u, "waiting")) == 0 {
 			t.Errorf("%v, %q", u.GetTasks()[0], n.file("local/a"))
 		}
-		// It is as before, then the agent is restarted: nothing happens.
+		// The data returns unchanged and the agent restarts: nothing happens.
 		n.know(service("db", "10.0.0.1", "10.0.0.2"))
 		n.restart()
 		time.Sleep(20 * time.Second)
 		if u = n.want("a1", berthv1.Alloc_running); u.GetTasks()[0].GetPid() != pid {
 			t.Errorf("restarted for nothing: %v", u)
 		}
-		// It changes while the agent is away.
+		// The data changes while the agent is down.
 		n.end()
 		n.answers.Store("variable:default/v", variable("v", "3"))
 		n.start()

@@ -42,11 +42,11 @@ const (
 	dialMax = 4 * time.Second
 	// steady is how long a session must last to reset the backoff.
 	steady = 10 * time.Second
-	// stalePatience is how long outdated assignments are refused. A lagging server catches up, but
+	// staleTimeout is how long outdated assignments are refused. A lagging server catches up, but
 	// a restored cluster of protocol 1 servers does not.
-	stalePatience = time.Minute
-	// sayAgain is the interval between warnings about the same failure.
-	sayAgain = 10 * time.Minute
+	staleTimeout = time.Minute
+	// logRepeatInterval is the interval between warnings about the same failure.
+	logRepeatInterval = 10 * time.Minute
 	// maxMessage limits a server message in bytes. The largest is a complete Assignments with its
 	// jobs.
 	maxMessage = 256 << 20
@@ -120,7 +120,7 @@ type Client struct {
 	connected  string                     // address of the session's server, or ""
 	conn       grpc.ClientConnInterface   // valid while connected
 	rpc        berthv1.AgentServiceClient // client for that server, or nil
-	said       map[string]time.Time       // when each failure message was last logged
+	lastLogged map[string]time.Time       // when each failure message was last logged
 }
 
 // New returns a Client without dialling.
@@ -193,11 +193,11 @@ func (c *Client) Run(ctx context.Context) error {
 // ended logs why a session was closed.
 func (c *Client) ended(ctx context.Context, addr string, err error) {
 	c.mu.Lock()
-	was, heard := c.connected, c.lastHeard
+	was, recordContact := c.connected, c.lastHeard
 	c.connected, c.rpc = "", nil
 	c.mu.Unlock()
 	if was != "" {
-		c.cfg.Contact(heard)
+		c.cfg.Contact(recordContact)
 	}
 	switch {
 	case ctx.Err() != nil:
@@ -205,21 +205,21 @@ func (c *Client) ended(ctx context.Context, addr string, err error) {
 	case was != "":
 		c.log.Warn("the session with the server ended; reconnecting, workloads keep running", "server", addr, "why", err)
 	default:
-		c.log.Log(ctx, c.loudness(addr+": "+err.Error()), "cannot establish a session with this server; retrying, workloads keep running", "server", addr, "why", err)
+		c.log.Log(ctx, c.logLevel(addr+": "+err.Error()), "cannot establish a session with this server; retrying, workloads keep running", "server", addr, "why", err)
 	}
 }
 
-// loudness returns the log level of a message, which is a warning at most once per sayAgain.
-func (c *Client) loudness(words string) slog.Level {
+// logLevel returns the log level of a message, which is a warning at most once per logRepeatInterval.
+func (c *Client) logLevel(message string) slog.Level {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if at, ok := c.said[words]; ok && time.Since(at) < sayAgain {
+	if at, ok := c.lastLogged[message]; ok && time.Since(at) < logRepeatInterval {
 		return slog.LevelDebug
 	}
-	if c.said == nil || len(c.said) > 100 {
-		c.said = map[string]time.Time{}
+	if c.lastLogged == nil || len(c.lastLogged) > 100 {
+		c.lastLogged = map[string]time.Time{}
 	}
-	c.said[words] = time.Now()
+	c.lastLogged[message] = time.Now()
 	return slog.LevelWarn
 }
 
@@ -278,8 +278,8 @@ func (c *Client) dial(addr string) (*grpc.ClientConn, error) {
 	return conn, nil
 }
 
-// heard records contact with a server.
-func (c *Client) heard() {
+// recordContact records contact with a server.
+func (c *Client) recordContact() {
 	c.mu.Lock()
 	c.lastHeard = time.Now()
 	c.mu.Unlock()

@@ -45,7 +45,7 @@ func TestFetchDisk(t *testing.T) {
 	for name, tc := range map[string]struct {
 		chunks     []*berthv1.FileChunk
 		end        error
-		atOnce     problem.Kind // what FetchDisk itself says
+		atOnce     problem.Kind // the error that FetchDisk returns
 		want       string
 		afterwards problem.Kind
 	}{

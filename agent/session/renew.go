@@ -35,7 +35,7 @@ func (l *live) renewIfDue(ctx context.Context, ack *berthv1.HeartbeatAck) {
 		if err := cert.Renew(call, l.conn); err == nil {
 			l.c.log.Info("renewed the node's certificate")
 		} else if ctx.Err() == nil {
-			l.c.log.Log(ctx, l.c.loudness("renewal"), "cannot renew the node's certificate; retrying", "error", err)
+			l.c.log.Log(ctx, l.c.logLevel("renewal"), "cannot renew the node's certificate; retrying", "error", err)
 			pause(ctx, jitter(renewRetry))
 		}
 	})

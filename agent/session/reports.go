@@ -15,8 +15,8 @@ const (
 	// few updates, so that updates coalesce under load.
 	shortSpacing, longSpacing = 5 * time.Millisecond, 50 * time.Millisecond
 	few                       = 4
-	// patience is how long a non-urgent report waits to be batched.
-	patience = 250 * time.Millisecond
+	// batchDelay is how long a non-urgent report waits to be batched.
+	batchDelay = 250 * time.Millisecond
 	// maxReport bounds one report, in updates and bytes.
 	maxReport      = 512
 	maxReportBytes = 1 << 20
@@ -46,7 +46,7 @@ func (r *Reports) Report(u *berthv1.AllocStatusUpdate, urgent bool) {
 	r.pending[u.GetAllocId()] = u
 	due := time.Now()
 	if !urgent {
-		due = due.Add(patience)
+		due = due.Add(batchDelay)
 	}
 	earlier := r.due.IsZero() || due.Before(r.due)
 	if earlier {

@@ -11,8 +11,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// TestReportsKeepTheNewest checks the queue against a map: whatever is reported, sent,
-// confirmed and lost on the way, each alloc's newest status stays until it is confirmed.
+// TestReportsKeepTheNewest checks the queue against a map. Each allocation's latest status must
+// stay queued until it is acknowledged, regardless of lost messages.
 func TestReportsKeepTheNewest(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := NewReports()
@@ -84,10 +84,10 @@ func TestUrgentReportsDoNotWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := NewReports()
 		r.Report(&berthv1.AllocStatusUpdate{AllocId: "a"}, false)
-		if d, ok := r.dueIn(); !ok || d != patience {
+		if d, ok := r.dueIn(); !ok || d != batchDelay {
 			t.Errorf("due in %s, %v", d, ok)
 		}
-		time.Sleep(patience / 2)
+		time.Sleep(batchDelay / 2)
 		r.Report(&berthv1.AllocStatusUpdate{AllocId: "b"}, true)
 		if d, ok := r.dueIn(); !ok || d != 0 {
 			t.Errorf("due in %s, %v", d, ok)

@@ -21,9 +21,9 @@ const (
 	// before silentMin.
 	silentPeriods = 3
 	silentMin     = 3 * time.Second
-	// mostPeriods is the maximum number of intervals between heartbeats while reports substitute
+	// maxHeartbeatGap is the maximum number of intervals between heartbeats while reports substitute
 	// for them. A heartbeat's response carries the server's time and the server list.
-	mostPeriods = 5
+	maxHeartbeatGap = 5
 	// reportRetry is the delay before resending a report that could not be committed.
 	reportRetry = 2 * time.Second
 	// maxStreams limits the concurrent user streams on a node.
@@ -32,14 +32,14 @@ const (
 
 // live is one session. Only its loop sends, and its receiver applies assignments.
 type live struct {
-	c        *Client
-	addr     string
-	conn     grpc.ClientConnInterface
-	stream   grpc.BidiStreamingClient[berthv1.AgentMessage, berthv1.ServerMessage]
-	rpc      berthv1.AgentServiceClient
-	cancel   context.CancelCauseFunc
-	silent   *time.Timer // closes the session if the server is silent
-	patience time.Duration
+	c          *Client
+	addr       string
+	conn       grpc.ClientConnInterface
+	stream     grpc.BidiStreamingClient[berthv1.AgentMessage, berthv1.ServerMessage]
+	rpc        berthv1.AgentServiceClient
+	cancel     context.CancelCauseFunc
+	silent     *time.Timer // closes the session if the server is silent
+	silenceTimeout time.Duration
 
 	acks    chan *berthv1.ReportAck
 	welcome chan time.Duration // receives the heartbeat interval whenever it changes
@@ -65,7 +65,7 @@ func (c *Client) session(ctx context.Context, addr string) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	l := &live{
-		c: c, addr: addr, conn: conn, rpc: berthv1.NewAgentServiceClient(conn), cancel: cancel, patience: greetTimeout,
+		c: c, addr: addr, conn: conn, rpc: berthv1.NewAgentServiceClient(conn), cancel: cancel, silenceTimeout: greetTimeout,
 		acks: make(chan *berthv1.ReportAck, 1), welcome: make(chan time.Duration, 1), slots: make(chan struct{}, maxStreams),
 	}
 	l.silent = time.AfterFunc(greetTimeout, func() {
@@ -111,12 +111,12 @@ func (l *live) receive(ctx context.Context) error {
 		if err != nil {
 			return cause(ctx, err)
 		}
-		l.silent.Reset(l.patience)
-		l.c.heard()
+		l.silent.Reset(l.silenceTimeout)
+		l.c.recordContact()
 		if err := l.take(ctx, m); err != nil {
 			return err
 		}
-		l.silent.Reset(l.patience) // handling the message may have taken a while
+		l.silent.Reset(l.silenceTimeout) // handling the message may have taken a while
 	}
 }
 
@@ -168,7 +168,7 @@ func (l *live) welcomed(w *berthv1.Welcome) error {
 	if period <= 0 {
 		period = silentMin
 	}
-	l.patience = max(silentPeriods*period, silentMin)
+	l.silenceTimeout = max(silentPeriods*period, silentMin)
 	select {
 	case <-l.welcome: // discard an unread value
 	default:
@@ -211,7 +211,7 @@ func (l *live) assigned(as *berthv1.Assignments) error {
 }
 
 // checkFresh refuses a server whose state is older than the agent's, because it would stop
-// allocations that it does not know yet. If no server has anything newer for stalePatience, the
+// allocations that it does not know yet. If no server has anything newer for staleTimeout, the
 // cluster was restored from a snapshot, and the agent accepts its state.
 func (c *Client) checkFresh(revision uint64) error {
 	c.mu.Lock()
@@ -223,7 +223,7 @@ func (c *Client) checkFresh(revision uint64) error {
 	if c.staleSince.IsZero() {
 		c.staleSince = time.Now()
 	}
-	if time.Since(c.staleSince) < stalePatience {
+	if time.Since(c.staleSince) < staleTimeout {
 		return problem.New(problem.Unavailable, "assignments", "the server has fallen behind: it is at revision %d, the agent was at %d", revision, c.revision)
 	}
 	c.log.Warn("all servers are behind the agent; assuming that the cluster was restored from a snapshot",
@@ -266,10 +266,10 @@ func (l *live) loop(ctx context.Context) {
 		case <-l.c.cfg.Reports.wake:
 		case <-report.C:
 			if m = l.report(); m != nil { // a report also counts as a heartbeat
-				beat.Reset(min(period, time.Until(beaten.Add(mostPeriods*period))))
+				beat.Reset(min(period, time.Until(beaten.Add(maxHeartbeatGap*period))))
 			}
 		case <-topics.changed:
-			topics.timer.Reset(topicsPause)
+			topics.timer.Reset(topicsBatchDelay)
 		case <-topics.timer.C:
 			m = topics.message()
 		}

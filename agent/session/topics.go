@@ -7,10 +7,10 @@ import (
 )
 
 const (
-	// topicsPause batches new topics.
-	topicsPause = 5 * time.Millisecond
-	// topicsAgain is how often unused topics are expired.
-	topicsAgain = time.Minute
+	// topicsBatchDelay batches new topics.
+	topicsBatchDelay = 5 * time.Millisecond
+	// topicsExpiryInterval is how often unused topics are expired.
+	topicsExpiryInterval = time.Minute
 )
 
 // topics sends the watched topics to one session's server.
@@ -34,7 +34,7 @@ func newTopics(from Discovery) *topics {
 
 // message returns the current list, or nil if it is unchanged.
 func (t *topics) message() *berthv1.AgentMessage {
-	t.timer.Reset(topicsAgain)
+	t.timer.Reset(topicsExpiryInterval)
 	wanted := t.from.Topics()
 	now := make(map[string]bool, len(wanted))
 	same := len(wanted) == len(t.told)

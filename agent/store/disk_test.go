@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// smallDisk mounts a tmpfs of so many bytes, where the test may.
+// smallDisk mounts a tmpfs of the given size, if the test is permitted to.
 func smallDisk(t *testing.T, bytes int) string {
 	t.Helper()
 	dir := t.TempDir()

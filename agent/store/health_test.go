@@ -26,7 +26,7 @@ func TestHealthIsKept(t *testing.T) {
 		}
 	}
 	u.AllocId = "alloc-07"
-	if err := s.Confirm([]*berthv1.AllocStatusUpdate{u}); err != nil { // that ends the report, not what is kept
+	if err := s.Confirm([]*berthv1.AllocStatusUpdate{u}); err != nil { // deletes the report but keeps the health
 		t.Fatal(err)
 	}
 	s = reopen(t, s, dir)
@@ -53,7 +53,7 @@ func TestHealthIsKept(t *testing.T) {
 	}
 }
 
-// TestAFileOfAnOlderAgent has no bucket for health: it is whole all the same.
+// TestAFileOfAnOlderAgent opens a valid file that has no health bucket.
 func TestAFileOfAnOlderAgent(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)

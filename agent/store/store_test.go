@@ -38,7 +38,7 @@ func reopen(t *testing.T, s *Store, dir string) *Store {
 	return open(t, dir)
 }
 
-// fill stores some of everything.
+// fill stores a record of every kind.
 func fill(t testing.TB, s *Store) {
 	t.Helper()
 	job := &berthv1.Job{Namespace: "default", Name: "web", Version: 3, Meta: map[string]string{"text": strings.Repeat("x", 5000)}}
@@ -92,8 +92,7 @@ func TestEverythingIsFoundAgain(t *testing.T) {
 	}
 }
 
-// Thousands of children's allocs are forgotten at a time, each by a goroutine of its own,
-// while others write.
+// Thousands of allocations are deleted concurrently, while other goroutines write.
 func BenchmarkForgetManyAtOnce(b *testing.B) {
 	const n = 2000
 	for b.Loop() {
@@ -236,8 +235,8 @@ func TestNewerFormatIsLeftAlone(t *testing.T) {
 	}
 }
 
-// TestDamageIsNoticed flips bytes of a good file: whatever is read afterwards is what
-// was written, or the file is moved aside. Nothing is read half or wrong.
+// TestDamageIsNoticed flips bytes of a valid file. Either the original data is read back, or the
+// file is moved aside.
 func TestDamageIsNoticed(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
@@ -273,8 +272,7 @@ func TestDamageIsNoticed(t *testing.T) {
 	}
 }
 
-// tryDamaged opens a file with this content and works with it; it says whether the
-// damage was noticed.
+// tryDamaged opens and uses a file with this content, and reports whether the damage was detected.
 func tryDamaged(t *testing.T, content []byte, want *Content) bool {
 	t.Helper()
 	dir := t.TempDir()
@@ -283,7 +281,7 @@ func tryDamaged(t *testing.T, content []byte, want *Content) bool {
 	}
 	s, err := Open(dir, slog.New(slog.DiscardHandler))
 	if err != nil {
-		return true // said, and nothing was touched
+		return true // reported without modifying the file
 	}
 	defer s.Close()
 	got, err := s.Load()
@@ -296,7 +294,7 @@ func tryDamaged(t *testing.T, content []byte, want *Content) bool {
 			t.Errorf("what was read is wrong: %s", diff)
 		}
 	}
-	_ = s.SaveReport(&berthv1.AllocStatusUpdate{AllocId: "new"}) // may fail, may not panic
+	_ = s.SaveReport(&berthv1.AllocStatusUpdate{AllocId: "new"}) // may fail, but must not panic
 	return s.Lost() != ""
 }
 
@@ -350,8 +348,8 @@ func TestManyWritersShareSyncs(t *testing.T) {
 	}
 }
 
-// TestAFailedWriteHurtsNobodyElse has one writer fail in a shared transaction.
-func TestAFailedWriteHurtsNobodyElse(t *testing.T) {
+// TestFailedWriteIsIsolated has one writer fail in a shared transaction.
+func TestFailedWriteIsIsolated(t *testing.T) {
 	s := open(t, t.TempDir())
 	defer s.Close()
 	good := &write{fn: func(tx *bbolt.Tx) error { return put(tx, bucketReports, []byte("good"), nil) }}

@@ -85,26 +85,26 @@ func (r *run) functions() template.FuncMap {
 	}
 }
 
-// know returns a topic's data and records the dependency.
-func (r *run) know(topic *berthv1.Topic, words string) (*berthv1.Known, bool) {
+// lookup returns a topic's data and records the dependency.
+func (r *run) lookup(topic *berthv1.Topic, describe string) (*berthv1.Known, bool) {
 	r.read[topic.Key()] = topic
 	k := r.in.Know(topic)
 	if k == nil {
-		r.note(&r.unknown, words)
+		r.note(&r.unknown, describe)
 	}
 	return k, k != nil
 }
 
-func (r *run) note(list *[]string, words string) {
-	if !slices.Contains(*list, words) && len(*list) < 20 {
-		*list = append(*list, words)
+func (r *run) note(list *[]string, describe string) {
+	if !slices.Contains(*list, describe) && len(*list) < 20 {
+		*list = append(*list, describe)
 	}
 }
 
 // service returns the ready instances that have all the tags, sorted by job, group, index and ID.
 func (r *run) service(name string, tags []string, must bool) ([]map[string]any, error) {
-	words := fmt.Sprintf("service %q", name)
-	k, ok := r.know(berthv1.ServiceTopic(r.in.Namespace, name), words)
+	describe := fmt.Sprintf("service %q", name)
+	k, ok := r.lookup(berthv1.ServiceTopic(r.in.Namespace, name), describe)
 	if !ok {
 		return nil, nil
 	}
@@ -119,7 +119,7 @@ func (r *run) service(name string, tags []string, must bool) ([]map[string]any, 
 		}
 	}
 	if len(ready) == 0 && must {
-		r.note(&r.missing, words+" (it has no ready instance)")
+		r.note(&r.missing, describe+" (it has no ready instance)")
 	}
 	slices.SortFunc(ready, func(a, b *berthv1.ServiceInstance) int {
 		return cmp.Or(strings.Compare(a.GetJob(), b.GetJob()), strings.Compare(a.GetGroup(), b.GetGroup()),
@@ -136,11 +136,11 @@ func (r *run) service(name string, tags []string, must bool) ([]map[string]any, 
 }
 
 func (r *run) variable(name string, must bool) (map[string]string, error) {
-	words := fmt.Sprintf("variable %q", name)
+	describe := fmt.Sprintf("variable %q", name)
 	r.readsVariable = true
-	k, ok := r.know(berthv1.VariableTopic(r.in.Namespace, name), words)
+	k, ok := r.lookup(berthv1.VariableTopic(r.in.Namespace, name), describe)
 	if ok && k.GetVariable() == nil && must {
-		r.note(&r.missing, words)
+		r.note(&r.missing, describe)
 	}
 	items := k.GetVariable().GetItems()
 	if items == nil {

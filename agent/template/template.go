@@ -63,7 +63,7 @@ func Render(spec *berthv1.Template, text string, in Input) (Output, error) {
 	t, err := template.New("template").Delims(spec.GetLeftDelimiter(), spec.GetRightDelimiter()).
 		Option("missingkey=error").Funcs(r.functions()).Parse(text)
 	if err != nil {
-		return Output{}, problem.New(problem.Invalid, spec.GetDestination(), "%s", words(err))
+		return Output{}, problem.New(problem.Invalid, spec.GetDestination(), "%s", describe(err))
 	}
 	for _, part := range t.Templates() {
 		if part.Tree != nil {
@@ -83,18 +83,18 @@ func Render(spec *berthv1.Template, text string, in Input) (Output, error) {
 	case len(out.Missing)+len(out.Unknown) > 0:
 		return out, nil // the error stems from a placeholder for missing data
 	case r.readsVariable && strings.Contains(err.Error(), "map has no entry for key"):
-		out.Missing = append(out.Missing, "a variable's item: "+words(err))
+		out.Missing = append(out.Missing, "a variable's item: "+describe(err))
 		return out, nil
 	}
-	return out, problem.New(problem.Invalid, spec.GetDestination(), "%s", words(err))
+	return out, problem.New(problem.Invalid, spec.GetDestination(), "%s", describe(err))
 }
 
 // quotedValue matches the errors that print a value. Errors become task events, and the value may
 // come from a variable.
 var quotedValue = regexp.MustCompile(`(?s)(can't iterate over|can't use|non-comparable types?|invalid character|cannot unmarshal number) .*`)
 
-// words converts a text/template error to the form "line 3: ...".
-func words(err error) string {
+// describe converts a text/template error to the form "line 3: ...".
+func describe(err error) string {
 	s := err.Error()
 	if limit := (errLimit)(""); errors.As(err, &limit) {
 		return string(limit)

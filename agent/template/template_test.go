@@ -80,10 +80,10 @@ func TestMissing(t *testing.T) {
 	}
 }
 
-// TestBounds: whatever a template does, it comes to an end.
+// TestBounds checks that every template terminates.
 func TestBounds(t *testing.T) {
 	for text, want := range map[string]string{
-		`{{ range 1000000000000 }}{{ end }}`:                                              "rounds",
+		`{{ range 1000000000000 }}{{ end }}`:                                              "loop iterations",
 		`{{ range 1000000000000 }}xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx{{ end }}`:    "KiB",
 		`{{ define "x" }}{{ template "x" }}{{ template "x" }}{{ end }}{{ template "x" }}`: "e",
 		`{{ $x := "xxxxxxxx" }}{{ range 60 }}{{ $x = print $x $x }}{{ end }}`:             "KiB",

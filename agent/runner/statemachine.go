@@ -58,8 +58,8 @@ type situation struct {
 	now     time.Time
 }
 
-// lingers reports whether the task is within its shutdown delay.
-func (s situation) lingers() bool { return s.stop && !s.stopped && s.now.Before(s.stopAt) }
+// inShutdownDelay reports whether the task is within its shutdown delay.
+func (s situation) inShutdownDelay() bool { return s.stop && !s.stopped && s.now.Before(s.stopAt) }
 
 // next is a task's state machine. It is pure, and each step is at most one driver operation.
 func next(s situation) op {
@@ -86,7 +86,7 @@ func next(s situation) op {
 		switch {
 		case !s.attached:
 			return opRecover
-		case !s.stopped && (s.stop && !s.lingers() || s.rec.Restart != "" || s.rec.Unhealthy != "" || s.rec.GiveUp != ""):
+		case !s.stopped && (s.stop && !s.inShutdownDelay() || s.rec.Restart != "" || s.rec.Unhealthy != "" || s.rec.GiveUp != ""):
 			return opStop
 		case s.departs && !s.stop && !s.stopped:
 			return opDepart
@@ -110,7 +110,7 @@ func (s situation) until() time.Time {
 			at = t
 		}
 	}
-	if s.lingers() {
+	if s.inShutdownDelay() {
 		sooner(s.stopAt)
 	}
 	if s.outdated && !s.stopped {
@@ -152,11 +152,11 @@ func policyFor(job *berthv1.Job, group *berthv1.Group, task *berthv1.Task) polic
 	}
 	p.maxDelay = max(p.maxDelay, p.delay)
 	p.waitOut = r.GetMode() == "delay"
-	switch part := partOf(task); part {
-	case partMain:
+	switch role := roleOf(task); role {
+	case roleMain:
 		p.onSuccess = job.GetType() == berthv1.Job_service || job.GetType() == berthv1.Job_system
 	default:
-		p.onSuccess = part.sidecar()
+		p.onSuccess = role.sidecar()
 	}
 	return p
 }
@@ -170,8 +170,8 @@ type verdict struct {
 	why    string
 }
 
-// judge decides whether a task that has exited is restarted. It is pure.
-func judge(rec *store.Task, p policy, stop bool, now time.Time) verdict {
+// decideRestart decides whether a task that has exited is restarted. It is pure.
+func decideRestart(rec *store.Task, p policy, stop bool, now time.Time) verdict {
 	ok := (rec.Exit == nil || rec.Exit.OK()) && rec.Unhealthy == ""
 	switch {
 	case rec.State.GetMovedTo() != "":

@@ -42,8 +42,8 @@ func web(t *testing.T, u *berthv1.AllocStatusUpdate) *berthv1.ServiceInstance {
 	return u.GetServices()[0]
 }
 
-func (n *node) fail(check, words string) { n.probes.Store(check, health.Outcome{Output: words}) }
-func (n *node) pass(check string)        { n.probes.Delete(check) }
+func (n *node) fail(check, text string) { n.probes.Store(check, health.Outcome{Output: text}) }
+func (n *node) pass(check string)       { n.probes.Delete(check) }
 
 // stopAlloc tells an alloc to stop.
 func (n *node) stopAlloc(rev uint64, job *berthv1.Job, a *berthv1.Alloc, why string) {
@@ -94,7 +94,7 @@ func TestServiceFollowsItsChecks(t *testing.T) {
 			t.Errorf("what has ended offers %v", u)
 		}
 		first := n.reports.since(began)[0]
-		if i := web(t, first.AllocStatusUpdate); i.GetReady() || i.GetReason() != "it is to stop: scaled down" || !first.urgent || first.GetTasks()[0].GetPhase() != berthv1.TaskState_started {
+		if i := web(t, first.AllocStatusUpdate); i.GetReady() || i.GetReason() != "stopping: scaled down" || !first.urgent || first.GetTasks()[0].GetPhase() != berthv1.TaskState_started {
 			t.Errorf("first it says %v", first)
 		}
 	})
@@ -253,7 +253,7 @@ func TestLivenessRestarts(t *testing.T) {
 		n.fail("http", "status 500")
 		time.Sleep(time.Minute)
 		u = n.want("a1", berthv1.Alloc_failed)
-		want := `task "web" failed: check http of service web fails: status 500; ended by SIGTERM; the restarts that the policy allows are used up`
+		want := `task "web" failed: check http of service web fails: status 500; terminated by SIGTERM; restart attempts are exhausted`
 		if u.GetTasks()[0].GetRestarts() != 2 || u.GetStatusReason() != want {
 			t.Errorf("%d restarts, %q, want %q", u.GetTasks()[0].GetRestarts(), u.GetStatusReason(), want)
 		}
@@ -280,8 +280,8 @@ func TestScriptChecks(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		for _, i := range n.want("a1", berthv1.Alloc_running).GetServices() {
 			want := map[string]string{
-				"web": "", "good": "", "bad": "check c: exit code 3", "slow": "check c: did not end within 1s",
-				"whose":   "check c: the group has 2 main tasks: the check must name the one that its script runs in",
+				"web": "", "good": "", "bad": "check c: exit code 3", "slow": "check c: timed out after 1s",
+				"whose":   "check c: the group has 2 main tasks, so the script check must specify its task",
 				"bare":    `check c: the driver "bare" cannot run commands in a task`,
 				"unknown": "check c has not passed yet", // its task never runs
 			}[i.GetService()]

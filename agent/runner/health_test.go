@@ -45,10 +45,10 @@ func TestTrial(t *testing.T) {
 		{"at once", &strategy{deadline: time.Minute}, []heard{{0, "a", false, 1}}, berthv1.Alloc_healthy, 0},
 		{"nobody asks", nil, []heard{{0, "a", false, 1}, {100, "", true, 1}}, berthv1.Alloc_undecided, 0},
 	} {
-		var tr trial
+		var tr healthTracker
 		var wake time.Time
 		for _, h := range tc.heard {
-			tr, wake = tr.hear(tc.s, evidence{version: h.version, ended: h.ended, run: h.run, now: base.Add(time.Duration(h.at) * time.Second)})
+			tr, wake = tr.evaluate(tc.s, evidence{version: h.version, ended: h.ended, run: h.run, now: base.Add(time.Duration(h.at) * time.Second)})
 		}
 		want := time.Time{}
 		if tc.wake > 0 {

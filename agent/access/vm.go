@@ -16,7 +16,7 @@ import (
 
 // power returns a running task and its driver as the optional interface P, if the driver declares
 // the capability that the order needs.
-func power[P any](s *Server, allocID, task string, order *berthv1.StreamOrder) (P, *drivers.Task, error) {
+func driverFor[P any](s *Server, allocID, task string, order *berthv1.StreamOrder) (P, *drivers.Task, error) {
 	var none P
 	d, t, err := s.allocs.Running(allocID, task)
 	if err != nil {
@@ -38,14 +38,14 @@ func power[P any](s *Server, allocID, task string, order *berthv1.StreamOrder) (
 func (s *Server) machine(ctx context.Context, order *berthv1.StreamOrder) (*berthv1.StreamFrame, error) {
 	switch o := order.GetOrder().(type) {
 	case *berthv1.StreamOrder_Control:
-		c, task, err := power[drivers.Controller](s, o.Control.GetAllocId(), o.Control.GetTask(), order)
+		c, task, err := driverFor[drivers.Controller](s, o.Control.GetAllocId(), o.Control.GetTask(), order)
 		if err != nil {
 			return nil, err
 		}
 		s.log.Info("VM control action", "alloc", task.AllocID, "task", task.Name, "action", o.Control.GetAction())
 		return nil, c.Control(ctx, task.ID, drivers.Action(o.Control.GetAction()))
 	case *berthv1.StreamOrder_Screenshot:
-		c, task, err := power[drivers.Screenshotter](s, o.Screenshot.GetAllocId(), o.Screenshot.GetTask(), order)
+		c, task, err := driverFor[drivers.Screenshotter](s, o.Screenshot.GetAllocId(), o.Screenshot.GetTask(), order)
 		if err != nil {
 			return nil, err
 		}
@@ -73,21 +73,21 @@ func (s *Server) snapshots(ctx context.Context, order *berthv1.StreamOrder) (*be
 	if !ok {
 		return nil, problem.New(problem.Unsupported, "order", "this agent does not support the request").WithRemedy("upgrade the agent")
 	}
-	p, task, err := power[drivers.Snapshotter](s, named.GetAllocId(), named.GetTask(), order)
+	p, task, err := driverFor[drivers.Snapshotter](s, named.GetAllocId(), named.GetTask(), order)
 	if err != nil {
 		return nil, err
 	}
 	switch o := order.GetOrder().(type) {
 	case *berthv1.StreamOrder_Snapshot:
 		s.log.Info("taking a snapshot", "alloc", task.AllocID, "task", task.Name, "snapshot", o.Snapshot.GetName())
-		made, err := p.Snapshot(ctx, task.ID, &drivers.SnapshotRequest{
+		result, err := p.Snapshot(ctx, task.ID, &drivers.SnapshotRequest{
 			Name: o.Snapshot.GetName(), Description: o.Snapshot.GetDescription(),
 			Memory: o.Snapshot.GetMemory(), Consistent: o.Snapshot.GetConsistent(),
 		})
 		if err != nil {
 			return nil, err
 		}
-		return &berthv1.StreamFrame{Body: &berthv1.StreamFrame_Snapshot{Snapshot: snapshotToProto(made)}}, nil
+		return &berthv1.StreamFrame{Body: &berthv1.StreamFrame_Snapshot{Snapshot: snapshotToProto(result)}}, nil
 	case *berthv1.StreamOrder_Revert:
 		s.log.Info("reverting to a snapshot", "alloc", task.AllocID, "task", task.Name, "snapshot", o.Revert.GetName())
 		return nil, p.Revert(ctx, task.ID, o.Revert.GetName())
@@ -135,7 +135,7 @@ func snapshotToProto(s *drivers.Snapshot) *berthv1.AllocSnapshot {
 // attach connects a console or display to the stream until either is closed.
 func (s *Server) attach(ctx context.Context, order *berthv1.StreamOrder, out *sender, in <-chan *berthv1.StreamFrame) error {
 	start := order.GetAttach()
-	a, task, err := power[drivers.Attacher](s, start.GetAllocId(), start.GetTask(), order)
+	a, task, err := driverFor[drivers.Attacher](s, start.GetAllocId(), start.GetTask(), order)
 	if err != nil {
 		return err
 	}

@@ -14,21 +14,21 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// shelf stores the backups of one VM in a backup location.
-type shelf interface {
+// location stores the backups of one VM in a backup location.
+type location interface {
 	// ids lists the complete backups in any order.
 	ids(ctx context.Context) ([]string, error)
 	// size and open access a file of a backup.
 	size(ctx context.Context, id, file string) (uint64, error)
 	open(ctx context.Context, id, file string) (io.ReadCloser, error)
 	// local returns a local path for a backup's file, downloading it to temp if necessary.
-	local(ctx context.Context, b *berthv1.Backup, file, temp string, tell Tell) (string, error)
+	local(ctx context.Context, b *berthv1.Backup, file, temp string, progress Tell) (string, error)
 
 	// lock excludes other writers on this host and on hosts that share the directory.
 	lock() (release func(), err error)
 	// begin returns an empty directory, whose content becomes the backup when keep returns.
 	begin(ctx context.Context, id string) (dir string, err error)
-	keep(ctx context.Context, b *berthv1.Backup, dir string, tell Tell) error
+	keep(ctx context.Context, b *berthv1.Backup, dir string, progress Tell) error
 	// remove deletes a backup, starting with its manifest.
 	remove(ctx context.Context, b *berthv1.Backup) error
 }
@@ -64,7 +64,7 @@ func (k *Keeper) names() []string {
 
 func isURL(place string) bool { return strings.Contains(place, "://") }
 
-func (k *Keeper) shelf(name, machine string) (shelf, error) {
+func (k *Keeper) location(name, machine string) (location, error) {
 	place, err := k.place(name)
 	if err != nil {
 		return nil, err
@@ -81,7 +81,7 @@ func (k *Keeper) shelf(name, machine string) (shelf, error) {
 		return nil, problem.New(problem.Invalid, "place", "the backup location is not a valid URL")
 	}
 	client := &http.Client{Transport: k.Egress.Transport(), CheckRedirect: checkRedirect}
-	return &website{base: base.JoinPath(escaped(parts)...), temp: k.Temp, client: client}, nil
+	return &httpLocation{base: base.JoinPath(escaped(parts)...), temp: k.Temp, client: client}, nil
 }
 
 func escaped(parts []string) []string {

@@ -114,10 +114,10 @@ func TestJudge(t *testing.T) {
 		{"a service ends well", &store.Task{Exit: ok}, service, false, verdict{again: true, counts: true, at: now.Add(time.Second)}},
 		{"a service fails", &store.Task{Exit: bad}, service, false, verdict{again: true, counts: true, at: now.Add(time.Second)}},
 		{"the delay doubles", &store.Task{Exit: bad, Restarts: ago(5 * time.Second)}, service, false, verdict{again: true, counts: true, at: now.Add(2 * time.Second)}},
-		{"used up", &store.Task{Exit: bad, Restarts: ago(9*time.Second, 5*time.Second)}, service, false, verdict{failed: true, why: "the restarts that the policy allows are used up"}},
+		{"used up", &store.Task{Exit: bad, Restarts: ago(9*time.Second, 5*time.Second)}, service, false, verdict{failed: true, why: "restart attempts are exhausted"}},
 		{"old ones do not count", &store.Task{Exit: bad, Restarts: ago(2*time.Minute, 5*time.Second)}, service, false, verdict{again: true, counts: true, at: now.Add(2 * time.Second)}},
 		{"used up, mode delay", &store.Task{Exit: bad, Restarts: ago(9*time.Second, 5*time.Second)}, patient, false,
-			verdict{again: true, counts: true, at: now.Add(51 * time.Second), why: "the restarts of this interval are used up"}},
+			verdict{again: true, counts: true, at: now.Add(51 * time.Second), why: "restart attempts are exhausted for this interval"}},
 		{"a batch task ends well", &store.Task{Exit: ok}, batch, false, verdict{}},
 		{"a batch task fails", &store.Task{Exit: bad}, batch, false, verdict{again: true, counts: true, at: now.Add(time.Second)}},
 		{"stopped", &store.Task{Exit: &drivers.Exit{Signal: 15}}, service, true, verdict{}},
@@ -126,12 +126,12 @@ func TestJudge(t *testing.T) {
 		{"restart ordered", &store.Task{Exit: ok, Restart: "somebody ordered it", Restarts: ago(1, 2, 3)}, batch, false, verdict{again: true, at: now, why: "somebody ordered it"}},
 		{"unwell, and ended well", &store.Task{Exit: ok, Unhealthy: "check"}, batch, false, verdict{again: true, counts: true, at: now.Add(time.Second)}},
 		{"unwell, used up", &store.Task{Exit: ok, Unhealthy: "check", Restarts: ago(9*time.Second, 5*time.Second)}, batch, false,
-			verdict{failed: true, why: "the restarts that the policy allows are used up"}},
+			verdict{failed: true, why: "restart attempts are exhausted"}},
 		{"unwell and stopped", &store.Task{Exit: ok, Unhealthy: "check"}, service, true, verdict{}},
 		{"the clock went back", &store.Task{Exit: bad, Restarts: []time.Time{now.Add(time.Hour), now.Add(2 * time.Hour)}}, service, false,
-			verdict{failed: true, why: "the restarts that the policy allows are used up"}},
+			verdict{failed: true, why: "restart attempts are exhausted"}},
 	} {
-		if got := judge(tc.rec, tc.p, tc.stop, now); got != tc.want {
+		if got := decideRestart(tc.rec, tc.p, tc.stop, now); got != tc.want {
 			t.Errorf("%s:\n got %+v\nwant %+v", tc.name, got, tc.want)
 		}
 	}

@@ -23,9 +23,9 @@ const (
 	newest = "newest.json"
 )
 
-// website stores backups on an HTTP server that supports PUT and GET, such as WebDAV, nginx or an
+// httpLocation stores backups on an HTTP server that supports PUT and GET, such as WebDAV, nginx or an
 // object store behind a proxy. Files are staged in temp.
-type website struct {
+type httpLocation struct {
 	base   *url.URL
 	temp   string
 	client *http.Client
@@ -45,7 +45,7 @@ func checkRedirect(next *http.Request, via []*http.Request) error {
 type content func() (io.ReadCloser, error)
 
 // do sends a request, and returns NotFound for a missing file. The caller closes the body.
-func (w *website) do(ctx context.Context, method, file string, body content, size int64) (*http.Response, error) {
+func (w *httpLocation) do(ctx context.Context, method, file string, body content, size int64) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, w.base.JoinPath(file).String(), nil)
 	if err != nil {
 		return nil, problem.New(problem.Invalid, "place", "%w", err)
@@ -72,11 +72,11 @@ func (w *website) do(ctx context.Context, method, file string, body content, siz
 		return resp, nil
 	}
 	_ = resp.Body.Close()
-	return nil, refusal(method, file, resp)
+	return nil, responseError(method, file, resp)
 }
 
-// refusal converts an error response to a problem.
-func refusal(method, file string, resp *http.Response) error {
+// responseError converts an error response to a problem.
+func responseError(method, file string, resp *http.Response) error {
 	p := problem.New(problem.Unavailable, "place", "the backup server responded to %s %s with %s", method, file, resp.Status)
 	switch resp.StatusCode {
 	case http.StatusNotFound, http.StatusGone:
@@ -95,7 +95,7 @@ func refusal(method, file string, resp *http.Response) error {
 	return p
 }
 
-func (w *website) put(ctx context.Context, file string, body content, size int64) error {
+func (w *httpLocation) put(ctx context.Context, file string, body content, size int64) error {
 	resp, err := w.do(ctx, http.MethodPut, file, body, size)
 	if err != nil {
 		return err
@@ -103,11 +103,11 @@ func (w *website) put(ctx context.Context, file string, body content, size int64
 	return resp.Body.Close()
 }
 
-func (w *website) putText(ctx context.Context, file string, text []byte) error {
+func (w *httpLocation) putText(ctx context.Context, file string, text []byte) error {
 	return w.put(ctx, file, func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(text)), nil }, int64(len(text)))
 }
 
-func (w *website) ids(ctx context.Context) ([]string, error) {
+func (w *httpLocation) ids(ctx context.Context) ([]string, error) {
 	resp, err := w.do(ctx, http.MethodGet, index, nil, 0)
 	if problem.Is(err, problem.NotFound) {
 		return nil, nil
@@ -123,7 +123,7 @@ func (w *website) ids(ctx context.Context) ([]string, error) {
 	return slices.DeleteFunc(ids, func(id string) bool { return !plain(id) }), nil
 }
 
-func (w *website) putIDs(ctx context.Context, ids []string) error {
+func (w *httpLocation) putIDs(ctx context.Context, ids []string) error {
 	text, err := json.Marshal(ids)
 	if err != nil {
 		return err
@@ -131,7 +131,7 @@ func (w *website) putIDs(ctx context.Context, ids []string) error {
 	return w.putText(ctx, index, text)
 }
 
-func (w *website) size(ctx context.Context, id, file string) (uint64, error) {
+func (w *httpLocation) size(ctx context.Context, id, file string) (uint64, error) {
 	resp, err := w.do(ctx, http.MethodHead, id+"/"+file, nil, 0)
 	if err != nil {
 		return 0, err
@@ -140,7 +140,7 @@ func (w *website) size(ctx context.Context, id, file string) (uint64, error) {
 	return uint64(max(resp.ContentLength, 0)), nil
 }
 
-func (w *website) open(ctx context.Context, id, file string) (io.ReadCloser, error) {
+func (w *httpLocation) open(ctx context.Context, id, file string) (io.ReadCloser, error) {
 	resp, err := w.do(ctx, http.MethodGet, id+"/"+file, nil, 0)
 	if err != nil {
 		return nil, err
@@ -148,7 +148,7 @@ func (w *website) open(ctx context.Context, id, file string) (io.ReadCloser, err
 	return resp.Body, nil
 }
 
-func (w *website) local(ctx context.Context, b *berthv1.Backup, file, temp string, tell Tell) (string, error) {
+func (w *httpLocation) local(ctx context.Context, b *berthv1.Backup, file, temp string, progress Tell) (string, error) {
 	from, err := w.open(ctx, b.GetId(), file)
 	if err != nil {
 		return "", err
@@ -164,7 +164,7 @@ func (w *website) local(ctx context.Context, b *berthv1.Backup, file, temp strin
 	if i < 0 {
 		return "", problem.New(problem.Invalid, "id", "backup %s has no file %s", b.GetId(), file)
 	}
-	size, sum, err := readAll(ctx, io.TeeReader(from, to), b.GetDisks()[i].GetSize(), func(done, total uint64) { tell("fetching "+file, done, total) })
+	size, sum, err := readAll(ctx, io.TeeReader(from, to), b.GetDisks()[i].GetSize(), func(done, total uint64) { progress("fetching "+file, done, total) })
 	if err == nil && (size != b.GetDisks()[i].GetSize() || sum != b.GetDisks()[i].GetSha256()) {
 		err = problem.New(problem.Conflict, "id", "%s/%s is damaged: checksum mismatch", b.GetId(), file)
 	}
@@ -172,15 +172,15 @@ func (w *website) local(ctx context.Context, b *berthv1.Backup, file, temp strin
 }
 
 // lock is a no-op: only one agent runs a VM, and the driver serializes its copies.
-func (w *website) lock() (func(), error) { return func() {}, nil }
+func (w *httpLocation) lock() (func(), error) { return func() {}, nil }
 
 // begin checks that the server accepts uploads before any disk is copied.
-func (w *website) begin(ctx context.Context, _ string) (string, error) {
+func (w *httpLocation) begin(ctx context.Context, _ string) (string, error) {
 	ids, err := w.ids(ctx)
 	if err != nil {
 		return "", err
 	}
-	w.forgetPart(ctx, ids)
+	w.deletePartial(ctx, ids)
 	if err := w.putText(ctx, newest, []byte("{}")); err != nil {
 		return "", err
 	}
@@ -191,7 +191,7 @@ func (w *website) begin(ctx context.Context, _ string) (string, error) {
 	return dir, nil
 }
 
-func (w *website) keep(ctx context.Context, b *berthv1.Backup, dir string, tell Tell) error {
+func (w *httpLocation) keep(ctx context.Context, b *berthv1.Backup, dir string, progress Tell) error {
 	ids, err := w.ids(ctx)
 	if err != nil {
 		return err
@@ -200,15 +200,15 @@ func (w *website) keep(ctx context.Context, b *berthv1.Backup, dir string, tell 
 	if err != nil {
 		return err
 	}
-	if err := w.sendAll(ctx, b, text, dir, tell); err != nil {
-		w.forget(context.WithoutCancel(ctx), b)
+	if err := w.sendAll(ctx, b, text, dir, progress); err != nil {
+		w.deleteFiles(context.WithoutCancel(ctx), b)
 		return err
 	}
 	return w.putIDs(ctx, append(ids, b.GetId()))
 }
 
-// forgetPart deletes an incomplete upload that a crashed agent left behind.
-func (w *website) forgetPart(ctx context.Context, whole []string) {
+// deletePartial deletes an incomplete upload that a crashed agent left behind.
+func (w *httpLocation) deletePartial(ctx context.Context, whole []string) {
 	resp, err := w.do(ctx, http.MethodGet, newest, nil, 0)
 	if err != nil {
 		return // there is none, or the next request will fail too
@@ -216,12 +216,12 @@ func (w *website) forgetPart(ctx context.Context, whole []string) {
 	defer resp.Body.Close()
 	text, err := io.ReadAll(io.LimitReader(resp.Body, maxManifest))
 	if b, bad := manifestFrom(text); err == nil && bad == nil && plain(b.GetId()) && !slices.Contains(whole, b.GetId()) {
-		w.forget(ctx, b)
+		w.deleteFiles(ctx, b)
 	}
 }
 
 // sendAll uploads a backup: first the list of files to delete on failure, and last the manifest.
-func (w *website) sendAll(ctx context.Context, b *berthv1.Backup, text []byte, dir string, tell Tell) error {
+func (w *httpLocation) sendAll(ctx context.Context, b *berthv1.Backup, text []byte, dir string, progress Tell) error {
 	if err := w.putText(ctx, newest, text); err != nil {
 		return err
 	}
@@ -232,7 +232,7 @@ func (w *website) sendAll(ctx context.Context, b *berthv1.Backup, text []byte, d
 			if err != nil {
 				return nil, unwritable(err)
 			}
-			return &told{File: f, tell: func(done uint64) { tell("sending "+d.GetFile(), done, size) }}, nil
+			return &progressReader{File: f, progress: func(done uint64) { progress("sending "+d.GetFile(), done, size) }}, nil
 		}, int64(size))
 		if err != nil {
 			return err
@@ -241,21 +241,21 @@ func (w *website) sendAll(ctx context.Context, b *berthv1.Backup, text []byte, d
 	return w.putText(ctx, b.GetId()+"/"+manifest, text)
 }
 
-// told reports the progress of a reader.
-type told struct {
+// progressReader reports the progress of a reader.
+type progressReader struct {
 	*os.File
-	done uint64
-	tell func(done uint64)
+	done     uint64
+	progress func(done uint64)
 }
 
-func (t *told) Read(p []byte) (int, error) {
+func (t *progressReader) Read(p []byte) (int, error) {
 	n, err := t.File.Read(p)
 	t.done += uint64(n)
-	t.tell(t.done)
+	t.progress(t.done)
 	return n, err
 }
 
-func (w *website) remove(ctx context.Context, b *berthv1.Backup) error {
+func (w *httpLocation) remove(ctx context.Context, b *berthv1.Backup) error {
 	ids, err := w.ids(ctx)
 	if err != nil {
 		return err
@@ -263,12 +263,12 @@ func (w *website) remove(ctx context.Context, b *berthv1.Backup) error {
 	if err := w.putIDs(ctx, slices.DeleteFunc(ids, func(id string) bool { return id == b.GetId() })); err != nil {
 		return err
 	}
-	w.forget(ctx, b)
+	w.deleteFiles(ctx, b)
 	return nil
 }
 
-// forget deletes the files of a removed backup, if the server supports DELETE.
-func (w *website) forget(ctx context.Context, b *berthv1.Backup) {
+// deleteFiles deletes the files of a removed backup, if the server supports DELETE.
+func (w *httpLocation) deleteFiles(ctx context.Context, b *berthv1.Backup) {
 	names := []string{manifest}
 	for _, d := range b.GetDisks() {
 		names = append(names, d.GetFile())

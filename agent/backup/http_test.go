@@ -76,7 +76,7 @@ func TestWebServerFails(t *testing.T) {
 		"full":         {status(http.StatusInsufficientStorage, isDisk), problem.Exhausted, "507"},
 		"moved":        {status(http.StatusMovedPermanently, isPut), problem.Unavailable, "/elsewhere"},
 		"no password":  {status(http.StatusUnauthorized, isPut), problem.Unavailable, "user:password@"},
-		"takes none":   {status(http.StatusMethodNotAllowed, isPut), problem.Unavailable, "by PUT"},
+		"takes none":   {status(http.StatusMethodNotAllowed, isPut), problem.Unavailable, "enable PUT"},
 		"no manifests": {status(http.StatusBadGateway, func(r *http.Request) bool { return isPut(r) && path.Base(r.URL.Path) == manifest }), problem.Unavailable, "502"},
 		"dies": {func(_ http.ResponseWriter, r *http.Request) bool {
 			if isDisk(r) {
@@ -84,7 +84,7 @@ func TestWebServerFails(t *testing.T) {
 				panic(http.ErrAbortHandler) // closes the connection
 			}
 			return false
-		}, problem.Unavailable, "web server"},
+		}, problem.Unavailable, "backup server"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := &webdav{}

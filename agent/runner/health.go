@@ -35,15 +35,15 @@ func strategyFor(job *berthv1.Job, group *berthv1.Group) *strategy {
 	return s
 }
 
-// trial tracks an allocation's health for one job version. The result is decided once.
-type trial struct {
+// healthTracker tracks an allocation's health for one job version. The result is decided once.
+type healthTracker struct {
 	version uint64
 	verdict berthv1.Alloc_Health
 	at      time.Time // time of the result
 	// began is when this agent started tracking, and well is the start of the current healthy
 	// period. Both use the monotonic clock and are not stored, so a restarted agent starts over.
-	began, well time.Time
-	run         string // identifies the run that has been healthy
+	began, healthySince time.Time
+	run                 string // identifies the run that has been healthy
 }
 
 // evidence is the input of a health decision.
@@ -56,12 +56,12 @@ type evidence struct {
 	now time.Time
 }
 
-// hear returns the state after new evidence, and the time of the next evaluation or zero. It is
+// evaluate returns the state after new evidence, and the time of the next evaluation or zero. It is
 // pure.
-func (t trial) hear(s *strategy, e evidence) (trial, time.Time) {
+func (t healthTracker) evaluate(s *strategy, e evidence) (healthTracker, time.Time) {
 	if t.version != e.version || t.began.IsZero() && t.verdict == berthv1.Alloc_undecided {
 		if t.version != e.version {
-			t = trial{version: e.version}
+			t = healthTracker{version: e.version}
 		}
 		t.began = e.now
 	}
@@ -69,9 +69,9 @@ func (t trial) hear(s *strategy, e evidence) (trial, time.Time) {
 		return t, time.Time{}
 	}
 	if e.run != t.run {
-		t.run, t.well = e.run, e.now
+		t.run, t.healthySince = e.run, e.now
 	}
-	healthyAt, deadline := t.well.Add(s.least), t.began.Add(s.deadline)
+	healthyAt, deadline := t.healthySince.Add(s.least), t.began.Add(s.deadline)
 	switch {
 	case e.ended:
 		t.verdict, t.at = berthv1.Alloc_unhealthy, e.now
@@ -87,13 +87,13 @@ func (t trial) hear(s *strategy, e evidence) (trial, time.Time) {
 	return t, time.Time{}
 }
 
-// wellness identifies a group's current healthy run: its main tasks are running, their drivers
+// healthyRunID identifies a group's current healthy run: its main tasks are running, their drivers
 // report no abnormal condition, and any required readiness checks pass. Otherwise it returns "".
 // The value changes after any interruption.
-func wellness(g *berthv1.Group, s *strategy, c condition, states map[string]*berthv1.TaskState) string {
-	run := runOf(states, targets(g, nil))
+func healthyRunID(g *berthv1.Group, s *strategy, c condition, states map[string]*berthv1.TaskState) string {
+	run := runID(states, targets(g, nil))
 	for _, name := range targets(g, nil) {
-		if conditionWords(states[name]) != "" {
+		if formatCondition(states[name]) != "" {
 			return ""
 		}
 	}

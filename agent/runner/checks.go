@@ -14,17 +14,17 @@ import (
 )
 
 const (
-	// newsSpacing is the minimum interval between an allocation's check-triggered reports.
-	newsSpacing = time.Second
-	// wordsSpacing applies instead if only the output of a non-passing check changed.
-	wordsSpacing = 30 * time.Second
+	// checkReportInterval is the minimum interval between an allocation's check-triggered reports.
+	checkReportInterval = time.Second
+	// outputReportInterval applies instead if only the output of a non-passing check changed.
+	outputReportInterval = 30 * time.Second
 )
 
-// news classifies the check changes that are not reported yet.
-type news int
+// checkChange classifies the check changes that are not reported yet.
+type checkChange int
 
 const (
-	noNews news = iota
+	noNews checkChange = iota
 	newWords
 	newStatus
 )
@@ -36,15 +36,15 @@ type watch struct {
 	alarm   alarm
 	ticking bool
 	// stopAt is the end of the group's shutdown_delay.
-	stopAt  time.Time
-	checks  map[checkKey]*watched
-	before  map[checkKey]health.State // as stored by the previous agent
-	offered []*berthv1.ServiceInstance
-	offers  bool // the allocation has or had services
-	trial   trial
-	news    news
-	told    time.Time // time of the last check-triggered report
-	unsaved time.Time // when to retry a failed store, or zero
+	stopAt        time.Time
+	checks        map[checkKey]*watched
+	before        map[checkKey]health.State // as stored by the previous agent
+	offered       []*berthv1.ServiceInstance
+	offers        bool // the allocation has or had services
+	healthTracker healthTracker
+	checkChange   checkChange
+	told          time.Time // time of the last check-triggered report
+	unsaved       time.Time // when to retry a failed store, or zero
 }
 
 // watched is a running check.
@@ -57,18 +57,18 @@ type watched struct {
 	state   health.State
 }
 
-// goLive starts the timed work.
-func (a *alloc) goLive() {
+// startTimers starts the timed work.
+func (a *alloc) startTimers() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.watch.live = true
 	a.watch.alarm = alarm{wg: &a.m.ticks, ring: a.tick}
-	a.renew()
+	a.syncChecks()
 	a.plan()
 }
 
-// halt stops the timed work.
-func (a *alloc) halt() {
+// stopTimers stops the timed work.
+func (a *alloc) stopTimers() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.watch.live = false
@@ -79,9 +79,9 @@ func (a *alloc) halt() {
 	}
 }
 
-// renew starts and stops checks. A check runs while its tasks do, unless the allocation is
+// syncChecks starts and stops checks. A check runs while its tasks do, unless the allocation is
 // stopping. It is called with mu held.
-func (a *alloc) renew() {
+func (a *alloc) syncChecks() {
 	if !a.watch.live {
 		return
 	}
@@ -91,7 +91,7 @@ func (a *alloc) renew() {
 		if now == nil || now.run != w.run || now.target.Address != w.target.Address || !proto.Equal(now.spec, w.spec) {
 			w.check.Stop()
 			delete(a.watch.checks, key)
-			if now != nil && now.run == w.run && now.target.Address == w.target.Address && sameQuestion(now.spec, w.spec) {
+			if now != nil && now.run == w.run && now.target.Address == w.target.Address && sameProbe(now.spec, w.spec) {
 				now.state = w.state
 			}
 		}
@@ -123,7 +123,7 @@ func (a *alloc) wantedChecks() map[checkKey]*watched {
 	wanted := map[checkKey]*watched{}
 	for _, service := range a.group.GetServices() {
 		for _, c := range service.GetChecks() {
-			if run := runOf(a.states, targets(a.group, c)); run != "" {
+			if run := runID(a.states, targets(a.group, c)); run != "" {
 				wanted[checkKey{service.GetName(), c.GetName()}] = &watched{service: service, spec: c, run: run, target: s.target(service, c)}
 			}
 		}
@@ -131,8 +131,8 @@ func (a *alloc) wantedChecks() map[checkKey]*watched {
 	return wanted
 }
 
-// sameQuestion reports whether two checks differ at most in their timing.
-func sameQuestion(a, b *berthv1.Check) bool {
+// sameProbe reports whether two checks differ at most in their timing.
+func sameProbe(a, b *berthv1.Check) bool {
 	a, b = proto.CloneOf(a), proto.CloneOf(b)
 	for _, c := range []*berthv1.Check{a, b} {
 		c.Interval, c.Timeout, c.StartPeriod, c.SuccessThreshold, c.FailureThreshold, c.On = nil, nil, nil, 0, 0, ""
@@ -192,14 +192,14 @@ func (a *alloc) checked(key checkKey, w *watched, s health.State) {
 	}
 	before := w.state
 	w.state = s
-	a.watch.news = max(a.watch.news, newWords)
+	a.watch.checkChange = max(a.watch.checkChange, newWords)
 	if before.Status != s.Status {
-		a.watch.news = newStatus
+		a.watch.checkChange = newStatus
 		if s.Status == berthv1.CheckState_failing && isLiveness(w.spec) {
 			why := fmt.Sprintf("check %s of service %s fails: %s", key.check, key.service, s.Output)
 			for _, name := range targets(a.group, w.spec) {
 				if t := a.find(name); t != nil {
-					t.unwell(why, a.states[name].GetStartTime().AsTime())
+					t.failLiveness(why, a.states[name].GetStartTime().AsTime())
 				}
 			}
 		}
@@ -223,7 +223,7 @@ func (a *alloc) condition() condition {
 
 // addHealth adds service instances and health to a report; mu is held.
 func (a *alloc) addHealth(u *berthv1.AllocStatusUpdate) {
-	if t := a.watch.trial; t.verdict != berthv1.Alloc_undecided && t.version == a.cur.GetJobVersion() && strategyFor(a.job, a.group) != nil {
+	if t := a.watch.healthTracker; t.verdict != berthv1.Alloc_undecided && t.version == a.cur.GetJobVersion() && strategyFor(a.job, a.group) != nil {
 		u.Health, u.HealthTime, u.HealthVersion = t.verdict, timestamppb.New(t.at), t.version
 	}
 	a.watch.offers = a.watch.offers || len(a.group.GetServices()) > 0
@@ -237,17 +237,17 @@ func (a *alloc) addHealth(u *berthv1.AllocStatusUpdate) {
 	u.Services = instances(a.group, a.watch.offered, a.condition())
 }
 
-// hear updates the health tracker with the current evidence; mu is held.
-func (a *alloc) hear(now time.Time) (trial, time.Time) {
+// evaluate updates the health tracker with the current evidence; mu is held.
+func (a *alloc) evaluate(now time.Time) (healthTracker, time.Time) {
 	if a.stopWhy != "" || a.past || a.broken != "" {
-		return a.watch.trial, time.Time{}
+		return a.watch.healthTracker, time.Time{}
 	}
 	s := strategyFor(a.job, a.group)
 	e := evidence{version: a.cur.GetJobVersion(), now: now, ended: a.status == berthv1.Alloc_complete || a.status == berthv1.Alloc_failed}
-	if s != nil && a.watch.trial.verdict == berthv1.Alloc_undecided || a.watch.trial.version != e.version {
-		e.run = wellness(a.group, s, a.condition(), a.states)
+	if s != nil && a.watch.healthTracker.verdict == berthv1.Alloc_undecided || a.watch.healthTracker.version != e.version {
+		e.run = healthyRunID(a.group, s, a.condition(), a.states)
 	}
-	return a.watch.trial.hear(s, e.withUpdates(a.states))
+	return a.watch.healthTracker.evaluate(s, e.withUpdates(a.states))
 }
 
 // plan sets the alarm for the next due action; mu is held.
@@ -263,19 +263,19 @@ func (a *alloc) plan() {
 			next = at
 		}
 	}
-	t, wake := a.hear(now)
-	if t.verdict == berthv1.Alloc_undecided || t == w.trial {
-		w.trial = t
+	t, wake := a.evaluate(now)
+	if t.verdict == berthv1.Alloc_undecided || t == w.healthTracker {
+		w.healthTracker = t
 	} else {
 		wake = now // decided; it must be stored before it is reported
 	}
 	soonest(wake)
 	soonest(w.unsaved)
-	switch w.news {
+	switch w.checkChange {
 	case newStatus:
-		soonest(later(now, w.told.Add(newsSpacing)))
+		soonest(later(now, w.told.Add(checkReportInterval)))
 	case newWords:
-		soonest(later(now, w.told.Add(wordsSpacing)))
+		soonest(later(now, w.told.Add(outputReportInterval)))
 	}
 	if a.stopWhy != "" && w.stopAt.After(now) {
 		soonest(w.stopAt)
@@ -301,15 +301,15 @@ func (a *alloc) tick() {
 	}
 	w.ticking, w.alarm.timer = true, nil
 	now := time.Now()
-	before := w.trial
-	heard, _ := a.hear(now)
-	a.steer()
-	if due := w.told.Add(newsSpacing); w.news != noNews && !now.Before(due) {
-		w.news, w.told = noNews, now
+	before := w.healthTracker
+	heard, _ := a.evaluate(now)
+	a.sendDirectives()
+	if due := w.told.Add(checkReportInterval); w.checkChange != noNews && !now.Before(due) {
+		w.checkChange, w.told = noNews, now
 	}
-	w.trial = heard
+	w.healthTracker = heard
 	u := a.compose()
-	w.trial = before // until it is stored
+	w.healthTracker = before // until it is stored
 	save := !proto.Equal(u, a.last) || !w.unsaved.IsZero()
 	a.mu.Unlock()
 	var retry time.Time
@@ -332,14 +332,14 @@ func (a *alloc) tick() {
 		return
 	}
 	if heard.version == a.cur.GetJobVersion() {
-		w.trial = heard
+		w.healthTracker = heard
 	}
-	a.say(false)
+	a.reportIfChanged(false)
 	a.plan()
 }
 
-// say reports the allocation if it has changed since the last report; mu is held.
-func (a *alloc) say(urgent bool) {
+// reportIfChanged reports the allocation if it has changed since the last report; mu is held.
+func (a *alloc) reportIfChanged(urgent bool) {
 	before := a.status
 	u := a.compose()
 	if proto.Equal(u, a.last) {
@@ -368,9 +368,9 @@ func (a *alloc) restored(u *berthv1.AllocStatusUpdate) {
 	w := &a.watch
 	switch {
 	case u.GetHealth() != berthv1.Alloc_undecided && u.GetHealthVersion() == a.cur.GetJobVersion():
-		w.trial = trial{version: u.GetHealthVersion(), verdict: u.GetHealth(), at: u.GetHealthTime().AsTime()}
+		w.healthTracker = healthTracker{version: u.GetHealthVersion(), verdict: u.GetHealth(), at: u.GetHealthTime().AsTime()}
 	case a.cur.GetHealth() != berthv1.Alloc_undecided: // possibly from an earlier, equivalent version
-		w.trial = trial{version: a.cur.GetJobVersion(), verdict: a.cur.GetHealth(), at: a.cur.GetHealthTime().AsTime()}
+		w.healthTracker = healthTracker{version: a.cur.GetJobVersion(), verdict: a.cur.GetHealth(), at: a.cur.GetHealthTime().AsTime()}
 	}
 	w.offers = u.GetHasServices()
 	for _, i := range u.GetServices() {
