@@ -61,7 +61,7 @@ func machineEffect(action string, before, after *berthv1.Machine) string {
 	case op.Destructive():
 		return "erase " + diskLabels(op) + " of " + after.GetName()
 	case (action == "inspect" || action == "rescue") && (before.GetPhase() == berthv1.Machine_active || before.GetPhase() == berthv1.Machine_adopted):
-		return "cut the power of the running system on " + after.GetName()
+		return "stop the running system on " + after.GetName()
 	}
 	return ""
 }

@@ -116,6 +116,15 @@ func (m metalTask) payload(config *berthv1.MetalConfig) {
 	if hostname := config.GetCloudInit().GetHostname(); !strings.Contains(hostname, "${") {
 		m.name(hostname, "hostname", m.path+".config.cloud_init.hostname")
 	}
+	keys := slices.Clone(config.GetCloudInit().GetSshKeys())
+	for _, user := range config.GetCloudInit().GetUsers() {
+		keys = append(keys, user.GetSshKeys()...)
+	}
+	for _, key := range keys {
+		if strings.ContainsAny(key, "\r\n") || len(strings.Fields(key)) < 2 {
+			m.bad("cloud_init", `use one line, such as "ssh-ed25519 AAAA... name"; trimspace removes a final newline`, "invalid SSH public key")
+		}
+	}
 	m.name(config.GetJoin().GetPool(), "pool", m.path+".config.join.pool")
 	m.keys(config.GetJoin().GetMeta(), m.path+".config.join.meta")
 }

@@ -22,6 +22,7 @@ func TestMetalRules(t *testing.T) {
 		{"", network(`bond "b" { interfaces = ["a"] }`), `"a" is not an interface`},
 		{"", network("interface \"a\" {}\nbond \"b\" { interfaces = [\"a\"] }\nvlan \"v\" {\nlink = \"a\"\nid = 7\n}"), "neither a bond nor"},
 		{"", network("interface \"a\" {\nip { addresses = [\"10.0.0.5\"] }\n}"), "invalid address"},
+		{"", image + `cloud_init { ssh_keys = ["AAAA"] }`, "invalid SSH public key"},
 		{"gang = true", image, "does not support gang"},
 		{`update { canary = "10%" }`, image, "does not support canaries"},
 		{`task "other" { driver = "mock" }`, image, "other tasks"},

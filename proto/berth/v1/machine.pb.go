@@ -980,7 +980,7 @@ type MachineOperation struct {
 	Installation *MachineInstallation `protobuf:"bytes,7,opt,name=installation,proto3" json:"installation,omitempty"`
 	// For boot: power off first.
 	Restart bool `protobuf:"varint,8,opt,name=restart,proto3" json:"restart,omitempty"`
-	// For power_off: how long the system may take to shut down.
+	// For power_off, deploy and inspect: how long the system may take to shut down.
 	Grace         *durationpb.Duration `protobuf:"bytes,9,opt,name=grace,proto3" json:"grace,omitempty"`
 	Progress      *MachineProgress     `protobuf:"bytes,20,opt,name=progress,proto3" json:"progress,omitempty"`
 	unknownFields protoimpl.UnknownFields

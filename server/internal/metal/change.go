@@ -1,10 +1,12 @@
 package metal
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/problem"
@@ -45,9 +47,14 @@ func (c *change) setPhase(phase berthv1.Machine_Phase) {
 
 // start replaces the machine's operation, and lifts a quarantine.
 func (c *change) start(phase berthv1.Machine_Phase, kind berthv1.MachineOperation_Kind, reason string) *berthv1.MachineOperation {
+	running := c.m.GetInstallation() != nil && c.m.GetPower() != berthv1.Machine_off && c.m.GetPhase() != berthv1.Machine_rescue
 	c.setPhase(phase)
 	c.m.Quarantine = nil
 	c.m.Operation = &berthv1.MachineOperation{Id: uuid.NewString(), Kind: kind, CreateTime: c.timestamp(), Reason: reason}
+	// Rescue is for systems that are broken, so it does not wait for a shutdown.
+	if running && (kind == berthv1.MachineOperation_deploy || kind == berthv1.MachineOperation_inspect) {
+		c.m.Operation.Grace = cmp.Or(c.task().GetKillTimeout(), durationpb.New(berthv1.DefaultVMShutdownTimeout))
+	}
 	return c.m.Operation
 }
 

@@ -143,6 +143,7 @@ func TestQuarantine(t *testing.T) {
 		c.work()
 		f.contains(f.do("m1", "retry"), "not quarantined")
 		f.must(f.do("m1", "reinstall"))
+		f.equal(c.order("m1").GetMachine().GetOperation().GetGrace().AsDuration(), "2m0s")
 		c.fail("m1", "DHCP")
 		f.sleep(time.Hour)
 		f.equal(c.work(), "")

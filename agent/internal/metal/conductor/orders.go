@@ -108,6 +108,22 @@ func (o *operation) writeImage(ctx context.Context) (string, error) {
 	return strings.Join(result.Notes, "; "), err
 }
 
+// checkConfigDrive finds errors in the job's cloud-init settings before the machine is touched.
+func (o *operation) checkConfigDrive() error {
+	if o.installer() != nil {
+		return nil
+	}
+	config := o.order.GetConfig()
+	_, err := configdrive.Build(configdrive.Input{
+		InstanceID: o.machine.GetOperation().GetId(), Hostname: cmp.Or(config.GetCloudInit().GetHostname(), o.machine.GetName()),
+		Config: config, BootMAC: o.mac(), Servers: []string{"server.invalid:7461"},
+	})
+	if err != nil {
+		return problem.New(problem.Invalid, "", "invalid cloud_init or network block: %v", err).WithRemedy("correct the job, then run berth machine retry")
+	}
+	return nil
+}
+
 func (o *operation) configDrive(ctx context.Context) ([]byte, error) {
 	s, err := o.awaitHello(ctx, o.c.cfg.StallTimeout)
 	if err != nil {

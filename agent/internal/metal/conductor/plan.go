@@ -29,11 +29,8 @@ func (o *operation) plan() []step {
 	case berthv1.MachineOperation_verify:
 		return []step{{name: "log in to BMC", timeout: bmcTimeout, run: o.verify}}
 	case berthv1.MachineOperation_power_off:
-		grace := o.machine.GetOperation().GetGrace().AsDuration()
-		if powerOff.checkpoint = true; grace <= 0 {
-			return []step{powerOff}
-		}
-		return []step{{name: "shut down", timeout: grace, run: o.shutDown}, powerOff}
+		powerOff.checkpoint = true
+		return append(o.shutDownSteps(), powerOff)
 	case berthv1.MachineOperation_fence:
 		return []step{{name: "power off", timeout: bmcTimeout, run: o.fence}}
 	case berthv1.MachineOperation_boot:
@@ -53,6 +50,15 @@ func (o *operation) plan() []step {
 	return []step{refuse(problem.New(problem.Unsupported, "", "the conductor does not know operation %s", o.kind()).WithRemedy("upgrade the conductor"))}
 }
 
+// shutDownSteps let a running system unmount its disks before the power is cut.
+func (o *operation) shutDownSteps() []step {
+	grace := o.machine.GetOperation().GetGrace().AsDuration()
+	if grace <= 0 {
+		return nil
+	}
+	return []step{{name: "shut down", timeout: grace, run: o.shutDown}}
+}
+
 func refuse(cause error) step {
 	return step{name: "prepare", timeout: bmcTimeout, run: func(context.Context) (string, error) { return "", cause }}
 }
@@ -68,13 +74,13 @@ func (o *operation) netbootSteps() []step {
 	}
 	// An installer may write to any disk as soon as it can boot.
 	timeout, installer := o.c.cfg.BootTimeout, o.installer() != nil
-	return []step{
+	return append(o.shutDownSteps(), []step{
 		{name: "power off", timeout: bmcTimeout, run: o.powerOff},
 		{name: "boot device pxe", timeout: bmcTimeout, run: o.setBoot(bmc.Network)},
 		{name: "power on", timeout: bmcTimeout, run: o.powerOn, armed: true, tethered: true, writes: installer},
 		{name: "DHCP", timeout: timeout, run: o.awaitNetboot(netboot.Offered), armed: true, tethered: true},
 		{name: "load kernel", timeout: timeout, run: o.awaitNetboot(netboot.Loaded), armed: true, tethered: true},
-	}
+	}...)
 }
 
 func (o *operation) ramdiskSteps() []step {
@@ -93,6 +99,9 @@ func (o *operation) diskBootSteps() []step {
 }
 
 func (o *operation) deploySteps(stopRamdisk step) []step {
+	if err := o.checkConfigDrive(); err != nil {
+		return []step{refuse(err)}
+	}
 	steps := []step{{name: "fetch image", timeout: fetchTimeout, run: o.fetch}}
 	if o.installer() != nil {
 		// The disk becomes the boot device while the installer runs, for when it reboots.
