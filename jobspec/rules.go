@@ -62,6 +62,7 @@ func (c *checker) job(job *berthv1.Job) {
 	}
 	c.placement(job)
 	c.launch(job)
+	c.runTime(job)
 	c.update(job.GetType(), job.GetUpdate(), "update")
 	c.keys(job.GetMeta(), "meta")
 	c.constraints(job.GetConstraints(), "", true)

@@ -19,6 +19,9 @@ func (a *applier) clusterCreated(f *berthv1.ClusterCreated) error {
 		return nil // another leader was first
 	}
 	a.SetClusterID(f.GetClusterId())
+	if f.GetFairShare() {
+		a.PutSchedulerConfig(revised(a.SchedulerConfig(), func(c *berthv1.SchedulerConfig) { c.FairShare = true }))
+	}
 	return a.namespaceSet(&berthv1.Namespace{Name: DefaultNamespace, Description: "Where jobs live that name no other."})
 }
 
@@ -163,6 +166,7 @@ func (a *applier) namespaceSet(ns *berthv1.Namespace) error {
 		n.ModifyRevision = a.Revision()
 	}))
 	a.grants.quotas.Open(ns.GetName(), ns.GetQuota(), a.grants.heldIn(a, ns.GetName()))
+	a.grants.quotas.SetBorrowing(ns.GetName(), ns.GetBorrow())
 	return nil
 }
 

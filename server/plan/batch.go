@@ -245,6 +245,7 @@ func (l *Loop) requeue(j *job, failed bool) {
 			j.work.evals = nil // reloaded above
 		}
 	}
+	j.retry = true
 	l.mark(j, now, berthv1.Evaluation_alloc_changed)
 }
 
@@ -267,6 +268,6 @@ func (l *Loop) rollBack(id rows.ID) {
 		delete(l.pending, id)
 		l.fleet.ChangeAlloc(p.alloc(), nil)
 		l.freed(p.node)
-		l.usageFell(p.alloc().GetNamespace(), time.Now())
+		l.quotaFreed(p.job.namespace)
 	}
 }

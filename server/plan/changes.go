@@ -1,7 +1,6 @@
 package plan
 
 import (
-	"cmp"
 	"iter"
 	"slices"
 	"time"
@@ -10,59 +9,9 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/state"
 )
-
-// load rebuilds the loop's state from a view. Proposals in flight are preserved.
-func (l *Loop) load(view *state.View) {
-	l.view, l.fleet = view, scheduler.NewFleet()
-	l.nodes = map[string]*berthv1.Node{}
-	old := l.jobs
-	l.jobs, l.ready, l.unvisited, l.timers = map[jobKey]*job{}, readyQueue{}, nil, nil
-	l.system, l.demand = map[*job]struct{}{}, demand{}
-	l.blocked, l.claims, l.dirty = newQueue(), map[string][]*claim{}, map[string]*changed{}
-	l.occupancy, l.drains = newOccupancy(func() *state.View { return l.view }), drains{}
-	l.occupancy.resizing = l.resizing
-	l.configure(view.SchedulerConfig())
-	for n := range view.Nodes("") {
-		l.upsertNode(n)
-	}
-	now := time.Now()
-	l.changedQuotas, l.reserveAt = map[string]bool{}, limitFleet(l.fleet, view, now)
-	for spec := range view.Jobs("", "") {
-		j := l.job(spec.GetNamespace(), spec.GetName())
-		if was := old[j.key]; was != nil {
-			j.inFlight = was.inFlight // finishProposal looks jobs up by key
-		}
-		l.trackSpec(j, spec)
-		j.trigger = berthv1.Evaluation_node_changed
-		l.unvisited = append(l.unvisited, j)
-	}
-	for key, was := range old {
-		if was.registering != nil && l.jobs[key] == nil { // its registration is still in flight
-			j := l.job(key.namespace, key.name)
-			j.registering, j.inFlight = was.registering, was.inFlight
-			l.trackSpec(j, j.registering)
-		}
-	}
-	l.demand.publish(l.fleet)
-	evicted := l.loadAllocs(view)
-	for id, p := range l.pending {
-		if p.entry.completed { // committed and already garbage-collected
-			delete(l.pending, id)
-			continue
-		}
-		l.fleet.ChangeAlloc(nil, p.alloc())
-	}
-	l.reapplyResizes()
-	for e := range view.Evaluations("") {
-		l.evaluation(e, now)
-	}
-	slices.SortStableFunc(l.unvisited, func(a, b *job) int { return cmp.Compare(b.priority, a.priority) })
-	for _, j := range l.claimAgain(evicted) {
-		l.mark(j, now, berthv1.Evaluation_alloc_changed)
-	}
-}
 
 func (l *Loop) configure(c *berthv1.SchedulerConfig) {
 	l.fleet.SetStrategy(c.GetStrategy())
@@ -71,7 +20,10 @@ func (l *Loop) configure(c *berthv1.SchedulerConfig) {
 
 // trackSpec updates the loop's record of a job from its spec.
 func (l *Loop) trackSpec(j *job, spec *berthv1.Job) {
-	j.priority = spec.GetPriority()
+	l.quotas.countRunning(j, -1)
+	j.priority, j.maxRunTime = spec.GetPriority(), spec.GetMaxRunTime().AsDuration()
+	j.running, j.endless = spec.GetStatus() == berthv1.Job_running, endless(spec)
+	l.quotas.countRunning(j, 1)
 	j.bounded = slices.ContainsFunc(spec.GetGroups(), bounded)
 	j.placementGroups = scheduler.Companies(spec)
 	l.fleet.Join(spec)
@@ -117,7 +69,7 @@ func (l *Loop) applyChanges(now time.Time) {
 		l.fleet.Regrant(id, l.allocsOn(id))
 	}
 	l.demand.publish(l.fleet)
-	l.limit(now)
+	l.updateQuotas(now, l.allocsIn)
 }
 
 // allocsOn yields a node's allocations, including those in flight.
@@ -130,11 +82,6 @@ func (l *Loop) allocsOn(node string) iter.Seq[*berthv1.Alloc] {
 		}
 		for _, p := range l.pending {
 			if p.node == node && !yield(p.alloc()) {
-				return
-			}
-		}
-		for _, c := range l.claims[node] {
-			if !yield(c.closing) {
 				return
 			}
 		}
@@ -168,12 +115,13 @@ func (l *Loop) change(c *state.Change, now time.Time, regrant map[string]bool) {
 			l.mark(j, now, berthv1.Evaluation_job_changed)
 		}
 	case state.TableNamespaces:
-		l.changedQuotas[c.Key()] = true
+		l.quotas.changed[c.Key()] = true
 	case state.TableReservations:
 		l.reserve(now)
 	case state.TableConfig:
 		l.configure(l.view.SchedulerConfig())
-		l.wakeWhere(now, func(*job) bool { return true })
+		l.quotas.changed[fsm.DefaultNamespace] = true // fair share may have been switched
+		l.wakeWhere(now, "", func(*job) bool { return true })
 	}
 }
 
@@ -195,9 +143,6 @@ func (l *Loop) nodeChanged(before, after *berthv1.Node, now time.Time) (regrant 
 		delete(l.nodes, id)
 		l.drains.follow(id, nil)
 		l.fleet.RemoveNode(id)
-		for _, namespace := range l.fleet.Quotas().Namespaces() {
-			l.wakeOverQuota(namespace, now) // the node's grants no longer count against the quota
-		}
 	} else {
 		regrant = l.upsertNode(after)
 	}
@@ -213,6 +158,13 @@ func (l *Loop) nodeChanged(before, after *berthv1.Node, now time.Time) (regrant 
 	}
 	for j := range l.system {
 		l.mark(j, now.Add(systemDebounce), berthv1.Evaluation_node_changed)
+	}
+	l.epoch++
+	if after == nil || before.GetStatus() != after.GetStatus() || before.GetEligibility() != after.GetEligibility() {
+		// A removed node's grants stop counting, and a job that no longer fits stops holding quota.
+		for _, namespace := range l.fleet.Quotas().Namespaces() {
+			l.quotaFreed(namespace)
+		}
 	}
 	l.wakeClaimants(id, now)
 	if after != nil {
@@ -244,8 +196,11 @@ func (l *Loop) allocChanged(before, after *state.AllocRow, now time.Time) {
 	j := l.job(either.Namespace(), either.Job())
 	switch {
 	case l.placedHere(before, after):
-		if l.blocked.outranks(j.priority) {
+		if l.preemptible(j) {
 			l.freed(after.NodeID()) // it could not be preempted while in flight
+			if l.quotas.borrowers[j.key.namespace] {
+				l.offerReclaim()
+			}
 		}
 	case !sameToFleet(before, after):
 		l.fleet.ChangeAlloc(l.resizedInView(before, after))
@@ -256,7 +211,10 @@ func (l *Loop) allocChanged(before, after *state.AllocRow, now time.Time) {
 	if before.Exists() && before.HoldsGrant() && !(after.Exists() && after.HoldsGrant() && before.Assignment() == after.Assignment()) {
 		l.freed(either.NodeID())
 		l.wakeClaimants(either.NodeID(), now)
-		l.usageFell(either.Namespace(), now)
+		l.quotaFreed(either.Namespace())
+	}
+	if j.endless {
+		delete(l.quotas.permanent, j.key.namespace)
 	}
 	if before.Exists() && !before.Terminal() && !(after.Exists() && !after.Terminal()) {
 		l.drains.ended(either.NodeID())
@@ -318,8 +276,9 @@ func (l *Loop) jobChanged(before, after *berthv1.Job, now time.Time) {
 	l.withdrawDeleted(before, after)
 	if after == nil {
 		if j := l.jobs[jobKey{before.GetNamespace(), before.GetName()}]; j != nil {
-			l.blocked.remove(j)
-			l.unclaim(j, nil)
+			l.leaveQueue(j)
+			l.quotas.countRunning(j, -1)
+			j.running = false
 			delete(l.system, j)
 			l.demand.note(j, nil)
 			l.fleet.Leave(before)
@@ -344,6 +303,7 @@ func (l *Loop) jobChanged(before, after *berthv1.Job, now time.Time) {
 		if j.work != nil {
 			j.work.drop()
 		}
+		j.retry = true
 		l.mark(j, now, berthv1.Evaluation_job_changed)
 	}
 }

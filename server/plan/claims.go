@@ -3,128 +3,203 @@ package plan
 import (
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/berthd/berth/internal/queuepolicy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
-	"github.com/berthd/berth/server/state"
 )
 
-// claim keeps a node for a job while what gives way to it ends: nothing of the same or
-// a lower priority is placed there meanwhile. Claims are the leader's memory. A new
-// leader makes them anew of what the victims say that they give way to, and each look
-// at a job works out again which of them it needs.
+// claim holds the capacity that a job gets from its preemption victims, or from its own stopping
+// predecessors, while they exit. Only jobs that outrank the owner may use that capacity.
+//
+// Claims are not replicated. Each evaluation of a job replaces its claims, and a new leader
+// evaluates the preemptors first.
 type claim struct {
-	j       *job
-	node    string
-	closing *berthv1.Alloc // what keeps the node closed in the fleet
+	job  *job
+	rank queuepolicy.Job
+	hold *scheduler.Hold
+	// instances is the number of instances that the hold is for.
+	instances int
+	// fresh is set during the evaluation that made the claim.
+	fresh bool
 }
 
-// claim adds claims of a job; nodes may be there twice, or be claimed by it already.
-func (l *Loop) claim(j *job, nodes []string) {
-	for _, node := range nodes {
-		if slices.ContainsFunc(l.claims[node], func(c *claim) bool { return c.j == j }) {
-			continue
-		}
-		c := &claim{j: j, node: node, closing: scheduler.Closing(node)}
+// claim holds the capacity of the ways for a job.
+func (l *Loop) claim(j *job, rank queuepolicy.Job, asks []*scheduler.Ask, ways []scheduler.Way) {
+	c := &claim{job: j, rank: rank, hold: l.fleet.HoldWays(asks, ways, j.work.now), instances: len(ways), fresh: true}
+	j.claims = append(j.claims, c)
+	l.claimants[j] = struct{}{}
+	for _, node := range c.hold.Nodes() {
 		l.claims[node] = append(l.claims[node], c)
-		j.claims = append(j.claims, c)
-		l.fleet.ChangeAlloc(nil, c.closing)
 	}
 }
 
-// unclaim gives up a job's claims, but for those on nodes to keep.
-func (l *Loop) unclaim(j *job, keep []string) {
+// releaseClaims releases a job's claims, except the fresh ones.
+func (l *Loop) releaseClaims(j *job) {
 	if len(j.claims) == 0 {
 		return
 	}
-	kept := make(map[string]bool, len(keep))
-	for _, node := range keep {
-		kept[node] = true
+	renewed, shrunk := map[string]bool{}, 0
+	for _, c := range j.claims {
+		if !c.fresh {
+			shrunk += c.instances
+			continue
+		}
+		shrunk -= c.instances
+		for _, node := range c.hold.Nodes() {
+			renewed[node] = true
+		}
 	}
 	j.claims = slices.DeleteFunc(j.claims, func(c *claim) bool {
-		if kept[c.node] {
+		if c.fresh {
+			c.fresh = false
 			return false
 		}
-		l.claims[c.node] = slices.DeleteFunc(l.claims[c.node], func(o *claim) bool { return o == c })
-		if len(l.claims[c.node]) == 0 {
-			delete(l.claims, c.node)
+		c.hold.Release()
+		for _, node := range c.hold.Nodes() {
+			if l.claims[node] = slices.DeleteFunc(l.claims[node], func(o *claim) bool { return o == c }); len(l.claims[node]) == 0 {
+				delete(l.claims, node)
+			}
+			// Renewing a claim frees nothing, and treating it as if it did would wake the job forever.
+			if shrunk > 0 || !renewed[node] {
+				l.freed(node)
+			}
 		}
-		l.fleet.ChangeAlloc(c.closing, nil)
-		l.freed(c.node)
 		return true
 	})
-}
-
-// opened calls fn while the nodes that a job has claimed, or that jobs of a lower
-// priority have, are open.
-func (l *Loop) opened(j *job, fn func()) {
-	open := slices.Clone(j.claims)
-	if len(l.claims) > len(j.claims) {
-		for node := range l.claims {
-			open = append(open, l.outranked(node, j.priority)...)
-		}
+	if len(j.claims) == 0 {
+		delete(l.claimants, j)
 	}
-	l.openedClaims(open, fn)
 }
 
-// outranked are the claims on a node of jobs with a lower priority.
-func (l *Loop) outranked(node string, priority uint32) (out []*claim) {
+// ageClaims makes the claims of an abandoned evaluation available to the next.
+func (j *job) ageClaims() {
+	for _, c := range j.claims {
+		c.fresh = false
+	}
+}
+
+// wakeClaimants retries the jobs with a claim on a node that has changed or freed capacity.
+func (l *Loop) wakeClaimants(node string, now time.Time) {
 	for _, c := range l.claims[node] {
-		if c.j.priority < priority {
-			out = append(out, c)
-		}
-	}
-	return out
-}
-
-func (l *Loop) openedClaims(open []*claim, fn func()) {
-	for _, c := range open {
-		l.fleet.ChangeAlloc(c.closing, nil)
-	}
-	fn()
-	for _, c := range open {
-		l.fleet.ChangeAlloc(nil, c.closing)
+		l.wakeInOrder(c.job)
+		l.retry(c.job, now)
 	}
 }
 
-// claimAgain makes the claims that the last leader had: of jobs that wait, on the nodes
-// of what was told to give way to them. Each of those jobs is looked at first of all.
-func (l *Loop) claimAgain(evicted []*berthv1.Alloc) []*job {
-	var owners []*job
+// resumePreemptors evaluates, before other jobs of their priority, the blocked jobs that an earlier
+// leader evicted allocations for. This restores their claims.
+func (l *Loop) resumePreemptors(evicted []*berthv1.Alloc, now time.Time) {
 	for _, a := range evicted {
-		j := l.jobs[preemptor(a.GetPreemptedBy())]
-		if j == nil || j.blockedEval == nil {
-			continue
+		if j := l.jobs[preemptor(a.GetPreemptedBy())]; j != nil && j.blockedEval != nil {
+			l.wakeInOrder(j)
+			l.mark(j, now, berthv1.Evaluation_alloc_changed)
 		}
-		l.claim(j, []string{a.GetNodeId()})
-		if !slices.Contains(owners, j) {
-			owners = append(owners, j)
-		}
-	}
-	return owners
-}
-
-// closeClaimed keeps a job off the nodes on which something gives way to another one that it does
-// not outrank, as the leader's claims do.
-func closeClaimed(fleet *scheduler.Fleet, view *state.View, spec *berthv1.Job) {
-	closed := map[string]bool{}
-	for row := range view.AllocRowsAsStored() {
-		if !row.Evicted() || !row.HoldsGrant() || closed[row.NodeID()] {
-			continue
-		}
-		by := preemptor(row.Alloc().GetPreemptedBy())
-		claimant := view.Job(by.namespace, by.name)
-		if by == (jobKey{spec.GetNamespace(), spec.GetName()}) || claimant.GetStopped() || claimant.GetPriority() < spec.GetPriority() {
-			continue
-		}
-		closed[row.NodeID()] = true
-		fleet.ChangeAlloc(nil, scheduler.Closing(row.NodeID()))
 	}
 }
 
-// preemptor is the job in the words "namespace/job/group".
+// preemptor parses the job from "namespace/job/group".
 func preemptor(by string) jobKey {
 	namespace, rest, _ := strings.Cut(by, "/")
 	name, _, _ := strings.Cut(rest, "/")
 	return jobKey{namespace, name}
+}
+
+// holdAccess decides which held capacity a job may use.
+type holdAccess struct {
+	job    *job
+	rank   queuepolicy.Job
+	policy queuepolicy.Policy
+	now    time.Time
+	// backfill is set for placements that start now. A preemption starts at an unknown time, so it
+	// cannot promise to finish before the head starts.
+	backfill bool
+}
+
+func (a holdAccess) opensClaim(c *claim) bool {
+	if c.job == a.job {
+		return !c.fresh
+	}
+	return a.policy.Outranks(a.rank, c.rank)
+}
+
+func (a holdAccess) opensHead(h *head) bool {
+	switch {
+	case h == nil:
+		return false
+	case h.job == a.job:
+		return true
+	case a.backfill:
+		return a.policy.MayUseHold(a.rank, h.state(), a.now)
+	}
+	return a.policy.Displaces(a.rank, h.state())
+}
+
+// access returns the access of a job that wants to place asks now.
+func (l *Loop) access(j *job, asks []*scheduler.Ask, backfill bool) holdAccess {
+	a := holdAccess{job: j, rank: l.rank(j, asks), backfill: backfill}
+	if l.head != nil {
+		a.policy, a.now = l.order().Policy, time.Now()
+	}
+	return a
+}
+
+// withAccess calls fn while the held capacity that a job may use is free.
+func (l *Loop) withAccess(a holdAccess, fn func()) {
+	open, _ := l.partitionHolds(a)
+	suspend(open, fn)
+}
+
+// partitionHolds returns the holds that a job may use, and the others.
+func (l *Loop) partitionHolds(a holdAccess) (open, closed []*scheduler.Hold) {
+	add := func(h *scheduler.Hold, opens bool) {
+		if opens {
+			open = append(open, h)
+		} else {
+			closed = append(closed, h)
+		}
+	}
+	for j := range l.claimants {
+		for _, c := range j.claims {
+			add(c.hold, a.opensClaim(c))
+		}
+	}
+	if l.head != nil {
+		add(l.head.hold, a.opensHead(l.head))
+	}
+	return open, closed
+}
+
+// openHoldsOn returns the holds on a node that a job may use.
+func (l *Loop) openHoldsOn(node string, a holdAccess) (open []*scheduler.Hold) {
+	for _, c := range l.claims[node] {
+		if a.opensClaim(c) {
+			open = append(open, c.hold)
+		}
+	}
+	if l.head.covers(node) && a.opensHead(l.head) {
+		open = append(open, l.head.hold)
+	}
+	return open
+}
+
+// holdsOn returns all holds on a node.
+func (l *Loop) holdsOn(node string) (holds []*scheduler.Hold) {
+	for _, c := range l.claims[node] {
+		holds = append(holds, c.hold)
+	}
+	if l.head.covers(node) {
+		holds = append(holds, l.head.hold)
+	}
+	return holds
+}
+
+// suspend calls fn while the capacity of the holds is free.
+func suspend(holds []*scheduler.Hold, fn func()) {
+	if len(holds) == 0 {
+		fn()
+		return
+	}
+	holds[0].Suspend(func() { suspend(holds[1:], fn) })
 }

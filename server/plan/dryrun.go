@@ -1,10 +1,12 @@
 package plan
 
 import (
+	"context"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/queuepolicy"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/plan/internal/reconcile"
@@ -12,13 +14,46 @@ import (
 )
 
 // DryRun returns the outcome for each group if the job were registered now. It works on a private
-// fleet and changes nothing.
+// fleet and changes nothing. It ignores held capacity, which only Loop.DryRun knows.
 func DryRun(view *state.View, spec *berthv1.Job, now time.Time) ([]*berthv1.GroupOutcome, error) {
+	return runDry(view, spec, now, nil)
+}
+
+// DryRun is like the function DryRun, but respects the capacity and quota that are held for other
+// jobs. It is safe for concurrent use while Run runs.
+func (l *Loop) DryRun(ctx context.Context, spec *berthv1.Job) ([]*berthv1.GroupOutcome, error) {
+	return runDry(l.cfg.Store.View(), spec, time.Now(), func(d *dryRun, units []*askSet) error {
+		return l.call(ctx, &request{run: func(now time.Time) { l.copyHolds(d, units, now) }})
+	})
+}
+
+// copyHolds gives a dry run the holds that its job may not use.
+func (l *Loop) copyHolds(d *dryRun, units []*askSet, now time.Time) {
+	key := jobKey{d.spec.GetNamespace(), d.spec.GetName()}
+	j := &job{key: key, priority: d.spec.GetPriority(), maxRunTime: d.spec.GetMaxRunTime().AsDuration()}
+	known := l.jobs[key]
+	if known != nil {
+		j.seq = known.seq
+	}
+	asks, _ := startUnit(units[:1])
+	d.rank = l.rank(j, asks)
+	l.protectQueue(&d.rank, now)
+	access := l.access(j, asks, true)
+	access.job = known
+	_, closed := l.partitionHolds(access)
+	for _, hold := range closed {
+		hold.CopyTo(d.fleet)
+	}
+	if h := l.quotaHoldIn(key.namespace); h.job != known {
+		d.quota = h
+	}
+}
+
+// runDry evaluates a job on a private fleet. If prepare is not nil, it is called before placement.
+func runDry(view *state.View, spec *berthv1.Job, now time.Time, prepare func(*dryRun, []*askSet) error) ([]*berthv1.GroupOutcome, error) {
 	fleet := fleetOf(view, now)
 	j := &job{key: jobKey{spec.GetNamespace(), spec.GetName()}}
-	stored := view.Job(spec.GetNamespace(), spec.GetName())
-	next := asNext(spec, stored)
-	closeClaimed(fleet, view, next)
+	next := asNext(spec, view.Job(spec.GetNamespace(), spec.GetName()))
 	for _, g := range next.GetGroups() {
 		if _, err := j.compile(next, g); err != nil {
 			return nil, err
@@ -33,6 +68,14 @@ func DryRun(view *state.View, spec *berthv1.Job, now time.Time) ([]*berthv1.Grou
 	d.occupancy.resizing = map[string]*resize{}
 	d.trial = d.occupancy.trial(fleet)
 	units := groupAsks(result.Asks, compiler(j, next))
+	if len(units) == 0 {
+		return result.Groups, nil
+	}
+	if prepare != nil && units[0].problem == nil {
+		if err := prepare(&d, units); err != nil {
+			return nil, err
+		}
+	}
 	if next.GetGang() {
 		d.place(units, true)
 		return result.Groups, nil
@@ -89,11 +132,20 @@ type dryRun struct {
 	fleet     *scheduler.Fleet
 	trial     *scheduler.Trial
 	outcomes  map[string]*berthv1.GroupOutcome
+	// quota is held for another job of the namespace, and rank is this job's place in the queue.
+	quota quotaHold
+	rank  queuepolicy.Job
 }
 
 // place places asks, all or none if together is set. A replacement may use its predecessor's
 // resources. For the remainder, place finds preemption victims.
 func (d *dryRun) place(units []*askSet, together bool) {
+	if _, need := startUnit(units); !units[0].replaces && d.quota.blocks(d.fleet.Quotas(), d.rank, &need) {
+		for _, unit := range units {
+			d.outcomes[unit.name()].Explanation = d.quota.explanation()
+		}
+		return
+	}
 	asks := make([]*scheduler.Ask, len(units))
 	for i, unit := range units {
 		for _, a := range unit.asks {
@@ -104,13 +156,7 @@ func (d *dryRun) place(units []*askSet, together bool) {
 		}
 		asks[i] = unit.ask(unit.left, false)
 	}
-	placements, unplaced := scheduler.Place(d.fleet, asks)
-	if together && len(unplaced) > 0 {
-		for _, p := range placements {
-			d.fleet.Undo(units[p.Ask].group, p)
-		}
-		placements = nil
-	}
+	placements, unplaced := placeOn(d.fleet, asks, together)
 	for _, p := range placements {
 		d.outcomes[units[p.Ask].take(p).Group.GetName()].Placed++
 	}
@@ -134,9 +180,14 @@ func (d *dryRun) place(units []*askSet, together bool) {
 			}
 		}
 	}
+	d.preempt(rest, together)
+}
+
+// preempt lists the victims for asks that do not fit, or else completes their explanations.
+func (d *dryRun) preempt(rest []*askSet, together bool) {
 	var ways []preemption
 	if preempts(d.spec, d.config) {
-		ways, _ = findPreemptions(d.trial, rest, maxDryRunPreemptions, together)
+		ways = findPreemptions(d.trial, rest, d.spec.GetPriority(), maxDryRunPreemptions, together)
 	}
 	if len(ways) == 0 {
 		// enrich undoes its trial, so it needs a separate one.
@@ -153,10 +204,10 @@ func (d *dryRun) place(units []*askSet, together bool) {
 // maxDryRunPreemptions limits the instances for which a dry run searches for victims.
 const maxDryRunPreemptions = 512
 
-// asNext returns the job as it would be stored: the stored job if the spec is unchanged, otherwise
+// asNext returns the job as it would be stored: the stored job if it is unchanged and has not failed, otherwise
 // the next version.
 func asNext(spec, stored *berthv1.Job) *berthv1.Job {
-	if stored != nil && !stored.GetStopped() && proto.Equal(specOf(spec), specOf(stored)) {
+	if stored != nil && !stored.GetStopped() && !stored.Failed() && proto.Equal(specOf(spec), specOf(stored)) {
 		return stored
 	}
 	next := proto.CloneOf(spec)
@@ -185,7 +236,12 @@ func fleetOf(view *state.View, now time.Time) *scheduler.Fleet {
 		_, _ = fleet.UpsertNode(n) // a node with an invalid inventory accepts nothing
 	}
 	fleet.SetDemand(scheduler.DemandOf(view.Jobs("", "")))
-	limitFleet(fleet, view, now)
+	reservations, _ := activeReservations(view, now)
+	fleet.Reserve(reservations)
+	for ns := range view.Namespaces() {
+		fleet.SetQuota(ns.GetName(), ns.GetQuota(), func(func(*berthv1.Alloc) bool) {})
+		fleet.SetBorrowing(ns.GetName(), ns.GetBorrow())
+	}
 	for job := range view.Jobs("", "") {
 		fleet.Join(job)
 	}

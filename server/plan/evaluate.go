@@ -2,14 +2,10 @@ package plan
 
 import (
 	"fmt"
-	"slices"
-	"strings"
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/plan/internal/reconcile"
-	"github.com/berthd/berth/server/rows"
 )
 
 // work is an evaluation in progress, processed one slice at a time.
@@ -34,8 +30,11 @@ type work struct {
 	dropped    bool // abandoned; the job is evaluated again
 	// preempting of the left instances will fit once awaited allocations have exited.
 	preempting, awaited int
-	claims              []string
 	open                *entry
+	// keptWaiting is set if the job's asks stayed in the queue without an attempt to place them.
+	keptWaiting bool
+	// rival is a namespace that competes for the capacity offered to the job, or "".
+	rival string
 }
 
 // drop abandons the remaining work, because its inputs have changed.
@@ -58,7 +57,7 @@ func (l *Loop) evaluate(j *job, now time.Time) *work {
 	for _, g := range result.Groups {
 		w.outcomes[g.GetGroup()] = g
 	}
-	_, retried := l.blocked.jobs[j]
+	retried := l.blocked.Get(j.key.inQueue()) != nil
 	w.silent = retried && len(j.evals) == 0 && j.trigger == berthv1.Evaluation_capacity_freed && now.Sub(j.explained) < explainEvery
 	switch {
 	case len(j.evals) > 0:
@@ -68,9 +67,19 @@ func (l *Loop) evaluate(j *job, now time.Time) *work {
 	case len(w.changes)+len(w.asks)+w.left > 0:
 		w.evalID = l.cfg.NewID()
 	}
-	j.evals, j.rolling = nil, result.Rolling
-	l.blocked.remove(j)
-	j.sent, j.overQuota = 0, false
+	if w.keptWaiting = l.keepsWaiting(j, w.asks); w.keptWaiting {
+		for _, unit := range w.asks {
+			w.left += unit.left
+		}
+		w.asks, w.silent = nil, true
+	} else {
+		l.blocked.Remove(j.key.inQueue())
+		delete(l.yielded, j)
+	}
+	if len(j.evals) == 0 && l.sharing() {
+		w.rival = j.rival
+	}
+	j.evals, j.rolling, j.retry, j.rival, j.wakeOrder = nil, result.Rolling, false, "", 0
 	if !result.Wake.IsZero() {
 		l.mark(j, result.Wake, berthv1.Evaluation_timer)
 	}
@@ -120,6 +129,11 @@ func (l *Loop) advance(j *job, b *batch, slice int) int {
 		case unit.group.Gang:
 			n += l.placeGang(j, b, w.asks[:1])
 			w.asks = w.asks[1:]
+		case w.rival != "" && unit.asks[0].Node == "" && !unit.replaces:
+			if n += l.placeSome(j, b, unit, min(slice-n, l.fairCount(j, unit, w.rival))); unit.left > 0 {
+				l.yield(j, unit)
+			}
+			w.asks = w.asks[1:]
 		default:
 			n += l.placeSome(j, b, unit, slice-n)
 			if unit.left == 0 {
@@ -133,7 +147,7 @@ func (l *Loop) advance(j *job, b *batch, slice int) int {
 // blockedBy blocks asks for a reason that no node change can resolve.
 func (l *Loop) blockedBy(j *job, unit *askSet, e *berthv1.Explanation) {
 	j.work.unplaced(unit, e)
-	l.waits(j, unit, unit.left)
+	l.wait(j, []*askSet{unit}, nil)
 }
 
 func (w *work) unplaced(unit *askSet, e *berthv1.Explanation) {
@@ -150,165 +164,4 @@ func (w *work) blockedReason() string {
 		text += fmt.Sprintf("; %d of them wait for %s to exit", min(w.preempting, w.left), reconcile.Plural(w.awaited, "allocation"))
 	}
 	return text
-}
-
-// placeSome places up to max instances. If one does not fit, the rest are blocked too.
-func (l *Loop) placeSome(j *job, b *batch, unit *askSet, max int) int {
-	name, perNode := unit.name(), unit.asks[0].Node != ""
-	at := l.placePreferred(j, b, unit)
-	if o := j.work.outcomes[name]; o != nil {
-		o.Placed += uint32(at)
-	}
-	n := min(unit.left, max)
-	if n == 0 {
-		return at
-	}
-	recalled := l.recallFor(j, unit)
-	placements, unplaced := l.place(j, unit.ask(n, j.work.silent || recalled != nil))
-	for _, p := range placements {
-		l.propose(j, b, unit.take(p), p)
-	}
-	if o := j.work.outcomes[name]; o != nil {
-		o.Placed += uint32(len(placements))
-	}
-	if len(unplaced) == 0 {
-		return n
-	}
-	rest := &askSet{group: unit.group, penalised: unit.penalised, replaces: unit.replaces, moves: unit.moves, overQuota: unplaced[0].OverQuota}
-	if perNode { // the other asks are for other nodes, and may still fit
-		for _, node := range unplaced[0].Nodes {
-			rest.asks = append(rest.asks, unit.take(scheduler.Placement{NodeID: node}))
-			rest.left++
-		}
-	} else {
-		rest.asks, rest.left = unit.asks, unit.left
-		unit.asks, unit.left = nil, 0
-	}
-	if recalled == nil {
-		recalled = unplaced[0].Explanation
-	}
-	j.work.unplaced(rest, recalled)
-	l.handleUnplaced(j, b, []*askSet{rest}, false)
-	return n
-}
-
-// placeGang places all of the asks or none.
-func (l *Loop) placeGang(j *job, b *batch, gang []*askSet) (n int) {
-	asks := make([]*scheduler.Ask, len(gang))
-	for i, unit := range gang {
-		asks[i] = unit.ask(unit.left, j.work.silent)
-		n += unit.left
-	}
-	placements, unplaced := l.place(j, asks...)
-	if len(unplaced) > 0 {
-		for _, p := range placements { // placements of the groups that fit
-			l.fleet.Undo(gang[p.Ask].group, p)
-		}
-		for _, u := range unplaced {
-			gang[u.Ask].overQuota = u.OverQuota
-			j.work.unplaced(gang[u.Ask], u.Explanation)
-		}
-		for i, unit := range gang {
-			if !slices.ContainsFunc(unplaced, func(u scheduler.Unplaced) bool { return u.Ask == i }) {
-				j.work.unplaced(unit, partOfGang(unplaced, gang))
-			}
-		}
-		l.handleUnplaced(j, b, gang, true)
-		return n
-	}
-	started := b.begin()
-	for _, p := range placements {
-		ask := gang[p.Ask].take(p)
-		l.propose(j, b, ask, p)
-		if o := j.work.outcomes[ask.Group.GetName()]; o != nil {
-			o.Placed++
-		}
-	}
-	b.together(started)
-	return n
-}
-
-// partOfGang explains a group that fits but waits for the rest of its gang.
-func partOfGang(unplaced []scheduler.Unplaced, gang []*askSet) *berthv1.Explanation {
-	var others []string
-	for _, u := range unplaced {
-		others = append(others, gang[u.Ask].name())
-	}
-	return &berthv1.Explanation{Remedies: []string{"the group fits, but waits for the rest of its gang: " + strings.Join(others, ", ")}}
-}
-
-// place places asks, with access to the capacity that is held for the job.
-func (l *Loop) place(j *job, asks ...*scheduler.Ask) (placements []scheduler.Placement, unplaced []scheduler.Unplaced) {
-	l.opened(j, func() { placements, unplaced = scheduler.Place(l.fleet, asks) })
-	return placements, unplaced
-}
-
-// handleUnplaced handles asks that do not fit. It stops the predecessors of replacements if that makes
-// space, or else preempts. The asks then wait in the queue.
-func (l *Loop) handleUnplaced(j *job, b *batch, rest []*askSet, together bool) {
-	stopped := false
-	for _, unit := range rest {
-		switch {
-		case unit.moves && !together:
-			l.stopFirst(j, b, unit, true)
-		case unit.replaces && (!together || len(rest) == 1):
-			stopped = l.stopPredecessors(j, b, unit) || stopped
-		}
-	}
-	ways := map[*askSet]int{}
-	if !stopped {
-		ways = l.preempt(j, b, rest, together)
-	}
-	for _, unit := range rest {
-		l.waits(j, unit, ways[unit])
-	}
-	if len(ways) == 0 && !stopped {
-		l.enrich(j, rest, together)
-	}
-}
-
-// propose adds a placement to the batch and returns the new allocation's ID.
-func (l *Loop) propose(j *job, b *batch, ask Ask, p scheduler.Placement) rows.ID {
-	a := b.place(j, ask, p)
-	l.pending[a.id] = a
-	j.work.placed++
-	if ask.Replaces {
-		l.stopReplaced(j, b, ask)
-	}
-	return a.id
-}
-
-// stopPredecessors handles replacements that do not fit next to their predecessors. It stops the
-// predecessors whose resources would be enough, and reports whether there are any. Their exits
-// trigger the evaluation that places the replacements.
-func (l *Loop) stopPredecessors(j *job, b *batch, unit *askSet) bool {
-	var held []*berthv1.Alloc
-	for _, a := range unit.asks {
-		if !a.Replaces {
-			continue
-		}
-		if now := l.view.Alloc(a.Previous.GetId()); now != nil && now.HoldsGrant() && now.Wanted() {
-			held = append(held, now)
-			l.fleet.ChangeAlloc(now, nil)
-		}
-	}
-	if len(held) == 0 {
-		return false
-	}
-	ask := unit.ask(unit.left, true)
-	ask.Leaving = nil // already taken out of the fleet
-	placements, _ := scheduler.Place(l.fleet, []*scheduler.Ask{ask})
-	for _, p := range placements {
-		l.fleet.Undo(unit.group, p)
-	}
-	for _, a := range held {
-		l.fleet.ChangeAlloc(nil, a)
-	}
-	for _, a := range held[:min(len(held), len(placements))] {
-		b.change(j, &berthv1.AllocChange{AllocId: a.GetId(), Desired: berthv1.Alloc_stop.Enum(), DesiredReason: reconcile.UpdatedReason(j.work.spec)})
-		if o := j.work.outcomes[a.GetGroup()]; o != nil {
-			o.Stopped++
-		}
-	}
-	return len(placements) > 0
 }

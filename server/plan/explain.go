@@ -47,16 +47,11 @@ func enrich(f *scheduler.Fleet, c *occupancy, t *scheduler.Trial, spec *berthv1.
 // priorityRemedy returns a remedy that names the priority needed, its victims and the number of instances
 // placed, or "".
 func priorityRemedy(t *scheduler.Trial, spec *berthv1.Job, config *berthv1.SchedulerConfig, units []*askSet, together bool) string {
-	raised := make([]*askSet, len(units))
 	left := 0
-	for i, unit := range units {
-		g := *unit.group
-		g.Priority = abovePriorities
-		other := *unit
-		other.group = &g
-		raised[i], left = &other, left+unit.left
+	for _, unit := range units {
+		left += unit.left
 	}
-	ways, _ := findPreemptions(t, raised, maxExplained, together)
+	ways := findPreemptions(t, units, abovePriorities, maxExplained, together)
 	defer t.Undo()
 	if len(ways) == 0 {
 		return ""
@@ -123,7 +118,7 @@ func (l *Loop) enrich(j *job, rest []*askSet, together bool) {
 			return
 		}
 	}
-	l.opened(j, func() {
+	l.withAccess(l.access(j, asksOf(rest, true), false), func() {
 		enrich(l.fleet, l.occupancy, l.occupancy.trial(l.fleet), w.spec, l.view.SchedulerConfig(), rest,
 			func(unit *askSet) *berthv1.Explanation { return w.outcomes[unit.name()].GetExplanation() }, together)
 	})
@@ -134,7 +129,7 @@ func (l *Loop) enrich(j *job, rest []*askSet, together bool) {
 
 // recallFor returns a recent explanation for identical asks, or nil.
 func (l *Loop) recallFor(j *job, unit *askSet) *berthv1.Explanation {
-	if j.work.silent || len(l.shared) == 0 || l.fleet.Quotas().Counts(j.key.namespace) {
+	if j.work.silent || len(l.shared) == 0 || l.fleet.Quotas().Limited(j.key.namespace) {
 		return nil
 	}
 	return l.recall(shareKey(j.work.spec, unit), j.work.now)
@@ -142,7 +137,7 @@ func (l *Loop) recallFor(j *job, unit *askSet) *berthv1.Explanation {
 
 // shareKey returns a key that is equal for asks with the same explanation.
 func shareKey(spec *berthv1.Job, unit *askSet) string {
-	return fmt.Sprint(unit.left, " ", question(spec, unit, preempts(spec, nil)))
+	return fmt.Sprint(unit.left, spec.GetMaxRunTime().AsDuration(), preempts(spec, nil), " ", shapeID(unit, dependsOnJob(spec, unit)))
 }
 
 // shared is a cached explanation.

@@ -4,14 +4,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/server/consensus"
-	"github.com/berthd/berth/server/fsm"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -179,22 +175,6 @@ func (l *Loop) noteFreedCapacity(c *state.Change) {
 	}
 }
 
-// request is a call from another goroutine. Exactly one of plan, reason, move, why, queue and
-// registers is set.
-type request struct {
-	namespace, job string
-	evalID         string
-	plan           *Plan
-	reason         *Reason
-	move           *move
-	why            *why
-	registers      *berthv1.JobRegistered
-	reply          chan error
-	outcome        *Outcome
-	result         fsm.Result // of a registration
-	entries        int        // in flight
-}
-
 // Plan is what an external scheduler proposes for an evaluation that it has claimed.
 type Plan struct {
 	Scheduler  string
@@ -234,67 +214,6 @@ func (l *Loop) Submit(ctx context.Context, namespace, job, evalID string, p *Pla
 // Explain records why an offer is waiting.
 func (l *Loop) Explain(ctx context.Context, namespace, job, evalID string, why *Reason) error {
 	return l.call(ctx, &request{namespace: namespace, job: job, evalID: evalID, reason: why})
-}
-
-func (l *Loop) call(ctx context.Context, r *request) error {
-	reply := make(chan error, 1)
-	r.reply = reply
-	select {
-	case l.requests <- r:
-	case <-l.ended:
-		return fmt.Errorf("leadership was lost: %w", consensus.ErrNotLeader)
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-	select {
-	case err := <-reply:
-		return err
-	case <-l.ended:
-		return problem.New(problem.Unavailable, "", "leadership was lost while the request was in progress").
-			WithRemedy("the request may have been applied: register and claim again to see what is still wanted")
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
-
-// serve answers requests. A request waits while its job has work or proposals in flight.
-func (l *Loop) serve(ctx context.Context, b *batch, now time.Time) {
-	if l.notifyExternal {
-		l.notifyExternal = false
-		l.cfg.External.Stirred()
-	}
-	for more := true; more; {
-		select {
-		case r := <-l.requests:
-			l.deferred = append(l.deferred, r)
-		default:
-			more = false
-		}
-	}
-	waiting := l.deferred[:0]
-	for _, r := range l.deferred {
-		j := l.jobs[jobKey{r.namespace, r.job}]
-		switch {
-		case r.registers != nil:
-			l.register(ctx, b, r, now)
-		case j != nil && (j.busy() || j.queued || b.has(j)) || l.inFlight+len(b.full) >= l.cfg.Tuning.Flying:
-			waiting = append(waiting, r)
-		case r.move != nil:
-			l.migrate(l.job(r.namespace, r.job), b, r, now)
-		case r.why != nil:
-			if !l.serveWhy(j, r, now) {
-				waiting = append(waiting, r)
-			}
-		case j == nil || j.offer == nil || j.offer.evalID != r.evalID:
-			r.reply <- ErrNotOffered
-		case r.reason != nil:
-			l.explain(j, b, r)
-		default:
-			l.executePlan(j, b, r, now)
-		}
-	}
-	clear(l.deferred[len(waiting):])
-	l.deferred = waiting
 }
 
 // explain stores an external scheduler's explanation in the evaluation.

@@ -49,7 +49,12 @@ func (l *Loop) executePlan(j *job, b *batch, r *request, now time.Time) {
 		w.outcomes[g.GetGroup()] = g
 	}
 	j.evals, j.work = nil, w
-	c.placements(b)
+	l.protectQueue(new(l.rank(j, nil)), now)
+	access := l.access(j, nil, true)
+	l.withAccess(access, func() { c.placements(b) })
+	for _, p := range c.out.GetPlacements() {
+		l.noteOvertaking(access, p.GetCommitted().GetNodeId())
+	}
 	c.stops(b)
 	if !w.did {
 		j.evals, j.work = w.evals, nil // nothing to propose
@@ -319,37 +324,4 @@ func (c *planExecutor) holders(p *berthv1.PlannedInstance) (ids []string) {
 		return near
 	}
 	return ids
-}
-
-// completed records the result of one of a request's entries, and answers the request after the last.
-func (r *request) completed(f *proposal) {
-	r.entries--
-	if f.err != nil {
-		r.answer(f.err)
-		return
-	}
-	r.outcome.Response.Revision = max(r.outcome.Response.Revision, f.result.Revision)
-	for _, refused := range f.result.Refused {
-		at, ours := r.outcome.allocs[refused.AllocID]
-		if !ours {
-			continue
-		}
-		x := &berthv1.PlanConflict{Reason: berthv1.PlanConflict_refused, Problem: problem.From(refused.Reason).Proto()}
-		if x.GetProblem().GetField() == "quota" {
-			x.Reason = berthv1.PlanConflict_quota
-		}
-		r.outcome.Response.Placements[at].Result = &berthv1.PlacementResult_Conflict{Conflict: x}
-		r.outcome.Response.Done = false
-	}
-	if r.entries == 0 {
-		r.answer(nil)
-	}
-}
-
-// answer replies to the request. Later calls do nothing.
-func (r *request) answer(err error) {
-	if r.reply != nil {
-		r.reply <- err
-		r.reply = nil
-	}
 }

@@ -3,7 +3,7 @@ package plan
 import (
 	"cmp"
 	"container/heap"
-	"iter"
+	"slices"
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -29,17 +29,26 @@ type job struct {
 	bounded bool      // a group has a disruption budget
 	// placementGroups are the placement groups that the job belongs to.
 	placementGroups []string
-	// overQuota is set if instances are waiting for the namespace's quota.
-	overQuota bool
-	explained time.Time // time of the last explanation
+	explained       time.Time // time of the last explanation
 
-	// For one that waits: since when, in the order in which jobs began to; Loop.tick when
-	// it was last found not to fit; to how many nodes' changes a look at it has answered
-	// since; and how many looks there have been. What it has claimed is its own.
-	since, looked uint64
-	sent          int
-	looks         uint64
-	claims        []*claim
+	// running and endless mirror the job's status and type.
+	running, endless bool
+	maxRunTime       time.Duration
+
+	// seq orders the blocked jobs by queueTime. It is 0 while the job is not blocked.
+	seq       uint64
+	queueTime time.Time
+	// evaluations counts the finished evaluations.
+	evaluations uint64
+	// wakeOrder orders the jobs that were woken from the queue. It is 0 for others.
+	wakeOrder uint64
+	// retry is set if the next evaluation must try to place the blocked asks; see keepsWaiting.
+	retry bool
+	// rival is another namespace with a job that fits on a node that was offered to this job.
+	rival string
+	// holdsQuota is set if jobs wait behind this one for its namespace's quota.
+	holdsQuota bool
+	claims     []*claim
 
 	// registering is the spec while the entry that registers and places it is in flight; see register.
 	registering *berthv1.Job
@@ -104,7 +113,6 @@ func (l *Loop) mark(j *job, at time.Time, trigger berthv1.Evaluation_Trigger) {
 
 // enqueue makes a job ready, or repeats its evaluation if one is in progress.
 func (l *Loop) enqueue(j *job) {
-	j.due = time.Time{}
 	switch {
 	case j.queued:
 		j.again = j.again || j.work != nil
@@ -134,13 +142,10 @@ type timer struct {
 	job *job
 }
 
-func (t timers) Len() int { return len(t) }
-func (t timers) Less(i, j int) bool {
-	return cmp.Or(t[i].at.Compare(t[j].at), cmp.Compare(t[j].job.priority, t[i].job.priority), cmp.Compare(t[i].job.since, t[j].job.since),
-		cmp.Compare(t[i].job.key.namespace, t[j].job.key.namespace), cmp.Compare(t[i].job.key.name, t[j].job.key.name)) < 0
-}
-func (t timers) Swap(i, j int) { t[i], t[j] = t[j], t[i] }
-func (t *timers) Push(x any)   { *t = append(*t, x.(timer)) }
+func (t timers) Len() int           { return len(t) }
+func (t timers) Less(i, j int) bool { return t[i].at.Before(t[j].at) }
+func (t timers) Swap(i, j int)      { t[i], t[j] = t[j], t[i] }
+func (t *timers) Push(x any)        { *t = append(*t, x.(timer)) }
 func (t *timers) Pop() any {
 	old := *t
 	x := old[len(old)-1]
@@ -160,13 +165,28 @@ func (t *timers) next() (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// due removes and yields the jobs that are due.
-func (t *timers) due(now time.Time) iter.Seq[*job] {
-	return func(yield func(*job) bool) {
-		for at, ok := t.next(); ok && !at.After(now); at, ok = t.next() {
-			if !yield(heap.Pop(t).(timer).job) {
-				return
-			}
-		}
+// due removes and returns the jobs that are due, in the order of compareJobs.
+func (t *timers) due(now time.Time) (jobs []*job) {
+	for at, ok := t.next(); ok && !at.After(now); at, ok = t.next() {
+		j := heap.Pop(t).(timer).job
+		j.due = time.Time{}
+		jobs = append(jobs, j)
 	}
+	slices.SortFunc(jobs, compareJobs)
+	return jobs
+}
+
+// compareJobs orders evaluations: by priority, then those woken from the queue, then by waiting time.
+func compareJobs(a, b *job) int {
+	// Subtracting 1 wraps an unset value around, so that it sorts last.
+	return cmp.Or(cmp.Compare(b.priority, a.priority), cmp.Compare(a.wakeOrder-1, b.wakeOrder-1), cmp.Compare(a.seq-1, b.seq-1),
+		cmp.Compare(a.submitted(), b.submitted()), cmp.Compare(a.key.namespace, b.key.namespace), cmp.Compare(a.key.name, b.key.name))
+}
+
+// submitted returns the revision of the job's oldest pending evaluation, or 0.
+func (j *job) submitted() uint64 {
+	if len(j.evals) == 0 {
+		return 0
+	}
+	return j.evals[0].GetCreateRevision()
 }

@@ -3,11 +3,77 @@ package plan
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/state"
 )
+
+// load rebuilds the loop's state from a view. Proposals in flight are preserved.
+func (l *Loop) load(view *state.View) {
+	l.view, l.fleet = view, scheduler.NewFleet()
+	l.nodes = map[string]*berthv1.Node{}
+	old := l.jobs
+	l.jobs, l.ready, l.unvisited, l.timers = map[jobKey]*job{}, readyQueue{}, nil, nil
+	l.system, l.demand = map[*job]struct{}{}, demand{}
+	l.queueState, l.quotas = newQueueState(), newQuotas()
+	clear(l.shared)
+	l.occupancy, l.drains = newOccupancy(func() *state.View { return l.view }), drains{}
+	l.occupancy.resizing = l.resizing
+	l.configure(view.SchedulerConfig())
+	for n := range view.Nodes("") {
+		l.upsertNode(n)
+	}
+	now := time.Now()
+	l.reserve(now)
+	l.loadQuotas(now)
+	for spec := range view.Jobs("", "") {
+		j := l.job(spec.GetNamespace(), spec.GetName())
+		if was := old[j.key]; was != nil {
+			j.inFlight = was.inFlight // finishProposal looks jobs up by key
+		}
+		l.trackSpec(j, spec)
+		j.trigger = berthv1.Evaluation_node_changed
+		l.unvisited = append(l.unvisited, j)
+	}
+	for key, was := range old {
+		if was.registering != nil && l.jobs[key] == nil { // its registration is still in flight
+			j := l.job(key.namespace, key.name)
+			j.registering, j.inFlight = was.registering, was.inFlight
+			l.trackSpec(j, j.registering)
+		}
+	}
+	l.demand.publish(l.fleet)
+	evicted := l.loadAllocs(view)
+	for id, p := range l.pending {
+		if p.entry.completed { // committed and already garbage-collected
+			delete(l.pending, id)
+			continue
+		}
+		l.fleet.ChangeAlloc(nil, p.alloc())
+	}
+	l.reapplyResizes()
+	for e := range view.Evaluations("") {
+		l.evaluation(e, now)
+	}
+	l.restoreQueueOrder()
+	l.resumePreemptors(evicted, now)
+}
+
+// restoreQueueOrder orders the jobs that were blocked under an earlier leader by the age of their
+// blocked evaluations, and visits them in that order.
+func (l *Loop) restoreQueueOrder() {
+	blocked := slices.DeleteFunc(slices.Clone(l.unvisited), func(j *job) bool { return j.blockedEval == nil })
+	slices.SortStableFunc(blocked, func(a, b *job) int {
+		return cmp.Compare(a.blockedEval.GetCreateRevision(), b.blockedEval.GetCreateRevision())
+	})
+	for _, j := range blocked {
+		l.lastSeq++
+		j.seq, j.queueTime = l.lastSeq, j.blockedEval.GetCreateTime().AsTime()
+	}
+	slices.SortStableFunc(l.unvisited, compareJobs)
+}
 
 // loadAllocs loads a view's allocations into the fleet, and returns the evicted ones sorted by ID.
 // There may be a million. Similar rows are stored consecutively, so each run needs one lookup.

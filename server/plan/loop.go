@@ -10,6 +10,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/plan/internal/queue"
 	"github.com/berthd/berth/server/rows"
 	"github.com/berthd/berth/server/state"
 )
@@ -101,24 +102,15 @@ type Loop struct {
 	system    map[*job]struct{}
 	demand    demand // for devices
 	paused    bool
-	// changedQuotas has the namespaces whose quota may have changed. reserveAt is when the next
-	// reservation starts or ends. See limits.go.
-	changedQuotas map[string]bool
-	reserveAt     time.Time
-	drains        drains
+	quotas    quotas
+	// reserveAt is when the next reservation starts or ends.
+	reserveAt time.Time
+	drains    drains
 
-	// blocked are the jobs that wait for room; dirty the nodes that may have some now, by
-	// id; tick counts their changes, and lastSince the jobs that began to wait. testsLeft:
-	// not all of dirty was gone through. See wake.
-	blocked   queue
-	dirty     map[string]*changed
-	tick      uint64
-	lastSince uint64
-	testsLeft bool
-	// occupancy knows who could give way, claims who waits on a node for that, by its id.
+	queueState
+	// occupancy lists the candidates for preemption, and shared caches recent explanations.
 	occupancy *occupancy
-	shared    map[string]shared // what was said lately of why something waits
-	claims    map[string][]*claim
+	shared    map[string]shared
 
 	// pending has the placements that the view does not show yet.
 	pending map[rows.ID]placed
@@ -140,6 +132,34 @@ type Loop struct {
 	ended          chan struct{} // closed when Run returns
 
 	stats counters
+}
+
+// queueState is the part of a Loop that decides which blocked job gets freed capacity.
+type queueState struct {
+	blocked *queue.Queue
+	// dirtyNodes and dirtyQuotas may have space for a blocked job. testsLeft is set if the next pass
+	// of the loop should offer them without waiting. See wake.go.
+	dirtyNodes, dirtyQuotas map[string]*change
+	testsLeft               bool
+	// yielded has the jobs that stopped placing in favour of another namespace.
+	yielded map[*job]struct{}
+	// head is the job that capacity is held for, or nil. See head.go.
+	head *head
+	// claims has the claims by node, and claimants the jobs that have any.
+	claims    map[string][]*claim
+	claimants map[*job]struct{}
+	// tick counts the changes that free capacity or quota, and epoch those that alter what could
+	// ever fit.
+	tick, epoch uint64
+	// lastSeq and lastWake are the last values of job.seq and job.wakeOrder.
+	lastSeq, lastWake uint64
+}
+
+func newQueueState() queueState {
+	return queueState{
+		blocked: queue.New(), dirtyNodes: map[string]*change{}, dirtyQuotas: map[string]*change{}, yielded: map[*job]struct{}{},
+		claims: map[string][]*claim{}, claimants: map[*job]struct{}{}, epoch: 1,
+	}
 }
 
 // New returns a Loop. Run starts it.
@@ -183,14 +203,14 @@ func (l *Loop) Run(ctx context.Context) error {
 			watch.Close()
 			continue
 		}
-		l.wait(ctx, watch, collect)
+		l.idle(ctx, watch, collect)
 		watch.Close()
 	}
 	return ctx.Err()
 }
 
-// wait blocks until there is work.
-func (l *Loop) wait(ctx context.Context, watch *state.Watch, collect *time.Timer) {
+// idle blocks until there is work.
+func (l *Loop) idle(ctx context.Context, watch *state.Watch, collect *time.Timer) {
 	l.fleet.CatchUp() // update the indexes while idle
 	var due <-chan time.Time
 	at, ok := l.timers.next()
@@ -230,8 +250,9 @@ func (l *Loop) catchUp(now time.Time) {
 	if !l.reserveAt.IsZero() && !now.Before(l.reserveAt) {
 		l.reserve(now)
 	}
+	l.maintainHead(now)
 	l.wake(now)
-	for j := range l.timers.due(now) {
+	for _, j := range l.timers.due(now) {
 		l.enqueue(j)
 	}
 }

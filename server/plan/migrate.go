@@ -113,7 +113,7 @@ func (l *Loop) placeMove(j *job, spec *berthv1.Job, g *berthv1.Group, a *berthv1
 		}
 		ask.Nodes = []string{node}
 	}
-	placements, unplaced := l.place(j, ask)
+	placements, unplaced := l.place(j, false, ask)
 	if len(placements) > 0 {
 		return placements[0], nil
 	}

@@ -5,6 +5,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/plan/internal/reconcile"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -83,9 +84,15 @@ func (c *occupancy) holder(a *berthv1.Alloc) scheduler.Holder {
 	case g.GetGang():
 		h.Gang, h.GangSize = a.GetNamespace()+"/"+a.GetJob()+"/"+a.GetGroup(), scheduler.GroupCount(g)
 	}
+	h.Endless, h.Deadline = endless(job) && !h.Ending, reconcile.Deadline(job, a)
 	h.Bounded = bounded(g)
 	h.Fixed = h.Bounded && scheduler.MaxUnavailable(g, 1<<20) == 0
 	return h
+}
+
+// endless reports whether a job's allocations run until they are stopped.
+func endless(job *berthv1.Job) bool {
+	return job.GetType() == berthv1.Job_service || job.GetType() == berthv1.Job_system
 }
 
 // bounded reports whether a group has a disruption budget.

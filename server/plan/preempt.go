@@ -7,127 +7,151 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// preempts says whether a job may take the place of what has a lower priority.
+// Names of checks in explanations.
+const (
+	checkQuota = "quota"
+	// checkPredecessor marks instances that only wait for their own job's allocations to exit.
+	checkPredecessor = "predecessor"
+)
+
+// preempts reports whether a job may preempt other jobs.
 func preempts(spec *berthv1.Job, config *berthv1.SchedulerConfig) bool {
 	return spec != nil && !config.GetNoPreemption() && (spec.Preempt == nil || spec.GetPreempt())
 }
 
-// preemption is the way that one ask gets.
+// preemption is the place that one instance of a set gets once some allocations have exited.
 type preemption struct {
 	unit *askSet
 	scheduler.Way
 }
 
-// findPreemptions finds who has to give way to some asks, in a trial. What fits as it is comes
-// first where all must be placed together; then the answer is for all of them or none.
-func findPreemptions(t *scheduler.Trial, units []*askSet, most int, together bool) (ways []preemption, nodes []string) {
-	for _, unit := range units {
-		ask := unit.ask(min(unit.left, most), true)
-		if together {
-			placed := t.Place(ask)
-			for _, p := range placed {
-				nodes = append(nodes, p.NodeID)
-			}
-			ask = unit.without(ask, placed)
+// findPreemptions finds places in a trial by preempting below a priority. A gang gets places for all
+// its instances or for none; other sets for at most most instances each.
+func findPreemptions(t *scheduler.Trial, units []*askSet, priority uint32, most int, gang bool) (found []preemption) {
+	if gang {
+		ways, _ := t.PreemptGang(asksOf(units, true), priority)
+		for _, way := range ways {
+			found = append(found, preemption{units[way.Ask], way})
 		}
-		found := t.Preempt(ask, unit.group.Priority)
-		for _, way := range found {
-			ways, nodes = append(ways, preemption{unit, way}), append(nodes, way.NodeID)
-		}
-		if together && len(found) < wantedOf(ask) {
-			return nil, nil
-		}
-	}
-	return ways, nodes
-}
-
-// without is an ask less what was placed of it.
-func (i *askSet) without(ask *scheduler.Ask, placed []scheduler.Placement) *scheduler.Ask {
-	rest := *ask
-	rest.Count -= len(placed)
-	if ask.Nodes != nil {
-		at := map[string]bool{}
-		for _, p := range placed {
-			at[p.NodeID] = true
-		}
-		rest.Nodes = []string{}
-		for _, node := range ask.Nodes {
-			if !at[node] {
-				rest.Nodes = append(rest.Nodes, node)
-			}
-		}
-	}
-	return &rest
-}
-
-func wantedOf(ask *scheduler.Ask) int {
-	if ask.Nodes != nil {
-		return len(ask.Nodes)
-	}
-	return ask.Count
-}
-
-// maxPreempting is how many instances of a job others are told at a time to give way to.
-const maxPreempting = 512
-
-// preempt has those told to end that must give way to what is left of a job's asks, and
-// keeps the nodes for it until they have. What is ending anyway is waited for. It gives
-// the ways that were found, by ask.
-func (l *Loop) preempt(j *job, b *batch, units []*askSet, together bool) map[*askSet]int {
-	w, found := j.work, map[*askSet]int{}
-	if !preempts(w.spec, l.view.SchedulerConfig()) {
 		return found
 	}
-	var ways []preemption
-	var nodes []string
-	l.opened(j, func() {
-		trial := l.occupancy.trial(l.fleet)
-		defer trial.Undo()
-		ways, nodes = findPreemptions(trial, units, maxPreempting, together)
-	})
-	for _, way := range ways {
-		for _, v := range way.Victims {
-			by := j.key.namespace + "/" + j.key.name + "/" + way.unit.name()
-			b.change(j, &berthv1.AllocChange{AllocId: v.Alloc.GetId(), Desired: berthv1.Alloc_evict.Enum(),
-				DesiredReason: fmt.Sprintf(reasonPreempted, by, w.spec.GetPriority()), PreemptedBy: by})
-		}
-		w.preempted(way)
-		found[way.unit]++
-	}
-	if len(ways) > 0 {
-		clear(l.shared)
-	}
-	w.claims = append(w.claims, nodes...)
-	l.claim(j, nodes)
-	if together && len(ways) > 0 {
-		for _, unit := range units {
-			found[unit] = unit.left
+	for _, unit := range units {
+		for _, way := range t.Preempt(unit.ask(min(unit.left, most), true), priority) {
+			found = append(found, preemption{unit, way})
 		}
 	}
 	return found
 }
 
-// reasonPreempted is why a victim is to end.
-const reasonPreempted = "preempted by %s (priority %d)"
-
-// maxPreemptions bounds those that an outcome names.
-const maxPreemptions = 64
-
-// preempted notes who gives way: victims, and those that were told to before.
-func (w *work) preempted(way preemption) {
-	w.preempting++
-	o := w.outcomes[way.unit.name()]
-	for _, v := range way.Victims {
-		w.awaited++
-		addPreemption(o, v)
+// asksOf returns the scheduler's asks for all instances of the sets.
+func asksOf(units []*askSet, silent bool) []*scheduler.Ask {
+	asks := make([]*scheduler.Ask, len(units))
+	for i, unit := range units {
+		asks[i] = unit.ask(unit.left, silent)
 	}
-	for _, v := range way.Ending {
-		if v.Alloc.GetPreemptedBy() == w.spec.GetNamespace()+"/"+w.spec.GetName()+"/"+way.unit.name() {
-			w.awaited++
-			addPreemption(o, v)
+	return asks
+}
+
+// maxPreempting limits the instances of a job that one evaluation preempts for.
+const maxPreempting = 512
+
+// preempt finds places for asks that do not fit, evicts the victims and claims the capacity. The
+// job's own stopping allocations are tried first, even if evict is false. It returns the number of
+// places for each set.
+func (l *Loop) preempt(j *job, b *batch, units []*askSet, gang, evict bool) map[*askSet]int {
+	w, asks := j.work, asksOf(units, true)
+	access := l.access(j, asks, false)
+	search := func(on func(string) []scheduler.Holder, priority uint32) (found []preemption) {
+		l.withAccess(access, func() {
+			trial := scheduler.NewTrial(l.fleet, on, l.occupancy.budget)
+			defer trial.Undo()
+			found = findPreemptions(trial, units, priority, maxPreempting, gang)
+		})
+		return found
+	}
+	var found []preemption
+	if own := l.stoppingOwn(j); len(own) > 0 {
+		found = search(func(node string) []scheduler.Holder { return own[node] }, 0)
+	}
+	left := 0
+	for _, unit := range units {
+		left += unit.left
+	}
+	if len(found) == left {
+		w.explainPredecessors(units)
+	} else if evict && preempts(w.spec, l.view.SchedulerConfig()) {
+		found = search(l.occupancy.on, j.priority)
+	}
+	if len(found) == 0 {
+		return nil
+	}
+	served, ways := map[*askSet]int{}, make([]scheduler.Way, len(found))
+	for i, p := range found {
+		l.evict(j, b, p)
+		served[p.unit]++
+		ways[i] = p.Way
+		l.noteOvertaking(access, p.NodeID)
+	}
+	clear(l.shared)
+	l.claim(j, access.rank, asks, ways)
+	return served
+}
+
+// stoppingOwn returns, by node, the job's allocations that are stopping and were not evicted.
+func (l *Loop) stoppingOwn(j *job) map[string][]scheduler.Holder {
+	own := map[string][]scheduler.Holder{}
+	for row := range l.view.AllocRowsByJob(j.key.namespace, j.key.name) {
+		if row.HoldsGrant() && !row.Evicted() && (!row.Wanted() || len(l.occupancy.stopping) > 0 && l.occupancy.stopping[row.ID().String()]) {
+			own[row.NodeID()] = append(own[row.NodeID()], l.occupancy.holder(row.Alloc()))
+		}
+	}
+	return own
+}
+
+func (w *work) explainPredecessors(units []*askSet) {
+	for _, unit := range units {
+		if o := w.outcomes[unit.name()]; o != nil {
+			o.Explanation = &berthv1.Explanation{Needs: o.GetExplanation().GetNeeds(), Nodes: o.GetExplanation().GetNodes(), Failed: []*berthv1.FailedCheck{{
+				Check: checkPredecessor, Detail: "waiting for the job's previous allocations to exit", Nodes: o.GetExplanation().GetNodes(),
+			}}}
 		}
 	}
 }
+
+// Reasons for evicting an allocation.
+const (
+	reasonPreempted = "preempted by %s (priority %d)"
+	reasonReclaimed = "borrowed quota reclaimed by %s"
+)
+
+// evict stops the victims of a preemption, and lists them in the evaluation's outcome together with
+// those that were evicted for the same group earlier.
+func (l *Loop) evict(j *job, b *batch, p preemption) {
+	w := j.work
+	by, outcome := j.key.namespace+"/"+j.key.name+"/"+p.unit.name(), w.outcomes[p.unit.name()]
+	w.preempting++
+	for _, v := range p.Victims {
+		reason := fmt.Sprintf(reasonPreempted, by, j.priority)
+		if v.Priority >= j.priority {
+			reason = fmt.Sprintf(reasonReclaimed, by)
+		}
+		b.change(j, &berthv1.AllocChange{AllocId: v.Alloc.GetId(), Desired: berthv1.Alloc_evict.Enum(), DesiredReason: reason, PreemptedBy: by})
+		w.awaited++
+		addPreemption(outcome, v)
+	}
+	for _, v := range p.Ending {
+		switch a := v.Alloc; {
+		case a.GetPreemptedBy() == by:
+			w.awaited++
+			addPreemption(outcome, v)
+		case j.key == jobKey{a.GetNamespace(), a.GetJob()}:
+			w.awaited++
+		}
+	}
+}
+
+// maxPreemptions limits the victims that an outcome lists.
+const maxPreemptions = 64
 
 func addPreemption(o *berthv1.GroupOutcome, v scheduler.Holder) {
 	if o == nil || len(o.GetPreemptions()) >= maxPreemptions {

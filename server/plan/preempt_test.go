@@ -80,7 +80,7 @@ func TestLowPriorityIsPreempted(t *testing.T) {
 		}
 		// Capacity freed by the first victim is not given to another job.
 		c.report(berthv1.Alloc_complete, victims[0].GetId())
-		if groups, err = DryRun(c.store.View(), newJob("late", 1, 1000, priority(20)), time.Now()); err != nil || groups[0].GetPlaced() != 0 {
+		if groups, err = c.loop.DryRun(c.t.Context(), newJob("late", 1, 1000, priority(20))); err != nil || groups[0].GetPlaced() != 0 {
 			t.Errorf("planned: %v, %v", groups, err)
 		}
 		c.register(newJob("late", 1, 1000, priority(20)))
@@ -456,21 +456,22 @@ func crowded(t *testing.T, r *rand.Rand) {
 // stopping.
 func requireNoneWouldFit(t *testing.T, c *cluster) {
 	t.Helper()
-	pass(time.Second)
-	for c.agents() { // until nothing is starting or stopping
-		pass(time.Second)
+	for active := true; active; active = c.agents() { // until nothing is starting or stopping
+		pass(500 * time.Millisecond)
+		c.queue() // updates the head of the queue, as the dry runs would
+		pass(500 * time.Millisecond)
 	}
 	view := c.store.View()
 	for j := range view.Jobs("", "") {
 		if j.GetStopped() {
 			continue
 		}
-		blocked := slices.ContainsFunc(slices.Collect(view.EvaluationsByJob("default", j.GetName())),
+		blocked := slices.ContainsFunc(slices.Collect(view.EvaluationsByJob(j.GetNamespace(), j.GetName())),
 			func(e *berthv1.Evaluation) bool { return e.GetStatus() == berthv1.Evaluation_blocked })
 		if !blocked {
 			continue
 		}
-		groups, err := DryRun(view, j, time.Now())
+		groups, err := c.loop.DryRun(c.t.Context(), j)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -488,7 +489,7 @@ func everything(allocs func(func(*berthv1.Alloc) bool)) string {
 	var b strings.Builder
 	for a := range allocs {
 		if !a.Ended() {
-			fmt.Fprintf(&b, "%s on %s: %s, %s, %d milli\n", a.Name(), a.GetNodeName(), a.GetDesired(), a.GetStatus(),
+			fmt.Fprintf(&b, "%s on %s: %s, %s, %d milli\n", a.GetNamespace()+"/"+a.Name(), a.GetNodeName(), a.GetDesired(), a.GetStatus(),
 				scheduler.HolderOf(a, 0).Milli())
 		}
 	}

@@ -124,13 +124,16 @@ func (l *Loop) fitsNow(j *job) bool {
 		if unit.problem != nil {
 			return false
 		}
+		if hold, blocks := l.heldQuota(j, w.asks[i:i+1]); blocks || hold.isHead {
+			return false
+		}
 		asks[i] = unit.ask(unit.left, true)
 		n += unit.left
 	}
 	if n == 0 || n > min(registerMaxInstances, l.cfg.Tuning.Slice) || w.left > 0 || len(w.changes) > 0 {
 		return false
 	}
-	placements, unplaced := l.place(j, asks...)
+	placements, unplaced := l.place(j, false, asks...)
 	size := 0
 	for _, p := range placements {
 		size += proto.Size(p.Assignment)

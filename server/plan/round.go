@@ -108,7 +108,8 @@ func (l *Loop) process(ctx context.Context, j *job, b *batch, now time.Time) int
 	case w.dropped:
 		j.evals = append(w.evals, j.evals...) // still pending
 		j.work, j.again = nil, true
-		l.looked(j)
+		j.ageClaims()
+		l.evaluated(j)
 		l.repeatIfDue(j, b)
 		return n
 	case len(w.changes)+len(w.asks) > 0:
@@ -121,9 +122,15 @@ func (l *Loop) process(ctx context.Context, j *job, b *batch, now time.Time) int
 		l.answer(j, b, now)
 	}
 	j.work = nil
-	l.looked(j)
-	if l.unclaim(j, w.claims); w.left == 0 {
-		j.since = 0
+	l.evaluated(j)
+	l.releaseClaims(j)
+	l.updateHead(j, w)
+	if j.holdsQuota && (w.left == 0 || w.placed > 0 || len(w.evals) > 0) {
+		j.holdsQuota = false
+		l.quotaFreed(j.key.namespace) // the jobs behind it may use the rest
+	}
+	if w.left == 0 {
+		j.seq = 0
 		j.spec, j.groups = nil, nil // cheap to recompile, and there may be very many jobs
 	}
 	if w.result.Over && w.spec.GetPurge() {
@@ -231,7 +238,11 @@ func sameExplanation(a, b *berthv1.Explanation) bool {
 
 // queuePlace adds the job's queue position to its explanations.
 func (l *Loop) queuePlace(j *job, groups []*berthv1.GroupOutcome) {
-	place, length := l.blocked.place(j)
+	order, rank, length := l.order(), l.rank(j, nil), l.blocked.Len()+1
+	if queued := l.blocked.Get(j.key.inQueue()); queued != nil {
+		rank, length = l.blocked.Rank(order, queued), length-1
+	}
+	place := l.blocked.Ahead(order, rank) + 1
 	for _, o := range groups {
 		if o.GetExplanation() != nil {
 			o.Explanation = proto.CloneOf(o.GetExplanation())

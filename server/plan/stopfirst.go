@@ -5,6 +5,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/plan/internal/reconcile"
 )
 
 // stopFirst handles instances that can be placed only after their predecessors have exited. It
@@ -20,7 +21,7 @@ func (l *Loop) stopFirst(j *job, b *batch, unit *askSet, silent bool) (rest []As
 		}
 		l.fleet.ChangeAlloc(old, nil)
 		one.asks = []Ask{ask}
-		placements, unplaced := l.place(j, one.ask(1, silent))
+		placements, unplaced := l.place(j, false, one.ask(1, silent))
 		if len(placements) == 0 {
 			l.fleet.ChangeAlloc(nil, old)
 			rest = append(rest, ask)
@@ -53,7 +54,7 @@ func (l *Loop) stopAhead(j *job, b *batch, unit *askSet) int {
 		recalled = why.Explanation
 	}
 	j.work.unplaced(unit, recalled)
-	l.waits(j, unit, unit.left)
+	l.wait(j, []*askSet{unit}, map[*askSet]int{unit: unit.left})
 	return n
 }
 
@@ -62,7 +63,7 @@ func (l *Loop) placePreferred(j *job, b *batch, unit *askSet) (n int) {
 	for unit.preferred != "" && unit.left > 0 {
 		ask := unit.ask(1, true)
 		ask.Nodes = []string{unit.preferred}
-		placements, _ := l.place(j, ask)
+		placements, _ := l.place(j, false, ask)
 		if len(placements) == 0 {
 			break
 		}
@@ -78,4 +79,41 @@ func (l *Loop) stopReplaced(j *job, b *batch, ask Ask) {
 	if o := j.work.outcomes[ask.Group.GetName()]; o != nil {
 		o.Stopped++
 	}
+}
+
+// stopPredecessors handles replacements that do not fit next to their predecessors. It stops the
+// predecessors whose resources would be enough, and reports whether there are any. Their exits
+// trigger the evaluation that places the replacements.
+func (l *Loop) stopPredecessors(j *job, b *batch, unit *askSet) bool {
+	var held []*berthv1.Alloc
+	for _, a := range unit.asks {
+		if !a.Replaces {
+			continue
+		}
+		if now := l.view.Alloc(a.Previous.GetId()); now != nil && now.HoldsGrant() && now.Wanted() {
+			held = append(held, now)
+			l.fleet.ChangeAlloc(now, nil)
+		}
+	}
+	if len(held) == 0 {
+		return false
+	}
+	ask := unit.ask(unit.left, true)
+	ask.Leaving = nil // already taken out of the fleet
+	var placements []scheduler.Placement
+	asks := []*scheduler.Ask{ask}
+	l.withAccess(l.access(j, asks, false), func() { placements, _ = placeOn(l.fleet, asks, unit.group.Gang) })
+	for _, p := range placements {
+		l.fleet.Undo(unit.group, p)
+	}
+	for _, a := range held {
+		l.fleet.ChangeAlloc(nil, a)
+	}
+	for _, a := range held[:min(len(held), len(placements))] {
+		b.change(j, &berthv1.AllocChange{AllocId: a.GetId(), Desired: berthv1.Alloc_stop.Enum(), DesiredReason: reconcile.UpdatedReason(j.work.spec)})
+		if o := j.work.outcomes[a.GetGroup()]; o != nil {
+			o.Stopped++
+		}
+	}
+	return len(placements) > 0
 }

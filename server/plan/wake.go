@@ -1,317 +1,254 @@
 package plan
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/plan/internal/queue"
 )
 
-// A job that could not be placed is looked at again when what blocked it has changed,
-// and only then:
+// A blocked job is evaluated again only after a change that may let it fit:
 //
-//   - something was freed on a node, or the node itself changed: those it could fit on
-//     now, by a test of that node alone, the first in the queue before the others;
-//   - something of the job itself changed (other instances of a gang, of a spread or of
-//     what must be distinct are the job's own): see allocChanged;
-//   - so has something of another job in a placement group with it: see companyChanged;
-//   - a victim has ended, or its node has changed: the job that it gave way to;
-//   - what jobs may do at all changed (the scheduler goes on after a pause, preemption is
-//     allowed again, a quota was raised): see wakeWhere.
+//   - Capacity was freed on a node, or the node changed. The node is offered to the first job in the
+//     queue that passes a test of that node alone.
+//   - Quota was freed or raised. It is offered to the first job of the namespace that it covers.
+//   - One of the job's own allocations changed (allocChanged), or one in its placement group
+//     (placementGroupChanged).
+//   - An allocation that the job waits for has exited (wakeClaimants, maintainHead).
+//   - The scheduler's configuration changed.
 //
-// A node stays on the list until nobody who was last looked at before it changed could
-// fit on it, so that nobody is left behind.
+// A node or quota stays dirty until every job that passes the test has been evaluated since the
+// change, so no job is left waiting for capacity that is free.
 
-// waiter is what waits of one group of a job.
-type waiter struct {
-	j     *job
-	group *scheduler.Group // nil: nothing that happens on nodes makes a difference
-	left  int
-	only  map[string]bool // nodes that it is asked for on; nil: any
-}
-
-// class is waiters that ask the same of a node, the oldest first.
-type class struct {
-	group    *scheduler.Group // of any of them
-	priority uint32
-	preempts bool // what has a lower priority may give way
-	replaces bool // what is of the same job may go
-	waiters  []*waiter
-}
-
-// queue is all that waits, by class.
-type queue struct {
-	classes map[string]*class
-	order   []*class // the highest priority first, then the oldest; nil: to be made
-	jobs    map[*job][]string
-}
-
-func newQueue() queue { return queue{classes: map[string]*class{}, jobs: map[*job][]string{}} }
-
-// add has what is left of some asks wait.
-func (q *queue) add(key string, preempts, replaces bool, w *waiter) {
-	q.jobs[w.j] = append(q.jobs[w.j], key)
-	if w.group == nil {
-		return
-	}
-	c := q.classes[key]
-	if c == nil {
-		c = &class{group: w.group, priority: w.j.priority, preempts: preempts, replaces: replaces}
-		q.classes[key] = c
-	}
-	at, _ := slices.BinarySearchFunc(c.waiters, w, func(a, b *waiter) int { return cmp.Compare(a.j.since, b.j.since) })
-	c.waiters = slices.Insert(c.waiters, at, w)
-	q.order = nil
-}
-
-// remove takes a job out.
-func (q *queue) remove(j *job) {
-	for _, key := range q.jobs[j] {
-		c := q.classes[key]
-		if c == nil {
-			continue
-		}
-		if c.waiters = slices.DeleteFunc(c.waiters, func(w *waiter) bool { return w.j == j }); len(c.waiters) == 0 {
-			delete(q.classes, key)
-		}
-		q.order = nil
-	}
-	delete(q.jobs, j)
-}
-
-// sorted gives the classes, those first whose first waiter is.
-func (q *queue) sorted() []*class {
-	if q.order == nil && len(q.classes) > 0 {
-		q.order = slices.SortedFunc(maps.Values(q.classes), func(a, b *class) int { return a.waiters[0].j.before(b.waiters[0].j) })
-	}
-	return q.order
-}
-
-// outranks says whether something waits that may take the place of what has the priority.
-func (q *queue) outranks(priority uint32) bool {
-	for _, c := range q.sorted() {
-		if c.priority <= priority {
-			return false
-		}
-		if c.preempts {
-			return true
-		}
-	}
-	return false
-}
-
-// before orders jobs that wait: the higher priority first, then the one that has waited
-// for longer.
-func (j *job) before(o *job) int {
-	return cmp.Or(cmp.Compare(o.priority, j.priority), cmp.Compare(j.since, o.since))
-}
-
-// place is a job's place among all that wait, from 1, and how many there are with it.
-func (q *queue) place(j *job) (place, length int) {
-	place, length = 1, len(q.jobs)
-	if _, in := q.jobs[j]; !in {
-		length++
-	}
-	for o := range q.jobs {
-		if o != j && o.before(j) < 0 {
-			place++
-		}
-	}
-	return place, length
-}
-
-// waits puts what is left of some asks into the queue; ways have been found for some.
-func (l *Loop) waits(j *job, unit *askSet, ways int) {
-	if l.blocked.jobs[j] == nil {
-		j.looked = l.tick
-		if j.since == 0 {
-			l.lastSince++
-			j.since = l.lastSince
-		}
-	}
-	w := &waiter{j: j, group: unit.group, left: unit.left}
-	if unit.problem != nil || l.paused || unit.overQuota {
-		w.group = nil
-	}
-	j.overQuota = j.overQuota || unit.overQuota
-	if len(unit.asks) > 0 && unit.asks[0].Node != "" {
-		w.only = map[string]bool{}
-		for _, a := range unit.asks {
-			w.only[a.Node] = true
-		}
-	}
-	may := ways < unit.left && preempts(j.work.spec, l.view.SchedulerConfig())
-	l.blocked.add(question(j.work.spec, unit, may), may, unit.replaces, w)
-}
-
-// question is a key that is the same for asks that want the same of a node.
-func question(spec *berthv1.Job, unit *askSet, preempts bool) string {
-	g := unit.asks[0].Group
-	q := &berthv1.Job{NodePool: spec.GetNodePool(), Arch: spec.GetArch(), ArchWeights: spec.GetArchWeights(), Constraints: spec.GetConstraints(),
-		Tolerations: spec.GetTolerations(), Reservation: spec.GetReservation(), Priority: spec.GetPriority(), Preempt: &preempts}
-	asked := &berthv1.Group{Topology: g.GetTopology(), Constraints: g.GetConstraints(), Network: g.GetNetwork(), DiskMib: g.GetDiskMib(),
-		WholeNode: g.GetWholeNode(), Tolerations: g.GetTolerations(), Volumes: g.GetVolumes()}
-	for _, t := range g.GetTasks() {
-		asked.Tasks = append(asked.Tasks, &berthv1.Task{Driver: t.GetDriver(), Resources: t.GetResources(), Constraints: t.GetConstraints()})
-	}
-	q.Groups = []*berthv1.Group{asked}
-	if unit.asks[0].Node != "" || unit.replaces || spec.GetReservation() != "" || distinct(spec, g) || len(g.GetVolumes()) > 0 {
-		q.Namespace, q.Name, asked.Name = spec.GetNamespace(), spec.GetName(), g.GetName()
-	}
-	key, err := proto.MarshalOptions{Deterministic: true}.Marshal(q)
-	if err != nil {
-		return spec.GetNamespace() + "/" + spec.GetName() + "/" + g.GetName()
-	}
-	return string(key)
-}
-
-// distinct says that where a group may go depends on the job's other instances.
-func distinct(spec *berthv1.Job, g *berthv1.Group) bool {
-	for _, list := range [][]*berthv1.Constraint{spec.GetConstraints(), g.GetConstraints()} {
-		for _, c := range list {
-			switch c.GetOperator() {
-			case "distinct_hosts", "distinct_property", "same_property", "apart_from":
-				return true
-			}
-		}
-	}
-	return false
-}
-
-// changed is a node on which something may fit now.
-type changed struct {
+// change is a node or a quota that may have space for a blocked job.
+type change struct {
 	since uint64 // Loop.tick of the newest change
-	// sent is the job that is looked at for it; looks how often that had been looked at.
-	sent  *job
-	looks uint64
+	// offeredTo is the job that was woken for it, and evaluations that job's count at the time.
+	offeredTo   *job
+	evaluations uint64
 }
 
-// freed notes that more may fit on a node than before.
-func (l *Loop) freed(node string) {
+// freed records that more may fit on a node than before.
+func (l *Loop) freed(node string) { l.markDirty(l.dirtyNodes, node) }
+
+func (l *Loop) markDirty(dirty map[string]*change, key string) {
 	l.tick++
-	c := l.dirty[node]
-	if c == nil {
-		c = &changed{}
-		l.dirty[node] = c
+	if dirty[key] == nil {
+		dirty[key] = &change{}
 	}
-	c.since = l.tick
+	dirty[key].since = l.tick
 }
 
-// looked notes that a look at a job has ended: nodes that were left to it are tested for
-// the next.
-func (l *Loop) looked(j *job) {
-	j.looks++
-	l.testsLeft = l.testsLeft || len(l.dirty) > 0
+// evaluated records the end of an evaluation. What was offered to the job goes to the next.
+func (l *Loop) evaluated(j *job) {
+	j.evaluations++
+	l.testsLeft = l.testsLeft || len(l.dirtyNodes)+len(l.dirtyQuotas)+len(l.yielded) > 0
 }
 
-// testsAtOnce bounds how many tests of a node are made before the loop goes on.
-const testsAtOnce = 4096
+// maxTests limits the fit tests in one pass of the loop.
+const maxTests = 4096
 
-// wake has jobs looked at that could fit on nodes that have changed.
+// wake offers the dirty nodes and quotas to the queue.
 func (l *Loop) wake(now time.Time) {
 	l.testsLeft = false
-	if len(l.dirty) == 0 {
-		return
+	if l.blocked.Len() == 0 {
+		clear(l.dirtyNodes)
+		clear(l.dirtyQuotas)
 	}
-	if len(l.blocked.classes) == 0 {
-		clear(l.dirty)
-		return
+	if len(l.dirtyNodes)+len(l.dirtyQuotas) > 0 {
+		m := &matcher{l: l, now: now, trial: l.occupancy.trial(l.fleet), quotas: map[string]*quotaTest{}}
+		m.offerAll(l.dirtyNodes, m.forNode)
+		m.offerAll(l.dirtyQuotas, m.forQuota)
+		l.stats.tests.Add(uint64(m.tests))
 	}
-	trial, tests := l.occupancy.trial(l.fleet), testsAtOnce
-	for _, node := range slices.Sorted(maps.Keys(l.dirty)) {
-		c := l.dirty[node]
-		if c.sent != nil && c.sent.looks == c.looks && l.jobs[c.sent.key] == c.sent {
-			continue // it has its turn yet
+	if len(l.dirtyNodes)+len(l.dirtyQuotas) == 0 {
+		// A job that yielded may have skipped nodes that no other job wanted.
+		for j := range l.yielded {
+			l.retry(j, now)
 		}
-		c.sent = nil
-		if tests <= 0 {
+		clear(l.yielded)
+	}
+}
+
+// retry schedules an evaluation that tries to place a job's blocked asks.
+func (l *Loop) retry(j *job, now time.Time) {
+	j.retry = true
+	l.mark(j, now, berthv1.Evaluation_capacity_freed)
+}
+
+// matcher finds the jobs for one pass over the dirty nodes and quotas.
+type matcher struct {
+	l      *Loop
+	now    time.Time
+	trial  *scheduler.Trial
+	quotas map[string]*quotaTest // by namespace
+	tests  int
+}
+
+func (m *matcher) offerAll(dirty map[string]*change, find func(key string, since uint64) *queue.Waiter) {
+	l := m.l
+	for _, key := range slices.Sorted(maps.Keys(dirty)) {
+		c := dirty[key]
+		if j := c.offeredTo; j != nil && j.evaluations == c.evaluations && l.jobs[j.key] == j {
+			continue // not evaluated yet
+		}
+		if c.offeredTo = nil; m.tests >= maxTests {
 			l.testsLeft = true
 			return
 		}
-		j := l.whoFits(trial, node, c.since, &tests)
-		if j == nil {
-			delete(l.dirty, node)
-			continue
-		}
-		c.sent, c.looks = j, j.looks
-		j.sent++
-		l.mark(j, l.debounced(j, now), berthv1.Evaluation_capacity_freed)
-	}
-}
-
-// whoFits is the first in the queue that could fit on a node and was last looked at
-// before it changed.
-func (l *Loop) whoFits(trial *scheduler.Trial, node string, since uint64, tests *int) *job {
-	for _, c := range l.blocked.sorted() {
-		w := c.first(node, since)
+		w := find(key, c.since)
 		if w == nil {
+			delete(dirty, key)
 			continue
 		}
-		*tests--
-		l.stats.tests.Add(1)
-		could := false
-		l.openedClaims(l.outranked(node, c.priority), func() {
-			below := uint32(0)
-			if c.preempts {
-				below = c.priority
-			}
-			could = trial.Could(c.group, node, below, c.replaces)
-		})
-		if could {
-			return w.j
-		}
+		j := l.jobOf(w.Job)
+		c.offeredTo, c.evaluations = j, j.evaluations
+		l.blocked.Offer(w)
+		l.wakeInOrder(j)
+		l.mark(j, l.debounced(j, m.now), berthv1.Evaluation_capacity_freed)
 	}
-	return nil
 }
 
-// first is the first waiter that has not been looked at since, and that not enough other
-// nodes have been found for.
-func (c *class) first(node string, since uint64) *waiter {
-	for _, w := range c.waiters {
-		if w.j.looked < since && w.j.sent < w.left && (w.only == nil || w.only[node]) {
+// wakeInOrder puts a job ahead of those of its priority that are woken later, or are new.
+func (l *Loop) wakeInOrder(j *job) {
+	if j.wakeOrder == 0 {
+		l.lastWake++
+		j.wakeOrder = l.lastWake
+	}
+}
+
+// forNode returns the first waiter that may fit on a node, and has not failed since it changed.
+func (m *matcher) forNode(node string, since uint64) *queue.Waiter {
+	l, order := m.l, m.l.order()
+	bounds := nodeBounds{l: l, node: node}
+	pick := func(c *queue.Class) *queue.Waiter {
+		if c.FailedAt >= since || !c.Replaces && !queue.Covers(bounds.get(c), &c.Instance) {
+			return nil
+		}
+		w := c.Untried(since, node)
+		if w == nil || c.OverQuota && !m.quotaAllows(w) || !m.fits(order, w, node) {
+			return nil
+		}
+		if !c.OverQuota && !m.quotaAllows(w) {
+			c.OverQuota = true // forQuota wakes it
+			return nil
+		}
+		return w
+	}
+	w := l.blocked.First(order, queue.Search{Pick: pick})
+	if w == nil || order.Share == nil || w.Left == 1 || w.Class.Group.Gang || l.jobOf(w.Job).rival != "" {
+		return w
+	}
+	// The job could take all the free capacity, so check whether another namespace can use it too.
+	rival := l.blocked.First(order, queue.Search{Pick: func(c *queue.Class) *queue.Waiter {
+		if other := c.Oldest().Job; other.Namespace == w.Job.Namespace || other.Priority != w.Job.Priority {
+			return nil
+		}
+		return pick(c)
+	}})
+	if rival != nil {
+		l.jobOf(w.Job).rival = rival.Job.Namespace
+	}
+	return w
+}
+
+// fits reports whether an instance of w may fit on a node, with the holds that its job may use.
+func (m *matcher) fits(order queue.Order, w *queue.Waiter, node string) (fits bool) {
+	l, c := m.l, w.Class
+	m.tests++
+	priority := uint32(0)
+	if c.Preempts {
+		priority = w.Job.Priority
+	}
+	j := l.jobOf(w.Job)
+	access := holdAccess{job: j, rank: l.rank(j, w.Asks), policy: order.Policy, now: m.now, backfill: true}
+	suspend(l.openHoldsOn(node, access), func() { fits = m.trial.Could(c.Group, node, priority, c.Replaces) })
+	return fits
+}
+
+// forQuota returns the first waiter that the namespace's quota blocked and now allows, or that may
+// reclaim borrowed quota.
+func (m *matcher) forQuota(namespace string, since uint64) *queue.Waiter {
+	l := m.l
+	return l.blocked.First(l.order(), queue.Search{Namespace: namespace, Pick: func(c *queue.Class) *queue.Waiter {
+		if !c.OverQuota && !(c.Preempts && c.FailedAt < l.quotas.reclaimAt && l.feasible(c) && !l.borrows(namespace, c.Oldest().Asks)) {
+			return nil
+		}
+		if w := c.Untried(since, ""); w != nil && m.quotaAllows(w) {
 			return w
 		}
-	}
-	return nil
+		return nil
+	}})
 }
 
-// wakeWhere has all jobs looked at that wait and that something is so of.
-func (l *Loop) wakeWhere(now time.Time, so func(*job) bool) {
-	for _, j := range slices.SortedFunc(maps.Keys(l.blocked.jobs), (*job).before) {
-		if so(j) {
-			l.mark(j, now, berthv1.Evaluation_capacity_freed)
+// nodeBounds computes upper bounds of the capacity that a job can get on a node. Comparing with
+// them is much cheaper than a fit test, which matters when every waiting job has its own size.
+type nodeBounds struct {
+	l    *Loop
+	node string
+	// last is the bound for jobs that preempt below priority. A search visits priorities in order.
+	last     *scheduler.Use
+	priority uint32
+	plain    *scheduler.Use // the bound for jobs that do not preempt
+}
+
+func (b *nodeBounds) get(c *queue.Class) *scheduler.Use {
+	if !c.Preempts {
+		if b.plain == nil {
+			b.plain = b.compute(0)
+		}
+		return b.plain
+	}
+	if b.last == nil || b.priority != c.Group.Priority {
+		b.last, b.priority = b.compute(c.Group.Priority), c.Group.Priority
+	}
+	return b.last
+}
+
+func (b *nodeBounds) compute(priority uint32) *scheduler.Use {
+	l := b.l
+	var free scheduler.Use
+	suspend(l.holdsOn(b.node), func() { free = l.fleet.Free(b.node) })
+	for _, h := range l.occupancy.on(b.node) {
+		if h.Ending || h.Priority < priority || priority > 0 && l.quotas.borrowers[h.Alloc.GetNamespace()] {
+			free.Add(scheduler.UseOf(h.Alloc.GetAssignment()))
+		}
+	}
+	return &free
+}
+
+// wakeWhere retries the blocked jobs that match, in one namespace or in all if it is empty.
+func (l *Loop) wakeWhere(now time.Time, namespace string, match func(*job) bool) {
+	for _, queued := range l.blocked.Jobs(l.order(), namespace) {
+		if j := l.jobOf(queued); match(j) {
+			l.wakeInOrder(j)
+			l.retry(j, now)
 		}
 	}
 }
 
-// placementGroupChanged has the jobs looked at that wait and are in a placement group with one whose
-// instances have changed: another value of an attribute may be open to them now.
+// placementGroupChanged retries the blocked jobs that share a placement group with j, because a
+// change of its instances may open an attribute value to them.
 func (l *Loop) placementGroupChanged(j *job, now time.Time) {
-	if len(j.placementGroups) == 0 || len(l.blocked.jobs) == 0 {
+	if len(j.placementGroups) == 0 || l.blocked.Len() == 0 {
 		return
 	}
-	l.wakeWhere(now, func(o *job) bool {
-		return o != j && o.key.namespace == j.key.namespace &&
-			slices.ContainsFunc(o.placementGroups, func(name string) bool { return slices.Contains(j.placementGroups, name) })
+	l.wakeWhere(now, j.key.namespace, func(o *job) bool {
+		return o != j && slices.ContainsFunc(o.placementGroups, func(name string) bool { return slices.Contains(j.placementGroups, name) })
 	})
 }
 
-// wakeClaimants has the jobs looked at that have claimed a node: something of what they
-// wait for has ended, or will not.
-func (l *Loop) wakeClaimants(node string, now time.Time) {
-	for _, c := range l.claims[node] {
-		l.mark(c.j, now, berthv1.Evaluation_capacity_freed)
-	}
+// preemptible reports whether a blocked job may be able to preempt the allocations of j.
+func (l *Loop) preemptible(j *job) bool {
+	return l.blocked.MayPreempt(j.priority) || l.quotas.borrowers[j.key.namespace] && l.blocked.MayPreempt(0)
 }
 
-// evictable notes that others may take away more of a job than before.
+// evictable records that more of a job's allocations may be preempted than before.
 func (l *Loop) evictable(j *job) {
-	if !l.blocked.outranks(j.priority) {
+	if !l.preemptible(j) {
 		return
 	}
 	for a := range l.view.AllocRowsByJob(j.key.namespace, j.key.name) {

@@ -12,8 +12,8 @@ import (
 
 // why is a Why request.
 type why struct {
-	looked bool                // the job has been re-evaluated for this request
-	answer *berthv1.Evaluation // nil if the job is not blocked
+	evaluated bool                // the job has been re-evaluated for this request
+	answer    *berthv1.Evaluation // nil if the job is not blocked
 }
 
 // Why re-evaluates a blocked job and returns the result, or nil if the job is not blocked in this
@@ -34,9 +34,9 @@ func (l *Loop) serveWhy(j *job, r *request, now time.Time) bool {
 		r.reply <- nil
 		return true
 	}
-	if !r.why.looked {
-		r.why.looked = true
-		j.explained, j.trigger = time.Time{}, j.blockedEval.GetTrigger()
+	if !r.why.evaluated {
+		r.why.evaluated = true
+		j.explained, j.trigger, j.retry = time.Time{}, j.blockedEval.GetTrigger(), true
 		l.push(j)
 		return false
 	}

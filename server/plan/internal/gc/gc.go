@@ -114,7 +114,8 @@ func (f *finder) job(j *berthv1.Job) {
 			continue
 		}
 		over = append(over, a.GetId())
-		if (a.GetNextAlloc() != "" || !a.Wanted()) && f.old(at, f.keep.Alloc) {
+		// An allocation that timed out is the only record that its instance has failed.
+		if (a.GetNextAlloc() != "" || !a.Wanted() && !a.TimedOut()) && f.old(at, f.keep.Alloc) {
 			replaced = append(replaced, a.GetId())
 		} else {
 			used[a.GetJobVersion()] = true

@@ -28,7 +28,7 @@ func (r *reconciler) followDisks(g *group, ask *Ask) bool {
 	if !g.keepsDisks() || ask.Canary || ask.Incoming {
 		return true
 	}
-	gang := g.spec.GetGang() || r.Job.GetGang()
+	gang := r.isGang(g)
 	if ask.Replaces {
 		ask.StopsFirst = ask.StopsFirst || !gang && !ask.Moves
 		return true

@@ -71,7 +71,7 @@ func (r *reconciler) drain(g *group, live []*berthv1.Alloc, count int) (stay []*
 		return stay
 	}
 	budget := r.disruptable(g, append(stay[:len(stay):len(stay)], leaving...), count)
-	if budget > 0 && (g.spec.GetGang() || r.Job.GetGang()) {
+	if budget > 0 && r.isGang(g) {
 		budget = len(leaving) // a gang moves as a whole
 	}
 	for _, a := range leaving {

@@ -140,11 +140,13 @@ func Reconcile(in Input) Result {
 		return r.finish()
 	}
 	r.deploy()
+	deferred := r.requeueGangs()
 	for _, spec := range in.Job.GetGroups() {
-		g := r.groups[spec.GetName()]
-		if r.perNode() {
+		switch g := r.groups[spec.GetName()]; {
+		case deferred[spec.GetName()]:
+		case r.perNode():
 			r.system(g)
-		} else {
+		default:
 			r.instances(g)
 		}
 	}
@@ -188,6 +190,8 @@ type reconciler struct {
 	waiting  int // instances that wait for a delay or for placement
 	updates  map[updateKey]step
 	incoming migrations
+	// evicted are the preempted gang members that have no successor.
+	evicted []*berthv1.Alloc
 	// deployment is the updated deployment of the job's version, or nil.
 	deployment *berthv1.Deployment
 }
@@ -250,6 +254,7 @@ func (r *reconciler) sort(a *berthv1.Alloc) {
 		g = &group{outcome: &berthv1.GroupOutcome{Group: a.GetGroup()}}
 		r.groups[a.GetGroup()] = g
 	}
+	a = r.enforceDeadline(g, a)
 	g.canary = g.canary || a.GetCanary()
 	if g.keepsDisks() {
 		g.heads[a.GetIndex()] = lineage.Later(g.heads[a.GetIndex()], a)
@@ -257,6 +262,13 @@ func (r *reconciler) sort(a *berthv1.Alloc) {
 	}
 	if g.spec.GetStateful() != nil {
 		g.all = append(g.all, a)
+	}
+	if a.TimedOut() {
+		r.sortTimedOut(g, a)
+		return
+	}
+	if a.GetDesired() == berthv1.Alloc_evict && a.GetNextAlloc() == "" && r.isGang(g) {
+		r.evicted = append(r.evicted, a)
 	}
 	if !a.Wanted() && a.GetNextAlloc() == "" && (a.GetJobVersion() == r.Job.GetVersion() || a.GetMoved()) {
 		if other := g.stopped[a.GetIndex()]; other == nil || other.GetCreateRevision() < a.GetCreateRevision() {

@@ -60,9 +60,9 @@ func TestReconcileTranscripts(t *testing.T) {
 //
 //	case TITLE                     resets the state
 //	node NAME [STATUS] [since=DURATION]
-//	job VERSION [type= count= env= kill= gone stopped dead attempts= delay= backoff= lost_after= keep= replace=false scheduled paused form]
+//	job VERSION [type= count= env= kill= gone stopped dead attempts= delay= backoff= lost_after= keep= replace=false scheduled paused form max_run_time=]
 //	                               the last is the current version
-//	alloc ID INDEX NODE STATUS [v= stop next= rescheduled=N after=DURATION group=]
+//	alloc ID INDEX NODE STATUS [v= stop evicted next= rescheduled=N after=DURATION group=]
 //	reconcile [at=DURATION]
 //
 // drain_test.go and resize_test.go add options.
@@ -189,6 +189,9 @@ func (w *world) job(version uint64, o map[string]string) {
 	if o["scheduled"] != "" || o["paused"] != "" {
 		j.Schedule = &berthv1.Schedule{Crons: []string{"@daily"}, Paused: o["paused"] != ""}
 	}
+	if o["max_run_time"] != "" {
+		j.MaxRunTime = durationpb.New(w.duration(o["max_run_time"]))
+	}
 	if o["form"] != "" {
 		j.Parameters = &berthv1.Parameters{}
 	}
@@ -204,6 +207,9 @@ func (w *world) alloc(words []string, o map[string]string) {
 		NextAlloc: o["next"], CreateRevision: uint64(len(w.allocs) + 1)}
 	if o["stop"] != "" {
 		a.Desired = berthv1.Alloc_stop
+	}
+	if o["evicted"] != "" {
+		a.Desired, a.DesiredReason = berthv1.Alloc_evict, "preempted"
 	}
 	if o["group"] != "" {
 		a.Group = o["group"]

@@ -32,6 +32,9 @@ const (
 // reschedule decides about an exited allocation of the current version. For a delayed replacement
 // it returns the time, and records it on the allocation the first time.
 func (r *reconciler) reschedule(g *group, a *berthv1.Alloc) (verdict, time.Time) {
+	if a.TimedOut() {
+		return exhausted, time.Time{}
+	}
 	if a.GetStatus() == berthv1.Alloc_complete && r.toCompletion() {
 		return isDone, time.Time{}
 	}

@@ -13,7 +13,7 @@ import (
 // same pacing and budget. The plan loop first tries to grant the new size on the same node. If
 // that fits, it changes the allocation's grant; otherwise it replaces the allocation.
 
-// powerUpdate is the driver capability to change the limits of a running task.
+// capabilityUpdate is the driver capability to change the limits of a running task.
 const capabilityUpdate = "update"
 
 // withoutLimits clears, in place, the fields of a group that may change while it runs;
@@ -37,7 +37,7 @@ func withoutLimits(g *berthv1.Group) *berthv1.Group {
 
 // resizeObstacle returns why an allocation cannot be resized regardless of free capacity, or "".
 func (r *reconciler) resizeObstacle(g *group, a *berthv1.Alloc) string {
-	if g.spec.GetGang() || r.Job.GetGang() {
+	if r.isGang(g) {
 		return "a gang is replaced as a whole"
 	}
 	old, node := r.Version(a.GetJobVersion()).GroupNamed(g.spec.GetName()), r.Node(a.GetNodeId())

@@ -14,7 +14,7 @@ import (
 func (r *reconciler) roll(g *group, live []*berthv1.Alloc, count int) {
 	ro := g.rollout
 	parallel := max(1, scheduler.Share(ro.strategy.GetMaxParallel(), count, 1))
-	if g.spec.GetGang() || r.Job.GetGang() {
+	if r.isGang(g) {
 		parallel = count // all at the same time
 	}
 	var down, up []*berthv1.Alloc

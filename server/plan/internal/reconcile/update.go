@@ -52,12 +52,13 @@ func (r *reconciler) stays(g *group, a *berthv1.Alloc) bool {
 	return u == upToDate || u == inPlace
 }
 
-// outdated reports whether an exited allocation ran a different spec than the current one.
+// outdated reports whether an exited allocation belongs to an earlier run of the job: it ran a
+// different spec, or the job has failed and was submitted again.
 func (r *reconciler) outdated(g *group, a *berthv1.Alloc) bool {
 	if g.base != nil {
 		return a.GetJobVersion() != g.base.GetVersion()
 	}
-	return a.GetJobVersion() != r.Job.GetVersion() && r.between(g, a.GetJobVersion()) != inPlace
+	return a.GetJobVersion() != r.Job.GetVersion() && (r.between(g, a.GetJobVersion()) != inPlace || r.rerun(g, a))
 }
 
 // between compares a group's older version with the current one. Allocations of a pruned or

@@ -1,0 +1,220 @@
+package plan
+
+import (
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/berthd/berth/internal/queuepolicy"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/plan/internal/queue"
+)
+
+// order returns the current order of the queue. It caches shares, so it is valid only until the
+// fleet changes.
+func (l *Loop) order() (o queue.Order) {
+	if l.sharing() {
+		shares := map[string]float64{}
+		o.Share = func(namespace string) float64 {
+			share, known := shares[namespace]
+			if !known {
+				// Offers count, or one namespace would get every node that is freed at the same time.
+				var used scheduler.Use
+				used.Add(l.fleet.Quotas().Usage(namespace))
+				used.Add(l.blocked.Offered(namespace))
+				share = l.weightedShare(namespace, used)
+				shares[namespace] = share
+			}
+			return share
+		}
+	}
+	if len(l.quotas.borrowers) > 0 {
+		o.Borrows = func(j *queue.Job) bool { return l.borrows(j.Namespace, j.Waiters[0].Asks) }
+	}
+	return o
+}
+
+// sharing reports whether fair share is on and there are namespaces to share between.
+func (l *Loop) sharing() bool { return l.quotas.countAll }
+
+func (l *Loop) weightedShare(namespace string, used scheduler.Use) float64 {
+	share, _ := queuepolicy.DominantShare(used, l.fleet.Capacity(), l.view.Namespace(namespace).GetWeight())
+	return share
+}
+
+func (l *Loop) borrows(namespace string, asks []*scheduler.Ask) bool {
+	return l.quotas.borrowers[namespace] && len(asks) > 0 && l.fleet.Borrows(asks)
+}
+
+// rank returns the place in the order of a job that wants to place asks. A job that has not
+// waited yet comes after all that have.
+func (l *Loop) rank(j *job, asks []*scheduler.Ask) queuepolicy.Job {
+	rank := queuepolicy.Job{Namespace: j.key.namespace, Priority: j.priority, Seq: j.seq, MaxRunTime: j.maxRunTime}
+	if rank.Borrows = l.borrows(j.key.namespace, asks); j.seq == 0 {
+		rank.Seq = math.MaxUint64
+	}
+	return rank
+}
+
+func (k jobKey) inQueue() queue.Key { return queue.Key{Namespace: k.namespace, Name: k.name} }
+
+// jobOf returns the loop's state for a queued job.
+func (l *Loop) jobOf(j *queue.Job) *job { return l.jobs[jobKey{j.Namespace, j.Name}] }
+
+// wait adds asks that did not fit to the queue. Several sets are one gang. served counts, for each
+// set, the instances that preemption has found a place for.
+func (l *Loop) wait(j *job, units []*askSet, served map[*askSet]int) {
+	for _, w := range l.enqueueAsks(j, units, served) {
+		// A later waiter may have failed only because of its rank, so it says nothing about its class.
+		if w.FailedAt = l.tick; w.Class.Oldest() == w {
+			w.Class.FailedAt = l.tick
+			w.Class.OverQuota = slices.ContainsFunc(units, func(u *askSet) bool { return u.overQuota })
+		}
+	}
+}
+
+// enqueueAsks adds asks to the queue without recording a failure.
+func (l *Loop) enqueueAsks(j *job, units []*askSet, served map[*askSet]int) (waiters []*queue.Waiter) {
+	spec := j.work.spec
+	if j.seq == 0 {
+		l.lastSeq++
+		j.seq, j.queueTime = l.lastSeq, j.work.now
+	}
+	inert := l.paused || slices.ContainsFunc(units, func(u *askSet) bool { return u.problem != nil })
+	var asks []*scheduler.Ask
+	var need scheduler.Use
+	if !inert {
+		asks, need = startUnit(units)
+	}
+	for _, unit := range units {
+		w, shape := &queue.Waiter{Asks: asks, Left: unit.left}, queue.Shape{}
+		if !inert {
+			shape = queue.Shape{Group: unit.group, Instance: unit.group.LeastUse(), Unit: need, Replaces: unit.replaces}
+			shape.Preempts = served[unit] < unit.left && preempts(spec, l.view.SchedulerConfig())
+			shape.Private = len(units) > 1 || served[unit] > 0 || dependsOnJob(spec, unit)
+			shape.ID = fmt.Sprint(need, j.maxRunTime, shape.Preempts, " ", shapeID(unit, shape.Private))
+		}
+		if unit.asks[0].Node != "" {
+			w.Nodes = map[string]bool{}
+			for _, a := range unit.asks {
+				w.Nodes[a.Node] = true
+			}
+		}
+		l.blocked.Add(queue.Job{Key: j.key.inQueue(), Priority: j.priority, Seq: j.seq, MaxRunTime: j.maxRunTime}, shape, w)
+		waiters = append(waiters, w)
+	}
+	return waiters
+}
+
+// startUnit returns the asks that must fit before a job makes progress, and the least that they
+// use: a whole gang, or else one instance.
+func startUnit(units []*askSet) (asks []*scheduler.Ask, need scheduler.Use) {
+	for _, unit := range units {
+		n := 1
+		if unit.group.Gang {
+			n = unit.left
+		}
+		asks = append(asks, unit.ask(n, true))
+		each := unit.group.LeastUse()
+		for range n {
+			need.Add(each)
+		}
+	}
+	return asks, need
+}
+
+// shapeID returns a key that is equal for asks with the same requirements of a node. A private key
+// is not shared with other jobs or groups.
+func shapeID(unit *askSet, private bool) string {
+	g := unit.group
+	id := fmt.Sprint(g.Priority, g.Gang, unit.replaces, " ", g.Shape())
+	if private {
+		id += fmt.Sprint(g.Key)
+	}
+	return id
+}
+
+// dependsOnJob reports whether the nodes that fit a set of asks depend on the job's identity or on
+// its other instances.
+func dependsOnJob(spec *berthv1.Job, unit *askSet) bool {
+	first := &unit.asks[0]
+	if first.Node != "" || first.Job != nil || first.Incoming || unit.replaces || spec.GetReservation() != "" || len(first.Group.GetVolumes()) > 0 {
+		return true
+	}
+	return slices.ContainsFunc(slices.Concat(spec.GetConstraints(), first.Group.GetConstraints()), func(c *berthv1.Constraint) bool {
+		switch c.GetOperator() {
+		case "distinct_hosts", "distinct_property", "same_property", "apart_from":
+			return true
+		}
+		return false
+	})
+}
+
+// feasible reports whether a class would fit if the fleet were empty and no quota were in use.
+func (l *Loop) feasible(c *queue.Class) bool {
+	if c.FeasibleAt != l.epoch {
+		c.Feasible, c.FeasibleAt = c.Group != nil && l.fleet.CanEverFit(c.Oldest().Asks), l.epoch
+	}
+	return c.Feasible
+}
+
+// keepsWaiting reports whether a queued job must leave its asks in the queue during this
+// evaluation. A large batch job is evaluated whenever one of its allocations exits. If it then
+// placed the next instance, it would keep its capacity regardless of its rank.
+func (l *Loop) keepsWaiting(j *job, asks []*askSet) bool {
+	queued := l.blocked.Get(j.key.inQueue())
+	if queued == nil || queued.Offers > 0 || j.retry || len(j.evals)+len(j.claims) > 0 || len(l.dirtyNodes)+len(l.dirtyQuotas) == 0 {
+		return false
+	}
+	if len(asks) != len(queued.Waiters) {
+		return false
+	}
+	for i, w := range queued.Waiters {
+		if c := w.Class; c.Group == nil || c.Private || asks[i].replaces || w.Left != asks[i].left || w.Asks[0].Group.Key.Group != asks[i].name() {
+			return false
+		}
+	}
+	return true
+}
+
+// shareQuantum is how far a job may take its namespace's share beyond a rival's in one evaluation,
+// as a fraction of the cluster. It limits the evaluations needed to fill a cluster to about 50.
+const shareQuantum = 0.02
+
+// fairCount returns how many instances a job may place before the rival namespace has its turn.
+func (l *Loop) fairCount(j *job, unit *askSet, rival string) int {
+	namespace, share := j.key.namespace, l.order().Share
+	each := l.weightedShare(namespace, unit.group.LeastUse())
+	if share == nil || each == 0 {
+		return unit.left
+	}
+	quantum := shareQuantum / float64(max(1, l.view.Namespace(namespace).GetWeight()))
+	return int(max(1, min(float64(unit.left), (share(rival)-share(namespace)+quantum)/each)))
+}
+
+// yield returns the rest of a job's asks to the queue although they may fit, so that another
+// namespace gets its share first.
+func (l *Loop) yield(j *job, unit *askSet) {
+	j.work.unplaced(unit, nil)
+	j.work.silent = true
+	l.enqueueAsks(j, []*askSet{unit}, nil)
+	l.yielded[j] = struct{}{}
+}
+
+// leaveQueue removes a deleted job from the queue, and releases what is held for it.
+func (l *Loop) leaveQueue(j *job) {
+	if j.work != nil {
+		j.work.drop()
+	}
+	l.blocked.Remove(j.key.inQueue())
+	delete(l.yielded, j)
+	j.ageClaims()
+	l.releaseClaims(j)
+	if l.head != nil && l.head.job == j {
+		l.releaseHead()
+	}
+	if j.holdsQuota {
+		l.quotaFreed(j.key.namespace)
+	}
+}

@@ -1,0 +1,117 @@
+package queue
+
+import (
+	"slices"
+	"sort"
+
+	"github.com/berthd/berth/internal/queuepolicy"
+)
+
+// Order ranks the jobs for one search.
+type Order struct {
+	queuepolicy.Policy
+	// Borrows reports whether a job can start only by borrowing quota. The answer for the first
+	// job of a lane applies to the whole lane. It may be nil.
+	Borrows func(*Job) bool
+}
+
+// rankedLane is a lane with the rank of its first job.
+type rankedLane struct {
+	*lane
+	first queuepolicy.Job
+}
+
+func (r rankedLane) rank(j *Job) queuepolicy.Job {
+	rank := r.first
+	rank.Seq, rank.MaxRunTime = j.Seq, j.MaxRunTime
+	return rank
+}
+
+func (o Order) rankLane(ln *lane) rankedLane {
+	j := ln.jobs[0]
+	return rankedLane{ln, queuepolicy.Job{Namespace: j.Namespace, Priority: j.Priority, Seq: j.Seq, Borrows: o.Borrows != nil && o.Borrows(j)}}
+}
+
+// Rank returns the rank of a queued job.
+func (q *Queue) Rank(o Order, j *Job) queuepolicy.Job { return o.rankLane(q.lane(j)).rank(j) }
+
+// Search selects the waiters that First considers.
+type Search struct {
+	// Namespace restricts the search to one namespace, unless it is empty.
+	Namespace string
+	// Before restricts the search to jobs that are ahead of this rank, unless it is nil.
+	Before *queuepolicy.Job
+	// Pick returns the class's first acceptable waiter, or nil.
+	Pick func(*Class) *Waiter
+}
+
+// First returns the first waiter in the order that Pick accepts, or nil. It calls Pick only for
+// classes that could improve on the result so far.
+func (q *Queue) First(o Order, s Search) (best *Waiter) {
+	bound := s.Before
+	behind := func(rank queuepolicy.Job) bool { return bound != nil && o.Compare(rank, *bound) >= 0 }
+	for _, ln := range q.ranked(o, s.Namespace) {
+		if behind(ln.first) {
+			break
+		}
+		// All jobs of a lane differ only in Seq, so one search finds where the bound cuts it.
+		end := sort.Search(len(ln.classes), func(i int) bool { return behind(ln.rank(ln.classes[i].Oldest().Job)) })
+		found := false
+		for _, c := range ln.classes[:end] {
+			if found && classSeq(c) >= bound.Seq {
+				break
+			}
+			if w := s.Pick(c); w != nil && !behind(ln.rank(w.Job)) {
+				best, bound, found = w, new(ln.rank(w.Job)), true
+			}
+		}
+	}
+	return best
+}
+
+// ranked returns the lanes of one or all namespaces, ordered by their first jobs.
+func (q *Queue) ranked(o Order, namespace string) (ranked []rankedLane) {
+	add := func(lanes []*lane) {
+		for _, ln := range lanes {
+			ranked = append(ranked, o.rankLane(ln))
+		}
+	}
+	if add(q.lanes[namespace]); namespace == "" {
+		for _, lanes := range q.lanes {
+			add(lanes)
+		}
+	}
+	slices.SortFunc(ranked, func(a, b rankedLane) int { return o.Compare(a.first, b.first) })
+	return ranked
+}
+
+// Ahead returns the number of jobs that are ahead of a rank.
+func (q *Queue) Ahead(o Order, rank queuepolicy.Job) (n int) {
+	for _, lanes := range q.lanes {
+		for _, ln := range lanes {
+			r := o.rankLane(ln)
+			n += sort.Search(len(ln.jobs), func(i int) bool { return o.Compare(r.rank(ln.jobs[i]), rank) >= 0 })
+		}
+	}
+	return n
+}
+
+// Jobs returns the jobs of one namespace in order, or those of all if namespace is empty.
+func (q *Queue) Jobs(o Order, namespace string) []*Job {
+	type rankedJob struct {
+		job  *Job
+		rank queuepolicy.Job
+	}
+	var all []rankedJob
+	for _, ln := range q.ranked(o, namespace) {
+		for _, j := range ln.jobs {
+			all = append(all, rankedJob{j, ln.rank(j)})
+		}
+	}
+	slices.SortFunc(all, func(a, b rankedJob) int { return o.Compare(a.rank, b.rank) })
+	jobs := make([]*Job, len(all))
+	for i := range all {
+		jobs[i] = all[i].job
+	}
+	return jobs
+}

@@ -1,0 +1,259 @@
+// Package queue holds the jobs that wait for capacity or quota, and finds the first of them that
+// passes a test. It has no I/O or clock. Package plan owns a Queue and supplies the tests.
+//
+// The order between namespaces changes with every placement, so it is never stored. Jobs with the
+// same namespace and priority form a lane, in arrival order, and each search sorts only the lanes.
+// Within a lane, identical asks form a class, which a search tests once however many jobs it has.
+package queue
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/berthd/berth/scheduler"
+)
+
+// Key identifies a job.
+type Key struct{ Namespace, Name string }
+
+// Job is a job in the queue.
+type Job struct {
+	Key
+	Priority uint32
+	// Seq is unique, and increases in the order in which jobs began to wait.
+	Seq        uint64
+	MaxRunTime time.Duration
+	// Waiters has one entry for each blocked set of asks.
+	Waiters []*Waiter
+	// Offers counts the calls of Queue.Offer for the job.
+	Offers int
+
+	offered scheduler.Use
+}
+
+// Waiter is a blocked set of asks.
+type Waiter struct {
+	Job   *Job
+	Class *Class
+	// Asks must fit together before the job makes progress.
+	Asks []*scheduler.Ask
+	// Left is the number of instances.
+	Left int
+	// Nodes restricts the instances to these nodes, unless it is nil.
+	Nodes map[string]bool
+	// FailedAt is the caller's logical time at which the asks last failed to fit.
+	FailedAt uint64
+}
+
+// Shape describes what a set of asks needs.
+type Shape struct {
+	// ID is equal for asks that fit in the same places.
+	ID string
+	// Group is nil if no change of capacity can help. Searches skip such asks.
+	Group *scheduler.Group
+	// Instance is the least that one instance uses, and Unit the least that must fit together.
+	Instance, Unit scheduler.Use
+	// Preempts is set if the asks may preempt, and Replaces if they replace running allocations.
+	Preempts, Replaces bool
+	// Private is set if the fit depends on the job's own allocations.
+	Private bool
+}
+
+// Class is the waiters of a lane that have the same shape. Its exported fields, apart from Shape,
+// are the caller's cache of results that hold for all of them.
+type Class struct {
+	Shape
+	// FailedAt is the logical time at which the oldest waiter last failed to fit.
+	FailedAt uint64
+	// OverQuota is set if the namespace's quota blocked the last attempt.
+	OverQuota bool
+	// Feasible reports whether the shape fits the empty fleet, as of FeasibleAt.
+	Feasible   bool
+	FeasibleAt uint64
+	// NoHoldUntil and HoldBackoff delay the next attempt to hold capacity.
+	NoHoldUntil time.Time
+	HoldBackoff time.Duration
+
+	waiters []*Waiter // by Seq
+}
+
+// Oldest returns the class's first waiter.
+func (c *Class) Oldest() *Waiter { return c.waiters[0] }
+
+// Untried returns the oldest waiter that has not failed since the given logical time, may use the
+// node, and has fewer offers than instances. An empty node matches all. It returns nil if there
+// is none.
+func (c *Class) Untried(since uint64, node string) *Waiter {
+	if c.FailedAt >= since {
+		return nil
+	}
+	for _, w := range c.waiters {
+		if w.FailedAt < since && w.Job.Offers < w.Left && (node == "" || w.Nodes == nil || w.Nodes[node]) {
+			return w
+		}
+	}
+	return nil
+}
+
+// lane has the jobs of one namespace and priority.
+type lane struct {
+	priority uint32
+	jobs     []*Job   // by Seq
+	classes  []*Class // by the Seq of the oldest waiter; only those with a Group
+	byID     map[string]*Class
+	// preempting counts the classes that may preempt.
+	preempting int
+}
+
+// Queue is a set of waiting jobs. It is not safe for concurrent use.
+type Queue struct {
+	jobs    map[Key]*Job
+	lanes   map[string][]*lane // by namespace, highest priority first
+	offered map[string]scheduler.Use
+	// retired has the classes that the last Remove emptied. A job is removed for each evaluation,
+	// and usually returns with the same shape.
+	retired []*Class
+}
+
+// New returns an empty queue.
+func New() *Queue {
+	return &Queue{jobs: map[Key]*Job{}, lanes: map[string][]*lane{}, offered: map[string]scheduler.Use{}}
+}
+
+// Len returns the number of jobs.
+func (q *Queue) Len() int { return len(q.jobs) }
+
+// Get returns a job, or nil if it is not in the queue.
+func (q *Queue) Get(key Key) *Job { return q.jobs[key] }
+
+// Add adds a waiter, and sets its Job and Class. job is ignored if its key is already queued.
+func (q *Queue) Add(job Job, shape Shape, w *Waiter) {
+	j := q.jobs[job.Key]
+	if j == nil {
+		j, q.jobs[job.Key] = &job, &job
+		ln := q.lane(j)
+		ln.jobs = insert(ln.jobs, j, jobSeq)
+	}
+	ln := q.lane(j)
+	c := ln.byID[shape.ID]
+	if c == nil {
+		c = q.newClass(shape)
+		ln.byID[shape.ID] = c
+	}
+	w.Job, w.Class = j, c
+	j.Waiters = append(j.Waiters, w)
+	ln.update(c, func() { c.waiters = insert(c.waiters, w, waiterSeq) })
+}
+
+func (q *Queue) newClass(shape Shape) *Class {
+	i := slices.IndexFunc(q.retired, func(c *Class) bool { return c.ID == shape.ID })
+	if i < 0 {
+		return &Class{Shape: shape}
+	}
+	c := *q.retired[i]
+	c.Shape, c.waiters = shape, nil
+	return &c
+}
+
+// Remove takes a job out of the queue, if it is there.
+func (q *Queue) Remove(key Key) {
+	j := q.jobs[key]
+	if j == nil {
+		return
+	}
+	ln := q.lane(j)
+	q.retired = q.retired[:0]
+	for _, w := range j.Waiters {
+		c := w.Class
+		if ln.update(c, func() { c.waiters = remove(c.waiters, w, waiterSeq) }); len(c.waiters) == 0 {
+			delete(ln.byID, c.ID)
+			q.retired = append(q.retired, c)
+		}
+	}
+	delete(q.jobs, key)
+	if j.Offers > 0 {
+		q.offered[key.Namespace] = Minus(q.offered[key.Namespace], j.offered)
+	}
+	if ln.jobs = remove(ln.jobs, j, jobSeq); len(ln.jobs) > 0 {
+		return
+	}
+	q.lanes[key.Namespace] = slices.DeleteFunc(q.lanes[key.Namespace], func(o *lane) bool { return o == ln })
+	if len(q.lanes[key.Namespace]) == 0 {
+		delete(q.lanes, key.Namespace)
+		delete(q.offered, key.Namespace)
+	}
+}
+
+// Offer records that capacity for one instance of w awaits its job's next evaluation.
+func (q *Queue) Offer(w *Waiter) {
+	w.Job.Offers++
+	w.Job.offered.Add(w.Class.Instance)
+	total := q.offered[w.Job.Namespace]
+	total.Add(w.Class.Instance)
+	q.offered[w.Job.Namespace] = total
+}
+
+// Offered returns the capacity on offer to a namespace's jobs. The caller must not modify it.
+func (q *Queue) Offered(namespace string) scheduler.Use { return q.offered[namespace] }
+
+// MayPreempt reports whether a waiting job may preempt allocations of the given priority.
+func (q *Queue) MayPreempt(priority uint32) bool {
+	for _, lanes := range q.lanes {
+		if slices.ContainsFunc(lanes, func(ln *lane) bool { return ln.priority > priority && ln.preempting > 0 }) {
+			return true
+		}
+	}
+	return false
+}
+
+// lane returns a job's lane, and creates it if needed.
+func (q *Queue) lane(j *Job) *lane {
+	lanes := q.lanes[j.Namespace]
+	i, found := slices.BinarySearchFunc(lanes, j.Priority, func(ln *lane, p uint32) int { return cmp.Compare(p, ln.priority) })
+	if !found {
+		lanes = slices.Insert(lanes, i, &lane{priority: j.Priority, byID: map[string]*Class{}})
+		q.lanes[j.Namespace] = lanes
+	}
+	return lanes[i]
+}
+
+// update keeps the lane's classes sorted while change modifies the waiters of one.
+func (ln *lane) update(c *Class, change func()) {
+	preempts := 0
+	if c.Preempts {
+		preempts = 1
+	}
+	if c.Group != nil && len(c.waiters) > 0 {
+		ln.classes, ln.preempting = remove(ln.classes, c, classSeq), ln.preempting-preempts
+	}
+	change()
+	if c.Group != nil && len(c.waiters) > 0 {
+		ln.classes, ln.preempting = insert(ln.classes, c, classSeq), ln.preempting+preempts
+	}
+}
+
+func jobSeq(j *Job) uint64       { return j.Seq }
+func waiterSeq(w *Waiter) uint64 { return w.Job.Seq }
+func classSeq(c *Class) uint64   { return c.Oldest().Job.Seq }
+
+// search returns the index of the first item whose sequence number is at least n.
+func search[T any](list []T, n uint64, seq func(T) uint64) int {
+	i, _ := slices.BinarySearchFunc(list, n, func(item T, n uint64) int { return cmp.Compare(seq(item), n) })
+	return i
+}
+
+// insert adds an item after those with the same sequence number.
+func insert[T any](list []T, item T, seq func(T) uint64) []T {
+	return slices.Insert(list, search(list, seq(item)+1, seq), item)
+}
+
+// remove deletes an item. Removing the first, which is the common case, takes constant time.
+func remove[T comparable](list []T, item T, seq func(T) uint64) []T {
+	i := search(list, seq(item), seq)
+	if i += slices.Index(list[i:], item); i > 0 {
+		return slices.Delete(list, i, i+1)
+	}
+	clear(list[:1])
+	return list[1:]
+}

@@ -1,0 +1,31 @@
+package queue
+
+import "github.com/berthd/berth/scheduler"
+
+// Minus returns a less b. No amount falls below zero.
+func Minus(a, b scheduler.Use) scheduler.Use {
+	sub := func(x, y uint64) uint64 { return x - min(x, y) }
+	rest := scheduler.Use{
+		CPUMilli: sub(a.CPUMilli, b.CPUMilli), MemoryMiB: sub(a.MemoryMiB, b.MemoryMiB), DiskMiB: sub(a.DiskMiB, b.DiskMiB),
+		Allocs: sub(a.Allocs, b.Allocs), DevicesMilli: map[string]uint64{},
+	}
+	for kind, n := range a.DevicesMilli {
+		if left := sub(n, b.DevicesMilli[kind]); left > 0 {
+			rest.DevicesMilli[kind] = left
+		}
+	}
+	return rest
+}
+
+// Covers reports whether a has at least the CPU, memory and devices of b.
+func Covers(a, b *scheduler.Use) bool {
+	if a.CPUMilli < b.CPUMilli || a.MemoryMiB < b.MemoryMiB {
+		return false
+	}
+	for kind, n := range b.DevicesMilli {
+		if a.DevicesMilli[kind] < n {
+			return false
+		}
+	}
+	return true
+}

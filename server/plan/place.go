@@ -1,0 +1,175 @@
+package plan
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/rows"
+)
+
+// placeSome places up to max instances. If one does not fit, the rest are blocked too.
+func (l *Loop) placeSome(j *job, b *batch, unit *askSet, max int) int {
+	name, perNode := unit.name(), unit.asks[0].Node != ""
+	switch hold, blocks := l.heldQuota(j, []*askSet{unit}); {
+	case blocks:
+		rest := *unit
+		unit.asks, unit.left = nil, 0
+		l.waitForQuota(j, []*askSet{&rest}, hold)
+		return 1
+	case hold.isHead:
+		max = 1 // check each instance against the quota that the head needs
+	}
+	at := l.placePreferred(j, b, unit)
+	if o := j.work.outcomes[name]; o != nil {
+		o.Placed += uint32(at)
+	}
+	n := min(unit.left, max)
+	if n == 0 {
+		return at
+	}
+	recalled := l.recallFor(j, unit)
+	placements, unplaced := l.place(j, false, unit.ask(n, j.work.silent || recalled != nil))
+	for _, p := range placements {
+		l.propose(j, b, unit.take(p), p)
+	}
+	if o := j.work.outcomes[name]; o != nil {
+		o.Placed += uint32(len(placements))
+	}
+	if len(unplaced) == 0 {
+		return n
+	}
+	rest := &askSet{group: unit.group, penalised: unit.penalised, replaces: unit.replaces, moves: unit.moves, overQuota: unplaced[0].OverQuota}
+	if perNode { // the other asks are for other nodes, and may still fit
+		for _, node := range unplaced[0].Nodes {
+			rest.asks = append(rest.asks, unit.take(scheduler.Placement{NodeID: node}))
+			rest.left++
+		}
+	} else {
+		rest.asks, rest.left = unit.asks, unit.left
+		unit.asks, unit.left = nil, 0
+	}
+	if recalled == nil {
+		recalled = unplaced[0].Explanation
+	}
+	j.work.unplaced(rest, recalled)
+	l.handleUnplaced(j, b, []*askSet{rest}, false)
+	return n
+}
+
+// placeGang places all of the asks or none.
+func (l *Loop) placeGang(j *job, b *batch, gang []*askSet) (n int) {
+	for _, unit := range gang {
+		n += unit.left
+	}
+	if hold, blocks := l.heldQuota(j, gang); blocks {
+		l.waitForQuota(j, gang, hold)
+		return n
+	}
+	placements, unplaced := l.place(j, true, asksOf(gang, j.work.silent)...)
+	if len(unplaced) > 0 {
+		for _, u := range unplaced {
+			gang[u.Ask].overQuota = u.OverQuota
+			j.work.unplaced(gang[u.Ask], u.Explanation)
+		}
+		for i, unit := range gang {
+			if !slices.ContainsFunc(unplaced, func(u scheduler.Unplaced) bool { return u.Ask == i }) {
+				j.work.unplaced(unit, partOfGang(unplaced, gang))
+			}
+		}
+		l.handleUnplaced(j, b, gang, true)
+		return n
+	}
+	started := b.begin()
+	for _, p := range placements {
+		ask := gang[p.Ask].take(p)
+		l.propose(j, b, ask, p)
+		if o := j.work.outcomes[ask.Group.GetName()]; o != nil {
+			o.Placed++
+		}
+	}
+	b.together(started)
+	return n
+}
+
+// partOfGang explains a group that fits but waits for the rest of its gang.
+func partOfGang(unplaced []scheduler.Unplaced, gang []*askSet) *berthv1.Explanation {
+	var others []string
+	for _, u := range unplaced {
+		others = append(others, gang[u.Ask].name())
+	}
+	return &berthv1.Explanation{Remedies: []string{"the group fits, but waits for the rest of its gang: " + strings.Join(others, ", ")}}
+}
+
+// waitForQuota blocks asks behind the job that their namespace's free quota is held for.
+func (l *Loop) waitForQuota(j *job, units []*askSet, hold quotaHold) {
+	for _, unit := range units {
+		unit.overQuota = true
+		j.work.unplaced(unit, hold.explanation())
+	}
+	l.wait(j, units, nil)
+}
+
+// place places asks in the capacity that is free, or is held but open to the job. If that would
+// overtake a waiting job, it first holds capacity for that job.
+func (l *Loop) place(j *job, gang bool, asks ...*scheduler.Ask) (placements []scheduler.Placement, unplaced []scheduler.Unplaced) {
+	access := l.access(j, asks, true)
+	try := func() { placements, unplaced = placeOn(l.fleet, asks, gang) }
+	overtakes := l.blocked.Len() > 0 && l.overtaken(&access.rank, time.Now()) != nil
+	if l.withAccess(access, try); overtakes && len(placements) > 0 {
+		l.undo(asks, placements)
+		l.protectQueue(&access.rank, time.Now())
+		access = l.access(j, asks, true)
+		l.withAccess(access, try)
+	}
+	for _, p := range placements {
+		l.noteOvertaking(access, p.NodeID)
+	}
+	return placements, unplaced
+}
+
+// undo takes placements that were not proposed back out of the fleet.
+func (l *Loop) undo(asks []*scheduler.Ask, placements []scheduler.Placement) {
+	for _, p := range placements {
+		l.fleet.Undo(asks[p.Ask].Group, p)
+	}
+}
+
+// placeOn places asks on a fleet: all or none of a gang, and otherwise as many as fit.
+func placeOn(f *scheduler.Fleet, asks []*scheduler.Ask, gang bool) ([]scheduler.Placement, []scheduler.Unplaced) {
+	if gang {
+		return scheduler.PlaceGang(f, asks)
+	}
+	return scheduler.Place(f, asks)
+}
+
+// handleUnplaced handles asks that do not fit. It stops the predecessors of replacements if that
+// makes space, or else preempts. The asks then wait in the queue.
+func (l *Loop) handleUnplaced(j *job, b *batch, rest []*askSet, gang bool) {
+	stopped := false
+	for _, unit := range rest {
+		switch {
+		case unit.moves && !gang:
+			l.stopFirst(j, b, unit, true)
+		case unit.replaces && (!gang || len(rest) == 1):
+			stopped = l.stopPredecessors(j, b, unit) || stopped
+		}
+	}
+	served := l.preempt(j, b, rest, gang, !stopped)
+	if l.wait(j, rest, served); len(served) == 0 && !stopped {
+		l.enrich(j, rest, gang)
+	}
+}
+
+// propose adds a placement to the batch and returns the new allocation's ID.
+func (l *Loop) propose(j *job, b *batch, ask Ask, p scheduler.Placement) rows.ID {
+	a := b.place(j, ask, p)
+	l.pending[a.id] = a
+	j.work.placed++
+	if ask.Replaces {
+		l.stopReplaced(j, b, ask)
+	}
+	return a.id
+}

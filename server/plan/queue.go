@@ -1,0 +1,189 @@
+package plan
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/berthd/berth/internal/queuepolicy"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/plan/internal/queue"
+	"github.com/berthd/berth/server/plan/internal/reconcile"
+	"github.com/berthd/berth/server/state"
+)
+
+// maxHeldNodes limits the node names that Queue lists for a job.
+const maxHeldNodes = 16
+
+// Queue returns the blocked jobs in order, with the reason why each waits, and the shares of all
+// namespaces. It is safe for concurrent use while Run runs.
+func (l *Loop) Queue(ctx context.Context) (*berthv1.Queue, error) {
+	out := &berthv1.Queue{}
+	var view *state.View
+	var capacity scheduler.Use
+	borrowed := map[string]scheduler.Use{}
+	err := l.call(ctx, &request{run: func(now time.Time) {
+		view, capacity = l.view, l.fleet.Capacity()
+		out.Jobs = l.queuedJobs(now)
+		for namespace := range l.quotas.borrowers {
+			borrowed[namespace] = l.fleet.Quotas().Borrowed(namespace)
+		}
+	}})
+	if err != nil {
+		return nil, err
+	}
+	out.Total, out.FairShare = uint32(len(out.GetJobs())), view.SchedulerConfig().GetFairShare()
+	waiting := map[string]uint32{}
+	for _, j := range out.GetJobs() {
+		waiting[j.GetNamespace()]++
+	}
+	// The fleet does not count every namespace, so usage comes from the view, outside the loop.
+	for ns := range view.Namespaces() {
+		share := shareOf(view, ns, capacity)
+		share.WaitingJobs = waiting[ns.GetName()]
+		if use, borrows := borrowed[ns.GetName()]; borrows {
+			share.Borrowed = use.Quota()
+		}
+		out.Shares = append(out.Shares, share)
+	}
+	slices.SortStableFunc(out.Shares, func(a, b *berthv1.NamespaceShare) int { return cmp.Compare(a.GetWeightedShare(), b.GetWeightedShare()) })
+	return out, nil
+}
+
+func shareOf(view *state.View, ns *berthv1.Namespace, capacity scheduler.Use) *berthv1.NamespaceShare {
+	var used scheduler.Use
+	for spec := range view.Jobs(ns.GetName(), "") {
+		for a := range view.AllocRowsByJob(ns.GetName(), spec.GetName()) {
+			if a.HoldsGrant() && view.Node(a.NodeID()) != nil {
+				used.Add(scheduler.UseOf(a.Assignment()))
+			}
+		}
+	}
+	share := &berthv1.NamespaceShare{Namespace: ns.GetName(), Weight: max(1, ns.GetWeight()), Used: used.Quota()}
+	share.DominantShare, share.DominantResource = queuepolicy.DominantShare(used, capacity, 1)
+	share.WeightedShare = share.GetDominantShare() / float64(share.GetWeight())
+	return share
+}
+
+func (l *Loop) queuedJobs(now time.Time) (jobs []*berthv1.QueuedJob) {
+	l.protectQueue(nil, now) // report the hold that the next placement would create
+	r := reporter{l: l, behind: map[*queue.Class]bool{}, quotas: map[string]quotaHold{}}
+	for i, queued := range l.blocked.Jobs(l.order(), "") {
+		out := &berthv1.QueuedJob{
+			Position: uint32(i + 1), Namespace: queued.Namespace, Job: queued.Name, Priority: queued.Priority,
+			QueueTime: timestamppb.New(l.jobOf(queued).queueTime),
+		}
+		if queued.MaxRunTime > 0 {
+			out.MaxRunTime = durationpb.New(queued.MaxRunTime)
+		}
+		for _, w := range queued.Waiters {
+			out.Instances += uint32(w.Left)
+			out.Gang = out.GetGang() || w.Class.Group != nil && w.Class.Group.Gang
+		}
+		out.Reason, out.Detail = r.reason(queued, out)
+		jobs = append(jobs, out)
+	}
+	return jobs
+}
+
+// reporter finds the reasons why jobs wait. It caches results that jobs share.
+type reporter struct {
+	l      *Loop
+	behind map[*queue.Class]bool
+	quotas map[string]quotaHold
+}
+
+// reason returns why a job waits, and adds its holds to out.
+func (r *reporter) reason(queued *queue.Job, out *berthv1.QueuedJob) (berthv1.QueuedJob_Reason, string) {
+	l, j, c := r.l, r.l.jobOf(queued), queued.Waiters[0].Class
+	switch h := l.head; {
+	case l.paused:
+		return berthv1.QueuedJob_paused, "the scheduler is paused"
+	case len(j.claims) > 0:
+		awaited := 0
+		for _, claim := range j.claims {
+			awaited += claim.hold.Waiting()
+			r.listNodes(out, claim.hold)
+		}
+		return berthv1.QueuedJob_stopping, fmt.Sprintf("waiting for %s to exit", reconcile.Plural(max(1, awaited), "stopping allocation"))
+	case h != nil && h.job == j:
+		if r.listNodes(out, h.hold); !h.hold.Start().IsZero() {
+			out.StartBy = timestamppb.New(h.hold.Start())
+		}
+		return berthv1.QueuedJob_holding, fmt.Sprintf("waiting for %s to finish", reconcile.Plural(h.hold.Waiting(), "allocation"))
+	case !l.feasible(c):
+		return berthv1.QueuedJob_unschedulable, "cannot fit even in an empty cluster: " + mainObstacle(j.blockedEval)
+	}
+	if why := r.quotaObstacle(j, c); why != "" {
+		return berthv1.QueuedJob_quota, why
+	}
+	if r.blockedByHead(c) {
+		return berthv1.QueuedJob_behind, "the free capacity is held for a job ahead in the queue"
+	}
+	return berthv1.QueuedJob_capacity, mainObstacle(j.blockedEval)
+}
+
+func (r *reporter) listNodes(out *berthv1.QueuedJob, hold *scheduler.Hold) {
+	for _, node := range hold.Nodes() {
+		if len(out.GetHeldNodes()) < maxHeldNodes {
+			out.HeldNodes = append(out.HeldNodes, r.l.nodes[node].GetName())
+		}
+	}
+	slices.Sort(out.HeldNodes)
+}
+
+func (r *reporter) quotaObstacle(j *job, c *queue.Class) string {
+	l, namespace := r.l, j.key.namespace
+	if why := l.fleet.Quotas().OverUse(namespace, &c.Unit); why != "" {
+		return why
+	}
+	h, known := r.quotas[namespace]
+	if !known {
+		h = l.quotaHoldIn(namespace)
+		r.quotas[namespace] = h
+	}
+	if h.blocks(l.fleet.Quotas(), l.rank(j, nil), &c.Unit) {
+		return h.explanation().GetFailed()[0].GetDetail()
+	}
+	return ""
+}
+
+// blockedByHead reports whether a class would fit if the head's hold were released.
+func (r *reporter) blockedByHead(c *queue.Class) bool {
+	l := r.l
+	behind, known := r.behind[c]
+	if known || l.head == nil {
+		return behind
+	}
+	l.head.hold.Suspend(func() {
+		asks := c.Oldest().Asks
+		placements, _ := placeOn(l.fleet, asks, c.Group.Gang)
+		l.undo(asks, placements)
+		behind = len(placements) > 0
+	})
+	r.behind[c] = behind
+	return behind
+}
+
+// mainObstacle returns the check that excluded the most nodes in an evaluation.
+func mainObstacle(e *berthv1.Evaluation) string {
+	for _, g := range e.GetGroups() {
+		for _, f := range g.GetExplanation().GetFailed() {
+			if f.GetCheck() != "held" { // the hold may have ended since
+				return f.GetDetail()
+			}
+		}
+	}
+	for _, g := range e.GetGroups() {
+		if x := g.GetExplanation(); x.GetNodes() == 0 && len(x.GetRemedies()) > 0 {
+			return x.GetRemedies()[0]
+		}
+	}
+	return "not enough free capacity"
+}

@@ -1,0 +1,133 @@
+package plan
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/state"
+)
+
+// backlogs are the kinds of queue whose cost must grow linearly. Each returns the i-th job
+// for a node with 4 CPUs.
+var backlogs = map[string]func(i int) *berthv1.Job{
+	"equal": func(i int) *berthv1.Job { return newJob(fmt.Sprint("job-", i), 1, 1000, asBatch) },
+	"distinct": func(i int) *berthv1.Job {
+		return newJob(fmt.Sprint("job-", i), 1, 1000, asBatch, func(j *berthv1.Job) { j.Groups[0].Tasks[0].Resources.MemoryMib += uint64(i) })
+	},
+	"gangs": func(i int) *berthv1.Job {
+		return newJob(fmt.Sprint("job-", i), uint32(1+2*(i%2)), 1000, asBatch, asGang)
+	},
+	"fair": func(i int) *berthv1.Job {
+		return newJob(fmt.Sprint("job-", i), 1, 1000, asBatch, in([]string{"a", "b"}[i%2]))
+	},
+	"quota": func(i int) *berthv1.Job {
+		return newJob(fmt.Sprint("job-", i), 1, 1000, asBatch, in("limited"), func(j *berthv1.Job) { j.Groups[0].Tasks[0].Resources.MemoryMib += uint64(i) })
+	},
+}
+
+// drainBacklog queues n jobs and completes one allocation at a time until none is left. wait must
+// return once the loop is idle.
+func (c *cluster) drainBacklog(n int, job func(int) *berthv1.Job, wait func()) Stats {
+	c.fairShare(&berthv1.Namespace{Name: "a"}, &berthv1.Namespace{Name: "b"}, &berthv1.Namespace{Name: "limited", Quota: &berthv1.Quota{CpuMilli: 2000}})
+	c.node("n1", 4000, 1<<20)
+	var live []string
+	seen := c.store.View().Revision()
+	collect := func() {
+		wait()
+		view := c.store.View()
+		c.store.EachChange(seen, math.MaxInt, func(change *state.Change) {
+			if change.Table != state.TableAllocs {
+				return
+			}
+			if before, after := change.Allocs(); !before.Exists() {
+				live = append(live, after.ID().String())
+			}
+		})
+		seen = view.Revision()
+	}
+	for i := range n {
+		if c.register(job(i)); i%50 == 0 {
+			collect()
+		}
+	}
+	for collect(); len(live) > 0; collect() {
+		c.report(berthv1.Alloc_complete, live[0])
+		live = live[1:]
+	}
+	stats := c.loop.Stats()
+	if stats.Blocked > 0 || stats.Placed < uint64(n) {
+		c.t.Fatalf("the backlog of %d jobs was not drained: %+v", n, stats)
+	}
+	return stats
+}
+
+// withBacklog runs a backlog in virtual time, without garbage collection or log latency.
+func withBacklog(t *testing.T, n int, job func(int) *berthv1.Job) (stats Stats) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		c.loop = New(Config{Store: c.store, Proposer: instant{c}, Logger: slog.New(slog.DiscardHandler), Tuning: Tuning{Collect: -1}})
+		go func() { _ = c.loop.Run(ctx) }()
+		stats = c.drainBacklog(n, job, func() { pass(time.Millisecond) })
+	})
+	return stats
+}
+
+// Ten times as many waiting jobs take at most about ten times the evaluations, fit tests and holds.
+func TestQueueCostIsLinear(t *testing.T) {
+	for name, job := range backlogs {
+		t.Run(name, func(t *testing.T) {
+			small, large := withBacklog(t, 60, job), withBacklog(t, 600, job)
+			t.Logf("60 jobs: %+v\n600 jobs: %+v", small, large)
+			if large.Looks > 11*small.Looks || large.Tests > 12*small.Tests || large.Holds > 12*max(1, small.Holds) {
+				t.Error("the cost grows faster than the queue")
+			}
+		})
+	}
+}
+
+// BenchmarkQueue reports the CPU time per job of queueing and draining a backlog, including the FSM.
+// It should not grow with the size of the backlog.
+func BenchmarkQueue(b *testing.B) {
+	for _, name := range slices.Sorted(maps.Keys(backlogs)) {
+		for _, n := range []int{1000, 10_000} {
+			b.Run(fmt.Sprint(name, "/", n), func(b *testing.B) {
+				start := cpuTime()
+				for b.Loop() {
+					c := newCluster(b)
+					ctx, cancel := context.WithCancel(b.Context())
+					c.loop = New(Config{Store: c.store, Proposer: instant{c}, Logger: slog.New(slog.DiscardHandler), Tuning: Tuning{Collect: -1, Debounce: 1}})
+					go func() { _ = c.loop.Run(ctx) }()
+					c.drainBacklog(n, backlogs[name], c.awaitIdle)
+					cancel()
+				}
+				b.ReportMetric(float64((cpuTime()-start).Microseconds())/float64(b.N*n), "cpu-us/job")
+			})
+		}
+	}
+}
+
+// awaitIdle returns once the loop has processed every change. It is for real time, where
+// synctest.Wait is not available.
+func (c *cluster) awaitIdle() {
+	l := c.loop
+	for idle := false; !idle; {
+		err := l.call(context.Background(), &request{run: func(time.Time) {
+			_, due := l.timers.next()
+			busy := l.inFlight + l.ready.len() + len(l.dirtyNodes) + len(l.dirtyQuotas) + len(l.pending)
+			idle = !due && busy == 0 && l.view.Revision() == c.store.View().Revision()
+		}})
+		if err != nil {
+			c.t.Fatal(err)
+		}
+	}
+}

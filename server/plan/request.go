@@ -1,0 +1,126 @@
+package plan
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/consensus"
+	"github.com/berthd/berth/server/fsm"
+)
+
+// request is a call from another goroutine. Exactly one of plan, reason, move, why, run and
+// registers is set.
+type request struct {
+	namespace, job string
+	evalID         string
+	plan           *Plan
+	reason         *Reason
+	move           *move
+	why            *why
+	run            func(now time.Time) // called by the loop
+	registers      *berthv1.JobRegistered
+	reply          chan error
+	outcome        *Outcome
+	result         fsm.Result // of a registration
+	entries        int        // in flight
+}
+
+func (l *Loop) call(ctx context.Context, r *request) error {
+	reply := make(chan error, 1)
+	r.reply = reply
+	select {
+	case l.requests <- r:
+	case <-l.ended:
+		return fmt.Errorf("leadership was lost: %w", consensus.ErrNotLeader)
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	select {
+	case err := <-reply:
+		return err
+	case <-l.ended:
+		return problem.New(problem.Unavailable, "", "leadership was lost while the request was in progress").
+			WithRemedy("the request may have been applied: register and claim again to see what is still wanted")
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// serve answers requests. A request waits while its job has work or proposals in flight.
+func (l *Loop) serve(ctx context.Context, b *batch, now time.Time) {
+	if l.notifyExternal {
+		l.notifyExternal = false
+		l.cfg.External.Stirred()
+	}
+	for more := true; more; {
+		select {
+		case r := <-l.requests:
+			l.deferred = append(l.deferred, r)
+		default:
+			more = false
+		}
+	}
+	waiting := l.deferred[:0]
+	for _, r := range l.deferred {
+		j := l.jobs[jobKey{r.namespace, r.job}]
+		switch {
+		case r.run != nil:
+			r.run(now)
+			r.reply <- nil
+		case r.registers != nil:
+			l.register(ctx, b, r, now)
+		case j != nil && (j.busy() || j.queued || b.has(j)) || l.inFlight+len(b.full) >= l.cfg.Tuning.Flying:
+			waiting = append(waiting, r)
+		case r.move != nil:
+			l.migrate(l.job(r.namespace, r.job), b, r, now)
+		case r.why != nil:
+			if !l.serveWhy(j, r, now) {
+				waiting = append(waiting, r)
+			}
+		case j == nil || j.offer == nil || j.offer.evalID != r.evalID:
+			r.reply <- ErrNotOffered
+		case r.reason != nil:
+			l.explain(j, b, r)
+		default:
+			l.executePlan(j, b, r, now)
+		}
+	}
+	clear(l.deferred[len(waiting):])
+	l.deferred = waiting
+}
+
+// completed records the result of one of a request's entries, and answers the request after the last.
+func (r *request) completed(f *proposal) {
+	r.entries--
+	if f.err != nil {
+		r.answer(f.err)
+		return
+	}
+	r.outcome.Response.Revision = max(r.outcome.Response.Revision, f.result.Revision)
+	for _, refused := range f.result.Refused {
+		at, ours := r.outcome.allocs[refused.AllocID]
+		if !ours {
+			continue
+		}
+		x := &berthv1.PlanConflict{Reason: berthv1.PlanConflict_refused, Problem: problem.From(refused.Reason).Proto()}
+		if x.GetProblem().GetField() == "quota" {
+			x.Reason = berthv1.PlanConflict_quota
+		}
+		r.outcome.Response.Placements[at].Result = &berthv1.PlacementResult_Conflict{Conflict: x}
+		r.outcome.Response.Done = false
+	}
+	if r.entries == 0 {
+		r.answer(nil)
+	}
+}
+
+// answer replies to the request. Later calls do nothing.
+func (r *request) answer(err error) {
+	if r.reply != nil {
+		r.reply <- err
+		r.reply = nil
+	}
+}

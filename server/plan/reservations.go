@@ -1,0 +1,38 @@
+package plan
+
+import (
+	"time"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/state"
+)
+
+// activeReservations returns the active reservations and the time of the next change, or zero.
+func activeReservations(view *state.View, now time.Time) (hold []*berthv1.Reservation, next time.Time) {
+	for r := range view.Reservations() {
+		if scheduler.ReservationHolds(r, now) {
+			hold = append(hold, r)
+		}
+		if at := scheduler.ReservationChange(r, now); !at.IsZero() && (next.IsZero() || at.Before(next)) {
+			next = at
+		}
+	}
+	return hold, next
+}
+
+// reserve updates the fleet's reservations and wakes the jobs that may fit the affected nodes.
+func (l *Loop) reserve(now time.Time) {
+	hold, next := activeReservations(l.view, now)
+	l.reserveAt = next
+	changed := l.fleet.Reserve(hold)
+	for _, node := range changed {
+		l.freed(node)
+	}
+	if len(changed) > 0 {
+		l.epoch++
+		for j := range l.system {
+			l.mark(j, now.Add(systemDebounce), berthv1.Evaluation_node_changed)
+		}
+	}
+}

@@ -1,0 +1,13 @@
+package plan
+
+import (
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/plan/internal/reconcile"
+	"github.com/berthd/berth/server/state"
+)
+
+// Superseded returns a function that reports whether an allocation belongs to an earlier run of a
+// batch job. Such allocations do not count towards the job's progress.
+func Superseded(view *state.View, job *berthv1.Job) func(*berthv1.Alloc) bool {
+	return reconcile.Superseded(job, func(v uint64) *berthv1.Job { return view.JobVersion(job.GetNamespace(), job.GetName(), v) })
+}
