@@ -65,6 +65,12 @@ func (a *app) namespaceStatus() *cobra.Command {
 			if d := n.GetAllowedDrivers(); len(d) > 0 {
 				a.printf("drivers %s\n", strings.Join(d, " "))
 			}
+			if n.GetWeight() > 1 {
+				a.printf("weight %d\n", n.GetWeight())
+			}
+			if n.GetBorrow() {
+				a.printf("may borrow idle quota\n")
+			}
 			usage, err := c.Namespaces.GetNamespaceUsage(ctx, &berthv1.GetNamespaceUsageRequest{Name: n.GetName()})
 			if err != nil {
 				return err
@@ -98,6 +104,12 @@ func (a *app) namespaceApply() *cobra.Command {
 		if cmd.Flags().Changed("description") {
 			n.Description = f.description
 		}
+		if cmd.Flags().Changed("weight") {
+			n.Weight = f.weight
+		}
+		if cmd.Flags().Changed("borrow") || f.noQuota && len(f.quota) == 0 {
+			n.Borrow = f.borrow
+		}
 		if err := f.change(n); err != nil {
 			return err
 		}
@@ -113,6 +125,8 @@ func (a *app) namespaceApply() *cobra.Command {
 	cmd.Flags().StringSliceVar(&f.drivers, "allow-drivers", nil, "restrict jobs to these `drivers`; comma-separated or repeated")
 	cmd.Flags().BoolVar(&f.anyDriver, "allow-any-driver", false, "allow all drivers")
 	cmd.Flags().BoolVar(&f.noQuota, "no-quota", false, "remove all limits")
+	cmd.Flags().Uint32Var(&f.weight, "weight", 1, "fair-share weight, a `number` up to 10000")
+	cmd.Flags().BoolVar(&f.borrow, "borrow", false, "allow using other namespaces' idle quota until they reclaim it; -borrow=false disables this")
 	o.register(cmd)
 	cmd.ValidArgsFunction = a.completeNamespaces
 	return cmd
@@ -123,9 +137,11 @@ type namespaceFlags struct {
 	description          string
 	meta, quota, drivers []string
 	noQuota, anyDriver   bool
+	borrow               bool
+	weight               uint32
 }
 
-// change applies the flags to n, except for the description, which may be set to empty.
+// change applies the flags to n, except for those whose zero value is a valid setting.
 func (f *namespaceFlags) change(n *berthv1.Namespace) error {
 	for _, pair := range f.meta {
 		key, value, ok := strings.Cut(pair, "=")

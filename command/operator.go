@@ -168,17 +168,22 @@ func (a *app) printScheduler(cfg *berthv1.SchedulerConfig) {
 		preemption = "no: higher-priority jobs do not preempt running allocations"
 	}
 	a.printf("preemption  %s\n", preemption)
+	fairShare := "no: jobs of equal priority start in order of arrival"
+	if cfg.GetFairShare() {
+		fairShare = "yes"
+	}
+	a.printf("fair share  %s\n", fairShare)
 }
 
 func (a *app) schedulerSet() *cobra.Command {
 	var o output
 	var strategy string
-	var paused, preemption bool
+	var paused, preemption, fairShare bool
 	cmd := a.leaf("set", "Change the scheduler settings", "Settings without a flag are unchanged.", nil)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		ctx := cmd.Context()
 		changed := cmd.Flags().Changed
-		if !changed("strategy") && !changed("paused") && !changed("preemption") {
+		if !changed("strategy") && !changed("paused") && !changed("preemption") && !changed("fair-share") {
 			return usageError(cmd, "specify at least one setting")
 		}
 		c, err := a.api()
@@ -202,6 +207,9 @@ func (a *app) schedulerSet() *cobra.Command {
 		if changed("preemption") {
 			cfg.NoPreemption = !preemption
 		}
+		if changed("fair-share") {
+			cfg.FairShare = fairShare
+		}
 		// Compare-and-set, so that a concurrent change is not lost.
 		req := &berthv1.SetSchedulerConfigRequest{Config: cfg, Check: true, CheckRevision: cfg.GetModifyRevision()}
 		if cfg, err = c.Operator.SetSchedulerConfig(ctx, req); err != nil {
@@ -212,6 +220,7 @@ func (a *app) schedulerSet() *cobra.Command {
 	cmd.Flags().StringVar(&strategy, "strategy", "", "placement `strategy`: binpack fills nodes in turn, spread balances the load")
 	cmd.Flags().BoolVar(&paused, "paused", false, "pause all placement; -paused=false resumes it")
 	cmd.Flags().BoolVar(&preemption, "preemption", true, "allow higher-priority jobs to preempt running allocations; -preemption=false disables this")
+	cmd.Flags().BoolVar(&fairShare, "fair-share", false, "order jobs of equal priority by their namespace's share; -fair-share=false orders them by arrival")
 	o.register(cmd)
 	return cmd
 }

@@ -17,7 +17,7 @@ func (a *app) sections() []section {
 		{"Common commands", list(a.jobRun(), a.jobStatus(), a.jobLogs(), a.jobExec(), a.jobStop(), a.explainCommand())},
 		{"Workloads", list(a.jobCommands(), a.allocCommands(), a.deploymentCommands(), a.serviceCommands())},
 		{"Data", list(a.varCommands(), a.volumeCommands(), a.imageCommands(), a.recycleCommands())},
-		{"Capacity and scheduling", list(a.nodeCommands(), a.machineCommands(), a.namespaceCommands(), a.reservationCommands(), a.evalCommands(), a.schedulerCommands())},
+		{"Capacity and scheduling", list(a.nodeCommands(), a.machineCommands(), a.namespaceCommands(), a.reservationCommands(), a.queueCommand(), a.evalCommands(), a.schedulerCommands())},
 		{"Access control", list(a.loginCommand(), a.logoutCommand(), a.whoamiCommand(), a.tokenCommands(), a.policyCommands())},
 		{"Cluster administration", list(a.agentCommand(), a.serverCommands(), a.clusterCommands(), a.configCommands(), a.doctorCommand(),
 			a.operatorCommands(), a.systemCommands(), a.eventsCommand())},

@@ -68,8 +68,10 @@ func (l *leader) foundCluster(ctx context.Context) error {
 	if s.store.View().ClusterID() != "" {
 		return nil
 	}
+	// An older server would ignore the setting, and its state would diverge.
+	fairShare := s.cluster.features.checkServers(berthv1.RequirementOf(&berthv1.SchedulerConfig{FairShare: true})) == nil
 	_, err := s.cluster.Propose(ctx, fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
-		e.Fact = &berthv1.LogEntry_ClusterCreated{ClusterCreated: &berthv1.ClusterCreated{ClusterId: uuid.NewString()}}
+		e.Fact = &berthv1.LogEntry_ClusterCreated{ClusterCreated: &berthv1.ClusterCreated{ClusterId: uuid.NewString(), FairShare: fairShare}}
 	}))
 	return err
 }
@@ -89,7 +91,10 @@ func (l *leader) Propose(ctx context.Context, entry *berthv1.LogEntry) (fsm.Resu
 func (l *leader) desk() *external.Desk { return l.schedulers.Load() }
 
 // DryRun implements api.Planner.
-func (l *leader) DryRun(_ context.Context, job *berthv1.Job) ([]*berthv1.GroupOutcome, error) {
+func (l *leader) DryRun(ctx context.Context, job *berthv1.Job) ([]*berthv1.GroupOutcome, error) {
+	if loop := l.loop.Load(); loop != nil {
+		return loop.DryRun(ctx, job)
+	}
 	return plan.DryRun(l.server.store.View(), job, time.Now())
 }
 
@@ -105,6 +110,15 @@ func (l *leader) Why(ctx context.Context, namespace, job string) (*berthv1.Evalu
 		return nil, consensus.ErrNotLeader
 	}
 	return loop.Why(ctx, namespace, job)
+}
+
+// Queue implements api.QueueReporter.
+func (l *leader) Queue(ctx context.Context) (*berthv1.Queue, error) {
+	loop := l.loop.Load()
+	if loop == nil {
+		return nil, consensus.ErrNotLeader
+	}
+	return loop.Queue(ctx)
 }
 
 // Rebalance implements api.Planner.

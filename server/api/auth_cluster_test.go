@@ -168,6 +168,7 @@ func (c *securedCluster) addTenants() {
 			tx.PutEvaluation(&berthv1.Evaluation{Id: id, Namespace: ns, Job: ns, Groups: []*berthv1.GroupOutcome{{
 				Preemptions: []*berthv1.Preemption{{AllocId: ids[other], Namespace: other, Job: other}},
 				Explanation: &berthv1.Explanation{
+					Failed:   []*berthv1.FailedCheck{{Check: "held", Detail: "capacity is held for " + other + "/" + other + ", which is ahead in the queue"}},
 					Remedies: []string{"priority 51 or more would move " + other + ".web[0] and place 1"},
 					Nearest: []*berthv1.NearMiss{{NodeId: "node-1", Shortfalls: []*berthv1.Shortfall{{
 						HeldBy: []string{"shop.web[0] holds 1 core (priority 50)", "rival.web[0] holds 1 core (priority 50)"},

@@ -32,7 +32,7 @@ func (s jobService) PlanJob(ctx context.Context, q *berthv1.PlanJobRequest) (*be
 	stored := view.Job(job.GetNamespace(), job.GetName())
 	job = keepCounts(job, q.GetJob(), stored)
 	job.Version = stored.GetVersion() + 1
-	if stored != nil && !stored.GetStopped() && sameSpec(job, stored) {
+	if stored != nil && !stored.GetStopped() && !stored.Failed() && sameSpec(job, stored) {
 		job.Version = stored.GetVersion()
 	}
 	resp := &berthv1.PlanJobResponse{

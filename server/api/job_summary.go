@@ -4,6 +4,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/plan"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -26,6 +27,7 @@ func summaryOf(view *state.View, job *berthv1.Job) *berthv1.JobSummary {
 		ModifyRevision: job.GetModifyRevision(),
 		Purged:         job.GetPurge(),
 		Protected:      job.GetProtected(),
+		Failed:         job.Failed(),
 	}
 	if until, disks := view.DisksUntil(job); disks > 0 {
 		sum.DisksUntil, sum.Disks = timestamppb.New(until), uint32(disks)
@@ -42,8 +44,9 @@ func groupsOf(view *state.View, job *berthv1.Job) []*berthv1.GroupSummary {
 		groups = append(groups, sum)
 		byName[g.GetName()] = sum
 	}
+	superseded := plan.Superseded(view, job)
 	for alloc := range view.AllocsByJob(job.GetNamespace(), job.GetName()) {
-		if sum := byName[alloc.GetGroup()]; sum != nil { // otherwise of a group that is no more
+		if sum := byName[alloc.GetGroup()]; sum != nil && !superseded(alloc) { // otherwise of a group that is no more
 			count(sum, alloc)
 		}
 	}
@@ -62,6 +65,10 @@ func countOf(g *berthv1.Group) uint32 {
 // count adds an allocation to its group's numbers. One that is to stop counts as what it
 // is, until it is over.
 func count(sum *berthv1.GroupSummary, alloc *berthv1.Alloc) {
+	if alloc.TimedOut() && alloc.Terminal() {
+		sum.Failed++
+		return
+	}
 	switch alloc.GetStatus() {
 	case berthv1.Alloc_pending:
 		sum.Pending++

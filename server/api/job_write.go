@@ -86,7 +86,8 @@ func (s jobService) register(ctx context.Context, check bool, checkRevision uint
 		if check && stored.GetSpecRevision() != checkRevision {
 			return nil, checkFailed(job.GetName(), checkRevision, stored.GetSpecRevision())
 		}
-		if stored != nil && !stored.GetStopped() && sameSpec(job, stored) {
+		rerun := stored.Failed() && r.scaling == nil
+		if stored != nil && !stored.GetStopped() && !rerun && sameSpec(job, stored) {
 			eval, err := s.a.evaluate(ctx, stored, berthv1.Evaluation_job_changed)
 			return &berthv1.RegisterJobResponse{
 				EvaluationId: eval.GetId(), Version: stored.GetVersion(), SpecRevision: stored.GetSpecRevision(), Unchanged: true,

@@ -72,6 +72,13 @@ func (s namespaceService) SetNamespace(ctx context.Context, q *berthv1.SetNamesp
 	if err := checkNamespaceName("namespace.name", name); err != nil {
 		return nil, err
 	}
+	if weight := q.GetNamespace().GetWeight(); weight > maxNamespaceWeight {
+		return nil, problem.New(problem.Invalid, "namespace.weight", "weight %d exceeds the maximum of %d", weight, maxNamespaceWeight)
+	}
+	if q.GetNamespace().GetBorrow() && q.GetNamespace().GetQuota() == nil {
+		return nil, problem.New(problem.Invalid, "namespace.borrow", "namespace %q has no quota, so it is unlimited and cannot borrow", name).
+			WithRemedy("set a quota, or turn borrowing off")
+	}
 	ns := proto.CloneOf(q.GetNamespace())
 	ns.CreateRevision, ns.ModifyRevision = 0, 0
 	_, err := s.a.propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_NamespaceSet{NamespaceSet: ns} })

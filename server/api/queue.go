@@ -16,6 +16,9 @@ const (
 	maxQueueLimit     = 10000
 )
 
+// maxNamespaceWeight is the highest fair-share weight.
+const maxNamespaceWeight = 10000
+
 // QueueReporter is the optional part of a Planner that reports the scheduling queue.
 type QueueReporter interface {
 	// Queue returns the waiting jobs and the shares of all namespaces.

@@ -19,6 +19,11 @@ const hidden = "(hidden)"
 // preemptionRemedy matches the victims in the planner's suggestion to raise a job's priority.
 var preemptionRemedy = regexp.MustCompile(` would (?:move|preempt) .* and place `)
 
+const heldFor = "capacity is held for "
+
+// holdOwner matches the "namespace/job" that the scheduler names as the owner of held capacity.
+var holdOwner = regexp.MustCompile(heldFor + `[^ ,/]+/[^ ,]+`)
+
 // visible reports whether an item may appear in a list.
 func visible(p acl.Permissions, item proto.Message) bool {
 	switch item := item.(type) {
@@ -115,6 +120,10 @@ func (c *call) redactText(m proto.Message) {
 		for i, remedy := range m.GetRemedies() {
 			m.Remedies[i] = preemptionRemedy.ReplaceAllString(remedy, " would preempt other allocations and place ")
 		}
+	case *berthv1.FailedCheck:
+		m.Detail = holdOwner.ReplaceAllStringFunc(m.GetDetail(), func(text string) string {
+			return heldFor + hideNames(p, strings.TrimPrefix(text, heldFor))[0]
+		})
 	case *berthv1.NearMiss:
 		c.redactHolders(m)
 	case *berthv1.MachineOwner:

@@ -1,0 +1,131 @@
+package command
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/berthd/berth/command/internal/ui"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+func (a *app) queueCommand() *cobra.Command {
+	var o output
+	var limit uint32
+	cmd := a.leaf("queue", "Show the waiting jobs in order, and each namespace's share",
+		"Jobs are listed in the order in which they are offered free capacity, with the reason why each waits. "+
+			"Without -namespace, the list covers every namespace that you may read. For details about one job, run `berth explain JOB`.", nil)
+	cmd.Example = "  berth queue\n  berth queue -namespace research -json"
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		req := &berthv1.GetQueueRequest{Limit: limit}
+		if !cmd.Flags().Changed("namespace") {
+			req.Namespace = "*"
+		}
+		return a.showQueue(cmd.Context(), &o, req)
+	}
+	cmd.Flags().Uint32Var(&limit, "limit", 100, "list at most this `number` of jobs, up to 10000")
+	o.register(cmd)
+	return cmd
+}
+
+func (a *app) showQueue(ctx context.Context, o *output, req *berthv1.GetQueueRequest) error {
+	c, err := a.api()
+	if err != nil {
+		return err
+	}
+	q, err := c.Evaluations.GetQueue(ctx, req)
+	if err != nil {
+		return err
+	}
+	return a.show(o, q, func() error {
+		if err := a.printQueuedJobs(q, time.Now()); err != nil {
+			return err
+		}
+		return a.printShares(q)
+	})
+}
+
+func (a *app) printQueuedJobs(q *berthv1.Queue, now time.Time) error {
+	if q.GetTotal() == 0 {
+		a.printf("No jobs are waiting.\n")
+		return nil
+	}
+	t := ui.NewTable(ui.Column{Title: "#", Right: true}, ui.Column{Title: "NAMESPACE", Shrink: 9}, ui.Column{Title: "JOB", Shrink: 12},
+		ui.Column{Title: "PRIORITY", Right: true, Drop: 2}, ui.Column{Title: "INSTANCES", Right: true, Drop: 3},
+		ui.Column{Title: "WAITING", Right: true, Drop: 1}, ui.Column{Title: "REASON", Shrink: 24})
+	for _, j := range q.GetJobs() {
+		instances := fmt.Sprint(j.GetInstances())
+		if j.GetGang() {
+			instances = "gang of " + instances
+		}
+		t.Add(fmt.Sprint(j.GetPosition()), j.GetNamespace(), j.GetJob(), fmt.Sprint(j.GetPriority()), instances,
+			ui.Age(now.Sub(j.GetQueueTime().AsTime())), formatQueueReason(j, now))
+	}
+	if err := a.table(t); err != nil {
+		return err
+	}
+	if more := int(q.GetTotal()) - len(q.GetJobs()); more > 0 {
+		a.printf("... and %d more. Raise -limit to list them.\n", more)
+	}
+	return nil
+}
+
+// maxListedNodes is the number of held nodes that a row of the queue names.
+const maxListedNodes = 3
+
+func formatQueueReason(j *berthv1.QueuedJob, now time.Time) string {
+	text := j.GetReason().String() + ": " + ui.OneLine(j.GetDetail())
+	if nodes := j.GetHeldNodes(); len(nodes) > 0 {
+		text += " on " + strings.Join(nodes[:min(len(nodes), maxListedNodes)], ", ")
+		if len(nodes) > maxListedNodes {
+			text += ", ..."
+		}
+	}
+	if start := j.GetStartBy(); start != nil {
+		text += "; starts within " + ui.Age(max(time.Second, start.AsTime().Sub(now)))
+	}
+	return text
+}
+
+func (a *app) printShares(q *berthv1.Queue) error {
+	if len(q.GetShares()) == 0 {
+		return nil
+	}
+	a.printf("\n")
+	t := ui.NewTable(ui.Column{Title: "NAMESPACE", Shrink: 9}, ui.Column{Title: "WEIGHT", Right: true}, ui.Column{Title: "SHARE", Right: true},
+		ui.Column{Title: "RESOURCE"}, ui.Column{Title: "WEIGHTED", Right: true}, ui.Column{Title: "WAITING", Right: true}, ui.Column{Title: "BORROWED", Shrink: 8})
+	percent := func(fraction float64) string { return fmt.Sprintf("%.1f%%", 100*fraction) }
+	for _, s := range q.GetShares() {
+		t.Add(s.GetNamespace(), fmt.Sprint(s.GetWeight()), percent(s.GetDominantShare()), cmp.Or(s.GetDominantResource(), "-"),
+			percent(s.GetWeightedShare()), fmt.Sprint(s.GetWaitingJobs()), formatBorrowed(s.GetBorrowed()))
+	}
+	if err := a.table(t); err != nil {
+		return err
+	}
+	if !q.GetFairShare() {
+		a.printf("\nFair share is off, so shares do not affect the order. Turn it on with: berth operator scheduler set -fair-share\n")
+	}
+	return nil
+}
+
+// formatBorrowed returns the non-zero amounts in the syntax of -quota, or "-".
+func formatBorrowed(q *berthv1.Quota) string {
+	var parts []string
+	add := func(name string, n uint64, format func(uint64) string) {
+		if n > 0 {
+			parts = append(parts, name+"="+strings.ReplaceAll(format(n), " ", ""))
+		}
+	}
+	for _, kind := range sortedKeys(q.GetDevicesMilli()) {
+		add(kind, q.GetDevicesMilli()[kind], ui.Milli)
+	}
+	add("cpu", q.GetCpuMilli(), ui.Milli)
+	add("memory", q.GetMemoryMib(), ui.MiB)
+	add("disk", q.GetDiskMib(), ui.MiB)
+	add("allocs", q.GetAllocs(), func(n uint64) string { return fmt.Sprint(n) })
+	return cmp.Or(strings.Join(parts, ","), "-")
+}
