@@ -274,8 +274,8 @@ func TestScripts(t *testing.T) {
 		base + "amd64/boot.ipxe": "#!ipxe\nset berth-cmdline:hex 61:3d:31:20:62:3d:22:78:20:79:22:20:3b:72:65:62:6f:6f:74\n" +
 			"kernel http://192.0.2.10:7465/" + base + "amd64/kernel initrd=initrd ${berth-cmdline:string}\n" +
 			"initrd http://192.0.2.10:7465/" + base + "amd64/initrd\nboot\n",
-		"boot/" + mac + "/arm64/grub.cfg": "linux (http,192.0.2.10:7465)/" + base + "arm64/kernel 'a=1' 'b=x y' ';reboot'\n" +
-			"initrd (http,192.0.2.10:7465)/" + base + "arm64/initrd\nboot\n",
+		"boot/" + mac + "/arm64/grub.cfg": "linux (tftp,192.0.2.10)/" + base + "arm64/kernel 'a=1' 'b=x y' ';reboot'\n" +
+			"initrd (tftp,192.0.2.10)/" + base + "arm64/initrd\nboot\n",
 	} {
 		if _, got := f.get(path); got != want || f.last().Stage != Scripted {
 			t.Errorf("%s:\n%s\nwant:\n%s", path, got, want)
@@ -316,7 +316,7 @@ func TestCmdlineStaysText(t *testing.T) {
 					unquoted += part
 				}
 			}
-			if got := strings.Join(strings.Fields(unquoted), " "); got != "linux (http,192.0.2.10:80)/kernel boot" {
+			if got := strings.Join(strings.Fields(unquoted), " "); got != "linux (http,192.0.2.10)/kernel boot" {
 				t.Fatalf("GRUB script: %q", text)
 			}
 		}

@@ -31,13 +31,17 @@ func errCmdline(format string, args ...any) error {
 	return problem.New(problem.Invalid, "", "the kernel command line "+format, args...).WithRemedy("change netboot.cmdline in the job")
 }
 
-// script returns the iPXE or GRUB script that boots a payload from dir on an HTTP server.
+// script returns the iPXE or GRUB script that boots a payload from dir. server is the HTTP address.
 func script(name string, p Payload, server netip.AddrPort, dir string) (string, error) {
 	if err := CheckCmdline(p.Cmdline); err != nil {
 		return "", err
 	}
 	if name == grubScript {
-		return grubBoot(p, fmt.Sprintf("(http,%s)/%s", server, dir))
+		protocol := "tftp"
+		if server.Port() == 80 { // GRUB before 2.12 supports no other HTTP port
+			protocol = "http"
+		}
+		return grubBoot(p, fmt.Sprintf("(%s,%s)/%s", protocol, server.Addr(), dir))
 	}
 	var b strings.Builder
 	b.WriteString("#!ipxe\n")
