@@ -38,7 +38,8 @@ func Scan(root string) []Found {
 		d.Name, d.Size, d.Model, d.Type = e.Name(), size, dir.text("device/model"), dir.kind()
 		d.Serial, d.WWN = dir.serial(), dir.text("wwid", "device/wwid")
 		target, _ := filepath.EvalSymlinks(string(dir))
-		d.Removable = dir.number("removable") == 1 || usbBus.MatchString(target)
+		// The kernel's "removable" flag is no guide: disks in hot-swap bays can have it.
+		d.Removable = usbBus.MatchString(target)
 		if d.Serial == "" && d.WWN == "" {
 			d.Path = busPath(target)
 		}

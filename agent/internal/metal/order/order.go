@@ -74,7 +74,7 @@ type Disk struct {
 	Model string `json:"model,omitempty"`
 	// Type is "nvme", "ssd" or "hdd".
 	Type string `json:"type"`
-	// Removable is set for USB and other removable media, including a BMC's virtual media.
+	// Removable is set for USB disks, including a BMC's virtual media.
 	Removable bool `json:"removable,omitempty"`
 	// Blank is set if the first and last MiB are zero.
 	Blank bool `json:"blank,omitempty"`
