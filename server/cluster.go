@@ -20,28 +20,28 @@ import (
 	"github.com/berthd/berth/server/peers"
 )
 
-// leaderPoll is how often this server looks whether who leads has changed.
+// leaderPoll is how often the server checks for a leader change.
 const leaderPoll = 50 * time.Millisecond
 
 var errNoLeader = problem.New(problem.Unavailable, "", "there is no leader now").
-	WithRemedy("wait for the election; berth server members shows who is there")
+	WithRemedy("wait for the election; berth server members lists the servers")
 
-// answerWithin is how long a server that has left waits for the answer to reach who asked for it.
+// answerWithin is how long a server that has left waits for its response to be delivered.
 const answerWithin = 500 * time.Millisecond
 
-// cluster is consensus as the API and dispatch see it: who leads and how to reach
-// them, and facts that become durable.
+// cluster adapts consensus for the API and dispatch: it locates the leader and commits log
+// entries.
 type cluster struct {
 	*consensus.Consensus
 	peers    *peers.Pool
 	features *featureGate
 
 	leads atomic.Bool   // set once everything before this term is applied
-	left  chan struct{} // capacity 1: this server has left the cluster for good
+	left  chan struct{} // capacity 1; signals that this server has left the cluster
 
 	mu      sync.Mutex
 	address string        // the leader's gRPC address
-	servers []string      // gRPC addresses of the servers that gossip hears, sorted
+	servers []string      // sorted gRPC addresses of the live servers
 	changed chan struct{} // closed at the next change of address or leads
 }
 
@@ -52,7 +52,7 @@ func newCluster(c *consensus.Consensus, cfg Config) *cluster {
 	}
 }
 
-// Leave implements api.Gossip. A server that has left has nothing to do any more, so Run ends.
+// Leave implements api.Gossip. Run returns after the server has left.
 func (c *cluster) Leave(ctx context.Context) error {
 	if err := c.Consensus.Leave(ctx); err != nil {
 		return err
@@ -64,7 +64,7 @@ func (c *cluster) Leave(ctx context.Context) error {
 	return nil
 }
 
-// run keeps Leader and Servers up to date until ctx ends.
+// run keeps Leader and Servers up to date until ctx is cancelled.
 func (c *cluster) run(ctx context.Context) error {
 	tick := time.NewTicker(leaderPoll)
 	defer tick.Stop()
@@ -79,7 +79,7 @@ func (c *cluster) run(ctx context.Context) error {
 	}
 }
 
-// observe looks who leads and who is there.
+// observe refreshes the leader and the server list.
 func (c *cluster) observe() {
 	m, _ := c.Consensus.Leader()
 	var servers []string
@@ -98,7 +98,7 @@ func (c *cluster) observe() {
 	}
 }
 
-// announce wakes who waits for a change; c.mu is held.
+// announce wakes the goroutines that wait for a change; c.mu is held.
 func (c *cluster) announce() {
 	close(c.changed)
 	c.changed = make(chan struct{})
@@ -111,18 +111,19 @@ func (c *cluster) setLeads(leads bool) {
 	c.announce()
 }
 
-// IsLeader says that this server leads and has applied everything from before.
+// IsLeader reports whether this server is the leader and has applied all earlier entries.
 func (c *cluster) IsLeader() bool { return c.leads.Load() && c.Consensus.IsLeader() }
 
-// Leader is the leader's gRPC address, and a channel that is closed when who leads may
-// have changed.
+// Leader returns the leader's gRPC address, and a channel that is closed when leadership may have
+// changed.
 func (c *cluster) Leader() (string, <-chan struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.address, c.changed
 }
 
-// LastContact is the time since the leader was heard; very long where it never was.
+// LastContact returns the time since the last leader contact, or a very long time if there was
+// none.
 func (c *cluster) LastContact() time.Duration {
 	if d, ok := c.Consensus.LastContact(); ok {
 		return d
@@ -130,7 +131,7 @@ func (c *cluster) LastContact() time.Duration {
 	return 24 * time.Hour
 }
 
-// Propose makes a fact durable.
+// Propose commits a log entry.
 func (c *cluster) Propose(ctx context.Context, entry *berthv1.LogEntry) (fsm.Result, error) {
 	return c.Enqueue(ctx, entry)()
 }
@@ -154,7 +155,7 @@ func (c *cluster) Enqueue(ctx context.Context, entry *berthv1.LogEntry) (outcome
 	}
 }
 
-// ServerConn is a connection to a server by its id.
+// ServerConn returns a connection to the server with this ID.
 func (c *cluster) ServerConn(id string) (grpc.ClientConnInterface, error) {
 	for _, m := range c.Consensus.Members() {
 		if m.ID == id && m.GRPCAddress != "" {
@@ -164,7 +165,7 @@ func (c *cluster) ServerConn(id string) (grpc.ClientConnInterface, error) {
 	return nil, problem.New(problem.Unavailable, "server "+id, "its address is not known")
 }
 
-// others are connections to the servers that are not this one.
+// others returns connections to all other servers.
 func (c *cluster) others() (conns []grpc.ClientConnInterface) {
 	for _, m := range c.Consensus.Members() {
 		if m.ID == c.ID() || m.GRPCAddress == "" || m.State != consensus.Alive {
@@ -177,17 +178,17 @@ func (c *cluster) others() (conns []grpc.ClientConnInterface) {
 	return conns
 }
 
-// Servers are the gRPC addresses of the servers that gossip hears; not to be changed.
+// Servers returns the gRPC addresses of the live servers. Callers must not modify the slice.
 func (c *cluster) Servers() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.servers
 }
 
-// grpcOptions are the server's own, beside the API's.
+// grpcOptions returns the server's options in addition to the API's.
 func grpcOptions(config *tls.Config) []grpc.ServerOption {
 	options := []grpc.ServerOption{
-		// Agents and clients may ping an idle connection as often as this.
+		// The minimum interval between pings from agents and clients on an idle connection.
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 30 * time.Second, Timeout: 10 * time.Second}),
 	}
@@ -197,7 +198,7 @@ func grpcOptions(config *tls.Config) []grpc.ServerOption {
 	return options
 }
 
-// Status is the Raft set as this server knows it.
+// Status returns this server's view of the Raft configuration.
 func (c *cluster) Status(context.Context) (*berthv1.GetRaftResponse, error) {
 	peers, err := c.Peers()
 	if err != nil {
@@ -212,7 +213,7 @@ func (c *cluster) Status(context.Context) (*berthv1.GetRaftResponse, error) {
 	return resp, nil
 }
 
-// Transfer has another server lead.
+// Transfer transfers leadership to another server.
 func (c *cluster) Transfer(ctx context.Context, id string) error {
 	return c.TransferLeadership(ctx, id)
 }
@@ -223,7 +224,7 @@ func (c *cluster) Save(ctx context.Context, w io.Writer) error {
 	return err
 }
 
-// Restore replaces the whole state by a snapshot file.
+// Restore replaces the whole state with a snapshot file.
 func (c *cluster) Restore(ctx context.Context, r io.Reader) error {
 	if _, err := c.RestoreSnapshot(ctx, r); err != nil {
 		return err
@@ -236,7 +237,7 @@ func (c *cluster) Restore(ctx context.Context, r io.Reader) error {
 	return nil
 }
 
-// Members are the servers as gossip sees them.
+// Members returns the servers in the gossip pool.
 func (c *cluster) Members() []*berthv1.Member {
 	leader, _ := c.Consensus.Leader()
 	var out []*berthv1.Member

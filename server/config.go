@@ -16,15 +16,15 @@ import (
 	"github.com/berthd/berth/server/dispatch"
 )
 
-// Config is what a server is made of.
+// Config configures a server.
 type Config struct {
-	// Consensus is this server's part in the Raft set: names, addresses, data directory,
-	// who to join. Its FSM, CheckSnapshot and Logger are filled in.
+	// Consensus configures Raft and gossip: names, addresses, the data directory and the servers
+	// to join. Its FSM, CheckSnapshot and Logger are set by the server.
 	Consensus consensus.Config
 	// GRPCListener serves the API, agents and other servers; HTTPListener the REST API.
 	// Run closes them.
 	GRPCListener, HTTPListener net.Listener
-	// ServerTLS and ClientTLS secure gRPC and HTTP; nil: plain.
+	// ServerTLS and ClientTLS secure gRPC and HTTP. Nil disables TLS.
 	ServerTLS, ClientTLS *tls.Config
 	// Keys secures every port with the cluster's CA and replaces all other TLS settings and the
 	// gossip key. In permissive mode, existing clients are still served with ServerTLS. May be nil.
@@ -37,17 +37,18 @@ type Config struct {
 	Auth api.AuthConfig
 	// IdentityIssuer is the iss claim of workload identities. Default: spiffe://CLUSTER_ID.
 	IdentityIssuer string
-	// Dispatch is how fast agents are noticed.
+	// Dispatch sets the timing of agent heartbeats.
 	Dispatch dispatch.Timing
 	// Version of the build.
 	Version *berthv1.Version
 	Logger  *slog.Logger
 
-	// PeerOptions are added to connections to other servers; tests dial in memory.
+	// PeerOptions are added to connections to other servers. Tests use them to dial in memory.
 	PeerOptions []grpc.DialOption
-	// History is how many changes are kept for event streams; 0: the state's default.
+	// History is the number of changes retained for event streams. 0 selects the default.
 	History int
-	// StopTimeout bounds how long calls may go on after Run's context has ended (5 s).
+	// StopTimeout limits how long calls may continue after Run's context is cancelled, by default
+	// 5 s.
 	StopTimeout time.Duration
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// allocService is about allocations; alloc_access.go has what happens inside of them.
+// allocService manages allocations. alloc_access.go serves logs, exec and files.
 type allocService struct {
 	berthv1.UnimplementedAllocServiceServer
 	a *API
@@ -26,7 +26,7 @@ func (s allocService) ListAllocs(ctx context.Context, q *berthv1.ListAllocsReque
 	})
 }
 
-// topicsOfAllocs is the narrowest topic that a list of allocations depends on.
+// topicsOfAllocs returns the narrowest topic that an allocation list depends on.
 func topicsOfAllocs(q *berthv1.ListAllocsRequest) []state.Topic {
 	topic := state.Topic{Table: state.TableAllocs}
 	switch ns := namespaceOf(q); {
@@ -38,8 +38,8 @@ func topicsOfAllocs(q *berthv1.ListAllocsRequest) []state.Topic {
 	return []state.Topic{topic}
 }
 
-// pageOfAllocs is the allocations to look at for a page, by id: through the index that
-// leaves the fewest, and then what else was asked for.
+// pageOfAllocs returns a page's candidates in ID order. It uses the most selective index, and then
+// applies the other criteria.
 func pageOfAllocs(view *state.View, q *berthv1.ListAllocsRequest, p *pager[*berthv1.Alloc]) iter.Seq[*berthv1.Alloc] {
 	ns := namespaceOf(q)
 	var items iter.Seq[*berthv1.Alloc]
@@ -79,7 +79,7 @@ func (s allocService) StopAlloc(ctx context.Context, q *berthv1.StopAllocRequest
 		return nil, err
 	}
 	if alloc.Ended() || alloc.Terminal() && !q.GetForce() {
-		return nil, problem.New(problem.Conflict, "alloc_id", "allocation %s is over already: %s", alloc.GetId(), alloc.GetStatus())
+		return nil, problem.New(problem.Conflict, "alloc_id", "allocation %s has already terminated: %s", alloc.GetId(), alloc.GetStatus())
 	}
 	job, err := findJob(view, alloc.GetNamespace(), alloc.GetJob())
 	if err != nil {
@@ -96,27 +96,27 @@ func (s allocService) StopAlloc(ctx context.Context, q *berthv1.StopAllocRequest
 	return &berthv1.StopAllocResponse{EvaluationId: eval.GetId()}, err
 }
 
-// stopByHand is what an operator's stop changes of an allocation.
+// stopByHand returns the change for an operator's stop request.
 func stopByHand(alloc *berthv1.Alloc, job *berthv1.Job, node *berthv1.Node, q *berthv1.StopAllocRequest) (*berthv1.AllocChange, error) {
-	change := &berthv1.AllocChange{AllocId: alloc.GetId(), Desired: berthv1.Alloc_stop.Enum(), DesiredReason: "stopped by hand"}
+	change := &berthv1.AllocChange{AllocId: alloc.GetId(), Desired: berthv1.Alloc_stop.Enum(), DesiredReason: "stopped by a user"}
 	if q.GetReschedule() {
 		if t := job.GetType(); t == berthv1.Job_system || t == berthv1.Job_sysbatch {
-			return nil, problem.New(problem.Invalid, "reschedule", "%s is of a %s job, which has one instance on every node", alloc.Name(), t).
-				WithRemedy("stop it without, or drain the node")
+			return nil, problem.New(problem.Invalid, "reschedule", "%s belongs to a %s job, which has one instance on every node", alloc.Name(), t).
+				WithRemedy("stop it without reschedule, or drain the node")
 		}
-		change.DesiredReason, change.Moved = "moved by hand", true
+		change.DesiredReason, change.Moved = "rescheduled by a user", true
 	}
 	if q.GetForce() {
 		if s := node.GetStatus(); s != berthv1.Node_down && s != berthv1.Node_disconnected && node != nil {
 			return nil, problem.New(problem.Conflict, "force", "node %s is %s: its agent stops the allocation itself", node.GetName(), s).
 				WithRemedy("stop it without force; force is for nodes that are down")
 		}
-		change.Status, change.StatusReason = berthv1.Alloc_failed.Enum(), "over by an operator's word, while its node was down"
+		change.Status, change.StatusReason = berthv1.Alloc_failed.Enum(), "force-stopped by an operator while its node was down"
 	}
 	return change, nil
 }
 
-// from skips the items, which come in order, whose id is below start.
+// from skips the ordered items whose ID is below start.
 func from[T any](items iter.Seq[T], start string, id func(T) string) iter.Seq[T] {
 	if start == "" {
 		return items

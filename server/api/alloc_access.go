@@ -13,8 +13,8 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// What happens inside an allocation goes through a stream that its node's agent opens.
-// The asked server does it: nothing of it needs the leader.
+// Requests on a running allocation use a stream that its agent opens. Any server handles them,
+// without the leader.
 
 func (s allocService) RestartAlloc(ctx context.Context, q *berthv1.RestartAllocRequest) (*berthv1.RestartAllocResponse, error) {
 	q = proto.CloneOf(q)
@@ -24,7 +24,7 @@ func (s allocService) RestartAlloc(ctx context.Context, q *berthv1.RestartAllocR
 
 func (s allocService) SignalAlloc(ctx context.Context, q *berthv1.SignalAllocRequest) (*berthv1.SignalAllocResponse, error) {
 	if q.GetSignal() == "" {
-		return nil, problem.New(problem.Invalid, "signal", "no signal was named").WithRemedy("name one, such as SIGHUP")
+		return nil, problem.New(problem.Invalid, "signal", "no signal specified").WithRemedy("specify one, such as SIGHUP")
 	}
 	q = proto.CloneOf(q)
 	_, err := s.ask(ctx, &q.AllocId, &q.Task, everyTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Signal{Signal: q}})
@@ -47,17 +47,17 @@ func (s allocService) StatFile(ctx context.Context, q *berthv1.StatFileRequest) 
 		return nil, err
 	}
 	if frame.GetFile() == nil {
-		return nil, problem.New(problem.Internal, "", "the agent answered something else than was asked")
+		return nil, problem.New(problem.Internal, "", "unexpected response from the agent")
 	}
 	return frame.GetFile(), nil
 }
 
 func (s allocService) Logs(q *berthv1.LogsRequest, stream grpc.ServerStreamingServer[berthv1.LogFrame]) error {
 	if st := q.GetStream(); st != "" && st != "stdout" && st != "stderr" {
-		return problem.New(problem.Invalid, "stream", "there is no stream %q", st).WithRemedy("it may be stdout or stderr")
+		return problem.New(problem.Invalid, "stream", "unknown stream %q", st).WithRemedy("use stdout or stderr")
 	}
 	if q.GetTailBytes() < 0 || q.GetTailLines() < 0 {
-		return problem.New(problem.Invalid, "tail_bytes", "a negative number of bytes or lines")
+		return problem.New(problem.Invalid, "tail_bytes", "the number of bytes or lines must not be negative")
 	}
 	q = proto.CloneOf(q)
 	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Logs{Logs: q}}
@@ -71,7 +71,7 @@ func (s allocService) Logs(q *berthv1.LogsRequest, stream grpc.ServerStreamingSe
 
 func (s allocService) ReadFile(q *berthv1.ReadFileRequest, stream grpc.ServerStreamingServer[berthv1.FileChunk]) error {
 	if q.GetOffset() < 0 || q.GetLimit() < 0 {
-		return problem.New(problem.Invalid, "offset", "a negative offset or limit")
+		return problem.New(problem.Invalid, "offset", "offset and limit must not be negative")
 	}
 	q = proto.CloneOf(q)
 	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_ReadFile{ReadFile: q}}
@@ -93,7 +93,7 @@ func (s allocService) Exec(stream grpc.BidiStreamingServer[berthv1.ExecFrame, be
 		return problem.New(problem.Invalid, "start", "the first frame of an exec session must be start")
 	}
 	if len(start.GetCommand()) == 0 {
-		return problem.New(problem.Invalid, "start.command", "no command was given")
+		return problem.New(problem.Invalid, "start.command", "no command specified")
 	}
 	start = proto.CloneOf(start)
 	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Exec{Exec: start}}
@@ -113,25 +113,25 @@ func (s allocService) Exec(stream grpc.BidiStreamingServer[berthv1.ExecFrame, be
 	})
 }
 
-// upward hands on a client's frames, as the agent takes them, until either side is over.
+// upward forwards a client's frames to the agent until either side closes.
 func upward[F any](a *API, recv func() (F, error), agent Stream, wrap func(F) *berthv1.StreamFrame) {
 	a.start(func() {
 		for {
 			frame, err := recv()
 			if err != nil {
-				if !errors.Is(err, io.EOF) { // the client is gone, not just done with its input
+				if !errors.Is(err, io.EOF) { // the client disconnected, rather than closing its input
 					_ = agent.Close()
 				}
 				return
 			}
 			if err := agent.Send(wrap(frame)); err != nil {
-				return // the agent's side is over, and its Recv says why
+				return // the agent's side closed, and its Recv returns the error
 			}
 		}
 	})
 }
 
-// ask gives an order that has one answer.
+// ask sends an order and returns its single response.
 func (s allocService) ask(ctx context.Context, allocID, task *string, tasks taskRule, order *berthv1.StreamOrder) (*berthv1.StreamFrame, error) {
 	var answer *berthv1.StreamFrame
 	err := s.follow(ctx, allocID, task, tasks, order, func(f *berthv1.StreamFrame) error {
@@ -141,7 +141,7 @@ func (s allocService) ask(ctx context.Context, allocID, task *string, tasks task
 	return answer, err
 }
 
-// follow gives an order and hands on what comes back, until it is over.
+// follow sends an order and passes each response to take.
 func (s allocService) follow(ctx context.Context, allocID, task *string, tasks taskRule, order *berthv1.StreamOrder, take func(*berthv1.StreamFrame) error) error {
 	agent, err := s.open(ctx, allocID, task, tasks, order)
 	if err != nil {
@@ -151,7 +151,7 @@ func (s allocService) follow(ctx context.Context, allocID, task *string, tasks t
 	return drain(ctx, agent, take)
 }
 
-// drain hands on an agent's frames up to the last one.
+// drain passes an agent's frames to take until the final one.
 func drain(ctx context.Context, agent Stream, take func(*berthv1.StreamFrame) error) error {
 	stop := context.AfterFunc(ctx, func() { _ = agent.Close() })
 	defer stop()
@@ -175,7 +175,7 @@ func drain(ctx context.Context, agent Stream, take func(*berthv1.StreamFrame) er
 	}
 }
 
-// taskRule says what it means to name no task.
+// taskRule defines the meaning of an empty task name.
 type taskRule bool
 
 const (
@@ -183,8 +183,8 @@ const (
 	oneTask   taskRule = true // the only one
 )
 
-// open finds the allocation, fills its whole id and its task into the order, and has its
-// agent open the stream.
+// open resolves the allocation and task, writes them into the order, and has the agent open the
+// stream.
 func (s allocService) open(ctx context.Context, allocID, task *string, tasks taskRule, order *berthv1.StreamOrder) (Stream, error) {
 	alloc, job, node, err := s.locate(ctx, *allocID)
 	if err != nil {
@@ -197,8 +197,8 @@ func (s allocService) open(ctx context.Context, allocID, task *string, tasks tas
 		}
 	}
 	if node != nil && (node.GetStatus() == berthv1.Node_down || node.GetStatus() == berthv1.Node_disconnected) {
-		return nil, problem.New(problem.Unavailable, "alloc_id", "node %s, which has the allocation, is %s", node.GetName(), node.GetStatus()).
-			WithRemedy("berth node status %s says why", node.GetName())
+		return nil, problem.New(problem.Unavailable, "alloc_id", "the allocation's node %s is %s", node.GetName(), node.GetStatus()).
+			WithRemedy("see berth node status %s", node.GetName())
 	}
 	if task != nil {
 		if err := able(job, alloc, node, *task, order); err != nil {
@@ -208,8 +208,8 @@ func (s allocService) open(ctx context.Context, allocID, task *string, tasks tas
 	return s.a.streams.Open(ctx, alloc.GetNodeId(), order)
 }
 
-// locate finds an allocation with its job's version and its node (nil: not known). What
-// this server has not heard of yet, the leader may know.
+// locate returns an allocation with its job version and its node, which may be nil. It asks the
+// leader if this server does not know the allocation yet.
 func (s allocService) locate(ctx context.Context, given string) (*berthv1.Alloc, *berthv1.Job, *berthv1.Node, error) {
 	view := s.a.store.View()
 	alloc, err := allocs.find(view, given)
@@ -227,7 +227,7 @@ func (s allocService) locate(ctx context.Context, given string) (*berthv1.Alloc,
 	return alloc, jobOfAlloc(view, alloc), view.Node(alloc.GetNodeId()), nil
 }
 
-// locateTask is locate for a request about one task, whose name it fills in.
+// locateTask is locate for a single task, whose name it fills in.
 func (s allocService) locateTask(ctx context.Context, given string, task *string) (*berthv1.Alloc, *berthv1.Job, *berthv1.Node, error) {
 	alloc, job, node, err := s.locate(ctx, given)
 	if err == nil {
@@ -240,8 +240,8 @@ func jobOfAlloc(view *state.View, alloc *berthv1.Alloc) *berthv1.Job {
 	return view.JobVersion(alloc.GetNamespace(), alloc.GetJob(), alloc.GetJobVersion())
 }
 
-// chooseTask checks a task's name, or finds the only one. Where the job's version is not
-// kept any more, the agent knows.
+// chooseTask validates a task name or defaults to the only task. If the job version is no longer
+// stored, the agent decides.
 func chooseTask(alloc *berthv1.Alloc, job *berthv1.Job, task string, tasks taskRule) (string, error) {
 	var names []string
 	for _, g := range job.GetGroups() {
@@ -261,7 +261,7 @@ func chooseTask(alloc *berthv1.Alloc, job *berthv1.Job, task string, tasks taskR
 	case task == "" && len(names) == 1:
 		return names[0], nil
 	case task == "":
-		return "", problem.New(problem.Invalid, "task", "allocation %s has several tasks", alloc.Name()).WithRemedy("name one: %s", orList(names))
+		return "", problem.New(problem.Invalid, "task", "allocation %s has several tasks", alloc.Name()).WithRemedy("specify %s", orList(names))
 	}
-	return "", problem.New(problem.NotFound, "task", "allocation %s has no task %q", alloc.Name(), task).WithRemedy("it has %s", orList(names))
+	return "", problem.New(problem.NotFound, "task", "allocation %s has no task %q", alloc.Name(), task).WithRemedy("use %s", orList(names))
 }

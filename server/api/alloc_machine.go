@@ -12,12 +12,12 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// What is done to machines: allocations whose driver has these powers. What the driver of
-// a task cannot do is refused here, by what its node says of it.
+// VM operations. A request is refused here if the node reports that the task's driver lacks the
+// capability.
 
 func (s allocService) ControlAlloc(ctx context.Context, q *berthv1.ControlAllocRequest) (*berthv1.ControlAllocResponse, error) {
 	if !slices.Contains(berthv1.ControlActions(), q.GetAction()) {
-		return nil, problem.New(problem.Invalid, "action", "there is no action %q", q.GetAction()).WithRemedy("it may be %s", orList(berthv1.ControlActions()))
+		return nil, problem.New(problem.Invalid, "action", "unknown action %q", q.GetAction()).WithRemedy("use %s", orList(berthv1.ControlActions()))
 	}
 	q = proto.CloneOf(q)
 	_, err := s.ask(ctx, &q.AllocId, &q.Task, oneTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Control{Control: q}})
@@ -75,16 +75,16 @@ func (s allocService) DeleteAllocSnapshot(ctx context.Context, q *berthv1.Delete
 	return &berthv1.DeleteAllocSnapshotResponse{}, err
 }
 
-// answered is the answer that an order must have.
+// answered returns a response, or an error if the agent sent another type.
 func answered[M comparable](answer M) (M, error) {
 	var none M
 	if answer == none {
-		return none, problem.New(problem.Internal, "", "the agent answered something else than was asked")
+		return none, problem.New(problem.Internal, "", "unexpected response from the agent")
 	}
 	return answer, nil
 }
 
-// maxDescription bounds the words that go with a snapshot, in bytes.
+// maxDescription limits a snapshot's description, in bytes.
 const maxDescription = 1 << 10
 
 var snapshotName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$`)
@@ -93,11 +93,11 @@ func checkSnapshotName(name string) error {
 	if snapshotName.MatchString(name) {
 		return nil
 	}
-	return problem.New(problem.Invalid, "name", "a snapshot cannot be named %q", name).
+	return problem.New(problem.Invalid, "name", "invalid snapshot name %q", name).
 		WithRemedy("use 1 to 63 letters, digits, dots, hyphens and underscores, beginning with a letter or digit")
 }
 
-// attachChannels are what Attach may join.
+// attachChannels are the channels that Attach accepts.
 var attachChannels = []string{"console", "vnc"}
 
 func (s allocService) Attach(stream grpc.BidiStreamingServer[berthv1.AttachFrame, berthv1.AttachFrame]) error {
@@ -110,7 +110,7 @@ func (s allocService) Attach(stream grpc.BidiStreamingServer[berthv1.AttachFrame
 		return problem.New(problem.Invalid, "start", "the first frame must be start")
 	}
 	if !slices.Contains(attachChannels, start.GetChannel()) {
-		return problem.New(problem.Invalid, "start.channel", "there is no channel %q", start.GetChannel()).WithRemedy("it may be %s", orList(attachChannels))
+		return problem.New(problem.Invalid, "start.channel", "unknown channel %q", start.GetChannel()).WithRemedy("use %s", orList(attachChannels))
 	}
 	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Attach{Attach: start}}
 	agent, err := s.open(stream.Context(), &start.AllocId, &start.Task, oneTask, order)
@@ -129,8 +129,7 @@ func (s allocService) Attach(stream grpc.BidiStreamingServer[berthv1.AttachFrame
 	})
 }
 
-// able refuses an order that the driver of its task cannot carry out, as far as its node
-// has said what its drivers can do.
+// able refuses an order if the node reports that the task's driver lacks the needed capability.
 func able(job *berthv1.Job, alloc *berthv1.Alloc, node *berthv1.Node, task string, order *berthv1.StreamOrder) error {
 	needed := berthv1.CapabilitiesFor(order)
 	driver := driverOf(job, alloc, task)
@@ -144,8 +143,8 @@ func able(job *berthv1.Job, alloc *berthv1.Alloc, node *berthv1.Node, task strin
 		if slices.ContainsFunc(needed, func(c string) bool { return slices.Contains(d.GetCapabilities(), c) }) {
 			return nil
 		}
-		return problem.New(problem.Unsupported, "task", "task %q is run by the driver %q, which has no %s on node %s", task, driver, orList(needed), node.GetName()).
-			WithRemedy("berth node status %s lists what its drivers can do", node.GetName())
+		return problem.New(problem.Unsupported, "task", "task %q uses the driver %q, which does not support %s on node %s", task, driver, orList(needed), node.GetName()).
+			WithRemedy("berth node status %s lists the capabilities of its drivers", node.GetName())
 	}
 	return nil
 }

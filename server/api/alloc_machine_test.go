@@ -46,18 +46,18 @@ func TestMachines(t *testing.T) {
 	}{
 		{"POST", "control", `{"action": "pause"}`, nil, 200, `action:"pause"`},
 		{"POST", "control", `{"action": "resume"}`, nil, 200, `action:"resume"`},
-		{"POST", "control", `{"action": "suspend"}`, nil, 501, "has no suspend on node n1"},
-		{"POST", "control", `{"action": "jump"}`, nil, 400, "it may be freeze, nmi"},
+		{"POST", "control", `{"action": "suspend"}`, nil, 501, "does not support suspend on node n1"},
+		{"POST", "control", `{"action": "jump"}`, nil, 400, "use freeze, nmi"},
 		{"POST", "control", `{"action": "pause", "task": "nope"}`, nil, 404, "has no task"},
 		{"GET", "screenshot", "", shot, 200, "screenshot:{"},
-		{"GET", "screenshot", "", nil, 500, "something else"},
+		{"GET", "screenshot", "", nil, 500, "unexpected response"},
 		{"POST", "snapshots", `{"name": "s1", "memory": true}`, one, 200, "memory:true"},
-		{"POST", "snapshots", `{"name": "../s1"}`, one, 400, "cannot be named"},
-		{"POST", "snapshots", `{"name": "` + long + `"}`, one, 400, "cannot be named"},
+		{"POST", "snapshots", `{"name": "../s1"}`, one, 400, "invalid snapshot name"},
+		{"POST", "snapshots", `{"name": "` + long + `"}`, one, 400, "invalid snapshot name"},
 		{"GET", "snapshots", "", list, 200, "list_snapshots:{"},
 		{"POST", "snapshots/s1/revert", "{}", nil, 200, `revert:{`},
 		{"DELETE", "snapshots/s1", "", nil, 200, `delete_snapshot:{`},
-		{"DELETE", "snapshots/-", "", nil, 400, "cannot be named"},
+		{"DELETE", "snapshots/-", "", nil, 400, "invalid snapshot name"},
 	} {
 		order, answer = nil, tc.answer
 		got := m.call(t, tc.verb, "/v1/allocs/aaaa/"+tc.path, tc.body)
@@ -122,7 +122,7 @@ func TestAttach(t *testing.T) {
 	}
 	for first, want := range map[string]string{
 		`{"data": "bHM="}`:                "must be start",
-		`{"start": {"channel": "vnc"}}`:   "has no vnc",
+		`{"start": {"channel": "vnc"}}`:   "does not support vnc",
 		`{"start": {"channel": "front"}}`: "no channel",
 	} {
 		read(talk(first), want)

@@ -6,7 +6,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// MigrateAlloc has an allocation move while it runs: the plan loop places its successor.
+// MigrateAlloc starts a live migration. The plan loop places the successor.
 func (s allocService) MigrateAlloc(ctx context.Context, q *berthv1.MigrateAllocRequest) (*berthv1.MigrateAllocResponse, error) {
 	view := s.a.store.View()
 	a, err := allocs.find(view, q.GetAllocId())

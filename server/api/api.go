@@ -1,15 +1,14 @@
-// Package api is the public face of a server: every service of api.proto, over gRPC and
-// as REST/JSON, the event stream, the metrics and the OpenAPI document.
+// Package api serves the public services over gRPC and as REST/JSON, together with the event
+// stream, metrics and the OpenAPI document.
 //
-// It promises that any server can be asked anything. A call that the leader must carry
-// out is forwarded to it (forward.go), waiting for one where there is none; reads come
-// from the state at one revision, and may wait for a change (read.go); whatever a client
-// sends, the answer is its data or a problem that says what was wrong, where, and what
-// to do. The HTTP side calls the gRPC side, so that there is one path through the checks.
+// Any server accepts any request. Calls that need the leader are forwarded to it, and wait during
+// an election (forward.go). Reads see the state at one revision and may block (read.go). Every
+// error is a problem with a location, a cause and a remedy. The HTTP gateway calls the gRPC
+// services, so all requests pass the same checks.
 //
-// Package server composes it: New starts nothing; Run serves the connection between the
-// two sides until its context ends; Register and ServerOptions belong to the server's
-// grpc.Server, HTTPServer to its HTTP port.
+// Package server composes it. New starts nothing, and Run serves the gateway's internal connection
+// until its context is cancelled. Register and ServerOptions apply to the server's grpc.Server,
+// and HTTPServer to its HTTP port.
 package api
 
 import (
@@ -43,14 +42,14 @@ import (
 const (
 	maxMessage = 4 << 20          // a gRPC request
 	maxBody    = 1 << 20          // a JSON body
-	maxAnswer  = peers.MaxMessage // an answer between servers
+	maxAnswer  = peers.MaxMessage // a response between servers
 	pipeBuffer = 256 << 10
 )
 
-// defaultLeaderWait is longer than an election takes, so that a call rides over one.
+// defaultLeaderWait exceeds the duration of an election, so that calls survive one.
 const defaultLeaderWait = 15 * time.Second
 
-// Config is what an API is made of. Everything without "may be" must be there.
+// Config configures an API. Fields are required unless noted.
 type Config struct {
 	Store      *state.Store
 	Leadership Leadership
@@ -60,11 +59,11 @@ type Config struct {
 	Planner    Planner
 	Streams    Streams
 	Logger     *slog.Logger
-	// Version of this build; the cluster's id is filled in.
+	// Version describes this build. The API adds the cluster ID.
 	Version *berthv1.Version
 
-	// Desk gives where external schedulers are looked after, on the leader; nil elsewhere.
-	// May be nil: external schedulers cannot register.
+	// Desk returns the broker for external schedulers on the leader, and nil elsewhere. If Desk is
+	// nil, external schedulers cannot register.
 	Desk func() *external.Desk
 
 	// CheckFeature returns an error if a server is too old for a requirement. May be nil.
@@ -81,16 +80,16 @@ type Config struct {
 	// ExportKeys returns the server's key file. It is required if Keyring has a cluster secret.
 	ExportKeys func() []byte
 
-	// Images is the bytes of images. May be nil: none are kept.
+	// Images stores image contents. If it is nil, images are not supported.
 	Images *images.Store
 
-	// Metrics is served at /v1/metrics, and gets the API's own.
+	// Metrics is served at /v1/metrics. The API registers its own metrics in it.
 	Metrics *prometheus.Registry
-	// ServerTLS secures HTTPServer's port; may be nil: plain.
+	// ServerTLS secures HTTPServer's port. Nil disables TLS.
 	ServerTLS *tls.Config
-	// ClientTLS is for calls to other servers; may be nil: plain.
+	// ClientTLS secures calls to other servers. Nil disables TLS.
 	ClientTLS *tls.Config
-	// LeaderWait is how long a call waits for a leader; may be 0: 15 s.
+	// LeaderWait is how long a call waits for a leader, by default 15 s.
 	LeaderWait time.Duration
 	// DialOptions are added for calls to other servers; may be nil.
 	DialOptions []grpc.DialOption
@@ -122,25 +121,25 @@ type API struct {
 	auth    *accessControl
 	usage   usage.Cache
 	peers   *peers.Pool
-	pipe    *bufconn.Listener // between the HTTP side and the gRPC side
-	inner   *grpc.Server      // what is at the pipe's other end
-	own     *grpc.ClientConn  // the HTTP side's connection
+	pipe    *bufconn.Listener // connects the HTTP gateway to the gRPC services
+	inner   *grpc.Server      // serves pipe
+	own     *grpc.ClientConn  // the gateway's connection
 	gateway *gateway
 
-	life context.Context // ends with Run, and all that waits with it
+	life context.Context // cancelled when Run returns, which aborts all waits
 	end  context.CancelCauseFunc
 
-	configTurn chan struct{} // capacity 1: whose turn it is to change the scheduler's configuration
+	configTurn chan struct{} // capacity 1; serializes changes to the scheduler settings
 
 	mu    sync.Mutex
-	ended bool           // no goroutine is started any more
-	calls sync.WaitGroup // goroutines that calls have started
+	ended bool           // no more goroutines may be started
+	calls sync.WaitGroup // goroutines started by calls
 }
 
-// New makes an API; nothing runs yet.
+// New returns an API, and starts nothing.
 func New(c Config) (*API, error) {
 	if err := c.check(); err != nil {
-		return nil, fmt.Errorf("making the API: %w", err)
+		return nil, fmt.Errorf("creating the API: %w", err)
 	}
 	a := &API{
 		store: c.Store, leadership: c.Leadership, raft: c.Raft, gossip: c.Gossip, proposer: c.Proposer,
@@ -164,7 +163,7 @@ func New(c Config) (*API, error) {
 		return nil, err
 	}
 	if a.metrics, err = newMetrics(c.Metrics, a); err != nil {
-		return nil, fmt.Errorf("making the API: %w", err)
+		return nil, fmt.Errorf("creating the API: %w", err)
 	}
 	a.inner = grpc.NewServer(a.ServerOptions()...)
 	a.Register(a.inner)
@@ -173,10 +172,10 @@ func New(c Config) (*API, error) {
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return a.pipe.DialContext(ctx) }),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswer)))
 	if err != nil {
-		return nil, fmt.Errorf("making the API: %w", err)
+		return nil, fmt.Errorf("creating the API: %w", err)
 	}
 	if a.gateway, err = newGateway(a); err != nil {
-		return nil, fmt.Errorf("making the API: %w", err)
+		return nil, fmt.Errorf("creating the API: %w", err)
 	}
 	return a, nil
 }
@@ -194,7 +193,7 @@ func (c Config) check() error {
 	return nil
 }
 
-// Register offers the public services on a grpc.Server that was made with ServerOptions.
+// Register registers the public services on a grpc.Server that was created with ServerOptions.
 func (a *API) Register(r grpc.ServiceRegistrar) {
 	berthv1.RegisterAuthServiceServer(r, authService{a: a})
 	berthv1.RegisterJobServiceServer(r, jobService{a: a})
@@ -221,16 +220,15 @@ func (a *API) Register(r grpc.ServiceRegistrar) {
 	berthv1.RegisterStatusServiceServer(r, statusService{a: a})
 }
 
-// Run serves the HTTP side's calls until ctx ends; then everything that waits or streams
-// is told that this server is going away. It may run once. Stop the gRPC and HTTP
-// servers before or after; both orders work.
+// Run serves the gateway's calls until ctx is cancelled, and then aborts all blocking queries and
+// streams. It may be called once. The gRPC and HTTP servers may be stopped before or after it.
 func (a *API) Run(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, a.Close)
 	defer stop()
 	a.start(func() { a.watchAdminTokens(ctx) })
 	err := a.inner.Serve(a.pipe)
 	if ctx.Err() == nil {
-		return fmt.Errorf("serving the HTTP side: %w", err)
+		return fmt.Errorf("serving the HTTP gateway: %w", err)
 	}
 	if errors.Is(err, grpc.ErrServerStopped) {
 		err = nil
@@ -239,19 +237,18 @@ func (a *API) Run(ctx context.Context) error {
 	return err
 }
 
-// Close ends everything. Only an API that is never run needs it.
+// Close releases all resources. It is needed only if Run is never called.
 func (a *API) Close() {
 	a.end(errClosing())
 	a.mu.Lock()
 	a.ended = true
 	a.mu.Unlock()
-	_ = a.own.Close() // it has no error that could matter: nothing is written by it
+	_ = a.own.Close() // closing an in-memory connection cannot lose data
 	a.peers.Close()
 	a.inner.Stop()
 }
 
-// start runs a goroutine of a call, which ends when the call does. It says whether it
-// was started: not when the API has ended.
+// start runs a goroutine that belongs to a call. It returns false if the API is closed.
 func (a *API) start(f func()) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -261,7 +258,7 @@ func (a *API) start(f func()) bool {
 	return !a.ended
 }
 
-// errClosing is what callers get when this server goes away.
+// errClosing is returned to callers during shutdown.
 func errClosing() error {
-	return problem.New(problem.Unavailable, "", "this server is going away").WithRemedy("ask another server")
+	return problem.New(problem.Unavailable, "", "this server is shutting down").WithRemedy("use another server")
 }

@@ -217,7 +217,7 @@ func TestIndirectAccessToAnotherNamespace(t *testing.T) {
 	_, err = berthv1.NewBackupServiceClient(conn).ListBackups(ctx, &berthv1.BackupRef{Node: "n1"})
 	wantRefusal(t, err, problem.Denied, "every namespace")
 	_, err = berthv1.NewRecycleServiceClient(conn).RestoreRetainedDisk(ctx, &berthv1.RestoreRetainedDiskRequest{DiskId: shopID, AllocId: rivalID})
-	wantRefusal(t, err, problem.NotFound, "no allocation")
+	wantRefusal(t, err, problem.NotFound, "not found")
 }
 
 func TestEventsAreFiltered(t *testing.T) {

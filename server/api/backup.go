@@ -12,8 +12,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// backupService is about copies of machines' disks. Agents make them; what they send passes
-// through here part by part, and is kept by nobody but the store of images (capture.go).
+// backupService copies VM disks. Agents create the copies, and the server streams them through
+// without storing them, except for image captures (capture.go).
 type backupService struct {
 	berthv1.UnimplementedBackupServiceServer
 	a *API
@@ -25,7 +25,7 @@ var exportFormats = []string{"", "qcow2", "raw", "ova"}
 
 type copyFrames = grpc.ServerStreamingServer[berthv1.CopyFrame]
 
-// pass hands on what an agent sends.
+// pass forwards an agent's frames.
 func pass(stream copyFrames) func(*berthv1.StreamFrame) error {
 	return func(f *berthv1.StreamFrame) error {
 		if f.GetCopy() == nil {
@@ -37,10 +37,10 @@ func pass(stream copyFrames) func(*berthv1.StreamFrame) error {
 
 func (s backupService) ExportAlloc(q *berthv1.ExportAllocRequest, stream copyFrames) error {
 	if !slices.Contains(exportFormats, q.GetFormat()) {
-		return problem.New(problem.Invalid, "format", "there is no format %q", q.GetFormat()).WithRemedy("it may be %s", orList(exportFormats[1:]))
+		return problem.New(problem.Invalid, "format", "unknown format %q", q.GetFormat()).WithRemedy("use %s", orList(exportFormats[1:]))
 	}
 	if q.GetDisk() != "" && q.GetFormat() == "ova" {
-		return problem.New(problem.Invalid, "disk", "an OVA is a whole machine")
+		return problem.New(problem.Invalid, "disk", "an OVA contains the whole VM, so no disk may be specified")
 	}
 	if err := checkCopied(q); err != nil {
 		return err
@@ -50,23 +50,23 @@ func (s backupService) ExportAlloc(q *berthv1.ExportAllocRequest, stream copyFra
 	return s.allocs().follow(stream.Context(), &q.AllocId, &q.Task, oneTask, order, pass(stream))
 }
 
-// checkCopied is about which state of the disks is meant.
+// checkCopied validates the choice between a snapshot and the current disks.
 func checkCopied(q *berthv1.ExportAllocRequest) error {
 	if q.GetSnapshot() == "" {
 		return nil
 	}
 	if q.GetConsistent() {
-		return problem.New(problem.Invalid, "consistent", "a snapshot is as consistent as it was made")
+		return problem.New(problem.Invalid, "consistent", "consistent cannot be combined with a snapshot")
 	}
 	return checkSnapshotName(q.GetSnapshot())
 }
 
-// maxKeep bounds how many backups may be asked to be kept.
+// maxKeep is the maximum value of keep.
 const maxKeep = 1000
 
 func (s backupService) BackupAlloc(q *berthv1.BackupAllocRequest, stream copyFrames) error {
 	if q.GetKeep() > maxKeep {
-		return problem.New(problem.Invalid, "keep", "%d are more than %d", q.GetKeep(), maxKeep)
+		return problem.New(problem.Invalid, "keep", "%d exceeds the maximum of %d", q.GetKeep(), maxKeep)
 	}
 	q = proto.CloneOf(q)
 	alloc, job, _, err := s.allocs().locateTask(stream.Context(), q.GetAllocId(), &q.Task)
@@ -78,17 +78,17 @@ func (s backupService) BackupAlloc(q *berthv1.BackupAllocRequest, stream copyFra
 	return s.allocs().follow(stream.Context(), &q.AllocId, &q.Task, oneTask, order, pass(stream))
 }
 
-// machineName is what backups of a task's machine are known by, whichever allocation it is.
+// machineName returns the name of a VM's backups, which is the same for all its allocations.
 func machineName(alloc *berthv1.Alloc, task string) string {
 	return alloc.GetNamespace() + "/" + alloc.Name() + "/" + task
 }
 
-// ref finds the node that backups are asked of, and fills in the machine's name.
+// ref returns the node to ask for backups, and fills in the VM's name.
 func (s backupService) ref(ctx context.Context, q *berthv1.BackupRef) (*berthv1.BackupRef, *berthv1.Node, error) {
 	q = proto.CloneOf(q)
 	if q.GetAllocId() == "" {
 		if q.GetNode() == "" {
-			return nil, nil, problem.New(problem.Invalid, "alloc_id", "neither an allocation nor a node is named")
+			return nil, nil, problem.New(problem.Invalid, "alloc_id", "specify an allocation or a node")
 		}
 		node, err := findNode(s.a.store.View(), q.GetNode())
 		return q, node, err
@@ -102,7 +102,7 @@ func (s backupService) ref(ctx context.Context, q *berthv1.BackupRef) (*berthv1.
 		node, err = findNode(s.a.store.View(), q.GetNode())
 	}
 	if err == nil && node == nil {
-		err = problem.New(problem.NotFound, "alloc_id", "the node of the allocation is gone").WithRemedy("name another one that reaches the backups")
+		err = problem.New(problem.NotFound, "alloc_id", "the allocation's node was removed").WithRemedy("specify another node that can access the backups")
 	}
 	return q, node, err
 }

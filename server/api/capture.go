@@ -11,7 +11,7 @@ import (
 	"github.com/berthd/berth/server/images"
 )
 
-// captured is a machine's disk on its way into the store of images.
+// captured is a VM disk that is being written to the image store.
 type captured struct {
 	disk  string
 	size  uint64
@@ -19,8 +19,8 @@ type captured struct {
 	image *berthv1.Image
 }
 
-// CaptureImages runs on the leader, as ImportImage does. All disks come by one stream, as
-// they were at one instant; nobody hears of any before all are there.
+// CaptureImages runs on the leader, like ImportImage. All disks arrive in one stream from the same
+// point in time, and none is registered before all are complete.
 func (s backupService) CaptureImages(q *berthv1.CaptureImagesRequest, stream copyFrames) error {
 	ctx := stream.Context()
 	order, node, arch, err := s.captureOrder(ctx, q)
@@ -28,7 +28,7 @@ func (s backupService) CaptureImages(q *berthv1.CaptureImagesRequest, stream cop
 		return err
 	}
 	if s.a.images == nil {
-		return problem.New(problem.Unsupported, "", "this server keeps no images")
+		return problem.New(problem.Unsupported, "", "this server has no image store")
 	}
 	var disks []*captured
 	defer func() {
@@ -73,13 +73,13 @@ func (s backupService) CaptureImages(q *berthv1.CaptureImagesRequest, stream cop
 	return s.keepCaptured(stream, disks, arch)
 }
 
-// keepCaptured makes images of disks that have come whole.
+// keepCaptured registers completely received disks as images.
 func (s backupService) keepCaptured(stream copyFrames, disks []*captured, arch string) error {
 	for _, d := range disks {
 		if err := describe(d.image, d.in); err != nil {
 			return err
 		}
-		d.image.Arch = cmp.Or(arch, d.image.GetArch()) // an empty disk does not say
+		d.image.Arch = cmp.Or(arch, d.image.GetArch()) // a blank disk has no detectable architecture
 		if err := d.in.Commit(); err != nil {
 			return err
 		}
@@ -97,7 +97,7 @@ func (s backupService) keepCaptured(stream copyFrames, disks []*captured, arch s
 	return nil
 }
 
-// captureOrder is what to ask of which node, and the architecture of the machine's guest.
+// captureOrder returns the order, its node and the guest's architecture.
 func (s backupService) captureOrder(ctx context.Context, q *berthv1.CaptureImagesRequest) (*berthv1.StreamOrder, *berthv1.Node, string, error) {
 	if err := checkImage(&berthv1.Image{Name: q.GetName(), Description: q.GetDescription()}); err != nil {
 		return nil, nil, "", err
@@ -117,7 +117,7 @@ func (s backupService) captureOrder(ctx context.Context, q *berthv1.CaptureImage
 	}
 	of := proto.CloneOf(q.GetAlloc())
 	if of == nil {
-		return nil, nil, "", problem.New(problem.Invalid, "alloc", "neither a machine nor a backup is named")
+		return nil, nil, "", problem.New(problem.Invalid, "alloc", "specify a VM or a backup")
 	}
 	of.Disk, of.Format = "", ""
 	alloc, job, node, err := s.allocs().locateTask(ctx, of.GetAllocId(), &of.Task)
@@ -131,7 +131,7 @@ func (s backupService) captureOrder(ctx context.Context, q *berthv1.CaptureImage
 	return order, node, cmp.Or(guestArch(job, alloc.GetGroup(), of.GetTask()), node.GetArch()), nil
 }
 
-// guestArch is what a task's config says of its guest's architecture; "": nothing.
+// guestArch returns the guest architecture in a task's config, or "".
 func guestArch(job *berthv1.Job, group, task string) string {
 	for _, t := range job.GroupNamed(group).GetTasks() {
 		if t.GetName() == task {

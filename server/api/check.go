@@ -14,12 +14,12 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// maxNesting bounds how deep messages, and the values inside a Struct, may nest.
+// maxNesting limits the depth of messages and of values in a Struct.
 const maxNesting = 64
 
-// checkMessage refuses what the wire format can carry and JSON cannot give back, or that
-// nobody means: enum values and durations out of range, text that is not UTF-8, numbers
-// that are none, values without a kind. After it, whatever is stored can be read again.
+// checkMessage rejects values that protobuf can carry but JSON cannot represent: out-of-range
+// enums and durations, invalid UTF-8, NaN and infinity, and values without a kind. This ensures
+// that everything stored can be read back.
 func checkMessage(m proto.Message) error {
 	if p := checkReflect(m.ProtoReflect(), maxNesting); p != nil {
 		return p
@@ -27,18 +27,18 @@ func checkMessage(m proto.Message) error {
 	return nil
 }
 
-// checkReflect checks a message and all in it; the field of what it finds is relative to
-// the message, so that no path is made where nothing is wrong.
+// checkReflect checks a message recursively. The field of an error is relative to the message, so
+// paths are built only on failure.
 func checkReflect(m protoreflect.Message, depth int) (p *problem.Error) {
 	if depth == 0 {
-		return problem.New(problem.Invalid, "", "it is nested too deeply").WithRemedy("nest at most %d levels", maxNesting)
+		return problem.New(problem.Invalid, "", "nested too deeply").WithRemedy("nest at most %d levels", maxNesting)
 	}
 	switch v := m.Interface().(type) {
 	case *durationpb.Duration:
 		return checkDuration(v)
 	case *timestamppb.Timestamp:
 		if v.CheckValid() != nil {
-			return problem.New(problem.Invalid, "", "it is not a time between the years 1 and 9999")
+			return problem.New(problem.Invalid, "", "the time must be between the years 1 and 9999")
 		}
 		return nil
 	case *structpb.Value:
@@ -46,7 +46,7 @@ func checkReflect(m protoreflect.Message, depth int) (p *problem.Error) {
 			return problem.New(problem.Invalid, "", "a value without a kind")
 		}
 		if n, ok := v.GetKind().(*structpb.Value_NumberValue); ok && (math.IsNaN(n.NumberValue) || math.IsInf(n.NumberValue, 0)) {
-			return problem.New(problem.Invalid, "", "%v is not a number that JSON knows", n.NumberValue)
+			return problem.New(problem.Invalid, "", "%v is not a valid JSON number", n.NumberValue)
 		}
 	}
 	m.Range(func(field protoreflect.FieldDescriptor, v protoreflect.Value) bool {
@@ -99,18 +99,18 @@ func checkOne(field protoreflect.FieldDescriptor, v protoreflect.Value, depth in
 		return checkReflect(v.Message(), depth)
 	case protoreflect.EnumKind:
 		if field.Enum().Values().ByNumber(v.Enum()) == nil {
-			return problem.New(problem.Invalid, "", "%d is not one of its values", v.Enum()).
-				WithRemedy("it may be %s", enumNames(field.Enum()))
+			return problem.New(problem.Invalid, "", "invalid enum value %d", v.Enum()).
+				WithRemedy("use %s", enumNames(field.Enum()))
 		}
 	case protoreflect.StringKind:
 		if !utf8.ValidString(v.String()) {
-			return problem.New(problem.Invalid, "", "it is not valid UTF-8")
+			return problem.New(problem.Invalid, "", "not valid UTF-8")
 		}
 	}
 	return nil
 }
 
-// under is the path of what is at rest inside of name.
+// under joins a field name and a path relative to it.
 func under(name, rest string) string {
 	if rest == "" || rest[0] == '[' {
 		return name + rest

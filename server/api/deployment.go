@@ -11,7 +11,7 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// deploymentService is about roll-outs.
+// deploymentService manages rollouts.
 type deploymentService struct {
 	berthv1.UnimplementedDeploymentServiceServer
 	a *API
@@ -73,7 +73,7 @@ func (s deploymentService) ChangeDeployment(ctx context.Context, q *berthv1.Chan
 		return nil, err
 	}
 	if len(q.GetGroups()) > 0 && q.GetAction() != berthv1.DeploymentAction_DEPLOYMENT_ACTION_PROMOTE {
-		return nil, problem.New(problem.Invalid, "groups", "only promoting is done group by group").WithRemedy("leave the groups out")
+		return nil, problem.New(problem.Invalid, "groups", "only a promotion can select groups").WithRemedy("omit the groups")
 	}
 	_, err = s.a.propose(ctx, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_DeploymentChanged{DeploymentChanged: &berthv1.DeploymentChanged{
@@ -86,7 +86,7 @@ func (s deploymentService) ChangeDeployment(ctx context.Context, q *berthv1.Chan
 	return &berthv1.ChangeDeploymentResponse{Deployment: s.a.store.View().Deployment(d.GetId())}, nil
 }
 
-// newestDeployment is that of a job's newest version that has one; nil: there is none.
+// newestDeployment returns a job's latest deployment, or nil.
 func newestDeployment(view *state.View, job *berthv1.Job) (newest *berthv1.Deployment) {
 	for d := range view.DeploymentsByJob(job.GetNamespace(), job.GetName()) {
 		newest = d
@@ -106,22 +106,21 @@ func (s jobService) RevertJob(ctx context.Context, q *berthv1.RevertJobRequest) 
 	})
 }
 
-// revertTarget is the version that a job is to go back to; with version 0 the newest that
-// was rolled out well.
+// revertTarget returns the version to revert to. Version 0 selects the latest stable one.
 func revertTarget(view *state.View, stored *berthv1.Job, version uint64) (*berthv1.Job, error) {
 	name := stored.GetName()
 	if version == 0 {
 		if to := view.StableBelow(stored.GetNamespace(), name, stored.GetVersion()); to != nil {
 			return to, nil
 		}
-		return nil, problem.New(problem.NotFound, "version", "job %q has no older version that was rolled out well", name).
-			WithRemedy("name a version; berth job history %s shows those that are kept", name)
+		return nil, problem.New(problem.NotFound, "version", "job %q has no earlier stable version", name).
+			WithRemedy("specify a version; berth job history %s lists them", name)
 	}
 	if to := view.JobVersion(stored.GetNamespace(), name, version); to != nil {
 		return to, nil
 	}
-	return nil, problem.New(problem.NotFound, "version", "job %q has no version %d any more; its newest is %d", name, version, stored.GetVersion()).
-		WithRemedy("berth job history %s shows those that are kept", name)
+	return nil, problem.New(problem.NotFound, "version", "job %q has no version %d; its latest is %d", name, version, stored.GetVersion()).
+		WithRemedy("berth job history %s lists the stored versions", name)
 }
 
 func (s allocService) SetAllocHealth(ctx context.Context, q *berthv1.SetAllocHealthRequest) (*berthv1.Alloc, error) {

@@ -9,80 +9,76 @@ import (
 	"github.com/berthd/berth/server/fsm"
 )
 
-// Leadership is who leads.
+// Leadership reports the Raft leader.
 type Leadership interface {
-	// IsLeader says that this server leads, and has applied everything that was
-	// committed before it did.
+	// IsLeader reports whether this server is the leader and has applied all earlier entries.
 	IsLeader() bool
-	// Leader is the gRPC address of the leader, empty where none is known. The channel is
-	// closed when that, or what IsLeader says, may have changed.
+	// Leader returns the leader's gRPC address, or "". The channel is closed when it or the result
+	// of IsLeader may have changed.
 	Leader() (address string, changed <-chan struct{})
-	// LastContact is how long ago the leader was heard; 0 on the leader.
+	// LastContact returns the time since the last contact with the leader; 0 on the leader.
 	LastContact() time.Duration
-	// VerifyLeader asks a majority whether this server still leads; consensus.ErrNotLeader
-	// is in the chain of its error when it does not.
+	// VerifyLeader confirms leadership with a quorum. Otherwise its error wraps
+	// consensus.ErrNotLeader.
 	VerifyLeader(ctx context.Context) error
 }
 
-// Raft is the Raft set as operators see and change it.
+// Raft inspects and changes the Raft configuration.
 type Raft interface {
-	// Status is the configuration and how far everybody is.
+	// Status returns the configuration and each server's progress.
 	Status(ctx context.Context) (*berthv1.GetRaftResponse, error)
-	// RemovePeer removes a server by its id; on the leader.
+	// RemovePeer removes a server by ID. It must be called on the leader.
 	RemovePeer(ctx context.Context, serverID string) error
-	// Transfer makes another server lead; an empty id leaves the choice to Raft.
+	// Transfer transfers leadership. With an empty ID, Raft chooses the target.
 	Transfer(ctx context.Context, serverID string) error
 	// Save writes a snapshot of the whole state.
 	Save(ctx context.Context, w io.Writer) error
-	// Restore replaces the whole state; on the leader. Nothing happens unless the
-	// snapshot is whole.
+	// Restore replaces the whole state if the snapshot is valid. It must be called on the leader.
 	Restore(ctx context.Context, r io.Reader) error
 }
 
-// Gossip is the servers that know of each other.
+// Gossip is the servers' gossip pool.
 type Gossip interface {
 	Members() []*berthv1.Member
-	// Join returns how many of the gossip addresses answered.
+	// Join returns how many of the gossip addresses responded.
 	Join(ctx context.Context, addresses []string) (int, error)
-	// Leave takes this server out of the cluster for good, in order.
+	// Leave removes this server from the cluster gracefully and permanently.
 	Leave(ctx context.Context) error
 }
 
-// Proposer makes facts durable; on the leader. An error with consensus.ErrNotLeader in
-// its chain means that nothing was proposed; any other one leaves open whether the entry
-// is committed. When it returns, the Store has taken the entry in.
+// Proposer commits log entries on the leader. An error that wraps consensus.ErrNotLeader means
+// that nothing was proposed. After any other error, the entry may or may not be committed. On
+// success, the Store has applied it.
 type Proposer interface {
 	Propose(ctx context.Context, entry *berthv1.LogEntry) (fsm.Result, error)
 }
 
-// Planner is the leader's placement, asked by hand.
+// Planner gives on-demand access to the leader's plan loop.
 type Planner interface {
-	// DryRun says what would become of the groups of a job (canonical and valid) if it
-	// were registered now, and writes nothing.
+	// DryRun returns the outcome of registering a canonical, valid job, and writes nothing.
 	DryRun(ctx context.Context, job *berthv1.Job) ([]*berthv1.GroupOutcome, error)
-	// Rollout says in words how the job would be rolled out, a line a group.
+	// Rollout describes how the job would be rolled out, with one line per group.
 	Rollout(ctx context.Context, job *berthv1.Job) ([]string, error)
-	// Why says why something of a job waits, as the fleet is now; nil: nothing does.
+	// Why explains against the current fleet why a job is waiting, or returns nil.
 	Why(ctx context.Context, namespace, job string) (*berthv1.Evaluation, error)
-	// Rebalance says what could be moved to free whole nodes.
+	// Rebalance proposes moves that would free whole nodes.
 	Rebalance(ctx context.Context, q *berthv1.PlanRebalanceRequest) (*berthv1.RebalancePlan, error)
-	// Migrate places the successor of an allocation that is to go on elsewhere while it runs,
-	// on a node or ("") on the one that fits best. With anew, what cannot do that is replaced.
+	// Migrate places the successor for a live migration on a node, or for "" on the best fit. With
+	// anew, an allocation that cannot migrate live is replaced.
 	Migrate(ctx context.Context, a *berthv1.Alloc, nodeID string, anew bool) (*berthv1.CommittedPlacement, error)
-	// CollectGarbage forgets now what is over, however young.
+	// CollectGarbage deletes finished objects regardless of their age.
 	CollectGarbage(ctx context.Context) (*berthv1.CollectGarbageResponse, error)
 }
 
-// Streams opens a stream to the agent of a node, wherever its session is.
+// Streams opens streams to agents, whichever server holds their session.
 type Streams interface {
-	// Open returns when the agent has answered or ctx is over. The order's stream_id is
-	// Open's to choose.
+	// Open returns when the agent has responded or ctx is cancelled. It sets the order's
+	// stream_id.
 	Open(ctx context.Context, nodeID string, order *berthv1.StreamOrder) (Stream, error)
 }
 
-// Stream is frames to and from an agent. Recv ends with a frame that says done or
-// problem, or with an error. Close may be called at any time and more than once, and
-// makes Send and Recv return.
+// Stream exchanges frames with an agent. Recv ends with a done or problem frame, or an error.
+// Close may be called repeatedly at any time, and unblocks Send and Recv.
 type Stream interface {
 	Send(frame *berthv1.StreamFrame) error
 	Recv() (*berthv1.StreamFrame, error)

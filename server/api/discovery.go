@@ -11,7 +11,7 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// discoveryService is about services: names and who answers to them.
+// discoveryService provides service discovery.
 type discoveryService struct {
 	berthv1.UnimplementedServiceServiceServer
 	a *API
@@ -37,7 +37,7 @@ func (s discoveryService) ListServices(ctx context.Context, q *berthv1.ListServi
 	})
 }
 
-// servicesFrom sums the instances of each service up, by namespace and name.
+// servicesFrom summarizes each service's instances, ordered by namespace and name.
 func servicesFrom(view *state.View, namespace, name string) iter.Seq[*berthv1.ServiceSummary] {
 	return func(yield func(*berthv1.ServiceSummary) bool) {
 		var sum *berthv1.ServiceSummary
@@ -83,8 +83,8 @@ func (s discoveryService) GetService(ctx context.Context, q *berthv1.GetServiceR
 			}
 		}
 		if !known {
-			return nil, problem.New(problem.NotFound, "service", "there is no service %q in namespace %q", q.GetService(), ns).
-				WithRemedy("berth service list -namespace '*' shows those that running jobs offer")
+			return nil, problem.New(problem.NotFound, "service", "service %q not found in namespace %q", q.GetService(), ns).
+				WithRemedy("list the services with berth service list -namespace '*'")
 		}
 		return r, nil
 	})

@@ -10,8 +10,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// DrainNode begins a drain, changes one that is there, or ends it. The plan loop does the
-// rest (package plan, drain.go).
+// DrainNode starts, updates or cancels a drain. The plan loop moves the allocations.
 func (s nodeService) DrainNode(ctx context.Context, q *berthv1.DrainNodeRequest) (*berthv1.Node, error) {
 	node, err := findNode(s.a.store.View(), q.GetNodeId())
 	if err != nil {
@@ -33,8 +32,8 @@ func (s nodeService) DrainNode(ctx context.Context, q *berthv1.DrainNodeRequest)
 	return nodes.find(s.a.store.View(), node.GetId())
 }
 
-// drainOf is what a request changes of a node; nil: nothing. A drain that goes on keeps
-// the time of its begin, and its reason where no other is given.
+// drainOf returns the node change for a request, or nil. An updated drain keeps its start time,
+// and its reason unless a new one is given.
 func drainOf(node *berthv1.Node, q *berthv1.DrainNodeRequest, now time.Time) (*berthv1.NodesChanged, error) {
 	if q.GetDisable() {
 		change := &berthv1.NodesChanged{EndDrain: true}
@@ -47,7 +46,7 @@ func drainOf(node *berthv1.Node, q *berthv1.DrainNodeRequest, now time.Time) (*b
 		return change, nil
 	}
 	if q.GetKeepIneligible() {
-		return nil, problem.New(problem.Invalid, "keep_ineligible", "it goes with disable: a node that is drained is ineligible anyway")
+		return nil, problem.New(problem.Invalid, "keep_ineligible", "keep_ineligible requires disable: a draining node is always ineligible")
 	}
 	drain := &berthv1.Drain{StartTime: timestamppb.New(now), IgnoreSystem: q.GetIgnoreSystem(), Reason: q.GetReason()}
 	if before := node.GetDrain(); before != nil && before.GetDoneTime() == nil {

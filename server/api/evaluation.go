@@ -11,7 +11,7 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// evaluationService is about evaluations.
+// evaluationService reads evaluations.
 type evaluationService struct {
 	berthv1.UnimplementedEvaluationServiceServer
 	a *API
@@ -48,7 +48,7 @@ func ageKey(e *berthv1.Evaluation) string {
 	return fmt.Sprintf("%020d/%s", e.GetCreateRevision(), e.GetId())
 }
 
-// newestFirst is a job's evaluations from a key on; all of them when it is empty.
+// newestFirst returns a job's evaluations from a key, or all of them for an empty key.
 func newestFirst(view *state.View, namespace, job, from string) iter.Seq[*berthv1.Evaluation] {
 	all := slices.Collect(view.EvaluationsByJob(namespace, job))
 	slices.Reverse(all)
@@ -68,7 +68,7 @@ func (s jobService) ExplainJob(ctx context.Context, q *berthv1.ExplainJobRequest
 	if e := newestEvaluation(s.a.store.View(), job); e != nil {
 		return e, nil
 	}
-	return nil, problem.New(problem.NotFound, "job", "no evaluation of job %q is kept", job.GetName()).WithRemedy("berth job eval %s makes one", job.GetName())
+	return nil, problem.New(problem.NotFound, "job", "job %q has no stored evaluation", job.GetName()).WithRemedy("create one with berth job eval %s", job.GetName())
 }
 
 func (s evaluationService) GetEvaluation(ctx context.Context, q *berthv1.GetEvaluationRequest) (*berthv1.Evaluation, error) {

@@ -16,14 +16,14 @@ import (
 )
 
 const (
-	// heartbeatPeriod is how often an event stream says that it lives.
+	// heartbeatPeriod is the interval between heartbeats on an event stream.
 	heartbeatPeriod = 10 * time.Second
-	// eventBatch is how many changes are taken from the history at a time.
+	// eventBatch is the number of changes that are read from the history at a time.
 	eventBatch = 256
 )
 
-// StreamEvents tells what changes. The first event is a heartbeat with the revision that
-// the stream starts after; the index of any event is one to resume with.
+// StreamEvents streams state changes. The first event is a heartbeat with the starting revision. A
+// client can resume from any event's index.
 func (s statusService) StreamEvents(q *berthv1.StreamEventsRequest, stream grpc.ServerStreamingServer[berthv1.Event]) error {
 	f, err := newEventFilter(q)
 	if err != nil {
@@ -33,7 +33,7 @@ func (s statusService) StreamEvents(q *berthv1.StreamEventsRequest, stream grpc.
 	if after == 0 {
 		after = max(s.a.store.Revision(), s.a.store.OldestChange())
 	}
-	if after < s.a.store.OldestChange() { // before the first event, so that it has a status of its own
+	if after < s.a.store.OldestChange() { // fail before the first event, so that HTTP gets an error status
 		return s.a.tooOld(after)
 	}
 	if err := stream.Send(heartbeat(after)); err != nil {
@@ -41,12 +41,12 @@ func (s statusService) StreamEvents(q *berthv1.StreamEventsRequest, stream grpc.
 	}
 	beat := time.NewTicker(heartbeatPeriod)
 	defer beat.Stop()
-	reached := false // this server has come to where the stream is
+	reached := false // this server has caught up with the stream's position
 	for {
 		watch := s.a.store.Watch(state.Topic{Table: state.TableAny})
 		changes, ok := s.a.store.Changes(after, eventBatch)
 		revision := s.a.store.Revision()
-		if !ok || reached && revision < after { // restoring a snapshot turns the state back
+		if !ok || reached && revision < after { // a snapshot restore moved the revision back
 			watch.Close()
 			return s.a.tooOld(after)
 		}
@@ -67,7 +67,7 @@ func (s statusService) StreamEvents(q *berthv1.StreamEventsRequest, stream grpc.
 	}
 }
 
-// rest waits for news, and sends a heartbeat when there is none for long.
+// rest waits for a change, and sends a heartbeat if the stream is idle.
 func (a *API) rest(stream grpc.ServerStreamingServer[berthv1.Event], watch *state.Watch, beat <-chan time.Time, after uint64) error {
 	select {
 	case <-watch.C:
@@ -83,17 +83,17 @@ func heartbeat(after uint64) *berthv1.Event {
 	return &berthv1.Event{Index: after, Time: timestamppb.Now()}
 }
 
-// tooOld is the problem of a stream that asks for what is not kept any more.
+// tooOld returns the error for a position that is no longer in the history.
 func (a *API) tooOld(after uint64) error {
 	if revision := a.store.Revision(); revision < after {
 		return problem.New(problem.Conflict, "index", "the state was replaced by a snapshot of revision %d", revision).
-			WithRemedy("read what you follow anew, and resume with the index of that answer")
+			WithRemedy("list the objects again, and resume from the index of that response")
 	}
-	return problem.New(problem.Conflict, "index", "the events after %d are not kept any more, only those after %d", after, a.store.OldestChange()).
-		WithRemedy("read what you follow anew, and resume with the index of that answer")
+	return problem.New(problem.Conflict, "index", "events after %d are no longer available; the oldest index is %d", after, a.store.OldestChange()).
+		WithRemedy("list the objects again, and resume from the index of that response")
 }
 
-// eventFilter is what a stream wants to hear of.
+// eventFilter selects the events of a stream.
 type eventFilter struct {
 	tables    []state.Table
 	namespace string
@@ -111,15 +111,15 @@ func newEventFilter(q *berthv1.StreamEventsRequest) (*eventFilter, error) {
 	}
 	for _, topic := range q.GetTopics() {
 		if !slices.Contains(names, topic) {
-			return nil, problem.New(problem.Invalid, "topics", "there is no topic %q", topic).WithRemedy("it may be %s", orList(names))
+			return nil, problem.New(problem.Invalid, "topics", "unknown topic %q", topic).WithRemedy("use %s", orList(names))
 		}
 	}
 	return f, nil
 }
 
-// send sends the changes that are wanted and gives the revision to go on after. An event
-// that is not the last of its revision carries the index of the one before, so that who
-// resumes with an index that it has seen may hear something twice, but misses nothing.
+// send sends the selected changes and returns the revision to continue from. Every event but the
+// last of a revision carries the previous index, so a resuming client may see duplicates but
+// misses nothing.
 func (f *eventFilter) send(stream grpc.ServerStreamingServer[berthv1.Event], changes []state.Change, after uint64) (uint64, error) {
 	if len(changes) == 0 {
 		return after, nil
@@ -156,7 +156,7 @@ func (f *eventFilter) wants(c state.Change) bool {
 	return f.job == "" || f.job == jobOf(c)
 }
 
-// jobOf is the job that a change concerns.
+// jobOf returns the job that a change belongs to.
 func jobOf(c state.Change) string {
 	if c.Table == state.TableAllocs {
 		before, after := c.Allocs()

@@ -120,7 +120,7 @@ func TestEventsTooOld(t *testing.T) {
 		c.namespace(fmt.Sprintf("n%d", i))
 	}
 	p := m.call(t, "GET", "/v1/events?index=2", "").problem(t, 409)
-	if p["kind"] != "conflict" || p["field"] != "index" || !strings.Contains(p["reason"].(string), "after "+itoa(m.store.OldestChange())) {
+	if p["kind"] != "conflict" || p["field"] != "index" || !strings.Contains(p["reason"].(string), "oldest index is "+itoa(m.store.OldestChange())) {
 		t.Fatalf("%v", p)
 	}
 	next := m.events(t, &berthv1.StreamEventsRequest{Index: m.store.OldestChange()})

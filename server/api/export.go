@@ -11,8 +11,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// export gives a machine's disk as the file itself. It begins when the disk was copied, so
-// what goes wrong until then has a status of its own.
+// export responds with a VM's disk file. The response starts after the disk has been copied, so
+// earlier errors get an HTTP status.
 func (g *gateway) export(w http.ResponseWriter, r *http.Request) {
 	q := &berthv1.ExportAllocRequest{}
 	if !g.wantsBytes(w, r, q, "BackupService/ExportAlloc") {
@@ -42,7 +42,7 @@ func (g *gateway) export(w http.ResponseWriter, r *http.Request) {
 	beginBytes(w, octets)
 	for ; err == nil; part, err = next() {
 		if at, err = part.AppendTo(w, at); err != nil {
-			return // the client is gone
+			return // the client disconnected
 		}
 	}
 	if !errors.Is(err, io.EOF) || at != size {

@@ -11,29 +11,29 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// Bounds of a filter expression, so that nobody keeps a server busy with one.
+// Limits of a filter expression, which bound its cost.
 const (
 	maxFilter      = 1024   // bytes
-	maxFilterSteps = 200000 // of the parser, which backtracks
-	maxFilterLoops = 2      // "any" and "all" inside each other
+	maxFilterSteps = 200000 // parser steps; the parser backtracks
+	maxFilterLoops = 2      // nesting of "any" and "all"
 )
 
-const filterRemedy = `an example: status == "running" and node_name != "n1"`
+const filterRemedy = `for example: status == "running" and node_name != "n1"`
 
 // filter is a boolean expression over the fields of an item, named as in JSON. A nil
 // filter keeps everything.
 type filter struct {
 	evaluator *bexpr.Evaluator
-	fields    []protoreflect.FieldDescriptor // of the item, that the expression names
+	fields    []protoreflect.FieldDescriptor // the item's fields that the expression uses
 }
 
-// newFilter compiles an expression over items of a type; nil for an empty one.
+// newFilter compiles an expression for an item type. It returns nil for an empty expression.
 func newFilter(expression string, item protoreflect.MessageDescriptor) (*filter, error) {
 	if expression == "" {
 		return nil, nil
 	}
 	if len(expression) > maxFilter {
-		return nil, filterProblem("an expression of %d bytes is too long; at most %d", len(expression), maxFilter)
+		return nil, filterProblem("the expression is too long: %d bytes, at most %d are allowed", len(expression), maxFilter)
 	}
 	ast, err := grammar.Parse("", []byte(expression), grammar.MaxExpressions(maxFilterSteps))
 	if err != nil {
@@ -47,7 +47,7 @@ func newFilter(expression string, item protoreflect.MessageDescriptor) (*filter,
 	if err != nil {
 		return nil, filterProblem("%w", err)
 	}
-	// An empty item shows at once what does not fit the fields' types.
+	// Evaluating an empty item reveals type errors early.
 	_, err = f.evaluate(f.form(emptyItem(item)))
 	return f, err
 }
@@ -60,7 +60,7 @@ func emptyItem(item protoreflect.MessageDescriptor) protoreflect.Message {
 	return messageType(item).Zero()
 }
 
-// keeps says whether the expression is true for an item.
+// keeps reports whether an item matches.
 func (f *filter) keeps(item proto.Message) (bool, error) {
 	if f == nil {
 		return true, nil
@@ -68,8 +68,8 @@ func (f *filter) keeps(item proto.Message) (bool, error) {
 	return f.evaluate(f.form(item.ProtoReflect()))
 }
 
-// evaluate runs the expression. The evaluator panics where an operator does not fit a
-// field's type ("is empty" of a number), which is the expression's fault.
+// evaluate runs the expression. The evaluator panics on a type mismatch, such as "is empty" on a
+// number, which is reported as an invalid filter.
 func (f *filter) evaluate(datum map[string]any) (kept bool, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -83,8 +83,8 @@ func (f *filter) evaluate(datum map[string]any) (kept bool, err error) {
 	return kept, nil
 }
 
-// use checks that the fields that an expression names exist, and notes them. bound are
-// the names that loops around it have made.
+// use validates and records the fields of an expression. bound holds the variables of enclosing
+// loops.
 func (f *filter) use(e grammar.Expression, item protoreflect.MessageDescriptor, bound []string, loops int) error {
 	switch e := e.(type) {
 	case *grammar.UnaryExpression:
@@ -120,13 +120,13 @@ func (f *filter) useField(path []string, item protoreflect.MessageDescriptor, bo
 	for i, name := range path {
 		field := at.Fields().ByName(protoreflect.Name(name))
 		if field == nil {
-			return filterProblem("there is no field %q; there are %s", name, fieldNames(at))
+			return filterProblem("unknown field %q; the fields are %s", name, fieldNames(at))
 		}
 		if i == 0 && !slices.Contains(f.fields, field) {
 			f.fields = append(f.fields, field)
 		}
 		if field.IsMap() || field.IsList() || field.Message() == nil || isValue(field.Message()) {
-			return nil // what follows is a key or an index
+			return nil // the rest of the path is a key or an index
 		}
 		at = field.Message()
 	}
@@ -141,7 +141,7 @@ func fieldNames(item protoreflect.MessageDescriptor) string {
 	return orList(names)
 }
 
-// form is the fields of an item that the expression needs, as in JSON.
+// form returns the item's fields that the expression uses, in their JSON form.
 func (f *filter) form(item protoreflect.Message) map[string]any {
 	datum := make(map[string]any, len(f.fields))
 	for _, field := range f.fields {

@@ -12,10 +12,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// formOf is a field's value as plain Go values, by the rules of its JSON form: enums by
-// name, times and durations as text. Unlike there, numbers stay numbers whatever their
-// size, and messages that are absent are there with empty fields, so that an expression
-// need not ask for them first.
+// formOf converts a field to plain Go values as in its JSON form: enums by name, times and
+// durations as text. Unlike in JSON, 64-bit numbers stay numbers, and absent messages have empty
+// fields, so that expressions need no presence checks.
 func formOf(field protoreflect.FieldDescriptor, v protoreflect.Value) any {
 	switch {
 	case field.IsList():
@@ -72,7 +71,7 @@ func formOfMessage(m protoreflect.Message) any {
 	return form
 }
 
-// isValue says whether a message's form is not a map of its fields.
+// isValue reports whether a message is represented as something other than a map of its fields.
 func isValue(m protoreflect.MessageDescriptor) bool {
 	return strings.HasPrefix(string(m.FullName()), "google.protobuf.")
 }

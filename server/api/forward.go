@@ -19,25 +19,24 @@ import (
 	"github.com/berthd/berth/server/peers"
 )
 
-// forwardedKey marks a call that another server has forwarded: it is not forwarded
-// again, so that servers that disagree about who leads do not send it in circles.
+// forwardedKey marks a forwarded call. It is not forwarded again, which prevents loops between
+// servers that disagree about the leader.
 const forwardedKey = "berth-forwarded"
 
-// notLeaderField marks the problem of a server that does not lead, over the wire as well.
+// notLeaderField identifies a not-leader problem, also across the wire.
 const notLeaderField = "leader"
 
-// retryPause is how long to wait before the believed leader is tried again, unless there
-// is news before.
+// retryPause is the delay before retrying the presumed leader, unless leadership changes first.
 const retryPause = 100 * time.Millisecond
 
-// NotLeader is the problem of a call that only the leader can carry out, and that has
-// done nothing: it can be tried again without harm. cause may be nil.
+// NotLeader returns the problem for a call that needs the leader. The call had no effect and is
+// safe to retry. cause may be nil.
 func NotLeader(cause error) error {
 	p := problem.New(problem.Unavailable, notLeaderField, "there is no leader")
 	if cause != nil {
 		p = problem.New(problem.Unavailable, notLeaderField, "the leader cannot be reached: %w", cause)
 	}
-	return p.WithRemedy("try again soon; if it stays so, `berth server members` shows which servers are missing")
+	return p.WithRemedy("retry shortly; if this persists, check `berth server members` for missing servers")
 }
 
 func isNotLeader(err error) bool {
@@ -48,8 +47,8 @@ func isNotLeader(err error) bool {
 	return p.Kind == problem.Unavailable && p.Field == notLeaderField
 }
 
-// routeUnary carries a call out where it belongs: here, or on the leader. It rides over
-// elections: a call that has done nothing yet waits for the next leader.
+// routeUnary executes a call locally or on the leader. A call that has had no effect waits for the
+// next leader during an election.
 func (a *API) routeUnary(ctx context.Context, m *method, req proto.Message, handler grpc.UnaryHandler) (any, error) {
 	a.tellContact(ctx)
 	if m.local || isStale(req) {
@@ -101,7 +100,7 @@ func shortenWait(req proto.Message, elapsed time.Duration) proto.Message {
 	return retry.Interface()
 }
 
-// routeStream is routeUnary for streams; once begun, they are not tried again.
+// routeStream is routeUnary for streams, which are not retried once they have started.
 func (a *API) routeStream(srv any, ss *checkedStream, m *method, handler grpc.StreamHandler) error {
 	if m.local {
 		return handler(srv, ss)
@@ -123,11 +122,10 @@ func (a *API) routeStream(srv any, ss *checkedStream, m *method, handler grpc.St
 		func(ctx context.Context, conn *grpc.ClientConn) error { begun = true; return a.relay(ctx, ss, conn, m) })
 }
 
-// onLeader runs local when this server leads, and remote on a connection to the leader
-// otherwise, waiting for a leader where there is none. again says after which errors it
-// is tried anew.
+// onLeader runs local on the leader, and otherwise remote with a connection to it. It waits for a
+// leader if there is none. again reports which errors are retried.
 func (a *API) onLeader(ctx context.Context, again func(error) bool, local func() error, remote remoteCall) error {
-	var limit <-chan time.Time // begins when something has failed
+	var limit <-chan time.Time // started at the first failure
 	for {
 		address, changed := a.leadership.Leader()
 		var last error
@@ -150,7 +148,7 @@ func (a *API) onLeader(ctx context.Context, again func(error) bool, local func()
 		if limit == nil {
 			limit = time.After(a.leaderWait)
 		}
-		var pause <-chan time.Time // without a leader, only news helps
+		var pause <-chan time.Time // without a leader, wait only for a change
 		if tried {
 			pause = time.After(retryPause)
 		}
@@ -185,14 +183,14 @@ func (a *API) onRemote(ctx context.Context, address string, remote remoteCall) e
 		return NotLeader(err)
 	}
 	if s, ok := status.FromError(err); ok && s.Code() == codes.Unavailable && len(s.Details()) == 0 {
-		// grpc's own words: the connection broke on the way. The leader's come with details.
-		return problem.New(problem.Unavailable, "", "the leader was lost while it carried this out: %w", err).
-			WithRemedy("it may be done or not: read what became of it, then decide whether to try again")
+		// An error without details comes from gRPC itself: the connection broke.
+		return problem.New(problem.Unavailable, "", "the leader was lost during the request: %w", err).
+			WithRemedy("the request may have been applied: check the result before retrying")
 	}
 	return err
 }
 
-// relay carries a stream to the leader and back, message by message.
+// relay proxies a stream to the leader.
 func (a *API) relay(ctx context.Context, ss grpc.ServerStream, conn *grpc.ClientConn, m *method) error {
 	ctx, cancel := context.WithCancel(outgoing(ctx))
 	defer cancel()
@@ -212,7 +210,7 @@ func (a *API) relay(ctx context.Context, ss grpc.ServerStream, conn *grpc.Client
 	})
 	err = pump(ss, cs, m.out.New)
 	select {
-	case err := <-refused: // the caller's message was at fault, not the leader
+	case err := <-refused: // the caller's message was invalid
 		return err
 	default:
 	}
@@ -222,7 +220,7 @@ func (a *API) relay(ctx context.Context, ss grpc.ServerStream, conn *grpc.Client
 	return err
 }
 
-// outgoing is ctx for a call to another server: the caller's credentials go with it.
+// outgoing returns ctx with the caller's credentials, for a call to another server.
 func outgoing(ctx context.Context) context.Context {
 	md := metadata.Pairs(forwardedKey, "1")
 	if in, ok := metadata.FromIncomingContext(ctx); ok {

@@ -173,7 +173,7 @@ func TestLeaderLost(t *testing.T) {
 		synctest.Wait()
 		c.members[0].server.Stop()
 		p := (<-answers).problem(t, 503)
-		if !strings.Contains(p["reason"].(string), "the leader was lost") || !strings.Contains(p["remedy"].(string), "may be done or not") {
+		if !strings.Contains(p["reason"].(string), "the leader was lost") || !strings.Contains(p["remedy"].(string), "may have been applied") {
 			t.Fatalf("%v", p)
 		}
 	})

@@ -16,7 +16,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// gateway is the HTTP side: it turns requests into calls of the gRPC side.
+// gateway translates HTTP requests into gRPC calls.
 type gateway struct {
 	a       *API
 	mux     *runtime.ServeMux
@@ -84,8 +84,8 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	g.mux.ServeHTTP(w, r)
 }
 
-// checkRequest refuses parameters in the path and the query that mean nothing or do not
-// parse, before the generated code passes them over or gives them no name.
+// checkRequest rejects unknown and malformed path and query parameters. The generated code would
+// ignore them, or report them without a name.
 func (g *gateway) checkRequest(next runtime.HandlerFunc) runtime.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request, params map[string]string) {
 		pattern, _ := runtime.HTTPPattern(r.Context())
@@ -104,7 +104,7 @@ func (g *gateway) checkRequest(next runtime.HandlerFunc) runtime.HandlerFunc {
 	}
 }
 
-// fail answers a call that has failed.
+// fail writes the response for a failed call.
 func (g *gateway) fail(_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, r *http.Request, err error) {
 	if b, ok := r.Body.(*body); ok && b.problem != nil {
 		err = b.problem
@@ -112,24 +112,24 @@ func (g *gateway) fail(_ context.Context, _ *runtime.ServeMux, _ runtime.Marshal
 	writeProblem(w, err)
 }
 
-// noRoute answers a request for what is not there.
+// noRoute writes the response for an unknown route.
 func (g *gateway) noRoute(_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, r *http.Request, status int) {
 	verbs := g.verbsOf(r.URL.Path)
 	switch {
 	case len(verbs) > 0:
 		status = http.StatusMethodNotAllowed
 		w.Header().Set("Allow", strings.Join(verbs, ", "))
-		writeProblemAs(w, status, problem.New(problem.Unsupported, "method", "%s is not possible for %s", r.Method, r.URL.Path).
-			WithRemedy("it takes %s", orList(verbs)))
+		writeProblemAs(w, status, problem.New(problem.Unsupported, "method", "method %s is not allowed for %s", r.Method, r.URL.Path).
+			WithRemedy("use %s", orList(verbs)))
 	case status == http.StatusNotFound:
-		writeProblem(w, problem.New(problem.NotFound, "path", "there is nothing at %s", r.URL.Path).
+		writeProblem(w, problem.New(problem.NotFound, "path", "no route for %s", r.URL.Path).
 			WithRemedy("%s", g.hint(r.URL.Path)))
 	default:
-		writeProblem(w, problem.New(problem.Invalid, "path", "%s is not a path", r.URL.Path))
+		writeProblem(w, problem.New(problem.Invalid, "path", "invalid path %s", r.URL.Path))
 	}
 }
 
-// verbsOf is the verbs that a path takes.
+// verbsOf returns the HTTP methods of a path.
 func (g *gateway) verbsOf(path string) []string {
 	for _, m := range g.routes {
 		if prefix, _, _ := strings.Cut(m.path, "{"); m.deep && len(path) > len(prefix) && strings.HasPrefix(path, prefix) {
@@ -146,7 +146,7 @@ func (g *gateway) verbsOf(path string) []string {
 	return verbs
 }
 
-// hint says where what a path means may be.
+// hint suggests routes for an unknown path.
 func (g *gateway) hint(path string) string {
 	if len(g.verbsOf("/v1"+path)) > 0 {
 		return "use /v1" + path
@@ -161,12 +161,12 @@ func (g *gateway) hint(path string) string {
 	}
 	if len(paths) > 0 {
 		slices.Sort(paths)
-		return "there are " + orList(paths)
+		return "use " + orList(paths)
 	}
 	return "/v1/openapi.json describes every path"
 }
 
-// everyRoute is "GET /v1/jobs" and so on, in order.
+// everyRoute returns all routes, such as "GET /v1/jobs", sorted.
 func (g *gateway) everyRoute() []string {
 	var all []string
 	for _, m := range g.routes {
@@ -186,7 +186,7 @@ func matches(pattern, path string) bool {
 	})
 }
 
-// unhealthy gives an unhealthy server's answer the status 503.
+// unhealthy sets status 503 on an unhealthy server's response.
 func unhealthy(_ context.Context, w http.ResponseWriter, answer proto.Message) error {
 	if h, ok := answer.(*berthv1.Health); ok && !h.GetHealthy() {
 		w.WriteHeader(http.StatusServiceUnavailable)
@@ -194,7 +194,7 @@ func unhealthy(_ context.Context, w http.ResponseWriter, answer proto.Message) e
 	return nil
 }
 
-// outgoingHeader lets the headers of answers through.
+// outgoingHeader selects the response headers to expose.
 func outgoingHeader(key string) (string, bool) {
 	switch key {
 	case HeaderIndex, HeaderKnownLeader, HeaderLastContact:
@@ -203,7 +203,7 @@ func outgoingHeader(key string) (string, bool) {
 	return "", false
 }
 
-// callOf is the context of a call that a request makes by hand.
+// callOf returns the gRPC context for a hand-written route.
 func callOf(r *http.Request) context.Context {
 	return metadata.NewOutgoingContext(r.Context(), callerMetadata(r))
 }

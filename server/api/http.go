@@ -18,9 +18,8 @@ import (
 	"github.com/berthd/berth/server/internal/console"
 )
 
-// How long the HTTP port waits: for a request's headers, for a JSON body, for the next
-// bytes of an upload, and for the next request on a connection. Answers have no limit,
-// some of them are streams.
+// Timeouts of the HTTP port: for request headers, for a JSON body or the next bytes of an upload,
+// and for idle connections. Responses have none, because some are streams.
 const (
 	headerTimeout = 10 * time.Second
 	bodyTimeout   = 30 * time.Second
@@ -28,7 +27,7 @@ const (
 	maxHeader     = 64 << 10
 )
 
-// HTTPServer is the HTTP port: Handler with its limits. The caller serves and stops it.
+// HTTPServer returns a server for Handler with these limits. The caller starts and stops it.
 func (a *API) HTTPServer() *http.Server {
 	return &http.Server{
 		Handler:           a.Handler(),
@@ -40,8 +39,8 @@ func (a *API) HTTPServer() *http.Server {
 	}
 }
 
-// Handler answers everything over HTTP: the REST form of the services, and the routes
-// that have none in the schema. It works while Run does.
+// Handler serves the REST routes, the hand-written routes and the console. It works while Run is
+// running.
 func (a *API) Handler() http.Handler {
 	routes := http.NewServeMux()
 	for _, h := range a.gateway.byHand {
@@ -57,9 +56,9 @@ func (a *API) Handler() http.Handler {
 		a.gateway.ServeHTTP(w, r)
 	})
 	routes.Handle("/", a.gateway)
-	guard := http.NewCrossOriginProtection() // a page on another site must not steer the cluster
+	guard := http.NewCrossOriginProtection() // prevents cross-site request forgery
 	guard.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		writeProblem(w, problem.New(problem.Denied, "Origin", "a browser sent this request for a page of another site"))
+		writeProblem(w, problem.New(problem.Denied, "Origin", "cross-origin browser requests are not allowed"))
 	}))
 	return a.recovered(guard.Handler(cleanPaths(printableTokens(routes))))
 }
@@ -68,15 +67,15 @@ func (a *API) Handler() http.Handler {
 func cleanPaths(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if clean := path.Clean("/" + r.URL.Path); clean != r.URL.Path && r.URL.Path != console.Prefix {
-			writeProblem(w, problem.New(problem.NotFound, "path", "there is nothing at %s", r.URL.Path).
-				WithRemedy("use %s, if that is what you mean", clean))
+			writeProblem(w, problem.New(problem.NotFound, "path", "no route for %s", r.URL.Path).
+				WithRemedy("did you mean %s?", clean))
 			return
 		}
 		next.ServeHTTP(w, r)
 	})
 }
 
-// handmade is a route that the schema cannot describe.
+// handmade is a hand-written route, which the schema cannot describe.
 type handmade struct {
 	verb    string
 	path    string
@@ -102,7 +101,7 @@ func (g *gateway) madeByHand() []handmade {
 	}
 }
 
-// recovered makes a problem of a panic in a handler.
+// recovered converts a handler's panic to a problem.
 func (a *API) recovered(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		defer func() {
@@ -111,18 +110,18 @@ func (a *API) recovered(next http.Handler) http.Handler {
 				return
 			}
 			if err, ok := p.(error); ok && errors.Is(err, http.ErrAbortHandler) {
-				panic(p) // cuts the connection, as it is meant to
+				panic(p) // deliberately aborts the connection
 			}
 			a.logger.Error("a request panicked", "method", r.Method, "path", r.URL.Path, "panic", p, "stack", string(debug.Stack()))
 			writeProblem(w, problem.New(problem.Internal, "", "the server failed while handling the request").
-				WithRemedy("this is a defect of Berth; the server's log has the details"))
+				WithRemedy("this is a bug in Berth; see the server's log"))
 		}()
 		next.ServeHTTP(w, r)
 	})
 }
 
-// body is a request's JSON body, read whole. What is wrong with it is noted here, because
-// the generated code keeps only the words of an error.
+// body is a fully read JSON request body. It records its decoding error, because the generated
+// code keeps only the message.
 type body struct {
 	*bytes.Reader
 	problem error
@@ -130,10 +129,10 @@ type body struct {
 
 func (b *body) Close() error { return nil }
 
-// readBody reads the body of a request whole, within bounds.
+// readBody reads a request body within the size and time limits.
 func readBody(w http.ResponseWriter, r *http.Request) (*body, error) {
 	control := http.NewResponseController(w)
-	_ = control.SetReadDeadline(time.Now().Add(bodyTimeout)) // not every writer can, as in tests
+	_ = control.SetReadDeadline(time.Now().Add(bodyTimeout)) // unsupported by some writers, as in tests
 	limit := int64(maxBody)
 	if strings.HasPrefix(r.URL.Path, "/v1/jobs") {
 		limit = maxMessage // a job is larger as JSON, and may come with its source
@@ -150,7 +149,7 @@ func readBody(w http.ResponseWriter, r *http.Request) (*body, error) {
 	return &body{Reader: bytes.NewReader(data)}, nil
 }
 
-// writeProblem answers with a problem.
+// writeProblem writes an error response.
 func writeProblem(w http.ResponseWriter, err error) {
 	p := problem.From(err)
 	writeProblemAs(w, p.Kind.HTTP(), p)
@@ -168,7 +167,7 @@ func writeProblemAs(w http.ResponseWriter, status int, p *problem.Error) {
 		h.Set("Retry-After", "1")
 	}
 	w.WriteHeader(status)
-	_, _ = w.Write(problemJSON(p.Proto())) // the client is gone if it fails
+	_, _ = w.Write(problemJSON(p.Proto())) // fails only if the client disconnected
 }
 
 // problemJSON is {"error": {...}}.
@@ -180,7 +179,7 @@ func problemJSON(p *berthv1.Problem) []byte {
 	return append(append([]byte(`{"error":`), data...), '}')
 }
 
-// valid makes sure that a problem, which may quote what a client has sent, is UTF-8.
+// valid makes a problem valid UTF-8, because it may quote client input.
 func valid(p *berthv1.Problem) *berthv1.Problem {
 	v := &berthv1.Problem{
 		Kind: text(p.GetKind()), Field: text(p.GetField()), Reason: text(p.GetReason()), Remedy: text(p.GetRemedy()),

@@ -84,8 +84,8 @@ func TestNoRoute(t *testing.T) {
 		{"GET", "/v1/job/web", 404, "not_found", "/v1/jobs/{job}"},
 		{"GET", "/jobs", 404, "not_found", "use /v1/jobs"},
 		{"GET", "/", 404, "not_found", "openapi.json"},
-		{"GET", "/v1/jobs/", 404, "not_found", "use /v1/jobs,"},
-		{"GET", "/v1//jobs/./web/../x", 404, "not_found", "use /v1/jobs/x,"},
+		{"GET", "/v1/jobs/", 404, "not_found", "did you mean /v1/jobs?"},
+		{"GET", "/v1//jobs/./web/../x", 404, "not_found", "did you mean /v1/jobs/x?"},
 		{"PATCH", "/v1/jobs/web", 405, "unsupported", "DELETE or GET"},
 		{"POST", "/v1/operator/snapshot", 405, "unsupported", "GET or PUT"},
 		{"DELETE", "/v1/metrics", 405, "unsupported", "GET"},
@@ -118,7 +118,7 @@ func TestOtherServices(t *testing.T) {
 		t.Errorf("health: %v", h)
 	}
 	m.contact = 2 * outOfTouch
-	if h := m.call(t, "GET", "/v1/health", "").want(t, 503); !strings.Contains(h["reason"].(string), "20s ago") {
+	if h := m.call(t, "GET", "/v1/health", "").want(t, 503); !strings.Contains(h["reason"].(string), "for 20s") {
 		t.Errorf("health: %v", h)
 	}
 	if ms := m.call(t, "GET", "/v1/members", "").want(t, 200)["members"].([]any); ms[0].(map[string]any)["id"] != "s1" {

@@ -21,11 +21,11 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// retained is how many images of a name are kept when another one is imported, beside
-// those that jobs name.
+// retained is how many versions of an image are kept on import, in addition to those that jobs
+// use.
 const retained = 3
 
-// imageService is about the images that the cluster keeps.
+// imageService manages the cluster's images.
 type imageService struct {
 	berthv1.UnimplementedImageServiceServer
 	a *API
@@ -33,15 +33,15 @@ type imageService struct {
 
 var imageName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,126}$`)
 
-// ImportImage runs on the leader. What it takes in is checked before anybody hears of it,
-// and on its disk before it is in the state; the other servers copy it then.
+// ImportImage runs on the leader. The image is validated and stored on disk before it is added to
+// the state. The other servers then copy it.
 func (s imageService) ImportImage(stream grpc.ClientStreamingServer[berthv1.ImportImageRequest, berthv1.Image]) error {
 	if s.a.images == nil {
-		return problem.New(problem.Unsupported, "", "this server keeps no images")
+		return problem.New(problem.Unsupported, "", "this server has no image store")
 	}
 	first, err := stream.Recv()
 	if errors.Is(err, io.EOF) {
-		err = problem.New(problem.Invalid, "image", "nothing was sent")
+		err = problem.New(problem.Invalid, "image", "no image was sent")
 	}
 	if err != nil {
 		return err
@@ -90,7 +90,7 @@ func (s imageService) importFile(ctx context.Context, image *berthv1.Image, in *
 	return s.register(ctx, image)
 }
 
-// register has the cluster know an image whose bytes are on this server's disk.
+// register adds an image whose content is on this server's disk to the state.
 func (s imageService) register(ctx context.Context, image *berthv1.Image) (*berthv1.Image, error) {
 	_, err := s.a.propose(ctx, func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_ImageRegistered{ImageRegistered: &berthv1.ImageRegistered{Image: image}}
@@ -108,19 +108,19 @@ func checkImage(i *berthv1.Image) error {
 	formats := []string{"", "auto", "qcow2", "raw", "vmdk", "vdi", "vhdx", "iso", "ova", "file"}
 	switch {
 	case !imageName.MatchString(i.GetName()):
-		return problem.New(problem.Invalid, "image.name", "%.140q is not a name for an image", i.GetName()).
-			WithRemedy(`use small letters, digits, ".", "-" and "_", at most 127, such as "debian-12"`)
+		return problem.New(problem.Invalid, "image.name", "invalid image name %.140q", i.GetName()).
+			WithRemedy(`use at most 127 lower-case letters, digits, ".", "-" and "_", such as "debian-12"`)
 	case !slices.Contains([]string{"", "amd64", "arm64"}, i.GetArch()):
 		return problem.New(problem.Invalid, "image.arch", "%q is neither amd64 nor arm64", i.GetArch())
 	case !slices.Contains(formats, i.GetFormat()):
-		return problem.New(problem.Invalid, "image.format", "%q is no format of an image", i.GetFormat()).WithRemedy("use %s", orList(formats[1:]))
+		return problem.New(problem.Invalid, "image.format", "unknown image format %q", i.GetFormat()).WithRemedy("use %s", orList(formats[1:]))
 	case len(i.GetDescription()) > 1024 || len(i.GetOs()) > 64 || len(i.GetFirmware()) > 16:
 		return problem.New(problem.Invalid, "image.description", "is too long")
 	}
 	return nil
 }
 
-// describe fills in what the bytes say, and refuses what contradicts them.
+// describe fills in metadata from the content, and rejects metadata that contradicts it.
 func describe(image *berthv1.Image, in *images.Incoming) error {
 	info, err := diskimage.Inspect(in, in.Size(), diskimage.Format(image.GetFormat()))
 	if err != nil {
@@ -139,7 +139,7 @@ func describeAs(image *berthv1.Image, in *images.Incoming, info *diskimage.Info)
 	image.Format, image.Digest = string(info.Format), in.Digest()
 	image.Size, image.VirtualSize = uint64(in.Size()), uint64(info.VirtualSize)
 	if h := info.Hints.Arch; h != "" && image.GetArch() != "" && h != image.GetArch() {
-		return problem.New(problem.Invalid, "image.arch", "it is to be of %s, and its partitions are of %s", image.GetArch(), h)
+		return problem.New(problem.Invalid, "image.arch", "the architecture is given as %s, but the partitions are for %s", image.GetArch(), h)
 	}
 	for field, hint := range map[*string]string{&image.Arch: info.Hints.Arch, &image.Os: info.Hints.OS, &image.Firmware: info.Hints.Firmware} {
 		if *field == "" {
@@ -152,7 +152,7 @@ func describeAs(image *berthv1.Image, in *images.Incoming, info *diskimage.Info)
 	return nil
 }
 
-// retire forgets the oldest images of a name, but for those that jobs name.
+// retire deletes the oldest versions of an image, except those that jobs use.
 func (s imageService) retire(ctx context.Context, name string) error {
 	view := s.a.store.View()
 	kept := 0
@@ -186,19 +186,19 @@ func (s imageService) ListImages(ctx context.Context, q *berthv1.ListImagesReque
 	})
 }
 
-// imageKey is the place of an image in lists.
+// imageKey returns an image's sort key.
 func imageKey(i *berthv1.Image) string {
 	return fmt.Sprintf("%s@%d", i.GetName(), i.GetModifyRevision())
 }
 
-// pageOfImages is the images to look at for a page, each marked whether it is the newest.
+// pageOfImages returns a page's candidates, with the latest versions marked.
 func pageOfImages(view *state.View, p *pager[*berthv1.Image]) iter.Seq[*berthv1.Image] {
 	name, revision, _ := strings.Cut(p.from, "@")
 	from, _ := strconv.ParseUint(revision, 10, 64)
 	return func(yield func(*berthv1.Image) bool) {
 		for i := range within(view.Images(max(name, p.prefix)), p.prefix, (*berthv1.Image).GetName, true) {
 			if i.GetName() == name && i.GetModifyRevision() > from {
-				continue // on the page before
+				continue // on the previous page
 			}
 			c := proto.CloneOf(i)
 			c.Newest = view.Image(i.GetName()) == i
@@ -220,12 +220,12 @@ func (s imageService) GetImage(ctx context.Context, q *berthv1.GetImageRequest) 
 	})
 }
 
-// findImage gives a copy of an image that answers may add to.
+// findImage returns a copy of an image, which the caller may modify.
 func findImage(view *state.View, ref string) (*berthv1.Image, error) {
 	i := view.Image(ref)
 	if i == nil {
-		return nil, problem.New(problem.NotFound, "image", "the cluster keeps no image %q", ref).
-			WithRemedy("berth image list shows them; berth image import takes one in")
+		return nil, problem.New(problem.NotFound, "image", "image %q not found", ref).
+			WithRemedy("list the images with berth image list, or add one with berth image import")
 	}
 	c := proto.CloneOf(i)
 	c.Newest = view.Image(i.GetName()) == i
@@ -245,7 +245,7 @@ func (s imageService) DeleteImage(ctx context.Context, q *berthv1.DeleteImageReq
 		}
 		if jobs := jobsOf(view, i); len(jobs) > 0 && !q.GetForce() {
 			return nil, problem.New(problem.Conflict, "name", "%s is the image %s@%s", orList(hideNames(permissionsOf(ctx), jobs...)), name, i.GetDigest()).
-				WithRemedy("stop what runs by it, or use -force: its next instances will not start")
+				WithRemedy("stop the jobs that use it, or use -force, after which their new instances cannot start")
 		}
 		resp.Digests = append(resp.Digests, i.GetDigest())
 	}

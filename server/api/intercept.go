@@ -13,13 +13,13 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// defaultTimeout bounds a call that brings no deadline of its own, beside what a
-// blocking query waits and what the wait for a leader takes.
+// defaultTimeout limits a call without a deadline, in addition to any blocking wait and the wait
+// for a leader.
 const defaultTimeout = time.Minute
 
-// ServerOptions is what a grpc.Server that carries the API must be made with: calls are
-// authorized, validated, forwarded to the leader and counted, and their errors and panics
-// become problems. Calls of other services are neither validated nor forwarded.
+// ServerOptions returns the options for a grpc.Server that serves the API. Calls are authorized,
+// validated, forwarded to the leader and counted, and errors and panics become problems. Calls of
+// other services are neither validated nor forwarded.
 func (a *API) ServerOptions() []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.ChainUnaryInterceptor(a.unary),
@@ -28,7 +28,7 @@ func (a *API) ServerOptions() []grpc.ServerOption {
 	}
 }
 
-// unary is around every call with one answer.
+// unary intercepts unary calls.
 func (a *API) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (resp any, err error) {
 	done := a.begin(ctx, info.FullMethod, req)
 	defer func() { err = done(recover(), err) }()
@@ -61,7 +61,7 @@ func (a *API) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, ha
 	return a.routeUnary(ctx, m, req.(proto.Message), c.guardUnary(handler))
 }
 
-// stream is around every call that streams.
+// stream intercepts streaming calls.
 func (a *API) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) (err error) {
 	done := a.begin(ss.Context(), info.FullMethod, nil)
 	defer func() { err = done(recover(), err) }()
@@ -83,8 +83,8 @@ func (a *API) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo,
 	return a.routeStream(srv, &checkedStream{ServerStream: ss, ctx: ctx}, m, c.guardStream(m, handler))
 }
 
-// begin notes that a call begins. What it returns is called at the end with the panic
-// and the error that it ended with, and gives the error to send.
+// begin records the start of a call. Call the result at the end with the call's panic and error;
+// it returns the error to send.
 func (a *API) begin(ctx context.Context, fullMethod string, req any) func(panicked any, err error) error {
 	name := fullMethod
 	m := methods[fullMethod]
@@ -97,7 +97,7 @@ func (a *API) begin(ctx context.Context, fullMethod string, req any) func(panick
 		if panicked != nil {
 			a.logger.Error("a call panicked", "method", name, "panic", panicked, "stack", string(debug.Stack()))
 			err = problem.New(problem.Internal, "", "the server failed while handling %s", name).
-				WithRemedy("this is a defect of Berth; the server's log has the details")
+				WithRemedy("this is a bug in Berth; see the server's log")
 		}
 		took := time.Since(start)
 		a.metrics.inFlight.WithLabelValues(name).Dec()
@@ -127,11 +127,11 @@ type contextStream struct {
 
 func (s contextStream) Context() context.Context { return s.ctx }
 
-// checkedStream checks every message that comes in, and ends with the API.
+// checkedStream validates incoming messages, and is cancelled when the API closes.
 type checkedStream struct {
 	grpc.ServerStream
 	ctx  context.Context
-	next proto.Message // already received, and not yet given to the handler
+	next proto.Message // received, but not yet passed to the handler
 }
 
 func (s *checkedStream) Context() context.Context { return s.ctx }

@@ -29,15 +29,15 @@ func imageNames(job *berthv1.Job) (names []string) {
 	return names
 }
 
-// isImageName tells a name from an address and a path.
+// isImageName distinguishes an image name from a URL or a path.
 func isImageName(text string) bool {
 	name, _, _ := strings.Cut(text, "@")
 	return imageName.MatchString(name)
 }
 
-// resolveImages gives the job with every name of an image as "name@sha256:...", so that all
-// instances of a version run by the same bytes, whenever they start. Where neither the
-// group nor the task says on which architecture it runs, the images do.
+// resolveImages returns the job with every image name pinned as "name@sha256:...", so that all
+// instances of a version use the same content. The images determine the architecture unless the
+// group or task specifies one.
 func resolveImages(view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
 	if len(imageNames(job)) == 0 {
 		return job, nil
@@ -115,7 +115,7 @@ func constrainArch(job *berthv1.Job, g *berthv1.Group, arch string) {
 	g.Constraints = append(g.Constraints, &berthv1.Constraint{Attribute: archAttribute, Operator: "=", Value: arch})
 }
 
-// jobsOf are the jobs, as "namespace/name", that are to run and name an image.
+// jobsOf returns the active jobs that use an image, as "namespace/name".
 func jobsOf(view *state.View, image *berthv1.Image) []string {
 	ref := image.GetName() + "@" + image.GetDigest()
 	var jobs []string

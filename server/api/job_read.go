@@ -11,21 +11,21 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// jobService is about jobs; job_write.go has what changes them.
+// jobService manages jobs. Writes are in job_write.go.
 type jobService struct {
 	berthv1.UnimplementedJobServiceServer
 	a *API
 }
 
-// findJob gives the newest version of a job.
+// findJob returns the latest version of a job.
 func findJob(view *state.View, namespace, name string) (*berthv1.Job, error) {
 	if name == "" {
-		return nil, problem.New(problem.Invalid, "job", "no job was named")
+		return nil, problem.New(problem.Invalid, "job", "no job specified")
 	}
 	job := view.Job(namespace, name)
 	if job == nil {
-		return nil, problem.New(problem.NotFound, "job", "there is no job %q in namespace %q", name, namespace).
-			WithRemedy("berth job status shows the jobs of a namespace")
+		return nil, problem.New(problem.NotFound, "job", "job %q not found in namespace %q", name, namespace).
+			WithRemedy("list the jobs with berth job status")
 	}
 	return job, nil
 }
@@ -42,7 +42,7 @@ func (s jobService) ListJobs(ctx context.Context, q *berthv1.ListJobsRequest) (*
 	})
 }
 
-// pageOfJobs is the jobs to look at for a page.
+// pageOfJobs returns a page's candidates.
 func pageOfJobs(view *state.View, namespace string, p *pager[*berthv1.JobSummary]) iter.Seq[*berthv1.Job] {
 	fromNamespace, fromName, _ := strings.Cut(p.from, "/")
 	if namespace == anyNamespace {
@@ -74,8 +74,8 @@ func (s jobService) GetJob(ctx context.Context, q *berthv1.GetJobRequest) (*bert
 		if version := view.JobVersion(ns, q.GetJob(), q.GetVersion()); version != nil {
 			return version, nil
 		}
-		return nil, problem.New(problem.NotFound, "version", "job %q has no version %d any more; its newest is %d",
-			q.GetJob(), q.GetVersion(), job.GetVersion()).WithRemedy("berth job history %s shows those that are kept", q.GetJob())
+		return nil, problem.New(problem.NotFound, "version", "job %q has no version %d; its latest is %d",
+			q.GetJob(), q.GetVersion(), job.GetVersion()).WithRemedy("berth job history %s lists the stored versions", q.GetJob())
 	})
 }
 
@@ -107,7 +107,7 @@ func (s jobService) GetJobStatus(ctx context.Context, q *berthv1.GetJobStatusReq
 		{Table: state.TableDeployments, Key: key},
 	}
 	if s.a.store.View().Job(ns, q.GetJob()).IsParent() {
-		topics[0].Key = "" // its children are part of it
+		topics[0].Key = "" // the status includes its child jobs
 	}
 	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.JobStatus, error) {
 		job, err := findJob(view, ns, q.GetJob())

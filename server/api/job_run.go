@@ -16,14 +16,14 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// Limits of what a job is dispatched with, in bytes.
+// Limits of a dispatch request, in bytes.
 const (
 	maxPayload = 16 << 10
 	maxToken   = 128
 )
 
-// DispatchJob runs a job with parameters. With a token, the second of two calls gets what
-// the first has made, whichever server they ask and however it ended for the caller.
+// DispatchJob launches a parameterized job. A repeated call with the same token returns the first
+// call's job, on any server and even if the first response was lost.
 func (s jobService) DispatchJob(ctx context.Context, q *berthv1.DispatchJobRequest) (*berthv1.DispatchJobResponse, error) {
 	for try := 1; ; try++ {
 		view := s.a.store.View()
@@ -49,20 +49,20 @@ func (s jobService) DispatchJob(ctx context.Context, q *berthv1.DispatchJobReque
 		if err == nil {
 			return &berthv1.DispatchJobResponse{Job: child.GetName(), EvaluationId: eval.GetId()}, nil
 		}
-		// Somebody was faster with the token, or has the name.
+		// A concurrent call used the token or the name.
 		if !problem.Is(err, problem.Exists) && !problem.Is(err, problem.Conflict) || try == registerTries {
 			return nil, err
 		}
 	}
 }
 
-// checkDispatch says why a job cannot be dispatched so.
+// checkDispatch validates a dispatch request.
 func checkDispatch(view *state.View, job *berthv1.Job, q *berthv1.DispatchJobRequest) error {
 	p := job.GetParameters()
 	switch {
 	case p == nil:
 		return problem.New(problem.Invalid, "job", "job %q has no parameters, so it cannot be dispatched", job.GetName()).
-			WithRemedy("berth job run runs it; a block parameters {} makes it a job for dispatch")
+			WithRemedy("use berth job run, or add a parameters {} block to the job")
 	case job.GetStopped():
 		return stoppedJob(job)
 	case p.GetPayload() == "required" && len(q.GetPayload()) == 0:
@@ -70,10 +70,10 @@ func checkDispatch(view *state.View, job *berthv1.Job, q *berthv1.DispatchJobReq
 	case p.GetPayload() == "forbidden" && len(q.GetPayload()) > 0:
 		return problem.New(problem.Invalid, "payload", "job %q takes no payload", job.GetName())
 	case len(q.GetPayload()) > maxPayload:
-		return problem.New(problem.Invalid, "payload", "the payload has %d bytes, and at most %d KiB are possible", len(q.GetPayload()), maxPayload>>10).
-			WithRemedy("put it where the job can fetch it, and dispatch the address")
+		return problem.New(problem.Invalid, "payload", "the payload has %d bytes; the limit is %d KiB", len(q.GetPayload()), maxPayload>>10).
+			WithRemedy("store it where the job can download it, and dispatch its URL")
 	case len(q.GetToken()) > maxToken:
-		return problem.New(problem.Invalid, "token", "the token has %d bytes, and at most %d are possible", len(q.GetToken()), maxToken)
+		return problem.New(problem.Invalid, "token", "the token has %d bytes; the limit is %d", len(q.GetToken()), maxToken)
 	}
 	for _, key := range p.GetRequired() {
 		if _, given := q.GetMeta()[key]; !given {
@@ -100,7 +100,7 @@ func stoppedJob(job *berthv1.Job) error {
 	return problem.New(problem.Conflict, "job", "job %q is stopped", job.GetName()).WithRemedy("submit it again to run it")
 }
 
-// ForceSchedule runs a job with a schedule now, as its rule for overlaps allows.
+// ForceSchedule launches a scheduled job immediately, subject to its overlap policy.
 func (s jobService) ForceSchedule(ctx context.Context, q *berthv1.ForceScheduleRequest) (*berthv1.ForceScheduleResponse, error) {
 	view, now := s.a.store.View(), time.Now()
 	job, err := findJob(view, namespaceOf(q), q.GetJob())
@@ -110,11 +110,11 @@ func (s jobService) ForceSchedule(ctx context.Context, q *berthv1.ForceScheduleR
 	running := schedule.Running(view, job)
 	switch {
 	case job.GetSchedule() == nil:
-		return nil, problem.New(problem.Invalid, "job", "job %q has no schedule", job.GetName()).WithRemedy("berth job eval has it looked at, berth job dispatch runs one with parameters")
+		return nil, problem.New(problem.Invalid, "job", "job %q has no schedule", job.GetName()).WithRemedy("use berth job eval to re-evaluate it, or berth job dispatch for a parameterized job")
 	case job.GetStopped():
 		return nil, stoppedJob(job)
 	case job.GetSchedule().GetOverlap() == "skip" && len(running) > 0:
-		return nil, problem.New(problem.Conflict, "job", "%q is not over, and two at a time are not allowed", running[0].GetName()).
+		return nil, problem.New(problem.Conflict, "job", "%q is still running, and overlapping runs are not allowed", running[0].GetName()).
 			WithRemedy("wait for it, or berth job stop %s", running[0].GetName())
 	}
 	if err := checkDrivers(view, job); err != nil {
@@ -128,7 +128,7 @@ func (s jobService) ForceSchedule(ctx context.Context, q *berthv1.ForceScheduleR
 	return &berthv1.ForceScheduleResponse{Job: child.GetName(), EvaluationId: eval.GetId()}, s.a.runSchedule(ctx, facts)
 }
 
-// runSchedule makes facts about children durable, one after the other.
+// runSchedule commits entries about child jobs in order.
 func (a *API) runSchedule(ctx context.Context, facts []*berthv1.ScheduleRun) error {
 	for _, fact := range facts {
 		if _, err := a.propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ScheduleRun{ScheduleRun: fact} }); err != nil {
@@ -138,16 +138,16 @@ func (a *API) runSchedule(ctx context.Context, facts []*berthv1.ScheduleRun) err
 	return nil
 }
 
-// stopChildren stops everything that was run from a job.
+// stopChildren stops all of a job's child jobs.
 func (a *API) stopChildren(ctx context.Context, job *berthv1.Job) error {
 	running := slices.DeleteFunc(schedule.Running(a.store.View(), job), (*berthv1.Job).GetStopped)
 	return a.runSchedule(ctx, schedule.StopFacts(running, uuid.NewString, time.Now()))
 }
 
-// childrenShown is how many children are in a job's status.
+// childrenShown is the number of child jobs in a job's status.
 const childrenShown = 20
 
-// addChildren tells of what was run from a job, and when it is run next.
+// addChildren adds the child jobs and the next run time to a status.
 func addChildren(view *state.View, status *berthv1.JobStatus) {
 	job := status.GetJob()
 	status.NextScheduled = nextScheduled(job)
@@ -166,7 +166,7 @@ func addChildren(view *state.View, status *berthv1.JobStatus) {
 	}
 }
 
-// nextScheduled is when a job is run next by its schedule; nil: never.
+// nextScheduled returns a job's next scheduled time, or nil.
 func nextScheduled(job *berthv1.Job) *timestamppb.Timestamp {
 	if job.GetSchedule() == nil {
 		return nil
@@ -177,10 +177,10 @@ func nextScheduled(job *berthv1.Job) *timestamppb.Timestamp {
 	return nil
 }
 
-// plannedRuns is how many times of a schedule a plan tells.
+// plannedRuns is the number of scheduled times in a plan.
 const plannedRuns = 5
 
-// nextRuns are the next times of a job that would be submitted now.
+// nextRuns returns the next scheduled times of a job that is submitted now.
 func nextRuns(job *berthv1.Job) (times []*timestamppb.Timestamp) {
 	if job.GetSchedule() == nil {
 		return nil

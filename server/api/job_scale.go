@@ -13,13 +13,13 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// maxReason bounds the words kept with a scaling event, in bytes.
+// maxReason limits the reason of a scaling event, in bytes.
 const maxReason = 1024
 
 // ScaleJob changes the count of a group, within the bounds of its scaling.
 func (s jobService) ScaleJob(ctx context.Context, q *berthv1.ScaleJobRequest) (*berthv1.RegisterJobResponse, error) {
 	if len(q.GetReason()) > maxReason {
-		return nil, problem.New(problem.Invalid, "reason", "the reason has %d bytes, and at most %d are kept", len(q.GetReason()), maxReason)
+		return nil, problem.New(problem.Invalid, "reason", "the reason has %d bytes; the limit is %d", len(q.GetReason()), maxReason)
 	}
 	return s.register(ctx, q.GetCheck(), q.GetCheckRevision(), func(view *state.View) (registration, error) {
 		stored, err := findJob(view, namespaceOf(q), q.GetJob())
@@ -32,7 +32,7 @@ func (s jobService) ScaleJob(ctx context.Context, q *berthv1.ScaleJobRequest) (*
 	})
 }
 
-// scale gives the job with another count for a group, and completes the event of it.
+// scale returns the job with a group's new count, and completes the scaling event.
 func scale(stored *berthv1.Job, event *berthv1.ScalingEvent) (*berthv1.Job, error) {
 	switch stored.GetType() {
 	case berthv1.Job_system, berthv1.Job_sysbatch:
@@ -61,13 +61,13 @@ func scale(stored *berthv1.Job, event *berthv1.ScalingEvent) (*berthv1.Job, erro
 		return scaled, invalid(jobspec.Validate(scaled))
 	}
 	if event.GetGroup() == "" {
-		return nil, problem.New(problem.Invalid, "group", "job %q has several groups", stored.GetName()).WithRemedy("name one: %s", orList(names))
+		return nil, problem.New(problem.Invalid, "group", "job %q has several groups", stored.GetName()).WithRemedy("specify %s", orList(names))
 	}
-	return nil, problem.New(problem.NotFound, "group", "job %q has no group %q", stored.GetName(), event.GetGroup()).WithRemedy("it has %s", orList(names))
+	return nil, problem.New(problem.NotFound, "group", "job %q has no group %q", stored.GetName(), event.GetGroup()).WithRemedy("use %s", orList(names))
 }
 
-// keepCounts gives groups with scaling for which the submitted job says no count the count
-// that they have, within the bounds: berth job run does not undo berth job scale.
+// keepCounts keeps the current count, within bounds, of each group that has scaling and no
+// explicit count, so that berth job run does not undo berth job scale.
 func keepCounts(job, sent, stored *berthv1.Job) *berthv1.Job {
 	var kept *berthv1.Job
 	for i, g := range sent.GetGroups() {

@@ -20,15 +20,14 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// The JSON form of messages: fields by their names in the schema, empty ones included;
-// unknown ones are an error.
+// The JSON form of messages uses the schema's field names and includes empty fields. Unknown
+// fields are errors.
 var (
 	schemaJSON = protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}
 	fromJSON   = protojson.UnmarshalOptions{RecursionLimit: 2 * maxNesting}
 )
 
-// toJSON writes a message. The same message gives the same bytes, unlike protojson's
-// own, which puts spaces here and there.
+// toJSON encodes a message deterministically. protojson alone varies its white space.
 func toJSON(m proto.Message) ([]byte, error) {
 	data, err := schemaJSON.Marshal(m)
 	if err != nil {
@@ -40,14 +39,14 @@ func toJSON(m proto.Message) ([]byte, error) {
 	return compact.Bytes(), err
 }
 
-// jsonCodec is how the gateway reads and writes bodies. A stream is one message a line.
+// jsonCodec is the gateway's codec. Streams have one message per line.
 type jsonCodec struct{}
 
 func (jsonCodec) ContentType(any) string       { return "application/json" }
 func (jsonCodec) StreamContentType(any) string { return "application/x-ndjson" }
 func (jsonCodec) Delimiter() []byte            { return []byte("\n") }
 
-// Marshal writes an answer. The gateway wraps what it streams; that is taken off again.
+// Marshal encodes a response, without the wrapper that the gateway adds to streamed messages.
 func (jsonCodec) Marshal(v any) ([]byte, error) {
 	switch v := v.(type) {
 	case map[string]any:
@@ -61,7 +60,7 @@ func (jsonCodec) Marshal(v any) ([]byte, error) {
 	case proto.Message:
 		return toJSON(v)
 	}
-	return nil, fmt.Errorf("an answer of type %T has no JSON form", v)
+	return nil, fmt.Errorf("a response of type %T has no JSON form", v)
 }
 
 func (jsonCodec) Unmarshal(data []byte, v any) error {
@@ -106,17 +105,16 @@ func (jsonCodec) NewDecoder(r io.Reader) runtime.Decoder {
 	})
 }
 
-// place is how protojson says where in a text something is wrong.
+// place matches the position in a protojson error.
 var place = regexp.MustCompile(`^(?:proto:)?[\s\x{00a0}]*(syntax error )?\(line (\d+):(\d+)\): (.*)$`)
 
-// unmarshalJSON reads a message. What is wrong with the text is a problem that names the
-// field's path and the place.
+// unmarshalJSON decodes a message. Errors name the field path and the position.
 func unmarshalJSON(data []byte, into proto.Message) error {
 	if !utf8.Valid(data) {
-		return problem.New(problem.Invalid, "body", "it is not valid UTF-8")
+		return problem.New(problem.Invalid, "body", "not valid UTF-8")
 	}
 	if nesting(data) > maxNesting {
-		return problem.New(problem.Invalid, "body", "it is nested too deeply").WithRemedy("nest at most %d levels", maxNesting)
+		return problem.New(problem.Invalid, "body", "nested too deeply").WithRemedy("nest at most %d levels", maxNesting)
 	}
 	err := fromJSON.Unmarshal(data, into)
 	if err == nil {
@@ -136,7 +134,7 @@ func unmarshalJSON(data []byte, into proto.Message) error {
 	return problem.New(problem.Invalid, path, "line %d, column %d: %s%s", line, column, parts[1], parts[4])
 }
 
-// nesting is how deep a JSON text nests.
+// nesting returns the maximum depth of a JSON text.
 func nesting(data []byte) int {
 	deepest, depth, inString := 0, 0, false
 	for i := 0; i < len(data); i++ {
@@ -156,7 +154,7 @@ func nesting(data []byte) int {
 	return deepest
 }
 
-// offsetOf is the byte offset of a line and column (in runes), both from 1.
+// offsetOf returns the byte offset of a 1-based line and column (in runes).
 func offsetOf(data []byte, line, column int) int {
 	offset := 0
 	for ; line > 1; line-- {
@@ -173,7 +171,7 @@ func offsetOf(data []byte, line, column int) int {
 	return offset
 }
 
-// level is an object or array that pathAt is inside of.
+// level is an object or array that encloses pathAt's position.
 type level struct {
 	array bool
 	index int    // of the current item, from 0
@@ -181,8 +179,8 @@ type level struct {
 	value bool   // in an object: a value comes next, not a key
 }
 
-// pathAt is the path of what is at an offset of a JSON text: groups[0].tasks[1].driver.
-// In a text that is no JSON it is that of the last thing before which is.
+// pathAt returns the path of the value at an offset, such as groups[0].tasks[1].driver. In invalid
+// JSON, it is the path of the last valid token.
 func pathAt(data []byte, offset int) string {
 	tokens := json.NewDecoder(bytes.NewReader(data))
 	var levels []*level
@@ -212,7 +210,7 @@ func pathAt(data []byte, offset int) string {
 	}
 }
 
-// step takes the next token of a level and says whether it is a key.
+// step consumes a level's next token and reports whether it is a key.
 func (l *level) step(token json.Token) bool {
 	switch {
 	case l == nil:
@@ -245,7 +243,8 @@ func pathOf(levels []*level) string {
 	return b.String()
 }
 
-// fieldMessage is the message behind a pointer to a request's field, made if need be.
+// fieldMessage returns the message behind a pointer to a request field, allocating it if
+// necessary.
 func fieldMessage(pointer any) (proto.Message, error) {
 	field := reflect.ValueOf(pointer)
 	if field.Kind() == reflect.Pointer && field.Elem().Kind() == reflect.Pointer {

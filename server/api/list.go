@@ -12,17 +12,16 @@ import (
 	"github.com/berthd/berth/server/internal/acl"
 )
 
-// Items in a page.
+// Page sizes, in items.
 const (
 	defaultPage = 1000
 	maxPage     = 10000
 )
 
-// maxPageBytes ends a page early, so that it fits into what gRPC clients accept by
-// default (4 MiB).
+// maxPageBytes keeps a page below the default message limit of gRPC clients (4 MiB).
 const maxPageBytes = 3 << 20
 
-// checkEvery is how many items a list looks at between two looks at its context.
+// checkEvery is the number of items between checks for cancellation.
 const checkEvery = 1024
 
 // lister is a request for a page of a list.
@@ -33,7 +32,7 @@ type lister interface {
 	GetPageToken() string
 }
 
-// pager makes a page of items of one kind.
+// pager builds a page of items.
 type pager[T proto.Message] struct {
 	size   int
 	from   string // key of the page's first item; "" at the start
@@ -41,15 +40,15 @@ type pager[T proto.Message] struct {
 	filter *filter
 }
 
-// newPager checks what a list request asks for. item is an empty item of the list.
+// newPager validates a list request. item is an empty item of the list's type.
 func newPager[T proto.Message](q lister, item T) (*pager[T], error) {
 	from, err := decodeToken(q.GetPageToken())
 	if err != nil {
 		return nil, err
 	}
 	if q.GetPageSize() > maxPage {
-		return nil, problem.New(problem.Invalid, "page_size", "%d items in a page are too many", q.GetPageSize()).
-			WithRemedy("ask for at most %d", maxPage)
+		return nil, problem.New(problem.Invalid, "page_size", "page size %d is too large", q.GetPageSize()).
+			WithRemedy("use at most %d", maxPage)
 	}
 	p := &pager[T]{size: int(q.GetPageSize()), from: from, prefix: q.GetPrefix()}
 	if p.size == 0 {
@@ -59,12 +58,11 @@ func newPager[T proto.Message](q lister, item T) (*pager[T], error) {
 	return p, err
 }
 
-// start is where to begin in items that are ordered by the key that the prefix is of.
+// start returns the first key to read, if items are ordered by the key that the prefix applies to.
 func (p *pager[T]) start() string { return max(p.from, p.prefix) }
 
-// page takes items, which come in the order of their keys, until the page is full. The
-// token of the next page is the key of the item that it begins with, so that what comes
-// and goes in between neither doubles nor hides anything else.
+// page reads items in key order until the page is full. The next token is the key of the next
+// page's first item, so concurrent changes neither duplicate nor hide other items.
 func (p *pager[T]) page(ctx context.Context, items iter.Seq[T], key func(T) string) ([]T, string, error) {
 	var page []T
 	looked, bytes := 0, 0
@@ -95,8 +93,8 @@ func (p *pager[T]) page(ctx context.Context, items iter.Seq[T], key func(T) stri
 	return page, "", nil
 }
 
-// within gives the items whose name has the prefix; sorted says that they come in the
-// order of their names, from the prefix on.
+// within returns the items whose name has the prefix. If sorted is set, they are in name order and
+// start at the prefix.
 func within[T any](items iter.Seq[T], prefix string, name func(T) string, sorted bool) iter.Seq[T] {
 	if prefix == "" {
 		return items
@@ -111,7 +109,7 @@ func within[T any](items iter.Seq[T], prefix string, name func(T) string, sorted
 	}
 }
 
-// only gives the items for which keep is true.
+// only returns the items for which keep is true.
 func only[T any](items iter.Seq[T], keep func(T) bool) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		for item := range items {
@@ -127,16 +125,16 @@ func encodeToken(key string) string { return base64.RawURLEncoding.EncodeToStrin
 func decodeToken(token string) (string, error) {
 	key, err := base64.RawURLEncoding.DecodeString(token)
 	if err != nil {
-		return "", problem.New(problem.Invalid, "page_token", "this is not a page token").
-			WithRemedy("give next_page_token of the page before as it is")
+		return "", problem.New(problem.Invalid, "page_token", "invalid page token").
+			WithRemedy("pass the previous page's next_page_token unchanged")
 	}
 	return string(key), nil
 }
 
-// anyNamespace is the namespace that stands for all of them in lists.
+// anyNamespace selects all namespaces in lists.
 const anyNamespace = "*"
 
-// namespaceOf is the namespace that a request means.
+// namespaceOf returns a request's namespace, or the default.
 func namespaceOf(q interface{ GetNamespace() string }) string {
 	if ns := q.GetNamespace(); ns != "" {
 		return ns

@@ -13,25 +13,25 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// method is what the interceptors and the HTTP side need to know of a method. All of it
-// comes from the schema, but for local.
+// method describes an RPC for the interceptors and the gateway. Everything except local comes from
+// the schema.
 type method struct {
 	name  string // "/berth.v1.JobService/ListJobs"
 	short string // "JobService/ListJobs"
 	in    protoreflect.MessageType
 	out   protoreflect.MessageType
 	desc  protoreflect.MethodDescriptor
-	local bool // the asked server carries it out; otherwise the leader, unless the request says stale
+	local bool // executed by the receiving server; otherwise by the leader, unless the request is stale
 
-	// Over HTTP; empty where the route is made by hand.
+	// The HTTP route; empty for hand-written routes.
 	verb string
 	path string // "/v1/jobs/{job}"
 	deep bool   // the only parameter of path may contain slashes
 	body string // "", "*" or the field that is the body
 }
 
-// askedServer is every method that the asked server carries out itself: it is about that
-// server, or needs no state, or finds its own way to an agent.
+// askedServer lists the methods that the receiving server executes itself, because they concern
+// that server, need no state, or are relayed to an agent.
 var askedServer = map[string]bool{
 	"JobService/ParseJob":              true,
 	"JobService/ValidateJob":           true,
@@ -69,7 +69,7 @@ var askedServer = map[string]bool{
 	"SchedulerService/StreamChanges":   true,
 }
 
-// methods is every method of the public services by its full name.
+// methods holds the public RPCs by full name.
 var methods = publicMethods()
 
 func publicMethods() map[string]*method {
@@ -112,7 +112,7 @@ func newMethod(service protoreflect.ServiceDescriptor, desc protoreflect.MethodD
 	return m
 }
 
-// messageType finds the Go type; that of a compiled-in schema is always registered.
+// messageType returns a message's Go type, which is always registered for a compiled-in schema.
 func messageType(desc protoreflect.MessageDescriptor) protoreflect.MessageType {
 	t, err := protoregistry.GlobalTypes.FindMessageByName(desc.FullName())
 	if err != nil {
@@ -121,24 +121,24 @@ func messageType(desc protoreflect.MessageDescriptor) protoreflect.MessageType {
 	return t
 }
 
-// idempotent is every method that changes something, and twice no more than once.
+// idempotent lists the writes that are safe to repeat.
 var idempotent = map[string]bool{
-	"JobService/RegisterJob":             true, // the second finds its spec stored
+	"JobService/RegisterJob":             true, // a repeat finds the spec unchanged
 	"JobService/PlanJob":                 true,
 	"JobService/StopJob":                 true,
 	"JobService/ScaleJob":                true,
 	"JobService/EvaluateJob":             true,
 	"NodeService/SetNodeEligibility":     true,
 	"NodeService/SetNodeTaints":          true,
-	"NodeService/DrainNode":              true, // the second only counts its deadline anew
+	"NodeService/DrainNode":              true, // a repeat only restarts the deadline
 	"MachineService/SetFencingPolicy":    true,
 	"NamespaceService/SetNamespace":      true,
 	"VariableService/SetVariable":        true,
 	"OperatorService/SetSchedulerConfig": true,
 }
 
-// repeatable says whether a call of which nobody knows what became of it may be made
-// again. With check-and-set it may not: the second would find what the first has written.
+// repeatable reports whether a call with an unknown outcome may be retried. A check-and-set call
+// may not, because the retry would conflict with the first attempt.
 func (m *method) repeatable(req any) bool {
 	if r, ok := req.(interface{ GetCheck() bool }); ok && r.GetCheck() {
 		return false
@@ -149,7 +149,7 @@ func (m *method) repeatable(req any) bool {
 	return m.verb == http.MethodGet || idempotent[m.short]
 }
 
-// route is the path as the gateway's patterns print it: {job} is {job=*}.
+// route returns the path in the gateway's pattern syntax, in which {job} is {job=*}.
 func (m *method) route() string {
 	if m.deep {
 		return m.verb + " " + strings.Replace(m.path, "}", "=**}", 1)
@@ -157,13 +157,13 @@ func (m *method) route() string {
 	return m.verb + " " + strings.ReplaceAll(m.path, "}", "=*}")
 }
 
-// isStale says whether a request leaves it to any server to answer.
+// isStale reports whether any server may answer a request.
 func isStale(req any) bool {
 	r, ok := req.(interface{ GetStale() bool })
 	return ok && r.GetStale()
 }
 
-// isConsistent says whether the leader must make sure that it leads before it answers.
+// isConsistent reports whether the leader must confirm its leadership before answering.
 func isConsistent(req any) bool {
 	r, ok := req.(interface{ GetConsistent() bool })
 	return ok && r.GetConsistent()

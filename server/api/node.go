@@ -11,7 +11,7 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// nodeService is about nodes.
+// nodeService manages nodes.
 type nodeService struct {
 	berthv1.UnimplementedNodeServiceServer
 	a *API
@@ -59,7 +59,7 @@ func (s nodeService) GetNodeUsage(ctx context.Context, q *berthv1.GetNodeRequest
 	})
 }
 
-// holders are the allocations that hold something of a node.
+// holders returns the allocations that hold resources on a node.
 func holders(view *state.View, node *berthv1.Node) (held []*berthv1.Alloc) {
 	for a := range view.AllocsByNode(node.GetId()) {
 		if a.HoldsGrant() {
@@ -93,15 +93,15 @@ func (s nodeService) SetNodeTaints(ctx context.Context, q *berthv1.SetNodeTaints
 	}
 	for _, t := range q.GetAdd() {
 		if t.GetKey() == "" || strings.ContainsAny(t.GetKey(), "=:") || strings.Contains(t.GetValue(), ":") {
-			return nil, problem.New(problem.Invalid, "add", "%q with the value %q is not a taint", t.GetKey(), t.GetValue()).
-				WithRemedy("a key has letters but no = and no :, a value has no :")
+			return nil, problem.New(problem.Invalid, "add", "invalid taint with key %q and value %q", t.GetKey(), t.GetValue()).
+				WithRemedy("the key must not be empty or contain = or :, and the value must not contain :")
 		}
 	}
 	for _, r := range q.GetRemove() {
 		has := slices.ContainsFunc(node.GetOperatorTaints(), func(t *berthv1.Taint) bool { return r == t.GetKey() || r == t.GetKey()+"="+t.GetValue() })
 		if agents := slices.ContainsFunc(node.GetTaints(), func(t *berthv1.Taint) bool { return r == t.GetKey() || r == t.GetKey()+"="+t.GetValue() }); !has && agents {
 			return nil, problem.New(problem.Conflict, "remove", "the taint %q of node %s comes from its agent's configuration", r, node.GetName()).
-				WithRemedy("take it out of taints in the agent's configuration and reload it")
+				WithRemedy("remove it from taints in the agent's configuration, and reload the agent")
 		}
 	}
 	if len(q.GetAdd())+len(q.GetRemove()) == 0 {

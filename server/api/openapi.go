@@ -14,5 +14,5 @@ var openAPI []byte
 
 func serveOpenAPI(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
-	_, _ = w.Write(openAPI) // the client is gone if it fails
+	_, _ = w.Write(openAPI) // fails only if the client disconnected
 }

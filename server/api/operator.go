@@ -13,10 +13,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// chunkSize is how much of a file a frame carries, in bytes.
+// chunkSize is the number of file bytes per frame.
 const chunkSize = 64 << 10
 
-// operatorService is about the servers themselves.
+// operatorService administers the servers.
 type operatorService struct {
 	berthv1.UnimplementedOperatorServiceServer
 	a *API
@@ -42,7 +42,7 @@ func (s operatorService) TransferLeadership(ctx context.Context, q *berthv1.Tran
 	return &berthv1.TransferLeadershipResponse{}, s.a.raft.Transfer(ctx, q.GetServerId())
 }
 
-// checkPeer refuses an id that is not in the Raft set.
+// checkPeer rejects an ID that is not in the Raft configuration.
 func (s operatorService) checkPeer(ctx context.Context, id string) error {
 	status, err := s.a.raft.Status(ctx)
 	if err != nil {
@@ -55,7 +55,7 @@ func (s operatorService) checkPeer(ctx context.Context, id string) error {
 		}
 		names = append(names, p.GetId()+" ("+p.GetName()+")")
 	}
-	return problem.New(problem.NotFound, "server_id", "there is no server %q in the Raft set", id).WithRemedy("it has %s", orList(names))
+	return problem.New(problem.NotFound, "server_id", "server %q is not in the Raft configuration", id).WithRemedy("use %s", orList(names))
 }
 
 func (s operatorService) SaveSnapshot(_ *berthv1.SaveSnapshotRequest, stream grpc.ServerStreamingServer[berthv1.SnapshotChunk]) error {
@@ -66,7 +66,7 @@ func (s operatorService) SaveSnapshot(_ *berthv1.SaveSnapshotRequest, stream grp
 	return out.Flush()
 }
 
-// chunkWriter sends what is written to it.
+// chunkWriter sends written bytes as chunks.
 type chunkWriter struct {
 	stream grpc.ServerStreamingServer[berthv1.SnapshotChunk]
 }
@@ -88,7 +88,7 @@ func (s operatorService) RestoreSnapshot(stream grpc.ClientStreamingServer[berth
 	return stream.SendAndClose(&berthv1.RestoreSnapshotResponse{Revision: view.Revision(), ClusterId: view.ClusterID()})
 }
 
-// chunkReader reads what a stream brings.
+// chunkReader reads the chunks of a stream.
 type chunkReader struct {
 	stream grpc.ClientStreamingServer[berthv1.SnapshotChunk, berthv1.RestoreSnapshotResponse]
 	rest   []byte
@@ -116,9 +116,9 @@ func (s operatorService) GetSchedulerConfig(context.Context, *berthv1.GetSchedul
 
 func (s operatorService) SetSchedulerConfig(ctx context.Context, q *berthv1.SetSchedulerConfigRequest) (*berthv1.SchedulerConfig, error) {
 	if q.GetConfig() == nil {
-		return nil, problem.New(problem.Invalid, "config", "no configuration was given")
+		return nil, problem.New(problem.Invalid, "config", "no configuration specified")
 	}
-	select { // one at a time, so that nothing changes between the check and the write
+	select { // serialize, so that nothing changes between the check and the write
 	case s.a.configTurn <- struct{}{}:
 		defer func() { <-s.a.configTurn }()
 	case <-ctx.Done():
@@ -126,8 +126,8 @@ func (s operatorService) SetSchedulerConfig(ctx context.Context, q *berthv1.SetS
 	}
 	stored := s.a.store.View().SchedulerConfig().GetModifyRevision()
 	if q.GetCheck() && stored != q.GetCheckRevision() {
-		return nil, problem.New(problem.Conflict, "check_revision", "the configuration is to be at revision %d, and is at %d", q.GetCheckRevision(), stored).
-			WithRemedy("somebody has changed it: read it again and decide anew")
+		return nil, problem.New(problem.Conflict, "check_revision", "expected the configuration at revision %d, but it is at %d", q.GetCheckRevision(), stored).
+			WithRemedy("it was changed concurrently: read it again and retry")
 	}
 	config := proto.CloneOf(q.GetConfig())
 	config.ModifyRevision = 0

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// tellContact says in the answer's headers how well this server knows its leader.
+// tellContact adds the leader contact headers to a response.
 func (a *API) tellContact(ctx context.Context) {
 	address, _ := a.leadership.Leader()
 	setHeader(ctx, HeaderKnownLeader, strconv.FormatBool(address != "" || a.leadership.IsLeader()))
@@ -19,7 +19,7 @@ func (a *API) tellContact(ctx context.Context) {
 type sender interface{ SendMsg(m any) error }
 type receiver interface{ RecvMsg(m any) error }
 
-// pump copies messages until either side ends; io.EOF says that the source has.
+// pump copies messages until either side closes. io.EOF means that the source did.
 func pump(to sender, from receiver, message func() protoreflect.Message) error {
 	for {
 		m := message().Interface()
@@ -27,7 +27,7 @@ func pump(to sender, from receiver, message func() protoreflect.Message) error {
 			return err
 		}
 		if err := to.SendMsg(m); err != nil {
-			if errors.Is(err, io.EOF) { // the other side is over; its Recv says why
+			if errors.Is(err, io.EOF) { // the other side closed, and its Recv returns the error
 				return io.EOF
 			}
 			return err

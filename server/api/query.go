@@ -15,8 +15,8 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// checkParameters checks what a request has in its path and its query, and gives the
-// query with "?follow" spelled out as "?follow=true".
+// checkParameters validates a request's path and query parameters. It returns the query with
+// "?follow" expanded to "?follow=true".
 func checkParameters(m *method, r *http.Request, params map[string]string) (url.Values, error) {
 	for name, value := range params {
 		if !utf8.ValidString(value) {
@@ -31,23 +31,22 @@ func checkParameters(m *method, r *http.Request, params map[string]string) (url.
 	return query, parseQuery(scratch, query, m, params)
 }
 
-// parseQuery reads a query into a request, parameter by parameter, so that what is wrong
-// has a name.
+// parseQuery decodes a query one parameter at a time, so that errors name the parameter.
 func parseQuery(into proto.Message, query url.Values, m *method, params map[string]string) error {
 	fields := into.ProtoReflect().Descriptor().Fields()
 	for _, key := range sortedKeys(query) {
 		if m.body == "*" {
-			return problem.New(problem.Invalid, key, "this takes its parameters in the body, not in the query")
+			return problem.New(problem.Invalid, key, "this route takes its parameters in the body, not in the query")
 		}
 		field := fields.ByName(protoreflect.Name(key))
 		_, inPath := params[key]
 		if field == nil || inPath || key == m.body || strings.Contains(key, ".") {
-			return problem.New(problem.Invalid, key, "there is no such parameter").WithRemedy("%s", parameterHint(fields, m, params))
+			return problem.New(problem.Invalid, key, "unknown parameter").WithRemedy("%s", parameterHint(fields, m, params))
 		}
 		values := query[key]
 		for i, v := range values {
 			if !utf8.ValidString(v) {
-				return problem.New(problem.Invalid, key, "it is not valid UTF-8")
+				return problem.New(problem.Invalid, key, "not valid UTF-8")
 			}
 			if v == "" && field.Kind() == protoreflect.BoolKind {
 				values[i] = "true"
@@ -62,7 +61,7 @@ func parseQuery(into proto.Message, query url.Values, m *method, params map[stri
 	return nil
 }
 
-// parameters is what a method takes in the query.
+// parameters returns a method's query parameters.
 func parameters(fields protoreflect.FieldDescriptors, m *method, params map[string]string) []string {
 	var names []string
 	for i := range fields.Len() {
@@ -76,23 +75,23 @@ func parameters(fields protoreflect.FieldDescriptors, m *method, params map[stri
 
 func parameterHint(fields protoreflect.FieldDescriptors, m *method, params map[string]string) string {
 	if names := parameters(fields, m, params); len(names) > 0 {
-		return "it may be " + orList(names)
+		return "use " + orList(names)
 	}
-	return "this takes none"
+	return "this route has no parameters"
 }
 
 func valueHint(field protoreflect.FieldDescriptor) string {
 	switch {
 	case field.Kind() == protoreflect.BoolKind:
-		return "give true or false"
+		return "use true or false"
 	case field.Kind() == protoreflect.EnumKind:
 		return "give " + enumNames(field.Enum())
 	case field.Kind() == protoreflect.MessageKind && field.Message().FullName() == "google.protobuf.Duration":
 		return `give a duration such as "30s" or "5m"`
 	case field.Kind() == protoreflect.StringKind:
-		return "give it once"
+		return "specify it once"
 	}
-	return "give one number that is not too large"
+	return "specify one number within range"
 }
 
 func sortedKeys(query url.Values) []string {

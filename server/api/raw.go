@@ -17,10 +17,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Routes whose body is bytes, not JSON: logs, files and snapshots; disks are in export.go.
+// Routes with raw bodies: logs, files and snapshots. Disk exports are in export.go.
 
-// patience is how long a stream is waited for before its answer begins: what goes wrong
-// until then has a status of its own.
+// patience is how long to wait for a stream's first bytes before sending the response header.
+// Errors until then get an HTTP status.
 const patience = time.Second
 
 const (
@@ -78,8 +78,8 @@ func (g *gateway) saveSnapshot(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// wantsBytes fills a request for bytes. False: it has been answered, with a problem or, as the
-// client accepts them, with the frames as JSON.
+// wantsBytes decodes a request for raw bytes. It returns false if it has already responded, with
+// an error or with JSON frames.
 func (g *gateway) wantsBytes(w http.ResponseWriter, r *http.Request, into proto.Message, method string) bool {
 	if strings.Contains(r.Header.Get("Accept"), ndjson) {
 		g.ServeHTTP(w, r)
@@ -92,7 +92,7 @@ func (g *gateway) wantsBytes(w http.ResponseWriter, r *http.Request, into proto.
 	return true
 }
 
-// rawQuery fills a request from the path and the query.
+// rawQuery decodes a request from the path and the query.
 func (g *gateway) rawQuery(into proto.Message, method string, r *http.Request) error {
 	m := methods["/berth.v1."+method]
 	params := map[string]string{}
@@ -116,14 +116,14 @@ func (g *gateway) rawQuery(into proto.Message, method string, r *http.Request) e
 	return nil
 }
 
-// chunk is what a stream has brought; err is io.EOF at its end.
+// chunk is the result of one receive. err is io.EOF at the end of the stream.
 type chunk struct {
 	data []byte
 	err  error
 }
 
-// copyOut writes what a stream brings. What goes wrong before its first bytes is a
-// problem; after them the connection is cut, so that nobody takes a part for the whole.
+// copyOut writes a stream to the response. An error before the first bytes is sent as a problem. A
+// later one aborts the connection, so that a partial body never looks complete.
 func (g *gateway) copyOut(w http.ResponseWriter, r *http.Request, contentType string, next func() ([]byte, error)) {
 	first := make(chan chunk, 1)
 	read := func() { data, err := next(); first <- chunk{data, err} }
@@ -147,9 +147,9 @@ func (g *gateway) copyOut(w http.ResponseWriter, r *http.Request, contentType st
 	}
 	for ; c.err == nil; c.data, c.err = next() {
 		if _, err := w.Write(c.data); err != nil {
-			return // the client is gone
+			return // the client disconnected
 		}
-		_ = http.NewResponseController(w).Flush() // not every writer can, as in tests
+		_ = http.NewResponseController(w).Flush() // unsupported by some writers, as in tests
 	}
 	if errors.Is(c.err, io.EOF) {
 		return
@@ -157,15 +157,15 @@ func (g *gateway) copyOut(w http.ResponseWriter, r *http.Request, contentType st
 	g.cutShort(r, c.err)
 }
 
-// cutShort cuts the connection, so that nobody takes a part for the whole.
+// cutShort aborts the connection, so that a partial body never looks complete.
 func (g *gateway) cutShort(r *http.Request, err error) {
 	if r.Context().Err() == nil {
-		g.a.logger.Info("a stream was cut short", "path", r.URL.Path, "error", problem.From(err))
+		g.a.logger.Info("aborted a response", "path", r.URL.Path, "error", problem.From(err))
 	}
 	panic(http.ErrAbortHandler)
 }
 
-// beginBytes sends the head of an answer whose body is bytes.
+// beginBytes sends the header of a raw response.
 func beginBytes(w http.ResponseWriter, contentType string) {
 	w.Header().Set("Content-Type", contentType)
 	w.Header().Set("X-Content-Type-Options", "nosniff")
@@ -190,25 +190,24 @@ func (g *gateway) restoreSnapshot(w http.ResponseWriter, r *http.Request) {
 	}
 	data, err := toJSON(resp)
 	if err != nil {
-		writeProblem(w, fmt.Errorf("writing the answer: %w", err))
+		writeProblem(w, fmt.Errorf("writing the response: %w", err))
 		return
 	}
 	w.Header().Set("Content-Type", jsonCodec{}.ContentType(nil))
-	_, _ = w.Write(data) // the client is gone if it fails
+	_, _ = w.Write(data) // fails only if the client disconnected
 }
 
-// sendBody sends a request's body in chunks. A client that stops sending loses its
-// connection after a while.
+// sendBody sends a request body in chunks. A stalled client is disconnected after a timeout.
 func sendBody(w http.ResponseWriter, r *http.Request, stream grpc.ClientStreamingClient[berthv1.SnapshotChunk, berthv1.RestoreSnapshotResponse]) error {
 	control := http.NewResponseController(w)
 	defer func() { _ = control.SetReadDeadline(time.Time{}) }()
 	buffer := make([]byte, chunkSize)
 	for {
-		_ = control.SetReadDeadline(time.Now().Add(bodyTimeout)) // not every writer can, as in tests
+		_ = control.SetReadDeadline(time.Now().Add(bodyTimeout)) // unsupported by some writers, as in tests
 		n, err := r.Body.Read(buffer)
 		if n > 0 {
 			if err := stream.Send(&berthv1.SnapshotChunk{Data: buffer[:n]}); err != nil {
-				return nil // the call is over, and its answer says why
+				return nil // the call has ended, and its response has the error
 			}
 		}
 		switch {

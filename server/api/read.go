@@ -14,18 +14,17 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// Headers of answers; over HTTP with capitals.
+// Response headers. They are capitalized over HTTP.
 const (
-	// HeaderIndex is the revision of what was asked for: wait for what comes after it by
-	// giving it as index.
+	// HeaderIndex is the result's revision. Pass it as index to wait for the next change.
 	HeaderIndex = "berth-index"
-	// HeaderKnownLeader says whether the server that answered knows a leader.
+	// HeaderKnownLeader reports whether the responding server knows a leader.
 	HeaderKnownLeader = "berth-known-leader"
-	// HeaderLastContact is how many milliseconds ago that server has heard its leader.
+	// HeaderLastContact is the time since that server's last leader contact, in milliseconds.
 	HeaderLastContact = "berth-last-contact-ms"
 )
 
-// How long a blocking query waits when it does not say, and at most.
+// The default and maximum wait of a blocking query.
 const (
 	defaultWait = 5 * time.Minute
 	maxWait     = 10 * time.Minute
@@ -37,8 +36,7 @@ type blocking interface {
 	GetWait() *durationpb.Duration
 }
 
-// read answers a query from the state, when what the topics name has changed since the
-// query's index or the wait is over.
+// read answers a query once the topics have changed since its index, or its wait has expired.
 func read[T any](ctx context.Context, a *API, q blocking, topics []state.Topic, look func(*state.View) (T, error)) (T, error) {
 	view, revision, err := a.wait(ctx, q, topics)
 	if err != nil {
@@ -49,7 +47,7 @@ func read[T any](ctx context.Context, a *API, q blocking, topics []state.Topic, 
 	return look(view)
 }
 
-// wait gives a view, and the revision of the topics in it.
+// wait returns a view, and the revision of the topics in it.
 func (a *API) wait(ctx context.Context, q blocking, topics []state.Topic) (*state.View, uint64, error) {
 	var over <-chan time.Time
 	for {
@@ -81,7 +79,8 @@ func (a *API) wait(ctx context.Context, q blocking, topics []state.Topic) (*stat
 	}
 }
 
-// revised is the newest revision of some topics, at least 1: as an index, 0 would not wait.
+// revised returns the latest revision of the topics. It is at least 1, because index 0 does not
+// block.
 func revised(view *state.View, topics []state.Topic) uint64 {
 	newest := uint64(1)
 	for _, t := range topics {
@@ -90,8 +89,7 @@ func revised(view *state.View, topics []state.Topic) uint64 {
 	return newest
 }
 
-// waitOf is how long a query may wait, with a little jitter so that those who came
-// together do not come back together.
+// waitOf returns a query's wait with jitter, so that simultaneous queries do not return together.
 func waitOf(q blocking) time.Duration {
 	wait := defaultWait
 	if q.GetWait() != nil {
@@ -103,8 +101,8 @@ func waitOf(q blocking) time.Duration {
 	return wait + rand.N(wait/16+1)
 }
 
-// setHeader adds a header to the answer. It fails only outside of a call, as in a test
-// that calls a handler by itself.
+// setHeader adds a response header. It fails only outside a call, as when a test calls a handler
+// directly.
 func setHeader(ctx context.Context, key, value string) {
 	_ = grpc.SetHeader(ctx, metadata.Pairs(key, value))
 }

@@ -185,11 +185,11 @@ func TestListRefuses(t *testing.T) {
 	m := newCluster(t, 1).members[0]
 	deep := strings.Repeat("(", 300) + `name == "x"` + strings.Repeat(")", 300)
 	tests := []struct{ query, field, reason string }{
-		{"page_size=10001", "page_size", "too many"},
+		{"page_size=10001", "page_size", "too large"},
 		{"page_size=-1", "page_size", "invalid syntax"},
-		{"page_token=!!!", "page_token", "not a page token"},
+		{"page_token=!!!", "page_token", "invalid page token"},
 		{"filter=" + urlEscape(`name ==`), "filter", ""},
-		{"filter=" + urlEscape(`nmae == "x"`), "filter", `no field "nmae"`},
+		{"filter=" + urlEscape(`nmae == "x"`), "filter", `unknown field "nmae"`},
 		{"filter=" + urlEscape(`priority == "high"`), "filter", ""},
 		{"filter=" + urlEscape(`priority is empty`), "filter", "does not fit"},
 		{"filter=" + urlEscape(`name matches "["`), "filter", "regular expression"},
@@ -200,11 +200,11 @@ func TestListRefuses(t *testing.T) {
 		{"wait=soon", "wait", "invalid duration"},
 		{"wait=-5s", "wait", "negative"},
 		{"stale=perhaps", "stale", ""},
-		{"namspace=x", "namspace", "no such parameter"},
+		{"namspace=x", "namspace", "unknown parameter"},
 		{"prefix=a&prefix=b", "prefix", "too many values"},
 		{"prefix=%ff", "prefix", "UTF-8"},
 		{"prefix=%zz", "query", ""},
-		{"wait.seconds=5", "wait.seconds", "no such parameter"},
+		{"wait.seconds=5", "wait.seconds", "unknown parameter"},
 	}
 	for _, test := range tests {
 		p := m.call(t, "GET", "/v1/jobs?"+test.query, "").problem(t, 400)
@@ -248,7 +248,7 @@ func TestFindById(t *testing.T) {
 	}{
 		"aaa":    {400, "too short"},
 		"twin":   {400, "cccc4444 (twin), dddd5555 (twin)"},
-		"eeee":   {404, "no node"},
+		"eeee":   {404, "not found"},
 		"%ff%fe": {400, "UTF-8"},
 	} {
 		p := m.call(t, "GET", "/v1/nodes/"+given, "").problem(t, want.status)

@@ -14,7 +14,7 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// reservationService is about nodes that are kept for some jobs.
+// reservationService manages node reservations.
 type reservationService struct {
 	berthv1.UnimplementedReservationServiceServer
 	a *API
@@ -45,7 +45,7 @@ func findReservation(view *state.View, field, name string) (*berthv1.Reservation
 	if r := view.Reservation(name); r != nil {
 		return r, nil
 	}
-	return nil, problem.New(problem.NotFound, field, "there is no reservation %q", name).WithRemedy("berth reservation list shows them")
+	return nil, problem.New(problem.NotFound, field, "reservation %q not found", name).WithRemedy("list the reservations with berth reservation list")
 }
 
 func (s reservationService) CreateReservation(ctx context.Context, q *berthv1.CreateReservationRequest) (*berthv1.Reservation, error) {
@@ -58,9 +58,9 @@ func (s reservationService) CreateReservation(ctx context.Context, q *berthv1.Cr
 	var err error
 	switch {
 	case q.GetCount() == 0 && len(r.GetNodeIds()) == 0:
-		return nil, problem.New(problem.Invalid, "reservation.node_ids", "the reservation has no nodes").WithRemedy("name nodes, or say how many with count")
+		return nil, problem.New(problem.Invalid, "reservation.node_ids", "the reservation has no nodes").WithRemedy("specify nodes or a count")
 	case q.GetCount() > 0 && len(r.GetNodeIds()) > 0:
-		return nil, problem.New(problem.Invalid, "count", "both nodes and a count were given").WithRemedy("leave one of them out")
+		return nil, problem.New(problem.Invalid, "count", "both nodes and a count were specified").WithRemedy("omit one of them")
 	case q.GetCount() > 0:
 		r.NodeIds, err = s.choose(view, q)
 	default:
@@ -76,15 +76,15 @@ func (s reservationService) CreateReservation(ctx context.Context, q *berthv1.Cr
 	return findReservation(s.a.store.View(), "name", r.GetName())
 }
 
-// checkReservation refuses what makes no sense whatever the state.
+// checkReservation performs the validation that does not depend on the state.
 func checkReservation(r *berthv1.Reservation) error {
 	const field = "reservation"
 	switch {
 	case !namePattern.MatchString(r.GetName()):
-		return problem.New(problem.Invalid, field+".name", "%q is not a name for a reservation", r.GetName()).
+		return problem.New(problem.Invalid, field+".name", "invalid reservation name %q", r.GetName()).
 			WithRemedy("use 1 to 64 lower-case letters, digits and hyphens")
 	case len(r.GetJobs())+len(r.GetNamespaces()) == 0:
-		return problem.New(problem.Invalid, field+".jobs", "nobody may use the reservation").WithRemedy(`name jobs as "namespace/job", or namespaces`)
+		return problem.New(problem.Invalid, field+".jobs", "the reservation has no users").WithRemedy(`specify namespaces, or jobs as "namespace/job"`)
 	case r.GetStartTime() != nil && r.GetEndTime() != nil && !r.GetStartTime().AsTime().Before(r.GetEndTime().AsTime()):
 		return problem.New(problem.Invalid, field+".end_time", "the reservation ends before it begins")
 	}
@@ -96,7 +96,7 @@ func checkReservation(r *berthv1.Reservation) error {
 	return nil
 }
 
-// nodeIDs are the ids of nodes that were named somehow, each once.
+// nodeIDs resolves node references to distinct IDs.
 func nodeIDs(view *state.View, given []string) ([]string, error) {
 	var ids []string
 	for _, name := range given {
@@ -111,7 +111,7 @@ func nodeIDs(view *state.View, given []string) ([]string, error) {
 	return ids, nil
 }
 
-// choose gives the emptiest nodes that meet the request and are free in its time.
+// choose returns the emptiest nodes that satisfy the request and are unreserved during its period.
 func (s reservationService) choose(view *state.View, q *berthv1.CreateReservationRequest) ([]string, error) {
 	taken := map[string]bool{}
 	for other := range view.Reservations() {
@@ -140,8 +140,8 @@ func (s reservationService) choose(view *state.View, q *berthv1.CreateReservatio
 		return nil, err
 	}
 	if n := int(q.GetCount()); n > len(chosen) {
-		return nil, problem.New(problem.Exhausted, "count", "%d nodes are wanted, and %d are ready, meet the constraints and are not reserved in that time", n, len(chosen)).
-			WithRemedy("ask for fewer, relax the constraints, or choose another time")
+		return nil, problem.New(problem.Exhausted, "count", "%d nodes were requested, but only %d are ready, satisfy the constraints and are unreserved in that period", n, len(chosen)).
+			WithRemedy("request fewer, relax the constraints, or choose another period")
 	}
 	return chosen[:q.GetCount()], nil
 }
@@ -156,7 +156,7 @@ func (s reservationService) DeleteReservation(ctx context.Context, q *berthv1.De
 	return &berthv1.DeleteReservationResponse{}, err
 }
 
-// checkClaim refuses a job that names a reservation which is not there or not for it.
+// checkClaim refuses a job whose reservation does not exist or does not include it.
 func checkClaim(ctx context.Context, view *state.View, job *berthv1.Job) error {
 	if job.GetReservation() == "" {
 		return nil

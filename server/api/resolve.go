@@ -10,21 +10,21 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// minPrefix is how many characters of an id are enough, where they are unique.
+// minPrefix is the minimum length of an ID prefix.
 const minPrefix = 4
 
-// maxCandidates is how many items an ambiguous prefix lists.
+// maxCandidates is the number of matches that the error for an ambiguous prefix lists.
 const maxCandidates = 8
 
-// kind is how items of one kind are found by what people give for an id.
+// kind resolves user-supplied IDs for one type of object.
 type kind[T any] struct {
 	noun  string // "allocation"
-	field string // of the requests: "alloc_id"
-	list  string // command that shows them
+	field string // request field, such as "alloc_id"
+	list  string // command that lists the objects
 	get   func(*state.View, string) (T, bool)
 	from  func(*state.View, string) iter.Seq[T]
 	id    func(T) string
-	words func(T) string // what tells it from another one
+	words func(T) string // describes an object in a list of matches
 }
 
 var allocs = kind[*berthv1.Alloc]{
@@ -51,18 +51,18 @@ var evaluations = kind[*berthv1.Evaluation]{
 	words: (*berthv1.Evaluation).GetJob,
 }
 
-// find gives the item of an id, or of a prefix that only one id has.
+// find returns the object with an ID or unique prefix.
 func (k kind[T]) find(view *state.View, given string) (T, error) {
 	var none T
 	if given == "" {
-		return none, problem.New(problem.Invalid, k.field, "no %s was named", k.noun)
+		return none, problem.New(problem.Invalid, k.field, "no %s specified", k.noun)
 	}
 	if item, ok := k.get(view, given); ok {
 		return item, nil
 	}
 	if len(given) < minPrefix {
-		return none, problem.New(problem.Invalid, k.field, "%q is too short for a prefix of an id", given).
-			WithRemedy("give at least %d characters", minPrefix)
+		return none, problem.New(problem.Invalid, k.field, "the ID prefix %q is too short", given).
+			WithRemedy("use at least %d characters", minPrefix)
 	}
 	var found []T
 	for item := range within(k.from(view, given), given, k.id, true) {
@@ -72,7 +72,7 @@ func (k kind[T]) find(view *state.View, given string) (T, error) {
 	}
 	switch len(found) {
 	case 0:
-		return none, problem.New(problem.NotFound, k.field, "there is no %s %q", k.noun, given).WithRemedy("%s shows them", k.list)
+		return none, problem.New(problem.NotFound, k.field, "%s %q not found", k.noun, given).WithRemedy("list them with %s", k.list)
 	case 1:
 		return found[0], nil
 	}
@@ -88,11 +88,11 @@ func (k kind[T]) ambiguous(given string, found []T) error {
 		}
 		names = append(names, k.id(item)+" ("+k.words(item)+")")
 	}
-	return problem.New(problem.Invalid, k.field, "%q stands for several %ss: %s", given, k.noun, strings.Join(names, ", ")).
-		WithRemedy("give more of the id")
+	return problem.New(problem.Invalid, k.field, "%q matches several %ss: %s", given, k.noun, strings.Join(names, ", ")).
+		WithRemedy("use a longer prefix")
 }
 
-// findNode gives the node of an id, of a unique prefix of one, or of a unique name.
+// findNode returns the node with an ID, unique ID prefix or unique name.
 func findNode(view *state.View, given string) (*berthv1.Node, error) {
 	if n := view.Node(given); n != nil || given == "" {
 		return nodes.find(view, given)
@@ -113,7 +113,7 @@ func findNode(view *state.View, given string) (*berthv1.Node, error) {
 	return nil, nodes.ambiguous(given, named)
 }
 
-// orList is "a, b or c".
+// orList formats "a, b or c".
 func orList(words []string) string {
 	if len(words) < 2 {
 		return strings.Join(words, "")

@@ -10,14 +10,14 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// schedulerService is for schedulers outside of Berth. What they claim and submit is the
-// leader's affair (package external); what they read comes from the state, as everywhere.
+// schedulerService serves external schedulers. Claims and plans are handled on the leader (package
+// external), and reads use the state.
 type schedulerService struct {
 	berthv1.UnimplementedSchedulerServiceServer
 	a *API
 }
 
-// desk is where schedulers are looked after, on the leader.
+// desk returns the leader's broker for external schedulers.
 func (s schedulerService) desk() (*external.Desk, error) {
 	if s.a.desk != nil {
 		if d := s.a.desk(); d != nil {
@@ -27,7 +27,7 @@ func (s schedulerService) desk() (*external.Desk, error) {
 	return nil, NotLeader(nil)
 }
 
-// onDesk carries a call out on the leader's desk.
+// onDesk executes a call on the leader's broker.
 func onDesk[Q, R any](s schedulerService, q Q, call func(*external.Desk, Q) (R, error)) (R, error) {
 	d, err := s.desk()
 	if err != nil {
@@ -53,7 +53,7 @@ func (s schedulerService) RenewLease(_ context.Context, q *berthv1.RenewLeaseReq
 	return onDesk(s, q, (*external.Desk).Renew)
 }
 
-// ClaimEvaluations ends with this server, as other waits do.
+// ClaimEvaluations is aborted when the server shuts down, like other waits.
 func (s schedulerService) ClaimEvaluations(ctx context.Context, q *berthv1.ClaimEvaluationsRequest) (*berthv1.ClaimEvaluationsResponse, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -76,8 +76,8 @@ func (s schedulerService) SubmitPlan(ctx context.Context, q *berthv1.SubmitPlanR
 	})
 }
 
-// ReadSnapshot tells the fleet at one revision. Whoever reads it slowly holds nobody up:
-// the view is a copy.
+// ReadSnapshot streams the fleet at one revision. A slow reader blocks nothing, because the view
+// is immutable.
 func (s schedulerService) ReadSnapshot(q *berthv1.ReadSnapshotRequest, stream grpc.ServerStreamingServer[berthv1.FleetRecord]) error {
 	view := s.a.store.View()
 	send := func(r *berthv1.FleetRecord) error { return stream.Send(r) }

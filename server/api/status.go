@@ -11,15 +11,15 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// statusService is about the server that is asked, and its cluster; events.go has its
-// event stream.
+// statusService reports on the responding server and its cluster. Its event stream is in
+// events.go.
 type statusService struct {
 	berthv1.UnimplementedStatusServiceServer
 	a *API
 }
 
-// outOfTouch is for how long a server may not hear its leader and still call itself
-// healthy. Elections are over long before.
+// outOfTouch is how long a server stays healthy without leader contact. It is much longer than an
+// election.
 const outOfTouch = 10 * time.Second
 
 func (s statusService) GetMembers(context.Context, *berthv1.GetMembersRequest) (*berthv1.GetMembersResponse, error) {
@@ -28,11 +28,11 @@ func (s statusService) GetMembers(context.Context, *berthv1.GetMembersRequest) (
 
 func (s statusService) JoinServers(ctx context.Context, q *berthv1.JoinServersRequest) (*berthv1.JoinServersResponse, error) {
 	if len(q.GetAddresses()) == 0 {
-		return nil, problem.New(problem.Invalid, "addresses", "no address was given").
-			WithRemedy("give the gossip address of a server, such as 10.0.0.1:7463")
+		return nil, problem.New(problem.Invalid, "addresses", "no address specified").
+			WithRemedy("specify the gossip address of a server, such as 10.0.0.1:7463")
 	}
 	n, err := s.a.gossip.Join(ctx, q.GetAddresses())
-	if n > 0 { // one that answers is enough: gossip tells of the others
+	if n > 0 { // one is enough, because gossip spreads the rest
 		return &berthv1.JoinServersResponse{Joined: uint32(n)}, nil
 	}
 	return &berthv1.JoinServersResponse{}, err
@@ -57,7 +57,7 @@ func (s statusService) GetHealth(context.Context, *berthv1.GetHealthRequest) (*b
 	case address == "":
 		h.Healthy, h.Reason = false, "there is no leader"
 	case contact > outOfTouch:
-		h.Healthy, h.Reason = false, "the leader was last heard "+contact.Round(time.Second).String()+" ago"
+		h.Healthy, h.Reason = false, "no contact with the leader for "+contact.Round(time.Second).String()
 	}
 	return h, nil
 }

@@ -18,11 +18,10 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// maxVariable bounds a variable: its keys and values together, in bytes. With it an entry
-// of the log is full.
+// maxVariable limits a variable's keys and values in bytes, so that it fits in a log entry.
 const maxVariable = 60 << 10
 
-// variableService is about variables.
+// variableService manages variables.
 type variableService struct {
 	berthv1.UnimplementedVariableServiceServer
 	a *API
@@ -54,7 +53,7 @@ func (s variableService) decrypted(view *state.View, stored iter.Seq[*berthv1.Va
 
 func variableKey(v *berthv1.Variable) string { return state.JobKey(v.GetNamespace(), v.GetName()) }
 
-// pageOfVariables is the variables to look at for a page.
+// pageOfVariables returns a page's candidates.
 func pageOfVariables(view *state.View, namespace string, p *pager[*berthv1.Variable]) iter.Seq[*berthv1.Variable] {
 	fromNamespace, fromName, _ := strings.Cut(p.from, "/")
 	if namespace == anyNamespace {
@@ -79,7 +78,7 @@ func findVariable(view *state.View, namespace, name string) (*berthv1.Variable, 
 	if v := view.Variable(namespace, name); v != nil {
 		return v, nil
 	}
-	return nil, problem.New(problem.NotFound, "name", "there is no variable %q in namespace %q", name, namespace).WithRemedy("berth var list shows them")
+	return nil, problem.New(problem.NotFound, "name", "variable %q not found in namespace %q", name, namespace).WithRemedy("list the variables with berth var list")
 }
 
 func (s variableService) SetVariable(ctx context.Context, q *berthv1.SetVariableRequest) (*berthv1.Variable, error) {
@@ -127,7 +126,7 @@ func validVariableName(name string) bool {
 	return variableName.MatchString(name) && (!strings.Contains(name, "/") || fs.ValidPath(name))
 }
 
-// checkVariable refuses what makes no sense whatever the state.
+// checkVariable performs the validation that does not depend on the state.
 func checkVariable(v *berthv1.Variable) error {
 	if !validVariableName(v.GetName()) {
 		return problem.New(problem.Invalid, "variable.name", "invalid variable name %.140q", v.GetName()).
@@ -141,8 +140,8 @@ func checkVariable(v *berthv1.Variable) error {
 		size += len(key) + len(v.GetItems()[key])
 	}
 	if size > maxVariable {
-		return problem.New(problem.Invalid, "variable.items", "the variable has %d KiB, and at most %d KiB are possible", (size+1023)>>10, maxVariable>>10).
-			WithRemedy("divide it into several, or keep large files where tasks can fetch them")
+		return problem.New(problem.Invalid, "variable.items", "the variable has %d KiB; the limit is %d KiB", (size+1023)>>10, maxVariable>>10).
+			WithRemedy("split it into several variables, or have tasks download large files")
 	}
 	return nil
 }
@@ -152,11 +151,11 @@ func checkVariableAt(stored *berthv1.Variable, name string, revision uint64) err
 	case stored.GetModifyRevision() == revision:
 		return nil
 	case stored == nil:
-		return problem.New(problem.Conflict, "check_revision", "variable %q is to be at revision %d, and does not exist", name, revision).
-			WithRemedy("check for revision 0 to make a new one")
+		return problem.New(problem.Conflict, "check_revision", "expected variable %q at revision %d, but it does not exist", name, revision).
+			WithRemedy("check for revision 0 to create a variable")
 	}
-	return problem.New(problem.Conflict, "check_revision", "variable %q is to be at revision %d, and is at %d", name, revision, stored.GetModifyRevision()).
-		WithRemedy("somebody has changed it: read it again and decide anew")
+	return problem.New(problem.Conflict, "check_revision", "expected variable %q at revision %d, but it is at %d", name, revision, stored.GetModifyRevision()).
+		WithRemedy("it was changed concurrently: read it again and retry")
 }
 
 func (s variableService) DeleteVariable(ctx context.Context, q *berthv1.DeleteVariableRequest) (*berthv1.DeleteVariableResponse, error) {

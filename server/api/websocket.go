@@ -14,14 +14,13 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Sessions of exec and attach over a WebSocket: every message is a frame as JSON, the
-// first one is start (its alloc_id comes from the path). A session that fails ends with
-// {"error": {...}} and a close.
+// Exec and attach sessions over WebSockets. Every message is a JSON frame. The first is start,
+// whose alloc_id comes from the path. A failed session ends with {"error": {...}} and a close.
 
 // maxFrame is the largest message of a session, in bytes.
 const maxFrame = 1 << 20
 
-// pingPeriod keeps a quiet session alive through what stands in between.
+// pingPeriod keeps idle sessions alive through proxies.
 const pingPeriod = 30 * time.Second
 
 func (g *gateway) exec(w http.ResponseWriter, r *http.Request) {
@@ -54,7 +53,8 @@ func (g *gateway) attach(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// overWebSocket has a session on a WebSocket, and closes it as the session ended.
+// overWebSocket runs a session on a WebSocket, and closes it with a status that reflects the
+// result.
 func overWebSocket(w http.ResponseWriter, r *http.Request, session func(context.Context, context.CancelFunc, *websocket.Conn) error) {
 	if len(r.URL.Query()) > 0 {
 		writeProblem(w, problem.New(problem.Invalid, "query", "a session takes its parameters in its first frame"))
@@ -62,7 +62,7 @@ func overWebSocket(w http.ResponseWriter, r *http.Request, session func(context.
 	}
 	ws, err := websocket.Accept(w, r, &websocket.AcceptOptions{Subprotocols: []string{webSocketProtocol}})
 	if err != nil {
-		return // Accept has answered
+		return // Accept has written the response
 	}
 	ws.SetReadLimit(maxFrame)
 	ctx, cancel := context.WithCancel(callOf(r))
@@ -92,8 +92,8 @@ func readStart(ctx context.Context, ws *websocket.Conn, frame proto.Message, is 
 	return nil
 }
 
-// carry takes frames from a WebSocket to a stream and back, until the stream has ended.
-// cancel ends ctx, which is the stream's.
+// carry relays frames between a WebSocket and a stream until the stream ends. cancel cancels ctx,
+// the stream's context.
 func carry[F proto.Message](ctx context.Context, cancel context.CancelFunc, a *API, ws *websocket.Conn, stream interface {
 	Send(F) error
 	Recv() (F, error)
@@ -105,13 +105,13 @@ func carry[F proto.Message](ctx context.Context, cancel context.CancelFunc, a *A
 	a.start(func() {
 		for {
 			frame := blank()
-			if err := readFrame(ctx, ws, frame); err != nil { // the client has gone, or sends what is no frame
+			if err := readFrame(ctx, ws, frame); err != nil { // the client disconnected or sent an invalid frame
 				refused <- err
 				cancel()
 				return
 			}
 			if stream.Send(frame) != nil {
-				return // the call is over, and Recv says why
+				return // the call has ended, and Recv returns the error
 			}
 		}
 	})
@@ -157,7 +157,7 @@ func ping(ctx context.Context, ws *websocket.Conn) {
 func readFrame(ctx context.Context, ws *websocket.Conn, frame proto.Message) error {
 	_, data, err := ws.Read(ctx)
 	if err != nil {
-		return problem.New(problem.Canceled, "", "the client has gone: %w", err)
+		return problem.New(problem.Canceled, "", "the client disconnected: %w", err)
 	}
 	return unmarshalJSON(data, frame)
 }

@@ -16,7 +16,7 @@ import (
 
 const defaultNamespace = fsm.DefaultNamespace
 
-// propose makes a fact durable. What the state has against it is the error.
+// propose commits a log entry. If the FSM rejects it, that is the error.
 func (a *API) propose(ctx context.Context, set func(*berthv1.LogEntry)) (fsm.Result, error) {
 	entry := fsm.NewEntry(time.Now(), set)
 	if size, limit := proto.Size(entry), fsm.SizeLimit(entry); size > limit {
@@ -29,13 +29,13 @@ func (a *API) propose(ctx context.Context, set func(*berthv1.LogEntry)) (fsm.Res
 	return result, result.Err
 }
 
-// tooLarge is the problem of a change that does not fit into an entry of the log.
+// tooLarge returns the error for a change that exceeds the size of a log entry.
 func tooLarge(size, limit int) error {
 	return problem.New(problem.Invalid, "", "this takes %d KiB in the servers' log, and at most %d KiB fit", (size+1023)>>10, limit>>10).
-		WithRemedy("make it smaller: shorter env, meta and config values, or several jobs")
+		WithRemedy("shorten env, meta and config values, or split the job")
 }
 
-// newEvaluation is a reason to look at a job, not looked at yet.
+// newEvaluation returns a pending evaluation of a job.
 func newEvaluation(job *berthv1.Job, trigger berthv1.Evaluation_Trigger) *berthv1.Evaluation {
 	now := timestamppb.Now()
 	return &berthv1.Evaluation{
@@ -44,7 +44,7 @@ func newEvaluation(job *berthv1.Job, trigger berthv1.Evaluation_Trigger) *berthv
 	}
 }
 
-// evaluate has a job looked at again.
+// evaluate requests an evaluation of a job.
 func (a *API) evaluate(ctx context.Context, job *berthv1.Job, trigger berthv1.Evaluation_Trigger) (*berthv1.Evaluation, error) {
 	eval := newEvaluation(job, trigger)
 	_, err := a.propose(ctx, func(e *berthv1.LogEntry) {
@@ -61,6 +61,6 @@ func checkNamespaceName(field, name string) error {
 	if namePattern.MatchString(name) {
 		return nil
 	}
-	return problem.New(problem.Invalid, field, "%q is not a name for a namespace", name).
+	return problem.New(problem.Invalid, field, "invalid namespace name %q", name).
 		WithRemedy("use 1 to 64 lower-case letters, digits and hyphens")
 }

@@ -15,7 +15,7 @@ type object = jsonObject
 
 type jsonObject map[string]any
 
-// object is a member that is an object; it is made where it is missing.
+// object returns an object member, creating it if it is missing.
 func (o jsonObject) object(name string) jsonObject {
 	switch m := o[name].(type) {
 	case jsonObject:
@@ -48,7 +48,7 @@ func info() object {
 	}
 }
 
-// finishPaths sets right what the plugin cannot know of the operations.
+// finishPaths corrects the operations where the plugin lacks information.
 func finishPaths(paths object) error {
 	for path := range paths {
 		item := paths.object(path)
@@ -74,13 +74,13 @@ func finishPaths(paths object) error {
 		}
 	}
 	paths.object("/v1/health").object("get").object("responses")["503"] = object{
-		"description": "The server cannot serve; reason says why.",
+		"description": "The server cannot serve requests; see reason.",
 		"content":     content("application/json", ref("berth.v1.Health")),
 	}
 	return nil
 }
 
-// tagOf is how a service is called where it is not gRPC.
+// tagOf returns a service's OpenAPI tag.
 func tagOf(service string) string { return strings.TrimSuffix(service, "Service") }
 
 func finishTags(tags any) {
@@ -94,7 +94,7 @@ func finishTags(tags any) {
 	}
 }
 
-// methodOf finds the method that an operation is of.
+// methodOf returns the method of an operation.
 func methodOf(op object) (protoreflect.MethodDescriptor, error) {
 	id, _ := op["operationId"].(string)
 	service, name, _ := strings.Cut(id, "_")
@@ -130,10 +130,10 @@ func readHeaders() object {
 		return object{"description": description, "schema": schema}
 	}
 	return object{
-		"Berth-Index": header("Revision of what was asked for. As index, it waits for what comes after it.",
+		"Berth-Index": header("Revision of the result. Pass it as index to wait for the next change.",
 			object{"type": "string", "format": "uint64"}),
-		"Berth-Known-Leader":    header("Whether the server that was asked knows a leader.", object{"type": "boolean"}),
-		"Berth-Last-Contact-Ms": header("How many milliseconds ago that server heard the leader.", object{"type": "integer"}),
+		"Berth-Known-Leader":    header("Whether the responding server knows a leader.", object{"type": "boolean"}),
+		"Berth-Last-Contact-Ms": header("Milliseconds since that server's last contact with the leader.", object{"type": "integer"}),
 	}
 }
 
@@ -141,7 +141,7 @@ func finishSchemas(components object) {
 	schemas := components.object("schemas")
 	delete(schemas, "google.rpc.Status")
 	schemas["Error"] = object{
-		"type": "object", "description": "Error is what every answer with a status from 400 on carries.",
+		"type": "object", "description": "Error is the body of every response with a status of 400 or above.",
 		"properties": object{"error": ref("berth.v1.Problem")}, "required": []any{"error"},
 	}
 }
@@ -153,7 +153,7 @@ func content(mediaType string, schema object) object {
 }
 
 func errorResponse() object {
-	return object{"description": "What was wrong, where, and what to do about it.", "content": content("application/json", ref("Error"))}
+	return object{"description": "The location, cause and remedy of the error.", "content": content("application/json", ref("Error"))}
 }
 
 // snakeNames maps the lower camel case names that the plugin writes to the schema's.
@@ -178,7 +178,7 @@ func snakeNames() map[string]string {
 	return names
 }
 
-// rename gives properties, required fields and parameters the schema's names.
+// rename applies the schema's names to properties, required fields and parameters.
 func rename(v any, names map[string]string) {
 	switch v := v.(type) {
 	case object:

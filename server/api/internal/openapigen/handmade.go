@@ -1,7 +1,7 @@
 package main
 
-// handmade is the routes that the schema cannot describe, or describes otherwise than
-// they are over HTTP. A test of package api compares them with what is served.
+// handmade describes the routes that the schema omits or describes differently. A test in package
+// api compares them with the served routes.
 func handmade() map[string]map[string]object {
 	return map[string]map[string]object{
 		"/v1/allocs/{alloc_id}/exec":     {"get": execRoute()},
@@ -36,7 +36,7 @@ func parameter(in, name, description, kind string) object {
 }
 
 func allocID() object {
-	return parameter("path", "alloc_id", "Id of an allocation, or a unique prefix of one.", "string")
+	return parameter("path", "alloc_id", "ID or unique prefix of an allocation.", "string")
 }
 
 func execRoute() object {
@@ -45,16 +45,16 @@ func execRoute() object {
 		"{\"start\": {\"task\": ..., \"command\": [...], \"tty\": true, \"size\": {\"columns\": 80, \"rows\": 24}, \"env\": {...}}}. " +
 		"Then the client sends {\"stdin\": <base64>}, {\"stdin_close\": true} and {\"resize\": {...}}, the server {\"stdout\": <base64>}, " +
 		"{\"stderr\": <base64>} and last {\"exit\": {\"code\": 0, \"signal\": 0}}. A session that fails ends with an Error and a close."
-	op["responses"] = object{"101": object{"description": "The session begins."}}
+	op["responses"] = object{"101": object{"description": "The session starts."}}
 	return op
 }
 
 func attachRoute() object {
-	op := operation("AllocService_Attach", "Alloc", "Attach joins a task's console or display, over a WebSocket.", []any{allocID()}, object{})
+	op := operation("AllocService_Attach", "Alloc", "Attach connects to a task's console or display over a WebSocket.", []any{allocID()}, object{})
 	op["description"] = "Every message is an AttachFrame as JSON text. The first one, from the client, is " +
 		"{\"start\": {\"task\": ..., \"channel\": \"console\"}} (or \"vnc\"). Then both sides send {\"data\": <base64>}, " +
 		"and the server last {\"done\": true}. A session that fails ends with an Error and a close."
-	op["responses"] = object{"101": object{"description": "The session begins."}}
+	op["responses"] = object{"101": object{"description": "The session starts."}}
 	return op
 }
 
@@ -63,58 +63,58 @@ func machineConsoleRoute() object {
 		[]any{parameter("path", "machine", "Name, ID or unique ID prefix.", "string")}, object{})
 	op["description"] = "Every message is a MachineConsoleFrame as JSON text. The client's first is {\"start\": {\"recorded\": false}}. " +
 		"Then both sides send {\"data\": <base64>}. A session that fails ends with an Error and a close."
-	op["responses"] = object{"101": object{"description": "The session begins."}}
+	op["responses"] = object{"101": object{"description": "The session starts."}}
 	return op
 }
 
 func logsRoute() object {
-	return operation("AllocService_Logs", "Alloc", "Logs streams a task's output as it is, or, where the client accepts application/x-ndjson, as frames.", []any{
+	return operation("AllocService_Logs", "Alloc", "Logs streams a task's output as raw bytes, or as frames if the client accepts application/x-ndjson.", []any{
 		allocID(),
-		parameter("query", "task", "May be empty where the group has one task.", "string"),
+		parameter("query", "task", "May be empty if the group has one task.", "string"),
 		parameter("query", "stream", "stdout (default) or stderr.", "string"),
-		parameter("query", "follow", "Go on as more is written.", "boolean"),
-		parameter("query", "tail_bytes", "Start so many bytes before the end; without it, and without from_start: 10 KiB.", "integer"),
-		parameter("query", "tail_lines", "Start that many lines before the end; over tail_bytes.", "integer"),
-		parameter("query", "from_start", "Start at the beginning of what is kept.", "boolean"),
+		parameter("query", "follow", "Keep streaming new output.", "boolean"),
+		parameter("query", "tail_bytes", "Start this many bytes before the end. Default: 10 KiB, unless from_start is set.", "integer"),
+		parameter("query", "tail_lines", "Start this many lines before the end. Overrides tail_bytes.", "integer"),
+		parameter("query", "from_start", "Start at the oldest retained output.", "boolean"),
 	}, bytesOrFrames("text/plain", "berth.v1.LogFrame"))
 }
 
 func readRoute() object {
-	return operation("AllocService_ReadFile", "Alloc", "ReadFile streams a file as it is, or, where the client accepts application/x-ndjson, as chunks.", []any{
+	return operation("AllocService_ReadFile", "Alloc", "ReadFile streams a file as raw bytes, or as chunks if the client accepts application/x-ndjson.", []any{
 		allocID(),
-		parameter("query", "path", "Path inside the allocation's directory.", "string"),
+		parameter("query", "path", "Path relative to the allocation directory.", "string"),
 		parameter("query", "offset", "Start at this byte.", "integer"),
-		parameter("query", "limit", "So many bytes at most; 0: to the end.", "integer"),
-		parameter("query", "follow", "Go on as more is written.", "boolean"),
+		parameter("query", "limit", "Maximum number of bytes. 0: to the end.", "integer"),
+		parameter("query", "follow", "Keep streaming appended data.", "boolean"),
 	}, bytesOrFrames("application/octet-stream", "berth.v1.FileChunk"))
 }
 
 func exportRoute() object {
-	return operation("BackupService_ExportAlloc", "Backup", "ExportAlloc gives a machine's disk, or with format ova the machine, as a file, or, where the client accepts application/x-ndjson, as frames.", []any{
+	return operation("BackupService_ExportAlloc", "Backup", "ExportAlloc streams a VM's disk, or the whole VM with format ova, as a file, or as frames if the client accepts application/x-ndjson.", []any{
 		allocID(),
-		parameter("query", "task", "May be empty where the group has one task.", "string"),
-		parameter("query", "disk", "May be empty where the machine has one, and for the whole machine.", "string"),
-		parameter("query", "format", "qcow2 (default), raw, or ova: the whole machine for another hypervisor.", "string"),
-		parameter("query", "snapshot", "The disks as they were at this snapshot; empty: as they are now.", "string"),
-		parameter("query", "consistent", "The guest's agent freezes the file systems for the instant.", "boolean"),
+		parameter("query", "task", "May be empty if the group has one task.", "string"),
+		parameter("query", "disk", "May be empty if the VM has one disk, or when exporting the whole VM.", "string"),
+		parameter("query", "format", "qcow2 (default), raw, or ova to export the whole VM.", "string"),
+		parameter("query", "snapshot", "Export the disks as of this snapshot. Empty: their current state.", "string"),
+		parameter("query", "consistent", "Freeze the file systems through the guest agent while the copy starts.", "boolean"),
 	}, bytesOrFrames("application/octet-stream", "berth.v1.CopyFrame"))
 }
 
 func bytesOrFrames(mediaType, frame string) object {
 	types := content(mediaType, object{"type": "string", "format": "binary"})
 	types["application/x-ndjson"] = object{"schema": ref(frame)}
-	return object{"description": "The bytes. The connection is cut where they end too early.", "content": types}
+	return object{"description": "The raw bytes. The connection is aborted if they are incomplete.", "content": types}
 }
 
 func saveRoute() object {
-	return operation("OperatorService_SaveSnapshot", "Operator", "SaveSnapshot gives a snapshot of the whole state as a file.",
-		[]any{parameter("query", "stale", "The asked server gives its own state.", "boolean")},
+	return operation("OperatorService_SaveSnapshot", "Operator", "SaveSnapshot returns a snapshot of the whole state as a file.",
+		[]any{parameter("query", "stale", "Let any server return its local state.", "boolean")},
 		object{"description": "The snapshot.", "content": content("application/octet-stream", object{"type": "string", "format": "binary"})})
 }
 
 func restoreRoute() object {
-	op := operation("OperatorService_RestoreSnapshot", "Operator", "RestoreSnapshot replaces the whole state by a snapshot.", nil, object{
-		"description": "What was restored.",
+	op := operation("OperatorService_RestoreSnapshot", "Operator", "RestoreSnapshot replaces the whole state with a snapshot.", nil, object{
+		"description": "The restored snapshot.",
 		"content": content("application/json", object{"type": "object", "properties": map[string]any{
 			"revision":   object{"type": "string", "format": "uint64"},
 			"cluster_id": object{"type": "string"},
@@ -127,7 +127,7 @@ func restoreRoute() object {
 }
 
 func metricsRoute() object {
-	return operation("Metrics", "Status", "Metrics of the asked server for Prometheus.", nil,
+	return operation("Metrics", "Status", "Prometheus metrics of the responding server.", nil,
 		object{"description": "The metrics.", "content": content("text/plain", object{"type": "string"})})
 }
 

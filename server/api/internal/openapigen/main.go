@@ -1,7 +1,6 @@
-// Command openapigen makes server/api/openapi.json of what protoc-gen-openapiv3 writes
-// for the files with services. That plugin knows the schema; this knows what the HTTP
-// side makes of it: names as in the schema, Berth's error, streams of lines or bytes,
-// headers, and the routes that no annotation can describe. `go generate ./server/api` runs both.
+// Command openapigen generates server/api/openapi.json from the output of protoc-gen-openapiv3. It
+// adds what the plugin cannot derive from the schema: field names as served, Berth's error type,
+// line and byte streams, headers and hand-written routes. `go generate ./server/api` runs both.
 package main
 
 import (
@@ -39,8 +38,8 @@ func generate(root string) error {
 	return os.WriteFile(filepath.Join(root, "server", "api", "openapi.json"), finished, 0o644)
 }
 
-// rawDocument runs the plugin in a temporary folder and makes one document of those that
-// it writes, one for each file with services.
+// rawDocument runs the plugin in a temporary directory and merges its documents, of which there is
+// one per file with services.
 func rawDocument(root string) (object, error) {
 	temp, err := os.MkdirTemp("", "openapigen")
 	if err != nil {
@@ -71,8 +70,8 @@ func rawDocument(root string) (object, error) {
 	return whole, nil
 }
 
-// merge takes another document in: lists of tags are joined, and where both have a member
-// (a message that two files use) it is the same in both.
+// merge merges another document. Tag lists are concatenated. A member that both have, such as a
+// shared message, is identical in both.
 func merge(into, other map[string]any) {
 	for name, theirs := range other {
 		switch mine := into[name].(type) {
@@ -90,8 +89,8 @@ func merge(into, other map[string]any) {
 	}
 }
 
-// finish makes the document that is served of the plugin's. The same input gives the
-// same bytes: maps are written in the order of their keys.
+// finish turns the plugin's document into the served one. The output is deterministic, because
+// maps are written in key order.
 func finish(doc object) ([]byte, error) {
 	doc["info"] = info()
 	finishTags(doc["tags"])
