@@ -1,4 +1,4 @@
-// Package sim holds what is simulated on the scheduler: sim/trace reads recorded
-// workloads, sim/replay offers them to a policy. Like the scheduler itself it does no
-// I/O: the command opens the files and brings the random numbers.
+// Package sim groups the scheduler's simulations: trace replays, what-if questions and the
+// placement benchmark. Like the scheduler, they do no I/O. The caller opens files and supplies
+// random numbers.
 package sim

@@ -1,7 +1,6 @@
-// Package bench measures placement: a fleet of drawn nodes, filled with drawn asks, under
-// steady churn, placed by the scheduler and by policies of others in turn, each on its own
-// copy of the fleet with the same stream of asks. It is pure but for the meter that its
-// caller gives it; the caller is `berth sim bench`.
+// Package bench measures placement under steady churn on a generated fleet. The scheduler and
+// reference policies take turns, each on its own copy of the fleet with the same stream of asks.
+// The package is deterministic apart from the caller's Meter.
 package bench
 
 import (
@@ -13,51 +12,51 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// Config says what is measured.
+// Config describes a benchmark run.
 type Config struct {
 	Nodes   int     `json:"nodes"`
 	Cells   string  `json:"cells"` // mixed, 1, 2, 4, 8
-	Asks    int     `json:"asks"`  // that are placed while measured
+	Asks    int     `json:"asks"`  // placed during the measurement
 	Shapes  int     `json:"shapes"`
-	Util    float64 `json:"util"` // part of the CPU or memory that is granted, 0..1
+	Util    float64 `json:"util"` // fraction of CPU or memory in use
 	JobSize int     `json:"job_size"`
-	Classes int     `json:"classes"` // constraint classes; 0: no constraints
+	Classes int     `json:"classes"` // constraint classes; 0 for no constraints
 	Spread  bool    `json:"spread"`
 	Verify  bool    `json:"verify"`
 	Seed    uint64  `json:"seed"`
-	// References names those to measure; nil: all, empty: none.
+	// References names the reference policies to measure. Nil means all, and an empty list none.
 	References []string `json:"-"`
 }
 
-// Bounds of what a Config may ask for.
+// Limits of a Config.
 const (
 	maxNodes  = 1 << 20
 	maxShapes = 4096
 	maxClass  = 256
 )
 
-// Check says what of the configuration makes no sense, with the flag's name.
+// Check returns an error that names the flag of an invalid setting.
 func (c *Config) Check() error {
 	_, err := hardwareOf(c.Cells)
 	switch {
 	case err != nil:
 		return fmt.Errorf("-cells: %w", err)
 	case c.Nodes < 1 || c.Nodes > maxNodes:
-		return fmt.Errorf("-nodes: %d is not from 1 to %d", c.Nodes, maxNodes)
+		return fmt.Errorf("-nodes: %d is not between 1 and %d", c.Nodes, maxNodes)
 	case c.Asks < 1:
-		return fmt.Errorf("-asks: there must be at least 1, not %d", c.Asks)
+		return fmt.Errorf("-asks: must be at least 1, got %d", c.Asks)
 	case c.Shapes < 1 || c.Shapes > maxShapes:
-		return fmt.Errorf("-shapes: %d is not from 1 to %d", c.Shapes, maxShapes)
+		return fmt.Errorf("-shapes: %d is not between 1 and %d", c.Shapes, maxShapes)
 	case !(c.Util > 0 && c.Util <= 1):
-		return fmt.Errorf("-util: %v is not above 0 and at most 1", c.Util)
+		return fmt.Errorf("-util: must be above 0 and at most 1, got %v", c.Util)
 	case c.JobSize < 1 || c.JobSize > 100_000:
-		return fmt.Errorf("-job-size: %d is not from 1 to 100000", c.JobSize)
+		return fmt.Errorf("-job-size: %d is not between 1 and 100000", c.JobSize)
 	case c.Classes < 0 || c.Classes > maxClass:
-		return fmt.Errorf("-classes: %d is not from 0 to %d", c.Classes, maxClass)
+		return fmt.Errorf("-classes: %d is not between 0 and %d", c.Classes, maxClass)
 	}
 	for _, name := range c.References {
 		if referenceNamed(name) == nil {
-			return fmt.Errorf("-references: there is no %q; there are full_scan, log2_sample, power_of_two and sample_5_percent", name)
+			return fmt.Errorf("-references: unknown policy %q: use full_scan, log2_sample, power_of_two or sample_5_percent", name)
 		}
 	}
 	return nil
@@ -75,27 +74,27 @@ func referenceNamed(name string) *policy {
 }
 
 const (
-	// perSlice is how many placements the engine makes between two readings of the clock.
+	// perSlice is the number of the engine's placements between two clock readings.
 	perSlice = 64
-	// perTurn is how many slices a side has in a row: some milliseconds. After much shorter turns
-	// each would be measured fetching what the others have pushed out of the processor's caches.
+	// perTurn is the number of consecutive slices of one side, a few milliseconds. Much shorter
+	// turns would measure refilling the CPU caches after the other sides.
 	perTurn = 32
-	// countEvery so many slices allocated objects are counted, which stops the world.
+	// countEvery is the interval, in slices, for counting heap allocations, which stops the world.
 	countEvery = 16
-	// looksPerSlice bounds what a reference looks at in a slice: slow ones place fewer.
-	looksPerSlice = perSlice * 256
-	// mostWarm is how many slices go by before measuring, at most.
-	mostWarm = 64
-	// looksToFollow bounds what a reference may look at to fill its own fleet and to place
-	// every ask that the engine places; one that would need more starts from what the engine
-	// has placed, and places fewer.
-	looksToFollow = 120_000_000
-	// quality is the part granted at which what is left whole is counted.
-	quality = 0.7
+	// visitsPerSlice limits the nodes that a reference visits in a slice, so slow ones place fewer
+	// asks.
+	visitsPerSlice = perSlice * 256
+	// maxWarmup is the maximum number of warm-up slices.
+	maxWarmup = 64
+	// maxVisits limits the node visits for a reference to fill its own fleet and place every
+	// ask. A slower one starts from the engine's fleet and places fewer.
+	maxVisits = 120_000_000
+	// fragmentationUtil is the utilisation at which fragmentation is measured.
+	fragmentationUtil = 0.7
 )
 
-// Run measures. Progress, in words, goes to say.
-func Run(cfg Config, meter Meter, say func(format string, args ...any)) (*Result, error) {
+// Run runs the benchmark and reports its progress to say.
+func Run(cfg Config, meter Meter, progress func(format string, args ...any)) (*Result, error) {
 	if err := cfg.Check(); err != nil {
 		return nil, err
 	}
@@ -104,20 +103,20 @@ func Run(cfg Config, meter Meter, say func(format string, args ...any)) (*Result
 		return nil, err
 	}
 	result := &Result{Config: cfg, Reference: map[string]*Figures{}}
-	memory, err := w.memory(result, say)
+	memory, err := w.memory(result, progress)
 	if err != nil {
 		return nil, err
 	}
-	sides, err := w.others(memory, say)
+	sides, err := w.others(memory, progress)
 	if err != nil {
 		return nil, err
 	}
 	sides = append([]*side{memory}, sides...)
-	if err := w.churn(sides, say); err != nil {
+	if err := w.churn(sides, progress); err != nil {
 		return nil, err
 	}
 	for _, s := range sides {
-		say("looking at what %s has left whole", s.name)
+		progress("measuring the fragmentation of %s", s.name)
 		out := result.Engine
 		if s != memory {
 			out = &Figures{}
@@ -133,7 +132,7 @@ func newWorld(cfg *Config, meter Meter) (*world, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &draws{cfg.Seed}
+	d := &rng{cfg.Seed}
 	w := &world{cfg: cfg, meter: meter, nodes: drawNodes(cfg.Nodes, cfg.Classes, types, d)}
 	w.overhead, w.capacity = overhead(meter.CPU), capacityOf(w.nodes)
 	if w.shapes, err = drawShapes(cfg, types, d); err != nil {
@@ -157,9 +156,9 @@ func newWorld(cfg *Config, meter Meter) (*world, error) {
 	return w, err
 }
 
-// memory makes the engine's side, filled, and measures what it weighs.
-func (w *world) memory(result *Result, say func(string, ...any)) (*side, error) {
-	say("building %d nodes with %d cells' worth of %s hardware", w.cfg.Nodes, w.cells(), w.cfg.Cells)
+// memory builds and fills the engine's side, and measures its memory use.
+func (w *world) memory(result *Result, progress func(string, ...any)) (*side, error) {
+	progress("building %d nodes with %d NUMA cells in total (-cells %s)", w.cfg.Nodes, w.cells(), w.cfg.Cells)
 	before := w.meter.Heap()
 	start := w.meter.CPU()
 	s, err := w.side(theEngine, 0)
@@ -168,15 +167,14 @@ func (w *world) memory(result *Result, say func(string, ...any)) (*side, error) 
 	}
 	built := w.meter.CPU() - start
 	empty := w.meter.Heap()
-	say("filling it to %.0f %%", w.cfg.Util*100)
+	progress("filling the cluster to %.0f %%", w.cfg.Util*100)
 	s.start()
 	result.Allocs, result.Engine = s.allocs(), &Figures{BytesPerNode: float64(empty-min(before, empty)) / float64(w.cfg.Nodes)}
-	return s, s.weigh(result.Engine, built)
+	return s, s.measureMemory(result.Engine, built)
 }
 
-// weigh measures what a copy of the fleet weighs with everything that is placed, and how
-// long it takes until its indexes are there.
-func (s *side) weigh(out *Figures, built time.Duration) error {
+// measureMemory measures the memory of a copy of the filled fleet, and the time to build its indexes.
+func (s *side) measureMemory(out *Figures, built time.Duration) error {
 	s.w.meter.Heap()
 	copied, err := s.w.side(theEngine, 0)
 	if err != nil {
@@ -205,7 +203,7 @@ func (s *side) weigh(out *Figures, built time.Duration) error {
 	out.FleetBuildMS = built.Seconds() * 1000
 	indexed := s.w.meter.Heap()
 	out.IndexBytesPerNode = float64(indexed-min(indexed, full)) / float64(s.w.cfg.Nodes)
-	_ = copied.fleet.Len() // it lives until here
+	_ = copied.fleet.Len() // keeps the copy alive
 	return nil
 }
 
@@ -225,9 +223,8 @@ func (s *side) allocs() int {
 	return n
 }
 
-// others makes the references' sides. Those that can fill their own fleet in time do; the
-// others start from the engine's.
-func (w *world) others(first *side, say func(string, ...any)) ([]*side, error) {
+// others builds the references' sides. Slow ones start from a copy of the engine's fleet.
+func (w *world) others(first *side, progress func(string, ...any)) ([]*side, error) {
 	var sides []*side
 	for i := range references {
 		p := references[i]
@@ -238,8 +235,8 @@ func (w *world) others(first *side, say func(string, ...any)) ([]*side, error) {
 		if err != nil {
 			return nil, err
 		}
-		if p.looks(w.cfg.Nodes)*(first.allocs()+w.cfg.Asks*w.cfg.JobSize) <= looksToFollow {
-			say("filling %s's copy", p.name)
+		if p.visits(w.cfg.Nodes)*(first.allocs()+w.cfg.Asks*w.cfg.JobSize) <= maxVisits {
+			progress("filling the cluster for %s", p.name)
 			s.start()
 		} else {
 			s.copyFrom(first)
@@ -249,18 +246,18 @@ func (w *world) others(first *side, say func(string, ...any)) ([]*side, error) {
 	return sides, nil
 }
 
-// churn gives each side its slices in turn until the engine has placed all asks.
-func (w *world) churn(sides []*side, say func(string, ...any)) error {
+// churn runs the sides in turns until the engine has placed all asks.
+func (w *world) churn(sides []*side, progress func(string, ...any)) error {
 	asks := w.cfg.asksPerSlice()
 	all := (w.cfg.Asks + asks - 1) / asks
-	w.warm(sides, min(all/8, mostWarm))
+	w.warm(sides, min(all/8, maxWarmup))
 	shadow, err := w.verify(sides)
 	if err != nil {
 		return err
 	}
 	for first := 0; first < all; first += perTurn {
 		if first%max(all/10, 1) < perTurn {
-			say("placed %d of %d asks", first*asks, w.cfg.Asks)
+			progress("placed %d of %d asks", first*asks, w.cfg.Asks)
 		}
 		for i, s := range sides {
 			for number := first; number < min(first+perTurn, all); number++ {
@@ -275,9 +272,8 @@ func (w *world) churn(sides []*side, say func(string, ...any)) error {
 	return nil
 }
 
-// verify has all placements be compared from now on, where that is asked for: the engine's
-// with those of a side that scans all nodes, on a fleet like it. Nothing can be said of
-// allocations then, so they are counted before.
+// verify enables the comparison with a full scan, if configured, and returns the side that scans
+// for the engine. Verifying distorts the count of heap allocations, so they are counted first.
 func (w *world) verify(sides []*side) (*side, error) {
 	if !w.cfg.Verify {
 		return nil, nil
@@ -296,8 +292,7 @@ func (w *world) verify(sides []*side) (*side, error) {
 	return shadow, err
 }
 
-// warm has some slices go by that are not measured: memory that is used again is there
-// then.
+// warm runs slices without measuring them, so that reusable buffers reach their size.
 func (w *world) warm(sides []*side, turns int) {
 	for _, s := range sides {
 		for number := range turns {
@@ -307,16 +302,16 @@ func (w *world) warm(sides []*side, turns int) {
 	}
 }
 
-// perSlice is how many asks a policy may place in a slice: all, where what it leaves is to
-// be compared.
+// perSlice returns the number of asks in a slice. A side that filled its own fleet places all of
+// them, so that its fragmentation is comparable.
 func (s *side) perSlice() int {
 	if s.own {
 		return perSlice
 	}
-	return max(looksPerSlice/max(s.looks(s.w.cfg.Nodes)*s.w.cfg.JobSize, 1), 1)
+	return max(visitsPerSlice/max(s.visits(s.w.cfg.Nodes)*s.w.cfg.JobSize, 1), 1)
 }
 
-// start fills the fleet, and has the asks wait that come first.
+// start fills the fleet and the queue of waiting asks.
 func (s *side) start() {
 	s.own = true
 	s.fill(s.w.cfg.Util)

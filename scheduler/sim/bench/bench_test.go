@@ -10,7 +10,7 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// stopped is a meter whose clock goes on by a microsecond a look.
+// stopped returns a meter whose clock advances one microsecond per reading.
 func stopped() Meter {
 	now, heap := time.Duration(0), uint64(0)
 	return Meter{
@@ -35,7 +35,7 @@ func run(t *testing.T, cfg Config) *Result {
 	return r
 }
 
-// What is placed follows from the configuration alone.
+// Placements depend only on the configuration.
 func TestRunIsDeterministic(t *testing.T) {
 	configs := map[string]func(*Config){
 		"mixed":   func(*Config) {},
@@ -58,13 +58,13 @@ func TestRunIsDeterministic(t *testing.T) {
 			}
 			cfg.Seed++
 			if reflect.DeepEqual(first.Engine, run(t, cfg).Engine) {
-				t.Error("another seed gives the same")
+				t.Error("a different seed produced the same result")
 			}
 		})
 	}
 }
 
-// The engine agrees with the scan, whatever comes; a policy that does not is found.
+// The engine always agrees with the full scan, and -verify detects a policy that does not.
 func TestVerify(t *testing.T) {
 	for _, cells := range []string{"mixed", "2", "8"} {
 		cfg := tiny()
@@ -78,13 +78,13 @@ func TestVerify(t *testing.T) {
 		r = run(t, cfg)
 		theEngine.place = honest
 		if *r.Engine.Mismatches < r.Engine.Compared/4 {
-			t.Errorf("cells %s: a policy that takes one of two at random shows %d mismatches of %d", cells, *r.Engine.Mismatches, r.Engine.Compared)
+			t.Errorf("cells %s: power_of_two has %d mismatches of %d", cells, *r.Engine.Mismatches, r.Engine.Compared)
 		}
 	}
 }
 
-// The full scan of a fleet that it fills itself leaves what the engine leaves: both place
-// the same asks. Others are held against it, too.
+// The full scan places the same asks as the engine, so it ends with the same fragmentation. The
+// other references are verified too.
 func TestReferencesAreComparable(t *testing.T) {
 	for _, verify := range []bool{false, true} {
 		cfg := tiny()
@@ -106,7 +106,7 @@ func TestReferencesAreComparable(t *testing.T) {
 	}
 }
 
-// Whoever reads the figures finds every field, measured or null.
+// The JSON output has every field, measured or null.
 func TestKeys(t *testing.T) {
 	cfg := tiny()
 	cfg.References = []string{"power_of_two"}
@@ -131,8 +131,8 @@ func TestKeys(t *testing.T) {
 	}
 }
 
-// One wrong placement among right ones is one mismatch, and the shadow goes on from what
-// was placed.
+// One wrong placement counts as one mismatch, because the shadow continues from the actual
+// placement.
 func TestVerifyFindsOne(t *testing.T) {
 	cfg := tiny()
 	cfg.Verify, cfg.References = true, []string{}
@@ -148,7 +148,7 @@ func TestVerifyFindsOne(t *testing.T) {
 		if n++; n%10 != 0 || !measured || len(res.Placed) == 0 {
 			return
 		}
-		// On any node but the best.
+		// Use any node but the best.
 		best := s.fleet.NodeAt(res.Placed[0].Slot).GetId()
 		s.undo(ask.Group, res)
 		other := *ask
@@ -162,8 +162,7 @@ func TestVerifyFindsOne(t *testing.T) {
 	}
 }
 
-// The fleet stays as full as it is meant to be, and what the books say is on the nodes is
-// what the scheduler has.
+// Churn keeps the utilisation steady, and the benchmark's accounting matches the scheduler's.
 func TestChurnIsSteady(t *testing.T) {
 	cfg := tiny()
 	w, err := newWorld(&cfg, stopped())

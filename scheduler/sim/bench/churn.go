@@ -8,17 +8,16 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// waiting is how many asks wait to come again: what is released is not what is placed
-// next, so an ask does not find the hole that one like it has just left.
+// waiting is the length of the queue of released asks. The queue keeps an ask from finding the gap
+// that an identical one has just left.
 const waiting = 128
 
-// fill places asks drawn from all shapes until part of the fleet's CPU or memory is
-// granted. Shapes that take GPUs or hugepages come only while no more than that part of
-// those is granted.
+// fill places random shapes until the given fraction of the fleet's CPU or memory is in use. GPUs
+// and hugepages never exceed that fraction.
 func (s *side) fill(part float64) {
-	const patience = 200 // asks in a row that do not fit
+	const maxFailures = 200 // consecutive asks that do not fit
 	refused := 0
-	for refused < patience && !s.reached(part) {
+	for refused < maxFailures && !s.reached(part) {
 		shape := int32(s.stream.below(len(s.w.shapes)))
 		after := s.used
 		after.add(s.w.shapes[shape].takes, int64(s.w.cfg.JobSize))
@@ -27,7 +26,7 @@ func (s *side) fill(part float64) {
 			continue
 		}
 		r := s.prepare(shape)
-		res := &s.results[len(s.live)%len(s.results)] // each has grown to its size before anything is measured
+		res := &s.results[len(s.live)%len(s.results)] // grows every buffer before the measurement
 		if s.place(s, res, &r.ask); s.took(&r, res) {
 			refused = 0
 		} else {
@@ -36,14 +35,14 @@ func (s *side) fill(part float64) {
 	}
 }
 
-// reached says that CPU or memory is granted to that part.
+// reached reports whether the given fraction of CPU or memory is in use.
 func (s *side) reached(part float64) bool {
 	return amount{milli: s.w.capacity.milli, memory: s.w.capacity.memory}.used(s.used) >= part
 }
 
 func scarce(used, of amount) float64 { return amount{gpus: of.gpus, pages: of.pages}.used(used) }
 
-// settle releases asks and places others until part of the fleet is granted.
+// settle releases and places asks until the given fraction of the fleet is in use.
 func (s *side) settle(part float64) {
 	for len(s.live) > 0 && s.reached(part) {
 		l := s.pick()
@@ -53,9 +52,8 @@ func (s *side) settle(part float64) {
 	s.fill(part)
 }
 
-// slice releases n asks and places n, and measures both: as a whole, first all of the one
-// and then all of the other; but every fourth ask by ask in turns, as what comes first
-// otherwise pays for taking in all that has gone.
+// slice releases n asks and places n. Most slices measure all releases and then all placements.
+// Every fourth alternates them one by one, to measure single placements.
 func (s *side) slice(n, number int, shadow *side) {
 	if n = min(n, len(s.live)); n == 0 {
 		return
@@ -76,14 +74,14 @@ func (s *side) slice(n, number int, shadow *side) {
 	}
 	switch {
 	case s.verified || number%4 == 3:
-		s.inTurns(shadow)
+		s.alternate(shadow)
 	case number%countEvery == 0:
 		mallocs, placed := s.w.meter.Mallocs(), s.figures.placed
-		s.together()
+		s.batched()
 		s.figures.mallocs += s.w.meter.Mallocs() - mallocs
 		s.figures.counted += s.figures.placed - placed
 	default:
-		s.together()
+		s.batched()
 	}
 	for i := range s.ready {
 		if !s.took(&s.ready[i], &s.results[i]) {
@@ -93,8 +91,8 @@ func (s *side) slice(n, number int, shadow *side) {
 	}
 }
 
-// together releases and places what is drawn, and reads the clock before and after.
-func (s *side) together() {
+// batched measures all releases of a slice, and then all placements.
+func (s *side) batched() {
 	m, f := &s.w.meter, &s.figures
 	start := m.CPU()
 	for i := range s.gone {
@@ -116,8 +114,8 @@ func (s *side) together() {
 	}
 }
 
-// inTurns releases one and places one, and reads the clock at each.
-func (s *side) inTurns(shadow *side) {
+// alternate alternates releases and placements, and measures each.
+func (s *side) alternate(shadow *side) {
 	m, f := &s.w.meter, &s.figures
 	for i := range s.ready {
 		start := m.CPU()
@@ -150,7 +148,7 @@ func (s *side) inTurns(shadow *side) {
 	}
 }
 
-// count counts the instances whose node or grant is not what it should be.
+// count counts the instances whose node or grant differs from the expected one.
 func (s *side) count(got, want *scheduler.Result) {
 	n := max(len(got.Placed), len(want.Placed))
 	s.figures.compared += n
@@ -161,16 +159,15 @@ func (s *side) count(got, want *scheduler.Result) {
 	}
 }
 
-// compare places an ask on the shadow, whose fleet is the same, and holds the two
-// against each other: node and grant of every instance. Then the shadow takes over what
-// the side did.
+// compare places an ask on the shadow's identical fleet and compares every instance. It then
+// applies the side's placements to the shadow.
 func (s *side) compare(shadow *side, ask *scheduler.Ask, got *scheduler.Result) {
 	want := &shadow.results[0]
 	shadow.place(shadow, want, ask)
 	s.count(got, want)
 	shadow.undo(ask.Group, want)
 	if len(got.Placed) < ask.Count {
-		return // it is taken back as a whole
+		return // the side reverts the whole ask
 	}
 	for i := range got.Placed {
 		shadow.fleet.Hold(ask.Group, got.Placed[i].Slot, got.Grant(i))

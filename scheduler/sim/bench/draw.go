@@ -1,10 +1,10 @@
 package bench
 
-// draws is a stream of numbers from a seed (splitmix64, Steele and others 2014): the
-// same on every machine and in every version of Go.
-type draws struct{ state uint64 }
+// rng is a splitmix64 generator (Steele et al., 2014). Its output is the same on every platform
+// and Go version.
+type rng struct{ state uint64 }
 
-func (d *draws) next() uint64 {
+func (d *rng) next() uint64 {
 	d.state += 0x9e3779b97f4a7c15
 	z := d.state
 	z = (z ^ z>>30) * 0xbf58476d1ce4e5b9
@@ -12,9 +12,8 @@ func (d *draws) next() uint64 {
 	return z ^ z>>31
 }
 
-// below gives a number from 0 to n-1; n is small against 2^64, so that the modulus'
-// bias cannot be seen.
-func (d *draws) below(n int) int { return int(d.next() % uint64(n)) }
+// below returns a number from 0 to n-1. The modulo bias is negligible for small n.
+func (d *rng) below(n int) int { return int(d.next() % uint64(n)) }
 
-// between gives a number from least to most.
-func (d *draws) between(least, most int) int { return least + d.below(most-least+1) }
+// between returns a number from least to most, inclusive.
+func (d *rng) between(least, most int) int { return least + d.below(most-least+1) }

@@ -7,21 +7,21 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// hardware is a type of node; every cell has its part of everything.
+// hardware is a node type. Its cells are identical.
 type hardware struct {
-	weight  int // share of the fleet, against the others'
+	weight  int // relative share of the fleet
 	arch    string
 	cells   int
 	cores   int // per cell
 	threads int // per core
 	memory  int // MiB per cell
-	pages   int // hugepages of 1 GiB per cell, out of the memory
-	gpus    int // per node, spread evenly over the cells; whole or in thousandths
+	pages   int // 1 GiB hugepages per cell, taken from memory
+	gpus    int // per node, spread evenly over the cells; shareable
 }
 
 const gib = 1024 // MiB
 
-// mixedHardware is what a fleet of -cells mixed is made of.
+// mixedHardware lists the node types of -cells mixed.
 var mixedHardware = []hardware{
 	{weight: 35, arch: "amd64", cells: 2, cores: 16, threads: 2, memory: 128 * gib},
 	{weight: 25, arch: "amd64", cells: 2, cores: 32, threads: 2, memory: 256 * gib, pages: 64},
@@ -31,21 +31,20 @@ var mixedHardware = []hardware{
 	{weight: 5, arch: "amd64", cells: 2, cores: 28, threads: 2, memory: 512 * gib, gpus: 8},
 }
 
-// hardwareOf gives the types for -cells: mixed, or nodes of 64 cores and 512 GiB in so
-// many cells.
+// hardwareOf returns the node types for -cells. A number means 64 cores and 512 GiB in that many
+// cells.
 func hardwareOf(cells string) ([]hardware, error) {
 	n := map[string]int{"1": 1, "2": 2, "4": 4, "8": 8}[cells]
 	switch {
 	case cells == "mixed":
 		return mixedHardware, nil
 	case n == 0:
-		return nil, fmt.Errorf("cells are mixed, 1, 2, 4 or 8, not %q", cells)
+		return nil, fmt.Errorf("must be mixed, 1, 2, 4 or 8, got %q", cells)
 	}
 	return []hardware{{weight: 1, arch: "amd64", cells: n, cores: 64 / n, threads: 2, memory: 512 / n * gib}}, nil
 }
 
-// message gives the hardware as an agent reports it. Nodes of a type share it: it is
-// never changed.
+// message returns the hardware as an agent reports it. Nodes of one type share the message.
 func (h *hardware) message() *berthv1.Hardware {
 	out := &berthv1.Hardware{DiskMib: 4 << 20, Sockets: uint32(min(h.cells, 2))}
 	all := h.cells * h.cores
@@ -78,7 +77,7 @@ func (h *hardware) message() *berthv1.Hardware {
 	return out
 }
 
-// distance is 10 to itself, 12 within a socket, 32 to the other.
+// distance returns the NUMA distance: 10 within a cell, 12 within a socket and 32 across sockets.
 func distance(a, b, cells int) uint32 {
 	switch {
 	case a == b:
@@ -89,13 +88,12 @@ func distance(a, b, cells int) uint32 {
 	return 32
 }
 
-// features is how many sets of features nodes have, out of which a constraint class asks
-// for one.
+// features is the number of distinct feature sets among the nodes. A constraint class requires one
+// feature.
 const features = 64
 
-// drawNodes draws the fleet's nodes. Each is in a rack of 40 and has about half of the
-// classes' features.
-func drawNodes(n, classes int, types []hardware, d *draws) []*berthv1.Node {
+// drawNodes generates the nodes, in racks of 40. Each has about half of the classes' features.
+func drawNodes(n, classes int, types []hardware, d *rng) []*berthv1.Node {
 	var pick []int
 	messages := make([]*berthv1.Hardware, len(types))
 	for i := range types {

@@ -5,31 +5,32 @@ import (
 	"time"
 )
 
-// Meter is what the bench measures with: this package asks no clock itself.
+// Meter takes the measurements, so that this package reads no clock.
 type Meter struct {
-	// CPU is the time that this thread has spent on a processor; the caller has tied
-	// the goroutine to its thread.
+	// CPU returns the thread's CPU time. The caller must lock the goroutine to its thread.
 	CPU func() time.Duration
-	// Mallocs is how many objects were allocated so far.
+	// Mallocs returns the number of heap allocations so far.
 	Mallocs func() uint64
-	// Heap is how many bytes live, after a collection.
+	// Heap returns the live bytes after a garbage collection.
 	Heap func() uint64
-	// Advise is told of large slices, as on a server: see scheduler.Fleet.SetAdvice.
+	// Advise is ignored.
+	//
+	// Deprecated: the scheduler no longer asks for huge pages.
 	Advise func(slice any)
 }
 
-// figures collects what was measured of a side.
+// figures accumulates the measurements of a side.
 type figures struct {
 	placeCPU, releaseCPU time.Duration
-	placed, released     int // placements in those
+	placed, released     int // instances measured in those times
 	single               []int32
 	mallocs              uint64
-	counted              int // placements in those, and as many releases
+	counted              int // placements measured in mallocs, with as many releases
 	mismatches, compared int
 	asks, unplaced       int
 }
 
-// overhead is what one reading of the clock takes, to be taken off.
+// overhead returns the cost of one clock reading, which is subtracted from measurements.
 func overhead(cpu func() time.Duration) time.Duration {
 	least := time.Hour
 	for range 1000 {
@@ -39,7 +40,7 @@ func overhead(cpu func() time.Duration) time.Duration {
 	return least
 }
 
-// quantile of the single placements, in ns; 0: none was measured.
+// quantile returns a quantile of the single placements in nanoseconds, or 0 if none was measured.
 func (f *figures) quantile(q float64) float64 {
 	if len(f.single) == 0 {
 		return 0

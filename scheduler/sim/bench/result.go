@@ -2,45 +2,43 @@ package bench
 
 import "github.com/berthd/berth/scheduler"
 
-// Result is what was measured.
+// Result is the outcome of a benchmark run.
 type Result struct {
 	Config
-	// Allocs is how many instances are placed on the fleet while it is measured.
+	// Allocs is the number of instances on the fleet during the measurement.
 	Allocs    int                 `json:"allocs"`
 	Engine    *Figures            `json:"engine"`
 	Reference map[string]*Figures `json:"reference"`
 }
 
-// Figures are one policy's. What was not measured of a policy is null.
+// Figures holds one policy's measurements. Those that were not taken are null in JSON.
 type Figures struct {
 	PlaceCPUNS   float64 `json:"place_cpu_ns"`
 	ReleaseCPUNS float64 `json:"release_cpu_ns"`
 	PlaceP50NS   float64 `json:"place_p50_ns"`
 	PlaceP99NS   float64 `json:"place_p99_ns"`
-	// AllocsPerOp counts objects, of a placement and a release together.
+	// AllocsPerOp counts the heap allocations of one placement and one release.
 	AllocsPerOp float64 `json:"allocs_per_op"`
-	// What a fleet weighs is the same for all: only the engine has indexes.
+	// The fleet's memory use is the same for all policies. Only the engine has indexes.
 	BytesPerNode      float64 `json:"bytes_per_node"`
 	IndexBytesPerNode float64 `json:"index_bytes_per_node"`
 	BytesPerAlloc     float64 `json:"bytes_per_alloc"`
 	FleetBuildMS      float64 `json:"fleet_build_ms"`
 	IndexBuildMS      float64 `json:"index_build_ms"`
-	// Mismatches of Compared placements, with -verify.
+	// With -verify, Mismatches counts how many of the Compared placements differ from a full scan.
 	Mismatches *int `json:"mismatches"`
 	Compared   int  `json:"compared"`
-	// Asks are those that were asked for while it was measured; of these, Unplaced found no
-	// room. Placed are the instances.
+	// Asks counts the measured asks, Unplaced those that did not fit, and Placed the instances.
 	Asks     int `json:"asks"`
 	Placed   int `json:"placed"`
 	Unplaced int `json:"unplaced"`
-	// Null where the policy is too slow to have filled the fleet itself, and to have placed
-	// all that the engine has.
+	// These are nil if the policy was too slow to fill its own fleet and place every ask.
 	EmptyNodesAt70 *int `json:"empty_nodes_at_70"`
 	SpansLeft      *int `json:"spans_left"`
 	GPUSetsLeft    *int `json:"gpu_sets_left"`
 }
 
-// summarise works the figures out, and then what the policy has left whole.
+// summarise computes the figures, and then measures fragmentation.
 func (s *side) summarise(out, engine *Figures) {
 	out.BytesPerNode, out.BytesPerAlloc, out.FleetBuildMS = engine.BytesPerNode, engine.BytesPerAlloc, engine.FleetBuildMS
 	f := &s.figures
@@ -56,7 +54,7 @@ func (s *side) summarise(out, engine *Figures) {
 	if !s.own {
 		return
 	}
-	s.settle(quality)
+	s.settle(fragmentationUtil)
 	empty := 0
 	for _, n := range s.on {
 		if n == 0 {
@@ -72,13 +70,13 @@ func (s *side) summarise(out, engine *Figures) {
 	}
 }
 
-// fitting counts how many instances of a group there is room for.
+// fitting returns how many more instances of a group fit.
 func (s *side) fitting(g *scheduler.Group) int {
-	res, ask := scheduler.Result{}, scheduler.Ask{Group: g, Count: len(s.w.nodes) * mostOnNode, Silent: true}
+	res, ask := scheduler.Result{}, scheduler.Ask{Group: g, Count: len(s.w.nodes) * maxPerNode, Silent: true}
 	engine(s, &res, &ask)
 	s.undo(g, &res)
 	return len(res.Placed)
 }
 
-// mostOnNode bounds how many of what is counted fit on a node.
-const mostOnNode = 64
+// maxPerNode is an upper bound of fitting for one node.
+const maxPerNode = 64

@@ -7,12 +7,13 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// amount is what a shape takes of the fleet, or what a fleet has: the bench fills by it.
+// amount is the resources of a shape or of the fleet. The benchmark uses it to measure
+// utilisation.
 type amount struct {
-	milli  int64 // thousandths of a thread
+	milli  int64 // millicores
 	memory int64 // MiB
-	gpus   int64 // thousandths of a GPU
-	pages  int64 // hugepages of 1 GiB
+	gpus   int64 // milli-GPUs
+	pages  int64 // 1 GiB hugepages
 }
 
 func (a *amount) add(b amount, times int64) {
@@ -22,7 +23,7 @@ func (a *amount) add(b amount, times int64) {
 	a.pages += times * b.pages
 }
 
-// used is the largest part of anything in a that b takes.
+// used returns the largest fraction that b takes of any resource in a.
 func (a amount) used(b amount) float64 {
 	part := func(has, takes int64) float64 {
 		if has == 0 {
@@ -52,18 +53,17 @@ func capacityOf(nodes []*berthv1.Node) amount {
 	return all
 }
 
-// shape is one kind of ask, in every constraint class.
+// shape is one kind of ask, compiled for every constraint class.
 type shape struct {
 	name   string
-	takes  amount // by one instance
+	takes  amount // per instance
 	groups []*scheduler.Group
 }
 
-// kinds of shapes, in the order in which they come: every tenth shape is of the same kind.
-// How much exactly each takes is drawn.
+// kinds lists the kinds of shapes, which repeat every ten shapes. The amounts are random.
 var kinds = []struct {
 	name string
-	draw func(t *berthv1.Task, p *berthv1.TopologyPolicy, fleet *offer, d *draws)
+	draw func(t *berthv1.Task, p *berthv1.TopologyPolicy, fleet *offer, d *rng)
 }{
 	{"shared", drawShared},
 	{"cores", drawCores},
@@ -77,10 +77,10 @@ var kinds = []struct {
 	{"cores", drawCores},
 }
 
-// offer is what nodes of the fleet have, as far as shapes look at it.
+// offer describes the fleet's nodes to the functions that generate shapes.
 type offer struct {
 	cores int // of the smallest cell
-	cells int // most of a node
+	cells int // in the largest node
 	gpus  bool
 	pages bool
 }
@@ -94,35 +94,35 @@ func offerOf(types []hardware) offer {
 	return o
 }
 
-// drawShared: a part of a core or a few, anywhere.
-func drawShared(t *berthv1.Task, _ *berthv1.TopologyPolicy, _ *offer, d *draws) {
+// drawShared requests shared CPU without a topology policy.
+func drawShared(t *berthv1.Task, _ *berthv1.TopologyPolicy, _ *offer, d *rng) {
 	t.Resources.CpuMilli = uint32(d.between(1, 8) * 250)
 	t.Resources.MemoryMib = uint64(d.between(1, 16) * 256)
 }
 
-// drawService: several shared cores in one cell.
-func drawService(t *berthv1.Task, p *berthv1.TopologyPolicy, _ *offer, d *draws) {
+// drawService requests several shared cores in one cell.
+func drawService(t *berthv1.Task, p *berthv1.TopologyPolicy, _ *offer, d *rng) {
 	t.Resources.CpuMilli = uint32(d.between(4, 12) * 1000)
 	t.Resources.MemoryMib = uint64(d.between(4, 24) * gib)
 	p.Policy = "single"
 }
 
-// drawCores: exclusive cores in one cell, 3 to 6 GiB each.
-func drawCores(t *berthv1.Task, p *berthv1.TopologyPolicy, o *offer, d *draws) {
+// drawCores requests exclusive cores in one cell, with 3 to 6 GiB each.
+func drawCores(t *berthv1.Task, p *berthv1.TopologyPolicy, o *offer, d *rng) {
 	t.Resources.Cores = uint32(d.between(1, max(o.cores/2, 1)))
 	t.Resources.MemoryMib = uint64(t.Resources.GetCores()) * uint64(d.between(3, 6)*gib)
 	p.Policy = "single"
 }
 
-// drawMemory: little CPU and 12 to 40 GiB.
-func drawMemory(t *berthv1.Task, p *berthv1.TopologyPolicy, _ *offer, d *draws) {
+// drawMemory requests little CPU and 12 to 40 GiB.
+func drawMemory(t *berthv1.Task, p *berthv1.TopologyPolicy, _ *offer, d *rng) {
 	t.Resources.CpuMilli = uint32(d.between(2, 8) * 500)
 	t.Resources.MemoryMib = uint64(d.between(12, 40) * gib)
 	p.Policy = "single"
 }
 
-// drawSpan: more exclusive cores than the smallest cell has, in as few cells as they need.
-func drawSpan(t *berthv1.Task, p *berthv1.TopologyPolicy, o *offer, d *draws) {
+// drawSpan requests more exclusive cores than the smallest cell has, in as few cells as possible.
+func drawSpan(t *berthv1.Task, p *berthv1.TopologyPolicy, o *offer, d *rng) {
 	t.Resources.Cores = uint32(o.cores + d.between(1, max(o.cores/2, 1)))
 	if o.cells == 1 {
 		t.Resources.Cores = uint32(d.between(max(o.cores/4, 1), max(o.cores/2, 1)))
@@ -131,8 +131,9 @@ func drawSpan(t *berthv1.Task, p *berthv1.TopologyPolicy, o *offer, d *draws) {
 	p.Policy = "restricted"
 }
 
-// drawGPU: 1, 2 or 4 whole GPUs with 4 cores and 16 GiB each; cores without GPUs.
-func drawGPU(t *berthv1.Task, p *berthv1.TopologyPolicy, o *offer, d *draws) {
+// drawGPU requests 1, 2 or 4 whole GPUs with 4 cores and 16 GiB each. If the fleet has no GPUs, it
+// requests only cores.
+func drawGPU(t *berthv1.Task, p *berthv1.TopologyPolicy, o *offer, d *rng) {
 	if !o.gpus {
 		drawCores(t, p, o, d)
 		return
@@ -143,17 +144,18 @@ func drawGPU(t *berthv1.Task, p *berthv1.TopologyPolicy, o *offer, d *draws) {
 	p.Policy, p.Align = "restricted", []string{"cpu", "memory", "gpu"}
 }
 
-// drawShare: a quarter, a third or a half of a GPU; shared CPU without GPUs.
-func drawShare(t *berthv1.Task, p *berthv1.TopologyPolicy, o *offer, d *draws) {
+// drawShare requests a quarter, third or half of a GPU. If the fleet has no GPUs, it requests
+// shared CPU.
+func drawShare(t *berthv1.Task, p *berthv1.TopologyPolicy, o *offer, d *rng) {
 	drawShared(t, p, o, d)
 	if o.gpus {
 		t.Resources.Devices = []*berthv1.DeviceAsk{{Kind: "gpu", Count: 1, ShareMilli: []uint32{250, 333, 500}[d.below(3)]}}
 	}
 }
 
-// drawPages: 1 to 8 hugepages of 1 GiB with exclusive cores in one cell; without
-// hugepages, memory.
-func drawPages(t *berthv1.Task, p *berthv1.TopologyPolicy, o *offer, d *draws) {
+// drawPages requests 1 to 8 GiB of hugepages and exclusive cores in one cell. If the fleet has no
+// hugepages, it requests memory.
+func drawPages(t *berthv1.Task, p *berthv1.TopologyPolicy, o *offer, d *rng) {
 	t.Resources.Cores, t.Resources.MemoryMib = uint32(d.between(1, 3)), uint64(d.between(1, 4)*gib)
 	p.Policy, p.Align = "single", []string{"cpu", "memory", "hugepages"}
 	if pages := uint64(d.between(1, 8)); o.pages {
@@ -163,8 +165,8 @@ func drawPages(t *berthv1.Task, p *berthv1.TopologyPolicy, o *offer, d *draws) {
 	}
 }
 
-// drawShapes draws n shapes, each compiled for every class.
-func drawShapes(cfg *Config, types []hardware, d *draws) ([]shape, error) {
+// drawShapes generates the shapes and compiles each for every class.
+func drawShapes(cfg *Config, types []hardware, d *rng) ([]shape, error) {
 	o := offerOf(types)
 	shapes := make([]shape, cfg.Shapes)
 	for i := range shapes {
@@ -200,8 +202,8 @@ func takesOf(r *berthv1.Resources) amount {
 	return a
 }
 
-// compile makes a batch group of it: services would rather not have two instances on a
-// node, and all asks of a shape are one group here.
+// compile returns a batch group. All asks of a shape use one group, and a service would spread
+// them over nodes.
 func compile(name string, task *berthv1.Task, policy *berthv1.TopologyPolicy, class int, cfg *Config) (*scheduler.Group, error) {
 	count := uint32(cfg.JobSize)
 	group := &berthv1.Group{Name: "all", Count: &count, Tasks: []*berthv1.Task{task}, Topology: policy}

@@ -10,13 +10,13 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// policy places one ask on a side's fleet, into a result.
+// policy places one ask on a side's fleet.
 type policy struct {
 	name string
-	// looks says about how many nodes a placement looks at in a fleet of n: the bench
-	// gives slow policies fewer asks by it.
-	looks func(n int) int
-	place func(s *side, res *scheduler.Result, ask *scheduler.Ask)
+	// visits estimates the nodes that a placement visits in a fleet of n. Slow policies get fewer
+	// asks.
+	visits func(n int) int
+	place  func(s *side, res *scheduler.Result, ask *scheduler.Ask)
 }
 
 func engine(s *side, res *scheduler.Result, ask *scheduler.Ask) {
@@ -24,42 +24,41 @@ func engine(s *side, res *scheduler.Result, ask *scheduler.Ask) {
 	scheduler.PlaceInto(res, s.fleet, s.one[:])
 }
 
-var theEngine = policy{name: "engine", looks: func(int) int { return 1 }, place: engine}
+var theEngine = policy{name: "engine", visits: func(int) int { return 1 }, place: engine}
 
-// references are policies of others, and the scan that the engine must agree with.
+// references lists the full scan, which the engine must match, and policies of other schedulers.
 var references = []policy{
 	{"full_scan", func(n int) int { return n }, scan},
-	// As Nomad does for services: of the nodes in a random order, the best of the first
-	// log2(n) that it fits on.
+	// Like Nomad for services: the best of the first log2(n) nodes that fit, in a random order.
 	{"log2_sample", func(n int) int { return bits.Len(uint(n)) }, func(s *side, res *scheduler.Result, ask *scheduler.Ask) {
 		scheduler.PlaceSampled(res, s.fleet, ask, bits.Len(uint(s.fleet.Len()))-1, &s.shuffle)
 	}},
-	// The better of two that it fits on, drawn at random.
+	// The better of two random nodes that fit.
 	{"power_of_two", func(int) int { return 2 }, func(s *side, res *scheduler.Result, ask *scheduler.Ask) {
 		scheduler.PlaceSampled(res, s.fleet, ask, 2, &s.shuffle)
 	}},
-	// As kube-scheduler does in large clusters: the best of the first 5 % that it fits on,
-	// going round from where the last search ended.
+	// Like kube-scheduler in large clusters: the best of the first 5 % that fit, continuing where
+	// the last search ended.
 	{"sample_5_percent", func(n int) int { return n / 20 }, func(s *side, res *scheduler.Result, ask *scheduler.Ask) {
 		scheduler.PlaceSampled(res, s.fleet, ask, max(s.fleet.Len()/20, 1), &s.round)
 	}},
 }
 
-// scan has the scheduler look at every node.
+// scan places with a full scan.
 func scan(s *side, res *scheduler.Result, ask *scheduler.Ask) {
 	s.fleet.Scan(true)
 	engine(s, res, ask)
 	s.fleet.Scan(false)
 }
 
-// shuffle gives the slots in a random order, drawn as far as it is asked for.
+// shuffle yields the slots in a random order, which it generates lazily.
 type shuffle struct {
-	dice  draws
-	order []int32
-	given int
+	random rng
+	order  []int32
+	given  int
 }
 
-// Start begins a new order.
+// Start implements scheduler.Sampler.
 func (s *shuffle) Start(slots int) {
 	for len(s.order) < slots {
 		s.order = append(s.order, int32(len(s.order)))
@@ -67,25 +66,25 @@ func (s *shuffle) Start(slots int) {
 	s.given = 0
 }
 
-// Next draws one that was not given yet.
+// Next implements scheduler.Sampler.
 func (s *shuffle) Next() (int32, bool) {
 	i := s.given
 	if i == len(s.order) {
 		return 0, false
 	}
-	k := i + s.dice.below(len(s.order)-i)
+	k := i + s.random.below(len(s.order)-i)
 	s.order[i], s.order[k] = s.order[k], s.order[i]
 	s.given++
 	return s.order[i], true
 }
 
-// round gives all slots, on from the last one that it gave.
+// round yields all slots round-robin.
 type round struct{ at, slots, left int32 }
 
-// Start has all slots to come.
+// Start implements scheduler.Sampler.
 func (r *round) Start(slots int) { r.slots, r.left = int32(slots), int32(slots) }
 
-// Next is the one after the last.
+// Next implements scheduler.Sampler.
 func (r *round) Next() (int32, bool) {
 	if r.left == 0 {
 		return 0, false
@@ -95,34 +94,33 @@ func (r *round) Next() (int32, bool) {
 	return r.at, true
 }
 
-// side is a policy with its own copy of the fleet, under the same stream of asks as the
-// others.
+// side is a policy with its own copy of the fleet. All sides get the same stream of asks.
 type side struct {
 	policy
 	w       *world
 	fleet   *scheduler.Fleet
-	stream  draws // which asks come and which end
+	stream  rng // selects arrivals and exits
 	shuffle shuffle
 	round   round
 
 	live  []live
 	used  amount
-	queue []int32 // shapes that were released and come again
+	queue []int32 // released shapes that will arrive again
 	on    []int32 // instances by slot
 	jobs  int
-	own   bool // it has filled its fleet itself
-	// verified: each placement is compared with what a full scan chooses.
+	own   bool // the policy filled its own fleet
+	// verified is set if each placement is compared with a full scan.
 	verified bool
 
 	figures figures
 	one     [1]*scheduler.Ask
-	gone    []live             // of the slice that is measured
-	ready   []ready            // likewise
-	results []scheduler.Result // of ready, and memory for more
-	best    scheduler.Result   // what a scan would have placed
+	gone    []live             // released in the current slice
+	ready   []ready            // placed in the current slice
+	results []scheduler.Result // for ready; reused
+	best    scheduler.Result   // the full scan's result
 }
 
-// live is an ask that was placed.
+// live is a placed ask.
 type live struct {
 	shape int32
 	group *scheduler.Group
@@ -135,29 +133,28 @@ type held struct {
 	grant topology.Grant
 }
 
-// ready is an ask about to be placed.
+// ready is an ask that is about to be placed.
 type ready struct {
 	shape int32
 	ask   scheduler.Ask
 }
 
-// world is what all sides share.
+// world is the state that all sides share.
 type world struct {
 	cfg      *Config
 	meter    Meter
 	nodes    []*berthv1.Node
 	shapes   []shape
 	capacity amount
-	overhead time.Duration      // of a reading of the clock
-	demand   []scheduler.Wanted // of GPUs: each shape as often as the others
-	span     *scheduler.Group   // what spans_left counts
-	gpuSet   *scheduler.Group   // what gpu_sets_left counts; nil: the fleet has no GPUs
+	overhead time.Duration      // of one clock reading
+	demand   []scheduler.Wanted // GPU demand, equal for all shapes
+	span     *scheduler.Group   // counted by spans_left
+	gpuSet   *scheduler.Group   // counted by gpu_sets_left; nil without GPUs
 }
 
 func (w *world) side(p policy, salt uint64) (*side, error) {
-	s := &side{policy: p, w: w, fleet: scheduler.NewFleet(), stream: draws{w.cfg.Seed}, on: make([]int32, len(w.nodes))}
-	s.shuffle.dice = draws{w.cfg.Seed ^ salt}
-	s.fleet.SetAdvice(w.meter.Advise)
+	s := &side{policy: p, w: w, fleet: scheduler.NewFleet(), stream: rng{w.cfg.Seed}, on: make([]int32, len(w.nodes))}
+	s.shuffle.random = rng{w.cfg.Seed ^ salt}
 	s.results = make([]scheduler.Result, w.cfg.asksPerSlice())
 	for _, n := range w.nodes {
 		if _, err := s.fleet.UpsertNode(n); err != nil {
@@ -168,8 +165,7 @@ func (w *world) side(p policy, salt uint64) (*side, error) {
 	return s, nil
 }
 
-// prepare draws the class of an ask of a shape. Where jobs are spread each ask is a job of
-// its own.
+// prepare picks a random constraint class for a shape. With -spread, each ask is its own job.
 func (s *side) prepare(shape int32) ready {
 	groups := s.w.shapes[shape].groups
 	g := groups[s.stream.below(len(groups))]
@@ -182,7 +178,7 @@ func (s *side) prepare(shape int32) ready {
 	return ready{shape, scheduler.Ask{Group: g, Count: s.w.cfg.JobSize, Silent: true}}
 }
 
-// took records an ask that was placed whole; else it is taken back.
+// took records an ask if all its instances were placed, and reverts it otherwise.
 func (s *side) took(r *ready, res *scheduler.Result) bool {
 	if len(res.Placed) < r.ask.Count {
 		s.undo(r.ask.Group, res)
@@ -197,7 +193,7 @@ func (s *side) took(r *ready, res *scheduler.Result) bool {
 	return true
 }
 
-// undo takes what a result has out of the fleet.
+// undo releases the placements of a result.
 func (s *side) undo(g *scheduler.Group, res *scheduler.Result) {
 	for i := range res.Placed {
 		s.fleet.Release(g, res.Placed[i].Slot, res.Grant(i))
@@ -211,7 +207,7 @@ func (s *side) account(l *live, sign int32) {
 	}
 }
 
-// pick takes a live ask out of the list to be released.
+// pick removes a random ask from the live ones and returns it.
 func (s *side) pick() live {
 	k := s.stream.below(len(s.live))
 	l := s.live[k]
@@ -227,7 +223,7 @@ func (s *side) release(l *live) {
 	}
 }
 
-// copyFrom takes over what another side has placed.
+// copyFrom copies the placements of another side.
 func (s *side) copyFrom(o *side) {
 	for i := range o.live {
 		for k := range o.live[i].held {

@@ -1,8 +1,7 @@
-// Package draw makes a picture of a fleet: every node's cells with their cores, shared
-// CPU, memory, hugepages and devices, coloured by who holds what. State in, SVG out: it is
-// pure, and the same state gives the same bytes. The SVG has no scripts and no outside
-// references; what things are stands in titles, which browsers show on hover, and its
-// colours follow the reader's light or dark background. Its caller is `berth sim whatif`.
+// Package draw renders a fleet as SVG: each node's NUMA cells with their cores, shared CPU,
+// memory, hugepages and devices, coloured by holder. The output is deterministic and has no
+// scripts or external references. Details are in title elements, which browsers show on hover. The
+// colours follow the reader's light or dark theme.
 package draw
 
 import (
@@ -13,41 +12,41 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Fleet is what is drawn.
+// Fleet is the content of a drawing.
 type Fleet struct {
-	// Title is above the picture.
+	// Title is the heading.
 	Title string
 	Nodes []Node
-	// Allocs are what holds grants; those on nodes that are not drawn are left out.
+	// Allocs hold grants. Those on nodes that are not in Nodes are ignored.
 	Allocs []Alloc
 	// ByPriority colours by priority instead of by job.
 	ByPriority bool
 }
 
-// Node is a node, and what is the matter with it.
+// Node is a node to draw.
 type Node struct {
 	*berthv1.Node
 	Mark Mark
 }
 
-// Mark says what is changed about a node or an allocation.
+// Mark highlights a change to a node or an allocation.
 type Mark uint8
 
-// Marks; an unmarked one stays as it is.
+// The possible marks.
 const (
 	Unmarked Mark = iota
-	Added         // is not there yet
-	Leaving       // is to go, or to be emptied
+	Added         // does not exist yet
+	Leaving       // will be removed or drained
 )
 
-// Alloc is an allocation in the picture.
+// Alloc is an allocation to draw.
 type Alloc struct {
 	*berthv1.Alloc
 	Priority uint32
 	Mark     Mark
 }
 
-// name is how people see an allocation.
+// name returns the allocation's display name.
 func (a *Alloc) name() string {
 	return fmt.Sprintf("%s.%s[%d]", a.GetJob(), a.GetGroup(), a.GetIndex())
 }
@@ -59,34 +58,33 @@ func SVG(f *Fleet) []byte {
 	return render(f, p.legend(), boxes, width, height)
 }
 
-// box is a rectangle of the picture, in whole pixels. Boxes that share all but their
-// place become one path.
+// box is a rectangle in pixels. Boxes that differ only in position are merged into one path.
 type box struct {
 	x, y, w, h int
-	class      string // of the style sheet
+	class      string // CSS class
 	title      string
-	text       string // written in it, from the left; the box has no colour then
+	text       string // left-aligned label; a box with text has no fill
 }
 
-// painter lays the fleet out.
+// painter computes the layout.
 type painter struct {
 	f      *Fleet
-	on     map[string][]*Alloc // by node id, in a stable order
+	on     map[string][]*Alloc // by node ID, in a stable order
 	colour map[string]int      // by job
 	size   size
 	boxes  []box
 }
 
-// size is how large things are; it depends on how many nodes there are.
+// size holds the dimensions of a drawing, in pixels.
 type size struct {
 	core   int // side of a core's square
 	gap    int // between parts
 	text   int // font size
 	labels bool
-	width  int // of the whole picture, at least
+	width  int // minimum width of the drawing
 }
 
-// Sizes by how many nodes a picture has.
+// sizeFor returns smaller dimensions for larger fleets.
 func sizeFor(nodes int) size {
 	switch {
 	case nodes <= 8:
@@ -99,7 +97,7 @@ func sizeFor(nodes int) size {
 	return size{core: 2, gap: 1, text: 6, width: 2400}
 }
 
-// colours is how many the style sheet has for jobs.
+// colours is the number of job colours in the style sheet.
 const colours = 12
 
 func newPainter(f *Fleet) *painter {
@@ -123,7 +121,7 @@ func newPainter(f *Fleet) *painter {
 	return p
 }
 
-// class is the colour of what an allocation holds.
+// class returns the CSS class of an allocation's resources.
 func (p *painter) class(a *Alloc) string {
 	c := fmt.Sprintf("j%d", p.colour[a.GetNamespace()+"/"+a.GetJob()])
 	if p.f.ByPriority {
@@ -138,18 +136,18 @@ func (p *painter) class(a *Alloc) string {
 	return c
 }
 
-// bands of priority that have a colour each: 0-24, 25-49, 50-74, from 75.
+// band returns the colour band of a priority: 0-24, 25-49, 50-74, or 75 and above.
 func band(priority uint32) int { return int(min(priority/25, 3)) }
 
 func (p *painter) describe(a *Alloc, holds string) string {
-	mark := map[Mark]string{Added: " (new)", Leaving: " (goes)"}[a.Mark]
+	mark := map[Mark]string{Added: " (new)", Leaving: " (leaving)"}[a.Mark]
 	return fmt.Sprintf("%s%s, priority %d: %s", a.name(), mark, a.Priority, holds)
 }
 
 // entry is a line of the legend.
 type entry struct{ class, text string }
 
-// legend gives what the colours mean; of many jobs, those that hold most.
+// legend returns the legend. If there are many jobs, it lists the largest.
 func (p *painter) legend() []entry {
 	var out []entry
 	marked := map[Mark]bool{}
@@ -179,12 +177,12 @@ func (p *painter) legend() []entry {
 			out = append(out, entry{"", fmt.Sprintf("and %d more jobs", len(jobs)-most)})
 		}
 	}
-	out = append(out, entry{"free", "free"}, entry{"reserved", "not granted to anyone"})
+	out = append(out, entry{"free", "free"}, entry{"reserved", "reserved or unhealthy"})
 	if marked[Added] {
 		out = append(out, entry{"free new", "new"})
 	}
 	if marked[Leaving] {
-		out = append(out, entry{"free old", "goes"})
+		out = append(out, entry{"free old", "leaving"})
 	}
 	return out
 }

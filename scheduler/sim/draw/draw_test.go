@@ -18,9 +18,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-var update = flag.Bool("update", false, "write the golden files anew")
+var update = flag.Bool("update", false, "rewrite the golden files")
 
-// node makes a node of cells with cores of two threads, and a GPU a cell.
+// node returns a node whose cells have two-thread cores and one GPU each.
 func node(name string, cells, cores int) Node {
 	hw := &berthv1.Hardware{}
 	for c := range cells {
@@ -82,19 +82,19 @@ func TestGolden(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !bytes.Equal(got, want) {
-			t.Errorf("%s is not what is drawn now (go test -update, and look at it)", file)
+			t.Errorf("%s differs from the output (run go test -update and inspect it)", file)
 		}
 	}
 }
 
-// What is drawn does not depend on the order of what is given.
+// The drawing does not depend on the order of the input.
 func TestOrderDoesNotMatter(t *testing.T) {
 	want := SVG(threeNodes())
 	f := threeNodes()
 	slices.Reverse(f.Nodes)
 	slices.Reverse(f.Allocs)
 	if !bytes.Equal(SVG(f), want) {
-		t.Error("another order draws another picture")
+		t.Error("the drawing depends on the input order")
 	}
 }
 
@@ -105,15 +105,15 @@ func TestColoursAndTitles(t *testing.T) {
 		"db.main[1], priority 50: CPUs 5 of cell 0",
 		"web.main[0], priority 50: 2.500 shared cores of cell 0",
 		"big.main[0] (new), priority 80: gpu gpu0 G80",
-		"big.main[0] (new), priority 80: 250 thousandths of gpu gpu2 G80",
+		"big.main[0] (new), priority 80: 250/1000 of gpu gpu2 G80",
 		"big.main[0] (new), priority 80: 128 hugepages of 2 MiB of cell 0",
-		"web.main[1] (goes), priority 50: 1 GiB of memory of cell 0",
+		"web.main[1] (leaving), priority 50: 1 GiB of memory of cell 0",
 		"gpu gpu2 G80: 750 of 1000 free",
-		"cell 0: 39 of 40 CPUs not pinned by anyone",
+		"cell 0: 39 of 40 CPUs not pinned",
 		"prefers-color-scheme:dark", "default/db (2)",
 	} {
 		if !strings.Contains(svg, want) {
-			t.Errorf("the picture does not say %q", want)
+			t.Errorf("the drawing does not contain %q", want)
 		}
 	}
 	if strings.Contains(svg, "<script") || strings.Contains(svg, "href") {
@@ -121,12 +121,12 @@ func TestColoursAndTitles(t *testing.T) {
 	}
 	for i, name := range []string{">n1<", ">n2<", ">n10<"} {
 		if i > 0 && strings.Index(svg, name) < strings.Index(svg, []string{">n1<", ">n2<", ">n10<"}[i-1]) {
-			t.Errorf("%s comes too early", name)
+			t.Errorf("%s is out of order", name)
 		}
 	}
 }
 
-// drawFleet draws fleets, senseless grants included.
+// drawFleet generates fleets, including invalid grants.
 func drawFleet(t *rapid.T) *Fleet {
 	f := &Fleet{Title: rapid.String().Draw(t, "title"), ByPriority: rapid.Bool().Draw(t, "by priority")}
 	nodes := rapid.SampledFrom([]int{0, 1, 3, 9, 41, 401}).Draw(t, "nodes")
@@ -151,7 +151,7 @@ func drawFleet(t *rapid.T) *Fleet {
 	return f
 }
 
-// Nothing lies over anything else but its node's frame, and all of it is in the picture.
+// Boxes overlap only their node's frame, and all are inside the drawing.
 func TestGeometry(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		f := drawFleet(t)
@@ -162,7 +162,7 @@ func TestGeometry(t *testing.T) {
 			for i := range parts {
 				for k := range i {
 					if overlap(&parts[i], &parts[k]) {
-						t.Fatalf("%+v lies over %+v", parts[i], parts[k])
+						t.Fatalf("%+v overlaps %+v", parts[i], parts[k])
 					}
 				}
 			}

@@ -10,13 +10,13 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// nodeHolding is who holds what of a node.
+// nodeHolding records the holders of a node's resources.
 type nodeHolding struct {
 	cells []cellHolding
-	loose []deviceHolding // attached to no cell that is known
+	loose []deviceHolding // without a known cell
 }
 
-// cellHolding is who holds what of a cell.
+// cellHolding records the holders of a cell's resources.
 type cellHolding struct {
 	id             uint32
 	cores          [][]thread
@@ -39,9 +39,9 @@ type thread struct {
 
 // bar is an amount that is divided among holders.
 type bar struct {
-	all   uint64
-	parts []part
-	words func(uint64) string
+	all    uint64
+	parts  []part
+	format func(uint64) string
 }
 
 type part struct {
@@ -49,7 +49,7 @@ type part struct {
 	amount uint64
 }
 
-// deviceHolding is a device; amounts are thousandths of it.
+// deviceHolding records the holders of a device, in thousandths.
 type deviceHolding struct {
 	name    string
 	kind    string
@@ -57,15 +57,14 @@ type deviceHolding struct {
 	parts   []part
 }
 
-func (d *deviceHolding) words(share uint64) string {
+func (d *deviceHolding) format(share uint64) string {
 	if share >= topology.WholeDevice {
 		return d.name
 	}
-	return fmt.Sprintf("%d thousandths of %s", share, d.name)
+	return fmt.Sprintf("%d/1000 of %s", share, d.name)
 }
 
-// holdings works out who holds what. What makes no sense is not drawn: a picture never
-// fails.
+// holdings finds the holder of each resource. It skips invalid data, so that drawing never fails.
 func holdings(hw *berthv1.Hardware, allocs []*Alloc) nodeHolding {
 	var out nodeHolding
 	cells := slices.SortedFunc(slices.Values(hw.GetCells()), func(a, b *berthv1.Cell) int { return cmp.Compare(a.GetId(), b.GetId()) })
@@ -103,14 +102,14 @@ func shareOf(a *Alloc, id string) (share uint64) {
 
 func holdingOf(c *berthv1.Cell, allocs []*Alloc) cellHolding {
 	out := cellHolding{id: c.GetId(), pinned: map[*Alloc]*topology.CPUSet{}}
-	cpu := bar{words: func(n uint64) string {
+	cpu := bar{format: func(n uint64) string {
 		return fmt.Sprintf("%d.%03d shared cores of cell %d", n/1000, n%1000, c.GetId())
 	}}
 	memory := bar{all: c.GetMemoryMib() - min(c.GetReservedMemoryMib(), c.GetMemoryMib()),
-		words: func(n uint64) string { return fmt.Sprintf("%s of memory of cell %d", mebibytes(n), c.GetId()) }}
+		format: func(n uint64) string { return fmt.Sprintf("%s of memory of cell %d", mebibytes(n), c.GetId()) }}
 	pages := make([]bar, len(c.GetHugepages()))
 	for i, h := range c.GetHugepages() {
-		pages[i] = bar{all: h.GetCount(), words: func(n uint64) string {
+		pages[i] = bar{all: h.GetCount(), format: func(n uint64) string {
 			return fmt.Sprintf("%d hugepages of %s of cell %d", n, kibibytes(h.GetSizeKib()), c.GetId())
 		}}
 	}
@@ -131,7 +130,7 @@ func holdingOf(c *berthv1.Cell, allocs []*Alloc) cellHolding {
 			}
 		}
 	}
-	out.lookAtCores(c)
+	out.collectCores(c)
 	cpu.all = uint64(out.freeCPUs) * 1000
 	out.bars = append(append(out.bars, cpu, memory), pages...)
 	return out
@@ -148,9 +147,9 @@ func (c *cellHolding) pin(a *Alloc, list string) {
 	c.pinned[a].AddAll(set)
 }
 
-func (c *cellHolding) lookAtCores(cell *berthv1.Cell) {
+func (c *cellHolding) collectCores(cell *berthv1.Cell) {
 	holder := map[int]*Alloc{}
-	for a, set := range c.pinned { // nobody shares a CPU: the order does not matter
+	for a, set := range c.pinned { // CPUs are exclusive, so the order does not matter
 		for cpu := range set.All() {
 			if holder[cpu] == nil || a.GetId() < holder[cpu].GetId() {
 				holder[cpu] = a

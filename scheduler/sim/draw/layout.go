@@ -8,8 +8,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// layout puts the nodes on shelves: side by side while there is room, then below. Nodes
-// come by name, numbers in names by their value.
+// layout arranges the nodes in rows, in the natural order of their names.
 func (p *painter) layout() (boxes []box, width, height int) {
 	nodes := slices.Clone(p.f.Nodes)
 	slices.SortStableFunc(nodes, func(a, b Node) int {
@@ -46,17 +45,17 @@ func compareNames(a, b string) int {
 	return cmp.Or(cmp.Compare(aText, bText), cmp.Compare(len(aNumber), len(bNumber)), cmp.Compare(aNumber, bNumber))
 }
 
-// perRow is how many cores stand side by side.
+// perRow is the number of cores in a row.
 const perRow = 16
 
-// inner is the width of what a cell shows.
+// inner returns the width of a cell's content.
 func (p *painter) inner() int { return perRow * p.size.core }
 
-// line is the height of a line of text.
+// line returns the height of a line of text.
 func (p *painter) line() int { return p.size.text + p.size.gap }
 
-// node lays a node out at 0, 0: a frame, its name, its cells two abreast, and the
-// devices that are attached to none.
+// node lays out a node at the origin: its frame, its name, its cells in two columns, and the
+// devices without a cell.
 func (p *painter) node(n *Node) (width, height int) {
 	frame := len(p.boxes)
 	p.boxes = append(p.boxes, box{}) // filled in at the end
@@ -91,14 +90,14 @@ func (p *painter) node(n *Node) (width, height int) {
 
 func (n *Node) title(allocs int) string {
 	mark := [...]string{"", ", new", ", leaving"}[n.Mark]
-	words := fmt.Sprintf("%s%s: %s, %s", n.GetName(), mark, n.GetStatus(), n.GetArch())
+	format := fmt.Sprintf("%s%s: %s, %s", n.GetName(), mark, n.GetStatus(), n.GetArch())
 	if n.GetEligibility() != berthv1.Node_eligible {
-		words += ", not eligible"
+		format += ", ineligible"
 	}
-	return fmt.Sprintf("%s, %d allocations", words, allocs)
+	return fmt.Sprintf("%s, %d allocations", format, allocs)
 }
 
-// cell lays a cell out at 0, 0 and gives its height.
+// cell lays out a cell at the origin and returns its height.
 func (p *painter) cell(c *cellHolding) int {
 	y := 0
 	if p.size.labels {
@@ -115,7 +114,7 @@ func (p *painter) cell(c *cellHolding) int {
 	return y
 }
 
-// cores lays out a square a core; one whose threads have different holders is divided.
+// cores lays out one square per core, divided if its threads have different holders.
 func (p *painter) cores(c *cellHolding, y int) int {
 	s := p.size.core
 	side := max(s-1, 1)
@@ -142,7 +141,7 @@ func same(threads []thread) bool {
 	return true
 }
 
-// part colours a core, or a part of one.
+// part colours a core or one of its threads.
 func (p *painter) part(b box, c *cellHolding, t thread) box {
 	switch {
 	case t.holder != nil:
@@ -150,12 +149,12 @@ func (p *painter) part(b box, c *cellHolding, t thread) box {
 	case t.reserved:
 		b.class, b.title = "reserved", fmt.Sprintf("cell %d: reserved CPUs", c.id)
 	default:
-		b.class, b.title = "free", fmt.Sprintf("cell %d: %d of %d CPUs not pinned by anyone", c.id, c.freeCPUs, c.cpus)
+		b.class, b.title = "free", fmt.Sprintf("cell %d: %d of %d CPUs not pinned", c.id, c.freeCPUs, c.cpus)
 	}
 	return b
 }
 
-// bar lays out who holds how much of something, over the cell's width.
+// bar lays out the holders of an amount across the cell's width.
 func (p *painter) bar(b *bar, y int) int {
 	h := max(p.size.core*2/3, 2)
 	at := uint64(0)
@@ -164,17 +163,17 @@ func (p *painter) bar(b *bar, y int) int {
 		at += part.amount
 		to := min(int(float64(at)/float64(max(b.all, 1))*float64(p.inner())), p.inner())
 		if to > x {
-			p.boxes = append(p.boxes, box{x, y, to - x, h, p.class(part.holder), p.describe(part.holder, b.words(part.amount)), ""})
+			p.boxes = append(p.boxes, box{x, y, to - x, h, p.class(part.holder), p.describe(part.holder, b.format(part.amount)), ""})
 			x = to
 		}
 	}
 	if x < p.inner() {
-		p.boxes = append(p.boxes, box{x, y, p.inner() - x, h, "free", fmt.Sprintf("%s free of %s", b.words(b.all-min(at, b.all)), b.words(b.all)), ""})
+		p.boxes = append(p.boxes, box{x, y, p.inner() - x, h, "free", fmt.Sprintf("%s free of %s", b.format(b.all-min(at, b.all)), b.format(b.all)), ""})
 	}
 	return h
 }
 
-// devices lays out a square a device, as many in a row as there is room for.
+// devices lays out one square per device, in rows.
 func (p *painter) devices(list []deviceHolding, x, y, width int) int {
 	side := 2 * p.size.core
 	gap := max(p.size.gap/2, 1)
@@ -187,14 +186,14 @@ func (p *painter) devices(list []deviceHolding, x, y, width int) int {
 			at += uint32(part.amount)
 			to := min(int(at)*side/1000, side)
 			if to > from {
-				p.boxes = append(p.boxes, box{left + from, top, to - from, side, p.class(part.holder), p.describe(part.holder, d.words(part.amount)), ""})
+				p.boxes = append(p.boxes, box{left + from, top, to - from, side, p.class(part.holder), p.describe(part.holder, d.format(part.amount)), ""})
 				from = to
 			}
 		}
 		if from < side {
 			class, state := "free", "free"
 			if !d.healthy {
-				class, state = "reserved", "not healthy"
+				class, state = "reserved", "unhealthy"
 			} else if from > 0 {
 				state = fmt.Sprintf("%d of 1000 free", 1000-at)
 			}

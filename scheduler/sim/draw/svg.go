@@ -8,8 +8,8 @@ import (
 	"unicode/utf8"
 )
 
-// style is the picture's style sheet. Jobs' colours are apart from each other for most
-// eyes on light and on dark; what is new has a strong outline, what goes is faint.
+// style is the style sheet. Job colours are distinguishable on light and dark backgrounds. New
+// items have a strong outline, and leaving ones are faded.
 const style = `<style>
 svg{background:#fff;color:#1f2933;font-family:ui-sans-serif,system-ui,sans-serif}
 text{fill:currentColor}
@@ -33,10 +33,10 @@ svg{background:#14181d;color:#e4e9ee}
 </style>
 `
 
-const reading = "Small squares are cores; bars: shared CPU, memory, then hugepages by size; large squares: devices."
+const caption = "Small squares are cores; bars: shared CPU, memory, then hugepages by size; large squares: devices."
 
-// render writes boxes that share class and title as one path, in the order in which they
-// first come.
+// render writes the SVG. Boxes with the same class and title become one path, in order of first
+// appearance.
 func render(f *Fleet, legend []entry, boxes []box, width, height int) []byte {
 	const head, line = 24, 16
 	columns := max(width/260, 1)
@@ -63,14 +63,14 @@ func render(f *Fleet, legend []entry, boxes []box, width, height int) []byte {
 		}
 		fmt.Fprintf(&b, "<text class=\"entry\" x=\"%d\" y=\"%d\" font-size=\"11\">%s</text>\n", x+16, y+9, escape(clip(e.text, 230, 11)))
 	}
-	fmt.Fprintf(&b, "<text class=\"entry\" x=\"8\" y=\"%d\" font-size=\"11\">%s</text>\n", head+height+foot-10, reading)
+	fmt.Fprintf(&b, "<text class=\"entry\" x=\"8\" y=\"%d\" font-size=\"11\">%s</text>\n", head+height+foot-10, caption)
 	b.WriteString("</svg>\n")
 	return b.Bytes()
 }
 
 func frames(b *box) bool { return strings.HasPrefix(b.class, "node") }
 
-// renderNode writes a node's frame and what is in it.
+// renderNode writes a node's frame and content.
 func renderNode(b *bytes.Buffer, boxes []box, text int) {
 	frame := &boxes[0]
 	fmt.Fprintf(b, "<g><rect class=\"%s\" x=\"%d\" y=\"%d\" width=\"%d\" height=\"%d\" rx=\"2\"/>\n", frame.class, frame.x, frame.y, frame.w, frame.h)
@@ -103,8 +103,7 @@ func titled(title string) string {
 	return "<title>" + escape(title) + "</title>"
 }
 
-// clip cuts a text that would be wider than its box: a character takes about 0.6 of the
-// font's size.
+// clip truncates text to the width of its box. A character is about 0.6 of the font size wide.
 func clip(text string, width, size int) string {
 	most := max(width*10/(size*6), 1)
 	if utf8.RuneCountInString(text) <= most {
@@ -115,6 +114,6 @@ func clip(text string, width, size int) string {
 
 func escape(text string) string {
 	var b strings.Builder
-	_ = xml.EscapeText(&b, []byte(text)) // a Builder takes everything
+	_ = xml.EscapeText(&b, []byte(text)) // a Builder never fails
 	return b.String()
 }

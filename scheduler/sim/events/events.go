@@ -1,6 +1,6 @@
-// Package events replays what a cluster's event stream tells: nodes as they come, change
-// and go, and allocations, each placed anew by a policy when it came and released when it
-// ended. It does no I/O but what its reader does, and takes the time from the events.
+// Package events replays a cluster's event stream. It applies node changes as recorded, places
+// each allocation again with a policy when it was created, and releases it when it exited. All
+// times come from the events.
 package events
 
 import (
@@ -15,27 +15,26 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Policies are the names that Replay knows: the scheduler, and the scheduler with load
-// evened out.
+// Policies returns the policies that Replay accepts: the scheduler with binpack and with spread.
 func Policies() []string { return []string{"berth", "spread"} }
 
-// Result is what became of the allocations.
+// Result is the outcome of a replay.
 type Result struct {
 	Policy string `json:"policy"`
 	Events int    `json:"events"`
-	// Arrived allocations, and those that fitted nowhere.
+	// Arrived counts the allocations to place, and Unplaced those that did not fit.
 	Arrived  int `json:"arrived"`
 	Unplaced int `json:"unplaced"`
-	// Moved lie on another node than in the record.
+	// Moved counts the allocations on a different node than recorded.
 	Moved int `json:"moved"`
-	// Skipped came before their job or their node was told of.
+	// Skipped counts the allocations whose job or node was not known yet.
 	Skipped int `json:"skipped"`
-	// Violations are grants of the policy that did not fit books of their own.
+	// Violations counts the grants that an independent check rejected.
 	Violations int      `json:"violations"`
 	Samples    []Sample `json:"samples"`
 }
 
-// Sample is the load at a time.
+// Sample is the load at one time.
 type Sample struct {
 	Time       time.Time `json:"time"`
 	Allocs     int       `json:"allocs"`
@@ -44,10 +43,10 @@ type Sample struct {
 	CPUPercent float64   `json:"cpu_percent"`
 }
 
-// mostLine bounds an event, in bytes.
-const mostLine = 16 << 20
+// maxLine is the maximum size of an event in bytes.
+const maxLine = 16 << 20
 
-// Start is what is there before the first event: the zero value is an empty cluster.
+// Start is the state before the first event. The zero value is an empty cluster.
 type Start struct {
 	Nodes []*berthv1.Node
 	Jobs  []*berthv1.Job
@@ -55,7 +54,7 @@ type Start struct {
 	Allocs []*berthv1.Alloc
 }
 
-// Replay reads events as NDJSON, as GET /v1/events gives them.
+// Replay replays events in the NDJSON format of GET /v1/events.
 func Replay(in io.Reader, start *Start, policy string) (*Result, error) {
 	p := newReplay(policy)
 	switch policy {
@@ -63,7 +62,7 @@ func Replay(in io.Reader, start *Start, policy string) (*Result, error) {
 	case "spread":
 		p.fleet.SetStrategy(berthv1.SchedulerConfig_spread)
 	default:
-		return nil, problem.New(problem.Invalid, "-policy", "there is no policy %q for events", policy).WithRemedy("there are berth and spread")
+		return nil, problem.New(problem.Invalid, "-policy", "unknown policy %q for events", policy).WithRemedy("use berth or spread")
 	}
 	for _, n := range start.Nodes {
 		p.node(n)
@@ -73,11 +72,11 @@ func Replay(in io.Reader, start *Start, policy string) (*Result, error) {
 	}
 	for _, a := range start.Allocs {
 		if a.HoldsGrant() {
-			p.come(a)
+			p.arrive(a)
 		}
 	}
 	lines := bufio.NewScanner(in)
-	lines.Buffer(nil, mostLine)
+	lines.Buffer(nil, maxLine)
 	read := protojson.UnmarshalOptions{DiscardUnknown: true}
 	for number := 1; lines.Scan(); number++ {
 		if len(lines.Bytes()) == 0 {
@@ -85,13 +84,13 @@ func Replay(in io.Reader, start *Start, policy string) (*Result, error) {
 		}
 		e := &berthv1.Event{}
 		if err := read.Unmarshal(lines.Bytes(), e); err != nil {
-			return nil, problem.New(problem.Invalid, "events", "line %d is no event: %w", number, err).
-				WithRemedy("record them with: berth events -json, or GET /v1/events")
+			return nil, problem.New(problem.Invalid, "events", "line %d: invalid event: %w", number, err).
+				WithRemedy("record events with berth events -json or GET /v1/events")
 		}
 		p.event(e)
 	}
 	if err := lines.Err(); errors.Is(err, bufio.ErrTooLong) {
-		return nil, problem.New(problem.Invalid, "events", "a line is longer than %d bytes", mostLine)
+		return nil, problem.New(problem.Invalid, "events", "a line exceeds %d bytes", maxLine)
 	} else if err != nil {
 		return nil, err
 	}
@@ -125,7 +124,7 @@ func (p *replay) event(e *berthv1.Event) {
 	case e.GetTopic() == "node" && deleted:
 		p.nodeGone(e.GetKey())
 	case e.GetAlloc() != nil && e.GetAlloc().HoldsGrant():
-		p.come(e.GetAlloc())
+		p.arrive(e.GetAlloc())
 	case e.GetAlloc() != nil:
 		p.leave(e.GetAlloc().GetId())
 	case e.GetTopic() == "alloc" && deleted:

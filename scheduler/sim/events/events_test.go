@@ -48,7 +48,7 @@ func TestReplay(t *testing.T) {
 	s.add(&berthv1.Event{Topic: "job", Type: "created", Item: &berthv1.Event_Job{Job: &berthv1.Job{Name: "web", Namespace: "default", Type: berthv1.Job_batch,
 		Groups: []*berthv1.Group{{Name: "main", Tasks: []*berthv1.Task{{Name: "t", Driver: "exec", Resources: &berthv1.Resources{Cores: 2, MemoryMib: 10}}}}}}}})
 	s.alloc(1, berthv1.Alloc_pending)
-	s.alloc(1, berthv1.Alloc_running) // the same
+	s.alloc(1, berthv1.Alloc_running) // a repeated event
 	s.alloc(2, berthv1.Alloc_running)
 	s.alloc(3, berthv1.Alloc_running) // n1 is full
 	s.alloc(1, berthv1.Alloc_complete)
@@ -84,7 +84,7 @@ func TestReplay(t *testing.T) {
 	}
 }
 
-// What was there before the first event is placed first.
+// The initial allocations are placed first.
 func TestReplayFromTheMiddle(t *testing.T) {
 	s := &stream{t: t}
 	s.alloc(1, berthv1.Alloc_complete)
@@ -104,7 +104,7 @@ func TestReplayRefuses(t *testing.T) {
 	if _, err := Replay(strings.NewReader("{}\nnonsense\n"), &Start{}, "berth"); err == nil || !strings.Contains(err.Error(), "line 2") {
 		t.Error(err)
 	}
-	if _, err := Replay(strings.NewReader(""), &Start{}, "FGD"); err == nil || !strings.Contains(err.Error(), "no policy") {
+	if _, err := Replay(strings.NewReader(""), &Start{}, "FGD"); err == nil || !strings.Contains(err.Error(), "unknown policy") {
 		t.Error(err)
 	}
 }

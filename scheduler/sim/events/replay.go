@@ -8,33 +8,33 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// sampleEvery is how far samples lie apart, in the events' time.
+// sampleEvery is the interval between samples, in event time.
 const sampleEvery = time.Minute
 
-// replay is the state of one.
+// replay is the state of a replay.
 type replay struct {
 	fleet         *scheduler.Fleet
 	machines      scheduler.Machines
-	books         map[string]*topology.Usage // by node: what the policy says that it granted
-	jobs          map[string]*berthv1.Job    // the newest that was told, by key
+	usage         map[string]*topology.Usage // independent accounting of the grants, by node
+	jobs          map[string]*berthv1.Job    // latest version, by key
 	placed        map[string]placed          // by allocation
-	seen          map[string]bool            // allocations that came, placed or not
+	seen          map[string]bool            // allocations that have arrived, placed or not
 	result        Result
 	last, sampled time.Time
 }
 
-// placed is an allocation where the policy put it.
+// placed is an allocation as the policy placed it.
 type placed struct {
 	group *scheduler.Group
 	at    scheduler.Placement
 }
 
 func newReplay(policy string) *replay {
-	return &replay{fleet: scheduler.NewFleet(), books: map[string]*topology.Usage{}, jobs: map[string]*berthv1.Job{},
+	return &replay{fleet: scheduler.NewFleet(), usage: map[string]*topology.Usage{}, jobs: map[string]*berthv1.Job{},
 		placed: map[string]placed{}, seen: map[string]bool{}, result: Result{Policy: policy, Samples: []Sample{}}}
 }
 
-// node takes in a node. One with new hardware has nothing on it any more.
+// node adds or updates a node. If its hardware changed, its allocations are dropped.
 func (p *replay) node(n *berthv1.Node) {
 	anew, err := p.fleet.UpsertNode(n)
 	if !anew {
@@ -47,17 +47,17 @@ func (p *replay) node(n *berthv1.Node) {
 			machine = m
 		}
 	}
-	p.books[n.GetId()] = topology.NewUsage(machine)
+	p.usage[n.GetId()] = topology.NewUsage(machine)
 }
 
-// nodeGone forgets a node and what is on it.
+// nodeGone removes a node and its allocations.
 func (p *replay) nodeGone(id string) {
 	p.fleet.RemoveNode(id)
 	p.drop(id)
-	delete(p.books, id)
+	delete(p.usage, id)
 }
 
-// drop forgets what is on a node; the fleet has.
+// drop removes the allocations of a node that the fleet has already cleared.
 func (p *replay) drop(node string) {
 	for id, x := range p.placed {
 		if x.at.NodeID == node {
@@ -66,8 +66,8 @@ func (p *replay) drop(node string) {
 	}
 }
 
-// come places an allocation that holds its grant in the record, once.
-func (p *replay) come(a *berthv1.Alloc) {
+// arrive places an allocation that holds its grant in the recording, unless it has arrived before.
+func (p *replay) arrive(a *berthv1.Alloc) {
 	if p.seen[a.GetId()] {
 		return
 	}
@@ -93,14 +93,14 @@ func (p *replay) come(a *berthv1.Alloc) {
 	}
 	grant, err := scheduler.GrantOf(got[0].Assignment)
 	if err == nil {
-		err = p.books[got[0].NodeID].Add(&grant)
+		err = p.usage[got[0].NodeID].Add(&grant)
 	}
 	if err != nil {
 		p.result.Violations++
 	}
 }
 
-// groupOf compiles an allocation's group; nil: its job was not told of.
+// groupOf compiles an allocation's group. It returns nil if the job is unknown.
 func (p *replay) groupOf(a *berthv1.Alloc) *scheduler.Group {
 	job := p.jobs[key(a.GetNamespace(), a.GetJob())]
 	for _, g := range job.GetGroups() {
@@ -113,7 +113,7 @@ func (p *replay) groupOf(a *berthv1.Alloc) *scheduler.Group {
 	return nil
 }
 
-// leave takes an allocation out that has ended.
+// leave releases an allocation that has exited.
 func (p *replay) leave(id string) {
 	x, there := p.placed[id]
 	if !there {
@@ -122,15 +122,15 @@ func (p *replay) leave(id string) {
 	delete(p.placed, id)
 	p.fleet.Undo(x.group, x.at)
 	if grant, err := scheduler.GrantOf(x.at.Assignment); err == nil {
-		p.books[x.at.NodeID].Remove(&grant)
+		p.usage[x.at.NodeID].Remove(&grant)
 	}
 }
 
-// sample notes the load.
+// sample records the current load.
 func (p *replay) sample() {
-	s := Sample{Time: p.last, Allocs: len(p.placed), Nodes: len(p.books)}
+	s := Sample{Time: p.last, Allocs: len(p.placed), Nodes: len(p.usage)}
 	var free, all uint64
-	for _, u := range p.books {
+	for _, u := range p.usage {
 		if !u.Used() {
 			s.EmptyNodes++
 		}

@@ -10,21 +10,21 @@ import (
 	"github.com/berthd/berth/scheduler/sim/trace"
 )
 
-// berth places with the scheduler that the servers place with. What it knows of the
-// demand is what has come so far.
+// berth places with the servers' scheduler. Its GPU demand consists of the pods that have arrived
+// so far.
 type berth struct {
-	fleet  *scheduler.Fleet
-	byName map[string]int
-	groups []*scheduler.Group
-	asks   [][]*scheduler.Ask
-	came   []int // by shape
-	total  int
-	next   int // how many pods make the demand to be told anew
+	fleet    *scheduler.Fleet
+	byName   map[string]int
+	groups   []*scheduler.Group
+	asks     [][]*scheduler.Ask
+	arrivals []int // arrivals by shape
+	total    int
+	next     int // number of arrivals at which the demand is next updated
 }
 
-// newBerth makes a fleet of the trace's nodes: each is one cell with whole CPUs.
+// newBerth builds a fleet from the trace's nodes, each with one cell of whole CPUs.
 func newBerth(nodes []trace.Node, shapes []shape) (*berth, error) {
-	b := &berth{fleet: scheduler.NewFleet(), byName: map[string]int{}, came: make([]int, len(shapes)), next: 1}
+	b := &berth{fleet: scheduler.NewFleet(), byName: map[string]int{}, arrivals: make([]int, len(shapes)), next: 1}
 	for i := range nodes {
 		b.byName[nodes[i].Name] = i
 		if _, err := b.fleet.UpsertNode(nodeOf(&nodes[i])); err != nil {
@@ -60,7 +60,7 @@ func nodeOf(n *trace.Node) *berthv1.Node {
 	}
 }
 
-// job asks for what a pod of the shape asks for.
+// job returns a job with the resources of the shape.
 func (s *shape) job(number int) *berthv1.Job {
 	resources := &berthv1.Resources{CpuMilli: uint32(s.cpu), MemoryMib: uint64(s.memory)}
 	if s.gpus > 0 {
@@ -80,11 +80,11 @@ func (s *shape) job(number int) *berthv1.Job {
 }
 
 func (b *berth) offer(at int) (grant, bool) {
-	b.came[at]++
+	b.arrivals[at]++
 	if b.total++; b.total >= b.next {
 		b.next = b.total + (b.total+3)/4
 		var wanted []scheduler.Wanted
-		for i, n := range b.came {
+		for i, n := range b.arrivals {
 			wanted = append(wanted, scheduler.Wanted{Group: b.groups[i], Count: n})
 		}
 		b.fleet.SetDemand(wanted)

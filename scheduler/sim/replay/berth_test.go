@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestBerthAgainstFGD holds Berth's policy to allocate at least as much as FGD.
-// BERTH_REPLAY=all replays every workload: minutes.
+// Berth's policy must allocate at least as much as FGD. BERTH_REPLAY=all replays every workload,
+// which takes minutes.
 func TestBerthAgainstFGD(t *testing.T) {
 	dir := openbData(t)
 	names, seeds := []string{"default"}, 1

@@ -8,37 +8,35 @@ import (
 	"github.com/berthd/berth/scheduler/sim/trace"
 )
 
-// wholeGPU is a GPU in thousandths.
+// wholeGPU is one GPU in milli-GPUs.
 const wholeGPU = 1000
 
-// maxPods is how many pods a node of the reproduced evaluation takes.
+// maxPods is the pod limit per node in the paper's evaluation.
 const maxPods = 1001
 
-// cluster is what is left of the nodes, for the policies of the paper. Nodes are in the
-// order in which equals are taken.
+// cluster is the free capacity as the paper's policies see it. Nodes are in tie-break order.
 type cluster struct {
 	nodes []node
-	order []int // of each node, its index in the trace
+	order []int // each node's index in the trace
 }
 
 type node struct {
 	cpu, memory int64
-	left        []int16 // of each GPU
-	total       int     // of all GPUs
-	free        int     // whole GPUs
+	left        []int16 // free milli-GPUs of each GPU
+	total       int     // sum of left
+	free        int     // number of wholly free GPUs
 	model       string
 	pods        int
-	// version counts what was placed, so that cached scores know when they are old.
+	// version counts placements, to invalidate cached scores.
 	version int32
-	// fragments was true at fragmentVersion.
+	// fragments is cached as of fragmentVersion.
 	fragments       float64
 	fragmentVersion int32
-	// classes has how many pods of each class there are, by the number of whole GPUs;
-	// 0: shares.
+	// classes counts pods by their number of whole GPUs. Key 0 counts shares.
 	classes map[int]int
 }
 
-// shape is what a pod asks for; pods that ask for the same share one.
+// shape is a pod's request. Pods with equal requests share one.
 type shape struct {
 	cpu, memory int64
 	gpus, milli int
@@ -47,7 +45,7 @@ type shape struct {
 
 func (s *shape) demand() int { return s.gpus * s.milli }
 
-// shared says that the pod takes part of one GPU.
+// shared reports whether the pod requests part of one GPU.
 func (s *shape) shared() bool { return s.gpus == 1 && s.milli < wholeGPU }
 
 func newCluster(nodes []trace.Node, order []int) *cluster {
@@ -63,7 +61,7 @@ func newCluster(nodes []trace.Node, order []int) *cluster {
 	return c
 }
 
-// shapesOf gives the distinct shapes of the pods, and for each pod which is its own.
+// shapesOf returns the distinct shapes, and the index of each pod's shape.
 func shapesOf(pods []trace.Pod) ([]shape, []int) {
 	type key struct {
 		cpu, memory int64
@@ -87,7 +85,7 @@ func shapesOf(pods []trace.Pod) ([]shape, []int) {
 	return shapes, of
 }
 
-// fits says whether a node has room for a pod.
+// fits reports whether the node has the capacity for a pod.
 func (n *node) fits(s *shape) bool {
 	if n.cpu < s.cpu || n.memory < s.memory || n.pods >= maxPods {
 		return false
@@ -95,10 +93,10 @@ func (n *node) fits(s *shape) bool {
 	return s.gpus == 0 || n.has(s.models) && n.gpusWith(s.milli) >= s.gpus
 }
 
-// has says whether the node's model is one of those; none: any.
+// has reports whether the node has one of the models. An empty list matches any.
 func (n *node) has(models []string) bool { return len(models) == 0 || slices.Contains(models, n.model) }
 
-// gpusWith is how many GPUs have so much left.
+// gpusWith returns the number of GPUs with at least milli free.
 func (n *node) gpusWith(milli int) int {
 	if milli == wholeGPU {
 		return n.free
@@ -112,7 +110,7 @@ func (n *node) gpusWith(milli int) int {
 	return count
 }
 
-// tightest is the GPU with the least left that is enough, the lowest of them.
+// tightest returns the first GPU with the least free capacity that suffices.
 func (n *node) tightest(milli int) int {
 	best := -1
 	for i, left := range n.left {
@@ -123,7 +121,7 @@ func (n *node) tightest(milli int) int {
 	return best
 }
 
-// choose names the GPUs that a pod gets: the one given, or the lowest that are free.
+// choose returns the pod's GPUs: the given one, or the lowest free ones.
 func (n *node) choose(s *shape, gpu int) []int {
 	if s.shared() {
 		return []int{gpu}
@@ -137,7 +135,7 @@ func (n *node) choose(s *shape, gpu int) []int {
 	return gpus
 }
 
-// place takes what the pod asks for, of the GPUs given.
+// place subtracts the pod's request, using the given GPUs.
 func (n *node) place(s *shape, gpus []int) {
 	n.cpu, n.memory = n.cpu-s.cpu, n.memory-s.memory
 	n.total -= s.demand()
@@ -156,8 +154,7 @@ func (n *node) place(s *shape, gpus []int) {
 	}
 }
 
-// compare orders what shapes ask for, as the paper's simulator does among equally
-// frequent ones.
+// compare breaks ties between equally frequent shapes as the paper's simulator does.
 func (s *shape) compare(o *shape) int {
 	return cmp.Or(cmp.Compare(s.cpu, o.cpu), cmp.Compare(s.milli, o.milli), cmp.Compare(s.gpus, o.gpus),
 		strings.Compare(strings.Join(s.models, "|"), strings.Join(o.models, "|")))

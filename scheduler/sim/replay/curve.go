@@ -2,16 +2,16 @@ package replay
 
 import "math"
 
-// Percent is how far the curves go: to so many percent of all GPUs asked for.
+// Percent is the end of the curves' x axis: the GPU demand in percent of capacity.
 const Percent = 130
 
-// curve averages values over the pods that came when so many percent were asked for.
+// curve averages values by the percentage of GPU capacity that has been requested.
 type curve struct {
 	sum   [Percent + 1]float64
 	count [Percent + 1]int
 }
 
-// add takes in a value after a pod came.
+// add records a value after a pod has arrived.
 func (c *curve) add(arrived, capacity int64, y float64) {
 	if x := int(math.RoundToEven(100 * float64(arrived) / float64(capacity))); x <= Percent {
 		c.sum[x] += y
@@ -19,8 +19,8 @@ func (c *curve) add(arrived, capacity int64, y float64) {
 	}
 }
 
-// points are the averages; where there is none, the nearest below is taken, else the
-// nearest above.
+// points returns the averages. A point without data takes the nearest lower one's value, or else
+// the nearest higher one's.
 func (c *curve) points() []float64 {
 	out := make([]float64, Percent+1)
 	for x := range out {

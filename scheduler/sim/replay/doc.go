@@ -1,7 +1,6 @@
-// Package replay offers the pods of a recorded trace to a placement policy, one after
-// the other, and tells what became of them. The policies of the FGD paper (USENIX
-// ATC'23) are here for comparison, exact to the published curves; Berth's own runs
-// through the scheduler's Fleet and Place, the code that servers place with.
+// Package replay places the pods of a recorded trace one at a time and reports GPU allocation and
+// fragmentation. Policy "berth" uses the servers' scheduler. The others reproduce the published
+// curves of the FGD paper (USENIX ATC '23) exactly.
 //
-// It does no I/O. Random numbers come from the caller.
+// The package does no I/O, and takes random numbers from its caller.
 package replay

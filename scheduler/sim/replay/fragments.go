@@ -7,20 +7,19 @@ import (
 	"github.com/berthd/berth/scheduler/sim/trace"
 )
 
-// typical is what pods of a trace usually ask for, in GPUs and CPU; memory is not looked
-// at. It is what fragmentation is measured by.
+// typical is the distribution of a trace's common GPU and CPU requests, against which
+// fragmentation is measured. It ignores memory.
 type typical struct {
 	shapes  []shape
-	weights []float64 // sum 1
-	level   []int     // of each shape, the index of its milli in levels
-	levels  []int     // the distinct millis
+	weights []float64 // sum to 1
+	level   []int     // index in levels of each shape's milli-GPUs
+	levels  []int     // distinct milli-GPU requests
 }
 
-// coverage is the part of all pods that the typical shapes stand for.
+// coverage is the fraction of all pods that the typical shapes cover.
 const coverage = 0.95
 
-// newTypical counts the pods of a trace, each once: what is asked for in the long run,
-// not in which order it comes.
+// newTypical counts each pod of the trace once, regardless of the arrival order.
 func newTypical(pods []trace.Pod) *typical {
 	bare := slices.Clone(pods)
 	for i := range bare {
@@ -54,7 +53,7 @@ func newTypical(pods []trace.Pod) *typical {
 		}
 		t.level = append(t.level, at)
 	}
-	// Divided twice, as there: scores that are nearly equal hang on the last bit.
+	// Divide twice, as the paper's simulator does: the last bit decides between close scores.
 	all := float64(len(pods))
 	for i := range t.weights {
 		t.weights[i] = (t.weights[i] / all) / (float64(covered) / all)
@@ -62,8 +61,8 @@ func newTypical(pods []trace.Pod) *typical {
 	return t
 }
 
-// The buckets in which fragments are summed up before they are added. The order of
-// floating sums decides between scores that are nearly equal, so it is kept.
+// Fragments are summed in these buckets first, as in the paper's simulator. The order of
+// floating-point additions decides between close scores.
 const (
 	lacksBoth = iota
 	lacksGPU
@@ -74,8 +73,8 @@ const (
 	buckets
 )
 
-// fragment is the GPU thousandths of a node that are expected to be of no use to the
-// next pod: F of the paper. left is what its GPUs have.
+// fragment returns the node's free milli-GPUs that the next pod is not expected to be able to use:
+// F in the paper. left is the free capacity of each GPU.
 func (t *typical) fragment(n *node, cpu int64, left []int16, scratch *fragmentScratch) float64 {
 	scratch.count(t.levels, left)
 	total := float64(scratch.total)
@@ -107,8 +106,8 @@ func (t *typical) fragment(n *node, cpu int64, left []int16, scratch *fragmentSc
 	return sum
 }
 
-// fragmentScratch has, for each level, how many GPUs have so much left, and what the
-// others have together.
+// fragmentScratch holds, for each level, the number of GPUs with that much free and the total free
+// on the others.
 type fragmentScratch struct {
 	with, below []int
 	total       int

@@ -5,20 +5,20 @@ import (
 	"slices"
 )
 
-// rule scores a node that fits: the highest is taken, the first among equals. gpu is
-// where a share goes; -1: where the least is left.
+// rule scores a node that fits. The first node with the highest score wins. gpu is the GPU for a
+// share, or -1 for the tightest.
 type rule interface {
 	score(n *node, s *shape) (score, gpu int)
 }
 
-// The most that a node of the evaluated cluster has.
+// The largest capacities of a node in the paper's cluster.
 const (
 	mostCPU  = 128_000.0
 	mostGPUs = 8_000.0
 )
 
-// bestFit leaves the least. (The paper's simulator stretches the scores of the nodes that
-// fit to 0..100 then: the best stay the best.)
+// bestFit prefers the node with the least left over. The paper's simulator then normalises the
+// scores to 0..100, which does not change the winner.
 type bestFit struct{}
 
 func (bestFit) score(n *node, s *shape) (int, int) {
@@ -26,7 +26,7 @@ func (bestFit) score(n *node, s *shape) (int, int) {
 	return int(100 * (1 - (float64(0.5*cpu) + float64(0.5*gpu)))), -1
 }
 
-// dotProduct takes nodes whose free resources point away from what is asked.
+// dotProduct prefers the node with the smallest dot product of free resources and request.
 type dotProduct struct{}
 
 func (dotProduct) score(n *node, s *shape) (int, int) {
@@ -35,7 +35,7 @@ func (dotProduct) score(n *node, s *shape) (int, int) {
 	return int(100 * (1 - (cpu+gpu)/2)), -1
 }
 
-// gpuPacking takes GPUs in use before free ones on used nodes before untouched nodes.
+// gpuPacking prefers GPUs in use, then free GPUs on nodes in use, then idle nodes.
 type gpuPacking struct{}
 
 func (gpuPacking) score(n *node, s *shape) (int, int) {
@@ -64,7 +64,8 @@ func (gpuPacking) score(n *node, s *shape) (int, int) {
 	return max(50, 100-used/10), -1
 }
 
-// gpuClustering keeps pods of one class together: shares, and each number of GPUs.
+// gpuClustering keeps pods of one class together. Shares form a class, and so does each number of
+// GPUs.
 type gpuClustering struct{}
 
 func (gpuClustering) score(n *node, s *shape) (int, int) {
@@ -87,7 +88,7 @@ func (gpuClustering) score(n *node, s *shape) (int, int) {
 	return base, -1
 }
 
-// fgd takes the node on which the fewest fragments come up.
+// fgd prefers the node on which fragmentation grows least.
 type fgd struct {
 	typical *typical
 	left    []int16
@@ -115,7 +116,7 @@ func (f *fgd) score(n *node, s *shape) (int, int) {
 	}
 	best, gpu := -1, -1
 	for i, left := range n.left {
-		// A GPU with as much left as one before it scores the same, and that comes first.
+		// An earlier GPU with the same free capacity has the same score and wins the tie.
 		if int(left) < s.milli || slices.Contains(n.left[:i], left) {
 			continue
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/berthd/berth/scheduler/sim/trace"
 )
 
-// openbData is the folder with the openb trace.
+// openbData returns the directory of the openb trace.
 func openbData(t testing.TB) string {
 	t.Helper()
 	for _, dir := range []string{os.Getenv("BERTH_TESTDATA"), "../../../../shared/data"} {
@@ -23,7 +23,7 @@ func openbData(t testing.TB) string {
 			return filepath.Join(dir, "openb")
 		}
 	}
-	t.Skip("no openb trace: neither BERTH_TESTDATA nor shared/data is there")
+	t.Skip("openb trace not found in BERTH_TESTDATA or shared/data")
 	return ""
 }
 
@@ -44,7 +44,7 @@ func open(t testing.TB, path ...string) io.Reader {
 	return z
 }
 
-// published gives the allocation curves of the authors, by workload, policy and seed.
+// published returns the paper's allocation curves by workload, policy and seed.
 func published(t testing.TB, dir, file string) map[[3]string][]float64 {
 	t.Helper()
 	in := csv.NewReader(open(t, dir, "results", file))
@@ -97,8 +97,8 @@ func (w *workload) order(t testing.TB, seed int64) trace.Arrivals {
 	return order
 }
 
-// TestPublished holds the policies of the paper to the curves that its authors
-// published. BERTH_REPLAY=all compares all runs: minutes.
+// The paper's policies must reproduce its published curves. BERTH_REPLAY=all compares all runs,
+// which takes minutes.
 func TestPublished(t *testing.T) {
 	dir := openbData(t)
 	curves := published(t, dir, "analysis_allo_discrete.csv.gz")

@@ -8,42 +8,42 @@ import (
 	"github.com/berthd/berth/scheduler/sim/trace"
 )
 
-// Result is what became of a trace's pods.
+// Result is the outcome of a replay.
 type Result struct {
 	Policy string `json:"policy"`
-	// AllocatedPercent is the part of all GPUs that is allocated, in percent, by the
-	// percent of all GPUs that was asked for so far: 0 to Percent.
+	// AllocatedPercent is the percentage of GPU capacity allocated, indexed by the percentage
+	// requested so far, from 0 to Percent.
 	AllocatedPercent []float64 `json:"gpu_allocated_percent"`
-	// Arrived pods were offered, Unplaced did not fit.
+	// Arrived counts the pods offered, and Unplaced those that did not fit.
 	Arrived  int `json:"arrived"`
 	Unplaced int `json:"unplaced"`
-	// AllocatedMilli and CapacityMilli are thousandths of GPUs at the end.
+	// AllocatedMilli and CapacityMilli are the final totals in milli-GPUs.
 	AllocatedMilli int64 `json:"allocated_milli"`
 	CapacityMilli  int64 `json:"capacity_milli"`
-	// FragmentationPercent is by the same percent: the GPUs that are free and expected to be of
-	// no use to the next pod (F of the FGD paper), in percent of all.
+	// Fragmentation is the percentage of GPU capacity that is free but that the next pod is not
+	// expected to be able to use (F in the FGD paper). It is indexed like AllocatedPercent.
 	Fragmentation []float64 `json:"fragmentation"`
-	// Violations are grants beyond what a node has, or on a GPU that was not asked for.
+	// Violations counts the grants that exceed a node's capacity or do not match the request.
 	Violations int `json:"violations"`
 }
 
-// placer offers a pod of a shape to a policy; false: it does not fit.
+// placer places a pod of a shape, and reports whether it fitted.
 type placer interface {
 	offer(shape int) (grant, bool)
 }
 
-// grant is where a pod went: a node by its index in the trace, and its GPUs.
+// grant is a pod's node, as an index in the trace, and its GPUs.
 type grant struct {
 	node int
 	gpus []int
 }
 
-// Policies are the names that Run knows.
+// Policies returns the policies that Run accepts.
 func Policies() []string {
 	return []string{"berth", "FGD", "BestFit", "DotProd", "GpuPacking", "GpuClustering", "Random"}
 }
 
-// Run offers the pods in the order given. intn is for the policy Random only.
+// Run places the pods in the given order. Only policy Random calls intn.
 func Run(nodes []trace.Node, pods []trace.Pod, order trace.Arrivals, policy string, intn func(int) int) (*Result, error) {
 	shapes, of := shapesOf(pods)
 	typical := newTypical(pods)
@@ -56,7 +56,7 @@ func Run(nodes []trace.Node, pods []trace.Pod, order trace.Arrivals, policy stri
 		r.CapacityMilli += int64(nodes[i].GPUs) * wholeGPU
 	}
 	if r.CapacityMilli == 0 {
-		return nil, problem.New(problem.Invalid, "nodes", "none of them has a GPU")
+		return nil, problem.New(problem.Invalid, "nodes", "no node has a GPU")
 	}
 	books := newLedger(nodes, typical)
 	part := func(milli float64) float64 { return 100 * milli / float64(r.CapacityMilli) }
@@ -89,15 +89,15 @@ func newPlacer(nodes []trace.Node, shapes []shape, typical *typical, order trace
 	case policy == "Random":
 		return &random{c: newCluster(nodes, order.Nodes), shapes: shapes, intn: intn}, nil
 	}
-	return nil, problem.New(problem.Invalid, "policy", "there is no policy %q", policy).
-		WithRemedy("take one of %s", strings.Join(Policies(), ", "))
+	return nil, problem.New(problem.Invalid, "policy", "unknown policy %q", policy).
+		WithRemedy("use one of %s", strings.Join(Policies(), ", "))
 }
 
-// ledger keeps its own books of what the policies grant.
+// ledger accounts for grants independently of the policies.
 type ledger struct {
 	nodes      []node
 	typical    *typical
-	fragments  float64 // thousandths of GPUs, all nodes together
+	fragments  float64 // milli-GPUs on all nodes
 	scratch    fragmentScratch
 	violations int
 }
@@ -116,7 +116,8 @@ func newLedger(nodes []trace.Node, typical *typical) *ledger {
 	return l
 }
 
-// enter books a grant; false: it is more than there is, or not what was asked for.
+// enter records a grant. It reports false if the grant exceeds the capacity or does not match the
+// request.
 func (l *ledger) enter(s *shape, g grant) bool {
 	n := &l.nodes[g.node]
 	if !n.fits(s) || !n.grants(s, g.gpus) {
@@ -130,8 +131,7 @@ func (l *ledger) enter(s *shape, g grant) bool {
 	return true
 }
 
-// grants says whether those GPUs are as many different ones as the pod asks for, each
-// with enough left.
+// grants reports whether gpus are distinct, as many as the pod requests, and each free enough.
 func (n *node) grants(s *shape, gpus []int) bool {
 	for i, gpu := range gpus {
 		if gpu < 0 || gpu >= len(n.left) || int(n.left[gpu]) < s.milli || slices.Contains(gpus[:i], gpu) {

@@ -9,7 +9,7 @@ import (
 	"github.com/berthd/berth/scheduler/sim/trace"
 )
 
-// drawn is a small trace.
+// drawn generates a small trace.
 func drawn(seed int64) ([]trace.Node, []trace.Pod) {
 	rng := rand.New(rand.NewSource(seed))
 	models := []string{"T4", "G2", "P100"}
@@ -40,8 +40,7 @@ func drawn(seed int64) ([]trace.Node, []trace.Pod) {
 	return nodes, pods
 }
 
-// TestPolicies: whatever is asked for, no policy grants what is not there, and each does
-// the same again.
+// Every policy is deterministic and never exceeds a node's capacity.
 func TestPolicies(t *testing.T) {
 	for seed := range int64(5) {
 		nodes, pods := drawn(seed)
@@ -65,13 +64,13 @@ func TestPolicies(t *testing.T) {
 				t.Errorf("seed %d, %s: %d of %d not placed, %.2f %% allocated", seed, policy, r.Unplaced, r.Arrived, r.AllocatedPercent[Percent])
 			}
 			if again := run(); !reflect.DeepEqual(r, again) {
-				t.Errorf("seed %d, %s: not the same again", seed, policy)
+				t.Errorf("seed %d, %s: the result is not reproducible", seed, policy)
 			}
 		}
 	}
 }
 
-// TestLedger: the books find grants that are wrong.
+// The ledger detects invalid grants.
 func TestLedger(t *testing.T) {
 	nodes := []trace.Node{{Name: "n", CPUMilli: 4000, MemoryMiB: 4000, GPUs: 3, Model: "T4"}}
 	pair, share := shape{cpu: 1000, memory: 1000, gpus: 2, milli: 1000}, shape{cpu: 1000, memory: 1000, gpus: 1, milli: 600}
@@ -101,13 +100,13 @@ func TestLedger(t *testing.T) {
 	}
 }
 
-// TestCurve: bins without a value take the nearest.
+// Points without data take the nearest value.
 func TestCurve(t *testing.T) {
 	var c curve
 	c.add(20, 1000, 1) // 2 %
 	c.add(24, 1000, 4)
 	c.add(50, 1000, 7)   // 5 %
-	c.add(9999, 1000, 9) // beyond
+	c.add(9999, 1000, 9) // out of range
 	got := c.points()
 	if want := []float64{2.5, 2.5, 2.5, 2.5, 2.5, 7, 7}; !reflect.DeepEqual(got[:7], want) || got[Percent] != 7 {
 		t.Errorf("got %v", got[:7])

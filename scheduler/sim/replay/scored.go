@@ -1,7 +1,7 @@
 package replay
 
-// scored places by a rule. Scores are kept, by shape and node, until something is placed
-// on the node: a placement changes one node.
+// scored places by a rule. It caches scores by shape and node, because a placement changes only
+// one node.
 type scored struct {
 	c      *cluster
 	shapes []shape
@@ -9,10 +9,10 @@ type scored struct {
 	known  [][]entry // by shape, then node
 }
 
-// entry is a score as of a version of its node.
+// entry is a cached score.
 type entry struct {
-	version int32 // plus 1; 0: never looked at
-	score   int32 // below 0: does not fit
+	version int32 // the node's version plus 1; 0 if never scored
+	score   int32 // negative if the shape does not fit
 	gpu     int32
 }
 
@@ -52,7 +52,7 @@ func (p *scored) offer(at int) (grant, bool) {
 	return g, true
 }
 
-// random takes any node that fits, and any GPU there.
+// random picks a random node that fits, and a random GPU on it.
 type random struct {
 	c      *cluster
 	shapes []shape

@@ -10,31 +10,31 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// Arrivals is the order in which pods are offered, and the order of nodes among equals.
+// Arrivals is the arrival order of pods and the tie-break order of nodes.
 type Arrivals struct {
-	// Pods are indices into the trace's pods: one may come more than once, or never.
+	// Pods are indexes of the trace's pods. A pod may appear any number of times.
 	Pods []int
-	// Nodes are the indices of all nodes, each once.
+	// Nodes is a permutation of the indexes of the trace's nodes.
 	Nodes []int
 }
 
-// ReadArrivals reads an order from JSON: {"arrivals":[...],"node_order":[...]}, for a
-// trace with so many pods and nodes. Without node_order the nodes are in the trace's.
+// ReadArrivals reads {"arrivals":[...],"node_order":[...]} for a trace with the given numbers of
+// pods and nodes. Without node_order, nodes keep the order of the trace.
 func ReadArrivals(r io.Reader, pods, nodes int) (Arrivals, error) {
 	var file struct {
 		Arrivals  []int `json:"arrivals"`
 		NodeOrder []int `json:"node_order"`
 	}
 	if err := json.NewDecoder(r).Decode(&file); err != nil {
-		return Arrivals{}, problem.New(problem.Invalid, "arrivals", "not the JSON of an order: %w", err).
-			WithRemedy(`it is {"arrivals":[index of a pod, ...],"node_order":[index of a node, ...]}`)
+		return Arrivals{}, problem.New(problem.Invalid, "arrivals", "invalid JSON: %w", err).
+			WithRemedy(`use the format {"arrivals":[pod index, ...],"node_order":[node index, ...]}`)
 	}
 	if len(file.Arrivals) == 0 {
-		return Arrivals{}, problem.New(problem.Invalid, "arrivals", "there are none")
+		return Arrivals{}, problem.New(problem.Invalid, "arrivals", "the list is empty")
 	}
 	for i, p := range file.Arrivals {
 		if p < 0 || p >= pods {
-			return Arrivals{}, problem.New(problem.Invalid, "arrivals", "number %d is %d, and there are %d pods, from 0", i, p, pods)
+			return Arrivals{}, problem.New(problem.Invalid, "arrivals", "entry %d: pod index %d is out of range for %d pods", i, p, pods)
 		}
 	}
 	if file.NodeOrder == nil {
@@ -46,17 +46,17 @@ func ReadArrivals(r io.Reader, pods, nodes int) (Arrivals, error) {
 	seen := make([]bool, nodes)
 	for i, n := range file.NodeOrder {
 		if n < 0 || n >= nodes || seen[n] {
-			return Arrivals{}, problem.New(problem.Invalid, "node_order", "number %d is %d: not one of %d nodes, from 0, or twice", i, n, nodes)
+			return Arrivals{}, problem.New(problem.Invalid, "node_order", "entry %d: node index %d is repeated or out of range for %d nodes", i, n, nodes)
 		}
 		seen[n] = true
 	}
 	if len(file.NodeOrder) != nodes {
-		return Arrivals{}, problem.New(problem.Invalid, "node_order", "%d of %d nodes", len(file.NodeOrder), nodes)
+		return Arrivals{}, problem.New(problem.Invalid, "node_order", "lists only %d of %d nodes", len(file.NodeOrder), nodes)
 	}
 	return Arrivals{file.Arrivals, file.NodeOrder}, nil
 }
 
-// Draws are the random numbers that an order is drawn with; *math/rand.Rand has them.
+// Draws is a source of random numbers. *math/rand.Rand implements it.
 type Draws interface {
 	Int() int
 	Int63() int64
@@ -65,20 +65,20 @@ type Draws interface {
 	Shuffle(n int, swap func(i, j int))
 }
 
-// Tune is how much is asked for in the evaluation of FGD (USENIX ATC'23), as a share of
-// all GPUs.
+// Tune is the total GPU demand in the FGD evaluation (USENIX ATC '23), as a multiple of the
+// capacity.
 const Tune = 1.3
 
-// startup is how many draws the simulator of that evaluation makes for itself between
-// the pods and the nodes; found by comparison.
+// startup is the number of random numbers that FGD's simulator consumes between ordering pods and
+// nodes. It was found by comparing results.
 const startup = 10
 
-// Draw makes an order as the simulator of FGD's evaluation does: all pods in a random
-// order, then more of them, or fewer, until tune times all GPUs are asked for. The same
-// draws give the same order, whatever the order of pods and nodes.
+// Draw samples an order as FGD's simulator does. It shuffles all pods, then adds or removes pods
+// until they request tune times the GPU capacity. The result does not depend on the input order of
+// pods and nodes.
 func Draw(pods []Pod, nodes []Node, draws Draws, tune float64) (Arrivals, error) {
 	if !(tune > 0) || tune > 100 {
-		return Arrivals{}, problem.New(problem.Invalid, "tune", "%v times all GPUs is not more than 0 and at most 100", tune)
+		return Arrivals{}, problem.New(problem.Invalid, "tune", "must be above 0 and at most 100, got %v", tune)
 	}
 	var capacity int64
 	for i := range nodes {
@@ -104,16 +104,16 @@ func Draw(pods []Pod, nodes []Node, draws Draws, tune float64) (Arrivals, error)
 	return Arrivals{arrivals, order}, nil
 }
 
-// adjust appends pods, or removes them, until the sum of what they ask for is as near
-// to the target as that evaluation goes.
+// adjust adds or removes pods until their total demand is close to target, by the rule of FGD's
+// simulator.
 func adjust(pods []Pod, sorted, arrivals []int, target int64, draws Draws) ([]int, error) {
 	var total int64
 	for _, p := range arrivals {
 		total += pods[p].Demand()
 	}
 	if total == 0 && target > 0 {
-		return nil, problem.New(problem.Invalid, "pods", "none of them asks for a GPU").
-			WithRemedy("give the order in which they come with -arrivals")
+		return nil, problem.New(problem.Invalid, "pods", "no pod requests a GPU").
+			WithRemedy("specify the order with -arrivals")
 	}
 	if total >= target {
 		for total > target {
@@ -125,19 +125,19 @@ func adjust(pods []Pod, sorted, arrivals []int, target int64, draws Draws) ([]in
 	}
 	for {
 		p := sorted[draws.Intn(len(sorted))]
-		// One GPU's part, not all of them, so the last one may go beyond: so it is in what
-		// is reproduced.
+		// FGD's simulator tests the request per GPU, not the total, so the last pod may exceed the
+		// target.
 		if total+int64(pods[p].GPUMilli) > target {
 			return arrivals, nil
 		}
 		total += pods[p].Demand()
-		if arrivals = append(arrivals, p); len(arrivals) > mostPods {
-			return nil, problem.New(problem.Invalid, "pods", "more than %d would be needed to ask for %d GPUs", mostPods, target/wholeGPU)
+		if arrivals = append(arrivals, p); len(arrivals) > maxPods {
+			return nil, problem.New(problem.Invalid, "pods", "more than %d pods would be needed to request %d GPUs", maxPods, target/wholeGPU)
 		}
 	}
 }
 
-// byName gives the indices of n things by their names; equal ones as they come.
+// byName returns the indexes 0 to n-1, stably sorted by name.
 func byName(n int, name func(i int) string) []int {
 	order := make([]int, n)
 	for i := range order {

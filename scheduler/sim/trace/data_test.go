@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-// openbData is the folder with the openb trace.
+// openbData returns the directory of the openb trace.
 func openbData(t *testing.T) string {
 	t.Helper()
 	for _, dir := range []string{os.Getenv("BERTH_TESTDATA"), "../../../../shared/data"} {
@@ -20,7 +20,7 @@ func openbData(t *testing.T) string {
 			return filepath.Join(dir, "openb")
 		}
 	}
-	t.Skip("no openb trace: neither BERTH_TESTDATA nor shared/data is there")
+	t.Skip("openb trace not found in BERTH_TESTDATA or shared/data")
 	return ""
 }
 
@@ -41,7 +41,7 @@ func open(t *testing.T, path string) io.Reader {
 	return z
 }
 
-// TestDrawPublished draws the orders that come with the trace.
+// Draw reproduces the published arrival orders.
 func TestDrawPublished(t *testing.T) {
 	dir := openbData(t)
 	nodes, err := ReadNodes(open(t, filepath.Join(dir, "nodes", "openb_node_list_gpu_node.csv")))

@@ -7,26 +7,26 @@ import (
 	"testing"
 )
 
-// TestReadWrong: what is wrong is said with its line and column.
+// Errors name the line and the column.
 func TestReadWrong(t *testing.T) {
 	const nodes, pods = "sn,cpu_milli,memory_mib,gpu,model\n", "name,cpu_milli,memory_mib,num_gpu,gpu_milli,gpu_spec\n"
 	for name, tc := range map[string]struct{ nodes, pods, want string }{
 		"nothing":           {nodes: "", want: "line 1: the file is empty"},
-		"only a header":     {nodes: nodes, want: "there are no nodes"},
-		"no such column":    {nodes: "a,b\n1,2\n", want: `line 1: there is no column "sn" among a,b`},
-		"a column twice":    {nodes: "sn,gpu,gpu\n", want: `line 1: column "gpu" is there twice`},
-		"a node twice":      {nodes: nodes + "a,1,1,0,\na,1,1,0,\n", want: `line 3: sn: "a" is no name, or is there twice`},
-		"no name":           {nodes: nodes + ",1,1,0,\n", want: `line 2: sn: "" is no name`},
-		"no model":          {nodes: nodes + "a,1,1,2,\n", want: "line 2: model: a has 2 GPUs of no model"},
-		"too many GPUs":     {nodes: nodes + "a,1,1,65,T4\n", want: "line 2: gpu: 65 is not from 0 to 64"},
-		"negative":          {nodes: nodes + "a,-1,1,0,\n", want: "line 2: cpu_milli: -1 is not from 0 to"},
-		"no number":         {nodes: nodes + "a,1.5,1,0,\n", want: `line 2: cpu_milli: "1.5" is not a whole number`},
+		"only a header":     {nodes: nodes, want: "the file has no nodes"},
+		"no such column":    {nodes: "a,b\n1,2\n", want: `line 1: missing column "sn", found a,b`},
+		"a column twice":    {nodes: "sn,gpu,gpu\n", want: `line 1: duplicate column "gpu"`},
+		"a node twice":      {nodes: nodes + "a,1,1,0,\na,1,1,0,\n", want: `line 3: sn: node name "a" is empty or repeated`},
+		"no name":           {nodes: nodes + ",1,1,0,\n", want: `line 2: sn: node name "" is empty`},
+		"no model":          {nodes: nodes + "a,1,1,2,\n", want: "line 2: model: node a has 2 GPUs but no model"},
+		"too many GPUs":     {nodes: nodes + "a,1,1,65,T4\n", want: "line 2: gpu: 65 is not between 0 and 64"},
+		"negative":          {nodes: nodes + "a,-1,1,0,\n", want: "line 2: cpu_milli: -1 is not between 0 and"},
+		"no number":         {nodes: nodes + "a,1.5,1,0,\n", want: `line 2: cpu_milli: "1.5" is not an integer`},
 		"overflow":          {nodes: nodes + "a,1,99999999999999999999,0,\n", want: "line 2: memory_mib: "},
-		"an open quote":     {nodes: nodes + "\"a,1,1,0,\n", want: "line 2: not CSV"},
-		"too few fields":    {pods: pods + "a,1,1\n", want: "line 2: not CSV: wrong number of fields"},
-		"no pods":           {pods: pods, want: "there are no pods"},
-		"nothing of a GPU":  {pods: pods + "a,1,1,1,0,\n", want: "line 2: gpu_milli: 0 of each of 1 GPUs"},
-		"shares of several": {pods: pods + "a,1,1,1,100,\nb,1,1,2,500,\n", want: "line 3: gpu_milli: 500 of each of 2 GPUs"},
+		"an open quote":     {nodes: nodes + "\"a,1,1,0,\n", want: "line 2: invalid CSV"},
+		"too few fields":    {pods: pods + "a,1,1\n", want: "line 2: invalid CSV: wrong number of fields"},
+		"no pods":           {pods: pods, want: "the file has no pods"},
+		"nothing of a GPU":  {pods: pods + "a,1,1,1,0,\n", want: "line 2: gpu_milli: must not be 0 for a pod with 1 GPUs"},
+		"shares of several": {pods: pods + "a,1,1,1,100,\nb,1,1,2,500,\n", want: "line 3: gpu_milli: cannot request 500 of each of 2 GPUs"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var err error
@@ -44,13 +44,13 @@ func TestReadWrong(t *testing.T) {
 
 func TestReadArrivalsWrong(t *testing.T) {
 	for text, want := range map[string]string{
-		"":                                      "not the JSON of an order",
-		"[]":                                    "not the JSON of an order",
-		"{}":                                    "there are none",
-		`{"arrivals":[2]}`:                      "number 0 is 2, and there are 2 pods",
-		`{"arrivals":[-1]}`:                     "number 0 is -1",
-		`{"arrivals":[1.5]}`:                    "not the JSON of an order",
-		`{"arrivals":[0],"node_order":[0,0,1]}`: "number 1 is 0: not one of 3 nodes",
+		"":                                      "invalid JSON",
+		"[]":                                    "invalid JSON",
+		"{}":                                    "the list is empty",
+		`{"arrivals":[2]}`:                      "entry 0: pod index 2 is out of range for 2 pods",
+		`{"arrivals":[-1]}`:                     "entry 0: pod index -1",
+		`{"arrivals":[1.5]}`:                    "invalid JSON",
+		`{"arrivals":[0],"node_order":[0,0,1]}`: "entry 1: node index 0 is repeated",
 		`{"arrivals":[0],"node_order":[0,1]}`:   "2 of 3 nodes",
 	} {
 		if _, err := ReadArrivals(strings.NewReader(text), 2, 3); err == nil || !strings.Contains(err.Error(), want) {
@@ -63,8 +63,7 @@ func TestReadArrivalsWrong(t *testing.T) {
 	}
 }
 
-// TestDraw: until the target is reached pods are added, or taken away, whatever the order
-// of the files.
+// Draw adds or removes pods to reach the target, regardless of the input order.
 func TestDraw(t *testing.T) {
 	nodes := []Node{{Name: "b", GPUs: 4, Model: "T4"}, {Name: "a", GPUs: 6, Model: "T4"}}
 	pods := []Pod{{Name: "x", GPUs: 1, GPUMilli: 500}, {Name: "y", GPUs: 2, GPUMilli: 1000}, {Name: "z"}}
@@ -78,7 +77,7 @@ func TestDraw(t *testing.T) {
 			total += pods[p].Demand()
 		}
 		if target := int64(tune * 10_000); total > target+1000 || total < target-2500 {
-			t.Errorf("tune %v: %d are asked for", tune, total)
+			t.Errorf("tune %v: total demand is %d", tune, total)
 		}
 		turned := []Pod{pods[2], pods[0], pods[1]}
 		b, err := Draw(turned, []Node{nodes[1], nodes[0]}, rand.New(rand.NewSource(1)), tune)
@@ -92,10 +91,10 @@ func TestDraw(t *testing.T) {
 		}
 	}
 	if _, err := Draw([]Pod{{Name: "z"}}, nodes, rand.New(rand.NewSource(1)), 1); err == nil {
-		t.Error("an order was drawn of pods that ask for no GPU")
+		t.Error("Draw accepted pods that request no GPU")
 	}
 	if _, err := Draw(pods, nodes, rand.New(rand.NewSource(1)), -1); err == nil {
-		t.Error("an order was drawn for less than nothing")
+		t.Error("Draw accepted a negative tune")
 	}
 }
 
@@ -109,7 +108,7 @@ func FuzzReadNodes(f *testing.F) {
 			return
 		}
 		for _, n := range nodes {
-			if n.Name == "" || n.GPUs < 0 || n.GPUs > mostGPUs || n.CPUMilli < 0 || n.CPUMilli > mostCPU || n.MemoryMiB < 0 || n.GPUs > 0 && n.Model == "" {
+			if n.Name == "" || n.GPUs < 0 || n.GPUs > maxGPUs || n.CPUMilli < 0 || n.CPUMilli > maxCPU || n.MemoryMiB < 0 || n.GPUs > 0 && n.Model == "" {
 				t.Errorf("%+v", n)
 			}
 		}
@@ -125,7 +124,7 @@ func FuzzReadPods(f *testing.F) {
 			return
 		}
 		for _, p := range pods {
-			if p.GPUs < 0 || p.GPUs > mostGPUs || p.GPUMilli < 0 || p.GPUMilli > wholeGPU || (p.GPUs > 1 && p.GPUMilli < wholeGPU) || (p.GPUs == 0) != (p.GPUMilli == 0) {
+			if p.GPUs < 0 || p.GPUs > maxGPUs || p.GPUMilli < 0 || p.GPUMilli > wholeGPU || (p.GPUs > 1 && p.GPUMilli < wholeGPU) || (p.GPUs == 0) != (p.GPUMilli == 0) {
 				t.Errorf("%+v", p)
 			}
 		}

@@ -11,8 +11,7 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// Table reads the records of a CSV text by the names of its columns. The first thing
-// that is wrong stays in Err; the records after it are not given.
+// Table reads CSV records by column name. It stops at the first error, which Err returns.
 type Table struct {
 	in     *csv.Reader
 	names  []string
@@ -20,14 +19,14 @@ type Table struct {
 	err    error
 }
 
-// NewTable reads the header, which must have the columns.
+// NewTable reads the header and checks that it has the given columns.
 func NewTable(r io.Reader, columns ...string) (*Table, error) {
 	t := &Table{in: csv.NewReader(r)}
 	t.in.ReuseRecord = true
 	header, err := t.in.Read()
 	if errors.Is(err, io.EOF) {
 		return nil, problem.New(problem.Invalid, "line 1", "the file is empty").
-			WithRemedy("its first line names the columns: %s", strings.Join(columns, ","))
+			WithRemedy("the first line must name the columns %s", strings.Join(columns, ","))
 	} else if err != nil {
 		return nil, malformed(err)
 	}
@@ -36,31 +35,31 @@ func NewTable(r io.Reader, columns ...string) (*Table, error) {
 	}
 	for i, name := range t.names {
 		if name != "" && slices.Index(t.names, name) != i {
-			return nil, problem.New(problem.Invalid, "line 1", "column %q is there twice", name)
+			return nil, problem.New(problem.Invalid, "line 1", "duplicate column %q", name)
 		}
 	}
 	for _, name := range columns {
 		if !t.Has(name) {
-			return nil, problem.New(problem.Invalid, "line 1", "there is no column %q among %s", name, clip(strings.Join(t.names, ","))).
-				WithRemedy("the first line names the columns; needed are %s", strings.Join(columns, ","))
+			return nil, problem.New(problem.Invalid, "line 1", "missing column %q, found %s", name, clip(strings.Join(t.names, ","))).
+				WithRemedy("the first line must name the columns %s", strings.Join(columns, ","))
 		}
 	}
 	return t, nil
 }
 
-// malformed is what the CSV reader found, with its line.
+// malformed adds the line number to a CSV parse error.
 func malformed(err error) error {
 	var parse *csv.ParseError
 	if !errors.As(err, &parse) {
-		return err // of the reader below
+		return err // a read error
 	}
-	return problem.New(problem.Invalid, "line "+strconv.Itoa(parse.Line), "not CSV: %w", parse.Err)
+	return problem.New(problem.Invalid, "line "+strconv.Itoa(parse.Line), "invalid CSV: %w", parse.Err)
 }
 
-// Has says whether there is such a column.
+// Has reports whether the table has a column.
 func (t *Table) Has(column string) bool { return slices.Contains(t.names, column) }
 
-// Next goes to the next record; false at the end and at an error.
+// Next advances to the next record. It returns false at the end or after an error.
 func (t *Table) Next() bool {
 	if t.err != nil {
 		return false
@@ -76,10 +75,10 @@ func (t *Table) Next() bool {
 	return true
 }
 
-// Err is the first thing that was wrong.
+// Err returns the first error.
 func (t *Table) Err() error { return t.err }
 
-// Text is a value of the record; empty where there is no such column.
+// Text returns a field of the current record, or "" if the column does not exist.
 func (t *Table) Text(column string) string {
 	if i := slices.Index(t.names, column); i >= 0 {
 		return t.record[i]
@@ -87,22 +86,22 @@ func (t *Table) Text(column string) string {
 	return ""
 }
 
-// Number is a whole number from 0 to most.
+// Number parses a field as an integer from 0 to most.
 func (t *Table) Number(column string, most int64) int64 {
 	text := t.Text(column)
 	n, err := strconv.ParseInt(text, 10, 64)
 	if err != nil {
-		t.Fail(column, "%q is not a whole number", clip(text))
+		t.Fail(column, "%q is not an integer", clip(text))
 		return 0
 	}
 	if n < 0 || n > most {
-		t.Fail(column, "%d is not from 0 to %d", n, most)
+		t.Fail(column, "%d is not between 0 and %d", n, most)
 		return 0
 	}
 	return n
 }
 
-// Fail notes that a value of the record is wrong.
+// Fail records an error in a field of the current record.
 func (t *Table) Fail(column, format string, args ...any) {
 	if t.err != nil {
 		return
@@ -114,7 +113,7 @@ func (t *Table) Fail(column, format string, args ...any) {
 	t.err = problem.New(problem.Invalid, "line "+strconv.Itoa(line)+": "+column, format, args...)
 }
 
-// clip keeps a message readable when a file is something else altogether.
+// clip truncates input for an error message.
 func clip(s string) string {
 	if len(s) > 80 {
 		return s[:80] + "..."

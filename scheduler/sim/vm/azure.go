@@ -12,10 +12,10 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// step is the trace's step of time, in seconds.
+// step is the trace's time resolution in seconds.
 const step = 300
 
-// ReadFlavors reads what flavours are: lines of "vCPU,GB letter".
+// ReadFlavors reads flavour definitions, one "vCPU,GB letter" per line.
 func ReadFlavors(r io.Reader) (map[string]Room, error) {
 	flavors := map[string]Room{}
 	err := lines(r, func(line int, first, rest string) error {
@@ -23,7 +23,7 @@ func ReadFlavors(r io.Reader) (map[string]Room, error) {
 		n, err := strconv.ParseInt(cpu, 10, 64)
 		memory, err2 := strconv.ParseFloat(gb, 64)
 		if !two || err != nil || err2 != nil || rest == "" || n < 1 || n > maxCPU || !(memory > 0 && memory <= maxGB) {
-			return wrongLine(line, `%q is not a flavour such as "2,3.5 g"`, clipped(first+" "+rest))
+			return lineError(line, `invalid flavour %q: expected a line such as "2,3.5 g"`, clipped(first+" "+rest))
 		}
 		flavors[rest] = Room{n, int64(memory * 1024)}
 		return nil
@@ -31,8 +31,8 @@ func ReadFlavors(r io.Reader) (map[string]Room, error) {
 	return flavors, err
 }
 
-// ReadIntervals reads the bins of lifetimes, lines of "seconds bin", and gives the
-// lifetime of each: the middle of its bin.
+// ReadIntervals reads lifetime bins, one "seconds bin" per line, and returns the midpoint of each
+// bin.
 func ReadIntervals(r io.Reader) (map[int]int64, error) {
 	type span struct{ from, to int64 }
 	bins := map[int]span{}
@@ -40,7 +40,7 @@ func ReadIntervals(r io.Reader) (map[int]int64, error) {
 		seconds, err := strconv.ParseInt(first, 10, 40)
 		bin, err2 := strconv.Atoi(rest)
 		if err != nil || err2 != nil || seconds < 0 || bin < 0 {
-			return wrongLine(line, `%q is not seconds and a bin, such as "600 2"`, clipped(first+" "+rest))
+			return lineError(line, `invalid interval %q: expected seconds and a bin, such as "600 2"`, clipped(first+" "+rest))
 		}
 		b, known := bins[bin]
 		if !known {
@@ -56,38 +56,37 @@ func ReadIntervals(r io.Reader) (map[int]int64, error) {
 	return out, err
 }
 
-// ReadArrivals reads machines that come and go: lines of "seconds g,|,g,g,|", where a
-// letter is a flavour and | ends what one tenant starts, and beside them their lifetimes,
-// "seconds U15,|,U14,C46,|": the number is a bin; one that begins with C has not ended
-// with the trace, and stays.
+// ReadArrivals reads VMs and their lifetimes from two aligned files. An arrivals line is "seconds
+// g,|,g,g,|": a letter is a flavour, and | ends one tenant's batch. A durations line is "seconds
+// U15,|,U14,C46,|": the number is a bin, and C marks a VM that outlives the trace.
 func ReadArrivals(arrivals, durations io.Reader, flavors map[string]Room, lifetimes map[int]int64) ([]Machine, error) {
 	var machines []Machine
 	next := newLines(durations)
 	err := lines(arrivals, func(line int, first, rest string) error {
 		at, err := strconv.ParseInt(first, 10, 40)
 		if err != nil || at < 0 {
-			return wrongLine(line, "%q is not a time in seconds", clipped(first))
+			return lineError(line, "invalid time %q: expected seconds", clipped(first))
 		}
-		beside, ok := next()
-		bins := strings.Split(beside.rest, ",")
+		duration, ok := next()
+		bins := strings.Split(duration.rest, ",")
 		tokens := strings.Split(rest, ",")
-		if !ok || beside.first != first || len(bins) != len(tokens) {
-			return wrongLine(line, "the lifetimes do not match: there are %d entries for %s s, beside %d for %s s", len(bins), clipped(beside.first), len(tokens), first)
+		if !ok || duration.first != first || len(bins) != len(tokens) {
+			return lineError(line, "the durations do not match the arrivals: %d entries at %s s, against %d at %s s", len(bins), clipped(duration.first), len(tokens), first)
 		}
 		for k, token := range tokens {
 			if token == "|" || token == "" {
 				if bins[k] != token {
-					return wrongLine(line, "entry %d of the lifetimes is %q beside %q", k+1, clipped(bins[k]), token)
+					return lineError(line, "duration %d is %q, which does not match arrival %q", k+1, clipped(bins[k]), token)
 				}
 				continue
 			}
 			room, known := flavors[token]
 			if !known {
-				return wrongLine(line, "there is no flavour %q", clipped(token))
+				return lineError(line, "unknown flavour %q", clipped(token))
 			}
 			m := Machine{Room: room, Cells: 1, From: at}
 			if m.Until, err = until(at, bins[k], lifetimes); err != nil {
-				return wrongLine(line, "%w", err)
+				return lineError(line, "%w", err)
 			}
 			machines = append(machines, m)
 		}
@@ -95,11 +94,11 @@ func ReadArrivals(arrivals, durations io.Reader, flavors map[string]Room, lifeti
 	})
 	if err == nil {
 		if rest, more := next(); more {
-			return nil, problem.New(problem.Invalid, "durations", "there are lifetimes for %s s, and no arrivals", clipped(rest.first))
+			return nil, problem.New(problem.Invalid, "durations", "the durations at %s s have no arrivals", clipped(rest.first))
 		}
 	}
 	if err == nil && len(machines) == 0 {
-		return nil, problem.New(problem.Invalid, "line 1", "there are no machines")
+		return nil, problem.New(problem.Invalid, "line 1", "the file has no VMs")
 	}
 	slices.SortStableFunc(machines, func(a, b Machine) int { return int(a.From - b.From) })
 	return machines, err
@@ -107,29 +106,29 @@ func ReadArrivals(arrivals, durations io.Reader, flavors map[string]Room, lifeti
 
 func until(at int64, token string, lifetimes map[int]int64) (int64, error) {
 	if len(token) < 2 || token[0] != 'U' && token[0] != 'C' {
-		return 0, fmt.Errorf(`%q is not a lifetime such as "U15" or "C46"`, clipped(token))
+		return 0, fmt.Errorf(`invalid lifetime %q: expected a value such as "U15" or "C46"`, clipped(token))
 	}
 	bin, err := strconv.Atoi(token[1:])
 	if err != nil {
-		return 0, fmt.Errorf("%q has no number of a bin", clipped(token))
+		return 0, fmt.Errorf("lifetime %q has no bin number", clipped(token))
 	}
 	if token[0] == 'C' {
 		return 0, nil
 	}
 	life, known := lifetimes[bin]
 	if !known {
-		return 0, fmt.Errorf("there is no bin %d", bin)
+		return 0, fmt.Errorf("unknown bin %d", bin)
 	}
 	return at + life, nil
 }
 
-// textLine is a line in two parts.
+// textLine is a line split at its first space.
 type textLine struct{ first, rest string }
 
-// maxLine bounds a line of a trace.
+// maxLine is the maximum length of a line in bytes.
 const maxLine = 16 << 20
 
-// newLines gives the lines that are not empty, split at the first blank.
+// newLines returns an iterator over the non-empty lines.
 func newLines(r io.Reader) func() (textLine, bool) {
 	in := bufio.NewScanner(r)
 	in.Buffer(nil, maxLine)
@@ -160,7 +159,7 @@ func lines(r io.Reader, fn func(line int, first, rest string) error) error {
 		}
 	}
 	if errors.Is(in.Err(), bufio.ErrTooLong) {
-		return wrongLine(n+1, "the line is longer than %d bytes", maxLine)
+		return lineError(n+1, "the line exceeds %d bytes", maxLine)
 	}
 	if in.Err() == nil && n == 0 {
 		return problem.New(problem.Invalid, "line 1", "the file is empty")
@@ -168,9 +167,9 @@ func lines(r io.Reader, fn func(line int, first, rest string) error) error {
 	return in.Err()
 }
 
-func wrongLine(line int, format string, args ...any) error {
+func lineError(line int, format string, args ...any) error {
 	return problem.New(problem.Invalid, "line "+strconv.Itoa(line), format, args...)
 }
 
-// clipped keeps a message readable when a file is something else altogether.
+// clipped truncates input for an error message.
 func clipped(s string) string { return s[:min(len(s), 40)] }

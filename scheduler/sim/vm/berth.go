@@ -8,18 +8,18 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// berth places with the scheduler that the servers place with. A group of machines is a
-// job; machines of it that are alike are one of the job's groups.
+// berth places with the servers' scheduler. Each VM group is a job, in which identical VMs form
+// one group.
 type berth struct {
 	fleet  *scheduler.Fleet
-	index  map[string]int // hosts by node id
+	index  map[string]int // hosts by node ID
 	hosts  []Host
-	groups []*scheduler.Group // by machine
+	groups []*scheduler.Group // by VM
 	asks   [1]*scheduler.Ask
 	placed map[int]scheduler.Placement
 }
 
-// kind is what machines have in common that are alike.
+// kind is equal for identical VMs.
 type kind struct {
 	group  groupID
 	room   Room
@@ -57,8 +57,8 @@ func nodeOf(h *Host, i int) *berthv1.Node {
 	return n
 }
 
-// compile makes the jobs. All kinds of a group must be known before any is compiled:
-// fault domains are kept apart by name.
+// compile builds the jobs. It collects all kinds of a VM group first, because the constraints
+// between fault domains name each other's groups.
 func (b *berth) compile(machines []Machine, rules Rules) error {
 	jobs, order := map[groupID]*berthv1.Job{}, []groupID(nil)
 	names, specs := map[kind]string{}, map[kind]*berthv1.Group{}
@@ -103,7 +103,7 @@ func (b *berth) compile(machines []Machine, rules Rules) error {
 	return nil
 }
 
-// jobOf is a group of machines as a job.
+// jobOf returns the job for a VM group.
 func jobOf(id groupID, rules Rules) *berthv1.Job {
 	job := &berthv1.Job{Name: fmt.Sprintf("%s-%d", id.strategy, id.group), Namespace: "default", Type: berthv1.Job_batch}
 	switch id.strategy {
@@ -126,7 +126,7 @@ func groupFor(m *Machine, name string) *berthv1.Group {
 	}
 }
 
-// keepApart has the groups of each fault domain share no rack with those of the others.
+// keepApart adds constraints so that fault domains share no rack.
 func keepApart(id groupID, job *berthv1.Job) {
 	if id.strategy != FaultDomain {
 		return

@@ -6,47 +6,47 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// Churned is what became of machines that come and go.
+// Churned is the outcome of Churn.
 type Churned struct {
 	Policy   string `json:"policy"`
 	Hosts    int    `json:"hosts"`
 	Machines int    `json:"machines"`
 	Placed   int    `json:"placed"`
-	// Unplaced found no room when they came, and went away.
+	// Unplaced counts the VMs that did not fit on arrival and were dropped.
 	Unplaced   int `json:"unplaced"`
 	Violations int `json:"violations"`
-	// The means over time, after the first tenth of it, in which the fleet fills up.
+	// The means exclude the first tenth of the trace, in which the fleet fills up.
 	MeanEmptyHosts     float64 `json:"mean_empty_hosts"`
 	MeanCPUPercent     float64 `json:"mean_cpu_percent"`
 	MeanPackingPercent float64 `json:"mean_packing_percent"`
-	// Samples are one an hour.
+	// Samples are taken hourly.
 	Samples []Sample `json:"samples"`
 }
 
-// Sample is the fleet at a time.
+// Sample is the load at one time.
 type Sample struct {
 	Seconds    int64 `json:"seconds"` // since the first arrival
 	Machines   int   `json:"machines"`
 	EmptyHosts int   `json:"empty_hosts"`
-	// CPUPercent is of all hosts, PackingPercent of those that are not empty.
+	// CPUPercent covers all hosts, and PackingPercent the hosts in use.
 	CPUPercent     float64 `json:"cpu_percent"`
 	MemoryPercent  float64 `json:"memory_percent"`
 	PackingPercent float64 `json:"packing_percent"`
 }
 
-// sampleEvery is how many seconds lie between two samples.
+// sampleEvery is the interval between samples in seconds.
 const sampleEvery = 3600
 
-// Churn offers machines as they come, and takes them away as they go.
+// Churn places VMs at their arrival times and releases them when their lifetimes end.
 func Churn(hosts []Host, machines []Machine, name string) (*Churned, error) {
 	p, err := newPolicy(name, hosts, machines, Rules{})
 	if err != nil {
 		return nil, err
 	}
 	if len(machines) == 0 {
-		return nil, problem.New(problem.Invalid, "machines", "there are none")
+		return nil, problem.New(problem.Invalid, "machines", "the trace has no VMs")
 	}
-	c := &churn{out: &Churned{Policy: name, Hosts: len(hosts), Machines: len(machines)}, books: newBooks(hosts), machines: machines, policy: p}
+	c := &churn{out: &Churned{Policy: name, Hosts: len(hosts), Machines: len(machines)}, ledger: newLedger(hosts), machines: machines, policy: p}
 	c.start = machines[0].From
 	c.next = c.start
 	for i := range machines {
@@ -57,32 +57,32 @@ func Churn(hosts []Host, machines []Machine, name string) (*Churned, error) {
 			continue
 		}
 		c.out.Placed++
-		c.books.enter(i, &machines[i], at)
+		c.ledger.enter(i, &machines[i], at)
 		if machines[i].Until > 0 {
 			heap.Push(&c.ends, end{machines[i].Until, i})
 		}
 	}
 	c.until(machines[len(machines)-1].From + sampleEvery)
-	c.out.Violations = c.books.wrong
+	c.out.Violations = c.ledger.wrong
 	c.means()
 	return c.out, nil
 }
 
 type churn struct {
 	out         *Churned
-	books       *books
+	ledger      *ledger
 	machines    []Machine
 	policy      policy
 	ends        ends
-	start, next int64 // of the samples
+	start, next int64 // times of the first and the next sample
 }
 
-// until lets time pass: machines go, samples are taken.
+// until advances time, releasing VMs and taking samples.
 func (c *churn) until(now int64) {
 	for {
 		if len(c.ends) > 0 && c.ends[0].at <= min(now, c.next) {
 			e := heap.Pop(&c.ends).(end)
-			c.policy.leave(e.machine, c.books.leave(e.machine, &c.machines[e.machine]))
+			c.policy.leave(e.machine, c.ledger.leave(e.machine, &c.machines[e.machine]))
 			continue
 		}
 		if c.next >= now {
@@ -94,17 +94,17 @@ func (c *churn) until(now int64) {
 }
 
 func (c *churn) sample() Sample {
-	s := Sample{Seconds: c.next - c.start, Machines: len(c.books.at)}
-	s.CPUPercent, s.MemoryPercent = c.books.used()
+	s := Sample{Seconds: c.next - c.start, Machines: len(c.ledger.at)}
+	s.CPUPercent, s.MemoryPercent = c.ledger.used()
 	var used, all int64
-	for h, n := range c.books.machines {
+	for h, n := range c.ledger.machines {
 		if n == 0 {
 			s.EmptyHosts++
 			continue
 		}
-		for cell, room := range c.books.hosts[h].Cells {
+		for cell, room := range c.ledger.hosts[h].Cells {
 			all += room.CPU
-			used += room.CPU - c.books.free[h][cell].CPU
+			used += room.CPU - c.ledger.free[h][cell].CPU
 		}
 	}
 	s.PackingPercent = percent(used, all)
@@ -121,13 +121,13 @@ func (c *churn) means() {
 	}
 }
 
-// end is when a machine goes.
+// end is the exit of a VM.
 type end struct {
 	at      int64
 	machine int
 }
 
-// ends is a heap of those to come.
+// ends is a min-heap of future exits.
 type ends []end
 
 func (e ends) Len() int { return len(e) }
@@ -136,10 +136,10 @@ func (e ends) Less(i, j int) bool {
 }
 func (e ends) Swap(i, j int) { e[i], e[j] = e[j], e[i] }
 
-// Push is for container/heap.
+// Push implements heap.Interface.
 func (e *ends) Push(x any) { *e = append(*e, x.(end)) }
 
-// Pop is for container/heap.
+// Pop implements heap.Interface.
 func (e *ends) Pop() any {
 	old := *e
 	last := old[len(old)-1]

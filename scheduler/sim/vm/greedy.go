@@ -2,15 +2,15 @@ package vm
 
 import "cmp"
 
-// greedy looks at every host in order, and takes the first that fits or, with an order,
-// the first of the best. It keeps the same rules as Berth.
+// greedy scans all hosts and takes the first that fits or, with an order, the first best one. It
+// obeys the same group rules as Berth.
 type greedy struct {
 	hosts    []Host
 	free     [][]Room
 	machines []Machine
 	rules    Rules
 	groups   map[groupID]*members
-	// order compares what is left of the cells afterwards; nil: first fit.
+	// order compares the capacity left in the chosen cells. Nil means first fit.
 	order func(a, b Room) int
 }
 
@@ -19,14 +19,14 @@ type groupID struct {
 	group    int
 }
 
-// members are where a group's machines are.
+// members records where a group's VMs are.
 type members struct {
-	hosts map[int]int            // machines by host
-	racks map[string]map[int]int // machines by rack and domain
+	hosts map[int]int            // VMs by host
+	racks map[string]map[int]int // VMs by rack and fault domain
 	n     int
 }
 
-// tightest is best fit: the least CPU left in the machine's cells, then memory.
+// tightest is best fit: the least CPU left in the VM's cells, then the least memory.
 func tightest(a, b Room) int {
 	return cmp.Or(cmp.Compare(a.CPU, b.CPU), cmp.Compare(a.Memory, b.Memory))
 }
@@ -71,7 +71,7 @@ func (g *greedy) offer(i int) (place, bool) {
 	return best, found
 }
 
-// cells picks cells of a host: the first that fit, or the best one by one.
+// cells picks a host's cells: the first that fit or, with an order, the best one at a time.
 func (g *greedy) cells(h, count int, part Room) (picked []int, left Room, ok bool) {
 	for range count {
 		best := -1
@@ -103,7 +103,7 @@ func contains(list []int, x int) bool {
 
 func (g *greedy) leave(i int, p place) { g.change(&g.machines[i], p, -1) }
 
-// change puts a machine into its place, or takes it out.
+// change adds a VM to its place, or removes it.
 func (g *greedy) change(m *Machine, p place, by int) {
 	part := m.part()
 	for _, c := range p.cells {
@@ -121,7 +121,7 @@ func (g *greedy) change(m *Machine, p place, by int) {
 	}
 }
 
-// group is where the others of the machine's group are; nil: it has none.
+// group returns the members of the VM's group, or nil if it has no group.
 func (g *greedy) group(m *Machine) *members {
 	if m.Strategy == Alone {
 		return nil
@@ -133,7 +133,7 @@ func (g *greedy) group(m *Machine) *members {
 	return g.groups[id]
 }
 
-// may says whether a machine may lie on a host, by where the others are.
+// may reports whether the group's rules permit the VM on a host.
 func (x *members) may(m *Machine, host *Host, h int, rules Rules) bool {
 	switch m.Strategy {
 	case AntiAffinity:

@@ -8,16 +8,16 @@ import (
 	"github.com/berthd/berth/scheduler/sim/trace"
 )
 
-// Bounds of what a trace may say.
+// Limits of a record.
 const (
-	maxCPU    = 1024 // of a cell, or asked for
+	maxCPU    = 1024 // per cell or VM
 	maxGB     = 1 << 16
 	maxGroups = 1 << 24
 )
 
-// ReadHosts reads servers of two cells from a CSV with the columns CPU1, RAM1, CPU2 and
-// RAM2: virtual CPUs and GB that are free (mdl1104's dataset of VM placement). A cell
-// with no CPU takes nothing.
+// ReadHosts reads two-cell hosts from CSV in the format of mdl1104's VM placement dataset. The
+// columns CPU1, RAM1, CPU2 and RAM2 hold the free vCPUs and GB of each cell. A cell without CPUs
+// is unusable.
 func ReadHosts(r io.Reader) ([]Host, error) {
 	t, err := trace.NewTable(r, "CPU1", "RAM1", "CPU2", "RAM2")
 	if err != nil {
@@ -31,13 +31,13 @@ func ReadHosts(r io.Reader) ([]Host, error) {
 		}})
 	}
 	if t.Err() == nil && len(hosts) == 0 {
-		return nil, problem.New(problem.Invalid, "line 2", "there are no servers")
+		return nil, problem.New(problem.Invalid, "line 2", "the file has no hosts")
 	}
 	return hosts, t.Err()
 }
 
-// ReadRacks reads the racks of hosts from a CSV with the columns host_id and rack_id, in
-// the order of the servers. There may be more than there are servers.
+// ReadRacks reads the hosts' racks, in the order of the hosts, from CSV with the columns host_id
+// and rack_id. It ignores extra rows.
 func ReadRacks(r io.Reader, hosts []Host) error {
 	t, err := trace.NewTable(r, "host_id", "rack_id")
 	if err != nil {
@@ -51,14 +51,13 @@ func ReadRacks(r io.Reader, hosts []Host) error {
 		hosts[i].Name = t.Text("host_id")
 	}
 	if t.Err() == nil && i < len(hosts) {
-		return problem.New(problem.Invalid, "the end", "there are racks of %d hosts, and %d hosts", i, len(hosts))
+		return problem.New(problem.Invalid, "racks", "the file lists racks for only %d of %d hosts", i, len(hosts))
 	}
 	return t.Err()
 }
 
-// ReadMachines reads virtual machines in the order in which they come, from a CSV with
-// the columns flavor_vcpus, flavor_ram (GB), numa (cells, 1 or 2), strategy, group and
-// domain. None of them leaves.
+// ReadMachines reads VMs in arrival order from CSV with the columns flavor_vcpus, flavor_ram (GB),
+// numa (1 or 2 cells), strategy, group and domain. The VMs never exit.
 func ReadMachines(r io.Reader) ([]Machine, error) {
 	t, err := trace.NewTable(r, "flavor_vcpus", "flavor_ram", "numa", "strategy", "group", "domain")
 	if err != nil {
@@ -83,18 +82,17 @@ func ReadMachines(r io.Reader) ([]Machine, error) {
 		machines = append(machines, m)
 	}
 	if t.Err() == nil && len(machines) == 0 {
-		return nil, problem.New(problem.Invalid, "line 2", "there are no machines")
+		return nil, problem.New(problem.Invalid, "line 2", "the file has no VMs")
 	}
 	return machines, t.Err()
 }
 
 func hostName(i int) string { return "host-" + strconv.Itoa(i) }
 
-// UniformHosts gives hosts that are alike: their CPUs and memory (MiB) divided evenly
-// over so many cells.
+// UniformHosts returns n identical hosts whose capacity is divided evenly over the cells.
 func UniformHosts(n, cells int, room Room) ([]Host, error) {
 	if n < 1 || n > 1<<20 || cells < 1 || cells > 64 || room.CPU < int64(cells) || room.CPU > maxCPU*int64(cells) || room.Memory < int64(cells) {
-		return nil, problem.New(problem.Invalid, "-hosts", "%d hosts of %d cells with %d CPUs and %d MiB make no sense", n, cells, room.CPU, room.Memory)
+		return nil, problem.New(problem.Invalid, "-hosts", "cannot create %d hosts with %d cells, %d CPUs and %d MiB each", n, cells, room.CPU, room.Memory)
 	}
 	hosts := make([]Host, n)
 	for i := range hosts {

@@ -6,48 +6,47 @@ import (
 	"slices"
 )
 
-// Placed is what became of machines that come and stay.
+// Placed is the outcome of Place.
 type Placed struct {
 	Policy string `json:"policy"`
 	Hosts  int    `json:"hosts"`
-	// Machines were offered; of each strategy so many, and so many not placed.
+	// Machines counts the VMs offered. Strategies breaks the counts down by strategy.
 	Machines   int              `json:"machines"`
 	Placed     int              `json:"placed"`
 	Unplaced   int              `json:"unplaced"`
 	Strategies map[string]Count `json:"strategies"`
-	// Violations are machines beyond what a cell has, and groups that do not lie as they
-	// should, by books that no policy sees.
+	// Violations counts overcommitted cells and broken group rules, as found by an independent
+	// check.
 	Violations int `json:"violations"`
-	// UntouchedHosts got no machine.
+	// UntouchedHosts counts the hosts without a VM.
 	UntouchedHosts int `json:"untouched_hosts"`
-	// CPUPercent and MemoryPercent are used of what was free at the start.
+	// CPUPercent and MemoryPercent are relative to the capacity that was free at the start.
 	CPUPercent    float64 `json:"cpu_percent"`
 	MemoryPercent float64 `json:"memory_percent"`
-	// FragmentationPercent is the part of the CPUs still free that is of no use to the
-	// next machine, by what was asked for: it lies on hosts that the machine does not fit
-	// on, groups left aside.
+	// FragmentationPercent is the share of the free CPUs on hosts that a VM from the trace does
+	// not fit, averaged over all VMs. It ignores group rules.
 	FragmentationPercent float64 `json:"fragmentation_percent"`
 }
 
-// Count is of the machines of a strategy.
+// Count counts the VMs of one strategy.
 type Count struct {
 	Machines int `json:"machines"`
 	Unplaced int `json:"unplaced"`
 }
 
-// Place offers the machines in their order; none leaves.
+// Place places the VMs in order. None is released.
 func Place(hosts []Host, machines []Machine, name string, rules Rules) (*Placed, error) {
 	p, err := newPolicy(name, hosts, machines, rules)
 	if err != nil {
 		return nil, err
 	}
 	out := &Placed{Policy: name, Hosts: len(hosts), Machines: len(machines), Strategies: map[string]Count{}}
-	books := newBooks(hosts)
+	ledger := newLedger(hosts)
 	for i := range machines {
 		c := out.Strategies[machines[i].Strategy.String()]
 		c.Machines++
 		if at, ok := p.offer(i); ok {
-			books.enter(i, &machines[i], at)
+			ledger.enter(i, &machines[i], at)
 			out.Placed++
 		} else {
 			out.Unplaced++
@@ -55,33 +54,33 @@ func Place(hosts []Host, machines []Machine, name string, rules Rules) (*Placed,
 		}
 		out.Strategies[machines[i].Strategy.String()] = c
 	}
-	out.Violations = books.wrong + groupViolations(hosts, machines, books.at, rules)
+	out.Violations = ledger.wrong + groupViolations(hosts, machines, ledger.at, rules)
 	for h := range hosts {
-		if books.machines[h] == 0 {
+		if ledger.machines[h] == 0 {
 			out.UntouchedHosts++
 		}
 	}
-	out.CPUPercent, out.MemoryPercent = books.used()
-	out.FragmentationPercent = books.fragmentation(machines)
+	out.CPUPercent, out.MemoryPercent = ledger.used()
+	out.FragmentationPercent = ledger.fragmentation(machines)
 	return out, nil
 }
 
-// books is what is free by what policies say that they did.
-type books struct {
+// ledger accounts for placements independently of the policies.
+type ledger struct {
 	hosts    []Host
 	free     [][]Room
-	machines []int // by host
+	machines []int // VMs by host
 	at       map[int]place
 	wrong    int
 }
 
-func newBooks(hosts []Host) *books {
-	return &books{hosts: hosts, free: roomsOf(hosts), machines: make([]int, len(hosts)), at: map[int]place{}}
+func newLedger(hosts []Host) *ledger {
+	return &ledger{hosts: hosts, free: roomsOf(hosts), machines: make([]int, len(hosts)), at: map[int]place{}}
 }
 
-// enter books a machine, and counts it as wrong where it does not lie in as many cells as
-// it should, each with room for its part.
-func (b *books) enter(i int, m *Machine, p place) {
+// enter records a VM. It counts a violation if the number of cells is wrong or a cell is
+// overcommitted.
+func (b *ledger) enter(i int, m *Machine, p place) {
 	cells := slices.Compact(slices.Sorted(slices.Values(p.cells)))
 	wrong := len(cells) != m.Cells || len(cells) != len(p.cells)
 	for _, c := range cells {
@@ -98,7 +97,7 @@ func (b *books) enter(i int, m *Machine, p place) {
 	b.at[i] = p
 }
 
-func (b *books) leave(i int, m *Machine) place {
+func (b *ledger) leave(i int, m *Machine) place {
 	p := b.at[i]
 	delete(b.at, i)
 	for _, c := range p.cells {
@@ -109,8 +108,8 @@ func (b *books) leave(i int, m *Machine) place {
 	return p
 }
 
-// used gives the percent of CPUs and memory that are taken.
-func (b *books) used() (cpu, memory float64) {
+// used returns the percentages of CPU and memory in use.
+func (b *ledger) used() (cpu, memory float64) {
 	var all, free Room
 	for h := range b.hosts {
 		for c := range b.hosts[h].Cells {
@@ -128,9 +127,8 @@ func percent(part, all int64) float64 {
 	return 100 * float64(part) / float64(all)
 }
 
-// fragmentation is the percent of the free CPUs on hosts that a machine does not fit on,
-// over all machines of the trace.
-func (b *books) fragmentation(machines []Machine) float64 {
+// fragmentation computes Placed.FragmentationPercent.
+func (b *ledger) fragmentation(machines []Machine) float64 {
 	type shape struct {
 		Room
 		cells int
@@ -171,8 +169,7 @@ func (b *books) fragmentation(machines []Machine) float64 {
 	return 100 * useless / float64(all)
 }
 
-// groupViolations looks at where the machines of each group lie in the end: pairs that
-// are together and should not be, or are not and should be.
+// groupViolations counts the pairs of VMs that break their group's rule in the final state.
 func groupViolations(hosts []Host, machines []Machine, at map[int]place, rules Rules) int {
 	groups := map[string][]int{}
 	for i := range machines {

@@ -1,60 +1,57 @@
-// Package vm offers the virtual machines of recorded traces to a placement policy, one
-// after the other: those of a cloud with affinity groups, anti-affinity groups and fault
-// domains on servers of two cells, and those that come and go with their lifetimes. Berth
-// places them by the scheduler's Fleet and Place, the code that servers place with; first
-// fit, best fit and worst fit are there for comparison. Whatever a policy does is held
-// against books of its own.
+// Package vm replays VM traces: one with affinity groups, anti-affinity groups and fault domains
+// on two-cell hosts, and one with lifetimes. Policy "berth" uses the servers' scheduler. First
+// fit, best fit and worst fit serve as baselines. Every placement is checked independently.
 //
-// It does no I/O and knows no clock.
+// The package opens no files and reads no clock.
 package vm
 
 import "github.com/berthd/berth/problem"
 
-// Host is a server: its cells with what is free in each.
+// Host is a host with the free capacity of each cell.
 type Host struct {
 	Name string
-	// Rack is "" where it is not known.
+	// Rack is empty if unknown.
 	Rack  string
 	Cells []Room
 }
 
-// Room is an amount of virtual CPUs and of memory in MiB.
+// Room is an amount of vCPUs and of memory in MiB.
 type Room struct{ CPU, Memory int64 }
 
-// Strategy says how the machines of a group lie to each other.
+// Strategy is the placement rule of a VM group.
 type Strategy uint8
 
-// Strategies.
+// The strategies.
 const (
 	Alone Strategy = iota
-	// Affinity: all in one rack, or on one host, see Rules.
+	// Affinity keeps all VMs in one rack or on one host. See Rules.
 	Affinity
-	// AntiAffinity: no two on one host.
+	// AntiAffinity puts each VM on a different host.
 	AntiAffinity
-	// FaultDomain: machines of different domains share no rack.
+	// FaultDomain keeps VMs of different domains in different racks.
 	FaultDomain
 )
 
 var strategies = map[string]Strategy{"": Alone, "affinity": Affinity, "anti-affinity": AntiAffinity, "fault_domain": FaultDomain}
 
-// String is the trace's word for it.
+// String returns the name that the trace uses.
 func (s Strategy) String() string {
 	return [...]string{"none", "affinity", "anti-affinity", "fault_domain"}[s]
 }
 
-// Machine is what is asked for.
+// Machine is a VM request.
 type Machine struct {
 	Room
-	// Cells that it is divided evenly over.
+	// Cells is the number of cells that the VM is divided evenly over.
 	Cells    int
 	Strategy Strategy
-	// Group is a number among those of the strategy; Domain one of fault domains.
+	// Group numbers the groups of one strategy, and Domain the fault domains of a group.
 	Group, Domain int
-	// From and Until are when it comes and goes, in seconds; Until 0: it stays.
+	// From and Until are the arrival and exit times in seconds. Until is 0 if the VM never exits.
 	From, Until int64
 }
 
-// part is what the machine takes of each of its cells.
+// part returns the VM's request in each of its cells.
 func (m *Machine) part() Room {
 	n := int64(m.Cells)
 	return Room{(m.CPU + n - 1) / n, (m.Memory + n - 1) / n}
@@ -62,27 +59,27 @@ func (m *Machine) part() Room {
 
 func (r Room) holds(o Room) bool { return r.CPU >= o.CPU && r.Memory >= o.Memory }
 
-// Rules say what the words of a trace mean where it does not.
+// Rules settles what a trace leaves undefined.
 type Rules struct {
-	// SameHost has affinity mean one host; else it means one rack.
+	// SameHost makes affinity mean one host instead of one rack.
 	SameHost bool
 }
 
-// place is where a machine lies: a host by its index, and cells of it.
+// place is a VM's host and cells, as indexes.
 type place struct {
 	host  int
 	cells []int
 }
 
-// policy is offered machines by their index.
+// policy places VMs, which are identified by index.
 type policy interface {
-	// offer places a machine; false: it fits nowhere.
+	// offer places a VM and reports whether it fitted.
 	offer(i int) (place, bool)
-	// leave is told that a machine is gone from its place.
+	// leave releases a VM.
 	leave(i int, p place)
 }
 
-// Policies are the names that Place and Churn know.
+// Policies returns the policies that Place and Churn accept.
 func Policies() []string { return []string{"berth", "first-fit", "best-fit", "worst-fit"} }
 
 func newPolicy(name string, hosts []Host, machines []Machine, rules Rules) (policy, error) {
@@ -96,6 +93,6 @@ func newPolicy(name string, hosts []Host, machines []Machine, rules Rules) (poli
 	case "worst-fit":
 		return newGreedy(hosts, machines, rules, roomiest), nil
 	}
-	return nil, problem.New(problem.Invalid, "-policy", "there is no policy %q for virtual machines", name).
-		WithRemedy("there are berth, first-fit, best-fit and worst-fit")
+	return nil, problem.New(problem.Invalid, "-policy", "unknown policy %q for VM traces", name).
+		WithRemedy("use berth, first-fit, best-fit or worst-fit")
 }

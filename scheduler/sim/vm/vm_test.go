@@ -36,8 +36,7 @@ func drawMachines(t *rapid.T) []Machine {
 	return machines
 }
 
-// No policy breaks a rule, whatever comes, and what one refuses does not fit: every other
-// would refuse the first refused machine as well, given the same before.
+// No policy breaks a rule, and Berth rejects a VM only if it fits nowhere.
 func TestNobodyBreaksRules(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		hosts, machines := drawHosts(t), drawMachines(t)
@@ -52,10 +51,10 @@ func TestNobodyBreaksRules(t *testing.T) {
 			}
 			again, _ := Place(hosts, machines, name, rules)
 			if !reflect.DeepEqual(got, again) {
-				t.Fatalf("%s: another result the second time", name)
+				t.Fatalf("%s: the result is not reproducible", name)
 			}
 		}
-		// Berth refuses a machine only where no host takes it.
+		// Check each rejection against a scan of all hosts.
 		b, err := newBerth(hosts, machines, rules)
 		if err != nil {
 			t.Fatal(err)
@@ -66,13 +65,13 @@ func TestNobodyBreaksRules(t *testing.T) {
 			if ok {
 				shadow.change(&machines[i], at, 1)
 			} else if other, fits := shadow.offer(i); fits {
-				t.Fatalf("machine %d, %+v, was refused, and fits on host %d", i, machines[i], other.host)
+				t.Fatalf("VM %d, %+v, was rejected but fits on host %d", i, machines[i], other.host)
 			}
 		}
 	})
 }
 
-// The books find a policy that breaks what it should keep.
+// The ledger detects each kind of violation.
 func TestBooksSeeWrongs(t *testing.T) {
 	hosts := []Host{{Name: "x", Rack: "a", Cells: []Room{{4, 4096}, {4, 4096}}}, {Name: "y", Rack: "b", Cells: []Room{{4, 4096}, {4, 4096}}}}
 	one := Room{2, 1024}
@@ -90,7 +89,7 @@ func TestBooksSeeWrongs(t *testing.T) {
 		"two domains in a rack": {[]Machine{{Room: one, Cells: 1, Strategy: FaultDomain}, {Room: one, Cells: 1, Strategy: FaultDomain, Domain: 1}},
 			[]place{{0, []int{0}}, {0, []int{1}}}, 1},
 	} {
-		b := newBooks(hosts)
+		b := newLedger(hosts)
 		for i := range test.machines {
 			b.enter(i, &test.machines[i], test.at[i])
 		}
@@ -126,7 +125,7 @@ func TestChurn(t *testing.T) {
 		for _, s := range got.Samples {
 			counts = append(counts, s.Machines)
 		}
-		// At 300 s all three; at 3900, 7500 and 11100 the one that stays.
+		// All three run at 300 s. At 3900, 7500 and 11100 s only the one without an end does.
 		if got.Placed != 5 || got.Violations != 0 || !reflect.DeepEqual(counts, []int{3, 1, 1, 1}) {
 			t.Errorf("%s: %d placed, samples %v, %d violations", name, got.Placed, counts, got.Violations)
 		}
@@ -153,15 +152,15 @@ func TestReadersRefuse(t *testing.T) {
 	}{
 		{hosts, "", "empty"},
 		{hosts, "CPU1,RAM1,CPU2\n", "RAM2"},
-		{hosts, "CPU1,RAM1,CPU2,RAM2\n", "no servers"},
+		{hosts, "CPU1,RAM1,CPU2,RAM2\n", "no hosts"},
 		{hosts, "CPU1,RAM1,CPU2,RAM2\n1,2,x,4\n", "line 2: CPU2"},
 		{hosts, "CPU1,RAM1,CPU2,RAM2\n1,2,-3,4\n", "line 2: CPU2"},
 		{machines, header + "4,8,3,,,\n", "numa"},
 		{machines, header + "3,8,2,,,\n", "divided"},
 		{machines, header + "4,8,1,friends,,\n", "friends"},
 		{machines, header + "4,8,1,affinity,,\n", "group"},
-		{machines, header, "no machines"},
-		{racks, "host_id,rack_id\nh,1\n", "racks of 1 hosts"},
+		{machines, header, "no VMs"},
+		{racks, "host_id,rack_id\nh,1\n", "racks for only 1 of"},
 		{racks, "host_id,rack_id\nh,1\nh,\n", "rack is missing"},
 		{flavors, "x,1 a\n", "line 1"},
 		{flavors, "1,1\n", "flavour"},
@@ -171,10 +170,10 @@ func TestReadersRefuse(t *testing.T) {
 		{arrivals("300 g,|\n"), "300 U1\n", "do not match"},
 		{arrivals("300 x,|\n"), "300 U1,|\n", `flavour "x"`},
 		{arrivals("300 g,|\n"), "300 V1,|\n", "lifetime"},
-		{arrivals("300 g,|\n"), "300 U9,|\n", "no bin 9"},
+		{arrivals("300 g,|\n"), "300 U9,|\n", "unknown bin 9"},
 		{arrivals("300 g,|\n"), "300 U1,U1\n", "beside"},
 		{arrivals("300 g,|\n"), "300 U1,|\n600 U1,|\n", "no arrivals"},
-		{arrivals("soon g,|\n"), "soon U1,|\n", "not a time"},
+		{arrivals("soon g,|\n"), "soon U1,|\n", "invalid time"},
 	} {
 		if err := test.read(test.text); err == nil || !strings.Contains(err.Error(), test.want) {
 			t.Errorf("%q: %v, want %q", test.text, err, test.want)
@@ -221,7 +220,7 @@ func FuzzReadArrivals(f *testing.F) {
 	})
 }
 
-// The recorded servers take what was recorded, and no rule is broken.
+// Replaying the real dataset breaks no rule.
 func TestRecorded(t *testing.T) {
 	dir := ""
 	for _, d := range []string{os.Getenv("BERTH_TESTDATA"), "../../../../shared/data"} {
@@ -230,7 +229,7 @@ func TestRecorded(t *testing.T) {
 		}
 	}
 	if dir == "" || testing.Short() {
-		t.Skip("no huawei-numa-vm data: neither BERTH_TESTDATA nor shared/data is there, or -short")
+		t.Skip("huawei-numa-vm data not found in BERTH_TESTDATA or shared/data, or -short is set")
 	}
 	open := func(name string) *os.File {
 		f, err := os.Open(filepath.Join(dir, name))

@@ -7,7 +7,7 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// Load is how full a fleet is. Nodes whose inventory makes no sense have nothing.
+// Load is a fleet's capacity and usage. Nodes with an invalid inventory have no capacity.
 type Load struct {
 	Nodes      int     `json:"nodes"`
 	EmptyNodes int     `json:"empty_nodes"`
@@ -22,7 +22,7 @@ type Load struct {
 
 func loadOf(nodes []*berthv1.Node, allocs []*berthv1.Alloc) Load {
 	usage := map[string]*topology.Usage{}
-	var machines scheduler.Machines // nodes that report the same share one
+	var machines scheduler.Machines // shared by identical nodes
 	var usages topology.Slab
 	var l Load
 	for _, n := range nodes {
@@ -61,8 +61,8 @@ func loadOf(nodes []*berthv1.Node, allocs []*berthv1.Alloc) Load {
 	return l
 }
 
-// Picture is the fleet as it would be: new nodes and instances are marked, and the nodes
-// that are drained, which are shown empty of what moves away.
+// Picture returns the resulting fleet for drawing. It marks new nodes and instances, drained nodes
+// and victims.
 func (a *Answer) Picture(s *State, title string, byPriority bool) *draw.Fleet {
 	f := &draw.Fleet{Title: title, ByPriority: byPriority}
 	marks := map[string]draw.Mark{}

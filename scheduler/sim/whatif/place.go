@@ -9,14 +9,14 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// ask is an ask, and what it is for.
+// ask is an ask with its job and reason.
 type ask struct {
 	scheduler.Ask
 	job *berthv1.Job
 	why string
 }
 
-// asks are all instances that need a place then.
+// asks returns all instances that need placing after the change.
 func (w *world) asks() ([]*ask, error) {
 	var out []*ask
 	if w.q.Job != nil {
@@ -45,7 +45,7 @@ func (w *world) asks() ([]*ask, error) {
 	return slices.DeleteFunc(out, func(a *ask) bool { return a.Count == 0 && len(a.Nodes) == 0 }), nil
 }
 
-// appendAsk leaves out a group that makes no sense: the servers cannot place it either.
+// appendAsk skips an invalid group, which the servers cannot place either.
 func (w *world) appendAsk(out []*ask, job *berthv1.Job, g *berthv1.Group, why string, count int) []*ask {
 	if count == 0 {
 		return out
@@ -64,7 +64,7 @@ func (w *world) askFor(job *berthv1.Job, g *berthv1.Group, why string, count int
 	a := &ask{Ask: scheduler.Ask{Group: compiled, Count: count}, job: job, why: why}
 	if everywhere(job) {
 		a.Nodes = w.fleet.Feasible(compiled)
-		if why != ForJob { // only what comes with new nodes: the rest has its instance
+		if why != ForJob { // existing nodes already have their instance
 			a.Nodes = slices.DeleteFunc(a.Nodes, func(id string) bool { return !w.added(id) })
 		}
 		a.Count = len(a.Nodes)
@@ -72,7 +72,7 @@ func (w *world) askFor(job *berthv1.Job, g *berthv1.Group, why string, count int
 	return a, nil
 }
 
-// everywhere says that the job has an instance on every node.
+// everywhere reports whether the job runs on every node.
 func everywhere(job *berthv1.Job) bool {
 	return job.GetType() == berthv1.Job_system || job.GetType() == berthv1.Job_sysbatch
 }
@@ -81,7 +81,7 @@ func (w *world) added(id string) bool {
 	return slices.ContainsFunc(w.answer.Added, func(n *berthv1.Node) bool { return n.GetId() == id })
 }
 
-// wanting is how many instances of a group lose their node, and how many have none now.
+// wanting returns how many instances of a group lose their node, and how many are already pending.
 func (w *world) wanting(job *berthv1.Job, g *berthv1.Group) (displaced, missing int) {
 	if everywhere(job) {
 		return 0, len(w.answer.Added)
@@ -94,68 +94,113 @@ func (w *world) wanting(job *berthv1.Job, g *berthv1.Group) (displaced, missing 
 	return t.displaced, max(scheduler.GroupCount(g)-there, 0)
 }
 
-// place places all asks, the highest priority first as Place does it; of a job that is a
-// gang over its groups, all or none.
+// place places all asks by descending priority, and then looks for victims for those that failed.
 func (w *world) place(asks []*ask) {
-	plain := make([]*scheduler.Ask, len(asks))
-	for i, a := range asks {
+	slices.SortStableFunc(asks, func(a, b *ask) int { return cmp.Compare(b.Group.Priority, a.Group.Priority) })
+	type failure struct {
+		unit     []*ask
+		unplaced []scheduler.Unplaced
+	}
+	var failures []failure
+	for len(asks) > 0 {
+		n := 1
+		for n < len(asks) && gangOf(asks[0].job, asks[0].Group.Key.Group) != "" && sameGang(asks[0], asks[n]) {
+			n++
+		}
+		if unplaced := w.placeUnit(asks[:n]); len(unplaced) > 0 {
+			failures = append(failures, failure{asks[:n], unplaced})
+		}
+		asks = asks[n:]
+	}
+	for _, f := range failures {
+		w.unplaced(f.unit, f.unplaced)
+	}
+}
+
+// gangOf returns the name of a group's gang, or "" if it is in none.
+func gangOf(job *berthv1.Job, group string) string {
+	switch name := job.GetNamespace() + "/" + job.GetName(); {
+	case job.GetGang():
+		return name
+	case groupOf(job, group).GetGang():
+		return name + "/" + group
+	}
+	return ""
+}
+
+func sameGang(a, b *ask) bool {
+	return gangOf(a.job, a.Group.Key.Group) == gangOf(b.job, b.Group.Key.Group)
+}
+
+func plainAsks(unit []*ask) []*scheduler.Ask {
+	plain := make([]*scheduler.Ask, len(unit))
+	for i, a := range unit {
 		plain[i] = &a.Ask
 	}
-	placements, unplaced := scheduler.Place(w.fleet, plain)
-	broken := map[*berthv1.Job]bool{}
-	for _, u := range unplaced {
-		if asks[u.Ask].job.GetGang() {
-			broken[asks[u.Ask].job] = true
-		}
+	return plain
+}
+
+// placeUnit places a single ask, or all asks of a gang.
+func (w *world) placeUnit(unit []*ask) []scheduler.Unplaced {
+	place := scheduler.Place
+	if unit[0].Group.Gang {
+		place = scheduler.PlaceGang
 	}
-	lost := map[int]int{}
+	placements, unplaced := place(w.fleet, plainAsks(unit))
 	for _, p := range placements {
-		a := asks[p.Ask]
-		if broken[a.job] {
-			w.fleet.Undo(a.Group, p)
-			lost[p.Ask]++
-			continue
-		}
+		k := unit[p.Ask].Group.Key
+		w.answer.Placements = append(w.answer.Placements, Placement{k.Namespace, k.Job, k.Group, unit[p.Ask].why, p.NodeID, p.NodeName, p.Assignment})
+	}
+	return unplaced
+}
+
+// unplaced records the instances of a unit that did not fit, with their victims.
+func (w *world) unplaced(unit []*ask, failed []scheduler.Unplaced) {
+	results := make([]Unplaced, len(unit))
+	for i, a := range unit {
 		k := a.Group.Key
-		w.answer.Placements = append(w.answer.Placements, Placement{k.Namespace, k.Job, k.Group, a.why, p.NodeID, p.NodeName, p.Assignment})
+		results[i] = Unplaced{Namespace: k.Namespace, Job: k.Job, Group: k.Group, Why: a.why, Count: a.Count,
+			Explanation: &berthv1.Explanation{Remedies: []string{"this group fits, but another group of its gang does not"}}}
 	}
-	for _, u := range unplaced {
-		w.unplaced(asks[u.Ask], u.Count+lost[u.Ask], u.Explanation, u.OverQuota)
-		delete(lost, u.Ask)
+	for _, u := range failed {
+		results[u.Ask].Count, results[u.Ask].Explanation = u.Count, u.Explanation
 	}
-	for i, a := range asks {
-		if lost[i] > 0 {
-			w.unplaced(a, lost[i], &berthv1.Explanation{Remedies: []string{"the job is a gang, and another of its groups finds no place"}}, false)
-		}
+	for _, way := range w.preempt(unit, results[0].Count) {
+		results[way.Ask].Ways = append(results[way.Ask].Ways, way)
 	}
+	w.answer.Unplaced = append(w.answer.Unplaced, results...)
 }
 
-// unplaced records what found no place, and who would give way to it: nobody to what its
-// quota keeps out.
-func (w *world) unplaced(a *ask, count int, e *berthv1.Explanation, overQuota bool) {
-	k := a.Group.Key
-	u := Unplaced{Namespace: k.Namespace, Job: k.Job, Group: k.Group, Why: a.why, Count: count, Explanation: e}
-	if !overQuota && !w.Config.GetNoPreemption() && (a.job.Preempt == nil || a.job.GetPreempt()) && a.Nodes == nil {
-		trial := scheduler.NewTrial(w.fleet, w.holders, w.budget)
-		rest := a.Ask
-		rest.Count = count
-		if u.Ways = trial.Preempt(&rest, a.job.GetPriority()); a.Group.Gang && len(u.Ways) < count {
-			u.Ways = nil
-		}
-		trial.Undo()
+// preempt finds ways for a gang, or for count instances of a single ask.
+func (w *world) preempt(unit []*ask, count int) (ways []scheduler.Way) {
+	job, rest := unit[0].job, unit[0].Ask
+	if w.Config.GetNoPreemption() || job.Preempt != nil && !job.GetPreempt() || rest.Nodes != nil {
+		return nil
 	}
-	w.answer.Unplaced = append(w.answer.Unplaced, u)
+	trial := scheduler.NewTrial(w.fleet, w.holders, w.budget)
+	defer trial.Undo()
+	if rest.Group.Gang {
+		ways, _ = trial.PreemptGang(plainAsks(unit), job.GetPriority())
+		return ways
+	}
+	rest.Count = count
+	return trial.Preempt(&rest, job.GetPriority())
 }
 
-// holders gives what holds grants on a node.
+// holders returns the allocations on a node.
 func (w *world) holders(node string) []scheduler.Holder {
 	var out []scheduler.Holder
 	for _, a := range w.held[node] {
 		job := w.jobs[a.GetNamespace()+"/"+a.GetJob()]
 		h := scheduler.HolderOf(a, job.GetPriority())
 		g := groupOf(job, a.GetGroup())
-		if job.GetGang() || g.GetGang() {
-			h.Gang, h.GangSize = a.GetNamespace()+"/"+a.GetJob()+"/"+a.GetGroup(), scheduler.GroupCount(g)
+		if h.Gang = gangOf(job, a.GetGroup()); h.Gang != "" {
+			h.GangSize = 0
+			for _, member := range job.GetGroups() {
+				if job.GetGang() || member == g {
+					h.GangSize += scheduler.GroupCount(member)
+				}
+			}
 		}
 		h.Bounded = scheduler.MaxUnavailable(g, 1<<20) < 1<<20
 		h.Fixed = h.Bounded && scheduler.MaxUnavailable(g, 1<<20) == 0
@@ -164,7 +209,7 @@ func (w *world) holders(node string) []scheduler.Holder {
 	return out
 }
 
-// budget is how many running instances of a group may be taken away.
+// budget returns how many running instances of a group may be preempted.
 func (w *world) budget(key scheduler.GroupKey) int {
 	g := groupOf(w.jobs[key.Namespace+"/"+key.Job], key.Group)
 	count := scheduler.GroupCount(g)
@@ -180,7 +225,7 @@ func groupOf(job *berthv1.Job, name string) *berthv1.Group {
 	return nil
 }
 
-// settle works out how full the fleet is then.
+// settle computes the resulting load.
 func (w *world) settle() {
 	a := w.answer
 	for _, alloc := range w.Allocs {

@@ -1,6 +1,6 @@
-// Package whatif answers what would be if nodes came, went or were drained, or a job ran,
-// on a copy of a cluster's state, with the code by which the servers place. It is pure:
-// state and question in, answer out. Its caller is `berth sim whatif`.
+// Package whatif predicts the effect of adding, removing or draining nodes, or of running a job.
+// It applies the change to a copy of the cluster state and places with the servers' scheduler. It
+// is pure.
 package whatif
 
 import (
@@ -15,68 +15,68 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// State is a cluster, as far as placement looks at it. Nothing of it is changed.
+// State is the part of a cluster's state that placement depends on. It is not modified.
 type State struct {
 	Config *berthv1.SchedulerConfig
 	Nodes  []*berthv1.Node
 	Allocs []*berthv1.Alloc
-	// Jobs are the newest versions.
+	// Jobs are the latest versions.
 	Jobs []*berthv1.Job
-	// Namespaces with their quotas, and the reservations that hold at that moment.
+	// Namespaces carry the quotas. Reservations are the active ones.
 	Namespaces   []*berthv1.Namespace
 	Reservations []*berthv1.Reservation
 }
 
-// Question is a change.
+// Question is a change to a cluster.
 type Question struct {
-	// Add is how many nodes come that are as the node Like, by its name or id.
+	// Add is the number of nodes to add, as copies of the node with the name or ID Like.
 	Add  int
 	Like string
-	// Remove and Drain name nodes that go, or that are to be emptied.
+	// Remove and Drain are node names or IDs.
 	Remove, Drain []string
-	// Job is to run; nil: none. Where the state has one of that name its instances end.
+	// Job is an optional job to run. If it exists, its instances are stopped first.
 	Job *berthv1.Job
 }
 
-// Reasons why an instance needs a place.
+// Reasons why an instance needs placing.
 const (
-	ForJob    = "job"       // it is of the job that was asked about
-	Displaced = "displaced" // its node goes or is drained
-	Waiting   = "waiting"   // it has no place in the state as it is
+	ForJob    = "job"       // it belongs to Question.Job
+	Displaced = "displaced" // its node is removed or drained
+	Waiting   = "waiting"   // it is already pending
 )
 
-// Placement is an instance that finds a place.
+// Placement is an instance that fits.
 type Placement struct {
 	Namespace, Job, Group, Why string
 	NodeID, Node               string
 	Assignment                 *berthv1.Assignment
 }
 
-// Unplaced are instances of a group that find none, and why.
+// Unplaced is the instances of a group that do not fit.
 type Unplaced struct {
 	Namespace, Job, Group, Why string
 	Count                      int
 	Explanation                *berthv1.Explanation
-	// Ways are how they would get their places if what has a lower priority gave way.
+	// Ways describes how preemption would place them.
 	Ways []scheduler.Way
 }
 
-// Answer is what would be.
+// Answer is the predicted outcome.
 type Answer struct {
-	// Added came, Removed went, Drained are to be emptied.
+	// Added, Removed and Drained are the affected nodes.
 	Added, Removed, Drained []*berthv1.Node
-	// Stopped are the instances of an older version of the job, which make place.
+	// Stopped are the instances of the job's previous version.
 	Stopped    []*berthv1.Alloc
 	Placements []Placement
 	Unplaced   []Unplaced
-	// Before and After are how full the fleet is.
+	// Before and After are the fleet's load.
 	Before, After Load
 
-	nodes  []*berthv1.Node // after
+	nodes  []*berthv1.Node // after the change
 	allocs []*berthv1.Alloc
 }
 
-// Ask answers the question. An error says what of it makes no sense.
+// Ask answers the question. It returns an error if the question is invalid.
 func Ask(s *State, q *Question) (*Answer, error) {
 	w := &world{State: s, q: q, answer: &Answer{}, gone: map[string]bool{}, ended: map[string]bool{},
 		held: map[string][]*berthv1.Alloc{}, tallies: map[scheduler.GroupKey]tally{}, jobs: map[string]*berthv1.Job{}}
@@ -97,26 +97,24 @@ func Ask(s *State, q *Question) (*Answer, error) {
 	return w.answer, nil
 }
 
-// world is the state with the change.
+// world is the state after the change.
 type world struct {
 	*State
-	q      *Question
-	answer *Answer
-	jobs   map[string]*berthv1.Job
-	fleet  *scheduler.Fleet
-	nodes  []*berthv1.Node
-	gone   map[string]bool             // ids of nodes that allocations are displaced from
-	ended  map[string]bool             // ids of allocations that hold nothing any more
-	held   map[string][]*berthv1.Alloc // by node, what holds a grant there then
-	// tallies count a group's instances.
+	q       *Question
+	answer  *Answer
+	jobs    map[string]*berthv1.Job
+	fleet   *scheduler.Fleet
+	nodes   []*berthv1.Node
+	gone    map[string]bool             // IDs of removed and drained nodes
+	ended   map[string]bool             // IDs of allocations that release their grants
+	held    map[string][]*berthv1.Alloc // remaining allocations by node
 	tallies map[scheduler.GroupKey]tally
 }
 
-// tally counts a group's instances in the state: those that lose their node, those that
-// do not, of them those that run; and those that have run to their end.
+// tally counts a group's instances. up is the running part of staying.
 type tally struct{ displaced, staying, up, complete int }
 
-// change works out the nodes that there are then.
+// change computes the resulting set of nodes.
 func (w *world) change() error {
 	removed, err := w.find("-remove-nodes", w.q.Remove)
 	if err != nil {
@@ -151,11 +149,11 @@ func (w *world) add() error {
 	case w.q.Add == 0 && w.q.Like == "":
 		return nil
 	case w.q.Add < 0 || w.q.Add > maxAdded:
-		return problem.New(problem.Invalid, "-add-nodes", "%d nodes cannot be added: from 1 to %d can", w.q.Add, maxAdded)
+		return problem.New(problem.Invalid, "-add-nodes", "cannot add %d nodes: the number must be between 1 and %d", w.q.Add, maxAdded)
 	case w.q.Add == 0:
-		return problem.New(problem.Invalid, "-like", "-like %s says what nodes to add, but not how many", w.q.Like).WithRemedy("add -add-nodes N")
+		return problem.New(problem.Invalid, "-like", "-like %s requires a number of nodes", w.q.Like).WithRemedy("add -add-nodes N")
 	case w.q.Like == "":
-		return problem.New(problem.Invalid, "-add-nodes", "-add-nodes %d does not say what the nodes are like", w.q.Add).WithRemedy("name a node of the cluster that they are like: -like NODE")
+		return problem.New(problem.Invalid, "-add-nodes", "-add-nodes %d requires a node to copy", w.q.Add).WithRemedy("add -like NODE")
 	}
 	like, err := w.find("-like", []string{w.q.Like})
 	if err != nil {
@@ -170,7 +168,7 @@ func (w *world) add() error {
 	return nil
 }
 
-// find gives nodes by their names or ids, or a unique beginning of an id.
+// find looks up nodes by name, ID or unique ID prefix.
 func (w *world) find(flag string, names []string) ([]*berthv1.Node, error) {
 	var found []*berthv1.Node
 	for _, name := range names {
@@ -190,17 +188,17 @@ func (w *world) find(flag string, names []string) ([]*berthv1.Node, error) {
 		case 1:
 			found = append(found, exact[0])
 		case 0:
-			return nil, problem.New(problem.NotFound, flag, "there is no node %q in the state", name)
+			return nil, problem.New(problem.NotFound, flag, "node %q not found", name)
 		default:
-			return nil, problem.New(problem.Invalid, flag, "%d nodes are named %q", len(exact), name).WithRemedy("name it by its id")
+			return nil, problem.New(problem.Invalid, flag, "%d nodes match %q", len(exact), name).WithRemedy("use the full node ID")
 		}
 	}
 	slices.SortFunc(found, func(a, b *berthv1.Node) int { return cmp.Compare(a.GetId(), b.GetId()) })
 	return slices.Compact(found), nil
 }
 
-// build makes the fleet as the servers' plan loop does. What is displaced, or of the
-// older version of the job, holds nothing there.
+// build creates the fleet as the servers do, without displaced allocations and those of the job's
+// previous version.
 func (w *world) build() {
 	for _, a := range w.Allocs {
 		older := w.q.Job != nil && a.GetNamespace() == w.q.Job.GetNamespace() && a.GetJob() == w.q.Job.GetName()
@@ -213,11 +211,15 @@ func (w *world) build() {
 	w.fleet = scheduler.NewFleet()
 	w.fleet.SetStrategy(w.Config.GetStrategy())
 	for _, n := range w.nodes {
-		_, _ = w.fleet.UpsertNode(n) // one that makes no sense takes nothing, as on the servers
+		_, _ = w.fleet.UpsertNode(n) // an invalid node has no capacity, as on the servers
 	}
 	w.fleet.Reserve(w.Reservations)
-	for _, ns := range w.Namespaces { // what they hold is counted as it is taken in
+	for _, ns := range w.Namespaces { // usage is counted as allocations are added
 		w.fleet.SetQuota(ns.GetName(), ns.GetQuota(), func(func(*berthv1.Alloc) bool) {})
+		w.fleet.SetBorrowing(ns.GetName(), ns.GetBorrow())
+	}
+	for _, job := range w.Jobs {
+		w.fleet.Join(job)
 	}
 	w.fleet.SetDemand(scheduler.DemandOf(slices.Values(w.Jobs)))
 	for _, a := range w.Allocs {

@@ -14,7 +14,7 @@ import (
 	"github.com/berthd/berth/scheduler/sim/draw"
 )
 
-// node makes one of a cell with so many cores of one thread and a GiB each.
+// node returns a node with one cell of single-thread cores, each with 1 GiB.
 func node(name string, cores int) *berthv1.Node {
 	cell := &berthv1.Cell{MemoryMib: uint64(cores) * 1024}
 	for k := range cores {
@@ -29,7 +29,7 @@ func job(name string, priority, count, cores uint32) *berthv1.Job {
 		Name: "main", Count: &count, Tasks: []*berthv1.Task{{Name: "main", Driver: "exec", Resources: &berthv1.Resources{Cores: cores, MemoryMib: 64}}}}}}
 }
 
-// state places the jobs on the nodes as far as they fit.
+// state places as many of the jobs' instances as fit.
 func state(t *testing.T, nodes []*berthv1.Node, jobs ...*berthv1.Job) *State {
 	t.Helper()
 	s := &State{Config: &berthv1.SchedulerConfig{}, Nodes: nodes, Jobs: jobs}
@@ -61,8 +61,8 @@ func answer(t *testing.T, s *State, q *Question) *Answer {
 		t.Fatal(err)
 	}
 	again, err := Ask(s, q)
-	if err != nil || !reflect.DeepEqual(words(a), words(again)) {
-		t.Errorf("the same question has another answer: %v, %v", words(again), err)
+	if err != nil || !reflect.DeepEqual(summary(a), summary(again)) {
+		t.Errorf("the answer is not reproducible: %v, %v", summary(again), err)
 	}
 	if !proto.Equal(before, s.Nodes[0]) {
 		t.Error("the state was changed")
@@ -70,8 +70,8 @@ func answer(t *testing.T, s *State, q *Question) *Answer {
 	return a
 }
 
-// words is an answer in short.
-func words(a *Answer) string {
+// summary summarises an answer.
+func summary(a *Answer) string {
 	var b strings.Builder
 	for _, p := range a.Placements {
 		fmt.Fprintf(&b, "%s %s on %s; ", p.Why, p.Job, p.Node)
@@ -100,20 +100,20 @@ func TestAsk(t *testing.T) {
 		{"nothing asked, nothing waits", state(t, two(), job("a", 50, 2, 2)), Question{}, ""},
 		{"a job fits", state(t, two(), job("a", 50, 1, 2)), Question{Job: job("b", 50, 1, 4)}, "job b on n1"},
 		{"a job does not", state(t, two(), job("a", 50, 2, 4)), Question{Job: job("b", 50, 1, 4)}, "job: 1 of b not placed"},
-		{"a job does not, but others would give way", state(t, two(), job("a", 50, 2, 4)), Question{Job: job("b", 60, 1, 4)},
+		{"a job does not, but would preempt", state(t, two(), job("a", 50, 2, 4)), Question{Job: job("b", 60, 1, 4)},
 			"job: 1 of b not placed, on n2 without a-0"},
-		{"a newer version takes the place of the older", state(t, two(), job("a", 50, 2, 4)), Question{Job: job("a", 50, 1, 3)}, "job a on n2"},
-		{"what waits finds a place on a new node", state(t, two(), job("a", 50, 3, 4)), Question{Add: 1, Like: "n1"}, "waiting a on n1-new1"},
-		{"what waits goes on waiting", state(t, two(), job("a", 50, 3, 4)), Question{}, "waiting: 1 of a not placed"},
+		{"a new version replaces the old", state(t, two(), job("a", 50, 2, 4)), Question{Job: job("a", 50, 1, 3)}, "job a on n2"},
+		{"a pending instance fits on a new node", state(t, two(), job("a", 50, 3, 4)), Question{Add: 1, Like: "n1"}, "waiting a on n1-new1"},
+		{"a pending instance stays pending", state(t, two(), job("a", 50, 3, 4)), Question{}, "waiting: 1 of a not placed"},
 		{"a drained node is emptied", state(t, two(), job("a", 50, 1, 3)), Question{Drain: []string{"n2"}}, "displaced a on n1"},
 		{"a removed node too", state(t, two(), job("a", 50, 1, 3)), Question{Remove: []string{"id-n2"}}, "displaced a on n1"},
 		{"nowhere to go", state(t, two(), job("a", 50, 2, 3)), Question{Drain: []string{"n2"}}, "displaced: 1 of a not placed"},
-		{"one comes for one that goes", state(t, two(), job("a", 50, 2, 3)), Question{Remove: []string{"n2"}, Add: 1, Like: "n1"}, "displaced a on n1-new1"},
+		{"a node is replaced", state(t, two(), job("a", 50, 2, 3)), Question{Remove: []string{"n2"}, Add: 1, Like: "n1"}, "displaced a on n1-new1"},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			a := answer(t, test.state, &test.q)
-			if got := words(a); got != test.want {
+			if got := summary(a); got != test.want {
 				t.Errorf("got  %s\nwant %s", got, test.want)
 			}
 			for _, u := range a.Unplaced {
@@ -164,7 +164,7 @@ func TestSenselessQuestions(t *testing.T) {
 		"-add-nodes":    {Add: -1, Like: "n1"},
 		"-like":         {Like: "id-x"},
 		"-remove-nodes": {Remove: []string{"nobody"}},
-		"-drain":        {Drain: []string{"n1"}}, // there are two
+		"-drain":        {Drain: []string{"n1"}}, // ambiguous
 	} {
 		_, err := Ask(s, &q)
 		if err == nil || problem.From(err).Field != want {
@@ -174,11 +174,11 @@ func TestSenselessQuestions(t *testing.T) {
 	bad := job("bad", 50, 1, 1)
 	bad.Groups[0].Tasks[0].Resources.CoreUnit = "half"
 	if _, err := Ask(s, &Question{Job: bad}); err == nil {
-		t.Error("a job that makes no sense was taken")
+		t.Error("an invalid job was accepted")
 	}
 }
 
-// Quotas and reservations count as they do on the servers.
+// Quotas and reservations apply as on the servers.
 func TestLimits(t *testing.T) {
 	two := []*berthv1.Node{node("n1", 4), node("n2", 4)}
 	quota := func(milli uint64) func(*State) {
@@ -199,8 +199,9 @@ func TestLimits(t *testing.T) {
 	}{
 		{"no quota", func(*State) {}, job("b", 90, 1, 2), "job b on n1"},
 		{"quota has room", quota(4000), job("b", 90, 1, 2), "job b on n1"},
-		{"quota is used, nobody gives way", quota(3000), job("b", 90, 1, 2), "job: 1 of b not placed"},
-		{"an older version's part of it is free again", quota(2000), job("a", 50, 1, 2), "job a on n1"},
+		{"full quota, equal priority", quota(3000), job("b", 50, 1, 2), "job: 1 of b not placed"},
+		{"full quota, higher priority", quota(3000), job("b", 90, 1, 2), "job: 1 of b not placed, on n1 without a-0"},
+		{"the old version releases its quota", quota(2000), job("a", 50, 1, 2), "job a on n1"},
 		{"reserved for another", reserved, job("b", 50, 1, 2), "job: 1 of b not placed"},
 		{"reserved for it", reserved, mine, "job mine on n1"},
 	} {
@@ -208,7 +209,7 @@ func TestLimits(t *testing.T) {
 			s := state(t, two, job("a", 20, 1, 2))
 			on := s.Allocs[0].GetNodeId()
 			test.limit(s)
-			got := words(answer(t, s, &Question{Job: test.job}))
+			got := summary(answer(t, s, &Question{Job: test.job}))
 			if got = strings.ReplaceAll(got, strings.TrimPrefix(on, "id-"), "n1"); got != test.want && strings.ReplaceAll(got, "n2", "n1") != test.want {
 				t.Errorf("%q, want %q", got, test.want)
 			}

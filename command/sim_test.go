@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestSimWhatIfRefuses(t *testing.T) {
+func TestSimWhatIfRejectsBadInput(t *testing.T) {
 	garbage := filepath.Join(t.TempDir(), "garbage.snap")
 	if err := os.WriteFile(garbage, bytes.Repeat([]byte("not a snapshot"), 100), 0o600); err != nil {
 		t.Fatal(err)
@@ -17,7 +17,7 @@ func TestSimWhatIfRefuses(t *testing.T) {
 	for want, args := range map[string][]string{
 		"one of -snapshot FILE and -live": {},
 		"one of -snapshot":                {"-live", "-snapshot", "x"},
-		"the snapshot cannot be read":     {"-snapshot", "/nonexistent"},
+		"cannot read the snapshot":     {"-snapshot", "/nonexistent"},
 		"garbage.snap":                    {"-snapshot", garbage},
 	} {
 		var out, errs bytes.Buffer
@@ -46,7 +46,7 @@ func TestSimBenchPrints(t *testing.T) {
 		t.Fatalf("exit %d, %v, %q", code, err, errs)
 	}
 	for _, field := range []string{"place_cpu_ns", "release_cpu_ns", "place_p50_ns", "place_p99_ns", "allocs_per_op", "bytes_per_node", "mismatches", "empty_nodes_at_70", "spans_left"} {
-		if _, there := got.Engine[field]; !there {
+		if _, ok := got.Engine[field]; !ok {
 			t.Errorf("the engine has no %s: %s", field, out)
 		}
 	}
@@ -55,7 +55,7 @@ func TestSimBenchPrints(t *testing.T) {
 			t.Errorf("%s has no time", name)
 		}
 	}
-	if code, out, errs := run("-quiet"); code != 0 || errs != "" || !strings.Contains(out, "spans left") {
+	if code, out, errs := run("-quiet"); code != 0 || errs != "" || !strings.Contains(out, "two-cell slots left") {
 		t.Errorf("exit %d, %q, %q", code, out, errs)
 	}
 	if code, out, errs := run("-cells", "7"); code == 0 || out != "" || !strings.Contains(errs, "-cells") {
@@ -74,10 +74,10 @@ func TestSimReplayEvents(t *testing.T) {
 		t.Fatal(err)
 	}
 	for want, args := range map[string][]string{
-		"1 of 1 allocations placed, 1 on another node than recorded, 0 violations": {"-pods", file},
+		"1 of 1 allocations placed, 1 on a different node than recorded, 0 violations": {"-pods", file},
 		`"cpu_percent": 50`:         {"-pods", file, "-policy", "spread", "-json"},
-		"-pods: no file is given":   {},
-		"there is no policy":        {"-pods", file, "-policy", "FGD"},
+		"-pods: a file is required":   {},
+		"unknown policy":        {"-pods", file, "-policy", "FGD"},
 		"-nodes: open /nonexistent": {"-pods", file, "-nodes", "/nonexistent"},
 	} {
 		var out, errs bytes.Buffer

@@ -1,0 +1,235 @@
+package queuesim
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/berthd/berth/internal/queuepolicy"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler"
+)
+
+// policy is a variant of the queue to simulate.
+type policy struct {
+	name             string
+	holds, fairShare bool
+}
+
+var policies = []policy{{"fair-share", true, true}, {"fifo", true, false}, {"greedy", false, false}}
+
+// Run simulates the same workload under three policies: "fair-share" and "fifo" are Berth's
+// queue with and without fair share, and "greedy" starts every job that fits and holds nothing.
+func Run(ctx context.Context, cfg Config) (*Result, error) {
+	if err := cfg.Check(); err != nil {
+		return nil, err
+	}
+	jobs, err := generate(&cfg)
+	if err != nil {
+		return nil, err
+	}
+	result := &Result{Config: cfg}
+	for _, p := range policies {
+		fleet, err := newFleet(&cfg)
+		if err != nil {
+			return nil, err
+		}
+		s := &simulation{fleet: fleet, holds: p.holds, holders: map[string][]scheduler.Holder{}, started: map[*job]time.Duration{}}
+		if p.fairShare {
+			s.policy.Share = s.share
+		}
+		if err := s.run(ctx, jobs); err != nil {
+			return nil, err
+		}
+		result.Policies = append(result.Policies, summarize(p.name, &cfg, jobs, s.started))
+	}
+	return result, nil
+}
+
+// renewInterval is how often the head's hold is compared with a new plan.
+const renewInterval = 10 * time.Second
+
+type simulation struct {
+	fleet  *scheduler.Fleet
+	policy queuepolicy.Policy
+	holds  bool
+
+	now     time.Duration
+	queues  [][]*job // pending jobs, one queue per namespace, in the order of arrival
+	running []exit   // the next to exit is last
+	holders map[string][]scheduler.Holder
+	started map[*job]time.Duration
+	shares  map[string]float64 // cached until usage changes
+
+	head    *job
+	hold    *scheduler.Hold
+	renewed time.Duration
+}
+
+// exit is when a running job ends.
+type exit struct {
+	at     time.Duration
+	allocs []*berthv1.Alloc
+}
+
+func (s *simulation) clock() time.Time { return time.Unix(0, 0).Add(s.now) }
+
+func (s *simulation) on(nodeID string) []scheduler.Holder { return s.holders[nodeID] }
+
+func (s *simulation) share(namespace string) float64 {
+	share, known := s.shares[namespace]
+	if !known {
+		share, _ = queuepolicy.DominantShare(s.fleet.Quotas().Usage(namespace), s.fleet.Capacity(), 1)
+		s.shares[namespace] = share
+	}
+	return share
+}
+
+// run handles arrivals and exits in the order of their times, until none is left.
+func (s *simulation) run(ctx context.Context, arrivals []*job) error {
+	for len(arrivals)+len(s.running) > 0 && ctx.Err() == nil {
+		if last := len(s.running) - 1; last >= 0 && (len(arrivals) == 0 || s.running[last].at <= arrivals[0].submit) {
+			s.release(s.running[last])
+			s.running = s.running[:last]
+		} else {
+			s.submit(arrivals[0])
+			arrivals = arrivals[1:]
+		}
+		s.schedule()
+	}
+	return ctx.Err()
+}
+
+func (s *simulation) submit(j *job) {
+	s.now = j.submit
+	at := slices.IndexFunc(s.queues, func(q []*job) bool { return q[0].Namespace == j.Namespace })
+	if at < 0 {
+		at, s.queues = len(s.queues), append(s.queues, nil)
+	}
+	s.queues[at] = append(s.queues[at], j)
+}
+
+func (s *simulation) release(e exit) {
+	s.now = e.at
+	for _, a := range e.allocs {
+		s.fleet.ChangeAlloc(a, nil)
+		s.holders[a.GetNodeId()] = slices.DeleteFunc(s.holders[a.GetNodeId()], func(h scheduler.Holder) bool { return h.Alloc == a })
+	}
+}
+
+// attempt is a placement that failed. It fails again until capacity is freed.
+type attempt struct {
+	size     int
+	usesHold bool
+}
+
+// schedule offers the free capacity to the head, and then to the other jobs in queue order.
+func (s *simulation) schedule() {
+	s.shares = map[string]float64{}
+	if s.head != nil && !s.overtaken() && s.start(s.head, true) {
+		s.setHead(nil)
+	} else if s.head != nil && (s.now-s.renewed >= renewInterval || !s.hold.Valid()) {
+		s.renew()
+	}
+	failed := map[attempt]bool{}
+	rest := slices.Clone(s.queues)
+	for j := s.pop(rest); j != nil; j = s.pop(rest) {
+		if _, started := s.started[j]; started {
+			continue
+		}
+		head := s.headState()
+		first := s.head == nil || j == s.head || s.policy.Displaces(j.Job, head)
+		try := attempt{j.size, first || s.policy.MayUseHold(j.Job, head, s.clock())}
+		switch started := !failed[try] && s.start(j, try.usesHold); {
+		case started && j == s.head:
+			s.setHead(nil)
+		case started && first && s.head != nil:
+			s.renew()
+		case !started && first && j != s.head && s.holds:
+			s.setHead(j)
+			clear(failed)
+		case !started:
+			failed[try] = true
+		}
+	}
+	for i := range s.queues {
+		s.queues[i] = slices.DeleteFunc(s.queues[i], func(j *job) bool { _, started := s.started[j]; return started })
+	}
+	s.queues = slices.DeleteFunc(s.queues, func(q []*job) bool { return len(q) == 0 })
+}
+
+func (s *simulation) headState() queuepolicy.Head {
+	if s.head == nil {
+		return queuepolicy.Head{}
+	}
+	return queuepolicy.Head{Job: s.head.Job, Start: s.hold.Start(), Progressed: s.hold.Progressed()}
+}
+
+// overtaken reports whether a pending job displaces the head.
+func (s *simulation) overtaken() bool {
+	head := s.headState()
+	return slices.ContainsFunc(s.queues, func(q []*job) bool { return s.policy.Displaces(q[0].Job, head) })
+}
+
+// pop removes and returns the first job of all queues, or nil.
+func (s *simulation) pop(queues [][]*job) *job {
+	best := -1
+	for i, q := range queues {
+		if len(q) > 0 && (best < 0 || s.policy.Compare(q[0].Job, queues[best][0].Job) < 0) {
+			best = i
+		}
+	}
+	if best < 0 {
+		return nil
+	}
+	j := queues[best][0]
+	queues[best] = queues[best][1:]
+	return j
+}
+
+func (s *simulation) setHead(j *job) {
+	s.hold.Release()
+	s.head, s.hold, s.renewed = nil, nil, s.now
+	if j == nil {
+		return
+	}
+	if s.hold = s.fleet.HoldCapacity(j.asks, s.on, s.clock()); s.hold != nil {
+		s.head = j
+	}
+}
+
+func (s *simulation) renew() {
+	if s.hold, s.renewed = s.fleet.RenewHold(s.hold, s.on, s.clock()), s.now; s.hold == nil {
+		s.head = nil
+	}
+}
+
+// start places a job and reports whether it fitted.
+func (s *simulation) start(j *job, usesHold bool) bool {
+	var placed []scheduler.Placement
+	place := func() { placed, _ = scheduler.PlaceGang(s.fleet, j.asks) }
+	if usesHold {
+		s.hold.Suspend(place)
+	} else {
+		place()
+	}
+	if len(placed) == 0 {
+		return false
+	}
+	key, e := j.asks[0].Group.Key, exit{at: s.now + j.runTime}
+	for i, p := range placed {
+		a := &berthv1.Alloc{Id: fmt.Sprint(key.Job, "-", i), Namespace: key.Namespace, Job: key.Job, Group: key.Group, NodeId: p.NodeID,
+			Assignment: p.Assignment, CreateRevision: uint64(len(s.started))}
+		h := scheduler.HolderOf(a, j.Priority)
+		if j.MaxRunTime > 0 {
+			h.Deadline = s.clock().Add(j.MaxRunTime)
+		}
+		e.allocs, s.holders[p.NodeID] = append(e.allocs, a), append(s.holders[p.NodeID], h)
+	}
+	at, _ := slices.BinarySearchFunc(s.running, e, func(a, b exit) int { return cmp.Compare(b.at, a.at) })
+	s.running, s.started[j] = slices.Insert(s.running, at, e), s.now
+	clear(s.shares)
+	return true
+}

@@ -1,0 +1,48 @@
+package queuesim
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+)
+
+// Under overload, holds start every gang sooner than the greedy order does in its worst case, and
+// cost at most 5 % of its utilisation.
+func TestHoldsBoundWaitsAndKeepUtilisation(t *testing.T) {
+	result, err := Run(t.Context(), Config{Nodes: 48, Jobs: 1500, Load: 1.1, Namespaces: 3, Limited: 0.5, Seed: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	fifo, greedy := result.Policies[1], result.Policies[2]
+	for _, p := range result.Policies {
+		if p.UtilisationPercent < 0.95*greedy.UtilisationPercent || p.UtilisationPercent > 100 {
+			t.Errorf("%s: utilisation %.1f %%, greedy %.1f %%", p.Policy, p.UtilisationPercent, greedy.UtilisationPercent)
+		}
+		for _, w := range p.Sizes {
+			if w.Started != w.Jobs {
+				t.Errorf("%s: %d of %d jobs of %d GPUs started", p.Policy, w.Started, w.Jobs, w.GPUs)
+			}
+		}
+	}
+	if largest := len(sizes) - 1; fifo.Sizes[largest].Max >= greedy.Sizes[largest].Max {
+		t.Errorf("longest wait of the largest gangs: %v s, greedy %v s", fifo.Sizes[largest].Max, greedy.Sizes[largest].Max)
+	}
+}
+
+func TestRunStopsWhenCancelled(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := Run(ctx, Config{Nodes: 1, Jobs: 10, Load: 1, Namespaces: 1}); !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestSummarize(t *testing.T) {
+	jobs := []*job{{size: 3, runTime: time.Hour}, {size: 0, submit: time.Minute, runTime: time.Hour}, {size: 0, submit: 2 * time.Hour, runTime: time.Hour}}
+	got := summarize("test", &Config{Nodes: 1}, jobs, map[*job]time.Duration{jobs[0]: 0, jobs[1]: time.Hour, jobs[2]: 3 * time.Hour})
+	want := Waits{Instances: 1, GPUs: 1, Jobs: 2, Pending: 1, Started: 2, P50: 3540, P90: 3600, P99: 3600, Max: 3600}
+	if got.UtilisationPercent != 100*9.0/16 || len(got.Sizes) != 2 || got.Sizes[0] != want {
+		t.Errorf("got %+v", got)
+	}
+}
