@@ -100,7 +100,7 @@ func TestReplayFromTheMiddle(t *testing.T) {
 	}
 }
 
-func TestReplayRefuses(t *testing.T) {
+func TestReplayErrors(t *testing.T) {
 	if _, err := Replay(strings.NewReader("{}\nnonsense\n"), &Start{}, "berth"); err == nil || !strings.Contains(err.Error(), "line 2") {
 		t.Error(err)
 	}

@@ -8,7 +8,7 @@ import (
 )
 
 // Errors name the line and the column.
-func TestReadWrong(t *testing.T) {
+func TestReadErrors(t *testing.T) {
 	const nodes, pods = "sn,cpu_milli,memory_mib,gpu,model\n", "name,cpu_milli,memory_mib,num_gpu,gpu_milli,gpu_spec\n"
 	for name, tc := range map[string]struct{ nodes, pods, want string }{
 		"nothing":           {nodes: "", want: "line 1: the file is empty"},
@@ -42,7 +42,7 @@ func TestReadWrong(t *testing.T) {
 	}
 }
 
-func TestReadArrivalsWrong(t *testing.T) {
+func TestReadArrivalsErrors(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                                      "invalid JSON",
 		"[]":                                    "invalid JSON",

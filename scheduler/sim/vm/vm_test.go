@@ -37,7 +37,7 @@ func drawMachines(t *rapid.T) []Machine {
 }
 
 // No policy breaks a rule, and Berth rejects a VM only if it fits nowhere.
-func TestNobodyBreaksRules(t *testing.T) {
+func TestPoliciesObeyRules(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		hosts, machines := drawHosts(t), drawMachines(t)
 		rules := Rules{SameHost: rapid.Bool().Draw(t, "same host")}
@@ -72,7 +72,7 @@ func TestNobodyBreaksRules(t *testing.T) {
 }
 
 // The ledger detects each kind of violation.
-func TestBooksSeeWrongs(t *testing.T) {
+func TestLedgerDetectsViolations(t *testing.T) {
 	hosts := []Host{{Name: "x", Rack: "a", Cells: []Room{{4, 4096}, {4, 4096}}}, {Name: "y", Rack: "b", Cells: []Room{{4, 4096}, {4, 4096}}}}
 	one := Room{2, 1024}
 	for name, test := range map[string]struct {
@@ -132,7 +132,7 @@ func TestChurn(t *testing.T) {
 	}
 }
 
-func TestReadersRefuse(t *testing.T) {
+func TestReaderErrors(t *testing.T) {
 	hosts := func(s string) error { _, err := ReadHosts(strings.NewReader(s)); return err }
 	machines := func(s string) error { _, err := ReadMachines(strings.NewReader(s)); return err }
 	racks := func(s string) error { return ReadRacks(strings.NewReader(s), make([]Host, 2)) }
@@ -171,7 +171,7 @@ func TestReadersRefuse(t *testing.T) {
 		{arrivals("300 x,|\n"), "300 U1,|\n", `flavour "x"`},
 		{arrivals("300 g,|\n"), "300 V1,|\n", "lifetime"},
 		{arrivals("300 g,|\n"), "300 U9,|\n", "unknown bin 9"},
-		{arrivals("300 g,|\n"), "300 U1,U1\n", "beside"},
+		{arrivals("300 g,|\n"), "300 U1,U1\n", "does not match"},
 		{arrivals("300 g,|\n"), "300 U1,|\n600 U1,|\n", "no arrivals"},
 		{arrivals("soon g,|\n"), "soon U1,|\n", "invalid time"},
 	} {

@@ -157,7 +157,7 @@ func TestLoadAndPicture(t *testing.T) {
 	}
 }
 
-func TestSenselessQuestions(t *testing.T) {
+func TestInvalidQuestions(t *testing.T) {
 	s := state(t, []*berthv1.Node{node("n1", 4), node("n1", 4)})
 	s.Nodes[1].Id = "id-x"
 	for want, q := range map[string]Question{
@@ -199,7 +199,7 @@ func TestLimits(t *testing.T) {
 	}{
 		{"no quota", func(*State) {}, job("b", 90, 1, 2), "job b on n1"},
 		{"quota has room", quota(4000), job("b", 90, 1, 2), "job b on n1"},
-		{"full quota, equal priority", quota(3000), job("b", 50, 1, 2), "job: 1 of b not placed"},
+		{"full quota, lower priority", quota(3000), job("b", 1, 1, 2), "job: 1 of b not placed"},
 		{"full quota, higher priority", quota(3000), job("b", 90, 1, 2), "job: 1 of b not placed, on n1 without a-0"},
 		{"the old version releases its quota", quota(2000), job("a", 50, 1, 2), "job a on n1"},
 		{"reserved for another", reserved, job("b", 50, 1, 2), "job: 1 of b not placed"},
