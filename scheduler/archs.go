@@ -6,12 +6,12 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// archSpreadWeight makes an instance too many on an architecture cost more than any
-// packing and all affinities together: shares are kept while both architectures have room.
+// archSpreadWeight makes one excess instance on an architecture outweigh packing and all
+// affinities, so the proportions hold while every architecture has capacity.
 const archSpreadWeight = 4
 
-// compileArchs makes the weights of architectures a spread over node.arch, each with
-// its share; architectures without a weight are avoided.
+// compileArchs turns architecture weights into a spread over node.arch. Architectures without a
+// weight are avoided.
 func (g *Group) compileArchs(weights []*berthv1.ArchWeight) {
 	if len(weights) == 0 {
 		return
@@ -22,7 +22,7 @@ func (g *Group) compileArchs(weights []*berthv1.ArchWeight) {
 	}
 	s := spread{attribute: "node.arch", weight: archSpreadWeight}
 	for _, w := range weights {
-		s.aim(w.GetArch(), float64(w.GetWeight())/float64(max(sum, 1)))
+		s.addTarget(w.GetArch(), float64(w.GetWeight())/float64(max(sum, 1)))
 		g.checks.weighted = append(g.checks.weighted, w.GetArch())
 	}
 	slices.Sort(g.checks.weighted)

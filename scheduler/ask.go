@@ -105,7 +105,7 @@ func (f *Fleet) slotsFor(ask *Ask) iter.Seq[int32] {
 			if slots != nil {
 				slot = slots[i]
 			}
-			if view.ok.has(slot) && !excluded[slot] && !yield(slot) {
+			if view.ok.Has(slot) && !excluded[slot] && !yield(slot) {
 				return
 			}
 		}

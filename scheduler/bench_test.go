@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler/internal/index"
 	"github.com/berthd/berth/topology"
 )
 
@@ -130,7 +131,7 @@ func newLoad(b testing.TB, nodes int, util float64, groups []*Group) *load {
 	}
 	for free = all; free > uint64((1-util)*float64(all)) && l.vain < 1000; {
 		g := l.groups[l.rng.IntN(len(l.groups))]
-		if g.total.devices != nil && l.rng.IntN(10) > 0 { // GPUs are few
+		if g.req.Total.Devices != nil && l.rng.IntN(10) > 0 { // GPUs are few
 			continue
 		}
 		if l.place(g, 1) == 1 {
@@ -198,10 +199,10 @@ func copyGrant(to, from *topology.Grant) {
 	to.Devices, to.Ports = append(to.Devices, from.Devices...), append(to.Ports, from.Ports...)
 }
 
-func (l *load) looked() (out looks) {
+func (l *load) looked() (out index.Stats) {
 	for _, x := range l.f.indexes {
 		if x != nil {
-			out.rows, out.blocks, out.entries = out.rows+x.looked.rows, out.blocks+x.looked.blocks, out.entries+x.looked.entries
+			out.Rows, out.Blocks, out.Entries = out.Rows+x.Stats().Rows, out.Blocks+x.Stats().Blocks, out.Entries+x.Stats().Entries
 		}
 	}
 	return out
@@ -246,9 +247,9 @@ func BenchmarkChurn(b *testing.B) {
 			after, ops := l.looked(), float64(b.N)
 			b.ReportMetric(float64(l.placing)/ops, "place-cpu-ns/op")
 			b.ReportMetric(float64(l.releasing)/ops, "release-cpu-ns/op")
-			b.ReportMetric(float64(after.rows-before.rows)/ops, "rows/op")
-			b.ReportMetric(float64(after.blocks-before.blocks)/ops, "blocks/op")
-			b.ReportMetric(float64(after.entries-before.entries)/ops, "entries/op")
+			b.ReportMetric(float64(after.Rows-before.Rows)/ops, "rows/op")
+			b.ReportMetric(float64(after.Blocks-before.Blocks)/ops, "blocks/op")
+			b.ReportMetric(float64(after.Entries-before.Entries)/ops, "entries/op")
 			b.ReportMetric(float64(l.vain)/ops, "vain/op")
 		})
 	}
@@ -291,8 +292,8 @@ func BenchmarkJobs(b *testing.B) {
 				}
 				after := l.looked()
 				b.ReportMetric(float64(spent)/float64(n), "place-cpu-ns/op")
-				b.ReportMetric(float64(after.blocks-before.blocks)/float64(n), "blocks/op")
-				b.ReportMetric(float64(after.entries-before.entries)/float64(n), "entries/op")
+				b.ReportMetric(float64(after.Blocks-before.Blocks)/float64(n), "blocks/op")
+				b.ReportMetric(float64(after.Entries-before.Entries)/float64(n), "entries/op")
 			})
 		}
 	}

@@ -82,7 +82,7 @@ func (f *Fleet) Free(nodeID string) Use {
 // Shape returns a key that is equal for groups with the same static checks and resource needs.
 // It does not cover constraints between instances, such as distinct_hosts.
 func (g *Group) Shape() string {
-	return fmt.Sprintf("%q %d %q", g.checks.key, g.total.memory, g.shape)
+	return fmt.Sprintf("%q %q", g.checks.key, g.shape.Key)
 }
 
 // CanEverFit reports whether a job could start if the available nodes were empty and no quota

@@ -6,12 +6,11 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// closing is an allocation that weighs on a cell that no node has: nothing fits beside
-// it, as beside any grant on a cell that is gone.
+// closing is a grant on a cell that no node has. A node with such a grant accepts no others.
 var closing = &berthv1.Assignment{Tasks: []*berthv1.TaskGrant{{Cells: []*berthv1.CellGrant{{Cell: math.MaxUint32}}}}}
 
-// Closing gives an allocation that, given to ChangeAlloc, keeps everything new off a
-// node until it is taken out again: what is freed there is meant for somebody.
+// Closing returns a placeholder allocation. While ChangeAlloc has added it, nothing is placed on
+// the node. HoldCapacity reserves less than a whole node.
 func Closing(nodeID string) *berthv1.Alloc {
 	return &berthv1.Alloc{NodeId: nodeID, Desired: berthv1.Alloc_stop, Assignment: closing}
 }

@@ -89,15 +89,15 @@ func (c *cluster) on(nodeID string) []Holder {
 // preempt returns the ways of a job and checks that the trial leaves no trace.
 func (c *cluster) preempt(spec string) (ways []Way) {
 	c.t.Helper()
-	asks, before := c.asks(spec), fleetWords(c.world)
+	asks, before := c.asks(spec), formatFleet(c.world)
 	trial := NewTrial(c.f, c.on, func(GroupKey) int { return c.budget })
 	if g := asks[0].Group; g.Gang {
 		ways, _ = trial.PreemptGang(asks, g.Priority)
 	} else {
 		ways = trial.Preempt(asks[0], g.Priority)
 	}
-	if trial.Undo(); fleetWords(c.world) != before || c.f.Mismatches() > 0 {
-		c.t.Fatalf("%d placements differ from a full scan; fleet after Undo:\n%s\nbefore:\n%s", c.f.Mismatches(), fleetWords(c.world), before)
+	if trial.Undo(); formatFleet(c.world) != before || c.f.Mismatches() > 0 {
+		c.t.Fatalf("%d placements differ from a full scan; fleet after Undo:\n%s\nbefore:\n%s", c.f.Mismatches(), formatFleet(c.world), before)
 	}
 	return ways
 }

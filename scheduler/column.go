@@ -1,15 +1,18 @@
 package scheduler
 
-import berthv1 "github.com/berthd/berth/proto/berth/v1"
+import (
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler/internal/constraint"
+)
 
-// column has every node's value of an attribute, as a number.
+// column holds every node's value of one attribute, with the values numbered.
 type column struct {
 	attribute string
 	seen      uint64
-	values    []string // by number; 0 is the absence of the attribute
+	values    []string // by number; 0 means that the attribute is unset
 	number    map[string]int32
 	ofSlot    []int32
-	// nodes has, by number, how many nodes have the value; some is how many values any has.
+	// nodes counts the nodes with each value. some counts the values that are in use.
 	nodes []int32
 	some  int
 }
@@ -19,7 +22,7 @@ func (f *Fleet) column(attribute string) *column {
 	if c == nil {
 		if len(f.columns) >= maxViews {
 			clear(f.columns)
-			clear(f.domains) // they have the columns' numbers
+			clear(f.domains) // they refer to the columns' value numbers
 		}
 		c = &column{attribute: attribute, values: []string{""}, nodes: []int32{0}, number: map[string]int32{}}
 		f.columns[attribute] = c
@@ -28,7 +31,7 @@ func (f *Fleet) column(attribute string) *column {
 	return c
 }
 
-// refresh takes the nodes in that have changed since.
+// refresh applies the node changes since the last call.
 func (c *column) refresh(f *Fleet) {
 	if c.seen == f.changes {
 		return
@@ -50,12 +53,12 @@ func (c *column) refresh(f *Fleet) {
 	})
 }
 
-// numberOf gives the number of a node's value.
+// numberOf returns the number of a node's value.
 func (c *column) numberOf(node *berthv1.Node) int32 {
 	if node == nil {
 		return 0
 	}
-	value, has := attributeOf(node, c.attribute)
+	value, has := constraint.NodeAttribute(node, c.attribute)
 	if !has {
 		return 0
 	}
@@ -67,45 +70,44 @@ func (c *column) numberOf(node *berthv1.Node) int32 {
 	return n
 }
 
-// distinct says that every node has a value, and none the same as another.
+// distinct reports whether every node has a unique value.
 func (c *column) distinct(f *Fleet) bool { return c.some == f.Len() }
 
-// verdicts are what a check says of the values of a column: it is asked once for each, however
-// many nodes have it.
-type verdicts struct {
-	check  *check
+// checkResults caches a check's result for each value of a column, however many nodes share it.
+type checkResults struct {
+	check  *constraint.Check
 	column *column
-	of     []verdict // by the value's number
+	of     []checkResult // by value number
 }
 
-type verdict struct{ known, met bool }
+type checkResult struct{ known, met bool }
 
-func (v *verdicts) refresh(f *Fleet) {
+func (v *checkResults) refresh(f *Fleet) {
 	v.column.refresh(f)
 	v.of = resize(v.of, len(v.column.values))
 }
 
-// metBy says whether a node passes the check.
-func (v *verdicts) metBy(slot int32) bool {
+// metBy reports whether a node passes the check.
+func (v *checkResults) metBy(slot int32) bool {
 	value := v.column.ofSlot[slot]
 	if !v.of[value].known {
-		v.judge(value)
+		v.evaluate(value)
 	}
 	return v.of[value].met
 }
 
-// metIn is metBy for the 64 nodes of a bitmap's word.
-func (v *verdicts) metIn(word int32) (met uint64) {
+// metIn is metBy for the 64 nodes of one bitmap word.
+func (v *checkResults) metIn(word int32) (met uint64) {
 	values := v.column.ofSlot[word*64:]
 	for i, value := range values[:min(len(values), 64)] {
 		if !v.of[value].known {
-			v.judge(value)
+			v.evaluate(value)
 		}
 		met |= uint64(one(v.of[value].met)) << (i & 63)
 	}
 	return met
 }
 
-func (v *verdicts) judge(value int32) {
-	v.of[value] = verdict{true, v.check.ok(v.column.values[value], value != 0)}
+func (v *checkResults) evaluate(value int32) {
+	v.of[value] = checkResult{true, v.check.Match(v.column.values[value], value != 0)}
 }

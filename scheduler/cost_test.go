@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/internal/suite"
+	"github.com/berthd/berth/scheduler/internal/index"
 )
 
 // What a placement costs, in counts that no noise touches: in the steady state it
@@ -43,34 +44,16 @@ func TestPlacementIsCheap(t *testing.T) {
 			if allocs > 1 { // maps grow now and then
 				t.Errorf("%v allocations for 64 placements and releases", allocs)
 			}
-			if blocks := float64(after.blocks-before.blocks) / n; blocks > c.blocks {
+			if blocks := float64(after.Blocks-before.Blocks) / n; blocks > c.blocks {
 				t.Errorf("%.1f blocks a placement, at most %v", blocks, c.blocks)
 			}
-			if entries := float64(after.entries-before.entries) / n; entries > c.entries {
+			if entries := float64(after.Entries-before.Entries) / n; entries > c.entries {
 				t.Errorf("%.1f entries a placement, at most %v", entries, c.entries)
 			}
 			t.Logf("%.1f rows, %.1f blocks, %.1f entries a placement; %.2f allocations a turn; %d of %.0f in vain",
-				float64(after.rows-before.rows)/n, float64(after.blocks-before.blocks)/n, float64(after.entries-before.entries)/n, allocs, l.vain-vain, n)
+				float64(after.Rows-before.Rows)/n, float64(after.Blocks-before.Blocks)/n, float64(after.Entries-before.Entries)/n, allocs, l.vain-vain, n)
 		})
 	}
-}
-
-// An index of many nodes is made in one go.
-func BenchmarkIndexBuild(b *testing.B) {
-	l := newLoad(b, 100_000, 0.05, benchGroups(b, 19, 0, nil))
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	spent := time.Duration(0)
-	for b.Loop() {
-		start := cpuTime()
-		x := newIndex(l.f, packed)
-		for _, g := range l.groups {
-			x.shapeOf(g)
-		}
-		x.sync()
-		spent += cpuTime() - start
-	}
-	b.ReportMetric(spent.Seconds()*1000/float64(b.N), "cpu-ms/op")
 }
 
 // The first placements after a start, or after a new leader was found, make the indexes,
@@ -83,8 +66,8 @@ func BenchmarkFirstPlacements(b *testing.B) {
 			l := newLoad(b, 100_000, 0.3, benchGroups(b, c.shapes, c.classes, nil))
 			spent := time.Duration(0)
 			for b.Loop() {
-				l.f.indexes, l.f.views = [3]*index{}, map[string]*staticView{}
-				clear(l.f.known.table)
+				l.f.indexes, l.f.views = [3]*index.Index{}, map[string]*staticView{}
+				clear(l.f.groupCache.table)
 				start := cpuTime()
 				for _, g := range l.groups {
 					l.place(g, 1)
@@ -101,12 +84,12 @@ func TestConstraintsLookAtValues(t *testing.T) {
 	f := benchFleet(t, 400)
 	o := options{"constraint": {"node.rack,matches,r[1-3]"}}
 	g := askOf(t, jobOf(t, "job", o), o).Group
-	ok, asked := g.checks.constraints[0].ok, 0
-	g.checks.constraints[0].ok = func(value string, has bool) bool {
+	ok, asked := g.checks.constraints[0].Match, 0
+	g.checks.constraints[0].Match = func(value string, has bool) bool {
 		asked++
 		return ok(value, has)
 	}
-	if view := f.static(&g.checks); asked != 10 || !view.ok.has(40) || !view.ok.has(159) || view.ok.has(39) || view.ok.has(160) {
+	if view := f.static(&g.checks); asked != 10 || !view.ok.Has(40) || !view.ok.Has(159) || view.ok.Has(39) || view.ok.Has(160) {
 		t.Fatalf("asked %d times about 10 racks of 40 nodes: %x", asked, view.ok)
 	}
 }

@@ -1,5 +1,18 @@
-// Package scheduler decides where allocations go, down to the exact cores, memory,
-// devices and ports. It is pure: no I/O, no clock, no log, no randomness. The servers'
-// plan loop is its caller; their FSM uses its converters, so that both account for the
-// same grants.
+// Package scheduler places instances on nodes, down to the exact cores, memory, devices and ports.
+// It is pure: it does no I/O and uses no clock, log or randomness.
+//
+// A Fleet mirrors the nodes and their allocations. Compile prepares a job's group, and Place and
+// PlaceGang place it. For a job that does not fit, a Trial finds victims to preempt, and
+// Fleet.HoldCapacity keeps capacity as it is freed. A Ledger enforces quotas. The FSM uses the
+// same conversions and Ledger, so that both account for grants identically.
+//
+// This package ranks nodes (score.go, search.go) and applies the constraints between instances.
+// The self-contained algorithms are in internal packages:
+//
+//	fit        the exact grant of one instance on one node
+//	index      the first node in rank order that may fit
+//	gpu        the GPU capacity that a placement strands
+//	victim     the cheapest set of allocations to preempt
+//	explain    why an instance does not fit
+//	rebalance  moves that free whole nodes
 package scheduler

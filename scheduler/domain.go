@@ -6,47 +6,46 @@ import (
 	"strings"
 )
 
-// Nodes of a view that have the same affinity and the same values of every attribute that
-// instances are counted by are a domain: a group's terms are the same for all of them,
-// but for what its own instances on a node say. An attribute of which every node has a
-// value of its own (node.id) makes no domains: counting by it is counting by node.
+// A domain is the nodes of a view with the same affinity score and the same values of all
+// attributes that instances are counted by. A group's term is equal on all of them, apart from the
+// effect of its own instances on a node. An attribute that is unique to each node, such as
+// node.id, does not divide domains: instances are counted by node instead.
 
-// domains are those of a view's nodes by some attributes. Groups that share both share
-// them, so they are kept.
+// domains partitions a view's nodes by a list of attributes. Groups with the same view and
+// attributes share it.
 type domains struct {
 	seen    uint64
 	names   []string
-	plain   []bool // by name: no value of it is special, so it may be counted by node
+	plain   []bool // by name: no value has a target, so the attribute may be counted by node
 	columns []*column
-	byNode  []bool // by column: it is counted by node
+	byNode  []bool // by column: counted by node
 	number  map[string]int32
 	scratch []byte
 
-	ofSlot []int32   // noDomain: the node is not in the view
-	static []int64   // by domain: the term of the affinities, or of being avoided
-	values [][]int32 // by domain, then column: the value's number
-	size   []int32   // by domain: its nodes
-	nodes  int       // of the view
-	// By column, then value: the domains that have it, and how many nodes have. present is
-	// how many values any node has, by column.
+	ofSlot []int32   // noDomain if the node is not in the view
+	static []int64   // by domain: the term from affinities and avoidance
+	values [][]int32 // by domain, then column: the value number
+	size   []int32   // by domain: the number of nodes
+	nodes  int       // in the view
+	// having and held are indexed by column, then value: the domains with the value, and their
+	// number of nodes. present counts each column's values in use.
 	having  [][][]int32
 	held    [][]int32
 	present []int
 }
 
-// noDomain is that of a node outside the view.
+// noDomain is the domain of a node outside the view.
 const noDomain = -1
 
-// domainNames names what a group's domains are made of. Those that it has while the first
-// of who lie together is still to come have the attributes of these limits, too.
+// domainNames identifies a partition into domains.
 type domainNames struct {
 	key   string
 	names []string
 	plain []bool
 }
 
-// compileDomains names the group's domains: without and with the attributes that the
-// first instance decides for all.
+// compileDomains sets the group's two partitions. The first uses only its spreads. The second, for
+// seeded scores, adds the attributes of same_property constraints and of instance affinities.
 func (g *Group) compileDomains() {
 	var names []string
 	var plain []bool
@@ -59,8 +58,8 @@ func (g *Group) compileDomains() {
 			names, plain = append(names, l.attribute), append(plain, false)
 		}
 	}
-	for i := range g.leanings {
-		names, plain = append(names, g.leanings[i].attribute), append(plain, false)
+	for i := range g.instanceAffinities {
+		names, plain = append(names, g.instanceAffinities[i].attribute), append(plain, false)
 	}
 	g.domains[1] = newDomainNames(g.checks.key, names, plain)
 }
@@ -78,7 +77,7 @@ func newDomainNames(checks string, names []string, plain []bool) domainNames {
 	return domainNames{key.String(), slices.Clone(names), slices.Clone(plain)}
 }
 
-// domainsOf gives the domains of a view, caught up with the nodes that changed.
+// domainsOf returns the current domains of a view.
 func (f *Fleet) domainsOf(by *domainNames, v *staticView) *domains {
 	d := f.domains[by.key]
 	if d == nil {
@@ -113,7 +112,7 @@ func (d *domains) clear() {
 		having: make([][][]int32, n), held: make([][]int32, n), present: make([]int, n)}
 }
 
-// put finds the domain of a node.
+// put assigns a node to its domain.
 func (d *domains) put(slot int32, v *staticView) {
 	for int(slot) >= len(d.ofSlot) {
 		d.ofSlot = append(d.ofSlot, noDomain)
@@ -122,7 +121,7 @@ func (d *domains) put(slot int32, v *staticView) {
 		d.resize(old, -1)
 	}
 	d.ofSlot[slot] = noDomain
-	if !v.ok.has(slot) {
+	if !v.ok.Has(slot) {
 		return
 	}
 	term := v.term(slot)
@@ -140,7 +139,7 @@ func (d *domains) put(slot int32, v *staticView) {
 	d.resize(n, 1)
 }
 
-// valueOf is the number of a node's value of a column; 0 where it is counted by node.
+// valueOf returns a node's value number in a column, or 0 if the column is counted by node.
 func (d *domains) valueOf(column int, slot int32) int32 {
 	if d.byNode[column] {
 		return 0
@@ -148,7 +147,7 @@ func (d *domains) valueOf(column int, slot int32) int32 {
 	return d.columns[column].ofSlot[slot]
 }
 
-// add makes the domain of a node that is the first in it.
+// add creates the domain of a node.
 func (d *domains) add(slot int32, term int64) int32 {
 	n := int32(len(d.static))
 	values := make([]int32, len(d.columns))
@@ -163,7 +162,7 @@ func (d *domains) add(slot int32, term int64) int32 {
 	return n
 }
 
-// resize counts nodes of a domain that come or go.
+// resize changes the number of nodes in a domain.
 func (d *domains) resize(n, by int32) {
 	d.size[n] += by
 	d.nodes += int(by)
@@ -179,12 +178,12 @@ func (d *domains) resize(n, by int32) {
 	}
 }
 
-// has says whether any node of the view has a value of a column.
+// has reports whether any node of the view has a value.
 func (d *domains) has(column int, value int32) bool {
 	return int(value) < len(d.held[column]) && d.held[column][value] > 0
 }
 
-// with are the domains of a value of a column.
+// with returns the domains that have a value.
 func (d *domains) with(column int, value int32) []int32 {
 	if int(value) >= len(d.having[column]) {
 		return nil

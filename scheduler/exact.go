@@ -1,32 +1,33 @@
 package scheduler
 
 import (
-	"strconv"
+	"errors"
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler/internal/constraint"
 	"github.com/berthd/berth/topology"
 )
 
-// Misfit is why an instance cannot have the grant that somebody else has chosen for it.
+// Misfit is the reason why an instance cannot have a grant that the caller chose.
 type Misfit struct {
 	Why Why
-	// Err is a *problem.Error; a *topology.Shortfall is in the chain of what is Held.
+	// Err is a *problem.Error. For Held, its chain may contain a *topology.Shortfall.
 	Err error
 }
 
-// Error is what it says in words.
+// Error implements error.
 func (m *Misfit) Error() string { return m.Err.Error() }
 
-// Unwrap gives what it says.
+// Unwrap returns Err.
 func (m *Misfit) Unwrap() error { return m.Err }
 
-// Why is what kind of Misfit it is.
+// Why is the kind of a Misfit.
 type Why uint8
 
-// The kinds: the node is not there, or takes nothing new; it does not pass the group's
-// checks; the grant is not what the group asks for; somebody holds a part of it; the
-// namespace's quota would be exceeded.
+// The kinds of Misfit. NodeGone: the node is unknown, down or ineligible. NotAllowed: it fails the
+// group's checks. WrongGrant: the grant does not match the group. Held: part of the grant is in
+// use. OverQuota: the namespace's quota would be exceeded.
 const (
 	NodeGone Why = iota
 	NotAllowed
@@ -46,12 +47,20 @@ func misfit(why Why, field, format string, args ...any) *Misfit {
 	return &Misfit{Why: why, Err: problem.New(kind, field, format, args...)}
 }
 
-// CheckNode says why no instance of the group may be placed on a node, whatever is free
-// there; nil: it may. The error is a *Misfit.
+// misfitOf classifies an error of package fit.
+func misfitOf(err error) *Misfit {
+	var p *problem.Error
+	if errors.As(err, &p) && p.Kind == problem.Conflict {
+		return &Misfit{Why: Held, Err: err}
+	}
+	return &Misfit{Why: WrongGrant, Err: err}
+}
+
+// CheckNode returns a *Misfit if the group may not use a node regardless of its free capacity.
 func (f *Fleet) CheckNode(g *Group, nodeID string) error {
 	slot, known := f.slots[nodeID]
 	if !known {
-		return misfit(NodeGone, "node_id", "there is no node %q", nodeID)
+		return misfit(NodeGone, "node_id", "node %q not found", nodeID)
 	}
 	n := f.nodes[slot].node
 	var m *Misfit
@@ -72,50 +81,48 @@ func (f *Fleet) CheckNode(g *Group, nodeID string) error {
 	return nil
 }
 
-// checkOthers looks at what depends on the group's other instances: distinct hosts, and
-// limits of a value of an attribute.
+// checkOthers checks the constraints between instances: distinct hosts and limits.
 func (f *Fleet) checkOthers(g *Group, slot int32) (m *Misfit) {
 	n := f.nodes[slot].node
-	f.eachInstance(g, g.hosts, func(other, _ int32) {
+	f.eachInstance(g, g.distinctHosts, func(other, _ int32) {
 		if other == slot {
-			m = misfit(NotAllowed, "node_id", "%s has an instance already, and hosts must be distinct", n.GetName())
+			m = misfit(NotAllowed, "node_id", "%s already has an instance, which distinct_hosts forbids", n.GetName())
 		}
 	})
 	for i := range g.limits {
 		l := &g.limits[i]
-		value, has := attributeOf(n, l.attribute)
+		value, has := constraint.NodeAttribute(n, l.attribute)
 		count, all := int32(0), int32(0)
 		for key := range l.keys(g) {
-			if f.groups[key].none() {
+			if f.groups[key].empty() {
 				continue
 			}
-			for other, instances := range f.groups[key].on.all() {
-				if v, has := attributeOf(f.nodes[other].node, l.attribute); has && v == value {
+			for other, instances := range f.groups[key].on.All() {
+				if v, has := constraint.NodeAttribute(f.nodes[other].node, l.attribute); has && v == value {
 					count += instances
 				}
 				all += instances
 			}
 		}
-		if check, detail := l.words(); !has || l.full(count, all) {
-			return misfit(NotAllowed, "node_id", "%s does not pass %s: %s", n.GetName(), check, detail)
+		if check, detail := l.failure(); !has || l.full(count, all) {
+			return misfit(NotAllowed, "node_id", "%s fails %s: %s", n.GetName(), check, detail)
 		}
 	}
 	return m
 }
 
-// PlaceExact places one instance of a group on a node with a grant that somebody else
-// has chosen, and adds it to the fleet, from which Undo takes it. It is held to what
-// Place keeps to: the checks of the group, what the group asks for and how that must lie
-// in the node, and what is free. The error is a *Misfit. The placement has an assignment
-// of its own, in which what follows from the rest (ports' targets and addresses) is set.
+// PlaceExact places one instance with a grant that the caller chose, and adds it to the fleet.
+// Undo reverts it. It enforces the same rules as Place: constraints, resources, topology, quota
+// and free capacity. The error is a *Misfit. The placement has a copy of the assignment, with the
+// ports' targets and addresses set.
 func (f *Fleet) PlaceExact(g *Group, nodeID string, a *berthv1.Assignment) (Placement, error) {
 	if err := f.CheckNode(g, nodeID); err != nil {
 		return Placement{}, err
 	}
 	n := &f.nodes[f.slots[nodeID]]
-	a, err := g.asAsked(n.usage.Machine(), n.node, a)
+	a, err := g.req.Verify(n.usage.Machine(), n.node, a)
 	if err != nil {
-		return Placement{}, err
+		return Placement{}, misfitOf(err)
 	}
 	grant, err := GrantOf(a)
 	if err != nil {
@@ -127,38 +134,12 @@ func (f *Fleet) PlaceExact(g *Group, nodeID string, a *berthv1.Assignment) (Plac
 	}
 	if err := n.usage.Add(&grant); err != nil {
 		why := Held
-		if s, ok := err.(*topology.Shortfall); ok && s.Wanted == 0 { //nolint:errorlint // Add returns it as it is
-			why = WrongGrant // it is not there, free or not
+		if s, ok := err.(*topology.Shortfall); ok && s.Wanted == 0 { //nolint:errorlint // Add does not wrap it
+			why = WrongGrant // the resource does not exist
 		}
 		return Placement{}, misfit(why, "assignment", "%s: %w", n.node.GetName(), err)
 	}
-	n.usage.Remove(&grant) // it was the question only: ChangeAlloc takes it in
+	n.usage.Remove(&grant) // Add was only a test; ChangeAlloc does the accounting
 	f.ChangeAlloc(nil, &berthv1.Alloc{Namespace: g.Key.Namespace, Job: g.Key.Job, Group: g.Key.Group, NodeId: nodeID, Assignment: a})
 	return Placement{NodeID: nodeID, NodeName: n.node.GetName(), Assignment: a}, nil
-}
-
-// portsAsAsked are the ports of an assignment with what follows from the group and node.
-func (g *Group) portsAsAsked(m *topology.Machine, n *berthv1.Node, given []*berthv1.PortGrant) ([]*berthv1.PortGrant, *Misfit) {
-	if len(given) != len(g.ports) {
-		return nil, misfit(WrongGrant, "assignment.ports", "%d are granted, %d asked for", len(given), len(g.ports))
-	}
-	byName := map[string]*berthv1.PortGrant{}
-	for _, p := range given {
-		byName[p.GetName()] = p
-	}
-	out := make([]*berthv1.PortGrant, len(g.ports))
-	for i, want := range g.ports {
-		p := byName[want.name]
-		field := "assignment.ports[" + strconv.Quote(want.name) + "]"
-		switch {
-		case p == nil:
-			return nil, misfit(WrongGrant, field, "it is asked for, and not granted")
-		case want.static != 0 && p.GetPort() != want.static:
-			return nil, misfit(WrongGrant, field, "it must be %d", want.static)
-		case want.static == 0 && (p.GetPort() < uint32(m.MinPort) || p.GetPort() > uint32(m.MaxPort) || p.GetPort() == 0):
-			return nil, misfit(WrongGrant, field, "%d is not among the node's dynamic ports %d-%d", p.GetPort(), m.MinPort, m.MaxPort)
-		}
-		out[i] = want.granted(p.GetPort(), n.GetAddress())
-	}
-	return out, nil
 }

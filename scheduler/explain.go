@@ -1,178 +1,99 @@
 package scheduler
 
 import (
-	"cmp"
 	"fmt"
-	"slices"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler/internal/explain"
 )
 
-// Bounds of an explanation, so that thousands of them can be kept.
-const (
-	maxFailed   = 12
-	maxNearest  = 5
-	maxRemedies = 4
-)
-
-// explainer counts why the nodes do not do.
-type explainer struct {
-	run    *run
-	failed map[[2]string]uint32 // by check and detail
-	misses []miss
-	// relaxed counts, by check and detail, the nodes that would fit without that one.
-	relaxed map[[2]string]*relaxed
-	// slack are other wordings of the group that ask for less; nil: not compiled yet.
-	slack []*slack
-	nodes uint32
-	// largest is about what no node has.
-	largest *largest
-}
-
-type miss struct {
-	node       *berthv1.Node
-	shortfalls []*berthv1.Shortfall
-	distance   float64
-}
-
-type relaxed struct {
-	nodes int
-	name  string // of the first by name
-}
-
-// explain says why nothing more of the ask can be placed on the fleet as it is now.
+// explain describes why no more instances of the ask fit.
 func (r *run) explain() *berthv1.Explanation {
-	e := explainer{run: r, failed: map[[2]string]uint32{}, relaxed: map[[2]string]*relaxed{}, largest: newLargest(r)}
-	for slot := range r.f.nodes {
-		if n := r.f.nodes[slot].node; n != nil && (r.only == nil || r.only[int32(slot)]) {
-			e.look(int32(slot), n)
+	report, relaxer := explain.NewReport(r.g.req), relaxer{run: r}
+	for slot := range int32(len(r.f.nodes)) {
+		if r.f.nodes[slot].node != nil && (r.only == nil || r.only[slot]) {
+			r.explainNode(slot, report, &relaxer)
 		}
 	}
-	out := &berthv1.Explanation{Needs: r.g.needs(), Nodes: e.nodes, Failed: e.counted(), Nearest: e.nearest()}
-	out.Remedies = e.remedies(out.Nearest)
-	return out
+	return report.Explanation(append(relaxer.remedies(), r.volumeRemedies()...))
 }
 
-// look finds the first check that a node fails, and what would do.
-func (e *explainer) look(slot int32, n *berthv1.Node) {
-	e.nodes++
-	e.largest.look(e.run.f.nodes[slot].usage.Machine())
-	var static [][2]string
-	e.run.g.checks.failures(n, e.run.f.reserved[n.GetId()], func(name, detail string) bool {
-		static = append(static, [2]string{name, detail})
+// explainNode adds the first check that a node fails to the report.
+func (r *run) explainNode(slot int32, report *explain.Report, relaxer *relaxer) {
+	n, m := r.f.nodes[slot].node, r.f.nodes[slot].usage.Machine()
+	var static []explain.Check
+	r.g.checks.failures(n, r.f.reserved[n.GetId()], func(name, detail string) bool {
+		static = append(static, explain.Check{Name: name, Detail: detail})
 		return len(static) < 2
 	})
-	if len(static) == 2 {
-		e.failed[static[0]]++
+	if len(static) > 0 {
+		report.Add(n, m, static[0], nil)
+		if len(static) > 1 || static[0].Name == "volume" { // volumeRemedies covers volumes
+			return
+		}
+		if check, _ := r.failedCheck(slot); check.Name == "" {
+			report.WouldFit(n, static[0])
+		}
 		return
 	}
-	name, detail, shortfalls := e.run.lacking(slot)
+	check, short := r.failedCheck(slot)
+	switch check.Name {
+	case "":
+		check = explain.Check{Name: "gang", Detail: fmt.Sprintf("fits, but only %d of a gang of %d can be placed", r.placed, r.ask.wanted())}
+	case explain.Topology, explain.Alignment:
+		check, short = relaxer.try(slot, check, short)
+	}
+	report.Add(n, m, check, short)
+}
+
+// failedCheck returns the first check that a node fails because of its current allocations, and
+// what it lacks. The check is empty if an instance fits.
+func (r *run) failedCheck(slot int32) (explain.Check, []*berthv1.Shortfall) {
+	u := r.f.nodes[slot].usage
+	fails := func(name, detail string) (explain.Check, []*berthv1.Shortfall) {
+		return explain.Check{Name: name, Detail: detail}, nil
+	}
+	limit := r.terms.full(slot)
 	switch {
-	case len(static) == 1:
-		e.failed[static[0]]++
-		if name == fits && static[0][0] != "volume" { // see volumeRemedies
-			e.relax(static[0], n.GetName())
+	case r.isExcluded(slot) && r.g.distinctHosts != noScope:
+		return fails(distinctHosts, "node already has an instance")
+	case r.isExcluded(slot):
+		return fails("excluded", "node is excluded")
+	case limit != nil:
+		return fails(limit.failure())
+	case u.Stray():
+		return fails("kept", "node is held for another job, or has grants on a removed NUMA cell")
+	case r.f.fitsOn(u, r.g):
+		return explain.Check{}, nil
+	}
+	switch owner, held := r.f.heldAgainst(r.g, slot); {
+	case held:
+		return fails("held", "capacity is held for "+owner.Namespace+"/"+owner.Job+", which is ahead in the queue")
+	case u.Whole():
+		return fails("whole_node", "node is allocated as a whole")
+	case r.g.req.WholeNode && u.Used():
+		return fails("whole_node", "node is not empty, which whole_node requires")
+	}
+	if check, short := explain.Resources(u, r.g.req); check.Name != "" {
+		return check, short
+	}
+	return fails(explain.Topology, "free resources span more cells than the topology policy allows")
+}
+
+// NameHolders adds to the shortfalls of an explanation's nearest nodes which allocations hold the
+// missing resources.
+func NameHolders(f *Fleet, e *berthv1.Explanation, on func(nodeID string) []Holder) {
+	for _, miss := range e.GetNearest() {
+		slot, known := f.slots[miss.GetNodeId()]
+		if !known {
+			continue
 		}
-		return
-	case name == fits:
-		detail = fmt.Sprintf("fits, but only %d of a gang of %d can be placed", e.run.got, e.run.ask.wanted())
-	case name == "topology" || name == "alignment":
-		name, detail, shortfalls = e.loosen(slot, name, detail, shortfalls)
-	}
-	e.failed[[2]string{name, detail}]++
-	if len(shortfalls) > 0 {
-		e.misses = append(e.misses, miss{n, shortfalls, distanceOf(shortfalls)})
-	}
-}
-
-func (e *explainer) relax(check [2]string, node string) {
-	x := e.relaxed[check]
-	if x == nil {
-		x = &relaxed{name: node}
-		e.relaxed[check] = x
-	}
-	x.nodes++
-	x.name = min(x.name, node)
-}
-
-// distanceOf is how far a node is from fitting: what it lacks of what is wanted.
-func distanceOf(shortfalls []*berthv1.Shortfall) (sum float64) {
-	for _, s := range shortfalls {
-		sum += float64(s.GetWanted()-min(s.GetFree(), s.GetWanted())) / float64(max(s.GetWanted(), 1))
-	}
-	return sum
-}
-
-func (e *explainer) counted() []*berthv1.FailedCheck {
-	var out []*berthv1.FailedCheck
-	for check, n := range e.failed {
-		out = append(out, &berthv1.FailedCheck{Check: check[0], Detail: check[1], Nodes: n})
-	}
-	slices.SortFunc(out, func(a, b *berthv1.FailedCheck) int {
-		return cmp.Or(cmp.Compare(b.GetNodes(), a.GetNodes()), cmp.Compare(a.GetCheck(), b.GetCheck()), cmp.Compare(a.GetDetail(), b.GetDetail()))
-	})
-	return out[:min(len(out), maxFailed)]
-}
-
-func (e *explainer) nearest() []*berthv1.NearMiss {
-	slices.SortFunc(e.misses, func(a, b miss) int {
-		return cmp.Or(cmp.Compare(a.distance, b.distance), cmp.Compare(a.node.GetName(), b.node.GetName()), cmp.Compare(a.node.GetId(), b.node.GetId()))
-	})
-	var out []*berthv1.NearMiss
-	for _, m := range e.misses[:min(len(e.misses), maxNearest)] {
-		out = append(out, &berthv1.NearMiss{NodeId: m.node.GetId(), Node: m.node.GetName(), Shortfalls: m.shortfalls})
-	}
-	return out
-}
-
-func (e *explainer) remedies(nearest []*berthv1.NearMiss) []string {
-	if e.nodes == 0 {
-		return []string{"start an agent: there is no node to place on"}
-	}
-	out := e.run.volumeRemedies()
-	checks := make([][2]string, 0, len(e.relaxed))
-	for check := range e.relaxed {
-		checks = append(checks, check)
-	}
-	slices.SortFunc(checks, func(a, b [2]string) int {
-		return cmp.Or(cmp.Compare(e.relaxed[b].nodes, e.relaxed[a].nodes), cmp.Compare(a[0], b[0]), cmp.Compare(a[1], b[1]))
-	})
-	for _, check := range checks {
-		out = append(out, relaxWords(check, e.relaxed[check]))
-	}
-	out = append(e.slackened(), out...)
-	if never := e.largest.words(); len(never) > 0 {
-		out = append(never, out...)
-	} else if len(nearest) > 0 {
-		out = append(out, fmt.Sprintf("%s lacks least: %s", nearest[0].GetNode(), nearest[0].GetShortfalls()[0].GetText()))
-	}
-	return out[:min(len(out), maxRemedies)]
-}
-
-func relaxWords(check [2]string, x *relaxed) string {
-	nodes := plural(uint64(x.nodes), "node")
-	switch check[0] {
-	case "eligibility":
-		return fmt.Sprintf("berth node eligibility -enable %s (%s that would fit)", x.name, nodes)
-	case "status":
-		return fmt.Sprintf("bring %s back (%s that would fit: %s)", x.name, nodes, check[1])
-	case "driver":
-		return fmt.Sprintf("make the driver work on %s (%s that would fit: %s)", x.name, nodes, check[1])
-	case "network":
-		return fmt.Sprintf("set up the network on %s (%s that would fit: %s)", x.name, nodes, check[1])
-	case "machine":
-		return fmt.Sprintf("see berth machine status %s (%s that would fit: %s)", x.name, nodes, check[1])
-	case "agent":
-		return fmt.Sprintf("upgrade the agent on %s (%s that would fit)", x.name, nodes)
-	case "taint":
-		if check[1] == diskPressureDetail {
-			return fmt.Sprintf("free disk space on %s (%s that would fit)", x.name, nodes)
+		var holders []explain.Holder
+		for _, h := range on(miss.GetNodeId()) {
+			holders = append(holders, explain.Holder{Alloc: h.Alloc, Priority: h.Priority, Stopping: h.Ending})
 		}
-		return fmt.Sprintf("%s would fit with %s", nodes, tolerationFor(check[1]))
-	case "reservation":
-		return fmt.Sprintf("%s would fit if it were not for a reservation: %s", nodes, check[1])
-	case "pool", "arch":
-		return fmt.Sprintf("%s would fit otherwise: %s", nodes, check[1])
+		for _, s := range miss.GetShortfalls() {
+			s.HeldBy = explain.HeldBy(f.nodes[slot].usage.Machine(), s, holders)
+		}
 	}
-	return fmt.Sprintf("without %s %s would fit", check[1], nodes)
 }

@@ -1,14 +1,18 @@
 package scheduler
 
-import "slices"
+import (
+	"slices"
 
-// Feasible gives the ids of the nodes that pass the group's static checks, whatever is
-// on them, in ascending order: those that a system job wants an instance on.
+	"github.com/berthd/berth/scheduler/internal/explain"
+)
+
+// Feasible returns the sorted IDs of the nodes that pass the group's static checks. A system job
+// wants an instance on each.
 func (f *Fleet) Feasible(g *Group) []string {
 	view := f.static(&g.checks)
 	var ids []string
 	for slot := range f.nodes {
-		if view.ok.has(int32(slot)) {
+		if view.ok.Has(int32(slot)) {
 			ids = append(ids, f.nodes[slot].node.GetId())
 		}
 	}
@@ -16,9 +20,8 @@ func (f *Fleet) Feasible(g *Group) []string {
 	return ids
 }
 
-// Allows says whether a node passes the group's static checks, whether or not it is
-// ready and eligible now, and also where it was reserved for others since: what stays on
-// it may stay.
+// Allows reports whether an existing instance may stay on a node. It ignores the static checks
+// that apply only to new placements, such as status, eligibility and others' reservations.
 func (f *Fleet) Allows(g *Group, nodeID string) bool {
 	slot, known := f.slots[nodeID]
 	if !known {
@@ -26,7 +29,7 @@ func (f *Fleet) Allows(g *Group, nodeID string) bool {
 	}
 	allowed := true
 	g.checks.failures(f.nodes[slot].node, f.reserved[nodeID], func(name, detail string) bool {
-		allowed = name == "status" || detail == diskPressureDetail || name == "eligibility" || name == "volume" || name == "reservation" && g.checks.claim.name == ""
+		allowed = name == "status" || detail == explain.DiskPressure || name == "eligibility" || name == "volume" || name == "reservation" && g.checks.reservation.name == ""
 		return allowed
 	})
 	return allowed

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler/internal/fit"
 	"github.com/berthd/berth/topology"
 )
 
@@ -13,7 +14,7 @@ import (
 type fitCase struct {
 	name string
 	u    *topology.Usage
-	g    *Group
+	req  *fit.Request
 }
 
 func fitCases(tb testing.TB) []fitCase {
@@ -46,12 +47,12 @@ func fitCases(tb testing.TB) []fitCase {
 			c.beside = []options{c.o}
 		}
 		for _, o := range c.beside {
-			var x fitter
-			if _, ok := x.fit(u, askOf(tb, jobOf(tb, "other", o), o).Group); !ok {
+			var x fit.Fitter
+			if _, ok := x.Fit(u, askOf(tb, jobOf(tb, "other", o), o).Group.req); !ok {
 				tb.Fatal(c.name, "does not fit beside others")
 			}
 		}
-		cases = append(cases, fitCase{c.name, u, askOf(tb, jobOf(tb, "it", c.o), c.o).Group})
+		cases = append(cases, fitCase{c.name, u, askOf(tb, jobOf(tb, "it", c.o), c.o).Group.req})
 	}
 	return cases
 }
@@ -79,13 +80,13 @@ func fitMachine(tb testing.TB, gpus int) *topology.Machine {
 // The common asks cost no allocation.
 func TestFitAllocatesNothing(t *testing.T) {
 	for _, c := range fitCases(t) {
-		var x fitter
+		var x fit.Fitter
 		allocs := testing.AllocsPerRun(100, func() {
-			choice, ok := x.fit(c.u, c.g)
+			choice, ok := x.Fit(c.u, c.req)
 			if !ok {
 				t.Fatal("does not fit")
 			}
-			c.u.Remove(&choice.grant)
+			c.u.Remove(&choice.Grant)
 		})
 		if allocs != 0 {
 			t.Errorf("%s: %v allocations", c.name, allocs)
@@ -97,17 +98,17 @@ func TestFitAllocatesNothing(t *testing.T) {
 func BenchmarkFit(b *testing.B) {
 	for _, c := range fitCases(b) {
 		b.Run(c.name, func(b *testing.B) {
-			var x fitter
+			var x fit.Fitter
 			b.ReportAllocs()
 			runtime.LockOSThread()
 			defer runtime.UnlockOSThread()
 			before := cpuTime()
 			for b.Loop() {
-				choice, ok := x.fit(c.u, c.g)
+				choice, ok := x.Fit(c.u, c.req)
 				if !ok {
 					b.Fatal("does not fit")
 				}
-				c.u.Remove(&choice.grant)
+				c.u.Remove(&choice.Grant)
 			}
 			b.ReportMetric(float64(cpuTime()-before)/float64(b.N), "cpu-ns/op")
 		})

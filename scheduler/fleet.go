@@ -6,25 +6,29 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler/internal/fit"
+	"github.com/berthd/berth/scheduler/internal/gpu"
+	"github.com/berthd/berth/scheduler/internal/index"
+	"github.com/berthd/berth/scheduler/internal/slotset"
 	"github.com/berthd/berth/topology"
 )
 
-// Fleet is all nodes and what is granted on them, laid out for placement. It is kept up
-// to date by small changes: UpsertNode and RemoveNode as nodes come and go, ChangeAlloc
-// as allocations do; Place adds what it places. It is not safe for concurrent use.
+// Fleet holds all nodes and their grants, organised for placement. The caller keeps it current
+// with UpsertNode, RemoveNode and ChangeAlloc. Place adds its own placements. A Fleet is not safe
+// for concurrent use.
 type Fleet struct {
-	nodes  []fleetNode
-	hashes []uint64 // of the nodes' ids, by slot: the stable order among equals
-	slots  map[string]int32
-	vacant []int32
-	gpus   bitmap // nodes that have any, or slices of them
-	groups map[GroupKey]*instances
-	spare  []*instances // empty
-	// companies are the placement groups that groups are in.
-	companies map[GroupKey][]GroupKey
+	nodes     []fleetNode
+	hashes    []uint64 // of the node IDs, by slot; they break ties
+	slots     map[string]int32
+	freeSlots []int32
+	gpus      slotset.Bitmap // nodes with GPUs or GPU slices
+	groups    map[GroupKey]*instances
+	spare     []*instances // empty, for reuse
+	// placementGroups maps each group to the placement groups that it is in.
+	placementGroups map[GroupKey][]GroupKey
 
 	strategy berthv1.SchedulerConfig_Strategy
-	// reserved has the nodes of the reservations that hold, by id; see Reserve.
+	// reserved maps node IDs to their active reservations.
 	reserved map[string]*berthv1.Reservation
 	quotas   Ledger
 	// holds lists the parts of holds by slot.
@@ -32,28 +36,26 @@ type Fleet struct {
 	capacity fleetCapacity
 	empty    emptyFleet
 
-	// changes counts the changes of nodes' static side; changeLog has the slots of the
-	// newest. Cached views and columns catch up from it.
-	changes   uint64
-	changeLog []int32
-	views     map[string]*staticView
-	known     knownGroups
-	columns   map[string]*column
-	domains   map[string]*domains
-	// standings are those of the groups that asked last, in a ring that oldest goes round.
-	standings []*standing
-	oldest    int
+	// changes counts the static changes to nodes, and changeLog has the slots of the recent ones.
+	// Cached views and columns catch up from it.
+	changes    uint64
+	changeLog  []int32
+	views      map[string]*staticView
+	groupCache groupCache
+	columns    map[string]*column
+	domains    map[string]*domains
+	// scoreCache is a ring buffer whose next victim is at oldest.
+	scoreCache []*domainScores
+	oldest     int
 
-	moves    moves
-	gpuMoves moves     // those of nodes that have anything left of a GPU, or had before the move
-	gpusLeft bitmap    // what the last of those has said of a node
-	indexes  [3]*index // by ranking; made when one is asked for
+	usageLog index.Log
+	gpuLog   index.Log       // changes to nodes with free GPU capacity before or after
+	gpusLeft slotset.Bitmap  // nodes with free GPU capacity as of gpuLog
+	indexes  [3]*index.Index // by ranking; built on first use
 
-	demand  *gpuDemand        // nil: there is none
-	rated   map[string]*index // of nodes, by shape; see ratedIndex
-	ratings uint64            // how often any of them was asked for
-
-	advise func(slice any) // see SetAdvice
+	demand  *gpu.Demand            // nil if no GPUs are wanted
+	rated   map[string]*ratedIndex // by shape
+	ratings uint64                 // counts lookups in rated, to evict the least recently used
 
 	scans, verifies bool
 	mismatches      int
@@ -63,43 +65,47 @@ type Fleet struct {
 	scratch  scratch
 }
 
-// fleetNode is a node's static side, and its exact usage.
+// fleetNode is a node and its usage.
 type fleetNode struct {
-	node  *berthv1.Node // nil: the slot is vacant
+	node  *berthv1.Node // nil if the slot is vacant
 	usage *topology.Usage
 }
 
-// scratch is memory that is used again and again.
+// scratch holds reusable buffers.
 type scratch struct {
 	grant topology.Grant
-	fit   fitter
+	fit   fit.Fitter
 	run   run
 	order []int32 // of asks
-	// leaving are the nodes of an ask's instances that do not count, see leave.
+	// leaving lists the nodes of the instances that hideLeaving has hidden.
 	leaving []int32
-	marks   []mark // by slot, good for the run with the same stamp
+	marks   []mark // by slot; valid for the run with the same stamp
 	stamp   uint64
 }
 
-// NewFleet makes a fleet without nodes that packs them full.
+// NewFleet returns an empty fleet with the binpack strategy.
 func NewFleet() *Fleet {
 	return &Fleet{
-		slots: map[string]int32{}, groups: map[GroupKey]*instances{}, companies: map[GroupKey][]GroupKey{}, changes: 1,
-		views: map[string]*staticView{}, columns: map[string]*column{}, domains: map[string]*domains{}, moves: moves{n: 1}, gpuMoves: moves{n: 1},
-		rated: map[string]*index{}, holds: map[int32][]*nodeHold{},
+		slots: map[string]int32{}, groups: map[GroupKey]*instances{}, placementGroups: map[GroupKey][]GroupKey{}, changes: 1,
+		views: map[string]*staticView{}, columns: map[string]*column{}, domains: map[string]*domains{}, usageLog: index.NewLog(), gpuLog: index.NewLog(),
+		rated: map[string]*ratedIndex{}, holds: map[int32][]*nodeHold{},
 	}
 }
 
-// SetStrategy says whether nodes are packed full or loaded evenly.
+// SetStrategy sets the strategy for jobs that do not have their own.
 func (f *Fleet) SetStrategy(s berthv1.SchedulerConfig_Strategy) { f.strategy = s }
 
-// Len is the number of nodes.
+// SetAdvice does nothing.
+//
+// Deprecated: the fleet no longer asks for huge pages.
+func (f *Fleet) SetAdvice(func(slice any)) {}
+
+// Len returns the number of nodes.
 func (f *Fleet) Len() int { return len(f.slots) }
 
-// UpsertNode takes in a new node, or what has changed about one. When it gives true, the
-// node's hardware is new: what is granted on it must be told by Regrant. A node whose
-// inventory makes no sense is taken in without hardware, so nothing fits on it, and the
-// error says why.
+// UpsertNode adds or updates a node. If it reports true, the node is new or its hardware changed,
+// and the caller must restore its grants with Regrant. A node with an invalid inventory is added
+// without capacity, and the error describes the problem.
 func (f *Fleet) UpsertNode(n *berthv1.Node) (bool, error) {
 	slot, known := f.slots[n.GetId()]
 	if !known {
@@ -117,12 +123,12 @@ func (f *Fleet) UpsertNode(n *berthv1.Node) (bool, error) {
 		machine, _ = topology.NewMachine(topology.Machine{})
 	}
 	if known {
-		f.forget(slot)
+		f.unindex(slot)
 		f.dropHolds(slot)
 	}
 	f.nodes[slot] = fleetNode{node: n, usage: f.usages.NewUsage(machine)}
 	f.hashes[slot] = hashString(n.GetId())
-	f.gpus.set(slot, hasGPUs(machine))
+	f.gpus.Set(slot, hasGPUs(machine))
 	return true, err
 }
 
@@ -139,9 +145,9 @@ func sameHardware(a, b *berthv1.Node) bool {
 }
 
 func (f *Fleet) newSlot() int32 {
-	if n := len(f.vacant); n > 0 {
-		slot := f.vacant[n-1]
-		f.vacant = f.vacant[:n-1]
+	if n := len(f.freeSlots); n > 0 {
+		slot := f.freeSlots[n-1]
+		f.freeSlots = f.freeSlots[:n-1]
 		return slot
 	}
 	f.nodes = append(f.nodes, fleetNode{})
@@ -149,7 +155,7 @@ func (f *Fleet) newSlot() int32 {
 	return int32(len(f.nodes) - 1)
 }
 
-// RemoveNode forgets a node and what is on it.
+// RemoveNode removes a node and its allocations.
 func (f *Fleet) RemoveNode(id string) {
 	slot, known := f.slots[id]
 	if !known {
@@ -157,21 +163,21 @@ func (f *Fleet) RemoveNode(id string) {
 	}
 	delete(f.slots, id)
 	for key, all := range f.groups {
-		if all.on.drop(slot); all.none() && !all.company {
+		if all.on.Drop(slot); all.empty() && !all.placementGroup {
 			delete(f.groups, key)
 			all.key = noGroup
 		}
 	}
-	f.forget(slot)
+	f.unindex(slot)
 	f.dropHolds(slot)
 	f.quotas.DropNode(id)
 	f.nodes[slot], f.hashes[slot] = fleetNode{}, 0
-	f.gpus.set(slot, false)
-	f.vacant = append(f.vacant, slot)
+	f.gpus.Set(slot, false)
+	f.freeSlots = append(f.freeSlots, slot)
 	f.touch(slot)
 }
 
-// maxChangeLog bounds the log of changed slots; it is halved when it is full.
+// maxChangeLog is the size at which the older half of changeLog is dropped.
 const maxChangeLog = 4096
 
 func (f *Fleet) touch(slot int32) {
@@ -180,46 +186,10 @@ func (f *Fleet) touch(slot int32) {
 	}
 	f.changeLog = append(f.changeLog, slot)
 	f.changes++
-	f.log(move{slot: slot, static: true})
+	f.log(index.Change{Slot: slot, Static: true})
 }
 
-// forget takes a node out of the indexes.
-func (f *Fleet) forget(slot int32) {
-	for _, x := range f.indexes {
-		if x != nil {
-			x.forget(slot)
-		}
-	}
-	for _, x := range f.rated {
-		x.forget(slot)
-	}
-}
-
-// indexFor is the index that has the nodes in a group's order.
-func (f *Fleet) indexFor(g *Group) *index {
-	if f.rates(g) {
-		return f.ratedIndex(g)
-	}
-	how := f.rankingOf(g)
-	if f.indexes[how] == nil {
-		f.indexes[how] = newIndex(f, how)
-	}
-	return f.indexes[how]
-}
-
-// CatchUp has the indexes take in what has changed on nodes, so that the next ask need not wait
-// for it: thousands of instances may have ended since the last one. Nothing else depends on it.
-// Those of shapes with GPUs, which may be many, are left to who asks them.
-func (f *Fleet) CatchUp() {
-	for _, x := range f.indexes {
-		if x != nil {
-			x.sync()
-		}
-	}
-}
-
-// Regrant says anew what is granted on a node, from the allocations on it, after its
-// hardware changed.
+// Regrant recomputes a node's usage from its allocations after its hardware has changed.
 func (f *Fleet) Regrant(nodeID string, allocs iter.Seq[*berthv1.Alloc]) {
 	slot, known := f.slots[nodeID]
 	if !known {
@@ -235,11 +205,11 @@ func (f *Fleet) Regrant(nodeID string, allocs iter.Seq[*berthv1.Alloc]) {
 			f.quotas.Hold(a.GetNamespace(), nodeID, a.GetAssignment())
 		}
 	}
-	f.moved(slot)
+	f.usageChanged(slot)
 }
 
-// ChangeAlloc takes in that an allocation was created (before nil), changed, or deleted
-// (after nil). An allocation on a node that is not known changes nothing.
+// ChangeAlloc applies a change to an allocation. before is nil if it was created, and after if it
+// was deleted. Allocations on unknown nodes are ignored.
 func (f *Fleet) ChangeAlloc(before, after *berthv1.Alloc) {
 	either := after
 	if either == nil {
@@ -273,14 +243,15 @@ func (f *Fleet) ChangeAlloc(before, after *berthv1.Alloc) {
 	}
 }
 
-// Instance is an allocation as AddAllocs takes it in.
+// Instance describes an allocation for AddAllocs.
 type Instance struct {
 	Slot   int32 // of its node; see Fleet.Slot
-	Holds  bool  // what it was granted
-	Counts bool  // it is wanted and not over
+	Holds  bool  // it holds its grant
+	Counts bool  // it is wanted and not terminal
 }
 
-// Slot is where the fleet has a node, until that is removed; -1: it is not known.
+// Slot returns a node's index in the fleet, or -1 if it is unknown. It is valid until the node is
+// removed.
 func (f *Fleet) Slot(nodeID string) int32 {
 	if slot, known := f.slots[nodeID]; known {
 		return slot
@@ -288,20 +259,17 @@ func (f *Fleet) Slot(nodeID string) int32 {
 	return -1
 }
 
-// AddAllocs is ChangeAlloc for new allocations of a group that share an assignment, which is
-// read once.
+// AddAllocs is ChangeAlloc for many new allocations of one group with the same assignment, which
+// it parses once.
 func (f *Fleet) AddAllocs(key GroupKey, a *berthv1.Assignment, all []Instance) {
 	grant := &f.scratch.grant
 	readable, quota := GrantInto(grant, a) == nil, f.quotas.Counts(key.Namespace)
 	var group *instances
-	for i, one := range all {
-		if i+near < len(all) {
-			f.nodes[all[i+near].Slot].usage.Prefetch()
-		}
+	for _, one := range all {
 		n := &f.nodes[one.Slot]
 		if one.Holds && readable {
 			n.usage.Force(grant)
-			f.moved(one.Slot)
+			f.usageChanged(one.Slot)
 		}
 		if one.Holds && quota {
 			f.quotas.Hold(key.Namespace, n.node.GetId(), a)
@@ -315,29 +283,28 @@ func (f *Fleet) AddAllocs(key GroupKey, a *berthv1.Assignment, all []Instance) {
 	}
 }
 
-// counts says whether an allocation is one of the instances that its group is spread by.
+// counts reports whether an allocation counts as an instance for spreads and limits.
 func counts(a *berthv1.Alloc) bool { return a.Wanted() && !a.Terminal() }
 
 func groupOf(a *berthv1.Alloc) GroupKey {
 	return GroupKey{a.GetNamespace(), a.GetJob(), a.GetGroup()}
 }
 
-// hold accounts for an assignment that exists. What cannot be read holds nothing: the
-// FSM lets none in.
+// hold accounts for an existing assignment. It ignores an invalid one, which the FSM never admits.
 func (f *Fleet) hold(slot int32, a *berthv1.Assignment) {
 	if grant := &f.scratch.grant; GrantInto(grant, a) == nil {
 		f.nodes[slot].usage.Force(grant)
-		f.moved(slot)
+		f.usageChanged(slot)
 	}
 }
 
 func (f *Fleet) release(slot int32, a *berthv1.Assignment) {
 	if GrantInto(&f.scratch.grant, a) == nil {
-		f.give(slot, &f.scratch.grant)
+		f.releaseGrant(slot, &f.scratch.grant)
 	}
 }
 
-func (f *Fleet) give(slot int32, grant *topology.Grant) {
+func (f *Fleet) releaseGrant(slot int32, grant *topology.Grant) {
 	f.nodes[slot].usage.Remove(grant)
-	f.moved(slot)
+	f.usageChanged(slot)
 }

@@ -91,7 +91,7 @@ func (f *Fleet) domainChoices(asks []*Ask) (choices []domainChoice) {
 			if l.scope == sameJob {
 				owner.Group = ""
 			}
-			decided := slices.ContainsFunc(slices.Collect(l.keys(g)), func(key GroupKey) bool { return !f.groups[key].none() })
+			decided := slices.ContainsFunc(slices.Collect(l.keys(g)), func(key GroupKey) bool { return !f.groups[key].empty() })
 			if l.kind != together || decided || ask.Nodes != nil {
 				continue
 			}

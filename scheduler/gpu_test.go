@@ -7,11 +7,10 @@ import (
 	"testing"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/topology"
 )
 
 // demandWords adds to what is wanted in all, and tells the fleet.
-func (w *world) demandWords(name string, o options) {
+func (w *world) demand(name string, o options) {
 	w.flush()
 	ask := askOf(w.t, jobOf(w.t, name, o), o)
 	w.wanted = append(w.wanted, Wanted{Group: ask.Group, Count: ask.Count})
@@ -77,7 +76,7 @@ func TestDemandOrder(t *testing.T) {
 		var got []string
 		placed, _ := Place(w.f, asks)
 		for _, p := range placed {
-			got = append(got, asks[p.Ask].Group.Key.Job+" "+p.NodeName+" "+assignmentWords(p.Assignment))
+			got = append(got, asks[p.Ask].Group.Key.Job+" "+p.NodeName+" "+formatAssignment(p.Assignment))
 		}
 		if slices.Sort(got); want == nil {
 			want = got
@@ -85,48 +84,5 @@ func TestDemandOrder(t *testing.T) {
 		if !slices.Equal(got, want) {
 			t.Fatalf("in another order:\n%v\nand\n%v", want, got)
 		}
-	}
-}
-
-// TestFilled holds what is expected of a GPU's rest to what it has.
-func TestFilled(t *testing.T) {
-	d := &gpuDemand{}
-	for _, share := range []uint32{1000, 470, 320} {
-		d.needs = append(d.needs, gpuNeed{device: &deviceNeed{share: share}, times: 5})
-	}
-	d.fill()
-	for left, want := range map[int]float64{0: 0, 319: 0, 320: 320, 469: 320, 639: (320 + 470) / 2.0, 640: (640 + 470) / 2.0} {
-		if got := d.filled[left]; got < want-1 || got > want+1 {
-			t.Errorf("of %d left %.1f are expected to be used, want %.1f", left, got, want)
-		}
-	}
-	for left := range d.filled {
-		if d.filled[left] < 0 || d.filled[left] > float64(left) {
-			t.Errorf("of %d left %.1f are expected to be used", left, d.filled[left])
-		}
-	}
-}
-
-// TestManyGPUs: more GPUs than are judged by do no harm.
-func TestManyGPUs(t *testing.T) {
-	m := topology.Machine{Cells: []topology.Cell{{MemoryMiB: 1000, Cores: []topology.Core{{Threads: topology.NewCPUSet(0)}}}}}
-	for i := range 200 {
-		m.Devices = append(m.Devices, topology.Device{ID: fmt.Sprint(i), Kind: "gpu", Healthy: true, Shareable: true})
-	}
-	machine, err := topology.NewMachine(m)
-	if err != nil {
-		t.Fatal(err)
-	}
-	o := options{"cpu": {"100"}, "device": {"gpu,150"}}
-	big := askOf(t, jobOf(t, "big", o), o).Group
-	o["device"] = []string{"gpu,3"}
-	small := askOf(t, jobOf(t, "small", o), o).Group
-	d := newGPUDemand(NewFleet(), []Wanted{{big, 1}, {small, 5}})
-	u := topology.NewUsage(machine)
-	if d.rate(u, small) == unrated {
-		t.Error("3 of 200 GPUs are said not to fit")
-	}
-	if d.rate(u, big) == unrated {
-		t.Error("150 of 200 GPUs are said not to fit")
 	}
 }

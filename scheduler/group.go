@@ -6,103 +6,71 @@ import (
 	"strings"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/internal/constraint"
+	"github.com/berthd/berth/scheduler/internal/fit"
+	"github.com/berthd/berth/scheduler/internal/index"
 )
 
-// distinctHosts is the operator for which a node is a value of its own.
+// distinctHosts is the operator that permits one instance per node.
 const distinctHosts = "distinct_hosts"
 
-// GroupKey names a group of a job.
+// GroupKey identifies a group of a job.
 type GroupKey struct{ Namespace, Job, Group string }
 
-// Group is a job's group, compiled for placement. It never changes: any number of asks
-// and fleets may share it.
+// Group is a job's group, compiled for placement. It is immutable, so asks and fleets may share
+// it.
 type Group struct {
 	Key      GroupKey
 	Priority uint32
-	// Count is how many instances are wanted in all; spread by shares needs to know.
+	// Count is the total number of instances, which spread targets refer to.
 	Count int
-	// Gang: all instances of an ask are placed, or none.
+	// Gang is set if all instances of an ask are placed or none.
 	Gang bool
 
-	// job and spec are what it was compiled of.
+	// job and spec are the source.
 	job  *berthv1.Job
 	spec *berthv1.Group
 
-	checks    staticChecks
-	strategy  strategy
-	spreads   []spread
-	limits    []limit
-	leanings  []leaning
-	companies []GroupKey // placement groups that it is in
-	hosts     scope      // of distinct_hosts
-	sole      bool       // a limit lets no two instances share a value
-	domains   [2]domainNames
-	siblings  []GroupKey
-	avoidSelf bool // rather not two instances on one node
-	tasks     []taskNeed
-	total     need
-	least     uint64 // milli of total that any node must have
-	wishes    []wish // the tasks' device asks, in the order in which they are granted
-	// strictTwins: no device may stand for one under another PCI root.
-	strictTwins bool
-	policy      policy
-	align       align
-	cells       int  // how many each hold the same part; 0: as the policy gives
-	part        need // what each of those holds
-	wholeNode   bool
-	ports       []portNeed
-	writes      []topology.VolumeClaim
-	dynamic     int // how many of the ports are
-	diskMiB     uint64
-	// floor, shape and inCell are what the indexes know a group by; see compileShape.
-	floor  vector
-	shape  string
-	inCell bool
-	// hash is of what a fleet keeps for a group, see Fleet.know.
+	checks             staticChecks
+	strategy           strategy
+	spreads            []spread
+	limits             []limit
+	instanceAffinities []instanceAffinity
+	placementGroups    []GroupKey
+	distinctHosts      scope
+	onePerValue        bool // a limit permits only one instance per value
+	domains            [2]domainNames
+	siblings           []GroupKey
+	avoidSelf          bool // prefer nodes without an instance of the group
+	req                *fit.Request
+	shape              index.Shape
+	// hash is the key in Fleet.groupCache.
 	hash uint64
 }
 
 type spread struct {
 	attribute string
-	// weight 1: an instance too many in a value weighs as much as all affinities together.
+	// With weight 1, one excess instance in a value outweighs all affinities.
 	weight  float64
-	targets []target // by value, ascending; nil: evenly
+	targets []target // sorted by value; nil spreads evenly
 }
 
-// target is the share of 1 that a value is to have.
+// target is the fraction of instances that a value should have.
 type target struct {
 	value string
 	share float64
 }
 
-// portNeed is a port that is asked for.
-type portNeed struct {
-	name   string
-	static uint32
-	to     uint32 // inside the task that it is forwarded to; 0: the same port
-}
-
-// granted is the port as it is granted on a node.
-func (p *portNeed) granted(port uint32, address string) *berthv1.PortGrant {
-	g := &berthv1.PortGrant{Name: p.name, Port: port, To: p.to, Address: address}
-	if g.To == 0 {
-		g.To = port
-	}
-	return g
-}
-
-// Compile makes a group ready for placement. An error names the part of the spec that
-// makes no sense; the API refuses such a job before it gets here.
+// Compile prepares a group for placement. An error names the invalid part of the spec. The API
+// rejects such jobs beforehand.
 func Compile(job *berthv1.Job, group *berthv1.Group) (*Group, error) {
 	g := &Group{
 		Key:      GroupKey{job.GetNamespace(), job.GetName(), group.GetName()},
 		Priority: job.GetPriority(), Count: GroupCount(group), Gang: group.GetGang() || job.GetGang(),
-		diskMiB:   group.GetDiskMib(),
 		avoidSelf: job.GetType() == berthv1.Job_service,
 		job:       job, spec: group,
 	}
-	g.companies = companiesOf(job, group)
+	g.placementGroups = placementGroupsOf(job, group)
 	for _, sibling := range job.GetGroups() {
 		g.siblings = append(g.siblings, GroupKey{job.GetNamespace(), job.GetName(), sibling.GetName()})
 	}
@@ -114,18 +82,17 @@ func Compile(job *berthv1.Job, group *berthv1.Group) (*Group, error) {
 	if g.strategy, err = compileStrategy(job.GetStrategy()); err != nil {
 		return nil, fmt.Errorf("group %q: %w", group.GetName(), err)
 	}
-	if err = g.compileNeeds(group); err != nil {
+	if g.req, err = fit.Compile(job.GetNamespace(), group); err != nil {
 		return nil, fmt.Errorf("group %q: %w", group.GetName(), err)
 	}
-	if err = g.compileShape(group); err != nil {
-		return nil, fmt.Errorf("group %q: %w", group.GetName(), err)
-	}
+	g.shape = index.ShapeOf(g.req)
+	g.hash = hashString(g.Key.Namespace) ^ hashString(g.Key.Job)*3 ^ hashString(g.Key.Group)*5 ^ hashString(g.checks.key)
 	g.compileMembers()
 	g.compileDomains()
 	return g, nil
 }
 
-// GroupCount is how many instances a group wants; 1 where it does not say.
+// GroupCount returns a group's number of instances, which defaults to 1.
 func GroupCount(g *berthv1.Group) int {
 	if g.Count == nil {
 		return 1
@@ -133,8 +100,8 @@ func GroupCount(g *berthv1.Group) int {
 	return int(g.GetCount())
 }
 
-// compileChecks sorts the constraints into those that a node meets or not by itself,
-// and those that depend on the other instances.
+// compileChecks separates the static checks, which depend only on the node, from the constraints
+// between instances.
 func (g *Group) compileChecks(job *berthv1.Job, group *berthv1.Group) error {
 	drivers := map[string]bool{}
 	constraints := group.GetConstraints()
@@ -166,18 +133,18 @@ func (g *Group) compileChecks(job *berthv1.Job, group *berthv1.Group) error {
 			if i >= len(job.GetAffinities()) {
 				among = sameGroup
 			}
-			if err := g.compileLeaning(a, among); err != nil {
+			if err := g.compileInstanceAffinity(a, among); err != nil {
 				return fmt.Errorf("affinity to %q: %w", a.GetAttribute(), err)
 			}
 			continue
 		}
-		c, err := compileCheck(a.GetAttribute(), a.GetOperator(), a.GetValue())
+		c, err := constraint.Compile(a.GetAttribute(), a.GetOperator(), a.GetValue())
 		if err != nil {
 			return fmt.Errorf("affinity to %q: %w", a.GetAttribute(), err)
 		}
 		g.checks.affinities = append(g.checks.affinities, affinity{c, a.GetWeight()})
 	}
-	g.checks.seal()
+	g.checks.computeKey()
 	return nil
 }
 
@@ -188,13 +155,13 @@ func (g *Group) compileConstraint(c *berthv1.Constraint, among scope) error {
 			return g.compileLimit(c, among)
 		}
 		if c.GetValue() != "false" {
-			g.hosts = max(g.hosts, among)
+			g.distinctHosts = max(g.distinctHosts, among)
 		}
 		return nil
 	case "distinct_property", "same_property", "apart_from":
 		return g.compileLimit(c, among)
 	}
-	compiled, err := compileCheck(c.GetAttribute(), c.GetOperator(), c.GetValue())
+	compiled, err := constraint.Compile(c.GetAttribute(), c.GetOperator(), c.GetValue())
 	g.checks.constraints = append(g.checks.constraints, compiled)
 	return err
 }
@@ -207,14 +174,14 @@ func (g *Group) compileSpreads(spreads []*berthv1.Spread) {
 		}
 		out := spread{attribute: s.GetAttribute(), weight: float64(weight) / 50}
 		for _, t := range s.GetTargets() {
-			out.aim(t.GetValue(), float64(t.GetPercent())/100)
+			out.addTarget(t.GetValue(), float64(t.GetPercent())/100)
 		}
 		g.spreads = append(g.spreads, out)
 	}
 }
 
-// aim adds a share to a value's target.
-func (s *spread) aim(value string, share float64) {
+// addTarget adds to a value's target.
+func (s *spread) addTarget(value string, share float64) {
 	i, known := slices.BinarySearchFunc(s.targets, value, func(t target, value string) int { return strings.Compare(t.value, value) })
 	if !known {
 		s.targets = slices.Insert(s.targets, i, target{value: value})

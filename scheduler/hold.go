@@ -201,7 +201,7 @@ func (h *Hold) Release() {
 			continue
 		}
 		if h.suspended == 0 {
-			h.f.give(n.slot, &n.held)
+			h.f.releaseGrant(n.slot, &n.held)
 		}
 		if h.f.holds[n.slot] = slices.DeleteFunc(h.f.holds[n.slot], func(o *nodeHold) bool { return o == n }); len(h.f.holds[n.slot]) == 0 {
 			delete(h.f.holds, n.slot)
@@ -218,7 +218,7 @@ func (h *Hold) Suspend(fn func()) {
 	}
 	for _, n := range h.nodes {
 		if h.suspended == 0 && n.installed() {
-			h.f.give(n.slot, &n.held)
+			h.f.releaseGrant(n.slot, &n.held)
 		}
 	}
 	h.suspended++
@@ -285,7 +285,7 @@ func (h *Hold) Valid() bool {
 		return false
 	}
 	for _, n := range h.nodes {
-		if !slices.ContainsFunc(h.asks, func(a *Ask) bool { return h.f.static(&a.Group.checks).ok.has(n.slot) }) {
+		if !slices.ContainsFunc(h.asks, func(a *Ask) bool { return h.f.static(&a.Group.checks).ok.Has(n.slot) }) {
 			return false
 		}
 	}
@@ -331,7 +331,7 @@ func (n *nodeHold) installed() bool { return slices.Contains(n.hold.f.holds[n.sl
 
 func (n *nodeHold) apply() {
 	n.hold.f.nodes[n.slot].usage.Force(&n.held)
-	n.hold.f.moved(n.slot)
+	n.hold.f.usageChanged(n.slot)
 }
 
 // uncovered returns the part of the planned grants that the blockers do not hold.
@@ -358,7 +358,7 @@ func (f *Fleet) updateHolds(slot int32, id string, a *berthv1.Alloc) {
 			n.held = n.uncovered()
 			continue
 		}
-		f.give(slot, &n.held)
+		f.releaseGrant(slot, &n.held)
 		n.held = n.uncovered()
 		n.apply()
 	}

@@ -145,7 +145,7 @@ func TestHoldPreventsStarvation(t *testing.T) {
 			script = append(script, fmt.Sprintf("node n%d disk=2000; cell 2x2 600 pages=50; cell 2x2 600 pages=50; device g0 gpu shareable; device g1 gpu shareable cell=1", i))
 		}
 		c, jobs := newCluster(t, script...), 0
-		empty := fleetWords(c.world)
+		empty := formatFleet(c.world)
 		flood := func() {
 			for range 6 {
 				jobs++
@@ -166,10 +166,10 @@ func TestHoldPreventsStarvation(t *testing.T) {
 		}
 		h.Release()
 		if h != nil && c.start(head) == 0 {
-			rt.Fatalf("the job does not fit:\n%s", fleetWords(c.world))
+			rt.Fatalf("the job does not fit:\n%s", formatFleet(c.world))
 		}
-		if c.exit(""); fleetWords(c.world) != empty {
-			rt.Fatalf("the fleet is not empty:\n%s", fleetWords(c.world))
+		if c.exit(""); formatFleet(c.world) != empty {
+			rt.Fatalf("the fleet is not empty:\n%s", formatFleet(c.world))
 		}
 	})
 }

@@ -102,7 +102,7 @@ func answer(f *Fleet, ask *Ask) string {
 	placed, unplaced := Place(f, []*Ask{ask})
 	out := fmt.Sprintln(f.Feasible(ask.Group))
 	for _, p := range placed {
-		out += p.NodeName + " " + assignmentWords(p.Assignment) + "\n"
+		out += p.NodeName + " " + formatAssignment(p.Assignment) + "\n"
 		f.Undo(ask.Group, p)
 	}
 	for _, u := range unplaced {

@@ -3,33 +3,33 @@ package scheduler
 import (
 	"iter"
 
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/internal/slotset"
 )
 
-// instances are how many allocations of a group are wanted on each node, and by the
-// values of attributes.
+// instances counts the wanted allocations of a group, by node and by attribute value.
 type instances struct {
-	key GroupKey // noGroup: there are none left, and the group's are counted elsewhere
-	on  slotCounts
-	// within are those of the placement groups that it is in, in which it is counted, too.
-	// company: it is such a group's; it stays when there are none.
-	within  []*instances
-	company bool
-	tallies []*tally
-	// standing follows them; nil: nobody has asked of late.
-	standing *standing
-	// crowded: a search came by so many of their nodes that indexes keep the others apart.
-	crowded bool
+	key GroupKey // noGroup once it is empty and has been removed from the fleet
+	on  slotset.Counts
+	// memberOf lists the placement groups in which these instances count too. placementGroup marks
+	// the counters of a placement group, which are kept when empty.
+	memberOf       []*instances
+	placementGroup bool
+	tallies        []*tally
+	// scores is updated with the counts. It is nil unless the group was placed recently.
+	scores *domainScores
+	// dense is set once a search has skipped many of the group's nodes. Indexes then keep a lane
+	// for the others.
+	dense bool
 }
 
-// noGroup is no group's key.
+// noGroup is a key that no group has.
 var noGroup = GroupKey{Namespace: "\x00"}
 
-// crowd is how many nodes of its own a search comes by before its group is crowded.
-const crowd = 128
+// denseThreshold is the number of skipped nodes in one search that makes a group dense.
+const denseThreshold = 128
 
-// tally counts instances by the number of their node's value of an attribute. It is good
-// as long as no node's static side has changed.
+// tally counts instances by value number of an attribute. Any static change to a node invalidates
+// it.
 type tally struct {
 	attribute string
 	column    *column
@@ -37,62 +37,55 @@ type tally struct {
 	counts    []int32
 }
 
-// at is how many there are on a node.
+// at returns the number of instances on a node.
 func (i *instances) at(slot int32) int32 {
 	if i == nil {
 		return 0
 	}
-	return i.on.at(slot)
+	return i.on.At(slot)
 }
 
-// is says whether n is how many there are on a node.
+// is reports whether a node has n instances.
 func (i *instances) is(slot, n int32) bool {
 	if i == nil {
 		return n == 0
 	}
-	return i.on.is(slot, n)
+	return i.on.Is(slot, n)
 }
 
-// prefetch asks for what add will read.
-func (i *instances) prefetch(slot int32) {
-	if i != nil && len(i.on.table) > 0 {
-		topology.Prefetch(&i.on.table[i.on.home(slot)])
-	}
-}
+func (i *instances) empty() bool { return i == nil || i.on.Len() == 0 }
 
-func (i *instances) none() bool { return i == nil || i.on.len() == 0 }
-
-// sum is how many there are.
+// sum returns the total number of instances.
 func (i *instances) sum() int {
 	if i == nil {
 		return 0
 	}
-	return i.on.sum
+	return i.on.Total
 }
 
 func (i *instances) add(f *Fleet, slot, by int32) {
-	was := i.on.add(slot, by)
+	was := i.on.Add(slot, by)
 	now := max(was+by, 0)
 	if now == was {
 		return
 	}
-	for _, company := range i.within {
-		company.add(f, slot, now-was)
+	for _, group := range i.memberOf {
+		group.add(f, slot, now-was)
 	}
-	if i.crowded {
-		f.moved(slot)
+	if i.dense {
+		f.usageChanged(slot)
 	}
 	for _, t := range i.tallies {
 		if t.changes == f.changes {
 			t.counts[t.column.ofSlot[slot]] += now - was
 		}
 	}
-	if s := i.standing; s != nil && s.changes == f.changes {
+	if s := i.scores; s != nil && s.changes == f.changes {
 		s.count(slot, was, now)
 	}
 }
 
-// tallyOf gives the tally of an attribute, caught up.
+// tallyOf returns the current tally of an attribute.
 func (i *instances) tallyOf(f *Fleet, attribute string, c *column) *tally {
 	for _, t := range i.tallies {
 		if t.attribute == attribute {
@@ -100,7 +93,7 @@ func (i *instances) tallyOf(f *Fleet, attribute string, c *column) *tally {
 			return t
 		}
 	}
-	if n := len(i.tallies); n < cap(i.tallies) && i.tallies[:n+1][n] != nil { // of a group that is gone
+	if n := len(i.tallies); n < cap(i.tallies) && i.tallies[:n+1][n] != nil { // reuse one from a removed group
 		i.tallies = i.tallies[:n+1]
 	} else {
 		i.tallies = append(i.tallies, &tally{})
@@ -118,31 +111,31 @@ func (t *tally) refresh(f *Fleet, i *instances, c *column) {
 	t.column, t.changes = c, f.changes
 	t.counts = resize(t.counts, len(c.values))
 	clear(t.counts)
-	for slot, n := range i.on.all() {
+	for slot, n := range i.on.All() {
 		t.counts[c.ofSlot[slot]] += n
 	}
 }
 
-// count counts instances of a group on a node.
+// count changes a group's number of instances on a node.
 func (f *Fleet) count(key GroupKey, slot int32, by int32) {
 	f.countIn(f.instancesOf(key), slot, by)
 }
 
 func (f *Fleet) countIn(i *instances, slot, by int32) {
-	if i.add(f, slot, by); i.none() {
+	if i.add(f, slot, by); i.empty() {
 		delete(f.groups, i.key)
 		i.key = noGroup
-		if i.standing != nil {
-			i.standing.belong(nil)
+		if i.scores != nil {
+			i.scores.track(nil)
 		}
-		if !i.crowded { // else indexes may know of it
+		if !i.dense { // an index lane may still refer to a dense one
 			i.tallies = i.tallies[:0]
 			f.spare = append(f.spare, i)
 		}
 	}
 }
 
-// instancesOf gives the instances of a group, to be counted in.
+// instancesOf returns a group's counters, and creates them if necessary.
 func (f *Fleet) instancesOf(key GroupKey) *instances {
 	i := f.groups[key]
 	if i == nil {
@@ -152,23 +145,23 @@ func (f *Fleet) instancesOf(key GroupKey) *instances {
 			i = &instances{}
 		}
 		i.key, f.groups[key] = key, i
-		i.within = f.withinOf(f.companies[key])
+		i.memberOf = f.placementGroupInstances(f.placementGroups[key])
 	}
 	return i
 }
 
-// eachInstance calls fn for every node with instances of the group, or of its whole job.
+// eachInstance calls fn for every node with instances in the scope.
 func (f *Fleet) eachInstance(g *Group, among scope, fn func(slot, n int32)) {
 	for key := range g.keys(among) {
 		if i := f.groups[key]; i != nil {
-			for slot, n := range i.on.all() {
+			for slot, n := range i.on.All() {
 				fn(slot, n)
 			}
 		}
 	}
 }
 
-// keys are the groups among whom something must be distinct.
+// keys yields the groups in a scope.
 func (g *Group) keys(among scope) iter.Seq[GroupKey] {
 	return func(yield func(GroupKey) bool) {
 		if among == sameGroup {

@@ -1,9 +1,9 @@
 package scheduler
 
-// leave has the ask's leaving instances not count, until stay. Where hosts or values must
-// be distinct they count on: both are there for a while.
-func (f *Fleet) leave(ask *Ask) {
-	if len(ask.Leaving) == 0 || ask.Group.hosts != nobody || len(ask.Group.limits) > 0 {
+// hideLeaving stops counting the ask's leaving instances until restoreLeaving. It does nothing for
+// groups with distinct hosts or limits, because old and new instances overlap in time.
+func (f *Fleet) hideLeaving(ask *Ask) {
+	if len(ask.Leaving) == 0 || ask.Group.distinctHosts != noScope || len(ask.Group.limits) > 0 {
 		return
 	}
 	own := f.groups[ask.Group.Key]
@@ -15,8 +15,8 @@ func (f *Fleet) leave(ask *Ask) {
 	}
 }
 
-// stay has those count again.
-func (f *Fleet) stay(ask *Ask) {
+// restoreLeaving reverts hideLeaving.
+func (f *Fleet) restoreLeaving(ask *Ask) {
 	for _, slot := range f.scratch.leaving {
 		f.count(ask.Group.Key, slot, 1)
 	}

@@ -6,47 +6,48 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// limit says which values of an attribute an instance may lie in, by the instances that
-// lie there already. Nodes without the attribute are never taken.
+// limit restricts an attribute's values by the instances that already have them. It excludes nodes
+// without the attribute.
 type limit struct {
-	attribute string
-	kind      limitKind
-	most      int // instances that may share a value: atMost
-	scope     scope
-	company   GroupKey   // whose instances count: sameCompany
-	others    []GroupKey // whose instances it keeps apart from: apart
-	members   []member   // who lies together, the group first: together
+	attribute      string
+	kind           limitKind
+	most           int // for atMost: instances per value
+	scope          scope
+	placementGroup GroupKey   // for samePlacementGroup
+	others         []GroupKey // for apart: the groups to avoid
+	members        []member   // for together: the groups that share a value, this one first
 }
 
 type limitKind uint8
 
 const (
-	// atMost: so many in a value (distinct_property).
+	// atMost is distinct_property: a maximum number of instances per value.
 	atMost limitKind = iota
-	// together: all in one value, that of the first (same_property).
+	// together is same_property: all instances have the value of the first.
 	together
-	// apart: in no value where an instance of certain other groups is (apart_from).
+	// apart is apart_from: no value that certain other groups have.
 	apart
 )
 
-// scope is among whom something must be distinct.
+// scope is the set of instances that a constraint counts.
 type scope uint8
 
 const (
-	nobody scope = iota
+	noScope scope = iota
 	sameGroup
 	sameJob
-	sameCompany // those of a placement group, see companyKey
+	samePlacementGroup // see placementGroupKey
 )
 
-// limitOperators are the operators of constraints that become limits.
+// limitOperators maps constraint operators to kinds of limits.
 var limitOperators = map[string]limitKind{"distinct_property": atMost, "same_property": together, "apart_from": apart}
 
-// compileLimit compiles a constraint of one of those operators, or that hosts must be
-// distinct in a company.
+// compileLimit compiles a constraint with one of limitOperators, or distinct_hosts in a placement
+// group.
 func (g *Group) compileLimit(c *berthv1.Constraint, among scope) error {
 	attribute, operator, value := c.GetAttribute(), c.GetOperator(), c.GetValue()
 	if operator == distinctHosts {
@@ -54,29 +55,29 @@ func (g *Group) compileLimit(c *berthv1.Constraint, among scope) error {
 	}
 	l, err := g.newLimit(attribute, operator, value, c.GetAmong(), among)
 	g.limits = append(g.limits, l)
-	g.sole = g.sole || l.kind == atMost && l.most == 1
+	g.onePerValue = g.onePerValue || l.kind == atMost && l.most == 1
 	return err
 }
 
-func (g *Group) newLimit(attribute, operator, value, company string, among scope) (limit, error) {
+func (g *Group) newLimit(attribute, operator, value, placementGroup string, among scope) (limit, error) {
 	l := limit{attribute: attribute, kind: limitOperators[operator], most: 1, scope: among}
-	if company != "" {
-		l.scope, l.company = sameCompany, companyKey(g.Key.Namespace, company)
+	if placementGroup != "" {
+		l.scope, l.placementGroup = samePlacementGroup, placementGroupKey(g.Key.Namespace, placementGroup)
 	}
 	switch {
 	case l.kind == atMost && value != "":
 		n, err := strconv.Atoi(value)
 		if err != nil || n < 1 {
-			return l, invalid("value", "%q is not how many instances may share a value", value)
+			return l, problem.New(problem.Invalid, "value", "the number of instances per value must be a positive integer, got %q", value)
 		}
 		l.most = n
 	case l.kind == apart:
 		for _, name := range strings.Split(value, ",") {
 			key := GroupKey{g.Key.Namespace, g.Key.Job, strings.TrimSpace(name)}
 			if !slices.Contains(g.siblings, key) {
-				return l, invalid("value", "%q is not a group of the job", key.Group)
+				return l, problem.New(problem.Invalid, "value", "%q is not a group of the job", key.Group)
 			}
-			if key != g.Key { // at the job, for all groups alike: each is apart from the others
+			if key != g.Key { // a job-level constraint names all groups, and each avoids the others
 				l.others = append(l.others, key)
 			}
 		}
@@ -84,7 +85,7 @@ func (g *Group) newLimit(attribute, operator, value, company string, among scope
 	return l, nil
 }
 
-// keys are the groups whose instances count for the limit.
+// keys yields the groups whose instances the limit counts.
 func (l *limit) keys(g *Group) iter.Seq[GroupKey] {
 	return func(yield func(GroupKey) bool) {
 		for i := 0; ; i++ {
@@ -95,14 +96,14 @@ func (l *limit) keys(g *Group) iter.Seq[GroupKey] {
 	}
 }
 
-// key is the i-th of those groups; false: there are not so many.
+// key returns the i-th of those groups, or false if there are fewer.
 func (l *limit) key(g *Group, i int) (GroupKey, bool) {
 	from := g.siblings
 	switch {
 	case l.kind == apart:
 		from = l.others
-	case l.scope == sameCompany:
-		return l.company, i == 0
+	case l.scope == samePlacementGroup:
+		return l.placementGroup, i == 0
 	case l.scope == sameGroup:
 		return g.Key, i == 0
 	}
@@ -112,8 +113,8 @@ func (l *limit) key(g *Group, i int) (GroupKey, bool) {
 	return from[i], true
 }
 
-// full says that an instance may not lie in a value where count of those that are
-// counted lie, of all there are.
+// full reports whether a value accepts no further instance. count of all counted instances have
+// the value.
 func (l *limit) full(count, all int32) bool {
 	switch l.kind {
 	case together:
@@ -124,27 +125,27 @@ func (l *limit) full(count, all int32) bool {
 	return int(count) >= l.most
 }
 
-// words say why a value is full.
-func (l *limit) words() (check, detail string) {
-	if l.scope == sameCompany {
-		return l.companyWords()
+// failure describes the limit as a failed check.
+func (l *limit) failure() (check, detail string) {
+	if l.scope == samePlacementGroup {
+		return l.placementGroupFailure()
 	}
 	switch l.kind {
 	case together:
-		return "same_property", "the others are in another " + l.attribute + ", or it has none"
+		return "same_property", l.attribute + " is unset or differs from that of the other instances"
 	case apart:
-		return "apart_from", "a group to be apart from is in its " + l.attribute + ", or it has none"
+		return "apart_from", l.attribute + " is unset or shared with a group named in apart_from"
 	}
-	return "distinct_property", "enough instances have its " + l.attribute + " already, or it has none"
+	return "distinct_property", l.attribute + " is unset or already has the maximum number of instances"
 }
 
-func (l *limit) companyWords() (check, detail string) {
-	company := "placement group " + l.company.Group
+func (l *limit) placementGroupFailure() (check, detail string) {
+	group := "placement group " + l.placementGroup.Group
 	switch {
 	case l.kind == together:
-		return "same_property", company + " is in another " + l.attribute + ", or it has none"
+		return "same_property", l.attribute + " is unset or differs from that of " + group
 	case l.attribute == "node.id":
-		return distinctHosts, "an instance of " + company + " is on it already"
+		return distinctHosts, "node already has an instance of " + group
 	}
-	return "distinct_property", "enough instances of " + company + " have its " + l.attribute + " already, or it has none"
+	return "distinct_property", l.attribute + " is unset or already has the maximum number of instances of " + group
 }

@@ -9,18 +9,18 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// Machines gives what nodes report of themselves as machines; nodes that report the same
-// share one. The zero value is ready. It is not safe for concurrent use.
+// Machines converts inventories, and shares the result between identical nodes. The zero value is
+// ready for use. It is not safe for concurrent use.
 type Machines struct {
 	byContent map[string]*topology.Machine
 	content   []byte
 }
 
-// maxMachines bounds what is remembered; when there are more, all of it is forgotten.
-// Machines with devices that have ids of their own are seldom alike.
+// maxMachines is the size at which the cache is cleared. Nodes whose devices have unique IDs never
+// share an entry.
 const maxMachines = 4096
 
-// Of is MachineOf, or the machine of an earlier node that reported the same.
+// Of is MachineOf with a cache.
 func (s *Machines) Of(n *berthv1.Node) (*topology.Machine, error) {
 	s.content = appendMachine(s.content[:0], n)
 	if m := s.byContent[string(s.content)]; m != nil {
@@ -37,8 +37,8 @@ func (s *Machines) Of(n *berthv1.Node) (*topology.Machine, error) {
 	return m, nil
 }
 
-// appendMachine writes everything that MachineOf reads, so that different machines never
-// give the same bytes: each text and each list has its length before it.
+// appendMachine encodes everything that MachineOf reads. Strings and lists are length-prefixed, so
+// different inventories never have the same encoding.
 func appendMachine(b []byte, n *berthv1.Node) []byte {
 	hw := n.GetHardware()
 	b = strconv.AppendBool(b, n.IsMachine())

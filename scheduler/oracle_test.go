@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler/internal/fit"
 	"github.com/berthd/berth/topology"
 )
 
@@ -57,16 +58,16 @@ func drawAsk(t *rapid.T) options {
 
 // bruteFits looks at every set of cells and every set of free threads in it.
 func bruteFits(u *topology.Usage, g *Group) bool {
-	for i := range g.ports {
-		if p := g.ports[i].static; p != 0 && !u.PortFree(uint16(p)) {
+	for i := range g.req.Ports {
+		if p := g.req.Ports[i].Static; p != 0 && !u.PortFree(uint16(p)) {
 			return false
 		}
 	}
 	limit := len(u.Machine().Cells)
-	switch g.policy {
-	case single:
+	switch g.req.Policy {
+	case fit.SingleCell:
 		limit = 1
-	case restricted:
+	case fit.Restricted:
 		empty := topology.NewUsage(u.Machine())
 		for k := limit; k >= 1; k-- {
 			if bruteFitsIn(empty, g, k) {
@@ -107,14 +108,14 @@ func bruteFitsInCells(u *topology.Usage, g *Group, set uint) bool {
 		}
 	}
 	switch {
-	case memory < g.total.memory:
+	case memory < g.req.Total.Memory:
 		return false
-	case g.total.milli > 0:
-		return milli >= g.total.milli
-	case g.total.threads > 0:
-		return bruteUnits(u, free, g.total.threads)
+	case g.req.Total.Milli > 0:
+		return milli >= g.req.Total.Milli
+	case g.req.Total.Threads > 0:
+		return bruteUnits(u, free, g.req.Total.Threads)
 	}
-	return bruteUnits(u, cores, g.total.cores)
+	return bruteUnits(u, cores, g.req.Total.Cores)
 }
 
 // bruteUnits tries every n of the units against the cells' CPU capacity.
@@ -189,7 +190,7 @@ func (w *world) holds(id string) bool {
 func requireExplained(t *rapid.T, f *Fleet, e *berthv1.Explanation) {
 	sum := uint32(0)
 	for _, c := range e.GetFailed() {
-		if c.GetCheck() == fits {
+		if c.GetCheck() == "gang" {
 			t.Fatalf("not placed, but the explanation finds a node that fits: %v", e)
 		}
 		sum += c.GetNodes()
@@ -220,7 +221,7 @@ func (w *world) snapshot() string {
 		}
 	})
 	for key, i := range w.f.groups {
-		lines = append(lines, fmt.Sprint(key, maps.Collect(i.on.all())))
+		lines = append(lines, fmt.Sprint(key, maps.Collect(i.on.All())))
 	}
 	slices.Sort(lines)
 	return fmt.Sprint(lines)
@@ -326,7 +327,7 @@ func TestPlaceDoesNotDependOnOrder(t *testing.T) {
 		words := func(f *Fleet, asks []*Ask) (out []string) {
 			placed, unplaced := Place(f, asks)
 			for _, p := range placed {
-				out = append(out, asks[p.Ask].Group.Key.Job+" "+p.NodeID+" "+assignmentWords(p.Assignment))
+				out = append(out, asks[p.Ask].Group.Key.Job+" "+p.NodeID+" "+formatAssignment(p.Assignment))
 			}
 			for _, u := range unplaced {
 				out = append(out, fmt.Sprint(asks[u.Ask].Group.Key.Job, u.Count, u.Explanation.GetFailed(), u.Explanation.GetNearest()))

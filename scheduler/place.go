@@ -4,90 +4,89 @@ import (
 	"slices"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
-	"github.com/berthd/berth/topology"
+	"github.com/berthd/berth/scheduler/internal/fit"
 )
 
-// Placement is one instance on its node, with its exact grant. Assignments may share
-// messages with each other: they are not to be changed.
+// Placement is an instance on a node, with its exact grant. Assignments may share messages, and
+// must not be modified.
 type Placement struct {
-	// Ask is the index of the ask that it answers.
+	// Ask is the index of the instance's ask.
 	Ask              int
 	NodeID, NodeName string
 	Assignment       *berthv1.Assignment
 }
 
-// Unplaced is what is left of an ask, and why.
+// Unplaced is the part of an ask that does not fit.
 type Unplaced struct {
 	Ask   int
 	Count int
-	// Nodes are those of Ask.Nodes that got none.
+	// Nodes lists those of Ask.Nodes that got no instance.
 	Nodes       []string
 	Explanation *berthv1.Explanation
-	// OverQuota says that the namespace's quota keeps it from being placed, whatever is
-	// free on nodes.
+	// OverQuota is set if the namespace's quota prevents the placement, regardless of free
+	// capacity.
 	OverQuota bool
 }
 
-// Place places the asks, each instance on the best node of the whole fleet, and adds
-// what it placed to the fleet; Undo takes it back. The higher priority goes first. The
-// answer depends on the fleet and on the set of asks, never on any order.
+// Place places each instance on the best node of the whole fleet and adds it to the fleet. Undo
+// reverts a placement. Asks with a higher priority go first. The result does not depend on the
+// order of asks or nodes.
 func Place(f *Fleet, asks []*Ask) ([]Placement, []Unplaced) {
 	wanted := 0
 	for _, ask := range asks {
 		wanted += ask.wanted()
 	}
-	m := messages{f: f, list: make([]Placement, 0, min(wanted, mostAtOnce))}
+	m := placementSink{f: f, list: make([]Placement, 0, min(wanted, maxPreallocated))}
 	unplaced := f.place(asks, &m, nil)
 	return m.list, unplaced
 }
 
-// mostAtOnce is for how many placements there is room before any is made.
-const mostAtOnce = 1024
+// maxPreallocated limits the initial capacity of Place's result.
+const maxPreallocated = 1024
 
-// taker takes what is placed of one ask after the other.
-type taker interface {
-	// take notes an instance, and may keep the choice's grant.
-	take(r *run, slot int32, c *choice)
-	// size is how many there are; back takes all but the first n out of the fleet again.
+// sink collects placements.
+type sink interface {
+	// take records an instance, and may keep the choice's grant.
+	take(r *run, slot int32, c *fit.Choice)
+	// size returns the number of placements. truncate reverts all but the first n.
 	size() int
-	back(g *Group, n int)
-	// has says whether one of those from the first-th on is on a node.
+	truncate(g *Group, n int)
+	// has reports whether a placement with an index of at least first is on a node.
 	has(first int, nodeID string) bool
 }
 
-// place places the asks, and appends what could not be to unplaced.
-func (f *Fleet) place(asks []*Ask, to taker, unplaced []Unplaced) []Unplaced {
+// place places the asks, and appends what does not fit to unplaced.
+func (f *Fleet) place(asks []*Ask, to sink, unplaced []Unplaced) []Unplaced {
 	for _, i := range f.inOrder(asks) {
 		ask := asks[i]
 		if ask.wanted() == 0 {
 			continue
 		}
-		topology.Prefetch(ask.Group)
 		room, over := f.quotaRoom(ask)
-		f.leave(ask)
+		f.hideLeaving(ask)
 		r := f.run(ask, int(i))
 		first := to.size()
-		for r.got < room {
+		for r.placed < room {
 			choice, slot := r.placeOne()
 			if slot == none {
 				break
 			}
-			why := f.charge(ask.Group, slot, &choice.grant)
+			why := f.charge(ask.Group, slot, &choice.Grant)
 			if to.take(r, slot, choice); why != "" {
-				to.back(ask.Group, to.size()-1)
-				r.got--
-				room, over = r.got, why
+				to.truncate(ask.Group, to.size()-1)
+				r.placed--
+				room, over = r.placed, why
 			}
 		}
-		f.stay(ask)
-		if r.got < ask.wanted() {
-			unplaced = r.missing(unplaced, to, first, over, over != "" && r.got >= room)
+		f.restoreLeaving(ask)
+		if r.placed < ask.wanted() {
+			unplaced = r.appendUnplaced(unplaced, to, first, over, over != "" && r.placed >= room)
 		}
 	}
 	return unplaced
 }
 
-// inOrder gives the indexes of the asks in the order in which they are placed.
+// inOrder returns the indexes of the asks in placement order.
 func (f *Fleet) inOrder(asks []*Ask) []int32 {
 	order := f.scratch.order[:0]
 	for i := range asks {
@@ -99,16 +98,16 @@ func (f *Fleet) inOrder(asks []*Ask) []int32 {
 	return order
 }
 
-// missing appends what is left of the ask: what was placed of it, from the first-th on, is taken back where it
-// is a gang. over says why the quota has no room for more, and overQuota that nothing else is in the way.
-func (r *run) missing(unplaced []Unplaced, to taker, first int, over string, overQuota bool) []Unplaced {
-	left := r.ask.wanted() - r.got
+// appendUnplaced records the rest of the ask. For a gang, it reverts the placements from index
+// first on. over is why the quota is exhausted, and overQuota is set if that is the only obstacle.
+func (r *run) appendUnplaced(unplaced []Unplaced, to sink, first int, over string, overQuota bool) []Unplaced {
+	left := r.ask.wanted() - r.placed
 	if r.ask.atomic() {
-		to.back(r.g, first)
+		to.truncate(r.g, first)
 		left = r.ask.wanted()
 		r.prepare()
 	}
-	u := Unplaced{Ask: r.index, Count: left, OverQuota: overQuota, Nodes: missed(r.ask, func(id string) bool { return to.has(first, id) })}
+	u := Unplaced{Ask: r.askIndex, Count: left, OverQuota: overQuota, Nodes: missed(r.ask, func(id string) bool { return to.has(first, id) })}
 	switch {
 	case r.ask.Silent:
 	case overQuota:
@@ -119,7 +118,7 @@ func (r *run) missing(unplaced []Unplaced, to taker, first int, over string, ove
 	return append(unplaced, u)
 }
 
-// missed are the nodes of the ask that got no instance.
+// missed returns the ask's nodes that got no instance.
 func missed(ask *Ask, got func(nodeID string) bool) (nodes []string) {
 	for _, id := range ask.Nodes {
 		if !got(id) {
@@ -129,29 +128,29 @@ func missed(ask *Ask, got func(nodeID string) bool) (nodes []string) {
 	return nodes
 }
 
-// messages answers with assignments.
-type messages struct {
+// placementSink collects Placements.
+type placementSink struct {
 	f    *Fleet
 	list []Placement
-	on   map[string]bool // of the ask that has was asked about last
+	on   map[string]bool // caches the nodes of the placements from index of on
 	of   int
 }
 
-func (m *messages) take(r *run, slot int32, c *choice) {
+func (m *placementSink) take(r *run, slot int32, c *fit.Choice) {
 	node := &m.f.nodes[slot]
-	m.list = append(m.list, Placement{Ask: r.index, NodeID: node.node.GetId(), NodeName: node.node.GetName(), Assignment: r.shared.of(c, node)})
+	m.list = append(m.list, Placement{Ask: r.askIndex, NodeID: node.node.GetId(), NodeName: node.node.GetName(), Assignment: r.assignments.Build(c, node.usage.Machine(), node.node.GetAddress())})
 }
 
-func (m *messages) size() int { return len(m.list) }
+func (m *placementSink) size() int { return len(m.list) }
 
-func (m *messages) back(g *Group, n int) {
+func (m *placementSink) truncate(g *Group, n int) {
 	for _, p := range m.list[n:] {
 		m.f.Undo(g, p)
 	}
 	m.list = m.list[:n]
 }
 
-func (m *messages) has(first int, nodeID string) bool {
+func (m *placementSink) has(first int, nodeID string) bool {
 	if m.on == nil || m.of != first {
 		m.on, m.of = map[string]bool{}, first
 		for i := range m.list[first:] {
@@ -161,7 +160,7 @@ func (m *messages) has(first int, nodeID string) bool {
 	return m.on[nodeID]
 }
 
-// Undo takes a placement of the group back out of the fleet.
+// Undo reverts a placement of the group.
 func (f *Fleet) Undo(g *Group, p Placement) {
 	slot, known := f.slots[p.NodeID]
 	if !known {
@@ -172,87 +171,88 @@ func (f *Fleet) Undo(g *Group, p Placement) {
 	f.count(g.Key, slot, -1)
 }
 
-// placeOne places one instance on the best node that it fits on, and adds it to the
-// fleet; none: it fits on no node. The choice is good until the next fit.
-func (r *run) placeOne() (*choice, int32) {
+// placeOne places one instance on the best node, and returns its choice and slot, or none. The
+// choice is valid until the next fit.
+func (r *run) placeOne() (*fit.Choice, int32) {
 	for {
 		slot := r.next()
 		if slot == none {
-			r.check(none)
+			r.verify(none)
 			return nil, none
 		}
 		node := &r.f.nodes[slot]
-		shadow := r.shadow()
-		choice, fits := r.f.scratch.fit.fit(node.usage, r.g)
+		shadow := r.expected()
+		choice, fits := r.f.scratch.fit.Fit(node.usage, r.g.req)
 		if !fits {
 			r.refuse(slot)
 			continue
 		}
 		r.compare(slot, shadow)
-		r.taken(slot)
+		r.recordPlacement(slot)
 		return choice, slot
 	}
 }
 
-// taken counts an instance on a node, and decides whether that is looked at again.
-func (r *run) taken(slot int32) {
-	r.got++
-	r.f.moved(slot)
+// recordPlacement counts an instance on a node, and decides where the search for the next one
+// continues.
+func (r *run) recordPlacement(slot int32) {
+	r.placed++
+	r.f.usageChanged(slot)
 	if r.own == nil {
 		r.own = r.f.instancesOf(r.g.Key)
 		r.terms.owned(r.f, r.g, r.own)
 	}
 	r.own.add(r.f, slot, 1)
-	if r.got == r.ask.wanted() {
-		return // nobody asks for another
+	if r.placed == r.ask.wanted() {
+		return
 	}
-	if r.terms.seeded() { // that was the first, and has decided; or leanings have changed
+	if r.terms.seeded() { // the first instance chose the domain, or instance affinities changed
 		r.restart()
 	}
 	if r.ask.Nodes != nil {
 		delete(r.only, slot)
 	}
-	if r.g.hosts != nobody || r.ask.Nodes != nil {
+	if r.g.distinctHosts != noScope || r.ask.Nodes != nil {
 		r.mark(slot).excluded = true
 	}
-	atLarge := r.entry != none || r.again != none
-	r.again = none
+	atLarge := r.current != none || r.repeat != none
+	r.repeat = none
 	if r.f.scans || !atLarge {
-		r.behind = true
+		r.stale = true
 		return
 	}
 	term, ok := r.terms.of(slot)
-	next := ok && !r.isExcluded(slot) && (r.terms.s == nil || term == r.terms.top) // it may take the next one, too
+	next := ok && !r.isExcluded(slot) && (r.terms.scores == nil || term == r.terms.top) // the node may take the next instance too
 	switch {
 	case !next && !r.terms.shifting():
-		r.late = true // the others are where they were, and it is none of them
+		r.staleTiers = true // the node drops out, and the order of the others is unchanged
 	case next && !r.rated && r.packs(slot) && !r.terms.moving():
-		// With less left it still comes before all others, wherever the index has it.
-		r.again = slot
+		// The node is now fuller, so it still ranks first, wherever the index has it.
+		r.repeat = slot
 	default:
 		if next && (r.rated || r.packs(slot)) {
-			r.q.from = bound{}
+			r.query.Rewind()
 		}
-		r.behind = true
+		r.stale = true
 	}
 }
 
-// restart works the terms out anew: what speaks for nodes may have grown.
+// restart recomputes the terms, which may have risen.
 func (r *run) restart() {
-	known := r.f.know(r.g)
-	r.terms.start(r.f, known, r.view, r.own, r.ask.wanted()-r.got)
-	r.q.from, r.behind = bound{}, true
-	if len(r.g.leanings) == 0 {
+	known := r.f.cached(r.g)
+	r.terms.start(r.f, known, r.view, r.own, r.ask.wanted()-r.placed)
+	r.query.Rewind()
+	r.stale = true
+	if len(r.g.instanceAffinities) == 0 {
 		return
 	}
-	r.apart, r.gathered = r.apart[:0], false
-	if r.q.x != nil {
-		own, level := r.crowdedAt()
-		r.q.lane = known.laneIn(r.q.x, r.view, own, level)
+	r.unindexed, r.gathered = r.unindexed[:0], false
+	if r.query.Index() != nil {
+		r.selectLane()
 	}
 }
 
-// slotSet gives the slots of the nodes that are known; nil for none.
+// slotSet returns the slots of the known nodes among ids, or nil if ids is empty.
 func (f *Fleet) slotSet(ids []string) map[int32]bool {
 	if len(ids) == 0 {
 		return nil

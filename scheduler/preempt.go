@@ -76,13 +76,13 @@ func (t *Trial) Preempt(ask *Ask, priority uint32) []Way {
 // free. Could examines only that node, so it may report true where Preempt finds nothing.
 func (t *Trial) Could(g *Group, nodeID string, priority uint32, replaces bool) bool {
 	slot, known := t.f.slots[nodeID]
-	if !known || !t.f.static(&g.checks).ok.has(slot) {
+	if !known || !t.f.static(&g.checks).ok.Has(slot) {
 		return false
 	}
 	each := g.LeastUse()
 	s := nodeSearch{t: t, g: g, rights: t.f.rightsOf(g, priority, &each), replaces: replaces, local: true}
 	fits := s.gather(slot) && (s.fits() || len(s.candidates) > 0 && s.trimToPriority())
-	if fits && (g.hosts != nobody || len(g.limits) > 0) {
+	if fits && (g.distinctHosts != noScope || len(g.limits) > 0) {
 		// Only a placement checks the constraints between instances.
 		defer t.undoTo(len(t.steps))
 		for i := range s.candidates {
@@ -166,7 +166,7 @@ func (s *search) next() (Way, bool) {
 // offerOn returns a node's current offer. A node on which the instance fitted all along makes
 // none, because the caller has tried to place it there.
 func (s *search) offerOn(slot int32) (offer, bool) {
-	if !s.view.ok.has(slot) || s.excluded[slot] || s.eligible != nil && !s.eligible[slot] {
+	if !s.view.ok.Has(slot) || s.excluded[slot] || s.eligible != nil && !s.eligible[slot] {
 		return offer{}, false
 	}
 	o, ok := s.node.cheapest(slot)

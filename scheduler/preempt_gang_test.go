@@ -55,9 +55,9 @@ func TestPlaceGangTriesEveryRack(t *testing.T) {
 	if len(placed) != 2 || len(unplaced) > 0 || placed[0].NodeName[0] != 'b' || placed[1].NodeName[0] != 'b' {
 		t.Fatalf("placed %v, unplaced %v", placed, unplaced)
 	}
-	before := fleetWords(c.world)
+	before := formatFleet(c.world)
 	placed, unplaced = PlaceGang(c.f, c.asks("other gang count=3 distinct"+oneRack))
-	if len(placed) > 0 || len(unplaced) != 1 || unplaced[0].Explanation == nil || fleetWords(c.world) != before {
+	if len(placed) > 0 || len(unplaced) != 1 || unplaced[0].Explanation == nil || formatFleet(c.world) != before {
 		t.Fatalf("placed %v, unplaced %v", placed, unplaced)
 	}
 }

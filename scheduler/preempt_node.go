@@ -109,7 +109,7 @@ func (s *nodeSearch) lowerBound(slot int32) (uint32, bool) {
 	for i := range s.ending {
 		milli, memory = milli+s.ending[i].milli, memory+s.ending[i].memory
 	}
-	if milli >= s.g.least && memory >= s.g.total.memory && len(s.ending) > 0 {
+	if milli >= s.g.req.LeastMilli && memory >= s.g.req.Total.Memory && len(s.ending) > 0 {
 		return 0, true
 	}
 	var milliAt, memoryAt [maxPriority + 1]uint64
@@ -124,7 +124,7 @@ func (s *nodeSearch) lowerBound(slot int32) (uint32, bool) {
 		for ; word != 0; word &= word - 1 {
 			p := w<<6 + bits.TrailingZeros64(word)
 			milli, memory = milli+milliAt[p], memory+memoryAt[p]
-			if milli >= s.g.least && memory >= s.g.total.memory {
+			if milli >= s.g.req.LeastMilli && memory >= s.g.req.Total.Memory {
 				return uint32(p), true
 			}
 		}
@@ -164,8 +164,8 @@ func (s *nodeSearch) cheapest(slot int32) (offer, bool) {
 	}
 	if s.amortize {
 		instances := 1
-		if s.g.hosts == nobody && !s.g.sole {
-			s.without(set, func() { instances = s.t.f.fitting(s.u, s.g, s.wanted) })
+		if s.g.distinctHosts == noScope && !s.g.onePerValue {
+			s.without(set, func() { instances = s.t.f.scratch.fit.Count(s.u, s.g.req, s.wanted) })
 		}
 		o.cost.Highest, o.cost.Sum = 0, o.cost.Sum<<10/uint64(max(instances, 1))
 	}
@@ -221,10 +221,10 @@ func (s *nodeSearch) losses(h *Holder) int {
 func (s *nodeSearch) problem() *victim.Node {
 	m, requested := s.u.Machine(), map[string]bool{}
 	var wanted, free uint64 // milli-devices of the requested kinds
-	for i := range s.g.total.devices {
-		d := &s.g.total.devices[i]
-		requested[d.kind] = true
-		wanted += uint64(d.count) * uint64(d.share)
+	for i := range s.g.req.Total.Devices {
+		d := &s.g.req.Total.Devices[i]
+		requested[d.Kind] = true
+		wanted += uint64(d.Count) * uint64(d.Share)
 	}
 	for i := range m.Devices {
 		if requested[m.Devices[i].Kind] {
@@ -233,7 +233,7 @@ func (s *nodeSearch) problem() *victim.Node {
 	}
 	milli, memory := freeCPUAndMemory(s.u)
 	n := &victim.Node{Lacking: victim.Amounts{
-		Milli: saturatingSub(s.g.least, milli), Memory: saturatingSub(s.g.total.memory, memory), Devices: saturatingSub(wanted, free)}}
+		Milli: saturatingSub(s.g.req.LeastMilli, milli), Memory: saturatingSub(s.g.req.Total.Memory, memory), Devices: saturatingSub(wanted, free)}}
 	n.FitsWithout = func(set []int) (fits bool) {
 		s.without(set, func() { fits = s.fits() })
 		return fits

@@ -92,7 +92,7 @@ func (w *world) preempt(name string, o options) {
 }
 
 // drawCrowd draws a tiny fleet that is rather full, with allocations of some priorities.
-func drawCrowd(t *rapid.T) *world {
+func drawBusyFleet(t *rapid.T) *world {
 	w := drawFleet(t)
 	for i := range rapid.IntRange(2, 10).Draw(t, "crowd") {
 		o := drawAsk(t)
@@ -190,7 +190,7 @@ func bruteCost(set []Holder) victim.Cost {
 // could be spared.
 func TestVictimsAreTheCheapest(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := drawCrowd(t)
+		w := drawBusyFleet(t)
 		o := drawAsk(t)
 		o["prio"] = []string{"25"}
 		ask := askOf(w.t, jobOf(w.t, "high", o), o)
@@ -198,7 +198,7 @@ func TestVictimsAreTheCheapest(t *testing.T) {
 			w.f.Undo(ask.Group, placed[0])
 			return
 		}
-		before := fleetWords(w)
+		before := formatFleet(w)
 		_, best, none := bruteBest(w, ask)
 		trial := NewTrial(w.f, w.holders(""), nil)
 		ways := trial.Preempt(ask, ask.Group.Priority)
@@ -214,14 +214,14 @@ func TestVictimsAreTheCheapest(t *testing.T) {
 			t.Fatalf("victims %v on %s cost %+v, the cheapest %+v\n%s", ways[0].Victims, ways[0].NodeName, got, *best, before)
 		}
 		trial.Undo()
-		if after := fleetWords(w); after != before {
+		if after := formatFleet(w); after != before {
 			t.Fatalf("not undone:\n%s\nbefore:\n%s", after, before)
 		}
 		requireMinimal(t, w, ask, ways[0])
 	})
 }
 
-func fleetWords(w *world) string {
+func formatFleet(w *world) string {
 	w.out.Reset()
 	w.draw()
 	return w.out.String()
@@ -292,7 +292,7 @@ func TestManyVictimsAreMinimal(t *testing.T) {
 // The answer depends on the set of holders and nodes, not on their order.
 func TestVictimsAreIndependentOfOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w := drawCrowd(t)
+		w := drawBusyFleet(t)
 		o := drawAsk(t)
 		o["prio"] = []string{"35"}
 		o["count"] = []string{"3"}

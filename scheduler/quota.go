@@ -8,19 +8,20 @@ import (
 	"slices"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler/internal/explain"
 	"github.com/berthd/berth/topology"
 )
 
-// Ledger counts what the allocations of namespaces with a quota hold: those that hold
-// their grant, on nodes that are there. Namespaces without a quota cost nothing. The
-// fleet keeps one, so that nothing is placed that breaks a quota; the FSM keeps one, so
-// that nobody else breaks it. It is not safe for concurrent use.
+// Ledger counts the usage of namespaces with a quota: the grants that their allocations hold on
+// existing nodes. Other namespaces cost nothing. The fleet keeps one so that its placements
+// respect quotas, and the FSM keeps one to enforce them on all others. It is not safe for
+// concurrent use.
 type Ledger struct {
 	accounts map[string]*account
 }
 
-// Open begins to count a namespace, from its allocations on nodes that are there, or
-// changes the quota of one that is counted. Without a quota it is not counted any more.
+// Open sets a namespace's quota. If the namespace was not counted, allocs yields the node and
+// assignment of each of its allocations. A nil quota stops counting it.
 func (l *Ledger) Open(namespace string, quota *berthv1.Quota, allocs iter.Seq2[string, *berthv1.Assignment]) {
 	if quota == nil {
 		delete(l.accounts, namespace)
@@ -40,7 +41,7 @@ func (l *Ledger) Open(namespace string, quota *berthv1.Quota, allocs iter.Seq2[s
 	}
 }
 
-// Counts says whether a namespace has a quota.
+// Counts reports whether a namespace's usage is counted.
 func (l *Ledger) Counts(namespace string) bool { return l.accounts[namespace] != nil }
 
 // Limited reports whether a namespace's quota limits any resource. An empty quota only counts.
@@ -57,10 +58,10 @@ func (l *Ledger) Usage(namespace string) Use {
 	return Use{}
 }
 
-// Namespaces are those that are counted, in order.
+// Namespaces returns the counted namespaces, sorted.
 func (l *Ledger) Namespaces() []string { return slices.Sorted(maps.Keys(l.accounts)) }
 
-// Used is what a namespace that is counted holds.
+// Used returns a namespace's usage as a message, or nil if it is not counted.
 func (l *Ledger) Used(namespace string) *berthv1.Quota {
 	if a := l.accounts[namespace]; a != nil {
 		return a.used.Quota()
@@ -68,7 +69,7 @@ func (l *Ledger) Used(namespace string) *berthv1.Quota {
 	return nil
 }
 
-// Hold counts an assignment that is held on a node.
+// Hold counts an assignment on a node.
 func (l *Ledger) Hold(namespace, node string, a *berthv1.Assignment) {
 	if l.Counts(namespace) {
 		use := UseOf(a)
@@ -76,7 +77,7 @@ func (l *Ledger) Hold(namespace, node string, a *berthv1.Assignment) {
 	}
 }
 
-// Release takes back what Hold counted.
+// Release reverts Hold.
 func (l *Ledger) Release(namespace, node string, a *berthv1.Assignment) {
 	if l.Counts(namespace) {
 		use := UseOf(a)
@@ -84,7 +85,7 @@ func (l *Ledger) Release(namespace, node string, a *berthv1.Assignment) {
 	}
 }
 
-// HoldUse counts what is held on a node; not looked at where the namespace is not counted.
+// HoldUse counts usage on a node. It ignores namespaces that are not counted.
 func (l *Ledger) HoldUse(namespace, node string, use *Use) {
 	acc := l.accounts[namespace]
 	if acc == nil {
@@ -103,7 +104,7 @@ func (l *Ledger) release(namespace, node string, use *Use) {
 	acc := l.accounts[namespace]
 	on := acc.nodes[node]
 	if on == nil {
-		return // gone with its node
+		return // DropNode has already subtracted it
 	}
 	acc.used.sub(use)
 	if on.sub(use); on.Allocs == 0 {
@@ -111,7 +112,7 @@ func (l *Ledger) release(namespace, node string, use *Use) {
 	}
 }
 
-// DropNode forgets what is held on a node.
+// DropNode subtracts all usage on a node.
 func (l *Ledger) DropNode(node string) {
 	for _, acc := range l.accounts {
 		if on := acc.nodes[node]; on != nil {
@@ -124,21 +125,21 @@ func (l *Ledger) DropNode(node string) {
 // LeastUse returns the least quota that an instance of the group uses. It uses more if its
 // exclusive cores have several threads.
 func (g *Group) LeastUse() Use {
-	u := Use{CPUMilli: g.total.leastMilli(), MemoryMiB: g.total.memory, DiskMiB: g.diskMiB, Allocs: 1}
-	for _, h := range g.total.hugepages {
+	u := Use{CPUMilli: g.req.Total.LeastMilli(), MemoryMiB: g.req.Total.Memory, DiskMiB: g.req.DiskMiB, Allocs: 1}
+	for _, h := range g.req.Total.Hugepages {
 		u.MemoryMiB += h.Count * h.SizeKiB / 1024
 	}
-	for _, d := range g.total.devices {
+	for _, d := range g.req.Total.Devices {
 		if u.DevicesMilli == nil {
 			u.DevicesMilli = map[string]uint64{}
 		}
-		u.DevicesMilli[d.kind] += uint64(d.count) * uint64(cmp.Or(d.share, 1000))
+		u.DevicesMilli[d.Kind] += uint64(d.Count) * uint64(cmp.Or(d.Share, 1000))
 	}
 	return u
 }
 
-// SetQuota says what the allocations of a namespace may hold together; nil: no limit.
-// allocs are all those of the namespace, looked at when it had no quota before.
+// SetQuota sets a namespace's quota, or removes it if quota is nil. allocs yields the namespace's
+// allocations, and is used only if it had no quota.
 func (f *Fleet) SetQuota(namespace string, quota *berthv1.Quota, allocs iter.Seq[*berthv1.Alloc]) {
 	f.quotas.Open(namespace, quota, func(yield func(string, *berthv1.Assignment) bool) {
 		for a := range allocs {
@@ -172,7 +173,7 @@ func (f *Fleet) Borrows(asks []*Ask) bool {
 func (f *Fleet) greatestDemandOf(asks []*Ask) Use {
 	demand := demandOf(asks)
 	for _, ask := range asks {
-		if cores := ask.wanted() * ask.Group.total.cores; cores > 0 {
+		if cores := ask.wanted() * ask.Group.req.Total.Cores; cores > 0 {
 			demand.CPUMilli += 1000 * uint64(cores*max(f.refreshCapacity().coreThreads-1, 0))
 		}
 	}
@@ -189,11 +190,11 @@ func (f *Fleet) quotaMayBlock(asks []*Ask) bool {
 	return f.quotas.OverUse(namespace, &demand) != ""
 }
 
-// Quotas is what is counted for quotas; not to be changed.
+// Quotas returns the fleet's ledger, which the caller must not modify.
 func (f *Fleet) Quotas() *Ledger { return &f.quotas }
 
-// quotaRoom is how many instances of an ask its namespace's quota has room for, and why
-// no more: of a gang all or none.
+// quotaRoom returns how many instances of an ask the quota covers, and why it covers no more. For
+// a gang, that is all or none.
 func (f *Fleet) quotaRoom(ask *Ask) (int, string) {
 	wanted, g := ask.wanted(), ask.Group
 	if !f.quotas.Limited(g.Key.Namespace) {
@@ -207,8 +208,7 @@ func (f *Fleet) quotaRoom(ask *Ask) (int, string) {
 	return room, over
 }
 
-// charge counts an instance that was just placed against its namespace's quota. Why it
-// breaks it is the answer; "" when it does not.
+// charge counts a newly placed instance. It returns why that exceeds the quota, or "".
 func (f *Fleet) charge(g *Group, slot int32, grant *topology.Grant) string {
 	if !f.quotas.Counts(g.Key.Namespace) {
 		return ""
@@ -219,19 +219,19 @@ func (f *Fleet) charge(g *Group, slot int32, grant *topology.Grant) string {
 	return over
 }
 
-// overQuota explains what of a group a quota keeps from being placed; why is of the first
-// instance that it kept, where that is only known of it.
+// overQuota explains why the quota blocks left instances. why describes the first blocked one, and
+// is used if their least usage alone would fit.
 func (f *Fleet) overQuota(g *Group, left int, why string) *berthv1.Explanation {
 	least := g.LeastUse()
 	all := least.times(uint64(left))
 	if over := f.quotas.OverUse(g.Key.Namespace, &all); over != "" {
 		why = over
 	}
-	return &berthv1.Explanation{Needs: g.needs(), Failed: []*berthv1.FailedCheck{{Check: quotaCheck, Detail: why}}, Remedies: []string{
-		"end something in namespace " + g.Key.Namespace,
+	return &berthv1.Explanation{Needs: explain.Needs(g.req), Failed: []*berthv1.FailedCheck{{Check: quotaCheck, Detail: why}}, Remedies: []string{
+		"stop a job in namespace " + g.Key.Namespace,
 		fmt.Sprintf("raise the quota: berth namespace apply %s -quota ...", g.Key.Namespace),
 	}}
 }
 
-// quotaCheck is the name of the check against the namespace's quota.
+// quotaCheck is the name of the failed check for an exceeded quota.
 const quotaCheck = "quota"

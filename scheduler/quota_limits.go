@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler/internal/units"
 )
 
 // quotaResource is a resource that a quota can limit.
@@ -54,7 +55,7 @@ func (r quotaResource) add(u *Use, n uint64) {
 func (r quotaResource) format(n uint64) string {
 	switch r {
 	case quotaMemory, quotaDisk:
-		return memoryWords(n)
+		return units.Memory(n)
 	case quotaAllocs:
 		return strconv.FormatUint(n, 10)
 	}
@@ -124,7 +125,7 @@ func (l *Ledger) OverUse(namespace string, more *Use) string {
 		if r.of(more) <= l.available(a, r) {
 			continue
 		}
-		why := fmt.Sprintf("namespace %s: %s of %s %s are used, %s more are asked for",
+		why := fmt.Sprintf("namespace %s: quota exceeded: %s of %s %s in use, %s more requested",
 			namespace, r.format(r.of(&a.used)), r.format(r.of(&a.quota)), r.name, r.format(r.of(more)))
 		if a.borrows {
 			why += fmt.Sprintf(" (limit with borrowing: %s)", r.format(l.limit(a, r)))

@@ -25,7 +25,7 @@ func gpuNodes(t *testing.T) *world {
 	return w
 }
 
-func none0(func(*berthv1.Alloc) bool) {}
+func noAllocs(func(*berthv1.Alloc) bool) {}
 
 // What a quota has no room for is not placed, and the explanation says why.
 func TestQuotaBoundsPlacement(t *testing.T) {
@@ -35,19 +35,19 @@ func TestQuotaBoundsPlacement(t *testing.T) {
 		placed    int
 		why       string
 	}{
-		{"gpus", "count=6 device=gpu,1", &berthv1.Quota{DevicesMilli: map[string]uint64{"gpu": 4000}}, 4, "namespace default: 4 of 4 gpu are used, 2 more are asked for"},
-		{"cpu", "count=4 cpu=1500", &berthv1.Quota{CpuMilli: 3500}, 2, "namespace default: 3 of 3.5 CPU threads are used, 3 more are asked for"},
-		{"cores count with their threads", "count=4 cores=1", &berthv1.Quota{CpuMilli: 5000}, 2, "namespace default: 4 of 5 CPU threads are used, 2 more are asked for"},
-		{"memory and pages", "count=4 mem=100 pages=50", &berthv1.Quota{MemoryMib: 500}, 2, "namespace default: 400 MiB of 500 MiB memory are used, 400 MiB more are asked for"},
-		{"disk", "count=4 disk=100", &berthv1.Quota{DiskMib: 350}, 3, "namespace default: 300 MiB of 350 MiB disk are used, 100 MiB more are asked for"},
-		{"allocs", "count=4", &berthv1.Quota{Allocs: 3}, 3, "namespace default: 3 of 3 allocations are used, 1 more are asked for"},
-		{"gang", "count=4 gang", &berthv1.Quota{Allocs: 3}, 0, "namespace default: 0 of 3 allocations are used, 4 more are asked for"},
+		{"gpus", "count=6 device=gpu,1", &berthv1.Quota{DevicesMilli: map[string]uint64{"gpu": 4000}}, 4, "namespace default: quota exceeded: 4 of 4 gpu in use, 2 more requested"},
+		{"cpu", "count=4 cpu=1500", &berthv1.Quota{CpuMilli: 3500}, 2, "namespace default: quota exceeded: 3 of 3.5 CPU threads in use, 3 more requested"},
+		{"cores count with their threads", "count=4 cores=1", &berthv1.Quota{CpuMilli: 5000}, 2, "namespace default: quota exceeded: 4 of 5 CPU threads in use, 2 more requested"},
+		{"memory and pages", "count=4 mem=100 pages=50", &berthv1.Quota{MemoryMib: 500}, 2, "namespace default: quota exceeded: 400 MiB of 500 MiB memory in use, 400 MiB more requested"},
+		{"disk", "count=4 disk=100", &berthv1.Quota{DiskMib: 350}, 3, "namespace default: quota exceeded: 300 MiB of 350 MiB disk in use, 100 MiB more requested"},
+		{"allocs", "count=4", &berthv1.Quota{Allocs: 3}, 3, "namespace default: quota exceeded: 3 of 3 allocations in use, 1 more requested"},
+		{"gang", "count=4 gang", &berthv1.Quota{Allocs: 3}, 0, "namespace default: quota exceeded: 0 of 3 allocations in use, 4 more requested"},
 		{"no limit", "count=4", &berthv1.Quota{}, 4, ""},
 		{"another limit", "count=4", &berthv1.Quota{DevicesMilli: map[string]uint64{"gpu": 1}}, 4, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := gpuNodes(t)
-			w.f.SetQuota("default", c.quota, none0)
+			w.f.SetQuota("default", c.quota, noAllocs)
 			o := parseOptions(strings.Fields(c.ask))
 			job := jobOf(t, "job", o)
 			placed, unplaced := Place(w.f, []*Ask{askOf(t, job, o)})
@@ -93,7 +93,7 @@ func TestNoPreemptionOverQuota(t *testing.T) {
 	high := parseOptions(strings.Fields("count=3 device=gpu,1 prio=90"))
 	job := jobOf(t, "high", high)
 	job.Namespace = "team"
-	w.f.SetQuota("team", &berthv1.Quota{DevicesMilli: map[string]uint64{"gpu": 2000}}, none0)
+	w.f.SetQuota("team", &berthv1.Quota{DevicesMilli: map[string]uint64{"gpu": 2000}}, noAllocs)
 	trial := NewTrial(w.f, on, func(GroupKey) int { return 100 })
 	if ways := trial.Preempt(askOf(t, job, high), 90); len(ways) != 2 {
 		t.Errorf("%d ways for a quota of 2", len(ways))

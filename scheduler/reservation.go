@@ -7,17 +7,17 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// ReservationHolds says whether a reservation keeps others off its nodes at a time.
+// ReservationHolds reports whether a reservation is active at a time.
 func ReservationHolds(r *berthv1.Reservation, now time.Time) bool {
 	return !(r.GetStartTime() != nil && now.Before(r.GetStartTime().AsTime())) && !ReservationOver(r, now)
 }
 
-// ReservationOver says whether a reservation has ended.
+// ReservationOver reports whether a reservation has expired.
 func ReservationOver(r *berthv1.Reservation, now time.Time) bool {
 	return r.GetEndTime() != nil && !now.Before(r.GetEndTime().AsTime())
 }
 
-// ReservationChange is when a reservation next begins or ends; zero: never again.
+// ReservationChange returns when a reservation next starts or ends, or zero if it never does.
 func ReservationChange(r *berthv1.Reservation, now time.Time) time.Time {
 	if start := r.GetStartTime(); start != nil && now.Before(start.AsTime()) {
 		return start.AsTime()
@@ -28,13 +28,12 @@ func ReservationChange(r *berthv1.Reservation, now time.Time) time.Time {
 	return time.Time{}
 }
 
-// ReservationAllows says whether a job may use a reservation.
+// ReservationAllows reports whether a job may use a reservation.
 func ReservationAllows(r *berthv1.Reservation, namespace, job string) bool {
 	return slices.Contains(r.GetNamespaces(), namespace) || slices.Contains(r.GetJobs(), namespace+"/"+job)
 }
 
-// ReservationsOverlap says whether two reservations want one node at the same time, and
-// which.
+// ReservationsOverlap returns a node that two reservations claim at the same time, if any.
 func ReservationsOverlap(a, b *berthv1.Reservation) (nodeID string, overlap bool) {
 	before := func(x, y *berthv1.Reservation) bool { // x ends before y begins
 		return x.GetEndTime() != nil && y.GetStartTime() != nil && !x.GetEndTime().AsTime().After(y.GetStartTime().AsTime())
@@ -50,28 +49,28 @@ func ReservationsOverlap(a, b *berthv1.Reservation) (nodeID string, overlap bool
 	return "", false
 }
 
-// ReservationRefuses says in words why an allocation of a job may not be placed on a
-// node that is reserved so (nil: not at all); "" when it may.
+// ReservationRefuses returns why a job may not use a node with the given reservation, which may be
+// nil. It returns "" if the job may.
 func ReservationRefuses(reserved *berthv1.Reservation, job *berthv1.Job) string {
-	c := claim{name: job.GetReservation(), namespace: job.GetNamespace(), job: job.GetName()}
+	c := reservationClaim{name: job.GetReservation(), namespace: job.GetNamespace(), job: job.GetName()}
 	return c.refused(reserved)
 }
 
-// claim is what a job says of reservations. Groups of jobs that name none share a view
-// of the fleet.
-type claim struct {
-	name           string // "": only nodes that nobody reserved
-	namespace, job string // of a job that names one
+// reservationClaim is the reservation that a job names. It is zero for jobs that name none, so
+// that those share a view.
+type reservationClaim struct {
+	name           string // if empty, only unreserved nodes qualify
+	namespace, job string
 }
 
-func newClaim(job *berthv1.Job) claim {
+func newReservationClaim(job *berthv1.Job) reservationClaim {
 	if job.GetReservation() == "" {
-		return claim{}
+		return reservationClaim{}
 	}
-	return claim{job.GetReservation(), job.GetNamespace(), job.GetName()}
+	return reservationClaim{job.GetReservation(), job.GetNamespace(), job.GetName()}
 }
 
-func (c claim) refused(reserved *berthv1.Reservation) string {
+func (c reservationClaim) refused(reserved *berthv1.Reservation) string {
 	switch {
 	case reserved == nil && c.name == "":
 		return ""
@@ -80,14 +79,13 @@ func (c claim) refused(reserved *berthv1.Reservation) string {
 	case c.name == "":
 		return "reserved by " + reserved.GetName()
 	case !ReservationAllows(reserved, c.namespace, c.job):
-		return "reservation " + c.name + " is not for this job"
+		return "reservation " + c.name + " does not permit this job"
 	}
 	return ""
 }
 
-// Reserve says which reservations hold now: those nodes take nothing new but what names
-// the reservation. It replaces what was said before, and gives the ids of the nodes for
-// which that is something else, in order.
+// Reserve replaces the active reservations. Their nodes accept new instances only from jobs that
+// name them. It returns the sorted IDs of the nodes whose reservation changed.
 func (f *Fleet) Reserve(holding []*berthv1.Reservation) (changed []string) {
 	now := map[string]*berthv1.Reservation{}
 	for _, r := range holding {
@@ -116,7 +114,7 @@ func (f *Fleet) Reserve(holding []*berthv1.Reservation) (changed []string) {
 	return changed
 }
 
-// touchNode has the static checks of a node made anew.
+// touchNode records a static change to a node.
 func (f *Fleet) touchNode(id string) {
 	if slot, known := f.slots[id]; known {
 		f.touch(slot)

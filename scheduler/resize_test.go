@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler/internal/fit"
 )
 
 // resizeWorld is a node with an instance of a group on it.
@@ -149,7 +150,7 @@ func TestInProportion(t *testing.T) {
 		for _, n := range by {
 			sum += n
 		}
-		for k, n := range inProportion(total, by) {
+		for k, n := range fit.InProportion(total, by) {
 			got += n
 			exact := float64(total) / float64(len(by))
 			if sum > 0 {

@@ -1,35 +1,33 @@
 package scheduler
 
-// Sampler gives slots of nodes to look at.
+// Sampler yields the slots of the nodes to consider.
 type Sampler interface {
-	// Start begins with a new instance, on a fleet of so many slots.
+	// Start begins the sample for a new instance, on a fleet with the given number of slots.
 	Start(slots int)
-	// Next is another slot; false: there are no more.
+	// Next returns another slot, or false if none is left.
 	Next() (slot int32, more bool)
 }
 
-// PlaceSampled is PlaceInto for one ask that places each instance on the best of the first
-// most nodes that it fits on, of those that the sampler gives. It is how schedulers place
-// that look at a part of the fleet only: Berth compares itself with them (sim bench), and
-// never places that way. It asks no index, and gives no explanation. Quotas and Ask.Nodes
-// are not looked at.
+// PlaceSampled is like PlaceInto for one ask, but places each instance on the best of the first
+// most sampled nodes that fit. It models sampling schedulers for berth sim bench; servers never
+// use it. It uses no index, returns no explanation, and ignores quotas and Ask.Nodes.
 func PlaceSampled(res *Result, f *Fleet, ask *Ask, most int, from Sampler) {
 	res.start(f)
 	was := f.scans
 	f.scans = true
 	defer func() { f.scans = was }()
-	for r := f.run(ask, 0); r.got < ask.Count; {
+	for r := f.run(ask, 0); r.placed < ask.Count; {
 		slot := r.sample(most, from)
 		if slot == none {
 			return
 		}
-		choice, _ := f.scratch.fit.fit(f.nodes[slot].usage, r.g)
-		r.taken(slot)
+		choice, _ := f.scratch.fit.Fit(f.nodes[slot].usage, r.g.req)
+		r.recordPlacement(slot)
 		res.take(r, slot, choice)
 	}
 }
 
-// sample is the best of the first most nodes that an instance fits on; none: there is none.
+// sample returns the best of the first most nodes that fit, or none.
 func (r *run) sample(most int, from Sampler) int32 {
 	best := rank{slot: none}
 	from.Start(len(r.f.nodes))
@@ -38,7 +36,7 @@ func (r *run) sample(most int, from Sampler) int32 {
 		if !more {
 			break
 		}
-		if !r.view.ok.has(slot) || r.isExcluded(slot) || !r.f.fits(slot, r.g) {
+		if !r.view.ok.Has(slot) || r.isExcluded(slot) || !r.f.fitsOn(r.f.nodes[slot].usage, r.g) {
 			continue
 		}
 		fits++

@@ -1,60 +1,51 @@
 package scheduler
 
-// The full scan looks at every node for every instance. It is what the index must agree
-// with: the oracle of the tests and of berth sim bench -verify, and one of the schedulers
-// that the bench compares Berth with.
+import "github.com/berthd/berth/topology"
 
-// Scan has the fleet place by a full scan, or by its index again.
+// The full scan visits every node for every instance. It is the oracle for the index in tests and
+// in berth sim bench -verify, and a baseline in that benchmark.
+
+// Scan switches between placing by a full scan and by the index.
 func (f *Fleet) Scan(on bool) { f.scans = on }
 
-// Verify has every placement by the index compared with what a full scan finds, or no
-// more. It makes placements as slow as the scan.
+// Verify sets whether every placement is compared with a full scan, which makes it as slow as one.
 func (f *Fleet) Verify(on bool) { f.verifies = on }
 
-// Mismatches is how many placements since the fleet was made were not what the full scan
-// found.
+// Mismatches returns the number of verified placements that differed from the full scan.
 func (f *Fleet) Mismatches() int { return f.mismatches }
 
-// scan is the best node by a look at all of them; none: an instance fits nowhere.
+// scan returns the best node that fits, or none.
 func (r *run) scan() int32 {
 	best := rank{slot: none}
 	for slot := range int32(len(r.f.nodes)) {
-		if !r.view.ok.has(slot) || r.isExcluded(slot) || r.only != nil && !r.only[slot] {
+		if !r.view.ok.Has(slot) || r.isExcluded(slot) || r.only != nil && !r.only[slot] {
 			continue
 		}
 		at, ok := r.rank(slot)
-		if ok && (best.slot == none || r.f.better(&at, &best)) && r.f.fits(slot, r.g) {
+		if ok && (best.slot == none || r.f.better(&at, &best)) && r.f.fitsOn(r.f.nodes[slot].usage, r.g) {
 			best = at
 		}
 	}
 	return best.slot
 }
 
-// fits says whether a node has room for an instance now.
-func (f *Fleet) fits(slot int32, g *Group) bool {
-	usage := f.nodes[slot].usage
-	choice, fits := f.scratch.fit.fit(usage, g)
-	if fits {
-		usage.Remove(&choice.grant)
-	}
-	return fits
-}
-
-// shadow is what the full scan finds, where placements are verified.
-func (r *run) shadow() int32 {
+// expected returns the result of the full scan if placements are verified.
+func (r *run) expected() int32 {
 	if !r.f.verifies || r.f.scans {
 		return none
 	}
 	return r.scan()
 }
 
-// compare counts a placement that the full scan would not have made; none: nothing was
-// placed.
+// compare counts a mismatch if a verified placement differs from the expected slot.
 func (r *run) compare(slot, shadow int32) {
 	if r.f.verifies && !r.f.scans && slot != shadow {
 		r.f.mismatches++
 	}
 }
 
-// check compares a vain search.
-func (r *run) check(slot int32) { r.compare(slot, r.shadow()) }
+// verify compares a result with the full scan.
+func (r *run) verify(slot int32) { r.compare(slot, r.expected()) }
+
+// fitsOn reports whether an instance of the group fits in a node's free capacity.
+func (f *Fleet) fitsOn(u *topology.Usage, g *Group) bool { return f.scratch.fit.Fits(u, g.req) }

@@ -87,7 +87,7 @@ func BenchmarkSideBySide(b *testing.B) {
 					o := options{"type": {"service"}, "cpu": {"10"}, "mem": {"16"}, "count": {fmt.Sprint(each)}}
 					groups = append(groups, askOf(b, jobOf(b, fmt.Sprint("s", i), o), o).Group)
 				}
-				before := l.looked().entries
+				before := l.looked().Entries
 				for range each / slice {
 					for _, g := range groups {
 						start := cpuTime()
@@ -95,7 +95,7 @@ func BenchmarkSideBySide(b *testing.B) {
 						spent += cpuTime() - start
 					}
 				}
-				entries += l.looked().entries - before
+				entries += l.looked().Entries - before
 			}
 			b.ReportMetric(float64(spent)/float64(n), "place-cpu-ns/op")
 			b.ReportMetric(float64(entries)/float64(n), "entries/op")

@@ -6,39 +6,41 @@ import (
 	"strings"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler/internal/constraint"
+	"github.com/berthd/berth/scheduler/internal/explain"
 )
 
-// AllPools as a job's node pool means every pool.
+// AllPools is the node pool of a job that may use every pool.
 const (
 	AllPools    = "all"
 	defaultPool = "default"
 )
 
-// staticChecks are what a node meets or not by itself, whatever is placed on it. Groups
-// with the same key share one cached view of the fleet.
+// staticChecks are the checks that depend only on the node, not on its allocations. Groups with
+// the same key share a cached view.
 type staticChecks struct {
 	pool        string
 	archs       []string
 	drivers     []string
 	volumes     []*berthv1.VolumeGrant
 	network     string // mode; empty for the host's network
-	constraints []check
+	constraints []constraint.Check
 	affinities  []affinity
 	tolerations []toleration
 	weighted    []string // architectures with a weight; the others are avoided
-	claim       claim
+	reservation reservationClaim
 	features    berthv1.Requirement  // of the agent
 	machine     *berthv1.MachineNeed // nil unless the group needs a bare-metal machine
 	key         string
 }
 
 type affinity struct {
-	check
+	constraint.Check
 	weight int32
 }
 
 func newStaticChecks(job *berthv1.Job, drivers map[string]bool) staticChecks {
-	s := staticChecks{pool: job.GetNodePool(), archs: slices.Sorted(slices.Values(job.GetArch())), claim: newClaim(job)}
+	s := staticChecks{pool: job.GetNodePool(), archs: slices.Sorted(slices.Values(job.GetArch())), reservation: newReservationClaim(job)}
 	if s.pool == "" {
 		s.pool = defaultPool
 	}
@@ -49,11 +51,11 @@ func newStaticChecks(job *berthv1.Job, drivers map[string]bool) staticChecks {
 	return s
 }
 
-// seal makes the key: everything that the checks depend on.
-func (s *staticChecks) seal() {
+// computeKey sets key, which covers everything that the checks depend on.
+func (s *staticChecks) computeKey() {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%q %q %q %q %q %q", s.pool, s.archs, s.drivers, s.weighted,
-		[]string{s.claim.name, s.claim.namespace, s.claim.job}, s.tolerationKey())
+		[]string{s.reservation.name, s.reservation.namespace, s.reservation.job}, s.tolerationKey())
 	if s.features.Level > 0 {
 		fmt.Fprintf(&b, " %v", s.features)
 	}
@@ -67,16 +69,16 @@ func (s *staticChecks) seal() {
 		fmt.Fprintf(&b, " network=%q", s.network)
 	}
 	for _, c := range s.constraints {
-		fmt.Fprintf(&b, " %q", c.text)
+		fmt.Fprintf(&b, " %q", c.Text)
 	}
 	for _, a := range s.affinities {
-		fmt.Fprintf(&b, " %q%+d", a.text, a.weight)
+		fmt.Fprintf(&b, " %q%+d", a.Text, a.weight)
 	}
 	s.key = b.String()
 }
 
-// failures yields each check that a node fails, by its name and in words, in the order
-// in which they count. reserved is the reservation that holds on it; nil: none.
+// failures yields the name and description of each check that a node fails, in order of
+// precedence. reserved is the node's active reservation, or nil.
 func (s *staticChecks) failures(n *berthv1.Node, reserved *berthv1.Reservation, yield func(name, detail string) bool) {
 	if n.GetStatus() != berthv1.Node_ready && !yield("status", "node is "+n.GetStatus().String()) {
 		return
@@ -113,16 +115,16 @@ func (s *staticChecks) failures(n *berthv1.Node, reserved *berthv1.Reservation, 
 	}
 	for i := range s.constraints {
 		c := &s.constraints[i]
-		if v, has := attributeOf(n, c.attribute); !c.ok(v, has) && !yield("constraint", c.detail) {
+		if v, has := constraint.NodeAttribute(n, c.Attribute); !c.Match(v, has) && !yield("constraint", c.Detail) {
 			return
 		}
 	}
 	for t := range s.intolerable(n, berthv1.Taint_keep_off) {
-		if !yield("taint", taintDetail+taintWords(t)) {
+		if !yield("taint", explain.TaintPrefix+formatTaint(t)) {
 			return
 		}
 	}
-	if why := s.claim.refused(reserved); why != "" {
+	if why := s.reservation.refused(reserved); why != "" {
 		yield("reservation", why)
 	}
 }
@@ -136,11 +138,11 @@ func (s *staticChecks) ok(n *berthv1.Node, reserved *berthv1.Reservation) bool {
 	return ok
 }
 
-// common gives the checks without constraints and affinities: what most jobs of a cluster share.
+// common returns the checks without constraints and affinities, which most jobs share.
 func (s *staticChecks) common() *staticChecks {
 	c := *s
 	c.constraints, c.affinities = nil, nil
-	c.seal()
+	c.computeKey()
 	return &c
 }
 

@@ -1,10 +1,13 @@
 package scheduler
 
-import berthv1 "github.com/berthd/berth/proto/berth/v1"
+import (
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
 
-// strategy is how a group's nodes are chosen, where its job says so.
+// strategy is a job's placement strategy.
 type strategy struct {
-	own  bool // else as the cluster is configured
+	own  bool // false uses the cluster's
 	kind berthv1.SchedulerConfig_Strategy
 }
 
@@ -14,12 +17,12 @@ func compileStrategy(s string) (strategy, error) {
 	}
 	kind, known := berthv1.SchedulerConfig_Strategy_value[s]
 	if !known {
-		return strategy{}, invalid("strategy", "%q is neither \"binpack\" nor \"spread\"", s)
+		return strategy{}, problem.New(problem.Invalid, "strategy", "must be \"binpack\" or \"spread\", got %q", s)
 	}
 	return strategy{own: true, kind: berthv1.SchedulerConfig_Strategy(kind)}, nil
 }
 
-// of is the strategy on a fleet that is configured so.
+// of returns the effective strategy, given the cluster's.
 func (s strategy) of(cluster berthv1.SchedulerConfig_Strategy) berthv1.SchedulerConfig_Strategy {
 	if s.own {
 		return s.kind

@@ -2,7 +2,6 @@ package scheduler
 
 import (
 	"cmp"
-	"fmt"
 	"iter"
 	"slices"
 	"strconv"
@@ -11,10 +10,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// toleration is a compiled toleration: which taints a group does not mind.
+// toleration is a compiled toleration.
 type toleration struct {
 	key, value string
-	exists     bool // whatever the value; with an empty key: every taint
+	exists     bool // match any value, or any taint if key is empty
 }
 
 func (t toleration) tolerates(taint *berthv1.Taint) bool {
@@ -24,8 +23,7 @@ func (t toleration) tolerates(taint *berthv1.Taint) bool {
 	return t.key == taint.GetKey() && t.value == taint.GetValue()
 }
 
-// compileTolerations sorts them and leaves out what is there twice, so that groups that
-// tolerate the same share a view of the fleet.
+// compileTolerations sorts and deduplicates tolerations, so that equivalent groups share a view.
 func compileTolerations(list []*berthv1.Toleration) []toleration {
 	var out []toleration
 	for _, t := range list {
@@ -58,7 +56,7 @@ func taintsOf(n *berthv1.Node) iter.Seq[*berthv1.Taint] {
 	}
 }
 
-// intolerable yields the taints of a node of one effect that are not tolerated.
+// intolerable yields the node's taints with the given effect that are not tolerated.
 func (s *staticChecks) intolerable(n *berthv1.Node, effect berthv1.Taint_Effect) iter.Seq[*berthv1.Taint] {
 	return func(yield func(*berthv1.Taint) bool) {
 		for t := range taintsOf(n) {
@@ -72,8 +70,8 @@ func (s *staticChecks) intolerable(n *berthv1.Node, effect berthv1.Taint_Effect)
 	}
 }
 
-// avoids says that a node is taken only where no other fits: it has a taint for that
-// which is not tolerated, or an architecture that got no weight.
+// avoids reports whether a node is a last resort, for example because of an avoid taint or an
+// architecture without a weight.
 func (s *staticChecks) avoids(n *berthv1.Node) bool {
 	if s.machine.Avoids(n) || len(s.weighted) > 0 && !slices.Contains(s.weighted, n.GetArch()) {
 		return true
@@ -84,22 +82,7 @@ func (s *staticChecks) avoids(n *berthv1.Node) bool {
 	return false
 }
 
-// taintWords is a taint as people write it: "dedicated=web".
-func taintWords(t *berthv1.Taint) string {
+// formatTaint returns a taint as users write it: "dedicated=web".
+func formatTaint(t *berthv1.Taint) string {
 	return strings.TrimSuffix(t.GetKey()+"="+t.GetValue(), "=")
 }
-
-// tolerationFor is what a job would say to tolerate the taint of a failed check.
-func tolerationFor(detail string) string {
-	key, value, valued := strings.Cut(strings.TrimPrefix(detail, taintDetail), "=")
-	if !valued {
-		return fmt.Sprintf("toleration { key = %q }", key)
-	}
-	return fmt.Sprintf("toleration { key = %q, value = %q }", key, value)
-}
-
-// taintDetail begins the words of a taint that is not tolerated.
-const taintDetail = "taint "
-
-// diskPressureDetail is the failed check of a node under disk pressure.
-const diskPressureDetail = taintDetail + berthv1.TaintDiskPressure

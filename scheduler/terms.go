@@ -5,15 +5,14 @@ import (
 	"slices"
 )
 
-// terms are a group's terms while an ask is placed.
+// terms tracks a group's terms and limits while an ask is placed. See score.go for what a term is.
 type terms struct {
-	s      *standing // nil: all nodes are alike, as far as the limits let them
-	limits []counted
-	room   [][]int64 // see seed
-	peak   int64     // no term is above it
-	// top is the term that is looked at; level is how many own instances the nodes have
-	// that have it, where that is the same for all (else mixed). under: whatever has a term
-	// from there on has nothing left.
+	scores *domainScores // nil if all nodes have the same term
+	limits []limitCounter
+	seeds  [][]int64 // see seed
+	peak   int64     // upper bound of all terms
+	// top is the term being searched, and level its nodes' common number of own instances, or
+	// mixed. All tiers with a term of at least under are exhausted.
 	top   int64
 	level int32
 	under int64
@@ -22,9 +21,8 @@ type terms struct {
 	confined bool
 }
 
-// counted is a limit with the counters that it is about. Where each node has a value of
-// its own, counting by value is counting by node.
-type counted struct {
+// limitCounter is a limit with its counters. If every node has a unique value, it counts by node.
+type limitCounter struct {
 	*limit
 	column *column
 	byNode bool
@@ -32,17 +30,17 @@ type counted struct {
 	all    []*instances
 }
 
-// start works the terms out for the instances that there are.
-func (t *terms) start(f *Fleet, k *knownGroup, v *staticView, own *instances, wanted int) {
+// start computes the terms for the current instances.
+func (t *terms) start(f *Fleet, k *cachedGroup, v *staticView, own *instances, wanted int) {
 	t.count(f, k.g)
-	t.s = f.standingOf(k, v, own, wanted, t.seed(f, k.g, v, wanted))
+	t.scores = f.scoresOf(k, v, own, wanted, t.seed(f, k.g, v, wanted))
 	t.peak, t.top, t.level, t.under = 0, math.MinInt64, mixed, math.MaxInt64
-	if t.s != nil {
+	if t.scores != nil {
 		t.peak, _ = t.best()
 	}
 }
 
-// count finds the counters of the limits.
+// count looks up the counters of the limits.
 func (t *terms) count(f *Fleet, g *Group) {
 	t.limits = resize(t.limits, len(g.limits))
 	for k := range g.limits {
@@ -65,7 +63,7 @@ func (t *terms) count(f *Fleet, g *Group) {
 	}
 }
 
-// resize gives a slice of n with the memory and the content of s, as far as they go.
+// resize returns s with length n. It keeps the content of s up to its capacity.
 func resize[T any](s []T, n int) []T {
 	if n <= cap(s) {
 		return s[:n]
@@ -73,8 +71,8 @@ func resize[T any](s []T, n int) []T {
 	return slices.Grow(s[:cap(s)], n-cap(s))[:n]
 }
 
-// closes says that the limit lets no more instances onto a value.
-func (c *counted) closes(value int32) bool {
+// closes reports whether the limit permits no further instance in a value.
+func (c *limitCounter) closes(value int32) bool {
 	count := int32(0)
 	for _, t := range c.by {
 		count += t.counts[value]
@@ -82,86 +80,94 @@ func (c *counted) closes(value int32) bool {
 	return value == 0 || c.full(count, c.number())
 }
 
-// keepsOff says that the limit lets no more instances onto a node.
-func (c *counted) keepsOff(slot int32) bool {
+// excludes reports whether the limit permits no further instance on a node.
+func (c *limitCounter) excludes(slot int32) bool {
 	if !c.byNode {
 		return c.closes(c.column.ofSlot[slot])
 	}
 	count := int32(0)
 	for _, i := range c.all {
-		count += i.on.at(slot)
+		count += i.on.At(slot)
 	}
 	return c.full(count, c.number())
 }
 
-// number is how many instances the limit counts, wherever they are.
-func (c *counted) number() (all int32) {
+// number returns the total of the instances that the limit counts.
+func (c *limitCounter) number() (all int32) {
 	for _, i := range c.all {
 		all += int32(i.sum())
 	}
 	return all
 }
 
-// full is the reached limit that keeps a node out; nil: none.
+// full returns a limit that excludes the node, or nil.
 func (t *terms) full(slot int32) *limit {
 	for k := range t.limits {
-		if c := &t.limits[k]; c.keepsOff(slot) {
+		if c := &t.limits[k]; c.excludes(slot) {
 			return c.limit
 		}
 	}
 	return nil
 }
 
-// owned has the counters of the group's own instances found, which are there from now on.
+// owned attaches the group's counters once its first instance has created them.
 func (t *terms) owned(f *Fleet, g *Group, own *instances) {
 	t.count(f, g)
-	if t.s != nil {
-		t.s.belong(own)
+	if t.scores != nil {
+		t.scores.track(own)
 	}
 }
 
-// seeded says that the first of who lie together was still to come.
-func (t *terms) seeded() bool { return t.s != nil && t.s.seeded }
+// seeded reports whether the terms include seeds, which the next placement invalidates.
+func (t *terms) seeded() bool { return t.scores != nil && t.scores.seeded }
 
-// moving says that terms change with every instance.
+// moving reports whether each placement changes a term.
 func (t *terms) moving() bool {
-	return t.shifting() || t.s != nil && t.s.counted
+	return t.shifting() || t.scores != nil && t.scores.counted
 }
 
-// shifting says that an instance changes the terms of other nodes than its own.
+// shifting reports whether a placement changes the terms of other nodes.
 func (t *terms) shifting() bool {
-	return len(t.limits) > 0 || t.s != nil && len(t.s.d.columns) > 0
+	return len(t.limits) > 0 || t.scores != nil && len(t.scores.d.columns) > 0
 }
 
-// of is the term of a node; false: it takes no more.
+// of returns a node's term, or false if it takes no more instances.
 func (t *terms) of(slot int32) (int64, bool) {
 	if len(t.limits) > 0 && t.full(slot) != nil {
 		return 0, false
 	}
-	if t.s == nil {
+	if t.scores == nil {
 		return 0, true
 	}
-	term := t.s.of(slot)
+	term := t.scores.of(slot)
 	return term, term != closed
 }
 
-// admits says whether a node has the term that is looked at.
+// admits reports whether a node is in the current tier and within all limits.
 func (t *terms) admits(slot int32) bool {
-	if s := t.s; s != nil && s.counted && t.level != mixed && !s.own.is(slot, t.level) {
+	if s := t.scores; s != nil && s.counted && t.level != mixed && !s.own.is(slot, t.level) {
 		return false
 	}
-	return (t.s == nil || t.s.of(slot) == t.top) && (len(t.limits) == 0 || t.full(slot) == nil)
+	return (t.scores == nil || t.scores.of(slot) == t.top) && (len(t.limits) == 0 || t.full(slot) == nil)
 }
 
-// best finds the highest term that anything is left at; false: there is none.
+// best selects the highest tier that is not exhausted, and returns its term.
 func (t *terms) best() (int64, bool) {
-	i := t.s.below(t.under)
-	if i == len(t.s.stairs) {
+	i := t.scores.below(t.under)
+	if i == len(t.scores.tiers) {
 		return 0, false
 	}
-	t.top, t.level = t.s.stairs[i].term, t.s.stairs[i].level
+	t.top, t.level = t.scores.tiers[i].term, t.scores.tiers[i].level
 	return t.top, true
 }
 
-// exhaust notes that nothing is left at the top.
+// exhaust marks the current tier as exhausted.
 func (t *terms) exhaust() { t.under = t.top }
+
+// one returns 1 for true and 0 for false.
+func one(is bool) (n uint32) {
+	if is {
+		n = 1
+	}
+	return n
+}

@@ -119,7 +119,7 @@ func (w *world) run(line string) {
 		fmt.Fprintf(&w.out, "> %s\n", line)
 		w.ask(fields[1], parseOptions(fields[2:]))
 	case "demand":
-		w.demandWords(fields[1], parseOptions(fields[2:]))
+		w.demand(fields[1], parseOptions(fields[2:]))
 	case "release":
 		fmt.Fprintf(&w.out, "> %s\n", line)
 		w.release(fields[1], fields[2])
@@ -318,7 +318,7 @@ func (w *world) ask(name string, o options) {
 	w.know(job)
 	placed, unplaced := Place(w.f, []*Ask{askOf(w.t, job, o)})
 	for _, p := range placed {
-		fmt.Fprintf(&w.out, "%s  %s\n", p.NodeName, assignmentWords(p.Assignment))
+		fmt.Fprintf(&w.out, "%s  %s\n", p.NodeName, formatAssignment(p.Assignment))
 		w.placed = append(w.placed, &berthv1.Alloc{NodeId: p.NodeID, Namespace: "default", Job: name, Group: name, Assignment: p.Assignment})
 	}
 	for _, u := range unplaced {
@@ -340,7 +340,7 @@ func (w *world) ask(name string, o options) {
 	}
 }
 
-func assignmentWords(a *berthv1.Assignment) string {
+func formatAssignment(a *berthv1.Assignment) string {
 	var words []string
 	for _, t := range a.GetTasks() {
 		for _, c := range t.GetCells() {

@@ -6,18 +6,18 @@ import (
 	"slices"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler/internal/constraint"
 	"github.com/berthd/berth/topology"
 )
 
-// Use is what allocations hold together, counted as quotas count it: CPU in thousandths
-// of a thread (an exclusive core counts with all its threads), memory with hugepages,
-// devices by kind in thousandths.
+// Use is an amount of resources in the units of quotas. CPU is in millicores, and an exclusive
+// core counts all its threads. Memory includes hugepages. Devices are in thousandths, by kind.
 type Use struct {
 	CPUMilli, MemoryMiB, DiskMiB, Allocs uint64
 	DevicesMilli                         map[string]uint64
 }
 
-// UseOf is what an assignment holds.
+// UseOf returns the usage of an assignment.
 func UseOf(a *berthv1.Assignment) Use {
 	u := Use{Allocs: 1, DiskMiB: a.GetDiskMib()}
 	for _, task := range a.GetTasks() {
@@ -40,7 +40,7 @@ func UseOf(a *berthv1.Assignment) Use {
 	return u
 }
 
-// useOfGrant is what a grant on a machine holds.
+// useOfGrant returns the usage of a grant.
 func useOfGrant(m *topology.Machine, g *topology.Grant) Use {
 	u := Use{Allocs: 1, DiskMiB: g.DiskMiB}
 	for i := range g.Cells {
@@ -66,7 +66,7 @@ func (u *Use) device(kind string, n uint64) {
 	u.DevicesMilli[kind] += n
 }
 
-// Add counts what another use counts.
+// Add adds o to u.
 func (u *Use) Add(o Use) {
 	u.CPUMilli, u.MemoryMiB, u.DiskMiB, u.Allocs = u.CPUMilli+o.CPUMilli, u.MemoryMiB+o.MemoryMiB, u.DiskMiB+o.DiskMiB, u.Allocs+o.Allocs
 	for kind, n := range o.DevicesMilli {
@@ -74,7 +74,7 @@ func (u *Use) Add(o Use) {
 	}
 }
 
-// sub takes out what was added.
+// sub reverts Add.
 func (u *Use) sub(o *Use) {
 	u.CPUMilli, u.MemoryMiB, u.DiskMiB, u.Allocs = u.CPUMilli-o.CPUMilli, u.MemoryMiB-o.MemoryMiB, u.DiskMiB-o.DiskMiB, u.Allocs-o.Allocs
 	for kind, n := range o.DevicesMilli {
@@ -106,7 +106,7 @@ func (u *Use) overlaps(o *Use) bool {
 
 func (u *Use) empty() bool { return !u.overlaps(u) }
 
-// times is n times as much.
+// times returns n times u.
 func (u *Use) times(n uint64) Use {
 	out := Use{CPUMilli: u.CPUMilli * n, MemoryMiB: u.MemoryMiB * n, DiskMiB: u.DiskMiB * n, Allocs: u.Allocs * n}
 	for kind, share := range u.DevicesMilli {
@@ -115,24 +115,24 @@ func (u *Use) times(n uint64) Use {
 	return out
 }
 
-// Quota gives a use in the terms of a quota.
+// Quota returns the usage as a Quota message.
 func (u *Use) Quota() *berthv1.Quota {
 	return &berthv1.Quota{CpuMilli: u.CPUMilli, MemoryMib: u.MemoryMiB, DiskMib: u.DiskMiB, Allocs: u.Allocs, DevicesMilli: maps.Clone(u.DevicesMilli)}
 }
 
-// Emptiest gives the ids of the nodes that are ready and eligible, in the pool ("" is the
-// default one) and meet the constraints: those with the fewest allocations first, then
-// with the least CPU and memory granted, then by name.
+// Emptiest returns the IDs of the ready, eligible nodes in a pool that meet the constraints. An
+// empty pool is the default one. They are sorted by allocations, granted CPU, granted memory and
+// name.
 func Emptiest(nodes []*berthv1.Node, pool string, constraints []*berthv1.Constraint, granted func(nodeID string) Use) ([]string, error) {
 	s := staticChecks{pool: cmp.Or(pool, defaultPool)}
 	for _, c := range constraints {
-		compiled, err := compileCheck(c.GetAttribute(), c.GetOperator(), c.GetValue())
+		compiled, err := constraint.Compile(c.GetAttribute(), c.GetOperator(), c.GetValue())
 		if err != nil {
 			return nil, err
 		}
 		s.constraints = append(s.constraints, compiled)
 	}
-	s.tolerations = []toleration{{exists: true}} // who may use it says what it tolerates
+	s.tolerations = []toleration{{exists: true}} // the jobs that use the nodes have their own tolerations
 	type candidate struct {
 		node *berthv1.Node
 		use  Use

@@ -1,43 +1,39 @@
 package scheduler
 
-// staticView is what a group's static checks say of each node of a fleet.
+import "github.com/berthd/berth/scheduler/internal/slotset"
+
+// staticView holds the result of a group's static checks for every node.
 type staticView struct {
+	f        *Fleet
 	checks   *staticChecks
-	seen     uint64 // Fleet.changes that are in it
-	ok       bitmap
-	avoid    bitmap    // taken only where nothing else fits
-	avoided  int       // nodes in avoid
-	affinity []float32 // nil: no affinities
+	seen     uint64 // Fleet.changes when it was last refreshed
+	ok       slotset.Bitmap
+	avoid    slotset.Bitmap // nodes of last resort
+	avoided  int            // size of avoid
+	affinity []float32      // nil without affinities
 
-	// A view with constraints or affinities reads no node: it narrows the common one, of all
-	// other checks, by columns. So a job with a new constraint costs nanoseconds a node.
+	// A view with constraints or affinities reads no nodes. It narrows the common view of all
+	// other checks by columns, so a new constraint costs nanoseconds per node.
 	common                  *staticView
-	constraints, affinities []verdicts // in the order of the checks'
+	constraints, affinities []checkResults // in the order of checks
 }
 
-// bitmap is a set of slots.
-type bitmap []uint64
+// Has implements index.NodeSet.
+func (v *staticView) Has(slot int32) bool { return v.ok.Has(slot) }
 
-func (b bitmap) has(i int32) bool { return int(i)>>6 < len(b) && b[i>>6]&(1<<(i&63)) != 0 }
+// Refresh implements index.NodeSet.
+func (v *staticView) Refresh() { v.f.refresh(v) }
 
-func (b *bitmap) set(i int32, on bool) {
-	for int(i)>>6 >= len(*b) {
-		*b = append(*b, 0)
-	}
-	word := &(*b)[i>>6]
-	*word = *word&^(1<<(i&63)) | uint64(one(on))<<(i&63)
-}
-
-// maxViews bounds what is cached; when there are more, all of it is forgotten.
+// maxViews is the size at which the caches of views, columns and domains are cleared.
 const maxViews = 256
 
-// static gives the cached view of the checks, caught up with the nodes that changed.
+// static returns the current view of the checks.
 func (f *Fleet) static(s *staticChecks) *staticView {
 	v := f.views[s.key]
 	if v == nil {
 		if len(f.views) >= maxViews {
 			clear(f.views)
-			clear(f.known.table)
+			clear(f.groupCache.table)
 		}
 		v = f.newView(*s)
 		f.views[s.key] = v
@@ -46,22 +42,22 @@ func (f *Fleet) static(s *staticChecks) *staticView {
 	return v
 }
 
-// newView takes a copy of the checks, so that it keeps no group alive.
+// newView copies the checks, so that the view keeps no group alive.
 func (f *Fleet) newView(s staticChecks) *staticView {
-	v := &staticView{checks: &s}
+	v := &staticView{f: f, checks: &s}
 	if len(s.constraints)+len(s.affinities) > 0 {
 		v.common = f.static(s.common())
 	}
 	for i := range s.constraints {
-		v.constraints = append(v.constraints, verdicts{check: &s.constraints[i], column: f.column(s.constraints[i].attribute)})
+		v.constraints = append(v.constraints, checkResults{check: &s.constraints[i], column: f.column(s.constraints[i].Attribute)})
 	}
 	for i := range s.affinities {
-		v.affinities = append(v.affinities, verdicts{check: &s.affinities[i].check, column: f.column(s.affinities[i].attribute)})
+		v.affinities = append(v.affinities, checkResults{check: &s.affinities[i].Check, column: f.column(s.affinities[i].Attribute)})
 	}
 	return v
 }
 
-// refresh takes the nodes in that have changed since.
+// refresh applies the node changes since the last call.
 func (f *Fleet) refresh(v *staticView) {
 	switch {
 	case v.seen == f.changes:
@@ -70,11 +66,11 @@ func (f *Fleet) refresh(v *staticView) {
 	default:
 		f.catchUp(&v.seen, func(slot int32) {
 			n := f.nodes[slot].node
-			v.ok.set(slot, n != nil && v.checks.ok(n, f.reserved[n.GetId()]))
-			if v.avoid.has(slot) {
+			v.ok.Set(slot, n != nil && v.checks.ok(n, f.reserved[n.GetId()]))
+			if v.avoid.Has(slot) {
 				v.avoided--
 			}
-			if v.avoid.set(slot, n != nil && v.checks.avoids(n)); v.avoid.has(slot) {
+			if v.avoid.Set(slot, n != nil && v.checks.avoids(n)); v.avoid.Has(slot) {
 				v.avoided++
 			}
 		})
@@ -93,7 +89,7 @@ func (f *Fleet) narrow(v *staticView) {
 		v.affinity = resize(v.affinity, len(f.nodes))
 	}
 	v.ok = resize(v.ok, len(v.common.ok))
-	last := int32(none) // the word that was made: 64 nodes at a time
+	last := int32(none) // the last word computed, of 64 nodes
 	f.catchUp(&v.seen, func(slot int32) {
 		if word := slot >> 6; word != last {
 			v.ok[word], last = v.common.ok[word], word
@@ -107,7 +103,7 @@ func (f *Fleet) narrow(v *staticView) {
 	})
 }
 
-// affinityOf is from -1 to 1: the share of the weights that a node meets.
+// affinityOf returns the fraction of the affinity weights that a node meets, from -1 to 1.
 func (v *staticView) affinityOf(slot int32) float32 {
 	var met, all int32
 	for i := range v.affinities {
@@ -120,23 +116,23 @@ func (v *staticView) affinityOf(slot int32) float32 {
 	return float32(met) / float32(max(all, 1))
 }
 
-// term is what the affinities say of a node, or its being avoided.
+// term returns a node's term from affinities and avoidance.
 func (v *staticView) term(slot int32) int64 {
 	term := int64(0)
 	if v.affinity != nil {
 		term = fixed(float64(v.affinity[slot]))
 	}
-	if v.avoid.has(slot) {
+	if v.avoid.Has(slot) {
 		term -= penalty
 	}
 	return term
 }
 
-// graded says that the nodes of the view are not all alike.
-func (v *staticView) graded() bool { return v.affinity != nil || v.avoided > 0 }
+// hasScores reports whether the view prefers some nodes.
+func (v *staticView) hasScores() bool { return v.affinity != nil || v.avoided > 0 }
 
-// catchUp calls fn for every slot that changed after the last call with the same seen:
-// for all of them when that was too long ago.
+// catchUp calls fn for every slot with a static change since *seen, or for all slots if the log no
+// longer covers that. It then updates *seen.
 func (f *Fleet) catchUp(seen *uint64, fn func(slot int32)) {
 	oldest := f.changes - uint64(len(f.changeLog))
 	if *seen < oldest || *seen == 0 {

@@ -7,6 +7,7 @@ import (
 	"pgregory.net/rapid"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler/internal/constraint"
 )
 
 // The full scan reads the same views as the index, so it cannot vouch for them: here they are held against
@@ -52,9 +53,9 @@ func drawStaticNode(t *rapid.T, id string) *berthv1.Node {
 }
 
 func drawChecks(t *rapid.T) *staticChecks {
-	checks := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) check {
+	checks := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) constraint.Check {
 		operator := rapid.SampledFrom([]string{"=", "!=", "is_set", "not_set"}).Draw(t, "operator")
-		c, err := compileCheck(drawAttribute.Draw(t, "attribute"), operator, drawValue.Draw(t, "value"))
+		c, err := constraint.Compile(drawAttribute.Draw(t, "attribute"), operator, drawValue.Draw(t, "value"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -64,19 +65,19 @@ func drawChecks(t *rapid.T) *staticChecks {
 	for _, c := range checks.Draw(t, "affinities") {
 		s.affinities = append(s.affinities, affinity{c, 50})
 	}
-	s.seal()
+	s.computeKey()
 	return s
 }
 
 func requireView(t *rapid.T, f *Fleet, v *staticView) {
 	for slot := range int32(len(f.nodes)) {
 		n, s := f.NodeAt(slot), v.checks
-		if want := n != nil && s.ok(n, nil); v.ok.has(slot) != want {
+		if want := n != nil && s.ok(n, nil); v.ok.Has(slot) != want {
 			t.Fatalf("%s says %v of %v, its view does not", s.key, want, n)
 		}
 		want := -penalty * int64(one(s.avoids(n)))
 		for _, a := range s.affinities {
-			if a.ok(attributeOf(n, a.attribute)) {
+			if a.Match(constraint.NodeAttribute(n, a.Attribute)) {
 				want += unit / int64(len(s.affinities))
 			}
 		}

@@ -1,0 +1,103 @@
+package scheduler
+
+import (
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler/internal/gpu"
+	"github.com/berthd/berth/scheduler/internal/index"
+	"github.com/berthd/berth/topology"
+)
+
+// usageChanged records a change to a node's usage for the indexes.
+func (f *Fleet) usageChanged(slot int32) { f.log(index.Change{Slot: slot}) }
+
+func (f *Fleet) log(m index.Change) {
+	most := max(maxChangeLog, len(f.nodes))
+	f.usageLog.Add(m, most)
+	if f.gpus.Has(m.Slot) {
+		left := gpusLeft(f.nodes[m.Slot].usage) > 0
+		if left || m.Static || f.gpusLeft.Has(m.Slot) { // otherwise it still fits no GPU request
+			f.gpuLog.Add(m, most)
+		}
+		f.gpusLeft.Set(m.Slot, left)
+	}
+}
+
+// unindex removes a node from all indexes.
+func (f *Fleet) unindex(slot int32) {
+	for _, x := range f.indexes {
+		if x != nil {
+			x.Remove(slot)
+		}
+	}
+	for _, x := range f.rated {
+		x.nodes.Remove(slot)
+	}
+}
+
+// indexFor returns the index with the group's order of nodes.
+func (f *Fleet) indexFor(g *Group) *index.Index {
+	if f.usesGPURatings(g) {
+		return f.ratedIndex(g)
+	}
+	how := f.rankingOf(g)
+	if f.indexes[how] == nil {
+		f.indexes[how] = index.New(&indexSource{f: f, ranking: how}, &f.usageLog)
+	}
+	return f.indexes[how]
+}
+
+// CatchUp applies pending usage changes to the indexes, so that the next ask does not pay for
+// them. It affects only latency. The indexes of GPU shapes, which may be many, are updated on use.
+func (f *Fleet) CatchUp() {
+	for _, x := range f.indexes {
+		if x != nil {
+			x.Sync()
+		}
+	}
+}
+
+// nodeIndex returns any index that covers all nodes.
+func (f *Fleet) nodeIndex() *index.Index {
+	for how := range f.indexes {
+		if x := f.indexes[how]; x != nil {
+			return x
+		}
+	}
+	how := rankingOf(f.strategy)
+	f.indexes[how] = index.New(&indexSource{f: f, ranking: how}, &f.usageLog)
+	return f.indexes[how]
+}
+
+// indexSource presents the fleet to an index, in the order of a ranking or, if rated is set, of
+// that group's GPU ratings.
+type indexSource struct {
+	f       *Fleet
+	ranking ranking
+	rated   *Group
+}
+
+// Slots implements index.Source.
+func (s *indexSource) Slots() int32 { return int32(len(s.f.nodes)) }
+
+// Node implements index.Source. A rated index omits the nodes without GPUs.
+func (s *indexSource) Node(slot int32) *berthv1.Node {
+	if s.rated != nil && !s.f.gpus.Has(slot) {
+		return nil
+	}
+	return s.f.nodes[slot].node
+}
+
+// Usage implements index.Source.
+func (s *indexSource) Usage(slot int32) *topology.Usage { return s.f.nodes[slot].usage }
+
+// Hash implements index.Source.
+func (s *indexSource) Hash(slot int32) uint64 { return s.f.hashes[slot] }
+
+// Key implements index.Source.
+func (s *indexSource) Key(slot int32, free *index.Vector) (uint64, bool) {
+	if s.rated != nil {
+		key := s.f.rate(slot, s.rated)
+		return key, key != gpu.Unrated
+	}
+	return s.ranking.keyWith(s.f.nodes[slot].usage, free), true
+}

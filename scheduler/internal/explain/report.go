@@ -1,0 +1,206 @@
+package explain
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler/internal/fit"
+	"github.com/berthd/berth/scheduler/internal/units"
+	"github.com/berthd/berth/topology"
+)
+
+// Limits of an explanation. The servers store thousands of them.
+const (
+	maxFailed   = 12
+	maxNearest  = 5
+	maxRemedies = 4
+)
+
+// Check is a check that a node fails. Nodes with equal checks are counted together.
+type Check struct{ Name, Detail string }
+
+// The checks that fail although the node has enough of every resource.
+const (
+	Alignment = "alignment"
+	Topology  = "topology"
+)
+
+// Prefixes and values of Check.Detail for taints.
+const (
+	TaintPrefix  = "taint "
+	DiskPressure = TaintPrefix + berthv1.TaintDiskPressure
+)
+
+// Report collects why each node fails for one request.
+type Report struct {
+	req      *fit.Request
+	nodes    uint32
+	failed   map[Check]uint32
+	misses   []nearMiss
+	blocked  map[Check]blockedNodes
+	hardware hardwareLimits
+}
+
+type nearMiss struct {
+	node       *berthv1.Node
+	shortfalls []*berthv1.Shortfall
+	distance   float64
+}
+
+// blockedNodes counts the nodes that fail only one check.
+type blockedNodes struct {
+	count int
+	first string // the lowest name
+}
+
+// NewReport returns an empty report.
+func NewReport(req *fit.Request) *Report {
+	return &Report{req: req, failed: map[Check]uint32{}, blocked: map[Check]blockedNodes{},
+		hardware: hardwareLimits{seen: map[*topology.Machine]bool{}, short: map[string]hardwareLimit{}}}
+}
+
+// Add records the first check that a node fails, and its shortfalls if it has any.
+func (r *Report) Add(n *berthv1.Node, m *topology.Machine, check Check, short []*berthv1.Shortfall) {
+	r.nodes++
+	r.failed[check]++
+	r.hardware.add(m, r.req)
+	if len(short) > 0 {
+		r.misses = append(r.misses, nearMiss{n, short, distance(short)})
+	}
+}
+
+// WouldFit records that a node, which was added with check, fails nothing else.
+func (r *Report) WouldFit(n *berthv1.Node, check Check) {
+	b, seen := r.blocked[check]
+	if !seen || n.GetName() < b.first {
+		b.first = n.GetName()
+	}
+	b.count++
+	r.blocked[check] = b
+}
+
+// Explanation returns the result. The given remedies precede those for failed checks.
+func (r *Report) Explanation(remedies []string) *berthv1.Explanation {
+	e := &berthv1.Explanation{Needs: Needs(r.req), Nodes: r.nodes, Failed: r.failedChecks(), Nearest: r.nearest()}
+	if r.nodes == 0 {
+		e.Remedies = []string{"start an agent: the cluster has no nodes"}
+		return e
+	}
+	impossible := r.hardware.describe(r.req)
+	e.Remedies = slices.Concat(impossible, remedies)
+	for _, check := range slices.SortedFunc(maps.Keys(r.blocked), func(a, b Check) int {
+		return cmp.Or(cmp.Compare(r.blocked[b].count, r.blocked[a].count), compareChecks(a, b))
+	}) {
+		e.Remedies = append(e.Remedies, remedy(check, r.blocked[check]))
+	}
+	if len(impossible) == 0 && len(e.Nearest) > 0 {
+		e.Remedies = append(e.Remedies, fmt.Sprintf("closest node: %s (%s)", e.Nearest[0].GetNode(), e.Nearest[0].GetShortfalls()[0].GetText()))
+	}
+	e.Remedies = e.Remedies[:min(len(e.Remedies), maxRemedies)]
+	return e
+}
+
+func compareChecks(a, b Check) int {
+	return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Detail, b.Detail))
+}
+
+func (r *Report) failedChecks() (failed []*berthv1.FailedCheck) {
+	checks := slices.SortedFunc(maps.Keys(r.failed), func(a, b Check) int {
+		return cmp.Or(cmp.Compare(r.failed[b], r.failed[a]), compareChecks(a, b))
+	})
+	for _, check := range checks[:min(len(checks), maxFailed)] {
+		failed = append(failed, &berthv1.FailedCheck{Check: check.Name, Detail: check.Detail, Nodes: r.failed[check]})
+	}
+	return failed
+}
+
+func (r *Report) nearest() (nearest []*berthv1.NearMiss) {
+	slices.SortFunc(r.misses, func(a, b nearMiss) int {
+		return cmp.Or(cmp.Compare(a.distance, b.distance), cmp.Compare(a.node.GetName(), b.node.GetName()), cmp.Compare(a.node.GetId(), b.node.GetId()))
+	})
+	for _, m := range r.misses[:min(len(r.misses), maxNearest)] {
+		nearest = append(nearest, &berthv1.NearMiss{NodeId: m.node.GetId(), Node: m.node.GetName(), Shortfalls: m.shortfalls})
+	}
+	return nearest
+}
+
+// remedy suggests how to pass a static check.
+func remedy(check Check, b blockedNodes) string {
+	wouldFit := units.Count(uint64(b.count), "node") + " would fit"
+	switch check.Name {
+	case "eligibility":
+		return fmt.Sprintf("berth node eligibility -enable %s (%s)", b.first, wouldFit)
+	case "status":
+		return fmt.Sprintf("bring %s back online (%s: %s)", b.first, wouldFit, check.Detail)
+	case "driver":
+		return fmt.Sprintf("fix the driver on %s (%s: %s)", b.first, wouldFit, check.Detail)
+	case "network":
+		return fmt.Sprintf("set up the network on %s (%s: %s)", b.first, wouldFit, check.Detail)
+	case "machine":
+		return fmt.Sprintf("see berth machine status %s (%s: %s)", b.first, wouldFit, check.Detail)
+	case "agent":
+		return fmt.Sprintf("upgrade the agent on %s (%s)", b.first, wouldFit)
+	case "taint":
+		if check.Detail == DiskPressure {
+			return fmt.Sprintf("free disk space on %s (%s)", b.first, wouldFit)
+		}
+		return wouldFit + " with " + toleration(check.Detail)
+	case "reservation", "pool", "arch":
+		return fmt.Sprintf("%s otherwise: %s", wouldFit, check.Detail)
+	}
+	return wouldFit + " without " + check.Detail
+}
+
+// toleration returns the block that tolerates the taint of a failed check.
+func toleration(detail string) string {
+	key, value, valued := strings.Cut(strings.TrimPrefix(detail, TaintPrefix), "=")
+	if !valued {
+		return fmt.Sprintf("toleration { key = %q }", key)
+	}
+	return fmt.Sprintf("toleration { key = %q, value = %q }", key, value)
+}
+
+// Needs describes what one instance needs: "2 exclusive cores + 4 GiB, in one cell".
+func Needs(req *fit.Request) string {
+	var parts []string
+	n := &req.Total
+	if n.Milli > 0 {
+		parts = append(parts, units.CPU(n.Milli)+" of CPU")
+	}
+	if n.Cores > 0 {
+		parts = append(parts, units.Count(uint64(n.Cores), "exclusive core"))
+	}
+	if n.Threads > 0 {
+		parts = append(parts, units.Count(uint64(n.Threads), "exclusive thread"))
+	}
+	parts = append(parts, units.Memory(n.Memory))
+	for _, h := range n.Hugepages {
+		parts = append(parts, fmt.Sprintf("%d hugepages of %s", h.Count, units.PageSize(h.SizeKiB)))
+	}
+	for i := range n.Devices {
+		parts = append(parts, n.Devices[i].String())
+	}
+	for _, p := range req.Ports {
+		if p.Static != 0 {
+			parts = append(parts, fmt.Sprintf("port %d", p.Static))
+		}
+	}
+	for _, v := range req.Volumes {
+		parts = append(parts, v.Describe())
+	}
+	if req.DiskMiB > 0 {
+		parts = append(parts, units.Memory(req.DiskMiB)+" of disk")
+	}
+	text := strings.Join(parts, " + ")
+	switch req.Policy {
+	case fit.SingleCell:
+		text += ", in one cell"
+	case fit.Restricted:
+		text += ", in as few cells as possible"
+	}
+	return text
+}

@@ -1,0 +1,243 @@
+// Package explain describes why instances do not fit: which resources each node lacks, who holds
+// them, and what would help. The scheduler supplies the results of its own checks.
+package explain
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler/internal/convert"
+	"github.com/berthd/berth/scheduler/internal/fit"
+	"github.com/berthd/berth/scheduler/internal/units"
+	"github.com/berthd/berth/topology"
+)
+
+// The ends of the shortfall texts of static ports and volumes.
+const (
+	portInUse   = " is in use"
+	volumeInUse = " is in use by another writer"
+)
+
+// Resources returns the first resource check that a node fails, and all its shortfalls. The check
+// is empty if every resource suffices in total. The request may then still violate its topology
+// policy.
+func Resources(u *topology.Usage, req *fit.Request) (Check, []*berthv1.Shortfall) {
+	short := nodeShortfalls(u, req)
+	if len(short) == 0 {
+		short = closestCellShortfalls(u, req)
+	}
+	switch {
+	case len(short) == 0:
+		return Check{}, nil
+	case onlyMisaligned(short):
+		return Check{Alignment, alignedKinds(req) + " are free, but not in the same cell"}, short
+	}
+	return Check{short[0].GetResource(), summarize(short[0], u.Machine(), req)}, short
+}
+
+// onlyMisaligned reports whether the node has enough of everything, and only its closest cell
+// lacks devices.
+func onlyMisaligned(short []*berthv1.Shortfall) bool {
+	return !slices.ContainsFunc(short, func(s *berthv1.Shortfall) bool {
+		return s.GetCell() == topology.NodeWide || fit.AlignmentOf(s.GetResource()) == 0
+	})
+}
+
+// alignedKinds lists the kinds of devices that must share a cell: "gpu and vf".
+func alignedKinds(req *fit.Request) string {
+	var kinds []string
+	for i := range req.Total.Devices {
+		if kind := req.Total.Devices[i].Kind; req.Align&fit.AlignmentOf(kind) != 0 && !slices.Contains(kinds, kind) {
+			kinds = append(kinds, kind)
+		}
+	}
+	if len(kinds) == 1 {
+		return "cores and " + kinds[0]
+	}
+	return strings.Join(kinds, " and ")
+}
+
+// nodeShortfalls checks the resources that are counted per node: volumes, ports, disk and devices.
+func nodeShortfalls(u *topology.Usage, req *fit.Request) (short []*berthv1.Shortfall) {
+	for _, v := range req.Volumes {
+		if claims := convert.AppendVolumeClaims(nil, v); len(claims) > 0 && !u.VolumeFree(claims[0]) {
+			short = append(short, &berthv1.Shortfall{Resource: topology.Volume, Cell: topology.NodeWide, Wanted: 1, Text: v.Describe() + volumeInUse})
+		}
+	}
+	for _, p := range req.Ports {
+		if p.Static != 0 && !u.PortFree(uint16(p.Static)) {
+			short = append(short, &berthv1.Shortfall{Resource: topology.Port, Cell: topology.NodeWide, Wanted: 1,
+				Text: fmt.Sprintf("port %d%s", p.Static, portInUse)})
+		}
+	}
+	short = appendShortfall(short, topology.Port, topology.NodeWide, req.DynamicPorts, freePorts(u, req.DynamicPorts), counted("dynamic port"))
+	short = appendShortfall(short, topology.Disk, topology.NodeWide, req.DiskMiB, u.FreeDisk(), measured(units.Memory, "disk"))
+	for i := range req.Total.Devices {
+		d, free := &req.Total.Devices[i], 0
+		for _, n := range freeDevicesByCell(u, d) {
+			free += n
+		}
+		short = appendShortfall(short, d.Kind, topology.NodeWide, d.Count, free, counted(d.Kind))
+	}
+	return short
+}
+
+// freePorts counts the free dynamic ports, up to limit.
+func freePorts(u *topology.Usage, limit int) (n int) {
+	for p := u.NextPort(0); p != 0 && n < limit; p = u.NextPort(p + 1) {
+		if n++; p == math.MaxUint16 {
+			break
+		}
+	}
+	return n
+}
+
+// freeDevicesByCell counts the available matching devices by cell index, or -1 for no cell.
+func freeDevicesByCell(u *topology.Usage, d *fit.DeviceNeed) map[int]int {
+	free := map[int]int{}
+	for k := range u.Machine().Devices {
+		if dev := &u.Machine().Devices[k]; d.Matches(dev) && d.Available(dev, u.FreeDevice(k)) {
+			free[dev.Cell]++
+		}
+	}
+	return free
+}
+
+// cellScopes returns the shortfalls of each place that could hold the request: of every cell if
+// it needs a single one, and otherwise of all cells together.
+func cellScopes(u *topology.Usage, req *fit.Request) (scopes [][]*berthv1.Shortfall) {
+	cells := u.Machine().Cells
+	if req.Policy != fit.SingleCell || len(cells) < 2 {
+		return append(scopes, cellShortfalls(u, req, 0, len(cells), topology.NodeWide))
+	}
+	for i := range cells {
+		scopes = append(scopes, append(cellShortfalls(u, req, i, i+1, int32(cells[i].ID)), deviceShortfalls(u, req, i)...))
+	}
+	return scopes
+}
+
+func closestCellShortfalls(u *topology.Usage, req *fit.Request) []*berthv1.Shortfall {
+	return slices.MinFunc(cellScopes(u, req), func(a, b []*berthv1.Shortfall) int { return cmp.Compare(distance(a), distance(b)) })
+}
+
+// distance measures how far a node is from fitting: the sum of the fractions that it lacks.
+func distance(short []*berthv1.Shortfall) (sum float64) {
+	for _, s := range short {
+		sum += float64(s.GetWanted()-min(s.GetFree(), s.GetWanted())) / float64(max(s.GetWanted(), 1))
+	}
+	return sum
+}
+
+// cellShortfalls checks CPU, memory and hugepages against the total of the cells with indexes
+// from first up to end. cell is the ID to report.
+func cellShortfalls(u *topology.Usage, req *fit.Request, first, end int, cell int32) (short []*berthv1.Shortfall) {
+	var milli, memory uint64
+	var cores, threads int
+	n := &req.Total
+	wantedMilli := n.Milli + uint64(n.Threads)*1000
+	for c := first; c < end; c++ {
+		free := u.Summary(c)
+		milli, memory = milli+free.Milli, memory+free.Memory
+		usable := min(free.Cores, n.Cores)
+		if taken, ok := u.CoreCost(c, usable); ok {
+			wantedMilli += 1000 * uint64(taken)
+		}
+		cores, threads = cores+usable, threads+min(free.Threads, n.Threads)
+	}
+	short = appendShortfall(short, topology.Cores, cell, n.Cores, cores, counted("core"))
+	short = appendShortfall(short, topology.Cores, cell, n.Threads, threads, counted("thread"))
+	if len(short) == 0 {
+		short = appendShortfall(short, topology.CPU, cell, wantedMilli, milli, measured(units.CPU, "CPU"))
+	}
+	short = appendShortfall(short, topology.Memory, cell, n.Memory, memory, measured(units.Memory, "memory"))
+	for _, h := range n.Hugepages {
+		var free uint64
+		for c := first; c < end; c++ {
+			if size := u.Machine().Cells[c].HugepageIndex(h.SizeKiB); size >= 0 {
+				free += u.FreeHugepages(c, size)
+			}
+		}
+		short = appendShortfall(short, topology.HugePages, cell, h.Count, free, counted("hugepage"))
+	}
+	return short
+}
+
+// deviceShortfalls checks the aligned devices against one cell, and names the other cell that has
+// the most.
+func deviceShortfalls(u *topology.Usage, req *fit.Request, cell int) (short []*berthv1.Shortfall) {
+	cells := u.Machine().Cells
+	for i := range req.Total.Devices {
+		d := &req.Total.Devices[i]
+		free := freeDevicesByCell(u, d)
+		if req.Align&fit.AlignmentOf(d.Kind) == 0 || free[cell] >= d.Count {
+			continue
+		}
+		short = appendShortfall(short, d.Kind, int32(cells[cell].ID), d.Count, free[cell], counted(d.Kind))
+		most, elsewhere := 0, ""
+		for other := range cells {
+			if other != cell && free[other] > most {
+				most, elsewhere = free[other], fmt.Sprintf(" (%d free in cell %d)", free[other], cells[other].ID)
+			}
+		}
+		short[len(short)-1].Text += elsewhere
+	}
+	return short
+}
+
+// appendShortfall appends a shortfall such as "cell 1: needs 4 more cores" if free is less than
+// wanted.
+func appendShortfall[N int | uint64](short []*berthv1.Shortfall, resource string, cell int32, wanted, free N, format func(uint64) string) []*berthv1.Shortfall {
+	if free >= wanted {
+		return short
+	}
+	text := "needs " + format(uint64(wanted-free))
+	if cell != topology.NodeWide {
+		text = fmt.Sprintf("cell %d: %s", cell, text)
+	}
+	return append(short, &berthv1.Shortfall{Resource: resource, Cell: cell, Wanted: uint64(wanted), Free: uint64(free), Text: text})
+}
+
+func counted(noun string) func(uint64) string {
+	return func(n uint64) string { return units.Count(n, "more "+noun) }
+}
+
+func measured(unit func(uint64) string, noun string) func(uint64) string {
+	return func(n uint64) string { return "another " + unit(n) + " of " + noun }
+}
+
+// summarize describes a shortfall without amounts, so that nodes can be counted by it.
+func summarize(s *berthv1.Shortfall, m *topology.Machine, req *fit.Request) string {
+	var milli, memory uint64
+	for i := range m.Cells {
+		milli, memory = milli+uint64(m.Cells[i].Threads)*1000, memory+m.Cells[i].MemoryMiB
+	}
+	switch resource := s.GetResource(); {
+	case resource == topology.CPU && req.Total.Milli > milli:
+		return "too little CPU, even when empty"
+	case resource == topology.CPU:
+		return "too little free CPU"
+	case resource == topology.Memory && req.Total.Memory > memory:
+		return "too little memory, even when empty"
+	case resource == topology.Memory, resource == topology.Disk:
+		return "too little free " + resource
+	case resource == topology.Cores, resource == topology.HugePages:
+		return "too few free " + resource
+	case resource == topology.Volume, strings.HasSuffix(s.GetText(), portInUse):
+		return s.GetText()
+	case resource == topology.Port:
+		return "too few free ports"
+	}
+	return "too few free " + matchingDevice(req, s.GetResource()) + "s"
+}
+
+// matchingDevice names the devices of a kind that the request accepts.
+func matchingDevice(req *fit.Request, kind string) string {
+	if slices.ContainsFunc(req.Total.Devices, func(d fit.DeviceNeed) bool { return d.Kind == kind && d.Share < topology.WholeDevice }) {
+		return "matching shareable " + kind + " device"
+	}
+	return "matching " + kind + " device"
+}

@@ -1,0 +1,195 @@
+package fit
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler/internal/constraint"
+	"github.com/berthd/berth/scheduler/internal/units"
+	"github.com/berthd/berth/topology"
+)
+
+// DeviceNeed is a request for devices of one kind.
+type DeviceNeed struct {
+	Kind     string
+	Count    int
+	Model    string // a glob pattern; empty matches any
+	wildcard bool   // Model has wildcards
+	Memory   uint64
+	Share    uint32 // thousandths of each device
+	link     string // empty if no link is required
+	near     string // kind of another of the task's devices, or empty
+	within   proximity
+	Checks   []constraint.Check
+}
+
+// proximity is how close a device must be to another.
+type proximity uint8
+
+const (
+	samePCIRoot proximity = iota
+	sameCell
+	sameSocket
+)
+
+var proximities = map[string]proximity{"": samePCIRoot, "pcie": samePCIRoot, "cell": sameCell, "socket": sameSocket}
+
+func compileDevice(ask *berthv1.DeviceAsk) (DeviceNeed, error) {
+	d := DeviceNeed{
+		Kind: ask.GetKind(), Count: max(int(ask.GetCount()), 1), Model: ask.GetModel(),
+		Memory: ask.GetMemoryMib(), Share: ask.GetShareMilli(), link: ask.GetLink(), near: ask.GetNear(),
+	}
+	d.wildcard = strings.ContainsAny(d.Model, `*?[\`)
+	if d.Share == 0 {
+		d.Share = topology.WholeDevice
+	}
+	if _, err := path.Match(d.Model, ""); err != nil || d.Share > topology.WholeDevice || d.Count > topology.MaxDevices {
+		return d, invalid("device "+d.Kind, "invalid model pattern %q, share %d or count %d", d.Model, d.Share, d.Count)
+	}
+	if d.link != "" && d.link != topology.NVLink && d.link != "pcie" {
+		return d, invalid("device "+d.Kind, "unknown link %q", d.link)
+	}
+	if d.near == d.Kind && d.Kind != "" {
+		return d, invalid("device "+d.Kind, "near must name a different kind of device: use link for devices of the same kind")
+	}
+	var known bool
+	if d.within, known = proximities[ask.GetWithin()]; !known {
+		return d, invalid("device "+d.Kind, "unknown value %q for within", ask.GetWithin())
+	}
+	fixed := []*berthv1.Constraint{}
+	if ask.GetProfile() != "" {
+		fixed = append(fixed, &berthv1.Constraint{Attribute: "profile", Value: ask.GetProfile()})
+	}
+	if ask.GetNetwork() != "" {
+		fixed = append(fixed, &berthv1.Constraint{Attribute: "network", Value: ask.GetNetwork()})
+	}
+	if ask.GetRdma() {
+		fixed = append(fixed, &berthv1.Constraint{Attribute: "rdma", Value: "true"})
+	}
+	for _, c := range slices.Concat(fixed, ask.GetConstraints()) {
+		check, err := constraint.Compile(c.GetAttribute(), c.GetOperator(), c.GetValue())
+		if err != nil {
+			return d, fmt.Errorf("device %q: constraint: %w", d.Kind, err)
+		}
+		d.Checks = append(d.Checks, check)
+	}
+	return d, nil
+}
+
+// String describes the request: "2 gpu (A100) linked by nvlink".
+func (d *DeviceNeed) String() string {
+	text := fmt.Sprintf("%d %s", d.Count, d.Kind)
+	if d.Share < topology.WholeDevice {
+		text = fmt.Sprintf("%d/1000 of %d %s", d.Share, d.Count, d.Kind)
+	}
+	var filters []string
+	if d.Model != "" {
+		filters = append(filters, d.Model)
+	}
+	if d.Memory > 0 {
+		filters = append(filters, "at least "+units.Memory(d.Memory))
+	}
+	for i := range d.Checks {
+		filters = append(filters, d.Checks[i].Text)
+	}
+	if len(filters) > 0 {
+		text += " (" + strings.Join(filters, ", ") + ")"
+	}
+	if d.link != "" {
+		text += " linked by " + d.link
+	}
+	if d.near != "" {
+		text += " near " + d.near
+	}
+	return text
+}
+
+// Matches reports whether a device satisfies the request's filters, whether or not it is free.
+func (d *DeviceNeed) Matches(dev *topology.Device) bool {
+	if dev.Kind != d.Kind || dev.MemoryMiB < d.Memory {
+		return false
+	}
+	if d.Model != "" && d.Model != dev.Model {
+		if !d.wildcard {
+			return false
+		}
+		if ok, err := path.Match(d.Model, dev.Model); err != nil || !ok {
+			return false
+		}
+	}
+	for i := range d.Checks {
+		if v, has := deviceAttribute(dev, d.Checks[i].Attribute); !d.Checks[i].Match(v, has) {
+			return false
+		}
+	}
+	return true
+}
+
+func deviceAttribute(dev *topology.Device, name string) (string, bool) {
+	switch name {
+	case "model":
+		return dev.Model, true
+	case "vendor":
+		return dev.Vendor, true
+	}
+	v, ok := dev.Attributes[name]
+	return v, ok
+}
+
+// Available reports whether a device with left thousandths free can serve the request.
+func (d *DeviceNeed) Available(dev *topology.Device, left uint32) bool {
+	if d.Share < topology.WholeDevice {
+		return dev.Shareable && left >= d.Share
+	}
+	return left == topology.WholeDevice
+}
+
+// DeviceRequest is a task's DeviceNeed with its relations to the others.
+type DeviceRequest struct {
+	task int
+	Need *DeviceNeed
+	// targets are the requests of the same task that this one must be near.
+	targets []int
+	// dependents are the requests whose near constraint can be checked once this one is granted.
+	dependents []int
+}
+
+// maxDeviceRequests limits the device requests of a group.
+const maxDeviceRequests = 64
+
+// compileDeviceRequests orders the tasks' device requests for granting. Those with near come last.
+func (req *Request) compileDeviceRequests() error {
+	for _, near := range []bool{false, true} {
+		for i := range req.Tasks {
+			for k := range req.Tasks[i].Devices {
+				if d := &req.Tasks[i].Devices[k]; (d.near != "") == near {
+					req.DeviceRequests = append(req.DeviceRequests, DeviceRequest{task: i, Need: d})
+				}
+			}
+		}
+	}
+	if len(req.DeviceRequests) > maxDeviceRequests {
+		return invalid("devices", "%d device requests exceed the limit of %d", len(req.DeviceRequests), maxDeviceRequests)
+	}
+	for i := range req.DeviceRequests {
+		w := &req.DeviceRequests[i]
+		if w.Need.near == "" {
+			continue
+		}
+		last := i
+		for k := range req.DeviceRequests {
+			if o := &req.DeviceRequests[k]; o.task == w.task && o.Need.Kind == w.Need.near {
+				w.targets, last = append(w.targets, k), max(last, k)
+			}
+		}
+		if len(w.targets) == 0 {
+			return invalid("device "+w.Need.Kind, "near names device %q, which the task does not request", w.Need.near)
+		}
+		req.DeviceRequests[last].dependents = append(req.DeviceRequests[last].dependents, i)
+		req.strictTwins = true
+	}
+	return nil
+}

@@ -1,0 +1,199 @@
+package fit
+
+import (
+	"fmt"
+	"strconv"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler/internal/convert"
+	"github.com/berthd/berth/topology"
+)
+
+// Request is what one instance of a group needs on its node. It is immutable.
+type Request struct {
+	Tasks          []taskNeed
+	Total          Need
+	LeastMilli     uint64          // Total.LeastMilli()
+	DeviceRequests []DeviceRequest // in the order in which they are granted
+	// strictTwins is set if devices under different PCI roots are not interchangeable.
+	strictTwins  bool
+	Policy       policy
+	Align        Alignment
+	cells        int  // number of cells for an even split, or 0
+	perCell      Need // each cell's part in an even split
+	WholeNode    bool
+	Ports        []portNeed
+	claims       []topology.VolumeClaim
+	DynamicPorts int // how many of Ports are dynamic
+	DiskMiB      uint64
+	Volumes      []*berthv1.VolumeGrant
+	// Key is equal for requests that fit in the same free capacity.
+	Key string
+}
+
+// portNeed is a requested port.
+type portNeed struct {
+	name   string
+	Static uint32
+	to     uint32 // the port inside the task, or 0 for the same
+}
+
+// granted returns the grant of the port on a node.
+func (p *portNeed) granted(port uint32, address string) *berthv1.PortGrant {
+	g := &berthv1.PortGrant{Name: p.name, Port: port, To: p.to, Address: address}
+	if g.To == 0 {
+		g.To = port
+	}
+	return g
+}
+
+// Compile returns the request of a group in a namespace. An error names the invalid field.
+func Compile(namespace string, group *berthv1.Group) (*Request, error) {
+	req := &Request{DiskMiB: group.GetDiskMib()}
+	for _, volume := range group.GetVolumes() {
+		req.Volumes = append(req.Volumes, volume.Grant(namespace))
+	}
+	req.claims = convert.AppendVolumeClaims(nil, req.Volumes...)
+	if err := req.compileNeeds(group); err != nil {
+		return nil, err
+	}
+	relevant := &berthv1.Group{DiskMib: group.GetDiskMib(), Topology: group.GetTopology(), WholeNode: group.GetWholeNode(),
+		Network: group.GetNetwork(), Volumes: group.GetVolumes()}
+	for _, t := range group.GetTasks() {
+		relevant.Tasks = append(relevant.Tasks, &berthv1.Task{Resources: t.GetResources()})
+	}
+	if len(relevant.Volumes) > 0 {
+		relevant.Name = namespace // volume names are scoped by namespace
+	}
+	key, err := proto.MarshalOptions{Deterministic: true}.Marshal(relevant)
+	// A VM's memory overhead depends on its driver, not only on its resources.
+	req.Key = string(key) + strconv.FormatUint(req.Total.Memory, 10)
+	return req, err
+}
+
+// SingleCell reports whether everything that the request needs must come from one cell.
+func (req *Request) SingleCell() bool {
+	return req.Policy == SingleCell && req.alignsAll() && len(req.Total.Devices) == 0 && req.cells == 0 && !req.WholeNode
+}
+
+// defaultMilli is the CPU of a task that requests none.
+const defaultMilli = 100
+
+// compileNeeds compiles the group's ports, tasks and topology.
+func (req *Request) compileNeeds(group *berthv1.Group) error {
+	req.WholeNode = group.GetWholeNode()
+	forwards := group.MapsPorts()
+	for _, p := range group.GetNetwork().GetPorts() {
+		req.Ports = append(req.Ports, portNeed{name: p.GetName(), Static: p.GetStatic()})
+		if forwards {
+			req.Ports[len(req.Ports)-1].to = p.GetTo()
+		}
+		if p.GetStatic() == 0 {
+			req.DynamicPorts++
+		}
+	}
+	for _, t := range group.GetTasks() {
+		task, err := compileTask(t)
+		if err != nil {
+			return fmt.Errorf("task %q: %w", t.GetName(), err)
+		}
+		req.Tasks = append(req.Tasks, task)
+		req.Total.add(&task.Need)
+	}
+	req.LeastMilli = req.Total.LeastMilli()
+	if err := req.compileDeviceRequests(); err != nil {
+		return err
+	}
+	var err error
+	if req.Policy, req.Align, err = compileTopology(group.GetTopology()); err != nil {
+		return err
+	}
+	return req.compileSplit(int(group.GetTopology().GetCells()))
+}
+
+func compileTask(t *berthv1.Task) (taskNeed, error) {
+	r := t.GetResources()
+	task := taskNeed{name: t.GetName(), Need: Need{Milli: uint64(r.GetCpuMilli()), Memory: t.ReservedMemoryMiB()}}
+	if task.Milli == 0 && r.GetCores() == 0 {
+		task.Milli = defaultMilli
+	}
+	if task.Milli > convert.MaxMilli || task.Memory > convert.MaxMemory || r.GetCores() > topology.MaxCPU {
+		return task, invalid("resources", "%d millicores, %d cores or %d MiB exceeds the limit", task.Milli, r.GetCores(), task.Memory)
+	}
+	switch r.GetCoreUnit() {
+	case "", "core":
+		task.Cores = int(r.GetCores())
+	case "thread":
+		task.Threads = int(r.GetCores())
+	default:
+		return task, invalid("core_unit", "must be \"core\" or \"thread\", got %q", r.GetCoreUnit())
+	}
+	for _, h := range r.GetHugepages() {
+		if h.GetCount() > convert.MaxPages {
+			return task, invalid("hugepages", "%d pages exceed the limit", h.GetCount())
+		}
+		task.addPages(topology.Hugepages{SizeKiB: h.GetSizeKib(), Count: h.GetCount()})
+	}
+	for _, ask := range r.GetDevices() {
+		d, err := compileDevice(ask)
+		if err != nil {
+			return task, err
+		}
+		task.Devices = append(task.Devices, d)
+	}
+	return task, nil
+}
+
+// compileSplit computes each cell's part of the aligned resources for topology.cells above 1.
+func (req *Request) compileSplit(cells int) error {
+	if cells <= 1 {
+		if cells == 1 {
+			req.Policy = SingleCell
+		}
+		return nil
+	}
+	if cells > topology.MaxCells {
+		return invalid("topology.cells", "%d cells exceed the limit of %d", cells, topology.MaxCells)
+	}
+	if req.Policy == SingleCell {
+		return invalid("topology.cells", "policy \"single\" uses one cell, not %d", cells)
+	}
+	req.cells = cells
+	n := uint64(cells)
+	uneven := func(what string, count uint64) error {
+		return invalid("topology.cells", "%d %s cannot be divided evenly over %d cells", count, what, cells)
+	}
+	if req.Align&alignCPU != 0 {
+		if (req.Total.Cores+req.Total.Threads)%cells != 0 || req.Total.Cores%cells != 0 {
+			return uneven("cores", uint64(req.Total.Cores+req.Total.Threads))
+		}
+		req.perCell.Milli = (req.Total.Milli + n - 1) / n
+		req.perCell.Cores, req.perCell.Threads = req.Total.Cores/cells, req.Total.Threads/cells
+	}
+	if req.Align&alignMemory != 0 {
+		req.perCell.Memory = (req.Total.Memory + n - 1) / n
+	}
+	for _, h := range req.Total.Hugepages {
+		if req.Align&alignHugepages == 0 {
+			break
+		}
+		if h.Count%n != 0 {
+			return uneven(fmt.Sprintf("hugepages of %d KiB", h.SizeKiB), h.Count)
+		}
+		req.perCell.Hugepages = append(req.perCell.Hugepages, topology.Hugepages{SizeKiB: h.SizeKiB, Count: h.Count / n})
+	}
+	for i := range req.DeviceRequests {
+		w := &req.DeviceRequests[i]
+		if count := devicesOf(&req.Total, w.Need.Kind); req.Align&AlignmentOf(w.Need.Kind) != 0 && count%cells != 0 {
+			return uneven(fmt.Sprintf("devices %q", w.Need.Kind), uint64(count))
+		}
+	}
+	return nil
+}
+
+func invalid(field, format string, args ...any) error {
+	return problem.New(problem.Invalid, field, format, args...)
+}

@@ -1,0 +1,72 @@
+package fit
+
+import "github.com/berthd/berth/topology"
+
+// pickCores picks whole cores: the lowest IDs if lowest is set, and otherwise those with the
+// fewest threads.
+func pickCores(u *topology.Usage, cell, n int, lowest bool, into, skip *topology.CPUSet) (cores, threads int) {
+	c := &u.Machine().Cells[cell]
+	size := c.CoreThreads
+	if lowest {
+		size = c.MostCoreThreads
+	}
+	for ; cores < n && size <= c.MostCoreThreads; size++ {
+		more, taken := u.PickCores(cell, n-cores, size, into, skip)
+		cores, threads = cores+more, threads+taken
+	}
+	return cores, threads
+}
+
+// bestCell returns the fullest cell that can hold the need, preferring cells in use, or -1.
+func bestCell(u *topology.Usage, n *Need) int {
+	best, bestUsed, bestLeft := -1, false, uint64(0)
+	least := n.LeastMilli()
+	for i := range u.Machine().Cells {
+		if u.FreeMilli(i) < least || !cellHolds(u, i, n) { // the first test rejects most cells cheaply
+			continue
+		}
+		if used, left := u.CellUsed(i), cellWeight(u, i); best < 0 || (used != bestUsed && used) || (used == bestUsed && left < bestLeft) {
+			best, bestUsed, bestLeft = i, used, left
+		}
+	}
+	return best
+}
+
+// cellHolds reports exactly whether a cell can hold a need, apart from its devices.
+func cellHolds(u *topology.Usage, cell int, n *Need) bool {
+	if u.FreeMilli(cell) < n.Milli || u.FreeMemory(cell) < n.Memory {
+		return false
+	}
+	if exclusive := n.Threads; n.Cores > 0 || exclusive > 0 {
+		s := u.Summary(cell)
+		threads, enough := u.CoreCost(cell, n.Cores)
+		if exclusive += threads; !enough || exclusive > s.Threads || s.Milli < n.Milli+uint64(exclusive)*1000 {
+			return false
+		}
+	}
+	for _, h := range n.Hugepages {
+		if size := u.Machine().Cells[cell].HugepageIndex(h.SizeKiB); size < 0 || u.FreeHugepages(cell, size) < h.Count {
+			return false
+		}
+	}
+	return true
+}
+
+// Free capacity is weighted in millicores. A core counts as 4 GiB, and a GPU as so much that work
+// without GPUs avoids it.
+const (
+	MemoryPerCore = 4096 // MiB
+	GPUWeight     = 64_000
+)
+
+// cellWeight returns the weighted free capacity of a cell.
+func cellWeight(u *topology.Usage, cell int) uint64 {
+	m := u.Machine()
+	weight := u.FreeMilli(cell) + u.FreeMemory(cell)*1000/MemoryPerCore
+	for kind, name := range m.Kinds {
+		if IsGPU(name) {
+			weight += uint64(u.FreeDevices(kind, cell)) * GPUWeight
+		}
+	}
+	return weight
+}

@@ -1,0 +1,69 @@
+package fit
+
+import "slices"
+
+// evenSplit divides the aligned resources evenly over the chosen cells. It tracks what each cell
+// is still to hold, by its position in the set. The first cells take the remainder of a division.
+type evenSplit struct {
+	milli, memory, cores, threads []uint64
+	pages                         [][]uint64 // by index in Request.Total.Hugepages
+	order                         []int
+}
+
+func (e *evenSplit) reset(req *Request) {
+	if req.cells == 0 {
+		return
+	}
+	n := &req.Total
+	e.milli, e.memory = divide(e.milli, n.Milli, req.cells), divide(e.memory, n.Memory, req.cells)
+	e.cores, e.threads = divide(e.cores, uint64(n.Cores), req.cells), divide(e.threads, uint64(n.Threads), req.cells)
+	for len(e.pages) < len(n.Hugepages) {
+		e.pages = append(e.pages, nil)
+	}
+	for i, h := range n.Hugepages {
+		e.pages[i] = divide(e.pages[i], h.Count, req.cells)
+	}
+}
+
+func divide(into []uint64, total uint64, cells int) []uint64 {
+	into = into[:0]
+	for i := range uint64(cells) {
+		part := total / uint64(cells)
+		if i < total%uint64(cells) {
+			part++
+		}
+		into = append(into, part)
+	}
+	return into
+}
+
+// share grants a task n as evenly as possible. The remainder comes from the cells with the most
+// left, so cells never differ by more than one.
+func (e *evenSplit) share(left []uint64, n uint64, take func(k int, n uint64) bool) bool {
+	cells := uint64(len(left))
+	each, more := n/cells, n%cells
+	e.order = e.order[:0]
+	for k := range left {
+		e.order = append(e.order, k)
+	}
+	slices.SortStableFunc(e.order, func(a, b int) int {
+		switch {
+		case left[a] > left[b]:
+			return -1
+		case left[a] < left[b]:
+			return 1
+		}
+		return 0
+	})
+	for i, k := range e.order {
+		part := each
+		if uint64(i) < more {
+			part++
+		}
+		if part > 0 && (part > left[k] || !take(k, part)) {
+			return false
+		}
+		left[k] -= part
+	}
+	return true
+}

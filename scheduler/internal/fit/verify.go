@@ -1,0 +1,349 @@
+package fit
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+
+	"google.golang.org/protobuf/proto"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/scheduler/internal/convert"
+	"github.com/berthd/berth/topology"
+)
+
+// Verify checks that an assignment grants exactly the request and obeys its topology policy. It
+// does not check free capacity. It returns a copy with the derived fields set.
+func (req *Request) Verify(m *topology.Machine, n *berthv1.Node, given *berthv1.Assignment) (*berthv1.Assignment, error) {
+	ports, err := req.verifyPorts(m, n, given.GetPorts())
+	switch {
+	case err != nil:
+		return nil, err
+	case given.GetDiskMib() != req.DiskMiB:
+		return nil, invalid("assignment.disk_mib", "%d MiB granted, %d requested", given.GetDiskMib(), req.DiskMiB)
+	case given.GetWholeNode() != req.WholeNode:
+		return nil, invalid("assignment.whole_node", "%v granted, %v requested", given.GetWholeNode(), req.WholeNode)
+	case len(given.GetTasks()) != len(req.Tasks):
+		return nil, invalid("assignment.tasks", "%d tasks have a grant, but the group has %d", len(given.GetTasks()), len(req.Tasks))
+	}
+	out := &berthv1.Assignment{Ports: ports, DiskMib: given.GetDiskMib(), WholeNode: given.GetWholeNode(), Volumes: req.Volumes}
+	c := verifier{req: req, m: m, cells: map[int]*Need{}, taken: map[string]bool{}}
+	for i := range req.Tasks {
+		t := &req.Tasks[i]
+		at := slices.IndexFunc(given.GetTasks(), func(grant *berthv1.TaskGrant) bool { return grant.GetTask() == t.name })
+		if at < 0 {
+			return nil, invalid("assignment.tasks", "task %q has no grant", t.name)
+		}
+		grant := given.GetTasks()[at]
+		if err := c.task(t, grant); err != nil {
+			return nil, invalid(fmt.Sprintf("assignment.tasks[%d]", at), "task %q: %w", t.name, err)
+		}
+		out.Tasks = append(out.Tasks, proto.CloneOf(grant))
+	}
+	if err := c.policy(); err != nil {
+		return nil, invalid("assignment", "%w", err)
+	}
+	return out, nil
+}
+
+// verifier sums up what an assignment grants.
+type verifier struct {
+	req   *Request
+	m     *topology.Machine
+	cells map[int]*Need   // aligned resources by cell index
+	taken map[string]bool // device IDs
+}
+
+// cell returns the sum for a cell, or a throwaway value if the resource is not aligned.
+func (c *verifier) cell(i int, a Alignment) *Need {
+	if c.req.Align&a == 0 {
+		return &Need{}
+	}
+	if c.cells[i] == nil {
+		c.cells[i] = &Need{}
+	}
+	return c.cells[i]
+}
+
+func (c *verifier) task(t *taskNeed, grant *berthv1.TaskGrant) error {
+	var sum Need
+	seen := map[uint32]bool{}
+	for _, part := range grant.GetCells() {
+		i := c.m.CellIndex(part.GetCell())
+		switch {
+		case i < 0:
+			return fmt.Errorf("the node has no cell %d", part.GetCell())
+		case seen[part.GetCell()]:
+			return fmt.Errorf("cell %d is listed twice", part.GetCell())
+		}
+		seen[part.GetCell()] = true
+		if err := c.part(t, i, part, &sum); err != nil {
+			return fmt.Errorf("cell %d: %w", part.GetCell(), err)
+		}
+	}
+	switch {
+	case sum.Cores != t.Cores || sum.Threads != t.Threads:
+		return fmt.Errorf("%d exclusive cores granted, %d requested", sum.Cores+sum.Threads, t.Cores+t.Threads)
+	case sum.Milli != t.Milli:
+		return fmt.Errorf("%d shared millicores granted, %d requested", sum.Milli, t.Milli)
+	case sum.Memory != t.Memory:
+		return fmt.Errorf("%d MiB granted, %d requested", sum.Memory, t.Memory)
+	}
+	var requested Need
+	requested.add(&t.Need) // merges repeated page sizes
+	for _, h := range sum.Hugepages {
+		if i := sizeIndex(requested.Hugepages, h.SizeKiB); i < 0 || requested.Hugepages[i].Count != h.Count {
+			return fmt.Errorf("%d hugepages of %d KiB granted, which differs from the request", h.Count, h.SizeKiB)
+		}
+	}
+	for _, h := range requested.Hugepages {
+		if h.Count > 0 && sizeIndex(sum.Hugepages, h.SizeKiB) < 0 {
+			return fmt.Errorf("no hugepages of %d KiB granted, %d requested", h.SizeKiB, h.Count)
+		}
+	}
+	return c.devices(t, grant.GetDevices())
+}
+
+func sizeIndex(list []topology.Hugepages, size uint64) int {
+	return slices.IndexFunc(list, func(h topology.Hugepages) bool { return h.SizeKiB == size })
+}
+
+// part adds one of a task's cell grants to the sums.
+func (c *verifier) part(t *taskNeed, i int, part *berthv1.CellGrant, sum *Need) error {
+	one := Need{Milli: uint64(part.GetCpuMilli()), Memory: part.GetMemoryMib()}
+	if part.GetCpus() != "" {
+		cpus, err := topology.ParseCPUSet(part.GetCpus())
+		if err != nil {
+			return err
+		}
+		if one.Cores, one.Threads, err = coresOf(&c.m.Cells[i], cpus, t.Cores > 0); err != nil {
+			return err
+		}
+	}
+	if one.Milli > convert.MaxMilli || one.Memory > convert.MaxMemory {
+		return fmt.Errorf("%d millicores or %d MiB exceeds the limit", one.Milli, one.Memory)
+	}
+	for _, h := range part.GetHugepages() {
+		if h.GetCount() > convert.MaxPages || h.GetCount() == 0 {
+			return fmt.Errorf("invalid number of hugepages %d", h.GetCount())
+		}
+		one.add(&Need{Hugepages: []topology.Hugepages{{SizeKiB: h.GetSizeKib(), Count: h.GetCount()}}})
+	}
+	sum.add(&one)
+	if one.Milli > 0 || one.Cores+one.Threads > 0 {
+		c.cell(i, alignCPU).add(&Need{Milli: one.Milli, Cores: one.Cores, Threads: one.Threads})
+	}
+	if one.Memory > 0 {
+		c.cell(i, alignMemory).add(&Need{Memory: one.Memory})
+	}
+	if len(one.Hugepages) > 0 {
+		c.cell(i, alignHugepages).add(&Need{Hugepages: one.Hugepages})
+	}
+	return nil
+}
+
+// coresOf counts exclusive CPUs of a cell, as whole cores or as threads.
+func coresOf(cell *topology.Cell, cpus topology.CPUSet, whole bool) (cores, threads int, err error) {
+	if !cell.Schedulable.ContainsAll(cpus) {
+		return 0, 0, fmt.Errorf("CPUs %s are reserved or not all in this cell", cpus)
+	}
+	if !whole {
+		return 0, cpus.Count(), nil
+	}
+	for k := range cell.Cores {
+		core := &cell.Cores[k]
+		switch common := core.Threads.CountCommon(cpus); {
+		case common == 0:
+		case common != core.Count || !core.Whole:
+			return 0, 0, fmt.Errorf("CPUs %s are not whole cores: core %s is split", cpus, core.Threads)
+		default:
+			cores++
+		}
+	}
+	return cores, 0, nil
+}
+
+// devices checks that the granted devices match the task's requests.
+func (c *verifier) devices(t *taskNeed, grants []*berthv1.DeviceGrant) error {
+	devs := make([]*topology.Device, len(grants))
+	total := 0
+	for k := range t.Need.Devices {
+		total += t.Need.Devices[k].Count
+	}
+	if len(grants) != total {
+		return fmt.Errorf("%d devices granted, %d requested", len(grants), total)
+	}
+	for i, d := range grants {
+		at := c.m.DeviceIndex(d.GetId())
+		if at < 0 {
+			return fmt.Errorf("the node has no device %q", d.GetId())
+		}
+		if c.taken[d.GetId()] && d.GetShareMilli() == topology.WholeDevice {
+			return fmt.Errorf("device %q is granted twice", d.GetId())
+		}
+		c.taken[d.GetId()] = true
+		if devs[i] = &c.m.Devices[at]; devs[i].Kind != d.GetKind() {
+			return fmt.Errorf("device %q is a %s, not a %s", d.GetId(), devs[i].Kind, d.GetKind())
+		}
+		if a := AlignmentOf(devs[i].Kind); a != 0 && c.req.Align&a != 0 && (c.req.Policy != Anywhere || c.req.cells > 0) {
+			if devs[i].Cell < 0 {
+				return fmt.Errorf("device %q must be aligned, but its cell is unknown", d.GetId())
+			}
+			c.cell(devs[i].Cell, a).Devices = append(c.cell(devs[i].Cell, a).Devices, DeviceNeed{Kind: devs[i].Kind, Count: 1})
+		}
+	}
+	return c.match(t, grants, devs)
+}
+
+// maxMatchSteps limits the search for a matching of devices to requests.
+const maxMatchSteps = 100_000
+
+// match assigns the granted devices to the task's requests by backtracking.
+func (c *verifier) match(t *taskNeed, grants []*berthv1.DeviceGrant, devs []*topology.Device) error {
+	owner := make([]int, len(devs)) // 1 + index of the request, or 0
+	steps := maxMatchSteps
+	var assign func(ask, left int, from int) bool
+	assign = func(ask, left, from int) bool {
+		if left == 0 {
+			need := &t.Need.Devices[ask]
+			if !c.linkedAll(need, ask+1, owner, devs) {
+				return false
+			}
+			if ask+1 == len(t.Need.Devices) {
+				return c.nearAll(t, owner, devs)
+			}
+			return assign(ask+1, t.Need.Devices[ask+1].Count, 0)
+		}
+		for i := from; i < len(devs); i++ {
+			need := &t.Need.Devices[ask]
+			if steps--; steps < 0 {
+				return false
+			}
+			if owner[i] != 0 || grants[i].GetShareMilli() != need.Share || !need.Matches(devs[i]) {
+				continue
+			}
+			owner[i] = ask + 1
+			if assign(ask, left-1, i+1) {
+				return true
+			}
+			owner[i] = 0
+		}
+		return false
+	}
+	if len(t.Need.Devices) == 0 || assign(0, t.Need.Devices[0].Count, 0) {
+		return nil
+	}
+	var descriptions []string
+	for k := range t.Need.Devices {
+		descriptions = append(descriptions, t.Need.Devices[k].String())
+	}
+	return fmt.Errorf("the devices do not match the request %v", descriptions)
+}
+
+// linkedAll reports whether a request's devices are distinct and linked as required.
+func (c *verifier) linkedAll(need *DeviceNeed, ask int, owner []int, devs []*topology.Device) bool {
+	for i := range owner {
+		for k := range owner[:i] {
+			if owner[i] != ask || owner[k] != ask {
+				continue
+			}
+			if devs[i] == devs[k] || need.link != "" &&
+				!c.m.Linked(c.m.DeviceIndex(devs[i].ID), c.m.DeviceIndex(devs[k].ID), need.link) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// nearAll reports whether the task's devices satisfy all near constraints.
+func (c *verifier) nearAll(t *taskNeed, owner []int, devs []*topology.Device) bool {
+	for i, o := range owner {
+		need := &t.Need.Devices[o-1]
+		if need.near != "" && !slices.ContainsFunc(devs, func(d *topology.Device) bool {
+			return d.Kind == need.near && areNear(c.m, c.m.DeviceIndex(devs[i].ID), c.m.DeviceIndex(d.ID), need.within)
+		}) {
+			return false
+		}
+	}
+	return true
+}
+
+// policy checks how the aligned resources are distributed over cells.
+func (c *verifier) policy() error {
+	if c.req.cells > 0 {
+		return c.even()
+	}
+	switch c.req.Policy {
+	case SingleCell:
+		if len(c.cells) > 1 {
+			return fmt.Errorf("the grant spans %d cells, but the policy requires one", len(c.cells))
+		}
+	case Restricted:
+		if most := fewestCells(c.m, c.req); len(c.cells) > most {
+			return fmt.Errorf("the grant spans %d cells, but the policy allows %d", len(c.cells), most)
+		}
+	}
+	return nil
+}
+
+// even checks an even split.
+func (c *verifier) even() error {
+	if len(c.cells) > c.req.cells || len(c.cells) < c.req.cells && !c.isPart(&Need{}) {
+		return fmt.Errorf("the grant spans %d cells, but the policy requires %d", len(c.cells), c.req.cells)
+	}
+	for i, n := range c.cells {
+		if !c.isPart(n) {
+			return fmt.Errorf("cell %d does not hold an equal part of a split over %d cells", c.m.Cells[i].ID, c.req.cells)
+		}
+	}
+	return nil
+}
+
+// isPart reports whether n is one cell's part of an even split. Shared CPU and memory may be one
+// unit less.
+func (c *verifier) isPart(n *Need) bool {
+	part := &c.req.perCell
+	if n.Cores != part.Cores || n.Threads != part.Threads || len(n.Hugepages) != len(part.Hugepages) ||
+		n.Milli > part.Milli || n.Milli+1 < part.Milli || n.Memory > part.Memory || n.Memory+1 < part.Memory {
+		return false
+	}
+	for _, h := range part.Hugepages {
+		if k := n.pageIndex(h.SizeKiB); k < 0 || n.Hugepages[k].Count != h.Count {
+			return false
+		}
+	}
+	for k := range c.req.Total.Devices {
+		kind := c.req.Total.Devices[k].Kind
+		if c.req.Align&AlignmentOf(kind) != 0 && devicesOf(n, kind)*c.req.cells != devicesOf(&c.req.Total, kind) {
+			return false
+		}
+	}
+	return true
+}
+
+// verifyPorts checks the granted ports, and returns them with their targets and address set.
+func (req *Request) verifyPorts(m *topology.Machine, n *berthv1.Node, given []*berthv1.PortGrant) ([]*berthv1.PortGrant, error) {
+	if len(given) != len(req.Ports) {
+		return nil, invalid("assignment.ports", "%d granted, %d requested", len(given), len(req.Ports))
+	}
+	byName := map[string]*berthv1.PortGrant{}
+	for _, p := range given {
+		byName[p.GetName()] = p
+	}
+	out := make([]*berthv1.PortGrant, len(req.Ports))
+	for i, want := range req.Ports {
+		p := byName[want.name]
+		field := "assignment.ports[" + strconv.Quote(want.name) + "]"
+		switch {
+		case p == nil:
+			return nil, invalid(field, "the port is requested but not granted")
+		case want.Static != 0 && p.GetPort() != want.Static:
+			return nil, invalid(field, "the port must be %d", want.Static)
+		case want.Static == 0 && (p.GetPort() < uint32(m.MinPort) || p.GetPort() > uint32(m.MaxPort) || p.GetPort() == 0):
+			return nil, invalid(field, "%d is outside the node's dynamic port range %d-%d", p.GetPort(), m.MinPort, m.MaxPort)
+		}
+		out[i] = want.granted(p.GetPort(), n.GetAddress())
+	}
+	return out, nil
+}

@@ -1,0 +1,248 @@
+// Package gpu rates a placement by how much GPU capacity it strands, given the demand of all jobs.
+// ADR 7 describes the cost function.
+package gpu
+
+import (
+	"cmp"
+	"fmt"
+	"math/bits"
+	"slices"
+	"strings"
+
+	"github.com/berthd/berth/scheduler/internal/fit"
+	"github.com/berthd/berth/topology"
+)
+
+// Demand is the distribution of GPU requests. It does not change once built, so the same grants
+// always give the same order of nodes. It is not safe for concurrent use.
+type Demand struct {
+	needs  []need // the most frequent first
+	scored int    // how many needs contribute to waste; all contribute to prices
+	// shares are the distinct shares of the needs. filled maps a GPU's free milli-GPUs to how much
+	// of that is expected to be used eventually.
+	shares   []uint32
+	filled   [topology.WholeDevice + 1]float64
+	profiles map[*topology.Machine]*profile
+
+	// Scratch space for one node: the free capacity of each GPU and, by share, how many times it
+	// fits and the free capacity of the GPUs that it does not fit.
+	left         []uint32
+	slots, below [maxGPUNeeds]uint32
+}
+
+// need is one distinct request.
+type need struct {
+	key           string
+	frequency     float64 // number of instances
+	milli, memory float64
+	count         uint32
+	device        *fit.DeviceNeed
+	size          float64 // total milli-GPUs
+	weight        float64 // fraction of the scored instances
+	level         int     // index of its share in Demand.shares
+	// volume is the need's fraction of the total demand, divided by the fraction of GPUs that can
+	// serve it.
+	volume float64
+}
+
+// maxGPUNeeds limits Demand.scored.
+const maxGPUNeeds = 64
+
+// requested returns a request's first GPU need and its total number of GPUs. All are treated like
+// the first.
+func requested(req *fit.Request) (*fit.DeviceNeed, int) {
+	var first *fit.DeviceNeed
+	count := 0
+	for i := range req.DeviceRequests {
+		if d := req.DeviceRequests[i].Need; fit.IsGPU(d.Kind) {
+			if first == nil {
+				first = d
+			}
+			count += d.Count
+		}
+	}
+	return first, count
+}
+
+// Requested reports whether a request includes a GPU or a slice of one.
+func Requested(req *fit.Request) bool {
+	device, _ := requested(req)
+	return device != nil
+}
+
+// NewDemand returns the demand of the wanted instances of each request, on a fleet with the given
+// number of nodes of each hardware. It returns nil if no GPU is wanted.
+func NewDemand(machines map[*topology.Machine]int, wanted map[*fit.Request]int) *Demand {
+	needs := countNeeds(wanted)
+	if len(needs) == 0 {
+		return nil
+	}
+	d := &Demand{needs: needs, scored: min(len(needs), maxGPUNeeds), profiles: map[*topology.Machine]*profile{}}
+	var times, volume float64
+	for i := range d.needs {
+		n := &d.needs[i]
+		n.size = float64(n.count * n.device.Share)
+		n.volume = float64(n.frequency * n.size)
+		volume += n.volume
+		if i >= d.scored {
+			continue
+		}
+		times += n.frequency
+		n.level = slices.Index(d.shares, n.device.Share)
+		if n.level < 0 {
+			n.level = len(d.shares)
+			d.shares = append(d.shares, n.device.Share)
+		}
+	}
+	for i := range d.needs {
+		d.needs[i].volume /= volume
+		d.needs[i].weight = d.needs[i].frequency / times
+	}
+	d.supply(machines)
+	d.fill()
+	return d
+}
+
+// countNeeds merges equal requests, and sorts them by descending frequency.
+func countNeeds(wanted map[*fit.Request]int) []need {
+	byKey := map[string]*need{}
+	for req, times := range wanted {
+		device, count := requested(req)
+		if device == nil || times <= 0 {
+			continue
+		}
+		n := &need{milli: float64(req.Total.LeastMilli()), memory: float64(req.Total.Memory), count: uint32(count), device: device}
+		n.key = n.makeKey()
+		if known := byKey[n.key]; known != nil {
+			n = known
+		} else {
+			byKey[n.key] = n
+		}
+		n.frequency += float64(times)
+	}
+	needs := make([]need, 0, len(byKey))
+	for _, n := range byKey {
+		needs = append(needs, *n)
+	}
+	slices.SortFunc(needs, func(a, b need) int {
+		return cmp.Or(cmp.Compare(b.frequency, a.frequency), strings.Compare(a.key, b.key))
+	})
+	return needs
+}
+
+// makeKey returns a key that covers everything that affects the need's score.
+func (n *need) makeKey() string {
+	var checks strings.Builder
+	for _, c := range n.device.Checks {
+		fmt.Fprintf(&checks, "%q", c.Text)
+	}
+	return fmt.Sprintf("%q %d %d %q %d %s %v %v", n.device.Kind, n.count, n.device.Share, n.device.Model, n.device.Memory, checks.String(), n.milli, n.memory)
+}
+
+// supply divides each need's volume by the fraction of GPUs that can serve it: matching ones on
+// nodes that it fits when they are empty.
+func (d *Demand) supply(machines map[*topology.Machine]int) {
+	total := 0
+	will := make([]int, len(d.needs))
+	for m, n := range machines {
+		p := d.profileOf(m)
+		total += n * len(p.gpus)
+		for i := range d.needs {
+			if p.fits[i] {
+				will[i] += n * bits.OnesCount64(p.accepted[i])
+			}
+		}
+	}
+	for i := range d.needs {
+		if will[i] > 0 {
+			d.needs[i].volume *= float64(total) / float64(will[i])
+		} else {
+			d.needs[i].volume = 0
+		}
+	}
+	clear(d.profiles) // their prices used the unscaled volumes
+}
+
+// fillTries is the number of requests after which a GPU's remainder counts as stranded.
+const fillTries = 100
+
+// fill computes filled, assuming that requests arrive at random and take the GPU whenever they
+// fit.
+func (d *Demand) fill() {
+	var often [topology.WholeDevice + 1]float64
+	times := 0.0
+	for i := range d.needs {
+		times += d.needs[i].frequency
+	}
+	for i := range d.needs {
+		often[d.needs[i].device.Share] += d.needs[i].frequency / times
+	}
+	for left := 1; left <= topology.WholeDevice; left++ {
+		fit, used := 0.0, 0.0
+		for share := 1; share <= left; share++ {
+			if often[share] > 0 {
+				fit += often[share]
+				used += float64(often[share] * (float64(share) + d.filled[left-share]))
+			}
+		}
+		if fit > 0 {
+			missed := 1.0
+			for range fillTries {
+				missed *= max(1-fit, 0)
+			}
+			d.filled[left] = float64(used / fit * (1 - missed))
+		}
+	}
+}
+
+// profile is the demand as it applies to one hardware configuration.
+type profile struct {
+	gpus []int32 // device indexes, at most maxRatedGPUs
+	// price is the scarcity of each GPU. It is 1 if all GPUs of the fleet are equally in demand.
+	price []float64
+	// accepted has, for each need, a bit for each of gpus that matches.
+	accepted []uint64
+	all      uint64
+	fits     []bool // whether each need fits the empty node
+	alike    bool   // each need accepts all of gpus or none
+}
+
+// maxRatedGPUs is the number of a node's GPUs that are scored.
+const maxRatedGPUs = 64
+
+func (d *Demand) profileOf(m *topology.Machine) *profile {
+	if p := d.profiles[m]; p != nil {
+		return p
+	}
+	p := &profile{accepted: make([]uint64, len(d.needs)), fits: make([]bool, len(d.needs))}
+	for i := range m.Devices {
+		if fit.IsGPU(m.Devices[i].Kind) && len(p.gpus) < maxRatedGPUs {
+			p.gpus = append(p.gpus, int32(i))
+		}
+	}
+	p.all, p.alike = ^uint64(0)>>(64-len(p.gpus)), true
+	p.price = make([]float64, len(p.gpus))
+	var milli, memory float64
+	for i := range m.Cells {
+		milli += float64(m.Cells[i].Threads) * 1000
+		memory += float64(m.Cells[i].MemoryMiB)
+	}
+	for i := range d.needs {
+		n := &d.needs[i]
+		for k, at := range p.gpus {
+			dev := &m.Devices[at]
+			if n.device.Matches(dev) && (n.device.Share == topology.WholeDevice || dev.Shareable) {
+				p.accepted[i] |= 1 << k
+			}
+		}
+		p.alike = p.alike && (p.accepted[i] == 0 || p.accepted[i] == p.all)
+		p.fits[i] = milli >= n.milli && memory >= n.memory && bits.OnesCount64(p.accepted[i]) >= int(n.count)
+		for k := range p.gpus {
+			if p.fits[i] && p.accepted[i]>>k&1 == 1 {
+				p.price[k] += n.volume
+			}
+		}
+	}
+	d.profiles[m] = p
+	return p
+}

@@ -1,0 +1,176 @@
+package index
+
+import (
+	"math"
+	"math/bits"
+)
+
+// maxShapes is the number of shapes that an index tracks, one bit each.
+const maxShapes = 64
+
+// shapes holds the recently requested shapes.
+type shapes struct {
+	number map[string]int
+	names  [maxShapes]string
+	needs  [maxShapes]Vector
+	used   [maxShapes]uint64
+	levels [Dims]levels
+	active []int // dimensions that any shape needs
+	known  uint64
+	inCell uint64 // shapes that need a single cell
+	// leastInCell is the smallest CPU need among those.
+	leastInCell uint64
+}
+
+// levels maps an amount to the shapes that need no more, in one dimension.
+type levels struct {
+	start [numBuckets]uint8    // the level of each bucket's lowest amount
+	all   [maxShapes + 1]level // ascending
+}
+
+// level is a range of amounts that cover the same shapes.
+type level struct {
+	top    uint32 // the highest amount
+	shapes uint64
+}
+
+// Each bucket spans an eighth of its magnitude, so the exact level is a few steps from the
+// bucket's first.
+const numBuckets = 233
+
+func bucketOf(v uint32) int {
+	n := uint64(v) + 8 // avoids a special case for small amounts
+	shift := bits.Len64(n) - 4
+	return (shift-1)<<3 + int(n>>(shift&63))
+}
+
+// lowest returns the smallest amount in a bucket.
+func lowest(bucket int) uint32 {
+	return uint32(uint64(8+bucket&7)<<(bucket>>3) - 8)
+}
+
+// fitting returns a bit for each shape that v covers.
+func (s *shapes) fitting(v *Vector) uint64 {
+	word := s.known
+	for _, d := range s.active {
+		word &= s.levels[d].mask(v[d])
+	}
+	return word
+}
+
+// mask returns the shapes that an amount covers.
+func (l *levels) mask(v uint32) uint64 {
+	k := l.start[bucketOf(v)]
+	for l.all[k].top < v {
+		k++
+	}
+	return l.all[k].shapes
+}
+
+// add registers a shape and returns its number. If all numbers are in use, it evicts the least
+// recently used.
+func (s *shapes) add(g *Shape, now uint64) int {
+	if s.number == nil {
+		s.number = map[string]int{}
+	}
+	i := bits.TrailingZeros64(^s.known)
+	if i == maxShapes {
+		i = 0
+		for k := range s.used {
+			if s.used[k] < s.used[i] {
+				i = k
+			}
+		}
+		delete(s.number, s.names[i])
+	}
+	s.number[g.Key], s.names[i], s.needs[i], s.used[i] = i, g.Key, g.Floor, now
+	s.known |= 1 << i
+	if s.inCell &^= 1 << i; g.inCell {
+		s.inCell |= 1 << i
+	}
+	s.leastInCell = math.MaxUint64
+	for left := s.inCell; left != 0; left &= left - 1 {
+		s.leastInCell = min(s.leastInCell, uint64(s.needs[bits.TrailingZeros64(left)][CPU]))
+	}
+	s.active = s.active[:0]
+	for d := range s.levels {
+		if s.levels[d].learn(s, d) {
+			s.active = append(s.active, d)
+		}
+	}
+	return i
+}
+
+// least reports whether g might fit a node that no known shape fits. Single-cell shapes count only
+// if g is one too, because a node may have capacity that none of its cells has.
+func (s *shapes) least(g *Shape) bool {
+	known := s.known
+	if !g.inCell {
+		known &^= s.inCell
+	}
+	for ; known != 0; known &= known - 1 {
+		if g.Floor.Covers(&s.needs[bits.TrailingZeros64(known)]) {
+			return false
+		}
+	}
+	return true
+}
+
+// learn builds the levels of a dimension. It reports false if no shape needs the dimension.
+func (l *levels) learn(s *shapes, d int) bool {
+	for k, from := 0, uint32(0); ; k++ {
+		at := level{top: math.MaxUint32}
+		for left := s.known; left != 0; left &= left - 1 {
+			i := bits.TrailingZeros64(left)
+			if n := s.needs[i][d]; n <= from || d == Threads && n == s.needs[i][Cores] { // no node has fewer threads than cores
+				at.shapes |= 1 << i
+			} else {
+				at.top = min(at.top, n-1)
+			}
+		}
+		if l.all[k], from = at, at.top+1; at.top == math.MaxUint32 {
+			break
+		}
+	}
+	k := uint8(0)
+	for b := range l.start {
+		for l.all[k].top < lowest(b) {
+			k++
+		}
+		l.start[b] = k
+	}
+	return l.all[0].shapes != s.known
+}
+
+// shapeOf returns the number of a shape, and registers it if it is new. A new shape's bits start
+// set in all unions, and entries that are outside but cover it are added.
+func (x *Index) shapeOf(g *Shape) int {
+	if s, known := x.shapes.number[g.Key]; known {
+		x.shapes.used[s] = x.clock
+		return s
+	}
+	least := x.shapes.least(g)
+	s := x.shapes.add(g, x.clock)
+	bit := uint64(1) << s
+	for b := range x.blocks {
+		x.blocks[b].valid &^= bit
+	}
+	for _, w := range x.rows {
+		for l := range w.fits {
+			for k := range w.blocks {
+				w.fits[l][k] |= bit
+			}
+		}
+	}
+	for l := range x.rowFits {
+		for r := range x.rowFits[l] {
+			x.rowFits[l][r] |= bit
+		}
+	}
+	for id := 0; least && id < len(x.entries); id++ {
+		if e := &x.entries[id]; e.at == outside && e.free.Covers(&g.Floor) {
+			x.update(e.slot)
+		}
+	}
+	return s
+}

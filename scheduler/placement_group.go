@@ -1,0 +1,152 @@
+package scheduler
+
+import (
+	"slices"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// A placement group consists of the groups, from any jobs of a namespace, that name it in the
+// among field of a constraint or affinity. It has its own counters in Fleet.groups, which include
+// its members' instances. A limit on it therefore costs the same as one on a single group.
+
+// placementGroupKey returns a placement group's key in Fleet.groups. No job has an empty name.
+func placementGroupKey(namespace, name string) GroupKey {
+	return GroupKey{Namespace: namespace, Group: name}
+}
+
+// placementGroupsOf returns the placement groups that a group is in.
+func placementGroupsOf(job *berthv1.Job, group *berthv1.Group) (keys []GroupKey) {
+	add := func(among string) {
+		if key := placementGroupKey(job.GetNamespace(), among); among != "" && !slices.Contains(keys, key) {
+			keys = append(keys, key)
+		}
+	}
+	for _, list := range [][]*berthv1.Constraint{job.GetConstraints(), group.GetConstraints()} {
+		for _, c := range list {
+			add(c.GetAmong())
+		}
+	}
+	for _, list := range [][]*berthv1.Affinity{job.GetAffinities(), group.GetAffinities()} {
+		for _, a := range list {
+			add(a.GetAmong())
+		}
+	}
+	return keys
+}
+
+// Companies returns the names of the placement groups that a job's groups are in.
+func Companies(job *berthv1.Job) (names []string) {
+	for _, g := range job.GetGroups() {
+		for _, key := range placementGroupsOf(job, g) {
+			if !slices.Contains(names, key.Group) {
+				names = append(names, key.Group)
+			}
+		}
+	}
+	return names
+}
+
+// Join records the placement groups of a job's groups. Place does so itself, so Join is needed
+// only for jobs with existing instances.
+func (f *Fleet) Join(job *berthv1.Job) {
+	for _, g := range job.GetGroups() {
+		f.join(GroupKey{job.GetNamespace(), job.GetName(), g.GetName()}, placementGroupsOf(job, g))
+	}
+}
+
+// Leave removes a job's groups from their placement groups.
+func (f *Fleet) Leave(job *berthv1.Job) {
+	for _, g := range job.GetGroups() {
+		f.join(GroupKey{job.GetNamespace(), job.GetName(), g.GetName()}, nil)
+	}
+}
+
+func (f *Fleet) join(member GroupKey, groups []GroupKey) {
+	before := f.placementGroups[member]
+	if slices.Equal(before, groups) {
+		return
+	}
+	own := f.groups[member]
+	f.countAmong(own, before, -1)
+	f.countAmong(own, groups, 1)
+	if own != nil {
+		own.memberOf = f.placementGroupInstances(groups)
+	}
+	if f.placementGroups[member] = groups; len(groups) == 0 {
+		delete(f.placementGroups, member)
+	}
+}
+
+// countAmong adds a member's instances to its placement groups, or subtracts them.
+func (f *Fleet) countAmong(own *instances, groups []GroupKey, sign int32) {
+	if own.empty() {
+		return
+	}
+	for _, group := range f.placementGroupInstances(groups) {
+		for slot, n := range own.on.All() {
+			group.add(f, slot, sign*n)
+		}
+	}
+}
+
+// placementGroupInstances returns the counters of placement groups. They are never removed,
+// because limits refer to them.
+func (f *Fleet) placementGroupInstances(groups []GroupKey) (within []*instances) {
+	for _, key := range groups {
+		group := f.groups[key]
+		if group == nil {
+			group = &instances{key: key, placementGroup: true}
+			f.groups[key] = group
+		}
+		within = append(within, group)
+	}
+	return within
+}
+
+// instanceAffinity prefers the values that have (together) or lack instances of the group or of a
+// placement group.
+type instanceAffinity struct {
+	limit
+	weight float64 // as for a spread; a negative weight inverts the preference
+}
+
+func (g *Group) compileInstanceAffinity(a *berthv1.Affinity, among scope) error {
+	weight := a.GetWeight()
+	if weight == 0 {
+		weight = 50
+	}
+	l, err := g.newLimit(a.GetAttribute(), a.GetOperator(), a.GetValue(), a.GetAmong(), among)
+	g.instanceAffinities = append(g.instanceAffinities, instanceAffinity{l, float64(weight) / 50})
+	return err
+}
+
+// scoreInstanceAffinity stores the affinity's term for each value number. Nodes without the
+// attribute rank last.
+func (f *Fleet) scoreInstanceAffinity(out []int64, g *Group, l *instanceAffinity, col *column) {
+	clear(out)
+	most := int32(0)
+	for key := range l.keys(g) {
+		if i := f.groups[key]; i != nil {
+			for value, n := range i.tallyOf(f, l.attribute, col).counts {
+				out[value] += int64(n)
+			}
+		}
+	}
+	for _, n := range out {
+		most = max(most, int32(min(n, 1<<30)))
+	}
+	weight := fixed(l.weight)
+	for value, n := range out {
+		switch {
+		case l.kind == together && (n == 0 || value == 0):
+			out[value] = 0
+		case l.kind == together:
+			out[value] = weight
+		case value == 0:
+			out[value] = -weight * int64(most+1)
+		default:
+			out[value] = -weight * n
+		}
+	}
+}
