@@ -17,7 +17,7 @@ func TestSimWhatIfRejectsBadInput(t *testing.T) {
 	for want, args := range map[string][]string{
 		"one of -snapshot FILE and -live": {},
 		"one of -snapshot":                {"-live", "-snapshot", "x"},
-		"cannot read the snapshot":     {"-snapshot", "/nonexistent"},
+		"cannot read the snapshot":        {"-snapshot", "/nonexistent"},
 		"garbage.snap":                    {"-snapshot", garbage},
 	} {
 		var out, errs bytes.Buffer
@@ -76,8 +76,8 @@ func TestSimReplayEvents(t *testing.T) {
 	for want, args := range map[string][]string{
 		"1 of 1 allocations placed, 1 on a different node than recorded, 0 violations": {"-pods", file},
 		`"cpu_percent": 50`:         {"-pods", file, "-policy", "spread", "-json"},
-		"-pods: a file is required":   {},
-		"unknown policy":        {"-pods", file, "-policy", "FGD"},
+		"-pods: a file is required": {},
+		"unknown policy":            {"-pods", file, "-policy", "FGD"},
 		"-nodes: open /nonexistent": {"-pods", file, "-nodes", "/nonexistent"},
 	} {
 		var out, errs bytes.Buffer

@@ -14,16 +14,16 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// cpuTime is this thread's: on a busy machine the time on the wall says nothing. The
-// caller is locked to it.
+// cpuTime returns the thread's CPU time, which is less noisy than wall time. The caller must be
+// locked to its thread.
 func cpuTime() time.Duration {
 	var t unix.Timespec
 	_ = unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &t)
 	return time.Duration(t.Nano())
 }
 
-// benchFleet has nodes of 2 to 8 cells; one in twenty has 8 GPUs. Half of the nodes have
-// each of 16 features, in sets of which there are 64.
+// benchFleet returns nodes of 2 to 8 cells, one in twenty with 8 GPUs. Each of 16 features is on
+// half of the nodes, in 64 distinct combinations.
 func benchFleet(b testing.TB, nodes int) *Fleet {
 	rng := rand.New(rand.NewPCG(1, 2))
 	kinds := []struct{ weight, cells, cores, gib, gpus int }{{35, 2, 16, 128, 0}, {25, 2, 32, 256, 0}, {20, 4, 16, 128, 0}, {15, 8, 8, 64, 0}, {5, 2, 28, 512, 8}}
@@ -64,7 +64,7 @@ func benchFleet(b testing.TB, nodes int) *Fleet {
 	return f
 }
 
-// benchGroups draws shapes, each for every class: shared CPU anywhere and in one cell,
+// benchGroups generates shapes for every class: shared CPU with and without a single cell,
 // exclusive cores, and whole GPUs.
 func benchGroups(b testing.TB, shapes, classes int, more options) (groups []*Group) {
 	rng := rand.New(rand.NewPCG(3, 4))
@@ -95,26 +95,26 @@ func benchGroups(b testing.TB, shapes, classes int, more options) (groups []*Gro
 	return groups
 }
 
-// held is what the benchmarks place: enough to take it back.
+// held is a placed instance, with what is needed to release it.
 type held struct {
 	g     *Group
 	slot  int32
 	grant topology.Grant
 }
 
-// load is a fleet in steady state: what ends is chosen at random, and something else comes.
+// load is a fleet in steady state: random instances exit and others arrive.
 type load struct {
-	f      *Fleet
-	groups []*Group
-	rng    *rand.Rand
-	res    Result
-	live   []held
-	ask    Ask
-	asks   [1]*Ask
-	vain   int // asks that nothing had room for
-	gone   []*Group
+	f            *Fleet
+	groups       []*Group
+	rng          *rand.Rand
+	res          Result
+	live         []held
+	ask          Ask
+	asks         [1]*Ask
+	unplacedAsks int // asks that did not fit
+	gone         []*Group
 
-	counts  bool // what the scheduler allocates is counted, without this load's own copies
+	counts  bool // count the scheduler's heap allocations, but not the load's own
 	mallocs uint64
 
 	placing, releasing time.Duration
@@ -129,9 +129,9 @@ func newLoad(b testing.TB, nodes int, util float64, groups []*Group) *load {
 			all += l.f.nodes[i].usage.FreeMilli(c)
 		}
 	}
-	for free = all; free > uint64((1-util)*float64(all)) && l.vain < 1000; {
+	for free = all; free > uint64((1-util)*float64(all)) && l.unplacedAsks < 1000; {
 		g := l.groups[l.rng.IntN(len(l.groups))]
-		if g.req.Total.Devices != nil && l.rng.IntN(10) > 0 { // GPUs are few
+		if g.req.Total.Devices != nil && l.rng.IntN(10) > 0 { // GPUs are scarce
 			continue
 		}
 		if l.place(g, 1) == 1 {
@@ -144,7 +144,7 @@ func newLoad(b testing.TB, nodes int, util float64, groups []*Group) *load {
 	return l
 }
 
-// place places n of a group, and gives how many could be.
+// place places up to n instances of a group, and returns how many fitted.
 func (l *load) place(g *Group, n int) int {
 	l.ask = Ask{Group: g, Count: n, Silent: true}
 	l.counted(func() { PlaceInto(&l.res, l.f, l.asks[:]) })
@@ -158,11 +158,11 @@ func (l *load) place(g *Group, n int) int {
 		l.live[k].g, l.live[k].slot = g, p.Slot
 		copyGrant(&l.live[k].grant, l.res.Grant(i))
 	}
-	l.vain += n - len(l.res.Placed)
+	l.unplacedAsks += n - len(l.res.Placed)
 	return len(l.res.Placed)
 }
 
-// release takes one at random back, and gives its group.
+// release releases a random instance and returns its group.
 func (l *load) release() *Group {
 	k, last := l.rng.IntN(len(l.live)), len(l.live)-1
 	l.live[k], l.live[last] = l.live[last], l.live[k]
@@ -172,7 +172,7 @@ func (l *load) release() *Group {
 	return h.g
 }
 
-// counted does something of the scheduler's, and counts what it allocates where that is asked for.
+// counted calls the scheduler, and counts its heap allocations if counts is set.
 func (l *load) counted(do func()) {
 	if !l.counts {
 		do()
@@ -185,7 +185,7 @@ func (l *load) counted(do func()) {
 	l.mallocs += after.Mallocs - before.Mallocs
 }
 
-// copyGrant copies into memory that is used again.
+// copyGrant copies a grant into reused memory.
 func copyGrant(to, from *topology.Grant) {
 	to.Reset()
 	to.DiskMiB, to.WholeNode = from.DiskMiB, from.WholeNode
@@ -208,8 +208,7 @@ func (l *load) looked() (out index.Stats) {
 	return out
 }
 
-// turn releases n instances, and places as many: of the groups of those released, in
-// another order.
+// turn releases n instances and places them again in a different order.
 func (l *load) turn(n int) {
 	l.gone = l.gone[:0]
 	start := cpuTime()
@@ -238,7 +237,7 @@ func BenchmarkChurn(b *testing.B) {
 				l.turn(64) // warm
 			}
 			before := l.looked()
-			l.vain, l.placing, l.releasing = 0, 0, 0
+			l.unplacedAsks, l.placing, l.releasing = 0, 0, 0
 			b.ReportAllocs()
 			b.ResetTimer()
 			for n := 0; n < b.N; n += 64 {
@@ -250,12 +249,12 @@ func BenchmarkChurn(b *testing.B) {
 			b.ReportMetric(float64(after.Rows-before.Rows)/ops, "rows/op")
 			b.ReportMetric(float64(after.Blocks-before.Blocks)/ops, "blocks/op")
 			b.ReportMetric(float64(after.Entries-before.Entries)/ops, "entries/op")
-			b.ReportMetric(float64(l.vain)/ops, "vain/op")
+			b.ReportMetric(float64(l.unplacedAsks)/ops, "vain/op")
 		})
 	}
 }
 
-// Each op is one placement of a job of so many identical instances, all taken back again.
+// Each op is one placement of a job with count instances, which are then released.
 func BenchmarkJobs(b *testing.B) {
 	for _, c := range []struct {
 		name  string

@@ -6,7 +6,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Nodes whose freest cells are alike, as empty ones are, are filled one after the other, too.
+// If the emptiest cells of two nodes tie, the node with less free capacity in total comes first.
 func TestTheFullestNodeComesFirst(t *testing.T) {
 	for _, fuller := range []string{"n0", "n1"} {
 		w := &world{t: t, f: NewFleet(), nodes: map[string]*berthv1.Node{}}

@@ -11,8 +11,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// churn is a fleet on which things come and go at random, every placement compared with
-// what a full scan finds.
+// churn changes a fleet at random, and compares every placement with a full scan.
 type churn struct {
 	t     testing.TB
 	rng   *rand.Rand
@@ -20,9 +19,9 @@ type churn struct {
 	asks  []*Ask
 	alive []*berthv1.Alloc
 	nodes int
-	// crowds has groups be crowded as soon as they have an instance.
+	// dense marks groups as dense from their first instance.
 	dense bool
-	left  int // placements to go
+	left  int // placements to make
 	made  int
 }
 
@@ -50,7 +49,7 @@ func (c *churn) pick(from ...string) string { return from[c.rng.IntN(len(from))]
 
 func (c *churn) chance(n int) bool { return c.rng.IntN(n) == 0 }
 
-// node makes a node, or makes it anew.
+// node adds or replaces a node.
 func (c *churn) node(i int) {
 	o := options{"node.rack": {c.pick("a", "b", "c", "d", "e")}, "node.zone": {c.pick("x", "y")}, "disk": {c.pick("500", "5000")}}
 	if c.chance(12) {
@@ -78,11 +77,11 @@ func (c *churn) node(i int) {
 	}
 	n := c.w.last
 	c.w.last = nil
-	anew, err := c.w.f.UpsertNode(n)
+	rebuilt, err := c.w.f.UpsertNode(n)
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	if anew {
+	if rebuilt {
 		c.w.f.Regrant(n.GetId(), onNode(c.alive, n.GetId()))
 	}
 }
@@ -121,7 +120,7 @@ func (c *churn) shape() options {
 	return o
 }
 
-// wishes adds what a group says of nodes.
+// addPreferences adds random constraints, affinities and spreads.
 func (c *churn) addPreferences(o options) {
 	if c.chance(3) {
 		o["constraint"] = []string{c.pick("node.rack,=,a", "node.rack,!=,b", "node.zone,=,x")}
@@ -214,15 +213,14 @@ func (c *churn) place() {
 		g := ask.Group.Key
 		c.alive = append(c.alive, &berthv1.Alloc{NodeId: p.NodeID, Namespace: g.Namespace, Job: g.Job, Group: g.Group, Assignment: p.Assignment})
 	}
-	c.made++ // also where nothing fits
+	c.made++ // count failed attempts too
 	if n := c.w.f.Mismatches(); n > 0 {
 		c.t.Fatalf("%d mismatches: %v of %s", n, placed, ask.Group.Key.Job)
 	}
 }
 
-// Every placement is what a full scan finds: random fleets under random churn, indexes
-// made anew in between. BERTH_PLACEMENTS says how many placements; a million take
-// minutes.
+// Every placement matches a full scan, on random fleets under churn. BERTH_PLACEMENTS sets the
+// number of placements. A million take minutes.
 func TestIndexAgreesWithScan(t *testing.T) {
 	const each = 1000
 	placements := 40 * each

@@ -10,15 +10,15 @@ import (
 	"github.com/berthd/berth/scheduler/internal/index"
 )
 
-// What a placement costs, in counts that no noise touches: in the steady state it
-// allocates nothing, and looks at a few blocks and entries however many nodes there are.
+// In the steady state, a placement needs no heap allocation and visits only a few blocks and
+// entries, regardless of the fleet's size.
 func TestPlacementIsCheap(t *testing.T) {
 	for _, c := range []struct {
 		name            string
 		nodes           int
 		shapes, classes int
 		more            options
-		blocks, entries float64 // at most, a placement
+		blocks, entries float64 // maximum per placement
 	}{
 		{"mixed", 1000, 19, 0, nil, 2, 6},
 		{"mixed, more nodes", 6000, 19, 0, nil, 2, 6},
@@ -34,30 +34,29 @@ func TestPlacementIsCheap(t *testing.T) {
 			for range 40 {
 				l.turn(64)
 			}
-			before, vain := l.looked(), l.vain
+			before, unplacedAsks := l.looked(), l.unplacedAsks
 			const turns = 20
 			l.counts = true
 			for range turns {
 				l.turn(64)
 			}
 			after, n, allocs := l.looked(), float64(turns*64), float64(l.mallocs)/turns
-			if allocs > 1 { // maps grow now and then
+			if allocs > 1 { // maps grow occasionally
 				t.Errorf("%v allocations for 64 placements and releases", allocs)
 			}
 			if blocks := float64(after.Blocks-before.Blocks) / n; blocks > c.blocks {
-				t.Errorf("%.1f blocks a placement, at most %v", blocks, c.blocks)
+				t.Errorf("%.1f blocks per placement, want at most %v", blocks, c.blocks)
 			}
 			if entries := float64(after.Entries-before.Entries) / n; entries > c.entries {
-				t.Errorf("%.1f entries a placement, at most %v", entries, c.entries)
+				t.Errorf("%.1f entries per placement, want at most %v", entries, c.entries)
 			}
-			t.Logf("%.1f rows, %.1f blocks, %.1f entries a placement; %.2f allocations a turn; %d of %.0f in vain",
-				float64(after.Rows-before.Rows)/n, float64(after.Blocks-before.Blocks)/n, float64(after.Entries-before.Entries)/n, allocs, l.vain-vain, n)
+			t.Logf("%.1f rows, %.1f blocks, %.1f entries per placement; %.2f heap allocations per turn; %d of %.0f did not fit",
+				float64(after.Rows-before.Rows)/n, float64(after.Blocks-before.Blocks)/n, float64(after.Entries-before.Entries)/n, allocs, l.unplacedAsks-unplacedAsks, n)
 		})
 	}
 }
 
-// The first placements after a start, or after a new leader was found, make the indexes,
-// and teach them all shapes and classes.
+// The first placements after an election build the indexes and register all shapes and lanes.
 func BenchmarkFirstPlacements(b *testing.B) {
 	for _, c := range []struct{ shapes, classes int }{{19, 0}, {64, 16}} {
 		b.Run(fmt.Sprintf("shapes=%d/classes=%d", c.shapes, c.classes), func(b *testing.B) {
@@ -79,8 +78,8 @@ func BenchmarkFirstPlacements(b *testing.B) {
 	}
 }
 
-// A constraint is asked about each value of its attribute, not about each node.
-func TestConstraintsLookAtValues(t *testing.T) {
+// A constraint is evaluated once per value of its attribute, not per node.
+func TestConstraintsEvaluateValuesOnce(t *testing.T) {
 	f := benchFleet(t, 400)
 	o := options{"constraint": {"node.rack,matches,r[1-3]"}}
 	g := askOf(t, jobOf(t, "job", o), o).Group
@@ -90,6 +89,6 @@ func TestConstraintsLookAtValues(t *testing.T) {
 		return ok(value, has)
 	}
 	if view := f.static(&g.checks); asked != 10 || !view.ok.Has(40) || !view.ok.Has(159) || view.ok.Has(39) || view.ok.Has(160) {
-		t.Fatalf("asked %d times about 10 racks of 40 nodes: %x", asked, view.ok)
+		t.Fatalf("%d evaluations for 10 racks of 40 nodes: %x", asked, view.ok)
 	}
 }

@@ -91,15 +91,15 @@ func (f *Fleet) domainsOf(by *domainNames, v *staticView) *domains {
 		return d
 	}
 	d.columns = d.columns[:0]
-	anew := d.seen == 0
+	rebuilt := d.seen == 0
 	for i, name := range d.names {
 		c := f.column(name)
 		d.columns = append(d.columns, c)
 		if byNode := d.plain[i] && c.distinct(f); byNode != d.byNode[i] {
-			d.byNode[i], anew = byNode, true
+			d.byNode[i], rebuilt = byNode, true
 		}
 	}
-	if anew {
+	if rebuilt {
 		d.clear()
 	}
 	f.catchUp(&d.seen, func(slot int32) { d.put(slot, v) })

@@ -8,14 +8,13 @@ import (
 	"github.com/berthd/berth/scheduler/internal/constraint"
 )
 
-// Whatever comes and goes, the terms of a group are what its spreads, affinities, limits
-// and own instances say, worked out from nothing; and what was kept up to date is what
-// would be made anew.
+// Under churn, a group's terms match their definition, and incrementally updated scores match
+// freshly computed ones.
 func TestTermsAgainstDefinition(t *testing.T) {
 	for seed := range uint64(60) {
 		nodes := 2 + int(seed%7)*6
 		c := newChurnOf(t, seed, nodes)
-		for i := range c.asks { // more of them with a say than usual
+		for i := range c.asks { // give more groups preferences than usual
 			o := c.shape()
 			switch i % 4 {
 			case 0:
@@ -37,7 +36,7 @@ func TestTermsAgainstDefinition(t *testing.T) {
 			default:
 				c.place()
 			}
-			requireStandings(t, c.w.f)
+			requireFreshScores(t, c.w.f)
 			requireTerms(t, c.w.f, c.asks[c.rng.IntN(len(c.asks))], 1+c.rng.IntN(3))
 		}
 		if t.Failed() {
@@ -46,8 +45,8 @@ func TestTermsAgainstDefinition(t *testing.T) {
 	}
 }
 
-// requireStandings holds every standing that is good against one that is made anew.
-func requireStandings(t *testing.T, f *Fleet) {
+// requireFreshScores compares all valid cached scores with freshly computed ones.
+func requireFreshScores(t *testing.T, f *Fleet) {
 	t.Helper()
 	for _, s := range f.scoreCache {
 		if s.g == nil || s.changes != f.changes || s.seeded {
@@ -57,24 +56,24 @@ func requireStandings(t *testing.T, f *Fleet) {
 			for _, kept := range s.own.tallies {
 				fresh := tally{attribute: kept.attribute}
 				if fresh.refresh(f, s.own, f.column(kept.attribute)); kept.changes == f.changes && !slices.Equal(kept.counts, fresh.counts) {
-					t.Fatalf("%s: counts of %s are %v, made anew %v", s.g.Key.Job, kept.attribute, kept.counts, fresh.counts)
+					t.Fatalf("%s: counts of %s are %v, recomputed %v", s.g.Key.Job, kept.attribute, kept.counts, fresh.counts)
 				}
 			}
 		}
 		fresh := domainScores{g: s.g, d: s.d, own: s.own, total: s.total}
 		fresh.fill(f, nil)
 		if !slices.Equal(s.base, fresh.base) || len(s.tiers) != len(fresh.tiers) {
-			t.Fatalf("%s: %v %v, made anew %v %v", s.g.Key.Job, s.base, s.tiers, fresh.base, fresh.tiers)
+			t.Fatalf("%s: %v %v, recomputed %v %v", s.g.Key.Job, s.base, s.tiers, fresh.base, fresh.tiers)
 		}
 		for i, a := range s.tiers {
 			if b := fresh.tiers[i]; a.term != b.term || a.parts != b.parts || a.level != b.level && a.level != mixed {
-				t.Fatalf("%s: %v, made anew %v", s.g.Key.Job, s.tiers, fresh.tiers)
+				t.Fatalf("%s: %v, recomputed %v", s.g.Key.Job, s.tiers, fresh.tiers)
 			}
 		}
 	}
 }
 
-// requireTerms holds the terms of an ask against their definition.
+// requireTerms compares the terms of an ask with their definition.
 func requireTerms(t *testing.T, f *Fleet, ask *Ask, count int) {
 	t.Helper()
 	one := *ask
@@ -96,7 +95,7 @@ func requireTerms(t *testing.T, f *Fleet, ask *Ask, count int) {
 		peak = max(peak, term)
 		want := termByDefinition(f, one.Group, r.view, slot, count)
 		if !known {
-			shift, known = term-want, true // of what is the same for all nodes
+			shift, known = term-want, true // an offset common to all nodes
 		}
 		if term-want != shift || open && term != got {
 			t.Fatalf("%s on %s: term %d (%d), want %d and %d", one.Group.Key.Job, f.nodes[slot].node.GetName(), term, got, want, shift)

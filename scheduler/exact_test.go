@@ -11,7 +11,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// exactNode has two cells of four cores with two threads each, two GPUs and hugepages.
+// exactNode returns a node with two cells of four two-thread cores, two GPUs and hugepages.
 func exactNode() *berthv1.Node {
 	n := &berthv1.Node{Id: "n1", Name: "n1", Arch: "amd64", MinPort: 20000, MaxPort: 20100, Address: "10.0.0.1",
 		Status: berthv1.Node_ready, Drivers: []*berthv1.DriverInfo{{Name: "mock", Healthy: true}},
@@ -150,9 +150,9 @@ func TestPlaceExactRefuses(t *testing.T) {
 	}
 }
 
-// TestPlaceExactTakesWhatPlaceGives: what Place grants passes the checks, and is free
-// again when it is undone; granted twice it is refused or harmless.
-func TestPlaceExactTakesWhatPlaceGives(t *testing.T) {
+// PlaceExact accepts every grant that Place chooses. Granting it twice is rejected unless both
+// fit.
+func TestPlaceExactAcceptsPlacements(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(7, 11))
 	for range 300 {
 		f := NewFleet()
@@ -189,8 +189,7 @@ func TestPlaceExactTakesWhatPlaceGives(t *testing.T) {
 	}
 }
 
-// FuzzPlaceExact: whatever grant somebody makes up, nothing is granted that is not asked
-// for, and undoing it leaves the node as it was.
+// PlaceExact never grants more or less than the request, and Undo restores the node.
 func FuzzPlaceExact(f *testing.F) {
 	seed, _ := proto.Marshal(exactAssignment())
 	f.Add(seed)
@@ -209,7 +208,7 @@ func FuzzPlaceExact(f *testing.F) {
 		} else {
 			fleet.Undo(g, p)
 		}
-		for _, want := range []int{1, 0} { // the second has the static port against it
+		for _, want := range []int{1, 0} { // the second conflicts on the static port
 			if placed, _ := Place(fleet, []*Ask{{Group: g, Count: 1, Silent: true}}); len(placed) != want {
 				t.Fatalf("%d placed, want %d", len(placed), want)
 			}

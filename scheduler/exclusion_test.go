@@ -12,7 +12,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// nodesOf makes a fleet of nodes with a cell of so many cores, each changed by set.
+// nodesOf returns a fleet of single-cell nodes, each modified by set.
 func nodesOf(t *testing.T, names string, cores int, set func(name string, n *berthv1.Node)) *world {
 	t.Helper()
 	w := &world{t: t, f: NewFleet(), nodes: map[string]*berthv1.Node{}}
@@ -73,8 +73,8 @@ func TestTolerates(t *testing.T) {
 	}
 }
 
-// Taints of the agent and the operator keep off; avoid gives way; a toleration of job or
-// group lets it on.
+// Taints from the agent and the operator exclude a node, avoid makes it a last resort, and a
+// toleration in the job or group lifts both.
 func TestTaints(t *testing.T) {
 	set := func(name string, n *berthv1.Node) {
 		switch name {
@@ -116,7 +116,7 @@ func TestTaints(t *testing.T) {
 	}
 }
 
-// Architectures get their shares; one without a weight only what fits nowhere else.
+// Architectures get their weighted shares. One without a weight is a last resort.
 func TestArchWeights(t *testing.T) {
 	set := func(name string, n *berthv1.Node) { n.Arch, _, _ = strings.Cut(name, "-") }
 	weights := []*berthv1.ArchWeight{{Arch: "amd64", Weight: 3}, {Arch: "arm64", Weight: 1}}
@@ -138,7 +138,7 @@ func TestArchWeights(t *testing.T) {
 	}
 }
 
-// A job's strategy is over the cluster's.
+// A job's strategy overrides the cluster's.
 func TestJobStrategy(t *testing.T) {
 	for _, cluster := range []berthv1.SchedulerConfig_Strategy{berthv1.SchedulerConfig_binpack, berthv1.SchedulerConfig_spread} {
 		for strategy, nodes := range map[string]int{"binpack": 1, "spread": 4} {
@@ -154,7 +154,7 @@ func TestJobStrategy(t *testing.T) {
 	job := jobOf(t, "job", options{})
 	job.Strategy = "best"
 	if _, err := Compile(job, job.GetGroups()[0]); err == nil {
-		t.Error("a strategy that does not exist compiles")
+		t.Error("an unknown strategy was accepted")
 	}
 }
 
@@ -168,7 +168,7 @@ func TestReserve(t *testing.T) {
 		return got, left.String()
 	}
 	if _, why := place("train", "training"); !strings.Contains(why, "node is not reserved by training") {
-		t.Errorf("before it holds: %s", why)
+		t.Errorf("before the reservation starts: %s", why)
 	}
 	w.f.Reserve([]*berthv1.Reservation{training})
 	if got, _ := place("web", ""); got["n2"] != 1 {
@@ -177,24 +177,24 @@ func TestReserve(t *testing.T) {
 	if got, _ := place("train", "training"); got["n1"] != 1 {
 		t.Errorf("its job is on %v", got)
 	}
-	if _, why := place("other", "training"); !strings.Contains(why, "reservation training is not for this job") {
-		t.Errorf("a job that may not: %s", why)
+	if _, why := place("other", "training"); !strings.Contains(why, "reservation training does not permit this job") {
+		t.Errorf("a job that is not permitted: %s", why)
 	}
 	if _, why := place("train", "nights"); !strings.Contains(why, "node is not reserved by nights") {
-		t.Errorf("a reservation that is not there: %s", why)
+		t.Errorf("an unknown reservation: %s", why)
 	}
 	w.run("node later")
 	w.run("cell 4x1 64000")
 	w.flush()
 	if got, _ := place("web", ""); got["later"] != 0 {
-		t.Errorf("a reserved node that comes later takes %v", got)
+		t.Errorf("a reserved node that joins later has %v", got)
 	}
 	w.f.Reserve(nil)
 	if got, _ := place("big", ""); len(got) != 1 {
-		t.Errorf("when it is over, nothing fits: %v", got)
+		t.Errorf("nothing fits after the reservation: %v", got)
 	}
 	if _, why := place("train", "training"); !strings.Contains(why, "node is not reserved by training") {
-		t.Errorf("when it is over: %s", why)
+		t.Errorf("after the reservation: %s", why)
 	}
 }
 
@@ -214,7 +214,7 @@ func TestReservationTimes(t *testing.T) {
 		r     *berthv1.Reservation
 		now   int
 		holds bool
-		next  int // 0: never
+		next  int // 0 means never
 	}{
 		{r(0, 0), 5, true, 0}, {r(3, 0), 2, false, 3}, {r(3, 0), 3, true, 0},
 		{r(3, 6), 2, false, 3}, {r(3, 6), 5, true, 6}, {r(3, 6), 6, false, 0}, {r(0, 6), 1, true, 6},

@@ -10,7 +10,7 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// fitCase is an ask that is common, and a machine that it fits on.
+// fitCase is a common request and a node that it fits.
 type fitCase struct {
 	name string
 	u    *topology.Usage
@@ -24,7 +24,7 @@ func fitCases(tb testing.TB) []fitCase {
 		name   string
 		m      *topology.Machine
 		o      options
-		beside []options // what is there already; nil: another of them
+		beside []options // existing grants; nil means one like the request
 	}{
 		{"simple", cpu, options{"cpu": {"100"}, "mem": {"64"}}, nil},
 		{"simple/divided", cpu, options{"cpu": {"1000"}, "mem": {"2048"}}, []options{{"cpu": {"63500"}}, {"cpu": {"1000"}, "mem": {"261000"}}}},
@@ -57,8 +57,8 @@ func fitCases(tb testing.TB) []fitCase {
 	return cases
 }
 
-// fitMachine has two cells of 32 cores of 2 threads; the GPUs are linked through a
-// switch, two under each PCI root, and beside each of those lie 8 VFs.
+// fitMachine returns two cells of 32 two-thread cores. Its GPUs are linked through a switch, two
+// per PCI root, and each has 8 VFs next to it.
 func fitMachine(tb testing.TB, gpus int) *topology.Machine {
 	f := NewFleet()
 	w := world{t: &testing.T{}, f: f, nodes: map[string]*berthv1.Node{}}
@@ -77,7 +77,7 @@ func fitMachine(tb testing.TB, gpus int) *topology.Machine {
 	return f.nodes[0].usage.Machine()
 }
 
-// The common asks cost no allocation.
+// Common requests need no heap allocation.
 func TestFitAllocatesNothing(t *testing.T) {
 	for _, c := range fitCases(t) {
 		var x fit.Fitter
@@ -94,7 +94,7 @@ func TestFitAllocatesNothing(t *testing.T) {
 	}
 }
 
-// Each op fits an ask, adds it and removes it again, beside others that are there.
+// Each op fits a request next to existing grants, and removes it again.
 func BenchmarkFit(b *testing.B) {
 	for _, c := range fitCases(b) {
 		b.Run(c.name, func(b *testing.B) {

@@ -9,7 +9,7 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// Whatever nodes report and jobs ask for: no panic, and what is placed fits.
+// No inventory or job causes a panic, and every placement fits.
 func FuzzPlace(f *testing.F) {
 	node := &berthv1.Node{Id: "n", Name: "n", Status: berthv1.Node_ready, MinPort: 1, MaxPort: 65535, Drivers: []*berthv1.DriverInfo{{Name: "exec", Healthy: true}},
 		Hardware: &berthv1.Hardware{DiskMib: 1000, Cells: []*berthv1.Cell{
@@ -34,7 +34,7 @@ func FuzzPlace(f *testing.F) {
 		fleet := NewFleet()
 		fleet.Verify(true)
 		if _, err := fleet.UpsertNode(n); err != nil && fleet.Len() != 1 {
-			t.Fatal("a node with a bad inventory was not taken in")
+			t.Fatal("a node with an invalid inventory was not added")
 		}
 		for _, spec := range job.GetGroups() {
 			g, err := Compile(job, spec)

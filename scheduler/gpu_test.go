@@ -9,7 +9,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// demandWords adds to what is wanted in all, and tells the fleet.
+// demand adds a job to the fleet's demand.
 func (w *world) demand(name string, o options) {
 	w.flush()
 	ask := askOf(w.t, jobOf(w.t, name, o), o)
@@ -17,13 +17,12 @@ func (w *world) demand(name string, o options) {
 	w.f.SetDemand(w.wanted)
 }
 
-// TestRatedAgreesWithScan holds the kept keys to a full scan, which works each of them
-// out anew, under churn, with demands that change.
+// The GPU indexes agree with a full scan, under churn and changing demands.
 func TestRatedAgreesWithScan(t *testing.T) {
 	for seed := range uint64(40) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			c := newChurn(t, 1000+seed)
-			for i := range 8 { // more of them with GPUs
+			for i := range 8 { // add groups with GPUs
 				o := c.shape()
 				o["device"] = []string{"gpu," + c.pick("1", "1", "2")}
 				if c.chance(2) {
@@ -47,7 +46,7 @@ func TestRatedAgreesWithScan(t *testing.T) {
 	}
 }
 
-// TestDemandOrder: neither the order of what is wanted nor that of the nodes counts.
+// Placements do not depend on the order of the demand or of the nodes.
 func TestDemandOrder(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 1))
 	var wanted []Wanted

@@ -56,7 +56,7 @@ func TestHoldCoversOnlyWhatIsNeeded(t *testing.T) {
 	h.Suspend(func() { c.mustStart("large device=gpu,2 cores=4 port=80 port=81") })
 }
 
-func TestNothingIsHeldInVain(t *testing.T) {
+func TestNoHoldWithoutProspect(t *testing.T) {
 	c := newCluster(t, "node a meta.rack=a; cell 4x1 400", "node b meta.rack=b; cell 4x1 400")
 	c.quota("team", 100, false)
 	c.mustStart("service endless nodes=a,b", "batch ns=team")

@@ -11,8 +11,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// A fleet that was changed step by step places as one that was made anew does: its
-// slots, sums, cached checks and counts are caught up.
+// An incrementally updated fleet places exactly like a freshly built one.
 func TestFleetIsIncremental(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := &world{t: &testing.T{}, f: NewFleet(), nodes: map[string]*berthv1.Node{}}
@@ -35,9 +34,9 @@ func TestFleetIsIncremental(t *testing.T) {
 				w.cell(fmt.Sprintf("%dx1", rapid.IntRange(1, 4).Draw(t, "cores")), "2000", options{})
 				n := w.last
 				w.last = nil
-				if anew, err := w.f.UpsertNode(n); err != nil {
+				if rebuilt, err := w.f.UpsertNode(n); err != nil {
 					t.Fatal(err)
-				} else if anew {
+				} else if rebuilt {
 					w.f.Regrant(n.GetId(), onNode(held, n.GetId()))
 				}
 			case 2:
@@ -81,7 +80,7 @@ func TestFleetIsIncremental(t *testing.T) {
 		for i, o := range asks {
 			ask := askOf(w.t, jobOf(w.t, "held", o), o)
 			if a, b := answer(w.f, ask), answer(fresh, ask); a != b {
-				t.Fatalf("ask %d: changed step by step:\n%s\nmade anew:\n%s", i, a, b)
+				t.Fatalf("ask %d: incremental:\n%s\nrebuilt:\n%s", i, a, b)
 			}
 		}
 	})
@@ -97,7 +96,7 @@ func onNode(allocs []*berthv1.Alloc, id string) func(func(*berthv1.Alloc) bool) 
 	}
 }
 
-// answer places an ask and takes it back.
+// answer places an ask and reverts it.
 func answer(f *Fleet, ask *Ask) string {
 	placed, unplaced := Place(f, []*Ask{ask})
 	out := fmt.Sprintln(f.Feasible(ask.Group))

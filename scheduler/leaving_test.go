@@ -7,8 +7,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// A job that is rolled one instance after the other, each placed before the one ends that
-// it stands in for, lies as it did: one on each node, and as many in each rack.
+// A rolling update that places each instance before its predecessor exits keeps the spread: one
+// per node, and equally many per rack.
 func TestRolledInstancesStaySpread(t *testing.T) {
 	for _, by := range []string{"node.id", "node.rack"} {
 		w := &world{t: t, f: NewFleet(), nodes: map[string]*berthv1.Node{}}

@@ -10,7 +10,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// limited makes a job with two groups; one takes cores, the other stays apart from it.
+// limited returns a job with two groups. One stays in one rack, and the other apart from it.
 func limited(name string, cores uint32, together bool) *berthv1.Job {
 	group := func(name string, constraints ...*berthv1.Constraint) *berthv1.Group {
 		return &berthv1.Group{Name: name, Constraints: constraints,
@@ -25,9 +25,8 @@ func limited(name string, cores uint32, together bool) *berthv1.Job {
 	}}
 }
 
-// Whatever comes, the index finds what the scan finds, instances that belong together
-// share a rack, and those that are to be apart share none with the others; what is not
-// placed has no rack that would take it.
+// The index agrees with the scan, same_property instances share a rack, and apart_from instances
+// share none with the other group. An instance is unplaced only if no rack accepts it.
 func TestLimits(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := &world{f: NewFleet()}
@@ -80,8 +79,8 @@ func TestLimits(t *testing.T) {
 	})
 }
 
-// requireLimits: a's are in one rack; b's were placed where no a was then, which holds
-// at the end only for those placed after the last a.
+// requireLimits checks that group a is in one rack. Group b avoided a when it was placed, so only
+// its instances placed after the last a are checked.
 func requireLimits(t *rapid.T, live []Placement, of []int, rackOf map[string]string) {
 	rack := ""
 	for i, p := range live {
@@ -108,7 +107,7 @@ func TestLimitsRefused(t *testing.T) {
 	}
 }
 
-// A limit above 1 lets a node take several: with less left it comes before the others.
+// A limit above 1 lets one node take several instances, because it becomes the fullest.
 func TestLimitOfSeveral(t *testing.T) {
 	f := NewFleet()
 	for _, id := range []string{"n0", "n1", "n2"} {

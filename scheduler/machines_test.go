@@ -10,8 +10,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Nodes share a machine exactly when they report the same of what machines are made of:
-// each field of a cell and of a device is either told apart or named here.
+// Nodes share a Machine exactly if their inventories are equal. Every field of a cell or device
+// must affect the cache key, or be listed here.
 func TestMachinesAreShared(t *testing.T) {
 	node := &berthv1.Node{Id: "a", MinPort: 1, MaxPort: 9, ReservedPorts: []uint32{5}, Hardware: &berthv1.Hardware{DiskMib: 1,
 		Cells:   []*berthv1.Cell{{Id: 0, Cores: []string{"0", "1"}, Distances: []uint32{10, 20}}, {Id: 1, Cores: []string{"2"}, Distances: []uint32{20, 10}}},
@@ -53,7 +53,7 @@ func TestMachinesAreShared(t *testing.T) {
 	}
 }
 
-// alter gives a field another value.
+// alter changes a field's value.
 func alter(m protoreflect.Message, fd protoreflect.FieldDescriptor) {
 	value := func(was protoreflect.Value) protoreflect.Value {
 		switch fd.Kind() {
@@ -82,7 +82,7 @@ func alter(m protoreflect.Message, fd protoreflect.FieldDescriptor) {
 	}
 }
 
-// Each op takes in one node whose hardware is known.
+// Each op adds one node whose hardware is cached.
 func BenchmarkMachinesOf(b *testing.B) {
 	f := benchFleet(b, 1)
 	n := f.nodes[0].node

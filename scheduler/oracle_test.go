@@ -15,7 +15,7 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// drawFleet draws a tiny fleet with something on it.
+// drawFleet generates a tiny fleet with some allocations.
 func drawFleet(t *rapid.T) *world {
 	w := &world{t: &testing.T{}, f: NewFleet(), nodes: map[string]*berthv1.Node{}}
 	threads := rapid.IntRange(1, 2).Draw(t, "threads")
@@ -56,7 +56,7 @@ func drawAsk(t *rapid.T) options {
 	return o
 }
 
-// bruteFits looks at every set of cells and every set of free threads in it.
+// bruteFits tries every set of cells and every set of free threads in it.
 func bruteFits(u *topology.Usage, g *Group) bool {
 	for i := range g.req.Ports {
 		if p := g.req.Ports[i].Static; p != 0 && !u.PortFree(uint16(p)) {
@@ -87,7 +87,7 @@ func bruteFitsIn(u *topology.Usage, g *Group, limit int) bool {
 	return false
 }
 
-// bruteFitsInCells says whether a group fits into a set of cells.
+// bruteFitsInCells reports whether a group fits in a set of cells.
 func bruteFitsInCells(u *topology.Usage, g *Group, set uint) bool {
 	m := u.Machine()
 	var free, cores []topology.CPUSet
@@ -118,7 +118,7 @@ func bruteFitsInCells(u *topology.Usage, g *Group, set uint) bool {
 	return bruteUnits(u, cores, g.req.Total.Cores)
 }
 
-// bruteUnits tries every n of the units against the cells' CPU capacity.
+// bruteUnits tries every choice of n units against the cells' CPU capacity.
 func bruteUnits(u *topology.Usage, units []topology.CPUSet, n int) bool {
 	for pick := uint(0); pick < 1<<len(units); pick++ {
 		if bits.OnesCount(pick) != n {
@@ -141,8 +141,8 @@ func bruteUnits(u *topology.Usage, units []topology.CPUSet, n int) bool {
 	return false
 }
 
-// bruteOrder is the order of score.go, worked out anew: nodes in use, then what part of a node's
-// freest cell is free, of its CPU or its memory. Who comes first among equals is not in it.
+// bruteOrder recomputes the order of score.go without its tie-breaks: nodes in use first, then by
+// the free fraction of the emptiest cell.
 func bruteOrder(u *topology.Usage, used bool) float64 {
 	part := 0.0
 	for i := range u.Machine().Cells {
@@ -155,7 +155,7 @@ func bruteOrder(u *topology.Usage, used bool) float64 {
 	return part
 }
 
-// An ask is placed exactly when some node takes it, and then on the best of those.
+// An ask is placed exactly if it fits a node, and then on the best one.
 func TestPlaceAgainstBruteForce(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := drawFleet(t)
@@ -173,7 +173,7 @@ func TestPlaceAgainstBruteForce(t *testing.T) {
 		if (len(placed) == 1) != (len(order) > 0) || len(placed)+len(unplaced) != 1 {
 			t.Fatalf("%v: placed %v, feasible %v\n%s", o, placed, order, w.out.String())
 		}
-		if len(placed) == 1 && order[placed[0].NodeID] > best+1e-6 { // parts are rounded
+		if len(placed) == 1 && order[placed[0].NodeID] > best+1e-6 { // fractions are rounded
 			t.Fatalf("%v: placed on %s, of %v", o, placed[0].NodeName, order)
 		}
 		if len(unplaced) == 1 {
@@ -182,7 +182,7 @@ func TestPlaceAgainstBruteForce(t *testing.T) {
 	})
 }
 
-// holds says whether something is granted on a node.
+// holds reports whether a node has a grant.
 func (w *world) holds(id string) bool {
 	return slices.ContainsFunc(w.placed, func(a *berthv1.Alloc) bool { return a.GetNodeId() == id })
 }
@@ -196,11 +196,11 @@ func requireExplained(t *rapid.T, f *Fleet, e *berthv1.Explanation) {
 		sum += c.GetNodes()
 	}
 	if sum != e.GetNodes() || int(e.GetNodes()) != f.Len() {
-		t.Fatalf("%d nodes, %d looked at, %d failed: %v", f.Len(), e.GetNodes(), sum, e)
+		t.Fatalf("%d nodes, %d evaluated, %d failed: %v", f.Len(), e.GetNodes(), sum, e)
 	}
 }
 
-// snapshot is everything that is left in a fleet.
+// snapshot describes all free capacity of a fleet.
 func (w *world) snapshot() string {
 	w.out.Reset()
 	w.draw()
@@ -260,8 +260,7 @@ func drawAsks(t *rapid.T, w *world) (asks []*Ask) {
 	return asks
 }
 
-// Nothing is granted twice, gangs are whole, and taking back what was placed leaves the
-// fleet as it was.
+// Nothing is granted twice, gangs are atomic, and undoing all placements restores the fleet.
 func TestPlaceIsSoundAndUndone(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := drawFleet(t)
@@ -309,7 +308,7 @@ func TestPlaceIsSoundAndUndone(t *testing.T) {
 	})
 }
 
-// The same nodes and asks in another order give the same placements.
+// Placements do not depend on the order of nodes and asks.
 func TestPlaceDoesNotDependOnOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := drawFleet(t)
@@ -324,7 +323,7 @@ func TestPlaceDoesNotDependOnOrder(t *testing.T) {
 			other.ChangeAlloc(nil, a)
 		}
 		shuffled := rapid.Permutation(asks).Draw(t, "asks in order")
-		words := func(f *Fleet, asks []*Ask) (out []string) {
+		parts := func(f *Fleet, asks []*Ask) (out []string) {
 			placed, unplaced := Place(f, asks)
 			for _, p := range placed {
 				out = append(out, asks[p.Ask].Group.Key.Job+" "+p.NodeID+" "+formatAssignment(p.Assignment))
@@ -335,7 +334,7 @@ func TestPlaceDoesNotDependOnOrder(t *testing.T) {
 			slices.Sort(out)
 			return out
 		}
-		if a, b := words(w.f, asks), words(other, shuffled); !slices.Equal(a, b) {
+		if a, b := parts(w.f, asks), parts(other, shuffled); !slices.Equal(a, b) {
 			t.Fatalf("in one order:\n%q\nin another:\n%q", a, b)
 		}
 	})

@@ -9,7 +9,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// joined makes a job that is in the placement group "all", with what it says of that.
+// joined returns a job in placement group "all", with a constraint or an affinity.
 func joined(name string, service bool, constraints []*berthv1.Constraint, affinities ...*berthv1.Affinity) *berthv1.Job {
 	job := &berthv1.Job{Name: name, Namespace: "default", Type: berthv1.Job_batch, Groups: []*berthv1.Group{{Name: "vm", Constraints: constraints, Affinities: affinities,
 		Tasks: []*berthv1.Task{{Name: "main", Driver: "exec", Resources: &berthv1.Resources{CpuMilli: 1000, MemoryMib: 10}}}}}}
@@ -19,16 +19,16 @@ func joined(name string, service bool, constraints []*berthv1.Constraint, affini
 	return job
 }
 
-// companyWorld is a fleet of racks on which members of a placement group come and go.
-type companyWorld struct {
+// placementGroupWorld is a fleet of racks on which members of a placement group start and stop.
+type placementGroupWorld struct {
 	*world
-	rackOf map[string]string // "" for none
+	rackOf map[string]string // empty if unset
 	live   []Placement
 	of     []*Group
 }
 
-func newCompanyWorld(t *rapid.T) *companyWorld {
-	w := &companyWorld{world: &world{f: NewFleet()}, rackOf: map[string]string{}}
+func newPlacementGroupWorld(t *rapid.T) *placementGroupWorld {
+	w := &placementGroupWorld{world: &world{f: NewFleet()}, rackOf: map[string]string{}}
 	w.f.Verify(true)
 	racks := rapid.IntRange(1, 4).Draw(t, "racks")
 	for i := range rapid.IntRange(1, 9).Draw(t, "nodes") {
@@ -47,8 +47,8 @@ func newCompanyWorld(t *rapid.T) *companyWorld {
 	return w
 }
 
-// perRack counts the members in each rack, and the nodes there that have room for another.
-func (w *companyWorld) perRack() (members, room map[string]int) {
+// perRack counts each rack's members, and its nodes with free capacity.
+func (w *placementGroupWorld) perRack() (members, room map[string]int) {
 	members, room = map[string]int{}, map[string]int{}
 	on := map[string]int{}
 	for _, p := range w.live {
@@ -63,8 +63,9 @@ func (w *companyWorld) perRack() (members, room map[string]int) {
 	return members, room
 }
 
-// churn places and takes away, one at a time; check sees the counts before and the rack.
-func (w *companyWorld) churn(t *rapid.T, jobs []*berthv1.Job, check func(members, room map[string]int, rack string)) {
+// churn places and releases one instance at a time. check gets the previous counts and the chosen
+// rack.
+func (w *placementGroupWorld) churn(t *rapid.T, jobs []*berthv1.Job, check func(members, room map[string]int, rack string)) {
 	var groups []*Group
 	for _, job := range jobs {
 		g, err := Compile(job, job.GetGroups()[0])
@@ -103,12 +104,11 @@ func (w *companyWorld) churn(t *rapid.T, jobs []*berthv1.Job, check func(members
 	}
 }
 
-// Members of any job are apart as they must: at most two in a rack, and none is refused
-// while a rack has room.
-func TestCompanyApart(t *testing.T) {
+// A rack has at most two members of any jobs, and none is rejected while a rack has capacity.
+func TestPlacementGroupApart(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		apart := []*berthv1.Constraint{{Attribute: "node.rack", Operator: "distinct_property", Value: "2", Among: "all"}}
-		newCompanyWorld(t).churn(t, []*berthv1.Job{joined("a", true, apart), joined("b", false, apart), joined("c", true, apart)},
+		newPlacementGroupWorld(t).churn(t, []*berthv1.Job{joined("a", true, apart), joined("b", false, apart), joined("c", true, apart)},
 			func(members, room map[string]int, rack string) {
 				open := false
 				for r := range room {
@@ -121,10 +121,10 @@ func TestCompanyApart(t *testing.T) {
 	})
 }
 
-func TestCompanyTogether(t *testing.T) {
+func TestPlacementGroupTogether(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		together := []*berthv1.Constraint{{Attribute: "node.rack", Operator: "same_property", Among: "all"}}
-		newCompanyWorld(t).churn(t, []*berthv1.Job{joined("a", true, together), joined("b", false, together)},
+		newPlacementGroupWorld(t).churn(t, []*berthv1.Job{joined("a", true, together), joined("b", false, together)},
 			func(members, room map[string]int, rack string) {
 				if rack == "" || rack != "nowhere" && len(members) > 0 && members[rack] == 0 {
 					t.Fatalf("placed in %q with %v members", rack, members)
@@ -133,16 +133,16 @@ func TestCompanyTogether(t *testing.T) {
 	})
 }
 
-// What should be together is, as long as there is room; what should be apart is where the
-// fewest are.
-func TestCompanyLeans(t *testing.T) {
+// A same_property affinity keeps members together while there is capacity. A distinct_property one
+// picks the rack with the fewest.
+func TestPlacementGroupAffinity(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		together := rapid.Bool().Draw(t, "together")
 		lean := &berthv1.Affinity{Attribute: "node.rack", Operator: "distinct_property", Among: "all", Weight: 50}
 		if together {
 			lean.Operator = "same_property"
 		}
-		newCompanyWorld(t).churn(t, []*berthv1.Job{joined("a", false, nil, lean), joined("b", false, nil, lean)},
+		newPlacementGroupWorld(t).churn(t, []*berthv1.Job{joined("a", false, nil, lean), joined("b", false, nil, lean)},
 			func(members, room map[string]int, rack string) {
 				for r := range room {
 					switch {
@@ -159,8 +159,8 @@ func TestCompanyLeans(t *testing.T) {
 	})
 }
 
-// A job that leaves the placement group does not count any more, nor does one that is gone.
-func TestCompanyIsLeft(t *testing.T) {
+// A job stops counting once it leaves the placement group or is removed.
+func TestLeavePlacementGroup(t *testing.T) {
 	w := &world{f: NewFleet()}
 	if _, err := w.f.UpsertNode(&berthv1.Node{Id: "n", Name: "n", Status: berthv1.Node_ready, Drivers: []*berthv1.DriverInfo{{Name: "exec", Healthy: true}},
 		Hardware: &berthv1.Hardware{Cells: []*berthv1.Cell{{MemoryMib: 1000, Cores: []string{"0", "1", "2"}}}}}); err != nil {
@@ -182,11 +182,11 @@ func TestCompanyIsLeft(t *testing.T) {
 	if n, _ := place(a); n != 1 {
 		t.Fatal("the first is not placed")
 	}
-	if n, why := place(b); n != 0 || why.GetFailed()[0].GetDetail() != "an instance of placement group all is on it already" {
+	if n, why := place(b); n != 0 || why.GetFailed()[0].GetDetail() != "node already has an instance of placement group all" {
 		t.Fatalf("%d placed: %v", n, why)
 	}
-	w.f.Join(joined("a", true, nil)) // a new version of it
+	w.f.Join(joined("a", true, nil)) // a new version
 	if n, _ := place(b); n != 1 {
-		t.Fatal("a does not count any more, and b has no place")
+		t.Fatal("b does not fit although a no longer counts")
 	}
 }

@@ -22,7 +22,7 @@ func (w *world) know(job *berthv1.Job) {
 	w.jobs[job.GetName()] = job
 }
 
-// stop tells an instance to stop; it holds its grant on.
+// stop marks an instance as stopping. It keeps its grant.
 func (w *world) stop(job, node string) {
 	w.name()
 	i := slices.IndexFunc(w.placed, func(a *berthv1.Alloc) bool { return a.GetJob() == job && a.GetNodeId() == "id-"+node && a.Wanted() })
@@ -44,7 +44,7 @@ func (w *world) name() {
 	}
 }
 
-// holders are what is placed on a node. Jobs whose name begins with "gang" are gangs.
+// holders returns the allocations on a node. Jobs whose name starts with "gang" are gangs.
 func (w *world) holders(bounded string) func(string) []Holder {
 	w.name()
 	return func(node string) (out []Holder) {
@@ -75,15 +75,15 @@ func (w *world) preempt(name string, o options) {
 	trial := NewTrial(w.f, w.holders(bounded), func(GroupKey) int { n, _ := strconv.Atoi(left); return n })
 	ways := trial.Preempt(ask, uint32(o.number(w.t, "below", int(ask.Group.Priority))))
 	for _, way := range ways {
-		var words []string
+		var parts []string
 		for _, v := range way.Victims {
-			words = append(words, fmt.Sprintf("%s (%d)", v.Alloc.GetId(), v.Priority))
+			parts = append(parts, fmt.Sprintf("%s (%d)", v.Alloc.GetId(), v.Priority))
 		}
-		slices.Sort(words)
-		if len(words) == 0 {
-			words = []string{"waits"}
+		slices.Sort(parts)
+		if len(parts) == 0 {
+			parts = []string{"waits"}
 		}
-		fmt.Fprintf(&w.out, "%s  %s\n", way.NodeName, strings.Join(words, ", "))
+		fmt.Fprintf(&w.out, "%s  %s\n", way.NodeName, strings.Join(parts, ", "))
 	}
 	if n := ask.wanted() - len(ways); n > 0 {
 		fmt.Fprintf(&w.out, "%d cannot\n", n)
@@ -91,7 +91,7 @@ func (w *world) preempt(name string, o options) {
 	trial.Undo()
 }
 
-// drawCrowd draws a tiny fleet that is rather full, with allocations of some priorities.
+// drawBusyFleet generates a tiny, nearly full fleet with mixed priorities.
 func drawBusyFleet(t *rapid.T) *world {
 	w := drawFleet(t)
 	for i := range rapid.IntRange(2, 10).Draw(t, "crowd") {
@@ -116,7 +116,7 @@ func drawBusyFleet(t *rapid.T) *world {
 	return w
 }
 
-// bruteBest looks at every set of victims on every node.
+// bruteBest tries every set of victims on every node.
 func bruteBest(w *world, ask *Ask) (node string, best *victim.Cost, none bool) {
 	on := w.holders("")
 	none = true
@@ -161,7 +161,7 @@ func bruteBest(w *world, ask *Ask) (node string, best *victim.Cost, none bool) {
 	return node, best, none
 }
 
-// bruteCost adds up what a set costs, from the words of the order.
+// bruteCost computes the cost of a set from the documented order.
 func bruteCost(set []Holder) victim.Cost {
 	c := victim.Cost{Oldest: ^uint64(0), Taken: len(set)}
 	gangs := map[string]Holder{}
@@ -186,8 +186,7 @@ func bruteCost(set []Holder) victim.Cost {
 	return c
 }
 
-// On tiny fleets the victims cost what the cheapest of all sets costs, and none of them
-// could be spared.
+// On tiny fleets, the victims are the cheapest possible and none could be spared.
 func TestVictimsAreTheCheapest(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := drawBusyFleet(t)
@@ -227,7 +226,7 @@ func formatFleet(w *world) string {
 	return w.out.String()
 }
 
-// requireMinimal says that without any one of the victims the ask would not fit.
+// requireMinimal checks that the ask would not fit if any victim were spared.
 func requireMinimal(t *rapid.T, w *world, ask *Ask, way Way) {
 	n := &w.f.nodes[w.f.slots[way.NodeID]]
 	remove := func(a *berthv1.Alloc) func() {
@@ -256,8 +255,8 @@ func requireMinimal(t *rapid.T, w *world, ask *Ask, way Way) {
 	}
 }
 
-// With many on a node the search is greedy: still nobody goes for nothing, and the
-// highest priority that goes is the lowest possible.
+// With many candidates the search is greedy. The set is still minimal, and its highest priority is
+// the lowest possible.
 func TestManyVictimsAreMinimal(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := &world{t: &testing.T{}, f: NewFleet(), nodes: map[string]*berthv1.Node{}}
@@ -278,18 +277,18 @@ func TestManyVictimsAreMinimal(t *testing.T) {
 		ways := trial.Preempt(ask, 60)
 		trial.Undo()
 		if len(ways) == 0 {
-			t.Fatal("no way, though everything may go")
+			t.Fatal("no victims found although every allocation may be preempted")
 		}
 		requireMinimal(t, w, ask, ways[0])
 		lower := NewTrial(w.f, w.holders(""), nil)
 		if cheaper := lower.Preempt(ask, bruteCost(ways[0].Victims).Highest); len(cheaper) > 0 && len(ways[0].Victims) > 0 {
-			t.Fatalf("%v would do instead of %v", cheaper[0].Victims, ways[0].Victims)
+			t.Fatalf("%v would suffice instead of %v", cheaper[0].Victims, ways[0].Victims)
 		}
 		lower.Undo()
 	})
 }
 
-// The answer depends on the set of holders and nodes, not on their order.
+// The victims do not depend on the order of the holders.
 func TestVictimsAreIndependentOfOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := drawBusyFleet(t)
@@ -318,7 +317,7 @@ func TestVictimsAreIndependentOfOrder(t *testing.T) {
 			return hs
 		}
 		if a, b := ways(on), ways(turned); a != b {
-			t.Fatalf("%s\nturned around:\n%s", a, b)
+			t.Fatalf("%s\nreversed:\n%s", a, b)
 		}
 	})
 }

@@ -27,7 +27,7 @@ func gpuNodes(t *testing.T) *world {
 
 func noAllocs(func(*berthv1.Alloc) bool) {}
 
-// What a quota has no room for is not placed, and the explanation says why.
+// Instances that exceed the quota are not placed, and the explanation gives the reason.
 func TestQuotaBoundsPlacement(t *testing.T) {
 	for _, c := range []struct {
 		name, ask string
@@ -77,7 +77,7 @@ func TestQuotaBoundsPlacement(t *testing.T) {
 	}
 }
 
-// Nobody gives way to what a quota keeps from being placed.
+// Other namespaces are preempted only for the instances that the quota covers.
 func TestNoPreemptionOverQuota(t *testing.T) {
 	w := gpuNodes(t)
 	low := parseOptions(strings.Fields("count=8 device=gpu,1 prio=10"))
@@ -101,8 +101,8 @@ func TestNoPreemptionOverQuota(t *testing.T) {
 	trial.Undo()
 }
 
-// Whatever happens to allocations and nodes: what is counted is what is held, and
-// placing never goes beyond the quota.
+// Under any changes to allocations and nodes, the ledger matches a recount, and placements stay
+// within the quota.
 func TestQuotaIsARecount(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		f := NewFleet()

@@ -8,8 +8,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Whatever the fleet: each move fits where it goes when those before it are done, with
-// what it leaves still held; what is said to be freed is; what stays has not moved.
+// Each move fits after the previous ones, while its old grant is still held. The reported nodes
+// are really freed, and pinned allocations do not move.
 func TestRebalanceIsPossible(t *testing.T) {
 	moves, emptied := 0, 0
 	for seed := range uint64(40) {
@@ -72,7 +72,7 @@ func TestRebalanceIsPossible(t *testing.T) {
 		}
 		for _, name := range plan.GetEmptied() {
 			if used["id-"+name] != 0 {
-				t.Errorf("seed %d: %s is said to be empty and has %d", seed, name, used["id-"+name])
+				t.Errorf("seed %d: %s is reported empty but has %d", seed, name, used["id-"+name])
 			}
 		}
 		if got := plan.GetEmptyAfter() - plan.GetEmptyBefore(); int(got) != len(plan.GetEmptied()) {
@@ -84,6 +84,6 @@ func TestRebalanceIsPossible(t *testing.T) {
 		moves, emptied = moves+len(plan.GetMoves()), emptied+len(plan.GetEmptied())
 	}
 	if moves == 0 || emptied == 0 {
-		t.Errorf("%d moves, %d emptied: the test is void", moves, emptied)
+		t.Errorf("only %d moves and %d emptied nodes: the test covers too little", moves, emptied)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/berthd/berth/scheduler/internal/fit"
 )
 
-// resizeWorld is a node with an instance of a group on it.
+// resizeWorld returns a node with one instance of a group.
 func resizeWorld(t testing.TB) (*Fleet, *berthv1.Alloc) {
 	f, g := exactFleet(t)
 	p, err := f.PlaceExact(g, "n1", exactAssignment())
@@ -22,7 +22,7 @@ func resizeWorld(t testing.TB) (*Fleet, *berthv1.Alloc) {
 	return f, &berthv1.Alloc{Id: "a", Namespace: "default", Job: "j", Group: "g", NodeId: "n1", Assignment: p.Assignment}
 }
 
-// grown is the group with other resources.
+// grown returns the group with changed resources.
 func grown(t testing.TB, amend func(a, b *berthv1.Resources)) *Group {
 	job := exactJob()
 	amend(job.GetGroups()[0].GetTasks()[0].GetResources(), job.GetGroups()[0].GetTasks()[1].GetResources())
@@ -33,27 +33,27 @@ func grown(t testing.TB, amend func(a, b *berthv1.Resources)) *Group {
 	return g
 }
 
-// What changes is amounts; cores that are kept, devices and ports stay as they are.
+// Resize changes amounts, and keeps the remaining cores, devices and ports.
 func TestResize(t *testing.T) {
 	for name, test := range map[string]struct {
 		amend   func(a, b *berthv1.Resources)
 		cpus    string
 		memory  uint64
-		refused string // what the error says; "": there is none
+		refused string // the expected error, if any
 		why     Why
 	}{
 		"nothing":          {amend: func(_, _ *berthv1.Resources) {}, cpus: "4-5,12-13", memory: 1000},
 		"more memory":      {amend: func(a, _ *berthv1.Resources) { a.MemoryMib = 4000 }, cpus: "4-5,12-13", memory: 4000},
 		"less memory":      {amend: func(a, _ *berthv1.Resources) { a.MemoryMib = 10 }, cpus: "4-5,12-13", memory: 10},
 		"all memory":       {amend: func(a, _ *berthv1.Resources) { a.MemoryMib = 7992 }, cpus: "4-5,12-13", memory: 7992},
-		"too much memory":  {amend: func(a, _ *berthv1.Resources) { a.MemoryMib = 9016 }, refused: "n1 lacks 1 GiB on cell 1", why: Held},
+		"too much memory":  {amend: func(a, _ *berthv1.Resources) { a.MemoryMib = 9016 }, refused: "n1 lacks 1 GiB of memory in cell 1", why: Held},
 		"more cores":       {amend: func(a, _ *berthv1.Resources) { a.Cores = 3 }, cpus: "4-6,12-14", memory: 1000},
 		"fewer cores":      {amend: func(a, _ *berthv1.Resources) { a.Cores = 1 }, cpus: "4,12", memory: 1000},
-		"too many cores":   {amend: func(a, _ *berthv1.Resources) { a.Cores = 6 }, refused: "n1 has no 2 more exclusive cores free on cell 1", why: Held},
-		"no room to share": {amend: func(a, _ *berthv1.Resources) { a.Cores = 4 }, refused: "n1 lacks 500m of CPU on cell 1", why: Held},
+		"too many cores":   {amend: func(a, _ *berthv1.Resources) { a.Cores = 6 }, refused: "n1 needs 2 more exclusive cores in cell 1", why: Held},
+		"no room to share": {amend: func(a, _ *berthv1.Resources) { a.Cores = 4 }, refused: "n1 lacks 500m of CPU in cell 1", why: Held},
 		"shared instead":   {amend: func(a, _ *berthv1.Resources) { a.Cores, a.CpuMilli = 0, 1500 }, cpus: "", memory: 1000},
 		"threads":          {amend: func(a, _ *berthv1.Resources) { a.Cores, a.CoreUnit = 3, "thread" }, cpus: "4-5,12", memory: 1000},
-		"other device":     {amend: func(a, _ *berthv1.Resources) { a.Devices[0].Model = "A100" }, refused: "n1 has no 1 more gpu free", why: Held},
+		"other device":     {amend: func(a, _ *berthv1.Resources) { a.Devices[0].Model = "A100" }, refused: "n1 needs 1 more free gpu", why: Held},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f, a := resizeWorld(t)
@@ -75,17 +75,17 @@ func TestResize(t *testing.T) {
 				t.Errorf("got %v", cell)
 			}
 			if !proto.Equal(to.GetPorts()[0], before.GetAssignment().GetPorts()[0]) || to.GetTasks()[0].GetDevices()[0].GetId() != "gpu1" {
-				t.Errorf("ports or devices are others: %v", to)
+				t.Errorf("ports or devices changed: %v", to)
 			}
 			f.ChangeAlloc(&berthv1.Alloc{Namespace: "default", Job: "j", Group: "g", NodeId: "n1", Assignment: to}, nil)
 			if used := f.nodes[f.slots["n1"]].usage; used.Used() || used.FreeMemory(1) != 8192 || used.FreeMilli(1) != 8000 {
-				t.Errorf("something is left of it: %v", used)
+				t.Errorf("usage remains after the release: %v", used)
 			}
 		})
 	}
 }
 
-// Devices that are asked for as well are added to those that it has; of fewer it keeps some.
+// Resize adds to the existing devices, or keeps a subset of them.
 func TestResizeDevices(t *testing.T) {
 	f, _ := exactFleet(t)
 	job := exactJob()
@@ -126,7 +126,7 @@ func TestResizeDevices(t *testing.T) {
 	}
 }
 
-// A quota is asked for what is added only, so that what is too much can become less.
+// The quota applies only to growth, so an allocation above it can still shrink.
 func TestResizeKeepsToQuota(t *testing.T) {
 	f, a := resizeWorld(t)
 	f.Quotas().Open("default", &berthv1.Quota{MemoryMib: 1500}, func(yield func(string, *berthv1.Assignment) bool) { yield("n1", a.GetAssignment()) })
@@ -141,7 +141,7 @@ func TestResizeKeepsToQuota(t *testing.T) {
 	}
 }
 
-// Whatever the parts and amounts: nothing is lost, and no part is off by one or more.
+// The parts sum to the total, and each is less than 1 away from its exact proportion.
 func TestInProportion(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		by := rapid.SliceOfN(rapid.Uint64Range(0, 1<<41), 1, 64).Draw(t, "by")
@@ -166,7 +166,7 @@ func TestInProportion(t *testing.T) {
 	})
 }
 
-// A group that is spread evenly over cells stays so.
+// An even split over cells stays even.
 func TestResizeOverCells(t *testing.T) {
 	job := func(cores uint32, memory uint64) *berthv1.Job {
 		return &berthv1.Job{Name: "j", Namespace: "default", Groups: []*berthv1.Group{{Name: "g", Topology: &berthv1.TopologyPolicy{Cells: 2},

@@ -8,10 +8,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// The core places as Place does, its grants are what the messages say, and releasing
-// them leaves the fleet as it was.
+// PlaceInto matches Place, its grants match its assignments, and Release restores the fleet.
 func TestPlaceInto(t *testing.T) {
-	var res Result // used again all along
+	var res Result // reused throughout
 	rapid.Check(t, func(t *rapid.T) {
 		w := drawFleet(t)
 		before := w.snapshot()

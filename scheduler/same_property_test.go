@@ -8,14 +8,14 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// The first of those who are to lie together goes where there is room for all.
-func TestTogether(t *testing.T) {
+// The first instance of a same_property constraint goes to a rack that fits all of them.
+func TestSameProperty(t *testing.T) {
 	// Free cores of the nodes, by rack.
 	racks := map[string][]int{"a": {2, 2, 2, 2}, "b": {10}, "c": {5, 4}, "d": {8, 8}}
 	for _, test := range []struct {
 		name     string
 		strategy string
-		cores    []int // by group; those of the first are asked for
+		cores    []int // by group; only the first group is placed
 		count    int
 		asked    int
 		want     string

@@ -9,7 +9,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Of the nodes that it is shown, the sample takes the one that a scan of only those would.
+// PlaceSampled picks the node that a scan of the sampled nodes would.
 func TestPlaceSampled(t *testing.T) {
 	w := &world{t: t, f: NewFleet(), nodes: map[string]*berthv1.Node{}}
 	for i := range 6 {
@@ -26,9 +26,9 @@ func TestPlaceSampled(t *testing.T) {
 		most  int
 		want  string
 	}{
-		{[]int32{5, 3, 1, 2}, 9, "n1"}, // packed: the fullest that it fits on
-		{[]int32{5, 3, 1, 2}, 2, "n3"}, // n1 is not looked at
-		{[]int32{0, 5}, 1, "n5"},       // n0 does not count: it does not fit
+		{[]int32{5, 3, 1, 2}, 9, "n1"}, // the fullest that fits
+		{[]int32{5, 3, 1, 2}, 2, "n3"}, // n1 is not sampled
+		{[]int32{0, 5}, 1, "n5"},       // n0 does not fit, so it does not count
 		{[]int32{0}, 9, ""},
 		{nil, 9, ""},
 	} {
@@ -45,7 +45,7 @@ func TestPlaceSampled(t *testing.T) {
 	}
 }
 
-// shown gives certain slots, once.
+// shown yields the given slots once.
 type shown struct{ slots []int32 }
 
 func (s *shown) Start(int) {}

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// forms are the ways of keeping instances apart or together, each as options of a job.
+// forms lists the ways to keep instances apart or together, as job options.
 var forms = []struct {
 	name string
 	more options
@@ -28,13 +28,13 @@ var forms = []struct {
 	{"same-rack", options{"constraint": {"node.rack,same_property"}}},
 }
 
-// Each op is one instance more of a job that has so many already, and one of them less:
-// what growing and healing jobs ask for.
+// Each op places and releases one instance of a job that already has many, as when a job scales or
+// replaces an instance.
 func BenchmarkOneMore(b *testing.B) {
 	for _, form := range forms {
 		for _, running := range []int{0, 100, 5000} {
 			if running > 100 && (form.name == "same-rack" || form.name == "distinct-hosts" || form.name == "distinct-node") {
-				continue // there is no room for so many
+				continue // that many do not fit
 			}
 			b.Run(fmt.Sprintf("%s/running=%d", form.name, running), func(b *testing.B) {
 				runtime.LockOSThread()
@@ -70,9 +70,9 @@ func BenchmarkOneMore(b *testing.B) {
 	}
 }
 
-// Each op is an instance of one of 100 services that are placed side by side, 64 at a time: what a
-// leader does while many large jobs come at once. Each service has one instance a node, on nodes
-// that have room for all.
+// Each op places an instance of one of 100 services, which take turns in batches of 64, as when
+// many large jobs arrive together. Each service has one instance per node, and every node fits all
+// services.
 func BenchmarkSideBySide(b *testing.B) {
 	const services, slice = 100, 64
 	for _, each := range []int{1_000, 3_000} {

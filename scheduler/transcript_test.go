@@ -15,10 +15,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-var update = flag.Bool("update", false, "rewrite what the transcripts want")
+var update = flag.Bool("update", false, "rewrite the expected output of the transcripts")
 
-// Each file in testdata has a script and what came of it. The script draws a fleet and
-// asks; the commands are in world.
+// Each file in testdata has a script and its expected output. See world for the commands.
 func TestTranscripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txtar")
 	if err != nil || len(files) == 0 {
@@ -56,13 +55,13 @@ func TestTranscripts(t *testing.T) {
 //	ask JOB [count= type= prio= cpu= cores= threads= mem= pages= disk= policy= align= spread=ATTR
 //	         distinct distinct=ATTR[,N] constraint=A,OP,V affinity=A,OP,V,W port=STATIC|0 device=KIND,N[,NEAR,WITHIN]
 //	         model= share= link= profile= cells= whole gang pool= arch= nodes=A,B penalise= exclude= kind=LIST]
-//	demand JOB [as ask]    so many of it are wanted, besides what was said before
-//	release JOB NODE       one instance of it
-//	stop JOB NODE          tells one instance of it to stop
+//	demand JOB [as ask]    adds its instances to the GPU demand
+//	release JOB NODE       releases one instance
+//	stop JOB NODE          marks one instance as stopping
 //	preempt JOB [as ask; below=PRIORITY bounded=JOB:LEFT]
-//	                       who would have to give way to it, and undoes it
-//	why JOB [as ask]       why it does not fit, who holds what it lacks, and undoes it
-//	fleet                  draws what is left
+//	                       prints its victims without preempting them
+//	why JOB [as ask]       explains why it does not fit, without placing it
+//	fleet                  prints the free capacity
 type world struct {
 	t      *testing.T
 	f      *Fleet
@@ -166,8 +165,7 @@ func (w *world) node(name string, o options) {
 	w.nodes[name] = w.last
 }
 
-// cell numbers its threads as most machines do: one thread of every core of the cell,
-// then the others.
+// cell adds a cell with the usual numbering: the first threads of all cores, then the second ones.
 func (w *world) cell(shape, mib string, o options) {
 	a, b, _ := strings.Cut(shape, "x")
 	cores, _ := strconv.Atoi(a)
@@ -211,7 +209,7 @@ func (w *world) device(id, kind string, o options) {
 	w.last.Hardware.Devices = append(w.last.Hardware.Devices, d)
 }
 
-// flush hands the node that is complete to the fleet.
+// flush adds the last node to the fleet.
 func (w *world) flush() {
 	if w.last != nil {
 		if _, err := w.f.UpsertNode(w.last); err != nil {
@@ -221,7 +219,7 @@ func (w *world) flush() {
 	}
 }
 
-// jobOf makes a job of an ask's options.
+// jobOf builds a job from an ask's options.
 func jobOf(t testing.TB, name string, o options) *berthv1.Job {
 	count := uint32(o.number(t, "count", 1))
 	r := &berthv1.Resources{CpuMilli: uint32(o.number(t, "cpu", 0)), MemoryMib: o.number(t, "mem", 100)}
@@ -238,7 +236,7 @@ func jobOf(t testing.TB, name string, o options) *berthv1.Job {
 		p := strings.Split(d+",,,", ",")
 		count, _ := strconv.Atoi(p[1])
 		ask := &berthv1.DeviceAsk{Kind: p[0], Count: uint32(count), Model: o.text("model", ""), Near: p[2], Within: p[3]}
-		if p[2] == "" { // the first asks for what the options say, what is near it follows
+		if p[2] == "" { // the options apply to devices without near
 			ask.ShareMilli, ask.Link, ask.Profile = uint32(o.number(t, "share", 0)), o.text("link", ""), o.text("profile", "")
 		}
 		r.Devices = append(r.Devices, ask)
@@ -323,16 +321,16 @@ func (w *world) ask(name string, o options) {
 	}
 	for _, u := range unplaced {
 		fmt.Fprintf(&w.out, "%d not placed; each needs %s\n", u.Count, u.Explanation.GetNeeds())
-		fmt.Fprintf(&w.out, "  %d nodes looked at\n", u.Explanation.GetNodes())
+		fmt.Fprintf(&w.out, "  %d nodes evaluated\n", u.Explanation.GetNodes())
 		for _, f := range u.Explanation.GetFailed() {
 			fmt.Fprintf(&w.out, "  %4d  %s: %s\n", f.GetNodes(), f.GetCheck(), f.GetDetail())
 		}
 		for _, n := range u.Explanation.GetNearest() {
-			var words []string
+			var parts []string
 			for _, s := range n.GetShortfalls() {
-				words = append(words, fmt.Sprintf("%s (%d of %d)", s.GetText(), s.GetFree(), s.GetWanted()))
+				parts = append(parts, fmt.Sprintf("%s (%d of %d)", s.GetText(), s.GetFree(), s.GetWanted()))
 			}
-			fmt.Fprintf(&w.out, "  near  %s: %s\n", n.GetNode(), strings.Join(words, "; "))
+			fmt.Fprintf(&w.out, "  near  %s: %s\n", n.GetNode(), strings.Join(parts, "; "))
 		}
 		for _, r := range u.Explanation.GetRemedies() {
 			fmt.Fprintf(&w.out, "  try   %s\n", r)
@@ -341,7 +339,7 @@ func (w *world) ask(name string, o options) {
 }
 
 func formatAssignment(a *berthv1.Assignment) string {
-	var words []string
+	var parts []string
 	for _, t := range a.GetTasks() {
 		for _, c := range t.GetCells() {
 			text := fmt.Sprintf("cell %d:", c.GetCell())
@@ -357,16 +355,16 @@ func formatAssignment(a *berthv1.Assignment) string {
 			for _, h := range c.GetHugepages() {
 				text += fmt.Sprintf(" %dx%d KiB", h.GetCount(), h.GetSizeKib())
 			}
-			words = append(words, text)
+			parts = append(parts, text)
 		}
 		for _, d := range t.GetDevices() {
-			words = append(words, fmt.Sprintf("%s %d", d.GetId(), d.GetShareMilli()))
+			parts = append(parts, fmt.Sprintf("%s %d", d.GetId(), d.GetShareMilli()))
 		}
 	}
 	for _, p := range a.GetPorts() {
-		words = append(words, fmt.Sprintf("port %d", p.GetPort()))
+		parts = append(parts, fmt.Sprintf("port %d", p.GetPort()))
 	}
-	return strings.Join(words, ", ")
+	return strings.Join(parts, ", ")
 }
 
 func (w *world) release(job, node string) {
@@ -378,7 +376,7 @@ func (w *world) release(job, node string) {
 	w.placed = slices.Delete(w.placed, i, i+1)
 }
 
-// draw shows each cell's threads: x reserved, # exclusive, . free; and what is left.
+// draw prints each cell's threads (x reserved, # exclusive, . free) and free capacity.
 func (w *world) draw() {
 	w.flush()
 	names := make([]string, 0, len(w.nodes))

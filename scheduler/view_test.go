@@ -10,18 +10,18 @@ import (
 	"github.com/berthd/berth/scheduler/internal/constraint"
 )
 
-// The full scan reads the same views as the index, so it cannot vouch for them: here they are held against
-// what the checks say of each node's message, while nodes change and the fleet forgets what it has cached.
-func TestViewsSayWhatTheirChecksSay(t *testing.T) {
+// The full scan shares its views with the index, so it cannot verify them. This test compares
+// views with the checks' results for each node, while nodes change and caches are cleared.
+func TestViewsMatchChecks(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		f := NewFleet()
-		for i := range rapid.SampledFrom([]int{0, 61, 127}).Draw(t, "before") { // so that those below lie in two words
+		for i := range rapid.SampledFrom([]int{0, 61, 127}).Draw(t, "before") { // so that the later nodes span two bitmap words
 			_, _ = f.UpsertNode(drawStaticNode(t, fmt.Sprint("before", i)))
 		}
 		var views []*staticView
 		id := func(t *rapid.T) string { return fmt.Sprint("n", rapid.IntRange(0, 5).Draw(t, "node")) }
 		t.Repeat(map[string]func(*rapid.T){
-			"node":   func(t *rapid.T) { _, _ = f.UpsertNode(drawStaticNode(t, id(t))) }, // views do not ask for hardware
+			"node":   func(t *rapid.T) { _, _ = f.UpsertNode(drawStaticNode(t, id(t))) }, // views ignore hardware
 			"remove": func(t *rapid.T) { f.RemoveNode(id(t)) },
 			"view":   func(t *rapid.T) { views = append(views, f.static(drawChecks(t))) },
 			"forget": func(*rapid.T) { clear(f.views); clear(f.columns) },
@@ -73,7 +73,7 @@ func requireView(t *rapid.T, f *Fleet, v *staticView) {
 	for slot := range int32(len(f.nodes)) {
 		n, s := f.NodeAt(slot), v.checks
 		if want := n != nil && s.ok(n, nil); v.ok.Has(slot) != want {
-			t.Fatalf("%s says %v of %v, its view does not", s.key, want, n)
+			t.Fatalf("%s returns %v for %v, but its view differs", s.key, want, n)
 		}
 		want := -penalty * int64(one(s.avoids(n)))
 		for _, a := range s.affinities {

@@ -9,9 +9,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// A machine is granted what QEMU takes beside its guest's memory, on a node that can have
-// such a machine.
-func TestMachines(t *testing.T) {
+// A VM's grant includes QEMU's memory overhead, and is on a node that supports its configuration.
+func TestVMOverhead(t *testing.T) {
 	f := NewFleet()
 	n := exactNode()
 	n.Drivers = []*berthv1.DriverInfo{{Name: "qemu", Healthy: true, Attributes: map[string]string{"accel": "tcg", "firmware": "uefi"}}}
@@ -49,7 +48,7 @@ func TestMachines(t *testing.T) {
 		switch {
 		case c.why != "":
 			if len(unplaced) != 1 || !strings.Contains(unplaced[0].Explanation.String(), c.why) {
-				t.Errorf("%v: %v, want the words %q", c.config, unplaced, c.why)
+				t.Errorf("%v: %v, want it to contain %q", c.config, unplaced, c.why)
 			}
 		case len(placed) != 1:
 			t.Errorf("%v: not placed", c.config)

@@ -6,8 +6,8 @@ import (
 	"strconv"
 )
 
-// Add grants g: all of it, or, with a *Shortfall that names the first thing that is
-// missing, nothing.
+// Add grants all of g, or nothing. The error is a *Shortfall that names the first missing
+// resource.
 func (u *Usage) Add(g *Grant) error {
 	if s := u.add(g); s != nil {
 		return s
@@ -29,7 +29,7 @@ func (u *Usage) add(g *Grant) *Shortfall {
 	}
 	for i := range g.Cells {
 		if s := u.addCell(&g.Cells[i]); s != nil {
-			u.give(g, i, 0, 0)
+			u.release(g, i, 0, 0)
 			return s
 		}
 	}
@@ -41,17 +41,18 @@ func (u *Usage) add(g *Grant) *Shortfall {
 	return nil
 }
 
-// addOthers adds what lies in no cell; what is in cells was added, and is given back where that fails.
+// addOthers adds the devices and ports. If that fails, it also reverts the cells, which were added
+// before.
 func (u *Usage) addOthers(g *Grant) *Shortfall {
 	for i := range g.Devices {
 		if s := u.addDevice(&g.Devices[i]); s != nil {
-			u.give(g, len(g.Cells), i, 0)
+			u.release(g, len(g.Cells), i, 0)
 			return s
 		}
 	}
 	for i, p := range g.Ports {
 		if !u.PortFree(p) {
-			u.give(g, len(g.Cells), len(g.Devices), i)
+			u.release(g, len(g.Cells), len(g.Devices), i)
 			return &Shortfall{Resource: Port, Cell: NodeWide, What: strconv.Itoa(int(p)), Wanted: 1}
 		}
 		u.ports.Add(p)
@@ -69,16 +70,16 @@ func (u *Usage) count(g *Grant) {
 	}
 }
 
-// closed says why nothing can be added, whatever it is.
+// closed returns why the node accepts no grant like g, or nil.
 func (u *Usage) closed(g *Grant) *Shortfall {
 	switch {
 	case u.stray > 0:
 		return &Shortfall{Resource: CellGone, Cell: NodeWide,
-			What: "of earlier grants is no longer on the node; until those have ended nothing more"}
+			What: "of an existing grant is no longer on the node, so further capacity"}
 	case u.whole > 0:
-		return &Shortfall{Resource: Node, Cell: NodeWide, Wanted: 1, What: "(held as a whole)"}
+		return &Shortfall{Resource: Node, Cell: NodeWide, Wanted: 1, What: "(allocated as a whole)"}
 	case g.WholeNode && u.grants > 0:
-		return &Shortfall{Resource: Node, Cell: NodeWide, Wanted: 1, What: "(as a whole)"}
+		return &Shortfall{Resource: Node, Cell: NodeWide, Wanted: 1, What: "(requested as a whole)"}
 	}
 	return nil
 }
@@ -114,7 +115,7 @@ func (u *Usage) addCell(g *CellGrant) *Shortfall {
 	return nil
 }
 
-// exceeding is what a cell with so much left lacks of CPU or memory.
+// exceeding returns the shortfall of CPU or memory in a cell.
 func (g *CellGrant) exceeding(left Summary, milli uint64) *Shortfall {
 	if milli > left.Milli {
 		return &Shortfall{Resource: CPU, Cell: int(g.Cell), Wanted: milli, Free: left.Milli}
@@ -129,7 +130,7 @@ func (u *Usage) addHugepages(i int, g *CellGrant) *Shortfall {
 			free = u.FreeHugepages(i, size)
 		}
 		if h.Count > free {
-			u.giveHugepages(i, g.Hugepages[:k])
+			u.releaseHugepages(i, g.Hugepages[:k])
 			return &Shortfall{Resource: HugePages, Cell: int(g.Cell), Wanted: h.Count, Free: free,
 				What: "of " + strconv.FormatUint(h.SizeKiB, 10) + " KiB"}
 		}
@@ -161,18 +162,18 @@ func (u *Usage) missingCPU(i int, g *CellGrant) *Shortfall {
 	return nil
 }
 
-// takeHugepages counts pages as granted; sizes that the cell does not have are let go of.
+// takeHugepages counts pages as granted. It ignores sizes that the cell does not have.
 func (u *Usage) takeHugepages(cell int, pages []Hugepages) {
 	for _, h := range pages {
 		if size := u.machine.Cells[cell].HugepageIndex(h.SizeKiB); size >= 0 {
 			u.words[u.machine.layout.cells[cell].pages+size] += h.Count
-			u.cells[cell].things += h.Count
+			u.cells[cell].extras += h.Count
 			u.countPages(cell)
 		}
 	}
 }
 
-// countPages sums up what is left of a cell's hugepages.
+// countPages recomputes a cell's total of free hugepages.
 func (u *Usage) countPages(cell int) {
 	mib := uint64(0)
 	for size, h := range u.machine.Cells[cell].Hugepages {
@@ -183,12 +184,12 @@ func (u *Usage) countPages(cell int) {
 	u.cells[cell].pages = uint32(mib)
 }
 
-func (u *Usage) giveHugepages(cell int, pages []Hugepages) {
+func (u *Usage) releaseHugepages(cell int, pages []Hugepages) {
 	for _, h := range pages {
 		if size := u.machine.Cells[cell].HugepageIndex(h.SizeKiB); size >= 0 {
 			used := &u.words[u.machine.layout.cells[cell].pages+size]
 			*used = left(*used, h.Count)
-			u.cells[cell].things = left(u.cells[cell].things, h.Count)
+			u.cells[cell].extras = left(u.cells[cell].extras, h.Count)
 			u.countPages(cell)
 		}
 	}
@@ -216,11 +217,11 @@ func (u *Usage) takeDevice(i int, share uint32) {
 	}
 	u.devices[i] = uint16(min(uint32(u.devices[i])+min(share, WholeDevice), 1<<16-1))
 	if d.Cell >= 0 {
-		u.cells[d.Cell].things++
+		u.cells[d.Cell].extras++
 	}
 }
 
-func (u *Usage) giveDevice(i int, share uint32) {
+func (u *Usage) releaseDevice(i int, share uint32) {
 	d := &u.machine.Devices[i]
 	was := u.devices[i]
 	u.devices[i] = uint16(left(uint64(was), uint64(min(share, WholeDevice))))
@@ -228,13 +229,13 @@ func (u *Usage) giveDevice(i int, share uint32) {
 		u.devices[u.machine.classOf(d.kind, d.Cell)]++
 	}
 	if d.Cell >= 0 {
-		u.cells[d.Cell].things = left(u.cells[d.Cell].things, 1)
+		u.cells[d.Cell].extras = left(u.cells[d.Cell].extras, 1)
 	}
 }
 
-// Force accounts for a grant that exists already, without refusing it: for a machine
-// whose inventory has changed under its allocations. What is over-committed by it has
-// nothing free until it drains. What was granted of things that are gone is let go of.
+// Force accounts for a grant without checking it, for example after a node's inventory has shrunk.
+// An overcommitted resource has nothing free until enough is released. Hugepage sizes and devices
+// that no longer exist are ignored.
 func (u *Usage) Force(g *Grant) {
 	for k := range g.Cells {
 		cg := &g.Cells[k]
@@ -265,9 +266,9 @@ func (u *Usage) Force(g *Grant) {
 	u.count(g)
 }
 
-// Remove gives back what Add or Force has taken for the same grant.
+// Remove reverts Add or Force of the same grant.
 func (u *Usage) Remove(g *Grant) {
-	u.give(g, len(g.Cells), len(g.Devices), len(g.Ports))
+	u.release(g, len(g.Cells), len(g.Devices), len(g.Ports))
 	if u.rare != nil {
 		u.releaseVolumes(g.Volumes)
 	}
@@ -278,8 +279,8 @@ func (u *Usage) Remove(g *Grant) {
 	}
 }
 
-// give takes the first cells, devices and ports of g back.
-func (u *Usage) give(g *Grant, cells, devices, ports int) {
+// release releases the given numbers of g's first cells, devices and ports.
+func (u *Usage) release(g *Grant, cells, devices, ports int) {
 	for k := range g.Cells[:cells] {
 		cg := &g.Cells[k]
 		i := u.machine.CellIndex(cg.Cell)
@@ -290,18 +291,18 @@ func (u *Usage) give(g *Grant, cells, devices, ports int) {
 		c, of, was := &u.cells[i], &u.machine.layout.cells[i], u.Summary(i)
 		milli := int64(cg.CPUMilli) - int64(cg.credit)
 		if len(cg.CPUs.words) > 0 {
-			milli += 1000 * int64(u.giveCPUs(i, &cg.CPUs))
+			milli += 1000 * int64(u.releaseCPUs(i, &cg.CPUs))
 		}
 		c.milli, c.memory = min(c.milli+milli, of.milli), min(c.memory+int64(cg.MemoryMiB), of.memory)
-		u.giveHugepages(i, cg.Hugepages)
+		u.releaseHugepages(i, cg.Hugepages)
 		u.resum(i, was)
 	}
 	for k := range g.Devices[:devices] {
 		if i := u.machine.deviceOf(&g.Devices[k]); i >= 0 {
-			u.giveDevice(i, g.Devices[k].ShareMilli)
+			u.releaseDevice(i, g.Devices[k].ShareMilli)
 		}
 	}
 	for _, p := range g.Ports[:ports] {
-		u.givePort(p)
+		u.releasePort(p)
 	}
 }

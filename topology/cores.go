@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// takeCPUs takes threads of a cell that are free.
+// takeCPUs marks free threads of a cell as taken.
 func (u *Usage) takeCPUs(cell int, set *CPUSet) {
 	for w, bitmap := range set.words {
 		if bitmap != 0 {
@@ -15,8 +15,8 @@ func (u *Usage) takeCPUs(cell int, set *CPUSet) {
 	u.findCores(cell)
 }
 
-// takeWord takes free threads of one word. What becomes of their cores has no branch that
-// depends on it: it would be foretold wrongly for every other thread.
+// takeWord takes the free threads in one bitmap word. It updates their cores without branches,
+// which would be mispredicted for every other thread.
 func (u *Usage) takeWord(cell, w int, bitmap uint64) {
 	layout, c := &u.machine.layout, &u.cells[cell]
 	cores := u.words[layout.cells[cell].cores:]
@@ -33,10 +33,9 @@ func (u *Usage) takeWord(cell, w int, bitmap uint64) {
 	}
 }
 
-// giveCPUs gives threads of a cell back, and says how many those were. A thread that is
-// held twice stays held by the other; one that the cell does not have (any more) only
-// counts.
-func (u *Usage) giveCPUs(cell int, set *CPUSet) (n int) {
+// releaseCPUs releases threads of a cell and returns their number. A thread that is held twice stays
+// held. One that the cell no longer has is only counted.
+func (u *Usage) releaseCPUs(cell int, set *CPUSet) (n int) {
 	schedulable := &u.machine.Cells[cell].Schedulable
 	for w, bitmap := range set.words {
 		if bitmap == 0 {
@@ -47,14 +46,14 @@ func (u *Usage) giveCPUs(cell int, set *CPUSet) (n int) {
 			bitmap = u.heldOnce(w, bitmap)
 		}
 		if bitmap != 0 {
-			u.giveWord(cell, w, bitmap)
+			u.releaseWord(cell, w, bitmap)
 		}
 	}
 	u.findCores(cell)
 	return n
 }
 
-// heldOnce leaves those threads out that somebody else holds, too, who holds them alone now.
+// heldOnce removes the threads that are held twice from a word, and releases one of their holds.
 func (u *Usage) heldOnce(w int, bitmap uint64) uint64 {
 	for left := bitmap; left != 0; left &= left - 1 {
 		if drop(&u.rare.cpus, w<<6+bits.TrailingZeros64(left)) {
@@ -64,12 +63,12 @@ func (u *Usage) heldOnce(w int, bitmap uint64) uint64 {
 	return bitmap
 }
 
-// giveWord gives threads of one word back, and the cores that are whole again. Threads that
-// are reserved are never free, so their cores are never whole.
-func (u *Usage) giveWord(cell, w int, bitmap uint64) {
+// releaseWord releases the threads in one bitmap word, and the cores that become whole. Reserved
+// threads are never free, so their cores never become whole.
+func (u *Usage) releaseWord(cell, w int, bitmap uint64) {
 	layout, c := &u.machine.layout, &u.cells[cell]
 	cores := u.words[layout.cells[cell].cores:]
-	bitmap &^= u.words[w] // nobody held those
+	bitmap &^= u.words[w] // ignore threads that are already free
 	u.words[w] |= bitmap
 	c.threads += uint16(bits.OnesCount64(bitmap))
 	if layout.cells[cell].strands != nil {
@@ -87,8 +86,8 @@ func (u *Usage) giveWord(cell, w int, bitmap uint64) {
 	}
 }
 
-// findCores makes the free whole cores of a cell with strands anew, once all words of a set are
-// taken or given. Other cells follow thread by thread.
+// findCores recomputes the free whole cores of a cell with strands, after all words of a set have
+// been taken or released. Other cells are updated thread by thread.
 func (u *Usage) findCores(cell int) {
 	at, n := &u.machine.layout.cells[cell], 0
 	if at.strands == nil {
@@ -105,7 +104,7 @@ func (u *Usage) findCores(cell int) {
 	u.cells[cell].cores = uint16(n)
 }
 
-// bitsFrom gives the 64 bits of a bitmap that begin with the i-th; 0 where it has ended.
+// bitsFrom returns 64 bits of a bitmap, starting at bit i and padded with zeros.
 func bitsFrom(words []uint64, i int) uint64 {
 	w, shift := i>>6, i&63
 	if w+1 < len(words) {
@@ -117,7 +116,7 @@ func bitsFrom(words []uint64, i int) uint64 {
 	return 0
 }
 
-// coreFree says that none of the core's threads is taken.
+// coreFree reports whether all threads of a core are free.
 func (u *Usage) coreFree(core *Core) bool {
 	for _, cpu := range core.cpus {
 		if u.words[cpu>>6]&(1<<(cpu&63)) == 0 {
@@ -127,7 +126,7 @@ func (u *Usage) coreFree(core *Core) bool {
 	return true
 }
 
-// forceCPUs takes threads, also those that are held already.
+// forceCPUs takes threads, including those that are already held.
 func (u *Usage) forceCPUs(cell int, set *CPUSet) {
 	schedulable := &u.machine.Cells[cell].Schedulable
 	for w, bitmap := range set.words {
@@ -150,7 +149,7 @@ func (u *Usage) forcePort(port uint16) {
 	u.ports.Add(port)
 }
 
-func (u *Usage) givePort(port uint16) {
+func (u *Usage) releasePort(port uint16) {
 	if u.rare == nil || !drop(&u.rare.ports, int(port)) {
 		u.ports.Remove(port)
 	}
@@ -163,7 +162,7 @@ func (u *Usage) ensureRare() *rareUsage {
 	return u.rare
 }
 
-// drop takes one x out of the list, where there is one.
+// drop removes one occurrence of x from the list, if there is one.
 func drop(list *[]uint16, x int) bool {
 	i := slices.Index(*list, uint16(x))
 	if i >= 0 {
@@ -172,9 +171,9 @@ func drop(list *[]uint16, x int) bool {
 	return i >= 0
 }
 
-// PickCores puts the threads of up to n whole cores of a cell that are free and not in
-// skip, the lowest first, into both sets, and says how many cores and threads those are.
-// Cores of more than most threads are left out.
+// PickCores picks up to n free whole cores of a cell that are not in skip, the lowest first. It
+// ignores cores with more than most threads. It adds their threads to into and skip, and returns
+// the numbers of cores and threads.
 func (u *Usage) PickCores(cell, n, most int, into, skip *CPUSet) (cores, threads int) {
 	at := &u.machine.layout.cells[cell]
 	all := u.machine.Cells[cell].Cores
@@ -224,8 +223,7 @@ func (u *Usage) pickStrands(at *cellLayout, n int, into, skip *CPUSet) (cores in
 	return cores
 }
 
-// CoreCost is how many threads the n smallest free whole cores of a cell have; false:
-// there are fewer cores.
+// CoreCost returns the threads of a cell's n smallest free whole cores, or false if it has fewer.
 func (u *Usage) CoreCost(cell, n int) (threads int, ok bool) {
 	c := &u.machine.Cells[cell]
 	if n > int(u.cells[cell].cores) {
@@ -241,7 +239,7 @@ func (u *Usage) CoreCost(cell, n int) (threads int, ok bool) {
 	return threads, true
 }
 
-// CoresOf is how many free whole cores of a cell have so many threads.
+// CoresOf returns the number of a cell's free whole cores with the given number of threads.
 func (u *Usage) CoresOf(cell, threads int) (n int) {
 	c := &u.machine.Cells[cell]
 	if !c.Mixed {
@@ -265,9 +263,9 @@ func (c *Core) addTo(s *CPUSet) {
 	}
 }
 
-// PickThreads puts up to n threads of a cell that are free and not in skip into both
-// sets, and says how many: those of cores that are broken already first, so that whole
-// cores stay whole, then the lowest.
+// PickThreads picks up to n free threads of a cell that are not in skip, adds them to into and
+// skip, and returns their number. It prefers partly used cores, so that whole cores stay whole,
+// and then the lowest threads.
 func (u *Usage) PickThreads(cell, n int, into, skip *CPUSet) (threads int) {
 	c := &u.machine.Cells[cell]
 	for _, broken := range []bool{true, false} {

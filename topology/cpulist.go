@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// ParseCPUSet reads a set in the kernel's list format: "0-3,8". White space around the
-// list is ignored and the empty list is the empty set. Ranges may overlap; strides
-// ("0-7:2/4"), which the kernel never prints, are not understood.
+// ParseCPUSet parses the kernel's list format, such as "0-3,8". It ignores surrounding white
+// space, and accepts an empty list and overlapping ranges. It rejects strides ("0-7:2/4"), which
+// the kernel never prints.
 func ParseCPUSet(list string) (CPUSet, error) {
 	var s CPUSet
 	if err := s.Parse(list); err != nil {
@@ -18,8 +18,7 @@ func ParseCPUSet(list string) (CPUSet, error) {
 	return s, nil
 }
 
-// Parse makes the set what the list says, in place: the set's memory is used again.
-// After an error the set is empty.
+// Parse is like ParseCPUSet, but reuses the set's memory. After an error the set is empty.
 func (s *CPUSet) Parse(list string) error {
 	s.Clear()
 	rest := strings.TrimSpace(list)
@@ -51,7 +50,7 @@ func (s *CPUSet) addRange(part string) error {
 		}
 	}
 	if hi < lo {
-		return fmt.Errorf("range %q runs backwards", clip(part))
+		return fmt.Errorf("range %q is reversed", clip(part))
 	}
 	s.grow(hi>>6 + 1)
 	for c := lo; c <= hi; c++ {
@@ -60,7 +59,7 @@ func (s *CPUSet) addRange(part string) error {
 	return nil
 }
 
-// parseCPU takes digits only: no sign, no space.
+// parseCPU accepts only digits.
 func parseCPU(text string) (int, error) {
 	n := 0
 	for _, c := range []byte(text) {
@@ -77,7 +76,7 @@ func parseCPU(text string) (int, error) {
 	return n, nil
 }
 
-// clip keeps what is quoted in an error short.
+// clip truncates input for an error message.
 func clip(text string) string {
 	if len(text) > 64 {
 		return text[:64] + "..."
@@ -85,7 +84,7 @@ func clip(text string) string {
 	return text
 }
 
-// String is the set in the kernel's list format.
+// String returns the set in the kernel's list format.
 func (s CPUSet) String() string {
 	if len(s.words) == 0 {
 		return ""
@@ -114,7 +113,7 @@ func (s CPUSet) AppendTo(b []byte) []byte {
 	return b
 }
 
-// next is the lowest CPU of the set from cpu on; -1: none.
+// next returns the lowest member that is at least cpu, or -1.
 func (s CPUSet) next(cpu int) int {
 	for i := cpu >> 6; i < len(s.words); i++ {
 		w := s.words[i]

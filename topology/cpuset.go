@@ -5,16 +5,15 @@ import (
 	"math/bits"
 )
 
-// MaxCPU is the highest CPU number that a CPUSet takes: the kernel's own limit.
+// MaxCPU is the highest CPU number in a CPUSet, which is the kernel's limit.
 const MaxCPU = 8191
 
-// CPUSet is a set of CPU numbers from 0 to MaxCPU, as a bitmap. The zero value is the
-// empty set. Union, Minus and Intersect make a new set; Add, Remove, AddAll and
-// RemoveAll change the set in place. A copy of a CPUSet shares its memory: Clone what
-// will be changed in place.
+// CPUSet is a bitmap of CPU numbers from 0 to MaxCPU. The zero value is empty. Union, Minus and
+// Intersect return a new set. Add, Remove, AddAll and RemoveAll modify the set. Copies share
+// memory, so Clone a set before modifying it.
 type CPUSet struct{ words []uint64 }
 
-// NewCPUSet gives the set of the given CPUs; those out of bounds are left out.
+// NewCPUSet returns the set of the given CPUs. It ignores numbers that are out of range.
 func NewCPUSet(cpus ...int) CPUSet {
 	var s CPUSet
 	for _, c := range cpus {
@@ -23,12 +22,12 @@ func NewCPUSet(cpus ...int) CPUSet {
 	return s
 }
 
-// Contains says whether cpu is in the set.
+// Contains reports whether cpu is in the set.
 func (s CPUSet) Contains(cpu int) bool {
 	return cpu >= 0 && cpu>>6 < len(s.words) && s.words[cpu>>6]&(1<<(cpu&63)) != 0
 }
 
-// Count is the number of CPUs in the set.
+// Count returns the number of CPUs in the set.
 func (s CPUSet) Count() int {
 	n := 0
 	for _, w := range s.words {
@@ -37,7 +36,7 @@ func (s CPUSet) Count() int {
 	return n
 }
 
-// Empty says whether the set has no CPU.
+// Empty reports whether the set has no CPU.
 func (s CPUSet) Empty() bool {
 	for _, w := range s.words {
 		if w != 0 {
@@ -47,7 +46,7 @@ func (s CPUSet) Empty() bool {
 	return true
 }
 
-// First is the lowest CPU in the set; -1 when it is empty.
+// First returns the lowest CPU in the set, or -1 if it is empty.
 func (s CPUSet) First() int {
 	for i, w := range s.words {
 		if w != 0 {
@@ -57,7 +56,7 @@ func (s CPUSet) First() int {
 	return -1
 }
 
-// All gives the CPUs in ascending order.
+// All yields the CPUs in ascending order.
 func (s CPUSet) All() iter.Seq[int] {
 	return func(yield func(int) bool) {
 		for i, w := range s.words {
@@ -70,7 +69,7 @@ func (s CPUSet) All() iter.Seq[int] {
 	}
 }
 
-// Clone gives a set that shares no memory with s.
+// Clone returns a copy that shares no memory with s.
 func (s CPUSet) Clone() CPUSet {
 	if len(s.words) == 0 {
 		return CPUSet{}
@@ -78,10 +77,10 @@ func (s CPUSet) Clone() CPUSet {
 	return CPUSet{append([]uint64(nil), s.words...)}
 }
 
-// Equal says whether both sets have the same CPUs.
+// Equal reports whether both sets have the same CPUs.
 func (s CPUSet) Equal(o CPUSet) bool { return s.ContainsAll(o) && o.ContainsAll(s) }
 
-// ContainsAll says whether every CPU of o is in s.
+// ContainsAll reports whether every CPU of o is in s.
 func (s CPUSet) ContainsAll(o CPUSet) bool {
 	for i, w := range o.words {
 		if w&^s.word(i) != 0 {
@@ -91,7 +90,7 @@ func (s CPUSet) ContainsAll(o CPUSet) bool {
 	return true
 }
 
-// Overlaps says whether the sets have a CPU in common.
+// Overlaps reports whether the sets have a CPU in common.
 func (s CPUSet) Overlaps(o CPUSet) bool {
 	for i, w := range o.words {
 		if w&s.word(i) != 0 {
@@ -101,7 +100,7 @@ func (s CPUSet) Overlaps(o CPUSet) bool {
 	return false
 }
 
-// CountCommon is the number of CPUs that are in both sets.
+// CountCommon returns the number of CPUs that are in both sets.
 func (s CPUSet) CountCommon(o CPUSet) int {
 	n := 0
 	for i, w := range o.words {
@@ -110,21 +109,21 @@ func (s CPUSet) CountCommon(o CPUSet) int {
 	return n
 }
 
-// Union is the CPUs of either set.
+// Union returns the CPUs that are in either set.
 func (s CPUSet) Union(o CPUSet) CPUSet {
 	u := s.Clone()
 	u.AddAll(o)
 	return u
 }
 
-// Minus is the CPUs of s that are not in o.
+// Minus returns the CPUs of s that are not in o.
 func (s CPUSet) Minus(o CPUSet) CPUSet {
 	u := s.Clone()
 	u.RemoveAll(o)
 	return u
 }
 
-// Intersect is the CPUs of both sets.
+// Intersect returns the CPUs that are in both sets.
 func (s CPUSet) Intersect(o CPUSet) CPUSet {
 	u := s.Clone()
 	for i := range u.words {
@@ -133,7 +132,7 @@ func (s CPUSet) Intersect(o CPUSet) CPUSet {
 	return u
 }
 
-// Add puts cpu into the set; false: it is out of bounds.
+// Add adds cpu to the set. It reports false if cpu is out of range.
 func (s *CPUSet) Add(cpu int) bool {
 	if cpu < 0 || cpu > MaxCPU {
 		return false
@@ -143,14 +142,14 @@ func (s *CPUSet) Add(cpu int) bool {
 	return true
 }
 
-// Remove takes cpu out of the set.
+// Remove removes cpu from the set.
 func (s *CPUSet) Remove(cpu int) {
 	if s.Contains(cpu) {
 		s.words[cpu>>6] &^= 1 << (cpu & 63)
 	}
 }
 
-// AddAll puts the CPUs of o into the set.
+// AddAll adds the CPUs of o to the set.
 func (s *CPUSet) AddAll(o CPUSet) {
 	s.grow(len(o.words))
 	for i, w := range o.words {
@@ -158,17 +157,17 @@ func (s *CPUSet) AddAll(o CPUSet) {
 	}
 }
 
-// RemoveAll takes the CPUs of o out of the set.
+// RemoveAll removes the CPUs of o from the set.
 func (s *CPUSet) RemoveAll(o CPUSet) {
 	for i := range min(len(s.words), len(o.words)) {
 		s.words[i] &^= o.words[i]
 	}
 }
 
-// Clear empties the set and keeps its memory, which it need not touch.
+// Clear empties the set in constant time, and keeps its memory.
 func (s *CPUSet) Clear() { s.words = s.words[:0] }
 
-// addWord adds 64 CPUs from the i-th on: those whose bits are set.
+// addWord adds the CPUs in a 64-bit mask that starts at CPU i.
 func (s *CPUSet) addWord(i int, which uint64) {
 	w, shift := i>>6, i&63
 	s.grow(w + 1)

@@ -16,7 +16,7 @@ func TestParseCPUSet(t *testing.T) {
 		{in: "8191", want: "8191"},
 		{in: "8192", err: `CPU list "8192": CPU "8192" is above 8191`},
 		{in: "99999999999999999999", err: `CPU list "99999999999999999999": CPU "99999999999999999999" is above 8191`},
-		{in: "3-1", err: `CPU list "3-1": range "3-1" runs backwards`},
+		{in: "3-1", err: `CPU list "3-1": range "3-1" is reversed`},
 		{in: "1,", err: `CPU list "1," ends in a comma`},
 		{in: ",1", err: `CPU list ",1": a CPU number is missing`},
 		{in: "-1", err: `CPU list "-1": a CPU number is missing`},
@@ -35,7 +35,7 @@ func TestParseCPUSet(t *testing.T) {
 	}
 }
 
-// A CPUSet behaves as a set of numbers does.
+// A CPUSet behaves like a set of integers.
 func TestCPUSetIsASet(t *testing.T) {
 	cpus := rapid.SliceOfN(rapid.IntRange(0, 200), 0, 60)
 	rapid.Check(t, func(t *rapid.T) {

@@ -1,20 +1,21 @@
-// Package topology holds what a node is made of, and what of it is granted: cells (NUMA
-// nodes) with their cores, memory and hugepages, devices, ports and disk. All of it is
-// plain values; nothing here does I/O, and the package imports only the standard library.
+// Package topology describes a node's hardware and accounts for what is granted on it: NUMA cells
+// with their cores, memory and hugepages, and devices, ports and disk. It does no I/O and imports
+// only the standard library.
 //
-// # What counts as what
+// # Units
 //
-// A thread is one CPU as the kernel numbers it; a core is the set of threads that share
-// one physical core. The schedulable threads of a cell are its online threads without
-// the reserved ones. A cell's CPU capacity is 1000 milli per schedulable thread: an
-// exclusive thread takes 1000 of it, shared CPU takes what it was granted, and both
-// together never exceed the capacity. So what is shared always has the threads that are
-// not exclusive to run on. Memory is in MiB and does not include hugepages, which are
-// counted in pages by size. A device is whole (1000) or divided in thousandths.
+// A thread is one CPU as the kernel numbers it, and a core is the threads of one physical core. A
+// cell's schedulable threads are its online threads that are not reserved. Each provides 1000
+// millicores. An exclusive thread takes 1000, shared CPU takes what was granted, and together they
+// never exceed the capacity. Shared work therefore always has enough non-exclusive threads to run
+// on.
 //
-// # Who calls it
+// Memory is in MiB and excludes hugepages, which are counted in pages of each size. A device is
+// granted whole (1000) or in thousandths.
 //
-// The servers' FSM keeps a Usage per node and refuses what is held already; the
-// scheduler keeps the same on its fleet and chooses from what is free; agents describe
-// their host with it and turn grants into cpusets.
+// # Users
+//
+// The FSM keeps a Usage per node to reject conflicting grants. The scheduler keeps one to choose
+// from the free capacity. Agents use the package to describe their host and to turn grants into
+// cpusets.
 package topology

@@ -1,25 +1,24 @@
 package topology
 
-// Grant is what one allocation holds on its node. It is a plain value: the same Grant
-// goes into Usage.Add and, when the allocation is over, into Usage.Remove. A cell may be
-// there more than once (once for each task).
+// Grant is what one allocation holds on its node. The same value is passed to Usage.Add and later
+// to Usage.Remove. A cell may appear once for each task.
 type Grant struct {
 	Cells   []CellGrant
 	Devices []DeviceGrant
 	Ports   []uint16
 	Volumes []VolumeClaim
 	DiskMiB uint64
-	// WholeNode: nothing else may be granted on the node.
+	// WholeNode excludes all other grants on the node.
 	WholeNode bool
 }
 
-// CellGrant is what is held of one cell.
+// CellGrant is the part of a grant in one cell.
 type CellGrant struct {
-	// Cell is the kernel's number of the cell.
+	// Cell is the kernel's ID of the cell.
 	Cell uint32
 	// CPUs are exclusive.
 	CPUs CPUSet
-	// CPUMilli is shared.
+	// CPUMilli is shared CPU in millicores.
 	CPUMilli  uint32
 	MemoryMiB uint64
 	Hugepages []Hugepages
@@ -32,25 +31,24 @@ type CellGrant struct {
 // DeviceGrant is one device, or a share of it.
 type DeviceGrant struct {
 	ID string
-	// ShareMilli is in thousandths; WholeDevice: all of it.
+	// ShareMilli is in thousandths, up to WholeDevice.
 	ShareMilli uint32
 
-	index int32 // where the device probably is; any number will do
+	index int32 // a hint for the device's index, verified before use
 }
 
-// Device gives a grant of a device of the machine, by its index.
+// Device returns a grant of the device with index i.
 func (m *Machine) Device(i int, shareMilli uint32) DeviceGrant {
 	return DeviceGrant{ID: m.Devices[i].ID, ShareMilli: shareMilli, index: int32(i)}
 }
 
-// Reset empties the grant and keeps its memory for the next one.
+// Reset empties the grant and keeps its memory.
 func (g *Grant) Reset() {
 	g.Volumes = g.Volumes[:0]
 	g.Cells, g.Devices, g.Ports, g.DiskMiB, g.WholeNode = g.Cells[:0], g.Devices[:0], g.Ports[:0], 0, false
 }
 
-// NextCell appends a cell to the grant, empty but with the memory that an earlier use
-// of the grant left there.
+// NextCell appends an empty cell grant, reusing memory from before Reset.
 func (g *Grant) NextCell(id uint32) *CellGrant {
 	n := len(g.Cells)
 	if n < cap(g.Cells) {
@@ -64,7 +62,7 @@ func (g *Grant) NextCell(id uint32) *CellGrant {
 	return c
 }
 
-// Clone gives a grant that shares no memory with g.
+// Clone returns a copy that shares no memory with g.
 func (g *Grant) Clone() Grant {
 	c := Grant{
 		Cells:   append([]CellGrant(nil), g.Cells...),

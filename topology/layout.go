@@ -1,10 +1,10 @@
 package topology
 
-// layout says where the parts of a Usage lie in its words. It follows from the machine.
+// layout describes Usage.words for one Machine. The words hold, in order:
 //
-//	words: the free schedulable threads, a bit a CPU number
-//	       for each cell the free whole cores, a bit a core of the cell
-//	       for each cell and page size the pages used
+//	a bitmap of the free schedulable threads, by CPU number
+//	for each cell, a bitmap of its free whole cores
+//	for each cell and page size, the number of pages in use
 type layout struct {
 	cpuWords int
 	cells    []cellLayout
@@ -12,18 +12,18 @@ type layout struct {
 	cpus     []cpuLayout // by CPU number
 }
 
-// cpuLayout is the index of a thread's core in its cell, and the next thread of that core,
-// after the last the first.
+// cpuLayout is the index of a thread's core in its cell, and the core's next thread, cyclically.
 type cpuLayout struct{ core, next uint16 }
 
-// cellLayout has what is read of a cell again and again, too: its CPU and memory, and what
-// part of its smallest whole core a thread is, in 2^-32, rounded up: no number of threads
-// is so large that the product would be a core too many. milliPart and memoryPart are what part of
-// all one milli and one MiB are, in 2^-44; memoryless is whole where the cell has no memory.
+// cellLayout holds a cell's offsets and precomputed constants. milli and memory are its capacity.
+// coreShare is a thread's fraction of the smallest whole core in units of 2^-32, rounded up; no
+// thread count is large enough for the rounding to add a core. milliPart and memoryPart are the
+// fractions of the capacity that one millicore and one MiB are, in units of 2^-44. memoryless is
+// wholePart if the cell has no memory, and otherwise 0.
 //
-// strands are where a cell's cores are numbered as most machines do it, the first thread of each in a row, and so
-// on: the numbers of its first core's threads. Bits of threads and of cores can then be had from each other by
-// words. nil: they are numbered in another way.
+// strands is set if the cell has the usual numbering, in which the n-th threads of all cores are
+// consecutive. It holds the threads of the first core, and lets thread and core bitmaps be
+// converted a word at a time.
 type cellLayout struct {
 	strands                           []int
 	cores, pages                      int // first word of each
@@ -33,7 +33,7 @@ type cellLayout struct {
 	milliPart, memoryPart, memoryless uint64
 }
 
-// wholePart is all of something, for Usage.Freest.
+// wholePart represents 1 in the results of Usage.Freest.
 const wholePart = 1 << 24
 
 func (l *layout) derive(m *Machine) {
@@ -87,7 +87,7 @@ func strandsOf(cores []Core) (strands []int) {
 	return strands
 }
 
-// fill makes the initial words of one cell, with everything free.
+// fill sets the initial words of an empty cell.
 func (l *layout) fill(cell *Cell, at *cellLayout) {
 	for w, bits := range cell.Schedulable.words {
 		l.initial[w] |= bits
@@ -107,8 +107,8 @@ func (l *layout) fill(cell *Cell, at *cellLayout) {
 	}
 }
 
-// classOf gives the place of the count of whole free devices of a kind in a cell; cell
-// -1: of those whose cell is not known. They lie behind the devices themselves.
+// classOf returns the index in Usage.devices of the count of wholly free devices of a kind in a
+// cell, or without a known cell if cell is -1.
 func (m *Machine) classOf(kind, cell int) int {
 	return len(m.Devices) + kind*(len(m.Cells)+1) + cell + 1
 }

@@ -2,35 +2,35 @@ package topology
 
 import "math/bits"
 
-// NVLink is the type of link, and the attribute that names the domain in which devices
-// are linked through a switch.
+// NVLink is a link type, and also the attribute that names a domain of devices linked through a
+// switch.
 const NVLink = "nvlink"
 
-// Link is a direct link from one device to another. One direction is enough.
+// Link is a direct link between two devices. It need only be listed on one of them.
 type Link struct {
-	// Peer is the id of the other device; one that is not there is no link.
+	// Peer is the ID of the other device. A link to an unknown device is ignored.
 	Peer string
 	Type string
-	// Lanes side by side; 0 counts as 1.
+	// Lanes is the width of the link. 0 counts as 1.
 	Lanes uint32
 }
 
-// DeviceSet is a set of devices by their index, as a bitmap.
+// DeviceSet is a bitmap of device indexes.
 type DeviceSet []uint64
 
-// NewDeviceSet gives an empty set with room for the machine's devices.
+// NewDeviceSet returns an empty set that is large enough for the machine's devices.
 func (m *Machine) NewDeviceSet() DeviceSet { return make(DeviceSet, (len(m.Devices)+63)/64) }
 
-// Add puts a device into the set.
+// Add adds a device to the set.
 func (s DeviceSet) Add(i int) { s[i>>6] |= 1 << (i & 63) }
 
-// Remove takes a device out of the set.
+// Remove removes a device from the set.
 func (s DeviceSet) Remove(i int) { s[i>>6] &^= 1 << (i & 63) }
 
-// Contains says whether a device is in the set.
+// Contains reports whether a device is in the set.
 func (s DeviceSet) Contains(i int) bool { return s[i>>6]&(1<<(i&63)) != 0 }
 
-// CountCommon is the number of devices in both sets.
+// CountCommon returns the number of devices that are in both sets.
 func (s DeviceSet) CountCommon(o DeviceSet) (n int) {
 	for w := range s {
 		n += bits.OnesCount64(s[w] & o[w])
@@ -38,28 +38,28 @@ func (s DeviceSet) CountCommon(o DeviceSet) (n int) {
 	return n
 }
 
-// Levels of the sets that are worth keeping whole.
+// Levels of the device sets that placement tries to keep intact.
 const (
-	LevelLink = iota // linked to each other, all of them
+	LevelLink = iota // every pair is linked
 	LevelRoot        // under one PCI root
 	LevelCell        // in one cell
 	Levels
 )
 
-// Together is a set of at least two devices of one kind that are worth more together.
+// Together is a set of two or more devices of one kind that are more useful as a whole.
 type Together struct {
 	Level   int
 	Kind    int // index in Machine.Kinds
 	Devices DeviceSet
 }
 
-// What a link's byte says: the lanes of all types, and whether there is an NVLink.
+// A link is encoded in a byte: the lanes of all link types, and a flag for NVLink.
 const (
 	laneBits  = 0x7f
 	nvlinkBit = 0x80
 )
 
-// link derives the devices' links and sets; the devices' ids and kinds are checked.
+// link derives the links and sets of the devices, whose IDs and kinds have been validated.
 func (m *Machine) link() {
 	for i := range m.Devices {
 		m.Devices[i].lanes = nil
@@ -80,7 +80,7 @@ func (m *Machine) link() {
 	m.findTwins()
 }
 
-// join notes the link from one device to another.
+// join records a link from one device to another.
 func (m *Machine) join(from, to int, lanes uint32, nvlink bool) {
 	d := &m.Devices[from]
 	for len(d.lanes) <= to {
@@ -108,7 +108,7 @@ func (m *Machine) joinDomains() {
 	}
 }
 
-// Lanes is how many links lie side by side between two devices; 0: they are not linked.
+// Lanes returns the width of the link between two devices, or 0 if they are not linked.
 func (m *Machine) Lanes(a, b int) int {
 	if l := m.Devices[a].lanes; b < len(l) {
 		return int(l[b] & laneBits)
@@ -116,7 +116,7 @@ func (m *Machine) Lanes(a, b int) int {
 	return 0
 }
 
-// Linked says whether two devices are linked by NVLink or share their PCI root ("pcie").
+// Linked reports whether two devices are linked by NVLink or, for "pcie", share a PCI root.
 func (m *Machine) Linked(a, b int, by string) bool {
 	if by == NVLink {
 		l := m.Devices[a].lanes
@@ -125,9 +125,9 @@ func (m *Machine) Linked(a, b int, by string) bool {
 	return m.Devices[a].PCIRoot != "" && m.Devices[a].PCIRoot == m.Devices[b].PCIRoot
 }
 
-// Twin is the first device of its kind that cannot be told from device i by where it lies
-// and what it is linked to: one may stand for the other. Unless strict is asked for, a
-// PCI root that no other device of the kind is under makes no difference.
+// Twin returns the first device of the same kind with the same location and links as device i.
+// Twins are interchangeable. Unless strict is set, a PCI root with no other device of that kind is
+// not part of the location.
 func (m *Machine) Twin(i int, strict bool) int {
 	if strict {
 		return int(m.Devices[i].strictTwin)
@@ -135,14 +135,14 @@ func (m *Machine) Twin(i int, strict bool) int {
 	return int(m.Devices[i].twin)
 }
 
-// place is where a device lies.
+// place is the location of a device.
 type place struct {
 	kind, cell int
 	root       string
 	linked     bool
 }
 
-// findTwins finds them. Being twins is transitive.
+// findTwins computes the result of Twin. The relation is transitive.
 func (m *Machine) findTwins() {
 	under := map[place]int{}
 	for i := range m.Devices {
@@ -160,8 +160,8 @@ func (m *Machine) findTwins() {
 	}
 }
 
-// twinAmong gives the first of those at the same place with the same links; device i
-// itself when it is the first.
+// twinAmong returns the first device at the same location with the same links, which may be i
+// itself.
 func (m *Machine) twinAmong(first map[place][]int, at place, i int) int32 {
 	for _, k := range first[at] {
 		if m.sameLinks(i, k) {
@@ -172,7 +172,7 @@ func (m *Machine) twinAmong(first map[place][]int, at place, i int) int32 {
 	return int32(i)
 }
 
-// sameLinks says whether two devices have the same links to all others.
+// sameLinks reports whether two devices have the same links to all others.
 func (m *Machine) sameLinks(a, b int) bool {
 	x, y := m.Devices[a].lanes, m.Devices[b].lanes
 	for i := range max(len(x), len(y)) {

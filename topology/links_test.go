@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// drawLinked draws up to six devices with links between them.
+// drawLinked generates up to six devices with links.
 func drawLinked(t *rapid.T) *Machine {
 	m := Machine{Cells: []Cell{{ID: 0}, {ID: 1}}}
 	for i := range rapid.IntRange(1, 6).Draw(t, "devices") {
@@ -32,7 +32,7 @@ func drawLinked(t *rapid.T) *Machine {
 	return out
 }
 
-// Linked sets are those of one kind that are all linked and that no other could join.
+// Linked sets are the maximal cliques of devices of one kind.
 func TestLinkedSetsAreTheLargest(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := drawLinked(t)
@@ -68,8 +68,8 @@ func TestLinkedSetsAreTheLargest(t *testing.T) {
 	})
 }
 
-// Exchanging two twins leaves the links and places of all devices of their kind as they are.
-func TestTwinsMayStandForEachOther(t *testing.T) {
+// Swapping two twins changes no link or location among the devices of their kind.
+func TestTwinsAreInterchangeable(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := drawLinked(t)
 		for i := range m.Devices {

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// Bounds of what a machine may have. Inventories beyond them are refused.
+// Limits of an inventory. NewMachine rejects larger ones.
 const (
 	MaxCells   = 64
 	MaxDevices = 4096
@@ -15,69 +15,68 @@ const (
 // WholeDevice is a whole device in thousandths.
 const WholeDevice = 1000
 
-// Machine is what a node has. It is made by NewMachine and never changes: every Usage of
-// the same node shares it.
+// Machine is the hardware of a node. NewMachine creates it. It is immutable, so usages can share
+// it.
 type Machine struct {
 	Cells   []Cell
 	Devices []Device
 	DiskMiB uint64
 	// BareMetal marks a node without an agent, which is granted only as a whole.
 	BareMetal bool
-	// MinPort and MaxPort bound the dynamic ports, inclusive; 0, 0: there are none.
+	// MinPort and MaxPort are the inclusive range of dynamic ports. Both are 0 if there are none.
 	MinPort, MaxPort uint16
 	// Reserved ports are never granted.
 	Reserved PortSet
-	// Kinds of its devices, each once; NewMachine finds them.
+	// Kinds lists the distinct kinds of devices. NewMachine sets it.
 	Kinds []string
-	// Sets of devices that are worth more together; NewMachine finds them. At most 256
-	// of one kind are linked sets.
+	// Sets lists the device sets to keep intact, with at most 256 linked sets per kind. NewMachine
+	// sets it.
 	Sets []Together
-	// Mixed says that not all whole cores have the same number of threads; NewMachine
-	// finds out.
+	// Mixed reports whether whole cores differ in their number of threads. NewMachine sets it.
 	Mixed bool
 
 	deviceByID map[string]int
 	layout     layout
 }
 
-// Cell is one NUMA node. NewMachine fills in Schedulable and Whole.
+// Cell is one NUMA node. NewMachine sets the fields from Schedulable on.
 type Cell struct {
-	// ID is the kernel's number; ids may have gaps.
+	// ID is the kernel's number for the cell. IDs may have gaps.
 	ID     uint32
 	Socket uint32
-	// Cores by their lowest thread, ascending. A cell may have none.
+	// Cores is sorted by lowest thread, and may be empty.
 	Cores []Core
 	// ReservedCPUs are never granted.
 	ReservedCPUs CPUSet
-	// MemoryMiB is what can be granted: without what is reserved and without hugepages.
+	// MemoryMiB excludes reserved memory and hugepages.
 	MemoryMiB uint64
-	// Hugepages that exist, one entry a size, ascending.
+	// Hugepages has one entry per page size, in ascending order.
 	Hugepages []Hugepages
-	// Distances to every cell, in the order of Machine.Cells; empty: not known.
+	// Distances has the distance to each cell in Machine.Cells, or is empty if unknown.
 	Distances []uint32
 
-	// Schedulable are the threads that can be granted.
+	// Schedulable is the set of threads that can be granted.
 	Schedulable CPUSet
-	// Threads is how many those are; the cell's CPU capacity is 1000 milli each.
+	// Threads is the size of Schedulable. Each thread provides 1000 millicores.
 	Threads int
-	// WholeCores is how many cores have no reserved thread.
+	// WholeCores is the number of cores without a reserved thread.
 	WholeCores int
-	// CoreThreads and MostCoreThreads are the numbers of threads of the smallest and the
-	// largest whole core; 0: there is none.
+	// CoreThreads and MostCoreThreads are the threads of the smallest and the largest whole core,
+	// or 0 if there is none.
 	CoreThreads, MostCoreThreads int
-	// Mixed says that whole cores differ in their number of threads.
+	// Mixed reports whether whole cores differ in their number of threads.
 	Mixed bool
 }
 
-// Core is one physical core: its online threads.
+// Core is the online threads of one physical core.
 type Core struct {
 	Threads CPUSet
 	// Count is the number of threads.
 	Count int
-	// Whole says that none of them is reserved, so the core can be granted as one.
+	// Whole is set if no thread is reserved, so that the core can be granted as a whole.
 	Whole bool
 
-	cpus []uint16 // the threads again
+	cpus []uint16 // Threads as a list
 }
 
 // Hugepages is a number of pages of one size.
@@ -86,44 +85,44 @@ type Hugepages struct {
 	Count   uint64
 }
 
-// Device is something that is granted by its id.
+// Device is a resource that is granted by ID.
 type Device struct {
 	ID, Kind, Model, Vendor string
-	// Cell is the index in Machine.Cells; -1: not known.
+	// Cell is an index in Machine.Cells, or -1 if unknown.
 	Cell       int
 	PCIRoot    string
 	MemoryMiB  uint64
 	Healthy    bool
 	Attributes map[string]string
-	// Shareable says that it may be divided in thousandths.
+	// Shareable is set if the device may be granted in thousandths.
 	Shareable bool
-	// Links to other devices of the machine.
+	// Links lists the links to other devices of the node.
 	Links []Link
 
 	kind             int     // index in Machine.Kinds
 	twin, strictTwin int32   // see Machine.Twin
-	lanes            []uint8 // by the other device's index, as far as there are links
+	lanes            []uint8 // by the other device's index; may be shorter than Machine.Devices
 }
 
-// KindIndex is the place of the device's kind in Machine.Kinds.
+// KindIndex returns the index of the device's kind in Machine.Kinds.
 func (d *Device) KindIndex() int { return d.kind }
 
-// NewMachine checks what a machine is made of and derives what placement needs. Cells
-// and Devices become the machine's own.
+// NewMachine validates an inventory and derives what placement needs. It takes ownership of Cells
+// and Devices.
 func NewMachine(m Machine) (*Machine, error) {
 	if len(m.Cells) > MaxCells {
-		return nil, fmt.Errorf("%d cells are more than %d", len(m.Cells), MaxCells)
+		return nil, fmt.Errorf("%d cells exceed the limit of %d", len(m.Cells), MaxCells)
 	}
 	if len(m.Devices) > MaxDevices {
-		return nil, fmt.Errorf("%d devices are more than %d", len(m.Devices), MaxDevices)
+		return nil, fmt.Errorf("%d devices exceed the limit of %d", len(m.Devices), MaxDevices)
 	}
 	if m.MinPort > m.MaxPort {
-		return nil, fmt.Errorf("dynamic ports %d-%d run backwards", m.MinPort, m.MaxPort)
+		return nil, fmt.Errorf("dynamic port range %d-%d is reversed", m.MinPort, m.MaxPort)
 	}
 	var seen CPUSet
 	for i := range m.Cells {
 		if i > 0 && m.Cells[i].ID <= m.Cells[i-1].ID {
-			return nil, fmt.Errorf("cell %d follows cell %d: cells must ascend", m.Cells[i].ID, m.Cells[i-1].ID)
+			return nil, fmt.Errorf("cell %d follows cell %d: cell IDs must be ascending", m.Cells[i].ID, m.Cells[i-1].ID)
 		}
 		if err := m.Cells[i].derive(&seen, len(m.Cells)); err != nil {
 			return nil, fmt.Errorf("cell %d: %w", m.Cells[i].ID, err)
@@ -134,19 +133,19 @@ func NewMachine(m Machine) (*Machine, error) {
 	m.Kinds = nil
 	for i, d := range m.Devices {
 		if d.ID == "" || d.Kind == "" {
-			return nil, fmt.Errorf("device %d has no id or no kind", i)
+			return nil, fmt.Errorf("device %d has no ID or no kind", i)
 		}
 		if _, twice := m.deviceByID[d.ID]; twice {
-			return nil, fmt.Errorf("device %q is there twice", d.ID)
+			return nil, fmt.Errorf("duplicate device %q", d.ID)
 		}
 		if d.Cell >= len(m.Cells) || d.Cell < -1 {
-			return nil, fmt.Errorf("device %q is on a cell that is not there", d.ID)
+			return nil, fmt.Errorf("device %q is in an unknown cell", d.ID)
 		}
 		m.deviceByID[d.ID] = i
 		m.addKind(&m.Devices[i])
 	}
 	if len(m.Kinds) > MaxKinds {
-		return nil, fmt.Errorf("%d kinds of devices are more than %d", len(m.Kinds), MaxKinds)
+		return nil, fmt.Errorf("%d kinds of devices exceed the limit of %d", len(m.Kinds), MaxKinds)
 	}
 	m.link()
 	m.layout.derive(&m)
@@ -160,7 +159,7 @@ func (m *Machine) addKind(d *Device) {
 	}
 }
 
-// Kind is the place of a kind of device in Kinds; -1: the machine has none.
+// Kind returns the index of a kind of device in Kinds, or -1.
 func (m *Machine) Kind(name string) int { return slices.Index(m.Kinds, name) }
 
 func mixed(cells []Cell) bool {
@@ -179,8 +178,8 @@ func mixed(cells []Cell) bool {
 	return false
 }
 
-// derive fills in what follows from the cell's cores; seen are the CPUs of the cells
-// and cores before.
+// derive validates the cell and sets its derived fields. seen holds the CPUs of all previous
+// cores.
 func (c *Cell) derive(seen *CPUSet, cells int) error {
 	if len(c.Distances) != 0 && len(c.Distances) != cells {
 		return fmt.Errorf("%d distances for %d cells", len(c.Distances), cells)
@@ -195,7 +194,7 @@ func (c *Cell) derive(seen *CPUSet, cells int) error {
 			return fmt.Errorf("core %d is out of order", i)
 		}
 		if core.Threads.Overlaps(*seen) {
-			return fmt.Errorf("CPU %d is there twice", core.Threads.Intersect(*seen).First())
+			return fmt.Errorf("duplicate CPU %d", core.Threads.Intersect(*seen).First())
 		}
 		seen.AddAll(core.Threads)
 		core.Count = core.Threads.Count()
@@ -214,13 +213,13 @@ func (c *Cell) derive(seen *CPUSet, cells int) error {
 	c.Threads = c.Schedulable.Count()
 	for i := range c.Hugepages {
 		if i > 0 && c.Hugepages[i].SizeKiB <= c.Hugepages[i-1].SizeKiB {
-			return fmt.Errorf("hugepage sizes must ascend")
+			return fmt.Errorf("hugepage sizes must be ascending")
 		}
 	}
 	return nil
 }
 
-// CellIndex is the place of the cell with that id in Cells; -1: there is none.
+// CellIndex returns the index in Cells of the cell with the given ID, or -1.
 func (m *Machine) CellIndex(id uint32) int {
 	if int(id) < len(m.Cells) && m.Cells[id].ID == id {
 		return int(id)
@@ -233,7 +232,7 @@ func (m *Machine) CellIndex(id uint32) int {
 	return -1
 }
 
-// DeviceIndex is the place of the device with that id in Devices; -1: there is none.
+// DeviceIndex returns the index in Devices of the device with the given ID, or -1.
 func (m *Machine) DeviceIndex(id string) int {
 	if i, ok := m.deviceByID[id]; ok {
 		return i
@@ -241,7 +240,7 @@ func (m *Machine) DeviceIndex(id string) int {
 	return -1
 }
 
-// deviceOf is DeviceIndex for a grant: at once where the grant knows it.
+// deviceOf is DeviceIndex for a grant, and uses its hint.
 func (m *Machine) deviceOf(g *DeviceGrant) int {
 	if i := int(g.index); i < len(m.Devices) && m.Devices[i].ID == g.ID {
 		return i
@@ -249,7 +248,7 @@ func (m *Machine) deviceOf(g *DeviceGrant) int {
 	return m.DeviceIndex(g.ID)
 }
 
-// HugepageIndex is the place of the size in the cell's Hugepages; -1: there is none.
+// HugepageIndex returns the index of a page size in Hugepages, or -1.
 func (c *Cell) HugepageIndex(sizeKiB uint64) int {
 	for i := range c.Hugepages {
 		if c.Hugepages[i].SizeKiB == sizeKiB {
@@ -259,8 +258,8 @@ func (c *Cell) HugepageIndex(sizeKiB uint64) int {
 	return -1
 }
 
-// Distance between two cells by their index, as ACPI's SLIT has it: 10 is local. Not
-// known: 10 to itself, 20 to another.
+// Distance returns the ACPI SLIT distance between two cells, given by index. If it is unknown, it
+// is 10 within a cell and 20 between cells.
 func (m *Machine) Distance(a, b int) uint32 {
 	if d := m.Cells[a].Distances; b < len(d) {
 		return d[b]

@@ -8,9 +8,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// usageIsTheSum adds, forces and removes at random. Whatever happened before, a usage is
-// what forcing all that is held onto an empty one gives, byte for byte, and its counts
-// are those of its bitmaps.
+// usageIsTheSum adds, forces and removes grants at random. The usage must always equal that of
+// forcing the remaining grants onto an empty one, and its counters must match its bitmaps.
 func usageIsTheSum(t *rapid.T) {
 	m := twoCells(&testing.T{})
 	if rapid.Bool().Draw(t, "cores in no order") {
@@ -56,7 +55,7 @@ func indexes(n int) []int {
 	return list
 }
 
-// requireCounted counts anew what the usage counts as it goes.
+// requireCounted recomputes the usage's incremental counters.
 func requireCounted(t *rapid.T, u *Usage) {
 	var sum Summary
 	var pages uint64
@@ -105,7 +104,7 @@ func TestUsageIsTheSum(t *testing.T) { rapid.Check(t, usageIsTheSum) }
 
 func FuzzUsage(f *testing.F) { f.Fuzz(rapid.MakeFuzz(usageIsTheSum)) }
 
-// A PortSet behaves as a set of numbers does.
+// A PortSet behaves like a set of integers.
 func TestPortSetIsASet(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var s, reserved PortSet
@@ -142,7 +141,7 @@ func TestPortSetIsASet(t *testing.T) {
 	})
 }
 
-// A whole node is held by nobody else.
+// A whole-node grant excludes all others.
 func TestWholeNode(t *testing.T) {
 	one := Grant{Cells: []CellGrant{{Cell: 0, MemoryMiB: 1}}}
 	all := Grant{Cells: []CellGrant{{Cell: 1, MemoryMiB: 1}}, WholeNode: true}
@@ -153,10 +152,10 @@ func TestWholeNode(t *testing.T) {
 		want string
 	}{
 		{"whole on an empty node", func() error { return u.Add(&all) }, ""},
-		{"one beside it", func() error { return u.Add(&one) }, "node: node (held as a whole): 1 wanted, 0 free"},
-		{"another whole", func() error { return u.Add(&all) }, "node: node (held as a whole): 1 wanted, 0 free"},
+		{"one beside it", func() error { return u.Add(&one) }, "node: node (allocated as a whole): 1 wanted, 0 free"},
+		{"another whole", func() error { return u.Add(&all) }, "node: node (allocated as a whole): 1 wanted, 0 free"},
 		{"one after it", func() error { u.Remove(&all); return u.Add(&one) }, ""},
-		{"whole beside one", func() error { return u.Add(&all) }, "node: node (as a whole): 1 wanted, 0 free"},
+		{"whole beside one", func() error { return u.Add(&all) }, "node: node (requested as a whole): 1 wanted, 0 free"},
 		{"whole after it", func() error { u.Remove(&one); return u.Add(&all) }, ""},
 	} {
 		if err := step.do(); (err == nil) != (step.want == "") || err != nil && err.Error() != step.want {

@@ -6,19 +6,19 @@ import (
 	"slices"
 )
 
-// PortSet is a set of port numbers, as the words of a bitmap that are not empty: a node
-// that uses few pays for few. The zero value is empty; a copy shares its memory.
+// PortSet is a sparse bitmap of port numbers, so its size depends on the ports in use. The zero
+// value is empty. Copies share memory.
 type PortSet struct {
-	words []portWord // ascending, none empty
+	words []portWord // ascending; none is empty
 }
 
-// portWord is the ports from 64*index on.
+// portWord holds the 64 ports from 64*index.
 type portWord struct {
 	bits  uint64
 	index uint16
 }
 
-// find gives the place of the word with that index, or where it belongs.
+// find returns the position of the word with the given index, or where it would be inserted.
 func (s *PortSet) find(index uint16) (int, bool) {
 	if n := len(s.words); n == 0 || s.words[n-1].index < index {
 		return n, false
@@ -26,13 +26,13 @@ func (s *PortSet) find(index uint16) (int, bool) {
 	return slices.BinarySearchFunc(s.words, index, func(w portWord, index uint16) int { return cmp.Compare(w.index, index) })
 }
 
-// Contains says whether port is in the set.
+// Contains reports whether port is in the set.
 func (s *PortSet) Contains(port uint16) bool {
 	i, found := s.find(port >> 6)
 	return found && s.words[i].bits&(1<<(port&63)) != 0
 }
 
-// Add puts port into the set.
+// Add adds port to the set.
 func (s *PortSet) Add(port uint16) {
 	i, found := s.find(port >> 6)
 	if !found {
@@ -41,7 +41,7 @@ func (s *PortSet) Add(port uint16) {
 	s.words[i].bits |= 1 << (port & 63)
 }
 
-// Remove takes port out of the set.
+// Remove removes port from the set.
 func (s *PortSet) Remove(port uint16) {
 	i, found := s.find(port >> 6)
 	if !found {
@@ -52,8 +52,8 @@ func (s *PortSet) Remove(port uint16) {
 	}
 }
 
-// NextFree is the lowest port from first to last that is in neither set; 0: none, for
-// port 0 is never free.
+// NextFree returns the lowest port from first to last that is in neither set, or 0 if there is
+// none. Port 0 is never free.
 func (s *PortSet) NextFree(also *PortSet, first, last uint16) uint16 {
 	first = max(first, 1)
 	i, _ := s.find(first >> 6)

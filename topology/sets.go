@@ -1,7 +1,7 @@
 package topology
 
-// maxSets bounds the sets of one level: links can be such that there are very many. Those
-// beyond are not known, and not kept whole.
+// maxSets limits the sets of one level, because links can form very many. Placement does not
+// protect the excess ones.
 const maxSets = 256
 
 // addSets adds the sets of one level.
@@ -46,7 +46,7 @@ func (m *Machine) addSets(level int) {
 	}
 }
 
-// cliques finds the largest sets of devices of one kind that are all linked.
+// cliques finds the maximal sets of mutually linked devices of one kind.
 type cliques struct {
 	m     *Machine
 	kind  int
@@ -54,7 +54,7 @@ type cliques struct {
 	steps int
 }
 
-// peersAfter are the devices of the kind that a device is linked to, and that follow it.
+// peersAfter returns the later devices of the kind that are linked to a device.
 func (c *cliques) peersAfter(i int) (peers []int) {
 	for k := i + 1; k < len(c.m.Devices); k++ {
 		if c.m.Devices[k].kind == c.kind && c.m.Lanes(i, k) > 0 {
@@ -64,7 +64,7 @@ func (c *cliques) peersAfter(i int) (peers []int) {
 	return peers
 }
 
-// grow adds to a clique each of the devices that are linked to all of it.
+// grow extends a clique with each device that is linked to all its members.
 func (c *cliques) grow(clique, more []int) {
 	if c.steps++; len(c.found) >= maxSets || c.steps > 64*maxSets {
 		return
@@ -82,12 +82,12 @@ func (c *cliques) grow(clique, more []int) {
 		}
 		c.grow(append(clique[:len(clique):len(clique)], i), rest)
 		if len(rest) == len(more)-1-n && n == 0 {
-			return // all of them together: what is without this one is a part of that
+			return // the rest form one clique, so any set without this device is a subset
 		}
 	}
 }
 
-// keep notes a clique that no device could be added to.
+// keep records a clique if it is maximal.
 func (c *cliques) keep(clique []int) {
 	if len(clique) < 2 || c.extensible(clique) {
 		return

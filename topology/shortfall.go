@@ -2,9 +2,9 @@ package topology
 
 import "fmt"
 
-// What a Shortfall can be about; a device's is its kind.
+// The values of Shortfall.Resource. For a device that is in use, it is the device's kind.
 const (
-	CPU       = "cpu"       // milli
+	CPU       = "cpu"       // millicores
 	Cores     = "cores"     // exclusive threads or cores
 	Memory    = "memory"    // MiB
 	HugePages = "hugepages" // pages
@@ -16,22 +16,21 @@ const (
 	Node      = "node" // the node as a whole
 )
 
-// NodeWide is the Cell of a Shortfall that is about the node as a whole.
+// NodeWide is the Cell of a Shortfall that is not specific to a cell.
 const NodeWide = -1
 
-// Shortfall is why a grant cannot be: the first thing that is missing. It is what
-// Usage.Add returns.
+// Shortfall is the error of Usage.Add. It names the first resource that is missing.
 type Shortfall struct {
 	Resource string
-	// Cell is the kernel's number; NodeWide: the node as a whole.
+	// Cell is the kernel's ID of the cell, or NodeWide.
 	Cell int
-	// What is the thing itself: a CPU, a port, a device's id, a page size.
+	// What identifies the CPU, port, device or page size.
 	What string
 	// Wanted and Free are in the resource's unit.
 	Wanted, Free uint64
 }
 
-// Error says it in words: "cell 1: memory: 4096 wanted, 512 free".
+// Error returns a message such as "cell 1: memory: 4096 wanted, 512 free".
 func (s *Shortfall) Error() string {
 	where := "node"
 	if s.Cell != NodeWide {
@@ -42,7 +41,7 @@ func (s *Shortfall) Error() string {
 		what += " " + s.What
 	}
 	if s.Wanted == 0 && s.Free == 0 {
-		return fmt.Sprintf("%s: %s is not there to be granted", where, what)
+		return fmt.Sprintf("%s: %s is not available", where, what)
 	}
 	return fmt.Sprintf("%s: %s: %d wanted, %d free", where, what, s.Wanted, s.Free)
 }

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// hostOf is a machine of so many cells of 32 cores of two threads.
+// hostOf returns hardware whose cells have 32 cores of two threads.
 func hostOf(t testing.TB, cells int) *Machine {
 	m := Machine{MinPort: 20000, MaxPort: 32000}
 	for i := range cells {
@@ -24,7 +24,7 @@ func hostOf(t testing.TB, cells int) *Machine {
 	return out
 }
 
-// Usages of nodes that share a machine cost few bytes and no allocation each.
+// Usages from a slab are small and need no heap allocation of their own.
 func TestSlabIsSmall(t *testing.T) {
 	for cells, most := range map[int]uint64{1: 256, 2: 320, 8: 640} {
 		m := hostOf(t, cells)

@@ -6,7 +6,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// withoutStrands is the machine as if its cores were numbered in no order.
+// withoutStrands returns the hardware with the word-wise optimisation disabled.
 func withoutStrands(m *Machine) *Machine {
 	for i := range m.layout.cells {
 		m.layout.cells[i].strands = nil
@@ -14,7 +14,7 @@ func withoutStrands(m *Machine) *Machine {
 	return m
 }
 
-// rowed has cells whose threads are numbered in rows, as many machines do it, some of them reserved.
+// rowed generates cells with the usual thread numbering, and some reserved threads.
 func rowed(t *rapid.T) *Machine {
 	cells, cores, threads := rapid.IntRange(1, 3).Draw(t, "cells"), rapid.IntRange(1, 130).Draw(t, "cores"), rapid.IntRange(1, 3).Draw(t, "threads")
 	m := Machine{}
@@ -39,12 +39,12 @@ func rowed(t *rapid.T) *Machine {
 	return out
 }
 
-// Cores are picked, taken and given back by words as they are one by one.
+// Picking, taking and releasing cores by words gives the same results as one by one.
 func TestStrands(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := rowed(t)
 		if m.layout.cells[0].strands == nil {
-			t.Fatal("threads in rows are not seen to be that")
+			t.Fatal("the usual numbering was not detected")
 		}
 		plain := *m
 		plain.layout.cells = append([]cellLayout(nil), m.layout.cells...)
@@ -72,7 +72,7 @@ func TestStrands(t *testing.T) {
 				}
 				g := Grant{Cells: []CellGrant{{Cell: uint32(cell), CPUs: set[0]}}}
 				if a.Add(&g) != nil || b.Add(&g) != nil {
-					t.Fatal("what was picked cannot be had")
+					t.Fatal("the picked CPUs cannot be granted")
 				}
 				held = append(held, g)
 			}

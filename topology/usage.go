@@ -1,33 +1,32 @@
 package topology
 
-// Usage is what is granted on one machine. Add refuses what is held already, so the sum
-// of the grants never exceeds the machine; only Force, for a machine that shrank under
-// its grants, can go beyond. Add, Remove and Force of a grant without ports allocate
-// nothing. It is not safe for concurrent use.
+// Usage accounts for the grants on one node. Add rejects a grant that does not fit, so only Force
+// can overcommit. Add, Remove and Force of a grant without ports need no heap allocation. A Usage
+// is not safe for concurrent use.
 type Usage struct {
 	machine *Machine
 	cells   []cellUsage
 	words   []uint64 // see layout
-	// devices has the thousandths granted, by the device's index, then how many whole
-	// devices are free, by kind and cell.
+	// devices holds the granted thousandths of each device, followed by the number of wholly free
+	// devices by kind and cell.
 	devices []uint16
 	ports   PortSet
 	diskMiB uint64
-	grants  uint32 // how many there are
-	whole   uint32 // how many of them hold the whole node
-	// stray counts the cell grants on cells that the machine no longer has. Nobody
-	// knows what they weigh on now, so nothing is added until they are gone.
+	grants  uint32 // number of grants
+	whole   uint32 // number of whole-node grants
+	// stray counts the grants on cells that the node no longer has. Their real usage is unknown,
+	// so nothing is added until they are released.
 	stray uint32
 	sum   Summary    // of all cells
 	pages uint64     // MiB of free hugepages in all cells
 	rare  *rareUsage // nil until needed
 }
 
-// cellUsage is what is left of one cell, in numbers.
+// cellUsage is the free capacity of one cell.
 type cellUsage struct {
-	memory  int64  // MiB free; below 0: more is granted than there is
-	milli   int64  // free, likewise: an exclusive thread takes 1000
-	things  uint64 // hugepages and parts of devices granted
+	memory  int64  // free MiB; negative if overcommitted
+	milli   int64  // free millicores; an exclusive thread takes 1000
+	extras  uint64 // granted hugepages and device shares
 	threads uint16 // free
 	cores   uint16 // free and whole
 	pages   uint32 // MiB of free hugepages of all sizes
@@ -39,7 +38,7 @@ type rareUsage struct {
 	claims      []VolumeClaim
 }
 
-// NewUsage gives the usage of a machine on which nothing is granted.
+// NewUsage returns the usage of an empty node.
 func NewUsage(m *Machine) *Usage {
 	u := &Usage{
 		machine: m,
@@ -51,7 +50,7 @@ func NewUsage(m *Machine) *Usage {
 	return u
 }
 
-// clear takes everything back.
+// clear removes all grants.
 func (u *Usage) clear() {
 	m := u.machine
 	u.ports.words, u.rare = u.ports.words[:0], nil
@@ -72,21 +71,20 @@ func (u *Usage) clear() {
 	}
 }
 
-// Machine is what the usage is of.
+// Machine returns the node's hardware.
 func (u *Usage) Machine() *Machine { return u.machine }
 
-// Summary is what is left of a cell, or of all of them, at a glance. It must not have more than
-// four fields: the compiler keeps such a struct in registers, and copies a larger one through memory.
+// Summary is the free capacity of one cell or of all. It must have at most four fields, so that
+// the compiler keeps it in registers.
 type Summary struct {
-	// Milli of CPU and MiB of memory.
+	// Milli is in millicores, and Memory in MiB.
 	Milli, Memory uint64
-	// Threads that can be granted exclusively, and whole cores: exact, but where cores
-	// of one cell differ in their threads, no fewer than there are.
+	// Threads and Cores can be granted exclusively. Cores is an upper bound if the cores of a cell
+	// differ in size.
 	Threads, Cores int
 }
 
-// Summary sums a cell up, by its index. It has no branch that depends on what is left:
-// that nobody can foretell.
+// Summary returns the free capacity of the cell with index i. It avoids unpredictable branches.
 func (u *Usage) Summary(i int) Summary {
 	c, of := &u.cells[i], &u.machine.layout.cells[i]
 	milli := atLeast0(c.milli)
@@ -98,9 +96,9 @@ func (u *Usage) Summary(i int) Summary {
 	}
 }
 
-// Freest is what part of the freest cell is free, in 2^-24: of its CPU or of its memory, whichever is
-// scarcer there; all is the sum of that of all cells. A cell without memory goes by its CPU, one
-// without CPUs takes nothing alone.
+// Freest returns the free fraction of the emptiest cell, and the sum over all cells, in units of
+// 2^-24. A cell's fraction is that of its CPU or its memory, whichever is smaller. A cell without
+// memory counts only its CPU, and one without CPUs counts 0.
 func (u *Usage) Freest() (part, all uint64) {
 	for i := range u.cells {
 		c, of := &u.cells[i], &u.machine.layout.cells[i]
@@ -110,11 +108,11 @@ func (u *Usage) Freest() (part, all uint64) {
 	return part, all
 }
 
-// Sum is the sum of all cells' summaries. It is kept, for it is asked for whenever
-// something was granted or given back, and that is about one cell of many as a rule.
+// Sum returns the total of all cells' summaries. It is maintained incrementally, because a change
+// usually affects one cell.
 func (u *Usage) Sum() Summary { return u.sum }
 
-// resum takes into the sum that a cell, by its index, has changed since it had so much left.
+// resum updates the total after cell i has changed from was.
 func (u *Usage) resum(i int, was Summary) {
 	now := u.Summary(i)
 	u.sum.Milli += now.Milli - was.Milli
@@ -123,40 +121,39 @@ func (u *Usage) resum(i int, was Summary) {
 	u.sum.Cores += now.Cores - was.Cores
 }
 
-// CellUsed says that something is granted in a cell, by its index.
+// CellUsed reports whether anything is granted in the cell with index i.
 func (u *Usage) CellUsed(i int) bool {
 	c, of := &u.cells[i], &u.machine.layout.cells[i]
-	return c.memory != of.memory || c.milli != of.milli || c.things != 0
+	return c.memory != of.memory || c.milli != of.milli || c.extras != 0
 }
 
-// Used says that something is granted on the node.
+// Used reports whether the node has any grant.
 func (u *Usage) Used() bool { return u.grants > 0 }
 
-// Whole says that one grant holds the whole node: nothing more fits.
+// Whole reports whether a grant holds the whole node, so that nothing more fits.
 func (u *Usage) Whole() bool { return u.whole > 0 }
 
-// Stray says that grants weigh on cells that are no longer there: nothing more fits.
+// Stray reports whether a grant is on a cell that no longer exists, so that nothing more fits.
 func (u *Usage) Stray() bool { return u.stray > 0 }
 
-// FreeMilli is the CPU left in a cell, by its index.
+// FreeMilli returns the free millicores of the cell with index i.
 func (u *Usage) FreeMilli(i int) uint64 { return atLeast0(u.cells[i].milli) }
 
-// FreeMemory is the MiB left in a cell, by its index.
+// FreeMemory returns the free MiB of the cell with index i.
 func (u *Usage) FreeMemory(i int) uint64 { return atLeast0(u.cells[i].memory) }
 
-// FreeHugepages is the pages left of one size in a cell, by their indexes.
+// FreeHugepages returns the free pages of one size in a cell, both given by index.
 func (u *Usage) FreeHugepages(i, size int) uint64 {
 	return left(u.machine.Cells[i].Hugepages[size].Count, u.words[u.machine.layout.cells[i].pages+size])
 }
 
-// FreeHugeMiB is the MiB left of hugepages of all sizes in a cell, by its index.
+// FreeHugeMiB returns the MiB of free hugepages in the cell with index i.
 func (u *Usage) FreeHugeMiB(i int) uint32 { return u.cells[i].pages }
 
-// SumHugeMiB is the sum of FreeHugeMiB over all cells.
+// SumHugeMiB returns the sum of FreeHugeMiB over all cells.
 func (u *Usage) SumHugeMiB() uint64 { return u.pages }
 
-// FreeThreads is the set of a cell's threads that nobody holds exclusively, by the
-// cell's index. It is a copy.
+// FreeThreads returns a new set with the threads of cell i that are not granted exclusively.
 func (u *Usage) FreeThreads(i int) CPUSet {
 	free := u.machine.Cells[i].Schedulable.Clone()
 	for w := range free.words {
@@ -165,7 +162,7 @@ func (u *Usage) FreeThreads(i int) CPUSet {
 	return free
 }
 
-// FreeDevice is the thousandths left of a device, by its index; 0 when it is unhealthy.
+// FreeDevice returns the free thousandths of the device with index i, or 0 if it is unhealthy.
 func (u *Usage) FreeDevice(i int) uint32 {
 	if !u.machine.Devices[i].Healthy {
 		return 0
@@ -173,14 +170,13 @@ func (u *Usage) FreeDevice(i int) uint32 {
 	return uint32(left(WholeDevice, uint64(u.devices[i])))
 }
 
-// FreeDevices is how many devices of a kind (see Machine.Kind) are wholly free in a
-// cell; cell -1: of those whose cell is not known.
+// FreeDevices returns the number of wholly free devices of a kind (see Machine.Kind) in a cell.
+// Cell -1 counts the devices without a known cell.
 func (u *Usage) FreeDevices(kind, cell int) int {
 	return int(u.devices[u.machine.classOf(kind, cell)])
 }
 
-// LargestShare is the most thousandths that are left of one device of a kind that can be
-// shared, on the whole node.
+// LargestShare returns the most free thousandths of any shareable device of a kind.
 func (u *Usage) LargestShare(kind int) (most uint32) {
 	for i := range u.machine.Devices {
 		if d := &u.machine.Devices[i]; d.kind == kind && d.Shareable {
@@ -190,15 +186,15 @@ func (u *Usage) LargestShare(kind int) (most uint32) {
 	return most
 }
 
-// FreeDisk is the MiB of disk left.
+// FreeDisk returns the free disk space in MiB.
 func (u *Usage) FreeDisk() uint64 { return left(u.machine.DiskMiB, u.diskMiB) }
 
-// PortFree says whether a port can be granted.
+// PortFree reports whether a port can be granted.
 func (u *Usage) PortFree(port uint16) bool {
 	return port != 0 && !u.ports.Contains(port) && !u.machine.Reserved.Contains(port)
 }
 
-// NextPort is the lowest free port of the machine's dynamic range from first on; 0: none.
+// NextPort returns the lowest free dynamic port that is at least first, or 0.
 func (u *Usage) NextPort(first uint16) uint16 {
 	if u.machine.MaxPort == 0 || first > u.machine.MaxPort {
 		return 0
@@ -206,7 +202,7 @@ func (u *Usage) NextPort(first uint16) uint16 {
 	return u.ports.NextFree(&u.machine.Reserved, max(first, u.machine.MinPort), u.machine.MaxPort)
 }
 
-// left is what remains of a capacity; 0 when more is used than there is.
+// left returns capacity less used, or 0 if that is negative.
 func left(capacity, used uint64) uint64 {
 	return capacity - min(used, capacity)
 }

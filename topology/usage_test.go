@@ -9,9 +9,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// twoCells is a machine of two cells of four cores of two threads: cell 0 has CPUs 0-3
-// and 8-11, of which 0 and 8 are reserved; cell 1 has 4-7 and 12-15. One GPU can be
-// shared, one is broken.
+// twoCells returns two cells of four two-thread cores. Cell 0 has CPUs 0-3 and 8-11, of which 0
+// and 8 are reserved. Cell 1 has 4-7 and 12-15. One GPU is shareable, and one is unhealthy.
 func twoCells(t testing.TB) *Machine {
 	cell := func(id, first int) Cell {
 		c := Cell{ID: uint32(id), MemoryMiB: 1000, Hugepages: []Hugepages{{SizeKiB: 2048, Count: 10}}}
@@ -44,7 +43,7 @@ func cpus(t testing.TB, list string) CPUSet {
 	return s
 }
 
-func TestUsageRefuses(t *testing.T) {
+func TestUsageRejects(t *testing.T) {
 	held := Grant{
 		Cells: []CellGrant{
 			{Cell: 0, CPUs: cpus(t, "1,9"), CPUMilli: 500, MemoryMiB: 600, Hugepages: []Hugepages{{2048, 8}}},
@@ -56,26 +55,26 @@ func TestUsageRefuses(t *testing.T) {
 	tests := []struct {
 		name  string
 		grant Grant
-		want  string // "" fits
+		want  string // empty if the grant fits
 	}{
 		{"shared fills the rest", cell(CellGrant{Cell: 0, CPUMilli: 3500, MemoryMiB: 400}), ""},
 		{"shared cpu", cell(CellGrant{Cell: 0, CPUMilli: 3501}), "cell 0: cpu: 3501 wanted, 3500 free"},
 		{"exclusive under shared", cell(CellGrant{Cell: 0, CPUs: cpus(t, "2-3,10-11")}), "cell 0: cpu: 4000 wanted, 3500 free"},
 		{"cpu held", cell(CellGrant{Cell: 0, CPUs: cpus(t, "9-10")}), "cell 0: cores (CPU 9): 1 wanted, 0 free"},
-		{"cpu reserved", cell(CellGrant{Cell: 0, CPUs: cpus(t, "8")}), "cell 0: cores (CPU 8) is not there to be granted"},
-		{"cpu of another cell", cell(CellGrant{Cell: 0, CPUs: cpus(t, "4")}), "cell 0: cores (CPU 4) is not there to be granted"},
+		{"cpu reserved", cell(CellGrant{Cell: 0, CPUs: cpus(t, "8")}), "cell 0: cores (CPU 8) is not available"},
+		{"cpu of another cell", cell(CellGrant{Cell: 0, CPUs: cpus(t, "4")}), "cell 0: cores (CPU 4) is not available"},
 		{"memory", cell(CellGrant{Cell: 0, MemoryMiB: 401}), "cell 0: memory: 401 wanted, 400 free"},
 		{"hugepages", cell(CellGrant{Cell: 0, Hugepages: []Hugepages{{2048, 3}}}), "cell 0: hugepages of 2048 KiB: 3 wanted, 2 free"},
 		{"hugepages in two parts", cell(CellGrant{Cell: 0, Hugepages: []Hugepages{{2048, 1}, {2048, 2}}}), "cell 0: hugepages of 2048 KiB: 2 wanted, 1 free"},
 		{"hugepage size", cell(CellGrant{Cell: 0, Hugepages: []Hugepages{{4, 1}}}), "cell 0: hugepages of 4 KiB: 1 wanted, 0 free"},
-		{"no such cell", cell(CellGrant{Cell: 2, MemoryMiB: 1}), "cell 2: cell is not there to be granted"},
+		{"no such cell", cell(CellGrant{Cell: 2, MemoryMiB: 1}), "cell 2: cell is not available"},
 		{"two tasks in one cell", Grant{Cells: []CellGrant{{Cell: 1, MemoryMiB: 600}, {Cell: 1, MemoryMiB: 600}}}, "cell 1: memory: 600 wanted, 400 free"},
 		{"share left", Grant{Devices: []DeviceGrant{{ID: "gpu0", ShareMilli: 600}}}, ""},
 		{"share gone", Grant{Devices: []DeviceGrant{{ID: "gpu0", ShareMilli: 601}}}, "node: gpu gpu0: 601 wanted, 600 free"},
 		{"not shareable", Grant{Devices: []DeviceGrant{{ID: "gpu1", ShareMilli: 500}}}, "node: gpu gpu1: 500 wanted, 1000 free"},
 		{"same device twice", Grant{Devices: []DeviceGrant{{ID: "gpu1", ShareMilli: 1000}, {ID: "gpu1", ShareMilli: 1000}}}, "node: gpu gpu1: 1000 wanted, 0 free"},
 		{"unhealthy", Grant{Devices: []DeviceGrant{{ID: "gpu2", ShareMilli: 1000}}}, "node: gpu gpu2: 1000 wanted, 0 free"},
-		{"no such device", Grant{Devices: []DeviceGrant{{ID: "gpu9", ShareMilli: 1000}}}, "node: device gpu9 is not there to be granted"},
+		{"no such device", Grant{Devices: []DeviceGrant{{ID: "gpu9", ShareMilli: 1000}}}, "node: device gpu9 is not available"},
 		{"port held", Grant{Ports: []uint16{8081, 8080}}, "node: port 8080: 1 wanted, 0 free"},
 		{"port reserved", Grant{Ports: []uint16{22}}, "node: port 22: 1 wanted, 0 free"},
 		{"port twice", Grant{Ports: []uint16{8081, 8081}}, "node: port 8081: 1 wanted, 0 free"},
@@ -127,7 +126,8 @@ func requireSame(t interface {
 	}
 }
 
-// An inventory that shrank keeps what is on it accounted for; nothing fits until it drains.
+// After an inventory shrinks, existing grants stay accounted for, and nothing fits until they are
+// released.
 func TestUsageOfAShrunkenMachine(t *testing.T) {
 	big := twoCells(t)
 	on0 := Grant{Cells: []CellGrant{{Cell: 0, CPUs: cpus(t, "1,9"), CPUMilli: 3000, MemoryMiB: 900}}}
@@ -153,7 +153,7 @@ func TestUsageOfAShrunkenMachine(t *testing.T) {
 	}
 }
 
-// Whatever is added never exceeds the machine, and removing all of it leaves nothing.
+// Added grants never exceed the hardware, and removing them all leaves an empty usage.
 func TestUsageNeverExceeds(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := twoCells(&testing.T{})
@@ -201,7 +201,7 @@ func drawGrant(t *rapid.T) Grant {
 	return g
 }
 
-// requireWithin adds the grants up anew, without Usage.
+// requireWithin sums the grants independently of Usage.
 func requireWithin(t *rapid.T, m *Machine, live []Grant) {
 	held, disk := map[any]int{}, uint64(0)
 	type key struct {
@@ -243,7 +243,7 @@ func requireWithin(t *rapid.T, m *Machine, live []Grant) {
 	}
 }
 
-func TestNewMachineRefuses(t *testing.T) {
+func TestNewMachineRejects(t *testing.T) {
 	core := func(list string) Core { return Core{Threads: cpus(t, list)} }
 	tests := []struct {
 		name string
@@ -251,12 +251,12 @@ func TestNewMachineRefuses(t *testing.T) {
 		want string
 	}{
 		{"cells out of order", Machine{Cells: []Cell{{ID: 1}, {ID: 0}}}, "cell 0 follows cell 1"},
-		{"cpu twice", Machine{Cells: []Cell{{ID: 0, Cores: []Core{core("0,1")}}, {ID: 1, Cores: []Core{core("1,2")}}}}, "cell 1: CPU 1 is there twice"},
+		{"cpu twice", Machine{Cells: []Cell{{ID: 0, Cores: []Core{core("0,1")}}, {ID: 1, Cores: []Core{core("1,2")}}}}, "cell 1: duplicate CPU 1"},
 		{"empty core", Machine{Cells: []Cell{{ID: 0, Cores: []Core{core("")}}}}, "cell 0: core 0 has no thread"},
 		{"distances", Machine{Cells: []Cell{{ID: 0, Distances: []uint32{10, 20}}}}, "cell 0: 2 distances for 1 cells"},
-		{"device twice", Machine{Devices: []Device{{ID: "a", Kind: "gpu", Cell: -1}, {ID: "a", Kind: "gpu", Cell: -1}}}, `device "a" is there twice`},
-		{"device cell", Machine{Devices: []Device{{ID: "a", Kind: "gpu", Cell: 0}}}, `device "a" is on a cell that is not there`},
-		{"ports", Machine{MinPort: 2, MaxPort: 1}, "dynamic ports 2-1 run backwards"},
+		{"device twice", Machine{Devices: []Device{{ID: "a", Kind: "gpu", Cell: -1}, {ID: "a", Kind: "gpu", Cell: -1}}}, `duplicate device "a"`},
+		{"device cell", Machine{Devices: []Device{{ID: "a", Kind: "gpu", Cell: 0}}}, `device "a" is in an unknown cell`},
+		{"ports", Machine{MinPort: 2, MaxPort: 1}, "dynamic port range 2-1 is reversed"},
 	}
 	for _, tt := range tests {
 		if _, err := NewMachine(tt.m); err == nil || !strings.Contains(err.Error(), tt.want) {

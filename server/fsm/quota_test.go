@@ -33,7 +33,7 @@ func TestQuotaRefuses(t *testing.T) {
 	}
 	s.quota(&berthv1.Quota{DevicesMilli: map[string]uint64{"gpu": 1000}}) // what is there already counts
 	err := s.place(allocID(1), "j0", "n1", gpu("0"))
-	if !problem.Is(err, problem.Exhausted) || !strings.Contains(err.Error(), "namespace default: 1 of 1 gpu are used, 1 more are asked for") {
+	if !problem.Is(err, problem.Exhausted) || !strings.Contains(err.Error(), "namespace default: quota exceeded: 1 of 1 gpu in use, 1 more requested") {
 		t.Errorf("a second GPU: %v", err)
 	}
 	if err := s.place(allocID(1), "j0", "n1", plain); err != nil {

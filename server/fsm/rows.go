@@ -111,7 +111,6 @@ func (p *placing) Node(id []byte) {
 			p.known[n.ID] = n
 		}
 	}
-	n.usage.Prefetch()
 	p.nodes = append(p.nodes, n)
 }
 
