@@ -123,7 +123,7 @@ func TestAttach(t *testing.T) {
 	for first, want := range map[string]string{
 		`{"data": "bHM="}`:                "must be start",
 		`{"start": {"channel": "vnc"}}`:   "does not support vnc",
-		`{"start": {"channel": "front"}}`: "no channel",
+		`{"start": {"channel": "front"}}`: "unknown channel",
 	} {
 		read(talk(first), want)
 	}
