@@ -89,8 +89,9 @@ const (
 	commandTimeout = 30 * time.Second
 	// listTimeout bounds reading all sensors or events, which takes hundreds of requests.
 	listTimeout = 2 * time.Minute
-	// idleTimeout is how long an unused session stays open. BMCs have as few as four sessions.
-	idleTimeout = 45 * time.Second
+	// idleTimeout is how long an unused session stays open. BMCs have as few as four sessions,
+	// and some expire one after 30 s.
+	idleTimeout = 20 * time.Second
 	sensorTTL   = 5 * time.Second
 	// loginBackoff is how long a rejected login is not repeated, so that the BMC does not lock the account.
 	loginBackoff = 10 * time.Second
@@ -292,7 +293,7 @@ func (c *Client) describe(what string, err error) error {
 
 func errCredentials() error {
 	return problem.New(problem.Denied, "", "the user name or password was rejected").
-		WithRemedy("enroll the machine again with the credentials of a BMC administrator")
+		WithRemedy("set the credentials of a BMC administrator with berth machine enroll -update")
 }
 
 // newLimiter allows perSecond requests on the wire, in bursts of at most ten.

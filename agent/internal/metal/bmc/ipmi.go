@@ -7,6 +7,7 @@ import (
 	"net"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -24,6 +25,8 @@ const (
 	closeTimeout         = time.Second
 	// consolePoll is how often an idle console is polled. Output is drained without delay.
 	consolePoll = 100 * time.Millisecond
+	// keepAliveInterval is well below the shortest known session timeout, 30 s.
+	keepAliveInterval = 11 * time.Second
 )
 
 // cipherSuites are the suites with authentication, integrity and encryption, strongest first.
@@ -133,7 +136,7 @@ func (p *ipmi) info(ctx context.Context) (Info, error) {
 		return Info{}, completion(err)
 	}
 	return Info{
-		Vendor: types.OEM(device.ManufacturerID).String(), Model: fmt.Sprintf("%#04x", device.ProductID),
+		Vendor: strings.TrimPrefix(types.OEM(device.ManufacturerID).String(), "Unknown"), Model: fmt.Sprintf("%#04x", device.ProductID),
 		Firmware: device.FirmwareVersionStr(), CipherSuite: int(p.suites[p.suite.Load()]),
 	}, nil
 }
@@ -272,7 +275,12 @@ func (p *ipmi) console(ctx context.Context, in io.Reader, out io.Writer) error {
 	if err != nil {
 		return completion(err)
 	}
-	err = session.SOLStream(ctx, in, out, &client.SOLStreamOptions{PollInterval: consolePoll})
+	streaming, stop := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() { keepAlive(streaming, session) })
+	err = session.SOLStream(streaming, in, out, &client.SOLStreamOptions{PollInterval: consolePoll})
+	stop()
+	wg.Wait()
 	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancel()
 	_, _ = session.DeactivatePayload(closing, deactivate)
@@ -280,4 +288,17 @@ func (p *ipmi) console(ctx context.Context, in io.Reader, out io.Writer) error {
 		return nil
 	}
 	return err
+}
+
+// keepAlive sends commands until ctx is cancelled. Some BMCs do not count console traffic as
+// activity, and expire the session before go-ipmi's own keepalive is due.
+func keepAlive(ctx context.Context, session *client.Client) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(keepAliveInterval):
+			_, _ = session.GetDeviceID(ctx)
+		}
+	}
 }

@@ -11,10 +11,12 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/berthd/berth/internal/debs"
+	"github.com/berthd/berth/internal/suite"
 )
 
 const simConfig = `name "bmc"
@@ -112,4 +114,19 @@ func TestIPMISimHealth(t *testing.T) {
 	if info, err := c.Info(t.Context()); err != nil || info.CipherSuite != 3 || info.Model != "0x0f02" {
 		t.Errorf("Info: %+v, %v", info, err)
 	}
+}
+
+// TestConsoleOutlivesSessionTimeout idles for longer than the 30 s after which ipmi_sim expires a session.
+func TestConsoleOutlivesSessionTimeout(t *testing.T) {
+	suite.Full(t)
+	t.Parallel()
+	c, out := newClient(t, startIPMISim(t)), &lockedBuffer{}
+	in, keys := io.Pipe()
+	ended := make(chan error, 1)
+	go func() { ended <- c.Console(t.Context(), in, out) }()
+	time.Sleep(35 * time.Second)
+	go io.WriteString(keys, "still here")
+	eventually(t, "the echo", func() bool { return out.String() == "still here" || len(ended) > 0 })
+	keys.Close()
+	must(t, <-ended)
 }

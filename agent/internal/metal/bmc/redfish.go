@@ -104,7 +104,7 @@ func (p *redfishConn) close() { p.transport.CloseIdleConnections() }
 func httpProblem(err error) error {
 	if failure, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return problem.New(problem.Invalid, "", "its certificate is not trusted: %v", failure.Err).
-			WithRemedy("enroll the machine again with the BMC's CA certificate, or without certificate verification")
+			WithRemedy("set bmc_ca_file on the conductor, or run berth machine enroll -update -insecure-tls")
 	}
 	response, ok := errors.AsType[*common.Error](err)
 	if !ok || response.HTTPReturnedStatusCode == 0 {
