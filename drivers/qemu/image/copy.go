@@ -10,21 +10,21 @@ import (
 	"github.com/berthd/berth/diskimage"
 )
 
-// Create makes an empty disk for a copy. backing, may be "", is the name of what it builds
-// on, relative to it; nobody looks whether that is there.
+// Create creates an empty target for a disk copy. backing, if not empty, is the relative name of
+// its backing file, which need not exist.
 func Create(ctx context.Context, path, format string, bytes int64, backing string) error {
 	args := []string{"create", "-q", "-f", format}
 	if backing != "" {
 		args = append(args, "-u", "-b", backing, "-F", "qcow2")
 	}
 	if err := qemuImg(ctx, convertLimits(bytes), append(args, path, fmt.Sprint(bytes))...); err != nil {
-		return fmt.Errorf("making a file for a copy: %w", noSpace(err))
+		return fmt.Errorf("creating the copy's file: %w", noSpace(err))
 	}
 	return nil
 }
 
-// Join writes the newest state of a disk, whose qcow2 layers lie in files, the oldest first,
-// to one file of a format ("qcow2", "raw", "vmdk"). What the files' headers name is not opened.
+// Join flattens the qcow2 layers in files, oldest first, into one file of the given format
+// ("qcow2", "raw" or "vmdk"). Backing files named in the headers are not opened.
 func Join(ctx context.Context, files []string, format, to string) error {
 	bytes, err := virtualSize(files[len(files)-1])
 	if err != nil {
@@ -41,8 +41,8 @@ func Join(ctx context.Context, files []string, format, to string) error {
 	return convert(ctx, bytes, format, to, "json:"+string(source))
 }
 
-// FromSnapshot writes a disk as it was at a snapshot in it to a file. A QEMU may have the
-// disk open: what a snapshot has is not written to.
+// FromSnapshot writes a disk's internal snapshot to a file. QEMU may have the disk open, because a
+// snapshot's data is immutable.
 func FromSnapshot(ctx context.Context, path, snapshot string, bytes int64, format, to string) error {
 	return convert(ctx, bytes, format, to, "-U", "-l", "snapshot.name="+snapshot, "-f", "qcow2", path)
 }
@@ -50,7 +50,7 @@ func FromSnapshot(ctx context.Context, path, snapshot string, bytes int64, forma
 func convert(ctx context.Context, bytes int64, format, to string, source ...string) error {
 	args := []string{"convert", "-q", "-O", format}
 	if format == "vmdk" {
-		args = append(args, "-o", "subformat=streamOptimized") // what an OVA has
+		args = append(args, "-o", "subformat=streamOptimized") // required in an OVA
 	}
 	if err := qemuImg(ctx, convertLimits(bytes), append(append(args, source...), to)...); err != nil {
 		return fmt.Errorf("copying a disk: %w", noSpace(err))
@@ -58,20 +58,20 @@ func convert(ctx context.Context, bytes int64, format, to string, source ...stri
 	return syncFile(to)
 }
 
-// OnBase makes a whole qcow2 one that builds on a base beside it: only what differs from that
-// takes space.
+// OnBase rebases a standalone qcow2 onto a base in the same directory, so that only the
+// differences use space.
 func OnBase(ctx context.Context, path, base, format string) error {
 	bytes, err := virtualSize(path)
 	if err != nil {
 		return err
 	}
 	if err := qemuImg(ctx, convertLimits(bytes), "rebase", "-f", "qcow2", "-b", "./"+filepath.Base(base), "-F", format, path); err != nil {
-		return fmt.Errorf("laying a disk over its image: %w", noSpace(err))
+		return fmt.Errorf("rebasing a disk onto its image: %w", noSpace(err))
 	}
 	return syncFile(path)
 }
 
-// virtualSize is of a qcow2 that may build on another one.
+// virtualSize returns the virtual size of a qcow2, which may have a backing file.
 func virtualSize(path string) (int64, error) {
 	f, err := os.Open(path)
 	if err != nil {

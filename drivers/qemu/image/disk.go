@@ -16,12 +16,11 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// baseEnding is that of the link beside a linked clone.
-const baseEnding = ".base"
+// baseSuffix names the link to a linked clone's base.
+const baseSuffix = ".base"
 
-// MakeDisk makes a disk of a base, or an empty one where base is nil. One that is there
-// already is checked and stays as it is (it grows, if it is smaller than spec says). It is
-// whole or not there.
+// MakeDisk atomically creates a disk from base, or an empty disk if base is nil. An existing disk
+// is validated and kept, and grown if it is smaller than spec requires.
 func (s *Store) MakeDisk(ctx context.Context, base *Base, spec DiskSpec) error {
 	bytes, err := spec.check(base)
 	if err != nil {
@@ -35,12 +34,12 @@ func (s *Store) MakeDisk(ctx context.Context, base *Base, spec DiskSpec) error {
 		}
 		return nil
 	}
-	// A run that was killed may have left these.
+	// Remove the leftovers of an interrupted attempt.
 	if err := s.Remove(spec.Path); err != nil {
 		return err
 	}
 	if err := s.build(ctx, base, spec, bytes); err != nil {
-		return errors.Join(fmt.Errorf("making disk %s: %w", filepath.Base(spec.Path), noSpace(err)), s.Remove(spec.Path))
+		return errors.Join(fmt.Errorf("creating disk %s: %w", filepath.Base(spec.Path), noSpace(err)), s.Remove(spec.Path))
 	}
 	return nil
 }
@@ -54,25 +53,25 @@ func (d *DiskSpec) check(base *Base) (bytes int64, err error) {
 	case base != nil && bytes == 0:
 		bytes = base.VirtualSize
 	case base != nil && bytes < base.VirtualSize:
-		return 0, problem.New(problem.Invalid, "size", "%s is less than the image's %s", size(bytes), size(base.VirtualSize))
+		return 0, problem.New(problem.Invalid, "size", "%s is smaller than the image (%s)", size(bytes), size(base.VirtualSize))
 	}
 	switch {
 	case d.Format != "qcow2" && d.Format != "raw":
-		return 0, problem.New(problem.Invalid, "format", "%q is neither qcow2 nor raw", d.Format)
+		return 0, problem.New(problem.Invalid, "format", "unsupported format %q: must be qcow2 or raw", d.Format)
 	case linked && d.Format != "qcow2":
-		return 0, problem.New(problem.Invalid, "clone", "only a qcow2 can be linked to its image").WithRemedy(`write clone = "full"`)
+		return 0, problem.New(problem.Invalid, "clone", "a linked clone must have format qcow2").WithRemedy(`set clone = "full"`)
 	case linked && d.Preallocation != "" && d.Preallocation != "off":
-		return 0, problem.New(problem.Invalid, "preallocation", "a linked clone takes its space as it is written to").WithRemedy(`write clone = "full"`)
+		return 0, problem.New(problem.Invalid, "preallocation", "a linked clone cannot be preallocated").WithRemedy(`set clone = "full"`)
 	case d.Format == "raw" && (d.ClusterBytes != 0 || d.Preallocation == "metadata"):
-		return 0, problem.New(problem.Invalid, "format", "a raw disk has no clusters and no metadata")
+		return 0, problem.New(problem.Invalid, "format", "cluster size and metadata preallocation do not apply to a raw disk")
 	case d.ClusterBytes != 0 && (d.ClusterBytes < 512 || d.ClusterBytes > 2<<20 || d.ClusterBytes&(d.ClusterBytes-1) != 0):
-		return 0, problem.New(problem.Invalid, "cluster_size", "%d is no power of two from 512 bytes to 2 MiB", d.ClusterBytes)
+		return 0, problem.New(problem.Invalid, "cluster_size", "%d is not a power of two from 512 bytes to 2 MiB", d.ClusterBytes)
 	}
 	return (bytes + 511) / 512 * 512, nil
 }
 
-// diskSize gives the size of the disk that is there; 0: none. A qcow2 may have a backing file
-// in its own directory only, whoever wrote its header since.
+// diskSize returns the size of an existing disk, or 0 if there is none. It rejects a qcow2 whose
+// header names a backing file outside the disk's directory.
 func diskSize(spec DiskSpec) (int64, error) {
 	f, err := os.OpenFile(spec.Path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -87,7 +86,7 @@ func diskSize(spec DiskSpec) (int64, error) {
 		return 0, err
 	}
 	if !info.Mode().IsRegular() {
-		return 0, problem.New(problem.Invalid, "", "it is no plain file")
+		return 0, problem.New(problem.Invalid, "", "not a regular file")
 	}
 	if spec.Format == "raw" {
 		return info.Size(), nil
@@ -97,15 +96,15 @@ func diskSize(spec DiskSpec) (int64, error) {
 		return 0, err
 	}
 	if name, beside := strings.CutPrefix(backing, "./"); backing != "" && (!beside || strings.Contains(name, "/")) {
-		return 0, problem.New(problem.Denied, "", "it has a backing file that is not beside it: %q", backing)
+		return 0, problem.New(problem.Denied, "", "the backing file %q is outside the disk's directory", backing)
 	}
 	return virtual, nil
 }
 
-// build makes the disk under another name and gives it its own when it is whole.
+// build creates the disk under a temporary name and renames it when it is complete.
 func (s *Store) build(ctx context.Context, base *Base, spec DiskSpec, bytes int64) error {
 	if spec.Preallocation == "falloc" || spec.Preallocation == "full" {
-		if err := s.room(bytes); err != nil {
+		if err := s.ensureSpace(bytes); err != nil {
 			return err
 		}
 	}
@@ -129,8 +128,8 @@ func (s *Store) build(ctx context.Context, base *Base, spec DiskSpec, bytes int6
 	case base == nil:
 		err = qemuImg(ctx, l, append(create, temp, fmt.Sprint(bytes))...)
 	case spec.Clone == "linked":
-		if err = s.Link(ctx, base, spec.Path+baseEnding); err == nil {
-			beside := "./" + filepath.Base(spec.Path) + baseEnding
+		if err = s.Link(ctx, base, spec.Path+baseSuffix); err == nil {
+			beside := "./" + filepath.Base(spec.Path) + baseSuffix
 			err = qemuImg(ctx, l, append(create, "-b", beside, "-F", base.Format, temp, fmt.Sprint(bytes))...)
 		}
 	default:
@@ -147,7 +146,7 @@ func (s *Store) build(ctx context.Context, base *Base, spec DiskSpec, bytes int6
 	return syncFile(filepath.Dir(spec.Path))
 }
 
-// Grow makes a disk, that no QEMU has open, larger.
+// Grow enlarges a disk that no QEMU has open.
 func (s *Store) Grow(ctx context.Context, path, format string, bytes int64) error {
 	return grow(ctx, path, DiskSpec{Format: format}, bytes)
 }
@@ -163,8 +162,8 @@ func grow(ctx context.Context, path string, spec DiskSpec, bytes int64) error {
 	return nil
 }
 
-// Link makes base readable at path: for CD-ROMs and kernels. What is there is replaced. On
-// another file system it is a copy.
+// Link makes base readable at path, replacing any existing file. It is used for CD-ROMs and
+// kernels. Across file systems it makes a copy.
 func (s *Store) Link(ctx context.Context, base *Base, path string) error {
 	temp := path + ".new"
 	err := os.Remove(temp)
@@ -174,7 +173,7 @@ func (s *Store) Link(ctx context.Context, base *Base, path string) error {
 	if errors.Is(err, unix.EXDEV) || errors.Is(err, unix.EMLINK) {
 		err = copyFile(ctx, base.Path, temp)
 	}
-	// A rename between two links to one file would leave both.
+	// Renaming one link of a file over another would leave both.
 	if err == nil {
 		if err = os.Remove(path); errors.Is(err, fs.ErrNotExist) {
 			err = nil
@@ -185,7 +184,7 @@ func (s *Store) Link(ctx context.Context, base *Base, path string) error {
 	}
 	if err != nil {
 		_ = os.Remove(temp)
-		return fmt.Errorf("taking an image from the store: %w", noSpace(err))
+		return fmt.Errorf("linking an image from the store: %w", noSpace(err))
 	}
 	return nil
 }
@@ -204,10 +203,10 @@ func copyFile(ctx context.Context, from, to string) error {
 	return errors.Join(err, dst.Sync(), dst.Close())
 }
 
-// Remove removes a disk or link, and what MakeDisk put beside it. What is not there is fine.
+// Remove removes a disk or link and the auxiliary files of MakeDisk. Missing files are ignored.
 func (s *Store) Remove(path string) error {
 	var all error
-	for _, p := range []string{path, path + ".new", path + baseEnding, path + baseEnding + ".new"} {
+	for _, p := range []string{path, path + ".new", path + baseSuffix, path + baseSuffix + ".new"} {
 		if err := os.Remove(p); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			all = errors.Join(all, fmt.Errorf("removing a disk: %w", err))
 		}

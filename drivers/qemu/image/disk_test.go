@@ -314,8 +314,8 @@ func TestDebianRegistry(t *testing.T) {
 	}
 	defer func() { _ = c.Process.Kill(); _ = c.Wait() }()
 	for {
-		if answer, err := http.Get("http://" + host + "/v2/"); err == nil {
-			_ = answer.Body.Close()
+		if resp, err := http.Get("http://" + host + "/v2/"); err == nil {
+			_ = resp.Body.Close()
 			break
 		}
 		time.Sleep(20 * time.Millisecond)

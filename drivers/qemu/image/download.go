@@ -14,37 +14,37 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// download takes an image's bytes in order. Long runs of zeros become holes.
+// download writes an image's bytes sequentially to a sparse file and hashes them.
 type download struct {
-	file  *os.File
-	size  int64 // bytes so far
-	limit int64
-	room  func(int64) error
-	tell  Progress
-	told  int64
-	total int64 // expected; 0: not known
+	file        *os.File
+	size        int64 // bytes so far
+	limit       int64
+	ensureSpace func(int64) error
+	report      Progress
+	reportedAt  int64
+	total       int64 // expected size; 0 if unknown
 
 	sha256, sha512 hash.Hash
 }
 
-func newDownload(f *os.File, limit int64, room func(int64) error, tell Progress) *download {
-	return &download{file: f, limit: limit, room: room, tell: tell, sha256: sha256.New(), sha512: sha512.New()}
+func newDownload(f *os.File, limit int64, ensureSpace func(int64) error, report Progress) *download {
+	return &download{file: f, limit: limit, ensureSpace: ensureSpace, report: report, sha256: sha256.New(), sha512: sha512.New()}
 }
 
-// expect says how many bytes there will be in all.
+// expect announces the total size, and checks it against the limit and the free space.
 func (d *download) expect(total int64) error {
 	if total > d.limit {
-		return problem.New(problem.Invalid, "image", "it is %s, and this host takes up to %s", size(total), size(d.limit))
+		return problem.New(problem.Invalid, "image", "the image size %s exceeds this host's limit of %s", size(total), size(d.limit))
 	}
 	d.total = total
-	return d.room(total - d.size)
+	return d.ensureSpace(total - d.size)
 }
 
 var hole [64 << 10]byte
 
 func (d *download) Write(p []byte) (int, error) {
 	if d.size+int64(len(p)) > d.limit {
-		return 0, problem.New(problem.Invalid, "image", "it is more than %s", size(d.limit))
+		return 0, problem.New(problem.Invalid, "image", "the download exceeds the limit of %s", size(d.limit))
 	}
 	for _, h := range []hash.Hash{d.sha256, d.sha512} {
 		_, _ = h.Write(p) // never fails
@@ -59,18 +59,18 @@ func (d *download) Write(p []byte) (int, error) {
 		n += len(part)
 		d.size += int64(len(part))
 	}
-	if d.size-d.told >= 64<<20 {
-		d.told = d.size
-		words := "fetched " + size(d.size)
+	if d.size-d.reportedAt >= 64<<20 {
+		d.reportedAt = d.size
+		message := "fetched " + size(d.size)
 		if d.total > 0 {
-			words += " of " + size(d.total)
+			message += " of " + size(d.total)
 		}
-		d.tell(words)
+		d.report(message)
 	}
 	return len(p), nil
 }
 
-// finish compares what came with the checksum, if there is one.
+// finish sets the file's final size and verifies the checksum, if there is one.
 func (d *download) finish(checksum string) error {
 	if err := d.file.Truncate(d.size); err != nil {
 		return err
@@ -84,8 +84,8 @@ func (d *download) finish(checksum string) error {
 		h = d.sha512
 	}
 	if got := hex.EncodeToString(h.Sum(nil)); !strings.EqualFold(got, want) {
-		return problem.New(problem.Invalid, "checksum", "it does not match: what came is %s:%s", kind, got).
-			WithRemedy("if the source has a new image, take its checksum from where you trust it")
+		return problem.New(problem.Invalid, "checksum", "does not match the download, which is %s:%s", kind, got).
+			WithRemedy("if the image has been updated, get its new checksum from a trusted source")
 	}
 	return nil
 }
@@ -96,7 +96,7 @@ var checksums = regexp.MustCompile(`^(sha256:[0-9a-fA-F]{64}|sha512:[0-9a-fA-F]{
 
 func checkSum(text string) error {
 	if text != "" && !checksums.MatchString(text) {
-		return problem.New(problem.Invalid, "checksum", "%q is neither sha256:<64 hex digits> nor sha512:<128 hex digits>", text)
+		return problem.New(problem.Invalid, "checksum", "invalid checksum %q: must be sha256:<64 hex digits> or sha512:<128 hex digits>", text)
 	}
 	return nil
 }

@@ -16,20 +16,20 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// fetch gets w's bytes, checks them, converts them to what QEMU reads well, and puts the
-// base into its place, pinned. When it fails nothing is left.
-func (s *Store) fetch(ctx context.Context, w *wanted, tell Progress) (base *Base, release func(), err error) {
+// fetch downloads, validates and converts an image, and stores it as a pinned base. It leaves
+// nothing behind on failure.
+func (s *Store) fetch(ctx context.Context, w *resolvedSource, report Progress) (base *Base, release func(), err error) {
 	dir, err := os.MkdirTemp(s.path("temp"), "")
 	if err != nil {
-		return nil, nil, fmt.Errorf("making room: %w", err)
+		return nil, nil, fmt.Errorf("creating a temporary directory: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	d, err := s.download(ctx, w, filepath.Join(dir, "fetched"), tell)
+	d, err := s.download(ctx, w, filepath.Join(dir, "fetched"), report)
 	if err != nil {
 		return nil, nil, err
 	}
 	defer d.file.Close()
-	tell("checking the image")
+	report("checking the image")
 	if err := s.checkSignature(ctx, w, d, dir); err != nil {
 		return nil, nil, err
 	}
@@ -38,38 +38,38 @@ func (s *Store) fetch(ctx context.Context, w *wanted, tell Progress) (base *Base
 		return nil, nil, err
 	}
 	if info.VirtualSize > s.cfg.MaxVirtualBytes {
-		return nil, nil, problem.New(problem.Invalid, "image", "it is a disk of %s, and this host takes up to %s", size(info.VirtualSize), size(s.cfg.MaxVirtualBytes))
+		return nil, nil, problem.New(problem.Invalid, "image", "the virtual size %s exceeds this host's limit of %s", size(info.VirtualSize), size(s.cfg.MaxVirtualBytes))
 	}
 	base = &Base{Source: string(info.Format), VirtualSize: info.VirtualSize, Digest: d.digest(), Hints: info.Hints}
 	if path != d.file.Name() {
 		base.Source = string(diskimage.OVA)
 	}
-	path, err = s.convert(ctx, base, info, path, dir, tell)
+	path, err = s.convert(ctx, base, info, path, dir, report)
 	if err != nil {
 		return nil, nil, err
 	}
-	if release, err = s.place(base, path); err != nil {
+	if release, err = s.install(base, path); err != nil {
 		return nil, nil, err
 	}
-	if err := s.remember(w, base.Digest); err != nil {
-		s.cfg.Log.Warn("where an image came from is not remembered", "image", w.origin, "error", err)
+	if err := s.recordSource(w, base.Digest); err != nil {
+		s.cfg.Log.Warn("cannot record the image's source", "image", w.origin, "error", err)
 	}
 	return base, release, nil
 }
 
-// download gets w's bytes into the file at path.
-func (s *Store) download(ctx context.Context, w *wanted, path string, tell Progress) (*download, error) {
+// download downloads an image to path.
+func (s *Store) download(ctx context.Context, w *resolvedSource, path string, report Progress) (*download, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o400)
 	if err != nil {
-		return nil, fmt.Errorf("making room: %w", err)
+		return nil, fmt.Errorf("creating the download file: %w", err)
 	}
-	d := newDownload(f, s.cfg.MaxImageBytes, s.room, tell)
+	d := newDownload(f, s.cfg.MaxImageBytes, s.ensureSpace, report)
 	err = w.origin.fetch(ctx, d)
 	if err == nil {
 		err = d.finish(w.Checksum)
 	}
 	if strings.HasPrefix(w.version, "sha256:") && err == nil && d.digest() != w.version {
-		err = problem.New(problem.Unavailable, "image", "its bytes are %s, and they should be %s", d.digest(), w.version)
+		err = problem.New(problem.Unavailable, "image", "the download has digest %s, expected %s", d.digest(), w.version)
 	}
 	if err != nil {
 		return nil, errors.Join(noSpace(err), f.Close())
@@ -77,9 +77,9 @@ func (s *Store) download(ctx context.Context, w *wanted, path string, tell Progr
 	return d, nil
 }
 
-// convert gives the file in dir that is to be the base, and sets the base's format. raw and
-// qcow2 stay what they are.
-func (s *Store) convert(ctx context.Context, base *Base, info *diskimage.Info, at, dir string, tell Progress) (string, error) {
+// convert returns the file in dir that becomes the base, and sets the base's format. raw and qcow2
+// images are not converted.
+func (s *Store) convert(ctx context.Context, base *Base, info *diskimage.Info, at, dir string, report Progress) (string, error) {
 	base.Format = "raw"
 	from := string(info.Format)
 	switch info.Format {
@@ -92,7 +92,7 @@ func (s *Store) convert(ctx context.Context, base *Base, info *diskimage.Info, a
 		if err := info.Disk.Verify(); err != nil {
 			return "", err
 		}
-		tell("taking the disk out of the archive")
+		report("extracting the disk from the archive")
 		from, at = string(info.Disk.Info.Format), filepath.Join(dir, "disk")
 		if err := s.extract(info.Disk, at); err != nil {
 			return "", err
@@ -104,7 +104,7 @@ func (s *Store) convert(ctx context.Context, base *Base, info *diskimage.Info, a
 			return "", err
 		}
 	}
-	tell("converting the image from " + from)
+	report("converting the image from " + from)
 	to := filepath.Join(dir, "converted")
 	if err := qemuImg(ctx, convertLimits(info.VirtualSize), "convert", "-q", "-f", from, "-O", "qcow2", at, to); err != nil {
 		return "", noSpace(err)
@@ -133,7 +133,7 @@ func detectFirmware(path string) string {
 
 func (s *Store) extract(m *diskimage.Member, path string) error {
 	r := m.Reader()
-	if err := s.room(r.Size()); err != nil {
+	if err := s.ensureSpace(r.Size()); err != nil {
 		return err
 	}
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
@@ -142,14 +142,14 @@ func (s *Store) extract(m *diskimage.Member, path string) error {
 		err = errors.Join(err, f.Close())
 	}
 	if err != nil {
-		return fmt.Errorf("taking %s out of its archive: %w", m.Name, noSpace(err))
+		return fmt.Errorf("extracting %s: %w", m.Name, noSpace(err))
 	}
 	return nil
 }
 
-// place makes the file at path the base: first what is known of it, then the base, each
-// whole on disk before it has its name, and pinned before anybody can remove it.
-func (s *Store) place(base *Base, path string) (release func(), err error) {
+// install stores the file at path as a base. The metadata is written first. Each file is synced
+// before it is renamed, and the base is pinned before it can be evicted.
+func (s *Store) install(base *Base, path string) (release func(), err error) {
 	ending := base.Format
 	if base.Source == string(diskimage.File) {
 		ending = "file"
@@ -175,12 +175,12 @@ func (s *Store) place(base *Base, path string) (release func(), err error) {
 	}
 	if err != nil {
 		release()
-		return nil, fmt.Errorf("putting an image into the store: %w", noSpace(err))
+		return nil, fmt.Errorf("adding an image to the store: %w", noSpace(err))
 	}
 	return release, nil
 }
 
-func (s *Store) remember(w *wanted, digest string) error {
+func (s *Store) recordSource(w *resolvedSource, digest string) error {
 	b, err := json.Marshal(record{Ref: w.origin.String(), Version: w.version, Digest: digest})
 	if err != nil {
 		return err
@@ -197,22 +197,22 @@ func syncFile(path string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-// spare is what stays free on the store's disk.
-const spare = 256 << 20
+// reservedBytes is the space that the store leaves free on its file system.
+const reservedBytes = 256 << 20
 
-// room makes room for need bytes, by removing unused bases if it must.
-func (s *Store) room(need int64) error {
+// ensureSpace makes sure that need bytes are free, evicting unused bases if necessary.
+func (s *Store) ensureSpace(need int64) error {
 	free, err := s.free()
-	if err == nil && free < need+spare {
-		if _, err = s.evict(0, need+spare-free); err == nil {
+	if err == nil && free < need+reservedBytes {
+		if _, err = s.evict(0, need+reservedBytes-free); err == nil {
 			free, err = s.free()
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("looking for room: %w", err)
+		return fmt.Errorf("checking free space: %w", err)
 	}
-	if free < need+spare {
-		return problem.New(problem.Exhausted, "image", "no space: it needs %s, and %s has %s", size(need), s.cfg.Dir, size(max(0, free-spare)))
+	if free < need+reservedBytes {
+		return problem.New(problem.Exhausted, "image", "no space: the image needs %s, but %s has %s available", size(need), s.cfg.Dir, size(max(0, free-reservedBytes)))
 	}
 	return nil
 }
@@ -225,7 +225,7 @@ func (s *Store) free() (int64, error) {
 	return int64(fs.Bavail) * fs.Bsize, nil
 }
 
-// noSpace gives "no space left on device" its kind.
+// noSpace converts ENOSPC to an Exhausted error.
 func noSpace(err error) error {
 	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
 		return problem.New(problem.Exhausted, "image", "no space: %w", err)
@@ -233,7 +233,7 @@ func noSpace(err error) error {
 	return err
 }
 
-// size is for people.
+// size formats a byte count.
 func size(n int64) string {
 	for _, u := range []struct {
 		bytes int64

@@ -7,13 +7,13 @@ import (
 	"sync"
 )
 
-// flight is one fetch that several wait for. It goes on as long as anybody does.
+// flight is a fetch shared by several callers. It runs as long as any of them waits.
 type flight struct {
 	cancel  context.CancelFunc
 	done    chan struct{}
 	waiting int // guarded by Store.mu
 
-	// Set when done. release is the flight's own hold of the base.
+	// Set when done. release drops the flight's own pin of the base.
 	base    *Base
 	release func()
 	err     error
@@ -22,9 +22,9 @@ type flight struct {
 	listen map[*Progress]Progress
 }
 
-// share fetches w, or waits for who does already. The last who goes away before the end
-// ends the fetch, and waits until nothing of it is left.
-func (s *Store) share(ctx context.Context, w *wanted, progress Progress) (*Base, func(), error) {
+// share fetches w, or joins a fetch in progress. The last caller to give up cancels the fetch and
+// waits for its cleanup.
+func (s *Store) share(ctx context.Context, w *resolvedSource, progress Progress) (*Base, func(), error) {
 	key := w.ref + w.version + w.Format
 	s.mu.Lock()
 	f := s.flights[key]
@@ -35,7 +35,7 @@ func (s *Store) share(ctx context.Context, w *wanted, progress Progress) (*Base,
 	f.waiting++
 	s.mu.Unlock()
 	defer s.leave(key, f)
-	defer f.hear(&progress)()
+	defer f.subscribe(&progress)()
 	select {
 	case <-ctx.Done():
 		return nil, nil, context.Cause(ctx)
@@ -47,19 +47,19 @@ func (s *Store) share(ctx context.Context, w *wanted, progress Progress) (*Base,
 	return f.base, s.pin(f.base.Path), nil
 }
 
-func (s *Store) start(ctx context.Context, w *wanted) *flight {
+func (s *Store) start(ctx context.Context, w *resolvedSource) *flight {
 	ctx, cancel := context.WithCancel(ctx)
 	f := &flight{cancel: cancel, done: make(chan struct{}), listen: map[*Progress]Progress{}, release: func() {}}
 	go func() {
 		defer close(f.done)
-		base, release, err := s.fetch(ctx, w, f.tell)
+		base, release, err := s.fetch(ctx, w, f.report)
 		if err != nil {
 			f.err = err
 			return
 		}
 		f.base, f.release = base, release
 		if _, err := s.Tidy(ctx); err != nil {
-			s.cfg.Log.Warn("unused images stay", "error", err)
+			s.cfg.Log.Warn("cannot prune unused images", "error", err)
 		}
 	}()
 	return f
@@ -80,8 +80,8 @@ func (s *Store) leave(key string, f *flight) {
 	}
 }
 
-// hear has p told what the fetch does, until stop is called.
-func (f *flight) hear(p *Progress) (stop func()) {
+// subscribe sends the fetch's progress to p until stop is called.
+func (f *flight) subscribe(p *Progress) (stop func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.listen[p] = *p
@@ -92,11 +92,11 @@ func (f *flight) hear(p *Progress) (stop func()) {
 	}
 }
 
-func (f *flight) tell(words string) {
+func (f *flight) report(message string) {
 	f.mu.Lock()
-	told := slices.Collect(maps.Values(f.listen))
+	reportedAt := slices.Collect(maps.Values(f.listen))
 	f.mu.Unlock()
-	for _, p := range told {
-		p(words)
+	for _, p := range reportedAt {
+		p(message)
 	}
 }

@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	// tries is how often a fetch is taken up again where it broke off, without a byte more.
+	// tries limits consecutive attempts that receive no data.
 	tries = 5
-	// stall is how long a source may send nothing.
+	// stall is the timeout for a source that sends nothing.
 	stall = time.Minute
 )
 
@@ -30,26 +30,26 @@ func newClient(policy *egress.Policy) *http.Client {
 			TLSHandshakeTimeout:   30 * time.Second,
 			ResponseHeaderTimeout: stall,
 			IdleConnTimeout:       time.Minute,
-			DisableCompression:    true, // what is fetched is what has the checksum
+			DisableCompression:    true, // the checksum applies to the bytes as served
 			ForceAttemptHTTP2:     true,
 		}),
 		CheckRedirect: func(r *http.Request, via []*http.Request) error {
 			if len(via) >= 10 {
-				return errors.New("more than 10 redirections")
+				return errors.New("more than 10 redirects")
 			}
 			if via[0].URL.Scheme == "https" && r.URL.Scheme != "https" {
-				return fmt.Errorf("it redirects from https to %s", r.URL.Redacted())
+				return fmt.Errorf("refusing a redirect from https to %s", r.URL.Redacted())
 			}
 			return nil
 		},
 	}
 }
 
-// httpOrigin is an address.
+// httpOrigin is an HTTP or HTTPS URL.
 type httpOrigin struct {
 	client *http.Client
 	url    *url.URL
-	// mark is the validator of what was begun to be fetched.
+	// mark is the validator of the partial download.
 	mark string
 }
 
@@ -61,7 +61,7 @@ func (o *httpOrigin) do(ctx context.Context, method string, header http.Header) 
 		return nil, problem.New(problem.Invalid, "image", "%w", err)
 	}
 	r.Header = header
-	answer, err := o.client.Do(r)
+	resp, err := o.client.Do(r)
 	if err != nil {
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
@@ -69,27 +69,27 @@ func (o *httpOrigin) do(ctx context.Context, method string, header http.Header) 
 		if blocked, ok := errors.AsType[*problem.Error](err); ok {
 			return nil, blocked
 		}
-		var u *url.Error // without the address: it may have a password
+		var u *url.Error // drop the URL, which may contain a password
 		if errors.As(err, &u) {
 			err = u.Err
 		}
 		return nil, problem.New(problem.Unavailable, "image", "%w", err)
 	}
-	if answer.StatusCode/100 == 2 {
-		return answer, nil
+	if resp.StatusCode/100 == 2 {
+		return resp, nil
 	}
-	_ = answer.Body.Close()
+	_ = resp.Body.Close()
 	kind := problem.Invalid
 	switch {
-	case answer.StatusCode == http.StatusNotFound:
+	case resp.StatusCode == http.StatusNotFound:
 		kind = problem.NotFound
-	case answer.StatusCode/100 == 5, answer.StatusCode == http.StatusTooManyRequests, answer.StatusCode == http.StatusRequestTimeout:
+	case resp.StatusCode/100 == 5, resp.StatusCode == http.StatusTooManyRequests, resp.StatusCode == http.StatusRequestTimeout:
 		kind = problem.Unavailable
 	}
-	return nil, problem.New(kind, "image", "the server says %s", answer.Status)
+	return nil, problem.New(kind, "image", "the server responded with %s", resp.Status)
 }
 
-// validator is what a server says of a content to tell it from others.
+// validator returns the response header that identifies the content's version.
 func validator(h http.Header) string {
 	if tag := h.Get("ETag"); tag != "" {
 		return tag
@@ -98,16 +98,16 @@ func validator(h http.Header) string {
 }
 
 func (o *httpOrigin) version(ctx context.Context) (string, error) {
-	answer, err := o.do(ctx, http.MethodHead, http.Header{})
+	resp, err := o.do(ctx, http.MethodHead, http.Header{})
 	if err != nil {
 		if k := problem.KindOf(err); k == problem.Invalid || k == problem.NotFound {
-			return "", nil // it may know GET only; that will tell
+			return "", nil // the server may support only GET, which reports any real error
 		}
 		return "", err
 	}
-	_ = answer.Body.Close()
-	if mark := validator(answer.Header); mark != "" {
-		return mark + " " + answer.Header.Get("Content-Length"), nil
+	_ = resp.Body.Close()
+	if mark := validator(resp.Header); mark != "" {
+		return mark + " " + resp.Header.Get("Content-Length"), nil
 	}
 	return "", nil
 }
@@ -116,7 +116,7 @@ func (o *httpOrigin) fetch(ctx context.Context, d *download) error {
 	return retry(ctx, d, func() error { return o.attempt(ctx, d) })
 }
 
-// attempt fetches what comes after what d has.
+// attempt downloads the part that d lacks.
 func (o *httpOrigin) attempt(ctx context.Context, d *download) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -125,44 +125,44 @@ func (o *httpOrigin) attempt(ctx context.Context, d *download) error {
 		header.Set("Range", fmt.Sprintf("bytes=%d-", d.size))
 		header.Set("If-Range", o.mark)
 	}
-	answer, err := o.do(ctx, http.MethodGet, header)
+	resp, err := o.do(ctx, http.MethodGet, header)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
-	resumed := answer.StatusCode == http.StatusPartialContent
+	defer resp.Body.Close()
+	resumed := resp.StatusCode == http.StatusPartialContent
 	if d.size > 0 && !resumed {
-		return problem.New(problem.Conflict, "image", "it broke off, and the server cannot go on where it did")
+		return problem.New(problem.Conflict, "image", "the download was interrupted, and the server cannot resume it")
 	}
-	o.mark = validator(answer.Header)
-	if answer.ContentLength > 0 {
-		if err := d.expect(d.size + answer.ContentLength); err != nil {
+	o.mark = validator(resp.Header)
+	if resp.ContentLength > 0 {
+		if err := d.expect(d.size + resp.ContentLength); err != nil {
 			return err
 		}
 	}
 	silence := time.AfterFunc(stall, func() {
-		cancel(problem.New(problem.Unavailable, "image", "nothing came for %s", stall))
+		cancel(problem.New(problem.Unavailable, "image", "no data received for %s", stall))
 	})
 	defer silence.Stop()
-	_, err = io.Copy(d, &watched{Reader: answer.Body, timer: silence})
+	_, err = io.Copy(d, &stallReader{Reader: resp.Body, timer: silence})
 	switch {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case errors.Is(err, io.ErrUnexpectedEOF), errors.As(err, new(net.Error)):
-		return problem.New(problem.Unavailable, "image", "it broke off after %s: %w", size(d.size), err)
+		return problem.New(problem.Unavailable, "image", "the download was interrupted after %s: %w", size(d.size), err)
 	}
 	return err
 }
 
-// watched puts a timer off whenever something comes.
-type watched struct {
+// stallReader resets a timer on every read.
+type stallReader struct {
 	io.Reader
 	timer *time.Timer
 }
 
-func (w *watched) Read(p []byte) (int, error) {
+func (w *stallReader) Read(p []byte) (int, error) {
 	n, err := w.Reader.Read(p)
 	if n > 0 {
 		w.timer.Reset(stall)
@@ -170,8 +170,8 @@ func (w *watched) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// retry tries again, later and later, as long as that may help; each byte that came counts
-// the tries anew.
+// retry repeats attempt with backoff while its error is transient. Receiving data resets the
+// count.
 func retry(ctx context.Context, d *download, attempt func() error) error {
 	wait := time.Second
 	for left, had := tries, d.size; ; {
@@ -185,7 +185,7 @@ func retry(ctx context.Context, d *download, attempt func() error) error {
 		if left--; left == 0 {
 			return err
 		}
-		d.tell("trying again: " + problem.From(err).Reason)
+		d.report("retrying: " + problem.From(err).Reason)
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)

@@ -1,14 +1,14 @@
-// Package image keeps the images of virtual machines on a host, and makes disks of them.
+// Package image caches VM images on a host and creates disks from them.
 //
-// A Store is one directory. What is fetched is checked by its content before anything opens
-// it: a qcow2 with a backing file, a VMDK that names other files, what is cut off or larger
-// than allowed is refused. What is whole is stored once by its digest and read-only (a
-// base); a crash at any time leaves nothing half. Disks, CD-ROMs and kernels of machines
-// are made from bases: by a hard link beside them, so that a base that anything uses has
-// more than one link, whoever forgot about it. Nothing else is remembered: after a restart
-// of the agent Tidy still knows what is in use.
+// A Store is one directory. Downloads are validated before QEMU's tools open them: a qcow2 with a
+// backing file, a VMDK that references other files, and truncated or oversized images are
+// rejected. A valid image is stored once, read-only, under its digest, and is called a base. All
+// writes are atomic.
 //
-// The qemu driver is the caller, in Prepare and Remove.
+// Disks, CD-ROMs and kernels reference their base through a hard link, so a base is in use exactly
+// if it has more than one link. Tidy therefore needs no other record, even after an agent restart.
+//
+// The qemu driver calls this package in Prepare and Remove.
 package image
 
 import (
@@ -20,83 +20,84 @@ import (
 	"github.com/berthd/berth/drivers/egress"
 )
 
-// Config is of a Store. Zero values mean the defaults.
+// Config configures a Store. Zero values select the defaults.
 type Config struct {
 	// Dir is the store's own directory, on the file system of the tasks' directories.
 	Dir string
-	// MaxBytes bounds what unused bases take on disk; 32 GiB by default.
+	// MaxBytes limits the disk usage of unused bases. The default is 32 GiB.
 	MaxBytes int64
-	// MaxImageBytes bounds what is fetched, MaxVirtualBytes the size that a guest sees;
-	// 256 GiB and 16 TiB by default.
+	// MaxImageBytes limits the download size (default 256 GiB), and MaxVirtualBytes the virtual
+	// size (default 16 TiB).
 	MaxImageBytes, MaxVirtualBytes int64
-	// HostDirs are those from which images may be named by an absolute path.
+	// HostDirs are the directories in which images may be referenced by absolute path.
 	HostDirs []string
 	// Egress restricts the addresses that images are downloaded from.
 	Egress *egress.Policy
-	// Keys are public keys of minisign ("RW..."). With any, every image that does not come
-	// from the cluster's store needs a signature by one of them.
+	// Keys are minisign public keys ("RW..."). If there are any, every image from outside the
+	// cluster's store must be signed by one of them.
 	Keys []string
-	// Cluster has the images that are named; nil: none.
+	// Cluster resolves image names. It may be nil.
 	Cluster Cluster
 	Log     *slog.Logger
 }
 
-// Cluster is where the agent fetches the images that the cluster keeps.
+// Cluster is the agent's access to the cluster's image store.
 type Cluster interface {
-	// Resolve gives the digest ("sha256:...") that name ("debian-12", "debian-12@sha256:...")
-	// has now.
+	// Resolve returns the current digest ("sha256:...") of a name such as "debian-12" or
+	// "debian-12@sha256:...".
 	Resolve(ctx context.Context, name string) (digest string, err error)
-	// Fetch writes the image's bytes from offset on.
+	// Fetch writes the image's bytes, starting at offset.
 	Fetch(ctx context.Context, digest string, offset int64, to io.Writer) error
 }
 
-// Source says where an image comes from.
+// Source specifies where an image comes from.
 type Source struct {
 	// Ref is "https://...", "http://...", "oci://registry/repository:tag", a path
 	// (absolute, or in Dir with a "/" in it, such as "./disk.img"), or a name in the
 	// cluster's store.
 	Ref string
-	// Dir is what relative paths are relative to, and do not leave.
+	// Dir is the base of relative paths, which must not escape it.
 	Dir string
-	// Checksum is "sha256:..." or "sha512:..." of what is fetched; "": not known.
+	// Checksum is the download's "sha256:..." or "sha512:...", or empty.
 	Checksum string
-	// Signature is minisign's of what is fetched: an address, a path, or its text.
+	// Signature is the download's minisign signature: a URL, a path or the signature text.
 	Signature string
 	// Format is "auto", "qcow2", "raw", "vmdk", "vdi", "vhdx", "iso", "ova", or "file" for
-	// what is no disk (a kernel).
+	// anything that is not a disk, such as a kernel.
 	Format string
 }
 
-// Base is an image in the store. Nobody writes to it.
+// Base is a read-only image in the store.
 type Base struct {
 	Path string `json:"-"`
-	// Format is "raw" or "qcow2": how QEMU reads Path.
+	// Format is the format of Path: "raw" or "qcow2".
 	Format string `json:"format"`
-	// Source is the format that was fetched.
+	// Source is the format of the download.
 	Source string `json:"source"`
-	// VirtualSize is what a guest sees, in bytes.
+	// VirtualSize is the size that a guest sees, in bytes.
 	VirtualSize int64 `json:"virtual_size"`
-	// Digest is "sha256:..." of what was fetched.
+	// Digest is the download's "sha256:...".
 	Digest string `json:"digest"`
-	// Hints are what the image says of itself.
+	// Hints is metadata found in the image.
 	Hints diskimage.Hints `json:"hints"`
 }
 
-// DiskSpec is a disk to be made.
+// DiskSpec specifies a disk to create.
 type DiskSpec struct {
-	// Path of the disk. A linked clone has its base beside it, at Path + ".base".
+	// Path is the disk's file. A linked clone's base is linked at Path + ".base".
 	Path string
-	// SizeBytes is at least the base's; 0: the base's.
+	// SizeBytes must be at least the base's size; 0 means the base's size.
 	SizeBytes int64
 	// Format is "qcow2" or "raw".
 	Format string
 	// Clone is "linked" (a qcow2 overlay) or "full".
 	Clone string
-	// ClusterBytes is qcow2's; 0: QEMU's default.
+	// ClusterBytes is the qcow2 cluster size; 0 means QEMU's default.
 	ClusterBytes int64
-	// Preallocation is "off", "metadata" (qcow2), "falloc" or "full"; "off" of a linked clone.
+	// Preallocation is "off", "metadata" (qcow2), "falloc" or "full". A linked clone requires
+	// "off".
 	Preallocation string
 }
 
-// Progress takes words for people.
+// Progress receives human-readable progress messages.
 type Progress func(string)

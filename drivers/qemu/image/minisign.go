@@ -25,25 +25,27 @@ func parseKey(text string) (minisign.PublicKey, error) {
 	return key, nil
 }
 
-// signed says whether what o holds must be signed. What the cluster keeps was let in there.
-func (s *Store) signed(o origin) bool {
+// needsSignature reports whether an image must be signed. Images in the cluster's store are
+// trusted.
+func (s *Store) needsSignature(o origin) bool {
 	_, cluster := o.(*clusterOrigin)
 	return len(s.keys) > 0 && !cluster
 }
 
 const maxSignature = 4 << 10
 
-// checkSignature wants a signature where the agent trusts keys, and checks each that is given.
-func (s *Store) checkSignature(ctx context.Context, w *wanted, d *download, dir string) error {
+// checkSignature requires a signature if the agent has keys, and verifies any signature that is
+// given.
+func (s *Store) checkSignature(ctx context.Context, w *resolvedSource, d *download, dir string) error {
 	switch {
-	case w.Signature == "" && !s.signed(w.origin):
+	case w.Signature == "" && !s.needsSignature(w.origin):
 		return nil
 	case w.Signature == "":
-		return problem.New(problem.Denied, "signature", "this host takes signed images only").
-			WithRemedy("name the signature that minisign made of it, or take an image of the cluster's store")
+		return problem.New(problem.Denied, "signature", "this host accepts only signed images").
+			WithRemedy("set signature to the image's minisign signature, or use an image from the cluster's store")
 	case len(s.keys) == 0:
 		return problem.New(problem.Denied, "signature", "this host trusts no keys").
-			WithRemedy("add minisign's public key to agent.qemu.image_keys in its configuration")
+			WithRemedy("add the minisign public key to agent.qemu.image_keys in the agent's configuration")
 	}
 	text := w.Signature
 	if !strings.Contains(text, "\n") {
@@ -55,8 +57,8 @@ func (s *Store) checkSignature(ctx context.Context, w *wanted, d *download, dir 
 	return verify(ctx, s.keys, text, io.NewSectionReader(d.file, 0, d.size))
 }
 
-// fetchSignature gives the text that w.Signature names.
-func (s *Store) fetchSignature(ctx context.Context, w *wanted, path string) (string, error) {
+// fetchSignature downloads the signature that w.Signature refers to.
+func (s *Store) fetchSignature(ctx context.Context, w *resolvedSource, path string) (string, error) {
 	o, err := s.origin(Source{Ref: w.Signature, Dir: w.Dir})
 	if err != nil {
 		return "", err
@@ -66,7 +68,7 @@ func (s *Store) fetchSignature(ctx context.Context, w *wanted, path string) (str
 		return "", err
 	}
 	defer f.Close()
-	if err := o.fetch(ctx, newDownload(f, maxSignature, s.room, func(string) {})); err != nil {
+	if err := o.fetch(ctx, newDownload(f, maxSignature, s.ensureSpace, func(string) {})); err != nil {
 		return "", fmt.Errorf("%s: %w", o, err)
 	}
 	b, err := os.ReadFile(path)

@@ -17,8 +17,8 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// ociOrigin is an artifact in a registry: a manifest with one layer, which is the image as it
-// is (as "oras push" makes them). Of an index the manifest of this host's architecture.
+// ociOrigin is a registry artifact whose only layer is the image file, as "oras push" creates it.
+// For an index, the manifest of the host's architecture is used.
 type ociOrigin struct {
 	ref       name.Reference
 	transport http.RoundTripper
@@ -27,7 +27,7 @@ type ociOrigin struct {
 func newOCI(text string, rt http.RoundTripper) (origin, error) {
 	ref, err := name.ParseReference(text)
 	if err != nil {
-		return nil, problem.New(problem.Invalid, "image", "%q is no name in a registry: %w", text, err)
+		return nil, problem.New(problem.Invalid, "image", "invalid registry reference %q: %w", text, err)
 	}
 	return &ociOrigin{ref: ref, transport: rt}, nil
 }
@@ -45,8 +45,8 @@ func (o *ociOrigin) layer(ctx context.Context) (v1.Layer, error) {
 		return nil, fromRegistry(ctx, err)
 	}
 	if len(layers) != 1 {
-		return nil, problem.New(problem.Invalid, "image", "the artifact has %d layers, not one that is the image", len(layers)).
-			WithRemedy("push the image's file by itself, as in: oras push REGISTRY/NAME:TAG disk.qcow2")
+		return nil, problem.New(problem.Invalid, "image", "the artifact has %d layers, but must have exactly one", len(layers)).
+			WithRemedy("push only the image file: oras push REGISTRY/NAME:TAG disk.qcow2")
 	}
 	return layers[0], nil
 }
@@ -83,7 +83,7 @@ func (o *ociOrigin) fetch(ctx context.Context, d *download) error {
 	return nil
 }
 
-// fromRegistry gives a registry's errors their kinds.
+// fromRegistry classifies a registry error.
 func fromRegistry(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -101,5 +101,5 @@ func fromRegistry(ctx context.Context, err error) error {
 			kind = problem.Denied
 		}
 	}
-	return problem.New(kind, "image", "the registry: %w", err)
+	return problem.New(kind, "image", "registry error: %w", err)
 }

@@ -18,46 +18,46 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// origin is where the bytes of an image come from.
+// origin is a source of image data.
 type origin interface {
-	// version says what it holds now: "sha256:..." of the bytes, another word that changes
-	// with them, or "" where it cannot tell.
+	// version identifies the current content: its "sha256:...", another token that changes with
+	// it, or "" if unknown.
 	version(ctx context.Context) (string, error)
-	// fetch writes all of it to d.
+	// fetch writes the whole image to d.
 	fetch(ctx context.Context, d *download) error
-	// String is for people, without passwords.
+	// String describes the origin, without passwords.
 	String() string
 }
 
 var clusterName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,126}(@sha256:[0-9a-f]{64})?$`)
 
-// origin finds out of what kind a source is.
+// origin parses a source.
 func (s *Store) origin(src Source) (origin, error) {
 	ref := src.Ref
 	switch scheme, _, _ := strings.Cut(ref, "://"); {
 	case scheme == "http" || scheme == "https":
 		u, err := url.Parse(ref)
 		if err != nil || u.Host == "" {
-			return nil, problem.New(problem.Invalid, "image", "%q is no address", ref)
+			return nil, problem.New(problem.Invalid, "image", "invalid URL %q", ref)
 		}
 		return &httpOrigin{client: s.client, url: u}, nil
 	case scheme == "oci":
 		return newOCI(strings.TrimPrefix(ref, "oci://"), s.client.Transport)
 	case scheme != ref:
-		return nil, problem.New(problem.Invalid, "image", "%q cannot be fetched", ref).
-			WithRemedy("sources are http, https, oci, a path, or a name in the cluster's store")
+		return nil, problem.New(problem.Invalid, "image", "unsupported image source %q", ref).
+			WithRemedy("use http, https, oci, a path, or a name in the cluster's store")
 	case filepath.IsAbs(ref):
 		return s.hostFile(ref)
 	case strings.Contains(ref, "/"):
 		if !filepath.IsLocal(ref) || src.Dir == "" {
-			return nil, problem.New(problem.Invalid, "image", "%q is not in the task's directory", ref)
+			return nil, problem.New(problem.Invalid, "image", "%q is outside the task's directory", ref)
 		}
 		return &fileOrigin{root: src.Dir, path: ref}, nil
 	case !clusterName.MatchString(ref):
-		return nil, problem.New(problem.Invalid, "image", "%q is no name of an image", ref).
-			WithRemedy(`a file in the task's directory is written with a "/", as in "./disk.img" or "local/disk.img"`)
+		return nil, problem.New(problem.Invalid, "image", "invalid image name %q", ref).
+			WithRemedy(`a path in the task's directory must contain a "/", as in "./disk.img" or "local/disk.img"`)
 	case s.cfg.Cluster == nil:
-		return nil, problem.New(problem.Unsupported, "image", "%q is a name, and this agent reaches no store of images", ref)
+		return nil, problem.New(problem.Unsupported, "image", "cannot resolve image name %q: this agent has no access to an image store", ref)
 	}
 	return &clusterOrigin{cluster: s.cfg.Cluster, name: ref}, nil
 }
@@ -85,24 +85,24 @@ func (o *clusterOrigin) fetch(ctx context.Context, d *download) error {
 	return retry(ctx, d, func() error { return o.cluster.Fetch(ctx, digest, d.size, d) })
 }
 
-// fileOrigin is a file below a directory that it does not lead out of.
+// fileOrigin is a file whose path must not escape root.
 type fileOrigin struct{ root, path string }
 
-// hostFile takes absolute paths below the directories that the configuration allows.
+// hostFile accepts an absolute path inside one of the configured directories.
 func (s *Store) hostFile(path string) (origin, error) {
 	for _, dir := range s.cfg.HostDirs {
 		if rel, err := filepath.Rel(dir, filepath.Clean(path)); err == nil && filepath.IsLocal(rel) {
 			return &fileOrigin{root: dir, path: rel}, nil
 		}
 	}
-	return nil, problem.New(problem.Denied, "image", "%s is in no directory that this host takes images from", path).
-		WithRemedy("add its directory to agent.qemu.image_dirs in the host's configuration, or import it: berth image import")
+	return nil, problem.New(problem.Denied, "image", "%s is outside this host's allowed image directories", path).
+		WithRemedy("add its directory to agent.qemu.image_dirs in the agent's configuration, or import it: berth image import")
 }
 
 func (o *fileOrigin) String() string { return filepath.Join(o.root, o.path) }
 
-// open refuses links out of the directory and what is no plain file, without waiting for
-// the writer of a pipe.
+// open rejects symlinks that escape the directory, and anything but a regular file. It does not
+// block on a FIFO.
 func (o *fileOrigin) open() (*os.File, fs.FileInfo, error) {
 	root, err := os.OpenRoot(o.root)
 	if err != nil {
@@ -115,7 +115,7 @@ func (o *fileOrigin) open() (*os.File, fs.FileInfo, error) {
 	}
 	info, err := f.Stat()
 	if err == nil && !info.Mode().IsRegular() {
-		err = problem.New(problem.Invalid, "image", "%s is no plain file", o)
+		err = problem.New(problem.Invalid, "image", "%s is not a regular file", o)
 	}
 	if err != nil {
 		return nil, nil, errors.Join(err, f.Close())
@@ -149,7 +149,7 @@ func (o *fileOrigin) fetch(ctx context.Context, d *download) error {
 	return err
 }
 
-// reader ends with its context.
+// reader is an io.Reader that fails once its context is cancelled.
 type reader struct {
 	ctx context.Context
 	io.Reader

@@ -14,7 +14,7 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// limits are what a qemu-img may use that reads what somebody else wrote.
+// limits are the rlimits of a qemu-img that reads untrusted input.
 type limits struct {
 	memoryMiB  int64
 	cpuSeconds int64
@@ -25,18 +25,18 @@ func convertLimits(virtual int64) limits {
 	return limits{memoryMiB: 4096, cpuSeconds: 3600, fileBytes: virtual + virtual/8 + 64<<20}
 }
 
-// check has qemu-img look through an image's tables. It reads no data.
+// check runs qemu-img check, which reads only the image's metadata.
 func check(ctx context.Context, format, path string) error {
 	err := qemuImg(ctx, limits{memoryMiB: 2048, cpuSeconds: 300}, "check", "-q", "-f", format, path)
 	var e *exec.ExitError
-	const leaks, unsupported = 3, 63 // it takes more space than it must; the format cannot be checked
+	const leaks, unsupported = 3, 63 // exit codes: leaked clusters; the format has no check
 	if errors.As(err, &e) && (e.ExitCode() == leaks || e.ExitCode() == unsupported) {
 		return nil
 	}
 	return err
 }
 
-// qemuImg runs qemu-img. The shell sets its limits before there is anything to be limited.
+// qemuImg runs qemu-img through a shell, which sets the limits before qemu-img starts.
 func qemuImg(ctx context.Context, l limits, args ...string) error {
 	const script = `ulimit -v "$1" && ulimit -t "$2" && ulimit -f "$3" && ulimit -c 0 && shift 3 && exec qemu-img "$@"`
 	c := exec.CommandContext(ctx, "/bin/sh", append([]string{"-c", script, "sh",
@@ -48,16 +48,16 @@ func qemuImg(ctx context.Context, l limits, args ...string) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	words := strings.TrimPrefix(firstLine(out), "qemu-img: ")
-	if strings.Contains(words, "No space left") {
-		return problem.New(problem.Exhausted, "image", "no space: %s", words)
+	message := strings.TrimPrefix(firstLine(out), "qemu-img: ")
+	if strings.Contains(message, "No space left") {
+		return problem.New(problem.Exhausted, "image", "no space: %s", message)
 	}
-	return problem.New(problem.Invalid, "image", "qemu-img %s: %s: %w", args[0], words, err)
+	return problem.New(problem.Invalid, "image", "qemu-img %s: %s: %w", args[0], message, err)
 }
 
-// runChild runs a program that dies with this one, and gives what it said.
+// runChild runs a program that is killed if this process exits, and returns its output.
 func runChild(c *exec.Cmd) (string, error) {
-	// The kernel sends the signal when the thread ends that made the child.
+	// The kernel sends the death signal when the creating thread exits.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -71,18 +71,18 @@ func firstLine(text string) string {
 	return line[:min(len(line), 500)]
 }
 
-var versionWord = regexp.MustCompile(`version (\d+\.\d+(\.\d+)?)`)
+var versionPattern = regexp.MustCompile(`version (\d+\.\d+(\.\d+)?)`)
 
-// Probe says whether this host can make disks: the version of qemu-img.
+// Probe returns the version of qemu-img, or an error if this host cannot create disks.
 func (s *Store) Probe(ctx context.Context) (version string, err error) {
 	out, err := runChild(exec.CommandContext(ctx, "qemu-img", "--version"))
 	if err != nil {
 		return "", problem.New(problem.Unavailable, "qemu-img", "cannot be run: %w", err).
 			WithRemedy("install it (Debian: qemu-utils)")
 	}
-	m := versionWord.FindStringSubmatch(out)
+	m := versionPattern.FindStringSubmatch(out)
 	if m == nil {
-		return "", fmt.Errorf("qemu-img does not say its version but %q", firstLine(out))
+		return "", fmt.Errorf("cannot parse the version of qemu-img from %q", firstLine(out))
 	}
 	return m[1], nil
 }

@@ -20,25 +20,25 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// Store keeps bases. Its methods may be called from several goroutines.
+// Store is a cache of bases. It is safe for concurrent use.
 //
-//	bases/<sha256>.<raw|qcow2|file>       what a base is; read-only, complete
-//	bases/<sha256>.<raw|qcow2|file>.json  what is known of it; its time is that of its last use
-//	refs/<hash of a source>.json          what a source held when it was fetched last
-//	temp/                                 what is not complete; emptied by New
+//	bases/<sha256>.<raw|qcow2|file>       a complete, read-only base
+//	bases/<sha256>.<raw|qcow2|file>.json  its metadata; the mtime is the time of last use
+//	refs/<hash of a source>.json          a source's content at its last fetch
+//	temp/                                 incomplete files; emptied by New
 type Store struct {
 	cfg    Config
 	keys   []minisign.PublicKey
 	client *http.Client
 
-	// mu guards what follows and names in bases/: it is held over a rename, a look or a
-	// removal there, never over what takes time.
+	// mu guards the following fields and the names in bases/. It is held for a rename, stat or
+	// removal, never for slow I/O.
 	mu      sync.Mutex
-	pins    map[string]int // by path of a base: how many have it from Ensure
+	pins    map[string]int // number of unreleased Ensure results, by path of the base
 	flights map[string]*flight
 }
 
-// New opens the store in cfg.Dir and removes what a crash left half.
+// New opens the store in cfg.Dir and removes incomplete files.
 func New(cfg Config) (*Store, error) {
 	if !filepath.IsAbs(cfg.Dir) {
 		return nil, problem.New(problem.Invalid, "images.dir", "%q is not an absolute path", cfg.Dir)
@@ -69,7 +69,7 @@ func New(cfg Config) (*Store, error) {
 		err = errors.Join(err, os.MkdirAll(s.path(dir), 0o711))
 	}
 	if err != nil {
-		return nil, fmt.Errorf("opening the store of images: %w", err)
+		return nil, fmt.Errorf("opening the image store: %w", err)
 	}
 	return s, nil
 }
@@ -78,9 +78,8 @@ func (s *Store) path(names ...string) string {
 	return filepath.Join(append([]string{s.cfg.Dir}, names...)...)
 }
 
-// Ensure gives the base of src; it fetches, checks and converts what is not there. Several
-// that want the same wait for one fetch. Until release is called the base stays even if
-// nothing links to it.
+// Ensure returns the base for src, fetching, validating and converting it if necessary. Concurrent
+// calls for the same source share one fetch. The base is not evicted until release is called.
 func (s *Store) Ensure(ctx context.Context, src Source, progress Progress) (base *Base, release func(), err error) {
 	if progress == nil {
 		progress = func(string) {}
@@ -105,12 +104,12 @@ func (s *Store) Ensure(ctx context.Context, src Source, progress Progress) (base
 	return base, release, nil
 }
 
-// wanted is a source of which it is known what it holds now.
-type wanted struct {
+// resolvedSource is a source with its current version.
+type resolvedSource struct {
 	Source
 	origin origin
-	// version is what the origin says of its content now; digest is that of the bytes, ""
-	// where only fetching tells.
+	// version is the origin's token for its current content. digest is the content's hash, or ""
+	// if only a fetch can determine it.
 	version, digest string
 	ref             string // name of its record in refs/
 }
@@ -120,24 +119,24 @@ type record struct {
 	Ref, Version, Digest string
 }
 
-func (s *Store) want(ctx context.Context, src Source, o origin, progress Progress) (*wanted, error) {
-	w := &wanted{Source: src, origin: o, ref: digestOf(o.String() + "\n" + src.Checksum + "\n" + src.Signature)[len("sha256:"):] + ".json"}
+func (s *Store) want(ctx context.Context, src Source, o origin, progress Progress) (*resolvedSource, error) {
+	w := &resolvedSource{Source: src, origin: o, ref: digestOf(o.String() + "\n" + src.Checksum + "\n" + src.Signature)[len("sha256:"):] + ".json"}
 	var known record
 	if b, err := os.ReadFile(s.path("refs", w.ref)); err == nil && json.Unmarshal(b, &known) != nil {
 		known = record{}
 	}
-	if strings.HasPrefix(src.Checksum, "sha256:") && !s.signed(o) {
+	if strings.HasPrefix(src.Checksum, "sha256:") && !s.needsSignature(o) {
 		w.digest = strings.ToLower(src.Checksum)
 		return w, nil
 	}
 	if src.Checksum != "" && known.Digest != "" {
-		w.digest = known.Digest // what has that checksum never changes
+		w.digest = known.Digest // content with a given checksum is immutable
 		return w, nil
 	}
 	version, err := o.version(ctx)
 	switch {
 	case problem.Is(err, problem.Unavailable) && known.Digest != "":
-		progress("cannot ask whether the image has changed: taking the copy that is here")
+		progress("cannot check whether the image has changed; using the cached copy")
 		w.digest = known.Digest
 		return w, nil
 	case err != nil:
@@ -147,13 +146,13 @@ func (s *Store) want(ctx context.Context, src Source, o origin, progress Progres
 	switch {
 	case known.Digest != "" && version != "" && known.Version == version:
 		w.digest = known.Digest
-	case strings.HasPrefix(version, "sha256:") && !s.signed(o):
+	case strings.HasPrefix(version, "sha256:") && !s.needsSignature(o):
 		w.digest = version
 	}
 	return w, nil
 }
 
-// variants are the endings of bases that a format may be stored as.
+// variants returns the file suffixes under which a format may be stored.
 func variants(format string) []string {
 	if format == string(diskimage.File) {
 		return []string{"file"}
@@ -161,7 +160,7 @@ func variants(format string) []string {
 	return []string{"qcow2", "raw"}
 }
 
-// find gives the base of a digest, pinned; nil where there is none.
+// find returns the pinned base for a digest, or nil.
 func (s *Store) find(digest, format string) (*Base, func(), error) {
 	for _, ending := range variants(format) {
 		path := s.path("bases", strings.TrimPrefix(digest, "sha256:")+"."+ending)
@@ -176,18 +175,18 @@ func (s *Store) find(digest, format string) (*Base, func(), error) {
 		}
 		if format != "" && format != "auto" && format != base.Source && ending != "file" && (format != "raw" || base.Source != "iso") {
 			release()
-			return nil, nil, problem.New(problem.Invalid, "image_format", "its content is %s, not %s", base.Source, format)
+			return nil, nil, problem.New(problem.Invalid, "image_format", "the image has format %s, not %s", base.Source, format)
 		}
 		now := time.Now()
 		if err := os.Chtimes(path+".json", now, now); err != nil {
-			s.cfg.Log.Warn("an image's last use is not remembered", "path", path, "error", err)
+			s.cfg.Log.Warn("cannot record the image's last use", "path", path, "error", err)
 		}
 		return base, release, nil
 	}
 	return nil, nil, nil
 }
 
-// readBase gives the base at path; nil where there is none.
+// readBase returns the base at path, or nil if there is none.
 func (s *Store) readBase(path string) (*Base, error) {
 	b, err := os.ReadFile(path + ".json")
 	if err == nil {
@@ -197,17 +196,17 @@ func (s *Store) readBase(path string) (*Base, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("reading the store of images: %w", err)
+		return nil, fmt.Errorf("reading the image store: %w", err)
 	}
 	base := &Base{}
 	if err := json.Unmarshal(b, base); err != nil {
-		return nil, nil //nolint:nilerr // what cannot be read is fetched anew
+		return nil, nil // an unreadable base is fetched again
 	}
 	base.Path = path
 	return base, nil
 }
 
-// pin keeps what is at path, or will be, from Tidy.
+// pin protects the present or future base at path from eviction.
 func (s *Store) pin(path string) (release func()) {
 	s.mu.Lock()
 	s.pins[path]++

@@ -287,15 +287,15 @@ func TestBrokenOff(t *testing.T) {
 	web := newSite(t, map[string][]byte{"/disk": b})
 	web.cut, web.cuts = 3*mib/2, 2
 	s := newStore(t, nil)
-	var words []string
-	base, release, err := s.Ensure(t.Context(), Source{Ref: web.URL + "/disk"}, func(w string) { words = append(words, w) })
+	var message []string
+	base, release, err := s.Ensure(t.Context(), Source{Ref: web.URL + "/disk"}, func(w string) { message = append(message, w) })
 	if err != nil {
 		t.Fatal(err)
 	}
 	release()
 	holds(t, base, b)
-	if web.gets != 3 || !strings.Contains(strings.Join(words, ";"), "trying again: it broke off after") {
-		t.Errorf("%d requests, %q", web.gets, words)
+	if web.gets != 3 || !strings.Contains(strings.Join(message, ";"), "trying again: it broke off after") {
+		t.Errorf("%d requests, %q", web.gets, message)
 	}
 	// A server that cannot go on in the middle.
 	web.bare, web.cuts = true, 1

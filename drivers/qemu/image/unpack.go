@@ -55,7 +55,7 @@ func (s *scratch) Write(p []byte) (int, error) {
 	}
 	if s.size > s.reserved {
 		s.reserved += step
-		if err := errors.Join(s.cancelled(), s.store.room(step)); err != nil {
+		if err := errors.Join(s.cancelled(), s.store.ensureSpace(step)); err != nil {
 			return 0, err
 		}
 	}

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// props are the properties of an object of QEMU's, in the order in which they are written.
-// A value is a string, a bool, an integer, or a list or props of these.
+// props are the ordered properties of a QEMU object. A value is a string, a bool, an integer, a
+// list or nested props.
 type props []prop
 
 type prop struct {
@@ -18,7 +18,7 @@ type prop struct {
 // with adds a property.
 func (p props) with(key string, value any) props { return append(p, prop{key, value}) }
 
-// when adds a property if yes.
+// when adds a property if the condition is true.
 func (p props) when(yes bool, key string, value any) props {
 	if !yes {
 		return p
@@ -49,7 +49,7 @@ func (p props) MarshalJSON() ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// marshal writes "<" and "&" as they are: people read the arguments.
+// marshal encodes JSON without escaping "<" and "&", to keep the arguments readable.
 func marshal(v any) ([]byte, error) {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
@@ -67,30 +67,30 @@ type builder struct {
 	out    Machine
 	board  board
 	bus    bus
-	// boot is the place of each device in the order of boot, by its id.
+	// boot maps device IDs to boot indexes.
 	boot map[string]int
-	// scsiDrives says that there is a controller for CD-ROM drives on SCSI.
+	// scsiDrives is set once the SCSI controller for CD-ROM drives exists.
 	scsiDrives bool
-	// part gets what is written, if it is not nil: see begin.
+	// part, if not nil, collects the output instead of Args; see begin.
 	part *Part
-	// err is the first of marshalling; there is none with what props may hold.
+	// err is the first marshalling error. Valid props never cause one.
 	err error
 }
 
-// flag adds "-name value"; value is the words joined by commas, of which each is "key" or
-// "key=value". A comma inside of one is doubled, as QEMU wants it.
-func (b *builder) flag(name string, words ...string) {
+// flag adds "-name value", where value joins the "key" or "key=value" items with commas. Commas
+// inside an item are doubled, which is QEMU's escaping.
+func (b *builder) flag(name string, items ...string) {
 	b.out.Args = append(b.out.Args, "-"+name)
-	if len(words) == 0 {
+	if len(items) == 0 {
 		return
 	}
-	for i, w := range words {
-		words[i] = strings.ReplaceAll(w, ",", ",,")
+	for i, w := range items {
+		items[i] = strings.ReplaceAll(w, ",", ",,")
 	}
-	b.out.Args = append(b.out.Args, strings.Join(words, ","))
+	b.out.Args = append(b.out.Args, strings.Join(items, ","))
 }
 
-// raw adds "-name value" as it is: for options of which QEMU takes the value as a whole.
+// raw adds "-name value" unescaped, for options whose value QEMU does not split.
 func (b *builder) raw(name, value string) { b.out.Args = append(b.out.Args, "-"+name, value) }
 
 func (b *builder) json(name string, p props) {
@@ -105,7 +105,7 @@ func (b *builder) json(name string, p props) {
 	b.raw(name, string(text))
 }
 
-// begin begins a part, which gets all that is written until its end.
+// begin starts a part, which collects all output until end.
 func (b *builder) begin(id string) { b.part = &Part{ID: id, Boot: b.boot[id], Node: -1} }
 
 func (b *builder) end() {

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// bootOrder gives the devices that are tried to boot from their places, from 1: those with
-// an order of their own, then the kinds in the config's order.
+// bootOrder assigns boot indexes, starting at 1: first to devices with an explicit order, then by
+// the config's order of device kinds.
 func bootOrder(in *Input) map[string]int {
 	type entry struct {
 		id    string

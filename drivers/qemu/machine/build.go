@@ -8,8 +8,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Build makes the machine. What cannot be is an Invalid problem that names the config's
-// field.
+// Build builds a VM's definition. An impossible config is an Invalid error that names the field.
 func Build(in Input) (*Machine, error) {
 	if err := check(&in); err != nil {
 		return nil, err
@@ -40,8 +39,8 @@ func Build(in Input) (*Machine, error) {
 	return &b.out, b.err
 }
 
-// write writes all arguments. Their order is the order in which QEMU makes the devices.
-func (b *builder) write(c *cpus, devices []passed) error {
+// write emits all arguments. QEMU creates the devices in this order.
+func (b *builder) write(c *cpus, devices []passthroughDevice) error {
 	pageKiB, err := planMemory(b.in, c.nodes)
 	if err != nil {
 		return err
@@ -56,7 +55,7 @@ func (b *builder) write(c *cpus, devices []passed) error {
 	b.boot = bootOrder(b.in)
 	b.iothreads()
 	used := func(node int) bool {
-		return slices.ContainsFunc(devices, func(d passed) bool { return d.node == node })
+		return slices.ContainsFunc(devices, func(d passthroughDevice) bool { return d.node == node })
 	}
 	steps := []func() error{
 		func() error { return b.bridgesFor(c, used) },
@@ -77,7 +76,7 @@ func (b *builder) write(c *cpus, devices []passed) error {
 // switches are the options without a value.
 var switches = []string{"no-user-config", "nodefaults", "no-shutdown", "S"}
 
-// base writes what every machine has.
+// base emits the options that every VM has.
 func (b *builder) base(c *cpus) {
 	b.out.Binary = b.in.Host.Guests[b.choice.Arch].Binary
 	b.out.Type, b.out.Accel = b.choice.Type, b.choice.Accel
@@ -89,7 +88,7 @@ func (b *builder) base(c *cpus) {
 	b.flag("msg", "timestamp=on")
 	b.flag("boot", "strict=on")
 	b.sandbox()
-	b.flag("machine", b.machineWords(c)...)
+	b.flag("machine", b.machineOptions(c)...)
 	if b.choice.Accel == "tcg" {
 		b.flag("accel", "tcg", fmt.Sprintf("tb-size=%d", b.in.Config.TranslationMiB()))
 	} else {
@@ -109,8 +108,8 @@ func (b *builder) base(c *cpus) {
 	}
 }
 
-// sandbox has the kernel refuse system calls that QEMU does not need. Becoming another
-// user is one of them, so that one that is to do it must be allowed to.
+// sandbox enables QEMU's seccomp filter. The filter must allow changing the user if QEMU is to
+// drop its privileges.
 func (b *builder) sandbox() {
 	privileges := "deny"
 	if b.in.RunAs != "" {
@@ -120,57 +119,57 @@ func (b *builder) sandbox() {
 	b.flag("sandbox", "on", "obsolete=deny", "elevateprivileges="+privileges, "spawn=deny", "resourcecontrol=deny")
 }
 
-func (b *builder) machineWords(c *cpus) []string {
-	words := []string{b.choice.Type, "dump-guest-core=off"}
+func (b *builder) machineOptions(c *cpus) []string {
+	items := []string{b.choice.Type, "dump-guest-core=off"}
 	if len(c.nodes) == 1 {
-		words = append(words, "memory-backend="+memoryID(0))
+		items = append(items, "memory-backend="+memoryID(0))
 	}
 	if b.board.arch == "arm64" {
 		gic := "3"
 		if b.choice.Accel == "kvm" {
 			gic = "host"
 		}
-		words = append(words, "gic-version="+gic)
+		items = append(items, "gic-version="+gic)
 	}
 	if b.choice.Firmware == "secure-boot" {
-		words = append(words, "smm=on")
+		items = append(items, "smm=on")
 	}
 	if b.choice.UEFI() {
-		words = append(words, "pflash0=firmware-code", "pflash1="+FirmwareVars)
+		items = append(items, "pflash0=firmware-code", "pflash1="+FirmwareVars)
 	}
-	return words
+	return items
 }
 
-// cpuModel is the config's, or all that there is.
-func cpuModel(asked string, c Choice, askThreads bool) string {
+// cpuModel returns the configured model, or by default one with all available features.
+func cpuModel(requested string, c Choice, askThreads bool) string {
 	switch {
-	case asked != "":
-		return asked
+	case requested != "":
+		return requested
 	case c.Accel == "kvm" && askThreads:
 		return "host,topoext=on"
 	case c.Accel == "kvm":
 		return "host"
 	case c.Arch == "arm64":
-		return "max,pauth-impdef=on" // the architecture's own signing of pointers is slow to emulate
+		return "max,pauth-impdef=on" // architected pointer authentication is slow to emulate
 	}
 	return "max"
 }
 
-// start writes what the machine starts from, and where its threads run.
+// start emits the firmware or kernel, and records the thread placement.
 func (b *builder) start(c *cpus) error {
 	switch b.choice.Firmware {
 	case "uefi", "secure-boot":
 		if b.in.Firmware.Code == "" || b.in.Firmware.Vars == "" {
-			return invalid("firmware", "the files of %q are missing", b.choice.Firmware)
+			return invalid("firmware", "the firmware files for %q are missing", b.choice.Firmware)
 		}
 		b.firmware()
 	case "none":
 		if b.choice.Arch == "amd64" {
-			b.raw("bios", "qboot.rom") // does no more than start the kernel
+			b.raw("bios", "qboot.rom") // minimal firmware that only starts the kernel
 		}
 	}
 	if b.in.Kernel == "" && (b.in.Initrd != "" || b.in.Config.GetCmdline() != "") {
-		return invalid("kernel", "an initrd and a command line go with a kernel")
+		return invalid("kernel", "an initrd or a command line requires a kernel")
 	}
 	if b.in.Kernel != "" {
 		b.raw("kernel", b.in.Kernel)
@@ -195,7 +194,7 @@ func (b *builder) start(c *cpus) error {
 	return nil
 }
 
-// spareCPUs are the vCPUs that can come while the machine runs.
+// spareCPUs records the vCPUs that can be hotplugged.
 func (b *builder) spareCPUs(c *cpus) {
 	model, _, _ := strings.Cut(c.model, ",")
 	nodes := c.coreNodes()
@@ -223,14 +222,14 @@ func (b *builder) firmware() {
 		b.blockdev(p.when(b.in.Firmware.Format == "qcow2", "backing", nil))
 	}
 	if b.choice.Firmware == "secure-boot" {
-		// Only code in system management mode, which is the firmware's, may write the variables.
+		// Only the firmware, in system management mode, may write the variables.
 		b.flag("global", "driver=cfi.pflash01", "property=secure", "value=on")
 		b.flag("global", "driver=ICH9-LPC", "property=disable_s3", "value=1")
 	}
 }
 
-// emulator is where QEMU's own threads run: on the shared CPUs, but for a machine with
-// cores of its own that wants them there.
+// emulator returns the CPUs for QEMU's own threads: the shared CPUs, unless the config places them
+// on the VM's exclusive cores.
 func (b *builder) emulator(firstPin string) string {
 	exclusive := slices.ContainsFunc(b.in.Grant.GetCells(), func(g *berthv1.CellGrant) bool { return g.GetCpus() != "" })
 	switch {

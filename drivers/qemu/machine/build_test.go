@@ -108,15 +108,15 @@ func TestRefusals(t *testing.T) {
 			continue
 		}
 		p := problem.From(err)
-		if p.Kind != problem.Invalid || p.Field != r.field || !strings.Contains(p.Reason, r.words) {
-			t.Errorf("%s: %v %q %q; want field %q and the words %q", name, p.Kind, p.Field, p.Reason, r.field, r.words)
+		if p.Kind != problem.Invalid || p.Field != r.field || !strings.Contains(p.Reason, r.items) {
+			t.Errorf("%s: %v %q %q; want field %q and the words %q", name, p.Kind, p.Field, p.Reason, r.field, r.items)
 		}
 	}
 }
 
 func TestNamesAreStable(t *testing.T) {
 	uuid := UUID("0f2c/web")
-	if uuid != UUID("0f2c/web") || uuid == UUID("0f2c/db") || !uuidWords.MatchString(uuid) {
+	if uuid != UUID("0f2c/web") || uuid == UUID("0f2c/db") || !uuidPattern.MatchString(uuid) {
 		t.Errorf("UUID %s", uuid)
 	}
 	mac := MAC(uuid, "a")

@@ -255,7 +255,7 @@ func passthrough(in *Input) {
 var refusals = map[string]struct {
 	change change
 	field  string
-	words  string
+	items  string
 }{
 	"no QEMU":     {func(in *Input) { in.Host.Guests = nil }, "config.arch", "no QEMU for amd64"},
 	"no machine":  {func(in *Input) { in.Config.Machine = "virt" }, "config.machine", "no machine of amd64"},

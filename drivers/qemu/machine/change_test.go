@@ -195,7 +195,7 @@ func noPlaceTwice(t *testing.T, m *Machine) {
 func TestChangesThatCannotBe(t *testing.T) {
 	for name, c := range map[string]struct {
 		before, after change
-		words         string
+		items         string
 	}{
 		"no room for CPUs":     {func(*Input) {}, func(in *Input) { in.Resources.CpuMilli = 3000 }, "can have 1 vCPUs while it runs, not 3"},
 		"memory in pieces":     {roomy, func(in *Input) { roomy(in); in.Resources.MemoryMib += 100 }, "by multiples of 128 MiB"},
@@ -209,8 +209,8 @@ func TestChangesThatCannotBe(t *testing.T) {
 				now.Parts = append(now.Parts, Part{ID: fmt.Sprint(dimmPrefix, i)})
 			}
 		}
-		if steps, err := Change(now, want); err == nil || !strings.Contains(problem.From(err).Reason, c.words) {
-			t.Errorf("%s: %v, want %q\n%s", name, err, c.words, stepsText(steps))
+		if steps, err := Change(now, want); err == nil || !strings.Contains(problem.From(err).Reason, c.items) {
+			t.Errorf("%s: %v, want %q\n%s", name, err, c.items, stepsText(steps))
 		}
 	}
 }

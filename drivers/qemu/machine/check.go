@@ -11,28 +11,28 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// Names become QEMU's ids, and a disk's its serial number in the guest.
+// Names become QEMU IDs. A disk's name is also its serial number in the guest.
 var (
-	nameWords = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
-	cpuWords  = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._+,=:-]*$`)
-	userWords = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._:-]*$`)
-	uuidWords = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
-	pciWords  = regexp.MustCompile(`^[0-9a-f]{4,8}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-7]$`)
+	namePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
+	cpuPattern  = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._+,=:-]*$`)
+	userPattern = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._:-]*$`)
+	uuidPattern = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
+	pciPattern  = regexp.MustCompile(`^[0-9a-f]{4,8}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-7]$`)
 )
 
-// check refuses what no machine can have.
+// check rejects input that is invalid for every machine type.
 func check(in *Input) error {
 	if in.Config == nil {
-		return problem.New(problem.Internal, "config", "the machine has no config")
+		return problem.New(problem.Internal, "config", "the VM has no config")
 	}
-	if !uuidWords.MatchString(in.UUID) {
-		return problem.New(problem.Internal, "", "%q is no UUID", in.UUID)
+	if !uuidPattern.MatchString(in.UUID) {
+		return problem.New(problem.Internal, "", "invalid UUID %q", in.UUID)
 	}
-	if in.RunAs != "" && !userWords.MatchString(in.RunAs) {
-		return problem.New(problem.Internal, "", "%q is no user", in.RunAs)
+	if in.RunAs != "" && !userPattern.MatchString(in.RunAs) {
+		return problem.New(problem.Internal, "", "invalid user %q", in.RunAs)
 	}
-	if model := in.Config.GetCpu().GetModel(); model != "" && (!cpuWords.MatchString(model) || model == "help") {
-		return invalid("cpu.model", "%q is no CPU model", model).WithRemedy(`it is as QEMU names them: "EPYC-v4,+svm"`)
+	if model := in.Config.GetCpu().GetModel(); model != "" && (!cpuPattern.MatchString(model) || model == "help") {
+		return invalid("cpu.model", "invalid CPU model %q", model).WithRemedy(`use QEMU's syntax, such as "EPYC-v4,+svm"`)
 	}
 	if err := checkPaths(in); err != nil {
 		return err
@@ -53,11 +53,11 @@ func checkDisks(in *Input) error {
 		}
 		for _, l := range append([]Layer{{d.Path, d.Format}}, d.Base...) {
 			if l.Format != "raw" && l.Format != "qcow2" {
-				return invalid(at+".format", "disk %q is made of %q; QEMU gets raw and qcow2 only", name, l.Format)
+				return invalid(at+".format", "disk %q has a layer of format %q; only raw and qcow2 are supported", name, l.Format)
 			}
 		}
 		if d.Format == "raw" && len(d.Base) > 0 {
-			return problem.New(problem.Internal, "config."+at, "disk %q is raw and has a base", name)
+			return problem.New(problem.Internal, "config."+at, "raw disk %q cannot have a backing image", name)
 		}
 	}
 	clear(seen)
@@ -79,7 +79,7 @@ func checkNics(in *Input) error {
 		}
 		if n.Config.GetMode() != "vf" {
 			if mac, err := net.ParseMAC(n.MAC); err != nil || len(mac) != 6 || mac[0]&1 != 0 {
-				return invalid(at+".mac", "%q is no address of an interface", n.MAC).WithRemedy(`it is as "52:54:00:12:34:56"`)
+				return invalid(at+".mac", "invalid MAC address %q", n.MAC).WithRemedy(`use the form "52:54:00:12:34:56"`)
 			}
 			continue
 		}
@@ -88,15 +88,15 @@ func checkNics(in *Input) error {
 			granted = granted || d.ID == n.VF
 		}
 		if !granted || functions[n.VF] {
-			return invalid(at+".mode", "there is no virtual function in the grant for interface %q", n.Config.GetName()).
-				WithRemedy(`ask for one more device "vf" in the task's resources`)
+			return invalid(at+".mode", "the grant has no virtual function for interface %q", n.Config.GetName()).
+				WithRemedy(`request one more device "vf" in the task's resources`)
 		}
 		functions[n.VF] = true
 	}
 	for _, d := range in.Devices {
 		for _, f := range append([]Function{{Address: d.Address}}, d.Group...) {
-			if f.Address != "" && !pciWords.MatchString(f.Address) {
-				return problem.New(problem.Internal, "", "%q is no PCI address", f.Address)
+			if f.Address != "" && !pciPattern.MatchString(f.Address) {
+				return problem.New(problem.Internal, "", "invalid PCI address %q", f.Address)
 			}
 		}
 	}
@@ -105,17 +105,17 @@ func checkNics(in *Input) error {
 
 func checkName(at, name string, longest int, seen map[string]bool) error {
 	switch {
-	case !nameWords.MatchString(name) || len(name) > longest:
-		return invalid(at+".name", "%q is no name", name).
-			WithRemedy("use at most %d letters, digits, dots, hyphens and underscores, the first a letter or digit", longest)
+	case !namePattern.MatchString(name) || len(name) > longest:
+		return invalid(at+".name", "invalid name %q", name).
+			WithRemedy("use at most %d letters, digits, dots, hyphens and underscores, starting with a letter or digit", longest)
 	case seen[name]:
-		return invalid(at+".name", "%q is there twice", name)
+		return invalid(at+".name", "duplicate name %q", name)
 	}
 	seen[name] = true
 	return nil
 }
 
-// checkPaths refuses what JSON or an argument cannot carry.
+// checkPaths rejects strings that JSON or a command-line argument cannot represent.
 func checkPaths(in *Input) error {
 	all := []string{
 		in.Name, in.SeedISO, in.Kernel, in.Initrd, in.Firmware.Code, in.Firmware.Vars, in.Config.GetCmdline(),
@@ -134,22 +134,21 @@ func checkPaths(in *Input) error {
 	}
 	for _, text := range all {
 		if !utf8.ValidString(text) || strings.ContainsRune(text, 0) {
-			return problem.New(problem.Invalid, "config", "%q cannot be given to QEMU: it is no valid text", text)
+			return problem.New(problem.Invalid, "config", "%q cannot be passed to QEMU: it is not valid text", text)
 		}
 	}
 	return nil
 }
 
-// UUID is the machine's of a task: stable over restarts.
+// UUID returns the UUID of a task's VM, which is stable across restarts.
 func UUID(taskID string) string {
 	h := sha256.Sum256([]byte("berth machine " + taskID))
-	h[6] = h[6]&0x0f | 0x80 // version 8: made as its maker likes
+	h[6] = h[6]&0x0f | 0x80 // version 8: custom
 	h[8] = h[8]&0x3f | 0x80
 	return fmt.Sprintf("%x-%x-%x-%x-%x", h[:4], h[4:6], h[6:8], h[8:10], h[10:16])
 }
 
-// MAC is the address of the interface of that name where the config has none: one that is
-// administered locally.
+// MAC returns the default, locally administered address of the named interface.
 func MAC(uuid, nic string) string {
 	h := sha256.Sum256([]byte("berth interface " + uuid + " " + nic))
 	return net.HardwareAddr(append([]byte{0x52}, h[:5]...)).String()

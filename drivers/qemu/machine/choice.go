@@ -8,9 +8,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Choice is what a config leaves open, decided.
+// Choice holds the resolved values of the settings that a config may leave to the host.
 type Choice struct {
-	// Arch is the guest's.
+	// Arch is the guest architecture.
 	Arch string
 	// Accel is "kvm" or "tcg".
 	Accel string
@@ -20,10 +20,11 @@ type Choice struct {
 	Firmware string
 }
 
-// UEFI says whether the machine starts from UEFI, and so needs Input.Firmware.
+// UEFI reports whether the VM boots with UEFI, and therefore needs Input.Firmware.
 func (c Choice) UEFI() bool { return c.Firmware == "uefi" || c.Firmware == "secure-boot" }
 
-// Choose decides what the config leaves to the host. direct says that a kernel is booted.
+// Choose resolves the settings that the config leaves to the host. direct selects direct kernel
+// boot.
 func Choose(config *berthv1.QemuConfig, host *Host, direct bool) (Choice, error) {
 	c := Choice{Arch: config.GetArch(), Kind: config.GetMachine(), Firmware: config.GetFirmware()}
 	if c.Arch == "" {
@@ -32,7 +33,7 @@ func Choose(config *berthv1.QemuConfig, host *Host, direct bool) (Choice, error)
 	guest, ok := host.Guests[c.Arch]
 	if !ok {
 		return c, invalid("arch", "the node has no QEMU for %s", c.Arch).
-			WithRemedy("install QEMU for %s on it, or constrain the job to nodes that have it", c.Arch)
+			WithRemedy("install QEMU for %s, or constrain the job to nodes that have it", c.Arch)
 	}
 	b, err := boardOf(c.Kind, c.Arch)
 	if err != nil {
@@ -40,7 +41,7 @@ func Choose(config *berthv1.QemuConfig, host *Host, direct bool) (Choice, error)
 	}
 	c.Kind = b.kind
 	if c.Type = guest.Machines[c.Kind]; c.Type == "" {
-		return c, invalid("machine", "the node's QEMU %s has no machine %q", guest.Version, c.Kind)
+		return c, invalid("machine", "QEMU %s on the node does not support machine type %q", guest.Version, c.Kind)
 	}
 	if err := c.chooseAccel(config.GetAccel(), host); err != nil {
 		return c, err
@@ -48,25 +49,25 @@ func Choose(config *berthv1.QemuConfig, host *Host, direct bool) (Choice, error)
 	return c, c.chooseFirmware(b, &guest, direct)
 }
 
-func (c *Choice) chooseAccel(asked string, host *Host) error {
+func (c *Choice) chooseAccel(requested string, host *Host) error {
 	why := ""
 	switch {
 	case c.Arch != host.Arch:
-		why = "the node is " + host.Arch + ", the guest " + c.Arch
+		why = "the node is " + host.Arch + " and the guest is " + c.Arch
 	case !host.KVM:
 		why = host.KVMReason
 		if why == "" {
-			why = "it was not found to work"
+			why = "the probe did not succeed"
 		}
 	}
 	switch {
-	case asked == "tcg" || why != "" && asked != "kvm":
+	case requested == "tcg" || why != "" && requested != "kvm":
 		c.Accel = "tcg"
 	case why == "":
 		c.Accel = "kvm"
 	default:
-		return invalid("accel", "kvm does not work here: %s", why).
-			WithRemedy(`accel = "auto" emulates where kvm does not work`)
+		return invalid("accel", "kvm is not usable on this node: %s", why).
+			WithRemedy(`set accel = "auto" to fall back to emulation`)
 	}
 	return nil
 }
@@ -79,40 +80,39 @@ func (c *Choice) chooseFirmware(b board, guest *Guest, direct bool) error {
 		}
 	}
 	if !slices.Contains(b.firmwares, c.Firmware) {
-		return invalid("firmware", "%q does not go with machine %s", c.Firmware, b.kind).
-			WithRemedy("it takes %s", strings.Join(b.firmwares, ", "))
+		return invalid("firmware", "firmware %q is not supported by machine type %s", c.Firmware, b.kind).
+			WithRemedy("use one of: %s", strings.Join(b.firmwares, ", "))
 	}
 	if c.Firmware == "none" && !direct {
-		return invalid("firmware", "without firmware a kernel is needed").WithRemedy("set kernel, or another firmware")
+		return invalid("firmware", "booting without firmware requires a kernel").WithRemedy("set kernel, or choose another firmware")
 	}
 	if _, ok := guest.Firmware[c.Firmware]; c.UEFI() && !ok {
-		return invalid("firmware", "the node has no files for %q", c.Firmware).
-			WithRemedy("install ovmf or qemu-efi-aarch64 on it, or constrain the job to nodes that have it")
+		return invalid("firmware", "firmware %q is not installed on the node", c.Firmware).
+			WithRemedy("install ovmf or qemu-efi-aarch64, or constrain the job to nodes that have it")
 	}
 	return nil
 }
 
-// board is what can be done with a kind of machine.
+// board describes the features of a machine type.
 type board struct {
 	kind, arch string
-	// root is the bus that devices sit on; "": virtio-mmio, without PCI.
+	// root is the root PCI bus; empty for virtio-mmio.
 	root string
-	// ports says that devices are plugged into PCIe ports.
+	// ports means that devices attach to PCIe root ports.
 	ports bool
-	// firstSlot and lastSlot are the free ones of root.
+	// firstSlot and lastSlot delimit the free slots of root.
 	firstSlot, lastSlot int
-	// cdroms is how many CD-ROM drives there can be, cdromBus what they are on by default.
+	// cdroms is the maximum number of CD-ROM drives, and cdromBus is their default bus.
 	cdroms   int
 	cdromBus string
-	// maxVCPUs is the most that it can have.
 	maxVCPUs int
-	// firmwares are those that it can start from; firmware is the default.
+	// firmwares lists the supported firmware; firmware is the default.
 	firmwares []string
 	firmware  string
-	// numa, moreCPUs and moreMemory say whether it can have several NUMA nodes, and
-	// more vCPUs and memory while it runs.
+	// numa, moreCPUs and moreMemory report support for several NUMA nodes, vCPU hotplug and memory
+	// hotplug.
 	numa, moreCPUs, moreMemory bool
-	// panic is the device by which a guest reports a panic; "": none.
+	// panic is the pvpanic device, if any.
 	panic string
 }
 
@@ -141,20 +141,20 @@ var boards = []board{
 	},
 }
 
-// boardOf finds the board; the first of an architecture is its default.
+// boardOf looks up a board. The first one of an architecture is its default.
 func boardOf(kind, arch string) (board, error) {
 	for _, b := range boards {
 		if b.arch == arch && (kind == "" || b.kind == kind) {
 			return b, nil
 		}
 	}
-	return board{}, invalid("machine", "%q is no machine of %s", kind, arch).
+	return board{}, invalid("machine", "unknown machine type %q for %s", kind, arch).
 		WithRemedy("amd64 has q35, pc and microvm; arm64 has virt")
 }
 
 func (b *board) microvm() bool { return b.root == "" }
 
-// virtio is the name of a virtio device on this board.
+// virtio returns the name of a virtio device on this board.
 func (b *board) virtio(kind string) string {
 	if b.microvm() {
 		return "virtio-" + kind + "-device"
@@ -162,7 +162,7 @@ func (b *board) virtio(kind string) string {
 	return "virtio-" + kind + "-pci"
 }
 
-// invalid is a problem of the config's field.
+// invalid returns an Invalid error for a config field.
 func invalid(field, format string, args ...any) *problem.Error {
 	return problem.New(problem.Invalid, "config."+field, format, args...)
 }

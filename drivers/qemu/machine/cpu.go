@@ -9,22 +9,21 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// node is a NUMA node of the guest, and the cells of the host that it lies in.
+// node is a guest NUMA node and the host NUMA cells that back it.
 type node struct {
 	cells []uint32
-	// pins has an entry for each vCPU that it starts with.
-	pins []string
-	// memoryMiB is the guest's memory in it.
+	// pins has the CPU affinity of each initial vCPU.
+	pins      []string
 	memoryMiB uint64
 }
 
 // cpus are the vCPUs and their topology.
 type cpus struct {
 	nodes []node
-	// count is what the machine starts with, max what it can have.
+	// count is the initial number of vCPUs, and max the limit for hotplug.
 	count, max              int
 	sockets, cores, threads int
-	// model is as QEMU names it, with what it has more or less.
+	// model is QEMU's CPU model, with added and removed features.
 	model string
 }
 
@@ -35,13 +34,13 @@ func planCPUs(in *Input, b *board) (*cpus, error) {
 	if err != nil {
 		return nil, err
 	}
-	asked := int(in.Config.GetCpu().GetCount())
+	requested := int(in.Config.GetCpu().GetCount())
 	switch {
-	case exclusive && asked != 0 && asked != c.count:
-		return nil, invalid("cpu.count", "is %d, but the task was granted %d exclusive CPUs", asked, c.count).
-			WithRemedy("leave it out: with exclusive cores there is a vCPU for each CPU of the grant")
+	case exclusive && requested != 0 && requested != c.count:
+		return nil, invalid("cpu.count", "is %d, but the task was granted %d exclusive CPUs", requested, c.count).
+			WithRemedy("omit it: with exclusive cores the VM has one vCPU per granted CPU")
 	case !exclusive:
-		if c.count = asked; asked == 0 {
+		if c.count = requested; requested == 0 {
 			c.count = max(1, (int(in.Resources.GetCpuMilli())+999)/1000)
 		}
 		if err := c.spread(in); err != nil {
@@ -54,7 +53,7 @@ func planCPUs(in *Input, b *board) (*cpus, error) {
 	return c, c.divide(in.Config.GetCpu())
 }
 
-// nodesOf gives a node for each cell that anything was granted in, or one over all.
+// nodesOf returns a node for each cell in the grant, or one node that spans all cells.
 func nodesOf(in *Input, b *board) []node {
 	var each []node
 	var all node
@@ -66,20 +65,20 @@ func nodesOf(in *Input, b *board) []node {
 		each = append(each, node{cells: []uint32{g.GetCell()}})
 	}
 	memory := in.Config.GetMemory()
-	if len(each) > 1 && b.numa && (memory == nil || yes(memory.Numa)) {
+	if len(each) > 1 && b.numa && (memory == nil || defaultTrue(memory.Numa)) {
 		return each
 	}
 	return []node{all}
 }
 
-// nodeOf finds the node of a cell; -1: none.
+// nodeOf returns the index of a cell's node, or -1.
 func (c *cpus) nodeOf(cell uint32) int {
 	return slices.IndexFunc(c.nodes, func(n node) bool { return slices.Contains(n.cells, cell) })
 }
 
-// pinExclusive gives each granted CPU a vCPU, core by core.
+// pinExclusive assigns a vCPU to each granted CPU, core by core.
 func (c *cpus) pinExclusive(in *Input) (bool, error) {
-	same := -1 // granted threads of each core; 0: they differ
+	same := -1 // granted threads per core; 0 if they differ
 	for _, g := range in.Grant.GetCells() {
 		set, err := topology.ParseCPUSet(g.GetCpus())
 		if err != nil {
@@ -105,8 +104,8 @@ func (c *cpus) pinExclusive(in *Input) (bool, error) {
 	return c.count > 0, nil
 }
 
-// coresOf are the granted CPUs of a cell by their physical cores. What is in no core that
-// is known is a core of its own.
+// coresOf groups a cell's granted CPUs by physical core. A CPU of an unknown core counts as its
+// own core.
 func coresOf(cells []*berthv1.Cell, id uint32, granted topology.CPUSet) (cores [][]int) {
 	rest := granted.Clone()
 	for _, cell := range cells {
@@ -130,8 +129,8 @@ func coresOf(cells []*berthv1.Cell, id uint32, granted topology.CPUSet) (cores [
 	return cores
 }
 
-// spread deals vCPUs without cores of their own over the nodes; each runs on the shared
-// CPUs of its cell, near the memory.
+// spread distributes unpinned vCPUs over the nodes. Each runs on the shared CPUs of its cell,
+// close to its memory.
 func (c *cpus) spread(in *Input) error {
 	shared, err := topology.ParseCPUSet(in.SharedCPUs)
 	if err != nil {
@@ -167,23 +166,23 @@ func sharedOf(cells []*berthv1.Cell, at *node, shared topology.CPUSet, several b
 
 func (c *cpus) bound(config *berthv1.QemuCpu, b *board) error {
 	c.max = c.count
-	if asked := int(config.GetMax()); asked != 0 {
-		if asked < c.count {
-			return invalid("cpu.max", "is %d, but the machine starts with %d vCPUs", asked, c.count)
+	if requested := int(config.GetMax()); requested != 0 {
+		if requested < c.count {
+			return invalid("cpu.max", "is %d, but the VM starts with %d vCPUs", requested, c.count)
 		}
-		c.max = asked
+		c.max = requested
 	}
 	if c.max > c.count && !b.moreCPUs {
-		return invalid("cpu.max", "a machine %s cannot get more vCPUs while it runs", b.kind)
+		return invalid("cpu.max", "machine type %s does not support vCPU hotplug", b.kind)
 	}
 	if c.max > b.maxVCPUs {
-		return invalid("cpu.max", "%d vCPUs are more than the %d that a machine %s can have", c.max, b.maxVCPUs, b.kind)
+		return invalid("cpu.max", "%d vCPUs exceed the limit of %d for machine type %s", c.max, b.maxVCPUs, b.kind)
 	}
 	return nil
 }
 
-// divide finds sockets and cores: a socket lies in one node, and where the config does not
-// say it, a socket is as large as it can be.
+// divide computes sockets and cores. By default, sockets are as large as possible without spanning
+// nodes.
 func (c *cpus) divide(config *berthv1.QemuCpu) error {
 	if t := int(config.GetThreads()); t != 0 {
 		c.threads = t

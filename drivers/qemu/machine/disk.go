@@ -6,16 +6,17 @@ import (
 )
 
 const (
-	// disksOfController is how many disks a SATA or SCSI controller takes.
+	// The maximum number of disks per SATA and SCSI controller.
 	sataDisks, scsiDisks = 6, 255
-	// longestSerial is NVMe's and virtio's bound; a disk's name is its serial number.
+	// longestSerial is the serial number limit of NVMe and virtio. A disk's name is its serial
+	// number.
 	longestSerial = 20
 	// The qcow2 L2 caches of a disk and its base image must fit into the 8 MiB that are reserved
 	// per disk. QEMU's default is up to 32 MiB each.
 	l2CacheBytes, baseL2CacheBytes = 5 << 20, 2 << 20
 )
 
-// disks writes the disks, and the controllers of those that need one.
+// disks emits the disks and their controllers.
 func (b *builder) disks() error {
 	sata, scsi := 0, 0
 	for i := range b.in.Disks {
@@ -50,10 +51,12 @@ func (b *builder) disks() error {
 	return nil
 }
 
-// scsiBus is the bus of the controller scsi0, which is a part: it can come with its first disk.
+// scsiBus is the bus of controller scsi0, which is a part, so that it can be hotplugged with its
+// first disk.
 const scsiBus = "scsi0.0"
 
-// controller writes the one that a disk is the first of; sata and scsi are how many there are.
+// controller emits a controller for the disk that is its first. sata and scsi count the disks so
+// far.
 func (b *builder) controller(bus string, sata, scsi int) error {
 	switch {
 	case bus == "sata" && sata%sataDisks == 0 && !b.board.microvm():
@@ -66,7 +69,7 @@ func (b *builder) controller(bus string, sata, scsi int) error {
 	return nil
 }
 
-// sataID is the id of the n-th disk's controller.
+// sataID returns the ID of the n-th SATA disk's controller.
 func sataID(n int) string { return fmt.Sprintf("sata%d", n/sataDisks) }
 
 func (b *builder) nvme(d *Disk, p props, i int) error {
@@ -89,7 +92,7 @@ func (b *builder) sata(d *Disk, p props, n, i int) error {
 
 func (b *builder) scsi(d *Disk, p props, n, i int) error {
 	if n >= scsiDisks {
-		return invalid(fmt.Sprintf("disk[%d].bus", i), "a machine has at most %d disks on the bus scsi", scsiDisks)
+		return invalid(fmt.Sprintf("disk[%d].bus", i), "a VM can have at most %d disks on the scsi bus", scsiDisks)
 	}
 	p = append(props{{"driver", "scsi-hd"}}, p...).with("serial", d.Config.GetName()).with("device_id", d.Config.GetName()).
 		with("rotation_rate", 1)
@@ -101,17 +104,17 @@ func (b *builder) scsi(d *Disk, p props, n, i int) error {
 func (b *builder) wrongBus(d *Disk, i int, bus string) error {
 	at := fmt.Sprintf("disk[%d].bus", i)
 	if d.Config.GetReadOnly() {
-		return invalid(at, "disk %q is read-only: not on the bus %s", d.Config.GetName(), bus).WithRemedy("use virtio or scsi")
+		return invalid(at, "read-only disk %q is not supported on the %s bus", d.Config.GetName(), bus).WithRemedy("use virtio or scsi")
 	}
-	return invalid(at, "a machine %s has no bus %s", b.board.kind, bus).WithRemedy("use virtio or scsi")
+	return invalid(at, "machine type %s has no %s bus", b.board.kind, bus).WithRemedy("use virtio or scsi")
 }
 
-// blockProps adds what all disks but NVMe have.
+// blockProps adds the properties of all disks except NVMe.
 func (b *builder) blockProps(d *Disk, p props) props {
 	return p.when(d.Config.GetCache() == "writethrough", "write-cache", "off")
 }
 
-// iothread has one of the I/O threads do the device's work, in turns.
+// iothread assigns the device to an I/O thread, round-robin.
 func (b *builder) iothread(p props, i int) props {
 	n := len(b.out.IOThreads)
 	if n == 0 {
@@ -128,7 +131,7 @@ func (b *builder) iothreads() {
 	}
 }
 
-// diskNodes writes the disk's block nodes, from the file up: file, format, limit.
+// diskNodes emits a disk's block nodes from the bottom up: file, format, throttle.
 func (b *builder) diskNodes(d *Disk) {
 	id := DiskID(d.Config.GetName())
 	discard := "unmap"
@@ -149,17 +152,17 @@ func (b *builder) diskNodes(d *Disk) {
 		image = image.with("l2-cache-size", l2CacheBytes).with("backing", layers(d.Base))
 	}
 	b.blockdev(image)
-	// 0 is no bound.
+	// Zero means unlimited.
 	limits := props{{"iops-total", d.Config.GetIops()}, {"bps-total", d.Config.GetBandwidthMib() << 20}}
 	b.object(props{{"qom-type", "throttle-group"}, {"id", NodeOf(id)}, {"limits", limits}})
-	// What this node does not allow itself never reaches those below: writing, discarding.
+	// Writes and discards reach the lower nodes only if this node allows them.
 	b.blockdev(props{
 		{"node-name", NodeOf(id)}, {"driver", "throttle"}, {"read-only", d.Config.GetReadOnly()}, {"discard", discard}, {"throttle-group", NodeOf(id)}, {"file", id},
 	})
 }
 
-// layers is the chain of backing images, down to nil: then there is none, whatever an
-// image's header says.
+// layers returns the backing chain. It ends in an explicit null, which overrides any backing file
+// in an image's header.
 func layers(base []Layer) any {
 	if len(base) == 0 {
 		return nil
@@ -177,8 +180,7 @@ func readOnly(l Layer) props {
 	}}}
 }
 
-// cacheOf is how the host caches the disk; that a guest's writes pass through is its
-// device's affair ("writethrough").
+// cacheOf returns the host cache options. Write-through is a property of the device instead.
 func cacheOf(d *Disk) props {
 	mode := d.Config.GetCache()
 	return props{
@@ -187,19 +189,19 @@ func cacheOf(d *Disk) props {
 	}
 }
 
-// cdroms writes the drives.
+// cdroms emits the CD-ROM drives.
 func (b *builder) cdroms() error {
 	n, most := len(b.in.Cdroms), b.board.cdroms
 	if b.seedOnCD() {
 		n++
 	}
 	if n > most {
-		return invalid("cdrom", "a machine %s has at most %d CD-ROM drives", b.board.kind, most)
+		return invalid("cdrom", "machine type %s supports at most %d CD-ROM drives", b.board.kind, most)
 	}
 	for i, d := range b.in.Cdroms {
 		bus := cmp.Or(d.Config.GetBus(), b.board.cdromBus)
 		if bus == "sata" && b.board.cdromBus != "sata" {
-			return invalid(fmt.Sprintf("cdrom[%d].bus", i), "a machine %s has no bus sata", b.board.kind).WithRemedy("use scsi")
+			return invalid(fmt.Sprintf("cdrom[%d].bus", i), "machine type %s has no sata bus", b.board.kind).WithRemedy("use scsi")
 		}
 		if bus == "scsi" {
 			if err := b.scsiController(); err != nil {
@@ -211,12 +213,12 @@ func (b *builder) cdroms() error {
 	return b.seed()
 }
 
-// seedID is the id of what cloud-init reads.
+// seedID is the device ID of the cloud-init seed.
 const seedID = "seed"
 
-// seedOnCD says that cloud-init's medium lies in a drive: in a guest whose own disk is on
-// SATA, for that may have no driver for virtio. Others may have none for SATA (Debian's cloud
-// kernel), and cloud-init finds its medium by its label, on whatever disk it is.
+// seedOnCD reports whether the seed is attached as a CD-ROM. That is the case if the guest's own
+// disk is on SATA, because it may lack virtio drivers. Other guests may lack SATA drivers
+// (Debian's cloud kernel), and cloud-init finds the seed by its label on any disk.
 func (b *builder) seedOnCD() bool {
 	return b.in.SeedISO != "" && len(b.in.Disks) > 0 && b.in.Disks[0].Config.GetBus() == "sata"
 }
@@ -233,7 +235,7 @@ func (b *builder) seed() error {
 	return b.plugged(props{{"driver", b.board.virtio("blk")}, {"id", seedID}, {"drive", seedID}, {"serial", seedID}}, -1)
 }
 
-// scsiController writes the one for drives, once.
+// scsiController emits the controller for CD-ROM drives, once.
 func (b *builder) scsiController() error {
 	if b.scsiDrives {
 		return nil
@@ -242,7 +244,7 @@ func (b *builder) scsiController() error {
 	return b.plugged(props{{"driver", b.board.virtio("scsi")}, {"id", "scsicd"}}, -1)
 }
 
-// cdrom writes the n-th drive.
+// cdrom emits the n-th drive.
 func (b *builder) cdrom(id, path, bus string, n int) {
 	b.begin(id)
 	defer b.end()

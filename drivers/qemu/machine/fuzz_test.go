@@ -69,7 +69,7 @@ func sameOptions(t *testing.T, want, got []string) {
 				t.Errorf("%s has the keys %s, want %s", got[i], b, a)
 			}
 		case option && !slices.Contains([]string{"-cpu", "-append", "-kernel", "-initrd"}, want[i-1]):
-			if a, b := words(want[i]), words(got[i]); a != b {
+			if a, b := items(want[i]), items(got[i]); a != b {
 				t.Errorf("%s %q has %d words, want %d", want[i-1], got[i], b, a)
 			}
 		}
@@ -97,5 +97,5 @@ func keysOf(t *testing.T, text string) string {
 	return walk(v)
 }
 
-// words counts the words that QEMU sees: a doubled comma is one comma of a word.
-func words(value string) int { return strings.Count(strings.ReplaceAll(value, ",,", ""), ",") + 1 }
+// items counts the words that QEMU sees: a doubled comma is one comma of a word.
+func items(value string) int { return strings.Count(strings.ReplaceAll(value, ",,", ""), ",") + 1 }

@@ -2,59 +2,58 @@ package machine
 
 import berthv1 "github.com/berthd/berth/proto/berth/v1"
 
-// Input is everything that is known of a machine before it is started.
+// Input is everything needed to build a VM's definition.
 type Input struct {
-	// Name is for people ("web[0]"); it is in QEMU's process title.
+	// Name is a human-readable name such as "web[0]". It appears in QEMU's process title.
 	Name string
-	// UUID is the machine's; see UUID.
+	// UUID identifies the VM; see the function UUID.
 	UUID string
-	// Type is the versioned machine type of a machine that comes from another host while it
-	// runs; "": the newest of its kind.
+	// Type is the versioned machine type of a migrating VM; empty selects the newest version.
 	Type string
-	// Config is decoded and with its defaults (drivers/config).
+	// Config is the decoded config with defaults applied (drivers/config).
 	Config    *berthv1.QemuConfig
 	Resources *berthv1.Resources
 	Grant     *berthv1.TaskGrant
-	// SharedCPUs are the node's shared CPUs in list format; "": all.
+	// SharedCPUs is the list of the node's shared CPUs; empty means all.
 	SharedCPUs string
-	// Cells are the node's, ascending; empty: it is one, and memory is bound nowhere.
+	// Cells are the node's NUMA cells in ascending order. If it is empty, memory is not bound.
 	Cells []*berthv1.Cell
 	Host  Host
-	// Disks and Cdroms are made already, in the config's order. A disk "root" comes first.
+	// Disks and Cdroms exist already, and are in config order with any "root" disk first.
 	Disks  []Disk
 	Cdroms []Cdrom
-	// SeedISO is the medium that cloud-init reads, an ISO 9660; "": none.
+	// SeedISO is the path of the cloud-init seed, an ISO 9660 image, if any.
 	SeedISO string
-	// Kernel and Initrd are files; "": none.
+	// Kernel and Initrd are paths, or empty.
 	Kernel, Initrd string
-	// Firmware is what UEFI starts from; unset with another firmware.
+	// Firmware holds the UEFI files. It is unset for other firmware.
 	Firmware Firmware
 	// Nics are in the config's order.
 	Nics []Nic
-	// Ports lead from the host to the first interface in mode "user".
+	// Ports are forwarded from the host to the first interface in mode "user".
 	Ports []*berthv1.PortGrant
-	// Devices are those of the grant, in its order.
+	// Devices are the granted devices, in the grant's order.
 	Devices []Device
-	// RunAs is the user ("name", or "uid:gid") that QEMU becomes when it has opened
-	// everything; "": it stays who starts it.
+	// RunAs is the user ("name" or "uid:gid") that QEMU switches to after opening its files. If it
+	// is empty, QEMU keeps the caller's user.
 	RunAs string
 }
 
-// Host is what the host's QEMU can do.
+// Host describes the capabilities of the host's QEMU installation.
 type Host struct {
-	// Arch is the host's, a GOARCH name.
+	// Arch is the host's architecture as a GOARCH name.
 	Arch string
-	// KVM says that it works for guests of the host's architecture; otherwise
-	// KVMReason says why not.
+	// KVM reports whether KVM works for guests of the host's architecture. If not, KVMReason
+	// explains why.
 	KVM       bool
 	KVMReason string
-	// AMD says that its CPUs are AMD's, which show their threads to a guest only when asked.
+	// AMD reports whether the host has AMD CPUs, which expose SMT to a guest only on request.
 	AMD bool
-	// Guests are the architectures that there is a QEMU for.
+	// Guests holds the installed QEMU for each guest architecture.
 	Guests map[string]Guest
-	// NetworkROMs says that interfaces have a program to boot from a network.
+	// NetworkROMs reports whether the option ROMs for network boot are installed.
 	NetworkROMs bool
-	// TPM says that swtpm is there.
+	// TPM reports whether swtpm is installed.
 	TPM bool
 }
 
@@ -62,72 +61,71 @@ type Host struct {
 type Guest struct {
 	// Binary is the program's path or name.
 	Binary string
-	// Version is QEMU's: "7.2.22".
+	// Version is QEMU's version, such as "7.2.22".
 	Version string
 	// Machines are the newest versioned types by kind: "q35" is "pc-q35-7.2".
 	Machines map[string]string
-	// Firmware are the kinds that there are files for: "uefi", "secure-boot".
+	// Firmware holds the installed builds by kind: "uefi", "secure-boot".
 	Firmware map[string]Firmware
 }
 
-// Firmware is a pair of files of UEFI.
+// Firmware is a pair of UEFI files.
 type Firmware struct {
-	// Code is read-only; Vars are the machine's own (in Host: what they are copied from).
+	// Code is read-only. Vars is the VM's variable store or, in Host, its template.
 	Code, Vars string
 	// Format is "raw" or "qcow2".
 	Format string
 }
 
-// Disk is a disk that has been made.
+// Disk is an existing disk.
 type Disk struct {
-	// Config is its block; the name "root" may have none of its own but the name.
+	// Config is the disk's block. For an implicit "root" disk it holds only the name.
 	Config *berthv1.QemuDisk
-	// Path and Format are those of its image.
+	// Path and Format describe the image.
 	Path, Format string
-	// Base is what a linked clone is an overlay over, and that over the next: the whole
-	// chain below Path, nearest first.
+	// Base is the complete backing chain of a linked clone, nearest first.
 	Base []Layer
-	// Buffered says that its file system cannot do direct I/O (tmpfs).
+	// Buffered means that the file system does not support direct I/O (tmpfs).
 	Buffered bool
 }
 
 // Layer is a read-only image.
 type Layer struct{ Path, Format string }
 
-// Cdrom is a drive, and the medium that lies in it.
+// Cdrom is a CD-ROM drive and its medium.
 type Cdrom struct {
 	Config *berthv1.QemuCdrom
-	// Path is a raw image; "": no medium.
+	// Path is a raw image, or empty for an empty drive.
 	Path string
 }
 
-// Nic is an interface whose other end exists.
+// Nic is a network interface whose host side exists.
 type Nic struct {
 	Config *berthv1.QemuNic
 	// MAC is resolved; see MAC.
 	MAC string
-	// Tap is the tap's name, for QEMU to open; or TapFDs are its queues, and VhostFDs as
-	// many of /dev/vhost-net, as numbers in QEMU. Mode "bridge".
+	// In mode "bridge", either Tap names the tap for QEMU to open, or TapFDs and VhostFDs are
+	// QEMU's descriptors for the tap and /dev/vhost-net, one per queue.
 	Tap      string
 	TapFDs   []int
 	VhostFDs []int
-	// Vhost has the kernel move packets; with Tap.
+	// Vhost enables vhost-net for Tap.
 	Vhost bool
-	// VF is the granted function's id among Input.Devices. Mode "vf".
+	// VF is the ID of a function in Input.Devices, in mode "vf".
 	VF string
 }
 
-// Device is a granted device, and what the host knows of it.
+// Device is a granted device with its host details.
 type Device struct {
-	// ID is the grant's.
+	// ID is the device's ID in the grant.
 	ID string
 	// Kind is "gpu", "vf" and so on.
 	Kind string
 	// Address is its PCI address: "0000:41:00.0".
 	Address string
-	// Cell is the cell that it is attached to; -1: not known.
+	// Cell is the device's NUMA cell, or -1 if unknown.
 	Cell int
-	// Group are all functions of its IOMMU group, itself too.
+	// Group lists all functions in the device's IOMMU group, including the device.
 	Group []Function
 }
 
@@ -136,6 +134,6 @@ type Function struct {
 	Address string
 	// Class is as in sysfs: "0x030000".
 	Class string
-	// Words are for people: the vendor and device numbers, or a name.
+	// Words is a human-readable description: the vendor and device IDs, or a name.
 	Words string
 }

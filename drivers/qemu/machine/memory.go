@@ -8,18 +8,18 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// memorySlots is how many times memory can be added while a machine runs.
+// memorySlots is the number of DIMMs that can be hotplugged.
 const memorySlots = 16
 
-// planMemory divides the guest's memory over the nodes and says with which size of pages,
-// in KiB; 0: ordinary ones.
+// planMemory divides the guest's memory among the nodes. It returns the hugepage size in KiB, or 0
+// for normal pages.
 func planMemory(in *Input, nodes []node) (pageKiB uint64, err error) {
 	for _, h := range in.Resources.GetHugepages() {
 		if h.GetCount() == 0 {
 			continue
 		}
 		if pageKiB != 0 && pageKiB != h.GetSizeKib() {
-			return 0, invalid("memory", "the task asks for hugepages of several sizes; a machine's memory has one")
+			return 0, invalid("memory", "the task requests several hugepage sizes, but a VM can use only one")
 		}
 		pageKiB = h.GetSizeKib()
 	}
@@ -38,7 +38,7 @@ func planHugepages(in *Input, nodes []node, pageKiB uint64) error {
 			}
 			kib := h.GetCount() * pageKiB
 			if kib%1024 != 0 {
-				return invalid("memory", "%d hugepages of %d KiB are not whole MiB", h.GetCount(), pageKiB)
+				return invalid("memory", "%d hugepages of %d KiB are not a whole number of MiB", h.GetCount(), pageKiB)
 			}
 			i := slices.IndexFunc(nodes, func(n node) bool { return slices.Contains(n.cells, g.GetCell()) })
 			nodes[i].memoryMiB += kib / 1024
@@ -47,8 +47,7 @@ func planHugepages(in *Input, nodes []node, pageKiB uint64) error {
 	return nil
 }
 
-// planOrdinary divides the memory as the grant is divided, whose cells have QEMU's own
-// memory in them too.
+// planOrdinary divides the memory in proportion to the grant, which also includes QEMU's overhead.
 func planOrdinary(in *Input, nodes []node) {
 	whole := in.Resources.GetMemoryMib()
 	var granted, left uint64 = 0, whole
@@ -68,26 +67,26 @@ func planOrdinary(in *Input, nodes []node) {
 		nodes[i].memoryMiB = whole * parts[i] / granted
 		left -= nodes[i].memoryMiB
 	}
-	// What rounding has left goes where most is.
+	// The rounding remainder goes to the largest node.
 	most := slices.Index(parts, slices.Max(parts))
 	nodes[most].memoryMiB += left
 }
 
-// memory writes the memory and the nodes.
+// memory emits the memory and the NUMA nodes.
 func (b *builder) memory(c *cpus, pageKiB uint64) error {
 	for _, n := range c.nodes {
 		b.out.MemoryMiB += n.memoryMiB
 	}
 	if b.out.MemoryMiB == 0 {
-		return invalid("memory", "the machine has no memory").WithRemedy("set the task's memory, or hugepages")
+		return invalid("memory", "the VM has no memory").WithRemedy("set the task's memory, or hugepages")
 	}
 	size := []string{fmt.Sprintf("%dM", b.out.MemoryMiB)}
 	if most := b.in.Config.GetMemory().GetMaxMib(); most != 0 {
 		switch {
 		case most < b.out.MemoryMiB:
-			return invalid("memory.max", "is %d MiB, but the machine starts with %d MiB", most, b.out.MemoryMiB)
+			return invalid("memory.max", "is %d MiB, but the VM starts with %d MiB", most, b.out.MemoryMiB)
 		case most > b.out.MemoryMiB && !b.board.moreMemory:
-			return invalid("memory.max", "a machine %s cannot get more memory while it runs", b.board.kind)
+			return invalid("memory.max", "machine type %s does not support memory hotplug", b.board.kind)
 		case most > b.out.MemoryMiB:
 			size = append(size, fmt.Sprintf("slots=%d", memorySlots), fmt.Sprintf("maxmem=%dM", most))
 		}
@@ -110,7 +109,7 @@ func (b *builder) memory(c *cpus, pageKiB uint64) error {
 	return nil
 }
 
-// backend is what the guest's memory in a node is made of: of its cells of the host.
+// backend returns the memory backend of a node, bound to its host cells.
 func (b *builder) backend(n node, pageKiB uint64) props {
 	shared := b.in.Config.GetMemory().GetShared()
 	kind := "memory-backend-ram"
@@ -119,7 +118,7 @@ func (b *builder) backend(n node, pageKiB uint64) props {
 	}
 	p := props{{"qom-type", kind}}
 	if pageKiB != 0 {
-		// All at once: a machine that runs out of pages later would be killed.
+		// Preallocate: a VM that ran out of hugepages later would be killed.
 		p = p.with("hugetlb", true).with("hugetlbsize", pageKiB<<10).with("prealloc", true)
 	}
 	if kind == "memory-backend-memfd" {
@@ -131,12 +130,12 @@ func (b *builder) backend(n node, pageKiB uint64) props {
 	return p
 }
 
-// memoryPrefix is how the ids of what the machine starts with begin.
+// memoryPrefix is the ID prefix of the initial memory backends.
 const memoryPrefix = "mem"
 
 func memoryID(node int) string { return fmt.Sprint(memoryPrefix, node) }
 
-// withMemory are those of the cells that memory was granted in.
+// withMemory returns the cells in which memory was granted.
 func withMemory(in *Input, cells []uint32) (some []uint32) {
 	for _, g := range in.Grant.GetCells() {
 		if slices.Contains(cells, g.GetCell()) && (g.GetMemoryMib() > 0 || len(g.GetHugepages()) > 0) {
@@ -146,14 +145,14 @@ func withMemory(in *Input, cells []uint32) (some []uint32) {
 	return some
 }
 
-// numa writes the guest's nodes, which vCPUs are in them, and how far they are apart.
+// numa emits the guest's NUMA nodes, their vCPUs and their distances.
 func (b *builder) numa(c *cpus) {
 	for i, n := range c.nodes {
-		words := []string{"node", fmt.Sprintf("nodeid=%d", i)}
+		items := []string{"node", fmt.Sprintf("nodeid=%d", i)}
 		if n.memoryMiB > 0 {
-			words = append(words, "memdev="+memoryID(i))
+			items = append(items, "memdev="+memoryID(i))
 		}
-		b.flag("numa", words...)
+		b.flag("numa", items...)
 	}
 	for socket, cores := range c.coreNodes() {
 		b.numaSocket(socket, cores)
@@ -163,8 +162,8 @@ func (b *builder) numa(c *cpus) {
 	}
 }
 
-// numaSocket puts a socket into its node; or its cores, where the config's topology has
-// sockets over several.
+// numaSocket assigns a socket to its node, or its individual cores if the configured socket spans
+// several nodes.
 func (b *builder) numaSocket(socket int, cores []int) {
 	if slices.Max(cores) == slices.Min(cores) {
 		b.flag("numa", "cpu", fmt.Sprintf("node-id=%d", cores[0]), fmt.Sprintf("socket-id=%d", socket))
@@ -175,8 +174,8 @@ func (b *builder) numaSocket(socket int, cores []int) {
 	}
 }
 
-// coreNodes says, for each core of each socket, in which node it lies: first those that
-// the machine starts with, then the spare ones, in turns.
+// coreNodes returns the node of each core of each socket. The initial cores come first; spare
+// cores are distributed round-robin.
 func (c *cpus) coreNodes() [][]int {
 	var flat []int
 	for i, n := range c.nodes {
@@ -196,7 +195,8 @@ type distance struct {
 	value    uint32
 }
 
-// distances are those of the nodes' cells; none where the host does not know them well.
+// distances returns the distances between the nodes' cells, or none if the host's data is
+// unusable.
 func distances(cells []*berthv1.Cell, nodes []node) (out []distance) {
 	at := func(n node) int {
 		return slices.IndexFunc(cells, func(c *berthv1.Cell) bool { return c.GetId() == n.cells[0] })

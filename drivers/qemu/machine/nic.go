@@ -9,18 +9,18 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// mostQueues is how many pairs of queues an interface has unless the config says so.
-const mostQueues = 8
+// defaultMaxQueues limits an interface's queue pairs unless the config sets them.
+const defaultMaxQueues = 8
 
-// queuesOf is how many pairs of queues an interface in mode "bridge" gets.
+// queuesOf returns the number of queue pairs of an interface in mode "bridge".
 func queuesOf(n *berthv1.QemuNic, vcpus int) int {
-	if asked := int(n.GetQueues()); asked != 0 {
-		return asked
+	if requested := int(n.GetQueues()); requested != 0 {
+		return requested
 	}
-	return min(vcpus, mostQueues)
+	return min(vcpus, defaultMaxQueues)
 }
 
-// nics writes the interfaces but those that are functions of the host.
+// nics emits the interfaces, except passed-through functions.
 func (b *builder) nics(c *cpus) error {
 	forwarded := false
 	for i := range b.in.Nics {
@@ -50,30 +50,30 @@ func (b *builder) nics(c *cpus) error {
 	return nil
 }
 
-// nic writes the guest's side of an interface.
+// nic emits the guest side of an interface.
 func (b *builder) nic(n *Nic, id string, i, queues int) error {
 	model := n.Config.GetModel()
 	if model == "" || model == "virtio" {
 		model = b.board.virtio("net")
 	} else if b.board.microvm() {
-		return invalid(fmt.Sprintf("nic[%d].model", i), "a machine %s has virtio interfaces only", b.board.kind)
+		return invalid(fmt.Sprintf("nic[%d].model", i), "machine type %s supports only virtio interfaces", b.board.kind)
 	}
-	b.part.Down = !yes(n.Config.Link)
+	b.part.Down = !defaultTrue(n.Config.Link)
 	p := props{{"driver", model}, {"id", id}, {"netdev", id}, {"mac", n.MAC}}
 	if strings.HasPrefix(model, "virtio-") && queues > 1 {
 		p = p.with("mq", true)
-		// Two for each pair, one for changes of the config and one for the control queue.
+		// Two vectors per queue pair, one for config changes and one for the control queue.
 		p = p.when(!b.board.microvm(), "vectors", 2*queues+2)
 	}
 	p = p.when(!b.board.microvm() && !(b.part.Boot > 0 && b.in.Host.NetworkROMs), "romfile", "")
 	if model == "e1000" {
-		// A conventional PCI device; it cannot sit on a PCIe port.
+		// A conventional PCI device cannot attach to a PCIe port.
 		return b.integrated(p)
 	}
 	return b.plugged(p, -1)
 }
 
-// user writes an interface behind the host's address.
+// user emits a user-mode (NAT) netdev.
 func (b *builder) user(id string, i int, forward bool) error {
 	p := props{{"type", "user"}, {"id", id}}
 	if !forward || len(b.in.Ports) == 0 {
@@ -84,7 +84,7 @@ func (b *builder) user(id string, i int, forward bool) error {
 	for _, port := range b.in.Ports {
 		address := port.GetAddress()
 		if ip, err := netip.ParseAddr(address); address != "" && (err != nil || !ip.Unmap().Is4()) {
-			return invalid(fmt.Sprintf("nic[%d].mode", i), "port %q is at %s: mode \"user\" forwards ports of IPv4 addresses only", port.GetName(), address)
+			return invalid(fmt.Sprintf("nic[%d].mode", i), "port %q is bound to %s, but mode \"user\" can forward only IPv4 addresses", port.GetName(), address)
 		} else if address != "" {
 			address = ip.Unmap().String()
 		}
@@ -100,12 +100,12 @@ func (b *builder) user(id string, i int, forward bool) error {
 	return nil
 }
 
-// tap writes an interface on a bridge of the host.
+// tap emits a netdev on a host bridge.
 func (b *builder) tap(n *Nic, id string, i, queues int) error {
 	p := props{{"type", "tap"}, {"id", id}}
 	switch {
 	case len(n.TapFDs) > 0 && len(n.TapFDs) != queues:
-		return invalid(fmt.Sprintf("nic[%d].queues", i), "interface %q has %d queues, its tap %d", n.Config.GetName(), queues, len(n.TapFDs))
+		return invalid(fmt.Sprintf("nic[%d].queues", i), "interface %q has %d queues, but its tap has %d", n.Config.GetName(), queues, len(n.TapFDs))
 	case len(n.TapFDs) > 0:
 		p = p.with("fds", joinNumbers(n.TapFDs))
 		p = p.when(len(n.VhostFDs) > 0, "vhost", true).when(len(n.VhostFDs) > 0, "vhostfds", joinNumbers(n.VhostFDs))
@@ -120,9 +120,9 @@ func (b *builder) tap(n *Nic, id string, i, queues int) error {
 }
 
 func joinNumbers(numbers []int) string {
-	words := make([]string, len(numbers))
+	items := make([]string, len(numbers))
 	for i, n := range numbers {
-		words[i] = strconv.Itoa(n)
+		items[i] = strconv.Itoa(n)
 	}
-	return strings.Join(words, ":")
+	return strings.Join(items, ":")
 }

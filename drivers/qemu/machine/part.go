@@ -7,38 +7,38 @@ import (
 	"strings"
 )
 
-// Part is a device that may come, go or change while the machine runs, with what is behind it.
+// Part is a device, with its backends, that can be added, removed or changed while the VM runs.
 type Part struct {
-	// ID is the device's: DiskID, CdromID, NicID, ...
+	// ID is the device ID; see DiskID, CdromID and NicID.
 	ID string `json:"id"`
-	// Bus is where it is plugged in: a port, which is free when it goes. "": it has a place
-	// that is its own, and stays.
+	// Bus is the port or bus that the device attaches to; unplugging frees a port. It is empty for
+	// a device with a fixed address.
 	Bus string `json:"bus,omitempty"`
-	// Node is the guest's node that it lies in or near to; -1: none in particular.
+	// Node is the device's guest NUMA node, or -1.
 	Node int `json:"node"`
-	// Unit is its number on a bus of SCSI.
+	// Unit is the SCSI ID.
 	Unit int `json:"unit,omitempty"`
-	// Boot is its place in the order of boot, from 1; 0: it has none.
+	// Boot is the boot index, starting at 1, or 0 for none.
 	Boot int `json:"boot,omitempty"`
-	// Bytes is how large a disk is at least; 0: as its image.
+	// Bytes is a disk's minimum size; 0 means the image's size.
 	Bytes uint64 `json:"bytes,omitempty"`
-	// Down says that an interface's cable is pulled.
+	// Down means that an interface's link is down.
 	Down bool `json:"down,omitempty"`
-	// Args make it, in this order: what is behind it, and then the device, which is last. One
-	// of several functions has a device for each.
+	// Args create the backends and then the device. A multi-function part has one device per
+	// function.
 	Args []Arg `json:"args"`
 }
 
-// Arg is an option of QEMU's and its value, which QMP's command for the same takes too.
+// Arg is a QEMU option and its value, which the equivalent QMP command also accepts.
 type Arg struct {
 	Option string          `json:"option"`
 	Value  json.RawMessage `json:"value"`
 }
 
-// port says that it is in a port, which it can be plugged into and out of.
+// port reports whether the part is in a PCIe port, and therefore hotpluggable.
 func (p *Part) port() bool { return strings.HasPrefix(p.Bus, portPrefix) }
 
-// Line is all of the machine's arguments, without the program's name.
+// Line returns all of QEMU's arguments, without the program name.
 func (m *Machine) Line() []string {
 	line := slices.Clone(m.Args)
 	for _, p := range m.Parts {
@@ -53,8 +53,7 @@ func (m *Machine) Line() []string {
 	return line
 }
 
-// value is an argument's, a device's with where it is plugged in and its place in the order
-// of boot.
+// value returns an argument's value. For a device it adds the bus address and the boot index.
 func (p *Part) value(a Arg, boot int) json.RawMessage {
 	if a.Option != "device" {
 		return a.Value
@@ -72,7 +71,7 @@ func (p *Part) value(a Arg, boot int) json.RawMessage {
 	return append(v, '}')
 }
 
-// host are the addresses of the PCI functions of the host that a part is; "": it is none.
+// host returns the host PCI addresses of a passthrough part, or "".
 func (p *Part) host() string {
 	var all []string
 	for _, a := range p.Args {
@@ -84,16 +83,16 @@ func (p *Part) host() string {
 	return strings.Join(all, " ")
 }
 
-// Granted says that a part is of the task's grant: a vCPU, memory or a function of the host.
-// What the servers have taken from a task may belong to others.
+// Granted reports whether the part comes from the task's grant: a vCPU, memory or a host PCI
+// function. The servers may reassign such a resource once it has left the grant.
 func (p *Part) Granted() bool { return p.Grown() || p.host() != "" }
 
-// Has says that it has a PCI function of the host.
+// Has reports whether the VM has the host PCI function at address.
 func (m *Machine) Has(address string) bool {
 	return slices.ContainsFunc(m.Parts, func(p Part) bool { return slices.Contains(strings.Fields(p.host()), address) })
 }
 
-// Part finds a part; nil: there is none of that id.
+// Part returns the part with the given ID, or nil.
 func (m *Machine) Part(id string) *Part {
 	i := slices.IndexFunc(m.Parts, func(p Part) bool { return p.ID == id })
 	if i < 0 {

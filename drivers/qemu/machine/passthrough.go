@@ -8,30 +8,30 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// passed is a granted device and the functions beside it that the guest gets too.
-type passed struct {
+// passthroughDevice is a granted device and the companion functions that are passed through with it.
+type passthroughDevice struct {
 	device *Device
-	// with are functions of the same slot and IOMMU group (a GPU's sound, its USB port):
-	// nobody else can have them.
+	// with lists the functions in the same slot and IOMMU group, such as a GPU's audio and USB
+	// controllers. No other task can use them.
 	with []string
 	node int
 }
 
-// planPassthrough checks that the guest gets whole IOMMU groups: what is in a group can
-// reach the memory of all that is in it.
-func planPassthrough(in *Input, c *cpus, b *board) ([]passed, error) {
+// planPassthrough checks that the guest gets whole IOMMU groups, because the members of a group
+// are not isolated from each other.
+func planPassthrough(in *Input, c *cpus, b *board) ([]passthroughDevice, error) {
 	granted := make(map[string]bool)
 	for _, d := range in.Devices {
 		granted[d.Address] = true
 	}
 	taken := make(map[string]bool)
-	var out []passed
+	var out []passthroughDevice
 	for i := range in.Devices {
 		d := &in.Devices[i]
 		if err := passable(in, d, b); err != nil {
 			return nil, err
 		}
-		p := passed{device: d, node: -1}
+		p := passthroughDevice{device: d, node: -1}
 		if d.Cell >= 0 {
 			p.node = c.nodeOf(uint32(d.Cell))
 		}
@@ -41,8 +41,8 @@ func planPassthrough(in *Input, c *cpus, b *board) ([]passed, error) {
 			case slotOf(f.Address) == slotOf(d.Address):
 				taken[f.Address] = true
 				p.with = append(p.with, f.Address)
-			case beside(f, in.Devices):
-				// It goes with another device that is granted.
+			case isCompanion(f, in.Devices):
+				// The function is a companion of another granted device.
 			default:
 				return nil, otherInGroup(d, f)
 			}
@@ -55,37 +55,37 @@ func planPassthrough(in *Input, c *cpus, b *board) ([]passed, error) {
 
 func passable(in *Input, d *Device, b *board) error {
 	if b.microvm() {
-		return invalid("machine", "a machine microvm takes no devices of the host, and the task was granted %s", d.ID)
+		return invalid("machine", "machine type microvm does not support device passthrough, but the task was granted %s", d.ID)
 	}
 	if d.Address == "" {
-		return problem.New(problem.Invalid, "resources.devices", "%s %s is no PCI function, and a machine takes nothing else", d.Kind, d.ID).
-			WithRemedy("ask for whole devices")
+		return problem.New(problem.Invalid, "resources.devices", "%s %s is not a PCI function, so it cannot be passed through to a VM", d.Kind, d.ID).
+			WithRemedy("request whole devices")
 	}
 	for _, g := range in.Grant.GetDevices() {
 		if g.GetId() == d.ID && g.GetShareMilli() != 0 && g.GetShareMilli() < 1000 {
-			return problem.New(problem.Invalid, "resources.devices", "the task has a share of %s, and a machine takes whole devices only", d.ID).
-				WithRemedy("leave out share")
+			return problem.New(problem.Invalid, "resources.devices", "the task has a share of %s, but a VM can use only whole devices", d.ID).
+				WithRemedy("remove share from the request")
 		}
 	}
 	return nil
 }
 
 func otherInGroup(d *Device, f Function) error {
-	return problem.New(problem.Invalid, "resources.devices", "%s %s shares its IOMMU group with %s (%s), which is not the task's",
+	return problem.New(problem.Invalid, "resources.devices", "%s %s shares its IOMMU group with %s (%s), which is not granted to the task",
 		d.Kind, d.ID, f.Address, f.Words).
-		WithRemedy("ask for both, move one of them to another PCI slot, or turn on access control (ACS) in the host's firmware")
+		WithRemedy("request both, move one to another PCI slot, or enable Access Control Services (ACS) in the host's firmware")
 }
 
-// isBridge: those of PCI classes 06xx are the host's and stay so.
+// isBridge reports whether a PCI class is a bridge (06xx). Bridges stay with the host.
 func isBridge(class string) bool { return strings.HasPrefix(strings.TrimPrefix(class, "0x"), "06") }
 
-// slotOf cuts the function off an address.
+// slotOf strips the function number from an address.
 func slotOf(address string) string {
 	slot, _, _ := strings.Cut(address, ".")
 	return slot
 }
 
-func beside(f Function, devices []Device) bool {
+func isCompanion(f Function, devices []Device) bool {
 	return slices.ContainsFunc(devices, func(d Device) bool {
 		return slotOf(d.Address) == slotOf(f.Address) && inGroup(d.Group, f.Address)
 	})
@@ -95,8 +95,8 @@ func inGroup(group []Function, address string) bool {
 	return slices.ContainsFunc(group, func(f Function) bool { return f.Address == address })
 }
 
-// passthrough writes the devices, each near its node.
-func (b *builder) passthrough(devices []passed) error {
+// passthrough emits the devices, each in its NUMA node.
+func (b *builder) passthrough(devices []passthroughDevice) error {
 	for i, d := range devices {
 		id := "host-" + strings.ReplaceAll(d.device.Address, ":", "-")
 		for _, n := range b.in.Nics {
@@ -115,7 +115,7 @@ func (b *builder) passthrough(devices []passed) error {
 			if err := b.plugged(p, d.node); err != nil {
 				return err
 			}
-		} else if err := b.together(p, id, &devices[i]); err != nil {
+		} else if err := b.multiFunction(p, id, &devices[i]); err != nil {
 			return err
 		}
 		b.end()
@@ -123,9 +123,9 @@ func (b *builder) passthrough(devices []passed) error {
 	return nil
 }
 
-// together puts a device and what is beside it into one slot of the guest. A port's slot
-// is 0; on a board without ports it is a slot of the root.
-func (b *builder) together(p props, id string, d *passed) error {
+// multiFunction puts a device and its companions into one guest slot: slot 0 of a port, or a root bus
+// slot on a board without ports.
+func (b *builder) multiFunction(p props, id string, d *passthroughDevice) error {
 	slot := 0
 	var err error
 	if b.board.ports {
@@ -137,7 +137,7 @@ func (b *builder) together(p props, id string, d *passed) error {
 	if err != nil {
 		return err
 	}
-	// Function 0 comes last: with it the slot is complete.
+	// Function 0 comes last, because adding it completes the slot.
 	for i, address := range d.with {
 		b.device(props{
 			{"driver", "vfio-pci"}, {"id", fmt.Sprintf("%s-%d", id, i+1)}, {"host", address},

@@ -7,57 +7,57 @@ import (
 )
 
 const (
-	// sparePorts are for what is plugged in while the machine runs, beside one for each
-	// cell that has a host bridge of its own.
+	// sparePorts is the number of ports for hotplug, in addition to one per node with its own host
+	// bridge.
 	sparePorts = 8
-	// manyNodes is how many nodes may have host bridges without a device behind them.
+	// manyNodes is the node count above which only nodes with devices get a host bridge.
 	manyNodes = 8
-	// firstBridgeBus and lastBus are the numbers of PCI buses that are divided among the
-	// nodes' host bridges.
+	// The PCI bus numbers from firstBridgeBus to lastBus are divided among the nodes' host
+	// bridges.
 	firstBridgeBus, lastBus = 128, 255
-	// portsOfSlot is the number of functions of a slot, each of which can be a port.
+	// portsOfSlot is the number of functions in a slot, each of which can be a port.
 	portsOfSlot = 8
 )
 
-// portPrefix is how the ids of ports begin.
+// portPrefix is the ID prefix of ports.
 const portPrefix = "port"
 
-// bus hands out the places that devices are plugged into.
+// bus allocates PCI addresses.
 type bus struct {
 	next int
-	// chassis counts the ports of the machine.
+	// chassis counts the VM's ports.
 	chassis int
-	// bridges are the nodes' host bridges, by node; nil: the node has none.
+	// bridges holds each node's host bridge, or nil.
 	bridges []*bridge
-	// main has the ports that are near no node in particular.
+	// main holds the ports without NUMA affinity.
 	main bridge
 }
 
 // bridge is a bus that has ports.
 type bridge struct {
 	id string
-	// node is the guest's node that it is in; -1: in none.
+	// node is the bridge's guest NUMA node, or -1.
 	node int
-	// slot is the one whose functions become ports; ports is how many there are.
+	// slot is the slot whose functions are being used as ports; ports counts them.
 	slot, ports int
-	// next is the next free slot of a bridge other than the machine's root.
+	// next is the next free slot of a bridge other than the root bus.
 	next int
 }
 
-// slot takes the next slot of the machine's root.
+// slot allocates the next slot of the root bus.
 func (b *builder) slot() (int, error) {
 	if b.bus.next == 0 {
 		b.bus.next = b.board.firstSlot
 	}
 	if b.bus.next > b.board.lastSlot {
-		return 0, problem.New(problem.Invalid, "config", "the machine has more devices than a machine %s can have", b.board.kind).
-			WithRemedy("leave some out, or put disks on the bus scsi: they share one place")
+		return 0, problem.New(problem.Invalid, "config", "the VM has more devices than machine type %s supports", b.board.kind).
+			WithRemedy("remove some, or put disks on the scsi bus, where they share one slot")
 	}
 	b.bus.next++
 	return b.bus.next - 1, nil
 }
 
-// integrated gives a device a place that it keeps while the machine runs.
+// integrated emits a device with a fixed address, which cannot be unplugged.
 func (b *builder) integrated(p props) error {
 	slot, err := b.slot()
 	if err != nil {
@@ -71,8 +71,8 @@ func (b *builder) integrated(p props) error {
 	return nil
 }
 
-// plugged gives a device a place that it can be unplugged from, in the node or (-1) in
-// none; the place stays its own.
+// plugged emits a hot-unpluggable device with a stable address, in the given node or, for -1, in
+// none.
 func (b *builder) plugged(p props, node int) error {
 	if !b.board.ports {
 		return b.integrated(p)
@@ -90,8 +90,8 @@ func (b *builder) plugged(p props, node int) error {
 	return nil
 }
 
-// bridgesFor makes a host bridge in each node, so that the guest sees which devices are
-// near; with very many nodes, in those that have devices only.
+// bridgesFor creates a host bridge per node, so that the guest sees the devices' NUMA affinity.
+// With more than manyNodes nodes, only those with devices get one.
 func (b *builder) bridgesFor(c *cpus, used func(node int) bool) error {
 	b.bus.main = bridge{id: b.board.root, node: -1}
 	b.bus.bridges = make([]*bridge, len(c.nodes))
@@ -115,7 +115,7 @@ func (b *builder) bridgesFor(c *cpus, used func(node int) bool) error {
 	return nil
 }
 
-// port makes a PCIe port and gives its id.
+// port creates a PCIe port and returns its ID.
 func (b *builder) port(node int) (string, error) {
 	at := &b.bus.main
 	if node >= 0 && b.bus.bridges[node] != nil {
@@ -140,7 +140,7 @@ func (b *builder) port(node int) (string, error) {
 	if part != nil {
 		part.Node = at.node
 	}
-	b.part = nil // the port stays when what is in it goes
+	b.part = nil // the port remains when its device is unplugged
 	b.device(props{
 		{"driver", "pcie-root-port"}, {"id", id}, {"bus", at.id},
 		{"addr", fmt.Sprintf("%#x.%d", at.slot, function)}, {"chassis", b.bus.chassis},
@@ -149,7 +149,7 @@ func (b *builder) port(node int) (string, error) {
 	return id, nil
 }
 
-// spares makes the ports for what is plugged in later.
+// spares creates the ports for hotplug.
 func (b *builder) spares() error {
 	if !b.board.ports {
 		return nil

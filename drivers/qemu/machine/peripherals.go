@@ -6,7 +6,7 @@ import (
 	"github.com/berthd/berth/drivers/cloudinit"
 )
 
-// console writes the serial console, the QMP sockets and the agent's channel.
+// channels emits the serial console, the QMP sockets and the guest agent's channel.
 func (b *builder) channels() error {
 	b.chardev(SerialID, ConsoleSocket, "logfile="+ConsoleLog, "logappend=on")
 	b.raw("serial", "chardev:"+SerialID)
@@ -15,7 +15,7 @@ func (b *builder) channels() error {
 		b.chardev(id, path)
 		b.flag("mon", "chardev="+id, "mode=control")
 	}
-	agent, ready := yes(b.in.Config.GuestAgent), b.in.Config.GetReady() == "phone-home"
+	agent, ready := defaultTrue(b.in.Config.GuestAgent), b.in.Config.GetReady() == "phone-home"
 	if !agent && !ready {
 		return nil
 	}
@@ -35,23 +35,23 @@ func (b *builder) channels() error {
 	return nil
 }
 
-// readyID is the chardev's behind ReadyLog.
+// readyID is the ID of the chardev for ReadyLog.
 const readyID = "ready"
 
-// guestPort writes a port of the guest that leads to a chardev.
+// guestPort emits a virtio-serial port for a chardev.
 func (b *builder) guestPort(chardev, name string) {
 	b.device(props{{"driver", "virtserialport"}, {"id", chardev}, {"bus", "channels.0"}, {"chardev", chardev}, {"name", name}})
 }
 
-// chardev writes a unix socket on which QEMU listens.
+// chardev emits a Unix socket on which QEMU listens.
 func (b *builder) chardev(id, path string, more ...string) {
 	b.flag("chardev", append([]string{"socket", "id=" + id, "path=" + path, "server=on", "wait=off"}, more...)...)
 }
 
-// yes is a bool of the config whose default is true.
-func yes(v *bool) bool { return v == nil || *v }
+// defaultTrue returns the value of an optional bool that defaults to true.
+func defaultTrue(v *bool) bool { return v == nil || *v }
 
-// display writes the display, and VNC on a socket.
+// display emits the display and its VNC socket.
 func (b *builder) display() error {
 	kind := b.in.Config.GetDisplay()
 	if kind == "" {
@@ -65,7 +65,7 @@ func (b *builder) display() error {
 		return nil
 	}
 	if b.board.microvm() {
-		return invalid("display", "a machine %s has no display", b.board.kind).WithRemedy(`use "none"`)
+		return invalid("display", "machine type %s has no display", b.board.kind).WithRemedy(`use "none"`)
 	}
 	model := map[string]string{"virtio": "virtio-vga", "std": "VGA"}[kind]
 	if b.board.arch == "arm64" {
@@ -75,7 +75,7 @@ func (b *builder) display() error {
 	if err := b.integrated(props{{"driver", model}, {"id", "display"}}); err != nil {
 		return err
 	}
-	// A tablet's pointer is where the viewer's is; a mouse's is not.
+	// A tablet reports absolute positions, so its pointer follows the viewer's.
 	if err := b.integrated(props{{"driver", "qemu-xhci"}, {"id", "usb"}}); err != nil {
 		return err
 	}
@@ -86,8 +86,8 @@ func (b *builder) display() error {
 	return nil
 }
 
-// watch writes what tells of the guest's panic and of its watchdog. What follows either is
-// the caller's, but a reset: the machine pauses for it.
+// watch emits the pvpanic and watchdog devices. Except for a reset, the VM pauses on either event
+// and the caller applies the action.
 func (b *builder) watch() error {
 	panics, bites := "pause", "pause"
 	if b.in.Config.GetOnPanic() == "none" {
@@ -100,7 +100,7 @@ func (b *builder) watch() error {
 	b.flag("action", "reboot=reset", "shutdown=pause", "panic="+panics, "watchdog="+bites)
 	if watchdog != "" {
 		if b.board.microvm() {
-			return invalid("watchdog", "a machine %s has no watchdog", b.board.kind)
+			return invalid("watchdog", "machine type %s has no watchdog", b.board.kind)
 		}
 		if err := b.integrated(props{{"driver", "i6300esb"}, {"id", "watchdog"}}); err != nil {
 			return err
@@ -116,9 +116,9 @@ func (b *builder) watch() error {
 	return nil
 }
 
-// extras writes the random numbers, the balloon and the TPM.
+// extras emits the RNG, the balloon and the TPM.
 func (b *builder) extras() error {
-	if yes(b.in.Config.Rng) {
+	if defaultTrue(b.in.Config.Rng) {
 		b.object(props{{"qom-type", "rng-random"}, {"id", "random"}, {"filename", "/dev/urandom"}})
 		if err := b.integrated(props{{"driver", b.board.virtio("rng")}, {"id", "rng"}, {"rng", "random"}}); err != nil {
 			return err
@@ -142,10 +142,10 @@ func (b *builder) tpm() error {
 		return nil
 	}
 	if b.board.microvm() {
-		return invalid("tpm", "a machine %s has no TPM", b.board.kind)
+		return invalid("tpm", "machine type %s has no TPM", b.board.kind)
 	}
 	if !b.in.Host.TPM {
-		return invalid("tpm", "the node has no swtpm").WithRemedy("install swtpm on it, or constrain the job to nodes that have it")
+		return invalid("tpm", "swtpm is not installed on the node").WithRemedy("install swtpm, or constrain the job to nodes that have it")
 	}
 	b.flag("chardev", "socket", "id=tpm", "path="+TPMSocket)
 	b.flag("tpmdev", "emulator", "id=tpm", "chardev=tpm")

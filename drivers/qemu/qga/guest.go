@@ -9,39 +9,39 @@ import (
 	"time"
 )
 
-// Freeze writes out and freezes the guest's file systems, and gives how many. Until Thaw
-// the agent does next to nothing else.
+// Freeze flushes and freezes the guest's file systems, and returns their number. The agent rejects
+// most commands until Thaw.
 func (a *Agent) Freeze(ctx context.Context) (n int, err error) {
 	err = a.Run(ctx, "guest-fsfreeze-freeze", nil, &n)
 	return n, err
 }
 
-// Thaw undoes Freeze; nothing frozen is no error.
+// Thaw undoes Freeze. It succeeds if nothing is frozen.
 func (a *Agent) Thaw(ctx context.Context) (n int, err error) {
 	err = a.Run(ctx, "guest-fsfreeze-thaw", nil, &n)
 	return n, err
 }
 
-// Frozen says whether Freeze was called and Thaw was not.
+// Frozen reports whether the file systems are frozen.
 func (a *Agent) Frozen(ctx context.Context) (bool, error) {
 	var status string
 	err := a.Run(ctx, "guest-fsfreeze-status", nil, &status)
 	return status == "frozen", err
 }
 
-// Shutdown has the guest shut down. The agent does not answer when it does so.
+// Shutdown shuts the guest down. The agent sends no response on success.
 func (a *Agent) Shutdown(ctx context.Context) error {
 	return a.within(ctx, func() error { return a.send("guest-shutdown", map[string]string{"mode": "powerdown"}) })
 }
 
-// About is what the guest says of itself; empty: it does not say.
+// About holds details reported by the guest. Unknown fields are empty.
 type About struct {
 	Hostname, OS string
-	// Addresses are those of its interfaces but for loopback and link-local ones.
+	// Addresses excludes loopback and link-local addresses.
 	Addresses []string
 }
 
-// About asks the guest who it is. What its agent cannot say is left out.
+// About queries the guest's details, omitting those that its agent cannot provide.
 func (a *Agent) About(ctx context.Context) (*About, error) {
 	about := &About{}
 	var host struct {
@@ -80,25 +80,25 @@ func (a *Agent) About(ctx context.Context) (*About, error) {
 	return about, ctx.Err()
 }
 
-// Command is a program to run in the guest. Its input is whole before it starts.
+// Command is a program to run in the guest. Its whole input is sent before it starts.
 type Command struct {
 	Args  []string
 	Env   []string // "name=value"
 	Input []byte
 }
 
-// Result is how it ended.
+// Result is a command's exit status and output.
 type Result struct {
 	Code, Signal   int
 	Stdout, Stderr []byte
-	// Cut says that the agent kept only the beginning of the output.
+	// Cut reports whether the agent truncated the output.
 	Cut bool
 }
 
-// Poll is how often the agent is asked whether a command has ended.
+// Poll is the interval for polling a command's status.
 const Poll = 100 * time.Millisecond
 
-// Start runs a program, and gives its process.
+// Start starts a program and returns its pid.
 func (a *Agent) Start(ctx context.Context, c Command) (pid int, err error) {
 	var started struct {
 		PID int `json:"pid"`
@@ -114,7 +114,7 @@ func (a *Agent) Start(ctx context.Context, c Command) (pid int, err error) {
 	return started.PID, err
 }
 
-// Ended gives how what Start has started ended; nil: it still runs.
+// Ended returns the result of a started program, or nil if it is still running.
 func (a *Agent) Ended(ctx context.Context, pid int) (*Result, error) {
 	var status struct {
 		Exited bool   `json:"exited"`
@@ -134,7 +134,7 @@ func (a *Agent) Ended(ctx context.Context, pid int) (*Result, error) {
 	}, nil
 }
 
-// Wait waits for the end of what Start has started.
+// Wait waits for a started program to exit.
 func (a *Agent) Wait(ctx context.Context, pid int) (*Result, error) {
 	for {
 		if result, err := a.Ended(ctx, pid); err != nil || result != nil {
@@ -148,17 +148,17 @@ func (a *Agent) Wait(ctx context.Context, pid int) (*Result, error) {
 	}
 }
 
-// killTree is a shell's way to kill a process with all below it: the agent has none.
+// killTree is a shell function that kills a process tree. The agent has no such command.
 const killTree = `end() { for c in $(cat /proc/$1/task/*/children 2>/dev/null); do end $c; done; kill -KILL $1; }; end `
 
-// Kill ends what Start has started, and what that has, in a guest with a shell.
+// Kill kills a started program and its descendants. The guest must have a shell.
 func (a *Agent) Kill(ctx context.Context, pid int) error {
 	killer, err := a.Start(ctx, Command{Args: []string{"/bin/sh", "-c", killTree + strconv.Itoa(pid)}})
 	if err == nil {
 		_, err = a.Wait(ctx, killer)
 	}
 	if err == nil {
-		_, err = a.Wait(ctx, pid) // or the agent remembers it for ever
+		_, err = a.Wait(ctx, pid) // otherwise the agent keeps the result forever
 	}
 	return err
 }

@@ -1,9 +1,8 @@
-// Package qga speaks to qemu-guest-agent in a guest, through a socket of QEMU's.
+// Package qga is a client for qemu-guest-agent, which it reaches through a QEMU socket.
 //
-// Whether there is an agent is known by its answers alone: everything here has a
-// deadline. One connection is one conversation: QEMU lets one client in at a time, and
-// what an earlier one left unread is skipped by the delimiter that guest-sync-delimited
-// has the agent send.
+// Only a response shows that an agent is running, so every operation has a deadline. QEMU accepts
+// one client at a time. A new connection skips an earlier client's unread responses by
+// synchronizing with guest-sync-delimited.
 package qga
 
 import (
@@ -20,29 +19,29 @@ import (
 	"github.com/berthd/berth/drivers/qemu/sock"
 )
 
-// maxAnswer bounds an answer; the agent itself keeps 16 MiB of a command's output.
-const maxAnswer = 48 << 20
+// maxResponse limits the size of a response. The agent keeps up to 16 MiB of a command's output.
+const maxResponse = 48 << 20
 
-// ErrNoAgent says that nobody answers in the guest.
-var ErrNoAgent = errors.New("no qemu-guest-agent answers in the guest")
+// ErrNoAgent means that no agent responded.
+var ErrNoAgent = errors.New("qemu-guest-agent is not responding in the guest")
 
-// Error is the agent's refusal of a command.
+// Error is an error response from the agent.
 type Error struct {
 	Command, Class, Reason string
 }
 
 func (e *Error) Error() string {
-	return fmt.Sprintf("the guest's agent refuses %s: %s", e.Command, e.Reason)
+	return fmt.Sprintf("the guest agent rejected %s: %s", e.Command, e.Reason)
 }
 
-// Agent is a conversation with a guest's agent. It is for one goroutine.
+// Agent is a connection to a guest agent. It is not safe for concurrent use.
 type Agent struct {
 	conn net.Conn
 	r    *bufio.Reader
 }
 
-// Dial connects to the agent behind the socket called name in dir. ErrNoAgent: there is
-// none, as far as can be seen until ctx ends; it should do so after some seconds.
+// Dial connects to the agent through the socket called name in dir. It returns ErrNoAgent if there
+// is no response before ctx expires, so ctx should have a timeout of a few seconds.
 func Dial(ctx context.Context, dir, name string) (*Agent, error) {
 	conn, err := sock.Dial(ctx, dir, name)
 	if err != nil {
@@ -54,26 +53,26 @@ func Dial(ctx context.Context, dir, name string) (*Agent, error) {
 		if ctx.Err() != nil {
 			return nil, fmt.Errorf("%w: %w", ErrNoAgent, ctx.Err())
 		}
-		return nil, fmt.Errorf("greeting the guest's agent: %w", err)
+		return nil, fmt.Errorf("connecting to the guest agent: %w", err)
 	}
 	return a, nil
 }
 
-// Close ends the conversation.
+// Close closes the connection.
 func (a *Agent) Close() { a.conn.Close() }
 
-// within does something with the connection that ends when ctx does.
+// within runs do, and interrupts its I/O when ctx is cancelled.
 func (a *Agent) within(ctx context.Context, do func() error) error {
 	stop := context.AfterFunc(ctx, func() { _ = a.conn.SetDeadline(time.Unix(1, 0)) })
 	err := do()
 	if !stop() {
-		// The deadline stays: what was half read cannot be gone on with.
+		// Keep the deadline: the stream cannot be resumed after a partial read.
 		return ctx.Err()
 	}
 	return err
 }
 
-// delimiter is no part of any JSON, and begins the answer to guest-sync-delimited.
+// delimiter precedes the response to guest-sync-delimited. It never occurs in JSON.
 const delimiter = 0xff
 
 func (a *Agent) sync() error {
@@ -88,20 +87,20 @@ func (a *Agent) sync() error {
 			return err
 		}
 		if b != delimiter {
-			continue // of an earlier conversation
+			continue // left from an earlier connection
 		}
-		answer, err := a.read()
+		response, err := a.read()
 		if err != nil {
 			return err
 		}
 		var got int32
-		if json.Unmarshal(answer.Return, &got) == nil && got == id {
+		if json.Unmarshal(response.Return, &got) == nil && got == id {
 			return nil
 		}
 	}
 }
 
-type answer struct {
+type response struct {
 	Return json.RawMessage `json:"return"`
 	Error  *struct {
 		Class string `json:"class"`
@@ -109,13 +108,13 @@ type answer struct {
 	} `json:"error"`
 }
 
-func (a *Agent) read() (*answer, error) {
+func (a *Agent) read() (*response, error) {
 	var line []byte
 	for {
 		part, err := a.r.ReadSlice('\n')
 		line = append(line, part...)
-		if len(line) > maxAnswer {
-			return nil, fmt.Errorf("the guest's agent sent more than %d MiB", maxAnswer>>20)
+		if len(line) > maxResponse {
+			return nil, fmt.Errorf("the guest agent sent more than %d MiB", maxResponse>>20)
 		}
 		if err == nil {
 			break
@@ -124,14 +123,14 @@ func (a *Agent) read() (*answer, error) {
 			return nil, err
 		}
 	}
-	got := &answer{}
+	got := &response{}
 	if err := json.Unmarshal(line, got); err != nil {
-		return nil, fmt.Errorf("the guest's agent sent what is not JSON: %.80q", line)
+		return nil, fmt.Errorf("the guest agent sent invalid JSON: %.80q", line)
 	}
 	return got, nil
 }
 
-// Run has the agent execute a command; result may be nil.
+// Run executes a command. result may be nil.
 func (a *Agent) Run(ctx context.Context, command string, args, result any) error {
 	err := a.within(ctx, func() error {
 		if err := a.send(command, args); err != nil {
@@ -151,7 +150,7 @@ func (a *Agent) Run(ctx context.Context, command string, args, result any) error
 	})
 	var refusal *Error
 	if err != nil && !errors.As(err, &refusal) {
-		return fmt.Errorf("asking the guest's agent for %s: %w", command, err)
+		return fmt.Errorf("guest agent command %s: %w", command, err)
 	}
 	return err
 }

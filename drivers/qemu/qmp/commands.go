@@ -8,15 +8,15 @@ import (
 	"github.com/digitalocean/go-qemu/qmp/raw"
 )
 
-// The commands that need no more than go-qemu's generated code.
+// Commands that use go-qemu's generated code.
 
-// Continue lets the CPUs run.
+// Continue resumes the vCPUs.
 func (m *Monitor) Continue(ctx context.Context) error { return m.generated(ctx).Cont() }
 
-// Stop has the CPUs stand still.
+// Stop pauses the vCPUs.
 func (m *Monitor) Stop(ctx context.Context) error { return m.generated(ctx).Stop() }
 
-// Reset resets the machine.
+// Reset resets the VM.
 func (m *Monitor) Reset(ctx context.Context) error { return m.generated(ctx).SystemReset() }
 
 // Powerdown presses the power button.
@@ -25,11 +25,11 @@ func (m *Monitor) Powerdown(ctx context.Context) error { return m.generated(ctx)
 // NMI injects a non-maskable interrupt.
 func (m *Monitor) NMI(ctx context.Context) error { return m.generated(ctx).InjectNmi() }
 
-// Quit ends QEMU.
+// Quit terminates QEMU.
 func (m *Monitor) Quit(ctx context.Context) error { return m.generated(ctx).Quit() }
 
-// Status is the machine's state in QEMU's words: "running", "paused", "shutdown",
-// "guest-panicked", "io-error", ... (go-qemu's list of them is too old to be read with).
+// Status returns QEMU's run state, such as "running", "paused", "shutdown", "guest-panicked" or
+// "io-error". It is a string because go-qemu's enumeration is outdated.
 func (m *Monitor) Status(ctx context.Context) (string, error) {
 	var s struct {
 		Status string `json:"status"`
@@ -55,10 +55,10 @@ func (m *Monitor) generated(ctx context.Context) *raw.Monitor {
 	return raw.NewMonitor(bound{m: m, ctx: ctx})
 }
 
-// bound is a Monitor as go-qemu's generated code calls it, for one context.
+// bound adapts a Monitor and a context to go-qemu's interface.
 type bound struct {
 	m   *Monitor
-	ctx context.Context //nolint:containedctx // go-qemu's interface has none, and this lives for one call
+	ctx context.Context // go-qemu's interface has no context, and this value lives for one call
 }
 
 var _ goqemu.Monitor = bound{}
@@ -66,12 +66,12 @@ var _ goqemu.Monitor = bound{}
 func (bound) Connect() error    { return nil }
 func (bound) Disconnect() error { return nil }
 
-// Events is not how events are got here.
+// Events is not used; see Monitor.Subscribe.
 func (bound) Events(context.Context) (<-chan goqemu.Event, error) {
 	return nil, goqemu.ErrEventsNotSupported
 }
 
-// Run takes a whole command and gives a whole answer.
+// Run executes an encoded command and returns the encoded response.
 func (b bound) Run(line []byte) ([]byte, error) {
 	var c struct {
 		Execute   string          `json:"execute"`

@@ -17,17 +17,17 @@ import (
 	goqemu "github.com/digitalocean/go-qemu/qmp"
 )
 
-// maxLine bounds one message: query-qmp-schema is 200 KB.
+// maxLine limits the size of a message. The response to query-qmp-schema is 200 KB.
 const maxLine = 16 << 20
 
-// conn is one connection. A goroutine reads it until it breaks; it ends with that.
+// conn is one connection. Its reader goroutine exits when the connection breaks.
 type conn struct {
 	raw     *net.UnixConn
 	version string
 	publish func(Event)
 	// writing is held while a command is sent.
 	writing chan struct{}
-	ended   chan struct{} // closed when it is broken
+	ended   chan struct{} // closed when the connection breaks
 
 	mu      sync.Mutex
 	err     error // why it is broken
@@ -35,7 +35,7 @@ type conn struct {
 	waiting map[string]chan message
 }
 
-// message is any message of QEMU's.
+// message is any message from QEMU.
 type message struct {
 	ID     string          `json:"id"`
 	Return json.RawMessage `json:"return"`
@@ -49,13 +49,13 @@ type message struct {
 	goqemu.Event
 }
 
-// command is go-qemu's, and an id.
+// command is a go-qemu command with an ID.
 type command struct {
 	goqemu.Command
 	ID string `json:"id"`
 }
 
-// handshake makes a connection of a socket that was dialed. It closes raw when it fails.
+// handshake negotiates QMP on a connected socket. It closes raw on failure.
 func handshake(ctx context.Context, raw *net.UnixConn, publish func(Event)) (*conn, error) {
 	c := &conn{
 		raw: raw, publish: publish, writing: make(chan struct{}, 1), ended: make(chan struct{}),
@@ -66,12 +66,12 @@ func handshake(ctx context.Context, raw *net.UnixConn, publish func(Event)) (*co
 	lines := bufio.NewReader(raw)
 	greeting, err := read(lines)
 	if err == nil && greeting.QMP == nil {
-		err = errors.New("QEMU's monitor does not greet as one")
+		err = errors.New("invalid QMP greeting")
 	}
 	if err != nil {
 		raw.Close()
 		if ctx.Err() != nil {
-			err = fmt.Errorf("it does not greet (somebody else may be connected): %w", ctx.Err())
+			err = fmt.Errorf("no greeting received (another client may be connected): %w", ctx.Err())
 		}
 		return nil, fmt.Errorf("connecting to QEMU's monitor: %w", err)
 	}
@@ -79,7 +79,7 @@ func handshake(ctx context.Context, raw *net.UnixConn, publish func(Event)) (*co
 	go c.read(lines)
 	err = c.run(ctx, "qmp_capabilities", nil, nil, nil)
 	if !stop() && err == nil {
-		err = ctx.Err() // and the deadline would end the connection
+		err = ctx.Err() // the deadline has been set and would break the connection
 	}
 	if err != nil {
 		c.fail(err)
@@ -109,12 +109,12 @@ func read(r *bufio.Reader) (message, error) {
 	}
 	var m message
 	if err := json.Unmarshal(line, &m); err != nil {
-		return m, fmt.Errorf("QEMU's monitor sent what is not QMP: %.80q", line)
+		return m, fmt.Errorf("invalid QMP message from QEMU: %.80q", line)
 	}
 	return m, nil
 }
 
-// read takes all that comes until the connection breaks.
+// read dispatches messages until the connection breaks.
 func (c *conn) read(lines *bufio.Reader) {
 	for {
 		m, err := read(lines)
@@ -130,16 +130,16 @@ func (c *conn) read(lines *bufio.Reader) {
 			continue
 		}
 		c.mu.Lock()
-		answer := c.waiting[m.ID]
+		response := c.waiting[m.ID]
 		delete(c.waiting, m.ID)
 		c.mu.Unlock()
-		if answer != nil { // else: it came too late, or answers what is no command
-			answer <- m
+		if response != nil { // otherwise the response is late or unsolicited
+			response <- m
 		}
 	}
 }
 
-// fail breaks the connection; the first reason stays.
+// fail breaks the connection. The first error is kept.
 func (c *conn) fail(err error) {
 	c.mu.Lock()
 	first := c.err == nil
@@ -163,8 +163,8 @@ func (c *conn) broken() error {
 func (c *conn) run(ctx context.Context, name string, args any, file *os.File, result any) error {
 	c.mu.Lock()
 	c.next++
-	id, answer := strconv.FormatUint(c.next, 10), make(chan message, 1)
-	c.waiting[id] = answer
+	id, response := strconv.FormatUint(c.next, 10), make(chan message, 1)
+	c.waiting[id] = response
 	c.mu.Unlock()
 	defer func() {
 		c.mu.Lock()
@@ -173,22 +173,22 @@ func (c *conn) run(ctx context.Context, name string, args any, file *os.File, re
 	}()
 	line, err := json.Marshal(command{Command: goqemu.Command{Execute: name, Args: args}, ID: id})
 	if err != nil {
-		return fmt.Errorf("writing %s for QEMU: %w", name, err)
+		return fmt.Errorf("encoding QMP command %s: %w", name, err)
 	}
 	if err := c.send(ctx, append(line, '\n'), file); err != nil {
 		return fmt.Errorf("sending %s to QEMU: %w", name, err)
 	}
 	select {
-	case m := <-answer:
+	case m := <-response:
 		return m.result(name, result)
 	case <-c.ended:
-		return fmt.Errorf("waiting for QEMU's answer to %s: %w", name, c.broken())
+		return fmt.Errorf("waiting for QEMU's response to %s: %w", name, c.broken())
 	case <-ctx.Done():
-		return fmt.Errorf("waiting for QEMU's answer to %s: %w", name, ctx.Err())
+		return fmt.Errorf("waiting for QEMU's response to %s: %w", name, ctx.Err())
 	}
 }
 
-// send writes a line. Half a line would spoil all that follow, so that breaks the connection.
+// send writes a line. A partial write would corrupt the stream, so it breaks the connection.
 func (c *conn) send(ctx context.Context, line []byte, file *os.File) error {
 	select {
 	case c.writing <- struct{}{}:
@@ -210,7 +210,7 @@ func (c *conn) send(ctx context.Context, line []byte, file *os.File) error {
 		n += more
 	}
 	if !stop() && err == nil {
-		err = ctx.Err() // and the deadline would end what is written next
+		err = ctx.Err() // the deadline has been set and would fail the next write
 	}
 	if err != nil {
 		c.fail(fmt.Errorf("writing to QEMU's monitor: %w", err))
@@ -226,7 +226,7 @@ func (m *message) result(command string, result any) error {
 		return nil
 	}
 	if err := json.Unmarshal(m.Return, result); err != nil {
-		return fmt.Errorf("reading QEMU's answer to %s: %w", command, err)
+		return fmt.Errorf("reading QEMU's response to %s: %w", command, err)
 	}
 	return nil
 }

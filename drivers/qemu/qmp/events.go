@@ -8,19 +8,18 @@ import (
 	goqemu "github.com/digitalocean/go-qemu/qmp"
 )
 
-// Events that are not QEMU's.
+// Synthetic events, which this package generates.
 const (
-	// Broken says that the connection is broken. Events may have been missed; the next
-	// command connects anew.
+	// Broken reports a lost connection. Events may have been missed. The next command reconnects.
 	Broken = "BERTH_BROKEN"
-	// Missed says that a subscriber did not keep up and lost events.
+	// Missed reports that a slow subscriber has lost events.
 	Missed = "BERTH_MISSED"
 )
 
-// maxQueue is how many events wait for a subscriber.
+// maxQueue limits a subscriber's queue.
 const maxQueue = 256
 
-// Event is what QEMU tells by itself.
+// Event is an asynchronous QMP event.
 type Event struct {
 	Name string
 	Data map[string]any
@@ -31,7 +30,7 @@ func asEvent(e goqemu.Event) Event {
 	return Event{Name: e.Event, Data: e.Data, At: time.Unix(e.Timestamp.Seconds, e.Timestamp.Microseconds*1000)}
 }
 
-// Text gives a word of the event's data; "": it has none of this name.
+// Text returns a string field of the event's data, or "".
 func (e Event) Text(key string) string {
 	s, _ := e.Data[key].(string)
 	return s
@@ -41,7 +40,7 @@ func (e Event) Text(key string) string {
 type Events struct {
 	mu    sync.Mutex
 	queue []Event
-	more  chan struct{} // holds one word when the queue is not empty
+	more  chan struct{} // signals that the queue is not empty
 }
 
 // Next waits for the next event.
@@ -76,7 +75,7 @@ func (s *Events) add(e Event) {
 	}
 }
 
-// subscribers are all that get a monitor's events.
+// subscribers is the set of a monitor's subscriptions.
 type subscribers struct {
 	mu  sync.Mutex
 	all map[*Events]bool
@@ -90,7 +89,7 @@ func (s *subscribers) publish(e Event) {
 	}
 }
 
-// Subscribe gives all events from now on until cancel is called.
+// Subscribe delivers all subsequent events until cancel is called.
 func (m *Monitor) Subscribe() (events *Events, cancel func()) {
 	events = &Events{more: make(chan struct{}, 1)}
 	m.subs.mu.Lock()

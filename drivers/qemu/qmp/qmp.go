@@ -1,12 +1,12 @@
-// Package qmp speaks QEMU's monitor protocol.
+// Package qmp is a client for the QEMU Machine Protocol.
 //
-// A Monitor is one machine's: commands with deadlines, matched to their answers by ids;
-// events, drained always and handed out through bounded queues; a connection that is
-// made anew with the next command when it has broken. What is not QMP breaks the
-// connection with a clear error; nothing that comes from QEMU makes it panic or hang.
+// A Monitor talks to one VM. Commands have deadlines and are matched to responses by ID. Events
+// are always drained, and delivered through bounded queues. A broken connection is re-established
+// by the next command. Invalid input breaks the connection with an error, and never causes a panic
+// or a hang.
 //
-// The commands themselves and their types are digitalocean/go-qemu's, which this package
-// alone imports. The connection is ours: see docs/adr/0012.
+// The commands and their types come from digitalocean/go-qemu, which only this package imports.
+// The connection is implemented here; see docs/adr/0012.
 package qmp
 
 import (
@@ -20,29 +20,29 @@ import (
 	"github.com/berthd/berth/drivers/qemu/sock"
 )
 
-// Timeout bounds a command whose context has no deadline, and the beginning of a
-// connection. QEMU answers in microseconds unless the host is overloaded.
+// Timeout limits the handshake, and commands whose context has no deadline. QEMU responds in
+// microseconds unless the host is overloaded.
 const Timeout = 30 * time.Second
 
-// Error is QEMU's refusal of a command.
+// Error is an error response from QEMU.
 type Error struct {
 	Command, Class, Reason string
 }
 
-func (e *Error) Error() string { return fmt.Sprintf("QEMU refuses %s: %s", e.Command, e.Reason) }
+func (e *Error) Error() string { return fmt.Sprintf("QEMU rejected %s: %s", e.Command, e.Reason) }
 
-// ErrClosed says that Close was called.
+// ErrClosed is returned after Close.
 var ErrClosed = errors.New("the connection to QEMU was closed")
 
-// Monitor is a machine's monitor. Its methods may be called from several goroutines.
+// Monitor is a VM's QMP monitor. It is safe for concurrent use.
 type Monitor struct {
 	dir, name string
 	subs      subscribers
-	// dialing is held while a connection is made.
+	// dialing is held while connecting.
 	dialing chan struct{}
 
 	mu     sync.Mutex
-	conn   *conn // the newest; may be broken
+	conn   *conn // the latest connection; may be broken
 	closed bool
 }
 
@@ -55,7 +55,7 @@ func Dial(ctx context.Context, dir, name string) (*Monitor, error) {
 	return m, nil
 }
 
-// Close ends the connection; commands in flight fail.
+// Close closes the connection. Commands in flight fail.
 func (m *Monitor) Close() {
 	m.mu.Lock()
 	m.closed = true
@@ -66,21 +66,20 @@ func (m *Monitor) Close() {
 	}
 }
 
-// Version is QEMU's: "7.2.22".
+// Version returns QEMU's version, such as "7.2.22".
 func (m *Monitor) Version() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.conn.version
 }
 
-// Run has QEMU execute a command. result, may be nil, is filled from what it returns. A
-// command whose answer was lost with the connection is not sent again: whether it was
-// done is not known.
+// Run executes a command and decodes its return value into result, which may be nil. A command
+// whose response is lost with the connection is not retried, because it may have been executed.
 func (m *Monitor) Run(ctx context.Context, command string, args, result any) error {
 	return m.RunWithFile(ctx, command, args, nil, result)
 }
 
-// RunWithFile passes an open file along, for commands that take one (getfd, add-fd).
+// RunWithFile is like Run, but also passes an open file (for getfd and add-fd).
 func (m *Monitor) RunWithFile(ctx context.Context, command string, args any, file *os.File, result any) error {
 	ctx, cancel := bounded(ctx)
 	defer cancel()
@@ -98,7 +97,7 @@ func bounded(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, Timeout)
 }
 
-// connected gives a connection that was whole a moment ago.
+// connected returns the current connection, reconnecting if it is broken.
 func (m *Monitor) connected(ctx context.Context) (*conn, error) {
 	select {
 	case m.dialing <- struct{}{}:

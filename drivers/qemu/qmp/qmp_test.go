@@ -59,7 +59,7 @@ type request struct {
 }
 
 // qemu answers commands by answer, which gives lines; %s is the command's id.
-func qemu(answer func(request) string) func(net.Conn) {
+func qemu(response func(request) string) func(net.Conn) {
 	return func(c net.Conn) {
 		io.WriteString(c, greeting)
 		for lines := bufio.NewScanner(c); lines.Scan(); {
@@ -69,7 +69,7 @@ func qemu(answer func(request) string) func(net.Conn) {
 			}
 			reply := `{"return": {}, "id": "%s"}`
 			if r.Execute != "qmp_capabilities" {
-				reply = answer(r)
+				reply = response(r)
 			}
 			if reply == "" {
 				return

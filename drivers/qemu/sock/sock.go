@@ -1,5 +1,5 @@
-// Package sock dials the sockets that QEMU makes in its working directory, however long
-// that directory's path is: the address of a unix socket has 108 bytes.
+// Package sock dials Unix sockets in QEMU's working directory, even if their paths exceed the
+// 108-byte limit of a socket address.
 package sock
 
 import (
@@ -27,9 +27,9 @@ func Dial(ctx context.Context, dir, name string) (*net.UnixConn, error) {
 	return c.(*net.UnixConn), nil
 }
 
-// cause leaves out the address, which says nothing to people.
+// cause strips the address from the error, because it means nothing to a user.
 func cause(err error) error {
-	if op, ok := err.(*net.OpError); ok { //nolint:errorlint // exactly what Dial gives
+	if op, ok := err.(*net.OpError); ok { // Dial returns exactly this type
 		return op.Err
 	}
 	return err

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// stored is a base as Tidy sees it.
+// stored is an eviction candidate.
 type stored struct {
 	path  string
 	bytes int64 // on disk
@@ -20,16 +20,16 @@ type stored struct {
 	links uint64
 }
 
-// Tidy removes the bases that were used least recently until those that nobody uses take
-// no more than Config.MaxBytes; it gives the bytes that were freed.
+// Tidy evicts the least recently used bases until the unused ones fit in Config.MaxBytes. It
+// returns the number of bytes freed.
 func (s *Store) Tidy(context.Context) (int64, error) { return s.evict(s.cfg.MaxBytes, 0) }
 
-// evict removes unused bases, the least recently used first, until they take at most keep
-// bytes or, with need, until as much is free.
+// evict removes unused bases, least recently used first, until they use at most keep bytes or, if
+// need is set, until need bytes are free.
 func (s *Store) evict(keep, need int64) (freed int64, err error) {
 	unused, err := s.unused()
 	if err != nil {
-		return 0, fmt.Errorf("tidying the store of images: %w", err)
+		return 0, fmt.Errorf("pruning the image store: %w", err)
 	}
 	total := int64(0)
 	for _, b := range unused {
@@ -50,8 +50,8 @@ func (s *Store) evict(keep, need int64) (freed int64, err error) {
 	return freed, nil
 }
 
-// unused gives the bases that have no links but their own, the least recently used first.
-// What is known of a base that is not there is removed.
+// unused returns the bases that have no other links, least recently used first. It also removes
+// orphaned metadata.
 func (s *Store) unused() ([]stored, error) {
 	entries, err := os.ReadDir(s.path("bases"))
 	if err != nil {
@@ -63,7 +63,7 @@ func (s *Store) unused() ([]stored, error) {
 		if !about {
 			continue
 		}
-		b, err := look(s.path("bases", name))
+		b, err := statBase(s.path("bases", name))
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
 			if _, err := s.drop(s.path("bases", name)); err != nil {
@@ -84,7 +84,7 @@ func (s *Store) unused() ([]stored, error) {
 	return list, nil
 }
 
-func look(path string) (stored, error) {
+func statBase(path string) (stored, error) {
 	var st syscall.Stat_t
 	if err := syscall.Lstat(path, &st); err != nil {
 		return stored{}, &fs.PathError{Op: "lstat", Path: path, Err: err}
@@ -92,11 +92,11 @@ func look(path string) (stored, error) {
 	return stored{path: path, bytes: st.Blocks * 512, links: uint64(st.Nlink)}, nil //nolint:unconvert // 32 bits on some architectures
 }
 
-// drop removes a base unless somebody began to use it.
+// drop removes a base unless it has come into use.
 func (s *Store) drop(path string) (bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if b, err := look(path); s.pins[path] > 0 || err == nil && b.links > 1 {
+	if b, err := statBase(path); s.pins[path] > 0 || err == nil && b.links > 1 {
 		return false, nil
 	}
 	for _, p := range []string{path, path + ".json"} {

@@ -9,24 +9,24 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// dimmMiB is what memory grows by: Linux on amd64 takes no smaller pieces.
+// dimmMiB is the granularity of memory hotplug: the smallest size that Linux on amd64 accepts.
 const dimmMiB = 128
 
-// MemoryNode is the memory of one of the guest's nodes.
+// MemoryNode is the memory of a guest NUMA node.
 type MemoryNode struct {
 	MiB uint64 `json:"mib"`
-	// Backend is what its pieces are made of, without their id and size.
+	// Backend is the template of the node's memory backends, without ID and size.
 	Backend json.RawMessage `json:"backend,omitempty"`
 }
 
 const cpuPrefix, dimmPrefix = "vcpu", "dimm"
 
-// Grown says that a part is a vCPU or a piece of memory that has come while the machine ran.
+// Grown reports whether the part is a hotplugged vCPU or DIMM.
 func (p *Part) Grown() bool {
 	return strings.HasPrefix(p.ID, cpuPrefix) || strings.HasPrefix(p.ID, dimmPrefix)
 }
 
-// grow gives the vCPUs and the memory that the machine has less than want.
+// grow returns the vCPUs and DIMMs to add to reach want.
 func (m *Machine) grow(want *Machine) ([]Part, error) {
 	cpus, err := m.moreCPUs(want)
 	if err != nil {
@@ -36,14 +36,14 @@ func (m *Machine) grow(want *Machine) ([]Part, error) {
 	return append(cpus, memory...), err
 }
 
-// moreCPUs takes spare ones, each in a node that lacks some as long as there are such.
+// moreCPUs selects spare vCPUs, preferring nodes that have too few.
 func (m *Machine) moreCPUs(want *Machine) (parts []Part, err error) {
 	lack := len(want.VCPUs) - len(m.VCPUs)
 	if lack <= 0 {
 		return nil, nil
 	}
 	if lack > len(m.SpareCPUs) {
-		return nil, invalid("cpu.max", "the machine can have %d vCPUs while it runs, not %d", len(m.VCPUs)+len(m.SpareCPUs), len(want.VCPUs))
+		return nil, invalid("cpu.max", "the running VM can have at most %d vCPUs, not %d", len(m.VCPUs)+len(m.SpareCPUs), len(want.VCPUs))
 	}
 	short := map[int]int{}
 	for _, v := range want.VCPUs {
@@ -62,14 +62,14 @@ func (m *Machine) moreCPUs(want *Machine) (parts []Part, err error) {
 	return parts, nil
 }
 
-// moreMemory gives each node what it lacks, in pieces that a guest takes.
+// moreMemory returns the DIMMs that each node lacks.
 func (m *Machine) moreMemory(want *Machine) (parts []Part, err error) {
 	lack := int64(want.MemoryMiB) - int64(m.MemoryMiB)
 	if lack <= 0 {
 		return nil, nil
 	}
 	if lack%dimmMiB != 0 {
-		return nil, problem.New(problem.Unsupported, "memory", "a running machine's memory grows by multiples of %d MiB, not by %d MiB", dimmMiB, lack)
+		return nil, problem.New(problem.Unsupported, "memory", "memory must be hotplugged in multiples of %d MiB, not %d MiB", dimmMiB, lack)
 	}
 	n := 0
 	for _, p := range m.Parts {
@@ -78,7 +78,7 @@ func (m *Machine) moreMemory(want *Machine) (parts []Part, err error) {
 		}
 	}
 	for i := range m.Nodes {
-		piece := lack // the last one takes what is left
+		piece := lack // the last DIMM takes the remainder
 		if i < len(m.Nodes)-1 && i < len(want.Nodes) {
 			own := int64(want.Nodes[i].MiB) - int64(m.Nodes[i].MiB)
 			piece = min(lack, max(0, own+dimmMiB/2)/dimmMiB*dimmMiB)
@@ -87,7 +87,7 @@ func (m *Machine) moreMemory(want *Machine) (parts []Part, err error) {
 			continue
 		}
 		if n == memorySlots {
-			return nil, problem.New(problem.Unsupported, "memory", "the memory has grown %d times since the machine was started, and cannot once more", memorySlots)
+			return nil, problem.New(problem.Unsupported, "memory", "all %d memory hotplug slots are in use", memorySlots)
 		}
 		parts = append(parts, dimm(n, i, piece, &m.Nodes[i]))
 		n++
@@ -95,7 +95,7 @@ func (m *Machine) moreMemory(want *Machine) (parts []Part, err error) {
 	return parts, nil
 }
 
-// object makes a piece of the node's memory.
+// object returns a memory backend for the node.
 func (n *MemoryNode) object(id string, bytes uint64) json.RawMessage {
 	return fmt.Appendf(slices.Clone(n.Backend[:len(n.Backend)-1]), `,"id":%q,"size":%d}`, id, bytes)
 }
@@ -107,7 +107,7 @@ func dimm(n, node int, mib int64, of *MemoryNode) Part {
 	return Part{ID: id, Node: node, Bytes: uint64(mib) << 20, Args: []Arg{{"object", object}, {"device", device}}}
 }
 
-// GuestMiB is how much of its memory the guest goes on with.
+// GuestMiB returns the memory available to the guest after ballooning.
 func (m *Machine) GuestMiB() uint64 {
 	if m.BalloonMiB != 0 {
 		return m.BalloonMiB
@@ -115,26 +115,25 @@ func (m *Machine) GuestMiB() uint64 {
 	return m.MemoryMiB
 }
 
-// takeGrown notes a vCPU or a piece of memory that was plugged in.
+// takeGrown records a hotplugged vCPU or DIMM.
 func (m *Machine) takeGrown(p *Part) {
 	switch {
 	case strings.HasPrefix(p.ID, dimmPrefix):
 		if m.BalloonMiB != 0 {
-			m.BalloonMiB += p.Bytes >> 20 // what the balloon holds it goes on holding
+			m.BalloonMiB += p.Bytes >> 20 // the balloon keeps its size
 		}
 		m.MemoryMiB += p.Bytes >> 20
 		m.Nodes[p.Node].MiB += p.Bytes >> 20
 	case strings.HasPrefix(p.ID, cpuPrefix):
 		m.SpareCPUs = slices.DeleteFunc(m.SpareCPUs, func(s Part) bool { return s.ID == p.ID })
 		var index int
-		_, _ = fmt.Sscanf(p.ID, cpuPrefix+"%d", &index) // it was made here
+		_, _ = fmt.Sscanf(p.ID, cpuPrefix+"%d", &index) // generated by this package
 		m.VCPUs = append(m.VCPUs, VCPU{Index: index, Node: p.Node})
 	}
 }
 
-// Settle gives each part its place in the order of boot, for when it is started again, and each
-// vCPU its own among the granted cores, which are want's: in its own node if it has one there.
-// Where there are more vCPUs than cores, those left over share all of them.
+// Settle updates the parts' boot indexes for the next start, and pins each vCPU to one of want's
+// granted cores, preferring its own node. Surplus vCPUs share all the cores.
 func (m *Machine) Settle(want *Machine) {
 	for i := range m.Parts {
 		m.Parts[i].Boot = 0

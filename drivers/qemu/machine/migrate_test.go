@@ -27,18 +27,18 @@ func TestLike(t *testing.T) {
 			continue // devices of a host do not move
 		}
 		t.Run(name, func(t *testing.T) {
-			there, _, _ := changed(t, c.before, c.after)
+			source, _, _ := changed(t, c.before, c.after)
 			_, here := built(t, c.before, func(in *Input) {
 				c.after(in)
 				for i := range in.Disks {
 					in.Disks[i].Path = "here/" + in.Disks[i].Path
 				}
 			})
-			like, err := here.Like(there)
+			like, err := here.Like(source)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got, want := guestSees(like), guestSees(there); !slices.Equal(got, want) {
+			if got, want := guestSees(like), guestSees(source); !slices.Equal(got, want) {
 				t.Errorf("its guest would see\n%s\nafter\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 			}
 			for _, a := range like.Line() {
@@ -55,16 +55,16 @@ func TestLike(t *testing.T) {
 
 func TestUnlike(t *testing.T) {
 	for name, c := range map[string]struct {
-		there, here change
-		words       string
+		source, here change
+		items        string
 	}{
 		"a disk on its way out": {func(in *Input) { in.Disks = append(in.Disks, disk("old", "raw")) }, func(*Input) {}, "no disk-old any more"},
 		"other cells":           {func(in *Input) { roomy(in); cores(in, "0", "16") }, func(in *Input) { roomy(in); cores(in, "0-1") }, "in 2 nodes, and here it would have them in 1"},
 		"another accelerator":   {func(in *Input) { in.Host.KVM = true }, func(in *Input) { in.Host.KVM = false }, "runs with kvm"},
 	} {
-		there, here := built(t, c.there, c.here)
-		if _, err := here.Like(there); !problem.Is(err, problem.Conflict) || !strings.Contains(err.Error(), c.words) {
-			t.Errorf("%s: %v, want %q", name, err, c.words)
+		source, here := built(t, c.source, c.here)
+		if _, err := here.Like(source); !problem.Is(err, problem.Conflict) || !strings.Contains(err.Error(), c.items) {
+			t.Errorf("%s: %v, want %q", name, err, c.items)
 		}
 	}
 }
