@@ -23,21 +23,20 @@ import (
 
 type execConfig = berthv1.ExecConfig
 
-// Where a task finds its directories.
+// The task's directories as it sees them.
 const (
 	localDir   = "/local"
 	sharedDir  = "/alloc"
 	secretsDir = "/secrets"
 )
 
-// hostEntries are what a task without a rootfs sees of the host, read-only.
+// hostEntries are the host directories that a task without a rootfs sees, read-only.
 var hostEntries = []string{"bin", "sbin", "lib", "lib32", "lib64", "libx32", "usr", "etc", "opt"}
 
-// defaultUser is who a task runs as that names nobody: nobody.
+// defaultUser is the user "nobody", for tasks that specify none.
 var defaultUser = user.ExecUser{Uid: 65534, Gid: 65534}
 
-// resolve makes of a task all that its shim needs to know, but for the cgroups. Its
-// errors are of the task's config and name the field.
+// resolve builds a task's shim spec, except for the cgroups. Errors name the config field.
 func (d *Driver) resolve(t *drivers.Task) (*shim.Spec, error) {
 	c, err := decode(t)
 	if err != nil {
@@ -45,7 +44,7 @@ func (d *Driver) resolve(t *drivers.Task) (*shim.Spec, error) {
 	}
 	for _, dir := range []string{t.Dirs.Task, t.Dirs.Logs, t.Dirs.State} {
 		if !filepath.IsAbs(dir) {
-			return nil, problem.New(problem.Internal, "dirs", "task, logs and state directories must be absolute, one is %q", dir)
+			return nil, problem.New(problem.Internal, "dirs", "the task, logs and state directories must be absolute paths, got %q", dir)
 		}
 	}
 	s := &shim.Spec{}
@@ -55,12 +54,15 @@ func (d *Driver) resolve(t *drivers.Task) (*shim.Spec, error) {
 		PIDPrivate: c.GetPidMode() == "private", IPCPrivate: c.GetIpcMode() == "private", UTSPrivate: c.GetUtsMode() == "private",
 	}
 	s.Process = shim.Process{
-		Command: c.GetCommand(), Args: c.GetArgs(), Env: environment(t), WorkDir: localDir,
+		Command: inside(t, c.GetCommand()), Env: environment(t), WorkDir: localDir,
 		NoNewPrivileges: c.NoNewPrivileges == nil || c.GetNoNewPrivileges(),
 		Rlimits:         rlimits(c.GetRlimits()), OOMScoreAdj: int(c.GetOomScoreAdj()),
 	}
+	for _, arg := range c.GetArgs() {
+		s.Args = append(s.Args, inside(t, arg))
+	}
 	if c.GetWorkDir() != "" {
-		s.WorkDir = c.GetWorkDir()
+		s.WorkDir = inside(t, c.GetWorkDir())
 		if !filepath.IsAbs(s.WorkDir) {
 			return nil, problem.New(problem.Invalid, "config.work_dir", "%q is not an absolute path", s.WorkDir)
 		}
@@ -96,8 +98,8 @@ func decode(t *drivers.Task) (*execConfig, error) {
 	return c, nil
 }
 
-// environment is the task's, sorted. The agent gives directories by their paths on the
-// host; where a value begins with one, the task gets the path by which it sees it.
+// environment returns the task's sorted environment. Values that start with the host path of a
+// task directory are translated to the path inside the task.
 func environment(t *drivers.Task) []string {
 	paths := []struct{ host, seen string }{
 		{t.Dirs.Task, localDir}, {t.Dirs.Shared, sharedDir}, {t.Dirs.Secrets, secretsDir},
@@ -113,6 +115,18 @@ func environment(t *drivers.Task) []string {
 		env[k] = v
 	}
 	return sorted(env)
+}
+
+// inside replaces the host paths of the task's directories in text with the paths that the task
+// sees. Variables such as ${BERTH_TASK_DIR} expand to the host paths.
+func inside(t *drivers.Task, text string) string {
+	var pairs []string
+	for _, p := range [][2]string{{t.Dirs.Secrets, secretsDir}, {t.Dirs.Shared, sharedDir}, {t.Dirs.Task, localDir}} {
+		if p[0] != "" {
+			pairs = append(pairs, p[0], p[1])
+		}
+	}
+	return strings.NewReplacer(pairs...).Replace(text)
 }
 
 func sorted(env map[string]string) []string {
@@ -166,8 +180,8 @@ func resolveView(t *drivers.Task, c *execConfig, v *shim.View) error {
 	return nil
 }
 
-// resolver shows the host's name resolution: the network is the host's, too. Where
-// /etc/resolv.conf is a link into /run, which a task does not see, its target is shown.
+// resolver exposes the host's DNS configuration. If /etc/resolv.conf is a symlink into /run, which
+// the task cannot see, its target is mounted.
 func resolver(c *execConfig) []shim.Bind {
 	const file = "/etc/resolv.conf"
 	target, err := filepath.EvalSymlinks(file)
@@ -193,12 +207,12 @@ func hostPath(field, path string) (string, error) {
 	}
 	real, err := filepath.EvalSymlinks(path)
 	if err != nil {
-		return "", problem.New(problem.Invalid, field, "the host has no %s: %w", path, errors.Unwrap(err))
+		return "", problem.New(problem.Invalid, field, "cannot resolve %s on the host: %w", path, errors.Unwrap(err))
 	}
 	return real, nil
 }
 
-// resolveUser finds the user and groups in the task's file system, or takes numbers.
+// resolveUser looks up the user and groups in the task's file system. It also accepts numeric IDs.
 func resolveUser(name, rootfs string, p *shim.Process) error {
 	if name == "" {
 		p.UID, p.GID = defaultUser.Uid, defaultUser.Gid
@@ -209,13 +223,13 @@ func resolveUser(name, rootfs string, p *shim.Process) error {
 	u, err := user.GetExecUser(name, &defaults, passwd, group)
 	if err != nil {
 		return problem.New(problem.Invalid, "user", "%q: %s", name, err.Error()).
-			WithRemedy("name a user that the node or the rootfs has, or numbers such as 1000:1000")
+			WithRemedy("use a user that exists on the node or in the rootfs, or numeric IDs such as 1000:1000")
 	}
 	p.UID, p.GID, p.Groups = u.Uid, u.Gid, u.Sgids
 	return nil
 }
 
-// readIn reads a file below a root, never following a link out of it.
+// readIn reads a file under root without following symlinks out of it.
 func readIn(root, file string) io.Reader {
 	f, err := os.OpenInRoot(filepath.Join("/", root), file)
 	if err != nil {
