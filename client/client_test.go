@@ -19,7 +19,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// fake answers a few calls; what it was asked is kept.
+// fake implements a few RPCs and records their requests.
 type fake struct {
 	berthv1.UnimplementedJobServiceServer
 	berthv1.UnimplementedEvaluationServiceServer
@@ -27,7 +27,7 @@ type fake struct {
 	berthv1.UnimplementedAllocServiceServer
 
 	calls    atomic.Int32
-	electing int32 // so many calls find no leader
+	electing int32 // number of calls that fail for lack of a leader
 	last     atomic.Pointer[metadata.MD]
 }
 
@@ -136,7 +136,7 @@ func FuzzParseAddress(f *testing.F) {
 	})
 }
 
-func TestCallsCarryWhatIsConfigured(t *testing.T) {
+func TestCallsCarryConfig(t *testing.T) {
 	f := &fake{}
 	var seen Freshness
 	c := dial(t, Config{Address: serve(t, f), Namespace: "team", Token: "secret", Stale: true, Observe: func(fr Freshness) { seen = fr }})
@@ -159,7 +159,7 @@ func TestCallsCarryWhatIsConfigured(t *testing.T) {
 	}
 }
 
-func TestReadsAreTriedAgainAndWritesAreNot(t *testing.T) {
+func TestOnlyReadsAreRetried(t *testing.T) {
 	f := &fake{electing: 2}
 	c := dial(t, Config{Address: serve(t, f)})
 	if _, err := c.Jobs.GetJob(t.Context(), &berthv1.GetJobRequest{Job: "web"}); err != nil || f.calls.Load() != 3 {
@@ -177,7 +177,7 @@ func TestReadsAreTriedAgainAndWritesAreNot(t *testing.T) {
 	}
 }
 
-// TestWrongServers: what answers at an address that is not a server's is told apart.
+// TestWrongServers checks the errors for addresses that do not belong to a Berth server.
 func TestWrongServers(t *testing.T) {
 	web := httptest.NewServer(nil)
 	defer web.Close()
@@ -222,7 +222,7 @@ func TestWaitEvaluation(t *testing.T) {
 	}
 }
 
-func TestEventsGoOn(t *testing.T) {
+func TestEventsResume(t *testing.T) {
 	f := &fake{}
 	c := dial(t, Config{Address: serve(t, f)})
 	enough := errors.New("enough")
@@ -238,7 +238,7 @@ func TestEventsGoOn(t *testing.T) {
 	}
 }
 
-func TestCancelledCallsSaySo(t *testing.T) {
+func TestCancelledCalls(t *testing.T) {
 	c := dial(t, Config{Address: serve(t, &fake{})})
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -247,7 +247,7 @@ func TestCancelledCallsSaySo(t *testing.T) {
 	}
 }
 
-// A stream whose server dies has not been canceled by anybody.
+// A stream whose server dies must not be reported as cancelled.
 func TestServerDiesInAStream(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -295,8 +295,8 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// TestWatchBeginsAnew: an index that goes back (a restored state) is not waited for.
-func TestWatchBeginsAnew(t *testing.T) {
+// Watch must not wait for its old index after an older state has been restored.
+func TestWatchRestartsAfterRestore(t *testing.T) {
 	answers := []uint64{5, 3, 4}
 	var cancelCause []uint64
 	err := Watch(t.Context(), func(index uint64, _ *durationpb.Duration) (uint64, bool, error) {

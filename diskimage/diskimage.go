@@ -1,7 +1,7 @@
-// Package diskimage says what a disk's image is, by its content alone, and refuses what is
-// cut off, broken, or leads to other files. It only reads, in bounded time and memory,
-// whatever the image holds: images come from anywhere. Servers check by it what is
-// imported, and the qemu driver what it fetches, before any other program opens it.
+// Package diskimage identifies a disk image by its content, and rejects images that are truncated
+// or corrupt or that reference other files. Images are untrusted, so it only reads, in bounded
+// time and memory. Servers use it to validate imports, and the qemu driver to validate downloads
+// before any other program opens them.
 package diskimage
 
 import (
@@ -15,10 +15,10 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// Format is how an image is written.
+// Format is an image file format.
 type Format string
 
-// The formats. File is anything: a kernel.
+// The formats. File is arbitrary data, such as a kernel.
 const (
 	Raw   Format = "raw"
 	QCOW2 Format = "qcow2"
@@ -30,30 +30,30 @@ const (
 	File  Format = "file"
 )
 
-// Info is what is known of an image.
+// Info describes an image.
 type Info struct {
 	Format Format
-	// VirtualSize is what a guest sees, in bytes; of an OVA its disk's.
+	// VirtualSize is the size that a guest sees, in bytes. For an OVA it is that of its disk.
 	VirtualSize int64
 	Hints       Hints
 	// Disk is the disk in an OVA.
 	Disk *Member
 }
 
-// Hints are what an image says of itself; empty: nothing.
+// Hints is metadata found in an image. Unknown fields are empty.
 type Hints struct {
 	// Arch is "amd64" or "arm64".
 	Arch string `json:"arch,omitempty"`
-	// OS is "linux", "windows", or another word of an OVF's.
+	// OS is "linux", "windows", or another name from an OVF descriptor.
 	OS string `json:"os,omitempty"`
-	// Firmware is "uefi" where it boots by that only, "bios" where by that only.
+	// Firmware is "uefi" or "bios" if the image boots only with that firmware.
 	Firmware string `json:"firmware,omitempty"`
 }
 
 const sector = 512
 
-// Inspect looks at the first size bytes of r. want is the format that it should have; "" and
-// "auto" take what it has. A problem is Invalid, and without a field.
+// Inspect validates the first size bytes of r. want is the expected format; "" and "auto" accept
+// any. A rejected image produces an Invalid error without a field.
 func Inspect(r io.ReaderAt, size int64, want Format) (*Info, error) {
 	f := &file{r: r, size: size}
 	if want == File {
@@ -68,25 +68,25 @@ func Inspect(r io.ReaderAt, size int64, want Format) (*Info, error) {
 	case found == "" && (want == Raw || auto && f.bootable()):
 		found = Raw
 	case found == ISO && want == Raw:
-		found = Raw // a medium that is written to a disk as it is
+		found = Raw // an ISO image can be written to a disk unchanged
 	case found == "" && auto:
-		return nil, problem.New(problem.Invalid, "", "its content is no image of a known format").
-			WithRemedy(`say image_format = "raw" if that is what it is`)
+		return nil, problem.New(problem.Invalid, "", "the content is not an image of a known format").
+			WithRemedy(`if it is a raw image, set image_format = "raw"`)
 	}
 	if !auto && found != want {
 		is := "not"
 		if found != "" {
 			is = string(found) + ", not"
 		}
-		return nil, problem.New(problem.Invalid, "", "its content is %s %s", is, want)
+		return nil, problem.New(problem.Invalid, "", "the content is %s %s", is, want)
 	}
 	info, err := inspectors[found](f)
 	if err != nil {
-		return nil, fmt.Errorf("its content is %s: %w", found, err)
+		return nil, fmt.Errorf("the content is %s: %w", found, err)
 	}
 	info.Format = found
 	if info.VirtualSize <= 0 {
-		return nil, invalid("it says that it is %d bytes large", info.VirtualSize)
+		return nil, invalid("invalid virtual size of %d bytes", info.VirtualSize)
 	}
 	return info, nil
 }
@@ -94,27 +94,27 @@ func Inspect(r io.ReaderAt, size int64, want Format) (*Info, error) {
 var inspectors map[Format]func(*file) (*Info, error)
 
 func init() {
-	// Not in the variable's declaration: an OVA's disk is inspected in turn.
+	// Assigned here to avoid an initialization cycle: inspecting an OVA inspects its disk.
 	inspectors = map[Format]func(*file) (*Info, error){
 		Raw: inspectRaw, QCOW2: inspectQCOW2, VMDK: inspectVMDK, VDI: inspectVDI, VHDX: inspectVHDX, ISO: inspectISO, OVA: inspectOVA,
 	}
 }
 
-// foreign are beginnings of what is refused with its name.
-var foreign = []struct{ begins, is string }{
+// unsupported lists the signatures of file types that are rejected by name.
+var unsupported = []struct{ begins, is string }{
 	{"\x1f\x8b", "compressed by gzip"}, {"\xfd7zXZ\x00", "compressed by xz"}, {"\x28\xb5\x2f\xfd", "compressed by zstd"},
 	{"BZh", "compressed by bzip2"}, {"PK\x03\x04", "a zip archive"}, {"7z\xbc\xaf", "a 7z archive"},
-	{"QED\x00", "a QED image"}, {"conectix", "a VHD image (the older kind)"}, {"COWD", "a VMDK of an old kind"},
-	{"# Disk DescriptorFile", "a VMDK that names other files"}, {"LUKS\xba\xbe", "encrypted by LUKS"},
-	{"<!DOCTYPE", "a page for people"}, {"<html", "a page for people"},
+	{"QED\x00", "a QED image"}, {"conectix", "a VHD image (the predecessor of VHDX)"}, {"COWD", "a legacy VMDK"},
+	{"# Disk DescriptorFile", "a VMDK that references other files"}, {"LUKS\xba\xbe", "encrypted by LUKS"},
+	{"<!DOCTYPE", "an HTML page"}, {"<html", "an HTML page"},
 }
 
-// detect gives the format by its marks; "" where it has none.
+// detect identifies the format by its signature. It returns "" if there is none.
 func (f *file) detect() (Format, error) {
 	head := f.upTo(0, 8)
 	switch {
 	case f.size == 0:
-		return "", invalid("it is empty")
+		return "", invalid("the image is empty")
 	case bytes.HasPrefix(head, []byte("QFI\xfb")):
 		return QCOW2, nil
 	case bytes.HasPrefix(head, []byte("KDMV")):
@@ -129,13 +129,13 @@ func (f *file) detect() (Format, error) {
 		return ISO, nil
 	}
 	start := f.upTo(0, 32)
-	for _, x := range foreign {
+	for _, x := range unsupported {
 		if bytes.HasPrefix(start, []byte(x.begins)) {
 			remedy := "convert it to qcow2 or raw first (qemu-img convert)"
 			if program, ok := strings.CutPrefix(x.is, "compressed by "); ok {
 				remedy = "decompress it first (" + program + " -d)"
 			}
-			return "", refused("it is "+x.is, remedy)
+			return "", refused("the file is "+x.is, remedy)
 		}
 	}
 	return "", nil
@@ -149,16 +149,16 @@ func refused(reason, remedy string) error {
 	return problem.New(problem.Invalid, "", "%s", reason).WithRemedy("%s", remedy)
 }
 
-// file is an image that is read in places.
+// file provides bounds-checked random access to an image.
 type file struct {
 	r    io.ReaderAt
 	size int64
 }
 
-// read gives n bytes at off. All lengths are bounded by those who call it.
+// read returns n bytes at off. Callers limit n.
 func (f *file) read(off, n int64) ([]byte, error) {
 	if off < 0 || n < 0 || off > f.size || n > f.size-off {
-		return nil, invalid("it is cut off: %d bytes at %d are beyond its end at %d", n, off, f.size)
+		return nil, invalid("image is truncated: cannot read %d bytes at offset %d, the file has %d", n, off, f.size)
 	}
 	b := make([]byte, n)
 	if _, err := f.r.ReadAt(b, off); err != nil && err != io.EOF {
@@ -167,7 +167,7 @@ func (f *file) read(off, n int64) ([]byte, error) {
 	return b, nil
 }
 
-// upTo gives what is there of n bytes at off.
+// upTo returns up to n bytes at off.
 func (f *file) upTo(off, n int64) []byte {
 	if off >= f.size {
 		return nil
@@ -179,10 +179,10 @@ func (f *file) upTo(off, n int64) []byte {
 	return b
 }
 
-// section is a part of the image, whose offset and length are within it.
+// section returns a part of the image, which must be in bounds.
 func (f *file) section(off, n int64) *io.SectionReader { return io.NewSectionReader(f.r, off, n) }
 
-// offset is a number in an image as one of ours: what is too large becomes what no file holds.
+// offset converts an untrusted number. One that is too large becomes an offset beyond any file.
 func offset(n uint64) int64 { return int64(min(n, math.MaxInt64>>1)) }
 
 var (

@@ -16,7 +16,7 @@ import (
 
 const mib = 1 << 20
 
-// gpt is a disk with a partition of each given type, and a boot program by name in the first.
+// gpt returns a disk with one partition of each type, and the named loader in the first.
 func gpt(code bool, program string, types ...string) []byte {
 	d := make([]byte, 4*mib)
 	if code {
@@ -73,7 +73,7 @@ func TestHints(t *testing.T) {
 	}
 }
 
-// qemuImg runs qemu-img, or skips the test without one.
+// qemuImg runs qemu-img, or skips the test if it is not installed.
 func qemuImg(t *testing.T, args ...string) {
 	t.Helper()
 	if _, err := exec.LookPath("qemu-img"); err != nil {
@@ -84,19 +84,19 @@ func qemuImg(t *testing.T, args ...string) {
 	}
 }
 
-// TestFormats takes what qemu-img writes, whole, and refuses it when it is cut off.
+// TestFormats accepts complete images from qemu-img and rejects truncated ones.
 func TestFormats(t *testing.T) {
 	dir := t.TempDir()
 	disk := gpt(true, "BOOTX64 EFI", esp, biosBoot, linuxData)
 	for i := mib / 2; i < len(disk); i += 4 {
-		le.PutUint32(disk[i:], uint32(i*2654435761)) // so that little of it is zeros
+		le.PutUint32(disk[i:], uint32(i*2654435761)) // avoid runs of zeros
 	}
 	copy(disk[mib+70000:], "BOOTX64 EFI")
 	write(t, dir+"/raw", disk)
 	for name, tc := range map[string]struct {
 		args  []string
 		is    Format
-		blind bool // gives no hints
+		blind bool // the format yields no hints
 	}{
 		"qcow2":       {[]string{"-O", "qcow2"}, QCOW2, false},
 		"version 2":   {[]string{"-O", "qcow2", "-o", "compat=0.10"}, QCOW2, false},
@@ -138,8 +138,8 @@ func TestFormats(t *testing.T) {
 	}
 }
 
-// TestLeadsElsewhere: images that have parts outside of themselves.
-func TestLeadsElsewhere(t *testing.T) {
+// Images that reference other files are rejected.
+func TestExternalReferences(t *testing.T) {
 	dir := t.TempDir()
 	at := func(name string) string { return filepath.Join(dir, name) }
 	qemuImg(t, "create", "-q", "-f", "qcow2", at("base"), "1M")
@@ -189,15 +189,15 @@ func TestRefused(t *testing.T) {
 		says string
 	}{
 		"empty":        {nil, "auto", "empty"},
-		"page":         {[]byte("<!DOCTYPE html><html>not found</html>"), "auto", "page for people"},
+		"page":         {[]byte("<!DOCTYPE html><html>not found</html>"), "auto", "an HTML page"},
 		"gzip":         {[]byte("\x1f\x8b\x08aaaa"), Raw, "gzip"},
-		"text":         {[]byte(strings.Repeat("hello ", 1000)), "auto", "no image of a known format"},
-		"cut raw":      {cut[:2*mib], Raw, "cut off"},
-		"odd raw":      {make([]byte, 1000), Raw, "sectors"},
-		"cut iso":      {iso, "auto", "cut off"},
+		"text":         {[]byte(strings.Repeat("hello ", 1000)), "auto", "not an image of a known format"},
+		"cut raw":      {cut[:2*mib], Raw, "truncated"},
+		"odd raw":      {make([]byte, 1000), Raw, "sector size"},
+		"cut iso":      {iso, "auto", "truncated"},
 		"qcow2 as raw": {append([]byte("QFI\xfb\x00\x00\x00\x03"), make([]byte, 504)...), Raw, "qcow2, not raw"},
 		"raw as qcow2": {gpt(true, "", linuxData), QCOW2, "is raw, not qcow2"},
-		"tar":          {archive(t, member{"a", nil}), "auto", "without an .ovf"},
+		"tar":          {archive(t, member{"a", nil}), "auto", "no .ovf file"},
 	} {
 		if name == "raw as qcow2" {
 			tc.says = "is not qcow2"
@@ -281,7 +281,7 @@ func write(t *testing.T, path string, b []byte) {
 	}
 }
 
-// smallQCOW2 is a header and tables, of nothing that was written.
+// smallQCOW2 returns an empty qcow2 image.
 func smallQCOW2() []byte {
 	b := make([]byte, 2048)
 	copy(b, "QFI\xfb")
@@ -297,15 +297,15 @@ func smallQCOW2() []byte {
 	return b
 }
 
-// TestOddHeaders changes one number of a header that is taken.
+// TestOddHeaders corrupts one field of a valid header at a time.
 func TestOddHeaders(t *testing.T) {
 	if _, err := inspect(smallQCOW2(), "auto"); err != nil {
 		t.Fatal(err)
 	}
 	for at, says := range map[int]string{
-		7: "version", 15: "backing file", 19: "backing file", 23: "clusters", 24: "does not fit its size", 35: "encrypted",
-		38: "cut off", 46: "cut off", 54: "references", 59: "references", 60: "snapshots",
-		72: "features", 79: "data are in another file", 98: "references", 102: "header is", 514: "cut off",
+		7: "version", 15: "backing file", 19: "backing file", 23: "cluster size", 24: "invalid for a size", 35: "encrypted",
+		38: "truncated", 46: "truncated", 54: "refcount", 59: "refcount", 60: "snapshots",
+		72: "features", 79: "external data file", 98: "refcount", 102: "header length", 514: "truncated",
 	} {
 		b := smallQCOW2()
 		b[at] = 0x3c
@@ -315,8 +315,8 @@ func TestOddHeaders(t *testing.T) {
 	}
 }
 
-// FuzzInspect: whatever an image holds, it is refused or has a size; nothing panics, and a
-// qcow2 that is taken has nothing outside of itself.
+// FuzzInspect checks that any input is rejected or has a size, and that an accepted qcow2
+// references no other file.
 func FuzzInspect(f *testing.F) {
 	f.Add(gpt(true, "BOOTX64 EFI", esp)[:64<<10])
 	f.Add(archive(f, member{"vm.ovf", []byte(ovf)}, member{"disk.vmdk", make([]byte, 512)}))

@@ -2,12 +2,12 @@ package diskimage
 
 import "bytes"
 
-// kinds of partitions that say something of the system on a disk.
-var kinds = []struct {
+// partitionTypes are the partition types that reveal something about the installed system.
+var partitionTypes = []struct {
 	guid     []byte
 	arch, os string
-	esp      bool // the file system from which UEFI boots
-	bios     bool // GRUB's own, for a BIOS
+	esp      bool // EFI system partition
+	bios     bool // GRUB's BIOS boot partition
 }{
 	{guid: guid("C12A7328-F81F-11D2-BA4B-00A0C93EC93B"), esp: true},
 	{guid: guid("21686148-6449-6E6F-744E-656564454649"), bios: true},
@@ -19,11 +19,11 @@ var kinds = []struct {
 
 const (
 	gptEntries = 128
-	// espScan is how far the file system of UEFI is looked through for its programs' names.
+	// espScan is how much of the EFI system partition is searched for loader names.
 	espScan = 16 << 20
 )
 
-// diskHints reads a disk's partition table. What cannot be read gives no hints.
+// diskHints reads a disk's partition table. An unreadable table yields no hints.
 func diskHints(f *file) (h Hints) {
 	boot := f.upTo(0, sector)
 	if len(boot) < sector || boot[510] != 0x55 || boot[511] != 0xaa {
@@ -40,7 +40,7 @@ func diskHints(f *file) (h Hints) {
 	}
 	table := f.upTo(offset(min(le.Uint64(header[72:]), 1<<40))*sector, gptEntries*128)
 	for ; len(table) >= 128; table = table[128:] {
-		for _, k := range kinds {
+		for _, k := range partitionTypes {
 			if !bytes.Equal(table[:16], k.guid) {
 				continue
 			}
@@ -65,7 +65,7 @@ func diskHints(f *file) (h Hints) {
 	return h
 }
 
-// mbrHints reads the old kind of partition table.
+// mbrHints reads an MBR partition table.
 func mbrHints(boot []byte, code bool) (h Hints) {
 	const esp, linux, ntfs = 0xef, 0x83, 0x07
 	for i := range 4 {
@@ -85,7 +85,7 @@ func mbrHints(boot []byte, code bool) (h Hints) {
 	return h
 }
 
-// espArch looks for the name of the program that UEFI starts: it has the architecture.
+// espArch derives the architecture from the name of the default UEFI loader.
 func (f *file) espArch(at int64) string {
 	amd, arm := []byte("BOOTX64 EFI"), []byte("BOOTAA64EFI")
 	const window = 1 << 20

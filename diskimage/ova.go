@@ -3,7 +3,7 @@ package diskimage
 import (
 	"archive/tar"
 	"bufio"
-	"crypto/sha1" //nolint:gosec // what old OVAs have; it finds damage, it trusts nobody
+	"crypto/sha1" // old OVAs use it; it detects corruption and is not used for authentication
 	"crypto/sha256"
 	"crypto/sha512"
 	"encoding/hex"
@@ -27,13 +27,13 @@ type Member struct {
 	Name   string
 	Info   *Info
 	f      *file
-	digest string // "SHA256:<hex>" of the manifest; "": none
+	digest string // "SHA256:<hex>" from the manifest, or empty
 }
 
-// Reader reads the disk from its beginning.
+// Reader returns a reader for the disk.
 func (m *Member) Reader() *io.SectionReader { return m.f.section(0, m.f.size) }
 
-// Verify compares the disk with the archive's manifest, where there is one. It reads all of it.
+// Verify reads the whole disk and compares it with the archive's manifest, if there is one.
 func (m *Member) Verify() error {
 	if m.digest == "" {
 		return nil
@@ -41,14 +41,14 @@ func (m *Member) Verify() error {
 	kind, want, _ := strings.Cut(m.digest, ":")
 	h := map[string]func() hash.Hash{"SHA1": sha1.New, "SHA256": sha256.New, "SHA512": sha512.New}[kind]
 	if h == nil {
-		return invalid("its manifest has a sum of the unknown kind %q", kind)
+		return invalid("the manifest uses the unsupported hash %q", kind)
 	}
 	sum := h()
 	if _, err := io.Copy(sum, m.Reader()); err != nil {
 		return fmt.Errorf("reading %s: %w", m.Name, err)
 	}
 	if got := hex.EncodeToString(sum.Sum(nil)); !strings.EqualFold(got, want) {
-		return invalid("%s in it does not match its manifest: %s is %s", m.Name, kind, got)
+		return invalid("%s does not match the manifest: its %s is %s", m.Name, kind, got)
 	}
 	return nil
 }
@@ -66,12 +66,12 @@ func openOVA(f *file) (*ova, error) {
 		return nil, err
 	}
 	if ovf == nil {
-		return nil, invalid("it is a tar archive without an .ovf")
+		return nil, invalid("the tar archive contains no .ovf file")
 	}
 	a := &ova{members: members, manifest: manifest}
 	switch err := xml.Unmarshal(ovf, &a.envelope); {
 	case err != nil:
-		return nil, invalid("its .ovf cannot be read: %s", err)
+		return nil, invalid("cannot parse the .ovf file: %s", err)
 	case len(a.Collection) > 1:
 		return nil, refused("the OVA contains several VMs", "export each VM separately")
 	case len(a.Disks) == 0 || len(a.Disks) > maxDisks:
@@ -102,11 +102,11 @@ func inspectOVA(f *file) (*Info, error) {
 	name := a.reference(a.Disks[0].FileRef).Href
 	disk := a.members[name]
 	if name == "" || disk == nil {
-		return nil, invalid("its .ovf names a disk %q that is not in it", name)
+		return nil, invalid("the .ovf file references disk %q, which is not in the archive", name)
 	}
 	info, err := inspectMember(disk)
 	if err != nil {
-		return nil, fmt.Errorf("%s in it: %w", path.Base(name), err)
+		return nil, fmt.Errorf("archive member %s: %w", path.Base(name), err)
 	}
 	return &Info{VirtualSize: info.VirtualSize, Hints: a.hints(info.Hints), Disk: &Member{Name: path.Base(name), Info: info, f: disk, digest: a.manifest[name]}}, nil
 }
@@ -118,7 +118,7 @@ func inspectMember(f *file) (*Info, error) {
 	return Inspect(f.r, f.size, "auto")
 }
 
-// readTar finds the members' places, without reading them but for the .ovf and the manifest.
+// readTar locates the archive's members. It reads only the .ovf file and the manifest.
 func readTar(f *file) (members map[string]*file, ovf []byte, manifest map[string]string, err error) {
 	members = map[string]*file{}
 	archive := f.section(0, f.size)
@@ -129,7 +129,7 @@ func readTar(f *file) (members map[string]*file, ovf []byte, manifest map[string
 			return members, ovf, manifest, nil
 		}
 		if err != nil {
-			return nil, nil, nil, invalid("its archive is cut off or broken: %s", err)
+			return nil, nil, nil, invalid("the archive is truncated or corrupt: %s", err)
 		}
 		at, err := archive.Seek(0, io.SeekCurrent)
 		if err != nil {
@@ -137,16 +137,16 @@ func readTar(f *file) (members map[string]*file, ovf []byte, manifest map[string
 		}
 		sparse := h.Typeflag == tar.TypeGNUSparse || h.PAXRecords["GNU.sparse.major"] != "" || h.PAXRecords["GNU.sparse.map"] != ""
 		if h.Typeflag != tar.TypeReg || sparse {
-			return nil, nil, nil, invalid("%q in it is no plain file", h.Name)
+			return nil, nil, nil, invalid("archive member %q is not a regular file", h.Name)
 		}
 		if h.Size > f.size-at {
-			return nil, nil, nil, invalid("it is cut off: %q has %d bytes, and %d are there", h.Name, h.Size, f.size-at)
+			return nil, nil, nil, invalid("archive is truncated: %q has %d bytes, but only %d are present", h.Name, h.Size, f.size-at)
 		}
 		members[h.Name] = &file{r: f.section(at, h.Size), size: h.Size}
 		switch strings.ToLower(path.Ext(h.Name)) {
 		case ".ovf":
 			if ovf != nil || h.Size > maxOVF {
-				return nil, nil, nil, invalid("it has several descriptions, or one of %d bytes", h.Size)
+				return nil, nil, nil, invalid("the archive has several .ovf files, or one that is too large (%d bytes)", h.Size)
 			}
 			ovf, err = members[h.Name].read(0, h.Size)
 		case ".mf":
@@ -156,14 +156,14 @@ func readTar(f *file) (members map[string]*file, ovf []byte, manifest map[string
 			return nil, nil, nil, err
 		}
 	}
-	return nil, nil, nil, invalid("it has more than %d members", maxMembers)
+	return nil, nil, nil, invalid("the archive has more than %d members", maxMembers)
 }
 
 var manifestLine = regexp.MustCompile(`^(SHA\d+) ?\((.+)\) ?= ?([0-9a-fA-F]+)$`)
 
 func readManifest(f *file) (map[string]string, error) {
 	if f.size > maxOVF {
-		return nil, invalid("its manifest has %d bytes", f.size)
+		return nil, invalid("the manifest is too large (%d bytes)", f.size)
 	}
 	sums := map[string]string{}
 	for s := bufio.NewScanner(f.section(0, f.size)); s.Scan(); {
@@ -209,7 +209,7 @@ type envelope struct {
 	} `xml:"VirtualSystem"`
 }
 
-// hints are the description's, then the disk's own.
+// hints returns the descriptor's hints, falling back to the disk's.
 func (e *envelope) hints(disk Hints) Hints {
 	words := strings.ToLower(e.System.OS.Type + " " + e.System.OS.Description)
 	for _, x := range []struct{ word, os string }{

@@ -26,21 +26,21 @@ const (
 	qcow2CryptoExt   = 0x0537be77
 )
 
-// qcow2 is an image that has no parts outside of itself.
+// qcow2 is an opened qcow2 image without external data.
 type qcow2 struct {
 	f           *file
 	virtual     int64
 	clusterBits uint
-	entryBytes  int64 // of an L2 table
+	entryBytes  int64 // size of an L2 table entry
 	l1          []byte
 	zstd        bool
-	// The L2 table and the cluster that were read last.
+	// Cache of the last L2 table and the last cluster.
 	tableAt, dataAt int64
 	table, data     []byte
 }
 
-// Overlay gives the size and the backing file's name, "" for none, of a qcow2 that a machine
-// writes to. Its data are in it, or in what backs it.
+// Overlay returns the virtual size and the backing file name, if any, of a VM's writable qcow2
+// disk. It rejects an image with an external data file.
 func Overlay(r io.ReaderAt, size int64) (virtual int64, backing string, err error) {
 	f := &file{r: r, size: size}
 	h, err := f.read(0, 72)
@@ -48,12 +48,12 @@ func Overlay(r io.ReaderAt, size int64) (virtual int64, backing string, err erro
 		return 0, "", err
 	}
 	if string(h[:4]) != "QFI\xfb" {
-		return 0, "", invalid("its content is not qcow2")
+		return 0, "", invalid("the content is not qcow2")
 	}
 	at, length := offset(be.Uint64(h[8:])), int64(be.Uint32(h[16:]))
 	if at > 0 {
 		if length == 0 || length > 1023 {
-			return 0, "", invalid("its backing file's name is %d bytes long", length)
+			return 0, "", invalid("the backing file name is too long (%d bytes)", length)
 		}
 		name, err := f.read(at, length)
 		if err != nil {
@@ -88,15 +88,15 @@ func openQCOW2(f *file, backed bool) (*qcow2, error) {
 	q := &qcow2{f: f, clusterBits: uint(be.Uint32(h[20:])), virtual: offset(be.Uint64(h[24:])), entryBytes: 8, tableAt: -1, dataAt: -1}
 	switch {
 	case version != 2 && version != 3:
-		return nil, invalid("its version is %d, not 2 or 3", version)
+		return nil, invalid("unsupported version %d: must be 2 or 3", version)
 	case !backed && (be.Uint64(h[8:]) != 0 || be.Uint32(h[16:]) != 0):
-		return nil, refused("it has a backing file", "give a whole image: qemu-img convert -O qcow2 OLD NEW")
+		return nil, refused("the image has a backing file", "flatten it: qemu-img convert -O qcow2 OLD NEW")
 	case q.clusterBits < 9 || q.clusterBits > 21:
-		return nil, invalid("its clusters are of 2^%d bytes", q.clusterBits)
+		return nil, invalid("invalid cluster size of 2^%d bytes", q.clusterBits)
 	case be.Uint32(h[32:]) != 0:
-		return nil, refused("it is encrypted", "")
+		return nil, refused("the image is encrypted", "")
 	case be.Uint32(h[60:]) > 65536:
-		return nil, invalid("it says that it has %d snapshots", be.Uint32(h[60:]))
+		return nil, invalid("too many snapshots (%d)", be.Uint32(h[60:]))
 	}
 	headerLength := int64(72)
 	if version == 3 {
@@ -109,12 +109,12 @@ func openQCOW2(f *file, backed bool) (*qcow2, error) {
 	}
 	refcounts, refcountBytes := offset(be.Uint64(h[48:])), int64(be.Uint32(h[56:]))<<q.clusterBits
 	if refcountBytes == 0 || refcountBytes > qcow2MaxRefcount || refcounts%q.cluster() != 0 || refcounts == 0 || refcounts+refcountBytes > f.size {
-		return nil, invalid("its table of references is not in it: it is cut off or broken")
+		return nil, invalid("the refcount table is outside the file: the image is truncated or corrupt")
 	}
 	at, entries := offset(be.Uint64(h[40:])), int64(be.Uint32(h[36:]))
 	perEntry := q.cluster() / q.entryBytes * q.cluster()
 	if at%q.cluster() != 0 || entries*8 > qcow2MaxL1 || entries < q.virtual/perEntry+min(1, q.virtual%perEntry) {
-		return nil, invalid("its first table has %d entries at %d, which does not fit its size of %d bytes", entries, at, q.virtual)
+		return nil, invalid("the L1 table (%d entries at offset %d) is invalid for a size of %d bytes", entries, at, q.virtual)
 	}
 	q.l1, err = f.read(at, entries*8)
 	return q, err
@@ -122,7 +122,7 @@ func openQCOW2(f *file, backed bool) (*qcow2, error) {
 
 func (q *qcow2) cluster() int64 { return 1 << q.clusterBits }
 
-// features reads what version 3 added, and gives the header's length.
+// features reads the version 3 fields and returns the header's length.
 func (q *qcow2) features() (int64, error) {
 	h, err := q.f.read(72, 32)
 	if err != nil {
@@ -131,20 +131,20 @@ func (q *qcow2) features() (int64, error) {
 	bits, length := be.Uint64(h), int64(be.Uint32(h[28:]))
 	switch {
 	case length < 104 || length > q.cluster() || length%8 != 0:
-		return 0, invalid("its header is %d bytes long", length)
+		return 0, invalid("invalid header length of %d bytes", length)
 	case be.Uint32(h[24:]) > 6:
-		return 0, invalid("its references are of 2^%d bits", be.Uint32(h[24:]))
+		return 0, invalid("invalid refcount width of 2^%d bits", be.Uint32(h[24:]))
 	case bits&qcow2DataFile != 0:
-		return 0, refused("its data are in another file", "give a whole image: qemu-img convert -O qcow2 OLD NEW")
+		return 0, refused("the image has an external data file", "flatten it: qemu-img convert -O qcow2 OLD NEW")
 	case bits&qcow2Corrupt != 0:
-		return 0, refused("it is marked as broken", "repair it: qemu-img check -r all")
+		return 0, refused("the image is marked as corrupt", "repair it: qemu-img check -r all")
 	case bits&^(qcow2Dirty|qcow2Compression|qcow2ExtendedL2) != 0:
-		return 0, invalid("it needs features that are not known (%#x)", bits)
+		return 0, invalid("the image needs unsupported features (%#x)", bits)
 	}
 	if bits&qcow2ExtendedL2 != 0 {
 		q.entryBytes = 16
 		if q.clusterBits < 14 {
-			return 0, invalid("its clusters are too small to have parts")
+			return 0, invalid("the clusters are too small for subclusters")
 		}
 	}
 	if bits&qcow2Compression != 0 {
@@ -153,14 +153,14 @@ func (q *qcow2) features() (int64, error) {
 			return 0, err
 		}
 		if length < 112 || c[0] > qcow2Zstd {
-			return 0, invalid("it is compressed in a way that is not known")
+			return 0, invalid("unsupported compression type")
 		}
 		q.zstd = c[0] == qcow2Zstd
 	}
 	return length, nil
 }
 
-// extensions of the header are walked for those that lead out of the file.
+// extensions rejects header extensions that specify external data or encryption.
 func (q *qcow2) extensions(at int64) error {
 	for at+8 <= q.cluster() {
 		h, err := q.f.read(at, 8)
@@ -172,17 +172,17 @@ func (q *qcow2) extensions(at int64) error {
 		case 0:
 			return nil
 		case qcow2DataFileExt:
-			return refused("it names a file for its data", "give a whole image: qemu-img convert -O qcow2 OLD NEW")
+			return refused("the image has an external data file", "flatten it: qemu-img convert -O qcow2 OLD NEW")
 		case qcow2CryptoExt:
-			return refused("it is encrypted", "")
+			return refused("the image is encrypted", "")
 		}
 		at += 8 + (length+7)/8*8
 	}
 	return nil
 }
 
-// checkTables follows both levels of tables. What they name must be in the file, but for
-// the last cluster, which may be written in part.
+// checkTables verifies that the L1 and L2 tables point into the file. The last cluster may be
+// incomplete.
 func (q *qcow2) checkTables() error {
 	read := int64(0)
 	for i := 0; i < len(q.l1); i += 8 {
@@ -191,7 +191,7 @@ func (q *qcow2) checkTables() error {
 			continue
 		}
 		if read += q.cluster(); read > q.f.size {
-			return invalid("its tables share their space")
+			return invalid("the image's tables overlap")
 		}
 		table, err := q.f.read(at, q.cluster())
 		if err != nil {
@@ -200,14 +200,14 @@ func (q *qcow2) checkTables() error {
 		for e := int64(0); e < q.cluster(); e += q.entryBytes {
 			data, length, _ := q.entry(be.Uint64(table[e:]))
 			if data > 0 && data+length > q.f.size+q.cluster() || data >= q.f.size {
-				return invalid("it is cut off: it has data at %d, and ends at %d", data, q.f.size)
+				return invalid("image is truncated: it has data at offset %d, but the file has %d bytes", data, q.f.size)
 			}
 		}
 	}
 	return nil
 }
 
-// entry says where the data of an L2 entry are; at is 0 for what was never written.
+// entry decodes an L2 entry. at is 0 for an unallocated cluster.
 func (q *qcow2) entry(e uint64) (at, length int64, compressed bool) {
 	if e&(1<<62) != 0 {
 		bits := 62 - (q.clusterBits - 8)
@@ -218,8 +218,8 @@ func (q *qcow2) entry(e uint64) (at, length int64, compressed bool) {
 	return offset(e & qcow2OffsetMask), q.cluster(), false
 }
 
-// ReadAt reads what a guest sees. Parts of clusters in extended tables are not told apart:
-// it is for looking at partition tables.
+// ReadAt reads guest data. It ignores subcluster allocation, which is good enough for partition
+// tables.
 func (q *qcow2) ReadAt(p []byte, off int64) (int, error) {
 	for n := 0; n < len(p); {
 		at := off + int64(n)

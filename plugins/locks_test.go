@@ -10,27 +10,27 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// late is a driver whose Start needs a while to see that nobody waits for it any more.
+// late is a driver whose Start is slow to notice cancellation.
 type late struct {
 	drivers.Driver
 	begun, end chan struct{}
-	result     int // what Start has made and Remove has not removed
+	live       int // resources created by Start and not yet removed
 }
 
 func (d *late) Start(ctx context.Context, _ *drivers.Task) (*drivers.Handle, error) {
 	close(d.begun)
 	<-d.end
-	d.result++
+	d.live++
 	return nil, ctx.Err()
 }
 
 func (d *late) Remove(context.Context, *drivers.Task, *drivers.Handle) error {
-	d.result = 0
+	d.live = 0
 	return nil
 }
 
-// A Remove after a Start whose caller has left waits until that Start is over, or what it
-// makes would stay; a Start that comes only then does nothing.
+// A Remove waits for a cancelled Start to finish, or that Start's resources would leak. A
+// cancelled Start that arrives after the Remove does nothing.
 func TestRemoveAfterCancelledStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &late{begun: make(chan struct{}), end: make(chan struct{})}
@@ -61,17 +61,17 @@ func TestRemoveAfterCancelledStart(t *testing.T) {
 		}
 		close(d.end)
 		synctest.Wait()
-		if !removed || d.result != 0 {
-			t.Errorf("removed %v, left %d", removed, d.result)
+		if !removed || d.live != 0 {
+			t.Errorf("removed %v, left %d", removed, d.live)
 		}
 		// Closing begun once more would panic.
-		if _, err := s.StartTask(left, task); err == nil || d.result != 0 {
-			t.Errorf("a Start whose caller has left was begun: %v, left %d", err, d.result)
+		if _, err := s.StartTask(left, task); err == nil || d.live != 0 {
+			t.Errorf("a Start whose caller has left was begun: %v, left %d", err, d.live)
 		}
 	})
 }
 
-func TestTurnsKeepNothing(t *testing.T) {
+func TestTaskLocksDoNotLeak(t *testing.T) {
 	ts := taskLocks{busy: map[string]chan struct{}{}}
 	want := errors.New("no")
 	if err := ts.do(t.Context(), "t", func() error { return want }); !errors.Is(err, want) || len(ts.busy) != 0 {

@@ -31,7 +31,7 @@ import (
 
 var parent = cmp.Or(os.Getenv("BERTH_TEST_PARENT"), fmt.Sprintf("berth-test-%d.slice", os.Getpid()))
 
-// TestMain is also the plugins that these tests start: the test binary executed again.
+// TestMain also runs the plugins that these tests start, by re-executing the test binary.
 func TestMain(m *testing.M) {
 	switch os.Getenv("BERTH_TEST_PLUGIN") {
 	case "mock":
@@ -66,7 +66,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// config is a plugin that is this binary.
+// config returns the config of a plugin that is this binary.
 func config(t *testing.T, name, behaviour string) plugins.Config {
 	t.Helper()
 	self, err := os.Executable()
@@ -86,7 +86,7 @@ func config(t *testing.T, name, behaviour string) plugins.Config {
 	return c
 }
 
-// run makes a Plugin and runs it until the test ends, or stop is called: the agent's death.
+// run runs a Plugin until the test ends or stop is called, which simulates an agent crash.
 func run(t *testing.T, c plugins.Config) (p *plugins.Plugin, stop func()) {
 	t.Helper()
 	p = plugins.New(c)
@@ -105,7 +105,7 @@ func run(t *testing.T, c plugins.Config) (p *plugins.Plugin, stop func()) {
 
 func ready(t *testing.T, p *plugins.Plugin) {
 	t.Helper()
-	// Not the test's context: drivertest clears up by a driver as well.
+	// Do not use the test's context: drivertest needs the driver during cleanup.
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	if err := p.Ready(ctx); err != nil {
@@ -113,7 +113,7 @@ func ready(t *testing.T, p *plugins.Plugin) {
 	}
 }
 
-func TestMockThroughTheWire(t *testing.T) {
+func TestMockAsPlugin(t *testing.T) {
 	c := config(t, "mock", "mock")
 	f := mocktest.Factory(nil)
 	f.New = func(t *testing.T) drivers.Driver {
@@ -124,7 +124,7 @@ func TestMockThroughTheWire(t *testing.T) {
 	drivertest.Run(t, f)
 }
 
-func TestExecThroughTheWire(t *testing.T) {
+func TestExecAsPlugin(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root: namespaces and cgroups")
 	}
@@ -141,7 +141,7 @@ func TestExecThroughTheWire(t *testing.T) {
 	drivertest.Run(t, f)
 }
 
-func TestQemuThroughTheWire(t *testing.T) {
+func TestQemuAsPlugin(t *testing.T) {
 	suite.Full(t)
 	g := qemutest.Need(t)
 	if testing.Short() {
@@ -149,7 +149,7 @@ func TestQemuThroughTheWire(t *testing.T) {
 	}
 	c := config(t, "qemu", "qemu")
 	c.Env = append(c.Env, "BERTH_TEST_IMAGES="+t.TempDir(), "BERTH_TEST_GUEST="+filepath.Dir(g.Kernel))
-	// The tests run side by side: the plugin is there before the first of them looks for it.
+	// The tests run in parallel, so start the plugin before any of them looks for it.
 	first, _ := run(t, c)
 	ready(t, first)
 	f := qemutest.Factory(g, parent)
@@ -196,7 +196,7 @@ func sleeper(t *testing.T, command string, args ...any) *drivers.Task {
 	return task
 }
 
-// The agent dies: the next one attaches to the same process, whose tasks are there.
+// A restarted agent reattaches to the same process and its tasks.
 func TestAgentRestart(t *testing.T) {
 	c := config(t, "mock", "mock")
 	p, stop := run(t, c)
@@ -221,7 +221,7 @@ func TestAgentRestart(t *testing.T) {
 	}
 }
 
-// The plugin dies: it is started again and has recovered the task; Wait does not notice.
+// A dead plugin is restarted and recovers its task, transparently to Wait.
 func TestPluginRestart(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root: namespaces and cgroups")
@@ -261,7 +261,7 @@ func TestPluginRestart(t *testing.T) {
 	}
 }
 
-// What is no plugin is a problem in words, not healthy, and no panic.
+// An invalid plugin is reported as unhealthy with a clear message.
 func TestBadPlugins(t *testing.T) {
 	for _, tt := range []struct{ behaviour, words string }{
 		{"garbage", "failed the plugin handshake"},
@@ -272,18 +272,18 @@ func TestBadPlugins(t *testing.T) {
 		t.Run(tt.behaviour, func(t *testing.T) {
 			c := config(t, "other", tt.behaviour)
 			c.StartTimeout = 500 * time.Millisecond
-			says(t, c, tt.words)
+			assertDown(t, c, tt.words)
 		})
 	}
 	t.Run("missing", func(t *testing.T) {
 		c := config(t, "other", "")
 		c.Path = "/no/such/plugin"
-		says(t, c, "/no/such/plugin is not an executable")
+		assertDown(t, c, "/no/such/plugin is not an executable")
 	})
 }
 
-// says asserts that a plugin does not come up, and why.
-func says(t *testing.T, c plugins.Config, words string) {
+// assertDown asserts that a plugin fails to start, with the given reason.
+func assertDown(t *testing.T, c plugins.Config, words string) {
 	t.Helper()
 	p, _ := run(t, c)
 	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(10 * time.Millisecond) {

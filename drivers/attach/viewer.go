@@ -1,6 +1,5 @@
-// Package attach shares a machine's console among all who are attached: each has a
-// Viewer, which keeps what its reader has not taken yet. Drivers whose tasks have a
-// console call it.
+// Package attach shares a VM's console among attached clients. Each client has a Viewer, which
+// buffers its unread output. Drivers whose tasks have a console use it.
 package attach
 
 import (
@@ -9,20 +8,20 @@ import (
 	"sync"
 )
 
-// maxPending is how far a viewer may be behind, in bytes; older output is dropped.
+// maxPending limits a viewer's buffer, in bytes. Older output is dropped.
 const maxPending = 1 << 20
 
-// Viewer has the output that somebody who is attached has not seen yet.
+// Viewer buffers console output for one client.
 type Viewer struct {
 	mu      sync.Mutex
 	pending []byte
-	more    chan struct{} // holds one word when there is some
+	more    chan struct{} // signals that output is pending
 }
 
-// NewViewer makes a Viewer that has seen everything.
+// NewViewer returns an empty Viewer.
 func NewViewer() *Viewer { return &Viewer{more: make(chan struct{}, 1)} }
 
-// Add takes output; it does not wait for the reader.
+// Add buffers output without blocking.
 func (v *Viewer) Add(b []byte) {
 	v.mu.Lock()
 	v.pending = append(v.pending, b...)
@@ -44,17 +43,17 @@ func (v *Viewer) take() []byte {
 	return b
 }
 
-// Serve writes what the viewer gets to rw and hands what is read from it to typed, until
-// either side of rw ends, the task has ended, its console is closed (nil: it never is), or
-// ctx is done, whose error it returns. Its reader ends with rw.
-func (v *Viewer) Serve(ctx context.Context, rw io.ReadWriter, typed func([]byte), ended, closed <-chan struct{}) error {
+// Serve writes the output to rw and passes input from rw to onInput. It returns when rw fails or
+// reaches EOF, when ended or closed (which may be nil) is closed, or with the context's error. The
+// goroutine that reads rw runs until the read returns.
+func (v *Viewer) Serve(ctx context.Context, rw io.ReadWriter, onInput func([]byte), ended, closed <-chan struct{}) error {
 	left := make(chan struct{})
-	go func() { // ends with the caller's side
+	go func() { // exits when the caller closes rw
 		defer close(left)
 		buf := make([]byte, 4<<10)
 		for {
 			n, err := rw.Read(buf)
-			typed(buf[:n])
+			onInput(buf[:n])
 			if err != nil {
 				return
 			}
@@ -64,7 +63,7 @@ func (v *Viewer) Serve(ctx context.Context, rw io.ReadWriter, typed func([]byte)
 		select {
 		case <-v.more:
 			if _, err := rw.Write(v.take()); err != nil {
-				return nil // the caller has left
+				return nil // the caller has disconnected
 			}
 		case <-left:
 			_, _ = rw.Write(v.take())

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// fake makes directories that look like cgroup file systems, and a Host over them.
+// fake returns a Host backed by directories that imitate cgroup file systems.
 func fake(t *testing.T, mounts map[string]string) (*Host, string) {
 	t.Helper()
 	root := t.TempDir()
@@ -41,7 +41,7 @@ func fake(t *testing.T, mounts map[string]string) (*Host, string) {
 	return h, root
 }
 
-// limited makes a group whose files are there, sets limits and gives the files' contents.
+// limited creates a group with its control files, sets limits and returns the files' contents.
 func limited(t *testing.T, h *Host, root string, files []string, l Limits) map[string]string {
 	t.Helper()
 	g := h.Group("id/web")
@@ -87,13 +87,13 @@ func TestLimitsV2(t *testing.T) {
 			t.Errorf("%s = %q, want %q", file, got[file], want)
 		}
 	}
-	// Every level hands all controllers down; the fake file keeps the last word.
+	// Every level delegates all controllers; the fake file keeps only the last write.
 	for _, d := range []string{"unified", "unified/sys", "unified/sys/berth"} {
 		if b, _ := os.ReadFile(filepath.Join(root, d, "cgroup.subtree_control")); string(b) != "+io" {
 			t.Errorf("%s: subtree_control = %q", d, b)
 		}
 	}
-	// What the parent may not hand down is missing, whatever the kernel has.
+	// A controller that the parent cannot delegate is missing, even if the kernel has it.
 	if err := os.WriteFile(filepath.Join(root, "unified/sys/berth/cgroup.subtree_control"), []byte("cpu memory pids\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -137,7 +137,7 @@ func TestHybrid(t *testing.T) {
 	}
 }
 
-func TestNamesAreApart(t *testing.T) {
+func TestNamesAreUnique(t *testing.T) {
 	seen := map[string]string{}
 	for _, name := range []string{"a/b", "a.b", "a%b", "a%2Fb", "..", ".", "a b", "ä", "A/b"} {
 		e := escape(name)
@@ -171,8 +171,8 @@ func TestOOMKills(t *testing.T) {
 	}
 }
 
-// A v1 cpuset is empty when it is made. Whoever made the parent, or the group, may not have filled it yet, or have died.
-func TestMakeFillsCpusetsThatAreHalfMade(t *testing.T) {
+// A new v1 cpuset is empty. Its creator may not have filled it yet, or may have died.
+func TestMakeFillsEmptyCpusets(t *testing.T) {
 	for _, halfMade := range [][]string{{"sys", "sys/berth"}, {"sys", "sys/berth", "sys/berth/web"}} {
 		h, root := fake(t, map[string]string{"cpuset": "cpuset"})
 		cpuset := func(dir, list string) {

@@ -12,16 +12,16 @@ import (
 	"time"
 )
 
-// Group is a named group of processes; a value that does no I/O until it is asked to.
+// Group is a handle to a named cgroup. Creating the handle does no I/O.
 type Group struct {
 	host *Host
 	name string
 }
 
-// Group gives the group of that name, whether or not it exists.
+// Group returns a handle to the named group, which need not exist.
 func (h *Host) Group(name string) *Group { return &Group{host: h.owner(name), name: escape(name)} }
 
-// escape makes one file name of any words, different ones of different words.
+// escape maps any name to a unique file name.
 func escape(name string) string {
 	var b strings.Builder
 	for _, c := range []byte(name) {
@@ -41,8 +41,8 @@ func (g *Group) dir(hier *hierarchy) string {
 	return hier.mount + "/" + g.host.parent + "/" + g.name
 }
 
-// file gives the path of a controller's file in the group and whether that is v2's;
-// "" when the kernel has no such controller.
+// file returns the path of a controller's file and reports whether it is a v2 file. The path is
+// empty if the controller is unavailable.
 func (g *Group) file(controller, v1, v2 string) (string, bool) {
 	hier := g.host.find(controller)
 	if hier == nil {
@@ -54,7 +54,7 @@ func (g *Group) file(controller, v1, v2 string) (string, bool) {
 	return g.dir(hier) + "/" + v1, false
 }
 
-// Make makes the group, and its parent where that is missing; what exists keeps its limits.
+// Make creates the group and, if necessary, its parent. An existing group keeps its limits.
 func (g *Group) Make() error {
 	for i := range g.host.hierarchies {
 		hier := &g.host.hierarchies[i]
@@ -66,7 +66,7 @@ func (g *Group) Make() error {
 			err = os.Mkdir(g.dir(hier), 0o755)
 		}
 		if err != nil && !errors.Is(err, fs.ErrExist) {
-			return fmt.Errorf("making a cgroup: %w", err)
+			return fmt.Errorf("creating a cgroup: %w", err)
 		}
 		if err := hier.inherit(g.dir(hier)); err != nil {
 			return err
@@ -75,7 +75,7 @@ func (g *Group) Make() error {
 	return nil
 }
 
-// Procs gives the files by which a process that writes "0" joins the group.
+// Procs returns the files to which a process writes "0" to join the group.
 func (g *Group) Procs() []string {
 	var files []string
 	for i := range g.host.hierarchies {
@@ -84,7 +84,7 @@ func (g *Group) Procs() []string {
 	return files
 }
 
-// Killer gives what kills the group's processes.
+// Killer returns a Killer for the group's processes.
 func (g *Group) Killer() Killer {
 	var k Killer
 	for i := range g.host.hierarchies {
@@ -99,13 +99,13 @@ func (g *Group) Killer() Killer {
 	return k
 }
 
-// OOMFile gives the file for OOMKills; "" without a memory controller.
+// OOMFile returns the file for OOMKills, or "" without a memory controller.
 func (g *Group) OOMFile() string {
 	file, _ := g.file("memory", "memory.oom_control", "memory.events")
 	return file
 }
 
-// Remove kills what is in the group and removes it. One that is not there is no error.
+// Remove kills the group's processes and removes it. A missing group is not an error.
 func (g *Group) Remove() error {
 	k := g.Killer()
 	if err := k.Kill(); err != nil {
@@ -118,8 +118,8 @@ func (g *Group) Remove() error {
 	return errors.Join(errs...)
 }
 
-// remove removes a group and those below it. Processes that are dying keep a group busy
-// for a moment.
+// remove removes a group and its descendants. It retries while exiting processes keep the group
+// busy.
 func remove(dir string) error {
 	if entries, err := os.ReadDir(dir); err == nil {
 		for _, e := range entries {
@@ -145,7 +145,7 @@ func remove(dir string) error {
 	}
 }
 
-// Exists says whether any of the group is there.
+// Exists reports whether the group exists in any hierarchy.
 func (g *Group) Exists() bool {
 	for i := range g.host.hierarchies {
 		if _, err := os.Stat(g.dir(&g.host.hierarchies[i])); err == nil {
@@ -155,14 +155,14 @@ func (g *Group) Exists() bool {
 	return false
 }
 
-// Stats is what a group uses now.
+// Stats is a group's current resource usage.
 type Stats struct {
 	CPUTime     time.Duration
-	MemoryBytes uint64 // without page cache that can go
+	MemoryBytes uint64 // excluding reclaimable page cache
 	PIDs        uint64
 }
 
-// Stats reads them; what the kernel does not count is 0.
+// Stats reads the group's usage. Values that the kernel does not account are 0.
 func (g *Group) Stats() (*Stats, error) {
 	pids, err := readPIDs(g.Procs()[0])
 	if err != nil {
@@ -194,7 +194,7 @@ func (g *Group) cpuTime() time.Duration {
 	for i := range g.host.hierarchies {
 		hier := &g.host.hierarchies[i]
 		if hier.v2 {
-			// Counted on the unified hierarchy whatever controllers it has.
+			// The unified hierarchy accounts CPU time even without the cpu controller.
 			b, err := os.ReadFile(g.dir(hier) + "/cpu.stat")
 			if us, perr := strconv.ParseInt(keyed(string(b), "usage_usec"), 10, 64); err == nil && perr == nil {
 				return time.Duration(us) * time.Microsecond

@@ -1,16 +1,22 @@
-// Package cgroup bounds, measures and kills groups of processes, on cgroup v1, v2 and
-// hosts that have both. Drivers that run processes call it.
+// Package cgroup limits, measures and kills groups of processes on cgroup v1, v2 and hybrid hosts.
+// Drivers that run processes use it.
 //
-// Which controllers a kernel has, and in which version, is probed: what it lacks is
-// told (Host.Missing) and left out, what it has and refuses is an error. A group is
-// found again by its name alone, so nothing needs to be kept across restarts.
+// Controllers and their versions are probed. A missing controller is reported (Host.Missing) and
+// skipped; a limit that the kernel rejects is an error. Groups are identified by name alone, so no
+// state is needed across restarts.
 //
 // # systemd
 //
 // By default, groups are created in the subtree that systemd delegates through
 // berth-workloads.service. Where that unit does not run, they are created under DefaultParent.
 //
-// The package imports little, for the exec driver's shim is built on it.
+// # Why not a library
+//
+// The exec driver's shim runs next to every task and links this package, so it has minimal
+// imports. containerd/cgroups would add net, os/exec, encoding/json, D-Bus, eBPF and protobuf, and
+// make the shim several times larger. It also has separate v1 and v2 APIs, whereas a hybrid host
+// needs one group that spans both. Using it only outside the shim would leave the probing, the
+// choice of hierarchy per controller and the killing here, and add two adapters.
 package cgroup
 
 import (
@@ -27,10 +33,10 @@ import (
 // DefaultParent is the default parent on hosts without systemd delegation.
 const DefaultParent = "berth.slice"
 
-// wanted are the controllers that limits are set with.
-var wanted = []string{"cpu", "cpuset", "memory", "pids", "hugetlb", "io"}
+// limitControllers are the controllers that Limits uses.
+var limitControllers = []string{"cpu", "cpuset", "memory", "pids", "hugetlb", "io"}
 
-// Host is the cgroup file systems of this host.
+// Host describes the host's cgroup hierarchies.
 type Host struct {
 	parent      string
 	hierarchies []hierarchy
@@ -41,14 +47,15 @@ type Host struct {
 type hierarchy struct {
 	mount       string
 	v2          bool
-	controllers []string // of those wanted or needed; v1's names: "blkio", "cpuacct", "freezer"
+	controllers []string // the relevant ones; in v1 also "blkio", "cpuacct" and "freezer"
 }
 
-// Probe finds the hierarchies, for groups under a parent. It makes nothing. No hierarchy at all is an error.
+// Probe finds the hierarchies for groups under the given parent. It creates nothing, and fails if
+// there is no hierarchy.
 func Probe(under string) (*Host, error) {
 	f, err := os.Open("/proc/self/mountinfo")
 	if err != nil {
-		return nil, fmt.Errorf("looking for cgroups: %w", err)
+		return nil, fmt.Errorf("detecting cgroups: %w", err)
 	}
 	defer f.Close()
 	return probe(f, under)
@@ -76,7 +83,7 @@ func probe(mountinfo io.Reader, under string) (*Host, error) {
 	if len(h.hierarchies) == 0 {
 		return nil, errors.New("no cgroup file system is mounted")
 	}
-	// The unified hierarchy first: it is the one to kill by.
+	// Put the unified hierarchy first, because it is preferred for killing.
 	slices.SortStableFunc(h.hierarchies, func(a, b hierarchy) int {
 		switch {
 		case a.v2 == b.v2:
@@ -93,8 +100,8 @@ func probe(mountinfo io.Reader, under string) (*Host, error) {
 	return h, nil
 }
 
-// parseMount reads a line of mountinfo; taken has the controllers that were seen already,
-// for the same hierarchy may be mounted twice.
+// parseMount parses a line of mountinfo. taken holds the controllers seen so far, because a
+// hierarchy may be mounted twice.
 func parseMount(line string, taken map[string]bool) (hierarchy, bool) {
 	before, after, ok := strings.Cut(line, " - ")
 	left, right := strings.Fields(before), strings.Fields(after)
@@ -128,7 +135,7 @@ func parseMount(line string, taken map[string]bool) (hierarchy, bool) {
 	return h, len(h.controllers) > 0
 }
 
-// Version is "v1", "v2" or "hybrid".
+// Version returns "v1", "v2" or "hybrid".
 func (h *Host) Version() string {
 	v2, controllers := 0, 0
 	for _, hier := range h.hierarchies {
@@ -146,12 +153,11 @@ func (h *Host) Version() string {
 	return "hybrid"
 }
 
-// Missing names the controllers that groups cannot be limited by, of those that limits
-// are set with: the kernel does not offer them here, or (v2) does not let the parent, if
-// it has been made, hand them down.
+// Missing returns the controllers whose limits cannot be enforced: the kernel does not offer them
+// or, in v2, the existing parent cannot delegate them.
 func (h *Host) Missing() []string {
 	var missing []string
-	for _, c := range wanted {
+	for _, c := range limitControllers {
 		if !h.offers(c) {
 			missing = append(missing, c)
 		}
@@ -159,10 +165,10 @@ func (h *Host) Missing() []string {
 	return missing
 }
 
-// Controllers names the others.
+// Controllers returns the controllers whose limits are enforced.
 func (h *Host) Controllers() []string {
 	var have []string
-	for _, c := range wanted {
+	for _, c := range limitControllers {
 		if h.offers(c) {
 			have = append(have, c)
 		}
@@ -179,7 +185,7 @@ func (h *Host) offers(controller string) bool {
 	return err != nil || slices.Contains(strings.Fields(string(handed)), controller)
 }
 
-// find gives the hierarchy of a controller by its v2 name; nil: none.
+// find returns the hierarchy of a controller, given by its v2 name, or nil.
 func (h *Host) find(controller string) *hierarchy {
 	for i := range h.hierarchies {
 		name := controller
@@ -193,7 +199,7 @@ func (h *Host) find(controller string) *hierarchy {
 	return nil
 }
 
-// makeParent makes the parent in every hierarchy, ready to have limited children.
+// makeParent creates the parent in every hierarchy and enables limits for its children.
 func (h *Host) makeParent() error {
 	for i := range h.hierarchies {
 		hier := &h.hierarchies[i]
@@ -207,7 +213,7 @@ func (h *Host) makeParent() error {
 				continue
 			}
 			if err := os.Mkdir(dir, 0o755); err != nil && !errors.Is(err, os.ErrExist) {
-				return fmt.Errorf("making the cgroup parent: %w", err)
+				return fmt.Errorf("creating the parent cgroup: %w", err)
 			}
 			if err := hier.inherit(dir); err != nil {
 				return err
@@ -215,41 +221,41 @@ func (h *Host) makeParent() error {
 			hier.delegate(dir)
 		}
 	}
-	// Against the rest of the host the groups weigh as much as its CPUs together: with
-	// the default of a single one, a few busy processes elsewhere would starve them all.
+	// Give the parent the weight of all the host's CPUs. With the default weight of one CPU, a few
+	// busy processes elsewhere would starve all tasks.
 	all := &setter{g: &Group{host: h, name: "."}}
 	all.cpu(Limits{CPUMilli: 1000 * uint64(runtime.NumCPU())})
 	return all.err
 }
 
-// delegate lets a v2 group's children have limits. What it cannot pass on, its children
-// lack, which shows when a limit is set.
+// delegate enables the controllers for a v2 group's children. A failure shows up when a limit is
+// set.
 func (hier *hierarchy) delegate(dir string) {
 	if !hier.v2 {
 		return
 	}
-	for _, c := range wanted {
+	for _, c := range limitControllers {
 		if slices.Contains(hier.controllers, c) {
 			_ = os.WriteFile(dir+"/cgroup.subtree_control", []byte("+"+c), 0)
 		}
 	}
 }
 
-// inherit gives a new v1 cpuset its parent's CPUs and memory: without, it takes no process.
-// The parent may have none yet either: who has made it is still at it, or has died.
+// inherit copies the parent's CPUs and memory nodes to a new v1 cpuset, which cannot accept
+// processes without them. The parent may still be empty too, if its creator is slow or has died.
 func (hier *hierarchy) inherit(dir string) error {
 	if hier.v2 || !slices.Contains(hier.controllers, "cpuset") {
 		return nil
 	}
 	for _, file := range []string{"/cpuset.cpus", "/cpuset.mems"} {
 		if _, err := hier.inherited(dir, file); err != nil {
-			return fmt.Errorf("making a cpuset: %w", err)
+			return fmt.Errorf("initializing a cpuset: %w", err)
 		}
 	}
 	return nil
 }
 
-// inherited gives a list of a cpuset; one that is empty is filled from above first.
+// inherited returns a cpuset list, first filling an empty one from its parent.
 func (hier *hierarchy) inherited(dir, file string) ([]byte, error) {
 	list, err := os.ReadFile(dir + file)
 	if strings.TrimSpace(string(list)) != "" || len(dir) <= len(hier.mount) {
@@ -261,8 +267,8 @@ func (hier *hierarchy) inherited(dir, file string) ([]byte, error) {
 	return list, os.WriteFile(dir+file, list, 0o600)
 }
 
-// Destroy kills and removes everything under the parent, and the parent: for tests and
-// for an agent that leaves a host for good.
+// Destroy kills all processes under the parent and removes the whole subtree. It is for tests and
+// for permanently removing an agent.
 func (h *Host) Destroy() error {
 	var errs []error
 	for i := range h.hierarchies {

@@ -10,19 +10,20 @@ import (
 	"time"
 )
 
-// Killer kills every process of a group. It is plain values, so that a process that did
-// not make the group can be told how.
+// Killer kills every process in a group. It holds only paths, so it can be passed to another
+// process.
 type Killer struct {
-	// KillFile is cgroup.kill (v2, Linux 5.14), which does it at once; may be empty.
+	// KillFile is cgroup.kill (v2, Linux 5.14), which kills atomically. It may be empty.
 	KillFile string
-	// FreezeFile is freezer.state (v1), which holds them still meanwhile; may be empty.
+	// FreezeFile is freezer.state (v1), which stops the processes during the kill. It may be
+	// empty.
 	FreezeFile string
-	// Procs is a cgroup.procs that lists them.
+	// Procs is the group's cgroup.procs.
 	Procs string
 }
 
-// Kill returns when the group has no process any more. It gives up on what does not die
-// within seconds: a process that waits for a broken disk cannot.
+// Kill returns when the group is empty. It gives up after a few seconds, because a process blocked
+// on a failed disk cannot exit.
 func (k *Killer) Kill() error {
 	if k.KillFile != "" && os.WriteFile(k.KillFile, []byte("1"), 0) == nil {
 		return kill(parent(k.KillFile)+"/cgroup.procs", "")
@@ -40,7 +41,7 @@ func kill(procs, freezer string) error {
 			return err
 		}
 		if freezer != "" && len(pids) > 1 {
-			// Frozen, they cannot fork away from the list; they die when thawed.
+			// Frozen processes cannot fork while they are listed. They die when thawed.
 			if os.WriteFile(freezer, []byte("FROZEN"), 0) == nil {
 				pids, _ = readPIDs(procs)
 			}
@@ -52,13 +53,13 @@ func kill(procs, freezer string) error {
 			_ = os.WriteFile(freezer, []byte("THAWED"), 0)
 		}
 		if wait > 2*time.Second {
-			return errors.New("processes of " + parent(procs) + " do not die")
+			return errors.New("processes in " + parent(procs) + " did not exit after SIGKILL")
 		}
 		time.Sleep(wait)
 	}
 }
 
-// readPIDs lists a group's processes; none of a group that is not there.
+// readPIDs lists a group's processes. A missing group has none.
 func readPIDs(procs string) ([]int, error) {
 	b, err := os.ReadFile(procs)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENODEV) {
@@ -68,7 +69,7 @@ func readPIDs(procs string) ([]int, error) {
 	}
 	var pids []int
 	for _, p := range strings.Fields(string(b)) {
-		// 0: a process that has no number in this process's PID namespace.
+		// A process outside this PID namespace is listed as 0.
 		if pid, err := strconv.Atoi(p); err == nil && pid > 0 {
 			pids = append(pids, pid)
 		}
@@ -76,8 +77,8 @@ func readPIDs(procs string) ([]int, error) {
 	return pids, nil
 }
 
-// OOMKills reads how many processes the kernel has killed for want of memory, from
-// memory.events (v2) or memory.oom_control (v1). 0 when it cannot be read.
+// OOMKills reads the number of OOM kills from memory.events (v2) or memory.oom_control (v1). It
+// returns 0 if the file is unreadable.
 func OOMKills(file string) int {
 	b, err := os.ReadFile(file)
 	if err != nil {
@@ -97,6 +98,6 @@ func keyed(text, key string) string {
 	return ""
 }
 
-// parent is the directory of a path. Package path/filepath would do, and would make every
-// shim initialise most of its binary's packages first: the order is by name.
+// parent returns a path's directory. Importing path/filepath would make every shim initialize most
+// of the binary's packages first, because initialization is in path order.
 func parent(path string) string { return path[:strings.LastIndexByte(path, '/')] }

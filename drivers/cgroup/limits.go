@@ -9,25 +9,24 @@ import (
 	"strings"
 )
 
-// Limits is what a group may use. Zero values leave the kernel's default, which is no
-// limit, but for hugepages.
+// Limits are a group's resource limits. A zero value means unlimited, except for hugepages.
 type Limits struct {
-	// CPUMilli is its share of the CPUs against others, in thousandths of a core.
+	// CPUMilli is the group's CPU weight in millicores.
 	CPUMilli uint64
-	// CPUHard makes that a ceiling as well.
+	// CPUHard also enforces CPUMilli as a quota.
 	CPUHard bool
 	// CPUs and Mems are the CPUs and NUMA nodes that it may use, in list format.
 	CPUs, Mems string
-	// MemoryBytes is what it may have before the kernel kills; none of it is swapped.
+	// MemoryBytes is the limit at which the kernel kills processes. Swap is disabled.
 	MemoryBytes uint64
 	PIDs        uint64
-	// IOWeight is 1 to 10000; 100 is the default of the kernel.
+	// IOWeight is from 1 to 10000. The kernel's default is 100.
 	IOWeight uint64
-	// Hugepages are bytes by size in KiB. Sizes that are not in it are refused.
+	// Hugepages maps page sizes in KiB to limits in bytes. Sizes that are not listed are denied.
 	Hugepages map[uint64]uint64
 }
 
-// Set applies the limits to a group that exists, before or while processes are in it.
+// Set applies the limits to an existing group, which may contain processes.
 func (g *Group) Set(l Limits) error {
 	s := &setter{g: g}
 	s.cpu(l)
@@ -42,14 +41,14 @@ func (g *Group) Set(l Limits) error {
 	return s.err
 }
 
-// setter writes limits until one is refused.
+// setter writes limits and stops at the first error.
 type setter struct {
 	g   *Group
 	err error
 }
 
-// write writes a value to a controller's file under its name in v1 or v2. Without the
-// controller or the file it does nothing, and without a value too.
+// write writes a value to a controller's v1 or v2 file. It does nothing if the controller or file
+// is missing, or the value is empty.
 func (s *setter) write(controller, v1, v2, value string) bool {
 	file, isV2 := s.g.file(controller, v1, v2)
 	if isV2 && v2 == "" || !isV2 && v1 == "" || file == "" {
@@ -67,7 +66,7 @@ func (s *setter) put(file, value string) bool {
 		return false
 	}
 	if err != nil {
-		s.err = fmt.Errorf("the kernel refuses %s = %s: %w", file[len(parent(file))+1:], value, errors.Unwrap(err))
+		s.err = fmt.Errorf("the kernel rejected %s = %s: %w", file[len(parent(file))+1:], value, errors.Unwrap(err))
 		return false
 	}
 	return true
@@ -114,8 +113,8 @@ func (s *setter) memory(l Limits) {
 		s.put(parent(file)+"/memory.swap.max", "0")
 		return
 	}
-	// Memory with swap may never be less than memory: which one goes first depends on
-	// whether the limit rises or falls.
+	// The memory+swap limit must never be below the memory limit, so the order of the writes
+	// depends on whether the limit rises or falls.
 	swap := parent(file) + "/memory.memsw.limit_in_bytes"
 	if now, err := readNumber(swap); err == nil && now < l.MemoryBytes {
 		s.put(swap, limit)
@@ -143,7 +142,7 @@ func (s *setter) io(weight uint64) {
 	}
 }
 
-// hugepages sets the limit of every size that the host has.
+// hugepages sets the limit for every page size of the host.
 func (s *setter) hugepages(granted map[uint64]uint64) {
 	sizes, _ := os.ReadDir("/sys/kernel/mm/hugepages")
 	for _, size := range sizes {
@@ -156,7 +155,7 @@ func (s *setter) hugepages(granted map[uint64]uint64) {
 	}
 }
 
-// sizeName is a page's size as the hugetlb controller writes it: "2MB", "1GB", "64KB".
+// sizeName formats a page size as the hugetlb controller does: "2MB", "1GB", "64KB".
 func sizeName(kib uint64) string {
 	switch {
 	case kib >= 1<<20:

@@ -15,11 +15,11 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// maxText bounds each text of the input, in bytes.
+// maxText limits each text field of the input, in bytes.
 const maxText = 1 << 20
 
-// Build makes the image: an ISO 9660 file system of a few KiB. A problem's field is one of
-// the config block's cloud_init: "user_data", "network_config", ...
+// Build returns the seed image, an ISO 9660 file system of a few KiB. An error's field is relative
+// to the cloud_init block, such as "user_data" or "network_config".
 func Build(in Input) ([]byte, error) {
 	if err := in.check(); err != nil {
 		return nil, err
@@ -42,7 +42,7 @@ func Build(in Input) ([]byte, error) {
 	return volume("CIDATA", files)
 }
 
-// hostname is a label of DNS, or several.
+// hostname matches one or more DNS labels.
 var hostname = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?$`)
 
 func (in *Input) check() error {
@@ -50,12 +50,12 @@ func (in *Input) check() error {
 		return problem.New(problem.Invalid, "datasource", "%q is neither %q nor %q", in.Datasource, NoCloud, ConfigDrive)
 	}
 	if in.Hostname != "" && !hostname.MatchString(in.Hostname) {
-		return problem.New(problem.Invalid, "hostname", "%q is no name of a host", in.Hostname)
+		return problem.New(problem.Invalid, "hostname", "invalid host name %q", in.Hostname)
 	}
 	texts := map[string]string{"user_data": in.UserData, "vendor_data": in.VendorData, "network_config": in.NetworkConfig}
 	for _, field := range slices.Sorted(maps.Keys(texts)) {
 		if len(texts[field]) > maxText {
-			return problem.New(problem.Invalid, field, "is %d bytes long, more than %d", len(texts[field]), maxText)
+			return problem.New(problem.Invalid, field, "has %d bytes, which exceeds the limit of %d", len(texts[field]), maxText)
 		}
 	}
 	for i, u := range in.Users {
@@ -120,20 +120,20 @@ func (in *Input) configDrive(user []byte) (map[string][]byte, error) {
 func volume(label string, files map[string][]byte) ([]byte, error) {
 	w, err := iso9660.NewWriter()
 	if err != nil {
-		return nil, fmt.Errorf("making cloud-init's medium: %w", err)
+		return nil, fmt.Errorf("building the cloud-init seed: %w", err)
 	}
 	defer func() { _ = w.Cleanup() }()
 	for _, path := range slices.Sorted(maps.Keys(files)) {
 		if err := w.AddFile(bytes.NewReader(files[path]), path); err != nil {
-			return nil, fmt.Errorf("making cloud-init's medium: %w", err)
+			return nil, fmt.Errorf("building the cloud-init seed: %w", err)
 		}
 	}
 	var b bytes.Buffer
 	if err := w.WriteTo(&b, label); err != nil {
-		return nil, fmt.Errorf("making cloud-init's medium: %w", err)
+		return nil, fmt.Errorf("building the cloud-init seed: %w", err)
 	}
-	// The library writes the time at which the volume was made: that would make equal
-	// inputs unequal. "Not specified" is sixteen zeros and a zero byte (ECMA-119 8.4.26.1).
+	// Clear the library's timestamps to make the output deterministic. "Not specified" is sixteen
+	// zeros and a zero byte (ECMA-119 8.4.26.1).
 	const descriptor, created, effective, stamp = 16 * 2048, 813, 864, 17
 	none := strings.Repeat("0", stamp-1) + "\x00"
 	for at := created; at <= effective; at += stamp {

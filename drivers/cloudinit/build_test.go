@@ -19,7 +19,7 @@ var update = flag.Bool("update", false, "write the golden files anew")
 
 const key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIC ann@example"
 
-// full has one of everything.
+// full uses every feature.
 func full() Input {
 	return Input{
 		Datasource: NoCloud, InstanceID: "0193-a", Hostname: "web-0.example",
@@ -31,7 +31,7 @@ func full() Input {
 	}
 }
 
-// TestGolden holds what a guest reads: testdata/<case>/<file>.
+// TestGolden compares the seed's files with testdata/<case>/<file>.
 func TestGolden(t *testing.T) {
 	cases := map[string]func(*Input){
 		"nocloud":      func(*Input) {},
@@ -90,7 +90,7 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-// read gives all files of an image.
+// read returns all files in an image.
 func read(t *testing.T, image []byte) map[string]string {
 	t.Helper()
 	opened, err := iso9660.OpenImage(bytes.NewReader(image))
@@ -125,7 +125,7 @@ func read(t *testing.T, image []byte) map[string]string {
 	return files
 }
 
-// TestOtherReaders reads it by other programs than the one that wrote it.
+// TestOtherReaders reads the image with independent programs.
 func TestOtherReaders(t *testing.T) {
 	for _, datasource := range []string{NoCloud, ConfigDrive} {
 		in := full()
@@ -216,7 +216,7 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// FuzzUserData: whatever a user writes is refused, or can be built and is there.
+// FuzzUserData checks that any user data is either rejected or included in the seed.
 func FuzzUserData(f *testing.F) {
 	f.Add("#cloud-config\nusers: [default]\n", "version: 2\nethernets: {a: {dhcp4: true}}\n")
 	f.Add("#!/bin/sh\n", "")

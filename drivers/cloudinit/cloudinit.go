@@ -1,11 +1,11 @@
-// Package cloudinit makes the CD-ROM image that cloud-init in a new machine reads: NoCloud
-// (volume CIDATA) or ConfigDrive (volume config-2). It is a pure function: the same input
-// gives the same bytes. The drivers of virtual and of bare machines share it.
+// Package cloudinit builds cloud-init seed images for VMs and bare-metal machines, in the NoCloud
+// (volume CIDATA) or ConfigDrive (volume config-2) format. The same input always produces the same
+// bytes.
 package cloudinit
 
-// ReadyPort is the name of the virtio-serial port to which the guest writes ReadyLine when
-// cloud-init is through with all of its stages, on every boot, or FailedLine when a stage
-// had errors. Nothing else is needed in the guest, not even a network.
+// ReadyPort is the virtio-serial port on which the guest reports, on every boot, that cloud-init
+// has finished: ReadyLine on success, or FailedLine if a stage had errors. The guest needs no
+// agent or network for this.
 const (
 	ReadyPort  = "berth.ready"
 	ReadyLine  = "ready"
@@ -18,32 +18,33 @@ const (
 	ConfigDrive = "config-drive"
 )
 
-// Input is all that the image is made of.
+// Input is the content of a seed image.
 type Input struct {
 	// Datasource is NoCloud or ConfigDrive.
 	Datasource string
-	// InstanceID is new when the guest is to be set up anew; the allocation's id.
+	// InstanceID is the allocation ID. cloud-init reruns its first-boot setup when it changes.
 	InstanceID string
 	Hostname   string
-	// UserData is "#cloud-config", a script ("#!"), or anything else that cloud-init
-	// reads; as it is, but for what is added below.
+	// UserData is a "#cloud-config", a script ("#!") or any other format that cloud-init accepts.
+	// It is passed unchanged, with the settings below added.
 	UserData string
-	// NetworkConfig is version 2 or, with NoCloud, version 1; "": cloud-init's own default (DHCP).
+	// NetworkConfig is version 2 or, with NoCloud, version 1. Empty selects cloud-init's default
+	// (DHCP).
 	NetworkConfig string
 	VendorData    string
 	Users         []User
-	// SSHKeys are of the image's default user.
+	// SSHKeys are authorized for the image's default user.
 	SSHKeys []string
-	// Ready has the guest write to ReadyPort.
+	// Ready makes the guest report to ReadyPort.
 	Ready bool
 }
 
-// User is one that cloud-init makes.
+// User is a user for cloud-init to create.
 type User struct {
 	Name         string
 	SSHKeys      []string
 	Groups       []string
 	Sudo         bool   // may become root without a password
-	PasswordHash string // as in /etc/shadow; "": no password
+	PasswordHash string // as in /etc/shadow; empty for no password
 	Shell        string
 }

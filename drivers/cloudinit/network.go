@@ -10,8 +10,8 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// network is a network-config of version 2, as far as a config drive can say the same. On
-// NoCloud the guest gets all that was written.
+// network is the subset of network-config version 2 that a config drive can express. With NoCloud
+// the guest receives the text unchanged.
 type network struct {
 	Version   int                 `yaml:"version"`
 	Ethernets map[string]ethernet `yaml:"ethernets"`
@@ -92,7 +92,7 @@ func decodeNetwork(text string, wrapped bool) (*network, error) {
 	return &outer.Network, yaml.UnmarshalWithOptions([]byte(text), into, yaml.Strict())
 }
 
-// openstackNetwork gives text in the form of a config drive's network_data.json.
+// openstackNetwork converts a network-config to a config drive's network_data.json.
 func openstackNetwork(text string) (map[string]any, error) {
 	wrapped, err := checkNetwork(text)
 	if err != nil {
@@ -174,7 +174,7 @@ func (e *addressing) networks(link string) ([]any, error) {
 	return list, nil
 }
 
-// routes are those of one family of addresses.
+// routes returns the routes of one address family.
 func (e *addressing) routes(six bool) ([]any, error) {
 	routes := []any{}
 	add := func(to netip.Prefix, via string) {
@@ -191,7 +191,7 @@ func (e *addressing) routes(six bool) ([]any, error) {
 	for _, r := range e.Routes {
 		via, err := netip.ParseAddr(r.Via)
 		if err != nil {
-			return nil, problem.New(problem.Invalid, "network_config", "%q is no address to route by", r.Via)
+			return nil, problem.New(problem.Invalid, "network_config", "invalid gateway address %q", r.Via)
 		}
 		if via.Is6() != six {
 			continue
@@ -199,7 +199,7 @@ func (e *addressing) routes(six bool) ([]any, error) {
 		to := everywhere
 		if r.To != "default" {
 			if to, err = netip.ParsePrefix(r.To); err != nil {
-				return nil, problem.New(problem.Invalid, "network_config", "%q is no network to route to", r.To)
+				return nil, problem.New(problem.Invalid, "network_config", "invalid route destination %q", r.To)
 			}
 		}
 		add(to, r.Via)
@@ -207,7 +207,7 @@ func (e *addressing) routes(six bool) ([]any, error) {
 	return routes, nil
 }
 
-// mask is a netmask in full.
+// mask formats a prefix length as a netmask.
 func mask(bits, length int) string {
 	b := make([]byte, length/8)
 	for i := range bits {

@@ -10,34 +10,34 @@ import (
 
 var (
 	userName = regexp.MustCompile(`^[a-z_][a-z0-9_-]{0,31}$`)
-	// A hash of crypt(3) ("$6$..."), or what locks the password.
+	// A crypt(3) hash ("$6$..."), or a value that locks the password.
 	passwordHash = regexp.MustCompile(`^(\$[0-9a-z]+\$[!-9;-~]+|[!*]+)$`)
 )
 
 func (u *User) check(field string) error {
 	switch {
 	case !userName.MatchString(u.Name):
-		return problem.New(problem.Invalid, field+".name", "%q is no name of a user", u.Name)
+		return problem.New(problem.Invalid, field+".name", "invalid user name %q", u.Name)
 	case u.PasswordHash != "" && !passwordHash.MatchString(u.PasswordHash):
-		return problem.New(problem.Invalid, field+".password_hash", "is no hash as in /etc/shadow").
-			WithRemedy("make one with: openssl passwd -6")
+		return problem.New(problem.Invalid, field+".password_hash", "is not a password hash in the format of /etc/shadow").
+			WithRemedy("generate one with: openssl passwd -6")
 	case u.Shell != "" && !strings.HasPrefix(u.Shell, "/"):
-		return problem.New(problem.Invalid, field+".shell", "%q is no absolute path", u.Shell)
+		return problem.New(problem.Invalid, field+".shell", "%q is not an absolute path", u.Shell)
 	}
 	for _, g := range u.Groups {
 		if !userName.MatchString(g) {
-			return problem.New(problem.Invalid, field+".groups", "%q is no name of a group", g)
+			return problem.New(problem.Invalid, field+".groups", "invalid group name %q", g)
 		}
 	}
 	return checkKeys(field+".ssh_keys", u.SSHKeys)
 }
 
-// checkKeys wants one key a text, as in authorized_keys.
+// checkKeys requires each entry to be one authorized_keys line.
 func checkKeys(field string, keys []string) error {
 	for i, k := range keys {
 		if strings.ContainsAny(k, "\n\r") || len(strings.Fields(k)) < 2 {
-			return problem.New(problem.Invalid, fmt.Sprintf("%s[%d]", field, i), "is no public key on one line").
-				WithRemedy(`it looks like "ssh-ed25519 AAAA... name"`)
+			return problem.New(problem.Invalid, fmt.Sprintf("%s[%d]", field, i), "is not a public key on a single line").
+				WithRemedy(`use the form "ssh-ed25519 AAAA... name"`)
 		}
 	}
 	return nil

@@ -19,7 +19,7 @@ const cloudConfig = "#cloud-config"
 // readyPath runs on every boot, before the scripts of the user's data.
 const readyPath = "/var/lib/cloud/scripts/per-boot/berth-ready"
 
-// readyScript waits beside cloud-init until that is through: result.json is written last,
+// readyScript waits in the background until cloud-init has finished: result.json is written last,
 // and /run is empty after a boot.
 const readyScript = `#!/bin/sh
 # Tells the host that cloud-init is through with this boot.

@@ -1,6 +1,6 @@
-// Package config reads a task's config block into a driver's config message, strictly:
-// the message's fields and their (spec) options are the schema, and everything that
-// does not fit is an Invalid problem that names the key. Every driver calls it first.
+// Package config strictly decodes a task's config block into a driver's config message. The
+// message's fields and their (spec) options are the schema. Any mismatch is an Invalid error that
+// names the key. Every driver calls it first.
 package config
 
 import (
@@ -21,9 +21,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Decode fills into from block. Keys are the fields' names, or their names in a spec.
-// Defaults of strings that may only have some values are filled in as well. Field of a
-// problem is the path from "config": "config.mount[1].path".
+// Decode decodes block into a message. A key is a field's proto name or its spec name. Enumerated
+// strings get their defaults. An error's Field is a path such as "config.mount[1].path".
 func Decode(block *structpb.Struct, into proto.Message) error {
 	return decodeMessage("config", block.GetFields(), into.ProtoReflect())
 }
@@ -63,7 +62,7 @@ func decodeMessage(path string, values map[string]*structpb.Value, m protoreflec
 	return complete(path, m)
 }
 
-// complete checks what is required and fills in the defaults of enumerated strings.
+// complete checks required fields and fills in the defaults of enumerated strings.
 func complete(path string, m protoreflect.Message) error {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
@@ -91,7 +90,7 @@ func decodeField(path string, v *structpb.Value, f protoreflect.FieldDescriptor,
 	case f.IsList():
 		return decodeList(path, v, f, m)
 	case f.Message() != nil && f.Message().FullName() != durationName:
-		// A block that was given once may come as a list of one.
+		// A single block may be represented as a list of one.
 		if l := v.GetListValue().GetValues(); len(l) == 1 {
 			v = l[0]
 		}
@@ -142,7 +141,7 @@ func decodeList(path string, v *structpb.Value, f protoreflect.FieldDescriptor, 
 func decodeMap(path string, v *structpb.Value, f protoreflect.FieldDescriptor, m protoreflect.Message) error {
 	s := v.GetStructValue()
 	if s == nil || f.MapValue().Message() != nil || f.MapKey().Kind() != protoreflect.StringKind {
-		return wrongType(path, v, "a map of words")
+		return wrongType(path, v, "a map of strings")
 	}
 	mp := m.Mutable(f).Map()
 	for k, item := range s.GetFields() {
@@ -189,7 +188,7 @@ func decodeScalar(path string, v *structpb.Value, f protoreflect.FieldDescriptor
 func decodeString(path string, v *structpb.Value, f protoreflect.FieldDescriptor) (protoreflect.Value, error) {
 	s, ok := v.GetKind().(*structpb.Value_StringValue)
 	if !ok {
-		// A number or a truth value where words are wanted (args = [8080]) is taken as it reads.
+		// Convert numbers and bools where a string is expected (args = [8080]).
 		switch k := v.GetKind().(type) {
 		case *structpb.Value_NumberValue:
 			return protoreflect.ValueOfString(strconv.FormatFloat(k.NumberValue, 'f', -1, 64)), nil
@@ -199,7 +198,7 @@ func decodeString(path string, v *structpb.Value, f protoreflect.FieldDescriptor
 		return protoreflect.Value{}, wrongType(path, v, "words")
 	}
 	if strings.ContainsRune(s.StringValue, 0) {
-		return protoreflect.Value{}, problem.New(problem.Invalid, path, "has a zero byte in it")
+		return protoreflect.Value{}, problem.New(problem.Invalid, path, "contains a NUL byte")
 	}
 	if allowed := options(f).GetValues(); len(allowed) > 0 {
 		for _, a := range allowed {
@@ -223,7 +222,7 @@ func decodeNumber(path string, n float64, f protoreflect.FieldDescriptor) (proto
 		low, high = 0, math.MaxUint32
 		make = func() protoreflect.Value { return protoreflect.ValueOfUint32(uint32(n)) }
 	case protoreflect.Int64Kind:
-		// Numbers in a config are floating-point: beyond 2^53 they are not exact.
+		// Config numbers are float64, which is inexact beyond 2^53.
 		low, high = -(1 << 53), 1<<53
 		make = func() protoreflect.Value { return protoreflect.ValueOfInt64(int64(n)) }
 	case protoreflect.Uint64Kind:
@@ -245,7 +244,7 @@ func decodeNumber(path string, n float64, f protoreflect.FieldDescriptor) (proto
 	return make(), nil
 }
 
-// number accepts "12" beside 12: HCL interpolation makes words of numbers.
+// number also accepts numeric strings, which HCL interpolation produces.
 func number(v *structpb.Value) (float64, bool) {
 	switch k := v.GetKind().(type) {
 	case *structpb.Value_NumberValue:
@@ -279,7 +278,7 @@ func unknownKey(path, key string, known map[string]protoreflect.FieldDescriptor)
 	if best := nearest(key, names); best != "" {
 		return p.WithRemedy("did you mean %q?", best)
 	}
-	return p.WithRemedy("the keys are %s", strings.Join(names, ", "))
+	return p.WithRemedy("valid keys: %s", strings.Join(names, ", "))
 }
 
 func options(f protoreflect.FieldDescriptor) *berthv1.SpecOptions {
@@ -304,7 +303,7 @@ func uniq(sorted []string) []string {
 	return out
 }
 
-// nearest is the known name at an edit distance of at most 2 from key; "" for none.
+// nearest returns the name within an edit distance of 2 from key, or "".
 func nearest(key string, names []string) string {
 	best, bestDistance := "", 3
 	for _, n := range names {

@@ -47,7 +47,7 @@ func TestDecodeDuration(t *testing.T) {
 	}
 }
 
-func TestDecodeNamesWhatIsWrong(t *testing.T) {
+func TestDecodeErrors(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
 		block map[string]any
@@ -62,7 +62,7 @@ func TestDecodeNamesWhatIsWrong(t *testing.T) {
 		{"fraction", map[string]any{"command": "x", "oom_score_adj": 0.5}, "config.oom_score_adj", "config.oom_score_adj: must be a whole number, not 0.5"},
 		{"bounds", map[string]any{"command": "x", "oom_score_adj": 1001}, "config.oom_score_adj", "config.oom_score_adj: 1001 is not between -1000 and 1000"},
 		{"inside", map[string]any{"command": "x", "mount": []any{map[string]any{"host_path": "/a"}}}, "config.mount[0].path", "config.mount[0].path: is missing"},
-		{"zero byte", map[string]any{"command": "a\x00b"}, "config.command", "config.command: has a zero byte in it"},
+		{"zero byte", map[string]any{"command": "a\x00b"}, "config.command", "config.command: contains a NUL byte"},
 		{"twice", map[string]any{"command": "x", "mount": []any{}, "mounts": []any{}}, "config.mounts", "config.mounts: mounts is the same key as mount"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -78,7 +78,7 @@ func TestDecodeNamesWhatIsWrong(t *testing.T) {
 	}
 }
 
-// FuzzDecode: whatever the block, an answer and no panic.
+// FuzzDecode checks that no block causes a panic.
 func FuzzDecode(f *testing.F) {
 	f.Add([]byte(`{"command":"x","mount":{"path":[]},"rlimits":{"nofile":-1}}`))
 	f.Fuzz(func(t *testing.T, data []byte) {

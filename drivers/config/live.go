@@ -5,8 +5,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// Live is the config of a task that runs, as far as it can come to next while it does: what
-// the schema says may change then is as in next, all else stays. Neither is changed.
+// Live returns a copy of now in which the fields that the schema marks as live have the values of
+// next. It modifies neither argument.
 func Live[M proto.Message](now, next M) M {
 	out := proto.CloneOf(now)
 	live(out.ProtoReflect(), next.ProtoReflect())
@@ -33,8 +33,8 @@ func live(m, next protoreflect.Message) {
 	}
 }
 
-// liveList matches blocks by their labels. Where they may come and go they are those of next,
-// in its order.
+// liveList matches blocks by label. If blocks may be added and removed, the result has those of
+// next, in its order.
 func liveList(f protoreflect.FieldDescriptor, m, next protoreflect.Message, free bool) {
 	label := labelOf(f.Message())
 	old, wanted := map[string]protoreflect.Message{}, next.Get(f).List()
@@ -57,7 +57,7 @@ func liveList(f protoreflect.FieldDescriptor, m, next protoreflect.Message, free
 	}
 }
 
-// labelOf is the field by which blocks of a kind are told apart; nil: none.
+// labelOf returns the field that identifies a repeated block, or nil.
 func labelOf(m protoreflect.MessageDescriptor) protoreflect.FieldDescriptor {
 	for i := range m.Fields().Len() {
 		if f := m.Fields().Get(i); options(f).GetLabel() {

@@ -14,68 +14,68 @@ import (
 // Console is a task with a serial console.
 type Console struct {
 	Config Config
-	// Greets is what it writes to the console by itself.
+	// Greets is text that the task writes to the console unprompted.
 	Greets string
-	// Say is typed into it; Answers is what it writes then.
+	// Say is input for the console, and Answers is the expected response.
 	Say, Answers string
 }
 
-// wire is an io.ReadWriter for Attach: what is typed comes from a pipe, what is written is kept.
-type wire struct {
+// consoleClient is an io.ReadWriter for Attach. It reads input from a pipe and records the output.
+type consoleClient struct {
 	io.Reader
 	safeBuffer
 	keyboard *io.PipeWriter
 }
 
-func (w *wire) Read(p []byte) (int, error) { return w.Reader.Read(p) }
+func (w *consoleClient) Read(p []byte) (int, error) { return w.Reader.Read(p) }
 
-// attach joins a channel in the background; the channel gives what Attach returned.
-func (b *bench) attach(ctx context.Context, id string, channel drivers.Capability) (*wire, <-chan error) {
+// attach calls Attach in the background. The returned channel receives its result.
+func (b *harness) attach(ctx context.Context, id string, channel drivers.Capability) (*consoleClient, <-chan error) {
 	r, keyboard := io.Pipe()
-	w := &wire{Reader: r, keyboard: keyboard}
+	w := &consoleClient{Reader: r, keyboard: keyboard}
 	b.t.Cleanup(func() { keyboard.Close() })
 	ended := make(chan error, 1)
-	p := power[drivers.Attacher](b, channel)
+	p := capability[drivers.Attacher](b, channel)
 	go func() { ended <- p.Attach(ctx, id, channel, w) }()
 	return w, ended
 }
 
-func (b *bench) ends(what string, ended <-chan error) error {
+func (b *harness) ends(what string, ended <-chan error) error {
 	b.t.Helper()
 	select {
 	case err := <-ended:
 		return err
-	case <-time.After(b.patience()):
-		b.t.Fatalf("%s does not end", what)
+	case <-time.After(b.timeout()):
+		b.t.Fatalf("%s did not return", what)
 		return nil
 	}
 }
 
-func (b *bench) consoleTask() *drivers.Task {
+func (b *harness) consoleTask() *drivers.Task {
 	b.t.Helper()
-	power[drivers.Attacher](b, drivers.CapConsole)
+	capability[drivers.Attacher](b, drivers.CapConsole)
 	b.need(b.f.Console != nil, "Console")
 	return b.task(b.f.Console.Config)
 }
 
-func (w *wire) shows(words string) func() bool {
-	return func() bool { return strings.Contains(w.String(), words) }
+func (w *consoleClient) shows(text string) func() bool {
+	return func() bool { return strings.Contains(w.String(), text) }
 }
 
-func testConsoleScrollback(t *testing.T, b *bench) {
+func testConsoleScrollback(t *testing.T, b *harness) {
 	task := b.consoleTask()
 	b.start(task)
 	b.eventually("the greeting in the log", func() bool { return strings.Contains(output(task, "stdout"), b.f.Console.Greets) })
 	w, _ := b.attach(t.Context(), task.ID, drivers.CapConsole)
 	b.eventually("the scrollback", w.shows(b.f.Console.Greets))
 	_, _ = io.WriteString(w.keyboard, b.f.Console.Say)
-	b.eventually("the answer", w.shows(b.f.Console.Answers))
+	b.eventually("the response", w.shows(b.f.Console.Answers))
 	if n := strings.Count(w.String(), b.f.Console.Greets); n != 1 {
-		t.Errorf("the greeting came %d times: %q", n, w.String())
+		t.Errorf("the greeting appeared %d times: %q", n, w.String())
 	}
 }
 
-func testConsoleShared(t *testing.T, b *bench) {
+func testConsoleShared(t *testing.T, b *harness) {
 	task := b.consoleTask()
 	b.start(task)
 	one, _ := b.attach(t.Context(), task.ID, drivers.CapConsole)
@@ -83,18 +83,18 @@ func testConsoleShared(t *testing.T, b *bench) {
 	b.eventually("the greeting", one.shows(b.f.Console.Greets))
 	b.eventually("the greeting", two.shows(b.f.Console.Greets))
 	_, _ = io.WriteString(one.keyboard, b.f.Console.Say)
-	b.eventually("the answer", one.shows(b.f.Console.Answers))
-	b.eventually("the answer at the other", two.shows(b.f.Console.Answers))
+	b.eventually("the response", one.shows(b.f.Console.Answers))
+	b.eventually("the response at the second client", two.shows(b.f.Console.Answers))
 	two.keyboard.Close()
-	if err := b.ends("an Attach whose caller left", twoEnded); err != nil {
+	if err := b.ends("an Attach whose caller disconnected", twoEnded); err != nil {
 		t.Errorf("Attach = %v", err)
 	}
 	before := strings.Count(one.String(), b.f.Console.Answers)
 	_, _ = io.WriteString(one.keyboard, b.f.Console.Say)
-	b.eventually("the answer when the other has left", func() bool { return strings.Count(one.String(), b.f.Console.Answers) > before })
+	b.eventually("the response after the second client disconnected", func() bool { return strings.Count(one.String(), b.f.Console.Answers) > before })
 }
 
-func testConsoleCrash(t *testing.T, b *bench) {
+func testConsoleCrash(t *testing.T, b *harness) {
 	task := b.consoleTask()
 	h := b.start(task)
 	first, _ := b.attach(t.Context(), task.ID, drivers.CapConsole)
@@ -106,10 +106,10 @@ func testConsoleCrash(t *testing.T, b *bench) {
 	w, _ := b.attach(t.Context(), task.ID, drivers.CapConsole)
 	b.eventually("the scrollback after a crash", w.shows(b.f.Console.Greets))
 	_, _ = io.WriteString(w.keyboard, b.f.Console.Say)
-	b.eventually("the answer after a crash", w.shows(b.f.Console.Answers))
+	b.eventually("the response after a crash", w.shows(b.f.Console.Answers))
 }
 
-func testConsoleCaller(t *testing.T, b *bench) {
+func testConsoleCaller(t *testing.T, b *harness) {
 	task := b.consoleTask()
 	b.start(task)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -121,7 +121,7 @@ func testConsoleCaller(t *testing.T, b *bench) {
 	b.running(task)
 }
 
-func testConsoleTaskEnds(t *testing.T, b *bench) {
+func testConsoleTaskEnds(t *testing.T, b *harness) {
 	task := b.consoleTask()
 	b.start(task)
 	w, ended := b.attach(t.Context(), task.ID, drivers.CapConsole)
@@ -129,30 +129,30 @@ func testConsoleTaskEnds(t *testing.T, b *bench) {
 	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", 0); err != nil {
 		t.Fatalf("Stop: %v", err)
 	}
-	_ = b.ends("an Attach whose task has ended", ended)
+	_ = b.ends("an Attach whose task has exited", ended)
 }
 
-func testAttachErrors(t *testing.T, b *bench) {
-	p := power[drivers.Attacher](b, drivers.CapConsole)
+func testAttachErrors(t *testing.T, b *harness) {
+	p := capability[drivers.Attacher](b, drivers.CapConsole)
 	task := b.task(b.f.Forever)
 	b.start(task)
-	if err := p.Attach(b.ctx(), task.ID, "telephone", &wire{Reader: strings.NewReader("")}); !problem.Is(err, problem.Invalid) {
-		t.Errorf("Attach to an unknown channel = %v, want an Invalid problem", err)
+	if err := p.Attach(b.ctx(), task.ID, "telephone", &consoleClient{Reader: strings.NewReader("")}); !problem.Is(err, problem.Invalid) {
+		t.Errorf("Attach to an unknown channel = %v, want an Invalid error", err)
 	}
-	if err := p.Attach(b.ctx(), task.ID+"x", drivers.CapConsole, &wire{Reader: strings.NewReader("")}); !problem.Is(err, problem.NotFound) {
+	if err := p.Attach(b.ctx(), task.ID+"x", drivers.CapConsole, &consoleClient{Reader: strings.NewReader("")}); !problem.Is(err, problem.NotFound) {
 		t.Errorf("Attach to an unknown task = %v, want NotFound", err)
 	}
 }
 
-func testDisplay(t *testing.T, b *bench) {
+func testDisplay(t *testing.T, b *harness) {
 	task := b.task(b.f.Forever)
-	power[drivers.Attacher](b, drivers.CapVNC)
+	capability[drivers.Attacher](b, drivers.CapVNC)
 	b.start(task)
 	for range 2 {
 		w, ended := b.attach(t.Context(), task.ID, drivers.CapVNC)
-		b.eventually("the protocol's first words", w.shows("RFB 003.008\n"))
+		b.eventually("the RFB version line", w.shows("RFB 003.008\n"))
 		w.keyboard.Close()
-		if err := b.ends("an Attach whose caller left", ended); err != nil {
+		if err := b.ends("an Attach whose caller disconnected", ended); err != nil {
 			t.Errorf("Attach = %v", err)
 		}
 	}

@@ -10,10 +10,10 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// copied is a copy in a directory that is called by its mark, as those that build on it want.
-func (b *bench) copied(task *drivers.Task, among string, req drivers.CopyRequest) (*drivers.Copy, []drivers.DiskLayers) {
+// copied creates a copy in a directory named after its mark, where incremental copies expect it.
+func (b *harness) copied(task *drivers.Task, parent string, req drivers.CopyRequest) (*drivers.Copy, []drivers.DiskLayers) {
 	b.t.Helper()
-	req.Dir = filepath.Join(among, req.Mark)
+	req.Dir = filepath.Join(parent, req.Mark)
 	if err := os.Mkdir(req.Dir, 0o755); err != nil {
 		b.t.Fatal(err)
 	}
@@ -35,32 +35,32 @@ func (b *bench) copied(task *drivers.Task, among string, req drivers.CopyRequest
 	return made, disks
 }
 
-func testCopies(t *testing.T, b *bench) {
-	power[drivers.Copier](b, drivers.CapCopy)
+func testCopies(t *testing.T, b *harness) {
+	capability[drivers.Copier](b, drivers.CapCopy)
 	b.need(b.f.Disked != nil, "Disked")
-	task, among := b.task(b.f.Disked), t.TempDir()
+	task, parent := b.task(b.f.Disked), t.TempDir()
 	h := b.start(task)
-	first, disks := b.copied(task, among, drivers.CopyRequest{Mark: "m1"})
+	first, disks := b.copied(task, parent, drivers.CopyRequest{Mark: "m1"})
 	if first.Since != "" {
-		t.Errorf("the first copy builds on %q", first.Since)
+		t.Errorf("the first copy is based on %q", first.Since)
 	}
 	b.crash()
 	if err := b.d.Recover(b.ctx(), task, h); err != nil {
 		t.Fatalf("Recover: %v", err)
 	}
-	second, changes := b.copied(task, among, drivers.CopyRequest{Mark: "m2", Since: "m1"})
+	second, changes := b.copied(task, parent, drivers.CopyRequest{Mark: "m2", Since: "m1"})
 	if second.Since != "m1" || len(changes) != len(disks) {
-		t.Errorf("the second copy: %+v, want one that builds on the first", second)
+		t.Errorf("the second copy: %+v, want an incremental copy based on the first", second)
 	}
-	if third, _ := b.copied(task, among, drivers.CopyRequest{Mark: "m3", Since: "m0"}); third.Since != "" || third.Reason == "" {
-		t.Errorf("a copy since what was never: %+v, want a whole one with a reason", third)
+	if third, _ := b.copied(task, parent, drivers.CopyRequest{Mark: "m3", Since: "m0"}); third.Since != "" || third.Reason == "" {
+		t.Errorf("a copy since an unknown mark: %+v, want a full copy with a reason", third)
 	}
 	b.running(task)
 
 	p := b.d.(drivers.Copier)
 	for i := range disks {
 		disks[i].Files = append(disks[i].Files, changes[i].Files...)
-		if err := p.JoinDisk(b.ctx(), disks[i].Files, filepath.Join(among, disks[i].Disk)); err != nil {
+		if err := p.JoinDisk(b.ctx(), disks[i].Files, filepath.Join(parent, disks[i].Disk)); err != nil {
 			t.Errorf("JoinDisk: %v", err)
 		}
 	}
@@ -68,13 +68,13 @@ func testCopies(t *testing.T, b *bench) {
 		t.Fatalf("RestoreDisks: %v", err)
 	}
 	b.running(task)
-	if fourth, _ := b.copied(task, among, drivers.CopyRequest{Mark: "m4", Since: "m2"}); fourth.Since != "" {
-		t.Errorf("a copy of other disks builds on %q", fourth.Since)
+	if fourth, _ := b.copied(task, parent, drivers.CopyRequest{Mark: "m4", Since: "m2"}); fourth.Since != "" {
+		t.Errorf("a copy of replaced disks is based on %q", fourth.Since)
 	}
 }
 
-func testCopyErrors(t *testing.T, b *bench) {
-	p := power[drivers.Copier](b, drivers.CapCopy)
+func testCopyErrors(t *testing.T, b *harness) {
+	p := capability[drivers.Copier](b, drivers.CapCopy)
 	b.need(b.f.Disked != nil, "Disked")
 	task, dir := b.task(b.f.Disked), t.TempDir()
 	b.start(task)
@@ -99,8 +99,8 @@ func testCopyErrors(t *testing.T, b *bench) {
 		t.Error("a cancelled copy succeeded")
 	}
 	if err := p.RestoreDisks(b.ctx(), task.ID, []drivers.DiskLayers{{Disk: "none", Files: []string{"x"}}}); !problem.Is(err, problem.Invalid) {
-		t.Errorf("RestoreDisks of a disk that is not there: %v, want an Invalid problem", err)
+		t.Errorf("RestoreDisks of an unknown disk: %v, want an Invalid error", err)
 	}
 	b.running(task)
-	b.copied(task, t.TempDir(), drivers.CopyRequest{Mark: "after"}) // nothing is in its way
+	b.copied(task, t.TempDir(), drivers.CopyRequest{Mark: "after"}) // the failed copies must not block this one
 }

@@ -9,52 +9,52 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// crashTests hold the promises about agents that die.
-var crashTests = map[string]func(*testing.T, *bench){
-	"between any two steps":             testCrashAnywhere,
-	"after every step":                  testCrashEverywhere,
-	"start finds what a dead one began": testStartAfterCrash,
-	"ended while away":                  testEndedWhileAway,
-	"remove without recover":            testRemoveWithoutRecover,
-	"recover twice":                     testRecoverTwice,
+// crashTests check the behaviour across agent crashes.
+var crashTests = map[string]func(*testing.T, *harness){
+	"between any two steps":                    testCrashAnywhere,
+	"after every step":                         testCrashEverywhere,
+	"start finds a task from before the crash": testStartAfterCrash,
+	"task exits while the agent is down":       testEndedWhileAway,
+	"remove without recover":                   testRemoveWithoutRecover,
+	"recover twice":                            testRecoverTwice,
 }
 
-// steps are the life of a task as the runner drives it. Each may be done again after a
-// crash, by a driver that has recovered the task if it was started.
-type life struct {
+// lifecycle is the state of a task that goes through the runner's steps. Any step may be repeated
+// after a crash, by a driver that has first recovered the task if it was started.
+type lifecycle struct {
 	task   *drivers.Task
 	handle *drivers.Handle
 }
 
 var steps = []struct {
 	name string
-	do   func(b *bench, l *life) error
+	do   func(b *harness, l *lifecycle) error
 }{
-	{"prepare", func(b *bench, l *life) error { return b.d.Prepare(b.ctx(), l.task, nil) }},
-	{"start", func(b *bench, l *life) error {
+	{"prepare", func(b *harness, l *lifecycle) error { return b.d.Prepare(b.ctx(), l.task, nil) }},
+	{"start", func(b *harness, l *lifecycle) error {
 		h, err := b.d.Start(b.ctx(), l.task)
 		if err == nil && l.handle != nil && (h.PID != l.handle.PID || !h.StartedAt.Equal(l.handle.StartedAt)) {
-			return fmt.Errorf("a second Start gave another task: %+v, then %+v", l.handle, h)
+			return fmt.Errorf("a second Start returned another task: %+v, then %+v", l.handle, h)
 		}
 		l.handle = h
 		return err
 	}},
-	{"run", func(b *bench, l *life) error { b.running(l.task); return nil }},
-	{"stop", func(b *bench, l *life) error { return b.d.Stop(b.ctx(), l.task.ID, "SIGTERM", b.patience()) }},
-	{"wait", func(b *bench, l *life) error {
+	{"run", func(b *harness, l *lifecycle) error { b.running(l.task); return nil }},
+	{"stop", func(b *harness, l *lifecycle) error { return b.d.Stop(b.ctx(), l.task.ID, "SIGTERM", b.timeout()) }},
+	{"wait", func(b *harness, l *lifecycle) error {
 		exit, err := b.d.Wait(b.ctx(), l.task.ID)
 		if err == nil && exit.Err != "" {
-			return fmt.Errorf("how it ended was lost: %+v", exit)
+			return fmt.Errorf("the exit status was lost: %+v", exit)
 		}
 		return err
 	}},
-	{"remove", func(b *bench, l *life) error { return b.d.Remove(b.ctx(), l.task, l.handle) }},
+	{"remove", func(b *harness, l *lifecycle) error { return b.d.Remove(b.ctx(), l.task, l.handle) }},
 }
 
-// live drives a task through its steps; crashes(i) says whether the agent dies after step i
-// was done and before it was noted, so that the step is done again.
-func (b *bench) live(crashes func(step int) bool) {
-	l := &life{task: b.task(b.f.Forever)}
+// runLifecycle performs all steps. If crashes(i) is true, the agent crashes after step i and
+// before recording it, so the step is repeated.
+func (b *harness) runLifecycle(crashes func(step int) bool) {
+	l := &lifecycle{task: b.task(b.f.Forever)}
 	for i, s := range steps {
 		if err := s.do(b, l); err != nil {
 			b.t.Fatalf("%s: %v", s.name, err)
@@ -75,22 +75,22 @@ func (b *bench) live(crashes func(step int) bool) {
 	b.nothingLeft(l.task)
 }
 
-func testCrashAnywhere(t *testing.T, b *bench) {
+func testCrashAnywhere(t *testing.T, b *harness) {
 	for i, s := range steps {
 		t.Run(s.name, func(t *testing.T) {
 			if b.f.Parallel {
 				t.Parallel()
 			}
-			newBench(t, b.f).live(func(step int) bool { return step == i })
+			newHarness(t, b.f).runLifecycle(func(step int) bool { return step == i })
 		})
 	}
 }
 
-func testCrashEverywhere(_ *testing.T, b *bench) {
-	b.live(func(int) bool { return true })
+func testCrashEverywhere(_ *testing.T, b *harness) {
+	b.runLifecycle(func(int) bool { return true })
 }
 
-func testStartAfterCrash(t *testing.T, b *bench) {
+func testStartAfterCrash(t *testing.T, b *harness) {
 	task := b.task(b.f.Forever)
 	first := b.start(task)
 	b.crash()
@@ -99,12 +99,12 @@ func testStartAfterCrash(t *testing.T, b *bench) {
 		t.Fatalf("Start: %v", err)
 	}
 	if first.PID != second.PID || !first.StartedAt.Equal(second.StartedAt) {
-		t.Errorf("Start gave %+v, then %+v", first, second)
+		t.Errorf("Start returned %+v, then %+v", first, second)
 	}
 	b.running(task)
 }
 
-func testEndedWhileAway(t *testing.T, b *bench) {
+func testEndedWhileAway(t *testing.T, b *harness) {
 	b.need(b.f.ExitWith != nil, "ExitWith")
 	task := b.task(b.f.ExitWith(100*time.Millisecond, b.code(9)))
 	h := b.start(task)
@@ -117,19 +117,19 @@ func testEndedWhileAway(t *testing.T, b *bench) {
 		t.Fatalf("Recover: %v", err)
 	}
 	if exit := b.wait(task); exit.Code != b.code(9) || exit.Signal != 0 || exit.Err != "" {
-		t.Errorf("ended with %+v, want code %d", exit, b.code(9))
+		t.Errorf("the task exited with %+v, want code %d", exit, b.code(9))
 	}
 	b.crash()
 	again, err := b.d.Start(b.ctx(), task)
 	if err != nil || again.PID != h.PID {
-		t.Errorf("Start of what had ended = %+v, %v, want the same task", again, err)
+		t.Errorf("Start of an exited task = %+v, %v, want the same task", again, err)
 	}
 	if exit := b.wait(task); exit.Code != b.code(9) || exit.Signal != 0 {
-		t.Errorf("ended with %+v, want code %d", exit, b.code(9))
+		t.Errorf("the task exited with %+v, want code %d", exit, b.code(9))
 	}
 }
 
-func testRemoveWithoutRecover(t *testing.T, b *bench) {
+func testRemoveWithoutRecover(t *testing.T, b *harness) {
 	for _, withHandle := range []bool{true, false} {
 		task := b.task(b.f.Forever)
 		h := b.start(task)
@@ -144,7 +144,7 @@ func testRemoveWithoutRecover(t *testing.T, b *bench) {
 	}
 }
 
-func testRecoverTwice(t *testing.T, b *bench) {
+func testRecoverTwice(t *testing.T, b *harness) {
 	task := b.task(b.f.Forever)
 	h := b.start(task)
 	for range 2 {

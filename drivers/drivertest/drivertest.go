@@ -1,9 +1,8 @@
-// Package drivertest is the conformance suite of the contract in package drivers. A
-// driver's tests call Run twice: with the driver itself, and with it behind the plugin
-// wire.
+// Package drivertest is the conformance suite for package drivers. A driver's tests call Run
+// twice: with the driver itself, and with the driver served as a plugin.
 //
-// The suite makes a fresh driver instance wherever an agent could have crashed, over the
-// same directories, and never closes the old one: a crash does not either.
+// The suite simulates an agent crash by creating a new driver instance over the same directories,
+// without closing the old one.
 package drivertest
 
 import (
@@ -14,7 +13,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"slices"
 	"sort"
 	"strings"
 	"testing"
@@ -29,51 +27,51 @@ import (
 // Config is a task's config block.
 type Config map[string]any
 
-// Factory says how to make a driver and tasks of it. Recipes that are nil skip the
-// tests that need them; New and Forever are required.
+// Factory creates a driver and task configs for it. New and Forever are required. A nil recipe
+// skips the tests that need it.
 type Factory struct {
-	// New makes a driver instance over what the host has: the same tasks as before.
+	// New creates a driver instance that sees the tasks of earlier instances.
 	New func(t *testing.T) drivers.Driver
-	// Forever runs until it is stopped; SIGTERM ends it.
+	// Forever runs until it is stopped, and exits on SIGTERM.
 	Forever Config
 	// Stubborn runs until it is killed; it ignores SIGTERM.
 	Stubborn Config
-	// ExitWith runs for the time, then ends with the code.
+	// ExitWith runs for the given time, then exits with the code.
 	ExitWith func(after time.Duration, code int) Config
 	// NoExitCodes specifies that a task that exits by itself always has code 0, like a VM that
 	// powers off. ExitWith is then called only with 0.
 	NoExitCodes bool
-	// Print writes the words and then runs for ever.
+	// Print writes the two strings and then runs forever.
 	Print func(stdout, stderr string) Config
-	// Ticks writes lines to its standard output all the time, some a second.
+	// Ticks writes several lines per second to its standard output.
 	Ticks Config
-	// Flood writes so many bytes to its standard output, then ends with code 0.
+	// Flood writes the given number of bytes to its standard output, then exits with code 0.
 	Flood func(bytes int) Config
-	// Hog takes so much memory, more than it was granted, and then runs for ever.
+	// Hog allocates the given memory, which exceeds its grant, and then runs forever.
 	Hog func(mib int) Config
-	// Invalid are configs that Prepare or Start refuses as Invalid, by the field that they name.
+	// Invalid maps fields to configs that Prepare or Start must reject as Invalid in that field.
 	Invalid map[string]Config
-	// Failing are well-formed configs with which Start fails, by name.
+	// Failing maps test names to valid configs for which Start must fail.
 	Failing map[string]Config
-	// Exec are commands for the power CapExec.
+	// Exec holds the commands for CapExec.
 	Exec *ExecCommands
-	// User that tasks run as; "": the driver's default.
+	// User is the tasks' user; empty means the driver's default.
 	User string
 	// Console is a task with a serial console.
 	Console *Console
-	// Disked runs until it is stopped, and snapshots can be made of it.
+	// Disked runs until it is stopped, and supports snapshots.
 	Disked Config
-	// MemoryMiB is what tasks ask for; 0: 64. They are granted OverheadMiB more.
+	// MemoryMiB is the tasks' memory request (default 64). The grant adds OverheadMiB.
 	MemoryMiB, OverheadMiB uint64
-	// LateLogs says that output is in the log files only when a driver has recovered the
-	// task: none is lost while no agent runs, and none comes.
+	// LateLogs specifies that output produced while no agent runs appears in the log files only
+	// after Recover.
 	LateLogs bool
-	// Parallel runs tests side by side, for tasks that take long to get anywhere.
+	// Parallel runs the tests in parallel, for tasks that start slowly.
 	Parallel bool
-	// Patience is how long anything that must happen may take; 0: 30 s. Nothing is
-	// measured by it.
+	// Patience is the timeout for every expected event (default 30 s). It is not a performance
+	// requirement.
 	Patience time.Duration
-	// Leftovers names what is still on the host of a task that was removed.
+	// Leftovers lists the host resources that a removed task has left behind.
 	Leftovers func(t *testing.T, task *drivers.Task) []string
 }
 
@@ -88,22 +86,22 @@ type ExecCommands struct {
 	Echo []string
 	// Cat copies its input to its output.
 	Cat []string
-	// Exit3 ends with code 3.
+	// Exit3 exits with code 3.
 	Exit3 []string
 	// Sleep runs for minutes.
 	Sleep []string
 	// Env writes the environment variable BERTH_TEST and a newline.
 	Env []string
-	// Size writes "rows columns" of its terminal at once and whenever they change; nil: none.
+	// Size, if not nil, prints its terminal's "rows columns" at startup and on every change.
 	Size []string
-	// Missing does not exist; nil: none.
+	// Missing, if not nil, is a command that does not exist.
 	Missing []string
 }
 
-// patience is Factory.Patience where that is 0.
-const patience = 30 * time.Second
+// defaultTimeout is the default of Factory.Patience.
+const defaultTimeout = 30 * time.Second
 
-func (b *bench) patience() time.Duration { return cmp.Or(b.f.Patience, patience) }
+func (b *harness) timeout() time.Duration { return cmp.Or(b.f.Patience, defaultTimeout) }
 
 // Run runs the suite.
 func Run(t *testing.T, f Factory) {
@@ -112,13 +110,13 @@ func Run(t *testing.T, f Factory) {
 	}
 	for _, group := range []struct {
 		name  string
-		tests map[string]func(*testing.T, *bench)
+		tests map[string]func(*testing.T, *harness)
 	}{
-		{"life", lifeTests},
+		{"lifecycle", lifeTests},
 		{"crash", crashTests},
 		{"logs", logTests},
-		{"powers", powerTests},
-		{"machine", machineTests},
+		{"capabilities", capabilityTests},
+		{"vm", vmTests},
 	} {
 		names := make([]string, 0, len(group.tests))
 		for name := range group.tests {
@@ -130,64 +128,65 @@ func Run(t *testing.T, f Factory) {
 				if f.Parallel {
 					t.Parallel()
 				}
-				group.tests[name](t, newBench(t, f))
+				group.tests[name](t, newHarness(t, f))
 			})
 		}
 	}
 }
 
-// bench is one test's workplace: a driver and the tasks that it made.
-type bench struct {
+// harness holds one test's driver and tasks.
+type harness struct {
 	t *testing.T
 	f Factory
 	d drivers.Driver
 }
 
-func newBench(t *testing.T, f Factory) *bench {
-	return &bench{t: t, f: f, d: f.New(t)}
+func newHarness(t *testing.T, f Factory) *harness {
+	return &harness{t: t, f: f, d: f.New(t)}
 }
 
-// crash replaces the driver as the agent's death and restart does.
-func (b *bench) crash() { b.d = b.f.New(b.t) }
+// crash replaces the driver instance, as an agent restart does.
+func (b *harness) crash() { b.d = b.f.New(b.t) }
 
 // code returns the exit code that a test uses: preferred, if the driver has exit codes.
-func (b *bench) code(preferred int) int {
+func (b *harness) code(preferred int) int {
 	if b.f.NoExitCodes {
 		return 0
 	}
 	return preferred
 }
 
-// need skips the test without the recipe.
-func (b *bench) need(recipe bool, name string) {
+// need skips the test if the recipe is missing.
+func (b *harness) need(recipe bool, name string) {
 	b.t.Helper()
 	if !recipe {
 		b.t.Skipf("the factory has no recipe %s", name)
 	}
 }
 
-// power gives the driver as the interface of a power, or skips the test.
-func power[P any](b *bench, c drivers.Capability) P {
+// capability returns the driver as a capability's interface. It skips the test if the capability
+// is not declared.
+func capability[P any](b *harness, c drivers.Capability) P {
 	b.t.Helper()
-	if !slices.Contains(b.d.Info().Capabilities, c) {
-		b.t.Skipf("the driver has no power %q", c)
+	if !b.d.Info().Has(c) {
+		b.t.Skipf("the driver does not declare the capability %q", c)
 	}
-	p, ok := b.d.(P)
+	p, ok := drivers.As[P](b.d, c)
 	if !ok {
-		b.t.Fatalf("the driver says that it has the power %q and lacks its method", c)
+		b.t.Fatalf("the driver declares the capability %q but does not implement its interface", c)
 	}
 	return p
 }
 
-func (b *bench) ctx() context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), b.patience())
+func (b *harness) ctx() context.Context {
+	ctx, cancel := context.WithTimeout(context.Background(), b.timeout())
 	b.t.Cleanup(cancel)
 	return ctx
 }
 
-// task makes a task with directories of its own. It is removed when the test ends, and
-// must then have left nothing.
-func (b *bench) task(c Config) *drivers.Task {
+// task creates a task with its own directories. Cleanup removes it and checks that it left nothing
+// behind.
+func (b *harness) task(c Config) *drivers.Task {
 	b.t.Helper()
 	block, err := structpb.NewStruct(c)
 	if err != nil {
@@ -218,7 +217,7 @@ func (b *bench) task(c Config) *drivers.Task {
 		}
 	}
 	b.t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), b.patience())
+		ctx, cancel := context.WithTimeout(context.Background(), b.timeout())
 		defer cancel()
 		if err := b.f.New(b.t).Remove(ctx, task, nil); err != nil {
 			b.t.Errorf("Remove at the end of the test: %v", err)
@@ -228,8 +227,8 @@ func (b *bench) task(c Config) *drivers.Task {
 	return task
 }
 
-// nothingLeft asserts that the host has nothing of the task, nor the state directory.
-func (b *bench) nothingLeft(task *drivers.Task) {
+// nothingLeft asserts that the task has no host resources and an empty state directory.
+func (b *harness) nothingLeft(task *drivers.Task) {
 	b.t.Helper()
 	entries, err := os.ReadDir(task.Dirs.State)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -246,7 +245,7 @@ func (b *bench) nothingLeft(task *drivers.Task) {
 }
 
 // start prepares and starts a task.
-func (b *bench) start(task *drivers.Task) *drivers.Handle {
+func (b *harness) start(task *drivers.Task) *drivers.Handle {
 	b.t.Helper()
 	if err := b.d.Prepare(b.ctx(), task, nil); err != nil {
 		b.t.Fatalf("Prepare: %v", err)
@@ -256,12 +255,12 @@ func (b *bench) start(task *drivers.Task) *drivers.Handle {
 		b.t.Fatalf("Start: %v", err)
 	}
 	if h == nil {
-		b.t.Fatal("Start gave neither a handle nor an error")
+		b.t.Fatal("Start returned neither a handle nor an error")
 	}
 	return h
 }
 
-func (b *bench) wait(task *drivers.Task) *drivers.Exit {
+func (b *harness) wait(task *drivers.Task) *drivers.Exit {
 	b.t.Helper()
 	exit, err := b.d.Wait(b.ctx(), task.ID)
 	if err != nil {
@@ -270,29 +269,29 @@ func (b *bench) wait(task *drivers.Task) *drivers.Exit {
 	return exit
 }
 
-// running asserts that Wait does not return now.
-func (b *bench) running(task *drivers.Task) {
+// running asserts that Wait blocks.
+func (b *harness) running(task *drivers.Task) {
 	b.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
 	defer cancel()
 	if exit, err := b.d.Wait(ctx, task.ID); err == nil {
-		b.t.Fatalf("the task does not run any more: %+v", exit)
+		b.t.Fatalf("the task is no longer running: %+v", exit)
 	} else if ctx.Err() == nil {
 		b.t.Fatalf("Wait: %v", err)
 	}
 }
 
-// eventually waits for a condition that some other process brings about.
-func (b *bench) eventually(what string, cond func() bool) {
+// eventually polls until cond is true.
+func (b *harness) eventually(what string, cond func() bool) {
 	b.t.Helper()
-	for deadline := time.Now().Add(b.patience()); !cond(); time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(b.timeout()); !cond(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			b.t.Fatalf("waited in vain for: %s", what)
+			b.t.Fatalf("timed out waiting for %s", what)
 		}
 	}
 }
 
-// output is what the task's log files of a stream hold, oldest first.
+// output returns the concatenated log files of a stream.
 func output(task *drivers.Task, stream string) string {
 	var all strings.Builder
 	for _, name := range logFiles(task, stream) {
@@ -302,7 +301,7 @@ func output(task *drivers.Task, stream string) string {
 	return all.String()
 }
 
-// logFiles are the paths of a stream's files, oldest first.
+// logFiles returns the paths of a stream's log files, oldest first.
 func logFiles(task *drivers.Task, stream string) []string {
 	names, _ := filepath.Glob(filepath.Join(task.Dirs.Logs, task.Name+"."+stream+".*"))
 	number := func(name string) (n int) {
@@ -313,7 +312,7 @@ func logFiles(task *drivers.Task, stream string) []string {
 	return names
 }
 
-// Processes names those that work in a directory or below it, for a Factory's Leftovers.
+// Processes lists the processes whose working directory is in dir, for Factory.Leftovers.
 func Processes(dir string) (found []string) {
 	links, _ := filepath.Glob("/proc/[0-9]*/cwd")
 	for _, link := range links {

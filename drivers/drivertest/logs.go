@@ -6,15 +6,15 @@ import (
 	"testing"
 )
 
-// logTests hold the promises about a task's output.
-var logTests = map[string]func(*testing.T, *bench){
-	"streams are apart":           testStreams,
-	"files are bounded":           testLogBounds,
-	"output flows on after crash": testLogsAfterCrash,
-	"output of a run is all kept": testLogsComplete,
+// logTests check the handling of a task's output.
+var logTests = map[string]func(*testing.T, *harness){
+	"streams are separate":           testStreams,
+	"files are bounded":              testLogBounds,
+	"output continues after a crash": testLogsAfterCrash,
+	"output is complete at exit":     testLogsComplete,
 }
 
-func testStreams(t *testing.T, b *bench) {
+func testStreams(t *testing.T, b *harness) {
 	b.need(b.f.Print != nil, "Print")
 	task := b.task(b.f.Print("to stdout", "to stderr"))
 	b.start(task)
@@ -26,13 +26,13 @@ func testStreams(t *testing.T, b *bench) {
 	}
 }
 
-func testLogBounds(t *testing.T, b *bench) {
+func testLogBounds(t *testing.T, b *harness) {
 	b.need(b.f.Flood != nil, "Flood")
 	task := b.task(b.f.Flood(1 << 20))
 	task.Logs.MaxFiles, task.Logs.MaxFileBytes = 3, 100_000
 	b.start(task)
 	if exit := b.wait(task); !exit.OK() {
-		t.Fatalf("ended with %+v", exit)
+		t.Fatalf("the task exited with %+v", exit)
 	}
 	files := logFiles(task, "stdout")
 	if len(files) != 3 {
@@ -49,7 +49,7 @@ func testLogBounds(t *testing.T, b *bench) {
 	}
 }
 
-func testLogsComplete(t *testing.T, b *bench) {
+func testLogsComplete(t *testing.T, b *harness) {
 	b.need(b.f.Flood != nil, "Flood")
 	task := b.task(b.f.Flood(300_000))
 	b.start(task)
@@ -60,7 +60,7 @@ func testLogsComplete(t *testing.T, b *bench) {
 	}
 }
 
-func testLogsAfterCrash(_ *testing.T, b *bench) {
+func testLogsAfterCrash(_ *testing.T, b *harness) {
 	b.need(b.f.Ticks != nil, "Ticks")
 	task := b.task(b.f.Ticks)
 	h := b.start(task)

@@ -8,16 +8,16 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// disked starts a task that snapshots can be made of.
-func (b *bench) disked() (drivers.Snapshotter, *drivers.Task, *drivers.Handle) {
+// disked starts a task that supports snapshots.
+func (b *harness) disked() (drivers.Snapshotter, *drivers.Task, *drivers.Handle) {
 	b.t.Helper()
-	p := power[drivers.Snapshotter](b, drivers.CapSnapshot)
+	p := capability[drivers.Snapshotter](b, drivers.CapSnapshot)
 	b.need(b.f.Disked != nil, "Disked")
 	task := b.task(b.f.Disked)
 	return p, task, b.start(task)
 }
 
-func testSnapshots(t *testing.T, b *bench) {
+func testSnapshots(t *testing.T, b *harness) {
 	p, task, h := b.disked()
 	for i, name := range []string{"one", "two"} {
 		req := &drivers.SnapshotRequest{Name: name, Description: "number " + name, Memory: i == 1}
@@ -49,7 +49,7 @@ func testSnapshots(t *testing.T, b *bench) {
 	b.running(task)
 }
 
-func (b *bench) snapshots(p drivers.Snapshotter, task *drivers.Task, want ...string) {
+func (b *harness) snapshots(p drivers.Snapshotter, task *drivers.Task, want ...string) {
 	b.t.Helper()
 	all, err := p.Snapshots(b.ctx(), task.ID)
 	var names []string
@@ -61,22 +61,22 @@ func (b *bench) snapshots(p drivers.Snapshotter, task *drivers.Task, want ...str
 	}
 }
 
-func testSnapshotErrors(t *testing.T, b *bench) {
+func testSnapshotErrors(t *testing.T, b *harness) {
 	p, task, _ := b.disked()
 	if _, err := p.Snapshot(b.ctx(), task.ID, &drivers.SnapshotRequest{Name: "one"}); err != nil {
 		t.Fatalf("Snapshot: %v", err)
 	}
 	if _, err := p.Snapshot(b.ctx(), task.ID, &drivers.SnapshotRequest{Name: "one"}); !problem.Is(err, problem.Conflict) {
-		t.Errorf("a second snapshot of the name: %v, want a Conflict", err)
+		t.Errorf("a duplicate snapshot name: %v, want a Conflict", err)
 	}
 	if _, err := p.Snapshot(b.ctx(), task.ID, &drivers.SnapshotRequest{}); !problem.Is(err, problem.Invalid) {
-		t.Errorf("a snapshot without a name: %v, want an Invalid problem", err)
+		t.Errorf("a snapshot without a name: %v, want an Invalid error", err)
 	}
 	if err := p.Revert(b.ctx(), task.ID, "two"); !problem.Is(err, problem.NotFound) {
-		t.Errorf("Revert to what is not there: %v, want NotFound", err)
+		t.Errorf("Revert to an unknown snapshot: %v, want NotFound", err)
 	}
 	if err := p.DeleteSnapshot(b.ctx(), task.ID, "two"); !problem.Is(err, problem.NotFound) {
-		t.Errorf("DeleteSnapshot of what is not there: %v, want NotFound", err)
+		t.Errorf("DeleteSnapshot of an unknown snapshot: %v, want NotFound", err)
 	}
 	b.running(task)
 }

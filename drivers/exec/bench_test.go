@@ -16,7 +16,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// benchTask makes a task that sleeps.
+// benchTask returns a task that sleeps.
 func benchTask(b *testing.B, dir string, n int) *drivers.Task {
 	config, err := structpb.NewStruct(map[string]any{"command": "sleep", "args": []any{"1000"}})
 	if err != nil {
@@ -38,7 +38,7 @@ func benchTask(b *testing.B, dir string, n int) *drivers.Task {
 	return t
 }
 
-// BenchmarkStart is the time from Start to a running task, and from kill to nothing left.
+// BenchmarkStart measures the time to start a task, and to kill and remove it.
 func BenchmarkStart(b *testing.B) {
 	d := newDriver(b)
 	dir := b.TempDir()
@@ -61,8 +61,8 @@ func BenchmarkStart(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// BenchmarkFootprint is what sleeping tasks cost: memory and processes beside the task's
-// own, and CPU. BERTH_BENCH_TASKS sets how many run at once.
+// BenchmarkFootprint measures the memory, process and CPU overhead of idle tasks.
+// BERTH_BENCH_TASKS sets their number.
 func BenchmarkFootprint(b *testing.B) {
 	d := newDriver(b)
 	n := 50

@@ -6,7 +6,7 @@ import (
 	"golang.org/x/net/bpf"
 )
 
-// encodeBPF lays instructions out as struct sock_filter.
+// encodeBPF encodes instructions as an array of struct sock_filter.
 func encodeBPF(raw []bpf.RawInstruction) []byte {
 	b := make([]byte, 0, 8*len(raw))
 	for _, i := range raw {

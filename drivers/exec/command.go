@@ -18,9 +18,8 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// Exec implements drivers.Execer. The shim only starts the command: its streams are
-// pipes of this process, or a terminal that the command's stage opens inside the task
-// and passes out.
+// Exec implements drivers.Execer. The shim only starts the command. Its streams are pipes of this
+// process, or a terminal that the command's stage opens inside the task and passes back.
 func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) (*drivers.Exit, error) {
 	t, err := d.task(id)
 	if err != nil {
@@ -34,7 +33,7 @@ func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 	}
 	content := order.Encode()
 	if len(content) > shim.MaxOrder {
-		return nil, problem.New(problem.Invalid, "command", "command and environment have more than %d KiB", shim.MaxOrder>>10)
+		return nil, problem.New(problem.Invalid, "command", "the command and its environment exceed %d KiB", shim.MaxOrder>>10)
 	}
 	s := &session{req: req}
 	if req.TTY {
@@ -44,12 +43,12 @@ func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 	}
 	if err != nil {
 		s.close()
-		return nil, unavailable("making the command's streams", err)
+		return nil, unavailable("creating the command's streams", err)
 	}
 	return s.run(ctx, t, content)
 }
 
-// commandEnv is the task's environment with the request's over it.
+// commandEnv returns the task's environment with the request's overrides.
 func commandEnv(task []string, req *drivers.ExecRequest) []string {
 	env := map[string]string{}
 	if req.TTY {
@@ -65,14 +64,14 @@ func commandEnv(task []string, req *drivers.ExecRequest) []string {
 	return sorted(env)
 }
 
-// session is a command's streams.
+// session holds a command's streams.
 type session struct {
-	req    *drivers.ExecRequest
-	theirs []*os.File // the command's ends
-	stdin  *os.File
-	out    []*os.File // what to copy from, ...
-	to     []io.Writer
-	socket *net.UnixConn // on which the terminal comes; nil: none
+	req       *drivers.ExecRequest
+	childEnds []*os.File // the command's ends
+	stdin     *os.File
+	out       []*os.File // output sources, ...
+	to        []io.Writer
+	socket    *net.UnixConn // receives the terminal; nil without a TTY
 
 	ended atomic.Bool
 	outs  sync.WaitGroup
@@ -83,13 +82,13 @@ func (s *session) openPipes() error {
 	if err != nil {
 		return err
 	}
-	s.theirs, s.stdin = append(s.theirs, r), w
+	s.childEnds, s.stdin = append(s.childEnds, r), w
 	for _, to := range []io.Writer{s.req.Stdout, s.req.Stderr} {
 		r, w, err := os.Pipe()
 		if err != nil {
 			return err
 		}
-		s.theirs, s.out, s.to = append(s.theirs, w), append(s.out, r), append(s.to, to)
+		s.childEnds, s.out, s.to = append(s.childEnds, w), append(s.out, r), append(s.to, to)
 	}
 	return nil
 }
@@ -101,7 +100,7 @@ func (s *session) openTerminal() error {
 	}
 	ours := os.NewFile(uintptr(pair[0]), "terminal")
 	defer ours.Close()
-	s.theirs = append(s.theirs, os.NewFile(uintptr(pair[1]), "terminal"))
+	s.childEnds = append(s.childEnds, os.NewFile(uintptr(pair[1]), "terminal"))
 	conn, err := net.FileConn(ours)
 	if err != nil {
 		return err
@@ -111,7 +110,7 @@ func (s *session) openTerminal() error {
 }
 
 func (s *session) close() {
-	for _, f := range append(append(s.theirs, s.out...), s.stdin) {
+	for _, f := range append(append(s.childEnds, s.out...), s.stdin) {
 		if f != nil {
 			f.Close()
 		}
@@ -121,21 +120,21 @@ func (s *session) close() {
 	}
 }
 
-// run sends the order and moves data until the command has ended.
+// run sends the request and copies data until the command exits.
 func (s *session) run(ctx context.Context, t *task, content []byte) (*drivers.Exit, error) {
 	defer s.close()
-	fds := make([]int, len(s.theirs))
-	for i, f := range s.theirs {
+	fds := make([]int, len(s.childEnds))
+	for i, f := range s.childEnds {
 		fds[i] = int(f.Fd())
 	}
 	type result struct {
-		answer []byte
-		err    error
+		response []byte
+		err      error
 	}
 	done := make(chan result, 1)
 	go func() {
-		answer, err := t.dir.order(ctx, shim.OpExec, content, fds...)
-		done <- result{answer, err}
+		response, err := t.dir.order(ctx, shim.OpExec, content, fds...)
+		done <- result{response, err}
 	}()
 	stop := make(chan struct{})
 	var helpers sync.WaitGroup
@@ -146,8 +145,8 @@ func (s *session) run(ctx context.Context, t *task, content []byte) (*drivers.Ex
 	}
 	r := <-done
 	close(stop)
-	// Our copies of the command's ends would keep the streams open.
-	for _, f := range s.theirs {
+	// Close our copies of the command's ends, which would keep the streams open.
+	for _, f := range s.childEnds {
 		f.Close()
 	}
 	if s.socket != nil {
@@ -155,31 +154,31 @@ func (s *session) run(ctx context.Context, t *task, content []byte) (*drivers.Ex
 	}
 	helpers.Wait()
 	s.drain()
-	return s.exit(ctx, t, r.answer, r.err)
+	return s.exit(ctx, t, r.response, r.err)
 }
 
-func (s *session) exit(ctx context.Context, t *task, answer []byte, err error) (*drivers.Exit, error) {
+func (s *session) exit(ctx context.Context, t *task, response []byte, err error) (*drivers.Exit, error) {
 	var p *problem.Error
 	switch {
-	case err == nil && len(answer) == 2:
-		return &drivers.Exit{Code: int(answer[0]), Signal: int(answer[1]), At: time.Now()}, nil
+	case err == nil && len(response) == 2:
+		return &drivers.Exit{Code: int(response[0]), Signal: int(response[1]), At: time.Now()}, nil
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
 	case errors.As(err, &p):
 		return nil, err
 	}
 	if _, ok := t.dir.exit(); ok || !t.dir.alive() {
-		return nil, problem.New(problem.NotFound, "task", "task %q has ended", t.id)
+		return nil, problem.New(problem.NotFound, "task", "task %q has exited", t.id)
 	}
 	return nil, unavailable("running a command in the task", err)
 }
 
-// takeTerminal waits for the terminal, then moves data and sizes.
+// takeTerminal receives the terminal, then forwards data and size changes.
 func (s *session) takeTerminal(stop chan struct{}) {
 	b, oob := make([]byte, 1), make([]byte, unix.CmsgSpace(4))
 	_, n, _, _, err := s.socket.ReadMsgUnix(b, oob)
 	if err != nil || n == 0 {
-		return // the answer says why
+		return // the shim's response carries the error
 	}
 	messages, err := unix.ParseSocketControlMessage(oob[:n])
 	if err != nil || len(messages) == 0 {
@@ -197,14 +196,14 @@ func (s *session) takeTerminal(stop chan struct{}) {
 	s.resize(master, stop)
 }
 
-// move starts copying. A copy of input that is blocked in the caller's reader when the
-// command ends is left behind: it ends with that reader.
+// move starts copying. An input copy that is blocked in the caller's reader outlives the command
+// until that reader returns.
 func (s *session) move(stop chan struct{}) {
 	for i, from := range s.out {
 		s.outs.Go(func() { s.copyOut(s.to[i], from) })
 	}
 	if s.stdin == nil && s.req.Stdin == nil {
-		return // a terminal without a keyboard
+		return // a terminal without input
 	}
 	if s.req.Stdin == nil {
 		s.stdin.Close()
@@ -224,7 +223,7 @@ func (s *session) move(stop chan struct{}) {
 		select {
 		case <-stop:
 		default:
-			_, _ = to.Write([]byte{4}) // Ctrl-D is a terminal's end of input
+			_, _ = to.Write([]byte{4}) // Ctrl-D signals EOF on a terminal
 		}
 	}()
 }
@@ -248,9 +247,9 @@ func (s *session) resize(master *os.File, stop chan struct{}) {
 	}
 }
 
-// lingering is how long silence may last after the command has ended before its output
-// is given up: something that it left running holds the stream.
-const lingering = 250 * time.Millisecond
+// lingerTimeout is how long the output may be idle after the command has exited. A background
+// process may still hold the stream open.
+const lingerTimeout = 250 * time.Millisecond
 
 func (s *session) copyOut(to io.Writer, from *os.File) {
 	if to == nil {
@@ -259,12 +258,12 @@ func (s *session) copyOut(to io.Writer, from *os.File) {
 	buf := make([]byte, 32<<10)
 	for {
 		if s.ended.Load() {
-			_ = from.SetReadDeadline(time.Now().Add(lingering))
+			_ = from.SetReadDeadline(time.Now().Add(lingerTimeout))
 		}
 		n, err := from.Read(buf)
 		if n > 0 {
 			if _, werr := to.Write(buf[:n]); werr != nil {
-				to = io.Discard // the caller has gone; the command must not block for that
+				to = io.Discard // the caller has disconnected; do not block the command
 			}
 		}
 		if err != nil {
@@ -273,11 +272,11 @@ func (s *session) copyOut(to io.Writer, from *os.File) {
 	}
 }
 
-// drain returns when all output of a command that has ended was copied.
+// drain waits until an exited command's output has been copied.
 func (s *session) drain() {
 	s.ended.Store(true)
 	for _, f := range s.out {
-		_ = f.SetReadDeadline(time.Now().Add(lingering))
+		_ = f.SetReadDeadline(time.Now().Add(lingerTimeout))
 	}
 	s.outs.Wait()
 }

@@ -4,7 +4,7 @@ package exec
 
 import _ "embed"
 
-// embedded is the program of package program, built just before.
+// embedded is the executable of package program, which the build compiles first.
 //
 //go:embed program/berth-shim
 var embedded string

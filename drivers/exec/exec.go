@@ -1,19 +1,18 @@
-// Package exec is the driver that runs processes on the host, each with a file system,
-// processes, users' powers and resources of its own: namespaces, a root made of mounts,
-// capabilities, seccomp, rlimits and cgroups v1 or v2.
+// Package exec is the driver that runs isolated host processes. Each task gets its own namespaces,
+// a root file system assembled from mounts, restricted capabilities, a seccomp filter, rlimits and
+// a cgroup (v1 or v2).
 //
-// A task is supervised by a shim (package shim), one process a task, that outlives the
-// agent. The driver itself keeps nothing that matters: what it knows of a task is in the
-// task's state directory, where any later driver finds it, and no goroutine waits for
-// anything unless a caller does.
+// Each task is supervised by a shim process (package shim) that outlives the agent. All state is
+// in the task's state directory, where a restarted driver finds it. The driver runs no background
+// goroutines.
 //
-// Importing the package is all that a main function needs to do: shim's init takes over
-// when the binary is executed again as a shim.
+// A main package needs only to import this package: the shim's init function takes over when the
+// binary is re-executed as a shim.
 //
-// # Beside systemd
+// # systemd
 //
-// The agent's unit needs KillMode=process, so that stopping it leaves shims and tasks
-// alone; they are in cgroups of their own besides (package cgroup).
+// The agent's unit needs KillMode=process, so that stopping it does not kill shims and tasks. They
+// also run in their own cgroups (package cgroup).
 package exec
 
 import (
@@ -39,19 +38,19 @@ const (
 	version = "1"
 	// handleVersion is the version of Handle.State. The state directory has shim.StateVersion.
 	handleVersion = 1
-	// shimGroup is the cgroup of all shims, beside those of the tasks and without limits.
+	// shimGroup is the unlimited cgroup of all shims, a sibling of the tasks' cgroups.
 	shimGroup = "shims"
 )
 
-// Config is what the agent's configuration says about the driver.
+// Config is the driver's part of the agent configuration.
 type Config struct {
-	// CgroupParent is the cgroup that tasks live under; "" is cgroup.DefaultParent.
+	// CgroupParent is the parent cgroup of the tasks; empty means cgroup.DefaultParent.
 	CgroupParent string
-	// Log gets what goes wrong beside the way; nil: nobody does.
+	// Log receives background errors; nil discards them.
 	Log *slog.Logger
 }
 
-// Driver implements drivers.Driver and all its powers.
+// Driver implements drivers.Driver and its optional capabilities.
 type Driver struct {
 	log     *slog.Logger
 	cgroups func() (*cgroup.Host, error)
@@ -68,7 +67,7 @@ var (
 	_ drivers.Updater     = (*Driver)(nil)
 )
 
-// New makes the driver; it starts nothing.
+// New returns a driver without starting anything.
 func New(cfg Config) *Driver {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
@@ -80,13 +79,13 @@ func New(cfg Config) *Driver {
 	}
 }
 
-// task is what this instance knows of a task.
+// task is the driver's in-memory state of a task.
 type task struct {
 	id    string
 	dir   stateDir
-	env   []string // of the task; commands inside it get it too
+	env   []string // the task's environment, which Exec inherits
 	group *cgroup.Group
-	// reap waits for the shim if it is a child of this process. It returns when the shim is gone.
+	// reap waits for the shim to exit, if it is a child of this process.
 	reap func()
 }
 
@@ -97,8 +96,8 @@ func (d *Driver) Info() drivers.Info {
 	}}
 }
 
-// Probe implements drivers.Driver. What the kernel lacks beside the necessary is told
-// in the message; tasks run without it.
+// Probe implements drivers.Driver. Missing optional kernel features are listed in the message;
+// tasks run without them.
 func (d *Driver) Probe(context.Context) (*berthv1.DriverInfo, error) {
 	info := &berthv1.DriverInfo{Name: name, Version: version, Attributes: map[string]string{}}
 	for _, c := range d.Info().Capabilities {
@@ -119,28 +118,28 @@ func (d *Driver) Probe(context.Context) (*berthv1.DriverInfo, error) {
 		info.Message = err.Error()
 		return info, nil
 	}
-	// Only with the parent there can be seen what it may hand down.
+	// The delegated controllers are known only once the parent exists.
 	if err := host.Group(shimGroup).Make(); err != nil {
-		info.Message = "cgroups cannot be made: " + err.Error()
+		info.Message = "cannot create cgroups: " + err.Error()
 		return info, nil
 	}
 	info.Healthy = true
 	info.Attributes["cgroup"] = host.Version()
 	info.Attributes["controllers"] = strings.Join(host.Controllers(), ",")
-	words := []string{"cgroup " + host.Version()}
+	messages := []string{"cgroup " + host.Version()}
 	if missing := host.Missing(); len(missing) > 0 {
-		words = append(words, "no limits of "+strings.Join(missing, ", ")+" (cgroup controllers that the host does not offer)")
+		messages = append(messages, "limits not enforced: "+strings.Join(missing, ", ")+" (the host lacks these cgroup controllers)")
 	}
 	info.Attributes["seccomp"] = "true"
 	if !seccompAvailable() {
 		info.Attributes["seccomp"] = "false"
-		words = append(words, "no seccomp filter (the kernel or architecture lacks it)")
+		messages = append(messages, "no seccomp filter (unsupported by the kernel or architecture)")
 	}
-	info.Message = strings.Join(words, "; ")
+	info.Message = strings.Join(messages, "; ")
 	return info, nil
 }
 
-// Prepare implements drivers.Driver: it looks whether the config can work at all.
+// Prepare implements drivers.Driver. It only validates the config.
 func (d *Driver) Prepare(_ context.Context, t *drivers.Task, _ func(string)) error {
 	_, err := d.resolve(t)
 	return err
@@ -149,7 +148,7 @@ func (d *Driver) Prepare(_ context.Context, t *drivers.Task, _ func(string)) err
 // Recover implements drivers.Driver.
 func (d *Driver) Recover(_ context.Context, t *drivers.Task, h *drivers.Handle) error {
 	if h != nil && h.Version > handleVersion {
-		return problem.New(problem.Unsupported, "handle", "the task was started by a newer exec driver (its record is version %d)", h.Version).
+		return problem.New(problem.Unsupported, "handle", "the task was started by a newer exec driver (record version %d)", h.Version).
 			WithRemedy("upgrade the agent")
 	}
 	if err := stateDir(t.Dirs.State).checkVersion(); err != nil {
@@ -158,12 +157,12 @@ func (d *Driver) Recover(_ context.Context, t *drivers.Task, h *drivers.Handle) 
 	if _, ok := stateDir(t.Dirs.State).find(); !ok {
 		return notFound(t.ID)
 	}
-	_, err := d.remember(t, func() {})
+	_, err := d.track(t, func() {})
 	return err
 }
 
-// remember makes a task known to this instance.
-func (d *Driver) remember(t *drivers.Task, reap func()) (*task, error) {
+// track registers a task with the driver.
+func (d *Driver) track(t *drivers.Task, reap func()) (*task, error) {
 	host, err := d.cgroups()
 	if err != nil {
 		return nil, problem.New(problem.Unavailable, "", "%w", err)
@@ -185,7 +184,7 @@ func (d *Driver) task(id string) (*task, error) {
 }
 
 func notFound(id string) error {
-	return problem.New(problem.NotFound, "task", "the exec driver knows no task %q", id)
+	return problem.New(problem.NotFound, "task", "the exec driver has no task %q", id)
 }
 
 // Wait implements drivers.Driver.
@@ -215,9 +214,9 @@ func (d *Driver) Signal(ctx context.Context, id, signal string) error {
 	return t.signal(ctx, sig)
 }
 
-// killTime is how long a shim may take to end a task that was killed, before the shim
-// itself is killed, which takes everything with it.
-const killTime = 10 * time.Second
+// killTimeout is how long a shim may take to kill its task. After that the shim itself is killed,
+// which kills the task too.
+const killTimeout = 10 * time.Second
 
 // Stop implements drivers.Driver.
 func (d *Driver) Stop(ctx context.Context, id, signal string, timeout time.Duration) error {
@@ -233,18 +232,18 @@ func (d *Driver) Stop(ctx context.Context, id, signal string, timeout time.Durat
 		if err := t.signal(ctx, sig); err != nil {
 			return err
 		}
-		if ended, err := t.endsWithin(ctx, timeout); ended || err != nil {
+		if ended, err := t.exitsWithin(ctx, timeout); ended || err != nil {
 			return err
 		}
 	}
 	if err := t.signal(ctx, syscall.SIGKILL); err != nil {
-		d.log.Warn("killing a task through its shim", "task", id, "error", err)
+		d.log.Warn("cannot kill the task through its shim", "task", id, "error", err)
 	}
-	ended, err := t.endsWithin(ctx, killTime)
+	ended, err := t.exitsWithin(ctx, killTimeout)
 	if ended || err != nil {
 		return err
 	}
-	d.log.Warn("a shim does not end its task and is killed", "task", id)
+	d.log.Warn("killing a shim that did not stop its task", "task", id)
 	if err := t.dir.kill(ctx, t.group); err != nil {
 		return err
 	}
@@ -252,8 +251,8 @@ func (d *Driver) Stop(ctx context.Context, id, signal string, timeout time.Durat
 	return err
 }
 
-// endsWithin waits for the task's end, but not longer than limit.
-func (t *task) endsWithin(ctx context.Context, limit time.Duration) (bool, error) {
+// exitsWithin waits up to limit for the task to exit.
+func (t *task) exitsWithin(ctx context.Context, limit time.Duration) (bool, error) {
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	_, err := t.wait(limited)
@@ -283,7 +282,7 @@ func (d *Driver) Remove(ctx context.Context, t *drivers.Task, _ *drivers.Handle)
 	return nil
 }
 
-// undo kills a task and removes all that was made for it alone.
+// undo kills a task and removes its resources.
 func (d *Driver) undo(ctx context.Context, t *drivers.Task) error {
 	if err := stateDir(t.Dirs.State).checkVersion(); err != nil {
 		return err
@@ -317,7 +316,7 @@ func (d *Driver) Stats(_ context.Context, id string) (*drivers.Stats, error) {
 	}
 	s, err := t.group.Stats()
 	if err != nil {
-		return nil, problem.New(problem.Unavailable, "", "measuring the task: %w", err)
+		return nil, problem.New(problem.Unavailable, "", "reading the task's resource usage: %w", err)
 	}
 	return &drivers.Stats{Time: time.Now(), CPUTime: s.CPUTime, MemoryBytes: s.MemoryBytes, PIDs: s.PIDs}, nil
 }
@@ -333,12 +332,12 @@ func (d *Driver) Update(_ context.Context, t *drivers.Task) error {
 		return err
 	}
 	if err := known.group.Set(grant.Limits(t, c.GetCpuHardLimit())); err != nil {
-		return problem.New(problem.Unavailable, "resources", "changing the task's limits: %w", err)
+		return problem.New(problem.Unavailable, "resources", "changing the task's resource limits: %w", err)
 	}
 	return nil
 }
 
-// asProblem makes a problem of what a shim said.
+// asProblem converts a shim failure to a *problem.Error.
 func asProblem(f *shim.Failure) error {
 	return &problem.Error{Kind: problem.Kind(f.Kind), Field: f.Field, Reason: f.Reason}
 }

@@ -13,8 +13,7 @@ import (
 	"github.com/berthd/berth/drivers/exec/exectest"
 )
 
-// parent is where these tests' cgroups live, apart from those of an agent on the machine
-// and of the same tests of somebody else.
+// parent is the tests' parent cgroup, distinct from that of an agent or of a concurrent test run.
 var parent = fmt.Sprintf("berth-test-%d.slice", os.Getpid())
 
 func newDriver(t testing.TB) *exec.Driver {

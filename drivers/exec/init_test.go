@@ -10,9 +10,8 @@ import (
 	"github.com/berthd/berth/drivers/exec/exectest"
 )
 
-// TestInit holds what people need an init for: PID 1 of a task is not the task itself but
-// its shim. It reaps what the task leaves behind, and the task, being an ordinary process,
-// gets signals as it would anywhere.
+// TestInit checks that the shim acts as init: it is PID 1 and reaps orphans, so the task receives
+// signals like any ordinary process.
 func TestInit(t *testing.T) {
 	d := newDriver(t)
 	task := newTask(t, d, t.TempDir(), exectest.Shell(`
@@ -31,11 +30,11 @@ func TestInit(t *testing.T) {
 		b, _ := os.ReadFile(task.Dirs.Logs + "/main.stdout.0")
 		return string(b)
 	}
-	wait := func(words string) {
+	wait := func(messages string) {
 		t.Helper()
-		for deadline := time.Now().Add(time.Minute); !strings.Contains(output(), words); time.Sleep(5 * time.Millisecond) {
+		for deadline := time.Now().Add(time.Minute); !strings.Contains(output(), messages); time.Sleep(5 * time.Millisecond) {
 			if time.Now().After(deadline) {
-				t.Fatalf("no %q in %q", words, output())
+				t.Fatalf("no %q in %q", messages, output())
 			}
 		}
 	}

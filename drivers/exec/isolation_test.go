@@ -23,7 +23,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// newTask makes a task in directories of its own, removed when the test ends.
+// newTask creates a task with its own directories, and removes it on cleanup.
 func newTask(t *testing.T, d *exec.Driver, dir string, c drivertest.Config) *drivers.Task {
 	t.Helper()
 	block, err := structpb.NewStruct(c)
@@ -61,7 +61,7 @@ func start(t *testing.T, d *exec.Driver, task *drivers.Task) *drivers.Handle {
 	return h
 }
 
-// run runs a task to its end and gives its output.
+// run runs a task to completion and returns its output.
 func run(t *testing.T, d *exec.Driver, task *drivers.Task) string {
 	t.Helper()
 	start(t, d, task)
@@ -73,7 +73,7 @@ func run(t *testing.T, d *exec.Driver, task *drivers.Task) string {
 	return string(out) + string(errs)
 }
 
-// What a task sees and may do, as it finds out itself.
+// TestIsolation checks from inside a task what it can see and do.
 func TestIsolation(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
@@ -146,7 +146,7 @@ func TestIsolation(t *testing.T) {
 	}
 }
 
-// A rootfs of the user's is what the task sees, and stays as it was.
+// A task sees its rootfs, which is not modified.
 func TestRootfs(t *testing.T) {
 	d := newDriver(t)
 	root := t.TempDir()
@@ -218,7 +218,7 @@ func tree(t *testing.T, root string) string {
 	return b.String()
 }
 
-// The shim is killed: no task is left without a supervisor, and that is said.
+// Killing the shim kills the task, and the exit status reports it.
 func TestSupervisorKilled(t *testing.T) {
 	for _, mode := range []string{"private", "host"} {
 		t.Run(mode, func(t *testing.T) {
@@ -274,7 +274,7 @@ func state(pid int) string {
 	return rest[:min(1, len(rest))]
 }
 
-// What a task leaves in the background ends with it, in either PID mode.
+// Background processes exit with the task, in both PID modes.
 func TestBackgroundProcessesEndWithTheTask(t *testing.T) {
 	for _, mode := range []string{"private", "host"} {
 		t.Run(mode, func(t *testing.T) {
@@ -297,7 +297,7 @@ func TestBackgroundProcessesEndWithTheTask(t *testing.T) {
 	}
 }
 
-// A state directory may be deeper than a socket's path may be long.
+// The state directory's path may exceed the limit for socket paths.
 func TestLongPaths(t *testing.T) {
 	d := newDriver(t)
 	task := newTask(t, d, filepath.Join(t.TempDir(), strings.Repeat("deep/", 60)), drivertest.Config{"command": "sleep", "args": []any{"1000"}})
@@ -310,7 +310,7 @@ func TestLongPaths(t *testing.T) {
 	}
 }
 
-// After a reboot the files of what ran are there, and the task is not.
+// After a reboot, a task's files exist but the task does not.
 func TestReboot(t *testing.T) {
 	d := newDriver(t)
 	task := newTask(t, d, t.TempDir(), drivertest.Config{"command": "sleep", "args": []any{"1000"}})
@@ -326,7 +326,7 @@ func TestReboot(t *testing.T) {
 	if err := d.Remove(t.Context(), task, h); err != nil {
 		t.Fatal(err)
 	}
-	// The record now says this very process is the shim: it must not be touched.
+	// The record now names this process as the shim, which must not get it killed.
 	files["record"] = []byte(fmt.Sprintf("berth-exec 1\nboot another\nshim %d\npid %d\nstarted 1\n", os.Getpid(), os.Getpid()))
 	files["exit"] = make([]byte, 512)
 	for f, b := range files {
@@ -343,7 +343,7 @@ func TestReboot(t *testing.T) {
 	}
 }
 
-// Damaged files in a state directory are no panic and no mistaken identity.
+// Corrupt state files cause neither a panic nor a signal to the wrong process.
 func TestDamagedState(t *testing.T) {
 	d := newDriver(t)
 	for _, record := range []string{"", "berth-exec 1\n", "berth-exec x\nboot x\n", "\x00\xff", "berth-exec 1\nboot x\nshim -1\npid 0\n"} {
@@ -360,7 +360,7 @@ func TestDamagedState(t *testing.T) {
 	}
 }
 
-// When the last task is removed the host has no cgroup of ours, shared ones included.
+// Removing the last task removes all cgroups, including the shared ones.
 func TestNothingIsLeft(t *testing.T) {
 	d := newDriver(t)
 	one := newTask(t, d, t.TempDir(), drivertest.Config{"command": "sleep", "args": []any{"1000"}})
@@ -388,7 +388,7 @@ func TestNothingIsLeft(t *testing.T) {
 	}
 }
 
-// The grant is in the kernel's files, and follows Update.
+// The cgroup files reflect the grant, also after Update.
 func TestLimits(t *testing.T) {
 	d := newDriver(t)
 	task := newTask(t, d, t.TempDir(), drivertest.Config{"command": "sleep", "args": []any{"1000"}, "cpu_hard_limit": true})

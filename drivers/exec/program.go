@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// program is the file that is executed as a shim: the small program inside this binary, or
-// this binary itself where it has none or the host lets nothing run from memory
-// (vm.memfd_noexec). Both do the same; the small one starts sooner.
+// program returns the shim executable: the embedded small program, or this binary if none is
+// embedded or the host forbids executing from memory (vm.memfd_noexec). Both behave the same; the
+// small one starts faster.
 var program = sync.OnceValue(func() string {
 	if embedded != "" {
 		if path, err := executable([]byte(embedded)); err == nil {
@@ -22,15 +22,15 @@ var program = sync.OnceValue(func() string {
 	return "/proc/self/exe"
 })
 
-// executable puts a program into memory, for as long as this process lives, and gives a path at
-// which this process and its children find it.
+// executable stores a program in a memfd for the lifetime of this process, and returns a path that
+// works for this process and its children.
 func executable(content []byte) (string, error) {
-	// A child that had the file open for writing, between fork and exec, would keep it from
-	// being executed.
+	// A child that held the file open for writing between fork and exec would make executing it
+	// fail.
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
 	f, err := memoryFile(content, unix.MFD_EXEC)
-	if errors.Is(err, unix.EINVAL) { // before Linux 6.3 all can be executed
+	if errors.Is(err, unix.EINVAL) { // before Linux 6.3 every memfd is executable
 		f, err = memoryFile(content, 0)
 	}
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// What is in memory can be executed: nobody has it open for writing any more.
+// The memfd must have no writers left, or executing it fails.
 func TestExecutableInMemory(t *testing.T) {
 	content, err := os.ReadFile("/bin/true")
 	if err != nil {

@@ -25,7 +25,7 @@ func (d *Driver) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	if r, ok, err := dir.settled(ctx); err != nil {
 		return nil, err
 	} else if ok {
-		if _, err := d.remember(t, func() {}); err != nil {
+		if _, err := d.track(t, func() {}); err != nil {
 			return nil, err
 		}
 		return r.handle(), nil
@@ -34,31 +34,31 @@ func (d *Driver) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	if err != nil {
 		return nil, err
 	}
-	// What is in the directory is of another boot, or of a start that failed half-way.
+	// The directory's contents are from an earlier host boot or a failed start.
 	if err := d.undo(ctx, t); err != nil {
 		return nil, err
 	}
 	reap, err := d.launch(ctx, t, spec)
 	if err != nil {
-		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), killTime)
+		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), killTimeout)
 		defer cancel()
 		if cerr := d.Remove(cleanup, t, nil); cerr != nil {
-			d.log.Error("clearing up after a failed start", "task", t.ID, "error", cerr)
+			d.log.Error("cannot clean up after a failed start", "task", t.ID, "error", cerr)
 		}
 		return nil, err
 	}
-	if _, err := d.remember(t, reap); err != nil {
+	if _, err := d.track(t, reap); err != nil {
 		return nil, err
 	}
 	r, ok := dir.find()
 	if !ok {
-		return nil, problem.New(problem.Internal, "", "the shim says that it started the task and has recorded nothing")
+		return nil, problem.New(problem.Internal, "", "the shim reported a successful start but wrote no record")
 	}
 	return r.handle(), nil
 }
 
-// settled gives what is recorded of a task that was started before, once a shim that is
-// only beginning has got so far.
+// settled returns the record of a previously started task. It waits for a shim that is still
+// starting to write it.
 func (s stateDir) settled(ctx context.Context) (*record, bool, error) {
 	for {
 		if r, ok := s.find(); ok {
@@ -79,27 +79,26 @@ func (s stateDir) settled(ctx context.Context) (*record, bool, error) {
 	}
 }
 
-// launch makes the task's cgroup and starts its shim. What it leaves when it fails,
-// Remove removes.
+// launch creates the task's cgroup and starts its shim. After a failure, Remove cleans up.
 func (d *Driver) launch(ctx context.Context, t *drivers.Task, spec *shim.Spec) (func(), error) {
 	dir := stateDir(t.Dirs.State)
 	lock, ok, err := dir.lock()
 	if err != nil {
 		return nil, unavailable("locking the task's state directory", err)
 	} else if !ok {
-		return nil, problem.New(problem.Conflict, "task", "somebody else is starting the task")
+		return nil, problem.New(problem.Conflict, "task", "another process is starting the task")
 	}
 	defer lock.Close()
 	host, err := d.cgroups()
 	if err != nil {
-		return nil, unavailable("finding the cgroups", err)
+		return nil, unavailable("detecting cgroups", err)
 	}
 	defer host.Hold()()
 	if err := d.makeGroup(t, spec); err != nil {
 		return nil, err
 	}
 	if err := makeDirs(t, spec); err != nil {
-		return nil, unavailable("making the task's directories ready", err)
+		return nil, unavailable("preparing the task's directories", err)
 	}
 	return startShim(ctx, dir, spec, lock)
 }
@@ -115,10 +114,10 @@ func (d *Driver) makeGroup(t *drivers.Task, spec *shim.Spec) error {
 	}
 	group, shims := host.Group(t.ID), host.Group(shimGroup)
 	if err := errors.Join(shims.Make(), group.Make()); err != nil {
-		return unavailable("making the task's cgroup", err)
+		return unavailable("creating the task's cgroup", err)
 	}
 	if err := group.Set(grant.Limits(t, c.GetCpuHardLimit())); err != nil {
-		return problem.New(problem.Unavailable, "resources", "limiting the task: %w", err)
+		return problem.New(problem.Unavailable, "resources", "applying the task's resource limits: %w", err)
 	}
 	if err := d.confineDevices(group, t); err != nil {
 		return unavailable("restricting the task's devices", err)
@@ -128,7 +127,7 @@ func (d *Driver) makeGroup(t *drivers.Task, spec *shim.Spec) error {
 	return nil
 }
 
-// makeDirs makes what the task writes to its own.
+// makeDirs gives the task's user ownership of its writable directories.
 func makeDirs(t *drivers.Task, spec *shim.Spec) error {
 	tmp := filepath.Join(t.Dirs.Task, "tmp")
 	if err := os.MkdirAll(tmp, 0o777); err != nil {
@@ -154,16 +153,15 @@ func makeDirs(t *drivers.Task, spec *shim.Spec) error {
 	if t.Dirs.Shared == "" {
 		return nil
 	}
-	// Tasks of several users share it.
+	// Tasks with different users share this directory.
 	return os.Chmod(t.Dirs.Shared, 0o777|os.ModeSticky)
 }
 
-// shimEnv keeps the Go runtime of a shim small: one processor, a heap that is collected
-// before it grows.
+// shimEnv keeps the shim's Go runtime small: one processor and an eagerly collected heap.
 var shimEnv = []string{"GOMAXPROCS=1", "GOGC=25"}
 
-// startShim executes a shim and returns when the task runs, with a
-// function that waits for the shim's end.
+// startShim starts a shim and returns once the task is running. The returned function waits for
+// the shim to exit.
 func startShim(ctx context.Context, dir stateDir, spec *shim.Spec, lock *os.File) (func(), error) {
 	memory, err := memoryFile(spec.Encode(), 0)
 	if err != nil {
@@ -206,7 +204,7 @@ func startShim(ctx context.Context, dir stateDir, spec *shim.Spec, lock *os.File
 	return reap, nil
 }
 
-// awaitStart reads the shim's word on how the start went. When ctx ends first it kills the shim.
+// awaitStart reads the shim's start result. It kills the shim if ctx is cancelled first.
 func awaitStart(ctx context.Context, status *os.File, process *os.Process, dir stateDir) error {
 	defer context.AfterFunc(ctx, func() { _ = process.Kill() })()
 	_, err := readFrame(status)
@@ -221,14 +219,14 @@ func awaitStart(ctx context.Context, status *os.File, process *os.Process, dir s
 	}
 	_ = process.Kill()
 	said, _ := os.ReadFile(dir.path(shim.LogFile))
-	words := strings.TrimSpace(string(said))
-	if len(words) > 500 {
-		words = words[:500] + "..."
+	messages := strings.TrimSpace(string(said))
+	if len(messages) > 500 {
+		messages = messages[:500] + "..."
 	}
-	return problem.New(problem.Unavailable, "", "the shim died as it started: %s", words)
+	return problem.New(problem.Unavailable, "", "the shim exited during startup: %s", messages)
 }
 
-// readFrame reads an answer; AnswerFailure is the problem in it.
+// readFrame reads a response, and converts AnswerFailure to an error.
 func readFrame(r io.Reader) ([]byte, error) {
 	header := make([]byte, shim.HeaderSize)
 	if _, err := io.ReadFull(r, header); err != nil {
@@ -236,7 +234,7 @@ func readFrame(r io.Reader) ([]byte, error) {
 	}
 	n := int(header[1]) | int(header[2])<<8 | int(header[3])<<16 | int(header[4])<<24
 	if n < 0 || n > shim.MaxOrder {
-		return nil, problem.New(problem.Internal, "", "the shim's answer has %d bytes", n)
+		return nil, problem.New(problem.Internal, "", "the shim's response has an invalid size of %d bytes", n)
 	}
 	content := make([]byte, n)
 	if _, err := io.ReadFull(r, content); err != nil {
@@ -250,11 +248,10 @@ func readFrame(r io.Reader) ([]byte, error) {
 			return nil, asProblem(f)
 		}
 	}
-	return nil, problem.New(problem.Internal, "", "the shim's answer is no answer")
+	return nil, problem.New(problem.Internal, "", "invalid response from the shim")
 }
 
-// memoryFile gives a file in memory that holds b and cannot be changed. flags are more than the
-// usual ones of memfd_create(2).
+// memoryFile returns a sealed memfd that holds b. flags are additional flags for memfd_create(2).
 func memoryFile(b []byte, flags int) (*os.File, error) {
 	fd, err := unix.MemfdCreate("berth-shim", unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING|flags)
 	if err != nil {

@@ -20,22 +20,22 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// stateDir is a task's state directory: the truth about it. See package shim for the files.
+// stateDir is a task's state directory and its source of truth. Package shim describes the files.
 type stateDir string
 
-// record is what was started.
+// record describes a started task.
 type record struct {
 	bootID   string
 	shim     int
 	pid      int
 	started  time.Time
-	exitText string // what was noted of its end; "": nothing
+	exitText string // contents of the exit file; empty while the task runs
 }
 
 func (s stateDir) path(file string) string { return filepath.Join(string(s), file) }
 
-// find reads what is recorded of a task, running or ended; false: nothing that is true
-// of this boot. A task whose end is known is known for ever.
+// find reads the record of a running or exited task, and reports whether it is valid. The record
+// of a running task is valid only until the host reboots.
 func (s stateDir) find() (*record, bool) {
 	b, err := os.ReadFile(s.path(shim.RecordFile))
 	if err != nil {
@@ -81,7 +81,8 @@ func parseRecord(text string) (*record, bool) {
 	return r, r.bootID != "" && r.pid > 0 && r.shim > 0
 }
 
-// parseExit reads "exit <code> <signal> <oom> <unix ns>[ <words>]\n", then zeros.
+// parseExit parses the line "exit <code> <signal> <oom> <unix ns>[ <message>]", which is followed
+// by zeros.
 func parseExit(text string) (*drivers.Exit, bool) {
 	line, _, whole := strings.Cut(text, "\n")
 	f := strings.SplitN(line, " ", 6)
@@ -103,7 +104,7 @@ func parseExit(text string) (*drivers.Exit, bool) {
 	return e, true
 }
 
-// exit gives how the task ended; false: that is not noted.
+// exit returns the recorded exit status and reports whether there is one.
 func (s stateDir) exit() (*drivers.Exit, bool) {
 	b, err := os.ReadFile(s.path(shim.ExitFile))
 	if err != nil {
@@ -112,8 +113,7 @@ func (s stateDir) exit() (*drivers.Exit, bool) {
 	return parseExit(string(b))
 }
 
-// alive says whether a shim runs, by whether its lock is held. There is no pid in this,
-// so none can be mistaken for another.
+// alive reports whether a shim holds the lock. Unlike a pid check, this is safe against pid reuse.
 func (s stateDir) alive() bool {
 	f, err := os.Open(s.path(shim.LockFile))
 	if err != nil {
@@ -123,7 +123,7 @@ func (s stateDir) alive() bool {
 	return errors.Is(unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB), unix.EWOULDBLOCK)
 }
 
-// lock takes the lock for a new shim; false: there is one.
+// lock takes the lock for a new shim. It returns false if a shim already holds it.
 func (s stateDir) lock() (*os.File, bool, error) {
 	f, err := os.OpenFile(s.path(shim.LockFile), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -136,7 +136,7 @@ func (s stateDir) lock() (*os.File, bool, error) {
 	return f, true, nil
 }
 
-// clear removes the files of a task that has ended.
+// clear removes the files of an exited task.
 func (s stateDir) clear() error {
 	var errs []error
 	for _, file := range []string{
@@ -152,23 +152,22 @@ func (s stateDir) clear() error {
 	return nil
 }
 
-// poll is how often what cannot be waited for is looked at; that is only the moments in
-// which a shim begins or is killed.
+// poll is the polling interval for the brief periods in which a shim is starting or being killed.
 const poll = 2 * time.Millisecond
 
-// kill kills a task with its shim and returns when neither is there any more.
+// kill kills a task and its shim, and waits until both are gone.
 func (s stateDir) kill(ctx context.Context, group *cgroup.Group) error {
 	killer := group.Killer()
 	for begun := time.Now(); s.alive(); {
 		if r, ok := s.find(); ok && r.shim > 0 {
-			// The lock is held, so the shim lives and the pid is its own. With it goes the
-			// task's PID namespace.
+			// The lock is held, so the shim is alive and the pid has not been reused. Killing it
+			// destroys the task's PID namespace.
 			_ = syscall.Kill(r.shim, syscall.SIGKILL)
 			if err := killer.Kill(); err != nil {
 				return unavailable("killing the task", err)
 			}
-		} else if time.Since(begun) > killTime {
-			return problem.New(problem.Unavailable, "", "a shim has been starting for %s and does not say who it is", killTime)
+		} else if time.Since(begun) > killTimeout {
+			return problem.New(problem.Unavailable, "", "the shim has not recorded its pid after %s", killTimeout)
 		}
 		select {
 		case <-time.After(poll):
@@ -177,12 +176,12 @@ func (s stateDir) kill(ctx context.Context, group *cgroup.Group) error {
 		}
 	}
 	if err := killer.Kill(); err != nil {
-		return unavailable("killing what the task left", err)
+		return unavailable("killing the task's remaining processes", err)
 	}
 	return nil
 }
 
-// wait returns when the task has ended. The shim closes its connections as it dies.
+// wait blocks until the task exits. The shim's connections close when the shim exits.
 func (t *task) wait(ctx context.Context) (*drivers.Exit, error) {
 	for pause := poll; ; pause = min(2*pause, time.Second) {
 		if conn, err := t.dir.dial(ctx); err == nil {
@@ -195,7 +194,7 @@ func (t *task) wait(ctx context.Context) (*drivers.Exit, error) {
 			return exit, nil
 		}
 		if !t.dir.alive() {
-			return t.lost()
+			return t.recordShimDeath()
 		}
 		select {
 		case <-time.After(pause):
@@ -205,7 +204,7 @@ func (t *task) wait(ctx context.Context) (*drivers.Exit, error) {
 	}
 }
 
-// watch returns when the connection ends, or ctx.
+// watch blocks until the connection closes or ctx is cancelled.
 func watch(ctx context.Context, conn *net.UnixConn) {
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
@@ -215,9 +214,10 @@ func watch(ctx context.Context, conn *net.UnixConn) {
 	}
 }
 
-// lost notes the end of a task whose shim died: the kernel has killed it too.
-func (t *task) lost() (*drivers.Exit, error) {
-	// The shim may have noted the end between the two looks.
+// recordShimDeath records the exit of a task whose shim died, which makes the kernel kill the
+// task.
+func (t *task) recordShimDeath() (*drivers.Exit, error) {
+	// The shim may have recorded the exit between the two checks.
 	if exit, ok := t.dir.exit(); ok {
 		return exit, nil
 	}
@@ -226,18 +226,18 @@ func (t *task) lost() (*drivers.Exit, error) {
 	}
 	killer := t.group.Killer()
 	if err := killer.Kill(); err != nil {
-		return nil, unavailable("killing what a dead shim left", err)
+		return nil, unavailable("killing the processes of a dead shim", err)
 	}
-	exit := &drivers.Exit{Signal: int(syscall.SIGKILL), At: time.Now(), Err: "its supervisor was killed, and the task with it"}
+	exit := &drivers.Exit{Signal: int(syscall.SIGKILL), At: time.Now(), Err: "the task was killed together with its supervisor"}
 	text := fmt.Sprintf("exit 0 %d 0 %d %s\n", exit.Signal, exit.At.UnixNano(), exit.Err)
 	if err := os.WriteFile(t.dir.path(shim.ExitFile), []byte(text), 0o600); err != nil {
-		return nil, unavailable("noting how the task ended", err)
+		return nil, unavailable("recording the task's exit status", err)
 	}
 	return exit, nil
 }
 
-// dial connects to the shim by the open directory, for a socket's path may have 107
-// bytes and the directory's may have more.
+// dial connects to the shim through a descriptor of the directory, because a socket path is
+// limited to 107 bytes.
 func (s stateDir) dial(ctx context.Context) (*net.UnixConn, error) {
 	dir, err := os.Open(string(s))
 	if err != nil {
@@ -252,7 +252,7 @@ func (s stateDir) dial(ctx context.Context) (*net.UnixConn, error) {
 	return conn.(*net.UnixConn), nil
 }
 
-// order sends one and reads the answer; fds go with it.
+// order sends a request with the given descriptors and reads the response.
 func (s stateDir) order(ctx context.Context, op byte, content []byte, fds ...int) ([]byte, error) {
 	conn, err := s.dial(ctx)
 	if err != nil {
@@ -265,26 +265,26 @@ func (s stateDir) order(ctx context.Context, op byte, content []byte, fds ...int
 	if len(fds) > 0 {
 		rights = unix.UnixRights(fds...)
 	}
-	// The header goes first and alone, so that a short write never parts it from the descriptors.
+	// Send the header separately, so that a short write cannot split it from the descriptors.
 	if _, _, err := conn.WriteMsgUnix(frame[:shim.HeaderSize], rights, nil); err != nil {
-		return nil, ended(ctx, err)
+		return nil, contextError(ctx, err)
 	}
 	if _, err := conn.Write(frame[shim.HeaderSize:]); err != nil {
-		return nil, ended(ctx, err)
+		return nil, contextError(ctx, err)
 	}
-	answer, err := readFrame(conn)
-	return answer, ended(ctx, err)
+	response, err := readFrame(conn)
+	return response, contextError(ctx, err)
 }
 
-// ended prefers the context's error to what its end did to a connection.
-func ended(ctx context.Context, err error) error {
+// contextError returns the context's error in preference to the I/O error that it caused.
+func contextError(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil {
 		return ctx.Err()
 	}
 	return err
 }
 
-// signal sends a signal to the task; to one that has ended it sends nothing.
+// signal sends a signal to the task. It does nothing if the task has exited.
 func (t *task) signal(ctx context.Context, sig syscall.Signal) error {
 	_, err := t.dir.order(ctx, shim.OpSignal, []byte{byte(sig)})
 	var p *problem.Error
@@ -297,10 +297,10 @@ func (t *task) signal(ctx context.Context, sig syscall.Signal) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return unavailable("reaching the task's shim", err)
+	return unavailable("connecting to the task's shim", err)
 }
 
-// bootID tells one boot of the host from another.
+// bootID returns the host's boot ID.
 func bootID() string {
 	b, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	return strings.TrimSpace(string(b))

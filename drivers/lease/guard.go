@@ -10,31 +10,32 @@ import (
 	"time"
 )
 
-// A guard is the process that runs a program under a lease, and outlives who started it. It is
-// this binary again, with guardName as its first argument: this package's init sees that, does
-// the work and never returns. It is the first process of a PID namespace: when it dies for
-// whatever reason, the kernel kills the program. While the lease cannot be renewed the program
-// stands still; when another has taken it, the program is killed.
+// A guard is a process that runs a program under a lease and outlives its starter. It is this
+// binary, re-executed with guardName as its first argument; this package's init function then runs
+// the guard and never returns. The guard is PID 1 of a PID namespace, so the kernel kills the
+// program if the guard dies. The program is stopped while the lease cannot be renewed, and killed
+// if another holder takes it.
 //
-// Its working directory gets two files: guardState says how it stands, and who writes to guardBell has it look
-// whether the lease has come.
+// The guard creates two files in its working directory: guardState holds its status, and a write
+// to the FIFO guardBell makes it check whether the lease has been handed over.
 
 const (
 	guardName = "berth-lease"
 	guardBell = "lease.bell"
-	// guardState has one line: "held", or why the program stands still.
+	// guardState has one line: "held", or the reason why the program is stopped.
 	guardState = "lease.state"
 	held       = "held"
-	// firstFile is the number of the first file that the program gets beside the standard ones.
+	// firstFile is the program's first inherited descriptor after the standard ones.
 	firstFile = 3
 )
 
-// Guarded gives the arguments of /proc/self/exe that run a program under the lease of a
-// directory, which its starter has taken by the same ID. comes says that it has not yet: then the
-// program does nothing to the directory before it was (Come). files is how many files it inherits beside
-// the standard ones. The starter sees to it that the guard has a PID namespace of its own.
-func Guarded(dir string, me Holder, comes bool, files int, program string, args []string) []string {
-	line := []string{guardName, dir, me.ID, me.Node, me.Term.String(), strconv.FormatBool(comes), strconv.Itoa(files), program}
+// Guarded returns the arguments for /proc/self/exe that run a program under the lease on dir. The
+// caller must have taken the lease with the same ID, unless pending is set: then the program must
+// not touch the directory until the caller has taken it and called Come. files is the number of
+// descriptors that the program inherits after the standard ones. The caller must start the guard
+// in a new PID namespace.
+func Guarded(dir string, me Holder, pending bool, files int, program string, args []string) []string {
+	line := []string{guardName, dir, me.ID, me.Node, me.Term.String(), strconv.FormatBool(pending), strconv.Itoa(files), program}
 	return append(line, args...)
 }
 
@@ -45,23 +46,23 @@ func init() {
 }
 
 func guard(args []string) int {
-	// Memory is the program's, and so is the fault when there is none left.
+	// Make the OOM killer choose the program, which is what uses the memory.
 	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("-900"), 0)
 	term, err := time.ParseDuration(args[3])
 	files, ferr := strconv.Atoi(args[5])
 	if err != nil || ferr != nil {
-		return complain("it was started wrongly")
+		return fail("invalid guard arguments")
 	}
 	dir, me := args[0], Holder{ID: args[1], Node: args[2], Term: term}
 	var l *Lease
 	var bell *os.File
 	if args[4] == "true" {
-		bell, err = hang()
+		bell, err = openBell()
 	} else {
 		l, err = Adopt(dir, me)
 	}
 	if err != nil {
-		return complain(err.Error())
+		return fail(err.Error())
 	}
 	fds := make([]uintptr, firstFile+files)
 	for i := range fds {
@@ -69,7 +70,7 @@ func guard(args []string) int {
 	}
 	child, err := syscall.ForkExec(args[6], args[6:], &syscall.ProcAttr{Env: os.Environ(), Files: fds})
 	if err != nil {
-		return complain("starting " + args[6] + ": " + err.Error())
+		return fail("starting " + args[6] + ": " + err.Error())
 	}
 	go func() {
 		if l == nil {
@@ -92,46 +93,46 @@ func guard(args []string) int {
 	}
 }
 
-func complain(words string) int {
-	_, _ = os.Stderr.WriteString("the lease on its disks: " + words + "\n")
+func fail(message string) int {
+	_, _ = os.Stderr.WriteString("disk lease: " + message + "\n")
 	return 1
 }
 
-// watch has the program run while the lease is had.
+// watch lets the program run only while the lease is valid.
 func watch(l *Lease) {
-	say(held)
+	writeState(held)
 	err := l.Keep(context.Background(), func(why error) {
 		if why != nil {
-			_ = syscall.Kill(-1, syscall.SIGSTOP) // all of the namespace but this, its first
-			say("the lease on its disks cannot be renewed: " + why.Error())
+			_ = syscall.Kill(-1, syscall.SIGSTOP) // every process in the namespace except PID 1
+			writeState("cannot renew the lease on the disks: " + why.Error())
 			return
 		}
-		say(held)
+		writeState(held)
 		_ = syscall.Kill(-1, syscall.SIGCONT)
 	})
-	complain(err.Error())
+	fail(err.Error())
 	_ = syscall.Kill(-1, syscall.SIGKILL)
 }
 
-func say(words string) {
-	if os.WriteFile(guardState+".part", []byte(words+"\n"), 0o600) == nil {
+func writeState(message string) {
+	if os.WriteFile(guardState+".part", []byte(message+"\n"), 0o600) == nil {
 		_ = os.Rename(guardState+".part", guardState)
 	}
 }
 
-// hang makes the bell. It is open for writing, too: reading never ends for want of writers.
-func hang() (*os.File, error) {
+// openBell creates the FIFO. It is opened read-write, so reads never return EOF.
+func openBell() (*os.File, error) {
 	if err := syscall.Mkfifo(guardBell, 0o600); err != nil && !os.IsExist(err) {
 		return nil, err
 	}
 	return os.OpenFile(guardBell, os.O_RDWR, 0)
 }
 
-// await returns when the lease has come.
+// await blocks until the lease has been handed over.
 func await(bell *os.File, dir string, me Holder) *Lease {
 	for {
 		if _, err := bell.Read(make([]byte, 1)); err != nil {
-			say(err.Error())
+			writeState(err.Error())
 			time.Sleep(time.Second)
 			continue
 		}
@@ -139,11 +140,12 @@ func await(bell *os.File, dir string, me Holder) *Lease {
 		if err == nil {
 			return l
 		}
-		say(err.Error())
+		writeState(err.Error())
 	}
 }
 
-// Come tells the guard in a directory that its lease was taken, and returns when it keeps it.
+// Come notifies the guard in a directory that its lease has been taken, and waits until the guard
+// renews it.
 func Come(ctx context.Context, state string) error {
 	_ = os.Remove(state + "/" + guardState)
 	bell, err := os.OpenFile(state+"/"+guardBell, os.O_WRONLY|syscall.O_NONBLOCK, 0)
@@ -155,10 +157,10 @@ func Come(ctx context.Context, state string) error {
 		return err
 	}
 	for {
-		if words := said(state); words == held {
+		if message := readState(state); message == held {
 			return nil
-		} else if words != "" {
-			return errors.New(words)
+		} else if message != "" {
+			return errors.New(message)
 		}
 		select {
 		case <-time.After(time.Millisecond):
@@ -168,15 +170,15 @@ func Come(ctx context.Context, state string) error {
 	}
 }
 
-// Standing is why the program of the guard in a directory stands still; "": it runs.
+// Standing returns why the guard in a directory has stopped its program, or "" if it is running.
 func Standing(state string) string {
-	if words := said(state); words != held {
-		return words
+	if message := readState(state); message != held {
+		return message
 	}
 	return ""
 }
 
-func said(state string) string {
+func readState(state string) string {
 	b, _ := os.ReadFile(state + "/" + guardState)
 	return strings.TrimSuffix(string(b), "\n")
 }

@@ -15,10 +15,10 @@ type guarded struct {
 	dir, state string
 	cmd        *exec.Cmd
 	ended      chan struct{}
-	words      strings.Builder
+	message    strings.Builder
 }
 
-func startGuarded(t *testing.T, comes bool) *guarded {
+func startGuarded(t *testing.T, pending bool) *guarded {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root: a PID namespace")
 	}
@@ -27,14 +27,14 @@ func startGuarded(t *testing.T, comes bool) *guarded {
 		t.Fatal(err)
 	}
 	me := Holder{ID: "me", Node: "here", Term: MinTerm}
-	if !comes {
+	if !pending {
 		if _, err := Take(t.Context(), g.dir, me, "", nil); err != nil {
 			t.Fatal(err)
 		}
 	}
 	script := `readlink /proc/self >pid; while :; do echo >>beats; sleep 0.05; done`
-	g.cmd = exec.Command("/proc/self/exe", Guarded(g.dir, me, comes, 0, "/bin/sh", []string{"-c", script})...)
-	g.cmd.Dir, g.cmd.Stderr = g.state, &g.words
+	g.cmd = exec.Command("/proc/self/exe", Guarded(g.dir, me, pending, 0, "/bin/sh", []string{"-c", script})...)
+	g.cmd.Dir, g.cmd.Stderr = g.state, &g.message
 	g.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Cloneflags: syscall.CLONE_NEWPID}
 	if err := g.cmd.Start(); err != nil {
 		t.Skipf("no PID namespace can be made here: %v", err)
@@ -60,27 +60,27 @@ func (g *guarded) until(what string, so func() bool) {
 	g.Helper()
 	for deadline := time.Now().Add(time.Minute); !so(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			g.Fatalf("it is not so that %s; the guard said %q", what, g.words.String())
+			g.Fatalf("it is not so that %s; the guard said %q", what, g.message.String())
 		}
 	}
 }
 
-// beating says whether the program goes on.
+// beating reports whether the program is running.
 func (g *guarded) beating() bool {
 	n := g.beats()
 	time.Sleep(300 * time.Millisecond)
 	return g.beats() > n
 }
 
-// While the storage does not answer the program stands still, and goes on when it does.
+// The program is stopped while the storage hangs, and continues when it recovers.
 func TestGuardOfFailingStorage(t *testing.T) {
 	g := startGuarded(t, false)
 	if err := os.Rename(g.dir, g.dir+".away"); err != nil {
 		t.Fatal(err)
 	}
 	g.until("it stands still", func() bool { return Standing(g.state) != "" && !g.beating() })
-	if words := Standing(g.state); !strings.Contains(words, "cannot be renewed") {
-		t.Errorf("it says %q", words)
+	if message := Standing(g.state); !strings.Contains(message, "cannot renew the lease") {
+		t.Errorf("it says %q", message)
 	}
 	if err := os.Rename(g.dir+".away", g.dir); err != nil {
 		t.Fatal(err)
@@ -88,7 +88,7 @@ func TestGuardOfFailingStorage(t *testing.T) {
 	g.until("it goes on", func() bool { return Standing(g.state) == "" && g.beating() })
 }
 
-// When somebody else has the lease the program is killed, also if it stood still.
+// The program is killed when another holder takes the lease, even if it is stopped.
 func TestGuardOfTakenLease(t *testing.T) {
 	g := startGuarded(t, false)
 	other := Holder{ID: "other", Node: "there", Term: MinTerm}
@@ -96,15 +96,15 @@ func TestGuardOfTakenLease(t *testing.T) {
 		t.Fatal(err)
 	}
 	<-g.ended
-	if !strings.Contains(g.words.String(), "other on there has taken the lease") {
-		t.Errorf("it said %q", g.words.String())
+	if !strings.Contains(g.message.String(), "other on there has taken the lease") {
+		t.Errorf("it said %q", g.message.String())
 	}
 	if g.beating() {
 		t.Error("the program goes on")
 	}
 }
 
-// A guard that is killed takes the program with it.
+// Killing the guard kills the program.
 func TestGuardKilled(t *testing.T) {
 	g := startGuarded(t, false)
 	if err := g.cmd.Process.Kill(); err != nil {
@@ -116,8 +116,8 @@ func TestGuardKilled(t *testing.T) {
 	}
 }
 
-// A program whose lease comes later is told, and kept from then on.
-func TestGuardWhenItComes(t *testing.T) {
+// A guard whose lease is handed over later renews it from then on.
+func TestGuardHandover(t *testing.T) {
 	g := startGuarded(t, true)
 	if err := Come(t.Context(), g.state); err == nil {
 		t.Error("a lease that nobody has taken has come")

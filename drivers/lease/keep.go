@@ -6,27 +6,27 @@ import (
 	"time"
 )
 
-// Keep renews the lease until ctx ends; *Taken: until another has it, and nothing may use the
-// directory any more. may is told when nothing may use it for now, and why, and when that is
-// over (nil). Until then it has a third of the term to see to it.
-func (l *Lease) Keep(ctx context.Context, may func(why error)) error {
+// Keep renews the lease until ctx is cancelled. It returns *Taken if another holder takes the
+// lease; the directory must then no longer be used. onChange receives an error when use must
+// pause, and nil when it may resume. It has a third of the term to stop all use.
+func (l *Lease) Keep(ctx context.Context, onChange func(why error)) error {
 	period, limit := l.me.pulse(), l.me.limit()
 	renewed := make(chan error, 1)
 	at := l.at
 	var asked time.Duration
 	holds, asking := true, false
-	failed := errors.New("the storage does not answer")
+	failed := errors.New("the storage is not responding")
 	why := failed
 	for {
 		now := clock()
 		if !asking && now-asked >= period {
 			asking, asked = true, now
-			// It may hang with its storage, and then ends when that answers.
+			// Renew blocks for as long as the storage hangs.
 			go func() { renewed <- l.Renew() }()
 		}
 		if holds && now-at >= limit {
 			holds = false
-			may(why)
+			onChange(why)
 		}
 		select {
 		case err := <-renewed:
@@ -39,24 +39,24 @@ func (l *Lease) Keep(ctx context.Context, may func(why error)) error {
 				at, why = l.at, failed
 				if !holds {
 					holds = true
-					may(nil)
+					onChange(nil)
 				}
 			}
-		case <-time.After(min(period, time.Second)): // the host may have slept
+		case <-time.After(min(period, time.Second)): // the host may have been suspended
 		case <-ctx.Done():
 			return nil
 		}
 	}
 }
 
-// While keeps the lease while do runs. do is ended when the directory may not be used any more.
+// While keeps the lease while do runs, and cancels do if the lease becomes invalid.
 func (l *Lease) While(ctx context.Context, do func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	kept := make(chan struct{})
+	keptGenerations := make(chan struct{})
 	keeping, stop := context.WithCancel(context.WithoutCancel(ctx))
 	go func() {
-		defer close(kept)
+		defer close(keptGenerations)
 		lost := func(why error) {
 			if why != nil {
 				cancel(why)
@@ -68,7 +68,7 @@ func (l *Lease) While(ctx context.Context, do func(context.Context) error) error
 	}()
 	err := do(ctx)
 	stop()
-	<-kept
+	<-keptGenerations
 	if lost := context.Cause(ctx); err != nil && lost != nil && ctx.Err() != nil {
 		return lost
 	}

@@ -1,21 +1,20 @@
-// Package lease keeps one host at a time at a directory that several can write to: on NFS,
-// CephFS, GlusterFS, or whatever else they all mount. The hosts need not hear each other, nor
-// any server, and their clocks need not agree (docs/adr/0016).
+// Package lease gives one host at a time access to a directory on shared storage such as NFS,
+// CephFS or GlusterFS. It needs no communication between hosts, no server and no synchronized
+// clocks (docs/adr/0016).
 //
-// A lease is a row of files in the directory, "lease.1", "lease.2" and so on. Who made the
-// newest has it, and changes what is in it again and again:
+// A lease is a sequence of generation files in the directory: "lease.1", "lease.2" and so on. The
+// creator of the newest file holds the lease, and renews it by rewriting the file.
 //
-//   - Nobody but who made a file ever writes to it, and of all who want to make the next one
-//     the file system lets one succeed.
-//   - Who wants the directory while somebody has it watches the newest file. When it has not
-//     changed for the term, by the watcher's own clock, it makes the next.
-//   - Who has it stops using the directory when two thirds of the term have passed, by its own
-//     clock, since it began to write what was last written in time. From then on it has to make
-//     the next file itself to go on.
+//   - Only its creator writes to a file, and the file system lets only one contender create the
+//     next generation.
+//   - A contender watches the newest file. If the file is unchanged for the term, measured by the
+//     contender's clock, the contender creates the next generation.
+//   - The holder stops using the directory two thirds of the term after the start of its last
+//     timely write, measured by its own clock. To continue, it must create the next generation
+//     itself.
 //
-// Clocks only have to run about equally fast: a third of the term is for the difference, and
-// for stopping. Keep does all of that; guard.go is a process that does it for a program,
-// which must not run without.
+// Clocks need only run at about the same rate: the last third of the term allows for drift and for
+// stopping. Keep implements the holder's side, and guard.go runs a program under it.
 package lease
 
 import (
@@ -30,79 +29,79 @@ import (
 )
 
 const (
-	// DefaultTerm outlasts a short failure of a file server, and of its network.
+	// DefaultTerm outlasts a brief outage of a file server or its network.
 	DefaultTerm = time.Minute
-	// MinTerm is the shortest term that there can be.
+	// MinTerm is the shortest allowed term.
 	MinTerm = 3 * time.Second
-	// MaxTerm is the longest.
+	// MaxTerm is the longest allowed term.
 	MaxTerm = time.Hour
 
 	prefix = "lease."
-	// kept is how many files are left of a row. A watcher that saw one of them as the newest
-	// finds the next one made, and looks again.
-	kept = 32
-	// maxBytes is more than is ever in a file.
+	// keptGenerations is the number of old files to keep. A contender that saw one of them as the
+	// newest then finds its successor already created, and checks again.
+	keptGenerations = 32
+	// maxBytes exceeds the size of any valid file.
 	maxBytes = 4096
 )
 
-// Holder is who has a lease.
+// Holder identifies the holder of a lease.
 type Holder struct {
-	// ID tells holders apart. Whoever asks for a lease by an ID promises that nothing uses the
-	// directory any more that had it by the same.
+	// ID is unique per holder. A caller that takes a lease guarantees that no earlier holder with
+	// the same ID still uses the directory.
 	ID string
-	// Node is the host's name, for people.
+	// Node is the host's name, for messages.
 	Node string
-	// Term is after how long without a sign of life others may take the lease.
+	// Term is the time without renewal after which others may take the lease.
 	Term time.Duration
 }
 
-// Taken is the error of who has lost a lease to another.
+// Taken is the error for a lease that was lost to another holder.
 type Taken struct{ By Holder }
 
 func (t *Taken) Error() string {
 	if t.By.ID == "" {
-		return "somebody else has taken the lease"
+		return "another holder has taken the lease"
 	}
 	return t.By.ID + " on " + t.By.Node + " has taken the lease"
 }
 
-// Lease is one that is had, or was.
+// Lease is a current or former hold on a directory.
 type Lease struct {
 	dir string
 	me  Holder
 	gen uint64
-	at  time.Duration // when what was last written in time was begun to be written, by clock
+	at  time.Duration // start of the last timely write, as a value of clock
 }
 
-// limit is how long after that the directory may be used.
+// limit is how long the directory may be used after the start of a write.
 func (h *Holder) limit() time.Duration { return h.Term * 2 / 3 }
 
-// clock goes on while the host sleeps.
+// clock is a monotonic clock that keeps running while the host is suspended.
 var clock = func() time.Duration {
 	var ts unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts) // it has no way to fail
+	_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts) // cannot fail
 	return time.Duration(ts.Nano())
 }
 
-// fault, in tests, has the storage of a directory hang or fail.
+// fault lets tests make a directory's storage hang or fail.
 var fault = func(string) error { return nil }
 
-// entry is the newest file of a row.
+// entry is the newest generation file.
 type entry struct {
-	gen  uint64 // 0: there is none
+	gen  uint64 // 0 if there is none
 	raw  []byte
-	by   Holder // empty: it cannot be read
-	free bool   // it was given back
+	by   Holder // empty if the file is unreadable
+	free bool   // the lease was released
 }
 
 func path(dir string, gen uint64) string { return dir + "/" + prefix + strconv.FormatUint(gen, 10) }
 
-// newest reads the newest file of a row.
+// newest reads the newest generation file.
 func newest(dir string) (*entry, error) {
 	if err := fault(dir); err != nil {
 		return nil, err
 	}
-	gens, err := row(dir)
+	gens, err := generations(dir)
 	if err != nil || len(gens) == 0 {
 		return &entry{}, err
 	}
@@ -124,8 +123,8 @@ func newest(dir string) (*entry, error) {
 	return e, nil
 }
 
-// row lists the numbers of a row's files.
-func row(dir string) (gens []uint64, err error) {
+// generations lists the numbers of the generation files.
+func generations(dir string) (gens []uint64, err error) {
 	d, err := os.Open(dir)
 	if err != nil {
 		return nil, err
@@ -141,8 +140,8 @@ func row(dir string) (gens []uint64, err error) {
 	return gens, err
 }
 
-// parse reads "berth-lease 1", then lines of a word and its value. What cannot be read has no
-// holder, and is waited for like any other.
+// parse reads "berth-lease 1" followed by key/value lines. An unparsable file has no known holder,
+// but must expire like any other.
 func (e *entry) parse() {
 	lines := strings.Split(string(e.raw), "\n")
 	if lines[0] != "berth-lease 1" || lines[len(lines)-1] != "" {
@@ -169,7 +168,7 @@ func (e *entry) parse() {
 	e.by = by
 }
 
-// write writes the lease's file, and returns when it is on the storage. No two texts are alike.
+// write writes and syncs the lease's file. Every write has different content.
 func (l *Lease) write(flags int, free bool) error {
 	if err := fault(l.dir); err != nil {
 		return err
@@ -182,30 +181,31 @@ func (l *Lease) write(flags int, free bool) error {
 	if free {
 		text += "\nfree"
 	}
-	// The time is no message to anybody: it makes the text another one, of the same length.
+	// The timestamp is never interpreted. It only changes the content while keeping its length.
 	text += "\nbeat " + strconv.FormatInt(time.Now().UnixNano(), 10) + "\n"
 	_, err = f.WriteAt([]byte(text), 0)
 	return errors.Join(err, f.Close())
 }
 
-// claim makes the next file of a row. os.ErrExist: somebody else has.
+// claim creates the next generation. It returns os.ErrExist if another contender was first.
 func claim(dir string, after uint64, me Holder) (*Lease, error) {
 	for gen := after + 1; ; gen++ {
 		l := &Lease{dir: dir, me: me, gen: gen, at: clock()}
 		if err := l.write(os.O_CREATE|os.O_EXCL, false); err != nil {
 			return nil, err
 		}
-		if gen > kept {
-			_ = os.Remove(path(dir, gen-kept))
+		if gen > keptGenerations {
+			_ = os.Remove(path(dir, gen-keptGenerations))
 		}
 		if clock()-l.at < me.limit() {
 			return l, nil
 		}
-		// It took so long that somebody may be taking it from us at this instant.
+		// The write took so long that a contender may already be taking over.
 	}
 }
 
-// Adopt goes on with a lease that was taken by the same ID. *Taken: another one has it.
+// Adopt continues a lease that was taken with the same ID. It returns *Taken if another holder has
+// it.
 func Adopt(dir string, me Holder) (*Lease, error) {
 	e, err := newest(dir)
 	if err != nil {
@@ -221,7 +221,7 @@ func Adopt(dir string, me Holder) (*Lease, error) {
 	return l, err
 }
 
-// Renew has others wait for another term. *Taken: somebody else has the lease.
+// Renew extends the lease by one term. It returns *Taken if another holder has it.
 func (l *Lease) Renew() error {
 	began := clock()
 	e, err := newest(l.dir)
@@ -240,7 +240,7 @@ func (l *Lease) Renew() error {
 			return nil
 		}
 	}
-	// Too late: somebody may be taking it at this instant.
+	// The renewal was late, so a contender may already be taking over.
 	next, err := claim(l.dir, l.gen, l.me)
 	if errors.Is(err, os.ErrExist) {
 		return &Taken{}
@@ -251,8 +251,8 @@ func (l *Lease) Renew() error {
 	return err
 }
 
-// GiveBack lets others take a lease at once that was taken by the ID; one that is another's
-// stays. Nothing uses the directory any more.
+// GiveBack releases the lease if id holds it, so that others can take it immediately. The
+// directory must no longer be in use.
 func GiveBack(dir, id string) error {
 	e, err := newest(dir)
 	if errors.Is(err, os.ErrNotExist) || err == nil && (e.by.ID != id || e.free) {

@@ -29,23 +29,23 @@ func take(t *testing.T, dir, id, from string) *Lease {
 	return l
 }
 
-// Who finds a lease waits until it has run out, or is given back, and says which.
+// Take waits until the lease expires or is released, and reports which happened.
 func TestTake(t *testing.T) {
 	for _, c := range []struct {
 		name, from string
-		leave      func(dir string) error // what becomes of a's lease
+		leave      func(dir string) error // what happens to a's lease
 		want       time.Duration
-		words      string
+		message    string
 	}{
-		{"run out", "", nil, 30 * time.Second, "the lease of node node-of-a (a) has run out"},
+		{"run out", "", nil, 30 * time.Second, "the lease of node node-of-a (a) has expired"},
 		{"given back", "", func(dir string) error { return GiveBack(dir, "a") }, 0, ""},
-		{"given back by somebody else", "", func(dir string) error { return GiveBack(dir, "c") }, 30 * time.Second, "has run out"},
+		{"given back by somebody else", "", func(dir string) error { return GiveBack(dir, "c") }, 30 * time.Second, "has expired"},
 		{"handed over", "a", nil, 0, ""},
-		{"handed over by somebody else", "c", nil, 30 * time.Second, "has run out"},
-		{"truncated", "", func(dir string) error { return os.Truncate(path(dir, 1), 20) }, 30 * time.Second, "whose name cannot be read"},
-		{"empty", "", func(dir string) error { return os.Truncate(path(dir, 1), 0) }, 30 * time.Second, "whose name cannot be read"},
-		{"garbage", "", func(dir string) error { return os.WriteFile(path(dir, 1), []byte("\x00free\n\n\xff"), 0o600) }, 30 * time.Second, "has run out"},
-		{"no lease", "", func(dir string) error { return os.WriteFile(dir+"/lease.x", nil, 0o600) }, 30 * time.Second, "has run out"},
+		{"handed over by somebody else", "c", nil, 30 * time.Second, "has expired"},
+		{"truncated", "", func(dir string) error { return os.Truncate(path(dir, 1), 20) }, 30 * time.Second, "an unknown holder"},
+		{"empty", "", func(dir string) error { return os.Truncate(path(dir, 1), 0) }, 30 * time.Second, "an unknown holder"},
+		{"garbage", "", func(dir string) error { return os.WriteFile(path(dir, 1), []byte("\x00free\n\n\xff"), 0o600) }, 30 * time.Second, "has expired"},
+		{"no lease", "", func(dir string) error { return os.WriteFile(dir+"/lease.x", nil, 0o600) }, 30 * time.Second, "has expired"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -56,19 +56,19 @@ func TestTake(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				began, said := time.Now(), ""
-				if _, err := Take(t.Context(), dir, holder("b"), c.from, func(words string) { said = words }); err != nil {
+				began, messages := time.Now(), ""
+				if _, err := Take(t.Context(), dir, holder("b"), c.from, func(message string) { messages = message }); err != nil {
 					t.Fatal(err)
 				}
-				if took := time.Since(began); took != c.want || !strings.Contains(said, c.words) {
-					t.Errorf("it took %s, and said %q; want %s, %q", took, said, c.want, c.words)
+				if took := time.Since(began); took != c.want || !strings.Contains(messages, c.message) {
+					t.Errorf("it took %s, and said %q; want %s, %q", took, messages, c.want, c.message)
 				}
 			})
 		})
 	}
 }
 
-// A lease that is renewed is waited for.
+// Take keeps waiting while the lease is renewed.
 func TestRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -76,14 +76,14 @@ func TestRenewed(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		go func() { _ = l.Keep(ctx, func(why error) { t.Errorf("it stands still: %v", why) }) }()
-		said := ""
+		messages := ""
 		waiting, stop := context.WithTimeout(t.Context(), 50*time.Minute)
 		defer stop()
-		if _, err := Take(waiting, dir, holder("b"), "", func(words string) { said = words }); !errors.Is(err, context.DeadlineExceeded) {
+		if _, err := Take(waiting, dir, holder("b"), "", func(message string) { messages = message }); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Take = %v", err)
 		}
-		if !strings.Contains(said, "which renews it") {
-			t.Errorf("it said %q", said)
+		if !strings.Contains(messages, "which is still renewing it") {
+			t.Errorf("it said %q", messages)
 		}
 		cancel()
 		began := time.Now()
@@ -94,13 +94,13 @@ func TestRenewed(t *testing.T) {
 	})
 }
 
-// Files that nobody needs go.
-func TestRowStaysShort(t *testing.T) {
+// Old generations are deleted.
+func TestOldGenerationsAreDeleted(t *testing.T) {
 	dir := t.TempDir()
-	for range 3 * kept {
+	for range 3 * keptGenerations {
 		take(t, dir, "a", "")
 	}
-	if gens, err := row(dir); err != nil || len(gens) != kept {
+	if gens, err := generations(dir); err != nil || len(gens) != keptGenerations {
 		t.Errorf("%d files, %v", len(gens), err)
 	}
 }
@@ -129,14 +129,15 @@ func TestRemove(t *testing.T) {
 	}
 }
 
-// faults are storage and hosts that fail: each host reaches the directory by a link of its own.
+// faults injects storage failures per host. Each host reaches the directory through its own
+// symlink.
 type faults struct {
 	*rand.Rand
 	bad map[string]time.Time // by host: until when its storage fails or hangs
 }
 
-// Whatever hosts, storage and network do, two of them never use a directory at the same time.
-func TestNeverTwo(t *testing.T) {
+// Two hosts never use a directory at the same time, under any failures.
+func TestMutualExclusion(t *testing.T) {
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { churn(t, seed) })
@@ -146,19 +147,19 @@ func TestNeverTwo(t *testing.T) {
 
 func churn(t *testing.T, seed uint64) {
 	dir := t.TempDir()
-	if fast, err := os.MkdirTemp("/dev/shm", "lease"); err == nil { //nolint:usetesting // on memory: every write is synced
+	if fast, err := os.MkdirTemp("/dev/shm", "lease"); err == nil { // use tmpfs, because every write is synced
 		defer os.RemoveAll(fast)
 		dir = fast + "/dir"
 		_ = os.Mkdir(dir, 0o755)
 	}
 	f := &faults{rand.New(rand.NewPCG(seed, 1)), map[string]time.Time{}}
-	turn := make(chan struct{}, 1) // for f and using
+	turn := make(chan struct{}, 1) // guards f and using
 	fault = func(dir string) error {
 		turn <- struct{}{}
 		left, how := time.Until(f.bad[dir]), f.IntN(3)
 		<-turn
 		if left > 0 && how > 0 {
-			time.Sleep(left) // it hangs, and then does it
+			time.Sleep(left) // the operation hangs, then succeeds
 		}
 		if left > 0 && how == 0 {
 			return errors.New("input/output error")
@@ -166,7 +167,7 @@ func churn(t *testing.T, seed uint64) {
 		return nil
 	}
 	defer func() {
-		synctest.Wait() // until nobody asks for it any more
+		synctest.Wait() // until no goroutine uses it
 		fault = func(string) error { return nil }
 	}()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
@@ -210,7 +211,7 @@ func churn(t *testing.T, seed uint64) {
 				<-turn
 				running, stop := context.WithTimeout(ctx, life)
 				_ = l.Keep(running, func(why error) {
-					time.Sleep(5 * time.Second) // to stop takes time
+					time.Sleep(5 * time.Second) // stopping takes time
 					use(id, why == nil)
 				})
 				stop()
@@ -234,7 +235,7 @@ func churn(t *testing.T, seed uint64) {
 	for range 6 {
 		<-done
 	}
-	time.Sleep(time.Hour) // for what hangs
+	time.Sleep(time.Hour) // let hung operations finish
 	if users < 5 {
 		t.Errorf("it was used %d times in an hour, and stopped %d times", users, stops)
 	}

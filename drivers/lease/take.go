@@ -13,18 +13,18 @@ import (
 	"github.com/berthd/berth/internal/persist"
 )
 
-// Take takes the lease of a directory, and waits as long as somebody else may have it. from has
-// given it up to this holder, if it still has it; "": nobody has. told, may be nil, gets words for people
-// while it waits, and at the end of a wait how the lease was come by.
-func Take(ctx context.Context, dir string, me Holder, from string, told func(string)) (*Lease, error) {
-	if told == nil {
-		told = func(string) {}
+// Take acquires the lease on a directory, waiting as long as another holder may have it. from, if
+// not empty, is a holder that has handed the lease over and is not waited for. progress, if not
+// nil, receives messages during the wait and one that describes how it ended.
+func Take(ctx context.Context, dir string, me Holder, from string, progress func(string)) (*Lease, error) {
+	if progress == nil {
+		progress = func(string) {}
 	}
 	var last *entry
-	var since time.Duration // last was seen first; by then it was on the storage
+	var since time.Duration // when last was first seen; it was on the storage by then
 	waited, alive := false, false
 	for {
-		now := clock() // by then it has not changed, if it is the same
+		now := clock() // if the file is the same, it was unchanged until at least now
 		e, err := newest(dir)
 		if err != nil {
 			return nil, err
@@ -38,15 +38,15 @@ func Take(ctx context.Context, dir string, me Holder, from string, told func(str
 		if e.gen == 0 || e.free || e.by.ID == me.ID || from != "" && e.by.ID == from || left <= 0 {
 			l, err := claim(dir, e.gen, me)
 			if errors.Is(err, os.ErrExist) {
-				continue // somebody was faster
+				continue // another contender was first
 			}
 			if err == nil && waited {
-				told(e.how())
+				progress(e.how())
 			}
 			return l, err
 		}
 		waited = true
-		told(e.wait(left, alive))
+		progress(e.wait(left, alive))
 		select {
 		case <-time.After(min(left, me.pulse())):
 		case <-ctx.Done():
@@ -55,34 +55,34 @@ func Take(ctx context.Context, dir string, me Holder, from string, told func(str
 	}
 }
 
-// pulse is how often a lease is renewed, and looked at.
+// pulse is the interval for renewing and for polling a lease.
 func (h *Holder) pulse() time.Duration { return min(h.Term/10, 5*time.Second) }
 
-// who names a holder for people.
+// who describes the holder in messages.
 func (e *entry) who() string {
 	if e.by.ID == "" {
-		return "somebody whose name cannot be read"
+		return "an unknown holder"
 	}
 	return "node " + e.by.Node + " (" + e.by.ID + ")"
 }
 
 func (e *entry) wait(left time.Duration, alive bool) string {
 	if alive {
-		return "waits for the lease of " + e.who() + ", which renews it"
+		return "waiting for the lease of " + e.who() + ", which is still renewing it"
 	}
-	return fmt.Sprintf("waits for the lease of %s: runs out in %d s", e.who(), int(left.Seconds())+1)
+	return fmt.Sprintf("waiting for the lease of %s: expires in %d s", e.who(), int(left.Seconds())+1)
 }
 
 func (e *entry) how() string {
 	if e.free {
-		return "the lease was given back by " + e.who()
+		return "the lease was released by " + e.who()
 	}
-	return "the lease of " + e.who() + " has run out"
+	return "the lease of " + e.who() + " has expired"
 }
 
-// Remove removes a directory with all that is in it, and those above it that are empty then, up
-// to root. Nothing is done unless the last who had its lease is known by an ID that begins so:
-// it is another's now.
+// Remove deletes a directory tree, and any parents below root that become empty. It does nothing
+// unless the ID of the lease's last holder starts with prefix, because the directory then belongs
+// to another holder.
 func Remove(root, dir, prefix string) error {
 	return RemoveWith(root, dir, prefix, func() error { return persist.Delete(slog.Default(), dir, persist.Requested("lease.Remove")) })
 }

@@ -1,10 +1,9 @@
-// Package logs writes a task's output into files that are bounded in size and number,
-// as drivers.LogPolicy says: <task>.<stream>.<n> in the logs directory, n rising.
+// Package logs writes a task's output to rotated files named <task>.<stream>.<n>, limited in size
+// and number as drivers.LogPolicy specifies.
 //
-// It promises never to fail or block its caller for want of disk: what cannot be
-// written is dropped and counted, and the count is written as a line as soon as
-// something can be. It imports next to nothing, because the exec driver's shim, which
-// runs beside every task, is built on it.
+// A full disk never fails or blocks the writer. Output that cannot be written is dropped and
+// counted, and the count is logged once writing works again. The package has minimal imports
+// because the exec driver's shim links it.
 package logs
 
 import (
@@ -13,27 +12,27 @@ import (
 	"strings"
 )
 
-// Bounds that stand in for a policy of zeros.
+// Defaults for a zero policy.
 const (
 	DefaultMaxFiles     = 5
 	DefaultMaxFileBytes = 10 << 20
 )
 
-// Writer is one stream of one task. It is not safe for concurrent use.
+// Writer writes one stream of one task. It is not safe for concurrent use.
 type Writer struct {
 	prefix   string // <dir>/<task>.<stream>.
 	maxFiles int
 	maxBytes int64
 
-	file    *os.File // nil: could not be opened, is tried again at the next write
+	file    *os.File // nil if opening failed; retried on the next write
 	index   int
 	size    int64
 	dropped int64
 	cause   error
 }
 
-// Open goes on where the newest file of the stream ends and deletes those beyond
-// maxFiles. A directory that cannot be written to is no error: see the package comment.
+// Open appends to the stream's newest file and deletes those beyond maxFiles. An unwritable
+// directory is not an error; see the package comment.
 func Open(dir, task, stream string, maxFiles int, maxBytes int64) *Writer {
 	if maxFiles <= 0 {
 		maxFiles = DefaultMaxFiles
@@ -62,7 +61,7 @@ func Open(dir, task, stream string, maxFiles int, maxBytes int64) *Writer {
 	return w
 }
 
-// Write takes all of p. What it cannot put on disk it drops and counts.
+// Write always consumes all of p. Data that cannot be written is dropped and counted.
 func (w *Writer) Write(p []byte) (int, error) {
 	for rest := p; len(rest) > 0; {
 		n := w.put(rest)
@@ -75,7 +74,7 @@ func (w *Writer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Close closes the file; a count that could not be written yet is tried once more.
+// Close makes a last attempt to log the dropped bytes, and closes the file.
 func (w *Writer) Close() {
 	if w.file != nil || w.open() {
 		w.notice()
@@ -84,7 +83,7 @@ func (w *Writer) Close() {
 	}
 }
 
-// put writes some of p into the current file, or the next when that is full; 0: it cannot.
+// put writes part of p, rotating if the file is full. It returns 0 on failure.
 func (w *Writer) put(p []byte) int {
 	if w.file == nil && !w.open() {
 		return 0
@@ -106,8 +105,7 @@ func (w *Writer) put(p []byte) int {
 	return max(n, 0)
 }
 
-// notice says how much was dropped, once writing works again. The line may exceed the
-// bound of a file by its own length.
+// notice logs the number of dropped bytes. The line may make the file exceed its size limit.
 func (w *Writer) notice() bool {
 	if w.dropped == 0 {
 		return true

@@ -12,7 +12,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestWriterGoesOnWhereTheLastRunEnded(t *testing.T) {
+func TestWriterAppends(t *testing.T) {
 	dir := t.TempDir()
 	for i := range 3 {
 		w := Open(dir, "web", "stdout", 2, 10)
@@ -28,7 +28,7 @@ func TestWriterGoesOnWhereTheLastRunEnded(t *testing.T) {
 	}
 }
 
-// What is kept is the end of what was written, in at most maxFiles of at most maxBytes.
+// The files hold the end of the output, in at most maxFiles of at most maxBytes.
 func TestWriterBounds(t *testing.T) {
 	top, runs := t.TempDir(), 0
 	rapid.Check(t, func(t *rapid.T) {
@@ -71,7 +71,7 @@ func TestWriterBounds(t *testing.T) {
 	})
 }
 
-func TestWriterDropsAndSaysSo(t *testing.T) {
+func TestWriterReportsDroppedOutput(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "later")
 	w := Open(dir, "web", "stdout", 2, 1000)
 	fmt.Fprint(w, "lost")

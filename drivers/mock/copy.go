@@ -13,8 +13,7 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// The disk of a mock machine is what its console has shown: what was written since a mark
-// are the bytes that came after it.
+// A mock VM's disk is its console output. A mark is an offset in that output.
 
 // Copy implements drivers.Copier.
 func (d *Driver) Copy(ctx context.Context, id string, req *drivers.CopyRequest, progress func(done, total uint64)) (*drivers.Copy, error) {
@@ -24,25 +23,25 @@ func (d *Driver) Copy(ctx context.Context, id string, req *drivers.CopyRequest, 
 		return nil, err
 	}
 	if req.Disk != "" && req.Disk != "disk" {
-		return nil, problem.New(problem.NotFound, "disk", "the machine has no disk %q", req.Disk)
+		return nil, problem.New(problem.NotFound, "disk", "the VM has no disk %q", req.Disk)
 	}
 	if !slices.Contains([]string{"", drivers.FormatQcow2, drivers.FormatRaw, drivers.FormatOVA}, req.Format) {
-		return nil, problem.New(problem.Invalid, "format", "a disk cannot be copied as %q", req.Format)
+		return nil, problem.New(problem.Invalid, "format", "unsupported copy format %q", req.Format)
 	}
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	made, content, err := t.copy(req)
+	result, content, err := t.copy(req)
 	if err != nil {
 		return nil, err
 	}
-	if err := os.WriteFile(filepath.Join(req.Dir, made.Files[0].File), content, 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(req.Dir, result.Files[0].File), content, 0o600); err != nil {
 		return nil, problem.New(problem.Unavailable, "", "writing a copy: %w", err)
 	}
 	if progress != nil {
 		progress(uint64(len(content)), uint64(len(content)))
 	}
-	return made, nil
+	return result, nil
 }
 
 func (t *task) copy(req *drivers.CopyRequest) (*drivers.Copy, []byte, error) {
@@ -51,14 +50,14 @@ func (t *task) copy(req *drivers.CopyRequest) (*drivers.Copy, []byte, error) {
 	if req.Snapshot != "" && t.snapshotLocked(req.Snapshot) < 0 {
 		return nil, nil, problem.New(problem.NotFound, "name", "the task has no snapshot %q", req.Snapshot)
 	}
-	made := &drivers.Copy{At: time.Now(), Files: []drivers.DiskFile{{Disk: "disk", File: "disk.img", Size: uint64(len(t.console))}}}
+	result := &drivers.Copy{At: time.Now(), Files: []drivers.DiskFile{{Disk: "disk", File: "disk.img", Size: uint64(len(t.console))}}}
 	from := 0
 	if req.Since != "" {
 		at, ok := t.marks[req.Since]
 		if from = at; ok {
-			made.Since = req.Since
+			result.Since = req.Since
 		} else {
-			made.Reason = "what was written since " + req.Since + " is not known"
+			result.Reason = "the changes since " + req.Since + " are unknown"
 		}
 	}
 	if req.Mark != "" {
@@ -69,7 +68,7 @@ func (t *task) copy(req *drivers.CopyRequest) (*drivers.Copy, []byte, error) {
 		marks[req.Mark] = len(t.console)
 		t.marks = marks
 	}
-	return made, bytes.Clone(t.console[from:]), nil
+	return result, bytes.Clone(t.console[from:]), nil
 }
 
 // JoinDisk implements drivers.Copier.
@@ -105,7 +104,7 @@ func (d *Driver) RestoreDisks(_ context.Context, id string, disks []drivers.Disk
 	}
 	for _, disk := range disks {
 		if disk.Disk != "disk" {
-			return problem.New(problem.Invalid, "disk", "the machine has no disk %q", disk.Disk)
+			return problem.New(problem.Invalid, "disk", "the VM has no disk %q", disk.Disk)
 		}
 		whole, err := join(disk.Files)
 		if err != nil {

@@ -13,9 +13,9 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// Exec implements drivers.Execer with a handful of commands: "echo words", "cat",
-// "env NAME", "exit code", "sleep duration" and "size" (prints the terminal's size now
-// and at each change, until its input ends).
+// Exec implements drivers.Execer with a few commands: "echo TEXT", "cat", "env NAME", "exit CODE",
+// "sleep DURATION" and "size", which prints the terminal size at startup and on every change until
+// EOF.
 func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) (*drivers.Exit, error) {
 	d.count("Exec")
 	t, err := d.task(id)
@@ -24,7 +24,7 @@ func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 	}
 	select {
 	case <-t.ended:
-		return nil, problem.New(problem.NotFound, "task", "task %q has ended", id)
+		return nil, problem.New(problem.NotFound, "task", "task %q has exited", id)
 	default:
 	}
 	if len(req.Command) == 0 {
@@ -49,7 +49,7 @@ func run(ctx context.Context, t *task, req *drivers.ExecRequest) (int, error) {
 	case "env":
 		fmt.Fprintln(out, req.Env[rest])
 	case "cat":
-		return 0, untilEnd(ctx, t, func() { _, _ = io.Copy(out, input(req)) })
+		return 0, untilExit(ctx, t, func() { _, _ = io.Copy(out, input(req)) })
 	case "exit":
 		code, err := strconv.Atoi(rest)
 		if err != nil {
@@ -61,7 +61,7 @@ func run(ctx context.Context, t *task, req *drivers.ExecRequest) (int, error) {
 		if err != nil {
 			return 0, problem.New(problem.Invalid, "command[1]", "%q is not a duration", rest)
 		}
-		return 0, untilEnd(ctx, t, func() { _ = sleep(ctx, delay) })
+		return 0, untilExit(ctx, t, func() { _ = sleep(ctx, delay) })
 	case "size":
 		return 0, sizes(ctx, t, req, out)
 	default:
@@ -73,7 +73,7 @@ func run(ctx context.Context, t *task, req *drivers.ExecRequest) (int, error) {
 func sizes(ctx context.Context, t *task, req *drivers.ExecRequest, out io.Writer) error {
 	fmt.Fprintf(out, "%d %d\n", req.Size.Rows, req.Size.Columns)
 	eof := make(chan struct{})
-	go func() { // ends with the caller's input
+	go func() { // exits when the caller closes its input
 		defer close(eof)
 		r := bufio.NewReader(input(req))
 		for _, err := r.ReadByte(); err == nil; _, err = r.ReadByte() {
@@ -98,16 +98,16 @@ func sizes(ctx context.Context, t *task, req *drivers.ExecRequest, out io.Writer
 	}
 }
 
-// untilEnd runs copy and returns when it has, the task has ended or ctx has. A copy that
-// is left behind ends with the caller's input, or by itself.
-func untilEnd(ctx context.Context, t *task, copy func()) error {
+// untilExit runs copy until it returns, the task exits or ctx is cancelled. An abandoned copy
+// continues until the caller's input closes.
+func untilExit(ctx context.Context, t *task, copy func()) error {
 	done := make(chan struct{})
 	go func() { defer close(done); copy() }()
 	select {
 	case <-done:
 		return nil
 	case <-t.ended:
-		return problem.New(problem.NotFound, "task", "the task has ended")
+		return problem.New(problem.NotFound, "task", "the task has exited")
 	case <-ctx.Done():
 		return ctx.Err()
 	}

@@ -9,24 +9,22 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Host is where mock tasks live: it outlives the drivers that are made over it as a
-// real host outlives its agent. Share one Host between the drivers of an agent's
-// successive lives.
+// Host holds the mock tasks. It outlives its drivers, as a real host outlives its agent. To
+// simulate an agent restart, create a new driver with the same Host.
 type Host struct {
-	network *Network // nil: its tasks move nowhere
+	network *Network // nil disables migration
 
 	mu    sync.Mutex
 	pid   int
 	tasks map[string]*task
-	// prepared has the tasks that were prepared and not removed yet.
+	// prepared holds the tasks between Prepare and Remove.
 	prepared map[string]bool
 }
 
-// NewHost makes a host on which nothing runs. Tasks do not move from it: Network.NewHost
-// makes hosts that they move between.
+// NewHost returns an empty host without migration. For that, use Network.NewHost.
 func NewHost() *Host { return (*Network)(nil).NewHost() }
 
-// Reboot ends everything and forgets it, as the host's reboot would.
+// Reboot terminates all tasks and discards their state.
 func (h *Host) Reboot() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -37,28 +35,28 @@ func (h *Host) Reboot() {
 	clear(h.prepared)
 }
 
-// Running gives how many tasks run.
+// Running returns the number of running tasks.
 func (h *Host) Running() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	n := 0
 	for _, t := range h.tasks {
-		if t.exit == nil && !t.still {
+		if t.exit == nil && !t.sent {
 			n++
 		}
 	}
 	return n
 }
 
-// Runs says whether a task runs.
+// Runs reports whether a task is running.
 func (h *Host) Runs(id string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	t := h.tasks[id]
-	return t != nil && t.exit == nil && !t.still
+	return t != nil && t.exit == nil && !t.sent
 }
 
-// Grants gives what each running task may use, as the driver was told last.
+// Grants returns the latest grant of each running task.
 func (h *Host) Grants() map[string]*berthv1.TaskGrant {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -71,8 +69,8 @@ func (h *Host) Grants() map[string]*berthv1.TaskGrant {
 	return grants
 }
 
-// Starts gives how often a task of this id has been started for real; a Start that found
-// it running does not count. It tells whether something ran twice.
+// Starts returns how often a task was actually started, which reveals duplicate runs. A Start that
+// found the task running does not count.
 func (h *Host) Starts(id string) int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -82,7 +80,7 @@ func (h *Host) Starts(id string) int {
 	return 0
 }
 
-// End makes a running task end as if by itself. False: no such task runs.
+// End makes a task exit on its own. It returns false if the task is not running.
 func (h *Host) End(id string, exit drivers.Exit) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -90,14 +88,14 @@ func (h *Host) End(id string, exit drivers.Exit) bool {
 	return t != nil && t.endLocked(exit)
 }
 
-// Has says whether anything is known of the task.
+// Has reports whether the host has any state for the task.
 func (h *Host) Has(id string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.tasks[id] != nil || h.prepared[id]
 }
 
-// task is one run of a task. Its host's mu guards it.
+// task is one run of a task, guarded by its host's mu.
 type task struct {
 	host    *Host
 	config  *berthv1.MockConfig
@@ -105,21 +103,21 @@ type task struct {
 	started time.Time
 	starts  int
 	grant   *berthv1.TaskGrant
-	timer   *time.Timer // ends it by itself; nil: runs until stopped
+	timer   *time.Timer // makes the task exit; nil if it runs until stopped
 	signals []syscall.Signal
 
-	still bool // all of it is on another host as well, and it runs nowhere
+	sent bool // paused after Send: another host has a complete copy
 
 	ended chan struct{} // closed when exit is set
 	exit  *drivers.Exit
 
-	machine
+	vm
 }
 
 // startLocked starts a task.
 func (h *Host) startLocked(id string, c *berthv1.MockConfig) *task {
 	h.pid++
-	t := &task{host: h, config: c, pid: h.pid, started: time.Now(), starts: 1, ended: make(chan struct{}), machine: newMachine(c.GetStdout())}
+	t := &task{host: h, config: c, pid: h.pid, started: time.Now(), starts: 1, ended: make(chan struct{}), vm: newVM(c.GetStdout())}
 	h.tasks[id] = t
 	if d := c.GetRunFor().AsDuration(); d > 0 {
 		exit := drivers.Exit{Code: int(c.GetExitCode()), Signal: int(c.GetExitSignal()), OOMKilled: c.GetOom()}
@@ -128,7 +126,7 @@ func (h *Host) startLocked(id string, c *berthv1.MockConfig) *task {
 	return t
 }
 
-// endAfter lets the task end so in d.
+// endAfter makes the task exit after d.
 func (t *task) endAfter(d time.Duration, exit drivers.Exit) {
 	t.timer = time.AfterFunc(d, func() {
 		t.host.mu.Lock()
@@ -137,7 +135,7 @@ func (t *task) endAfter(d time.Duration, exit drivers.Exit) {
 	})
 }
 
-// endLocked ends the task; false: it had ended.
+// endLocked terminates the task. It returns false if the task had already exited.
 func (t *task) endLocked(exit drivers.Exit) bool {
 	if t.exit != nil {
 		return false
@@ -151,7 +149,7 @@ func (t *task) endLocked(exit drivers.Exit) bool {
 	return true
 }
 
-// signalLocked does what a process would do on a signal.
+// signalLocked simulates a process's reaction to a signal.
 func (t *task) signalLocked(sig syscall.Signal) {
 	if t.exit != nil {
 		return

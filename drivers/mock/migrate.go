@@ -10,53 +10,53 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// copyTime is how long each half of a move takes, in which the task runs.
+// copyTime is the duration of each of a migration's two copy phases.
 const copyTime = time.Second
 
-// Network is what tasks move between hosts by.
+// Network connects hosts for migration.
 type Network struct {
 	mu sync.Mutex
-	// places wait for tasks, by the offer that leads there.
-	places map[string]*place
-	offers int
+	// destinations holds the pending incoming migrations by offer.
+	destinations map[string]*destination
+	offers       int
 }
 
-// place is where a task is to come to.
-type place struct {
-	host *Host
-	id   string
-	came *task // nil: not yet
+// destination is a pending incoming migration.
+type destination struct {
+	host     *Host
+	id       string
+	received *task // nil until the task has been sent
 }
 
-// NewHost makes a host of the network on which nothing runs.
+// NewHost returns an empty host on the network.
 func (n *Network) NewHost() *Host {
 	return &Host{network: n, pid: 1000, tasks: map[string]*task{}, prepared: map[string]bool{}}
 }
 
-// close forgets the places of a task.
+// close removes a task's destinations.
 func (n *Network) close(h *Host, id string) {
 	if n == nil {
 		return
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for offer, p := range n.places {
+	for offer, p := range n.destinations {
 		if p.host == h && p.id == id {
-			delete(n.places, offer)
+			delete(n.destinations, offer)
 		}
 	}
 }
 
-// arrived gives what has come of a task; nil: nothing has.
+// arrived returns the received state of a task, or nil.
 func (n *Network) arrived(h *Host, id string) *task {
 	if n == nil {
 		return nil
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for _, p := range n.places {
+	for _, p := range n.destinations {
 		if p.host == h && p.id == id {
-			return p.came
+			return p.received
 		}
 	}
 	return nil
@@ -81,15 +81,15 @@ func (d *Driver) Receive(ctx context.Context, t *drivers.Task, _ *drivers.Receiv
 	defer n.mu.Unlock()
 	n.offers++
 	offer := fmt.Sprintf("place %d", n.offers)
-	if n.places == nil {
-		n.places = map[string]*place{}
+	if n.destinations == nil {
+		n.destinations = map[string]*destination{}
 	}
-	n.places[offer] = &place{host: d.host, id: t.ID}
+	n.destinations[offer] = &destination{host: d.host, id: t.ID}
 	return []byte(offer), nil
 }
 
 // Send implements drivers.Migrator.
-func (d *Driver) Send(ctx context.Context, id string, offer []byte, told func(drivers.MoveProgress)) error {
+func (d *Driver) Send(ctx context.Context, id string, offer []byte, notify func(drivers.MoveProgress)) error {
 	d.count("Send")
 	t, err := d.running(id)
 	if err != nil {
@@ -98,7 +98,7 @@ func (d *Driver) Send(ctx context.Context, id string, offer []byte, told func(dr
 	now := drivers.MoveProgress{TotalBytes: 2 << 20}
 	for _, phase := range []string{"disks", "memory"} {
 		now.Phase = phase
-		told(now)
+		notify(now)
 		if err := sleep(ctx, copyTime); err != nil {
 			return err
 		}
@@ -107,22 +107,22 @@ func (d *Driver) Send(ctx context.Context, id string, offer []byte, told func(dr
 	n := d.host.network
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	p := n.places[string(offer)]
+	p := n.destinations[string(offer)]
 	if p == nil {
-		return problem.New(problem.Unavailable, "offer", "nobody waits for the task there")
+		return problem.New(problem.Unavailable, "offer", "no destination is waiting for the task")
 	}
 	d.host.mu.Lock()
 	defer d.host.mu.Unlock()
 	if t.exit != nil {
-		return problem.New(problem.NotFound, "task", "task %q has ended", id)
+		return problem.New(problem.NotFound, "task", "task %q has exited", id)
 	}
-	t.still, p.came = true, t
+	t.sent, p.received = true, t
 	now.Phase, now.StillSince = "switching", time.Now()
-	told(now)
+	notify(now)
 	return nil
 }
 
-// arriveLocked has a task go on that has come from another host.
+// arriveLocked resumes a migrated task.
 func (h *Host) arriveLocked(id string, from *task) {
 	t := h.startLocked(id, from.config)
 	t.started = from.started

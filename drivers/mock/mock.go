@@ -1,11 +1,9 @@
-// Package mock is a driver whose tasks are timers in memory: for tests of everything
-// above the drivers, and for trying a cluster without running anything. It keeps the
-// contract of package drivers as a real driver does; a task outlives the driver through
-// the Host that both were made over.
+// Package mock is a driver whose tasks are in-memory timers. It serves to test the layers above
+// the drivers, and to try a cluster without running workloads. It conforms to package drivers like
+// a real driver; tasks outlive a Driver in their Host.
 //
-// It uses package time alone, so it works in testing/synctest bubbles: an hour's task
-// ends after no real time. Its tasks are machines too, as far as the powers of machines go:
-// a console that echoes, a display of one colour, snapshots of nothing.
+// It depends only on package time, so it works in testing/synctest bubbles. It also has the VM
+// capabilities, with an echoing console, a single-colour display and empty snapshots.
 package mock
 
 import (
@@ -22,7 +20,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Driver is the mock driver of one life of an agent.
+// Driver is the mock driver for one run of an agent.
 type Driver struct {
 	host *Host
 
@@ -46,12 +44,12 @@ var (
 	_ drivers.Copier        = (*Driver)(nil)
 )
 
-// New makes a driver over host.
+// New returns a driver for host.
 func New(host *Host) *Driver {
 	return &Driver{host: host, known: map[string]*task{}, calls: map[string]int{}}
 }
 
-// Calls gives how often each method was called on this instance, by name.
+// Calls returns the number of calls to each method of this instance.
 func (d *Driver) Calls() map[string]int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -153,7 +151,7 @@ func (d *Driver) Recover(_ context.Context, t *drivers.Task, _ *drivers.Handle) 
 	}
 	d.host.mu.Lock()
 	defer d.host.mu.Unlock()
-	d.host.tasks[t.ID].still = false
+	d.host.tasks[t.ID].sent = false
 	return nil
 }
 
@@ -254,7 +252,7 @@ func (d *Driver) Update(_ context.Context, t *drivers.Task) error {
 	return nil
 }
 
-// find takes the host's task up; nil: it has none of this id.
+// find tracks a task of the host and returns its handle, or nil if there is no such task.
 func (d *Driver) find(id string) *drivers.Handle {
 	d.host.mu.Lock()
 	t := d.host.tasks[id]
@@ -292,16 +290,16 @@ func decode(t *drivers.Task) (*berthv1.MockConfig, error) {
 }
 
 func notFound(id string) error {
-	return problem.New(problem.NotFound, "task", "the mock driver knows no task %q", id)
+	return problem.New(problem.NotFound, "task", "the mock driver has no task %q", id)
 }
 
-func write(t *drivers.Task, stream, words string) {
-	if words == "" || t.Dirs.Logs == "" {
+func write(t *drivers.Task, stream, text string) {
+	if text == "" || t.Dirs.Logs == "" {
 		return
 	}
 	w := logs.Open(t.Dirs.Logs, t.Name, stream, t.Logs.MaxFiles, t.Logs.MaxFileBytes)
 	defer w.Close()
-	_, _ = w.Write([]byte(words))
+	_, _ = w.Write([]byte(text))
 }
 
 func sleep(ctx context.Context, d time.Duration) error {

@@ -27,7 +27,7 @@ func task(t *testing.T, id string, config map[string]any) *drivers.Task {
 	return &drivers.Task{ID: id, Name: filepath.Base(id), Config: block}
 }
 
-// A day's task in virtual time, with the agent dying in the middle.
+// A task runs for a day of virtual time, with an agent crash halfway.
 func TestVirtualTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := mock.NewHost()

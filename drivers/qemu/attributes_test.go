@@ -7,7 +7,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu/machine"
 )
 
-// The names are those that berthv1's Task.ImpliedConstraints asks for.
+// The names must match those in berthv1.Task.ImpliedConstraints.
 func TestAttributes(t *testing.T) {
 	got := attributesOf(&machine.Host{
 		Arch: "amd64", KVMReason: "none", TPM: true,

@@ -15,8 +15,8 @@ import (
 	"github.com/berthd/berth/drivers/qemu/qmp"
 )
 
-// BenchmarkStart measures what the driver adds to plain QEMU between the wish for a
-// machine and its running CPUs: "added-ms" is the difference, in the same minute.
+// BenchmarkStart measures the driver's overhead in starting a VM. "added-ms" is the difference
+// from plain QEMU in the same run.
 func BenchmarkStart(b *testing.B) {
 	f := setUp(b)
 	task := f.task(qemutest.Machine(f.g))
@@ -45,7 +45,7 @@ func BenchmarkStart(b *testing.B) {
 	b.ReportMetric(float64((ours-plain).Microseconds())/1e3/n, "added-ms")
 }
 
-// plainStart starts the same QEMU by hand, up to running CPUs.
+// plainStart starts the same QEMU directly, and waits until its vCPUs run.
 func plainStart(b *testing.B, args []string) time.Duration {
 	b.Helper()
 	dir := b.TempDir()
@@ -71,7 +71,7 @@ func plainStart(b *testing.B, args []string) time.Duration {
 	}
 }
 
-// BenchmarkKeep measures the memory that a running machine takes of the agent, in bytes.
+// BenchmarkKeep measures the agent's memory per running VM, in bytes.
 func BenchmarkKeep(b *testing.B) {
 	f := setUp(b)
 	const machines = 4
@@ -84,7 +84,7 @@ func BenchmarkKeep(b *testing.B) {
 	}
 }
 
-// heap is what the heap and the stacks take after a collection, in bytes.
+// heap returns the heap and stack usage after a garbage collection, in bytes.
 func heap() int64 {
 	runtime.GC()
 	var m runtime.MemStats

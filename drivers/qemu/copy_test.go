@@ -34,10 +34,10 @@ func (f *fixture) copy(t *drivers.Task, among string, req drivers.CopyRequest) *
 	return made
 }
 
-// boots reads how often a guest has booted from a disk's copy.
+// boots reads the guest's boot counter from a disk copy.
 func (f *fixture) boots(path string) string { return f.read(path, "/boots") }
 
-// read reads a file of the file system in a disk's copy; only files are looked at.
+// read reads a file from the file system in a disk copy.
 func (f *fixture) read(path, file string) string {
 	f.Helper()
 	raw := filepath.Join(f.TempDir(), "raw")
@@ -58,8 +58,8 @@ func (f *fixture) sound(path string) {
 	}
 }
 
-// Copies build on each other over the agent's death and a restart of the machine; a chain is
-// not gone on with when QEMU was killed or the disks went back.
+// Incremental copies continue across an agent crash and a VM restart. The chain restarts after
+// QEMU is killed or the disks are reverted.
 func TestCopiesOfDisks(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
@@ -72,7 +72,7 @@ func TestCopiesOfDisks(t *testing.T) {
 	}
 	f.act(task, drivers.ActionReset)
 	f.shows(task, "boot 2 of /dev/vda")
-	f.again()
+	f.restartAgent()
 	if err := f.d.Recover(f.ctx(), task, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -108,7 +108,7 @@ func TestCopiesOfDisks(t *testing.T) {
 	}
 }
 
-// A copy takes no more memory than is reserved for a machine's disks: the kernel would kill it.
+// A copy stays within the memory reserved for the VM's disks, or the VM would be OOM-killed.
 func TestCopyTakesLittleMemory(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
@@ -117,7 +117,7 @@ func TestCopyTakesLittleMemory(t *testing.T) {
 	}))
 	proc := filepath.Join("/proc", strconv.Itoa(f.start(task).PID))
 	f.shows(task, "60+0 records out")
-	if err := os.WriteFile(filepath.Join(proc, "clear_refs"), []byte("5"), 0); err != nil { // the peak begins anew
+	if err := os.WriteFile(filepath.Join(proc, "clear_refs"), []byte("5"), 0); err != nil { // reset the peak
 		t.Skipf("this kernel does not forget a process's peak: %v", err)
 	}
 	peak := func() (kib int) {
@@ -138,12 +138,12 @@ func TestCopyTakesLittleMemory(t *testing.T) {
 	}
 }
 
-// A guest that powers off leaves what is known of its disk to the machine's next start.
+// Dirty bitmaps survive a guest's clean shutdown.
 func TestCopySinceShutdown(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
 	task, among := f.counts(), t.TempDir()
-	timeouts := []time.Duration{patience, 0, 0} // in order, then killed
+	timeouts := []time.Duration{patience, 0, 0} // a clean shutdown, then kills
 	for i, since := range []string{"", "0", "1"} {
 		f.start(task)
 		f.until("another boot", func() bool { return strings.Count(output(task), "of /dev/vda") > i })
@@ -161,8 +161,8 @@ func TestCopySinceShutdown(t *testing.T) {
 	}
 }
 
-// An agent that dies while it copies leaves nothing in QEMU, and the next copy is made.
-func TestCopyIsTakenBack(t *testing.T) {
+// A copy interrupted by an agent crash is cleaned up, and the next copy succeeds.
+func TestInterruptedCopy(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
 	task, among := f.counts(), t.TempDir()
@@ -170,7 +170,7 @@ func TestCopyIsTakenBack(t *testing.T) {
 	f.shows(task, "boot 1")
 	f.copy(task, among, drivers.CopyRequest{Mark: "1"})
 	left := f.leave(task, filepath.Join(among, "left.qcow2"))
-	f.again()
+	f.restartAgent()
 	if err := f.d.Recover(f.ctx(), task, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -214,14 +214,14 @@ func TestCopyFormats(t *testing.T) {
 	}
 }
 
-// leave begins a copy as an agent does that dies then. What it gives says whether any of it
-// is still in QEMU.
+// leave starts a copy and abandons it, as a crashing agent would. The returned function reports
+// whether QEMU still has any of it.
 func (f *fixture) leave(t *drivers.Task, path string) (left func() bool) {
 	f.Helper()
 	if out, err := exec.Command("qemu-img", "create", "-q", "-f", "qcow2", path, "16M").CombinedOutput(); err != nil {
 		f.Fatalf("qemu-img: %v %s", err, out)
 	}
-	f.d.Close() // QEMU's monitor takes one at a time
+	f.d.Close() // the monitor serves one client at a time
 	mon, err := qmp.Dial(f.ctx(), t.Dirs.State, machine.QMPSocket)
 	if err != nil {
 		f.Fatal(err)
@@ -239,7 +239,7 @@ func (f *fixture) leave(t *drivers.Task, path string) (left func() bool) {
 		"job-id": "berth-copy.2.0", "device": "disk-data", "target": "berth-copy.0", "sync": "full", "auto-dismiss": false, "speed": 1 << 16,
 	})
 	return func() bool {
-		out, err := exec.Command("qemu-img", "info", path).CombinedOutput() // refused as long as QEMU has it
+		out, err := exec.Command("qemu-img", "info", path).CombinedOutput() // fails while QEMU has the file open
 		f.Logf("%v %s", err, out)
 		return err != nil
 	}

@@ -20,18 +20,18 @@ import (
 	"github.com/berthd/berth/internal/suite"
 )
 
-// agentLife is what a process is told that lives as an agent until it is killed.
+// agentLife is the input of a child process that acts as an agent until it is killed.
 type agentLife struct {
 	Parent, Images, Guest string
 	Task                  *drivers.Task
 	Then                  []drivers.Action
-	// Copies is a directory to which it copies the disks over and over; "": it does not.
+	// Copies, if set, is a directory to which the agent copies the disks repeatedly.
 	Copies string
 }
 
 const lifeVariable = "BERTH_TEST_AGENT"
 
-// live starts the task, and does to it what it is told.
+// live starts the task and performs the requested operations.
 func live(words string) error {
 	var l agentLife
 	if err := json.Unmarshal([]byte(words), &l); err != nil {
@@ -62,7 +62,7 @@ func live(words string) error {
 	return nil
 }
 
-// die has an agent of its own process do so much, and kills it after a while.
+// die runs an agent in a child process and kills it after a delay.
 func (f *fixture) die(t *drivers.Task, after time.Duration, then ...drivers.Action) {
 	f.Helper()
 	f.dieAs(agentLife{Task: t, Then: then}, after)
@@ -90,8 +90,8 @@ func (f *fixture) dieAs(l agentLife, after time.Duration) {
 	_ = cmd.Wait()
 }
 
-// An agent that is killed at any moment of a start leaves one machine or none, and the
-// next one finds or makes it.
+// Killing the agent at any point in Start leaves at most one VM, which the next agent finds or
+// creates.
 func TestKilledWhileStarting(t *testing.T) {
 	f := setUp(t)
 	for _, after := range []int{20, 60, 100, 140, 180, 220, 260, 300, 400, 600, 1000} {
@@ -100,7 +100,7 @@ func TestKilledWhileStarting(t *testing.T) {
 		if n := machines(task); n > 1 {
 			t.Errorf("after %d ms: %d machines after the agent's death", after, n)
 		}
-		f.again()
+		f.restartAgent()
 		h, err := f.d.Start(f.ctx(), task)
 		if err != nil {
 			t.Fatalf("after %d ms: Start: %v", after, err)
@@ -115,8 +115,8 @@ func TestKilledWhileStarting(t *testing.T) {
 	}
 }
 
-// An agent that is killed at any moment of a suspension or of what follows leaves a
-// machine that runs, or one that is suspended and goes on.
+// Killing the agent at any point in a suspend or resume leaves a VM that is running or can be
+// resumed.
 func TestKilledWhileSuspending(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
@@ -124,7 +124,7 @@ func TestKilledWhileSuspending(t *testing.T) {
 	for _, after := range []int{300, 350, 400, 450, 500, 550, 600, 700, 900, 1500} {
 		task := f.task(qemutest.Machine(f.g))
 		f.die(task, time.Duration(after)*time.Millisecond, drivers.ActionSuspend, drivers.ActionResume, drivers.ActionSuspend)
-		f.again()
+		f.restartAgent()
 		h, err := f.d.Start(f.ctx(), task)
 		if err != nil {
 			t.Fatalf("after %d ms: Start: %v", after, err)
@@ -151,8 +151,8 @@ func TestKilledWhileSuspending(t *testing.T) {
 	t.Log(seen)
 }
 
-// An agent that is killed at any moment of a copy leaves nothing of it in QEMU, and the next
-// copy builds on the last whole one.
+// Killing the agent at any point in a copy leaves nothing in QEMU, and the next copy is based on
+// the last complete one.
 func TestKilledWhileCopying(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
@@ -165,7 +165,7 @@ func TestKilledWhileCopying(t *testing.T) {
 		copies := t.TempDir()
 		f.dieAs(agentLife{Task: task, Copies: copies}, time.Duration(after)*time.Millisecond)
 		begun, _ := os.ReadDir(copies)
-		f.again()
+		f.restartAgent()
 		if err := f.d.Recover(f.ctx(), task, h); err != nil {
 			t.Fatal(err)
 		}
@@ -178,7 +178,7 @@ func TestKilledWhileCopying(t *testing.T) {
 	}
 }
 
-// copying lists what QEMU has of copies: jobs, open files, nodes.
+// copying lists QEMU's copy jobs, open files and nodes.
 func (f *fixture) copying(t *drivers.Task) (left []string) {
 	f.Helper()
 	mon, err := qmp.Dial(f.ctx(), t.Dirs.State, machine.SpareQMPSocket)

@@ -11,7 +11,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// The groups of what is plugged in later are for QEMU's user to open.
+// QEMU's user must be able to open the IOMMU groups of hotplugged devices.
 func TestOwnGroups(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root gives files away")
@@ -27,7 +27,7 @@ func TestOwnGroups(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	file := filepath.Join(dev, "7") // nobody has anything of group 8
+	file := filepath.Join(dev, "7") // group 8 has no device file
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -51,8 +51,8 @@ func TestOwnGroups(t *testing.T) {
 	}
 }
 
-// What QEMU cannot write down is refused by name, before the guest stands still.
-func TestMemoryMayLeave(t *testing.T) {
+// Devices whose state QEMU cannot save are rejected by name before the VM is paused.
+func TestStateSavable(t *testing.T) {
 	disks := []*berthv1.QemuDisk{{Name: "a", Bus: "virtio"}, {Name: "b", Bus: "scsi"}}
 	for field, r := range map[string]*record{
 		"":                   {Machine: &machine.Machine{}, Config: &berthv1.QemuConfig{Disks: disks}},

@@ -16,11 +16,11 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// writes has a guest count in a file, which Linux writes to the disk when it comes to it.
+// writes makes a guest count in a file without flushing it.
 const writes = "i=0; while sleep 0.1; do i=$((i + 1)); echo $i >/mnt/i; echo wrote $i; done &"
 
-// goesOn waits until the guest writes again.
-func (f *fixture) goesOn(t *drivers.Task, after string) {
+// awaitWrites waits until the guest writes again.
+func (f *fixture) awaitWrites(t *drivers.Task, after string) {
 	f.Helper()
 	f.until("the guest to go on "+after, func() bool {
 		_, err := os.Stat(filepath.Join(t.Dirs.State, "frozen"))
@@ -30,8 +30,8 @@ func (f *fixture) goesOn(t *drivers.Task, after string) {
 	f.until("the guest to write "+after, func() bool { return strings.Count(output(t), "wrote") > before+1 })
 }
 
-// A consistent copy has what the guest had only in memory, and nothing leaves its file systems
-// frozen: no copy that is given up, and no agent that dies.
+// A consistent copy includes unflushed data. Neither a cancelled copy nor an agent crash leaves
+// the file systems frozen.
 func TestConsistentCopy(t *testing.T) {
 	f := setUp(t)
 	f.g = f.g.WithAgent(t)
@@ -46,7 +46,7 @@ func TestConsistentCopy(t *testing.T) {
 	if f.read(filepath.Join(among, "1", "data.qcow2"), "/i") == "" {
 		t.Error("the copy lacks what was written last")
 	}
-	f.goesOn(task, "after a copy")
+	f.awaitWrites(task, "after a copy")
 
 	hesitate := &drivers.ExecRequest{Command: []string{"sh", "-c", "echo 4 >/slow"}}
 	f.act(task, drivers.ActionFreeze)
@@ -62,7 +62,7 @@ func TestConsistentCopy(t *testing.T) {
 	if _, err := f.d.Copy(ctx, task.ID, &drivers.CopyRequest{Dir: t.TempDir(), Consistent: true}, nil); err == nil {
 		t.Error("the guest was to hesitate")
 	}
-	f.goesOn(task, "after a copy that was given up")
+	f.awaitWrites(task, "after a copy that was given up")
 
 	f.d.Close()
 	a, err := qga.Dial(f.ctx(), task.Dirs.State, machine.AgentSocket)
@@ -76,9 +76,9 @@ func TestConsistentCopy(t *testing.T) {
 		t.Fatalf("%d file systems were frozen: %v", n, err)
 	}
 	a.Close()
-	f.again()
+	f.restartAgent()
 	if err := f.d.Recover(f.ctx(), task, h); err != nil {
 		t.Fatal(err)
 	}
-	f.goesOn(task, "after an agent's death")
+	f.awaitWrites(task, "after an agent's death")
 }

@@ -20,8 +20,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// A tap on a bridge, with several queues and a bound of its rate, comes and goes with the
-// machine, also with one that is suspended.
+// A rate-limited multi-queue tap is created and removed with its VM, also across a suspend.
 func TestBridge(t *testing.T) {
 	f := setUp(t)
 	bridge := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "berthtest0"}}
@@ -60,7 +59,7 @@ func TestBridge(t *testing.T) {
 			t.Errorf("%d taps after %s, want %d", n, step.action, step.want)
 		}
 	}
-	f.again()
+	f.restartAgent()
 	if err := f.d.Remove(f.ctx(), task, h); err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +86,7 @@ func TestNoHugepages(t *testing.T) {
 	t.Log(err)
 }
 
-// QEMU gives up what it does not need once it has opened everything.
+// QEMU drops its privileges after opening its files.
 func TestUser(t *testing.T) {
 	f := setUp(t)
 	f.d.Close()
@@ -121,14 +120,14 @@ func TestUser(t *testing.T) {
 	}
 }
 
-// subnet is of this process: others run the same tests.
+// subnet is unique to this process, because test runs may be concurrent.
 var subnet = fmt.Sprintf("10.99.%d.", os.Getpid()%250)
 
-// reaches has a guest speak to the host by the interface that it gets later.
+// reaches makes a guest ping the host through a hotplugged interface.
 var reaches = strings.ReplaceAll("(until ip address add NET.2/24 dev eth1; do sleep 1; done; ip link set eth1 up; "+
 	"until ping -c 1 NET.1; do sleep 1; done; echo host reached) >/dev/console 2>&1 &", "NET.", subnet)
 
-// plugsAsUser has a QEMU that may open nothing by itself take disks and interfaces.
+// plugsAsUser hotplugs disks and interfaces into an unprivileged QEMU.
 func (f *fixture) plugsAsUser(t *drivers.Task) {
 	f.Helper()
 	name := fmt.Sprintf("berth%d", os.Getpid())

@@ -15,9 +15,8 @@ import (
 	"github.com/berthd/berth/drivers/qemu/qmp"
 )
 
-// BenchmarkMigrate measures how long a machine stands still as it moves: "raw-ms" between two
-// QEMUs that are told so by hand, "berth-ms" between two tasks of the driver, encrypted,
-// in the same minute.
+// BenchmarkMigrate measures migration downtime in one run: "raw-ms" for two plain QEMUs, and
+// "berth-ms" for the driver, with encryption.
 func BenchmarkMigrate(b *testing.B) {
 	f := setUp(b)
 	var ours, plain time.Duration
@@ -48,7 +47,7 @@ func BenchmarkMigrate(b *testing.B) {
 	b.ReportMetric(float64(ours.Microseconds())/1e3/float64(b.N), "berth-ms")
 }
 
-// plainMove moves the same machine by hand, and gives how long it stood still.
+// plainMove migrates the same VM without the driver, and returns the downtime.
 func (f *fixture) plainMove(args []string) time.Duration {
 	f.Helper()
 	from, output := f.plain(args)
@@ -90,7 +89,7 @@ func (f *fixture) plainMove(args []string) time.Duration {
 	return down + time.Since(done)
 }
 
-// plain starts a QEMU by hand, whose CPUs stand still, and gives the file of its console.
+// plain starts a paused QEMU without the driver, and returns its console log file.
 func (f *fixture) plain(args []string) (*qmp.Monitor, string) {
 	f.Helper()
 	dir := f.TempDir()

@@ -21,7 +21,7 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// offerTo has another host make ready for a machine.
+// offerTo prepares another host to receive a VM.
 func (f *fixture) offerTo(there *fixture, from, to *drivers.Task) []byte {
 	f.Helper()
 	about, err := f.d.Describe(f.ctx(), from.ID)
@@ -37,7 +37,7 @@ func (f *fixture) offerTo(there *fixture, from, to *drivers.Task) []byte {
 
 var tick = regexp.MustCompile(`tick (\d+)\r`)
 
-// gapless says what is wrong with the ticks of a guest on several hosts, one after the other.
+// gapless describes any gap in the ticks that a guest printed on successive hosts.
 func gapless(outputs ...string) error {
 	next := 1
 	for _, m := range tick.FindAllStringSubmatch(strings.Join(outputs, ""), -1) {
@@ -49,9 +49,8 @@ func gapless(outputs ...string) error {
 	return nil
 }
 
-// A machine with disks moves between two hosts: it goes on where it was, first on the old
-// one after moves that came to nothing, then on the new one, where it is the same machine
-// when it is booted again. It has got and lost devices, a vCPU and memory since it was started.
+// A VM with disks and hotplugged devices, vCPUs and memory keeps running on the source after
+// aborted migrations. It then migrates, and keeps its identity when it reboots on the destination.
 func TestMigrate(t *testing.T) {
 	suite.Full(t)
 	f, there := setUp(t), another(t)
@@ -71,21 +70,21 @@ func TestMigrate(t *testing.T) {
 	to := there.task(config)
 	to.Resources, to.Grant = from.Resources, from.Grant
 
-	// The other host's agent dies, and begins anew; this one's dies when all is there.
+	// The destination's agent crashes and starts over. The source's agent crashes after Send.
 	f.offerTo(there, from, to)
-	there.again()
+	there.restartAgent()
 	offer := f.offerTo(there, from, to)
 	if err := f.d.Send(f.ctx(), from.ID, offer, func(drivers.MoveProgress) {}); err != nil {
 		t.Fatalf("Send: %v", err)
 	}
-	f.again()
+	f.restartAgent()
 	if err := f.d.Recover(f.ctx(), from, nil); err != nil {
 		t.Fatal(err)
 	}
 	n := strings.Count(output(from), "tick")
 	f.until("more ticks here", func() bool { return strings.Count(output(from), "tick") > n+1 })
 
-	// A move that is called off.
+	// A cancelled migration.
 	ctx, cancel := context.WithCancel(f.ctx())
 	err = f.d.Send(ctx, from.ID, f.offerTo(there, from, to), func(p drivers.MoveProgress) {
 		if p.Phase == "memory" {
@@ -103,7 +102,7 @@ func TestMigrate(t *testing.T) {
 	if last.Phase != "switching" || last.SentBytes < 32<<20 || last.StillSince.IsZero() {
 		t.Errorf("at the end of the copy: %+v", last)
 	}
-	there.again() // it is there, whoever asks
+	there.restartAgent() // the VM survives an agent restart
 	if _, err := there.d.Start(f.ctx(), to); err != nil {
 		t.Fatalf("Start: %v", err)
 	}
@@ -121,9 +120,9 @@ func TestMigrate(t *testing.T) {
 	there.shows(to, "boot 2 of /dev/vda")
 }
 
-// A machine that writes faster than it can be copied goes on over there, and the rest of its memory
-// follows. It goes on here if its agent dies before it is written down that it has moved. Where the
-// rest is lost, the machine is booted from its disks.
+// A VM that dirties memory faster than it is copied migrates by post-copy. It resumes on the
+// source if the agent crashes before the migration is committed. If the remaining memory is lost,
+// it is booted from its disks.
 func TestPostCopy(t *testing.T) {
 	suite.Full(t)
 	if testing.Short() {
@@ -132,13 +131,13 @@ func TestPostCopy(t *testing.T) {
 	for _, rest := range []string{"stays", "follows", "is lost"} {
 		t.Run(rest, func(t *testing.T) {
 			f, there := setUp(t), another(t)
-			// Each page costs the guest little to write, so that it outruns the copy on a busy host too.
+			// Dirty pages cheaply, so that the guest outruns the copy even on a busy host.
 			config := qemutest.With(qemutest.Machine(f.g, "boots /dev/vda", "head -c 8000000 /dev/zero | tr '\\0' x >/dev/shm/x",
 				"while :; do dd if=/dev/shm/x of=/dev/shm/y bs=4k conv=notrunc 2>/dev/null; done & tick"), drivertest.Config{
 				"migration": block{"bandwidth": 8, "max_downtime": "1ms", "post_copy": "2m"}, "disk": block{"name": "data", "size": 16},
 			})
-			// QEMU before 9.0 loses writes of emulated guests that are copied, unless these change
-			// their page tables all the time.
+			// QEMU before 9.0 loses writes of migrating emulated guests unless they keep changing
+			// their page tables.
 			config["cmdline"] = fmt.Sprint("pti=on ", config["cmdline"])
 			from, to := f.task(config), there.task(config)
 			h := f.start(from)
@@ -156,7 +155,7 @@ func TestPostCopy(t *testing.T) {
 			}
 			switch rest {
 			case "stays":
-				f.again()
+				f.restartAgent()
 				if err := f.d.Recover(f.ctx(), from, nil); err != nil {
 					t.Fatal(err)
 				}
@@ -165,12 +164,12 @@ func TestPostCopy(t *testing.T) {
 				if _, err := there.d.Start(f.ctx(), to); err != nil {
 					t.Fatalf("Start: %v", err)
 				}
-				f.again() // whoever comes then lets QEMU send the rest
+				f.restartAgent() // the next agent lets QEMU send the rest
 				if err := f.d.Remove(f.ctx(), from, nil); err != nil {
 					t.Fatal(err)
 				}
 				ticks(there, to)
-				there.act(to, drivers.ActionSuspend) // nothing of the move is in the way
+				there.act(to, drivers.ActionSuspend) // no migration settings remain
 			case "is lost":
 				if err := syscall.Kill(h.PID, syscall.SIGKILL); err != nil {
 					t.Fatal(err)
@@ -207,14 +206,14 @@ func TestMigrateRefusals(t *testing.T) {
 	if _, err := f.d.Receive(f.ctx(), other, &drivers.ReceiveRequest{Description: about, Address: "127.0.0.1"}); !problem.Is(err, problem.Conflict) {
 		t.Errorf("another machine: %v", err)
 	}
-	// Nobody listens there.
+	// Nothing listens on these ports.
 	offer := []byte(`{"host":"127.0.0.1","memory":"1","disks":"1","key":"00112233"}`)
 	if err := f.d.Send(f.ctx(), task.ID, offer, func(drivers.MoveProgress) {}); !problem.Is(err, problem.Unavailable) {
 		t.Errorf("to nobody: %v", err)
 	}
 }
 
-// A machine that is paused is so on the other host too, with its firmware's variables and its TPM.
+// A paused VM stays paused on the destination, and keeps its UEFI variables and TPM.
 func TestMigratePaused(t *testing.T) {
 	suite.Full(t)
 	f, there := setUp(t), another(t)
@@ -225,7 +224,7 @@ func TestMigratePaused(t *testing.T) {
 	config := qemutest.With(qemutest.Machine(f.g, "tick"), more)
 	from, to := f.task(config), there.task(config)
 	for _, t := range []*drivers.Task{from, to} {
-		t.Resources.MemoryMib, t.Grant.Cells[0].MemoryMib = 256, 512 // UEFI starts no kernel with less
+		t.Resources.MemoryMib, t.Grant.Cells[0].MemoryMib = 256, 512 // UEFI needs this much to boot a kernel
 	}
 	f.start(from)
 	f.shows(from, "tick 2")

@@ -18,11 +18,10 @@ import (
 	"github.com/berthd/berth/internal/suite"
 )
 
-// parent is where these tests' cgroups live, apart from those of an agent on the machine
-// and of the same tests of somebody else.
+// parent is the tests' parent cgroup, distinct from that of an agent or of a concurrent test run.
 var parent = fmt.Sprintf("berth-test-%d.slice", os.Getpid())
 
-// TestMain is also the agents that these tests kill: the test binary executed again.
+// TestMain also runs the agents that these tests kill, by re-executing the test binary.
 func TestMain(m *testing.M) {
 	if words := os.Getenv(lifeVariable); words != "" {
 		if err := live(words); err != nil {
@@ -40,8 +39,8 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// lives makes the drivers of a test's agents, one after the other: the kernel closes the
-// connections of one that has died.
+// lives creates the successive drivers of a test. It closes the previous one, as the kernel closes
+// a dead agent's connections.
 type lives struct {
 	make func(testing.TB) *qemu.Driver
 
@@ -69,7 +68,7 @@ func (l *lives) next(t *testing.T) drivers.Driver {
 }
 
 // quickCases are the conformance cases that also run in make test.
-var quickCases = regexp.MustCompile(`/(info_and_probe|invalid_config|failed_start|start_again_after_remove|ended_while_away|after_every_step)`)
+var quickCases = regexp.MustCompile(`/(info_and_probe|invalid_config|failed_start|start_again_after_remove|task_exits_while|after_every_step)`)
 
 func TestConformance(t *testing.T) {
 	g := qemutest.Need(t)
@@ -78,7 +77,7 @@ func TestConformance(t *testing.T) {
 	}
 	images := t.TempDir()
 	l := &lives{last: map[string]*qemu.Driver{}, make: func(t testing.TB) *qemu.Driver {
-		// A store of images has one owner.
+		// An image store has a single owner.
 		cfg := qemutest.Config(g, parent, filepath.Join(images, strings.ReplaceAll(t.Name(), "/", "-")))
 		cfg.Log = slog.New(slog.NewTextHandler(t.Output(), nil))
 		return qemu.New(cfg)

@@ -170,7 +170,7 @@ func TestShutDownGuests(t *testing.T) {
 	if err := f.d.Control(f.ctx(), paused.ID, drivers.ActionPause); err != nil {
 		t.Fatal(err)
 	}
-	f.again()
+	f.restartAgent()
 	if n, err := qemu.ShutDownGuests(f.ctx(), []string{running.Dirs.State, paused.Dirs.State, t.TempDir()}, patience); n != 2 || err != nil {
 		t.Errorf("ShutDownGuests = %d, %v", n, err)
 	}

@@ -15,7 +15,8 @@ import (
 	"github.com/berthd/berth/internal/suite"
 )
 
-// sharedStorage makes storage that several hosts have. A busy machine may hold up a guard for seconds.
+// sharedStorage creates shared storage. Its term allows for a busy host delaying a guard by
+// seconds.
 func sharedStorage(t *testing.T) string {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, storage.MarkFile), []byte(`{"name": "fast", "lease": "9s"}`), 0o600); err != nil {
@@ -24,7 +25,7 @@ func sharedStorage(t *testing.T) string {
 	return dir
 }
 
-// on makes a task whose disks lie on storage, as the instance that every such task is.
+// on returns a task with disks on the storage. All such tasks are the same instance.
 func (f *fixture) on(dir, node string, config drivertest.Config) *drivers.Task {
 	t := f.task(qemutest.With(config, drivertest.Config{"storage": "fast"}))
 	t.Dirs.Storage, t.Dirs.Place = map[string]string{"fast": dir}, storage.Place("default", "db", "db", 0, "vm")
@@ -32,8 +33,8 @@ func (f *fixture) on(dir, node string, config drivertest.Config) *drivers.Task {
 	return t
 }
 
-// A host is lost with its machine: another one has its disk when the lease has run out. While
-// only the agent is away, it has not.
+// Another host gets a lost host's disk once the lease has expired, but not while only the agent is
+// down.
 func TestSharedHostLost(t *testing.T) {
 	f, there := setUp(t), another(t)
 	dir := sharedStorage(t)
@@ -41,17 +42,17 @@ func TestSharedHostLost(t *testing.T) {
 	lost, next := f.on(dir, "n1", config), there.on(dir, "n2", config)
 	h := f.start(lost)
 	f.shows(lost, "tick 2")
-	f.again() // its agent is away, and the machine goes on
+	f.restartAgent() // the agent is down, and the VM keeps running
 	ctx, cancel := contextFor(12e9)
 	defer cancel()
 	said := ""
 	if err := there.d.Prepare(ctx, next, func(words string) { said = words }); err == nil {
 		t.Fatal("the disk of a machine that runs was had by another")
 	}
-	if !strings.Contains(said, "waits for the lease of node n1") || !strings.Contains(said, "which renews it") {
+	if !strings.Contains(said, "waiting for the lease of node n1") || !strings.Contains(said, "which is still renewing it") {
 		t.Errorf("it said %q", said)
 	}
-	// The guard, QEMU's parent, is what a host's loss ends.
+	// Simulate the host's loss by killing the guard, QEMU's parent.
 	stat, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(h.PID), "stat"))
 	if err != nil {
 		t.Fatal(err)
@@ -68,7 +69,7 @@ func TestSharedHostLost(t *testing.T) {
 	if err := there.d.Prepare(there.ctx(), next, func(w string) { words = append(words, w) }); err != nil {
 		t.Fatal(err)
 	}
-	if all := strings.Join(words, "\n"); !strings.Contains(all, "runs out in") || !strings.Contains(all, "has run out") {
+	if all := strings.Join(words, "\n"); !strings.Contains(all, "expires in") || !strings.Contains(all, "has expired") {
 		t.Errorf("it said %q", all)
 	}
 	if n := machines(lost); n != 0 {
@@ -78,7 +79,7 @@ func TestSharedHostLost(t *testing.T) {
 	there.shows(next, "boot 2 of")
 }
 
-// Only memory is copied of a machine whose disks both hosts have.
+// Migrating a VM on shared storage copies only its memory.
 func TestSharedMigrate(t *testing.T) {
 	suite.Full(t)
 	f, there := setUp(t), another(t)
@@ -89,7 +90,7 @@ func TestSharedMigrate(t *testing.T) {
 	from, to := f.on(dir, "n1", config), there.on(dir, "n2", config)
 	f.start(from)
 	f.shows(from, "tick 2")
-	// One that comes to nothing, and one that does not.
+	// An aborted migration, then a successful one.
 	if err := f.d.Send(f.ctx(), from.ID, f.offerTo(there, from, to), func(drivers.MoveProgress) {}); err != nil {
 		t.Fatal(err)
 	}
@@ -124,8 +125,8 @@ func TestSharedMigrate(t *testing.T) {
 	there.shows(to, "boot 2 of /dev/vda")
 }
 
-// While its storage is away a machine stands still and says why; then it goes on.
-func TestSharedStorageAway(t *testing.T) {
+// A VM is paused while its storage is unavailable, reports why, and then resumes.
+func TestSharedStorageOutage(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
 	dir := sharedStorage(t)

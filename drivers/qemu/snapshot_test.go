@@ -44,7 +44,7 @@ func (f *fixture) names(t *drivers.Task) string {
 	return strings.Join(names, " ")
 }
 
-// Disks go back to the instant of the snapshot, by a new start of the machine.
+// Reverting to a disk-only snapshot restarts the VM.
 func TestSnapshotOfDisks(t *testing.T) {
 	f := setUp(t)
 	task := f.counts()
@@ -59,7 +59,7 @@ func TestSnapshotOfDisks(t *testing.T) {
 	if got := f.names(task); got != "first 1" {
 		t.Errorf("there are %q", got)
 	}
-	f.again()
+	f.restartAgent()
 	if err := f.d.Recover(f.ctx(), task, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -82,7 +82,7 @@ func TestSnapshotOfDisks(t *testing.T) {
 	f.snapshot(task, drivers.SnapshotRequest{Name: "first"}) // the name is free again
 }
 
-// With its memory the machine goes on from the instant of the snapshot.
+// Reverting to a snapshot with memory resumes the VM from that point.
 func TestSnapshotOfMemory(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
@@ -101,7 +101,7 @@ func TestSnapshotOfMemory(t *testing.T) {
 	if n := strings.Count(output(task), "boot 1 of"); n != 1 {
 		t.Errorf("the guest has booted %d times", n)
 	}
-	f.copy(task, t.TempDir(), drivers.CopyRequest{Mark: "1"}) // QEMU lives on, and its disks are whole
+	f.copy(task, t.TempDir(), drivers.CopyRequest{Mark: "1"}) // QEMU survives, and its disks are intact
 }
 
 func TestSnapshotRefusals(t *testing.T) {
@@ -137,13 +137,13 @@ func (f *fixture) act(t *drivers.Task, action drivers.Action) {
 	}
 }
 
-// snapshotsOf is where a machine's snapshots are written down, recordOf what its driver knows of it.
+// snapshotsOf returns the path of a VM's snapshot index, and recordOf that of its record.
 func snapshotsOf(t *drivers.Task) string {
 	return filepath.Join(t.Dirs.Task, "machine", "snapshots.json")
 }
 func recordOf(t *drivers.Task) string { return filepath.Join(t.Dirs.State, "machine.json") }
 
-// rewrite changes what is written down in a file to what an agent leaves that dies in between.
+// rewrite edits a state file to simulate an agent crash.
 func rewrite(t testing.TB, path string, change func(written map[string]any)) {
 	t.Helper()
 	b, err := os.ReadFile(path)
@@ -163,7 +163,7 @@ func rewrite(t testing.TB, path string, change func(written map[string]any)) {
 	}
 }
 
-// inImage says whether a disk's image has a snapshot, whatever is written down of it.
+// inImage reports whether a disk's image contains a snapshot, regardless of the index.
 func inImage(t *testing.T, task *drivers.Task, name string) bool {
 	t.Helper()
 	path := filepath.Join(task.Dirs.Task, "machine", "data.qcow2")
@@ -174,15 +174,15 @@ func inImage(t *testing.T, task *drivers.Task, name string) bool {
 	return strings.Contains(string(out), "berth-"+name)
 }
 
-// A snapshot that the agent's death has interrupted is not there, and not in the images.
-func TestSnapshotIsTakenBack(t *testing.T) {
+// A snapshot interrupted by an agent crash is removed from the index and the images.
+func TestInterruptedSnapshot(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
 	task := f.counts()
 	f.start(task)
 	f.snapshot(task, drivers.SnapshotRequest{Name: "whole"})
 	f.snapshot(task, drivers.SnapshotRequest{Name: "half"})
-	f.again()
+	f.restartAgent()
 	rewrite(t, snapshotsOf(task), func(index map[string]any) {
 		delete(index["list"].([]any)[1].(map[string]any), "whole")
 	})
@@ -198,7 +198,7 @@ func TestSnapshotIsTakenBack(t *testing.T) {
 	}
 }
 
-// A machine that was to start from a snapshot does so, whoever starts it.
+// The next start completes a pending revert.
 func TestRevertIsFinished(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)

@@ -24,7 +24,7 @@ type supervisor struct {
 
 	connected  chan struct{} // closed when mon is set
 	mon        *qmp.Monitor
-	again      chan struct{} // signals that the VM should be checked again
+	checkCh    chan struct{} // signals that the VM should be checked again
 	inPostCopy bool          // waiting for post-copy memory; used only by run
 }
 
@@ -33,7 +33,7 @@ func (t *task) supervise(p *process) {
 	ctx, cancel := context.WithCancel(context.Background())
 	k := &supervisor{
 		t: t, console: newConsole(t.dir, t.spec), process: p, cancel: cancel, gone: make(chan struct{}),
-		connected: make(chan struct{}), again: make(chan struct{}, 1),
+		connected: make(chan struct{}), checkCh: make(chan struct{}, 1),
 	}
 	t.mu.Lock()
 	t.supervisor = k
@@ -62,7 +62,7 @@ func (t *task) recheck() {
 		return
 	}
 	select {
-	case k.again <- struct{}{}:
+	case k.checkCh <- struct{}{}:
 	default:
 	}
 }
@@ -166,7 +166,7 @@ func (k *supervisor) watchEvents(ctx context.Context, events <-chan qmp.Event) *
 		select {
 		case e := <-events:
 			k.handleEvent(e)
-		case <-k.again:
+		case <-k.checkCh:
 		case <-time.After(wait):
 		case <-ctx.Done():
 			return nil

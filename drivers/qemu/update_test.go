@@ -22,16 +22,16 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// tells has a guest say over and over what it has: disks by serial number and 512-byte blocks,
-// interfaces with a cable, CPUs and memory, which it takes into use.
-const tells = `while sleep 1; do
+// reportsHardware makes a guest repeatedly print its disks (serial number and 512-byte blocks),
+// connected interfaces, CPUs and memory. It also brings new CPUs and memory online.
+const reportsHardware = `while sleep 1; do
 for f in /sys/devices/system/[cm]*/*/online; do echo 1 >$f; done 2>/dev/null;
 echo now $(cd /sys/class/block; for d in vd* sd*; do [ ! -e $d ] || echo $(cat $d/serial $d/device/vpd_pg80 2>/dev/null | tr -cd a-z):$(cat $d/size); done)
 $(cd /sys/class/net; for n in eth*; do ip link set $n up; echo $n=$(cat $n/carrier); done) cpus=$(nproc) mem=$(awk '/MemTotal/ {print int($2 / 1024)}' /proc/meminfo) end; done &`
 
 type block = map[string]any
 
-// changed is the task with another config, which the driver is told of.
+// changed updates the task to a new config.
 func (f *fixture) changed(t *drivers.Task, c drivertest.Config, milli uint32, memory uint64) (*drivers.Task, error) {
 	f.Helper()
 	config, err := structpb.NewStruct(c)
@@ -46,14 +46,14 @@ func (f *fixture) changed(t *drivers.Task, c drivertest.Config, milli uint32, me
 	return &next, f.d.Update(f.ctx(), &next)
 }
 
-// A machine is changed while it runs, and its guest sees it; it is one QEMU from first to last.
-func TestChangeWhileItRuns(t *testing.T) {
+// The guest sees live updates, and QEMU is never restarted.
+func TestLiveUpdate(t *testing.T) {
 	suite.Full(t)
 	if testing.Short() {
 		t.Skip("a guest is changed for half a minute: not with -short")
 	}
 	f := setUp(t)
-	base := qemutest.With(qemutest.Machine(f.g, "seed", strings.ReplaceAll(tells, "\n", " ")), drivertest.Config{
+	base := qemutest.With(qemutest.Machine(f.g, "seed", strings.ReplaceAll(reportsHardware, "\n", " ")), drivertest.Config{
 		"cloud_init": block{"user_data": "#!/bin/sh\n# what cloud-init reads"}, "cdrom": block{"name": "cd"},
 		"cpu": block{"max": 3}, "memory": block{"max": 512}, "balloon": true,
 	})
@@ -92,7 +92,7 @@ func TestChangeWhileItRuns(t *testing.T) {
 			"disk": []any{disk("b", 32), disk("c", 8)}, "nic": []any{block{"name": "default", "link": false}, block{"name": "more"}},
 			"cdrom": block{"name": "cd", "image": "./one"},
 		}, 1000, 96, []string{"eth0=0 eth1=1"}},
-		// About 54 MiB are the guest's kernel.
+		// The guest's kernel uses about 54 MiB.
 		{"more CPUs and memory", drivertest.Config{
 			"disk": []any{disk("b", 32), disk("c", 8)}, "cdrom": block{"name": "cd", "image": "./two"},
 		}, 2500, 224, []string{"eth0=1 cpus=3 mem=17"}},
@@ -106,7 +106,7 @@ func TestChangeWhileItRuns(t *testing.T) {
 		if got, want := f.medium(task), step.config["cdrom"]; (got == "") != (want == nil) {
 			t.Errorf("%s: in the drive is %q", step.what, got)
 		}
-		f.again()
+		f.restartAgent()
 		if err := f.d.Recover(f.ctx(), next, h); err != nil {
 			t.Fatalf("%s: Recover: %v", step.what, err)
 		}
@@ -119,7 +119,7 @@ func TestChangeWhileItRuns(t *testing.T) {
 	if n := machines(task); n != 1 {
 		t.Errorf("there are %d QEMUs", n)
 	}
-	// What it has become is what goes on after it was suspended.
+	// The updated hardware survives a suspend.
 	for _, action := range []drivers.Action{drivers.ActionSuspend, drivers.ActionResume} {
 		if err := f.d.Control(f.ctx(), task.ID, action); err != nil {
 			t.Fatalf("%s: %v", action, err)
@@ -130,7 +130,7 @@ func TestChangeWhileItRuns(t *testing.T) {
 	f.keepsRunning(task, with)
 }
 
-// keepsRunning says that what cannot be made keeps a machine neither from running nor from its new limits.
+// keepsRunning checks that a failed change neither stops the VM nor blocks its new limits.
 func (f *fixture) keepsRunning(t *drivers.Task, with func(drivertest.Config) drivertest.Config) {
 	f.Helper()
 	for what, more := range map[string]drivertest.Config{
@@ -150,8 +150,8 @@ func (f *fixture) keepsRunning(t *drivers.Task, with func(drivertest.Config) dri
 	}
 }
 
-// diesPlugging has the driver find what an agent that died had just plugged in, and had not
-// written down.
+// diesPlugging checks that the driver finds a device that a crashed agent had hotplugged but not
+// recorded.
 func (f *fixture) diesPlugging(t *drivers.Task, h *drivers.Handle, id string) {
 	f.Helper()
 	f.d.Close()
@@ -167,7 +167,7 @@ func (f *fixture) diesPlugging(t *drivers.Task, h *drivers.Handle, id string) {
 			f.Fatal("no ", id)
 		}
 	})
-	f.again()
+	f.restartAgent()
 	if err := f.d.Recover(f.ctx(), t, h); err != nil {
 		f.Fatal(err)
 	}
@@ -179,7 +179,7 @@ func (f *fixture) diesPlugging(t *drivers.Task, h *drivers.Handle, id string) {
 	}
 }
 
-// medium asks QEMU what is in the drive.
+// medium queries the drive's medium.
 func (f *fixture) medium(t *drivers.Task) string {
 	f.Helper()
 	mon, err := qmp.Dial(f.ctx(), t.Dirs.State, machine.SpareQMPSocket)
@@ -203,7 +203,7 @@ func (f *fixture) medium(t *drivers.Task) string {
 	return ""
 }
 
-// sees waits until the guest says that it has all of this.
+// sees waits until the guest reports all of the given hardware.
 func (f *fixture) sees(t *drivers.Task, words ...string) {
 	f.Helper()
 	defer func() {

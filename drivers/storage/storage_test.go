@@ -18,11 +18,11 @@ func TestOpen(t *testing.T) {
 	}{
 		{`{"name": "fast"}`, lease.DefaultTerm, ""},
 		{`{"name": "fast", "lease": "20s"}`, 20 * time.Second, ""},
-		{"", 0, "not mounted, or new"},
+		{"", 0, "not mounted or not initialized"},
 		{`{"name": "slow"}`, 0, `is the storage "slow"`},
 		{`fast`, 0, "cannot be read"},
-		{`{"name": "fast", "lease": "1s"}`, 0, `the lease "1s" cannot be`},
-		{`{"name": "fast", "lease": "soon"}`, 0, `the lease "soon" cannot be`},
+		{`{"name": "fast", "lease": "1s"}`, 0, `invalid lease term "1s"`},
+		{`{"name": "fast", "lease": "soon"}`, 0, `invalid lease term "soon"`},
 	} {
 		dir := t.TempDir()
 		if c.mark != "" {
@@ -37,7 +37,7 @@ func TestOpen(t *testing.T) {
 	}
 }
 
-// No name leads out of a storage, and no two tasks have one place.
+// No name escapes the storage, and no two tasks share a directory.
 func TestPlace(t *testing.T) {
 	seen := map[string]bool{}
 	for _, parts := range [][3]string{{"db", "g", "vm"}, {"db/g.0", "vm", "x"}, {"..", "..", ".."}, {".", "g", "vm"}, {"%2E", "g", "vm"}, {"", "g", "vm"}} {

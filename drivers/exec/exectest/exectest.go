@@ -1,5 +1,5 @@
-// Package exectest has the exec driver's recipes for drivertest: they run in process and,
-// by package plugins, through the wire.
+// Package exectest holds the exec driver's drivertest recipes, which run both in process and
+// through package plugins.
 package exectest
 
 import (
@@ -14,13 +14,13 @@ import (
 	"github.com/berthd/berth/drivers/drivertest"
 )
 
-// Shell is a task that runs a script.
+// Shell returns the config of a task that runs a script.
 func Shell(script string, args ...any) drivertest.Config {
 	return drivertest.Config{"command": "/bin/sh", "args": []any{"-c", fmt.Sprintf(script, args...)}}
 }
 
-// Factory is how drivertest makes tasks of the exec driver whose cgroups live under
-// parent. New is the caller's to set.
+// Factory returns the drivertest factory for exec tasks under the given parent cgroup. The caller
+// sets New.
 func Factory(parent string) drivertest.Factory {
 	return drivertest.Factory{
 		Forever:  drivertest.Config{"command": "sleep", "args": []any{"1000"}},
@@ -66,7 +66,7 @@ func Factory(parent string) drivertest.Factory {
 	}
 }
 
-// leftovers looks for a task's cgroup, mounts and shim.
+// leftovers lists a task's remaining cgroup, mounts and shim.
 func leftovers(t *testing.T, parent string, task *drivers.Task) (left []string) {
 	host, err := cgroup.Probe(parent)
 	if err != nil {

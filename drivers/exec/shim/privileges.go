@@ -8,36 +8,35 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// takeOn changes the calling thread, and no other, to the task's user and power. What
-// it may still do afterwards is in the seccomp filter's hands: it allows all that is
-// used below the line where it is installed.
-func takeOn(p *Process) *Failure {
+// dropPrivileges switches only the calling thread to the task's user and capabilities. The seccomp
+// filter must allow every system call that follows its installation.
+func dropPrivileges(p *Process) *Failure {
 	for c := range 64 {
 		if p.Bounding&(1<<c) != 0 {
 			continue
 		}
 		if err := unix.Prctl(unix.PR_CAPBSET_DROP, uintptr(c), 0, 0, 0); errors.Is(err, unix.EINVAL) {
-			break // the kernel knows no more
+			break // past the kernel's last capability
 		} else if err != nil {
 			return failure(kindUnavailable, "", "dropping capabilities", err)
 		}
 	}
 	if p.NoNewPrivileges {
 		if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
-			return failure(kindUnavailable, "config.no_new_privileges", "setting it", err)
+			return failure(kindUnavailable, "config.no_new_privileges", "setting no_new_privs", err)
 		}
 	}
 	if f := installSeccomp(p.Seccomp); f != nil {
 		return f
 	}
 	if err := switchUser(p); err != nil {
-		return failure(kindUnavailable, "user", "becoming user "+itoa(p.UID)+", group "+itoa(p.GID), err)
+		return failure(kindUnavailable, "user", "switching to user "+itoa(p.UID)+", group "+itoa(p.GID), err)
 	}
 	return nil
 }
 
 func switchUser(p *Process) error {
-	// Capabilities survive the change of user until capset says which are meant to.
+	// Keep the capabilities across the user change; capset reduces them afterwards.
 	if err := unix.Prctl(unix.PR_SET_KEEPCAPS, 1, 0, 0, 0); err != nil {
 		return err
 	}
@@ -45,7 +44,7 @@ func switchUser(p *Process) error {
 	for i, g := range p.Groups {
 		groups[i] = uint32(g)
 	}
-	// Raw, for this thread only: the package functions of syscall change every thread.
+	// Use raw system calls: the wrappers in package syscall change every thread.
 	if _, _, no := syscall.RawSyscall(unix.SYS_SETGROUPS, uintptr(len(p.Groups)), uintptr(unsafe.Pointer(&groups[0])), 0); no != 0 {
 		return no
 	}
@@ -63,7 +62,7 @@ func switchUser(p *Process) error {
 	return setCapabilities(keep, p.Ambient)
 }
 
-// setCapabilities makes keep the permitted and effective set and raises the ambient one.
+// setCapabilities sets the permitted and effective sets to keep, and raises the ambient set.
 func setCapabilities(keep, ambient uint64) error {
 	var have [2]unix.CapUserData
 	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
@@ -71,7 +70,7 @@ func setCapabilities(keep, ambient uint64) error {
 		return err
 	}
 	for i := range have {
-		// Never ask for more than there is: an agent may itself run with less than all.
+		// The agent itself may run with a reduced set, which cannot be exceeded.
 		mask := uint32(keep>>(32*i)) & have[i].Permitted
 		have[i] = unix.CapUserData{Effective: mask, Permitted: mask, Inheritable: uint32(ambient>>(32*i)) & mask}
 	}
@@ -103,7 +102,7 @@ func installSeccomp(program []byte) *Failure {
 	return nil
 }
 
-// kernelSigaction is what the system call takes; zero: the default action.
+// kernelSigaction is the kernel's struct sigaction. The zero value is the default action.
 type kernelSigaction struct {
 	handler  uintptr
 	flags    uint64
@@ -116,8 +115,8 @@ func setSignal(sig int, handler uintptr) {
 	_, _, _ = syscall.RawSyscall6(unix.SYS_RT_SIGACTION, uintptr(sig), uintptr(unsafe.Pointer(&act)), 0, 8, 0, 0)
 }
 
-// ignoreSignals makes the shim deaf to what a task of the same user could send it: only
-// SIGKILL from outside its namespace ends it. os/signal would cost a goroutine and a thread.
+// ignoreSignals protects the shim from signals sent by a task of the same user; only SIGKILL from
+// outside the namespace terminates it. os/signal would cost a goroutine and a thread.
 func ignoreSignals() {
 	for _, sig := range []unix.Signal{
 		unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGUSR1, unix.SIGUSR2, unix.SIGALRM,
@@ -128,7 +127,8 @@ func ignoreSignals() {
 	}
 }
 
-// defaultSignals undoes that for the task: what is ignored stays so across execve.
+// defaultSignals restores the default actions for the task, because ignored signals survive
+// execve.
 func defaultSignals() {
 	for sig := 1; sig <= 64; sig++ {
 		setSignal(sig, 0)

@@ -8,30 +8,30 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Orders. A connection carries one: the byte, then its length as 4 bytes (low first),
-// then its content. The answer has the same form.
+// Requests. A connection carries one: the opcode byte, a 4-byte little-endian length, and the
+// content. Responses have the same format.
 const (
-	// OpWatch has no answer: the connection ends with the shim.
+	// OpWatch has no response. The connection closes when the shim exits.
 	OpWatch = 'W'
-	// OpSignal sends the signal in its one byte to the main process.
+	// OpSignal sends the signal in its one-byte content to the main process.
 	OpSignal = 'S'
-	// OpExec runs the Request in it. With it come the descriptors for its standard input,
-	// output and error; or one socket that gets the terminal. Closing the connection kills it.
+	// OpExec runs a Request. It carries the descriptors for stdin, stdout and stderr, or one
+	// socket that receives the terminal. Closing the connection kills the command.
 	OpExec = 'X'
 
-	// AnswerOK to OpSignal is empty; to OpExec it is one byte each of exit code and
-	// signal, when the command has ended.
+	// AnswerOK is empty for OpSignal. For OpExec it is sent when the command exits, and holds one
+	// byte each for the exit code and the signal.
 	AnswerOK = 'K'
 	// AnswerFailure holds a Failure.
 	AnswerFailure = 'F'
 
-	// MaxOrder is the most that an order or answer may hold; a pipe takes it whole.
+	// MaxOrder is the maximum content size of a request or response. It fits in a pipe's buffer.
 	MaxOrder = 60 << 10
-	// HeaderSize is the size of byte and length.
+	// HeaderSize is the size of the opcode and the length.
 	HeaderSize = 5
 )
 
-// listen makes the socket by its short relative name: a full path may be too long for one.
+// listen creates the socket under its relative name, because the full path may be too long.
 func listen() (*os.File, error) {
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
@@ -50,7 +50,7 @@ func listen() (*os.File, error) {
 	return os.NewFile(uintptr(fd), SocketFile), nil
 }
 
-// serve takes connections until the shim ends.
+// serve accepts connections until the shim exits.
 func (s *supervisor) serve(socket *os.File) {
 	raw, err := socket.SyscallConn()
 	if err != nil {
@@ -69,7 +69,7 @@ func (s *supervisor) serve(socket *os.File) {
 			return
 		}
 		if acceptErr != nil {
-			time.Sleep(50 * time.Millisecond) // out of descriptors, or the caller has gone
+			time.Sleep(50 * time.Millisecond) // out of descriptors, or the client has disconnected
 			continue
 		}
 		go s.handle(os.NewFile(uintptr(fd), "connection"))
@@ -89,16 +89,16 @@ func (s *supervisor) handle(conn *os.File) {
 	case op == OpWatch:
 		untilClosed(conn)
 	case op == OpSignal && len(content) == 1:
-		answer(conn, nil, s.signal(syscall.Signal(content[0])))
+		respond(conn, nil, s.signal(syscall.Signal(content[0])))
 	case op == OpExec:
 		result, f := s.exec(conn, content, fds)
-		answer(conn, result, f)
+		respond(conn, result, f)
 	default:
-		answer(conn, nil, &Failure{Kind: kindUnsupported, Reason: "the task's shim is older than the agent and does not know this order"})
+		respond(conn, nil, &Failure{Kind: kindUnsupported, Reason: "the task's shim is older than the agent and does not support this request"})
 	}
 }
 
-// receive reads an order and the descriptors that came with it.
+// receive reads a request and its descriptors.
 func receive(conn *os.File) (op byte, content []byte, fds []int, ok bool) {
 	raw, err := conn.SyscallConn()
 	if err != nil {
@@ -131,13 +131,13 @@ func receive(conn *os.File) (op byte, content []byte, fds []int, ok bool) {
 	return header[0], content, fds, readFull(conn, content)
 }
 
-// Frame gives an order or answer as it travels.
+// Frame encodes a request or response.
 func Frame(op byte, content []byte) []byte {
 	n := len(content)
 	return append([]byte{op, byte(n), byte(n >> 8), byte(n >> 16), byte(n >> 24)}, content...)
 }
 
-func answer(conn *os.File, result []byte, f *Failure) {
+func respond(conn *os.File, result []byte, f *Failure) {
 	frame := Frame(AnswerOK, result)
 	if f != nil {
 		frame = Frame(AnswerFailure, f.Encode())
@@ -149,20 +149,20 @@ func (s *supervisor) signal(sig syscall.Signal) *Failure {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.main == 0 {
-		return nil // it has ended: whoever sends a signal then is late, not wrong
+		return nil // the task has exited; a late signal is not an error
 	}
-	// The main process is not reaped while mu is held: the pid is the task's.
+	// The main process is not reaped while mu is held, so the pid cannot have been reused.
 	if err := unix.Kill(s.main, sig); err != nil {
 		return failure(kindUnavailable, "signal", "sending "+unix.SignalName(sig), err)
 	}
 	return nil
 }
 
-// exec runs a command inside the task until it ends or the connection does.
+// exec runs a command inside the task until it exits or the connection closes.
 func (s *supervisor) exec(conn *os.File, content []byte, given []int) ([]byte, *Failure) {
 	request, ok := DecodeRequest(content)
 	if !ok || len(request.Command) == 0 || (request.TTY && len(given) != 1) || (!request.TTY && len(given) != 3) {
-		return nil, &Failure{Kind: kindInvalid, Field: "command", Reason: "the order to run a command is not well-formed"}
+		return nil, &Failure{Kind: kindInvalid, Field: "command", Reason: "malformed exec request"}
 	}
 	done := make(chan syscall.WaitStatus, 1)
 	pid, f := s.spawnCommand(content, given, request.TTY, done)
@@ -184,7 +184,7 @@ func (s *supervisor) exec(conn *os.File, content []byte, given []int) ([]byte, *
 	return []byte{byte(ws.ExitStatus()), 0}, nil
 }
 
-// killCommand kills a command and what is in its process group, if it is still there.
+// killCommand kills a command and its process group, if it is still running.
 func (s *supervisor) killCommand(pid int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -194,17 +194,17 @@ func (s *supervisor) killCommand(pid int) {
 	}
 }
 
-// spawnCommand starts a stage that joins the task, and returns when it has become the command.
+// spawnCommand starts a stage that joins the task, and returns once it has executed the command.
 func (s *supervisor) spawnCommand(content []byte, given []int, tty bool, done chan syscall.WaitStatus) (int, *Failure) {
 	orders, w, err := pipe()
 	if err != nil {
-		return 0, failure(kindUnavailable, "", "making a pipe", err)
+		return 0, failure(kindUnavailable, "", "creating a pipe", err)
 	}
 	defer orders.Close()
-	_, err = unix.Write(w, content) // fits: MaxOrder
+	_, err = unix.Write(w, content) // does not block: see MaxOrder
 	unix.Close(w)
 	if err != nil {
-		return 0, failure(kindUnavailable, "", "passing the command on", err)
+		return 0, failure(kindUnavailable, "", "passing the command to the stage", err)
 	}
 	null, err := unix.Open("/dev/null", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -243,12 +243,12 @@ func (s *supervisor) spawnCommand(content []byte, given []int, tty bool, done ch
 	return pid, nil
 }
 
-// namespaces opens what a stage needs to join the task, in the order of fdSpaces.
+// namespaces opens the descriptors that a stage needs to join the task, in the order of fdSpaces.
 func (s *supervisor) namespaces() ([]int, *Failure) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.main == 0 {
-		return nil, &Failure{Kind: kindNotFound, Field: "task", Reason: "the task has ended"}
+		return nil, &Failure{Kind: kindNotFound, Field: "task", Reason: "the task has exited"}
 	}
 	var fds []int
 	for _, name := range []string{"ns/ipc", "ns/uts", "ns/mnt", "root"} {
@@ -264,7 +264,7 @@ func (s *supervisor) namespaces() ([]int, *Failure) {
 	return fds, nil
 }
 
-// untilClosed returns when the other side has closed the connection.
+// untilClosed blocks until the peer closes the connection.
 func untilClosed(conn *os.File) {
 	var b [16]byte
 	for {

@@ -1,36 +1,33 @@
-// Package shim is the process that stands between the agent and a task of the exec
-// driver: it starts the task, keeps its output, learns how it ended and outlives the
-// agent. docs/adr/0003-exec-shim.md has the reasons.
+// Package shim is the per-task supervisor process of the exec driver. It starts the task, writes
+// its logs, records its exit status and outlives the agent. See docs/adr/0003-exec-shim.md.
 //
-// The binary that runs the driver is its own shim where it has no small one inside
-// (docs/adr/0018-shim-inside.md): it is executed again with "berth-shim" as its name. This
-// package's init sees the name, does the work and never returns. Go initialises packages as
-// soon as what they import is ready, in the order of their paths, so a package that imports
-// only little runs before most others have made their tables and goroutines: that keeps a
-// shim small in a big binary, too. Keep it so: no encoding/json, net, os/exec, os/signal or
-// third parties here (a test holds it).
+// A binary without an embedded shim (docs/adr/0018-shim-inside.md) re-executes itself under the
+// name "berth-shim". This package's init function detects the name, runs the shim and never
+// returns. Go initializes packages in path order as soon as their imports are ready, so a package
+// with few imports runs before most others allocate tables or start goroutines. That keeps a shim
+// small even in a large binary. Do not import encoding/json, net, os/exec, os/signal or
+// third-party packages here; a test enforces this.
 //
-// # The processes of a task
+// # Processes
 //
 //	agent
-//	  shim     in its own session, PID 1 of the task's PID namespace, host's file system
-//	    stage  for a moment: sets up mounts, user, limits; then it becomes ...
+//	  shim     own session, PID 1 of the task's PID namespace, host file system
+//	    stage  short-lived: sets up mounts, user and limits, then executes the task
 //	    task
-//	    exec   commands inside the task, each through a stage of its own
+//	    exec   commands inside the task, each started by its own stage
 //
-// As the first process of the namespace the shim reaps what the task leaves behind, and
-// when the shim dies for any reason the kernel kills the whole task: no task is ever
-// without a supervisor. With pid_mode "host" the same is brought about by the parent
-// death signal for the main process and, for others, by the agent that clears the cgroup.
+// As PID 1 the shim reaps orphans, and the kernel kills the whole task if the shim dies, so no
+// task runs unsupervised. With pid_mode "host", the parent death signal kills the main process,
+// and the agent kills the rest through the cgroup.
 //
-// # What it leaves in the state directory
+// # State directory
 //
-//	lock    locked by the shim for as long as it lives: who gets the lock knows it is dead
-//	record  what was started: written before Start returns
-//	exit    how it ended; its block is written at the start, so a full disk loses nothing
-//	sock    where it takes orders
-//	root    mount point of the task's file system, in the task's mount namespace only
-//	log     what the shim itself had to say: empty unless something broke
+//	lock    locked for the lifetime of the shim
+//	record  describes the started task; written before Start returns
+//	exit    the exit status; preallocated, so that it can be written on a full disk
+//	sock    the request socket
+//	root    mount point of the task's root, in the task's mount namespace only
+//	log     the shim's own errors; normally empty
 package shim
 
 import (
@@ -38,7 +35,7 @@ import (
 	"runtime"
 )
 
-// Names by which the binary is executed again.
+// The names under which the binary is re-executed.
 const (
 	ShimName  = "berth-shim"
 	StageName = "berth-stage"
@@ -62,10 +59,10 @@ const RecordPrefix = "berth-exec "
 // Shims outlive upgrades, so an agent must support every version up to its own.
 func StateVersion() int { return 1 }
 
-// Descriptors that the agent gives a shim beside the standard ones.
+// Descriptors that the agent passes to a shim in addition to the standard ones.
 const (
-	FDSpec   = 3 // memory file with the Spec
-	FDStatus = 4 // pipe: the shim says how Start went
+	FDSpec   = 3 // memfd with the Spec
+	FDStatus = 4 // pipe for the start result
 	FDLock   = 5 // the locked lock file
 )
 

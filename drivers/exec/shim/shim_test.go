@@ -11,8 +11,8 @@ import (
 	"github.com/berthd/berth/drivers/cgroup"
 )
 
-// Every import makes every shim bigger: Go initialises what comes before this package by
-// name or need first.
+// Every import makes every shim larger, because Go first initializes the packages that this one
+// imports or that sort before them.
 func TestImportsStayFew(t *testing.T) {
 	out, err := exec.Command("go", "list", "-deps", ".").Output()
 	if err != nil {
@@ -40,7 +40,7 @@ func TestImportsStayFew(t *testing.T) {
 	}
 }
 
-func TestSpecComesBack(t *testing.T) {
+func TestSpecRoundTrip(t *testing.T) {
 	text := rapid.String()
 	texts := rapid.SliceOfN(text, 0, 4)
 	rapid.Check(t, func(t *rapid.T) {
@@ -70,7 +70,7 @@ func TestSpecComesBack(t *testing.T) {
 	})
 }
 
-// FuzzDecode: whatever the bytes, no panic and nothing much allocated.
+// FuzzDecode checks that no input causes a panic or a large allocation.
 func FuzzDecode(f *testing.F) {
 	f.Add((&Spec{Process: Process{Args: []string{"a"}}}).Encode())
 	f.Add((&Failure{Kind: "invalid", Reason: "x"}).Encode())

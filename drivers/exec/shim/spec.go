@@ -6,18 +6,17 @@ import (
 	"github.com/berthd/berth/drivers/cgroup"
 )
 
-// Spec is all that a shim and its stages need to know. The agent resolves everything;
-// nothing is decided here.
+// Spec is the complete input of a shim and its stages. The agent resolves all values.
 type Spec struct {
 	Supervisor
 	Process
 	View
 }
 
-// Supervisor is the shim's own part.
+// Supervisor holds the settings of the shim itself.
 type Supervisor struct {
 	BootID       string
-	Task         string // name in the log files
+	Task         string // used in log file names
 	LogsDir      string
 	MaxFiles     int
 	MaxFileBytes int64
@@ -27,7 +26,7 @@ type Supervisor struct {
 	Killer cgroup.Killer
 	// OOMFile has a line "oom_kill N".
 	OOMFile string
-	// PIDPrivate: the shim is the first process of a PID namespace.
+	// PIDPrivate makes the shim PID 1 of a new PID namespace.
 	PIDPrivate             bool
 	IPCPrivate, UTSPrivate bool
 	// NetNS is the path of the network namespace to join; empty for the host's.
@@ -36,7 +35,7 @@ type Supervisor struct {
 	Hostname string
 }
 
-// Process is what is executed, as whom and with what power.
+// Process specifies the command, its user and its privileges.
 type Process struct {
 	Command  string
 	Args     []string
@@ -44,17 +43,16 @@ type Process struct {
 	WorkDir  string
 	UID, GID int
 	Groups   []int
-	// Bounding is the mask of capabilities that it can ever have, Ambient of those that
-	// it has without being root.
+	// Bounding and Ambient are capability masks.
 	Bounding, Ambient uint64
 	NoNewPrivileges   bool
-	// Seccomp is a BPF program, 8 bytes an instruction in the host's byte order; empty: none.
+	// Seccomp is a BPF program with 8 bytes per instruction in host byte order, or empty.
 	Seccomp     []byte
 	Rlimits     []Rlimit
 	OOMScoreAdj int
 }
 
-// Rlimit is a limit of a process, soft and hard alike.
+// Rlimit sets both the soft and the hard limit of a resource.
 type Rlimit struct {
 	Resource int
 	Value    uint64
@@ -62,8 +60,8 @@ type Rlimit struct {
 
 // View is the file system that the task sees.
 type View struct {
-	// Rootfs is the directory whose entries are shown at the task's root; only those
-	// named in Entries, where that is not empty.
+	// Rootfs is the directory whose entries appear at the task's root. Entries, if not empty,
+	// selects some of them.
 	Rootfs   string
 	Entries  []string
 	ReadOnly bool
@@ -81,11 +79,11 @@ type Device struct {
 	Number uint64
 }
 
-// Bind shows Source at Path.
+// Bind mounts Source at Path.
 type Bind struct {
 	Source, Path string
 	Writable     bool
-	// Field is what the user called it, for errors; Optional: no error without the source.
+	// Field is the config field that errors refer to. Optional ignores a missing source.
 	Field    string
 	Optional bool
 	// Shadow allows a missing mount point in a read-only directory; see mounter.shadowPoint.
@@ -94,29 +92,29 @@ type Bind struct {
 	Propagation int
 }
 
-// Request is a command to run inside the task (EnterName). An agent may send it to a
-// shim of an older build: what is added to it goes to the end, and is optional there.
+// Request is a command to run inside the task (EnterName). An agent may send it to an older shim,
+// so new fields must be appended and optional.
 type Request struct {
 	Command       []string
-	Env           []string // all of it
+	Env           []string // the complete environment
 	TTY           bool
 	Rows, Columns uint16
 }
 
-// Encode gives the spec as its memory file holds it.
+// Encode serializes the spec.
 func (s *Spec) Encode() []byte { e := &codec{writing: true}; s.code(e); return e.buf }
 
-// DecodeSpec reads what Encode wrote; false: it is not one.
+// DecodeSpec parses the output of Encode and reports whether it is valid.
 func DecodeSpec(b []byte) (*Spec, bool) {
 	s, d := &Spec{}, &codec{buf: b}
 	s.code(d)
 	return s, !d.bad && len(d.buf) == 0
 }
 
-// Encode gives the request as it travels.
+// Encode serializes the request.
 func (r *Request) Encode() []byte { e := &codec{writing: true}; r.code(e); return e.buf }
 
-// DecodeRequest reads what Encode wrote; false: it is not one.
+// DecodeRequest parses the output of Encode and reports whether it is valid.
 func DecodeRequest(b []byte) (*Request, bool) {
 	r, d := &Request{}, &codec{buf: b}
 	r.code(d)
@@ -181,9 +179,8 @@ func (r *Request) code(c *codec) {
 	r.Rows, r.Columns = uint16(rows), uint16(columns)
 }
 
-// codec writes values, or reads them in the same order: numbers as varints, the rest
-// with its length before it. Both ends of a Spec are the same build of the same program,
-// so it needs no field numbers.
+// codec encodes values, or decodes them in the same order. Numbers are varints; other values are
+// length-prefixed. It needs no field numbers, because the same build writes and reads a Spec.
 type codec struct {
 	writing bool
 	buf     []byte
@@ -210,7 +207,7 @@ func (c *codec) uint64(v *uint64) {
 	c.bad = true
 }
 
-// Writing only reads what it codes: specs share their default lists.
+// Encoding must not write to the value, because specs share their default lists.
 
 func (c *codec) int64(v *int64) {
 	u := uint64(*v)
@@ -236,7 +233,7 @@ func (c *codec) bool(v *bool) {
 	}
 }
 
-// length codes the length of what follows; a bad one reads as 0.
+// length encodes or decodes a length prefix. An invalid one decodes as 0.
 func (c *codec) length(n int) int {
 	u := uint64(n)
 	c.uint64(&u)
@@ -278,7 +275,7 @@ func list[T any](c *codec, v *[]T, item func(*T)) {
 	}
 }
 
-// Failure is what a stage or shim says when it cannot go on, in the fields of a problem.
+// Failure is an error from a stage or shim, with the fields of a problem.Error.
 type Failure struct {
 	Kind, Field, Reason string
 }
@@ -293,14 +290,14 @@ const (
 
 func (f *Failure) Error() string { return f.Reason }
 
-// Encode gives the failure as it travels.
+// Encode serializes the failure.
 func (f *Failure) Encode() []byte {
 	e := &codec{writing: true}
 	f.code(e)
 	return e.buf
 }
 
-// DecodeFailure reads what Encode wrote; false: it is not one.
+// DecodeFailure parses the output of Encode and reports whether it is valid.
 func DecodeFailure(b []byte) (*Failure, bool) {
 	f, d := &Failure{}, &codec{buf: b}
 	f.code(d)
@@ -313,8 +310,8 @@ func (f *Failure) code(c *codec) {
 	c.str(&f.Reason)
 }
 
-// failure makes a Failure of an error: what the host lacks now may be there later, what
-// the user asked for will stay wrong.
+// failure converts an error to a Failure. A resource shortage on the host is transient, whereas an
+// invalid config is permanent.
 func failure(kind, field, doing string, err error) *Failure {
 	return &Failure{Kind: kind, Field: field, Reason: doing + ": " + err.Error()}
 }

@@ -7,31 +7,31 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Descriptors of a stage beside the standard ones and FDSpec; those after fdReport are
-// EnterName's alone.
+// Descriptors of a stage in addition to the standard ones and FDSpec. Only EnterName uses those
+// after fdReport.
 const (
-	fdReport   = 4 // pipe: pid on the host, then a Failure if there is one
+	fdReport   = 4 // pipe: the host pid, then an optional Failure
 	fdRequest  = 5 // pipe with the Request
-	fdTerminal = 6 // socket that gets the terminal, with Request.TTY
-	fdSpaces   = 7 // namespaces ipc, uts, mnt and the task's root
+	fdTerminal = 6 // socket that receives the terminal, with Request.TTY
+	fdSpaces   = 7 // the ipc, uts and mnt namespaces, and the task's root
 	enterFDs   = fdSpaces + 4
 )
 
-// stage makes the task's surroundings and becomes the task. It runs in new namespaces
-// on the process's first thread, and only that thread is changed; execve takes it along.
+// stage sets up the task's sandbox and executes the task. It runs in new namespaces on the main
+// thread and changes only that thread, whose state execve preserves.
 func stage() {
 	closeOnExec()
 	unix.Umask(0o022)
-	sayPID(fdReport)
+	reportPID(fdReport)
 	spec, f := readSpec(FDSpec)
 	if f == nil {
-		f = become(spec)
+		f = execTask(spec)
 	}
-	giveUp(fdReport, f)
+	exitWithFailure(fdReport, f)
 }
 
-// become returns only if it fails.
-func become(spec *Spec) *Failure {
+// execTask returns only if it fails.
+func execTask(spec *Spec) *Failure {
 	dieWithShim(spec)
 	if f := joinCgroups(spec); f != nil {
 		return f
@@ -51,22 +51,22 @@ func become(spec *Spec) *Failure {
 	return run(spec, argv, spec.Env, "config.command")
 }
 
-// enter joins a running task and becomes a command inside it.
+// enter joins a running task and executes a command inside it.
 func enter() {
 	closeOnExec()
 	unix.Umask(0o022)
-	sayPID(fdReport)
-	giveUp(fdReport, becomeCommand())
+	reportPID(fdReport)
+	exitWithFailure(fdReport, execCommand())
 }
 
-func becomeCommand() *Failure {
+func execCommand() *Failure {
 	spec, f := readSpec(FDSpec)
 	if f != nil {
 		return f
 	}
 	request, ok := DecodeRequest(readAll(os.NewFile(fdRequest, "request"), MaxOrder))
 	if !ok || len(request.Command) == 0 {
-		return &Failure{Kind: kindInvalid, Field: "command", Reason: "the request is damaged"}
+		return &Failure{Kind: kindInvalid, Field: "command", Reason: "the request is corrupt"}
 	}
 	dieWithShim(spec)
 	if f := joinCgroups(spec); f != nil {
@@ -75,7 +75,7 @@ func becomeCommand() *Failure {
 	if f := joinNetwork(spec); f != nil {
 		return f
 	}
-	// A mount namespace can be joined only by a thread that shares its root with no other.
+	// A thread can join a mount namespace only if it does not share its root directory.
 	err := unix.Unshare(unix.CLONE_FS)
 	for i := 0; i < 3 && err == nil; i++ {
 		err = unix.Setns(fdSpaces+i, 0)
@@ -91,26 +91,26 @@ func becomeCommand() *Failure {
 	}
 	if request.TTY {
 		if err := openTerminal(fdTerminal, request.Rows, request.Columns); err != nil {
-			return failure(kindUnavailable, "tty", "making a terminal", err)
+			return failure(kindUnavailable, "tty", "creating a terminal", err)
 		}
 	}
 	return run(spec, request.Command, request.Env, "command")
 }
 
-// dieWithShim makes this process die with the shim where no PID namespace sees to that.
+// dieWithShim sets the parent death signal if no PID namespace ties this process to the shim.
 func dieWithShim(spec *Spec) {
 	if spec.PIDPrivate {
 		return
 	}
 	_ = unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL), 0, 0, 0)
-	// It may have died before: then nobody reads the report.
+	// If the shim has already died, the report pipe has no reader.
 	report := []unix.PollFd{{Fd: fdReport}}
 	if n, err := unix.Poll(report, 0); err == nil && n > 0 && report[0].Revents&unix.POLLERR != 0 {
 		os.Exit(1)
 	}
 }
 
-// run takes on the task's user, power and limits and executes argv.
+// run applies the task's user, capabilities and limits, and executes argv.
 func run(spec *Spec, argv, env []string, field string) *Failure {
 	path, f := lookPath(argv[0], env, spec.WorkDir, field)
 	if f != nil {
@@ -122,25 +122,25 @@ func run(spec *Spec, argv, env []string, field string) *Failure {
 			return failure(kindInvalid, "config.rlimits", "setting a limit to "+itoa(int(l.Value)), err)
 		}
 	}
-	if f := takeOn(&spec.Process); f != nil {
+	if f := dropPrivileges(&spec.Process); f != nil {
 		return f
 	}
 	if err := unix.Chdir(spec.WorkDir); err != nil {
-		return failure(kindInvalid, "config.work_dir", "going to "+spec.WorkDir, err)
+		return failure(kindInvalid, "config.work_dir", "changing directory to "+spec.WorkDir, err)
 	}
 	defaultSignals()
-	dieWithShim(spec) // again, for changing the user cleared it
+	dieWithShim(spec) // again, because changing the user clears the signal
 	err := unix.Exec(path, argv, env)
 	switch err {
 	case unix.ENOEXEC:
-		return &Failure{Kind: kindInvalid, Field: field, Reason: path + " is no program for this machine, nor a script with a #! line"}
+		return &Failure{Kind: kindInvalid, Field: field, Reason: path + " is neither an executable for this architecture nor a script with a #! line"}
 	case unix.ENOENT:
 		return &Failure{Kind: kindInvalid, Field: field, Reason: "the interpreter or loader that " + path + " needs is not in the task's file system"}
 	}
 	return failure(kindInvalid, field, "executing "+path, err)
 }
 
-// lookPath finds a program as the task would, after the view was made.
+// lookPath finds a program in the task's file system, which must already be set up.
 func lookPath(name string, env []string, workDir, field string) (string, *Failure) {
 	if strings.Contains(name, "/") {
 		path := name
@@ -163,7 +163,7 @@ func lookPath(name string, env []string, workDir, field string) (string, *Failur
 			return path, nil
 		}
 	}
-	return "", &Failure{Kind: kindInvalid, Field: field, Reason: "no program " + name + " in the task's file system, looking in " + search}
+	return "", &Failure{Kind: kindInvalid, Field: field, Reason: "executable " + name + " not found in the task's PATH " + search}
 }
 
 func executable(path string) error {
@@ -180,7 +180,7 @@ func executable(path string) error {
 	return nil
 }
 
-// joinCgroups moves this process into the task's cgroups and sets what is inherited.
+// joinCgroups moves this process into the task's cgroups and sets its inherited attributes.
 func joinCgroups(spec *Spec) *Failure {
 	for _, procs := range spec.TaskProcs {
 		if err := os.WriteFile(procs, []byte("0"), 0); err != nil {
@@ -188,20 +188,20 @@ func joinCgroups(spec *Spec) *Failure {
 		}
 	}
 	if err := os.WriteFile("/proc/self/oom_score_adj", []byte(itoa(spec.OOMScoreAdj)), 0); err != nil {
-		return failure(kindUnavailable, "config.oom_score_adj", "setting it", err)
+		return failure(kindUnavailable, "config.oom_score_adj", "setting oom_score_adj", err)
 	}
 	return nil
 }
 
-// sayPID reports this process's pid on the host: /proc is the host's until the view is made.
-func sayPID(fd int) {
+// reportPID sends this process's host pid. /proc is the host's until the view is set up.
+func reportPID(fd int) {
 	self, _ := os.Readlink("/proc/self")
 	if _, err := unix.Write(fd, []byte(self+"\n")); err != nil {
 		os.Exit(1) // the shim is dead
 	}
 }
 
-func giveUp(fd int, f *Failure) {
+func exitWithFailure(fd int, f *Failure) {
 	_, _ = unix.Write(fd, f.Encode())
 	os.Exit(1)
 }

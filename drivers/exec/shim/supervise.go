@@ -14,15 +14,15 @@ import (
 	"github.com/berthd/berth/drivers/logs"
 )
 
-// exitSize is the size of the exit file: written when there is room, used when there may be none.
+// exitSize is the size of the exit file, which is preallocated in case the disk fills up.
 const exitSize = 512
 
-// drainTime is how long the output of a task that has ended is waited for. Its writers
-// are dead by then; only one that left the task's cgroup could still hold a pipe.
-const drainTime = 2 * time.Second
+// drainTimeout limits the wait for an exited task's output. Only a process that escaped the task's
+// cgroup could still hold a pipe open.
+const drainTimeout = 2 * time.Second
 
-// supervisor is a shim at work. Its main goroutine stays on the thread that started the
-// task, because the parent death signal follows that thread, and reaps.
+// supervisor is a running shim. Its main goroutine reaps children, and stays on the thread that
+// started the task because the parent death signal is tied to that thread.
 type supervisor struct {
 	spec   *Spec
 	specFD int
@@ -30,13 +30,13 @@ type supervisor struct {
 	pumps  sync.WaitGroup
 
 	mu      sync.Mutex
-	main    int // pid in the shim's namespace; 0 when it was reaped
+	main    int // pid in the shim's namespace; 0 once reaped
 	hostPID int
 	waiters map[int]chan syscall.WaitStatus // commands inside the task, by pid
 	ended   bool
 }
 
-// supervise is the life of a shim. Its working directory is the state directory.
+// supervise is the shim's main function. The working directory is the state directory.
 func supervise() {
 	ignoreSignals()
 	_ = unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0)
@@ -56,7 +56,7 @@ func supervise() {
 	s.reap()
 }
 
-// start brings the task to life; on failure nothing of it runs.
+// start starts the task. On failure none of its processes remain.
 func (s *supervisor) start() *Failure {
 	spec, f := readSpec(s.specFD)
 	if f != nil {
@@ -64,7 +64,7 @@ func (s *supervisor) start() *Failure {
 	}
 	s.spec = spec
 	for _, procs := range spec.ShimProcs {
-		// Staying in the agent's cgroup is worse, not wrong.
+		// Not fatal: the shim then stays in the agent's cgroup.
 		if err := os.WriteFile(procs, []byte("0"), 0); err != nil {
 			warn("joining " + procs + ": " + err.Error())
 		}
@@ -78,7 +78,7 @@ func (s *supervisor) start() *Failure {
 		_, err = s.exit.Write(make([]byte, exitSize))
 	}
 	if err != nil {
-		return failure(kindUnavailable, "", "making room for how the task ends", err)
+		return failure(kindUnavailable, "", "preallocating the exit file", err)
 	}
 	socket, err := listen()
 	if err != nil {
@@ -90,13 +90,13 @@ func (s *supervisor) start() *Failure {
 	}
 	if err := s.record(started); err != nil {
 		s.killAll()
-		return failure(kindUnavailable, "", "recording what was started", err)
+		return failure(kindUnavailable, "", "writing the task's record", err)
 	}
 	go s.serve(socket)
 	return nil
 }
 
-// spawnTask starts the first stage and returns when it has become the task.
+// spawnTask starts the first stage and returns once it has executed the task.
 func (s *supervisor) spawnTask() *Failure {
 	var outs [2]*os.File
 	fds := []uintptr{0, 0, 0, FDSpec, 0}
@@ -109,7 +109,7 @@ func (s *supervisor) spawnTask() *Failure {
 	for i := range outs {
 		r, w, err := pipe()
 		if err != nil {
-			return failure(kindUnavailable, "", "making pipes", err)
+			return failure(kindUnavailable, "", "creating pipes", err)
 		}
 		defer unix.Close(w)
 		outs[i], fds[i+1] = r, uintptr(w)
@@ -141,13 +141,12 @@ func (s *supervisor) spawnTask() *Failure {
 	return nil
 }
 
-// spawn executes this binary again as name with fds; the descriptor at fdReport becomes
-// the pipe by which the stage reports. begun gets the pid while s.mu is held, so that
-// the reaper cannot overtake it.
-func (s *supervisor) spawn(name string, fds []uintptr, attr *syscall.SysProcAttr, begun func(pid int)) (*os.File, *Failure) {
+// spawn re-executes this binary as name with fds, replacing fdReport with the stage's report pipe.
+// onStart receives the pid while s.mu is held, so the reaper cannot get there first.
+func (s *supervisor) spawn(name string, fds []uintptr, attr *syscall.SysProcAttr, onStart func(pid int)) (*os.File, *Failure) {
 	r, w, err := pipe()
 	if err != nil {
-		return nil, failure(kindUnavailable, "", "making a pipe", err)
+		return nil, failure(kindUnavailable, "", "creating a pipe", err)
 	}
 	fds[fdReport] = uintptr(w)
 	s.mu.Lock()
@@ -155,7 +154,7 @@ func (s *supervisor) spawn(name string, fds []uintptr, attr *syscall.SysProcAttr
 	if s.ended {
 		unix.Close(w)
 		_ = r.Close()
-		return nil, &Failure{Kind: kindNotFound, Field: "task", Reason: "the task has ended"}
+		return nil, &Failure{Kind: kindNotFound, Field: "task", Reason: "the task has exited"}
 	}
 	pid, err := syscall.ForkExec("/proc/self/exe", []string{name}, &syscall.ProcAttr{
 		Env: []string{"GOMAXPROCS=1", "GOGC=off"}, Files: fds, Sys: attr,
@@ -165,13 +164,13 @@ func (s *supervisor) spawn(name string, fds []uintptr, attr *syscall.SysProcAttr
 		_ = r.Close()
 		return nil, failure(kindUnavailable, "", "starting a process in new namespaces", err)
 	}
-	begun(pid)
+	onStart(pid)
 	return r, nil
 }
 
-// record writes what was started, whole or not at all.
+// record atomically writes the task's record.
 func (s *supervisor) record(started time.Time) error {
-	self, _ := os.Readlink("/proc/self") // the host's /proc: the host's pid
+	self, _ := os.Readlink("/proc/self") // /proc is the host's, so this is the host pid
 	text := RecordPrefix + itoa(StateVersion()) + "\nboot " + s.spec.BootID + "\nshim " + self +
 		"\npid " + itoa(s.hostPID) + "\nstarted " + strconv.FormatInt(started.UnixNano(), 10) + "\n"
 	if err := os.WriteFile(RecordFile+".new", []byte(text), 0o600); err != nil {
@@ -180,8 +179,8 @@ func (s *supervisor) record(started time.Time) error {
 	return os.Rename(RecordFile+".new", RecordFile)
 }
 
-// reap waits for processes until the task's main one and all others have ended, notes
-// how, and ends the shim.
+// reap waits until all of the task's processes have exited, records the main process's status and
+// exits.
 func (s *supervisor) reap() {
 	var exit syscall.WaitStatus
 	for {
@@ -191,7 +190,7 @@ func (s *supervisor) reap() {
 			continue
 		}
 		if err != nil {
-			break // no children any more
+			break // no children remain
 		}
 		s.mu.Lock()
 		if c, ok := s.waiters[pid]; ok {
@@ -213,7 +212,7 @@ func (s *supervisor) reap() {
 	go func() { s.pumps.Wait(); close(drained) }()
 	select {
 	case <-drained:
-	case <-time.After(drainTime):
+	case <-time.After(drainTimeout):
 	}
 	s.writeExit(exit, ended)
 	_ = os.Remove(SocketFile)
@@ -231,19 +230,19 @@ func (s *supervisor) writeExit(ws syscall.WaitStatus, at time.Time) {
 	}
 	text := "exit " + itoa(code) + " " + itoa(signal) + " " + oom + " " + strconv.FormatInt(at.UnixNano(), 10) + "\n"
 	if _, err := s.exit.WriteAt([]byte(text), 0); err != nil {
-		warn("writing how the task ended: " + err.Error())
+		warn("writing the exit status: " + err.Error())
 	}
 }
 
 // killAll kills every process of the task.
 func (s *supervisor) killAll() {
 	if s.spec.PIDPrivate {
-		_ = unix.Kill(-1, unix.SIGKILL) // all of the namespace but this, its first
+		_ = unix.Kill(-1, unix.SIGKILL) // every process in the namespace except PID 1
 	}
 	_ = s.spec.Killer.Kill()
 }
 
-// pump moves a stream into its files until all its writers have closed it.
+// pump copies a stream to its log files until all writers have closed it.
 func pump(r *os.File, w *logs.Writer) {
 	buf := make([]byte, 16<<10)
 	for {
@@ -256,7 +255,7 @@ func pump(r *os.File, w *logs.Writer) {
 	}
 }
 
-// pipe makes a pipe whose reading end waits without a thread.
+// pipe creates a pipe whose read end uses the poller instead of blocking a thread.
 func pipe() (r *os.File, w int, err error) {
 	var p [2]int
 	if err := unix.Pipe2(p[:], unix.O_CLOEXEC); err != nil {
@@ -268,26 +267,26 @@ func pipe() (r *os.File, w int, err error) {
 	return os.NewFile(uintptr(p[0]), "pipe"), p[1], nil
 }
 
-// readReport reads what a stage says until it has become a program or given up.
+// readReport reads a stage's report until the stage has executed its program or failed.
 func readReport(r *os.File) (hostPID int, f *Failure) {
 	defer r.Close()
-	said := readAll(r, 64<<10)
-	// First its pid on the host, on a line; then a Failure if there is one.
-	for i, b := range said {
+	data := readAll(r, 64<<10)
+	// The report is a line with the host pid, then an optional Failure.
+	for i, b := range data {
 		if b == '\n' {
-			hostPID, _ = strconv.Atoi(string(said[:i]))
-			said = said[i+1:]
+			hostPID, _ = strconv.Atoi(string(data[:i]))
+			data = data[i+1:]
 			break
 		}
 	}
-	if len(said) > 0 {
-		if f, ok := DecodeFailure(said); ok {
+	if len(data) > 0 {
+		if f, ok := DecodeFailure(data); ok {
 			return hostPID, f
 		}
-		return hostPID, &Failure{Kind: kindUnavailable, Reason: "the stage said something that is no report"}
+		return hostPID, &Failure{Kind: kindUnavailable, Reason: "invalid report from the stage"}
 	}
 	if hostPID == 0 {
-		return 0, &Failure{Kind: kindUnavailable, Reason: "the stage died before it said anything"}
+		return 0, &Failure{Kind: kindUnavailable, Reason: "the stage exited without a report"}
 	}
 	return hostPID, nil
 }
@@ -316,20 +315,20 @@ func readSpec(fd int) (*Spec, *Failure) {
 	}
 	spec, ok := DecodeSpec(b)
 	if !ok {
-		return nil, &Failure{Kind: kindUnavailable, Reason: "the task's specification is damaged"}
+		return nil, &Failure{Kind: kindUnavailable, Reason: "the task's specification is corrupt"}
 	}
 	return spec, nil
 }
 
-func warn(words string) { _, _ = os.Stderr.WriteString(words + "\n") }
+func warn(message string) { _, _ = os.Stderr.WriteString(message + "\n") }
 
-// closeOnExec keeps every descriptor but the standard ones from what is executed, those
-// too that the agent got from whoever started it.
+// closeOnExec marks all but the standard descriptors close-on-exec, including those that the agent
+// inherited.
 func closeOnExec() {
 	if unix.CloseRange(3, 1<<31-1, unix.CLOSE_RANGE_CLOEXEC) == nil {
 		return
 	}
-	// Before Linux 5.11: one by one. The runtime's own are marked already.
+	// Before Linux 5.11, mark each one. The runtime's own are already marked.
 	entries, _ := os.ReadDir("/proc/self/fd")
 	for _, e := range entries {
 		if fd, err := strconv.Atoi(e.Name()); err == nil && fd > 2 {

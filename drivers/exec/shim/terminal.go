@@ -4,9 +4,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// openTerminal makes a terminal inside the task, so that its name (/dev/pts/0) means
-// there what it should, makes it this process's standard streams and controlling
-// terminal, and sends its other end through socket.
+// openTerminal creates a pseudo-terminal inside the task, so that its name (/dev/pts/0) is valid
+// there. It becomes this process's standard streams and controlling terminal, and the master is
+// sent through socket.
 func openTerminal(socket int, rows, columns uint16) error {
 	master, err := unix.Open("/dev/ptmx", unix.O_RDWR|unix.O_CLOEXEC|unix.O_NOCTTY, 0)
 	if err != nil {

@@ -8,10 +8,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// oldRoot is where the host's file system is while the view is made, in the view.
+// oldRoot is where the host's root is mounted while the view is being built.
 const oldRoot = "/.host"
 
-// Paths that tell of the host or steer it, as container runtimes hide and protect them.
+// Paths that expose or control the host. They are masked or made read-only, as in container
+// runtimes.
 var (
 	maskedPaths = []string{
 		"/proc/acpi", "/proc/kcore", "/proc/keys", "/proc/latency_stats", "/proc/timer_list",
@@ -21,9 +22,9 @@ var (
 	protectedPaths = []string{"/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"}
 )
 
-// makeView makes the file system that the task sees, in a mount namespace of its own: an
-// empty root in memory, onto which everything is mounted from the host. Nothing is
-// written to the host or the rootfs, and all of it goes with the namespace.
+// makeView builds the task's file system in its own mount namespace: an empty tmpfs root with bind
+// mounts from the host. It writes nothing to the host or the rootfs, and everything disappears
+// with the namespace.
 func makeView(spec *Spec) *Failure {
 	v := &spec.View
 	m := &mounter{flags: unix.MOUNT_ATTR_NODEV, ownNetwork: spec.NetNS != ""}
@@ -31,7 +32,7 @@ func makeView(spec *Spec) *Failure {
 		return f
 	}
 	if err := newRoot(); err != nil {
-		return failure(kindUnavailable, "", "making the task's root", err)
+		return failure(kindUnavailable, "", "creating the task's root", err)
 	}
 	if spec.NoNewPrivileges {
 		m.flags |= unix.MOUNT_ATTR_NOSUID
@@ -48,7 +49,7 @@ func makeView(spec *Spec) *Failure {
 		}
 	}
 	if err := unix.Unmount(oldRoot, unix.MNT_DETACH); err != nil {
-		return failure(kindUnavailable, "", "letting go of the host's file system", err)
+		return failure(kindUnavailable, "", "unmounting the host's file system", err)
 	}
 	_ = os.Remove(oldRoot)
 	if v.ReadOnly || v.Rootfs == "/" {
@@ -59,12 +60,12 @@ func makeView(spec *Spec) *Failure {
 	return nil
 }
 
-// newRoot mounts an empty root and goes there; the host's is at oldRoot.
+// newRoot mounts an empty root and pivots into it, leaving the host's root at oldRoot.
 func newRoot() error {
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
 		return err
 	}
-	// Relative: the state directory is the working directory, and its path may be long.
+	// The path is relative to the state directory, whose own path may be long.
 	if err := unix.Mount("berth", RootDir, "tmpfs", unix.MS_NODEV|unix.MS_NOSUID, "mode=755,size=4m"); err != nil {
 		return err
 	}
@@ -73,7 +74,7 @@ func newRoot() error {
 	}
 	err := unix.PivotRoot(RootDir, RootDir+oldRoot)
 	if errors.Is(err, unix.EINVAL) {
-		// The host runs from its initial RAM disk, which cannot be pivoted away.
+		// The host runs from an initramfs, which pivot_root cannot move.
 		err = moveRoot()
 	}
 	if err != nil {
@@ -95,15 +96,15 @@ func moveRoot() error {
 	return unix.Chroot(".")
 }
 
-// mounter mounts into a view.
+// mounter creates the mounts of a view.
 type mounter struct {
-	flags      uint64 // attributes of everything that comes from the host
+	flags      uint64 // attributes of every mount from the host
 	ownNetwork bool
 	shared     map[int]int // descriptors from cloneShared, by index in View.Binds
 	shadows    []string    // directories covered by shadowPoint
 }
 
-// entries shows what is at the top of the rootfs.
+// entries mounts the top-level entries of the rootfs.
 func (m *mounter) entries(v *View) *Failure {
 	names, field := v.Entries, ""
 	top := oldRoot + v.Rootfs
@@ -144,12 +145,12 @@ func (m *mounter) entry(source, path string, readOnly bool) error {
 		return os.Symlink(target, path)
 	}
 	if !info.IsDir() && !info.Mode().IsRegular() {
-		return nil // sockets, pipes and devices at the top are the host's business
+		return nil // skip top-level sockets, pipes and devices
 	}
 	return m.bind(source, path, readOnly)
 }
 
-// bind shows source at path, which is made if it is not there.
+// bind mounts source at path, creating the mount point if necessary.
 func (m *mounter) bind(source, path string, readOnly bool) error {
 	info, err := os.Stat(source)
 	if err != nil {
@@ -189,7 +190,7 @@ func makePoint(path string, dir bool) error {
 	return f.Close()
 }
 
-// remount sets attributes of a mount, and of all below it where the kernel can (5.12).
+// remount sets a mount's attributes, recursively if the kernel supports it (5.12).
 func remount(path string, attributes uint64, all bool) error {
 	flags := uint(0)
 	if all {
@@ -212,7 +213,7 @@ func remount(path string, attributes uint64, all bool) error {
 	return unix.Mount("", path, "", old, "")
 }
 
-// binds shows what the driver and the user asked for.
+// binds creates the mounts that the driver and the config request.
 func (m *mounter) binds(v *View) *Failure {
 	for i, b := range v.Binds {
 		if b.Optional {
@@ -234,7 +235,7 @@ func (m *mounter) binds(v *View) *Failure {
 	return nil
 }
 
-// protect hides and write-protects paths.
+// protect masks paths and makes others read-only.
 func (m *mounter) protect(v *View) *Failure {
 	for _, path := range protectedPaths {
 		if _, err := os.Stat(path); err != nil {
@@ -273,7 +274,7 @@ func (m *mounter) readOnly(path string) error {
 	return remount(path, m.flags|unix.MOUNT_ATTR_RDONLY, true)
 }
 
-// kernel makes /proc, /sys, /dev.
+// kernel mounts /proc, /sys and /dev.
 func (m *mounter) kernel(*View) *Failure {
 	const quiet = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
 	for _, dir := range []string{"/proc", "/sys", "/dev", "/tmp"} {
@@ -293,7 +294,7 @@ func (m *mounter) kernel(*View) *Failure {
 	return nil
 }
 
-// devices makes a /dev of what every program may expect.
+// devices populates /dev with the standard devices.
 func (m *mounter) devices() error {
 	if err := unix.Mount("berth", "/dev", "tmpfs", unix.MS_NOSUID|unix.MS_NOEXEC, "mode=755,size=1m"); err != nil {
 		return err

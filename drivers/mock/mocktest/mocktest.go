@@ -1,5 +1,5 @@
-// Package mocktest has the mock driver's recipes for drivertest: they run in process and,
-// by package plugins, through the wire.
+// Package mocktest holds the mock driver's drivertest recipes, which run both in process and
+// through package plugins.
 package mocktest
 
 import (
@@ -12,8 +12,8 @@ import (
 	"github.com/berthd/berth/drivers/mock"
 )
 
-// Factory is how drivertest makes mock tasks on host; nil: on one in another process,
-// where New is the caller's to set.
+// Factory returns the drivertest factory for mock tasks on host. If the host is in another
+// process, pass nil and set New.
 func Factory(host *mock.Host) drivertest.Factory {
 	return drivertest.Factory{
 		New:      func(*testing.T) drivers.Driver { return mock.New(host) },

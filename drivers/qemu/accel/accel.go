@@ -1,11 +1,10 @@
-// Package accel finds out whether KVM works for machines.
+// Package accel determines whether KVM is usable.
 //
-// That /dev/kvm opens says little: where the host is a guest itself, KVM may emulate
-// every instruction, which is slower than QEMU's own emulation and ends with guests that
-// hang. So a child runs a loop of 100,000 rounds in a machine of its own and counts what
-// was emulated of it. The child is this same binary, executed again under another name;
-// one that hangs is killed. Its time is counted by the CPU, so that a host that is busy when
-// its agent starts is not taken for one without KVM.
+// Opening /dev/kvm is not enough: on a host that is itself a VM, KVM may emulate every
+// instruction, which is slower than QEMU's own emulation and makes guests hang. A child process
+// therefore runs a loop of 100,000 iterations in a minimal VM and counts the emulated
+// instructions. The child is this binary, re-executed under another name, and is killed if it
+// hangs. It is timed by CPU time, so that a busy host is not mistaken for one without KVM.
 package accel
 
 import (
@@ -22,32 +21,32 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Name is the name under which the binary is executed as the child.
+// Name is the name under which the binary is re-executed as the child.
 const Name = "berth-kvm-probe"
 
 const (
-	// cpuSeconds is how much CPU time the child may take: the loop is done in less than a
-	// millisecond by hardware, and in about 0.2 s where all is emulated.
+	// cpuSeconds limits the child's CPU time. The loop takes under a millisecond in hardware, and
+	// about 0.2 s if it is emulated.
 	cpuSeconds = 2
-	// deadline is for a child that stands still, or gets no CPU.
+	// deadline limits the wall time of a child that hangs or gets no CPU.
 	deadline = 5 * time.Second
-	// mostEmulated is how many instructions may be emulated: a few are everywhere.
-	mostEmulated = 100
-	// slowest is for a kernel that does not count them (before 5.14).
+	// maxEmulated is the number of emulated instructions to tolerate; there are always a few.
+	maxEmulated = 100
+	// slowest limits the loop's time on kernels that do not count them (before 5.14).
 	slowest = 50 * time.Millisecond
 )
 
-// Result says whether KVM works, or why not.
+// Result reports whether KVM is usable, and if not, why.
 type Result struct {
 	OK     bool
 	Reason string
 }
 
-// sample is what the child has found.
+// sample is the child's measurement.
 type sample struct {
-	// Error says what could not be done at all.
+	// Error is set if the measurement failed.
 	Error string `json:"error,omitempty"`
-	// Emulated is how many instructions were; -1: the kernel does not say.
+	// Emulated is the number of emulated instructions, or -1 if the kernel does not report it.
 	Emulated int64         `json:"emulated"`
 	Took     time.Duration `json:"took"`
 }
@@ -67,8 +66,8 @@ func init() {
 	os.Exit(0)
 }
 
-// Probe says whether KVM works on this host. What the child has found is kept in the file
-// cache ("": nowhere) for as long as the host is not booted again.
+// Probe reports whether KVM is usable on this host. If cache is not empty, the result is stored in
+// that file until the host reboots.
 func Probe(ctx context.Context, cache string) Result {
 	f, err := os.OpenFile("/dev/kvm", os.O_RDWR, 0)
 	if err != nil {
@@ -81,10 +80,10 @@ func Probe(ctx context.Context, cache string) Result {
 	}
 	s, err := run(ctx)
 	if ctx.Err() != nil {
-		return Result{Reason: "it was not looked at"}
+		return Result{Reason: "the probe did not run"}
 	}
-	r := judge(s, err)
-	if !errors.Is(err, errLate) {
+	r := evaluate(s, err)
+	if !errors.Is(err, errTimeout) {
 		save(cache, boot, r)
 	}
 	return r
@@ -93,18 +92,18 @@ func Probe(ctx context.Context, cache string) Result {
 func reasonOf(err error) string {
 	switch {
 	case errors.Is(err, os.ErrNotExist):
-		return "there is no /dev/kvm: the CPU's virtualization is off, or its module is not loaded"
+		return "/dev/kvm does not exist: virtualization is disabled in the firmware, or the kvm module is not loaded"
 	case errors.Is(err, os.ErrPermission):
-		return "/dev/kvm may not be opened by the agent"
+		return "the agent has no permission to open /dev/kvm"
 	}
 	return err.Error()
 }
 
-// errLate says that a child has not come to an end: that may be the host's fault, so it is
-// tried again.
-var errLate = fmt.Errorf("a loop in a machine did not end within %v", deadline)
+// errTimeout means that the child did not finish. The host may just be busy, so the probe is
+// retried.
+var errTimeout = fmt.Errorf("the probe VM did not finish within %v", deadline)
 
-// run has a child measure.
+// run measures in a child process.
 func run(ctx context.Context) (sample, error) {
 	ctx, cancel := context.WithTimeout(ctx, deadline)
 	defer cancel()
@@ -115,32 +114,32 @@ func run(ctx context.Context) (sample, error) {
 	var s sample
 	if err := cmd.Run(); err != nil {
 		if ctx.Err() != nil {
-			return s, errLate
+			return s, errTimeout
 		}
 		if p := cmd.ProcessState; p != nil && p.UserTime()+p.SystemTime() >= cpuSeconds*time.Second {
-			return s, fmt.Errorf("it is too slow: a short loop took %d s of CPU time", cpuSeconds)
+			return s, fmt.Errorf("KVM is too slow: a short loop took %d s of CPU time", cpuSeconds)
 		}
-		return s, fmt.Errorf("a loop in a machine: %w", err)
+		return s, fmt.Errorf("running the probe VM: %w", err)
 	}
 	return s, json.Unmarshal([]byte(out.String()), &s)
 }
 
-func judge(s sample, err error) Result {
+func evaluate(s sample, err error) Result {
 	switch {
 	case err != nil:
 		return Result{Reason: err.Error()}
 	case s.Error != "":
 		return Result{Reason: s.Error}
-	case s.Emulated >= mostEmulated:
-		return Result{Reason: fmt.Sprintf("it emulates guests instead of running them (%d instructions of a short loop): the host's own virtualization is not nested", s.Emulated)}
+	case s.Emulated >= maxEmulated:
+		return Result{Reason: fmt.Sprintf("KVM emulates guests instead of running them (%d instructions in a short loop): the host lacks nested virtualization", s.Emulated)}
 	case s.Emulated < 0 && s.Took > slowest:
-		return Result{Reason: fmt.Sprintf("it is too slow: a short loop took %v", s.Took.Round(time.Millisecond))}
+		return Result{Reason: fmt.Sprintf("KVM is too slow: a short loop took %v", s.Took.Round(time.Millisecond))}
 	}
 	return Result{OK: true}
 }
 
-// kept is the cache's content.
-type kept struct {
+// cacheEntry is the content of the cache file.
+type cacheEntry struct {
 	Boot   string `json:"boot"`
 	Result Result `json:"result"`
 }
@@ -151,7 +150,7 @@ func bootID() string {
 }
 
 func load(cache, boot string) (Result, bool) {
-	var k kept
+	var k cacheEntry
 	b, err := os.ReadFile(cache)
 	if err != nil || json.Unmarshal(b, &k) != nil || boot == "" {
 		return Result{}, false
@@ -159,12 +158,12 @@ func load(cache, boot string) (Result, bool) {
 	return k.Result, k.Boot == boot
 }
 
-// save keeps a result; without it the next agent looks again.
+// save caches a result. If that fails, the next agent probes again.
 func save(cache, boot string, r Result) {
 	if cache == "" {
 		return
 	}
-	b, err := json.Marshal(kept{boot, r})
+	b, err := json.Marshal(cacheEntry{boot, r})
 	if err != nil || os.MkdirAll(filepath.Dir(cache), 0o700) != nil {
 		return
 	}

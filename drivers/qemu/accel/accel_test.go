@@ -12,7 +12,7 @@ import (
 	"unsafe"
 )
 
-func TestJudge(t *testing.T) {
+func TestEvaluate(t *testing.T) {
 	for _, c := range []struct {
 		s    sample
 		err  error
@@ -22,19 +22,19 @@ func TestJudge(t *testing.T) {
 		{sample{Emulated: 1, Took: time.Millisecond}, nil, true, ""},
 		{sample{Emulated: 99}, nil, true, ""},
 		{sample{Emulated: 100}, nil, false, "100 instructions"},
-		{sample{Emulated: 200006}, nil, false, "not nested"},
+		{sample{Emulated: 200006}, nil, false, "lacks nested"},
 		{sample{Emulated: -1, Took: time.Millisecond}, nil, true, ""},
 		{sample{Emulated: -1, Took: time.Second}, nil, false, "too slow"},
-		{sample{Error: "making a machine: no"}, nil, false, "making a machine"},
+		{sample{Error: "creating a VM: no"}, nil, false, "creating a VM"},
 		{sample{}, errors.New("killed"), false, "killed"},
 	} {
-		if r := judge(c.s, c.err); r.OK != c.ok || !strings.Contains(r.Reason, c.want) {
+		if r := evaluate(c.s, c.err); r.OK != c.ok || !strings.Contains(r.Reason, c.want) {
 			t.Errorf("%+v, %v: %+v", c.s, c.err, r)
 		}
 	}
 }
 
-// TestProbe runs the child where there is a /dev/kvm; the second look is at the cache.
+// TestProbe runs the child if /dev/kvm exists. The second probe reads the cache.
 func TestProbe(t *testing.T) {
 	cache := filepath.Join(t.TempDir(), "sub", "kvm.json")
 	began := time.Now()
@@ -54,8 +54,8 @@ func TestProbe(t *testing.T) {
 	}
 }
 
-// TestChildSaysWhatItFinds: the child answers, and in time, whatever KVM is like.
-func TestChildSaysWhatItFinds(t *testing.T) {
+// The child reports a result in time, whatever the state of KVM.
+func TestChildReports(t *testing.T) {
 	s, err := run(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -88,11 +88,11 @@ func TestFindStatistic(t *testing.T) {
 		t.Errorf("got %d for what is not there", got)
 	}
 	for n := range b {
-		findStatistic(b[:n], "mine") // cut off: no panic
+		findStatistic(b[:n], "mine") // truncated input must not panic
 	}
 }
 
-// The kernel's structures have these sizes; they are in the requests' numbers too.
+// The sizes must match the kernel's structures; the ioctl numbers encode them.
 func TestSizes(t *testing.T) {
 	if unsafe.Sizeof(memoryRegion{}) != setUserMemory>>16&0x3fff {
 		t.Error("struct kvm_userspace_memory_region")

@@ -34,7 +34,7 @@ type memoryRegion struct {
 	guest, size, userspaceAddr uint64
 }
 
-// vcpu is a machine with one vCPU and 2 MiB of memory.
+// vcpu is a VM with one vCPU and 2 MiB of memory.
 type vcpu struct {
 	vm, fd int
 	memory []byte
@@ -43,7 +43,7 @@ type vcpu struct {
 
 // measure runs the loop, once.
 func measure() sample {
-	// The vCPU belongs to the thread that runs it first.
+	// A vCPU belongs to the thread that first runs it.
 	runtime.LockOSThread()
 	v, err := newVCPU()
 	if err != nil {
@@ -59,21 +59,21 @@ func measure() sample {
 			continue
 		}
 		if err != nil {
-			return sample{Error: fmt.Sprintf("running a machine: %v", err)}
+			return sample{Error: fmt.Sprintf("running the probe VM: %v", err)}
 		}
 		break
 	}
 	s := sample{Emulated: v.emulated(), Took: cpuTime() - began}
 	if reason := binary.NativeEndian.Uint32(v.run[offsetExitReason:]); reason != loopEnds {
-		s.Error = fmt.Sprintf("a loop in a machine ended with %d instead of %d", reason, loopEnds)
+		s.Error = fmt.Sprintf("the probe VM exited with reason %d, expected %d", reason, loopEnds)
 	}
 	return s
 }
 
-// cpuTime is how long this thread has had a CPU, its guest's time included.
+// cpuTime returns this thread's CPU time, including time in the guest.
 func cpuTime() time.Duration {
 	var at unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &at) // fails for clocks that do not exist
+	_ = unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &at) // fails only for unknown clocks
 	return time.Duration(at.Nano())
 }
 
@@ -83,35 +83,35 @@ func newVCPU() (*vcpu, error) {
 		return nil, fmt.Errorf("opening /dev/kvm: %w", err)
 	}
 	if n, err := ioctl(kvm, getAPIVersion, 0); err != nil || n != apiVersion {
-		return nil, fmt.Errorf("its API is version %d: %w", n, err)
+		return nil, fmt.Errorf("unsupported KVM API version %d: %w", n, err)
 	}
 	v := &vcpu{}
 	if v.vm, err = ioctl(kvm, createVM, 0); err != nil {
-		return nil, fmt.Errorf("making a machine: %w", err)
+		return nil, fmt.Errorf("creating a VM: %w", err)
 	}
 	if v.memory, err = unix.Mmap(-1, 0, guestMemory, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED|unix.MAP_ANONYMOUS); err != nil {
-		return nil, fmt.Errorf("memory for a machine: %w", err)
+		return nil, fmt.Errorf("allocating guest memory: %w", err)
 	}
 	region := memoryRegion{guest: guestBase, size: guestMemory, userspaceAddr: uint64(uintptr(unsafe.Pointer(&v.memory[0])))}
 	if _, err = ioctl(v.vm, setUserMemory, uintptr(unsafe.Pointer(&region))); err != nil {
-		return nil, fmt.Errorf("memory of a machine: %w", err)
+		return nil, fmt.Errorf("registering guest memory: %w", err)
 	}
 	if v.fd, err = ioctl(v.vm, createVCPU, 0); err != nil {
-		return nil, fmt.Errorf("making a vCPU: %w", err)
+		return nil, fmt.Errorf("creating a vCPU: %w", err)
 	}
 	size, err := ioctl(kvm, getVCPUMmapSize, 0)
 	if err != nil {
-		return nil, fmt.Errorf("the size of a vCPU: %w", err)
+		return nil, fmt.Errorf("querying the size of the vCPU state: %w", err)
 	}
 	if v.run, err = unix.Mmap(v.fd, 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED); err != nil {
-		return nil, fmt.Errorf("the state of a vCPU: %w", err)
+		return nil, fmt.Errorf("mapping the vCPU state: %w", err)
 	}
 	return v, nil
 }
 
-// emulated reads how many of the vCPU's instructions KVM has emulated; -1: it does not say.
-// The descriptor has a header (flags, length of names, count, and where what begins), then
-// descriptions (16 bytes and the name), then values.
+// emulated returns the number of instructions that KVM has emulated, or -1 if unknown. The
+// statistics file has a header (flags, name length, count, offsets), then descriptors (16 bytes
+// and the name), then values.
 func (v *vcpu) emulated() int64 {
 	fd, err := ioctl(v.fd, getStatsFD, 0)
 	if err != nil {

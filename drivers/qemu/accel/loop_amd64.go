@@ -15,7 +15,7 @@ const (
 	guestBase = 0
 )
 
-// Where things are in the machine's memory.
+// Guest memory layout.
 const (
 	pageTables = 0x1000 // three levels, a page each
 	code       = 0x4000
@@ -45,7 +45,7 @@ type regs struct {
 	rflags  uint64
 }
 
-// prepare puts the loop into memory and the vCPU into long mode, in front of it.
+// prepare loads the loop and puts the vCPU into long mode at its start.
 func (v *vcpu) prepare() error {
 	// PML4, PDPT and a page of 2 MiB, all present and writable.
 	for i, entry := range []uint64{pageTables + 0x1000 | 3, pageTables + 0x2000 | 3, 0x83} {

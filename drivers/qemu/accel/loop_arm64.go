@@ -12,12 +12,12 @@ const (
 	setOneReg       = 0x4010aeac
 	// programCounter is the register's number.
 	programCounter = 0x6030000000100040
-	// loopEnds is KVM_EXIT_MMIO: the program ends by a write where there is no memory.
+	// loopEnds is KVM_EXIT_MMIO: the program exits by writing to an unmapped address.
 	loopEnds  = 6
 	guestBase = 1 << 30
 )
 
-// prepare puts the loop into memory and the vCPU, whose MMU is off, in front of it.
+// prepare loads the loop and points the vCPU, with its MMU off, at its start.
 func (v *vcpu) prepare() error {
 	program := []uint32{
 		0x52800000 | loopRounds&0xffff<<5, // movz w0, rounds
@@ -32,7 +32,7 @@ func (v *vcpu) prepare() error {
 	}
 	var target [8]uint32 // struct kvm_vcpu_init
 	if _, err := ioctl(v.vm, preferredTarget, uintptr(unsafe.Pointer(&target))); err != nil {
-		return fmt.Errorf("the kind of vCPU: %w", err)
+		return fmt.Errorf("querying the vCPU target: %w", err)
 	}
 	if _, err := ioctl(v.fd, vcpuInit, uintptr(unsafe.Pointer(&target))); err != nil {
 		return fmt.Errorf("setting up a vCPU: %w", err)

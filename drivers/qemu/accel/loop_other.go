@@ -9,4 +9,4 @@ const (
 	guestBase = 0
 )
 
-func (v *vcpu) prepare() error { return errors.New("it is not known on this architecture") }
+func (v *vcpu) prepare() error { return errors.New("the KVM probe does not support this architecture") }

@@ -18,8 +18,8 @@ var agentPackages = []string{
 	"qemu-guest-agent", "libc6", "libglib2.0-0", "libnuma1", "libpcre2-8-0", "libudev1", "liburing2",
 }
 
-// WithAgent is the guest with qemu-guest-agent, which its command "agent" starts; the test is
-// skipped where it cannot be made.
+// WithAgent returns the guest with qemu-guest-agent, which the command "agent" starts. It skips
+// the test if the guest cannot be built.
 func (g *Guest) WithAgent(t testing.TB) *Guest {
 	t.Helper()
 	more := *g
@@ -31,7 +31,7 @@ func (g *Guest) WithAgent(t testing.TB) *Guest {
 	return &more
 }
 
-// addAgent writes the guest's initramfs with a second archive behind it: the kernel unpacks both.
+// addAgent writes the guest's initramfs followed by a second archive. The kernel unpacks both.
 func (g *Guest) addAgent(ctx context.Context, path string) error {
 	packages := filepath.Join(filepath.Dir(g.dir), g.Arch+"-agent-packages")
 	if err := once(packages, func(part string) error { return debs.Unpack(ctx, g.Arch, part, agentPackages...) }); err != nil {
@@ -82,7 +82,7 @@ func (a *archive) program(name, path, packages string, found map[string]bool) er
 			return fmt.Errorf("no package has %s", lib)
 		}
 		to := "lib/"
-		if strings.HasPrefix(lib, "ld-linux-x86-64") { // the loader, which programs name by its path
+		if strings.HasPrefix(lib, "ld-linux-x86-64") { // programs reference the loader by absolute path
 			to = "lib64/"
 		}
 		if err := a.program(to+lib, at[0], packages, found); err != nil {

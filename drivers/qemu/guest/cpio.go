@@ -14,7 +14,7 @@ type archive struct {
 	err  error
 }
 
-// Kinds of files, as in st_mode.
+// File types, as in st_mode.
 const (
 	modeDir    = 0o040000
 	modeFile   = 0o100000
@@ -32,7 +32,7 @@ func (a *archive) device(name string, major, minor int) {
 	a.entry(name, modeDevice|0o600, major, minor, nil)
 }
 
-// end writes what the kernel looks for at the end.
+// end writes the trailer.
 func (a *archive) end() { a.entry("TRAILER!!!", 0, 0, 0, nil) }
 
 func (a *archive) entry(name string, mode, major, minor int, content []byte) {

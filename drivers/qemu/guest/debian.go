@@ -13,21 +13,20 @@ import (
 	"testing"
 )
 
-// debianPackages are what a private cloud's Debian has: systemd, cloud-init, the guest's
-// agent, and sshd.
+// debianPackages make up a typical cloud image: systemd, cloud-init, the guest agent and sshd.
 const debianPackages = "systemd-sysv,udev,dbus,linux-image-cloud-%s,initramfs-tools,cloud-init,qemu-guest-agent,openssh-server,iproute2,netplan.io,e2fsprogs,sudo"
 
-// debianLayout changes whenever the code below makes something else.
+// debianLayout is part of the cache key. Change it when the image changes.
 const debianLayout = "1"
 
-// debianRoot is how large its file system is; it is sparse.
+// debianRoot is the size of the sparse root file system.
 const debianRoot = 2 << 30
 
-// ErrNotBuilt is that of FindDebian where there is no image yet.
-var ErrNotBuilt = errors.New("it has not been built: make test-guests does, in some minutes")
+// ErrNotBuilt is returned by FindDebian if the image does not exist.
+var ErrNotBuilt = errors.New("the image has not been built: run make test-guests, which takes a few minutes")
 
-// DebianFor gives the image of Debian for this host's architecture, or skips the test where
-// nobody has built it.
+// DebianFor returns the Debian image for this host's architecture. It skips the test if the image
+// has not been built.
 func DebianFor(t testing.TB) string {
 	t.Helper()
 	path, err := FindDebian()
@@ -37,12 +36,11 @@ func DebianFor(t testing.TB) string {
 	return path
 }
 
-// FindDebian gives the path of the image of Debian in the user's cache, which nobody may
-// change.
+// FindDebian returns the path of the cached Debian image, which must not be modified.
 func FindDebian() (string, error) {
 	caches, err := os.UserCacheDir()
 	if err != nil {
-		return "", fmt.Errorf("finding a place for the guest: %w", err)
+		return "", fmt.Errorf("finding the cache directory: %w", err)
 	}
 	path := filepath.Join(caches, "berth-guests", "debian-"+runtime.GOARCH+"-"+debianLayout, "debian.qcow2")
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
@@ -53,8 +51,8 @@ func FindDebian() (string, error) {
 	return path, nil
 }
 
-// BuildDebian makes the image, or finds it in the user's cache. It takes minutes, and needs
-// root and mmdebstrap.
+// BuildDebian builds the image unless it is cached. It takes minutes, and needs root and
+// mmdebstrap.
 func BuildDebian(ctx context.Context) (string, error) {
 	path, err := FindDebian()
 	if !errors.Is(err, ErrNotBuilt) {
@@ -73,14 +71,14 @@ func buildDebian(ctx context.Context, dir string) error {
 		"--include="+fmt.Sprintf(debianPackages, runtime.GOARCH), `--aptopt=APT::Install-Recommends "false"`,
 		"--dpkgopt=path-exclude=/usr/share/doc/*", "--dpkgopt=path-exclude=/usr/share/man/*", "--dpkgopt=path-exclude=/usr/share/locale/*",
 		"--customize-hook=echo LABEL=root / ext4 defaults 0 1 > \"$1\"/etc/fstab",
-		"--customize-hook=echo locale: C.UTF-8 > \"$1\"/etc/cloud/cloud.cfg.d/90_locale.cfg", // no other is there
+		"--customize-hook=echo locale: C.UTF-8 > \"$1\"/etc/cloud/cloud.cfg.d/90_locale.cfg", // the only installed locale
 		"bookworm", root)
 	if err != nil {
 		return err
 	}
 	boot := func(name string) string {
 		found, _ := filepath.Glob(filepath.Join(root, "boot", name+"-*"))
-		return strings.Join(found, " ") // there is one
+		return strings.Join(found, " ") // there is exactly one
 	}
 	g := &Guest{Arch: runtime.GOARCH, Kernel: boot("vmlinuz"), Initrd: boot("initrd.img"), dir: dir}
 	raw := filepath.Join(dir, "debian.img")
@@ -88,13 +86,13 @@ func buildDebian(ctx context.Context, dir string) error {
 	if err := g.debianDisk(ctx, raw, root); err != nil {
 		return err
 	}
-	_, err = run(ctx, dir, "qemu-img", "convert", "-O", "qcow2", raw, filepath.Join(dir, "debian.qcow2")) // a quarter to read
+	_, err = run(ctx, dir, "qemu-img", "convert", "-O", "qcow2", raw, filepath.Join(dir, "debian.qcow2")) // a quarter of the size
 	return err
 }
 
-// debianDisk writes a disk with the partition that boots, and one with the root.
+// debianDisk writes a disk with a boot partition and a root partition.
 func (g *Guest) debianDisk(ctx context.Context, path, root string) error {
-	scratch, err := os.MkdirTemp(g.dir, "boot-") // the loaders know the files by these names
+	scratch, err := os.MkdirTemp(g.dir, "boot-") // the boot loaders expect these file names
 	if err != nil {
 		return err
 	}

@@ -13,32 +13,32 @@ import (
 	"github.com/berthd/berth/internal/debs"
 )
 
-// Sizes of a bootable disk: one FAT partition that begins where a CD can point to.
+// Layout of a bootable disk: one FAT partition, aligned so that a CD boot entry can reference it.
 const (
 	sector         = 512
 	partitionBegin = 1 << 20
 	partitionSize  = 47 << 20
 )
 
-// Disk writes a raw image that boots the guest by BIOS (amd64) and by UEFI, with the
-// kernel's command line of Cmdline.
+// Disk writes a raw image that boots the guest with BIOS (amd64) or UEFI, using the kernel command
+// line of Cmdline.
 func (g *Guest) Disk(ctx context.Context, path string, commands ...string) error {
 	tools, err := g.tools(ctx)
 	if err != nil {
 		return err
 	}
-	if path, err = filepath.Abs(path); err != nil { // the programs work elsewhere
+	if path, err = filepath.Abs(path); err != nil { // the tools run in another directory
 		return err
 	}
 	if err := g.writeDisk(ctx, tools, path, g.Cmdline(commands...)); err != nil {
 		_ = os.Remove(path)
-		return fmt.Errorf("making a disk that boots: %w", err)
+		return fmt.Errorf("creating a bootable disk: %w", err)
 	}
 	return nil
 }
 
-// tools are unpacked packages: loaders for the guest, and programs of the host that write
-// a FAT file system without mounting it.
+// tools returns unpacked packages: the guest's boot loaders, and host programs that write a FAT
+// file system without mounting it.
 func (g *Guest) tools(ctx context.Context) (string, error) {
 	dir := filepath.Join(filepath.Dir(g.dir), g.Arch+"-tools")
 	return dir, once(dir, func(part string) error {
@@ -53,8 +53,8 @@ func (g *Guest) tools(ctx context.Context) (string, error) {
 	})
 }
 
-// hasBIOS says whether a BIOS can boot the guest's disks; its loader is installed by a
-// program that exists for amd64 only.
+// hasBIOS reports whether the guest's disks boot with a BIOS. The loader's installer exists only
+// for amd64.
 func (g *Guest) hasBIOS() bool { return g.Arch == "amd64" && runtime.GOARCH == "amd64" }
 
 func (g *Guest) writeDisk(ctx context.Context, tools, path, cmdline string) error {
@@ -91,7 +91,7 @@ func (g *Guest) writeDisk(ctx context.Context, tools, path, cmdline string) erro
 	}
 	bin := filepath.Join(tools, "usr/bin")
 	for _, s := range steps {
-		// env: what is not installed is called by programs that look in PATH.
+		// Set PATH, because the unpacked tools call each other by name.
 		args := append([]string{"PATH=" + bin + ":" + os.Getenv("PATH"), "MTOOLS_SKIP_CHECK=1", filepath.Join(bin, s[0])}, s[1:]...)
 		if _, err := run(ctx, scratch, "env", args...); err != nil {
 			return err
@@ -100,7 +100,7 @@ func (g *Guest) writeDisk(ctx context.Context, tools, path, cmdline string) erro
 	return nil
 }
 
-// writePartitions makes an image with one partition, active, of the type that UEFI looks for.
+// writePartitions creates an image with one active EFI system partition.
 func (g *Guest) writePartitions(tools, path string) error {
 	first := make([]byte, sector)
 	if g.hasBIOS() {
@@ -123,8 +123,8 @@ func (g *Guest) writePartitions(tools, path string) error {
 	return os.Truncate(path, partitionBegin+partitionSize)
 }
 
-// ISO writes a CD that boots the guest as Disk does: it holds such a disk, which a BIOS
-// takes as a hard disk, and whose partition UEFI reads.
+// ISO writes a CD that boots the guest like Disk. It contains such a disk, which a BIOS emulates
+// as a hard disk and whose partition UEFI reads.
 func (g *Guest) ISO(ctx context.Context, path string, commands ...string) error {
 	disk := path + ".disk"
 	defer os.Remove(disk)
@@ -150,18 +150,18 @@ func (g *Guest) ISO(ctx context.Context, path string, commands ...string) error 
 	return iso.Close()
 }
 
-// Blocks of the CD: 16 of nothing, three descriptors, the catalog, a directory, the disk.
+// Blocks of the CD: 16 unused, three descriptors, the boot catalog, a directory and the disk.
 const (
 	isoBlock   = 2048
 	catalogAt  = 19
 	rootAt     = 20
 	diskAt     = 21
 	isoBlocks  = diskAt + (partitionBegin+partitionSize)/isoBlock
-	hardDisk   = 4 // media type: emulate one
+	hardDisk   = 4 // media type: hard disk emulation
 	noEmulated = 0
 )
 
-// isoHead gives all that is before the disk, as El Torito has it.
+// isoHead returns the El Torito structures that precede the disk.
 func isoHead() []byte {
 	head := make([]byte, diskAt*isoBlock)
 	at := func(block int) []byte { return head[block*isoBlock : (block+1)*isoBlock] }
@@ -188,7 +188,7 @@ func isoHead() []byte {
 	copy(catalog[30:], "\x55\xaa")
 	binary.LittleEndian.PutUint16(catalog[28:], -checksum(catalog[:32]))
 	bootEntry(catalog[32:], hardDisk, diskAt, 1)
-	copy(catalog[64:], []byte{0x91, 0xef, 1, 0}) // one more, for UEFI, the last
+	copy(catalog[64:], []byte{0x91, 0xef, 1, 0}) // the final section, for UEFI
 	bootEntry(catalog[96:], noEmulated, diskAt+partitionBegin/isoBlock, 0)
 
 	directory(at(rootAt), 0)
@@ -212,7 +212,7 @@ func checksum(p []byte) (sum uint16) {
 	return sum
 }
 
-// directory writes the entry of the root, which has itself (name 0) and its parent (1).
+// directory writes an entry of the root directory: itself (name 0) or its parent (1).
 func directory(p []byte, name byte) {
 	p[0], p[25], p[32], p[33] = 34, 2, 1, name
 	both32(p[2:], rootAt)
@@ -221,7 +221,7 @@ func directory(p []byte, name byte) {
 	both16(p[28:], 1)
 }
 
-// both32 and both16 write a number in both orders of bytes.
+// both32 and both16 write a number in both byte orders.
 func both32(p []byte, n uint32) {
 	binary.LittleEndian.PutUint32(p, n)
 	binary.BigEndian.PutUint32(p[4:], n)

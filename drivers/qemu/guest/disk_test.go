@@ -10,13 +10,13 @@ import (
 	"github.com/berthd/berth/internal/suite"
 )
 
-// firmwares are where Debian puts UEFI; the machine boots with a copy of its variables.
+// firmwares are Debian's UEFI files. The VM boots with a copy of the variables.
 var firmwares = map[string][2]string{
 	"amd64": {"/usr/share/OVMF/OVMF_CODE_4M.fd", "/usr/share/OVMF/OVMF_VARS_4M.fd"},
 	"arm64": {"/usr/share/AAVMF/AAVMF_CODE.fd", "/usr/share/AAVMF/AAVMF_VARS.fd"},
 }
 
-// uefi gives the arguments for a machine with UEFI.
+// uefi returns the arguments for a VM with UEFI.
 func uefi(t *testing.T, arch string) []string {
 	t.Helper()
 	variables, err := os.ReadFile(firmwares[arch][1])
@@ -30,7 +30,7 @@ func uefi(t *testing.T, arch string) []string {
 	return []string{"-drive", "if=pflash,format=raw,read-only=on,file=" + firmwares[arch][0], "-drive", "if=pflash,format=raw,file=" + own}
 }
 
-// TestImages has what covers all code; the other ways are in the e2e tests, with the driver.
+// TestImages covers all the code. The e2e tests cover the other boot methods with the driver.
 func TestImages(t *testing.T) {
 	suite.Full(t)
 	for name, tc := range map[string]struct {

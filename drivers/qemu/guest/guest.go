@@ -1,11 +1,10 @@
-// Package guest makes tiny Linux guests for tests, the demo and benchmarks: Debian's cloud
-// kernel, and an initramfs of busybox and an init script that greets on the console and does
-// what its command line says. They boot in seconds without KVM.
+// Package guest builds tiny Linux guests for tests, the demo and benchmarks. A guest is Debian's
+// cloud kernel and a busybox initramfs, whose init script prints a greeting and runs the commands
+// on the kernel command line. It boots in seconds without KVM.
 //
-// What they are made of is fetched from the host's Debian mirrors by apt, once, into the
-// user's cache; nothing is installed, and nothing of the host is changed. Where that cannot
-// be (no apt, no network), Build says so, and tests are skipped with that reason. The
-// product never imports this package.
+// The packages are fetched once with apt into the user's cache; nothing is installed on the host.
+// Without apt or a network, Build fails and tests are skipped with that reason. Production code
+// never imports this package.
 package guest
 
 import (
@@ -24,27 +23,27 @@ import (
 	"github.com/berthd/berth/internal/debs"
 )
 
-// Greeting is a line that the guest writes to its console when it is up, before it does
-// what its commands say. Prompt is what its shell says when it waits for a command.
+// Greeting is the line that the guest prints after booting, before it runs its commands. Prompt is
+// its shell's prompt.
 const (
 	Greeting = "Hello from a Berth guest."
 	Prompt   = "guest# "
 )
 
-// Guest is what a machine boots from. The files belong to the cache: nobody may change them.
+// Guest holds the files that a VM boots from. They belong to the cache and must not be modified.
 type Guest struct {
 	Arch           string // amd64 or arm64
 	Kernel, Initrd string
-	dir            string // of the cache, for what Disk makes
+	dir            string // cache directory, also used by Disk
 }
 
 //go:embed init.sh
 var initScript []byte
 
-// kernels are packages, by architecture.
+// kernels holds the kernel package of each architecture.
 var kernels = map[string]string{"amd64": "linux-image-cloud-amd64", "arm64": "linux-image-cloud-arm64"}
 
-// For gives the guest of an architecture, or skips the test where it cannot be made.
+// For returns the guest for an architecture. It skips the test if the guest cannot be built.
 func For(t testing.TB, arch string) *Guest {
 	t.Helper()
 	g, err := Build(t.Context(), arch)
@@ -54,14 +53,14 @@ func For(t testing.TB, arch string) *Guest {
 	return g
 }
 
-// Build makes the guest of an architecture, or finds it in the user's cache.
+// Build builds the guest for an architecture unless it is cached.
 func Build(ctx context.Context, arch string) (*Guest, error) {
 	if kernels[arch] == "" {
-		return nil, fmt.Errorf("there is no guest for %q, only for amd64 and arm64", arch)
+		return nil, fmt.Errorf("unsupported guest architecture %q: must be amd64 or arm64", arch)
 	}
 	caches, err := os.UserCacheDir()
 	if err != nil {
-		return nil, fmt.Errorf("finding a place for the guest: %w", err)
+		return nil, fmt.Errorf("finding the cache directory: %w", err)
 	}
 	content := sha256.Sum256([]byte(string(initScript) + strings.Join(modules, " ") + layout))
 	dir := filepath.Join(caches, "berth-guests", arch+"-"+hex.EncodeToString(content[:6]))
@@ -72,10 +71,11 @@ func Build(ctx context.Context, arch string) (*Guest, error) {
 	return g, once(dir, func(part string) error { return g.build(ctx, part) })
 }
 
-// layout changes whenever the code below makes something else of the same modules and script.
+// layout is part of the cache key. Change it when the same modules and script produce a different
+// guest.
 const layout = "2"
 
-// once makes a directory that is not there yet, in whichever process comes first.
+// once creates a directory if it does not exist. It is safe across processes.
 func once(dir string, make func(part string) error) error {
 	lock, err := os.OpenFile(dir+".lock", os.O_CREATE|os.O_RDWR, 0o644)
 	if err != nil {
@@ -93,7 +93,7 @@ func once(dir string, make func(part string) error) error {
 		return err
 	}
 	defer os.RemoveAll(part)
-	if err := os.Chmod(part, 0o755); err != nil { // machines may run as another user
+	if err := os.Chmod(part, 0o755); err != nil { // VMs may run as another user
 		return err
 	}
 	if err := make(part); err != nil {
@@ -103,7 +103,7 @@ func once(dir string, make func(part string) error) error {
 }
 
 func (g *Guest) build(ctx context.Context, dir string) error {
-	// Packages are kept: the script changes more often than they do.
+	// Cache the packages separately: the script changes more often.
 	packages := filepath.Join(filepath.Dir(g.dir), g.Arch+"-packages")
 	err := once(packages, func(part string) error { return debs.Unpack(ctx, g.Arch, part, kernels[g.Arch], "busybox-static") })
 	if err != nil {
@@ -120,9 +120,9 @@ func (g *Guest) build(ctx context.Context, dir string) error {
 	return writeInitrd(filepath.Join(dir, "initrd"), packages, version)
 }
 
-// Cmdline is the kernel's command line for a guest that runs these shell commands, one
-// after the other, and then a shell on its console. They know the functions of init.sh:
-// tick, hog MIB, panic, boots DISK, net, seed. A command cannot contain double quotes.
+// Cmdline returns the kernel command line for a guest that runs the given shell commands in order,
+// and then a shell on its console. The commands can use the functions of init.sh: tick, hog MIB,
+// panic, boots DISK, net and seed. They cannot contain double quotes.
 func (g *Guest) Cmdline(commands ...string) string {
 	line := "console=ttyS0 quiet"
 	if g.Arch == "arm64" {

@@ -11,13 +11,13 @@ import (
 	"github.com/berthd/berth/internal/suite"
 )
 
-// emulators by architecture, with what a machine needs to boot a kernel directly.
+// emulators holds each architecture's QEMU command for direct kernel boot.
 var emulators = map[string][]string{
 	"amd64": {"qemu-system-x86_64", "-machine", "q35"},
 	"arm64": {"qemu-system-aarch64", "-machine", "virt", "-cpu", "cortex-a57"},
 }
 
-// boot runs a machine until it ends, and gives its console's output.
+// boot runs a VM until it exits, and returns its console output.
 func boot(t *testing.T, arch string, args ...string) string {
 	t.Helper()
 	emulator := emulators[arch]

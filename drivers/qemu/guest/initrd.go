@@ -11,15 +11,15 @@ import (
 	"strings"
 )
 
-// modules are what a guest may need and its kernel may not have built in.
+// modules are the drivers that a guest may need, unless they are built in.
 var modules = []string{
 	"virtio_pci", "virtio_mmio", "virtio_blk", "virtio_scsi", "virtio_net", "virtio_console", "virtio_rng", "virtio_balloon",
 	"sd_mod", "sr_mod", "ahci", "nvme", "e1000", "e1000e", "ext4", "isofs", "vfat", "nls_ascii", "nls_cp437",
 	"button", "evdev", "gpio_keys", "gpio_pl061", "pvpanic", "pvpanic-mmio", "pvpanic-pci", "i6300esb",
 }
 
-// writeInitrd packs busybox, the modules and the init script. It is not compressed: to
-// unpack it would cost an emulated machine more than to load it.
+// writeInitrd packs busybox, the modules and the init script. It does not compress them, because
+// decompression is slow under emulation.
 func writeInitrd(path, packages, version string) error {
 	f, err := os.Create(path)
 	if err != nil {
@@ -64,8 +64,8 @@ type module struct {
 	content []byte
 }
 
-// loadOrder finds modules below dir, and what they need, each after what it needs. What
-// is not there is built into the kernel, or not for this architecture.
+// loadOrder finds the modules and their dependencies under dir, in load order. A missing module is
+// built in or does not apply to the architecture.
 func loadOrder(dir string, names []string) ([]module, error) {
 	files := map[string]string{}
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -114,7 +114,7 @@ func moduleName(file string) string {
 	return strings.ReplaceAll(strings.TrimSuffix(file, ".ko"), "-", "_")
 }
 
-// dependsOn reads the modules that a module needs, also those that it looks for itself.
+// dependsOn returns a module's dependencies, including soft ones.
 func dependsOn(content []byte) ([]string, error) {
 	f, err := elf.NewFile(bytes.NewReader(content))
 	if err != nil {
@@ -137,7 +137,7 @@ func dependsOn(content []byte) ([]string, error) {
 			needs = append(needs, strings.Split(list, ",")...)
 		}
 	}
-	// ext4 asks for its checksum by a name that is no module's.
+	// ext4 requests its checksum by an alias rather than a module name.
 	if bytes.Contains(data, []byte("softdep=pre: crc32c")) {
 		needs = append(needs, "crc32c_generic")
 	}

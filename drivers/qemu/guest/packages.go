@@ -16,7 +16,7 @@ import (
 	"github.com/berthd/berth/internal/debs"
 )
 
-// run gives a program's output; its error has what it complained about last.
+// run returns a program's output. An error includes the end of its stderr.
 func run(ctx context.Context, dir, program string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Dir = dir
@@ -24,7 +24,7 @@ func run(ctx context.Context, dir, program string, args ...string) (string, erro
 	cmd.Stdout, cmd.Stderr = &out, &complaint
 	err := cmd.Run()
 	if errors.Is(err, exec.ErrNotFound) {
-		return "", fmt.Errorf("%s is not there", program)
+		return "", fmt.Errorf("%s is not installed", program)
 	}
 	if err != nil {
 		said := strings.TrimSpace(complaint.String())

@@ -29,7 +29,7 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// here puts a file into a directory that stands for a task's, and names it.
+// here writes a file to a stand-in task directory and returns its source.
 func here(t testing.TB, b []byte) Source {
 	t.Helper()
 	dir := t.TempDir()
@@ -43,7 +43,7 @@ const ovf = `<Envelope xmlns="http://schemas.dmtf.org/ovf/envelope/1" xmlns:ovf=
   <References><File ovf:id="f1" ovf:href="disk.vmdk"/></References>
   <DiskSection><Disk ovf:diskId="d1" ovf:fileRef="f1"/></DiskSection><VirtualSystem/></Envelope>`
 
-// TestFormats: from each format a base with the same content.
+// Every format produces a base with the same content.
 func TestFormats(t *testing.T) {
 	b := disk(1)
 	dir := t.TempDir()
@@ -112,7 +112,7 @@ func archive(t *testing.T, disk []byte) []byte {
 	return b.Bytes()
 }
 
-// about is what qemu-img says of a disk.
+// about is the output of qemu-img info.
 func about(t *testing.T, path string) (a struct {
 	VirtualSize int64  `json:"virtual-size"`
 	ActualSize  int64  `json:"actual-size"`
@@ -154,7 +154,7 @@ func TestDisks(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			spec := tc.spec
 			spec.Path = filepath.Join(dir, name)
-			for range 2 { // the second finds it
+			for range 2 { // the second call finds the existing disk
 				if err := s.MakeDisk(t.Context(), tc.base, spec); err != nil {
 					t.Fatal(err)
 				}
@@ -194,8 +194,8 @@ func TestDisks(t *testing.T) {
 	}
 }
 
-// TestLinkedClone: it keeps its base in use, moves with its directory, and a header that leads
-// elsewhere is refused.
+// A linked clone keeps its base in use and can move with its directory. A backing file outside the
+// directory is rejected.
 func TestLinkedClone(t *testing.T) {
 	img(t, "--version")
 	b := disk(1)
@@ -242,7 +242,7 @@ func TestLinkedClone(t *testing.T) {
 	}
 }
 
-// TestLimits: a qemu-img that wants more than it may, and one that is not wanted any more.
+// qemu-img is stopped when it exceeds its limits or is cancelled.
 func TestLimits(t *testing.T) {
 	img(t, "--version")
 	path := filepath.Join(t.TempDir(), "x")
@@ -265,7 +265,7 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-// artifact is what "oras push" makes of a file.
+// artifact wraps a file as "oras push" does.
 func artifact(t *testing.T, blobs ...[]byte) v1.Image {
 	t.Helper()
 	image := mutate.MediaType(empty.Image, types.OCIManifestSchema1)
@@ -386,11 +386,11 @@ func TestSignature(t *testing.T) {
 	s := newStore(t, func(c *Config) { c.Keys = []string{read("one.pub")} })
 	src := Source{Ref: "./image", Dir: dir}
 	for says, signature := range map[string]string{
-		"signed images only": "", "does not trust": "./by-two", "whole image in memory": "./legacy", "not a minisign signature": "x\ny",
+		"only signed images": "", "does not trust": "./by-two", "whole image in memory": "./legacy", "not a minisign signature": "x\ny",
 		"does not match the image": strings.Replace(good, "of a test", "of a fest", 1),
 	} {
 		src.Signature = signature
-		// The checksum alone does not let it in.
+		// A checksum is no substitute for a signature.
 		src.Checksum = sum256(disk(1))
 		if _, _, err := s.Ensure(t.Context(), src, nil); !problem.Is(err, problem.Denied) || !strings.Contains(err.Error(), says) {
 			t.Errorf("%q: %v", says, err)

@@ -40,7 +40,7 @@ func disk(seed byte) []byte {
 
 func sum256(b []byte) string { return fmt.Sprintf("sha256:%x", sha256.Sum256(b)) }
 
-// img runs qemu-img, or skips the test without one.
+// img runs qemu-img, or skips the test if it is not installed.
 func img(t testing.TB, args ...string) string {
 	t.Helper()
 	if _, err := exec.LookPath("qemu-img"); err != nil {
@@ -53,15 +53,15 @@ func img(t testing.TB, args ...string) string {
 	return string(out)
 }
 
-// site serves files by path and counts what is asked.
+// site serves files by path and counts requests.
 type site struct {
 	*httptest.Server
 	mu    sync.Mutex
 	files map[string][]byte
 	gets  int
-	// cut breaks a GET off after as many bytes, as often as it says.
+	// cut interrupts a number of GETs after a number of bytes.
 	cut, cuts int
-	// wait holds GETs until it is closed.
+	// wait blocks GETs until it is closed.
 	wait chan struct{}
 	bare bool // no ETag, no ranges
 }
@@ -137,7 +137,7 @@ func newStore(t testing.TB, change func(*Config)) *Store {
 	return s
 }
 
-// files gives everything in the store, by path.
+// files returns the paths of all files in the store.
 func files(t testing.TB, s *Store) []string {
 	t.Helper()
 	var list []string
@@ -196,24 +196,24 @@ func TestHTTP(t *testing.T) {
 	for _, tc := range []struct {
 		what string
 		src  Source
-		gets int // in all
+		gets int // cumulative
 	}{
 		{"the same", src, 1},
 		{"by checksum", Source{Ref: web.URL + "/gone", Checksum: sum256(b)}, 1},
-		{"redirected", Source{Ref: web.URL + "/moved/disk"}, 3}, // the answer and where it leads
+		{"redirected", Source{Ref: web.URL + "/moved/disk"}, 3}, // the redirect and its target
 	} {
 		if got := ensure(t, s, tc.src); got.Path != base.Path || web.gets != tc.gets {
 			t.Errorf("%s: %+v, %d requests", tc.what, got, web.gets)
 		}
 	}
-	// The address holds something else now.
+	// The URL's content has changed.
 	web.mu.Lock()
 	web.files["/disk"] = disk(2)
 	web.mu.Unlock()
 	if got := ensure(t, s, src); got.Digest != sum256(disk(2)) {
 		t.Errorf("an old image: %+v", got)
 	}
-	// The server is gone: what is here will do.
+	// The server is down, so the cached copy is used.
 	web.Close()
 	s2, err := New(s.cfg)
 	if err != nil {
@@ -224,7 +224,7 @@ func TestHTTP(t *testing.T) {
 	}
 }
 
-// TestRefused: a clear reason, and nothing is left.
+// A rejected image has a clear error and leaves no files.
 func TestRefused(t *testing.T) {
 	b := disk(1)
 	dir := t.TempDir()
@@ -247,22 +247,22 @@ func TestRefused(t *testing.T) {
 	}{
 		"checksum":         {Source{Ref: web.URL + "/disk", Checksum: sum256(nil)}, problem.Invalid, "does not match"},
 		"sha512":           {Source{Ref: web.URL + "/disk", Checksum: fmt.Sprintf("sha512:%x", sha512.Sum512(nil))}, problem.Invalid, "does not match"},
-		"odd checksum":     {Source{Ref: web.URL + "/disk", Checksum: "md5:00"}, problem.Invalid, "neither sha256"},
+		"odd checksum":     {Source{Ref: web.URL + "/disk", Checksum: "md5:00"}, problem.Invalid, "invalid checksum"},
 		"not there":        {Source{Ref: web.URL + "/no"}, problem.NotFound, "404"},
-		"a page":           {Source{Ref: web.URL + "/page"}, problem.Invalid, "page for people"},
-		"too large":        {Source{Ref: web.URL + "/large"}, problem.Invalid, "takes up to 5 MiB"},
-		"too large inside": {Source{Ref: web.URL + "/disk"}, problem.Invalid, "a disk of 4 MiB"},
-		"cut off":          {Source{Ref: web.URL + "/cut"}, problem.Invalid, "cut off"},
+		"a page":           {Source{Ref: web.URL + "/page"}, problem.Invalid, "an HTML page"},
+		"too large":        {Source{Ref: web.URL + "/large"}, problem.Invalid, "exceeds this host's limit of 5 MiB"},
+		"too large inside": {Source{Ref: web.URL + "/disk"}, problem.Invalid, "virtual size 4 MiB"},
+		"cut off":          {Source{Ref: web.URL + "/cut"}, problem.Invalid, "truncated"},
 		"another format":   {Source{Ref: web.URL + "/disk", Format: "qcow2"}, problem.Invalid, "not qcow2"},
-		"scheme":           {Source{Ref: "ftp://x/y"}, problem.Invalid, "cannot be fetched"},
-		"out of the task":  {Source{Ref: "../disk", Dir: dir}, problem.Invalid, "not in the task's directory"},
+		"scheme":           {Source{Ref: "ftp://x/y"}, problem.Invalid, "unsupported image source"},
+		"out of the task":  {Source{Ref: "../disk", Dir: dir}, problem.Invalid, "outside the task's directory"},
 		"by a link":        {Source{Ref: "./link", Dir: dir}, problem.Invalid, "escapes"},
-		"a pipe":           {Source{Ref: "./pipe", Dir: dir}, problem.Invalid, "no plain file"},
-		"host":             {Source{Ref: outside}, problem.Denied, "no directory that this host"},
+		"a pipe":           {Source{Ref: "./pipe", Dir: dir}, problem.Invalid, "not a regular file"},
+		"host":             {Source{Ref: outside}, problem.Denied, "outside this host's allowed image directories"},
 		"host by a link":   {Source{Ref: host + "/link"}, problem.Invalid, "escapes"},
-		"host by dots":     {Source{Ref: host + "/../" + filepath.Base(dir) + "/disk"}, problem.Denied, "no directory that this host"},
-		"no store":         {Source{Ref: "debian-12"}, problem.Unsupported, "no store of images"},
-		"no name":          {Source{Ref: "Debian 12"}, problem.Invalid, "no name of an image"},
+		"host by dots":     {Source{Ref: host + "/../" + filepath.Base(dir) + "/disk"}, problem.Denied, "outside this host's allowed image directories"},
+		"no store":         {Source{Ref: "debian-12"}, problem.Unsupported, "no access to an image store"},
+		"no name":          {Source{Ref: "Debian 12"}, problem.Invalid, "invalid image name"},
 		"signature":        {Source{Ref: web.URL + "/disk", Signature: "x\ny"}, problem.Denied, "trusts no keys"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -281,8 +281,8 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// TestBrokenOff: connections that end in the middle.
-func TestBrokenOff(t *testing.T) {
+// Interrupted downloads are resumed.
+func TestInterruptedDownload(t *testing.T) {
 	b := disk(1)
 	web := newSite(t, map[string][]byte{"/disk": b})
 	web.cut, web.cuts = 3*mib/2, 2
@@ -294,10 +294,10 @@ func TestBrokenOff(t *testing.T) {
 	}
 	release()
 	holds(t, base, b)
-	if web.gets != 3 || !strings.Contains(strings.Join(message, ";"), "trying again: it broke off after") {
+	if web.gets != 3 || !strings.Contains(strings.Join(message, ";"), "retrying: the download was interrupted after") {
 		t.Errorf("%d requests, %q", web.gets, message)
 	}
-	// A server that cannot go on in the middle.
+	// A server that does not support resuming.
 	web.bare, web.cuts = true, 1
 	s = newStore(t, nil)
 	if _, _, err := s.Ensure(t.Context(), Source{Ref: web.URL + "/disk"}, nil); !problem.Is(err, problem.Conflict) {
@@ -308,9 +308,8 @@ func TestBrokenOff(t *testing.T) {
 	}
 }
 
-// TestTogether: several want the same, one fetches; who goes away does not end it, the last
-// who does, does.
-func TestTogether(t *testing.T) {
+// Concurrent callers share one fetch, which is cancelled only when the last of them gives up.
+func TestConcurrentFetches(t *testing.T) {
 	b := disk(1)
 	web := newSite(t, map[string][]byte{"/disk": b})
 	web.wait = make(chan struct{})
@@ -374,7 +373,7 @@ func TestTogether(t *testing.T) {
 	}
 }
 
-// cluster is the cluster's store: names, and bytes by digest.
+// cluster is a fake cluster store.
 type cluster struct {
 	names map[string]string
 	blobs map[string][]byte
@@ -417,14 +416,14 @@ func TestCluster(t *testing.T) {
 	}
 }
 
-// TestCrash: what a crash leaves is no image, and goes.
+// Files left by a crash are not used, and are removed.
 func TestCrash(t *testing.T) {
 	b := disk(1)
 	web := newSite(t, map[string][]byte{"/disk": b})
 	s := newStore(t, nil)
 	src := Source{Ref: web.URL + "/disk"}
 	base := ensure(t, s, src)
-	// In the middle of a fetch, and between the two renames.
+	// Crash during a fetch, and between the two renames.
 	_ = os.MkdirAll(s.path("temp", "x"), 0o700)
 	_ = os.WriteFile(s.path("temp", "x", "fetched"), b[:mib], 0o600)
 	_ = os.Remove(base.Path)
@@ -440,7 +439,7 @@ func TestCrash(t *testing.T) {
 	if _, err := s.Tidy(t.Context()); err != nil || len(files(t, s)) != 1 {
 		t.Errorf("%v, %v", files(t, s), err)
 	}
-	// A description that cannot be read is as none.
+	// Unreadable metadata counts as missing.
 	base = ensure(t, s, src)
 	_ = os.Chmod(base.Path+".json", 0o600)
 	_ = os.WriteFile(base.Path+".json", []byte("{"), 0o600)
@@ -458,7 +457,7 @@ func TestTidy(t *testing.T) {
 	if !there(one) || there(two) || !there(three) {
 		t.Errorf("not the oldest went: %v %v %v", there(one), there(two), there(three))
 	}
-	// What is used stays, also after a restart: by a link, by whoever has it from Ensure.
+	// Bases that are linked or pinned by Ensure are kept; links also count after a restart.
 	link := filepath.Join(t.TempDir(), "kernel")
 	if err := s.Link(t.Context(), one, link); err != nil {
 		t.Fatal(err)
@@ -500,7 +499,7 @@ func TestNoSpace(t *testing.T) {
 	if left := files(t, s); len(left) > 0 {
 		t.Errorf("left: %v", left)
 	}
-	// The check before is one thing; a disk that is full in the middle another.
+	// The disk can also fill up after the initial check.
 	base := &Base{Path: filepath.Join(t.TempDir(), "base"), Format: "raw", VirtualSize: 32 * mib}
 	b := make([]byte, 32*mib)
 	for i := range b {

@@ -15,10 +15,10 @@ import (
 
 var update = flag.Bool("update", false, "write the golden files anew")
 
-// joinCPUs is a core's threads in list format.
+// joinCPUs returns a core's threads as a CPU list.
 func joinCPUs(a, b int) string { return fmt.Sprintf("%d,%d", a, b) }
 
-// text shows a machine: an option a line, then what is said of its threads.
+// text formats a VM as one option per line, followed by its thread placement.
 func text(m *Machine) string {
 	var b strings.Builder
 	b.WriteString(m.Binary)
@@ -38,7 +38,7 @@ func text(m *Machine) string {
 	return b.String()
 }
 
-// isValue says whether an argument belongs to the option before it.
+// isValue reports whether an argument is the value of the preceding option.
 func isValue(args []string, i int) bool {
 	alone := []string{"-no-user-config", "-nodefaults", "-no-shutdown", "-S"}
 	return i > 0 && strings.HasPrefix(args[i-1], "-") && !slices.Contains(alone, args[i-1]) && !isValue(args, i-1)
@@ -71,7 +71,7 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-// difference has the lines that only one of the two has.
+// difference returns the lines that are in only one of the two texts.
 func difference(want, got string) string {
 	var b strings.Builder
 	for _, side := range []struct{ sign, one, other string }{{"-", want, got}, {"+", got, want}} {

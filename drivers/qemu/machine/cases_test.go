@@ -6,10 +6,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// change makes a case of the plain machine.
+// change derives a test case from the plain VM.
 type change func(*Input)
 
-// cases are the machines of the golden files, a feature each.
+// cases are the VMs of the golden files, one per feature.
 var cases = map[string]change{
 	"plain":      func(*Input) {},
 	"phone-home": func(in *Input) { in.Config.Ready, in.SeedISO = "phone-home", "seed.iso" },
@@ -152,7 +152,7 @@ var cases = map[string]change{
 	},
 }
 
-// plain is a small machine on a host of two cells of 16 cores with two threads each.
+// plain is a small VM on a host with two NUMA cells of 16 two-thread cores.
 func plain() *Input {
 	return &Input{
 		Name: "web[0]",
@@ -202,7 +202,7 @@ func files(format string) Firmware {
 	return Firmware{Code: "code.fd", Vars: "vars.fd", Format: format}
 }
 
-// cores grants a part of each cell; "" are shared cores.
+// cores grants CPUs in each cell; "" selects shared cores.
 func cores(in *Input, cpus ...string) {
 	in.Resources = &berthv1.Resources{MemoryMib: 256}
 	in.Grant.Cells = nil
@@ -230,7 +230,7 @@ func cdroms(kind string) change {
 	}
 }
 
-// passthrough grants a GPU with its sound, and two virtual functions.
+// passthrough grants a GPU with its audio function, and two virtual functions.
 func passthrough(in *Input) {
 	gpu := Device{ID: "GPU-1", Kind: "gpu", Address: "0000:41:00.0", Cell: 1, Group: []Function{
 		{Address: "0000:40:01.1", Class: "0x060400"},
@@ -251,19 +251,19 @@ func passthrough(in *Input) {
 	in.Nics = append(in.Nics, Nic{Config: &berthv1.QemuNic{Name: "fast", Mode: "vf", BootOrder: 1}, VF: "0000:03:02.3"})
 }
 
-// refusals are machines that cannot be, with the field that is to blame.
+// refusals are invalid configs, with the field that the error must name.
 var refusals = map[string]struct {
 	change change
 	field  string
 	items  string
 }{
 	"no QEMU":     {func(in *Input) { in.Host.Guests = nil }, "config.arch", "no QEMU for amd64"},
-	"no machine":  {func(in *Input) { in.Config.Machine = "virt" }, "config.machine", "no machine of amd64"},
+	"no machine":  {func(in *Input) { in.Config.Machine = "virt" }, "config.machine", `unknown machine type "virt" for amd64`},
 	"old QEMU":    {func(in *Input) { delete(in.Host.Guests["amd64"].Machines, "q35") }, "config.machine", "7.2.22"},
 	"no KVM":      {func(in *Input) { in.Config.Accel = "kvm" }, "config.accel", "no /dev/kvm"},
 	"foreign KVM": {func(in *Input) { in.Config.Accel, in.Config.Arch = "kvm", "arm64"; in.Host.KVM = true }, "config.accel", "the guest arm64"},
 	"secure pc":   {func(in *Input) { in.Config.Firmware, in.Config.Machine = "secure-boot", "pc" }, "config.firmware", "machine pc"},
-	"no firmware": {func(in *Input) { in.Config.Firmware = "none" }, "config.firmware", "a kernel is needed"},
+	"no firmware": {func(in *Input) { in.Config.Firmware = "none" }, "config.firmware", "requires a kernel"},
 	"no UEFI": {func(in *Input) {
 		in.Config.Firmware = "uefi"
 		delete(in.Host.Guests["amd64"].Firmware, "uefi")
@@ -271,8 +271,8 @@ var refusals = map[string]struct {
 	"files missing": {func(in *Input) { in.Config.Firmware = "uefi" }, "config.firmware", "missing"},
 	"initrd alone":  {func(in *Input) { in.Initrd = "initrd" }, "config.kernel", "initrd"},
 	"cmdline alone": {func(in *Input) { in.Config.Cmdline = "quiet" }, "config.kernel", "command line"},
-	"CPU words":     {func(in *Input) { in.Config.Cpu = &berthv1.QemuCpu{Model: "max -snapshot"} }, "config.cpu.model", "no CPU model"},
-	"CPU help":      {func(in *Input) { in.Config.Cpu = &berthv1.QemuCpu{Model: "help"} }, "config.cpu.model", "no CPU model"},
+	"CPU words":     {func(in *Input) { in.Config.Cpu = &berthv1.QemuCpu{Model: "max -snapshot"} }, "config.cpu.model", "invalid CPU model"},
+	"CPU help":      {func(in *Input) { in.Config.Cpu = &berthv1.QemuCpu{Model: "help"} }, "config.cpu.model", "invalid CPU model"},
 	"other count":   {func(in *Input) { cores(in, "0-3"); in.Config.Cpu = &berthv1.QemuCpu{Count: 2} }, "config.cpu.count", "granted 4"},
 	"max below":     {func(in *Input) { in.Config.Cpu = &berthv1.QemuCpu{Count: 4, Max: 2} }, "config.cpu.max", "starts with 4"},
 	"too many CPUs": {func(in *Input) { in.Config.Cpu = &berthv1.QemuCpu{Count: 256} }, "config.cpu.max", "255"},
@@ -284,8 +284,8 @@ var refusals = map[string]struct {
 	"memory max":    {func(in *Input) { in.Config.Memory = &berthv1.QemuMemory{MaxMib: 64} }, "config.memory.max", "starts with 128"},
 	"two pages": {func(in *Input) {
 		in.Resources.Hugepages = []*berthv1.Hugepages{{SizeKib: 2048, Count: 1}, {SizeKib: 1 << 20, Count: 1}}
-	}, "config.memory", "several sizes"},
-	"disk name":      {func(in *Input) { in.Disks[0].Config.Name = "a,b" }, "config.disk[0].name", "no name"},
+	}, "config.memory", "several hugepage sizes"},
+	"disk name":      {func(in *Input) { in.Disks[0].Config.Name = "a,b" }, "config.disk[0].name", "invalid name"},
 	"disk twice":     {func(in *Input) { in.Disks = append(in.Disks, in.Disks[0]) }, "config.disk[1].name", "twice"},
 	"disk format":    {func(in *Input) { in.Disks[0].Format = "vmdk" }, "config.disk[0].format", "raw and qcow2"},
 	"read-only sata": {func(in *Input) { in.Disks[0].Config.Bus, in.Disks[0].Config.ReadOnly = "sata", true }, "config.disk[0].bus", "read-only"},
@@ -304,7 +304,7 @@ var refusals = map[string]struct {
 		}
 	},
 		"config.cdrom", "at most 4"},
-	"microvm CD":      {func(in *Input) { direct(in); cdroms("microvm")(in); in.Cdroms[0].Config.Bus = "sata" }, "config.cdrom[0].bus", "no bus sata"},
+	"microvm CD":      {func(in *Input) { direct(in); cdroms("microvm")(in); in.Cdroms[0].Config.Bus = "sata" }, "config.cdrom[0].bus", "no sata bus"},
 	"MAC":             {func(in *Input) { in.Nics[0].MAC = "01:00:00:00:00:00" }, "config.nic[0].mac", "no address"},
 	"no tap":          {func(in *Input) { in.Nics[0].Config.Mode = "bridge" }, "config.nic[0].bridge", "no tap"},
 	"queues":          {func(in *Input) { in.Nics[0].Config.Mode = "bridge"; in.Nics[0].TapFDs = []int{3, 4} }, "config.nic[0].queues", "its tap 2"},
@@ -315,12 +315,12 @@ var refusals = map[string]struct {
 	"microvm dog":     {func(in *Input) { direct(in); in.Config.Machine, in.Config.Watchdog = "microvm", "reset" }, "config.watchdog", "no watchdog"},
 	"microvm TPM":     {func(in *Input) { direct(in); in.Config.Machine, in.Config.Tpm = "microvm", true }, "config.tpm", "no TPM"},
 	"no swtpm":        {func(in *Input) { in.Config.Tpm = true }, "config.tpm", "swtpm"},
-	"bad text":        {func(in *Input) { in.Disks[0].Path = "a\xff" }, "config", "no valid text"},
+	"bad text":        {func(in *Input) { in.Disks[0].Path = "a\xff" }, "config", "not valid text"},
 	"group": {func(in *Input) {
 		passthrough(in)
 		in.Devices[0].Group = append(in.Devices[0].Group, Function{Address: "0000:42:00.0", Class: "0x010802", Words: "a disk"})
 	}, "resources.devices", "0000:42:00.0 (a disk)"},
 	"share":          {func(in *Input) { passthrough(in); in.Grant.Devices[0].ShareMilli = 500 }, "resources.devices", "whole devices"},
-	"slice":          {func(in *Input) { passthrough(in); in.Devices[0].Address = "" }, "resources.devices", "no PCI function"},
-	"microvm device": {func(in *Input) { passthrough(in); direct(in); in.Config.Machine = "microvm" }, "config.machine", "no devices of the host"},
+	"slice":          {func(in *Input) { passthrough(in); in.Devices[0].Address = "" }, "resources.devices", "not a PCI function"},
+	"microvm device": {func(in *Input) { passthrough(in); direct(in); in.Config.Machine = "microvm" }, "config.machine", "does not support device passthrough"},
 }

@@ -12,8 +12,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// changes are what may be asked of a running machine: it was started from before, and is to
-// be as after.
+// changes are live updates of a VM from the config before to the config after.
 var changes = map[string]struct{ before, after change }{
 	"nothing": {func(*Input) {}, func(*Input) {}},
 	"disks": {
@@ -79,12 +78,12 @@ func onBus(name, bus string) Disk {
 	return d
 }
 
-// roomy has room for more vCPUs and memory.
+// roomy allows vCPU and memory hotplug.
 func roomy(in *Input) {
 	in.Config.Cpu, in.Config.Memory = &berthv1.QemuCpu{Max: 8}, &berthv1.QemuMemory{MaxMib: 4096}
 }
 
-// built are the machines of a change.
+// built returns the VMs before and after a change.
 func built(t *testing.T, before, after change) (now, want *Machine) {
 	t.Helper()
 	var all []*Machine
@@ -100,8 +99,8 @@ func built(t *testing.T, before, after change) (now, want *Machine) {
 	return all[0], all[1]
 }
 
-// changed is a machine that was started from before and changed while it ran, what would be
-// started of after, and the steps between them.
+// changed returns a live-updated VM, the VM that the new config would start, and the steps of the
+// update.
 func changed(t *testing.T, before, after change) (now, want *Machine, steps []Step) {
 	t.Helper()
 	now, want = built(t, before, after)
@@ -158,7 +157,7 @@ func TestChanges(t *testing.T) {
 			if got != string(golden) {
 				t.Errorf("others than in %s (-update writes it):\n%s", path, difference(string(golden), got))
 			}
-			// What was changed needs no more, and has what the other would be started with.
+			// The updated VM needs no further steps, and matches a newly started one.
 			if again, err := Change(now, want); err != nil || len(again) > 0 {
 				t.Errorf("a second time: %v\n%s", err, stepsText(again))
 			}
@@ -192,15 +191,15 @@ func noPlaceTwice(t *testing.T, m *Machine) {
 	}
 }
 
-func TestChangesThatCannotBe(t *testing.T) {
+func TestUnsupportedChanges(t *testing.T) {
 	for name, c := range map[string]struct {
 		before, after change
 		items         string
 	}{
-		"no room for CPUs":     {func(*Input) {}, func(in *Input) { in.Resources.CpuMilli = 3000 }, "can have 1 vCPUs while it runs, not 3"},
+		"no room for CPUs":     {func(*Input) {}, func(in *Input) { in.Resources.CpuMilli = 3000 }, "can have at most 1 vCPUs, not 3"},
 		"memory in pieces":     {roomy, func(in *Input) { roomy(in); in.Resources.MemoryMib += 100 }, "by multiples of 128 MiB"},
-		"a disk in a pc":       {func(in *Input) { in.Config.Machine = "pc" }, func(in *Input) { in.Config.Machine = "pc"; in.Disks = append(in.Disks, disk("a", "raw")) }, "cannot be plugged in"},
-		"more than ports":      {func(*Input) {}, func(in *Input) { in.Disks = append(in.Disks, disksOf(sparePorts+1)...) }, "no port is free for disk-8"},
+		"a disk in a pc":       {func(in *Input) { in.Config.Machine = "pc" }, func(in *Input) { in.Config.Machine = "pc"; in.Disks = append(in.Disks, disk("a", "raw")) }, "cannot hotplug"},
+		"more than ports":      {func(*Input) {}, func(in *Input) { in.Disks = append(in.Disks, disksOf(sparePorts+1)...) }, "no free PCIe port for disk-8"},
 		"grown once too often": {func(in *Input) { roomy(in) }, func(in *Input) { roomy(in); in.Resources.MemoryMib += 128 }, "has grown 16 times"},
 	} {
 		now, want := built(t, c.before, c.after)

@@ -10,8 +10,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// FuzzBuild gives odd texts and numbers to machines of every kind: Build does not panic,
-// and what it builds has the same options as with plain texts.
+// FuzzBuild passes arbitrary strings and numbers to every machine type. Build must not panic, and
+// must produce the same options as for plain strings.
 func FuzzBuild(f *testing.F) {
 	f.Add(uint(0), "web", "root.qcow2", "data", "quiet", "max", uint16(2), uint16(0))
 	f.Add(uint(3), `a,file="x"`, "x,readonly=on,,", "-drive", `-append "`, "max,-x", uint16(300), uint16(7))
@@ -48,13 +48,13 @@ func FuzzBuild(f *testing.F) {
 		}
 		got, oddErr := Build(*odd)
 		if err != nil || oddErr != nil {
-			return // refused: with odd texts more is
+			return // arbitrary strings may be rejected
 		}
 		sameOptions(t, want.Line(), got.Line())
 	})
 }
 
-// sameOptions: the values may differ in texts, the options and their keys do not.
+// sameOptions checks that the options and their keys are equal. String values may differ.
 func sameOptions(t *testing.T, want, got []string) {
 	if len(want) != len(got) {
 		t.Fatalf("%d arguments, want %d:\n%q\n%q", len(got), len(want), got, want)
@@ -76,7 +76,7 @@ func sameOptions(t *testing.T, want, got []string) {
 	}
 }
 
-// keysOf are the keys of a JSON text at all depths, in order.
+// keysOf returns the keys of a JSON text at all depths, in order.
 func keysOf(t *testing.T, text string) string {
 	var v map[string]any
 	if err := json.Unmarshal([]byte(text), &v); err != nil {
@@ -97,5 +97,5 @@ func keysOf(t *testing.T, text string) string {
 	return walk(v)
 }
 
-// items counts the words that QEMU sees: a doubled comma is one comma of a word.
+// items counts an option's items as QEMU does: a doubled comma is not a separator.
 func items(value string) int { return strings.Count(strings.ReplaceAll(value, ",,", ""), ",") + 1 }

@@ -8,23 +8,23 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// guestSees are the arguments that make what a guest sees, but for what is behind them.
+// guestSees returns the arguments that define guest-visible hardware, without the backends.
 func guestSees(m *Machine) (all []string) {
 	for _, o := range options(m.Line()) {
 		if node, bytes := memoryOf(o); bytes > 0 {
 			all = append(all, memoryID(node))
-		} else if seen(o) {
+		} else if guestVisible(o) {
 			all = append(all, strings.Join(o, " "))
 		}
 	}
 	return all
 }
 
-// A machine that was changed while it ran goes on on another host as it is, of what that one has.
+// A live-updated VM keeps its hardware on the destination, with that host's backends.
 func TestLike(t *testing.T) {
 	for name, c := range changes {
 		if strings.Contains(name, "function") {
-			continue // devices of a host do not move
+			continue // passthrough devices cannot migrate
 		}
 		t.Run(name, func(t *testing.T) {
 			source, _, _ := changed(t, c.before, c.after)
@@ -59,7 +59,7 @@ func TestUnlike(t *testing.T) {
 		items        string
 	}{
 		"a disk on its way out": {func(in *Input) { in.Disks = append(in.Disks, disk("old", "raw")) }, func(*Input) {}, "no disk-old any more"},
-		"other cells":           {func(in *Input) { roomy(in); cores(in, "0", "16") }, func(in *Input) { roomy(in); cores(in, "0-1") }, "in 2 nodes, and here it would have them in 1"},
+		"other cells":           {func(in *Input) { roomy(in); cores(in, "0", "16") }, func(in *Input) { roomy(in); cores(in, "0-1") }, "has 2 NUMA nodes, but would have 1"},
 		"another accelerator":   {func(in *Input) { in.Host.KVM = true }, func(in *Input) { in.Host.KVM = false }, "runs with kvm"},
 	} {
 		source, here := built(t, c.source, c.here)

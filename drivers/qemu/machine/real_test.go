@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// notReal says why a case cannot be started here; "": it can.
-func notReal(t *testing.T, name string, in *Input, m *Machine) string {
+// skipReason explains why a case cannot be started on this host, or returns "".
+func skipReason(t *testing.T, name string, in *Input, m *Machine) string {
 	switch {
 	case m.Accel == "kvm":
 		return "KVM is not there for tests"
@@ -52,11 +52,11 @@ func notReal(t *testing.T, name string, in *Input, m *Machine) string {
 	return ""
 }
 
-// hostNodes are those of the fleet's machine; the one of the test may have others.
+// hostNodes matches the NUMA nodes of the fixture's host, which the test host may lack.
 var hostNodes = regexp.MustCompile(`"host-nodes":\[[0-9,]+\]`)
 
-// TestQEMUTakesIt starts QEMU with the arguments of each golden file.
-func TestQEMUTakesIt(t *testing.T) {
+// TestQEMUAcceptsArguments starts QEMU with the arguments of each golden file.
+func TestQEMUAcceptsArguments(t *testing.T) {
 	for name, change := range cases {
 		t.Run(name, func(t *testing.T) {
 			in := plain()
@@ -65,7 +65,7 @@ func TestQEMUTakesIt(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if why := notReal(t, name, in, m); why != "" {
+			if why := skipReason(t, name, in, m); why != "" {
 				t.Skip(why)
 			}
 			dir := t.TempDir()
@@ -131,7 +131,7 @@ func runReal(t *testing.T, dir string, m *Machine, args []string) {
 	if err := <-ended; err != nil {
 		t.Errorf("QEMU ended with %v", err)
 	}
-	// Emulation knows no CPU with threads of AMD's, and models may have what it lacks.
+	// TCG does not support AMD's SMT topology, and may lack features of other models.
 	known := regexp.MustCompile(`^$|TCG doesn't support requested feature|hyperthreading|^Please configure -smp`)
 	for line := range strings.SplitSeq(out.String(), "\n") {
 		if !known.MatchString(line) {
@@ -140,7 +140,7 @@ func runReal(t *testing.T, dir string, m *Machine, args []string) {
 	}
 }
 
-// startTPM starts swtpm, which ends with QEMU's connection.
+// startTPM starts swtpm, which exits when QEMU disconnects.
 func startTPM(t *testing.T, dir string) {
 	cmd := exec.CommandContext(t.Context(), "swtpm", "socket", "--tpm2", "--terminate",
 		"--tpmstate", "dir="+dir, "--ctrl", "type=unixio,path="+filepath.Join(dir, TPMSocket))
@@ -159,7 +159,7 @@ func startTPM(t *testing.T, dir string) {
 	}
 }
 
-// qmp is as much of QMP as the test needs.
+// qmp is a minimal QMP client.
 type qmp struct {
 	net.Conn
 	in *json.Decoder
@@ -220,7 +220,7 @@ func (q *qmp) ask(t *testing.T, command string, into any, arguments ...props) {
 	}
 }
 
-// makeFiles makes what the arguments name.
+// makeFiles creates the files that the arguments reference.
 func makeFiles(t *testing.T, dir string, in *Input) {
 	file := func(path string, content []byte) {
 		if path == "" {
@@ -259,20 +259,20 @@ func makeFiles(t *testing.T, dir string, in *Input) {
 		case path != "" && in.Firmware.Format == "qcow2":
 			image(Layer{path, "qcow2"})
 		case in.Config.GetArch() == "arm64":
-			file(path, make([]byte, 64<<20)) // virt's flash has one size
+			file(path, make([]byte, 64<<20)) // virt's flash has a fixed size
 		default:
 			file(path, make([]byte, 1<<20))
 		}
 	}
 }
 
-// kernelImage is enough of a kernel for QEMU to load it.
+// kernelImage returns a stub that QEMU accepts as a kernel.
 func kernelImage() []byte {
 	image := make([]byte, 64<<10)
-	image[0x1f1] = 4                        // sectors of its first part
-	copy(image[0x1fe:], "\x55\xaaxxHdrS")   // a boot sector, and the header's mark
+	image[0x1f1] = 4                        // setup sectors
+	copy(image[0x1fe:], "\x55\xaaxxHdrS")   // boot signature and header magic
 	copy(image[0x206:], "\x0c\x02")         // version 2.12 of the protocol
 	image[0x211] = 1                        // loaded high
-	copy(image[0x22c:], "\xff\xff\xff\x7f") // where an initrd may end
+	copy(image[0x22c:], "\xff\xff\xff\x7f") // highest initrd address
 	return image
 }

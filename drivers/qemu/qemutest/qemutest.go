@@ -1,5 +1,5 @@
-// Package qemutest has the qemu driver's recipes for drivertest: they run in process and,
-// by package plugins, through the wire. The guests are emulated, whatever the host has.
+// Package qemutest holds the qemu driver's drivertest recipes, which run both in process and
+// through package plugins. The guests are always emulated.
 package qemutest
 
 import (
@@ -20,7 +20,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu/image"
 )
 
-// Need skips the test where no machine can be run.
+// Need skips the test if this host cannot run VMs.
 func Need(t testing.TB) *guest.Guest {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -34,12 +34,12 @@ func Need(t testing.TB) *guest.Guest {
 	return guest.For(t, "amd64")
 }
 
-// Config is of a driver whose cgroups live under parent and whose images in dir.
+// Config returns a driver config with the given parent cgroup and image directory.
 func Config(g *guest.Guest, parent, dir string) qemu.Config {
 	return qemu.Config{CgroupParent: parent, Images: image.Config{Dir: dir, HostDirs: []string{filepath.Dir(g.Kernel)}}}
 }
 
-// Machine is a task whose guest runs shell commands, and then a shell on its console.
+// Machine returns the config of a VM that runs shell commands, and then a shell on its console.
 func Machine(g *guest.Guest, commands ...string) drivertest.Config {
 	return drivertest.Config{
 		"kernel": g.Kernel, "initrd": g.Initrd, "cmdline": g.Cmdline(commands...), "accel": "tcg", "arch": g.Arch,
@@ -56,7 +56,7 @@ func Program(g *guest.Guest, p guest.Program) drivertest.Config {
 	return drivertest.Config{"image": path, "accel": "tcg", "arch": "amd64"}
 }
 
-// With is a config with some more keys.
+// With returns a copy of c with additional keys.
 func With(c drivertest.Config, more drivertest.Config) drivertest.Config {
 	all := drivertest.Config{}
 	for _, m := range []drivertest.Config{c, more} {
@@ -67,13 +67,13 @@ func With(c drivertest.Config, more drivertest.Config) drivertest.Config {
 	return all
 }
 
-// Factory is how drivertest makes machines whose cgroups live under parent. New is the
-// caller's to set.
+// Factory returns the drivertest factory for VMs under the given parent cgroup. The caller sets
+// New.
 func Factory(g *guest.Guest, parent string) drivertest.Factory {
 	forever := With(Machine(g), drivertest.Config{"memory": map[string]any{"max": 512}})
 	return drivertest.Factory{
 		Forever: forever,
-		// Without ACPI's daemon nobody feels the power button.
+		// Without acpid the guest ignores the power button.
 		Stubborn: Machine(g, "killall acpid; echo ready"),
 		Ticks:    Machine(g, "tick"),
 		// Print and Hog do not apply: a console is one stream, and a guest cannot exceed its memory.
@@ -86,7 +86,8 @@ func Factory(g *guest.Guest, parent string) drivertest.Factory {
 			Env: []string{"/bin/sh", "-c", `echo "$BERTH_TEST"`}, Missing: []string{"/no/such/program"},
 		},
 		NoExitCodes: true, LateLogs: true, Parallel: true,
-		// Memory grows by multiples of 128 MiB, and Linux sets 64 aside (swiotlb) where it may grow.
+		// Memory grows in multiples of 128 MiB, and Linux reserves 64 MiB (swiotlb) if hotplug is
+		// possible.
 		MemoryMiB: 256, OverheadMiB: 256, Patience: 3 * time.Minute,
 		Console: &drivertest.Console{Config: forever, Greets: guest.Greeting, Say: "echo hel''lo\n", Answers: "hello"},
 		Disked:  With(forever, drivertest.Config{"disk": []any{map[string]any{"name": "root", "size": 16}}}),
@@ -108,7 +109,7 @@ func Factory(g *guest.Guest, parent string) drivertest.Factory {
 	}
 }
 
-// leftovers looks for a task's cgroup, processes and network interfaces.
+// leftovers lists a task's remaining cgroup, processes and network interfaces.
 func leftovers(t *testing.T, parent string, task *drivers.Task) (left []string) {
 	host, err := cgroup.Probe(parent)
 	if err != nil {

@@ -19,8 +19,8 @@ import (
 	"github.com/berthd/berth/drivers/qemu/qga"
 )
 
-// serve has a fake agent in a fake QEMU: before its first answer there is what an
-// earlier conversation has left.
+// serve runs a fake guest agent whose first response is preceded by output from an earlier
+// connection.
 func serve(t testing.TB, talk func(net.Conn)) (dir string) {
 	t.Helper()
 	dir = t.TempDir()

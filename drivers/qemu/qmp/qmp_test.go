@@ -20,10 +20,10 @@ import (
 
 const greeting = `{"QMP": {"version": {"qemu": {"micro": 22, "minor": 2, "major": 7}, "package": ""}, "capabilities": ["oob"]}}` + "\n"
 
-// serve has a fake QEMU answer connections one at a time, as the real one does.
+// serve runs a fake QEMU that serves one connection at a time, like the real one.
 func serve(t testing.TB, talk func(net.Conn)) (dir string) {
 	t.Helper()
-	// Longer than the address of a unix socket may be.
+	// Exceed the length limit of a Unix socket address.
 	dir = filepath.Join(t.TempDir(), strings.Repeat("long/", 40))
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		t.Fatal(err)
@@ -58,7 +58,7 @@ type request struct {
 	Arguments json.RawMessage `json:"arguments"`
 }
 
-// qemu answers commands by answer, which gives lines; %s is the command's id.
+// qemu responds to commands with the lines from a callback; %s is the command's ID.
 func qemu(response func(request) string) func(net.Conn) {
 	return func(c net.Conn) {
 		io.WriteString(c, greeting)
@@ -140,7 +140,7 @@ func TestRun(t *testing.T) {
 	wg.Wait()
 }
 
-// A late answer is not taken for that of the next command.
+// A late response is not mistaken for that of the next command.
 func TestDeadline(t *testing.T) {
 	late := ""
 	m := dial(t, serve(t, qemu(func(r request) string {
@@ -161,7 +161,7 @@ func TestDeadline(t *testing.T) {
 	}
 }
 
-// Nobody reads the events: commands go on, and the subscriber hears that it missed some.
+// Unread events do not block commands, and the subscriber learns that it missed some.
 func TestEventsAreDrained(t *testing.T) {
 	m := dial(t, serve(t, qemu(func(request) string {
 		return strings.Repeat(`{"event": "RTC_CHANGE"}`+"\n", 1000) + `{"return": {}, "id": "%s"}`
@@ -206,7 +206,7 @@ func TestSilence(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
 	defer cancel()
 	dir := serve(t, func(c net.Conn) { io.Copy(io.Discard, c) })
-	if _, err := qmp.Dial(ctx, dir, "qmp.sock"); err == nil || !strings.Contains(err.Error(), "does not greet") {
+	if _, err := qmp.Dial(ctx, dir, "qmp.sock"); err == nil || !strings.Contains(err.Error(), "no greeting received") {
 		t.Errorf("Dial = %v", err)
 	}
 	if _, err := qmp.Dial(t.Context(), t.TempDir(), "qmp.sock"); !errors.Is(err, os.ErrNotExist) {
@@ -240,7 +240,7 @@ func TestGarbage(t *testing.T) {
 	}
 }
 
-// Whatever QEMU says, a command ends, with an error or not.
+// A command always returns, whatever QEMU sends.
 func FuzzMonitor(f *testing.F) {
 	f.Add([]byte(`{"return": {"status": "running"}, "id": "2"}`), uint8(1))
 	f.Add([]byte(`{"event": "STOP", "data": {"a": [1, {}]}, "timestamp": {"seconds": -1}}`), uint8(0))

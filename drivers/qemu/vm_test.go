@@ -25,10 +25,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// patience is how long anything that must happen may take; nothing is measured by it.
+// patience is the timeout for every expected event. It is not a performance requirement.
 const patience = 3 * time.Minute
 
-// fixture is a driver and what its tasks are made of.
+// fixture holds a driver and the guest for its tasks.
 type fixture struct {
 	testing.TB
 	g      *guest.Guest
@@ -36,7 +36,7 @@ type fixture struct {
 	d      *qemu.Driver
 }
 
-// setUp is how a test begins. Tests run side by side: a guest that boots has one core.
+// setUp creates a fixture. Tests run in parallel, because a booting guest uses only one core.
 func setUp(t testing.TB) *fixture {
 	if t, ok := t.(*testing.T); ok {
 		t.Parallel()
@@ -44,16 +44,16 @@ func setUp(t testing.TB) *fixture {
 	return another(t)
 }
 
-// another is a further host of the same test.
+// another returns a second host for the same test.
 func another(t testing.TB) *fixture {
 	f := &fixture{TB: t, g: qemutest.Need(t), images: t.TempDir()}
-	f.again()
+	f.restartAgent()
 	t.Cleanup(func() { f.d.Close() })
 	return f
 }
 
-// again is the agent's death and its next life.
-func (f *fixture) again() {
+// restartAgent simulates an agent crash and restart.
+func (f *fixture) restartAgent() {
 	if f.d != nil {
 		f.d.Close()
 	}
@@ -107,7 +107,7 @@ func (f *fixture) task(c drivertest.Config) *drivers.Task {
 	return t
 }
 
-// machines counts the QEMUs of a task.
+// machines counts a task's QEMU processes.
 func machines(t *drivers.Task) (n int) {
 	links, _ := filepath.Glob("/proc/[0-9]*/cwd")
 	for _, link := range links {
@@ -169,7 +169,7 @@ func (f *fixture) shows(t *drivers.Task, words string) {
 	f.until(words+" on the console", func() bool { return strings.Contains(output(t), words) })
 }
 
-// A guest that powers off ends the task well, also while no agent is there to see it.
+// A guest that powers off exits successfully, even while the agent is down.
 func TestPoweroff(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
@@ -177,12 +177,12 @@ func TestPoweroff(t *testing.T) {
 		task := f.task(qemutest.Machine(f.g, "sleep 2; poweroff -f"))
 		h := f.start(task)
 		if away {
-			f.again()
+			f.restartAgent()
 			f.until("the guest's end", func() bool {
 				b, _ := os.ReadFile(filepath.Join(task.Dirs.State, "console.log"))
 				return strings.Contains(string(b), guest.Greeting)
 			})
-			time.Sleep(5 * time.Second) // whether it has ended or not, the outcome is the same
+			time.Sleep(5 * time.Second) // the outcome is the same whether or not it has exited
 			if err := f.d.Recover(f.ctx(), task, h); err != nil {
 				t.Fatal(err)
 			}
@@ -193,7 +193,7 @@ func TestPoweroff(t *testing.T) {
 		if !strings.Contains(output(task), guest.Greeting) {
 			t.Errorf("the output is not complete: %q", output(task))
 		}
-		f.again()
+		f.restartAgent()
 		again, err := f.d.Start(f.ctx(), task)
 		if err != nil || again.PID != h.PID {
 			t.Errorf("Start of what had ended = %+v, %v", again, err)
@@ -215,12 +215,12 @@ func TestPanic(t *testing.T) {
 	task = f.task(qemutest.With(qemutest.Machine(f.g, "sleep 1", "panic"), drivertest.Config{"on_panic": "pause"}))
 	h := f.start(task)
 	f.condition(task, "panicked")
-	f.again()
+	f.restartAgent()
 	if err := f.d.Recover(f.ctx(), task, h); err != nil {
 		t.Fatal(err)
 	}
 	f.condition(task, "panicked")
-	// A reset is the way out.
+	// A reset recovers the VM.
 	before := strings.Count(output(task), guest.Greeting)
 	if err := f.d.Control(f.ctx(), task.ID, drivers.ActionResume); err != nil {
 		t.Fatal(err)
@@ -228,7 +228,7 @@ func TestPanic(t *testing.T) {
 	f.until("the next boot", func() bool { return strings.Count(output(task), guest.Greeting) > before })
 }
 
-// bites starts the guest's watchdog as its driver would, which Debian's cloud kernel does not have: in 2 s.
+// bites arms the guest's watchdog for 2 s. Debian's cloud kernel has no driver for it.
 const bites = `for d in /sys/bus/pci/devices/*; do ! grep -q 0x25ab $d/device || W=$d/config; done; ` +
 	`printf '\004\000' | dd of=$W bs=2 seek=48 conv=notrunc; printf '\002' | dd of=$W bs=1 seek=104 conv=notrunc`
 
@@ -260,7 +260,7 @@ func (f *fixture) condition(t *drivers.Task, state string) {
 	}
 }
 
-// A QEMU that dies is a failure, with its last words.
+// A QEMU crash fails the task, and the error includes QEMU's last output.
 func TestKilledFromOutside(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
@@ -268,7 +268,7 @@ func TestKilledFromOutside(t *testing.T) {
 		task := f.task(qemutest.Machine(f.g))
 		h := f.start(task)
 		if away {
-			f.again()
+			f.restartAgent()
 		}
 		if err := syscall.Kill(h.PID, syscall.SIGKILL); err != nil {
 			t.Fatal(err)
@@ -299,8 +299,8 @@ func TestOutOfMemory(t *testing.T) {
 	}
 }
 
-// A suspended machine uses nothing, and goes on where it was.
-func TestSuspendGoesOn(t *testing.T) {
+// A suspended VM uses no resources, and resumes where it stopped.
+func TestSuspendAndResume(t *testing.T) {
 	f := setUp(t)
 	task := f.task(qemutest.Machine(f.g, "tick"))
 	h := f.start(task)
@@ -315,7 +315,7 @@ func TestSuspendGoesOn(t *testing.T) {
 	if n := machines(task); n > 0 || host.Group(task.ID).Exists() {
 		t.Errorf("a suspended machine has %d processes", n)
 	}
-	f.again()
+	f.restartAgent()
 	if err := f.d.Recover(f.ctx(), task, h); err != nil {
 		t.Fatal(err)
 	}
@@ -332,7 +332,8 @@ func TestSuspendGoesOn(t *testing.T) {
 	}
 }
 
-// An agent and its QEMU that died while they brought a machine back leave it suspended, and the next agent can.
+// If the agent and QEMU die during a resume, the VM stays suspended and the next agent can resume
+// it.
 func TestDeathWhileResuming(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
@@ -345,7 +346,7 @@ func TestDeathWhileResuming(t *testing.T) {
 		}
 		record["phase"] = "resuming"
 	})
-	f.again()
+	f.restartAgent()
 	if err := f.d.Recover(f.ctx(), task, h); err != nil {
 		t.Fatal(err)
 	}
@@ -354,8 +355,8 @@ func TestDeathWhileResuming(t *testing.T) {
 	f.condition(task, "running")
 }
 
-// A machine that is started again has its disks.
-func TestDiskStays(t *testing.T) {
+// A restarted VM keeps its disks.
+func TestDiskSurvivesRestart(t *testing.T) {
 	f := setUp(t)
 	task := f.task(qemutest.With(qemutest.Machine(f.g, "boots /dev/vda", "poweroff -f"), drivertest.Config{
 		"disk": []any{map[string]any{"name": "data", "size": 16}},
@@ -374,7 +375,7 @@ func TestDiskStays(t *testing.T) {
 	}
 }
 
-// The group's ports lead into the guest.
+// The group's ports are forwarded to the guest.
 func TestPorts(t *testing.T) {
 	f := setUp(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -408,13 +409,13 @@ func TestPorts(t *testing.T) {
 	})
 }
 
-// What happens to a guest is told: it reboots, and the host's disk is full.
+// A guest reboot and a full host disk are reported as events.
 func TestEvents(t *testing.T) {
 	f := setUp(t)
 	task := f.task(qemutest.With(qemutest.Machine(f.g, "dd if=/dev/urandom of=/dev/vda bs=1M 2>/dev/null; sleep 1; reboot -f"), drivertest.Config{
 		"disk": []any{map[string]any{"name": "data", "size": 96}},
 	}))
-	small := filepath.Join(task.Dirs.Shared, "data") // where disks lie if it is there
+	small := filepath.Join(task.Dirs.Shared, "data") // disks are stored here if it exists
 	if err := os.MkdirAll(small, 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -431,7 +432,7 @@ func TestEvents(t *testing.T) {
 		defer close(observed)
 		_ = f.d.Observe(ctx, task.ID, func(c drivers.Condition) { conditions <- c })
 	}()
-	hears := func(words, state string) {
+	awaitEvent := func(words, state string) {
 		t.Helper()
 		for {
 			select {
@@ -445,7 +446,7 @@ func TestEvents(t *testing.T) {
 			}
 		}
 	}
-	hears("disk is full", "")
+	awaitEvent("disk is full", "")
 	f.condition(task, "failing")
 	if err := syscall.Mount("tmpfs", small, "tmpfs", syscall.MS_REMOUNT, "size=200m"); err != nil {
 		t.Fatal(err)
@@ -453,7 +454,7 @@ func TestEvents(t *testing.T) {
 	if err := f.d.Control(f.ctx(), task.ID, drivers.ActionResume); err != nil {
 		t.Fatal(err)
 	}
-	hears("rebooted", "running")
+	awaitEvent("rebooted", "running")
 	cancel()
 	<-observed
 	if err := f.d.Stop(f.ctx(), task.ID, "", 0); err != nil {

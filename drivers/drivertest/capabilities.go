@@ -14,8 +14,8 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// powerTests hold the promises of the optional interfaces, each where the driver has it.
-var powerTests = map[string]func(*testing.T, *bench){
+// capabilityTests check the general capabilities that the driver declares.
+var capabilityTests = map[string]func(*testing.T, *harness){
 	"signal":                     testSignal,
 	"stats":                      testStats,
 	"update":                     testUpdate,
@@ -25,15 +25,15 @@ var powerTests = map[string]func(*testing.T, *bench){
 	"exec terminal":              testExecTerminal,
 	"exec ends with its context": testExecCancel,
 	"exec ends with its task":    testExecTaskEnds,
-	"exec of what cannot be":     testExecErrors,
+	"exec errors":                testExecErrors,
 }
 
-func testSignal(t *testing.T, b *bench) {
-	p := power[drivers.Signaler](b, drivers.CapSignal)
+func testSignal(t *testing.T, b *harness) {
+	p := capability[drivers.Signaler](b, drivers.CapSignal)
 	task := b.task(b.f.Forever)
 	h := b.start(task)
 	if err := p.Signal(b.ctx(), task.ID, "NOSUCH"); !problem.Is(err, problem.Invalid) {
-		t.Errorf("Signal = %v, want an Invalid problem", err)
+		t.Errorf("Signal = %v, want an Invalid error", err)
 	}
 	if err := p.Signal(b.ctx(), task.ID+"x", "SIGTERM"); !problem.Is(err, problem.NotFound) {
 		t.Errorf("Signal to an unknown task = %v, want NotFound", err)
@@ -46,12 +46,12 @@ func testSignal(t *testing.T, b *bench) {
 		t.Fatalf("Signal: %v", err)
 	}
 	if exit := b.wait(task); exit.Signal == int(syscall.SIGKILL) {
-		t.Errorf("ended with %+v", exit)
+		t.Errorf("the task exited with %+v", exit)
 	}
 }
 
-func testStats(t *testing.T, b *bench) {
-	p := power[drivers.StatsReader](b, drivers.CapStats)
+func testStats(t *testing.T, b *harness) {
+	p := capability[drivers.StatsReader](b, drivers.CapStats)
 	task := b.task(b.f.Forever)
 	b.start(task)
 	s, err := p.Stats(b.ctx(), task.ID)
@@ -70,8 +70,8 @@ func testStats(t *testing.T, b *bench) {
 	}
 }
 
-func testUpdate(t *testing.T, b *bench) {
-	p := power[drivers.Updater](b, drivers.CapUpdate)
+func testUpdate(t *testing.T, b *harness) {
+	p := capability[drivers.Updater](b, drivers.CapUpdate)
 	task := b.task(b.f.Forever)
 	b.start(task)
 	bigger := *task
@@ -85,16 +85,16 @@ func testUpdate(t *testing.T, b *bench) {
 	b.running(task)
 }
 
-// exec runs a command in a started task, with the words as input.
-func (b *bench) exec(p drivers.Execer, id, input string, req drivers.ExecRequest) (exit *drivers.Exit, stdout, stderr string, err error) {
+// exec runs a command in a started task, with the given input.
+func (b *harness) exec(p drivers.Execer, id, input string, req drivers.ExecRequest) (exit *drivers.Exit, stdout, stderr string, err error) {
 	var out, errs safeBuffer
 	req.Stdin, req.Stdout, req.Stderr = strings.NewReader(input), &out, &errs
 	exit, err = p.Exec(b.ctx(), id, &req)
 	return exit, out.String(), errs.String(), err
 }
 
-func (b *bench) execer() (drivers.Execer, *drivers.Task) {
-	p := power[drivers.Execer](b, drivers.CapExec)
+func (b *harness) execer() (drivers.Execer, *drivers.Task) {
+	p := capability[drivers.Execer](b, drivers.CapExec)
 	b.need(b.f.Exec != nil, "Exec")
 	if b.f.Exec.Task == nil {
 		task := b.task(b.f.Forever)
@@ -108,7 +108,7 @@ func (b *bench) execer() (drivers.Execer, *drivers.Task) {
 }
 
 // awaitCommand repeats a command in a task until it succeeds or, if ok is false, fails.
-func (b *bench) awaitCommand(p drivers.Execer, task *drivers.Task, command []string, ok bool) {
+func (b *harness) awaitCommand(p drivers.Execer, task *drivers.Task, command []string, ok bool) {
 	b.t.Helper()
 	b.eventually("the expected result of "+strings.Join(command, " "), func() bool {
 		exit, _, _, err := b.exec(p, task.ID, "", drivers.ExecRequest{Command: command})
@@ -116,7 +116,7 @@ func (b *bench) awaitCommand(p drivers.Execer, task *drivers.Task, command []str
 	})
 }
 
-func testExecOutput(t *testing.T, b *bench) {
+func testExecOutput(t *testing.T, b *harness) {
 	p, task := b.execer()
 	exit, stdout, stderr, err := b.exec(p, task.ID, "", drivers.ExecRequest{Command: b.f.Exec.Echo})
 	if err != nil || !exit.OK() || stdout != "hello\n" || stderr != "" {
@@ -129,18 +129,18 @@ func testExecOutput(t *testing.T, b *bench) {
 	b.running(task)
 }
 
-func testExecInput(t *testing.T, b *bench) {
+func testExecInput(t *testing.T, b *harness) {
 	p, task := b.execer()
-	words := strings.Repeat("all of it\n", 20_000)
-	exit, stdout, _, err := b.exec(p, task.ID, words, drivers.ExecRequest{Command: b.f.Exec.Cat})
-	if err != nil || !exit.OK() || stdout != words {
-		t.Errorf("cat: %+v, %v, %d of %d bytes came back", exit, err, len(stdout), len(words))
+	text := strings.Repeat("all of it\n", 20_000)
+	exit, stdout, _, err := b.exec(p, task.ID, text, drivers.ExecRequest{Command: b.f.Exec.Cat})
+	if err != nil || !exit.OK() || stdout != text {
+		t.Errorf("cat: %+v, %v, %d of %d bytes came back", exit, err, len(stdout), len(text))
 	}
-	// Without any input its end is seen at once.
+	// Without stdin, the command sees EOF immediately.
 	if exit, err := p.Exec(b.ctx(), task.ID, &drivers.ExecRequest{Command: b.f.Exec.Cat}); err != nil || !exit.OK() {
 		t.Errorf("cat without input: %+v, %v", exit, err)
 	}
-	// A command that ends by itself does not wait for input.
+	// A command that exits does not wait for its input to close.
 	r, w := io.Pipe()
 	defer w.Close()
 	if exit, err := p.Exec(b.ctx(), task.ID, &drivers.ExecRequest{Command: b.f.Exec.Exit3, Stdin: r}); err != nil || exit.Code != 3 {
@@ -148,7 +148,7 @@ func testExecInput(t *testing.T, b *bench) {
 	}
 }
 
-func testExecEnv(t *testing.T, b *bench) {
+func testExecEnv(t *testing.T, b *harness) {
 	p, task := b.execer()
 	b.need(b.f.Exec.Env != nil, "Exec.Env")
 	env := map[string]string{"BERTH_TEST": "a b"}
@@ -157,7 +157,7 @@ func testExecEnv(t *testing.T, b *bench) {
 	}
 }
 
-func testExecTerminal(t *testing.T, b *bench) {
+func testExecTerminal(t *testing.T, b *harness) {
 	b.need(b.f.Exec != nil && b.f.Exec.Size != nil, "Exec.Size")
 	p, task := b.execer()
 	r, w := io.Pipe()
@@ -181,12 +181,12 @@ func testExecTerminal(t *testing.T, b *bench) {
 		if err != nil {
 			t.Errorf("Exec: %v", err)
 		}
-	case <-time.After(b.patience()):
-		t.Error("Exec does not end with its input")
+	case <-time.After(b.timeout()):
+		t.Error("Exec did not return after EOF on stdin")
 	}
 }
 
-func testExecCancel(t *testing.T, b *bench) {
+func testExecCancel(t *testing.T, b *harness) {
 	p, task := b.execer()
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
@@ -204,13 +204,13 @@ func testExecCancel(t *testing.T, b *bench) {
 		if err == nil {
 			t.Error("Exec succeeded although it was cancelled")
 		}
-	case <-time.After(b.patience()):
-		t.Fatal("Exec goes on although it was cancelled")
+	case <-time.After(b.timeout()):
+		t.Fatal("Exec did not return after cancellation")
 	}
 	if b.f.Exec.Sleeping != nil {
 		b.awaitCommand(p, task, b.f.Exec.Sleeping, false)
-	} else if s, ok := b.d.(drivers.StatsReader); ok {
-		b.eventually("the command's end", func() bool {
+	} else if s, ok := drivers.As[drivers.StatsReader](b.d, drivers.CapStats); ok {
+		b.eventually("the command to exit", func() bool {
 			stats, err := s.Stats(b.ctx(), task.ID)
 			return err == nil && stats.PIDs <= 2
 		})
@@ -218,7 +218,7 @@ func testExecCancel(t *testing.T, b *bench) {
 	b.running(task)
 }
 
-func testExecTaskEnds(t *testing.T, b *bench) {
+func testExecTaskEnds(t *testing.T, b *harness) {
 	p, task := b.execer()
 	done := make(chan struct{})
 	go func() {
@@ -231,20 +231,20 @@ func testExecTaskEnds(t *testing.T, b *bench) {
 	}
 	select {
 	case <-done:
-	case <-time.After(b.patience()):
-		t.Fatal("Exec goes on although its task has ended")
+	case <-time.After(b.timeout()):
+		t.Fatal("Exec did not return after its task exited")
 	}
 }
 
-func testExecErrors(t *testing.T, b *bench) {
+func testExecErrors(t *testing.T, b *harness) {
 	p, task := b.execer()
 	if b.f.Exec.Missing != nil {
 		if _, _, _, err := b.exec(p, task.ID, "", drivers.ExecRequest{Command: b.f.Exec.Missing}); !problem.Is(err, problem.Invalid) {
-			t.Errorf("a command that does not exist: %v, want an Invalid problem", err)
+			t.Errorf("a command that does not exist: %v, want an Invalid error", err)
 		}
 	}
 	if _, err := p.Exec(b.ctx(), task.ID, &drivers.ExecRequest{}); !problem.Is(err, problem.Invalid) {
-		t.Errorf("no command: %v, want an Invalid problem", err)
+		t.Errorf("no command: %v, want an Invalid error", err)
 	}
 	if _, err := p.Exec(b.ctx(), task.ID+"x", &drivers.ExecRequest{Command: b.f.Exec.Echo}); !problem.Is(err, problem.NotFound) {
 		t.Errorf("an unknown task: %v, want NotFound", err)
@@ -253,11 +253,11 @@ func testExecErrors(t *testing.T, b *bench) {
 		t.Fatalf("Stop: %v", err)
 	}
 	if _, err := p.Exec(b.ctx(), task.ID, &drivers.ExecRequest{Command: b.f.Exec.Echo}); !problem.Is(err, problem.NotFound) {
-		t.Errorf("a task that has ended: %v, want NotFound", err)
+		t.Errorf("an exited task: %v, want NotFound", err)
 	}
 }
 
-// safeBuffer is a buffer that may be read while it is written.
+// safeBuffer is a buffer that is safe for concurrent use.
 type safeBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"image/png"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -14,34 +13,34 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// machineTests hold the promises of the powers of machines, each where the driver has it.
-var machineTests = map[string]func(*testing.T, *bench){
-	"moves":                                testMove,
-	"console gives the scrollback first":   testConsoleScrollback,
-	"console is shared":                    testConsoleShared,
-	"console after a crash":                testConsoleCrash,
-	"console ends with its caller":         testConsoleCaller,
-	"console ends with its task":           testConsoleTaskEnds,
-	"attach to what cannot be":             testAttachErrors,
-	"display":                              testDisplay,
-	"pause and resume":                     testPause,
-	"pause outlives the agent":             testPauseCrash,
-	"suspend and resume":                   testSuspend,
-	"suspend outlives the agent":           testSuspendCrash,
-	"suspended machine is removed":         testSuspendRemove,
-	"suspended machine is stopped":         testSuspendStop,
-	"powerdown ends the task well":         testPowerdown,
-	"reset and nmi":                        testReset,
-	"freeze and thaw":                      testFreeze,
-	"control of what cannot be":            testControlErrors,
-	"screenshot":                           testScreenshot,
-	"snapshots":                            testSnapshots,
-	"snapshot of what cannot be":           testSnapshotErrors,
-	"copies build on each other":           testCopies,
-	"copy of what cannot be":               testCopyErrors,
-	"observe tells the condition at once":  testObserve,
-	"observe ends with its task":           testObserveTaskEnds,
-	"observe and attach to what has ended": testMachineEnded,
+// vmTests check the VM capabilities that the driver declares.
+var vmTests = map[string]func(*testing.T, *harness){
+	"moves":                                       testMove,
+	"console sends the scrollback first":          testConsoleScrollback,
+	"console is shared":                           testConsoleShared,
+	"console after a crash":                       testConsoleCrash,
+	"console ends with its caller":                testConsoleCaller,
+	"console ends with its task":                  testConsoleTaskEnds,
+	"attach errors":                               testAttachErrors,
+	"display":                                     testDisplay,
+	"pause and resume":                            testPause,
+	"pause outlives the agent":                    testPauseCrash,
+	"suspend and resume":                          testSuspend,
+	"suspend outlives the agent":                  testSuspendCrash,
+	"suspended VM is removed":                     testSuspendRemove,
+	"suspended VM is stopped":                     testSuspendStop,
+	"powerdown exits cleanly":                     testPowerdown,
+	"reset and nmi":                               testReset,
+	"freeze and thaw":                             testFreeze,
+	"control errors":                              testControlErrors,
+	"screenshot":                                  testScreenshot,
+	"snapshots":                                   testSnapshots,
+	"snapshot errors":                             testSnapshotErrors,
+	"incremental copies":                          testCopies,
+	"copy errors":                                 testCopyErrors,
+	"observe reports the current condition first": testObserve,
+	"observe ends with its task":                  testObserveTaskEnds,
+	"observe and attach after exit":               testMachineEnded,
 }
 
 // watch collects a task's conditions until the test ends.
@@ -51,9 +50,9 @@ type watch struct {
 	done chan error
 }
 
-func (b *bench) observe(task *drivers.Task) *watch {
+func (b *harness) observe(task *drivers.Task) *watch {
 	b.t.Helper()
-	p := power[drivers.Observer](b, drivers.CapObserve)
+	p := capability[drivers.Observer](b, drivers.CapObserve)
 	w := &watch{done: make(chan error, 1)}
 	ctx := b.t.Context()
 	go func() {
@@ -75,43 +74,43 @@ func (w *watch) last() drivers.Condition {
 	return w.seen[len(w.seen)-1]
 }
 
-// is waits for a state of the task.
-func (b *bench) is(w *watch, state string) {
+// awaitState waits until the task has the given state.
+func (b *harness) awaitState(w *watch, state string) {
 	b.t.Helper()
 	b.eventually("the state "+state, func() bool { return w.last().State == state })
 }
 
-func (b *bench) control(task *drivers.Task, action drivers.Action) {
+func (b *harness) control(task *drivers.Task, action drivers.Action) {
 	b.t.Helper()
 	if err := b.d.(drivers.Controller).Control(b.ctx(), task.ID, action); err != nil {
 		b.t.Fatalf("Control(%s): %v", action, err)
 	}
 }
 
-// machine starts a task that has a power of a Controller.
-func (b *bench) machine(c drivers.Capability) (*drivers.Task, *drivers.Handle) {
+// machine starts a task for a test of a Controller capability.
+func (b *harness) machine(c drivers.Capability) (*drivers.Task, *drivers.Handle) {
 	b.t.Helper()
-	power[drivers.Controller](b, c)
+	capability[drivers.Controller](b, c)
 	task := b.task(b.f.Forever)
 	return task, b.start(task)
 }
 
-func testPause(_ *testing.T, b *bench) {
+func testPause(_ *testing.T, b *harness) {
 	task, _ := b.machine(drivers.CapPause)
 	w := b.observe(task)
-	b.is(w, "running")
+	b.awaitState(w, "running")
 	for range 2 {
 		b.control(task, drivers.ActionPause)
-		b.is(w, "paused")
+		b.awaitState(w, "paused")
 	}
 	b.running(task)
 	for range 2 {
 		b.control(task, drivers.ActionResume)
-		b.is(w, "running")
+		b.awaitState(w, "running")
 	}
 }
 
-func testPauseCrash(t *testing.T, b *bench) {
+func testPauseCrash(t *testing.T, b *harness) {
 	task, h := b.machine(drivers.CapPause)
 	b.control(task, drivers.ActionPause)
 	b.crash()
@@ -119,22 +118,22 @@ func testPauseCrash(t *testing.T, b *bench) {
 		t.Fatalf("Recover: %v", err)
 	}
 	w := b.observe(task)
-	b.is(w, "paused")
+	b.awaitState(w, "paused")
 	b.control(task, drivers.ActionResume)
-	b.is(w, "running")
+	b.awaitState(w, "running")
 }
 
-func testSuspend(t *testing.T, b *bench) {
+func testSuspend(t *testing.T, b *harness) {
 	task, _ := b.machine(drivers.CapSuspend)
 	w := b.observe(task)
-	b.is(w, "running")
+	b.awaitState(w, "running")
 	for range 2 {
 		b.control(task, drivers.ActionSuspend)
-		b.is(w, "suspended")
+		b.awaitState(w, "suspended")
 	}
 	b.running(task)
 	b.control(task, drivers.ActionResume)
-	b.is(w, "running")
+	b.awaitState(w, "running")
 	b.running(task)
 	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", 0); err != nil {
 		t.Fatalf("Stop: %v", err)
@@ -142,31 +141,31 @@ func testSuspend(t *testing.T, b *bench) {
 	b.wait(task)
 }
 
-func testSuspendCrash(t *testing.T, b *bench) {
+func testSuspendCrash(t *testing.T, b *harness) {
 	task, h := b.machine(drivers.CapSuspend)
 	b.control(task, drivers.ActionSuspend)
 	b.crash()
 	again, err := b.d.Start(b.ctx(), task)
 	if err != nil || !again.StartedAt.Equal(h.StartedAt) {
-		t.Errorf("Start of a suspended machine = %+v, %v, want the same task", again, err)
+		t.Errorf("Start of a suspended VM = %+v, %v, want the same task", again, err)
 	}
 	b.crash()
 	if err := b.d.Recover(b.ctx(), task, h); err != nil {
 		t.Fatalf("Recover: %v", err)
 	}
 	w := b.observe(task)
-	b.is(w, "suspended")
+	b.awaitState(w, "suspended")
 	b.running(task)
 	b.control(task, drivers.ActionResume)
-	b.is(w, "running")
+	b.awaitState(w, "running")
 	b.crash()
 	if err := b.d.Recover(b.ctx(), task, h); err != nil {
-		t.Fatalf("Recover of what was resumed: %v", err)
+		t.Fatalf("Recover of a resumed VM: %v", err)
 	}
-	b.is(b.observe(task), "running")
+	b.awaitState(b.observe(task), "running")
 }
 
-func testSuspendRemove(t *testing.T, b *bench) {
+func testSuspendRemove(t *testing.T, b *harness) {
 	task, h := b.machine(drivers.CapSuspend)
 	b.control(task, drivers.ActionSuspend)
 	if err := b.d.Remove(b.ctx(), task, h); err != nil {
@@ -175,20 +174,20 @@ func testSuspendRemove(t *testing.T, b *bench) {
 	b.nothingLeft(task)
 }
 
-func testSuspendStop(t *testing.T, b *bench) {
+func testSuspendStop(t *testing.T, b *harness) {
 	task, _ := b.machine(drivers.CapSuspend)
 	b.control(task, drivers.ActionSuspend)
-	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", b.patience()); err != nil {
+	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", b.timeout()); err != nil {
 		t.Fatalf("Stop: %v", err)
 	}
 	b.wait(task)
 }
 
-func testPowerdown(t *testing.T, b *bench) {
+func testPowerdown(t *testing.T, b *harness) {
 	task, _ := b.machine(drivers.CapPowerdown)
 	b.settle(task)
-	b.eventually("the guest's end", func() bool {
-		// A guest that is still booting does not feel the button: it is pressed again.
+	b.eventually("the guest to exit", func() bool {
+		// A booting guest misses the button, so press it repeatedly.
 		err := b.d.(drivers.Controller).Control(b.ctx(), task.ID, drivers.ActionPowerdown)
 		if err != nil && !problem.Is(err, problem.NotFound) && !problem.Is(err, problem.Conflict) {
 			t.Fatalf("Control: %v", err)
@@ -199,22 +198,22 @@ func testPowerdown(t *testing.T, b *bench) {
 		return err == nil
 	})
 	if exit := b.wait(task); !exit.OK() {
-		t.Errorf("ended with %+v, want code 0", exit)
+		t.Errorf("the task exited with %+v, want code 0", exit)
 	}
 }
 
-func testReset(t *testing.T, b *bench) {
+func testReset(t *testing.T, b *harness) {
 	task, _ := b.machine(drivers.CapReset)
 	b.control(task, drivers.ActionReset)
 	b.running(task)
-	if slices.Contains(b.d.Info().Capabilities, drivers.CapNMI) {
+	if b.d.Info().Has(drivers.CapNMI) {
 		b.control(task, drivers.ActionNMI)
 		b.running(task)
 	}
 }
 
-func testFreeze(t *testing.T, b *bench) {
-	power[drivers.Controller](b, drivers.CapFreeze)
+func testFreeze(t *testing.T, b *harness) {
+	capability[drivers.Controller](b, drivers.CapFreeze)
 	b.need(b.f.Exec != nil, "Exec: a guest with an agent")
 	var task *drivers.Task
 	if b.f.Exec.Task != nil {
@@ -227,23 +226,23 @@ func testFreeze(t *testing.T, b *bench) {
 	b.running(task)
 }
 
-func testControlErrors(t *testing.T, b *bench) {
+func testControlErrors(t *testing.T, b *harness) {
 	task, _ := b.machine(drivers.CapPause)
 	p := b.d.(drivers.Controller)
 	if err := p.Control(b.ctx(), task.ID, "sing"); !problem.Is(err, problem.Invalid) {
-		t.Errorf("an unknown action: %v, want an Invalid problem", err)
+		t.Errorf("an unknown action: %v, want an Invalid error", err)
 	}
 	if err := p.Control(b.ctx(), task.ID+"x", drivers.ActionPause); !problem.Is(err, problem.NotFound) {
 		t.Errorf("an unknown task: %v, want NotFound", err)
 	}
 	b.control(task, drivers.ActionPause)
 	if err := p.Control(b.ctx(), task.ID, drivers.ActionPowerdown); !problem.Is(err, problem.Conflict) {
-		t.Errorf("the power button of a paused machine: %v, want a Conflict", err)
+		t.Errorf("the power button of a paused VM: %v, want a Conflict", err)
 	}
 }
 
-func testScreenshot(t *testing.T, b *bench) {
-	p := power[drivers.Screenshotter](b, drivers.CapScreenshot)
+func testScreenshot(t *testing.T, b *harness) {
+	p := capability[drivers.Screenshotter](b, drivers.CapScreenshot)
 	task := b.task(b.f.Forever)
 	b.start(task)
 	picture, err := p.Screenshot(b.ctx(), task.ID)
@@ -251,19 +250,19 @@ func testScreenshot(t *testing.T, b *bench) {
 		t.Fatalf("Screenshot: %v", err)
 	}
 	if c, err := png.DecodeConfig(bytes.NewReader(picture)); err != nil || c.Width == 0 || c.Height == 0 {
-		t.Errorf("the picture: %+v, %v", c, err)
+		t.Errorf("the screenshot: %+v, %v", c, err)
 	}
 	if _, err := p.Screenshot(b.ctx(), task.ID+"x"); !problem.Is(err, problem.NotFound) {
 		t.Errorf("Screenshot of an unknown task = %v, want NotFound", err)
 	}
 }
 
-func testObserve(t *testing.T, b *bench) {
-	power[drivers.Observer](b, drivers.CapObserve)
+func testObserve(t *testing.T, b *harness) {
+	capability[drivers.Observer](b, drivers.CapObserve)
 	task := b.task(b.f.Forever)
 	b.start(task)
 	w := b.observe(task)
-	b.is(w, "running")
+	b.awaitState(w, "running")
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- b.d.(drivers.Observer).Observe(ctx, task.ID, func(drivers.Condition) {}) }()
@@ -273,21 +272,21 @@ func testObserve(t *testing.T, b *bench) {
 	}
 }
 
-func testObserveTaskEnds(t *testing.T, b *bench) {
-	power[drivers.Observer](b, drivers.CapObserve)
+func testObserveTaskEnds(t *testing.T, b *harness) {
+	capability[drivers.Observer](b, drivers.CapObserve)
 	task := b.task(b.f.Forever)
 	b.start(task)
 	w := b.observe(task)
-	b.is(w, "running")
+	b.awaitState(w, "running")
 	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", 0); err != nil {
 		t.Fatalf("Stop: %v", err)
 	}
-	if err := b.ends("Observe of a task that has ended", w.done); err != nil {
+	if err := b.ends("Observe of an exited task", w.done); err != nil {
 		t.Errorf("Observe = %v", err)
 	}
 }
 
-func testMachineEnded(t *testing.T, b *bench) {
+func testMachineEnded(t *testing.T, b *harness) {
 	task, _ := b.machine(drivers.CapPause)
 	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", 0); err != nil {
 		t.Fatalf("Stop: %v", err)
@@ -296,8 +295,8 @@ func testMachineEnded(t *testing.T, b *bench) {
 	if err := b.d.(drivers.Controller).Control(b.ctx(), task.ID, drivers.ActionPause); !problem.Is(err, problem.NotFound) {
 		t.Errorf("Control = %v, want NotFound", err)
 	}
-	if a, ok := b.d.(drivers.Attacher); ok {
-		err := a.Attach(b.ctx(), task.ID, drivers.CapConsole, &wire{Reader: strings.NewReader("")})
+	if a, ok := drivers.As[drivers.Attacher](b.d, drivers.CapConsole); ok {
+		err := a.Attach(b.ctx(), task.ID, drivers.CapConsole, &consoleClient{Reader: strings.NewReader("")})
 		if !problem.Is(err, problem.NotFound) {
 			t.Errorf("Attach = %v, want NotFound", err)
 		}

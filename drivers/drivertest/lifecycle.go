@@ -13,31 +13,31 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// lifeTests hold the promises of Driver's methods in an agent that does not crash.
-var lifeTests = map[string]func(*testing.T, *bench){
-	"info and probe":                      testInfo,
-	"start twice is one task":             testStartTwice,
-	"exit codes":                          testExitCodes,
-	"wait often and at once":              testWaitOften,
-	"wait gives up with its context":      testWaitContext,
-	"stop asks first":                     testStopAsks,
-	"stop kills after the timeout":        testStopKills,
-	"stop with no time kills at once":     testStopAtOnce,
-	"stop gives up with its context":      testStopContext,
-	"stop of what has ended":              testStopEnded,
-	"stop refuses an unknown signal":      testStopBadSignal,
-	"remove kills":                        testRemoveKills,
-	"remove twice, and of what never was": testRemoveTwice,
-	"start again after remove":            testStartAfterRemove,
-	"unknown tasks are not found":         testUnknown,
-	"invalid config names the field":      testInvalid,
-	"failed start leaves nothing":         testFailing,
-	"cancelled start leaves nothing":      testCancelledStart,
-	"many tasks at once":                  testMany,
-	"memory beyond the grant kills":       testOOM,
+// lifeTests check the methods of Driver without agent crashes.
+var lifeTests = map[string]func(*testing.T, *harness){
+	"info and probe":                           testInfo,
+	"start is idempotent":                      testStartTwice,
+	"exit codes":                               testExitCodes,
+	"repeated and concurrent waits":            testWaitOften,
+	"wait honours cancellation":                testWaitContext,
+	"stop sends the signal first":              testStopAsks,
+	"stop kills after the timeout":             testStopKills,
+	"stop with zero timeout kills immediately": testStopAtOnce,
+	"stop honours cancellation":                testStopContext,
+	"stop of an exited task":                   testStopEnded,
+	"stop refuses an unknown signal":           testStopBadSignal,
+	"remove kills":                             testRemoveKills,
+	"remove is idempotent":                     testRemoveTwice,
+	"start again after remove":                 testStartAfterRemove,
+	"unknown tasks are not found":              testUnknown,
+	"invalid config names the field":           testInvalid,
+	"failed start leaves nothing":              testFailing,
+	"cancelled start leaves nothing":           testCancelledStart,
+	"concurrent tasks":                         testMany,
+	"exceeding the memory limit kills":         testOOM,
 }
 
-func testInfo(t *testing.T, b *bench) {
+func testInfo(t *testing.T, b *harness) {
 	info := b.d.Info()
 	if info.Name == "" || info.Version == "" {
 		t.Errorf("Info lacks a name or a version: %+v", info)
@@ -50,24 +50,24 @@ func testInfo(t *testing.T, b *bench) {
 		t.Fatalf("Probe: not healthy: %s", probe.GetMessage())
 	}
 	if probe.GetName() != info.Name || probe.GetVersion() != info.Version {
-		t.Errorf("Probe says %s %s, Info %s %s", probe.GetName(), probe.GetVersion(), info.Name, info.Version)
+		t.Errorf("Probe reports %s %s, Info reports %s %s", probe.GetName(), probe.GetVersion(), info.Name, info.Version)
 	}
 	if len(probe.GetCapabilities()) != len(info.Capabilities) {
-		t.Errorf("Probe's capabilities %v are not Info's %v", probe.GetCapabilities(), info.Capabilities)
+		t.Errorf("Probe's capabilities %v differ from Info's %v", probe.GetCapabilities(), info.Capabilities)
 	}
 }
 
-func testStartTwice(t *testing.T, b *bench) {
+func testStartTwice(t *testing.T, b *harness) {
 	task := b.task(b.f.Forever)
 	first := b.start(task)
 	second := b.start(task)
 	if first.PID != second.PID || !first.StartedAt.Equal(second.StartedAt) {
-		t.Errorf("Start gave %+v, then %+v", first, second)
+		t.Errorf("Start returned %+v, then %+v", first, second)
 	}
 	b.running(task)
 }
 
-func testExitCodes(t *testing.T, b *bench) {
+func testExitCodes(t *testing.T, b *harness) {
 	b.need(b.f.ExitWith != nil, "ExitWith")
 	for _, code := range []int{0, 1, 42, 255} {
 		if code != b.code(code) {
@@ -78,15 +78,15 @@ func testExitCodes(t *testing.T, b *bench) {
 		b.start(task)
 		exit := b.wait(task)
 		if exit.Code != code || exit.Signal != 0 || exit.OOMKilled || exit.Err != "" {
-			t.Errorf("ended with %+v, want code %d", exit, code)
+			t.Errorf("the task exited with %+v, want code %d", exit, code)
 		}
 		if exit.At.Before(before.Add(-time.Second)) || exit.At.After(time.Now().Add(time.Second)) {
-			t.Errorf("ended at %v, which is not now", exit.At)
+			t.Errorf("exit time %v is not current", exit.At)
 		}
 	}
 }
 
-func testWaitOften(t *testing.T, b *bench) {
+func testWaitOften(t *testing.T, b *harness) {
 	b.need(b.f.ExitWith != nil, "ExitWith")
 	task := b.task(b.f.ExitWith(100*time.Millisecond, b.code(7)))
 	b.start(task)
@@ -103,7 +103,7 @@ func testWaitOften(t *testing.T, b *bench) {
 	wg.Wait()
 }
 
-func testWaitContext(t *testing.T, b *bench) {
+func testWaitContext(t *testing.T, b *harness) {
 	task := b.task(b.f.Forever)
 	b.start(task)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -114,23 +114,23 @@ func testWaitContext(t *testing.T, b *bench) {
 	}()
 	cancel()
 	if err := <-done; err == nil || !(errors.Is(err, context.Canceled) || problem.Is(err, problem.Canceled)) {
-		t.Errorf("Wait gave %v, want the context's error", err)
+		t.Errorf("Wait returned %v, want the context's error", err)
 	}
 	b.running(task)
 }
 
-func testStopAsks(t *testing.T, b *bench) {
+func testStopAsks(t *testing.T, b *harness) {
 	task := b.task(b.f.Forever)
 	b.start(task)
-	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", b.patience()); err != nil {
+	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", b.timeout()); err != nil {
 		t.Fatalf("Stop: %v", err)
 	}
 	if exit := b.wait(task); exit.Signal == int(syscall.SIGKILL) {
-		t.Errorf("it was killed: %+v", exit)
+		t.Errorf("the task was killed: %+v", exit)
 	}
 }
 
-func testStopKills(t *testing.T, b *bench) {
+func testStopKills(t *testing.T, b *harness) {
 	b.need(b.f.Stubborn != nil, "Stubborn")
 	task := b.task(b.f.Stubborn)
 	b.start(task)
@@ -139,13 +139,13 @@ func testStopKills(t *testing.T, b *bench) {
 		t.Fatalf("Stop: %v", err)
 	}
 	if exit := b.wait(task); exit.Signal != int(syscall.SIGKILL) || exit.OOMKilled {
-		t.Errorf("ended with %+v, want signal 9", exit)
+		t.Errorf("the task exited with %+v, want signal 9", exit)
 	}
 }
 
-// settle gives a task the time to get as far as ignoring signals: it says so by output
-// where its recipe prints, else by a moment's wait.
-func (b *bench) settle(task *drivers.Task) {
+// settle waits until a task has started to ignore signals: for its output if the recipe prints
+// any, and otherwise for a short time.
+func (b *harness) settle(task *drivers.Task) {
 	b.t.Helper()
 	for range 60 {
 		if output(task, "stdout") != "" {
@@ -155,55 +155,55 @@ func (b *bench) settle(task *drivers.Task) {
 	}
 }
 
-func testStopAtOnce(t *testing.T, b *bench) {
+func testStopAtOnce(t *testing.T, b *harness) {
 	task := b.task(b.f.Forever)
 	b.start(task)
 	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", 0); err != nil {
 		t.Fatalf("Stop: %v", err)
 	}
 	if exit := b.wait(task); exit.Signal != int(syscall.SIGKILL) {
-		t.Errorf("ended with %+v, want signal 9", exit)
+		t.Errorf("the task exited with %+v, want signal 9", exit)
 	}
 }
 
-func testStopContext(t *testing.T, b *bench) {
+func testStopContext(t *testing.T, b *harness) {
 	b.need(b.f.Stubborn != nil, "Stubborn")
 	task := b.task(b.f.Stubborn)
 	b.start(task)
 	b.settle(task)
 	ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
 	defer cancel()
-	if err := b.d.Stop(ctx, task.ID, "SIGTERM", b.patience()); err == nil {
+	if err := b.d.Stop(ctx, task.ID, "SIGTERM", b.timeout()); err == nil {
 		t.Error("Stop succeeded on a task that ignores the signal")
 	}
 	b.running(task)
 }
 
-func testStopEnded(t *testing.T, b *bench) {
+func testStopEnded(t *testing.T, b *harness) {
 	b.need(b.f.ExitWith != nil, "ExitWith")
 	task := b.task(b.f.ExitWith(0, b.code(3)))
 	b.start(task)
 	b.wait(task)
 	for range 2 {
-		if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", b.patience()); err != nil {
+		if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", b.timeout()); err != nil {
 			t.Fatalf("Stop: %v", err)
 		}
 	}
 	if exit := b.wait(task); exit.Code != b.code(3) || exit.Signal != 0 {
-		t.Errorf("Stop changed how it ended: %+v", exit)
+		t.Errorf("Stop changed the exit status: %+v", exit)
 	}
 }
 
-func testStopBadSignal(t *testing.T, b *bench) {
+func testStopBadSignal(t *testing.T, b *harness) {
 	task := b.task(b.f.Forever)
 	b.start(task)
-	if err := b.d.Stop(b.ctx(), task.ID, "SIGNAL", b.patience()); !problem.Is(err, problem.Invalid) {
-		t.Errorf("Stop = %v, want an Invalid problem", err)
+	if err := b.d.Stop(b.ctx(), task.ID, "SIGNAL", b.timeout()); !problem.Is(err, problem.Invalid) {
+		t.Errorf("Stop = %v, want an Invalid error", err)
 	}
 	b.running(task)
 }
 
-func testRemoveKills(t *testing.T, b *bench) {
+func testRemoveKills(t *testing.T, b *harness) {
 	task := b.task(b.f.Forever)
 	h := b.start(task)
 	if err := b.d.Remove(b.ctx(), task, h); err != nil {
@@ -218,10 +218,10 @@ func testRemoveKills(t *testing.T, b *bench) {
 	}
 }
 
-func testRemoveTwice(t *testing.T, b *bench) {
+func testRemoveTwice(t *testing.T, b *harness) {
 	task := b.task(b.f.Forever)
 	if err := b.d.Remove(b.ctx(), task, nil); err != nil {
-		t.Errorf("Remove of what never was: %v", err)
+		t.Errorf("Remove of an unknown task: %v", err)
 	}
 	h := b.start(task)
 	for range 2 {
@@ -231,13 +231,13 @@ func testRemoveTwice(t *testing.T, b *bench) {
 	}
 }
 
-func testStartAfterRemove(t *testing.T, b *bench) {
+func testStartAfterRemove(t *testing.T, b *harness) {
 	b.need(b.f.ExitWith != nil, "ExitWith")
 	task := b.task(b.f.ExitWith(0, b.code(5)))
 	for range 2 {
 		h := b.start(task)
 		if exit := b.wait(task); exit.Code != b.code(5) || exit.Signal != 0 {
-			t.Fatalf("ended with %+v", exit)
+			t.Fatalf("the task exited with %+v", exit)
 		}
 		if err := b.d.Remove(b.ctx(), task, h); err != nil {
 			t.Fatalf("Remove: %v", err)
@@ -245,7 +245,7 @@ func testStartAfterRemove(t *testing.T, b *bench) {
 	}
 }
 
-func testUnknown(t *testing.T, b *bench) {
+func testUnknown(t *testing.T, b *harness) {
 	task := b.task(b.f.Forever)
 	handle := &drivers.Handle{Driver: b.d.Info().Name, Version: 1, PID: 1, StartedAt: time.Now()}
 	_, waitErr := b.d.Wait(b.ctx(), task.ID)
@@ -260,7 +260,7 @@ func testUnknown(t *testing.T, b *bench) {
 	}
 }
 
-func testInvalid(t *testing.T, b *bench) {
+func testInvalid(t *testing.T, b *harness) {
 	b.need(len(b.f.Invalid) > 0, "Invalid")
 	for field, c := range b.f.Invalid {
 		t.Run(field, func(t *testing.T) {
@@ -270,14 +270,14 @@ func testInvalid(t *testing.T, b *bench) {
 				_, err = b.d.Start(b.ctx(), task)
 			}
 			if !problem.Is(err, problem.Invalid) || problem.From(err).Field != field {
-				t.Errorf("got %v, want an Invalid problem of %s", err, field)
+				t.Errorf("got %v, want an Invalid error for %s", err, field)
 			}
 			b.nothingLeft(task)
 		})
 	}
 }
 
-func testFailing(t *testing.T, b *bench) {
+func testFailing(t *testing.T, b *harness) {
 	b.need(len(b.f.Failing) > 0, "Failing")
 	for name, c := range b.f.Failing {
 		t.Run(name, func(t *testing.T) {
@@ -290,9 +290,9 @@ func testFailing(t *testing.T, b *bench) {
 				t.Fatal("Start succeeded")
 			}
 			if p := problem.From(err); p.Kind == problem.Internal || strings.TrimSpace(p.Reason) == "" {
-				t.Errorf("Start's problem is not one that a user can act on: %s: %v", p.Kind, err)
+				t.Errorf("Start's error is internal or has no reason: %s: %v", p.Kind, err)
 			}
-			t.Logf("Start said: %v", err)
+			t.Logf("Start returned: %v", err)
 			if _, err := b.d.Wait(b.ctx(), task.ID); !problem.Is(err, problem.NotFound) {
 				t.Errorf("Wait after a failed Start = %v, want NotFound", err)
 			}
@@ -304,8 +304,9 @@ func testFailing(t *testing.T, b *bench) {
 	}
 }
 
-// testCancelledStart: a Start whose context ends has either started the task or left nothing.
-func testCancelledStart(t *testing.T, b *bench) {
+// testCancelledStart checks that a cancelled Start either starts the task or leaves nothing
+// behind.
+func testCancelledStart(t *testing.T, b *harness) {
 	for _, after := range []time.Duration{0, time.Millisecond, 5 * time.Millisecond, 20 * time.Millisecond} {
 		task := b.task(b.f.Forever)
 		if err := b.d.Prepare(b.ctx(), task, nil); err != nil {
@@ -318,7 +319,7 @@ func testCancelledStart(t *testing.T, b *bench) {
 			b.running(task)
 			continue
 		}
-		// The runner does what it does after every failed Start.
+		// The runner calls Remove after every failed Start.
 		if err := b.d.Remove(b.ctx(), task, nil); err != nil {
 			t.Errorf("Remove: %v", err)
 		}
@@ -326,7 +327,7 @@ func testCancelledStart(t *testing.T, b *bench) {
 	}
 }
 
-func testMany(t *testing.T, b *bench) {
+func testMany(t *testing.T, b *harness) {
 	b.need(b.f.ExitWith != nil, "ExitWith")
 	var wg sync.WaitGroup
 	for i := range 6 {
@@ -344,19 +345,19 @@ func testMany(t *testing.T, b *bench) {
 	wg.Wait()
 }
 
-func testOOM(t *testing.T, b *bench) {
+func testOOM(t *testing.T, b *harness) {
 	b.need(b.f.Hog != nil, "Hog")
 	task := b.task(b.f.Hog(256))
 	b.start(task)
 	if exit := b.wait(task); !exit.OOMKilled {
-		t.Errorf("ended with %+v, want OOMKilled", exit)
+		t.Errorf("the task exited with %+v, want OOMKilled", exit)
 	}
 	small := b.task(b.f.Hog(8))
 	b.start(small)
-	if err := b.d.Stop(b.ctx(), small.ID, "SIGTERM", b.patience()); err != nil {
+	if err := b.d.Stop(b.ctx(), small.ID, "SIGTERM", b.timeout()); err != nil {
 		t.Fatalf("Stop: %v", err)
 	}
 	if exit := b.wait(small); exit.OOMKilled {
-		t.Errorf("a task within its grant ended with %+v", exit)
+		t.Errorf("a task within its grant exited with %+v", exit)
 	}
 }

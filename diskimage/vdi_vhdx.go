@@ -15,18 +15,18 @@ func inspectVDI(f *file) (*Info, error) {
 	virtual := offset(le.Uint64(h[0x170:]))
 	switch {
 	case le.Uint32(h[0x44:]) != 0x00010001:
-		return nil, invalid("its version is %#x", le.Uint32(h[0x44:]))
+		return nil, invalid("unsupported version %#x", le.Uint32(h[0x44:]))
 	case kind != dynamic && kind != static:
-		return nil, refused("it has a parent", "clone it to a whole one: VBoxManage clonemedium")
+		return nil, refused("the image has a parent", "flatten it: VBoxManage clonemedium")
 	case block != 1<<20 || blocks*block < virtual || allocated > blocks:
-		return nil, invalid("its header contradicts itself: %d of %d blocks of %d bytes for %d", allocated, blocks, block, virtual)
+		return nil, invalid("inconsistent header: %d of %d blocks of %d bytes for a size of %d", allocated, blocks, block, virtual)
 	case table+4*blocks > f.size || data+allocated*block > f.size:
-		return nil, invalid("it is cut off: its blocks end at %d, and it at %d", data+allocated*block, f.size)
+		return nil, invalid("image is truncated: the blocks need %d bytes, the file has %d", data+allocated*block, f.size)
 	}
 	return &Info{VirtualSize: virtual}, nil
 }
 
-// GUIDs of a VHDX, as they are in the file.
+// VHDX GUIDs in on-disk byte order.
 var (
 	vhdxBlocks   = guid("2DC27766-F623-4200-9D64-115E9BFD4A08")
 	vhdxMetadata = guid("8B7CA206-4790-4B9A-B8FE-575F050F886E")
@@ -34,7 +34,7 @@ var (
 	vhdxSize     = guid("2FA54224-CD1B-4876-B211-5DBED83BF4B8")
 )
 
-// inspectVHDX finds the size in the region of metadata (MS-VHDX 2.2 and 2.6).
+// inspectVHDX reads the size from the metadata region (MS-VHDX 2.2 and 2.6).
 func inspectVHDX(f *file) (*Info, error) {
 	const regions, hasParent = 192 << 10, 2
 	h, err := f.read(regions, 64<<10)
@@ -42,14 +42,14 @@ func inspectVHDX(f *file) (*Info, error) {
 		return nil, err
 	}
 	if string(h[:4]) != "regi" || le.Uint32(h[8:]) > 2047 {
-		return nil, invalid("it has no table of regions")
+		return nil, invalid("the region table is missing")
 	}
 	var metadata, blocks, blocksLength int64
 	for i := range int(le.Uint32(h[8:])) {
 		e := h[16+32*i:]
 		at, length := offset(le.Uint64(e[16:])), int64(le.Uint32(e[24:]))
 		if at+length > f.size {
-			return nil, invalid("it is cut off: a region ends at %d, and it at %d", at+length, f.size)
+			return nil, invalid("image is truncated: a region needs %d bytes, the file has %d", at+length, f.size)
 		}
 		switch {
 		case bytes.Equal(e[:16], vhdxMetadata):
@@ -64,7 +64,7 @@ func inspectVHDX(f *file) (*Info, error) {
 	}
 	info := &Info{}
 	if string(m[:8]) != "metadata" || le.Uint16(m[10:]) > 2047 {
-		return nil, invalid("it has no metadata")
+		return nil, invalid("the metadata region is missing")
 	}
 	var block int64
 	for i := range int(le.Uint16(m[10:])) {
@@ -76,7 +76,7 @@ func inspectVHDX(f *file) (*Info, error) {
 		case bytes.Equal(e[:16], vhdxSize):
 			info.VirtualSize = offset(le.Uint64(value))
 		case bytes.Equal(e[:16], vhdxFile) && le.Uint32(value[4:])&hasParent != 0:
-			return nil, refused("it has a parent", "merge it to a whole one: Merge-VHD")
+			return nil, refused("the image has a parent", "flatten it: Merge-VHD")
 		case bytes.Equal(e[:16], vhdxFile):
 			block = int64(le.Uint32(value))
 		}
@@ -84,7 +84,7 @@ func inspectVHDX(f *file) (*Info, error) {
 	return info, f.checkVHDXBlocks(blocks, blocksLength, block)
 }
 
-// checkVHDXBlocks looks for blocks that are beyond the end of the file.
+// checkVHDXBlocks rejects blocks beyond the end of the file.
 func (f *file) checkVHDXBlocks(at, length, block int64) error {
 	const present, piece = 6, 1 << 20
 	for end := at + length; at < end; at += piece {
@@ -95,7 +95,7 @@ func (f *file) checkVHDXBlocks(at, length, block int64) error {
 		for ; len(table) >= 8; table = table[8:] {
 			e := le.Uint64(table)
 			if data := int64(e >> 20 << 20 & (1<<62 - 1)); e&7 == present && data+block > f.size {
-				return invalid("it is cut off: a block ends at %d, and it at %d", data+block, f.size)
+				return invalid("image is truncated: a block needs %d bytes, the file has %d", data+block, f.size)
 			}
 		}
 	}

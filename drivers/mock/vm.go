@@ -15,43 +15,43 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// maxScrollback is how much of a console's output is kept, in bytes.
+// maxScrollback limits the retained console output, in bytes.
 const maxScrollback = 64 << 10
 
-// machine is what a task has as a machine. Its host's mu guards it.
-type machine struct {
+// vm is a task's VM state, guarded by its host's mu.
+type vm struct {
 	state     string // as Condition.State
 	frozen    bool
-	console   []byte // the newest output
+	console   []byte // recent output
 	viewers   map[*attach.Viewer]bool
 	snapshots []*drivers.Snapshot
-	marks     map[string]int // of copies: places in the console's output
-	// told has every condition since the start; changed is closed when one is added.
-	told    []drivers.Condition
-	changed chan struct{}
+	marks     map[string]int // offsets in the console output, by the marks of copies
+	// conditions holds every condition since the start. changed is closed when one is added.
+	conditions []drivers.Condition
+	changed    chan struct{}
 }
 
-func newMachine(words string) machine {
-	return machine{state: "running", console: []byte(words), viewers: map[*attach.Viewer]bool{}, changed: make(chan struct{})}
+func newVM(text string) vm {
+	return vm{state: "running", console: []byte(text), viewers: map[*attach.Viewer]bool{}, changed: make(chan struct{})}
 }
 
-func (m *machine) conditionLocked(event string) drivers.Condition {
+func (m *vm) conditionLocked(event string) drivers.Condition {
 	return drivers.Condition{
 		State: m.state, Ready: true, Event: event,
 		Hostname: "mock", OS: "Mock OS 1", Addresses: []string{"192.0.2.1"},
 	}
 }
 
-// becomeLocked tells the observers; event may be "".
-func (m *machine) becomeLocked(state, event string) {
+// becomeLocked changes the state and notifies observers. event may be empty.
+func (m *vm) becomeLocked(state, event string) {
 	m.state = state
-	m.told = append(m.told, m.conditionLocked(event))
+	m.conditions = append(m.conditions, m.conditionLocked(event))
 	close(m.changed)
 	m.changed = make(chan struct{})
 }
 
-// printLocked writes to the console: to all who look at it.
-func (m *machine) printLocked(b []byte) {
+// printLocked writes to the console and its viewers.
+func (m *vm) printLocked(b []byte) {
 	m.console = append(m.console, b...)
 	if lost := len(m.console) - maxScrollback; lost > 0 {
 		m.console, m.marks = m.console[lost:], nil
@@ -61,8 +61,8 @@ func (m *machine) printLocked(b []byte) {
 	}
 }
 
-// Attach implements drivers.Attacher. The console echoes what is typed; the display says
-// the first words of its protocol and echoes too.
+// Attach implements drivers.Attacher. The console echoes its input. The display sends the RFB
+// version line and then echoes too.
 func (d *Driver) Attach(ctx context.Context, id string, channel drivers.Capability, rw io.ReadWriter) error {
 	d.count("Attach")
 	t, err := d.running(id)
@@ -70,7 +70,7 @@ func (d *Driver) Attach(ctx context.Context, id string, channel drivers.Capabili
 		return err
 	}
 	v := attach.NewViewer()
-	typed := v.Add // of the display: nobody else sees it
+	onInput := v.Add // the display echoes only to this viewer
 	switch channel {
 	case drivers.CapConsole:
 		t.host.mu.Lock()
@@ -82,7 +82,7 @@ func (d *Driver) Attach(ctx context.Context, id string, channel drivers.Capabili
 			defer t.host.mu.Unlock()
 			delete(t.viewers, v)
 		}()
-		typed = func(b []byte) {
+		onInput = func(b []byte) {
 			t.host.mu.Lock()
 			defer t.host.mu.Unlock()
 			t.printLocked(b)
@@ -92,7 +92,7 @@ func (d *Driver) Attach(ctx context.Context, id string, channel drivers.Capabili
 	default:
 		return problem.New(problem.Invalid, "channel", "the mock driver has no channel %q", channel)
 	}
-	return v.Serve(ctx, rw, typed, t.ended, nil)
+	return v.Serve(ctx, rw, onInput, t.ended, nil)
 }
 
 // Control implements drivers.Controller.
@@ -109,7 +109,7 @@ func (d *Driver) Control(_ context.Context, id string, action drivers.Action) er
 
 func (t *task) controlLocked(action drivers.Action) error {
 	conflict := func() error {
-		return problem.New(problem.Conflict, "action", "%s cannot be done to a machine that is %s", action, t.state)
+		return problem.New(problem.Conflict, "action", "cannot %s a VM that is %s", action, t.state)
 	}
 	switch action {
 	case drivers.ActionPause:
@@ -132,7 +132,7 @@ func (t *task) controlLocked(action drivers.Action) error {
 	return nil
 }
 
-// actLocked does what needs a machine that runs.
+// actLocked performs an action that needs a running VM.
 func (t *task) actLocked(action drivers.Action) {
 	switch action {
 	case drivers.ActionFreeze, drivers.ActionThaw:
@@ -147,7 +147,7 @@ func (t *task) actLocked(action drivers.Action) {
 	}
 }
 
-// Screenshot implements drivers.Screenshotter: a small blue picture.
+// Screenshot implements drivers.Screenshotter with a small blue image.
 func (d *Driver) Screenshot(_ context.Context, id string) ([]byte, error) {
 	if _, err := d.running(id); err != nil {
 		return nil, err
@@ -176,7 +176,7 @@ func (d *Driver) Snapshot(_ context.Context, id string, req *drivers.SnapshotReq
 	t.host.mu.Lock()
 	defer t.host.mu.Unlock()
 	if t.snapshotLocked(req.Name) >= 0 {
-		return nil, problem.New(problem.Conflict, "name", "there is a snapshot %q already", req.Name)
+		return nil, problem.New(problem.Conflict, "name", "snapshot %q already exists", req.Name)
 	}
 	s := &drivers.Snapshot{
 		Name: req.Name, Description: req.Description, At: time.Now(),
@@ -187,7 +187,7 @@ func (d *Driver) Snapshot(_ context.Context, id string, req *drivers.SnapshotReq
 	return &kept, nil
 }
 
-func (m *machine) snapshotLocked(name string) int {
+func (m *vm) snapshotLocked(name string) int {
 	return slices.IndexFunc(m.snapshots, func(s *drivers.Snapshot) bool { return s.Name == name })
 }
 
@@ -234,23 +234,23 @@ func (d *Driver) withSnapshot(id, name string, do func(*task, int)) error {
 }
 
 // Observe implements drivers.Observer.
-func (d *Driver) Observe(ctx context.Context, id string, told func(drivers.Condition)) error {
+func (d *Driver) Observe(ctx context.Context, id string, notify func(drivers.Condition)) error {
 	t, err := d.running(id)
 	if err != nil {
 		return err
 	}
 	t.host.mu.Lock()
-	next := len(t.told)
+	next := len(t.conditions)
 	now := t.conditionLocked("")
 	t.host.mu.Unlock()
-	told(now)
+	notify(now)
 	for {
 		t.host.mu.Lock()
-		news, changed := t.told[next:], t.changed
-		next = len(t.told)
+		news, changed := t.conditions[next:], t.changed
+		next = len(t.conditions)
 		t.host.mu.Unlock()
 		for _, c := range news {
-			told(c)
+			notify(c)
 		}
 		select {
 		case <-changed:
@@ -262,7 +262,7 @@ func (d *Driver) Observe(ctx context.Context, id string, told func(drivers.Condi
 	}
 }
 
-// running gives a task that has not ended.
+// running returns a task that has not exited.
 func (d *Driver) running(id string) (*task, error) {
 	t, err := d.task(id)
 	if err != nil {
@@ -270,7 +270,7 @@ func (d *Driver) running(id string) (*task, error) {
 	}
 	select {
 	case <-t.ended:
-		return nil, problem.New(problem.NotFound, "task", "task %q has ended", id)
+		return nil, problem.New(problem.NotFound, "task", "task %q has exited", id)
 	default:
 		return t, nil
 	}

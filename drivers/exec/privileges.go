@@ -14,16 +14,16 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// defaultCapabilities are what root inside a task may do: what servers that start as
-// root and change to another user need, and nothing that reaches beyond the task.
+// defaultCapabilities are the capabilities of root in a task. They suffice for servers that start
+// as root and switch users, and grant no access outside the task.
 var defaultCapabilities = []capability.Cap{
 	capability.CAP_CHOWN, capability.CAP_DAC_OVERRIDE, capability.CAP_FOWNER, capability.CAP_FSETID,
 	capability.CAP_KILL, capability.CAP_SETGID, capability.CAP_SETUID, capability.CAP_SETPCAP,
 	capability.CAP_SETFCAP, capability.CAP_NET_BIND_SERVICE, capability.CAP_SYS_CHROOT,
 }
 
-// capabilities gives the mask of those that the task can ever have, and of those that it
-// has without being root: what was added by name.
+// capabilities returns the task's bounding set, and the ambient set of a non-root user, which
+// holds the capabilities added by name.
 func capabilities(c *execConfig, uid int) (bounding, ambient uint64, err error) {
 	for _, d := range defaultCapabilities {
 		bounding |= 1 << d
@@ -62,15 +62,15 @@ func capMask(field string, names []string) (uint64, error) {
 		}
 		if !found {
 			return 0, problem.New(problem.Invalid, field, "%q is not a capability", name).
-				WithRemedy("name one such as net_bind_service, or all")
+				WithRemedy("use a name such as net_bind_service, or all")
 		}
 	}
 	return mask, nil
 }
 
-// refused are the system calls that administer the host, watch others or are known more
-// for holes than for use. Everything else is allowed.
-var refused = []string{
+// deniedSyscalls administer the host, inspect other processes or have a history of
+// vulnerabilities. All other system calls are allowed.
+var deniedSyscalls = []string{
 	"acct", "add_key", "bpf", "clock_settime", "create_module", "delete_module",
 	"finit_module", "fsconfig", "fsmount", "fsopen", "fspick", "get_kernel_syms", "init_module",
 	"io_uring_enter", "io_uring_register", "io_uring_setup", "ioperm", "iopl", "kcmp", "kexec_file_load",
@@ -89,19 +89,19 @@ func seccompAvailable() bool {
 	return err == nil
 }
 
-// seccompFilter gives the program that shims install, as bytes; it is the same for all.
+// seccompFilter returns the encoded filter that every shim installs.
 var seccompFilter = sync.OnceValues(func() ([]byte, error) {
 	native, err := arch.GetInfo("")
 	if err != nil {
 		return nil, err
 	}
 	var names []string
-	for _, n := range refused {
+	for _, n := range deniedSyscalls {
 		if _, known := native.SyscallNames[n]; known {
 			names = append(names, n)
 		}
 	}
-	// clone3 keeps its flags where a filter cannot look: programs that find it missing use clone.
+	// A filter cannot inspect the flags of clone3. ENOSYS makes programs fall back to clone.
 	const noSuchCall = seccomp.ActionErrno | seccomp.Action(unix.ENOSYS)
 	policy := seccomp.Policy{DefaultAction: seccomp.ActionAllow, Syscalls: []seccomp.SyscallGroup{
 		{Action: seccomp.ActionErrno, Names: names},
@@ -117,7 +117,7 @@ var seccompFilter = sync.OnceValues(func() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The library lets calls by another architecture's numbers (32-bit ones) pass.
+	// The library allows system calls of other architectures, such as 32-bit ones.
 	const archOffset = 4
 	program = append([]bpf.Instruction{
 		bpf.LoadAbsolute{Off: archOffset, Size: 4},
