@@ -261,13 +261,13 @@ var refusals = map[string]struct {
 	"no machine":  {func(in *Input) { in.Config.Machine = "virt" }, "config.machine", `unknown machine type "virt" for amd64`},
 	"old QEMU":    {func(in *Input) { delete(in.Host.Guests["amd64"].Machines, "q35") }, "config.machine", "7.2.22"},
 	"no KVM":      {func(in *Input) { in.Config.Accel = "kvm" }, "config.accel", "no /dev/kvm"},
-	"foreign KVM": {func(in *Input) { in.Config.Accel, in.Config.Arch = "kvm", "arm64"; in.Host.KVM = true }, "config.accel", "the guest arm64"},
-	"secure pc":   {func(in *Input) { in.Config.Firmware, in.Config.Machine = "secure-boot", "pc" }, "config.firmware", "machine pc"},
+	"foreign KVM": {func(in *Input) { in.Config.Accel, in.Config.Arch = "kvm", "arm64"; in.Host.KVM = true }, "config.accel", "the guest is arm64"},
+	"secure pc":   {func(in *Input) { in.Config.Firmware, in.Config.Machine = "secure-boot", "pc" }, "config.firmware", "machine type pc"},
 	"no firmware": {func(in *Input) { in.Config.Firmware = "none" }, "config.firmware", "requires a kernel"},
 	"no UEFI": {func(in *Input) {
 		in.Config.Firmware = "uefi"
 		delete(in.Host.Guests["amd64"].Firmware, "uefi")
-	}, "config.firmware", "no files"},
+	}, "config.firmware", "is not installed"},
 	"files missing": {func(in *Input) { in.Config.Firmware = "uefi" }, "config.firmware", "missing"},
 	"initrd alone":  {func(in *Input) { in.Initrd = "initrd" }, "config.kernel", "initrd"},
 	"cmdline alone": {func(in *Input) { in.Config.Cmdline = "quiet" }, "config.kernel", "command line"},
@@ -286,10 +286,10 @@ var refusals = map[string]struct {
 		in.Resources.Hugepages = []*berthv1.Hugepages{{SizeKib: 2048, Count: 1}, {SizeKib: 1 << 20, Count: 1}}
 	}, "config.memory", "several hugepage sizes"},
 	"disk name":      {func(in *Input) { in.Disks[0].Config.Name = "a,b" }, "config.disk[0].name", "invalid name"},
-	"disk twice":     {func(in *Input) { in.Disks = append(in.Disks, in.Disks[0]) }, "config.disk[1].name", "twice"},
+	"disk twice":     {func(in *Input) { in.Disks = append(in.Disks, in.Disks[0]) }, "config.disk[1].name", "duplicate name"},
 	"disk format":    {func(in *Input) { in.Disks[0].Format = "vmdk" }, "config.disk[0].format", "raw and qcow2"},
 	"read-only sata": {func(in *Input) { in.Disks[0].Config.Bus, in.Disks[0].Config.ReadOnly = "sata", true }, "config.disk[0].bus", "read-only"},
-	"microvm nvme":   {func(in *Input) { direct(in); in.Config.Machine = "microvm"; in.Disks[0].Config.Bus = "nvme" }, "config.disk[0].bus", "no bus nvme"},
+	"microvm nvme":   {func(in *Input) { direct(in); in.Config.Machine = "microvm"; in.Disks[0].Config.Bus = "nvme" }, "config.disk[0].bus", "no nvme bus"},
 	"microvm full": {func(in *Input) {
 		direct(in)
 		in.Config.Machine = "microvm"
@@ -305,9 +305,9 @@ var refusals = map[string]struct {
 	},
 		"config.cdrom", "at most 4"},
 	"microvm CD":      {func(in *Input) { direct(in); cdroms("microvm")(in); in.Cdroms[0].Config.Bus = "sata" }, "config.cdrom[0].bus", "no sata bus"},
-	"MAC":             {func(in *Input) { in.Nics[0].MAC = "01:00:00:00:00:00" }, "config.nic[0].mac", "no address"},
+	"MAC":             {func(in *Input) { in.Nics[0].MAC = "01:00:00:00:00:00" }, "config.nic[0].mac", "invalid MAC address"},
 	"no tap":          {func(in *Input) { in.Nics[0].Config.Mode = "bridge" }, "config.nic[0].bridge", "no tap"},
-	"queues":          {func(in *Input) { in.Nics[0].Config.Mode = "bridge"; in.Nics[0].TapFDs = []int{3, 4} }, "config.nic[0].queues", "its tap 2"},
+	"queues":          {func(in *Input) { in.Nics[0].Config.Mode = "bridge"; in.Nics[0].TapFDs = []int{3, 4} }, "config.nic[0].queues", "its tap has 2"},
 	"no VF":           {func(in *Input) { in.Nics[0].Config.Mode = "vf" }, "config.nic[0].mode", "virtual function"},
 	"port of IPv6":    {func(in *Input) { in.Ports = []*berthv1.PortGrant{{Name: "a", Port: 1, Address: "::1"}} }, "config.nic[0].mode", "IPv4"},
 	"microvm model":   {func(in *Input) { direct(in); in.Config.Machine = "microvm"; in.Nics[0].Config.Model = "e1000" }, "config.nic[0].model", "virtio"},

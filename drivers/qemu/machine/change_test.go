@@ -197,10 +197,10 @@ func TestUnsupportedChanges(t *testing.T) {
 		items         string
 	}{
 		"no room for CPUs":     {func(*Input) {}, func(in *Input) { in.Resources.CpuMilli = 3000 }, "can have at most 1 vCPUs, not 3"},
-		"memory in pieces":     {roomy, func(in *Input) { roomy(in); in.Resources.MemoryMib += 100 }, "by multiples of 128 MiB"},
+		"memory in pieces":     {roomy, func(in *Input) { roomy(in); in.Resources.MemoryMib += 100 }, "in multiples of 128 MiB"},
 		"a disk in a pc":       {func(in *Input) { in.Config.Machine = "pc" }, func(in *Input) { in.Config.Machine = "pc"; in.Disks = append(in.Disks, disk("a", "raw")) }, "cannot hotplug"},
 		"more than ports":      {func(*Input) {}, func(in *Input) { in.Disks = append(in.Disks, disksOf(sparePorts+1)...) }, "no free PCIe port for disk-8"},
-		"grown once too often": {func(in *Input) { roomy(in) }, func(in *Input) { roomy(in); in.Resources.MemoryMib += 128 }, "has grown 16 times"},
+		"grown once too often": {func(in *Input) { roomy(in) }, func(in *Input) { roomy(in); in.Resources.MemoryMib += 128 }, "all 16 memory hotplug slots"},
 	} {
 		now, want := built(t, c.before, c.after)
 		if name == "grown once too often" {

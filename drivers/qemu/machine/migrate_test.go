@@ -58,7 +58,7 @@ func TestUnlike(t *testing.T) {
 		source, here change
 		items        string
 	}{
-		"a disk on its way out": {func(in *Input) { in.Disks = append(in.Disks, disk("old", "raw")) }, func(*Input) {}, "no disk-old any more"},
+		"a disk on its way out": {func(in *Input) { in.Disks = append(in.Disks, disk("old", "raw")) }, func(*Input) {}, "disk-old was removed from the job"},
 		"other cells":           {func(in *Input) { roomy(in); cores(in, "0", "16") }, func(in *Input) { roomy(in); cores(in, "0-1") }, "has 2 NUMA nodes, but would have 1"},
 		"another accelerator":   {func(in *Input) { in.Host.KVM = true }, func(in *Input) { in.Host.KVM = false }, "runs with kvm"},
 	} {
