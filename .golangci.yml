@@ -130,6 +130,7 @@ linters:
             - github.com/berthd/berth/diskimage
             - github.com/berthd/berth/drivers
             - github.com/berthd/berth/internal/debs
+            - github.com/berthd/berth/internal/delay
             - github.com/berthd/berth/internal/persist
             - github.com/berthd/berth/problem
             - github.com/berthd/berth/proto

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/berthd/berth/agent/store"
+	"github.com/berthd/berth/internal/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
@@ -135,7 +136,8 @@ func (a *alloc) maybeCleanUp() {
 	}
 	a.cleaned = a.cleaned || ready
 	m.mu.Unlock()
-	for wait := retryMin; ready; wait = min(2*wait, retryMax) {
+	backoff := delay.Doubling(retryMin, retryMax)
+	for ready {
 		err := m.fault("before delete")
 		if err != nil {
 			return
@@ -152,7 +154,7 @@ func (a *alloc) maybeCleanUp() {
 			break
 		}
 		m.log.Warn("cannot delete an unassigned allocation yet", "alloc", a.id, "error", err)
-		timer := time.NewTimer(wait)
+		timer := time.NewTimer(backoff.NextBackOff())
 		select {
 		case <-ctx.Done():
 			timer.Stop()

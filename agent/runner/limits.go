@@ -73,7 +73,7 @@ func (t *task) update(ctx context.Context, wakes uint64) error {
 
 // updateLater schedules a retry of the update.
 func (t *task) updateLater(why error) {
-	d := min(retryMin<<min(t.failures, 10), retryMax)
+	d := t.backoff.NextBackOff()
 	t.failures++
 	t.mu.Lock()
 	if !t.outdated { // a newer update is applied immediately instead

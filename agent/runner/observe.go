@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -74,7 +75,8 @@ func (t *task) unwatchCondition() {
 func (t *task) observe(ctx context.Context, o drivers.Observer, done chan struct{}, heard func()) {
 	defer close(done)
 	var spent time.Time // the rate limit is used up until this time
-	for wait := retryMin; ; wait = min(2*wait, retryMax) {
+	backoff := delay.Doubling(retryMin, retryMax)
+	for {
 		err := o.Observe(ctx, taskID(t.key.Alloc, t.key.Task), func(c drivers.Condition) {
 			now := time.Now()
 			spent = later(spent, now).Add(conditionInterval)
@@ -85,7 +87,7 @@ func (t *task) observe(ctx context.Context, o drivers.Observer, done chan struct
 		if err == nil || ctx.Err() != nil || problem.Is(err, problem.NotFound) {
 			return // the task has exited, and Wait reports how
 		}
-		pause(ctx, wait)
+		pause(ctx, backoff.NextBackOff())
 	}
 }
 

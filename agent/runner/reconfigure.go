@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/agent/store"
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -155,14 +156,15 @@ func (t *task) followReconfigure() {
 
 // prefetch retries with backoff until it succeeds, fails permanently or is cancelled.
 func prefetch(ctx context.Context, d drivers.Prefetcher, dt *drivers.Task, progress func(string)) error {
-	for wait := retryMin; ; wait = min(2*wait, retryMax) {
+	backoff := delay.Doubling(retryMin, retryMax)
+	for {
 		err := d.Prefetch(ctx, dt, progress)
 		if err == nil || ctx.Err() != nil || problem.Is(err, problem.Invalid) || problem.Is(err, problem.Unsupported) {
 			return err
 		}
 		progress("retrying: " + err.Error())
 		select {
-		case <-time.After(wait):
+		case <-time.After(backoff.NextBackOff()):
 		case <-ctx.Done():
 			return ctx.Err()
 		}

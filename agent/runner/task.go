@@ -12,6 +12,7 @@ import (
 
 	"github.com/berthd/berth/agent/store"
 	"github.com/berthd/berth/drivers"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -38,8 +39,9 @@ type task struct {
 	rec        *store.Task
 	attached   bool
 	stopped    bool
-	unsaved    bool // rec is newer than what is stored
-	failures   int  // consecutive failures of the same operation
+	unsaved    bool           // rec is newer than what is stored
+	failures   int            // consecutive failures of the same operation
+	backoff    *delay.Backoff // the delay before the next attempt
 	lastReason string
 	asked      time.Time // when it began to wait for its CPUs, or zero
 
@@ -76,6 +78,7 @@ func newTask(a *alloc, name string, rec *store.Task) *task {
 		m: a.m, alloc: a, def: name, key: store.TaskKey{Alloc: a.id, Task: name},
 		log: a.m.log.With("alloc", a.id, "task", name), rec: rec,
 		wake: make(chan struct{}, 1), done: make(chan struct{}),
+		backoff: delay.Doubling(retryMin, retryMax),
 	}
 	if rec != nil {
 		t.told = stopTimes{rec.GroupStop, rec.Stop}
@@ -329,7 +332,7 @@ func (t *task) retry(ctx context.Context, what string, err error) {
 
 // tryAgain is retry with a custom event type.
 func (t *task) tryAgain(ctx context.Context, kind, what string, err error) {
-	d := min(retryMin<<min(t.failures, 10), retryMax)
+	d := t.backoff.NextBackOff()
 	t.failures++
 	if why := what + ": " + err.Error(); why != t.lastReason {
 		t.lastReason = why
@@ -340,7 +343,10 @@ func (t *task) tryAgain(ctx context.Context, kind, what string, err error) {
 	t.sleep(ctx, d)
 }
 
-func (t *task) succeeded() { t.failures, t.lastReason = 0, "" }
+func (t *task) succeeded() {
+	t.failures, t.lastReason = 0, ""
+	t.backoff.Reset()
+}
 
 // event adds an event to the task's state.
 func (t *task) event(kind, message string) *berthv1.TaskEvent {

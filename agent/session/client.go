@@ -28,6 +28,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -165,7 +166,8 @@ func (c *Client) Run(ctx context.Context) error {
 	c.mu.Unlock()
 	c.cfg.Contact(time.Now())
 	var last string
-	for round := 0; ctx.Err() == nil; round++ {
+	backoff := delay.Jittered(dialMin, dialMax)
+	for ctx.Err() == nil {
 		for _, addr := range c.shuffled(last) {
 			began := time.Now()
 			err := c.session(ctx, addr)
@@ -178,14 +180,14 @@ func (c *Client) Run(ctx context.Context) error {
 			}
 			last = addr
 			if time.Since(began) >= steady || errors.Is(err, errRedirect) {
-				round = 0
+				backoff.Reset()
 			}
 			if time.Since(began) >= steady {
 				break // the list may have changed
 			}
 			pause(ctx, jitter(dialMin/5))
 		}
-		pause(ctx, jitter(min(dialMin<<min(round, 16), dialMax)))
+		pause(ctx, backoff.NextBackOff())
 	}
 	return nil
 }

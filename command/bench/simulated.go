@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -16,6 +15,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/berthd/berth/internal/delay"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/rows"
 )
@@ -55,18 +55,18 @@ func (a *agents) session(ctx context.Context, links []link, at int, node *berthv
 		return err
 	}
 	s := &simulated{agents: a, creds: creds, node: node, known: map[rows.ID]struct{}{}}
-	pause := shortestPause
+	backoff := delay.Jittered(shortestPause, longestPause)
 	for ; ; at++ {
 		began, to := time.Now(), links[at%len(links)]
 		s.server = to.server
 		_ = s.dial(ctx, to, once) // reconnect after any error
-		if pause = min(2*pause, longestPause); time.Since(began) > longestPause {
-			pause = shortestPause
+		if time.Since(began) > longestPause {
+			backoff.Reset()
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(pause/2 + rand.N(pause)):
+		case <-time.After(backoff.NextBackOff()):
 		}
 	}
 }

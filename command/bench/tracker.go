@@ -19,15 +19,15 @@ type tracker struct {
 	mu      sync.Mutex
 	since   map[string]time.Time // by job
 	counts  map[string]int       // by job
-	delays  []delay
+	delays  []latency
 	counted int // number of allocations in delays
 	newest  time.Time
 	target  int
 	reached chan struct{}
 }
 
-// delay is the latency of a batch of allocations.
-type delay struct {
+// latency is the delay of a batch of allocations.
+type latency struct {
 	time.Duration
 	n int
 }
@@ -69,7 +69,7 @@ func (t *tracker) addLocked(job string, n int, at time.Time) {
 	}
 	t.counts[job] += n
 	t.counted += n
-	t.delays = append(t.delays, delay{at.Sub(t.since[job]), n})
+	t.delays = append(t.delays, latency{at.Sub(t.since[job]), n})
 	if at.After(t.newest) {
 		t.newest = at
 	}

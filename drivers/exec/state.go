@@ -17,6 +17,7 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/cgroup"
 	"github.com/berthd/berth/drivers/exec/shim"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -183,7 +184,8 @@ func (s stateDir) kill(ctx context.Context, group *cgroup.Group) error {
 
 // wait blocks until the task exits. The shim's connections close when the shim exits.
 func (t *task) wait(ctx context.Context) (*drivers.Exit, error) {
-	for pause := poll; ; pause = min(2*pause, time.Second) {
+	backoff := delay.Doubling(poll, time.Second)
+	for {
 		if conn, err := t.dir.dial(ctx); err == nil {
 			watch(ctx, conn)
 		}
@@ -197,7 +199,7 @@ func (t *task) wait(ctx context.Context) (*drivers.Exit, error) {
 			return t.recordShimDeath()
 		}
 		select {
-		case <-time.After(pause):
+		case <-time.After(backoff.NextBackOff()):
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}

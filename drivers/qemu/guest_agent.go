@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/drivers"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qga"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -87,8 +88,9 @@ func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 		})
 		// Release the agent between polls, so that other callers such as a consistent copy can use
 		// it. Back off, because each poll adds a line to the guest's journal.
-		for wait := qga.Poll; err == nil && result == nil; wait = min(2*wait, time.Second) {
-			pause(ctx, wait)
+		backoff := delay.Doubling(qga.Poll, time.Second)
+		for err == nil && result == nil {
+			pause(ctx, backoff.NextBackOff())
 			err = t.withAgent(ctx, func(ctx context.Context, a *qga.Agent) (err error) {
 				result, err = a.Ended(ctx, pid)
 				return err

@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/drivers/cloudinit"
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qga"
+	"github.com/berthd/berth/internal/delay"
 )
 
 // watchers holds a VM's condition and notifies observers of changes.
@@ -144,13 +145,13 @@ func (d *Driver) Observe(ctx context.Context, id string, notify func(drivers.Con
 // pollGuest determines whether the guest is ready, and collects the details that it reports.
 func (k *supervisor) pollGuest(ctx context.Context) {
 	t := k.t
-	const soon, later = time.Second, 10 * time.Second
 	late := time.AfterFunc(t.phoneHomeTimeout(), func() { t.watch.emit("cloud-init did not report completion in time") })
 	defer late.Stop()
 	reported := t.config.GetReady() != "phone-home" // only phone-home has a report to wait for
-	for wait := soon; ; wait = min(2*wait, later) {
+	backoff := delay.Doubling(time.Second, 10*time.Second)
+	for {
 		t.thaw(ctx)
-		pause(ctx, wait)
+		pause(ctx, backoff.NextBackOff())
 		if ctx.Err() != nil {
 			return
 		}

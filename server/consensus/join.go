@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/berthd/berth/internal/delay"
 )
 
 // maxJoinBackoff bounds the delay between two join attempts.
@@ -16,10 +18,11 @@ const maxJoinBackoff = 8 * time.Second
 // join contacts the configured and previously seen servers whenever this server may be partitioned.
 // memberlist stops contacting a dead member after 30 s, so it does not heal a longer partition.
 func (c *Consensus) join(ctx context.Context, r *running) {
-	backoff, warned := time.Second, false
+	backoff, warned := delay.Doubling(time.Second, maxJoinBackoff), false
 	for {
 		if r.left.Load() || !c.partitioned(r) {
-			backoff, warned = time.Second, false
+			backoff.Reset()
+			warned = false
 		} else {
 			addresses := sortedSet(slices.Concat(c.conf.Join, c.storedAddresses()))
 			if err := joinAny(ctx, r.gossip, addresses); err != nil && !warned && ctx.Err() == nil {
@@ -30,9 +33,8 @@ func (c *Consensus) join(ctx context.Context, r *running) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(backoff):
+		case <-time.After(backoff.NextBackOff()):
 		}
-		backoff = min(2*backoff, maxJoinBackoff)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/drivers/egress"
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 )
 
@@ -173,14 +174,15 @@ func (w *stallReader) Read(p []byte) (int, error) {
 // retry repeats attempt with backoff while its error is transient. Receiving data resets the
 // count.
 func retry(ctx context.Context, d *download, attempt func() error) error {
-	wait := time.Second
+	backoff := delay.Doubling(time.Second, stall)
 	for left, had := tries, d.size; ; {
 		err := attempt()
 		if err == nil || !problem.Is(err, problem.Unavailable) {
 			return err
 		}
 		if d.size > had {
-			left, had, wait = tries, d.size, time.Second
+			left, had = tries, d.size
+			backoff.Reset()
 		}
 		if left--; left == 0 {
 			return err
@@ -189,8 +191,7 @@ func retry(ctx context.Context, d *download, attempt func() error) error {
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
-		case <-time.After(wait):
+		case <-time.After(backoff.NextBackOff()):
 		}
-		wait *= 2
 	}
 }

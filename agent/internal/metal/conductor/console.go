@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/berthd/berth/internal/delay"
 )
 
 const (
@@ -83,13 +85,15 @@ func (c *console) close() {
 
 // connect keeps a session open until ctx is cancelled. Many BMCs drop it when the power changes.
 func (c *console) connect(ctx context.Context) {
-	for delay, failures := minReconnect, 0; ctx.Err() == nil; delay = min(2*delay, maxReconnect) {
+	backoff := delay.Doubling(minReconnect, maxReconnect)
+	for failures := 0; ctx.Err() == nil; {
 		session, end := context.WithCancel(ctx)
 		began, offset := time.Now(), c.offset()
 		err := c.bmc.Console(session, &keyboard{ctx: session, input: c.input}, c)
 		end()
 		if failures++; c.offset() != offset || time.Since(began) > maxReconnect {
-			delay, failures = minReconnect, 0
+			backoff.Reset()
+			failures = 0
 		}
 		if err != nil && ctx.Err() == nil && (isPermanent(err) || failures >= 3) {
 			c.mu.Lock()
@@ -100,7 +104,7 @@ func (c *console) connect(ctx context.Context) {
 				return
 			}
 		}
-		_ = sleep(ctx, delay)
+		_ = sleep(ctx, backoff.NextBackOff())
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/berthd/berth/internal/delay"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
@@ -29,12 +30,13 @@ func call[Q, R any](ctx context.Context, c *Conductor, timeout time.Duration, me
 
 // callUntilAnswered repeats a call until the servers accept or refuse it, or ctx is cancelled.
 func callUntilAnswered[Q, R any](ctx context.Context, c *Conductor, method rpc[Q, R], request Q) (R, error) {
-	for delay := retryDelay; ; delay = min(2*delay, 5*time.Second) {
+	backoff := delay.Doubling(retryDelay, 5*time.Second)
+	for {
 		response, err := call(ctx, c, rpcTimeout, method, request)
 		if err == nil || isPermanent(err) || problem.Is(err, problem.Conflict) {
 			return response, err
 		}
-		if err := sleep(ctx, delay); err != nil {
+		if err := sleep(ctx, backoff.NextBackOff()); err != nil {
 			return response, err
 		}
 	}

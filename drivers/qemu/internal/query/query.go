@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/berthd/berth/drivers/qemu/qmp"
+	"github.com/berthd/berth/internal/delay"
 )
 
 // BlockNode is the relevant part of a query-named-block-nodes entry.
@@ -49,12 +50,13 @@ func Jobs(ctx context.Context, mon *qmp.Monitor, prefix string) ([]Job, error) {
 
 // Until polls cond until it returns true or an error. The interval doubles from 1 ms to maxWait.
 func Until(ctx context.Context, maxWait time.Duration, cond func() (bool, error)) error {
-	for wait := time.Millisecond; ; wait = min(2*wait, maxWait) {
+	backoff := delay.Doubling(time.Millisecond, maxWait)
+	for {
 		if ok, err := cond(); ok || err != nil {
 			return err
 		}
 		select {
-		case <-time.After(wait):
+		case <-time.After(backoff.NextBackOff()):
 		case <-ctx.Done():
 		}
 		if ctx.Err() != nil {
