@@ -70,7 +70,7 @@ func (o *operation) netbootSteps() []step {
 			WithRemedy(`add a network block to agent.metal in the conductor's configuration`))}
 	}
 	if o.mac() == "" {
-		return []step{refuse(problem.New(problem.Invalid, "", "the machine has no boot MAC address").WithRemedy("enroll it again with -boot-mac"))}
+		return []step{refuse(problem.New(problem.Invalid, "", "the machine has no boot MAC address").WithRemedy("set it with berth machine enroll -update -boot-mac MAC"))}
 	}
 	// An installer may write to any disk as soon as it can boot.
 	timeout, installer := o.c.cfg.BootTimeout, o.installer() != nil
