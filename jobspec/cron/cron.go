@@ -79,11 +79,17 @@ func parse(expression string) (line, error) {
 	case strings.HasPrefix(e, "TZ=") || strings.HasPrefix(e, "CRON_TZ="):
 		return nil, fmt.Errorf("set the time zone with the schedule's time_zone")
 	}
+	e = strings.ToLower(e)
+	if e == "@reboot" {
+		return nil, fmt.Errorf("a schedule cannot run at boot; use a system or sysbatch job")
+	}
 	if word, ok := strings.CutPrefix(e, "@every"); ok {
 		return parseEvery(strings.TrimSpace(word))
 	}
 	parsed, err := fields.Parse(sundayAsZero(e))
-	if err != nil {
+	if err != nil && strings.HasPrefix(err.Error(), "failed to parse int") {
+		return nil, fmt.Errorf("a field is not a number, name, list, range or step; a command, L, W and # are not supported")
+	} else if err != nil {
 		return nil, err
 	}
 	spec, ok := parsed.(*cron.SpecSchedule)

@@ -27,7 +27,7 @@ func sundayAsZero(expression string) string {
 
 // expandToSunday lists the days of an item that ends on day 7, and returns any other item unchanged.
 func expandToSunday(item string) (days []string) {
-	if item == "7" {
+	if strings.TrimLeft(item, "0") == "7" {
 		return []string{"0"}
 	}
 	span, stepText, _ := strings.Cut(strings.ToLower(item), "/")
@@ -37,7 +37,7 @@ func expandToSunday(item string) (days []string) {
 		first = slices.Index(weekdays, from)
 	}
 	step, _ := strconv.Atoi(cmp.Or(stepText, "1"))
-	if endsOnSeven := to == "7" || to == "sun" && first > 0; !endsOnSeven || first < 0 || first > 7 || step < 1 || step > 7 {
+	if endsOnSeven := strings.TrimLeft(to, "0") == "7" || to == "sun" && first > 0; !endsOnSeven || first < 0 || first > 7 || step < 1 || step > 7 {
 		return []string{item}
 	}
 	for day := first; day <= 7; day += step {

@@ -24,3 +24,17 @@ func TestSundayAsSeven(t *testing.T) {
 		}
 	}
 }
+
+func TestCrontabForms(t *testing.T) {
+	for expression, want := range map[string]string{
+		"00 09 01 01 07":           "",
+		"@DAILY":                   "",
+		"0 0 * JAN Mon-FRI":        "",
+		"@reboot":                  "sysbatch",
+		"0 0 * * 1-5 /usr/bin/foo": "a command",
+	} {
+		if err := Check(expression); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", expression, err, want)
+		}
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"unicode/utf8"
 
 	"golang.org/x/text/encoding/unicode"
@@ -58,6 +59,7 @@ func parseCSV(data []byte, delimiter rune, topOnly bool) (records []record, err 
 	r := csv.NewReader(bytes.NewReader(data))
 	r.Comma, r.Comment, r.FieldsPerRecord = delimiter, '#', -1
 	r.TrimLeadingSpace = delimiter != '\t' // trimming would swallow empty tab-separated cells
+	rest, restLine := data, 1              // tracks the current line, to tell which cells are quoted
 	for !topOnly || len(records) <= maxTitleRows {
 		cells, err := r.Read()
 		if errors.Is(err, io.EOF) {
@@ -65,6 +67,15 @@ func parseCSV(data []byte, delimiter rune, topOnly bool) (records []record, err 
 		}
 		if err != nil {
 			return records, err
+		}
+		for i := range cells {
+			line, column := r.FieldPos(i)
+			for ; restLine < line; restLine++ {
+				_, rest, _ = bytes.Cut(rest, []byte("\n"))
+			}
+			if column > len(rest) || rest[column-1] != '"' {
+				cells[i] = strings.TrimSpace(cells[i])
+			}
 		}
 		line, _ := r.FieldPos(0)
 		if records, err = appendRecord(records, line, cells); err != nil {

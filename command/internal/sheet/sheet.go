@@ -8,7 +8,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -139,6 +142,8 @@ func rowsOf(names []string, records []record) ([]Row, error) {
 		return nil, errors.New("the table has a header but no rows")
 	case len(records) > MaxRows:
 		return nil, errTooManyRows
+	case endsWithTotals(records):
+		return nil, fmt.Errorf("line %d is a row of totals; delete it", records[len(records)-1].line)
 	}
 	rows := make([]Row, len(records))
 	for n, r := range records {
@@ -153,4 +158,30 @@ func rowsOf(names []string, records []record) ([]Row, error) {
 		}
 	}
 	return rows, nil
+}
+
+var totalLabel = regexp.MustCompile(`(?i)^(grand |sub)?(total|sum)s?:?$`)
+
+// endsWithTotals reports whether the last record is labelled as a total and contains the sum of a column.
+func endsWithTotals(records []record) bool {
+	last := records[len(records)-1]
+	if len(records) < 3 || !slices.ContainsFunc(last.cells, totalLabel.MatchString) {
+		return false
+	}
+	for i, cell := range last.cells {
+		rest, err := strconv.ParseFloat(cell, 64)
+		if err != nil || rest == 0 {
+			continue
+		}
+		for _, r := range records[:len(records)-1] {
+			if i < len(r.cells) {
+				x, _ := strconv.ParseFloat(r.cells[i], 64) // a spreadsheet's SUM skips text too
+				rest -= x
+			}
+		}
+		if math.Abs(rest) < 0.01 {
+			return true
+		}
+	}
+	return false
 }

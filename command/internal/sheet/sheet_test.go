@@ -71,3 +71,14 @@ func FuzzRead(f *testing.F) {
 		}
 	})
 }
+
+func TestSpacesAndTotals(t *testing.T) {
+	columns := []string{"name", "count"}
+	rows, err := Read(strings.NewReader("name,count\n north , 1 \n\"two\nlines\", \" 2 \"\ntotal,7\n"), columns)
+	if err != nil || len(rows) != 3 || rows[0].Values["name"] != "north" || rows[0].Values["count"] != "1" || rows[1].Values["count"] != " 2 " {
+		t.Errorf("got %v, %v", rows, err)
+	}
+	if _, err := Read(strings.NewReader("name,count\na,1\nb,2\nTotal,3\n"), columns); err == nil || !strings.Contains(err.Error(), "line 4 is a row of totals") {
+		t.Errorf("with totals: got %v", err)
+	}
+}

@@ -3,6 +3,7 @@ package sheet
 import (
 	"bytes"
 	"fmt"
+	"strings"
 
 	"github.com/xuri/excelize/v2"
 )
@@ -50,6 +51,9 @@ func readWorksheet(book *excelize.File, name string) (records []record, err erro
 		cells, err := rows.Columns()
 		if err != nil {
 			return nil, err
+		}
+		for i := range cells {
+			cells[i] = strings.TrimSpace(cells[i])
 		}
 		if records, err = appendRecord(records, line, cells); err != nil {
 			return nil, err

@@ -53,7 +53,11 @@ func ParseInt(text string) (Int, error) {
 }
 
 // quantity matches a number of up to 18 digits and 9 decimals, followed by a unit.
-var quantity = regexp.MustCompile(`^(\d{1,18}(?:\.\d{1,9})?) ?([A-Za-z]*)$`)
+var quantity = regexp.MustCompile(`^(\d{1,18}(?:\.\d{1,9})?|\.\d{1,9}) ?([A-Za-z]*)$`)
+
+// byteExponent matches Kubernetes' decimal exponent form, which counts bytes. Smaller exponents
+// are not accepted, because a plain number is in MiB.
+var byteExponent = regexp.MustCompile(`^(\d{1,6}(?:\.\d{1,9})?)[eE]([6-9]|1[0-2])$`)
 
 // sizes maps size units to bytes.
 var sizes = map[string]int64{
@@ -67,6 +71,10 @@ var sizes = map[string]int64{
 // ParseQuantity parses a number with a unit. Sizes are rounded up to whole MiB or KiB. A plain
 // number means MiB or cores.
 func ParseQuantity(text string, unit berthv1.Unit) (Int, error) {
+	if unit != berthv1.Unit_UNIT_MILLI && byteExponent.MatchString(text) {
+		bytes, _ := new(big.Rat).SetString(text)
+		text = bytes.FloatString(0) + "B"
+	}
 	parts := quantity.FindStringSubmatch(text)
 	if parts == nil {
 		if strings.HasPrefix(text, "-") {
@@ -89,6 +97,8 @@ func ParseQuantity(text string, unit berthv1.Unit) (Int, error) {
 		scale = 1 << 20
 	case parts[2] == "":
 		return Int{}, fmt.Errorf("needs a unit: write %q or %q", text+"KiB", text+"MiB")
+	case sizes[strings.ToUpper(parts[2][:1])+"iB"] > 0 && len(parts[2]) <= 3: // Docker's 512m or 1gb
+		return Int{}, fmt.Errorf("has unknown unit %q; did you mean %q?", parts[2], parts[1]+strings.ToUpper(parts[2][:1])+"iB")
 	default:
 		return Int{}, fmt.Errorf("has unknown unit %q; use B, KiB, MiB, GiB, TiB, PiB, kB, MB, GB, TB or PB", parts[2])
 	}
