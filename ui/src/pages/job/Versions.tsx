@@ -8,24 +8,26 @@ import { Revert } from "./actions";
 
 export function Diff({ diff, empty }: { diff: Api<"FieldDiff">[]; empty: string }) {
   return (
-    <Table
-      rows={diff}
-      id={byIndex}
-      empty={empty}
-      columns={{
-        Field: (d) => <code>{d.path}</code>,
-        Before: (d) => (
-          <del>
-            <code>{d.old}</code>
-          </del>
-        ),
-        After: (d) => (
-          <ins>
-            <code>{d.new}</code>
-          </ins>
-        ),
-      }}
-    />
+    <div className="diff">
+      <Table
+        rows={diff}
+        id={byIndex}
+        empty={empty}
+        columns={{
+          Field: (d) => <code>{d.path}</code>,
+          Before: (d) => (
+            <del>
+              <code>{d.old}</code>
+            </del>
+          ),
+          After: (d) => (
+            <ins>
+              <code>{d.new}</code>
+            </ins>
+          ),
+        }}
+      />
+    </div>
   );
 }
 
