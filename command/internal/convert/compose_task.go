@@ -148,7 +148,7 @@ func (c *compose) volume(g *composeGroup, task *block, n *node) {
 	switch kind := n.get("type").text(); {
 	case kind == "bind":
 		n.block("bind").get("create_host_path")
-		c.hostMount(config, n, source, target, readOnly).copy(n.block("bind"), "propagation")
+		c.propagation(config, c.hostMount(config, n, source, target, readOnly), n, n.block("bind").get("propagation").text())
 	case kind == "tmpfs":
 		tmpfs := config.add("tmpfs", "")
 		tmpfs.setText("path", target)

@@ -30,6 +30,17 @@ func (c *converter) hostMount(config *block, n *node, source, target string, rea
 	return b
 }
 
+// propagation sets the propagation mode of a mount in config, after privileges were converted.
+func (c *converter) propagation(config, mount *block, n *node, mode string) {
+	switch {
+	case mode == "" || mode == "rprivate":
+	case mode == "rslave" || mode == "rshared" && config.has("privileged"):
+		mount.setText("propagation", mode)
+	default:
+		c.note(config, n, "not converted: propagation %s; Berth has rprivate, rslave and, with privileged, rshared", mode)
+	}
+}
+
 var noNewPrivileges = regexp.MustCompile(`^no-new-privileges([:=]true)?$`)
 
 // privileges converts privileged, cap_add, cap_drop and security_opt.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -193,19 +194,41 @@ func FuzzConvert(f *testing.F) {
 	f.Add([]byte("services:\n  a:\n    image: a\n    ports: [\"1-3:1-3\"]\n    volumes: [./a:/a]\n"))
 	dir := f.TempDir()
 	f.Fuzz(func(t *testing.T, src []byte) {
-		opts := Options{}
-		if Detect("", src) == Compose {
-			opts.Dir = dir
-		}
-		r, err := Convert(t.Context(), src, opts)
-		if err != nil {
-			return
-		}
-		if _, diags := hclsyntax.ParseConfig(r.Spec, "output", hcl.InitialPos); diags.HasErrors() {
-			t.Fatalf("the output is not HCL: %v\n%s", diags, r.Spec)
-		}
-		if marks := strings.Count(string(r.Spec), commentPrefix); marks < len(r.Notes) {
-			t.Fatalf("%d notes, but %d comments:\n%s", len(r.Notes), marks, r.Spec)
-		}
+		checkConversion(t, src, dir)
 	})
+}
+
+// checkConversion checks that src is either rejected or converted to HCL that contains every note.
+func checkConversion(t *testing.T, src []byte, composeDir string) {
+	opts := Options{}
+	if Detect("", src) == Compose {
+		opts.Dir = composeDir
+	}
+	r, err := Convert(t.Context(), src, opts)
+	if err != nil {
+		return
+	}
+	if _, diags := hclsyntax.ParseConfig(r.Spec, "output", hcl.InitialPos); diags.HasErrors() {
+		t.Fatalf("the output is not HCL: %v\ninput:\n%s\noutput:\n%s", diags, src, r.Spec)
+	}
+	if marks := strings.Count(string(r.Spec), commentPrefix); marks < len(r.Notes) {
+		t.Fatalf("%d notes, but %d comments:\n%s", len(r.Notes), marks, r.Spec)
+	}
+}
+
+var (
+	oneLineValue = regexp.MustCompile(`(?m)^ *[\w-]+ *[=:] ([^<{\n]+)$`)
+	oddValues    = []string{`null`, `""`, `-1`, `[[1], null]`, `{ "a" = [] }`, `"\ufdd0x\ufdd1\n${a}"`}
+)
+
+// Any setting may have a value of the wrong type.
+func TestOddValues(t *testing.T) {
+	for _, archive := range archives(t) {
+		src := string(archive.Files[0].Data)
+		for _, m := range oneLineValue.FindAllStringSubmatchIndex(src, -1) {
+			for _, value := range oddValues {
+				checkConversion(t, []byte(strings.Replace(src[:m[2]]+value+src[m[3]:], "env_file: web.env", "", 1)), t.TempDir())
+			}
+		}
+	}
 }

@@ -129,7 +129,7 @@ func (s *nomadScope) containerConfig(b *block, n *node) {
 		m := s.bind(b, volume, source, target, slices.Contains(strings.Split(options, ","), "ro"))
 		for option := range strings.SplitSeq(options, ",") {
 			if option == "rslave" || option == "rshared" {
-				m.setText("propagation", option)
+				s.propagation(b, m, volume, option)
 			} else if !slices.Contains([]string{"", "ro", "rw", "rprivate"}, option) {
 				s.note(b, volume, "not converted: the option %s", option)
 			}
@@ -147,7 +147,8 @@ func (s *nomadScope) mount(b *block, n *node) {
 	target := s.interpolate(b, n.get("target"))
 	switch kind := cmp.Or(s.str(n.get("type")), "volume"); kind {
 	case "bind":
-		s.bind(b, n, s.interpolate(b, n.get("source")), target, s.flag(n.get("readonly"))).copy(n.block("bind_options"), "propagation")
+		m := s.bind(b, n, s.interpolate(b, n.get("source")), target, s.flag(n.get("readonly")))
+		s.propagation(b, m, n, s.str(n.block("bind_options").get("propagation")))
 	case "tmpfs":
 		tmpfs := b.add("tmpfs", "")
 		tmpfs.setText("path", absolute(target))
