@@ -121,7 +121,10 @@ func (l *Loop) change(c *state.Change, now time.Time, regrant map[string]bool) {
 	case state.TableConfig:
 		l.configure(l.view.SchedulerConfig())
 		l.quotas.changed[fsm.DefaultNamespace] = true // fair share may have been switched
-		l.wakeWhere(now, "", func(*job) bool { return true })
+		l.wakeWhere(now, "", func(j *job) bool {
+			j.explained = time.Time{} // the old explanation may name a setting
+			return true
+		})
 	}
 }
 

@@ -1,14 +1,12 @@
 package plan
 
 import (
-	"context"
 	"fmt"
 	"log/slog"
 	"maps"
 	"math"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -33,15 +31,17 @@ var backlogs = map[string]func(i int) *berthv1.Job{
 	},
 }
 
-// drainBacklog queues n jobs and completes one allocation at a time until none is left. wait must
-// return once the loop is idle.
-func (c *cluster) drainBacklog(n int, job func(int) *berthv1.Job, wait func()) Stats {
+// drainBacklog queues n jobs and completes one allocation at a time until none is left.
+func drainBacklog(t testing.TB, n int, job func(int) *berthv1.Job) Stats {
+	c := newCluster(t)
+	c.loop = New(Config{Store: c.store, Proposer: instant{c}, Logger: slog.New(slog.DiscardHandler), Tuning: Tuning{Debounce: time.Nanosecond}})
+	c.loop.load(c.store.View())
 	c.fairShare(&berthv1.Namespace{Name: "a"}, &berthv1.Namespace{Name: "b"}, &berthv1.Namespace{Name: "limited", Quota: &berthv1.Quota{CpuMilli: 2000}})
 	c.node("n1", 4000, 1<<20)
 	var live []string
 	seen := c.store.View().Revision()
 	collect := func() {
-		wait()
+		c.runUntilIdle()
 		view := c.store.View()
 		c.store.EachChange(seen, math.MaxInt, func(change *state.Change) {
 			if change.Table != state.TableAllocs {
@@ -69,24 +69,25 @@ func (c *cluster) drainBacklog(n int, job func(int) *berthv1.Job, wait func()) S
 	return stats
 }
 
-// withBacklog runs a backlog in virtual time, without garbage collection or log latency.
-func withBacklog(t *testing.T, n int, job func(int) *berthv1.Job) (stats Stats) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t)
-		ctx, cancel := context.WithCancel(t.Context())
-		defer cancel()
-		c.loop = New(Config{Store: c.store, Proposer: instant{c}, Logger: slog.New(slog.DiscardHandler), Tuning: Tuning{Collect: -1}})
-		go func() { _ = c.loop.Run(ctx) }()
-		stats = c.drainBacklog(n, job, func() { pass(time.Millisecond) })
-	})
-	return stats
+// runUntilIdle runs the loop in the caller's goroutine until it has processed every change.
+func (c *cluster) runUntilIdle() {
+	for l := c.loop; ; {
+		l.catchUp(time.Now())
+		l.round(c.t.Context(), time.Now())
+		for l.inFlight > 0 {
+			l.finishProposal(<-l.completed)
+		}
+		if _, due := l.timers.next(); !due && !l.hasWork() && l.view.Revision() == c.store.View().Revision() {
+			return
+		}
+	}
 }
 
 // Ten times as many waiting jobs take at most about ten times the evaluations, fit tests and holds.
 func TestQueueCostIsLinear(t *testing.T) {
 	for name, job := range backlogs {
 		t.Run(name, func(t *testing.T) {
-			small, large := withBacklog(t, 60, job), withBacklog(t, 600, job)
+			small, large := drainBacklog(t, 60, job), drainBacklog(t, 600, job)
 			t.Logf("60 jobs: %+v\n600 jobs: %+v", small, large)
 			if large.Looks > 11*small.Looks || large.Tests > 12*small.Tests || large.Holds > 12*max(1, small.Holds) {
 				t.Error("the cost grows faster than the queue")
@@ -103,31 +104,10 @@ func BenchmarkQueue(b *testing.B) {
 			b.Run(fmt.Sprint(name, "/", n), func(b *testing.B) {
 				start := cpuTime()
 				for b.Loop() {
-					c := newCluster(b)
-					ctx, cancel := context.WithCancel(b.Context())
-					c.loop = New(Config{Store: c.store, Proposer: instant{c}, Logger: slog.New(slog.DiscardHandler), Tuning: Tuning{Collect: -1, Debounce: 1}})
-					go func() { _ = c.loop.Run(ctx) }()
-					c.drainBacklog(n, backlogs[name], c.awaitIdle)
-					cancel()
+					drainBacklog(b, n, backlogs[name])
 				}
 				b.ReportMetric(float64((cpuTime()-start).Microseconds())/float64(b.N*n), "cpu-us/job")
 			})
-		}
-	}
-}
-
-// awaitIdle returns once the loop has processed every change. It is for real time, where
-// synctest.Wait is not available.
-func (c *cluster) awaitIdle() {
-	l := c.loop
-	for idle := false; !idle; {
-		err := l.call(context.Background(), &request{run: func(time.Time) {
-			_, due := l.timers.next()
-			busy := l.inFlight + l.ready.len() + len(l.dirtyNodes) + len(l.dirtyQuotas) + len(l.pending)
-			idle = !due && busy == 0 && l.view.Revision() == c.store.View().Revision()
-		}})
-		if err != nil {
-			c.t.Fatal(err)
 		}
 	}
 }

@@ -229,6 +229,22 @@ func TestHoldFollowsPriorityNodesAndLeaders(t *testing.T) {
 	})
 }
 
+func TestResumeReplacesThePausedReason(t *testing.T) {
+	leads(t, func(c *cluster) {
+		c.node("n1", 1000, 4000)
+		for _, paused := range []bool{true, false} {
+			c.must(&berthv1.LogEntry{Fact: &berthv1.LogEntry_SchedulerConfigSet{SchedulerConfigSet: &berthv1.SchedulerConfig{Paused: paused}}})
+			if paused {
+				c.register(newJob("web", 2, 1000))
+			}
+			c.settle(time.Second)
+			if j := c.queue().GetJobs()[0]; strings.Contains(j.GetDetail(), "paused") != paused {
+				t.Errorf("paused = %t: %v", paused, j)
+			}
+		}
+	})
+}
+
 func TestFairShareServesTheLowestShare(t *testing.T) {
 	for fair, want := range map[bool]int{true: 1, false: 0} {
 		leads(t, func(c *cluster) {
