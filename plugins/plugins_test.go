@@ -294,7 +294,7 @@ func assertDown(t *testing.T, c plugins.Config, words string) {
 		if strings.Contains(info.GetMessage(), words) {
 			break
 		} else if time.Now().After(deadline) {
-			t.Fatalf("Probe says %q, not %q", info.GetMessage(), words)
+			t.Fatalf("Probe reports %q, want %q", info.GetMessage(), words)
 		}
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)

@@ -60,7 +60,7 @@ func (g *guarded) until(what string, so func() bool) {
 	g.Helper()
 	for deadline := time.Now().Add(time.Minute); !so(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			g.Fatalf("it is not so that %s; the guard said %q", what, g.message.String())
+			g.Fatalf("timed out waiting until %s; guard output: %q", what, g.message.String())
 		}
 	}
 }
@@ -78,14 +78,14 @@ func TestGuardOfFailingStorage(t *testing.T) {
 	if err := os.Rename(g.dir, g.dir+".away"); err != nil {
 		t.Fatal(err)
 	}
-	g.until("it stands still", func() bool { return Standing(g.state) != "" && !g.beating() })
+	g.until("the program is stopped", func() bool { return Standing(g.state) != "" && !g.beating() })
 	if message := Standing(g.state); !strings.Contains(message, "cannot renew the lease") {
-		t.Errorf("it says %q", message)
+		t.Errorf("reported %q", message)
 	}
 	if err := os.Rename(g.dir+".away", g.dir); err != nil {
 		t.Fatal(err)
 	}
-	g.until("it goes on", func() bool { return Standing(g.state) == "" && g.beating() })
+	g.until("the program continues", func() bool { return Standing(g.state) == "" && g.beating() })
 }
 
 // The program is killed when another holder takes the lease, even if it is stopped.
@@ -97,10 +97,10 @@ func TestGuardOfTakenLease(t *testing.T) {
 	}
 	<-g.ended
 	if !strings.Contains(g.message.String(), "other on there has taken the lease") {
-		t.Errorf("it said %q", g.message.String())
+		t.Errorf("messages: %q", g.message.String())
 	}
 	if g.beating() {
-		t.Error("the program goes on")
+		t.Error("the program keeps running")
 	}
 }
 
@@ -112,7 +112,7 @@ func TestGuardKilled(t *testing.T) {
 	}
 	<-g.ended
 	if g.beating() {
-		t.Error("the program goes on without its guard")
+		t.Error("the program outlived its guard")
 	}
 }
 
@@ -120,7 +120,7 @@ func TestGuardKilled(t *testing.T) {
 func TestGuardHandover(t *testing.T) {
 	g := startGuarded(t, true)
 	if err := Come(t.Context(), g.state); err == nil {
-		t.Error("a lease that nobody has taken has come")
+		t.Error("Come succeeded although the lease was not taken")
 	}
 	if _, err := Take(t.Context(), g.dir, Holder{ID: "me", Node: "here", Term: MinTerm}, "", nil); err != nil {
 		t.Fatal(err)

@@ -61,7 +61,7 @@ func TestTake(t *testing.T) {
 					t.Fatal(err)
 				}
 				if took := time.Since(began); took != c.want || !strings.Contains(messages, c.message) {
-					t.Errorf("it took %s, and said %q; want %s, %q", took, messages, c.want, c.message)
+					t.Errorf("took %s with message %q; want %s, %q", took, messages, c.want, c.message)
 				}
 			})
 		})
@@ -75,7 +75,7 @@ func TestRenewed(t *testing.T) {
 		l := take(t, dir, "a", "")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		go func() { _ = l.Keep(ctx, func(why error) { t.Errorf("it stands still: %v", why) }) }()
+		go func() { _ = l.Keep(ctx, func(why error) { t.Errorf("the program is stopped: %v", why) }) }()
 		messages := ""
 		waiting, stop := context.WithTimeout(t.Context(), 50*time.Minute)
 		defer stop()
@@ -83,7 +83,7 @@ func TestRenewed(t *testing.T) {
 			t.Errorf("Take = %v", err)
 		}
 		if !strings.Contains(messages, "which is still renewing it") {
-			t.Errorf("it said %q", messages)
+			t.Errorf("messages: %q", messages)
 		}
 		cancel()
 		began := time.Now()

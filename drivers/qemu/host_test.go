@@ -46,7 +46,7 @@ func TestBridge(t *testing.T) {
 	}
 	h := f.start(task)
 	if n := taps(); n != 2 {
-		t.Errorf("%d taps of a machine with two interfaces", n)
+		t.Errorf("%d taps of a VM with two interfaces", n)
 	}
 	for _, step := range []struct {
 		action string

@@ -204,12 +204,12 @@ func TestMigrateRefusals(t *testing.T) {
 	}
 	other := f.task(qemutest.Machine(f.g)) // without the disks
 	if _, err := f.d.Receive(f.ctx(), other, &drivers.ReceiveRequest{Description: about, Address: "127.0.0.1"}); !problem.Is(err, problem.Conflict) {
-		t.Errorf("another machine: %v", err)
+		t.Errorf("a different VM: %v", err)
 	}
 	// Nothing listens on these ports.
 	offer := []byte(`{"host":"127.0.0.1","memory":"1","disks":"1","key":"00112233"}`)
 	if err := f.d.Send(f.ctx(), task.ID, offer, func(drivers.MoveProgress) {}); !problem.Is(err, problem.Unavailable) {
-		t.Errorf("to nobody: %v", err)
+		t.Errorf("without a destination: %v", err)
 	}
 }
 

@@ -47,10 +47,10 @@ func TestSharedHostLost(t *testing.T) {
 	defer cancel()
 	said := ""
 	if err := there.d.Prepare(ctx, next, func(words string) { said = words }); err == nil {
-		t.Fatal("the disk of a machine that runs was had by another")
+		t.Fatal("another host took the disk of a running VM")
 	}
 	if !strings.Contains(said, "waiting for the lease of node n1") || !strings.Contains(said, "which is still renewing it") {
-		t.Errorf("it said %q", said)
+		t.Errorf("messages: %q", said)
 	}
 	// Simulate the host's loss by killing the guard, QEMU's parent.
 	stat, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(h.PID), "stat"))
@@ -70,10 +70,10 @@ func TestSharedHostLost(t *testing.T) {
 		t.Fatal(err)
 	}
 	if all := strings.Join(words, "\n"); !strings.Contains(all, "expires in") || !strings.Contains(all, "has expired") {
-		t.Errorf("it said %q", all)
+		t.Errorf("messages: %q", all)
 	}
 	if n := machines(lost); n != 0 {
-		t.Errorf("%d processes are left of a machine whose guard was killed", n)
+		t.Errorf("%d processes are left of a VM whose guard was killed", n)
 	}
 	there.start(next)
 	there.shows(next, "boot 2 of")

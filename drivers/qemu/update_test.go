@@ -208,10 +208,10 @@ func (f *fixture) sees(t *drivers.Task, words ...string) {
 	f.Helper()
 	defer func() {
 		if f.Failed() {
-			f.Logf("it says: %q", output(t)[max(0, len(output(t))-600):])
+			f.Logf("reported %q", output(t)[max(0, len(output(t))-600):])
 		}
 	}()
-	f.until(fmt.Sprintf("%q in what the guest says", words), func() bool {
+	f.until(fmt.Sprintf("%q in the guest's output", words), func() bool {
 		out := output(t)
 		out = out[:max(0, strings.LastIndex(out, " end"))]
 		last := strings.Join(strings.Fields(out[max(0, strings.LastIndex(out, "now ")):]), " ")

@@ -153,7 +153,7 @@ func (f *fixture) until(what string, cond func() bool) {
 	f.Helper()
 	for deadline := time.Now().Add(patience); !cond(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			f.Fatalf("waited in vain for: %s", what)
+			f.Fatalf("timed out waiting for %s", what)
 		}
 	}
 }
@@ -256,7 +256,7 @@ func (f *fixture) condition(t *drivers.Task, state string) {
 		}
 	})
 	if last != state {
-		f.Fatalf("the machine is %s, not %s", last, state)
+		f.Fatalf("the VM is %s, want %s", last, state)
 	}
 }
 
@@ -313,7 +313,7 @@ func TestSuspendAndResume(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n := machines(task); n > 0 || host.Group(task.ID).Exists() {
-		t.Errorf("a suspended machine has %d processes", n)
+		t.Errorf("a suspended VM has %d processes", n)
 	}
 	f.restartAgent()
 	if err := f.d.Recover(f.ctx(), task, h); err != nil {
@@ -325,7 +325,7 @@ func TestSuspendAndResume(t *testing.T) {
 	last := strings.Count(output(task), "tick ")
 	f.shows(task, fmt.Sprintf("tick %d", last+2))
 	if strings.Count(output(task), guest.Greeting) != 1 {
-		t.Error("it was booted anew")
+		t.Error("the VM was rebooted")
 	}
 	if machines(task) != 1 {
 		t.Errorf("%d machines run", machines(task))

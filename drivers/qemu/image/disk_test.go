@@ -238,7 +238,7 @@ func TestLinkedClone(t *testing.T) {
 		t.Fatal(err)
 	}
 	if freed, err := s.Tidy(t.Context()); freed == 0 || err != nil {
-		t.Errorf("a base that nobody uses stays: %d, %v", freed, err)
+		t.Errorf("an unused base was kept: %d, %v", freed, err)
 	}
 }
 

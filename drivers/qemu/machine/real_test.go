@@ -93,7 +93,7 @@ func runReal(t *testing.T, dir string, m *Machine, args []string) {
 	go func() { ended <- cmd.Wait() }()
 	defer func() {
 		if t.Failed() {
-			t.Logf("QEMU said: %s", &out)
+			t.Logf("QEMU output: %s", &out)
 		}
 	}()
 	q := dialQMP(t, dir, ended, &out)
@@ -135,7 +135,7 @@ func runReal(t *testing.T, dir string, m *Machine, args []string) {
 	known := regexp.MustCompile(`^$|TCG doesn't support requested feature|hyperthreading|^Please configure -smp`)
 	for line := range strings.SplitSeq(out.String(), "\n") {
 		if !known.MatchString(line) {
-			t.Errorf("QEMU said: %s", line)
+			t.Errorf("QEMU output: %s", line)
 		}
 	}
 }
