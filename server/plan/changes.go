@@ -146,6 +146,7 @@ func (l *Loop) nodeChanged(before, after *berthv1.Node, now time.Time) (regrant 
 		delete(l.nodes, id)
 		l.drains.follow(id, nil)
 		l.fleet.RemoveNode(id)
+		l.occupancy.removeNode(id)
 	} else {
 		regrant = l.upsertNode(after)
 	}
@@ -209,7 +210,7 @@ func (l *Loop) allocChanged(before, after *state.AllocRow, now time.Time) {
 		l.fleet.ChangeAlloc(l.resizedInView(before, after))
 		l.placementGroupChanged(j, now)
 	}
-	l.occupancy.invalidate(either.NodeID())
+	l.occupancy.allocChanged(either, after.Exists() && after.HoldsGrant())
 	l.drains.recheck(j)
 	if before.Exists() && before.HoldsGrant() && !(after.Exists() && after.HoldsGrant() && before.Assignment() == after.Assignment()) {
 		l.freed(either.NodeID())

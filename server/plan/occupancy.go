@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"slices"
 	"strings"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
@@ -14,6 +15,9 @@ import (
 type occupancy struct {
 	view  func() *state.View
 	nodes map[string][]scheduler.Holder
+	// holding has the sorted IDs of the grant holders of each node that was ever asked for. It is
+	// updated rather than invalidated, because a node's finished allocations can be very numerous.
+	holding map[string][]string
 	// stopping has the allocations that entries in flight stop. The view still shows them as
 	// wanted.
 	stopping map[string]bool
@@ -22,7 +26,7 @@ type occupancy struct {
 }
 
 func newOccupancy(view func() *state.View) *occupancy {
-	return &occupancy{view: view, nodes: map[string][]scheduler.Holder{}, stopping: map[string]bool{}}
+	return &occupancy{view: view, nodes: map[string][]scheduler.Holder{}, holding: map[string][]string{}, stopping: map[string]bool{}}
 }
 
 // invalidate drops a node's cached holders.
@@ -61,13 +65,50 @@ func (c *occupancy) on(node string) []scheduler.Holder {
 	if known {
 		return holders
 	}
-	for a := range c.view().AllocsByNode(node) {
-		if a.HoldsGrant() {
+	for _, id := range c.holdingOn(node) {
+		if a := c.view().Alloc(id); a != nil && a.HoldsGrant() {
 			holders = append(holders, c.holder(a))
 		}
 	}
 	c.nodes[node] = holders
 	return holders
+}
+
+func (c *occupancy) holdingOn(node string) []string {
+	ids, known := c.holding[node]
+	if !known {
+		for row := range c.view().AllocRowsByNode(node) {
+			if row.HoldsGrant() {
+				ids = append(ids, row.ID().String())
+			}
+		}
+		slices.Sort(ids)
+		c.holding[node] = ids
+	}
+	return ids
+}
+
+// allocChanged records a change of an allocation, and whether it now holds its grant.
+func (c *occupancy) allocChanged(row *state.AllocRow, holds bool) {
+	node := row.NodeID()
+	c.invalidate(node)
+	ids, known := c.holding[node]
+	if !known {
+		return
+	}
+	id := row.ID().String()
+	switch i, found := slices.BinarySearch(ids, id); {
+	case holds && !found:
+		c.holding[node] = slices.Insert(ids, i, id)
+	case !holds && found:
+		c.holding[node] = slices.Delete(ids, i, i+1)
+	}
+}
+
+// removeNode drops everything that is cached for a node.
+func (c *occupancy) removeNode(node string) {
+	c.invalidate(node)
+	delete(c.holding, node)
 }
 
 func (c *occupancy) holder(a *berthv1.Alloc) scheduler.Holder {

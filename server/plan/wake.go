@@ -138,12 +138,12 @@ func (m *matcher) forNode(node string, since uint64) *queue.Waiter {
 		}
 		return w
 	}
-	w := l.blocked.First(order, queue.Search{Pick: pick})
+	w := l.blocked.First(order, queue.Search{Available: bounds.below, Pick: pick})
 	if w == nil || order.Share == nil || w.Left == 1 || w.Class.Group.Gang || l.jobOf(w.Job).rival != "" {
 		return w
 	}
 	// The job could take all the free capacity, so check whether another namespace can use it too.
-	rival := l.blocked.First(order, queue.Search{Pick: func(c *queue.Class) *queue.Waiter {
+	rival := l.blocked.First(order, queue.Search{Available: bounds.below, Pick: func(c *queue.Class) *queue.Waiter {
 		if other := c.Oldest().Job; other.Namespace == w.Job.Namespace || other.Priority != w.Job.Priority {
 			return nil
 		}
@@ -202,8 +202,12 @@ func (b *nodeBounds) get(c *queue.Class) *scheduler.Use {
 		}
 		return b.plain
 	}
-	if b.last == nil || b.priority != c.Group.Priority {
-		b.last, b.priority = b.compute(c.Group.Priority), c.Group.Priority
+	return b.below(c.Group.Priority)
+}
+
+func (b *nodeBounds) below(priority uint32) *scheduler.Use {
+	if b.last == nil || b.priority != priority {
+		b.last, b.priority = b.compute(priority), priority
 	}
 	return b.last
 }

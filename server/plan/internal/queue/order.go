@@ -5,6 +5,7 @@ import (
 	"sort"
 
 	"github.com/berthd/berth/internal/queuepolicy"
+	"github.com/berthd/berth/scheduler"
 )
 
 // Order ranks the jobs for one search.
@@ -28,7 +29,7 @@ func (r rankedLane) rank(j *Job) queuepolicy.Job {
 }
 
 func (o Order) rankLane(ln *lane) rankedLane {
-	j := ln.jobs[0]
+	j := ln.jobs.items[0]
 	return rankedLane{ln, queuepolicy.Job{Namespace: j.Namespace, Priority: j.Priority, Seq: j.Seq, Borrows: o.Borrows != nil && o.Borrows(j)}}
 }
 
@@ -41,6 +42,9 @@ type Search struct {
 	Namespace string
 	// Before restricts the search to jobs that are ahead of this rank, unless it is nil.
 	Before *queuepolicy.Job
+	// Available returns an upper bound of the capacity for jobs of a priority. Lanes whose smallest
+	// instance exceeds it are skipped. It may be nil.
+	Available func(priority uint32) *scheduler.Use
 	// Pick returns the class's first acceptable waiter, or nil.
 	Pick func(*Class) *Waiter
 }
@@ -54,10 +58,13 @@ func (q *Queue) First(o Order, s Search) (best *Waiter) {
 		if behind(ln.first) {
 			break
 		}
+		if len(ln.classes.items) == 0 || s.Available != nil && !Covers(s.Available(ln.priority), ln.floor()) {
+			continue
+		}
 		// All jobs of a lane differ only in Seq, so one search finds where the bound cuts it.
-		end := sort.Search(len(ln.classes), func(i int) bool { return behind(ln.rank(ln.classes[i].Oldest().Job)) })
+		end := sort.Search(len(ln.classes.items), func(i int) bool { return behind(ln.rank(ln.classes.items[i].Oldest().Job)) })
 		found := false
-		for _, c := range ln.classes[:end] {
+		for _, c := range ln.classes.items[:end] {
 			if found && classSeq(c) >= bound.Seq {
 				break
 			}
@@ -90,7 +97,7 @@ func (q *Queue) Ahead(o Order, rank queuepolicy.Job) (n int) {
 	for _, lanes := range q.lanes {
 		for _, ln := range lanes {
 			r := o.rankLane(ln)
-			n += sort.Search(len(ln.jobs), func(i int) bool { return o.Compare(r.rank(ln.jobs[i]), rank) >= 0 })
+			n += sort.Search(len(ln.jobs.items), func(i int) bool { return o.Compare(r.rank(ln.jobs.items[i]), rank) >= 0 })
 		}
 	}
 	return n
@@ -104,7 +111,7 @@ func (q *Queue) Jobs(o Order, namespace string) []*Job {
 	}
 	var all []rankedJob
 	for _, ln := range q.ranked(o, namespace) {
-		for _, j := range ln.jobs {
+		for _, j := range ln.jobs.items {
 			all = append(all, rankedJob{j, ln.rank(j)})
 		}
 	}

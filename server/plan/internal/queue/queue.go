@@ -75,11 +75,11 @@ type Class struct {
 	NoHoldUntil time.Time
 	HoldBackoff time.Duration
 
-	waiters []*Waiter // by Seq
+	waiters list[*Waiter] // by Seq
 }
 
 // Oldest returns the class's first waiter.
-func (c *Class) Oldest() *Waiter { return c.waiters[0] }
+func (c *Class) Oldest() *Waiter { return c.waiters.items[0] }
 
 // Untried returns the oldest waiter that has not failed since the given logical time, may use the
 // node, and has fewer offers than instances. An empty node matches all. It returns nil if there
@@ -88,7 +88,7 @@ func (c *Class) Untried(since uint64, node string) *Waiter {
 	if c.FailedAt >= since {
 		return nil
 	}
-	for _, w := range c.waiters {
+	for _, w := range c.waiters.items {
 		if w.FailedAt < since && w.Job.Offers < w.Left && (node == "" || w.Nodes == nil || w.Nodes[node]) {
 			return w
 		}
@@ -99,11 +99,15 @@ func (c *Class) Untried(since uint64, node string) *Waiter {
 // lane has the jobs of one namespace and priority.
 type lane struct {
 	priority uint32
-	jobs     []*Job   // by Seq
-	classes  []*Class // by the Seq of the oldest waiter; only those with a Group
+	jobs     list[*Job]   // by Seq
+	classes  list[*Class] // by the Seq of the oldest waiter; only those with a Group
 	byID     map[string]*Class
 	// preempting counts the classes that may preempt.
 	preempting int
+	// least is a lower bound of every class's instance, or nil. It goes stale as classes leave, so it
+	// is recomputed once removed is a sizeable part of the lane.
+	least   *scheduler.Use
+	removed int
 }
 
 // Queue is a set of waiting jobs. It is not safe for concurrent use.
@@ -133,17 +137,20 @@ func (q *Queue) Add(job Job, shape Shape, w *Waiter) {
 	if j == nil {
 		j, q.jobs[job.Key] = &job, &job
 		ln := q.lane(j)
-		ln.jobs = insert(ln.jobs, j, jobSeq)
+		ln.jobs.insert(j, jobSeq)
 	}
 	ln := q.lane(j)
 	c := ln.byID[shape.ID]
 	if c == nil {
 		c = q.newClass(shape)
 		ln.byID[shape.ID] = c
+		if ln.least != nil && c.Group != nil {
+			lower(ln.least, c.floor())
+		}
 	}
 	w.Job, w.Class = j, c
 	j.Waiters = append(j.Waiters, w)
-	ln.update(c, func() { c.waiters = insert(c.waiters, w, waiterSeq) })
+	ln.update(c, func() { c.waiters.insert(w, waiterSeq) })
 }
 
 func (q *Queue) newClass(shape Shape) *Class {
@@ -152,7 +159,7 @@ func (q *Queue) newClass(shape Shape) *Class {
 		return &Class{Shape: shape}
 	}
 	c := *q.retired[i]
-	c.Shape, c.waiters = shape, nil
+	c.Shape, c.waiters = shape, list[*Waiter]{}
 	return &c
 }
 
@@ -166,8 +173,9 @@ func (q *Queue) Remove(key Key) {
 	q.retired = q.retired[:0]
 	for _, w := range j.Waiters {
 		c := w.Class
-		if ln.update(c, func() { c.waiters = remove(c.waiters, w, waiterSeq) }); len(c.waiters) == 0 {
+		if ln.update(c, func() { c.waiters.remove(w, waiterSeq) }); len(c.waiters.items) == 0 {
 			delete(ln.byID, c.ID)
+			ln.removed++
 			q.retired = append(q.retired, c)
 		}
 	}
@@ -175,7 +183,7 @@ func (q *Queue) Remove(key Key) {
 	if j.Offers > 0 {
 		q.offered[key.Namespace] = Minus(q.offered[key.Namespace], j.offered)
 	}
-	if ln.jobs = remove(ln.jobs, j, jobSeq); len(ln.jobs) > 0 {
+	if ln.jobs.remove(j, jobSeq); len(ln.jobs.items) > 0 {
 		return
 	}
 	q.lanes[key.Namespace] = slices.DeleteFunc(q.lanes[key.Namespace], func(o *lane) bool { return o == ln })
@@ -224,36 +232,38 @@ func (ln *lane) update(c *Class, change func()) {
 	if c.Preempts {
 		preempts = 1
 	}
-	if c.Group != nil && len(c.waiters) > 0 {
-		ln.classes, ln.preempting = remove(ln.classes, c, classSeq), ln.preempting-preempts
+	if c.Group != nil && len(c.waiters.items) > 0 {
+		ln.classes.remove(c, classSeq)
+		ln.preempting -= preempts
 	}
 	change()
-	if c.Group != nil && len(c.waiters) > 0 {
-		ln.classes, ln.preempting = insert(ln.classes, c, classSeq), ln.preempting+preempts
+	if c.Group != nil && len(c.waiters.items) > 0 {
+		ln.classes.insert(c, classSeq)
+		ln.preempting += preempts
 	}
+}
+
+// floor returns the free capacity without which the class cannot fit a node. A replacement may need
+// none, because it can use its predecessor's.
+func (c *Class) floor() scheduler.Use {
+	if c.Replaces {
+		return scheduler.Use{}
+	}
+	return c.Instance
+}
+
+// floor returns a lower bound of the floors of the lane's classes, of which there must be some.
+func (ln *lane) floor() *scheduler.Use {
+	if ln.least == nil || ln.removed > len(ln.classes.items)/4 {
+		ln.least, ln.removed = &scheduler.Use{}, 0
+		ln.least.Add(ln.classes.items[0].floor())
+		for _, c := range ln.classes.items[1:] {
+			lower(ln.least, c.floor())
+		}
+	}
+	return ln.least
 }
 
 func jobSeq(j *Job) uint64       { return j.Seq }
 func waiterSeq(w *Waiter) uint64 { return w.Job.Seq }
 func classSeq(c *Class) uint64   { return c.Oldest().Job.Seq }
-
-// search returns the index of the first item whose sequence number is at least n.
-func search[T any](list []T, n uint64, seq func(T) uint64) int {
-	i, _ := slices.BinarySearchFunc(list, n, func(item T, n uint64) int { return cmp.Compare(seq(item), n) })
-	return i
-}
-
-// insert adds an item after those with the same sequence number.
-func insert[T any](list []T, item T, seq func(T) uint64) []T {
-	return slices.Insert(list, search(list, seq(item)+1, seq), item)
-}
-
-// remove deletes an item. Removing the first, which is the common case, takes constant time.
-func remove[T comparable](list []T, item T, seq func(T) uint64) []T {
-	i := search(list, seq(item), seq)
-	if i += slices.Index(list[i:], item); i > 0 {
-		return slices.Delete(list, i, i+1)
-	}
-	clear(list[:1])
-	return list[1:]
-}

@@ -14,6 +14,7 @@ import (
 
 // After any sequence of additions and removals, the queue agrees with sorting all jobs.
 func TestQueueMatchesASortedList(t *testing.T) {
+	fitsY := func(uint32) *scheduler.Use { return &scheduler.Use{CPUMilli: 'y'} }
 	rapid.Check(t, func(t *rapid.T) {
 		q, want := New(), map[Key]queuepolicy.Job{}
 		shares := map[string]float64{"a": 0, "b": float64(rapid.IntRange(0, 1).Draw(t, "share")), "c": 1}
@@ -30,9 +31,11 @@ func TestQueueMatchesASortedList(t *testing.T) {
 			for range rapid.IntRange(0, 2).Draw(t, "waiters") {
 				shape := Shape{ID: rapid.SampledFrom([]string{"", "x", "y", "z"}).Draw(t, "shape")}
 				if shape.ID != "" {
+					shape.Instance.CPUMilli = uint64(shape.ID[0])
 					shape.Group, shape.Preempts = &scheduler.Group{}, shape.ID == "z"
 				}
 				q.Add(Job{Key: key, Priority: priority, Seq: seq}, shape, &Waiter{Left: 1})
+				q.First(order, Search{Available: fitsY, Pick: func(*Class) *Waiter { return nil }}) // caches the lanes' bounds
 				want[key] = queuepolicy.Job{Namespace: key.Namespace, Priority: priority, Seq: seq}
 			}
 		}
@@ -51,7 +54,7 @@ func TestQueueMatchesASortedList(t *testing.T) {
 				return slices.ContainsFunc(j.Waiters, func(w *Waiter) bool { return w.Class.ID == id })
 			}
 		}
-		search := Search{Pick: func(c *Class) *Waiter {
+		search := Search{Available: fitsY, Pick: func(c *Class) *Waiter {
 			if c.ID != "y" {
 				return nil
 			}

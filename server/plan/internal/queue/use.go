@@ -29,3 +29,11 @@ func Covers(a, b *scheduler.Use) bool {
 	}
 	return true
 }
+
+// lower reduces the CPU, memory and devices of a to at most those of b.
+func lower(a *scheduler.Use, b scheduler.Use) {
+	a.CPUMilli, a.MemoryMiB = min(a.CPUMilli, b.CPUMilli), min(a.MemoryMiB, b.MemoryMiB)
+	for kind, n := range a.DevicesMilli {
+		a.DevicesMilli[kind] = min(n, b.DevicesMilli[kind])
+	}
+}
