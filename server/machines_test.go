@@ -77,6 +77,9 @@ func TestRestoreQuarantinesOperations(t *testing.T) {
 	survivor, seeded, err := OpenSurvivor(s.ctx, dir)
 	s.want(err, "")
 	s.want(survivor.Close(), "")
+	if epoch := seeded.MachineNamed("m1").GetEpoch(); epoch != 2 {
+		t.Errorf("epoch %d: Seed and OpenSurvivor must each revoke the conductor", epoch)
+	}
 	s.want(s.cluster.Restore(s.ctx, &snapshot), "")
 	for _, m := range []*berthv1.Machine{seeded.MachineNamed("m1"), s.store.View().MachineNamed("m1")} {
 		if !m.GetRestored() || m.GetQuarantine() == nil {

@@ -134,7 +134,8 @@ func (f *fixture) image(name, digit string) {
 func (f *fixture) agent(name string) string {
 	id := uuid.NewString()
 	f.apply(&berthv1.LogEntry{Fact: &berthv1.LogEntry_NodeRegistered{NodeRegistered: &berthv1.NodeRegistered{Node: &berthv1.Node{
-		Id: id, Name: name, Arch: "amd64", Drivers: []*berthv1.DriverInfo{{Name: "mock", Healthy: true}},
+		Id: id, Name: name, Arch: "amd64", Attributes: map[string]string{"storage.nfs": "true"},
+		Drivers:  []*berthv1.DriverInfo{{Name: "mock", Healthy: true}, {Name: "qemu", Healthy: true}},
 		Hardware: &berthv1.Hardware{DiskMib: 9000, Cells: []*berthv1.Cell{{Cores: []string{"0", "1"}, MemoryMib: 4096}}},
 	}}}})
 	return id

@@ -114,6 +114,40 @@ func TestFencingReplacesStatefulInstance(t *testing.T) {
 	})
 }
 
+func TestFencingMovesOnlyVMsOnSharedStorage(t *testing.T) {
+	inBubble(t, func(f *fixture) {
+		c := f.conductor("c1", "")
+		hosts := f.hosts(c, 2)
+		for name, storage := range map[string]string{"shared": `storage = "nfs"`, "local": ""} {
+			f.submit(f.parse(fmt.Sprintf(`job %q {
+				affinity {
+				  attribute = "node.name"
+				  value     = "host-m0"
+				}
+				group "g" {
+				  stateful { sticky_disk = true }
+				  on_disconnect { lost_after = "1h" }
+				  task "vm" {
+				    driver = "qemu"
+				    config {
+				      image = "debian"
+				      %s
+				    }
+				  }
+				}
+			}`, name, storage)))
+		}
+		f.setStatus(berthv1.Node_down, hosts[0])
+		f.sleep(3 * time.Minute)
+		f.equal(f.allocs("shared"), "[0@host-m0 unknown]")
+		f.equal(c.work(), "m0 fence")
+		f.equal(f.allocs("local"), "[0@host-m0 unknown]")
+		if allocs := f.allocs("shared"); len(allocs) != 1 || strings.Contains(allocs[0], "host-m0") {
+			f.t.Errorf("the VM on shared storage has the allocations %v", allocs)
+		}
+	})
+}
+
 func TestFencingHoldsBack(t *testing.T) {
 	inBubble(t, func(f *fixture) {
 		c := f.conductor("c1", "")
