@@ -62,7 +62,7 @@ func (r *run) failedCheck(slot int32) (explain.Check, []*berthv1.Shortfall) {
 	case limit != nil:
 		return fails(limit.failure())
 	case u.Stray():
-		return fails("kept", "node is held for another job, or has grants on a removed NUMA cell")
+		return fails("kept", "node has allocations on a NUMA cell that no longer exists")
 	case r.f.fitsOn(u, r.g):
 		return explain.Check{}, nil
 	}
