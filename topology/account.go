@@ -116,11 +116,11 @@ func (u *Usage) addCell(g *CellGrant) *Shortfall {
 }
 
 // exceeding returns the shortfall of CPU or memory in a cell.
-func (g *CellGrant) exceeding(left Summary, milli uint64) *Shortfall {
+func (c *CellGrant) exceeding(left Summary, milli uint64) *Shortfall {
 	if milli > left.Milli {
-		return &Shortfall{Resource: CPU, Cell: int(g.Cell), Wanted: milli, Free: left.Milli}
+		return &Shortfall{Resource: CPU, Cell: int(c.Cell), Wanted: milli, Free: left.Milli}
 	}
-	return &Shortfall{Resource: Memory, Cell: int(g.Cell), Wanted: g.MemoryMiB, Free: left.Memory}
+	return &Shortfall{Resource: Memory, Cell: int(c.Cell), Wanted: c.MemoryMiB, Free: left.Memory}
 }
 
 func (u *Usage) addHugepages(i int, g *CellGrant) *Shortfall {
