@@ -2,7 +2,7 @@
 #
 #   berth machine enroll m1 -bmc ipmi://10.0.0.201 -username admin -password-file - -boot-mac 52:54:00:77:00:01
 #   berth image import debian-12 debian-12-generic-amd64.qcow2
-#   berth job plan examples/metal.hcl     # names every disk that would be written
+#   berth job plan examples/metal.hcl     # names every disk with data that would be wiped
 #   berth job run -var ssh_key="$(cat ~/.ssh/id_ed25519.pub)" examples/metal.hcl
 #   berth machine console m1
 #
