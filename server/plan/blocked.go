@@ -69,7 +69,7 @@ func (l *Loop) wait(j *job, units []*askSet, served map[*askSet]int) {
 		// A later waiter may have failed only because of its rank, so it says nothing about its class.
 		if w.FailedAt = l.tick; w.Class.Oldest() == w {
 			w.Class.FailedAt = l.tick
-			w.Class.OverQuota = slices.ContainsFunc(units, func(u *askSet) bool { return u.overQuota })
+			w.Class.SetOverQuota(slices.ContainsFunc(units, func(u *askSet) bool { return u.overQuota }))
 		}
 	}
 }

@@ -57,7 +57,7 @@ func (l *Loop) overtaken(rank *queuepolicy.Job, now time.Time) *queue.Waiter {
 	}
 	order := l.order()
 	w := l.blocked.First(order, queue.Search{Before: rank, Pick: func(c *queue.Class) *queue.Waiter {
-		if c.OverQuota || c.Replaces || now.Before(c.NoHoldUntil) || !l.feasible(c) || len(l.jobOf(c.Oldest().Job).claims) > 0 {
+		if c.OverQuota() || c.Replaces || now.Before(c.NoHoldUntil) || !l.feasible(c) || len(l.jobOf(c.Oldest().Job).claims) > 0 {
 			return nil
 		}
 		return c.Oldest()
@@ -187,7 +187,7 @@ func (l *Loop) updateHead(j *job, w *work) {
 			class = queued.Waiters[i].Class
 		}
 	}
-	if h.woken = false; class == nil || class.OverQuota || w.placed > 0 || len(j.claims) > 0 {
+	if h.woken = false; class == nil || class.OverQuota() || w.placed > 0 || len(j.claims) > 0 {
 		l.releaseHead()
 		return
 	}

@@ -253,6 +253,11 @@ func (l *Loop) heldQuota(j *job, units []*askSet) (quotaHold, bool) {
 	return h, blocks
 }
 
+// quotaRefuses reports whether need exceeds a namespace's quota, and preemption cannot help.
+func (l *Loop) quotaRefuses(namespace string, priority uint32, need *scheduler.Use) bool {
+	return !l.quotas.runsBelow(namespace, priority) && l.fleet.Quotas().OverUse(namespace, need) != ""
+}
+
 // quotaTest caches what a matcher has learned about one namespace's quota.
 type quotaTest struct {
 	hold quotaHold

@@ -124,26 +124,32 @@ func (l *Loop) wakeInOrder(j *job) {
 func (m *matcher) forNode(node string, since uint64) *queue.Waiter {
 	l, order := m.l, m.l.order()
 	bounds := nodeBounds{l: l, node: node}
+	var overQuota []*queue.Class
+	defer func() { // not during a search, which iterates over the classes
+		for _, c := range overQuota {
+			c.SetOverQuota(true) // forQuota wakes it
+		}
+	}()
 	pick := func(c *queue.Class) *queue.Waiter {
 		if c.FailedAt >= since || !c.Replaces && !queue.Covers(bounds.get(c), &c.Instance) {
 			return nil
 		}
 		w := c.Untried(since, node)
-		if w == nil || c.OverQuota && !m.quotaAllows(w) || !m.fits(order, w, node) {
+		if w == nil || c.OverQuota() && !m.quotaAllows(w) || !m.fits(order, w, node) {
 			return nil
 		}
-		if !c.OverQuota && !m.quotaAllows(w) {
-			c.OverQuota = true // forQuota wakes it
+		if !c.OverQuota() && !m.quotaAllows(w) {
+			overQuota = append(overQuota, c)
 			return nil
 		}
 		return w
 	}
-	w := l.blocked.First(order, queue.Search{Available: bounds.below, Pick: pick})
+	w := l.blocked.First(order, queue.Search{Available: bounds.below, QuotaRefuses: l.quotaRefuses, Pick: pick})
 	if w == nil || order.Share == nil || w.Left == 1 || w.Class.Group.Gang || l.jobOf(w.Job).rival != "" {
 		return w
 	}
 	// The job could take all the free capacity, so check whether another namespace can use it too.
-	rival := l.blocked.First(order, queue.Search{Available: bounds.below, Pick: func(c *queue.Class) *queue.Waiter {
+	rival := l.blocked.First(order, queue.Search{Available: bounds.below, QuotaRefuses: l.quotaRefuses, Pick: func(c *queue.Class) *queue.Waiter {
 		if other := c.Oldest().Job; other.Namespace == w.Job.Namespace || other.Priority != w.Job.Priority {
 			return nil
 		}
@@ -173,8 +179,8 @@ func (m *matcher) fits(order queue.Order, w *queue.Waiter, node string) (fits bo
 // reclaim borrowed quota.
 func (m *matcher) forQuota(namespace string, since uint64) *queue.Waiter {
 	l := m.l
-	return l.blocked.First(l.order(), queue.Search{Namespace: namespace, Pick: func(c *queue.Class) *queue.Waiter {
-		if !c.OverQuota && !(c.Preempts && c.FailedAt < l.quotas.reclaimAt && l.feasible(c) && !l.borrows(namespace, c.Oldest().Asks)) {
+	return l.blocked.First(l.order(), queue.Search{Namespace: namespace, QuotaRefuses: l.quotaRefuses, Pick: func(c *queue.Class) *queue.Waiter {
+		if !c.OverQuota() && !(c.Preempts && c.FailedAt < l.quotas.reclaimAt && l.feasible(c) && !l.borrows(namespace, c.Oldest().Asks)) {
 			return nil
 		}
 		if w := c.Untried(since, ""); w != nil && m.quotaAllows(w) {

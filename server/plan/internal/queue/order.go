@@ -45,8 +45,18 @@ type Search struct {
 	// Available returns an upper bound of the capacity for jobs of a priority. Lanes whose smallest
 	// instance exceeds it are skipped. It may be nil.
 	Available func(priority uint32) *scheduler.Use
+	// QuotaRefuses reports whether a quota rules out even the smallest instance of a lane. It is
+	// called for lanes whose classes are all over quota, to skip them. It may be nil.
+	QuotaRefuses func(namespace string, priority uint32, least *scheduler.Use) bool
 	// Pick returns the class's first acceptable waiter, or nil.
 	Pick func(*Class) *Waiter
+}
+
+// skips reports whether no class of a lane can pass.
+func (s Search) skips(ln rankedLane) bool {
+	n := len(ln.classes.items)
+	return n == 0 || s.Available != nil && !Covers(s.Available(ln.priority), ln.floor()) ||
+		s.QuotaRefuses != nil && ln.overQuota == n && s.QuotaRefuses(ln.first.Namespace, ln.priority, ln.floor())
 }
 
 // First returns the first waiter in the order that Pick accepts, or nil. It calls Pick only for
@@ -58,7 +68,7 @@ func (q *Queue) First(o Order, s Search) (best *Waiter) {
 		if behind(ln.first) {
 			break
 		}
-		if len(ln.classes.items) == 0 || s.Available != nil && !Covers(s.Available(ln.priority), ln.floor()) {
+		if s.skips(ln) {
 			continue
 		}
 		// All jobs of a lane differ only in Seq, so one search finds where the bound cuts it.

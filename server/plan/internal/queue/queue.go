@@ -66,8 +66,6 @@ type Class struct {
 	Shape
 	// FailedAt is the logical time at which the oldest waiter last failed to fit.
 	FailedAt uint64
-	// OverQuota is set if the namespace's quota blocked the last attempt.
-	OverQuota bool
 	// Feasible reports whether the shape fits the empty fleet, as of FeasibleAt.
 	Feasible   bool
 	FeasibleAt uint64
@@ -75,8 +73,16 @@ type Class struct {
 	NoHoldUntil time.Time
 	HoldBackoff time.Duration
 
-	waiters list[*Waiter] // by Seq
+	waiters   list[*Waiter] // by Seq
+	lane      *lane
+	overQuota bool
 }
+
+// OverQuota reports whether the namespace's quota blocked the last attempt.
+func (c *Class) OverQuota() bool { return c.overQuota }
+
+// SetOverQuota records whether the namespace's quota blocks a class that has waiters.
+func (c *Class) SetOverQuota(over bool) { c.lane.update(c, func() { c.overQuota = over }) }
 
 // Oldest returns the class's first waiter.
 func (c *Class) Oldest() *Waiter { return c.waiters.items[0] }
@@ -102,8 +108,8 @@ type lane struct {
 	jobs     list[*Job]   // by Seq
 	classes  list[*Class] // by the Seq of the oldest waiter; only those with a Group
 	byID     map[string]*Class
-	// preempting counts the classes that may preempt.
-	preempting int
+	// preempting counts the classes that may preempt, and overQuota those that the quota blocks.
+	preempting, overQuota int
 	// least is a lower bound of every class's instance, or nil. It goes stale as classes leave, so it
 	// is recomputed once removed is a sizeable part of the lane.
 	least   *scheduler.Use
@@ -143,7 +149,7 @@ func (q *Queue) Add(job Job, shape Shape, w *Waiter) {
 	c := ln.byID[shape.ID]
 	if c == nil {
 		c = q.newClass(shape)
-		ln.byID[shape.ID] = c
+		ln.byID[shape.ID], c.lane = c, ln
 		if ln.least != nil && c.Group != nil {
 			lower(ln.least, c.floor())
 		}
@@ -226,20 +232,25 @@ func (q *Queue) lane(j *Job) *lane {
 	return lanes[i]
 }
 
-// update keeps the lane's classes sorted while change modifies the waiters of one.
+// update keeps the lane's list and counts of classes correct while change modifies one.
 func (ln *lane) update(c *Class, change func()) {
-	preempts := 0
-	if c.Preempts {
-		preempts = 1
-	}
 	if c.Group != nil && len(c.waiters.items) > 0 {
 		ln.classes.remove(c, classSeq)
-		ln.preempting -= preempts
+		ln.count(c, -1)
 	}
 	change()
 	if c.Group != nil && len(c.waiters.items) > 0 {
 		ln.classes.insert(c, classSeq)
-		ln.preempting += preempts
+		ln.count(c, 1)
+	}
+}
+
+func (ln *lane) count(c *Class, delta int) {
+	if c.Preempts {
+		ln.preempting += delta
+	}
+	if c.overQuota {
+		ln.overQuota += delta
 	}
 }
 

@@ -30,9 +30,10 @@ func Covers(a, b *scheduler.Use) bool {
 	return true
 }
 
-// lower reduces the CPU, memory and devices of a to at most those of b.
+// lower reduces each amount of a to at most that of b.
 func lower(a *scheduler.Use, b scheduler.Use) {
 	a.CPUMilli, a.MemoryMiB = min(a.CPUMilli, b.CPUMilli), min(a.MemoryMiB, b.MemoryMiB)
+	a.DiskMiB, a.Allocs = min(a.DiskMiB, b.DiskMiB), min(a.Allocs, b.Allocs)
 	for kind, n := range a.DevicesMilli {
 		a.DevicesMilli[kind] = min(n, b.DevicesMilli[kind])
 	}
