@@ -7,21 +7,21 @@ import (
 	"github.com/KimMachineGun/automemlimit/memlimit"
 )
 
-// gcPercent is how far a server's heap grows between collections. Every collection walks the whole state and the
-// stacks of all sessions, and whoever wants something meanwhile helps it first: at Go's own 100 that took a third of
-// the CPU of placing at full speed. At 200 just as many are placed a second, but the slowest of small jobs among them wait
-// half as long again.
+// gcPercent is the heap growth between collections. Each collection scans the whole state and all
+// session stacks, and allocating goroutines must assist. At Go's default of 100, that took a third
+// of the CPU at full placement rate. At 200 throughput is the same, but the slowest small jobs
+// wait 50% longer.
 const gcPercent = 400
 
-// memoryPart is the part of the memory that there is for this process from which on it collects more often.
+// memoryPart is the fraction of available memory above which collections become more frequent.
 const memoryPart = 0.75
 
-// TuneGC sets up the garbage collector of a process that runs servers; GOGC and GOMEMLIMIT in the
-// environment go before it.
+// TuneGC configures the garbage collector for a server process. GOGC and GOMEMLIMIT take
+// precedence.
 func TuneGC() {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(gcPercent)
 	}
-	// The limit of the process's cgroup, or all memory. Where neither can be read there is none, as in any program.
+	// Use the cgroup's limit or the host's memory. If neither is readable, there is no limit.
 	_, _ = memlimit.Set(memlimit.WithRatio(memoryPart), memlimit.WithProvider(memlimit.ApplyFallback(memlimit.FromCgroup, memlimit.FromSystem)))
 }

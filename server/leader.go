@@ -16,23 +16,23 @@ import (
 	"github.com/berthd/berth/server/schedule"
 )
 
-// leader is what only the leader does: it names the cluster, places, runs schedules, finds
-// late nodes, collects what is over.
+// leader runs the leader-only tasks: creating the cluster ID, placement, schedules, liveness and
+// garbage collection.
 type leader struct {
 	server *Server
-	loop   atomic.Pointer[plan.Loop] // of the newest term; nil before the first
-	// schedulers is where external ones are looked after; nil while others lead.
+	loop   atomic.Pointer[plan.Loop] // of the latest term; nil before the first
+	// schedulers is the broker for external schedulers; nil on followers.
 	schedulers atomic.Pointer[external.Desk]
 }
 
 func newLeader(s *Server) *leader { return &leader{server: s} }
 
-// reign runs until ctx ends, which it does when this server leads no longer.
-func (l *leader) reign(ctx context.Context, term uint64) {
+// runTerm runs until ctx is cancelled, which happens when leadership is lost.
+func (l *leader) runTerm(ctx context.Context, term uint64) {
 	s := l.server
 	log := s.log.With("part", "leader", "term", term)
 	if err := l.foundCluster(ctx); err != nil {
-		log.Warn("the cluster could not be named; the next leader does", "error", err)
+		log.Warn("cannot create the cluster ID; the next leader will retry", "error", err)
 	}
 	s.cluster.features.tryRaise(ctx)
 	var wg sync.WaitGroup
@@ -49,8 +49,8 @@ func (l *leader) reign(ctx context.Context, term uint64) {
 	wg.Go(func() {
 		l.report(log.Error, "running schedules", schedule.New(s.store, s.cluster, s.log.With("part", "schedules", "term", term)).Run(ctx))
 	})
-	wg.Go(func() { l.report(log.Error, "looking after schedulers", desk.Run(ctx, loop)) })
-	wg.Go(func() { l.report(log.Error, "finding late nodes", s.dispatch.Lead(ctx)) })
+	wg.Go(func() { l.report(log.Error, "serving external schedulers", desk.Run(ctx, loop)) })
+	wg.Go(func() { l.report(log.Error, "checking node heartbeats", s.dispatch.Lead(ctx)) })
 	s.cluster.setLeads(true)
 	defer s.cluster.setLeads(false)
 	wg.Wait()
@@ -76,7 +76,8 @@ func (l *leader) foundCluster(ctx context.Context) error {
 	return err
 }
 
-// Propose implements api.Proposer: new jobs go by the plan loop, which may place them at once.
+// Propose implements api.Proposer. New jobs go through the plan loop, which may place them
+// immediately.
 func (l *leader) Propose(ctx context.Context, entry *berthv1.LogEntry) (fsm.Result, error) {
 	if err := l.server.keyring.PrepareJob(ctx, entry.GetJobRegistered().GetJob()); err != nil {
 		return fsm.Result{}, err
@@ -87,7 +88,7 @@ func (l *leader) Propose(ctx context.Context, entry *berthv1.LogEntry) (fsm.Resu
 	return l.server.cluster.Propose(ctx, entry)
 }
 
-// desk is where external schedulers are looked after; nil while others lead.
+// desk returns the broker for external schedulers, or nil on followers.
 func (l *leader) desk() *external.Desk { return l.schedulers.Load() }
 
 // DryRun implements api.Planner.
@@ -146,7 +147,7 @@ func (l *leader) CollectGarbage(ctx context.Context) (*berthv1.CollectGarbageRes
 	}, nil
 }
 
-// planStats are the counters of the newest term that this server led.
+// planStats returns the counters of this server's latest term as leader.
 func (l *leader) planStats() plan.Stats {
 	if loop := l.loop.Load(); loop != nil {
 		return loop.Stats()

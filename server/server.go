@@ -1,10 +1,9 @@
-// Package server composes a member of the Raft set: consensus, state machine, plan loop,
-// dispatch to agents and the API. command makes one for `berth server` and
-// `berth agent -dev`; tests and the bench make several in one process.
+// Package server composes a server from consensus, the state machine, the plan loop, agent
+// dispatch and the API. Package command creates one for `berth server` and `berth agent -dev`.
+// Tests and benchmarks create several in one process.
 //
-// New opens the stores and starts nothing; Run blocks. Everything that only the leader
-// does is made when this server wins leadership, from the state, and thrown away when it
-// loses it (leader.go).
+// New opens the stores and starts nothing, and Run blocks. Leader-only components are built from
+// the state when this server becomes leader, and discarded when it loses leadership (leader.go).
 package server
 
 import (
@@ -41,16 +40,16 @@ type Server struct {
 	dispatch  *dispatch.Dispatcher
 	keyring   *keyring.Keyring
 	leader    *leader
-	images    *images.Keeper // nil: this server has no disk
+	images    *images.Keeper // nil if this server has no data directory
 	api       *api.API
 	transport *trust.Transport // nil without Config.Keys
 	trust     *trust.Service
 	grpc      *grpc.Server
 	metrics   *prometheus.Registry
-	fatal     chan error // capacity 1: why the server cannot go on
+	fatal     chan error // capacity 1; receives a fatal error
 }
 
-// New makes a server and opens its stores. One that is never run must be closed.
+// New creates a server and opens its stores. A server that is never run must be closed.
 func New(cfg Config) (*Server, error) {
 	cfg, err := cfg.check()
 	if err != nil {
@@ -78,7 +77,7 @@ func New(cfg Config) (*Server, error) {
 	s.keyring = s.newKeyring()
 	s.dispatch = s.makeDispatch()
 	s.leader = newLeader(s)
-	s.consensus.OnLeadership(s.leader.reign)
+	s.consensus.OnLeadership(s.leader.runTerm)
 	if err := s.makeAPI(); err != nil {
 		return nil, errors.Join(err, s.consensus.Close())
 	}
@@ -86,7 +85,7 @@ func New(cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// openImages opens the store of images beside the log.
+// openImages opens the image store next to the log.
 func (s *Server) openImages() error {
 	if s.cfg.Consensus.DataDir == "" {
 		return nil
@@ -134,7 +133,7 @@ func (s *Server) makeAPI() (err error) {
 	return nil
 }
 
-// fail ends Run: going on would do harm.
+// fail stops Run because continuing would be unsafe.
 func (s *Server) fail(err error) {
 	select {
 	case s.fatal <- err:
@@ -142,16 +141,16 @@ func (s *Server) fail(err error) {
 	}
 }
 
-// ID is the server's id.
+// ID returns the server's ID.
 func (s *Server) ID() string { return s.consensus.ID() }
 
-// Store is the state; to be read.
+// Store returns the state, for reading only.
 func (s *Server) Store() *state.Store { return s.store }
 
-// IsLeader says whether this server leads.
+// IsLeader reports whether this server is the leader.
 func (s *Server) IsLeader() bool { return s.cluster.IsLeader() }
 
-// Sessions is the number of agents that have their session here, and know what they are to run.
+// Sessions returns the number of connected agents that have received their assignments.
 func (s *Server) Sessions() int { return s.dispatch.Sessions() }
 
 // Join contacts the servers at the given gossip addresses.
@@ -160,17 +159,18 @@ func (s *Server) Join(ctx context.Context, addresses []string) error {
 	return err
 }
 
-// Stats are the counters of consensus.
+// Stats returns the consensus counters.
 func (s *Server) Stats() consensus.Stats { return s.consensus.Stats() }
 
 // Close closes the stores of a server that was never run.
 func (s *Server) Close() error { return s.consensus.Close() }
 
-// Run serves until ctx ends or this server has left the cluster, then hands over leadership, lets calls finish for a while,
-// and closes everything. It returns nil after that, or what kept it from running.
+// Run serves until ctx is cancelled or this server has left the cluster. It then transfers
+// leadership, gives calls time to finish, closes everything and returns nil. Otherwise it returns
+// the error that stopped it.
 func (s *Server) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
-	// The API and the agents are served until consensus has handed over.
+	// Keep serving the API and agents until leadership has been transferred.
 	serving, stopServing := context.WithCancel(context.WithoutCancel(ctx))
 	group.Go(func() error {
 		defer stopServing()
@@ -197,7 +197,7 @@ func (s *Server) Run(ctx context.Context) error {
 		case err := <-s.fatal:
 			return err
 		case <-s.cluster.left:
-			s.log.Info("this server has left the cluster, and ends")
+			s.log.Info("this server has left the cluster and is shutting down")
 			select {
 			case <-ctx.Done():
 			case <-time.After(answerWithin):
@@ -208,7 +208,7 @@ func (s *Server) Run(ctx context.Context) error {
 	return quiet(group.Wait())
 }
 
-// quiet makes no error of an end that was asked for.
+// quiet ignores the error of a requested shutdown.
 func quiet(err error) error {
 	if errors.Is(err, context.Canceled) {
 		return nil
@@ -232,7 +232,7 @@ func (s *Server) serveHTTP(ctx context.Context) error {
 		grace, cancel := context.WithTimeout(context.Background(), s.cfg.StopTimeout)
 		defer cancel()
 		if h.Shutdown(grace) != nil {
-			_ = h.Close() // what did not end in time is cut off
+			_ = h.Close() // abort the requests that did not finish in time
 		}
 	})
 	defer stop()
@@ -248,7 +248,7 @@ func (s *Server) serveHTTP(ctx context.Context) error {
 	return nil
 }
 
-// streams gives dispatch's streams the shape that the API wants.
+// streams adapts dispatch's streams to the API's interface.
 type streams struct {
 	dispatch *dispatch.Dispatcher
 	store    *state.Store

@@ -85,7 +85,7 @@ func (s allocService) StopAlloc(ctx context.Context, q *berthv1.StopAllocRequest
 	if err != nil {
 		return nil, err
 	}
-	change, err := stopByHand(alloc, job, view.Node(alloc.GetNodeId()), q)
+	change, err := manualStop(alloc, job, view.Node(alloc.GetNodeId()), q)
 	if err != nil {
 		return nil, err
 	}
@@ -96,8 +96,8 @@ func (s allocService) StopAlloc(ctx context.Context, q *berthv1.StopAllocRequest
 	return &berthv1.StopAllocResponse{EvaluationId: eval.GetId()}, err
 }
 
-// stopByHand returns the change for an operator's stop request.
-func stopByHand(alloc *berthv1.Alloc, job *berthv1.Job, node *berthv1.Node, q *berthv1.StopAllocRequest) (*berthv1.AllocChange, error) {
+// manualStop returns the change for an operator's stop request.
+func manualStop(alloc *berthv1.Alloc, job *berthv1.Job, node *berthv1.Node, q *berthv1.StopAllocRequest) (*berthv1.AllocChange, error) {
 	change := &berthv1.AllocChange{AllocId: alloc.GetId(), Desired: berthv1.Alloc_stop.Enum(), DesiredReason: "stopped by a user"}
 	if q.GetReschedule() {
 		if t := job.GetType(); t == berthv1.Job_system || t == berthv1.Job_sysbatch {

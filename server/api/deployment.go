@@ -19,10 +19,10 @@ type deploymentService struct {
 
 var deployments = kind[*berthv1.Deployment]{
 	noun: "deployment", field: "deployment_id", list: "berth deployment list",
-	get:   func(v *state.View, id string) (*berthv1.Deployment, bool) { d := v.Deployment(id); return d, d != nil },
-	from:  func(v *state.View, id string) iter.Seq[*berthv1.Deployment] { return v.Deployments(id) },
-	id:    (*berthv1.Deployment).GetId,
-	words: func(d *berthv1.Deployment) string { return fmt.Sprintf("%s v%d", d.GetJob(), d.GetJobVersion()) },
+	get:          func(v *state.View, id string) (*berthv1.Deployment, bool) { d := v.Deployment(id); return d, d != nil },
+	from:         func(v *state.View, id string) iter.Seq[*berthv1.Deployment] { return v.Deployments(id) },
+	id:           (*berthv1.Deployment).GetId,
+	describeItem: func(d *berthv1.Deployment) string { return fmt.Sprintf("%s v%d", d.GetJob(), d.GetJobVersion()) },
 }
 
 func (s deploymentService) ListDeployments(ctx context.Context, q *berthv1.ListDeploymentsRequest) (*berthv1.ListDeploymentsResponse, error) {

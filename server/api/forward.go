@@ -50,7 +50,7 @@ func isNotLeader(err error) bool {
 // routeUnary executes a call locally or on the leader. A call that has had no effect waits for the
 // next leader during an election.
 func (a *API) routeUnary(ctx context.Context, m *method, req proto.Message, handler grpc.UnaryHandler) (any, error) {
-	a.tellContact(ctx)
+	a.setContactHeaders(ctx)
 	if m.local || isStale(req) {
 		return handler(ctx, req)
 	}

@@ -82,7 +82,7 @@ func (s jobService) ValidateJob(_ context.Context, q *berthv1.ValidateJobRequest
 	return &berthv1.ValidateJobResponse{Warnings: append(jobspec.Warnings(job), missingDrivers(s.a.store.View(), job)...)}, nil
 }
 
-// ParseJob reads a spec as it is: no file beside it, and no environment.
+// ParseJob parses a spec without access to files or the environment.
 func (s jobService) ParseJob(ctx context.Context, q *berthv1.ParseJobRequest) (*berthv1.Job, error) {
 	job, err := specparse.Parse(ctx, q)
 	if err != nil {
@@ -92,11 +92,10 @@ func (s jobService) ParseJob(ctx context.Context, q *berthv1.ParseJobRequest) (*
 	return job, nil
 }
 
-// canonical gives a copy of a job that a client has sent with every default filled in,
-// or what is wrong with it.
+// canonical returns a validated copy of a client's job with defaults applied.
 func canonical(sent *berthv1.Job) (*berthv1.Job, error) {
 	if sent == nil {
-		return nil, problem.New(problem.Invalid, "job", "no job was given")
+		return nil, problem.New(problem.Invalid, "job", "no job specified")
 	}
 	job := proto.CloneOf(sent)
 	clearServerSet(job)
@@ -112,7 +111,7 @@ func invalid(problems []*problem.Error) error {
 	return problem.Join(problem.Invalid, "the job has several problems", problems)
 }
 
-// sameSpec says whether two jobs differ only in what the servers write.
+// sameSpec reports whether two jobs differ only in server-set fields.
 func sameSpec(a, b *berthv1.Job) bool {
 	a, b = proto.CloneOf(a), proto.CloneOf(b)
 	clearServerSet(a)
@@ -120,8 +119,7 @@ func sameSpec(a, b *berthv1.Job) bool {
 	return proto.Equal(a, b)
 }
 
-// clearServerSet clears the fields of a job that the schema says the servers set; the
-// source among them.
+// clearServerSet clears a job's server-set fields, including its source.
 func clearServerSet(job *berthv1.Job) {
 	m := job.ProtoReflect()
 	for _, field := range serverSet {
@@ -129,7 +127,7 @@ func clearServerSet(job *berthv1.Job) {
 	}
 }
 
-// serverSet is the fields of Job that the servers set, by the schema.
+// serverSet lists the fields of Job that the schema marks as server-set.
 var serverSet = serverSetFields()
 
 func serverSetFields() []protoreflect.FieldDescriptor {

@@ -54,7 +54,7 @@ func groupsOf(view *state.View, job *berthv1.Job) []*berthv1.GroupSummary {
 	return groups
 }
 
-// countOf is how many instances of a group are wanted; 1 where it does not say.
+// countOf returns a group's desired count, which defaults to 1.
 func countOf(g *berthv1.Group) uint32 {
 	if g.Count == nil {
 		return 1
@@ -62,8 +62,8 @@ func countOf(g *berthv1.Group) uint32 {
 	return g.GetCount()
 }
 
-// count adds an allocation to its group's numbers. One that is to stop counts as what it
-// is, until it is over.
+// count adds an allocation to its group's counts. A stopping allocation counts by its current
+// status.
 func count(sum *berthv1.GroupSummary, alloc *berthv1.Alloc) {
 	if alloc.TimedOut() && alloc.Terminal() {
 		sum.Failed++
@@ -85,8 +85,8 @@ func count(sum *berthv1.GroupSummary, alloc *berthv1.Alloc) {
 	}
 }
 
-// queue says what waits: what the newest evaluation that has come to a result could not
-// place. System jobs want as many instances as that evaluation wanted nodes.
+// queue counts the instances that the latest processed evaluation could not place. For system
+// jobs, the desired count is that evaluation's number of eligible nodes.
 func queue(view *state.View, job *berthv1.Job, byName map[string]*berthv1.GroupSummary) {
 	everywhere := job.GetType() == berthv1.Job_system || job.GetType() == berthv1.Job_sysbatch
 	if everywhere {
@@ -112,7 +112,7 @@ func queue(view *state.View, job *berthv1.Job, byName map[string]*berthv1.GroupS
 	}
 }
 
-// newestEvaluation is a job's newest evaluation that nothing has taken over; nil: none.
+// newestEvaluation returns a job's latest evaluation that was not superseded, or nil.
 func newestEvaluation(view *state.View, job *berthv1.Job) *berthv1.Evaluation {
 	var newest *berthv1.Evaluation
 	for eval := range view.EvaluationsByJob(job.GetNamespace(), job.GetName()) {
@@ -123,7 +123,7 @@ func newestEvaluation(view *state.View, job *berthv1.Job) *berthv1.Evaluation {
 	return newest
 }
 
-// newestResult is a job's newest evaluation that was looked at; nil: none.
+// newestResult returns a job's latest processed evaluation, or nil.
 func newestResult(view *state.View, job *berthv1.Job) *berthv1.Evaluation {
 	var newest *berthv1.Evaluation
 	for eval := range view.EvaluationsByJob(job.GetNamespace(), job.GetName()) {

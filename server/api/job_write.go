@@ -17,8 +17,8 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// registerTries is how often a registration without a check is tried when somebody else
-// registers the same job at the same time.
+// registerTries is the number of attempts for an unchecked registration that conflicts with a
+// concurrent one.
 const registerTries = 10
 
 func (s jobService) RegisterJob(ctx context.Context, q *berthv1.RegisterJobRequest) (*berthv1.RegisterJobResponse, error) {
@@ -43,7 +43,7 @@ func (s jobService) RegisterJob(ctx context.Context, q *berthv1.RegisterJobReque
 	return resp, nil
 }
 
-// admit refuses a job that may not be submitted as the cluster is.
+// admit refuses a job that the cluster's current state does not allow.
 func admit(ctx context.Context, view *state.View, job *berthv1.Job) error {
 	for _, check := range []func(*state.View, *berthv1.Job) error{checkNamespace, checkDrivers} {
 		if err := check(view, job); err != nil {
@@ -56,16 +56,16 @@ func admit(ctx context.Context, view *state.View, job *berthv1.Job) error {
 // registration is a job to be written.
 type registration struct {
 	job *berthv1.Job
-	// stored is the version before; nil: there is none.
+	// stored is the previous version, or nil.
 	stored *berthv1.Job
-	// scaling is set where only a count is changed.
+	// scaling is set if only a count changes.
 	scaling *berthv1.ScalingEvent
-	// revertedTo is the older version whose spec the job is; 0: none.
+	// revertedTo is the earlier version whose spec is restored, or 0.
 	revertedTo uint64
 }
 
-// register writes a job as a new version, or only an evaluation where its spec is what
-// is stored already. choose is asked again when somebody else was faster.
+// register writes a new job version, or only an evaluation if the spec is unchanged. choose is
+// called again after a concurrent write.
 func (s jobService) register(ctx context.Context, check bool, checkRevision uint64,
 	choose func(*state.View) (registration, error),
 ) (*berthv1.RegisterJobResponse, error) {
@@ -122,7 +122,7 @@ func (s jobService) proposeJob(ctx context.Context, r registration, check bool, 
 	resp.Warnings = append(resp.Warnings, outdated...)
 	if proto.Size(job) > s.a.maxJobWithSource() && job.GetSource() != nil {
 		job.Source = nil
-		resp.Warnings = append(resp.Warnings, "the spec's text is too long to be kept beside the job; only the job itself is")
+		resp.Warnings = append(resp.Warnings, "the spec's source is too long to store, so only the parsed job is kept")
 	}
 	eval := newEvaluation(job, berthv1.Evaluation_job_changed)
 	result, err := s.a.propose(ctx, func(e *berthv1.LogEntry) {
@@ -153,7 +153,7 @@ func (s jobService) StopJob(ctx context.Context, q *berthv1.StopJobRequest) (*be
 	}
 	f := &berthv1.JobStopped{Namespace: ns, Job: q.GetJob(), Purge: q.GetPurge(), Discard: q.GetDiscard(),
 		Check: q.GetCheck(), CheckRevision: q.GetCheckRevision()}
-	if q.GetChildren() { // before it is forgotten, and after it can have no more of them
+	if q.GetChildren() { // after the stop, so no new children appear, and before the job is deleted
 		err := s.a.stop(ctx, &berthv1.JobStopped{Namespace: ns, Job: f.GetJob(), Check: f.GetCheck(), CheckRevision: f.GetCheckRevision()})
 		if err == nil {
 			err = s.a.stopChildren(ctx, stored)
@@ -188,8 +188,8 @@ func checkNamespace(view *state.View, job *berthv1.Job) error {
 	if view.Namespace(job.GetNamespace()) != nil {
 		return nil
 	}
-	return problem.New(problem.NotFound, "job.namespace", "there is no namespace %q", job.GetNamespace()).
-		WithRemedy("berth namespace apply %s", job.GetNamespace())
+	return problem.New(problem.NotFound, "job.namespace", "namespace %q not found", job.GetNamespace()).
+		WithRemedy("create it with berth namespace apply %s", job.GetNamespace())
 }
 
 // checkDrivers refuses a job with a driver that its namespace does not allow.
@@ -212,9 +212,9 @@ func checkDrivers(view *state.View, job *berthv1.Job) error {
 
 func checkFailed(job string, wanted, stored uint64) error {
 	if stored == 0 {
-		return problem.New(problem.Conflict, "check_revision", "job %q is to be at revision %d, and does not exist", job, wanted).
+		return problem.New(problem.Conflict, "check_revision", "expected job %q at revision %d, but it does not exist", job, wanted).
 			WithRemedy("check for revision 0 to register a new job")
 	}
-	return problem.New(problem.Conflict, "check_revision", "job %q is to be at revision %d, and is at %d", job, wanted, stored).
-		WithRemedy("somebody has changed it: plan again and decide anew")
+	return problem.New(problem.Conflict, "check_revision", "expected job %q at revision %d, but it is at %d", job, wanted, stored).
+		WithRemedy("it was changed concurrently: plan again and review the changes")
 }

@@ -18,10 +18,10 @@ type machineService struct {
 
 var machines = kind[*berthv1.Machine]{
 	noun: "machine", field: "machine", list: "berth machine list",
-	get:   func(v *state.View, id string) (*berthv1.Machine, bool) { m := v.Machine(id); return m, m != nil },
-	from:  func(v *state.View, id string) iter.Seq[*berthv1.Machine] { return v.MachinesByID(id) },
-	id:    (*berthv1.Machine).GetId,
-	words: (*berthv1.Machine).GetName,
+	get:          func(v *state.View, id string) (*berthv1.Machine, bool) { m := v.Machine(id); return m, m != nil },
+	from:         func(v *state.View, id string) iter.Seq[*berthv1.Machine] { return v.MachinesByID(id) },
+	id:           (*berthv1.Machine).GetId,
+	describeItem: (*berthv1.Machine).GetName,
 }
 
 // findMachine returns the machine with a name, an ID or a unique ID prefix.

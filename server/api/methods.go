@@ -30,9 +30,9 @@ type method struct {
 	body string // "", "*" or the field that is the body
 }
 
-// askedServer lists the methods that the receiving server executes itself, because they concern
+// localMethods lists the methods that the receiving server executes itself, because they concern
 // that server, need no state, or are relayed to an agent.
-var askedServer = map[string]bool{
+var localMethods = map[string]bool{
 	"JobService/ParseJob":              true,
 	"JobService/ValidateJob":           true,
 	"AllocService/RestartAlloc":        true,
@@ -94,7 +94,7 @@ func newMethod(service protoreflect.ServiceDescriptor, desc protoreflect.MethodD
 		in:    messageType(desc.Input()),
 		out:   messageType(desc.Output()),
 		desc:  desc,
-		local: askedServer[short],
+		local: localMethods[short],
 	}
 	rule, _ := proto.GetExtension(desc.Options(), annotations.E_Http).(*annotations.HttpRule)
 	m.body = rule.GetBody()

@@ -11,7 +11,7 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// namespaceService is about namespaces.
+// namespaceService manages namespaces.
 type namespaceService struct {
 	berthv1.UnimplementedNamespaceServiceServer
 	a *API
@@ -38,8 +38,7 @@ func (s namespaceService) GetNamespace(ctx context.Context, q *berthv1.GetNamesp
 	})
 }
 
-// GetNamespaceUsage counts what is held now; it looks at every allocation of the
-// namespace.
+// GetNamespaceUsage sums the current grants by scanning the namespace's allocations.
 func (s namespaceService) GetNamespaceUsage(ctx context.Context, q *berthv1.GetNamespaceUsageRequest) (*berthv1.NamespaceUsage, error) {
 	view := s.a.store.View()
 	ns, err := findNamespace(view, q.GetName())
@@ -64,7 +63,7 @@ func findNamespace(view *state.View, name string) (*berthv1.Namespace, error) {
 	if ns := view.Namespace(name); ns != nil {
 		return ns, nil
 	}
-	return nil, problem.New(problem.NotFound, "name", "there is no namespace %q", name).WithRemedy("berth namespace list shows them")
+	return nil, problem.New(problem.NotFound, "name", "namespace %q not found", name).WithRemedy("list the namespaces with berth namespace list")
 }
 
 func (s namespaceService) SetNamespace(ctx context.Context, q *berthv1.SetNamespaceRequest) (*berthv1.Namespace, error) {

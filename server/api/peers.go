@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// tellContact adds the leader contact headers to a response.
-func (a *API) tellContact(ctx context.Context) {
+// setContactHeaders adds the leader contact headers to a response.
+func (a *API) setContactHeaders(ctx context.Context) {
 	address, _ := a.leadership.Leader()
 	setHeader(ctx, HeaderKnownLeader, strconv.FormatBool(address != "" || a.leadership.IsLeader()))
 	setHeader(ctx, HeaderLastContact, strconv.FormatInt(a.leadership.LastContact().Milliseconds(), 10))

@@ -21,7 +21,7 @@ import (
 
 // patience is how long to wait for a stream's first bytes before sending the response header.
 // Errors until then get an HTTP status.
-const patience = time.Second
+const headerDelay = time.Second
 
 const (
 	plainText = "text/plain; charset=utf-8"
@@ -131,7 +131,7 @@ func (g *gateway) copyOut(w http.ResponseWriter, r *http.Request, contentType st
 		writeProblem(w, errClosing())
 		return
 	}
-	impatient := time.NewTimer(patience)
+	impatient := time.NewTimer(headerDelay)
 	defer impatient.Stop()
 	var c chunk
 	select {

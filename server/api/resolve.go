@@ -18,37 +18,37 @@ const maxCandidates = 8
 
 // kind resolves user-supplied IDs for one type of object.
 type kind[T any] struct {
-	noun  string // "allocation"
-	field string // request field, such as "alloc_id"
-	list  string // command that lists the objects
-	get   func(*state.View, string) (T, bool)
-	from  func(*state.View, string) iter.Seq[T]
-	id    func(T) string
-	words func(T) string // describes an object in a list of matches
+	noun         string // "allocation"
+	field        string // request field, such as "alloc_id"
+	list         string // command that lists the objects
+	get          func(*state.View, string) (T, bool)
+	from         func(*state.View, string) iter.Seq[T]
+	id           func(T) string
+	describeItem func(T) string // describes an object in a list of matches
 }
 
 var allocs = kind[*berthv1.Alloc]{
 	noun: "allocation", field: "alloc_id", list: "berth job status <job>",
-	get:   func(v *state.View, id string) (*berthv1.Alloc, bool) { a := v.Alloc(id); return a, a != nil },
-	from:  func(v *state.View, id string) iter.Seq[*berthv1.Alloc] { return v.Allocs(id) },
-	id:    (*berthv1.Alloc).GetId,
-	words: (*berthv1.Alloc).Name,
+	get:          func(v *state.View, id string) (*berthv1.Alloc, bool) { a := v.Alloc(id); return a, a != nil },
+	from:         func(v *state.View, id string) iter.Seq[*berthv1.Alloc] { return v.Allocs(id) },
+	id:           (*berthv1.Alloc).GetId,
+	describeItem: (*berthv1.Alloc).Name,
 }
 
 var nodes = kind[*berthv1.Node]{
 	noun: "node", field: "node_id", list: "berth node status",
-	get:   func(v *state.View, id string) (*berthv1.Node, bool) { n := v.Node(id); return n, n != nil },
-	from:  func(v *state.View, id string) iter.Seq[*berthv1.Node] { return v.Nodes(id) },
-	id:    (*berthv1.Node).GetId,
-	words: (*berthv1.Node).GetName,
+	get:          func(v *state.View, id string) (*berthv1.Node, bool) { n := v.Node(id); return n, n != nil },
+	from:         func(v *state.View, id string) iter.Seq[*berthv1.Node] { return v.Nodes(id) },
+	id:           (*berthv1.Node).GetId,
+	describeItem: (*berthv1.Node).GetName,
 }
 
 var evaluations = kind[*berthv1.Evaluation]{
 	noun: "evaluation", field: "evaluation_id", list: "berth job status <job>",
-	get:   func(v *state.View, id string) (*berthv1.Evaluation, bool) { e := v.Evaluation(id); return e, e != nil },
-	from:  func(v *state.View, id string) iter.Seq[*berthv1.Evaluation] { return v.Evaluations(id) },
-	id:    (*berthv1.Evaluation).GetId,
-	words: (*berthv1.Evaluation).GetJob,
+	get:          func(v *state.View, id string) (*berthv1.Evaluation, bool) { e := v.Evaluation(id); return e, e != nil },
+	from:         func(v *state.View, id string) iter.Seq[*berthv1.Evaluation] { return v.Evaluations(id) },
+	id:           (*berthv1.Evaluation).GetId,
+	describeItem: (*berthv1.Evaluation).GetJob,
 }
 
 // find returns the object with an ID or unique prefix.
@@ -86,7 +86,7 @@ func (k kind[T]) ambiguous(given string, found []T) error {
 			names = append(names, "...")
 			break
 		}
-		names = append(names, k.id(item)+" ("+k.words(item)+")")
+		names = append(names, k.id(item)+" ("+k.describeItem(item)+")")
 	}
 	return problem.New(problem.Invalid, k.field, "%q matches several %ss: %s", given, k.noun, strings.Join(names, ", ")).
 		WithRemedy("use a longer prefix")

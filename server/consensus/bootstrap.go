@@ -12,25 +12,25 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// How the first Raft set comes about. Each new server that sees BootstrapExpect servers of
-// its kind promises, in gossip, the set of those with the lowest IDs, and never another one
-// while it runs. When all of a set have promised it, the one with the lowest ID starts
-// it; the others get the configuration from it. As each server promises one set only, two
-// sets that share a server cannot both be promised in full.
+// Bootstrap protocol. A new server that sees BootstrapExpect new servers promises, through gossip,
+// the set of those with the lowest IDs, and never promises another set while it runs. When all
+// members of a set have promised it, the one with the lowest ID bootstraps Raft, and the others
+// receive the configuration from it. Because each server promises only one set, two overlapping
+// sets cannot both be fully promised.
 
-// firstSet is what a new server makes of what it sees.
+// firstSet is a new server's bootstrap decision.
 type firstSet struct {
-	// members are the servers of the set, lowest ID first; empty: it must wait.
+	// members are the initial servers in ID order. If it is empty, the server must wait.
 	members []Member
-	// digest names the set.
+	// digest identifies the set.
 	digest string
-	// start says that this server is to start it.
+	// start is set if this server must bootstrap it.
 	start bool
-	// wait says what is missing, for people.
+	// wait is a human-readable reason for waiting.
 	wait string
 }
 
-// decideFirst looks for the first set. members includes self.
+// decideFirst chooses the initial peer set. members includes self.
 func decideFirst(self Member, members []Member) firstSet {
 	if self.Expect == 0 {
 		return firstSet{wait: "waiting to be added to a cluster: bootstrap_expect is 0"}
@@ -77,21 +77,21 @@ func decideFirst(self Member, members []Member) firstSet {
 	return f
 }
 
-// checkBootstrap refuses a new server that would start a cluster of its own though it was told to
-// join one.
+// checkBootstrap refuses a new server that would bootstrap its own cluster although it is
+// configured to join one.
 func (c *Consensus) checkBootstrap() error {
 	has, err := raft.HasExistingState(c.stores.Log, c.stores.Stable, c.stores.Snapshots)
 	if err != nil {
 		return storeProblem(c.stores.dir, "", err)
 	}
 	if !has && c.conf.BootstrapExpect == 1 && len(c.conf.Join) > 0 {
-		return problem.New(problem.Invalid, "bootstrap_expect", "it is 1, a cluster of its own, and there are servers to join").
-			WithRemedy("leave bootstrap_expect out, or 0, on a server that joins others")
+		return problem.New(problem.Invalid, "bootstrap_expect", "1 starts a separate cluster, but servers to join are configured").
+			WithRemedy("omit bootstrap_expect, or set it to 0, on a server that joins others")
 	}
 	return nil
 }
 
-// bootstrap does this server's part in the first set. It says what it waits for.
+// bootstrap performs this server's part of the bootstrap, and returns why it is waiting.
 func (c *Consensus) bootstrap(r *running) string {
 	r.mu.Lock()
 	self := r.self
@@ -101,7 +101,7 @@ func (c *Consensus) bootstrap(r *running) string {
 		return f.wait
 	}
 	if self.Promise == "" {
-		c.tell(r, func(m *Member) { m.Promise = f.digest })
+		c.advertise(r, func(m *Member) { m.Promise = f.digest })
 		self.Promise = f.digest
 		f = decideFirst(self, r.gossip.Members())
 	}

@@ -9,16 +9,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// checkedLog gives each entry a CRC-32C of its own, at the end of its Extensions:
-// raft-wal checks only the last batch of a segment, when it opens it, and a flipped bit before
-// that must not reach the state machine. (raft-wal v0.4.0 takes another codec, where
-// this would rather sit, but cannot open what it wrote with one.)
+// checkedLog appends a CRC-32C to each entry's Extensions. raft-wal checks only a segment's last
+// batch, on open, and earlier corruption must not reach the state machine. A custom codec would be
+// the natural place, but raft-wal v0.4.0 cannot open logs that were written with one.
 type checkedLog struct{ raft.LogStore }
 
-// errEntry is in the chain of what GetLog says of a damaged entry.
+// errEntry is wrapped by GetLog's error for a damaged entry.
 var errEntry = fmt.Errorf("an entry of the log does not match its checksum: %w", errDamaged)
 
-// sumOf covers all that Raft needs of an entry.
+// sumOf returns the checksum of all fields that Raft uses.
 func sumOf(l *raft.Log, extensions []byte) uint32 {
 	var head [25]byte
 	binary.LittleEndian.PutUint64(head[0:], l.Index)
@@ -32,7 +31,7 @@ func sumOf(l *raft.Log, extensions []byte) uint32 {
 // StoreLog implements raft.LogStore.
 func (c checkedLog) StoreLog(l *raft.Log) error { return c.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs implements raft.LogStore. The entries are Raft's and stay as they are.
+// StoreLogs implements raft.LogStore. It does not modify the entries.
 func (c checkedLog) StoreLogs(logs []*raft.Log) error {
 	sealed := make([]raft.Log, len(logs))
 	out := make([]*raft.Log, len(logs))
@@ -47,7 +46,7 @@ func (c checkedLog) StoreLogs(logs []*raft.Log) error {
 
 // GetLog implements raft.LogStore.
 func (c checkedLog) GetLog(index uint64, l *raft.Log) (err error) {
-	defer func() { // raft-wal's decoder may panic over a damaged length
+	defer func() { // raft-wal's decoder may panic on a damaged length
 		if r := recover(); r != nil {
 			err = fmt.Errorf("entry %d: %w: %v", index, errEntry, r)
 		}

@@ -401,7 +401,7 @@ func TestProposalsOfALostLeaderAreUncertainOrRefused(t *testing.T) {
 		c.net.Partition([]string{l.id})
 		f := l.ProposeAsync(context.Background(), []byte("x"))
 		_, err := f.Wait(t.Context())
-		if p := problem.From(err); p == nil || p.Kind != problem.Unavailable || !strings.Contains(err.Error(), "may be applied or not") {
+		if p := problem.From(err); p == nil || p.Kind != problem.Unavailable || !strings.Contains(err.Error(), "may or may not be applied") {
 			t.Errorf("got %v", err)
 		}
 	})

@@ -20,105 +20,105 @@ const MaxEntry = 64 << 10
 // MaxLargeEntry is the size limit in bytes for the rare change that cannot be split.
 const MaxLargeEntry = 2 << 20
 
-// Config is what a server of the Raft set needs.
+// Config configures a Raft server.
 type Config struct {
-	// ID names the server for life. Empty: one is made at the first start and kept in
-	// the stable store. A data directory that was made under another ID is refused.
+	// ID identifies the server permanently. If it is empty, one is generated at the first start
+	// and kept in the stable store. A data directory with another ID is refused.
 	ID string
-	// Name is what people call the server; it need not be unique.
+	// Name is the server's human-readable name. It need not be unique.
 	Name string
-	// Cluster names the cluster; servers of another one are not let in.
+	// Cluster names the cluster. Servers with another name cannot join.
 	Cluster string
-	// DataDir holds the folder "raft" with everything durable. Not used where Stores is set.
+	// DataDir contains the directory "raft" with all durable state. It is unused if Stores is set.
 	DataDir string
-	// FSM applies the entries. If it is a raft.BatchingFSM it gets them in batches. It
-	// sees LogCommand entries only.
+	// FSM applies LogCommand entries, in batches if it is a raft.BatchingFSM.
 	FSM raft.FSM
 	// NewFSM returns an empty FSM, into which SaveSnapshot replays the log while there is no
 	// leader. If nil, SaveSnapshot saves only entries applied since the server started.
 	NewFSM func() raft.FSM
-	// CheckSnapshot reads what an FSM snapshot wrote and says whether the FSM could
-	// restore it, without changing anything. It is asked before an operator's snapshot
-	// is restored, because hashicorp/raft ends the process if FSM.Restore fails then. Nil: the
-	// checksum alone decides.
+	// CheckSnapshot reports, without side effects, whether the FSM could restore a snapshot. It is
+	// called before an operator's restore, because hashicorp/raft exits the process if FSM.Restore
+	// fails then. If it is nil, only the checksum is verified.
 	CheckSnapshot func(io.Reader) error
 	// AmendSnapshot may write a changed state to restore in place of an operator's snapshot, and
 	// reports whether it did. It may be nil.
 	AmendSnapshot func(io.Reader, io.Writer) (bool, error)
 	Logger        *slog.Logger
 
-	// Listener is where the other servers' Raft connections come in; Run closes it.
+	// Listener accepts Raft connections. Run closes it.
 	Listener net.Listener
-	// RaftAdvertise is the host:port by which others reach Listener. Empty: its address.
+	// RaftAdvertise is the host:port at which other servers reach Listener, by default its
+	// address.
 	RaftAdvertise string
-	// ServerTLS and ClientTLS secure the Raft connections. Both nil: plain.
+	// ServerTLS and ClientTLS secure Raft connections. If both are nil, TLS is disabled.
 	ServerTLS, ClientTLS *tls.Config
 
-	// GossipBind is the host:port (TCP and UDP) of gossip; port 0 takes a free one.
+	// GossipBind is the TCP and UDP host:port for gossip. Port 0 selects a free port.
 	GossipBind string
-	// GossipAdvertise is the host:port by which others reach it. Empty: GossipBind, or a
-	// private address of the host where that is 0.0.0.0.
+	// GossipAdvertise is the host:port at which other servers reach gossip. It defaults to
+	// GossipBind, or to a private address of the host if that is 0.0.0.0.
 	GossipAdvertise string
-	// GossipKey encrypts gossip: 16, 24 or 32 bytes. Empty: plain.
+	// GossipKey encrypts gossip, and has 16, 24 or 32 bytes. Empty disables encryption.
 	GossipKey []byte
 
-	// GRPCAddress, HTTPAddress and Version are told to the other servers.
+	// GRPCAddress, HTTPAddress and Version are advertised to the other servers.
 	GRPCAddress, HTTPAddress, Version string
 	// FeatureLevel is advertised to the other servers.
 	FeatureLevel uint32
 	// MinFeatureLevel returns the feature level that a server needs to join. Nil: any.
 	MinFeatureLevel func() uint32
 
-	// BootstrapExpect is how many servers make the first Raft set, the same number on
-	// each of them: they wait until they see each other, then one starts it. 1: at
-	// once. 0: never; the server waits to be added to a cluster that is there.
+	// BootstrapExpect is the number of initial servers, and must be the same on all of them. They
+	// wait until they see each other, and then one bootstraps the cluster. With 1, the server
+	// bootstraps immediately. With 0, it waits to be added to an existing cluster.
 	BootstrapExpect int
-	// Join are gossip addresses of other servers, its own among them does no harm.
-	// Tried again and again until another server answers.
+	// Join lists gossip addresses of other servers, and may include this server's own. They are
+	// retried until another server responds.
 	Join []string
 
 	Timing Timing
-	// SnapshotThreshold is how many entries since the last snapshot make it worth
-	// another, looked at every SnapshotInterval; TrailingLogs are kept before it for
-	// followers that are a little behind. 0: 16384, 2 min, 16384. There is one sooner where
-	// entries have taken the FSM seconds.
+	// A snapshot is taken if SnapshotThreshold entries have accumulated, which is checked every
+	// SnapshotInterval, or earlier if applying them took seconds. TrailingLogs entries are kept
+	// for lagging followers. The defaults are 16384, 2 min and 16384.
 	SnapshotThreshold uint64
 	SnapshotInterval  time.Duration
 	TrailingLogs      uint64
 
-	// For tests: Transport stands for Listener, Stores for DataDir, StartGossip for memberlist.
+	// For tests: Transport replaces Listener, Stores replaces DataDir, and StartGossip replaces
+	// memberlist.
 	Transport   raft.Transport
 	Stores      *Stores
 	StartGossip StartGossip
 }
 
-// Timing holds the clocks of the cluster. Zero values take the defaults.
+// Timing holds the cluster's timeouts. Zero values select the defaults.
 type Timing struct {
-	// Heartbeat is how long a follower hears nothing before it stands for election, and
-	// Election how long a candidate waits. Default 500 ms each: the loss of a leader is
-	// noticed within 1 s.
+	// Heartbeat is how long a follower waits for the leader before starting an election, and
+	// Election is a candidate's timeout. With the defaults of 500 ms, a lost leader is detected
+	// within 1 s.
 	Heartbeat, Election time.Duration
-	// Lease is how long a leader that hears no quorum believes that it leads. At most, and by default,
-	// Heartbeat: it bears as long a stall as its followers do, and steps down before they elect another.
+	// Lease is how long a leader stays in office without contact to a quorum. Its default and
+	// maximum is Heartbeat, so that it tolerates the same stalls as its followers and steps down
+	// before they elect another.
 	Lease time.Duration
-	// Commit is how soon followers learn, when nothing follows, that an entry is committed
-	// (up to twice that). Default 10 ms: agents' sessions on followers wait for it.
+	// Commit is the delay, up to twice this value, until followers learn of a commit that no entry
+	// follows. The default is 10 ms, because agent sessions on followers wait for it.
 	Commit time.Duration
-	// DeadGrace is how long a server is dead, by gossip and by Raft, before the leader
-	// removes it. Default 1 min: longer than an upgrade or a quick reboot, because
-	// removing the first dead server of 3 or 5 wins no tolerance, and one that comes back
-	// in time is a voter at once.
+	// DeadGrace is how long a server must be dead in both gossip and Raft before the leader
+	// removes it. The default of 1 min exceeds an upgrade or a quick reboot: removing the first
+	// dead server of 3 or 5 gains no fault tolerance, and one that returns in time votes
+	// immediately.
 	DeadGrace time.Duration
-	// Reconcile is how often the leader compares the Raft set with gossip, apart from
-	// doing so at each change. Default 1 s.
+	// Reconcile is how often the leader compares the Raft configuration with gossip, in addition
+	// to every change. The default is 1 s.
 	Reconcile time.Duration
-	// IO bounds one call between servers, connecting included. Default 10 s.
+	// IO is the timeout of a call between servers, including the connection. The default is 10 s.
 	IO time.Duration
-	// Drain bounds how long Run, once it is to end, waits for proposals on their way. Default 5 s.
+	// Drain is how long Run waits for proposals in flight at shutdown. The default is 5 s.
 	Drain time.Duration
 }
 
-// withDefaults fills in what is zero.
+// withDefaults replaces zero values with defaults.
 func (t Timing) withDefaults() Timing {
 	def := func(d *time.Duration, v time.Duration) {
 		if *d == 0 {
@@ -136,7 +136,7 @@ func (t Timing) withDefaults() Timing {
 	return t
 }
 
-// withDefaults fills in what is zero and says what is wrong with the rest.
+// withDefaults applies the defaults and validates the result.
 func (c Config) withDefaults() (Config, error) {
 	c.Timing = c.Timing.withDefaults()
 	if c.Logger == nil {
@@ -159,10 +159,10 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	t := c.Timing
 	bad(c.FSM == nil, "fsm", "there is no state machine")
-	bad(c.DataDir == "" && c.Stores == nil, "data_dir", "it is empty")
+	bad(c.DataDir == "" && c.Stores == nil, "data_dir", "must not be empty")
 	bad(c.Listener == nil && c.Transport == nil, "raft", "there is no listener")
-	bad(len(c.ID) > 128 || strings.ContainsAny(c.ID, "@ \t\n"), "id", "%q is longer than 128 bytes or holds a blank or @", c.ID)
-	bad(c.GossipBind == "" && c.StartGossip == nil, "gossip_bind", "it is empty")
+	bad(len(c.ID) > 128 || strings.ContainsAny(c.ID, "@ \t\n"), "id", "%q is longer than 128 bytes or contains white space or @", c.ID)
+	bad(c.GossipBind == "" && c.StartGossip == nil, "gossip_bind", "must not be empty")
 	bad((c.ServerTLS == nil) != (c.ClientTLS == nil), "tls", "server and client sides must both use TLS or neither")
 	bad(c.BootstrapExpect < 0, "bootstrap_expect", "%d is negative", c.BootstrapExpect)
 	bad(t.Lease > t.Heartbeat, "timing.lease", "%v is longer than the heartbeat timeout, %v", t.Lease, t.Heartbeat)
@@ -176,10 +176,10 @@ func (c Config) withDefaults() (Config, error) {
 	default:
 		bad(true, "gossip_key", "it has %d bytes; 16, 24 or 32 are needed", len(c.GossipKey))
 	}
-	return c, problem.Join(problem.Invalid, "the consensus configuration has mistakes", causes)
+	return c, problem.Join(problem.Invalid, "invalid consensus configuration", causes)
 }
 
-// raftConfig is c in hashicorp/raft's words.
+// raftConfig converts c to hashicorp/raft's configuration.
 func (c Config) raftConfig() *raft.Config {
 	r := raft.DefaultConfig()
 	r.LocalID = raft.ServerID(c.ID)
@@ -195,8 +195,8 @@ func (c Config) raftConfig() *raft.Config {
 	// a full group, or a single pipelining proposer gets one sync per entry.
 	r.MaxAppendEntries = maxGroup
 	r.BatchApplyCh = true
-	// A removed server goes on as a follower that nobody counts, and can be added again
-	// without a restart.
+	// A removed server keeps running as an idle follower, and can be added again without a
+	// restart.
 	r.ShutdownOnRemove = false
 	r.NoLegacyTelemetry = true
 	return r

@@ -18,52 +18,52 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// Keys of the stable store beside Raft's own.
+// Keys in the stable store, in addition to Raft's own.
 var (
 	keyServerID    = []byte("berth/server-id")
 	keySet         = []byte("berth/raft-set")
 	keyKnownGossip = []byte("berth/known-gossip")
 )
 
-// Consensus is one server's part in the Raft set.
+// Consensus is one server's participation in Raft and gossip.
 type Consensus struct {
 	conf   Config
 	logger *slog.Logger
 	stores *Stores
 	disk   *failStopLog
-	log    *meteredLog // counts what goes to disk
+	log    *meteredLog // counts writes to disk
 	fsm    *meteredFSM
 
 	duties []func(ctx context.Context, term uint64)
 
-	// running is nil before Run has started and after it has ended.
+	// running is set only while Run is active.
 	running   atomic.Pointer[running]
 	elections atomic.Uint64
 }
 
-// running is what exists while Run does.
+// running holds the components that exist while Run is active.
 type running struct {
 	raft   *raft.Raft
 	trans  *watched
 	gossip Gossip
 
-	// poke wakes the housekeeping, reconcile the leader's; renew restarts the leader's
-	// duties. All hold one item and coalesce.
+	// poke wakes housekeeping, reconcile wakes the leader's reconciler, and renew restarts the
+	// leader's duties. Each has capacity 1, so signals coalesce.
 	poke, reconcile, renew chan struct{}
 
 	mu   sync.Mutex
-	self Member // what the others are told
+	self Member // advertised to the other servers
 
-	// calls are the calls to Raft that wait for an answer. hashicorp/raft does not
-	// answer what is queued when it is shut down, so it is shut down after them.
+	// calls tracks pending Raft calls. hashicorp/raft never answers calls that are queued at
+	// shutdown, so it is shut down after them.
 	callsMu sync.Mutex
 	closing bool
 	calls   sync.WaitGroup
 	left    atomic.Bool
 }
 
-// New opens the stores and checks the configuration. It starts nothing; a Consensus that
-// is never run must be closed.
+// New validates the configuration and opens the stores, and starts nothing. A Consensus that is
+// never run must be closed.
 func New(conf Config) (*Consensus, error) {
 	conf, err := conf.withDefaults()
 	if err != nil {
@@ -90,7 +90,7 @@ func New(conf Config) (*Consensus, error) {
 	return c, nil
 }
 
-// Close closes the stores of a Consensus that was not run; Run does so itself.
+// Close closes the stores of a Consensus that was not run. Run closes them itself.
 func (c *Consensus) Close() error {
 	if c.stores.Close == nil {
 		return nil
@@ -98,10 +98,10 @@ func (c *Consensus) Close() error {
 	return c.stores.Close()
 }
 
-// ID is the server's ID.
+// ID returns the server's ID.
 func (c *Consensus) ID() string { return c.conf.ID }
 
-// settleID makes the ID, or holds it against the one that the data belongs to.
+// settleID generates the ID, or checks it against the one in the data directory.
 func (c *Consensus) settleID() error {
 	kept, err := c.stores.Stable.Get(keyServerID)
 	if err != nil && err.Error() != "not found" {
@@ -128,7 +128,7 @@ func (c *Consensus) settleID() error {
 // path names a file of the stores in messages.
 func (c *Consensus) path(name string) string { return filepath.Join(c.stores.dir, name) }
 
-// newID makes a random UUID, version 4.
+// newID returns a random version 4 UUID.
 func newID() string {
 	var b [16]byte
 	_, _ = rand.Read(b[:]) // never fails
@@ -137,18 +137,17 @@ func newID() string {
 	return h[:8] + "-" + h[8:12] + "-" + h[12:16] + "-" + h[16:20] + "-" + h[20:]
 }
 
-// OnLeadership registers what only the leader does; call it before Run. Each time this
-// server comes to lead, and all entries before that are applied, every registered f is called in a
-// goroutine of its own. ctx ends when the server leads no longer; f must then return soon, for the
-// next term begins only after it has. When an operator's snapshot is restored, ctx ends
-// and f is called anew, as the state is another.
+// OnLeadership registers a leader-only task, and must be called before Run. Whenever this server
+// becomes leader and has applied all earlier entries, each f runs in its own goroutine. ctx is
+// cancelled when leadership is lost. f must then return promptly, because the next term waits for
+// it. After a snapshot restore, ctx is cancelled and f is called again with the new state.
 func (c *Consensus) OnLeadership(f func(ctx context.Context, term uint64)) {
 	c.duties = append(c.duties, f)
 }
 
-// Run takes part until ctx ends, then hands leadership over, finishes what is on its way
-// and closes everything. It returns nil after that, or what kept it from running. It ends by itself
-// when the log cannot be written, as when the disk is full.
+// Run participates in the cluster until ctx is cancelled. It then transfers leadership, waits for
+// proposals in flight, closes everything and returns nil. It returns an error if it cannot start,
+// or if the log cannot be written, as on a full disk.
 func (c *Consensus) Run(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, c.Close()) }()
 	r, err := c.start()
@@ -185,7 +184,7 @@ func (c *Consensus) Run(ctx context.Context) (err error) {
 	return errors.Join(failure, err, r.raft.Shutdown().Error())
 }
 
-// start brings up the transport, Raft and gossip.
+// start starts the transport, Raft and gossip.
 func (c *Consensus) start() (_ *running, err error) {
 	trans, where := c.conf.Transport, c.addressOf
 	if trans == nil {
@@ -226,7 +225,7 @@ func (c *Consensus) start() (_ *running, err error) {
 	return r, nil
 }
 
-// poke leaves an item in a channel that holds one.
+// poke signals a channel of capacity 1 without blocking.
 func poke(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:
@@ -234,10 +233,10 @@ func poke(ch chan struct{}) {
 	}
 }
 
-// formed says whether a server knows a Raft configuration.
+// formed reports whether the server has a Raft configuration.
 func formed(r *raft.Raft) bool { return len(r.GetConfiguration().Configuration().Servers) > 0 }
 
-// live gives what exists while Run does, or a problem.
+// live returns the running components, or a problem if Run is not active.
 func (c *Consensus) live() (*running, error) {
 	if r := c.running.Load(); r != nil {
 		return r, nil
@@ -245,7 +244,7 @@ func (c *Consensus) live() (*running, error) {
 	return nil, problem.New(problem.Unavailable, "", "%w: it is starting or stopping", ErrNotLeader).WithRemedy("try again, or ask another server")
 }
 
-// begin counts a call that will wait for Raft's answer; end it with r.calls.Done.
+// begin registers a call that waits for Raft. The caller must call r.calls.Done.
 func (r *running) begin() bool {
 	r.callsMu.Lock()
 	defer r.callsMu.Unlock()
@@ -255,8 +254,8 @@ func (r *running) begin() bool {
 	return !r.closing
 }
 
-// drain refuses new calls and waits for those that are there, at most for so long: only a disk that
-// hangs takes longer, as a leader without a quorum steps down and answers.
+// drain refuses new calls and waits for pending ones up to a timeout. Only a hung disk exceeds it,
+// because a leader without a quorum steps down and fails its calls.
 func (r *running) drain(atMost time.Duration) {
 	r.callsMu.Lock()
 	r.closing = true
@@ -271,8 +270,7 @@ func (r *running) drain(atMost time.Duration) {
 	}
 }
 
-// handOver has another voter lead, if there is one, so that the cluster need not notice
-// that this server ends.
+// handOver transfers leadership to another voter, if there is one, to avoid an election timeout.
 func (c *Consensus) handOver(ctx context.Context, r *running) {
 	ctx, cancel := context.WithTimeout(ctx, c.conf.Timing.Drain)
 	defer cancel()
@@ -280,15 +278,15 @@ func (c *Consensus) handOver(ctx context.Context, r *running) {
 		return
 	}
 	if err := c.TransferLeadership(ctx, ""); err != nil {
-		c.logger.Info("no other server took over the lead in time; they will elect one", "error", err)
+		c.logger.Info("leadership transfer timed out; the other servers will elect a leader", "error", err)
 	}
 }
 
-// worthSnapshot is how many entries since the last snapshot are worth another when this server ends. They
-// are applied anew at its next start, up to 64 KiB each, which takes longer than to read the state that they have made.
+// worthSnapshot is the number of entries since the last snapshot that justifies a snapshot at
+// shutdown. Replaying entries of up to 64 KiB takes longer than loading the resulting state.
 const worthSnapshot = 1024
 
-// lastSnapshot writes what the next start would have to make of the log.
+// lastSnapshot takes a snapshot at shutdown to shorten the next start.
 func (c *Consensus) lastSnapshot(r *running) {
 	var newest uint64
 	if snapshots, err := c.stores.Snapshots.List(); err == nil && len(snapshots) > 0 {
@@ -298,19 +296,19 @@ func (c *Consensus) lastSnapshot(r *running) {
 		return
 	}
 	if err := r.raft.Snapshot().Error(); err != nil {
-		c.logger.Warn("no last snapshot was written; the next start takes longer", "error", err)
+		c.logger.Warn("cannot write the shutdown snapshot; the next start will take longer", "error", err)
 	}
 }
 
-// hasOtherVoter says whether another server has a vote.
+// hasOtherVoter reports whether another server is a voter.
 func (c *Consensus) hasOtherVoter(r *running) bool {
 	return slices.ContainsFunc(r.raft.GetConfiguration().Configuration().Servers, func(s raft.Server) bool {
 		return s.Suffrage == raft.Voter && string(s.ID) != c.conf.ID
 	})
 }
 
-// addressOf gives where to reach a server that Raft believes at configured: gossip knows a new
-// address before the Raft configuration can, which matters when all change at once.
+// addressOf returns a server's current address. Gossip learns a new address before the Raft
+// configuration can, which matters when all addresses change together.
 func (c *Consensus) addressOf(id raft.ServerID, configured raft.ServerAddress) raft.ServerAddress {
 	if r := c.running.Load(); r != nil {
 		for _, m := range r.gossip.Members() {

@@ -71,7 +71,7 @@ func TestDecide(t *testing.T) {
 		{"a b c +e +d", "adding server d"},
 		{"a b c +d*", ""},
 		{"a b c d?", ""},
-		{"a b c d?512", "giving a vote to server d"},
+		{"a b c d?512", "promoting server d"},
 		{"a b c d?513", ""},
 		{"a b c>", "changing the address of server c"},
 		{"a> b c", "changing the address of server a"},

@@ -10,8 +10,8 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// failStopLog takes no more writes once one has failed: what is in memory and what is on disk may be two
-// things then, and hashicorp/raft would go on trying, and standing for election, for ever. Run ends instead.
+// failStopLog refuses all writes after a failed one, because memory and disk may then disagree.
+// hashicorp/raft would retry and keep standing for election indefinitely, so Run returns instead.
 type failStopLog struct {
 	raft.LogStore
 	failed chan struct{} // closed by the first failure
@@ -49,14 +49,14 @@ func (f *failStopLog) IsMonotonic() bool {
 	return ok && s.IsMonotonic()
 }
 
-// failure is the first error of a write.
+// failure returns the first write error.
 func (f *failStopLog) failure() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.err
 }
 
-// note keeps the first error and gives err back.
+// note records the first error and returns err.
 func (f *failStopLog) note(err error) error {
 	if err == nil {
 		return nil
@@ -70,12 +70,13 @@ func (f *failStopLog) note(err error) error {
 	return err
 }
 
-// writeProblem says that the log at path cannot be written. Nothing was acknowledged that is not durable.
+// writeProblem reports that the log at path cannot be written. All acknowledged entries are
+// durable.
 func writeProblem(path string, err error) error {
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 		return problem.New(problem.Exhausted, path, "the disk is full: %w", err).
 			WithRemedy("free space on the disk that holds %s, then start this server again; nothing that was acknowledged is lost", path)
 	}
 	return problem.New(problem.Unavailable, path, "the log cannot be written: %w", err).
-		WithRemedy("see to the disk that holds %s, then start this server again; nothing that was acknowledged is lost", path)
+		WithRemedy("repair the disk that holds %s, then start this server again; nothing that was acknowledged is lost", path)
 }

@@ -6,17 +6,17 @@ import (
 	"strings"
 )
 
-// State is what gossip believes of a server. The strings are part of the API.
+// State is a server's state in gossip. The strings are part of the API.
 type State string
 
-// The states. A dead server is not heard any more; one that left said so.
+// The states. A dead server is unreachable, and one that left announced it.
 const (
 	Alive State = "alive"
 	Dead  State = "dead"
 	Left  State = "left"
 )
 
-// Member is a server as gossip sees it.
+// Member is a server in the gossip pool.
 type Member struct {
 	ID, Name      string
 	State         State
@@ -29,37 +29,36 @@ type Member struct {
 
 	// Expect is the server's BootstrapExpect.
 	Expect int
-	// Formed says that the server knows a Raft configuration, so no cluster may be
-	// bootstrapped beside it.
+	// Formed is set if the server has a Raft configuration, which forbids another bootstrap.
 	Formed bool
-	// Set identifies the Raft set that the server belongs to, from its bootstrap on;
-	// empty before it has heard of one.
+	// Set identifies the Raft cluster that the server belongs to. It is generated at bootstrap,
+	// and is empty until the server learns it.
 	Set string
-	// Promise is the digest of the first Raft set that the server agreed to.
+	// Promise is the digest of the initial peer set that the server agreed to.
 	Promise string
-	// Leaving says that the server wants to be taken out of the Raft set.
+	// Leaving is set if the server wants to be removed from the Raft configuration.
 	Leaving bool
 	// FeatureLevel is the highest feature level that the server supports; 0 means 1.
 	FeatureLevel uint32
 }
 
-// Gossip is how servers find each other and hear who is gone. What it says may be late;
-// nothing but bootstrap and the shape of the Raft set follows from it.
+// Gossip discovers servers and detects failures. Its view may be stale, so it drives only
+// bootstrap and Raft membership.
 type Gossip interface {
-	// Members gives everybody it knows, itself included, dead and left ones for a while.
+	// Members returns all known servers, including itself and recently dead or left ones.
 	Members() []Member
-	// Update tells the others what self has become.
+	// Update advertises this server's new metadata.
 	Update(self Member) error
-	// Join asks the servers at these addresses who is there, and counts who answered.
+	// Join contacts the servers at these addresses, and returns how many responded.
 	Join(ctx context.Context, addresses []string) (int, error)
-	// Leave tells the others that this server goes for good.
+	// Leave announces that this server is leaving permanently.
 	Leave(ctx context.Context) error
-	// Close ends taking part, without a word.
+	// Close stops gossiping without an announcement.
 	Close() error
 }
 
-// StartGossip begins to take part as self; changed is called, and must not block, when
-// Members has something new.
+// StartGossip starts gossiping as self. changed is called when Members changes, and must not
+// block.
 type StartGossip func(self Member, changed func()) (Gossip, error)
 
 // sortMembers orders by name, then ID.

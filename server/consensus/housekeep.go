@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// housekeep does what every server does when gossip or leadership changes: its part in
-// the first set, telling what it has become, and logging who came and went.
+// housekeep runs on every server when gossip or leadership changes. It bootstraps, advertises the
+// server's metadata and logs membership changes.
 func (c *Consensus) housekeep(ctx context.Context, r *running) {
 	seen := make(chan raft.Observation, 1)
 	observer := raft.NewObserver(seen, false, func(o *raft.Observation) bool {
@@ -21,7 +21,7 @@ func (c *Consensus) housekeep(ctx context.Context, r *running) {
 	defer r.raft.DeregisterObserver(observer)
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
-	h := chores{c: c, r: r, states: map[string]State{}}
+	h := housekeeper{c: c, r: r, states: map[string]State{}}
 	for {
 		h.do()
 		select {
@@ -35,25 +35,25 @@ func (c *Consensus) housekeep(ctx context.Context, r *running) {
 	}
 }
 
-// chores is what the housekeeping remembers.
-type chores struct {
+// housekeeper is the housekeeping state.
+type housekeeper struct {
 	c       *Consensus
 	r       *running
 	waiting string
 	states  map[string]State
 
 	saving  atomic.Bool   // a snapshot is being written; see save
-	unsaved time.Duration // what meteredFSM said a tick ago
+	unsaved time.Duration // meteredFSM's unsaved time at the previous tick
 }
 
-func (h *chores) do() {
+func (h *housekeeper) do() {
 	c, r := h.c, h.r
 	r.mu.Lock()
 	self := r.self
 	r.mu.Unlock()
 	if !self.Formed {
 		if formed(r.raft) {
-			c.tell(r, func(m *Member) { m.Formed, m.Promise = true, "" })
+			c.advertise(r, func(m *Member) { m.Formed, m.Promise = true, "" })
 		} else if w := c.bootstrap(r); w != h.waiting {
 			h.waiting = w
 			if w != "" {
@@ -66,15 +66,15 @@ func (h *chores) do() {
 	c.storeAddresses(r)
 }
 
-// Whoever crashes has to do again what the FSM did since the last snapshot. So much of it is worth another one
-// when there is little to do, and so much in any case.
+// After a crash, the FSM repeats its work since the last snapshot. These thresholds trigger a
+// snapshot when the server is idle, and unconditionally.
 const (
 	worthSaving = time.Second
 	mostUnsaved = 15 * time.Second
 )
 
-// save has a snapshot written, beside those that Raft writes by its clock.
-func (h *chores) save(ctx context.Context) {
+// save takes a snapshot in addition to Raft's periodic ones.
+func (h *housekeeper) save(ctx context.Context) {
 	unsaved := time.Duration(h.c.fsm.unsaved.Load())
 	calm := unsaved-h.unsaved < worthSaving/20
 	h.unsaved = unsaved
@@ -85,15 +85,15 @@ func (h *chores) save(ctx context.Context) {
 		defer h.saving.Store(false)
 		err := h.c.await(ctx, "writing a snapshot", func(r *running) raft.Future { return r.raft.Snapshot() })
 		if err != nil && ctx.Err() == nil {
-			h.c.logger.Warn("no snapshot was written; the next start takes longer", "error", err)
+			h.c.logger.Warn("cannot write a snapshot; the next start will take longer", "error", err)
 		}
 	}()
 }
 
-// identify settles which Raft set this server belongs to. Who hears a leader is of the
-// leader's set. A leader without one, because who started the cluster was lost in that moment, takes that of
-// another server in its configuration, or makes one.
-func (h *chores) identify(self Member) {
+// identify determines the ID of this server's Raft cluster. A follower takes the leader's. A
+// leader without one, because the bootstrapping server failed at that moment, takes another peer's
+// or generates one.
+func (h *housekeeper) identify(self Member) {
 	c, r := h.c, h.r
 	leader, ok := c.Leader()
 	switch {
@@ -114,7 +114,7 @@ func (h *chores) identify(self Member) {
 }
 
 // logChanges logs the members whose state has changed.
-func (h *chores) logChanges(members []Member) {
+func (h *housekeeper) logChanges(members []Member) {
 	for _, m := range members {
 		if m.ID == h.c.conf.ID {
 			continue
@@ -126,22 +126,22 @@ func (h *chores) logChanges(members []Member) {
 	}
 }
 
-// adopt keeps the identity of the Raft set that this server belongs to.
+// adopt stores the ID of this server's Raft cluster.
 func (c *Consensus) adopt(r *running, set string) {
 	if err := c.stores.Stable.Set(keySet, []byte(set)); err != nil {
-		c.logger.Error("the identity of the Raft set could not be stored", "error", err)
+		c.logger.Error("cannot store the ID of the Raft cluster", "error", err)
 		return
 	}
-	c.tell(r, func(m *Member) { m.Set = set })
+	c.advertise(r, func(m *Member) { m.Set = set })
 }
 
-// tell changes what the others are told.
-func (c *Consensus) tell(r *running, change func(*Member)) {
+// advertise updates the advertised metadata.
+func (c *Consensus) advertise(r *running, change func(*Member)) {
 	r.mu.Lock()
 	change(&r.self)
 	self := r.self
 	r.mu.Unlock()
 	if err := r.gossip.Update(self); err != nil {
-		c.logger.Warn("the other servers could not be told", "error", err)
+		c.logger.Warn("cannot advertise the server's metadata", "error", err)
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// lead follows Raft's word on leadership and runs the duties while this server leads.
+// lead runs the leader-only tasks whenever Raft reports leadership.
 func (c *Consensus) lead(ctx context.Context, r *running) {
 	stop := func() {}
 	defer func() { stop() }()
@@ -17,19 +17,20 @@ func (c *Consensus) lead(ctx context.Context, r *running) {
 		case <-ctx.Done():
 			return
 		case leads = <-r.raft.LeaderCh():
-			// Raft overwrites what was not read: a second true means lost and won again.
+			// Raft overwrites unread values, so a second true means that leadership was lost and
+			// regained.
 		case <-r.renew:
 		}
 		stop()
 		stop = func() {}
 		if leads {
-			stop = c.reign(ctx, r)
+			stop = c.runTerm(ctx, r)
 		}
 	}
 }
 
-// reign runs the duties of one term; what it returns ends them and waits for that.
-func (c *Consensus) reign(ctx context.Context, r *running) (stop func()) {
+// runTerm runs the tasks of one term. The returned function stops them and waits.
+func (c *Consensus) runTerm(ctx context.Context, r *running) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -38,13 +39,13 @@ func (c *Consensus) reign(ctx context.Context, r *running) (stop func()) {
 			return
 		}
 		c.elections.Add(1)
-		c.logger.Info("this server leads", "term", term)
+		c.logger.Info("became the leader", "term", term)
 		wg.Go(func() { c.reconcile(ctx, r) })
 		for _, f := range c.duties {
 			wg.Go(func() { f(ctx, term) })
 		}
 		<-ctx.Done()
-		c.logger.Info("this server leads no longer", "term", term)
+		c.logger.Info("no longer the leader", "term", term)
 	})
 	return func() {
 		cancel()
@@ -52,7 +53,8 @@ func (c *Consensus) reign(ctx context.Context, r *running) (stop func()) {
 	}
 }
 
-// settled waits until everything from before this term is applied; false: ctx ended first.
+// settled waits until all entries from earlier terms are applied. It returns false if ctx is
+// cancelled first.
 func (c *Consensus) settled(ctx context.Context, r *running) (uint64, bool) {
 	for {
 		term := r.raft.CurrentTerm()
@@ -60,10 +62,9 @@ func (c *Consensus) settled(ctx context.Context, r *running) (uint64, bool) {
 		if err == nil && r.raft.CurrentTerm() == term {
 			return term, true
 		}
-		// A transfer of leadership that came to nothing, or a loss that LeaderCh is about
-		// to tell.
+		// A leadership transfer failed, or LeaderCh is about to report a loss.
 		if err != nil && !errors.Is(err, ErrNotLeader) && ctx.Err() == nil {
-			c.logger.Warn("leading is delayed", "error", err)
+			c.logger.Warn("taking over leadership is delayed", "error", err)
 		}
 		select {
 		case <-ctx.Done():

@@ -10,26 +10,26 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// raftLogger passes hashicorp/raft's log on to slog.
+// raftLogger forwards hashicorp/raft's log to slog.
 func raftLogger(l *slog.Logger) hclog.Logger {
 	i := hclog.NewInterceptLogger(&hclog.LoggerOptions{Name: "raft", Level: hclog.Off, Output: io.Discard})
 	i.RegisterSink(slogSink{l.With("from", "raft")})
 	return i
 }
 
-// slogSink takes what hclog was told.
+// slogSink forwards hclog records to slog.
 type slogSink struct{ to *slog.Logger }
 
-// unreachable starts what raft reports as errors several times a second for as long as
-// a peer is away. That a peer is away is told once, by what gossip sees.
+// unreachable lists the prefixes of errors that raft logs several times a second while a peer is
+// down. Gossip logs the outage once instead.
 var unreachable = []string{
 	"failed to heartbeat", "failed to appendEntries", "failed to contact", "failed to pipeline",
 	"failed to start pipeline", "failed to make requestVote", "failed to make pre-vote",
 	"failed to make requestPreVote", "pipelining replication", "aborting pipeline",
 }
 
-// Accept implements hclog.SinkAdapter. Raft's Info is told as Debug: this package tells
-// what an operator wants to know of it.
+// Accept implements hclog.SinkAdapter. Raft's Info level becomes Debug, because this package logs
+// the events that operators need.
 func (s slogSink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	l := slog.LevelDebug
 	switch level {
@@ -46,12 +46,12 @@ func (s slogSink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	s.to.Log(context.Background(), l, msg, args...)
 }
 
-// gossipLogger passes memberlist's log on to slog.
+// gossipLogger forwards memberlist's log to slog.
 func gossipLogger(l *slog.Logger) *log.Logger {
 	return log.New(gossipWriter{l.With("from", "memberlist")}, "", 0)
 }
 
-// gossipWriter takes lines such as "[WARN] memberlist: text".
+// gossipWriter parses lines such as "[WARN] memberlist: text".
 type gossipWriter struct{ to *slog.Logger }
 
 // Write implements io.Writer; log.Logger calls it once a line.

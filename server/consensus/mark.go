@@ -16,27 +16,28 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// markEvery is after how many entries, at most, the stable store is told how far the log reaches.
-// Its write takes as long as several appends.
+// markEvery is the maximum number of entries between updates of the mark. An update costs as much
+// as several appends.
 const markEvery = 8192
 
-// markedLog has the stable store know how far the log reaches: the mark. raft-wal makes a missing
-// tail segment anew and takes one whose head is destroyed for empty, and a server that forgot what
-// it acknowledged must not vote.
+// markedLog records a lower bound on the log's last index, the mark, in the stable store. raft-wal
+// recreates a missing tail segment and treats one with a destroyed header as empty, and a server
+// that has lost acknowledged entries must not vote.
 //
-// The mark is never beyond what is durable in the log: it is raised after an append, and what
-// lowers it, cutting the tail, is one transaction with the new table of segments. It goes along with
-// every write of the stable store, and has one of its own at the first append to a segment, so that none can be lost
-// unnoticed, and every markEvery entries.
+// The mark never exceeds the durable log. It is raised after an append, and lowered by a tail
+// truncation in the same transaction as the new segment table. It is written with every write to
+// the stable store, at the first append to a segment so that no segment is lost unnoticed, and
+// every markEvery entries.
 //
-// Raft appends and cuts the tail in one goroutine; only the head is cut in another.
+// Raft appends and truncates the tail in one goroutine. Only the head is truncated in another.
 type markedLog struct {
 	*wal.WAL
 	stable   *stableStore
 	segments *segmentFS
 }
 
-// openLog opens the log in dir, or makes it. Its table of segments is in meta, which is stable but in tests.
+// openLog opens or creates the log in dir. meta holds its segment table, and is the stable store
+// except in tests.
 func openLog(dir string, stable *stableStore, meta types.MetaStore, logger *slog.Logger) (*markedLog, error) {
 	segments := &segmentFS{FS: walfs.New()}
 	filer := scanningFiler{segment.NewFiler(dir, segments)}
@@ -60,7 +61,7 @@ func (m *markedLog) StoreLogs(logs []*raft.Log) error {
 	}
 	if err := m.WAL.StoreLogs(logs); err != nil {
 		if cause := m.segments.failed.Load(); cause != nil && errors.Is(err, wal.ErrSealed) {
-			return fmt.Errorf("making the next segment: %w", *cause) // raft-wal has only logged it
+			return fmt.Errorf("creating the next segment: %w", *cause) // raft-wal only logs it
 		}
 		return err
 	}
@@ -78,16 +79,16 @@ func (m *markedLog) DeleteRange(from, to uint64) error {
 		return err
 	}
 	if from <= last && to >= last {
-		end := uint64(0) // all of it
+		end := uint64(0) // the whole log is deleted
 		if from > first {
 			end = from - 1
 		}
-		m.stable.cut(end) // written in one transaction with what is left of the segments
+		m.stable.cut(end) // written in one transaction with the remaining segments
 	}
 	return m.WAL.DeleteRange(from, to)
 }
 
-// check holds the log that was opened against the mark.
+// check compares the opened log with the mark.
 func (m *markedLog) check() error {
 	last, err := m.LastIndex()
 	if err != nil {
@@ -104,8 +105,8 @@ func (m *markedLog) check() error {
 	return nil
 }
 
-// segmentFS makes the files of the log's segments. It remembers why one could not be made, and leaves
-// nothing of it: raft-wal would take a part of a file for a segment.
+// segmentFS creates segment files. After a failure, it records the error and deletes the file,
+// because raft-wal would treat a partial file as a segment.
 type segmentFS struct {
 	*walfs.FS
 	failed atomic.Pointer[error]

@@ -18,12 +18,11 @@ import (
 const (
 	// forgetAfter is how long a dead or left server stays in the list of members.
 	forgetAfter = 24 * time.Hour
-	// reclaimAfter is how long a server must be dead before gossip takes it under another
-	// address.
+	// reclaimAfter is how long a server must be dead before gossip accepts it at another address.
 	reclaimAfter = time.Second
 )
 
-// meta is what travels with a member, in JSON. memberlist allows 512 bytes.
+// meta is a member's metadata, encoded as JSON. memberlist allows 512 bytes.
 type meta struct {
 	Name    string `json:"n,omitempty"`
 	Cluster string `json:"c,omitempty"`
@@ -43,7 +42,7 @@ func encodeMeta(m Member) ([]byte, error) {
 	b, err := json.Marshal(meta{m.Name, m.Cluster, m.RaftAddress, m.GRPCAddress, m.HTTPAddress, m.Version,
 		m.Expect, m.Formed, m.Set, m.Promise, m.Leaving, m.FeatureLevel})
 	if err == nil && len(b) > memberlist.MetaMaxSize {
-		return nil, problem.New(problem.Invalid, "gossip", "name, cluster name, addresses and version take %d bytes, and %d is the most", len(b), memberlist.MetaMaxSize).
+		return nil, problem.New(problem.Invalid, "gossip", "name, cluster name, addresses and version take %d bytes; the limit is %d", len(b), memberlist.MetaMaxSize).
 			WithRemedy("use a shorter server name, cluster name or advertised address")
 	}
 	return b, err
@@ -52,14 +51,14 @@ func encodeMeta(m Member) ([]byte, error) {
 func decodeMember(n *memberlist.Node) (Member, error) {
 	var t meta
 	if err := json.Unmarshal(n.Meta, &t); err != nil {
-		return Member{}, fmt.Errorf("server %s at %s speaks another language: %w", n.Name, n.Address(), err)
+		return Member{}, fmt.Errorf("server %s at %s has invalid gossip metadata: %w", n.Name, n.Address(), err)
 	}
 	return Member{ID: n.Name, Name: t.Name, State: Alive, GossipAddress: n.Address(), Cluster: t.Cluster, RaftAddress: t.Raft,
 		GRPCAddress: t.GRPC, HTTPAddress: t.HTTP, Version: t.Version, Expect: t.Expect, Formed: t.Formed,
 		Set: t.Set, Promise: t.Promise, Leaving: t.Leaving, FeatureLevel: t.Level}, nil
 }
 
-// lan is Gossip by memberlist. Its lock is never held while memberlist is called, as memberlist
+// lan implements Gossip with memberlist. Its lock is never held during a call to memberlist, which
 // calls the Notify methods with its own lock held.
 type lan struct {
 	list    *memberlist.Memberlist
@@ -72,13 +71,13 @@ type lan struct {
 	known map[string]*sighting
 }
 
-// sighting is the last that was heard of a server; memberlist forgets the dead too soon.
+// sighting is a server's last known state. memberlist drops dead members too early.
 type sighting struct {
 	member Member
-	gone   time.Time // when it was last seen to die or leave; zero: it is there
+	gone   time.Time // when it died or left; zero if it is alive
 }
 
-// startMemberlist is the StartGossip of production.
+// startMemberlist is the production StartGossip.
 func startMemberlist(c Config) StartGossip {
 	return func(self Member, changed func()) (Gossip, error) {
 		encoded, err := encodeMeta(self)
@@ -92,7 +91,7 @@ func startMemberlist(c Config) StartGossip {
 		}
 		if g.list, err = memberlist.Create(conf); err != nil {
 			return nil, problem.New(problem.Unavailable, "gossip", "listening on %s: %w", c.GossipBind, err).
-				WithRemedy("choose another address, or stop what holds this one")
+				WithRemedy("choose another address, or stop the process that uses this one")
 		}
 		return g, nil
 	}
@@ -115,8 +114,7 @@ func (g *lan) config(c Config) (*memberlist.Config, error) {
 	conf.Logger = gossipLogger(c.Logger)
 	conf.Delegate, conf.Events, conf.Alive, conf.Merge = g, g, g, g
 	conf.DeadNodeReclaimTime = reclaimAfter
-	// A handful of servers: whole states are small, and going over them often heals
-	// whatever gossip lost.
+	// With few servers, full state exchanges are cheap, and frequent ones repair lost gossip.
 	conf.PushPullInterval = 10 * time.Second
 	conf.TCPTimeout = c.Timing.IO
 	return conf, nil
@@ -125,7 +123,7 @@ func (g *lan) config(c Config) (*memberlist.Config, error) {
 // splitAddress parses host:port for the named field; the host must be an IP or resolve.
 func splitAddress(field, address string) (string, int, error) {
 	bad := func(err error) (string, int, error) {
-		return "", 0, problem.New(problem.Invalid, field, "%q is not a host:port to use: %w", address, err)
+		return "", 0, problem.New(problem.Invalid, field, "invalid host:port %q: %w", address, err)
 	}
 	host, p, err := net.SplitHostPort(address)
 	if err != nil {
@@ -172,15 +170,15 @@ func (g *lan) Update(self Member) error {
 	g.mu.Lock()
 	g.self = b
 	g.mu.Unlock()
-	// The change is in our own state at once, and reaches the rest by whole-state
-	// exchange even where the broadcast is slow.
+	// The local state changes immediately. The full state exchange spreads it even if the
+	// broadcast is slow.
 	if err := g.list.UpdateNode(time.Second); err != nil {
-		g.logger.Debug("telling the other servers", "error", err)
+		g.logger.Debug("cannot broadcast the server's metadata", "error", err)
 	}
 	return nil
 }
 
-// Join implements Gossip. memberlist's own time limits bound it, not ctx.
+// Join implements Gossip. It is bounded by memberlist's timeouts, not by ctx.
 func (g *lan) Join(_ context.Context, addresses []string) (int, error) {
 	n, err := g.list.Join(addresses)
 	if err != nil {
@@ -208,8 +206,8 @@ func (g *lan) NodeMeta(int) []byte {
 	return g.self
 }
 
-// NotifyMsg, GetBroadcasts, LocalState and MergeRemoteState implement
-// memberlist.Delegate: nothing but meta travels.
+// NotifyMsg, GetBroadcasts, LocalState and MergeRemoteState implement memberlist.Delegate. Only
+// metadata is gossiped.
 func (g *lan) NotifyMsg([]byte)                {}
 func (g *lan) GetBroadcasts(int, int) [][]byte { return nil }
 func (g *lan) LocalState(bool) []byte          { return nil }
@@ -221,14 +219,14 @@ func (g *lan) NotifyJoin(n *memberlist.Node) { g.see(n, Alive) }
 // NotifyUpdate implements memberlist.EventDelegate.
 func (g *lan) NotifyUpdate(n *memberlist.Node) { g.see(n, Alive) }
 
-// NotifyLeave implements memberlist.EventDelegate. It is called for the dead and for those who
-// left; the latter have said so before, in their meta.
+// NotifyLeave implements memberlist.EventDelegate. It is called for dead members and for those
+// that left, which have set Leaving in their metadata.
 func (g *lan) NotifyLeave(n *memberlist.Node) { g.see(n, Dead) }
 
 func (g *lan) see(n *memberlist.Node, state State) {
 	m, err := decodeMember(n)
 	if err != nil {
-		g.logger.Warn("a gossip message cannot be used", "error", err)
+		g.logger.Warn("ignoring an invalid gossip message", "error", err)
 		return
 	}
 	s := &sighting{member: m}
@@ -245,7 +243,7 @@ func (g *lan) see(n *memberlist.Node, state State) {
 	g.changed()
 }
 
-// NotifyAlive implements memberlist.AliveDelegate: servers of other clusters stay out.
+// NotifyAlive implements memberlist.AliveDelegate. It rejects servers of other clusters.
 func (g *lan) NotifyAlive(n *memberlist.Node) error {
 	m, err := decodeMember(n)
 	if err == nil && m.Cluster != g.cluster {
@@ -254,7 +252,8 @@ func (g *lan) NotifyAlive(n *memberlist.Node) error {
 	return err
 }
 
-// NotifyMerge implements memberlist.MergeDelegate: one who joins the wrong cluster is told.
+// NotifyMerge implements memberlist.MergeDelegate. A server that joins the wrong cluster gets an
+// error.
 func (g *lan) NotifyMerge(nodes []*memberlist.Node) error {
 	for _, n := range nodes {
 		if err := g.NotifyAlive(n); err != nil {

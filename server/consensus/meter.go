@@ -7,11 +7,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// maxGroup is how many entries one sync, one message to a follower and one batch of the
-// FSM may hold. See docs/adr/0001-raft-log-store.md.
+// maxGroup limits the entries in one sync, one replication message and one FSM batch. See
+// docs/adr/0001-raft-log-store.md.
 const maxGroup = 128
 
-// meteredLog counts what a log store is given.
+// meteredLog counts the writes to a log store.
 type meteredLog struct {
 	raft.LogStore
 	appends, entries, bytes, nanos atomic.Uint64
@@ -44,19 +44,19 @@ func (m *meteredLog) IsMonotonic() bool {
 	return ok && s.IsMonotonic()
 }
 
-// meteredFSM counts what the FSM is given, and gives it commands only.
+// meteredFSM counts applied entries, and passes only commands to the FSM.
 type meteredFSM struct {
 	raft.FSM
-	batch   raft.BatchingFSM // nil: FSM takes entries one by one
+	batch   raft.BatchingFSM // nil if the FSM applies entries one at a time
 	applied atomic.Uint64    // commands
 	batches atomic.Uint64
 
-	// unsaved is how long the FSM took for what no snapshot has, in ns: the next start would take as
-	// long for it again.
+	// unsaved is the time, in ns, that the FSM spent on entries since the last snapshot. A restart
+	// would spend it again.
 	unsaved atomic.Int64
 
 	newest atomic.Pointer[position]
-	fresh  chan struct{} // holds one: newest is new
+	fresh  chan struct{} // capacity 1; signals a new value of newest
 }
 
 func newMeteredFSM(fsm raft.FSM) *meteredFSM {
@@ -105,20 +105,21 @@ func (m *meteredFSM) Snapshot() (raft.FSMSnapshot, error) {
 	return m.FSM.Snapshot()
 }
 
-// Stats are counters of this server since it started, and how far it is.
+// Stats holds this server's counters since it started, and its position in the log.
 type Stats struct {
-	// LogAppends counts writes to the log, each with one sync; LogEntries and LogBytes
-	// (of the entries' data) went into them, and they took LogTime in all.
+	// LogAppends counts log writes, each with one sync. LogEntries, LogBytes (entry data) and
+	// LogTime are their totals.
 	LogAppends, LogEntries, LogBytes uint64
 	LogTime                          time.Duration
-	// Applied counts the commands that the FSM took in, in ApplyBatches.
+	// Applied counts applied commands, and ApplyBatches their batches.
 	Applied, ApplyBatches uint64
-	// LastIndex is the newest entry of the log; SnapshotIndex the newest that a snapshot holds.
+	// LastIndex is the last entry in the log, and SnapshotIndex the last one in a snapshot.
 	LastIndex, CommitIndex, AppliedIndex, SnapshotIndex uint64
 	Term                                                uint64
-	// Elections counts how often this server came to lead.
+	// Elections counts how often this server became leader.
 	Elections uint64
-	// Leader says whether it leads; Voters and Members count the Raft set and who gossip hears.
+	// Leader reports leadership. Voters and Members count the Raft voters and the live gossip
+	// members.
 	Leader                     bool
 	Voters, Nonvoters, Members int
 }

@@ -8,16 +8,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// nudge tells the followers how far the log is committed as soon as the leader has
-// applied an entry that nothing follows. hashicorp/raft tells them with the next entry, or
-// after its commit timeout: 10 to 20 ms, in which the agents whose sessions they hold
-// wait for what was decided.
+// nudge sends the commit index to followers as soon as the leader has applied an entry that no
+// other follows. hashicorp/raft would send it with the next entry or after its commit timeout of
+// 10 to 20 ms, which delays the agents connected to those followers.
 //
-// What is sent is an AppendEntries without entries, which claims no more than is known:
-// this server leads the term (it is asked after the entry was applied, and the entry is
-// of that very term), has that entry, and it is committed. A follower that lacks the entry,
-// or knows of a newer term, refuses, and nothing has changed. ADR 8 has the full argument; recheck it
-// when upgrading hashicorp/raft.
+// The message is an AppendEntries without entries, and asserts only known facts: this server leads
+// the term (checked after applying the entry, which is from the same term), has the entry, and the
+// entry is committed. A follower that lacks the entry or knows a newer term rejects it without any
+// effect. ADR 8 has the full argument; recheck it when upgrading hashicorp/raft.
 func (c *Consensus) nudge(ctx context.Context, r *running) {
 	followers := &nudged{told: map[raft.ServerID]*position{}, under: map[raft.ServerID]bool{}}
 	for {
@@ -32,10 +30,10 @@ func (c *Consensus) nudge(ctx context.Context, r *running) {
 		}
 		for _, s := range r.raft.GetConfiguration().Configuration().Servers {
 			if string(s.ID) != c.conf.ID && followers.begin(s.ID, newest) {
-				go func() { // ends with the transport, if not before
+				go func() { // returns at the latest when the transport closes
 					c.nudgeOne(r, s, newest)
 					followers.end(s.ID)
-					poke(c.fsm.fresh) // another entry may have come meanwhile
+					poke(c.fsm.fresh) // another entry may have been applied meanwhile
 				}()
 			}
 		}
@@ -49,8 +47,8 @@ func (c *Consensus) nudgeOne(r *running, s raft.Server, newest *position) {
 		Term:         newest.term,
 		PrevLogEntry: newest.index, PrevLogTerm: newest.term, LeaderCommitIndex: newest.index,
 	}
-	// It comes by another way than entries, and may be there before this one: then it is refused.
-	// Who does not hear it hears of the entry the usual way.
+	// The message bypasses the replication stream and may overtake the entry, in which case it is
+	// rejected. That follower learns of the commit the usual way.
 	for wait := time.Millisecond; wait < c.conf.Timing.Commit; wait *= 2 {
 		resp := &raft.AppendEntriesResponse{}
 		if err := r.trans.AppendEntries(s.ID, s.Address, req, resp); err != nil || resp.Success || resp.Term > newest.term {
@@ -64,14 +62,14 @@ func (c *Consensus) nudgeOne(r *running, s raft.Server, newest *position) {
 	}
 }
 
-// nudged has what the followers were told: of an entry once, whatever came of that.
+// nudged ensures that each follower is nudged at most once per entry, whatever the outcome.
 type nudged struct {
 	mu    sync.Mutex
 	told  map[raft.ServerID]*position
-	under map[raft.ServerID]bool // is being told
+	under map[raft.ServerID]bool // a nudge is in flight
 }
 
-// begin says whether to tell a follower of an entry now.
+// begin reports whether to nudge a follower about an entry now.
 func (n *nudged) begin(id raft.ServerID, newest *position) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -10,16 +10,16 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// Peer is a server of the Raft set.
+// Peer is a server in the Raft configuration.
 type Peer struct {
 	ID, Name, Address    string
 	Leader, Voter, Alive bool
-	// Behind is how many entries it is behind this server, as far as this one knows: of
-	// others only the leader does.
+	// Behind is the number of entries by which the peer lags this server. Only the leader knows it
+	// for other servers.
 	Behind uint64
 }
 
-// Peers gives the Raft set as this server knows it.
+// Peers returns this server's view of the Raft configuration.
 func (c *Consensus) Peers() ([]Peer, error) {
 	r, err := c.live()
 	if err != nil {
@@ -46,7 +46,7 @@ func (c *Consensus) Peers() ([]Peer, error) {
 	return out, nil
 }
 
-// peer finds a server of the Raft set.
+// peer looks up a server in the Raft configuration.
 func (c *Consensus) peer(id string) (Peer, error) {
 	peers, err := c.Peers()
 	if err != nil {
@@ -57,17 +57,18 @@ func (c *Consensus) peer(id string) (Peer, error) {
 			return p, nil
 		}
 	}
-	return Peer{}, problem.New(problem.NotFound, "server_id", "no server of the Raft set has the ID %q", id).
+	return Peer{}, problem.New(problem.NotFound, "server_id", "no server in the Raft configuration has the ID %q", id).
 		WithRemedy("berth operator raft lists them")
 }
 
-// AddPeer adds a server that gossip does not show, as a nonvoter; it votes as soon as gossip shows it caught up. Leader only.
+// AddPeer adds a server that is not in gossip as a nonvoter. It is promoted once it appears there
+// and has caught up. Leader only.
 func (c *Consensus) AddPeer(ctx context.Context, id, address string) error {
 	return c.apply(ctx, change{kind: addServer, server: raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(address)}})
 }
 
-// RemovePeer takes a server out of the Raft set that is gone for good, without waiting for the grace. One that is alive would come
-// straight back; it has to leave by itself. Leader only.
+// RemovePeer removes a permanently failed server without waiting for the grace period. A live
+// server would be added again, so it must leave instead. Leader only.
 func (c *Consensus) RemovePeer(ctx context.Context, id string) error {
 	p, err := c.peer(id)
 	if err != nil {
@@ -78,13 +79,13 @@ func (c *Consensus) RemovePeer(ctx context.Context, id string) error {
 	}
 	if p.Alive || id == c.conf.ID {
 		return problem.New(problem.Conflict, "server_id", "server %s is alive and would be added again", cmpName(Member{ID: p.ID, Name: p.Name})).
-			WithRemedy("have it leave with berth server leave, or stop it first")
+			WithRemedy("use berth server leave, or stop it first")
 	}
 	return c.apply(ctx, change{kind: remove, server: raft.Server{ID: raft.ServerID(id)}})
 }
 
-// TransferLeadership has another voter lead: the one with that ID, or, where it is empty, one that is not
-// behind. Leader only.
+// TransferLeadership transfers leadership to the voter with this ID or, if it is empty, to an
+// up-to-date voter. Leader only.
 func (c *Consensus) TransferLeadership(ctx context.Context, id string) error {
 	if id != "" {
 		p, err := c.peer(id)
@@ -106,7 +107,7 @@ func (c *Consensus) TransferLeadership(ctx context.Context, id string) error {
 	return c.await(ctx, "transferring leadership", func(r *running) raft.Future { return r.raft.LeadershipTransfer() })
 }
 
-// Members gives the servers that gossip knows, by name.
+// Members returns the servers in the gossip pool, sorted by name.
 func (c *Consensus) Members() []Member {
 	r, err := c.live()
 	if err != nil {
@@ -115,7 +116,7 @@ func (c *Consensus) Members() []Member {
 	return r.gossip.Members()
 }
 
-// Join asks the servers at these gossip addresses who is there, and counts who answered.
+// Join contacts the servers at these gossip addresses, and returns how many responded.
 func (c *Consensus) Join(ctx context.Context, addresses []string) (int, error) {
 	r, err := c.live()
 	if err != nil {
@@ -129,18 +130,20 @@ func (c *Consensus) Join(ctx context.Context, addresses []string) (int, error) {
 	return n, nil
 }
 
-// Leave takes this server out of the cluster in order: another one leads, the Raft set is rid of it, and
-// gossip is told. After that the process should end Run. The only server of a cluster keeps its Raft set.
+// Leave removes this server gracefully: it transfers leadership, leaves the Raft configuration and
+// announces it in gossip. The caller should then stop Run. A cluster's only server keeps its Raft
+// configuration.
 func (c *Consensus) Leave(ctx context.Context) error {
 	r, err := c.live()
 	if err != nil {
 		return err
 	}
 	r.left.Store(true)
-	c.tell(r, func(m *Member) { m.Leaving = true })
-	// Whoever leads sees the wish in gossip, and makes it so. Raft tells a removed server of
-	// it as best it can, and then speaks to it no more: silence is an answer too, and where it only means
-	// that nobody leads, the next leader removes a server that left.
+	c.advertise(r, func(m *Member) { m.Leaving = true })
+	// The leader sees the request in gossip and removes this server. Raft notifies a removed
+	// server on a best-effort basis and then stops contacting it, so silence also counts as
+	// removal. If the silence only means that there is no leader, the next leader removes the
+	// server.
 	start := time.Now()
 	for handed := false; c.inSet(r) && !c.forgotten(r, start); {
 		if c.IsLeader() && !handed {
@@ -149,8 +152,8 @@ func (c *Consensus) Leave(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			// The others remove a server that left as soon as they can.
-			c.logger.Warn("leaving without having been removed from the Raft set", "error", ctx.Err())
+			// The remaining servers remove it as soon as they can.
+			c.logger.Warn("leaving without having been removed from the Raft configuration", "error", ctx.Err())
 			short, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.conf.Timing.Drain)
 			defer cancel()
 			return r.gossip.Leave(short)
@@ -160,7 +163,8 @@ func (c *Consensus) Leave(ctx context.Context) error {
 	return r.gossip.Leave(ctx)
 }
 
-// forgotten says whether this server follows, and has heard no leader for several elections.
+// forgotten reports whether this server is a follower without leader contact for several election
+// timeouts.
 func (c *Consensus) forgotten(r *running, since time.Time) bool {
 	if heard := r.raft.LastContact(); heard.After(since) {
 		since = heard
@@ -168,7 +172,7 @@ func (c *Consensus) forgotten(r *running, since time.Time) bool {
 	return !c.IsLeader() && time.Since(since) > 3*(c.conf.Timing.Heartbeat+c.conf.Timing.Election)
 }
 
-// inSet says whether this server and another one are in the Raft set.
+// inSet reports whether the Raft configuration contains this server and at least one other.
 func (c *Consensus) inSet(r *running) bool {
 	return c.hasOtherVoter(r) && slices.ContainsFunc(r.raft.GetConfiguration().Configuration().Servers,
 		func(s raft.Server) bool { return string(s.ID) == c.conf.ID })

@@ -6,18 +6,19 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// pipeline carries entries to a follower, and closes where one is not taken in time. hashicorp/raft stops reading answers
-// at the first refusal, and may send once more before it notices: that send waits for a reader, holding up what would close
-// the pipeline. The follower would hear heartbeats and never get another entry, and this server could not end.
+// pipeline replicates entries to a follower, and closes if a send times out. hashicorp/raft stops
+// reading responses at the first rejection but may send once more, and that send blocks the code
+// that would close the pipeline. The follower would then get heartbeats but no entries, and this
+// server could not shut down.
 type pipeline struct {
 	raft.AppendPipeline
-	// patience is as long as a follower may take to answer; nothing that goes well waits longer.
-	patience time.Duration
+	// responseTimeout is the follower's response timeout, which no healthy send exceeds.
+	responseTimeout time.Duration
 }
 
 // AppendEntries implements raft.AppendPipeline.
 func (p pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	late := time.AfterFunc(p.patience, func() { _ = p.Close() }) // the send says that it is closed
+	late := time.AfterFunc(p.responseTimeout, func() { _ = p.Close() }) // the send then fails
 	defer late.Stop()
 	return p.AppendPipeline.AppendEntries(req, resp)
 }

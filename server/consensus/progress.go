@@ -9,44 +9,44 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// progress is what a follower's last answer to this server, as leader, told.
+// progress is derived from a follower's last response to this leader.
 type progress struct {
-	last uint64    // newest entry of its log
-	at   time.Time // when it answered
+	last uint64    // last entry in its log
+	at   time.Time // time of the response
 	// accepted is the highest sequence number of a request that the follower accepted.
 	accepted uint64
 	// installed is the index of the last snapshot that the follower installed.
 	installed uint64
 }
 
-// watched is the transport; it sends to where a server is now, and takes down how far the
-// followers are. Heartbeats always go through AppendEntries, every tenth of the heartbeat timeout, so the
-// pipeline, which is the hot path, needs no look.
+// watched wraps the transport. It sends to each server's current address and records the
+// followers' progress. Heartbeats always use AppendEntries, ten times per heartbeat timeout, so
+// the pipeline, which is the hot path, needs no tracking.
 type watched struct {
 	raft.Transport
 	where func(raft.ServerID, raft.ServerAddress) raft.ServerAddress
-	// silence is how long a server does not answer before entries wait until it does.
+	// silence is how long a server may be unresponsive before entries wait for it.
 	silence time.Duration
-	// patience is how long a server may take for an answer.
-	patience time.Duration
-	closing  chan struct{} // closed: nobody waits any more
-	sent     atomic.Uint64 // sequence number of the latest AppendEntries request
+	// responseTimeout is the response timeout.
+	responseTimeout time.Duration
+	closing         chan struct{} // closed to abort all waits
+	sent            atomic.Uint64 // sequence number of the latest AppendEntries request
 	// snapshotNeeded is the index that the next snapshot must exceed for a stuck follower, or 0.
 	snapshotNeeded atomic.Uint64
 
 	mu       sync.Mutex
 	heard    map[raft.ServerID]progress
-	answered map[raft.ServerID]chan struct{} // closed at its next answer; only where somebody waits
+	answered map[raft.ServerID]chan struct{} // closed at the server's next response; present only if there is a waiter
 }
 
-func watch(t raft.Transport, silence, patience time.Duration, where func(raft.ServerID, raft.ServerAddress) raft.ServerAddress) *watched {
-	return &watched{Transport: t, where: where, silence: silence, patience: patience, closing: make(chan struct{}),
+func watch(t raft.Transport, silence, responseTimeout time.Duration, where func(raft.ServerID, raft.ServerAddress) raft.ServerAddress) *watched {
+	return &watched{Transport: t, where: where, silence: silence, responseTimeout: responseTimeout, closing: make(chan struct{}),
 		heard: map[raft.ServerID]progress{}, answered: map[raft.ServerID]chan struct{}{}}
 }
 
-// AppendEntries implements raft.Transport. Entries for a server that is away wait until it answers again, and are then
-// sent once more: with each failure hashicorp/raft waits twice as long before it tries anew, up to ten seconds, and so
-// would a server that is back. Heartbeats go on, and find out.
+// AppendEntries implements raft.Transport. Entries for an unresponsive server wait until it
+// responds to a heartbeat, and are then resent. Otherwise hashicorp/raft would back off for up to
+// ten seconds, which delays a server that has returned.
 func (w *watched) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	seq := w.sent.Add(1)
 	err := w.Transport.AppendEntries(id, w.where(id, to), req, resp)
@@ -60,7 +60,7 @@ func (w *watched) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *ra
 	return err
 }
 
-// answer notes an answer and wakes who waits for it.
+// answer records a response and wakes any waiters.
 func (w *watched) answer(id raft.ServerID, seq uint64, resp *raft.AppendEntriesResponse) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -76,10 +76,11 @@ func (w *watched) answer(id raft.ServerID, seq uint64, resp *raft.AppendEntriesR
 	}
 }
 
-// longestAway bounds how long entries wait for a server: one that stays dead is removed from the set.
+// longestAway limits how long entries wait for a server. One that stays dead is removed.
 const longestAway = time.Minute
 
-// await waits, where a server has been silent, until it answers; false: it did not, or was not silent.
+// await waits until a silent server responds. It returns false if the server was not silent or did
+// not respond.
 func (w *watched) await(id raft.ServerID) bool {
 	w.mu.Lock()
 	silent, c := time.Since(w.heard[id].at) >= w.silence, w.answered[id]
@@ -108,7 +109,7 @@ func (w *watched) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddress)
 	if err != nil {
 		return nil, err
 	}
-	return pipeline{p, w.patience}, nil
+	return pipeline{p, w.responseTimeout}, nil
 }
 
 // RequestVote implements raft.Transport.
@@ -120,7 +121,7 @@ func (w *watched) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raft
 func (w *watched) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	t, ok := w.Transport.(raft.WithPreVote)
 	if !ok {
-		return errors.New("the transport knows no pre-vote")
+		return errors.New("the transport does not support pre-vote")
 	}
 	return t.RequestPreVote(id, w.where(id, to), req, resp)
 }
@@ -152,7 +153,7 @@ func (w *watched) Close() error {
 	return nil
 }
 
-// of gives the last answer of a server.
+// of returns a server's last response.
 func (w *watched) of(id raft.ServerID) (progress, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

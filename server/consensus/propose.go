@@ -12,22 +12,21 @@ import (
 )
 
 var (
-	// ErrNotLeader is in the chain of what a server says that does not lead. Nothing was
-	// done.
-	ErrNotLeader = errors.New("this server does not lead")
-	// ErrUncertain is in the chain where leadership was lost on the way: what was proposed
-	// may be applied or not.
+	// ErrNotLeader is wrapped by errors from a server that is not the leader. The call had no
+	// effect.
+	ErrNotLeader = errors.New("this server is not the leader")
+	// ErrUncertain is wrapped if leadership was lost during a proposal, which may or may not be
+	// applied.
 	ErrUncertain = errors.New("leadership was lost before the entry was known to be durable")
 )
 
-// Propose appends an entry and gives what the FSM said of it, once it is durable on a
-// majority and applied here. Only the leader can. When ctx ends first, the entry may
-// still be applied.
+// Propose appends an entry and returns the FSM's result, once the entry is durable on a majority
+// and applied locally. Leader only. If ctx is cancelled first, the entry may still be applied.
 func (c *Consensus) Propose(ctx context.Context, data []byte) (any, error) {
 	return c.ProposeAsync(ctx, data).Wait(ctx)
 }
 
-// Future is what an entry that was proposed comes to.
+// Future is the pending result of a proposal.
 type Future struct {
 	done   chan struct{}
 	result any
@@ -35,13 +34,13 @@ type Future struct {
 	err    error
 }
 
-// Done is closed when Result has something to say.
+// Done is closed when Result is available.
 func (f *Future) Done() <-chan struct{} { return f.done }
 
-// Result gives the FSM's answer and the entry's index; call it after Done.
+// Result returns the FSM's result and the entry's index. Call it after Done is closed.
 func (f *Future) Result() (any, uint64, error) { return f.result, f.index, f.err }
 
-// Wait gives the FSM's answer, or the end of ctx.
+// Wait returns the FSM's result, or ctx's error.
 func (f *Future) Wait(ctx context.Context) (any, error) {
 	select {
 	case <-f.done:
@@ -51,11 +50,11 @@ func (f *Future) Wait(ctx context.Context) (any, error) {
 	}
 }
 
-// ProposeAsync appends an entry without waiting for it. Entries of one goroutine are
-// applied in the order of its calls. What queues up while the disk syncs is written by the
-// next sync; the call blocks while a whole group is queued already, until ctx's deadline.
+// ProposeAsync appends an entry without waiting for it. One goroutine's entries are applied in
+// call order. Entries that queue up during a sync share the next one. If a full group is already
+// queued, the call blocks until there is space or ctx's deadline passes.
 func (c *Consensus) ProposeAsync(ctx context.Context, data []byte) *Future {
-	var wait time.Duration // for room in the queue; 0: as long as it takes
+	var wait time.Duration // for space in the queue; 0 waits indefinitely
 	if end, ok := ctx.Deadline(); ok {
 		wait = max(time.Until(end), 1)
 	}
@@ -67,7 +66,7 @@ func (c *Consensus) ProposeAsync(ctx context.Context, data []byte) *Future {
 	}
 	if len(data) > MaxLargeEntry {
 		return fail(problem.New(problem.Invalid, "", "the change takes %d KiB in the log, and %d KiB is the most", (len(data)+1023)>>10, MaxLargeEntry>>10).
-			WithRemedy("make it smaller, or several changes"))
+			WithRemedy("make the change smaller, or split it"))
 	}
 	r, err := c.live()
 	if err != nil {
@@ -89,7 +88,7 @@ func (c *Consensus) ProposeAsync(ctx context.Context, data []byte) *Future {
 	return f
 }
 
-// await waits for an answer of Raft's, or the end of ctx.
+// await waits for a Raft future or for ctx to be cancelled.
 func (c *Consensus) await(ctx context.Context, what string, call func(*running) raft.Future) error {
 	r, err := c.live()
 	if err != nil {
@@ -114,44 +113,44 @@ func (c *Consensus) await(ctx context.Context, what string, call func(*running) 
 	}
 }
 
-// Barrier returns once everything that was committed before is applied here. Leader only.
+// Barrier returns once all previously committed entries are applied locally. Leader only.
 func (c *Consensus) Barrier(ctx context.Context) error {
 	return c.await(ctx, "waiting for entries to be applied", func(r *running) raft.Future { return r.raft.Barrier(0) })
 }
 
-// explain makes a problem of Raft's errors.
+// explain converts Raft's errors to problems.
 func (c *Consensus) explain(err error) error {
 	switch {
 	case errors.Is(err, raft.ErrLeadershipLost):
-		return problem.New(problem.Unavailable, "", "%w: it may be applied or not", ErrUncertain).
-			WithRemedy("read what became of it, then decide whether to try again")
+		return problem.New(problem.Unavailable, "", "%w: it may or may not be applied", ErrUncertain).
+			WithRemedy("check the result before retrying")
 	case errors.Is(err, raft.ErrAbortedByRestore):
 		return problem.New(problem.Unavailable, "", "%w: a snapshot was restored meanwhile", ErrUncertain).
-			WithRemedy("read the restored state, then decide whether to try again")
+			WithRemedy("check the restored state before retrying")
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		return c.notLeader()
 	case errors.Is(err, raft.ErrRaftShutdown):
-		return problem.New(problem.Unavailable, "", "%w any more: it is stopping", ErrNotLeader).WithRemedy("ask another server")
+		return problem.New(problem.Unavailable, "", "%w: it is stopping", ErrNotLeader).WithRemedy("use another server")
 	case errors.Is(err, raft.ErrEnqueueTimeout):
 		return problem.New(problem.Unavailable, "", "the leader is too busy: %w", err).WithRemedy("try again")
 	}
 	return problem.New(problem.Unavailable, "", "%w", err).WithRemedy("try again; if that does not help, see the servers' logs")
 }
 
-// notLeader says who leads, if that is known.
+// notLeader returns a problem that names the leader, if it is known.
 func (c *Consensus) notLeader() error {
 	l, ok := c.Leader()
 	switch {
 	case !ok:
 		return problem.New(problem.Unavailable, "", "%w, and no leader is known", ErrNotLeader).
-			WithRemedy("try again in a second; if that does not help, see berth server members whether a majority is alive")
+			WithRemedy("retry in a second; if that fails, check with berth server members that a majority is alive")
 	case l.ID == c.conf.ID:
-		return problem.New(problem.Unavailable, "", "%w just now: leadership is changing hands", ErrNotLeader).WithRemedy("try again")
+		return problem.New(problem.Unavailable, "", "%w: leadership is being transferred", ErrNotLeader).WithRemedy("try again")
 	}
-	return problem.New(problem.Unavailable, "", "%w; %s does", ErrNotLeader, cmpName(l)).WithRemedy("ask it at %s", l.GRPCAddress)
+	return problem.New(problem.Unavailable, "", "%w; %s is", ErrNotLeader, cmpName(l)).WithRemedy("contact it at %s", l.GRPCAddress)
 }
 
-// cmpName is a member's name, or its ID where it has none.
+// cmpName returns a member's name, or its ID if it has none.
 func cmpName(m Member) string {
 	if m.Name != "" {
 		return m.Name
@@ -159,8 +158,8 @@ func cmpName(m Member) string {
 	return m.ID
 }
 
-// Leader gives the server that leads, as far as this one knows. Where gossip does not know it yet only its
-// ID and Raft address are set.
+// Leader returns the known leader. If it is not in gossip yet, only its ID and Raft address are
+// set.
 func (c *Consensus) Leader() (Member, bool) {
 	r, err := c.live()
 	if err != nil {
@@ -178,14 +177,14 @@ func (c *Consensus) Leader() (Member, bool) {
 	return Member{ID: string(id), RaftAddress: string(address)}, true
 }
 
-// IsLeader says whether this server believes that it leads; VerifyLeader makes sure.
+// IsLeader reports whether this server believes that it is the leader. VerifyLeader confirms it.
 func (c *Consensus) IsLeader() bool {
 	r := c.running.Load()
 	return r != nil && r.raft.State() == raft.Leader
 }
 
-// LastContact says how long ago this server heard its leader, 0 on the leader itself; false: never since
-// it started.
+// LastContact returns the time since the last leader contact, which is 0 on the leader. It returns
+// false if there has been none since the start.
 func (c *Consensus) LastContact() (time.Duration, bool) {
 	r, err := c.live()
 	if err != nil {
@@ -201,18 +200,18 @@ func (c *Consensus) LastContact() (time.Duration, bool) {
 	return time.Since(at), true
 }
 
-// AppliedIndex is the newest entry that was handed to the FSM, which may be about to take it in.
+// AppliedIndex returns the last entry that was passed to the FSM, which may still be applying it.
 func (c *Consensus) AppliedIndex() uint64 {
 	return c.number((*raft.Raft).AppliedIndex)
 }
 
-// CommitIndex is the newest entry that this server knows to be durable on a majority.
+// CommitIndex returns the last entry that is known to be durable on a majority.
 func (c *Consensus) CommitIndex() uint64 { return c.number((*raft.Raft).CommitIndex) }
 
-// Term is Raft's term.
+// Term returns the Raft term.
 func (c *Consensus) Term() uint64 { return c.number((*raft.Raft).CurrentTerm) }
 
-// number is 0 where Raft is not running.
+// number returns a Raft counter, or 0 if Raft is not running.
 func (c *Consensus) number(of func(*raft.Raft) uint64) uint64 {
 	if r := c.running.Load(); r != nil {
 		return of(r.raft)
@@ -220,7 +219,7 @@ func (c *Consensus) number(of func(*raft.Raft) uint64) uint64 {
 	return 0
 }
 
-// Stats gives the counters.
+// Stats returns the counters.
 func (c *Consensus) Stats() Stats {
 	s := Stats{LogAppends: c.log.appends.Load(), LogEntries: c.log.entries.Load(), LogBytes: c.log.bytes.Load(),
 		LogTime: time.Duration(c.log.nanos.Load()), Applied: c.fsm.applied.Load(), ApplyBatches: c.fsm.batches.Load(),

@@ -9,27 +9,28 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// promoteWithin is how many entries a nonvoter may be behind and still be given a vote:
-// it makes them good in well under a heartbeat.
+// promoteWithin is the maximum lag, in entries, at which a nonvoter is promoted. It catches up in
+// well under a heartbeat.
 const promoteWithin = 512
 
-// view is what the leader knows of the cluster, for decide.
+// view is the leader's input to decide.
 type view struct {
 	self    string // ID
-	set     string // the Raft set's identity
+	set     string // ID of the Raft cluster
 	peers   []raft.Server
 	members map[string]Member
-	// goneFor is how long neither gossip nor Raft has heard a peer; peers that one of them hears are not in it.
+	// goneFor is how long each peer has been silent in both gossip and Raft. Other peers are
+	// absent.
 	goneFor map[string]time.Duration
-	// behind is how many entries a peer that answers is behind.
+	// behind is the lag of each responsive peer, in entries.
 	behind map[string]uint64
 	grace  time.Duration
 }
 
-// change is one change to the Raft set, and why.
+// change is one change to the Raft configuration, with its reason.
 type change struct {
 	kind   changeKind
-	server raft.Server // Suffrage is of no meaning
+	server raft.Server // Suffrage is ignored
 	why    string
 }
 
@@ -39,12 +40,12 @@ const (
 	nothing    changeKind = ""
 	addServer  changeKind = "adding server"
 	moveServer changeKind = "changing the address of server"
-	promote    changeKind = "giving a vote to server"
+	promote    changeKind = "promoting server"
 	remove     changeKind = "removing server"
 )
 
-// decide gives the next change that brings the Raft set in step with gossip. What
-// leaves goes before what comes, so that votes are counted among those who are there.
+// decide returns the next change that aligns the Raft configuration with gossip. Removals come
+// before additions, so that quorums count only live servers.
 func decide(v view) change {
 	if c := v.decideGone(); c.kind != nothing {
 		return c
@@ -68,7 +69,7 @@ func decide(v view) change {
 	var next change
 	for id, m := range v.members {
 		if !known[id] && v.ours(m) && (next.kind == nothing || id < string(next.server.ID)) {
-			next = change{addServer, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(m.RaftAddress)}, "gossip shows it"}
+			next = change{addServer, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(m.RaftAddress)}, "it joined the gossip pool"}
 		}
 	}
 	return next
@@ -85,12 +86,12 @@ func (v view) uniqueAddress(m Member) raft.ServerAddress {
 	return address
 }
 
-// ours says whether a member is there to stay and belongs here: it is new, or of this Raft set.
+// ours reports whether a member is staying, and is either new or part of this Raft cluster.
 func (v view) ours(m Member) bool {
 	return m.State == Alive && !m.Leaving && m.RaftAddress != "" && (m.Set == "" || m.Set == v.set)
 }
 
-// decideGone looks for a peer to remove.
+// decideGone finds a peer to remove.
 func (v view) decideGone() change {
 	for _, p := range v.peers {
 		m, known := v.members[string(p.ID)]
@@ -99,11 +100,11 @@ func (v view) decideGone() change {
 		switch {
 		case string(p.ID) == v.self:
 		case known && m.Leaving:
-			why = "it leaves"
+			why = "it is leaving"
 		case known && m.State == Left:
 			why = "it left"
 		case isGone && gone >= v.grace:
-			why = fmt.Sprintf("it is dead for %v", gone.Round(time.Second))
+			why = fmt.Sprintf("it has been dead for %v", gone.Round(time.Second))
 		case isGone && v.replaced(p):
 			why = fmt.Sprintf("another server is at its address, %s", p.Address)
 		}
@@ -126,8 +127,7 @@ func (v view) replaced(p raft.Server) bool {
 	return false
 }
 
-// quorumWithout says whether, once the server is removed, the voters that are there are a quorum of those
-// that are left.
+// quorumWithout reports whether the live voters would be a quorum after removing the server.
 func (v view) quorumWithout(id raft.ServerID) bool {
 	voters, there := 0, 0
 	for _, p := range v.peers {
@@ -142,11 +142,11 @@ func (v view) quorumWithout(id raft.ServerID) bool {
 	return voters > 0 && there >= voters/2+1
 }
 
-// reconcile is the leader's loop that keeps the Raft set in step with gossip.
+// reconcile is the leader's loop that keeps the Raft configuration in sync with gossip.
 func (c *Consensus) reconcile(ctx context.Context, r *running) {
 	tick := time.NewTicker(c.conf.Timing.Reconcile)
 	defer tick.Stop()
-	gone := map[string]time.Time{} // since when; begins anew with each leader
+	gone := map[string]time.Time{} // reset for each new leader
 	foreign, outdated := map[string]bool{}, map[string]bool{}
 	for {
 		if err := c.breakInstallLoop(ctx, r); err != nil && ctx.Err() == nil {
@@ -162,7 +162,7 @@ func (c *Consensus) reconcile(ctx context.Context, r *running) {
 				continue
 			}
 			if ctx.Err() == nil {
-				c.logger.Warn(string(next.kind)+" failed; trying on", "id", next.server.ID, "error", err)
+				c.logger.Warn(string(next.kind)+" failed; retrying", "id", next.server.ID, "error", err)
 			}
 		}
 		select {
@@ -174,7 +174,7 @@ func (c *Consensus) reconcile(ctx context.Context, r *running) {
 	}
 }
 
-// view gathers what decide needs. gone keeps since when each peer is gone.
+// view gathers the input for decide. gone records when each peer disappeared.
 func (c *Consensus) view(r *running, gone map[string]time.Time) view {
 	r.mu.Lock()
 	set := r.self.Set
@@ -214,20 +214,20 @@ func (c *Consensus) view(r *running, gone map[string]time.Time) view {
 	return v
 }
 
-// warnForeign tells once of each server that belongs to another Raft set: adding it
-// would throw away one of the two states.
+// warnForeign warns once about each server that belongs to another Raft cluster. Adding it would
+// discard one of the two states.
 func (c *Consensus) warnForeign(v view, told map[string]bool) {
 	for id, m := range v.members {
 		foreign := m.State == Alive && m.Set != "" && m.Set != v.set
 		if foreign && !told[id] {
-			c.logger.Warn("a server of the same cluster name has a state of its own and is not added; "+
-				"if that is not wanted, stop it, move its data directory away and start it again", "name", m.Name, "id", id, "gossip", m.GossipAddress)
+			c.logger.Warn("not adding a server that has the same cluster name but its own state; "+
+				"to add it, stop it, move its data directory away and start it again", "name", m.Name, "id", id, "gossip", m.GossipAddress)
 		}
 		told[id] = foreign
 	}
 }
 
-// apply makes one change; the leader waits for it to be durable.
+// apply makes one change and waits until it is committed.
 func (c *Consensus) apply(ctx context.Context, next change) error {
 	s := next.server
 	return c.await(ctx, string(next.kind)+" "+string(s.ID), func(r *running) raft.Future {

@@ -19,35 +19,35 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// A snapshot file is: the 8 bytes "BERTHSNP", the length of the header (4 bytes, little
-// endian), the header (JSON of SnapshotInfo), what the FSM wrote (SnapshotInfo.Size
-// bytes), and the SHA-256 of all that. Nothing follows.
+// A snapshot file consists of the 8 bytes "BERTHSNP", the header length (4 bytes, little endian),
+// the header (SnapshotInfo as JSON), the FSM's data (SnapshotInfo.Size bytes), and the SHA-256 of
+// all preceding bytes.
 const (
 	snapshotMagic  = "BERTHSNP"
 	snapshotFormat = 1
-	maxInfo        = 1 << 20 // bytes of header; what is longer is no snapshot
+	maxInfo        = 1 << 20 // maximum header size in bytes
 )
 
 // SnapshotInfo is the header of a snapshot file.
 type SnapshotInfo struct {
 	Format  int       `json:"format"`
 	Cluster string    `json:"cluster"`
-	Server  string    `json:"server"` // ID of who wrote it
+	Server  string    `json:"server"` // ID of the server that wrote it
 	Version string    `json:"version"`
 	Created time.Time `json:"created"`
-	Index   uint64    `json:"index"` // newest entry in it
+	Index   uint64    `json:"index"` // last included entry
 	Term    uint64    `json:"term"`
-	Size    int64     `json:"size"` // bytes of the FSM's part
+	Size    int64     `json:"size"` // size of the FSM's data
 }
 
-// errSnapshot makes the problem of a file that cannot be used.
+// errSnapshot returns the problem for an unusable file.
 func errSnapshot(format string, args ...any) error {
 	return problem.New(problem.Invalid, "snapshot", format, args...).
 		WithRemedy("nothing was changed; take another copy of the file, or an older snapshot")
 }
 
-// SaveSnapshot writes the whole state as one file. Any server can; the state is as new as that server's.
-// Without a leader, the file includes every entry in this server's log, committed or not.
+// SaveSnapshot writes this server's state as one file. Any server can do so. Without a leader, the
+// file includes every entry in this server's log, committed or not.
 func (c *Consensus) SaveSnapshot(ctx context.Context, w io.Writer) (SnapshotInfo, error) {
 	take := c.takeSnapshot
 	if _, ok := c.Leader(); !ok && c.conf.NewFSM != nil {
@@ -96,7 +96,7 @@ func writeSnapshot(w io.Writer, info SnapshotInfo, state io.Reader) error {
 	}
 	n, err := io.Copy(both, state)
 	if err == nil && n != info.Size {
-		err = fmt.Errorf("the state has %d bytes, and %d were announced", n, info.Size)
+		err = fmt.Errorf("the state has %d bytes, but the header specifies %d", n, info.Size)
 	}
 	if err == nil {
 		_, err = w.Write(sum.Sum(nil))
@@ -107,8 +107,8 @@ func writeSnapshot(w io.Writer, info SnapshotInfo, state io.Reader) error {
 	return nil
 }
 
-// ReadSnapshot checks a snapshot file and copies the FSM's part to w, which may be nil. What w got is good
-// only if there is no error.
+// ReadSnapshot verifies a snapshot file and copies the FSM's data to w, which may be nil. The data
+// is valid only if there is no error.
 func ReadSnapshot(r io.Reader, w io.Writer) (SnapshotInfo, error) {
 	if w == nil {
 		w = io.Discard
@@ -121,7 +121,7 @@ func ReadSnapshot(r io.Reader, w io.Writer) (SnapshotInfo, error) {
 		return SnapshotInfo{}, shortSnapshot(err)
 	}
 	if string(head[:len(snapshotMagic)]) != snapshotMagic {
-		return SnapshotInfo{}, errSnapshot("it is no snapshot of Berth")
+		return SnapshotInfo{}, errSnapshot("it is not a Berth snapshot")
 	}
 	n := binary.LittleEndian.Uint32(head[len(snapshotMagic):])
 	if n > maxInfo {
@@ -139,8 +139,7 @@ func ReadSnapshot(r io.Reader, w io.Writer) (SnapshotInfo, error) {
 		return SnapshotInfo{}, problem.New(problem.Unsupported, "snapshot", "it has format %d, and this server reads %d", info.Format, snapshotFormat).
 			WithRemedy("restore it with the Berth version that wrote it, %s", info.Version)
 	}
-	// Reading errors come from r, writing errors from w; they are told apart by what is
-	// missing.
+	// Read errors come from r and write errors from w. The missing byte count distinguishes them.
 	copied, err := io.CopyN(w, hashed, info.Size)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return info, fmt.Errorf("reading the snapshot after %d bytes of state: %w", copied, err)
@@ -157,7 +156,7 @@ func ReadSnapshot(r io.Reader, w io.Writer) (SnapshotInfo, error) {
 	}
 	switch _, err := in.ReadByte(); {
 	case err == nil:
-		return info, errSnapshot("something follows its end: it is damaged")
+		return info, errSnapshot("it has trailing data: it is damaged")
 	case !errors.Is(err, io.EOF):
 		return info, fmt.Errorf("reading the snapshot: %w", err)
 	}
@@ -166,14 +165,13 @@ func ReadSnapshot(r io.Reader, w io.Writer) (SnapshotInfo, error) {
 
 func shortSnapshot(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return errSnapshot("it is cut short")
+		return errSnapshot("it is truncated")
 	}
 	return fmt.Errorf("reading the snapshot: %w", err)
 }
 
-// RestoreSnapshot replaces the whole state of the cluster by that of a snapshot file,
-// which is read and checked to its end before anything changes. Leader only. The duties of the
-// leader begin anew.
+// RestoreSnapshot verifies a whole snapshot file, and then replaces the cluster's state with it.
+// The leader-only tasks are restarted. Leader only.
 func (c *Consensus) RestoreSnapshot(ctx context.Context, file io.Reader) (SnapshotInfo, error) {
 	if err := c.VerifyLeader(ctx); err != nil {
 		return SnapshotInfo{}, err
@@ -222,7 +220,7 @@ func (c *Consensus) amend(spool *os.File, size int64) (*io.SectionReader, error)
 	return io.NewSectionReader(spool, size, written), err
 }
 
-// restore has Raft take the state. It is not given up half way when ctx ends.
+// restore passes the state to Raft. Cancelling ctx does not interrupt it.
 func (c *Consensus) restore(ctx context.Context, info SnapshotInfo, state io.Reader) error {
 	err := c.await(context.WithoutCancel(ctx), "restoring the snapshot", func(r *running) raft.Future {
 		err := r.raft.Restore(&raft.SnapshotMeta{Version: 1, Index: info.Index, Term: info.Term, Size: info.Size}, state, 0)
@@ -232,7 +230,7 @@ func (c *Consensus) restore(ctx context.Context, info SnapshotInfo, state io.Rea
 	return err
 }
 
-// done is a raft.Future that is settled.
+// done is a completed raft.Future.
 type done struct{ err error }
 
 func (d done) Error() error { return d.err }

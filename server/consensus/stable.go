@@ -16,33 +16,32 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// The stable store's file: two buckets, each value followed by its CRC-32C, because
-// bbolt checks its own meta pages only.
+// The stable store has two buckets. Each value is followed by its CRC-32C, because bbolt checksums
+// only its meta pages.
 const stableFile = "stable.db"
 
 var (
 	stableBucket = []byte("stable") // raft's term and vote, and this package's keys
-	walBucket    = []byte("wal")    // which segments the log has
+	walBucket    = []byte("wal")    // the log's segment table
 	walKey       = []byte("state")
 	keyLogEnd    = []byte("berth/log-end")
 	castagnoli   = crc32.MakeTable(crc32.Castagnoli)
 )
 
-// errDamaged is in the chain of every error about a store's content.
+// errDamaged is wrapped by every error about a store's content.
 var errDamaged = errors.New("its content is damaged")
 
-// stableStore is Raft's stable store and the log's table of segments, in one bbolt file
-// that also keeps a second process off the data. It is a raft.StableStore and a raft-wal
-// MetaStore.
+// stableStore is a raft.StableStore and a raft-wal MetaStore in one bbolt file, whose lock also
+// keeps other processes off the data directory.
 type stableStore struct {
 	db *bbolt.DB
-	// last is the log's newest entry that is known to be durable; see markedLog. Each write
-	// takes it along under keyLogEnd. marked is what the file says of it at least, and base where
-	// the segment begins that is appended to.
+	// last is the last log entry that is known to be durable (see markedLog). Every write stores
+	// it under keyLogEnd. marked is a lower bound on the stored value, and base is the first index
+	// of the tail segment.
 	last, marked, base atomic.Uint64
 }
 
-// openStable opens the store in dir, or makes it.
+// openStable opens or creates the store in dir.
 func openStable(dir string) (*stableStore, error) {
 	path := filepath.Join(dir, stableFile)
 	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
@@ -53,14 +52,14 @@ func openStable(dir string) (*stableStore, error) {
 			return nil, err
 		}
 	}
-	// Wait for a lock as long as a predecessor takes to end, not for ever.
+	// Wait for the lock only as long as a previous process needs to exit.
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: 2 * time.Second})
 	if err != nil {
 		return nil, err
 	}
 	s := &stableStore{db: db}
 	good := false
-	defer func() { // also when damage makes bbolt panic: the file's lock must go
+	defer func() { // release the file lock even if damage makes bbolt panic
 		if !good {
 			_ = db.Close()
 		}
@@ -78,8 +77,8 @@ func openStable(dir string) (*stableStore, error) {
 	return s, nil
 }
 
-// checkNew finds the log and snapshots of a stable store that is gone. They come after it, so a crash leaves
-// none without it; and raft-wal would delete the segments that it does not know.
+// checkNew detects a log or snapshots without a stable store. They are created after it, so a
+// crash cannot cause this, and raft-wal would delete segments that it does not know.
 func checkNew(dir string) error {
 	for _, pattern := range []string{filepath.Join(walDir, "*.wal"), filepath.Join(snapshotsDir, "*")} {
 		found, err := filepath.Glob(filepath.Join(dir, pattern))
@@ -87,14 +86,14 @@ func checkNew(dir string) error {
 			return err
 		}
 		if len(found) > 0 {
-			return fmt.Errorf("it is missing, and %s is there: %w", found[0], errDamaged)
+			return fmt.Errorf("it is missing, but %s exists: %w", found[0], errDamaged)
 		}
 	}
 	return nil
 }
 
-// makeStable makes the file under another name first, so that a crash in the middle
-// leaves none that cannot be opened.
+// makeStable creates the file under a temporary name, so that a crash never leaves an unreadable
+// one.
 func makeStable(dir, path string) error {
 	tmp := path + ".tmp"
 	if err := os.RemoveAll(tmp); err != nil {
@@ -157,7 +156,7 @@ func seal(key, value []byte) []byte {
 	return binary.LittleEndian.AppendUint32(append(out, value...), sum)
 }
 
-// unseal gives a copy of what was sealed.
+// unseal verifies the checksum and returns a copy of the value.
 func unseal(key, sealed []byte) ([]byte, error) {
 	if len(sealed) < 4 {
 		return nil, fmt.Errorf("key %q: %w", key, errDamaged)
@@ -192,26 +191,26 @@ func (s *stableStore) set(bucket, key, value []byte) error {
 	})
 }
 
-// mark writes how far the log reaches.
+// mark stores the log's last durable index.
 func (s *stableStore) mark(tx *bbolt.Tx) error {
 	end := binary.LittleEndian.AppendUint64(nil, s.last.Load())
 	return tx.Bucket(stableBucket).Put(keyLogEnd, seal(keyLogEnd, end))
 }
 
-// cut is told that the log is about to end with entry last. The next write says so.
+// cut lowers the mark before a truncation to last. The next write stores it.
 func (s *stableStore) cut(last uint64) {
 	s.last.Store(last)
 	s.marked.Store(min(s.marked.Load(), last))
 }
 
-// reach is told that the log is durable up to index.
+// reach records that the log is durable up to index.
 func (s *stableStore) reach(index uint64) error {
 	s.last.Store(index)
 	if marked := s.marked.Load(); marked >= s.base.Load() && index < marked+markEvery {
 		return nil
 	}
 	if err := s.db.Update(s.mark); err != nil {
-		return fmt.Errorf("noting the end of the log: %w", err)
+		return fmt.Errorf("recording the end of the log: %w", err)
 	}
 	s.marked.Store(index)
 	return nil
@@ -220,7 +219,7 @@ func (s *stableStore) reach(index uint64) error {
 // Set implements raft.StableStore.
 func (s *stableStore) Set(key, value []byte) error { return s.set(stableBucket, key, value) }
 
-// Get implements raft.StableStore: nil where there is nothing.
+// Get implements raft.StableStore. A missing key returns nil.
 func (s *stableStore) Get(key []byte) ([]byte, error) { return s.get(stableBucket, key) }
 
 // SetUint64 implements raft.StableStore.
@@ -228,7 +227,7 @@ func (s *stableStore) SetUint64(key []byte, v uint64) error {
 	return s.Set(key, binary.LittleEndian.AppendUint64(nil, v))
 }
 
-// GetUint64 implements raft.StableStore: 0 where there is nothing.
+// GetUint64 implements raft.StableStore. A missing key returns 0.
 func (s *stableStore) GetUint64(key []byte) (uint64, error) {
 	v, err := s.Get(key)
 	switch {
@@ -240,7 +239,7 @@ func (s *stableStore) GetUint64(key []byte) (uint64, error) {
 	return binary.LittleEndian.Uint64(v), nil
 }
 
-// Load implements types.MetaStore. The directory is the one that was opened.
+// Load implements types.MetaStore for the directory that was opened.
 func (s *stableStore) Load(string) (types.PersistentState, error) {
 	var state types.PersistentState
 	raw, err := s.get(walBucket, walKey)
@@ -254,14 +253,14 @@ func (s *stableStore) Load(string) (types.PersistentState, error) {
 	return state, nil
 }
 
-// rebase notes where the last segment begins.
+// rebase records the first index of the tail segment.
 func (s *stableStore) rebase(state types.PersistentState) {
 	if n := len(state.Segments); n > 0 {
 		s.base.Store(state.Segments[n-1].BaseIndex)
 	}
 }
 
-// tail names the file, below the stores' folder, of the segment that is appended to.
+// tail returns the tail segment's path, relative to the stores' directory.
 func (s *stableStore) tail() string {
 	state, err := s.Load("")
 	if err != nil || len(state.Segments) == 0 {
@@ -280,13 +279,14 @@ func (s *stableStore) CommitState(state types.PersistentState) error {
 	return s.set(walBucket, walKey, raw)
 }
 
-// GetStable implements types.MetaStore; Raft does not come this way.
+// GetStable implements types.MetaStore. Raft does not use it.
 func (s *stableStore) GetStable(key []byte) ([]byte, error) { return s.Get(key) }
 
 // SetStable implements types.MetaStore.
 func (s *stableStore) SetStable(key, value []byte) error { return s.Set(key, value) }
 
-// Close implements types.MetaStore. After an orderly end the mark is exact; one that is too low does no harm.
+// Close implements types.MetaStore. After a clean shutdown the mark is exact. A lower one is
+// harmless.
 func (s *stableStore) Close() error {
 	_ = s.db.Update(s.mark)
 	return s.db.Close()

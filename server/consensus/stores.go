@@ -20,25 +20,25 @@ const (
 	raftDir      = "raft"      // under the data directory
 	walDir       = "log"       // under raftDir
 	snapshotsDir = "snapshots" // under raftDir; the name is hashicorp/raft's
-	// keepSnapshots is how many snapshots stay on disk: the newest, and one to fall back on.
+	// keepSnapshots is the number of snapshots on disk: the latest and a fallback.
 	keepSnapshots = 2
-	// cachedEntries is how many of the newest entries stay in memory for followers, at
-	// most MaxEntry each.
+	// cachedEntries is the number of recent entries that are cached for followers, at most
+	// MaxEntry bytes each.
 	cachedEntries = 512
 )
 
-// Stores are where Raft keeps what must not be lost.
+// Stores hold Raft's durable state.
 type Stores struct {
 	Log       raft.LogStore
 	Stable    raft.StableStore
 	Snapshots raft.SnapshotStore
-	// Close gives back what the stores hold; nil: nothing.
+	// Close releases the stores. It may be nil.
 	Close func() error
 
 	dir string // for messages; empty in memory
 }
 
-// openStores opens what is under dataDir, or makes it.
+// openStores opens or creates the stores under dataDir.
 func openStores(dataDir string, logger *slog.Logger) (_ *Stores, err error) {
 	if err := checkInterruptedRecovery(dataDir); err != nil {
 		return nil, err
@@ -90,8 +90,8 @@ func openStores(dataDir string, logger *slog.Logger) (_ *Stores, err error) {
 	return s, guard(s.check)
 }
 
-// removeUnfinished removes what is left of snapshots that the disk had no room for, or that a crash cut short:
-// hashicorp/raft passes over them, and they may be as large as whole ones.
+// removeUnfinished deletes partial snapshots left by a full disk or a crash. hashicorp/raft
+// ignores them, and they can be as large as complete ones.
 func removeUnfinished(snapshots string) error {
 	left, err := filepath.Glob(filepath.Join(snapshots, "*.tmp"))
 	for _, dir := range left {
@@ -100,8 +100,7 @@ func removeUnfinished(snapshots string) error {
 	return err
 }
 
-// check finds a hole between the newest snapshot and the log, which Raft would find
-// by a panic.
+// check detects a gap between the latest snapshot and the log, on which Raft would panic.
 func (s *Stores) check() error {
 	first, err := s.Log.FirstIndex()
 	if err != nil {
@@ -122,8 +121,7 @@ func (s *Stores) check() error {
 	return nil
 }
 
-// guard turns a panic of f, or a fault in memory that it has mapped from a file that
-// was cut short, into an error.
+// guard converts a panic in f, or a fault in a truncated memory-mapped file, to an error.
 func guard(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -138,7 +136,7 @@ func guard(f func() error) (err error) {
 	return f()
 }
 
-// storeProblem says what is wrong with the file called name of the stores in dir, and the way out of it.
+// storeProblem describes an error in the named file of the stores in dir, with its remedy.
 func storeProblem(dir, name string, err error) error {
 	path := filepath.Join(dir, name)
 	var p *problem.Error
@@ -152,7 +150,7 @@ func storeProblem(dir, name string, err error) error {
 			WithRemedy("stop the other server that runs on this data directory")
 	case !errors.Is(err, errDamaged) && errors.As(err, &errno) && !errors.Is(err, fs.ErrNotExist):
 		return problem.New(problem.Unavailable, path, "the server's store cannot be used: %w", err).
-			WithRemedy("see to the disk, its space and the permissions, then start the server again")
+			WithRemedy("check the disk, its free space and the permissions, then start the server again")
 	}
 	return problem.New(problem.Internal, path, "the server's store is damaged: %w", err).
 		WithRemedy("if a quorum of the other servers is alive, move %s away and start this server again: it joins them and gets the state from them. "+

@@ -15,8 +15,8 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// streams is the raft.StreamLayer on TCP, with TLS where it is configured. It keeps the
-// connections that came in, so that Close ends them.
+// streams is a raft.StreamLayer over TCP, with optional TLS. It tracks accepted connections so
+// that Close can close them.
 type streams struct {
 	net.Listener
 	id        string
@@ -42,27 +42,26 @@ func newStreams(c Config) (*streams, error) {
 	}
 	if ip := net.ParseIP(host); host == "" || port == "0" || ip != nil && ip.IsUnspecified() {
 		return nil, problem.New(problem.Invalid, "raft_advertise", "other servers cannot reach %q", s.advertise).
-			WithRemedy("set it to the host:port by which they reach this server's Raft listener")
+			WithRemedy("set it to the host:port at which they reach this server's Raft listener")
 	}
 	return s, nil
 }
 
-// advertised is an address that is told to others; it may hold a host name.
+// advertised is an advertised address, which may contain a host name.
 type advertised string
 
 func (advertised) Network() string  { return "tcp" }
 func (a advertised) String() string { return string(a) }
 
-// Addr implements net.Listener: where others reach it.
+// Addr implements net.Listener, and returns the advertised address.
 func (s *streams) Addr() net.Addr { return advertised(s.advertise) }
 
-// A connection begins, inside TLS, with the ID of the server that it is meant for: one
-// byte of version, one of length, and the ID. Raft's messages do not say whom they are
-// for, and an empty server at the address of one that lost its data must not answer, and
-// so vote and acknowledge, in its name.
+// Each connection starts, inside TLS, with the ID of its target server: a version byte, a length
+// byte and the ID. Raft's messages do not name their recipient, and an empty server at the address
+// of one that lost its data must not vote or acknowledge in its name.
 const preambleVersion = 1
 
-// target is a server and its address in one: what Dial is given.
+// target combines a server's ID and address into the argument of Dial.
 func target(id raft.ServerID, address raft.ServerAddress) raft.ServerAddress {
 	return raft.ServerAddress(string(id) + "@" + string(address))
 }
@@ -78,7 +77,7 @@ func (s *streams) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, 
 	defer cancel()
 	i := strings.LastIndex(string(to), "@")
 	if i < 0 {
-		return nil, fmt.Errorf("%q does not say which server it is for", to)
+		return nil, fmt.Errorf("%q does not include a server ID", to)
 	}
 	id, address := string(to[:i]), string(to[i+1:])
 	conn, err := s.dial(ctx, address)
@@ -121,7 +120,7 @@ func (s *streams) Accept() (net.Conn, error) {
 	return in, nil
 }
 
-// Close implements net.Listener and ends the connections that came in.
+// Close implements net.Listener, and also closes accepted connections.
 func (s *streams) Close() error {
 	err := s.Listener.Close()
 	s.mu.Lock()
@@ -135,15 +134,15 @@ func (s *streams) Close() error {
 	return err
 }
 
-// incoming is a connection that another server opened.
+// incoming is an accepted connection.
 type incoming struct {
 	net.Conn
 	of    *streams
 	greet func() error
 }
 
-// Read implements net.Conn. The TLS handshake and the preamble come with the first one, in the
-// connection's own goroutine, so that a silent peer holds up nobody else.
+// Read implements net.Conn. The first call performs the TLS handshake and reads the preamble in
+// the connection's own goroutine, so a silent peer blocks no other.
 func (c *incoming) Read(b []byte) (int, error) {
 	if err := c.greet(); err != nil {
 		return 0, err
@@ -151,7 +150,7 @@ func (c *incoming) Read(b []byte) (int, error) {
 	return c.Conn.Read(b)
 }
 
-// greeting reads what comes before Raft's messages. TLS shakes hands with the first byte.
+// greeting reads the preamble, which also triggers the TLS handshake.
 func (c *incoming) greeting() error {
 	if err := c.Conn.SetDeadline(time.Now().Add(c.of.io)); err != nil {
 		return err
@@ -168,7 +167,7 @@ func (c *incoming) greeting() error {
 		return fmt.Errorf("greeting from %s: %w", c.RemoteAddr(), err)
 	}
 	if string(id) != c.of.id {
-		return fmt.Errorf("%s looks for server %q, and this is %q", c.RemoteAddr(), id, c.of.id)
+		return fmt.Errorf("%s dialled server %q, but this is %q", c.RemoteAddr(), id, c.of.id)
 	}
 	return c.Conn.SetDeadline(time.Time{})
 }

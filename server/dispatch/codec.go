@@ -5,8 +5,8 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// Codec is gRPC's own for protobuf, which also sends a mem.Buffer, and receives into a *mem.Buffer, in the
-// place of the message that it encodes: sessions do not run without it.
+// Codec is gRPC's protobuf codec, extended to send a pre-encoded mem.Buffer and to receive into a
+// *mem.Buffer. Sessions require it.
 func Codec() encoding.CodecV2 { return codec{encoding.GetCodecV2("proto")} }
 
 type codec struct{ encoding.CodecV2 }
@@ -19,7 +19,7 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 	return c.CodecV2.Marshal(v)
 }
 
-// Unmarshal implements encoding.CodecV2. Whoever receives a mem.Buffer frees it.
+// Unmarshal implements encoding.CodecV2. The receiver of a mem.Buffer must free it.
 func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
 	m, ok := v.(*mem.Buffer)
 	if !ok {

@@ -10,36 +10,36 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// news is an allocation that an agent must hear of, and the version of the job that it
-// runs, where it may run.
-type news struct {
+// allocUpdate is a pending allocation update for an agent, with the job version if the allocation may
+// run.
+type allocUpdate struct {
 	row      state.AllocRow
 	revision uint64 // of the change
-	gone     bool   // forgotten
-	fresh    bool   // placed: there is no older news of it
+	gone     bool   // the allocation was deleted
+	fresh    bool   // newly placed, so no older update exists
 	job      *berthv1.Job
 }
 
-// newsLists are lists of news, to be used again once they are told.
-var newsLists = sync.Pool{New: func() any { l := make([]news, 0, 8); return &l }}
+// updateLists pools update lists.
+var updateLists = sync.Pool{New: func() any { l := make([]allocUpdate, 0, 8); return &l }}
 
-// forget gives a list back.
-func forget(list *[]news) {
+// forget returns a list to the pool.
+func forget(list *[]allocUpdate) {
 	clear(*list)
 	*list = (*list)[:0]
-	newsLists.Put(list)
+	updateLists.Put(list)
 }
 
-// usualNews is about how many bytes an allocation takes with a small job.
-const usualNews = 384
+// typicalUpdateSize is the typical encoded size of an allocation with a small job.
+const typicalUpdateSize = 384
 
-// assignments appends, after wireHead bytes, an encoded Assignments of what the agent must
-// hear: everything, or what has changed; nothing when there is nothing. The feed may be
-// behind what was sent as everything: what that had is no news.
-func (s *session) assignments(b []byte, complete bool, what []news) []byte {
+// assignments appends an encoded Assignments after wireHead bytes: the complete set, the changes,
+// or nothing. The feed may lag behind a complete set, so updates that it already included are
+// skipped.
+func (s *session) assignments(b []byte, complete bool, what []allocUpdate) []byte {
 	var appliesTo, resultsIn uint64
 	if !complete {
-		what = slices.DeleteFunc(what, func(n news) bool { return n.revision <= s.completeRevision })
+		what = slices.DeleteFunc(what, func(n allocUpdate) bool { return n.revision <= s.completeRevision })
 		if len(what) == 0 {
 			return b
 		}
@@ -54,16 +54,16 @@ func (s *session) assignments(b []byte, complete bool, what []news) []byte {
 		s.sentJobs = nil
 		what = nil
 		for _, row := range rows {
-			what = append(what, news{row: row, job: s.server.cfg.Store.JobVersion(row.Namespace(), row.Job(), row.JobVersion())})
+			what = append(what, allocUpdate{row: row, job: s.server.cfg.Store.JobVersion(row.Namespace(), row.Job(), row.JobVersion())})
 		}
 	}
-	b = append(slices.Grow(b, len(what)*usualNews), make([]byte, wireHead)...)
+	b = append(slices.Grow(b, len(what)*typicalUpdateSize), make([]byte, wireHead)...)
 	if complete {
 		b = protowire.AppendVarint(protowire.AppendTag(b, assignComplete, protowire.VarintType), 1)
 	}
 	b = protowire.AppendVarint(protowire.AppendTag(b, assignAppliesTo, protowire.VarintType), appliesTo)
 	b = protowire.AppendVarint(protowire.AppendTag(b, assignResultsIn, protowire.VarintType), resultsIn)
-	if len(s.sentJobs) > maxSentJobs { // not while a message is made: none has a job twice
+	if len(s.sentJobs) > maxSentJobs { // only between messages, so that none contains a job twice
 		s.sentJobs = slices.Delete(s.sentJobs, 0, len(s.sentJobs))
 	}
 	what = newest(what)
@@ -82,9 +82,9 @@ func (s *session) assignments(b []byte, complete bool, what []news) []byte {
 	return b
 }
 
-// newest leaves the last news of each allocation, in their order.
-func newest(what []news) []news {
-	if !slices.ContainsFunc(what, func(n news) bool { return !n.fresh }) {
+// newest keeps the last update of each allocation, in order.
+func newest(what []allocUpdate) []allocUpdate {
+	if !slices.ContainsFunc(what, func(n allocUpdate) bool { return !n.fresh }) {
 		return what
 	}
 	last := make(map[state.AllocID]int, len(what))
@@ -103,12 +103,13 @@ func newest(what []news) []news {
 	return kept
 }
 
-// maxSentJobs bounds what is remembered between messages: sessions last for months, and jobs come
-// and go. All are forgotten when there are more, and sent again when there is news of them.
+// maxSentJobs limits the jobs that a session remembers having sent, because sessions last for
+// months. Beyond it, the set is cleared, and jobs are resent with their next update.
 const maxSentJobs = 64
 
-// lacks says whether the agent may lack a job, and notes that it is sent. Name and version do not
-// tell: a job that is purged and submitted again has the same. Stored messages never change, so they do.
+// lacks reports whether the agent may lack a job, and records it as sent. It compares pointers,
+// because stored messages are immutable, while a purged and resubmitted job reuses its name and
+// version.
 func (s *session) lacks(job *berthv1.Job) bool {
 	if slices.Contains(s.sentJobs, job) {
 		return false

@@ -41,7 +41,7 @@ func (d *Dispatcher) FetchDisk(req *berthv1.FetchDiskRequest, to grpc.ServerStre
 	return problem.Wire(search.run())
 }
 
-// mayFetch gives the allocation that a node wants a disk for.
+// mayFetch authorizes a disk request and returns its allocation.
 func (d *Dispatcher) mayFetch(view *state.View, req *berthv1.FetchDiskRequest) (*berthv1.Alloc, error) {
 	if d.session(req.GetNodeId()) == nil {
 		return nil, problem.New(problem.Unavailable, "node_id", "the node has no session with this server")
@@ -49,9 +49,9 @@ func (d *Dispatcher) mayFetch(view *state.View, req *berthv1.FetchDiskRequest) (
 	a := view.Alloc(req.GetAllocId())
 	switch {
 	case a == nil || a.GetNodeId() != req.GetNodeId():
-		return nil, problem.New(problem.Denied, "alloc_id", "the allocation is not of this node")
+		return nil, problem.New(problem.Denied, "alloc_id", "the allocation belongs to another node")
 	case (!a.Wanted() || a.Terminal()) && req.GetDiskId() == "":
-		return nil, problem.New(problem.Denied, "alloc_id", "the allocation is not to run")
+		return nil, problem.New(problem.Denied, "alloc_id", "the allocation is stopped")
 	case !view.JobVersion(a.GetNamespace(), a.GetJob(), a.GetJobVersion()).KeepsDisks(a.GetGroup()):
 		return nil, problem.New(problem.Denied, "alloc_id", "the allocation's group has no persistent disks")
 	}
@@ -65,13 +65,13 @@ func (d *Dispatcher) passDisk(ctx context.Context, node *berthv1.Node, disk *ber
 	if err != nil {
 		return problem.New(problem.Unavailable, "", "fetching the disks from node %s: %s", node.GetName(), err.Error())
 	}
-	stop := context.AfterFunc(ctx, func() { _ = from.Close() }) // a Recv ends that nobody waits for
+	stop := context.AfterFunc(ctx, func() { _ = from.Close() }) // unblocks a pending Recv
 	defer stop()
 	defer func() { _ = from.Close() }()
 	for {
 		frame, err := from.Recv()
 		if errors.Is(err, io.EOF) {
-			err = problem.New(problem.Unavailable, "", "the stream ended too early")
+			err = problem.New(problem.Unavailable, "", "the stream closed unexpectedly")
 		}
 		if err != nil {
 			return problem.New(problem.Unavailable, "", "fetching the disks from node %s: %s", node.GetName(), err.Error())

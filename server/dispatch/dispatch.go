@@ -1,14 +1,13 @@
-// Package dispatch is the servers' side of agents: it holds their sessions, hands out
-// what they are to run, takes in what they report, notices the ones that are late, and
-// carries logs, exec and files over streams that the agents open.
+// Package dispatch is the server side of the agent protocol. It holds sessions, sends assignments,
+// receives reports, detects missed heartbeats, and relays logs, exec and files over streams that
+// agents open.
 //
-// Every server does it for the agents that dialled it. A session starts with a complete
-// set of assignments and goes on with deltas, coalesced per node: a change of state is
-// noted for the node's session, which sends all that has come by then. Registrations and
-// reports become facts at the leader; liveness is no fact: followers tell the leader
-// which nodes they hear, and only a node that is late becomes one.
+// Every server serves the agents that dialled it. A session starts with the complete assignments
+// and continues with deltas, which are coalesced per node. Registrations and reports are committed
+// through the leader. Heartbeats are not written to the Raft log: followers forward them to the
+// leader, and only a timeout produces an entry.
 //
-// package server composes it; package api opens streams through it.
+// Package server composes it, and package api opens streams through it.
 package dispatch
 
 import (
@@ -29,7 +28,7 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// Proposer makes facts durable; only the leader's succeeds.
+// Proposer commits log entries. It succeeds only on the leader.
 type Proposer interface {
 	Propose(ctx context.Context, entry *berthv1.LogEntry) (fsm.Result, error)
 }
@@ -40,32 +39,32 @@ type barrier interface {
 	Barrier(context.Context) error
 }
 
-// Cluster is what dispatch must know of the other servers.
+// Cluster locates the other servers.
 type Cluster interface {
-	// IsLeader says whether this server leads.
+	// IsLeader reports whether this server is the leader.
 	IsLeader() bool
-	// LastContact is the time since the leader was heard; 0 on the leader.
+	// LastContact returns the time since the last leader contact; 0 on the leader.
 	LastContact() time.Duration
-	// LeaderConn is a connection to the leader's gRPC port.
+	// LeaderConn returns a gRPC connection to the leader.
 	LeaderConn() (grpc.ClientConnInterface, error)
-	// ServerConn is a connection to the gRPC port of a server by its id.
+	// ServerConn returns a gRPC connection to the server with this ID.
 	ServerConn(id string) (grpc.ClientConnInterface, error)
-	// Servers are the gRPC addresses of all servers.
+	// Servers returns the gRPC addresses of all servers.
 	Servers() []string
 }
 
-// Timing is how fast dispatch is. The zero value of a field takes the default.
+// Timing holds the heartbeat settings. Zero values select the defaults.
 type Timing struct {
-	// Heartbeat is the shortest period of agents' heartbeats (1 s). It grows with the
-	// number of nodes so that the leader hears at most about 5,000 a second.
+	// Heartbeat is the minimum interval between an agent's heartbeats (1 s). The interval grows
+	// with the number of nodes, to about 5,000 heartbeats per second in total.
 	Heartbeat time.Duration
-	// TTL is how long a node may be silent before it is down (4.5 s); never less than
-	// two heartbeats.
+	// TTL is how long a node may be silent before it is marked down (4.5 s). It is at least two
+	// intervals.
 	TTL time.Duration
 	// Redirect is how long a server without a leader keeps its sessions (3 s).
 	Redirect time.Duration
-	// Grace is what a new leader adds to TTL before it calls a node down that it has not
-	// heard yet: time for agents to find a server that leads to it (6 s).
+	// Grace is what a new leader adds to TTL for nodes that it has not heard from yet, so that
+	// agents can reconnect (6 s).
 	Grace time.Duration
 }
 
@@ -82,10 +81,10 @@ func (t Timing) withDefaults() Timing {
 	return t
 }
 
-// heartbeatsPerSecond bounds what the leader hears; see Timing.Heartbeat.
+// heartbeatsPerSecond limits the total heartbeat rate; see Timing.Heartbeat.
 const heartbeatsPerSecond = 5000
 
-// Config is what a Dispatcher is made of.
+// Config configures a Dispatcher.
 type Config struct {
 	ServerID string
 	Store    *state.Store
@@ -95,7 +94,8 @@ type Config struct {
 	Logger   *slog.Logger
 	// Keys provides the CA version that agents are told. May be nil.
 	Keys *pki.ServerKeys
-	// Images has the bytes of all images, LocalImages of those that are on this server. May be nil: none.
+	// Images provides the content of all images, and LocalImages of those on this server. Both may
+	// be nil.
 	Images      Images
 	LocalImages LocalImages
 	// Keyring decrypts variables and signs identities. Without it, agents receive neither.
@@ -113,46 +113,45 @@ type Dispatcher struct {
 	reports  *reports
 	liveness *liveness
 	streams  *streams
-	began    uint64 // revision that every session is at or above
-	// turns has room for as many sessions as make assignments at a time. Without it, news
-	// for a thousand nodes are a thousand goroutines ready to run, and whoever is to make
-	// the next entry durable waits behind all of them.
+	began    uint64 // lower bound on the revision of every session
+	// turns limits the sessions that encode assignments concurrently. Without it, updates for a
+	// thousand nodes make a thousand goroutines runnable, and the next proposal waits behind them.
 	turns chan struct{}
-	// registering has room for atOnce.
+	// registering is a semaphore of size maxRegistrations.
 	registering chan struct{}
 	jobs        encodedJobs
-	// period is heartbeat as it was a moment ago, in ns: that asks the state, which waits for entries
-	// that are being applied. 0: not yet known.
+	// period caches the result of heartbeat in ns, because reading the state waits for entries
+	// that are being applied. 0 means unknown.
 	period atomic.Int64
-	told   atomic.Int64 // sessions whose agent was
+	told   atomic.Int64 // sessions that have received their complete assignments
 	// admitting maps a node id to a channel that is closed when its admission has finished.
 	admitting sync.Map
 
 	mu       sync.Mutex
 	sessions map[string]*session // by node id
-	gone     map[string]struct{} // sessions that ended since the leader was last told
+	gone     map[string]struct{} // sessions closed since the last report to the leader
 }
 
-// New makes a dispatcher.
+// New returns a dispatcher.
 func New(cfg Config) *Dispatcher {
 	cfg.Timing = cfg.Timing.withDefaults()
 	d := &Dispatcher{
 		cfg: cfg, log: cfg.Logger.With("part", "dispatch"),
 		liveness: newLiveness(), streams: newStreams(), began: cfg.Store.Revision(),
-		turns: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), registering: make(chan struct{}, atOnce),
+		turns: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), registering: make(chan struct{}, maxRegistrations),
 		sessions: map[string]*session{}, gone: map[string]struct{}{},
 	}
 	d.reports = newReports(d.proposeReports)
 	return d
 }
 
-// Register offers the dispatcher's services.
+// Register registers the dispatcher's services.
 func (d *Dispatcher) Register(r grpc.ServiceRegistrar) {
 	berthv1.RegisterAgentServiceServer(r, d)
 	berthv1.RegisterInternalServiceServer(r, d)
 }
 
-// Run serves until ctx ends. Sessions end with the gRPC server that carries them.
+// Run serves until ctx is cancelled. Sessions close with their gRPC server.
 func (d *Dispatcher) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return d.feed(ctx) })
@@ -161,10 +160,10 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// Sessions is the number of agents that have their session here, and were sent all that they are to run.
+// Sessions returns the number of connected agents that have received their complete assignments.
 func (d *Dispatcher) Sessions() int { return int(d.told.Load()) }
 
-// heartbeat is the period that agents are told.
+// heartbeat returns the heartbeat interval for agents.
 func (d *Dispatcher) heartbeat() time.Duration {
 	nodes := d.cfg.Store.NodeCount()
 	return max(d.cfg.Timing.Heartbeat, time.Duration(nodes)*time.Second/heartbeatsPerSecond)
@@ -174,7 +173,7 @@ func (d *Dispatcher) ttl() time.Duration {
 	return max(d.cfg.Timing.TTL, 2*d.heartbeat()+d.cfg.Timing.Heartbeat/2)
 }
 
-// attach makes s its node's session, and ends the one before it.
+// attach makes s its node's session, and closes the previous one.
 func (d *Dispatcher) attach(s *session) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -203,7 +202,7 @@ func (d *Dispatcher) session(nodeID string) *session {
 	return d.sessions[nodeID]
 }
 
-// all gives the sessions as they are now.
+// all returns the current sessions.
 func (d *Dispatcher) all() []*session {
 	d.mu.Lock()
 	defer d.mu.Unlock()

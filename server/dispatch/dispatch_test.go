@@ -336,7 +336,7 @@ func TestARushOfLittleIsToldInFewMessages(t *testing.T) {
 }
 
 // made gives the assignments that a session makes; nil: it makes none.
-func made(t *testing.T, s *session, complete bool, what ...news) *berthv1.Assignments {
+func made(t *testing.T, s *session, complete bool, what ...allocUpdate) *berthv1.Assignments {
 	t.Helper()
 	b := s.assignments(nil, complete, what)
 	if len(b) == 0 {
@@ -360,10 +360,10 @@ func TestLateNewsAreNoNews(t *testing.T) {
 		s := &session{nodeID: "n1", server: servers["s2"]}
 		everything := made(t, s, true)
 		row, other := early.AllocRow(allocID(1)), w.store.View().AllocRow(allocID(2))
-		if a := made(t, s, false, news{row: row, revision: early.Revision()}); len(everything.GetAllocs()) != 2 || a != nil {
+		if a := made(t, s, false, allocUpdate{row: row, revision: early.Revision()}); len(everything.GetAllocs()) != 2 || a != nil {
 			t.Errorf("after %v came %v", everything, a)
 		}
-		next := made(t, s, false, news{row: row, revision: 98}, news{row: other, revision: 99}, news{row: row, revision: 99, gone: true})
+		next := made(t, s, false, allocUpdate{row: row, revision: 98}, allocUpdate{row: other, revision: 99}, allocUpdate{row: row, revision: 99, gone: true})
 		if len(next.GetAllocs()) != 1 || len(next.GetRemoved()) != 1 || next.GetAppliesTo() != everything.GetResultsIn() || next.GetResultsIn() != 99 {
 			t.Errorf("then %v", next)
 		}
@@ -609,9 +609,9 @@ func TestAMessageHasAJobOnce(t *testing.T) {
 		}
 		w.propose(func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_Plan{Plan: p} })
 		s := &session{nodeID: "n1", server: servers["s2"]}
-		var what []news
+		var what []allocUpdate
 		for row := range w.store.View().AllocRows() {
-			what = append(what, news{row: *row, revision: 1000, job: w.store.JobVersion("default", row.Job(), 1)})
+			what = append(what, allocUpdate{row: *row, revision: 1000, job: w.store.JobVersion("default", row.Job(), 1)})
 		}
 		for _, m := range []*berthv1.Assignments{made(t, s, true), made(t, s, false, what...)} {
 			if len(m.GetAllocs()) != 3*jobs || len(m.GetJobs()) != jobs {

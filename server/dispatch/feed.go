@@ -9,33 +9,33 @@ import (
 )
 
 const (
-	// feedBatch is how many changes the feed takes at a time.
+	// feedBatch is the number of changes that the feed reads at a time.
 	feedBatch = 4096
-	// fewChanges is how many assignments of a job an entry changes at most for that to be small news: a small job,
-	// a task that is stopped.
+	// fewChanges is the most assignments of one job that an entry may change to bypass batching,
+	// as for a small job or a single stop.
 	fewChanges = 16
 )
 
-// feed marks the sessions of nodes whose assignments have changed, and wakes them: at once, or
-// in a rush as the pacer says. Small news waits only where very much of that comes, too.
+// feed marks and wakes the sessions whose assignments have changed: immediately, or under load as
+// the pacer allows. Small updates are delayed only if they are very frequent too.
 func (d *Dispatcher) feed(ctx context.Context) error {
 	seen := d.began
-	var all []news
+	var all []allocUpdate
 	var pace pacer
-	few := rush{atOnce: 100, period: 100 * time.Millisecond}
+	few := batchLimiter{maxRegistrations: 100, period: 100 * time.Millisecond}
 	for {
-		// Whatever changes, lest the history be outrun by what concerns no session: a hundred thousand nodes that
-		// register, and the next allocation had every agent sent everything anew.
+		// Wake on every change. Otherwise unrelated changes, such as 100,000 node registrations,
+		// could overrun the history and force a full resend to every agent.
 		watch := d.cfg.Store.Watch(state.Topic{Table: state.TableAny})
 		ok := true
 		for more := true; ok && more; {
 			before := seen
 			all = all[:0]
-			ok = d.cfg.Store.EachChange(seen, feedBatch, func(c *state.Change) { seen, all = c.Revision, appendNews(all, c) })
+			ok = d.cfg.Store.EachChange(seen, feedBatch, func(c *state.Change) { seen, all = c.Revision, appendUpdate(all, c) })
 			d.tell(all, &pace, &few)
 			more = seen != before
 		}
-		if !ok { // the history was outrun, or the state replaced: everybody starts anew
+		if !ok { // the history was overrun or the state replaced, so resend everything
 			seen = d.cfg.Store.Revision()
 			for _, s := range d.all() {
 				s.markAll()
@@ -49,35 +49,36 @@ func (d *Dispatcher) feed(ctx context.Context) error {
 	}
 }
 
-// cameWith says that both are of one job and one entry.
-func (n *news) cameWith(o *news) bool {
+// sameJobAndEntry reports whether two updates belong to the same job and entry.
+func (n *allocUpdate) sameJobAndEntry(o *allocUpdate) bool {
 	return n.revision == o.revision && n.row.Job() == o.row.Job() && n.row.Namespace() == o.row.Namespace()
 }
 
-// appendNews appends what an agent must hear of a change, if anything, but for the job.
-func appendNews(all []news, c *state.Change) []news {
+// appendUpdate appends the update, if any, that a change causes for an agent. The job is added
+// later.
+func appendUpdate(all []allocUpdate, c *state.Change) []allocUpdate {
 	switch before, row := c.Allocs(); {
 	case c.Table != state.TableAllocs:
 	case c.Kind == state.Deleted:
-		return append(all, news{row: *before, revision: c.Revision, gone: true})
-	case c.Kind == state.Created || row.AssignRevision() == c.Revision: // else it is the agent's own news
-		return append(all, news{row: *row, revision: c.Revision, fresh: c.Kind == state.Created})
+		return append(all, allocUpdate{row: *before, revision: c.Revision, gone: true})
+	case c.Kind == state.Created || row.AssignRevision() == c.Revision: // otherwise the change is the agent's own report
+		return append(all, allocUpdate{row: *row, revision: c.Revision, fresh: c.Kind == state.Created})
 	}
 	return all
 }
 
-// tell marks the sessions that news concern. Those that few lets go are woken, the others are left to
-// the pacer. It reads jobs from the state as it is, not from a View: a View for each session that has
-// news would have the writer copy what it writes next.
-func (d *Dispatcher) tell(all []news, pace *pacer, few *rush) {
+// tell marks the sessions that have updates. It wakes those that few admits, and leaves the rest
+// to the pacer. It reads jobs from the live state, because a View per session would force the
+// writer to copy on its next write.
+func (d *Dispatcher) tell(all []allocUpdate, pace *pacer, few *batchLimiter) {
 	now := time.Now()
 	var version jobVersion
-	var job *berthv1.Job // that version
-	small := false       // the job's part of the entry
+	var job *berthv1.Job // the allocation's version
+	small := false       // the entry changes few allocations of this job
 	for i := range all {
 		n, row := &all[i], &all[i].row
-		if i == 0 || !n.cameWith(&all[i-1]) {
-			small = i+fewChanges >= len(all) || !n.cameWith(&all[i+fewChanges])
+		if i == 0 || !n.sameJobAndEntry(&all[i-1]) {
+			small = i+fewChanges >= len(all) || !n.sameJobAndEntry(&all[i+fewChanges])
 		}
 		s := d.session(row.NodeID())
 		if s == nil {
@@ -87,12 +88,12 @@ func (d *Dispatcher) tell(all []news, pace *pacer, few *rush) {
 			version, job = of, d.cfg.Store.JobVersion(of.namespace, of.job, of.version)
 		}
 		if n.job = job; s.mark(*n) {
-			pace.waiting = append(pace.waiting, s) // small news takes a turn, too, without waiting for it
+			pace.waiting = append(pace.waiting, s) // a small update uses a token too, but does not wait for it
 		}
 		if small && few.pause(1, now) == 0 {
-			s.overtake()
+			s.releaseUrgent()
 		} else {
-			pace.lastNews = now
+			pace.lastUpdate = now
 		}
 	}
 }

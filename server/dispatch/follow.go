@@ -14,15 +14,14 @@ import (
 )
 
 const (
-	// maxTopics bounds what an agent may follow; well below maxOutbox, for all of it is
-	// told at once.
+	// maxTopics limits the topics that an agent may watch. It is well below maxOutbox, because all
+	// of them are sent together.
 	maxTopics = 512
-	// followPause is the shortest time between two looks at what an agent follows.
+	// followPause is the minimum interval between scans of an agent's topics.
 	followPause = 20 * time.Millisecond
 )
 
-// follower tells an agent what it wants to know of the cluster: of each topic what it is
-// now, and again each time that it has changed.
+// follower sends an agent the current data of its watched topics, and every later change.
 type follower struct {
 	s       *session
 	changed chan struct{}            // capacity 1: other topics are wanted
@@ -32,11 +31,11 @@ type follower struct {
 	topics []*berthv1.Topic
 }
 
-// follow takes what an agent wants to know from now on; the first call begins a goroutine
-// that ends with the session.
+// follow replaces an agent's watched topics. The first call starts a goroutine that lasts as long
+// as the session.
 func (s *session) follow(ctx context.Context, topics []*berthv1.Topic) {
 	if len(topics) > maxTopics {
-		s.server.log.Warn("an agent wants to know more than a session carries; the rest is left out", "node_id", s.nodeID, "topics", len(topics), "limit", maxTopics)
+		s.server.log.Warn("an agent watches too many topics; ignoring the excess", "node_id", s.nodeID, "topics", len(topics), "limit", maxTopics)
 		topics = topics[:maxTopics]
 	}
 	if s.follower == nil { // only the receiver calls this
@@ -69,7 +68,7 @@ func (f *follower) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-watch.C:
-			rest(ctx, followPause) // more may come, and goes with it
+			rest(ctx, followPause) // batch further changes
 		case <-f.changed:
 		case <-f.nextRenewal(told):
 		}
@@ -86,7 +85,7 @@ func rest(ctx context.Context, d time.Duration) {
 	}
 }
 
-// tell sends what differs from what was told, and gives what is told now.
+// tell sends the topics that have changed, and returns the data that the agent now has.
 func (f *follower) tell(view *state.View, topics []*berthv1.Topic, told map[string]*berthv1.Known) map[string]*berthv1.Known {
 	now := make(map[string]*berthv1.Known, len(topics))
 	for _, topic := range topics {
@@ -104,7 +103,7 @@ func (f *follower) tell(view *state.View, topics []*berthv1.Topic, told map[stri
 	return now
 }
 
-// watched are the parts of the state that topics depend on.
+// watched returns the state topics that the agent's topics depend on.
 func watched(topics []*berthv1.Topic) []state.Topic {
 	var all []state.Topic
 	add := func(t state.Topic) {
@@ -131,7 +130,7 @@ func watched(topics []*berthv1.Topic) []state.Topic {
 	return all
 }
 
-// knownOf is what the state knows of a topic.
+// knownOf returns a topic's current data.
 func knownOf(view *state.View, topic *berthv1.Topic) *berthv1.Known {
 	k := &berthv1.Known{Topic: topic}
 	switch t := topic.GetTopic().(type) {
@@ -152,7 +151,7 @@ func knownOf(view *state.View, topic *berthv1.Topic) *berthv1.Known {
 	return k
 }
 
-// nodeKnown fills in a node; of several, one that is ready, or the first by id.
+// nodeKnown fills in a node. Among several, it prefers a ready one, and then the lowest ID.
 func nodeKnown(k *berthv1.Known, view *state.View, is func(*berthv1.Node) bool) {
 	for n := range view.Nodes("") {
 		if !is(n) {
@@ -168,7 +167,7 @@ func nodeKnown(k *berthv1.Known, view *state.View, is func(*berthv1.Node) bool) 
 	}
 }
 
-// short is an instance without what only people look at: checks change with every run.
+// short returns an instance without its check states, which change with every run.
 func short(i *berthv1.ServiceInstance) *berthv1.ServiceInstance {
 	return &berthv1.ServiceInstance{
 		Namespace: i.GetNamespace(), Service: i.GetService(), AllocId: i.GetAllocId(), Job: i.GetJob(), Group: i.GetGroup(), Index: i.GetIndex(),

@@ -11,16 +11,16 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// imageChunk is how much of an image a message carries, in bytes.
+// imageChunk is the number of image bytes per message.
 const imageChunk = 256 << 10
 
-// Images has the bytes of images.
+// Images provides image content.
 type Images interface {
-	// Open gives those from offset on, from wherever they are.
+	// Open returns the content from offset, fetching it from another server if necessary.
 	Open(ctx context.Context, digest string, offset int64) (io.ReadCloser, error)
 }
 
-// LocalImages has those that are on this server.
+// LocalImages provides the images on this server.
 type LocalImages interface {
 	Open(digest string, offset int64) (io.ReadCloser, error)
 }
@@ -33,7 +33,7 @@ func (d *Dispatcher) ResolveImage(ctx context.Context, req *berthv1.ResolveImage
 	if i := d.cfg.Store.View().Image(req.GetName()); i != nil {
 		return i, nil
 	}
-	return nil, problem.Wire(problem.New(problem.NotFound, "image", "the cluster keeps no image %q", req.GetName()))
+	return nil, problem.Wire(problem.New(problem.NotFound, "image", "image %q not found", req.GetName()))
 }
 
 // FetchImage implements berthv1.AgentServiceServer.
@@ -58,7 +58,7 @@ func (d *Dispatcher) SendImage(req *berthv1.FetchImageRequest, to grpc.ServerStr
 }
 
 func noImages() error {
-	return problem.New(problem.Unsupported, "", "this server keeps no images")
+	return problem.New(problem.Unsupported, "", "this server has no image store")
 }
 
 func sendImage(from io.ReadCloser, err error, offset int64, to grpc.ServerStreamingServer[berthv1.ImageChunk]) error {
@@ -67,7 +67,7 @@ func sendImage(from io.ReadCloser, err error, offset int64, to grpc.ServerStream
 	}
 	defer from.Close()
 	for {
-		// A message of its own each: what was sent may still be on its way out.
+		// Use a new message each time, because the previous one may still be in flight.
 		data := make([]byte, imageChunk)
 		n, err := io.ReadFull(from, data)
 		if n > 0 {

@@ -14,12 +14,12 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// liveness is what the leader knows of when nodes were heard, and by which server. It
-// is no part of the state: a new leader starts with an empty one.
+// liveness is the leader's record of each node's last heartbeat and its server. It is not
+// replicated, so a new leader starts with an empty one.
 type liveness struct {
 	mu    sync.Mutex
 	nodes map[string]heard
-	// oldest is no later than when any node was last heard that is not down.
+	// oldest is a lower bound on the last heartbeat of every node that is not down.
 	oldest time.Time
 }
 
@@ -68,7 +68,7 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-// ended notes that a session at that server has ended.
+// ended records that a node's session with that server has closed.
 func (l *liveness) ended(server, node string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -91,17 +91,16 @@ func (l *liveness) reset() {
 	l.oldest = time.Time{}
 }
 
-// quiet says that no node can be late: none has been silent for so long when late looked through
-// all of them, and they can only have been heard since.
+// quiet reports that no node can have timed out, based on the oldest heartbeat that the last full
+// scan found.
 func (l *liveness) quiet(now time.Time, ttl time.Duration) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return !now.After(l.oldest.Add(ttl))
 }
 
-// late gives the nodes, but for those that are down, that were not heard for so long, where nodes
-// that were not heard since this server listens have a grace from then on; and forgets nodes that
-// are gone.
+// late returns the nodes that have timed out and are not yet down. Nodes without a heartbeat since
+// this leader started listening get a grace period. It also drops deleted nodes.
 func (l *liveness) late(view *state.View, now time.Time, ttl time.Duration, listens time.Time, grace time.Duration) (late []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -131,7 +130,7 @@ func (l *liveness) late(view *state.View, now time.Time, ttl time.Duration, list
 	return late
 }
 
-// Lead finds the nodes that are late, for as long as this server leads.
+// Lead marks timed-out nodes as down while this server is the leader.
 func (d *Dispatcher) Lead(ctx context.Context) error {
 	d.liveness.reset()
 	listens := time.Now()
@@ -145,16 +144,16 @@ func (d *Dispatcher) Lead(ctx context.Context) error {
 		case <-tick.C:
 			listens = listensSince(listens, looked, time.Now(), d.ttl())
 			if err := d.sweep(ctx, listens); err != nil {
-				d.log.Warn("late nodes could not be marked down", "error", err)
+				d.log.Warn("cannot mark timed-out nodes as down", "error", err)
 			}
 			looked = time.Now()
 		}
 	}
 }
 
-// listensSince says since when the leader has heard whoever spoke, at the next look after that
-// at looked. A server that stood still (a virtual machine that was paused, a debugger) has heard
-// nobody, and the agents have gone elsewhere: it gives them time as a new leader does.
+// listensSince returns since when the leader has been listening without interruption. A server
+// that was frozen, as in a paused VM or a debugger, missed all heartbeats, so it grants the same
+// grace period as a new leader.
 func listensSince(listens, looked, now time.Time, ttl time.Duration) time.Time {
 	if now.Sub(looked) > ttl/2 {
 		return now
@@ -162,10 +161,10 @@ func listensSince(listens, looked, now time.Time, ttl time.Duration) time.Time {
 	return listens
 }
 
-// sweepBatch bounds the nodes in one fact, well below fsm.MaxEntry.
+// sweepBatch limits the nodes per entry, to stay well below fsm.MaxEntry.
 const sweepBatch = 1000
 
-// sweep marks the nodes down that were not heard in time.
+// sweep marks timed-out nodes as down.
 func (d *Dispatcher) sweep(ctx context.Context, listens time.Time) error {
 	now, ttl := time.Now(), d.ttl()
 	if d.liveness.quiet(now, ttl) {
@@ -173,11 +172,11 @@ func (d *Dispatcher) sweep(ctx context.Context, listens time.Time) error {
 	}
 	late := d.liveness.late(d.cfg.Store.View(), now, ttl, listens, d.cfg.Timing.Grace)
 	for batch := range slices.Chunk(late, sweepBatch) {
-		d.log.Warn("nodes were not heard in time and are down now", "nodes", len(batch), "first", batch[0], "limit", ttl)
+		d.log.Warn("marking nodes as down after missed heartbeats", "nodes", len(batch), "first", batch[0], "limit", ttl)
 		down := berthv1.Node_down
 		entry := fsm.NewEntry(now, func(e *berthv1.LogEntry) {
 			e.Fact = &berthv1.LogEntry_NodesChanged{NodesChanged: &berthv1.NodesChanged{
-				NodeIds: batch, Status: &down, Reason: fmt.Sprintf("not heard for %s", ttl),
+				NodeIds: batch, Status: &down, Reason: fmt.Sprintf("no heartbeat for %s", ttl),
 			}}
 		})
 		if _, err := d.propose(ctx, entry); err != nil {
@@ -187,14 +186,14 @@ func (d *Dispatcher) sweep(ctx context.Context, listens time.Time) error {
 	return nil
 }
 
-// told is what a leader was told last: the nodes that were heard by then.
+// told records which leader last received heartbeats, and up to when.
 type told struct {
 	leader any
 	at     time.Time
 }
 
-// touch tells the leader, again and again, which nodes this server has heard since; and sends
-// the agents away when there is no leader to tell.
+// touch periodically forwards heartbeats to the leader, and redirects agents while there is no
+// leader.
 func (d *Dispatcher) touch(ctx context.Context) error {
 	tick := time.NewTicker(d.cfg.Timing.Heartbeat / 2)
 	defer tick.Stop()
@@ -205,10 +204,10 @@ func (d *Dispatcher) touch(ctx context.Context) error {
 			return ctx.Err()
 		case <-tick.C:
 		}
-		// Where agents beat seldom, as there are many, it is enough to go through them a few times a beat.
+		// With long heartbeat intervals, a few scans per interval are enough.
 		if time.Since(last.at) >= time.Duration(d.period.Load())/8 {
 			if err := d.touchOnce(ctx, &last); err != nil && ctx.Err() == nil {
-				d.log.Debug("the leader could not be told which nodes are heard", "error", err)
+				d.log.Debug("cannot forward heartbeats to the leader", "error", err)
 			}
 		}
 		if d.cfg.Cluster.LastContact() > d.cfg.Timing.Redirect {
@@ -227,7 +226,7 @@ func (d *Dispatcher) touchOnce(ctx context.Context, last *told) error {
 	d.period.Store(int64(period))
 	now, recent, ttl := time.Now(), period+d.cfg.Timing.Heartbeat/2, d.ttl()
 	leader, since := d.leader(), now.Add(-recent)
-	if leader == last.leader { // it knows the rest
+	if leader == last.leader { // this leader already has the older heartbeats
 		since = last.at
 	}
 	for _, s := range d.all() {
@@ -259,19 +258,19 @@ func (d *Dispatcher) touchOnce(ctx context.Context, last *told) error {
 	return nil
 }
 
-// leader is something that is another one when another server leads.
+// leader returns a value that changes whenever the leader does.
 func (d *Dispatcher) leader() any {
 	if d.cfg.Cluster.IsLeader() {
 		return d.cfg.ServerID
 	}
-	conn, _ := d.cfg.Cluster.LeaderConn() // nil: nobody can be told
+	conn, _ := d.cfg.Cluster.LeaderConn() // nil if there is no leader
 	return conn
 }
 
 // TouchNodes implements berthv1.InternalServiceServer.
 func (d *Dispatcher) TouchNodes(_ context.Context, req *berthv1.TouchNodesRequest) (*berthv1.TouchNodesResponse, error) {
 	if !d.cfg.Cluster.IsLeader() {
-		return nil, problem.Wire(problem.New(problem.Unavailable, "", "this server does not lead"))
+		return nil, problem.Wire(problem.New(problem.Unavailable, "", "this server is not the leader"))
 	}
 	resp := &berthv1.TouchNodesResponse{}
 	for _, id := range req.GetGone() {
@@ -289,10 +288,10 @@ func (d *Dispatcher) TouchNodes(_ context.Context, req *berthv1.TouchNodesReques
 	return resp, nil
 }
 
-// LocateNode implements berthv1.InternalServiceServer; the answer is a server's id.
+// LocateNode implements berthv1.InternalServiceServer. It returns a server ID.
 func (d *Dispatcher) LocateNode(_ context.Context, req *berthv1.LocateNodeRequest) (*berthv1.LocateNodeResponse, error) {
 	if !d.cfg.Cluster.IsLeader() {
-		return nil, problem.Wire(problem.New(problem.Unavailable, "", "this server does not lead"))
+		return nil, problem.Wire(problem.New(problem.Unavailable, "", "this server is not the leader"))
 	}
 	h, _ := d.liveness.get(req.GetNodeId())
 	return &berthv1.LocateNodeResponse{ServerId: h.server}, nil

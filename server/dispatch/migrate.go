@@ -8,9 +8,8 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// TakeOver implements berthv1.AgentServiceServer: the node of an allocation that is to go on
-// with what the one before it runs talks to that one's node. The agents understand each
-// other; frames pass as they are.
+// TakeOver implements berthv1.AgentServiceServer. It relays the control stream of a live
+// migration, unchanged, between the destination and source agents.
 func (d *Dispatcher) TakeOver(from grpc.BidiStreamingServer[berthv1.StreamFrame, berthv1.StreamFrame]) error {
 	first, err := from.Recv()
 	if err != nil {
@@ -24,7 +23,7 @@ func (d *Dispatcher) TakeOver(from grpc.BidiStreamingServer[berthv1.StreamFrame,
 		return problem.Wire(err)
 	}
 	successor := first.GetTakeOver().GetAllocId()
-	if old.MovedTo() == successor { // whether or not its node is there to say so
+	if old.MovedTo() == successor { // answer even if the source node is unreachable
 		return from.Send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Move{Move: &berthv1.MoveFrame{
 			Body: &berthv1.MoveFrame_HandedOver{HandedOver: &berthv1.HandedOver{}},
 		}}})
@@ -32,31 +31,31 @@ func (d *Dispatcher) TakeOver(from grpc.BidiStreamingServer[berthv1.StreamFrame,
 	order := &berthv1.StreamOrder_HandOver{HandOver: &berthv1.HandOverOrder{AllocId: old.GetId(), SuccessorId: successor}}
 	to, err := d.Open(from.Context(), old.GetNodeId(), &berthv1.StreamOrder{Order: order})
 	if err != nil {
-		return problem.Wire(problem.New(problem.KindOf(err), "", "node %s, which has it: %w", old.GetNodeName(), err))
+		return problem.Wire(problem.New(problem.KindOf(err), "", "source node %s: %w", old.GetNodeName(), err))
 	}
 	if err := join(from, to); err != nil {
-		return problem.Wire(problem.New(problem.Unavailable, "", "the talk with node %s broke off: %w", old.GetNodeName(), err))
+		return problem.Wire(problem.New(problem.Unavailable, "", "the migration stream to node %s failed: %w", old.GetNodeName(), err))
 	}
 	return nil
 }
 
-// mayTakeOver gives the allocation that another one is to take over from.
+// mayTakeOver authorizes a migration request and returns the source allocation.
 func (d *Dispatcher) mayTakeOver(view *state.View, req *berthv1.TakeOverRequest) (*berthv1.Alloc, error) {
 	a := view.Alloc(req.GetAllocId())
 	switch {
 	case d.session(req.GetNodeId()) == nil:
 		return nil, problem.New(problem.Unavailable, "node_id", "the node has no session with this server")
 	case a == nil:
-		// The agent may have heard of it from a server that is ahead.
+		// The agent may have learned of it from a server that is further ahead.
 		return nil, problem.New(problem.Unavailable, "alloc_id", "this server does not know the allocation")
 	case a.GetNodeId() != req.GetNodeId() || !a.GetIncoming():
-		return nil, problem.New(problem.Denied, "alloc_id", "the allocation takes nothing over on this node")
+		return nil, problem.New(problem.Denied, "alloc_id", "the allocation is not a migration target on this node")
 	case !a.Wanted() || a.Terminal():
-		return nil, problem.New(problem.Denied, "alloc_id", "the allocation is not to run")
+		return nil, problem.New(problem.Denied, "alloc_id", "the allocation is stopped")
 	}
 	old := view.Alloc(a.GetPreviousAlloc())
 	if old == nil {
-		return nil, problem.New(problem.NotFound, "alloc_id", "allocation %s, which had it, is forgotten", a.GetPreviousAlloc())
+		return nil, problem.New(problem.NotFound, "alloc_id", "the source allocation %s was deleted", a.GetPreviousAlloc())
 	}
 	return old, nil
 }

@@ -2,35 +2,37 @@ package dispatch
 
 import "time"
 
-// A message costs far more than an allocation in it, and a large job comes by every node again and
-// again. So while news keeps coming, sessions are woken at an even pace, each with all that has gathered for it.
+// A message costs far more than each allocation in it, and a large job updates every node many
+// times. While updates keep arriving, sessions are therefore woken at a steady rate, each with its
+// accumulated updates.
 const (
-	// paceRate sessions are woken a second; at most paceBurst turns are saved up. While more than half of those are
-	// left there is no rush: all go at once that one look at the state has found news for.
+	// paceRate sessions are woken per second, with a burst of paceBurst. While over half of the
+	// burst is left, all sessions with updates are woken immediately.
 	paceBurst = 100
 	paceRate  = 500
-	// paceWithin bounds the wait, but for a tick: where more wait, the pace is as much higher. With one second, messages
-	// take so much of the CPU that a job on 10,000 nodes is running later, not sooner.
+	// paceWithin bounds the delay to within a tick; the rate rises with the backlog. At one
+	// second, messages use so much CPU that a job on 10,000 nodes starts later, not sooner.
 	paceWithin = 3 * time.Second
-	// paceCalm without news, there is nothing to wait for: all are woken.
+	// After paceCalm without updates, all waiting sessions are woken.
 	paceCalm = 100 * time.Millisecond
-	// paceTick is how often some are woken, at least.
+	// paceTick is the maximum interval between wake-ups.
 	paceTick = 20 * time.Millisecond
 )
 
-// pacer wakes sessions that have news, first come first served, by a token bucket. It is the feed's alone.
+// pacer wakes sessions in FIFO order, limited by a token bucket. Only the feed uses it.
 type pacer struct {
-	waiting  []*session
-	most     int // that have waited at a time since none did
-	tokens   float64
-	filled   time.Time // tokens
-	lastNews time.Time // for anybody who waits
+	waiting    []*session
+	most       int // largest backlog since the queue was last empty
+	tokens     float64
+	filled     time.Time // last refill of the tokens
+	lastUpdate time.Time // last update for any waiting session
 }
 
-// wake wakes those whose turn it is, and says when to be called again; 0: nobody waits.
+// wake wakes the sessions that are due, and returns the delay until the next call, or 0 if none is
+// waiting.
 func (p *pacer) wake(now time.Time) time.Duration {
 	p.tokens += now.Sub(p.filled).Seconds() * max(paceRate, float64(p.most)/paceWithin.Seconds())
-	all := now.Sub(p.lastNews) >= paceCalm
+	all := now.Sub(p.lastUpdate) >= paceCalm
 	if p.most == 0 {
 		p.tokens = min(p.tokens, paceBurst)
 		all = all || p.tokens > paceBurst/2

@@ -26,7 +26,7 @@ func TestPacer(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			began := time.Unix(1e9, 0)
-			p, now := pacer{lastNews: began, filled: began.Add(-c.idle)}, began
+			p, now := pacer{lastUpdate: began, filled: began.Add(-c.idle)}, began
 			var all []*session
 			for range c.sessions {
 				all = append(all, &session{wake: make(chan struct{}, 1)})
@@ -37,7 +37,7 @@ func TestPacer(t *testing.T) {
 					t.Fatal("the last that came was woken before others")
 				}
 				if now = now.Add(pause); c.goesOn {
-					p.lastNews = now
+					p.lastUpdate = now
 				}
 			}
 			if took := now.Sub(began); took < c.last || took >= c.last+paceTick {
@@ -72,10 +72,10 @@ func TestASmallJobInALargeEntryDoesNotWait(t *testing.T) {
 		p.Placements[64].Job, p.Placements[64].NodeId = "small", "n1"
 		w.propose(func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_Plan{Plan: p} })
 
-		var all []news
+		var all []allocUpdate
 		var pace pacer
-		w.store.EachChange(0, feedBatch, func(c *state.Change) { all = appendNews(all, c) })
-		d.tell(all, &pace, &rush{atOnce: 100, period: time.Second})
+		w.store.EachChange(0, feedBatch, func(c *state.Change) { all = appendUpdate(all, c) })
+		d.tell(all, &pace, &batchLimiter{maxRegistrations: 100, period: time.Second})
 		if large, small := len(d.session("n0").wake), len(d.session("n1").wake); large != 0 || small != 1 || !slices.Contains(pace.waiting, d.session("n0")) {
 			t.Errorf("woken: %d for the large job, %d for the small one; %d wait", large, small, len(pace.waiting))
 		}
@@ -90,7 +90,7 @@ func TestAnAcknowledgementTakesNoNewsAlong(t *testing.T) {
 		w.place("n0", 1)
 		rows, revision := w.store.OnNode("n0")
 		s := &session{nodeID: "n0", server: servers["s1"]}
-		s.mark(news{row: rows[0], revision: revision})
+		s.mark(allocUpdate{row: rows[0], revision: revision})
 		s.post(&berthv1.ServerMessage{})
 		if out, delta := s.due(t.Context()); len(out) != 1 || delta != nil {
 			t.Fatalf("before the news is released: %d messages, a delta: %t", len(out), delta != nil)
@@ -109,7 +109,7 @@ func TestASmallJobOvertakesSessionsThatWaitForTheirTurn(t *testing.T) {
 		c.assignments()
 		for i := range 20 { // with turns free, either way is taken at random
 			w.place("n0", 100+i)
-			if c.assignments(); len(d.session("n0").hurry) > 0 {
+			if c.assignments(); len(d.session("n0").urgent) > 0 {
 				t.Fatal("a small job has left its right of way to whatever comes next")
 			}
 		}
@@ -121,11 +121,11 @@ func TestASmallJobOvertakesSessionsThatWaitForTheirTurn(t *testing.T) {
 			large = append(large, i)
 		}
 		w.place("n0", large...)
-		if synctest.Wait(); !d.session("n0").hasNews() {
+		if synctest.Wait(); !d.session("n0").hasUpdates() {
 			t.Fatal("a large job did not wait for its turn")
 		}
 		w.place("n0", len(large))
-		if synctest.Wait(); d.session("n0").hasNews() {
+		if synctest.Wait(); d.session("n0").hasUpdates() {
 			t.Fatal("a small job waits for its turn")
 		}
 		if got := len(c.assignments().GetAllocs()); got != len(large)+1 {

@@ -15,13 +15,13 @@ import (
 // registerTimeout bounds how long a registration waits for the leader.
 const registerTimeout = 10 * time.Second
 
-// register makes what an agent says of its node durable, unless it is so already, and
-// waits until this server's own state has it.
+// register commits an agent's node description if it has changed, and waits until this server has
+// applied it.
 func (d *Dispatcher) register(ctx context.Context, node *berthv1.Node) error {
 	if sameNode(d.cfg.Store.NodesOf([]string{node.GetId()})[0], node) {
 		return nil
 	}
-	select { // in turn: thousands of agents that come at once must not all be late
+	select { // limit concurrency, so that thousands of simultaneous agents do not all time out
 	case d.registering <- struct{}{}:
 		defer func() { <-d.registering }()
 	case <-ctx.Done():
@@ -42,11 +42,11 @@ func (d *Dispatcher) register(ctx context.Context, node *berthv1.Node) error {
 	}
 }
 
-// atOnce is how many registrations a server has on the way: enough for some to be in each sync
-// of the log, few enough that the last of them is there long before registerTimeout.
-const atOnce = 256
+// maxRegistrations limits a server's registrations in flight. It is large enough to fill each log sync, and
+// small enough to finish well within registerTimeout.
+const maxRegistrations = 256
 
-// sameNode says whether the stored node is ready and otherwise what the agent says.
+// sameNode reports whether the stored node is ready and matches the agent's description.
 func sameNode(stored, node *berthv1.Node) bool {
 	if stored.GetStatus() != berthv1.Node_ready {
 		return false
@@ -62,7 +62,8 @@ func sameNode(stored, node *berthv1.Node) bool {
 func (d *Dispatcher) RegisterNode(ctx context.Context, req *berthv1.RegisterNodeRequest) (*berthv1.RegisterNodeResponse, error) {
 	node := req.GetNode()
 	if sameNode(d.cfg.Store.NodesOf([]string{node.GetId()})[0], node) {
-		// That server does not have it yet: it has just started, say. It is to catch up, not to write what is written.
+		// The calling server is behind, for example after a restart. It must catch up instead of
+		// writing the node again.
 		d.liveness.touch(req.GetServerId(), time.Now(), node.GetId())
 		return &berthv1.RegisterNodeResponse{Revision: d.cfg.Store.Revision()}, nil
 	}
@@ -77,7 +78,7 @@ func (d *Dispatcher) RegisterNode(ctx context.Context, req *berthv1.RegisterNode
 	return &berthv1.RegisterNodeResponse{Revision: revision}, nil
 }
 
-// propose makes an entry durable; an entry that the FSM refused is an error.
+// propose commits an entry, and returns an error if the FSM rejects it.
 func (d *Dispatcher) propose(ctx context.Context, entry *berthv1.LogEntry) (uint64, error) {
 	result, err := d.cfg.Proposer.Propose(ctx, entry)
 	if err != nil {

@@ -14,11 +14,11 @@ import (
 	"github.com/berthd/berth/server/rows"
 )
 
-// reports gathers what all agents of this server report and makes it durable, as much
-// at a time as came in while the last batch was on its way, and in a rush a moment longer.
+// reports batches and commits the reports of this server's agents. A batch holds what arrived
+// while the previous one was in flight, and under load a little more.
 type reports struct {
 	propose func(context.Context, []byte) error
-	writer  rows.ReportWriter // of flush; empty in between
+	writer  rows.ReportWriter // used by flush; otherwise empty
 
 	mu      sync.Mutex
 	waiting []report
@@ -45,13 +45,13 @@ func (r *reports) add(encoded []byte, done func(error)) {
 	}
 }
 
-// reportTimeout bounds one batch; agents repeat what was not acknowledged.
+// reportTimeout bounds one batch. Agents resend unacknowledged reports.
 const reportTimeout = 10 * time.Second
 
 func (r *reports) run(ctx context.Context) error {
-	rush := rush{atOnce: 100, period: 150 * time.Millisecond}
+	batchLimiter := batchLimiter{maxRegistrations: 100, period: 150 * time.Millisecond}
 	for {
-		batch, pause := r.take(&rush)
+		batch, pause := r.take(&batchLimiter)
 		if len(batch) > 0 {
 			r.flush(ctx, batch)
 			continue
@@ -62,11 +62,11 @@ func (r *reports) run(ctx context.Context) error {
 	}
 }
 
-// take gives what is waiting, or for how long it is to wait for more (0: nothing waits).
-func (r *reports) take(rush *rush) ([]report, time.Duration) {
+// take returns the pending reports, or how long to wait for more. It returns 0 if none is pending.
+func (r *reports) take(batchLimiter *batchLimiter) ([]report, time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if pause := rush.pause(len(r.waiting), time.Now()); pause > 0 {
+	if pause := batchLimiter.pause(len(r.waiting), time.Now()); pause > 0 {
 		return nil, pause
 	}
 	batch := r.waiting
@@ -74,13 +74,13 @@ func (r *reports) take(rush *rush) ([]report, time.Duration) {
 	return batch, 0
 }
 
-// flush makes a batch durable, in as many entries as it takes.
+// flush commits a batch in as many entries as necessary.
 func (r *reports) flush(ctx context.Context, batch []report) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	w := &r.writer
 	var err error
-	garbled := map[int]error{} // by its place in the batch
+	garbled := map[int]error{} // by index in the batch
 	for i, b := range batch {
 		_, bad := readReport(b.encoded, func(update []byte) error {
 			if err == nil && full(w, len(update)) {
@@ -100,14 +100,14 @@ func (r *reports) flush(ctx context.Context, batch []report) {
 	}
 }
 
-// maxReports bounds the rows of an entry in bytes, below fsm.MaxEntry by what surrounds
-// them; maxReported their number: all else waits while servers write an entry.
+// maxReports limits an entry's rows in bytes, leaving room for the envelope within fsm.MaxEntry.
+// maxReported limits their number, because applying an entry blocks all other writes.
 const (
 	maxReports  = fsm.MaxEntry - 1024
 	maxReported = 2048
 )
 
-// full says that another update of that size may not fit the entry.
+// full reports whether another update of this size might not fit in the entry.
 func full(w *rows.ReportWriter, update int) bool {
 	return w.Rows() >= maxReported || w.Rows() > 0 && w.Size()+update+16 > maxReports
 }
@@ -129,7 +129,7 @@ func (d *Dispatcher) ReportAllocs(ctx context.Context, req *berthv1.ReportAllocs
 	return &berthv1.ReportAllocsResponse{Revision: revision}, nil
 }
 
-// onLeader calls a method of InternalService here, when this server leads, or there.
+// onLeader calls an InternalService method on the leader, which may be this server.
 func onLeader[Req, Resp any](ctx context.Context, d *Dispatcher, req Req,
 	here func(context.Context, Req) (Resp, error),
 	there func(berthv1.InternalServiceClient, context.Context, Req, ...grpc.CallOption) (Resp, error),

@@ -10,10 +10,10 @@ import (
 	"github.com/berthd/berth/server/rows"
 )
 
-var errWire = errors.New("the bytes are no message")
+var errWire = errors.New("invalid protobuf message")
 
-// field reads the next field of a message: its number, its kind, and its value in bytes
-// (BytesType) or as a number (VarintType).
+// field reads a message's next field: its number, wire type, and value as bytes (BytesType) or as
+// a number (VarintType).
 func field(b []byte) (number protowire.Number, kind protowire.Type, value []byte, v uint64, rest []byte, err error) {
 	number, kind, n := protowire.ConsumeTag(b)
 	if n < 0 || number > protowire.MaxValidNumber {
@@ -34,8 +34,8 @@ func field(b []byte) (number protowire.Number, kind protowire.Type, value []byte
 	return number, kind, value, v, b[n:], nil
 }
 
-// reportOf gives the StatusReport in an encoded AgentMessage that is nothing else; nil:
-// it is something else, or in several parts.
+// reportOf returns the encoded StatusReport of an AgentMessage that consists of exactly one such
+// field, or nil.
 func reportOf(m []byte) []byte {
 	number, kind, report, _, rest, err := field(m)
 	if err != nil || number != agentReport || kind != protowire.BytesType || len(rest) > 0 {
@@ -44,7 +44,7 @@ func reportOf(m []byte) []byte {
 	return report
 }
 
-// readReport gives the sequence of an encoded StatusReport, and tells of its updates.
+// readReport returns the sequence of an encoded StatusReport, and calls back for each update.
 func readReport(report []byte, update func([]byte) error) (sequence uint64, err error) {
 	for len(report) > 0 {
 		var number protowire.Number
@@ -66,8 +66,8 @@ func readReport(report []byte, update func([]byte) error) (sequence uint64, err 
 	return sequence, nil
 }
 
-// plainUpdate reads an encoded AllocStatusUpdate that is a status and a time, in ns since
-// 1970; false: there is more to it, or something is wrong with it.
+// plainUpdate decodes an AllocStatusUpdate that has only a status and a time, in Unix ns. It
+// returns false for any other or invalid update.
 func plainUpdate(b []byte) (id rows.ID, status berthv1.Alloc_Status, at int64, ok bool) {
 	timed := false
 	for len(b) > 0 {

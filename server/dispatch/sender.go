@@ -10,37 +10,37 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// mark notes what the next delta must have. true: the caller is to release it; otherwise it
-// goes with older news.
-func (s *session) mark(n news) bool {
+// mark adds updates to the next delta. If it returns true, the caller must release them. Otherwise
+// they are sent with older updates.
+func (s *session) mark(n allocUpdate) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.news == nil {
-		s.news = newsLists.Get().(*[]news)
+	if s.allocUpdate == nil {
+		s.allocUpdate = updateLists.Get().(*[]allocUpdate)
 	}
-	*s.news = append(*s.news, n)
-	return len(*s.news) == 1
+	*s.allocUpdate = append(*s.allocUpdate, n)
+	return len(*s.allocUpdate) == 1
 }
 
-// release has the news sent that has gathered.
+// release sends the accumulated updates.
 func (s *session) release() {
 	s.mu.Lock()
-	s.released = s.news != nil
+	s.released = s.allocUpdate != nil
 	s.mu.Unlock()
 	s.poke()
 }
 
-// overtake is release, and before the sessions that wait for their turn.
-func (s *session) overtake() {
+// releaseUrgent is like release, but bypasses the sessions that are queued.
+func (s *session) releaseUrgent() {
 	s.mu.Lock()
-	if s.released = s.news != nil; s.released && len(s.hurry) < cap(s.hurry) {
-		s.hurry <- struct{}{} // never waits: it is filled under mu alone
+	if s.released = s.allocUpdate != nil; s.released && len(s.urgent) < cap(s.urgent) {
+		s.urgent <- struct{}{} // never blocks, because it is filled only under mu
 	}
 	s.mu.Unlock()
 	s.poke()
 }
 
-// markAll has everything sent anew.
+// markAll schedules the complete assignments.
 func (s *session) markAll() {
 	s.mu.Lock()
 	s.complete = true
@@ -48,7 +48,7 @@ func (s *session) markAll() {
 	s.poke()
 }
 
-// post queues a message. A session whose agent does not read is ended.
+// post queues a message, and closes the session if its agent is not reading.
 func (s *session) post(m *berthv1.ServerMessage) {
 	s.mu.Lock()
 	full := len(s.outbox) >= maxOutbox
@@ -70,7 +70,7 @@ func (s *session) poke() {
 	}
 }
 
-// send writes messages until the session ends.
+// send writes messages until the session closes.
 func (s *session) send(ctx context.Context, stream grpc.BidiStreamingServer[berthv1.AgentMessage, berthv1.ServerMessage]) error {
 	for {
 		if err := s.sendDue(ctx, stream); err != nil {
@@ -81,7 +81,7 @@ func (s *session) send(ctx context.Context, stream grpc.BidiStreamingServer[bert
 			cause := context.Cause(ctx)
 			if errors.Is(cause, errLeaderless) {
 				m := &berthv1.ServerMessage_Redirect{Redirect: &berthv1.Redirect{Reason: errLeaderless.Error()}}
-				_ = stream.Send(&berthv1.ServerMessage{Body: m}) // the cause ends the stream anyway
+				_ = stream.Send(&berthv1.ServerMessage{Body: m}) // the stream closes regardless
 			}
 			return cause
 		case <-s.wake:
@@ -89,8 +89,8 @@ func (s *session) send(ctx context.Context, stream grpc.BidiStreamingServer[bert
 	}
 }
 
-// sendDue sends what waits. Assignments are made in turn, and what comes in meanwhile
-// goes with them.
+// sendDue sends the pending messages. Encoding assignments waits for a slot, and includes updates
+// that arrive meanwhile.
 func (s *session) sendDue(ctx context.Context, stream grpc.ServerStream) error {
 	out, assignments := s.due(ctx)
 	for _, m := range out {
@@ -110,33 +110,33 @@ func (s *session) sendDue(ctx context.Context, stream grpc.ServerStream) error {
 	return nil
 }
 
-// due is what waits to be sent, and then encoded assignments; nil: there are none.
+// due returns the pending messages and the encoded assignments, which may be nil.
 func (s *session) due(ctx context.Context) ([]*berthv1.ServerMessage, mem.Buffer) {
-	if s.hasNews() {
+	if s.hasUpdates() {
 		select {
 		case s.server.turns <- struct{}{}:
 			defer func() { <-s.server.turns }()
-		case <-s.hurry:
+		case <-s.urgent:
 		case <-ctx.Done():
 			return nil, nil
 		}
 	}
 	s.mu.Lock()
 	out, complete := s.outbox, s.complete
-	var list *[]news
+	var list *[]allocUpdate
 	if complete || s.released {
-		list, s.news = s.news, nil
+		list, s.allocUpdate = s.allocUpdate, nil
 	}
 	s.outbox, s.complete, s.released = nil, false, false
 	select {
-	case <-s.hurry: // it was for this news, not for the next
+	case <-s.urgent: // it applied only to these updates
 	default:
 	}
 	s.mu.Unlock()
 	if !complete && list == nil {
 		return out, nil
 	}
-	var what []news
+	var what []allocUpdate
 	if list != nil {
 		what = *list
 		defer forget(list)
@@ -149,8 +149,8 @@ func (s *session) due(ctx context.Context) ([]*berthv1.ServerMessage, mem.Buffer
 	return out, wrap(buf)
 }
 
-// hasNews says that assignments are to be sent.
-func (s *session) hasNews() bool {
+// hasUpdates reports whether assignments are due.
+func (s *session) hasUpdates() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.complete || s.released

@@ -31,23 +31,23 @@ type session struct {
 	protocol              uint32
 	registeredAt          atomic.Uint64 // revision of the node's last registration
 
-	mu       sync.Mutex
-	lastSeen time.Time
-	news     *[]news // what the next delta has, newest last; nil: nothing
-	complete bool    // send everything instead
-	released bool    // the news is to go: until then it gathers, whatever else is sent
-	outbox   []*berthv1.ServerMessage
-	wake     chan struct{} // capacity 1: there is something to send
-	hurry    chan struct{} // capacity 1: the news is not to wait for its turn
+	mu          sync.Mutex
+	lastSeen    time.Time
+	allocUpdate *[]allocUpdate // updates for the next delta, oldest first; may be nil
+	complete    bool           // send the complete assignments instead
+	released    bool           // the updates may be sent; until then they accumulate
+	outbox      []*berthv1.ServerMessage
+	wake        chan struct{} // capacity 1; signals pending messages
+	urgent      chan struct{} // capacity 1; lets the updates bypass the queue
 
-	// Only the sender uses these. told: the agent was sent all that it is to run.
+	// Only the sender uses these. told is set once the complete assignments were sent.
 	told                           bool
 	sentRevision, completeRevision uint64
 	sentJobs                       []*berthv1.Job
 
 	// Only the receiver uses these.
-	follower *follower     // nil: the agent wants to know nothing
-	period   time.Duration // of heartbeats, as the agent was told
+	follower *follower     // nil if the agent watches no topics
+	period   time.Duration // heartbeat interval last sent to the agent
 }
 
 type jobVersion struct {
@@ -55,10 +55,10 @@ type jobVersion struct {
 	version        uint64
 }
 
-// errLeaderless sends agents away, to a server that hears the leader.
-var errLeaderless = errors.New("this server does not hear the leader")
+// errLeaderless redirects agents to a server that has leader contact.
+var errLeaderless = errors.New("this server has no contact with the leader")
 
-// maxOutbox bounds the acknowledgements and orders that wait for a slow agent.
+// maxOutbox limits the acknowledgements and orders that are queued for a slow agent.
 const maxOutbox = 1024
 
 // Session implements berthv1.AgentServiceServer.
@@ -81,7 +81,7 @@ func (d *Dispatcher) Session(stream grpc.BidiStreamingServer[berthv1.AgentMessag
 	s := &session{
 		nodeID: hello.GetNode().GetId(), server: d, cancel: cancel, done: ctx.Done(),
 		clusterID: clusterID, instanceID: hello.GetInstanceId(), protocol: protocol,
-		complete: true, wake: make(chan struct{}, 1), hurry: make(chan struct{}, 1),
+		complete: true, wake: make(chan struct{}, 1), urgent: make(chan struct{}, 1),
 		period: d.heartbeat(),
 	}
 	_, s.certified = callingNode(ctx)
@@ -101,8 +101,8 @@ func (d *Dispatcher) Session(stream grpc.BidiStreamingServer[berthv1.AgentMessag
 	received := make(chan error, 1)
 	go func() { received <- s.receive(ctx, stream, early) }()
 	err = s.send(ctx, stream)
-	// The receiver ends with the stream, which ends when this handler returns; it only
-	// touches s, so nobody waits for it here.
+	// The receiver returns when the stream closes, which happens after this handler returns. It
+	// only touches s, so nothing waits for it.
 	select {
 	case rerr := <-received:
 		if err == nil || errors.Is(err, context.Canceled) {
@@ -117,7 +117,7 @@ func (d *Dispatcher) Session(stream grpc.BidiStreamingServer[berthv1.AgentMessag
 	return problem.Wire(err)
 }
 
-// end ends the session; the agent dials anew.
+// end closes the session, and the agent reconnects.
 func (s *session) end(reason string) {
 	s.cancel(problem.New(problem.Unavailable, "", "the session has ended: %s", reason).WithRemedy("dial again"))
 }
@@ -134,7 +134,7 @@ func (s *session) lastHeard() time.Time {
 	return s.lastSeen
 }
 
-// welcome tells the agent where it is, and how often to beat.
+// welcome sends the cluster's identity and the heartbeat interval.
 func (s *session) welcome() *berthv1.ServerMessage {
 	return &berthv1.ServerMessage{Body: &berthv1.ServerMessage_Welcome{Welcome: &berthv1.Welcome{
 		ClusterId:       s.clusterID,
@@ -144,8 +144,8 @@ func (s *session) welcome() *berthv1.ServerMessage {
 	}}}
 }
 
-// pace tells the agent when its heartbeats are to come at another period: whoever came to a small cluster
-// would else beat as fast for ever, however large it grows.
+// pace sends the agent a new heartbeat interval. Otherwise an agent that joined a small cluster
+// would keep its short interval as the cluster grows.
 func (s *session) pace() {
 	period := time.Duration(s.server.period.Load())
 	if period > s.period*5/4 || period < s.period*4/5 && period > 0 {
@@ -156,7 +156,7 @@ func (s *session) pace() {
 
 // receive handles messages until the stream ends, starting with early if it is not nil.
 func (s *session) receive(ctx context.Context, stream grpc.ServerStream, early mem.Buffer) error {
-	var told []string // the servers' addresses
+	var told []string // server addresses last sent
 	for unread := early; ; unread = nil {
 		if unread == nil {
 			if err := stream.RecvMsg(&unread); err != nil {
@@ -172,7 +172,7 @@ func (s *session) receive(ctx context.Context, stream grpc.ServerStream, early m
 		m := &berthv1.AgentMessage{}
 		err := proto.Unmarshal(unread.ReadOnlyData(), m)
 		if unread.Free(); err != nil {
-			s.end("a message that is none: " + err.Error())
+			s.end("invalid message: " + err.Error())
 			continue
 		}
 		switch body := m.GetBody().(type) {
@@ -186,35 +186,35 @@ func (s *session) receive(ctx context.Context, stream grpc.ServerStream, early m
 			}
 			s.post(&berthv1.ServerMessage{Body: &berthv1.ServerMessage_Heartbeat{Heartbeat: ack}})
 			s.pace()
-		case *berthv1.AgentMessage_Report: // in several parts
+		case *berthv1.AgentMessage_Report: // encoded in several parts
 			if whole, err := proto.Marshal(body.Report); err == nil {
 				s.report(whole, mem.SliceBuffer(whole))
 			}
 		case *berthv1.AgentMessage_Node:
 			if body.Node.GetId() != s.nodeID {
-				s.end("it speaks for another node")
+				s.end("the agent sent another node's description")
 				continue
 			}
 			if err := s.register(ctx, body.Node); err != nil {
-				s.end("the node's change could not be made durable: " + err.Error())
+				s.end("cannot commit the node's change: " + err.Error())
 			}
 		case *berthv1.AgentMessage_Watch:
 			s.follow(ctx, body.Watch.GetTopics())
 		default:
-			s.end("a message that this server does not understand")
+			s.end("unsupported message")
 		}
 	}
 }
 
-// report hands an encoded report to the batch and acknowledges it when it is durable. Then it frees
-// the buffer that it lies in.
+// report adds an encoded report to the batch. Once it is committed, it is acknowledged and its
+// buffer is freed.
 func (s *session) report(encoded []byte, in mem.Buffer) {
 	sequence, err := readReport(encoded, nil)
 	if err == nil && s.certified {
 		encoded, err = s.ownUpdates(encoded)
 	}
 	if err != nil {
-		s.end("a report that is none: " + err.Error())
+		s.end("invalid report: " + err.Error())
 		return
 	}
 	s.server.reports.add(encoded, func(err error) {

@@ -17,15 +17,15 @@ import (
 // openTimeout bounds how long an agent may take to open a stream.
 const openTimeout = 10 * time.Second
 
-// Stream carries frames to and from an agent. Recv gives io.EOF after the last frame.
-// Close must be called; frames that were not read are lost.
+// Stream exchanges frames with an agent. Recv returns io.EOF after the last frame. The caller must
+// call Close, which discards unread frames.
 type Stream interface {
 	Send(*berthv1.StreamFrame) error
 	Recv() (*berthv1.StreamFrame, error)
 	Close() error
 }
 
-// streams are the orders that agents have not opened a stream for yet.
+// streams holds the orders whose streams agents have not opened yet.
 type streams struct {
 	mu      sync.Mutex
 	waiting map[string]chan<- *agentStream
@@ -40,14 +40,14 @@ type agentStream struct {
 	once   sync.Once
 }
 
-// Close ends the stream towards the agent.
+// Close closes the stream to the agent.
 func (s *agentStream) Close() error {
 	s.once.Do(func() { close(s.closed) })
 	return nil
 }
 
-// Open has the node's agent open a stream for an order, through the server that holds
-// its session. Unavailable: there is no session.
+// Open has a node's agent open a stream for an order, through the server that holds its session.
+// It returns Unavailable if there is no session.
 func (d *Dispatcher) Open(ctx context.Context, nodeID string, order *berthv1.StreamOrder) (Stream, error) {
 	if s := d.session(nodeID); s != nil {
 		return d.openHere(ctx, s, order)
@@ -64,7 +64,7 @@ func (d *Dispatcher) openHere(ctx context.Context, s *session, order *berthv1.St
 		d.streams.mu.Lock()
 		delete(d.streams.waiting, id)
 		d.streams.mu.Unlock()
-		select { // it came just now, too late
+		select { // the stream may have arrived just after the timeout
 		case late := <-opened:
 			_ = late.Close()
 		default:
@@ -81,12 +81,12 @@ func (d *Dispatcher) openHere(ctx context.Context, s *session, order *berthv1.St
 	case <-s.done:
 		return nil, noSession(s.nodeID)
 	case <-timeout.C:
-		return nil, problem.New(problem.Timeout, "node "+s.nodeID, "its agent did not answer within %s", openTimeout).
-			WithRemedy("look at the agent's log")
+		return nil, problem.New(problem.Timeout, "node "+s.nodeID, "its agent did not respond within %s", openTimeout).
+			WithRemedy("check the agent's log")
 	}
 }
 
-// Stream implements berthv1.AgentServiceServer: an agent opens what it was ordered to.
+// Stream implements berthv1.AgentServiceServer. An agent calls it in response to an order.
 func (d *Dispatcher) Stream(stream grpc.BidiStreamingServer[berthv1.StreamFrame, berthv1.StreamFrame]) error {
 	first, err := stream.Recv()
 	if err != nil {
@@ -97,11 +97,11 @@ func (d *Dispatcher) Stream(stream grpc.BidiStreamingServer[berthv1.StreamFrame,
 	delete(d.streams.waiting, first.GetStreamId())
 	s := &agentStream{BidiStreamingServer: stream, closed: make(chan struct{})}
 	if ok {
-		opened <- s // has room for one, and only one is ever sent
+		opened <- s // capacity 1, and sent at most once
 	}
 	d.streams.mu.Unlock()
 	if !ok {
-		return problem.Wire(problem.New(problem.NotFound, "stream_id", "nobody waits for this stream any more"))
+		return problem.Wire(problem.New(problem.NotFound, "stream_id", "the stream request has expired"))
 	}
 	select {
 	case <-s.closed:
@@ -143,7 +143,7 @@ func (d *Dispatcher) openVia(ctx context.Context, serverID, nodeID string, order
 
 func noSession(nodeID string) error {
 	return problem.New(problem.Unavailable, "node "+nodeID, "its agent has no session with any server").
-		WithRemedy("is the agent running, and can it reach the servers?")
+		WithRemedy("check that the agent is running and can reach the servers")
 }
 
 type relayStream struct {
@@ -151,14 +151,14 @@ type relayStream struct {
 	cancel context.CancelFunc
 }
 
-// Close ends the relay.
+// Close closes the relay.
 func (s *relayStream) Close() error {
 	s.cancel()
 	return nil
 }
 
-// Relay implements berthv1.InternalServiceServer: another server's user talks to an
-// agent of this server.
+// Relay implements berthv1.InternalServiceServer. It connects another server's client to an agent
+// of this server.
 func (d *Dispatcher) Relay(from grpc.BidiStreamingServer[berthv1.StreamFrame, berthv1.StreamFrame]) error {
 	first, err := from.Recv()
 	if err != nil {
@@ -179,11 +179,11 @@ func (d *Dispatcher) Relay(from grpc.BidiStreamingServer[berthv1.StreamFrame, be
 	return join(from, to)
 }
 
-// join passes frames between a caller and an agent until either has ended; it closes the
+// join relays frames between a caller and an agent until either side closes. It then closes the
 // agent's stream.
 func join(from grpc.BidiStreamingServer[berthv1.StreamFrame, berthv1.StreamFrame], to Stream) error {
 	defer func() { _ = to.Close() }()
-	go func() { // ends with from, that is when this handler returns
+	go func() { // returns when from closes, which is when this handler returns
 		for {
 			frame, err := from.Recv()
 			if err != nil || to.Send(frame) != nil {

@@ -12,10 +12,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Assignments and reports are most of what goes over sessions. They are encoded and read
-// by hand, without messages in between: that cost more than placing what they tell of.
-// What goes over the wire is what the schema says; FuzzReportsWire and the tests hold it
-// against the generated code.
+// Assignments and reports make up most session traffic. They are encoded and decoded by hand,
+// because intermediate messages cost more than the placements themselves. The wire format follows
+// the schema, which FuzzReportsWire and the tests check against the generated code.
 
 // Fields of the schema that are written and read by hand.
 const (
@@ -36,27 +35,27 @@ const (
 	serverAssignment protowire.Number = 2 // ServerMessage.assignments
 )
 
-// wireHead is room before the body of assignments for their tag and length.
+// wireHead is the space reserved for the tag and length of the assignments.
 const wireHead = 1 + binary.MaxVarintLen64
 
-// wires are buffers for assignments, which gRPC gives back once they are sent (those above 1 KiB only), and
-// for messages that come in several frames.
+// wires pools buffers for assignments, which gRPC returns after sending if they exceed 1 KiB, and
+// for messages that span several frames.
 var wires = wirePool{sync.Pool{New: func() any { b := make([]byte, 0, 1536); return &b }}}
 
 // wirePool implements mem.BufferPool.
 type wirePool struct{ sync.Pool }
 
-// maxPooled bounds the buffers that are kept, in bytes.
+// maxPooled limits the size of pooled buffers, in bytes.
 const maxPooled = 1 << 20
 
-// Get gives a buffer of n bytes, which are not cleared.
+// Get returns a buffer of n uninitialized bytes.
 func (p *wirePool) Get(n int) *[]byte {
 	b := p.Pool.Get().(*[]byte)
 	*b = slices.Grow(*b, n)[:n]
 	return b
 }
 
-// Put takes one that nobody looks at any more.
+// Put returns an unused buffer to the pool.
 func (p *wirePool) Put(b *[]byte) {
 	if cap(*b) <= maxPooled {
 		*b = (*b)[:0]
@@ -64,10 +63,10 @@ func (p *wirePool) Put(b *[]byte) {
 	}
 }
 
-// wrap makes an encoded ServerMessage of the body of assignments, which follows wireHead bytes.
+// wrap turns the assignments that follow wireHead bytes into an encoded ServerMessage.
 func wrap(b *[]byte) mem.Buffer {
 	whole := mem.NewBuffer(b, &wires)
-	defer whole.Free() // what is given holds on to it
+	defer whole.Free() // the result holds its own reference
 	head := protowire.AppendVarint(protowire.AppendTag(make([]byte, 0, wireHead), serverAssignment, protowire.BytesType), uint64(len(*b)-wireHead))
 	begin := wireHead - len(head)
 	copy((*b)[begin:], head)
@@ -91,14 +90,13 @@ func nested(b []byte, field protowire.Number, write func([]byte) []byte) []byte 
 	return b
 }
 
-// encodedJobs has the encoding of jobs that sessions were sent, for the next session: a
-// job of many instances goes to as many agents.
+// encodedJobs caches encoded jobs across sessions, because a large job is sent to many agents.
 type encodedJobs struct {
 	mu   sync.Mutex
 	jobs map[*berthv1.Job][]byte
 }
 
-// maxEncodedJobs bounds encodedJobs; all are forgotten when there are more.
+// maxEncodedJobs limits encodedJobs, which is cleared when it is full.
 const maxEncodedJobs = 512
 
 func (e *encodedJobs) of(job *berthv1.Job) []byte {
