@@ -65,7 +65,7 @@ func (c *Consensus) ProposeAsync(ctx context.Context, data []byte) *Future {
 		return f
 	}
 	if len(data) > MaxLargeEntry {
-		return fail(problem.New(problem.Invalid, "", "the change takes %d KiB in the log, and %d KiB is the most", (len(data)+1023)>>10, MaxLargeEntry>>10).
+		return fail(problem.New(problem.Invalid, "", "the change takes %d KiB in the log; the limit is %d KiB", (len(data)+1023)>>10, MaxLargeEntry>>10).
 			WithRemedy("make the change smaller, or split it"))
 	}
 	r, err := c.live()
