@@ -53,8 +53,19 @@ $(TOOLS)/.%:
 
 ##### Build and run
 
+NODE_MODULES := ui/node_modules/.package-lock.json
+$(NODE_MODULES): ui/package-lock.json
+	@hack/need npm nodejs npm
+	cd ui && npm ci --ignore-scripts --no-audit --no-fund
+
+CONSOLE := server/internal/console/static/app/index.html
+.PHONY: console
+console: $(CONSOLE) ## Build the web console, which make build embeds
+$(CONSOLE): $(NODE_MODULES) $(wildcard ui/*.*) $(shell find ui/src -type f ! -name schema.d.ts)
+	cd ui && npm run --silent build
+
 .PHONY: build
-build: ## Build the static binary .build/berth (VERSION=... to name it)
+build: console ## Build the static binary .build/berth (VERSION=... to name it)
 	$(GO) build -trimpath -buildvcs=false -ldflags '-s -w' -o drivers/exec/program/berth-shim ./drivers/exec/program
 	$(GO) build -tags shim -trimpath -buildvcs=$(BUILDVCS) -ldflags '$(LDFLAGS)' -o $(BUILD)/berth ./cmd/berth
 
@@ -96,7 +107,7 @@ demo-metal: build ## Enroll, install and clean an emulated server through its IP
 
 .PHONY: clean
 clean: ## Remove what was built here (tools stay in the user's cache)
-	rm -rf $(BUILD) drivers/exec/program/berth-shim
+	rm -rf $(BUILD) drivers/exec/program/berth-shim ui/node_modules $(dir $(CONSOLE))
 
 ##### Compatibility with the last release
 
@@ -161,17 +172,17 @@ qemu:
 		'qemu-system-aarch64 qemu-system-arm' '/usr/share/AAVMF/AAVMF_CODE.fd qemu-efi-aarch64'; do \
 		hack/need $$need || echo 'tests of virtual machines that need it are skipped'; done
 
-# The real components that container, network and device tests run. The registry is only
-# unpacked, because installing its package starts a service on every interface.
-export PATH := $(PATH):/usr/sbin:$(abspath $(TOOLS))/registry/usr/bin
+# The real components that container, network and device tests run. The registry and Prometheus
+# are only unpacked, because installing their packages starts services on every interface.
+export PATH := $(PATH):/usr/sbin:$(abspath $(TOOLS))/unpacked/usr/bin
 .PHONY: components
 components:
 	@for need in 'gcc gcc libc6-dev' 'containerd containerd' 'runc runc' 'tini-static tini' 'busybox busybox-static' \
 		'ip iproute2' 'iptables iptables' '/usr/lib/cni/bridge containernetworking-plugins' 'redis-cli redis-tools' \
-		'lstopo-no-graphics hwloc-nox' 'python3 python3' 'curl curl' 'bzip2 bzip2' 'xz xz-utils' 'sfdisk fdisk'; do \
+		'chromium chromium' 'lstopo-no-graphics hwloc-nox' 'python3 python3' 'curl curl' 'bzip2 bzip2' 'xz xz-utils' 'sfdisk fdisk'; do \
 		hack/need $$need || echo 'tests that need it are skipped'; done
-	@command -v docker-registry >/dev/null || (mkdir -p $(TOOLS)/registry && cd $(TOOLS)/registry && \
-		apt-get download docker-registry && dpkg -x docker-registry_*.deb .) || echo 'tests that need docker-registry are skipped'
+	@for program in docker-registry prometheus; do command -v $$program >/dev/null || (mkdir -p $(TOOLS)/unpacked && cd $(TOOLS)/unpacked && \
+		apt-get download $$program && dpkg -x $${program}_*.deb .) || echo "tests that need $$program are skipped"; done
 
 .PHONY: race
 race: testsum qemu components
@@ -235,18 +246,20 @@ SCRIPTS = hack/dist $(wildcard packaging/scripts/*.sh e2e/testdata/package/*.sh)
 	hack/compat hack/qemu-igb hack/released e2e/demo/workloads.sh e2e/demo/metal.sh $(wildcard e2e/testdata/hosts/*.sh)
 
 .PHONY: lint
-lint: $(call tool,golangci-lint) ## Lint the Go code and the scripts
+lint: $(call tool,golangci-lint) $(NODE_MODULES) ## Lint the Go code, the console and the scripts
 	@hack/need gcc gcc libc6-dev
 	@hack/need shellcheck shellcheck
 	@hack/need pyflakes3 pyflakes3
 	$(TOOLS)/golangci-lint run ./...
 	CGO_ENABLED=1 $(TOOLS)/golangci-lint run ./cmd/berth-device-nvidia
+	cd ui && npm run --silent check
 	shellcheck $(SCRIPTS)
 	pyflakes3 drivers/cloudinit/testdata
 	if [ -e examples/driver-plugin/go.mod ]; then cd examples/driver-plugin && $(abspath $(TOOLS))/golangci-lint run ./...; fi
 
 .PHONY: format
-format: $(call tool,golangci-lint buf) ## Format the Go code and the protos
+format: $(call tool,golangci-lint buf) $(NODE_MODULES) ## Format the Go code, the console and the protos
+	cd ui && npx prettier --write --log-level warn .
 	$(TOOLS)/golangci-lint fmt ./...
 	$(TOOLS)/buf format -w proto
 
