@@ -19,7 +19,7 @@ import (
 
 var namePattern = regexp.MustCompile(`^[a-z0-9-]{1,64}$`)
 
-// Register makes a scheduler known.
+// Register registers a scheduler.
 func (d *Desk) Register(q *berthv1.RegisterSchedulerRequest) (*berthv1.RegisterSchedulerResponse, error) {
 	ttl := defaultTTL
 	if q.GetTtl() != nil {
@@ -27,16 +27,16 @@ func (d *Desk) Register(q *berthv1.RegisterSchedulerRequest) (*berthv1.RegisterS
 	}
 	switch {
 	case !namePattern.MatchString(q.GetName()):
-		return nil, problem.New(problem.Invalid, "name", "%q is no name of a scheduler", q.GetName()).
+		return nil, problem.New(problem.Invalid, "name", "invalid scheduler name %q", q.GetName()).
 			WithRemedy("use 1 to 64 lower-case letters, digits and hyphens")
 	case q.GetName() == plan.BuiltIn:
-		return nil, problem.New(problem.Invalid, "name", "%q is the scheduler of the servers", q.GetName()).WithRemedy("choose another name")
+		return nil, problem.New(problem.Invalid, "name", "%q is the name of the built-in scheduler", q.GetName()).WithRemedy("choose another name")
 	case ttl < minTTL || ttl > maxTTL:
-		return nil, problem.New(problem.Invalid, "ttl", "%s is not from %s to %s", ttl, minTTL, maxTTL)
+		return nil, problem.New(problem.Invalid, "ttl", "%s is not between %s and %s", ttl, minTTL, maxTTL)
 	case len(q.GetDescription()) > maxText || len(q.GetInstance()) > maxText:
-		return nil, problem.New(problem.Invalid, "description", "it has more than %d characters", maxText)
+		return nil, problem.New(problem.Invalid, "description", "must be at most %d characters", maxText)
 	case len(q.GetNamespaces()) > maxList || len(q.GetNodePools()) > maxList:
-		return nil, problem.New(problem.Invalid, "namespaces", "more than %d are named", maxList).WithRemedy("name none, which takes all")
+		return nil, problem.New(problem.Invalid, "namespaces", "at most %d can be listed", maxList).WithRemedy("list none to accept all namespaces")
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -44,7 +44,7 @@ func (d *Desk) Register(q *berthv1.RegisterSchedulerRequest) (*berthv1.RegisterS
 		return nil, errClosed()
 	}
 	if len(d.byLease) >= maxRegistered {
-		return nil, problem.New(problem.Exhausted, "name", "%d schedulers are registered, more cannot be", maxRegistered)
+		return nil, problem.New(problem.Exhausted, "name", "the limit of %d registered schedulers is reached", maxRegistered)
 	}
 	now := time.Now()
 	r := &registration{lease: newLease(), ttl: ttl, expires: now.Add(ttl), claims: map[*item]struct{}{}, registry: d.queue(q.GetName()),
@@ -55,21 +55,21 @@ func (d *Desk) Register(q *berthv1.RegisterSchedulerRequest) (*berthv1.RegisterS
 	return &berthv1.RegisterSchedulerResponse{Lease: r.lease, Ttl: durationpb.New(ttl), ExpireTime: timestamp(r.expires)}, nil
 }
 
-// holder finds the registration of a lease and renews it; d.mu is held.
+// holder returns the registration for a lease and renews it. d.mu must be held.
 func (d *Desk) holder(lease string) (*registration, error) {
 	if d.closed {
 		return nil, errClosed()
 	}
 	r := d.byLease[lease]
 	if r == nil || r.waiting == 0 && !time.Now().Before(r.expires) {
-		return nil, problem.New(problem.NotFound, "lease", "there is no such lease: it has run out, or another server leads now").
+		return nil, problem.New(problem.NotFound, "lease", "lease not found: it has expired, or the leader has changed").
 			WithRemedy("register again")
 	}
 	r.expires = time.Now().Add(r.ttl)
 	return r, nil
 }
 
-// claim finds what a scheduler has claimed; d.mu is held.
+// claim returns an item that the scheduler has claimed. d.mu must be held.
 func (d *Desk) claim(lease, evalID string) (*registration, *item, error) {
 	r, err := d.holder(lease)
 	if err != nil {
@@ -78,26 +78,26 @@ func (d *Desk) claim(lease, evalID string) (*registration, *item, error) {
 	i := d.evals[evalID]
 	if i == nil || i.holder != r || !time.Now().Before(i.expires) {
 		return nil, nil, problem.New(problem.Conflict, "evaluation_id", "%s", d.whyNot(r, evalID)).
-			WithRemedy("claim what there is, and drop what you have worked out for this one")
+			WithRemedy("discard the plan for this evaluation and claim again")
 	}
 	return r, i, nil
 }
 
-// whyNot says why an evaluation is not a scheduler's.
+// whyNot explains why a scheduler does not hold the claim on an evaluation.
 func (d *Desk) whyNot(r *registration, evalID string) string {
 	i := d.evals[evalID]
 	switch why, known := d.gone.why[claimKey{r.lease, evalID}]; {
 	case known:
 		return fmt.Sprintf("the claim on evaluation %q is lost: %s", evalID, why)
 	case i == nil:
-		return fmt.Sprintf("evaluation %q is not there to be placed", evalID)
+		return fmt.Sprintf("evaluation %q is not waiting for placement", evalID)
 	case i.holder == r:
-		return fmt.Sprintf("the claim on evaluation %q is lost: its lease ran out at %s", evalID, stamp(i.expires))
+		return fmt.Sprintf("the claim on evaluation %q is lost: its lease expired at %s", evalID, stamp(i.expires))
 	}
 	return fmt.Sprintf("evaluation %q is not claimed by this scheduler", evalID)
 }
 
-// Deregister gives all back.
+// Deregister releases the scheduler's claims and removes its registration.
 func (d *Desk) Deregister(q *berthv1.DeregisterSchedulerRequest) (*berthv1.DeregisterSchedulerResponse, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -105,7 +105,7 @@ func (d *Desk) Deregister(q *berthv1.DeregisterSchedulerRequest) (*berthv1.Dereg
 	if err != nil {
 		return nil, err
 	}
-	return &berthv1.DeregisterSchedulerResponse{Released: d.forget(r, "the scheduler went away")}, nil
+	return &berthv1.DeregisterSchedulerResponse{Released: d.forget(r, "the scheduler deregistered")}, nil
 }
 
 // Renew renews the registration and claims.
@@ -137,18 +137,18 @@ func (d *Desk) Renew(q *berthv1.RenewLeaseRequest) (*berthv1.RenewLeaseResponse,
 	return out, nil
 }
 
-// message is an item as its holder gets it. What it is made of is not changed by anybody.
+// message returns an item as it is sent to its holder. Its parts are immutable.
 func (i *item) message() *berthv1.ClaimedEvaluation {
 	e := i.Evaluation
 	return &berthv1.ClaimedEvaluation{EvaluationId: e.GetEvaluationId(), Job: e.GetJob(), Revision: e.GetRevision(), Wanted: e.GetWanted(),
 		More: e.GetMore(), Groups: e.GetGroups(), ExpireTime: timestamp(i.expires), Attempts: i.attempts - 1}
 }
 
-// Claim gives work, waiting for it as long as it is asked to.
+// Claim claims evaluations, waiting up to the requested time for one.
 func (d *Desk) Claim(ctx context.Context, q *berthv1.ClaimEvaluationsRequest) (*berthv1.ClaimEvaluationsResponse, error) {
 	n := max(1, int(q.GetMax()))
 	if n > maxClaim {
-		return nil, problem.New(problem.Invalid, "max", "%d are too many at a time", n).WithRemedy("claim at most %d", maxClaim)
+		return nil, problem.New(problem.Invalid, "max", "%d is too large", n).WithRemedy("claim at most %d", maxClaim)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -181,7 +181,7 @@ func (d *Desk) Claim(ctx context.Context, q *berthv1.ClaimEvaluationsRequest) (*
 		}
 		d.mu.Lock()
 		switch {
-		case ctx.Err() != nil: // nobody is there to take anything
+		case ctx.Err() != nil: // the caller is gone
 			return nil, problem.From(context.Cause(ctx))
 		case expired:
 			return &berthv1.ClaimEvaluationsResponse{Evaluations: d.take(r, n)}, nil
@@ -202,13 +202,13 @@ func (d *Desk) take(r *registration, n int) (out []*berthv1.ClaimedEvaluation) {
 	return out
 }
 
-// Release gives a claim back.
+// Release releases a claim.
 func (d *Desk) Release(ctx context.Context, q *berthv1.ReleaseEvaluationRequest) (*berthv1.ReleaseEvaluationResponse, error) {
 	switch {
 	case len(q.GetReason()) > maxText || len(strings.Join(q.GetRemedies(), "")) > maxText || len(q.GetRemedies()) > maxList:
-		return nil, problem.New(problem.Invalid, "reason", "the reason and the remedies may have %d characters each", maxText)
+		return nil, problem.New(problem.Invalid, "reason", "the reason and each remedy must be at most %d characters", maxText)
 	case q.GetReason() == "" && (len(q.GetRemedies()) > 0 || q.GetRetryAfter() != nil):
-		return nil, problem.New(problem.Invalid, "reason", "remedies and retry_after go with a reason")
+		return nil, problem.New(problem.Invalid, "reason", "remedies and retry_after require a reason")
 	}
 	d.mu.Lock()
 	_, i, err := d.claim(q.GetLease(), q.GetEvaluationId())
@@ -218,11 +218,11 @@ func (d *Desk) Release(ctx context.Context, q *berthv1.ReleaseEvaluationRequest)
 	}
 	name := i.holder.info.GetName()
 	if q.GetReason() == "" {
-		d.unclaim(i, "it was given back", time.Now())
+		d.unclaim(i, "it was released", time.Now())
 		d.mu.Unlock()
 		return &berthv1.ReleaseEvaluationResponse{}, nil
 	}
-	d.drop(i, "it was given back")
+	d.drop(i, "it was released")
 	i.resting, i.wake = true, time.Time{}
 	if after := q.GetRetryAfter().AsDuration(); after > 0 {
 		i.wake = time.Now().Add(after)
@@ -233,7 +233,7 @@ func (d *Desk) Release(ctx context.Context, q *berthv1.ReleaseEvaluationRequest)
 	return &berthv1.ReleaseEvaluationResponse{}, nil
 }
 
-// Submit hands a plan to the loop.
+// Submit passes a plan to the loop.
 func (d *Desk) Submit(ctx context.Context, q *berthv1.SubmitPlanRequest) (*berthv1.SubmitPlanResponse, error) {
 	switch n := len(q.GetPlacements()); {
 	case n > maxPlacements:
@@ -259,7 +259,7 @@ func (d *Desk) Submit(ctx context.Context, q *berthv1.SubmitPlanRequest) (*berth
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if errors.Is(err, plan.ErrNotOffered) {
-		return nil, problem.New(problem.Conflict, "evaluation_id", "%s", d.whyNot(r, q.GetEvaluationId())).WithRemedy("claim what there is")
+		return nil, problem.New(problem.Conflict, "evaluation_id", "%s", d.whyNot(r, q.GetEvaluationId())).WithRemedy("claim again")
 	}
 	if err != nil {
 		return nil, err
@@ -274,7 +274,7 @@ func (d *Desk) Submit(ctx context.Context, q *berthv1.SubmitPlanRequest) (*berth
 	return resp, nil
 }
 
-// List lists the schedulers and what waits.
+// List returns the schedulers and their queues.
 func (d *Desk) List(q *berthv1.ListSchedulersRequest) (*berthv1.ListSchedulersResponse, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -301,7 +301,7 @@ func (d *Desk) List(q *berthv1.ListSchedulersRequest) (*berthv1.ListSchedulersRe
 	return out, nil
 }
 
-// message is a registration without its key.
+// message returns a registration without its key.
 func (r *registration) message() *berthv1.Scheduler {
 	s := &berthv1.Scheduler{Name: r.info.GetName(), Instance: r.info.GetInstance(), Description: r.info.GetDescription(),
 		Namespaces: r.info.GetNamespaces(), NodePools: r.info.GetNodePools(), RegisterTime: r.info.GetRegisterTime(),
@@ -316,7 +316,7 @@ func (r *registration) message() *berthv1.Scheduler {
 	return s
 }
 
-// timestamp is a time; nil for none.
+// timestamp converts t, returning nil for the zero time.
 func timestamp(t time.Time) *timestamppb.Timestamp {
 	if t.IsZero() {
 		return nil

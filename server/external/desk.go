@@ -14,25 +14,25 @@ import (
 	"github.com/berthd/berth/server/plan"
 )
 
-// Loop is the leader's plan loop, as far as the desk needs it.
+// Loop is the part of the leader's plan loop that Desk uses.
 type Loop interface {
 	Submit(ctx context.Context, namespace, job, evalID string, p *plan.Plan) (*berthv1.SubmitPlanResponse, error)
 	Explain(ctx context.Context, namespace, job, evalID string, why *plan.Reason) error
 }
 
-// How long leases last, and when people are told that nobody comes.
+// Lease durations and timeouts.
 const (
 	defaultTTL = 30 * time.Second
 	minTTL     = time.Second
 	maxTTL     = 10 * time.Minute
 	maxWait    = 45 * time.Second
-	// Overdue is how long an evaluation may wait before its job says that nobody claims it.
+	// Overdue is how long an evaluation can stay unclaimed before its job reports that.
 	Overdue = 10 * time.Second
-	// sweepEvery is how often leases that have run out are looked for.
+	// sweepEvery is the interval between checks for expired leases.
 	sweepEvery = 250 * time.Millisecond
 )
 
-// Bounds of what one scheduler may ask for or register with.
+// Limits on a scheduler's registration and requests.
 const (
 	maxClaim      = 64
 	maxPlacements = 512
@@ -44,7 +44,7 @@ const (
 
 type jobKey struct{ namespace, name string }
 
-// Desk is where schedulers get their work, for one term.
+// Desk distributes evaluations to external schedulers during one term.
 type Desk struct {
 	log  *slog.Logger
 	loop Loop // set by Run
@@ -52,25 +52,25 @@ type Desk struct {
 	mu      sync.Mutex
 	closed  bool
 	byLease map[string]*registration
-	evals   map[string]*item // by id of the evaluation
+	evals   map[string]*item // by evaluation ID
 	jobs    map[jobKey]*item
 	queues  map[string]*queue
 	resting map[*item]struct{}
 	claimed map[*item]struct{}
-	// fresh are the offers that can be claimed, by when that began.
+	// fresh lists the claimable offers, in the order in which they became claimable.
 	fresh []fresh
 	gone  gone
 	seq   uint64
 	began time.Time
 }
 
-// registration is a scheduler that is there.
+// registration is a registered scheduler.
 type registration struct {
 	lease    string
 	info     *berthv1.Scheduler
 	ttl      time.Duration
 	expires  time.Time
-	waiting  int // calls that wait for work: it does not expire meanwhile
+	waiting  int // blocked Claim calls, which keep it from expiring
 	claims   map[*item]struct{}
 	registry *queue
 }
@@ -78,13 +78,13 @@ type registration struct {
 // item is an offer.
 type item struct {
 	plan.Offer
-	evalID   string // does not change, so that it can be read without the lock
-	job      jobKey // nor does this
+	evalID   string // immutable, so it can be read without the lock
+	job      jobKey // immutable
 	seq      uint64
-	since    time.Time // since when it can be claimed
+	since    time.Time // when it became claimable
 	queued   bool      // it is in its queue's heap
 	resting  bool
-	wake     time.Time // when it rests no more; zero: when something has changed
+	wake     time.Time // when to retry; if zero, on the next relevant change
 	holder   *registration
 	claimed  time.Time
 	expires  time.Time
@@ -93,10 +93,10 @@ type item struct {
 
 func (i *item) id() string { return i.evalID }
 
-// open says that it can be claimed.
+// open reports whether the item can be claimed.
 func (i *item) open() bool { return i.holder == nil && !i.resting }
 
-// New makes a desk without offers.
+// New returns an empty Desk.
 func New(log *slog.Logger) *Desk {
 	return &Desk{
 		log: log, byLease: map[string]*registration{}, evals: map[string]*item{}, jobs: map[jobKey]*item{},
@@ -105,7 +105,7 @@ func New(log *slog.Logger) *Desk {
 	}
 }
 
-// Run watches over the leases until ctx ends. After it nothing can be claimed.
+// Run expires leases until ctx is done. Nothing can be claimed afterwards.
 func (d *Desk) Run(ctx context.Context, loop Loop) error {
 	d.mu.Lock()
 	d.loop = loop
@@ -134,10 +134,11 @@ func (d *Desk) close() {
 	}
 }
 
-// errClosed is for calls that reach a desk whose term is over.
-func errClosed() error { return fmt.Errorf("the term is over: %w", consensus.ErrNotLeader) }
+// errClosed is returned for calls after the term has ended.
+func errClosed() error { return fmt.Errorf("the leader's term has ended: %w", consensus.ErrNotLeader) }
 
-// tell has the loop write why an evaluation waits. That it is gone meanwhile is no harm.
+// tell asks the loop to record why an evaluation is waiting. It is harmless if the evaluation is
+// gone.
 func (d *Desk) tell(ctx context.Context, i *item, why *plan.Reason) {
 	d.mu.Lock()
 	loop := d.loop
@@ -146,37 +147,37 @@ func (d *Desk) tell(ctx context.Context, i *item, why *plan.Reason) {
 		return
 	}
 	if err := loop.Explain(ctx, i.job.namespace, i.job.name, i.id(), why); err != nil {
-		d.log.Debug("a reason was not told", "evaluation", i.id(), "error", err)
+		d.log.Debug("cannot record why an evaluation is waiting", "evaluation", i.id(), "error", err)
 	}
 }
 
-// fresh is an item, and since when it could be claimed.
+// fresh is an item and the time when it became claimable.
 type fresh struct {
 	item  *item
 	since time.Time
 }
 
-// overdue is an item that nobody has claimed for long.
+// overdue is an item that has been unclaimed for too long.
 type overdue struct {
 	item *item
 	why  *plan.Reason
 }
 
-// sweep ends leases that have run out, and gives what waits for too long.
+// sweep expires leases and returns the overdue items.
 func (d *Desk) sweep(now time.Time) (late []overdue) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, r := range d.byLease {
 		if r.waiting == 0 && !now.Before(r.expires) {
-			d.log.Warn("a scheduler has not renewed its registration; what it has claimed goes to others",
+			d.log.Warn("a scheduler's registration expired; releasing its claims",
 				"scheduler", r.info.GetName(), "instance", r.info.GetInstance(), "claims", len(r.claims))
-			d.forget(r, "the lease of scheduler "+r.words()+" ran out")
+			d.forget(r, "the lease of scheduler "+r.words()+" expired")
 		}
 	}
 	for i := range d.claimed {
 		if !now.Before(i.expires) {
 			d.log.Warn("a claim was not renewed", "scheduler", i.holder.info.GetName(), "evaluation", i.id(), "job", i.job.name)
-			d.unclaim(i, "its lease ran out at "+stamp(i.expires), now)
+			d.unclaim(i, "its lease expired at "+stamp(i.expires), now)
 		}
 	}
 	for i := range d.resting {
@@ -194,13 +195,12 @@ func (d *Desk) sweep(now time.Time) (late []overdue) {
 	return late
 }
 
-// maxLate bounds how many are told of in one sweep, so that leases are looked at again
-// soon.
+// maxLate limits the overdue items per sweep, so that reporting them does not delay lease expiry.
 const maxLate = 256
 
 func stamp(t time.Time) string { return t.UTC().Format("15:04:05 MST") }
 
-// forget ends a registration and what it has claimed.
+// forget removes a registration and releases its claims.
 func (d *Desk) forget(r *registration, reason string) (released uint32) {
 	now := time.Now()
 	for i := range r.claims {
@@ -213,13 +213,13 @@ func (d *Desk) forget(r *registration, reason string) (released uint32) {
 	return released
 }
 
-// unclaim takes a claim back: the evaluation can be claimed by anybody.
+// unclaim revokes a claim and makes the evaluation claimable again.
 func (d *Desk) unclaim(i *item, reason string, now time.Time) {
 	d.drop(i, reason)
 	d.reopen(i, now)
 }
 
-// drop ends a claim; its holder can ask why.
+// drop ends a claim and records the reason for its holder.
 func (d *Desk) drop(i *item, reason string) {
 	delete(d.claimed, i)
 	if i.holder != nil {
@@ -229,7 +229,7 @@ func (d *Desk) drop(i *item, reason string) {
 	}
 }
 
-// reopen lets an item be claimed.
+// reopen makes an item claimable.
 func (d *Desk) reopen(i *item, now time.Time) {
 	delete(d.resting, i)
 	i.resting, i.since = false, now
@@ -246,17 +246,17 @@ func (d *Desk) queue(name string) *queue {
 	return q
 }
 
-// maxNames bounds the names that are remembered for when they last claimed something.
+// maxNames limits the scheduler names whose last claim time is remembered.
 const maxNames = 1024
 
-// tidy forgets a name that nobody uses, where there are many.
+// tidy removes an unused name if there are too many.
 func (d *Desk) tidy(q *queue) {
 	if len(d.queues) > maxNames && len(q.registered) == 0 && q.offers == 0 {
 		delete(d.queues, q.name)
 	}
 }
 
-// words name a scheduler for people.
+// words returns a scheduler's name for messages.
 func (r *registration) words() string {
 	if r.info.GetInstance() == "" {
 		return r.info.GetName()

@@ -161,7 +161,7 @@ func TestADeadSchedulersWorkGoesToAnother(t *testing.T) {
 		if jobs, took := b.claims(next, 1, 40*time.Second); jobs != "web" || took < 10*time.Second || took > 11*time.Second {
 			t.Fatalf("%q after %s", jobs, took)
 		}
-		b.wantError(b.submit(dead, "web"), problem.NotFound, "no such lease")
+		b.wantError(b.submit(dead, "web"), problem.NotFound, "lease not found")
 		if err := b.submit(next, "web"); err != nil {
 			t.Fatal(err)
 		}
@@ -192,7 +192,7 @@ func TestRenewal(t *testing.T) {
 		b.wantError(b.submit(lease, "db"), problem.Conflict, "ran out")
 		time.Sleep(10 * time.Second)
 		_, err = b.Renew(&berthv1.RenewLeaseRequest{Lease: lease})
-		b.wantError(err, problem.NotFound, "no such lease")
+		b.wantError(err, problem.NotFound, "lease not found")
 	})
 }
 
@@ -216,7 +216,7 @@ func TestReleased(t *testing.T) {
 		if got := fmt.Sprint(b.loop.reasons()); got != "[web: scheduler mine: no rack is cool enough]" {
 			t.Fatal(got)
 		}
-		b.wantError(release(&berthv1.ReleaseEvaluationRequest{}), problem.Conflict, "given back")
+		b.wantError(release(&berthv1.ReleaseEvaluationRequest{}), problem.Conflict, "was released")
 		time.Sleep(time.Minute / 2)
 		b.wantClaim(lease, 1, "")
 		b.Stirred() // something was freed
@@ -239,7 +239,7 @@ func TestSupersededAndWithdrawn(t *testing.T) {
 		b.offer("mine", "web", 50) // the same evaluation: still claimed
 		b.wantClaim(lease, 1, "")
 		b.Offer(plan.Offer{Scheduler: "mine", Evaluation: &berthv1.ClaimedEvaluation{EvaluationId: "newer", Job: &berthv1.Job{Namespace: "default", Name: "web"}}})
-		b.wantError(b.submit(lease, "web"), problem.Conflict, "evaluation newer of the job took over")
+		b.wantError(b.submit(lease, "web"), problem.Conflict, "superseded by evaluation newer")
 		b.wantClaim(lease, 1, "web")
 		b.Withdraw("default", "web", "the job is gone")
 		_, err := b.Release(context.Background(), &berthv1.ReleaseEvaluationRequest{Lease: lease, EvaluationId: "newer"})
@@ -258,7 +258,7 @@ func TestPeopleAreToldThatNobodyComes(t *testing.T) {
 	desk(t, func(b *bench) {
 		b.offer("mine", "web", 50)
 		time.Sleep(Overdue + time.Second)
-		if got := fmt.Sprint(b.loop.reasons()); !strings.Contains(got, "scheduler mine has claimed nothing since this leader came, at 00:00:00 UTC; nobody is registered") {
+		if got := fmt.Sprint(b.loop.reasons()); !strings.Contains(got, "scheduler mine has claimed nothing since the leader was elected at 00:00:00 UTC; no scheduler is registered") {
 			t.Fatal(got)
 		}
 		time.Sleep(time.Hour)
@@ -276,7 +276,7 @@ func TestPeopleAreToldThatNobodyComes(t *testing.T) {
 		}
 		b.Offer(plan.Offer{Scheduler: "mine", Evaluation: &berthv1.ClaimedEvaluation{EvaluationId: "e2", Job: &berthv1.Job{Namespace: "default", Name: "web"}}})
 		time.Sleep(Overdue + time.Second)
-		if got := b.loop.reasons()[len(b.loop.reasons())-1]; !strings.Contains(got, "takes jobs of this namespace") {
+		if got := b.loop.reasons()[len(b.loop.reasons())-1]; !strings.Contains(got, "accepts jobs of this namespace") {
 			t.Fatal(got)
 		}
 	})

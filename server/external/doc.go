@@ -1,11 +1,11 @@
-// Package external keeps the leases of schedulers outside of Berth: who is registered,
-// what waits for whom, and who has claimed what until when.
+// Package external manages external schedulers: their registrations, the evaluations that wait for
+// them, and their claims.
 //
-// A Desk lives for one term of leadership. The plan loop fills it (plan.External): it
-// offers what jobs that name a scheduler lack. Schedulers register, claim what is offered
-// for their name, and submit plans, which the Desk hands to the loop when the claim holds.
-// Nothing of it is replicated: whoever leads next has the same offers from the state, and
-// schedulers register and claim anew. What a scheduler has placed is in the state like
-// everything else. So a claim promises that nobody else is working on the same thing; that
-// nothing is granted twice is the loop's and the FSM's promise, whoever claims what.
+// A Desk lives for one leadership term. The plan loop (see plan.External) offers it the unplaced
+// instances of jobs that name a scheduler. Schedulers register, claim the offers for their name
+// and submit plans, which the Desk passes to the loop if the claim is still valid.
+//
+// None of this is replicated. A new leader derives the same offers from the state, and schedulers
+// register and claim again. A claim only prevents duplicate work. The loop and the FSM prevent
+// double grants regardless of claims.
 package external

@@ -1,11 +1,11 @@
 package external
 
-// maxGone bounds how many lost claims are remembered.
+// maxGone limits the number of lost claims that are remembered.
 const maxGone = 4096
 
 type claimKey struct{ lease, evalID string }
 
-// gone remembers why claims were lost, the newest of them.
+// gone records why the most recent claims were lost.
 type gone struct {
 	why   map[claimKey]string
 	order []claimKey

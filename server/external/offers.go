@@ -6,8 +6,8 @@ import (
 	"github.com/berthd/berth/server/plan"
 )
 
-// Offer implements plan.External. A claim on the same evaluation stays; one on another
-// evaluation of the job is lost.
+// Offer implements plan.External. A claim on the same evaluation is kept, and a claim on another
+// evaluation of the job is revoked.
 func (d *Desk) Offer(o plan.Offer) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -15,12 +15,12 @@ func (d *Desk) Offer(o plan.Offer) {
 	key := jobKey{o.Evaluation.GetJob().GetNamespace(), o.Evaluation.GetJob().GetName()}
 	i := d.jobs[key]
 	if i != nil && (i.id() != o.Evaluation.GetEvaluationId() || i.Scheduler != o.Scheduler) {
-		d.remove(i, "evaluation "+o.Evaluation.GetEvaluationId()+" of the job took over")
+		d.remove(i, "it was superseded by evaluation "+o.Evaluation.GetEvaluationId())
 		i = nil
 	}
 	if i != nil {
 		i.Offer = o
-		if i.resting { // the job was looked at again
+		if i.resting { // the job was reevaluated
 			d.reopen(i, now)
 		}
 		return
@@ -52,7 +52,7 @@ func (d *Desk) remove(i *item, reason string) {
 	d.tidy(q)
 }
 
-// Stirred implements plan.External: what rests can be claimed again.
+// Stirred implements plan.External. It makes deferred items claimable again.
 func (d *Desk) Stirred() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -67,6 +67,6 @@ func (d *Desk) Reset() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, i := range d.jobs {
-		d.remove(i, "the state was read anew")
+		d.remove(i, "the state was reloaded")
 	}
 }

@@ -10,15 +10,15 @@ import (
 	"github.com/berthd/berth/server/plan"
 )
 
-// queue is what there is for one name: the most urgent first, then the oldest.
+// queue holds the offers for one scheduler name, by priority and then age.
 type queue struct {
 	name       string
 	heap       items
-	offers     int // of that name, claimed and resting ones among them
+	offers     int // including claimed and deferred ones
 	registered map[*registration]struct{}
-	changed    chan struct{} // closed when something can be claimed
-	since      time.Time     // when this leader began to look, for want of a claim
-	lastClaim  time.Time     // zero: none in this term
+	changed    chan struct{} // closed when an item becomes claimable
+	since      time.Time     // when this leader created the queue
+	lastClaim  time.Time     // zero if there was none in this term
 }
 
 func newQueue(name string, began time.Time) *queue {
@@ -30,7 +30,7 @@ func (q *queue) announce() {
 	q.changed = make(chan struct{})
 }
 
-// push lets an item be claimed.
+// push makes an item claimable.
 func (q *queue) push(i *item) {
 	if !i.queued {
 		i.queued = true
@@ -39,7 +39,7 @@ func (q *queue) push(i *item) {
 	q.announce()
 }
 
-// take claims up to n of the most urgent that a scheduler takes.
+// take claims up to n items that the scheduler accepts, in queue order.
 func (q *queue) take(r *registration, n int) (out []*item) {
 	var others []*item
 	for len(q.heap) > 0 && len(out) < n {
@@ -60,7 +60,7 @@ func (q *queue) take(r *registration, n int) (out []*item) {
 	return out
 }
 
-// takes says whether a scheduler wants such a job.
+// takes reports whether a scheduler accepts the job.
 func (r *registration) takes(i *item) bool {
 	job := i.Evaluation.GetJob()
 	pool := job.GetNodePool()
@@ -80,22 +80,22 @@ func (q *queue) remove(i *item) {
 	}
 }
 
-// overdue says why nobody claims an item.
+// overdue explains why an item is unclaimed.
 func (q *queue) overdue(i *item) *plan.Reason {
-	since := "since this leader came, at " + stamp(q.since)
+	since := "since the leader was elected at " + stamp(q.since)
 	if !q.lastClaim.IsZero() {
 		since = "since " + stamp(q.lastClaim)
 	}
 	why := &plan.Reason{Text: fmt.Sprintf("scheduler %s has claimed nothing %s", q.name, since)}
 	switch {
 	case len(q.registered) == 0:
-		why.Text += "; nobody is registered with that name"
-		why.Remedies = []string{fmt.Sprintf("start the scheduler %s, or submit the job without scheduler = %q, and Berth places it", q.name, q.name)}
+		why.Text += "; no scheduler is registered with that name"
+		why.Remedies = []string{fmt.Sprintf("start the scheduler %s, or remove scheduler = %q from the job to use the built-in scheduler", q.name, q.name)}
 	case !q.anyTakes(i):
-		why.Text = fmt.Sprintf("no scheduler that is registered as %s takes jobs of this namespace and node pool", q.name)
-		why.Remedies = []string{"berth scheduler list shows what each takes"}
+		why.Text = fmt.Sprintf("no scheduler registered as %s accepts jobs of this namespace and node pool", q.name)
+		why.Remedies = []string{"check what each scheduler accepts with berth scheduler list"}
 	default:
-		why.Remedies = []string{fmt.Sprintf("look after the scheduler %s: it is registered (berth scheduler list)", q.name)}
+		why.Remedies = []string{fmt.Sprintf("check the scheduler %s: it is registered (berth scheduler list)", q.name)}
 	}
 	return why
 }
@@ -109,7 +109,7 @@ func (q *queue) anyTakes(i *item) bool {
 	return false
 }
 
-// count sums a queue up.
+// count summarizes a queue.
 func (q *queue) count(all map[jobKey]*item) *berthv1.SchedulerQueue {
 	out := &berthv1.SchedulerQueue{Scheduler: q.name, Registered: uint32(len(q.registered)), ClaimTime: timestamp(q.lastClaim)}
 	var oldest time.Time

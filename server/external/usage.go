@@ -8,8 +8,7 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// Usage is a node and what the allocations on it leave free. Of a node whose inventory
-// makes no sense nothing is free.
+// Usage returns a node and its free resources. A node with an invalid inventory has none.
 func Usage(node *berthv1.Node, held []*berthv1.Alloc) *berthv1.NodeUsage {
 	out := &berthv1.NodeUsage{Node: node}
 	m, err := scheduler.MachineOf(node)
@@ -21,7 +20,7 @@ func Usage(node *berthv1.Node, held []*berthv1.Alloc) *berthv1.NodeUsage {
 	for _, a := range held {
 		grant, err := scheduler.GrantOf(a.GetAssignment())
 		if err != nil {
-			continue // the FSM lets none in
+			continue // rejected by the FSM
 		}
 		u.Force(&grant)
 		for i := range grant.Cells {
@@ -35,7 +34,7 @@ func Usage(node *berthv1.Node, held []*berthv1.Alloc) *berthv1.NodeUsage {
 	}
 	slices.Sort(out.Ports)
 	if u.Stray() || u.Whole() {
-		return out // nothing more can be had
+		return out // nothing is free
 	}
 	out.DiskMib = u.FreeDisk()
 	for i := range m.Cells {

@@ -6,8 +6,8 @@ import (
 	"github.com/berthd/berth/server/rows"
 )
 
-// allocsReported writes what agents say of their allocations. An allocation that is
-// over stays over, whatever comes late or twice.
+// allocsReported applies agents' status reports. A terminal allocation stays terminal, whatever
+// late or duplicate reports say.
 func (a *applier) allocsReported(f *berthv1.AllocsReported) error {
 	for _, u := range f.GetUpdates() {
 		a.reported(u)
@@ -21,8 +21,7 @@ func (a *applier) allocsReported(f *berthv1.AllocsReported) error {
 	return nil
 }
 
-// reported writes what an agent says of an allocation. A status that nobody knows is
-// nobody's.
+// reported applies one status report. An unknown status is ignored.
 func (a *applier) reported(u *berthv1.AllocStatusUpdate) {
 	row := a.AllocRow(u.GetAllocId())
 	if !row.Exists() || (row.Ended() && !ended(u.GetStatus())) || berthv1.Alloc_Status_name[int32(u.GetStatus())] == "" {
@@ -34,7 +33,7 @@ func (a *applier) reported(u *berthv1.AllocStatusUpdate) {
 		n.Tasks = u.GetTasks()
 		healthReported(n, u)
 	})
-	if after.GetIncoming() && after.Ran() && !before.Ran() { // only now has it taken over
+	if after.GetIncoming() && after.Ran() && !before.Ran() { // the migration has just completed
 		a.succeeds(after.GetPreviousAlloc(), after.GetId)
 	}
 	if u.GetHasServices() {
@@ -49,7 +48,7 @@ func ended(s berthv1.Alloc_Status) bool {
 	return s == berthv1.Alloc_complete || s == berthv1.Alloc_failed
 }
 
-// amend stores a changed copy of an allocation.
+// amend stores a modified copy of an allocation.
 func (a *applier) amend(stored *berthv1.Alloc, set func(*berthv1.Alloc)) *berthv1.Alloc {
 	n := stored.ShallowCopy()
 	set(n)
@@ -87,7 +86,7 @@ func (a *applier) plan(p *berthv1.Plan) error {
 	return nil
 }
 
-// checkRows says what is wrong with rows, before anything of their plan is written.
+// checkRows validates rows before any part of their plan is written.
 func (a *applier) checkRows(data []byte) error {
 	if len(data) == 0 {
 		return nil
@@ -98,7 +97,7 @@ func (a *applier) checkRows(data []byte) error {
 	return nil
 }
 
-// placeEach places those that can be.
+// placeEach places the allocations independently.
 func (a *applier) placeEach(allocs []*berthv1.Alloc) {
 	for _, alloc := range allocs {
 		if err := a.settle(alloc); err != nil {
@@ -109,7 +108,7 @@ func (a *applier) placeEach(allocs []*berthv1.Alloc) {
 	}
 }
 
-// placeAtomically places all of them or none.
+// placeAtomically places all of the allocations or none.
 func (a *applier) placeAtomically(allocs []*berthv1.Alloc) {
 	var settled []*berthv1.Alloc
 	twice := map[string]bool{}
@@ -120,7 +119,7 @@ func (a *applier) placeAtomically(allocs []*berthv1.Alloc) {
 			a.refuse(alloc, err)
 		case twice[alloc.GetId()]:
 			a.grants.giveBack(alloc)
-			a.refuse(alloc, problem.New(problem.Exists, "alloc "+alloc.GetId(), "it is in the plan twice"))
+			a.refuse(alloc, problem.New(problem.Exists, "alloc "+alloc.GetId(), "it appears twice in the plan"))
 		default:
 			twice[alloc.GetId()] = true
 			settled = append(settled, alloc)
@@ -142,12 +141,12 @@ func (a *applier) refuse(alloc *berthv1.Alloc, err error) {
 	a.refused = append(a.refused, Refusal{AllocID: alloc.GetId(), Reason: err})
 }
 
-// settle says why an allocation cannot be placed; when it can, its grant is held and it
-// shares its names with its job and node.
+// settle returns why an allocation cannot be placed. On success, it takes the grant and makes the
+// allocation share its strings with its job and node.
 func (a *applier) settle(alloc *berthv1.Alloc) error {
 	id, ok := rows.ParseID(alloc.GetId())
 	if !ok {
-		return problem.New(problem.Invalid, "alloc", "%q is no allocation id", alloc.GetId())
+		return problem.New(problem.Invalid, "alloc", "invalid allocation ID %q", alloc.GetId())
 	}
 	if there := a.AllocRowOf(id); there.Exists() {
 		return alreadyThere(alloc.GetId())
@@ -174,7 +173,7 @@ func alreadyThere(id string) error {
 	return problem.New(problem.Exists, "alloc "+id, "it is there already")
 }
 
-// jobTakes gives a version of a job, or says why nothing can be placed for it.
+// jobTakes returns a job version, or why nothing can be placed for it.
 func (a *applier) jobTakes(namespace, name string, version uint64) (*berthv1.Job, error) {
 	job := a.Job(namespace, name)
 	if job == nil || job.GetStopped() {
@@ -189,7 +188,7 @@ func (a *applier) jobTakes(namespace, name string, version uint64) (*berthv1.Job
 	return job, nil
 }
 
-// nodeTakes gives a node, or says why nothing can be placed on it.
+// nodeTakes returns a node, or why nothing can be placed on it.
 func (a *applier) nodeTakes(id string) (*berthv1.Node, error) {
 	node := a.Node(id)
 	if node == nil {
@@ -201,8 +200,7 @@ func (a *applier) nodeTakes(id string) (*berthv1.Node, error) {
 	return node, nil
 }
 
-// place writes an allocation that was settled. It came with the entry and belongs to
-// nobody else, so it is not copied.
+// place stores an allocation that passed settle. The entry owns it, so it is not copied.
 func (a *applier) place(n *berthv1.Alloc) {
 	n.CreateRevision, n.ModifyRevision, n.AssignRevision = a.Revision(), a.Revision(), a.Revision()
 	n.CreateTime = a.timestamp
@@ -215,7 +213,7 @@ func (a *applier) place(n *berthv1.Alloc) {
 	}
 }
 
-// succeeds notes at an allocation ("": none) who took over from it.
+// succeeds records an allocation's successor. It does nothing for an empty ID.
 func (a *applier) succeeds(previous string, id func() string) {
 	if previous == "" {
 		return
@@ -225,8 +223,8 @@ func (a *applier) succeeds(previous string, id func() string) {
 	}
 }
 
-// allocChanged changes what is wanted of an allocation; one that is gone is passed over,
-// and one that cannot have another grant is refused as a whole.
+// allocChanged changes an allocation's desired state. A deleted allocation is skipped. If a new
+// grant is unavailable, the whole change is refused.
 func (a *applier) allocChanged(c *berthv1.AllocChange) {
 	row := a.AllocRow(c.GetAllocId())
 	if !row.Exists() {
@@ -246,7 +244,7 @@ func (a *applier) allocChanged(c *berthv1.AllocChange) {
 		if c.GetAssignment() != nil {
 			n.Assignment = c.GetAssignment()
 		}
-		// What is to stop stays so: nothing starts it again.
+		// A stopped allocation is never restarted.
 		if c.Desired != nil && stored.GetDesired() == berthv1.Alloc_run {
 			n.Desired, n.DesiredReason, n.AssignRevision = c.GetDesired(), c.GetDesiredReason(), a.Revision()
 			n.PreemptedBy, n.Moved = c.GetPreemptedBy(), c.GetMoved()
@@ -272,7 +270,8 @@ func (a *applier) allocChanged(c *berthv1.AllocChange) {
 	}
 }
 
-// collected forgets what is over. What still matters is kept, whoever asked.
+// collected deletes terminal objects. It keeps those that are still needed, even if the entry
+// lists them.
 func (a *applier) collected(f *berthv1.Collected) {
 	for _, id := range f.GetAllocIds() {
 		if alloc := a.AllocRow(id); alloc.Exists() && alloc.Collectable(func() bool { return a.Node(alloc.NodeID()) != nil }) {
@@ -295,7 +294,7 @@ func (a *applier) collected(f *berthv1.Collected) {
 func (a *applier) jobCollected(ref *berthv1.JobRef) {
 	for alloc := range a.AllocRowsByJob(ref.GetNamespace(), ref.GetJob()) {
 		if ref.GetVersion() == 0 || alloc.JobVersion() == ref.GetVersion() {
-			return // something of it is left
+			return // it still has dependents
 		}
 	}
 	job := a.Job(ref.GetNamespace(), ref.GetJob())

@@ -9,9 +9,8 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// Audit counts anew, from the allocations alone, what is held on every node, and gives
-// an error for each allocation whose grant somebody else holds too. There is none as
-// long as inventories do not shrink. Tests, the virtual cluster and the bench ask it.
+// Audit recomputes every node's usage from the allocations and returns an error for each
+// conflicting grant. There are none unless an inventory has shrunk. Tests and benchmarks use it.
 func Audit(view *state.View) []error {
 	var found []error
 	var grant topology.Grant
@@ -37,8 +36,8 @@ func Audit(view *state.View) []error {
 	return found
 }
 
-// wholeUsage is an empty usage of a node on which every device is healthy: what was
-// granted stays granted when a device falls ill.
+// wholeUsage returns an empty usage with all devices healthy, because a grant outlasts a device's
+// failure.
 func wholeUsage(node *berthv1.Node) (*topology.Usage, error) {
 	machine, err := scheduler.MachineOf(node)
 	if err != nil {

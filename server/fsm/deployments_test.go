@@ -147,7 +147,7 @@ func TestPromotionWaitsForHealthyCanaries(t *testing.T) {
 	if a := r.store.View().Alloc(allocID(1)); a.GetHealth() != berthv1.Alloc_undecided || !a.GetCanary() {
 		t.Errorf("placed as %v", a)
 	}
-	r.refused(r.act(promote), `0 of 1 canaries are healthy`)
+	r.refused(r.act(promote), `0 of 1 healthy canaries`)
 	r.refused(r.act(promote, "other"), `no group "other"`)
 	if err := r.healthSet(allocID(1), berthv1.Alloc_healthy); err != nil {
 		t.Fatal(err)
@@ -155,7 +155,7 @@ func TestPromotionWaitsForHealthyCanaries(t *testing.T) {
 	if err := r.act(promote); err != nil || !r.get(2).GetGroups()[0].GetPromoted() {
 		t.Fatalf("%v: %v", err, r.get(2))
 	}
-	r.refused(r.act(promote, "g"), "promoted already")
+	r.refused(r.act(promote, "g"), "already promoted")
 	r.refused(r.act(promote), "no canaries to promote")
 	r.must(func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_Plan{Plan: &berthv1.Plan{Changes: []*berthv1.AllocChange{{AllocId: allocID(1), Promote: true}}}}
@@ -171,14 +171,14 @@ func TestDeploymentsArePausedResumedAndFailed(t *testing.T) {
 	if err := r.act(pause); err != nil || r.get(2).GetStatus() != berthv1.Deployment_paused || r.get(2).GetGroups()[0].GetProgressBy() != nil {
 		t.Errorf("paused: %v %v", err, r.get(2))
 	}
-	r.refused(r.act(pause), "paused already")
+	r.refused(r.act(pause), "already paused")
 	if err := r.act(resume); err != nil || r.get(2).GetStatus() != berthv1.Deployment_running {
 		t.Errorf("resumed: %v %v", err, r.get(2))
 	}
 	if err := r.act(fail); err != nil || r.get(2).GetStatus() != berthv1.Deployment_failed {
 		t.Errorf("failed: %v %v", err, r.get(2))
 	}
-	r.refused(r.act(pause), "is over: it is failed")
+	r.refused(r.act(pause), "has ended: it is failed")
 	r.refused(r.act(0), "is over")
 }
 
@@ -274,7 +274,7 @@ func TestHealthIsOfAVersion(t *testing.T) {
 	if h := inPlace(3); h != berthv1.Alloc_undecided {
 		t.Errorf("version 3 asks otherwise: %s", h)
 	}
-	r.refused(r.healthSet(allocID(0), berthv1.Alloc_healthy), "not said by hand")
-	r.refused(r.healthSet(allocID(5), berthv1.Alloc_healthy), "no allocation")
+	r.refused(r.healthSet(allocID(0), berthv1.Alloc_healthy), "does not use manual health")
+	r.refused(r.healthSet(allocID(5), berthv1.Alloc_healthy), "not found")
 	r.refused(r.healthSet(allocID(0), berthv1.Alloc_undecided), "healthy or unhealthy")
 }

@@ -6,9 +6,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// drain takes over what a fact says of a node's drain. A drained node takes nothing new,
-// and one that may take something is not drained. That a drain is done counts only for
-// just that drain: an operator may have changed or ended it meanwhile.
+// drain applies a change to a node's drain. A draining node is ineligible, and making a node
+// eligible cancels its drain. Completion applies only to the same drain, because an operator may
+// have changed or canceled it in the meantime.
 func drain(n *berthv1.Node, f *berthv1.NodesChanged) {
 	d := f.GetDrain()
 	switch {

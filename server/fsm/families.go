@@ -7,20 +7,18 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Jobs with a schedule or parameters run nothing themselves; what is run from them are
-// jobs of their own, their children.
+// Scheduled and parameterized jobs have no allocations. Each run is a child job.
 
-// scheduleRun runs a job for a time of its schedule, or by hand, or passes the time over.
-// It runs nothing for a time that is not newer than the newest before, so that a leader
-// that does not know what became of an entry may propose it again.
+// scheduleRun launches or skips a scheduled time, or launches a manual run. It ignores a time that
+// is not after the last one, so a leader can safely repeat an entry whose outcome is unknown.
 func (a *applier) scheduleRun(f *berthv1.ScheduleRun) error {
 	parent := a.Job(f.GetNamespace(), f.GetJob())
 	if parent == nil {
-		return problem.New(problem.NotFound, "job", "there is no job %q in namespace %q", f.GetJob(), f.GetNamespace())
+		return problem.New(problem.NotFound, "job", "job %q not found in namespace %q", f.GetJob(), f.GetNamespace())
 	}
 	child := f.GetChild()
 	if child != nil && (child.GetName() == "" || child.GetParent() != parent.GetName() || child.GetNamespace() != parent.GetNamespace() || child.GetVersion() != 1) {
-		return problem.New(problem.Invalid, "child", "it is not a new job that is run from %q", parent.GetName())
+		return problem.New(problem.Invalid, "child", "it is not a new child of job %q", parent.GetName())
 	}
 	taken := child != nil && a.Job(child.GetNamespace(), child.GetName()) != nil
 	switch {
@@ -35,7 +33,7 @@ func (a *applier) scheduleRun(f *berthv1.ScheduleRun) error {
 			}
 		}))
 	case taken:
-		return problem.New(problem.Exists, "child.name", "there is a job %q already", child.GetName()).WithRemedy("try again")
+		return problem.New(problem.Exists, "child.name", "job %q already exists", child.GetName()).WithRemedy("try again")
 	case child != nil && parent.GetStopped():
 		return problem.New(problem.Conflict, "job", "job %q is stopped", parent.GetName()).WithRemedy("submit it again to run it")
 	}
@@ -58,7 +56,7 @@ func (a *applier) scheduleRun(f *berthv1.ScheduleRun) error {
 
 func newer(a, b *timestamppb.Timestamp) bool { return b == nil || a.AsTime().After(b.AsTime()) }
 
-// orphaned says why a new job cannot be run from the one that it names.
+// orphaned returns why a new job cannot be a child of its parent.
 func (a *applier) orphaned(f *berthv1.JobRegistered) error {
 	job := f.GetJob()
 	parent := a.Job(job.GetNamespace(), job.GetParent())
@@ -66,7 +64,7 @@ func (a *applier) orphaned(f *berthv1.JobRegistered) error {
 	case job.GetParent() == "":
 		return nil
 	case parent == nil:
-		return problem.New(problem.NotFound, "job", "there is no job %q in namespace %q", job.GetParent(), job.GetNamespace())
+		return problem.New(problem.NotFound, "job", "job %q not found in namespace %q", job.GetParent(), job.GetNamespace())
 	case parent.GetStopped():
 		return problem.New(problem.Conflict, "job", "job %q is stopped", job.GetParent()).WithRemedy("submit it again to run it")
 	}
@@ -76,9 +74,8 @@ func (a *applier) orphaned(f *berthv1.JobRegistered) error {
 	return nil
 }
 
-// putVersion stores a new version of a job; stored is the one before, or nil. What a job
-// was run from never changes, and its schedule goes on from where it was unless it was
-// stopped.
+// putVersion stores a new job version. stored is the previous version, or nil. The parent never
+// changes, and the schedule continues from its last time unless the job was stopped.
 func (a *applier) putVersion(job, stored *berthv1.Job) {
 	a.PutJob(revised(job, func(j *berthv1.Job) {
 		j.CreateRevision, j.Status = a.Revision(), berthv1.Job_pending
@@ -104,7 +101,7 @@ func (a *applier) putVersion(job, stored *berthv1.Job) {
 	}))
 }
 
-// scaled keeps the event of a change of a count.
+// scaled records a scaling event.
 func (a *applier) scaled(job *berthv1.Job, event *berthv1.ScalingEvent) {
 	if event == nil {
 		return

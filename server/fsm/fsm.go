@@ -1,13 +1,12 @@
-// Package fsm turns the Raft log into state. Entries are facts (berthv1.LogEntry): the
-// FSM checks a fact's preconditions, writes it and gives back a typed Result; it decides
-// nothing else, and uses no clock, randomness or map order, so that every server comes
-// to the same state.
+// Package fsm applies the Raft log to the state. Each entry (berthv1.LogEntry) carries one fact.
+// The FSM checks its preconditions, writes it and returns a Result. It makes no other decisions
+// and uses no clock, randomness or map order, so every server reaches the same state.
 //
-// Beside the tables it keeps, per node, what is granted there (grants.go) and refuses a
-// placement whose cores, devices, ports or memory somebody holds. With the built-in
-// scheduler that never happens; it guards against everybody else.
+// The FSM also tracks the grants on each node (grants.go) and refuses a placement whose cores,
+// devices, ports or memory are taken. This guards against external schedulers; it never happens
+// with the built-in one.
 //
-// package consensus calls Apply, Snapshot and Restore, from one goroutine at a time.
+// Package consensus calls Apply, Snapshot and Restore from one goroutine at a time.
 package fsm
 
 import (
@@ -25,23 +24,23 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// EntryVersion is the newest format of log entries that this FSM reads.
+// EntryVersion is the newest log entry format that this FSM reads.
 const EntryVersion = countedVersion
 
 // MaxEntry is the encoded size in bytes at which proposers split an entry. See also SizeLimit.
 const MaxEntry = consensus.MaxEntry
 
-// Result is what became of an entry.
+// Result is the outcome of an entry.
 type Result struct {
-	// Revision that the entry made, or would have made.
+	// Revision is the entry's revision, even if it failed.
 	Revision uint64
-	// Err is a *problem.Error when a precondition failed: nothing was written.
+	// Err is a *problem.Error if a precondition failed, in which case nothing was written.
 	Err error
-	// Refused are the placements of a Plan, and its changes of a grant, that were not written.
+	// Refused lists the placements and grant changes of a Plan that were not applied.
 	Refused []Refusal
 }
 
-// Refusal is a placement, or another grant of an allocation, that did not fit.
+// Refusal is a placement or grant change that did not fit.
 type Refusal struct {
 	AllocID string
 	Reason  error // a *problem.Error
@@ -58,17 +57,16 @@ type FSM struct {
 	halted error
 }
 
-// New makes an FSM that writes to the store, which must be empty and belongs to it from
-// now on. fatal is called with an entry that this server is too old to read: going on
-// would make its state differ from the others', so the server must stop.
+// New returns an FSM that owns store, which must be empty. fatal is called for an entry that this
+// server is too old to read. The server must then stop, or its state would diverge.
 func New(store *state.Store, fatal func(error)) *FSM {
 	return &FSM{store: store, grants: newGrants(), fatal: fatal}
 }
 
-// Apply applies one committed entry; the answer is a Result.
+// Apply applies one committed entry and returns a Result.
 func (f *FSM) Apply(log *raft.Log) any { return f.apply(log.Index, log.Data) }
 
-// ApplyBatch applies committed entries in order; the answers are Results.
+// ApplyBatch applies committed entries in order and returns their Results.
 func (f *FSM) ApplyBatch(logs []*raft.Log) []any {
 	results := make([]any, len(logs))
 	for i, log := range logs {
@@ -107,13 +105,13 @@ func Encode(entry *berthv1.LogEntry) ([]byte, error) {
 		return nil, problem.New(problem.Invalid, "", "encoding a log entry: %w", err)
 	}
 	if limit := SizeLimit(entry); len(data) > limit {
-		return nil, problem.New(problem.Exhausted, "", "the change takes %d KiB in the log, at most %d KiB are possible",
+		return nil, problem.New(problem.Exhausted, "", "the change takes %d KiB in the log; the limit is %d KiB",
 			(len(data)+1023)>>10, limit>>10).WithRemedy("make the job smaller, or split it")
 	}
 	return data, nil
 }
 
-// Decode reads an entry. Unsupported: a newer server wrote it.
+// Decode decodes an entry. It returns an Unsupported error if a newer server wrote it.
 func Decode(data []byte) (*berthv1.LogEntry, error) {
 	entry := &berthv1.LogEntry{}
 	if err := proto.Unmarshal(data, entry); err != nil {
@@ -128,12 +126,12 @@ func Decode(data []byte) (*berthv1.LogEntry, error) {
 			level, berthv1.FeatureLevel()).WithRemedy("upgrade this server")
 	}
 	if entry.GetVersion() == 0 || entry.GetFact() == nil {
-		return nil, problem.New(problem.Invalid, "", "a log entry without version or fact")
+		return nil, problem.New(problem.Invalid, "", "the log entry has no version or no fact")
 	}
 	return entry, nil
 }
 
-// Snapshot gives the state as it is now, to be written while entries go on being applied.
+// Snapshot captures the current state. It can be written while further entries are applied.
 func (f *FSM) Snapshot() (raft.FSMSnapshot, error) {
 	if f.halted != nil {
 		return nil, f.halted
@@ -141,7 +139,7 @@ func (f *FSM) Snapshot() (raft.FSMSnapshot, error) {
 	return snapshot{f.store.View()}, nil
 }
 
-// Restore replaces the whole state by a snapshot; on an error nothing has changed.
+// Restore replaces the state with a snapshot. On error, the state is unchanged.
 func (f *FSM) Restore(r io.ReadCloser) error {
 	defer r.Close()
 	restored, err := state.Read(r)
@@ -160,13 +158,13 @@ type snapshot struct{ view *state.View }
 // Persist writes the snapshot to the sink.
 func (s snapshot) Persist(sink raft.SnapshotSink) error {
 	if err := s.view.Write(sink); err != nil {
-		_ = sink.Cancel() // the error that matters is the first
+		_ = sink.Cancel() // report the first error
 		return err
 	}
 	return sink.Close()
 }
 
-// Release has nothing to release: views are garbage collected.
+// Release does nothing, because views are garbage collected.
 func (s snapshot) Release() {}
 
 // applier applies one entry.
@@ -174,9 +172,9 @@ type applier struct {
 	*state.Tx
 	grants    *grants
 	placing   *placing
-	timestamp *timestamppb.Timestamp // the entry's; shared by all that it writes
+	timestamp *timestamppb.Timestamp // the entry's, shared by everything it writes
 	refused   []Refusal
-	reserved  map[string]*berthv1.Reservation // by node; nil: not looked up yet
+	reserved  map[string]*berthv1.Reservation // by node; nil until first needed
 }
 
 func (a *applier) apply(entry *berthv1.LogEntry) error {
@@ -253,17 +251,17 @@ func (a *applier) applySecurity(entry *berthv1.LogEntry) error {
 	case *berthv1.LogEntry_VariableDeleted:
 		return a.variableDeleted(f.VariableDeleted)
 	}
-	return problem.New(problem.Invalid, "", "a log entry with a fact that is not known")
+	return problem.New(problem.Invalid, "", "unknown type of log entry")
 }
 
-// revised gives a copy of a stored (immutable) message with some fields set.
+// revised returns a copy of an immutable stored message with some fields set.
 func revised[T proto.Message](m T, set func(T)) T {
 	c := proto.Clone(m).(T)
 	set(c)
 	return c
 }
 
-// NewEntry makes an entry of a fact that is proposed now.
+// NewEntry returns an entry for a fact that is being proposed.
 func NewEntry(at time.Time, set func(*berthv1.LogEntry)) *berthv1.LogEntry {
 	entry := &berthv1.LogEntry{Time: timestamp(at)}
 	set(entry)

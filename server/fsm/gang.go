@@ -8,9 +8,9 @@ import (
 	"github.com/berthd/berth/server/rows"
 )
 
-// gang takes a plan whose placements belong together: all of them are placed and all its
-// changes made, or none. A gang that takes several entries is staged until the last of
-// them has come, in any order; what holds a grant that it needs by then refuses it.
+// gang applies a plan atomically: all of its placements and changes, or none. A gang that spans
+// entries is staged until all of them have arrived, in any order. It is refused if a grant that it
+// needs has been taken by then.
 func (a *applier) gang(p *berthv1.Plan) error {
 	placements, changes := p.GetPlacements(), p.GetChanges()
 	if len(p.GetRows()) > 0 {
@@ -30,7 +30,7 @@ func (a *applier) gang(p *berthv1.Plan) error {
 		}
 		a.DeleteStagedGang(name)
 		placements, changes = next.GetPlacements(), next.GetChanges()
-		for i := range placements { // stored messages stay as they are
+		for i := range placements { // stored messages are immutable
 			placements[i] = placements[i].ShallowCopy()
 		}
 	}
@@ -43,7 +43,7 @@ func (a *applier) gang(p *berthv1.Plan) error {
 	return nil
 }
 
-// gangsDropped gives gangs up of which a part will never come.
+// gangsDropped discards staged gangs that will never be complete.
 func (a *applier) gangsDropped(f *berthv1.GangsDropped) {
 	for _, name := range f.GetGangs() {
 		a.DeleteStagedGang(name)

@@ -10,28 +10,28 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// grants is what is held on every node: derived from the allocations that hold theirs,
-// and rebuilt from them after a restore. It is no part of the state's hash.
+// grants tracks the resources in use on every node. It is derived from the allocations, rebuilt
+// after a restore, and not part of the state's hash.
 type grants struct {
 	nodes   map[string]*topology.Usage
 	quotas  scheduler.Ledger
 	scratch topology.Grant
-	// Nodes that report the same share a machine.
+	// Nodes with identical hardware share a machine.
 	machines scheduler.Machines
 	usages   topology.Slab
 }
 
 func newGrants() *grants { return &grants{nodes: map[string]*topology.Usage{}} }
 
-// rebuild makes the grants of a whole state.
+// rebuild computes the grants of a whole state.
 func (g *grants) rebuild(view *state.View) {
 	for node := range view.Nodes("") {
 		if machine, err := g.machines.Of(node); err == nil {
 			g.nodes[node.GetId()] = g.usages.NewUsage(machine)
 		}
 	}
-	var usages []*topology.Usage // by the number of the node
-	var last state.AllocRow      // whose grant is in scratch
+	var usages []*topology.Usage // by node number
+	var last state.AllocRow      // the row whose grant is in scratch
 	readable := false
 	for alloc := range view.AllocRowsAsStored() {
 		if !alloc.HoldsGrant() {
@@ -57,9 +57,8 @@ func (g *grants) rebuild(view *state.View) {
 	}
 }
 
-// account takes over a node's machine, new or changed. What is held on it stays held,
-// also where the machine has shrunk below it. Where the machine is the same, so is what
-// is held.
+// account records a node's new or changed hardware. Existing grants are kept, even if they no
+// longer fit. It does nothing if the hardware is unchanged.
 func (g *grants) account(nodeID string, machine *topology.Machine, allocs iter.Seq[*state.AllocRow]) {
 	if usage := g.nodes[nodeID]; usage != nil && usage.Machine() == machine {
 		return
@@ -80,7 +79,7 @@ func (g *grants) deleteNode(nodeID string) {
 	g.quotas.DropNode(nodeID)
 }
 
-// usage is what is held on a node; an error where that is not known.
+// usage returns a node's usage, or an error if it is unknown.
 func (g *grants) usage(nodeID string) (*topology.Usage, error) {
 	if usage := g.nodes[nodeID]; usage != nil {
 		return usage, nil
@@ -88,15 +87,15 @@ func (g *grants) usage(nodeID string) (*topology.Usage, error) {
 	return nil, problem.New(problem.Conflict, "node "+nodeID, "it has no inventory")
 }
 
-// take takes a grant on a node, or says who lacks what.
+// take takes a grant on a node, or returns what is missing.
 func (g *grants) take(usage *topology.Usage, nodeID string, grant *topology.Grant) error {
 	if err := usage.Add(grant); err != nil {
-		return problem.New(problem.Conflict, "node "+nodeID, "%w", err).WithRemedy("plan again on a newer state")
+		return problem.New(problem.Conflict, "node "+nodeID, "%w", err).WithRemedy("plan again with newer state")
 	}
 	return nil
 }
 
-// hold takes what an allocation is granted, or says who lacks what.
+// hold takes an allocation's grant, or returns what is missing.
 func (g *grants) hold(alloc *berthv1.Alloc) error {
 	usage, err := g.usage(alloc.GetNodeId())
 	if err != nil {
@@ -119,12 +118,12 @@ func (g *grants) hold(alloc *berthv1.Alloc) error {
 	return nil
 }
 
-// giveBack frees what hold has taken.
+// giveBack undoes hold.
 func (g *grants) giveBack(alloc *berthv1.Alloc) {
 	g.free(alloc.GetNamespace(), alloc.GetNodeId(), alloc.GetAssignment())
 }
 
-// release frees what an allocation was granted.
+// release frees an allocation's grant.
 func (g *grants) release(alloc *state.AllocRow) {
 	g.free(alloc.Namespace(), alloc.NodeID(), alloc.Assignment())
 }
@@ -132,7 +131,7 @@ func (g *grants) release(alloc *state.AllocRow) {
 func (g *grants) free(namespace, nodeID string, a *berthv1.Assignment) {
 	usage := g.nodes[nodeID]
 	if usage == nil {
-		return // with its node, everything on it was freed
+		return // already freed with its node
 	}
 	if scheduler.GrantInto(&g.scratch, a) == nil {
 		usage.Remove(&g.scratch)

@@ -8,7 +8,7 @@ import (
 func (a *applier) imageRegistered(f *berthv1.ImageRegistered) error {
 	i := f.GetImage()
 	if i.GetName() == "" || i.GetDigest() == "" {
-		return problem.New(problem.Invalid, "image", "an image without a name or digest")
+		return problem.New(problem.Invalid, "image", "the image has no name or no digest")
 	}
 	stored := a.Image(i.GetName() + "@" + i.GetDigest())
 	a.PutImage(revised(i, func(n *berthv1.Image) {

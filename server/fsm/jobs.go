@@ -11,12 +11,12 @@ import (
 
 func timestamp(t time.Time) *timestamppb.Timestamp { return timestamppb.New(t) }
 
-// DefaultNamespace is there from the start and cannot be deleted.
+// DefaultNamespace always exists.
 const DefaultNamespace = "default"
 
 func (a *applier) clusterCreated(f *berthv1.ClusterCreated) error {
 	if a.ClusterID() != "" {
-		return nil // another leader was first
+		return nil // an earlier leader did it
 	}
 	a.SetClusterID(f.GetClusterId())
 	if f.GetFairShare() {
@@ -25,18 +25,18 @@ func (a *applier) clusterCreated(f *berthv1.ClusterCreated) error {
 	return a.namespaceSet(&berthv1.Namespace{Name: DefaultNamespace, Description: "Where jobs live that name no other."})
 }
 
-// placedVersion is the format of entries that place the job that they register, or say which one
-// their word on a job is about: an older server, which would not see that, stops instead.
+// placedVersion is the format of entries that both register and place a job, or that name the job
+// version they refer to. An older server stops rather than ignore those fields.
 const placedVersion = 4
 
 func (a *applier) jobRegistered(f *berthv1.JobRegistered) error {
 	job := f.GetJob()
 	if job.GetName() == "" || job.GetNamespace() == "" {
-		return problem.New(problem.Invalid, "job", "a job without name or namespace")
+		return problem.New(problem.Invalid, "job", "the job has no name or no namespace")
 	}
 	if a.Namespace(job.GetNamespace()) == nil {
-		return problem.New(problem.NotFound, "namespace", "there is no namespace %q", job.GetNamespace()).
-			WithRemedy("berth namespace apply %s", job.GetNamespace())
+		return problem.New(problem.NotFound, "namespace", "namespace %q not found", job.GetNamespace()).
+			WithRemedy("create it with berth namespace apply %s", job.GetNamespace())
 	}
 	stored := a.Job(job.GetNamespace(), job.GetName())
 	if f.GetCheck() && stored.GetSpecRevision() != f.GetCheckRevision() {
@@ -44,7 +44,7 @@ func (a *applier) jobRegistered(f *berthv1.JobRegistered) error {
 	}
 	if job.GetVersion() != stored.GetVersion()+1 {
 		return problem.New(problem.Conflict, "job "+job.GetName(), "version %d was submitted while %d is stored", job.GetVersion(), stored.GetVersion()).
-			WithRemedy("somebody changed the job at the same time: try again")
+			WithRemedy("the job was changed concurrently: try again")
 	}
 	if stored == nil {
 		if err := a.orphaned(f); err != nil {
@@ -64,7 +64,7 @@ func (a *applier) jobRegistered(f *berthv1.JobRegistered) error {
 func (a *applier) jobStopped(f *berthv1.JobStopped) error {
 	stored := a.Job(f.GetNamespace(), f.GetJob())
 	if stored == nil {
-		return problem.New(problem.NotFound, "job", "there is no job %q in namespace %q", f.GetJob(), f.GetNamespace())
+		return problem.New(problem.NotFound, "job", "job %q not found in namespace %q", f.GetJob(), f.GetNamespace())
 	}
 	if f.GetCheck() && stored.GetSpecRevision() != f.GetCheckRevision() {
 		return checkFailed("job "+f.GetJob(), f.GetCheckRevision(), stored.GetSpecRevision())
@@ -83,13 +83,13 @@ func (a *applier) jobStopped(f *berthv1.JobStopped) error {
 	return nil
 }
 
-// protected refuses to end a job that is.
+// protected returns an error if the job is protected.
 func protected(job *berthv1.Job) error {
 	if !job.GetProtected() {
 		return nil
 	}
 	return problem.New(problem.Denied, "job", "job %q is protected: it cannot be stopped or purged", job.GetName()).
-		WithRemedy("take protected = true out of its spec and submit that first")
+		WithRemedy("remove protected = true from its spec and submit that first")
 }
 
 func (a *applier) stopJob(stored *berthv1.Job, purge bool) {
@@ -103,14 +103,14 @@ func (a *applier) stopJob(stored *berthv1.Job, purge bool) {
 
 func checkFailed(what string, wanted, stored uint64) error {
 	if stored == 0 {
-		return problem.New(problem.Conflict, what, "check-and-set at revision %d, but there is none", wanted).
-			WithRemedy("check at revision 0 to create it")
+		return problem.New(problem.Conflict, what, "expected revision %d, but it does not exist", wanted).
+			WithRemedy("use revision 0 to create it")
 	}
-	return problem.New(problem.Conflict, what, "check-and-set at revision %d, but revision %d is stored", wanted, stored).
-		WithRemedy("read it again and decide anew")
+	return problem.New(problem.Conflict, what, "expected revision %d, but it is at %d", wanted, stored).
+		WithRemedy("read it again and review the changes")
 }
 
-// submittedSince says that a job is not the one any more that something was decided of.
+// submittedSince reports whether a job was resubmitted after a decision about it was made.
 func submittedSince(job *berthv1.Job, revision uint64) bool {
 	return revision != 0 && job.GetSpecRevision() != revision
 }
@@ -125,7 +125,7 @@ func (a *applier) jobStatusChanged(c *berthv1.JobStatusChange) {
 	}))
 }
 
-// putEvaluation stores an evaluation; nil and nameless ones are passed over.
+// putEvaluation stores an evaluation, ignoring nil and those without an ID.
 func (a *applier) putEvaluation(eval *berthv1.Evaluation) {
 	if eval.GetId() == "" {
 		return
@@ -144,7 +144,7 @@ func (a *applier) putEvaluation(eval *berthv1.Evaluation) {
 func (a *applier) evaluationsCreated(f *berthv1.EvaluationsCreated) error {
 	for _, eval := range f.GetEvaluations() {
 		if a.Job(eval.GetNamespace(), eval.GetJob()) == nil {
-			return problem.New(problem.NotFound, "job", "there is no job %q in namespace %q", eval.GetJob(), eval.GetNamespace())
+			return problem.New(problem.NotFound, "job", "job %q not found in namespace %q", eval.GetJob(), eval.GetNamespace())
 		}
 	}
 	for _, eval := range f.GetEvaluations() {
@@ -155,7 +155,7 @@ func (a *applier) evaluationsCreated(f *berthv1.EvaluationsCreated) error {
 
 func (a *applier) namespaceSet(ns *berthv1.Namespace) error {
 	if ns.GetName() == "" {
-		return problem.New(problem.Invalid, "name", "a namespace without a name")
+		return problem.New(problem.Invalid, "name", "the namespace has no name")
 	}
 	stored := a.Namespace(ns.GetName())
 	a.PutNamespace(revised(ns, func(n *berthv1.Namespace) {
@@ -175,14 +175,14 @@ func (a *applier) namespaceDeleted(f *berthv1.NamespaceDeleted) error {
 		return problem.New(problem.Invalid, "namespace", "the namespace %q cannot be deleted", DefaultNamespace)
 	}
 	if a.Namespace(f.GetName()) == nil {
-		return problem.New(problem.NotFound, "namespace", "there is no namespace %q", f.GetName())
+		return problem.New(problem.NotFound, "namespace", "namespace %q not found", f.GetName())
 	}
 	for job := range a.Jobs(f.GetName(), "") {
-		return problem.New(problem.Conflict, "namespace "+f.GetName(), "it has jobs, %q among them", job.GetName()).
+		return problem.New(problem.Conflict, "namespace "+f.GetName(), "it still has jobs, including %q", job.GetName()).
 			WithRemedy("berth job stop -purge -namespace %s %s", f.GetName(), job.GetName())
 	}
 	for v := range a.Variables(f.GetName(), "") {
-		return problem.New(problem.Conflict, "namespace "+f.GetName(), "it has variables, %q among them", v.GetName()).
+		return problem.New(problem.Conflict, "namespace "+f.GetName(), "it still has variables, including %q", v.GetName()).
 			WithRemedy("berth var delete -namespace %s %s", f.GetName(), v.GetName())
 	}
 	for v := range a.Volumes(f.GetName()) {

@@ -8,7 +8,7 @@ import (
 func (a *applier) nodeRegistered(f *berthv1.NodeRegistered) error {
 	node := f.GetNode()
 	if node.GetId() == "" || node.GetName() == "" {
-		return problem.New(problem.Invalid, "node", "a node without id or name")
+		return problem.New(problem.Invalid, "node", "the node has no ID or no name")
 	}
 	machine, err := a.grants.machines.Of(node)
 	if err != nil {
@@ -41,7 +41,7 @@ func (a *applier) nodesChanged(f *berthv1.NodesChanged) error {
 	for _, id := range f.GetNodeIds() {
 		stored := a.Node(id)
 		if stored == nil {
-			continue // removed while the fact was on its way
+			continue // removed while the entry was in flight
 		}
 		a.PutNode(revised(stored, func(n *berthv1.Node) {
 			if f.Status != nil && n.GetStatus() != f.GetStatus() {

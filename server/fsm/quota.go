@@ -12,13 +12,13 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// holders is what the allocations of a state can be asked for.
+// holders gives access to the allocations of a state.
 type holders interface {
 	Jobs(namespace, start string) iter.Seq[*berthv1.Job]
 	AllocRowsByJob(namespace, job string) iter.Seq[*state.AllocRow]
 }
 
-// heldIn yields what the allocations of a namespace hold, by node.
+// heldIn yields the grants of a namespace's allocations, by node.
 func (g *grants) heldIn(view holders, namespace string) iter.Seq2[string, *berthv1.Assignment] {
 	return func(yield func(string, *berthv1.Assignment) bool) {
 		for job := range view.Jobs(namespace, "") {
@@ -31,7 +31,7 @@ func (g *grants) heldIn(view holders, namespace string) iter.Seq2[string, *berth
 	}
 }
 
-// afford says why a use would break a namespace's quota.
+// afford returns an error if a use would exceed a namespace's quota.
 func (g *grants) afford(namespace string, use *scheduler.Use) error {
 	if over := g.quotas.OverUse(namespace, use); over != "" {
 		return problem.New(problem.Exhausted, "quota", "%s", over)
@@ -39,8 +39,8 @@ func (g *grants) afford(namespace string, use *scheduler.Use) error {
 	return nil
 }
 
-// AuditQuotas counts anew, from the allocations alone, what namespaces with a quota
-// hold, and gives an error for each whose count is another one.
+// AuditQuotas recomputes the usage of every namespace with a quota from the allocations, and
+// returns an error for each mismatch.
 func (f *FSM) AuditQuotas() []error {
 	view := f.store.View()
 	var found []error

@@ -6,20 +6,20 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// reservationSet stores a new reservation; what it says never changes afterwards.
+// reservationSet stores a new reservation. Reservations are immutable.
 func (a *applier) reservationSet(r *berthv1.Reservation) error {
 	switch {
 	case r.GetName() == "" || len(r.GetNodeIds()) == 0:
-		return problem.New(problem.Invalid, "reservation", "a reservation without a name or without nodes")
+		return problem.New(problem.Invalid, "reservation", "the reservation has no name or no nodes")
 	case a.Reservation(r.GetName()) != nil:
-		return problem.New(problem.Exists, "reservation.name", "there is a reservation %q already", r.GetName()).
+		return problem.New(problem.Exists, "reservation.name", "reservation %q already exists", r.GetName()).
 			WithRemedy("choose another name, or berth reservation delete %s", r.GetName())
 	case scheduler.ReservationOver(r, a.Time()):
-		return problem.New(problem.Invalid, "reservation.end_time", "the reservation is over before it is made")
+		return problem.New(problem.Invalid, "reservation.end_time", "the reservation ends in the past")
 	}
 	for _, id := range r.GetNodeIds() {
 		if a.Node(id) == nil {
-			return problem.New(problem.NotFound, "reservation.node_ids", "there is no node %q", id)
+			return problem.New(problem.NotFound, "reservation.node_ids", "node %q not found", id)
 		}
 	}
 	for other := range a.Reservations() {
@@ -27,7 +27,7 @@ func (a *applier) reservationSet(r *berthv1.Reservation) error {
 			continue
 		}
 		if id, overlap := scheduler.ReservationsOverlap(r, other); overlap {
-			return problem.New(problem.Conflict, "reservation.node_ids", "node %s is reserved by %q in that time", a.Node(id).GetName(), other.GetName()).
+			return problem.New(problem.Conflict, "reservation.node_ids", "node %s is reserved by %q during that time", a.Node(id).GetName(), other.GetName()).
 				WithRemedy("choose other nodes or another time, or berth reservation delete %s", other.GetName())
 		}
 	}
@@ -37,14 +37,14 @@ func (a *applier) reservationSet(r *berthv1.Reservation) error {
 
 func (a *applier) reservationDeleted(f *berthv1.ReservationDeleted) error {
 	if a.Reservation(f.GetName()) == nil {
-		return problem.New(problem.NotFound, "reservation", "there is no reservation %q", f.GetName())
+		return problem.New(problem.NotFound, "reservation", "reservation %q not found", f.GetName())
 	}
 	a.DeleteReservation(f.GetName())
 	return nil
 }
 
-// admitted says why a job's allocation may not go to a node for what is reserved there
-// when the entry was proposed.
+// admitted returns an error if a reservation excluded the job from the node when the entry was
+// proposed.
 func (a *applier) admitted(job *berthv1.Job, nodeID, node string) error {
 	if a.reserved == nil {
 		a.reserved = map[string]*berthv1.Reservation{}

@@ -6,15 +6,15 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// resizeVersion is the format of entries that change grants, or say why a time of a schedule
-// is passed over: an older server, which would not see that, stops instead.
+// resizeVersion is the format of entries that change grants or record why a scheduled time was
+// skipped. An older server stops rather than ignore those fields.
 const resizeVersion = 3
 
-// resize takes what an allocation is to be granted on its node in place of what it was
-// granted, for the version of its job that it is to run; or says why that cannot be.
+// resize replaces an allocation's grant on its node, for the job version that it is to run, or
+// returns why it cannot.
 func (a *applier) resize(stored *berthv1.Alloc, c *berthv1.AllocChange) error {
 	if !stored.Wanted() || stored.Terminal() {
-		return problem.New(problem.Conflict, "alloc "+stored.GetId(), "it is over, or to be stopped")
+		return problem.New(problem.Conflict, "alloc "+stored.GetId(), "it has ended or is stopping")
 	}
 	if _, err := a.jobTakes(stored.GetNamespace(), stored.GetJob(), c.GetJobVersion()); err != nil {
 		return err
@@ -22,8 +22,8 @@ func (a *applier) resize(stored *berthv1.Alloc, c *berthv1.AllocChange) error {
 	return a.grants.exchange(stored, c.GetAssignment())
 }
 
-// exchange takes a grant in place of the one that an allocation has; after an error that
-// is held as before. A quota is asked for what is added.
+// exchange swaps an allocation's grant, and keeps the old one on error. Any increase is charged to
+// the quota.
 func (g *grants) exchange(stored *berthv1.Alloc, to *berthv1.Assignment) error {
 	usage, err := g.usage(stored.GetNodeId())
 	if err != nil {

@@ -11,15 +11,15 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// rowVersion is the format of entries with compact rows: an older server, which would
-// pass over them, stops instead.
+// rowVersion is the format of entries with compact rows. An older server stops rather than skip
+// them.
 const rowVersion = 2
 
-// countedVersion is the format of entries whose placements have ids that count (rows.IDs): an
-// older server, which would refuse them all, stops instead.
+// countedVersion is the format of entries whose placements have sequential IDs (rows.IDs). An
+// older server stops rather than refuse them.
 const countedVersion = 5
 
-// versionOf is the oldest format that says everything in an entry.
+// versionOf returns the oldest format that can represent an entry.
 func versionOf(e *berthv1.LogEntry) uint32 {
 	if len(e.GetPlan().GetRows()) > 0 || len(e.GetJobRegistered().GetPlan().GetRows()) > 0 {
 		return countedVersion
@@ -41,23 +41,24 @@ func versionOf(e *berthv1.LogEntry) uint32 {
 	return 1
 }
 
-// placing places what the rows of a plan say, each that can be. One serves for all entries.
+// placing places the rows of a plan independently. It is reused across entries.
 type placing struct {
 	*applier
 	cohort rows.Cohort
 	into   *state.Cohort
 	job    *berthv1.Job
-	err    error // why nothing of the cohort can be placed
+	err    error // why the whole cohort cannot be placed
 	nodes  []*placingNode
 	grants []placingGrant
 
 	reader rows.PlacementReader
-	// known has, by id, nodes that were found to take placements since any node last changed, at knownSince.
+	// known caches, by ID, the nodes that accept placements. It is valid until any node changes
+	// after knownSince.
 	known      map[string]*placingNode
 	knownSince uint64
 }
 
-// placingNode is a node that rows name, or why nothing can be placed on it.
+// placingNode is a node that rows refer to, or the reason why it accepts no placements.
 type placingNode struct {
 	state.OnNode
 	usage *topology.Usage
@@ -68,11 +69,11 @@ type placingGrant struct {
 	topology.Grant
 	number int
 	claims []*berthv1.VolumeGrant
-	use    scheduler.Use // where the namespace has a quota
+	use    scheduler.Use // only if the namespace has a quota
 	err    error
 }
 
-// placeRows places rows. They were read before: nothing is wrong with them.
+// placeRows places rows that have already been validated.
 func (a *applier) placeRows(data []byte) error {
 	if len(data) == 0 {
 		return nil
@@ -119,7 +120,7 @@ func (p *placing) lookUp(id string) *placingNode {
 	if err != nil {
 		return &placingNode{err: err}
 	}
-	n := &placingNode{OnNode: state.OnNode{ID: node.GetId(), Name: node.GetName()}} // others know the node by this string: they need not compare it
+	n := &placingNode{OnNode: state.OnNode{ID: node.GetId(), Name: node.GetName()}} // sharing the string makes later comparisons cheap
 	n.usage, n.err = p.applier.grants.usage(id)
 	return n
 }
@@ -127,7 +128,7 @@ func (p *placing) lookUp(id string) *placingNode {
 // Grant implements rows.Placements.
 func (p *placing) Grant(a *berthv1.Assignment, wire string) {
 	if n := len(p.grants); n < cap(p.grants) {
-		p.grants = p.grants[:n+1] // its memory is used again
+		p.grants = p.grants[:n+1] // reuse the memory
 	} else {
 		p.grants = append(p.grants, placingGrant{})
 	}
@@ -157,7 +158,7 @@ func (p *placing) Row(id rows.ID, node, grant int, index uint32, extra *berthv1.
 		err = alreadyThere(id.String())
 	} else if err != nil {
 		if there := p.AllocRowOf(id); there.Exists() {
-			err = alreadyThere(id.String()) // said first, as of messages
+			err = alreadyThere(id.String()) // checked first, as for messages
 		}
 	}
 	if err != nil {
@@ -170,8 +171,8 @@ func (p *placing) Row(id rows.ID, node, grant int, index uint32, extra *berthv1.
 	}
 }
 
-// settle makes the checks of applier.settle, in their order; when it gives nil, the grant
-// is taken, and the quota is not charged yet.
+// settle makes the checks of applier.settle in the same order. On success, the grant is taken but
+// the quota is not yet charged.
 func (p *placing) settle(n *placingNode, g *placingGrant) error {
 	if p.err != nil {
 		return p.err
@@ -194,7 +195,7 @@ func (p *placing) settle(n *placingNode, g *placingGrant) error {
 	return p.applier.grants.take(n.usage, n.ID, &g.Grant)
 }
 
-// reporting writes what the rows of a report say.
+// reporting applies the rows of a report.
 type reporting struct{ *applier }
 
 // Update implements rows.Reports.

@@ -4,8 +4,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// offers stores what an agent says that an allocation offers: services of its group, each
-// once. What its job does not name is nobody's service.
+// offers stores the service instances that an agent reports for an allocation. Duplicates and
+// services that its group does not declare are dropped.
 func (a *applier) offers(alloc string, reported []*berthv1.ServiceInstance) {
 	row := a.AllocRow(alloc)
 	if !row.Exists() {

@@ -6,8 +6,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// taintsAfter are the operator's taints of a node after some were removed ("key", or
-// "key=value") and others added, sorted; one with the same key and value is replaced.
+// taintsAfter returns a node's sorted operator taints after removals ("key" or "key=value") and
+// additions. An added taint replaces one with the same key and value.
 func taintsAfter(taints, add []*berthv1.Taint, remove []string) []*berthv1.Taint {
 	var out []*berthv1.Taint
 	for _, t := range taints {

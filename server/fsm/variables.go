@@ -8,7 +8,7 @@ import (
 func (a *applier) variableSet(f *berthv1.VariableSet) error {
 	v := f.GetVariable()
 	if v.GetName() == "" || a.Namespace(v.GetNamespace()) == nil {
-		return problem.New(problem.NotFound, "variable", "a variable without a name, or in namespace %q, which is not there", v.GetNamespace())
+		return problem.New(problem.NotFound, "variable", "the variable has no name, or namespace %q does not exist", v.GetNamespace())
 	}
 	stored := a.Variable(v.GetNamespace(), v.GetName())
 	if f.GetCheck() && stored.GetModifyRevision() != f.GetCheckRevision() {
@@ -31,7 +31,7 @@ func (a *applier) variableDeleted(f *berthv1.VariableDeleted) error {
 	stored := a.Variable(f.GetNamespace(), f.GetName())
 	switch {
 	case stored == nil:
-		return problem.New(problem.NotFound, "variable", "there is no variable %q in namespace %q", f.GetName(), f.GetNamespace())
+		return problem.New(problem.NotFound, "variable", "variable %q not found in namespace %q", f.GetName(), f.GetNamespace())
 	case f.GetCheck() && stored.GetModifyRevision() != f.GetCheckRevision():
 		return checkFailed("variable "+f.GetName(), f.GetCheckRevision(), stored.GetModifyRevision())
 	}

@@ -18,23 +18,23 @@ import (
 )
 
 const (
-	// retryEvery is how often it is looked again for what no other server could give.
+	// retryEvery is the retry interval for images that no other server could supply.
 	retryEvery = 10 * time.Second
-	// tidyEvery is how often it is looked for files without an image.
+	// tidyEvery is the interval between scans for unreferenced files.
 	tidyEvery = 10 * time.Minute
 )
 
-// Config is what a Keeper is made of.
+// Config configures a Keeper.
 type Config struct {
 	Files *Store
 	State *state.Store
-	// Others gives connections to the other servers; this one may be among them.
+	// Others returns connections to the other servers. It may include this one.
 	Others func() []grpc.ClientConnInterface
 	Log    *slog.Logger
 }
 
-// Keeper has all the images that the state names, or gets them from the other servers: in
-// the background, and at once what somebody asks for.
+// Keeper fetches the images in the state that this server lacks from the other servers, in the
+// background and on demand.
 type Keeper struct {
 	cfg     Config
 	flights singleflight.Group
@@ -45,16 +45,16 @@ type Keeper struct {
 	copying sync.RWMutex
 }
 
-// NewKeeper makes a Keeper; nothing runs yet.
+// NewKeeper returns a Keeper. Run starts it.
 func NewKeeper(cfg Config) *Keeper {
 	life, stop := context.WithCancel(context.Background())
 	return &Keeper{cfg: cfg, life: life, stop: stop}
 }
 
-// Files are those that are here.
+// Files returns the local store.
 func (k *Keeper) Files() *Store { return k.cfg.Files }
 
-// Run copies what is missing, and tidies, until ctx ends.
+// Run copies missing images and removes unreferenced files until ctx is done.
 func (k *Keeper) Run(ctx context.Context) error {
 	defer func() {
 		k.stop()
@@ -68,7 +68,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		if time.Since(tidied) >= tidyEvery {
 			tidied = time.Now()
 			if err := k.cfg.Files.Keep(tidied, k.named()); err != nil {
-				k.cfg.Log.Warn("images that nobody names stay on the disk", "error", err)
+				k.cfg.Log.Warn("cannot remove unreferenced image files", "error", err)
 			}
 		}
 		wait := tidyEvery
@@ -87,7 +87,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// named says which digests have an image.
+// named returns the digests that images refer to.
 func (k *Keeper) named() func(string) bool {
 	all := map[string]bool{}
 	for i := range k.cfg.State.View().Images("") {
@@ -96,7 +96,7 @@ func (k *Keeper) named() func(string) bool {
 	return func(digest string) bool { return all[digest] }
 }
 
-// copyMissing says whether something is missing still.
+// copyMissing fetches missing images and reports whether any are still missing.
 func (k *Keeper) copyMissing(ctx context.Context) (missing bool) {
 	for i := range k.cfg.State.View().Images("") {
 		if ctx.Err() != nil || k.cfg.Files.Has(i.GetDigest()) {
@@ -104,17 +104,17 @@ func (k *Keeper) copyMissing(ctx context.Context) (missing bool) {
 		}
 		if err := k.fetch(ctx, i.GetDigest()); err != nil {
 			missing = true
-			k.cfg.Log.Info("an image is not here yet", "image", i.GetName(), "digest", i.GetDigest(), "error", err)
+			k.cfg.Log.Info("cannot fetch an image yet", "image", i.GetName(), "digest", i.GetDigest(), "error", err)
 		}
 	}
 	return missing
 }
 
-// Open gives the bytes of an image from offset on. What is not here is fetched first.
+// Open returns an image's contents from offset, fetching it first if necessary.
 func (k *Keeper) Open(ctx context.Context, digest string, offset int64) (io.ReadCloser, error) {
 	if !k.cfg.Files.Has(digest) {
 		if !k.named()(digest) {
-			return nil, problem.New(problem.NotFound, "digest", "the cluster keeps no image %s", digest)
+			return nil, problem.New(problem.NotFound, "digest", "image %s not found", digest)
 		}
 		if err := k.fetch(ctx, digest); err != nil {
 			return nil, err
@@ -123,7 +123,7 @@ func (k *Keeper) Open(ctx context.Context, digest string, offset int64) (io.Read
 	return k.cfg.Files.Open(digest, offset)
 }
 
-// fetch brings an image here, once however many ask.
+// fetch downloads an image. Concurrent calls share one download.
 func (k *Keeper) fetch(ctx context.Context, digest string) error {
 	done := k.flights.DoChan(digest, func() (any, error) {
 		// The copy outlives the first caller's context, because other callers wait for it too.
@@ -152,9 +152,9 @@ func (k *Keeper) fetchFromAny(ctx context.Context, digest string) error {
 			return nil
 		}
 	}
-	p := problem.New(problem.Unavailable, "digest", "no server has the bytes of image %s", digest)
+	p := problem.New(problem.Unavailable, "digest", "no server has the contents of image %s", digest)
 	if last != nil {
-		p = problem.New(problem.Unavailable, "digest", "no server has the bytes of image %s: %w", digest, last)
+		p = problem.New(problem.Unavailable, "digest", "no server has the contents of image %s: %w", digest, last)
 	}
 	return p.WithRemedy("import it again: berth image import NAME FILE")
 }
@@ -165,7 +165,7 @@ func (k *Keeper) fetchFrom(ctx context.Context, conn grpc.ClientConnInterface, d
 		return err
 	}
 	defer in.Abort()
-	// A server that went away in the middle is noticed by the connection's keepalive.
+	// The connection's keepalive detects a server that fails mid-transfer.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := berthv1.NewInternalServiceClient(conn).SendImage(ctx, &berthv1.FetchImageRequest{Digest: digest})
@@ -185,7 +185,7 @@ func (k *Keeper) fetchFrom(ctx context.Context, conn grpc.ClientConnInterface, d
 		}
 	}
 	if got := in.Digest(); got != digest {
-		return fmt.Errorf("another server gave %s for %s", got, digest)
+		return fmt.Errorf("another server returned %s for %s", got, digest)
 	}
 	return in.Commit()
 }

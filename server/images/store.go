@@ -1,11 +1,11 @@
-// Package images keeps the bytes of the images that the cluster has, as files by their
-// digest below the server's data directory, and brings what this server lacks from the
-// others. What an image is called and what is known of it is in the state.
+// Package images stores the contents of the cluster's VM images by digest in the server's data
+// directory, and fetches missing ones from other servers. Names and metadata are in the replicated
+// state.
 //
-//	<dir>/sha256/<hex>  complete, and read-only
-//	<dir>/temp/         on its way; emptied when the server starts
+//	<dir>/sha256/<hex>  complete and read-only
+//	<dir>/temp/         partial; emptied at startup
 //
-// package server composes it: the API imports through it, dispatch sends from it.
+// The API imports images through it, and dispatch serves them to agents.
 package images
 
 import (
@@ -29,17 +29,17 @@ import (
 )
 
 const (
-	// spare is what stays free on the disk, which the log is on as well.
+	// spare is the disk space to leave free, because the Raft log shares the disk.
 	spare = 1 << 30
-	// grace is how old a file without an image must be before it goes: an import writes the
-	// file first.
+	// grace is the minimum age of an unreferenced file before it is removed. An import writes the
+	// file before the image exists.
 	grace = time.Hour
 )
 
-// Store is the files.
+// Store holds the image files.
 type Store struct{ dir string }
 
-// Open opens the store in dir, and removes what was on its way.
+// Open opens the store in dir and removes partial files.
 func Open(dir string) (*Store, error) {
 	s := &Store{dir: dir}
 	err := os.RemoveAll(filepath.Join(dir, "temp"))
@@ -47,14 +47,14 @@ func Open(dir string) (*Store, error) {
 		err = errors.Join(err, os.MkdirAll(filepath.Join(dir, d), 0o700))
 	}
 	if err != nil {
-		return nil, fmt.Errorf("opening the store of images: %w", err)
+		return nil, fmt.Errorf("opening the image store: %w", err)
 	}
 	return s, nil
 }
 
 var digestPattern = regexp.MustCompile(`^sha256:[0-9a-f]{64}$`)
 
-// path gives a digest's file; "" for what is no digest.
+// path returns a digest's file, or "" if the digest is invalid.
 func (s *Store) path(digest string) string {
 	if !digestPattern.MatchString(digest) {
 		return ""
@@ -62,30 +62,30 @@ func (s *Store) path(digest string) string {
 	return filepath.Join(s.dir, "sha256", strings.TrimPrefix(digest, "sha256:"))
 }
 
-// Has says whether the bytes are here.
+// Has reports whether the image is stored locally.
 func (s *Store) Has(digest string) bool {
 	_, err := os.Stat(s.path(digest))
 	return err == nil
 }
 
-// Open gives the bytes from offset on; NotFound: they are not here.
+// Open returns an image's contents from offset, or a NotFound error.
 func (s *Store) Open(digest string, offset int64) (io.ReadCloser, error) {
 	f, err := os.Open(s.path(digest))
 	if err != nil {
-		return nil, problem.New(problem.NotFound, "digest", "the bytes of image %s are not on this server", digest)
+		return nil, problem.New(problem.NotFound, "digest", "image %s is not stored on this server", digest)
 	}
 	if _, err := f.Seek(offset, io.SeekStart); err != nil || offset < 0 {
 		_ = f.Close()
-		return nil, problem.New(problem.Invalid, "offset", "%d is no place in an image", offset)
+		return nil, problem.New(problem.Invalid, "offset", "invalid offset %d", offset)
 	}
 	return f, nil
 }
 
-// Keep removes the files that wanted does not say yes to, unless they are young.
+// Keep removes the files that wanted rejects, except recent ones.
 func (s *Store) Keep(now time.Time, wanted func(digest string) bool) error {
 	entries, err := os.ReadDir(filepath.Join(s.dir, "sha256"))
 	if err != nil {
-		return fmt.Errorf("tidying images: %w", err)
+		return fmt.Errorf("removing unreferenced images: %w", err)
 	}
 	var all error
 	for _, e := range entries {
@@ -100,21 +100,21 @@ func (s *Store) Keep(now time.Time, wanted func(digest string) bool) error {
 	return all
 }
 
-// Incoming is an image on its way in.
+// Incoming is an image that is being written.
 type Incoming struct {
 	store  *Store
 	file   *os.File
 	size   int64
-	looked int64 // size at the last look for room
+	looked int64 // size at the last free-space check
 	sha256 hash.Hash
 	sha512 hash.Hash
 }
 
-// Begin begins an image. Abort must be called in the end; after Commit it does nothing.
+// Begin starts writing an image. The caller must call Abort, which does nothing after Commit.
 func (s *Store) Begin() (*Incoming, error) {
 	f, err := os.CreateTemp(filepath.Join(s.dir, "temp"), "")
 	if err != nil {
-		return nil, fmt.Errorf("taking an image in: %w", err)
+		return nil, fmt.Errorf("creating an image file: %w", err)
 	}
 	in := &Incoming{store: s, file: f, sha256: sha256.New(), sha512: sha512.New()}
 	if err := in.room(); err != nil {
@@ -124,21 +124,21 @@ func (s *Store) Begin() (*Incoming, error) {
 	return in, nil
 }
 
-// room refuses to fill the disk.
+// room returns an error if the disk is nearly full.
 func (in *Incoming) room() error {
 	var disk unix.Statfs_t
 	if err := unix.Statfs(in.store.dir, &disk); err != nil {
-		return fmt.Errorf("looking for room: %w", err)
+		return fmt.Errorf("checking free space: %w", err)
 	}
 	if free := int64(disk.Bavail) * disk.Bsize; free < spare {
-		return problem.New(problem.Exhausted, "", "no space for images: %d MiB are free on the server's disk, and %d stay free", free>>20, int64(spare)>>20).
+		return problem.New(problem.Exhausted, "", "no space for images: %d MiB are free on the server's disk, and %d are reserved", free>>20, int64(spare)>>20).
 			WithRemedy("delete images, or give the server a larger disk")
 	}
 	in.looked = in.size
 	return nil
 }
 
-// Write takes the next bytes.
+// Write appends to the image.
 func (in *Incoming) Write(p []byte) (int, error) {
 	if in.size-in.looked >= 64<<20 {
 		if err := in.room(); err != nil {
@@ -146,7 +146,7 @@ func (in *Incoming) Write(p []byte) (int, error) {
 		}
 	}
 	n, err := in.file.Write(p)
-	_, _ = in.sha256.Write(p[:n]) // never fail
+	_, _ = in.sha256.Write(p[:n]) // hashes never fail
 	_, _ = in.sha512.Write(p[:n])
 	in.size += int64(n)
 	if errors.Is(err, unix.ENOSPC) {
@@ -158,13 +158,14 @@ func (in *Incoming) Write(p []byte) (int, error) {
 // ReadAt reads what was written.
 func (in *Incoming) ReadAt(p []byte, off int64) (int, error) { return in.file.ReadAt(p, off) }
 
-// Size is how much was written.
+// Size returns the number of bytes written.
 func (in *Incoming) Size() int64 { return in.size }
 
-// Digest is of what was written: "sha256:...".
+// Digest returns the digest of the bytes written, as "sha256:...".
 func (in *Incoming) Digest() string { return "sha256:" + hex.EncodeToString(in.sha256.Sum(nil)) }
 
-// Check compares what was written with "sha256:..." or "sha512:..."; "" is any.
+// Check compares the bytes written with "sha256:..." or "sha512:...". An empty checksum always
+// matches.
 func (in *Incoming) Check(checksum string) error {
 	kind, want, _ := strings.Cut(checksum, ":")
 	var got string
@@ -179,12 +180,12 @@ func (in *Incoming) Check(checksum string) error {
 		return problem.New(problem.Invalid, "checksum", "%q is neither sha256:... nor sha512:...", checksum)
 	}
 	if !strings.EqualFold(got, want) {
-		return problem.New(problem.Invalid, "checksum", "it does not match: what came is %s:%s", kind, got)
+		return problem.New(problem.Invalid, "checksum", "it does not match: received %s:%s", kind, got)
 	}
 	return nil
 }
 
-// Commit makes it durable, under its digest.
+// Commit stores the image durably under its digest.
 func (in *Incoming) Commit() error {
 	to := in.store.path(in.Digest())
 	err := errors.Join(in.file.Chmod(0o400), in.file.Sync())
@@ -198,13 +199,13 @@ func (in *Incoming) Commit() error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("keeping an image: %w", err)
+		return fmt.Errorf("storing an image: %w", err)
 	}
 	return nil
 }
 
-// Abort removes what was not committed.
+// Abort removes the file unless it was committed.
 func (in *Incoming) Abort() {
 	_ = in.file.Close()
-	_ = os.Remove(in.file.Name()) // not there after Commit
+	_ = os.Remove(in.file.Name()) // already gone after Commit
 }

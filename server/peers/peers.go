@@ -1,6 +1,6 @@
-// Package peers holds a server's gRPC connections to the other servers. The API forwards
-// calls over them, dispatch registers, reports and relays. A Pool starts nothing by
-// itself: connections are made when they are asked for, and kept until Close.
+// Package peers holds a server's gRPC connections to the other servers. The API uses them to
+// forward calls, and dispatch to register nodes, send reports and relay streams. Connections are
+// created on demand and kept until Close.
 package peers
 
 import (
@@ -19,10 +19,10 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// MaxMessage bounds a message between servers, in bytes.
+// MaxMessage is the size limit of a message between servers, in bytes.
 const MaxMessage = 64 << 20
 
-// Pool is the connections to other servers, made when first needed and kept.
+// Pool caches connections to other servers.
 type Pool struct {
 	options []grpc.DialOption
 
@@ -31,8 +31,7 @@ type Pool struct {
 	closed bool
 }
 
-// New makes a pool without connections. config secures them, nil: plain; extra options
-// go over its own.
+// New returns an empty pool. A nil config disables TLS. Extra options override the defaults.
 func New(config *tls.Config, extra []grpc.DialOption) *Pool {
 	creds := insecure.NewCredentials()
 	if config != nil {
@@ -52,7 +51,7 @@ func New(config *tls.Config, extra []grpc.DialOption) *Pool {
 	}
 }
 
-// Conn gives the connection to a gRPC address, up or not.
+// Conn returns the connection to a gRPC address, whatever its state.
 func (p *Pool) Conn(address string) (*grpc.ClientConn, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -70,8 +69,8 @@ func (p *Pool) Conn(address string) (*grpc.ClientConn, error) {
 	return conn, nil
 }
 
-// Ready gives a connection that is up. An error means that nothing was sent over it,
-// which the error of a call would leave open.
+// Ready returns an established connection. Unlike the error of a call, its error guarantees that
+// nothing was sent.
 func (p *Pool) Ready(ctx context.Context, address string) (*grpc.ClientConn, error) {
 	conn, err := p.Conn(address)
 	if err != nil {
@@ -94,7 +93,7 @@ func (p *Pool) Ready(ctx context.Context, address string) (*grpc.ClientConn, err
 	return conn, nil
 }
 
-// Close ends all connections; nobody is connected to any more.
+// Close closes all connections and prevents new ones.
 func (p *Pool) Close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -105,7 +104,7 @@ func (p *Pool) Close() {
 	clear(p.conns)
 }
 
-// errClosing is what callers get when this server goes away.
+// errClosing is returned while this server shuts down.
 func errClosing() error {
-	return problem.New(problem.Unavailable, "", "this server is going away").WithRemedy("ask another server")
+	return problem.New(problem.Unavailable, "", "this server is shutting down").WithRemedy("use another server")
 }

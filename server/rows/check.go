@@ -8,30 +8,30 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// validText refuses what no message could carry.
+// validText rejects text that a protobuf string cannot hold.
 func validText(r *in, all ...string) bool {
 	for _, s := range all {
 		if !utf8.ValidString(s) {
-			r.fail("a name is no valid UTF-8")
+			r.fail("a name is not valid UTF-8")
 			return false
 		}
 	}
 	return true
 }
 
-// unmarshal reads an encoded message.
+// unmarshal decodes an embedded message.
 func unmarshal(r *in, m proto.Message) {
 	if b := r.bytes(); r.err == nil {
 		if err := proto.Unmarshal(b, m); err != nil {
-			r.fail("decoding a part of it: %w", err)
+			r.fail("decoding an embedded message: %w", err)
 		}
 	}
 }
 
-// Check says what is wrong with placements.
+// Check validates encoded placements.
 func (p *PlacementReader) Check(data []byte) error { return p.Read(data, nobody{}) }
 
-// nobody listens to nothing.
+// nobody discards placements.
 type nobody struct{}
 
 func (nobody) Cohort(Cohort)                            {}
@@ -40,7 +40,7 @@ func (nobody) Grant(*berthv1.Assignment, string)        {}
 func (nobody) Run(*IDs, int, int, int, uint32, int)     {}
 func (nobody) Row(ID, int, int, uint32, *berthv1.Alloc) {}
 
-// ToAllocs gives placements as messages.
+// ToAllocs decodes placements into messages.
 func ToAllocs(data []byte) ([]*berthv1.Alloc, error) {
 	var l messages
 	if err := new(PlacementReader).Read(data, &l); err != nil {
@@ -49,7 +49,7 @@ func ToAllocs(data []byte) ([]*berthv1.Alloc, error) {
 	return l.allocs, nil
 }
 
-// messages makes messages of placements.
+// messages collects placements as messages.
 type messages struct {
 	cohort Cohort
 	nodes  []string

@@ -1,12 +1,12 @@
-// Package rows is the compact form of facts about very many allocations: placements, and
-// reports of agents. A placement takes five bytes, or next to nothing where a whole run
-// of instances lands on one node; as a message it takes two hundred.
+// Package rows encodes placements and agent reports compactly. A placement takes five bytes, and
+// almost nothing in a run of instances on one node, compared with about 200 as a message.
 //
-// Both forms are a byte with the version, then records one after the other, each a byte
-// that says what it is and what follows. Numbers are varints, signed ones zigzag, bytes
-// have their length before them. A reader keeps what the records before have said, so a
-// name is written once. Garbage is refused with an error; whoever reads must not have
-// done anything that cannot be left half done, or read it once before (Check).
+// Both encodings are a version byte followed by records, each starting with a type byte. Numbers
+// are varints, zigzag if signed, and byte strings are length-prefixed. Records refer to earlier
+// ones, so each name is written once.
+//
+// Readers return an error for invalid input, possibly after delivering some rows. Callers that
+// cannot undo those must call Check first.
 package rows
 
 import (
@@ -16,14 +16,13 @@ import (
 	"math"
 )
 
-// MaxRows bounds the rows of one entry, so that a few damaged bytes cannot ask for
-// billions.
+// MaxRows limits the rows of one entry, so that a few corrupt bytes cannot expand to billions.
 const MaxRows = 1 << 15
 
-// errShort says that the bytes end within a record.
-var errShort = errors.New("it is cut short")
+// errShort reports that the input ends inside a record.
+var errShort = errors.New("it is truncated")
 
-// in reads primitives; the first error stays.
+// in reads primitives and keeps the first error.
 type in struct {
 	b   []byte
 	err error
@@ -48,7 +47,7 @@ func (r *in) byte() byte {
 
 // uint reads a number of at most max.
 func (r *in) uint(max uint64) uint64 {
-	if len(r.b) > 0 && r.b[0] < 0x80 && uint64(r.b[0]) <= max { // most are
+	if len(r.b) > 0 && r.b[0] < 0x80 && uint64(r.b[0]) <= max { // the common case
 		v := uint64(r.b[0])
 		r.b = r.b[1:]
 		return v
@@ -59,7 +58,7 @@ func (r *in) uint(max uint64) uint64 {
 		r.fail("%w", errShort)
 		return 0
 	case n < 0 || v > max:
-		r.fail("a number is above %d", max)
+		r.fail("a number exceeds %d", max)
 		return 0
 	}
 	r.b = r.b[n:]
@@ -72,7 +71,7 @@ func (r *in) int() int64 {
 	return int64(v>>1) ^ -int64(v&1)
 }
 
-// bytes reads bytes that lie in what is read.
+// bytes returns a slice of the input.
 func (r *in) bytes() []byte {
 	n := r.uint(1 << 20)
 	if n > uint64(len(r.b)) {

@@ -10,28 +10,28 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// PlacementVersion is the newest format of placements. In format 1 ids were others, see IDs.
+// PlacementVersion is the newest placement format. Format 1 derives IDs differently; see IDs.
 const PlacementVersion = 2
 
-// Records of placements. After the version come the 16 bytes of the base of ids.
+// Placement records. They follow the version and the 16-byte ID base.
 const (
-	// recordCohort: namespace, job, group, evaluation (bytes each), version of the job.
-	// Grants are counted anew from here.
+	// recordCohort: namespace, job, group and evaluation (bytes each), then the job version. It
+	// restarts the numbering of grants.
 	recordCohort = 1
-	// recordNode: id (bytes). Nodes are counted through the whole entry.
+	// recordNode: ID (bytes). Nodes are numbered across the whole entry.
 	recordNode = 2
 	// recordGrant: an encoded Assignment (bytes).
 	recordGrant = 3
-	// recordRun: instances that follow each other on one node with the same grant: the
-	// node's number, the first index less the one that would follow the row before
-	// (signed), the grant's number, how many.
+	// recordRun: consecutive instances with the same node and grant. It has the node's number, the
+	// first index relative to the one after the previous row (signed), the grant's number and the
+	// count.
 	recordRun = 4
-	// recordRow: as recordRun without the count, for one; then an encoded Alloc with what
-	// else there is to say of it (bytes): its predecessor, its reschedules.
+	// recordRow: one instance, as recordRun without the count, followed by an encoded Alloc
+	// (bytes) with its other fields, such as its predecessor and reschedules.
 	recordRow = 5
 )
 
-// Cohort is what the rows that follow it have in common.
+// Cohort holds the fields that the following rows share.
 type Cohort struct {
 	Namespace, Job, Group, EvalID string
 	JobVersion                    uint64
@@ -53,11 +53,11 @@ type PlacementWriter struct {
 	numbers [8]uint64
 	scratch []byte
 
-	next uint64 // index that would follow
-	run  run    // not written yet
+	next uint64 // index after the last row
+	run  run    // pending run
 }
 
-// draft is what grows while placements are written. The next writer uses its memory again.
+// draft is the writer's buffer. The next writer reuses it.
 type draft struct {
 	buf   []byte
 	nodes map[string]uint64
@@ -67,21 +67,21 @@ var drafts = sync.Pool{New: func() any { return &draft{nodes: map[string]uint64{
 
 type run struct{ node, first, grant, count uint64 }
 
-// NewPlacementWriter begins with a base of ids, which must be random.
+// NewPlacementWriter returns a writer. The ID base must be random.
 func NewPlacementWriter(base ID) *PlacementWriter {
 	w := &PlacementWriter{draft: *drafts.Get().(*draft), ids: NewIDs(base)}
 	w.buf = append(append(w.buf[:0], PlacementVersion), base[:]...)
 	return w
 }
 
-// Rows is how many rows were added.
+// Rows returns the number of rows added.
 func (w *PlacementWriter) Rows() int { return w.rows }
 
-// Size is about how many bytes it takes by now; the next row adds little beside its
-// grant, its node's id and its extra.
+// Size returns the approximate encoded size. The next row adds little more than its grant, node ID
+// and extra fields.
 func (w *PlacementWriter) Size() int { return len(w.buf) + 5*binary.MaxVarintLen32 }
 
-// Cohort says what the rows that follow have in common.
+// Cohort sets the fields that the following rows share.
 func (w *PlacementWriter) Cohort(c Cohort) {
 	if w.begun && c == w.cohort {
 		return
@@ -97,8 +97,8 @@ func (w *PlacementWriter) Cohort(c Cohort) {
 	w.buf = binary.AppendUvarint(w.buf, c.JobVersion)
 }
 
-// Add appends an allocation and gives its id. extra may be nil; of it, only what the
-// row does not say is written.
+// Add appends an allocation and returns its ID. extra may be nil. Only its fields that the row
+// lacks are written.
 func (w *PlacementWriter) Add(nodeID string, index uint32, grant *berthv1.Assignment, extra *berthv1.Alloc) ID {
 	node, number := w.node(nodeID), w.grant(grant)
 	id := w.ids.At(w.rows)
@@ -127,7 +127,7 @@ func (w *PlacementWriter) place(record byte, node, index, grant uint64) {
 	w.next = index + 1
 }
 
-// flush writes the run.
+// flush writes the pending run.
 func (w *PlacementWriter) flush() {
 	if r := w.run; r.count > 0 {
 		w.place(recordRun, r.node, r.first, r.grant)
@@ -152,7 +152,7 @@ func (w *PlacementWriter) node(id string) uint64 {
 	return number
 }
 
-// grant gives the number of a grant. Most are one of the last few.
+// grant returns a grant's number. Most grants match one of the last few.
 func (w *PlacementWriter) grant(a *berthv1.Assignment) uint64 {
 	for i, r := range w.recent {
 		if r == a && a != nil {
@@ -175,7 +175,7 @@ func (w *PlacementWriter) grant(a *berthv1.Assignment) uint64 {
 	return number
 }
 
-// Bytes ends the writing and gives what was written.
+// Bytes finishes writing and returns the encoding.
 func (w *PlacementWriter) Bytes() []byte {
 	if w.flush(); w.nodes != nil {
 		used := w.draft

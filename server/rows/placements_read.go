@@ -9,22 +9,23 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Placements is told what placements say. Numbers are in bounds: they name a node or a
-// grant that was told before, in the present cohort.
+// Placements receives decoded placements. Numbers always refer to an earlier node, or to an
+// earlier grant of the current cohort.
 type Placements interface {
 	Cohort(c Cohort)
-	// Node is an id, which lies in what is read.
+	// Node receives a node ID, which aliases the input.
 	Node(id []byte)
-	// Grant is an assignment and its encoding. It is shared, and must not be changed.
+	// Grant receives an assignment and its encoding. Both are shared and must not be modified.
 	Grant(a *berthv1.Assignment, wire string)
-	// Run places instances with the indexes from first on.
+	// Run places consecutive instances, starting at index first.
 	Run(ids *IDs, row int, node, grant int, first uint32, count int)
-	// Row places one of which there is more to say.
+	// Row places one instance that has extra fields.
 	Row(id ID, node, grant int, index uint32, extra *berthv1.Alloc)
 }
 
-// PlacementReader reads placements. It remembers the grants that it has decoded: a large job comes
-// in many entries, with few different ones. The zero value is ready; it is not safe for concurrent use.
+// PlacementReader decodes placements. It caches decoded grants, because a large job spans many
+// entries but has few distinct grants. The zero value is ready to use. It is not safe for
+// concurrent use.
 type PlacementReader struct {
 	grants map[string]decodedGrant // by encoding
 	size   int                     // of the encodings, in bytes
@@ -35,7 +36,7 @@ type decodedGrant struct {
 	wire    string
 }
 
-// maxRemembered bounds PlacementReader.size; all is forgotten when there is more.
+// maxRemembered limits PlacementReader.size. The cache is cleared when it is exceeded.
 const maxRemembered = 128 << 10
 
 func (p *PlacementReader) grant(r *in) decodedGrant {
@@ -56,7 +57,7 @@ func (p *PlacementReader) grant(r *in) decodedGrant {
 	return g
 }
 
-// Read tells what placements say, until something is wrong.
+// Read delivers placements until the end of the input or the first error.
 func (p *PlacementReader) Read(data []byte, to Placements) error {
 	r := in{b: data}
 	version := r.version(PlacementVersion)
@@ -67,7 +68,7 @@ func (p *PlacementReader) Read(data []byte, to Placements) error {
 		index = next + uint64(r.int())
 		grant = r.uint(math.MaxUint32)
 		if r.err == nil && (!cohort || node >= nodes || grant >= grants || index > math.MaxUint32) {
-			r.fail("a row names a node, a grant or an index that there is not")
+			r.fail("a row refers to an invalid node, grant or index")
 		}
 		return node, grant, index
 	}
@@ -80,7 +81,7 @@ func (p *PlacementReader) Read(data []byte, to Placements) error {
 			}
 		case recordNode:
 			if id := r.bytes(); !utf8.Valid(id) {
-				r.fail("a node's id is no valid UTF-8")
+				r.fail("a node ID is not valid UTF-8")
 			} else if r.err == nil {
 				nodes++
 				to.Node(id)
@@ -94,7 +95,7 @@ func (p *PlacementReader) Read(data []byte, to Placements) error {
 			node, grant, index := place()
 			count := r.uint(uint64(MaxRows - rows))
 			if r.err == nil && (count == 0 || index+count > math.MaxUint32+1) {
-				r.fail("a run of %d rows from %d on", count, index)
+				r.fail("invalid run of %d rows from index %d", count, index)
 			}
 			if r.err == nil {
 				to.Run(ids, rows, int(node), int(grant), uint32(index), int(count))
@@ -112,7 +113,7 @@ func (p *PlacementReader) Read(data []byte, to Placements) error {
 				rows, next = rows+1, index+1
 			}
 		default:
-			r.fail("a record of kind %d is not known", record)
+			r.fail("unknown record type %d", record)
 		}
 	}
 	return r.err

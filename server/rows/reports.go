@@ -10,39 +10,39 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// ReportVersion is the newest format of reports.
+// ReportVersion is the newest report format.
 const ReportVersion = 1
 
-// Records of reports.
+// Report records.
 const (
-	// recordPlain: a status (one byte), the allocation's id (16 bytes), and when, in ns
-	// since the record before (signed; the first since 1970).
+	// recordPlain: a status (one byte), the allocation ID (16 bytes), and the time in ns since the
+	// previous record (signed), or since 1970 for the first.
 	recordPlain = 1
 	// recordUpdate: an encoded AllocStatusUpdate (bytes).
 	recordUpdate = 2
 )
 
-// MaxSeconds bounds the times of plain updates, so that they are within what 64 bits of
-// nanoseconds reach; MaxStatus their statuses.
+// MaxSeconds limits the times of plain updates so that they fit in 64 bits of nanoseconds.
+// MaxStatus limits their statuses.
 const (
 	MaxSeconds = 1 << 33
 	MaxStatus  = 128
 )
 
-// ReportWriter encodes what agents report.
+// ReportWriter encodes agent reports.
 type ReportWriter struct {
 	buf  []byte
 	last int64
 	rows int
 }
 
-// Rows is how many updates were added since the last Bytes, Size how many bytes they take.
+// Rows returns the number of updates added since the last call of Bytes.
 func (w *ReportWriter) Rows() int { return w.rows }
 
-// Size is how many bytes they take.
+// Size returns their encoded size.
 func (w *ReportWriter) Size() int { return len(w.buf) }
 
-// Add appends an update; as it is where it is more than a status.
+// Add appends an update, as a full message if it has more than a status.
 func (w *ReportWriter) Add(u *berthv1.AllocStatusUpdate) {
 	id, ok := ParseID(u.GetAllocId())
 	at := u.GetStatusTime()
@@ -57,8 +57,8 @@ func (w *ReportWriter) Add(u *berthv1.AllocStatusUpdate) {
 	w.AddPlain(id, u.GetStatus(), at.GetSeconds()*1e9+int64(at.GetNanos()))
 }
 
-// AddPlain appends an update that is only a status, below MaxStatus, at a time in ns since
-// 1970.
+// AddPlain appends a status-only update. The status must be below MaxStatus, and the time is in ns
+// since 1970.
 func (w *ReportWriter) AddPlain(id ID, status berthv1.Alloc_Status, at int64) {
 	w.begin()
 	w.buf = append(w.buf, recordPlain, byte(status))
@@ -74,22 +74,22 @@ func (w *ReportWriter) begin() {
 	w.rows++
 }
 
-// Bytes gives what was written and begins anew, in the same memory.
+// Bytes returns the encoding and resets the writer, which reuses the memory.
 func (w *ReportWriter) Bytes() []byte {
 	b := slices.Clone(w.buf)
 	*w = ReportWriter{buf: w.buf[:0]}
 	return b
 }
 
-// Reports is told what reports say.
+// Reports receives decoded reports.
 type Reports interface {
-	// Plain is a status without words; at is in ns since 1970.
+	// Plain receives a status-only update. at is in ns since 1970.
 	Plain(id ID, status berthv1.Alloc_Status, at int64)
-	// Update is everything else.
+	// Update receives any other update.
 	Update(u *berthv1.AllocStatusUpdate)
 }
 
-// ReadReports tells what reports say, until something is wrong.
+// ReadReports delivers reports until the end of the input or the first error.
 func ReadReports(data []byte, to Reports) error {
 	r := in{b: data}
 	r.version(ReportVersion)
@@ -100,7 +100,7 @@ func ReadReports(data []byte, to Reports) error {
 			status, id := r.byte(), r.id()
 			at := last + r.int()
 			if status >= MaxStatus || max(at, -at) > MaxSeconds*1e9 || at == -1<<63 {
-				r.fail("a status of %d or a time of %d ns is out of bounds", status, at)
+				r.fail("status %d or time %d ns is out of range", status, at)
 			}
 			if r.err == nil {
 				last = at
@@ -113,14 +113,14 @@ func ReadReports(data []byte, to Reports) error {
 			}
 		default:
 			if r.err == nil {
-				r.fail("a record of kind %d is not known", record)
+				r.fail("unknown record type %d", record)
 			}
 		}
 	}
 	return r.err
 }
 
-// ToUpdates gives reports as messages.
+// ToUpdates decodes reports into messages.
 func ToUpdates(data []byte) ([]*berthv1.AllocStatusUpdate, error) {
 	var l updates
 	err := ReadReports(data, &l)

@@ -12,21 +12,20 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// scheduledName is how a child's name gives its time, in UTC.
+// scheduledName is the layout of the UTC time in a child's name.
 const scheduledName = "20060102-150405"
 
-// Scheduled gives the job that is run for a time of a schedule.
+// Scheduled returns the child job for a scheduled time.
 func Scheduled(parent *berthv1.Job, at time.Time) *berthv1.Job {
 	child := childOf(parent, at.UTC().Format(scheduledName))
 	child.ScheduledTime = timestamppb.New(at)
 	return child
 }
 
-// Forced gives the job that is run from a schedule by hand. The id is random, of 8
-// characters.
+// Forced returns the child job for a manual run of a schedule. id is 8 random characters.
 func Forced(parent *berthv1.Job, id string) *berthv1.Job { return childOf(parent, "force-"+id) }
 
-// Dispatched gives the job that is run from one with parameters. The id is random, of 8
+// Dispatched returns the child job for a dispatch of a parameterized job. id is 8 random
 // characters.
 func Dispatched(parent *berthv1.Job, id string, payload []byte, meta map[string]string, token string) *berthv1.Job {
 	child := childOf(parent, id)
@@ -42,7 +41,7 @@ func Dispatched(parent *berthv1.Job, id string, payload []byte, meta map[string]
 	return child
 }
 
-// childOf gives a new job that runs once what its parent describes.
+// childOf returns a new job that runs its parent's spec once.
 func childOf(parent *berthv1.Job, name string) *berthv1.Job {
 	child := proto.CloneOf(parent)
 	child.Name, child.Parent = parent.GetName()+"."+name, parent.GetName()
@@ -50,11 +49,11 @@ func childOf(parent *berthv1.Job, name string) *berthv1.Job {
 	child.LastSkipped, child.Protected = nil, false
 	child.Version, child.Status, child.StatusReason = 1, berthv1.Job_pending, ""
 	child.CreateRevision, child.ModifyRevision, child.SpecRevision, child.RevertedTo = 0, 0, 0, 0
-	child.Source = nil // it is the parent's
+	child.Source = nil // it belongs to the parent
 	return child
 }
 
-// NewEvaluation is a reason to look at a job, not looked at yet.
+// NewEvaluation returns a pending evaluation for a job.
 func NewEvaluation(job *berthv1.Job, id string, at time.Time) *berthv1.Evaluation {
 	now := timestamppb.New(at)
 	return &berthv1.Evaluation{
@@ -63,10 +62,10 @@ func NewEvaluation(job *berthv1.Job, id string, at time.Time) *berthv1.Evaluatio
 	}
 }
 
-// stoppedAtOnce is how many children one entry stops: each takes up to 300 bytes.
+// stoppedAtOnce is the number of children stopped per entry. Each takes up to 300 bytes.
 const stoppedAtOnce = 150
 
-// StopFacts stops children of a job, as facts that each fit into an entry.
+// StopFacts returns the facts that stop a job's children. Each fits in one entry.
 func StopFacts(children []*berthv1.Job, newID func() string, at time.Time) []*berthv1.ScheduleRun {
 	var facts []*berthv1.ScheduleRun
 	for some := range slices.Chunk(children, stoppedAtOnce) {

@@ -9,15 +9,14 @@ import (
 )
 
 const (
-	// onTime is how late a time may be run without having been missed: nobody leads for a
-	// moment when a leader is lost.
+	// onTime is how late a run can start without counting as missed. It covers a leader election.
 	onTime = time.Minute
-	// catchUpMost is how many missed times catch_up = "all" runs, the newest.
+	// catchUpMost limits catch_up = "all" to this many of the most recent missed times.
 	catchUpMost = 100
 )
 
-// due says which times of a schedule are to be run now, oldest first, and the newest time
-// that has come; zero: none has. What has come and is not run is passed over.
+// due returns the times to run now, oldest first, and the latest time that has passed, or zero.
+// Past times that are not returned are skipped.
 func due(times *cron.Schedule, catchUp string, last, now time.Time) (run []time.Time, newest time.Time) {
 	first := times.Next(last)
 	if first.IsZero() || first.After(now) {
@@ -34,7 +33,7 @@ func due(times *cron.Schedule, catchUp string, last, now time.Time) (run []time.
 	return run[len(run)-1:], newest
 }
 
-// lastOf is the time after which a job's schedule goes on.
+// lastOf returns the time after which a job's schedule continues.
 func lastOf(job *berthv1.Job) time.Time {
 	if job.GetLastScheduled() == nil {
 		return job.GetSubmitTime().AsTime()
@@ -42,7 +41,7 @@ func lastOf(job *berthv1.Job) time.Time {
 	return job.GetLastScheduled().AsTime()
 }
 
-// Next is when a job is run next by its schedule after now; zero: never, or not while it
+// Next returns a job's next scheduled time after now. It is zero if there is none, or if the job
 // is stopped or paused.
 func Next(job *berthv1.Job, now time.Time) time.Time {
 	times, err := timesOf(job)
@@ -59,8 +58,8 @@ func timesOf(job *berthv1.Job) (*cron.Schedule, error) {
 	return cron.Parse(job.GetSchedule().GetCrons(), job.GetSchedule().GetTimeZone())
 }
 
-// Begin is the time after which the schedule of a new version goes on, stored being the
-// version before (nil: none): where it was, unless it is another one or did not run.
+// Begin returns the time after which a new version's schedule continues. stored is the previous
+// version, or nil. The position is kept unless the schedule has changed or was inactive.
 func Begin(job, stored *berthv1.Job, now time.Time) time.Time {
 	if stored.GetSchedule() == nil || stored.GetStopped() || stored.GetSchedule().GetPaused() || !sameTimes(job, stored) {
 		return now
@@ -68,7 +67,7 @@ func Begin(job, stored *berthv1.Job, now time.Time) time.Time {
 	return lastOf(stored)
 }
 
-// sameTimes says that the schedules of two jobs come at the same times.
+// sameTimes reports whether two jobs' schedules fire at the same times.
 func sameTimes(a, b *berthv1.Job) bool {
 	x, y := a.GetSchedule(), b.GetSchedule()
 	return x.GetTimeZone() == y.GetTimeZone() && slices.Equal(x.GetCrons(), y.GetCrons())

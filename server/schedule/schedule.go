@@ -1,13 +1,12 @@
-// Package schedule runs jobs by the clock, on the leader. A job with a schedule runs
-// nothing itself: for each of its times a job of its own is registered, its child.
+// Package schedule launches scheduled jobs on the leader. Each scheduled time registers a child
+// job.
 //
-// A time is run exactly once, whatever leaders and clocks do: the child and the news that
-// the time is over are one fact, which the FSM ignores for a time that is not newer than
-// the job's last_scheduled. So there is nothing to remember here. A Runner is made from
-// the state when this server begins to lead and thrown away when it leads no longer.
+// A time runs exactly once, regardless of leader and clock changes. One fact both creates the
+// child and records the time, and the FSM ignores it unless the time is after the job's
+// last_scheduled. A Runner therefore has no state of its own. It is created when the server
+// becomes the leader and discarded afterwards.
 //
-// What else makes and stops children (the API: by hand, by dispatch) finds the facts for it
-// in child.go.
+// child.go also builds the facts with which the API forces, dispatches and stops children.
 package schedule
 
 import (
@@ -28,22 +27,21 @@ import (
 )
 
 const (
-	// lookEvery is how often the Runner looks at the clock although nothing is due: it may
-	// have been set meanwhile.
+	// lookEvery is how often an idle Runner checks the clock, which may have been changed.
 	lookEvery = 30 * time.Second
-	// tryAgain is how long the Runner waits when something could not be proposed.
+	// tryAgain is the delay after a failed proposal.
 	tryAgain = time.Second
-	// atOnce is how many jobs are run at a time: many are due at midnight, and an entry
-	// takes as long as a disk.
+	// atOnce is the number of concurrent launches. Many jobs are due at midnight, and each entry
+	// waits for a disk sync.
 	atOnce = 64
 )
 
-// Proposer makes facts durable. When Propose returns, the Store has taken the entry in.
+// Proposer commits facts. The Store has applied the entry when Propose returns.
 type Proposer interface {
 	Propose(ctx context.Context, entry *berthv1.LogEntry) (fsm.Result, error)
 }
 
-// Runner runs what is due, for one term.
+// Runner launches due jobs during one term.
 type Runner struct {
 	store    *state.Store
 	proposer Proposer
@@ -53,19 +51,19 @@ type Runner struct {
 
 type jobKey struct{ namespace, name string }
 
-// timetable is a job with a schedule, and when it is due; zero: never.
+// timetable is a scheduled job and its next time, or zero.
 type timetable struct {
 	job   *berthv1.Job
-	times *cron.Schedule // nil: it makes no sense
+	times *cron.Schedule // nil if the schedule is invalid
 	next  time.Time
 }
 
-// New makes a Runner; Run starts it.
+// New returns a Runner. Run starts it.
 func New(store *state.Store, proposer Proposer, log *slog.Logger) *Runner {
 	return &Runner{store: store, proposer: proposer, log: log}
 }
 
-// Run runs what is due until ctx ends.
+// Run launches due jobs until ctx is done.
 func (r *Runner) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		watch := r.store.Watch(state.Topic{Table: state.TableSchedules})
@@ -91,8 +89,8 @@ func (r *Runner) Run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// read takes in the jobs with schedules. Stored jobs never change, so one that is the same
-// has nothing new.
+// read loads the scheduled jobs. Stored jobs are immutable, so an identical pointer means no
+// change.
 func (r *Runner) read(view *state.View) {
 	before := r.known
 	r.known = make(map[jobKey]timetable, len(before))
@@ -106,7 +104,7 @@ func (r *Runner) read(view *state.View) {
 		if t.times == nil || !sameTimes(job, t.job) {
 			var err error
 			if t.times, err = timesOf(job); err != nil {
-				r.log.Warn("a job's schedule makes no sense; it is not run", "namespace", key.namespace, "job", key.name, "error", err)
+				r.log.Warn("ignoring a job with an invalid schedule", "namespace", key.namespace, "job", key.name, "error", err)
 			}
 		}
 		t.job, t.next = job, time.Time{}
@@ -117,7 +115,7 @@ func (r *Runner) read(view *state.View) {
 	}
 }
 
-// runDue runs every job that is due; false: not all of it could be proposed.
+// runDue launches every due job and reports whether all proposals succeeded.
 func (r *Runner) runDue(ctx context.Context, now time.Time) bool {
 	var group errgroup.Group
 	var failed atomic.Bool
@@ -128,21 +126,21 @@ func (r *Runner) runDue(ctx context.Context, now time.Time) bool {
 		}
 		group.Go(func() error {
 			if err := r.runJob(ctx, t, now); err != nil && ctx.Err() == nil {
-				r.log.Warn("a job could not be run by its schedule, and is tried again", "namespace", t.job.GetNamespace(), "job", t.job.GetName(), "error", err)
+				r.log.Warn("cannot launch a scheduled job; retrying", "namespace", t.job.GetNamespace(), "job", t.job.GetName(), "error", err)
 				failed.Store(true)
 			}
 			return nil
 		})
 	}
-	_ = group.Wait() // nothing of it gives an error
+	_ = group.Wait() // the goroutines return no errors
 	return !failed.Load()
 }
 
-// runJob runs a job for the times that have come.
+// runJob launches a job for its due times.
 func (r *Runner) runJob(ctx context.Context, t timetable, now time.Time) error {
 	run, newest := due(t.times, t.job.GetSchedule().GetCatchUp(), lastOf(t.job), now)
 	if now.Sub(t.next) > onTime {
-		r.log.Info("times of a schedule were missed", "namespace", t.job.GetNamespace(), "job", t.job.GetName(),
+		r.log.Info("scheduled times were missed", "namespace", t.job.GetNamespace(), "job", t.job.GetName(),
 			"since", t.next, "catch_up", t.job.GetSchedule().GetCatchUp(), "run", len(run))
 	}
 	for _, at := range run {
@@ -151,29 +149,29 @@ func (r *Runner) runJob(ctx context.Context, t timetable, now time.Time) error {
 		}
 	}
 	if len(run) == 0 && !newest.IsZero() {
-		return r.propose(ctx, []*berthv1.ScheduleRun{passed(t.job, newest, "it was missed: no server led at that time, and catch_up is \"none\"")})
+		return r.propose(ctx, []*berthv1.ScheduleRun{passed(t.job, newest, "missed: the cluster had no leader at that time, and catch_up is \"none\"")})
 	}
 	return nil
 }
 
-// passed is the fact that nothing is run for a time, and why.
+// passed returns the fact that skips a time, with the reason.
 func passed(job *berthv1.Job, at time.Time, why string) *berthv1.ScheduleRun {
 	return &berthv1.ScheduleRun{Namespace: job.GetNamespace(), Job: job.GetName(), Time: timestamppb.New(at), Skipped: why}
 }
 
-// facts are what becomes of one time: as the jobs before it allow.
+// facts returns the facts for one time, applying the overlap policy.
 func (r *Runner) facts(job *berthv1.Job, at, now time.Time) []*berthv1.ScheduleRun {
 	view := r.store.View()
 	child := Scheduled(job, at)
 	log := r.log.With("namespace", job.GetNamespace(), "job", job.GetName(), "time", at)
 	if view.Job(child.GetNamespace(), child.GetName()) != nil {
-		log.Warn("there is a job of the name that this run would have; the time is passed over", "name", child.GetName())
-		return []*berthv1.ScheduleRun{passed(job, at, "there is a job "+child.GetName()+" already")}
+		log.Warn("skipping a scheduled run because a job with its name exists", "name", child.GetName())
+		return []*berthv1.ScheduleRun{passed(job, at, "job "+child.GetName()+" already exists")}
 	}
 	running := Running(view, job)
 	if job.GetSchedule().GetOverlap() == "skip" && len(running) > 0 {
-		log.Info("the run before is not over; the time is passed over", "running", running[0].GetName())
-		return []*berthv1.ScheduleRun{passed(job, at, "the run before, "+running[0].GetName()+", was not over")}
+		log.Info("skipping a scheduled run because the previous run is still active", "running", running[0].GetName())
+		return []*berthv1.ScheduleRun{passed(job, at, "the previous run, "+running[0].GetName()+", was still active")}
 	}
 	facts := Replace(job, running, now)
 	last := facts[len(facts)-1]
@@ -181,8 +179,8 @@ func (r *Runner) facts(job *berthv1.Job, at, now time.Time) []*berthv1.ScheduleR
 	return facts
 }
 
-// Replace begins the facts of another run of a job with a schedule: where its schedule says
-// so, what still runs of it is stopped. The last of them is to get the child.
+// Replace returns the facts that start another run of a scheduled job, stopping active runs if its
+// overlap policy requires. The caller adds the child to the last fact.
 func Replace(job *berthv1.Job, running []*berthv1.Job, now time.Time) []*berthv1.ScheduleRun {
 	if job.GetSchedule().GetOverlap() == "replace" {
 		running = slices.DeleteFunc(running, (*berthv1.Job).GetStopped)
@@ -193,7 +191,7 @@ func Replace(job *berthv1.Job, running []*berthv1.Job, now time.Time) []*berthv1
 	return []*berthv1.ScheduleRun{{Namespace: job.GetNamespace(), Job: job.GetName()}}
 }
 
-// Running are the children of a job that are not over, newest first.
+// Running returns a job's active children, newest first.
 func Running(view *state.View, job *berthv1.Job) (running []*berthv1.Job) {
 	for child := range view.Children(job.GetNamespace(), job.GetName()) {
 		if child.GetStatus() != berthv1.Job_dead {

@@ -195,7 +195,7 @@ func TestOverlap(t *testing.T) {
 				l.wantRuns("tick", test.want)
 				skipped, want := l.store.View().Job("default", "tick").GetLastSkipped(), ""
 				if test.overlap == "skip" {
-					want = "00:03:00 the run before, tick.20000101-000100, was not over"
+					want = "00:03:00 the previous run, tick.20000101-000100, was still active"
 				}
 				if got := skipped.GetTime().AsTime().Format("15:04:05 ") + skipped.GetReason(); skipped != nil && got != want || (skipped == nil) != (want == "") {
 					t.Errorf("passed over: %q", got)

@@ -9,23 +9,22 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// A snapshot has the allocations in blocks of rows: about 30 bytes an allocation, and a
-// fraction of a microsecond to read or write. A block is a byte with the format, then
-// cohorts one after the other: their keys and grants, and their rows. A node is named where it comes
-// first in the snapshot, and has a number from then on. The order is
-// by cohort, index and id, so equal states have equal blocks, however they came about.
+// Snapshots store allocations in blocks of rows, at about 30 bytes and a fraction of a microsecond
+// per allocation. A block is a format byte followed by cohorts, each with its keys, grants and
+// rows. A node's names are written at its first use in the snapshot, and its number afterwards.
+// Rows are ordered by cohort, index and ID, so equal states have equal blocks.
 
-// blockVersion is the newest format of blocks. In format 1 each cohort had a table of its
-// nodes, and rows had no marks.
+// blockVersion is the newest block format. In format 1, each cohort has its own node table and
+// rows have no marks.
 const blockVersion = 2
 
-// blockRows and blockBytes bound a block: whoever reads has one in memory.
+// blockRows and blockBytes limit a block, because a reader holds one in memory.
 const (
 	blockRows  = 4096
 	blockBytes = 1 << 20
 )
 
-// blocks iterates over the blocks of a table. A block is only good until the next one.
+// blocks iterates over the blocks of a table. Each block is valid until the next.
 func (t *allocTable) blocks() iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		w := blockWriter{t: t}
@@ -43,7 +42,7 @@ func (t *allocTable) blocks() iter.Seq[[]byte] {
 	}
 }
 
-// byCohort gives the slots of each cohort, in the order of the blocks.
+// byCohort returns the slots of each cohort, in block order.
 func (t *allocTable) byCohort() [][]uint32 {
 	lists := map[*cohort][]uint32{}
 	for slot := range t.all() {
@@ -57,7 +56,7 @@ func (t *allocTable) byCohort() [][]uint32 {
 	slices.SortFunc(cohorts, func(a, b *cohort) int { return cmp.Or(a.compare(b), cmp.Compare(a.number, b.number)) })
 	var out [][]uint32
 	for i, c := range cohorts {
-		if i > 0 && c.compare(cohorts[i-1]) == 0 { // one, as far as anybody can tell
+		if i > 0 && c.compare(cohorts[i-1]) == 0 { // indistinguishable, so merge them
 			out[len(out)-1] = append(out[len(out)-1], lists[c]...)
 		} else {
 			out = append(out, lists[c])
@@ -83,8 +82,8 @@ type blockWriter struct {
 	rows int
 	body []byte
 
-	nodes []uint64 // numbers of nodes in the snapshot, above by one, by those in the table
-	named uint64   // how many have one
+	nodes []uint64 // snapshot node numbers plus one, indexed by table node number
+	named uint64   // nodes numbered so far
 }
 
 func (w *blockWriter) take() []byte {
@@ -93,8 +92,8 @@ func (w *blockWriter) take() []byte {
 	return b
 }
 
-// cohort writes as many of a cohort's rows as the block takes, at least one, and gives
-// their number.
+// cohort writes as many of a cohort's rows as fit in the block, at least one, and returns the
+// count.
 func (w *blockWriter) cohort(slots []uint32) int {
 	t := w.t
 	if len(w.buf) == 0 {
@@ -128,7 +127,7 @@ func (w *blockWriter) cohort(slots []uint32) int {
 	return n
 }
 
-// node writes a node's number, and its names where it is new.
+// node writes a node's number, and its names on first use.
 func (w *blockWriter) node(n *allocNode) {
 	if more := int(n.number) + 1 - len(w.nodes); more > 0 {
 		w.nodes = append(w.nodes, make([]uint64, more)...)
@@ -143,7 +142,7 @@ func (w *blockWriter) node(n *allocNode) {
 	*number = w.named
 }
 
-// grant gives a row's grant in the block; 0: it has none.
+// grant returns the number of a row's grant in the block, or 0 if it has none.
 func (w *blockWriter) grant(grants *table, r *AllocRow) uint64 {
 	a := r.Assignment()
 	if a == nil {
@@ -156,7 +155,7 @@ func (w *blockWriter) grant(grants *table, r *AllocRow) uint64 {
 	return grants.lastNumber + 1
 }
 
-// appendHot writes what changes of a row, by its difference to what it was made with.
+// appendHot writes a row's mutable fields as deltas from their initial values.
 func appendHot(b []byte, h hotRow, c *cohort) []byte {
 	status := h.status
 	if h.statusTime == noTime {
@@ -173,7 +172,7 @@ func appendHot(b []byte, h hotRow, c *cohort) []byte {
 	return binary.AppendVarint(b, h.statusTime-h.modifyTime)
 }
 
-// noStatusTime is a bit of the status: no time follows.
+// noStatusTime is a status bit that means no time follows.
 const noStatusTime = 0x80
 
 func byteOf(k allocKey) []byte {
@@ -190,7 +189,7 @@ type table struct {
 	numbers map[string]uint64
 	encoded []byte
 
-	last       *berthv1.Assignment // whose number is lastNumber
+	last       *berthv1.Assignment // the grant numbered lastNumber
 	lastNumber uint64
 }
 
@@ -202,7 +201,7 @@ func (t *table) number(grant string) uint64 {
 		}
 		n = uint64(len(t.numbers))
 		t.numbers[grant] = n
-		t.encoded = append(appendText(t.encoded, grant), 0) // an empty text, as format 1 had it
+		t.encoded = append(appendText(t.encoded, grant), 0) // an empty string, for compatibility with format 1
 	}
 	return n
 }

@@ -7,14 +7,13 @@ import (
 	"github.com/berthd/berth/server/rows"
 )
 
-// AllocID is an allocation's id in bytes.
+// AllocID is the binary form of an allocation ID.
 type AllocID = rows.ID
 
-// ParseAllocID reads an id in its canonical form; false: it is in another, and no
-// allocation has it.
+// ParseAllocID parses an ID in canonical form. If it returns false, no allocation has that ID.
 func ParseAllocID(s string) (AllocID, bool) { return rows.ParseID(s) }
 
-// allocKey is an id as two integers that order as the id does.
+// allocKey is an ID as two integers with the same ordering.
 type allocKey struct{ hi, lo uint64 }
 
 func keyOf(id AllocID) allocKey {
@@ -31,7 +30,7 @@ func (k allocKey) compare(o allocKey) int {
 	return cmp.Or(cmp.Compare(k.hi, o.hi), cmp.Compare(k.lo, o.lo))
 }
 
-// lowest is a key that no id is below whose text is not below start.
+// lowest returns a lower bound on the keys of IDs whose text is at least start.
 func lowest(start string) allocKey {
 	var id AllocID
 	digits := 0
@@ -41,7 +40,7 @@ func lowest(start string) allocKey {
 		}
 		v := rows.HexValue(start[i])
 		if v > 15 || i == 8 || i == 13 || i == 18 || i == 23 {
-			break // what follows is compared as text
+			break // the rest is compared as text
 		}
 		id[digits/2] |= v << (4 * (1 - digits%2))
 		digits++
@@ -49,5 +48,5 @@ func lowest(start string) allocKey {
 	return keyOf(id)
 }
 
-// below is compare(o) < 0, for the index, where half of the time of a look-up goes.
+// below is compare(o) < 0. It accounts for half the time of an index lookup.
 func (k allocKey) below(o allocKey) bool { return k.hi < o.hi || k.hi == o.hi && k.lo < o.lo }

@@ -13,7 +13,7 @@ import (
 
 var errBlock = errors.New("a block of allocations is damaged")
 
-// blockReader reads primitives; the first error stays.
+// blockReader reads primitives and keeps the first error.
 type blockReader struct {
 	b   []byte
 	bad bool
@@ -50,7 +50,7 @@ func (r *blockReader) take(n uint64) []byte {
 
 func (r *blockReader) text() string { return string(r.take(r.uint())) }
 
-// pairs reads a table: of grants, whose second text is empty, or of nodes.
+// pairs reads a table of nodes, or of grants, whose second string is empty.
 func (r *blockReader) pairs() (out [][2]string) {
 	for n := r.uint(); n > 0 && !r.bad; n-- {
 		out = append(out, [2]string{r.text(), r.text()})
@@ -58,12 +58,12 @@ func (r *blockReader) pairs() (out [][2]string) {
 	return out
 }
 
-// loading is what blocks of a snapshot share while they are read.
+// loading is the state shared by the blocks of a snapshot while it is read.
 type loading struct {
-	nodes  []*allocNode // by their numbers
+	nodes  []*allocNode // by number
 	grants map[string]*berthv1.Assignment
-	rows   bool // some were written that no index by id has
-	// cohorts has all of snapshots of format 1, in which they are mixed.
+	rows   bool // some rows are not yet in the ID indexes
+	// cohorts holds all cohorts of a format 1 snapshot, in which they are interleaved.
 	cohorts map[cohortKey]*cohort
 }
 
@@ -71,14 +71,14 @@ func newLoading() *loading {
 	return &loading{grants: map[string]*berthv1.Assignment{}, cohorts: map[cohortKey]*cohort{}}
 }
 
-// loadAllocs takes the allocations of a block in, while a snapshot is read.
+// loadAllocs loads a block of allocations from a snapshot.
 func (tx *Tx) loadAllocs(block []byte) error {
 	err := tx.allocs.load(block, tx.revision)
 	tx.allocRevised()
 	return err
 }
 
-// load takes the allocations of a block in.
+// load loads a block of allocations.
 func (t *allocTable) load(block []byte, revision uint64) error {
 	r := &blockReader{b: block}
 	v := r.take(1)
@@ -149,7 +149,7 @@ func (t *allocTable) loadNode(id, name string, revision uint64) *allocNode {
 	return n
 }
 
-// grantsOf gives a cohort its grants. Those that are the same are one message.
+// grantsOf sets a cohort's grants. Equal grants share one message.
 func (l *loading) grantsOf(c *cohort, encoded [][2]string) error {
 	for _, g := range encoded {
 		a := l.grants[g[0]]
@@ -186,9 +186,9 @@ func (r *blockReader) hot(c *cohort, format uint8) (h hotRow) {
 	return h
 }
 
-var errTwice = errors.New("reading the snapshot: it has an allocation twice")
+var errTwice = errors.New("reading the snapshot: duplicate allocation")
 
-// loaded ends the loading: what blocks had is put into the indexes by id, all at once.
+// loaded finishes loading and builds the ID indexes in bulk.
 func (t *allocTable) loaded() error {
 	if !t.w.loading.rows {
 		return nil

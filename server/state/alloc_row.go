@@ -11,13 +11,13 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// fixedRow is what never changes of an allocation.
+// fixedRow holds an allocation's immutable fields.
 type fixedRow struct {
 	key    allocKey
 	cohort uint32
 	node   uint32
 	index  uint32
-	grant  uint16 // index of Cohort.grants; noGrant: it has no assignment
+	grant  uint16 // index into Cohort.grants, or noGrant
 }
 
 const noGrant = 0xffff
@@ -25,16 +25,16 @@ const noGrant = 0xffff
 // goneCohort is the cohort of a row whose allocation was removed.
 const goneCohort = math.MaxUint32
 
-// hotRow is what changes of an allocation, and is looked at often.
+// hotRow holds an allocation's frequently read mutable fields.
 type hotRow struct {
 	modifyRevision, assignRevision uint64
-	modifyTime, statusTime         int64 // ns since 1970; noTime: none
+	modifyTime, statusTime         int64 // ns since 1970, or noTime
 	version                        uint32
 	desired, status                uint8
-	marks                          uint8 // of the cold part, what is looked at often
+	marks                          uint8 // frequently read flags of the cold part
 }
 
-// Marks of a row: its health in the lowest bits, whether it is a canary, and whether it gave way.
+// Marks of a row: health in the lowest bits, then the canary and evicted flags.
 const (
 	markHealth  = 0x03
 	markCanary  = 0x04
@@ -52,20 +52,20 @@ func marksOf(a *berthv1.Alloc) uint8 {
 	return marks
 }
 
-// AllocRow is an allocation at one revision as the state keeps it: a value that costs
-// nothing to make or read. Alloc gives the message. The zero value is no allocation.
+// AllocRow is the stored form of an allocation at one revision. It is cheap to create and read.
+// Alloc returns the message. The zero value means no allocation.
 type AllocRow struct {
 	fixed  fixedRow
 	slot   uint32
 	hot    hotRow
-	cohort *cohort // nil: there is no allocation
+	cohort *cohort // nil if there is no allocation
 	node   *allocNode
-	// cold is an encoded Alloc of everything that the rest does not say; mostly empty.
+	// cold is an encoded Alloc with the remaining fields. It is usually empty.
 	cold string
 }
 
-// cohort is what allocations have in common that one entry placed for one evaluation of
-// a group. It never changes once a view may know it.
+// cohort holds what is common to the allocations that one entry placed for one evaluation of a
+// group. It is immutable once a view can see it.
 type cohort struct {
 	number         uint32
 	job            *allocJob
@@ -73,18 +73,18 @@ type cohort struct {
 	createRevision uint64
 	createTime     *timestamppb.Timestamp
 	createNano     int64
-	grants         []grant // the different ones
-	version        uint32  // of the job when they were placed
+	grants         []grant // distinct grants
+	version        uint32  // job version at placement
 
-	allocs uint32 // how many there are; the writer's alone
+	allocs uint32 // number of allocations; writer only
 }
 
 // allocJob is a job that has, or had, allocations.
 type allocJob struct {
 	namespace, name string
 	number          uint32
-	allocs, gone    uint32        // how many there are, and are still in its list; the writer's alone
-	revised         atomic.Uint64 // revision of the last change of its allocations
+	allocs, gone    uint32        // live and unswept entries in its list; writer only
+	revised         atomic.Uint64 // revision of the last change to its allocations
 }
 
 // allocNode is a node that has, or had, allocations.
@@ -92,97 +92,97 @@ type allocNode struct {
 	id, name string
 	number   uint32
 
-	allocs, gone uint32 // as a job's
-	forgotten    bool   // the writer's alone
+	allocs, gone uint32 // as in allocJob
+	forgotten    bool   // writer only
 	revised      atomic.Uint64
 }
 
-// Exists says whether there is an allocation.
+// Exists reports whether the row is an allocation.
 func (r *AllocRow) Exists() bool { return r.cohort != nil }
 
-// ID identifies the allocation.
+// ID returns the allocation's ID.
 func (r *AllocRow) ID() AllocID { return r.fixed.key.id() }
 
-// Namespace is the namespace of its job.
+// Namespace returns the job's namespace.
 func (r *AllocRow) Namespace() string { return r.cohort.job.namespace }
 
-// Job is the job's name.
+// Job returns the job's name.
 func (r *AllocRow) Job() string { return r.cohort.job.name }
 
-// Group is the group's name.
+// Group returns the group's name.
 func (r *AllocRow) Group() string { return r.cohort.group }
 
-// EvalID is the evaluation that placed it.
+// EvalID returns the evaluation that placed the allocation.
 func (r *AllocRow) EvalID() string { return r.cohort.evalID }
 
-// Index is its number among the group's instances.
+// Index returns the instance's index in its group.
 func (r *AllocRow) Index() uint32 { return r.fixed.index }
 
-// NodeID is the node that it is on.
+// NodeID returns the allocation's node.
 func (r *AllocRow) NodeID() string { return r.node.id }
 
-// JobVersion is the version of the job that it runs.
+// JobVersion returns the job version that the allocation runs.
 func (r *AllocRow) JobVersion() uint64 { return uint64(r.hot.version) }
 
-// Desired is what the servers want of it.
+// Desired returns the desired state.
 func (r *AllocRow) Desired() berthv1.Alloc_Desired { return berthv1.Alloc_Desired(r.hot.desired) }
 
-// Status is how it is, by its agent.
+// Status returns the reported status.
 func (r *AllocRow) Status() berthv1.Alloc_Status { return berthv1.Alloc_Status(r.hot.status) }
 
-// Health is whether it is healthy, by its group's update strategy.
+// Health returns the health under the group's update strategy.
 func (r *AllocRow) Health() berthv1.Alloc_Health {
 	return berthv1.Alloc_Health(r.hot.marks & markHealth)
 }
 
-// Canary says whether it is a canary that was not promoted.
+// Canary reports whether the allocation is an unpromoted canary.
 func (r *AllocRow) Canary() bool { return r.hot.marks&markCanary != 0 }
 
-// Evicted says whether it was told to give way to another job's.
+// Evicted reports whether the allocation was preempted by another job.
 func (r *AllocRow) Evicted() bool { return r.hot.marks&markEvicted != 0 }
 
-// Kin says whether both were placed together, with the same grant. What is known of one's job,
-// group and assignment then holds for the other, too.
+// Kin reports whether two allocations were placed together with the same grant, and so share their
+// job, group and assignment.
 func (r *AllocRow) Kin(o *AllocRow) bool {
 	return r.cohort == o.cohort && r.fixed.grant == o.fixed.grant
 }
 
-// NodeNumber stands for the node within a view. Numbers are small, for lists.
+// NodeNumber returns a small number that identifies the node within a view, for indexing slices.
 func (r *AllocRow) NodeNumber() int { return int(r.fixed.node) }
 
-// CreateRevision is the revision that made it.
+// CreateRevision returns the revision that created the allocation.
 func (r *AllocRow) CreateRevision() uint64 { return r.cohort.createRevision }
 
-// ModifyRevision is the revision of its last change.
+// ModifyRevision returns the revision of the last change.
 func (r *AllocRow) ModifyRevision() uint64 { return r.hot.modifyRevision }
 
-// AssignRevision is the revision of the last change that its agent must know of.
+// AssignRevision returns the revision of the last change that concerns its agent.
 func (r *AllocRow) AssignRevision() uint64 { return r.hot.assignRevision }
 
-// ModifyTime is when it was last changed; zero: not known.
+// ModifyTime returns the time of the last change, or zero if it is unknown.
 func (r *AllocRow) ModifyTime() time.Time { return timeOf(r.hot.modifyTime) }
 
-// Ended says whether its agent has said that it is over.
+// Ended reports whether the agent has reported that the allocation ended.
 func (r *AllocRow) Ended() bool {
 	return r.Status() == berthv1.Alloc_complete || r.Status() == berthv1.Alloc_failed
 }
 
-// HoldsGrant says whether what it was granted is still its own.
+// HoldsGrant reports whether the allocation still holds its resources.
 func (r *AllocRow) HoldsGrant() bool { return !r.Ended() }
 
-// Terminal says whether nothing more is expected of it.
+// Terminal reports whether the allocation is in a final state.
 func (r *AllocRow) Terminal() bool { return r.Ended() || r.Status() == berthv1.Alloc_lost }
 
-// Wanted says whether it is to run.
+// Wanted reports whether the allocation should run.
 func (r *AllocRow) Wanted() bool { return r.Desired() == berthv1.Alloc_run }
 
-// Collectable says whether it may be forgotten; nodeExists is asked where it matters.
+// Collectable reports whether the allocation can be deleted. It calls nodeExists only if
+// necessary.
 func (r *AllocRow) Collectable(nodeExists func() bool) bool {
 	return r.Ended() || (r.Status() == berthv1.Alloc_lost && !nodeExists())
 }
 
-// Assignment is its grant; it may be shared with other allocations and must not be
-// changed.
+// Assignment returns the grant. It may be shared and must not be modified.
 func (r *AllocRow) Assignment() *berthv1.Assignment {
 	if r.fixed.grant == noGrant {
 		return nil
@@ -190,11 +190,11 @@ func (r *AllocRow) Assignment() *berthv1.Assignment {
 	return r.cohort.grants[r.fixed.grant].message
 }
 
-// Plain says that there is nothing to say of it in words: no tasks, reasons,
-// predecessors.
+// Plain reports whether the allocation has no cold fields, such as tasks, reasons or a
+// predecessor.
 func (r *AllocRow) Plain() bool { return r.cold == "" }
 
-// Alloc gives the message: a new one whose parts may be shared. nil for no allocation.
+// Alloc returns a new message, whose parts may be shared, or nil for no allocation.
 func (r *AllocRow) Alloc() *berthv1.Alloc {
 	if !r.Exists() {
 		return nil
@@ -204,11 +204,11 @@ func (r *AllocRow) Alloc() *berthv1.Alloc {
 	return a
 }
 
-// AllocInto is Alloc into a message that is empty.
+// AllocInto is like Alloc but fills an empty message.
 func (r *AllocRow) AllocInto(a *berthv1.Alloc) {
 	if r.cold != "" {
 		if err := proto.Unmarshal([]byte(r.cold), a); err != nil {
-			panic("state: what this store encoded cannot be decoded: " + err.Error())
+			panic("state: cannot decode a stored allocation: " + err.Error())
 		}
 	}
 	c := r.cohort
@@ -227,7 +227,7 @@ func (r *AllocRow) AllocInto(a *berthv1.Alloc) {
 	a.StatusTime = timestampOf(r.hot.statusTime)
 }
 
-// coldOf encodes what the rows do not say of an allocation on a node of that name.
+// coldOf encodes the fields that the rows lack, for an allocation on the named node.
 func coldOf(a *berthv1.Alloc, nodeName string) string {
 	name := a.GetNodeName()
 	if name == nodeName {
@@ -245,16 +245,16 @@ func coldOf(a *berthv1.Alloc, nodeName string) string {
 		Canary: a.GetCanary(), Health: a.GetHealth(), HealthTime: a.GetHealthTime(), Moved: a.GetMoved(), Incoming: a.GetIncoming(),
 	})
 	if err != nil {
-		// Only invalid UTF-8 fails, and nothing is stored that was not decoded from a valid entry.
+		// Only invalid UTF-8 fails, and everything stored was decoded from a valid entry.
 		panic("state: an allocation cannot be encoded: " + err.Error())
 	}
 	return string(b)
 }
 
-// noTime stands for a time that is not set.
+// noTime represents an unset time.
 const noTime = -1 << 63
 
-// nanosOf gives a time in nanoseconds since 1970, as near as they reach (1678 to 2262).
+// nanosOf returns a time in nanoseconds since 1970, clamped to the years 1678 to 2262.
 func nanosOf(t *timestamppb.Timestamp) int64 {
 	if t == nil {
 		return noTime
@@ -271,7 +271,7 @@ func timestampOf(ns int64) *timestamppb.Timestamp {
 	return &timestamppb.Timestamp{Seconds: seconds, Nanos: nanos}
 }
 
-// splitNanos gives a time as a Timestamp has it.
+// splitNanos splits a time into the fields of a Timestamp.
 func splitNanos(ns int64) (seconds int64, nanos int32) {
 	seconds, nanos = ns/1e9, int32(ns%1e9)
 	if nanos < 0 {

@@ -2,9 +2,8 @@ package state
 
 import "iter"
 
-// sorted iterates by id over slots that come in any order, leaving out the ids below
-// first. Gathering them costs a few nanoseconds each, and only those that are asked for
-// are put in order: a page of a job of 100,000 allocations takes a millisecond.
+// sorted iterates over unordered slots by ID, skipping IDs below first. It sorts lazily, so a page
+// of a job with 100,000 allocations takes a millisecond.
 func (t *allocTable) sorted(slots iter.Seq[uint32], first allocKey) iter.Seq[uint32] {
 	return func(yield func(uint32) bool) {
 		var heap entryHeap
@@ -27,7 +26,7 @@ func (t *allocTable) sorted(slots iter.Seq[uint32], first allocKey) iter.Seq[uin
 	}
 }
 
-// entryHeap has the lowest id first.
+// entryHeap is a min-heap by ID.
 type entryHeap []allocEntry
 
 func (h entryHeap) down(i int) {

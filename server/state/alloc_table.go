@@ -12,9 +12,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// allocTable has the allocations as rows in slabs, and indexes without pointers over
-// their row numbers (slots). Where a row lies is no part of the state: two stores that
-// came to the same allocations by different ways have the same Hash.
+// allocTable stores allocations as rows in slabs, with pointer-free indexes over their row numbers
+// (slots). Slot numbers are not part of the state: stores with the same allocations have the same
+// Hash.
 type allocTable struct {
 	fixed slab[fixedRow]
 	hot   slab[hotRow]
@@ -24,16 +24,16 @@ type allocTable struct {
 	nodes   slab[*allocNode]
 
 	byID     runs[allocEntry]
-	ofJobs   slotLists // by the job's number
-	ofNodes  slotLists // by the node's number
-	used     uint32    // slots that ever were in use: 0 to used-1
+	ofJobs   slotLists // by job number
+	ofNodes  slotLists // by node number
+	used     uint32    // slots 0 to used-1 have been in use
 	jobNames *btree.BTreeG[*allocJob]
 	nodeIDs  *btree.BTreeG[*allocNode]
 
-	w *allocWriter // of the live table; nil in a view
+	w *allocWriter // nil in a view
 }
 
-// allocEntry finds a row by id.
+// allocEntry maps an ID to a row.
 type allocEntry struct {
 	key     allocKey
 	slot    uint32
@@ -44,19 +44,19 @@ func (e allocEntry) before(o allocEntry) bool { return e.key.below(o.key) }
 func (e allocEntry) gone() bool               { return e.removed }
 func (e allocEntry) head() uint64             { return e.key.hi }
 
-// allocWriter is what only the live table needs.
+// allocWriter holds what only the live table needs.
 type allocWriter struct {
 	slots, cohorts, jobs, nodes numbers
 
 	slotOf  slotIndex
 	jobOf   map[[2]string]*allocJob // by namespace and name
-	nodeOf  map[string]*allocNode   // by id
-	last    *cohort                 // that something was put into
+	nodeOf  map[string]*allocNode   // by ID
+	last    *cohort                 // the most recently used cohort
 	loading *loading                // while a snapshot is read
 }
 
-// maxGrants bounds the different grants of a cohort that is put together message by
-// message, because each new one copies the list.
+// maxGrants limits the distinct grants of a cohort that is built one message at a time, because
+// each new grant copies the list.
 const maxGrants = 1024
 
 type cohortKey struct {
@@ -84,13 +84,13 @@ func (t *allocTable) copy() allocTable {
 	}
 }
 
-// row gives the row of a slot.
+// row returns the row in a slot.
 func (t *allocTable) row(slot uint32) AllocRow {
 	f := t.fixed.at(slot)
 	return AllocRow{fixed: *f, slot: slot, cohort: *t.cohorts.at(f.cohort), node: *t.nodes.at(f.node), hot: *t.hot.at(slot), cold: t.cold.get(slot)}
 }
 
-// slot finds an allocation.
+// slot returns an allocation's slot.
 func (t *allocTable) slot(key allocKey) (uint32, bool) {
 	if t.w != nil {
 		return t.w.slotOf.find(&t.fixed, key)
@@ -106,17 +106,17 @@ func (t *allocTable) find(key allocKey) (r AllocRow) {
 	return r
 }
 
-// from iterates by id, starting at the first not below.
+// from iterates by ID, starting at the first that is at least start.
 func (t *allocTable) from(first allocKey) iter.Seq[uint32] {
 	return func(yield func(uint32) bool) {
 		t.byID.from(allocEntry{key: first})(func(e allocEntry) bool { return yield(e.slot) })
 	}
 }
 
-// there says whether a slot that was ever in use has an allocation.
+// there reports whether a previously used slot holds an allocation.
 func (t *allocTable) there(slot uint32) bool { return t.fixed.at(slot).cohort != goneCohort }
 
-// all iterates over all slots, in no order that means anything.
+// all iterates over all slots in unspecified order.
 func (t *allocTable) all() iter.Seq[uint32] {
 	return func(yield func(uint32) bool) {
 		for slot := range t.used {
@@ -127,8 +127,8 @@ func (t *allocTable) all() iter.Seq[uint32] {
 	}
 }
 
-// under iterates over the slots that a list has under a number, in no order that means
-// anything. Of the live table it gathers them first, as they may be written meanwhile.
+// under iterates over the slots of one list in unspecified order. For the live table it collects
+// them first, because the caller may write to it.
 func (t *allocTable) under(lists *slotLists, number uint32) iter.Seq[uint32] {
 	slots := lists.of(number)
 	if t.w != nil {
@@ -161,7 +161,7 @@ func (t *allocTable) ofNode(id string) iter.Seq[uint32] {
 
 func (t *allocTable) len() int { return t.byID.len() }
 
-// job gives what is known of a job, made when it is new.
+// job returns a job's record, creating it if necessary.
 func (t *allocTable) job(namespace, name string) *allocJob {
 	j := t.w.jobOf[[2]string{namespace, name}]
 	if j == nil {
@@ -173,7 +173,7 @@ func (t *allocTable) job(namespace, name string) *allocJob {
 	return j
 }
 
-// node gives what is known of a node, made when it is new.
+// node returns a node's record, creating it if necessary.
 func (t *allocTable) node(id, name string) *allocNode {
 	n := t.w.nodeOf[id]
 	if n == nil {
@@ -186,13 +186,13 @@ func (t *allocTable) node(id, name string) *allocNode {
 	return n
 }
 
-// register gives a cohort its number, so that rows may name it.
+// register assigns a cohort the number by which rows refer to it.
 func (t *allocTable) register(c *cohort) {
 	c.number, _ = t.w.cohorts.take()
 	*t.cohorts.change(c.number) = c
 }
 
-// insert writes the row of a new allocation; none where its id is taken.
+// insert writes the row of a new allocation, unless its ID is taken.
 func (t *allocTable) insert(f fixedRow, h hotRow, cold string, c *cohort, n *allocNode) AllocRow {
 	if _, taken := t.w.slotOf.find(&t.fixed, f.key); taken {
 		return AllocRow{}
@@ -203,7 +203,7 @@ func (t *allocTable) insert(f fixedRow, h hotRow, cold string, c *cohort, n *all
 	return AllocRow{fixed: f, slot: slot, cohort: c, node: n, hot: h, cold: cold}
 }
 
-// write writes a new row, which no index by id has yet.
+// write writes a new row without adding it to the ID indexes.
 func (t *allocTable) write(f fixedRow, h hotRow, cold string, c *cohort, n *allocNode) uint32 {
 	slot, unused := t.w.slots.take()
 	t.used = t.w.slots.next
@@ -223,7 +223,7 @@ func (t *allocTable) write(f fixedRow, h hotRow, cold string, c *cohort, n *allo
 	return slot
 }
 
-// update writes what changes of an allocation that is there.
+// update writes the mutable fields of an existing allocation.
 func (t *allocTable) update(slot uint32, h hotRow, cold string) {
 	*t.hot.change(slot) = h
 	if t.cold.get(slot) != cold {
@@ -231,7 +231,7 @@ func (t *allocTable) update(slot uint32, h hotRow, cold string) {
 	}
 }
 
-// remove takes an allocation out and gives it.
+// remove removes and returns an allocation.
 func (t *allocTable) remove(key allocKey) (r AllocRow) {
 	slot, ok := t.slot(key)
 	if !ok {
@@ -248,7 +248,7 @@ func (t *allocTable) remove(key allocKey) (r AllocRow) {
 	return r
 }
 
-// sweep takes what is gone out of a list; slots that are in no list any more may be used again.
+// sweep drops removed slots from a list. A slot that is in no list can be reused.
 func (t *allocTable) sweep(lists, other *slotLists, number uint32) {
 	lists.sweep(number, func(slot uint32) bool {
 		gone := !t.there(slot)
@@ -259,7 +259,7 @@ func (t *allocTable) sweep(lists, other *slotLists, number uint32) {
 	})
 }
 
-// leave forgets a cohort, a job and a node that have no allocations any more.
+// leave removes a cohort, job and node once they have no allocations.
 func (t *allocTable) leave(c *cohort, n *allocNode) {
 	w, j := t.w, c.job
 	if c.allocs--; c.allocs == 0 {
@@ -283,7 +283,7 @@ func (t *allocTable) leave(c *cohort, n *allocNode) {
 	t.unusedNode(n)
 }
 
-// unusedJob forgets a job without allocations.
+// unusedJob removes a job that has no allocations.
 func (t *allocTable) unusedJob(j *allocJob) {
 	if name := [2]string{j.namespace, j.name}; j.allocs == 0 && t.w.jobOf[name] == j {
 		t.jobNames.Delete(j)
@@ -292,7 +292,7 @@ func (t *allocTable) unusedJob(j *allocJob) {
 	}
 }
 
-// unusedNode forgets a node without allocations.
+// unusedNode removes a node that has no allocations.
 func (t *allocTable) unusedNode(n *allocNode) {
 	if n.allocs == 0 && t.w.nodeOf[n.id] == n {
 		n.forgotten = true
@@ -303,11 +303,11 @@ func (t *allocTable) unusedNode(n *allocNode) {
 	}
 }
 
-// put writes a message; false: it was not there before.
+// put writes a message and reports whether the allocation existed.
 func (t *allocTable) put(a *berthv1.Alloc) (before, after AllocRow) {
 	id, ok := ParseAllocID(a.GetId())
 	if !ok {
-		panic("state: an allocation's id that is none was let in: " + a.GetId())
+		panic("state: invalid allocation ID: " + a.GetId())
 	}
 	key := keyOf(id)
 	if slot, ok := t.slot(key); ok {
@@ -334,10 +334,10 @@ func hotOf(a *berthv1.Alloc) hotRow {
 	}
 }
 
-// versionOf bounds a job's version, which is counted up from 1.
+// versionOf clamps a job version, which starts at 1.
 func versionOf(v uint64) uint32 { return uint32(min(v, math.MaxUint32)) }
 
-// sameFixed says whether a message differs from the row in nothing but what changes.
+// sameFixed reports whether a message has the same immutable fields as the row.
 func (r *AllocRow) sameFixed(a *berthv1.Alloc) bool {
 	c := r.cohort
 	return a.GetNodeId() == r.node.id && a.GetIndex() == r.fixed.index && a.GetGroup() == c.group && a.GetJob() == c.job.name &&
@@ -347,7 +347,7 @@ func (r *AllocRow) sameFixed(a *berthv1.Alloc) bool {
 
 func sameAssignment(a, b *berthv1.Assignment) bool { return a == b || proto.Equal(a, b) }
 
-// cohortOf finds, or makes, the cohort of an allocation, and its grant there.
+// cohortOf finds or creates an allocation's cohort and its grant in it.
 func (t *allocTable) cohortOf(a *berthv1.Alloc) (*cohort, uint16) {
 	w := t.w
 	key := cohortKey{t.job(a.GetNamespace(), a.GetJob()), a.GetGroup(), a.GetEvalId(), versionOf(a.GetJobVersion()),
@@ -364,7 +364,7 @@ func (t *allocTable) cohortOf(a *berthv1.Alloc) (*cohort, uint16) {
 	grant := uint16(noGrant)
 	if a.GetAssignment() != nil {
 		if grant = c.grantOf(a.GetAssignment()); grant == noGrant {
-			amended := *c // a view may know it
+			amended := *c // a view may share it
 			amended.grants = append(slices.Clip(c.grants), grantOf(a.GetAssignment()))
 			c, grant = &amended, uint16(len(amended.grants)-1)
 			*t.cohorts.change(c.number) = c
@@ -381,7 +381,7 @@ func (c *cohort) key() cohortKey {
 	return cohortKey{c.job, c.group, c.evalID, c.version, c.createRevision, c.createNano}
 }
 
-// grantOf finds a grant among the newest of the cohort's; noGrant: it is not there.
+// grantOf searches the cohort's most recent grants, returning noGrant if none matches.
 func (c *cohort) grantOf(a *berthv1.Assignment) uint16 {
 	for i := len(c.grants) - 1; i >= max(0, len(c.grants)-8); i-- {
 		if sameAssignment(c.grants[i].message, a) {

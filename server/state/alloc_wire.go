@@ -9,9 +9,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// AppendWire appends the encoding of the row's message, byte for byte what
-// proto.Marshal makes of Alloc. Agents' sessions send every allocation, and making
-// messages for that cost more than placing it; so plain rows are written as they are.
+// AppendWire appends the same bytes as proto.Marshal of Alloc. Sessions send every allocation, and
+// building a message costs more than placing it, so plain rows are encoded directly.
 func (r *AllocRow) AppendWire(b []byte) []byte {
 	if r.cold != "" {
 		return appendMessage(b, r.Alloc())
@@ -41,22 +40,21 @@ func (r *AllocRow) AppendWire(b []byte) []byte {
 	return appendUint(b, 52, r.hot.assignRevision)
 }
 
-// appendMessage appends an encoded message, the same for equal messages.
+// appendMessage appends a deterministically encoded message.
 func appendMessage(b []byte, m proto.Message) []byte {
 	b, err := proto.MarshalOptions{Deterministic: true}.MarshalAppend(b, m)
 	if err != nil {
-		// Only invalid UTF-8 fails, and nothing is stored that was not decoded from a valid entry.
+		// Only invalid UTF-8 fails, and everything stored was decoded from a valid entry.
 		panic("state: a stored message cannot be encoded: " + err.Error())
 	}
 	return b
 }
 
 func appendTag(b []byte, field protowire.Number, kind protowire.Type) []byte {
-	return binary.AppendUvarint(b, protowire.EncodeTag(field, kind)) // which is inlined, unlike protowire's
+	return binary.AppendUvarint(b, protowire.EncodeTag(field, kind)) // inlined, unlike protowire's version
 }
 
-// appendString appends a field of text unless it is empty, appendUint one of a number
-// unless it is 0: such fields are left out.
+// appendString appends a string field and appendUint a number field. Both omit zero values.
 func appendString(b []byte, field protowire.Number, s string) []byte {
 	if s == "" {
 		return b
@@ -71,13 +69,13 @@ func appendUint(b []byte, field protowire.Number, v uint64) []byte {
 	return binary.AppendUvarint(appendTag(b, field, protowire.VarintType), v)
 }
 
-// appendTime appends a field with a Timestamp, in ns since 1970.
+// appendTime appends a Timestamp field for a time in ns since 1970.
 func appendTime(b []byte, field protowire.Number, ns int64) []byte {
 	if ns == noTime {
 		return b
 	}
 	seconds, nanos := splitNanos(ns)
-	b = append(appendTag(b, field, protowire.BytesType), 0) // a length below 128 follows
+	b = append(appendTag(b, field, protowire.BytesType), 0) // a one-byte length follows
 	begin := len(b)
 	b = appendUint(b, 1, uint64(seconds))
 	b = appendUint(b, 2, uint64(nanos))
@@ -85,7 +83,7 @@ func appendTime(b []byte, field protowire.Number, ns int64) []byte {
 	return b
 }
 
-// grant is an assignment as the rows of a cohort share it.
+// grant is an assignment shared by the rows of a cohort.
 type grant struct {
 	message *berthv1.Assignment
 	wire    string // its encoding

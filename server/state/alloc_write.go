@@ -8,22 +8,22 @@ import (
 	"github.com/berthd/berth/server/rows"
 )
 
-// Cohort takes allocations in that an entry places together. It is only good within the
-// Update that made it.
+// Cohort adds the allocations that an entry places together. It is valid only within the Update
+// that created it.
 type Cohort struct {
 	tx   *Tx
 	c    *cohort
-	made bool // it has a number: something was placed
+	made bool // it has a number, because something was placed
 }
 
-// OnNode is a node that allocations are placed on, looked up once. It is good in later Updates, until Replace.
+// OnNode caches the lookup of a node for placements. It stays valid across Updates, until Replace.
 type OnNode struct {
 	ID, Name string
 
 	node *allocNode
 }
 
-// of gives what the table knows of the node.
+// of returns the table's record of the node.
 func (n *OnNode) of(t *allocTable) *allocNode {
 	if n.node == nil || n.node.forgotten {
 		n.node = t.node(n.ID, n.Name)
@@ -31,7 +31,7 @@ func (n *OnNode) of(t *allocTable) *allocNode {
 	return n.node
 }
 
-// NewCohort begins a cohort of allocations that are made at that time.
+// NewCohort starts a cohort of allocations with the given creation time.
 func (tx *Tx) NewCohort(c rows.Cohort, at *timestamppb.Timestamp) *Cohort {
 	return &Cohort{tx: tx, c: &cohort{
 		job: tx.allocs.job(c.Namespace, c.Job), group: c.Group, evalID: c.EvalID, version: versionOf(c.JobVersion),
@@ -39,15 +39,14 @@ func (tx *Tx) NewCohort(c rows.Cohort, at *timestamppb.Timestamp) *Cohort {
 	}}
 }
 
-// Grant adds a grant, with its encoding, and gives its number.
+// Grant adds a grant with its encoding and returns its number.
 func (c *Cohort) Grant(a *berthv1.Assignment, wire string) int {
 	c.c.grants = append(c.c.grants, grant{a, wire})
 	return len(c.c.grants) - 1
 }
 
-// Place stores a new allocation, which is wanted and pending; false: that id is taken.
-// Of extra, which may be nil, only what the rest does not say is kept. A grant is the
-// number that Grant gave.
+// Place stores a new pending allocation, or returns false if the ID is taken. extra may be nil,
+// and only its fields that the row lacks are kept. grant is a number returned by Grant.
 func (c *Cohort) Place(id AllocID, on *OnNode, index uint32, grant int, extra *berthv1.Alloc) bool {
 	t, tx := &c.tx.allocs, c.tx
 	node := on.of(t)
@@ -70,7 +69,7 @@ func (c *Cohort) Place(id AllocID, on *OnNode, index uint32, grant int, extra *b
 	return true
 }
 
-// Close ends the cohort. What it has no allocations for is forgotten.
+// Close finishes the cohort and removes records that have no allocations.
 func (c *Cohort) Close() {
 	t := &c.tx.allocs
 	if c.made && c.c.allocs == 0 {
@@ -80,8 +79,8 @@ func (c *Cohort) Close() {
 	t.unusedJob(c.c.job)
 }
 
-// SetStatus stores what an agent says of an allocation in a status alone, at a time in ns
-// since 1970: earlier reasons and tasks are forgotten. The row must be of this Update.
+// SetStatus applies a status-only report, at a time in ns since 1970, and clears earlier reasons
+// and tasks. The row must come from this Update.
 func (tx *Tx) SetStatus(row *AllocRow, status berthv1.Alloc_Status, at int64, now *timestamppb.Timestamp) {
 	after := *row
 	after.hot.status, after.hot.statusTime = uint8(status), at
@@ -89,7 +88,7 @@ func (tx *Tx) SetStatus(row *AllocRow, status berthv1.Alloc_Status, at int64, no
 	if after.cold != "" {
 		rest := &berthv1.Alloc{}
 		if err := proto.Unmarshal([]byte(after.cold), rest); err != nil {
-			panic("state: what this store encoded cannot be decoded: " + err.Error())
+			panic("state: cannot decode a stored allocation: " + err.Error())
 		}
 		rest.Tasks, rest.StatusReason = nil, ""
 		after.cold = coldOf(rest, "")

@@ -6,16 +6,16 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Allocations are stored as rows (AllocRow); messages are made of them when somebody
-// asks. Whoever looks at many of them looks at rows.
+// Allocations are stored as rows (AllocRow), and messages are built on demand. Use rows to scan
+// many allocations.
 
-// Alloc gives an allocation; nil: there is none.
+// Alloc returns an allocation, or nil.
 func (t *tables) Alloc(id string) *berthv1.Alloc {
 	r := t.AllocRow(id)
 	return r.Alloc()
 }
 
-// AllocRow gives an allocation's row; it Exists or not.
+// AllocRow returns an allocation's row. Check it with Exists.
 func (t *tables) AllocRow(id string) (r AllocRow) {
 	if key, ok := ParseAllocID(id); ok {
 		r = t.allocs.find(keyOf(key))
@@ -23,25 +23,25 @@ func (t *tables) AllocRow(id string) (r AllocRow) {
 	return r
 }
 
-// AllocRowOf is AllocRow by the id's bytes.
+// AllocRowOf is AllocRow for a binary ID.
 func (t *tables) AllocRowOf(id AllocID) AllocRow { return t.allocs.find(keyOf(id)) }
 
-// Allocs iterates over all allocations by id, starting at the first not below start.
+// Allocs iterates over all allocations by ID, from start.
 func (t *tables) Allocs(start string) iter.Seq[*berthv1.Alloc] {
 	return messages(start, t.rows(t.allocs.from(lowest(start))))
 }
 
-// AllocsByJob iterates over a job's allocations by id.
+// AllocsByJob iterates over a job's allocations by ID.
 func (t *tables) AllocsByJob(namespace, job string) iter.Seq[*berthv1.Alloc] {
 	return t.AllocsByJobFrom(namespace, job, "")
 }
 
-// AllocsByJobFrom is AllocsByJob, starting at the first id not below start.
+// AllocsByJobFrom is AllocsByJob from the ID start.
 func (t *tables) AllocsByJobFrom(namespace, job, start string) iter.Seq[*berthv1.Alloc] {
 	return messages(start, t.rows(t.allocs.sorted(t.allocs.ofJob(namespace, job), lowest(start))))
 }
 
-// AllocsByNode iterates over a node's allocations by id.
+// AllocsByNode iterates over a node's allocations by ID.
 func (t *tables) AllocsByNode(nodeID string) iter.Seq[*berthv1.Alloc] {
 	return messages("", t.rows(t.allocs.sorted(t.allocs.ofNode(nodeID), allocKey{})))
 }
@@ -64,15 +64,15 @@ func (t *tables) AllocsByEval(evalID string) iter.Seq[*berthv1.Alloc] {
 	}
 }
 
-// AllocRows iterates over all allocations by id.
+// AllocRows iterates over all allocations by ID.
 func (t *tables) AllocRows() iter.Seq[*AllocRow] { return t.rows(t.allocs.from(allocKey{})) }
 
-// AllocRowsAsStored iterates over all allocations as they lie in memory, which is an order that means
-// nothing: those that are Kin mostly follow each other. Of a million, AllocRows takes several times as long.
+// AllocRowsAsStored iterates over all allocations in memory order, in which Kin are usually
+// adjacent. For a million allocations, it is several times faster than AllocRows.
 func (t *tables) AllocRowsAsStored() iter.Seq[*AllocRow] { return t.rows(t.allocs.all()) }
 
-// AllocRowsByJob iterates over a job's allocations, in no order that means anything. The
-// row is only valid until the next one.
+// AllocRowsByJob iterates over a job's allocations in unspecified order. Each row is valid until
+// the next.
 func (t *tables) AllocRowsByJob(namespace, job string) iter.Seq[*AllocRow] {
 	return t.rows(t.allocs.ofJob(namespace, job))
 }
@@ -82,17 +82,18 @@ func (t *tables) AllocRowsByNode(nodeID string) iter.Seq[*AllocRow] {
 	return t.rows(t.allocs.ofNode(nodeID))
 }
 
-// JobsOfAllocs iterates over namespace and name of all jobs that have allocations, whether there is such a job or not.
+// JobsOfAllocs iterates over the namespace and name of every job that has allocations, including
+// deleted jobs.
 func (t *tables) JobsOfAllocs() iter.Seq2[string, string] {
 	return func(yield func(string, string) bool) {
 		t.allocs.jobNames.Scan(func(j *allocJob) bool { return yield(j.namespace, j.name) })
 	}
 }
 
-// AllocCount is the number of allocations.
+// AllocCount returns the number of allocations.
 func (t *tables) AllocCount() int { return t.allocs.len() }
 
-// rows gives the rows of slots.
+// rows returns the rows in the slots.
 func (t *tables) rows(slots iter.Seq[uint32]) iter.Seq[*AllocRow] {
 	return func(yield func(*AllocRow) bool) {
 		for slot := range slots {
@@ -104,7 +105,7 @@ func (t *tables) rows(slots iter.Seq[uint32]) iter.Seq[*AllocRow] {
 	}
 }
 
-// messages makes messages of rows that come by id, from the first not below start.
+// messages builds messages from rows in ID order, from start.
 func messages(start string, rows iter.Seq[*AllocRow]) iter.Seq[*berthv1.Alloc] {
 	return func(yield func(*berthv1.Alloc) bool) {
 		below := start != ""
@@ -120,13 +121,13 @@ func messages(start string, rows iter.Seq[*AllocRow]) iter.Seq[*berthv1.Alloc] {
 	}
 }
 
-// PutAlloc stores an allocation, whose id is a UUID in its canonical form.
+// PutAlloc stores an allocation. Its ID must be a canonical UUID.
 func (tx *Tx) PutAlloc(alloc *berthv1.Alloc) {
 	before, after := tx.allocs.put(alloc)
 	tx.allocChanged(&before, &after)
 }
 
-// DeleteAlloc forgets an allocation.
+// DeleteAlloc deletes an allocation.
 func (tx *Tx) DeleteAlloc(id string) {
 	if key, ok := ParseAllocID(id); ok {
 		if before := tx.allocs.remove(keyOf(key)); before.Exists() {
@@ -144,7 +145,7 @@ func (tx *Tx) allocChanged(before, after *AllocRow) {
 	if before.Exists() && (before.cohort.job != either.cohort.job || before.node != either.node) {
 		tx.revisedBy(before)
 	}
-	// In place: a change is large, and put together elsewhere it is copied twice.
+	// Build it in place: a change is large, and would otherwise be copied twice.
 	c := tx.store.history.next()
 	c.Revision, c.Time, c.Table, c.Kind = tx.revision, tx.time, TableAllocs, kindOf(before.Exists(), after.Exists())
 	c.Namespace, c.rowBefore, c.row = either.Namespace(), *before, *after
@@ -153,7 +154,7 @@ func (tx *Tx) allocChanged(before, after *AllocRow) {
 	tx.servicesFollow(before, after)
 }
 
-// revisedBy notes a change for Revised.
+// revisedBy records a change for Revised.
 func (tx *Tx) revisedBy(r *AllocRow) {
 	if job := &r.cohort.job.revised; job.Load() != tx.revision {
 		job.Store(tx.revision)

@@ -7,17 +7,17 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Kind is what happened to an item.
+// Kind is the type of a change.
 type Kind uint8
 
-// The kinds.
+// Kinds of change.
 const (
 	Created Kind = iota
 	Updated
 	Deleted
 )
 
-// String is the kind's name as events have it.
+// String returns the kind's name as used in events.
 func (k Kind) String() string { return [...]string{"created", "updated", "deleted"}[k] }
 
 // Change is one item that was created, updated or deleted.
@@ -29,11 +29,11 @@ type Change struct {
 	Namespace string
 
 	key            string
-	item, before   proto.Message // of other tables than allocations
+	item, before   proto.Message // for tables other than allocations
 	rowBefore, row AllocRow
 }
 
-// Key is the item's name or id.
+// Key returns the item's name or ID.
 func (c *Change) Key() string {
 	if c.Table != TableAllocs {
 		return c.key
@@ -44,8 +44,8 @@ func (c *Change) Key() string {
 	return c.rowBefore.ID().String()
 }
 
-// Item is the item after the change; nil when it was deleted. An allocation's message is
-// made anew by each call.
+// Item returns the item after the change, or nil if it was deleted. Each call builds a new message
+// for an allocation.
 func (c *Change) Item() proto.Message {
 	if c.Table == TableAllocs {
 		return messageOf(&c.row)
@@ -53,7 +53,7 @@ func (c *Change) Item() proto.Message {
 	return c.item
 }
 
-// Before is the item as it was; nil when it was created.
+// Before returns the item before the change, or nil if it was created.
 func (c *Change) Before() proto.Message {
 	if c.Table == TableAllocs {
 		return messageOf(&c.rowBefore)
@@ -61,8 +61,7 @@ func (c *Change) Before() proto.Message {
 	return c.before
 }
 
-// Allocs are the rows before and after the change of an allocation; one of them may not
-// exist.
+// Allocs returns an allocation's rows before and after the change. One of them may not exist.
 func (c *Change) Allocs() (before, after *AllocRow) { return &c.rowBefore, &c.row }
 
 func messageOf(r *AllocRow) proto.Message {
@@ -72,18 +71,17 @@ func messageOf(r *AllocRow) proto.Message {
 	return r.Alloc()
 }
 
-// change is what the tables say of a write. before and after are nil interfaces where
-// there is none.
+// change describes a write to a table. before and after are nil interfaces if absent.
 type change struct {
 	table     Table
 	namespace string
 	key       string
-	job       string // of an evaluation or deployment; the service of an instance
+	job       string // for an evaluation or deployment; for a service instance, its service
 	before    proto.Message
 	after     proto.Message
 }
 
-// orNil makes a nil interface of an item that was not there.
+// orNil returns a nil interface for an absent item.
 func orNil(item proto.Message, ok bool) proto.Message {
 	if !ok {
 		return nil
@@ -91,7 +89,7 @@ func orNil(item proto.Message, ok bool) proto.Message {
 	return item
 }
 
-// changed records a write: in the history, for Revised, and for the watchers.
+// changed records a write in the history, for Revised and for watchers.
 func (tx *Tx) changed(c change) {
 	*tx.store.history.next() = Change{
 		Revision: tx.revision, Time: tx.time, Table: c.table, Kind: kindOf(c.before != nil, c.after != nil),
@@ -111,37 +109,37 @@ func kindOf(before, after bool) Kind {
 	return Updated
 }
 
-// Changes gives the changes with a revision above after, oldest first, about max of
-// them but always all of a revision; none when nothing has changed since. false: the
-// history does not go back that far, read a View anew and go on from its Revision.
+// Changes returns the changes after a revision, oldest first. It returns about max of them, but
+// never part of a revision. If it returns false, the history is too short: read a new View and
+// continue from its Revision.
 func (s *Store) Changes(after uint64, max int) ([]Change, bool) {
 	var changes []Change
 	ok := s.EachChange(after, max, func(c *Change) { changes = append(changes, *c) })
 	return changes, ok
 }
 
-// EachChange is Changes without copies, for those who follow everything: a change is large. The store is
-// locked meanwhile, so see only takes what it needs: it must not block, call the store, or keep the pointer.
+// EachChange is like Changes but avoids copying. The store is locked during the calls, so see must
+// not block, call the store or keep the pointer.
 func (s *Store) EachChange(after uint64, max int, see func(*Change)) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.history.since(after, max, see)
 }
 
-// OldestChange is the revision from which on Changes can answer.
+// OldestChange returns the earliest revision that Changes accepts.
 func (s *Store) OldestChange() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.history.floor
 }
 
-// history is a ring of the newest changes, in chunks that are made when they are first
-// needed: a change is large, and a list that grows copies all of them again and again.
+// history is a ring buffer of recent changes. Its chunks are allocated on demand, because changes
+// are large and a growing slice would copy them repeatedly.
 type history struct {
 	chunks []*[historyChunk]Change
 	limit  int
-	len    int    // how many there are, at most limit
-	head   int    // place of the oldest
+	len    int    // at most limit
+	head   int    // index of the oldest
 	floor  uint64 // every change above this revision is in the ring
 }
 
@@ -151,7 +149,7 @@ func newHistory(limit int) history {
 	return history{chunks: make([]*[historyChunk]Change, (limit+historyChunk-1)/historyChunk), limit: limit}
 }
 
-// next gives the place of the next change, where that of the oldest may be.
+// next returns the position for the next change, which may overwrite the oldest.
 func (h *history) next() *Change {
 	i := h.place(h.len)
 	if h.chunks[i/historyChunk] == nil {
@@ -172,7 +170,7 @@ func (h *history) reset(floor uint64) {
 	h.len, h.head, h.floor = 0, 0, floor
 }
 
-// place is where the i-th oldest lies, for i up to limit.
+// place returns the position of the i-th oldest change, for i up to limit.
 func (h *history) place(i int) int {
 	if i += h.head; i >= h.limit {
 		return i - h.limit
@@ -185,12 +183,12 @@ func (h *history) at(i int) *Change {
 	return &h.chunks[i/historyChunk][i%historyChunk]
 }
 
-// since shows the changes above a revision.
+// since visits the changes after a revision.
 func (h *history) since(after uint64, max int, see func(*Change)) bool {
 	if after < h.floor {
 		return false
 	}
-	first := sort.Search(h.len, func(i int) bool { return h.at(i).Revision > after }) // revisions never fall
+	first := sort.Search(h.len, func(i int) bool { return h.at(i).Revision > after }) // revisions never decrease
 	for i := first; i < h.len && (i-first < max || h.at(i).Revision == h.at(i-1).Revision); i++ {
 		see(h.at(i))
 	}

@@ -15,9 +15,9 @@ var (
 	scheduleSchema = &schema{table: TableSchedules, topic: "schedule"}
 )
 
-// Children are jobs that were run from another one, by its schedule or by dispatch.
+// Children are the jobs launched from a scheduled or parameterized job.
 
-// compareChildren orders them by parent, and those of a parent by age.
+// compareChildren orders children by parent, then age.
 func compareChildren(a, b *berthv1.Job) int {
 	return cmp.Or(cmp.Compare(a.GetNamespace(), b.GetNamespace()), cmp.Compare(a.GetParent(), b.GetParent()),
 		cmp.Compare(a.GetCreateRevision(), b.GetCreateRevision()), cmp.Compare(a.GetName(), b.GetName()))
@@ -39,18 +39,18 @@ func (t *tables) Children(namespace, parent string) iter.Seq[*berthv1.Job] {
 	}
 }
 
-// Dispatched gives the child of a job that was dispatched with a token; nil: none is kept.
+// Dispatched returns the child that was dispatched with a token, or nil.
 func (t *tables) Dispatched(namespace, parent, token string) *berthv1.Job {
 	return get(jobsByToken.in(t), &berthv1.Job{Namespace: namespace, Parent: parent, DispatchToken: token})
 }
 
-// ScheduledJobs iterates over all jobs with a schedule by namespace and name. Watch
-// TableSchedules to hear of changes of them.
+// ScheduledJobs iterates over all scheduled jobs by namespace and name. Watch TableSchedules for
+// changes.
 func (t *tables) ScheduledJobs() iter.Seq[*berthv1.Job] {
 	return from(scheduledJobs.in(t), &berthv1.Job{}, nil)
 }
 
-// indexJob replaces a job by another in the indexes of families; either may be nil.
+// indexJob replaces a job in the parent and child indexes. Either job may be nil.
 func (tx *Tx) indexJob(before, after *berthv1.Job) {
 	if before.GetParent() != "" {
 		jobsByParent.in(tx.tables).Delete(before)

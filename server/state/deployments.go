@@ -27,12 +27,12 @@ func compareDeploymentsByJob(a, b *berthv1.Deployment) int {
 		cmp.Compare(a.GetId(), b.GetId()))
 }
 
-// Deployment gives a deployment; nil: there is none.
+// Deployment returns a deployment, or nil.
 func (t *tables) Deployment(id string) *berthv1.Deployment {
 	return deploymentsByID.in(t).get(&berthv1.Deployment{Id: id})
 }
 
-// DeploymentOf gives the deployment of a version of a job; nil: it has none.
+// DeploymentOf returns the deployment of a job version, or nil.
 func (t *tables) DeploymentOf(namespace, job string, version uint64) *berthv1.Deployment {
 	for d := range t.deploymentsFrom(namespace, job, version) {
 		if d.GetJobVersion() == version {
@@ -43,12 +43,12 @@ func (t *tables) DeploymentOf(namespace, job string, version uint64) *berthv1.De
 	return nil
 }
 
-// Deployments iterates over all deployments by id, starting at the first not below start.
+// Deployments iterates over all deployments by ID, from start.
 func (t *tables) Deployments(start string) iter.Seq[*berthv1.Deployment] {
 	return deploymentsByID.in(t).from(&berthv1.Deployment{Id: start})
 }
 
-// DeploymentsByJob iterates over a job's deployments, that of the oldest version first.
+// DeploymentsByJob iterates over a job's deployments, oldest version first.
 func (t *tables) DeploymentsByJob(namespace, job string) iter.Seq[*berthv1.Deployment] {
 	return t.deploymentsFrom(namespace, job, 0)
 }
@@ -69,8 +69,7 @@ func (tx *Tx) PutDeployment(d *berthv1.Deployment) {
 	})
 }
 
-// deleteDeployments forgets the deployment of a version of a job that is forgotten; with
-// version 0 those of all.
+// deleteDeployments deletes the deployment of a job version, or of all versions if version is 0.
 func (tx *Tx) deleteDeployments(namespace, job string, version uint64) {
 	for _, d := range slices.Collect(tx.DeploymentsByJob(namespace, job)) {
 		if version != 0 && d.GetJobVersion() != version {

@@ -26,12 +26,12 @@ func compareEvalsByJob(a, b *berthv1.Evaluation) int {
 		cmp.Compare(a.GetId(), b.GetId()))
 }
 
-// Evaluation gives an evaluation; nil: there is none.
+// Evaluation returns an evaluation, or nil.
 func (t *tables) Evaluation(id string) *berthv1.Evaluation {
 	return evalsByID.in(t).get(&berthv1.Evaluation{Id: id})
 }
 
-// Evaluations iterates over all evaluations by id, starting at the first not below start.
+// Evaluations iterates over all evaluations by ID, from start.
 func (t *tables) Evaluations(start string) iter.Seq[*berthv1.Evaluation] {
 	return evalsByID.in(t).from(&berthv1.Evaluation{Id: start})
 }
@@ -53,7 +53,7 @@ func (tx *Tx) PutEvaluation(eval *berthv1.Evaluation) {
 	})
 }
 
-// DeleteEvaluation forgets an evaluation.
+// DeleteEvaluation deletes an evaluation.
 func (tx *Tx) DeleteEvaluation(id string) {
 	before, ok := evalsByID.in(tx.tables).remove(&berthv1.Evaluation{Id: id})
 	if !ok {

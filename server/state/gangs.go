@@ -13,23 +13,23 @@ var (
 	gangSchema = &schema{snapshot: recordsOf("staged_gang", gangsByName.all, gangsByName.put)}
 )
 
-// Staged gangs are those that take several log entries, while not all of those have come.
-// Nobody watches them.
+// A gang that spans several log entries is staged until all of them have arrived. Staged gangs
+// cannot be watched.
 
-// StagedGang gives what has come of a gang; nil: nothing.
+// StagedGang returns the staged part of a gang, or nil.
 func (t *tables) StagedGang(gang string) *berthv1.StagedGang {
 	return get(gangsByName.in(t), &berthv1.StagedGang{Gang: gang})
 }
 
-// StagedGangs iterates over all of them by name.
+// StagedGangs iterates over all staged gangs by name.
 func (t *tables) StagedGangs() iter.Seq[*berthv1.StagedGang] {
 	return from(gangsByName.in(t), &berthv1.StagedGang{}, nil)
 }
 
-// PutStagedGang stores what has come of a gang.
+// PutStagedGang stores the staged part of a gang.
 func (tx *Tx) PutStagedGang(g *berthv1.StagedGang) { gangsByName.in(tx.tables).Set(g) }
 
-// DeleteStagedGang forgets it.
+// DeleteStagedGang deletes a staged gang.
 func (tx *Tx) DeleteStagedGang(gang string) {
 	gangsByName.in(tx.tables).Delete(&berthv1.StagedGang{Gang: gang})
 }

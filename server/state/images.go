@@ -18,28 +18,27 @@ var (
 	}
 )
 
-// compareImages sorts by name, the newest of a name first.
+// compareImages orders images by name, then newest first.
 func compareImages(a, b *berthv1.Image) int {
 	return cmp.Or(cmp.Compare(a.GetName(), b.GetName()), cmp.Compare(b.GetModifyRevision(), a.GetModifyRevision()), cmp.Compare(a.GetDigest(), b.GetDigest()))
 }
 
-// newestRevision is above every revision, and so before the newest image of a name.
+// newestRevision exceeds every revision, so it sorts before the newest image of a name.
 const newestRevision = ^uint64(0)
 
-// Images iterates over the images by name, starting at the first whose name is not below
-// start; of each name the newest comes first.
+// Images iterates over the images by name, from start, and newest first within a name.
 func (t *tables) Images(start string) iter.Seq[*berthv1.Image] {
 	return from(imagesByName.in(t), &berthv1.Image{Name: start, ModifyRevision: newestRevision}, nil)
 }
 
-// ImagesNamed iterates over the images of a name, the newest first.
+// ImagesNamed iterates over the images with a name, newest first.
 func (t *tables) ImagesNamed(name string) iter.Seq[*berthv1.Image] {
 	return from(imagesByName.in(t), &berthv1.Image{Name: name, ModifyRevision: newestRevision}, func(i *berthv1.Image) bool {
 		return i.GetName() == name
 	})
 }
 
-// Image gives the image that "name" or "name@sha256:..." means; nil: there is none.
+// Image resolves "name" or "name@sha256:...", returning nil if there is no match.
 func (t *tables) Image(ref string) *berthv1.Image {
 	name, digest, pinned := strings.Cut(ref, "@")
 	for i := range t.ImagesNamed(name) {
@@ -50,7 +49,7 @@ func (t *tables) Image(ref string) *berthv1.Image {
 	return nil
 }
 
-// PutImage stores an image, in place of one with its name and digest.
+// PutImage stores an image, replacing one with the same name and digest.
 func (tx *Tx) PutImage(i *berthv1.Image) {
 	before := tx.Image(i.GetName() + "@" + i.GetDigest())
 	if before != nil {
@@ -60,7 +59,7 @@ func (tx *Tx) PutImage(i *berthv1.Image) {
 	tx.changed(change{table: TableImages, key: i.GetName(), after: i, before: orNil(before, before != nil)})
 }
 
-// DeleteImage forgets an image.
+// DeleteImage deletes an image.
 func (tx *Tx) DeleteImage(name, digest string) {
 	if before := tx.Image(name + "@" + digest); before != nil {
 		imagesByName.in(tx.tables).Delete(before)

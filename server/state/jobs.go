@@ -32,10 +32,10 @@ func compareJobVersions(a, b *berthv1.Job) int {
 	return cmp.Or(compareJobs(a, b), cmp.Compare(a.GetVersion(), b.GetVersion()))
 }
 
-// jobProbes are what jobs are looked up by: the message is too large to make one each time.
+// jobProbes pools lookup keys, because a Job is too large to allocate for each lookup.
 var jobProbes = sync.Pool{New: func() any { return &berthv1.Job{} }}
 
-// Job gives the newest version of a job; nil: there is none.
+// Job returns the latest version of a job, or nil.
 func (t *tables) Job(namespace, name string) *berthv1.Job {
 	probe := jobProbes.Get().(*berthv1.Job)
 	defer jobProbes.Put(probe)
@@ -43,7 +43,7 @@ func (t *tables) Job(namespace, name string) *berthv1.Job {
 	return get(jobsByName.in(t), probe)
 }
 
-// JobVersion gives one version of a job that is still kept; nil: it is not.
+// JobVersion returns a retained version of a job, or nil.
 func (t *tables) JobVersion(namespace, name string, version uint64) *berthv1.Job {
 	if job := t.Job(namespace, name); job != nil && job.GetVersion() == version {
 		return job
@@ -51,7 +51,7 @@ func (t *tables) JobVersion(namespace, name string, version uint64) *berthv1.Job
 	return get(olderJobVersions.in(t), &berthv1.Job{Namespace: namespace, Name: name, Version: version})
 }
 
-// JobVersions gives the versions of a job that are kept, newest first.
+// JobVersions returns the retained versions of a job, newest first.
 func (t *tables) JobVersions(namespace, name string) []*berthv1.Job {
 	var versions []*berthv1.Job
 	for job := range t.olderVersions(namespace, name) {
@@ -70,9 +70,8 @@ func (t *tables) olderVersions(namespace, name string) iter.Seq[*berthv1.Job] {
 	})
 }
 
-// Jobs iterates over the jobs of a namespace (all of them when it is empty) by
-// namespace and name, starting at the first whose name is not below start. With an
-// empty namespace, start is ignored: use JobsFrom.
+// Jobs iterates over the jobs of a namespace by name, from start. With an empty namespace, it
+// iterates over all jobs and ignores start; use JobsFrom instead.
 func (t *tables) Jobs(namespace, start string) iter.Seq[*berthv1.Job] {
 	if namespace == "" {
 		return t.JobsFrom("", "")
@@ -82,14 +81,12 @@ func (t *tables) Jobs(namespace, start string) iter.Seq[*berthv1.Job] {
 	})
 }
 
-// JobsFrom iterates over all jobs by namespace and name, starting at the first that is
-// not below the given one.
+// JobsFrom iterates over all jobs by namespace and name, from the given position.
 func (t *tables) JobsFrom(namespace, name string) iter.Seq[*berthv1.Job] {
 	return from(jobsByName.in(t), &berthv1.Job{Namespace: namespace, Name: name}, nil)
 }
 
-// PutJob stores a job's newest version. If it is a new version, the one before is kept
-// as an older one.
+// PutJob stores a job's latest version. If the version is new, the previous one is retained.
 func (tx *Tx) PutJob(job *berthv1.Job) {
 	before, replaced := jobsByName.in(tx.tables).Set(job)
 	if replaced && before.GetVersion() != job.GetVersion() {
@@ -99,7 +96,7 @@ func (tx *Tx) PutJob(job *berthv1.Job) {
 	tx.changed(change{table: TableJobs, namespace: job.GetNamespace(), key: job.GetName(), after: job, before: orNil(before, replaced)})
 }
 
-// SetStable marks a version of a job that is kept as one that was rolled out well.
+// SetStable marks a retained job version as successfully deployed.
 func (tx *Tx) SetStable(namespace, name string, version uint64) {
 	stored := tx.JobVersion(namespace, name, version)
 	if stored == nil || stored.GetStable() {
@@ -115,8 +112,7 @@ func (tx *Tx) SetStable(namespace, name string, version uint64) {
 	tx.PutJob(stable)
 }
 
-// StableBelow is the newest version of a job that was rolled out well and is older than
-// the given one; nil: there is none.
+// StableBelow returns the latest stable version of a job before the given one, or nil.
 func (t *tables) StableBelow(namespace, name string, version uint64) *berthv1.Job {
 	for _, job := range t.JobVersions(namespace, name) {
 		if job.GetStable() && job.GetVersion() < version {
@@ -126,7 +122,7 @@ func (t *tables) StableBelow(namespace, name string, version uint64) *berthv1.Jo
 	return nil
 }
 
-// DeleteJob forgets a job with all its versions, deployments and scaling events.
+// DeleteJob deletes a job with its versions, deployments and scaling events.
 func (tx *Tx) DeleteJob(namespace, name string) {
 	before, ok := jobsByName.in(tx.tables).Delete(&berthv1.Job{Namespace: namespace, Name: name})
 	for _, v := range slices.Collect(tx.olderVersions(namespace, name)) {
@@ -140,7 +136,7 @@ func (tx *Tx) DeleteJob(namespace, name string) {
 	}
 }
 
-// DeleteJobVersion forgets an older version of a job, and its deployment.
+// DeleteJobVersion deletes an old job version and its deployment.
 func (tx *Tx) DeleteJobVersion(namespace, name string, version uint64) {
 	olderJobVersions.in(tx.tables).Delete(&berthv1.Job{Namespace: namespace, Name: name, Version: version})
 	tx.deleteDeployments(namespace, name, version)

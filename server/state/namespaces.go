@@ -23,7 +23,7 @@ var (
 	}
 )
 
-// Namespace gives a namespace; nil: there is none.
+// Namespace returns a namespace, or nil.
 func (t *tables) Namespace(name string) *berthv1.Namespace {
 	return get(namespacesByName.in(t), &berthv1.Namespace{Name: name})
 }
@@ -39,22 +39,22 @@ func (tx *Tx) PutNamespace(ns *berthv1.Namespace) {
 	tx.changed(change{table: TableNamespaces, key: ns.GetName(), after: ns, before: orNil(before, replaced)})
 }
 
-// DeleteNamespace forgets a namespace.
+// DeleteNamespace deletes a namespace.
 func (tx *Tx) DeleteNamespace(name string) {
 	if before, ok := namespacesByName.in(tx.tables).Delete(&berthv1.Namespace{Name: name}); ok {
 		tx.changed(change{table: TableNamespaces, key: name, before: before})
 	}
 }
 
-// SchedulerConfig is how the cluster places; never nil.
+// SchedulerConfig returns the scheduler configuration. It is never nil.
 func (t *tables) SchedulerConfig() *berthv1.SchedulerConfig { return t.config }
 
-// PutSchedulerConfig stores it.
+// PutSchedulerConfig stores the scheduler configuration.
 func (tx *Tx) PutSchedulerConfig(config *berthv1.SchedulerConfig) {
 	before := tx.config
 	tx.tables.config = config
 	tx.changed(change{table: TableConfig, key: "scheduler", after: config, before: before})
 }
 
-// SetClusterID names the cluster; once.
+// SetClusterID sets the cluster's ID. It is called once.
 func (tx *Tx) SetClusterID(id string) { tx.tables.clusterID = id }

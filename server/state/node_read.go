@@ -9,19 +9,19 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// nodeReader decodes nodes; those that say the same of their hardware share the message. It is most of
-// a node, and a fleet has few kinds: 100,000 nodes take a third of the time and memory.
+// nodeReader decodes nodes and shares identical hardware messages. Hardware is most of a node and
+// a fleet has few types, so 100,000 nodes take a third of the time and memory.
 type nodeReader struct {
 	shared map[string]*berthv1.Hardware
-	rest   []byte // of a node, without its hardware
+	rest   []byte // a node without its hardware
 }
 
-// hardwareField is the number of Node.hardware.
+// hardwareField is the field number of Node.hardware.
 const hardwareField = 12
 
 var errNode = errors.New("a node is damaged")
 
-// read decodes a node that has its length before it.
+// read decodes a length-prefixed node.
 func (r *nodeReader) read(b []byte) (*berthv1.Node, error) {
 	encoded, n := protowire.ConsumeBytes(b)
 	if n != len(b) {

@@ -16,15 +16,15 @@ var (
 	}
 )
 
-// Node gives a node; nil: there is none.
+// Node returns a node, or nil.
 func (t *tables) Node(id string) *berthv1.Node { return nodesByID.in(t).get(&berthv1.Node{Id: id}) }
 
-// Nodes iterates over all nodes by id, starting at the first not below start.
+// Nodes iterates over all nodes by ID, from start.
 func (t *tables) Nodes(start string) iter.Seq[*berthv1.Node] {
 	return nodesByID.in(t).from(&berthv1.Node{Id: start})
 }
 
-// NodesByName iterates over the nodes of that name; names should be unique and need not be.
+// NodesByName iterates over the nodes with a name. Names are not guaranteed to be unique.
 func (t *tables) NodesByName(name string) iter.Seq[*berthv1.Node] {
 	return func(yield func(*berthv1.Node) bool) {
 		for n := range t.Nodes("") {
@@ -35,11 +35,11 @@ func (t *tables) NodesByName(name string) iter.Seq[*berthv1.Node] {
 	}
 }
 
-// NodeCount is the number of nodes.
+// NodeCount returns the number of nodes.
 func (t *tables) NodeCount() int { return nodesByID.in(t).len() }
 
-// Node gives a node; nil: there is none. It is tables.Node by a map, which only the writer
-// has: each entry that places asks for every node that it names.
+// Node returns a node, or nil. Unlike tables.Node it uses the writer's map, because every
+// placement looks up its node.
 func (tx *Tx) Node(id string) *berthv1.Node { return tx.store.nodeOf[id] }
 
 // PutNode stores a node.
@@ -49,7 +49,7 @@ func (tx *Tx) PutNode(node *berthv1.Node) {
 	tx.changed(change{table: TableNodes, key: node.GetId(), after: node, before: orNil(before, replaced)})
 }
 
-// DeleteNode forgets a node.
+// DeleteNode deletes a node.
 func (tx *Tx) DeleteNode(id string) {
 	if before, ok := nodesByID.in(tx.tables).remove(&berthv1.Node{Id: id}); ok {
 		delete(tx.store.nodeOf, id)

@@ -6,9 +6,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// DiskUntil is until when the disk that an allocation left is kept, by stateful.recycle of
-// the version that it ran; the zero time: there is none that is kept for its own sake. A
-// successor that has run has taken it over.
+// DiskUntil returns how long an allocation's disk is retained, under stateful.recycle of the
+// version that it ran. It returns the zero time if the disk is not retained, for example because a
+// successor has taken it over.
 func (t *tables) DiskUntil(a *berthv1.Alloc) time.Time {
 	if !a.Ended() {
 		return time.Time{}
@@ -27,7 +27,7 @@ func (t *tables) DiskUntil(a *berthv1.Alloc) time.Time {
 	return until
 }
 
-// DisksUntil is until when any disk of a stopped job is kept, and how many there are.
+// DisksUntil returns the latest retention time of a stopped job's disks, and their number.
 func (t *tables) DisksUntil(job *berthv1.Job) (until time.Time, disks int) {
 	if !job.GetStopped() {
 		return time.Time{}, 0

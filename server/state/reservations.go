@@ -17,7 +17,7 @@ var (
 	}
 )
 
-// Reservation gives a reservation; nil: there is none.
+// Reservation returns a reservation, or nil.
 func (t *tables) Reservation(name string) *berthv1.Reservation {
 	return get(reservationsByName.in(t), &berthv1.Reservation{Name: name})
 }
@@ -33,7 +33,7 @@ func (tx *Tx) PutReservation(r *berthv1.Reservation) {
 	tx.changed(change{table: TableReservations, key: r.GetName(), after: r, before: orNil(before, replaced)})
 }
 
-// DeleteReservation forgets a reservation.
+// DeleteReservation deletes a reservation.
 func (tx *Tx) DeleteReservation(name string) {
 	if before, ok := reservationsByName.in(tx.tables).Delete(&berthv1.Reservation{Name: name}); ok {
 		tx.changed(change{table: TableReservations, key: name, before: before})

@@ -9,40 +9,39 @@ import (
 	"sync"
 )
 
-// indexed is an entry of runs: what it is found by, and whether it says that what was
-// there is gone. Two of which neither is before the other are about the same thing. One whose
-// head is lower than another's is before it.
+// indexed is an entry of runs: a key and a tombstone flag. Two entries have the same key if
+// neither is before the other. An entry with a lower head sorts first.
 type indexed[E any] interface {
 	before(E) bool
 	gone() bool
 	head() uint64
 }
 
-// runs is an ordered set that is written in batches, copied after nearly every one, and seldom
-// read. What is written is gathered, and put in order when it is asked for, or there is
-// much of it: then it is a sorted run, that is never changed, and goes before older ones. Whoever
-// asks has runs merged until each is at least twice as long as the next, so there are few. A copy shares
-// everything, and what was done for one is done for the set and others.
+// runs is an ordered set, like an LSM tree, for data that is written in batches, copied after
+// almost every batch and rarely read. Writes are buffered until a read or until the buffer is
+// full, and then become an immutable sorted run that shadows older ones. Reads merge runs until
+// each is at least twice as long as the next. Copies share everything, including the results of
+// sorting.
 type runs[E indexed[E]] struct {
 	sealed [][]E // oldest first
-	fresh  []E   // not in order yet: by the order of writing. Copies share the array
-	live   int   // how many things there are
+	fresh  []E   // unsorted, in write order; copies share the array
+	live   int   // number of live keys
 	order  *order[E]
 }
 
-// order has what somebody has asked for: the runs with the first so many of fresh.
+// order caches the sorted runs, including a prefix of fresh.
 type order[E indexed[E]] struct {
 	mu     sync.Mutex
 	sealed map[int][][]E
 }
 
-// mostFresh bounds what is gathered: putting it in order takes half a millisecond.
+// mostFresh limits the write buffer. Sorting a full one takes half a millisecond.
 const mostFresh = 1 << 14
 
-// add writes an entry of something that is not there.
+// add inserts a key that is absent.
 func (r *runs[E]) add(e E) { r.write(e, 1) }
 
-// remove writes an entry that says that what is there is gone.
+// remove writes a tombstone for a key that is present.
 func (r *runs[E]) remove(e E) { r.write(e, -1) }
 
 func (r *runs[E]) write(e E, more int) {
@@ -50,14 +49,14 @@ func (r *runs[E]) write(e E, more int) {
 	if r.fresh = append(r.fresh, e); len(r.fresh) < mostFresh {
 		return
 	}
-	r.sealed = append(slices.Clip(r.sealed), runOf(r.fresh)) // copies have the list
-	r.fresh, r.order = make([]E, 0, mostFresh), nil          // there is more to come
+	r.sealed = append(slices.Clip(r.sealed), runOf(r.fresh)) // copies share the slice
+	r.fresh, r.order = make([]E, 0, mostFresh), nil          // more writes are likely
 	if wasteful(r.sealed, r.live) {
 		r.sealed = tidy(r.sealed, r.live)
 	}
 }
 
-// sorted gives few runs with everything in them.
+// sorted returns a few runs that hold all entries.
 func (r *runs[E]) sorted() [][]E {
 	if r.order == nil {
 		return r.put()
@@ -72,7 +71,7 @@ func (r *runs[E]) sorted() [][]E {
 	return sealed
 }
 
-// adopt takes over what was put in order for a copy, unless that is being done just now.
+// adopt reuses a copy's sorted runs, unless it is still sorting.
 func (r *runs[E]) adopt() {
 	if r.order == nil || !r.order.mu.TryLock() {
 		return
@@ -84,7 +83,7 @@ func (r *runs[E]) adopt() {
 	}
 }
 
-// put puts everything in order.
+// put sorts all entries.
 func (r *runs[E]) put() [][]E {
 	if len(r.fresh) == 0 {
 		return tidy(r.sealed, r.live)
@@ -92,7 +91,7 @@ func (r *runs[E]) put() [][]E {
 	return tidy(append(slices.Clip(r.sealed), runOf(r.fresh)), r.live)
 }
 
-// wasteful says that most of the runs is about what is gone.
+// wasteful reports whether most entries are tombstones or removed keys.
 func wasteful[E any](sealed [][]E, live int) bool {
 	all := 0
 	for _, run := range sealed {
@@ -101,7 +100,7 @@ func wasteful[E any](sealed [][]E, live int) bool {
 	return all > 2*live+mostFresh
 }
 
-// tidy merges neighbours until each run is at least twice as long as the next; all of them where
+// tidy merges adjacent runs until each is at least twice as long as the next, or all of them if
 // they are wasteful.
 func tidy[E indexed[E]](sealed [][]E, live int) [][]E {
 	all := wasteful(sealed, live)
@@ -121,7 +120,7 @@ func tidy[E indexed[E]](sealed [][]E, live int) [][]E {
 	return sealed
 }
 
-// runOf makes a run of what was written.
+// runOf builds a run from buffered writes.
 func runOf[E indexed[E]](written []E) []E {
 	run := inOrder(written)
 	if slices.ContainsFunc(run, E.gone) {
@@ -130,12 +129,11 @@ func runOf[E indexed[E]](written []E) []E {
 	return run
 }
 
-// inOrder gives entries in order, those about the same thing in that of their writing. Heads
-// are mostly random: each entry goes where those with such a head go, and has few neighbours.
+// inOrder sorts entries stably. Heads are mostly random, so it uses a bucket sort by head.
 func inOrder[E indexed[E]](written []E) []E {
 	width := bits.Len(uint(len(written)) / 4)
 	shift := 64 - width
-	begins := make([]int32, 1<<width+1) // of those with a head's first bits; below, where the next of them goes
+	begins := make([]int32, 1<<width+1) // start of each bucket, then its next free position
 	for _, e := range written {
 		begins[e.head()>>shift+1]++
 	}
@@ -151,7 +149,7 @@ func inOrder[E indexed[E]](written []E) []E {
 	}
 	for i := range 1 << width {
 		if same := out[begins[i]:begins[i+1]]; len(same) > 1 {
-			slices.SortStableFunc(same, compare) // few: insertion
+			slices.SortStableFunc(same, compare) // short, so an insertion sort
 		}
 	}
 	return out
@@ -167,7 +165,7 @@ func compare[E indexed[E]](a, b E) int {
 	return 0
 }
 
-// newestOf leaves the last of the entries about the same thing.
+// newestOf keeps the last entry for each key.
 func newestOf[E indexed[E]](run []E) []E {
 	n := 0
 	for i, e := range run {
@@ -178,8 +176,7 @@ func newestOf[E indexed[E]](run []E) []E {
 	return run[:n]
 }
 
-// merge makes one run of two. last: there is no older one, and what is gone can be
-// forgotten.
+// merge merges two runs. If last is true, there is no older run and tombstones are dropped.
 func merge[E indexed[E]](old, young []E, last bool) []E {
 	out := make([]E, 0, len(old)+len(young))
 	for len(old) > 0 && len(young) > 0 {
@@ -206,7 +203,7 @@ func merge[E indexed[E]](old, young []E, last bool) []E {
 
 func (r *runs[E]) len() int { return r.live }
 
-// copy shares everything with the set.
+// copy returns a copy that shares all storage.
 func (r *runs[E]) copy() runs[E] {
 	r.adopt()
 	if r.order == nil {
@@ -215,7 +212,7 @@ func (r *runs[E]) copy() runs[E] {
 	return runs[E]{sealed: r.sealed, fresh: slices.Clip(r.fresh), live: r.live, order: r.order}
 }
 
-// find gives the entry of what key is about.
+// find returns the entry with the given key.
 func (r *runs[E]) find(key E) (e E, ok bool) {
 	for _, run := range slices.Backward(r.sorted()) {
 		if i := search(run, key); i < len(run) && !key.before(run[i]) {
@@ -225,7 +222,7 @@ func (r *runs[E]) find(key E) (e E, ok bool) {
 	return e, false
 }
 
-// search gives the index of the first entry that is not before key.
+// search returns the index of the first entry that is not before key.
 func search[E indexed[E]](run []E, key E) int {
 	return sort.Search(len(run), func(i int) bool { return !run[i].before(key) })
 }
@@ -234,7 +231,7 @@ func search[E indexed[E]](run []E, key E) int {
 func (r *runs[E]) from(key E) iter.Seq[E] {
 	return func(yield func(E) bool) {
 		sealed := r.sorted()
-		heads := make([][]E, 0, len(sealed)) // what is left of each run, oldest first
+		heads := make([][]E, 0, len(sealed)) // the rest of each run, oldest first
 		for _, run := range sealed {
 			if i := search(run, key); i < len(run) {
 				heads = append(heads, run[i:])
@@ -244,7 +241,7 @@ func (r *runs[E]) from(key E) iter.Seq[E] {
 			next := heads[0][0]
 			for _, h := range heads[1:] {
 				if !next.before(h[0]) {
-					next = h[0] // it is younger
+					next = h[0] // the newer entry wins
 				}
 			}
 			left := heads[:0]

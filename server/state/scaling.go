@@ -14,7 +14,7 @@ var (
 	scalingSchema = &schema{snapshot: recordsOf("scaling_event", scalingByJob.all, scalingByJob.put)}
 )
 
-// ScalingEventsKept is how many scaling events of a group are kept.
+// ScalingEventsKept is the number of scaling events retained per group.
 const ScalingEventsKept = 20
 
 func compareScalingEvents(a, b *berthv1.ScalingEvent) int {
@@ -29,7 +29,7 @@ func (t *tables) ScalingEvents(namespace, job string) iter.Seq[*berthv1.ScalingE
 	})
 }
 
-// AddScalingEvent stores a scaling event; the oldest of its group gives way.
+// AddScalingEvent stores a scaling event, evicting the group's oldest if necessary.
 func (tx *Tx) AddScalingEvent(e *berthv1.ScalingEvent) {
 	scalingByJob.in(tx.tables).Set(e)
 	var group []*berthv1.ScalingEvent
@@ -43,7 +43,7 @@ func (tx *Tx) AddScalingEvent(e *berthv1.ScalingEvent) {
 	}
 }
 
-// deleteScalingEvents forgets the scaling events of a job.
+// deleteScalingEvents deletes a job's scaling events.
 func (tx *Tx) deleteScalingEvents(namespace, job string) {
 	for _, e := range slices.Collect(tx.ScalingEvents(namespace, job)) {
 		scalingByJob.in(tx.tables).Delete(e)

@@ -10,10 +10,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// The service table has what allocations offer: instances of services, as their agents report
-// them. An instance is ready when its agent says so and the servers want the allocation
-// to serve; that follows every change of the allocation, in the same revision. It goes
-// with its allocation.
+// The service table holds the service instances that agents report. An instance is ready if its
+// agent reports so and the servers want the allocation to serve. Readiness is updated in the same
+// revision as the allocation, and instances are deleted with it.
 var (
 	servicesByName  = newIndex(compareServices)
 	servicesByAlloc = newIndex(func(a, b *berthv1.ServiceInstance) int {
@@ -33,8 +32,8 @@ func compareServices(a, b *berthv1.ServiceInstance) int {
 	return cmp.Or(cmp.Compare(a.GetNamespace(), b.GetNamespace()), cmp.Compare(a.GetService(), b.GetService()), cmp.Compare(a.GetAllocId(), b.GetAllocId()))
 }
 
-// Services iterates over all instances by namespace, service and allocation, starting
-// with a service.
+// Services iterates over all instances by namespace, service and allocation, from the given
+// service.
 func (t *tables) Services(namespace, service string) iter.Seq[*berthv1.ServiceInstance] {
 	return from(servicesByName.in(t), &berthv1.ServiceInstance{Namespace: namespace, Service: service}, nil)
 }
@@ -46,7 +45,7 @@ func (t *tables) ServiceInstances(namespace, service string) iter.Seq[*berthv1.S
 	})
 }
 
-// ServicesOfAlloc iterates over what an allocation offers, by service.
+// ServicesOfAlloc iterates over an allocation's instances by service.
 func (t *tables) ServicesOfAlloc(alloc string) iter.Seq[*berthv1.ServiceInstance] {
 	return from(servicesByAlloc.in(t), &berthv1.ServiceInstance{AllocId: alloc}, func(i *berthv1.ServiceInstance) bool { return i.GetAllocId() == alloc })
 }
@@ -56,9 +55,8 @@ func (t *tables) ServicesAt(address string) iter.Seq[*berthv1.ServiceInstance] {
 	return from(servicesByAddress.in(t), &berthv1.ServiceInstance{Address: address}, func(i *berthv1.ServiceInstance) bool { return i.GetAddress() == address })
 }
 
-// SetServices stores all that an allocation offers from now on, which must be new
-// messages. What they are beside the agent's report is filled in here: whose they are,
-// and whether they are ready.
+// SetServices replaces an allocation's instances and takes ownership of the messages. It fills in
+// their owner and readiness.
 func (tx *Tx) SetServices(alloc string, offered []*berthv1.ServiceInstance) {
 	row := tx.AllocRow(alloc)
 	if !row.Exists() || !mayOffer(&row) {
@@ -80,7 +78,7 @@ func (tx *Tx) SetServices(alloc string, offered []*berthv1.ServiceInstance) {
 	}
 }
 
-// servicesFollow brings what an allocation offers up to date with it.
+// servicesFollow updates an allocation's instances after it has changed.
 func (tx *Tx) servicesFollow(before, after *AllocRow) {
 	if servicesByAlloc.in(tx.tables).Len() == 0 || !before.Exists() {
 		return
@@ -100,10 +98,11 @@ func (tx *Tx) servicesFollow(before, after *AllocRow) {
 	}
 }
 
-// mayOffer says that an allocation is not over.
+// mayOffer reports whether an allocation is still active.
 func mayOffer(r *AllocRow) bool { return !r.Terminal() }
 
-// readiness is whether an instance gets traffic, why not, and whether it is a canary.
+// readiness returns whether an instance receives traffic, the reason if not, and whether it is a
+// canary.
 func readiness(i *berthv1.ServiceInstance, r *AllocRow) (ready bool, reason string, canary bool) {
 	canary = r.Canary()
 	switch {
@@ -130,7 +129,7 @@ func (tx *Tx) putService(i *berthv1.ServiceInstance) {
 	tx.changed(change{table: TableServices, namespace: i.GetNamespace(), key: i.GetAllocId(), job: i.GetService(), after: i, before: orNil(before, replaced)})
 }
 
-// storeService puts an instance into the indexes as it is.
+// storeService adds an instance to the indexes unchanged.
 func (tx *Tx) storeService(i *berthv1.ServiceInstance) {
 	servicesByName.in(tx.tables).Set(i)
 	servicesByAlloc.in(tx.tables).Set(i)

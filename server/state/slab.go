@@ -2,33 +2,32 @@ package state
 
 import "slices"
 
-// slabRows is how many rows a chunk of a slab has: few enough that copying a chunk for
-// one changed row costs microseconds, many enough that a million rows are few chunks.
+// slabRows is the number of rows per chunk. Copying a chunk takes microseconds, and a million rows
+// need few chunks.
 const slabRows = 64
 
-// slabPage is how many chunks a page has, for the same reasons; page.own has a bit for each.
+// slabPage is the number of chunks per page, chosen likewise. page.own has one bit for each.
 const slabPage = 64
 
-// slab is an array in pages of chunks. A copy shares every chunk with the original; the original
-// copies a chunk, and the page that it is on, before it changes a row that a copy may read. Rows are values without
-// pointers wherever there may be many, so that the garbage collector has nothing to look
-// at. Only the original is ever changed, by one goroutine; copies are only read.
+// slab is a copy-on-write array, stored in pages of chunks. The original copies a shared chunk and
+// its page before modifying a row. Numerous rows should be pointer-free, so that the garbage
+// collector does not scan them. One goroutine modifies the original, and copies are read-only.
 type slab[T any] struct {
 	pages []*page[T]
-	// epoch counts the copies that were made. A page with all its chunks, and the list of pages, of an
-	// older epoch are shared with a copy.
+	// epoch counts the copies. Pages, their chunks and the page list are shared if they are from
+	// an older epoch.
 	epoch, listEpoch uint64
 }
 
 type page[T any] struct {
 	epoch  uint64
-	own    uint64 // the chunks that were made in that epoch
+	own    uint64 // the chunks created in that epoch
 	chunks [slabPage]*slabChunk[T]
 }
 
 type slabChunk[T any] [slabRows]T
 
-// at gives a row to be read; nil: nothing was ever written near it.
+// at returns a row for reading, or nil if its chunk does not exist.
 func (s *slab[T]) at(i uint32) *T {
 	if n := int(i / slabRows); n/slabPage < len(s.pages) {
 		if p := s.pages[n/slabPage]; p != nil && p.chunks[n%slabPage] != nil {
@@ -38,7 +37,7 @@ func (s *slab[T]) at(i uint32) *T {
 	return nil
 }
 
-// get gives a row's value; zero where nothing was written.
+// get returns a row's value, or zero if it was never written.
 func (s *slab[T]) get(i uint32) (v T) {
 	if p := s.at(i); p != nil {
 		v = *p
@@ -46,7 +45,7 @@ func (s *slab[T]) get(i uint32) (v T) {
 	return v
 }
 
-// change gives a row to be changed that a copy may know.
+// change returns a row for writing, copying its chunk if it is shared.
 func (s *slab[T]) change(i uint32) *T {
 	p, k := s.own(i/slabRows), i/slabRows%slabPage
 	if p.own>>k&1 == 0 {
@@ -60,8 +59,8 @@ func (s *slab[T]) change(i uint32) *T {
 	return &p.chunks[k][i%slabRows]
 }
 
-// fresh gives a row to be written that no copy knows: none was made since the row was
-// last in use, or it never was. Its chunk is not copied, whoever shares it.
+// fresh returns a row for writing without copying its chunk. No copy may have been made while the
+// row was in use.
 func (s *slab[T]) fresh(i uint32) *T {
 	if row := s.at(i); row != nil {
 		return row
@@ -69,7 +68,7 @@ func (s *slab[T]) fresh(i uint32) *T {
 	return s.change(i)
 }
 
-// own gives the page of the nth chunk, which no copy has.
+// own returns the unshared page of the nth chunk.
 func (s *slab[T]) own(n uint32) *page[T] {
 	at := int(n / slabPage)
 	if at < len(s.pages) && s.pages[at] != nil && s.pages[at].epoch == s.epoch {
@@ -89,19 +88,19 @@ func (s *slab[T]) own(n uint32) *page[T] {
 	return p
 }
 
-// copy shares everything with the slab.
+// copy returns a copy that shares all storage.
 func (s *slab[T]) copy() slab[T] {
 	s.epoch++
 	return slab[T]{pages: s.pages}
 }
 
-// numbers gives out numbers from 0, those that were given back first.
+// numbers allocates numbers from 0, reusing freed ones first.
 type numbers struct {
 	next uint32
 	free []uint32
 }
 
-// take gives a number; fresh says that it was never used.
+// take returns a number. fresh is true if it has never been used.
 func (n *numbers) take() (number uint32, fresh bool) {
 	if last := len(n.free) - 1; last >= 0 {
 		number, n.free = n.free[last], n.free[:last]

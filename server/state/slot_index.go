@@ -1,25 +1,25 @@
 package state
 
-// slotIndex finds the slots of allocations by id, for the writer. It has no keys of its own,
-// which are in the rows. What one entry places has ids that count (rows.IDs), and is mostly looked
-// for together: sixteen in a row lie on one line of memory.
+// slotIndex maps allocation IDs to slots for the writer. The keys are stored only in the rows. The
+// allocations of one entry have sequential IDs (rows.IDs) and are usually looked up together, so
+// sixteen consecutive ones share a cache line.
 type slotIndex struct {
 	groups map[uint64]*slotGroup
-	// latest is the group that was looked for last, which often is the next one, too.
+	// latest caches the most recently used group.
 	latest    *slotGroup
 	latestKey uint64
-	// strays are those whose place another has: ids that only differ in their first 8 digits.
+	// strays holds collisions: IDs that differ only in their first 8 digits.
 	strays map[allocKey]uint32
 }
 
-// slotGroup has slots, above by one, by the last digit of the id; 0: there is none.
+// slotGroup holds slots plus one, indexed by the ID's last digit. 0 means empty.
 type slotGroup [16]uint32
 
-// groupOf is what the ids of a group have in common: all but the first 8 digits and the last.
-// Others may come to the same.
+// groupOf hashes the part of an ID that its group shares: all but the first 8 digits and the last.
+// Hashes can collide.
 func groupOf(k allocKey) uint64 { return k.hi<<32 ^ k.lo>>4 }
 
-// group gives the group of a key; nil: it has none.
+// group returns a key's group, or nil.
 func (x *slotIndex) group(key allocKey) *slotGroup {
 	if of := groupOf(key); x.latest == nil || of != x.latestKey {
 		x.latest, x.latestKey = x.groups[of], of
@@ -27,7 +27,7 @@ func (x *slotIndex) group(key allocKey) *slotGroup {
 	return x.latest
 }
 
-// find gives the slot of a key, by the rows.
+// find returns a key's slot, checking it against the rows.
 func (x *slotIndex) find(rows *slab[fixedRow], key allocKey) (slot uint32, ok bool) {
 	if g := x.group(key); g != nil {
 		if slot := g[key.lo%16]; slot != 0 && rows.at(slot-1).key == key {
@@ -40,7 +40,7 @@ func (x *slotIndex) find(rows *slab[fixedRow], key allocKey) (slot uint32, ok bo
 	return slot, ok
 }
 
-// add notes the slot of a key that is not there.
+// add records the slot of a key that is absent.
 func (x *slotIndex) add(key allocKey, slot uint32) {
 	g := x.group(key)
 	if g == nil {
@@ -57,7 +57,7 @@ func (x *slotIndex) add(key allocKey, slot uint32) {
 	}
 }
 
-// remove forgets a key that is there.
+// remove deletes a key that is present.
 func (x *slotIndex) remove(rows *slab[fixedRow], key allocKey) {
 	g := x.group(key)
 	if g == nil || g[key.lo%16] == 0 || rows.at(g[key.lo%16]-1).key != key {

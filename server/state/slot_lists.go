@@ -6,24 +6,23 @@ import (
 	"slices"
 )
 
-// slotLists has the slots of each job, or of each node, as lists through the rows: a new slot
-// comes first and points to the one before it. What is removed stays in its list, as the
-// rows say, until that is swept: so a list is only ever gone through in one direction, and a
-// write changes what was written lately, which is seldom shared with a view.
+// slotLists holds the slots of each job or node as singly linked lists, newest first. Removed
+// slots stay in a list until it is swept. A write therefore touches only recently written rows,
+// which are rarely shared with a view.
 type slotLists struct {
-	heads slab[uint32] // by the number of the job or node: its newest slot
-	next  slab[uint32] // by slot: the one that is older
+	heads slab[uint32] // newest slot, by job or node number
+	next  slab[uint32] // next older slot, by slot
 }
 
-// In heads and next, 0 is the end of a list, others are slots above by one. unlisted marks a
-// slot that is in no list.
+// heads and next store slots plus one, and 0 ends a list. unlisted marks a slot that is in no
+// list.
 const unlisted = math.MaxUint32
 
 func (l *slotLists) copy() slotLists {
 	return slotLists{heads: l.heads.copy(), next: l.next.copy()}
 }
 
-// add puts a slot first in a list. unused: no copy knows of the slot.
+// add prepends a slot to a list. unused means that no copy can see the slot.
 func (l *slotLists) add(number, slot uint32, unused bool) {
 	head := l.heads.change(number)
 	if unused {
@@ -34,7 +33,7 @@ func (l *slotLists) add(number, slot uint32, unused bool) {
 	*head = slot + 1
 }
 
-// of iterates over a list, newest first, with what was removed.
+// of iterates over a list, newest first, including removed slots.
 func (l *slotLists) of(number uint32) iter.Seq[uint32] {
 	return func(yield func(uint32) bool) {
 		for at := l.heads.get(number); at != 0; at = *l.next.at(at - 1) {
@@ -45,9 +44,9 @@ func (l *slotLists) of(number uint32) iter.Seq[uint32] {
 	}
 }
 
-// sweep takes those out of a list that are gone.
+// sweep unlinks the removed slots of a list.
 func (l *slotLists) sweep(number uint32, gone func(slot uint32) bool) {
-	kept := uint32(0) // the last one, above by one
+	kept := uint32(0) // the last kept slot plus one
 	for _, slot := range slices.Collect(l.of(number)) {
 		next := *l.next.at(slot)
 		switch {
@@ -63,9 +62,9 @@ func (l *slotLists) sweep(number uint32, gone func(slot uint32) bool) {
 	}
 }
 
-// lists says whether a slot is in a list.
+// lists reports whether a slot is in a list.
 func (l *slotLists) lists(slot uint32) bool { return *l.next.at(slot) != unlisted }
 
-// sweepDue says whether a list is to be swept that has so many left, and so many that are gone:
-// each removal pays for looking at five.
+// sweepDue reports whether a list with these live and removed counts should be swept. Each removal
+// amortizes five visits.
 func sweepDue(left, gone uint32) bool { return 4*gone >= left }

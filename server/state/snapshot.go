@@ -19,8 +19,8 @@ import (
 // SnapshotVersion is the format that Write uses at the base feature level.
 const SnapshotVersion = 3
 
-// maxRecord bounds one record of a snapshot, in bytes, so that a damaged length cannot
-// ask for all memory. A log entry has at most 2 MiB.
+// maxRecord limits a snapshot record, in bytes, so that a corrupt length cannot exhaust memory. A
+// log entry is at most 2 MiB.
 const maxRecord = 16 << 20
 
 // records iterates over the view as snapshot records in their fixed order.
@@ -41,7 +41,7 @@ func (v *View) records() iter.Seq[*berthv1.SnapshotRecord] {
 	}
 }
 
-// Hash is the SHA-256 of everything in the view. Equal states have equal hashes.
+// Hash returns the SHA-256 of the view. Equal states have equal hashes.
 func (v *View) Hash() []byte {
 	sum := &summer{h: sha256.New()}
 	for r := range v.records() {
@@ -50,20 +50,20 @@ func (v *View) Hash() []byte {
 	return sum.h.Sum(nil)
 }
 
-// summer hashes records in an encoding that is the same for equal records.
+// summer hashes records in a deterministic encoding.
 type summer struct {
 	h   hash.Hash
 	buf []byte
 	n   uint64
 
-	length [20]byte // for an encoded record's, in digits
+	length [20]byte // buffer for a record's length in decimal
 }
 
 func (s *summer) add(r *berthv1.SnapshotRecord) {
 	var err error
 	s.buf, err = proto.MarshalOptions{Deterministic: true}.MarshalAppend(s.buf[:0], r)
 	if err != nil {
-		// Only invalid UTF-8 fails, and nothing is stored that was not decoded from a valid entry.
+		// Only invalid UTF-8 fails, and everything stored was decoded from a valid entry.
 		panic(fmt.Sprintf("state: record cannot be encoded: %v", err))
 	}
 	s.addEncoded(s.buf)
@@ -95,7 +95,7 @@ func (v *View) Write(w io.Writer) error {
 	return nil
 }
 
-// writeRecord writes an encoded record as protodelim does: its length, then itself.
+// writeRecord writes a length-prefixed record, as protodelim does.
 func writeRecord(w *bufio.Writer, encoded []byte) error {
 	for n := uint64(len(encoded)); ; n >>= 7 {
 		if n < 0x80 {

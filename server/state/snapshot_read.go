@@ -17,38 +17,38 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// A large state is read on two cores: one goroutine reads the records and their hash, one takes in
-// the allocations, and one everything else. Allocations share no table with the rest.
+// A snapshot is read in parallel. One goroutine reads and hashes the records, one loads the
+// allocations, and one loads everything else. Allocations share no table with the rest.
 
-// Numbers of SnapshotRecord's fields, by which records are told apart before they are decoded.
+// Field numbers of SnapshotRecord, used to route records before decoding them.
 const (
 	nodeRecord      = 6
 	allocRowsRecord = 11
 	endRecord       = 100
 )
 
-// record is one that was read, with its number in the snapshot.
+// record is an encoded record and its position in the snapshot.
 type record struct {
 	number uint64
 	data   []byte
 }
 
-// Those who take records in get them in batches of so many bytes, and may be so many batches behind: the
-// allocations come after all nodes.
+// The batch size in bytes, and how many batches a loader can lag. The allocations follow all
+// nodes.
 const (
 	batchBytes = 256 << 10
 	batches    = 1024
 )
 
-// taker is one who takes records in.
+// taker is a goroutine that loads records.
 type taker struct {
 	records chan []record
 	batch   []record
 	size    int // of batch, in bytes
 }
 
-// Read makes a store of a snapshot. Anything that is wrong with it (cut short, damaged, of
-// a newer version) is an error, and nothing else happens.
+// Read builds a store from a snapshot. A truncated, corrupt or newer snapshot is an error and has
+// no other effect.
 func Read(r io.Reader) (*Store, error) {
 	s := New()
 	s.live.allocs.w.loading = newLoading()
@@ -82,17 +82,17 @@ type reader struct {
 	store *Store
 	from  *bufio.Reader
 	sum   summer
-	free  []byte // for the next records
+	free  []byte // buffer for the next records
 }
 
-// next reads a record, as it is encoded.
+// next reads an encoded record.
 func (in *reader) next() ([]byte, error) {
 	size, err := binary.ReadUvarint(in.from)
 	if errors.Is(err, io.EOF) {
 		return nil, fmt.Errorf("reading the snapshot: it ends after %d records without its end mark", in.sum.n)
 	}
 	if err == nil && size > maxRecord {
-		err = fmt.Errorf("%d bytes are too many", size)
+		err = fmt.Errorf("a record of %d bytes is too large", size)
 	}
 	if err == nil {
 		if uint64(len(in.free)) < size {
@@ -108,7 +108,7 @@ func (in *reader) next() ([]byte, error) {
 	return data, nil
 }
 
-// header reads the first record, and gives the version.
+// header reads the first record and returns the version.
 func (in *reader) header() (uint32, error) {
 	data, err := in.next()
 	if err != nil {
@@ -134,8 +134,7 @@ func (in *reader) header() (uint32, error) {
 	return h.GetVersion(), nil
 }
 
-// dealOut reads all other records and gives them to those who take them in, until one of
-// these has failed.
+// dealOut distributes the remaining records to the loaders, until one of them fails.
 func (in *reader) dealOut(ctx context.Context, rest, allocs *taker) error {
 	defer close(rest.records)
 	defer close(allocs.records)
@@ -162,7 +161,7 @@ func (in *reader) dealOut(ctx context.Context, rest, allocs *taker) error {
 	}
 }
 
-// give hands the batch over when it is full, or the last. false: nobody wants it any more.
+// give sends the batch if it is full or the last. It returns false if the loader has stopped.
 func (t *taker) give(ctx context.Context, last bool) bool {
 	if t.size < batchBytes && !last {
 		return true
@@ -182,7 +181,7 @@ func (in *reader) finish(data []byte) error {
 		return fmt.Errorf("reading the end of the snapshot: %w", err)
 	}
 	if end := last.GetEnd(); end.GetRecords() != in.sum.n {
-		return fmt.Errorf("reading the snapshot: it says %d records and has %d", end.GetRecords(), in.sum.n)
+		return fmt.Errorf("reading the snapshot: expected %d records, found %d", end.GetRecords(), in.sum.n)
 	}
 	if !bytes.Equal(in.sum.h.Sum(nil), last.GetEnd().GetHash()) {
 		return errors.New("reading the snapshot: its hash does not match, it is damaged")
@@ -190,7 +189,7 @@ func (in *reader) finish(data []byte) error {
 	return nil
 }
 
-// takeIn takes in what somebody is given.
+// takeIn loads a taker's records.
 func (s *Store) takeIn(t *taker, version uint32) error {
 	tx := &Tx{tables: &s.live, store: s, revision: s.live.revision}
 	nodes := nodeReader{shared: map[string]*berthv1.Hardware{}}
@@ -220,20 +219,20 @@ func (tx *Tx) takeIn(data []byte, version uint32, nodes *nodeReader) error {
 	case *berthv1.SnapshotRecord_Header:
 		return errors.New("only the first record may be a header")
 	case *berthv1.SnapshotRecord_Alloc:
-		if _, ok := ParseAllocID(r.Alloc.GetId()); !ok || version > 1 { // later ones have rows alone
-			return fmt.Errorf("%q is no allocation of this format", r.Alloc.GetId())
+		if _, ok := ParseAllocID(r.Alloc.GetId()); !ok || version > 1 { // later formats have only rows
+			return fmt.Errorf("allocation %q is invalid in this format", r.Alloc.GetId())
 		}
 		tx.PutAlloc(r.Alloc)
 		return nil
 	case *berthv1.SnapshotRecord_AllocRows:
 		if version == 1 {
-			return errors.New("rows of allocations in a format that has none")
+			return errors.New("allocation rows are invalid in this format")
 		}
 	}
 	field := record.ProtoReflect().WhichOneof(recordOneof)
 	s := schemaByRecord[field]
 	if s == nil {
-		return errors.New("a record of a kind that this server does not know: use a newer server")
+		return errors.New("unknown record type: use a newer server")
 	}
 	return s.snapshot.restore(tx, record.ProtoReflect().Get(field))
 }

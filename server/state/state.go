@@ -1,17 +1,15 @@
-// Package state holds everything that is replicated: jobs, nodes, allocations,
-// evaluations, namespaces. The FSM is its only writer; everybody else reads.
+// Package state holds the replicated state, such as jobs, nodes, allocations, evaluations and
+// namespaces. Only the FSM writes to it.
 //
-// A View is the whole state at one revision (the Raft index of the last entry that
-// changed it), made in constant time and never changing: tables are copy-on-write
-// B-trees, items are proto messages that are immutable once stored. Nobody holds a lock
-// while reading.
+// A View is an immutable copy of the state at one revision, which is the Raft index of the last
+// entry that changed it. Creating one takes constant time, and reading it needs no lock: tables
+// are copy-on-write B-trees, and stored messages are immutable.
 //
-// There are two ways to follow it: Watch wakes a reader when what it asked about has
-// changed (blocking queries); Changes gives every change in order, deletions included,
-// for those who keep something of their own up to date (plan loop, dispatch, events).
+// Watch wakes a reader when a topic changes, for blocking queries. Changes returns every change in
+// order, including deletions, for the plan loop, dispatch and events.
 //
-// The package uses no clock, no randomness and no map order: the same updates on two
-// stores give the same Hash.
+// The package uses no clock, randomness or map order, so the same updates always produce the same
+// Hash.
 package state
 
 import (
@@ -25,20 +23,20 @@ import (
 type Store struct {
 	mu       sync.Mutex
 	live     tables
-	nodeOf   map[string]*berthv1.Node // the live ones, by id
-	view     *View                    // of the live tables; nil when they have changed since
+	nodeOf   map[string]*berthv1.Node // live nodes by ID
+	view     *View                    // cached; nil after a change
 	history  history
 	watchers watchers
 	awaited  map[uint64]chan struct{} // by revision; see Reached
 }
 
-// DefaultHistory is how many changes a Store keeps for Changes.
+// DefaultHistory is the number of changes that a Store retains for Changes.
 const DefaultHistory = 1 << 15
 
-// New makes an empty store at revision 0 that keeps the last DefaultHistory changes.
+// New returns an empty store at revision 0 that retains DefaultHistory changes.
 func New() *Store { return NewSized(DefaultHistory) }
 
-// NewSized makes an empty store that keeps the last n changes.
+// NewSized returns an empty store that retains n changes.
 func NewSized(n int) *Store {
 	return &Store{live: newTables(), nodeOf: map[string]*berthv1.Node{}, history: newHistory(n), awaited: map[uint64]chan struct{}{}}
 }
@@ -48,7 +46,7 @@ type View struct {
 	tables
 }
 
-// View gives the state as it is now.
+// View returns the current state.
 func (s *Store) View() *View {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -58,39 +56,38 @@ func (s *Store) View() *View {
 	return s.view
 }
 
-// Revision is the revision of the last change.
+// Revision returns the revision of the last change.
 func (s *Store) Revision() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.live.revision
 }
 
-// The next are what a View has, too. Those who ask after every change, or by the thousand, ask here: a View
-// for each of them would have the writer copy what it writes next.
+// The following methods duplicate those of View for frequent callers. Creating a View for each
+// call would force the writer to copy on its next write.
 
-// NodeCount is the number of nodes.
+// NodeCount returns the number of nodes.
 func (s *Store) NodeCount() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.live.NodeCount()
 }
 
-// ClusterID identifies the cluster for life; empty before its first leader.
+// ClusterID returns the cluster's permanent ID. It is empty until the first election.
 func (s *Store) ClusterID() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.live.ClusterID()
 }
 
-// JobVersion gives one version of a job that is still kept; nil: it is not.
+// JobVersion returns a retained version of a job, or nil.
 func (s *Store) JobVersion(namespace, name string, version uint64) *berthv1.Job {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.live.JobVersion(namespace, name, version)
 }
 
-// OnNode gives the allocations of a node, in no order that means anything, and the revision
-// at which they are all.
+// OnNode returns a node's allocations in unspecified order, and the current revision.
 func (s *Store) OnNode(nodeID string) (rows []AllocRow, revision uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -100,7 +97,7 @@ func (s *Store) OnNode(nodeID string) (rows []AllocRow, revision uint64) {
 	return rows, s.live.revision
 }
 
-// NodesOf gives nodes by their ids (nil: there is none).
+// NodesOf returns the nodes with the given IDs, with nil for unknown ones.
 func (s *Store) NodesOf(ids []string) []*berthv1.Node {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -111,7 +108,7 @@ func (s *Store) NodesOf(ids []string) []*berthv1.Node {
 	return nodes
 }
 
-// Tx is a change in the making. It reads what it has written.
+// Tx is an update in progress. It sees its own writes.
 type Tx struct {
 	*tables
 	store    *Store
@@ -119,14 +116,14 @@ type Tx struct {
 	time     time.Time
 }
 
-// Revision is the revision that this change makes.
+// Revision returns the revision of this update.
 func (tx *Tx) Revision() uint64 { return tx.revision }
 
-// Time is when the change was proposed.
+// Time returns when the update was proposed.
 func (tx *Tx) Time() time.Time { return tx.time }
 
-// Update changes the state. fn must check everything before it writes: there is no
-// way back. The revision must be above the last one's; fn must not keep tx.
+// Update modifies the state. There is no rollback, so fn must validate before it writes. The
+// revision must exceed the last one, and fn must not keep tx.
 func (s *Store) Update(revision uint64, at time.Time, fn func(tx *Tx)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -138,10 +135,9 @@ func (s *Store) Update(revision uint64, at time.Time, fn func(tx *Tx)) {
 	s.reached()
 }
 
-// Replace takes over the whole state of another store that nobody else uses (a restored
-// one). Every watcher is woken. Nobody can go on from a revision of before: Changes
-// refuses until there is a revision above both states', so that whoever follows reads
-// a View.
+// Replace takes over the state of a restored store that nothing else uses, and wakes every
+// watcher. Changes then fails until a revision exceeds those of both states, so followers must
+// read a new View.
 func (s *Store) Replace(other *Store) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -8,8 +8,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// tables is every table and index. A copy shares everything with the original until
-// either of them changes it.
+// tables holds every table and index. Copies are copy-on-write.
 type tables struct {
 	revision     uint64
 	clusterID    string
@@ -40,25 +39,25 @@ func (t *tables) copy() tables {
 	return c
 }
 
-// Revision is the revision of the last change in it.
+// Revision returns the revision of the last change.
 func (t *tables) Revision() uint64 { return t.revision }
 
-// ClusterID identifies the cluster for life; empty before its first leader.
+// ClusterID returns the cluster's permanent ID. It is empty until the first election.
 func (t *tables) ClusterID() string { return t.clusterID }
 
-// newTree makes a tree without locks of its own: the Store's lock guards the live one,
-// and copies are only read.
+// newTree returns a tree without locking. The Store's lock guards the live tree, and copies are
+// read-only.
 func newTree[T any](compare func(a, b T) int) *btree.BTreeG[T] {
 	return btree.NewBTreeGOptions(func(a, b T) bool { return compare(a, b) < 0 }, btree.Options{NoLocks: true})
 }
 
-// get finds the item equal to key.
+// get returns the item equal to key.
 func get[T any](tree *btree.BTreeG[T], key T) T {
 	item, _ := tree.Get(key)
 	return item
 }
 
-// from iterates in order, starting at the first item not below pivot, while within.
+// from iterates in order from pivot, for as long as within returns true.
 func from[T any](tree *btree.BTreeG[T], pivot T, within func(T) bool) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		tree.Ascend(pivot, func(item T) bool {

@@ -8,19 +8,17 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// tree is an ordered index of items by a group and an id, or by an id alone. Beside each
-// item lies the head of its key as integers, so that a search seldom looks at the items
-// themselves: they are far apart in memory, and their ids mostly differ early.
+// tree is an ordered index by group and ID, or by ID alone. Each entry stores the prefix of its
+// key as integers, so searches rarely dereference items, which are scattered in memory.
 type tree[T any] struct {
 	entries *btree.BTreeG[entry[T]]
-	group   func(T) (string, string) // what it is grouped by; nil: nothing
+	group   func(T) (string, string) // returns the group; nil if ungrouped
 	id      func(T) string
 }
 
-// entry is an item with the head of its key. Groups are only kept together, in no
-// order, so a hash stands for them.
+// entry is an item and the prefix of its key. Groups need no order, so a hash represents them.
 type entry[T any] struct {
-	group, head, next uint64 // hash of the group, first 8 and next 8 bytes of the id
+	group, head, next uint64 // hash of the group, and bytes 0-7 and 8-15 of the ID
 	item              T
 }
 
@@ -30,7 +28,7 @@ func newIDTree[T any](id func(T) string, group func(T) (string, string)) *tree[T
 	return t
 }
 
-// less orders by group and id; where the heads are equal it asks the items.
+// less orders by group and ID, comparing the items only if the prefixes are equal.
 func (t *tree[T]) less(a, b entry[T]) bool {
 	switch {
 	case a.group != b.group:
@@ -50,7 +48,7 @@ func (t *tree[T]) less(a, b entry[T]) bool {
 	return t.id(a.item) < t.id(b.item)
 }
 
-// entry makes the entry of an item.
+// entry returns an item's entry.
 func (t *tree[T]) entry(item T) entry[T] {
 	e := entry[T]{item: item}
 	if t.group != nil {
@@ -60,7 +58,7 @@ func (t *tree[T]) entry(item T) entry[T] {
 	return e
 }
 
-// headOf gives the first 16 bytes of an id as two integers that order as the bytes do.
+// headOf returns the first 16 bytes of an ID as two integers with the same ordering.
 func headOf(id string) (head, next uint64) {
 	if len(id) >= 16 {
 		return binary.BigEndian.Uint64([]byte(id[:8])), binary.BigEndian.Uint64([]byte(id[8:16]))
@@ -84,19 +82,19 @@ func hashGroup(a, b string) uint64 {
 	return h
 }
 
-// get finds the item with the key of another one.
+// get returns the stored item with the same key.
 func (t *tree[T]) get(key T) T {
 	e, _ := t.entries.Get(t.entry(key))
 	return e.item
 }
 
-// set stores an item and gives the one that it replaced.
+// set stores an item and returns the one that it replaced.
 func (t *tree[T]) set(item T) (T, bool) {
 	e, replaced := t.entries.Set(t.entry(item))
 	return e.item, replaced
 }
 
-// remove takes the item with that key out and gives it.
+// remove removes and returns the item with the same key.
 func (t *tree[T]) remove(key T) (T, bool) {
 	e, ok := t.entries.Delete(t.entry(key))
 	return e.item, ok
@@ -104,13 +102,13 @@ func (t *tree[T]) remove(key T) (T, bool) {
 
 func (t *tree[T]) len() int { return t.entries.Len() }
 
-// copy shares everything with the tree until either is changed.
+// copy returns a copy-on-write copy.
 func (t *tree[T]) copy() *tree[T] {
 	return &tree[T]{entries: t.entries.Copy(), group: t.group, id: t.id}
 }
 
-// from iterates by id over the items of pivot's group (over all of them without
-// groups), starting at the first whose id is not below pivot's.
+// from iterates by ID over pivot's group, or over all items if there are no groups, starting at
+// pivot's ID.
 func (t *tree[T]) from(pivot T) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		first := t.entry(pivot)

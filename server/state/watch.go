@@ -8,22 +8,22 @@ import (
 // Topic is something that can be watched.
 type Topic struct {
 	Table Table
-	// Key narrows it; empty: the whole table. JobKey for a job or variable and for the allocations,
-	// evaluations and deployments of a job, and with a service's name for its instances, NodeKey for the allocations of a node, otherwise the
-	// item's id or name.
+	// Key narrows the topic, and is empty for the whole table. Use JobKey for a job, a variable, a
+	// service's instances, and a job's allocations, evaluations and deployments. Use NodeKey for a
+	// node's allocations, and otherwise the item's ID or name.
 	Key string
 }
 
-// JobKey is the Topic key of a job.
+// JobKey returns the Topic key of a job.
 func JobKey(namespace, job string) string { return namespace + "/" + job }
 
-// NodeKey is the Topic key of a node's allocations.
+// NodeKey returns the Topic key of a node's allocations.
 func NodeKey(nodeID string) string { return nodePrefix + nodeID }
 
 const nodePrefix = "node:"
 
-// Watch tells when a topic has changed. Make it before reading the View that it is to
-// guard, or a change in between is missed.
+// Watch signals a change to a topic. Create it before reading the View, or a change in between is
+// missed.
 type Watch struct {
 	// C is closed at the first change.
 	C <-chan struct{}
@@ -34,7 +34,7 @@ type Watch struct {
 	woken  bool
 }
 
-// Watch makes a watch of some topics. It must be closed.
+// Watch returns a watch on the topics. The caller must close it.
 func (s *Store) Watch(topics ...Topic) *Watch {
 	w := &Watch{c: make(chan struct{}), topics: topics, store: s}
 	w.C = w.c
@@ -44,15 +44,15 @@ func (s *Store) Watch(topics ...Topic) *Watch {
 	return w
 }
 
-// Close ends the watch; more than once does no harm.
+// Close releases the watch. It is idempotent.
 func (w *Watch) Close() {
 	w.store.mu.Lock()
 	defer w.store.mu.Unlock()
 	w.store.watchers.remove(w)
 }
 
-// Reached gives a channel that is closed when the store has come to a revision. It is for those
-// that wait by the thousand: each costs a map entry, and only what it waits for wakes it.
+// Reached returns a channel that is closed when the store reaches a revision. It scales to
+// thousands of waiters: each costs a map entry and is woken only once.
 func (s *Store) Reached(revision uint64) <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -67,15 +67,15 @@ func (s *Store) Reached(revision uint64) <-chan struct{} {
 	return c
 }
 
-// closed is for those that need not wait.
+// closed is returned when the revision has already been reached.
 var closed = func() chan struct{} {
 	c := make(chan struct{})
 	close(c)
 	return c
 }()
 
-// reached wakes those that wait for the revisions up to now. Those after the last one are few: what is
-// waited for was made durable already.
+// reached wakes the waiters up to the current revision. Few wait for later ones, because they wait
+// only for committed entries.
 func (s *Store) reached() {
 	for revision, c := range s.awaited {
 		if revision <= s.live.revision {
@@ -89,8 +89,8 @@ func (s *Store) reached() {
 type watchers struct {
 	byTopic map[Topic]map[*Watch]struct{}
 	keyed   [tableCount]int  // number of registrations with a key, per table
-	due     []*Watch         // to wake when the update is complete
-	marked  [tableCount]bool // whose watches are due
+	due     []*Watch         // to wake after the update
+	marked  [tableCount]bool // tables whose watches are due
 }
 
 func (ws *watchers) add(w *Watch) {
@@ -126,8 +126,7 @@ func (ws *watchers) remove(w *Watch) {
 	}
 }
 
-// changed marks the watches of a change as due. Keys are only made where somebody
-// watches one.
+// changed marks the watches of a change as due. It builds keys only for tables with keyed watches.
 func (ws *watchers) changed(c change) {
 	if len(ws.byTopic) == 0 {
 		return
@@ -160,7 +159,7 @@ func (ws *watchers) allocChanged(r *AllocRow) {
 	ws.mark(Topic{TableAllocs, NodeKey(r.NodeID())})
 }
 
-// markTable marks the watches of a table, once an update.
+// markTable marks a table's watches, once per update.
 func (ws *watchers) markTable(table Table) {
 	if ws.marked[table] {
 		return
@@ -195,15 +194,15 @@ func (ws *watchers) wakeAll() {
 	ws.wake()
 }
 
-// revisions knows when each topic was last changed. It is shared by the live tables and
-// all views, and so has a lock of its own.
+// revisions records when each topic last changed. The live tables and all views share it, so it
+// has its own lock.
 type revisions struct {
 	mu     sync.Mutex
 	tables [tableCount]uint64
 	ofJobs map[ofJob]uint64
 }
 
-// ofJob is what a table has of a job.
+// ofJob identifies a job's entries in a table.
 type ofJob struct {
 	table           Table
 	namespace, name string
@@ -227,16 +226,16 @@ func (r *revisions) changed(revision uint64, c change) {
 	}
 }
 
-// allocRevised is revisions.changed for an allocation, apart from its job and node.
+// allocRevised is revisions.changed for an allocation, excluding its job and node.
 func (tx *Tx) allocRevised() {
 	tx.revised.mu.Lock()
 	tx.revised.tables[TableAny], tx.revised.tables[TableAllocs] = tx.revision, tx.revision
 	tx.revised.mu.Unlock()
 }
 
-// Revised is the revision of the last change of what a topic names, at most the view's
-// own. Where that is not known item by item (or the item is gone), it is the table's:
-// never too early, so that nobody who waits for it misses a change.
+// Revised returns the revision of the last change to a topic, at most the view's. If that is not
+// tracked per item or the item is deleted, it returns the table's revision. It is never too early,
+// so a waiter never misses a change.
 func (t *tables) Revised(topic Topic) uint64 {
 	if topic.Key != "" {
 		if r, ok := t.revisedKey(topic); ok {

@@ -9,9 +9,9 @@ import (
 	"github.com/berthd/berth/server/consensus"
 )
 
-// StartGossip stands for memberlist, for Config.StartGossip. Servers of one part of the network that have joined,
-// directly or over others, see each other at once; who is cut off or closed is dead to the rest. A server's gossip address is
-// "gossip:" and its ID.
+// StartGossip replaces memberlist in Config.StartGossip. Servers in the same partition that have
+// joined, directly or indirectly, see each other immediately. A partitioned or closed server
+// appears dead to the others. A server's gossip address is "gossip:" followed by its ID.
 func (n *Network) StartGossip(self consensus.Member, changed func()) (consensus.Gossip, error) {
 	self.GossipAddress = GossipAddress(self.ID)
 	g := &fakeGossip{net: n, id: self.ID, changed: changed, up: true, sees: map[string]consensus.Member{self.ID: self}}
@@ -21,10 +21,10 @@ func (n *Network) StartGossip(self consensus.Member, changed func()) (consensus.
 	return g, nil
 }
 
-// GossipAddress is where a server is found by Join.
+// GossipAddress returns the address to pass to Join for a server.
 func GossipAddress(id string) string { return "gossip:" + id }
 
-// fakeGossip is one server's view; Network's lock guards it but for the call of changed.
+// fakeGossip is one server's view. Network's lock guards it, except during calls of changed.
 type fakeGossip struct {
 	net     *Network
 	id      string
@@ -111,8 +111,8 @@ func (n *Network) at(address string) *fakeGossip {
 	return nil
 }
 
-// spread has every server that is up hear from all that it knows, directly or over others, and calls those for
-// whom something changed.
+// spread propagates membership among all live servers that know each other, directly or
+// indirectly, and notifies those whose view changed.
 func (n *Network) spread() {
 	n.mu.Lock()
 	changed := map[*fakeGossip]bool{}
@@ -132,7 +132,7 @@ func (n *Network) spread() {
 	}
 }
 
-// hear brings one server's view up to date, and says whether that changed it.
+// hear updates one server's view and reports whether it changed.
 func (n *Network) hear(g *fakeGossip) bool {
 	before := fmt.Sprint(g.sees)
 	for id, m := range g.sees {

@@ -1,14 +1,13 @@
-// Package consensustest has what tests need to run a cluster of servers in one process
-// and, in a testing/synctest bubble, in virtual time: a network for Raft and gossip that
-// loses, delays and doubles messages and falls apart on demand, and stores that outlive
-// the server on them and can be slow.
+// Package consensustest runs a cluster of servers in one process, and in virtual time inside a
+// testing/synctest bubble. It provides a network for Raft and gossip that can drop, delay and
+// duplicate messages and be partitioned, and stores that outlive their server and can be slow.
 //
-// A server crashes by Partition of itself and the end of its Run's context; it comes back as a new
-// Consensus on the same stores, with a new Transport. After the last Run has ended a bubble must sleep a minute or
-// so before it ends: hashicorp/raft does not wait for its calls on their way, which end by their
-// time limits.
+// To crash a server, partition it and cancel the context of its Run. To restart it, create a new
+// Consensus on the same stores with a new Transport. After the last Run returns, a bubble must
+// sleep for about a minute, because hashicorp/raft does not wait for its in-flight calls to time
+// out.
 //
-// It is for tests of this module; nothing in production imports it.
+// Only tests import this package.
 package consensustest
 
 import (
@@ -20,35 +19,33 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Fault is what happens to one message.
+// Fault describes what happens to one message.
 type Fault struct {
-	Lose  bool          // it never arrives; the sender waits for its time limit
-	Twice bool          // it arrives again right after it was answered
-	Delay time.Duration // it arrives so much later
+	Lose  bool          // dropped; the sender times out
+	Twice bool          // delivered again right after the reply
+	Delay time.Duration // delivered this much later
 }
 
-// Network connects the servers of a test, by their IDs. Its zero value is not usable;
-// see NewNetwork.
+// Network connects the servers of a test by ID. Create it with NewNetwork.
 type Network struct {
 	timeout time.Duration
 
 	mu     sync.Mutex
-	group  map[string]int // of servers that are cut off; who is in no group is in 0
+	group  map[string]int // partition of each server; 0 by default
 	fault  func(from, to string) Fault
 	nodes  map[raft.ServerAddress]*raft.InmemTransport
 	owners map[raft.ServerAddress]string
 	gossip map[string]*fakeGossip
 }
 
-// NewNetwork makes a network whose Raft calls time out after 500 ms.
+// NewNetwork returns a network whose Raft calls time out after 500 ms.
 func NewNetwork() *Network {
 	return &Network{timeout: 500 * time.Millisecond, group: map[string]int{}, nodes: map[raft.ServerAddress]*raft.InmemTransport{},
 		owners: map[raft.ServerAddress]string{}, gossip: map[string]*fakeGossip{}}
 }
 
-// Partition splits the network: servers of different groups do not reach each other.
-// Servers that are not named form a group of their own. Without groups it is whole
-// again.
+// Partition splits the network so that servers in different groups cannot reach each other.
+// Unnamed servers form one more group. Without groups, it heals the network.
 func (n *Network) Partition(groups ...[]string) {
 	n.mu.Lock()
 	n.group = map[string]int{}
@@ -61,17 +58,17 @@ func (n *Network) Partition(groups ...[]string) {
 	n.spread()
 }
 
-// SetFault has f decide about each Raft message; nil: all is well. f is called from many goroutines.
+// SetFault calls f, concurrently, for each Raft message. nil disables faults.
 func (n *Network) SetFault(f func(from, to string) Fault) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.fault = f
 }
 
-// reaches says whether two servers are in one part of the network; call it with the lock held.
+// reaches reports whether two servers are in the same partition. The lock must be held.
 func (n *Network) reaches(from, to string) bool { return n.group[from] == n.group[to] }
 
-// Transport attaches a server at an address of its choice, in place of what was there.
+// Transport attaches a server at an address, replacing any previous one.
 func (n *Network) Transport(id string, address raft.ServerAddress) raft.Transport {
 	_, inner := raft.NewInmemTransportWithTimeout(address, n.timeout)
 	n.mu.Lock()
@@ -88,8 +85,8 @@ func (n *Network) Transport(id string, address raft.ServerAddress) raft.Transpor
 
 var errLost = errors.New("the message was lost")
 
-// deliver calls send as the network allows. A server that is not at that address any
-// more does not answer, as in production.
+// deliver calls send, subject to faults. As in production, a server that has left the address does
+// not reply.
 func (n *Network) deliver(from string, id raft.ServerID, to raft.ServerAddress, send func() error) error {
 	n.mu.Lock()
 	owner := n.owners[to]
@@ -119,7 +116,7 @@ type transport struct {
 	address raft.ServerAddress
 }
 
-// AppendEntriesPipeline refuses, so that each message passes AppendEntries.
+// AppendEntriesPipeline is unsupported, so that every message goes through AppendEntries.
 func (t *transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
 	return nil, raft.ErrPipelineReplicationNotSupported
 }
@@ -144,7 +141,7 @@ func (t *transport) TimeoutNow(id raft.ServerID, to raft.ServerAddress, req *raf
 	return t.net.deliver(t.id, id, to, func() error { return t.InmemTransport.TimeoutNow(id, to, req, resp) })
 }
 
-// InstallSnapshot implements raft.Transport. It is a stream, so it is lost but never doubled.
+// InstallSnapshot implements raft.Transport. A stream can be dropped but not duplicated.
 func (t *transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	sent := false
 	return t.net.deliver(t.id, id, to, func() error {

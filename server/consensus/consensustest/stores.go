@@ -14,20 +14,20 @@ import (
 	"github.com/berthd/berth/server/consensus"
 )
 
-// MemoryStores are stores in memory. They outlive the server that runs on them, as a disk does: hand them to the
-// next one to restart it.
+// MemoryStores are in-memory stores. Like a disk, they outlive their server: pass them to a new
+// one to restart it.
 func MemoryStores() *consensus.Stores {
 	s := raft.NewInmemStore()
 	return &consensus.Stores{Log: s, Stable: s, Snapshots: &memorySnapshots{}}
 }
 
-// SlowLog is a log store whose writes take a while.
+// SlowLog is a log store with a configurable write delay.
 type SlowLog struct {
 	raft.LogStore
 	delay atomic.Int64
 }
 
-// SetDelay has each write from now on take so much longer.
+// SetDelay sets the delay of subsequent writes.
 func (s *SlowLog) SetDelay(d time.Duration) { s.delay.Store(int64(d)) }
 
 // StoreLog implements raft.LogStore.
@@ -39,8 +39,8 @@ func (s *SlowLog) StoreLogs(l []*raft.Log) error {
 	return s.LogStore.StoreLogs(l)
 }
 
-// memorySnapshots keeps the newest snapshot. Unlike raft.InmemSnapshotStore it keeps
-// the one before until the new one is complete.
+// memorySnapshots keeps the latest snapshot. Unlike raft.InmemSnapshotStore, it keeps the previous
+// one until the new one is complete.
 type memorySnapshots struct {
 	mu   sync.Mutex
 	made int
