@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/api/internal/gateway"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -261,7 +262,7 @@ func chooseTask(alloc *berthv1.Alloc, job *berthv1.Job, task string, tasks taskR
 	case task == "" && len(names) == 1:
 		return names[0], nil
 	case task == "":
-		return "", problem.New(problem.Invalid, "task", "allocation %s has several tasks", alloc.Name()).WithRemedy("specify %s", orList(names))
+		return "", problem.New(problem.Invalid, "task", "allocation %s has several tasks", alloc.Name()).WithRemedy("specify %s", gateway.OrList(names))
 	}
-	return "", problem.New(problem.NotFound, "task", "allocation %s has no task %q", alloc.Name(), task).WithRemedy("use %s", orList(names))
+	return "", problem.New(problem.NotFound, "task", "allocation %s has no task %q", alloc.Name(), task).WithRemedy("use %s", gateway.OrList(names))
 }

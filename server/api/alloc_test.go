@@ -125,7 +125,7 @@ func TestInsideAlloc(t *testing.T) {
 
 	say(log("one\n"), log("two\n"), done())
 	logs := m.call(t, "GET", "/v1/allocs/aaaa/logs?follow&stream=stderr", "")
-	if logs.body != "one\ntwo\n" || logs.header.Get("Content-Type") != plainText {
+	if logs.body != "one\ntwo\n" || logs.header.Get("Content-Type") != "text/plain; charset=utf-8" {
 		t.Errorf("logs: %q %v", logs.body, logs.header)
 	}
 	if l := order.GetLogs(); !l.GetFollow() || l.GetStream() != "stderr" || l.GetTask() != "server" || l.GetAllocId() != whole("aaaa0001") {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/api/internal/gateway"
 )
 
 // VM operations. A request is refused here if the node reports that the task's driver lacks the
@@ -17,7 +18,7 @@ import (
 
 func (s allocService) ControlAlloc(ctx context.Context, q *berthv1.ControlAllocRequest) (*berthv1.ControlAllocResponse, error) {
 	if !slices.Contains(berthv1.ControlActions(), q.GetAction()) {
-		return nil, problem.New(problem.Invalid, "action", "unknown action %q", q.GetAction()).WithRemedy("use %s", orList(berthv1.ControlActions()))
+		return nil, problem.New(problem.Invalid, "action", "unknown action %q", q.GetAction()).WithRemedy("use %s", gateway.OrList(berthv1.ControlActions()))
 	}
 	q = proto.CloneOf(q)
 	_, err := s.ask(ctx, &q.AllocId, &q.Task, oneTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Control{Control: q}})
@@ -110,7 +111,7 @@ func (s allocService) Attach(stream grpc.BidiStreamingServer[berthv1.AttachFrame
 		return problem.New(problem.Invalid, "start", "the first frame must be start")
 	}
 	if !slices.Contains(attachChannels, start.GetChannel()) {
-		return problem.New(problem.Invalid, "start.channel", "unknown channel %q", start.GetChannel()).WithRemedy("use %s", orList(attachChannels))
+		return problem.New(problem.Invalid, "start.channel", "unknown channel %q", start.GetChannel()).WithRemedy("use %s", gateway.OrList(attachChannels))
 	}
 	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Attach{Attach: start}}
 	agent, err := s.open(stream.Context(), &start.AllocId, &start.Task, oneTask, order)
@@ -143,7 +144,7 @@ func able(job *berthv1.Job, alloc *berthv1.Alloc, node *berthv1.Node, task strin
 		if slices.ContainsFunc(needed, func(c string) bool { return slices.Contains(d.GetCapabilities(), c) }) {
 			return nil
 		}
-		return problem.New(problem.Unsupported, "task", "task %q uses the driver %q, which does not support %s on node %s", task, driver, orList(needed), node.GetName()).
+		return problem.New(problem.Unsupported, "task", "task %q uses the driver %q, which does not support %s on node %s", task, driver, gateway.OrList(needed), node.GetName()).
 			WithRemedy("berth node status %s lists the capabilities of its drivers", node.GetName())
 	}
 	return nil

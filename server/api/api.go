@@ -28,6 +28,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/api/internal/gateway"
 	"github.com/berthd/berth/server/external"
 	"github.com/berthd/berth/server/images"
 	"github.com/berthd/berth/server/internal/keyring"
@@ -41,7 +42,6 @@ import (
 // Sizes, in bytes.
 const (
 	maxMessage = 4 << 20          // a gRPC request
-	maxBody    = 1 << 20          // a JSON body
 	maxAnswer  = peers.MaxMessage // a response between servers
 	pipeBuffer = 256 << 10
 )
@@ -124,7 +124,7 @@ type API struct {
 	pipe    *bufconn.Listener // connects the HTTP gateway to the gRPC services
 	inner   *grpc.Server      // serves pipe
 	own     *grpc.ClientConn  // the gateway's connection
-	gateway *gateway
+	gateway *gateway.Gateway
 
 	life context.Context // cancelled when Run returns, which aborts all waits
 	end  context.CancelCauseFunc
@@ -174,7 +174,7 @@ func New(c Config) (*API, error) {
 	if err != nil {
 		return nil, fmt.Errorf("creating the API: %w", err)
 	}
-	if a.gateway, err = newGateway(a); err != nil {
+	if a.gateway, err = a.newGateway(); err != nil {
 		return nil, fmt.Errorf("creating the API: %w", err)
 	}
 	return a, nil

@@ -15,13 +15,14 @@ import (
 	"github.com/berthd/berth/internal/identity"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/api/internal/gateway"
 	"github.com/berthd/berth/server/internal/acl"
 )
 
 // Metadata that describes the original caller.
 const (
 	// sourceKey is trusted only from a server and from the REST gateway.
-	sourceKey = "x-forwarded-for"
+	sourceKey = gateway.SourceKey
 	// certificateKey is trusted only from a server.
 	certificateKey = "berth-caller-certificate-bin"
 	// checkedKey makes a leader whose mode is still off check the token of a forwarded call.
@@ -52,7 +53,7 @@ func (c *call) identifyPeer(ctx context.Context) {
 		c.mode = AuthPermissive
 	}
 	c.source = peerOf(ctx)
-	if gateway := !ok || p.Addr == c.api.pipe.Addr(); gateway || c.relayed {
+	if viaGateway := !ok || p.Addr == c.api.pipe.Addr(); viaGateway || c.relayed {
 		hops := lastValue(ctx, sourceKey)
 		c.source = strings.TrimSpace(hops[strings.LastIndexByte(hops, ',')+1:])
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/api/internal/gateway"
 )
 
 // backupService copies VM disks. Agents create the copies, and the server streams them through
@@ -37,7 +38,7 @@ func pass(stream copyFrames) func(*berthv1.StreamFrame) error {
 
 func (s backupService) ExportAlloc(q *berthv1.ExportAllocRequest, stream copyFrames) error {
 	if !slices.Contains(exportFormats, q.GetFormat()) {
-		return problem.New(problem.Invalid, "format", "unknown format %q", q.GetFormat()).WithRemedy("use %s", orList(exportFormats[1:]))
+		return problem.New(problem.Invalid, "format", "unknown format %q", q.GetFormat()).WithRemedy("use %s", gateway.OrList(exportFormats[1:]))
 	}
 	if q.GetDisk() != "" && q.GetFormat() == "ova" {
 		return problem.New(problem.Invalid, "disk", "an OVA contains the whole VM, so no disk may be specified")

@@ -12,16 +12,14 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/berthd/berth/problem"
+	"github.com/berthd/berth/server/api/internal/gateway"
 )
-
-// maxNesting limits the depth of messages and of values in a Struct.
-const maxNesting = 64
 
 // checkMessage rejects values that protobuf can carry but JSON cannot represent: out-of-range
 // enums and durations, invalid UTF-8, NaN and infinity, and values without a kind. This ensures
 // that everything stored can be read back.
 func checkMessage(m proto.Message) error {
-	if p := checkReflect(m.ProtoReflect(), maxNesting); p != nil {
+	if p := checkReflect(m.ProtoReflect(), gateway.MaxNesting); p != nil {
 		return p
 	}
 	return nil
@@ -31,7 +29,7 @@ func checkMessage(m proto.Message) error {
 // paths are built only on failure.
 func checkReflect(m protoreflect.Message, depth int) (p *problem.Error) {
 	if depth == 0 {
-		return problem.New(problem.Invalid, "", "nested too deeply").WithRemedy("nest at most %d levels", maxNesting)
+		return problem.New(problem.Invalid, "", "nested too deeply").WithRemedy("nest at most %d levels", gateway.MaxNesting)
 	}
 	switch v := m.Interface().(type) {
 	case *durationpb.Duration:
@@ -100,7 +98,7 @@ func checkOne(field protoreflect.FieldDescriptor, v protoreflect.Value, depth in
 	case protoreflect.EnumKind:
 		if field.Enum().Values().ByNumber(v.Enum()) == nil {
 			return problem.New(problem.Invalid, "", "invalid enum value %d", v.Enum()).
-				WithRemedy("use %s", enumNames(field.Enum()))
+				WithRemedy("use %s", gateway.EnumNames(field.Enum()))
 		}
 	case protoreflect.StringKind:
 		if !utf8.ValidString(v.String()) {
@@ -116,12 +114,4 @@ func under(name, rest string) string {
 		return name + rest
 	}
 	return name + "." + rest
-}
-
-func enumNames(enum protoreflect.EnumDescriptor) string {
-	names := make([]string, 0, enum.Values().Len())
-	for i := range enum.Values().Len() {
-		names = append(names, string(enum.Values().Get(i).Name()))
-	}
-	return orList(names)
 }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/api/internal/gateway"
 )
 
 // TestCheckMessage: what gRPC can carry and JSON cannot, with the place.
@@ -22,7 +23,7 @@ func TestCheckMessage(t *testing.T) {
 		return inTask(&berthv1.Task{Config: &structpb.Struct{Fields: map[string]*structpb.Value{"a b": v}}})
 	}
 	deep := structpb.NewNumberValue(1)
-	for range maxNesting {
+	for range gateway.MaxNesting {
 		deep = structpb.NewListValue(&structpb.ListValue{Values: []*structpb.Value{deep}})
 	}
 	const place = "job.groups[1].tasks[0]."
@@ -61,14 +62,3 @@ func TestCheckMessage(t *testing.T) {
 }
 
 // TestPathAt finds the path of places in a body.
-func TestPathAt(t *testing.T) {
-	const text = `{"job": {"name": "x", "groups": [{"count": 1}, {"tasks": [{"driver": [true]}]}], "meta": {}}, "last": null}`
-	for at, want := range map[string]string{
-		`"x"`: "job.name", `1`: "job.groups[0].count", `true`: "job.groups[1].tasks[0].driver[0]",
-		`"tasks"`: "job.groups[1].tasks", `null`: "last", `{}`: "job.meta", `"job"`: "job",
-	} {
-		if got := pathAt([]byte(text), strings.Index(text, at)); got != want {
-			t.Errorf("%s: %s, want %s", at, got, want)
-		}
-	}
-}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/api/internal/gateway"
 	"github.com/berthd/berth/server/internal/keyring"
 	"github.com/berthd/berth/server/state"
 )
@@ -111,7 +112,7 @@ func newEventFilter(q *berthv1.StreamEventsRequest) (*eventFilter, error) {
 	}
 	for _, topic := range q.GetTopics() {
 		if !slices.Contains(names, topic) {
-			return nil, problem.New(problem.Invalid, "topics", "unknown topic %q", topic).WithRemedy("use %s", orList(names))
+			return nil, problem.New(problem.Invalid, "topics", "unknown topic %q", topic).WithRemedy("use %s", gateway.OrList(names))
 		}
 	}
 	return f, nil

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/berthd/berth/problem"
+	"github.com/berthd/berth/server/api/internal/gateway"
 )
 
 // Limits of a filter expression, which bound its cost.
@@ -138,7 +139,7 @@ func fieldNames(item protoreflect.MessageDescriptor) string {
 	for i := range item.Fields().Len() {
 		names = append(names, string(item.Fields().Get(i).Name()))
 	}
-	return orList(names)
+	return gateway.OrList(names)
 }
 
 // form returns the item's fields that the expression uses, in their JSON form.

@@ -27,7 +27,7 @@ func FuzzHTTP(f *testing.F) {
 	m := c.members[0]
 	var routes []string
 	endless := map[string]bool{"GET /v1/events": true, "GET /v1/scheduler/changes": true, "GET /v1/allocs/{alloc_id}/logs": true}
-	for _, r := range m.api.gateway.everyRoute() {
+	for _, r := range m.api.gateway.Routes() {
 		if verb, _, _ := strings.Cut(r, " "); verb != "GET" || strings.HasSuffix(r, "s") && !endless[r] {
 			routes = append(routes, r)
 		}

@@ -34,7 +34,7 @@ func TestOpenAPI(t *testing.T) {
 			}
 		}
 	}
-	for _, route := range m.api.gateway.everyRoute() {
+	for _, route := range m.api.gateway.Routes() {
 		route = strings.ReplaceAll(route, "{namespace.name}", "{name}")
 		if !described[route] {
 			t.Errorf("%s is served and not described", route)
@@ -56,7 +56,7 @@ func TestOpenAPI(t *testing.T) {
 func TestEveryRouteAnswers(t *testing.T) {
 	c := newCluster(t, 1)
 	m := c.members[0]
-	for _, route := range m.api.gateway.everyRoute() {
+	for _, route := range m.api.gateway.Routes() {
 		if route == "GET /v1/events" || route == "GET /v1/scheduler/changes" { // never ends
 			continue
 		}

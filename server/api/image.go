@@ -17,6 +17,7 @@ import (
 	"github.com/berthd/berth/diskimage"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/api/internal/gateway"
 	"github.com/berthd/berth/server/images"
 	"github.com/berthd/berth/server/state"
 )
@@ -113,7 +114,7 @@ func checkImage(i *berthv1.Image) error {
 	case !slices.Contains([]string{"", "amd64", "arm64"}, i.GetArch()):
 		return problem.New(problem.Invalid, "image.arch", "%q is neither amd64 nor arm64", i.GetArch())
 	case !slices.Contains(formats, i.GetFormat()):
-		return problem.New(problem.Invalid, "image.format", "unknown image format %q", i.GetFormat()).WithRemedy("use %s", orList(formats[1:]))
+		return problem.New(problem.Invalid, "image.format", "unknown image format %q", i.GetFormat()).WithRemedy("use %s", gateway.OrList(formats[1:]))
 	case len(i.GetDescription()) > 1024 || len(i.GetOs()) > 64 || len(i.GetFirmware()) > 16:
 		return problem.New(problem.Invalid, "image.description", "is too long")
 	}
@@ -244,7 +245,7 @@ func (s imageService) DeleteImage(ctx context.Context, q *berthv1.DeleteImageReq
 			continue
 		}
 		if jobs := jobsOf(view, i); len(jobs) > 0 && !q.GetForce() {
-			return nil, problem.New(problem.Conflict, "name", "%s is the image %s@%s", orList(hideNames(permissionsOf(ctx), jobs...)), name, i.GetDigest()).
+			return nil, problem.New(problem.Conflict, "name", "%s is the image %s@%s", gateway.OrList(hideNames(permissionsOf(ctx), jobs...)), name, i.GetDigest()).
 				WithRemedy("stop the jobs that use it, or use -force, after which their new instances cannot start")
 		}
 		resp.Digests = append(resp.Digests, i.GetDigest())

@@ -12,6 +12,7 @@ import (
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/api/internal/gateway"
 	"github.com/berthd/berth/server/schedule"
 	"github.com/berthd/berth/server/state"
 )
@@ -93,7 +94,7 @@ func orNothing(list []string) string {
 	if len(list) == 0 {
 		return "none"
 	}
-	return orList(list)
+	return gateway.OrList(list)
 }
 
 func stoppedJob(job *berthv1.Job) error {

@@ -10,6 +10,7 @@ import (
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/api/internal/gateway"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -61,9 +62,9 @@ func scale(stored *berthv1.Job, event *berthv1.ScalingEvent) (*berthv1.Job, erro
 		return scaled, invalid(jobspec.Validate(scaled))
 	}
 	if event.GetGroup() == "" {
-		return nil, problem.New(problem.Invalid, "group", "job %q has several groups", stored.GetName()).WithRemedy("specify %s", orList(names))
+		return nil, problem.New(problem.Invalid, "group", "job %q has several groups", stored.GetName()).WithRemedy("specify %s", gateway.OrList(names))
 	}
-	return nil, problem.New(problem.NotFound, "group", "job %q has no group %q", stored.GetName(), event.GetGroup()).WithRemedy("use %s", orList(names))
+	return nil, problem.New(problem.NotFound, "group", "job %q has no group %q", stored.GetName(), event.GetGroup()).WithRemedy("use %s", gateway.OrList(names))
 }
 
 // keepCounts keeps the current count, within bounds, of each group that has scaling and no

@@ -11,6 +11,7 @@ import (
 	"github.com/berthd/berth/jobspec"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/api/internal/gateway"
 	"github.com/berthd/berth/server/internal/lineage"
 	"github.com/berthd/berth/server/internal/metal"
 	"github.com/berthd/berth/server/schedule"
@@ -203,7 +204,7 @@ func checkDrivers(view *state.View, job *berthv1.Job) error {
 			if !slices.Contains(allowed, t.GetDriver()) {
 				return problem.New(problem.Denied, "job.groups["+g.GetName()+"].tasks["+t.GetName()+"].driver",
 					"driver %q is not allowed in namespace %q", t.GetDriver(), job.GetNamespace()).
-					WithRemedy("use %s, or another namespace", orList(allowed))
+					WithRemedy("use %s, or another namespace", gateway.OrList(allowed))
 			}
 		}
 	}

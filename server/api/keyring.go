@@ -9,6 +9,7 @@ import (
 	"github.com/berthd/berth/internal/identity"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/api/internal/gateway"
 	"github.com/berthd/berth/server/internal/keyring"
 )
 
@@ -56,15 +57,15 @@ func (s keyringService) ExportServerKeys(ctx context.Context, _ *berthv1.ExportS
 	return &berthv1.ExportServerKeysResponse{Keys: s.a.exportKeys()}, nil
 }
 
-func (g *gateway) serveJWKS(w http.ResponseWriter, _ *http.Request) {
-	writeDocument(w, keyring.PublicKeys(g.a.store.View()))
+func (a *API) serveJWKS(w http.ResponseWriter, _ *http.Request) {
+	writeDocument(w, keyring.PublicKeys(a.store.View()))
 }
 
 // serveDiscovery serves the part of an OpenID Connect discovery document that verifiers need.
-func (g *gateway) serveDiscovery(w http.ResponseWriter, _ *http.Request) {
-	issuer := g.a.keyring.Issuer(g.a.store.View())
+func (a *API) serveDiscovery(w http.ResponseWriter, _ *http.Request) {
+	issuer := a.keyring.Issuer(a.store.View())
 	if !strings.HasPrefix(issuer, "http") {
-		writeProblem(w, problem.New(problem.NotFound, "server.identity_issuer", "OpenID Connect discovery is not configured").
+		gateway.WriteProblem(w, problem.New(problem.NotFound, "server.identity_issuer", "OpenID Connect discovery is not configured").
 			WithRemedy("set server.identity_issuer, or use %s", jwksPath))
 		return
 	}

@@ -3,9 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
-	"net/http"
 
-	"github.com/coder/websocket"
 	"google.golang.org/grpc"
 
 	"github.com/berthd/berth/problem"
@@ -100,20 +98,4 @@ func (s machineService) AttachMachine(stream grpc.BidiStreamingServer[berthv1.Ma
 		})
 	}
 	return drain(stream.Context(), conductor, func(f *berthv1.StreamFrame) error { return send(f.GetAttach().GetData()) })
-}
-
-// machineConsole is AttachMachine over a WebSocket.
-func (g *gateway) machineConsole(w http.ResponseWriter, r *http.Request) {
-	overWebSocket(w, r, func(ctx context.Context, cancel context.CancelFunc, ws *websocket.Conn) error {
-		start := &berthv1.MachineConsoleFrame{}
-		if err := readStart(ctx, ws, start, func() bool { return start.GetStart() != nil }); err != nil {
-			return err
-		}
-		start.GetStart().Machine = r.PathValue("machine")
-		stream, err := berthv1.NewMachineServiceClient(g.a.own).AttachMachine(ctx)
-		if err != nil {
-			return err
-		}
-		return carry(ctx, cancel, g.a, ws, stream, start, func() *berthv1.MachineConsoleFrame { return &berthv1.MachineConsoleFrame{} })
-	})
 }

@@ -3,18 +3,15 @@ package api
 import (
 	"fmt"
 	"net/http"
-	"strings"
 
-	"google.golang.org/genproto/googleapis/api/annotations"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/api/internal/gateway"
 )
 
-// method describes an RPC for the interceptors and the gateway. Everything except local comes from
-// the schema.
+// method describes an RPC for the interceptors. Everything except local comes from the schema.
 type method struct {
 	name  string // "/berth.v1.JobService/ListJobs"
 	short string // "JobService/ListJobs"
@@ -22,12 +19,7 @@ type method struct {
 	out   protoreflect.MessageType
 	desc  protoreflect.MethodDescriptor
 	local bool // executed by the receiving server; otherwise by the leader, unless the request is stale
-
-	// The HTTP route; empty for hand-written routes.
-	verb string
-	path string // "/v1/jobs/{job}"
-	deep bool   // the only parameter of path may contain slashes
-	body string // "", "*" or the field that is the body
+	route gateway.Route
 }
 
 // localMethods lists the methods that the receiving server executes itself, because they concern
@@ -88,28 +80,15 @@ func publicMethods() map[string]*method {
 
 func newMethod(service protoreflect.ServiceDescriptor, desc protoreflect.MethodDescriptor) *method {
 	short := fmt.Sprintf("%s/%s", service.Name(), desc.Name())
-	m := &method{
+	return &method{
 		name:  fmt.Sprintf("/%s/%s", service.FullName(), desc.Name()),
 		short: short,
 		in:    messageType(desc.Input()),
 		out:   messageType(desc.Output()),
 		desc:  desc,
 		local: localMethods[short],
+		route: gateway.RouteOf(desc),
 	}
-	rule, _ := proto.GetExtension(desc.Options(), annotations.E_Http).(*annotations.HttpRule)
-	m.body = rule.GetBody()
-	switch p := rule.GetPattern().(type) {
-	case *annotations.HttpRule_Get:
-		m.verb, m.path = http.MethodGet, p.Get
-	case *annotations.HttpRule_Put:
-		m.verb, m.path = http.MethodPut, p.Put
-	case *annotations.HttpRule_Post:
-		m.verb, m.path = http.MethodPost, p.Post
-	case *annotations.HttpRule_Delete:
-		m.verb, m.path = http.MethodDelete, p.Delete
-	}
-	m.path, m.deep = strings.Replace(m.path, "=**", "", 1), strings.Contains(m.path, "=**")
-	return m
 }
 
 // messageType returns a message's Go type, which is always registered for a compiled-in schema.
@@ -146,15 +125,7 @@ func (m *method) repeatable(req any) bool {
 	if d, ok := req.(*berthv1.DispatchJobRequest); ok {
 		return d.GetToken() != ""
 	}
-	return m.verb == http.MethodGet || idempotent[m.short]
-}
-
-// route returns the path in the gateway's pattern syntax, in which {job} is {job=*}.
-func (m *method) route() string {
-	if m.deep {
-		return m.verb + " " + strings.Replace(m.path, "}", "=**}", 1)
-	}
-	return m.verb + " " + strings.ReplaceAll(m.path, "}", "=*}")
+	return m.route.Verb == http.MethodGet || idempotent[m.short]
 }
 
 // isStale reports whether any server may answer a request.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/api/internal/gateway"
 )
 
 // chunkSize is the number of file bytes per frame.
@@ -55,7 +56,7 @@ func (s operatorService) checkPeer(ctx context.Context, id string) error {
 		}
 		names = append(names, p.GetId()+" ("+p.GetName()+")")
 	}
-	return problem.New(problem.NotFound, "server_id", "server %q is not in the Raft configuration", id).WithRemedy("use %s", orList(names))
+	return problem.New(problem.NotFound, "server_id", "server %q is not in the Raft configuration", id).WithRemedy("use %s", gateway.OrList(names))
 }
 
 func (s operatorService) SaveSnapshot(_ *berthv1.SaveSnapshotRequest, stream grpc.ServerStreamingServer[berthv1.SnapshotChunk]) error {

@@ -26,6 +26,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/berthd/berth/problem"
+	"github.com/berthd/berth/server/api/internal/gateway"
 	"github.com/berthd/berth/server/internal/audit"
 )
 
@@ -51,8 +52,8 @@ func serverMethods() map[string]*method {
 func TestEveryMethodHasARule(t *testing.T) {
 	c := newSecuredCluster(t)
 	names := slices.Collect(maps.Keys(serverMethods()))
-	for _, h := range c.follower.api.gateway.byHand {
-		names = append(names, h.verb+" "+h.path)
+	for _, h := range c.follower.api.gateway.Handwritten {
+		names = append(names, h.Verb+" "+h.Path)
 	}
 	slices.Sort(names)
 	if diff := gocmp.Diff(names, slices.Sorted(maps.Keys(permissions))); diff != "" {
@@ -106,18 +107,18 @@ var pathParameter = regexp.MustCompile(`\{[^}]*\}`)
 
 // httpForm returns the sample request as HTTP. m.in is nil for a hand-made route.
 func httpForm(m *method) (path, body string) {
-	path = pathParameter.ReplaceAllStringFunc(m.path, func(p string) string { return cmp.Or(sampleValues[strings.Trim(p, "{=*}")], "shop") })
+	path = pathParameter.ReplaceAllStringFunc(m.route.Path, func(p string) string { return cmp.Or(sampleValues[strings.Trim(p, "{=*}")], "shop") })
 	switch {
 	case m.in == nil:
 		return path, ""
-	case m.body == "*":
+	case m.route.Body == "*":
 		return path, protojson.MarshalOptions{EmitDefaultValues: true}.Format(sampleRequest(m))
-	case m.body != "":
+	case m.route.Body != "":
 		return path, "{}"
 	}
 	query := url.Values{}
 	for f, v := range sampleRequest(m).ProtoReflect().Range {
-		if !strings.Contains(m.path, "{"+string(f.Name())) {
+		if !strings.Contains(m.route.Path, "{"+string(f.Name())) {
 			query.Set(string(f.Name()), v.String())
 		}
 	}
@@ -126,7 +127,7 @@ func httpForm(m *method) (path, body string) {
 
 func httpStatus(t *testing.T, server *httptest.Server, secret string, m *method) int {
 	path, body := httpForm(m)
-	r, err := http.NewRequestWithContext(t.Context(), m.verb, server.URL+path, strings.NewReader(body))
+	r, err := http.NewRequestWithContext(t.Context(), m.route.Verb, server.URL+path, strings.NewReader(body))
 	noError(t, err)
 	if secret != "" {
 		r.Header.Set("Authorization", "Bearer "+secret)
@@ -163,8 +164,8 @@ func TestPermissionMatrix(t *testing.T) {
 	c.addTenants()
 	c.leader.refuses(problem.New(problem.Invalid, "", "the fixture is read-only"))
 	all, allowed := serverMethods(), map[string]string{}
-	for _, h := range c.follower.api.gateway.byHand {
-		all[h.verb+" "+h.path] = &method{verb: h.verb, path: h.path}
+	for _, h := range c.follower.api.gateway.Handwritten {
+		all[h.Verb+" "+h.Path] = &method{route: gateway.Route{Verb: h.Verb, Path: h.Path}}
 	}
 	for _, who := range []string{"admin", "operator", "developer", "developer:shop", "viewer", "scheduler", "admin:rival", "node", "server", "anonymous"} {
 		secret, config := "", map[string]*tls.Config{"node": c.asNode, "server": c.asServer, "anonymous": c.asUser}[who]
@@ -179,7 +180,7 @@ func TestPermissionMatrix(t *testing.T) {
 					_, err := invokeMethod(withToken(t.Context(), secret), conn, m, sampleRequest(m))
 					results[name] = append(results[name], c.admitted(problem.KindOf(err).HTTP()))
 				}
-				if m.in == nil || m.path != "" && methods[m.name] != nil && config == c.asUser {
+				if m.in == nil || m.route.Path != "" && methods[m.name] != nil && config == c.asUser {
 					results[name] = append(results[name], c.admitted(httpStatus(t, web, secret, m)))
 				}
 			}

@@ -10,13 +10,12 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/api/internal/gateway"
 )
 
 const (
 	// burstSeconds is how many seconds' worth of requests a token may send in one burst.
 	burstSeconds = 5
-	// rateLimitField marks the error of a rate-limited call, which clients may retry.
-	rateLimitField = "rate_limit"
 )
 
 // limiters holds a token bucket for each API token in recent use.
@@ -49,10 +48,10 @@ func (l *limiters) take(token *berthv1.Token, defaultLimit uint32) error {
 	if bucket.Allow() {
 		return nil
 	}
-	return problem.New(problem.Exhausted, rateLimitField, "token %q exceeded its limit of %d requests per second", token.GetName(), limit).
+	return problem.New(problem.Exhausted, gateway.RateLimitField, "token %q exceeded its limit of %d requests per second", token.GetName(), limit).
 		WithRemedy("retry in a second")
 }
 
 func isRateLimited(err error) bool {
-	return problem.Is(err, problem.Exhausted) && problem.From(err).Field == rateLimitField
+	return problem.Is(err, problem.Exhausted) && problem.From(err).Field == gateway.RateLimitField
 }

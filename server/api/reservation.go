@@ -11,6 +11,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/api/internal/gateway"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -167,7 +168,7 @@ func checkClaim(ctx context.Context, view *state.View, job *berthv1.Job) error {
 	}
 	if !scheduler.ReservationAllows(r, job.GetNamespace(), job.GetName()) {
 		return problem.New(problem.Denied, "job.reservation", "reservation %q is not for job %q of namespace %q", r.GetName(), job.GetName(), job.GetNamespace()).
-			WithRemedy("it is for %s", orList(hideNames(permissionsOf(ctx), slices.Concat(r.GetJobs(), r.GetNamespaces())...)))
+			WithRemedy("it is for %s", gateway.OrList(hideNames(permissionsOf(ctx), slices.Concat(r.GetJobs(), r.GetNamespaces())...)))
 	}
 	return nil
 }

@@ -112,11 +112,3 @@ func findNode(view *state.View, given string) (*berthv1.Node, error) {
 	}
 	return nil, nodes.ambiguous(given, named)
 }
-
-// orList formats "a, b or c".
-func orList(words []string) string {
-	if len(words) < 2 {
-		return strings.Join(words, "")
-	}
-	return strings.Join(words[:len(words)-1], ", ") + " or " + words[len(words)-1]
-}

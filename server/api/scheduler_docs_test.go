@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/api/internal/gateway"
 )
 
 // curlLine is a call in docs/external-schedulers.md, with the body that it sends.
@@ -24,7 +25,7 @@ func TestSchedulerDocs(t *testing.T) {
 	byPath := map[string]*method{}
 	for _, m := range methods {
 		if strings.HasPrefix(m.short, "SchedulerService/") {
-			byPath[m.path] = m
+			byPath[m.route.Path] = m
 		}
 	}
 	told := map[string]bool{}
@@ -36,11 +37,11 @@ func TestSchedulerDocs(t *testing.T) {
 			continue
 		}
 		told[path] = true
-		if (body != "") != (m.verb == "POST") {
-			t.Errorf("%s takes a %s", path, m.verb)
+		if (body != "") != (m.route.Verb == "POST") {
+			t.Errorf("%s takes a %s", path, m.route.Verb)
 		}
 		if body != "" {
-			if err := unmarshalJSON([]byte(body), m.in.New().Interface()); err != nil {
+			if err := gateway.Unmarshal([]byte(body), m.in.New().Interface()); err != nil {
 				t.Errorf("%s does not understand %s: %v", path, body, err)
 			}
 		}

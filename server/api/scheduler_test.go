@@ -9,6 +9,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/api/internal/gateway"
 )
 
 // fleet writes a node of four CPUs and two allocations on it, one of which is over.
@@ -117,7 +118,7 @@ func TestSchedulerGarbage(t *testing.T) {
 		"claim":    {`{"max": -1}`, `{"lease": "x", "max": 99999999999}`, `{"lease": "x", "max": 65}`, "\xff"},
 		"plan": {`{"placements": {}}`, `{"placements": [{"index": -1}]}`, `{"revision": -1}`, strings.Repeat("[", 200), `{"lease": "x"}`,
 			`{"placements": [{"assignment": {"tasks": [{"cells": [{"memory_mib": 1e300}]}]}}]}`, `{"stops": [` + strings.Repeat(`"x",`, 600) + `"y"]}`,
-			`{"placements": [` + strings.Repeat("{},", maxBody/3) + `{}]}`},
+			`{"placements": [` + strings.Repeat("{},", gateway.MaxBody/3) + `{}]}`},
 		"release": {`{"reason": 1}`, `{"retry_after": "1s"}`},
 	} {
 		for _, body := range bodies {

@@ -1,6 +1,7 @@
-package api
+package gateway
 
 import (
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -11,13 +12,14 @@ import (
 	"github.com/grpc-ecosystem/grpc-gateway/v2/utilities"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/berthd/berth/problem"
 )
 
 // checkParameters validates a request's path and query parameters. It returns the query with
 // "?follow" expanded to "?follow=true".
-func checkParameters(m *method, r *http.Request, params map[string]string) (url.Values, error) {
+func checkParameters(m Route, r *http.Request, params map[string]string) (url.Values, error) {
 	for name, value := range params {
 		if !utf8.ValidString(value) {
 			return nil, problem.New(problem.Invalid, name, "the path is not valid UTF-8")
@@ -27,20 +29,23 @@ func checkParameters(m *method, r *http.Request, params map[string]string) (url.
 	if err != nil {
 		return nil, problem.New(problem.Invalid, "query", "%w", err)
 	}
-	scratch := m.in.New().Interface()
-	return query, parseQuery(scratch, query, m, params)
+	input, err := protoregistry.GlobalTypes.FindMessageByName(m.input)
+	if err != nil {
+		return nil, err
+	}
+	return query, parseQuery(input.New().Interface(), query, m, params)
 }
 
 // parseQuery decodes a query one parameter at a time, so that errors name the parameter.
-func parseQuery(into proto.Message, query url.Values, m *method, params map[string]string) error {
+func parseQuery(into proto.Message, query url.Values, m Route, params map[string]string) error {
 	fields := into.ProtoReflect().Descriptor().Fields()
-	for _, key := range sortedKeys(query) {
-		if m.body == "*" {
+	for _, key := range slices.Sorted(maps.Keys(query)) {
+		if m.Body == "*" {
 			return problem.New(problem.Invalid, key, "this route takes its parameters in the body, not in the query")
 		}
 		field := fields.ByName(protoreflect.Name(key))
 		_, inPath := params[key]
-		if field == nil || inPath || key == m.body || strings.Contains(key, ".") {
+		if field == nil || inPath || key == m.Body || strings.Contains(key, ".") {
 			return problem.New(problem.Invalid, key, "unknown parameter").WithRemedy("%s", parameterHint(fields, m, params))
 		}
 		values := query[key]
@@ -62,20 +67,20 @@ func parseQuery(into proto.Message, query url.Values, m *method, params map[stri
 }
 
 // parameters returns a method's query parameters.
-func parameters(fields protoreflect.FieldDescriptors, m *method, params map[string]string) []string {
+func parameters(fields protoreflect.FieldDescriptors, m Route, params map[string]string) []string {
 	var names []string
 	for i := range fields.Len() {
 		name := string(fields.Get(i).Name())
-		if _, inPath := params[name]; !inPath && m.body != "*" && m.body != name {
+		if _, inPath := params[name]; !inPath && m.Body != "*" && m.Body != name {
 			names = append(names, name)
 		}
 	}
 	return names
 }
 
-func parameterHint(fields protoreflect.FieldDescriptors, m *method, params map[string]string) string {
+func parameterHint(fields protoreflect.FieldDescriptors, m Route, params map[string]string) string {
 	if names := parameters(fields, m, params); len(names) > 0 {
-		return "use " + orList(names)
+		return "use " + OrList(names)
 	}
 	return "this route has no parameters"
 }
@@ -85,20 +90,28 @@ func valueHint(field protoreflect.FieldDescriptor) string {
 	case field.Kind() == protoreflect.BoolKind:
 		return "use true or false"
 	case field.Kind() == protoreflect.EnumKind:
-		return "give " + enumNames(field.Enum())
+		return "use " + EnumNames(field.Enum())
 	case field.Kind() == protoreflect.MessageKind && field.Message().FullName() == "google.protobuf.Duration":
-		return `give a duration such as "30s" or "5m"`
+		return `use a duration such as "30s" or "5m"`
 	case field.Kind() == protoreflect.StringKind:
 		return "specify it once"
 	}
 	return "specify one number within range"
 }
 
-func sortedKeys(query url.Values) []string {
-	keys := make([]string, 0, len(query))
-	for k := range query {
-		keys = append(keys, k)
+// EnumNames lists the values of an enum for an error message.
+func EnumNames(enum protoreflect.EnumDescriptor) string {
+	names := make([]string, 0, enum.Values().Len())
+	for i := range enum.Values().Len() {
+		names = append(names, string(enum.Values().Get(i).Name()))
 	}
-	slices.Sort(keys)
-	return keys
+	return OrList(names)
+}
+
+// OrList joins words as "a, b or c".
+func OrList(words []string) string {
+	if len(words) < 2 {
+		return strings.Join(words, "")
+	}
+	return strings.Join(words[:len(words)-1], ", ") + " or " + words[len(words)-1]
 }

@@ -1,4 +1,4 @@
-package api
+package gateway
 
 import (
 	"net/http"
@@ -9,30 +9,18 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
+// SourceKey is the gRPC metadata key for the address of the HTTP client.
+const SourceKey = "x-forwarded-for"
+
 // Browsers cannot set headers on a WebSocket, so they offer the token as a second subprotocol.
 const (
 	webSocketProtocol = "berth"
 	bearerProtocol    = "berth.bearer."
 )
 
-// guardRoute applies the rule of a hand-made route.
-func (a *API) guardRoute(route string, next http.HandlerFunc) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		_, c, err := a.admitCall(metadata.NewIncomingContext(r.Context(), callerMetadata(r)), route, nil)
-		if err != nil {
-			writeProblem(w, err)
-			return
-		}
-		if c.wouldDeny {
-			a.auth.log.Sample(c.record("started"))
-		}
-		next(w, r)
-	}
-}
-
-// callerMetadata returns the token and the address of an HTTP client.
-func callerMetadata(r *http.Request) metadata.MD {
-	md := metadata.Pairs(sourceKey, r.RemoteAddr)
+// CallerMetadata returns the token and the address of an HTTP client.
+func CallerMetadata(r *http.Request) metadata.MD {
+	md := metadata.Pairs(SourceKey, r.RemoteAddr)
 	if header := authorizationOf(r); header != "" {
 		md.Set("authorization", header)
 	}
@@ -52,7 +40,7 @@ func authorizationOf(r *http.Request) string {
 func printableTokens(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.ContainsFunc(authorizationOf(r), func(c rune) bool { return c < ' ' || c > '~' }) {
-			writeProblem(w, problem.New(problem.Unauthenticated, "", "malformed token: it has characters that are not printable ASCII"))
+			WriteProblem(w, problem.New(problem.Unauthenticated, "", "malformed token: it has characters that are not printable ASCII"))
 			return
 		}
 		next.ServeHTTP(w, r)

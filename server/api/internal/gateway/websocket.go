@@ -1,4 +1,4 @@
-package api
+package gateway
 
 import (
 	"context"
@@ -14,7 +14,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Exec and attach sessions over WebSockets. Every message is a JSON frame. The first is start,
+// Exec, attach and console sessions over WebSockets. Every message is a JSON frame. The first is start,
 // whose alloc_id comes from the path. A failed session ends with {"error": {...}} and a close.
 
 // maxFrame is the largest message of a session, in bytes.
@@ -23,7 +23,7 @@ const maxFrame = 1 << 20
 // pingPeriod keeps idle sessions alive through proxies.
 const pingPeriod = 30 * time.Second
 
-func (g *gateway) exec(w http.ResponseWriter, r *http.Request) {
+func (g *Gateway) exec(w http.ResponseWriter, r *http.Request) {
 	overWebSocket(w, r, func(ctx context.Context, cancel context.CancelFunc, ws *websocket.Conn) error {
 		start := &berthv1.ExecFrame{}
 		if err := readStart(ctx, ws, start, func() bool { return start.GetStart() != nil }); err != nil {
@@ -34,11 +34,11 @@ func (g *gateway) exec(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return err
 		}
-		return carry(ctx, cancel, g.a, ws, stream, start, func() *berthv1.ExecFrame { return &berthv1.ExecFrame{} })
+		return carry(ctx, cancel, g.cfg.Start, ws, stream, start, func() *berthv1.ExecFrame { return &berthv1.ExecFrame{} })
 	})
 }
 
-func (g *gateway) attach(w http.ResponseWriter, r *http.Request) {
+func (g *Gateway) attach(w http.ResponseWriter, r *http.Request) {
 	overWebSocket(w, r, func(ctx context.Context, cancel context.CancelFunc, ws *websocket.Conn) error {
 		start := &berthv1.AttachFrame{}
 		if err := readStart(ctx, ws, start, func() bool { return start.GetStart() != nil }); err != nil {
@@ -49,7 +49,23 @@ func (g *gateway) attach(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return err
 		}
-		return carry(ctx, cancel, g.a, ws, stream, start, func() *berthv1.AttachFrame { return &berthv1.AttachFrame{} })
+		return carry(ctx, cancel, g.cfg.Start, ws, stream, start, func() *berthv1.AttachFrame { return &berthv1.AttachFrame{} })
+	})
+}
+
+// machineConsole is AttachMachine over a WebSocket.
+func (g *Gateway) machineConsole(w http.ResponseWriter, r *http.Request) {
+	overWebSocket(w, r, func(ctx context.Context, cancel context.CancelFunc, ws *websocket.Conn) error {
+		start := &berthv1.MachineConsoleFrame{}
+		if err := readStart(ctx, ws, start, func() bool { return start.GetStart() != nil }); err != nil {
+			return err
+		}
+		start.GetStart().Machine = r.PathValue("machine")
+		stream, err := berthv1.NewMachineServiceClient(g.cfg.Conn).AttachMachine(ctx)
+		if err != nil {
+			return err
+		}
+		return carry(ctx, cancel, g.cfg.Start, ws, stream, start, func() *berthv1.MachineConsoleFrame { return &berthv1.MachineConsoleFrame{} })
 	})
 }
 
@@ -57,7 +73,7 @@ func (g *gateway) attach(w http.ResponseWriter, r *http.Request) {
 // result.
 func overWebSocket(w http.ResponseWriter, r *http.Request, session func(context.Context, context.CancelFunc, *websocket.Conn) error) {
 	if len(r.URL.Query()) > 0 {
-		writeProblem(w, problem.New(problem.Invalid, "query", "a session takes its parameters in its first frame"))
+		WriteProblem(w, problem.New(problem.Invalid, "query", "a session takes its parameters in its first frame"))
 		return
 	}
 	ws, err := websocket.Accept(w, r, &websocket.AcceptOptions{Subprotocols: []string{webSocketProtocol}})
@@ -94,7 +110,7 @@ func readStart(ctx context.Context, ws *websocket.Conn, frame proto.Message, is 
 
 // carry relays frames between a WebSocket and a stream until the stream ends. cancel cancels ctx,
 // the stream's context.
-func carry[F proto.Message](ctx context.Context, cancel context.CancelFunc, a *API, ws *websocket.Conn, stream interface {
+func carry[F proto.Message](ctx context.Context, cancel context.CancelFunc, spawn func(func()) bool, ws *websocket.Conn, stream interface {
 	Send(F) error
 	Recv() (F, error)
 }, start F, blank func() F) error {
@@ -102,7 +118,7 @@ func carry[F proto.Message](ctx context.Context, cancel context.CancelFunc, a *A
 		return err
 	}
 	refused := make(chan error, 1)
-	a.start(func() {
+	spawn(func() {
 		for {
 			frame := blank()
 			if err := readFrame(ctx, ws, frame); err != nil { // the client disconnected or sent an invalid frame
@@ -115,7 +131,7 @@ func carry[F proto.Message](ctx context.Context, cancel context.CancelFunc, a *A
 			}
 		}
 	})
-	a.start(func() { ping(ctx, ws) })
+	spawn(func() { ping(ctx, ws) })
 	for {
 		frame, err := stream.Recv()
 		if errors.Is(err, io.EOF) {
@@ -159,5 +175,5 @@ func readFrame(ctx context.Context, ws *websocket.Conn, frame proto.Message) err
 	if err != nil {
 		return problem.New(problem.Canceled, "", "the client disconnected: %w", err)
 	}
-	return unmarshalJSON(data, frame)
+	return Unmarshal(data, frame)
 }

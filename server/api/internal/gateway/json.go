@@ -1,4 +1,4 @@
-package api
+package gateway
 
 import (
 	"bytes"
@@ -24,7 +24,7 @@ import (
 // fields are errors.
 var (
 	schemaJSON = protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}
-	fromJSON   = protojson.UnmarshalOptions{RecursionLimit: 2 * maxNesting}
+	fromJSON   = protojson.UnmarshalOptions{RecursionLimit: 2 * MaxNesting}
 )
 
 // toJSON encodes a message deterministically. protojson alone varies its white space.
@@ -64,7 +64,7 @@ func (jsonCodec) Marshal(v any) ([]byte, error) {
 }
 
 func (jsonCodec) Unmarshal(data []byte, v any) error {
-	return unmarshalJSON(data, v.(proto.Message))
+	return Unmarshal(data, v.(proto.Message))
 }
 
 func (jsonCodec) NewEncoder(w io.Writer) runtime.Encoder {
@@ -95,7 +95,7 @@ func (jsonCodec) NewDecoder(r io.Reader) runtime.Decoder {
 				return err
 			}
 		}
-		if err = unmarshalJSON(data, m); err == nil {
+		if err = Unmarshal(data, m); err == nil {
 			err = checkRequired(data, m)
 		}
 		if b, ok := r.(*body); ok {
@@ -108,13 +108,13 @@ func (jsonCodec) NewDecoder(r io.Reader) runtime.Decoder {
 // place matches the position in a protojson error.
 var place = regexp.MustCompile(`^(?:proto:)?[\s\x{00a0}]*(syntax error )?\(line (\d+):(\d+)\): (.*)$`)
 
-// unmarshalJSON decodes a message. Errors name the field path and the position.
-func unmarshalJSON(data []byte, into proto.Message) error {
+// Unmarshal decodes a message. Errors name the field path and the position.
+func Unmarshal(data []byte, into proto.Message) error {
 	if !utf8.Valid(data) {
 		return problem.New(problem.Invalid, "body", "not valid UTF-8")
 	}
-	if nesting(data) > maxNesting {
-		return problem.New(problem.Invalid, "body", "nested too deeply").WithRemedy("nest at most %d levels", maxNesting)
+	if nesting(data) > MaxNesting {
+		return problem.New(problem.Invalid, "body", "nested too deeply").WithRemedy("nest at most %d levels", MaxNesting)
 	}
 	err := fromJSON.Unmarshal(data, into)
 	if err == nil {

@@ -1,8 +1,11 @@
-package api
+// Package gateway serves the API over HTTP. It translates REST requests, raw streams and WebSockets
+// into calls of the gRPC services, so that both protocols share authorization and leader forwarding.
+package gateway
 
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"slices"
 	"strings"
@@ -16,28 +19,46 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// gateway translates HTTP requests into gRPC calls.
-type gateway struct {
-	a       *API
+// Config configures a Gateway.
+type Config struct {
+	// Conn is the in-process connection to the gRPC services, which authorize every call.
+	Conn   *grpc.ClientConn
+	Logger *slog.Logger
+	// Start runs a function in a goroutine that the server waits for. It returns false during shutdown.
+	Start func(func()) bool
+	// Guard authorizes a hand-written route, such as "GET /v1/metrics".
+	Guard func(route string, next http.HandlerFunc) http.HandlerFunc
+	// Headers lists the gRPC response headers to expose.
+	Headers []string
+	// Routes are additional hand-written routes.
+	Routes []Handwritten
+}
+
+// Gateway translates HTTP requests into gRPC calls.
+type Gateway struct {
+	// Handwritten lists all hand-written routes.
+	Handwritten []Handwritten
+
+	cfg     Config
 	mux     *runtime.ServeMux
-	routes  map[string]*method // by verb and pattern, as the mux prints it
-	byHand  []handmade
+	routes  map[string]Route // by pattern
 	allocs  berthv1.AllocServiceClient
 	backups berthv1.BackupServiceClient
 	admin   berthv1.OperatorServiceClient
 }
 
-func newGateway(a *API) (*gateway, error) {
-	g := &gateway{
-		a: a, routes: map[string]*method{},
-		allocs:  berthv1.NewAllocServiceClient(a.own),
-		backups: berthv1.NewBackupServiceClient(a.own),
-		admin:   berthv1.NewOperatorServiceClient(a.own),
+// New returns a gateway to the services on c.Conn.
+func New(c Config) (*Gateway, error) {
+	g := &Gateway{
+		cfg: c, routes: map[string]Route{},
+		allocs:  berthv1.NewAllocServiceClient(c.Conn),
+		backups: berthv1.NewBackupServiceClient(c.Conn),
+		admin:   berthv1.NewOperatorServiceClient(c.Conn),
 	}
-	g.byHand = g.madeByHand()
-	for _, m := range methods {
-		if m.path != "" {
-			g.routes[m.route()] = m
+	g.Handwritten = append(g.streamRoutes(), c.Routes...)
+	for _, m := range rpcRoutes {
+		if m.Path != "" {
+			g.routes[m.pattern()] = m
 		}
 	}
 	g.mux = runtime.NewServeMux(
@@ -47,7 +68,7 @@ func newGateway(a *API) (*gateway, error) {
 		runtime.WithMiddlewares(g.checkRequest),
 		runtime.WithForwardResponseOption(unhealthy),
 		runtime.WithIncomingHeaderMatcher(func(string) (string, bool) { return "", false }),
-		runtime.WithOutgoingHeaderMatcher(outgoingHeader),
+		runtime.WithOutgoingHeaderMatcher(g.outgoingHeader),
 		runtime.WithOutgoingTrailerMatcher(func(string) (string, bool) { return "", false }),
 		runtime.WithUnescapingMode(runtime.UnescapingModeAllCharacters),
 		runtime.WithDisablePathLengthFallback(),
@@ -67,17 +88,18 @@ func newGateway(a *API) (*gateway, error) {
 		berthv1.RegisterServiceServiceHandler, berthv1.RegisterVariableServiceHandler, berthv1.RegisterImageServiceHandler, berthv1.RegisterBackupServiceHandler,
 		berthv1.RegisterOperatorServiceHandler, berthv1.RegisterSchedulerServiceHandler, berthv1.RegisterStatusServiceHandler,
 	} {
-		if err := register(context.Background(), g.mux, a.own); err != nil { // the context is not used
+		if err := register(context.Background(), g.mux, c.Conn); err != nil { // the context is not used
 			return nil, fmt.Errorf("registering the HTTP routes: %w", err)
 		}
 	}
 	return g, nil
 }
 
-func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+// serveREST serves the routes that the schema describes.
+func (g *Gateway) serveREST(w http.ResponseWriter, r *http.Request) {
 	b, err := readBody(w, r)
 	if err != nil {
-		writeProblem(w, err)
+		WriteProblem(w, err)
 		return
 	}
 	r.Body = b
@@ -86,17 +108,17 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // checkRequest rejects unknown and malformed path and query parameters. The generated code would
 // ignore them, or report them without a name.
-func (g *gateway) checkRequest(next runtime.HandlerFunc) runtime.HandlerFunc {
+func (g *Gateway) checkRequest(next runtime.HandlerFunc) runtime.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request, params map[string]string) {
 		pattern, _ := runtime.HTTPPattern(r.Context())
-		m := g.routes[r.Method+" "+pattern.String()]
-		if m == nil {
-			writeProblem(w, problem.New(problem.Internal, "", "the route %s %s has no method", r.Method, pattern))
+		m, ok := g.routes[r.Method+" "+pattern.String()]
+		if !ok {
+			WriteProblem(w, problem.New(problem.Internal, "", "the route %s %s has no method", r.Method, pattern))
 			return
 		}
 		query, err := checkParameters(m, r, params)
 		if err != nil {
-			writeProblem(w, err)
+			WriteProblem(w, err)
 			return
 		}
 		r.URL.RawQuery = query.Encode()
@@ -105,39 +127,39 @@ func (g *gateway) checkRequest(next runtime.HandlerFunc) runtime.HandlerFunc {
 }
 
 // fail writes the response for a failed call.
-func (g *gateway) fail(_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, r *http.Request, err error) {
+func (g *Gateway) fail(_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, r *http.Request, err error) {
 	if b, ok := r.Body.(*body); ok && b.problem != nil {
 		err = b.problem
 	}
-	writeProblem(w, err)
+	WriteProblem(w, err)
 }
 
 // noRoute writes the response for an unknown route.
-func (g *gateway) noRoute(_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, r *http.Request, status int) {
+func (g *Gateway) noRoute(_ context.Context, _ *runtime.ServeMux, _ runtime.Marshaler, w http.ResponseWriter, r *http.Request, status int) {
 	verbs := g.verbsOf(r.URL.Path)
 	switch {
 	case len(verbs) > 0:
 		status = http.StatusMethodNotAllowed
 		w.Header().Set("Allow", strings.Join(verbs, ", "))
 		writeProblemAs(w, status, problem.New(problem.Unsupported, "method", "method %s is not allowed for %s", r.Method, r.URL.Path).
-			WithRemedy("use %s", orList(verbs)))
+			WithRemedy("use %s", OrList(verbs)))
 	case status == http.StatusNotFound:
-		writeProblem(w, problem.New(problem.NotFound, "path", "no route for %s", r.URL.Path).
+		WriteProblem(w, problem.New(problem.NotFound, "path", "no route for %s", r.URL.Path).
 			WithRemedy("%s", g.hint(r.URL.Path)))
 	default:
-		writeProblem(w, problem.New(problem.Invalid, "path", "invalid path %s", r.URL.Path))
+		WriteProblem(w, problem.New(problem.Invalid, "path", "invalid path %s", r.URL.Path))
 	}
 }
 
 // verbsOf returns the HTTP methods of a path.
-func (g *gateway) verbsOf(path string) []string {
+func (g *Gateway) verbsOf(path string) []string {
 	for _, m := range g.routes {
-		if prefix, _, _ := strings.Cut(m.path, "{"); m.deep && len(path) > len(prefix) && strings.HasPrefix(path, prefix) {
-			path = m.path
+		if prefix, _, _ := strings.Cut(m.Path, "{"); m.Deep && len(path) > len(prefix) && strings.HasPrefix(path, prefix) {
+			path = m.Path
 		}
 	}
 	var verbs []string
-	for _, r := range g.everyRoute() {
+	for _, r := range g.Routes() {
 		verb, pattern, _ := strings.Cut(r, " ")
 		if matches(pattern, path) && !slices.Contains(verbs, verb) {
 			verbs = append(verbs, verb)
@@ -147,13 +169,13 @@ func (g *gateway) verbsOf(path string) []string {
 }
 
 // hint suggests routes for an unknown path.
-func (g *gateway) hint(path string) string {
+func (g *Gateway) hint(path string) string {
 	if len(g.verbsOf("/v1"+path)) > 0 {
 		return "use /v1" + path
 	}
 	first, _, _ := strings.Cut(strings.TrimPrefix(path, "/v1/"), "/")
 	var paths []string
-	for _, r := range g.everyRoute() {
+	for _, r := range g.Routes() {
 		_, pattern, _ := strings.Cut(r, " ")
 		if first != "" && strings.HasPrefix(pattern, "/v1/"+first) && !slices.Contains(paths, pattern) {
 			paths = append(paths, pattern)
@@ -161,19 +183,19 @@ func (g *gateway) hint(path string) string {
 	}
 	if len(paths) > 0 {
 		slices.Sort(paths)
-		return "use " + orList(paths)
+		return "use " + OrList(paths)
 	}
 	return "/v1/openapi.json describes every path"
 }
 
-// everyRoute returns all routes, such as "GET /v1/jobs", sorted.
-func (g *gateway) everyRoute() []string {
+// Routes returns all routes, such as "GET /v1/jobs", sorted.
+func (g *Gateway) Routes() []string {
 	var all []string
 	for _, m := range g.routes {
-		all = append(all, m.verb+" "+m.path)
+		all = append(all, m.Verb+" "+m.Path)
 	}
-	for _, h := range g.byHand {
-		all = append(all, h.verb+" "+h.path)
+	for _, h := range g.Handwritten {
+		all = append(all, h.Verb+" "+h.Path)
 	}
 	slices.Sort(all)
 	return slices.Compact(all)
@@ -195,15 +217,11 @@ func unhealthy(_ context.Context, w http.ResponseWriter, answer proto.Message) e
 }
 
 // outgoingHeader selects the response headers to expose.
-func outgoingHeader(key string) (string, bool) {
-	switch key {
-	case HeaderIndex, HeaderKnownLeader, HeaderLastContact:
-		return http.CanonicalHeaderKey(key), true
-	}
-	return "", false
+func (g *Gateway) outgoingHeader(key string) (string, bool) {
+	return http.CanonicalHeaderKey(key), slices.Contains(g.cfg.Headers, key)
 }
 
 // callOf returns the gRPC context for a hand-written route.
 func callOf(r *http.Request) context.Context {
-	return metadata.NewOutgoingContext(r.Context(), callerMetadata(r))
+	return metadata.NewOutgoingContext(r.Context(), CallerMetadata(r))
 }

@@ -1,4 +1,4 @@
-package api
+package gateway
 
 import (
 	"errors"
@@ -19,9 +19,12 @@ import (
 
 // Routes with raw bodies: logs, files and snapshots. Disk exports are in export.go.
 
-// patience is how long to wait for a stream's first bytes before sending the response header.
+// headerDelay is how long to wait for a stream's first bytes before sending the response header.
 // Errors until then get an HTTP status.
 const headerDelay = time.Second
+
+// uploadChunk is the number of bytes per frame of an upload.
+const uploadChunk = 64 << 10
 
 const (
 	plainText = "text/plain; charset=utf-8"
@@ -29,14 +32,14 @@ const (
 	ndjson    = "application/x-ndjson"
 )
 
-func (g *gateway) logs(w http.ResponseWriter, r *http.Request) {
+func (g *Gateway) logs(w http.ResponseWriter, r *http.Request) {
 	q := &berthv1.LogsRequest{}
 	if !g.wantsBytes(w, r, q, "AllocService/Logs") {
 		return
 	}
 	stream, err := g.allocs.Logs(callOf(r), q)
 	if err != nil {
-		writeProblem(w, err)
+		WriteProblem(w, err)
 		return
 	}
 	g.copyOut(w, r, plainText, func() ([]byte, error) {
@@ -45,14 +48,14 @@ func (g *gateway) logs(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-func (g *gateway) readFile(w http.ResponseWriter, r *http.Request) {
+func (g *Gateway) readFile(w http.ResponseWriter, r *http.Request) {
 	q := &berthv1.ReadFileRequest{}
 	if !g.wantsBytes(w, r, q, "AllocService/ReadFile") {
 		return
 	}
 	stream, err := g.allocs.ReadFile(callOf(r), q)
 	if err != nil {
-		writeProblem(w, err)
+		WriteProblem(w, err)
 		return
 	}
 	g.copyOut(w, r, octets, func() ([]byte, error) {
@@ -61,15 +64,15 @@ func (g *gateway) readFile(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-func (g *gateway) saveSnapshot(w http.ResponseWriter, r *http.Request) {
+func (g *Gateway) saveSnapshot(w http.ResponseWriter, r *http.Request) {
 	q := &berthv1.SaveSnapshotRequest{}
 	if err := g.rawQuery(q, "OperatorService/SaveSnapshot", r); err != nil {
-		writeProblem(w, err)
+		WriteProblem(w, err)
 		return
 	}
 	stream, err := g.admin.SaveSnapshot(callOf(r), q)
 	if err != nil {
-		writeProblem(w, err)
+		WriteProblem(w, err)
 		return
 	}
 	g.copyOut(w, r, octets, func() ([]byte, error) {
@@ -80,21 +83,21 @@ func (g *gateway) saveSnapshot(w http.ResponseWriter, r *http.Request) {
 
 // wantsBytes decodes a request for raw bytes. It returns false if it has already responded, with
 // an error or with JSON frames.
-func (g *gateway) wantsBytes(w http.ResponseWriter, r *http.Request, into proto.Message, method string) bool {
+func (g *Gateway) wantsBytes(w http.ResponseWriter, r *http.Request, into proto.Message, method string) bool {
 	if strings.Contains(r.Header.Get("Accept"), ndjson) {
-		g.ServeHTTP(w, r)
+		g.serveREST(w, r)
 		return false
 	}
 	if err := g.rawQuery(into, method, r); err != nil {
-		writeProblem(w, err)
+		WriteProblem(w, err)
 		return false
 	}
 	return true
 }
 
 // rawQuery decodes a request from the path and the query.
-func (g *gateway) rawQuery(into proto.Message, method string, r *http.Request) error {
-	m := methods["/berth.v1."+method]
+func (g *Gateway) rawQuery(into proto.Message, method string, r *http.Request) error {
+	m := rpcRoutes[method]
 	params := map[string]string{}
 	if id := r.PathValue("alloc_id"); id != "" {
 		params["alloc_id"] = id
@@ -124,24 +127,24 @@ type chunk struct {
 
 // copyOut writes a stream to the response. An error before the first bytes is sent as a problem. A
 // later one aborts the connection, so that a partial body never looks complete.
-func (g *gateway) copyOut(w http.ResponseWriter, r *http.Request, contentType string, next func() ([]byte, error)) {
+func (g *Gateway) copyOut(w http.ResponseWriter, r *http.Request, contentType string, next func() ([]byte, error)) {
 	first := make(chan chunk, 1)
 	read := func() { data, err := next(); first <- chunk{data, err} }
-	if !g.a.start(read) {
-		writeProblem(w, errClosing())
+	if !g.cfg.Start(read) {
+		WriteProblem(w, problem.New(problem.Unavailable, "", "this server is shutting down").WithRemedy("use another server"))
 		return
 	}
-	impatient := time.NewTimer(headerDelay)
-	defer impatient.Stop()
+	timer := time.NewTimer(headerDelay)
+	defer timer.Stop()
 	var c chunk
 	select {
 	case c = <-first:
 		if c.err != nil && !errors.Is(c.err, io.EOF) {
-			writeProblem(w, c.err)
+			WriteProblem(w, c.err)
 			return
 		}
 		beginBytes(w, contentType)
-	case <-impatient.C:
+	case <-timer.C:
 		beginBytes(w, contentType)
 		c = <-first
 	}
@@ -158,9 +161,9 @@ func (g *gateway) copyOut(w http.ResponseWriter, r *http.Request, contentType st
 }
 
 // cutShort aborts the connection, so that a partial body never looks complete.
-func (g *gateway) cutShort(r *http.Request, err error) {
+func (g *Gateway) cutShort(r *http.Request, err error) {
 	if r.Context().Err() == nil {
-		g.a.logger.Info("aborted a response", "path", r.URL.Path, "error", problem.From(err))
+		g.cfg.Logger.Info("aborted a response", "path", r.URL.Path, "error", problem.From(err))
 	}
 	panic(http.ErrAbortHandler)
 }
@@ -173,24 +176,24 @@ func beginBytes(w http.ResponseWriter, contentType string) {
 	_ = http.NewResponseController(w).Flush()
 }
 
-func (g *gateway) restoreSnapshot(w http.ResponseWriter, r *http.Request) {
+func (g *Gateway) restoreSnapshot(w http.ResponseWriter, r *http.Request) {
 	stream, err := g.admin.RestoreSnapshot(callOf(r))
 	if err != nil {
-		writeProblem(w, err)
+		WriteProblem(w, err)
 		return
 	}
 	if err := sendBody(w, r, stream); err != nil {
-		writeProblem(w, err)
+		WriteProblem(w, err)
 		return
 	}
 	resp, err := stream.CloseAndRecv()
 	if err != nil {
-		writeProblem(w, err)
+		WriteProblem(w, err)
 		return
 	}
 	data, err := toJSON(resp)
 	if err != nil {
-		writeProblem(w, fmt.Errorf("writing the response: %w", err))
+		WriteProblem(w, fmt.Errorf("writing the response: %w", err))
 		return
 	}
 	w.Header().Set("Content-Type", jsonCodec{}.ContentType(nil))
@@ -201,7 +204,7 @@ func (g *gateway) restoreSnapshot(w http.ResponseWriter, r *http.Request) {
 func sendBody(w http.ResponseWriter, r *http.Request, stream grpc.ClientStreamingClient[berthv1.SnapshotChunk, berthv1.RestoreSnapshotResponse]) error {
 	control := http.NewResponseController(w)
 	defer func() { _ = control.SetReadDeadline(time.Time{}) }()
-	buffer := make([]byte, chunkSize)
+	buffer := make([]byte, uploadChunk)
 	for {
 		_ = control.SetReadDeadline(time.Now().Add(bodyTimeout)) // unsupported by some writers, as in tests
 		n, err := r.Body.Read(buffer)

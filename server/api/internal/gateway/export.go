@@ -1,4 +1,4 @@
-package api
+package gateway
 
 import (
 	"cmp"
@@ -13,14 +13,14 @@ import (
 
 // export responds with a VM's disk file. The response starts after the disk has been copied, so
 // earlier errors get an HTTP status.
-func (g *gateway) export(w http.ResponseWriter, r *http.Request) {
+func (g *Gateway) export(w http.ResponseWriter, r *http.Request) {
 	q := &berthv1.ExportAllocRequest{}
 	if !g.wantsBytes(w, r, q, "BackupService/ExportAlloc") {
 		return
 	}
 	stream, err := g.backups.ExportAlloc(callOf(r), q)
 	if err != nil {
-		writeProblem(w, err)
+		WriteProblem(w, err)
 		return
 	}
 	next := func() (*berthv1.CopyChunk, error) {
@@ -33,7 +33,7 @@ func (g *gateway) export(w http.ResponseWriter, r *http.Request) {
 	}
 	part, err := next()
 	if err != nil {
-		writeProblem(w, err)
+		WriteProblem(w, err)
 		return
 	}
 	size, at := part.GetSize(), uint64(0)

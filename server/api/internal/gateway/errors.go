@@ -1,0 +1,55 @@
+package gateway
+
+import (
+	"net/http"
+	"strings"
+
+	"github.com/berthd/berth/problem"
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
+)
+
+// RateLimitField marks the error of a rate-limited call, which clients may retry.
+const RateLimitField = "rate_limit"
+
+// WriteProblem writes an error response.
+func WriteProblem(w http.ResponseWriter, err error) {
+	p := problem.From(err)
+	writeProblemAs(w, p.Kind.HTTP(), p)
+}
+
+func writeProblemAs(w http.ResponseWriter, status int, p *problem.Error) {
+	h := w.Header()
+	h.Del("Content-Length")
+	h.Set("Content-Type", "application/json")
+	h.Set("X-Content-Type-Options", "nosniff")
+	if p.Kind == problem.Unauthenticated {
+		h.Set("WWW-Authenticate", "Bearer")
+	}
+	if p.Kind == problem.Exhausted && p.Field == RateLimitField {
+		h.Set("Retry-After", "1")
+	}
+	w.WriteHeader(status)
+	_, _ = w.Write(problemJSON(p.Proto())) // fails only if the client disconnected
+}
+
+// problemJSON is {"error": {...}}.
+func problemJSON(p *berthv1.Problem) []byte {
+	data, err := toJSON(valid(p))
+	if err != nil {
+		data = []byte(`{"kind":"internal","reason":"the problem cannot be written as JSON"}`)
+	}
+	return append(append([]byte(`{"error":`), data...), '}')
+}
+
+// valid makes a problem valid UTF-8, because it may quote client input.
+func valid(p *berthv1.Problem) *berthv1.Problem {
+	v := &berthv1.Problem{
+		Kind: text(p.GetKind()), Field: text(p.GetField()), Reason: text(p.GetReason()), Remedy: text(p.GetRemedy()),
+	}
+	for _, c := range p.GetCauses() {
+		v.Causes = append(v.Causes, valid(c))
+	}
+	return v
+}
+
+func text(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }
