@@ -1,5 +1,5 @@
-# golangci-lint v2; its version is pinned in the Makefile. Strict, and quiet: a rule that
-# would need exceptions all over is not here. An exception needs its linter's name and a
+# golangci-lint v2; its version is pinned in the Makefile. Rules that would need many
+# exceptions are left out. An exception needs the linter's name and a
 # reason: //nolint:errcheck // why.
 version: "2"
 
@@ -30,9 +30,8 @@ linters:
     - usetesting
 
   settings:
-    # The import rules; CONTRIBUTING.md has them as a picture, internal/layering holds them
-    # for whole chains of imports and says which is which. Each list is what a room of the
-    # house may import of this module; rooms that may import anything have none.
+    # Direct import rules. CONTRIBUTING.md has a diagram, and internal/layering checks them
+    # transitively. Packages that may import anything have no entry.
     depguard:
       rules:
         topology:
@@ -40,7 +39,7 @@ linters:
           files: ["**/topology/**", "!**/jobspec/**", "!**/agent/**", "!$test"]
           allow: [github.com/berthd/berth/topology]
           deny: &impure
-            - {pkg: github.com/berthd/berth, desc: "topology is plain values and knows nobody"}
+            - {pkg: github.com/berthd/berth, desc: "topology holds plain values and has no dependencies"}
             - {pkg: os, desc: "plain values and pure functions only: no I/O"}
             - {pkg: io/fs, desc: "plain values and pure functions only: no I/O"}
             - {pkg: net, desc: "plain values and pure functions only: no I/O"}
@@ -57,13 +56,13 @@ linters:
           files: ["**/proto/**", "!$test"]
           allow: [github.com/berthd/berth/proto]
           deny:
-            - {pkg: github.com/berthd/berth, desc: "proto is the schema and knows nobody"}
+            - {pkg: github.com/berthd/berth, desc: "every package imports proto, so it must have no dependencies"}
         problem:
           list-mode: lax
           files: ["**/problem/**", "!$test"]
           allow: [github.com/berthd/berth/proto]
           deny:
-            - {pkg: github.com/berthd/berth, desc: "everybody uses problem: it may import proto only"}
+            - {pkg: github.com/berthd/berth, desc: "every package imports problem, so it may import only proto"}
         scheduler:
           # Nothing but this list: the scheduler is pure.
           list-mode: strict
@@ -100,11 +99,11 @@ linters:
           list-mode: lax
           files: ["**/server/**", "!$test"]
           deny:
-            - {pkg: github.com/berthd/berth/agent, desc: "servers and agents meet in the proto only"}
+            - {pkg: github.com/berthd/berth/agent, desc: "servers and agents share only the protos"}
             - {pkg: github.com/berthd/berth/drivers, desc: "servers run nothing; what a driver can do is in Node.drivers"}
             - {pkg: github.com/berthd/berth/plugins, desc: "servers run nothing"}
-            - {pkg: github.com/berthd/berth/client, desc: "the client is for users of the API; servers speak the proto"}
-            - {pkg: github.com/berthd/berth/command, desc: "command composes; nobody imports it"}
+            - {pkg: github.com/berthd/berth/client, desc: "the client is for users of the API; servers use the protos directly"}
+            - {pkg: github.com/berthd/berth/command, desc: "command composes the program and is not a library"}
         state:
           list-mode: lax
           files: ["**/server/state/**", "**/server/fsm/**", "!$test"]
@@ -118,11 +117,11 @@ linters:
           list-mode: lax
           files: ["**/agent/**", "!$test"]
           deny:
-            - {pkg: github.com/berthd/berth/server, desc: "servers and agents meet in the proto only"}
-            - {pkg: github.com/berthd/berth/scheduler, desc: "everything is decided by the servers: the agent has nothing left to choose"}
+            - {pkg: github.com/berthd/berth/server, desc: "servers and agents share only the protos"}
+            - {pkg: github.com/berthd/berth/scheduler, desc: "servers make all placement decisions"}
             - {pkg: github.com/berthd/berth/jobspec, desc: "an agent gets jobs, not specs"}
-            - {pkg: github.com/berthd/berth/client, desc: "the client is for users of the API; agents speak the session"}
-            - {pkg: github.com/berthd/berth/command, desc: "command composes; nobody imports it"}
+            - {pkg: github.com/berthd/berth/client, desc: "the client is for users of the API; agents use the session protocol"}
+            - {pkg: github.com/berthd/berth/command, desc: "command composes the program and is not a library"}
         drivers:
           list-mode: lax
           files: ["**/drivers/**", "!$test"]
@@ -136,7 +135,7 @@ linters:
             - github.com/berthd/berth/proto
             - github.com/berthd/berth/topology
           deny:
-            - {pkg: github.com/berthd/berth, desc: "a driver knows the contract and its own host, so that it can live out of process"}
+            - {pkg: github.com/berthd/berth, desc: "a driver must be able to run out of process"}
         plugins:
           list-mode: lax
           files: ["**/plugins/**", "!$test"]
@@ -146,7 +145,7 @@ linters:
             - github.com/berthd/berth/problem
             - github.com/berthd/berth/proto
           deny:
-            - {pkg: github.com/berthd/berth, desc: "plugins carry the driver contract over a wire, and nothing else"}
+            - {pkg: github.com/berthd/berth, desc: "plugins only carries the driver contract over gRPC"}
         diskimage:
           list-mode: lax
           files: ["**/diskimage/**", "!$test"]
@@ -155,7 +154,7 @@ linters:
             - github.com/berthd/berth/problem
             - github.com/berthd/berth/proto
           deny:
-            - {pkg: github.com/berthd/berth, desc: "images are judged by their bytes alone"}
+            - {pkg: github.com/berthd/berth, desc: "image checks depend only on the contents"}
             - {pkg: os, desc: "it reads what it is given"}
             - {pkg: net, desc: "it reads what it is given"}
         client:
@@ -177,12 +176,12 @@ linters:
             - github.com/berthd/berth/problem
             - github.com/berthd/berth/proto
           deny:
-            - {pkg: github.com/berthd/berth, desc: "a spec is text and a Job; it knows no cluster"}
+            - {pkg: github.com/berthd/berth, desc: "parsing a spec must not depend on a cluster"}
         qmp:
           list-mode: lax
           files: ["$all", "!**/drivers/qemu/qmp/**"]
           deny:
-            - {pkg: github.com/digitalocean/go-qemu, desc: "QEMU's monitor is spoken in drivers/qemu/qmp alone, with deadlines"}
+            - {pkg: github.com/digitalocean/go-qemu, desc: "use drivers/qemu/qmp, which adds deadlines"}
         everywhere:
           list-mode: lax
           files: ["$all"]
@@ -199,7 +198,7 @@ linters:
         - pattern: ^log\.(Print|Fatal|Panic|Default|SetOutput|SetFlags|SetPrefix)
           msg: logs go to the slog.Logger that was passed in
         - pattern: ^(print|println)$
-          msg: a leftover of debugging
+          msg: remove debug output
         - pattern: ^time\.(Now|Since|Until|After|NewTimer|NewTicker|Tick|Sleep)$
           msg: "no clock here: the time is an argument"
 
@@ -246,13 +245,13 @@ linters:
   exclusions:
     generated: strict
     warn-unused: false
-    # Errors of Close, Remove and printing to people may go unread.
+    # Errors from Close, Remove and printing can be ignored.
     presets: [std-error-handling]
     rules:
-      # A table of cases or a story of steps is longer than a function should be.
+      # Table tests and scenarios can be long.
       - path: _test\.go
         linters: [funlen, errcheck, bodyclose, sloglint, misspell, forbidigo]
-      # The clock is forbidden where everything must be a function of its arguments.
+      # The clock is forbidden only in deterministic packages.
       - path-except: ^(scheduler|topology|server/state|server/fsm)/
         text: "no clock here"
         linters: [forbidigo]
@@ -260,11 +259,11 @@ linters:
       - path: ^proto/
         text: package-comments
         linters: [revive]
-      # Programs that talk to people.
+      # Command-line programs.
       - path: ^(command|cmd|hack|e2e|examples)/
         text: "output belongs to package command|logs go to the slog.Logger"
         linters: [forbidigo]
-      # The programs that are built here compose loggers.
+      # Programs create their own loggers.
       - path: ^(command|cmd|hack|e2e|examples)/
         linters: [sloglint]
 

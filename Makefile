@@ -1,9 +1,8 @@
-# All that is done with this repository. `make help` lists the targets.
+# `make help` lists the targets.
 #
-# It needs make and Go; whatever else a target lacks it installs, and says so: tools into
-# .build/tools (pinned here, kept in the user's cache so that another clone finds them),
-# Debian packages by apt-get where it may. Nothing is written outside .build and the caches
-# but by `generate` and `format`.
+# Only make and Go are required. Targets install what else they need: pinned tools into
+# .build/tools, cached per user, and Debian packages with apt-get where permitted. Only
+# `generate` and `format` modify tracked files.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -21,12 +20,12 @@ TOOLS := $(BUILD)/tools
 export CGO_ENABLED := 0
 # With -trimpath everywhere, the binary, the tests, the linter and other clones share compiled packages.
 export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
-# Traces and captured machines that some tests and benchmarks read when they are there.
+# Optional traces and hardware captures for tests and benchmarks.
 ifneq ($(wildcard ../shared/data),)
 export BERTH_TESTDATA ?= $(abspath ../shared/data)
 endif
 
-# Empty: what package command says. The commit is taken from git by Go itself, where there is git.
+# If empty, package command's default applies. Go embeds the commit when git is available.
 VERSION ?= $(patsubst v%,%,$(shell git describe --tags --match 'v*' 2>/dev/null))
 LDFLAGS = -s -w $(if $(VERSION),-X $(MODULE)/command.Version=$(VERSION))
 BUILDVCS = $(if $(shell git rev-parse HEAD 2>/dev/null),true,false)
@@ -46,7 +45,7 @@ tool_protoc-gen-go-grpc := google.golang.org/grpc/cmd/protoc-gen-go-grpc@v1.6.0
 tool_protoc-gen-grpc-gateway := github.com/grpc-ecosystem/grpc-gateway/v2/protoc-gen-grpc-gateway@v2.32.0
 tool_protoc-gen-openapiv3 := github.com/grpc-ecosystem/grpc-gateway/v2/protoc-gen-openapiv3@v2.32.0
 
-# A tool is made anew when its pin or the Go version changes: both are in its stamp's name.
+# A tool is rebuilt when its pin or the Go version changes. Both are in its stamp's name.
 tool = $(foreach t,$(1),$(TOOLS)/.$(t)@$(lastword $(subst @, ,$(tool_$(t))))-$(GOVERSION))
 $(TOOLS)/.%:
 	@hack/tool $(tool_$(firstword $(subst @, ,$*))) $@
@@ -106,7 +105,7 @@ demo-metal: build ## Enroll, install and clean an emulated server through its IP
 	./e2e/demo/metal.sh
 
 .PHONY: clean
-clean: ## Remove what was built here (tools stay in the user's cache)
+clean: ## Remove build output (tools stay in the user's cache)
 	rm -rf $(BUILD) drivers/exec/program/berth-shim ui/node_modules $(dir $(CONSOLE))
 
 ##### Compatibility with the last release
@@ -134,8 +133,8 @@ RACE ?= server agent plugins drivers client e2e/virtual
 RACE_FULL := drivers/qemu drivers/qemu/machine server/plan e2e/virtual
 PURE ?= server/api/internal server/fsm server/rows agent/disk agent/inventory agent/template \
 	drivers/cgroup drivers/cloudinit drivers/config drivers/logs drivers/qemu/guest
-# bbolt reads its pages by pointer; the tests that damage them on purpose would end the
-# whole process (checkptr comes with -race) where the product gets an error.
+# -race enables checkptr, which would abort the tests that corrupt bbolt pages instead of
+# letting bbolt return an error.
 CHECKPTR = -gcflags=go.etcd.io/bbolt/...=-d=checkptr=0
 STAGES ?= lint check-generate compat layering unit race plugin-example e2e
 # The lint stage runs go vet. Many tests mostly wait, so more packages run than there are CPUs.
@@ -146,7 +145,7 @@ space := $(subst ,, )
 below = ^$(MODULE)/($(subst $(space),|,$(strip $(1))))(/|$$)
 
 .PHONY: test
-test: ## Run all that CI runs (STAGES="unit e2e" for a part of it)
+test: ## Run the CI suite (STAGES="unit e2e" selects stages)
 	@rm -rf $(BUILD)/results
 	@hack/stages $(STAGES)
 
@@ -165,7 +164,7 @@ layering: testsum
 unit: testsum qemu components
 	$(TESTSUM) -o $(BUILD)/results/unit.json -- $(TESTFLAGS) $$($(PACKAGES))
 
-# What tests of virtual machines run; those that lack something are skipped, and say so.
+# Dependencies of the VM tests. A test is skipped if one is missing.
 .PHONY: qemu
 qemu:
 	@for need in 'qemu-system-x86_64 qemu-system-x86' 'qemu-img qemu-utils' '/usr/share/OVMF/OVMF_CODE_4M.fd ovmf' \
@@ -194,7 +193,7 @@ plugin-example: testsum
 	@test -e examples/driver-plugin/go.mod || { echo 'examples/driver-plugin has no go.mod'; exit 1; }
 	$(TESTSUM) -C examples/driver-plugin -o $(BUILD)/results/plugin-example.json -- $(TESTFLAGS) ./...
 
-# -count=1: Go's cache of results knows nothing of the binary.
+# -count=1: Go's test cache does not track the binary.
 .PHONY: e2e
 e2e: testsum build qemu components $(RELEASED_BINARY)
 	BERTH_BINARY=$(abspath $(BUILD)/berth) BERTH_RELEASED_BINARY=$(abspath $(RELEASED_BINARY)) \
@@ -216,7 +215,7 @@ test-dist: dist qemu ## Install, upgrade and remove the .deb in a systemd guest;
 		$(GO) test ./e2e -run 'TestPackage$$' -count=1 -v -timeout 50m
 
 .PHONY: test-guests
-test-guests: build qemu ## Boot a Debian with cloud-init as a virtual machine (it is built once, in minutes)
+test-guests: build qemu ## Boot a Debian VM with cloud-init (building its image takes minutes, once)
 	@hack/need mmdebstrap mmdebstrap
 	@hack/need mke2fs e2fsprogs
 	$(GO) run ./hack/guest -debian
@@ -234,10 +233,10 @@ fuzz: ## Run every fuzz target for FUZZTIME (10s) each
 BENCH ?= .
 BENCHTIME ?= 100ms
 BENCHMARKED ?= ./topology ./jobspec ./server/... ./agent ./drivers/exec
-# Of the scheduler's only those that no sim bench below measures: with all sizes they take half an hour.
+# Only the scheduler benchmarks that sim bench does not cover. All sizes take half an hour.
 BENCHSCHEDULER ?= Jobs/.*nodes=10000/count=100|OneMore/.*/running=100$$
 .PHONY: bench
-bench: build qemu components ## Measure against the goals: the scheduler, the control plane, the agent, machines (BENCH=regexp, BENCHTIME=1s)
+bench: build qemu components ## Run the benchmarks and print their goals (BENCH=regexp, BENCHTIME=1s)
 	@GO='$(GO)' BERTH=$(BUILD)/berth hack/bench '$(BENCH)' '$(BENCHTIME)' '$(BENCHSCHEDULER)' $(BENCHMARKED)
 
 ##### Lint and generate
@@ -271,5 +270,5 @@ generate: $(call tool,$(PLUGINS) protoc-gen-openapiv3) ## Generate code and docu
 	$(GO) generate ./...
 
 .PHONY: check-generate
-check-generate: $(call tool,$(PLUGINS) protoc-gen-openapiv3) ## Fail where generated files are not what generate makes
+check-generate: $(call tool,$(PLUGINS) protoc-gen-openapiv3) ## Check that generated files are up to date
 	@hack/check-generate

@@ -1,7 +1,6 @@
-// Command guest writes a disk that boots a tiny Linux, which greets on its console and runs
-// shell commands: guest FILE [COMMAND...]. With -debian alone it makes, in minutes, the Debian
-// that make test-guests boots, and says where it is. The demo and people who try virtual machines use
-// it; package drivers/qemu/guest says what it is made of.
+// Command guest writes a disk image with a tiny Linux that prints a greeting on its console and
+// runs shell commands: guest FILE [COMMAND...]. With -debian, it builds the Debian image for make
+// test-guests, which takes minutes, and prints its path. See package drivers/qemu/guest.
 package main
 
 import (

@@ -1,9 +1,9 @@
-// Command protogen makes files of the .proto files in proto/ by plugins of protoc, without protoc:
+// Command protogen runs protoc plugins on the files in proto/, without needing protoc:
 //
 //	protogen -out DIR [-opt PARAMETER] [-only FILE,...] PLUGIN...
 //	protogen -descriptors FILE
 //
-// What the files import from elsewhere (google/...) comes with the Go packages generated for it.
+// External imports (google/...) are resolved from their generated Go packages.
 package main
 
 import (
@@ -27,13 +27,13 @@ import (
 	"google.golang.org/protobuf/types/pluginpb"
 )
 
-// sources is the folder that imports are relative to.
+// sources is the import root.
 const sources = "proto"
 
 func main() {
-	out := flag.String("out", "", "folder that the files are written to")
+	out := flag.String("out", "", "output directory")
 	parameter := flag.String("opt", "", "parameter of the plugins")
-	only := flag.String("only", "", "make files of these .proto files alone, by their import paths")
+	only := flag.String("only", "", "generate only these .proto files, by import path")
 	descriptors := flag.String("descriptors", "", "write a FileDescriptorSet to this file instead of running plugins")
 	flag.Parse()
 	var err error
@@ -96,7 +96,7 @@ func sourceFiles() (files []string, err error) {
 	return files, err
 }
 
-// compile describes the files and all that they import, each after what it imports.
+// compile returns the descriptors of the files and their imports, in dependency order.
 func compile(files []string) ([]*descriptorpb.FileDescriptorProto, error) {
 	compiler := protocompile.Compiler{
 		Resolver: protocompile.CompositeResolver{
@@ -131,7 +131,7 @@ func compile(files []string) ([]*descriptorpb.FileDescriptorProto, error) {
 	return all, nil
 }
 
-// run has a plugin answer on its standard output, and writes the files that it gives.
+// run runs a plugin and writes the files in its response.
 func run(plugin string, req *pluginpb.CodeGeneratorRequest, out string) error {
 	in, err := proto.Marshal(req)
 	if err != nil {
@@ -145,7 +145,7 @@ func run(plugin string, req *pluginpb.CodeGeneratorRequest, out string) error {
 	}
 	resp := &pluginpb.CodeGeneratorResponse{}
 	if err := proto.Unmarshal(answer, resp); err != nil {
-		return fmt.Errorf("reading its answer: %w", err)
+		return fmt.Errorf("reading its response: %w", err)
 	}
 	if resp.Error != nil {
 		return fmt.Errorf("%s", resp.GetError())

@@ -1,11 +1,10 @@
-// Command testsum runs go test and says in a few lines what came of it: one line for each
-// package, the output of what failed, and every skipped test with its reason. A test that is
-// skipped without a reason is a failure.
+// Command testsum runs go test and summarizes it: one line per package, the output of failures,
+// and every skipped test with its reason. A skip without a reason is a failure.
 //
-//	testsum [-C dir] [-o file] -- ARGS...   go test ARGS..., what it counted goes to file
-//	testsum -report FILE...              the sum of such files
+//	testsum [-C dir] [-o file] -- ARGS...   run go test ARGS... and write the counts to file
+//	testsum -report FILE...                 print the totals of such files
 //
-// The Makefile calls it; go test alone runs the same tests.
+// The Makefile uses it. Plain go test runs the same tests.
 package main
 
 import (
@@ -39,7 +38,7 @@ func main() {
 	}
 }
 
-// test runs go test and prints as it goes; ok is false when anything failed.
+// test runs go test and streams the summary. ok is false if anything failed.
 func test(dir, out string, args []string) (ok bool, err error) {
 	cmd := exec.CommandContext(context.Background(), "go", append([]string{"test", "-json"}, args...)...)
 	cmd.Dir = dir
@@ -84,7 +83,7 @@ func write(file string, c counts) error {
 	return os.WriteFile(file, data, 0o644)
 }
 
-// sum prints the sum of files that test wrote, with all skips.
+// sum prints the totals of count files, with all skips.
 func sum(files []string) (ok bool, err error) {
 	var total counts
 	for _, file := range files {

@@ -12,7 +12,7 @@ import (
 // slowSeconds is the duration from which a passing test is listed, as a candidate for make test-full.
 const slowSeconds = 10
 
-// counts is what came of one or more runs of go test. Subtests count as tests.
+// counts holds the results of one or more runs of go test. Subtests count as tests.
 type counts struct {
 	Passed         int
 	Failed         int
@@ -21,8 +21,8 @@ type counts struct {
 	Failures       []failure
 }
 
-// failure is a test that failed, and the lines by which it said why: those that name a
-// place in a test, and panics. Whoever reads only the end of a long log finds them there.
+// failure is a failed test with its error and panic lines, which are repeated at the end of the
+// log.
 type failure struct {
 	Package, Test string
 	Words         []string
@@ -74,7 +74,7 @@ type event struct {
 	Elapsed                                   float64
 }
 
-// reader turns the events of one run into counts and lines for people.
+// reader converts the events of one run into counts and summary lines.
 type reader struct {
 	counts counts
 	out    io.Writer
@@ -143,7 +143,7 @@ func (r *reader) endPackage(e event) {
 		fmt.Fprintf(r.out, "ok    %7.1fs  %s\n", e.Elapsed, e.Package)
 	case "fail":
 		r.counts.FailedPackages++
-		// What is left of the package's tests never ended: a panic, a time-out.
+		// The package's remaining tests were cut off by a panic or timeout.
 		for k := range r.output {
 			if k[0] == e.Package && k[1] != "" {
 				r.print(k)
@@ -162,8 +162,8 @@ func (r *reader) fail(key [2]string) {
 	r.note(key)
 }
 
-// note keeps a failed test's own words for the end. One that failed only because a subtest
-// did has none.
+// note keeps a failed test's messages for the summary. A test that failed only through a subtest
+// has none.
 func (r *reader) note(key [2]string) {
 	const most = 40 // lines of one test
 	var words []string

@@ -1,5 +1,3 @@
-// Package layering holds the house to its plan: which package may import which, what a
-// package may be called, and that each says what it is for. It has tests only; nobody
-// imports it. The rules are in rules_test.go, each with its reason; the linter's depguard
-// shows the most common of them while one types.
+// Package layering tests the module's import rules, package names and package comments. The rules
+// and their reasons are in rules_test.go. depguard checks the most common ones in the editor.
 package layering

@@ -109,15 +109,15 @@ func untidy(pkgs []pkg) []string {
 	var found []string
 	for _, p := range pkgs {
 		if p.path == "" {
-			found = append(found, "there are Go files in the repository's root: it is for people, code has rooms")
+			found = append(found, "there are Go files in the repository's root: move them into a package")
 			continue
 		}
 		if p.doc == "" {
-			found = append(found, p.path+": no package comment: say what it owns, what it promises, who calls it")
+			found = append(found, p.path+": no package comment: describe its responsibility")
 		}
 		for _, name := range append(strings.Split(p.path, "/"), p.name) {
 			if slices.Contains(vagueNames, name) {
-				found = append(found, fmt.Sprintf("%s: the name %q says nothing: name it by what it is for", p.path, name))
+				found = append(found, fmt.Sprintf("%s: the name %q is vague: name the package after its purpose", p.path, name))
 				break
 			}
 		}

@@ -12,8 +12,8 @@ import (
 
 const module = "github.com/berthd/berth"
 
-// TestHouse checks this module.
-func TestHouse(t *testing.T) {
+// TestModule checks this module.
+func TestModule(t *testing.T) {
 	pkgs := load(t)
 	if len(pkgs) < 10 {
 		t.Fatalf("go list found only %d packages", len(pkgs))
@@ -63,13 +63,13 @@ func load(t *testing.T) []pkg {
 	}
 }
 
-// TestRulesFind plants violations and sees that they are found, and nothing else.
+// TestRulesFind checks that exactly the planted violations are found.
 func TestRulesFind(t *testing.T) {
 	for name, tc := range map[string]struct {
 		pkgs []pkg
 		want []string // beginnings of what is found
 	}{
-		"a good house": {pkgs: []pkg{
+		"no violations": {pkgs: []pkg{
 			{path: "proto/berth/v1", imports: []string{"lib:google.golang.org/grpc", "std:net"}},
 			{path: "topology", imports: []string{"std:fmt"}},
 			{path: "scheduler", imports: []string{"topology", "proto/berth/v1", "scheduler/index", "std:slices"}},
@@ -97,7 +97,7 @@ func TestRulesFind(t *testing.T) {
 			pkgs: []pkg{{path: "cmd/berth", imports: []string{"command", "server"}}, {path: "command", imports: []string{"server", "agent"}}, {path: "server"}, {path: "agent"}},
 			want: []string{"cmd/berth -> server: "},
 		},
-		"a new room nobody planned": {
+		"an unplanned package": {
 			pkgs: []pkg{{path: "client", imports: []string{"shiny"}}, {path: "shiny"}},
 			want: []string{"client -> shiny: "},
 		},
@@ -105,7 +105,7 @@ func TestRulesFind(t *testing.T) {
 			pkgs: []pkg{{path: "scheduler/sim", imports: []string{"std:os"}}},
 			want: []string{"scheduler/sim -> std:os: "},
 		},
-		"the state rolls dice": {
+		"the state uses randomness": {
 			pkgs: []pkg{{path: "server/state", imports: []string{"std:math/rand/v2"}}},
 			want: []string{"server/state -> std:math/rand/v2: "},
 		},

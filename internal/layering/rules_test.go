@@ -1,67 +1,66 @@
 package layering
 
-// rule forbids imports. A pattern is a path inside this module ("server"), or of a library
-// or the standard library ("std:os", "lib:github.com/spf13/cobra"); it covers what lies
-// below it too. Special patterns: "module" is all of this module, "lib:" every library.
+// rule forbids imports. A pattern is a path in this module ("server"), the standard library
+// ("std:os") or a dependency ("lib:github.com/spf13/cobra"), and includes its subpackages.
+// "module" matches this whole module, and "lib:" every dependency.
 //
-// What is forbidden inside this module is looked for along whole chains of imports, up to
-// what the rule excepts, which has rules of its own. What is forbidden outside of it is
-// looked for among direct imports: the generated code in proto imports gRPC, and with it
-// everybody the network.
+// Imports within this module are checked transitively, stopping at the rule's exceptions, which
+// have their own rules. External imports are checked only directly, because every package depends
+// on gRPC, and so on the network, through proto.
 type rule struct {
-	from   []string // who; with but: "everybody but"
+	from   []string // importers; all packages if only but is set
 	but    []string
-	forbid []string // may not import this ...
-	except []string // ... but for this; who is always free to import itself
+	forbid []string // forbidden imports
+	except []string // exceptions; a package can always import its own subpackages
 	why    string
 }
 
-// pure is what a function of its arguments cannot use.
+// pure lists the imports that deterministic packages must not use.
 var pure = []string{
 	"std:os", "std:io/fs", "std:net", "std:syscall", "std:log", "std:math/rand", "std:crypto/rand",
 	"std:hash/maphash", "std:runtime", "lib:google.golang.org/grpc", "lib:golang.org/x/sys", "lib:github.com/google/uuid",
 }
 
 var rules = []rule{
-	// Who may know whom.
+	// Dependency direction.
 	{from: []string{"proto"}, forbid: []string{"module"},
-		why: "proto is the schema: everybody imports it, so it knows nobody"},
+		why: "every package imports proto, so it must have no dependencies"},
 	{from: []string{"problem"}, forbid: []string{"module"}, except: []string{"proto"},
-		why: "problems cross every wall: everybody imports problem, so it knows the wire form and nobody else"},
+		why: "every package imports problem, so it may import only proto"},
 	{from: []string{"topology"}, forbid: []string{"module", "lib:"},
 		why: "topology is plain values that the scheduler, the FSM and the agent share"},
 	{from: []string{"diskimage"}, forbid: []string{"module"}, except: []string{"proto", "problem"},
-		why: "servers and drivers judge images by the same code; it knows bytes only"},
+		why: "servers and drivers share the image checks, which depend only on the contents"},
 	{from: []string{"jobspec"}, forbid: []string{"module"}, except: []string{"internal/envfile", "internal/placeholder", "proto", "problem"},
-		why: "a spec is text that becomes a Job; it knows no cluster"},
+		why: "parsing a spec must not depend on a cluster"},
 	{from: []string{"scheduler"}, forbid: []string{"module"}, except: []string{"topology", "proto", "problem"},
-		why: "the scheduler is used by the servers, by what-if questions and by simulations alike"},
+		why: "the scheduler is used by the servers, dry runs and simulations"},
 	{from: []string{"server"}, forbid: []string{"module"},
 		except: []string{"internal/delay", "scheduler", "internal/placeholder", "internal/queuepolicy", "jobspec", "internal/identity", "internal/pki", "topology", "diskimage", "proto", "problem"},
-		why:    "servers decide and run nothing; they meet agents and clients in the proto only"},
+		why:    "servers run no workloads, and share only the protos with agents and clients"},
 	{from: []string{"agent"}, forbid: []string{"module"},
 		except: []string{"internal/delay", "drivers", "plugins", "internal/envfile", "internal/placeholder", "internal/gpuwire", "internal/identity", "topology", "diskimage", "proto", "problem", "internal/persist", "internal/debs", "packaging/systemd"},
-		why:    "an agent runs what was decided; it meets servers in the proto only"},
+		why:    "agents make no placement decisions, and share only the protos with servers"},
 	{from: []string{"drivers"}, forbid: []string{"module"}, except: []string{"internal/delay", "topology", "diskimage", "proto", "problem", "internal/persist", "internal/debs"},
-		why: "a driver knows the contract and its host, so that it can live out of process"},
+		why: "a driver must be able to run out of process"},
 	{from: []string{"plugins"}, forbid: []string{"module"}, except: []string{"drivers", "topology", "diskimage", "proto", "problem", "internal/persist", "internal/debs"},
-		why: "plugins carry the driver contract over a wire, and nothing else"},
+		why: "plugins only carries the driver contract over gRPC"},
 	{from: []string{"client"}, forbid: []string{"module"}, except: []string{"proto", "problem"},
-		why: "other programs import the client: it carries the API and nothing of the house"},
+		why: "other programs import the client: it must depend only on the API"},
 	{from: []string{"cmd"}, forbid: []string{"module"}, except: []string{"command", "internal/gpuwire"},
-		why: "main is nothing but the call into command"},
+		why: "main only calls command"},
 	{but: []string{"cmd", "command", "e2e"}, forbid: []string{"command"},
-		why: "command composes the program; nobody builds on it"},
+		why: "command composes the program and is not a library"},
 	{but: []string{"e2e", "hack", "internal/layering"}, forbid: []string{"e2e", "hack", "internal/layering"},
-		why: "tests and tools are no part of the product"},
+		why: "tests and tools are not part of the product"},
 
-	// Never, by no chain.
+	// Forbidden even transitively.
 	{from: []string{"server"}, forbid: []string{"agent", "drivers", "plugins", "client"},
-		why: "servers and agents are versions apart and hosts apart: they meet in the proto only"},
+		why: "servers and agents can run different versions, so they share only the protos"},
 	{from: []string{"agent", "drivers", "plugins"}, forbid: []string{"server", "scheduler", "jobspec", "client"},
-		why: "servers and agents are versions apart and hosts apart: they meet in the proto only"},
+		why: "servers and agents can run different versions, so they share only the protos"},
 	{from: []string{"drivers", "plugins"}, forbid: []string{"agent"},
-		why: "the agent calls drivers; a driver that calls back cannot live out of process"},
+		why: "the agent calls drivers; a driver that calls back cannot run out of process"},
 
 	// Purity.
 	{from: []string{"topology", "scheduler"}, forbid: pure,
@@ -72,7 +71,7 @@ var rules = []rule{
 
 	// One place for each library, so that it can be replaced there.
 	{but: []string{"server"}, forbid: []string{"lib:github.com/hashicorp/raft"},
-		why: "consensus is the servers' affair"},
+		why: "only servers use Raft"},
 	{but: []string{"server/consensus"}, forbid: []string{"lib:github.com/hashicorp/memberlist", "lib:github.com/hashicorp/raft-wal"},
 		why: "gossip and the log store live behind server/consensus"},
 	{but: []string{"server/consensus", "agent/store"}, forbid: []string{"lib:go.etcd.io/bbolt"},
@@ -80,25 +79,25 @@ var rules = []rule{
 	{but: []string{"command"}, forbid: []string{"lib:github.com/spf13/cobra"},
 		why: "flags and help belong to the program"},
 	{but: []string{"jobspec", "command"}, forbid: []string{"lib:github.com/hashicorp/hcl"},
-		why: "people's text is read in jobspec and, for config files, in command; the rest gets messages"},
+		why: "only jobspec and command parse HCL"},
 	{but: []string{"jobspec", "command", "drivers/cloudinit"}, forbid: []string{"lib:github.com/goccy/go-yaml"},
-		why: "people's text is read in jobspec and, for config files, in command; a cloud-config is YAML to the end"},
+		why: "only jobspec, command and cloud-init handling parse YAML"},
 	{but: []string{"command/internal/convert"}, forbid: []string{"lib:github.com/compose-spec/compose-go"},
 		why: "only the converter reads Compose files"},
 	{but: []string{"drivers/cloudinit"}, forbid: []string{"lib:github.com/kdomanski/iso9660"},
-		why: "small media are made in one place"},
+		why: "one package builds seed media"},
 	{but: []string{"plugins"}, forbid: []string{"lib:github.com/hashicorp/go-plugin"},
 		why: "the plugin wire lives behind package plugins"},
 	{but: []string{"drivers/qemu/qmp"}, forbid: []string{"lib:github.com/digitalocean/go-qemu"},
-		why: "QEMU's monitor is spoken in one place, with deadlines (docs/adr/0012)"},
+		why: "one package wraps QMP, with deadlines (docs/adr/0012)"},
 	{but: []string{"drivers/qemu/image", "internal/testimage"}, forbid: []string{"lib:github.com/google/go-containerregistry"},
 		why: "it fetches VM images and builds test images; containerd's client pulls container images"},
 	{but: []string{"drivers/container"}, forbid: []string{"lib:github.com/containerd/containerd"},
 		why: "only the container driver talks to containerd"},
 	{but: []string{"agent/artifact"}, forbid: []string{"lib:github.com/hashicorp/go-getter"},
-		why: "what is fetched is fetched in one place, with all that is not wanted of it turned off"},
+		why: "one package downloads artifacts, with unwanted features disabled"},
 	{but: []string{"agent/dns", "internal/netnstest"}, forbid: []string{"lib:github.com/miekg/dns"},
-		why: "names are answered in one place"},
+		why: "one package serves DNS"},
 	{but: []string{"agent/internal/metal/bmc", "internal/bmcsim"}, forbid: []string{"lib:github.com/bougou/go-ipmi", "lib:github.com/stmcginnis/gofish"},
 		why: "every BMC command goes through one serialized, rate-limited client"},
 	{but: []string{"agent/internal/metal/netboot"}, forbid: []string{"lib:github.com/pin/tftp"},
@@ -106,12 +105,12 @@ var rules = []rule{
 	{but: []string{"cmd/berth-device-nvidia"}, forbid: []string{"lib:github.com/NVIDIA/go-nvml"},
 		why: "go-nvml needs cgo, and berth is a static binary"},
 	{but: []string{"jobspec/cron"}, forbid: []string{"lib:github.com/robfig/cron"},
-		why: "what a cron expression means across a clock's change is decided in one place"},
+		why: "one package defines cron behavior across clock changes"},
 	{but: []string{"agent", "drivers", "command/internal/doctor"}, forbid: []string{"lib:github.com/vishvananda/netlink", "lib:github.com/shirou/gopsutil"},
-		why: "only what runs on a host looks at it or changes it"},
+		why: "only host-side code inspects or changes the host"},
 	{but: []string{"hack"}, forbid: []string{"lib:github.com/pkg/errors", "lib:github.com/stretchr/testify", "lib:github.com/golang/protobuf", "lib:github.com/sirupsen/logrus"},
 		why: "the standard library (or google.golang.org/protobuf) does it"},
 }
 
-// vagueNames say nothing about what a package is for; what is in one belongs elsewhere.
+// vagueNames are package names that do not describe a purpose.
 var vagueNames = []string{"util", "utils", "common", "types", "misc", "helper", "helpers", "base", "lib"}

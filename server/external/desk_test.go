@@ -183,13 +183,13 @@ func TestRenewal(t *testing.T) {
 			}
 		}
 		r, err := b.Renew(&berthv1.RenewLeaseRequest{Lease: lease, EvaluationIds: []string{"eval-web", "eval-db", "nonsense"}})
-		if err != nil || len(r.GetEvaluations()) != 1 || len(r.GetLost()) != 2 || !strings.Contains(r.GetLost()[0].GetReason(), "ran out") {
+		if err != nil || len(r.GetEvaluations()) != 1 || len(r.GetLost()) != 2 || !strings.Contains(r.GetLost()[0].GetReason(), "expired") {
 			t.Fatal(r, err)
 		}
 		if r, err := b.Renew(&berthv1.RenewLeaseRequest{Lease: lease, All: true}); err != nil || len(r.GetEvaluations()) != 1 || len(r.GetLost()) != 0 {
 			t.Fatal(r, err)
 		}
-		b.wantError(b.submit(lease, "db"), problem.Conflict, "ran out")
+		b.wantError(b.submit(lease, "db"), problem.Conflict, "expired")
 		time.Sleep(10 * time.Second)
 		_, err = b.Renew(&berthv1.RenewLeaseRequest{Lease: lease})
 		b.wantError(err, problem.NotFound, "lease not found")
@@ -250,7 +250,7 @@ func TestSupersededAndWithdrawn(t *testing.T) {
 		b.wantError(b.submit(lease, "db"), problem.Conflict, "db")
 		b.Reset()
 		b.loop.refuse = nil
-		b.wantError(b.submit(lease, "db"), problem.Conflict, "read anew")
+		b.wantError(b.submit(lease, "db"), problem.Conflict, "reloaded")
 	})
 }
 
@@ -340,7 +340,7 @@ func TestGarbage(t *testing.T) {
 		}
 		lease := b.register("mine", time.Minute)
 		_, err := b.Claim(context.Background(), &berthv1.ClaimEvaluationsRequest{Lease: lease, Max: 1000})
-		b.wantError(err, problem.Invalid, "too many")
+		b.wantError(err, problem.Invalid, "too large")
 		for _, q := range []*berthv1.SubmitPlanRequest{{}, {Lease: lease}, {Lease: lease, Stops: make([]string, 600)}, {Lease: lease, Placements: make([]*berthv1.PlannedInstance, 600)}} {
 			_, err := b.Submit(context.Background(), q)
 			b.wantError(err, problem.Invalid, "plan")

@@ -179,7 +179,7 @@ func TestDeploymentsArePausedResumedAndFailed(t *testing.T) {
 		t.Errorf("failed: %v %v", err, r.get(2))
 	}
 	r.refused(r.act(pause), "has ended: it is failed")
-	r.refused(r.act(0), "is over")
+	r.refused(r.act(0), "has ended")
 }
 
 func TestANewerVersionOrStoppingCancels(t *testing.T) {

@@ -5,30 +5,27 @@ import (
 	"slices"
 )
 
-// Ended says whether every task of the allocation is over, by its agent's word. What it
-// was granted is free then.
+// Ended reports whether the agent has reported that every task has exited. The grant is then free.
 func (a *Alloc) Ended() bool {
 	return a.GetStatus() == Alloc_complete || a.GetStatus() == Alloc_failed
 }
 
-// HoldsGrant says whether what the allocation was granted is still its own: until its
-// agent says that it is over. A lost allocation holds it: should its node come back, it
-// may still run there.
+// HoldsGrant reports whether the allocation still holds its resources, which it does until it has
+// ended. A lost allocation holds them, because it may still be running if its node returns.
 func (a *Alloc) HoldsGrant() bool { return !a.Ended() }
 
-// Terminal says whether nothing more is expected of the allocation: it is over, or lost
-// with its node.
+// Terminal reports whether the allocation has ended or is lost.
 func (a *Alloc) Terminal() bool { return a.Ended() || a.GetStatus() == Alloc_lost }
 
-// Wanted says whether the allocation is to run.
+// Wanted reports whether the allocation should run.
 func (a *Alloc) Wanted() bool { return a.GetDesired() == Alloc_run }
 
-// Ran says whether any task of the allocation was ever started, as far as is known.
+// Ran reports whether any of the allocation's tasks is known to have started.
 func (a *Alloc) Ran() bool {
 	return slices.ContainsFunc(a.GetTasks(), func(t *TaskState) bool { return t.GetStartTime() != nil })
 }
 
-// MovedTo is the allocation as which it goes on, on another node; "": it does not.
+// MovedTo returns the allocation that this one migrated to, or "".
 func (a *Alloc) MovedTo() string {
 	for _, t := range a.GetTasks() {
 		if t.GetMovedTo() != "" {
@@ -38,23 +35,23 @@ func (a *Alloc) MovedTo() string {
 	return ""
 }
 
-// Awaits says whether the allocation is to take over what its previous one runs, and has
-// not: until then it is no instance of its group.
+// Awaits reports whether the allocation is the target of an incomplete migration. Until the
+// migration completes, it does not count as an instance of its group.
 func (a *Alloc) Awaits() bool { return a.GetIncoming() && a.Wanted() && !a.Terminal() && !a.Ran() }
 
-// Collectable says whether the allocation may be forgotten: it is over, or lost on a
-// node that is gone.
+// Collectable reports whether the allocation can be deleted: it has ended, or it is lost and its
+// node was removed.
 func (a *Alloc) Collectable(nodeExists bool) bool {
 	return a.Ended() || (a.GetStatus() == Alloc_lost && !nodeExists)
 }
 
-// Name is how people call the allocation: "web.server[2]".
+// Name returns the allocation's display name, such as "web.server[2]".
 func (a *Alloc) Name() string {
 	return fmt.Sprintf("%s.%s[%d]", a.GetJob(), a.GetGroup(), a.GetIndex())
 }
 
-// ShallowCopy gives a copy that shares what the fields point to; those are immutable, so
-// the copy's fields may be replaced but not changed in place.
+// ShallowCopy returns a copy that shares the immutable values of its fields. They can be replaced
+// but not modified.
 func (a *Alloc) ShallowCopy() *Alloc {
 	return &Alloc{
 		Id: a.GetId(), Namespace: a.GetNamespace(), Job: a.GetJob(), JobVersion: a.GetJobVersion(),

@@ -7,17 +7,16 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
-// MachineClone gives a job of one instance of the group that the task is in, whose disks
-// begin as images of the cluster. It is somebody else: what makes a machine known to others
-// (fixed MAC addresses, host name, ports of the host) is left to be chosen anew. nil: the
-// job has no such task.
+// MachineClone returns a job with one instance of a VM task's group, whose disks start from the
+// captured images. The clone gets a new identity: fixed MAC addresses, the host name and host
+// ports are cleared. It returns nil if the job has no such task.
 func (x *Job) MachineClone(name, group, task string, images []*CapturedImage) *Job {
 	job := proto.CloneOf(x)
 	job.Groups = slices.DeleteFunc(job.Groups, func(g *Group) bool { return g.GetName() != group })
 	if len(job.Groups) == 0 {
 		return nil
 	}
-	// What servers have written is theirs to write again.
+	// Clear the fields that servers set.
 	job.Name, job.Stopped, job.Source, job.Parent, job.Schedule, job.Parameters, job.Payload = name, false, nil, "", nil, nil, nil
 	g := job.Groups[0]
 	g.Count = proto.Uint32(1)
@@ -42,7 +41,7 @@ func (x *Job) MachineClone(name, group, task string, images []*CapturedImage) *J
 	return job
 }
 
-// beginAs has a disk of a machine's config begin as an image.
+// beginAs sets the image of a disk in a VM's config.
 func beginAs(config *structpb.Struct, disk, image string) {
 	blocks := values(config, "disks", "disk")
 	i := slices.IndexFunc(blocks, func(v *structpb.Value) bool { return text(v.GetStructValue(), "name") == disk })
@@ -51,7 +50,7 @@ func beginAs(config *structpb.Struct, disk, image string) {
 		block = blocks[i].GetStructValue()
 		delete(block.Fields, "checksum")
 		delete(block.Fields, "signature")
-		delete(block.Fields, "size") // it may have grown: the image knows
+		delete(block.Fields, "size") // the disk may have grown, so use the image's size
 		if p := text(block, "preallocation"); p != "" && p != "off" {
 			block.Fields["clone"] = structpb.NewStringValue("full")
 		}
@@ -64,7 +63,7 @@ func beginAs(config *structpb.Struct, disk, image string) {
 		config.Fields["image"] = structpb.NewStringValue(image)
 	case block != nil:
 		block.Fields["image"] = structpb.NewStringValue(image)
-	default: // it was plugged in
+	default: // a hot-plugged disk
 		key := "disk"
 		if config.Fields["disks"] != nil {
 			key = "disks"

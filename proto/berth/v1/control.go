@@ -5,8 +5,7 @@ import (
 	"slices"
 )
 
-// controls are the actions of ControlAlloc, with the capabilities of a driver (DriverInfo)
-// of which one is enough for them.
+// controls maps each ControlAlloc action to driver capabilities, any of which supports it.
 var controls = map[string][]string{
 	"pause":     {"pause"},
 	"resume":    {"pause", "suspend"},
@@ -21,8 +20,8 @@ var controls = map[string][]string{
 // ControlActions lists the actions of ControlAlloc, sorted.
 func ControlActions() []string { return slices.Sorted(maps.Keys(controls)) }
 
-// CapabilitiesFor gives the capabilities of a driver of which one is enough to do what the
-// order asks of a machine; none: any driver can do it.
+// CapabilitiesFor returns the driver capabilities, any of which supports the order. It returns
+// none if every driver does.
 func CapabilitiesFor(o *StreamOrder) []string {
 	switch o := o.GetOrder().(type) {
 	case *StreamOrder_Attach:

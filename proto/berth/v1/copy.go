@@ -2,8 +2,8 @@ package berthv1
 
 import "io"
 
-// AppendTo writes the part to a file of which at bytes are written, zeros first where the
-// part leaves some out, and gives how many are written then.
+// AppendTo writes the chunk to a file that has at bytes so far, filling any gap with zeros, and
+// returns the new length.
 func (x *CopyChunk) AppendTo(w io.Writer, at uint64) (uint64, error) {
 	zeros := make([]byte, min(max(x.GetOffset(), at)-at, 64<<10))
 	for at < x.GetOffset() {

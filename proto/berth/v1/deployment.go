@@ -6,12 +6,12 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Active says whether the roll-out goes on, or would when it is resumed.
+// Active reports whether the deployment is running or paused.
 func (d *Deployment) Active() bool {
 	return d != nil && (d.GetStatus() == Deployment_running || d.GetStatus() == Deployment_paused)
 }
 
-// GroupNamed gives how far a group is; nil: the group is not rolled out by it.
+// GroupNamed returns a group's progress, or nil if the deployment does not include it.
 func (d *Deployment) GroupNamed(name string) *DeploymentGroup {
 	for _, g := range d.GetGroups() {
 		if g.GetGroup() == name {
@@ -21,7 +21,7 @@ func (d *Deployment) GroupNamed(name string) *DeploymentGroup {
 	return nil
 }
 
-// GroupNamed gives a group of the job; nil: it has none of that name.
+// GroupNamed returns the job's group with the name, or nil.
 func (x *Job) GroupNamed(name string) *Group {
 	for _, g := range x.GetGroups() {
 		if g.GetName() == name {
@@ -31,8 +31,8 @@ func (x *Job) GroupNamed(name string) *Group {
 	return nil
 }
 
-// SameHealth says whether an instance of the group that is healthy is so by another
-// version of the group too: both ask the same of it, and give it the same.
+// SameHealth reports whether an instance's health carries over to another version of the group,
+// because both have the same health criteria and configuration.
 func (g *Group) SameHealth(other *Group) bool {
 	if g.GetUpdate().GetHealth() != other.GetUpdate().GetHealth() || (g.GetUpdate() == nil) != (other.GetUpdate() == nil) {
 		return false

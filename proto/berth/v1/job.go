@@ -1,7 +1,7 @@
 package berthv1
 
-// IsParent says that the job runs nothing itself: it has a schedule or parameters, and what
-// is run from it are jobs of their own, its children.
+// IsParent reports whether the job is scheduled or parameterized. Such a job runs only through its
+// children.
 func (x *Job) IsParent() bool { return x.GetSchedule() != nil || x.GetParameters() != nil }
 
 // JobStatusComplete is the status reason of a batch job whose instances have all succeeded. It is

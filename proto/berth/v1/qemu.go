@@ -34,10 +34,10 @@ func (qemuTraits) images(x *Task) (refs []ImageRef) {
 	return refs
 }
 
-// What QEMU takes beside the guest's memory, in MiB: measured with 7.2, and then some. The
-// page tables of the guest's memory are the host's and, with KVM, the guest's own too.
+// QEMU's memory overhead in MiB, measured with QEMU 7.2 plus a margin. Guest memory needs the
+// host's page tables and, with KVM, the nested page tables.
 const (
-	qemuBaseMiB      = 96 // about 45 are used by a machine with a display, network and disk
+	qemuBaseMiB      = 96 // a VM with a display, network and disk uses about 45
 	qemuPerVCPUMiB   = 2
 	qemuPerDiskMiB   = 8 // mostly the tables of a large qcow2
 	qemuPerPagesMiB  = 256
@@ -47,13 +47,13 @@ const (
 	translationFewer = 32
 )
 
-// TranslationMiB is how much QEMU keeps of a guest's code that it has translated, where it
-// emulates. Only a task that asks for emulation is reserved more for it.
+// TranslationMiB returns the size of QEMU's code cache under emulation. Only a task that requests
+// emulation has extra memory reserved for it.
 func (x *QemuConfig) TranslationMiB() uint64 {
 	if x.GetAccel() == "tcg" {
 		return translationMiB
 	}
-	return translationFewer // in qemuBaseMiB
+	return translationFewer // included in qemuBaseMiB
 }
 
 // reservedMemoryMiB adds QEMU's overhead. With hugepages, the task's memory is for QEMU alone.
@@ -76,7 +76,7 @@ func (qemuTraits) reservedMemoryMiB(x *Task, memory uint64) uint64 {
 func qemuOverheadMiB(x *Task, guest uint64) uint64 {
 	config := x.GetConfig()
 	r := x.GetResources()
-	// Of a whole core it is not known here how many threads it has; most have two.
+	// The number of threads per core is unknown here, so assume two.
 	vcpus := max(uint64(r.GetCpuMilli()+999)/1000, 2*uint64(r.GetCores()), 1)
 	cpu := config.GetFields()["cpu"].GetStructValue()
 	vcpus = max(vcpus, number(cpu, "count"), number(cpu, "max"))
@@ -106,14 +106,14 @@ func (qemuTraits) constraints(x *Task) (out []*Constraint) {
 	}
 	config := x.GetConfig()
 	accel, arch, of := text(config, "accel"), text(config, "arch"), ""
-	// Linux finds no clock in a microvm that is emulated, and hangs as it boots.
+	// Linux finds no clock in an emulated microvm and hangs during boot.
 	if accel == "kvm" || text(config, "machine") == "microvm" && accel != "tcg" {
 		add("driver.qemu.accel", "=", "kvm")
 	}
 	switch {
 	case arch == "":
 	case accel == "tcg":
-		// Emulated, so anywhere where there is a QEMU for it.
+		// An emulated VM runs on any node that has the right QEMU.
 		of = "." + arch
 		add("driver.qemu.guests", "contains", arch)
 	default:
@@ -151,7 +151,7 @@ func number(config *structpb.Struct, key string) uint64 {
 	return 0
 }
 
-// values are the blocks of a config, by either of its keys' names.
+// values returns the blocks of a config under any of the keys.
 func values(config *structpb.Struct, keys ...string) []*structpb.Value {
 	for _, key := range keys {
 		if v := config.GetFields()[key]; v != nil {

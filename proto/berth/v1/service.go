@@ -6,10 +6,10 @@ import (
 	"strings"
 )
 
-// Statuses are HTTP statuses, as Check.expect_status names them.
+// Statuses are ranges of HTTP statuses, as in Check.expect_status.
 type Statuses [][2]int
 
-// ParseStatuses reads a list of statuses and ranges of them: "200,300-399".
+// ParseStatuses parses a list of statuses and ranges, such as "200,300-399".
 func ParseStatuses(list string) (Statuses, error) {
 	var all Statuses
 	for part := range strings.SplitSeq(list, ",") {
@@ -27,7 +27,7 @@ func ParseStatuses(list string) (Statuses, error) {
 	return all, nil
 }
 
-// Has says whether a status is one of them.
+// Has reports whether a status is in one of the ranges.
 func (s Statuses) Has(status int) bool {
 	for _, r := range s {
 		if r[0] <= status && status <= r[1] {

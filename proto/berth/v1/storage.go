@@ -2,10 +2,10 @@ package berthv1
 
 import "slices"
 
-// LocalStorage is how a disk names its node's own storage, where its machine names another.
+// LocalStorage selects the node's own storage for a disk of a VM that uses shared storage.
 const LocalStorage = "local"
 
-// StorageOf is the shared storage that a disk of the machine lies on; "": it lies on its node.
+// StorageOf returns the shared storage that holds a disk, or "" for a local disk.
 func (x *QemuConfig) StorageOf(d *QemuDisk) string { return storageOf(x.GetStorage(), d.GetStorage()) }
 
 func storageOf(machine, disk string) string {
@@ -18,7 +18,7 @@ func storageOf(machine, disk string) string {
 	return machine
 }
 
-// SharedStorage is the storage that the task shares with other nodes; "": none.
+// SharedStorage returns the shared storage that the task uses, or "".
 func (x *Task) SharedStorage() string {
 	for _, d := range x.traits().disks(x) {
 		if d.Storage != "" {
@@ -28,8 +28,8 @@ func (x *Task) SharedStorage() string {
 	return ""
 }
 
-// Leased says that all that the group keeps lies on shared storage. There it is used under a
-// lease, so an instance never runs twice, whatever nodes and servers know of each other.
+// Leased reports whether all of the group's persistent data is on shared storage. A lease there
+// prevents an instance from running twice, even during a partition.
 func (g *Group) Leased() bool {
 	return len(g.GetTasks()) > 0 && !slices.ContainsFunc(g.GetTasks(), func(t *Task) bool {
 		disks := t.traits().disks(t)

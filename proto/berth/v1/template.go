@@ -1,7 +1,7 @@
 package berthv1
 
-// TemplateFunctions are the functions that templates have beyond those of Go's
-// text/template. Servers check templates by these names, agents define them.
+// TemplateFunctions lists the template functions beyond those of text/template. Servers validate
+// templates against these names, and agents implement them.
 var TemplateFunctions = []string{
 	"service", "tryService", "var", "tryVar", "env",
 	"join", "split", "trim", "lower", "upper", "replace", "contains", "hasPrefix", "hasSuffix",

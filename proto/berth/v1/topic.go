@@ -1,6 +1,6 @@
 package berthv1
 
-// Key is the topic as one word: the same for equal topics, and "" for none.
+// Key returns a string that is equal for equal topics, and "" for an empty topic.
 func (t *Topic) Key() string {
 	switch t := t.GetTopic().(type) {
 	case *Topic_Service:
@@ -17,18 +17,18 @@ func (t *Topic) Key() string {
 	return ""
 }
 
-// ServiceTopic is about the instances of a service.
+// ServiceTopic returns the topic for a service's instances.
 func ServiceTopic(namespace, service string) *Topic {
 	return &Topic{Topic: &Topic_Service{Service: &ServiceName{Namespace: namespace, Service: service}}}
 }
 
-// AddressTopic is about who has an IP address.
+// AddressTopic returns the topic for the owner of an IP address.
 func AddressTopic(address string) *Topic { return &Topic{Topic: &Topic_Address{Address: address}} }
 
-// NodeTopic is about a node by its name.
+// NodeTopic returns the topic for a node name.
 func NodeTopic(name string) *Topic { return &Topic{Topic: &Topic_Node{Node: name}} }
 
-// VariableTopic is about a variable.
+// VariableTopic returns the topic for a variable.
 func VariableTopic(namespace, name string) *Topic {
 	return &Topic{Topic: &Topic_Variable{Variable: &VariableName{Namespace: namespace, Variable: name}}}
 }
