@@ -49,7 +49,7 @@ func TestADiskThatIsWantedIsKept(t *testing.T) {
 					tx.PutAlloc(a)
 				}
 			})
-			for _, keep := range []Keep{Keep{Job: -1, Alloc: -1}, Keep{}.WithDefaults()} {
+			for _, keep := range []Keep{{Job: -1, Alloc: -1}, Keep{}.WithDefaults()} {
 				got := Find(s.View(), now.Add(24*time.Hour), keep).Allocs
 				if slices.Sort(got); !slices.Equal(got, tc.want) {
 					t.Errorf("collected %v, want %v", got, tc.want)
