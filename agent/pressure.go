@@ -7,7 +7,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// DiskPolicy says how the data directory's filesystem is protected.
+// DiskPolicy specifies how the data directory's filesystem is protected.
 type DiskPolicy = runner.DiskPolicy
 
 // setDiskPressure publishes the node with or without the disk pressure taint.

@@ -10,7 +10,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// isMachineWait reports whether an event says that a machine waits for a conductor or an operator.
+// isMachineWait reports whether an event indicates that a machine is waiting for a conductor or an
+// operator.
 func isMachineWait(job *berthv1.Job, alloc *berthv1.Alloc, event *berthv1.TaskEvent) bool {
 	stale := event.GetType() == "quarantined" && !quarantinedSince(job, event)
 	return job.GroupNamed(alloc.GetGroup()).MetalTask() != nil && (event.GetType() == "waiting" || stale)

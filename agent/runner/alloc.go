@@ -34,14 +34,14 @@ type alloc struct {
 	since   time.Time // time of the last status change
 	last    *berthv1.AllocStatusUpdate
 
-	removed   bool     // the servers have forgotten it
+	removed   bool     // the servers have deleted it
 	collected bool     // removed by their garbage collection, not merely absent; guarded by Manager.mu
-	again     *pending // assigned anew while it was being removed
-	cleaned   bool     // cleaning up has begun
+	again     *pending // reassigned while it was being removed
+	cleaned   bool     // cleanup has started
 	launched  bool     // its goroutines were started; guarded by Manager.mu
-	bare      bool     // it has ended, and nothing of it is on the disk any more; guarded by Manager.mu
+	bare      bool     // terminated, with no files left on disk; guarded by Manager.mu
 
-	control *handOvers // the last about its move to another node; guarded by mu
+	control *handOvers // the latest migration control stream; guarded by mu
 }
 
 // pending is an allocation that has not been started.

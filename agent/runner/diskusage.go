@@ -9,7 +9,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// DiskPolicy says how the data directory's filesystem is protected.
+// DiskPolicy specifies how the data directory's filesystem is protected.
 type DiskPolicy struct {
 	// Enforce evicts every group that exceeds its disk size, not only under disk pressure.
 	Enforce bool

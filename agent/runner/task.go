@@ -47,9 +47,9 @@ type task struct {
 
 	hooks          taskHooks
 	pending        *reconfiguration // nil unless a restart in place is being prepared
-	tries          int              // of taking it over from another node
-	arrived        *arrival         // nil: it has not just come from there
-	conditionWatch *conditionWatch  // nil: its driver does not tell how it is, or it does not run
+	tries          int              // attempts to receive the task from another node
+	arrived        *arrival         // nil unless the task has just migrated to this node
+	conditionWatch *conditionWatch  // nil unless the task is running and its driver reports conditions
 
 	mu       sync.Mutex
 	hold     bool // the group does not allow it to start yet

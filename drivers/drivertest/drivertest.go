@@ -38,7 +38,7 @@ type Factory struct {
 	Stubborn Config
 	// ExitWith runs for the given time, then exits with the code.
 	ExitWith func(after time.Duration, code int) Config
-	// NoExitCodes specifies that a task that exits by itself always has code 0, like a VM that
+	// NoExitCodes specifies that a task that exits on its own always has code 0, like a VM that
 	// powers off. ExitWith is then called only with 0.
 	NoExitCodes bool
 	// Print writes the two strings and then runs forever.
@@ -77,10 +77,10 @@ type Factory struct {
 
 // ExecCommands are commands that run inside a task.
 type ExecCommands struct {
-	// Task returns the config of the task to run the commands in; nil: Factory.Forever. The suite
-	// waits until Echo succeeds in it.
+	// Task returns the config of the task to run the commands in. If nil, Factory.Forever is used.
+	// The suite waits until Echo succeeds in the task.
 	Task func(t *testing.T) Config
-	// Sleeping succeeds while Sleep is running; nil: Stats counts the task's processes.
+	// Sleeping succeeds while Sleep is running. If nil, Stats counts the task's processes.
 	Sleeping []string
 	// Echo writes "hello" and a newline.
 	Echo []string

@@ -27,7 +27,7 @@ type ServerKeys struct {
 	ca     atomic.Pointer[CA]
 
 	mu    sync.Mutex // serializes Adopt
-	path  string     // empty: in memory only
+	path  string     // empty if the keys are held only in memory
 	dirty bool       // the file lacks the latest CA
 }
 

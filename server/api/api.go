@@ -69,13 +69,13 @@ type Config struct {
 	// CheckFeature returns an error if a server is too old for a requirement. May be nil.
 	CheckFeature func(berthv1.Requirement) error
 
-	// Auth configures access control. May be zero: off.
+	// Auth configures access control. The zero value disables it.
 	Auth AuthConfig
 
 	// Cluster serves join tokens, certificates and the CA. May be nil.
 	Cluster berthv1.ClusterServiceServer
 
-	// Keyring may be nil: variables are not encrypted.
+	// Keyring encrypts variables. If it is nil, variables are not encrypted.
 	Keyring *keyring.Keyring
 	// ExportKeys returns the server's key file. It is required if Keyring has a cluster secret.
 	ExportKeys func() []byte

@@ -33,7 +33,7 @@ type AuthConfig struct {
 	Dir string
 	// Audit receives the audit log. May be nil.
 	Audit io.Writer
-	// RateLimit is the default limit of a token in requests per second; 0: none.
+	// RateLimit is the default limit of a token in requests per second. Zero means no limit.
 	RateLimit uint32
 	// OIDC may be nil.
 	OIDC *OIDCConfig

@@ -65,7 +65,8 @@ type Config struct {
 	GRPCAddress, HTTPAddress, Version string
 	// FeatureLevel is advertised to the other servers.
 	FeatureLevel uint32
-	// MinFeatureLevel returns the feature level that a server needs to join. Nil: any.
+	// MinFeatureLevel returns the feature level that a server needs to join. If nil, any level is
+	// accepted.
 	MinFeatureLevel func() uint32
 
 	// BootstrapExpect is the number of initial servers, and must be the same on all of them. They

@@ -25,8 +25,8 @@ type liveness struct {
 
 type heard struct {
 	at       time.Time
-	server   string // holds the session; empty: it has ended
-	instance string // of the agent process; empty: unknown
+	server   string // holds the session; empty if the session has ended
+	instance string // identifies the agent process; empty if unknown
 	// switches counts how often the reporting server changed since the last claim.
 	switches int
 }

@@ -14,9 +14,9 @@ import (
 // Config describes an OpenID Connect provider and the permissions of its users.
 type Config struct {
 	Issuer, ClientID, ClientSecret string
-	// RootCAs verify the provider; nil: those of the host.
+	// RootCAs verify the provider. If nil, the host's root CAs are used.
 	RootCAs *x509.CertPool
-	// Scopes are requested in addition to openid; nil: profile, email and groups.
+	// Scopes are requested in addition to openid. The default is profile, email and groups.
 	Scopes []string
 	// GroupsClaim defaults to "groups".
 	GroupsClaim string
@@ -24,7 +24,7 @@ type Config struct {
 	Groups map[string][]string
 	// ConsoleURLs are the addresses of the web console, to which a login may return.
 	ConsoleURLs []string
-	// TTL is the lifetime of a login; 0: 8 hours.
+	// TTL is the lifetime of a login. The default is 8 hours.
 	TTL time.Duration
 }
 

@@ -12,7 +12,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Route is the HTTP route of an RPC. Verb and Path are empty if the schema gives it none.
+// Route is the HTTP route of an RPC. Verb and Path are empty if the schema defines no route.
 type Route struct {
 	Verb string
 	Path string // "/v1/jobs/{job}"
@@ -22,7 +22,7 @@ type Route struct {
 	input protoreflect.FullName
 }
 
-// RouteOf returns the route that the schema gives an RPC.
+// RouteOf returns the route that the schema defines for an RPC.
 func RouteOf(desc protoreflect.MethodDescriptor) Route {
 	m := Route{input: desc.Input().FullName()}
 	rule, _ := proto.GetExtension(desc.Options(), annotations.E_Http).(*annotations.HttpRule)
