@@ -74,7 +74,7 @@ show berth machine list
 say 'Watch it boot from its disk, over serial-over-LAN'
 echo '$ berth machine console m1'
 # Each Enter repeats the prompt, in case it appeared before the console was attached.
-while sleep 5; do echo; done | berth machine console m1 >"$dir/sol.log" 2>&1 &
+while sleep 5; do echo; done | berth machine console m1 >"$dir/sol.log" 2>"$dir/console.log" &
 until_true 600 grep -q 'm1 login:' "$dir/sol.log"
 kill $!
 tr -d '\r' <"$dir/sol.log" | grep -aE -m 3 'Hello|Linux 6|login:'
