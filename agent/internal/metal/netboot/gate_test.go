@@ -316,7 +316,7 @@ func TestCmdlineStaysText(t *testing.T) {
 					unquoted += part
 				}
 			}
-			if got := strings.Join(strings.Fields(unquoted), " "); got != "linux (http,192.0.2.10)/kernel boot" {
+			if got := strings.Join(strings.Fields(unquoted), " "); got != "linux (tftp,192.0.2.10)/kernel boot" {
 				t.Fatalf("GRUB script: %q", text)
 			}
 		}

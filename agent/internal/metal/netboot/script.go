@@ -37,11 +37,8 @@ func script(name string, p Payload, server netip.AddrPort, dir string) (string, 
 		return "", err
 	}
 	if name == grubScript {
-		protocol := "tftp"
-		if server.Port() == 80 { // GRUB before 2.12 supports no other HTTP port
-			protocol = "http"
-		}
-		return grubBoot(p, fmt.Sprintf("(%s,%s)/%s", protocol, server.Addr(), dir))
+		// Debian's network image of GRUB cannot use HTTP.
+		return grubBoot(p, fmt.Sprintf("(tftp,%s)/%s", server.Addr(), dir))
 	}
 	var b strings.Builder
 	b.WriteString("#!ipxe\n")
