@@ -24,7 +24,7 @@ import (
 	"github.com/berthd/berth/server/consensus"
 )
 
-// rawDisk is a disk with a boot sector and a partition.
+// rawDisk returns a disk with a boot sector and a partition.
 func rawDisk(seed byte) []byte {
 	b := make([]byte, 1<<20)
 	b[0], b[1], b[510], b[511], b[446+4] = 0xeb, seed, 0x55, 0xaa, 0x83
@@ -35,7 +35,7 @@ func rawDisk(seed byte) []byte {
 
 func digestOf(b []byte) string { return fmt.Sprintf("sha256:%x", sha256.Sum256(b)) }
 
-// imports sends an image in pieces.
+// imports uploads an image in chunks.
 func imports(ctx context.Context, conn grpc.ClientConnInterface, image *berthv1.Image, checksum string, b []byte) (*berthv1.Image, error) {
 	stream, err := berthv1.NewImageServiceClient(conn).ImportImage(ctx)
 	if err != nil {
@@ -56,7 +56,7 @@ func imports(ctx context.Context, conn grpc.ClientConnInterface, image *berthv1.
 	return got, nil
 }
 
-// fetched is what an agent gets from a server.
+// fetched downloads an image as an agent does.
 func fetched(ctx context.Context, conn grpc.ClientConnInterface, digest string, offset int64) ([]byte, error) {
 	stream, err := berthv1.NewAgentServiceClient(conn).FetchImage(ctx, &berthv1.FetchImageRequest{Digest: digest, Offset: offset})
 	if err != nil {
@@ -78,7 +78,7 @@ func fetched(ctx context.Context, conn grpc.ClientConnInterface, digest string, 
 	}
 }
 
-// images are three servers on loopback, with stores on disk.
+// imageCluster is three servers on loopback with on-disk stores.
 type imageCluster struct {
 	servers []*Server
 	conns   []*grpc.ClientConn
@@ -126,7 +126,7 @@ func startThree(t *testing.T) *imageCluster {
 	return c
 }
 
-// until waits for something that is to become so.
+// until waits for a condition to become true.
 func until(t *testing.T, what string, so func() bool) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); !so(); time.Sleep(20 * time.Millisecond) {
@@ -152,7 +152,7 @@ func TestImagesOfTheCluster(t *testing.T) {
 	if _, err := berthv1.NewNamespaceServiceClient(c.conns[2]).SetNamespace(ctx, &berthv1.SetNamespaceRequest{Namespace: &berthv1.Namespace{Name: "a"}}); err != nil {
 		t.Fatal(err) // there is a leader now
 	}
-	// Any server takes one in, and all come to have it.
+	// Any server accepts an import, and the image is replicated to all.
 	got, err := imports(ctx, c.conns[2], &berthv1.Image{Name: "debian"}, digestOf(one), one)
 	if err != nil {
 		t.Fatal(err)
@@ -177,7 +177,7 @@ func TestImagesOfTheCluster(t *testing.T) {
 		t.Errorf("%v, %v", resolved, err)
 	}
 
-	// What is bad is refused, and nothing is left.
+	// Invalid imports are rejected and leave nothing behind.
 	for name, tc := range map[string]struct {
 		image    *berthv1.Image
 		checksum string
@@ -199,7 +199,7 @@ func TestImagesOfTheCluster(t *testing.T) {
 	c.jobs(ctx, t, one, two)
 }
 
-// jobs run by the image that a name meant when they were submitted.
+// jobs checks that a job is pinned to the image that its name resolved to at submission.
 func (c *imageCluster) jobs(ctx context.Context, t *testing.T, one, two []byte) {
 	api := berthv1.NewJobServiceClient(c.conns[0])
 	images := berthv1.NewImageServiceClient(c.conns[0])
@@ -265,14 +265,14 @@ func (c *imageCluster) jobs(ctx context.Context, t *testing.T, one, two []byte) 
 	if i, err := images.GetImage(ctx, &berthv1.GetImageRequest{Name: "debian"}); err != nil || !slices.Equal(i.GetJobs(), []string{"default/web"}) {
 		t.Errorf("%v, %v", i, err)
 	}
-	// The one that nobody names goes; by force, the other.
+	// The unreferenced image can be deleted. The other requires force.
 	if r, err := images.DeleteImage(ctx, &berthv1.DeleteImageRequest{Name: "debian@" + digestOf(one)}); err != nil || len(r.GetDigests()) != 1 {
 		t.Errorf("%v, %v", r, err)
 	}
 	if r, err := images.DeleteImage(ctx, &berthv1.DeleteImageRequest{Name: "debian", Force: true}); err != nil || len(r.GetDigests()) != 1 {
 		t.Errorf("%v, %v", r, err)
 	}
-	// Only so many of a name are kept.
+	// Only a limited number of versions is kept per name.
 	for i := range byte(5) {
 		if _, err := imports(ctx, c.conns[0], &berthv1.Image{Name: "many"}, "", rawDisk(10+i)); err != nil {
 			t.Fatal(err)

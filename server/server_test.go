@@ -24,8 +24,8 @@ func listen(t *testing.T) net.Listener {
 	return l
 }
 
-// Three real servers on loopback, with stores on disk: any of them takes a write, and
-// all of them have it.
+// Any of three real servers, on loopback and with on-disk stores, accepts a write and replicates
+// it to all.
 func TestThreeServersTakeWritesAnywhere(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var servers []*Server

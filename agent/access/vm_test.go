@@ -15,8 +15,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// box is a driver with the powers of machines. Its console echoes in capitals, after some
-// scrollback, until it reads "bye".
+// box is a driver with VM capabilities. Its console prints some scrollback, then echoes input in
+// upper case until it reads "bye".
 type box struct {
 	drivers.Driver
 	capabilities []drivers.Capability
@@ -155,7 +155,7 @@ func TestAttach(t *testing.T) {
 			t.Errorf("shown %q, done %v, %v", shown.String(), done, b.did)
 		}
 
-		p = newPipe(t.Context()) // somebody who goes away
+		p = newPipe(t.Context()) // a client that disconnects
 		served := make(chan struct{})
 		go func() { defer close(served); s.Serve(t.Context(), attachOrder("console"), p) }()
 		synctest.Wait()

@@ -18,7 +18,7 @@ import (
 // webdav keeps files in memory.
 type webdav struct {
 	files map[string][]byte
-	// first, where it is set, has a look at each request; true: it has answered.
+	// first, if set, intercepts each request and reports whether it has responded.
 	first func(http.ResponseWriter, *http.Request) bool
 }
 
@@ -44,7 +44,7 @@ func (s *webdav) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serve gives the place for backups on a web server.
+// serve starts the web server and returns the backup URL.
 func serve(t *testing.T, s *webdav) string {
 	s.files = map[string][]byte{}
 	web := httptest.NewServer(s)
@@ -56,7 +56,7 @@ func isDisk(r *http.Request) bool {
 	return r.Method == http.MethodPut && path.Ext(r.URL.Path) != ".json"
 }
 
-// Whatever a server does with a backup, it is whole or not there, and the next one is made.
+// However the server fails, a backup is either complete or absent, and the next one succeeds.
 func TestWebServerFails(t *testing.T) {
 	status := func(code int, which func(*http.Request) bool) func(http.ResponseWriter, *http.Request) bool {
 		return func(w http.ResponseWriter, r *http.Request) bool {
@@ -110,7 +110,7 @@ func TestWebServerFails(t *testing.T) {
 	}
 }
 
-// A server may say that files belong elsewhere, and want the password there too.
+// A server may redirect requests, and require the password at the new location too.
 func TestWebServerSendsOn(t *testing.T) {
 	s := &webdav{}
 	f := setUp(t, serve(t, s))
@@ -131,7 +131,7 @@ func TestWebServerSendsOn(t *testing.T) {
 	}
 }
 
-// What an agent has sent that died then is deleted by the next backup.
+// The next backup deletes the partial upload of an agent that crashed.
 func TestWebServerAfterDeath(t *testing.T) {
 	s := &webdav{}
 	f := setUp(t, serve(t, s))
@@ -141,7 +141,7 @@ func TestWebServerAfterDeath(t *testing.T) {
 			return false
 		}
 		if r.Method == http.MethodDelete || r.Method == http.MethodPut && path.Base(r.URL.Path) == manifest {
-			panic(http.ErrAbortHandler) // nobody is there any more who would clear up
+			panic(http.ErrAbortHandler) // a crashed agent cannot clean up
 		}
 		return false
 	}

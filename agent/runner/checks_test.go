@@ -33,7 +33,7 @@ func webAlloc(job *berthv1.Job, id string) *berthv1.Alloc {
 	return a
 }
 
-// web is the report's only service.
+// web returns the report's only service.
 func web(t *testing.T, u *berthv1.AllocStatusUpdate) *berthv1.ServiceInstance {
 	t.Helper()
 	if len(u.GetServices()) != 1 || !u.GetHasServices() {
@@ -45,7 +45,7 @@ func web(t *testing.T, u *berthv1.AllocStatusUpdate) *berthv1.ServiceInstance {
 func (n *node) fail(check, text string) { n.probes.Store(check, health.Outcome{Output: text}) }
 func (n *node) pass(check string)       { n.probes.Delete(check) }
 
-// stopAlloc tells an alloc to stop.
+// stopAlloc orders an allocation to stop.
 func (n *node) stopAlloc(rev uint64, job *berthv1.Job, a *berthv1.Alloc, why string) {
 	n.t.Helper()
 	a = a.ShallowCopy()
@@ -86,7 +86,7 @@ func TestServiceFollowsItsChecks(t *testing.T) {
 		if all := n.reports.since(began); len(all) != 1 || !all[0].urgent {
 			t.Errorf("%d reports for one change: %v", len(all), all)
 		}
-		// It is told to stop: out of traffic at once, and gone with its end.
+		// A stop order takes the instance out of traffic immediately. It is deregistered on exit.
 		began = time.Now()
 		n.stopAlloc(2, job, a, "scaled down")
 		u := n.want("a1", berthv1.Alloc_complete)
@@ -175,8 +175,8 @@ func TestCanaryGetsNoTraffic(t *testing.T) {
 	})
 }
 
-// TestFlappingIsReportedSlowly: a check that changes all the time causes a report a
-// second, and one whose words alone change one in half a minute.
+// A flapping check causes at most one report per second. A check whose message alone changes
+// causes one every 30 s.
 func TestFlappingIsReportedSlowly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
@@ -311,14 +311,14 @@ func TestHealthIsReportedOnce(t *testing.T) {
 			t.Fatalf("%v", u)
 		}
 		at := u.GetHealthTime().AsTime()
-		// It is not decided again, not even by the agent's next life.
+		// The health result is final, even across an agent restart.
 		n.fail("http", "no")
 		n.restart()
 		time.Sleep(2 * time.Minute)
 		if u := n.status("a1"); u.GetHealth() != berthv1.Alloc_healthy || !u.GetHealthTime().AsTime().Equal(at) {
 			t.Errorf("%v", u)
 		}
-		// A newer version in place is another question.
+		// An in-place update to a newer version is evaluated separately.
 		newer := proto.CloneOf(job)
 		newer.Version, newer.Groups[0].Count = 2, proto.Uint32(7)
 		b := webAlloc(newer, "a1")
@@ -380,8 +380,8 @@ func TestHealthOfTasks(t *testing.T) {
 	}
 }
 
-// TestAgentRestartKeepsTraffic: an instance that is ready stays so while the agent is
-// restarted, and a check that fails meanwhile is noticed.
+// A ready instance stays ready across an agent restart, and a check that starts to fail meanwhile
+// is detected.
 func TestAgentRestartKeepsTraffic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
@@ -404,7 +404,7 @@ func TestAgentRestartKeepsTraffic(t *testing.T) {
 		if i := web(t, n.status("a1")); i.GetReady() {
 			t.Errorf("%v", i)
 		}
-		// The task is another one after the restart: it has to pass anew.
+		// After a reboot the task is a new process, so its check must pass again.
 		n.pass("http")
 		time.Sleep(5 * time.Second)
 		n.end()
@@ -419,8 +419,7 @@ func TestAgentRestartKeepsTraffic(t *testing.T) {
 	})
 }
 
-// TestChecksChangeInPlace: what is asked otherwise is asked anew; what is only asked at
-// other times goes on.
+// A check whose probe changes must pass again. A check whose interval changes keeps its state.
 func TestChecksChangeInPlace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)

@@ -210,7 +210,7 @@ type reports struct {
 	last        map[string]*berthv1.AllocStatusUpdate
 	dropDeleted []string
 	all         []reported
-	heard       func(*berthv1.AllocStatusUpdate) // nil: nobody listens
+	heard       func(*berthv1.AllocStatusUpdate) // called for each report; may be nil
 }
 
 type reported struct {

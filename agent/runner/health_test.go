@@ -9,8 +9,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// TestTrial plays what a trial hears: at each second, the run that is well ("" none), e
-// ended, or a version.
+// TestTrial replays observations to the health tracker. Each has a time in seconds, the healthy
+// run ("" if none), whether the allocation has terminated, and the job version.
 func TestTrial(t *testing.T) {
 	type heard struct {
 		at      int
@@ -25,7 +25,7 @@ func TestTrial(t *testing.T) {
 		s     *strategy
 		heard []heard
 		want  berthv1.Alloc_Health
-		wake  int // 0: never
+		wake  int // in seconds; 0 means never
 	}{
 		{"begins", s, []heard{{0, "", false, 1}}, berthv1.Alloc_undecided, 60},
 		{"is well", s, []heard{{0, "", false, 1}, {5, "a", false, 1}}, berthv1.Alloc_undecided, 15},

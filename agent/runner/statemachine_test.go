@@ -53,8 +53,8 @@ func TestNext(t *testing.T) {
 	}
 }
 
-// A task waits until there is something else to do, and no less: it would look at itself
-// all the time, and never hear of its end.
+// A task must wait exactly until its next operation is due. With an earlier deadline it would
+// busy-loop and never notice its exit.
 func TestWaitsUntilNextSaysSomethingElse(t *testing.T) {
 	now := time.Unix(1000, 0)
 	times := []time.Time{{}, now.Add(-time.Second), now, now.Add(time.Second), now.Add(2 * time.Second)}

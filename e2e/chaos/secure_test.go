@@ -28,7 +28,8 @@ func (c *cluster) enroll(verb, name, dataDir string, args ...string) string {
 	return string(out)
 }
 
-// secure gives all servers the same keys. It returns an agent's join token and an admin's credentials.
+// secure installs the same keys on all servers. It returns an agent's join token and an admin's
+// credentials.
 func (c *cluster) secure() (joinToken string, admin []grpc.DialOption) {
 	first := c.servers[0]
 	joinToken = regexp.MustCompile(`berthjoin\S+`).FindString(c.enroll("init", first.name, first.dir, "-bind", first.ip))

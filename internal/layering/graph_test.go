@@ -6,15 +6,15 @@ import (
 	"strings"
 )
 
-// pkg is a package of this module, as far as the rules look at it.
+// pkg holds the properties of a package that the rules check.
 type pkg struct {
 	path    string // inside the module; "" is its root
 	name    string
 	doc     string   // synopsis of the package comment
-	imports []string // as patterns are written: "server/api", "std:os", "lib:..."
+	imports []string // in pattern notation: "server/api", "std:os", "lib:..."
 }
 
-// notation writes an import path as the rules do.
+// notation converts an import path to the rules' pattern notation.
 func notation(module, path string) string {
 	if rest, ok := strings.CutPrefix(path, module+"/"); ok {
 		return rest
@@ -25,7 +25,7 @@ func notation(module, path string) string {
 	return "std:" + path
 }
 
-// covers says whether path is pattern or lies below it.
+// covers reports whether path is pattern or one of its subpackages.
 func covers(pattern, path string) bool {
 	switch pattern {
 	case "module":
@@ -41,7 +41,7 @@ func anyCovers(patterns []string, path string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool { return covers(p, path) })
 }
 
-// applies says whether the rule is about imports by path.
+// applies reports whether the rule restricts the imports of path.
 func (r rule) applies(path string) bool {
 	if r.but != nil {
 		return !anyCovers(r.but, path)
@@ -49,14 +49,14 @@ func (r rule) applies(path string) bool {
 	return anyCovers(r.from, path)
 }
 
-// forbids says whether the rule, which applies to from, forbids it to import path.
+// forbids reports whether the rule forbids from to import path. The rule must apply to from.
 func (r rule) forbids(from, path string) bool {
 	itself := slices.ContainsFunc(r.from, func(f string) bool { return covers(f, from) && covers(f, path) })
 	return anyCovers(r.forbid, path) && !anyCovers(r.except, path) && !itself
 }
 
-// violations checks imports against the rules. A chain of imports that several rules forbid
-// is told once, with the reason of the first.
+// violations checks imports against the rules. An import chain that several rules forbid is
+// reported once, with the first rule's reason.
 func violations(pkgs []pkg, rules []rule) []string {
 	byPath := map[string]pkg{}
 	for _, p := range pkgs {
@@ -82,8 +82,8 @@ func violations(pkgs []pkg, rules []rule) []string {
 	return found
 }
 
-// forbidden walks on from the end of chain, and gives the chains that end in what r forbids
-// to their start.
+// forbidden extends chain transitively, and returns the chains that end in an import that r
+// forbids for the chain's first package.
 func forbidden(byPath map[string]pkg, r rule, chain []string, seen map[string]bool) [][]string {
 	var found [][]string
 	for _, next := range byPath[chain[len(chain)-1]].imports {
@@ -96,7 +96,8 @@ func forbidden(byPath map[string]pkg, r rule, chain []string, seen map[string]bo
 			seen[next] = true
 			found = append(found, longer)
 		case inside && !r.applies(next) && !anyCovers(r.except, next):
-			// What the rule applies to is looked at by itself; what it excepts has rules of its own.
+			// Packages that the rule applies to are checked separately, and its exceptions have
+			// their own rules.
 			seen[next] = true
 			found = append(found, forbidden(byPath, r, longer, seen)...)
 		}
@@ -104,7 +105,7 @@ func forbidden(byPath map[string]pkg, r rule, chain []string, seen map[string]bo
 	return found
 }
 
-// untidy checks names and comments.
+// untidy checks package names and package comments.
 func untidy(pkgs []pkg) []string {
 	var found []string
 	for _, p := range pkgs {

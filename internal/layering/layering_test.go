@@ -12,7 +12,6 @@ import (
 
 const module = "github.com/berthd/berth"
 
-// TestModule checks this module.
 func TestModule(t *testing.T) {
 	pkgs := load(t)
 	if len(pkgs) < 10 {
@@ -26,7 +25,7 @@ func TestModule(t *testing.T) {
 	}
 }
 
-// load lists this module's packages with their imports, without those of their tests.
+// load lists this module's packages and their non-test imports.
 func load(t *testing.T) []pkg {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "go", "list", "-e", "-json=ImportPath,Name,Doc,Imports,GoFiles,Module", "-deps", "./...")
@@ -67,7 +66,7 @@ func load(t *testing.T) []pkg {
 func TestRulesFind(t *testing.T) {
 	for name, tc := range map[string]struct {
 		pkgs []pkg
-		want []string // beginnings of what is found
+		want []string // prefixes of the expected violations
 	}{
 		"no violations": {pkgs: []pkg{
 			{path: "proto/berth/v1", imports: []string{"lib:google.golang.org/grpc", "std:net"}},

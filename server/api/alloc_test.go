@@ -12,11 +12,11 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// whole makes an id of its first 8 characters.
+// whole expands an 8-character prefix to a full ID.
 func whole(short string) string { return short + "-0000-4000-8000-000000000000" }
 
-// alloc writes a job with one group of one task, a node and an allocation of it there;
-// id is the first 8 characters of its id.
+// alloc stores a single-task job, a node, and an allocation of the job on that node. id is the
+// allocation's 8-character ID prefix.
 func (c *cluster) alloc(id, job string) {
 	c.t.Helper()
 	c.write(func(e *berthv1.LogEntry) {
@@ -107,7 +107,7 @@ func failed(kind, reason string) *berthv1.StreamFrame {
 	return &berthv1.StreamFrame{Body: &berthv1.StreamFrame_Problem{Problem: &berthv1.Problem{Kind: kind, Reason: reason}}}
 }
 
-// TestInsideAlloc asks for what an agent does, at a server that does not lead.
+// TestInsideAlloc sends a follower the requests that an agent serves.
 func TestInsideAlloc(t *testing.T) {
 	c := newCluster(t, 2)
 	m := c.members[1]
@@ -165,7 +165,7 @@ func TestInsideAlloc(t *testing.T) {
 	m.call(t, "GET", "/v1/allocs/aaaa0001/logs", "").problem(t, 503)
 }
 
-// TestNewAllocIsFound: a server that has not heard of an allocation yet asks the leader.
+// A server that has not applied an allocation yet asks the leader.
 func TestNewAllocIsFound(t *testing.T) {
 	c := newCluster(t, 2)
 	m := c.members[1]
@@ -193,7 +193,7 @@ func TestNDJSONLogs(t *testing.T) {
 	}
 }
 
-// TestLogsCutShort: a client can tell logs that end from logs that break off.
+// A client can distinguish complete logs from an interrupted stream.
 func TestLogsCutShort(t *testing.T) {
 	c := newCluster(t, 1)
 	c.alloc("aaaa0001", "web")
@@ -212,7 +212,7 @@ func TestLogsCutShort(t *testing.T) {
 	}
 }
 
-// TestQuietLogsBegin: the answer begins although nothing is written yet.
+// The response starts before the task has written any output.
 func TestQuietLogsBegin(t *testing.T) {
 	c := newCluster(t, 1)
 	c.alloc("aaaa0001", "web")
@@ -294,7 +294,7 @@ func TestExec(t *testing.T) {
 		}
 	}
 
-	// A client that goes away takes the agent's side with it.
+	// A client disconnect closes the agent's side of the stream.
 	gone := newFakeAgent()
 	agent = gone
 	ws = dial()

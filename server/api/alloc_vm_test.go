@@ -10,7 +10,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// machineAlloc makes an allocation whose node says what its driver can do.
+// machineAlloc creates an allocation on a node whose driver reports the given capabilities.
 func machineAlloc(c *cluster, capabilities ...string) {
 	c.alloc("aaaa0001", "web")
 	driver := c.members[0].store.View().Job("default", "web").GetGroups()[0].GetTasks()[0].GetDriver()
@@ -42,7 +42,7 @@ func TestMachines(t *testing.T) {
 		verb, path, body string
 		answer           *berthv1.StreamFrame
 		status           int
-		want             string // in the order, or in the problem
+		want             string // substring of the order or of the error
 	}{
 		{"POST", "control", `{"action": "pause"}`, nil, 200, `action:"pause"`},
 		{"POST", "control", `{"action": "resume"}`, nil, 200, `action:"resume"`},

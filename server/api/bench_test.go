@@ -9,8 +9,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// BenchmarkRegisterJob is the API's own part of submitting a job: over gRPC, and over
-// HTTP; Raft and its disk are not in it.
+// BenchmarkRegisterJob measures the API's share of a job submission, over gRPC and over HTTP. It
+// excludes Raft and disk writes.
 func BenchmarkRegisterJob(b *testing.B) {
 	c := newCluster(b, 1)
 	m := c.members[0]

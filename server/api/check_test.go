@@ -14,7 +14,7 @@ import (
 	"github.com/berthd/berth/server/api/internal/gateway"
 )
 
-// TestCheckMessage: what gRPC can carry and JSON cannot, with the place.
+// Values that gRPC can carry but JSON cannot are rejected, and the error names the field.
 func TestCheckMessage(t *testing.T) {
 	inTask := func(t *berthv1.Task) proto.Message {
 		return &berthv1.RegisterJobRequest{Job: &berthv1.Job{Groups: []*berthv1.Group{{}, {Tasks: []*berthv1.Task{t}}}}}
@@ -60,5 +60,3 @@ func TestCheckMessage(t *testing.T) {
 		})
 	}
 }
-
-// TestPathAt finds the path of places in a body.

@@ -31,20 +31,20 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// cluster is servers with real stores and FSMs, whose Raft is one lock: an entry is on
-// every server when Propose returns.
+// cluster is a set of servers with real stores and FSMs. A mutex replaces Raft, so every server
+// has applied an entry when Propose returns.
 type cluster struct {
 	t       testing.TB
 	mu      sync.Mutex
 	members []*member
-	leader  *member // nil: none
+	leader  *member // nil if there is no leader
 	changed chan struct{}
 	index   uint64
 	term    uint64
 	lagging *member // gets no entries
 }
 
-// member is one server and everything that its API asks of the rest.
+// member is one server. It implements the API's dependencies.
 type member struct {
 	c         *cluster
 	id        string
@@ -54,8 +54,8 @@ type member struct {
 	listener  *bufconn.Listener
 	contact   time.Duration
 	proposed  int
-	refuse    error         // what Propose says instead of doing it
-	hang      chan struct{} // what Propose waits for, if anything
+	refuse    error         // if set, Propose fails with this error
+	hang      chan struct{} // if set, Propose blocks on this channel
 	server    *grpc.Server
 	dryRun    []*berthv1.GroupOutcome
 	why       *berthv1.Evaluation
@@ -66,7 +66,7 @@ type member struct {
 	desk      *external.Desk // without a plan loop behind it
 }
 
-// newCluster starts n servers, the first of them leading, with the namespace "default".
+// newCluster starts n servers with the namespace "default". The first is the leader.
 func newCluster(t testing.TB, n int, change ...func(*Config)) *cluster {
 	return newClusterOf(t, n, nil, change...)
 }
@@ -132,7 +132,7 @@ func (c *cluster) dial(ctx context.Context, address string) (net.Conn, error) {
 	return nil, fmt.Errorf("nobody is at %s", address)
 }
 
-// elect makes a server lead; nil: nobody does.
+// elect makes m the leader. If m is nil, the cluster has no leader.
 func (c *cluster) elect(m *member) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -142,7 +142,7 @@ func (c *cluster) elect(m *member) {
 	c.changed = make(chan struct{})
 }
 
-// write makes a fact of the test's own durable.
+// write commits a log entry directly.
 func (c *cluster) write(set func(*berthv1.LogEntry)) fsm.Result {
 	c.t.Helper()
 	result, err := c.apply(fsm.NewEntry(time.Now(), set))
@@ -193,7 +193,7 @@ func (m *member) VerifyLeader(context.Context) error {
 	return nil
 }
 
-// refuses sets what Propose says instead of doing it; nil: nothing.
+// refuses makes Propose fail with err, or succeed again if err is nil.
 func (m *member) refuses(err error) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
@@ -285,7 +285,7 @@ func (m *member) Open(_ context.Context, nodeID string, order *berthv1.StreamOrd
 	return m.agent(nodeID, order)
 }
 
-// fakeAgent answers with frames that the test gives it, and keeps what it is sent.
+// fakeAgent responds with frames supplied by the test, and records the frames that it receives.
 type fakeAgent struct {
 	frames chan *berthv1.StreamFrame
 	sent   chan *berthv1.StreamFrame
@@ -320,14 +320,14 @@ func (a *fakeAgent) Close() error {
 	return nil
 }
 
-// answer is what came back over HTTP.
+// answer is an HTTP response.
 type answer struct {
 	status int
 	header http.Header
 	body   string
 }
 
-// call makes a request of a server.
+// call sends an HTTP request to the server.
 func (m *member) call(t testing.TB, verb, path, body string) answer {
 	t.Helper()
 	r := httptest.NewRequest(verb, path, strings.NewReader(body))
@@ -336,7 +336,7 @@ func (m *member) call(t testing.TB, verb, path, body string) answer {
 	return answer{w.Code, w.Header(), w.Body.String()}
 }
 
-// want fails the test unless the answer has the status; it gives the decoded body.
+// want checks the response's status and returns the decoded body.
 func (a answer) want(t testing.TB, status int) map[string]any {
 	t.Helper()
 	if a.status != status {
@@ -349,7 +349,7 @@ func (a answer) want(t testing.TB, status int) map[string]any {
 	return decoded
 }
 
-// problem is the problem that the answer carries.
+// problem checks the response's status and returns the problem in its body.
 func (a answer) problem(t testing.TB, status int) map[string]any {
 	t.Helper()
 	p, ok := a.want(t, status)["error"].(map[string]any)

@@ -14,7 +14,7 @@ const (
 	rolledAlloc   = "a0000000-0000-4000-8000-000000000000"
 )
 
-// rolledJob is the job web in two versions, of which the first was rolled out well and the
+// rolledJob creates two versions of the job web. The first was deployed successfully, and the
 // second has a canary.
 func rolledJob(t *testing.T) (*cluster, *member) {
 	c, m := fleetForReservations(t)

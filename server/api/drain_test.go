@@ -67,10 +67,10 @@ func TestStopAllocElsewhereAndByForce(t *testing.T) {
 	if a := m.store.View().Alloc(whole("aaaa0001")); a.GetStatus() != berthv1.Alloc_failed || a.HoldsGrant() {
 		t.Fatalf("%v", a)
 	}
-	stop("aaaa0001", `{"force":true}`, 409) // it is over
+	stop("aaaa0001", `{"force":true}`, 409) // already terminal
 }
 
-// The planner's refusal is the answer, and names what was asked for.
+// The API returns the planner's refusal, which names the request.
 func TestMigrateAlloc(t *testing.T) {
 	c := newCluster(t, 1)
 	m := c.members[0]

@@ -16,7 +16,7 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// events opens a stream; what it gives returns the next event.
+// events opens a stream and returns a function that receives the next event.
 func (m *member) events(t *testing.T, q *berthv1.StreamEventsRequest) (next func() (*berthv1.Event, error)) {
 	ctx, cancel := context.WithCancel(t.Context())
 	t.Cleanup(cancel)

@@ -8,7 +8,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// A disk comes as the file itself, holes and all; one that breaks off is not taken for whole.
+// A disk is exported as the file itself, including holes. An interrupted export does not look
+// complete.
 func TestExportIsTheFile(t *testing.T) {
 	c := newCluster(t, 1)
 	m := c.members[0]

@@ -19,7 +19,7 @@ import (
 	"github.com/berthd/berth/server/consensus"
 )
 
-// dialed gives a client connection to a server's gRPC port.
+// dialed returns a client connection to the server's gRPC port.
 func (m *member) dialed(t testing.TB) *grpc.ClientConn {
 	conn, err := grpc.NewClient("passthrough:///x", grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return m.listener.DialContext(ctx) }))
@@ -30,8 +30,8 @@ func (m *member) dialed(t testing.TB) *grpc.ClientConn {
 	return conn
 }
 
-// TestWhere holds the table of which server carries out what, so that a new method
-// cannot take its place by accident.
+// TestWhere pins which server executes each method, so that a new method is not routed by
+// accident.
 func TestWhere(t *testing.T) {
 	var asked []string
 	for _, m := range methods {
@@ -59,7 +59,7 @@ func TestForward(t *testing.T) {
 		t.Fatalf("a problem lost something on its way: %v", p)
 	}
 
-	// A server that has not kept up answers stale reads from what it has, and others not.
+	// A lagging server serves stale reads from its own state, but not consistent reads.
 	c.lagging = follower
 	follower.call(t, "POST", "/v1/jobs", jobJSON("web", 2)).want(t, 200)
 	stale := follower.call(t, "GET", "/v1/jobs/web?stale", "")
@@ -115,7 +115,7 @@ func TestRidesOverElection(t *testing.T) {
 			t.Fatal("the new leader did not propose it")
 		}
 
-		// The leader finds out only when it proposes.
+		// The leader learns that it was deposed only when it proposes.
 		c.members[2].refuses(consensus.ErrNotLeader)
 		go func() { answers <- c.members[1].call(t, "POST", "/v1/jobs", jobJSON("web", 2)) }()
 		time.Sleep(time.Second)
@@ -143,7 +143,7 @@ func TestNoLeader(t *testing.T) {
 	})
 }
 
-// TestUncertain: what may have been done is done again only where that changes nothing.
+// A write with an unknown outcome is retried only if it is idempotent.
 func TestUncertain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2)
@@ -162,7 +162,7 @@ func TestUncertain(t *testing.T) {
 	})
 }
 
-// TestLeaderLost: the leader goes away with a call that may not be made again.
+// The leader fails during a call that is not safe to retry.
 func TestLeaderLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2)
@@ -179,7 +179,7 @@ func TestLeaderLost(t *testing.T) {
 	})
 }
 
-// TestLoopGuard: two servers that each believe the other leads do not play ball.
+// Two servers that each consider the other the leader do not forward in a loop.
 func TestLoopGuard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 2)
@@ -193,7 +193,7 @@ func TestLoopGuard(t *testing.T) {
 	})
 }
 
-// believer believes that somebody else leads.
+// believer reports another server as the leader.
 type believer struct {
 	*member
 	address string

@@ -8,8 +8,8 @@ import (
 	"unicode/utf8"
 )
 
-// FuzzHTTP sends anything to every route that changes something, and to those that list.
-// The answer is always one that blames the client or none at all, and always JSON.
+// FuzzHTTP sends arbitrary input to every write and list route. The response must be valid UTF-8,
+// and never a server error other than 501.
 func FuzzHTTP(f *testing.F) {
 	bodies := []string{
 		"", "{}", "null", "[]", `"x"`, "{", "\xff", `{"job": 1}`, jobJSON("web", 1),
@@ -39,7 +39,7 @@ func FuzzHTTP(f *testing.F) {
 			i, j := strings.Index(path, "{"), strings.Index(path, "}")
 			path = path[:i] + url.PathEscape(param) + path[j+1:]
 		}
-		if strings.Contains(query, "index") { // would wait
+		if strings.Contains(query, "index") { // would block
 			query = ""
 		}
 		target, err := url.ParseRequestURI(path)

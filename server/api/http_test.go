@@ -52,7 +52,7 @@ func TestOpenAPI(t *testing.T) {
 	}
 }
 
-// TestEveryRouteAnswers asks for every route: each is there, and none fails.
+// TestEveryRouteAnswers checks that every route is served without a server error.
 func TestEveryRouteAnswers(t *testing.T) {
 	c := newCluster(t, 1)
 	m := c.members[0]
@@ -109,7 +109,7 @@ func TestNoRoute(t *testing.T) {
 
 func TestOtherServices(t *testing.T) {
 	c := newCluster(t, 2)
-	m := c.members[1] // everything is forwarded, or about itself
+	m := c.members[1] // a follower: each request is forwarded or concerns this server
 
 	if v := m.call(t, "GET", "/v1/version", "").want(t, 200); v["version"] != "1.2.3" || v["cluster_id"] != "c1" {
 		t.Errorf("version: %v", v)

@@ -10,7 +10,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// batchJSON is a batch job with a group that does nothing, and more fields.
+// batchJSON returns a batch job with a no-op group and the additional fields in more.
 func batchJSON(name, more string) string {
 	return fmt.Sprintf(`{"job": {"name": %q, "type": "batch", "groups": [{"name": "g", "tasks": [{"name": "t", "driver": "mock"}]}], %s}}`, name, more)
 }
@@ -25,7 +25,7 @@ func (m *member) names(t *testing.T, status map[string]any) (names []string) {
 }
 
 func TestDispatch(t *testing.T) {
-	m := newCluster(t, 3).members[1] // a follower: it is forwarded
+	m := newCluster(t, 3).members[1] // a follower, so requests are forwarded
 	m.call(t, "POST", "/v1/jobs", batchJSON("form", `"meta": {"fixed": "1", "speed": "low"}, "parameters": {"required": ["input"], "optional": ["speed"]}`)).want(t, 200)
 	m.call(t, "POST", "/v1/jobs", batchJSON("strict", `"parameters": {"payload": "required"}`)).want(t, 200)
 	m.call(t, "POST", "/v1/jobs", batchJSON("bare", `"parameters": {"payload": "forbidden"}`)).want(t, 200)
@@ -76,7 +76,7 @@ func TestDispatch(t *testing.T) {
 	}
 }
 
-// Who dispatches with the same token at the same time, at any server, gets the same child.
+// Concurrent dispatches with the same token return the same child, on any server.
 func TestDispatchAtOnce(t *testing.T) {
 	const users = 12
 	c := newCluster(t, 3)
@@ -138,7 +138,7 @@ func TestForceSchedule(t *testing.T) {
 	}
 }
 
-// A new version of a job goes on with its schedule, and a child stays one.
+// A new job version keeps the position of an unchanged schedule, and a child keeps its parent.
 func TestNewVersionsOfFamilies(t *testing.T) {
 	c := newCluster(t, 1)
 	m := c.members[0]

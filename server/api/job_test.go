@@ -46,8 +46,8 @@ func TestRegisterJob(t *testing.T) {
 	}
 }
 
-// Why something waits is asked of the leader, and what is written is the answer only where
-// nothing does, or where somebody wants no more than that.
+// The leader explains why a job is waiting. The stored evaluation is returned only if nothing is
+// waiting, or for a stale read.
 func TestExplainJob(t *testing.T) {
 	c := newCluster(t, 2)
 	leader, follower := c.members[0], c.members[1]
@@ -110,7 +110,7 @@ func TestRegisterJobRefuses(t *testing.T) {
 	}
 }
 
-// TestRegisterAtOnce: who submits the same job at the same time gets a version each.
+// Concurrent submissions of the same job each get their own version.
 func TestRegisterAtOnce(t *testing.T) {
 	const users = 6
 	m := newCluster(t, 1).members[0]

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestNodeUsage: what has ended holds nothing, what runs is told with the rest.
+// A node's usage includes its running allocations, but not terminal ones.
 func TestNodeUsage(t *testing.T) {
 	c := newCluster(t, 2)
 	c.fleet()

@@ -29,7 +29,7 @@ func TestBlockingQuery(t *testing.T) {
 		m := c.members[0]
 		index := m.call(t, "GET", "/v1/namespaces", "").header.Get("Berth-Index")
 
-		// What changes elsewhere does not wake it; what it asks for does.
+		// Only a change to the queried data wakes a blocking query.
 		answers := make(chan answer, 1)
 		start := time.Now()
 		go func() { answers <- m.call(t, "GET", "/v1/namespaces?wait=1m&index="+index, "") }()
@@ -45,21 +45,21 @@ func TestBlockingQuery(t *testing.T) {
 			t.Fatalf("it took %s", took)
 		}
 
-		// An index in the past does not wait.
+		// An index in the past does not block.
 		start = time.Now()
 		m.call(t, "GET", "/v1/namespaces?index=1", "").want(t, 200)
 		if took := time.Since(start); took != 0 {
 			t.Fatalf("an old index waited %s", took)
 		}
 
-		// Without a change the wait ends, with a little jitter.
+		// Without a change the query times out, with some jitter.
 		got = m.call(t, "GET", fmt.Sprintf("/v1/namespaces?index=%d&wait=32s", want), "")
 		got.want(t, 200)
 		if took := time.Since(start); took < 32*time.Second || took > 34*time.Second+time.Millisecond {
 			t.Fatalf("the wait took %s", took)
 		}
 
-		// The default is 5 minutes, and nothing waits longer than 10.
+		// The default wait is 5 minutes, and the maximum is 10.
 		for query, least := range map[string]time.Duration{"": 5 * time.Minute, "&wait=99h": 10 * time.Minute} {
 			start = time.Now()
 			m.call(t, "GET", fmt.Sprintf("/v1/namespaces?index=%d%s", want, query), "").want(t, 200)
@@ -100,7 +100,7 @@ func TestBlockingJobStatus(t *testing.T) {
 		c.alloc("aaaa0001", "web")
 		c.alloc("bbbb0001", "other")
 		index := m.call(t, "GET", "/v1/jobs/web/status", "").header.Get("Berth-Index")
-		m.call(t, "POST", "/v1/jobs/other/evaluate", "").want(t, 200) // before it asks, and after
+		m.call(t, "POST", "/v1/jobs/other/evaluate", "").want(t, 200) // once before the query and once during it
 		answers := make(chan answer, 1)
 		go func() { answers <- m.call(t, "GET", "/v1/jobs/web/status?index="+index, "") }()
 		synctest.Wait()
@@ -156,7 +156,7 @@ func TestPages(t *testing.T) {
 			if token = page["next_page_token"].(string); token == "" {
 				return names
 			}
-			// What goes between two pages does not move what is left.
+			// Deleting an item between two pages does not shift the remaining items.
 			m.call(t, "DELETE", "/v1/jobs/job-0?purge", "")
 		}
 		t.Fatal("the pages have no end")
@@ -214,8 +214,8 @@ func TestListRefuses(t *testing.T) {
 	}
 }
 
-// TestEveryFilterField compiles a filter over every field of every list's items: the
-// form of an item has an end, and all of its fields can be named.
+// TestEveryFilterField filters on every field of every list item type. Each item's filter form
+// must be finite, and every field must be addressable.
 func TestEveryFilterField(t *testing.T) {
 	for _, item := range []proto.Message{&berthv1.JobSummary{}, &berthv1.Alloc{}, &berthv1.Node{}, &berthv1.Evaluation{}, &berthv1.Namespace{}} {
 		fields := item.ProtoReflect().Descriptor().Fields()

@@ -10,12 +10,12 @@ import (
 	"github.com/berthd/berth/server/api/internal/gateway"
 )
 
-// curlLine is a call in docs/external-schedulers.md, with the body that it sends.
+// curlLine matches a call in docs/external-schedulers.md, and its request body.
 var curlLine = regexp.MustCompile(`(?s)\$ curl -sN? "?\$api(/scheduler/[a-z]+)(\?[a-z=0-9]+)?"?(?: -d '([^']*)')?`)
 
-// TestSchedulerDocs holds docs/external-schedulers.md to the API: its paths are served,
-// the bodies that it sends are understood, every call of the service is in it, and its
-// tables name every reason.
+// TestSchedulerDocs checks docs/external-schedulers.md against the API. Its paths must be served
+// and its request bodies must parse. It must cover every RPC of the service, and its tables must
+// list every reason.
 func TestSchedulerDocs(t *testing.T) {
 	data, err := os.ReadFile("../../docs/external-schedulers.md")
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/berthd/berth/server/api/internal/gateway"
 )
 
-// fleet writes a node of four CPUs and two allocations on it, one of which is over.
+// fleet stores a node with four CPUs and two allocations, one of which is terminal.
 func (c *cluster) fleet() {
 	c.write(func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_NodeRegistered{NodeRegistered: &berthv1.NodeRegistered{Node: &berthv1.Node{
@@ -66,7 +66,7 @@ func TestSchedulerSnapshot(t *testing.T) {
 	}
 }
 
-// TestSchedulerChanges: what follows a snapshot goes on from its revision.
+// The change stream continues from a snapshot's revision.
 func TestSchedulerChanges(t *testing.T) {
 	c := newCluster(t, 1)
 	before := c.index
@@ -88,8 +88,7 @@ func TestSchedulerChanges(t *testing.T) {
 	}
 }
 
-// TestSchedulerLeasesBelongToTheLeader: any server takes the calls; a new leader knows no
-// lease, and says what to do.
+// Any server accepts the calls. A new leader has no leases, and its error states the remedy.
 func TestSchedulerLeasesBelongToTheLeader(t *testing.T) {
 	c := newCluster(t, 2)
 	leader, follower := c.members[0], c.members[1]

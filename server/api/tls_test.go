@@ -10,10 +10,10 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// TestForwardOverTLS: servers with certificates forward to each other.
+// Servers with certificates forward requests to each other.
 func TestForwardOverTLS(t *testing.T) {
 	certified := httptest.NewUnstartedServer(nil)
-	certified.StartTLS() // for its certificate, which is good for example.com
+	certified.StartTLS() // for its certificate, which is valid for example.com
 	defer certified.Close()
 	pool := x509.NewCertPool()
 	pool.AddCert(certified.Certificate())
@@ -26,7 +26,7 @@ func TestForwardOverTLS(t *testing.T) {
 	}
 	c.members[1].api.peers.Close()
 	plain := newClusterOf(t, 2, []grpc.ServerOption{grpc.Creds(credentials.NewTLS(&tls.Config{Certificates: certified.TLS.Certificates}))}, func(c *Config) {
-		c.LeaderWait = 1 // the attempt, and no more
+		c.LeaderWait = 1 // one attempt, no retries
 	})
 	plain.members[1].call(t, "POST", "/v1/jobs", jobJSON("web", 1)).problem(t, 503)
 }

@@ -22,7 +22,7 @@ import (
 	"github.com/berthd/berth/server/consensus/consensustest"
 )
 
-// journal is an FSM that remembers every command.
+// journal is an FSM that records every command.
 type journal struct {
 	mu    sync.Mutex
 	lines []string
@@ -83,8 +83,8 @@ type server struct {
 	ended  chan error
 
 	mu    sync.Mutex
-	terms []uint64 // in which it led
-	leads int      // duties running now
+	terms []uint64 // terms in which it was the leader
+	leads int      // leader duties currently running
 }
 
 // cluster is a test cluster in a synctest bubble.
@@ -98,7 +98,7 @@ func newCluster(t *testing.T) *cluster {
 	return &cluster{t: t, net: consensustest.NewNetwork(), servers: map[string]*server{}}
 }
 
-// start brings up a server; change may alter its configuration. A server that ran before keeps its stores.
+// start starts a server; change may modify its configuration. A restarted server keeps its stores.
 func (c *cluster) start(id string, expect int, join []string, change ...func(*consensus.Config)) *server {
 	c.t.Helper()
 	stores := consensustest.MemoryStores()
@@ -144,7 +144,7 @@ func testLogger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
-// stop ends a server in order.
+// stop shuts servers down gracefully.
 func (c *cluster) stop(ids ...string) {
 	c.t.Helper()
 	for _, id := range ids {
@@ -157,7 +157,7 @@ func (c *cluster) stop(ids ...string) {
 	}
 }
 
-// crash cuts a server off, then ends it: the others hear nothing.
+// crash disconnects servers before stopping them, so that their peers are not notified.
 func (c *cluster) crash(ids ...string) {
 	c.t.Helper()
 	c.net.Partition(ids)
@@ -165,7 +165,7 @@ func (c *cluster) crash(ids ...string) {
 	c.net.Partition()
 }
 
-// stopAll ends what still runs; a bubble must be empty when it ends.
+// stopAll stops the remaining servers. No goroutine may outlive a synctest bubble.
 func (c *cluster) stopAll() {
 	for _, s := range c.servers {
 		s.cancel()
@@ -173,11 +173,11 @@ func (c *cluster) stopAll() {
 	for _, s := range c.servers {
 		<-s.ended
 	}
-	// hashicorp/raft waits for none of its calls on their way; they end by their time limits.
+	// hashicorp/raft does not wait for its in-flight RPCs, so let them time out.
 	time.Sleep(time.Minute)
 }
 
-// wait waits, in virtual time, until ok says so.
+// wait waits in virtual time until ok returns true.
 func (c *cluster) wait(what string, ok func() bool) {
 	c.t.Helper()
 	for range 6000 {
@@ -198,7 +198,7 @@ func (c *cluster) describe() string {
 	return b.String()
 }
 
-// leader waits for the one leader among these servers, and its duties.
+// leader waits until exactly one of these servers is the leader and has started its duties.
 func (c *cluster) leader(ids ...string) *server {
 	c.t.Helper()
 	var found *server
@@ -219,7 +219,7 @@ func (c *cluster) leader(ids ...string) *server {
 	return found
 }
 
-// voters are the IDs of the voters that a server knows.
+// voters returns the IDs of the voters in a server's configuration.
 func voters(s *server) string {
 	peers, _ := s.Peers()
 	var ids []string
@@ -232,7 +232,7 @@ func voters(s *server) string {
 	return strings.Join(ids, " ")
 }
 
-// propose writes lines by the leader.
+// propose commits lines through the leader.
 func (c *cluster) propose(s *server, lines ...string) {
 	c.t.Helper()
 	for _, line := range lines {
@@ -252,7 +252,7 @@ func (c *cluster) agree(lines []string, ids ...string) {
 	}
 }
 
-// three starts a cluster of a, b and c and gives its leader.
+// three starts a cluster of a, b and c and returns its leader.
 func (c *cluster) three() *server {
 	for _, id := range []string{"a", "b", "c"} {
 		c.start(id, 3, []string{"a", "b", "c"})
@@ -260,7 +260,7 @@ func (c *cluster) three() *server {
 	return c.leader("a", "b", "c")
 }
 
-// others gives the IDs but one.
+// others returns ids without id.
 func others(id string, ids ...string) []string {
 	return slices.DeleteFunc(slices.Clone(ids), func(s string) bool { return s == id })
 }
@@ -326,7 +326,7 @@ func TestFollowerRefusesToPropose(t *testing.T) {
 	})
 }
 
-// A follower must not wait for the next entry, nor for Raft's commit timeout.
+// A follower must learn of a commit without waiting for the next entry or Raft's commit timeout.
 func TestFollowersHearOfACommitAtOnce(t *testing.T) {
 	bubble(t, func(t *testing.T, c *cluster) {
 		slow := func(conf *consensus.Config) { conf.Timing.Commit = 200 * time.Millisecond }
@@ -334,7 +334,7 @@ func TestFollowersHearOfACommitAtOnce(t *testing.T) {
 		c.start("b", 3, []string{"a", "c"}, slow)
 		c.start("c", 3, []string{"a", "b"}, slow)
 		l := c.leader("a", "b", "c")
-		time.Sleep(5 * time.Second) // until nothing of the beginning is on its way
+		time.Sleep(5 * time.Second) // let startup traffic finish
 		for i := range 5 {
 			c.propose(l, fmt.Sprint("entry ", i))
 			time.Sleep(50 * time.Millisecond)
@@ -457,7 +457,8 @@ func TestGrowAndShrink(t *testing.T) {
 	})
 }
 
-// A server that is cut off from Raft while it leaves does not hear that it was removed, and still ends.
+// A server that is partitioned from Raft while leaving never learns of its removal, but still
+// exits.
 func TestLeaveWithoutAnAnswer(t *testing.T) {
 	bubble(t, func(t *testing.T, c *cluster) {
 		l := c.three()
@@ -490,7 +491,7 @@ func TestDeadServerIsRemovedAndComesBack(t *testing.T) {
 	})
 }
 
-// Raft by itself asks a server that was away for longer only every ten seconds.
+// On its own, Raft retries a long-unreachable server only every ten seconds.
 func TestServerThatWasAwayCatchesUpAtOnce(t *testing.T) {
 	bubble(t, func(t *testing.T, c *cluster) {
 		l := c.three()
@@ -509,7 +510,7 @@ func TestServerThatWasAwayCatchesUpAtOnce(t *testing.T) {
 	})
 }
 
-// A host that lost its data comes back as another server at the same address.
+// A host that lost its data returns as a new server at the same address.
 func TestWipedServerIsReplaced(t *testing.T) {
 	bubble(t, func(t *testing.T, c *cluster) {
 		l := c.three()
@@ -534,8 +535,8 @@ func TestRestartOfAll(t *testing.T) {
 		c.propose(l, "x", "y")
 		c.agree([]string{"x", "y"}, "a", "b", "c")
 		c.stop("a", "b", "c")
-		// No join list: the addresses of the others were kept. New Raft addresses: gossip
-		// tells them before there is a leader.
+		// Restart without a join list, because the peers' addresses were persisted. Gossip
+		// announces the new Raft addresses before a leader is elected.
 		for _, id := range []string{"a", "b", "c"} {
 			c.start(id, 3, nil, func(conf *consensus.Config) {
 				conf.Transport = c.net.Transport(id, raft.ServerAddress(id+":8000"))
@@ -548,7 +549,7 @@ func TestRestartOfAll(t *testing.T) {
 	})
 }
 
-// The next start reads the state, and need not make it of the log.
+// The next start restores the snapshot instead of replaying the log.
 func TestAServerThatEndsWritesASnapshot(t *testing.T) {
 	bubble(t, func(t *testing.T, c *cluster) {
 		a := c.start("a", 1, nil)
@@ -669,7 +670,7 @@ func TestFarBehindServerGetsASnapshot(t *testing.T) {
 	})
 }
 
-// slow is an FSM that takes a tenth of a second for a batch.
+// slow is an FSM that takes 100 ms per batch.
 type slow struct{ *journal }
 
 func (s slow) ApplyBatch(logs []*raft.Log) []any {
@@ -677,7 +678,7 @@ func (s slow) ApplyBatch(logs []*raft.Log) []any {
 	return s.journal.ApplyBatch(logs)
 }
 
-// What takes long to apply is in a snapshot long before the clock says so.
+// Entries that are slow to apply trigger a snapshot well before the snapshot interval.
 func TestMuchWorkIsSaved(t *testing.T) {
 	bubble(t, func(t *testing.T, c *cluster) {
 		s := c.start("a", 1, nil, func(conf *consensus.Config) { conf.FSM = slow{conf.FSM.(*journal)} })
@@ -750,8 +751,8 @@ func TestRefusedSnapshotContentChangesNothing(t *testing.T) {
 	})
 }
 
-// Messages are lost, late and doubled, a disk is slow, and servers crash, for a simulated
-// quarter of an hour: what was acknowledged stays, in one order everywhere.
+// For 15 simulated minutes, messages are lost, delayed and duplicated, a disk is slow, and servers
+// crash. Acknowledged entries must survive, in the same order on every server.
 func TestTroubledCluster(t *testing.T) {
 	bubble(t, func(t *testing.T, c *cluster) {
 		slow := &consensustest.SlowLog{}

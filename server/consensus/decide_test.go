@@ -10,14 +10,19 @@ import (
 	"pgregory.net/rapid"
 )
 
-// parseView reads a view in a small language: each word is one server.
+// parseView parses a view in which each word describes one server:
 //
-//	a          a voter that is there          a?     a nonvoter
-//	a-         not heard, shorter than grace   a--    not heard for longer
-//	+d         a member that is no peer       a!     leaves
-//	a~         a peer that left               d@a    a member, no peer, at a's address
-//	a>         at a new address               +d*    a member of another Raft set
-//	b?9        a nonvoter, 9 entries behind; without a number it does not answer
+//	a     a live voter
+//	a?    a nonvoter that does not respond
+//	b?9   a nonvoter that is 9 entries behind
+//	a-    out of contact for less than the grace period
+//	a--   out of contact for longer
+//	a!    leaving
+//	a~    a peer that has left
+//	a>    at a new address
+//	+d    a gossip member that is not a peer
+//	d@a   the same, at a's address
+//	+d*   a member of another Raft configuration
 func parseView(words string) view {
 	v := view{self: "a", set: "set", members: map[string]Member{}, goneFor: map[string]time.Duration{}, behind: map[string]uint64{}, grace: time.Minute}
 	for _, w := range strings.Fields(words) {
@@ -77,18 +82,18 @@ func TestDecide(t *testing.T) {
 		{"a> b c", "changing the address of server a"},
 		{"a b c-", ""},
 		{"a b c--", "removing server c"},
-		{"a b--", "removing server b"}, // a alone would be a quorum; but a leader that hears no quorum steps down first
-		{"a b~", "removing server b"},  // it left
+		{"a b--", "removing server b"}, // a alone would be a quorum, but a leader without a quorum steps down first
+		{"a b~", "removing server b"},  // b has left
 		{"a b-- c--", ""},
 		{"a b c-- d--", "removing server c"},
 		{"a b c d-- e--", "removing server d"},
 		{"a b c-- d-- e--", ""},
 		{"a b c!", "removing server c"},
 		{"a b!", "removing server b"},
-		{"a! b c", ""}, // the leader hands over first
+		{"a! b c", ""}, // the leader transfers leadership first
 		{"a b c~", "removing server c"},
-		{"a b c- d@c", "removing server c"}, // c's host came back empty
-		{"a b c d@c", "adding server d"},    // refused by Raft, and told, as c is there
+		{"a b c- d@c", "removing server c"}, // c's host returned without its data
+		{"a b c d@c", "adding server d"},    // Raft refuses this because c is live, and the error is reported
 		{"a b c?-- +d", "removing server c"},
 		{"a b c~ +d", "removing server c"},
 		{"a", ""},
@@ -101,8 +106,8 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-// Whatever the view, a removal leaves a quorum of those that are there, and is never of the
-// leader; an added server was no peer.
+// For any view, a removal leaves a quorum of live servers and never removes the leader. An added
+// server is not already a peer.
 func TestDecideIsSafe(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		words := []string{"a"}

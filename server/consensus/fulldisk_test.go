@@ -18,11 +18,11 @@ import (
 	"github.com/berthd/berth/server/consensus"
 )
 
-// breakingLog is a log store that fails once it is told to.
+// breakingLog is a log store that can be made to fail.
 type breakingLog struct {
 	raft.LogStore
 	err    atomic.Pointer[error]
-	writes atomic.Int64 // after the first that failed
+	writes atomic.Int64 // writes after the first failure
 }
 
 func (b *breakingLog) StoreLog(l *raft.Log) error { return b.StoreLogs([]*raft.Log{l}) }
@@ -35,8 +35,8 @@ func (b *breakingLog) StoreLogs(l []*raft.Log) error {
 	return b.LogStore.StoreLogs(l)
 }
 
-// A server whose log cannot be written ends, whether it leads or follows, and says why; the others go on,
-// and it has everything when it comes back.
+// A leader or follower whose log cannot be written exits and reports the cause. The other servers
+// continue, and it catches up after a restart.
 func TestServerEndsWhenItsLogCannotBeWritten(t *testing.T) {
 	for _, c := range []struct {
 		what   string
@@ -96,8 +96,8 @@ func TestServerEndsWhenItsLogCannotBeWritten(t *testing.T) {
 	}
 }
 
-// The real thing: the disk has no room for the log's second segment. When there is room again, all that was
-// acknowledged is there.
+// A real disk has no space for the log's second segment. Once space is freed, every acknowledged
+// entry is present.
 func TestFullDisk(t *testing.T) {
 	if testing.Short() {
 		t.Skip("writes 64 MiB")
@@ -109,7 +109,7 @@ func TestFullDisk(t *testing.T) {
 	if err := syscall.Mount("tmpfs", disk, "tmpfs", 0, "size=100m"); err != nil {
 		t.Skip("a small tmpfs cannot be mounted, which takes root:", err)
 	}
-	t.Cleanup(func() { // after the servers have ended
+	t.Cleanup(func() { // runs after the servers have stopped
 		if err := syscall.Unmount(disk, 0); err != nil {
 			t.Error(err)
 		}
@@ -137,7 +137,7 @@ func TestFullDisk(t *testing.T) {
 	}
 	s = real(t, dir, 1, nil, nil)
 	eventually(t, "leader", func() bool { return s.IsLeader() && s.Barrier(t.Context()) == nil })
-	if got := len(s.fsm.all()); got != acked && got != acked+1 { // one that failed may be durable
+	if got := len(s.fsm.all()); got != acked && got != acked+1 { // the failed entry may be durable
 		t.Errorf("%d entries came back, and %d were acknowledged", got, acked)
 	}
 	if _, err := s.Propose(t.Context(), []byte("on")); err != nil {

@@ -20,7 +20,7 @@ import (
 	"github.com/berthd/berth/server/consensus"
 )
 
-// testTLS makes a certificate for loopback that signs itself, and the two sides that trust it.
+// testTLS returns server and client configs that trust a self-signed loopback certificate.
 func testTLS(t testing.TB) (server, client *tls.Config) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -43,7 +43,7 @@ func testTLS(t testing.TB) (server, client *tls.Config) {
 	return &tls.Config{Certificates: pair, ClientCAs: pool, ClientAuth: tls.RequireAndVerifyClientCert}, &tls.Config{Certificates: pair, RootCAs: pool}
 }
 
-// real starts a server with everything as in production, on loopback.
+// real starts a server on loopback with the production components.
 func real(t testing.TB, dir string, expect int, join []string, change func(*consensus.Config)) *server {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -95,7 +95,7 @@ func eventually(t testing.TB, what string, ok func() bool) {
 	t.Fatalf("after 30 s there is still no: %s", what)
 }
 
-// The whole of it: memberlist with a key, TCP with mutual TLS, the log and stable store on disk.
+// This covers the full stack: encrypted memberlist, TCP with mutual TLS, and on-disk stores.
 func TestRealClusterOnLoopback(t *testing.T) {
 	serverTLS, clientTLS := testTLS(t)
 	secure := func(c *consensus.Config) { c.ServerTLS, c.ClientTLS = serverTLS, clientTLS }
@@ -134,7 +134,7 @@ func TestRealClusterOnLoopback(t *testing.T) {
 		eventually(t, "100 entries on "+s.id, func() bool { return len(s.fsm.all()) == 100 })
 	}
 
-	// A follower is ended and started again, at another Raft port; what it missed it gets.
+	// A follower restarts on another Raft port and catches up.
 	i := slices.IndexFunc(all, func(s *server) bool { return s != l })
 	down := all[i]
 	known := l.Members()
@@ -159,7 +159,7 @@ func TestRealClusterOnLoopback(t *testing.T) {
 	}
 	eventually(t, "101 entries after the restart", func() bool { return len(back.fsm.all()) == 101 })
 
-	// A plain connection, and a server of another cluster, get nowhere.
+	// A plaintext connection and a server of another cluster are rejected.
 	stranger := real(t, t.TempDir(), 0, nil, func(c *consensus.Config) { c.Cluster = "other" })
 	eventually(t, "start of the stranger", func() bool { return len(stranger.Members()) == 1 })
 	if _, err := stranger.Join(t.Context(), []string{gossip(l)}); !problem.Is(err, problem.Unavailable) {
@@ -167,15 +167,15 @@ func TestRealClusterOnLoopback(t *testing.T) {
 	}
 }
 
-// cpuTime is what this process has used.
+// cpuTime returns the CPU time that this process has used.
 func cpuTime() time.Duration {
 	var u syscall.Rusage
 	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &u)
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// BenchmarkPropose measures the whole path on this machine: 3 servers in one process on loopback TCP, the
-// log on disk with its syncs; entries of 1 KiB, one after another and pipelined by one goroutine.
+// BenchmarkPropose measures the full commit path with 3 servers in one process, over loopback TCP
+// and with synced on-disk logs. One goroutine proposes 1 KiB entries, sequentially or pipelined.
 func BenchmarkPropose(b *testing.B) {
 	for _, servers := range []int{1, 3} {
 		b.Run(fmt.Sprintf("servers=%d", servers), func(b *testing.B) {
@@ -224,7 +224,7 @@ func BenchmarkPropose(b *testing.B) {
 					b.Fatal(err)
 				}
 				s := l.Stats()
-				b.ReportMetric(float64(cpuTime()-spent)/1e3/float64(b.N), "cpu-us/op") // of all servers
+				b.ReportMetric(float64(cpuTime()-spent)/1e3/float64(b.N), "cpu-us/op") // total for all servers
 				b.ReportMetric(float64(s.LogEntries-before.LogEntries)/float64(s.LogAppends-before.LogAppends), "entries/sync")
 			})
 		})

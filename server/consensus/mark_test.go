@@ -17,13 +17,13 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// crash ends the use of stores as kill -9 does: nothing more is written.
+// crash closes the stores without further writes, like kill -9.
 func crash(s *Stores) error {
 	stable := s.Stable.(*stableStore)
 	return errors.Join(stable.db.Close(), s.Log.(checkedLog).LogStore.(*markedLog).Close())
 }
 
-// segments are the log's files, oldest first.
+// segments returns the log's files, oldest first.
 func segments(t testing.TB, dir string) []string {
 	files, err := filepath.Glob(filepath.Join(dir, raftDir, walDir, "*.wal"))
 	if err != nil || len(files) == 0 {
@@ -32,8 +32,8 @@ func segments(t testing.TB, dir string) []string {
 	return files
 }
 
-// A log that lost its only segment, or the head of it, is not taken for that of a new server, also
-// when nothing was written after the first append, and not at the second try either.
+// A log that lost its only segment, or that segment's head, is not mistaken for a new server's.
+// This holds even if nothing was written after the first append, and on a second open.
 func TestLostLogIsNoticed(t *testing.T) {
 	for what, end := range map[string]func(*Stores) error{"stopped": func(s *Stores) error { return s.Close() }, "crashed": crash} {
 		for how, spoil := range map[string]func(path string, content []byte) error{
@@ -66,7 +66,7 @@ func TestLostLogIsNoticed(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				content = content[:1<<20] // the rest is not used
+				content = content[:1<<20] // the rest is unused
 				if err := spoil(path, bytes.Clone(content)); err != nil {
 					t.Fatal(err)
 				}
@@ -93,7 +93,7 @@ func TestLostLogIsNoticed(t *testing.T) {
 	}
 }
 
-// After an orderly end also the last batch is missed.
+// After a clean shutdown, even the loss of the last batch is detected.
 func TestLostEndOfLogIsNoticed(t *testing.T) {
 	dir := stocked(t)
 	path := segments(t, dir)[0]
@@ -112,7 +112,7 @@ func TestLostEndOfLogIsNoticed(t *testing.T) {
 	}
 }
 
-// filled makes a log that has just begun its second segment, with entry 1026 as the only one there at the most.
+// filled appends entries until the log starts its second segment, and returns the last index.
 func filled(t testing.TB, dir string) (*Stores, uint64) {
 	s, err := openStores(dir, silent)
 	if err != nil {
@@ -128,7 +128,7 @@ func filled(t testing.TB, dir string) (*Stores, uint64) {
 	return s, at
 }
 
-// The newest of several segments is missed as soon as it holds an entry.
+// The loss of the newest segment is detected as soon as that segment holds an entry.
 func TestLostNewestSegmentIsNoticed(t *testing.T) {
 	if testing.Short() {
 		t.Skip("writes 64 MiB")
@@ -148,22 +148,22 @@ func TestLostNewestSegmentIsNoticed(t *testing.T) {
 	}
 }
 
-// Where a step of a change to the log is cut off.
+// cutOff is the point at which a log update is interrupted.
 type cutOff int
 
 const (
 	nowhere    cutOff = iota
-	before            // the table of segments is not written
-	beforeVote        // nor is it, but something else is, to the stable store
-	after             // it is written, and nothing after it
+	before            // the segment table is not written
+	beforeVote        // like before, but another write reaches the stable store
+	after             // the segment table is written, but nothing after it
 	cutOffs
 )
 
-// failMeta is a table of segments whose writes fail from some one on.
+// failMeta is a segment table whose writes start to fail at a chosen point.
 type failMeta struct {
 	*stableStore
 	at    cutOff
-	in    int // fail at this many writes from now
+	in    int // number of writes until the failure
 	spent bool
 }
 
@@ -187,7 +187,7 @@ func (f *failMeta) CommitState(state types.PersistentState) error {
 	return errCutOff
 }
 
-// openFailing opens a log over a table of segments that can fail.
+// openFailing opens a log whose segment table can be made to fail.
 func openFailing(t interface{ Fatal(...any) }, dir string) (*Stores, *failMeta) {
 	if err := os.MkdirAll(filepath.Join(dir, raftDir, walDir), 0o700); err != nil {
 		t.Fatal(err)
@@ -208,7 +208,7 @@ func openFailing(t interface{ Fatal(...any) }, dir string) (*Stores, *failMeta) 
 	return &Stores{Log: checkedLog{log}, Stable: stable}, meta
 }
 
-// A healthy store opens wherever a change to its log was cut off, and has what was before or after.
+// A healthy store reopens wherever a log update was interrupted, in the old or the new state.
 func TestCutOffAnywhereOpens(t *testing.T) {
 	put := func(l raft.LogStore, from, to uint64) error {
 		var batch []*raft.Log
@@ -219,9 +219,9 @@ func TestCutOffAnywhereOpens(t *testing.T) {
 	}
 	for _, c := range []struct {
 		what string
-		had  uint64 // entries before
+		had  uint64 // initial number of entries
 		do   func(raft.LogStore) error
-		last []uint64 // that may be there afterwards
+		last []uint64 // acceptable last indexes afterwards
 	}{
 		{"first append", 0, func(l raft.LogStore) error { return put(l, 1, 5) }, []uint64{0, 5}},
 		{"first append after a snapshot came", 0, func(l raft.LogStore) error { return put(l, 50, 55) }, []uint64{0, 55}},
@@ -248,7 +248,7 @@ func TestCutOffAnywhereOpens(t *testing.T) {
 					}
 					meta.at, meta.in = at, in
 					log := s.Log
-					if !marked { // cut off between the append and its mark
+					if !marked { // interrupted between the append and its mark
 						log = checkedLog{unmarked{log.(checkedLog).LogStore.(*markedLog)}}
 					}
 					err := failOnce(c.do, log)
@@ -258,7 +258,7 @@ func TestCutOffAnywhereOpens(t *testing.T) {
 					if err := crash(s); err != nil {
 						t.Fatal(err)
 					}
-					// Without check for a snapshot, which these logs have none of.
+					// Skip the snapshot check, because these logs have no snapshot.
 					again, _ := openFailing(fatal{t, name}, dir)
 					last, _ := again.Log.LastIndex()
 					if !slices.Contains(c.last, last) {
@@ -277,7 +277,7 @@ func TestCutOffAnywhereOpens(t *testing.T) {
 	}
 }
 
-// fatal says in which case it is that a test ends.
+// fatal prefixes fatal errors with the name of the test case.
 type fatal struct {
 	t    *testing.T
 	what string
@@ -285,15 +285,16 @@ type fatal struct {
 
 func (f fatal) Fatal(args ...any) { f.t.Helper(); f.t.Fatal(append([]any{f.what}, args...)...) }
 
-// failOnce does something to a log that takes nothing more after its first failure, as in a server.
+// failOnce runs do on a log that rejects all writes after its first failure, as a server's does.
 func failOnce(do func(raft.LogStore) error, l raft.LogStore) error { return do(newFailStopLog(l)) }
 
-// unmarked is a log whose appends tell the stable store nothing.
+// unmarked is a log whose appends are not recorded in the stable store.
 type unmarked struct{ *markedLog }
 
 func (u unmarked) StoreLogs(logs []*raft.Log) error { return u.WAL.StoreLogs(logs) }
 
-// Whatever is done to a log, and wherever it crashes, it opens again with all that was acknowledged.
+// After any sequence of operations and a crash at any point, the log reopens with every
+// acknowledged entry.
 func TestHealthyLogAlwaysOpens(t *testing.T) {
 	base, n := t.TempDir(), 0
 	rapid.Check(t, func(r *rapid.T) {

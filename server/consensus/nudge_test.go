@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Followers that are told side by side must not have each other told again: each hears
+// Concurrent nudges to different followers must not trigger each other. Each follower is notified
 // of an entry once.
 func TestNudgesEnd(t *testing.T) {
 	n := &nudged{told: map[raft.ServerID]*position{}, under: map[raft.ServerID]bool{}}
@@ -22,8 +22,8 @@ func TestNudgesEnd(t *testing.T) {
 	}
 	first, second := &position{index: 7, term: 1}, &position{index: 8, term: 1}
 	begun := round(first)
-	round(first)  // both are under way
-	round(second) // another one came meanwhile
+	round(first)  // both nudges are in flight
+	round(second) // another entry is committed meanwhile
 	for i := 0; len(begun) > 0; i++ {
 		if i == 10 {
 			t.Fatal("they go on for ever")

@@ -8,7 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Nobody reads the answers, as in hashicorp/raft after a refusal: a send ends with an error, and does not wait forever.
+// hashicorp/raft stops reading responses after a rejection. A send must then fail instead of
+// blocking forever.
 func TestPipelineEndsWhenNobodyReadsAnswers(t *testing.T) {
 	transport := func() *raft.NetworkTransport {
 		n, err := raft.NewTCPTransport("127.0.0.1:0", nil, 2, 10*time.Second, io.Discard)

@@ -10,11 +10,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// flaky is a transport whose other end is away or there.
+// flaky is a transport whose peer can be made unreachable.
 type flaky struct {
 	raft.Transport
 	away atomic.Bool
-	sent atomic.Int32 // messages
+	sent atomic.Int32 // messages sent
 }
 
 func (f *flaky) AppendEntries(raft.ServerID, raft.ServerAddress, *raft.AppendEntriesRequest, *raft.AppendEntriesResponse) error {
@@ -25,8 +25,8 @@ func (f *flaky) AppendEntries(raft.ServerID, raft.ServerAddress, *raft.AppendEnt
 	return nil
 }
 
-// A server that was away for long has the entries as soon as it answers a heartbeat: hashicorp/raft sees no failure, after
-// which it would wait.
+// A long-unreachable server receives its entries as soon as it answers a heartbeat, because
+// hashicorp/raft sees no failure that would make it back off.
 func TestEntriesWaitForWhoIsAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		other := &flaky{}
@@ -54,7 +54,7 @@ func TestEntriesWaitForWhoIsAway(t *testing.T) {
 		if failed != nil || got != 8*time.Second || other.sent.Load() != 4 {
 			t.Errorf("entries that waited: %v after %v, %d messages", failed, got, other.sent.Load())
 		}
-		other.away.Store(true) // who has just answered is not waited for: what failed is the message
+		other.away.Store(true) // the peer has just responded, so the send fails instead of waiting
 		if err := send(&raft.AppendEntriesRequest{PrevLogEntry: 7}); err == nil || other.sent.Load() != 5 {
 			t.Errorf("entries that fail beside heartbeats that do not: %v, %d messages", err, other.sent.Load())
 		}

@@ -27,7 +27,7 @@ func TestSnapshotFileRoundTrip(t *testing.T) {
 	}
 }
 
-// Every single flipped bit, every truncation and anything appended is found.
+// Every single-bit flip, truncation and trailing data is detected.
 func TestSnapshotFileDamage(t *testing.T) {
 	good := snapshotFile(t, "the state of things")
 	check := func(what string, file []byte) {

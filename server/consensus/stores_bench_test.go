@@ -42,7 +42,7 @@ func BenchmarkLogAppend(b *testing.B) {
 	}
 }
 
-// BenchmarkLogOf100k reads, cuts and opens a log of 100,000 entries of 256 bytes.
+// BenchmarkLogOf100k reads, truncates and opens a log of 100,000 entries of 256 bytes.
 func BenchmarkLogOf100k(b *testing.B) {
 	const count = 100_000
 	dir := b.TempDir()

@@ -19,7 +19,8 @@ import (
 
 var silent = slog.New(slog.DiscardHandler)
 
-// stocked makes stores with a term, a vote and entries 1 to 20, and gives their data directory.
+// stocked creates stores with a term, a vote and entries 1 to 20, and returns their data
+// directory.
 func stocked(t *testing.T) string {
 	dir := t.TempDir()
 	s, err := openStores(dir, silent)
@@ -109,7 +110,7 @@ func TestStoresAreHeldByOneProcess(t *testing.T) {
 	}
 }
 
-// readAll opens the stores and reads them whole; the entries that it got must be right.
+// readAll opens the stores and reads everything. Every entry that it can read must be correct.
 func readAll(t *testing.T, dir string) error {
 	t.Helper()
 	s, err := openStores(dir, silent)
@@ -140,8 +141,8 @@ func readAll(t *testing.T, dir string) error {
 	})
 }
 
-// Damage to any of the files is an error that names the file, or does not show because it hit
-// nothing that is in use: never a panic, never wrong data.
+// Damage to any file either causes an error that names the file, or is harmless because it hit
+// unused space. It never causes a panic or wrong data.
 func TestDamagedStores(t *testing.T) {
 	good := stocked(t)
 	var files []string
@@ -162,11 +163,12 @@ func TestDamagedStores(t *testing.T) {
 		}
 		size := min(len(content), 40<<10)
 		if strings.HasSuffix(file, ".wal") {
-			content, size = content[:16<<10], 2000 // the rest is not used yet
+			content, size = content[:16<<10], 2000 // the rest is still unused
 		}
 		found := 0
 		damage := func(bad []byte) {
-			// Another file: bbolt keeps its lock on the old one if it panics while it opens it.
+			// Use a new file, because bbolt keeps its lock on the old one if it panics during
+			// open.
 			path := filepath.Join(good, file)
 			if err := errors.Join(os.Remove(path), os.WriteFile(path, bad, 0o600)); err != nil {
 				t.Fatal(err)
@@ -221,7 +223,8 @@ func TestStoreProblemsNameTheWayOut(t *testing.T) {
 	}
 }
 
-// The log was compacted against a snapshot that is gone: the server must not start with a hole.
+// The log was compacted up to a snapshot that is now missing. The server must not start with a
+// gap.
 func TestLostSnapshotIsNoticed(t *testing.T) {
 	dir := stocked(t)
 	s, err := openStores(dir, silent)
@@ -237,7 +240,7 @@ func TestLostSnapshotIsNoticed(t *testing.T) {
 	}
 }
 
-// The stable store went away: the log must neither be deleted nor another server started on it.
+// If the stable store is lost, the log must be neither deleted nor reused by a new server.
 func TestLostStableStoreIsNoticed(t *testing.T) {
 	dir := stocked(t)
 	stable := filepath.Join(dir, raftDir, stableFile)

@@ -13,7 +13,7 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// listen makes the streams of server "b"; what comes in is echoed.
+// listen creates the streams of server "b", which echo their input.
 func listen(t *testing.T) *streams {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -59,7 +59,7 @@ func TestConnectionsReachWhomTheyAreFor(t *testing.T) {
 	}
 }
 
-// One who says nothing, or something else, is cut off.
+// A client that sends nothing, or the wrong protocol, is disconnected.
 func TestStrangersAreCutOff(t *testing.T) {
 	s := listen(t)
 	for what, first := range map[string]string{"silence": "", "another protocol": "GET / HTTP/1.1\r\n", "half a greeting": "\x01\x05ab"} {

@@ -17,7 +17,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// diskWorld has a stateful job "db", and the sessions of the nodes n1 at s1 and n2 at s2.
+// diskWorld creates a stateful job "db", and connects node n1 to s1 and node n2 to s2.
 func diskWorld(t *testing.T) (*world, map[string]*client) {
 	w, _ := newWorld(t)
 	job := &berthv1.Job{Name: "db", Namespace: "default", Version: 1, Groups: []*berthv1.Group{
@@ -29,11 +29,12 @@ func diskWorld(t *testing.T) (*world, map[string]*client) {
 	for _, c := range clients {
 		c.assignments()
 	}
-	time.Sleep(2 * time.Second) // the leader hears where the sessions are
+	time.Sleep(2 * time.Second) // the leader learns where the sessions are
 	return w, clients
 }
 
-// succeed places an alloc in the place of another one (0: none), which has ended.
+// succeed places an allocation that replaces the terminal allocation before, or none if before is
+// 0.
 func (w *world) succeed(node, group string, id, before int, ran bool) {
 	w.t.Helper()
 	a := &berthv1.Alloc{Id: allocID(id), Namespace: "default", Job: "db", JobVersion: 1, Group: group, NodeId: node,
@@ -57,7 +58,8 @@ func (w *world) report(id int, status berthv1.Alloc_Status, tasks ...*berthv1.Ta
 	})
 }
 
-// serveDisks answers the orders for a node's disks with as many chunks as sent counts down.
+// serveDisks serves a node's disk requests. disks maps allocations to their number of chunks, and
+// sent counts the chunks sent.
 func (w *world) serveDisks(c *client, server string, disks map[string]int, sent *atomic.Int64) {
 	for {
 		m, err := c.stream.Recv()
@@ -93,7 +95,7 @@ func (w *world) serveDisks(c *client, server string, disks map[string]int, sent 
 	}
 }
 
-// fetch has a node fetch the disk for an alloc, at s2, and gives what came.
+// fetch requests an allocation's disk from s2 as the given node, and returns the data.
 func (w *world) fetch(node string, id int) (string, error) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), time.Minute)
@@ -115,22 +117,21 @@ func (w *world) fetch(node string, id int) (string, error) {
 	}
 }
 
-// A disk goes from the agent of one server to the agent of another, from the newest
-// predecessor that has one.
+// A disk is relayed between agents on different servers, from the newest predecessor that has one.
 func TestDisksAreRelayed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, clients := diskWorld(t)
 		w.succeed("n1", "g", 1, 0, true)
-		w.succeed("n1", "g", 2, 1, false) // never ran: 1 has the disk
+		w.succeed("n1", "g", 2, 1, false) // never ran, so 1 has the disk
 		w.report(2, berthv1.Alloc_failed)
-		w.succeed("n2", "g", 3, 2, false) // so did this, on the node that asks
+		w.succeed("n2", "g", 3, 2, false) // never ran either, and is on the requesting node
 		w.report(3, berthv1.Alloc_failed)
 		w.succeed("n2", "g", 4, 3, false)
-		w.succeed("n2", "g", 5, 0, false)    // the first
-		w.succeed("n1", "g", 6, 0, true)     // ran, and has none
+		w.succeed("n2", "g", 5, 0, false)    // has no predecessor
+		w.succeed("n1", "g", 6, 0, true)     // ran, but has no disk
 		w.succeed("n2", "g", 7, 6, false)    // its successor
 		w.succeed("n2", "bare", 8, 6, false) // its group has no sticky disk
-		w.succeed("n1", "g", 9, 1, false)    // of another node
+		w.succeed("n1", "g", 9, 1, false)    // belongs to another node
 		var sent atomic.Int64
 		go w.serveDisks(clients["n1"], "s1", map[string]int{allocID(1): 100}, &sent)
 		go w.serveDisks(clients["n2"], "s2", nil, &sent)
@@ -151,12 +152,12 @@ func TestDisksAreRelayed(t *testing.T) {
 	})
 }
 
-// While the node that has the disk is away its successor waits; when it is gone for good
-// the disk is, too.
+// A successor waits while the node with its disk is disconnected. Once that node is permanently
+// gone, the disk is lost.
 func TestADiskWhoseNodeIsAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, clients := diskWorld(t)
-		go func() { // n2 stays
+		go func() { // n2 stays connected
 			for t.Context().Err() == nil {
 				select {
 				case <-t.Context().Done():
@@ -193,7 +194,8 @@ func TestADiskWhoseNodeIsAway(t *testing.T) {
 	})
 }
 
-// A large disk for a slow agent is not kept on the way, and one that goes away ends it.
+// A large disk is not buffered for a slow receiver, and the transfer ends if the receiver
+// disconnects.
 func TestASlowAgentSlowsDownTheSender(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, clients := diskWorld(t)

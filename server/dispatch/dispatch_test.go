@@ -27,7 +27,8 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// world is one or two servers over one state: what Raft would do is done at once.
+// world is one or two servers that share a state store. Proposals are applied immediately, without
+// Raft.
 type world struct {
 	t     *testing.T
 	store *state.Store
@@ -36,7 +37,7 @@ type world struct {
 	mu      sync.Mutex
 	index   uint64
 	leader  string
-	contact time.Duration // of every server with its leader
+	contact time.Duration // every server's time since its last leader contact
 	conns   map[string]*grpc.ClientConn
 }
 
@@ -93,10 +94,10 @@ func (m member) LeaderConn() (grpc.ClientConnInterface, error) {
 func (m member) ServerConn(id string) (grpc.ClientConnInterface, error) { return m.conns[id], nil }
 func (m member) Servers() []string                                      { return []string{"s1", "s2"} }
 
-// history is how many changes the state of a world remembers.
+// history is the number of changes that a world's store retains.
 const history = 1000
 
-// newWorld runs two servers, s1 leading, until the test ends.
+// newWorld runs two servers until the test ends. s1 is the leader.
 func newWorld(t *testing.T) (*world, map[string]*Dispatcher) {
 	w := &world{t: t, store: state.NewSized(history), leader: "s1", conns: map[string]*grpc.ClientConn{}}
 	w.fsm = fsm.New(w.store, func(err error) { t.Error(err) })
@@ -208,7 +209,7 @@ func (w *world) place(node string, ids ...int) {
 	w.propose(func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_Plan{Plan: p} })
 }
 
-// A server that has just started asks for nodes that it does not know yet.
+// A server that has just started registers nodes that are not in its own state yet.
 func TestNodeThatIsKnownIsNotWrittenAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, servers := newWorld(t)
@@ -251,7 +252,7 @@ func TestSessionIsCompleteThenDeltas(t *testing.T) {
 	})
 }
 
-// Whatever else changes meanwhile, an agent is sent what is new for it, not everything.
+// Unrelated changes do not cause a full resync: the agent still receives deltas.
 func TestOtherChangesAreFollowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := newWorld(t)
@@ -272,7 +273,7 @@ func TestOtherChangesAreFollowed(t *testing.T) {
 	})
 }
 
-// In a rush agents hear of what comes together, a moment later. What is little they hear of at once, also then.
+// During a burst, updates are delayed and batched. A small update is still sent immediately.
 func TestARushIsToldInFewMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const entries, each = 150, fewChanges + 1
@@ -310,7 +311,7 @@ func TestARushIsToldInFewMessages(t *testing.T) {
 	})
 }
 
-// Where very many entries say little, agents hear of them a moment later, too.
+// A burst of many small entries is batched too.
 func TestARushOfLittleIsToldInFewMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const placed = 300
@@ -335,7 +336,7 @@ func TestARushOfLittleIsToldInFewMessages(t *testing.T) {
 	})
 }
 
-// made gives the assignments that a session makes; nil: it makes none.
+// made returns the assignments that a session builds, or nil if it builds none.
 func made(t *testing.T, s *session, complete bool, what ...allocUpdate) *berthv1.Assignments {
 	t.Helper()
 	b := s.assignments(nil, complete, what)
@@ -349,7 +350,7 @@ func made(t *testing.T, s *session, complete bool, what ...allocUpdate) *berthv1
 	return m.GetAssignments()
 }
 
-// What the feed tells late must not bring back what everything that was sent had over.
+// A late update from the feed must not resend state that the complete assignments already covered.
 func TestLateNewsAreNoNews(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, servers := newWorld(t)
@@ -476,14 +477,14 @@ func TestHelloIsChecked(t *testing.T) {
 	})
 }
 
-// A user of s1 reads from an agent whose session is at s2.
+// A client of s1 reads from an agent whose session is on s2.
 func TestStreamsAreRelayed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, servers := newWorld(t)
 		for _, at := range []string{"s1", "s2"} {
 			c := w.dial(at, testNode("n1"))
 			c.assignments()
-			time.Sleep(2 * time.Second) // the leader hears where the session is
+			time.Sleep(2 * time.Second) // the leader learns where the session is
 			go serveStream(c, w.conns[at])
 			s, err := servers["s1"].Open(t.Context(), "n1", &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Logs{Logs: &berthv1.LogsRequest{Task: "t"}}})
 			if err != nil {
@@ -575,7 +576,7 @@ func TestReportsFitEntries(t *testing.T) {
 	}
 }
 
-// An agent that dials anew gets its news by the new session.
+// An agent that reconnects receives its updates on the new session.
 func TestNewsGoToTheSessionThatIsOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := newWorld(t)
@@ -590,7 +591,7 @@ func TestNewsGoToTheSessionThatIsOpen(t *testing.T) {
 	})
 }
 
-// However the allocations of many jobs are mixed on a node, a message has each of the jobs once.
+// A message contains each job once, however the jobs' allocations are interleaved on the node.
 func TestAMessageHasAJobOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const jobs = 2 * maxSentJobs
@@ -621,7 +622,8 @@ func TestAMessageHasAJobOnce(t *testing.T) {
 	})
 }
 
-// A job that is purged and submitted again begins at version 1 again: an agent that is not sent it runs the old one.
+// A job that is purged and resubmitted restarts at version 1. It must be sent again, or the agent
+// would run the old job.
 func TestAJobOfTheSameNameIsSentAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := newWorld(t)

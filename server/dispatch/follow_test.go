@@ -8,7 +8,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// known gives the next answer to what the agent wants to know.
+// known returns the next update for the agent's subscribed topics.
 func (c *client) known() *berthv1.Known {
 	c.t.Helper()
 	for {
@@ -63,13 +63,13 @@ func TestAgentsAreToldWhatTheyFollow(t *testing.T) {
 			t.Fatalf("an instance: %v", k)
 		}
 		time.Sleep(time.Second)
-		offer(true) // nothing that matters: nobody is told
+		offer(true) // no relevant change, so no update is sent
 		time.Sleep(time.Second)
 		offer(false)
 		if k = c.known(); k.GetInstances()[0].GetReady() {
 			t.Errorf("not ready any more: %v", k)
 		}
-		follow() // it wants nothing more
+		follow() // unsubscribe from everything
 		time.Sleep(time.Second)
 		offer(true)
 		follow(berthv1.AddressTopic("10.0.0.7"))

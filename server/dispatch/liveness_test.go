@@ -8,7 +8,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// A leader that stood still, as a virtual machine does that is paused, has heard nobody meanwhile.
+// A leader that was frozen, for example in a paused VM, could not receive heartbeats meanwhile.
 func TestWhoStoodStillGivesTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := newWorld(t)
@@ -32,7 +32,7 @@ func TestWhoStoodStillGivesTime(t *testing.T) {
 	})
 }
 
-// Nobody is late before the one that was heard longest ago can be; and then it is seen at once.
+// No node can be late until the oldest heartbeat expires. That expiry is detected immediately.
 func TestQuietUntilSomebodyCanBeLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := newWorld(t)
@@ -59,7 +59,7 @@ func TestQuietUntilSomebodyCanBeLate(t *testing.T) {
 	})
 }
 
-// Agents that came to a small cluster hear when it has grown.
+// Agents that joined a small cluster receive a longer heartbeat interval as it grows.
 func TestHeartbeatsSlowDownAsTheClusterGrows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, servers := newWorld(t)

@@ -16,8 +16,8 @@ func TestPacer(t *testing.T) {
 		name     string
 		sessions int
 		idle     time.Duration // since the last turn was used
-		goesOn   bool          // news keeps coming
-		last     time.Duration // when the last is woken, to a tick
+		goesOn   bool          // updates keep arriving
+		last     time.Duration // when the last session is woken, to within a tick
 	}{
 		{"what comes alone goes at once", 5000, time.Second, true, 0},
 		{"a rush goes at the rate", paceRate / 2, 0, true, time.Second / 2},
@@ -52,7 +52,7 @@ func TestPacer(t *testing.T) {
 	}
 }
 
-// The plan loop puts a small job into the entry at hand, between slices of large ones.
+// The plan loop adds a small job to the current entry, between slices of large jobs.
 func TestASmallJobInALargeEntryDoesNotWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := newWorld(t)
@@ -82,7 +82,8 @@ func TestASmallJobInALargeEntryDoesNotWait(t *testing.T) {
 	})
 }
 
-// Agents answer every delta with a report: if its acknowledgement took the next delta along, nothing would be paced.
+// Agents answer every delta with a report. If its acknowledgement carried the next delta, pacing
+// would have no effect.
 func TestAnAcknowledgementTakesNoNewsAlong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, servers := newWorld(t)
@@ -107,13 +108,13 @@ func TestASmallJobOvertakesSessionsThatWaitForTheirTurn(t *testing.T) {
 		w, servers := newWorld(t)
 		c, d := w.dial("s1", testNode("n0")), servers["s1"]
 		c.assignments()
-		for i := range 20 { // with turns free, either way is taken at random
+		for i := range 20 { // with free turns, the sender picks either path at random
 			w.place("n0", 100+i)
 			if c.assignments(); len(d.session("n0").urgent) > 0 {
 				t.Fatal("a small job has left its right of way to whatever comes next")
 			}
 		}
-		for range cap(d.turns) { // others have them all
+		for range cap(d.turns) { // other sessions hold every turn
 			d.turns <- struct{}{}
 		}
 		var large []int

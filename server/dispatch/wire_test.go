@@ -23,8 +23,8 @@ func TestNestedHasLengthsOfAnySize(t *testing.T) {
 	}
 }
 
-// FuzzReportsWire holds the reading by hand against the generated code: what that reads,
-// this reads alike, and what that refuses is not taken in whole.
+// FuzzReportsWire compares the custom decoder with the generated one. Both must reject the same
+// messages and decode the others identically.
 func FuzzReportsWire(f *testing.F) {
 	at := &timestamppb.Timestamp{Seconds: 1e9, Nanos: 5}
 	for _, u := range []*berthv1.AllocStatusUpdate{

@@ -18,7 +18,7 @@ import (
 	"github.com/berthd/berth/server/plan"
 )
 
-// fakeLoop commits everything, and remembers what it was told.
+// fakeLoop commits every plan and records the reasons that it receives.
 type fakeLoop struct {
 	desk   *Desk
 	refuse error
@@ -27,7 +27,7 @@ type fakeLoop struct {
 	told []string
 }
 
-// reasons is what people were told.
+// reasons returns the recorded user-visible reasons.
 func (l *fakeLoop) reasons() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -55,7 +55,7 @@ type bench struct {
 	loop *fakeLoop
 }
 
-// desk runs a desk in a bubble.
+// desk runs test against a Desk in a synctest bubble.
 func desk(t *testing.T, test func(b *bench)) {
 	synctest.Test(t, func(t *testing.T) {
 		d := New(slog.New(slog.DiscardHandler))
@@ -86,7 +86,7 @@ func (b *bench) register(name string, ttl time.Duration) string {
 	return r.GetLease()
 }
 
-// claims gives the jobs that a claim brings, and how long it took.
+// claims returns the claimed jobs and the duration of the call.
 func (b *bench) claims(lease string, n uint32, wait time.Duration) (string, time.Duration) {
 	b.t.Helper()
 	began := time.Now()
@@ -150,8 +150,7 @@ func TestAClaimWaits(t *testing.T) {
 	})
 }
 
-// TestADeadSchedulersWorkGoesToAnother: the claim outlives its holder by its lease, and
-// no longer.
+// A dead scheduler's claim lasts until its lease expires, and no longer.
 func TestADeadSchedulersWorkGoesToAnother(t *testing.T) {
 	desk(t, func(b *bench) {
 		b.offer("mine", "web", 50)
@@ -209,7 +208,7 @@ func TestReleased(t *testing.T) {
 		if err := release(&berthv1.ReleaseEvaluationRequest{}); err != nil {
 			t.Fatal(err)
 		}
-		b.wantClaim(lease, 1, "web") // without a reason: at once
+		b.wantClaim(lease, 1, "web") // released without a reason, so claimable immediately
 		if err := release(&berthv1.ReleaseEvaluationRequest{Reason: "no rack is cool enough"}); err != nil {
 			t.Fatal(err)
 		}
@@ -219,7 +218,7 @@ func TestReleased(t *testing.T) {
 		b.wantError(release(&berthv1.ReleaseEvaluationRequest{}), problem.Conflict, "was released")
 		time.Sleep(time.Minute / 2)
 		b.wantClaim(lease, 1, "")
-		b.Stirred() // something was freed
+		b.Stirred() // capacity was freed
 		b.wantClaim(lease, 1, "web")
 		if err := release(&berthv1.ReleaseEvaluationRequest{Reason: "later", RetryAfter: durationpb.New(20 * time.Second)}); err != nil {
 			t.Fatal(err)
@@ -245,7 +244,7 @@ func TestSupersededAndWithdrawn(t *testing.T) {
 		_, err := b.Release(context.Background(), &berthv1.ReleaseEvaluationRequest{Lease: lease, EvaluationId: "newer"})
 		b.wantError(err, problem.Conflict, "the job is gone")
 		b.offer("mine", "db", 50)
-		b.loop.refuse = plan.ErrNotOffered // the loop knows better
+		b.loop.refuse = plan.ErrNotOffered // the loop no longer offers the evaluation
 		b.wantClaim(lease, 1, "db")
 		b.wantError(b.submit(lease, "db"), problem.Conflict, "db")
 		b.Reset()
@@ -267,7 +266,7 @@ func TestPeopleAreToldThatNobodyComes(t *testing.T) {
 		}
 		lease := b.register("mine", time.Minute)
 		b.wantClaim(lease, 1, "web")
-		time.Sleep(3 * time.Minute) // it dies
+		time.Sleep(3 * time.Minute) // the scheduler dies
 		if len(b.loop.reasons()) != 2 || !strings.Contains(b.loop.reasons()[1], "since 01:00:1") {
 			t.Fatal(b.loop.reasons())
 		}

@@ -10,8 +10,8 @@ import (
 	"github.com/berthd/berth/server/rows"
 )
 
-// Each op is an entry with a thousand allocations, each on another node, and one in which their
-// agents report them. Run it with -benchtime=1000x: the state grows to a million.
+// Each op applies one entry that places 1,000 allocations on distinct nodes, and one with their
+// status reports. With -benchtime=1000x the state grows to a million allocations.
 func BenchmarkApply(b *testing.B) {
 	const nodes, each = 10_000, 1000
 	f, store := newTestFSM(b)

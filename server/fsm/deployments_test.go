@@ -10,7 +10,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// health has an update say how healthy its allocation is, of some version.
+// health may add a random health result, for a random job version, to an update.
 func (s *source) health(u *berthv1.AllocStatusUpdate) {
 	if s.rng.IntN(2) == 0 {
 		u.Health, u.HealthVersion, u.HealthTime = berthv1.Alloc_Health(s.rng.IntN(4)), uint64(s.rng.IntN(6)), timestamp(epoch)
@@ -19,7 +19,7 @@ func (s *source) health(u *berthv1.AllocStatusUpdate) {
 
 func deploymentID(job string, version uint64) string { return fmt.Sprintf("d-%s-%d", job, version) }
 
-// deployment is one of a job's version, as of its newest change or an older one.
+// deployment returns a random deployment, usually for the job's current version and revision.
 func (s *source) deployment() *berthv1.Deployment {
 	name := s.jobName()
 	view := s.store.View()
@@ -37,7 +37,7 @@ func (s *source) deployment() *berthv1.Deployment {
 	return d
 }
 
-// deployed is what an operator says of a deployment, or of the health of allocations.
+// deployed generates an operator's action on a deployment or on allocation health.
 func (s *source) deployed(e *berthv1.LogEntry) {
 	if s.rng.IntN(3) == 0 {
 		e.Fact = &berthv1.LogEntry_AllocHealthSet{AllocHealthSet: &berthv1.AllocHealthSet{
@@ -53,7 +53,7 @@ func (s *source) deployed(e *berthv1.LogEntry) {
 	e.Fact = &berthv1.LogEntry_DeploymentChanged{DeploymentChanged: c}
 }
 
-// roll is a job of which version 2 is rolled out with a canary.
+// roll is a job whose version 2 is being deployed with a canary.
 type roll struct {
 	*FSM
 	t     *testing.T

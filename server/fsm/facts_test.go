@@ -12,11 +12,11 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// source makes random facts about a small world, so that they meet often: valid ones,
-// doubled ones, late ones and nonsense.
+// source generates random log entries over few objects, so that they often collide. Entries may be
+// valid, duplicated, stale or invalid.
 type source struct {
 	rng    *rand.Rand
-	store  *state.Store // to refer to what is there
+	store  *state.Store // lets entries refer to existing objects
 	serial int
 }
 
@@ -154,7 +154,7 @@ func (s *source) nodesChanged() *berthv1.NodesChanged {
 	return c
 }
 
-// allocID is one of 200 ids, so that placements meet ids that are there.
+// allocID returns one of 200 IDs, so that placements collide with existing ones.
 func (s *source) allocID() string {
 	if s.rng.IntN(2) == 0 {
 		return rows.NewIDs(s.base()).At(s.rng.IntN(3)).String()
@@ -196,8 +196,8 @@ func (s *source) plan() *berthv1.Plan {
 	return p
 }
 
-// resize gives an allocation another grant, mostly one that is there and with a version
-// that is kept.
+// resize changes an allocation's grant. It usually picks an existing allocation and a retained job
+// version.
 func (s *source) resize(c *berthv1.AllocChange) {
 	for _, a := range s.plannedAllocs() {
 		c.Assignment = a.GetAssignment()
@@ -209,7 +209,7 @@ func (s *source) resize(c *berthv1.AllocChange) {
 	}
 }
 
-// plannedAllocs are a few placements.
+// plannedAllocs returns a few random placements.
 func (s *source) plannedAllocs() (out []*berthv1.Alloc) {
 	for range s.rng.IntN(4) {
 		job := s.jobName()
@@ -235,7 +235,7 @@ func (s *source) plannedAllocs() (out []*berthv1.Alloc) {
 	return out
 }
 
-// asRows writes placements as rows. Their ids are those of one of a few bases.
+// asRows encodes placements as rows. Their IDs derive from one of a few bases.
 func (s *source) asRows(placements []*berthv1.Alloc) []byte {
 	w := rows.NewPlacementWriter(s.base())
 	for _, a := range placements {

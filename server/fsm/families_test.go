@@ -12,7 +12,7 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// family makes a fact about jobs with children, scaling, variables or images.
+// family generates an entry about child jobs, scaling, variables or images.
 func (s *source) family(e *berthv1.LogEntry) {
 	parent := s.jobName()
 	child := fmt.Sprintf("%s.%d", parent, s.rng.IntN(6))
@@ -60,7 +60,7 @@ func (s *source) family(e *berthv1.LogEntry) {
 	}
 }
 
-// world is an FSM to which facts are put one by one.
+// world is an FSM that applies entries one at a time.
 type world struct {
 	t     *testing.T
 	fsm   *FSM
@@ -83,7 +83,7 @@ func (w *world) put(e *berthv1.LogEntry) error {
 
 func (w *world) job(name string) *berthv1.Job { return w.store.View().Job("default", name) }
 
-// register puts the next version of a job.
+// register registers the next version of a job.
 func (w *world) register(r *berthv1.JobRegistered) error {
 	r.Job.Namespace, r.Job.Version = "default", w.job(r.GetJob().GetName()).GetVersion()+1
 	return w.put(&berthv1.LogEntry{Fact: &berthv1.LogEntry_JobRegistered{JobRegistered: r}})
@@ -97,7 +97,7 @@ func (w *world) run(r *berthv1.ScheduleRun) error {
 	return w.put(&berthv1.LogEntry{Fact: &berthv1.LogEntry_ScheduleRun{ScheduleRun: r}})
 }
 
-// second is a time of a schedule.
+// second returns the time n seconds after epoch.
 func second(n int) *timestamppb.Timestamp {
 	return timestamp(epoch.Add(time.Duration(n) * time.Second))
 }
@@ -130,7 +130,7 @@ func TestATimeIsRunOnce(t *testing.T) {
 		{0, "tick.0", false, 1},
 		{3, "", false, 3},
 		{2, "tick.2", false, 3},
-		{4, "tick.1", true, 4}, // somebody has that name: passed over
+		{4, "tick.1", true, 4}, // the name is taken, so the run is skipped
 	} {
 		if err := run(step.at, step.child); err != nil {
 			t.Fatalf("%+v: %v", step, err)
@@ -154,7 +154,7 @@ func TestAScheduleGoesOnWhereItWas(t *testing.T) {
 	}
 	put(scheduled(second(5)))
 	_ = w.run(&berthv1.ScheduleRun{Job: "tick", Time: second(9)})
-	put(scheduled(second(7))) // written from a look before that run
+	put(scheduled(second(7))) // based on a read from before that run
 	if last() != second(9).AsTime() {
 		t.Errorf("the schedule went back to %s", last())
 	}
@@ -165,7 +165,7 @@ func TestAScheduleGoesOnWhereItWas(t *testing.T) {
 	if err := w.run(&berthv1.ScheduleRun{Job: "tick", Child: &berthv1.Job{Name: "tick.f"}}); !problem.Is(err, problem.Conflict) {
 		t.Errorf("a stopped job was forced: %v", err)
 	}
-	put(scheduled(second(6))) // a clock that was wrong is put right by stopping and running
+	put(scheduled(second(6))) // stopping and resubmitting recovers from a wrong clock
 	if last() != second(6).AsTime() {
 		t.Errorf("after a stop the schedule begins at %s", last())
 	}

@@ -18,7 +18,7 @@ func newTestFSM(t testing.TB) (*FSM, *state.Store) {
 	return New(store, func(err error) { t.Errorf("fatal: %v", err) }), store
 }
 
-// randomLog gives n encoded entries.
+// randomLog returns n encoded entries.
 func randomLog(t testing.TB, seed uint64, n int) [][]byte {
 	f, store := newTestFSM(t)
 	s := newSource(seed, store)
@@ -61,7 +61,7 @@ func TestSameLogSameHash(t *testing.T) {
 	}
 }
 
-// Restoring at any index and going on must end in the same state, and refuse the same.
+// Restoring at any index and continuing must produce the same state and the same refusals.
 func TestRestoreAtEveryIndexThenContinue(t *testing.T) {
 	const n = 300
 	log := randomLog(t, 42, n)
@@ -90,8 +90,8 @@ func TestRestoreAtEveryIndexThenContinue(t *testing.T) {
 	}
 }
 
-// Rows are only another form: as messages, the same facts make the same state and refuse
-// the same.
+// Rows are only an encoding: the same entries as messages must produce the same state and the same
+// refusals.
 func TestRowsSayWhatMessagesSay(t *testing.T) {
 	for seed := range uint64(10) {
 		compact, compactStore := newTestFSM(t)
@@ -137,8 +137,7 @@ func TestRowsSayWhatMessagesSay(t *testing.T) {
 	}
 }
 
-// After every entry, what all allocations of a node hold must fit it, unless its
-// inventory shrank under them.
+// After every entry, the grants on a node must fit it, unless its inventory has shrunk.
 func TestNothingIsGrantedTwice(t *testing.T) {
 	f, store := newTestFSM(t)
 	s := newSource(3, store)
@@ -146,7 +145,7 @@ func TestNothingIsGrantedTwice(t *testing.T) {
 	for i := range 3000 {
 		e := s.entry()
 		if n := e.GetNodeRegistered().GetNode(); n != nil && store.View().Node(n.GetId()) != nil {
-			continue // inventories stay what they are in this test
+			continue // inventories do not change in this test
 		}
 		refused += len(f.apply(uint64(i+1), encode(e)).Refused)
 		checkGrants(t, store.View())
@@ -255,7 +254,7 @@ func FuzzApply(f *testing.F) {
 	})
 }
 
-// seedLog is a small world for fuzzing, made once.
+// seeds is a small log for fuzzing, built once.
 var seeds [][]byte
 
 func seedLog(t testing.TB) [][]byte {

@@ -6,7 +6,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// A gang in parts is placed with the last of them, whichever that is, or refused whole.
+// A gang that is proposed in parts is placed when its last part arrives, in any order, or is
+// refused as a whole.
 func TestGangInPartsIsPlacedWhole(t *testing.T) {
 	f, store := newTestFSM(t)
 	serial := uint64(0)

@@ -7,7 +7,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// A job and its placements in one entry are written both or neither.
+// A job and its placements in one entry are applied atomically.
 func TestAJobIsPlacedByTheEntryThatRegistersIt(t *testing.T) {
 	f, store := newTestFSM(t)
 	index := uint64(0)
@@ -52,7 +52,7 @@ func TestAJobIsPlacedByTheEntryThatRegistersIt(t *testing.T) {
 	}
 }
 
-// What was decided of a job that was stopped says nothing of one that is submitted meanwhile.
+// A decision about a stopped job does not apply if the job has since been resubmitted.
 func TestAJobThatIsSubmittedAgainIsKept(t *testing.T) {
 	f, store := newTestFSM(t)
 	index := uint64(0)

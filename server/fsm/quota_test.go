@@ -31,7 +31,7 @@ func TestQuotaRefuses(t *testing.T) {
 	if err := s.place(allocID(0), "j0", "n0", gpu("0,2")); err != nil {
 		t.Fatal(err)
 	}
-	s.quota(&berthv1.Quota{DevicesMilli: map[string]uint64{"gpu": 1000}}) // what is there already counts
+	s.quota(&berthv1.Quota{DevicesMilli: map[string]uint64{"gpu": 1000}}) // existing usage counts
 	err := s.place(allocID(1), "j0", "n1", gpu("0"))
 	if !problem.Is(err, problem.Exhausted) || !strings.Contains(err.Error(), "namespace default: quota exceeded: 1 of 1 gpu in use, 1 more requested") {
 		t.Errorf("a second GPU: %v", err)
@@ -39,7 +39,7 @@ func TestQuotaRefuses(t *testing.T) {
 	if err := s.place(allocID(1), "j0", "n1", plain); err != nil {
 		t.Errorf("what needs none: %v", err)
 	}
-	s.quota(&berthv1.Quota{DevicesMilli: map[string]uint64{"gpu": 500}, DiskMib: 5, CpuMilli: 2000}) // nothing is stopped by it
+	s.quota(&berthv1.Quota{DevicesMilli: map[string]uint64{"gpu": 500}, DiskMib: 5, CpuMilli: 2000}) // a lower quota stops nothing
 	if n := s.store.View().AllocCount(); n != 2 {
 		t.Errorf("%d allocations are left", n)
 	}
@@ -62,8 +62,8 @@ func TestQuotaRefuses(t *testing.T) {
 	}
 }
 
-// Whatever is proposed: what was placed lies within its namespace's quota, and what is
-// counted is what is held, after a restore too.
+// For any proposals, placements stay within their namespace's quota, and the tracked usage equals
+// the grants held, also after a restore.
 func TestQuotaIsNeverExceeded(t *testing.T) {
 	placed, refused := 0, 0
 	for seed := range uint64(8) {

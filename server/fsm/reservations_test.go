@@ -10,7 +10,7 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// scripted applies facts one second after the other.
+// scripted applies entries one second apart.
 type scripted struct {
 	t     *testing.T
 	f     *FSM
@@ -19,8 +19,8 @@ type scripted struct {
 	index uint64
 }
 
-// newScripted is a cluster with the nodes n0 and n1, and version 1 of the jobs j0 and j1;
-// j1 names the reservation r.
+// newScripted returns a cluster with nodes n0 and n1, and version 1 of jobs j0 and j1. j1 requests
+// the reservation r.
 func newScripted(t *testing.T) *scripted {
 	f, store := newTestFSM(t)
 	s := &scripted{t: t, f: f, store: store, at: epoch}
@@ -51,7 +51,7 @@ func (s *scripted) reserve(r *berthv1.Reservation) error {
 	return s.apply(func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ReservationSet{ReservationSet: r} }).Err
 }
 
-// place proposes an allocation of a job and gives why it was refused; nil: it was not.
+// place proposes an allocation of a job and returns the refusal, if any.
 func (s *scripted) place(id, job, node string, a *berthv1.Assignment) error {
 	r := s.apply(func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_Plan{Plan: &berthv1.Plan{Placements: []*berthv1.Alloc{{
@@ -78,12 +78,12 @@ func TestReservedNodesTakeOnlyTheirJob(t *testing.T) {
 		job, node string
 		ok        bool
 	}{
-		{"j1", "n0", false}, // it does not hold yet
-		{"j0", "n0", false}, // it holds
+		{"j1", "n0", false}, // the reservation is not active yet
+		{"j0", "n0", false}, // the reservation is active
 		{"j1", "n0", true},
-		{"j1", "n1", false}, // not its node
+		{"j1", "n1", false}, // not a reserved node
 		{"j0", "n1", true},
-		{"j0", "n0", true}, // it is over
+		{"j0", "n0", true}, // the reservation has expired
 	} {
 		err := s.place(allocID(i), c.job, c.node, disk)
 		if (err == nil) != c.ok || err != nil && !problem.Is(err, problem.Conflict) {
@@ -131,7 +131,7 @@ func TestReservationsAreRefused(t *testing.T) {
 	}
 }
 
-// Whatever is proposed: what is new on a node at a time is what its reservation allows.
+// For any proposals, a new placement obeys the node's reservation at that time.
 func TestReservationsAreNeverViolated(t *testing.T) {
 	onReserved, refused := 0, 0
 	for seed := range uint64(8) {

@@ -7,8 +7,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// resize proposes another grant of an allocation and gives why it was refused; nil: it
-// was not.
+// resize proposes a new grant for an allocation and returns the refusal, if any.
 func (s *scripted) resize(id string, version uint64, to *berthv1.Assignment) error {
 	r := s.apply(func(e *berthv1.LogEntry) {
 		e.Fact = &berthv1.LogEntry_Plan{Plan: &berthv1.Plan{Changes: []*berthv1.AllocChange{{AllocId: id, JobVersion: version, Assignment: to}}}}
@@ -65,7 +64,7 @@ func TestResize(t *testing.T) {
 	refused(allocID(0), "what is to be stopped", 1, holding("0", 10), problem.Conflict)
 }
 
-// An older server stops at an entry that it would only read a part of.
+// An older server must halt at an entry that it would only partly understand.
 func TestResizeHasAVersionOfItsOwn(t *testing.T) {
 	for want, c := range map[uint32]*berthv1.AllocChange{1: {AllocId: "a", JobVersion: 2}, 3: {AllocId: "a", Assignment: &berthv1.Assignment{}}} {
 		e := NewEntry(epoch, func(e *berthv1.LogEntry) {

@@ -13,10 +13,10 @@ import (
 	"github.com/berthd/berth/server/rows"
 )
 
-// together is what is said of a placement for another's sake.
+// together is the reason for refusing a placement because of another in its gang.
 const together = "another instance of its gang was refused"
 
-// ways are the forms in which placements can be proposed: the entries of each.
+// ways builds the entries for each form in which placements can be proposed.
 var ways = map[string]func(s *source, data []byte, allocs []*berthv1.Alloc) []*berthv1.Plan{
 	"rows": func(_ *source, data []byte, _ []*berthv1.Alloc) []*berthv1.Plan { return []*berthv1.Plan{{Rows: data}} },
 	"messages": func(_ *source, _ []byte, all []*berthv1.Alloc) []*berthv1.Plan {
@@ -37,8 +37,8 @@ var ways = map[string]func(s *source, data []byte, allocs []*berthv1.Alloc) []*b
 	},
 }
 
-// become proposes plans to a copy of the state, and gives what is refused and why, what
-// is placed, and the state's hash.
+// become applies plans to a copy of the state. It returns the refusals with their reasons, the
+// placements, and the state's hash.
 func become(t *testing.T, snapshot []byte, index uint64, at *berthv1.LogEntry, plans []*berthv1.Plan, ids []string) (refused map[string]string, placed []string, kinds map[problem.Kind]int) {
 	f, store := newTestFSM(t)
 	if err := f.Restore(io.NopCloser(bytes.NewReader(snapshot))); err != nil {
@@ -67,7 +67,7 @@ func become(t *testing.T, snapshot []byte, index uint64, at *berthv1.LogEntry, p
 	return refused, placed, kinds
 }
 
-// audited compares what is counted of each node with what a copy that starts anew counts.
+// audited compares each node's tracked usage with a recount from the state.
 func audited(f *FSM) (found []error) {
 	anew := newGrants()
 	anew.rebuild(f.store.View())
@@ -84,9 +84,9 @@ func audited(f *FSM) (found []error) {
 	return found
 }
 
-// However placements are proposed, the same is refused for the same reasons: what is
-// held, a broken quota, a reservation, a node that takes nothing, a job that is gone. Of
-// placements that go together all are refused when one is.
+// Every form of proposal refuses the same placements for the same reasons: resources in use, an
+// exceeded quota, a reservation, an ineligible node or a missing job. If one placement of a gang
+// is refused, all are.
 func TestEveryWayOfPlacingIsCheckedAlike(t *testing.T) {
 	seen := map[problem.Kind]int{}
 	whole, broken := 0, 0

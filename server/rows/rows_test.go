@@ -24,7 +24,7 @@ func grant(cell uint32) *berthv1.Assignment {
 	return &berthv1.Assignment{DiskMib: 1, Tasks: []*berthv1.TaskGrant{{Task: "t", Cells: []*berthv1.CellGrant{{Cell: cell, CpuMilli: 10, MemoryMib: 16}}}}}
 }
 
-// some are placements of every kind, and the messages that they stand for.
+// some returns encoded placements of every kind, and the equivalent messages.
 func some() ([]byte, []*berthv1.Alloc) {
 	w := NewPlacementWriter(base)
 	var want []*berthv1.Alloc
@@ -100,7 +100,7 @@ func TestIDsDifferAndAreUUIDs(t *testing.T) {
 	}
 }
 
-// Logs of before ids counted have the same placements, with their own ids.
+// Logs that predate sequential IDs decode to the same placements, with their original IDs.
 func TestPlacementsInFormat1AreRead(t *testing.T) {
 	data, want := some()
 	data[0] = 1
@@ -177,7 +177,7 @@ func TestReportsAreReadAsWritten(t *testing.T) {
 	}
 }
 
-// What is cut short at any byte is an error or a shorter list; nothing panics.
+// Truncation at any byte yields an error or a shorter list, never a panic.
 func TestTruncations(t *testing.T) {
 	placements, allocs := some()
 	reports, _ := someReports()
@@ -206,7 +206,7 @@ func FuzzPlacements(f *testing.F) {
 			return
 		}
 		w := NewPlacementWriter(ID(data[1:17]))
-		for _, a := range allocs { // what was read can be written again, and is the same
+		for _, a := range allocs { // decoded placements survive a round trip
 			w.Cohort(Cohort{a.GetNamespace(), a.GetJob(), a.GetGroup(), a.GetEvalId(), a.GetJobVersion()})
 			w.Add(a.GetNodeId(), a.GetIndex(), a.GetAssignment(), a)
 		}
@@ -270,7 +270,7 @@ func BenchmarkPlacements(b *testing.B) {
 	})
 }
 
-// A reader gives each row its own grant, remembered or not, and remembers no more than its bound.
+// A reader returns the right grant for each row, cached or not, and its cache stays bounded.
 func TestAReaderRemembersGrantsWithinItsBound(t *testing.T) {
 	var reader PlacementReader
 	const different = 2 * maxRemembered / 1000

@@ -21,7 +21,7 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// raftLog applies entries as they are proposed, in a bubble of virtual time.
+// raftLog applies entries as they are proposed, in a synctest bubble.
 type raftLog struct {
 	t     *testing.T
 	store *state.Store
@@ -29,7 +29,7 @@ type raftLog struct {
 
 	mu    sync.Mutex
 	index uint64
-	fails int // so many entries are refused
+	fails int // number of entries to refuse
 }
 
 func newLog(t *testing.T) *raftLog {
@@ -70,15 +70,14 @@ func (l *raftLog) register(job *berthv1.Job) {
 	l.put(&berthv1.LogEntry{Fact: &berthv1.LogEntry_JobRegistered{JobRegistered: &berthv1.JobRegistered{Job: job}}})
 }
 
-// end says that a job is over.
+// end marks a job as finished.
 func (l *raftLog) end(name string) {
 	l.put(&berthv1.LogEntry{Fact: &berthv1.LogEntry_Plan{Plan: &berthv1.Plan{
 		Jobs: []*berthv1.JobStatusChange{{Namespace: "default", Job: name, Status: berthv1.Job_dead}},
 	}}})
 }
 
-// runs are the children of a job, oldest first: what follows its name, and whether it was
-// told to stop.
+// runs lists a job's children, oldest first, by name suffix and whether they were stopped.
 func (l *raftLog) runs(parent string) string {
 	var names []string
 	for child := range l.store.View().Children("default", parent) {
@@ -100,7 +99,7 @@ func (l *raftLog) wantRuns(parent, want string) {
 	}
 }
 
-// lead begins a term; the answer ends it.
+// lead starts a leadership term and returns a function that ends it.
 func (l *raftLog) lead() (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
@@ -134,7 +133,7 @@ func TestEachTimeIsRunOnceUnderManyLeaders(t *testing.T) {
 			end := l.lead()
 			also := func() {}
 			if i%3 == 0 {
-				also = l.lead() // it does not know yet that it leads no longer
+				also = l.lead() // the old leader does not know yet that it was deposed
 			}
 			time.Sleep(time.Duration(700*(i%4)+50) * time.Millisecond)
 			end()
@@ -161,14 +160,14 @@ func TestRunsAcrossTheChangesOfClocks(t *testing.T) {
 		sleepTo(t, "2000-03-27T12:00:00Z")
 		l.wantRuns("tick", "20000325-013000, 20000326-010000, 20000327-003000")
 		end()
-		sleepTo(t, "2000-10-28T00:00:00Z") // missed half a year: the newest is run
+		sleepTo(t, "2000-10-28T00:00:00Z") // half a year was missed; only the latest run starts
 		end = l.lead()
 		defer end()
 		sleepTo(t, "2000-10-29T00:00:00Z")
 		l.register(clock)
 		sleepTo(t, "2000-10-29T08:20:00Z")
 		l.wantRuns("tick", "20000325-013000, 20000326-010000, 20000327-003000, 20001027-003000, 20001028-003000, 20001029-003000")
-		// 01:15 comes twice in New York: at 05:15 and 06:15 UTC.
+		// 01:15 occurs twice in New York: at 05:15 and 06:15 UTC.
 		l.wantRuns("clock", "20001029-001500, 20001029-011500, 20001029-021500, 20001029-031500, 20001029-041500, 20001029-051500, 20001029-061500, 20001029-071500, 20001029-081500")
 	})
 }
@@ -286,7 +285,7 @@ func TestAScheduleIsChanged(t *testing.T) {
 		l.register(paused)
 		time.Sleep(2 * time.Hour)
 		l.wantRuns("tick", "20000101-010000")
-		l.register(tick("0 0 * * * *")) // what was passed while it was paused is not caught up
+		l.register(tick("0 0 * * * *")) // runs missed while paused are not caught up
 		time.Sleep(time.Hour)
 		l.wantRuns("tick", "20000101-010000, 20000101-040000")
 		l.register(tick("0 30 * * * *"))
@@ -307,7 +306,7 @@ func TestWhatFailsIsTriedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLog(t)
 		l.register(tick("0 * * * *"))
-		l.register(&berthv1.Job{Name: "tick.20000101-020000"}) // somebody's own
+		l.register(&berthv1.Job{Name: "tick.20000101-020000"}) // a user's job takes the child's name
 		l.fails = 3
 		defer l.lead()()
 		time.Sleep(time.Hour + 10*time.Second)

@@ -13,9 +13,9 @@ import (
 	"github.com/berthd/berth/server/rows"
 )
 
-// BenchmarkPlace places a million allocations over 10,000 nodes in entries of 300, and then has
-// each reported to run, with a view after every entry or never: an operation is one
-// allocation's both.
+// BenchmarkPlace places a million allocations on 10,000 nodes in entries of 300, then reports each
+// as running. A view is taken after every entry, or never. One op is one allocation's placement
+// and report.
 func BenchmarkPlace(b *testing.B) {
 	for _, views := range []bool{false, true} {
 		b.Run(fmt.Sprint("views=", views), func(b *testing.B) {

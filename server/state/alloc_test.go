@@ -22,8 +22,8 @@ import (
 	"github.com/berthd/berth/server/rows"
 )
 
-// Whatever field an allocation has, the rows must give it back: a new field of the
-// schema that nobody taught them fails here.
+// Every field of an allocation must survive storage as a row. This test fails for a new schema
+// field that rows do not handle.
 func TestRowsKeepEveryField(t *testing.T) {
 	whole := &berthv1.Alloc{Id: idA}
 	fill(whole.ProtoReflect(), 0)
@@ -38,7 +38,7 @@ func TestRowsKeepEveryField(t *testing.T) {
 	}
 }
 
-// fill sets every field, to values that differ.
+// fill sets every field to a distinct value.
 func fill(m protoreflect.Message, depth int) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
@@ -79,7 +79,7 @@ func scalar(f protoreflect.FieldDescriptor, i int) protoreflect.Value {
 	panic("a kind of field that this test does not know: " + f.Kind().String())
 }
 
-// fieldByField gives an allocation with one field of the whole each.
+// fieldByField returns one allocation per field of whole, with only that field set.
 func fieldByField(whole *berthv1.Alloc) []*berthv1.Alloc {
 	var out []*berthv1.Alloc
 	whole.ProtoReflect().Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
@@ -91,7 +91,7 @@ func fieldByField(whole *berthv1.Alloc) []*berthv1.Alloc {
 	return out
 }
 
-// The table must be what a map would be, and every view what the map was.
+// The table must behave like a map, and every view like a copy of that map.
 func TestTableIsAMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, model := New(), map[string]*berthv1.Alloc{}
@@ -141,7 +141,7 @@ func must(id AllocID, ok bool) AllocID {
 
 func drawAlloc(t *rapid.T) *berthv1.Alloc {
 	pick := func(what string, of ...string) string { return rapid.SampledFrom(of).Draw(t, what) }
-	// Ids that differ only at the front or only at the end.
+	// The IDs differ only at the start or only at the end.
 	a := &berthv1.Alloc{
 		Id:        pick("front", "00000000", "00000001", "f0000000") + "-0000-4000-8000-00000000000" + pick("end", "0", "1", "f"),
 		Namespace: "default", Job: pick("job", "j1", "j2"), Group: pick("group", "g", "h"), EvalId: pick("eval", "e1", "e2"),
@@ -185,7 +185,7 @@ func sameAllocs(t *rapid.T, v *View, model map[string]*berthv1.Alloc) {
 	}
 }
 
-// An id that is taken leaves nothing behind, and does not hurt who comes after it.
+// A placement with a duplicate ID leaves nothing behind, and does not affect later placements.
 func TestCohortsRefuseTakenIDs(t *testing.T) {
 	s := New()
 	place := func(job string, nodes ...string) (placed int) {
@@ -229,8 +229,8 @@ func FuzzAllocID(f *testing.F) {
 	})
 }
 
-// A snapshot must restore every allocation, and two stores that came to the same ones by
-// different ways must hash alike.
+// A snapshot must restore every allocation. Two stores with the same allocations must have the
+// same hash, regardless of their history.
 func TestBlocksKeepTheTable(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, other := New(), New()
@@ -261,7 +261,7 @@ func TestBlocksKeepTheTable(t *testing.T) {
 	})
 }
 
-// Snapshots of before had a message for each allocation.
+// Version 1 snapshots have one message per allocation.
 func TestSnapshotOfVersion1IsRead(t *testing.T) {
 	s := New()
 	put(s, func(tx *Tx) {
@@ -295,7 +295,7 @@ func TestSnapshotOfVersion1IsRead(t *testing.T) {
 	}
 }
 
-// Damaged blocks are errors, whatever they are.
+// Any damage to a block must cause an error, not a panic.
 func FuzzBlocks(f *testing.F) {
 	s := New()
 	put(s, func(tx *Tx) {
@@ -312,7 +312,7 @@ func FuzzBlocks(f *testing.F) {
 			tx.allocs.w.loading = newLoading()
 			if tx.loadAllocs(b) == nil && tx.allocs.loaded() == nil {
 				for row := range tx.AllocRows() {
-					if proto.Unmarshal([]byte(row.cold), &berthv1.Alloc{}) == nil { // a snapshot's hash is held against its parts
+					if proto.Unmarshal([]byte(row.cold), &berthv1.Alloc{}) == nil { // in a real snapshot, the hash guards these bytes
 						row.Alloc()
 					}
 				}

@@ -12,7 +12,7 @@ import (
 	"github.com/berthd/berth/server/rows"
 )
 
-// sameWire compares the encoding of a row, made by hand, with that of its message.
+// sameWire compares a row's custom encoding with that of its message.
 func sameWire(t interface{ Errorf(string, ...any) }, v *View, id string) {
 	row := v.AllocRow(id)
 	want := appendMessage(nil, row.Alloc())
@@ -34,7 +34,7 @@ func TestPlacedRowsAreEncodedAsTheirMessages(t *testing.T) {
 	sameWire(t, s.View(), AllocID{15: 1}.String())
 }
 
-// FuzzAllocWire holds the encoding by hand against proto.Marshal, whatever is stored.
+// FuzzAllocWire compares the custom encoder with proto.Marshal for arbitrary allocations.
 func FuzzAllocWire(f *testing.F) {
 	whole := &berthv1.Alloc{}
 	fill(whole.ProtoReflect(), 0)
@@ -46,7 +46,7 @@ func FuzzAllocWire(f *testing.F) {
 		if (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(data, a) != nil {
 			return
 		}
-		a.Id, a.CreateTime = idA, timestampOf(nanosOf(a.GetCreateTime())) // a time that there is
+		a.Id, a.CreateTime = idA, timestampOf(nanosOf(a.GetCreateTime())) // a representable time
 		s := New()
 		put(s, func(tx *Tx) { tx.PutAlloc(a) })
 		sameWire(t, s.View(), idA)

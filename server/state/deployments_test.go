@@ -92,7 +92,7 @@ func TestStableVersions(t *testing.T) {
 	}
 }
 
-// What is looked at often of an allocation is the same in rows, messages and snapshots.
+// An allocation's frequently read fields agree across rows, messages and snapshots.
 func TestMarksOfRows(t *testing.T) {
 	s := New()
 	put(s, func(tx *Tx) {

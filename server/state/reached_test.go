@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Who waits for a revision is woken by it, by one above it, and by a restored state that is beyond it.
+// A waiter is woken by its revision, by a later one, and by a restore to a later state.
 func TestReached(t *testing.T) {
 	isClosed := func(c <-chan struct{}) bool {
 		select {

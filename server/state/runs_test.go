@@ -8,8 +8,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// slotOf is an entry for these tests: a number in the highest 31 bits, a slot in the next 32, and whether
-// it is gone in the last.
+// slotOf is a test entry: a number in the highest 31 bits, a slot in the next 32, and a tombstone
+// flag in the lowest.
 type slotOf uint64
 
 func newSlotOf(number, slot uint32) slotOf { return slotOf(number)<<33 | slotOf(slot)<<1 }
@@ -18,8 +18,8 @@ func (s slotOf) before(o slotOf) bool { return s>>1 < o>>1 }
 func (s slotOf) gone() bool           { return s&1 != 0 }
 func (s slotOf) head() uint64         { return uint64(s) }
 
-// Whatever is written, in whatever batches, a set of runs is what a map would be, and
-// so is every copy that was ever made of it.
+// For any writes in any batches, a set of runs behaves like a map, and every copy keeps its
+// contents.
 func TestRunsAreASet(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		type moment struct {
@@ -63,7 +63,8 @@ func TestRunsAreASet(t *testing.T) {
 	})
 }
 
-// What has come and gone takes no room for ever, and there are few runs, whether anybody reads or not.
+// Deleted entries are eventually reclaimed and the number of runs stays small, with or without
+// readers.
 func TestRunsStayFew(t *testing.T) {
 	for _, read := range []bool{true, false} {
 		var set runs[slotOf]

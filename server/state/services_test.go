@@ -11,7 +11,7 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// An instance is ready as its agent says, as long as the servers want its allocation.
+// An instance has the readiness that its agent reports, as long as its allocation is wanted.
 func TestServicesFollowTheirAllocation(t *testing.T) {
 	const id = "00000000-0000-4000-8000-00000000000a"
 	stored := func(set func(*berthv1.Alloc)) *berthv1.Alloc {
@@ -76,8 +76,8 @@ func describe(v *View) string {
 	return strings.Join(words, "\n")
 }
 
-// A report names all that is offered: what it leaves out is offered no more, and a new
-// address takes the old one's place.
+// A report lists all of an allocation's services. Omitted ones are removed, and a new address
+// replaces the old one.
 func TestServicesAreReplacedAsAWhole(t *testing.T) {
 	s := New()
 	ids := []string{"00000000-0000-4000-8000-00000000000a", "00000000-0000-4000-8000-00000000000b"}

@@ -14,8 +14,8 @@ import (
 	"github.com/berthd/berth/server/rows"
 )
 
-// Readers of views and the writer are in nobody's way: each view stays what it was, whatever is placed,
-// removed and placed again where that was.
+// Readers and the writer do not interfere. A view stays unchanged while allocations are placed and
+// removed and their slots are reused.
 func TestViewsStayWhileOthersWrite(t *testing.T) {
 	s := New()
 	views := make(chan *View, 1)
@@ -66,7 +66,8 @@ func TestViewsStayWhileOthersWrite(t *testing.T) {
 	readers.Wait()
 }
 
-// Whatever comes and goes, and however much keys are alike, the index of slots is what a map would be.
+// The slot index behaves like a map for any insertions and deletions, however similar the keys
+// are.
 func TestSlotIndexIsAMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var index slotIndex

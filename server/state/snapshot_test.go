@@ -9,8 +9,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// sampleState has nodes that are alike and others, and allocations of every kind: in cohorts that
-// share nodes and grants, and with parts of their own.
+// sampleState returns a store with identical and distinct nodes, and allocations of every kind: in
+// cohorts that share nodes and grants, and with fields of their own.
 func sampleState() *Store {
 	s := New()
 	for i := range 4 {
@@ -39,7 +39,7 @@ func sampleState() *Store {
 	return s
 }
 
-// Snapshots of before named the nodes of each cohort anew.
+// Version 2 snapshots repeat the node IDs in each cohort.
 func TestSnapshotOfVersion2IsRead(t *testing.T) {
 	file, err := os.ReadFile("testdata/snapshot-v2")
 	if err != nil {
@@ -60,7 +60,7 @@ func TestSnapshotOfVersion2IsRead(t *testing.T) {
 	}
 }
 
-// Whatever is damaged of a snapshot, or missing, is noticed, and nothing panics over it.
+// Any damage to a snapshot or missing part is detected without a panic.
 func TestDamagedSnapshotsAreRefused(t *testing.T) {
 	var b bytes.Buffer
 	if err := sampleState().View().Write(&b); err != nil {

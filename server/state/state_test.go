@@ -116,7 +116,7 @@ func TestRevisedIsNeverTooEarly(t *testing.T) {
 		{TableAllocs, idA}:                           1,
 		{TableAllocs, JobKey("default", "web")}:      1,
 		{TableAllocs, NodeKey("n2")}:                 2,
-		{TableAllocs, JobKey("default", "none")}:     2, // not known: the table's
+		{TableAllocs, JobKey("default", "none")}:     2, // an unknown key has the table's revision
 		{Table: TableJobs}:                           0,
 		{TableEvaluations, JobKey("default", "web")}: 0,
 	} {
@@ -158,7 +158,7 @@ func TestChanges(t *testing.T) {
 	}
 }
 
-// Whoever applies the changes to an older copy comes to the newest state.
+// Applying the changes to an older copy yields the latest state.
 func TestChangesReplayToTheSameState(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := New()

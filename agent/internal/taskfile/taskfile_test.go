@@ -42,7 +42,7 @@ func TestWriteStaysInside(t *testing.T) {
 			t.Errorf("%q: %v", name, err)
 		}
 	}
-	// A task that ran before has put links there.
+	// An earlier task has left symbolic links there.
 	if err := os.Symlink(outside, dir+"/local"); err != nil {
 		t.Fatal(err)
 	}

@@ -7,8 +7,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// A field that is added to Alloc and forgotten in ShallowCopy would be lost at the next
-// status report.
+// A field that is added to Alloc but not to ShallowCopy would be lost at the next status report.
 func TestShallowCopyCopiesEveryField(t *testing.T) {
 	a := &Alloc{}
 	m := a.ProtoReflect()

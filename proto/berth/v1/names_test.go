@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
-// TestNames holds the schema to the names that protobuf's style guide asks for. Values of a message's
-// enums are in small letters: people read and write them in JSON ("running").
+// TestNames checks the schema's names against the protobuf style guide. Values of nested enums are
+// lower case, because users read and write them in JSON ("running").
 func TestNames(t *testing.T) {
 	upper, lower := regexp.MustCompile(`^([A-Z][a-z0-9]*)+$`), regexp.MustCompile(`^[a-z][a-z0-9]*(_[a-z0-9]+)*$`)
 	check := func(like *regexp.Regexp, d protoreflect.Descriptor) {

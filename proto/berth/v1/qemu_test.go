@@ -26,7 +26,7 @@ func TestReservedMemory(t *testing.T) {
 	}{
 		{"nothing said", &Task{}, 64},
 		{"no machine", &Task{Driver: "exec", Resources: gib}, 1024},
-		{"small", machineTask(t, gib, nil), 1024 + 112}, // 96 + 2 + 8 + 4, in fours
+		{"small", machineTask(t, gib, nil), 1024 + 112}, // 96 + 2 + 8 + 4, rounded up to a multiple of 4
 		{"emulated", machineTask(t, gib, map[string]any{"accel": "tcg"}), 1024 + 112 + 128},
 		{"disks", machineTask(t, gib, map[string]any{"disks": disks}), 1024 + 128},
 		{"disks as written", machineTask(t, gib, map[string]any{"disk": disks}), 1024 + 128},
@@ -73,7 +73,7 @@ func TestImpliedConstraints(t *testing.T) {
 	}
 }
 
-// Only a group all of whose disks other nodes have can go on elsewhere by the lease on them alone.
+// A group can fail over by disk lease alone only if all its disks are on shared storage.
 func TestLeased(t *testing.T) {
 	disk := func(storage string) map[string]any { return map[string]any{"name": "data", "storage": storage} }
 	for _, c := range []struct {
@@ -82,7 +82,7 @@ func TestLeased(t *testing.T) {
 	}{
 		{map[string]any{"image": "x", "storage": "fast"}, true},
 		{map[string]any{"image": "x"}, false},
-		{map[string]any{"kernel": "x", "storage": "fast"}, false}, // it has no disk, and no lease
+		{map[string]any{"kernel": "x", "storage": "fast"}, false}, // no disk, so no lease
 		{map[string]any{"image": "x", "disk": disk("fast")}, false},
 		{map[string]any{"kernel": "x", "disk": disk("fast")}, true},
 		{map[string]any{"image": "x", "storage": "fast", "disk": disk("")}, true},

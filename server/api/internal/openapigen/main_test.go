@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestUpToDate makes the document anew where the tools for it are there.
+// TestUpToDate regenerates the document if the required tools are installed.
 func TestUpToDate(t *testing.T) {
 	root := filepath.Join("..", "..", "..", "..")
 	if _, err := os.Stat(filepath.Join(root, ".build", "tools", "protoc-gen-openapiv3")); err != nil {
