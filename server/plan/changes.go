@@ -226,6 +226,9 @@ func (l *Loop) allocChanged(before, after *state.AllocRow, now time.Time) {
 	switch {
 	case !before.Exists():
 		j.allocs++
+		if j.maxRunTime > 0 { // the evaluation that placed the allocation could not see its deadline
+			l.mark(j, now.Add(j.maxRunTime), berthv1.Evaluation_timer)
+		}
 	case !after.Exists():
 		j.allocs--
 		if j.allocs <= 0 && !j.busy() && l.view.Job(j.key.namespace, j.key.name) == nil {

@@ -205,3 +205,23 @@ func TestReloadDuringRegistration(t *testing.T) {
 		}
 	})
 }
+
+// Nothing else causes an evaluation here, so the placement itself must set the timer.
+func TestMaxRunTimeStopsAJobThatHasNoOtherEvents(t *testing.T) {
+	leads(t, func(c *cluster) {
+		c.node("n1", 4000, 4000)
+		c.settle(time.Second)
+		c.mustRun(newJob("direct", 1, 1000, asBatch, limitedTo(time.Minute)))
+		c.register(newJob("evaluated", 1, 1000, asBatch, limitedTo(time.Minute)))
+		c.settle(time.Second)
+		pass(57 * time.Second)
+		c.wantRunning("direct", 1)
+		c.wantRunning("evaluated", 1)
+		c.settle(4 * time.Second)
+		for _, name := range []string{"direct", "evaluated"} {
+			if !c.allocs(name)[0].TimedOut() {
+				t.Errorf("%s outlived its limit:\n%s", name, c.describe(name))
+			}
+		}
+	})
+}
