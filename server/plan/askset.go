@@ -6,14 +6,15 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/plan/internal/reconcile"
 )
 
 // askSet is a set of asks that the scheduler can treat as interchangeable.
 type askSet struct {
 	group   *scheduler.Group
-	asks    []Ask // placed in this order
-	left    int   // number of instances
-	problem error // why the group does not compile
+	asks    []reconcile.Ask // placed in this order
+	left    int             // number of instances
+	problem error           // why the group does not compile
 	// penalised nodes are used only if no other fits.
 	penalised []string
 	// replaces is set if some asks replace running allocations, and moves if a drain is the cause.
@@ -32,7 +33,7 @@ func (i *askSet) name() string { return i.asks[0].Group.GetName() }
 
 // groupAsks partitions asks into sets by group and placement requirements. The asks of a gang
 // stay in one set.
-func groupAsks(asks []Ask, compile func(*Ask) (*scheduler.Group, error)) []*askSet {
+func groupAsks(asks []reconcile.Ask, compile func(*reconcile.Ask) (*scheduler.Group, error)) []*askSet {
 	type kind struct {
 		group     string
 		penalised string
@@ -104,10 +105,10 @@ func (i *askSet) ask(n int, silent bool) *scheduler.Ask {
 }
 
 // take removes and returns the ask that a placement satisfies: the first, or the one for its node.
-func (i *askSet) take(p scheduler.Placement) Ask {
+func (i *askSet) take(p scheduler.Placement) reconcile.Ask {
 	at := 0
 	if i.asks[0].Node != "" {
-		at = slices.IndexFunc(i.asks, func(a Ask) bool { return a.Node == p.NodeID })
+		at = slices.IndexFunc(i.asks, func(a reconcile.Ask) bool { return a.Node == p.NodeID })
 	}
 	a := i.asks[at]
 	i.left--

@@ -96,7 +96,7 @@ func BenchmarkFindGarbage(b *testing.B) {
 		}
 	})
 	for b.Loop() {
-		if g := FindGarbage(s.View(), time.Now(), Keep{}.WithDefaults()); len(g.Allocs) > 0 {
+		if g := FindGarbage(s.View(), time.Now(), Keep{}.withDefaults()); len(g.Allocs) > 0 {
 			b.Fatalf("collected %v", g.Allocs)
 		}
 	}

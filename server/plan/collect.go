@@ -7,7 +7,6 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
-	"github.com/berthd/berth/server/plan/internal/gc"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -41,7 +40,7 @@ func (l *Loop) collect(ctx context.Context, now time.Time) {
 	l.collecting = true
 	view := l.view
 	l.deleteGarbage(ctx, now, &proposal{entry: &entry{}, collects: true}, func() Garbage {
-		return gc.Find(view, now, l.cfg.Tuning.Keep)
+		return FindGarbage(view, now, l.cfg.Tuning.Keep)
 	})
 }
 
@@ -70,7 +69,7 @@ func proposeGarbage(ctx context.Context, p Proposer, now time.Time, garbage Garb
 // CollectGarbage deletes expired objects. The zero Keep selects the default retention.
 func CollectGarbage(ctx context.Context, store *state.Store, p Proposer, keep Keep) (Garbage, error) {
 	now := time.Now()
-	garbage := gc.Find(store.View(), now, keep.WithDefaults())
+	garbage := FindGarbage(store.View(), now, keep.withDefaults())
 	if err := proposeGarbage(ctx, p, now, garbage); err != nil {
 		return Garbage{}, err
 	}

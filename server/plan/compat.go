@@ -9,31 +9,60 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// Types of the reconciler.
-type (
-	// Input is everything that Reconcile reads.
-	Input = reconcile.Input
-	// Result lists the changes that bring a job to its desired state.
-	Result = reconcile.Result
-	// Status is a job's status with a human-readable reason.
-	Status = reconcile.Status
-	// Ask is one or more instances to be placed.
-	Ask = reconcile.Ask
-)
+// This file keeps the released API of code that now lives under internal. The types are defined
+// here rather than aliased, so that their identity is unchanged.
+
+// Input is everything that Reconcile reads.
+type Input reconcile.Input
+
+// Status is a job's status with a human-readable reason.
+type Status reconcile.Status
+
+// Ask is one or more instances to be placed.
+type Ask reconcile.Ask
+
+// Result lists the changes that bring a job to its desired state. See reconcile.Result for its fields.
+type Result struct {
+	Changes    []*berthv1.AllocChange
+	Asks       []Ask
+	Deployment *berthv1.Deployment
+	Revert     *berthv1.Job
+	Groups     []*berthv1.GroupOutcome
+	Wake       time.Time
+	Status     Status
+	Rolling    bool
+	Over       bool
+	Held       int
+}
 
 // Reconcile compares a job with its allocations and returns the changes to make. It is pure.
-func Reconcile(in Input) Result { return reconcile.Reconcile(in) }
+func Reconcile(in Input) Result {
+	r := reconcile.Reconcile(reconcile.Input(in))
+	out := Result{
+		Changes: r.Changes, Deployment: r.Deployment, Revert: r.Revert, Groups: r.Groups,
+		Wake: r.Wake, Status: Status(r.Status), Rolling: r.Rolling, Over: r.Over, Held: r.Held,
+	}
+	for _, a := range r.Asks {
+		out.Asks = append(out.Asks, Ask(a))
+	}
+	return out
+}
 
-// Types of the garbage collector.
-type (
-	// Keep holds the retention periods. Zero values select the defaults.
-	Keep = gc.Keep
-	// Garbage lists expired objects.
-	Garbage = gc.Garbage
-)
+// Keep holds the retention periods. Zero values select the defaults.
+type Keep gc.Keep
+
+func (k Keep) withDefaults() Keep { return Keep(gc.Keep(k).WithDefaults()) }
+
+// Garbage lists expired objects.
+type Garbage gc.Garbage
+
+// Facts returns the log entries that delete the objects.
+func (g Garbage) Facts() []*berthv1.Collected { return gc.Garbage(g).Facts() }
 
 // FindGarbage returns the objects whose retention has expired.
-func FindGarbage(view *state.View, now time.Time, keep Keep) Garbage { return gc.Find(view, now, keep) }
+func FindGarbage(view *state.View, now time.Time, keep Keep) Garbage {
+	return Garbage(gc.Find(view, now, gc.Keep(keep)))
+}
 
 // LargePages does nothing.
 //

@@ -59,7 +59,7 @@ func runDry(view *state.View, spec *berthv1.Job, now time.Time, prepare func(*dr
 			return nil, err
 		}
 	}
-	result := Reconcile(input(view, fleet, j, next, now))
+	result := reconcile.Reconcile(input(view, fleet, j, next, now))
 	outcomes := map[string]*berthv1.GroupOutcome{}
 	for _, o := range result.Groups {
 		outcomes[o.GetGroup()] = o
@@ -110,7 +110,7 @@ func Rollout(view *state.View, spec *berthv1.Job, now time.Time) (lines []string
 
 // resize resizes the allocations that fit their nodes, and returns the other asks.
 func (d *dryRun) resize(unit *askSet) *askSet {
-	var rest []Ask
+	var rest []reconcile.Ask
 	for _, ask := range unit.asks {
 		to, err := d.fleet.Resize(unit.group, ask.Previous)
 		if err != nil {

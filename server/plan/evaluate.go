@@ -11,7 +11,7 @@ import (
 // work is an evaluation in progress, processed one slice at a time.
 type work struct {
 	spec     *berthv1.Job // nil if the job was deleted
-	result   Result
+	result   reconcile.Result
 	outcomes map[string]*berthv1.GroupOutcome
 	// deployment is the deployment update that is still to be proposed, or nil.
 	deployment *berthv1.Deployment
@@ -46,7 +46,7 @@ func (l *Loop) evaluate(j *job, now time.Time) *work {
 	in := input(l.view, l.fleet, j, spec, now)
 	in.Node = func(id string) *berthv1.Node { return l.nodes[id] }
 	in.Told = func(id string) bool { return l.occupancy.stopping[id] }
-	result := Reconcile(in)
+	result := reconcile.Reconcile(in)
 	l.stats.looks.Add(1)
 	w := &work{
 		spec: spec, result: result, outcomes: map[string]*berthv1.GroupOutcome{}, trigger: j.trigger,

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/plan/internal/reconcile"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -82,7 +83,7 @@ func (o *offered) find(p *berthv1.PlannedInstance) (*askSet, int) {
 }
 
 // pull removes one instance from the asks and returns its ask.
-func (i *askSet) pull(at int, index uint32) Ask {
+func (i *askSet) pull(at int, index uint32) reconcile.Ask {
 	a := i.asks[at]
 	one := a
 	one.Index, one.Count = index, 1

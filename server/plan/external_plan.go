@@ -8,6 +8,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/plan/internal/reconcile"
 )
 
 // planExecutor executes one plan of an external scheduler.
@@ -25,7 +26,7 @@ type planExecutor struct {
 type tentative struct {
 	at    int // position in the plan
 	unit  *askSet
-	ask   Ask
+	ask   reconcile.Ask
 	index uint32
 	p     scheduler.Placement
 }
@@ -41,9 +42,9 @@ func (l *Loop) executePlan(j *job, b *batch, r *request, now time.Time) {
 	}
 	b.flush()
 	first := len(b.full)
-	w := &work{spec: o.spec, result: Result{Groups: o.groups}, outcomes: map[string]*berthv1.GroupOutcome{}, evalID: o.evalID, trigger: o.trigger, evals: j.evals}
+	w := &work{spec: o.spec, result: reconcile.Result{Groups: o.groups}, outcomes: map[string]*berthv1.GroupOutcome{}, evalID: o.evalID, trigger: o.trigger, evals: j.evals}
 	if stored := l.view.Job(j.key.namespace, j.key.name); stored != nil {
-		w.result.Status = Status{Status: stored.GetStatus(), Reason: stored.GetStatusReason()}
+		w.result.Status = reconcile.Status{Status: stored.GetStatus(), Reason: stored.GetStatusReason()}
 	}
 	for _, g := range o.groups {
 		w.outcomes[g.GetGroup()] = g
@@ -190,7 +191,7 @@ func (c *planExecutor) try(set []int) (done []tentative) {
 
 // place places one instance. The built-in scheduler chooses the node and the grant if the plan
 // omits them.
-func (c *planExecutor) place(unit *askSet, ask Ask, p *berthv1.PlannedInstance) (scheduler.Placement, *berthv1.PlanConflict) {
+func (c *planExecutor) place(unit *askSet, ask reconcile.Ask, p *berthv1.PlannedInstance) (scheduler.Placement, *berthv1.PlanConflict) {
 	f := c.l.fleet
 	switch {
 	case p.GetNodeId() == "" && p.GetAssignment() != nil:

@@ -8,6 +8,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/plan/internal/reconcile"
 )
 
 type jobKey struct{ namespace, name string }
@@ -82,8 +83,8 @@ func (j *job) compile(spec *berthv1.Job, group *berthv1.Group) (*scheduler.Group
 }
 
 // compiler returns a function that compiles an ask's group, of the current or an older version.
-func compiler(j *job, spec *berthv1.Job) func(*Ask) (*scheduler.Group, error) {
-	return func(a *Ask) (*scheduler.Group, error) {
+func compiler(j *job, spec *berthv1.Job) func(*reconcile.Ask) (*scheduler.Group, error) {
+	return func(a *reconcile.Ask) (*scheduler.Group, error) {
 		if a.Job != nil {
 			return scheduler.Compile(a.Job, a.Group)
 		}

@@ -78,7 +78,7 @@ func (t Tuning) withDefaults() Tuning {
 			*d.v = d.d
 		}
 	}
-	t.Keep = t.Keep.WithDefaults()
+	t.Keep = t.Keep.withDefaults()
 	return t
 }
 

@@ -59,7 +59,7 @@ func (l *Loop) migrate(j *job, b *batch, r *request, now time.Time) {
 	first := len(b.full)
 	w := &work{spec: spec, evalID: l.cfg.NewID(), evals: j.evals, now: now}
 	j.work = w
-	placed := l.propose(j, b, Ask{Group: g, Index: a.GetIndex(), Count: 1, Previous: a, Incoming: !restart}, p)
+	placed := l.propose(j, b, reconcile.Ask{Group: g, Index: a.GetIndex(), Count: 1, Previous: a, Incoming: !restart}, p)
 	if restart {
 		b.change(j, &berthv1.AllocChange{AllocId: a.GetId(), Desired: berthv1.Alloc_stop.Enum(), DesiredReason: reasonMoved})
 	}

@@ -7,6 +7,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/plan/internal/reconcile"
 	"github.com/berthd/berth/server/rows"
 )
 
@@ -164,7 +165,7 @@ func (l *Loop) handleUnplaced(j *job, b *batch, rest []*askSet, gang bool) {
 }
 
 // propose adds a placement to the batch and returns the new allocation's ID.
-func (l *Loop) propose(j *job, b *batch, ask Ask, p scheduler.Placement) rows.ID {
+func (l *Loop) propose(j *job, b *batch, ask reconcile.Ask, p scheduler.Placement) rows.ID {
 	a := b.place(j, ask, p)
 	l.pending[a.id] = a
 	j.work.placed++

@@ -5,6 +5,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/plan/internal/reconcile"
 	"github.com/berthd/berth/server/rows"
 )
 
@@ -27,7 +28,7 @@ func (p *placed) alloc() *berthv1.Alloc {
 }
 
 // place adds a placement to an entry.
-func (b *batch) place(j *job, ask Ask, p scheduler.Placement) placed {
+func (b *batch) place(j *job, ask reconcile.Ask, p scheduler.Placement) placed {
 	extra := (*berthv1.Alloc)(nil)
 	if ask.Previous != nil || len(ask.Reschedules) > 0 || ask.Canary || ask.Incoming {
 		extra = &berthv1.Alloc{PreviousAlloc: ask.Previous.GetId(), Reschedules: ask.Reschedules, Canary: ask.Canary, Incoming: ask.Incoming}

@@ -4,6 +4,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/plan/internal/reconcile"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -27,7 +28,7 @@ func (s *resize) resized(a *berthv1.Alloc) *berthv1.Alloc {
 // resize resizes up to most instances in place. Those that do not fit their nodes are queued for
 // replacement after the job's other asks.
 func (l *Loop) resize(j *job, b *batch, unit *askSet, most int) int {
-	n, rest := min(len(unit.asks), most), []Ask(nil)
+	n, rest := min(len(unit.asks), most), []reconcile.Ask(nil)
 	for _, ask := range unit.asks[:n] {
 		now := l.view.Alloc(ask.Previous.GetId())
 		if now == nil || !now.Wanted() || now.Terminal() {
@@ -62,7 +63,7 @@ func (l *Loop) resize(j *job, b *batch, unit *askSet, most int) int {
 }
 
 // replacing returns a copy of the set for asks that could not be resized.
-func (i *askSet) replacing(asks []Ask) *askSet {
+func (i *askSet) replacing(asks []reconcile.Ask) *askSet {
 	rest := *i
 	rest.asks, rest.left, rest.resizes = asks, len(asks), false
 	return &rest

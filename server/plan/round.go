@@ -8,13 +8,14 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/scheduler"
+	"github.com/berthd/berth/server/plan/internal/reconcile"
 	"github.com/berthd/berth/server/state"
 )
 
 // input returns the reconciler's input for a job.
-func input(view *state.View, fleet *scheduler.Fleet, j *job, spec *berthv1.Job, now time.Time) Input {
+func input(view *state.View, fleet *scheduler.Fleet, j *job, spec *berthv1.Job, now time.Time) reconcile.Input {
 	key := j.key
-	return Input{
+	return reconcile.Input{
 		Job:        spec,
 		Deployment: view.DeploymentOf(key.namespace, key.name, spec.GetVersion()),
 		Stable:     func() *berthv1.Job { return view.StableBelow(key.namespace, key.name, spec.GetVersion()) },
@@ -260,7 +261,7 @@ func (l *Loop) jobStatus(j *job, b *batch) {
 	}
 	s := w.result.Status
 	if w.placed > 0 {
-		s = Status{Status: berthv1.Job_running}
+		s = reconcile.Status{Status: berthv1.Job_running}
 	}
 	if s.Status == stored.GetStatus() && s.Reason == stored.GetStatusReason() {
 		return

@@ -11,7 +11,7 @@ import (
 // stopFirst handles instances that can be placed only after their predecessors have exited. It
 // stops each predecessor whose successor would then fit, and returns the other asks. The exit
 // triggers the evaluation that places the successor.
-func (l *Loop) stopFirst(j *job, b *batch, unit *askSet, silent bool) (rest []Ask, why *scheduler.Unplaced) {
+func (l *Loop) stopFirst(j *job, b *batch, unit *askSet, silent bool) (rest []reconcile.Ask, why *scheduler.Unplaced) {
 	var undo []func()
 	one := *unit
 	for _, ask := range unit.asks {
@@ -20,7 +20,7 @@ func (l *Loop) stopFirst(j *job, b *batch, unit *askSet, silent bool) (rest []As
 			continue
 		}
 		l.fleet.ChangeAlloc(old, nil)
-		one.asks = []Ask{ask}
+		one.asks = []reconcile.Ask{ask}
 		placements, unplaced := l.place(j, false, one.ask(1, silent))
 		if len(placements) == 0 {
 			l.fleet.ChangeAlloc(nil, old)
@@ -74,7 +74,7 @@ func (l *Loop) placePreferred(j *job, b *batch, unit *askSet) (n int) {
 }
 
 // stopReplaced stops the allocation that an ask replaces.
-func (l *Loop) stopReplaced(j *job, b *batch, ask Ask) {
+func (l *Loop) stopReplaced(j *job, b *batch, ask reconcile.Ask) {
 	b.change(j, &berthv1.AllocChange{AllocId: ask.Previous.GetId(), Desired: berthv1.Alloc_stop.Enum(), DesiredReason: ask.StopReason(j.work.spec)})
 	if o := j.work.outcomes[ask.Group.GetName()]; o != nil {
 		o.Stopped++

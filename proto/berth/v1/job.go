@@ -19,4 +19,4 @@ const ReasonTimedOut = "exceeded max_run_time"
 
 // TimedOut reports whether the allocation was stopped for exceeding max_run_time. It then counts as
 // failed, whatever status its agent reports.
-func (x *Alloc) TimedOut() bool { return !x.Wanted() && x.GetDesiredReason() == ReasonTimedOut }
+func (a *Alloc) TimedOut() bool { return !a.Wanted() && a.GetDesiredReason() == ReasonTimedOut }
