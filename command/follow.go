@@ -335,6 +335,11 @@ func (f *follower) reportBlocked(stages []ui.Stage, e *berthv1.Evaluation) (bool
 		f.progress.Update(stages)
 	}
 	f.printWaiting(e.GetGroups())
+	if f.wait == 0 && isPreempting(e) {
+		f.wait = preemptionGrace
+		f.printf("\nWaiting up to a minute for the preempted allocations to exit. berth explain %s\n", f.job.GetName())
+		return false, nil
+	}
 	if f.wait == 0 {
 		f.printf("\nNot placed. The job is queued until capacity is available. berth explain %s\n", f.job.GetName())
 		return true, &exitStatus{code: exitNotPlaced}

@@ -56,3 +56,12 @@ func awaitsPredecessor(e *berthv1.Evaluation) bool {
 	}
 	return waits && e.GetStatus() == berthv1.Evaluation_blocked
 }
+
+// preemptionGrace is how long job run waits for the victims of a preemption if -wait is not set.
+const preemptionGrace = time.Minute
+
+// isPreempting reports whether every unplaced group of e has preempted other allocations.
+func isPreempting(e *berthv1.Evaluation) bool {
+	unplaced := slices.DeleteFunc(slices.Clone(e.GetGroups()), func(g *berthv1.GroupOutcome) bool { return g.GetExplanation() == nil })
+	return len(unplaced) > 0 && !slices.ContainsFunc(unplaced, func(g *berthv1.GroupOutcome) bool { return len(g.GetPreemptions()) == 0 })
+}
