@@ -32,13 +32,13 @@ const (
 
 // live is one session. Only its loop sends, and its receiver applies assignments.
 type live struct {
-	c          *Client
-	addr       string
-	conn       grpc.ClientConnInterface
-	stream     grpc.BidiStreamingClient[berthv1.AgentMessage, berthv1.ServerMessage]
-	rpc        berthv1.AgentServiceClient
-	cancel     context.CancelCauseFunc
-	silent     *time.Timer // closes the session if the server is silent
+	c              *Client
+	addr           string
+	conn           grpc.ClientConnInterface
+	stream         grpc.BidiStreamingClient[berthv1.AgentMessage, berthv1.ServerMessage]
+	rpc            berthv1.AgentServiceClient
+	cancel         context.CancelCauseFunc
+	silent         *time.Timer // closes the session if the server is silent
 	silenceTimeout time.Duration
 
 	acks    chan *berthv1.ReportAck

@@ -147,7 +147,7 @@ func TestMutualExclusion(t *testing.T) {
 
 func churn(t *testing.T, seed uint64) {
 	dir := t.TempDir()
-	if fast, err := os.MkdirTemp("/dev/shm", "lease"); err == nil { // use tmpfs, because every write is synced
+	if fast, err := os.MkdirTemp("/dev/shm", "lease"); err == nil { //nolint:usetesting // use tmpfs, because every write is synced
 		defer os.RemoveAll(fast)
 		dir = fast + "/dir"
 		_ = os.Mkdir(dir, 0o755)

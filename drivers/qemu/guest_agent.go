@@ -107,6 +107,11 @@ func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 		}
 		return nil, err
 	}
+	return deliverResult(req, result), nil
+}
+
+// deliverResult writes a guest command's output to the request's streams and returns its exit.
+func deliverResult(req *drivers.ExecRequest, result *qga.Result) *drivers.Exit {
 	for _, out := range []struct {
 		to   io.Writer
 		text []byte
@@ -119,7 +124,7 @@ func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 	if result.Cut {
 		exit.Err = "the guest agent truncated the output"
 	}
-	return exit, nil
+	return exit
 }
 
 // killCommand kills a guest command whose caller has disconnected.

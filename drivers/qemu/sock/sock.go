@@ -29,7 +29,7 @@ func Dial(ctx context.Context, dir, name string) (*net.UnixConn, error) {
 
 // cause strips the address from the error, because it means nothing to a user.
 func cause(err error) error {
-	if op, ok := err.(*net.OpError); ok { // Dial returns exactly this type
+	if op, ok := err.(*net.OpError); ok { //nolint:errorlint // Dial returns exactly this type
 		return op.Err
 	}
 	return err
