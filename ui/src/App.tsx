@@ -47,7 +47,16 @@ const menu: Record<string, [path: string, name: string, cluster?: boolean][]> = 
 
 export function App({ loginError }: { loginError: unknown }) {
   const theme = useTheme();
-  const caller = useQuery("get", "/v1/auth/caller", { params: { query: { stale: true } } }, polled(30_000));
+  const caller = useQuery(
+    "get",
+    "/v1/auth/caller",
+    { params: { query: { stale: true } } },
+    // Nothing is shown until the caller is known, so retry quickly until then.
+    {
+      ...polled(30_000),
+      refetchInterval: ({ state }) => (state.data || kindOf(state.error) === "unauthenticated" ? 30_000 : 2000),
+    },
+  );
   if (kindOf(caller.error) === "unauthenticated") return <Login reason={loginError ?? (token.get() && caller.error)} />;
   if (!caller.data) return <Load query={caller}>{() => null}</Load>;
   return (

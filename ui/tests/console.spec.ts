@@ -98,6 +98,8 @@ test("promote a canary, then revert, scale, stop and start", async ({ page }) =>
   await page.keyboard.press("Enter");
   await expect(page.getByRole("link", { name: "web.web[1]" })).toBeVisible();
   await confirm(page, page, "Stop", "non-persistent files are lost");
+  await page.goto("jobs?status=stopped");
+  await page.getByRole("link", { name: "web", exact: true }).click();
   await button(page, "Start").click();
   await expect(button(page, "Stop")).toBeVisible();
   await tab(page, "Versions");

@@ -7,14 +7,25 @@ import { Filter, listOptions, NamespaceFilter, Pager, Search, useList, useNamesp
 import { Load } from "../../components/Load";
 import { Table } from "../../components/Table";
 import { sum, time } from "../../format";
-import { jobUrl } from "../../routes";
+import { jobUrl, useParam } from "../../routes";
 
 /** statusOf distinguishes the ways in which a job is dead. */
 export const statusOf = (job: { status: string; stopped: boolean; failed: boolean }) =>
   job.status !== "dead" ? job.status : job.stopped ? "stopped" : job.failed ? "failed" : "complete";
 
+/** statusFilters selects the jobs with each result of statusOf. */
+const statusFilters = new Map([
+  ["pending", 'status == "pending"'],
+  ["running", 'status == "running"'],
+  ["complete", 'status == "dead" and stopped == false and failed == false'],
+  ["failed", 'status == "dead" and stopped == false and failed == true'],
+  ["stopped", 'status == "dead" and stopped == true'],
+]);
+
 export function Jobs() {
-  const query = { ...useList("name", "status", "type"), namespace: useNamespace() };
+  const list = useList("name", "type");
+  const filter = [list.filter, statusFilters.get(useParam("status")[0])].filter(Boolean).join(" and ");
+  const query = { ...list, filter, namespace: useNamespace() };
   const jobs = useQuery("get", "/v1/jobs", { params: { query } }, listOptions);
   const create = useCan()("submit", "*") && (
     <Link className="button primary" href="/new">
@@ -26,7 +37,7 @@ export function Jobs() {
       <div className="row">
         <Search label="Search jobs" />
         <NamespaceFilter />
-        <Filter param="status" options={["pending", "running", "dead"]} />
+        <Filter param="status" options={[...statusFilters.keys()]} />
         <Filter param="type" options={["service", "batch", "system", "sysbatch"]} />
       </div>
       <Load query={jobs}>
