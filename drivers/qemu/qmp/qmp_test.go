@@ -203,9 +203,15 @@ func TestReconnect(t *testing.T) {
 }
 
 func TestSilence(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	dir := serve(t, func(c net.Conn) { io.Copy(io.Discard, c) })
+	dir := serve(t, func(c net.Conn) {
+		// The write exceeds the socket's buffer, so it returns only once Dial is reading the greeting.
+		c.(*net.UnixConn).SetWriteBuffer(4 << 10)
+		io.WriteString(c, strings.Repeat(" ", 64<<10))
+		cancel()
+		io.Copy(io.Discard, c)
+	})
 	if _, err := qmp.Dial(ctx, dir, "qmp.sock"); err == nil || !strings.Contains(err.Error(), "no greeting received") {
 		t.Errorf("Dial = %v", err)
 	}
