@@ -144,6 +144,11 @@ PACKAGES = $(GO) list ./... | grep -vE '^$(MODULE)/(e2e|e2e/chaos|internal/layer
 space := $(subst ,, )
 below = ^$(MODULE)/($(subst $(space),|,$(strip $(1))))(/|$$)
 
+# Property tests are reproducible in make test, and use random seeds in make test-full.
+ifeq ($(BERTH_TEST_FULL),)
+test: export RAPID_SEED ?= 1
+endif
+
 .PHONY: test
 test: ## Run the CI suite (STAGES="unit e2e" selects stages)
 	@rm -rf $(BUILD)/results

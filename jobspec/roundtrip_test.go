@@ -189,6 +189,11 @@ func (g generator) job() *berthv1.Job {
 	g.affinities(job.Affinities)
 	spreads(job.Spreads)
 	g.placement(job)
+	if job.Type != berthv1.Job_batch && job.Type != berthv1.Job_sysbatch {
+		job.MaxRunTime = nil
+	} else if job.MaxRunTime != nil {
+		job.MaxRunTime.Seconds = min(max(job.MaxRunTime.Seconds, 1), 1e8)
+	}
 	for _, group := range job.Groups {
 		if everyNode(job.Type) {
 			group.Count, group.Gang, group.Reschedule = nil, false, nil

@@ -345,7 +345,7 @@ func TestGarbage(t *testing.T) {
 			b.wantError(err, problem.Invalid, "plan")
 		}
 		b.wantError(b.submit("nonsense", "web"), problem.NotFound, "lease")
-		b.wantError(b.submit(lease, "web"), problem.Conflict, "not there")
+		b.wantError(b.submit(lease, "web"), problem.Conflict, "not waiting for placement")
 		b.offer("mine", "web", 50)
 		b.wantError(b.submit(lease, "web"), problem.Conflict, "not claimed by this scheduler")
 	})

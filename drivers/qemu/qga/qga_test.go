@@ -121,9 +121,13 @@ func TestNoAgent(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			_, err := qga.Dial(ctx, serve(t, talk), "qga.sock")
+			_, err := qga.Dial(ctx, serve(t, func(c net.Conn) {
+				c.Read(make([]byte, 1)) // Dial has connected once it writes
+				time.AfterFunc(50*time.Millisecond, cancel)
+				talk(c)
+			}), "qga.sock")
 			if err == nil || name != "garbage" && !errors.Is(err, qga.ErrNoAgent) {
 				t.Errorf("Dial = %v", err)
 			}
