@@ -266,7 +266,10 @@ func TestSessionLifetime(t *testing.T) {
 					}
 				})
 			}
-			if wg.Wait(); p.logins != logins || p.logouts != logouts {
+			wg.Wait()
+			c.turn <- struct{}{} // the idle timer also changes the counters
+			defer func() { <-c.turn }()
+			if p.logins != logins || p.logouts != logouts {
 				t.Fatalf("%d logins and %d logouts, want %d and %d", p.logins, p.logouts, logins, logouts)
 			}
 		}
