@@ -62,6 +62,7 @@ func forEachPair(t *testing.T, test func(t *testing.T, w *world, servers, instan
 			t.Run(fmt.Sprint(servers, instances), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					w, _ := newWorld(t)
+					synctest.Wait() // a new leader clears the claims; elections are tested separately
 					test(t, w, servers, instances)
 				})
 			})
