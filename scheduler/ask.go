@@ -41,8 +41,8 @@ func (a *Ask) wanted() int {
 // atomic reports whether all instances must be placed or none.
 func (a *Ask) atomic() bool { return a.Group.Gang && !a.partial }
 
-// loose returns a silent copy of the ask that may be placed in part.
-func (a *Ask) loose() *Ask {
+// asPartial returns a silent copy of the ask that may be placed in part.
+func (a *Ask) asPartial() *Ask {
 	ask := *a
 	ask.partial, ask.Silent = true, true
 	return &ask
@@ -57,8 +57,8 @@ func (a *Ask) first() *Ask {
 	return &ask
 }
 
-// after returns a copy of the ask without the instances that have a way.
-func (a *Ask) after(ways []Way) *Ask {
+// remaining returns a copy of the ask without the instances that ways already places.
+func (a *Ask) remaining(ways []Way) *Ask {
 	ask := *a
 	if ask.Count -= len(ways); a.Nodes != nil {
 		served := make(map[string]bool, len(ways))
@@ -79,9 +79,9 @@ func demandOf(asks []*Ask) (demand Use) {
 	return demand
 }
 
-// startUnit returns what must fit before a job makes progress: all asks of a gang, and
-// otherwise one instance of the first ask.
-func startUnit(asks []*Ask) []*Ask {
+// minimalAsks returns the asks that must fit for a job to start: all asks of a gang, and otherwise
+// one instance of the first ask.
+func minimalAsks(asks []*Ask) []*Ask {
 	if len(asks) == 0 || asks[0].Group.Gang {
 		return asks
 	}

@@ -199,7 +199,7 @@ func copyGrant(to, from *topology.Grant) {
 	to.Devices, to.Ports = append(to.Devices, from.Devices...), append(to.Ports, from.Ports...)
 }
 
-func (l *load) looked() (out index.Stats) {
+func (l *load) indexStats() (out index.Stats) {
 	for _, x := range l.f.indexes {
 		if x != nil {
 			out.Rows, out.Blocks, out.Entries = out.Rows+x.Stats().Rows, out.Blocks+x.Stats().Blocks, out.Entries+x.Stats().Entries
@@ -208,8 +208,8 @@ func (l *load) looked() (out index.Stats) {
 	return out
 }
 
-// turn releases n instances and places them again in a different order.
-func (l *load) turn(n int) {
+// cycle releases n instances and places them again in a different order.
+func (l *load) cycle(n int) {
 	l.gone = l.gone[:0]
 	start := cpuTime()
 	for range n {
@@ -234,16 +234,16 @@ func BenchmarkChurn(b *testing.B) {
 			runtime.LockOSThread()
 			l := newLoad(b, c.nodes, c.util, benchGroups(b, c.shapes, c.classes, nil))
 			for range 64 {
-				l.turn(64) // warm
+				l.cycle(64) // warm
 			}
-			before := l.looked()
+			before := l.indexStats()
 			l.unplacedAsks, l.placing, l.releasing = 0, 0, 0
 			b.ReportAllocs()
 			b.ResetTimer()
 			for n := 0; n < b.N; n += 64 {
-				l.turn(64)
+				l.cycle(64)
 			}
-			after, ops := l.looked(), float64(b.N)
+			after, ops := l.indexStats(), float64(b.N)
 			b.ReportMetric(float64(l.placing)/ops, "place-cpu-ns/op")
 			b.ReportMetric(float64(l.releasing)/ops, "release-cpu-ns/op")
 			b.ReportMetric(float64(after.Rows-before.Rows)/ops, "rows/op")
@@ -274,7 +274,7 @@ func BenchmarkJobs(b *testing.B) {
 				runtime.LockOSThread()
 				l := newLoad(b, c.nodes, 0.7, benchGroups(b, 19, 0, nil))
 				l.groups = benchGroups(b, 19, 0, c.more)
-				spent, n, before := time.Duration(0), 0, l.looked()
+				spent, n, before := time.Duration(0), 0, l.indexStats()
 				b.ReportAllocs()
 				b.ResetTimer()
 				for i := 0; n < b.N; i++ {
@@ -289,7 +289,7 @@ func BenchmarkJobs(b *testing.B) {
 						l.live = l.live[:len(l.live)-1]
 					}
 				}
-				after := l.looked()
+				after := l.indexStats()
 				b.ReportMetric(float64(spent)/float64(n), "place-cpu-ns/op")
 				b.ReportMetric(float64(after.Blocks-before.Blocks)/float64(n), "blocks/op")
 				b.ReportMetric(float64(after.Entries-before.Entries)/float64(n), "entries/op")

@@ -7,7 +7,7 @@ import (
 )
 
 // If the emptiest cells of two nodes tie, the node with less free capacity in total comes first.
-func TestTheFullestNodeComesFirst(t *testing.T) {
+func TestBinpackPrefersFullestNode(t *testing.T) {
 	for _, fuller := range []string{"n0", "n1"} {
 		w := &world{t: t, f: NewFleet(), nodes: map[string]*berthv1.Node{}}
 		for _, name := range []string{"n0", "n1", "n2"} {
@@ -25,7 +25,7 @@ func TestTheFullestNodeComesFirst(t *testing.T) {
 		on("500", "id-n0", "id-n1")
 		on("1500", "id-"+fuller)
 		if placed := on("200"); len(placed) != 1 || placed[0].NodeName != fuller {
-			t.Errorf("%v is placed, want it on %s", placed, fuller)
+			t.Errorf("placed %v, want it on %s", placed, fuller)
 		}
 	}
 }

@@ -88,14 +88,14 @@ func (g *Group) Shape() string {
 // CanEverFit reports whether a job could start if the available nodes were empty and no quota
 // were in use. It tests all asks of a gang, and otherwise one instance of the first ask.
 func (f *Fleet) CanEverFit(asks []*Ask) bool {
-	if asks = startUnit(asks); len(asks) == 0 {
+	if asks = minimalAsks(asks); len(asks) == 0 {
 		return true
 	}
 	if demand := demandOf(asks); !f.quotas.couldCover(asks[0].Group.Key.Namespace, &demand) {
 		return false
 	}
 	empty := f.emptyCopy()
-	return slices.ContainsFunc(empty.confinements(asks), empty.fitsAll)
+	return slices.ContainsFunc(empty.domainCombinations(asks), empty.fitsAll)
 }
 
 // emptyFleet is a copy of a fleet's nodes without allocations.
@@ -114,7 +114,7 @@ func (f *Fleet) emptyCopy() *Fleet {
 	e.strategy, e.reserved, e.ids = f.strategy, f.reserved, resize(e.ids, len(f.nodes))
 	f.catchUp(&e.seen, func(slot int32) {
 		n := f.nodes[slot].node
-		if old := e.ids[slot]; old != "" && f.Slot(old) == none {
+		if old := e.ids[slot]; old != "" && f.Slot(old) == noSlot {
 			e.RemoveNode(old)
 		}
 		if e.ids[slot] = n.GetId(); n != nil {

@@ -20,9 +20,9 @@ type churn struct {
 	alive []*berthv1.Alloc
 	nodes int
 	// dense marks groups as dense from their first instance.
-	dense bool
-	left  int // placements to make
-	made  int
+	dense      bool
+	left       int // placements to make
+	placements int
 }
 
 func newChurn(t testing.TB, seed uint64) *churn { return newChurnOf(t, seed, 2+int(seed%7)*10) }
@@ -139,7 +139,7 @@ func (c *churn) addPreferences(o options) {
 }
 
 func (c *churn) run() {
-	for c.made < c.left {
+	for c.placements < c.left {
 		switch n := c.rng.IntN(100); {
 		case n < 3:
 			c.node(c.rng.IntN(c.nodes))
@@ -209,11 +209,11 @@ func (c *churn) place() {
 	}
 	placed, _ := Place(c.w.f, []*Ask{&ask})
 	for _, p := range placed {
-		c.made++
+		c.placements++
 		g := ask.Group.Key
 		c.alive = append(c.alive, &berthv1.Alloc{NodeId: p.NodeID, Namespace: g.Namespace, Job: g.Job, Group: g.Group, Assignment: p.Assignment})
 	}
-	c.made++ // count failed attempts too
+	c.placements++ // count failed attempts too
 	if n := c.w.f.Mismatches(); n > 0 {
 		c.t.Fatalf("%d mismatches: %v of %s", n, placed, ask.Group.Key.Job)
 	}
@@ -247,7 +247,7 @@ func TestIndexAgreesWithScan(t *testing.T) {
 		if c.run(); t.Failed() {
 			t.Fatalf("seed %d, %d nodes", seed, nodes)
 		}
-		made += c.made
+		made += c.placements
 	}
 	t.Logf("%d placements, 0 mismatches", made)
 }

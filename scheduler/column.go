@@ -5,16 +5,16 @@ import (
 	"github.com/berthd/berth/scheduler/internal/constraint"
 )
 
-// column holds every node's value of one attribute, with the values numbered.
+// column holds every node's value of one attribute. Values are interned as small integers.
 type column struct {
 	attribute string
 	seen      uint64
 	values    []string // by number; 0 means that the attribute is unset
 	number    map[string]int32
 	ofSlot    []int32
-	// nodes counts the nodes with each value. some counts the values that are in use.
+	// nodes counts the nodes with each value. inUse counts the values that at least one node has.
 	nodes []int32
-	some  int
+	inUse int
 }
 
 func (f *Fleet) column(attribute string) *column {
@@ -42,12 +42,12 @@ func (c *column) refresh(f *Fleet) {
 		}
 		if old := c.ofSlot[slot]; old != 0 {
 			if c.nodes[old]--; c.nodes[old] == 0 {
-				c.some--
+				c.inUse--
 			}
 		}
 		if c.ofSlot[slot] = c.numberOf(f.nodes[slot].node); c.ofSlot[slot] != 0 {
 			if c.nodes[c.ofSlot[slot]]++; c.nodes[c.ofSlot[slot]] == 1 {
-				c.some++
+				c.inUse++
 			}
 		}
 	})
@@ -71,43 +71,43 @@ func (c *column) numberOf(node *berthv1.Node) int32 {
 }
 
 // distinct reports whether every node has a unique value.
-func (c *column) distinct(f *Fleet) bool { return c.some == f.Len() }
+func (c *column) distinct(f *Fleet) bool { return c.inUse == f.Len() }
 
 // checkResults caches a check's result for each value of a column, however many nodes share it.
 type checkResults struct {
-	check  *constraint.Check
-	column *column
-	of     []checkResult // by value number
+	check   *constraint.Check
+	column  *column
+	byValue []checkResult // by value number
 }
 
 type checkResult struct{ known, met bool }
 
 func (v *checkResults) refresh(f *Fleet) {
 	v.column.refresh(f)
-	v.of = resize(v.of, len(v.column.values))
+	v.byValue = resize(v.byValue, len(v.column.values))
 }
 
-// metBy reports whether a node passes the check.
-func (v *checkResults) metBy(slot int32) bool {
+// passes reports whether a node passes the check.
+func (v *checkResults) passes(slot int32) bool {
 	value := v.column.ofSlot[slot]
-	if !v.of[value].known {
+	if !v.byValue[value].known {
 		v.evaluate(value)
 	}
-	return v.of[value].met
+	return v.byValue[value].met
 }
 
-// metIn is metBy for the 64 nodes of one bitmap word.
-func (v *checkResults) metIn(word int32) (met uint64) {
+// passMask is passes for the 64 nodes of one bitmap word.
+func (v *checkResults) passMask(word int32) (met uint64) {
 	values := v.column.ofSlot[word*64:]
 	for i, value := range values[:min(len(values), 64)] {
-		if !v.of[value].known {
+		if !v.byValue[value].known {
 			v.evaluate(value)
 		}
-		met |= uint64(one(v.of[value].met)) << (i & 63)
+		met |= uint64(boolToUint(v.byValue[value].met)) << (i & 63)
 	}
 	return met
 }
 
 func (v *checkResults) evaluate(value int32) {
-	v.of[value] = checkResult{true, v.check.Match(v.column.values[value], value != 0)}
+	v.byValue[value] = checkResult{true, v.check.Match(v.column.values[value], value != 0)}
 }

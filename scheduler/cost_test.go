@@ -32,15 +32,15 @@ func TestPlacementIsCheap(t *testing.T) {
 			}
 			l := newLoad(t, c.nodes, 0.75, benchGroups(t, c.shapes, c.classes, c.more))
 			for range 40 {
-				l.turn(64)
+				l.cycle(64)
 			}
-			before, unplacedAsks := l.looked(), l.unplacedAsks
+			before, unplacedAsks := l.indexStats(), l.unplacedAsks
 			const turns = 20
 			l.counts = true
 			for range turns {
-				l.turn(64)
+				l.cycle(64)
 			}
-			after, n, allocs := l.looked(), float64(turns*64), float64(l.mallocs)/turns
+			after, n, allocs := l.indexStats(), float64(turns*64), float64(l.mallocs)/turns
 			if allocs > 1 { // maps grow occasionally
 				t.Errorf("%v allocations for 64 placements and releases", allocs)
 			}

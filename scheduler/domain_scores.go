@@ -5,11 +5,11 @@ import (
 	"slices"
 )
 
-// domainScores holds a group's term for each domain. It is updated as instances start and stop, so
+// domainScores holds a group's score for each domain. It is updated as instances start and stop, so
 // placing one more instance of a large job does not visit the others.
 //
-// A node's term is its domain's, less a penalty for the group's own instances on the node. Nodes
-// of a domain with equally many instances have the same term.
+// A node's score is its domain's, less a penalty for the group's own instances on the node. Nodes
+// of a domain with equally many instances have the same score.
 type domainScores struct {
 	g   *Group
 	d   *domains
@@ -17,44 +17,44 @@ type domainScores struct {
 	// The scores are valid for this Fleet.changes, and for this total number of instances.
 	changes uint64
 	total   int
-	// seeded is set if base includes the result of terms.seed.
-	seeded bool
+	// hasValueScores is set if base includes the result of scorer.computeValueScores.
+	hasValueScores bool
 
-	counted bool    // own instances lower a node's term
-	each    int64   // penalty per own instance from spreads by node
-	weights []int64 // by column: penalty per instance, or 0 if counted by node
-	base    []int64 // by domain: its term, or closed
+	countsOwn   bool    // own instances lower a node's score
+	perInstance int64   // penalty per own instance from spreads by node
+	weights     []int64 // by column: penalty per instance, or 0 if counted by node
+	base        []int64 // by domain: its score, or infeasible
 
-	// nodeCounts counts nodes by domain and by number of own instances, of which there are levels.
-	// Unless counted is set, all nodes count as having none.
+	// nodeCounts counts nodes by domain and level. A node's level is its number of the group's
+	// instances, or 0 unless countsOwn is set. levels is the number of levels per domain.
 	nodeCounts []int32
 	levels     int
-	// tiers lists the distinct terms of nodes, the highest first.
+	// tiers lists the distinct scores of nodes, the highest first.
 	tiers  []tier
 	latest int // the last tier looked up, which is often needed again
 
-	shares []share // scratch space for fill
+	shares []spreadTarget // scratch space for fill
 }
 
-// closed is the base of a domain that accepts no instance.
-const closed = math.MinInt64
+// infeasible is the score of a domain that accepts no instance.
+const infeasible = math.MinInt64
 
-// tier is the nodes with one term.
+// tier is the set of nodes with the same score.
 type tier struct {
-	term  int64
-	level int32 // their common number of own instances, or mixed
-	parts int32 // pairs of domain and level that have this term
+	score int64
+	level int32 // their common number of own instances, or mixedLevels
+	parts int32 // pairs of domain and level that have this score
 }
 
-const mixed = -1
+const mixedLevels = -1
 
 // maxCachedScores limits the groups with cached scores. The oldest is evicted.
 const maxCachedScores = 256
 
-// scoresOf returns a group's scores for an ask, or nil if all nodes have the same term.
-func (f *Fleet) scoresOf(k *cachedGroup, v *staticView, own *instances, wanted int, seed [][]int64) *domainScores {
+// scoresOf returns a group's scores for an ask, or nil if all nodes have the same score.
+func (f *Fleet) scoresOf(k *cachedGroup, v *staticView, own *instances, wanted int, valueScores [][]int64) *domainScores {
 	g := k.g
-	if !g.avoidSelf && len(g.spreads) == 0 && seed == nil && !v.hasScores() {
+	if !g.avoidSelf && len(g.spreads) == 0 && valueScores == nil && !v.hasScores() {
 		return nil
 	}
 	s := k.scores
@@ -67,19 +67,19 @@ func (f *Fleet) scoresOf(k *cachedGroup, v *staticView, own *instances, wanted i
 	}
 	if s == nil || own == nil && s.g != g {
 		s = f.newScores()
-	} else if s.g == g && s.changes == f.changes && s.own == own && s.total == total && !s.seeded && seed == nil {
+	} else if s.g == g && s.changes == f.changes && s.own == own && s.total == total && !s.hasValueScores && valueScores == nil {
 		k.scores = s
 		return s
 	}
 	k.scores = s
-	s.g, s.changes, s.total, s.seeded = g, f.changes, total, seed != nil
+	s.g, s.changes, s.total, s.hasValueScores = g, f.changes, total, valueScores != nil
 	by := &g.domains[0]
-	if s.seeded {
+	if s.hasValueScores {
 		by = &g.domains[1]
 	}
 	s.d = f.domainsOf(by, v)
 	s.track(own)
-	s.fill(f, seed)
+	s.fill(f, valueScores)
 	return s
 }
 
@@ -105,31 +105,31 @@ func (s *domainScores) track(own *instances) {
 	}
 }
 
-// share is the target number of instances for a value, in millionths and times the spread's
+// spreadTarget is the target number of instances for a value, in millionths and times the spread's
 // weight.
-type share struct {
+type spreadTarget struct {
 	value   int32
 	desired int64
 }
 
 // fill computes all scores from scratch.
-func (s *domainScores) fill(f *Fleet, seed [][]int64) {
+func (s *domainScores) fill(f *Fleet, valueScores [][]int64) {
 	g, d := s.g, s.d
-	s.base, s.weights = resize(s.base, len(d.static)), resize(s.weights, len(d.columns))
-	copy(s.base, d.static)
-	s.counted, s.each = g.avoidSelf, 0
+	s.base, s.weights = resize(s.base, len(d.staticScore)), resize(s.weights, len(d.columns))
+	copy(s.base, d.staticScore)
+	s.countsOwn, s.perInstance = g.avoidSelf, 0
 	for i := range d.columns {
 		if s.weights[i] = 0; i >= len(g.spreads) {
-			s.seedColumn(i, seed[i-len(g.spreads)])
+			s.addValueScores(i, valueScores[i-len(g.spreads)])
 			continue
 		}
-		weight := fixed(g.spreads[i].weight)
+		weight := toFixedPoint(g.spreads[i].weight)
 		if d.byNode[i] {
-			s.counted, s.each = true, s.each+weight
+			s.countsOwn, s.perInstance = true, s.perInstance+weight
 			continue
 		}
 		s.weights[i] = weight
-		s.spreadColumn(f, i)
+		s.addSpreadScores(f, i)
 	}
 	s.countNodes()
 	s.tiers = s.tiers[:0]
@@ -138,10 +138,10 @@ func (s *domainScores) fill(f *Fleet, seed [][]int64) {
 	}
 }
 
-// spreadColumn adds a spread's score for each value: how many instances it is below its target, or
+// addSpreadScores adds a spread's score for each value: how many instances it is below its target, or
 // negative if above. Values without a target share the remainder. Nodes without the attribute have
 // a target of none.
-func (s *domainScores) spreadColumn(f *Fleet, i int) {
+func (s *domainScores) addSpreadScores(f *Fleet, i int) {
 	d, spread := s.d, &s.g.spreads[i]
 	weight, total := spread.weight, float64(s.total)
 	s.shares = s.shares[:0]
@@ -152,39 +152,39 @@ func (s *domainScores) spreadColumn(f *Fleet, i int) {
 	for _, t := range spread.targets {
 		rest -= t.share
 		if value, known := d.columns[i].number[t.value]; known {
-			s.shares = append(s.shares, share{value, fixed(float64(weight * float64(t.share*total)))})
+			s.shares = append(s.shares, spreadTarget{value, toFixedPoint(float64(weight * float64(t.share*total)))})
 			if d.has(i, value) {
 				others--
 			}
 		}
 	}
-	even := fixed(float64(weight * float64(float64(max(rest, 0)*total)/float64(max(others, 1)))))
+	even := toFixedPoint(float64(weight * float64(float64(max(rest, 0)*total)/float64(max(others, 1)))))
 	var counts []int32
 	if !s.own.empty() {
 		counts = s.own.tallyOf(f, d.names[i], d.columns[i]).counts
 	}
 	for n := range s.base {
 		value := d.values[n][i]
-		lacks := even
-		if at := slices.IndexFunc(s.shares, func(t share) bool { return t.value == value }); at >= 0 {
-			lacks = s.shares[at].desired
+		deficit := even
+		if at := slices.IndexFunc(s.shares, func(t spreadTarget) bool { return t.value == value }); at >= 0 {
+			deficit = s.shares[at].desired
 		} else if value == 0 {
-			lacks = -s.weights[i]
+			deficit = -s.weights[i]
 		}
 		if counts != nil {
-			lacks -= s.weights[i] * int64(counts[value])
+			deficit -= s.weights[i] * int64(counts[value])
 		}
-		s.base[n] += lacks
+		s.base[n] += deficit
 	}
 }
 
-// seedColumn adds the seed terms of a column.
-func (s *domainScores) seedColumn(i int, terms []int64) {
+// addValueScores adds the score of each domain's value in column i.
+func (s *domainScores) addValueScores(i int, scores []int64) {
 	for n := range s.base {
-		if value := s.d.values[n][i]; s.base[n] == closed || terms[value] == closed {
-			s.base[n] = closed
+		if value := s.d.values[n][i]; s.base[n] == infeasible || scores[value] == infeasible {
+			s.base[n] = infeasible
 		} else {
-			s.base[n] += terms[value]
+			s.base[n] += scores[value]
 		}
 	}
 }
@@ -193,7 +193,7 @@ func (s *domainScores) seedColumn(i int, terms []int64) {
 func (s *domainScores) countNodes() {
 	s.levels = 1
 	s.nodeCounts = append(s.nodeCounts[:0], s.d.size...)
-	if !s.counted || s.own.empty() {
+	if !s.countsOwn || s.own.empty() {
 		return
 	}
 	for slot, n := range s.own.on.All() {
@@ -225,29 +225,29 @@ func (s *domainScores) growLevels(n int32) {
 	s.levels = more
 }
 
-// ownPenalty returns how much n own instances lower a node's term.
+// ownPenalty returns how much n own instances lower a node's score.
 func (s *domainScores) ownPenalty(n int32) int64 {
-	if n == 0 || !s.counted {
+	if n == 0 || !s.countsOwn {
 		return 0
 	}
-	return s.each*int64(n) - s.g.selfTerm(n)
+	return s.perInstance*int64(n) - s.g.selfScore(n)
 }
 
-// of returns the term of a node.
-func (s *domainScores) of(slot int32) int64 {
+// nodeScore returns the score of a node.
+func (s *domainScores) nodeScore(slot int32) int64 {
 	base := s.base[s.d.ofSlot[slot]]
-	if !s.counted || base == closed {
+	if !s.countsOwn || base == infeasible {
 		return base
 	}
 	return base - s.ownPenalty(s.own.at(slot))
 }
 
-// count updates the scores after a node's number of own instances has changed from was to now.
-func (s *domainScores) count(slot, was, now int32) {
+// instancesChanged updates the scores after a node's number of own instances has changed from was to now.
+func (s *domainScores) instancesChanged(slot, was, now int32) {
 	for i, weight := range s.weights {
 		if weight != 0 {
-			for _, n := range s.d.with(i, s.d.columns[i].ofSlot[slot]) {
-				if s.base[n] == closed {
+			for _, n := range s.d.domainsWith(i, s.d.columns[i].ofSlot[slot]) {
+				if s.base[n] == infeasible {
 					continue
 				}
 				s.updateTiers(n, -1)
@@ -257,7 +257,7 @@ func (s *domainScores) count(slot, was, now int32) {
 		}
 	}
 	domain := s.d.ofSlot[slot]
-	if !s.counted || domain == noDomain {
+	if !s.countsOwn || domain == noDomain {
 		return
 	}
 	s.growLevels(now)
@@ -280,15 +280,15 @@ func (s *domainScores) updateTiers(domain, by int32) {
 }
 
 func (s *domainScores) updateTier(domain, level, by int32) {
-	if s.base[domain] == closed {
+	if s.base[domain] == infeasible {
 		return
 	}
-	term := s.base[domain] - s.ownPenalty(level)
+	score := s.base[domain] - s.ownPenalty(level)
 	i := s.latest
-	if i >= len(s.tiers) || s.tiers[i].term != term {
-		if i = s.below(term) - 1; i < 0 || s.tiers[i].term != term {
+	if i >= len(s.tiers) || s.tiers[i].score != score {
+		if i = s.below(score) - 1; i < 0 || s.tiers[i].score != score {
 			i++
-			s.tiers = slices.Insert(s.tiers, i, tier{term: term, level: level})
+			s.tiers = slices.Insert(s.tiers, i, tier{score: score, level: level})
 		}
 		s.latest = i
 	}
@@ -296,15 +296,15 @@ func (s *domainScores) updateTier(domain, level, by int32) {
 	if at.parts += by; at.parts == 0 {
 		s.tiers = slices.Delete(s.tiers, i, i+1)
 	} else if at.level != level {
-		at.level = mixed
+		at.level = mixedLevels
 	}
 }
 
-// below returns the index of the first tier below a term.
-func (s *domainScores) below(term int64) int {
+// below returns the index of the first tier below a score.
+func (s *domainScores) below(score int64) int {
 	i, n := 0, len(s.tiers)
 	for i < n {
-		if middle := (i + n) / 2; s.tiers[middle].term >= term {
+		if middle := (i + n) / 2; s.tiers[middle].score >= score {
 			i = middle + 1
 		} else {
 			n = middle

@@ -8,9 +8,9 @@ import (
 	"github.com/berthd/berth/scheduler/internal/constraint"
 )
 
-// Under churn, a group's terms match their definition, and incrementally updated scores match
+// Under churn, a group's scores match their definition, and incrementally updated scores match
 // freshly computed ones.
-func TestTermsAgainstDefinition(t *testing.T) {
+func TestScoresMatchDefinition(t *testing.T) {
 	for seed := range uint64(60) {
 		nodes := 2 + int(seed%7)*6
 		c := newChurnOf(t, seed, nodes)
@@ -37,7 +37,7 @@ func TestTermsAgainstDefinition(t *testing.T) {
 				c.place()
 			}
 			requireFreshScores(t, c.w.f)
-			requireTerms(t, c.w.f, c.asks[c.rng.IntN(len(c.asks))], 1+c.rng.IntN(3))
+			requireScores(t, c.w.f, c.asks[c.rng.IntN(len(c.asks))], 1+c.rng.IntN(3))
 		}
 		if t.Failed() {
 			t.Fatalf("seed %d", seed)
@@ -49,7 +49,7 @@ func TestTermsAgainstDefinition(t *testing.T) {
 func requireFreshScores(t *testing.T, f *Fleet) {
 	t.Helper()
 	for _, s := range f.scoreCache {
-		if s.g == nil || s.changes != f.changes || s.seeded {
+		if s.g == nil || s.changes != f.changes || s.hasValueScores {
 			continue
 		}
 		if s.own != nil {
@@ -66,49 +66,49 @@ func requireFreshScores(t *testing.T, f *Fleet) {
 			t.Fatalf("%s: %v %v, recomputed %v %v", s.g.Key.Job, s.base, s.tiers, fresh.base, fresh.tiers)
 		}
 		for i, a := range s.tiers {
-			if b := fresh.tiers[i]; a.term != b.term || a.parts != b.parts || a.level != b.level && a.level != mixed {
+			if b := fresh.tiers[i]; a.score != b.score || a.parts != b.parts || a.level != b.level && a.level != mixedLevels {
 				t.Fatalf("%s: %v, recomputed %v", s.g.Key.Job, s.tiers, fresh.tiers)
 			}
 		}
 	}
 }
 
-// requireTerms compares the terms of an ask with their definition.
-func requireTerms(t *testing.T, f *Fleet, ask *Ask, count int) {
+// requireScores compares the scores of an ask with their definition.
+func requireScores(t *testing.T, f *Fleet, ask *Ask, count int) {
 	t.Helper()
 	one := *ask
 	one.Count = count
-	r := f.run(&one, 0)
-	shift, known, peak := int64(0), false, int64(closed)
+	r := f.newFinder(&one, 0)
+	shift, known, peak := int64(0), false, int64(infeasible)
 	for slot := range int32(len(f.nodes)) {
 		if !r.view.ok.Has(slot) {
 			continue
 		}
-		got, open := r.terms.of(slot)
-		if want := f.checkOthers(&Group{Key: one.Group.Key, limits: one.Group.limits, siblings: one.Group.siblings}, slot) == nil; want != open {
+		got, open := r.scorer.nodeScore(slot)
+		if want := f.checkInstanceConstraints(&Group{Key: one.Group.Key, limits: one.Group.limits, siblings: one.Group.siblings}, slot) == nil; want != open {
 			t.Fatalf("%s on %s: open %v, want %v", one.Group.Key.Job, f.nodes[slot].node.GetName(), open, want)
 		}
-		if r.terms.scores == nil || r.terms.seeded() {
+		if r.scorer.scores == nil || r.scorer.usesValueScores() {
 			continue
 		}
-		term := r.terms.scores.of(slot)
-		peak = max(peak, term)
-		want := termByDefinition(f, one.Group, r.view, slot, count)
+		score := r.scorer.scores.nodeScore(slot)
+		peak = max(peak, score)
+		want := scoreByDefinition(f, one.Group, r.view, slot, count)
 		if !known {
-			shift, known = term-want, true // an offset common to all nodes
+			shift, known = score-want, true // an offset common to all nodes
 		}
-		if term-want != shift || open && term != got {
-			t.Fatalf("%s on %s: term %d (%d), want %d and %d", one.Group.Key.Job, f.nodes[slot].node.GetName(), term, got, want, shift)
+		if score-want != shift || open && score != got {
+			t.Fatalf("%s on %s: term %d (%d), want %d and %d", one.Group.Key.Job, f.nodes[slot].node.GetName(), score, got, want, shift)
 		}
 	}
-	if known && r.terms.peak != peak {
-		t.Fatalf("%s: the peak is %d, want %d", one.Group.Key.Job, r.terms.peak, peak)
+	if known && r.scorer.maxScore != peak {
+		t.Fatalf("%s: the peak is %d, want %d", one.Group.Key.Job, r.scorer.maxScore, peak)
 	}
 }
 
-func termByDefinition(f *Fleet, g *Group, v *staticView, slot int32, wanted int) int64 {
+func scoreByDefinition(f *Fleet, g *Group, v *staticView, slot int32, wanted int) int64 {
 	own := f.groups[g.Key]
-	term := v.term(slot) + g.selfTerm(own.at(slot))
+	score := v.score(slot) + g.selfScore(own.at(slot))
 	total := wanted
 	if own != nil {
 		for _, n := range own.on.All() {
@@ -137,20 +137,20 @@ func termByDefinition(f *Fleet, g *Group, v *staticView, slot int32, wanted int)
 		share, is := targeted[value]
 		switch {
 		case !has:
-			term -= fixed(s.weight)
+			score -= toFixedPoint(s.weight)
 		case is:
-			term += fixed(float64(s.weight * float64(share*float64(total))))
+			score += toFixedPoint(float64(s.weight * float64(share*float64(total))))
 		default:
-			term += fixed(float64(s.weight * float64(float64(max(rest, 0)*float64(total))/float64(len(others)))))
+			score += toFixedPoint(float64(s.weight * float64(float64(max(rest, 0)*float64(total))/float64(len(others)))))
 		}
 		if own == nil {
 			continue
 		}
 		for k, n := range own.on.All() {
 			if other, also := constraint.NodeAttribute(f.nodes[k].node, s.attribute); also == has && other == value {
-				term -= fixed(s.weight) * int64(n)
+				score -= toFixedPoint(s.weight) * int64(n)
 			}
 		}
 	}
-	return term
+	return score
 }

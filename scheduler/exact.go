@@ -73,7 +73,7 @@ func (f *Fleet) CheckNode(g *Group, nodeID string) error {
 		return false
 	})
 	if m == nil {
-		m = f.checkOthers(g, slot)
+		m = f.checkInstanceConstraints(g, slot)
 	}
 	if m != nil {
 		return m
@@ -81,8 +81,8 @@ func (f *Fleet) CheckNode(g *Group, nodeID string) error {
 	return nil
 }
 
-// checkOthers checks the constraints between instances: distinct hosts and limits.
-func (f *Fleet) checkOthers(g *Group, slot int32) (m *Misfit) {
+// checkInstanceConstraints checks the constraints between instances: distinct hosts and limits.
+func (f *Fleet) checkInstanceConstraints(g *Group, slot int32) (m *Misfit) {
 	n := f.nodes[slot].node
 	f.eachInstance(g, g.distinctHosts, func(other, _ int32) {
 		if other == slot {

@@ -80,10 +80,10 @@ func TestPlaceExact(t *testing.T) {
 	}
 }
 
-func TestPlaceExactRefuses(t *testing.T) {
+func TestPlaceExactRejects(t *testing.T) {
 	for name, test := range map[string]struct {
 		why    Why
-		amend  func(a *berthv1.Assignment)
+		modify func(a *berthv1.Assignment)
 		node   func(n *berthv1.Node)
 		nodeID string
 	}{
@@ -92,36 +92,36 @@ func TestPlaceExactRefuses(t *testing.T) {
 		"not eligible":      {why: NodeGone, node: func(n *berthv1.Node) { n.Eligibility = berthv1.Node_ineligible }},
 		"no driver":         {why: NotAllowed, node: func(n *berthv1.Node) { n.Drivers = nil }},
 		"other pool":        {why: NotAllowed, node: func(n *berthv1.Node) { n.Pool = "gpu" }},
-		"nothing":           {why: WrongGrant, amend: func(a *berthv1.Assignment) { proto.Reset(a) }},
-		"fewer cores":       {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Tasks[0].Cells[0].Cpus = "4,12" }},
-		"more cores":        {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Tasks[0].Cells[0].Cpus = "4-6,12-14" }},
-		"half cores":        {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Tasks[0].Cells[0].Cpus = "4-7" }},
-		"another cell's":    {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Tasks[0].Cells[0].Cpus = "0-1,8-9" }},
-		"no CPU list":       {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Tasks[0].Cells[0].Cpus = "4-" }},
-		"huge CPU":          {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Tasks[0].Cells[0].Cpus = "0-4294967295" }},
-		"less memory":       {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Tasks[0].Cells[0].MemoryMib = 1 }},
-		"huge memory":       {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Tasks[0].Cells[0].MemoryMib = 1 << 63 }},
-		"more shared CPU":   {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Tasks[1].Cells[0].CpuMilli = 1 << 31 }},
-		"two cells":         {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Tasks[1].Cells[0].Cell = 0 }},
-		"no such cell":      {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Tasks[1].Cells[0].Cell = 7 }},
-		"cell twice":        {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Tasks[1].Cells = append(a.Tasks[1].Cells, a.Tasks[1].Cells[0]) }},
-		"no hugepages":      {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Tasks[1].Cells[0].Hugepages = nil }},
-		"other hugepages":   {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Tasks[1].Cells[0].Hugepages[0].SizeKib = 4096 }},
-		"no device":         {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Tasks[0].Devices = nil }},
-		"unknown device":    {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Tasks[0].Devices[0].Id = "gpu7" }},
-		"device elsewhere":  {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Tasks[0].Devices[0].Id = "gpu0" }},
-		"wrong kind":        {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Tasks[0].Devices[0].Kind = "vf" }},
-		"share":             {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Tasks[0].Devices[0].ShareMilli = 500 }},
+		"nothing":           {why: WrongGrant, modify: func(a *berthv1.Assignment) { proto.Reset(a) }},
+		"fewer cores":       {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Tasks[0].Cells[0].Cpus = "4,12" }},
+		"more cores":        {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Tasks[0].Cells[0].Cpus = "4-6,12-14" }},
+		"half cores":        {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Tasks[0].Cells[0].Cpus = "4-7" }},
+		"another cell's":    {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Tasks[0].Cells[0].Cpus = "0-1,8-9" }},
+		"no CPU list":       {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Tasks[0].Cells[0].Cpus = "4-" }},
+		"huge CPU":          {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Tasks[0].Cells[0].Cpus = "0-4294967295" }},
+		"less memory":       {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Tasks[0].Cells[0].MemoryMib = 1 }},
+		"huge memory":       {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Tasks[0].Cells[0].MemoryMib = 1 << 63 }},
+		"more shared CPU":   {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Tasks[1].Cells[0].CpuMilli = 1 << 31 }},
+		"two cells":         {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Tasks[1].Cells[0].Cell = 0 }},
+		"no such cell":      {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Tasks[1].Cells[0].Cell = 7 }},
+		"cell twice":        {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Tasks[1].Cells = append(a.Tasks[1].Cells, a.Tasks[1].Cells[0]) }},
+		"no hugepages":      {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Tasks[1].Cells[0].Hugepages = nil }},
+		"other hugepages":   {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Tasks[1].Cells[0].Hugepages[0].SizeKib = 4096 }},
+		"no device":         {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Tasks[0].Devices = nil }},
+		"unknown device":    {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Tasks[0].Devices[0].Id = "gpu7" }},
+		"device elsewhere":  {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Tasks[0].Devices[0].Id = "gpu0" }},
+		"wrong kind":        {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Tasks[0].Devices[0].Kind = "vf" }},
+		"share":             {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Tasks[0].Devices[0].ShareMilli = 500 }},
 		"other model":       {why: WrongGrant, node: func(n *berthv1.Node) { n.Hardware.Devices[1].Model = "A100" }},
 		"unhealthy":         {why: Held, node: func(n *berthv1.Node) { n.Hardware.Devices[1].Healthy = false }},
-		"other task":        {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Tasks[0].Task = "c" }},
-		"one task":          {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Tasks = a.Tasks[:1] }},
-		"task twice":        {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Tasks[1] = a.Tasks[0] }},
-		"disk":              {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.DiskMib = 1 }},
-		"no port":           {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Ports = a.Ports[:1] }},
-		"another port":      {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Ports[0].Port = 9001 }},
-		"port out of range": {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Ports[1].Port = 80 }},
-		"port twice":        {why: WrongGrant, amend: func(a *berthv1.Assignment) { a.Ports[1] = a.Ports[0] }},
+		"other task":        {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Tasks[0].Task = "c" }},
+		"one task":          {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Tasks = a.Tasks[:1] }},
+		"task twice":        {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Tasks[1] = a.Tasks[0] }},
+		"disk":              {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.DiskMib = 1 }},
+		"no port":           {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Ports = a.Ports[:1] }},
+		"another port":      {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Ports[0].Port = 9001 }},
+		"port out of range": {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Ports[1].Port = 80 }},
+		"port twice":        {why: WrongGrant, modify: func(a *berthv1.Assignment) { a.Ports[1] = a.Ports[0] }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f, g := exactFleet(t)
@@ -134,8 +134,8 @@ func TestPlaceExactRefuses(t *testing.T) {
 				}
 			}
 			a, id := exactAssignment(), "n1"
-			if test.amend != nil {
-				test.amend(a)
+			if test.modify != nil {
+				test.modify(a)
 			}
 			if test.nodeID != "" {
 				id = test.nodeID

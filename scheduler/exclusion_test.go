@@ -112,7 +112,7 @@ func TestTaints(t *testing.T) {
 	tolerant.Tolerations = []*berthv1.Toleration{{Key: "dedicated", Value: "db"}}
 	tolerant.Groups[0].Tolerations = []*berthv1.Toleration{{Key: "maintenance", Operator: "exists"}}
 	if got, left = placeJob(t, f, tolerant); left != nil || got["kept"] != 4 || got["ops"] != 4 {
-		t.Errorf("tolerating both, it is on %v (%v)", got, left)
+		t.Errorf("job that tolerates both taints was placed on %v (%v)", got, left)
 	}
 }
 
@@ -147,7 +147,7 @@ func TestJobStrategy(t *testing.T) {
 			job := jobOf(t, "job", parseOptions([]string{"count=4", "cpu=1000", "mem=100", "type=batch"}))
 			job.Strategy = strategy
 			if got, _ := placeJob(t, w.f, job); len(got) != nodes {
-				t.Errorf("in a cluster with %v, %s gives %v, want %d nodes", cluster, strategy, got, nodes)
+				t.Errorf("cluster strategy %v, job strategy %s: placed on %v, want %d nodes", cluster, strategy, got, nodes)
 			}
 		}
 	}
@@ -172,10 +172,10 @@ func TestReserve(t *testing.T) {
 	}
 	w.f.Reserve([]*berthv1.Reservation{training})
 	if got, _ := place("web", ""); got["n2"] != 1 {
-		t.Errorf("another job is on %v", got)
+		t.Errorf("job without the reservation was placed on %v", got)
 	}
 	if got, _ := place("train", "training"); got["n1"] != 1 {
-		t.Errorf("its job is on %v", got)
+		t.Errorf("job with the reservation was placed on %v", got)
 	}
 	if _, why := place("other", "training"); !strings.Contains(why, "reservation training does not permit this job") {
 		t.Errorf("a job that is not permitted: %s", why)

@@ -8,8 +8,8 @@ import (
 )
 
 // explain describes why no more instances of the ask fit.
-func (r *run) explain() *berthv1.Explanation {
-	report, relaxer := explain.NewReport(r.g.req), relaxer{run: r}
+func (r *nodeFinder) explain() *berthv1.Explanation {
+	report, relaxer := explain.NewReport(r.g.req), relaxer{finder: r}
 	for slot := range int32(len(r.f.nodes)) {
 		if r.f.nodes[slot].node != nil && (r.only == nil || r.only[slot]) {
 			r.explainNode(slot, report, &relaxer)
@@ -19,7 +19,7 @@ func (r *run) explain() *berthv1.Explanation {
 }
 
 // explainNode adds the first check that a node fails to the report.
-func (r *run) explainNode(slot int32, report *explain.Report, relaxer *relaxer) {
+func (r *nodeFinder) explainNode(slot int32, report *explain.Report, relaxer *relaxer) {
 	n, m := r.f.nodes[slot].node, r.f.nodes[slot].usage.Machine()
 	var static []explain.Check
 	r.g.checks.failures(n, r.f.reserved[n.GetId()], func(name, detail string) bool {
@@ -48,12 +48,12 @@ func (r *run) explainNode(slot int32, report *explain.Report, relaxer *relaxer) 
 
 // failedCheck returns the first check that a node fails because of its current allocations, and
 // what it lacks. The check is empty if an instance fits.
-func (r *run) failedCheck(slot int32) (explain.Check, []*berthv1.Shortfall) {
+func (r *nodeFinder) failedCheck(slot int32) (explain.Check, []*berthv1.Shortfall) {
 	u := r.f.nodes[slot].usage
 	fails := func(name, detail string) (explain.Check, []*berthv1.Shortfall) {
 		return explain.Check{Name: name, Detail: detail}, nil
 	}
-	limit := r.terms.full(slot)
+	limit := r.scorer.violatedLimit(slot)
 	switch {
 	case r.isExcluded(slot) && r.g.distinctHosts != noScope:
 		return fails(distinctHosts, "node already has an instance")

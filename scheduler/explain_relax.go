@@ -15,7 +15,7 @@ import (
 
 // relaxer finds the topology requirement that keeps a group off nodes with enough free resources.
 type relaxer struct {
-	run         *run
+	finder      *nodeFinder
 	relaxations []*relaxation // compiled on first use
 }
 
@@ -30,14 +30,14 @@ type relaxation struct {
 	instances int // that would fit on them
 }
 
-func (x *relaxer) unplaced() int { return x.run.ask.wanted() - x.run.placed }
+func (x *relaxer) unplaced() int { return x.finder.ask.wanted() - x.finder.placed }
 
 // try credits a node to the smallest relaxation that fits it, and refines the node's failed check.
 func (x *relaxer) try(slot int32, check explain.Check, short []*berthv1.Shortfall) (explain.Check, []*berthv1.Shortfall) {
 	if x.relaxations == nil {
-		x.relaxations = x.run.g.relaxations()
+		x.relaxations = x.finder.g.relaxations()
 	}
-	f := x.run.f
+	f := x.finder.f
 	for _, r := range x.relaxations {
 		n := f.scratch.fit.Count(f.nodes[slot].usage, r.group.req, x.unplaced()-r.instances)
 		if n == 0 {
@@ -59,7 +59,7 @@ func (x *relaxer) remedies() (remedies []string) {
 		switch {
 		case r.nodes == 0:
 		case r.instances >= x.unplaced() && x.unplaced() > 1:
-			remedies = append(remedies, fmt.Sprintf("%s would place all %d", r.change, x.run.ask.wanted()))
+			remedies = append(remedies, fmt.Sprintf("%s would place all %d", r.change, x.finder.ask.wanted()))
 		default:
 			remedies = append(remedies, fmt.Sprintf("%s would place %d more, on %s", r.change, r.instances, units.Count(uint64(r.nodes), "node")))
 		}

@@ -73,13 +73,13 @@ type fleetNode struct {
 
 // scratch holds reusable buffers.
 type scratch struct {
-	grant topology.Grant
-	fit   fit.Fitter
-	run   run
-	order []int32 // of asks
+	grant  topology.Grant
+	fit    fit.Fitter
+	finder nodeFinder
+	order  []int32 // of asks
 	// leaving lists the nodes of the instances that hideLeaving has hidden.
 	leaving []int32
-	marks   []mark // by slot; valid for the run with the same stamp
+	marks   []mark // by slot; valid for the nodeFinder with the same stamp
 	stamp   uint64
 }
 
@@ -113,7 +113,7 @@ func (f *Fleet) UpsertNode(n *berthv1.Node) (bool, error) {
 		f.slots[n.GetId()] = slot
 	}
 	old := &f.nodes[slot]
-	defer f.touch(slot)
+	defer f.logStaticChange(slot)
 	if known && sameHardware(old.node, n) {
 		old.node = n
 		return false, nil
@@ -174,13 +174,13 @@ func (f *Fleet) RemoveNode(id string) {
 	f.nodes[slot], f.hashes[slot] = fleetNode{}, 0
 	f.gpus.Set(slot, false)
 	f.freeSlots = append(f.freeSlots, slot)
-	f.touch(slot)
+	f.logStaticChange(slot)
 }
 
 // maxChangeLog is the size at which the older half of changeLog is dropped.
 const maxChangeLog = 4096
 
-func (f *Fleet) touch(slot int32) {
+func (f *Fleet) logStaticChange(slot int32) {
 	if len(f.changeLog) >= maxChangeLog {
 		f.changeLog = append(f.changeLog[:0], f.changeLog[maxChangeLog/2:]...)
 	}

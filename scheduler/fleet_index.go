@@ -11,12 +11,12 @@ import (
 func (f *Fleet) usageChanged(slot int32) { f.log(index.Change{Slot: slot}) }
 
 func (f *Fleet) log(m index.Change) {
-	most := max(maxChangeLog, len(f.nodes))
-	f.usageLog.Add(m, most)
+	limit := max(maxChangeLog, len(f.nodes))
+	f.usageLog.Add(m, limit)
 	if f.gpus.Has(m.Slot) {
-		left := gpusLeft(f.nodes[m.Slot].usage) > 0
+		left := freeMilliGPUs(f.nodes[m.Slot].usage) > 0
 		if left || m.Static || f.gpusLeft.Has(m.Slot) { // otherwise it still fits no GPU request
-			f.gpuLog.Add(m, most)
+			f.gpuLog.Add(m, limit)
 		}
 		f.gpusLeft.Set(m.Slot, left)
 	}
@@ -39,11 +39,11 @@ func (f *Fleet) indexFor(g *Group) *index.Index {
 	if f.usesGPURatings(g) {
 		return f.ratedIndex(g)
 	}
-	how := f.rankingOf(g)
-	if f.indexes[how] == nil {
-		f.indexes[how] = index.New(&indexSource{f: f, ranking: how}, &f.usageLog)
+	order := f.rankingOf(g)
+	if f.indexes[order] == nil {
+		f.indexes[order] = index.New(&indexSource{f: f, ranking: order}, &f.usageLog)
 	}
-	return f.indexes[how]
+	return f.indexes[order]
 }
 
 // CatchUp applies pending usage changes to the indexes, so that the next ask does not pay for
@@ -58,14 +58,14 @@ func (f *Fleet) CatchUp() {
 
 // nodeIndex returns any index that covers all nodes.
 func (f *Fleet) nodeIndex() *index.Index {
-	for how := range f.indexes {
-		if x := f.indexes[how]; x != nil {
+	for order := range f.indexes {
+		if x := f.indexes[order]; x != nil {
 			return x
 		}
 	}
-	how := rankingOf(f.strategy)
-	f.indexes[how] = index.New(&indexSource{f: f, ranking: how}, &f.usageLog)
-	return f.indexes[how]
+	order := rankingOf(f.strategy)
+	f.indexes[order] = index.New(&indexSource{f: f, ranking: order}, &f.usageLog)
+	return f.indexes[order]
 }
 
 // indexSource presents the fleet to an index, in the order of a ranking or, if rated is set, of

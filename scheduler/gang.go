@@ -13,7 +13,7 @@ func PlaceGang(f *Fleet, asks []*Ask) ([]Placement, []Unplaced) {
 	if len(unplaced) == 0 || slices.ContainsFunc(unplaced, func(u Unplaced) bool { return u.OverQuota }) {
 		return placed, unplaced
 	}
-	for _, confined := range f.confinements(asks) {
+	for _, confined := range f.domainCombinations(asks) {
 		if !slices.ContainsFunc(confined, func(a *Ask) bool { return a.within != nil }) {
 			break
 		}
@@ -47,22 +47,22 @@ func (f *Fleet) fitsAll(asks []*Ask) bool {
 	return len(unplaced) == 0
 }
 
-// maxConfinements limits the combinations of domains when groups choose theirs independently.
-// The first attribute is always enumerated in full. Attributes that would exceed the limit are
-// decided by the first placement.
-const maxConfinements = 256
+// maxDomainCombinations limits the combinations of domains when groups choose theirs
+// independently. The first attribute is always enumerated in full. Attributes that would exceed
+// the limit are decided by the first placement.
+const maxDomainCombinations = 256
 
-// domainChoice is one value that a gang must choose: of a same_property attribute, for the asks
-// that share the constraint.
+// domainChoice is a same_property attribute whose value a gang must choose, with the asks that
+// share the constraint.
 type domainChoice struct {
 	attribute string
 	owner     GroupKey
 	asks      []int
 }
 
-// confinements returns a silent copy of the asks for each combination of topology domains that
+// domainCombinations returns a silent copy of the asks for each combination of topology domains that
 // they can choose, confined to those domains. Without a choice it returns one unconfined copy.
-func (f *Fleet) confinements(asks []*Ask) [][]*Ask {
+func (f *Fleet) domainCombinations(asks []*Ask) [][]*Ask {
 	silent := make([]*Ask, len(asks))
 	for i := range asks {
 		ask := *asks[i]
@@ -72,7 +72,7 @@ func (f *Fleet) confinements(asks []*Ask) [][]*Ask {
 	for i, choice := range f.domainChoices(asks) {
 		var split [][]*Ask
 		for _, confined := range all {
-			if split = append(split, f.splitBy(choice, confined)...); i > 0 && len(split) > max(len(all), maxConfinements) {
+			if split = append(split, f.splitBy(choice, confined)...); i > 0 && len(split) > max(len(all), maxDomainCombinations) {
 				return all
 			}
 		}
@@ -92,7 +92,7 @@ func (f *Fleet) domainChoices(asks []*Ask) (choices []domainChoice) {
 				owner.Group = ""
 			}
 			decided := slices.ContainsFunc(slices.Collect(l.keys(g)), func(key GroupKey) bool { return !f.groups[key].empty() })
-			if l.kind != together || decided || ask.Nodes != nil {
+			if l.kind != limitSame || decided || ask.Nodes != nil {
 				continue
 			}
 			at := slices.IndexFunc(choices, func(c domainChoice) bool { return c.attribute == l.attribute && c.owner == owner })

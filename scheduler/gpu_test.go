@@ -36,11 +36,11 @@ func TestRatedAgreesWithScan(t *testing.T) {
 					wanted = append(wanted, Wanted{a.Group, c.rng.IntN(20)})
 				}
 				c.w.f.SetDemand(wanted)
-				c.left = c.made + 250
+				c.left = c.placements + 250
 				c.run()
 			}
 			c.w.f.SetDemand(nil)
-			c.left = c.made + 100
+			c.left = c.placements + 100
 			c.run()
 		})
 	}

@@ -39,7 +39,7 @@ type Group struct {
 	placementGroups    []GroupKey
 	distinctHosts      scope
 	onePerValue        bool // a limit permits only one instance per value
-	domains            [2]domainNames
+	domains            [2]partitionKey
 	siblings           []GroupKey
 	avoidSelf          bool // prefer nodes without an instance of the group
 	req                *fit.Request
@@ -87,7 +87,7 @@ func Compile(job *berthv1.Job, group *berthv1.Group) (*Group, error) {
 	}
 	g.shape = index.ShapeOf(g.req)
 	g.hash = hashString(g.Key.Namespace) ^ hashString(g.Key.Job)*3 ^ hashString(g.Key.Group)*5 ^ hashString(g.checks.key)
-	g.compileMembers()
+	g.compileColocated()
 	g.compileDomains()
 	return g, nil
 }
@@ -128,7 +128,7 @@ func (g *Group) compileChecks(job *berthv1.Job, group *berthv1.Group) error {
 		}
 	}
 	for i, a := range slices.Concat(job.GetAffinities(), group.GetAffinities()) {
-		if _, leans := limitOperators[a.GetOperator()]; leans {
+		if _, affinities := limitOperators[a.GetOperator()]; affinities {
 			among := sameJob
 			if i >= len(job.GetAffinities()) {
 				among = sameGroup

@@ -9,13 +9,13 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// Hold keeps capacity for a pending job while the allocations in its way exit. On each node it
-// covers the job's planned grants, less what those allocations still hold. It grows when
-// ChangeAlloc reports one's exit, so no other job can take the freed resources. A hold uses no
-// quota. All methods accept a nil Hold.
+// Hold reserves capacity for a pending job while the allocations that block it exit. On each node
+// it covers the job's planned grants, less what those allocations still hold. It grows when
+// ChangeAlloc reports that one has exited, so no other job can take the freed resources. A hold
+// uses no quota. All methods accept a nil Hold.
 type Hold struct {
 	f *Fleet
-	// asks is what the hold is for.
+	// asks are the pending job's asks.
 	asks  []*Ask
 	nodes []*nodeHold
 	// suspended counts the active calls of Suspend.
@@ -34,7 +34,7 @@ type nodeHold struct {
 	id       string
 	needs    []topology.Grant
 	blockers map[string]*blocker // by allocation ID
-	// held is what the node's usage includes unless the hold is suspended.
+	// held is the reserved capacity. The node's usage includes it unless the hold is suspended.
 	held topology.Grant
 }
 
@@ -44,9 +44,9 @@ type blocker struct {
 	deadline time.Time      // zero if unknown
 }
 
-// holdTests limits the trial placements for a gang's hold. A hold is planned far more often than
+// maxHoldTests limits the trial placements for a gang's hold. A hold is planned far more often than
 // a preemption, and a suboptimal one stops no work.
-const holdTests = 32
+const maxHoldTests = 32
 
 // HoldCapacity plans where a pending job will fit, and holds that capacity: for all asks of a
 // gang, and otherwise for one instance of the first ask. on returns a node's allocations.
@@ -55,13 +55,13 @@ const holdTests = 32
 // never waits for Endless allocations, or for those that another hold waits for. HoldCapacity
 // returns nil if no plan exists or the namespace's quota is short. It visits every allocation.
 func (f *Fleet) HoldCapacity(asks []*Ask, on func(nodeID string) []Holder, now time.Time) *Hold {
-	h := f.planHold(startUnit(asks), on, now)
+	h := f.planHold(minimalAsks(asks), on, now)
 	h.install()
 	return h
 }
 
-// HoldWays holds the capacity of ways that a trial has found, while their victims stop. The trial
-// must have been undone. asks identifies the job.
+// HoldWays reserves the capacity of the preemptions that a trial has planned, while their victims
+// stop. The trial must have been undone. asks identifies the job.
 func (f *Fleet) HoldWays(asks []*Ask, ways []Way, now time.Time) *Hold {
 	if len(asks) == 0 || len(ways) == 0 {
 		return nil
@@ -82,7 +82,7 @@ func (h *Hold) CopyTo(f *Fleet) *Hold {
 	}
 	c := &Hold{f: f, asks: h.asks, inherited: h.inherited, planned: h.planned}
 	for _, n := range h.nodes {
-		if slot := f.Slot(n.id); slot != none && n.installed() {
+		if slot := f.Slot(n.id); slot != noSlot && n.installed() {
 			blockers := make(map[string]*blocker, len(n.blockers))
 			for id, b := range n.blockers {
 				blockers[id] = &blocker{alloc: b.alloc, deadline: b.deadline}
@@ -136,8 +136,8 @@ func (f *Fleet) planHold(asks []*Ask, on func(nodeID string) []Holder, now time.
 		return buffer
 	}, nil)
 	defer t.Undo()
-	// The job's own allocations exit like any others, so rights names no job.
-	ways, ok := t.preemptAll(asks, rights{namespace: key.Namespace, priority: maxPriority + 1, ceiling: maxPriority}, holdTests)
+	// The job's own allocations exit like any others, so the policy names no job.
+	ways, ok := t.preemptAll(asks, preemptPolicy{namespace: key.Namespace, priority: maxPriority + 1, maxVictimPriority: maxPriority}, maxHoldTests)
 	if !ok {
 		return nil
 	}
@@ -239,8 +239,8 @@ func (h *Hold) Nodes() (ids []string) {
 	return ids
 }
 
-// Start returns the time by which all allocations in the way will have exited. It is zero if
-// one of them has no deadline.
+// Start returns the time by which all blocking allocations will have exited. It is zero if one of
+// them has no deadline.
 func (h *Hold) Start() time.Time {
 	if h == nil {
 		return time.Time{}
@@ -258,7 +258,7 @@ func (h *Hold) Start() time.Time {
 	return start
 }
 
-// Waiting returns the number of allocations that are still in the way.
+// Waiting returns the number of blocking allocations that have not exited.
 func (h *Hold) Waiting() (n int) {
 	for b := range h.blockers {
 		if b.alloc != nil {
@@ -268,7 +268,7 @@ func (h *Hold) Waiting() (n int) {
 	return n
 }
 
-// Progressed reports whether an allocation that was in the way has exited.
+// Progressed reports whether a blocking allocation has exited.
 func (h *Hold) Progressed() bool {
 	for b := range h.blockers {
 		if b.alloc == nil {
@@ -302,7 +302,7 @@ func (h *Hold) blockers(yield func(*blocker) bool) {
 	}
 }
 
-// soonerThan compares start times if either is known, and otherwise the allocations in the way.
+// soonerThan compares start times if either is known, and otherwise the numbers of blockers.
 func (h *Hold) soonerThan(other *Hold) bool {
 	start, otherStart := h.Start(), other.Start()
 	switch {
@@ -314,8 +314,7 @@ func (h *Hold) soonerThan(other *Hold) bool {
 	return otherStart.IsZero() || start.Before(otherStart)
 }
 
-// suffices reports whether the job fits once the allocations in the way have exited. The hold
-// must be suspended.
+// suffices reports whether the job fits once its blockers have exited. The hold must be suspended.
 func (h *Hold) suffices() bool {
 	t := NewTrial(h.f, nil, nil)
 	defer t.Undo()
@@ -324,7 +323,7 @@ func (h *Hold) suffices() bool {
 			t.TakeOut(b.alloc)
 		}
 	}
-	return slices.ContainsFunc(h.f.confinements(h.asks), h.f.fitsAll)
+	return slices.ContainsFunc(h.f.domainCombinations(h.asks), h.f.fitsAll)
 }
 
 func (n *nodeHold) installed() bool { return slices.Contains(n.hold.f.holds[n.slot], n) }
@@ -364,7 +363,7 @@ func (f *Fleet) updateHolds(slot int32, id string, a *berthv1.Alloc) {
 	}
 }
 
-// dropHolds forgets the holds on a node whose usage is being replaced.
+// dropHolds invalidates the holds on a node whose usage is being replaced.
 func (f *Fleet) dropHolds(slot int32) {
 	for _, n := range f.holds[slot] {
 		n.hold.broken = true

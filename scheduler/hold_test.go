@@ -56,7 +56,7 @@ func TestHoldCoversOnlyWhatIsNeeded(t *testing.T) {
 	h.Suspend(func() { c.mustStart("large device=gpu,2 cores=4 port=80 port=81") })
 }
 
-func TestNoHoldWithoutProspect(t *testing.T) {
+func TestNoHoldIfJobCannotFit(t *testing.T) {
 	c := newCluster(t, "node a meta.rack=a; cell 4x1 400", "node b meta.rack=b; cell 4x1 400")
 	c.quota("team", 100, false)
 	c.mustStart("service endless nodes=a,b", "batch ns=team")
@@ -132,8 +132,8 @@ func TestHoldWays(t *testing.T) {
 	}
 }
 
-// However many other jobs arrive, the job fits once the allocations in its way have exited, and
-// the hold leaves no trace.
+// However many other jobs arrive, the job fits once its blockers have exited, and the hold leaves
+// no trace.
 func TestHoldPreventsStarvation(t *testing.T) {
 	shapes := []string{"cpu=700", "cores=1", "threads=3", "mem=450", "device=gpu,1", "device=gpu,1 share=400", "port=80", "pages=30", "disk=600"}
 	rapid.Check(t, func(rt *rapid.T) {

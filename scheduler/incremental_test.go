@@ -79,7 +79,7 @@ func TestFleetIsIncremental(t *testing.T) {
 		}
 		for i, o := range asks {
 			ask := askOf(w.t, jobOf(w.t, "held", o), o)
-			if a, b := answer(w.f, ask), answer(fresh, ask); a != b {
+			if a, b := tryPlace(w.f, ask), tryPlace(fresh, ask); a != b {
 				t.Fatalf("ask %d: incremental:\n%s\nrebuilt:\n%s", i, a, b)
 			}
 		}
@@ -96,8 +96,8 @@ func onNode(allocs []*berthv1.Alloc, id string) func(func(*berthv1.Alloc) bool) 
 	}
 }
 
-// answer places an ask and reverts it.
-func answer(f *Fleet, ask *Ask) string {
+// tryPlace places an ask and reverts it.
+func tryPlace(f *Fleet, ask *Ask) string {
 	placed, unplaced := Place(f, []*Ask{ask})
 	out := fmt.Sprintln(f.Feasible(ask.Group))
 	for _, p := range placed {

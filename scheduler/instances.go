@@ -17,8 +17,8 @@ type instances struct {
 	tallies        []*tally
 	// scores is updated with the counts. It is nil unless the group was placed recently.
 	scores *domainScores
-	// dense is set once a search has skipped many of the group's nodes. Indexes then keep a lane
-	// for the others.
+	// dense is set once a search has skipped many nodes because they run the group. Indexes then
+	// keep a lane (a subset of nodes that is searched separately) for the other nodes.
 	dense bool
 }
 
@@ -81,7 +81,7 @@ func (i *instances) add(f *Fleet, slot, by int32) {
 		}
 	}
 	if s := i.scores; s != nil && s.changes == f.changes {
-		s.count(slot, was, now)
+		s.instancesChanged(slot, was, now)
 	}
 }
 

@@ -15,22 +15,22 @@ import (
 type limit struct {
 	attribute      string
 	kind           limitKind
-	most           int // for atMost: instances per value
+	max            int // for limitPerValue: instances per value
 	scope          scope
-	placementGroup GroupKey   // for samePlacementGroup
-	others         []GroupKey // for apart: the groups to avoid
-	members        []member   // for together: the groups that share a value, this one first
+	placementGroup GroupKey         // for samePlacementGroup
+	others         []GroupKey       // for limitApart: the groups to avoid
+	colocated      []colocatedGroup // for limitSame: the groups that share a value, this one first
 }
 
 type limitKind uint8
 
 const (
-	// atMost is distinct_property: a maximum number of instances per value.
-	atMost limitKind = iota
-	// together is same_property: all instances have the value of the first.
-	together
-	// apart is apart_from: no value that certain other groups have.
-	apart
+	// limitPerValue is distinct_property: a maximum number of instances per value.
+	limitPerValue limitKind = iota
+	// limitSame is same_property: all instances have the value of the first.
+	limitSame
+	// limitApart is apart_from: no value that certain other groups have.
+	limitApart
 )
 
 // scope is the set of instances that a constraint counts.
@@ -44,7 +44,7 @@ const (
 )
 
 // limitOperators maps constraint operators to kinds of limits.
-var limitOperators = map[string]limitKind{"distinct_property": atMost, "same_property": together, "apart_from": apart}
+var limitOperators = map[string]limitKind{"distinct_property": limitPerValue, "same_property": limitSame, "apart_from": limitApart}
 
 // compileLimit compiles a constraint with one of limitOperators, or distinct_hosts in a placement
 // group.
@@ -55,23 +55,23 @@ func (g *Group) compileLimit(c *berthv1.Constraint, among scope) error {
 	}
 	l, err := g.newLimit(attribute, operator, value, c.GetAmong(), among)
 	g.limits = append(g.limits, l)
-	g.onePerValue = g.onePerValue || l.kind == atMost && l.most == 1
+	g.onePerValue = g.onePerValue || l.kind == limitPerValue && l.max == 1
 	return err
 }
 
 func (g *Group) newLimit(attribute, operator, value, placementGroup string, among scope) (limit, error) {
-	l := limit{attribute: attribute, kind: limitOperators[operator], most: 1, scope: among}
+	l := limit{attribute: attribute, kind: limitOperators[operator], max: 1, scope: among}
 	if placementGroup != "" {
 		l.scope, l.placementGroup = samePlacementGroup, placementGroupKey(g.Key.Namespace, placementGroup)
 	}
 	switch {
-	case l.kind == atMost && value != "":
+	case l.kind == limitPerValue && value != "":
 		n, err := strconv.Atoi(value)
 		if err != nil || n < 1 {
 			return l, problem.New(problem.Invalid, "value", "the number of instances per value must be a positive integer, got %q", value)
 		}
-		l.most = n
-	case l.kind == apart:
+		l.max = n
+	case l.kind == limitApart:
 		for _, name := range strings.Split(value, ",") {
 			key := GroupKey{g.Key.Namespace, g.Key.Job, strings.TrimSpace(name)}
 			if !slices.Contains(g.siblings, key) {
@@ -100,7 +100,7 @@ func (l *limit) keys(g *Group) iter.Seq[GroupKey] {
 func (l *limit) key(g *Group, i int) (GroupKey, bool) {
 	from := g.siblings
 	switch {
-	case l.kind == apart:
+	case l.kind == limitApart:
 		from = l.others
 	case l.scope == samePlacementGroup:
 		return l.placementGroup, i == 0
@@ -117,12 +117,12 @@ func (l *limit) key(g *Group, i int) (GroupKey, bool) {
 // the value.
 func (l *limit) full(count, all int32) bool {
 	switch l.kind {
-	case together:
+	case limitSame:
 		return all > 0 && count == 0
-	case apart:
+	case limitApart:
 		return count > 0
 	}
-	return int(count) >= l.most
+	return int(count) >= l.max
 }
 
 // failure describes the limit as a failed check.
@@ -131,9 +131,9 @@ func (l *limit) failure() (check, detail string) {
 		return l.placementGroupFailure()
 	}
 	switch l.kind {
-	case together:
+	case limitSame:
 		return "same_property", l.attribute + " is unset or differs from that of the other instances"
-	case apart:
+	case limitApart:
 		return "apart_from", l.attribute + " is unset or shared with a group named in apart_from"
 	}
 	return "distinct_property", l.attribute + " is unset or already has the maximum number of instances"
@@ -142,7 +142,7 @@ func (l *limit) failure() (check, detail string) {
 func (l *limit) placementGroupFailure() (check, detail string) {
 	group := "placement group " + l.placementGroup.Group
 	switch {
-	case l.kind == together:
+	case l.kind == limitSame:
 		return "same_property", l.attribute + " is unset or differs from that of " + group
 	case l.attribute == "node.id":
 		return distinctHosts, "node already has an instance of " + group

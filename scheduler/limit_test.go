@@ -10,8 +10,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// limited returns a job with two groups. One stays in one rack, and the other apart from it.
-func limited(name string, cores uint32, together bool) *berthv1.Job {
+// rackLimitedJob returns a job with two groups. One stays in one rack, and the other apart from it.
+func rackLimitedJob(name string, cores uint32, together bool) *berthv1.Job {
 	group := func(name string, constraints ...*berthv1.Constraint) *berthv1.Group {
 		return &berthv1.Group{Name: name, Constraints: constraints,
 			Tasks: []*berthv1.Task{{Name: "main", Driver: "exec", Resources: &berthv1.Resources{CpuMilli: cores * 1000, MemoryMib: 10}}}}
@@ -45,7 +45,7 @@ func TestLimits(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		job := limited("it", uint32(rapid.IntRange(1, 4).Draw(t, "cores")), true)
+		job := rackLimitedJob("it", uint32(rapid.IntRange(1, 4).Draw(t, "cores")), true)
 		var groups []*Group
 		for _, g := range job.GetGroups() {
 			compiled, err := Compile(job, g)
@@ -99,8 +99,8 @@ func requireLimits(t *rapid.T, live []Placement, of []int, rackOf map[string]str
 	}
 }
 
-func TestLimitsRefused(t *testing.T) {
-	job := limited("it", 1, false)
+func TestInvalidLimits(t *testing.T) {
+	job := rackLimitedJob("it", 1, false)
 	job.Groups[1].Constraints[0].Value = "a, nobody"
 	if _, err := Compile(job, job.GetGroups()[1]); err == nil || !strings.Contains(err.Error(), `"nobody" is not a group`) {
 		t.Errorf("%v", err)
@@ -108,7 +108,7 @@ func TestLimitsRefused(t *testing.T) {
 }
 
 // A limit above 1 lets one node take several instances, because it becomes the fullest.
-func TestLimitOfSeveral(t *testing.T) {
+func TestLimitAboveOne(t *testing.T) {
 	f := NewFleet()
 	for _, id := range []string{"n0", "n1", "n2"} {
 		if _, err := f.UpsertNode(&berthv1.Node{Id: id, Name: id, Status: berthv1.Node_ready, Attributes: map[string]string{"node.rack": "r-" + id},
@@ -117,7 +117,7 @@ func TestLimitOfSeveral(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	job := limited("it", 1, false)
+	job := rackLimitedJob("it", 1, false)
 	job.Groups[0].Constraints = []*berthv1.Constraint{{Attribute: "node.rack", Operator: "distinct_property", Value: "3"}}
 	g, err := Compile(job, job.GetGroups()[0])
 	if err != nil {

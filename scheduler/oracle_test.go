@@ -261,7 +261,7 @@ func drawAsks(t *rapid.T, w *world) (asks []*Ask) {
 }
 
 // Nothing is granted twice, gangs are atomic, and undoing all placements restores the fleet.
-func TestPlaceIsSoundAndUndone(t *testing.T) {
+func TestPlaceIsSoundAndReversible(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := drawFleet(t)
 		before := w.snapshot()

@@ -46,8 +46,8 @@ const maxPreallocated = 1024
 
 // sink collects placements.
 type sink interface {
-	// take records an instance, and may keep the choice's grant.
-	take(r *run, slot int32, c *fit.Choice)
+	// add records an instance, and may keep the choice's grant.
+	add(r *nodeFinder, slot int32, c *fit.Choice)
 	// size returns the number of placements. truncate reverts all but the first n.
 	size() int
 	truncate(g *Group, n int)
@@ -62,25 +62,25 @@ func (f *Fleet) place(asks []*Ask, to sink, unplaced []Unplaced) []Unplaced {
 		if ask.wanted() == 0 {
 			continue
 		}
-		room, over := f.quotaRoom(ask)
+		allowed, quotaReason := f.instancesInQuota(ask)
 		f.hideLeaving(ask)
-		r := f.run(ask, int(i))
+		r := f.newFinder(ask, int(i))
 		first := to.size()
-		for r.placed < room {
+		for r.placed < allowed {
 			choice, slot := r.placeOne()
-			if slot == none {
+			if slot == noSlot {
 				break
 			}
 			why := f.charge(ask.Group, slot, &choice.Grant)
-			if to.take(r, slot, choice); why != "" {
+			if to.add(r, slot, choice); why != "" {
 				to.truncate(ask.Group, to.size()-1)
 				r.placed--
-				room, over = r.placed, why
+				allowed, quotaReason = r.placed, why
 			}
 		}
 		f.restoreLeaving(ask)
 		if r.placed < ask.wanted() {
-			unplaced = r.appendUnplaced(unplaced, to, first, over, over != "" && r.placed >= room)
+			unplaced = r.appendUnplaced(unplaced, to, first, quotaReason, quotaReason != "" && r.placed >= allowed)
 		}
 	}
 	return unplaced
@@ -99,27 +99,28 @@ func (f *Fleet) inOrder(asks []*Ask) []int32 {
 }
 
 // appendUnplaced records the rest of the ask. For a gang, it reverts the placements from index
-// first on. over is why the quota is exhausted, and overQuota is set if that is the only obstacle.
-func (r *run) appendUnplaced(unplaced []Unplaced, to sink, first int, over string, overQuota bool) []Unplaced {
+// first on. quotaReason describes the exhausted quota, and overQuota is set if that is the only
+// obstacle.
+func (r *nodeFinder) appendUnplaced(unplaced []Unplaced, to sink, first int, quotaReason string, overQuota bool) []Unplaced {
 	left := r.ask.wanted() - r.placed
 	if r.ask.atomic() {
 		to.truncate(r.g, first)
 		left = r.ask.wanted()
 		r.prepare()
 	}
-	u := Unplaced{Ask: r.askIndex, Count: left, OverQuota: overQuota, Nodes: missed(r.ask, func(id string) bool { return to.has(first, id) })}
+	u := Unplaced{Ask: r.askIndex, Count: left, OverQuota: overQuota, Nodes: unplacedNodes(r.ask, func(id string) bool { return to.has(first, id) })}
 	switch {
 	case r.ask.Silent:
 	case overQuota:
-		u.Explanation = r.f.overQuota(r.g, left, over)
+		u.Explanation = r.f.overQuota(r.g, left, quotaReason)
 	default:
 		u.Explanation = r.explain()
 	}
 	return append(unplaced, u)
 }
 
-// missed returns the ask's nodes that got no instance.
-func missed(ask *Ask, got func(nodeID string) bool) (nodes []string) {
+// unplacedNodes returns the ask's nodes that got no instance.
+func unplacedNodes(ask *Ask, got func(nodeID string) bool) (nodes []string) {
 	for _, id := range ask.Nodes {
 		if !got(id) {
 			nodes = append(nodes, id)
@@ -130,13 +131,13 @@ func missed(ask *Ask, got func(nodeID string) bool) (nodes []string) {
 
 // placementSink collects Placements.
 type placementSink struct {
-	f    *Fleet
-	list []Placement
-	on   map[string]bool // caches the nodes of the placements from index of on
-	of   int
+	f         *Fleet
+	list      []Placement
+	nodes     map[string]bool // caches the nodes of the placements from index nodesFrom on
+	nodesFrom int
 }
 
-func (m *placementSink) take(r *run, slot int32, c *fit.Choice) {
+func (m *placementSink) add(r *nodeFinder, slot int32, c *fit.Choice) {
 	node := &m.f.nodes[slot]
 	m.list = append(m.list, Placement{Ask: r.askIndex, NodeID: node.node.GetId(), NodeName: node.node.GetName(), Assignment: r.assignments.Build(c, node.usage.Machine(), node.node.GetAddress())})
 }
@@ -151,13 +152,13 @@ func (m *placementSink) truncate(g *Group, n int) {
 }
 
 func (m *placementSink) has(first int, nodeID string) bool {
-	if m.on == nil || m.of != first {
-		m.on, m.of = map[string]bool{}, first
+	if m.nodes == nil || m.nodesFrom != first {
+		m.nodes, m.nodesFrom = map[string]bool{}, first
 		for i := range m.list[first:] {
-			m.on[m.list[first+i].NodeID] = true
+			m.nodes[m.list[first+i].NodeID] = true
 		}
 	}
-	return m.on[nodeID]
+	return m.nodes[nodeID]
 }
 
 // Undo reverts a placement of the group.
@@ -171,23 +172,23 @@ func (f *Fleet) Undo(g *Group, p Placement) {
 	f.count(g.Key, slot, -1)
 }
 
-// placeOne places one instance on the best node, and returns its choice and slot, or none. The
+// placeOne places one instance on the best node, and returns its choice and slot, or noSlot. The
 // choice is valid until the next fit.
-func (r *run) placeOne() (*fit.Choice, int32) {
+func (r *nodeFinder) placeOne() (*fit.Choice, int32) {
 	for {
 		slot := r.next()
-		if slot == none {
-			r.verify(none)
-			return nil, none
+		if slot == noSlot {
+			r.verify(noSlot)
+			return nil, noSlot
 		}
 		node := &r.f.nodes[slot]
-		shadow := r.expected()
+		expected := r.expected()
 		choice, fits := r.f.scratch.fit.Fit(node.usage, r.g.req)
 		if !fits {
-			r.refuse(slot)
+			r.reject(slot)
 			continue
 		}
-		r.compare(slot, shadow)
+		r.compare(slot, expected)
 		r.recordPlacement(slot)
 		return choice, slot
 	}
@@ -195,18 +196,18 @@ func (r *run) placeOne() (*fit.Choice, int32) {
 
 // recordPlacement counts an instance on a node, and decides where the search for the next one
 // continues.
-func (r *run) recordPlacement(slot int32) {
+func (r *nodeFinder) recordPlacement(slot int32) {
 	r.placed++
 	r.f.usageChanged(slot)
 	if r.own == nil {
 		r.own = r.f.instancesOf(r.g.Key)
-		r.terms.owned(r.f, r.g, r.own)
+		r.scorer.attachInstances(r.f, r.g, r.own)
 	}
 	r.own.add(r.f, slot, 1)
 	if r.placed == r.ask.wanted() {
 		return
 	}
-	if r.terms.seeded() { // the first instance chose the domain, or instance affinities changed
+	if r.scorer.usesValueScores() { // the first instance chose the domain, or instance affinities changed
 		r.restart()
 	}
 	if r.ask.Nodes != nil {
@@ -215,38 +216,38 @@ func (r *run) recordPlacement(slot int32) {
 	if r.g.distinctHosts != noScope || r.ask.Nodes != nil {
 		r.mark(slot).excluded = true
 	}
-	atLarge := r.current != none || r.repeat != none
-	r.repeat = none
-	if r.f.scans || !atLarge {
+	fromIndex := r.current != noSlot || r.repeat != noSlot
+	r.repeat = noSlot
+	if r.f.scans || !fromIndex {
 		r.stale = true
 		return
 	}
-	term, ok := r.terms.of(slot)
-	next := ok && !r.isExcluded(slot) && (r.terms.scores == nil || term == r.terms.top) // the node may take the next instance too
+	score, ok := r.scorer.nodeScore(slot)
+	next := ok && !r.isExcluded(slot) && (r.scorer.scores == nil || score == r.scorer.tierScore) // the node may take the next instance too
 	switch {
-	case !next && !r.terms.shifting():
+	case !next && !r.scorer.changesOtherScores():
 		r.staleTiers = true // the node drops out, and the order of the others is unchanged
-	case next && !r.rated && r.packs(slot) && !r.terms.moving():
+	case next && !r.rated && r.improvesRank(slot) && !r.scorer.changesAnyScore():
 		// The node is now fuller, so it still ranks first, wherever the index has it.
 		r.repeat = slot
 	default:
-		if next && (r.rated || r.packs(slot)) {
+		if next && (r.rated || r.improvesRank(slot)) {
 			r.query.Rewind()
 		}
 		r.stale = true
 	}
 }
 
-// restart recomputes the terms, which may have risen.
-func (r *run) restart() {
+// restart recomputes the scores, which may have risen.
+func (r *nodeFinder) restart() {
 	known := r.f.cached(r.g)
-	r.terms.start(r.f, known, r.view, r.own, r.ask.wanted()-r.placed)
+	r.scorer.start(r.f, known, r.view, r.own, r.ask.wanted()-r.placed)
 	r.query.Rewind()
 	r.stale = true
 	if len(r.g.instanceAffinities) == 0 {
 		return
 	}
-	r.unindexed, r.gathered = r.unindexed[:0], false
+	r.unindexed, r.unindexedFilled = r.unindexed[:0], false
 	if r.query.Index() != nil {
 		r.selectLane()
 	}

@@ -68,8 +68,8 @@ func (f *Fleet) join(member GroupKey, groups []GroupKey) {
 		return
 	}
 	own := f.groups[member]
-	f.countAmong(own, before, -1)
-	f.countAmong(own, groups, 1)
+	f.countInPlacementGroups(own, before, -1)
+	f.countInPlacementGroups(own, groups, 1)
 	if own != nil {
 		own.memberOf = f.placementGroupInstances(groups)
 	}
@@ -78,8 +78,8 @@ func (f *Fleet) join(member GroupKey, groups []GroupKey) {
 	}
 }
 
-// countAmong adds a member's instances to its placement groups, or subtracts them.
-func (f *Fleet) countAmong(own *instances, groups []GroupKey, sign int32) {
+// countInPlacementGroups adds a member's instances to its placement groups, or subtracts them.
+func (f *Fleet) countInPlacementGroups(own *instances, groups []GroupKey, sign int32) {
 	if own.empty() {
 		return
 	}
@@ -104,7 +104,7 @@ func (f *Fleet) placementGroupInstances(groups []GroupKey) (within []*instances)
 	return within
 }
 
-// instanceAffinity prefers the values that have (together) or lack instances of the group or of a
+// instanceAffinity prefers the values that have (limitSame) or lack instances of the group or of a
 // placement group.
 type instanceAffinity struct {
 	limit
@@ -121,11 +121,11 @@ func (g *Group) compileInstanceAffinity(a *berthv1.Affinity, among scope) error 
 	return err
 }
 
-// scoreInstanceAffinity stores the affinity's term for each value number. Nodes without the
+// scoreInstanceAffinity stores the affinity's score for each value number. Nodes without the
 // attribute rank last.
 func (f *Fleet) scoreInstanceAffinity(out []int64, g *Group, l *instanceAffinity, col *column) {
 	clear(out)
-	most := int32(0)
+	limit := int32(0)
 	for key := range l.keys(g) {
 		if i := f.groups[key]; i != nil {
 			for value, n := range i.tallyOf(f, l.attribute, col).counts {
@@ -134,17 +134,17 @@ func (f *Fleet) scoreInstanceAffinity(out []int64, g *Group, l *instanceAffinity
 		}
 	}
 	for _, n := range out {
-		most = max(most, int32(min(n, 1<<30)))
+		limit = max(limit, int32(min(n, 1<<30)))
 	}
-	weight := fixed(l.weight)
+	weight := toFixedPoint(l.weight)
 	for value, n := range out {
 		switch {
-		case l.kind == together && (n == 0 || value == 0):
+		case l.kind == limitSame && (n == 0 || value == 0):
 			out[value] = 0
-		case l.kind == together:
+		case l.kind == limitSame:
 			out[value] = weight
 		case value == 0:
-			out[value] = -weight * int64(most+1)
+			out[value] = -weight * int64(limit+1)
 		default:
 			out[value] = -weight * n
 		}

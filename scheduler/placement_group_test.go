@@ -9,8 +9,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// joined returns a job in placement group "all", with a constraint or an affinity.
-func joined(name string, service bool, constraints []*berthv1.Constraint, affinities ...*berthv1.Affinity) *berthv1.Job {
+// placementGroupJob returns a job in placement group "all", with a constraint or an affinity.
+func placementGroupJob(name string, service bool, constraints []*berthv1.Constraint, affinities ...*berthv1.Affinity) *berthv1.Job {
 	job := &berthv1.Job{Name: name, Namespace: "default", Type: berthv1.Job_batch, Groups: []*berthv1.Group{{Name: "vm", Constraints: constraints, Affinities: affinities,
 		Tasks: []*berthv1.Task{{Name: "main", Driver: "exec", Resources: &berthv1.Resources{CpuMilli: 1000, MemoryMib: 10}}}}}}
 	if service {
@@ -108,7 +108,7 @@ func (w *placementGroupWorld) churn(t *rapid.T, jobs []*berthv1.Job, check func(
 func TestPlacementGroupApart(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		apart := []*berthv1.Constraint{{Attribute: "node.rack", Operator: "distinct_property", Value: "2", Among: "all"}}
-		newPlacementGroupWorld(t).churn(t, []*berthv1.Job{joined("a", true, apart), joined("b", false, apart), joined("c", true, apart)},
+		newPlacementGroupWorld(t).churn(t, []*berthv1.Job{placementGroupJob("a", true, apart), placementGroupJob("b", false, apart), placementGroupJob("c", true, apart)},
 			func(members, room map[string]int, rack string) {
 				open := false
 				for r := range room {
@@ -124,7 +124,7 @@ func TestPlacementGroupApart(t *testing.T) {
 func TestPlacementGroupTogether(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		together := []*berthv1.Constraint{{Attribute: "node.rack", Operator: "same_property", Among: "all"}}
-		newPlacementGroupWorld(t).churn(t, []*berthv1.Job{joined("a", true, together), joined("b", false, together)},
+		newPlacementGroupWorld(t).churn(t, []*berthv1.Job{placementGroupJob("a", true, together), placementGroupJob("b", false, together)},
 			func(members, room map[string]int, rack string) {
 				if rack == "" || rack != "nowhere" && len(members) > 0 && members[rack] == 0 {
 					t.Fatalf("placed in %q with %v members", rack, members)
@@ -138,11 +138,11 @@ func TestPlacementGroupTogether(t *testing.T) {
 func TestPlacementGroupAffinity(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		together := rapid.Bool().Draw(t, "together")
-		lean := &berthv1.Affinity{Attribute: "node.rack", Operator: "distinct_property", Among: "all", Weight: 50}
+		affinity := &berthv1.Affinity{Attribute: "node.rack", Operator: "distinct_property", Among: "all", Weight: 50}
 		if together {
-			lean.Operator = "same_property"
+			affinity.Operator = "same_property"
 		}
-		newPlacementGroupWorld(t).churn(t, []*berthv1.Job{joined("a", false, nil, lean), joined("b", false, nil, lean)},
+		newPlacementGroupWorld(t).churn(t, []*berthv1.Job{placementGroupJob("a", false, nil, affinity), placementGroupJob("b", false, nil, affinity)},
 			func(members, room map[string]int, rack string) {
 				for r := range room {
 					switch {
@@ -167,7 +167,7 @@ func TestLeavePlacementGroup(t *testing.T) {
 		t.Fatal(err)
 	}
 	alone := []*berthv1.Constraint{{Operator: "distinct_hosts", Among: "all"}}
-	a, b := joined("a", true, alone), joined("b", true, alone)
+	a, b := placementGroupJob("a", true, alone), placementGroupJob("b", true, alone)
 	place := func(job *berthv1.Job) (int, *berthv1.Explanation) {
 		g, err := Compile(job, job.GetGroups()[0])
 		if err != nil {
@@ -185,7 +185,7 @@ func TestLeavePlacementGroup(t *testing.T) {
 	if n, why := place(b); n != 0 || why.GetFailed()[0].GetDetail() != "node already has an instance of placement group all" {
 		t.Fatalf("%d placed: %v", n, why)
 	}
-	w.f.Join(joined("a", true, nil)) // a new version
+	w.f.Join(placementGroupJob("a", true, nil)) // a new version
 	if n, _ := place(b); n != 1 {
 		t.Fatal("b does not fit although a no longer counts")
 	}

@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// Way describes how one instance gets its place: on which node, and after which allocations
-// have exited.
+// Way is the preemption plan for one instance: its node, and the allocations that must exit before
+// it can start.
 type Way struct {
 	// Ask is the index of the instance's ask in PreemptGang.
 	Ask              int
@@ -15,7 +15,7 @@ type Way struct {
 	// Victims must be preempted. They include whole gangs and allocations that free quota, so
 	// some may be on other nodes.
 	Victims []Holder
-	// Ending are stopping already. The instance waits for them too.
+	// Ending are the allocations that are already stopping. The instance waits for them too.
 	Ending []Holder
 
 	placement Placement
@@ -46,19 +46,19 @@ const maxQuotaPreemptions = 64
 // finds no further victims. Penalised nodes come last. Affinities and spreads have no effect.
 func (t *Trial) Preempt(ask *Ask, priority uint32) []Way {
 	g, each := ask.Group, ask.Group.LeastUse()
-	room, _ := t.f.quotaRoom(ask.loose())
-	s := t.newSearch(ask, nodeSearch{rights: t.f.rightsOf(g, priority, &each)})
+	allowed, _ := t.f.instancesInQuota(ask.asPartial())
+	s := t.newPreemptSearch(ask, nodeSearch{policy: t.f.preemptPolicyOf(g, priority, &each)})
 	var ways []Way
-	for len(ways) < room {
+	for len(ways) < allowed {
 		way, ok := s.next()
 		if !ok {
 			break
 		}
 		ways = append(ways, way)
-		s.node.rights = t.f.rightsOf(g, priority, &each)
+		s.node.policy = t.f.preemptPolicyOf(g, priority, &each)
 	}
 	for range maxQuotaPreemptions {
-		rest := ask.after(ways)
+		rest := ask.remaining(ways)
 		if rest.wanted() == 0 || !t.f.quotaMayBlock([]*Ask{rest.first()}) {
 			break
 		}
@@ -80,8 +80,8 @@ func (t *Trial) Could(g *Group, nodeID string, priority uint32, replaces bool) b
 		return false
 	}
 	each := g.LeastUse()
-	s := nodeSearch{t: t, g: g, rights: t.f.rightsOf(g, priority, &each), replaces: replaces, local: true}
-	fits := s.gather(slot) && (s.fits() || len(s.candidates) > 0 && s.trimToPriority())
+	s := nodeSearch{trial: t, group: g, policy: t.f.preemptPolicyOf(g, priority, &each), replaces: replaces, nodeOnly: true}
+	fits := s.collectCandidates(slot) && (s.fits() || len(s.candidates) > 0 && s.trimToPriority())
 	if fits && (g.distinctHosts != noScope || len(g.limits) > 0) {
 		// Only a placement checks the constraints between instances.
 		defer t.undoTo(len(t.steps))
@@ -93,9 +93,9 @@ func (t *Trial) Could(g *Group, nodeID string, priority uint32, replaces bool) b
 	return fits
 }
 
-// search finds victims for one instance after another. It examines nodes in the order of a
-// lower bound of their cost, and only while they can beat the best offer.
-type search struct {
+// preemptSearch finds victims for one instance after another. It examines nodes in the order of a
+// lower bound of their cost, and only while they can beat the cheapest victim set so far.
+type preemptSearch struct {
 	t         *Trial
 	node      nodeSearch
 	eligible  map[int32]bool // nil means every node that passes the static checks
@@ -107,15 +107,15 @@ type search struct {
 	vacated map[int32]bool
 	buckets [penalisedBucket + 1][]int32 // slots by the lower bound of the victims' priority
 	bucket  int                          // the next to examine
-	offers  offerHeap
+	queue   victimHeap
 }
 
 const penalisedBucket = maxPriority + 1
 
-func (t *Trial) newSearch(ask *Ask, node nodeSearch) *search {
-	node.t, node.g, node.wanted = t, ask.Group, ask.wanted()
-	s := &search{t: t, node: node, view: t.f.static(&ask.Group.checks), perNode: ask.Nodes != nil, vacated: map[int32]bool{},
-		excluded: t.f.slotSet(ask.Excluded), penalised: t.f.slotSet(ask.Penalised), offers: offerHeap{f: t.f}}
+func (t *Trial) newPreemptSearch(ask *Ask, node nodeSearch) *preemptSearch {
+	node.trial, node.group, node.wanted = t, ask.Group, ask.wanted()
+	s := &preemptSearch{t: t, node: node, view: t.f.static(&ask.Group.checks), perNode: ask.Nodes != nil, vacated: map[int32]bool{},
+		excluded: t.f.slotSet(ask.Excluded), penalised: t.f.slotSet(ask.Penalised), queue: victimHeap{f: t.f}}
 	if ask.Nodes != nil || ask.within != nil {
 		s.eligible = map[int32]bool{}
 	}
@@ -137,24 +137,25 @@ func (t *Trial) newSearch(ask *Ask, node nodeSearch) *search {
 	return s
 }
 
-// next places one more instance at the lowest cost.
-func (s *search) next() (Way, bool) {
+// next preempts the cheapest victims for one more instance, and places it.
+func (s *preemptSearch) next() (Way, bool) {
 	for {
-		for s.bucket < len(s.buckets) && (s.offers.Len() == 0 || int(s.offers.list[0].cost.Highest) >= s.bucket) {
+		for s.bucket < len(s.buckets) && (s.queue.Len() == 0 || int(s.queue.list[0].cost.Highest) >= s.bucket) {
 			for _, slot := range s.buckets[s.bucket] {
 				s.push(slot)
 			}
 			s.bucket++
 		}
-		if s.offers.Len() == 0 {
+		if s.queue.Len() == 0 {
 			return Way{}, false
 		}
-		// Earlier victims may have changed the offer, for example by using up a budget.
-		o, ok := s.offerOn(heap.Pop(&s.offers).(offer).slot)
+		// Earlier preemptions may have changed the node's victims, for example by using up a
+		// budget.
+		o, ok := s.victimsOn(heap.Pop(&s.queue).(nodeVictims).slot)
 		switch {
 		case !ok:
-		case s.offers.Len() > 0 && s.offers.before(&s.offers.list[0], &o):
-			heap.Push(&s.offers, o)
+		case s.queue.Len() > 0 && s.queue.before(&s.queue.list[0], &o):
+			heap.Push(&s.queue, o)
 		default:
 			if way, ok := s.commit(o); ok {
 				return way, true
@@ -163,31 +164,31 @@ func (s *search) next() (Way, bool) {
 	}
 }
 
-// offerOn returns a node's current offer. A node on which the instance fitted all along makes
-// none, because the caller has tried to place it there.
-func (s *search) offerOn(slot int32) (offer, bool) {
+// victimsOn returns a node's current cheapest victim set. It skips a node on which the instance
+// fitted without preemption, because the caller has already tried to place it there.
+func (s *preemptSearch) victimsOn(slot int32) (nodeVictims, bool) {
 	if !s.view.ok.Has(slot) || s.excluded[slot] || s.eligible != nil && !s.eligible[slot] {
-		return offer{}, false
+		return nodeVictims{}, false
 	}
 	o, ok := s.node.cheapest(slot)
 	o.cost.LastResort = s.penalised[slot]
-	return o, ok && (len(o.victims)+len(o.ending) > 0 || s.vacated[slot])
+	return o, ok && (len(o.victims)+len(o.stopping) > 0 || s.vacated[slot])
 }
 
-func (s *search) push(slot int32) {
-	if o, ok := s.offerOn(slot); ok {
-		heap.Push(&s.offers, o)
+func (s *preemptSearch) push(slot int32) {
+	if o, ok := s.victimsOn(slot); ok {
+		heap.Push(&s.queue, o)
 	}
 }
 
-// commit evicts an offer's victims and places the instance. It changes nothing and reports false
-// if a constraint between instances rules the node out.
-func (s *search) commit(o offer) (Way, bool) {
+// commit evicts the victims and places the instance. It changes nothing and reports false if a
+// constraint between instances rules the node out.
+func (s *preemptSearch) commit(o nodeVictims) (Way, bool) {
 	t, mark := s.t, len(s.t.steps)
 	victims := slices.Concat(t.unitsOf(o.victims)...)
-	t.evict(o.ending)
+	t.evict(o.stopping)
 	t.evict(victims)
-	placed := t.Place(&Ask{Group: s.node.g, Count: 1, within: []int32{o.slot}})
+	placed := t.Place(&Ask{Group: s.node.group, Count: 1, within: []int32{o.slot}})
 	if len(placed) == 0 {
 		t.undoTo(mark)
 		return Way{}, false
@@ -205,25 +206,25 @@ func (s *search) commit(o offer) (Way, bool) {
 		s.vacated[slot] = true
 		s.push(slot)
 	}
-	return Way{NodeID: placed[0].NodeID, NodeName: placed[0].NodeName, Victims: victims, Ending: o.ending, placement: placed[0]}, true
+	return Way{NodeID: placed[0].NodeID, NodeName: placed[0].NodeName, Victims: victims, Ending: o.stopping, placement: placed[0]}, true
 }
 
-// offerHeap is a min-heap of offers.
-type offerHeap struct {
+// victimHeap is a min-heap of victim sets, ordered by cost.
+type victimHeap struct {
 	f    *Fleet
-	list []offer
+	list []nodeVictims
 }
 
-func (h *offerHeap) before(a, b *offer) bool {
+func (h *victimHeap) before(a, b *nodeVictims) bool {
 	return cmp.Or(a.cost.Compare(&b.cost), cmp.Compare(h.f.hashes[a.slot], h.f.hashes[b.slot]),
 		cmp.Compare(h.f.nodes[a.slot].node.GetId(), h.f.nodes[b.slot].node.GetId())) < 0
 }
 
-func (h *offerHeap) Len() int           { return len(h.list) }
-func (h *offerHeap) Less(i, j int) bool { return h.before(&h.list[i], &h.list[j]) }
-func (h *offerHeap) Swap(i, j int)      { h.list[i], h.list[j] = h.list[j], h.list[i] }
-func (h *offerHeap) Push(x any)         { h.list = append(h.list, x.(offer)) }
-func (h *offerHeap) Pop() any {
+func (h *victimHeap) Len() int           { return len(h.list) }
+func (h *victimHeap) Less(i, j int) bool { return h.before(&h.list[i], &h.list[j]) }
+func (h *victimHeap) Swap(i, j int)      { h.list[i], h.list[j] = h.list[j], h.list[i] }
+func (h *victimHeap) Push(x any)         { h.list = append(h.list, x.(nodeVictims)) }
+func (h *victimHeap) Pop() any {
 	last := len(h.list) - 1
 	x := h.list[last]
 	h.list = h.list[:last]

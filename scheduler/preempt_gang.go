@@ -9,12 +9,12 @@ import (
 
 // Limits of the work that PreemptGang spends on improving its greedy results.
 const (
-	// gangPlacements is the number of trial placements of one instance.
-	gangPlacements = 1 << 16
-	// gangTests is the number of trial placements of the whole gang.
-	gangTests = 1 << 13
-	// exactUnits is the most candidates in a domain for which branch and bound is tried.
-	exactUnits = 48
+	// maxGangPlacements is the number of trial placements of one instance.
+	maxGangPlacements = 1 << 16
+	// maxGangTests is the number of trial placements of the whole gang.
+	maxGangTests = 1 << 13
+	// maxExactUnits is the most candidates in a domain for which branch and bound is tried.
+	maxExactUnits = 48
 )
 
 // PreemptGang finds victims for all instances of the asks, which belong to one job, or for none.
@@ -29,20 +29,20 @@ func (t *Trial) PreemptGang(asks []*Ask, priority uint32) ([]Way, bool) {
 		return nil, true
 	}
 	demand := demandOf(asks)
-	return t.preemptAll(asks, t.f.rightsOf(asks[0].Group, priority, &demand), gangTests)
+	return t.preemptAll(asks, t.f.preemptPolicyOf(asks[0].Group, priority, &demand), maxGangTests)
 }
 
 // gangSearch is the state of one PreemptGang.
 type gangSearch struct {
 	t      *Trial
-	rights rights
+	policy preemptPolicy
 	// quotaBound is set if the namespace's quota may not cover the gang.
 	quotaBound bool
 	tests      int // remaining trial placements of the gang
 	best       *gangPlan
 }
 
-// gangPlan is a victim set with which the asks fit in one domain.
+// gangPlan is a victim set that lets the asks fit in one topology domain.
 type gangPlan struct {
 	asks  []*Ask
 	found bool
@@ -50,20 +50,20 @@ type gangPlan struct {
 	cost  victim.Cost
 }
 
-func (t *Trial) preemptAll(asks []*Ask, r rights, tests int) ([]Way, bool) {
+func (t *Trial) preemptAll(asks []*Ask, r preemptPolicy, tests int) ([]Way, bool) {
 	instances := 0
 	for _, ask := range asks {
 		instances += ask.wanted()
 	}
-	s := gangSearch{t: t, rights: r, quotaBound: t.f.quotaMayBlock(asks), tests: min(tests, gangPlacements/max(instances, 1))}
+	s := gangSearch{t: t, policy: r, quotaBound: t.f.quotaMayBlock(asks), tests: min(tests, maxGangPlacements/max(instances, 1))}
 	if instances == 1 && !s.quotaBound {
 		s.tests = 0 // the search on each node is already exact
 	}
 	mark := len(t.steps)
-	ending := s.takeOutStopping(asks)
+	stopping := s.removeStopping(asks)
 	var plans []*gangPlan
-	for _, confined := range t.f.confinements(asks) {
-		plan := s.greedy(confined, nodeSearch{rights: r})
+	for _, confined := range t.f.domainCombinations(asks) {
+		plan := s.greedy(confined, nodeSearch{policy: r})
 		plans = append(plans, plan)
 		if s.consider(plan); plan.found && len(plan.units) == 0 {
 			break
@@ -76,7 +76,7 @@ func (t *Trial) preemptAll(asks []*Ask, r rights, tests int) ([]Way, bool) {
 		}
 	}
 	if s.best != nil {
-		if ways, ok := s.commit(ending); ok {
+		if ways, ok := s.commit(stopping); ok {
 			return ways, true
 		}
 	}
@@ -86,7 +86,7 @@ func (t *Trial) preemptAll(asks []*Ask, r rights, tests int) ([]Way, bool) {
 
 // comparePlans orders plans by cost, and failed ones last.
 func comparePlans(a, b *gangPlan) int {
-	return cmp.Or(cmp.Compare(one(b.found), one(a.found)), a.cost.Compare(&b.cost))
+	return cmp.Or(cmp.Compare(boolToUint(b.found), boolToUint(a.found)), a.cost.Compare(&b.cost))
 }
 
 func (s *gangSearch) consider(plan *gangPlan) {
@@ -115,43 +115,43 @@ func (s *gangSearch) holders(asks []*Ask, keep func(*Holder) bool) (found []Hold
 		for slot := range t.f.slotsFor(ask) {
 			if !seen[slot] {
 				seen[slot] = true
-				add(t.on(t.f.nodes[slot].node.GetId()), false)
+				add(t.holdersOn(t.f.nodes[slot].node.GetId()), false)
 			}
 		}
 	}
 	if s.quotaBound {
 		t.indexHolders()
-		add(t.tenants[s.rights.namespace], true)
+		add(t.namespaces[s.policy.namespace], true)
 	}
 	return found
 }
 
-// takeOutStopping removes the stopping allocations, which cost nothing, and returns them.
-func (s *gangSearch) takeOutStopping(asks []*Ask) []Holder {
-	ending := s.holders(asks, func(h *Holder) bool { return h.Ending })
-	slices.SortFunc(ending, func(a, b Holder) int { return youngestFirst(&a, &b) })
-	s.t.evict(ending)
-	return ending
+// removeStopping removes the stopping allocations, which cost nothing, and returns them.
+func (s *gangSearch) removeStopping(asks []*Ask) []Holder {
+	stopping := s.holders(asks, func(h *Holder) bool { return h.Ending })
+	slices.SortFunc(stopping, func(a, b Holder) int { return youngestFirst(&a, &b) })
+	s.t.evict(stopping)
+	return stopping
 }
 
 // greedy frees quota, and then finds the cheapest victims for one instance after another.
 func (s *gangSearch) greedy(asks []*Ask, node nodeSearch) *gangPlan {
 	t, mark, failed := s.t, len(s.t.steps), &gangPlan{asks: asks}
 	defer t.undoTo(mark)
-	victims := s.freeQuota(asks, &node.rights)
+	victims := s.freeQuota(asks, &node.policy)
 	for _, ask := range slices.SortedStableFunc(slices.Values(asks), compareAsks) {
 		var ways []Way
 		for _, p := range t.Place(ask) {
 			ways = append(ways, Way{NodeID: p.NodeID})
 		}
-		rest := ask.after(ways)
-		if room, _ := t.f.quotaRoom(rest); room < rest.wanted() {
+		rest := ask.remaining(ways)
+		if room, _ := t.f.instancesInQuota(rest); room < rest.wanted() {
 			return failed
 		}
 		if rest.wanted() == 0 {
 			continue
 		}
-		search := t.newSearch(rest, node)
+		search := t.newPreemptSearch(rest, node)
 		for range rest.wanted() {
 			way, ok := search.next()
 			if !ok {
@@ -171,25 +171,25 @@ func (s *gangSearch) greedy(asks []*Ask, node nodeSearch) *gangPlan {
 
 // freeQuota evicts the cheapest allocations of the asks' own namespace until its quota covers
 // them, or no useful candidate is left.
-func (s *gangSearch) freeQuota(asks []*Ask, r *rights) (victims []Holder) {
+func (s *gangSearch) freeQuota(asks []*Ask, r *preemptPolicy) (victims []Holder) {
 	if !s.quotaBound {
 		return nil
 	}
-	t, demand := s.t, s.t.f.greatestDemandOf(asks)
+	t, demand := s.t, s.t.f.maxDemandOf(asks)
 	t.indexHolders()
-	own := slices.DeleteFunc(slices.Clone(t.tenants[r.namespace]), func(h Holder) bool {
+	own := slices.DeleteFunc(slices.Clone(t.namespaces[r.namespace]), func(h Holder) bool {
 		return t.unavailable(&h) || !r.outranks(&h) || !t.mayPreempt(r, &h)
 	})
 	slices.SortFunc(own, func(a, b Holder) int {
 		return cmp.Or(cmp.Compare(a.Priority, b.Priority), cmp.Compare(a.GangSize, b.GangSize), youngestFirst(&a, &b))
 	})
-	allowance := t.allowance(r)
+	budget := t.newBudget(r)
 	for _, u := range t.unitsOf(own) {
-		lacking, use := t.f.quotas.lacking(r.namespace, &demand), u.use()
+		lacking, use := t.f.quotas.shortfall(r.namespace, &demand), u.use()
 		if lacking.empty() {
 			break
 		}
-		if lacking.overlaps(&use) && allowance.take(u) {
+		if lacking.overlaps(&use) && budget.add(u) {
 			t.evict(u)
 			victims = append(victims, u...)
 		}
@@ -199,35 +199,35 @@ func (s *gangSearch) freeQuota(asks []*Ask, r *rights) (victims []Holder) {
 
 // improve looks for cheaper victims in the domain of a greedy plan.
 func (s *gangSearch) improve(plan *gangPlan) {
-	r := s.rights
+	r := s.policy
 	if s.best != nil {
-		r.ceiling = s.best.cost.Highest
+		r.maxVictimPriority = s.best.cost.Highest
 	}
-	if plan.found && plan.cost.Highest <= r.ceiling {
+	if plan.found && plan.cost.Highest <= r.maxVictimPriority {
 		s.minimize(plan)
 		// The first pass prefers what is cheap for one instance, and overlooks victims that make
 		// room for several.
-		if other := s.greedy(plan.asks, nodeSearch{rights: r, amortize: true}); other.found {
+		if other := s.greedy(plan.asks, nodeSearch{policy: r, amortize: true}); other.found {
 			s.minimize(other)
 		}
 	}
 	holders := s.holders(plan.asks, func(h *Holder) bool { return s.t.mayPreempt(&r, h) })
 	slices.SortFunc(holders, func(a, b Holder) int { return youngestFirst(&a, &b) })
 	units := s.t.unitsOf(holders)
-	if len(units) == 0 || len(units) > exactUnits {
+	if len(units) == 0 || len(units) > maxExactUnits {
 		return
 	}
 	var bound *victim.Cost
 	if s.best != nil {
 		bound = &s.best.cost
 	}
-	if set, found := s.problem(plan.asks, units).Cheapest(bound); found {
+	if set, found := s.victimSearch(plan.asks, units).Cheapest(bound); found {
 		s.consider(newGangPlan(plan.asks, pick(units, set)))
 	}
 }
 
 func (s *gangSearch) minimize(plan *gangPlan) {
-	s.consider(newGangPlan(plan.asks, pick(plan.units, s.problem(plan.asks, plan.units).Minimize())))
+	s.consider(newGangPlan(plan.asks, pick(plan.units, s.victimSearch(plan.asks, plan.units).Minimize())))
 }
 
 func pick(units []victimUnit, set []int) []victimUnit {
@@ -238,9 +238,9 @@ func pick(units []victimUnit, set []int) []victimUnit {
 	return picked
 }
 
-// problem describes the choice among units to package victim.
-func (s *gangSearch) problem(asks []*Ask, units []victimUnit) *victim.Gang {
-	f, allowance := s.t.f, s.t.allowance(&s.rights)
+// victimSearch builds the input of package victim for a choice among units.
+func (s *gangSearch) victimSearch(asks []*Ask, units []victimUnit) *victim.Gang {
+	f, budget := s.t.f, s.t.newBudget(&s.policy)
 	g := &victim.Gang{
 		Remove: func(i int) {
 			for _, h := range units[i] {
@@ -253,18 +253,18 @@ func (s *gangSearch) problem(asks []*Ask, units []victimUnit) *victim.Gang {
 			}
 		},
 		Fits:    func() bool { return f.fitsAll(asks) },
-		Allowed: func(set []int) bool { return allowance.covers(pick(units, set)) },
+		Allowed: func(set []int) bool { return budget.covers(pick(units, set)) },
 		Tests:   &s.tests,
 	}
 	for _, u := range units {
-		allowance.load(u) // before Remove changes the usage of namespaces
+		budget.load(u) // before Remove changes the usage of namespaces
 		g.Candidates = append(g.Candidates, u.candidate())
 	}
 	return g
 }
 
 // commit evicts the best plan's victims, places the gang and assigns each victim to a Way.
-func (s *gangSearch) commit(ending []Holder) ([]Way, bool) {
+func (s *gangSearch) commit(stopping []Holder) ([]Way, bool) {
 	t, asks, victims := s.t, s.best.asks, slices.Concat(s.best.units...)
 	t.evict(victims)
 	placed, unplaced := placeAll(t.f, asks)
@@ -281,8 +281,8 @@ func (s *gangSearch) commit(ending []Holder) ([]Way, bool) {
 		way := &ways[first[h.Alloc.GetNodeId()]]
 		way.Victims = append(way.Victims, h)
 	}
-	for _, h := range ending {
-		if i, used := first[h.Alloc.GetNodeId()]; used || s.quotaBound && h.Alloc.GetNamespace() == s.rights.namespace {
+	for _, h := range stopping {
+		if i, used := first[h.Alloc.GetNodeId()]; used || s.quotaBound && h.Alloc.GetNamespace() == s.policy.namespace {
 			ways[i].Ending = append(ways[i].Ending, h)
 		}
 	}

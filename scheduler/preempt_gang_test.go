@@ -23,11 +23,11 @@ func TestGangPreemptsInAnyRack(t *testing.T) {
 // fleet that is too large for the exact search.
 func TestGangPrefersOneLargeVictim(t *testing.T) {
 	script := []string{"node large; cell 4x1 400"}
-	for i := range 2 * exactUnits {
+	for i := range 2 * maxExactUnits {
 		script = append(script, fmt.Sprintf("node n%d; cell 4x1 100", i))
 	}
 	c := newCluster(t, script...)
-	c.mustStart("large prio=10 mem=400", fmt.Sprintf("small prio=10 count=%d", 2*exactUnits))
+	c.mustStart("large prio=10 mem=400", fmt.Sprintf("small prio=10 count=%d", 2*maxExactUnits))
 	c.wantPreemption("gang gang count=4 prio=90", 4, "large")
 }
 
@@ -195,7 +195,7 @@ func (o *oracleFleet) fits(g oracleGang, gone map[string]bool) bool {
 			}
 		}
 	}
-	room, most := map[string]uint64{}, uint64(0)
+	room, limit := map[string]uint64{}, uint64(0)
 	for id, memory := range o.memory {
 		n, domain := (memory-used[id])/g.memory, ""
 		if g.distinct {
@@ -205,9 +205,9 @@ func (o *oracleFleet) fits(g oracleGang, gone map[string]bool) bool {
 			domain = o.rack[id]
 		}
 		room[domain] += n
-		most = max(most, room[domain])
+		limit = max(limit, room[domain])
 	}
-	return most >= g.count && (o.quota == 0 || team+g.count*g.memory <= o.quota)
+	return limit >= g.count && (o.quota == 0 || team+g.count*g.memory <= o.quota)
 }
 
 // cost returns the highest priority, the sum of priorities and the allocations of the named jobs.

@@ -14,102 +14,106 @@ const maxPriority = 100
 
 // nodeSearch finds the cheapest victims for one instance on one node. It reuses its buffers.
 type nodeSearch struct {
-	t      *Trial
-	g      *Group
-	rights rights
-	// replaces makes allocations of the same job candidates.
+	trial  *Trial
+	group  *Group
+	policy preemptPolicy
+	// replaces also makes the job's own allocations candidates, for an update that stops them
+	// first.
 	replaces bool
-	// local limits the search to what the node's own holders tell, so that it may overestimate
-	// the candidates but never visits other nodes.
-	local bool
-	// amortize counts a gang member as one loss and divides costs by the number of instances,
-	// up to wanted, that the victims make room for.
+	// nodeOnly restricts the search to the node's own allocations. It then ignores limits that
+	// depend on other nodes, so it may overestimate the candidates.
+	nodeOnly bool
+	// amortize computes the cost per instance: it divides by the number of instances, up to
+	// wanted, that fit once the victims have exited. A gang member then counts as one allocation,
+	// not as its whole gang.
 	amortize bool
 	wanted   int
 
-	u          *topology.Usage
-	ending     []Holder
+	usage      *topology.Usage
+	stopping   []Holder
 	candidates []Holder
 	grants     []topology.Grant // of the candidates
 }
 
-// offer is the cheapest victim set on one node.
-type offer struct {
-	slot    int32
-	cost    victim.Cost
-	victims []Holder
-	ending  []Holder
+// nodeVictims is the cheapest victim set on one node.
+type nodeVictims struct {
+	slot     int32
+	cost     victim.Cost
+	victims  []Holder
+	stopping []Holder
 }
 
-// gather collects a node's stopping allocations and its candidates. It reports false if
-// nothing can be placed on the node.
-func (s *nodeSearch) gather(slot int32) bool {
-	s.u = s.t.f.nodes[slot].usage
-	s.ending, s.candidates = s.ending[:0], s.candidates[:0]
-	if s.u == nil || s.u.Stray() {
+// collectCandidates lists a node's stopping allocations and preemption candidates. It reports
+// false if nothing can be placed on the node.
+func (s *nodeSearch) collectCandidates(slot int32) bool {
+	s.usage = s.trial.f.nodes[slot].usage
+	s.stopping, s.candidates = s.stopping[:0], s.candidates[:0]
+	if s.usage == nil || s.usage.Stray() {
 		return false
 	}
 	limited := false
-	holders := s.t.on(s.t.f.nodes[slot].node.GetId())
+	holders := s.trial.holdersOn(s.trial.f.nodes[slot].node.GetId())
 	for i := range holders {
 		switch h := &holders[i]; {
-		case s.t.unavailable(h):
+		case s.trial.unavailable(h):
 		case h.Ending:
-			s.ending = append(s.ending, *h)
-		case s.replaces && s.rights.sameJob(h):
+			s.stopping = append(s.stopping, *h)
+		case s.replaces && s.policy.sameJob(h):
 			s.candidates = append(s.candidates, *h)
-		case s.t.mayPreempt(&s.rights, h):
+		case s.trial.mayPreempt(&s.policy, h):
 			s.candidates = append(s.candidates, *h)
-			limited = limited || h.Bounded || h.Gang != "" || !s.rights.outranks(h)
+			limited = limited || h.Bounded || h.Gang != "" || !s.policy.outranks(h)
 		}
 	}
 	if limited {
-		s.ration()
+		s.applyBudgets()
 	}
 	return true
 }
 
-// ration drops the candidates that exceed a disruption budget or what their namespace has
-// borrowed. It keeps those of the lowest priority, and among them the youngest.
-func (s *nodeSearch) ration() {
+// applyBudgets drops the candidates that exceed a disruption budget or their namespace's borrowed
+// quota. It keeps those of the lowest priority, and among them the youngest.
+func (s *nodeSearch) applyBudgets() {
 	slices.SortFunc(s.candidates, func(a, b Holder) int { return cmp.Or(cmp.Compare(a.Priority, b.Priority), youngestFirst(&a, &b)) })
-	allowance, gangs := s.t.allowance(&s.rights), map[string]bool{}
+	budget, gangs := s.trial.newBudget(&s.policy), map[string]bool{}
 	s.candidates = slices.DeleteFunc(s.candidates, func(h Holder) bool {
 		switch {
-		case s.rights.sameJob(&h), s.local && !s.rights.outranks(&h):
+		case s.policy.sameJob(&h), s.nodeOnly && !s.policy.outranks(&h):
 			return false
-		case s.local || h.Gang == "":
-			return !allowance.take(victimUnit{h})
+		case s.nodeOnly || h.Gang == "":
+			return !budget.add(victimUnit{h})
 		}
 		if _, decided := gangs[h.Gang]; !decided {
-			gangs[h.Gang] = s.t.gangMayStop(&h, allowance)
+			gangs[h.Gang] = s.trial.chargeGang(&h, budget)
 		}
 		return !gangs[h.Gang]
 	})
 }
 
-// gangMayStop charges the gang of h to the allowance. It skips the members of a gang that no
-// limit applies to, because a search asks once for each of the gang's nodes.
-func (t *Trial) gangMayStop(h *Holder, a *allowance) bool {
+// chargeGang charges the gang of h to the budget, and reports whether the gang may be preempted.
+// If no limit applies to the gang, it avoids visiting the members, because a search calls it once
+// for each of the gang's nodes.
+func (t *Trial) chargeGang(h *Holder, a *preemptBudget) bool {
 	t.indexHolders()
-	return !t.protected[h.Gang] && a.rights.outranks(h) || a.take(t.unitOf(h))
+	return !t.protected[h.Gang] && a.policy.outranks(h) || a.add(t.unitOf(h))
 }
 
 func youngestFirst(a, b *Holder) int {
 	return cmp.Or(cmp.Compare(b.Alloc.GetCreateRevision(), a.Alloc.GetCreateRevision()), cmp.Compare(a.Alloc.GetId(), b.Alloc.GetId()))
 }
 
-// lowerBound returns the lowest priority up to which all candidates together free enough CPU
-// and memory. It returns 0 if stopping allocations do, and false if nothing does.
+// lowerBound returns the lowest priority p such that preempting all candidates up to p frees
+// enough CPU and memory. It returns 0 if the stopping allocations free enough, and false if no
+// priority does.
 func (s *nodeSearch) lowerBound(slot int32) (uint32, bool) {
-	if !s.gather(slot) {
+	if !s.collectCandidates(slot) {
 		return 0, false
 	}
-	milli, memory := freeCPUAndMemory(s.u)
-	for i := range s.ending {
-		milli, memory = milli+s.ending[i].milli, memory+s.ending[i].memory
+	milli, memory := freeCPUAndMemory(s.usage)
+	for i := range s.stopping {
+		milli, memory = milli+s.stopping[i].milli, memory+s.stopping[i].memory
 	}
-	if milli >= s.g.req.LeastMilli && memory >= s.g.req.Total.Memory && len(s.ending) > 0 {
+	if milli >= s.group.req.LeastMilli && memory >= s.group.req.Total.Memory && len(s.stopping) > 0 {
 		return 0, true
 	}
 	var milliAt, memoryAt [maxPriority + 1]uint64
@@ -124,7 +128,7 @@ func (s *nodeSearch) lowerBound(slot int32) (uint32, bool) {
 		for ; word != 0; word &= word - 1 {
 			p := w<<6 + bits.TrailingZeros64(word)
 			milli, memory = milli+milliAt[p], memory+memoryAt[p]
-			if milli >= s.g.req.LeastMilli && memory >= s.g.req.Total.Memory {
+			if milli >= s.group.req.LeastMilli && memory >= s.group.req.Total.Memory {
 				return uint32(p), true
 			}
 		}
@@ -137,26 +141,26 @@ func freeCPUAndMemory(u *topology.Usage) (milli, memory uint64) {
 	return sum.Milli, sum.Memory
 }
 
-// cheapest returns the cheapest offer of a node, which has no victims if the instance fits
-// once the stopping allocations have exited.
-func (s *nodeSearch) cheapest(slot int32) (offer, bool) {
-	if !s.gather(slot) {
-		return offer{}, false
+// cheapest returns the cheapest victim set on a node. The set is empty if the instance fits once
+// the stopping allocations have exited.
+func (s *nodeSearch) cheapest(slot int32) (nodeVictims, bool) {
+	if !s.collectCandidates(slot) {
+		return nodeVictims{}, false
 	}
-	for i := range s.ending {
-		if g, err := GrantOf(s.ending[i].Alloc.GetAssignment()); err == nil {
-			s.u.Remove(&g)
-			defer s.u.Force(&g)
+	for i := range s.stopping {
+		if g, err := GrantOf(s.stopping[i].Alloc.GetAssignment()); err == nil {
+			s.usage.Remove(&g)
+			defer s.usage.Force(&g)
 		}
 	}
-	o := offer{slot: slot, ending: slices.Clone(s.ending)}
+	o := nodeVictims{slot: slot, stopping: slices.Clone(s.stopping)}
 	if s.fits() {
 		return o, true
 	}
 	if len(s.candidates) == 0 || !s.trimToPriority() {
-		return offer{}, false
+		return nodeVictims{}, false
 	}
-	search := s.problem()
+	search := s.victimSearch()
 	set := search.Cheapest()
 	o.cost = victim.CostOf(search.Candidates, set)
 	for _, i := range set {
@@ -164,32 +168,32 @@ func (s *nodeSearch) cheapest(slot int32) (offer, bool) {
 	}
 	if s.amortize {
 		instances := 1
-		if s.g.distinctHosts == noScope && !s.g.onePerValue {
-			s.without(set, func() { instances = s.t.f.scratch.fit.Count(s.u, s.g.req, s.wanted) })
+		if s.group.distinctHosts == noScope && !s.group.onePerValue {
+			s.withReleased(set, func() { instances = s.trial.f.scratch.fit.Count(s.usage, s.group.req, s.wanted) })
 		}
 		o.cost.Highest, o.cost.Sum = 0, o.cost.Sum<<10/uint64(max(instances, 1))
 	}
 	return o, true
 }
 
-func (s *nodeSearch) fits() bool { return s.t.f.fitsOn(s.u, s.g) }
+func (s *nodeSearch) fits() bool { return s.trial.f.fitsOn(s.usage, s.group) }
 
-// without calls fn while the given candidates' grants are released.
-func (s *nodeSearch) without(set []int, fn func()) {
+// withReleased calls fn while the given candidates' grants are released.
+func (s *nodeSearch) withReleased(set []int, fn func()) {
 	for _, i := range set {
-		s.u.Remove(&s.grants[i])
+		s.usage.Remove(&s.grants[i])
 	}
 	fn()
 	for _, i := range set {
-		s.u.Force(&s.grants[i])
+		s.usage.Force(&s.grants[i])
 	}
 }
 
 // trimToPriority sorts the candidates and keeps those up to the lowest priority at which the
-// instance fits. It reports false if the instance does not fit even without all of them.
+// instance fits. It reports false if preempting all candidates is not enough.
 func (s *nodeSearch) trimToPriority() bool {
 	slices.SortFunc(s.candidates, func(a, b Holder) int {
-		return cmp.Or(cmp.Compare(a.Priority, b.Priority), cmp.Compare(s.losses(&a), s.losses(&b)), youngestFirst(&a, &b))
+		return cmp.Or(cmp.Compare(a.Priority, b.Priority), cmp.Compare(s.allocsLost(&a), s.allocsLost(&b)), youngestFirst(&a, &b))
 	})
 	s.grants = resize(s.grants, len(s.candidates))
 	n, enough := 0, false
@@ -198,49 +202,49 @@ func (s *nodeSearch) trimToPriority() bool {
 			if GrantInto(&s.grants[n], s.candidates[n].Alloc.GetAssignment()) != nil {
 				s.grants[n].Reset()
 			}
-			s.u.Remove(&s.grants[n])
+			s.usage.Remove(&s.grants[n])
 		}
 		enough = s.fits()
 	}
 	for i := range n {
-		s.u.Force(&s.grants[i])
+		s.usage.Force(&s.grants[i])
 	}
 	s.candidates = s.candidates[:n]
 	return enough
 }
 
-// losses returns how many allocations stop if h is preempted.
-func (s *nodeSearch) losses(h *Holder) int {
+// allocsLost returns how many allocations stop if h is preempted.
+func (s *nodeSearch) allocsLost(h *Holder) int {
 	if h.Gang == "" || s.amortize {
 		return 1
 	}
 	return max(h.GangSize, 1)
 }
 
-// problem describes the trimmed candidates to package victim.
-func (s *nodeSearch) problem() *victim.Node {
-	m, requested := s.u.Machine(), map[string]bool{}
+// victimSearch builds the input of package victim from the trimmed candidates.
+func (s *nodeSearch) victimSearch() *victim.Node {
+	m, requested := s.usage.Machine(), map[string]bool{}
 	var wanted, free uint64 // milli-devices of the requested kinds
-	for i := range s.g.req.Total.Devices {
-		d := &s.g.req.Total.Devices[i]
+	for i := range s.group.req.Total.Devices {
+		d := &s.group.req.Total.Devices[i]
 		requested[d.Kind] = true
 		wanted += uint64(d.Count) * uint64(d.Share)
 	}
 	for i := range m.Devices {
 		if requested[m.Devices[i].Kind] {
-			free += uint64(s.u.FreeDevice(i))
+			free += uint64(s.usage.FreeDevice(i))
 		}
 	}
-	milli, memory := freeCPUAndMemory(s.u)
+	milli, memory := freeCPUAndMemory(s.usage)
 	n := &victim.Node{Lacking: victim.Amounts{
-		Milli: saturatingSub(s.g.req.LeastMilli, milli), Memory: saturatingSub(s.g.req.Total.Memory, memory), Devices: saturatingSub(wanted, free)}}
+		Milli: saturatingSub(s.group.req.LeastMilli, milli), Memory: saturatingSub(s.group.req.Total.Memory, memory), Devices: saturatingSub(wanted, free)}}
 	n.FitsWithout = func(set []int) (fits bool) {
-		s.without(set, func() { fits = s.fits() })
+		s.withReleased(set, func() { fits = s.fits() })
 		return fits
 	}
 	for i := range s.candidates {
 		h := &s.candidates[i]
-		c := victim.Candidate{Priority: h.Priority, Losses: s.losses(h), Weight: h.weight(), Created: h.Alloc.GetCreateRevision(),
+		c := victim.Candidate{Priority: h.Priority, Losses: s.allocsLost(h), Weight: h.weight(), Created: h.Alloc.GetCreateRevision(),
 			Frees: victim.Amounts{Milli: h.milli, Memory: h.memory}}
 		if !s.amortize {
 			c.Gang = h.Gang

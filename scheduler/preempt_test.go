@@ -15,7 +15,7 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-func (w *world) know(job *berthv1.Job) {
+func (w *world) register(job *berthv1.Job) {
 	if w.jobs == nil {
 		w.jobs = map[string]*berthv1.Job{}
 	}
@@ -124,13 +124,13 @@ func bruteBest(w *world, ask *Ask) (node string, best *victim.Cost, none bool) {
 		n := &w.f.nodes[slot]
 		var grants []topology.Grant
 		var cands []Holder
-		ending := 0
+		stopping := 0
 		for _, h := range on(n.node.GetId()) {
 			g, _ := GrantOf(h.Alloc.GetAssignment())
 			if h.Ending {
 				n.usage.Remove(&g)
 				defer n.usage.Force(&g)
-				ending++
+				stopping++
 			} else if h.Priority < ask.Group.Priority {
 				cands, grants = append(cands, h), append(grants, g)
 			}
@@ -149,7 +149,7 @@ func bruteBest(w *world, ask *Ask) (node string, best *victim.Cost, none bool) {
 					n.usage.Force(&grants[i])
 				}
 			}
-			if !fits || mask == 0 && ending == 0 {
+			if !fits || mask == 0 && stopping == 0 {
 				continue
 			}
 			c := bruteCost(set)
@@ -193,7 +193,7 @@ func TestVictimsAreTheCheapest(t *testing.T) {
 		o := drawAsk(t)
 		o["prio"] = []string{"25"}
 		ask := askOf(w.t, jobOf(w.t, "high", o), o)
-		if placed, _ := Place(w.f, []*Ask{ask.loose()}); len(placed) > 0 {
+		if placed, _ := Place(w.f, []*Ask{ask.asPartial()}); len(placed) > 0 {
 			w.f.Undo(ask.Group, placed[0])
 			return
 		}
@@ -311,18 +311,18 @@ func TestVictimsAreIndependentOfOrder(t *testing.T) {
 			return b.String()
 		}
 		on := w.holders("")
-		turned := func(node string) []Holder {
+		reversed := func(node string) []Holder {
 			hs := on(node)
 			slices.Reverse(hs)
 			return hs
 		}
-		if a, b := ways(on), ways(turned); a != b {
+		if a, b := ways(on), ways(reversed); a != b {
 			t.Fatalf("%s\nreversed:\n%s", a, b)
 		}
 	})
 }
 
-func (w *world) why(name string, o options) {
+func (w *world) explain(name string, o options) {
 	w.flush()
 	ask := askOf(w.t, jobOf(w.t, name, o), o)
 	placed, unplaced := Place(w.f, []*Ask{ask})

@@ -165,12 +165,12 @@ func (f *Fleet) Borrows(asks []*Ask) bool {
 	if a == nil || !a.borrows {
 		return false
 	}
-	demand := demandOf(startUnit(asks))
+	demand := demandOf(minimalAsks(asks))
 	return !a.within(&demand)
 }
 
-// greatestDemandOf returns the quota usage of the asks on the nodes with the most threads per core.
-func (f *Fleet) greatestDemandOf(asks []*Ask) Use {
+// maxDemandOf returns the quota usage of the asks on the nodes with the most threads per core.
+func (f *Fleet) maxDemandOf(asks []*Ask) Use {
 	demand := demandOf(asks)
 	for _, ask := range asks {
 		if cores := ask.wanted() * ask.Group.req.Total.Cores; cores > 0 {
@@ -186,22 +186,22 @@ func (f *Fleet) quotaMayBlock(asks []*Ask) bool {
 	if !f.quotas.Limited(namespace) {
 		return false
 	}
-	demand := f.greatestDemandOf(asks)
+	demand := f.maxDemandOf(asks)
 	return f.quotas.OverUse(namespace, &demand) != ""
 }
 
 // Quotas returns the fleet's ledger, which the caller must not modify.
 func (f *Fleet) Quotas() *Ledger { return &f.quotas }
 
-// quotaRoom returns how many instances of an ask the quota covers, and why it covers no more. For
-// a gang, that is all or none.
-func (f *Fleet) quotaRoom(ask *Ask) (int, string) {
+// instancesInQuota returns how many instances of an ask the quota covers, and why it covers no
+// more. For a gang, that is all or none.
+func (f *Fleet) instancesInQuota(ask *Ask) (int, string) {
 	wanted, g := ask.wanted(), ask.Group
 	if !f.quotas.Limited(g.Key.Namespace) {
 		return wanted, ""
 	}
-	least := g.LeastUse()
-	room, over := f.quotas.room(g.Key.Namespace, &least, wanted)
+	minimum := g.LeastUse()
+	room, over := f.quotas.instancesInQuota(g.Key.Namespace, &minimum, wanted)
 	if ask.atomic() && room < wanted {
 		room = 0
 	}
@@ -219,15 +219,15 @@ func (f *Fleet) charge(g *Group, slot int32, grant *topology.Grant) string {
 	return over
 }
 
-// overQuota explains why the quota blocks left instances. why describes the first blocked one, and
-// is used if their least usage alone would fit.
-func (f *Fleet) overQuota(g *Group, left int, why string) *berthv1.Explanation {
-	least := g.LeastUse()
-	all := least.times(uint64(left))
+// overQuota explains why the quota blocks the remaining instances. reason describes the first
+// blocked one, and is used if their minimum usage alone would fit.
+func (f *Fleet) overQuota(g *Group, left int, reason string) *berthv1.Explanation {
+	minimum := g.LeastUse()
+	all := minimum.times(uint64(left))
 	if over := f.quotas.OverUse(g.Key.Namespace, &all); over != "" {
-		why = over
+		reason = over
 	}
-	return &berthv1.Explanation{Needs: explain.Needs(g.req), Failed: []*berthv1.FailedCheck{{Check: quotaCheck, Detail: why}}, Remedies: []string{
+	return &berthv1.Explanation{Needs: explain.Needs(g.req), Failed: []*berthv1.FailedCheck{{Check: quotaCheck, Detail: reason}}, Remedies: []string{
 		"stop a job in namespace " + g.Key.Namespace,
 		fmt.Sprintf("raise the quota: berth namespace apply %s -quota ...", g.Key.Namespace),
 	}}

@@ -135,9 +135,9 @@ func (l *Ledger) OverUse(namespace string, more *Use) string {
 	return ""
 }
 
-// room returns how many of wanted instances, each using at least each, the quota covers. If
+// instancesInQuota returns how many of wanted instances, each using at least each, the quota covers. If
 // that is not all, it also returns why.
-func (l *Ledger) room(namespace string, each *Use, wanted int) (int, string) {
+func (l *Ledger) instancesInQuota(namespace string, each *Use, wanted int) (int, string) {
 	a, resources := l.limits(namespace)
 	n := uint64(wanted)
 	for _, r := range resources {
@@ -152,8 +152,8 @@ func (l *Ledger) room(namespace string, each *Use, wanted int) (int, string) {
 	return int(n), l.OverUse(namespace, &all)
 }
 
-// lacking returns how much the namespace must release before more fits in its quota.
-func (l *Ledger) lacking(namespace string, more *Use) (short Use) {
+// shortfall returns how much the namespace must release before more fits in its quota.
+func (l *Ledger) shortfall(namespace string, more *Use) (short Use) {
 	a, resources := l.limits(namespace)
 	for _, r := range resources {
 		if r.of(more) > 0 {

@@ -65,13 +65,13 @@ func TestQuotaBoundsPlacement(t *testing.T) {
 				recount.Add(UseOf(p.Assignment))
 			}
 			if got := w.f.Quotas().Used("default"); !proto.Equal(got, recount.Quota()) {
-				t.Errorf("counted %v, is %v", got, recount.Quota())
+				t.Errorf("ledger has %v, recount is %v", got, recount.Quota())
 			}
 			for _, p := range placed {
 				w.f.Undo(askOf(t, job, o).Group, p)
 			}
 			if got := w.f.Quotas().Used("default"); !proto.Equal(got, &berthv1.Quota{}) {
-				t.Errorf("with nothing left, %v is counted", got)
+				t.Errorf("ledger has %v after all releases, want none", got)
 			}
 		})
 	}
@@ -103,7 +103,7 @@ func TestNoPreemptionOverQuota(t *testing.T) {
 
 // Under any changes to allocations and nodes, the ledger matches a recount, and placements stay
 // within the quota.
-func TestQuotaIsARecount(t *testing.T) {
+func TestLedgerMatchesRecount(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		f := NewFleet()
 		nodes := map[string]*berthv1.Node{}
@@ -157,7 +157,7 @@ func TestQuotaIsARecount(t *testing.T) {
 					allocs = append(allocs, &berthv1.Alloc{Id: fmt.Sprint(i, k), Namespace: "default", Job: "job", Group: "job", NodeId: p.NodeID, Assignment: p.Assignment})
 				}
 				if used := f.Quotas().Used("default"); len(placed) > 0 && opened && (used.GetCpuMilli() > quota.CpuMilli || used.GetAllocs() > quota.Allocs) {
-					t.Fatalf("placed %d, and %v is used", len(placed), used)
+					t.Fatalf("placed %d, usage is %v", len(placed), used)
 				}
 			}
 			var recount Use
@@ -167,7 +167,7 @@ func TestQuotaIsARecount(t *testing.T) {
 				}
 			}
 			if got := f.Quotas().Used("default"); opened && !proto.Equal(got, recount.Quota()) {
-				t.Fatalf("counted %v, is %v", got, recount.Quota())
+				t.Fatalf("ledger has %v, recount is %v", got, recount.Quota())
 			}
 		}
 	})

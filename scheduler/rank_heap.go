@@ -21,11 +21,11 @@ func (h *rankHeap) pop(f *Fleet) {
 	last := len(s) - 1
 	s[0] = s[last]
 	*h = s[:last]
-	h.sink(f)
+	h.siftDown(f)
 }
 
-// sink restores the heap after the top has become worse.
-func (h *rankHeap) sink(f *Fleet) {
+// siftDown restores the heap after the top has become worse.
+func (h *rankHeap) siftDown(f *Fleet) {
 	s := *h
 	for i := 0; ; {
 		child := 2*i + 1

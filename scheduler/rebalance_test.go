@@ -10,7 +10,7 @@ import (
 
 // Each move fits after the previous ones, while its old grant is still held. The reported nodes
 // are really freed, and pinned allocations do not move.
-func TestRebalanceIsPossible(t *testing.T) {
+func TestRebalanceMovesAreFeasible(t *testing.T) {
 	moves, emptied := 0, 0
 	for seed := range uint64(40) {
 		rng := rand.New(rand.NewPCG(seed, 1))

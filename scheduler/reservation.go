@@ -117,6 +117,6 @@ func (f *Fleet) Reserve(holding []*berthv1.Reservation) (changed []string) {
 // touchNode records a static change to a node.
 func (f *Fleet) touchNode(id string) {
 	if slot, known := f.slots[id]; known {
-		f.touch(slot)
+		f.logStaticChange(slot)
 	}
 }

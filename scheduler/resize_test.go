@@ -22,10 +22,10 @@ func resizeWorld(t testing.TB) (*Fleet, *berthv1.Alloc) {
 	return f, &berthv1.Alloc{Id: "a", Namespace: "default", Job: "j", Group: "g", NodeId: "n1", Assignment: p.Assignment}
 }
 
-// grown returns the group with changed resources.
-func grown(t testing.TB, amend func(a, b *berthv1.Resources)) *Group {
+// resizedGroup returns the group with changed resources.
+func resizedGroup(t testing.TB, modify func(a, b *berthv1.Resources)) *Group {
 	job := exactJob()
-	amend(job.GetGroups()[0].GetTasks()[0].GetResources(), job.GetGroups()[0].GetTasks()[1].GetResources())
+	modify(job.GetGroups()[0].GetTasks()[0].GetResources(), job.GetGroups()[0].GetTasks()[1].GetResources())
 	g, err := Compile(job, job.GetGroups()[0])
 	if err != nil {
 		t.Fatal(err)
@@ -36,29 +36,29 @@ func grown(t testing.TB, amend func(a, b *berthv1.Resources)) *Group {
 // Resize changes amounts, and keeps the remaining cores, devices and ports.
 func TestResize(t *testing.T) {
 	for name, test := range map[string]struct {
-		amend   func(a, b *berthv1.Resources)
+		modify  func(a, b *berthv1.Resources)
 		cpus    string
 		memory  uint64
 		refused string // the expected error, if any
 		why     Why
 	}{
-		"nothing":          {amend: func(_, _ *berthv1.Resources) {}, cpus: "4-5,12-13", memory: 1000},
-		"more memory":      {amend: func(a, _ *berthv1.Resources) { a.MemoryMib = 4000 }, cpus: "4-5,12-13", memory: 4000},
-		"less memory":      {amend: func(a, _ *berthv1.Resources) { a.MemoryMib = 10 }, cpus: "4-5,12-13", memory: 10},
-		"all memory":       {amend: func(a, _ *berthv1.Resources) { a.MemoryMib = 7992 }, cpus: "4-5,12-13", memory: 7992},
-		"too much memory":  {amend: func(a, _ *berthv1.Resources) { a.MemoryMib = 9016 }, refused: "n1 lacks 1 GiB of memory in cell 1", why: Held},
-		"more cores":       {amend: func(a, _ *berthv1.Resources) { a.Cores = 3 }, cpus: "4-6,12-14", memory: 1000},
-		"fewer cores":      {amend: func(a, _ *berthv1.Resources) { a.Cores = 1 }, cpus: "4,12", memory: 1000},
-		"too many cores":   {amend: func(a, _ *berthv1.Resources) { a.Cores = 6 }, refused: "n1 needs 2 more exclusive cores in cell 1", why: Held},
-		"no room to share": {amend: func(a, _ *berthv1.Resources) { a.Cores = 4 }, refused: "n1 lacks 500m of CPU in cell 1", why: Held},
-		"shared instead":   {amend: func(a, _ *berthv1.Resources) { a.Cores, a.CpuMilli = 0, 1500 }, cpus: "", memory: 1000},
-		"threads":          {amend: func(a, _ *berthv1.Resources) { a.Cores, a.CoreUnit = 3, "thread" }, cpus: "4-5,12", memory: 1000},
-		"other device":     {amend: func(a, _ *berthv1.Resources) { a.Devices[0].Model = "A100" }, refused: "n1 needs 1 more free gpu", why: Held},
+		"nothing":          {modify: func(_, _ *berthv1.Resources) {}, cpus: "4-5,12-13", memory: 1000},
+		"more memory":      {modify: func(a, _ *berthv1.Resources) { a.MemoryMib = 4000 }, cpus: "4-5,12-13", memory: 4000},
+		"less memory":      {modify: func(a, _ *berthv1.Resources) { a.MemoryMib = 10 }, cpus: "4-5,12-13", memory: 10},
+		"all memory":       {modify: func(a, _ *berthv1.Resources) { a.MemoryMib = 7992 }, cpus: "4-5,12-13", memory: 7992},
+		"too much memory":  {modify: func(a, _ *berthv1.Resources) { a.MemoryMib = 9016 }, refused: "n1 lacks 1 GiB of memory in cell 1", why: Held},
+		"more cores":       {modify: func(a, _ *berthv1.Resources) { a.Cores = 3 }, cpus: "4-6,12-14", memory: 1000},
+		"fewer cores":      {modify: func(a, _ *berthv1.Resources) { a.Cores = 1 }, cpus: "4,12", memory: 1000},
+		"too many cores":   {modify: func(a, _ *berthv1.Resources) { a.Cores = 6 }, refused: "n1 needs 2 more exclusive cores in cell 1", why: Held},
+		"no room to share": {modify: func(a, _ *berthv1.Resources) { a.Cores = 4 }, refused: "n1 lacks 500m of CPU in cell 1", why: Held},
+		"shared instead":   {modify: func(a, _ *berthv1.Resources) { a.Cores, a.CpuMilli = 0, 1500 }, cpus: "", memory: 1000},
+		"threads":          {modify: func(a, _ *berthv1.Resources) { a.Cores, a.CoreUnit = 3, "thread" }, cpus: "4-5,12", memory: 1000},
+		"other device":     {modify: func(a, _ *berthv1.Resources) { a.Devices[0].Model = "A100" }, refused: "n1 needs 1 more free gpu", why: Held},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f, a := resizeWorld(t)
 			before := proto.CloneOf(a)
-			to, err := f.Resize(grown(t, test.amend), a)
+			to, err := f.Resize(resizedGroup(t, test.modify), a)
 			if !proto.Equal(a, before) {
 				t.Errorf("the allocation itself was changed: %v", a)
 			}
@@ -118,7 +118,7 @@ func TestResizeDevices(t *testing.T) {
 			}
 		}
 		if got := strings.Join(ids, " "); got != test.want {
-			t.Errorf("%d are %q, want %q", test.count, got, test.want)
+			t.Errorf("%d devices: got %q, want %q", test.count, got, test.want)
 		}
 		if err == nil {
 			a = &berthv1.Alloc{Id: "a", Namespace: "default", Job: "j", Group: "g", NodeId: "n1", Assignment: to}
@@ -127,17 +127,17 @@ func TestResizeDevices(t *testing.T) {
 }
 
 // The quota applies only to growth, so an allocation above it can still shrink.
-func TestResizeKeepsToQuota(t *testing.T) {
+func TestResizeRespectsQuota(t *testing.T) {
 	f, a := resizeWorld(t)
 	f.Quotas().Open("default", &berthv1.Quota{MemoryMib: 1500}, func(yield func(string, *berthv1.Assignment) bool) { yield("n1", a.GetAssignment()) })
-	_, err := f.Resize(grown(t, func(x, _ *berthv1.Resources) { x.MemoryMib = 1300 }), a)
+	_, err := f.Resize(resizedGroup(t, func(x, _ *berthv1.Resources) { x.MemoryMib = 1300 }), a)
 	if m := (*Misfit)(nil); !errors.As(err, &m) || m.Why != OverQuota {
 		t.Fatalf("above the quota: %v", err)
 	}
 	f.Quotas().Open("default", &berthv1.Quota{MemoryMib: 100}, nil)
-	to, err := f.Resize(grown(t, func(x, _ *berthv1.Resources) { x.MemoryMib = 900 }), a)
+	to, err := f.Resize(resizedGroup(t, func(x, _ *berthv1.Resources) { x.MemoryMib = 900 }), a)
 	if err != nil || f.Quotas().Used("default").GetMemoryMib() != 900+200+20 {
-		t.Errorf("%v, %v, %v are used", to, err, f.Quotas().Used("default"))
+		t.Errorf("unexpected usage: %v, %v, %v", to, err, f.Quotas().Used("default"))
 	}
 }
 
@@ -157,11 +157,11 @@ func TestInProportion(t *testing.T) {
 				exact = float64(total) * float64(by[k]) / float64(sum)
 			}
 			if d := float64(n) - exact; d <= -1.001 || d >= 1.001 {
-				t.Fatalf("part %d is %d, %f in proportion", k, n, exact)
+				t.Fatalf("part %d is %d, want about %f", k, n, exact)
 			}
 		}
 		if got != total {
-			t.Fatalf("%d of %d", got, total)
+			t.Fatalf("parts sum to %d, want %d", got, total)
 		}
 	})
 }

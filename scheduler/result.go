@@ -14,7 +14,7 @@ type Result struct {
 
 	f      *Fleet
 	grants []topology.Grant // of Placed, followed by spare ones
-	parts  []part           // of all placements, by task
+	parts  []taskSpan       // of all placements, by task
 }
 
 // Placed is an instance on a node.
@@ -31,8 +31,8 @@ type Placed struct {
 	parts int32 // first index in Result.parts
 }
 
-// part is the number of a grant's consecutive cells and devices that belong to one task.
-type part struct{ cells, devices uint16 }
+// taskSpan is the number of a grant's consecutive cells and devices that belong to one task.
+type taskSpan struct{ cells, devices uint16 }
 
 // PlaceInto is like Place, but builds no messages. With a reused Result, common asks need no heap
 // allocation. Release reverts a placement.
@@ -105,7 +105,7 @@ func (f *Fleet) Hold(g *Group, slot int32, grant *topology.Grant) {
 	f.count(g.Key, slot, 1)
 }
 
-func (res *Result) take(r *run, slot int32, c *fit.Choice) {
+func (res *Result) add(r *nodeFinder, slot int32, c *fit.Choice) {
 	n := len(res.Placed)
 	res.Placed = append(res.Placed, Placed{Ask: r.askIndex, Slot: slot, Cell: int32(c.Cell), group: r.g, parts: int32(len(res.parts))})
 	if n == len(res.grants) {
@@ -114,7 +114,7 @@ func (res *Result) take(r *run, slot int32, c *fit.Choice) {
 	res.grants[n], c.Grant = c.Grant, res.grants[n] // swap, so that the fitter reuses an old grant's buffers
 	if c.Cell < 0 {
 		for i := range c.Tasks {
-			res.parts = append(res.parts, part{uint16(len(c.Tasks[i].Cells)), uint16(len(c.Tasks[i].Devices))})
+			res.parts = append(res.parts, taskSpan{uint16(len(c.Tasks[i].Cells)), uint16(len(c.Tasks[i].Devices))})
 		}
 	}
 }

@@ -20,13 +20,13 @@ func TestSameProperty(t *testing.T) {
 		asked    int
 		want     string
 	}{
-		{"tightest that takes all", "", []int{2}, 4, 4, "a"},
+		{"fullest rack that fits all", "", []int{2}, 4, 4, "a"},
 		{"a has no node of four cores", "", []int{4}, 2, 2, "c"},
 		{"only d has eight twice", "", []int{8}, 2, 2, "d"},
-		{"no rack takes all: the largest part", "", []int{8}, 3, 3, "d"},
-		{"others come later: the roomiest", "", []int{2}, 4, 1, "d"},
-		{"more are asked for than the group counts", "", []int{2}, 1, 4, "a"},
-		{"load evened out: the roomiest", "spread", []int{2}, 4, 4, "d"},
+		{"no rack fits all: the one that fits most", "", []int{8}, 3, 3, "d"},
+		{"instances placed later: the emptiest rack", "", []int{2}, 4, 1, "d"},
+		{"ask larger than the group's count", "", []int{2}, 1, 4, "a"},
+		{"spread strategy: the emptiest rack", "spread", []int{2}, 4, 4, "d"},
 		{"a sibling needs eight", "", []int{1, 8}, 1, 1, "d"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -54,7 +54,7 @@ func TestSameProperty(t *testing.T) {
 			}
 			placed, _ := Place(w.f, []*Ask{{Group: g, Count: test.asked, Silent: true}})
 			if len(placed) == 0 {
-				t.Fatal("none is placed")
+				t.Fatal("nothing was placed")
 			}
 			for _, p := range placed {
 				if !strings.HasPrefix(p.NodeName, test.want) {
@@ -62,7 +62,7 @@ func TestSameProperty(t *testing.T) {
 				}
 			}
 			if w.f.Mismatches() != 0 {
-				t.Error("the scan differs")
+				t.Error("the index and the full scan disagree")
 			}
 		})
 	}

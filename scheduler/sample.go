@@ -9,29 +9,29 @@ type Sampler interface {
 }
 
 // PlaceSampled is like PlaceInto for one ask, but places each instance on the best of the first
-// most sampled nodes that fit. It models sampling schedulers for berth sim bench; servers never
+// limit sampled nodes that fit. It models sampling schedulers for berth sim bench; servers never
 // use it. It uses no index, returns no explanation, and ignores quotas and Ask.Nodes.
-func PlaceSampled(res *Result, f *Fleet, ask *Ask, most int, from Sampler) {
+func PlaceSampled(res *Result, f *Fleet, ask *Ask, limit int, from Sampler) {
 	res.start(f)
 	was := f.scans
 	f.scans = true
 	defer func() { f.scans = was }()
-	for r := f.run(ask, 0); r.placed < ask.Count; {
-		slot := r.sample(most, from)
-		if slot == none {
+	for r := f.newFinder(ask, 0); r.placed < ask.Count; {
+		slot := r.sample(limit, from)
+		if slot == noSlot {
 			return
 		}
 		choice, _ := f.scratch.fit.Fit(f.nodes[slot].usage, r.g.req)
 		r.recordPlacement(slot)
-		res.take(r, slot, choice)
+		res.add(r, slot, choice)
 	}
 }
 
-// sample returns the best of the first most nodes that fit, or none.
-func (r *run) sample(most int, from Sampler) int32 {
-	best := rank{slot: none}
+// sample returns the best of the first limit nodes that fit, or noSlot.
+func (r *nodeFinder) sample(limit int, from Sampler) int32 {
+	best := rank{slot: noSlot}
 	from.Start(len(r.f.nodes))
-	for fits := 0; fits < most; {
+	for fits := 0; fits < limit; {
 		slot, more := from.Next()
 		if !more {
 			break
@@ -40,7 +40,7 @@ func (r *run) sample(most int, from Sampler) int32 {
 			continue
 		}
 		fits++
-		if at, ok := r.rank(slot); ok && (best.slot == none || r.f.better(&at, &best)) {
+		if at, ok := r.rank(slot); ok && (best.slot == noSlot || r.f.better(&at, &best)) {
 			best = at
 		}
 	}

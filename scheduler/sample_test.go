@@ -33,7 +33,7 @@ func TestPlaceSampled(t *testing.T) {
 		{nil, 9, ""},
 	} {
 		var res Result
-		PlaceSampled(&res, w.f, ask, test.most, &shown{slots: test.slots})
+		PlaceSampled(&res, w.f, ask, test.most, &fixedSampler{slots: test.slots})
 		name := ""
 		for i, p := range res.Placed {
 			name += w.f.NodeAt(p.Slot).GetName()
@@ -45,12 +45,12 @@ func TestPlaceSampled(t *testing.T) {
 	}
 }
 
-// shown yields the given slots once.
-type shown struct{ slots []int32 }
+// fixedSampler yields the given slots once.
+type fixedSampler struct{ slots []int32 }
 
-func (s *shown) Start(int) {}
+func (s *fixedSampler) Start(int) {}
 
-func (s *shown) Next() (int32, bool) {
+func (s *fixedSampler) Next() (int32, bool) {
 	if len(s.slots) == 0 {
 		return 0, false
 	}

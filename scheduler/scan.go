@@ -14,15 +14,15 @@ func (f *Fleet) Verify(on bool) { f.verifies = on }
 // Mismatches returns the number of verified placements that differed from the full scan.
 func (f *Fleet) Mismatches() int { return f.mismatches }
 
-// scan returns the best node that fits, or none.
-func (r *run) scan() int32 {
-	best := rank{slot: none}
+// scan returns the best node that fits, or noSlot.
+func (r *nodeFinder) scan() int32 {
+	best := rank{slot: noSlot}
 	for slot := range int32(len(r.f.nodes)) {
 		if !r.view.ok.Has(slot) || r.isExcluded(slot) || r.only != nil && !r.only[slot] {
 			continue
 		}
 		at, ok := r.rank(slot)
-		if ok && (best.slot == none || r.f.better(&at, &best)) && r.f.fitsOn(r.f.nodes[slot].usage, r.g) {
+		if ok && (best.slot == noSlot || r.f.better(&at, &best)) && r.f.fitsOn(r.f.nodes[slot].usage, r.g) {
 			best = at
 		}
 	}
@@ -30,22 +30,22 @@ func (r *run) scan() int32 {
 }
 
 // expected returns the result of the full scan if placements are verified.
-func (r *run) expected() int32 {
+func (r *nodeFinder) expected() int32 {
 	if !r.f.verifies || r.f.scans {
-		return none
+		return noSlot
 	}
 	return r.scan()
 }
 
 // compare counts a mismatch if a verified placement differs from the expected slot.
-func (r *run) compare(slot, shadow int32) {
+func (r *nodeFinder) compare(slot, shadow int32) {
 	if r.f.verifies && !r.f.scans && slot != shadow {
 		r.f.mismatches++
 	}
 }
 
 // verify compares a result with the full scan.
-func (r *run) verify(slot int32) { r.compare(slot, r.expected()) }
+func (r *nodeFinder) verify(slot int32) { r.compare(slot, r.expected()) }
 
 // fitsOn reports whether an instance of the group fits in a node's free capacity.
 func (f *Fleet) fitsOn(u *topology.Usage, g *Group) bool { return f.scratch.fit.Fits(u, g.req) }

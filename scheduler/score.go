@@ -9,28 +9,28 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// The best node has the highest term, then the lowest key, then the lowest stable hash, then the
+// The best node has the highest score, then the lowest key, then the lowest stable hash, then the
 // lowest ID.
 //
-// The term expresses a group's preferences, in millionths: the fraction of its affinities that the
-// node meets (-1 to 1), how far the node's domain is below its spread targets, and, for services,
-// a penalty for own instances on the node. Any difference in terms outweighs the key. Integers
-// make the order total and the same on every platform.
+// The score expresses a group's preferences, in millionths: the fraction of its affinities that
+// the node meets (-1 to 1), how far the node's domain is below its spread targets, and, for
+// services, a penalty for the group's instances on the node. Any difference in score outweighs the
+// key. Integers make the order total and the same on every platform.
 //
-// The key depends only on the node's usage and the strategy, so one order serves all shapes. See
-// ranking.
+// The key implements bin-packing or spreading. It depends only on the node's usage and the
+// strategy, so one order serves all request shapes. See ranking.
 const (
-	unit = 1_000_000
+	scoreUnit = 1_000_000
 	// selfWeight scales the penalty for n instances of a service on a node, which is n/(n+1) of
 	// all affinities.
-	selfWeight = unit
-	// penalty outweighs all other terms, so that a node with it is a last resort.
-	penalty = int64(1) << 50
+	selfWeight = scoreUnit
+	// lastResortPenalty outweighs all other parts of a score, so that a node with it ranks last.
+	lastResortPenalty = int64(1) << 50
 )
 
 // rank is a node's position in the order for one instance.
 type rank struct {
-	term     int64
+	score    int64
 	key, tie uint64
 	slot     int32
 }
@@ -38,8 +38,8 @@ type rank struct {
 // better reports whether a ranks before b.
 func (f *Fleet) better(a, b *rank) bool {
 	switch {
-	case a.term != b.term:
-		return a.term > b.term
+	case a.score != b.score:
+		return a.score > b.score
 	case a.key != b.key:
 		return a.key < b.key
 	case a.tie != b.tie:
@@ -48,17 +48,17 @@ func (f *Fleet) better(a, b *rank) bool {
 	return cmp.Less(f.nodes[a.slot].node.GetId(), f.nodes[b.slot].node.GetId())
 }
 
-// selfTerm returns the term, at most 0, for n own instances on a node.
-func (g *Group) selfTerm(n int32) int64 {
+// selfScore returns the score, at most 0, for n own instances on a node.
+func (g *Group) selfScore(n int32) int64 {
 	if n <= 0 || !g.avoidSelf {
 		return 0
 	}
 	return -selfWeight * int64(n) / int64(n+1)
 }
 
-// fixed converts to millionths. Explicit conversions around products prevent fused multiply-add,
+// toFixedPoint converts to millionths. Explicit conversions around products prevent fused multiply-add,
 // which rounds differently on some platforms.
-func fixed(x float64) int64 { return int64(float64(x * unit)) }
+func toFixedPoint(x float64) int64 { return int64(float64(x * scoreUnit)) }
 
 // ranking is the order in which nodes are filled.
 type ranking uint8
@@ -78,11 +78,11 @@ const (
 
 // rankingOf returns the order of nodes for a group.
 func (f *Fleet) rankingOf(g *Group) ranking {
-	how := rankingOf(g.strategy.of(f.strategy))
-	if how == packed && f.demand != nil {
+	order := rankingOf(g.strategy.of(f.strategy))
+	if order == packed && f.demand != nil {
 		return gpuSparing
 	}
-	return how
+	return order
 }
 
 func rankingOf(s berthv1.SchedulerConfig_Strategy) ranking {
@@ -94,10 +94,10 @@ func rankingOf(s berthv1.SchedulerConfig_Strategy) ranking {
 
 // The top two bits of a key: nodes in use, empty nodes, and nodes with free GPUs.
 const (
-	inUse     uint64 = iota << 62
-	emptyNode uint64 = iota << 62
-	spared    uint64 = iota << 62
-	tierMask  uint64 = 3 << 62
+	inUse       uint64 = iota << 62
+	emptyNode   uint64 = iota << 62
+	hasFreeGPUs uint64 = iota << 62
+	tierMask    uint64 = 3 << 62
 )
 
 // key returns a node's key. The lowest ranks first.
@@ -113,10 +113,10 @@ func (k ranking) keyWith(u *topology.Usage, left *index.Vector) uint64 {
 		return sizeKey(left)
 	}
 	if k == balanced {
-		return usedPart(u)
+		return usedFraction(u)
 	}
 	if k == gpuSparing {
-		if key, is := sparedKey(u); is {
+		if key, is := gpuSparingKey(u); is {
 			return key
 		}
 	}
@@ -136,17 +136,17 @@ func sizeKey(left *index.Vector) uint64 {
 	return emptyNode | field(left[index.GPUs], 7)<<55 | field(left[index.CPU]/1000, 13)<<42 | field(left[index.Memory]>>6, 20)<<22 | field(left[index.Disk]>>10, 22)
 }
 
-// sparedKey returns the gpuSparing key of a node, or false if it has no free GPU capacity.
-func sparedKey(u *topology.Usage) (uint64, bool) {
-	free := gpusLeft(u)
+// gpuSparingKey returns the gpuSparing key of a node, or false if it has no free GPU capacity.
+func gpuSparingKey(u *topology.Usage) (uint64, bool) {
+	free := freeMilliGPUs(u)
 	if free == 0 {
 		return 0, false
 	}
-	return spared | min(free<<20/max(u.Sum().Milli, 1), ^tierMask), true
+	return hasFreeGPUs | min(free<<20/max(u.Sum().Milli, 1), ^tierMask), true
 }
 
-// gpusLeft returns a node's free milli-GPUs, including slices.
-func gpusLeft(u *topology.Usage) (free uint64) {
+// freeMilliGPUs returns a node's free milli-GPUs, including slices.
+func freeMilliGPUs(u *topology.Usage) (free uint64) {
 	m := u.Machine()
 	for i := range m.Devices {
 		if fit.IsGPU(m.Devices[i].Kind) {
@@ -158,8 +158,8 @@ func gpusLeft(u *topology.Usage) (free uint64) {
 
 func hasGPUs(m *topology.Machine) bool { return m.Kind("gpu") >= 0 || m.Kind("mig") >= 0 }
 
-// usedPart returns the sum of the used fractions of a node's CPU and memory, in units of 2^-20.
-func usedPart(u *topology.Usage) uint64 {
+// usedFraction returns the sum of the used fractions of a node's CPU and memory, in units of 2^-20.
+func usedFraction(u *topology.Usage) uint64 {
 	var milli, memory, allMilli, allMemory uint64
 	for i := range u.Machine().Cells {
 		c := &u.Machine().Cells[i]

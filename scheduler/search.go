@@ -5,80 +5,80 @@ import (
 	"github.com/berthd/berth/scheduler/internal/index"
 )
 
-// run is the search for the nodes of one ask. The next node comes from one of three sources: the
-// node of the previous instance, if it is certain to still rank first; the index, searched one
-// tier of terms at a time; or a heap of the nodes that the ask names or penalises.
-type run struct {
+// nodeFinder finds the nodes for one ask. The next node comes from one of three sources: the node
+// of the previous instance, if it is certain to still rank first; the index, searched one score
+// tier at a time; or a heap of the nodes that the ask names or penalises.
+type nodeFinder struct {
 	f        *Fleet
 	ask      *Ask
 	g        *Group
 	askIndex int
 
-	view        *staticView
-	terms       terms
-	own         *instances   // the group's; nil if it has none
-	hosts       []*instances // distinct_hosts excludes their nodes
-	only        map[int32]bool
-	marks       []mark // by slot; see scratch.marks
-	stamp       uint64
-	rated       bool // nodes are ranked by GPU ratings
-	marked      bool // marks is in use
-	indexed     bool // the index may have more nodes
-	query       index.Query
-	current     int32   // the slot that the index returned last, or none
-	repeat      int32   // the slot to try first, or none
-	stale       bool    // the index must be synchronised before the next search
-	staleTiers  bool    // it must be synchronised before the next tier
-	ahead       []int32 // the next slots, the last one first; valid until the index is synchronised
-	unindexed   rankHeap
-	gathered    bool // unindexed has been filled
-	skipped     int  // own nodes that the last search skipped
-	placed      int  // instances placed so far
-	assignments fit.Builder
+	view            *staticView
+	scorer          scorer
+	own             *instances   // the group's; nil if it has none
+	hosts           []*instances // distinct_hosts excludes their nodes
+	only            map[int32]bool
+	marks           []mark // by slot; see scratch.marks
+	stamp           uint64
+	rated           bool // nodes are ranked by GPU ratings
+	marked          bool // marks is in use
+	indexed         bool // the index may have more nodes
+	query           index.Query
+	current         int32   // the slot that the index returned last, or noSlot
+	repeat          int32   // the slot to try first, or noSlot
+	stale           bool    // the index must be synchronised before the next search
+	staleTiers      bool    // it must be synchronised before the next tier
+	ahead           []int32 // the next slots, the last one first; valid until the index is synchronised
+	unindexed       rankHeap
+	unindexedFilled bool // unindexed has been filled
+	skipped         int  // own nodes that the last search skipped
+	placed          int  // instances placed so far
+	assignments     fit.Builder
 }
 
-// mark holds a run's flags for a node.
+// mark holds a nodeFinder's flags for a node.
 type mark struct {
 	stamp               uint64
 	excluded, penalised bool
 }
 
-// none is the slot of no node.
-const none = -1
+// noSlot means that no node was found.
+const noSlot = -1
 
-// run prepares the fleet's reusable run for an ask.
-func (f *Fleet) run(ask *Ask, askIndex int) *run {
-	r := &f.scratch.run
+// newFinder resets the fleet's reusable nodeFinder for an ask.
+func (f *Fleet) newFinder(ask *Ask, askIndex int) *nodeFinder {
+	r := &f.scratch.finder
 	r.f, r.ask, r.g, r.askIndex, r.placed = f, ask, ask.Group, askIndex, 0
 	r.prepare()
 	return r
 }
 
-func (r *run) prepare() {
+func (r *nodeFinder) prepare() {
 	f := r.f
 	if len(r.g.placementGroups) > 0 {
 		f.join(r.g.Key, r.g.placementGroups)
 	}
-	known := f.cached(r.g)
-	r.view = known.viewIn(f)
+	cached := f.cached(r.g)
+	r.view = cached.viewIn(f)
 	f.scratch.stamp++
 	r.stamp, r.marked = f.scratch.stamp, false
-	r.own = known.instancesIn(f)
+	r.own = cached.instancesIn(f)
 	r.markNodes()
-	r.terms.confined = r.ask.within != nil
-	r.terms.start(f, known, r.view, r.own, r.ask.wanted())
+	r.scorer.confined = r.ask.within != nil
+	r.scorer.start(f, cached, r.view, r.own, r.ask.wanted())
 	r.assignments = fit.Builder{Request: r.g.req}
-	r.unindexed, r.gathered, r.current, r.repeat, r.stale, r.staleTiers, r.ahead = r.unindexed[:0], false, none, none, false, false, r.ahead[:0]
+	r.unindexed, r.unindexedFilled, r.current, r.repeat, r.stale, r.staleTiers, r.ahead = r.unindexed[:0], false, noSlot, noSlot, false, false, r.ahead[:0]
 	r.query.Stop()
 	r.indexed = r.ask.Nodes == nil && r.ask.within == nil
 	if r.rated = f.usesGPURatings(r.g); r.indexed && !f.scans {
-		r.query.Start(f.indexFor(r.g), &r.g.shape, &known.hint)
+		r.query.Start(f.indexFor(r.g), &r.g.shape, &cached.hint)
 		r.selectLane()
 	}
 }
 
 // markNodes records the nodes that the ask excludes, penalises or is confined to.
-func (r *run) markNodes() {
+func (r *nodeFinder) markNodes() {
 	f := r.f
 	r.only, r.hosts = nil, r.hosts[:0]
 	for _, id := range r.ask.Excluded {
@@ -106,17 +106,17 @@ func (r *run) markNodes() {
 	}
 }
 
-// packs reports whether a placement on the node only improves its rank.
-func (r *run) packs(slot int32) bool {
-	how := r.f.rankingOf(r.g)
-	if how != gpuSparing {
-		return how == packed
+// improvesRank reports whether a placement on the node only improves its rank.
+func (r *nodeFinder) improvesRank(slot int32) bool {
+	order := r.f.rankingOf(r.g)
+	if order != gpuSparing {
+		return order == packed
 	}
-	_, is := sparedKey(r.f.nodes[slot].usage)
+	_, is := gpuSparingKey(r.f.nodes[slot].usage)
 	return !is
 }
 
-func (r *run) mark(slot int32) *mark {
+func (r *nodeFinder) mark(slot int32) *mark {
 	if !r.marked {
 		all := &r.f.scratch.marks
 		*all = resize(*all, max(len(*all), len(r.f.nodes)))
@@ -129,16 +129,16 @@ func (r *run) mark(slot int32) *mark {
 	return m
 }
 
-func (r *run) markOf(nodeID string) *mark {
-	slot, known := r.f.slots[nodeID]
-	if !known {
+func (r *nodeFinder) markOf(nodeID string) *mark {
+	slot, cached := r.f.slots[nodeID]
+	if !cached {
 		return nil
 	}
 	return r.mark(slot)
 }
 
 // isExcluded reports whether the node may take no further instance.
-func (r *run) isExcluded(slot int32) bool {
+func (r *nodeFinder) isExcluded(slot int32) bool {
 	for _, i := range r.hosts {
 		if !i.on.Is(slot, 0) {
 			return true
@@ -147,13 +147,13 @@ func (r *run) isExcluded(slot int32) bool {
 	return r.marked && r.marks[slot].stamp == r.stamp && r.marks[slot].excluded
 }
 
-func (r *run) isPenalised(slot int32) bool {
+func (r *nodeFinder) isPenalised(slot int32) bool {
 	return r.marked && r.marks[slot].stamp == r.stamp && r.marks[slot].penalised
 }
 
 // filter returns the filter for index searches, or nil if it would admit every node.
-func (r *run) filter() index.Filter {
-	if !r.isolated() && !r.marked && len(r.hosts) == 0 && r.terms.scores == nil && len(r.terms.limits) == 0 {
+func (r *nodeFinder) filter() index.Filter {
+	if !r.onePerNode() && !r.marked && len(r.hosts) == 0 && r.scorer.scores == nil && len(r.scorer.limits) == 0 {
 		return nil
 	}
 	return r
@@ -161,15 +161,15 @@ func (r *run) filter() index.Filter {
 
 // Admits implements index.Filter. It admits the nodes of the current tier that are neither
 // excluded nor penalised.
-func (r *run) Admits(slot int32) bool {
-	if r.isolated() && !r.own.is(slot, 0) {
+func (r *nodeFinder) Admits(slot int32) bool {
+	if r.onePerNode() && !r.own.is(slot, 0) {
 		r.countSkipped(slot)
 		return false
 	}
 	if (r.marked || len(r.hosts) > 0) && (r.isExcluded(slot) || r.isPenalised(slot)) {
 		return false
 	}
-	if r.terms.admits(slot) {
+	if r.scorer.admits(slot) {
 		return true
 	}
 	r.countSkipped(slot)
@@ -178,8 +178,8 @@ func (r *run) Admits(slot int32) bool {
 
 // countSkipped counts a node that was rejected for its number of own instances, and marks the
 // group dense after many.
-func (r *run) countSkipped(slot int32) {
-	if level := r.level(); r.own == nil || r.own.dense || level == mixed || r.own.is(slot, level) {
+func (r *nodeFinder) countSkipped(slot int32) {
+	if level := r.level(); r.own == nil || r.own.dense || level == mixedLevels || r.own.is(slot, level) {
 		return
 	}
 	if r.skipped++; r.skipped > denseThreshold {
@@ -189,42 +189,42 @@ func (r *run) countSkipped(slot int32) {
 
 // selectLane points the query at the group's nodes. For a dense group, it narrows them to the
 // current level.
-func (r *run) selectLane() {
+func (r *nodeFinder) selectLane() {
 	hint := &r.f.cached(r.g).hint
-	if level := r.level(); r.own != nil && r.own.dense && level != mixed {
+	if level := r.level(); r.own != nil && r.own.dense && level != mixedLevels {
 		r.query.SetLane(r.view, &r.own.on, level, hint)
 	} else {
 		r.query.SetLane(r.view, nil, 0, hint)
 	}
 }
 
-// level returns the number of own instances on the nodes being searched, or mixed.
-func (r *run) level() int32 {
+// level returns the number of own instances on the nodes being searched, or mixedLevels.
+func (r *nodeFinder) level() int32 {
 	switch {
-	case r.isolated():
+	case r.onePerNode():
 		return 0
-	case r.terms.scores != nil && r.terms.scores.counted:
-		return r.terms.level
+	case r.scorer.scores != nil && r.scorer.scores.countsOwn:
+		return r.scorer.level
 	}
-	return mixed
+	return mixedLevels
 }
 
-// isolated reports whether a node takes at most one instance of the group.
-func (r *run) isolated() bool { return r.g.distinctHosts != noScope || r.g.onePerValue }
+// onePerNode reports whether a node takes at most one instance of the group.
+func (r *nodeFinder) onePerNode() bool { return r.g.distinctHosts != noScope || r.g.onePerValue }
 
 // rank returns a node's current rank, or false if its domain takes no more instances.
-func (r *run) rank(slot int32) (rank, bool) {
-	term, ok := r.termOf(slot)
-	return rank{term, r.f.keyOf(slot, r.g), r.f.hashes[slot], slot}, ok
+func (r *nodeFinder) rank(slot int32) (rank, bool) {
+	score, ok := r.scoreOf(slot)
+	return rank{score, r.f.keyOf(slot, r.g), r.f.hashes[slot], slot}, ok
 }
 
-// termOf returns a node's current term, including any penalty.
-func (r *run) termOf(slot int32) (int64, bool) {
-	term, ok := r.terms.of(slot)
+// scoreOf returns a node's current score, including any penalty.
+func (r *nodeFinder) scoreOf(slot int32) (int64, bool) {
+	score, ok := r.scorer.nodeScore(slot)
 	if r.isPenalised(slot) {
-		term -= penalty
+		score -= lastResortPenalty
 	}
-	return term, ok
+	return score, ok
 }
 
 // keyOf returns a node's key for a group.
@@ -235,30 +235,30 @@ func (f *Fleet) keyOf(slot int32, g *Group) uint64 {
 	return f.rankingOf(g).key(f.nodes[slot].usage)
 }
 
-// next returns the best node that may take the next instance, or none.
-func (r *run) next() int32 {
+// next returns the best node that may take the next instance, or noSlot.
+func (r *nodeFinder) next() int32 {
 	if r.f.scans {
 		return r.scan()
 	}
-	if r.repeat != none {
+	if r.repeat != noSlot {
 		return r.repeat
 	}
-	r.current = none
+	r.current = noSlot
 	for r.indexed {
-		term, ok := r.nextTerm()
+		score, ok := r.nextScore()
 		if !ok {
 			r.indexed = false
 			break
 		}
 		at, found := r.nextIndexed()
 		if !found {
-			r.exhaust()
+			r.exhaustTier()
 			continue
 		}
-		at.term = term
-		if term <= r.terms.peak-penalty {
+		at.score = score
+		if score <= r.scorer.maxScore-lastResortPenalty {
 			if best := r.bestUnindexed(); best != nil && r.f.better(best, &at) {
-				r.current, r.ahead = none, r.ahead[:0] // the indexed node remains to be tried
+				r.current, r.ahead = noSlot, r.ahead[:0] // the indexed node remains to be tried
 				return best.slot
 			}
 		}
@@ -267,36 +267,36 @@ func (r *run) next() int32 {
 	if best := r.bestUnindexed(); best != nil {
 		return best.slot
 	}
-	return none
+	return noSlot
 }
 
-// nextTerm returns the highest term that remains to be searched, or false if none does.
-func (r *run) nextTerm() (int64, bool) {
-	if r.terms.scores == nil {
+// nextScore returns the highest score that remains to be searched, or false if none does.
+func (r *nodeFinder) nextScore() (int64, bool) {
+	if r.scorer.scores == nil {
 		return 0, true
 	}
-	before, level := r.terms.top, r.terms.level
-	term, ok := r.terms.best()
-	if term != before && ok {
+	before, level := r.scorer.tierScore, r.scorer.level
+	score, ok := r.scorer.selectTier()
+	if score != before && ok {
 		r.query.Rewind()
 		r.stale = r.stale || r.staleTiers
 	}
-	if r.terms.level != level && r.own != nil && r.own.dense {
+	if r.scorer.level != level && r.own != nil && r.own.dense {
 		r.selectLane()
 	}
-	return term, ok
+	return score, ok
 }
 
-func (r *run) exhaust() {
-	if r.terms.scores == nil {
+func (r *nodeFinder) exhaustTier() {
+	if r.scorer.scores == nil {
 		r.indexed = false
 		return
 	}
-	r.terms.exhaust()
+	r.scorer.exhaustTier()
 }
 
 // nextIndexed returns the first indexed node of the current tier.
-func (r *run) nextIndexed() (rank, bool) {
+func (r *nodeFinder) nextIndexed() (rank, bool) {
 	if r.stale {
 		r.query.Index().Sync()
 		r.stale, r.staleTiers, r.ahead = false, false, r.ahead[:0]
@@ -305,9 +305,9 @@ func (r *run) nextIndexed() (rank, bool) {
 	var slot int32
 	if n := len(r.ahead); n > 0 {
 		slot, r.ahead = r.ahead[n-1], r.ahead[:n-1]
-	} else if slot = r.query.Find(r.filter()); slot == none {
+	} else if slot = r.query.Find(r.filter()); slot == noSlot {
 		return rank{}, false
-	} else if r.ask.wanted()-r.placed > 1 && !r.rated && !r.terms.shifting() {
+	} else if r.ask.wanted()-r.placed > 1 && !r.rated && !r.scorer.changesOtherScores() {
 		r.ahead = r.query.Following(slot, r.filter(), r.ahead)
 	}
 	r.current = slot
@@ -315,14 +315,14 @@ func (r *run) nextIndexed() (rank, bool) {
 	return rank{key: key, tie: tie, slot: slot}, true
 }
 
-// refuse records that the instance does not fit the node that next returned.
-func (r *run) refuse(slot int32) {
+// reject records that the instance does not fit the node that next returned.
+func (r *nodeFinder) reject(slot int32) {
 	switch {
 	case r.f.scans:
 	case slot == r.repeat:
-		r.repeat = none
+		r.repeat = noSlot
 		r.query.Refuse(slot)
-	case r.current != none:
+	case r.current != noSlot:
 		r.query.Refuse(slot)
 	default:
 		r.unindexed.pop(r.f)
@@ -330,9 +330,9 @@ func (r *run) refuse(slot int32) {
 }
 
 // bestUnindexed returns the best node that bypasses the index, or nil.
-func (r *run) bestUnindexed() *rank {
-	if !r.gathered {
-		r.gather()
+func (r *nodeFinder) bestUnindexed() *rank {
+	if !r.unindexedFilled {
+		r.fillUnindexed()
 	}
 	for len(r.unindexed) > 0 {
 		top := &r.unindexed[0]
@@ -344,30 +344,30 @@ func (r *run) bestUnindexed() *rank {
 			return top
 		default: // its rank has changed
 			*top = now
-			r.unindexed.sink(r.f)
+			r.unindexed.siftDown(r.f)
 		}
 	}
 	return nil
 }
 
-// gather fills unindexed.
-func (r *run) gather() {
-	r.gathered = true
+// fillUnindexed fills unindexed.
+func (r *nodeFinder) fillUnindexed() {
+	r.unindexedFilled = true
 	if r.ask.Nodes != nil || r.ask.within != nil {
 		for slot := range r.only {
-			r.add(slot)
+			r.addUnindexed(slot)
 		}
 		return
 	}
 	for _, id := range r.ask.Penalised {
-		if slot, known := r.f.slots[id]; known {
-			r.add(slot)
+		if slot, cached := r.f.slots[id]; cached {
+			r.addUnindexed(slot)
 		}
 	}
 }
 
-func (r *run) add(slot int32) {
-	if !r.view.ok.Has(slot) || r.isExcluded(slot) || r.lacks(slot) {
+func (r *nodeFinder) addUnindexed(slot int32) {
+	if !r.view.ok.Has(slot) || r.isExcluded(slot) || r.tooFull(slot) {
 		return
 	}
 	if at, ok := r.rank(slot); ok {
@@ -375,9 +375,9 @@ func (r *run) add(slot int32) {
 	}
 }
 
-// lacks reports whether the index shows that a node has too little capacity. The index may not
-// have this run's placements yet, so it can only overestimate the capacity.
-func (r *run) lacks(slot int32) bool {
+// tooFull reports whether the index shows that a node has too little capacity. The index may not
+// have this ask's placements yet, so it can only overestimate the capacity.
+func (r *nodeFinder) tooFull(slot int32) bool {
 	if r.query.Index() == nil {
 		return false
 	}

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// forms lists the ways to keep instances apart or together, as job options.
-var forms = []struct {
+// placementRules lists the ways to keep instances apart or together, as job options.
+var placementRules = []struct {
 	name string
 	more options
 }{
@@ -31,7 +31,7 @@ var forms = []struct {
 // Each op places and releases one instance of a job that already has many, as when a job scales or
 // replaces an instance.
 func BenchmarkOneMore(b *testing.B) {
-	for _, form := range forms {
+	for _, form := range placementRules {
 		for _, running := range []int{0, 100, 5000} {
 			if running > 100 && (form.name == "same-rack" || form.name == "distinct-hosts" || form.name == "distinct-node") {
 				continue // that many do not fit
@@ -87,7 +87,7 @@ func BenchmarkSideBySide(b *testing.B) {
 					o := options{"type": {"service"}, "cpu": {"10"}, "mem": {"16"}, "count": {fmt.Sprint(each)}}
 					groups = append(groups, askOf(b, jobOf(b, fmt.Sprint("s", i), o), o).Group)
 				}
-				before := l.looked().Entries
+				before := l.indexStats().Entries
 				for range each / slice {
 					for _, g := range groups {
 						start := cpuTime()
@@ -95,7 +95,7 @@ func BenchmarkSideBySide(b *testing.B) {
 						spent += cpuTime() - start
 					}
 				}
-				entries += l.looked().Entries - before
+				entries += l.indexStats().Entries - before
 			}
 			b.ReportMetric(float64(spent)/float64(n), "place-cpu-ns/op")
 			b.ReportMetric(float64(entries)/float64(n), "entries/op")

@@ -119,7 +119,7 @@ func (s *staticChecks) failures(n *berthv1.Node, reserved *berthv1.Reservation, 
 			return
 		}
 	}
-	for t := range s.intolerable(n, berthv1.Taint_keep_off) {
+	for t := range s.untolerated(n, berthv1.Taint_keep_off) {
 		if !yield("taint", explain.TaintPrefix+formatTaint(t)) {
 			return
 		}

@@ -56,8 +56,8 @@ func taintsOf(n *berthv1.Node) iter.Seq[*berthv1.Taint] {
 	}
 }
 
-// intolerable yields the node's taints with the given effect that are not tolerated.
-func (s *staticChecks) intolerable(n *berthv1.Node, effect berthv1.Taint_Effect) iter.Seq[*berthv1.Taint] {
+// untolerated yields the node's taints with the given effect that are not tolerated.
+func (s *staticChecks) untolerated(n *berthv1.Node, effect berthv1.Taint_Effect) iter.Seq[*berthv1.Taint] {
 	return func(yield func(*berthv1.Taint) bool) {
 		for t := range taintsOf(n) {
 			if t.GetEffect() != effect || slices.ContainsFunc(s.tolerations, func(x toleration) bool { return x.tolerates(t) }) {
@@ -76,7 +76,7 @@ func (s *staticChecks) avoids(n *berthv1.Node) bool {
 	if s.machine.Avoids(n) || len(s.weighted) > 0 && !slices.Contains(s.weighted, n.GetArch()) {
 		return true
 	}
-	for range s.intolerable(n, berthv1.Taint_avoid) {
+	for range s.untolerated(n, berthv1.Taint_avoid) {
 		return true
 	}
 	return false

@@ -130,7 +130,7 @@ func (w *world) run(line string) {
 		w.preempt(fields[1], parseOptions(fields[2:]))
 	case "why":
 		fmt.Fprintf(&w.out, "> %s\n", line)
-		w.why(fields[1], parseOptions(fields[2:]))
+		w.explain(fields[1], parseOptions(fields[2:]))
 	case "fleet":
 		w.draw()
 	default:
@@ -313,7 +313,7 @@ func askOf(t testing.TB, job *berthv1.Job, o options) *Ask {
 func (w *world) ask(name string, o options) {
 	w.flush()
 	job := jobOf(w.t, name, o)
-	w.know(job)
+	w.register(job)
 	placed, unplaced := Place(w.f, []*Ask{askOf(w.t, job, o)})
 	for _, p := range placed {
 		fmt.Fprintf(&w.out, "%s  %s\n", p.NodeName, formatAssignment(p.Assignment))

@@ -10,16 +10,16 @@ import (
 // Trial simulates placements and preemptions on a fleet. The fleet must not be used for anything
 // else until Undo has reverted them.
 type Trial struct {
-	f      *Fleet
-	on     func(nodeID string) []Holder
-	budget func(GroupKey) int
+	f         *Fleet
+	holdersOn func(nodeID string) []Holder
+	budget    func(GroupKey) int
 
 	steps   []step
-	gone    map[string]bool // IDs of the removed allocations
+	removed map[string]bool // IDs of the removed allocations
 	budgets map[GroupKey]int
-	// gangs and tenants list the holders of each gang and of each namespace with a quota. They
+	// gangs and namespaces list the holders of each gang and of each namespace with a quota. They
 	// are nil until indexHolders has run.
-	gangs, tenants map[string][]Holder
+	gangs, namespaces map[string][]Holder
 	// protected marks the gangs that have a Fixed or Bounded member.
 	protected map[string]bool
 }
@@ -36,7 +36,7 @@ type step struct {
 // order. budget returns how many running instances a group may still lose, and is called only
 // for Bounded holders.
 func NewTrial(f *Fleet, on func(nodeID string) []Holder, budget func(GroupKey) int) *Trial {
-	return &Trial{f: f, on: on, budget: budget, gone: map[string]bool{}, budgets: map[GroupKey]int{}}
+	return &Trial{f: f, holdersOn: on, budget: budget, removed: map[string]bool{}, budgets: map[GroupKey]int{}}
 }
 
 // Undo reverts all changes to the fleet.
@@ -48,7 +48,7 @@ func (t *Trial) undoTo(n int) {
 			t.f.Undo(s.group, s.placement)
 			continue
 		}
-		delete(t.gone, s.removed.GetId())
+		delete(t.removed, s.removed.GetId())
 		t.f.ChangeAlloc(nil, s.removed)
 		if s.charged {
 			t.budgets[groupOf(s.removed)]++
@@ -59,7 +59,7 @@ func (t *Trial) undoTo(n int) {
 
 // Place places as many instances as fit without preemption, even of a gang.
 func (t *Trial) Place(ask *Ask) []Placement {
-	placed, _ := Place(t.f, []*Ask{ask.loose()})
+	placed, _ := Place(t.f, []*Ask{ask.asPartial()})
 	for _, p := range placed {
 		t.steps = append(t.steps, step{group: ask.Group, placement: p})
 	}
@@ -68,8 +68,8 @@ func (t *Trial) Place(ask *Ask) []Placement {
 
 // TakeOut removes an allocation from the fleet as if it had exited.
 func (t *Trial) TakeOut(a *berthv1.Alloc) {
-	if !t.gone[a.GetId()] {
-		t.gone[a.GetId()] = true
+	if !t.removed[a.GetId()] {
+		t.removed[a.GetId()] = true
 		t.f.ChangeAlloc(a, nil)
 		t.steps = append(t.steps, step{removed: a})
 	}
@@ -77,8 +77,8 @@ func (t *Trial) TakeOut(a *berthv1.Alloc) {
 
 // PutBack reverts TakeOut.
 func (t *Trial) PutBack(a *berthv1.Alloc) {
-	if t.gone[a.GetId()] {
-		delete(t.gone, a.GetId())
+	if t.removed[a.GetId()] {
+		delete(t.removed, a.GetId())
 		t.f.ChangeAlloc(nil, a)
 		t.steps = slices.DeleteFunc(t.steps, func(s step) bool { return s.removed != nil && s.removed.GetId() == a.GetId() })
 	}
@@ -88,7 +88,7 @@ func (t *Trial) PutBack(a *berthv1.Alloc) {
 func (t *Trial) evict(holders []Holder) {
 	for i := range holders {
 		h := &holders[i]
-		if t.gone[h.Alloc.GetId()] {
+		if t.removed[h.Alloc.GetId()] {
 			continue
 		}
 		t.TakeOut(h.Alloc)
@@ -113,7 +113,7 @@ func (t *Trial) budgetLeft(key GroupKey) int {
 // unavailable reports whether removing h cannot help: it is removed already, or a hold will
 // take its resources.
 func (t *Trial) unavailable(h *Holder) bool {
-	return t.gone[h.Alloc.GetId()] || t.f.awaited(h.Alloc)
+	return t.removed[h.Alloc.GetId()] || t.f.awaited(h.Alloc)
 }
 
 // indexHolders fills gangs and tenants on its first call. It visits every allocation.
@@ -121,18 +121,18 @@ func (t *Trial) indexHolders() {
 	if t.gangs != nil {
 		return
 	}
-	t.gangs, t.tenants, t.protected = map[string][]Holder{}, map[string][]Holder{}, map[string]bool{}
+	t.gangs, t.namespaces, t.protected = map[string][]Holder{}, map[string][]Holder{}, map[string]bool{}
 	for _, n := range t.f.nodes {
 		if n.node == nil {
 			continue
 		}
-		for _, h := range t.on(n.node.GetId()) {
+		for _, h := range t.holdersOn(n.node.GetId()) {
 			if h.Gang != "" && !h.Ending {
 				t.gangs[h.Gang] = append(t.gangs[h.Gang], h)
 				t.protected[h.Gang] = t.protected[h.Gang] || h.Fixed || h.Bounded
 			}
 			if namespace := h.Alloc.GetNamespace(); t.f.quotas.Limited(namespace) {
-				t.tenants[namespace] = append(t.tenants[namespace], h)
+				t.namespaces[namespace] = append(t.namespaces[namespace], h)
 			}
 		}
 	}
@@ -142,12 +142,12 @@ func (t *Trial) indexHolders() {
 }
 
 // stopping returns the allocations of a namespace with a quota that are stopping already.
-func (t *Trial) stopping(namespace string) (ending []Holder) {
+func (t *Trial) stopping(namespace string) (stopping []Holder) {
 	t.indexHolders()
-	for _, h := range t.tenants[namespace] {
-		if h.Ending && !t.gone[h.Alloc.GetId()] {
-			ending = append(ending, h)
+	for _, h := range t.namespaces[namespace] {
+		if h.Ending && !t.removed[h.Alloc.GetId()] {
+			stopping = append(stopping, h)
 		}
 	}
-	return ending
+	return stopping
 }

@@ -12,8 +12,8 @@ type staticView struct {
 	avoided  int            // size of avoid
 	affinity []float32      // nil without affinities
 
-	// A view with constraints or affinities reads no nodes. It narrows the common view of all
-	// other checks by columns, so a new constraint costs nanoseconds per node.
+	// A view with constraints or affinities reads no nodes. It filters common, the view of all
+	// other checks, by attribute columns, so a new constraint costs nanoseconds per node.
 	common                  *staticView
 	constraints, affinities []checkResults // in the order of checks
 }
@@ -62,7 +62,7 @@ func (f *Fleet) refresh(v *staticView) {
 	switch {
 	case v.seen == f.changes:
 	case v.common != nil:
-		f.narrow(v)
+		f.refreshFromCommon(v)
 	default:
 		f.catchUp(&v.seen, func(slot int32) {
 			n := f.nodes[slot].node
@@ -77,8 +77,8 @@ func (f *Fleet) refresh(v *staticView) {
 	}
 }
 
-// narrow is refresh for a view that has a common one.
-func (f *Fleet) narrow(v *staticView) {
+// refreshFromCommon is refresh for a view that has a common one.
+func (f *Fleet) refreshFromCommon(v *staticView) {
 	f.refresh(v.common)
 	v.avoid, v.avoided = v.common.avoid, v.common.avoided
 	for i := range v.constraints {
@@ -89,12 +89,12 @@ func (f *Fleet) narrow(v *staticView) {
 		v.affinity = resize(v.affinity, len(f.nodes))
 	}
 	v.ok = resize(v.ok, len(v.common.ok))
-	last := int32(none) // the last word computed, of 64 nodes
+	last := int32(noSlot) // the last word computed, of 64 nodes
 	f.catchUp(&v.seen, func(slot int32) {
 		if word := slot >> 6; word != last {
 			v.ok[word], last = v.common.ok[word], word
 			for i := range v.constraints {
-				v.ok[word] &= v.constraints[i].metIn(word)
+				v.ok[word] &= v.constraints[i].passMask(word)
 			}
 		}
 		if v.affinity != nil {
@@ -108,7 +108,7 @@ func (v *staticView) affinityOf(slot int32) float32 {
 	var met, all int32
 	for i := range v.affinities {
 		weight := v.checks.affinities[i].weight
-		if v.affinities[i].metBy(slot) {
+		if v.affinities[i].passes(slot) {
 			met += weight
 		}
 		all += max(weight, -weight)
@@ -116,16 +116,16 @@ func (v *staticView) affinityOf(slot int32) float32 {
 	return float32(met) / float32(max(all, 1))
 }
 
-// term returns a node's term from affinities and avoidance.
-func (v *staticView) term(slot int32) int64 {
-	term := int64(0)
+// score returns a node's score from affinities and avoidance.
+func (v *staticView) score(slot int32) int64 {
+	score := int64(0)
 	if v.affinity != nil {
-		term = fixed(float64(v.affinity[slot]))
+		score = toFixedPoint(float64(v.affinity[slot]))
 	}
 	if v.avoid.Has(slot) {
-		term -= penalty
+		score -= lastResortPenalty
 	}
-	return term
+	return score
 }
 
 // hasScores reports whether the view prefers some nodes.

@@ -75,14 +75,14 @@ func requireView(t *rapid.T, f *Fleet, v *staticView) {
 		if want := n != nil && s.ok(n, nil); v.ok.Has(slot) != want {
 			t.Fatalf("%s returns %v for %v, but its view differs", s.key, want, n)
 		}
-		want := -penalty * int64(one(s.avoids(n)))
+		want := -lastResortPenalty * int64(boolToUint(s.avoids(n)))
 		for _, a := range s.affinities {
 			if a.Match(constraint.NodeAttribute(n, a.Attribute)) {
-				want += unit / int64(len(s.affinities))
+				want += scoreUnit / int64(len(s.affinities))
 			}
 		}
-		if n != nil && v.term(slot) != want {
-			t.Fatalf("%s gives %v the term %d, its view %d", s.key, n, want, v.term(slot))
+		if n != nil && v.score(slot) != want {
+			t.Fatalf("%s scores %v as %d, but its view has %d", s.key, n, want, v.score(slot))
 		}
 	}
 }

@@ -29,7 +29,7 @@ func VolumeRefuses(n *berthv1.Node, claim *berthv1.VolumeGrant) string {
 }
 
 // volumeRemedies returns a remedy for each of the group's volumes that no node can serve.
-func (r *run) volumeRemedies() (remedies []string) {
+func (r *nodeFinder) volumeRemedies() (remedies []string) {
 	for _, claim := range r.g.checks.volumes {
 		var found *berthv1.Volume
 		served := slices.ContainsFunc(r.f.nodes, func(n fleetNode) bool {

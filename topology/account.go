@@ -16,7 +16,7 @@ func (u *Usage) Add(g *Grant) error {
 }
 
 func (u *Usage) add(g *Grant) *Shortfall {
-	if s := u.closed(g); s != nil {
+	if s := u.checkOpen(g); s != nil {
 		return s
 	}
 	if free := u.FreeDisk(); g.DiskMiB > free {
@@ -33,7 +33,7 @@ func (u *Usage) add(g *Grant) *Shortfall {
 			return s
 		}
 	}
-	if s := u.addOthers(g); s != nil {
+	if s := u.addDevicesAndPorts(g); s != nil {
 		return s
 	}
 	u.diskMiB += g.DiskMiB
@@ -41,9 +41,9 @@ func (u *Usage) add(g *Grant) *Shortfall {
 	return nil
 }
 
-// addOthers adds the devices and ports. If that fails, it also reverts the cells, which were added
+// addDevicesAndPorts adds the devices and ports. If that fails, it also reverts the cells, which were added
 // before.
-func (u *Usage) addOthers(g *Grant) *Shortfall {
+func (u *Usage) addDevicesAndPorts(g *Grant) *Shortfall {
 	for i := range g.Devices {
 		if s := u.addDevice(&g.Devices[i]); s != nil {
 			u.release(g, len(g.Cells), i, 0)
@@ -63,15 +63,15 @@ func (u *Usage) addOthers(g *Grant) *Shortfall {
 func (u *Usage) count(g *Grant) {
 	u.grants++
 	if len(g.Volumes) > 0 {
-		u.ensureRare().claims = append(u.ensureRare().claims, g.Volumes...)
+		u.ensureExtra().claims = append(u.ensureExtra().claims, g.Volumes...)
 	}
 	if g.WholeNode {
 		u.whole++
 	}
 }
 
-// closed returns why the node accepts no grant like g, or nil.
-func (u *Usage) closed(g *Grant) *Shortfall {
+// checkOpen returns why the node accepts no grant like g, or nil.
+func (u *Usage) checkOpen(g *Grant) *Shortfall {
 	switch {
 	case u.stray > 0:
 		return &Shortfall{Resource: CellGone, Cell: NodeWide,
@@ -99,7 +99,7 @@ func (u *Usage) addCell(g *CellGrant) *Shortfall {
 	}
 	wanted := uint64(threads)*1000 + uint64(g.CPUMilli)
 	if wanted > was.Milli || g.MemoryMiB > was.Memory {
-		return g.exceeding(was, wanted)
+		return g.shortfall(was, wanted)
 	}
 	if len(g.Hugepages) > 0 {
 		if s := u.addHugepages(i, g); s != nil {
@@ -111,12 +111,12 @@ func (u *Usage) addCell(g *CellGrant) *Shortfall {
 	}
 	c.milli -= int64(wanted)
 	c.memory -= int64(g.MemoryMiB)
-	u.resum(i, was)
+	u.updateSum(i, was)
 	return nil
 }
 
-// exceeding returns the shortfall of CPU or memory in a cell.
-func (c *CellGrant) exceeding(left Summary, milli uint64) *Shortfall {
+// shortfall returns the shortfall of CPU or memory in a cell.
+func (c *CellGrant) shortfall(left Summary, milli uint64) *Shortfall {
 	if milli > left.Milli {
 		return &Shortfall{Resource: CPU, Cell: int(c.Cell), Wanted: milli, Free: left.Milli}
 	}
@@ -188,8 +188,8 @@ func (u *Usage) releaseHugepages(cell int, pages []Hugepages) {
 	for _, h := range pages {
 		if size := u.machine.Cells[cell].HugepageIndex(h.SizeKiB); size >= 0 {
 			used := &u.words[u.machine.layout.cells[cell].pages+size]
-			*used = left(*used, h.Count)
-			u.cells[cell].extras = left(u.cells[cell].extras, h.Count)
+			*used = remaining(*used, h.Count)
+			u.cells[cell].extras = remaining(u.cells[cell].extras, h.Count)
 			u.countPages(cell)
 		}
 	}
@@ -224,12 +224,12 @@ func (u *Usage) takeDevice(i int, share uint32) {
 func (u *Usage) releaseDevice(i int, share uint32) {
 	d := &u.machine.Devices[i]
 	was := u.devices[i]
-	u.devices[i] = uint16(left(uint64(was), uint64(min(share, WholeDevice))))
+	u.devices[i] = uint16(remaining(uint64(was), uint64(min(share, WholeDevice))))
 	if was > 0 && u.devices[i] == 0 && d.Healthy {
 		u.devices[u.machine.classOf(d.kind, d.Cell)]++
 	}
 	if d.Cell >= 0 {
-		u.cells[d.Cell].extras = left(u.cells[d.Cell].extras, 1)
+		u.cells[d.Cell].extras = remaining(u.cells[d.Cell].extras, 1)
 	}
 }
 
@@ -252,7 +252,7 @@ func (u *Usage) Force(g *Grant) {
 		c.milli -= int64(cg.CPUMilli) - int64(cg.credit)
 		c.memory -= int64(cg.MemoryMiB)
 		u.takeHugepages(i, cg.Hugepages)
-		u.resum(i, was)
+		u.updateSum(i, was)
 	}
 	for k := range g.Devices {
 		if i := u.machine.deviceOf(&g.Devices[k]); i >= 0 {
@@ -269,13 +269,13 @@ func (u *Usage) Force(g *Grant) {
 // Remove reverts Add or Force of the same grant.
 func (u *Usage) Remove(g *Grant) {
 	u.release(g, len(g.Cells), len(g.Devices), len(g.Ports))
-	if u.rare != nil {
+	if u.extra != nil {
 		u.releaseVolumes(g.Volumes)
 	}
-	u.diskMiB = left(u.diskMiB, g.DiskMiB)
-	u.grants = uint32(left(uint64(u.grants), 1))
+	u.diskMiB = remaining(u.diskMiB, g.DiskMiB)
+	u.grants = uint32(remaining(uint64(u.grants), 1))
 	if g.WholeNode {
-		u.whole = uint32(left(uint64(u.whole), 1))
+		u.whole = uint32(remaining(uint64(u.whole), 1))
 	}
 }
 
@@ -285,7 +285,7 @@ func (u *Usage) release(g *Grant, cells, devices, ports int) {
 		cg := &g.Cells[k]
 		i := u.machine.CellIndex(cg.Cell)
 		if i < 0 {
-			u.stray = uint32(left(uint64(u.stray), 1))
+			u.stray = uint32(remaining(uint64(u.stray), 1))
 			continue
 		}
 		c, of, was := &u.cells[i], &u.machine.layout.cells[i], u.Summary(i)
@@ -295,7 +295,7 @@ func (u *Usage) release(g *Grant, cells, devices, ports int) {
 		}
 		c.milli, c.memory = min(c.milli+milli, of.milli), min(c.memory+int64(cg.MemoryMiB), of.memory)
 		u.releaseHugepages(i, cg.Hugepages)
-		u.resum(i, was)
+		u.updateSum(i, was)
 	}
 	for k := range g.Devices[:devices] {
 		if i := u.machine.deviceOf(&g.Devices[k]); i >= 0 {

@@ -22,7 +22,7 @@ func (u *Usage) takeWord(cell, w int, bitmap uint64) {
 	cores := u.words[layout.cells[cell].cores:]
 	u.words[w] &^= bitmap
 	c.threads -= uint16(bits.OnesCount64(bitmap))
-	if layout.cells[cell].strands != nil {
+	if layout.cells[cell].threadOffsets != nil {
 		return // see findCores
 	}
 	for ; bitmap != 0; bitmap &= bitmap - 1 {
@@ -42,8 +42,8 @@ func (u *Usage) releaseCPUs(cell int, set *CPUSet) (n int) {
 			continue
 		}
 		n += bits.OnesCount64(bitmap)
-		if bitmap &= schedulable.word(w); u.rare != nil {
-			bitmap = u.heldOnce(w, bitmap)
+		if bitmap &= schedulable.word(w); u.extra != nil {
+			bitmap = u.releaseDuplicates(w, bitmap)
 		}
 		if bitmap != 0 {
 			u.releaseWord(cell, w, bitmap)
@@ -53,10 +53,11 @@ func (u *Usage) releaseCPUs(cell int, set *CPUSet) (n int) {
 	return n
 }
 
-// heldOnce removes the threads that are held twice from a word, and releases one of their holds.
-func (u *Usage) heldOnce(w int, bitmap uint64) uint64 {
+// releaseDuplicates releases one hold of each thread in a word that is held twice, and returns the
+// word without those threads.
+func (u *Usage) releaseDuplicates(w int, bitmap uint64) uint64 {
 	for left := bitmap; left != 0; left &= left - 1 {
-		if drop(&u.rare.cpus, w<<6+bits.TrailingZeros64(left)) {
+		if removeOne(&u.extra.cpus, w<<6+bits.TrailingZeros64(left)) {
 			bitmap &^= left & -left
 		}
 	}
@@ -71,7 +72,7 @@ func (u *Usage) releaseWord(cell, w int, bitmap uint64) {
 	bitmap &^= u.words[w] // ignore threads that are already free
 	u.words[w] |= bitmap
 	c.threads += uint16(bits.OnesCount64(bitmap))
-	if layout.cells[cell].strands != nil {
+	if layout.cells[cell].threadOffsets != nil {
 		return // see findCores
 	}
 	for ; bitmap != 0; bitmap &= bitmap - 1 {
@@ -86,16 +87,16 @@ func (u *Usage) releaseWord(cell, w int, bitmap uint64) {
 	}
 }
 
-// findCores recomputes the free whole cores of a cell with strands, after all words of a set have
-// been taken or released. Other cells are updated thread by thread.
+// findCores recomputes the free whole cores of a cell with threadOffsets, after all words of a set
+// have been taken or released. Other cells are updated thread by thread.
 func (u *Usage) findCores(cell int) {
 	at, n := &u.machine.layout.cells[cell], 0
-	if at.strands == nil {
+	if at.threadOffsets == nil {
 		return
 	}
 	for w := range at.coreWords {
 		whole := u.machine.layout.initial[at.cores+w]
-		for _, first := range at.strands {
+		for _, first := range at.threadOffsets {
 			whole &= bitsFrom(u.words, first+w<<6)
 		}
 		u.words[at.cores+w] = whole
@@ -136,7 +137,7 @@ func (u *Usage) forceCPUs(cell int, set *CPUSet) {
 		free := bitmap & u.words[w]
 		u.takeWord(cell, w, free)
 		for held := bitmap &^ free; held != 0; held &= held - 1 {
-			u.ensureRare().cpus = append(u.ensureRare().cpus, uint16(w<<6+bits.TrailingZeros64(held)))
+			u.ensureExtra().cpus = append(u.ensureExtra().cpus, uint16(w<<6+bits.TrailingZeros64(held)))
 		}
 	}
 	u.findCores(cell)
@@ -144,26 +145,26 @@ func (u *Usage) forceCPUs(cell int, set *CPUSet) {
 
 func (u *Usage) forcePort(port uint16) {
 	if u.ports.Contains(port) {
-		u.ensureRare().ports = append(u.ensureRare().ports, port)
+		u.ensureExtra().ports = append(u.ensureExtra().ports, port)
 	}
 	u.ports.Add(port)
 }
 
 func (u *Usage) releasePort(port uint16) {
-	if u.rare == nil || !drop(&u.rare.ports, int(port)) {
+	if u.extra == nil || !removeOne(&u.extra.ports, int(port)) {
 		u.ports.Remove(port)
 	}
 }
 
-func (u *Usage) ensureRare() *rareUsage {
-	if u.rare == nil {
-		u.rare = &rareUsage{}
+func (u *Usage) ensureExtra() *extraUsage {
+	if u.extra == nil {
+		u.extra = &extraUsage{}
 	}
-	return u.rare
+	return u.extra
 }
 
-// drop removes one occurrence of x from the list, if there is one.
-func drop(list *[]uint16, x int) bool {
+// removeOne removes one occurrence of x from the list, if there is one.
+func removeOne(list *[]uint16, x int) bool {
 	i := slices.Index(*list, uint16(x))
 	if i >= 0 {
 		*list = slices.Delete(*list, i, i+1)
@@ -177,11 +178,11 @@ func drop(list *[]uint16, x int) bool {
 func (u *Usage) PickCores(cell, n, most int, into, skip *CPUSet) (cores, threads int) {
 	at := &u.machine.layout.cells[cell]
 	all := u.machine.Cells[cell].Cores
-	if at.strands != nil {
-		if len(at.strands) <= most {
-			cores = u.pickStrands(at, n, into, skip)
+	if at.threadOffsets != nil {
+		if len(at.threadOffsets) <= most {
+			cores = u.pickCoresByWord(at, n, into, skip)
 		}
-		return cores, cores * len(at.strands)
+		return cores, cores * len(at.threadOffsets)
 	}
 	for w, free := range u.words[at.cores : at.cores+at.coreWords] {
 		for ; free != 0 && cores < n; free &= free - 1 {
@@ -198,10 +199,10 @@ func (u *Usage) PickCores(cell, n, most int, into, skip *CPUSet) (cores, threads
 	return cores, threads
 }
 
-// pickStrands is PickCores for a cell with strands.
-func (u *Usage) pickStrands(at *cellLayout, n int, into, skip *CPUSet) (cores int) {
+// pickCoresByWord is PickCores for a cell with threadOffsets.
+func (u *Usage) pickCoresByWord(at *cellLayout, n int, into, skip *CPUSet) (cores int) {
 	for w, free := range u.words[at.cores : at.cores+at.coreWords] {
-		for _, first := range at.strands {
+		for _, first := range at.threadOffsets {
 			free &^= bitsFrom(skip.words, first+w<<6)
 		}
 		if bits.OnesCount64(free) > n-cores {
@@ -215,7 +216,7 @@ func (u *Usage) pickStrands(at *cellLayout, n int, into, skip *CPUSet) (cores in
 			continue
 		}
 		cores += bits.OnesCount64(free)
-		for _, first := range at.strands {
+		for _, first := range at.threadOffsets {
 			into.addWord(first+w<<6, free)
 			skip.addWord(first+w<<6, free)
 		}
@@ -268,13 +269,13 @@ func (c *Core) addTo(s *CPUSet) {
 // and then the lowest threads.
 func (u *Usage) PickThreads(cell, n int, into, skip *CPUSet) (threads int) {
 	c := &u.machine.Cells[cell]
-	for _, broken := range []bool{true, false} {
+	for _, partlyUsed := range []bool{true, false} {
 		for k := range c.Cores {
 			core := &c.Cores[k]
 			if threads == n {
 				return threads
 			}
-			if broken == (core.Whole && u.coreFree(core) && !core.Threads.Overlaps(*skip)) {
+			if partlyUsed == (core.Whole && u.coreFree(core) && !core.Threads.Overlaps(*skip)) {
 				continue
 			}
 			for _, cpu := range core.cpus {

@@ -99,7 +99,7 @@ func TestPortSet(t *testing.T) {
 	}
 	used.Remove(20002)
 	if used.Contains(20002) || !used.Contains(20000) {
-		t.Error("Remove(20002) took the wrong port")
+		t.Error("Remove(20002) removed the wrong port")
 	}
 }
 

@@ -21,14 +21,14 @@ func Difference(need, have []Grant) Grant {
 	}
 	diff.Devices = slices.DeleteFunc(diff.Devices, func(d DeviceGrant) bool { return d.ShareMilli == 0 })
 	diff.Ports = slices.DeleteFunc(diff.Ports, func(p uint16) bool { return slices.Contains(covered.Ports, p) })
-	diff.DiskMiB = left(diff.DiskMiB, covered.DiskMiB)
+	diff.DiskMiB = remaining(diff.DiskMiB, covered.DiskMiB)
 	return diff
 }
 
 // subtract removes what o takes. Exclusive threads and shared CPU use the same capacity, so
 // either kind in o can cover shared CPU in c.
 func (c *CellGrant) subtract(o *CellGrant) {
-	milli := left(c.totalMilli(), o.totalMilli())
+	milli := remaining(c.totalMilli(), o.totalMilli())
 	var cpus CPUSet
 	for cpu := range c.CPUs.All() {
 		if !o.CPUs.Contains(cpu) {
@@ -36,12 +36,12 @@ func (c *CellGrant) subtract(o *CellGrant) {
 		}
 	}
 	exclusive := 1000 * uint64(cpus.Count())
-	c.CPUs, c.CPUMilli, c.credit = cpus, uint32(left(milli, exclusive)), uint32(left(exclusive, milli))
-	c.MemoryMiB = left(c.MemoryMiB, o.MemoryMiB)
+	c.CPUs, c.CPUMilli, c.credit = cpus, uint32(remaining(milli, exclusive)), uint32(remaining(exclusive, milli))
+	c.MemoryMiB = remaining(c.MemoryMiB, o.MemoryMiB)
 	for i := range c.Hugepages {
 		h := &c.Hugepages[i]
 		if k := slices.IndexFunc(o.Hugepages, func(p Hugepages) bool { return p.SizeKiB == h.SizeKiB }); k >= 0 {
-			h.Count = left(h.Count, o.Hugepages[k].Count)
+			h.Count = remaining(h.Count, o.Hugepages[k].Count)
 		}
 	}
 }

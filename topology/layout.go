@@ -15,21 +15,20 @@ type layout struct {
 // cpuLayout is the index of a thread's core in its cell, and the core's next thread, cyclically.
 type cpuLayout struct{ core, next uint16 }
 
-// cellLayout holds a cell's offsets and precomputed constants. milli and memory are its capacity.
-// coreShare is a thread's fraction of the smallest whole core in units of 2^-32, rounded up; no
-// thread count is large enough for the rounding to add a core. milliPart and memoryPart are the
-// fractions of the capacity that one millicore and one MiB are, in units of 2^-44. memoryless is
-// wholePart if the cell has no memory, and otherwise 0.
-//
-// strands is set if the cell has the usual numbering, in which the n-th threads of all cores are
-// consecutive. It holds the threads of the first core, and lets thread and core bitmaps be
-// converted a word at a time.
+// cellLayout holds a cell's offsets in Usage.words and precomputed constants.
 type cellLayout struct {
-	strands                           []int
-	cores, pages                      int // first word of each
-	coreWords                         int
-	milli, memory                     int64
-	coreShare                         uint64
+	// threadOffsets holds the threads of the first core if the cell has the usual numbering, in
+	// which the n-th threads of all cores are consecutive. Thread and core bitmaps can then be
+	// converted a word at a time. It is nil otherwise.
+	threadOffsets []int
+	cores, pages  int // first word of each
+	coreWords     int
+	milli, memory int64 // capacity
+	// coreShare is a thread's fraction of the smallest whole core in units of 2^-32, rounded up.
+	// No thread count is large enough for the rounding to add a core.
+	coreShare uint64
+	// milliPart and memoryPart are one millicore and one MiB as fractions of the capacity, in
+	// units of 2^-44. memoryless is wholePart if the cell has no memory, and otherwise 0.
 	milliPart, memoryPart, memoryless uint64
 }
 
@@ -67,24 +66,24 @@ func (l *layout) derive(m *Machine) {
 	l.initial = make([]uint64, next)
 	for i := range m.Cells {
 		l.fill(&m.Cells[i], &l.cells[i])
-		l.cells[i].strands = strandsOf(m.Cells[i].Cores)
+		l.cells[i].threadOffsets = threadOffsetsOf(m.Cells[i].Cores)
 	}
 }
 
-func strandsOf(cores []Core) (strands []int) {
+func threadOffsetsOf(cores []Core) (offsets []int) {
 	for k := range cores {
 		if cores[k].Count != cores[0].Count {
 			return nil
 		}
 		for t, cpu := range cores[k].cpus {
 			if k == 0 {
-				strands = append(strands, int(cpu))
-			} else if int(cpu) != strands[t]+k {
+				offsets = append(offsets, int(cpu))
+			} else if int(cpu) != offsets[t]+k {
 				return nil
 			}
 		}
 	}
-	return strands
+	return offsets
 }
 
 // fill sets the initial words of an empty cell.

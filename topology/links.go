@@ -125,9 +125,9 @@ func (m *Machine) Linked(a, b int, by string) bool {
 	return m.Devices[a].PCIRoot != "" && m.Devices[a].PCIRoot == m.Devices[b].PCIRoot
 }
 
-// Twin returns the first device of the same kind with the same location and links as device i.
-// Twins are interchangeable. Unless strict is set, a PCI root with no other device of that kind is
-// not part of the location.
+// Twin returns the first device that is interchangeable with device i: it has the same kind,
+// location and links. Unless strict is set, a PCI root with no other device of that kind is not
+// part of the location.
 func (m *Machine) Twin(i int, strict bool) int {
 	if strict {
 		return int(m.Devices[i].strictTwin)
@@ -135,8 +135,8 @@ func (m *Machine) Twin(i int, strict bool) int {
 	return int(m.Devices[i].twin)
 }
 
-// place is the location of a device.
-type place struct {
+// deviceLocation is the location of a device.
+type deviceLocation struct {
 	kind, cell int
 	root       string
 	linked     bool
@@ -144,16 +144,16 @@ type place struct {
 
 // findTwins computes the result of Twin. The relation is transitive.
 func (m *Machine) findTwins() {
-	under := map[place]int{}
+	under := map[deviceLocation]int{}
 	for i := range m.Devices {
-		under[place{kind: m.Devices[i].kind, root: m.Devices[i].PCIRoot}]++
+		under[deviceLocation{kind: m.Devices[i].kind, root: m.Devices[i].PCIRoot}]++
 	}
-	twins, strict := map[place][]int{}, map[place][]int{}
+	twins, strict := map[deviceLocation][]int{}, map[deviceLocation][]int{}
 	for i := range m.Devices {
 		d := &m.Devices[i]
-		at := place{d.kind, d.Cell, d.PCIRoot, len(d.lanes) > 0}
+		at := deviceLocation{d.kind, d.Cell, d.PCIRoot, len(d.lanes) > 0}
 		d.strictTwin = m.twinAmong(strict, at, i)
-		if under[place{kind: d.kind, root: d.PCIRoot}] == 1 {
+		if under[deviceLocation{kind: d.kind, root: d.PCIRoot}] == 1 {
 			at.root = ""
 		}
 		d.twin = m.twinAmong(twins, at, i)
@@ -162,7 +162,7 @@ func (m *Machine) findTwins() {
 
 // twinAmong returns the first device at the same location with the same links, which may be i
 // itself.
-func (m *Machine) twinAmong(first map[place][]int, at place, i int) int32 {
+func (m *Machine) twinAmong(first map[deviceLocation][]int, at deviceLocation, i int) int32 {
 	for _, k := range first[at] {
 		if m.sameLinks(i, k) {
 			return int32(k)

@@ -33,7 +33,7 @@ func drawLinked(t *rapid.T) *Machine {
 }
 
 // Linked sets are the maximal cliques of devices of one kind.
-func TestLinkedSetsAreTheLargest(t *testing.T) {
+func TestLinkedSetsAreMaximal(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := drawLinked(t)
 		n := len(m.Devices)
@@ -117,6 +117,6 @@ func TestSetsOfAnNVLinkBox(t *testing.T) {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 	if box.Twin(1, false) != 0 || box.Twin(2, false) != 2 {
-		t.Error("the GPUs under one root are twins, and no others")
+		t.Error("want exactly the GPUs under one PCI root to be twins")
 	}
 }

@@ -8,12 +8,12 @@ import (
 	"pgregory.net/rapid"
 )
 
-// usageIsTheSum adds, forces and removes grants at random. The usage must always equal that of
+// checkUsageMatchesGrants adds, forces and removes grants at random. The usage must always equal that of
 // forcing the remaining grants onto an empty one, and its counters must match its bitmaps.
-func usageIsTheSum(t *rapid.T) {
+func checkUsageMatchesGrants(t *rapid.T) {
 	m := twoCells(&testing.T{})
 	if rapid.Bool().Draw(t, "cores in no order") {
-		withoutStrands(m)
+		withoutThreadOffsets(m)
 	}
 	var slab Slab
 	u := slab.NewUsage(m)
@@ -100,9 +100,9 @@ func requireCounted(t *rapid.T, u *Usage) {
 	}
 }
 
-func TestUsageIsTheSum(t *testing.T) { rapid.Check(t, usageIsTheSum) }
+func TestUsageMatchesGrants(t *testing.T) { rapid.Check(t, checkUsageMatchesGrants) }
 
-func FuzzUsage(f *testing.F) { f.Fuzz(rapid.MakeFuzz(usageIsTheSum)) }
+func FuzzUsage(f *testing.F) { f.Fuzz(rapid.MakeFuzz(checkUsageMatchesGrants)) }
 
 // A PortSet behaves like a set of integers.
 func TestPortSetIsASet(t *testing.T) {

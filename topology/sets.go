@@ -18,14 +18,14 @@ func (m *Machine) addSets(level int) {
 		}
 		return
 	}
-	index := map[place]int{}
+	index := map[deviceLocation]int{}
 	var sets []Together
 	var sizes []int
 	for i := range m.Devices {
 		d := &m.Devices[i]
-		at := place{kind: d.kind, cell: d.Cell}
+		at := deviceLocation{kind: d.kind, cell: d.Cell}
 		if level == LevelRoot {
-			at = place{kind: d.kind, root: d.PCIRoot}
+			at = deviceLocation{kind: d.kind, root: d.PCIRoot}
 		}
 		if level == LevelRoot && d.PCIRoot == "" || level == LevelCell && d.Cell < 0 {
 			continue

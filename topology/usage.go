@@ -15,11 +15,11 @@ type Usage struct {
 	grants  uint32 // number of grants
 	whole   uint32 // number of whole-node grants
 	// stray counts the grants on cells that the node no longer has. Their real usage is unknown,
-	// so nothing is added until they are released.
+	// so Add rejects all grants until they are released.
 	stray uint32
-	sum   Summary    // of all cells
-	pages uint64     // MiB of free hugepages in all cells
-	rare  *rareUsage // nil until needed
+	sum   Summary     // of all cells
+	pages uint64      // MiB of free hugepages in all cells
+	extra *extraUsage // nil until needed
 }
 
 // cellUsage is the free capacity of one cell.
@@ -32,8 +32,8 @@ type cellUsage struct {
 	pages   uint32 // MiB of free hugepages of all sizes
 }
 
-// rareUsage holds what few nodes need, so that Usage stays small.
-type rareUsage struct {
+// extraUsage holds the state that few nodes need, so that Usage stays small.
+type extraUsage struct {
 	cpus, ports []uint16 // held twice because of forced grants
 	claims      []VolumeClaim
 }
@@ -53,7 +53,7 @@ func NewUsage(m *Machine) *Usage {
 // clear removes all grants.
 func (u *Usage) clear() {
 	m := u.machine
-	u.ports.words, u.rare = u.ports.words[:0], nil
+	u.ports.words, u.extra = u.ports.words[:0], nil
 	u.diskMiB, u.grants, u.whole, u.stray = 0, 0, 0, 0
 	copy(u.words, m.layout.initial)
 	clear(u.devices)
@@ -62,7 +62,7 @@ func (u *Usage) clear() {
 		of := &m.layout.cells[i]
 		u.cells[i] = cellUsage{memory: of.memory, milli: of.milli, threads: uint16(m.Cells[i].Threads), cores: uint16(m.Cells[i].WholeCores)}
 		u.countPages(i)
-		u.resum(i, Summary{})
+		u.updateSum(i, Summary{})
 	}
 	for i := range m.Devices {
 		if d := &m.Devices[i]; d.Healthy {
@@ -112,8 +112,8 @@ func (u *Usage) Freest() (part, all uint64) {
 // usually affects one cell.
 func (u *Usage) Sum() Summary { return u.sum }
 
-// resum updates the total after cell i has changed from was.
-func (u *Usage) resum(i int, was Summary) {
+// updateSum updates the total after cell i has changed from was.
+func (u *Usage) updateSum(i int, was Summary) {
 	now := u.Summary(i)
 	u.sum.Milli += now.Milli - was.Milli
 	u.sum.Memory += now.Memory - was.Memory
@@ -144,7 +144,7 @@ func (u *Usage) FreeMemory(i int) uint64 { return atLeast0(u.cells[i].memory) }
 
 // FreeHugepages returns the free pages of one size in a cell, both given by index.
 func (u *Usage) FreeHugepages(i, size int) uint64 {
-	return left(u.machine.Cells[i].Hugepages[size].Count, u.words[u.machine.layout.cells[i].pages+size])
+	return remaining(u.machine.Cells[i].Hugepages[size].Count, u.words[u.machine.layout.cells[i].pages+size])
 }
 
 // FreeHugeMiB returns the MiB of free hugepages in the cell with index i.
@@ -167,7 +167,7 @@ func (u *Usage) FreeDevice(i int) uint32 {
 	if !u.machine.Devices[i].Healthy {
 		return 0
 	}
-	return uint32(left(WholeDevice, uint64(u.devices[i])))
+	return uint32(remaining(WholeDevice, uint64(u.devices[i])))
 }
 
 // FreeDevices returns the number of wholly free devices of a kind (see Machine.Kind) in a cell.
@@ -187,7 +187,7 @@ func (u *Usage) LargestShare(kind int) (most uint32) {
 }
 
 // FreeDisk returns the free disk space in MiB.
-func (u *Usage) FreeDisk() uint64 { return left(u.machine.DiskMiB, u.diskMiB) }
+func (u *Usage) FreeDisk() uint64 { return remaining(u.machine.DiskMiB, u.diskMiB) }
 
 // PortFree reports whether a port can be granted.
 func (u *Usage) PortFree(port uint16) bool {
@@ -202,8 +202,8 @@ func (u *Usage) NextPort(first uint16) uint16 {
 	return u.ports.NextFree(&u.machine.Reserved, max(first, u.machine.MinPort), u.machine.MaxPort)
 }
 
-// left returns capacity less used, or 0 if that is negative.
-func left(capacity, used uint64) uint64 {
+// remaining returns capacity less used, or 0 if that is negative.
+func remaining(capacity, used uint64) uint64 {
 	return capacity - min(used, capacity)
 }
 

@@ -115,10 +115,10 @@ func requireSame(t interface {
 		a.grants != b.grants || a.whole != b.whole || a.stray != b.stray || a.sum != b.sum {
 		t.Fatalf("got %+v\nwant %+v", a, b)
 	}
-	var again [2]rareUsage
+	var again [2]extraUsage
 	for i, u := range []*Usage{a, b} {
-		if u.rare != nil {
-			again[i] = rareUsage{cpus: slices.Sorted(slices.Values(u.rare.cpus)), ports: slices.Sorted(slices.Values(u.rare.ports))}
+		if u.extra != nil {
+			again[i] = extraUsage{cpus: slices.Sorted(slices.Values(u.extra.cpus)), ports: slices.Sorted(slices.Values(u.extra.ports))}
 		}
 	}
 	if !slices.Equal(again[0].cpus, again[1].cpus) || !slices.Equal(again[0].ports, again[1].ports) {
@@ -128,7 +128,7 @@ func requireSame(t interface {
 
 // After an inventory shrinks, existing grants stay accounted for, and nothing fits until they are
 // released.
-func TestUsageOfAShrunkenMachine(t *testing.T) {
+func TestUsageAfterInventoryShrinks(t *testing.T) {
 	big := twoCells(t)
 	on0 := Grant{Cells: []CellGrant{{Cell: 0, CPUs: cpus(t, "1,9"), CPUMilli: 3000, MemoryMiB: 900}}}
 	on1 := Grant{Cells: []CellGrant{{Cell: 1, MemoryMiB: 10}}, Devices: []DeviceGrant{{ID: "gpu1", ShareMilli: 1000}}}
@@ -141,7 +141,7 @@ func TestUsageOfAShrunkenMachine(t *testing.T) {
 	u.Force(&on1)
 	one := Grant{Cells: []CellGrant{{Cell: 0, CPUMilli: 1, MemoryMiB: 1}}}
 	if err := u.Add(&one); err == nil || !strings.Contains(err.Error(), "no longer on the node") {
-		t.Fatalf("added beside a grant on a cell that is gone: %v", err)
+		t.Fatalf("Add with a grant on a removed cell: %v", err)
 	}
 	u.Remove(&on1)
 	if err := u.Add(&one); err == nil || u.FreeMilli(0) != 0 || u.FreeMemory(0) != 0 {
@@ -154,7 +154,7 @@ func TestUsageOfAShrunkenMachine(t *testing.T) {
 }
 
 // Added grants never exceed the hardware, and removing them all leaves an empty usage.
-func TestUsageNeverExceeds(t *testing.T) {
+func TestUsageNeverExceedsCapacity(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := twoCells(&testing.T{})
 		u := NewUsage(m)

@@ -16,13 +16,13 @@ func (c VolumeClaim) Conflicts(other VolumeClaim) bool {
 
 // VolumeFree reports whether a claim can be granted.
 func (u *Usage) VolumeFree(c VolumeClaim) bool {
-	return u.rare == nil || !slices.ContainsFunc(u.rare.claims, c.Conflicts)
+	return u.extra == nil || !slices.ContainsFunc(u.extra.claims, c.Conflicts)
 }
 
 func (u *Usage) releaseVolumes(claims []VolumeClaim) {
 	for _, c := range claims {
-		if i := slices.Index(u.rare.claims, c); i >= 0 {
-			u.rare.claims = slices.Delete(u.rare.claims, i, i+1)
+		if i := slices.Index(u.extra.claims, c); i >= 0 {
+			u.extra.claims = slices.Delete(u.extra.claims, i, i+1)
 		}
 	}
 }

@@ -55,10 +55,18 @@ var operators = map[string]func(want string) (predicate, error){
 	"!=": func(want string) (predicate, error) {
 		return func(v string, has bool) bool { return !has || v != want }, nil
 	},
-	">":  func(want string) (predicate, error) { return ordered(want, func(c int) bool { return c > 0 }), nil },
-	">=": func(want string) (predicate, error) { return ordered(want, func(c int) bool { return c >= 0 }), nil },
-	"<":  func(want string) (predicate, error) { return ordered(want, func(c int) bool { return c < 0 }), nil },
-	"<=": func(want string) (predicate, error) { return ordered(want, func(c int) bool { return c <= 0 }), nil },
+	">": func(want string) (predicate, error) {
+		return compareOrdered(want, func(c int) bool { return c > 0 }), nil
+	},
+	">=": func(want string) (predicate, error) {
+		return compareOrdered(want, func(c int) bool { return c >= 0 }), nil
+	},
+	"<": func(want string) (predicate, error) {
+		return compareOrdered(want, func(c int) bool { return c < 0 }), nil
+	},
+	"<=": func(want string) (predicate, error) {
+		return compareOrdered(want, func(c int) bool { return c <= 0 }), nil
+	},
 	"matches": func(want string) (predicate, error) {
 		re, err := regexp.Compile(want)
 		if err != nil {
@@ -67,7 +75,7 @@ var operators = map[string]func(want string) (predicate, error){
 		return func(v string, has bool) bool { return has && re.MatchString(v) }, nil
 	},
 	"contains": func(want string) (predicate, error) {
-		items := items(want)
+		items := splitList(want)
 		return func(v string, has bool) bool {
 			have := itemSet(v)
 			for _, i := range items {
@@ -81,7 +89,7 @@ var operators = map[string]func(want string) (predicate, error){
 	"any_of": func(want string) (predicate, error) {
 		wanted := itemSet(want)
 		return func(v string, has bool) bool {
-			for _, i := range items(v) {
+			for _, i := range splitList(v) {
 				if has && wanted[i] {
 					return true
 				}
@@ -103,9 +111,9 @@ var operators = map[string]func(want string) (predicate, error){
 	},
 }
 
-// ordered compares as numbers if both sides are numbers, else as versions if both are versions,
+// compareOrdered compares as numbers if both sides are numbers, else as versions if both are versions,
 // and else as text.
-func ordered(want string, ok func(int) bool) predicate {
+func compareOrdered(want string, ok func(int) bool) predicate {
 	number, notNumber := strconv.ParseFloat(want, 64)
 	wanted, notVersion := version.NewVersion(want)
 	return func(v string, has bool) bool {
@@ -114,7 +122,7 @@ func ordered(want string, ok func(int) bool) predicate {
 		}
 		if n, err := strconv.ParseFloat(v, 64); err == nil && notNumber == nil {
 			// 6.9 and 6.10 parse as numbers, but are meant as versions.
-			if dots(v) == 0 && dots(want) == 0 || notVersion != nil {
+			if countDots(v) == 0 && countDots(want) == 0 || notVersion != nil {
 				return ok(cmp.Compare(n, number))
 			}
 		}
@@ -128,10 +136,10 @@ func ordered(want string, ok func(int) bool) predicate {
 	}
 }
 
-func dots(s string) int { return strings.Count(s, ".") }
+func countDots(s string) int { return strings.Count(s, ".") }
 
-// items splits a comma-separated list.
-func items(list string) []string {
+// splitList splits a comma-separated list.
+func splitList(list string) []string {
 	parts := strings.Split(list, ",")
 	for i := range parts {
 		parts[i] = strings.TrimSpace(parts[i])
@@ -141,7 +149,7 @@ func items(list string) []string {
 
 func itemSet(list string) map[string]bool {
 	set := map[string]bool{}
-	for _, i := range items(list) {
+	for _, i := range splitList(list) {
 		set[i] = true
 	}
 	return set

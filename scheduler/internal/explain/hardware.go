@@ -34,7 +34,7 @@ func (h *hardwareLimits) add(m *topology.Machine, req *fit.Request) {
 	counted := map[string]bool{topology.Port: true} // ports are not a matter of size
 	for _, scopes := range [][][]*berthv1.Shortfall{{nodeShortfalls(empty, req)}, cellScopes(empty, req)} {
 		for _, s := range scopes[0] {
-			if closest := lackingEverywhere(scopes, s.GetResource()); closest != nil && !counted[s.GetResource()] {
+			if closest := smallestShortfall(scopes, s.GetResource()); closest != nil && !counted[s.GetResource()] {
 				counted[s.GetResource()] = true
 				h.count(closest)
 			}
@@ -42,9 +42,9 @@ func (h *hardwareLimits) add(m *topology.Machine, req *fit.Request) {
 	}
 }
 
-// lackingEverywhere returns the shortfall of a resource with the most free, or nil if a scope has
+// smallestShortfall returns the shortfall of a resource with the most free, or nil if a scope has
 // enough of it.
-func lackingEverywhere(scopes [][]*berthv1.Shortfall, resource string) (closest *berthv1.Shortfall) {
+func smallestShortfall(scopes [][]*berthv1.Shortfall, resource string) (closest *berthv1.Shortfall) {
 	for _, short := range scopes {
 		i := slices.IndexFunc(short, func(s *berthv1.Shortfall) bool { return s.GetResource() == resource })
 		if i < 0 {

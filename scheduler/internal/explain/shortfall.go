@@ -16,7 +16,7 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// The ends of the shortfall texts of static ports and volumes.
+// Suffixes of the shortfall texts of static ports and volumes.
 const (
 	portInUse   = " is in use"
 	volumeInUse = " is in use by another writer"
@@ -74,14 +74,14 @@ func nodeShortfalls(u *topology.Usage, req *fit.Request) (short []*berthv1.Short
 				Text: fmt.Sprintf("port %d%s", p.Static, portInUse)})
 		}
 	}
-	short = appendShortfall(short, topology.Port, topology.NodeWide, req.DynamicPorts, freePorts(u, req.DynamicPorts), counted("dynamic port"))
-	short = appendShortfall(short, topology.Disk, topology.NodeWide, req.DiskMiB, u.FreeDisk(), measured(units.Memory, "disk"))
+	short = appendShortfall(short, topology.Port, topology.NodeWide, req.DynamicPorts, freePorts(u, req.DynamicPorts), formatCount("dynamic port"))
+	short = appendShortfall(short, topology.Disk, topology.NodeWide, req.DiskMiB, u.FreeDisk(), formatMeasure(units.Memory, "disk"))
 	for i := range req.Total.Devices {
 		d, free := &req.Total.Devices[i], 0
 		for _, n := range freeDevicesByCell(u, d) {
 			free += n
 		}
-		short = appendShortfall(short, d.Kind, topology.NodeWide, d.Count, free, counted(d.Kind))
+		short = appendShortfall(short, d.Kind, topology.NodeWide, d.Count, free, formatCount(d.Kind))
 	}
 	return short
 }
@@ -148,12 +148,12 @@ func cellShortfalls(u *topology.Usage, req *fit.Request, first, end int, cell in
 		}
 		cores, threads = cores+usable, threads+min(free.Threads, n.Threads)
 	}
-	short = appendShortfall(short, topology.Cores, cell, n.Cores, cores, counted("core"))
-	short = appendShortfall(short, topology.Cores, cell, n.Threads, threads, counted("thread"))
+	short = appendShortfall(short, topology.Cores, cell, n.Cores, cores, formatCount("core"))
+	short = appendShortfall(short, topology.Cores, cell, n.Threads, threads, formatCount("thread"))
 	if len(short) == 0 {
-		short = appendShortfall(short, topology.CPU, cell, wantedMilli, milli, measured(units.CPU, "CPU"))
+		short = appendShortfall(short, topology.CPU, cell, wantedMilli, milli, formatMeasure(units.CPU, "CPU"))
 	}
-	short = appendShortfall(short, topology.Memory, cell, n.Memory, memory, measured(units.Memory, "memory"))
+	short = appendShortfall(short, topology.Memory, cell, n.Memory, memory, formatMeasure(units.Memory, "memory"))
 	for _, h := range n.Hugepages {
 		var free uint64
 		for c := first; c < end; c++ {
@@ -161,7 +161,7 @@ func cellShortfalls(u *topology.Usage, req *fit.Request, first, end int, cell in
 				free += u.FreeHugepages(c, size)
 			}
 		}
-		short = appendShortfall(short, topology.HugePages, cell, h.Count, free, counted("hugepage"))
+		short = appendShortfall(short, topology.HugePages, cell, h.Count, free, formatCount("hugepage"))
 	}
 	return short
 }
@@ -176,7 +176,7 @@ func deviceShortfalls(u *topology.Usage, req *fit.Request, cell int) (short []*b
 		if req.Align&fit.AlignmentOf(d.Kind) == 0 || free[cell] >= d.Count {
 			continue
 		}
-		short = appendShortfall(short, d.Kind, int32(cells[cell].ID), d.Count, free[cell], counted(d.Kind))
+		short = appendShortfall(short, d.Kind, int32(cells[cell].ID), d.Count, free[cell], formatCount(d.Kind))
 		most, elsewhere := 0, ""
 		for other := range cells {
 			if other != cell && free[other] > most {
@@ -201,11 +201,11 @@ func appendShortfall[N int | uint64](short []*berthv1.Shortfall, resource string
 	return append(short, &berthv1.Shortfall{Resource: resource, Cell: cell, Wanted: uint64(wanted), Free: uint64(free), Text: text})
 }
 
-func counted(noun string) func(uint64) string {
+func formatCount(noun string) func(uint64) string {
 	return func(n uint64) string { return units.Count(n, "more "+noun) }
 }
 
-func measured(unit func(uint64) string, noun string) func(uint64) string {
+func formatMeasure(unit func(uint64) string, noun string) func(uint64) string {
 	return func(n uint64) string { return "another " + unit(n) + " of " + noun }
 }
 

@@ -125,7 +125,7 @@ func (b *brute) deviceCost(asks []*bruteAsk, set []int) []int {
 			}
 		}
 	}
-	return slices.Concat([]int{outside, distance, 0}, b.broken(idle, taken))
+	return slices.Concat([]int{outside, distance, 0}, b.splitCost(idle, taken))
 }
 
 func (b *brute) nearCost(a *bruteAsk, asks []*bruteAsk) (sum int, ok bool) {
@@ -206,9 +206,9 @@ func (b *brute) distance(i, k int) int {
 	return d
 }
 
-// broken computes the split cost over all sets of devices of one kind: maximal linked sets, PCI
+// splitCost computes the split cost over all sets of devices of one kind: maximal linked sets, PCI
 // roots and cells.
-func (b *brute) broken(idle, taken map[int]bool) []int {
+func (b *brute) splitCost(idle, taken map[int]bool) []int {
 	cost := make([]int, 3)
 	sets := map[string][]int{}
 	n := len(b.m.Devices)

@@ -52,18 +52,18 @@ func (b *brute) sizes() (sizes []int) {
 	if k := int(b.spec.GetTopology().GetCells()); k > 0 {
 		return []int{k}
 	}
-	most := n
+	limit := n
 	switch b.spec.GetTopology().GetPolicy() {
 	case "none":
 		return []int{1, n}
 	case "single":
-		most = 1
+		limit = 1
 	case "restricted":
 		whole := brute{b.node, topology.NewUsage(b.m), b.m, b.req, clonePolicy(b.spec, "best-effort")}
 		_, set, _ := whole.best()
-		most = max(len(set), 1)
+		limit = max(len(set), 1)
 	}
-	for k := range most {
+	for k := range limit {
 		sizes = append(sizes, k+1)
 	}
 	return sizes

@@ -2,21 +2,21 @@ package fit
 
 import "github.com/berthd/berth/topology"
 
-// holds reports whether the cells in set can hold the aligned resources, and the node the rest. It
+// canHold reports whether the cells in set can hold the aligned resources, and the node the rest. It
 // ignores devices. The test is exact, because these resources can be divided freely over cells.
-func (x *Fitter) holds(set []int) bool {
-	return x.holdsCPU(x.among(set, alignCPU)) && x.holdsMemory(x.among(set, alignMemory)) && x.holdsPages(x.among(set, alignHugepages))
+func (x *Fitter) canHold(set []int) bool {
+	return x.canHoldCPU(x.allowedCells(set, alignCPU)) && x.canHoldMemory(x.allowedCells(set, alignMemory)) && x.canHoldPages(x.allowedCells(set, alignHugepages))
 }
 
-// among returns the cells that a resource may come from.
-func (x *Fitter) among(set []int, a Alignment) []int {
+// allowedCells returns the cells that a resource may come from.
+func (x *Fitter) allowedCells(set []int, a Alignment) []int {
 	if x.search.req.Align&a != 0 {
 		return set
 	}
 	return x.all
 }
 
-func (x *Fitter) holdsMemory(set []int) bool {
+func (x *Fitter) canHoldMemory(set []int) bool {
 	sum := uint64(0)
 	for _, c := range set {
 		sum += x.search.sums[c].memory
@@ -24,7 +24,7 @@ func (x *Fitter) holdsMemory(set []int) bool {
 	return sum >= x.search.req.Total.Memory
 }
 
-func (x *Fitter) holdsPages(set []int) bool {
+func (x *Fitter) canHoldPages(set []int) bool {
 	u := x.search.u
 	for _, h := range x.search.req.Total.Hugepages {
 		sum := uint64(0)
@@ -40,9 +40,9 @@ func (x *Fitter) holdsPages(set []int) bool {
 	return true
 }
 
-// holdsCPU takes the smallest whole cores first, up to each cell's capacity. Single threads and
+// canHoldCPU takes the smallest whole cores first, up to each cell's capacity. Single threads and
 // shared CPU must fit in the remainder.
-func (x *Fitter) holdsCPU(set []int) bool {
+func (x *Fitter) canHoldCPU(set []int) bool {
 	n, u := &x.search.req.Total, x.search.u
 	var have totals
 	smallest, largest := topology.MaxCPU, 0

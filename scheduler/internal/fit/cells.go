@@ -16,7 +16,7 @@ type cellSearch struct {
 	size       int
 	firstMatch bool // accept any set that fits
 	sums       []totals
-	most       totals // maximum over the cells
+	largest    totals // maximum over the cells
 
 	chosen []int
 	steps  int
@@ -56,19 +56,19 @@ const maxSets = 1 << 16
 // begin reads the free capacity of each cell.
 func (s *cellSearch) begin(x *Fitter, u *topology.Usage, req *Request) {
 	s.x, s.u, s.req = x, u, req
-	s.sums, s.most = s.sums[:0], totals{}
+	s.sums, s.largest = s.sums[:0], totals{}
 	for i := range u.Machine().Cells {
 		left := u.Summary(i)
 		s.sums = append(s.sums, totals{left.Milli, left.Memory, left.Threads, left.Cores})
-		s.most.milli, s.most.memory = max(s.most.milli, left.Milli), max(s.most.memory, left.Memory)
-		s.most.threads, s.most.cores = max(s.most.threads, left.Threads), max(s.most.cores, left.Cores)
+		s.largest.milli, s.largest.memory = max(s.largest.milli, left.Milli), max(s.largest.memory, left.Memory)
+		s.largest.threads, s.largest.cores = max(s.largest.threads, left.Threads), max(s.largest.cores, left.Cores)
 	}
 }
 
 // find searches for the best set of the given size.
 func (s *cellSearch) find(size int) bool {
 	s.size, s.found, s.steps, s.chosen = size, false, maxSets, s.chosen[:0]
-	s.x.picker.budget = allPicks
+	s.x.picker.budget = maxTotalPicks
 	if size == len(s.sums) { // there is only one such set
 		for c := range s.sums {
 			if s.req.cells > 0 && !cellHolds(s.u, c, &s.req.perCell) {
@@ -120,16 +120,16 @@ func (s *cellSearch) grow(first int, span uint32, have totals) {
 // canSuffice reports whether the missing cells could supply the rest of the request.
 func (s *cellSearch) canSuffice(have totals, missing int) bool {
 	n, req := &s.req.Total, s.req
-	if req.Align&alignMemory != 0 && have.memory+uint64(missing)*s.most.memory < n.Memory {
+	if req.Align&alignMemory != 0 && have.memory+uint64(missing)*s.largest.memory < n.Memory {
 		return false
 	}
-	return req.Align&alignCPU == 0 || have.milli+uint64(missing)*s.most.milli >= req.LeastMilli &&
-		have.cores+missing*s.most.cores >= n.Cores && have.threads+missing*s.most.threads >= n.Cores+n.Threads
+	return req.Align&alignCPU == 0 || have.milli+uint64(missing)*s.largest.milli >= req.LeastMilli &&
+		have.cores+missing*s.largest.cores >= n.Cores && have.threads+missing*s.largest.threads >= n.Cores+n.Threads
 }
 
 // evaluate tests the chosen set and keeps it if it is the best so far.
 func (s *cellSearch) evaluate(span uint32) {
-	if !s.x.holds(s.chosen) {
+	if !s.x.canHold(s.chosen) {
 		return
 	}
 	cost := setCost{span: span}
@@ -199,11 +199,11 @@ const maxFewest = 4096
 // not fit.
 func fewestCells(m *topology.Machine, req *Request) int {
 	var x Fitter
-	return x.fewest(m, req)
+	return x.cachedFewestCells(m, req)
 }
 
-// fewest is fewestCells with a cache.
-func (x *Fitter) fewest(m *topology.Machine, req *Request) int {
+// cachedFewestCells is fewestCells with a cache.
+func (x *Fitter) cachedFewestCells(m *topology.Machine, req *Request) int {
 	key := fewestKey{m, req.Key}
 	if n, known := x.fewestCells[key]; known {
 		return n

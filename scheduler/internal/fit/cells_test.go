@@ -54,7 +54,7 @@ func spanOf(m *topology.Machine, set []int) (span uint32) {
 }
 
 // On a node of 64 cells, the closest cells are found within the search limit.
-func TestSpansOfALargeNode(t *testing.T) {
+func TestCellSpansOnLargeNode(t *testing.T) {
 	for _, c := range []struct {
 		cores, used int // used is the cores taken in each cell of the first board
 		span        uint32
@@ -83,7 +83,7 @@ func TestSpansOfALargeNode(t *testing.T) {
 }
 
 // The search is exhaustive for up to 16 cells.
-func TestSixteenCellsAreWithinTheBound(t *testing.T) {
+func TestSearchIsExhaustiveFor16Cells(t *testing.T) {
 	n := &berthv1.Node{Hardware: &berthv1.Hardware{}}
 	for i := range 16 {
 		n.Hardware.Cells = append(n.Hardware.Cells, &berthv1.Cell{Id: uint32(i), MemoryMib: 1000, Cores: []string{fmt.Sprint(i)}})
@@ -101,7 +101,7 @@ func TestSixteenCellsAreWithinTheBound(t *testing.T) {
 }
 
 // The search is exhaustive for up to 16 distinct GPUs.
-func TestSixteenDevicesAreWithinTheBound(t *testing.T) {
+func TestSearchIsExhaustiveFor16Devices(t *testing.T) {
 	n := &berthv1.Node{Hardware: &berthv1.Hardware{Cells: []*berthv1.Cell{{MemoryMib: 1000, Cores: []string{"0"}}}}}
 	for i := range 16 {
 		d := &berthv1.Device{Id: fmt.Sprint(i), Kind: "gpu", Healthy: true}

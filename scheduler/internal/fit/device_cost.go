@@ -16,8 +16,8 @@ type pickCost struct {
 	distance uint64
 	// share is the sum of shareRank.
 	share uint64
-	// split sums, by level, the squared free sizes of the device sets that the choice takes only
-	// part of.
+	// split penalises fragmentation. For each level (link, PCI root, cell), it sums the squared
+	// free sizes of the device sets that the choice uses only in part.
 	split [topology.Levels]int
 }
 
@@ -41,7 +41,7 @@ func (p *deviceSearch) shareRank(d int, share uint32) uint64 {
 	if p.ranked && IsGPU(p.m.Devices[d].Kind) {
 		return p.ranks[d]
 	}
-	return uint64(p.left[d] - share)
+	return uint64(p.free[d] - share)
 }
 
 // charge adds the cost of one more device.

@@ -13,10 +13,10 @@ type deviceSearch struct {
 	u        *topology.Usage
 	m        *topology.Machine
 	req      *Request
-	from     [][]int32 // available matching devices, by request
+	matching [][]int32 // available matching devices, by request
 	picks    [][]int32 // the current choice, by request
 	accepted []uint64  // by device, a bit for each request that it is a candidate for
-	left     []uint32  // free thousandths by device, less the current choice
+	free     []uint32  // free thousandths by device, less the current choice
 	idle     topology.DeviceSet
 	touched  topology.DeviceSet
 	quota    []int       // devices still to pick by kind and cell, for an even split
@@ -27,7 +27,7 @@ type deviceSearch struct {
 	inside    cellMask // the cells for aligned devices
 	unaligned bool     // ignore alignment
 	steps     int      // remaining of maxPicks
-	budget    int      // remaining of allPicks
+	budget    int      // remaining of maxTotalPicks
 	found     bool
 	cost      pickCost
 	lowest    pickCost
@@ -36,9 +36,9 @@ type deviceSearch struct {
 
 // ShareRanker decides which GPU a share is taken from.
 type ShareRanker interface {
-	// RankShares stores a rank for each device in into. Lower is better. It reports false if the
+	// RankShares stores a rank for each device in dst. Lower is better. It reports false if the
 	// request has no share to rank.
-	RankShares(u *topology.Usage, req *Request, into []uint64) bool
+	RankShares(u *topology.Usage, req *Request, dst []uint64) bool
 }
 
 // SetShareRanker sets the ranker for GPU shares. With nil, a share takes the device with the least
@@ -50,58 +50,59 @@ type cellMask uint64
 
 func (s cellMask) has(cell int) bool { return cell >= 0 && s&(1<<cell) != 0 }
 
-// maxPicks limits the devices tried for one set of cells, and allPicks for all sets of one size.
+// maxPicks limits the devices tried for one set of cells, and maxTotalPicks for all sets of one size.
 // At the limit, the best choice so far is used, and without one the request does not fit. Choosing
 // 8 of 16 distinct devices takes at most 24,309 steps.
 const (
-	maxPicks = 1 << 16
-	allPicks = 1 << 18
+	maxPicks      = 1 << 16
+	maxTotalPicks = 1 << 18
 )
 
 // prepare collects the candidates. It reports false if a request has too few.
 func (p *deviceSearch) prepare(u *topology.Usage, req *Request) bool {
 	p.u, p.m, p.req = u, u.Machine(), req
 	n := len(p.m.Devices)
-	p.left, p.accepted = slices.Grow(p.left[:0], n)[:n], slices.Grow(p.accepted[:0], n)[:n]
+	p.free, p.accepted = slices.Grow(p.free[:0], n)[:n], slices.Grow(p.accepted[:0], n)[:n]
 	descriptions := (n + 63) / 64
 	p.idle, p.touched = slices.Grow(p.idle[:0], descriptions)[:descriptions], slices.Grow(p.touched[:0], descriptions)[:descriptions]
 	clear(p.accepted)
 	clear(p.idle)
 	for i := range n {
-		if p.left[i] = u.FreeDevice(i); p.left[i] == topology.WholeDevice {
+		if p.free[i] = u.FreeDevice(i); p.free[i] == topology.WholeDevice {
 			p.idle.Add(i)
 		}
 	}
 	p.ranks = slices.Grow(p.ranks[:0], n)[:n]
 	p.ranked = p.ranker != nil && p.ranker.RankShares(u, req, p.ranks)
-	for len(p.from) < len(req.DeviceRequests) {
-		p.from, p.picks = append(p.from, nil), append(p.picks, nil)
+	for len(p.matching) < len(req.DeviceRequests) {
+		p.matching, p.picks = append(p.matching, nil), append(p.picks, nil)
 	}
 	for k := range req.DeviceRequests {
-		if p.candidates(k); len(p.from[k]) < req.DeviceRequests[k].Need.Count {
+		if p.candidates(k); len(p.matching[k]) < req.DeviceRequests[k].Need.Count {
 			return false
 		}
 	}
 	return true
 }
 
-// candidates collects the candidates of request k, with twins next to each other.
+// candidates collects the candidates of request k, with interchangeable devices next to each
+// other.
 func (p *deviceSearch) candidates(k int) {
 	d := p.req.DeviceRequests[k].Need
-	p.from[k], p.picks[k] = p.from[k][:0], p.picks[k][:0]
+	p.matching[k], p.picks[k] = p.matching[k][:0], p.picks[k][:0]
 	kind, last, sorted := p.m.Kind(d.Kind), -1, true
 	for i := range p.m.Devices {
 		dev := &p.m.Devices[i]
-		if dev.KindIndex() != kind || !d.Available(dev, p.left[i]) || !d.Matches(dev) {
+		if dev.KindIndex() != kind || !d.Available(dev, p.free[i]) || !d.Matches(dev) {
 			continue
 		}
-		p.from[k] = append(p.from[k], int32(i))
+		p.matching[k] = append(p.matching[k], int32(i))
 		p.accepted[i] |= 1 << k
 		twin := p.m.Twin(i, p.req.strictTwins)
 		sorted, last = sorted && twin >= last, twin
 	}
 	if !sorted {
-		slices.SortStableFunc(p.from[k], func(a, b int32) int {
+		slices.SortStableFunc(p.matching[k], func(a, b int32) int {
 			return cmp.Compare(p.m.Twin(int(a), p.req.strictTwins), p.m.Twin(int(b), p.req.strictTwins))
 		})
 	}
@@ -112,7 +113,7 @@ func (p *deviceSearch) pick(inside cellMask, unaligned bool) bool {
 	p.inside, p.unaligned = inside, unaligned
 	steps := min(maxPicks, p.budget)
 	p.steps, p.found, p.cost = steps, false, pickCost{}
-	if !p.enough() {
+	if !p.hasEnough() {
 		return false
 	}
 	p.setCellQuotas()
@@ -121,12 +122,12 @@ func (p *deviceSearch) pick(inside cellMask, unaligned bool) bool {
 	return p.found
 }
 
-// enough reports whether each request alone has enough candidates in the permitted cells.
-func (p *deviceSearch) enough() bool {
+// hasEnough reports whether each request alone has enough candidates in the permitted cells.
+func (p *deviceSearch) hasEnough() bool {
 	for k := range p.req.DeviceRequests {
 		if d := p.req.DeviceRequests[k].Need; !p.unaligned && p.req.Align&AlignmentOf(d.Kind) != 0 {
 			inside := 0
-			for _, i := range p.from[k] {
+			for _, i := range p.matching[k] {
 				if p.inside.has(p.m.Devices[i].Cell) {
 					inside++
 				}
@@ -166,8 +167,8 @@ func (p *deviceSearch) choose(k, start int) {
 	}
 	before := p.cost
 	tried := int32(-1)
-	for at := start; at+missing <= len(p.from[k]); at++ {
-		d := p.from[k][at]
+	for at := start; at+missing <= len(p.matching[k]); at++ {
+		d := p.matching[k][at]
 		if !p.usable(w, p.picks[k], int(d)) || tried >= 0 && p.interchangeable(tried, d) {
 			continue
 		}
@@ -187,14 +188,14 @@ func (p *deviceSearch) choose(k, start int) {
 
 // interchangeable reports whether two devices are equivalent in the current state.
 func (p *deviceSearch) interchangeable(a, b int32) bool {
-	return p.left[a] == p.left[b] && p.accepted[a] == p.accepted[b] &&
+	return p.free[a] == p.free[b] && p.accepted[a] == p.accepted[b] &&
 		p.m.Twin(int(a), p.req.strictTwins) == p.m.Twin(int(b), p.req.strictTwins)
 }
 
 // usable reports whether a device can be added to those picked for a request.
 func (p *deviceSearch) usable(w *DeviceRequest, picked []int32, d int) bool {
 	dev := &p.m.Devices[d]
-	if !w.Need.Available(dev, p.left[d]) {
+	if !w.Need.Available(dev, p.free[d]) {
 		return false
 	}
 	if !p.unaligned && p.req.Align&AlignmentOf(w.Need.Kind) != 0 {
@@ -218,7 +219,7 @@ func (p *deviceSearch) slot(dev *topology.Device) int {
 
 func (p *deviceSearch) grant(k, d int, share uint32) {
 	p.picks[k] = append(p.picks[k], int32(d))
-	p.left[d] -= share
+	p.free[d] -= share
 	if dev := &p.m.Devices[d]; len(p.quota) > 0 && dev.Cell >= 0 {
 		p.quota[p.slot(dev)]--
 	}
@@ -226,7 +227,7 @@ func (p *deviceSearch) grant(k, d int, share uint32) {
 
 func (p *deviceSearch) release(k, d int, share uint32) {
 	p.picks[k] = p.picks[k][:len(p.picks[k])-1]
-	p.left[d] += share
+	p.free[d] += share
 	if dev := &p.m.Devices[d]; len(p.quota) > 0 && dev.Cell >= 0 {
 		p.quota[p.slot(dev)]++
 	}

@@ -58,7 +58,7 @@ func (x *Fitter) Fit(u *topology.Usage, req *Request) (*Choice, bool) {
 	spans := false // no single cell suffices
 	if len(req.DeviceRequests) == 0 && req.cells == 0 {
 		if cell := bestCell(u, &req.Total); cell >= 0 {
-			return x.takeIn(u, req, cell)
+			return x.grantInCell(u, req, cell)
 		}
 		if spans = req.alignsAll(); spans && req.Policy == SingleCell {
 			return nil, false
@@ -101,7 +101,7 @@ func (x *Fitter) findCells(spans bool) bool {
 	case Anywhere:
 		from = n
 	case Restricted:
-		to = x.fewest(x.search.u.Machine(), req)
+		to = x.cachedFewestCells(x.search.u.Machine(), req)
 	}
 	for k := from; k <= to; k++ {
 		if x.search.find(k) {
@@ -120,8 +120,8 @@ func (req *Request) alignsAll() bool {
 	return req.Align&needs == needs
 }
 
-// takeIn grants a request without devices in one cell that can hold it.
-func (x *Fitter) takeIn(u *topology.Usage, req *Request, cell int) (*Choice, bool) {
+// grantInCell grants a request without devices in one cell that can hold it.
+func (x *Fitter) grantInCell(u *topology.Usage, req *Request, cell int) (*Choice, bool) {
 	c, grant := &x.choice, &x.choice.Grant
 	grant.Reset()
 	grant.DiskMiB = req.DiskMiB
@@ -245,7 +245,7 @@ func (x *Fitter) takeDevices() {
 			t.Devices = append(t.Devices, GrantedDevice{dev.Kind, dev.ID, w.Need.Share})
 			c.Grant.Devices = append(c.Grant.Devices, m.Device(int(d), w.Need.Share))
 			if slices.Contains(x.search.set, dev.Cell) {
-				x.writer.near(w.task, dev.Cell)
+				x.writer.preferCell(w.task, dev.Cell)
 			}
 		}
 		picks = picks[w.Need.Count:]
@@ -261,10 +261,10 @@ func (x *Fitter) Fits(u *topology.Usage, req *Request) bool {
 	return ok
 }
 
-// Count returns how many instances fit, up to most but at least 1. It leaves the usage unchanged.
-func (x *Fitter) Count(u *topology.Usage, req *Request, most int) (n int) {
+// Count returns how many instances fit, up to limit but at least 1. It leaves the usage unchanged.
+func (x *Fitter) Count(u *topology.Usage, req *Request, limit int) (n int) {
 	var grants []topology.Grant
-	for n < max(most, 1) {
+	for n < max(limit, 1) {
 		choice, ok := x.Fit(u, req)
 		if !ok {
 			break

@@ -23,10 +23,10 @@ type grantWriter struct {
 	pages         [][]uint64
 	skip          topology.CPUSet // exclusive threads already chosen
 	// parts holds the cell grants, one row of all cells per task.
-	parts []topology.CellGrant
-	home  []bool // marks the parts in which the task has a resource
-	order []int
-	split evenSplit
+	parts    []topology.CellGrant
+	occupied []bool // marks the parts in which the task has a resource
+	order    []int
+	split    evenSplit
 }
 
 // reset starts from the node's free capacity.
@@ -45,8 +45,8 @@ func (r *grantWriter) reset(s *cellSearch, smallestFirst bool, parts []topology.
 		r.countPages()
 	}
 	r.skip.Clear()
-	r.home = slices.Grow(r.home[:0], len(parts))[:len(parts)]
-	clear(r.home)
+	r.occupied = slices.Grow(r.occupied[:0], len(parts))[:len(parts)]
+	clear(r.occupied)
 	r.split.reset(r.req)
 }
 
@@ -84,26 +84,26 @@ func (r *grantWriter) each(add func(r *grantWriter, i int, t *taskNeed) bool) bo
 // part returns a task's grant in a cell.
 func (r *grantWriter) part(task, cell int) *topology.CellGrant {
 	at := task*len(r.milli) + cell
-	r.home[at] = true
+	r.occupied[at] = true
 	return &r.parts[at]
 }
 
-// near makes a task prefer the cell of its device for CPU and memory.
-func (r *grantWriter) near(task, cell int) {
+// preferCell makes a task prefer the cell of its device for CPU and memory.
+func (r *grantWriter) preferCell(task, cell int) {
 	if cell >= 0 {
-		r.home[task*len(r.milli)+cell] = true
+		r.occupied[task*len(r.milli)+cell] = true
 	}
 }
 
-// from returns the cells that a task's resource may come from, in order of preference. Chosen
+// cellOrder returns the cells that a task's resource may come from, in order of preference. Chosen
 // cells precede the others. Within each part, cells that the task already uses come first, and the
 // rest by their distance from the first of those.
-func (r *grantWriter) from(task int, a Alignment) []int {
+func (r *grantWriter) cellOrder(task int, a Alignment) []int {
 	cells := r.cells
 	if r.req.Align&a != 0 {
 		cells = r.set
 	}
-	home := r.home[task*len(r.milli):][:len(r.milli)]
+	home := r.occupied[task*len(r.milli):][:len(r.milli)]
 	first := slices.Index(home, true)
 	if first < 0 || len(cells) == 1 {
 		return cells
@@ -155,7 +155,7 @@ func (r *grantWriter) exclusive(task, n int, left []int, take func(task, cell, n
 	if n == 0 {
 		return true
 	}
-	cells := r.from(task, alignCPU)
+	cells := r.cellOrder(task, alignCPU)
 	for _, c := range cells {
 		if left[c] >= n {
 			if n -= take(task, c, n); n == 0 {
@@ -196,12 +196,12 @@ func (r *grantWriter) charge(cell, cores, threads int) {
 
 // takeSmallestCores grants the cores with the fewest threads, from any permitted cell.
 func (r *grantWriter) takeSmallestCores(task, n int) bool {
-	most := 0
+	limit := 0
 	for _, c := range r.cells {
-		most = max(most, r.u.Machine().Cells[c].MostCoreThreads)
+		limit = max(limit, r.u.Machine().Cells[c].MostCoreThreads)
 	}
-	cells := r.from(task, alignCPU)
-	for size := 1; size <= most; size++ {
+	cells := r.cellOrder(task, alignCPU)
+	for size := 1; size <= limit; size++ {
 		for _, c := range cells {
 			if wanted := min(n, r.threads[c]/size); wanted > 0 {
 				cores, threads := r.u.PickCores(c, wanted, size, &r.part(task, c).CPUs, &r.skip)
@@ -232,7 +232,7 @@ func (r *grantWriter) addShared(i int, t *taskNeed) bool {
 	if t.Milli == 0 {
 		return true
 	}
-	cells := r.from(i, alignCPU)
+	cells := r.cellOrder(i, alignCPU)
 	for _, memory := range [2]uint64{t.Memory, 0} {
 		for _, c := range cells {
 			if r.milli[c] >= t.Milli && r.memory[c] >= memory {
@@ -249,7 +249,7 @@ func (r *grantWriter) addMemory(i int, t *taskNeed) bool {
 	if r.divided(alignMemory) {
 		return r.split.share(r.split.memory, t.Memory, func(k int, n uint64) bool { return r.take(r.set[k], n, r.memory, grant) })
 	}
-	return r.fill(r.from(i, alignMemory), t.Memory, r.memory, grant)
+	return r.fill(r.cellOrder(i, alignMemory), t.Memory, r.memory, grant)
 }
 
 // take grants n from one cell.
@@ -285,7 +285,7 @@ func (r *grantWriter) addHugepages(i int, t *taskNeed) bool {
 			continue
 		}
 		n := h.Count
-		for _, c := range r.from(i, alignHugepages) {
+		for _, c := range r.cellOrder(i, alignHugepages) {
 			n -= r.takePages(i, c, h.SizeKiB, n)
 		}
 		if n > 0 {

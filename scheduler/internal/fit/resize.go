@@ -55,12 +55,12 @@ type resizer struct {
 	has map[string]bool
 }
 
-// partOfTask is a task's part of one cell.
+// taskCell is a task's part of one cell.
 type taskCell struct {
 	grant *berthv1.CellGrant
 	cell  int // index
 	// units are the task's current whole cores or single threads. kept is the CPUs of the new
-	// grant, which has have of the wanted units so far.
+	// grant. have counts its units so far, and wanted is the target.
 	units  []topology.CPUSet
 	kept   topology.CPUSet
 	have   int
@@ -245,14 +245,14 @@ func InProportion(total uint64, by []uint64) []uint64 {
 		left -= out[k]
 	}
 	for ; left > 0; left-- {
-		most := 0
+		limit := 0
 		for k := range cut {
-			if cut[k] > cut[most] {
-				most = k
+			if cut[k] > cut[limit] {
+				limit = k
 			}
 		}
-		out[most]++
-		cut[most] = 0
+		out[limit]++
+		cut[limit] = 0
 	}
 	return out
 }

@@ -4,14 +4,14 @@ import "github.com/berthd/berth/topology"
 
 // pickCores picks whole cores: the lowest IDs if lowest is set, and otherwise those with the
 // fewest threads.
-func pickCores(u *topology.Usage, cell, n int, lowest bool, into, skip *topology.CPUSet) (cores, threads int) {
+func pickCores(u *topology.Usage, cell, n int, lowest bool, dst, skip *topology.CPUSet) (cores, threads int) {
 	c := &u.Machine().Cells[cell]
 	size := c.CoreThreads
 	if lowest {
 		size = c.MostCoreThreads
 	}
 	for ; cores < n && size <= c.MostCoreThreads; size++ {
-		more, taken := u.PickCores(cell, n-cores, size, into, skip)
+		more, taken := u.PickCores(cell, n-cores, size, dst, skip)
 		cores, threads = cores+more, threads+taken
 	}
 	return cores, threads

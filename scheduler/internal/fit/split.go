@@ -2,8 +2,8 @@ package fit
 
 import "slices"
 
-// evenSplit divides the aligned resources evenly over the chosen cells. It tracks what each cell
-// is still to hold, by its position in the set. The first cells take the remainder of a division.
+// evenSplit divides the aligned resources evenly over the chosen cells. It tracks each cell's
+// remaining share, by its position in the set. The first cells take the remainder of a division.
 type evenSplit struct {
 	milli, memory, cores, threads []uint64
 	pages                         [][]uint64 // by index in Request.Total.Hugepages
@@ -25,16 +25,16 @@ func (e *evenSplit) reset(req *Request) {
 	}
 }
 
-func divide(into []uint64, total uint64, cells int) []uint64 {
-	into = into[:0]
+func divide(dst []uint64, total uint64, cells int) []uint64 {
+	dst = dst[:0]
 	for i := range uint64(cells) {
 		part := total / uint64(cells)
 		if i < total%uint64(cells) {
 			part++
 		}
-		into = append(into, part)
+		dst = append(dst, part)
 	}
-	return into
+	return dst
 }
 
 // share grants a task n as evenly as possible. The remainder comes from the cells with the most

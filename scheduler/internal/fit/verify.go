@@ -280,8 +280,8 @@ func (c *verifier) policy() error {
 			return fmt.Errorf("the grant spans %d cells, but the policy requires one", len(c.cells))
 		}
 	case Restricted:
-		if most := fewestCells(c.m, c.req); len(c.cells) > most {
-			return fmt.Errorf("the grant spans %d cells, but the policy allows %d", len(c.cells), most)
+		if limit := fewestCells(c.m, c.req); len(c.cells) > limit {
+			return fmt.Errorf("the grant spans %d cells, but the policy allows %d", len(c.cells), limit)
 		}
 	}
 	return nil

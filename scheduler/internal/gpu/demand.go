@@ -18,15 +18,15 @@ import (
 type Demand struct {
 	needs  []need // the most frequent first
 	scored int    // how many needs contribute to waste; all contribute to prices
-	// shares are the distinct shares of the needs. filled maps a GPU's free milli-GPUs to how much
-	// of that is expected to be used eventually.
-	shares   []uint32
-	filled   [topology.WholeDevice + 1]float64
-	profiles map[*topology.Machine]*profile
+	// shares are the distinct shares of the needs. expectedUse maps a GPU's free milli-GPUs to how
+	// much of that is expected to be used eventually.
+	shares      []uint32
+	expectedUse [topology.WholeDevice + 1]float64
+	profiles    map[*topology.Machine]*profile
 
 	// Scratch space for one node: the free capacity of each GPU and, by share, how many times it
 	// fits and the free capacity of the GPUs that it does not fit.
-	left         []uint32
+	free         []uint32
 	slots, below [maxGPUNeeds]uint32
 }
 
@@ -98,8 +98,8 @@ func NewDemand(machines map[*topology.Machine]int, wanted map[*fit.Request]int) 
 		d.needs[i].volume /= volume
 		d.needs[i].weight = d.needs[i].frequency / times
 	}
-	d.supply(machines)
-	d.fill()
+	d.scaleBySupply(machines)
+	d.computeExpectedUse()
 	return d
 }
 
@@ -139,23 +139,23 @@ func (n *need) makeKey() string {
 	return fmt.Sprintf("%q %d %d %q %d %s %v %v", n.device.Kind, n.count, n.device.Share, n.device.Model, n.device.Memory, checks.String(), n.milli, n.memory)
 }
 
-// supply divides each need's volume by the fraction of GPUs that can serve it: matching ones on
+// scaleBySupply divides each need's volume by the fraction of GPUs that can serve it: matching ones on
 // nodes that it fits when they are empty.
-func (d *Demand) supply(machines map[*topology.Machine]int) {
+func (d *Demand) scaleBySupply(machines map[*topology.Machine]int) {
 	total := 0
-	will := make([]int, len(d.needs))
+	serving := make([]int, len(d.needs))
 	for m, n := range machines {
 		p := d.profileOf(m)
 		total += n * len(p.gpus)
 		for i := range d.needs {
 			if p.fits[i] {
-				will[i] += n * bits.OnesCount64(p.accepted[i])
+				serving[i] += n * bits.OnesCount64(p.accepted[i])
 			}
 		}
 	}
 	for i := range d.needs {
-		if will[i] > 0 {
-			d.needs[i].volume *= float64(total) / float64(will[i])
+		if serving[i] > 0 {
+			d.needs[i].volume *= float64(total) / float64(serving[i])
 		} else {
 			d.needs[i].volume = 0
 		}
@@ -166,23 +166,23 @@ func (d *Demand) supply(machines map[*topology.Machine]int) {
 // fillTries is the number of requests after which a GPU's remainder counts as stranded.
 const fillTries = 100
 
-// fill computes filled, assuming that requests arrive at random and take the GPU whenever they
-// fit.
-func (d *Demand) fill() {
-	var often [topology.WholeDevice + 1]float64
+// computeExpectedUse fills expectedUse, assuming that requests arrive at random and take the GPU
+// whenever they fit.
+func (d *Demand) computeExpectedUse() {
+	var probability [topology.WholeDevice + 1]float64
 	times := 0.0
 	for i := range d.needs {
 		times += d.needs[i].frequency
 	}
 	for i := range d.needs {
-		often[d.needs[i].device.Share] += d.needs[i].frequency / times
+		probability[d.needs[i].device.Share] += d.needs[i].frequency / times
 	}
 	for left := 1; left <= topology.WholeDevice; left++ {
 		fit, used := 0.0, 0.0
 		for share := 1; share <= left; share++ {
-			if often[share] > 0 {
-				fit += often[share]
-				used += float64(often[share] * (float64(share) + d.filled[left-share]))
+			if probability[share] > 0 {
+				fit += probability[share]
+				used += float64(probability[share] * (float64(share) + d.expectedUse[left-share]))
 			}
 		}
 		if fit > 0 {
@@ -190,7 +190,7 @@ func (d *Demand) fill() {
 			for range fillTries {
 				missed *= max(1-fit, 0)
 			}
-			d.filled[left] = float64(used / fit * (1 - missed))
+			d.expectedUse[left] = float64(used / fit * (1 - missed))
 		}
 	}
 }
@@ -204,7 +204,7 @@ type profile struct {
 	accepted []uint64
 	all      uint64
 	fits     []bool // whether each need fits the empty node
-	alike    bool   // each need accepts all of gpus or none
+	uniform  bool   // each need accepts all of gpus or none
 }
 
 // maxRatedGPUs is the number of a node's GPUs that are scored.
@@ -220,7 +220,7 @@ func (d *Demand) profileOf(m *topology.Machine) *profile {
 			p.gpus = append(p.gpus, int32(i))
 		}
 	}
-	p.all, p.alike = ^uint64(0)>>(64-len(p.gpus)), true
+	p.all, p.uniform = ^uint64(0)>>(64-len(p.gpus)), true
 	p.price = make([]float64, len(p.gpus))
 	var milli, memory float64
 	for i := range m.Cells {
@@ -235,7 +235,7 @@ func (d *Demand) profileOf(m *topology.Machine) *profile {
 				p.accepted[i] |= 1 << k
 			}
 		}
-		p.alike = p.alike && (p.accepted[i] == 0 || p.accepted[i] == p.all)
+		p.uniform = p.uniform && (p.accepted[i] == 0 || p.accepted[i] == p.all)
 		p.fits[i] = milli >= n.milli && memory >= n.memory && bits.OnesCount64(p.accepted[i]) >= int(n.count)
 		for k := range p.gpus {
 			if p.fits[i] && p.accepted[i]>>k&1 == 1 {

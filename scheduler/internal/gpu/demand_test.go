@@ -10,20 +10,20 @@ import (
 )
 
 // The expected use of a GPU's remainder is correct and never exceeds it.
-func TestFilled(t *testing.T) {
+func TestExpectedUse(t *testing.T) {
 	d := &Demand{}
 	for _, share := range []uint32{1000, 470, 320} {
 		d.needs = append(d.needs, need{device: &fit.DeviceNeed{Share: share}, frequency: 5})
 	}
-	d.fill()
+	d.computeExpectedUse()
 	for left, want := range map[int]float64{0: 0, 319: 0, 320: 320, 469: 320, 639: (320 + 470) / 2.0, 640: (640 + 470) / 2.0} {
-		if got := d.filled[left]; got < want-1 || got > want+1 {
+		if got := d.expectedUse[left]; got < want-1 || got > want+1 {
 			t.Errorf("expected use of %d free is %.1f, want %.1f", left, got, want)
 		}
 	}
-	for left := range d.filled {
-		if d.filled[left] < 0 || d.filled[left] > float64(left) {
-			t.Errorf("expected use of %d free is %.1f", left, d.filled[left])
+	for left := range d.expectedUse {
+		if d.expectedUse[left] < 0 || d.expectedUse[left] > float64(left) {
+			t.Errorf("expected use of %d free is %.1f", left, d.expectedUse[left])
 		}
 	}
 }

@@ -15,19 +15,19 @@ const (
 	priceWeight = 0.6 // use of scarce GPUs
 )
 
-// cost returns the milli-GPUs expected to be stranded on the node in d.left, plus the price of
+// cost returns the milli-GPUs expected to be stranded on the node in d.free, plus the price of
 // what is in use. Only differences between costs are meaningful.
 //
 // Three estimates of stranding are added: for each need, what stays free if the node is filled
 // with only that need, given its CPU and memory; what one more instance of it cannot use; and what
 // random requests leave on each GPU.
 func (d *Demand) cost(p *profile, milli, memory float64) float64 {
-	left := d.left
+	left := d.free
 	var total uint32
 	sum := 0.0
 	for k, l := range left {
 		total += l
-		sum += float64(fillWeight * (float64(l) - d.filled[l]))
+		sum += float64(fillWeight * (float64(l) - d.expectedUse[l]))
 		sum -= float64(priceWeight * float64(p.price[k]*float64(l)))
 	}
 	for i, share := range d.shares {
@@ -140,7 +140,7 @@ func (d *Demand) RankShares(u *topology.Usage, req *fit.Request, into []uint64) 
 	milli, memory = max(milli-float64(req.Total.LeastMilli()), 0), max(memory-float64(req.Total.Memory), 0)
 	before := d.cost(p, milli, memory)
 	for k, at := range p.gpus {
-		if d.left[k] >= shared.Share {
+		if d.free[k] >= shared.Share {
 			into[at] = ratingOf(d.costWith(p, milli, memory, k, shared.Share) - before)
 		}
 	}
@@ -154,15 +154,15 @@ func ratingOf(more float64) uint64 {
 	return uint64(middle + int64(math.Round(float64(more*1024))))
 }
 
-// loadFree reads a node's free GPU capacity into d.left, and returns its free CPU and memory.
+// loadFree reads a node's free GPU capacity into d.free, and returns its free CPU and memory.
 func (d *Demand) loadFree(u *topology.Usage, p *profile) (milli, memory float64) {
 	for i := range u.Machine().Cells {
 		milli += float64(u.FreeMilli(i))
 		memory += float64(u.FreeMemory(i))
 	}
-	d.left = d.left[:0]
+	d.free = d.free[:0]
 	for _, at := range p.gpus {
-		d.left = append(d.left, u.FreeDevice(int(at)))
+		d.free = append(d.free, u.FreeDevice(int(at)))
 	}
 	return milli, memory
 }
@@ -170,8 +170,8 @@ func (d *Demand) loadFree(u *topology.Usage, p *profile) (milli, memory float64)
 // mayTake reports whether GPU k matches and is free enough. Of equivalent GPUs, only the first
 // does.
 func (d *Demand) mayTake(m *topology.Machine, p *profile, k int, w *fit.DeviceNeed) bool {
-	dev, left := &m.Devices[p.gpus[k]], d.left[k]
-	return w.Available(dev, left) && w.Matches(dev) && !(p.alike && slices.Contains(d.left[:k], left))
+	dev, left := &m.Devices[p.gpus[k]], d.free[k]
+	return w.Available(dev, left) && w.Matches(dev) && !(p.uniform && slices.Contains(d.free[:k], left))
 }
 
 // takeFirst subtracts a need from the first GPUs that can serve it. It reports false if there are
@@ -179,8 +179,8 @@ func (d *Demand) mayTake(m *topology.Machine, p *profile, k int, w *fit.DeviceNe
 func (d *Demand) takeFirst(m *topology.Machine, p *profile, w *fit.DeviceNeed) bool {
 	wanted := w.Count
 	for k, at := range p.gpus {
-		if dev := &m.Devices[at]; wanted > 0 && w.Available(dev, d.left[k]) && w.Matches(dev) {
-			d.left[k] -= w.Share
+		if dev := &m.Devices[at]; wanted > 0 && w.Available(dev, d.free[k]) && w.Matches(dev) {
+			d.free[k] -= w.Share
 			wanted--
 		}
 	}
@@ -189,8 +189,8 @@ func (d *Demand) takeFirst(m *topology.Machine, p *profile, w *fit.DeviceNeed) b
 
 // costWith returns the cost after taking a share of GPU k.
 func (d *Demand) costWith(p *profile, milli, memory float64, k int, share uint32) float64 {
-	d.left[k] -= share
+	d.free[k] -= share
 	cost := d.cost(p, milli, memory)
-	d.left[k] += share
+	d.free[k] += share
 	return cost
 }

@@ -7,14 +7,14 @@ import (
 
 // split divides a full block into two halves.
 func (x *Index) split(r, k int) {
-	if len(x.rows[r].blocks) == fan {
+	if len(x.rows[r].blocks) == rowSize {
 		x.splitRow(r)
-		if k >= fan/2 {
-			r, k = r+1, k-fan/2
+		if k >= rowSize/2 {
+			r, k = r+1, k-rowSize/2
 		}
 	}
 	row := x.rows[r]
-	var all [depth]bound
+	var all [blockSize]bound
 	lower := row.blocks[k]
 	for i := range all {
 		b := &x.blocks[lower]
@@ -22,7 +22,7 @@ func (x *Index) split(r, k int) {
 	}
 	sorted := all
 	slices.SortFunc(sorted[:], func(a, b bound) int { return a.compare(&b) })
-	middle := sorted[depth/2]
+	middle := sorted[blockSize/2]
 	upper := x.newBlock()
 	b := &x.blocks[lower]
 	x.blocks[upper].valid = b.valid
@@ -60,14 +60,14 @@ func (w *row) remove(k int) {
 // splitRow divides a full row into two halves.
 func (x *Index) splitRow(r int) {
 	old, upper := x.rows[r], x.newRow()
-	for k := fan / 2; k < fan; k++ {
-		upper.insert(k-fan/2, old.blocks[k], old.low.at(k))
+	for k := rowSize / 2; k < rowSize; k++ {
+		upper.insert(k-rowSize/2, old.blocks[k], old.low.at(k))
 		for l := range old.fits {
-			upper.fits[l][k-fan/2] = old.fits[l][k]
+			upper.fits[l][k-rowSize/2] = old.fits[l][k]
 		}
 	}
-	old.blocks = old.blocks[:fan/2]
-	old.low.remove(fan/2, fan)
+	old.blocks = old.blocks[:rowSize/2]
+	old.low.remove(rowSize/2, rowSize)
 	x.insertRow(r+1, upper)
 	for l := range x.rowFits {
 		x.rowFits[l][r+1] = x.rowFits[l][r]
@@ -89,7 +89,7 @@ func (x *Index) merge(r, k int) {
 	row := x.rows[r]
 	block := row.blocks[k]
 	for _, other := range [2]int{k - 1, k + 1} {
-		if other < 0 || other >= len(row.blocks) || x.blocks[row.blocks[other]].len()+x.blocks[block].len() > depth/2 {
+		if other < 0 || other >= len(row.blocks) || x.blocks[row.blocks[other]].len()+x.blocks[block].len() > blockSize/2 {
 			continue
 		}
 		low, high := min(k, other), max(k, other)
@@ -102,19 +102,19 @@ func (x *Index) merge(r, k int) {
 		for l := range row.fits {
 			row.fits[l][low] |= row.fits[l][high]
 		}
-		x.retire(r, high)
+		x.removeBlock(r, high)
 		return
 	}
 	if x.blocks[block].taken == 0 && (len(row.blocks) > 1 || len(x.rows) > 1) {
-		x.retire(r, k)
+		x.removeBlock(r, k)
 	}
 }
 
-// retire removes a block from its row, and the row if that leaves it empty.
-func (x *Index) retire(r, k int) {
+// removeBlock removes a block from its row, and the row if that leaves it empty.
+func (x *Index) removeBlock(r, k int) {
 	row := x.rows[r]
 	block := row.blocks[k]
-	x.blocks[block].taken, x.blocks[block].any, x.blocks[block].fits = 0, 0, [depth]uint64{}
+	x.blocks[block].taken, x.blocks[block].union, x.blocks[block].fits = 0, 0, [blockSize]uint64{}
 	x.freeBlocks = append(x.freeBlocks, block)
 	if row.remove(k); len(row.blocks) > 0 {
 		return

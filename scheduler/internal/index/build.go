@@ -29,7 +29,7 @@ func (x *Index) list() []sortItem {
 	if len(x.entries) == 0 {
 		x.entries = slices.Grow(x.entries, all)
 	}
-	list := make([]sortItem, 0, all/4) // most are outside
+	list := make([]sortItem, 0, all/4) // most entries are unlisted
 	for slot := range x.source.Slots() {
 		if !has(slot) {
 			continue
@@ -40,7 +40,7 @@ func (x *Index) list() []sortItem {
 		e.lanes = x.lanesOf(slot)
 		word := x.fitting(slot, &e.free)
 		if word == 0 {
-			e.at = outside
+			e.at = unlisted
 		} else if key, ok := x.source.Key(slot, &e.free); ok {
 			list = append(list, sortItem{key, e.hash, word, id})
 		}
@@ -48,8 +48,8 @@ func (x *Index) list() []sortItem {
 	return list
 }
 
-// digit is the number of bits per pass of the radix sort.
-const digit = 11
+// digitBits is the number of bits per pass of the radix sort.
+const digitBits = 11
 
 // sorted radix-sorts the list by three digits of the hashes and then by the digits in which keys
 // differ. An insertion sort fixes the rare remaining ties.
@@ -59,12 +59,12 @@ func (x *Index) sorted(list []sortItem) []sortItem {
 	for i := range list {
 		every, some = every&list[i].key, some|list[i].key
 	}
-	for shift := 64 - 3*digit; shift < 64; shift += digit {
+	for shift := 64 - 3*digitBits; shift < 64; shift += digitBits {
 		byDigit(other, list, false, shift)
 		list, other = other, list
 	}
-	for shift := 0; shift < 64; shift += digit {
-		if (every^some)>>shift&(1<<digit-1) != 0 {
+	for shift := 0; shift < 64; shift += digitBits {
+		if (every^some)>>shift&(1<<digitBits-1) != 0 {
 			byDigit(other, list, true, shift)
 			list, other = other, list
 		}
@@ -79,7 +79,7 @@ func (x *Index) sorted(list []sortItem) []sortItem {
 
 // byDigit is a stable counting sort by one digit of the keys or hashes.
 func byDigit(into, list []sortItem, byKey bool, shift int) {
-	var next [1 << digit]int32
+	var next [1 << digitBits]int32
 	for i := range list {
 		next[list[i].digit(byKey, shift)]++
 	}
@@ -100,7 +100,7 @@ func (p *sortItem) digit(byKey bool, shift int) uint64 {
 	if byKey {
 		n = p.key
 	}
-	return n >> (shift & 63) % (1 << digit)
+	return n >> (shift & 63) % (1 << digitBits)
 }
 
 func (x *Index) comesBefore(a, b *sortItem) bool {
@@ -113,8 +113,8 @@ func (x *Index) comesBefore(a, b *sortItem) bool {
 
 // A rebuild fills blocks and rows to three quarters.
 const (
-	blockFill = depth * 3 / 4
-	rowFill   = fan * 3 / 4
+	blockFill = blockSize * 3 / 4
+	rowFill   = rowSize * 3 / 4
 )
 
 // fill adds sorted entries to an empty index.

@@ -29,11 +29,11 @@ func (x *Index) find(q *Query, filter Filter) int32 {
 			if x.blocks[w.blocks[k]].prune(w, k, bit) {
 				continue
 			}
-			entry, any := x.searchBlock(q, filter, w.blocks[k])
+			entry, nonEmpty := x.searchBlock(q, filter, w.blocks[k])
 			if entry >= 0 {
 				return entry
 			}
-			if left = left || any; !any {
+			if left = left || nonEmpty; !nonEmpty {
 				x.updateUnions(w, k)
 			}
 		}
@@ -58,10 +58,10 @@ func next(words []uint64, k int, bit uint64) int {
 
 // prune reports whether no entry of the block has the bit, and then updates the row's unions.
 func (b *block) prune(w *row, k int, bit uint64) bool {
-	if b.stale && b.any&bit != 0 {
+	if b.stale && b.union&bit != 0 {
 		b.updateUnion()
 	}
-	have := b.any | ^b.valid
+	have := b.union | ^b.valid
 	if have&bit != 0 {
 		return false
 	}
@@ -96,9 +96,9 @@ func (w *row) union(l int) (union uint64) {
 	return union
 }
 
-// searchBlock returns the first matching entry of a block. any reports whether the block has
+// searchBlock returns the first matching entry of a block. nonEmpty reports whether the block has
 // entries for the shape and lane, even if the filter or the position rules them out.
-func (x *Index) searchBlock(q *Query, filter Filter, block int32) (best int32, any bool) {
+func (x *Index) searchBlock(q *Query, filter Filter, block int32) (best int32, nonEmpty bool) {
 	x.stats.Blocks++
 	b := &x.blocks[block]
 	if b.valid>>q.shape&1 == 0 {
@@ -108,12 +108,12 @@ func (x *Index) searchBlock(q *Query, filter Filter, block int32) (best int32, a
 	var low uint64
 	lane, all := uint64(1)<<(q.lane&(maxLanes-1)), filter == nil
 	for fitting := b.fitting(q.shape); fitting != 0; fitting &= fitting - 1 {
-		i := bits.TrailingZeros32(fitting) % depth
+		i := bits.TrailingZeros32(fitting) % blockSize
 		if b.lanes[i]&lane == 0 {
 			continue
 		}
 		x.stats.Entries++
-		any = true
+		nonEmpty = true
 		id := b.ids[i]
 		switch key := b.keys[i]; {
 		case key < q.from.key, best >= 0 && key > low, !all && !filter.Admits(x.entries[id].slot):
@@ -122,26 +122,26 @@ func (x *Index) searchBlock(q *Query, filter Filter, block int32) (best int32, a
 			best, low = id, key
 		}
 	}
-	return best, any
+	return best, nonEmpty
 }
 
 // after appends the slots of the matching entries that follow entry in its block, the last one
 // first.
 func (x *Index) after(q *Query, filter Filter, entry int32, into []int32) []int32 {
-	b := &x.blocks[x.entries[entry].at/depth]
+	b := &x.blocks[x.entries[entry].at/blockSize]
 	first := x.keyOf(entry)
 	lane, all := uint64(1)<<(q.lane&(maxLanes-1)), filter == nil
-	var places [depth]int // positions in the block, the last one first
+	var places [blockSize]int // positions in the block, the last one first
 	n := 0
 	for fitting := b.fitting(q.shape); fitting != 0; fitting &= fitting - 1 {
-		i := bits.TrailingZeros32(fitting) % depth
+		i := bits.TrailingZeros32(fitting) % blockSize
 		id, key := b.ids[i], b.keys[i]
 		if b.lanes[i]&lane == 0 || id == entry || key < first || key == first && x.precedes(id, entry, key) || !all && !filter.Admits(x.entries[id].slot) {
 			continue
 		}
 		k := n
 		for n++; k > 0; k-- {
-			before := places[k-1] % depth
+			before := places[k-1] % blockSize
 			if other := b.keys[before]; other > key || other == key && x.precedes(id, b.ids[before], key) {
 				break
 			}
@@ -150,7 +150,7 @@ func (x *Index) after(q *Query, filter Filter, entry int32, into []int32) []int3
 		places[k] = i
 	}
 	for _, i := range places[:n] {
-		into = append(into, x.entries[b.ids[i%depth]].slot)
+		into = append(into, x.entries[b.ids[i%blockSize]].slot)
 	}
 	return into
 }
@@ -158,7 +158,7 @@ func (x *Index) after(q *Query, filter Filter, entry int32, into []int32) []int3
 // fitting returns a bit for each entry that may fit a shape. It avoids unpredictable branches, and
 // gathers four quarters of the block in parallel to shorten the dependency chain.
 func (b *block) fitting(shape int) uint32 {
-	const part = depth / 4
+	const part = blockSize / 4
 	s := uint64(1) << (shape & 63)
 	var first, second, third, last uint64
 	for i := part - 1; i >= 0; i-- {
@@ -171,8 +171,8 @@ func (b *block) fitting(shape int) uint32 {
 	return uint32(bits.RotateLeft64(all, -shape))
 }
 
-// bit01 returns 1 for true and 0 for false.
-func bit01(is bool) (n uint32) {
+// boolToBit returns 1 for true and 0 for false.
+func boolToBit(is bool) (n uint32) {
 	if is {
 		n = 1
 	}

@@ -15,9 +15,10 @@ import (
 // a block is small enough to scan, and an entry can move within it at no cost. Up to 64 blocks
 // form a row.
 //
-// Each entry has a word in which bit s is set if the node's totals cover shape s. Blocks and rows
-// hold the union of these words for each lane. A set bit in a union may be stale, and a search
-// that finds nothing behind it clears it. A clear bit is always correct.
+// Each entry has a bitmap in which bit s is set if the node's free totals cover request shape s.
+// Blocks and rows hold the union of these bitmaps for each lane, which is a subset of the nodes
+// that a query can be restricted to. A set bit in a union may be stale, and a search that finds no
+// matching entry clears it. A clear bit is always correct.
 type Index struct {
 	source Source
 
@@ -51,34 +52,34 @@ type entry struct {
 	lanes uint64 // a bit for each lane that the node is in
 	free  Vector
 	slot  int32
-	at    int32 // block*depth + position, or none or outside
+	at    int32 // block*blockSize + position, or none or unlisted
 }
 
 // none is the result of a failed search, and the position of an entry without a node.
 const none = -1
 
-// outside is the position of an entry that fits no known shape. Most nodes of a full fleet are
-// outside, which saves sorting them.
-const outside = -2
+// unlisted is the position of an entry that fits no known shape and is in no block. Most nodes of
+// a full fleet are unlisted, which saves sorting them.
+const unlisted = -2
 
-// depth is the capacity of a block, and fan the capacity of a row.
+// blockSize is the capacity of a block, and rowSize the capacity of a row.
 const (
-	depth = 32
-	fan   = 64
-	// full is block.taken of a full block.
-	full = 1<<depth - 1
+	blockSize = 32
+	rowSize   = 64
+	// fullBlock is block.taken of a full block.
+	fullBlock = 1<<blockSize - 1
 )
 
 // block is an unordered set of entries. Empty positions fit no shape.
 type block struct {
 	taken uint32 // a bit for each position in use
-	stale bool   // any may have extra bits
+	stale bool   // union may have extra bits
 	valid uint64 // shapes for which fits has been computed
-	any   uint64 // union of fits
-	ids   [depth]int32
-	fits  [depth]uint64
-	lanes [depth]uint64 // copies of entry.lanes
-	keys  [depth]uint64
+	union uint64 // union of fits
+	ids   [blockSize]int32
+	fits  [blockSize]uint64
+	lanes [blockSize]uint64 // copies of entry.lanes
+	keys  [blockSize]uint64
 }
 
 func (b *block) len() int { return bits.OnesCount32(b.taken) }
@@ -87,7 +88,7 @@ func (b *block) len() int { return bits.OnesCount32(b.taken) }
 type row struct {
 	blocks []int32
 	low    bounds
-	fits   [][fan]uint64 // by lane
+	fits   [][rowSize]uint64 // by lane
 }
 
 // Source provides the nodes of an index, by slot.
@@ -137,7 +138,7 @@ func (x *Index) clear() {
 }
 
 func (x *Index) newRow() *row {
-	return &row{blocks: make([]int32, 0, fan), fits: make([][fan]uint64, len(x.lanes))}
+	return &row{blocks: make([]int32, 0, rowSize), fits: make([][rowSize]uint64, len(x.lanes))}
 }
 
 func (x *Index) newBlock() int32 {
@@ -159,7 +160,7 @@ func (x *Index) boundOf(id int32, key uint64) bound {
 // keyOf returns the key of an entry that is in a block.
 func (x *Index) keyOf(id int32) uint64 {
 	at := x.entries[id].at
-	return x.blocks[at/depth].keys[at%depth]
+	return x.blocks[at/blockSize].keys[at%blockSize]
 }
 
 // locate returns the row and block for a position: the last whose lower bound is not after it. The
@@ -175,7 +176,7 @@ func (x *Index) set(id int32, key, word uint64, was *Vector) {
 	e := &x.entries[id]
 	at := e.at
 	if at >= 0 && *was == e.free {
-		if b := &x.blocks[at/depth]; b.keys[at%depth] == key && b.fits[at%depth] == word {
+		if b := &x.blocks[at/blockSize]; b.keys[at%blockSize] == key && b.fits[at%blockSize] == word {
 			return // unchanged, and no shape was refused that might fit now
 		}
 	}
@@ -184,24 +185,24 @@ func (x *Index) set(id int32, key, word uint64, was *Vector) {
 	}
 	o, node := order{key, e.hash}, x.source.Node(e.slot)
 	r, k := x.locate(o, node)
-	if x.blocks[x.rows[r].blocks[k]].taken == full {
+	if x.blocks[x.rows[r].blocks[k]].taken == fullBlock {
 		x.split(r, k)
 		r, k = x.locate(o, node)
 	}
 	x.put(x.rows[r].blocks[k], id, key, word)
 	x.addToUnions(r, k, word, e.lanes)
-	if at >= 0 && e.at/depth != at/depth {
+	if at >= 0 && e.at/blockSize != at/blockSize {
 		x.mergeIfSparse(at)
 	}
 }
 
 func (x *Index) put(into, id int32, key, word uint64) {
 	b, e := &x.blocks[into], &x.entries[id]
-	i := bits.TrailingZeros32(^b.taken) % depth
+	i := bits.TrailingZeros32(^b.taken) % blockSize
 	b.taken |= 1 << i
 	b.ids[i], b.fits[i], b.lanes[i], b.keys[i] = id, word, e.lanes, key
-	b.any |= word
-	e.at = into*depth + int32(i)
+	b.union |= word
+	e.at = into*blockSize + int32(i)
 }
 
 // addToUnions adds an entry's bits to the unions of its block and row, in the given lanes.
@@ -214,7 +215,7 @@ func (x *Index) addToUnions(r, k int, word, in uint64) {
 	}
 }
 
-// unlink removes an entry from its block, if any, and sets its position to none or outside.
+// unlink removes an entry from its block, if any, and sets its position to none or unlisted.
 func (x *Index) unlink(e *entry, to int32) {
 	if e.at >= 0 {
 		x.vacate(e.at)
@@ -225,24 +226,24 @@ func (x *Index) unlink(e *entry, to int32) {
 
 // vacate frees a position in a block.
 func (x *Index) vacate(at int32) {
-	b := &x.blocks[at/depth]
-	b.taken &^= 1 << (at % depth)
-	b.fits[at%depth], b.stale = 0, true
+	b := &x.blocks[at/blockSize]
+	b.taken &^= 1 << (at % blockSize)
+	b.fits[at%blockSize], b.stale = 0, true
 }
 
-// updateUnion recomputes any.
+// updateUnion recomputes the block's union.
 func (b *block) updateUnion() {
-	b.any, b.stale = 0, false
-	for i := 0; i < depth; i += 4 {
-		b.any |= b.fits[i] | b.fits[i+1] | b.fits[i+2] | b.fits[i+3]
+	b.union, b.stale = 0, false
+	for i := 0; i < blockSize; i += 4 {
+		b.union |= b.fits[i] | b.fits[i+1] | b.fits[i+2] | b.fits[i+3]
 	}
 }
 
 // mergeIfSparse merges a block into a neighbour if removing the entry at the given position left
 // it nearly empty.
 func (x *Index) mergeIfSparse(at int32) {
-	b, i := &x.blocks[at/depth], at%depth
-	if b.len() > depth/8 || len(x.blocks)-len(x.freeBlocks) == 1 {
+	b, i := &x.blocks[at/blockSize], at%blockSize
+	if b.len() > blockSize/8 || len(x.blocks)-len(x.freeBlocks) == 1 {
 		return
 	}
 	was := x.boundOf(b.ids[i], b.keys[i]) // vacate leaves ids and keys intact

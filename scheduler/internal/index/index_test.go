@@ -117,7 +117,7 @@ func checkInvariants(t *testing.T, x *Index) {
 		if e.at >= 0 {
 			placed++
 		}
-		if e.at == outside && x.fitting(e.slot, &e.free) != 0 {
+		if e.at == unlisted && x.fitting(e.slot, &e.free) != 0 {
 			t.Fatalf("entry %d is outside but fits shapes %x", i, x.fitting(e.slot, &e.free))
 		}
 	}
@@ -138,7 +138,7 @@ func checkBlock(t *testing.T, x *Index, r, k int) {
 			continue
 		}
 		e, low := &x.entries[id], x.boundOf(id, b.keys[i])
-		if row, at := x.locate(low.order, low.node); e.at != block*depth+int32(i) || row != r || at != k {
+		if row, at := x.locate(low.order, low.node); e.at != block*blockSize+int32(i) || row != r || at != k {
 			t.Fatalf("entry %d is in row %d, block %d, want %d, %d", id, r, k, row, at)
 		}
 		fitting := x.fitting(e.slot, &e.free)

@@ -10,7 +10,7 @@ type NodeSet interface {
 	Refresh()
 }
 
-// lane is a subset of the nodes with its own unions: a nodeSet, optionally narrowed to the nodes
+// lane is a subset of the nodes with its own unions: a NodeSet, optionally narrowed to the nodes
 // with exactly level instances of a group.
 type lane struct {
 	nodes  NodeSet
@@ -51,13 +51,13 @@ func (x *Index) laneOf(v NodeSet, own *slotset.Counts, level int32) int {
 			}
 		}
 	}
-	most := maxLanes - maxCountedLanes
+	limit := maxLanes - maxCountedLanes
 	if own != nil {
-		if most = maxCountedLanes; kind == most && x.clock-x.lanes[oldest].used < minCountedLaneAge {
+		if limit = maxCountedLanes; kind == limit && x.clock-x.lanes[oldest].used < minCountedLaneAge {
 			return x.laneOf(v, nil, 0)
 		}
 	}
-	if kind < most {
+	if kind < limit {
 		oldest = len(x.lanes)
 		x.addLane()
 		if own != nil {
@@ -72,7 +72,7 @@ func (x *Index) addLane() {
 	x.lanes = append(x.lanes, lane{})
 	x.rowFits = append(x.rowFits, make([]uint64, len(x.rows)))
 	for _, w := range x.rows {
-		w.fits = append(w.fits, [fan]uint64{})
+		w.fits = append(w.fits, [rowSize]uint64{})
 	}
 }
 
@@ -85,12 +85,12 @@ func (x *Index) makeLane(l int, is lane) {
 	for i := range x.entries {
 		e := &x.entries[i]
 		listed[i] = is.has(e.slot)
-		e.lanes = e.lanes&^bit | bit&-uint64(bit01(listed[i]))
+		e.lanes = e.lanes&^bit | bit&-uint64(boolToBit(listed[i]))
 	}
 	for k := range x.blocks {
 		b := &x.blocks[k]
 		for i, id := range &b.ids {
-			b.lanes[i] = b.lanes[i]&^bit | bit&-uint64(bit01(listed[id]))
+			b.lanes[i] = b.lanes[i]&^bit | bit&-uint64(boolToBit(listed[id]))
 		}
 	}
 	for r, w := range x.rows {
@@ -111,7 +111,7 @@ func (x *Index) updateLanes(id int32) {
 	if e.lanes = x.lanesOf(e.slot); e.at < 0 {
 		return
 	}
-	b, i := &x.blocks[e.at/depth], e.at%depth
+	b, i := &x.blocks[e.at/blockSize], e.at%blockSize
 	b.lanes[i] = e.lanes
 	if gained := e.lanes &^ was; gained != 0 {
 		r, k := x.locate(order{b.keys[i], e.hash}, x.source.Node(e.slot))

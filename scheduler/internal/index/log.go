@@ -15,10 +15,10 @@ type Log struct {
 	recent []Change
 }
 
-// Add appends a change. When the log reaches the size most, it drops the older half.
-func (l *Log) Add(m Change, most int) {
-	if len(l.recent) >= most {
-		l.recent = append(l.recent[:0], l.recent[len(l.recent)-most/2:]...)
+// Add appends a change. When the log reaches limit entries, it drops the older half.
+func (l *Log) Add(m Change, limit int) {
+	if len(l.recent) >= limit {
+		l.recent = append(l.recent[:0], l.recent[len(l.recent)-limit/2:]...)
 	}
 	l.recent = append(l.recent, m)
 	l.n++

@@ -81,8 +81,8 @@ func (q *Query) Refuse(slot int32) {
 		return
 	}
 	if at := q.x.entries[id].at; at >= 0 {
-		b := &q.x.blocks[at/depth]
-		b.fits[at%depth] &^= 1 << q.shape
+		b := &q.x.blocks[at/blockSize]
+		b.fits[at%blockSize] &^= 1 << q.shape
 		b.stale = true
 	}
 }

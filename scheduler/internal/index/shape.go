@@ -94,16 +94,16 @@ func (s *shapes) add(g *Shape, now uint64) int {
 	}
 	s.active = s.active[:0]
 	for d := range s.levels {
-		if s.levels[d].learn(s, d) {
+		if s.levels[d].build(s, d) {
 			s.active = append(s.active, d)
 		}
 	}
 	return i
 }
 
-// least reports whether g might fit a node that no known shape fits. Single-cell shapes count only
-// if g is one too, because a node may have capacity that none of its cells has.
-func (s *shapes) least(g *Shape) bool {
+// mayFitUnlisted reports whether g might fit a node that no known shape fits. Single-cell shapes
+// count only if g is one too, because a node may have capacity that none of its cells has.
+func (s *shapes) mayFitUnlisted(g *Shape) bool {
 	known := s.known
 	if !g.inCell {
 		known &^= s.inCell
@@ -116,8 +116,8 @@ func (s *shapes) least(g *Shape) bool {
 	return true
 }
 
-// learn builds the levels of a dimension. It reports false if no shape needs the dimension.
-func (l *levels) learn(s *shapes, d int) bool {
+// build builds the levels of a dimension. It reports false if no shape needs the dimension.
+func (l *levels) build(s *shapes, d int) bool {
 	for k, from := 0, uint32(0); ; k++ {
 		at := level{top: math.MaxUint32}
 		for left := s.known; left != 0; left &= left - 1 {
@@ -143,13 +143,13 @@ func (l *levels) learn(s *shapes, d int) bool {
 }
 
 // shapeOf returns the number of a shape, and registers it if it is new. A new shape's bits start
-// set in all unions, and entries that are outside but cover it are added.
+// set in all unions, and unlisted entries that cover it are added to blocks.
 func (x *Index) shapeOf(g *Shape) int {
 	if s, known := x.shapes.number[g.Key]; known {
 		x.shapes.used[s] = x.clock
 		return s
 	}
-	least := x.shapes.least(g)
+	least := x.shapes.mayFitUnlisted(g)
 	s := x.shapes.add(g, x.clock)
 	bit := uint64(1) << s
 	for b := range x.blocks {
@@ -168,7 +168,7 @@ func (x *Index) shapeOf(g *Shape) int {
 		}
 	}
 	for id := 0; least && id < len(x.entries); id++ {
-		if e := &x.entries[id]; e.at == outside && e.free.Covers(&g.Floor) {
+		if e := &x.entries[id]; e.at == unlisted && e.free.Covers(&g.Floor) {
 			x.update(e.slot)
 		}
 	}

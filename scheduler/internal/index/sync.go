@@ -62,7 +62,7 @@ func (x *Index) update(slot int32) {
 	}
 	word := x.fitting(slot, &e.free)
 	if word == 0 { // skip computing the key
-		x.unlink(e, outside)
+		x.unlink(e, unlisted)
 	} else if key, ok := x.source.Key(slot, &e.free); ok {
 		x.set(id, key, word, &was)
 	} else {

@@ -1,5 +1,5 @@
-// Package victim selects the cheapest set of allocations to preempt. It knows only what
-// candidates cost. The caller decides who is a candidate and tests whether a set frees enough.
+// Package victim selects the cheapest set of allocations to preempt. It knows only what candidates
+// cost. The caller chooses the candidates and tests whether a set frees enough.
 package victim
 
 import (

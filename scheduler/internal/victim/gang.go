@@ -19,7 +19,7 @@ type Gang struct {
 }
 
 // Minimize spares every candidate that is not needed, the most expensive first, and returns the
-// others. The gang must fit without all candidates. Once no test is left, it spares no more.
+// others. The gang must fit if all candidates are preempted. Minimize stops when Tests reaches 0.
 func (g *Gang) Minimize() (set []int) {
 	order := g.removeAll()
 	for _, i := range order {

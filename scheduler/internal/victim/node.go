@@ -9,14 +9,14 @@ import (
 // Limits of the exact search on one node. Beyond them the search is greedy: the result is
 // still minimal, but another set may be cheaper.
 const (
-	exactCandidates = 10
-	exactTries      = 256
+	maxExactCandidates = 10
+	maxExactTries      = 256
 )
 
 // Node is the search for the victims of one instance on one node.
 type Node struct {
-	// Candidates are sorted by ascending priority. The instance fits without all of them, and
-	// needs at least one of the highest priority.
+	// Candidates are sorted by ascending priority. The instance fits if all of them are preempted,
+	// and at least one of the highest priority must be.
 	Candidates []Candidate
 	// Lacking is how much the victims must free at least.
 	Lacking Amounts
@@ -29,7 +29,7 @@ func (n *Node) Cheapest() []int {
 	if set := n.single(); set != nil {
 		return set
 	}
-	if len(n.Candidates) <= exactCandidates {
+	if len(n.Candidates) <= maxExactCandidates {
 		if set := n.exact(); set != nil {
 			return set
 		}
@@ -55,7 +55,7 @@ func (n *Node) single() []int {
 	return n.firstFit(sets)
 }
 
-// exact tries all subsets. It returns nil if none of the exactTries cheapest fits.
+// exact tries all subsets. It returns nil if none of the maxExactTries cheapest fits.
 func (n *Node) exact() []int {
 	var sets [][]int
 	for mask := uint(1); mask < 1<<len(n.Candidates); mask++ {
@@ -78,7 +78,7 @@ func (n *Node) firstFit(sets [][]int) []int {
 	}
 	order := indexes(len(sets))
 	slices.SortFunc(order, func(a, b int) int { return cmp.Or(costs[a].Compare(&costs[b]), slices.Compare(sets[a], sets[b])) })
-	for _, i := range order[:min(len(order), exactTries)] {
+	for _, i := range order[:min(len(order), maxExactTries)] {
 		if n.FitsWithout(sets[i]) {
 			return sets[i]
 		}

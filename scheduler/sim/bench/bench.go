@@ -76,8 +76,8 @@ func referenceNamed(name string) *policy {
 const (
 	// perSlice is the number of the engine's placements between two clock readings.
 	perSlice = 64
-	// perTurn is the number of consecutive slices of one side, a few milliseconds. Much shorter
-	// turns would measure refilling the CPU caches after the other sides.
+	// perTurn is the number of consecutive slices of one contender, a few milliseconds. Much shorter
+	// turns would measure refilling the CPU caches after the other contenders.
 	perTurn = 32
 	// countEvery is the interval, in slices, for counting heap allocations, which stops the world.
 	countEvery = 16
@@ -93,29 +93,29 @@ const (
 	fragmentationUtil = 0.7
 )
 
-// Run runs the benchmark and reports its progress to say.
+// Run runs the benchmark and calls progress as it enters each phase.
 func Run(cfg Config, meter Meter, progress func(format string, args ...any)) (*Result, error) {
 	if err := cfg.Check(); err != nil {
 		return nil, err
 	}
-	w, err := newWorld(&cfg, meter)
+	w, err := newBenchmark(&cfg, meter)
 	if err != nil {
 		return nil, err
 	}
 	result := &Result{Config: cfg, Reference: map[string]*Figures{}}
-	memory, err := w.memory(result, progress)
+	memory, err := w.buildEngine(result, progress)
 	if err != nil {
 		return nil, err
 	}
-	sides, err := w.others(memory, progress)
+	contenders, err := w.referenceContenders(memory, progress)
 	if err != nil {
 		return nil, err
 	}
-	sides = append([]*side{memory}, sides...)
-	if err := w.churn(sides, progress); err != nil {
+	contenders = append([]*contender{memory}, contenders...)
+	if err := w.churn(contenders, progress); err != nil {
 		return nil, err
 	}
-	for _, s := range sides {
+	for _, s := range contenders {
 		progress("measuring the fragmentation of %s", s.name)
 		out := result.Engine
 		if s != memory {
@@ -127,13 +127,13 @@ func Run(cfg Config, meter Meter, progress func(format string, args ...any)) (*R
 	return result, nil
 }
 
-func newWorld(cfg *Config, meter Meter) (*world, error) {
+func newBenchmark(cfg *Config, meter Meter) (*benchmark, error) {
 	types, err := hardwareOf(cfg.Cells)
 	if err != nil {
 		return nil, err
 	}
 	d := &rng{cfg.Seed}
-	w := &world{cfg: cfg, meter: meter, nodes: drawNodes(cfg.Nodes, cfg.Classes, types, d)}
+	w := &benchmark{cfg: cfg, meter: meter, nodes: drawNodes(cfg.Nodes, cfg.Classes, types, d)}
 	w.overhead, w.capacity = overhead(meter.CPU), capacityOf(w.nodes)
 	if w.shapes, err = drawShapes(cfg, types, d); err != nil {
 		return nil, err
@@ -143,7 +143,7 @@ func newWorld(cfg *Config, meter Meter) (*world, error) {
 			w.demand = append(w.demand, scheduler.Wanted{Group: g, Count: cfg.JobSize})
 		}
 	}
-	o := offerOf(types)
+	o := limitsOf(types)
 	plain := &Config{JobSize: 1}
 	spanCores := uint32(o.cores * min(2, o.cells))
 	w.span, err = compile("span", &berthv1.Task{Name: "main", Driver: "exec", Resources: &berthv1.Resources{
@@ -156,12 +156,12 @@ func newWorld(cfg *Config, meter Meter) (*world, error) {
 	return w, err
 }
 
-// memory builds and fills the engine's side, and measures its memory use.
-func (w *world) memory(result *Result, progress func(string, ...any)) (*side, error) {
+// buildEngine builds and fills the engine's contender, and measures its memory use.
+func (w *benchmark) buildEngine(result *Result, progress func(string, ...any)) (*contender, error) {
 	progress("building %d nodes with %d NUMA cells in total (-cells %s)", w.cfg.Nodes, w.cells(), w.cfg.Cells)
 	before := w.meter.Heap()
 	start := w.meter.CPU()
-	s, err := w.side(theEngine, 0)
+	s, err := w.newContender(enginePolicy, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -174,9 +174,9 @@ func (w *world) memory(result *Result, progress func(string, ...any)) (*side, er
 }
 
 // measureMemory measures the memory of a copy of the filled fleet, and the time to build its indexes.
-func (s *side) measureMemory(out *Figures, built time.Duration) error {
+func (s *contender) measureMemory(out *Figures, built time.Duration) error {
 	s.w.meter.Heap()
-	copied, err := s.w.side(theEngine, 0)
+	copied, err := s.w.newContender(enginePolicy, 0)
 	if err != nil {
 		return err
 	}
@@ -207,7 +207,7 @@ func (s *side) measureMemory(out *Figures, built time.Duration) error {
 	return nil
 }
 
-func (w *world) cells() int {
+func (w *benchmark) cells() int {
 	n := 0
 	for _, node := range w.nodes {
 		n += len(node.GetHardware().GetCells())
@@ -215,7 +215,7 @@ func (w *world) cells() int {
 	return n
 }
 
-func (s *side) allocs() int {
+func (s *contender) allocs() int {
 	n := 0
 	for i := range s.live {
 		n += len(s.live[i].held)
@@ -223,15 +223,15 @@ func (s *side) allocs() int {
 	return n
 }
 
-// others builds the references' sides. Slow ones start from a copy of the engine's fleet.
-func (w *world) others(first *side, progress func(string, ...any)) ([]*side, error) {
-	var sides []*side
+// referenceContenders builds the references' contenders. Slow ones start from a copy of the engine's fleet.
+func (w *benchmark) referenceContenders(first *contender, progress func(string, ...any)) ([]*contender, error) {
+	var contenders []*contender
 	for i := range references {
 		p := references[i]
 		if w.cfg.References != nil && !slices.Contains(w.cfg.References, p.name) {
 			continue
 		}
-		s, err := w.side(p, uint64(i)+1)
+		s, err := w.newContender(p, uint64(i)+1)
 		if err != nil {
 			return nil, err
 		}
@@ -241,17 +241,17 @@ func (w *world) others(first *side, progress func(string, ...any)) ([]*side, err
 		} else {
 			s.copyFrom(first)
 		}
-		sides = append(sides, s)
+		contenders = append(contenders, s)
 	}
-	return sides, nil
+	return contenders, nil
 }
 
-// churn runs the sides in turns until the engine has placed all asks.
-func (w *world) churn(sides []*side, progress func(string, ...any)) error {
+// churn runs the contenders in turns until the engine has placed all asks.
+func (w *benchmark) churn(contenders []*contender, progress func(string, ...any)) error {
 	asks := w.cfg.asksPerSlice()
 	all := (w.cfg.Asks + asks - 1) / asks
-	w.warm(sides, min(all/8, maxWarmup))
-	shadow, err := w.verify(sides)
+	w.warm(contenders, min(all/8, maxWarmup))
+	shadow, err := w.verify(contenders)
 	if err != nil {
 		return err
 	}
@@ -259,7 +259,7 @@ func (w *world) churn(sides []*side, progress func(string, ...any)) error {
 		if first%max(all/10, 1) < perTurn {
 			progress("placed %d of %d asks", first*asks, w.cfg.Asks)
 		}
-		for i, s := range sides {
+		for i, s := range contenders {
 			for number := first; number < min(first+perTurn, all); number++ {
 				if n := min(asks, w.cfg.Asks-number*asks); i == 0 {
 					s.slice(n, number, shadow)
@@ -272,50 +272,50 @@ func (w *world) churn(sides []*side, progress func(string, ...any)) error {
 	return nil
 }
 
-// verify enables the comparison with a full scan, if configured, and returns the side that scans
+// verify enables the comparison with a full scan, if configured, and returns the contender that scans
 // for the engine. Verifying distorts the count of heap allocations, so they are counted first.
-func (w *world) verify(sides []*side) (*side, error) {
+func (w *benchmark) verify(contenders []*contender) (*contender, error) {
 	if !w.cfg.Verify {
 		return nil, nil
 	}
-	for _, s := range sides {
+	for _, s := range contenders {
 		for number := range 3 {
 			s.slice(min(w.cfg.asksPerSlice(), s.perSlice()), number*countEvery, nil)
 		}
-		s.figures = figures{mallocs: s.figures.mallocs, counted: s.figures.counted}
+		s.figures = measurements{mallocs: s.figures.mallocs, counted: s.figures.counted}
 		s.verified = true
 	}
-	shadow, err := w.side(references[0], 99)
+	shadow, err := w.newContender(references[0], 99)
 	if err == nil {
-		shadow.copyFrom(sides[0])
+		shadow.copyFrom(contenders[0])
 	}
 	return shadow, err
 }
 
 // warm runs slices without measuring them, so that reusable buffers reach their size.
-func (w *world) warm(sides []*side, turns int) {
-	for _, s := range sides {
+func (w *benchmark) warm(contenders []*contender, turns int) {
+	for _, s := range contenders {
 		for number := range turns {
 			s.slice(min(w.cfg.asksPerSlice(), s.perSlice()), number, nil)
 		}
-		s.figures = figures{}
+		s.figures = measurements{}
 	}
 }
 
-// perSlice returns the number of asks in a slice. A side that filled its own fleet places all of
+// perSlice returns the number of asks in a slice. A contender that filled its own fleet places all of
 // them, so that its fragmentation is comparable.
-func (s *side) perSlice() int {
-	if s.own {
+func (s *contender) perSlice() int {
+	if s.filledOwn {
 		return perSlice
 	}
 	return max(visitsPerSlice/max(s.visits(s.w.cfg.Nodes)*s.w.cfg.JobSize, 1), 1)
 }
 
 // start fills the fleet and the queue of waiting asks.
-func (s *side) start() {
-	s.own = true
+func (s *contender) start() {
+	s.filledOwn = true
 	s.fill(s.w.cfg.Util)
-	for range min(waiting, len(s.live)/2) {
+	for range min(queueLength, len(s.live)/2) {
 		l := s.pick()
 		s.release(&l)
 		s.account(&l, -1)

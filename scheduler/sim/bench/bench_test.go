@@ -10,8 +10,8 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// stopped returns a meter whose clock advances one microsecond per reading.
-func stopped() Meter {
+// fakeMeter returns a meter whose clock advances one microsecond per reading.
+func fakeMeter() Meter {
 	now, heap := time.Duration(0), uint64(0)
 	return Meter{
 		CPU:     func() time.Duration { now += time.Microsecond; return now },
@@ -28,7 +28,7 @@ func tiny() Config {
 
 func run(t *testing.T, cfg Config) *Result {
 	t.Helper()
-	r, err := Run(cfg, stopped(), quiet)
+	r, err := Run(cfg, fakeMeter(), quiet)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,10 +73,10 @@ func TestVerify(t *testing.T) {
 		if *r.Engine.Mismatches != 0 || r.Engine.Compared < 250 {
 			t.Errorf("cells %s: %d mismatches of %d", cells, *r.Engine.Mismatches, r.Engine.Compared)
 		}
-		honest := theEngine.place
-		theEngine.place = references[2].place // power of two
+		honest := enginePolicy.place
+		enginePolicy.place = references[2].place // power of two
 		r = run(t, cfg)
-		theEngine.place = honest
+		enginePolicy.place = honest
 		if *r.Engine.Mismatches < r.Engine.Compared/4 {
 			t.Errorf("cells %s: power_of_two has %d mismatches of %d", cells, *r.Engine.Mismatches, r.Engine.Compared)
 		}
@@ -107,7 +107,7 @@ func TestReferencesAreComparable(t *testing.T) {
 }
 
 // The JSON output has every field, measured or null.
-func TestKeys(t *testing.T) {
+func TestJSONKeys(t *testing.T) {
 	cfg := tiny()
 	cfg.References = []string{"power_of_two"}
 	text, err := json.Marshal(run(t, cfg))
@@ -133,13 +133,13 @@ func TestKeys(t *testing.T) {
 
 // One wrong placement counts as one mismatch, because the shadow continues from the actual
 // placement.
-func TestVerifyFindsOne(t *testing.T) {
+func TestVerifyCountsOneMismatch(t *testing.T) {
 	cfg := tiny()
 	cfg.Verify, cfg.References = true, []string{}
-	honest := theEngine.place
-	defer func() { theEngine.place = honest }()
+	honest := enginePolicy.place
+	defer func() { enginePolicy.place = honest }()
 	n, planted := 0, 0
-	theEngine.place = func(s *side, res *scheduler.Result, ask *scheduler.Ask) {
+	enginePolicy.place = func(s *contender, res *scheduler.Result, ask *scheduler.Ask) {
 		honest(s, res, ask)
 		measured := false
 		for i := range s.ready {
@@ -165,11 +165,11 @@ func TestVerifyFindsOne(t *testing.T) {
 // Churn keeps the utilisation steady, and the benchmark's accounting matches the scheduler's.
 func TestChurnIsSteady(t *testing.T) {
 	cfg := tiny()
-	w, err := newWorld(&cfg, stopped())
+	w, err := newBenchmark(&cfg, fakeMeter())
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := w.side(theEngine, 0)
+	s, err := w.newContender(enginePolicy, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -196,7 +196,7 @@ func TestChurnIsSteady(t *testing.T) {
 	if s.used != (amount{}) {
 		t.Errorf("an empty fleet uses %+v", s.used)
 	}
-	fresh, err := w.side(theEngine, 0)
+	fresh, err := w.newContender(enginePolicy, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -218,7 +218,7 @@ func TestCheck(t *testing.T) {
 	} {
 		cfg := tiny()
 		change(&cfg)
-		if _, err := Run(cfg, stopped(), quiet); err == nil || !strings.HasPrefix(err.Error(), want+":") {
+		if _, err := Run(cfg, fakeMeter(), quiet); err == nil || !strings.HasPrefix(err.Error(), want+":") {
 			t.Errorf("%s: %v", want, err)
 		}
 	}

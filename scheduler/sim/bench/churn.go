@@ -8,26 +8,26 @@ import (
 	"github.com/berthd/berth/scheduler"
 )
 
-// waiting is the length of the queue of released asks. The queue keeps an ask from finding the gap
+// queueLength is the length of the queue of released asks. The queue keeps an ask from finding the gap
 // that an identical one has just left.
-const waiting = 128
+const queueLength = 128
 
 // fill places random shapes until the given fraction of the fleet's CPU or memory is in use. GPUs
 // and hugepages never exceed that fraction.
-func (s *side) fill(part float64) {
+func (s *contender) fill(part float64) {
 	const maxFailures = 200 // consecutive asks that do not fit
 	refused := 0
 	for refused < maxFailures && !s.reached(part) {
 		shape := int32(s.stream.below(len(s.w.shapes)))
 		after := s.used
-		after.add(s.w.shapes[shape].takes, int64(s.w.cfg.JobSize))
+		after.add(s.w.shapes[shape].perInstance, int64(s.w.cfg.JobSize))
 		if scarce(after, s.w.capacity) > part {
 			refused++
 			continue
 		}
 		r := s.prepare(shape)
 		res := &s.results[len(s.live)%len(s.results)] // grows every buffer before the measurement
-		if s.place(s, res, &r.ask); s.took(&r, res) {
+		if s.place(s, res, &r.ask); s.record(&r, res) {
 			refused = 0
 		} else {
 			refused++
@@ -36,14 +36,14 @@ func (s *side) fill(part float64) {
 }
 
 // reached reports whether the given fraction of CPU or memory is in use.
-func (s *side) reached(part float64) bool {
+func (s *contender) reached(part float64) bool {
 	return amount{milli: s.w.capacity.milli, memory: s.w.capacity.memory}.used(s.used) >= part
 }
 
 func scarce(used, of amount) float64 { return amount{gpus: of.gpus, pages: of.pages}.used(used) }
 
 // settle releases and places asks until the given fraction of the fleet is in use.
-func (s *side) settle(part float64) {
+func (s *contender) settle(part float64) {
 	for len(s.live) > 0 && s.reached(part) {
 		l := s.pick()
 		s.release(&l)
@@ -54,17 +54,17 @@ func (s *side) settle(part float64) {
 
 // slice releases n asks and places n. Most slices measure all releases and then all placements.
 // Every fourth alternates them one by one, to measure single placements.
-func (s *side) slice(n, number int, shadow *side) {
+func (s *contender) slice(n, number int, shadow *contender) {
 	if n = min(n, len(s.live)); n == 0 {
 		return
 	}
 	s.figures.asks += n
-	s.gone, s.ready = s.gone[:0], s.ready[:0]
+	s.released, s.ready = s.released[:0], s.ready[:0]
 	for range n {
 		l := s.pick()
 		s.account(&l, -1)
 		s.queue = append(s.queue, l.shape)
-		s.gone = append(s.gone, l)
+		s.released = append(s.released, l)
 	}
 	for range n {
 		k, last := s.stream.below(len(s.queue)), len(s.queue)-1
@@ -84,7 +84,7 @@ func (s *side) slice(n, number int, shadow *side) {
 		s.batched()
 	}
 	for i := range s.ready {
-		if !s.took(&s.ready[i], &s.results[i]) {
+		if !s.record(&s.ready[i], &s.results[i]) {
 			s.figures.unplaced++
 			s.queue = append(s.queue, s.ready[i].shape)
 		}
@@ -92,11 +92,11 @@ func (s *side) slice(n, number int, shadow *side) {
 }
 
 // batched measures all releases of a slice, and then all placements.
-func (s *side) batched() {
+func (s *contender) batched() {
 	m, f := &s.w.meter, &s.figures
 	start := m.CPU()
-	for i := range s.gone {
-		s.release(&s.gone[i])
+	for i := range s.released {
+		s.release(&s.released[i])
 	}
 	s.fleet.CatchUp()
 	released := m.CPU()
@@ -106,8 +106,8 @@ func (s *side) batched() {
 	placed := m.CPU()
 	f.releaseCPU += released - start - s.w.overhead
 	f.placeCPU += placed - released - s.w.overhead
-	for i := range s.gone {
-		f.released += len(s.gone[i].held)
+	for i := range s.released {
+		f.released += len(s.released[i].held)
 	}
 	for i := range s.ready {
 		f.placed += len(s.results[i].Placed)
@@ -115,16 +115,16 @@ func (s *side) batched() {
 }
 
 // alternate alternates releases and placements, and measures each.
-func (s *side) alternate(shadow *side) {
+func (s *contender) alternate(shadow *contender) {
 	m, f := &s.w.meter, &s.figures
 	for i := range s.ready {
 		start := m.CPU()
-		s.release(&s.gone[i])
+		s.release(&s.released[i])
 		s.fleet.CatchUp()
 		f.releaseCPU += m.CPU() - start - s.w.overhead
-		f.released += len(s.gone[i].held)
+		f.released += len(s.released[i].held)
 		if shadow != nil {
-			shadow.release(&s.gone[i])
+			shadow.release(&s.released[i])
 		}
 		ask, res := &s.ready[i].ask, &s.results[i]
 		if s.verified && shadow == nil {
@@ -149,7 +149,7 @@ func (s *side) alternate(shadow *side) {
 }
 
 // count counts the instances whose node or grant differs from the expected one.
-func (s *side) count(got, want *scheduler.Result) {
+func (s *contender) count(got, want *scheduler.Result) {
 	n := max(len(got.Placed), len(want.Placed))
 	s.figures.compared += n
 	for i := range n {
@@ -160,14 +160,14 @@ func (s *side) count(got, want *scheduler.Result) {
 }
 
 // compare places an ask on the shadow's identical fleet and compares every instance. It then
-// applies the side's placements to the shadow.
-func (s *side) compare(shadow *side, ask *scheduler.Ask, got *scheduler.Result) {
+// applies the contender's placements to the shadow.
+func (s *contender) compare(shadow *contender, ask *scheduler.Ask, got *scheduler.Result) {
 	want := &shadow.results[0]
 	shadow.place(shadow, want, ask)
 	s.count(got, want)
 	shadow.undo(ask.Group, want)
 	if len(got.Placed) < ask.Count {
-		return // the side reverts the whole ask
+		return // the contender reverts the whole ask
 	}
 	for i := range got.Placed {
 		shadow.fleet.Hold(ask.Group, got.Placed[i].Slot, got.Grant(i))

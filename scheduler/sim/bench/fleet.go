@@ -44,8 +44,8 @@ func hardwareOf(cells string) ([]hardware, error) {
 	return []hardware{{weight: 1, arch: "amd64", cells: n, cores: 64 / n, threads: 2, memory: 512 / n * gib}}, nil
 }
 
-// message returns the hardware as an agent reports it. Nodes of one type share the message.
-func (h *hardware) message() *berthv1.Hardware {
+// toProto returns the hardware as an agent reports it. Nodes of one type share the message.
+func (h *hardware) toProto() *berthv1.Hardware {
 	out := &berthv1.Hardware{DiskMib: 4 << 20, Sockets: uint32(min(h.cells, 2))}
 	all := h.cells * h.cores
 	for c := range h.cells {
@@ -97,7 +97,7 @@ func drawNodes(n, classes int, types []hardware, d *rng) []*berthv1.Node {
 	var pick []int
 	messages := make([]*berthv1.Hardware, len(types))
 	for i := range types {
-		messages[i] = types[i].message()
+		messages[i] = types[i].toProto()
 		for range types[i].weight {
 			pick = append(pick, i)
 		}

@@ -19,8 +19,8 @@ type Meter struct {
 	Advise func(slice any)
 }
 
-// figures accumulates the measurements of a side.
-type figures struct {
+// measurements accumulates the measurements of a contender.
+type measurements struct {
 	placeCPU, releaseCPU time.Duration
 	placed, released     int // instances measured in those times
 	single               []int32
@@ -41,7 +41,7 @@ func overhead(cpu func() time.Duration) time.Duration {
 }
 
 // quantile returns a quantile of the single placements in nanoseconds, or 0 if none was measured.
-func (f *figures) quantile(q float64) float64 {
+func (f *measurements) quantile(q float64) float64 {
 	if len(f.single) == 0 {
 		return 0
 	}

@@ -39,7 +39,7 @@ type Figures struct {
 }
 
 // summarise computes the figures, and then measures fragmentation.
-func (s *side) summarise(out, engine *Figures) {
+func (s *contender) summarise(out, engine *Figures) {
 	out.BytesPerNode, out.BytesPerAlloc, out.FleetBuildMS = engine.BytesPerNode, engine.BytesPerAlloc, engine.FleetBuildMS
 	f := &s.figures
 	per := func(total float64, n int) float64 { return max(total, 0) / float64(max(n, 1)) }
@@ -51,7 +51,7 @@ func (s *side) summarise(out, engine *Figures) {
 	if s.w.cfg.Verify {
 		out.Mismatches, out.Compared = &f.mismatches, f.compared
 	}
-	if !s.own {
+	if !s.filledOwn {
 		return
 	}
 	s.settle(fragmentationUtil)
@@ -71,7 +71,7 @@ func (s *side) summarise(out, engine *Figures) {
 }
 
 // fitting returns how many more instances of a group fit.
-func (s *side) fitting(g *scheduler.Group) int {
+func (s *contender) fitting(g *scheduler.Group) int {
 	res, ask := scheduler.Result{}, scheduler.Ask{Group: g, Count: len(s.w.nodes) * maxPerNode, Silent: true}
 	engine(s, &res, &ask)
 	s.undo(g, &res)

@@ -55,15 +55,15 @@ func capacityOf(nodes []*berthv1.Node) amount {
 
 // shape is one kind of ask, compiled for every constraint class.
 type shape struct {
-	name   string
-	takes  amount // per instance
-	groups []*scheduler.Group
+	name        string
+	perInstance amount // per instance
+	groups      []*scheduler.Group
 }
 
 // kinds lists the kinds of shapes, which repeat every ten shapes. The amounts are random.
 var kinds = []struct {
 	name string
-	draw func(t *berthv1.Task, p *berthv1.TopologyPolicy, fleet *offer, d *rng)
+	draw func(t *berthv1.Task, p *berthv1.TopologyPolicy, fleet *fleetLimits, d *rng)
 }{
 	{"shared", drawShared},
 	{"cores", drawCores},
@@ -77,16 +77,16 @@ var kinds = []struct {
 	{"cores", drawCores},
 }
 
-// offer describes the fleet's nodes to the functions that generate shapes.
-type offer struct {
+// fleetLimits describes the fleet's nodes to the functions that generate shapes.
+type fleetLimits struct {
 	cores int // of the smallest cell
 	cells int // in the largest node
 	gpus  bool
 	pages bool
 }
 
-func offerOf(types []hardware) offer {
-	o := offer{cores: types[0].cores}
+func limitsOf(types []hardware) fleetLimits {
+	o := fleetLimits{cores: types[0].cores}
 	for _, h := range types {
 		o.cores, o.cells = min(o.cores, h.cores), max(o.cells, h.cells)
 		o.gpus, o.pages = o.gpus || h.gpus > 0, o.pages || h.pages > 0
@@ -95,34 +95,34 @@ func offerOf(types []hardware) offer {
 }
 
 // drawShared requests shared CPU without a topology policy.
-func drawShared(t *berthv1.Task, _ *berthv1.TopologyPolicy, _ *offer, d *rng) {
+func drawShared(t *berthv1.Task, _ *berthv1.TopologyPolicy, _ *fleetLimits, d *rng) {
 	t.Resources.CpuMilli = uint32(d.between(1, 8) * 250)
 	t.Resources.MemoryMib = uint64(d.between(1, 16) * 256)
 }
 
 // drawService requests several shared cores in one cell.
-func drawService(t *berthv1.Task, p *berthv1.TopologyPolicy, _ *offer, d *rng) {
+func drawService(t *berthv1.Task, p *berthv1.TopologyPolicy, _ *fleetLimits, d *rng) {
 	t.Resources.CpuMilli = uint32(d.between(4, 12) * 1000)
 	t.Resources.MemoryMib = uint64(d.between(4, 24) * gib)
 	p.Policy = "single"
 }
 
 // drawCores requests exclusive cores in one cell, with 3 to 6 GiB each.
-func drawCores(t *berthv1.Task, p *berthv1.TopologyPolicy, o *offer, d *rng) {
+func drawCores(t *berthv1.Task, p *berthv1.TopologyPolicy, o *fleetLimits, d *rng) {
 	t.Resources.Cores = uint32(d.between(1, max(o.cores/2, 1)))
 	t.Resources.MemoryMib = uint64(t.Resources.GetCores()) * uint64(d.between(3, 6)*gib)
 	p.Policy = "single"
 }
 
 // drawMemory requests little CPU and 12 to 40 GiB.
-func drawMemory(t *berthv1.Task, p *berthv1.TopologyPolicy, _ *offer, d *rng) {
+func drawMemory(t *berthv1.Task, p *berthv1.TopologyPolicy, _ *fleetLimits, d *rng) {
 	t.Resources.CpuMilli = uint32(d.between(2, 8) * 500)
 	t.Resources.MemoryMib = uint64(d.between(12, 40) * gib)
 	p.Policy = "single"
 }
 
 // drawSpan requests more exclusive cores than the smallest cell has, in as few cells as possible.
-func drawSpan(t *berthv1.Task, p *berthv1.TopologyPolicy, o *offer, d *rng) {
+func drawSpan(t *berthv1.Task, p *berthv1.TopologyPolicy, o *fleetLimits, d *rng) {
 	t.Resources.Cores = uint32(o.cores + d.between(1, max(o.cores/2, 1)))
 	if o.cells == 1 {
 		t.Resources.Cores = uint32(d.between(max(o.cores/4, 1), max(o.cores/2, 1)))
@@ -133,7 +133,7 @@ func drawSpan(t *berthv1.Task, p *berthv1.TopologyPolicy, o *offer, d *rng) {
 
 // drawGPU requests 1, 2 or 4 whole GPUs with 4 cores and 16 GiB each. If the fleet has no GPUs, it
 // requests only cores.
-func drawGPU(t *berthv1.Task, p *berthv1.TopologyPolicy, o *offer, d *rng) {
+func drawGPU(t *berthv1.Task, p *berthv1.TopologyPolicy, o *fleetLimits, d *rng) {
 	if !o.gpus {
 		drawCores(t, p, o, d)
 		return
@@ -146,7 +146,7 @@ func drawGPU(t *berthv1.Task, p *berthv1.TopologyPolicy, o *offer, d *rng) {
 
 // drawShare requests a quarter, third or half of a GPU. If the fleet has no GPUs, it requests
 // shared CPU.
-func drawShare(t *berthv1.Task, p *berthv1.TopologyPolicy, o *offer, d *rng) {
+func drawShare(t *berthv1.Task, p *berthv1.TopologyPolicy, o *fleetLimits, d *rng) {
 	drawShared(t, p, o, d)
 	if o.gpus {
 		t.Resources.Devices = []*berthv1.DeviceAsk{{Kind: "gpu", Count: 1, ShareMilli: []uint32{250, 333, 500}[d.below(3)]}}
@@ -155,7 +155,7 @@ func drawShare(t *berthv1.Task, p *berthv1.TopologyPolicy, o *offer, d *rng) {
 
 // drawPages requests 1 to 8 GiB of hugepages and exclusive cores in one cell. If the fleet has no
 // hugepages, it requests memory.
-func drawPages(t *berthv1.Task, p *berthv1.TopologyPolicy, o *offer, d *rng) {
+func drawPages(t *berthv1.Task, p *berthv1.TopologyPolicy, o *fleetLimits, d *rng) {
 	t.Resources.Cores, t.Resources.MemoryMib = uint32(d.between(1, 3)), uint64(d.between(1, 4)*gib)
 	p.Policy, p.Align = "single", []string{"cpu", "memory", "hugepages"}
 	if pages := uint64(d.between(1, 8)); o.pages {
@@ -167,14 +167,14 @@ func drawPages(t *berthv1.Task, p *berthv1.TopologyPolicy, o *offer, d *rng) {
 
 // drawShapes generates the shapes and compiles each for every class.
 func drawShapes(cfg *Config, types []hardware, d *rng) ([]shape, error) {
-	o := offerOf(types)
+	o := limitsOf(types)
 	shapes := make([]shape, cfg.Shapes)
 	for i := range shapes {
 		kind := &kinds[i%len(kinds)]
 		task := &berthv1.Task{Name: "main", Driver: "exec", Resources: &berthv1.Resources{}}
 		policy := &berthv1.TopologyPolicy{}
 		kind.draw(task, policy, &o, d)
-		s := shape{name: fmt.Sprintf("%s-%d", kind.name, i), takes: takesOf(task.GetResources())}
+		s := shape{name: fmt.Sprintf("%s-%d", kind.name, i), perInstance: amountOf(task.GetResources())}
 		for class := range max(cfg.Classes, 1) {
 			g, err := compile(fmt.Sprintf("%s-%d", s.name, class), task, policy, class, cfg)
 			if err != nil {
@@ -187,7 +187,7 @@ func drawShapes(cfg *Config, types []hardware, d *rng) ([]shape, error) {
 	return shapes, nil
 }
 
-func takesOf(r *berthv1.Resources) amount {
+func amountOf(r *berthv1.Resources) amount {
 	a := amount{milli: int64(r.GetCpuMilli()) + int64(r.GetCores())*2000, memory: int64(r.GetMemoryMib())}
 	for _, d := range r.GetDevices() {
 		share := int64(d.GetShareMilli())

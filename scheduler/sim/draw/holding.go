@@ -12,8 +12,8 @@ import (
 
 // nodeHolding records the holders of a node's resources.
 type nodeHolding struct {
-	cells []cellHolding
-	loose []deviceHolding // without a known cell
+	cells     []cellHolding
+	unlocated []deviceHolding // without a known cell
 }
 
 // cellHolding records the holders of a cell's resources.
@@ -81,7 +81,7 @@ func holdings(hw *berthv1.Hardware, allocs []*Alloc) nodeHolding {
 		}
 		at := slices.IndexFunc(out.cells, func(c cellHolding) bool { return int64(c.id) == int64(d.GetCell()) })
 		if at < 0 {
-			out.loose = append(out.loose, h)
+			out.unlocated = append(out.unlocated, h)
 		} else {
 			out.cells[at].devices = append(out.cells[at].devices, h)
 		}

@@ -80,8 +80,8 @@ func (p *painter) node(n *Node) (width, height int) {
 		}
 		y += tallest + pad
 	}
-	if len(hold.loose) > 0 {
-		y += p.devices(hold.loose, pad, y, width-2*pad) + pad
+	if len(hold.unlocated) > 0 {
+		y += p.devices(hold.unlocated, pad, y, width-2*pad) + pad
 	}
 	class := [...]string{"node", "node new", "node old"}[n.Mark]
 	p.boxes[frame] = box{0, 0, width, y, class, "", ""}

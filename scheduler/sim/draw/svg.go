@@ -80,7 +80,7 @@ func renderNode(b *bytes.Buffer, boxes []box, text int) {
 	for i := range boxes[1:] {
 		x := &boxes[1+i]
 		if x.text != "" {
-			fmt.Fprintf(b, "<text class=\"%s\" x=\"%d\" y=\"%d\" font-size=\"%d\">%s%s</text>\n", x.class, x.x, x.y+text, text, titled(x.title), escape(clip(x.text, x.w, text)))
+			fmt.Fprintf(b, "<text class=\"%s\" x=\"%d\" y=\"%d\" font-size=\"%d\">%s%s</text>\n", x.class, x.x, x.y+text, text, titleElement(x.title), escape(clip(x.text, x.w, text)))
 			continue
 		}
 		k := key{x.class, x.title}
@@ -91,12 +91,12 @@ func renderNode(b *bytes.Buffer, boxes []box, text int) {
 		fmt.Fprintf(paths[k], "M%d %dh%dv%dh-%dz", x.x, x.y, x.w, x.h, x.w)
 	}
 	for _, k := range order {
-		fmt.Fprintf(b, "<path class=\"%s\" d=\"%s\">%s</path>\n", k.class, paths[k], titled(k.title))
+		fmt.Fprintf(b, "<path class=\"%s\" d=\"%s\">%s</path>\n", k.class, paths[k], titleElement(k.title))
 	}
 	b.WriteString("</g>\n")
 }
 
-func titled(title string) string {
+func titleElement(title string) string {
 	if title == "" {
 		return ""
 	}

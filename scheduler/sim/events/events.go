@@ -122,12 +122,12 @@ func (p *replay) event(e *berthv1.Event) {
 	case e.GetNode() != nil:
 		p.node(e.GetNode())
 	case e.GetTopic() == "node" && deleted:
-		p.nodeGone(e.GetKey())
+		p.removeNode(e.GetKey())
 	case e.GetAlloc() != nil && e.GetAlloc().HoldsGrant():
 		p.arrive(e.GetAlloc())
 	case e.GetAlloc() != nil:
-		p.leave(e.GetAlloc().GetId())
+		p.release(e.GetAlloc().GetId())
 	case e.GetTopic() == "alloc" && deleted:
-		p.leave(e.GetKey())
+		p.release(e.GetKey())
 	}
 }

@@ -36,8 +36,8 @@ func newReplay(policy string) *replay {
 
 // node adds or updates a node. If its hardware changed, its allocations are dropped.
 func (p *replay) node(n *berthv1.Node) {
-	anew, err := p.fleet.UpsertNode(n)
-	if !anew {
+	rebuilt, err := p.fleet.UpsertNode(n)
+	if !rebuilt {
 		return
 	}
 	p.drop(n.GetId())
@@ -50,8 +50,8 @@ func (p *replay) node(n *berthv1.Node) {
 	p.usage[n.GetId()] = topology.NewUsage(machine)
 }
 
-// nodeGone removes a node and its allocations.
-func (p *replay) nodeGone(id string) {
+// removeNode removes a node and its allocations.
+func (p *replay) removeNode(id string) {
 	p.fleet.RemoveNode(id)
 	p.drop(id)
 	delete(p.usage, id)
@@ -113,10 +113,10 @@ func (p *replay) groupOf(a *berthv1.Alloc) *scheduler.Group {
 	return nil
 }
 
-// leave releases an allocation that has exited.
-func (p *replay) leave(id string) {
-	x, there := p.placed[id]
-	if !there {
+// release releases an allocation that has exited.
+func (p *replay) release(id string) {
+	x, ok := p.placed[id]
+	if !ok {
 		return
 	}
 	delete(p.placed, id)

@@ -79,7 +79,7 @@ func (s *shape) job(number int) *berthv1.Job {
 	}
 }
 
-func (b *berth) offer(at int) (grant, bool) {
+func (b *berth) place(at int) (grant, bool) {
 	b.arrivals[at]++
 	if b.total++; b.total >= b.next {
 		b.next = b.total + (b.total+3)/4

@@ -13,8 +13,8 @@ type rule interface {
 
 // The largest capacities of a node in the paper's cluster.
 const (
-	mostCPU  = 128_000.0
-	mostGPUs = 8_000.0
+	maxNodeCPU  = 128_000.0
+	maxNodeGPUs = 8_000.0
 )
 
 // bestFit prefers the node with the least left over. The paper's simulator then normalises the
@@ -22,7 +22,7 @@ const (
 type bestFit struct{}
 
 func (bestFit) score(n *node, s *shape) (int, int) {
-	cpu, gpu := float64(n.cpu-s.cpu)/mostCPU, float64(n.total-s.demand())/mostGPUs
+	cpu, gpu := float64(n.cpu-s.cpu)/maxNodeCPU, float64(n.total-s.demand())/maxNodeGPUs
 	return int(100 * (1 - (float64(0.5*cpu) + float64(0.5*gpu)))), -1
 }
 
@@ -30,8 +30,8 @@ func (bestFit) score(n *node, s *shape) (int, int) {
 type dotProduct struct{}
 
 func (dotProduct) score(n *node, s *shape) (int, int) {
-	cpu := float64(n.cpu) / mostCPU * (float64(s.cpu) / mostCPU)
-	gpu := float64(n.total) / mostGPUs * (float64(s.demand()) / mostGPUs)
+	cpu := float64(n.cpu) / maxNodeCPU * (float64(s.cpu) / maxNodeCPU)
+	gpu := float64(n.total) / maxNodeGPUs * (float64(s.demand()) / maxNodeGPUs)
 	return int(100 * (1 - (cpu+gpu)/2)), -1
 }
 
@@ -46,20 +46,20 @@ func (gpuPacking) score(n *node, s *shape) (int, int) {
 		return max(33-n.free, n.free), -1
 	}
 	left := slices.Sorted(slices.Values(n.left))
-	broken, used := 0, 0
+	newlyUsed, used := 0, 0
 	wanted := s.gpus
 	for _, l := range left {
 		if wanted == 0 || int(l) < s.milli {
 			continue
 		}
 		if wanted--; l == wholeGPU {
-			broken++
+			newlyUsed++
 		} else {
 			used += int(l) * 100 / wholeGPU
 		}
 	}
-	if broken > 0 {
-		return max(33, 50-broken), -1
+	if newlyUsed > 0 {
+		return max(33, 50-newlyUsed), -1
 	}
 	return max(50, 100-used/10), -1
 }
@@ -76,7 +76,7 @@ func (gpuClustering) score(n *node, s *shape) (int, int) {
 	if s.shared() {
 		class = 0
 	}
-	base := 25 * (mostGPUs - n.total) / mostGPUs
+	base := 25 * (maxNodeGPUs - n.total) / maxNodeGPUs
 	switch own := n.classes[class] > 0; {
 	case own && len(n.classes) == 1:
 		return 75 + base, -1

@@ -29,7 +29,7 @@ type Result struct {
 
 // placer places a pod of a shape, and reports whether it fitted.
 type placer interface {
-	offer(shape int) (grant, bool)
+	place(shape int) (grant, bool)
 }
 
 // grant is a pod's node, as an index in the trace, and its GPUs.
@@ -58,21 +58,21 @@ func Run(nodes []trace.Node, pods []trace.Pod, order trace.Arrivals, policy stri
 	if r.CapacityMilli == 0 {
 		return nil, problem.New(problem.Invalid, "nodes", "no node has a GPU")
 	}
-	books := newLedger(nodes, typical)
+	accounts := newLedger(nodes, typical)
 	part := func(milli float64) float64 { return 100 * milli / float64(r.CapacityMilli) }
 	var allocated, fragments curve
 	var arrived int64
 	for _, i := range order.Pods {
 		arrived += pods[i].Demand()
-		if g, placed := p.offer(of[i]); !placed {
+		if g, placed := p.place(of[i]); !placed {
 			r.Unplaced++
-		} else if books.enter(&shapes[of[i]], g) {
+		} else if accounts.record(&shapes[of[i]], g) {
 			r.AllocatedMilli += pods[i].Demand()
 		}
 		allocated.add(arrived, r.CapacityMilli, hundredths(part(float64(r.AllocatedMilli))))
-		fragments.add(arrived, r.CapacityMilli, hundredths(part(books.fragments)))
+		fragments.add(arrived, r.CapacityMilli, hundredths(part(accounts.fragments)))
 	}
-	r.AllocatedPercent, r.Fragmentation, r.Violations = allocated.points(), fragments.points(), books.violations
+	r.AllocatedPercent, r.Fragmentation, r.Violations = allocated.points(), fragments.points(), accounts.violations
 	return r, nil
 }
 
@@ -116,9 +116,9 @@ func newLedger(nodes []trace.Node, typical *typical) *ledger {
 	return l
 }
 
-// enter records a grant. It reports false if the grant exceeds the capacity or does not match the
+// record records a grant. It reports false if the grant exceeds the capacity or does not match the
 // request.
-func (l *ledger) enter(s *shape, g grant) bool {
+func (l *ledger) record(s *shape, g grant) bool {
 	n := &l.nodes[g.node]
 	if !n.fits(s) || !n.grants(s, g.gpus) {
 		l.violations++

@@ -9,8 +9,8 @@ import (
 	"github.com/berthd/berth/scheduler/sim/trace"
 )
 
-// drawn generates a small trace.
-func drawn(seed int64) ([]trace.Node, []trace.Pod) {
+// randomTrace generates a small trace.
+func randomTrace(seed int64) ([]trace.Node, []trace.Pod) {
 	rng := rand.New(rand.NewSource(seed))
 	models := []string{"T4", "G2", "P100"}
 	var nodes []trace.Node
@@ -43,7 +43,7 @@ func drawn(seed int64) ([]trace.Node, []trace.Pod) {
 // Every policy is deterministic and never exceeds a node's capacity.
 func TestPolicies(t *testing.T) {
 	for seed := range int64(5) {
-		nodes, pods := drawn(seed)
+		nodes, pods := randomTrace(seed)
 		order, err := trace.Draw(pods, nodes, rand.New(rand.NewSource(seed)), trace.Tune)
 		if err != nil {
 			t.Fatal(err)
@@ -91,7 +91,7 @@ func TestLedger(t *testing.T) {
 		{shape{cpu: 1000, models: []string{"G2"}, gpus: 1, milli: 400}, []int{1}, false},
 		{shape{cpu: 2000, models: []string{"T4"}, gpus: 1, milli: 400}, []int{1}, true},
 	} {
-		if got := l.enter(&step.s, grant{0, step.gpus}); got != step.want {
+		if got := l.record(&step.s, grant{0, step.gpus}); got != step.want {
 			t.Errorf("step %d: %v", i, got)
 		}
 	}

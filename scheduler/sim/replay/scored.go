@@ -20,7 +20,7 @@ func newScored(c *cluster, shapes []shape, r rule) *scored {
 	return &scored{c: c, shapes: shapes, rule: r, known: make([][]entry, len(shapes))}
 }
 
-func (p *scored) offer(at int) (grant, bool) {
+func (p *scored) place(at int) (grant, bool) {
 	s := &p.shapes[at]
 	if p.known[at] == nil {
 		p.known[at] = make([]entry, len(p.c.nodes))
@@ -60,7 +60,7 @@ type random struct {
 	fit    []int
 }
 
-func (p *random) offer(at int) (grant, bool) {
+func (p *random) place(at int) (grant, bool) {
 	s := &p.shapes[at]
 	p.fit = p.fit[:0]
 	for i := range p.c.nodes {

@@ -69,9 +69,9 @@ type Draws interface {
 // capacity.
 const Tune = 1.3
 
-// startup is the number of random numbers that FGD's simulator consumes between ordering pods and
+// skippedDraws is the number of random numbers that FGD's simulator consumes between ordering pods and
 // nodes. It was found by comparing results.
-const startup = 10
+const skippedDraws = 10
 
 // Draw samples an order as FGD's simulator does. It shuffles all pods, then adds or removes pods
 // until they request tune times the GPU capacity. The result does not depend on the input order of
@@ -93,7 +93,7 @@ func Draw(pods []Pod, nodes []Node, draws Draws, tune float64) (Arrivals, error)
 	if err != nil {
 		return Arrivals{}, err
 	}
-	for range startup {
+	for range skippedDraws {
 		draws.Int63()
 	}
 	named := byName(len(nodes), func(i int) string { return nodes[i].Name })

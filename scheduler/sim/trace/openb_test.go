@@ -25,8 +25,8 @@ func TestReadErrors(t *testing.T) {
 		"an open quote":     {nodes: nodes + "\"a,1,1,0,\n", want: "line 2: invalid CSV"},
 		"too few fields":    {pods: pods + "a,1,1\n", want: "line 2: invalid CSV: wrong number of fields"},
 		"no pods":           {pods: pods, want: "the file has no pods"},
-		"nothing of a GPU":  {pods: pods + "a,1,1,1,0,\n", want: "line 2: gpu_milli: must not be 0 for a pod with 1 GPUs"},
-		"shares of several": {pods: pods + "a,1,1,1,100,\nb,1,1,2,500,\n", want: "line 3: gpu_milli: cannot request 500 of each of 2 GPUs"},
+		"nothing of a GPU":  {pods: pods + "a,1,1,1,0,\n", want: "zero share of a GPU"},
+		"shares of several": {pods: pods + "a,1,1,1,100,\nb,1,1,2,500,\n", want: "shares of several GPUs"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var err error
@@ -79,13 +79,13 @@ func TestDraw(t *testing.T) {
 		if target := int64(tune * 10_000); total > target+1000 || total < target-2500 {
 			t.Errorf("tune %v: total demand is %d", tune, total)
 		}
-		turned := []Pod{pods[2], pods[0], pods[1]}
-		b, err := Draw(turned, []Node{nodes[1], nodes[0]}, rand.New(rand.NewSource(1)), tune)
+		reversed := []Pod{pods[2], pods[0], pods[1]}
+		b, err := Draw(reversed, []Node{nodes[1], nodes[0]}, rand.New(rand.NewSource(1)), tune)
 		if err != nil || len(a.Pods) != len(b.Pods) {
 			t.Fatalf("%d and %d pods, %v", len(a.Pods), len(b.Pods), err)
 		}
 		for i := range a.Pods {
-			if pods[a.Pods[i]].Name != turned[b.Pods[i]].Name {
+			if pods[a.Pods[i]].Name != reversed[b.Pods[i]].Name {
 				t.Fatalf("tune %v: pod %d depends on the order of the file", tune, i)
 			}
 		}

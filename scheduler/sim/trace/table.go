@@ -86,16 +86,16 @@ func (t *Table) Text(column string) string {
 	return ""
 }
 
-// Number parses a field as an integer from 0 to most.
-func (t *Table) Number(column string, most int64) int64 {
+// Number parses a field as an integer from 0 to limit.
+func (t *Table) Number(column string, limit int64) int64 {
 	text := t.Text(column)
 	n, err := strconv.ParseInt(text, 10, 64)
 	if err != nil {
 		t.Fail(column, "%q is not an integer", clip(text))
 		return 0
 	}
-	if n < 0 || n > most {
-		t.Fail(column, "%d is not between 0 and %d", n, most)
+	if n < 0 || n > limit {
+		t.Fail(column, "%d is not between 0 and %d", n, limit)
 		return 0
 	}
 	return n

@@ -12,8 +12,8 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// step is the trace's time resolution in seconds.
-const step = 300
+// resolution is the trace's time resolution in seconds.
+const resolution = 300
 
 // ReadFlavors reads flavour definitions, one "vCPU,GB letter" per line.
 func ReadFlavors(r io.Reader) (map[string]Room, error) {
@@ -23,7 +23,7 @@ func ReadFlavors(r io.Reader) (map[string]Room, error) {
 		n, err := strconv.ParseInt(cpu, 10, 64)
 		memory, err2 := strconv.ParseFloat(gb, 64)
 		if !two || err != nil || err2 != nil || rest == "" || n < 1 || n > maxCPU || !(memory > 0 && memory <= maxGB) {
-			return lineError(line, `invalid flavour %q: expected a line such as "2,3.5 g"`, clipped(first+" "+rest))
+			return lineError(line, `invalid flavour %q: expected a line such as "2,3.5 g"`, clip(first+" "+rest))
 		}
 		flavors[rest] = Room{n, int64(memory * 1024)}
 		return nil
@@ -40,7 +40,7 @@ func ReadIntervals(r io.Reader) (map[int]int64, error) {
 		seconds, err := strconv.ParseInt(first, 10, 40)
 		bin, err2 := strconv.Atoi(rest)
 		if err != nil || err2 != nil || seconds < 0 || bin < 0 {
-			return lineError(line, `invalid interval %q: expected seconds and a bin, such as "600 2"`, clipped(first+" "+rest))
+			return lineError(line, `invalid interval %q: expected seconds and a bin, such as "600 2"`, clip(first+" "+rest))
 		}
 		b, known := bins[bin]
 		if !known {
@@ -51,7 +51,7 @@ func ReadIntervals(r io.Reader) (map[int]int64, error) {
 	})
 	out := map[int]int64{}
 	for bin, b := range bins {
-		out[bin] = (b.from + b.to + step) / 2
+		out[bin] = (b.from + b.to + resolution) / 2
 	}
 	return out, err
 }
@@ -60,57 +60,57 @@ func ReadIntervals(r io.Reader) (map[int]int64, error) {
 // g,|,g,g,|": a letter is a flavour, and | ends one tenant's batch. A durations line is "seconds
 // U15,|,U14,C46,|": the number is a bin, and C marks a VM that outlives the trace.
 func ReadArrivals(arrivals, durations io.Reader, flavors map[string]Room, lifetimes map[int]int64) ([]Machine, error) {
-	var machines []Machine
+	var vms []Machine
 	next := newLines(durations)
 	err := lines(arrivals, func(line int, first, rest string) error {
 		at, err := strconv.ParseInt(first, 10, 40)
 		if err != nil || at < 0 {
-			return lineError(line, "invalid time %q: expected seconds", clipped(first))
+			return lineError(line, "invalid time %q: expected seconds", clip(first))
 		}
 		duration, ok := next()
 		bins := strings.Split(duration.rest, ",")
 		tokens := strings.Split(rest, ",")
 		if !ok || duration.first != first || len(bins) != len(tokens) {
-			return lineError(line, "the durations do not match the arrivals: %d entries at %s s, against %d at %s s", len(bins), clipped(duration.first), len(tokens), first)
+			return lineError(line, "the durations do not match the arrivals: %d entries at %s s, against %d at %s s", len(bins), clip(duration.first), len(tokens), first)
 		}
 		for k, token := range tokens {
 			if token == "|" || token == "" {
 				if bins[k] != token {
-					return lineError(line, "duration %d is %q, which does not match arrival %q", k+1, clipped(bins[k]), token)
+					return lineError(line, "duration %d is %q, which does not match arrival %q", k+1, clip(bins[k]), token)
 				}
 				continue
 			}
 			room, known := flavors[token]
 			if !known {
-				return lineError(line, "unknown flavour %q", clipped(token))
+				return lineError(line, "unknown flavour %q", clip(token))
 			}
 			m := Machine{Room: room, Cells: 1, From: at}
 			if m.Until, err = until(at, bins[k], lifetimes); err != nil {
 				return lineError(line, "%w", err)
 			}
-			machines = append(machines, m)
+			vms = append(vms, m)
 		}
 		return nil
 	})
 	if err == nil {
 		if rest, more := next(); more {
-			return nil, problem.New(problem.Invalid, "durations", "the durations at %s s have no arrivals", clipped(rest.first))
+			return nil, problem.New(problem.Invalid, "durations", "the durations at %s s have no arrivals", clip(rest.first))
 		}
 	}
-	if err == nil && len(machines) == 0 {
+	if err == nil && len(vms) == 0 {
 		return nil, problem.New(problem.Invalid, "line 1", "the file has no VMs")
 	}
-	slices.SortStableFunc(machines, func(a, b Machine) int { return int(a.From - b.From) })
-	return machines, err
+	slices.SortStableFunc(vms, func(a, b Machine) int { return int(a.From - b.From) })
+	return vms, err
 }
 
 func until(at int64, token string, lifetimes map[int]int64) (int64, error) {
 	if len(token) < 2 || token[0] != 'U' && token[0] != 'C' {
-		return 0, fmt.Errorf(`invalid lifetime %q: expected a value such as "U15" or "C46"`, clipped(token))
+		return 0, fmt.Errorf(`invalid lifetime %q: expected a value such as "U15" or "C46"`, clip(token))
 	}
 	bin, err := strconv.Atoi(token[1:])
 	if err != nil {
-		return 0, fmt.Errorf("lifetime %q has no bin number", clipped(token))
+		return 0, fmt.Errorf("lifetime %q has no bin number", clip(token))
 	}
 	if token[0] == 'C' {
 		return 0, nil
@@ -128,7 +128,7 @@ type textLine struct{ first, rest string }
 // maxLine is the maximum length of a line in bytes.
 const maxLine = 16 << 20
 
-// newLines returns an iterator over the non-empty lines.
+// lines returns an iterator over the non-empty lines.
 func newLines(r io.Reader) func() (textLine, bool) {
 	in := bufio.NewScanner(r)
 	in.Buffer(nil, maxLine)
@@ -171,5 +171,5 @@ func lineError(line int, format string, args ...any) error {
 	return problem.New(problem.Invalid, "line "+strconv.Itoa(line), format, args...)
 }
 
-// clipped truncates input for an error message.
-func clipped(s string) string { return s[:min(len(s), 40)] }
+// clip truncates input for an error message.
+func clip(s string) string { return s[:min(len(s), 40)] }

@@ -27,7 +27,7 @@ type kind struct {
 	domain int
 }
 
-func newBerth(hosts []Host, machines []Machine, rules Rules) (*berth, error) {
+func newBerth(hosts []Host, vms []Machine, rules Rules) (*berth, error) {
 	b := &berth{fleet: scheduler.NewFleet(), index: map[string]int{}, hosts: hosts, placed: map[int]scheduler.Placement{}}
 	for i := range hosts {
 		n := nodeOf(&hosts[i], i)
@@ -36,7 +36,7 @@ func newBerth(hosts []Host, machines []Machine, rules Rules) (*berth, error) {
 		}
 		b.index[n.GetId()] = i
 	}
-	return b, b.compile(machines, rules)
+	return b, b.compile(vms, rules)
 }
 
 func nodeOf(h *Host, i int) *berthv1.Node {
@@ -59,7 +59,7 @@ func nodeOf(h *Host, i int) *berthv1.Node {
 
 // compile builds the jobs. It collects all kinds of a VM group first, because the constraints
 // between fault domains name each other's groups.
-func (b *berth) compile(machines []Machine, rules Rules) error {
+func (b *berth) compile(vms []Machine, rules Rules) error {
 	jobs, order := map[groupID]*berthv1.Job{}, []groupID(nil)
 	names, specs := map[kind]string{}, map[kind]*berthv1.Group{}
 	kindOf := func(m *Machine) kind {
@@ -69,8 +69,8 @@ func (b *berth) compile(machines []Machine, rules Rules) error {
 		}
 		return k
 	}
-	for i := range machines {
-		k := kindOf(&machines[i])
+	for i := range vms {
+		k := kindOf(&vms[i])
 		job := jobs[k.group]
 		if job == nil {
 			job = jobOf(k.group, rules)
@@ -79,7 +79,7 @@ func (b *berth) compile(machines []Machine, rules Rules) error {
 		}
 		if _, known := names[k]; !known {
 			names[k] = fmt.Sprintf("d%d-%d", k.domain, len(job.Groups))
-			specs[k] = groupFor(&machines[i], names[k])
+			specs[k] = groupFor(&vms[i], names[k])
 			job.Groups = append(job.Groups, specs[k])
 		}
 		*specs[k].Count++
@@ -96,8 +96,8 @@ func (b *berth) compile(machines []Machine, rules Rules) error {
 			compiled[id][g.GetName()] = c
 		}
 	}
-	for i := range machines {
-		k := kindOf(&machines[i])
+	for i := range vms {
+		k := kindOf(&vms[i])
 		b.groups = append(b.groups, compiled[k.group][names[k]])
 	}
 	return nil
@@ -145,13 +145,13 @@ func keepApart(id groupID, job *berthv1.Job) {
 	}
 }
 
-func (b *berth) offer(i int) (place, bool) {
+func (b *berth) place(i int) (location, bool) {
 	b.asks[0] = &scheduler.Ask{Group: b.groups[i], Count: 1, Silent: true}
 	placed, _ := scheduler.Place(b.fleet, b.asks[:])
 	if len(placed) == 0 {
-		return place{}, false
+		return location{}, false
 	}
-	p := place{host: b.index[placed[0].NodeID]}
+	p := location{host: b.index[placed[0].NodeID]}
 	for _, t := range placed[0].Assignment.GetTasks() {
 		for _, c := range t.GetCells() {
 			p.cells = append(p.cells, int(c.GetCell()))
@@ -161,7 +161,7 @@ func (b *berth) offer(i int) (place, bool) {
 	return p, true
 }
 
-func (b *berth) leave(i int, _ place) {
+func (b *berth) release(i int, _ location) {
 	b.fleet.Undo(b.groups[i], b.placed[i])
 	delete(b.placed, i)
 }

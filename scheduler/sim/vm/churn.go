@@ -38,32 +38,32 @@ type Sample struct {
 const sampleEvery = 3600
 
 // Churn places VMs at their arrival times and releases them when their lifetimes end.
-func Churn(hosts []Host, machines []Machine, name string) (*Churned, error) {
-	p, err := newPolicy(name, hosts, machines, Rules{})
+func Churn(hosts []Host, vms []Machine, name string) (*Churned, error) {
+	p, err := newPolicy(name, hosts, vms, Rules{})
 	if err != nil {
 		return nil, err
 	}
-	if len(machines) == 0 {
+	if len(vms) == 0 {
 		return nil, problem.New(problem.Invalid, "machines", "the trace has no VMs")
 	}
-	c := &churn{out: &Churned{Policy: name, Hosts: len(hosts), Machines: len(machines)}, ledger: newLedger(hosts), machines: machines, policy: p}
-	c.start = machines[0].From
+	c := &churn{out: &Churned{Policy: name, Hosts: len(hosts), Machines: len(vms)}, ledger: newLedger(hosts), vms: vms, policy: p}
+	c.start = vms[0].From
 	c.next = c.start
-	for i := range machines {
-		c.until(machines[i].From)
-		at, ok := p.offer(i)
+	for i := range vms {
+		c.advanceTo(vms[i].From)
+		at, ok := p.place(i)
 		if !ok {
 			c.out.Unplaced++
 			continue
 		}
 		c.out.Placed++
-		c.ledger.enter(i, &machines[i], at)
-		if machines[i].Until > 0 {
-			heap.Push(&c.ends, end{machines[i].Until, i})
+		c.ledger.record(i, &vms[i], at)
+		if vms[i].Until > 0 {
+			heap.Push(&c.exits, exit{vms[i].Until, i})
 		}
 	}
-	c.until(machines[len(machines)-1].From + sampleEvery)
-	c.out.Violations = c.ledger.wrong
+	c.advanceTo(vms[len(vms)-1].From + sampleEvery)
+	c.out.Violations = c.ledger.violations
 	c.means()
 	return c.out, nil
 }
@@ -71,18 +71,18 @@ func Churn(hosts []Host, machines []Machine, name string) (*Churned, error) {
 type churn struct {
 	out         *Churned
 	ledger      *ledger
-	machines    []Machine
+	vms         []Machine
 	policy      policy
-	ends        ends
+	exits       exitHeap
 	start, next int64 // times of the first and the next sample
 }
 
-// until advances time, releasing VMs and taking samples.
-func (c *churn) until(now int64) {
+// advanceTo advances time, releasing VMs and taking samples.
+func (c *churn) advanceTo(now int64) {
 	for {
-		if len(c.ends) > 0 && c.ends[0].at <= min(now, c.next) {
-			e := heap.Pop(&c.ends).(end)
-			c.policy.leave(e.machine, c.ledger.leave(e.machine, &c.machines[e.machine]))
+		if len(c.exits) > 0 && c.exits[0].at <= min(now, c.next) {
+			e := heap.Pop(&c.exits).(exit)
+			c.policy.release(e.machine, c.ledger.release(e.machine, &c.vms[e.machine]))
 			continue
 		}
 		if c.next >= now {
@@ -97,7 +97,7 @@ func (c *churn) sample() Sample {
 	s := Sample{Seconds: c.next - c.start, Machines: len(c.ledger.at)}
 	s.CPUPercent, s.MemoryPercent = c.ledger.used()
 	var used, all int64
-	for h, n := range c.ledger.machines {
+	for h, n := range c.ledger.vms {
 		if n == 0 {
 			s.EmptyHosts++
 			continue
@@ -121,26 +121,26 @@ func (c *churn) means() {
 	}
 }
 
-// end is the exit of a VM.
-type end struct {
+// exit is the exit of a VM.
+type exit struct {
 	at      int64
 	machine int
 }
 
-// ends is a min-heap of future exits.
-type ends []end
+// exitHeap is a min-heap of future exits.
+type exitHeap []exit
 
-func (e ends) Len() int { return len(e) }
-func (e ends) Less(i, j int) bool {
+func (e exitHeap) Len() int { return len(e) }
+func (e exitHeap) Less(i, j int) bool {
 	return e[i].at < e[j].at || e[i].at == e[j].at && e[i].machine < e[j].machine
 }
-func (e ends) Swap(i, j int) { e[i], e[j] = e[j], e[i] }
+func (e exitHeap) Swap(i, j int) { e[i], e[j] = e[j], e[i] }
 
 // Push implements heap.Interface.
-func (e *ends) Push(x any) { *e = append(*e, x.(end)) }
+func (e *exitHeap) Push(x any) { *e = append(*e, x.(exit)) }
 
 // Pop implements heap.Interface.
-func (e *ends) Pop() any {
+func (e *exitHeap) Pop() any {
 	old := *e
 	last := old[len(old)-1]
 	*e = old[:len(old)-1]

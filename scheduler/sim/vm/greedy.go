@@ -5,11 +5,11 @@ import "cmp"
 // greedy scans all hosts and takes the first that fits or, with an order, the first best one. It
 // obeys the same group rules as Berth.
 type greedy struct {
-	hosts    []Host
-	free     [][]Room
-	machines []Machine
-	rules    Rules
-	groups   map[groupID]*members
+	hosts  []Host
+	free   [][]Room
+	vms    []Machine
+	rules  Rules
+	groups map[groupID]*members
 	// order compares the capacity left in the chosen cells. Nil means first fit.
 	order func(a, b Room) int
 }
@@ -26,16 +26,16 @@ type members struct {
 	n     int
 }
 
-// tightest is best fit: the least CPU left in the VM's cells, then the least memory.
-func tightest(a, b Room) int {
+// bestFit is best fit: the least CPU left in the VM's cells, then the least memory.
+func bestFit(a, b Room) int {
 	return cmp.Or(cmp.Compare(a.CPU, b.CPU), cmp.Compare(a.Memory, b.Memory))
 }
 
-// roomiest is worst fit.
-func roomiest(a, b Room) int { return tightest(b, a) }
+// worstFit is worst fit.
+func worstFit(a, b Room) int { return bestFit(b, a) }
 
-func newGreedy(hosts []Host, machines []Machine, rules Rules, order func(a, b Room) int) *greedy {
-	return &greedy{hosts: hosts, free: roomsOf(hosts), machines: machines, rules: rules, groups: map[groupID]*members{}, order: order}
+func newGreedy(hosts []Host, vms []Machine, rules Rules, order func(a, b Room) int) *greedy {
+	return &greedy{hosts: hosts, free: roomsOf(hosts), vms: vms, rules: rules, groups: map[groupID]*members{}, order: order}
 }
 
 func roomsOf(hosts []Host) [][]Room {
@@ -46,20 +46,20 @@ func roomsOf(hosts []Host) [][]Room {
 	return free
 }
 
-func (g *greedy) offer(i int) (place, bool) {
-	m := &g.machines[i]
+func (g *greedy) place(i int) (location, bool) {
+	m := &g.vms[i]
 	group := g.group(m)
 	part := m.part()
-	var best place
+	var best location
 	var bestLeft Room
 	found := false
 	for h := range g.hosts {
-		if group != nil && !group.may(m, &g.hosts[h], h, g.rules) {
+		if group != nil && !group.permits(m, &g.hosts[h], h, g.rules) {
 			continue
 		}
 		cells, left, ok := g.cells(h, m.Cells, part)
 		if ok && (!found || g.order(left, bestLeft) < 0) {
-			best, bestLeft, found = place{h, cells}, left, true
+			best, bestLeft, found = location{h, cells}, left, true
 			if g.order == nil {
 				break
 			}
@@ -101,10 +101,10 @@ func contains(list []int, x int) bool {
 	return false
 }
 
-func (g *greedy) leave(i int, p place) { g.change(&g.machines[i], p, -1) }
+func (g *greedy) release(i int, p location) { g.change(&g.vms[i], p, -1) }
 
 // change adds a VM to its place, or removes it.
-func (g *greedy) change(m *Machine, p place, by int) {
+func (g *greedy) change(m *Machine, p location, by int) {
 	part := m.part()
 	for _, c := range p.cells {
 		g.free[p.host][c].CPU -= int64(by) * part.CPU
@@ -133,8 +133,8 @@ func (g *greedy) group(m *Machine) *members {
 	return g.groups[id]
 }
 
-// may reports whether the group's rules permit the VM on a host.
-func (x *members) may(m *Machine, host *Host, h int, rules Rules) bool {
+// permits reports whether the group's rules permit the VM on a host.
+func (x *members) permits(m *Machine, host *Host, h int, rules Rules) bool {
 	switch m.Strategy {
 	case AntiAffinity:
 		return x.hosts[h] == 0

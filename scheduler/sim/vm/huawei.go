@@ -63,7 +63,7 @@ func ReadMachines(r io.Reader) ([]Machine, error) {
 	if err != nil {
 		return nil, err
 	}
-	var machines []Machine
+	var vms []Machine
 	for t.Next() {
 		m := Machine{Room: Room{t.Number("flavor_vcpus", maxCPU), 1024 * t.Number("flavor_ram", maxGB)}, Cells: int(t.Number("numa", 2))}
 		if m.CPU == 0 || m.Memory == 0 || m.Cells == 0 || m.CPU%int64(max(m.Cells, 1)) != 0 {
@@ -79,12 +79,12 @@ func ReadMachines(r io.Reader) ([]Machine, error) {
 		if m.Strategy == FaultDomain {
 			m.Domain = int(t.Number("domain", 1<<10))
 		}
-		machines = append(machines, m)
+		vms = append(vms, m)
 	}
-	if t.Err() == nil && len(machines) == 0 {
+	if t.Err() == nil && len(vms) == 0 {
 		return nil, problem.New(problem.Invalid, "line 2", "the file has no VMs")
 	}
-	return machines, t.Err()
+	return vms, t.Err()
 }
 
 func hostName(i int) string { return "host-" + strconv.Itoa(i) }

@@ -35,52 +35,52 @@ type Count struct {
 }
 
 // Place places the VMs in order. None is released.
-func Place(hosts []Host, machines []Machine, name string, rules Rules) (*Placed, error) {
-	p, err := newPolicy(name, hosts, machines, rules)
+func Place(hosts []Host, vms []Machine, name string, rules Rules) (*Placed, error) {
+	p, err := newPolicy(name, hosts, vms, rules)
 	if err != nil {
 		return nil, err
 	}
-	out := &Placed{Policy: name, Hosts: len(hosts), Machines: len(machines), Strategies: map[string]Count{}}
+	out := &Placed{Policy: name, Hosts: len(hosts), Machines: len(vms), Strategies: map[string]Count{}}
 	ledger := newLedger(hosts)
-	for i := range machines {
-		c := out.Strategies[machines[i].Strategy.String()]
+	for i := range vms {
+		c := out.Strategies[vms[i].Strategy.String()]
 		c.Machines++
-		if at, ok := p.offer(i); ok {
-			ledger.enter(i, &machines[i], at)
+		if at, ok := p.place(i); ok {
+			ledger.record(i, &vms[i], at)
 			out.Placed++
 		} else {
 			out.Unplaced++
 			c.Unplaced++
 		}
-		out.Strategies[machines[i].Strategy.String()] = c
+		out.Strategies[vms[i].Strategy.String()] = c
 	}
-	out.Violations = ledger.wrong + groupViolations(hosts, machines, ledger.at, rules)
+	out.Violations = ledger.violations + groupViolations(hosts, vms, ledger.at, rules)
 	for h := range hosts {
-		if ledger.machines[h] == 0 {
+		if ledger.vms[h] == 0 {
 			out.UntouchedHosts++
 		}
 	}
 	out.CPUPercent, out.MemoryPercent = ledger.used()
-	out.FragmentationPercent = ledger.fragmentation(machines)
+	out.FragmentationPercent = ledger.fragmentation(vms)
 	return out, nil
 }
 
 // ledger accounts for placements independently of the policies.
 type ledger struct {
-	hosts    []Host
-	free     [][]Room
-	machines []int // VMs by host
-	at       map[int]place
-	wrong    int
+	hosts      []Host
+	free       [][]Room
+	vms        []int // VMs by host
+	at         map[int]location
+	violations int
 }
 
 func newLedger(hosts []Host) *ledger {
-	return &ledger{hosts: hosts, free: roomsOf(hosts), machines: make([]int, len(hosts)), at: map[int]place{}}
+	return &ledger{hosts: hosts, free: roomsOf(hosts), vms: make([]int, len(hosts)), at: map[int]location{}}
 }
 
-// enter records a VM. It counts a violation if the number of cells is wrong or a cell is
+// record records a VM. It counts a violation if the number of cells is wrong or a cell is
 // overcommitted.
-func (b *ledger) enter(i int, m *Machine, p place) {
+func (b *ledger) record(i int, m *Machine, p location) {
 	cells := slices.Compact(slices.Sorted(slices.Values(p.cells)))
 	wrong := len(cells) != m.Cells || len(cells) != len(p.cells)
 	for _, c := range cells {
@@ -91,20 +91,20 @@ func (b *ledger) enter(i int, m *Machine, p place) {
 		b.free[p.host][c].Memory -= m.part().Memory
 	}
 	if wrong {
-		b.wrong++
+		b.violations++
 	}
-	b.machines[p.host]++
+	b.vms[p.host]++
 	b.at[i] = p
 }
 
-func (b *ledger) leave(i int, m *Machine) place {
+func (b *ledger) release(i int, m *Machine) location {
 	p := b.at[i]
 	delete(b.at, i)
 	for _, c := range p.cells {
 		b.free[p.host][c].CPU += m.part().CPU
 		b.free[p.host][c].Memory += m.part().Memory
 	}
-	b.machines[p.host]--
+	b.vms[p.host]--
 	return p
 }
 
@@ -128,14 +128,14 @@ func percent(part, all int64) float64 {
 }
 
 // fragmentation computes Placed.FragmentationPercent.
-func (b *ledger) fragmentation(machines []Machine) float64 {
+func (b *ledger) fragmentation(vms []Machine) float64 {
 	type shape struct {
 		Room
 		cells int
 	}
 	counts := map[shape]int{}
-	for i := range machines {
-		counts[shape{machines[i].part(), machines[i].Cells}]++
+	for i := range vms {
+		counts[shape{vms[i].part(), vms[i].Cells}]++
 	}
 	shapes := make([]shape, 0, len(counts))
 	for s := range counts {
@@ -159,7 +159,7 @@ func (b *ledger) fragmentation(machines []Machine) float64 {
 				}
 			}
 			if fitting < s.cells {
-				useless += float64(free) * float64(counts[s]) / float64(len(machines))
+				useless += float64(free) * float64(counts[s]) / float64(len(vms))
 			}
 		}
 	}
@@ -170,11 +170,11 @@ func (b *ledger) fragmentation(machines []Machine) float64 {
 }
 
 // groupViolations counts the pairs of VMs that break their group's rule in the final state.
-func groupViolations(hosts []Host, machines []Machine, at map[int]place, rules Rules) int {
+func groupViolations(hosts []Host, vms []Machine, at map[int]location, rules Rules) int {
 	groups := map[string][]int{}
-	for i := range machines {
-		if _, placed := at[i]; placed && machines[i].Strategy != Alone {
-			key := fmt.Sprintf("%d/%d", machines[i].Strategy, machines[i].Group)
+	for i := range vms {
+		if _, placed := at[i]; placed && vms[i].Strategy != Alone {
+			key := fmt.Sprintf("%d/%d", vms[i].Strategy, vms[i].Group)
 			groups[key] = append(groups[key], i)
 		}
 	}
@@ -184,7 +184,7 @@ func groupViolations(hosts []Host, machines []Machine, at map[int]place, rules R
 			for _, j := range members[:k] {
 				a, b := at[i].host, at[j].host
 				sameRack := hosts[a].Rack == hosts[b].Rack
-				switch machines[i].Strategy {
+				switch vms[i].Strategy {
 				case Affinity:
 					if rules.SameHost && a != b || !rules.SameHost && !sameRack {
 						wrong++
@@ -194,7 +194,7 @@ func groupViolations(hosts []Host, machines []Machine, at map[int]place, rules R
 						wrong++
 					}
 				case FaultDomain:
-					if sameRack && machines[i].Domain != machines[j].Domain {
+					if sameRack && vms[i].Domain != vms[j].Domain {
 						wrong++
 					}
 				}

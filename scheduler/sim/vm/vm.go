@@ -59,39 +59,39 @@ func (m *Machine) part() Room {
 
 func (r Room) holds(o Room) bool { return r.CPU >= o.CPU && r.Memory >= o.Memory }
 
-// Rules settles what a trace leaves undefined.
+// Rules defines the semantics that a trace leaves open.
 type Rules struct {
 	// SameHost makes affinity mean one host instead of one rack.
 	SameHost bool
 }
 
-// place is a VM's host and cells, as indexes.
-type place struct {
+// location is a VM's host and cells, as indexes.
+type location struct {
 	host  int
 	cells []int
 }
 
 // policy places VMs, which are identified by index.
 type policy interface {
-	// offer places a VM and reports whether it fitted.
-	offer(i int) (place, bool)
-	// leave releases a VM.
-	leave(i int, p place)
+	// place places a VM and reports whether it fitted.
+	place(i int) (location, bool)
+	// release releases a VM.
+	release(i int, p location)
 }
 
 // Policies returns the policies that Place and Churn accept.
 func Policies() []string { return []string{"berth", "first-fit", "best-fit", "worst-fit"} }
 
-func newPolicy(name string, hosts []Host, machines []Machine, rules Rules) (policy, error) {
+func newPolicy(name string, hosts []Host, vms []Machine, rules Rules) (policy, error) {
 	switch name {
 	case "berth":
-		return newBerth(hosts, machines, rules)
+		return newBerth(hosts, vms, rules)
 	case "first-fit":
-		return newGreedy(hosts, machines, rules, nil), nil
+		return newGreedy(hosts, vms, rules, nil), nil
 	case "best-fit":
-		return newGreedy(hosts, machines, rules, tightest), nil
+		return newGreedy(hosts, vms, rules, bestFit), nil
 	case "worst-fit":
-		return newGreedy(hosts, machines, rules, roomiest), nil
+		return newGreedy(hosts, vms, rules, worstFit), nil
 	}
 	return nil, problem.New(problem.Invalid, "-policy", "unknown policy %q for VM traces", name).
 		WithRemedy("use berth, first-fit, best-fit or worst-fit")

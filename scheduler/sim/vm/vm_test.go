@@ -21,10 +21,10 @@ func drawHosts(t *rapid.T) []Host {
 	return hosts
 }
 
-func drawMachines(t *rapid.T) []Machine {
-	machines := make([]Machine, rapid.IntRange(1, 30).Draw(t, "machines"))
-	for i := range machines {
-		m := &machines[i]
+func drawVMs(t *rapid.T) []Machine {
+	vms := make([]Machine, rapid.IntRange(1, 30).Draw(t, "machines"))
+	for i := range vms {
+		m := &vms[i]
 		m.Cells = rapid.IntRange(1, 2).Draw(t, "cells")
 		m.Room = Room{int64(m.Cells) * rapid.Int64Range(1, 3).Draw(t, "CPUs"), 1024 * int64(m.Cells)}
 		m.Strategy = Strategy(rapid.IntRange(0, 3).Draw(t, "strategy"))
@@ -33,39 +33,39 @@ func drawMachines(t *rapid.T) []Machine {
 			m.Domain = rapid.IntRange(0, 2).Draw(t, "domain")
 		}
 	}
-	return machines
+	return vms
 }
 
 // No policy breaks a rule, and Berth rejects a VM only if it fits nowhere.
 func TestPoliciesObeyRules(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		hosts, machines := drawHosts(t), drawMachines(t)
+		hosts, vms := drawHosts(t), drawVMs(t)
 		rules := Rules{SameHost: rapid.Bool().Draw(t, "same host")}
 		for _, name := range Policies() {
-			got, err := Place(hosts, machines, name, rules)
+			got, err := Place(hosts, vms, name, rules)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got.Violations != 0 || got.Placed+got.Unplaced != len(machines) {
+			if got.Violations != 0 || got.Placed+got.Unplaced != len(vms) {
 				t.Fatalf("%s: %+v", name, got)
 			}
-			again, _ := Place(hosts, machines, name, rules)
+			again, _ := Place(hosts, vms, name, rules)
 			if !reflect.DeepEqual(got, again) {
 				t.Fatalf("%s: the result is not reproducible", name)
 			}
 		}
 		// Check each rejection against a scan of all hosts.
-		b, err := newBerth(hosts, machines, rules)
+		b, err := newBerth(hosts, vms, rules)
 		if err != nil {
 			t.Fatal(err)
 		}
-		shadow := newGreedy(hosts, machines, rules, nil)
-		for i := range machines {
-			at, ok := b.offer(i)
+		shadow := newGreedy(hosts, vms, rules, nil)
+		for i := range vms {
+			at, ok := b.place(i)
 			if ok {
-				shadow.change(&machines[i], at, 1)
-			} else if other, fits := shadow.offer(i); fits {
-				t.Fatalf("VM %d, %+v, was rejected but fits on host %d", i, machines[i], other.host)
+				shadow.change(&vms[i], at, 1)
+			} else if other, fits := shadow.place(i); fits {
+				t.Fatalf("VM %d, %+v, was rejected but fits on host %d", i, vms[i], other.host)
 			}
 		}
 	})
@@ -76,24 +76,24 @@ func TestLedgerDetectsViolations(t *testing.T) {
 	hosts := []Host{{Name: "x", Rack: "a", Cells: []Room{{4, 4096}, {4, 4096}}}, {Name: "y", Rack: "b", Cells: []Room{{4, 4096}, {4, 4096}}}}
 	one := Room{2, 1024}
 	for name, test := range map[string]struct {
-		machines []Machine
-		at       []place
-		want     int
+		vms  []Machine
+		at   []location
+		want int
 	}{
-		"right":              {[]Machine{{Room: one, Cells: 1}, {Room: one, Cells: 2}}, []place{{0, []int{0}}, {0, []int{0, 1}}}, 0},
-		"too much in a cell": {[]Machine{{Room: Room{3, 1}, Cells: 1}, {Room: one, Cells: 1}}, []place{{0, []int{0}}, {0, []int{0}}}, 1},
-		"one cell for two":   {[]Machine{{Room: one, Cells: 2}}, []place{{0, []int{1}}}, 1},
-		"one cell twice":     {[]Machine{{Room: one, Cells: 2}}, []place{{0, []int{1, 1}}}, 1},
-		"not together":       {[]Machine{{Room: one, Cells: 1, Strategy: Affinity}, {Room: one, Cells: 1, Strategy: Affinity}}, []place{{0, []int{0}}, {1, []int{0}}}, 1},
-		"not apart":          {[]Machine{{Room: one, Cells: 1, Strategy: AntiAffinity}, {Room: one, Cells: 1, Strategy: AntiAffinity}}, []place{{0, []int{0}}, {0, []int{1}}}, 1},
+		"right":              {[]Machine{{Room: one, Cells: 1}, {Room: one, Cells: 2}}, []location{{0, []int{0}}, {0, []int{0, 1}}}, 0},
+		"too much in a cell": {[]Machine{{Room: Room{3, 1}, Cells: 1}, {Room: one, Cells: 1}}, []location{{0, []int{0}}, {0, []int{0}}}, 1},
+		"one cell for two":   {[]Machine{{Room: one, Cells: 2}}, []location{{0, []int{1}}}, 1},
+		"one cell twice":     {[]Machine{{Room: one, Cells: 2}}, []location{{0, []int{1, 1}}}, 1},
+		"not together":       {[]Machine{{Room: one, Cells: 1, Strategy: Affinity}, {Room: one, Cells: 1, Strategy: Affinity}}, []location{{0, []int{0}}, {1, []int{0}}}, 1},
+		"not apart":          {[]Machine{{Room: one, Cells: 1, Strategy: AntiAffinity}, {Room: one, Cells: 1, Strategy: AntiAffinity}}, []location{{0, []int{0}}, {0, []int{1}}}, 1},
 		"two domains in a rack": {[]Machine{{Room: one, Cells: 1, Strategy: FaultDomain}, {Room: one, Cells: 1, Strategy: FaultDomain, Domain: 1}},
-			[]place{{0, []int{0}}, {0, []int{1}}}, 1},
+			[]location{{0, []int{0}}, {0, []int{1}}}, 1},
 	} {
 		b := newLedger(hosts)
-		for i := range test.machines {
-			b.enter(i, &test.machines[i], test.at[i])
+		for i := range test.vms {
+			b.record(i, &test.vms[i], test.at[i])
 		}
-		if got := b.wrong + groupViolations(hosts, test.machines, b.at, Rules{}); got != test.want {
+		if got := b.violations + groupViolations(hosts, test.vms, b.at, Rules{}); got != test.want {
 			t.Errorf("%s: %d violations, want %d", name, got, test.want)
 		}
 	}
@@ -108,16 +108,16 @@ func TestChurn(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(bins, map[int]int64{0: 150, 1: 450, 2: 900}) {
 		t.Fatalf("%v %v", bins, err)
 	}
-	machines, err := ReadArrivals(strings.NewReader("300 g,|,b,b,|\n4500 g,|\n9000 b,|"), strings.NewReader("300 U1,|,U0,C46,|\n4500 U2,|\n9000 U0,|"), flavors, bins)
-	if err != nil || len(machines) != 5 || machines[0].Until != 750 || machines[2].Until != 0 {
-		t.Fatalf("%+v %v", machines, err)
+	vms, err := ReadArrivals(strings.NewReader("300 g,|,b,b,|\n4500 g,|\n9000 b,|"), strings.NewReader("300 U1,|,U0,C46,|\n4500 U2,|\n9000 U0,|"), flavors, bins)
+	if err != nil || len(vms) != 5 || vms[0].Until != 750 || vms[2].Until != 0 {
+		t.Fatalf("%+v %v", vms, err)
 	}
 	hosts, err := UniformHosts(2, 2, Room{4, 8192})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range Policies() {
-		got, err := Churn(hosts, machines, name)
+		got, err := Churn(hosts, vms, name)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -134,7 +134,7 @@ func TestChurn(t *testing.T) {
 
 func TestReaderErrors(t *testing.T) {
 	hosts := func(s string) error { _, err := ReadHosts(strings.NewReader(s)); return err }
-	machines := func(s string) error { _, err := ReadMachines(strings.NewReader(s)); return err }
+	vms := func(s string) error { _, err := ReadMachines(strings.NewReader(s)); return err }
 	racks := func(s string) error { return ReadRacks(strings.NewReader(s), make([]Host, 2)) }
 	flavors := func(s string) error { _, err := ReadFlavors(strings.NewReader(s)); return err }
 	bins := func(s string) error { _, err := ReadIntervals(strings.NewReader(s)); return err }
@@ -155,11 +155,11 @@ func TestReaderErrors(t *testing.T) {
 		{hosts, "CPU1,RAM1,CPU2,RAM2\n", "no hosts"},
 		{hosts, "CPU1,RAM1,CPU2,RAM2\n1,2,x,4\n", "line 2: CPU2"},
 		{hosts, "CPU1,RAM1,CPU2,RAM2\n1,2,-3,4\n", "line 2: CPU2"},
-		{machines, header + "4,8,3,,,\n", "numa"},
-		{machines, header + "3,8,2,,,\n", "divided"},
-		{machines, header + "4,8,1,friends,,\n", "friends"},
-		{machines, header + "4,8,1,affinity,,\n", "group"},
-		{machines, header, "no VMs"},
+		{vms, header + "4,8,3,,,\n", "numa"},
+		{vms, header + "3,8,2,,,\n", "divided"},
+		{vms, header + "4,8,1,friends,,\n", "friends"},
+		{vms, header + "4,8,1,affinity,,\n", "group"},
+		{vms, header, "no VMs"},
 		{racks, "host_id,rack_id\nh,1\n", "racks for only 1 of"},
 		{racks, "host_id,rack_id\nh,1\nh,\n", "rack is missing"},
 		{flavors, "x,1 a\n", "line 1"},
@@ -184,8 +184,8 @@ func TestReaderErrors(t *testing.T) {
 func FuzzReadMachines(f *testing.F) {
 	f.Add("flavor_vcpus,flavor_ram,numa,strategy,group,domain\n8,16,1,fault_domain,0,1\n")
 	f.Fuzz(func(t *testing.T, text string) {
-		machines, err := ReadMachines(strings.NewReader(text))
-		for _, m := range machines {
+		vms, err := ReadMachines(strings.NewReader(text))
+		for _, m := range vms {
 			if err == nil && (m.CPU < 1 || m.CPU > maxCPU || m.Cells < 1 || m.Cells > 2 || m.CPU%int64(m.Cells) != 0) {
 				t.Errorf("%+v", m)
 			}
@@ -208,12 +208,12 @@ func FuzzReadArrivals(f *testing.F) {
 	f.Fuzz(func(t *testing.T, arrivals, durations, flavors, bins string) {
 		known, err := ReadFlavors(strings.NewReader(flavors))
 		lives, err2 := ReadIntervals(strings.NewReader(bins))
-		machines, err3 := ReadArrivals(strings.NewReader(arrivals), strings.NewReader(durations), known, lives)
+		vms, err3 := ReadArrivals(strings.NewReader(arrivals), strings.NewReader(durations), known, lives)
 		if err != nil || err2 != nil || err3 != nil {
 			return
 		}
-		for i, m := range machines {
-			if m.Until != 0 && m.Until < m.From || i > 0 && m.From < machines[i-1].From {
+		for i, m := range vms {
+			if m.Until != 0 && m.Until < m.From || i > 0 && m.From < vms[i-1].From {
 				t.Errorf("%+v", m)
 			}
 		}
@@ -246,11 +246,11 @@ func TestRecorded(t *testing.T) {
 	if err != nil || len(hosts) != 1710 {
 		t.Fatal(len(hosts), err)
 	}
-	machines, err := ReadMachines(open("VM_data_C1.csv"))
+	vms, err := ReadMachines(open("VM_data_C1.csv"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := Place(hosts, machines, "berth", Rules{})
+	got, err := Place(hosts, vms, "berth", Rules{})
 	if err != nil || got.Violations != 0 || got.Machines != 4998 {
 		t.Fatalf("%+v %v", got, err)
 	}

@@ -12,12 +12,12 @@ import (
 // ask is an ask with its job and reason.
 type ask struct {
 	scheduler.Ask
-	job *berthv1.Job
-	why string
+	job    *berthv1.Job
+	reason string
 }
 
 // asks returns all instances that need placing after the change.
-func (w *world) asks() ([]*ask, error) {
+func (w *simulation) asks() ([]*ask, error) {
 	var out []*ask
 	if w.q.Job != nil {
 		for _, g := range w.q.Job.GetGroups() {
@@ -33,38 +33,38 @@ func (w *world) asks() ([]*ask, error) {
 			continue
 		}
 		for _, g := range job.GetGroups() {
-			displaced, missing := w.wanting(job, g)
+			displaced, missing := w.countMissing(job, g)
 			out = w.appendAsk(out, job, g, Displaced, displaced)
 			out = w.appendAsk(out, job, g, Waiting, missing)
 		}
 	}
 	slices.SortStableFunc(out, func(a, b *ask) int {
 		return cmp.Or(cmp.Compare(a.Group.Key.Namespace, b.Group.Key.Namespace), cmp.Compare(a.Group.Key.Job, b.Group.Key.Job),
-			cmp.Compare(a.Group.Key.Group, b.Group.Key.Group), cmp.Compare(a.why, b.why))
+			cmp.Compare(a.Group.Key.Group, b.Group.Key.Group), cmp.Compare(a.reason, b.reason))
 	})
 	return slices.DeleteFunc(out, func(a *ask) bool { return a.Count == 0 && len(a.Nodes) == 0 }), nil
 }
 
 // appendAsk skips an invalid group, which the servers cannot place either.
-func (w *world) appendAsk(out []*ask, job *berthv1.Job, g *berthv1.Group, why string, count int) []*ask {
+func (w *simulation) appendAsk(out []*ask, job *berthv1.Job, g *berthv1.Group, reason string, count int) []*ask {
 	if count == 0 {
 		return out
 	}
-	if a, err := w.askFor(job, g, why, count); err == nil {
+	if a, err := w.askFor(job, g, reason, count); err == nil {
 		out = append(out, a)
 	}
 	return out
 }
 
-func (w *world) askFor(job *berthv1.Job, g *berthv1.Group, why string, count int) (*ask, error) {
+func (w *simulation) askFor(job *berthv1.Job, g *berthv1.Group, reason string, count int) (*ask, error) {
 	compiled, err := scheduler.Compile(job, g)
 	if err != nil {
 		return nil, err
 	}
-	a := &ask{Ask: scheduler.Ask{Group: compiled, Count: count}, job: job, why: why}
-	if everywhere(job) {
+	a := &ask{Ask: scheduler.Ask{Group: compiled, Count: count}, job: job, reason: reason}
+	if runsOnEveryNode(job) {
 		a.Nodes = w.fleet.Feasible(compiled)
-		if why != ForJob { // existing nodes already have their instance
+		if reason != ForJob { // existing nodes already have their instance
 			a.Nodes = slices.DeleteFunc(a.Nodes, func(id string) bool { return !w.added(id) })
 		}
 		a.Count = len(a.Nodes)
@@ -72,18 +72,18 @@ func (w *world) askFor(job *berthv1.Job, g *berthv1.Group, why string, count int
 	return a, nil
 }
 
-// everywhere reports whether the job runs on every node.
-func everywhere(job *berthv1.Job) bool {
+// runsOnEveryNode reports whether the job runs on every node.
+func runsOnEveryNode(job *berthv1.Job) bool {
 	return job.GetType() == berthv1.Job_system || job.GetType() == berthv1.Job_sysbatch
 }
 
-func (w *world) added(id string) bool {
+func (w *simulation) added(id string) bool {
 	return slices.ContainsFunc(w.answer.Added, func(n *berthv1.Node) bool { return n.GetId() == id })
 }
 
-// wanting returns how many instances of a group lose their node, and how many are already pending.
-func (w *world) wanting(job *berthv1.Job, g *berthv1.Group) (displaced, missing int) {
-	if everywhere(job) {
+// countMissing returns how many instances of a group lose their node, and how many are already pending.
+func (w *simulation) countMissing(job *berthv1.Job, g *berthv1.Group) (displaced, missing int) {
+	if runsOnEveryNode(job) {
 		return 0, len(w.answer.Added)
 	}
 	t := w.tallies[scheduler.GroupKey{Namespace: job.GetNamespace(), Job: job.GetName(), Group: g.GetName()}]
@@ -95,7 +95,7 @@ func (w *world) wanting(job *berthv1.Job, g *berthv1.Group) (displaced, missing 
 }
 
 // place places all asks by descending priority, and then looks for victims for those that failed.
-func (w *world) place(asks []*ask) {
+func (w *simulation) place(asks []*ask) {
 	slices.SortStableFunc(asks, func(a, b *ask) int { return cmp.Compare(b.Group.Priority, a.Group.Priority) })
 	type failure struct {
 		unit     []*ask
@@ -141,7 +141,7 @@ func plainAsks(unit []*ask) []*scheduler.Ask {
 }
 
 // placeUnit places a single ask, or all asks of a gang.
-func (w *world) placeUnit(unit []*ask) []scheduler.Unplaced {
+func (w *simulation) placeUnit(unit []*ask) []scheduler.Unplaced {
 	place := scheduler.Place
 	if unit[0].Group.Gang {
 		place = scheduler.PlaceGang
@@ -149,17 +149,17 @@ func (w *world) placeUnit(unit []*ask) []scheduler.Unplaced {
 	placements, unplaced := place(w.fleet, plainAsks(unit))
 	for _, p := range placements {
 		k := unit[p.Ask].Group.Key
-		w.answer.Placements = append(w.answer.Placements, Placement{k.Namespace, k.Job, k.Group, unit[p.Ask].why, p.NodeID, p.NodeName, p.Assignment})
+		w.answer.Placements = append(w.answer.Placements, Placement{k.Namespace, k.Job, k.Group, unit[p.Ask].reason, p.NodeID, p.NodeName, p.Assignment})
 	}
 	return unplaced
 }
 
 // unplaced records the instances of a unit that did not fit, with their victims.
-func (w *world) unplaced(unit []*ask, failed []scheduler.Unplaced) {
+func (w *simulation) unplaced(unit []*ask, failed []scheduler.Unplaced) {
 	results := make([]Unplaced, len(unit))
 	for i, a := range unit {
 		k := a.Group.Key
-		results[i] = Unplaced{Namespace: k.Namespace, Job: k.Job, Group: k.Group, Why: a.why, Count: a.Count,
+		results[i] = Unplaced{Namespace: k.Namespace, Job: k.Job, Group: k.Group, Why: a.reason, Count: a.Count,
 			Explanation: &berthv1.Explanation{Remedies: []string{"this group fits, but another group of its gang does not"}}}
 	}
 	for _, u := range failed {
@@ -171,8 +171,8 @@ func (w *world) unplaced(unit []*ask, failed []scheduler.Unplaced) {
 	w.answer.Unplaced = append(w.answer.Unplaced, results...)
 }
 
-// preempt finds ways for a gang, or for count instances of a single ask.
-func (w *world) preempt(unit []*ask, count int) (ways []scheduler.Way) {
+// preempt finds victims for a gang, or for count instances of a single ask.
+func (w *simulation) preempt(unit []*ask, count int) (ways []scheduler.Way) {
 	job, rest := unit[0].job, unit[0].Ask
 	if w.Config.GetNoPreemption() || job.Preempt != nil && !job.GetPreempt() || rest.Nodes != nil {
 		return nil
@@ -188,7 +188,7 @@ func (w *world) preempt(unit []*ask, count int) (ways []scheduler.Way) {
 }
 
 // holders returns the allocations on a node.
-func (w *world) holders(node string) []scheduler.Holder {
+func (w *simulation) holders(node string) []scheduler.Holder {
 	var out []scheduler.Holder
 	for _, a := range w.held[node] {
 		job := w.jobs[a.GetNamespace()+"/"+a.GetJob()]
@@ -210,7 +210,7 @@ func (w *world) holders(node string) []scheduler.Holder {
 }
 
 // budget returns how many running instances of a group may be preempted.
-func (w *world) budget(key scheduler.GroupKey) int {
+func (w *simulation) budget(key scheduler.GroupKey) int {
 	g := groupOf(w.jobs[key.Namespace+"/"+key.Job], key.Group)
 	count := scheduler.GroupCount(g)
 	return max(0, scheduler.MaxUnavailable(g, count)-max(0, count-w.tallies[key].up))
@@ -225,11 +225,11 @@ func groupOf(job *berthv1.Job, name string) *berthv1.Group {
 	return nil
 }
 
-// settle computes the resulting load.
-func (w *world) settle() {
+// computeLoad computes the resulting load.
+func (w *simulation) computeLoad() {
 	a := w.answer
 	for _, alloc := range w.Allocs {
-		if !w.ended[alloc.GetId()] && alloc.HoldsGrant() {
+		if !w.released[alloc.GetId()] && alloc.HoldsGrant() {
 			a.allocs = append(a.allocs, alloc)
 		}
 	}

@@ -78,7 +78,7 @@ type Answer struct {
 
 // Ask answers the question. It returns an error if the question is invalid.
 func Ask(s *State, q *Question) (*Answer, error) {
-	w := &world{State: s, q: q, answer: &Answer{}, gone: map[string]bool{}, ended: map[string]bool{},
+	w := &simulation{State: s, q: q, answer: &Answer{}, removed: map[string]bool{}, released: map[string]bool{},
 		held: map[string][]*berthv1.Alloc{}, tallies: map[scheduler.GroupKey]tally{}, jobs: map[string]*berthv1.Job{}}
 	for _, j := range s.Jobs {
 		w.jobs[j.GetNamespace()+"/"+j.GetName()] = j
@@ -93,29 +93,29 @@ func Ask(s *State, q *Question) (*Answer, error) {
 		return nil, err
 	}
 	w.place(asks)
-	w.settle()
+	w.computeLoad()
 	return w.answer, nil
 }
 
-// world is the state after the change.
-type world struct {
+// simulation is the state after the change.
+type simulation struct {
 	*State
-	q       *Question
-	answer  *Answer
-	jobs    map[string]*berthv1.Job
-	fleet   *scheduler.Fleet
-	nodes   []*berthv1.Node
-	gone    map[string]bool             // IDs of removed and drained nodes
-	ended   map[string]bool             // IDs of allocations that release their grants
-	held    map[string][]*berthv1.Alloc // remaining allocations by node
-	tallies map[scheduler.GroupKey]tally
+	q        *Question
+	answer   *Answer
+	jobs     map[string]*berthv1.Job
+	fleet    *scheduler.Fleet
+	nodes    []*berthv1.Node
+	removed  map[string]bool             // IDs of removed and drained nodes
+	released map[string]bool             // IDs of allocations that release their grants
+	held     map[string][]*berthv1.Alloc // remaining allocations by node
+	tallies  map[scheduler.GroupKey]tally
 }
 
 // tally counts a group's instances. up is the running part of staying.
 type tally struct{ displaced, staying, up, complete int }
 
 // change computes the resulting set of nodes.
-func (w *world) change() error {
+func (w *simulation) change() error {
 	removed, err := w.find("-remove-nodes", w.q.Remove)
 	if err != nil {
 		return err
@@ -126,7 +126,7 @@ func (w *world) change() error {
 	}
 	w.answer.Removed, w.answer.Drained = removed, drained
 	for _, n := range slices.Concat(removed, drained) {
-		w.gone[n.GetId()] = true
+		w.removed[n.GetId()] = true
 	}
 	for _, n := range w.Nodes {
 		switch {
@@ -144,7 +144,7 @@ func (w *world) change() error {
 
 const maxAdded = 100_000
 
-func (w *world) add() error {
+func (w *simulation) add() error {
 	switch {
 	case w.q.Add == 0 && w.q.Like == "":
 		return nil
@@ -169,20 +169,20 @@ func (w *world) add() error {
 }
 
 // find looks up nodes by name, ID or unique ID prefix.
-func (w *world) find(flag string, names []string) ([]*berthv1.Node, error) {
+func (w *simulation) find(flag string, names []string) ([]*berthv1.Node, error) {
 	var found []*berthv1.Node
 	for _, name := range names {
-		var exact, begins []*berthv1.Node
+		var exact, prefixed []*berthv1.Node
 		for _, n := range w.Nodes {
 			switch {
 			case n.GetName() == name || n.GetId() == name:
 				exact = append(exact, n)
 			case name != "" && len(n.GetId()) > len(name) && n.GetId()[:len(name)] == name:
-				begins = append(begins, n)
+				prefixed = append(prefixed, n)
 			}
 		}
 		if len(exact) == 0 {
-			exact = begins
+			exact = prefixed
 		}
 		switch len(exact) {
 		case 1:
@@ -199,13 +199,13 @@ func (w *world) find(flag string, names []string) ([]*berthv1.Node, error) {
 
 // build creates the fleet as the servers do, without displaced allocations and those of the job's
 // previous version.
-func (w *world) build() {
+func (w *simulation) build() {
 	for _, a := range w.Allocs {
 		older := w.q.Job != nil && a.GetNamespace() == w.q.Job.GetNamespace() && a.GetJob() == w.q.Job.GetName()
 		if older && a.HoldsGrant() {
 			w.answer.Stopped = append(w.answer.Stopped, a)
 		}
-		w.ended[a.GetId()] = older || w.gone[a.GetNodeId()]
+		w.released[a.GetId()] = older || w.removed[a.GetNodeId()]
 		w.count(a)
 	}
 	w.fleet = scheduler.NewFleet()
@@ -223,14 +223,14 @@ func (w *world) build() {
 	}
 	w.fleet.SetDemand(scheduler.DemandOf(slices.Values(w.Jobs)))
 	for _, a := range w.Allocs {
-		if !w.ended[a.GetId()] {
+		if !w.released[a.GetId()] {
 			w.fleet.ChangeAlloc(nil, a)
 		}
 	}
 }
 
-func (w *world) count(a *berthv1.Alloc) {
-	if a.HoldsGrant() && !w.ended[a.GetId()] {
+func (w *simulation) count(a *berthv1.Alloc) {
+	if a.HoldsGrant() && !w.released[a.GetId()] {
 		w.held[a.GetNodeId()] = append(w.held[a.GetNodeId()], a)
 	}
 	key := scheduler.GroupKey{Namespace: a.GetNamespace(), Job: a.GetJob(), Group: a.GetGroup()}
@@ -239,7 +239,7 @@ func (w *world) count(a *berthv1.Alloc) {
 	case a.GetStatus() == berthv1.Alloc_complete:
 		t.complete++
 	case a.Terminal() || !a.Wanted():
-	case w.gone[a.GetNodeId()]:
+	case w.removed[a.GetNodeId()]:
 		t.displaced++
 	default:
 		t.staying++

@@ -10,42 +10,42 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// policy places one ask on a side's fleet.
+// policy places one ask on a contender's fleet.
 type policy struct {
 	name string
 	// visits estimates the nodes that a placement visits in a fleet of n. Slow policies get fewer
 	// asks.
 	visits func(n int) int
-	place  func(s *side, res *scheduler.Result, ask *scheduler.Ask)
+	place  func(s *contender, res *scheduler.Result, ask *scheduler.Ask)
 }
 
-func engine(s *side, res *scheduler.Result, ask *scheduler.Ask) {
+func engine(s *contender, res *scheduler.Result, ask *scheduler.Ask) {
 	s.one[0] = ask
 	scheduler.PlaceInto(res, s.fleet, s.one[:])
 }
 
-var theEngine = policy{name: "engine", visits: func(int) int { return 1 }, place: engine}
+var enginePolicy = policy{name: "engine", visits: func(int) int { return 1 }, place: engine}
 
 // references lists the full scan, which the engine must match, and policies of other schedulers.
 var references = []policy{
 	{"full_scan", func(n int) int { return n }, scan},
 	// Like Nomad for services: the best of the first log2(n) nodes that fit, in a random order.
-	{"log2_sample", func(n int) int { return bits.Len(uint(n)) }, func(s *side, res *scheduler.Result, ask *scheduler.Ask) {
+	{"log2_sample", func(n int) int { return bits.Len(uint(n)) }, func(s *contender, res *scheduler.Result, ask *scheduler.Ask) {
 		scheduler.PlaceSampled(res, s.fleet, ask, bits.Len(uint(s.fleet.Len()))-1, &s.shuffle)
 	}},
 	// The better of two random nodes that fit.
-	{"power_of_two", func(int) int { return 2 }, func(s *side, res *scheduler.Result, ask *scheduler.Ask) {
+	{"power_of_two", func(int) int { return 2 }, func(s *contender, res *scheduler.Result, ask *scheduler.Ask) {
 		scheduler.PlaceSampled(res, s.fleet, ask, 2, &s.shuffle)
 	}},
 	// Like kube-scheduler in large clusters: the best of the first 5 % that fit, continuing where
 	// the last search ended.
-	{"sample_5_percent", func(n int) int { return n / 20 }, func(s *side, res *scheduler.Result, ask *scheduler.Ask) {
+	{"sample_5_percent", func(n int) int { return n / 20 }, func(s *contender, res *scheduler.Result, ask *scheduler.Ask) {
 		scheduler.PlaceSampled(res, s.fleet, ask, max(s.fleet.Len()/20, 1), &s.round)
 	}},
 }
 
 // scan places with a full scan.
-func scan(s *side, res *scheduler.Result, ask *scheduler.Ask) {
+func scan(s *contender, res *scheduler.Result, ask *scheduler.Ask) {
 	s.fleet.Scan(true)
 	engine(s, res, ask)
 	s.fleet.Scan(false)
@@ -53,9 +53,9 @@ func scan(s *side, res *scheduler.Result, ask *scheduler.Ask) {
 
 // shuffle yields the slots in a random order, which it generates lazily.
 type shuffle struct {
-	random rng
-	order  []int32
-	given  int
+	random  rng
+	order   []int32
+	yielded int
 }
 
 // Start implements scheduler.Sampler.
@@ -63,29 +63,29 @@ func (s *shuffle) Start(slots int) {
 	for len(s.order) < slots {
 		s.order = append(s.order, int32(len(s.order)))
 	}
-	s.given = 0
+	s.yielded = 0
 }
 
 // Next implements scheduler.Sampler.
 func (s *shuffle) Next() (int32, bool) {
-	i := s.given
+	i := s.yielded
 	if i == len(s.order) {
 		return 0, false
 	}
 	k := i + s.random.below(len(s.order)-i)
 	s.order[i], s.order[k] = s.order[k], s.order[i]
-	s.given++
+	s.yielded++
 	return s.order[i], true
 }
 
-// round yields all slots round-robin.
-type round struct{ at, slots, left int32 }
+// roundRobin yields all slots round-robin.
+type roundRobin struct{ at, slots, left int32 }
 
 // Start implements scheduler.Sampler.
-func (r *round) Start(slots int) { r.slots, r.left = int32(slots), int32(slots) }
+func (r *roundRobin) Start(slots int) { r.slots, r.left = int32(slots), int32(slots) }
 
 // Next implements scheduler.Sampler.
-func (r *round) Next() (int32, bool) {
+func (r *roundRobin) Next() (int32, bool) {
 	if r.left == 0 {
 		return 0, false
 	}
@@ -94,53 +94,54 @@ func (r *round) Next() (int32, bool) {
 	return r.at, true
 }
 
-// side is a policy with its own copy of the fleet. All sides get the same stream of asks.
-type side struct {
+// contender is a policy with its own copy of the fleet. All contenders get the same stream of
+// asks.
+type contender struct {
 	policy
-	w       *world
+	w       *benchmark
 	fleet   *scheduler.Fleet
 	stream  rng // selects arrivals and exits
 	shuffle shuffle
-	round   round
+	round   roundRobin
 
-	live  []live
-	used  amount
-	queue []int32 // released shapes that will arrive again
-	on    []int32 // instances by slot
-	jobs  int
-	own   bool // the policy filled its own fleet
+	live      []placedAsk
+	used      amount
+	queue     []int32 // released shapes that will arrive again
+	on        []int32 // instances by slot
+	jobs      int
+	filledOwn bool // the policy filled its own fleet
 	// verified is set if each placement is compared with a full scan.
 	verified bool
 
-	figures figures
-	one     [1]*scheduler.Ask
-	gone    []live             // released in the current slice
-	ready   []ready            // placed in the current slice
-	results []scheduler.Result // for ready; reused
-	best    scheduler.Result   // the full scan's result
+	figures  measurements
+	one      [1]*scheduler.Ask
+	released []placedAsk        // released in the current slice
+	ready    []pendingAsk       // placed in the current slice
+	results  []scheduler.Result // for ready; reused
+	best     scheduler.Result   // the full scan's result
 }
 
-// live is a placed ask.
-type live struct {
+// placedAsk is a placed ask.
+type placedAsk struct {
 	shape int32
 	group *scheduler.Group
-	held  []held
+	held  []instance
 }
 
-// held is an instance on its node.
-type held struct {
+// instance is an instance on its node.
+type instance struct {
 	slot  int32
 	grant topology.Grant
 }
 
-// ready is an ask that is about to be placed.
-type ready struct {
+// pendingAsk is an ask that is about to be placed.
+type pendingAsk struct {
 	shape int32
 	ask   scheduler.Ask
 }
 
-// world is the state that all sides share.
-type world struct {
+// benchmark is the state that all contenders share.
+type benchmark struct {
 	cfg      *Config
 	meter    Meter
 	nodes    []*berthv1.Node
@@ -152,8 +153,8 @@ type world struct {
 	gpuSet   *scheduler.Group   // counted by gpu_sets_left; nil without GPUs
 }
 
-func (w *world) side(p policy, salt uint64) (*side, error) {
-	s := &side{policy: p, w: w, fleet: scheduler.NewFleet(), stream: rng{w.cfg.Seed}, on: make([]int32, len(w.nodes))}
+func (w *benchmark) newContender(p policy, salt uint64) (*contender, error) {
+	s := &contender{policy: p, w: w, fleet: scheduler.NewFleet(), stream: rng{w.cfg.Seed}, on: make([]int32, len(w.nodes))}
 	s.shuffle.random = rng{w.cfg.Seed ^ salt}
 	s.results = make([]scheduler.Result, w.cfg.asksPerSlice())
 	for _, n := range w.nodes {
@@ -166,7 +167,7 @@ func (w *world) side(p policy, salt uint64) (*side, error) {
 }
 
 // prepare picks a random constraint class for a shape. With -spread, each ask is its own job.
-func (s *side) prepare(shape int32) ready {
+func (s *contender) prepare(shape int32) pendingAsk {
 	groups := s.w.shapes[shape].groups
 	g := groups[s.stream.below(len(groups))]
 	if s.w.cfg.Spread {
@@ -175,18 +176,18 @@ func (s *side) prepare(shape int32) ready {
 		own.Key.Job = fmt.Sprintf("%s-%d", own.Key.Job, s.jobs)
 		g = &own
 	}
-	return ready{shape, scheduler.Ask{Group: g, Count: s.w.cfg.JobSize, Silent: true}}
+	return pendingAsk{shape, scheduler.Ask{Group: g, Count: s.w.cfg.JobSize, Silent: true}}
 }
 
-// took records an ask if all its instances were placed, and reverts it otherwise.
-func (s *side) took(r *ready, res *scheduler.Result) bool {
+// record records an ask if all its instances were placed, and reverts it otherwise.
+func (s *contender) record(r *pendingAsk, res *scheduler.Result) bool {
 	if len(res.Placed) < r.ask.Count {
 		s.undo(r.ask.Group, res)
 		return false
 	}
-	l := live{shape: r.shape, group: r.ask.Group, held: make([]held, len(res.Placed))}
+	l := placedAsk{shape: r.shape, group: r.ask.Group, held: make([]instance, len(res.Placed))}
 	for i := range l.held {
-		l.held[i] = held{res.Placed[i].Slot, res.Grant(i).Clone()}
+		l.held[i] = instance{res.Placed[i].Slot, res.Grant(i).Clone()}
 	}
 	s.live = append(s.live, l)
 	s.account(&l, 1)
@@ -194,37 +195,37 @@ func (s *side) took(r *ready, res *scheduler.Result) bool {
 }
 
 // undo releases the placements of a result.
-func (s *side) undo(g *scheduler.Group, res *scheduler.Result) {
+func (s *contender) undo(g *scheduler.Group, res *scheduler.Result) {
 	for i := range res.Placed {
 		s.fleet.Release(g, res.Placed[i].Slot, res.Grant(i))
 	}
 }
 
-func (s *side) account(l *live, sign int32) {
-	s.used.add(s.w.shapes[l.shape].takes, int64(sign)*int64(len(l.held)))
+func (s *contender) account(l *placedAsk, sign int32) {
+	s.used.add(s.w.shapes[l.shape].perInstance, int64(sign)*int64(len(l.held)))
 	for i := range l.held {
 		s.on[l.held[i].slot] += sign
 	}
 }
 
 // pick removes a random ask from the live ones and returns it.
-func (s *side) pick() live {
+func (s *contender) pick() placedAsk {
 	k := s.stream.below(len(s.live))
 	l := s.live[k]
 	last := len(s.live) - 1
-	s.live[k], s.live[last] = s.live[last], live{}
+	s.live[k], s.live[last] = s.live[last], placedAsk{}
 	s.live = s.live[:last]
 	return l
 }
 
-func (s *side) release(l *live) {
+func (s *contender) release(l *placedAsk) {
 	for i := range l.held {
 		s.fleet.Release(l.group, l.held[i].slot, &l.held[i].grant)
 	}
 }
 
-// copyFrom copies the placements of another side.
-func (s *side) copyFrom(o *side) {
+// copyFrom copies the placements of another contender.
+func (s *contender) copyFrom(o *contender) {
 	for i := range o.live {
 		for k := range o.live[i].held {
 			h := &o.live[i].held[k]

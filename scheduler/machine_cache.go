@@ -9,7 +9,7 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// Machines converts inventories, and shares the result between identical nodes. The zero value is
+// Machines is a cache of converted inventories, which identical nodes share. The zero value is
 // ready for use. It is not safe for concurrent use.
 type Machines struct {
 	byContent map[string]*topology.Machine

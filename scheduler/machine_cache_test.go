@@ -27,13 +27,13 @@ func TestMachinesAreShared(t *testing.T) {
 	}
 	base, other := of(node), proto.Clone(node).(*berthv1.Node)
 	if other.Id = "b"; of(other) != base {
-		t.Error("the same hardware twice is two machines")
+		t.Error("equal inventories do not share a Machine")
 	}
 	check := func(what string, change func(n *berthv1.Node), same bool) {
 		n := proto.Clone(node).(*berthv1.Node)
 		change(n)
 		if got := string(appendMachine(nil, n)) == string(appendMachine(nil, node)); got != same {
-			t.Errorf("%s changed: the machine is the same: %v, want %v", what, got, same)
+			t.Errorf("%s changed: Machine shared = %v, want %v", what, got, same)
 		}
 	}
 	check("disk", func(n *berthv1.Node) { n.Hardware.DiskMib++ }, false)
@@ -47,14 +47,14 @@ func TestMachinesAreShared(t *testing.T) {
 				if kind.Name() == "Device" {
 					part = n.Hardware.Devices[1].ProtoReflect()
 				}
-				alter(part, fd)
+				mutateField(part, fd)
 			}, unread[string(fd.Name())])
 		}
 	}
 }
 
-// alter changes a field's value.
-func alter(m protoreflect.Message, fd protoreflect.FieldDescriptor) {
+// mutateField changes a field's value.
+func mutateField(m protoreflect.Message, fd protoreflect.FieldDescriptor) {
 	value := func(was protoreflect.Value) protoreflect.Value {
 		switch fd.Kind() {
 		case protoreflect.StringKind:

@@ -9,13 +9,13 @@ import (
 	"github.com/berthd/berth/scheduler/internal/victim"
 )
 
-// rights describes which allocations a job may preempt.
-type rights struct {
+// preemptPolicy describes which allocations a job may preempt.
+type preemptPolicy struct {
 	namespace, job string
 	// priority is the job's. Victims have a lower one, unless they are reclaimed.
 	priority uint32
-	// ceiling is the highest priority that a search considers.
-	ceiling uint32
+	// maxVictimPriority is the highest priority that a search considers.
+	maxVictimPriority uint32
 	// ownNamespace is set if the job must borrow quota. If it could preempt an owner, the owner
 	// would reclaim the capacity in turn.
 	ownNamespace bool
@@ -24,9 +24,9 @@ type rights struct {
 	reclaim bool
 }
 
-// rightsOf returns the rights of a job that needs demand in addition to its namespace's usage.
-func (f *Fleet) rightsOf(g *Group, priority uint32, demand *Use) rights {
-	r := rights{namespace: g.Key.Namespace, job: g.Key.Job, priority: priority, ceiling: math.MaxUint32}
+// preemptPolicyOf returns the policy of a job that needs demand in addition to its namespace's usage.
+func (f *Fleet) preemptPolicyOf(g *Group, priority uint32, demand *Use) preemptPolicy {
+	r := preemptPolicy{namespace: g.Key.Namespace, job: g.Key.Job, priority: priority, maxVictimPriority: math.MaxUint32}
 	if acc := f.quotas.accounts[r.namespace]; acc != nil && acc.limited {
 		within := acc.within(demand)
 		r.reclaim, r.ownNamespace = within && priority > 0, !within && acc.borrows
@@ -34,19 +34,19 @@ func (f *Fleet) rightsOf(g *Group, priority uint32, demand *Use) rights {
 	return r
 }
 
-func (r *rights) sameJob(h *Holder) bool {
+func (r *preemptPolicy) sameJob(h *Holder) bool {
 	return h.Alloc.GetNamespace() == r.namespace && h.Alloc.GetJob() == r.job
 }
 
 // outranks reports whether h may be preempted because of its priority.
-func (r *rights) outranks(h *Holder) bool {
+func (r *preemptPolicy) outranks(h *Holder) bool {
 	return h.Priority < r.priority && (!r.ownNamespace || h.Alloc.GetNamespace() == r.namespace)
 }
 
 // mayPreempt reports whether h is a candidate, apart from disruption budgets and from how much
 // its namespace has borrowed.
-func (t *Trial) mayPreempt(r *rights, h *Holder) bool {
-	if h.Ending || h.Fixed || h.Priority > r.ceiling || r.sameJob(h) {
+func (t *Trial) mayPreempt(r *preemptPolicy, h *Holder) bool {
+	if h.Ending || h.Fixed || h.Priority > r.maxVictimPriority || r.sameJob(h) {
 		return false
 	}
 	return r.outranks(h) || r.reclaim && t.f.quotas.borrowing(h.Alloc.GetNamespace())
@@ -61,7 +61,7 @@ func (t *Trial) unitOf(h *Holder) victimUnit {
 		return victimUnit{*h}
 	}
 	t.indexHolders()
-	return slices.DeleteFunc(slices.Clone(t.gangs[h.Gang]), func(m Holder) bool { return t.gone[m.Alloc.GetId()] })
+	return slices.DeleteFunc(slices.Clone(t.gangs[h.Gang]), func(m Holder) bool { return t.removed[m.Alloc.GetId()] })
 }
 
 // unitsOf returns the distinct units of the holders.
@@ -100,21 +100,21 @@ func costOfUnits(units []victimUnit) victim.Cost {
 	return victim.CostOf(candidates, set)
 }
 
-// allowance is how much may be preempted in total: the disruption budgets of groups, and what
-// namespaces have borrowed.
-type allowance struct {
+// preemptBudget limits the total that may be preempted. It tracks the disruption budgets of groups
+// and the quota that namespaces have borrowed.
+type preemptBudget struct {
 	t        *Trial
-	rights   *rights
+	policy   *preemptPolicy
 	budgets  map[GroupKey]int
 	borrowed map[string]*Use
 }
 
-func (t *Trial) allowance(r *rights) *allowance {
-	return &allowance{t: t, rights: r, budgets: map[GroupKey]int{}, borrowed: map[string]*Use{}}
+func (t *Trial) newBudget(r *preemptPolicy) *preemptBudget {
+	return &preemptBudget{t: t, policy: r, budgets: map[GroupKey]int{}, borrowed: map[string]*Use{}}
 }
 
 // load reads the limits that apply to u from the trial, unless they were read before.
-func (a *allowance) load(u victimUnit) {
+func (a *preemptBudget) load(u victimUnit) {
 	for i := range u {
 		if key := groupOf(u[i].Alloc); u[i].Bounded && u[i].Up {
 			if _, known := a.budgets[key]; !known {
@@ -122,17 +122,18 @@ func (a *allowance) load(u victimUnit) {
 			}
 		}
 	}
-	if namespace := u[0].Alloc.GetNamespace(); !a.rights.outranks(&u[0]) && a.borrowed[namespace] == nil {
+	if namespace := u[0].Alloc.GetNamespace(); !a.policy.outranks(&u[0]) && a.borrowed[namespace] == nil {
 		leaving := victimUnit(a.t.stopping(namespace)).use()
-		borrowed := a.t.f.quotas.reclaimable(a.rights.namespace, namespace)
+		borrowed := a.t.f.quotas.reclaimable(a.policy.namespace, namespace)
 		borrowed = borrowed.minus(&leaving)
 		a.borrowed[namespace] = &borrowed
 	}
 }
 
-// take charges u to the allowance. It reports false, and charges nothing, if u exceeds it. A
-// unit is reclaimed whole if its namespace still borrows any resource that the unit holds.
-func (a *allowance) take(u victimUnit) bool {
+// charge subtracts u from the budget. It reports false, and changes nothing, if u exceeds the
+// budget. A unit is reclaimed whole if its namespace still borrows any resource that the unit
+// holds.
+func (a *preemptBudget) add(u victimUnit) bool {
 	a.load(u)
 	lost := map[GroupKey]int{}
 	for i := range u {
@@ -144,7 +145,7 @@ func (a *allowance) take(u victimUnit) bool {
 			return false
 		}
 	}
-	if namespace := u[0].Alloc.GetNamespace(); !a.rights.outranks(&u[0]) {
+	if namespace := u[0].Alloc.GetNamespace(); !a.policy.outranks(&u[0]) {
 		use := u.use()
 		if !a.borrowed[namespace].overlaps(&use) {
 			return false
@@ -159,8 +160,8 @@ func (a *allowance) take(u victimUnit) bool {
 }
 
 // covers reports whether all units may be preempted together, without charging them.
-func (a *allowance) covers(units []victimUnit) bool {
-	rest := a.t.allowance(a.rights)
+func (a *preemptBudget) covers(units []victimUnit) bool {
+	rest := a.t.newBudget(a.policy)
 	for _, u := range units {
 		a.load(u)
 	}
@@ -170,5 +171,5 @@ func (a *allowance) covers(units []victimUnit) bool {
 	sorted := slices.SortedStableFunc(slices.Values(units), func(x, y victimUnit) int {
 		return cmp.Compare(x.candidate().Weight, y.candidate().Weight)
 	})
-	return !slices.ContainsFunc(sorted, func(u victimUnit) bool { return !rest.take(u) })
+	return !slices.ContainsFunc(sorted, func(u victimUnit) bool { return !rest.add(u) })
 }

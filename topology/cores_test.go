@@ -6,16 +6,16 @@ import (
 	"pgregory.net/rapid"
 )
 
-// withoutStrands returns the hardware with the word-wise optimisation disabled.
-func withoutStrands(m *Machine) *Machine {
+// withoutThreadOffsets returns the hardware with the word-wise optimisation disabled.
+func withoutThreadOffsets(m *Machine) *Machine {
 	for i := range m.layout.cells {
-		m.layout.cells[i].strands = nil
+		m.layout.cells[i].threadOffsets = nil
 	}
 	return m
 }
 
-// rowed generates cells with the usual thread numbering, and some reserved threads.
-func rowed(t *rapid.T) *Machine {
+// regularMachine generates cells with the usual thread numbering, and some reserved threads.
+func regularMachine(t *rapid.T) *Machine {
 	cells, cores, threads := rapid.IntRange(1, 3).Draw(t, "cells"), rapid.IntRange(1, 130).Draw(t, "cores"), rapid.IntRange(1, 3).Draw(t, "threads")
 	m := Machine{}
 	for i := range cells {
@@ -40,15 +40,15 @@ func rowed(t *rapid.T) *Machine {
 }
 
 // Picking, taking and releasing cores by words gives the same results as one by one.
-func TestStrands(t *testing.T) {
+func TestWordwiseCoresMatchThreadwise(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		m := rowed(t)
-		if m.layout.cells[0].strands == nil {
+		m := regularMachine(t)
+		if m.layout.cells[0].threadOffsets == nil {
 			t.Fatal("the usual numbering was not detected")
 		}
 		plain := *m
 		plain.layout.cells = append([]cellLayout(nil), m.layout.cells...)
-		a, b := NewUsage(m), NewUsage(withoutStrands(&plain))
+		a, b := NewUsage(m), NewUsage(withoutThreadOffsets(&plain))
 		var held []Grant
 		for range rapid.IntRange(1, 12).Draw(t, "steps") {
 			if len(held) > 0 && rapid.Bool().Draw(t, "give") {
