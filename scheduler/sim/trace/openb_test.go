@@ -11,22 +11,22 @@ import (
 func TestReadErrors(t *testing.T) {
 	const nodes, pods = "sn,cpu_milli,memory_mib,gpu,model\n", "name,cpu_milli,memory_mib,num_gpu,gpu_milli,gpu_spec\n"
 	for name, tc := range map[string]struct{ nodes, pods, want string }{
-		"nothing":           {nodes: "", want: "line 1: the file is empty"},
-		"only a header":     {nodes: nodes, want: "the file has no nodes"},
-		"no such column":    {nodes: "a,b\n1,2\n", want: `line 1: missing column "sn", found a,b`},
-		"a column twice":    {nodes: "sn,gpu,gpu\n", want: `line 1: duplicate column "gpu"`},
-		"a node twice":      {nodes: nodes + "a,1,1,0,\na,1,1,0,\n", want: `line 3: sn: node name "a" is empty or repeated`},
-		"no name":           {nodes: nodes + ",1,1,0,\n", want: `line 2: sn: node name "" is empty`},
-		"no model":          {nodes: nodes + "a,1,1,2,\n", want: "line 2: model: node a has 2 GPUs but no model"},
-		"too many GPUs":     {nodes: nodes + "a,1,1,65,T4\n", want: "line 2: gpu: 65 is not between 0 and 64"},
-		"negative":          {nodes: nodes + "a,-1,1,0,\n", want: "line 2: cpu_milli: -1 is not between 0 and"},
-		"no number":         {nodes: nodes + "a,1.5,1,0,\n", want: `line 2: cpu_milli: "1.5" is not an integer`},
-		"overflow":          {nodes: nodes + "a,1,99999999999999999999,0,\n", want: "line 2: memory_mib: "},
-		"an open quote":     {nodes: nodes + "\"a,1,1,0,\n", want: "line 2: invalid CSV"},
-		"too few fields":    {pods: pods + "a,1,1\n", want: "line 2: invalid CSV: wrong number of fields"},
-		"no pods":           {pods: pods, want: "the file has no pods"},
-		"nothing of a GPU":  {pods: pods + "a,1,1,1,0,\n", want: "zero share of a GPU"},
-		"shares of several": {pods: pods + "a,1,1,1,100,\nb,1,1,2,500,\n", want: "shares of several GPUs"},
+		"nothing":                {nodes: "", want: "line 1: the file is empty"},
+		"only a header":          {nodes: nodes, want: "the file has no nodes"},
+		"no such column":         {nodes: "a,b\n1,2\n", want: `line 1: missing column "sn", found a,b`},
+		"a column twice":         {nodes: "sn,gpu,gpu\n", want: `line 1: duplicate column "gpu"`},
+		"a node twice":           {nodes: nodes + "a,1,1,0,\na,1,1,0,\n", want: `line 3: sn: node name "a" is empty or repeated`},
+		"no name":                {nodes: nodes + ",1,1,0,\n", want: `line 2: sn: node name "" is empty`},
+		"no model":               {nodes: nodes + "a,1,1,2,\n", want: "line 2: model: node a has 2 GPUs but no model"},
+		"too many GPUs":          {nodes: nodes + "a,1,1,65,T4\n", want: "line 2: gpu: 65 is not between 0 and 64"},
+		"negative":               {nodes: nodes + "a,-1,1,0,\n", want: "line 2: cpu_milli: -1 is not between 0 and"},
+		"no number":              {nodes: nodes + "a,1.5,1,0,\n", want: `line 2: cpu_milli: "1.5" is not an integer`},
+		"overflow":               {nodes: nodes + "a,1,99999999999999999999,0,\n", want: "line 2: memory_mib: "},
+		"an open quote":          {nodes: nodes + "\"a,1,1,0,\n", want: "line 2: invalid CSV"},
+		"too few fields":         {pods: pods + "a,1,1\n", want: "line 2: invalid CSV: wrong number of fields"},
+		"no pods":                {pods: pods, want: "the file has no pods"},
+		"zero share of a GPU":    {pods: pods + "a,1,1,1,0,\n", want: "line 2: gpu_milli: must not be 0 for a pod with 1 GPUs"},
+		"shares of several GPUs": {pods: pods + "a,1,1,1,100,\nb,1,1,2,500,\n", want: "line 3: gpu_milli: cannot request 500 of each of 2 GPUs"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var err error

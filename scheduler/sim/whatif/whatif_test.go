@@ -99,7 +99,7 @@ func TestAsk(t *testing.T) {
 	}{
 		{"no change and nothing pending", state(t, two(), job("a", 50, 2, 2)), Question{}, ""},
 		{"a job fits", state(t, two(), job("a", 50, 1, 2)), Question{Job: job("b", 50, 1, 4)}, "job b on n1"},
-		{"a job does not", state(t, two(), job("a", 50, 2, 4)), Question{Job: job("b", 50, 1, 4)}, "a job does not fit"},
+		{"a job does not fit", state(t, two(), job("a", 50, 2, 4)), Question{Job: job("b", 50, 1, 4)}, "job: 1 of b not placed"},
 		{"a job fits after preemption", state(t, two(), job("a", 50, 2, 4)), Question{Job: job("b", 60, 1, 4)},
 			"job: 1 of b not placed, on n2 without a-0"},
 		{"a new version replaces the old", state(t, two(), job("a", 50, 2, 4)), Question{Job: job("a", 50, 1, 3)}, "job a on n2"},
@@ -107,7 +107,7 @@ func TestAsk(t *testing.T) {
 		{"a pending instance stays pending", state(t, two(), job("a", 50, 3, 4)), Question{}, "waiting: 1 of a not placed"},
 		{"a drained node is emptied", state(t, two(), job("a", 50, 1, 3)), Question{Drain: []string{"n2"}}, "displaced a on n1"},
 		{"a removed node is emptied", state(t, two(), job("a", 50, 1, 3)), Question{Remove: []string{"id-n2"}}, "displaced a on n1"},
-		{"nowhere to go", state(t, two(), job("a", 50, 2, 3)), Question{Drain: []string{"n2"}}, "no capacity for displaced instances"},
+		{"no capacity for displaced instances", state(t, two(), job("a", 50, 2, 3)), Question{Drain: []string{"n2"}}, "displaced: 1 of a not placed"},
 		{"a node is replaced", state(t, two(), job("a", 50, 2, 3)), Question{Remove: []string{"n2"}, Add: 1, Like: "n1"}, "displaced a on n1-new1"},
 	}
 	for _, test := range tests {
