@@ -89,6 +89,11 @@ func Run(ctx context.Context, opts Options) error {
 	if err := d.assemble(); err != nil {
 		return err
 	}
+	if d.server == nil {
+		if err := releaseStartupMemory(); err != nil {
+			d.log.Debug("cannot release start-up memory", "error", err)
+		}
+	}
 	d.announce()
 	return d.run(ctx)
 }

@@ -1,0 +1,49 @@
+package daemon
+
+import (
+	"fmt"
+	"os"
+	"runtime/debug"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// releaseStartupMemory releases the memory that only package initialization has used. Every package
+// of the binary is initialized, including the server and the CLI, which an agent never runs again.
+// The kernel maps code and constants back in from the page cache when they are next used.
+func releaseStartupMemory() error {
+	debug.FreeOSMemory()
+	smaps, err := os.ReadFile("/proc/self/smaps")
+	if err != nil {
+		return err
+	}
+	for _, m := range unmodifiedMappings(string(smaps)) {
+		if _, _, errno := unix.Syscall(unix.SYS_MADVISE, m.start, m.end-m.start, unix.MADV_DONTNEED); errno != 0 {
+			return os.NewSyscallError("madvise", errno)
+		}
+	}
+	return nil
+}
+
+type mapping struct{ start, end uintptr }
+
+// unmodifiedMappings returns the read-only file mappings in the text of /proc/PID/smaps that equal
+// their files. Relocations and breakpoints modify such mappings, and would be lost with the pages.
+func unmodifiedMappings(smaps string) (found []mapping) {
+	var m mapping
+	var readOnlyFile bool
+	var zeros int // of the two counters of modified pages
+	for line := range strings.Lines(smaps) {
+		switch f := strings.Fields(line); {
+		case len(f) >= 5 && !strings.HasSuffix(f[0], ":"): // range, permissions, offset, device, inode
+			_, err := fmt.Sscanf(f[0], "%x-%x", &m.start, &m.end)
+			readOnlyFile, zeros = err == nil && strings.HasPrefix(f[1], "r-") && f[4] != "0", 0
+		case len(f) == 3 && (f[0] == "Anonymous:" || f[0] == "Swap:") && f[1] == "0":
+			if zeros++; readOnlyFile && zeros == 2 {
+				found = append(found, m)
+			}
+		}
+	}
+	return found
+}
