@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/keepalive"
 
+	"github.com/berthd/berth/internal/flowcontrol"
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/consensus"
@@ -187,11 +188,11 @@ func (c *cluster) Servers() []string {
 
 // grpcOptions returns the server's options in addition to the API's.
 func grpcOptions(config *tls.Config) []grpc.ServerOption {
-	options := []grpc.ServerOption{
+	options := append(flowcontrol.Server(),
 		// The minimum interval between pings from agents and clients on an idle connection.
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 30 * time.Second, Timeout: 10 * time.Second}),
-	}
+	)
 	if config != nil {
 		options = append(options, grpc.Creds(credentials.NewTLS(config)))
 	}

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/internal/delay"
+	"github.com/berthd/berth/internal/flowcontrol"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/rows"
 )
@@ -84,8 +85,7 @@ func (s *simulated) dial(ctx context.Context, to link, opened func()) error {
 	s.reported, s.updates = nil, nil // a new session starts with a full exchange
 	var err error
 	if s.agents.ownConns || s.agents.keys != nil {
-		// The buffer sizes are those of a real agent.
-		to.ClientConn, err = connect(to.Target(), grpc.WithTransportCredentials(s.creds), grpc.WithReadBufferSize(16<<10), grpc.WithWriteBufferSize(16<<10))
+		to.ClientConn, err = connect(to.Target(), append(flowcontrol.Agent(), grpc.WithTransportCredentials(s.creds))...)
 		if err != nil {
 			return err
 		}

@@ -93,6 +93,7 @@ func (c *CA) TrustsIssuer(leaf *x509.Certificate) bool {
 func clientTLS(verify func(tls.ConnectionState) error) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, ServerName: ServerName, VerifyConnection: verify,
-		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection checks the chain and the name
+		DynamicRecordSizingDisabled: true, // each record costs a system call
+		InsecureSkipVerify:          true, //nolint:gosec // VerifyConnection checks the chain and the name
 	}
 }

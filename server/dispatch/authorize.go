@@ -33,10 +33,13 @@ func checkNode(ctx context.Context, nodeID string) error {
 	return nil
 }
 
+// idTextSize is the length of an allocation ID, and so a lower bound on the size of an update.
+const idTextSize = 36
+
 // ownUpdates removes the updates for other nodes' allocations from an encoded StatusReport. It
 // decodes the report only if there are any.
 func (s *session) ownUpdates(encoded []byte) ([]byte, error) {
-	ids := make([]state.AllocID, 0, 16)
+	ids := make([]state.AllocID, 0, len(encoded)/idTextSize)
 	_, err := readReport(encoded, func(update []byte) error {
 		for len(update) > 0 {
 			number, _, value, _, rest, err := field(update)

@@ -69,7 +69,8 @@ func (t *Transport) ClientTLS() *tls.Config {
 func (t *Transport) serverTLS(auth tls.ClientAuthType) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, ClientAuth: auth, SessionTicketsDisabled: true,
-		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return t.Certificate() },
+		DynamicRecordSizingDisabled: true, // each record costs a system call
+		GetCertificate:              func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return t.Certificate() },
 	}
 }
 
