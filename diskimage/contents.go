@@ -21,7 +21,7 @@ func Contents(r io.ReaderAt, size int64) (*io.SectionReader, *Info, error) {
 		format = Raw
 	}
 	if format != Raw && format != QCOW2 {
-		return nil, nil, refused(fmt.Sprintf("a %s image cannot be written to a disk", format), "convert it: qemu-img convert -O qcow2 OLD NEW")
+		return nil, nil, unsupportedImage(fmt.Sprintf("a %s image cannot be written to a disk", format), "convert it: qemu-img convert -O qcow2 OLD NEW")
 	}
 	info, err := Inspect(r, size, format)
 	if err != nil {

@@ -101,7 +101,7 @@ func init() {
 }
 
 // unsupported lists the signatures of file types that are rejected by name.
-var unsupported = []struct{ begins, is string }{
+var unsupported = []struct{ signature, description string }{
 	{"\x1f\x8b", "compressed by gzip"}, {"\xfd7zXZ\x00", "compressed by xz"}, {"\x28\xb5\x2f\xfd", "compressed by zstd"},
 	{"BZh", "compressed by bzip2"}, {"PK\x03\x04", "a zip archive"}, {"7z\xbc\xaf", "a 7z archive"},
 	{"QED\x00", "a QED image"}, {"conectix", "a VHD image (the predecessor of VHDX)"}, {"COWD", "a legacy VMDK"},
@@ -111,7 +111,7 @@ var unsupported = []struct{ begins, is string }{
 
 // detect identifies the format by its signature. It returns "" if there is none.
 func (f *file) detect() (Format, error) {
-	head := f.upTo(0, 8)
+	head := f.readUpTo(0, 8)
 	switch {
 	case f.size == 0:
 		return "", invalid("the image is empty")
@@ -121,21 +121,21 @@ func (f *file) detect() (Format, error) {
 		return VMDK, nil
 	case string(head) == "vhdxfile":
 		return VHDX, nil
-	case bytes.Equal(f.upTo(0x40, 4), []byte{0x7f, 0x10, 0xda, 0xbe}):
+	case bytes.Equal(f.readUpTo(0x40, 4), []byte{0x7f, 0x10, 0xda, 0xbe}):
 		return VDI, nil
-	case string(f.upTo(257, 5)) == "ustar":
+	case string(f.readUpTo(257, 5)) == "ustar":
 		return OVA, nil
-	case string(f.upTo(isoDescriptor+1, 5)) == "CD001":
+	case string(f.readUpTo(isoDescriptor+1, 5)) == "CD001":
 		return ISO, nil
 	}
-	start := f.upTo(0, 32)
+	start := f.readUpTo(0, 32)
 	for _, x := range unsupported {
-		if bytes.HasPrefix(start, []byte(x.begins)) {
+		if bytes.HasPrefix(start, []byte(x.signature)) {
 			remedy := "convert it to qcow2 or raw first (qemu-img convert)"
-			if program, ok := strings.CutPrefix(x.is, "compressed by "); ok {
+			if program, ok := strings.CutPrefix(x.description, "compressed by "); ok {
 				remedy = "decompress it first (" + program + " -d)"
 			}
-			return "", refused("the file is "+x.is, remedy)
+			return "", unsupportedImage("the file is "+x.description, remedy)
 		}
 	}
 	return "", nil
@@ -145,7 +145,7 @@ func invalid(format string, args ...any) error {
 	return problem.New(problem.Invalid, "", format, args...)
 }
 
-func refused(reason, remedy string) error {
+func unsupportedImage(reason, remedy string) error {
 	return problem.New(problem.Invalid, "", "%s", reason).WithRemedy("%s", remedy)
 }
 
@@ -167,8 +167,8 @@ func (f *file) read(off, n int64) ([]byte, error) {
 	return b, nil
 }
 
-// upTo returns up to n bytes at off.
-func (f *file) upTo(off, n int64) []byte {
+// readUpTo returns up to n bytes at off.
+func (f *file) readUpTo(off, n int64) []byte {
 	if off >= f.size {
 		return nil
 	}

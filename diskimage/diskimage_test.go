@@ -24,7 +24,7 @@ func gpt(code bool, program string, types ...string) []byte {
 	}
 	d[510], d[511] = 0x55, 0xaa
 	h := d[sector:]
-	copy(h, gptMark)
+	copy(h, gptSignature)
 	le.PutUint64(h[32:], uint64(len(d)/sector-1))
 	le.PutUint64(h[72:], 2)
 	le.PutUint32(h[80:], 128)
@@ -94,9 +94,9 @@ func TestFormats(t *testing.T) {
 	copy(disk[mib+70000:], "BOOTX64 EFI")
 	write(t, dir+"/raw", disk)
 	for name, tc := range map[string]struct {
-		args  []string
-		is    Format
-		blind bool // the format yields no hints
+		args        []string
+		description Format
+		noHints     bool // the format yields no hints
 	}{
 		"qcow2":       {[]string{"-O", "qcow2"}, QCOW2, false},
 		"version 2":   {[]string{"-O", "qcow2", "-o", "compat=0.10"}, QCOW2, false},
@@ -119,20 +119,20 @@ func TestFormats(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, want := range []Format{"auto", tc.is} {
+			for _, want := range []Format{"auto", tc.description} {
 				info, err := inspect(b, want)
-				if err != nil || info.Format != tc.is || info.VirtualSize != int64(len(disk)) {
+				if err != nil || info.Format != tc.description || info.VirtualSize != int64(len(disk)) {
 					t.Fatalf("%+v, %v", info, err)
 				}
-				if want := (Hints{Arch: "amd64", OS: "linux"}); !tc.blind && info.Hints != want {
+				if want := (Hints{Arch: "amd64", OS: "linux"}); !tc.noHints && info.Hints != want {
 					t.Errorf("hints %+v", info.Hints)
 				}
 			}
 			if _, err := inspect(b, ISO); !problem.Is(err, problem.Invalid) {
-				t.Errorf("taken as iso: %v", err)
+				t.Errorf("accepted as ISO: %v", err)
 			}
-			if info, err := inspect(b[:len(b)/2], "auto"); !problem.Is(err, problem.Invalid) && tc.is != VMDK && tc.is != VHDX {
-				t.Errorf("half of it is taken: %+v, %v", info, err)
+			if info, err := inspect(b[:len(b)/2], "auto"); !problem.Is(err, problem.Invalid) && tc.description != VMDK && tc.description != VHDX {
+				t.Errorf("truncated image was accepted: %+v, %v", info, err)
 			}
 		})
 	}
@@ -177,16 +177,16 @@ func TestExternalReferences(t *testing.T) {
 	}
 }
 
-func TestRefused(t *testing.T) {
+func TestInvalidImages(t *testing.T) {
 	cut := gpt(true, "", linuxData)
 	iso := make([]byte, 64<<10)
 	copy(iso[isoDescriptor:], "\x01CD001")
 	le.PutUint32(iso[isoDescriptor+80:], 33)
 	le.PutUint16(iso[isoDescriptor+128:], 2048)
 	for name, tc := range map[string]struct {
-		b    []byte
-		want Format
-		says string
+		b       []byte
+		want    Format
+		message string
 	}{
 		"empty":        {nil, "auto", "empty"},
 		"page":         {[]byte("<!DOCTYPE html><html>not found</html>"), "auto", "an HTML page"},
@@ -200,11 +200,11 @@ func TestRefused(t *testing.T) {
 		"tar":          {archive(t, member{"a", nil}), "auto", "no .ovf file"},
 	} {
 		if name == "raw as qcow2" {
-			tc.says = "is not qcow2"
+			tc.message = "is not qcow2"
 		}
 		info, err := inspect(tc.b, tc.want)
-		if !problem.Is(err, problem.Invalid) || !strings.Contains(err.Error(), tc.says) {
-			t.Errorf("%s: %+v, %v, want %q", name, info, err, tc.says)
+		if !problem.Is(err, problem.Invalid) || !strings.Contains(err.Error(), tc.message) {
+			t.Errorf("%s: %+v, %v, want %q", name, info, err, tc.message)
 		}
 	}
 	if info, err := inspect([]byte("anything"), File); err != nil || info.VirtualSize != 8 {
@@ -297,20 +297,20 @@ func smallQCOW2() []byte {
 	return b
 }
 
-// TestOddHeaders corrupts one field of a valid header at a time.
-func TestOddHeaders(t *testing.T) {
+// TestCorruptHeaders corrupts one field of a valid header at a time.
+func TestCorruptHeaders(t *testing.T) {
 	if _, err := inspect(smallQCOW2(), "auto"); err != nil {
 		t.Fatal(err)
 	}
-	for at, says := range map[int]string{
+	for at, message := range map[int]string{
 		7: "version", 15: "backing file", 19: "backing file", 23: "cluster size", 24: "invalid for a size", 35: "encrypted",
 		38: "truncated", 46: "truncated", 54: "refcount", 59: "refcount", 60: "snapshots",
 		72: "features", 79: "external data file", 98: "refcount", 102: "header length", 514: "truncated",
 	} {
 		b := smallQCOW2()
 		b[at] = 0x3c
-		if _, err := inspect(b, "auto"); !problem.Is(err, problem.Invalid) || !strings.Contains(err.Error(), says) {
-			t.Errorf("byte %d: %v, want %q", at, err, says)
+		if _, err := inspect(b, "auto"); !problem.Is(err, problem.Invalid) || !strings.Contains(err.Error(), message) {
+			t.Errorf("byte %d: %v, want %q", at, err, message)
 		}
 	}
 }
@@ -331,7 +331,7 @@ func FuzzInspect(f *testing.F) {
 		info, err := inspect(b, "auto")
 		if err != nil {
 			if !problem.Is(err, problem.Invalid) {
-				t.Errorf("no problem of the image's: %v", err)
+				t.Errorf("got %v, want an Invalid error", err)
 			}
 			return
 		}

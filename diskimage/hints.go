@@ -25,20 +25,20 @@ const (
 
 // diskHints reads a disk's partition table. An unreadable table yields no hints.
 func diskHints(f *file) (h Hints) {
-	boot := f.upTo(0, sector)
+	boot := f.readUpTo(0, sector)
 	if len(boot) < sector || boot[510] != 0x55 || boot[511] != 0xaa {
 		return h
 	}
 	code := boot[0] != 0
-	if !bytes.HasPrefix(f.upTo(sector, 8), gptMark) {
+	if !bytes.HasPrefix(f.readUpTo(sector, 8), gptSignature) {
 		return mbrHints(boot, code)
 	}
 	var esp, bios bool
-	header := f.upTo(sector, 92)
+	header := f.readUpTo(sector, 92)
 	if len(header) < 92 || le.Uint32(header[84:]) != 128 {
 		return h
 	}
-	table := f.upTo(offset(min(le.Uint64(header[72:]), 1<<40))*sector, gptEntries*128)
+	table := f.readUpTo(offset(min(le.Uint64(header[72:]), 1<<40))*sector, gptEntries*128)
 	for ; len(table) >= 128; table = table[128:] {
 		for _, k := range partitionTypes {
 			if !bytes.Equal(table[:16], k.guid) {
@@ -91,7 +91,7 @@ func (f *file) espArch(at int64) string {
 	const window = 1 << 20
 	var isAMD, isARM bool
 	for end := at + espScan; at < end; at += window - 16 {
-		b := f.upTo(at, window)
+		b := f.readUpTo(at, window)
 		isAMD, isARM = isAMD || bytes.Contains(b, amd), isARM || bytes.Contains(b, arm)
 		if len(b) < window {
 			break

@@ -73,7 +73,7 @@ func openOVA(f *file) (*ova, error) {
 	case err != nil:
 		return nil, invalid("cannot parse the .ovf file: %s", err)
 	case len(a.Collection) > 1:
-		return nil, refused("the OVA contains several VMs", "export each VM separately")
+		return nil, unsupportedImage("the OVA contains several VMs", "export each VM separately")
 	case len(a.Disks) == 0 || len(a.Disks) > maxDisks:
 		return nil, invalid("the OVA has %d disks; 1 to %d are supported", len(a.Disks), maxDisks)
 	}
@@ -97,7 +97,7 @@ func inspectOVA(f *file) (*Info, error) {
 		return nil, err
 	}
 	if len(a.Disks) != 1 {
-		return nil, refused(fmt.Sprintf("the OVA has %d disks", len(a.Disks)), "import it with berth image import")
+		return nil, unsupportedImage(fmt.Sprintf("the OVA has %d disks", len(a.Disks)), "import it with berth image import")
 	}
 	name := a.reference(a.Disks[0].FileRef).Href
 	disk := a.members[name]

@@ -90,11 +90,11 @@ func openQCOW2(f *file, backed bool) (*qcow2, error) {
 	case version != 2 && version != 3:
 		return nil, invalid("unsupported version %d: must be 2 or 3", version)
 	case !backed && (be.Uint64(h[8:]) != 0 || be.Uint32(h[16:]) != 0):
-		return nil, refused("the image has a backing file", "flatten it: qemu-img convert -O qcow2 OLD NEW")
+		return nil, unsupportedImage("the image has a backing file", "flatten it: qemu-img convert -O qcow2 OLD NEW")
 	case q.clusterBits < 9 || q.clusterBits > 21:
 		return nil, invalid("invalid cluster size of 2^%d bytes", q.clusterBits)
 	case be.Uint32(h[32:]) != 0:
-		return nil, refused("the image is encrypted", "")
+		return nil, unsupportedImage("the image is encrypted", "")
 	case be.Uint32(h[60:]) > 65536:
 		return nil, invalid("too many snapshots (%d)", be.Uint32(h[60:]))
 	}
@@ -135,9 +135,9 @@ func (q *qcow2) features() (int64, error) {
 	case be.Uint32(h[24:]) > 6:
 		return 0, invalid("invalid refcount width of 2^%d bits", be.Uint32(h[24:]))
 	case bits&qcow2DataFile != 0:
-		return 0, refused("the image has an external data file", "flatten it: qemu-img convert -O qcow2 OLD NEW")
+		return 0, unsupportedImage("the image has an external data file", "flatten it: qemu-img convert -O qcow2 OLD NEW")
 	case bits&qcow2Corrupt != 0:
-		return 0, refused("the image is marked as corrupt", "repair it: qemu-img check -r all")
+		return 0, unsupportedImage("the image is marked as corrupt", "repair it: qemu-img check -r all")
 	case bits&^(qcow2Dirty|qcow2Compression|qcow2ExtendedL2) != 0:
 		return 0, invalid("the image needs unsupported features (%#x)", bits)
 	}
@@ -172,9 +172,9 @@ func (q *qcow2) extensions(at int64) error {
 		case 0:
 			return nil
 		case qcow2DataFileExt:
-			return refused("the image has an external data file", "flatten it: qemu-img convert -O qcow2 OLD NEW")
+			return unsupportedImage("the image has an external data file", "flatten it: qemu-img convert -O qcow2 OLD NEW")
 		case qcow2CryptoExt:
-			return refused("the image is encrypted", "")
+			return unsupportedImage("the image is encrypted", "")
 		}
 		at += 8 + (length+7)/8*8
 	}
@@ -270,10 +270,10 @@ func (q *qcow2) clusterData(e uint64) ([]byte, error) {
 	case compressed && q.zstd:
 		return nil, errors.ErrUnsupported
 	case !compressed:
-		copy(data, q.f.upTo(at, length))
+		copy(data, q.f.readUpTo(at, length))
 		return data, nil
 	}
-	if _, err := io.ReadFull(flate.NewReader(bytes.NewReader(q.f.upTo(at, length))), data); err != nil {
+	if _, err := io.ReadFull(flate.NewReader(bytes.NewReader(q.f.readUpTo(at, length))), data); err != nil {
 		return nil, fmt.Errorf("reading a compressed cluster: %w", err)
 	}
 	return data, nil

@@ -25,12 +25,12 @@ func inspectRaw(f *file) (*Info, error) {
 	if f.size%sector != 0 {
 		return nil, invalid("the size of %d bytes is not a multiple of the sector size: the image is truncated or not a disk", f.size)
 	}
-	if h := f.upTo(sector, 92); bytes.HasPrefix(h, gptMark) && len(h) == 92 && string(f.upTo(isoDescriptor+1, 5)) != "CD001" {
+	if h := f.readUpTo(sector, 92); bytes.HasPrefix(h, gptSignature) && len(h) == 92 && string(f.readUpTo(isoDescriptor+1, 5)) != "CD001" {
 		if last := offset(min(le.Uint64(h[32:]), 1<<50)) * sector; last >= f.size {
 			return nil, invalid("image is truncated: the partition table needs %d bytes, the file has %d", last+sector, f.size)
 		}
 	}
-	if boot := f.upTo(0, sector); bytes.HasSuffix(boot, []byte{0x55, 0xaa}) {
+	if boot := f.readUpTo(0, sector); bytes.HasSuffix(boot, []byte{0x55, 0xaa}) {
 		for e := boot[446:510]; len(e) > 0; e = e[16:] {
 			// Type 0xee is a protective entry for GPT. A file system's boot sector may have the
 			// same signature with code in this place; a real entry starts with 0 or 0x80.
@@ -43,12 +43,12 @@ func inspectRaw(f *file) (*Info, error) {
 	return &Info{VirtualSize: f.size, Hints: diskHints(f)}, nil
 }
 
-var gptMark = []byte("EFI PART")
+var gptSignature = []byte("EFI PART")
 
 // bootable reports whether the file starts with a boot sector, a partition table or a file system.
 func (f *file) bootable() bool {
-	return bytes.Equal(f.upTo(510, 2), []byte{0x55, 0xaa}) || bytes.Equal(f.upTo(sector, 8), gptMark) ||
-		bytes.Equal(f.upTo(1080, 2), []byte{0x53, 0xef}) || string(f.upTo(0, 4)) == "XFSB"
+	return bytes.Equal(f.readUpTo(510, 2), []byte{0x55, 0xaa}) || bytes.Equal(f.readUpTo(sector, 8), gptSignature) ||
+		bytes.Equal(f.readUpTo(1080, 2), []byte{0x53, 0xef}) || string(f.readUpTo(0, 4)) == "XFSB"
 }
 
 // guid encodes a GUID in Microsoft's mixed-endian byte order.

@@ -77,7 +77,7 @@ func Unpack[S Scratch](r io.ReaderAt, size int64, create func() (S, error)) ([]U
 
 func unpackDisk[S Scratch](a *ova, d ovfDisk, create func() (S, error)) (disk UnpackedDisk[S], err error) {
 	if d.ParentRef != "" {
-		return disk, refused("delta disks are not supported", "consolidate the VM's snapshots and export it again")
+		return disk, unsupportedImage("delta disks are not supported", "consolidate the VM's snapshots and export it again")
 	}
 	if d.FileRef == "" {
 		size, err := d.bytes()

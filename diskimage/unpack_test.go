@@ -72,7 +72,7 @@ func TestUnpack(t *testing.T) {
 	}
 }
 
-func TestUnpackRefuses(t *testing.T) {
+func TestUnpackRejects(t *testing.T) {
 	boot := compress(gpt(false, "", linuxData))
 	edited := func(from, to string) []byte { return appliance(t, strings.Replace(threeDisks, from, to, 1), boot) }
 	for want, b := range map[string][]byte{

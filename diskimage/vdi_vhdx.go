@@ -17,7 +17,7 @@ func inspectVDI(f *file) (*Info, error) {
 	case le.Uint32(h[0x44:]) != 0x00010001:
 		return nil, invalid("unsupported version %#x", le.Uint32(h[0x44:]))
 	case kind != dynamic && kind != static:
-		return nil, refused("the image has a parent", "flatten it: VBoxManage clonemedium")
+		return nil, unsupportedImage("the image has a parent", "flatten it: VBoxManage clonemedium")
 	case block != 1<<20 || blocks*block < virtual || allocated > blocks:
 		return nil, invalid("inconsistent header: %d of %d blocks of %d bytes for a size of %d", allocated, blocks, block, virtual)
 	case table+4*blocks > f.size || data+allocated*block > f.size:
@@ -76,7 +76,7 @@ func inspectVHDX(f *file) (*Info, error) {
 		case bytes.Equal(e[:16], vhdxSize):
 			info.VirtualSize = offset(le.Uint64(value))
 		case bytes.Equal(e[:16], vhdxFile) && le.Uint32(value[4:])&hasParent != 0:
-			return nil, refused("the image has a parent", "flatten it: Merge-VHD")
+			return nil, unsupportedImage("the image has a parent", "flatten it: Merge-VHD")
 		case bytes.Equal(e[:16], vhdxFile):
 			block = int64(le.Uint32(value))
 		}

@@ -15,7 +15,7 @@ func inspectVMDK(f *file) (*Info, error) {
 		return nil, invalid("unsupported version %d", v)
 	}
 	if capacity == 0 {
-		return nil, refused("the image references other files", "export it as one file (streamOptimized)")
+		return nil, unsupportedImage("the image references other files", "export it as one file (streamOptimized)")
 	}
 	if table == tableAtEnd {
 		footer, err := f.read(f.size-2*sector, sector)
@@ -29,7 +29,7 @@ func inspectVMDK(f *file) (*Info, error) {
 	}
 	// QEMU reads the descriptor both at the header's offset and at sector 1.
 	at := offset(min(le.Uint64(h[28:]), 1<<40)) * sector
-	for _, text := range [][]byte{f.upTo(at, 64<<10), f.upTo(sector, 64<<10)} {
+	for _, text := range [][]byte{f.readUpTo(at, 64<<10), f.readUpTo(sector, 64<<10)} {
 		if end := bytes.IndexByte(text, 0); end >= 0 {
 			text = text[:end]
 		}
@@ -48,10 +48,10 @@ func checkVMDKText(text []byte) error {
 		switch {
 		case bytes.Contains(line, []byte("parentfilenamehint")),
 			bytes.HasPrefix(line, []byte("parentcid")) && !bytes.HasSuffix(line, []byte("ffffffff")):
-			return refused("the image has a parent", "export it as one standalone file")
+			return unsupportedImage("the image has a parent", "export it as one standalone file")
 		case bytes.HasPrefix(line, []byte("rw ")) || bytes.HasPrefix(line, []byte("rdonly ")):
 			if extents++; extents > 1 || !bytes.Contains(line, []byte(" sparse ")) {
-				return refused("the image references other files", "export it as one file (streamOptimized)")
+				return unsupportedImage("the image references other files", "export it as one file (streamOptimized)")
 			}
 		}
 	}

@@ -186,7 +186,7 @@ func (l *link) hasExited(ctx context.Context, err error) bool {
 	}
 	const exitGrace = 2 * time.Second // go-plugin polls a reattached process once a second
 	select {
-	case <-l.gone:
+	case <-l.exited:
 		return true
 	case <-time.After(exitGrace):
 		return false

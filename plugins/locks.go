@@ -16,12 +16,12 @@ type taskLocks struct {
 // do runs the operation after the task's earlier operations have finished. It skips the operation
 // if ctx is cancelled first, because the caller's next operation may already have run.
 func (t *taskLocks) do(ctx context.Context, id string, operation func() error) error {
-	over := make(chan struct{})
+	done := make(chan struct{})
 	for {
 		t.mu.Lock()
 		before, busy := t.busy[id]
 		if !busy {
-			t.busy[id] = over
+			t.busy[id] = done
 			t.mu.Unlock()
 			break
 		}
@@ -36,7 +36,7 @@ func (t *taskLocks) do(ctx context.Context, id string, operation func() error) e
 		t.mu.Lock()
 		delete(t.busy, id)
 		t.mu.Unlock()
-		close(over)
+		close(done)
 	}()
 	if err := ctx.Err(); err != nil {
 		return err

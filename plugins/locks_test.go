@@ -10,21 +10,21 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// late is a driver whose Start is slow to notice cancellation.
-type late struct {
+// slowDriver is a driver whose Start is slow to notice cancellation.
+type slowDriver struct {
 	drivers.Driver
-	begun, end chan struct{}
-	live       int // resources created by Start and not yet removed
+	started, finish chan struct{}
+	live            int // resources created by Start and not yet removed
 }
 
-func (d *late) Start(ctx context.Context, _ *drivers.Task) (*drivers.Handle, error) {
-	close(d.begun)
-	<-d.end
+func (d *slowDriver) Start(ctx context.Context, _ *drivers.Task) (*drivers.Handle, error) {
+	close(d.started)
+	<-d.finish
 	d.live++
 	return nil, ctx.Err()
 }
 
-func (d *late) Remove(context.Context, *drivers.Task, *drivers.Handle) error {
+func (d *slowDriver) Remove(context.Context, *drivers.Task, *drivers.Handle) error {
 	d.live = 0
 	return nil
 }
@@ -33,12 +33,12 @@ func (d *late) Remove(context.Context, *drivers.Task, *drivers.Handle) error {
 // cancelled Start that arrives after the Remove does nothing.
 func TestRemoveAfterCancelledStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := &late{begun: make(chan struct{}), end: make(chan struct{})}
+		d := &slowDriver{started: make(chan struct{}), finish: make(chan struct{})}
 		s := NewServer(d)
 		task := &berthv1.DriverTask{Id: "t"}
 		left, cancel := context.WithCancel(t.Context())
 		go func() { _, _ = s.StartTask(left, task) }()
-		<-d.begun
+		<-d.started
 		cancel()
 
 		removed := false
@@ -49,24 +49,24 @@ func TestRemoveAfterCancelledStart(t *testing.T) {
 			removed = true
 		}()
 		if _, err := s.RemoveTask(left, &berthv1.TaskAndHandle{Task: task}); err == nil {
-			t.Error("a Remove whose caller has left was begun")
+			t.Error("a cancelled Remove was executed")
 		}
 		synctest.Wait()
 		if removed {
-			t.Error("Remove ran beside Start")
+			t.Error("Remove ran concurrently with Start")
 		}
 		// Another task's operations do not wait.
 		if _, err := s.RemoveTask(t.Context(), &berthv1.TaskAndHandle{Task: &berthv1.DriverTask{Id: "other"}}); err != nil {
 			t.Errorf("Remove of another task: %v", err)
 		}
-		close(d.end)
+		close(d.finish)
 		synctest.Wait()
 		if !removed || d.live != 0 {
 			t.Errorf("removed %v, left %d", removed, d.live)
 		}
-		// Closing begun once more would panic.
+		// Closing started again would panic.
 		if _, err := s.StartTask(left, task); err == nil || d.live != 0 {
-			t.Errorf("a Start whose caller has left was begun: %v, left %d", err, d.live)
+			t.Errorf("a cancelled Start was executed: %v, %d resources left", err, d.live)
 		}
 	})
 }
@@ -75,6 +75,6 @@ func TestTaskLocksDoNotLeak(t *testing.T) {
 	ts := taskLocks{busy: map[string]chan struct{}{}}
 	want := errors.New("no")
 	if err := ts.do(t.Context(), "t", func() error { return want }); !errors.Is(err, want) || len(ts.busy) != 0 {
-		t.Errorf("do = %v, keeps %d", err, len(ts.busy))
+		t.Errorf("do = %v, %d locks remain", err, len(ts.busy))
 	}
 }

@@ -64,7 +64,7 @@ func (p *Plugin) Send(ctx context.Context, id string, offer []byte, notify func(
 func (s *server) migrator() (drivers.Migrator, error) {
 	p, ok := drivers.As[drivers.Migrator](s.driver, drivers.CapMigrate)
 	if !ok {
-		return nil, problem.Wire(lacks(drivers.CapMigrate))
+		return nil, problem.Wire(missingCapability(drivers.CapMigrate))
 	}
 	return p, nil
 }

@@ -58,12 +58,12 @@ type trackedTask struct {
 
 // New returns a plugin without starting it.
 func New(cfg Config) *Plugin {
-	for d, byDefault := range map[*time.Duration]time.Duration{
+	for d, setDefault := range map[*time.Duration]time.Duration{
 		&cfg.StartTimeout: 10 * time.Second, &cfg.CallTimeout: 30 * time.Second,
 		&cfg.MinPause: 500 * time.Millisecond, &cfg.MaxPause: time.Minute,
 	} {
 		if *d == 0 {
-			*d = byDefault
+			*d = setDefault
 		}
 	}
 	if cfg.Log == nil {
@@ -78,9 +78,9 @@ func New(cfg Config) *Plugin {
 // Run keeps the plugin process running until ctx is cancelled. The process then stays alive,
 // because its tasks may need it. Use End to terminate it.
 func (p *Plugin) Run(ctx context.Context) error {
-	pause := p.cfg.MinPause
+	backoff := p.cfg.MinPause
 	for {
-		begun := time.Now()
+		started := time.Now()
 		l, err := p.connect(ctx)
 		if err == nil {
 			if p.serve(ctx, l); ctx.Err() != nil {
@@ -88,17 +88,17 @@ func (p *Plugin) Run(ctx context.Context) error {
 			}
 			err = problem.New(problem.Unavailable, "", "plugin %s exited", p.cfg.Name)
 		}
-		if time.Since(begun) > p.cfg.MaxPause {
-			pause = p.cfg.MinPause // it ran long enough to reset the backoff
+		if time.Since(started) > p.cfg.MaxPause {
+			backoff = p.cfg.MinPause // it ran long enough to reset the backoff
 		}
-		p.log.Warn("plugin is not running", "error", err, "retry_in", pause)
-		p.down(problem.New(problem.Unavailable, "", "%w; restarting in %s", err, pause))
+		p.log.Warn("plugin is not running", "error", err, "retry_in", backoff)
+		p.markDown(problem.New(problem.Unavailable, "", "%w; restarting in %s", err, backoff))
 		select {
-		case <-time.After(pause):
+		case <-time.After(backoff):
 		case <-ctx.Done():
 			return nil
 		}
-		pause = min(2*pause, p.cfg.MaxPause)
+		backoff = min(2*backoff, p.cfg.MaxPause)
 	}
 }
 
@@ -113,14 +113,14 @@ func (p *Plugin) serve(ctx context.Context, l *link) {
 	close(p.up)
 	p.mu.Unlock()
 	select {
-	case <-l.gone:
+	case <-l.exited:
 	case <-ctx.Done():
 	}
-	p.down(problem.New(problem.Unavailable, "", "plugin %s is not running", p.cfg.Name))
+	p.markDown(problem.New(problem.Unavailable, "", "plugin %s is not running", p.cfg.Name))
 }
 
-// down makes new calls fail with err.
-func (p *Plugin) down(err error) {
+// markDown makes new calls fail with err.
+func (p *Plugin) markDown(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.link != nil {

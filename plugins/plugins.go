@@ -56,13 +56,13 @@ func (w *grpcPlugin) GRPCServer(_ *goplugin.GRPCBroker, s *grpc.Server) error {
 
 // GRPCClient implements goplugin.GRPCPlugin. ctx is cancelled when the plugin process exits.
 func (w *grpcPlugin) GRPCClient(ctx context.Context, _ *goplugin.GRPCBroker, conn *grpc.ClientConn) (any, error) {
-	return &link{conn: conn, service: berthv1.NewDriverServiceClient(conn), gone: ctx.Done()}, nil
+	return &link{conn: conn, service: berthv1.NewDriverServiceClient(conn), exited: ctx.Done()}, nil
 }
 
 // link is a connection to a plugin's process.
 type link struct {
 	conn     *grpc.ClientConn
 	service  berthv1.DriverServiceClient
-	gone     <-chan struct{}
+	exited   <-chan struct{}
 	protocol int // negotiated version
 }

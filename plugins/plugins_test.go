@@ -91,14 +91,14 @@ func run(t *testing.T, c plugins.Config) (p *plugins.Plugin, stop func()) {
 	t.Helper()
 	p = plugins.New(c)
 	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan struct{})
+	exited := make(chan struct{})
 	go func() {
-		defer close(ended)
+		defer close(exited)
 		if err := p.Run(ctx); err != nil {
 			t.Error(err)
 		}
 	}()
-	stop = func() { cancel(); <-ended }
+	stop = func() { cancel(); <-exited }
 	t.Cleanup(stop)
 	return p, stop
 }
@@ -145,7 +145,7 @@ func TestQemuAsPlugin(t *testing.T) {
 	suite.Full(t)
 	g := qemutest.Need(t)
 	if testing.Short() {
-		t.Skip("boots some dozens of guests; drivers/qemu runs the same in process")
+		t.Skip("boots dozens of guests; drivers/qemu runs the same in process")
 	}
 	c := config(t, "qemu", "qemu")
 	c.Env = append(c.Env, "BERTH_TEST_IMAGES="+t.TempDir(), "BERTH_TEST_GUEST="+filepath.Dir(g.Kernel))
@@ -250,11 +250,11 @@ func TestPluginRestart(t *testing.T) {
 		if err := p.Signal(t.Context(), task.ID, "SIGTERM"); err == nil && pid(t, c) != before {
 			break
 		} else if time.Now().After(deadline) {
-			t.Fatalf("the plugin does not come back: %v", err)
+			t.Fatalf("the plugin was not restarted: %v", err)
 		}
 	}
 	if e := <-exit; e == nil || e.Signal != int(syscall.SIGTERM) {
-		t.Errorf("ended with %+v", e)
+		t.Errorf("exited with %+v", e)
 	}
 	if err := p.Remove(t.Context(), task, h); err != nil {
 		t.Errorf("Remove: %v", err)
@@ -263,7 +263,7 @@ func TestPluginRestart(t *testing.T) {
 
 // An invalid plugin is reported as unhealthy with a clear message.
 func TestBadPlugins(t *testing.T) {
-	for _, tt := range []struct{ behaviour, words string }{
+	for _, tt := range []struct{ behaviour, message string }{
 		{"garbage", "failed the plugin handshake"},
 		{"silent", "failed the plugin handshake: timeout"},
 		{"dies", "failed the plugin handshake"},
@@ -272,7 +272,7 @@ func TestBadPlugins(t *testing.T) {
 		t.Run(tt.behaviour, func(t *testing.T) {
 			c := config(t, "other", tt.behaviour)
 			c.StartTimeout = 500 * time.Millisecond
-			assertDown(t, c, tt.words)
+			assertDown(t, c, tt.message)
 		})
 	}
 	t.Run("missing", func(t *testing.T) {
@@ -283,7 +283,7 @@ func TestBadPlugins(t *testing.T) {
 }
 
 // assertDown asserts that a plugin fails to start, with the given reason.
-func assertDown(t *testing.T, c plugins.Config, words string) {
+func assertDown(t *testing.T, c plugins.Config, message string) {
 	t.Helper()
 	p, _ := run(t, c)
 	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(10 * time.Millisecond) {
@@ -291,15 +291,15 @@ func assertDown(t *testing.T, c plugins.Config, words string) {
 		if err != nil || info.GetHealthy() {
 			t.Fatalf("Probe = %v, %v", info, err)
 		}
-		if strings.Contains(info.GetMessage(), words) {
+		if strings.Contains(info.GetMessage(), message) {
 			break
 		} else if time.Now().After(deadline) {
-			t.Fatalf("Probe reports %q, want %q", info.GetMessage(), words)
+			t.Fatalf("Probe reports %q, want %q", info.GetMessage(), message)
 		}
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 	defer cancel()
 	if err := p.Ready(ctx); err == nil {
-		t.Error("it is ready")
+		t.Error("the plugin is ready, want an error")
 	}
 }

@@ -56,7 +56,7 @@ func (s *server) PrepareTask(t *berthv1.DriverTask, stream grpc.ServerStreamingS
 func (s *server) PrefetchTask(t *berthv1.DriverTask, stream grpc.ServerStreamingServer[berthv1.PrepareProgress]) error {
 	p, ok := drivers.As[drivers.Prefetcher](s.driver, drivers.CapPrefetch)
 	if !ok {
-		return problem.Wire(lacks(drivers.CapPrefetch))
+		return problem.Wire(missingCapability(drivers.CapPrefetch))
 	}
 	return problem.Wire(p.Prefetch(stream.Context(), taskFromWire(t), progressTo(stream)))
 }
@@ -110,7 +110,7 @@ func (s *server) RemoveTask(ctx context.Context, r *berthv1.TaskAndHandle) (*ber
 func (s *server) SignalTask(ctx context.Context, r *berthv1.SignalTaskRequest) (*berthv1.DriverTaskDone, error) {
 	p, ok := drivers.As[drivers.Signaler](s.driver, drivers.CapSignal)
 	if !ok {
-		return nil, problem.Wire(lacks(drivers.CapSignal))
+		return nil, problem.Wire(missingCapability(drivers.CapSignal))
 	}
 	return done, problem.Wire(p.Signal(ctx, r.GetId(), r.GetSignal()))
 }
@@ -119,7 +119,7 @@ func (s *server) SignalTask(ctx context.Context, r *berthv1.SignalTaskRequest) (
 func (s *server) GetTaskStats(ctx context.Context, r *berthv1.TaskRef) (*berthv1.DriverStats, error) {
 	p, ok := drivers.As[drivers.StatsReader](s.driver, drivers.CapStats)
 	if !ok {
-		return nil, problem.Wire(lacks(drivers.CapStats))
+		return nil, problem.Wire(missingCapability(drivers.CapStats))
 	}
 	stats, err := p.Stats(ctx, r.GetId())
 	if err != nil {
@@ -132,12 +132,12 @@ func (s *server) GetTaskStats(ctx context.Context, r *berthv1.TaskRef) (*berthv1
 func (s *server) UpdateTask(ctx context.Context, t *berthv1.DriverTask) (*berthv1.DriverTaskDone, error) {
 	p, ok := drivers.As[drivers.Updater](s.driver, drivers.CapUpdate)
 	if !ok {
-		return nil, problem.Wire(lacks(drivers.CapUpdate))
+		return nil, problem.Wire(missingCapability(drivers.CapUpdate))
 	}
 	return done, problem.Wire(p.Update(ctx, taskFromWire(t)))
 }
 
-func lacks(c drivers.Capability) error {
+func missingCapability(c drivers.Capability) error {
 	return problem.New(problem.Unsupported, "", "the driver does not have the capability %q", c)
 }
 
@@ -145,7 +145,7 @@ func lacks(c drivers.Capability) error {
 func (s *server) ExecTask(stream grpc.BidiStreamingServer[berthv1.ExecTaskFrame, berthv1.ExecTaskFrame]) error {
 	p, ok := drivers.As[drivers.Execer](s.driver, drivers.CapExec)
 	if !ok {
-		return problem.Wire(lacks(drivers.CapExec))
+		return problem.Wire(missingCapability(drivers.CapExec))
 	}
 	first, err := stream.Recv()
 	if err != nil {
@@ -157,10 +157,10 @@ func (s *server) ExecTask(stream grpc.BidiStreamingServer[berthv1.ExecTaskFrame,
 	}
 	stdin, input := io.Pipe()
 	resize := make(chan drivers.TerminalSize)
-	ended := make(chan struct{})
+	exited := make(chan struct{})
 	var receiver sync.WaitGroup
 	// The goroutine exits when this method's return closes the stream, so it is not waited for.
-	receiver.Go(func() { receiveInput(stream, input, resize, ended) })
+	receiver.Go(func() { receiveInput(stream, input, resize, exited) })
 	var mu sync.Mutex
 	exit, err := p.Exec(stream.Context(), start.GetId(), &drivers.ExecRequest{
 		Command: start.GetCommand(), Env: start.GetEnv(), TTY: start.GetTty(), Size: sizeFromWire(start.GetSize()),
@@ -176,7 +176,7 @@ func (s *server) ExecTask(stream grpc.BidiStreamingServer[berthv1.ExecTaskFrame,
 			return stream.Send(&berthv1.ExecTaskFrame{Frame: &berthv1.ExecTaskFrame_Stderr{Stderr: b}})
 		}),
 	})
-	close(ended)
+	close(exited)
 	stdin.Close()
 	if err != nil {
 		return problem.Wire(err)
@@ -188,7 +188,7 @@ func (s *server) ExecTask(stream grpc.BidiStreamingServer[berthv1.ExecTaskFrame,
 
 // receiveInput forwards frames until the stream closes or the command exits.
 func receiveInput(stream grpc.BidiStreamingServer[berthv1.ExecTaskFrame, berthv1.ExecTaskFrame],
-	input *io.PipeWriter, resize chan<- drivers.TerminalSize, ended <-chan struct{},
+	input *io.PipeWriter, resize chan<- drivers.TerminalSize, exited <-chan struct{},
 ) {
 	defer input.Close()
 	for {
@@ -206,7 +206,7 @@ func receiveInput(stream grpc.BidiStreamingServer[berthv1.ExecTaskFrame, berthv1
 		case *berthv1.ExecTaskFrame_Resize:
 			select {
 			case resize <- sizeFromWire(f.Resize):
-			case <-ended:
+			case <-exited:
 				return
 			}
 		}

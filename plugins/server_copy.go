@@ -13,7 +13,7 @@ import (
 func (s *server) copier() (drivers.Copier, error) {
 	p, ok := drivers.As[drivers.Copier](s.driver, drivers.CapCopy)
 	if !ok {
-		return nil, problem.Wire(lacks(drivers.CapCopy))
+		return nil, problem.Wire(missingCapability(drivers.CapCopy))
 	}
 	return p, nil
 }

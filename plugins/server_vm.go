@@ -17,7 +17,7 @@ import (
 func (s *server) AttachTask(stream grpc.BidiStreamingServer[berthv1.AttachTaskFrame, berthv1.AttachTaskFrame]) error {
 	p, ok := drivers.As[drivers.Attacher](s.driver, drivers.CapConsole, drivers.CapVNC)
 	if !ok {
-		return problem.Wire(lacks(drivers.CapConsole))
+		return problem.Wire(missingCapability(drivers.CapConsole))
 	}
 	first, err := stream.Recv()
 	if err != nil {
@@ -59,7 +59,7 @@ func (a *attachment) Write(p []byte) (int, error) {
 func (s *server) ControlTask(ctx context.Context, r *berthv1.ControlTaskRequest) (*berthv1.DriverTaskDone, error) {
 	p, ok := drivers.As[drivers.Controller](s.driver, drivers.CapPause, drivers.CapReset, drivers.CapPowerdown, drivers.CapNMI, drivers.CapSuspend, drivers.CapFreeze)
 	if !ok {
-		return nil, problem.Wire(lacks(drivers.CapPause))
+		return nil, problem.Wire(missingCapability(drivers.CapPause))
 	}
 	return done, problem.Wire(p.Control(ctx, r.GetId(), drivers.Action(r.GetAction())))
 }
@@ -68,7 +68,7 @@ func (s *server) ControlTask(ctx context.Context, r *berthv1.ControlTaskRequest)
 func (s *server) ScreenshotTask(ctx context.Context, r *berthv1.TaskRef) (*berthv1.DriverScreenshot, error) {
 	p, ok := drivers.As[drivers.Screenshotter](s.driver, drivers.CapScreenshot)
 	if !ok {
-		return nil, problem.Wire(lacks(drivers.CapScreenshot))
+		return nil, problem.Wire(missingCapability(drivers.CapScreenshot))
 	}
 	png, err := p.Screenshot(ctx, r.GetId())
 	return &berthv1.DriverScreenshot{Png: png}, problem.Wire(err)
@@ -77,7 +77,7 @@ func (s *server) ScreenshotTask(ctx context.Context, r *berthv1.TaskRef) (*berth
 func (s *server) snapshotter() (drivers.Snapshotter, error) {
 	p, ok := drivers.As[drivers.Snapshotter](s.driver, drivers.CapSnapshot)
 	if !ok {
-		return nil, problem.Wire(lacks(drivers.CapSnapshot))
+		return nil, problem.Wire(missingCapability(drivers.CapSnapshot))
 	}
 	return p, nil
 }
@@ -133,7 +133,7 @@ func (s *server) DeleteTaskSnapshot(ctx context.Context, r *berthv1.TaskSnapshot
 func (s *server) ObserveTask(r *berthv1.TaskRef, stream grpc.ServerStreamingServer[berthv1.DriverCondition]) error {
 	p, ok := drivers.As[drivers.Observer](s.driver, drivers.CapObserve)
 	if !ok {
-		return problem.Wire(lacks(drivers.CapObserve))
+		return problem.Wire(missingCapability(drivers.CapObserve))
 	}
 	return problem.Wire(p.Observe(stream.Context(), r.GetId(), func(c drivers.Condition) {
 		_ = stream.Send(conditionToWire(c)) // a broken stream cancels the context

@@ -82,32 +82,32 @@ type checkResults struct {
 
 type checkResult struct{ known, met bool }
 
-func (v *checkResults) refresh(f *Fleet) {
-	v.column.refresh(f)
-	v.byValue = resize(v.byValue, len(v.column.values))
+func (c *checkResults) refresh(f *Fleet) {
+	c.column.refresh(f)
+	c.byValue = resize(c.byValue, len(c.column.values))
 }
 
 // passes reports whether a node passes the check.
-func (v *checkResults) passes(slot int32) bool {
-	value := v.column.ofSlot[slot]
-	if !v.byValue[value].known {
-		v.evaluate(value)
+func (c *checkResults) passes(slot int32) bool {
+	value := c.column.ofSlot[slot]
+	if !c.byValue[value].known {
+		c.evaluate(value)
 	}
-	return v.byValue[value].met
+	return c.byValue[value].met
 }
 
 // passMask is passes for the 64 nodes of one bitmap word.
-func (v *checkResults) passMask(word int32) (met uint64) {
-	values := v.column.ofSlot[word*64:]
+func (c *checkResults) passMask(word int32) (met uint64) {
+	values := c.column.ofSlot[word*64:]
 	for i, value := range values[:min(len(values), 64)] {
-		if !v.byValue[value].known {
-			v.evaluate(value)
+		if !c.byValue[value].known {
+			c.evaluate(value)
 		}
-		met |= uint64(boolToUint(v.byValue[value].met)) << (i & 63)
+		met |= uint64(boolToUint(c.byValue[value].met)) << (i & 63)
 	}
 	return met
 }
 
-func (v *checkResults) evaluate(value int32) {
-	v.byValue[value] = checkResult{true, v.check.Match(v.column.values[value], value != 0)}
+func (c *checkResults) evaluate(value int32) {
+	c.byValue[value] = checkResult{true, c.check.Match(c.column.values[value], value != 0)}
 }

@@ -15,11 +15,11 @@ const maxPending = 1 << 20
 type Viewer struct {
 	mu      sync.Mutex
 	pending []byte
-	more    chan struct{} // signals that output is pending
+	notify  chan struct{} // signals that output is pending
 }
 
 // NewViewer returns an empty Viewer.
-func NewViewer() *Viewer { return &Viewer{more: make(chan struct{}, 1)} }
+func NewViewer() *Viewer { return &Viewer{notify: make(chan struct{}, 1)} }
 
 // Add buffers output without blocking.
 func (v *Viewer) Add(b []byte) {
@@ -30,7 +30,7 @@ func (v *Viewer) Add(b []byte) {
 	}
 	v.mu.Unlock()
 	select {
-	case v.more <- struct{}{}:
+	case v.notify <- struct{}{}:
 	default:
 	}
 }
@@ -44,12 +44,12 @@ func (v *Viewer) take() []byte {
 }
 
 // Serve writes the output to rw and passes input from rw to onInput. It returns when rw fails or
-// reaches EOF, when ended or closed (which may be nil) is closed, or with the context's error. The
-// goroutine that reads rw runs until the read returns.
-func (v *Viewer) Serve(ctx context.Context, rw io.ReadWriter, onInput func([]byte), ended, closed <-chan struct{}) error {
-	left := make(chan struct{})
+// reaches EOF, when exited or closed (which may be nil) is closed, or with the context's error.
+// The goroutine that reads rw runs until the read returns.
+func (v *Viewer) Serve(ctx context.Context, rw io.ReadWriter, onInput func([]byte), exited, closed <-chan struct{}) error {
+	disconnected := make(chan struct{})
 	go func() { // exits when the caller closes rw
-		defer close(left)
+		defer close(disconnected)
 		buf := make([]byte, 4<<10)
 		for {
 			n, err := rw.Read(buf)
@@ -61,14 +61,14 @@ func (v *Viewer) Serve(ctx context.Context, rw io.ReadWriter, onInput func([]byt
 	}()
 	for {
 		select {
-		case <-v.more:
+		case <-v.notify:
 			if _, err := rw.Write(v.take()); err != nil {
 				return nil // the caller has disconnected
 			}
-		case <-left:
+		case <-disconnected:
 			_, _ = rw.Write(v.take())
 			return nil
-		case <-ended:
+		case <-exited:
 			_, _ = rw.Write(v.take())
 			return nil
 		case <-closed:

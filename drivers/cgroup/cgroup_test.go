@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// fake returns a Host backed by directories that imitate cgroup file systems.
-func fake(t *testing.T, mounts map[string]string) (*Host, string) {
+// fakeHost returns a Host backed by directories that imitate cgroup file systems.
+func fakeHost(t *testing.T, mounts map[string]string) (*Host, string) {
 	t.Helper()
 	root := t.TempDir()
 	var mountinfo strings.Builder
@@ -41,8 +41,8 @@ func fake(t *testing.T, mounts map[string]string) (*Host, string) {
 	return h, root
 }
 
-// limited creates a group with its control files, sets limits and returns the files' contents.
-func limited(t *testing.T, h *Host, root string, files []string, l Limits) map[string]string {
+// applyLimits creates a group with its control files, sets limits and returns the files' contents.
+func applyLimits(t *testing.T, h *Host, root string, files []string, l Limits) map[string]string {
 	t.Helper()
 	g := h.Group("id/web")
 	if err := g.Make(); err != nil {
@@ -70,12 +70,12 @@ var limitsForTest = Limits{
 }
 
 func TestLimitsV2(t *testing.T) {
-	h, root := fake(t, map[string]string{"unified": "cpuset cpu io memory hugetlb pids"})
+	h, root := fakeHost(t, map[string]string{"unified": "cpuset cpu io memory hugetlb pids"})
 	if h.Version() != "v2" || len(h.Missing()) != 0 {
 		t.Errorf("version %s, missing %v", h.Version(), h.Missing())
 	}
 	dir := "unified/sys/berth/id.web/"
-	got := limited(t, h, root, []string{
+	got := applyLimits(t, h, root, []string{
 		dir + "cpu.weight", dir + "cpu.max", dir + "cpuset.cpus", dir + "cpuset.mems", dir + "memory.max", dir + "memory.swap.max",
 		dir + "pids.max", dir + "io.weight",
 	}, limitsForTest)
@@ -107,11 +107,11 @@ func TestLimitsV2(t *testing.T) {
 }
 
 func TestLimitsV1(t *testing.T) {
-	h, root := fake(t, map[string]string{"cpu": "cpu,cpuacct", "memory": "memory", "pids": "pids", "blkio": "blkio", "freezer": "freezer"})
+	h, root := fakeHost(t, map[string]string{"cpu": "cpu,cpuacct", "memory": "memory", "pids": "pids", "blkio": "blkio", "freezer": "freezer"})
 	if h.Version() != "v1" || strings.Join(h.Missing(), " ") != "cpuset hugetlb" {
 		t.Errorf("version %s, missing %v", h.Version(), h.Missing())
 	}
-	got := limited(t, h, root, []string{
+	got := applyLimits(t, h, root, []string{
 		"cpu/sys/berth/id.web/cpu.shares", "cpu/sys/berth/id.web/cpu.cfs_quota_us", "memory/sys/berth/id.web/memory.limit_in_bytes",
 		"pids/sys/berth/id.web/pids.max", "blkio/sys/berth/id.web/blkio.weight",
 	}, limitsForTest)
@@ -128,7 +128,7 @@ func TestLimitsV1(t *testing.T) {
 }
 
 func TestHybrid(t *testing.T) {
-	h, _ := fake(t, map[string]string{"unified": "hugetlb", "memory": "memory", "cpuset": "cpuset"})
+	h, _ := fakeHost(t, map[string]string{"unified": "hugetlb", "memory": "memory", "cpuset": "cpuset"})
 	if h.Version() != "hybrid" || strings.Join(h.Controllers(), " ") != "cpuset memory hugetlb" {
 		t.Errorf("version %s, controllers %v", h.Version(), h.Controllers())
 	}
@@ -145,14 +145,14 @@ func TestNamesAreUnique(t *testing.T) {
 			t.Errorf("%q and %q are both %q", name, other, e)
 		}
 		if seen[e] = name; strings.ContainsAny(e, "/ ") || e == "." || e == ".." {
-			t.Errorf("%q gives %q", name, e)
+			t.Errorf("%q is escaped as %q", name, e)
 		}
 	}
 }
 
 func TestNoCgroups(t *testing.T) {
 	if _, err := probe(strings.NewReader("22 1 0:20 / /proc rw - proc proc rw\nnonsense\n"), ""); err == nil {
-		t.Error("a host without cgroups is no error")
+		t.Error("probe succeeded on a host without cgroups")
 	}
 	for _, parent := range []string{"../x", "a//b", "a/../b"} {
 		if _, err := probe(strings.NewReader(""), parent); err == nil || !strings.Contains(err.Error(), "clean path") {
@@ -174,7 +174,7 @@ func TestOOMKills(t *testing.T) {
 // A new v1 cpuset is empty. Its creator may not have filled it yet, or may have died.
 func TestMakeFillsEmptyCpusets(t *testing.T) {
 	for _, halfMade := range [][]string{{"sys", "sys/berth"}, {"sys", "sys/berth", "sys/berth/web"}} {
-		h, root := fake(t, map[string]string{"cpuset": "cpuset"})
+		h, root := fakeHost(t, map[string]string{"cpuset": "cpuset"})
 		cpuset := func(dir, list string) {
 			dir = filepath.Join(root, "cpuset", dir)
 			if err := errors.Join(os.MkdirAll(dir, 0o755),

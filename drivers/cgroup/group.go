@@ -184,7 +184,7 @@ func (g *Group) Stats() (*Stats, error) {
 		if v2 {
 			key = "inactive_file"
 		}
-		cache, _ := strconv.ParseUint(keyed(string(stat), key), 10, 64)
+		cache, _ := strconv.ParseUint(lookupKey(string(stat), key), 10, 64)
 		s.MemoryBytes = used - min(used, cache)
 	}
 	return s, nil
@@ -196,7 +196,7 @@ func (g *Group) cpuTime() time.Duration {
 		if hier.v2 {
 			// The unified hierarchy accounts CPU time even without the cpu controller.
 			b, err := os.ReadFile(g.dir(hier) + "/cpu.stat")
-			if us, perr := strconv.ParseInt(keyed(string(b), "usage_usec"), 10, 64); err == nil && perr == nil {
+			if us, perr := strconv.ParseInt(lookupKey(string(b), "usage_usec"), 10, 64); err == nil && perr == nil {
 				return time.Duration(us) * time.Microsecond
 			}
 		} else if slices.Contains(hier.controllers, "cpuacct") {

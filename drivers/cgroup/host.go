@@ -158,7 +158,7 @@ func (h *Host) Version() string {
 func (h *Host) Missing() []string {
 	var missing []string
 	for _, c := range limitControllers {
-		if !h.offers(c) {
+		if !h.canEnforce(c) {
 			missing = append(missing, c)
 		}
 	}
@@ -169,20 +169,20 @@ func (h *Host) Missing() []string {
 func (h *Host) Controllers() []string {
 	var have []string
 	for _, c := range limitControllers {
-		if h.offers(c) {
+		if h.canEnforce(c) {
 			have = append(have, c)
 		}
 	}
 	return have
 }
 
-func (h *Host) offers(controller string) bool {
+func (h *Host) canEnforce(controller string) bool {
 	hier := h.find(controller)
 	if hier == nil || !hier.v2 {
 		return hier != nil
 	}
-	handed, err := os.ReadFile(hier.mount + "/" + h.parent + "/cgroup.subtree_control")
-	return err != nil || slices.Contains(strings.Fields(string(handed)), controller)
+	delegated, err := os.ReadFile(hier.mount + "/" + h.parent + "/cgroup.subtree_control")
+	return err != nil || slices.Contains(strings.Fields(string(delegated)), controller)
 }
 
 // find returns the hierarchy of a controller, given by its v2 name, or nil.
@@ -248,20 +248,20 @@ func (hier *hierarchy) inherit(dir string) error {
 		return nil
 	}
 	for _, file := range []string{"/cpuset.cpus", "/cpuset.mems"} {
-		if _, err := hier.inherited(dir, file); err != nil {
+		if _, err := hier.inheritedList(dir, file); err != nil {
 			return fmt.Errorf("initializing a cpuset: %w", err)
 		}
 	}
 	return nil
 }
 
-// inherited returns a cpuset list, first filling an empty one from its parent.
-func (hier *hierarchy) inherited(dir, file string) ([]byte, error) {
+// inheritedList returns a cpuset list, first filling an empty one from its parent.
+func (hier *hierarchy) inheritedList(dir, file string) ([]byte, error) {
 	list, err := os.ReadFile(dir + file)
 	if strings.TrimSpace(string(list)) != "" || len(dir) <= len(hier.mount) {
 		return list, err
 	}
-	if list, err = hier.inherited(parent(dir), file); err != nil {
+	if list, err = hier.inheritedList(parent(dir), file); err != nil {
 		return nil, err
 	}
 	return list, os.WriteFile(dir+file, list, 0o600)

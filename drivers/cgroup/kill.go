@@ -84,12 +84,12 @@ func OOMKills(file string) int {
 	if err != nil {
 		return 0
 	}
-	n, _ := strconv.Atoi(keyed(string(b), "oom_kill"))
+	n, _ := strconv.Atoi(lookupKey(string(b), "oom_kill"))
 	return n
 }
 
-// keyed finds the value of a key in lines of "key value".
-func keyed(text, key string) string {
+// lookupKey finds the value of a key in lines of "key value".
+func lookupKey(text, key string) string {
 	for line := range strings.Lines(text) {
 		if rest, ok := strings.CutPrefix(line, key+" "); ok {
 			return strings.TrimSpace(rest)

@@ -8,7 +8,7 @@ import (
 )
 
 func TestDelegation(t *testing.T) {
-	_, root := fake(t, map[string]string{"unified": "memory"})
+	_, root := fakeHost(t, map[string]string{"unified": "memory"})
 	root += "/unified"
 	check := func(parent, name, want string) {
 		t.Helper()

@@ -33,13 +33,13 @@ func Build(in Input) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		return volume("config-2", files)
+		return writeISO("config-2", files)
 	}
 	files, err := in.noCloud(user)
 	if err != nil {
 		return nil, err
 	}
-	return volume("CIDATA", files)
+	return writeISO("CIDATA", files)
 }
 
 // hostname matches one or more DNS labels.
@@ -116,8 +116,8 @@ func (in *Input) configDrive(user []byte) (map[string][]byte, error) {
 	return files, nil
 }
 
-// volume writes the files into an ISO 9660 file system.
-func volume(label string, files map[string][]byte) ([]byte, error) {
+// writeISO writes the files into an ISO 9660 file system.
+func writeISO(label string, files map[string][]byte) ([]byte, error) {
 	w, err := iso9660.NewWriter()
 	if err != nil {
 		return nil, fmt.Errorf("building the cloud-init seed: %w", err)

@@ -15,7 +15,7 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-var update = flag.Bool("update", false, "write the golden files anew")
+var update = flag.Bool("update", false, "rewrite the golden files")
 
 const key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIC ann@example"
 
@@ -56,7 +56,7 @@ func TestGolden(t *testing.T) {
 				t.Fatal(err)
 			}
 			if again, _ := Build(in); !bytes.Equal(image, again) {
-				t.Error("equal inputs gave different bytes")
+				t.Error("equal inputs produced different images")
 			}
 			got := read(t, image)
 			dir := filepath.Join("testdata", name)
@@ -143,11 +143,11 @@ func TestOtherReaders(t *testing.T) {
 			file, label = "/openstack/latest/user_data", "config-2"
 		}
 		if tool, err := exec.LookPath("isoinfo"); err != nil {
-			t.Log("isoinfo is not installed: not read by it")
+			t.Log("isoinfo is not installed: skipping its check")
 		} else {
-			about, err := exec.Command(tool, "-d", "-i", path).CombinedOutput()
-			if err != nil || !strings.Contains(string(about), "Volume id: "+label) {
-				t.Errorf("%v\n%s", err, about)
+			description, err := exec.Command(tool, "-d", "-i", path).CombinedOutput()
+			if err != nil || !strings.Contains(string(description), "Volume id: "+label) {
+				t.Errorf("%v\n%s", err, description)
 			}
 			list, err := exec.Command(tool, "-f", "-i", path).CombinedOutput()
 			if err != nil || !strings.Contains(strings.ToLower(string(list)), file) {
@@ -155,12 +155,12 @@ func TestOtherReaders(t *testing.T) {
 			}
 		}
 		if tool, err := exec.LookPath("blkid"); err != nil {
-			t.Log("blkid is not installed: its label is not read by it")
+			t.Log("blkid is not installed: skipping the label check")
 		} else if out, err := exec.Command(tool, "-p", "-o", "value", "-s", "LABEL", path).CombinedOutput(); err != nil || strings.TrimSpace(string(out)) != label {
 			t.Errorf("label %q, %v", out, err)
 		}
 		if tool, err := exec.LookPath("cloud-init"); err != nil {
-			t.Log("cloud-init is not installed: its schema is not asked")
+			t.Log("cloud-init is not installed: skipping the schema check")
 		} else {
 			config := filepath.Join(t.TempDir(), "user-data")
 			added, _ := in.additions().config()
@@ -172,7 +172,7 @@ func TestOtherReaders(t *testing.T) {
 	}
 }
 
-func TestRefused(t *testing.T) {
+func TestInvalidInput(t *testing.T) {
 	cases := map[string]func(*Input){
 		"datasource":            func(in *Input) { in.Datasource = "floppy" },
 		"hostname":              func(in *Input) { in.Hostname = "a b" },

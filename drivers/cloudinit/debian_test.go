@@ -13,14 +13,14 @@ import (
 	"github.com/berthd/berth/drivers/qemu/guest"
 )
 
-// meaning is the merged cloud-config and the scripts that cloud-init finds in a seed file.
-type meaning struct {
+// parsedSeed is the merged cloud-config and the scripts that cloud-init finds in a seed file.
+type parsedSeed struct {
 	Config  map[string]any
 	Scripts []string
 }
 
 // interpret runs the parsers and mergers of Debian's cloud-init on files.
-func interpret(t *testing.T, files map[string][]byte) map[string]meaning {
+func interpret(t *testing.T, files map[string][]byte) map[string]parsedSeed {
 	t.Helper()
 	const python = "/usr/bin/python3"
 	if _, err := os.Stat(python); err != nil {
@@ -36,7 +36,7 @@ func interpret(t *testing.T, files map[string][]byte) map[string]meaning {
 	cmd.Env = []string{"PYTHONPATH=" + dir + "/usr/lib/python3/dist-packages"}
 	cmd.Stdin, cmd.Stderr = bytes.NewReader(input), t.Output()
 	out, err := cmd.Output()
-	var results map[string]meaning
+	var results map[string]parsedSeed
 	if err == nil {
 		err = json.Unmarshal(out, &results)
 	}
@@ -87,7 +87,7 @@ var userDataCases = map[string]string{
 }
 
 // The seed must mean what the user's data means on its own, plus the appended entries.
-func TestUserDataKeepsItsMeaning(t *testing.T) {
+func TestUserDataIsPreserved(t *testing.T) {
 	const sshKey = "ssh-ed25519 AAAA zoë: #1"
 	files := map[string][]byte{}
 	for name, text := range userDataCases {

@@ -85,11 +85,11 @@ func decodeNetwork(text string, wrapped bool) (*network, error) {
 	var outer struct {
 		Network network `yaml:"network"`
 	}
-	var into any = &outer.Network
+	var dst any = &outer.Network
 	if wrapped {
-		into = &outer
+		dst = &outer
 	}
-	return &outer.Network, yaml.UnmarshalWithOptions([]byte(text), into, yaml.Strict())
+	return &outer.Network, yaml.UnmarshalWithOptions([]byte(text), dst, yaml.Strict())
 }
 
 // openstackNetwork converts a network-config to a config drive's network_data.json.
@@ -98,17 +98,17 @@ func openstackNetwork(text string) (map[string]any, error) {
 	if err != nil {
 		return nil, err
 	}
-	cannot := func(why string) error {
+	unsupported := func(why string) error {
 		return problem.New(problem.Unsupported, "network_config", "not supported on a config drive: %s", why).
 			WithRemedy(`use datasource = "nocloud", or configure it by user_data`)
 	}
 	n, err := decodeNetwork(text, wrapped)
 	if err != nil {
-		return nil, cannot(yaml.FormatError(err, false, false))
+		return nil, unsupported(yaml.FormatError(err, false, false))
 	}
 	all, err := n.links()
 	if err != nil {
-		return nil, cannot(err.Error())
+		return nil, unsupported(err.Error())
 	}
 	links, networks, services := []any{}, []any{}, []any{}
 	for _, l := range all {
@@ -134,10 +134,10 @@ func openstackNetwork(text string) (map[string]any, error) {
 func (e *addressing) networks(link string) ([]any, error) {
 	var list []any
 	first := map[bool]map[string]any{} // by family (true: IPv6); it carries the routes
-	add := func(kind string, six bool) map[string]any {
+	add := func(kind string, ipv6 bool) map[string]any {
 		m := map[string]any{"id": fmt.Sprintf("%s-%d", link, len(list)), "link": link, "type": kind}
-		if list = append(list, m); first[six] == nil {
-			first[six] = m
+		if list = append(list, m); first[ipv6] == nil {
+			first[ipv6] = m
 		}
 		return m
 	}
@@ -159,44 +159,44 @@ func (e *addressing) networks(link string) ([]any, error) {
 	if e.DHCP6 {
 		add("ipv6_dhcp", true)
 	}
-	for _, six := range []bool{false, true} {
-		switch routes, err := e.routes(six); {
+	for _, ipv6 := range []bool{false, true} {
+		switch routes, err := e.routes(ipv6); {
 		case err != nil:
 			return nil, err
 		case len(routes) == 0:
-		case first[six] == nil:
+		case first[ipv6] == nil:
 			return nil, problem.New(problem.Unsupported, "network_config", "%s has a route but no address of the same family, which a config drive requires", link).
 				WithRemedy(`use datasource = "nocloud"`)
 		default:
-			first[six]["routes"] = routes
+			first[ipv6]["routes"] = routes
 		}
 	}
 	return list, nil
 }
 
 // routes returns the routes of one address family.
-func (e *addressing) routes(six bool) ([]any, error) {
+func (e *addressing) routes(ipv6 bool) ([]any, error) {
 	routes := []any{}
 	add := func(to netip.Prefix, via string) {
 		routes = append(routes, map[string]any{"network": to.Addr().String(), "netmask": mask(to.Bits(), to.Addr().BitLen()), "gateway": via})
 	}
-	everywhere := netip.PrefixFrom(netip.IPv4Unspecified(), 0)
+	defaultRoute := netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 	gateway := e.Gateway4
-	if six {
-		everywhere, gateway = netip.PrefixFrom(netip.IPv6Unspecified(), 0), e.Gateway6
+	if ipv6 {
+		defaultRoute, gateway = netip.PrefixFrom(netip.IPv6Unspecified(), 0), e.Gateway6
 	}
 	if gateway != "" {
-		add(everywhere, gateway)
+		add(defaultRoute, gateway)
 	}
 	for _, r := range e.Routes {
 		via, err := netip.ParseAddr(r.Via)
 		if err != nil {
 			return nil, problem.New(problem.Invalid, "network_config", "invalid gateway address %q", r.Via)
 		}
-		if via.Is6() != six {
+		if via.Is6() != ipv6 {
 			continue
 		}
-		to := everywhere
+		to := defaultRoute
 		if r.To != "default" {
 			if to, err = netip.ParsePrefix(r.To); err != nil {
 				return nil, problem.New(problem.Invalid, "network_config", "invalid route destination %q", r.To)

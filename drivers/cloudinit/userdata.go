@@ -47,8 +47,8 @@ const (
 	appendLists = "dict(no_replace,recurse_list)+list(append)+str()"
 )
 
-// lists is a cloud-config whose values are all lists.
-type lists map[string][]any
+// listConfig is a cloud-config whose values are all lists.
+type listConfig map[string][]any
 
 // userData returns the user's data followed by Berth's additions, which cloud-init merges in
 // the guest. The user's text is never re-encoded: cloud-init reads YAML 1.1, and may render
@@ -70,7 +70,7 @@ func (in *Input) userData() ([]byte, error) {
 		return []byte(in.UserData), err
 	}
 	// The image's default user is kept unless the user's data has its own list of users.
-	defaults := lists{}
+	defaults := listConfig{}
 	if added["users"] != nil {
 		defaults["users"] = []any{"default"}
 	}
@@ -80,7 +80,7 @@ func (in *Input) userData() ([]byte, error) {
 	parts := []string{userPart(text)}
 	for _, p := range []struct {
 		rule   string
-		values lists
+		values listConfig
 	}{{replaceKeys, reset}, {missingKeys, defaults}, {appendLists, added}} {
 		if len(p.values) == 0 {
 			continue
@@ -95,8 +95,8 @@ func (in *Input) userData() ([]byte, error) {
 }
 
 // additions returns the cloud-config for users, SSH keys and the readiness script.
-func (in *Input) additions() lists {
-	added := lists{}
+func (in *Input) additions() listConfig {
+	added := listConfig{}
 	for _, u := range in.Users {
 		added["users"] = append(added["users"], u.config())
 	}
@@ -110,7 +110,7 @@ func (in *Input) additions() lists {
 }
 
 // config encodes a cloud-config as JSON, whose strings are strings in every version of YAML.
-func (l lists) config() ([]byte, error) {
+func (l listConfig) config() ([]byte, error) {
 	var b strings.Builder
 	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false)
@@ -124,8 +124,8 @@ func (l lists) config() ([]byte, error) {
 // nullLists checks that added can be appended to text, if text is a plain cloud-config. It
 // returns an empty list for each key that is null there, because cloud-init does not append
 // to null.
-func nullLists(text string, added lists) (lists, error) {
-	null := lists{}
+func nullLists(text string, added listConfig) (listConfig, error) {
+	null := listConfig{}
 	if first, _, _ := strings.Cut(strings.TrimSpace(text), "\n"); strings.TrimSpace(first) != cloudConfig {
 		return null, nil
 	}

@@ -21,10 +21,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// Decode decodes block into a message. A key is a field's proto name or its spec name. Enumerated
+// Decode decodes block into dst. A key is a field's proto name or its spec name. Enumerated
 // strings get their defaults. An error's Field is a path such as "config.mount[1].path".
-func Decode(block *structpb.Struct, into proto.Message) error {
-	return decodeMessage("config", block.GetFields(), into.ProtoReflect())
+func Decode(block *structpb.Struct, dst proto.Message) error {
+	return decodeMessage("config", block.GetFields(), dst.ProtoReflect())
 }
 
 func decodeMessage(path string, values map[string]*structpb.Value, m protoreflect.Message) error {
@@ -59,11 +59,11 @@ func decodeMessage(path string, values map[string]*structpb.Value, m protoreflec
 			return err
 		}
 	}
-	return complete(path, m)
+	return applyDefaults(path, m)
 }
 
-// complete checks required fields and fills in the defaults of enumerated strings.
-func complete(path string, m protoreflect.Message) error {
+// applyDefaults checks required fields and fills in the defaults of enumerated strings.
+func applyDefaults(path string, m protoreflect.Message) error {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
 		f := fields.Get(i)

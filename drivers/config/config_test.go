@@ -49,10 +49,10 @@ func TestDecodeDuration(t *testing.T) {
 
 func TestDecodeErrors(t *testing.T) {
 	for _, tt := range []struct {
-		name  string
-		block map[string]any
-		field string
-		words string
+		name    string
+		block   map[string]any
+		field   string
+		message string
 	}{
 		{"missing", map[string]any{}, "config.command", "config.command: is missing"},
 		{"unknown", map[string]any{"comand": "x"}, "config.comand", `config.comand: unknown key (did you mean "command"?)`},
@@ -71,7 +71,7 @@ func TestDecodeErrors(t *testing.T) {
 				t.Fatal(err)
 			}
 			err = config.Decode(s, &berthv1.ExecConfig{})
-			if !problem.Is(err, problem.Invalid) || problem.From(err).Field != tt.field || err.Error() != tt.words {
+			if !problem.Is(err, problem.Invalid) || problem.From(err).Field != tt.field || err.Error() != tt.message {
 				t.Errorf("got %v", err)
 			}
 		})

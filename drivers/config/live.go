@@ -5,10 +5,10 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// Live returns a copy of now in which the fields that the schema marks as live have the values of
-// next. It modifies neither argument.
-func Live[M proto.Message](now, next M) M {
-	out := proto.CloneOf(now)
+// Live returns a copy of current in which the fields that the schema marks as live have the values
+// of next. It modifies neither argument.
+func Live[M proto.Message](current, next M) M {
+	out := proto.CloneOf(current)
 	live(out.ProtoReflect(), next.ProtoReflect())
 	return out
 }

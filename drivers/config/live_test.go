@@ -9,7 +9,7 @@ import (
 )
 
 func TestLive(t *testing.T) {
-	now := &berthv1.QemuConfig{
+	current := &berthv1.QemuConfig{
 		Machine: "q35",
 		Disks:   []*berthv1.QemuDisk{{Name: "a", Bus: "scsi", Iops: 1}, {Name: "b"}},
 		Cdroms:  []*berthv1.QemuCdrom{{Name: "cd", Image: "old", BootOrder: 1}},
@@ -29,14 +29,14 @@ func TestLive(t *testing.T) {
 		Nics:    []*berthv1.QemuNic{{Name: "n"}},
 		Cpu:     &berthv1.QemuCpu{Model: "max", Count: 2, Max: 4},
 	}
-	before := proto.CloneOf(now)
-	if got := Live(now, next); !proto.Equal(got, want) {
+	before := proto.CloneOf(current)
+	if got := Live(current, next); !proto.Equal(got, want) {
 		t.Errorf("got  %v\nwant %v", got, want)
 	}
-	if !proto.Equal(now, before) {
-		t.Errorf("it was changed: %v", now)
+	if !proto.Equal(current, before) {
+		t.Errorf("Live modified its argument: %v", current)
 	}
-	if got := Live(&berthv1.QemuConfig{Cpu: now.Cpu}, &berthv1.QemuConfig{}); got.GetCpu().GetCount() != 0 || got.GetCpu().GetMax() != 4 {
+	if got := Live(&berthv1.QemuConfig{Cpu: current.Cpu}, &berthv1.QemuConfig{}); got.GetCpu().GetCount() != 0 || got.GetCpu().GetMax() != 4 {
 		t.Errorf("without the block: %v", got)
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// isGone reports whether containerd does not have the object, or the process has exited.
-func isGone(err error) bool { return errdefs.IsNotFound(err) || status.Code(err) == codes.NotFound }
+// isNotFound reports whether containerd does not have the object, or the process has exited.
+func isNotFound(err error) bool { return errdefs.IsNotFound(err) || status.Code(err) == codes.NotFound }
 
 // runtimeErrors are the messages of OCI runtimes that a retry cannot fix, with the field at fault.
 var runtimeErrors = []struct{ phrase, field string }{
@@ -28,8 +28,8 @@ var runtimeErrors = []struct{ phrase, field string }{
 	{"for seccomp", "config.seccomp"},
 }
 
-// failure turns an error from containerd or the host into a problem. It returns nil for nil.
-func failure(action string, err error) error {
+// toProblem turns an error from containerd or the host into a problem. It returns nil for nil.
+func toProblem(action string, err error) error {
 	if _, ok := errors.AsType[*problem.Error](err); ok || err == nil {
 		return err
 	}

@@ -38,7 +38,7 @@ func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
-	if err = failure("run the command", err); problem.Is(err, problem.Invalid) {
+	if err = toProblem("run the command", err); problem.Is(err, problem.Invalid) {
 		return nil, problem.New(problem.Invalid, "command", "%s", problem.From(err).Reason)
 	}
 	return exit, err

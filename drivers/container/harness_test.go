@@ -184,13 +184,13 @@ func output(task *drivers.Task, stream string) string {
 // leftovers lists what containerd and the host still have of a task.
 func (n *node) leftovers(t testing.TB, task *drivers.Task) (left []string) {
 	ctx, id := context.WithoutCancel(t.Context()), containerID(task)
-	if _, err := n.client.ContainerService().Get(ctx, id); !isGone(err) {
+	if _, err := n.client.ContainerService().Get(ctx, id); !isNotFound(err) {
 		left = append(left, "container")
 	}
-	if _, err := n.client.TaskService().Get(ctx, &tasks.GetRequest{ContainerID: id}); !isGone(err) {
+	if _, err := n.client.TaskService().Get(ctx, &tasks.GetRequest{ContainerID: id}); !isNotFound(err) {
 		left = append(left, "task")
 	}
-	if _, err := n.client.SnapshotService("overlayfs").Stat(ctx, id); !isGone(err) {
+	if _, err := n.client.SnapshotService("overlayfs").Stat(ctx, id); !isNotFound(err) {
 		left = append(left, "snapshot")
 	}
 	host, err := cgroup.Probe(cgroupParent)

@@ -70,14 +70,14 @@ func (d *Driver) checkDaemon(ctx context.Context) (string, error) {
 	}
 	v, err := client.Version(ctx)
 	if err != nil {
-		return "", failure("query containerd", err)
+		return "", toProblem("query containerd", err)
 	}
 	if parsed, err := goversion.NewVersion(v.Version); err == nil && parsed.Core().LessThan(minContainerd) {
 		return "", fmt.Errorf("containerd %s is too old (install %s or later)", v.Version, minContainerd)
 	}
 	resp, err := client.IntrospectionService().Plugins(ctx, "type==io.containerd.snapshotter.v1")
 	if err != nil {
-		return "", failure("query containerd", err)
+		return "", toProblem("query containerd", err)
 	}
 	for _, p := range resp.GetPlugins() {
 		if p.GetID() == d.images.Snapshotter() && p.GetInitErr() == nil {

@@ -47,10 +47,10 @@ func (d *Driver) adopt(ctx context.Context, t *drivers.Task) (*task, error) {
 		if resp.GetProcess().GetStatus() == tasktypes.Status_CREATED {
 			_, err = client.TaskService().Start(ctx, &tasks.StartRequest{ContainerID: c.id})
 		}
-		if isGone(err) {
+		if isNotFound(err) {
 			return nil, notFound(t.ID)
 		} else if err != nil {
-			return nil, failure("recover the container", err)
+			return nil, toProblem("recover the container", err)
 		}
 	}
 	d.tasks.Store(t.ID, c)

@@ -41,15 +41,15 @@ func (d *Driver) remove(ctx context.Context, t *drivers.Task, force bool) error 
 		// A runtime may refuse to kill a container that failed to start. This unblocks the retry.
 		killer := c.group.Killer()
 		_ = killer.Kill()
-		return failure("delete the container", err)
+		return toProblem("delete the container", err)
 	}
 	if err := c.group.Remove(); err != nil {
-		return failure("delete the container's cgroup", err)
+		return toProblem("delete the container's cgroup", err)
 	}
 	c.logger.drain(ctx)
 	c.host.Tidy(loggerGroup)
 	d.tasks.Delete(t.ID)
-	return failure("delete the container's state", c.clearState())
+	return toProblem("delete the container's state", c.clearState())
 }
 
 // deleteContainer deletes whichever of the task, the snapshot and the container exist.
@@ -58,18 +58,18 @@ func (d *Driver) deleteContainer(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	if err := deleteTask(ctx, client.TaskService(), id); err != nil && !isGone(err) {
+	if err := deleteTask(ctx, client.TaskService(), id); err != nil && !isNotFound(err) {
 		return err
 	}
 	container, err := client.ContainerService().Get(ctx, id)
-	if err != nil && !isGone(err) {
+	if err != nil && !isNotFound(err) {
 		return err
 	}
 	snapshotter := client.SnapshotService(cmp.Or(container.Snapshotter, d.images.Snapshotter()))
-	if err := snapshotter.Remove(ctx, id); err != nil && !isGone(err) && !errdefs.IsInvalidArgument(err) { // unknown snapshotter
+	if err := snapshotter.Remove(ctx, id); err != nil && !isNotFound(err) && !errdefs.IsInvalidArgument(err) { // unknown snapshotter
 		return err
 	}
-	if err := client.ContainerService().Delete(ctx, id); isGone(err) {
+	if err := client.ContainerService().Delete(ctx, id); isNotFound(err) {
 		return nil
 	} else if err != nil {
 		return err
@@ -88,11 +88,11 @@ func collectGarbage(ctx context.Context, manager leases.Manager) {
 
 func deleteTask(ctx context.Context, service tasks.TasksClient, id string) error {
 	resp, err := service.Get(ctx, &tasks.GetRequest{ContainerID: id})
-	if err != nil && !isGone(err) {
+	if err != nil && !isNotFound(err) {
 		return err
 	}
 	if err == nil && resp.GetProcess().GetStatus() != tasktypes.Status_STOPPED {
-		if _, err := service.Kill(ctx, &tasks.KillRequest{ContainerID: id, Signal: uint32(syscall.SIGKILL)}); err != nil && !isGone(err) {
+		if _, err := service.Kill(ctx, &tasks.KillRequest{ContainerID: id, Signal: uint32(syscall.SIGKILL)}); err != nil && !isNotFound(err) {
 			return err
 		}
 		if _, err := service.Wait(ctx, &tasks.WaitRequest{ContainerID: id}); err != nil {

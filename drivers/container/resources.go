@@ -24,7 +24,7 @@ func (d *Driver) Stats(_ context.Context, id string) (*drivers.Stats, error) {
 	}
 	s, err := c.group.Stats()
 	if err != nil {
-		return nil, failure("read the container's resource usage", err)
+		return nil, toProblem("read the container's resource usage", err)
 	}
 	return &drivers.Stats{Time: time.Now(), CPUTime: s.CPUTime, MemoryBytes: s.MemoryBytes, PIDs: s.PIDs}, nil
 }
@@ -43,7 +43,7 @@ func (d *Driver) Update(ctx context.Context, t *drivers.Task) error {
 	if err = c.group.Set(limits); err == nil && c.record.Sandboxed {
 		err = d.resizeSandbox(ctx, c, limits)
 	}
-	return failure("resize the container", err)
+	return toProblem("resize the container", err)
 }
 
 func (d *Driver) resizeSandbox(ctx context.Context, c *task, limits cgroup.Limits) error {

@@ -55,7 +55,7 @@ func (d *Driver) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	} else if !problem.Is(err, problem.NotFound) {
 		return nil, err
 	}
-	if err := d.remove(ctx, t, false); err != nil { // remains of a crash or an earlier boot
+	if err := d.remove(ctx, t, false); err != nil { // left by a crash or an earlier boot
 		return nil, err
 	}
 	l, err := d.newLaunch(ctx, t)
@@ -68,7 +68,7 @@ func (d *Driver) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 		if err := d.remove(ctx, t, true); err != nil {
 			d.cfg.Log.Error("cannot clean up after a failed start", "task", t.ID, "error", err)
 		}
-		return nil, failure("start the container", err)
+		return nil, toProblem("start the container", err)
 	}
 	d.tasks.Store(t.ID, l.task)
 	return l.task.handle(), nil

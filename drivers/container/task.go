@@ -55,12 +55,12 @@ func (d *Driver) open(t *drivers.Task) (*task, error) {
 	}
 	host, err := d.cgroups()
 	if err != nil {
-		return nil, failure("find the cgroup hierarchies", err)
+		return nil, toProblem("find the cgroup hierarchies", err)
 	}
 	c := &task{id: containerID(t), dir: t.Dirs.State, host: host, group: host.Group(t.ID), logger: newLogger(t, host, d.cfg.LogProgram)}
 	data, err := os.ReadFile(filepath.Join(c.dir, recordFile))
 	if err != nil && !os.IsNotExist(err) {
-		return nil, failure("read the container's state", err)
+		return nil, toProblem("read the container's state", err)
 	}
 	_ = json.Unmarshal(data, &c.record) // only a crash of the host leaves it incomplete
 	return c, nil
@@ -97,7 +97,7 @@ func (c *task) setExit(exit *drivers.Exit) {
 		return
 	}
 	if c.record.Exit = exit; !c.removed {
-		_ = c.save() // on a full disk, containerd's copy must do
+		_ = c.save() // on a full disk, Wait falls back to containerd's copy
 	}
 }
 

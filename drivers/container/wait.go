@@ -32,7 +32,7 @@ func (d *Driver) Wait(ctx context.Context, id string) (*drivers.Exit, error) {
 			exit := exitOf(resp)
 			exit.OOMKilled = !exit.OK() && cgroup.OOMKills(c.group.OOMFile()) > 0
 			c.setExit(exit)
-		case isGone(err):
+		case isNotFound(err):
 			c.setExit(&drivers.Exit{At: time.Now(), Err: "exit status unknown: containerd no longer has the container's task"})
 		default:
 			select {
@@ -130,8 +130,8 @@ func (d *Driver) kill(ctx context.Context, c *task, sig syscall.Signal) error {
 	if err != nil {
 		return err
 	}
-	if _, err := client.TaskService().Kill(ctx, &tasks.KillRequest{ContainerID: c.id, Signal: uint32(sig)}); !isGone(err) {
-		return failure("signal the container", err)
+	if _, err := client.TaskService().Kill(ctx, &tasks.KillRequest{ContainerID: c.id, Signal: uint32(sig)}); !isNotFound(err) {
+		return toProblem("signal the container", err)
 	}
 	return nil
 }

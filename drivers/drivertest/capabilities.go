@@ -24,14 +24,14 @@ var capabilityTests = map[string]func(*testing.T, *harness){
 	"exec environment":           testExecEnv,
 	"exec terminal":              testExecTerminal,
 	"exec ends with its context": testExecCancel,
-	"exec ends with its task":    testExecTaskEnds,
+	"exec ends with its task":    testExecTaskExits,
 	"exec errors":                testExecErrors,
 }
 
 func testSignal(t *testing.T, b *harness) {
 	p := capability[drivers.Signaler](b, drivers.CapSignal)
 	task := b.task(b.f.Forever)
-	h := b.start(task)
+	handle := b.start(task)
 	if err := p.Signal(b.ctx(), task.ID, "NOSUCH"); !problem.Is(err, problem.Invalid) {
 		t.Errorf("Signal = %v, want an Invalid error", err)
 	}
@@ -39,7 +39,7 @@ func testSignal(t *testing.T, b *harness) {
 		t.Errorf("Signal to an unknown task = %v, want NotFound", err)
 	}
 	b.crash()
-	if err := b.d.Recover(b.ctx(), task, h); err != nil {
+	if err := b.d.Recover(b.ctx(), task, handle); err != nil {
 		t.Fatalf("Recover: %v", err)
 	}
 	if err := b.d.(drivers.Signaler).Signal(b.ctx(), task.ID, "SIGTERM"); err != nil {
@@ -82,36 +82,36 @@ func testUpdate(t *testing.T, b *harness) {
 	if err := p.Update(b.ctx(), &bigger); err != nil {
 		t.Fatalf("Update: %v", err)
 	}
-	b.running(task)
+	b.checkRunning(task)
 }
 
 // exec runs a command in a started task, with the given input.
-func (b *harness) exec(p drivers.Execer, id, input string, req drivers.ExecRequest) (exit *drivers.Exit, stdout, stderr string, err error) {
+func (h *harness) exec(p drivers.Execer, id, input string, req drivers.ExecRequest) (exit *drivers.Exit, stdout, stderr string, err error) {
 	var out, errs safeBuffer
 	req.Stdin, req.Stdout, req.Stderr = strings.NewReader(input), &out, &errs
-	exit, err = p.Exec(b.ctx(), id, &req)
+	exit, err = p.Exec(h.ctx(), id, &req)
 	return exit, out.String(), errs.String(), err
 }
 
-func (b *harness) execer() (drivers.Execer, *drivers.Task) {
-	p := capability[drivers.Execer](b, drivers.CapExec)
-	b.need(b.f.Exec != nil, "Exec")
-	if b.f.Exec.Task == nil {
-		task := b.task(b.f.Forever)
-		b.start(task)
+func (h *harness) execer() (drivers.Execer, *drivers.Task) {
+	p := capability[drivers.Execer](h, drivers.CapExec)
+	h.skipUnless(h.f.Exec != nil, "Exec")
+	if h.f.Exec.Task == nil {
+		task := h.task(h.f.Forever)
+		h.start(task)
 		return p, task
 	}
-	task := b.task(b.f.Exec.Task(b.t))
-	b.start(task)
-	b.awaitCommand(p, task, b.f.Exec.Echo, true)
+	task := h.task(h.f.Exec.Task(h.t))
+	h.start(task)
+	h.awaitCommand(p, task, h.f.Exec.Echo, true)
 	return p, task
 }
 
 // awaitCommand repeats a command in a task until it succeeds or, if ok is false, fails.
-func (b *harness) awaitCommand(p drivers.Execer, task *drivers.Task, command []string, ok bool) {
-	b.t.Helper()
-	b.eventually("the expected result of "+strings.Join(command, " "), func() bool {
-		exit, _, _, err := b.exec(p, task.ID, "", drivers.ExecRequest{Command: command})
+func (h *harness) awaitCommand(p drivers.Execer, task *drivers.Task, command []string, ok bool) {
+	h.t.Helper()
+	h.eventually("the expected result of "+strings.Join(command, " "), func() bool {
+		exit, _, _, err := h.exec(p, task.ID, "", drivers.ExecRequest{Command: command})
 		return err == nil && exit.OK() == ok
 	})
 }
@@ -126,7 +126,7 @@ func testExecOutput(t *testing.T, b *harness) {
 	if err != nil || exit.Code != 3 {
 		t.Errorf("exit 3: %+v, %v", exit, err)
 	}
-	b.running(task)
+	b.checkRunning(task)
 }
 
 func testExecInput(t *testing.T, b *harness) {
@@ -150,7 +150,7 @@ func testExecInput(t *testing.T, b *harness) {
 
 func testExecEnv(t *testing.T, b *harness) {
 	p, task := b.execer()
-	b.need(b.f.Exec.Env != nil, "Exec.Env")
+	b.skipUnless(b.f.Exec.Env != nil, "Exec.Env")
 	env := map[string]string{"BERTH_TEST": "a b"}
 	if _, stdout, _, err := b.exec(p, task.ID, "", drivers.ExecRequest{Command: b.f.Exec.Env, Env: env}); err != nil || stdout != "a b\n" {
 		t.Errorf("env: %q, %v", stdout, err)
@@ -158,7 +158,7 @@ func testExecEnv(t *testing.T, b *harness) {
 }
 
 func testExecTerminal(t *testing.T, b *harness) {
-	b.need(b.f.Exec != nil && b.f.Exec.Size != nil, "Exec.Size")
+	b.skipUnless(b.f.Exec != nil && b.f.Exec.Size != nil, "Exec.Size")
 	p, task := b.execer()
 	r, w := io.Pipe()
 	resize := make(chan drivers.TerminalSize)
@@ -215,10 +215,10 @@ func testExecCancel(t *testing.T, b *harness) {
 			return err == nil && stats.PIDs <= 2
 		})
 	}
-	b.running(task)
+	b.checkRunning(task)
 }
 
-func testExecTaskEnds(t *testing.T, b *harness) {
+func testExecTaskExits(t *testing.T, b *harness) {
 	p, task := b.execer()
 	done := make(chan struct{})
 	go func() {

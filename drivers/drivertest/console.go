@@ -30,35 +30,35 @@ type consoleClient struct {
 func (w *consoleClient) Read(p []byte) (int, error) { return w.Reader.Read(p) }
 
 // attach calls Attach in the background. The returned channel receives its result.
-func (b *harness) attach(ctx context.Context, id string, channel drivers.Capability) (*consoleClient, <-chan error) {
+func (h *harness) attach(ctx context.Context, id string, channel drivers.Capability) (*consoleClient, <-chan error) {
 	r, keyboard := io.Pipe()
 	w := &consoleClient{Reader: r, keyboard: keyboard}
-	b.t.Cleanup(func() { keyboard.Close() })
-	ended := make(chan error, 1)
-	p := capability[drivers.Attacher](b, channel)
-	go func() { ended <- p.Attach(ctx, id, channel, w) }()
-	return w, ended
+	h.t.Cleanup(func() { keyboard.Close() })
+	done := make(chan error, 1)
+	p := capability[drivers.Attacher](h, channel)
+	go func() { done <- p.Attach(ctx, id, channel, w) }()
+	return w, done
 }
 
-func (b *harness) ends(what string, ended <-chan error) error {
-	b.t.Helper()
+func (h *harness) awaitReturn(what string, done <-chan error) error {
+	h.t.Helper()
 	select {
-	case err := <-ended:
+	case err := <-done:
 		return err
-	case <-time.After(b.timeout()):
-		b.t.Fatalf("%s did not return", what)
+	case <-time.After(h.timeout()):
+		h.t.Fatalf("%s did not return", what)
 		return nil
 	}
 }
 
-func (b *harness) consoleTask() *drivers.Task {
-	b.t.Helper()
-	capability[drivers.Attacher](b, drivers.CapConsole)
-	b.need(b.f.Console != nil, "Console")
-	return b.task(b.f.Console.Config)
+func (h *harness) consoleTask() *drivers.Task {
+	h.t.Helper()
+	capability[drivers.Attacher](h, drivers.CapConsole)
+	h.skipUnless(h.f.Console != nil, "Console")
+	return h.task(h.f.Console.Config)
 }
 
-func (w *consoleClient) shows(text string) func() bool {
+func (w *consoleClient) outputContains(text string) func() bool {
 	return func() bool { return strings.Contains(w.String(), text) }
 }
 
@@ -67,9 +67,9 @@ func testConsoleScrollback(t *testing.T, b *harness) {
 	b.start(task)
 	b.eventually("the greeting in the log", func() bool { return strings.Contains(output(task, "stdout"), b.f.Console.Greets) })
 	w, _ := b.attach(t.Context(), task.ID, drivers.CapConsole)
-	b.eventually("the scrollback", w.shows(b.f.Console.Greets))
+	b.eventually("the scrollback", w.outputContains(b.f.Console.Greets))
 	_, _ = io.WriteString(w.keyboard, b.f.Console.Say)
-	b.eventually("the response", w.shows(b.f.Console.Answers))
+	b.eventually("the response", w.outputContains(b.f.Console.Answers))
 	if n := strings.Count(w.String(), b.f.Console.Greets); n != 1 {
 		t.Errorf("the greeting appeared %d times: %q", n, w.String())
 	}
@@ -79,14 +79,14 @@ func testConsoleShared(t *testing.T, b *harness) {
 	task := b.consoleTask()
 	b.start(task)
 	one, _ := b.attach(t.Context(), task.ID, drivers.CapConsole)
-	two, twoEnded := b.attach(t.Context(), task.ID, drivers.CapConsole)
-	b.eventually("the greeting", one.shows(b.f.Console.Greets))
-	b.eventually("the greeting", two.shows(b.f.Console.Greets))
+	two, twoDone := b.attach(t.Context(), task.ID, drivers.CapConsole)
+	b.eventually("the greeting", one.outputContains(b.f.Console.Greets))
+	b.eventually("the greeting", two.outputContains(b.f.Console.Greets))
 	_, _ = io.WriteString(one.keyboard, b.f.Console.Say)
-	b.eventually("the response", one.shows(b.f.Console.Answers))
-	b.eventually("the response at the second client", two.shows(b.f.Console.Answers))
+	b.eventually("the response", one.outputContains(b.f.Console.Answers))
+	b.eventually("the response at the second client", two.outputContains(b.f.Console.Answers))
 	two.keyboard.Close()
-	if err := b.ends("an Attach whose caller disconnected", twoEnded); err != nil {
+	if err := b.awaitReturn("an Attach whose caller disconnected", twoDone); err != nil {
 		t.Errorf("Attach = %v", err)
 	}
 	before := strings.Count(one.String(), b.f.Console.Answers)
@@ -96,40 +96,40 @@ func testConsoleShared(t *testing.T, b *harness) {
 
 func testConsoleCrash(t *testing.T, b *harness) {
 	task := b.consoleTask()
-	h := b.start(task)
+	handle := b.start(task)
 	first, _ := b.attach(t.Context(), task.ID, drivers.CapConsole)
-	b.eventually("the greeting", first.shows(b.f.Console.Greets))
+	b.eventually("the greeting", first.outputContains(b.f.Console.Greets))
 	b.crash()
-	if err := b.d.Recover(b.ctx(), task, h); err != nil {
+	if err := b.d.Recover(b.ctx(), task, handle); err != nil {
 		t.Fatalf("Recover: %v", err)
 	}
 	w, _ := b.attach(t.Context(), task.ID, drivers.CapConsole)
-	b.eventually("the scrollback after a crash", w.shows(b.f.Console.Greets))
+	b.eventually("the scrollback after a crash", w.outputContains(b.f.Console.Greets))
 	_, _ = io.WriteString(w.keyboard, b.f.Console.Say)
-	b.eventually("the response after a crash", w.shows(b.f.Console.Answers))
+	b.eventually("the response after a crash", w.outputContains(b.f.Console.Answers))
 }
 
-func testConsoleCaller(t *testing.T, b *harness) {
+func testConsoleCancel(t *testing.T, b *harness) {
 	task := b.consoleTask()
 	b.start(task)
 	ctx, cancel := context.WithCancel(t.Context())
-	_, ended := b.attach(ctx, task.ID, drivers.CapConsole)
+	_, done := b.attach(ctx, task.ID, drivers.CapConsole)
 	cancel()
-	if err := b.ends("an Attach that was cancelled", ended); err == nil {
+	if err := b.awaitReturn("an Attach that was cancelled", done); err == nil {
 		t.Error("a cancelled Attach succeeded")
 	}
-	b.running(task)
+	b.checkRunning(task)
 }
 
-func testConsoleTaskEnds(t *testing.T, b *harness) {
+func testConsoleTaskExits(t *testing.T, b *harness) {
 	task := b.consoleTask()
 	b.start(task)
-	w, ended := b.attach(t.Context(), task.ID, drivers.CapConsole)
-	b.eventually("the greeting", w.shows(b.f.Console.Greets))
+	w, done := b.attach(t.Context(), task.ID, drivers.CapConsole)
+	b.eventually("the greeting", w.outputContains(b.f.Console.Greets))
 	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", 0); err != nil {
 		t.Fatalf("Stop: %v", err)
 	}
-	_ = b.ends("an Attach whose task has exited", ended)
+	_ = b.awaitReturn("an Attach whose task has exited", done)
 }
 
 func testAttachErrors(t *testing.T, b *harness) {
@@ -149,10 +149,10 @@ func testDisplay(t *testing.T, b *harness) {
 	capability[drivers.Attacher](b, drivers.CapVNC)
 	b.start(task)
 	for range 2 {
-		w, ended := b.attach(t.Context(), task.ID, drivers.CapVNC)
-		b.eventually("the RFB version line", w.shows("RFB 003.008\n"))
+		w, done := b.attach(t.Context(), task.ID, drivers.CapVNC)
+		b.eventually("the RFB version line", w.outputContains("RFB 003.008\n"))
 		w.keyboard.Close()
-		if err := b.ends("an Attach whose caller disconnected", ended); err != nil {
+		if err := b.awaitReturn("an Attach whose caller disconnected", done); err != nil {
 			t.Errorf("Attach = %v", err)
 		}
 	}

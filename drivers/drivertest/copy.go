@@ -10,52 +10,52 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// copied creates a copy in a directory named after its mark, where incremental copies expect it.
-func (b *harness) copied(task *drivers.Task, parent string, req drivers.CopyRequest) (*drivers.Copy, []drivers.DiskLayers) {
-	b.t.Helper()
+// makeCopy creates a copy in a directory named after its mark, where incremental copies expect it.
+func (h *harness) makeCopy(task *drivers.Task, parent string, req drivers.CopyRequest) (*drivers.Copy, []drivers.DiskLayers) {
+	h.t.Helper()
 	req.Dir = filepath.Join(parent, req.Mark)
 	if err := os.Mkdir(req.Dir, 0o755); err != nil {
-		b.t.Fatal(err)
+		h.t.Fatal(err)
 	}
-	made, err := b.d.(drivers.Copier).Copy(b.ctx(), task.ID, &req, nil)
+	result, err := h.d.(drivers.Copier).Copy(h.ctx(), task.ID, &req, nil)
 	if err != nil {
-		b.t.Fatalf("Copy: %v", err)
+		h.t.Fatalf("Copy: %v", err)
 	}
-	if made.At.IsZero() || len(made.Files) == 0 {
-		b.t.Fatalf("Copy = %+v", made)
+	if result.At.IsZero() || len(result.Files) == 0 {
+		h.t.Fatalf("Copy = %+v", result)
 	}
 	var disks []drivers.DiskLayers
-	for _, f := range made.Files {
+	for _, f := range result.Files {
 		path := filepath.Join(req.Dir, f.File)
 		if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
-			b.t.Errorf("the file of disk %q: %v", f.Disk, err)
+			h.t.Errorf("the file of disk %q: %v", f.Disk, err)
 		}
 		disks = append(disks, drivers.DiskLayers{Disk: f.Disk, Files: []string{path}})
 	}
-	return made, disks
+	return result, disks
 }
 
 func testCopies(t *testing.T, b *harness) {
 	capability[drivers.Copier](b, drivers.CapCopy)
-	b.need(b.f.Disked != nil, "Disked")
+	b.skipUnless(b.f.Disked != nil, "Disked")
 	task, parent := b.task(b.f.Disked), t.TempDir()
-	h := b.start(task)
-	first, disks := b.copied(task, parent, drivers.CopyRequest{Mark: "m1"})
+	handle := b.start(task)
+	first, disks := b.makeCopy(task, parent, drivers.CopyRequest{Mark: "m1"})
 	if first.Since != "" {
 		t.Errorf("the first copy is based on %q", first.Since)
 	}
 	b.crash()
-	if err := b.d.Recover(b.ctx(), task, h); err != nil {
+	if err := b.d.Recover(b.ctx(), task, handle); err != nil {
 		t.Fatalf("Recover: %v", err)
 	}
-	second, changes := b.copied(task, parent, drivers.CopyRequest{Mark: "m2", Since: "m1"})
+	second, changes := b.makeCopy(task, parent, drivers.CopyRequest{Mark: "m2", Since: "m1"})
 	if second.Since != "m1" || len(changes) != len(disks) {
 		t.Errorf("the second copy: %+v, want an incremental copy based on the first", second)
 	}
-	if third, _ := b.copied(task, parent, drivers.CopyRequest{Mark: "m3", Since: "m0"}); third.Since != "" || third.Reason == "" {
+	if third, _ := b.makeCopy(task, parent, drivers.CopyRequest{Mark: "m3", Since: "m0"}); third.Since != "" || third.Reason == "" {
 		t.Errorf("a copy since an unknown mark: %+v, want a full copy with a reason", third)
 	}
-	b.running(task)
+	b.checkRunning(task)
 
 	p := b.d.(drivers.Copier)
 	for i := range disks {
@@ -67,15 +67,15 @@ func testCopies(t *testing.T, b *harness) {
 	if err := p.RestoreDisks(b.ctx(), task.ID, disks); err != nil {
 		t.Fatalf("RestoreDisks: %v", err)
 	}
-	b.running(task)
-	if fourth, _ := b.copied(task, parent, drivers.CopyRequest{Mark: "m4", Since: "m2"}); fourth.Since != "" {
+	b.checkRunning(task)
+	if fourth, _ := b.makeCopy(task, parent, drivers.CopyRequest{Mark: "m4", Since: "m2"}); fourth.Since != "" {
 		t.Errorf("a copy of replaced disks is based on %q", fourth.Since)
 	}
 }
 
 func testCopyErrors(t *testing.T, b *harness) {
 	p := capability[drivers.Copier](b, drivers.CapCopy)
-	b.need(b.f.Disked != nil, "Disked")
+	b.skipUnless(b.f.Disked != nil, "Disked")
 	task, dir := b.task(b.f.Disked), t.TempDir()
 	b.start(task)
 	for name, c := range map[string]struct {
@@ -101,6 +101,6 @@ func testCopyErrors(t *testing.T, b *harness) {
 	if err := p.RestoreDisks(b.ctx(), task.ID, []drivers.DiskLayers{{Disk: "none", Files: []string{"x"}}}); !problem.Is(err, problem.Invalid) {
 		t.Errorf("RestoreDisks of an unknown disk: %v, want an Invalid error", err)
 	}
-	b.running(task)
-	b.copied(task, t.TempDir(), drivers.CopyRequest{Mark: "after"}) // the failed copies must not block this one
+	b.checkRunning(task)
+	b.makeCopy(task, t.TempDir(), drivers.CopyRequest{Mark: "after"}) // the failed copies must not block this one
 }

@@ -11,10 +11,10 @@ import (
 
 // crashTests check the behaviour across agent crashes.
 var crashTests = map[string]func(*testing.T, *harness){
-	"between any two steps":                    testCrashAnywhere,
-	"after every step":                         testCrashEverywhere,
+	"between any two steps":                    testCrashAfterOneStep,
+	"after every step":                         testCrashAfterEveryStep,
 	"start finds a task from before the crash": testStartAfterCrash,
-	"task exits while the agent is down":       testEndedWhileAway,
+	"task exits while the agent is down":       testExitWhileAgentDown,
 	"remove without recover":                   testRemoveWithoutRecover,
 	"recover twice":                            testRecoverTwice,
 }
@@ -32,14 +32,14 @@ var steps = []struct {
 }{
 	{"prepare", func(b *harness, l *lifecycle) error { return b.d.Prepare(b.ctx(), l.task, nil) }},
 	{"start", func(b *harness, l *lifecycle) error {
-		h, err := b.d.Start(b.ctx(), l.task)
-		if err == nil && l.handle != nil && (h.PID != l.handle.PID || !h.StartedAt.Equal(l.handle.StartedAt)) {
-			return fmt.Errorf("a second Start returned another task: %+v, then %+v", l.handle, h)
+		handle, err := b.d.Start(b.ctx(), l.task)
+		if err == nil && l.handle != nil && (handle.PID != l.handle.PID || !handle.StartedAt.Equal(l.handle.StartedAt)) {
+			return fmt.Errorf("a second Start returned another task: %+v, then %+v", l.handle, handle)
 		}
-		l.handle = h
+		l.handle = handle
 		return err
 	}},
-	{"run", func(b *harness, l *lifecycle) error { b.running(l.task); return nil }},
+	{"run", func(b *harness, l *lifecycle) error { b.checkRunning(l.task); return nil }},
 	{"stop", func(b *harness, l *lifecycle) error { return b.d.Stop(b.ctx(), l.task.ID, "SIGTERM", b.timeout()) }},
 	{"wait", func(b *harness, l *lifecycle) error {
 		exit, err := b.d.Wait(b.ctx(), l.task.ID)
@@ -53,29 +53,29 @@ var steps = []struct {
 
 // runLifecycle performs all steps. If crashes(i) is true, the agent crashes after step i and
 // before recording it, so the step is repeated.
-func (b *harness) runLifecycle(crashes func(step int) bool) {
-	l := &lifecycle{task: b.task(b.f.Forever)}
+func (h *harness) runLifecycle(crashes func(step int) bool) {
+	l := &lifecycle{task: h.task(h.f.Forever)}
 	for i, s := range steps {
-		if err := s.do(b, l); err != nil {
-			b.t.Fatalf("%s: %v", s.name, err)
+		if err := s.do(h, l); err != nil {
+			h.t.Fatalf("%s: %v", s.name, err)
 		}
 		if !crashes(i) {
 			continue
 		}
-		b.crash()
+		h.crash()
 		if s.name != "prepare" && s.name != "start" && s.name != "remove" {
-			if err := b.d.Recover(b.ctx(), l.task, l.handle); err != nil {
-				b.t.Fatalf("Recover after %s: %v", s.name, err)
+			if err := h.d.Recover(h.ctx(), l.task, l.handle); err != nil {
+				h.t.Fatalf("Recover after %s: %v", s.name, err)
 			}
 		}
-		if err := s.do(b, l); err != nil {
-			b.t.Fatalf("%s again after a crash: %v", s.name, err)
+		if err := s.do(h, l); err != nil {
+			h.t.Fatalf("%s again after a crash: %v", s.name, err)
 		}
 	}
-	b.nothingLeft(l.task)
+	h.checkNoLeftovers(l.task)
 }
 
-func testCrashAnywhere(t *testing.T, b *harness) {
+func testCrashAfterOneStep(t *testing.T, b *harness) {
 	for i, s := range steps {
 		t.Run(s.name, func(t *testing.T) {
 			if b.f.Parallel {
@@ -86,7 +86,7 @@ func testCrashAnywhere(t *testing.T, b *harness) {
 	}
 }
 
-func testCrashEverywhere(_ *testing.T, b *harness) {
+func testCrashAfterEveryStep(_ *testing.T, b *harness) {
 	b.runLifecycle(func(int) bool { return true })
 }
 
@@ -101,19 +101,19 @@ func testStartAfterCrash(t *testing.T, b *harness) {
 	if first.PID != second.PID || !first.StartedAt.Equal(second.StartedAt) {
 		t.Errorf("Start returned %+v, then %+v", first, second)
 	}
-	b.running(task)
+	b.checkRunning(task)
 }
 
-func testEndedWhileAway(t *testing.T, b *harness) {
-	b.need(b.f.ExitWith != nil, "ExitWith")
+func testExitWhileAgentDown(t *testing.T, b *harness) {
+	b.skipUnless(b.f.ExitWith != nil, "ExitWith")
 	task := b.task(b.f.ExitWith(100*time.Millisecond, b.code(9)))
-	h := b.start(task)
+	handle := b.start(task)
 	b.wait(task)
 	b.crash()
 	if _, err := b.d.Wait(b.ctx(), task.ID); !problem.Is(err, problem.NotFound) {
 		t.Errorf("Wait before Recover = %v, want NotFound", err)
 	}
-	if err := b.d.Recover(b.ctx(), task, h); err != nil {
+	if err := b.d.Recover(b.ctx(), task, handle); err != nil {
 		t.Fatalf("Recover: %v", err)
 	}
 	if exit := b.wait(task); exit.Code != b.code(9) || exit.Signal != 0 || exit.Err != "" {
@@ -121,7 +121,7 @@ func testEndedWhileAway(t *testing.T, b *harness) {
 	}
 	b.crash()
 	again, err := b.d.Start(b.ctx(), task)
-	if err != nil || again.PID != h.PID {
+	if err != nil || again.PID != handle.PID {
 		t.Errorf("Start of an exited task = %+v, %v, want the same task", again, err)
 	}
 	if exit := b.wait(task); exit.Code != b.code(9) || exit.Signal != 0 {
@@ -132,25 +132,25 @@ func testEndedWhileAway(t *testing.T, b *harness) {
 func testRemoveWithoutRecover(t *testing.T, b *harness) {
 	for _, withHandle := range []bool{true, false} {
 		task := b.task(b.f.Forever)
-		h := b.start(task)
+		handle := b.start(task)
 		if !withHandle {
-			h = nil
+			handle = nil
 		}
 		b.crash()
-		if err := b.d.Remove(b.ctx(), task, h); err != nil {
+		if err := b.d.Remove(b.ctx(), task, handle); err != nil {
 			t.Fatalf("Remove: %v", err)
 		}
-		b.nothingLeft(task)
+		b.checkNoLeftovers(task)
 	}
 }
 
 func testRecoverTwice(t *testing.T, b *harness) {
 	task := b.task(b.f.Forever)
-	h := b.start(task)
+	handle := b.start(task)
 	for range 2 {
-		if err := b.d.Recover(b.ctx(), task, h); err != nil {
+		if err := b.d.Recover(b.ctx(), task, handle); err != nil {
 			t.Errorf("Recover: %v", err)
 		}
 	}
-	b.running(task)
+	b.checkRunning(task)
 }

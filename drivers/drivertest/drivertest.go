@@ -27,8 +27,8 @@ import (
 // Config is a task's config block.
 type Config map[string]any
 
-// Factory creates a driver and task configs for it. New and Forever are required. A nil recipe
-// skips the tests that need it.
+// Factory creates a driver and task configs for it. New and Forever are required. If another
+// config is nil, the tests that need it are skipped.
 type Factory struct {
 	// New creates a driver instance that sees the tasks of earlier instances.
 	New func(t *testing.T) drivers.Driver
@@ -101,7 +101,7 @@ type ExecCommands struct {
 // defaultTimeout is the default of Factory.Patience.
 const defaultTimeout = 30 * time.Second
 
-func (b *harness) timeout() time.Duration { return cmp.Or(b.f.Patience, defaultTimeout) }
+func (h *harness) timeout() time.Duration { return cmp.Or(h.f.Patience, defaultTimeout) }
 
 // Run runs the suite.
 func Run(t *testing.T, f Factory) {
@@ -112,7 +112,7 @@ func Run(t *testing.T, f Factory) {
 		name  string
 		tests map[string]func(*testing.T, *harness)
 	}{
-		{"lifecycle", lifeTests},
+		{"lifecycle", lifecycleTests},
 		{"crash", crashTests},
 		{"logs", logTests},
 		{"capabilities", capabilityTests},
@@ -146,21 +146,21 @@ func newHarness(t *testing.T, f Factory) *harness {
 }
 
 // crash replaces the driver instance, as an agent restart does.
-func (b *harness) crash() { b.d = b.f.New(b.t) }
+func (h *harness) crash() { h.d = h.f.New(h.t) }
 
 // code returns the exit code that a test uses: preferred, if the driver has exit codes.
-func (b *harness) code(preferred int) int {
-	if b.f.NoExitCodes {
+func (h *harness) code(preferred int) int {
+	if h.f.NoExitCodes {
 		return 0
 	}
 	return preferred
 }
 
-// need skips the test if the recipe is missing.
-func (b *harness) need(recipe bool, name string) {
-	b.t.Helper()
-	if !recipe {
-		b.t.Skipf("the factory has no recipe %s", name)
+// skipUnless skips the test if the factory lacks a config that it needs.
+func (h *harness) skipUnless(field bool, name string) {
+	h.t.Helper()
+	if !field {
+		h.t.Skipf("the factory does not set %s", name)
 	}
 }
 
@@ -178,31 +178,31 @@ func capability[P any](b *harness, c drivers.Capability) P {
 	return p
 }
 
-func (b *harness) ctx() context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), b.timeout())
-	b.t.Cleanup(cancel)
+func (h *harness) ctx() context.Context {
+	ctx, cancel := context.WithTimeout(context.Background(), h.timeout())
+	h.t.Cleanup(cancel)
 	return ctx
 }
 
 // task creates a task with its own directories. Cleanup removes it and checks that it left nothing
 // behind.
-func (b *harness) task(c Config) *drivers.Task {
-	b.t.Helper()
+func (h *harness) task(c Config) *drivers.Task {
+	h.t.Helper()
 	block, err := structpb.NewStruct(c)
 	if err != nil {
-		b.t.Fatalf("the factory's config: %v", err)
+		h.t.Fatalf("the factory's config: %v", err)
 	}
-	dir := b.t.TempDir()
-	memory := cmp.Or(b.f.MemoryMiB, 64)
+	dir := h.t.TempDir()
+	memory := cmp.Or(h.f.MemoryMiB, 64)
 	alloc := fmt.Sprintf("%08x-0000-4000-8000-%012x", rand.Uint32(), rand.Uint64()&0xffffffffffff)
 	task := &drivers.Task{
 		ID: alloc + "/main", AllocID: alloc, Name: "main", Job: "drivertest", Group: "group", Namespace: "default",
 		Config:    block,
 		Env:       map[string]string{"PATH": "/usr/local/bin:/usr/bin:/bin", "BERTH_TASK": "main"},
-		User:      b.f.User,
+		User:      h.f.User,
 		Resources: &berthv1.Resources{CpuMilli: 100, MemoryMib: memory, Pids: 64},
 		Grant: &berthv1.TaskGrant{Task: "main", Cells: []*berthv1.CellGrant{
-			{Cell: 0, CpuMilli: 100, MemoryMib: memory + b.f.OverheadMiB},
+			{Cell: 0, CpuMilli: 100, MemoryMib: memory + h.f.OverheadMiB},
 		}},
 		Dirs: drivers.Dirs{
 			Alloc: dir, Shared: filepath.Join(dir, "shared"), Task: filepath.Join(dir, "task"),
@@ -213,80 +213,80 @@ func (b *harness) task(c Config) *drivers.Task {
 	}
 	for _, d := range []string{task.Dirs.Shared, task.Dirs.Task, task.Dirs.Secrets, task.Dirs.Logs, task.Dirs.State} {
 		if err := os.MkdirAll(d, 0o755); err != nil {
-			b.t.Fatal(err)
+			h.t.Fatal(err)
 		}
 	}
-	b.t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), b.timeout())
+	h.t.Cleanup(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), h.timeout())
 		defer cancel()
-		if err := b.f.New(b.t).Remove(ctx, task, nil); err != nil {
-			b.t.Errorf("Remove at the end of the test: %v", err)
+		if err := h.f.New(h.t).Remove(ctx, task, nil); err != nil {
+			h.t.Errorf("Remove at the end of the test: %v", err)
 		}
-		b.nothingLeft(task)
+		h.checkNoLeftovers(task)
 	})
 	return task
 }
 
-// nothingLeft asserts that the task has no host resources and an empty state directory.
-func (b *harness) nothingLeft(task *drivers.Task) {
-	b.t.Helper()
+// checkNoLeftovers asserts that the task has no host resources and an empty state directory.
+func (h *harness) checkNoLeftovers(task *drivers.Task) {
+	h.t.Helper()
 	entries, err := os.ReadDir(task.Dirs.State)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		b.t.Error(err)
+		h.t.Error(err)
 	}
 	for _, e := range entries {
-		b.t.Errorf("left in the state directory: %s", e.Name())
+		h.t.Errorf("left in the state directory: %s", e.Name())
 	}
-	if b.f.Leftovers != nil {
-		for _, l := range b.f.Leftovers(b.t, task) {
-			b.t.Errorf("left on the host: %s", l)
+	if h.f.Leftovers != nil {
+		for _, l := range h.f.Leftovers(h.t, task) {
+			h.t.Errorf("left on the host: %s", l)
 		}
 	}
 }
 
 // start prepares and starts a task.
-func (b *harness) start(task *drivers.Task) *drivers.Handle {
-	b.t.Helper()
-	if err := b.d.Prepare(b.ctx(), task, nil); err != nil {
-		b.t.Fatalf("Prepare: %v", err)
+func (h *harness) start(task *drivers.Task) *drivers.Handle {
+	h.t.Helper()
+	if err := h.d.Prepare(h.ctx(), task, nil); err != nil {
+		h.t.Fatalf("Prepare: %v", err)
 	}
-	h, err := b.d.Start(b.ctx(), task)
+	handle, err := h.d.Start(h.ctx(), task)
 	if err != nil {
-		b.t.Fatalf("Start: %v", err)
+		h.t.Fatalf("Start: %v", err)
 	}
-	if h == nil {
-		b.t.Fatal("Start returned neither a handle nor an error")
+	if handle == nil {
+		h.t.Fatal("Start returned neither a handle nor an error")
 	}
-	return h
+	return handle
 }
 
-func (b *harness) wait(task *drivers.Task) *drivers.Exit {
-	b.t.Helper()
-	exit, err := b.d.Wait(b.ctx(), task.ID)
+func (h *harness) wait(task *drivers.Task) *drivers.Exit {
+	h.t.Helper()
+	exit, err := h.d.Wait(h.ctx(), task.ID)
 	if err != nil {
-		b.t.Fatalf("Wait: %v", err)
+		h.t.Fatalf("Wait: %v", err)
 	}
 	return exit
 }
 
-// running asserts that Wait blocks.
-func (b *harness) running(task *drivers.Task) {
-	b.t.Helper()
+// checkRunning asserts that Wait blocks.
+func (h *harness) checkRunning(task *drivers.Task) {
+	h.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
 	defer cancel()
-	if exit, err := b.d.Wait(ctx, task.ID); err == nil {
-		b.t.Fatalf("the task is no longer running: %+v", exit)
+	if exit, err := h.d.Wait(ctx, task.ID); err == nil {
+		h.t.Fatalf("the task is no longer running: %+v", exit)
 	} else if ctx.Err() == nil {
-		b.t.Fatalf("Wait: %v", err)
+		h.t.Fatalf("Wait: %v", err)
 	}
 }
 
 // eventually polls until cond is true.
-func (b *harness) eventually(what string, cond func() bool) {
-	b.t.Helper()
-	for deadline := time.Now().Add(b.timeout()); !cond(); time.Sleep(5 * time.Millisecond) {
+func (h *harness) eventually(what string, cond func() bool) {
+	h.t.Helper()
+	for deadline := time.Now().Add(h.timeout()); !cond(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			b.t.Fatalf("timed out waiting for %s", what)
+			h.t.Fatalf("timed out waiting for %s", what)
 		}
 	}
 }

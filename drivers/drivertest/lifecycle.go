@@ -13,18 +13,18 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// lifeTests check the methods of Driver without agent crashes.
-var lifeTests = map[string]func(*testing.T, *harness){
+// lifecycleTests check the methods of Driver without agent crashes.
+var lifecycleTests = map[string]func(*testing.T, *harness){
 	"info and probe":                           testInfo,
 	"start is idempotent":                      testStartTwice,
 	"exit codes":                               testExitCodes,
-	"repeated and concurrent waits":            testWaitOften,
+	"repeated and concurrent waits":            testWaitRepeatedly,
 	"wait honours cancellation":                testWaitContext,
-	"stop sends the signal first":              testStopAsks,
+	"stop sends the signal first":              testStopSignalsFirst,
 	"stop kills after the timeout":             testStopKills,
-	"stop with zero timeout kills immediately": testStopAtOnce,
+	"stop with zero timeout kills immediately": testStopZeroTimeout,
 	"stop honours cancellation":                testStopContext,
-	"stop of an exited task":                   testStopEnded,
+	"stop of an exited task":                   testStopExited,
 	"stop refuses an unknown signal":           testStopBadSignal,
 	"remove kills":                             testRemoveKills,
 	"remove is idempotent":                     testRemoveTwice,
@@ -64,11 +64,11 @@ func testStartTwice(t *testing.T, b *harness) {
 	if first.PID != second.PID || !first.StartedAt.Equal(second.StartedAt) {
 		t.Errorf("Start returned %+v, then %+v", first, second)
 	}
-	b.running(task)
+	b.checkRunning(task)
 }
 
 func testExitCodes(t *testing.T, b *harness) {
-	b.need(b.f.ExitWith != nil, "ExitWith")
+	b.skipUnless(b.f.ExitWith != nil, "ExitWith")
 	for _, code := range []int{0, 1, 42, 255} {
 		if code != b.code(code) {
 			continue
@@ -86,8 +86,8 @@ func testExitCodes(t *testing.T, b *harness) {
 	}
 }
 
-func testWaitOften(t *testing.T, b *harness) {
-	b.need(b.f.ExitWith != nil, "ExitWith")
+func testWaitRepeatedly(t *testing.T, b *harness) {
+	b.skipUnless(b.f.ExitWith != nil, "ExitWith")
 	task := b.task(b.f.ExitWith(100*time.Millisecond, b.code(7)))
 	b.start(task)
 	var wg sync.WaitGroup
@@ -116,10 +116,10 @@ func testWaitContext(t *testing.T, b *harness) {
 	if err := <-done; err == nil || !(errors.Is(err, context.Canceled) || problem.Is(err, problem.Canceled)) {
 		t.Errorf("Wait returned %v, want the context's error", err)
 	}
-	b.running(task)
+	b.checkRunning(task)
 }
 
-func testStopAsks(t *testing.T, b *harness) {
+func testStopSignalsFirst(t *testing.T, b *harness) {
 	task := b.task(b.f.Forever)
 	b.start(task)
 	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", b.timeout()); err != nil {
@@ -131,10 +131,10 @@ func testStopAsks(t *testing.T, b *harness) {
 }
 
 func testStopKills(t *testing.T, b *harness) {
-	b.need(b.f.Stubborn != nil, "Stubborn")
+	b.skipUnless(b.f.Stubborn != nil, "Stubborn")
 	task := b.task(b.f.Stubborn)
 	b.start(task)
-	b.settle(task)
+	b.awaitSignalsIgnored(task)
 	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", 50*time.Millisecond); err != nil {
 		t.Fatalf("Stop: %v", err)
 	}
@@ -143,10 +143,10 @@ func testStopKills(t *testing.T, b *harness) {
 	}
 }
 
-// settle waits until a task has started to ignore signals: for its output if the recipe prints
-// any, and otherwise for a short time.
-func (b *harness) settle(task *drivers.Task) {
-	b.t.Helper()
+// awaitSignalsIgnored waits until a task has started to ignore signals: for its output if it
+// prints any, and otherwise for a short time.
+func (h *harness) awaitSignalsIgnored(task *drivers.Task) {
+	h.t.Helper()
 	for range 60 {
 		if output(task, "stdout") != "" {
 			return
@@ -155,7 +155,7 @@ func (b *harness) settle(task *drivers.Task) {
 	}
 }
 
-func testStopAtOnce(t *testing.T, b *harness) {
+func testStopZeroTimeout(t *testing.T, b *harness) {
 	task := b.task(b.f.Forever)
 	b.start(task)
 	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", 0); err != nil {
@@ -167,20 +167,20 @@ func testStopAtOnce(t *testing.T, b *harness) {
 }
 
 func testStopContext(t *testing.T, b *harness) {
-	b.need(b.f.Stubborn != nil, "Stubborn")
+	b.skipUnless(b.f.Stubborn != nil, "Stubborn")
 	task := b.task(b.f.Stubborn)
 	b.start(task)
-	b.settle(task)
+	b.awaitSignalsIgnored(task)
 	ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
 	defer cancel()
 	if err := b.d.Stop(ctx, task.ID, "SIGTERM", b.timeout()); err == nil {
 		t.Error("Stop succeeded on a task that ignores the signal")
 	}
-	b.running(task)
+	b.checkRunning(task)
 }
 
-func testStopEnded(t *testing.T, b *harness) {
-	b.need(b.f.ExitWith != nil, "ExitWith")
+func testStopExited(t *testing.T, b *harness) {
+	b.skipUnless(b.f.ExitWith != nil, "ExitWith")
 	task := b.task(b.f.ExitWith(0, b.code(3)))
 	b.start(task)
 	b.wait(task)
@@ -200,20 +200,20 @@ func testStopBadSignal(t *testing.T, b *harness) {
 	if err := b.d.Stop(b.ctx(), task.ID, "SIGNAL", b.timeout()); !problem.Is(err, problem.Invalid) {
 		t.Errorf("Stop = %v, want an Invalid error", err)
 	}
-	b.running(task)
+	b.checkRunning(task)
 }
 
 func testRemoveKills(t *testing.T, b *harness) {
 	task := b.task(b.f.Forever)
-	h := b.start(task)
-	if err := b.d.Remove(b.ctx(), task, h); err != nil {
+	handle := b.start(task)
+	if err := b.d.Remove(b.ctx(), task, handle); err != nil {
 		t.Fatalf("Remove: %v", err)
 	}
-	b.nothingLeft(task)
+	b.checkNoLeftovers(task)
 	if _, err := b.d.Wait(b.ctx(), task.ID); !problem.Is(err, problem.NotFound) {
 		t.Errorf("Wait after Remove = %v, want NotFound", err)
 	}
-	if err := b.d.Recover(b.ctx(), task, h); !problem.Is(err, problem.NotFound) {
+	if err := b.d.Recover(b.ctx(), task, handle); !problem.Is(err, problem.NotFound) {
 		t.Errorf("Recover after Remove = %v, want NotFound", err)
 	}
 }
@@ -223,23 +223,23 @@ func testRemoveTwice(t *testing.T, b *harness) {
 	if err := b.d.Remove(b.ctx(), task, nil); err != nil {
 		t.Errorf("Remove of an unknown task: %v", err)
 	}
-	h := b.start(task)
+	handle := b.start(task)
 	for range 2 {
-		if err := b.d.Remove(b.ctx(), task, h); err != nil {
+		if err := b.d.Remove(b.ctx(), task, handle); err != nil {
 			t.Errorf("Remove: %v", err)
 		}
 	}
 }
 
 func testStartAfterRemove(t *testing.T, b *harness) {
-	b.need(b.f.ExitWith != nil, "ExitWith")
+	b.skipUnless(b.f.ExitWith != nil, "ExitWith")
 	task := b.task(b.f.ExitWith(0, b.code(5)))
 	for range 2 {
-		h := b.start(task)
+		handle := b.start(task)
 		if exit := b.wait(task); exit.Code != b.code(5) || exit.Signal != 0 {
 			t.Fatalf("the task exited with %+v", exit)
 		}
-		if err := b.d.Remove(b.ctx(), task, h); err != nil {
+		if err := b.d.Remove(b.ctx(), task, handle); err != nil {
 			t.Fatalf("Remove: %v", err)
 		}
 	}
@@ -261,7 +261,7 @@ func testUnknown(t *testing.T, b *harness) {
 }
 
 func testInvalid(t *testing.T, b *harness) {
-	b.need(len(b.f.Invalid) > 0, "Invalid")
+	b.skipUnless(len(b.f.Invalid) > 0, "Invalid")
 	for field, c := range b.f.Invalid {
 		t.Run(field, func(t *testing.T) {
 			task := b.task(c)
@@ -272,13 +272,13 @@ func testInvalid(t *testing.T, b *harness) {
 			if !problem.Is(err, problem.Invalid) || problem.From(err).Field != field {
 				t.Errorf("got %v, want an Invalid error for %s", err, field)
 			}
-			b.nothingLeft(task)
+			b.checkNoLeftovers(task)
 		})
 	}
 }
 
 func testFailing(t *testing.T, b *harness) {
-	b.need(len(b.f.Failing) > 0, "Failing")
+	b.skipUnless(len(b.f.Failing) > 0, "Failing")
 	for name, c := range b.f.Failing {
 		t.Run(name, func(t *testing.T) {
 			task := b.task(c)
@@ -299,7 +299,7 @@ func testFailing(t *testing.T, b *harness) {
 			if err := b.d.Remove(b.ctx(), task, nil); err != nil {
 				t.Errorf("Remove: %v", err)
 			}
-			b.nothingLeft(task)
+			b.checkNoLeftovers(task)
 		})
 	}
 }
@@ -316,19 +316,19 @@ func testCancelledStart(t *testing.T, b *harness) {
 		_, err := b.d.Start(ctx, task)
 		cancel()
 		if err == nil {
-			b.running(task)
+			b.checkRunning(task)
 			continue
 		}
 		// The runner calls Remove after every failed Start.
 		if err := b.d.Remove(b.ctx(), task, nil); err != nil {
 			t.Errorf("Remove: %v", err)
 		}
-		b.nothingLeft(task)
+		b.checkNoLeftovers(task)
 	}
 }
 
 func testMany(t *testing.T, b *harness) {
-	b.need(b.f.ExitWith != nil, "ExitWith")
+	b.skipUnless(b.f.ExitWith != nil, "ExitWith")
 	var wg sync.WaitGroup
 	for i := range 6 {
 		task := b.task(b.f.ExitWith(20*time.Millisecond, b.code(i)))
@@ -346,7 +346,7 @@ func testMany(t *testing.T, b *harness) {
 }
 
 func testOOM(t *testing.T, b *harness) {
-	b.need(b.f.Hog != nil, "Hog")
+	b.skipUnless(b.f.Hog != nil, "Hog")
 	task := b.task(b.f.Hog(256))
 	b.start(task)
 	if exit := b.wait(task); !exit.OOMKilled {

@@ -15,7 +15,7 @@ var logTests = map[string]func(*testing.T, *harness){
 }
 
 func testStreams(t *testing.T, b *harness) {
-	b.need(b.f.Print != nil, "Print")
+	b.skipUnless(b.f.Print != nil, "Print")
 	task := b.task(b.f.Print("to stdout", "to stderr"))
 	b.start(task)
 	b.eventually("the output", func() bool {
@@ -27,7 +27,7 @@ func testStreams(t *testing.T, b *harness) {
 }
 
 func testLogBounds(t *testing.T, b *harness) {
-	b.need(b.f.Flood != nil, "Flood")
+	b.skipUnless(b.f.Flood != nil, "Flood")
 	task := b.task(b.f.Flood(1 << 20))
 	task.Logs.MaxFiles, task.Logs.MaxFileBytes = 3, 100_000
 	b.start(task)
@@ -50,7 +50,7 @@ func testLogBounds(t *testing.T, b *harness) {
 }
 
 func testLogsComplete(t *testing.T, b *harness) {
-	b.need(b.f.Flood != nil, "Flood")
+	b.skipUnless(b.f.Flood != nil, "Flood")
 	task := b.task(b.f.Flood(300_000))
 	b.start(task)
 	b.wait(task)
@@ -61,16 +61,16 @@ func testLogsComplete(t *testing.T, b *harness) {
 }
 
 func testLogsAfterCrash(_ *testing.T, b *harness) {
-	b.need(b.f.Ticks != nil, "Ticks")
+	b.skipUnless(b.f.Ticks != nil, "Ticks")
 	task := b.task(b.f.Ticks)
-	h := b.start(task)
+	handle := b.start(task)
 	b.eventually("output", func() bool { return output(task, "stdout") != "" })
 	b.crash()
 	before := len(output(task, "stdout"))
 	if !b.f.LateLogs {
 		b.eventually("output while no agent runs", func() bool { return len(output(task, "stdout")) > before })
 	}
-	if err := b.d.Recover(b.ctx(), task, h); err != nil {
+	if err := b.d.Recover(b.ctx(), task, handle); err != nil {
 		b.t.Fatalf("Recover: %v", err)
 	}
 	before = len(output(task, "stdout"))

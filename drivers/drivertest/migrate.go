@@ -7,30 +7,30 @@ import (
 	"github.com/berthd/berth/drivers"
 )
 
-// mover migrates a task to a second task on the same host.
-type mover struct {
+// migration migrates a task to a second task on the same host.
+type migration struct {
 	*harness
 	from, to *drivers.Task
 	handle   *drivers.Handle
 }
 
-func (m *mover) migrator() drivers.Migrator { return m.d.(drivers.Migrator) }
+func (m *migration) migrator() drivers.Migrator { return m.d.(drivers.Migrator) }
 
 // offer prepares the destination.
-func (m *mover) offer() []byte {
+func (m *migration) offer() []byte {
 	m.t.Helper()
-	about, err := m.migrator().Describe(m.ctx(), m.from.ID)
+	description, err := m.migrator().Describe(m.ctx(), m.from.ID)
 	if err != nil {
 		m.t.Fatalf("Describe: %v", err)
 	}
-	offer, err := m.migrator().Receive(m.ctx(), m.to, &drivers.ReceiveRequest{Description: about, Address: "127.0.0.1"})
+	offer, err := m.migrator().Receive(m.ctx(), m.to, &drivers.ReceiveRequest{Description: description, Address: "127.0.0.1"})
 	if err != nil {
 		m.t.Fatalf("Receive: %v", err)
 	}
 	return offer
 }
 
-func (m *mover) send() {
+func (m *migration) send() {
 	m.t.Helper()
 	last := drivers.MoveProgress{}
 	if err := m.migrator().Send(m.ctx(), m.from.ID, m.offer(), func(p drivers.MoveProgress) { last = p }); err != nil {
@@ -42,20 +42,20 @@ func (m *mover) send() {
 }
 
 // crashAndRecover restarts the agent, which must recover the running task.
-func (m *mover) crashAndRecover() {
+func (m *migration) crashAndRecover() {
 	m.t.Helper()
 	m.crash()
 	if err := m.d.Recover(m.ctx(), m.from, m.handle); err != nil {
 		m.t.Fatalf("Recover: %v", err)
 	}
-	m.running(m.from)
+	m.checkRunning(m.from)
 }
 
-// testMove migrates a task with an agent crash between every two steps. The task stays on the
+// testMigrate migrates a task with an agent crash between every two steps. The task stays on the
 // source until the migration is committed.
-func testMove(t *testing.T, b *harness) {
+func testMigrate(t *testing.T, b *harness) {
 	_ = capability[drivers.Migrator](b, drivers.CapMigrate)
-	m := &mover{harness: b, from: b.task(b.f.Forever), to: b.task(b.f.Forever)}
+	m := &migration{harness: b, from: b.task(b.f.Forever), to: b.task(b.f.Forever)}
 	m.handle = b.start(m.from)
 	m.offer()
 	m.crashAndRecover()
@@ -66,28 +66,28 @@ func testMove(t *testing.T, b *harness) {
 	if err := m.migrator().Send(ctx, m.from.ID, m.offer(), func(drivers.MoveProgress) { cancel() }); err == nil {
 		t.Error("Send succeeded with a cancelled context")
 	}
-	b.running(m.from)
+	b.checkRunning(m.from)
 
 	m.send()
 	if err := b.d.Recover(b.ctx(), m.from, m.handle); err != nil { // without an agent restart
 		t.Fatalf("Recover: %v", err)
 	}
-	b.running(m.from)
+	b.checkRunning(m.from)
 
 	m.send()
 	b.crash()
-	there, err := b.d.Start(b.ctx(), m.to)
+	destination, err := b.d.Start(b.ctx(), m.to)
 	if err != nil {
 		t.Fatalf("Start: %v", err)
 	}
 	b.crash()
 	again, err := b.d.Start(b.ctx(), m.to)
-	if err != nil || again.PID != there.PID {
-		t.Errorf("Start returned %+v, then %+v, %v", there, again, err)
+	if err != nil || again.PID != destination.PID {
+		t.Errorf("Start returned %+v, then %+v, %v", destination, again, err)
 	}
 	if err := b.d.Remove(b.ctx(), m.from, m.handle); err != nil {
 		t.Fatalf("Remove: %v", err)
 	}
-	b.nothingLeft(m.from)
-	b.running(m.to)
+	b.checkNoLeftovers(m.from)
+	b.checkRunning(m.to)
 }

@@ -8,17 +8,17 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// disked starts a task that supports snapshots.
-func (b *harness) disked() (drivers.Snapshotter, *drivers.Task, *drivers.Handle) {
-	b.t.Helper()
-	p := capability[drivers.Snapshotter](b, drivers.CapSnapshot)
-	b.need(b.f.Disked != nil, "Disked")
-	task := b.task(b.f.Disked)
-	return p, task, b.start(task)
+// startWithDisk starts a task that supports snapshots.
+func (h *harness) startWithDisk() (drivers.Snapshotter, *drivers.Task, *drivers.Handle) {
+	h.t.Helper()
+	p := capability[drivers.Snapshotter](h, drivers.CapSnapshot)
+	h.skipUnless(h.f.Disked != nil, "Disked")
+	task := h.task(h.f.Disked)
+	return p, task, h.start(task)
 }
 
 func testSnapshots(t *testing.T, b *harness) {
-	p, task, h := b.disked()
+	p, task, handle := b.startWithDisk()
 	for i, name := range []string{"one", "two"} {
 		req := &drivers.SnapshotRequest{Name: name, Description: "number " + name, Memory: i == 1}
 		s, err := p.Snapshot(b.ctx(), task.ID, req)
@@ -29,9 +29,9 @@ func testSnapshots(t *testing.T, b *harness) {
 			t.Errorf("Snapshot = %+v", s)
 		}
 	}
-	b.running(task)
+	b.checkRunning(task)
 	b.crash()
-	if err := b.d.Recover(b.ctx(), task, h); err != nil {
+	if err := b.d.Recover(b.ctx(), task, handle); err != nil {
 		t.Fatalf("Recover: %v", err)
 	}
 	p = b.d.(drivers.Snapshotter)
@@ -40,29 +40,29 @@ func testSnapshots(t *testing.T, b *harness) {
 		if err := p.Revert(b.ctx(), task.ID, name); err != nil {
 			t.Fatalf("Revert to %s: %v", name, err)
 		}
-		b.running(task)
+		b.checkRunning(task)
 	}
 	if err := p.DeleteSnapshot(b.ctx(), task.ID, "one"); err != nil {
 		t.Fatalf("DeleteSnapshot: %v", err)
 	}
 	b.snapshots(p, task, "two")
-	b.running(task)
+	b.checkRunning(task)
 }
 
-func (b *harness) snapshots(p drivers.Snapshotter, task *drivers.Task, want ...string) {
-	b.t.Helper()
-	all, err := p.Snapshots(b.ctx(), task.ID)
+func (h *harness) snapshots(p drivers.Snapshotter, task *drivers.Task, want ...string) {
+	h.t.Helper()
+	all, err := p.Snapshots(h.ctx(), task.ID)
 	var names []string
 	for _, s := range all {
 		names = append(names, s.Name)
 	}
 	if err != nil || !slices.Equal(names, want) {
-		b.t.Errorf("Snapshots = %v, %v, want %v", names, err, want)
+		h.t.Errorf("Snapshots = %v, %v, want %v", names, err, want)
 	}
 }
 
 func testSnapshotErrors(t *testing.T, b *harness) {
-	p, task, _ := b.disked()
+	p, task, _ := b.startWithDisk()
 	if _, err := p.Snapshot(b.ctx(), task.ID, &drivers.SnapshotRequest{Name: "one"}); err != nil {
 		t.Fatalf("Snapshot: %v", err)
 	}
@@ -78,5 +78,5 @@ func testSnapshotErrors(t *testing.T, b *harness) {
 	if err := p.DeleteSnapshot(b.ctx(), task.ID, "two"); !problem.Is(err, problem.NotFound) {
 		t.Errorf("DeleteSnapshot of an unknown snapshot: %v, want NotFound", err)
 	}
-	b.running(task)
+	b.checkRunning(task)
 }

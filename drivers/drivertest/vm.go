@@ -15,12 +15,12 @@ import (
 
 // vmTests check the VM capabilities that the driver declares.
 var vmTests = map[string]func(*testing.T, *harness){
-	"moves":                                       testMove,
+	"moves":                                       testMigrate,
 	"console sends the scrollback first":          testConsoleScrollback,
 	"console is shared":                           testConsoleShared,
 	"console after a crash":                       testConsoleCrash,
-	"console ends with its caller":                testConsoleCaller,
-	"console ends with its task":                  testConsoleTaskEnds,
+	"console ends with its caller":                testConsoleCancel,
+	"console ends with its task":                  testConsoleTaskExits,
 	"attach errors":                               testAttachErrors,
 	"display":                                     testDisplay,
 	"pause and resume":                            testPause,
@@ -39,8 +39,8 @@ var vmTests = map[string]func(*testing.T, *harness){
 	"incremental copies":                          testCopies,
 	"copy errors":                                 testCopyErrors,
 	"observe reports the current condition first": testObserve,
-	"observe ends with its task":                  testObserveTaskEnds,
-	"observe and attach after exit":               testMachineEnded,
+	"observe ends with its task":                  testObserveTaskExits,
+	"observe and attach after exit":               testVMExited,
 }
 
 // watch collects a task's conditions until the test ends.
@@ -50,11 +50,11 @@ type watch struct {
 	done chan error
 }
 
-func (b *harness) observe(task *drivers.Task) *watch {
-	b.t.Helper()
-	p := capability[drivers.Observer](b, drivers.CapObserve)
+func (h *harness) observe(task *drivers.Task) *watch {
+	h.t.Helper()
+	p := capability[drivers.Observer](h, drivers.CapObserve)
 	w := &watch{done: make(chan error, 1)}
-	ctx := b.t.Context()
+	ctx := h.t.Context()
 	go func() {
 		w.done <- p.Observe(ctx, task.ID, func(c drivers.Condition) {
 			w.mu.Lock()
@@ -75,35 +75,35 @@ func (w *watch) last() drivers.Condition {
 }
 
 // awaitState waits until the task has the given state.
-func (b *harness) awaitState(w *watch, state string) {
-	b.t.Helper()
-	b.eventually("the state "+state, func() bool { return w.last().State == state })
+func (h *harness) awaitState(w *watch, state string) {
+	h.t.Helper()
+	h.eventually("the state "+state, func() bool { return w.last().State == state })
 }
 
-func (b *harness) control(task *drivers.Task, action drivers.Action) {
-	b.t.Helper()
-	if err := b.d.(drivers.Controller).Control(b.ctx(), task.ID, action); err != nil {
-		b.t.Fatalf("Control(%s): %v", action, err)
+func (h *harness) control(task *drivers.Task, action drivers.Action) {
+	h.t.Helper()
+	if err := h.d.(drivers.Controller).Control(h.ctx(), task.ID, action); err != nil {
+		h.t.Fatalf("Control(%s): %v", action, err)
 	}
 }
 
-// machine starts a task for a test of a Controller capability.
-func (b *harness) machine(c drivers.Capability) (*drivers.Task, *drivers.Handle) {
-	b.t.Helper()
-	capability[drivers.Controller](b, c)
-	task := b.task(b.f.Forever)
-	return task, b.start(task)
+// startVM starts a task for a test of a Controller capability.
+func (h *harness) startVM(c drivers.Capability) (*drivers.Task, *drivers.Handle) {
+	h.t.Helper()
+	capability[drivers.Controller](h, c)
+	task := h.task(h.f.Forever)
+	return task, h.start(task)
 }
 
 func testPause(_ *testing.T, b *harness) {
-	task, _ := b.machine(drivers.CapPause)
+	task, _ := b.startVM(drivers.CapPause)
 	w := b.observe(task)
 	b.awaitState(w, "running")
 	for range 2 {
 		b.control(task, drivers.ActionPause)
 		b.awaitState(w, "paused")
 	}
-	b.running(task)
+	b.checkRunning(task)
 	for range 2 {
 		b.control(task, drivers.ActionResume)
 		b.awaitState(w, "running")
@@ -111,10 +111,10 @@ func testPause(_ *testing.T, b *harness) {
 }
 
 func testPauseCrash(t *testing.T, b *harness) {
-	task, h := b.machine(drivers.CapPause)
+	task, handle := b.startVM(drivers.CapPause)
 	b.control(task, drivers.ActionPause)
 	b.crash()
-	if err := b.d.Recover(b.ctx(), task, h); err != nil {
+	if err := b.d.Recover(b.ctx(), task, handle); err != nil {
 		t.Fatalf("Recover: %v", err)
 	}
 	w := b.observe(task)
@@ -124,17 +124,17 @@ func testPauseCrash(t *testing.T, b *harness) {
 }
 
 func testSuspend(t *testing.T, b *harness) {
-	task, _ := b.machine(drivers.CapSuspend)
+	task, _ := b.startVM(drivers.CapSuspend)
 	w := b.observe(task)
 	b.awaitState(w, "running")
 	for range 2 {
 		b.control(task, drivers.ActionSuspend)
 		b.awaitState(w, "suspended")
 	}
-	b.running(task)
+	b.checkRunning(task)
 	b.control(task, drivers.ActionResume)
 	b.awaitState(w, "running")
-	b.running(task)
+	b.checkRunning(task)
 	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", 0); err != nil {
 		t.Fatalf("Stop: %v", err)
 	}
@@ -142,40 +142,40 @@ func testSuspend(t *testing.T, b *harness) {
 }
 
 func testSuspendCrash(t *testing.T, b *harness) {
-	task, h := b.machine(drivers.CapSuspend)
+	task, handle := b.startVM(drivers.CapSuspend)
 	b.control(task, drivers.ActionSuspend)
 	b.crash()
 	again, err := b.d.Start(b.ctx(), task)
-	if err != nil || !again.StartedAt.Equal(h.StartedAt) {
+	if err != nil || !again.StartedAt.Equal(handle.StartedAt) {
 		t.Errorf("Start of a suspended VM = %+v, %v, want the same task", again, err)
 	}
 	b.crash()
-	if err := b.d.Recover(b.ctx(), task, h); err != nil {
+	if err := b.d.Recover(b.ctx(), task, handle); err != nil {
 		t.Fatalf("Recover: %v", err)
 	}
 	w := b.observe(task)
 	b.awaitState(w, "suspended")
-	b.running(task)
+	b.checkRunning(task)
 	b.control(task, drivers.ActionResume)
 	b.awaitState(w, "running")
 	b.crash()
-	if err := b.d.Recover(b.ctx(), task, h); err != nil {
+	if err := b.d.Recover(b.ctx(), task, handle); err != nil {
 		t.Fatalf("Recover of a resumed VM: %v", err)
 	}
 	b.awaitState(b.observe(task), "running")
 }
 
 func testSuspendRemove(t *testing.T, b *harness) {
-	task, h := b.machine(drivers.CapSuspend)
+	task, handle := b.startVM(drivers.CapSuspend)
 	b.control(task, drivers.ActionSuspend)
-	if err := b.d.Remove(b.ctx(), task, h); err != nil {
+	if err := b.d.Remove(b.ctx(), task, handle); err != nil {
 		t.Fatalf("Remove: %v", err)
 	}
-	b.nothingLeft(task)
+	b.checkNoLeftovers(task)
 }
 
 func testSuspendStop(t *testing.T, b *harness) {
-	task, _ := b.machine(drivers.CapSuspend)
+	task, _ := b.startVM(drivers.CapSuspend)
 	b.control(task, drivers.ActionSuspend)
 	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", b.timeout()); err != nil {
 		t.Fatalf("Stop: %v", err)
@@ -184,8 +184,8 @@ func testSuspendStop(t *testing.T, b *harness) {
 }
 
 func testPowerdown(t *testing.T, b *harness) {
-	task, _ := b.machine(drivers.CapPowerdown)
-	b.settle(task)
+	task, _ := b.startVM(drivers.CapPowerdown)
+	b.awaitSignalsIgnored(task)
 	b.eventually("the guest to exit", func() bool {
 		// A booting guest misses the button, so press it repeatedly.
 		err := b.d.(drivers.Controller).Control(b.ctx(), task.ID, drivers.ActionPowerdown)
@@ -203,31 +203,31 @@ func testPowerdown(t *testing.T, b *harness) {
 }
 
 func testReset(t *testing.T, b *harness) {
-	task, _ := b.machine(drivers.CapReset)
+	task, _ := b.startVM(drivers.CapReset)
 	b.control(task, drivers.ActionReset)
-	b.running(task)
+	b.checkRunning(task)
 	if b.d.Info().Has(drivers.CapNMI) {
 		b.control(task, drivers.ActionNMI)
-		b.running(task)
+		b.checkRunning(task)
 	}
 }
 
 func testFreeze(t *testing.T, b *harness) {
 	capability[drivers.Controller](b, drivers.CapFreeze)
-	b.need(b.f.Exec != nil, "Exec: a guest with an agent")
+	b.skipUnless(b.f.Exec != nil, "Exec: a guest with an agent")
 	var task *drivers.Task
 	if b.f.Exec.Task != nil {
 		_, task = b.execer()
 	} else {
-		task, _ = b.machine(drivers.CapFreeze)
+		task, _ = b.startVM(drivers.CapFreeze)
 	}
 	b.control(task, drivers.ActionFreeze)
 	b.control(task, drivers.ActionThaw)
-	b.running(task)
+	b.checkRunning(task)
 }
 
 func testControlErrors(t *testing.T, b *harness) {
-	task, _ := b.machine(drivers.CapPause)
+	task, _ := b.startVM(drivers.CapPause)
 	p := b.d.(drivers.Controller)
 	if err := p.Control(b.ctx(), task.ID, "sing"); !problem.Is(err, problem.Invalid) {
 		t.Errorf("an unknown action: %v, want an Invalid error", err)
@@ -245,11 +245,11 @@ func testScreenshot(t *testing.T, b *harness) {
 	p := capability[drivers.Screenshotter](b, drivers.CapScreenshot)
 	task := b.task(b.f.Forever)
 	b.start(task)
-	picture, err := p.Screenshot(b.ctx(), task.ID)
+	image, err := p.Screenshot(b.ctx(), task.ID)
 	if err != nil {
 		t.Fatalf("Screenshot: %v", err)
 	}
-	if c, err := png.DecodeConfig(bytes.NewReader(picture)); err != nil || c.Width == 0 || c.Height == 0 {
+	if c, err := png.DecodeConfig(bytes.NewReader(image)); err != nil || c.Width == 0 || c.Height == 0 {
 		t.Errorf("the screenshot: %+v, %v", c, err)
 	}
 	if _, err := p.Screenshot(b.ctx(), task.ID+"x"); !problem.Is(err, problem.NotFound) {
@@ -264,15 +264,15 @@ func testObserve(t *testing.T, b *harness) {
 	w := b.observe(task)
 	b.awaitState(w, "running")
 	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
-	go func() { ended <- b.d.(drivers.Observer).Observe(ctx, task.ID, func(drivers.Condition) {}) }()
+	done := make(chan error, 1)
+	go func() { done <- b.d.(drivers.Observer).Observe(ctx, task.ID, func(drivers.Condition) {}) }()
 	cancel()
-	if err := b.ends("a cancelled Observe", ended); err == nil {
+	if err := b.awaitReturn("a cancelled Observe", done); err == nil {
 		t.Error("a cancelled Observe succeeded")
 	}
 }
 
-func testObserveTaskEnds(t *testing.T, b *harness) {
+func testObserveTaskExits(t *testing.T, b *harness) {
 	capability[drivers.Observer](b, drivers.CapObserve)
 	task := b.task(b.f.Forever)
 	b.start(task)
@@ -281,13 +281,13 @@ func testObserveTaskEnds(t *testing.T, b *harness) {
 	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", 0); err != nil {
 		t.Fatalf("Stop: %v", err)
 	}
-	if err := b.ends("Observe of an exited task", w.done); err != nil {
+	if err := b.awaitReturn("Observe of an exited task", w.done); err != nil {
 		t.Errorf("Observe = %v", err)
 	}
 }
 
-func testMachineEnded(t *testing.T, b *harness) {
-	task, _ := b.machine(drivers.CapPause)
+func testVMExited(t *testing.T, b *harness) {
+	task, _ := b.startVM(drivers.CapPause)
 	if err := b.d.Stop(b.ctx(), task.ID, "SIGTERM", 0); err != nil {
 		t.Fatalf("Stop: %v", err)
 	}

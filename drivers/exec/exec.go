@@ -232,15 +232,15 @@ func (d *Driver) Stop(ctx context.Context, id, signal string, timeout time.Durat
 		if err := t.signal(ctx, sig); err != nil {
 			return err
 		}
-		if ended, err := t.exitsWithin(ctx, timeout); ended || err != nil {
+		if exited, err := t.exitsWithin(ctx, timeout); exited || err != nil {
 			return err
 		}
 	}
 	if err := t.signal(ctx, syscall.SIGKILL); err != nil {
 		d.log.Warn("cannot kill the task through its shim", "task", id, "error", err)
 	}
-	ended, err := t.exitsWithin(ctx, killTimeout)
-	if ended || err != nil {
+	exited, err := t.exitsWithin(ctx, killTimeout)
+	if exited || err != nil {
 		return err
 	}
 	d.log.Warn("killing a shim that did not stop its task", "task", id)
@@ -268,7 +268,7 @@ func (t *task) exitsWithin(ctx context.Context, limit time.Duration) (bool, erro
 
 // Remove implements drivers.Driver.
 func (d *Driver) Remove(ctx context.Context, t *drivers.Task, _ *drivers.Handle) error {
-	if err := d.undo(ctx, t); err != nil {
+	if err := d.destroy(ctx, t); err != nil {
 		return err
 	}
 	d.mu.Lock()
@@ -282,8 +282,8 @@ func (d *Driver) Remove(ctx context.Context, t *drivers.Task, _ *drivers.Handle)
 	return nil
 }
 
-// undo kills a task and removes its resources.
-func (d *Driver) undo(ctx context.Context, t *drivers.Task) error {
+// destroy kills a task and removes its resources.
+func (d *Driver) destroy(ctx context.Context, t *drivers.Task) error {
 	if err := stateDir(t.Dirs.State).checkVersion(); err != nil {
 		return err
 	}
@@ -342,6 +342,6 @@ func asProblem(f *shim.Failure) error {
 	return &problem.Error{Kind: problem.Kind(f.Kind), Field: f.Field, Reason: f.Reason}
 }
 
-func unavailable(doing string, err error) error {
-	return problem.New(problem.Unavailable, "", "%w", fmt.Errorf("%s: %w", doing, err))
+func unavailable(operation string, err error) error {
+	return problem.New(problem.Unavailable, "", "%w", fmt.Errorf("%s: %w", operation, err))
 }

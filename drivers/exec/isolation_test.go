@@ -142,7 +142,7 @@ func TestIsolation(t *testing.T) {
 	}
 	hostname, _ := os.Hostname()
 	if hostname == "elsewhere" {
-		t.Error("a task changed the host's name")
+		t.Error("the task changed the host's hostname")
 	}
 }
 
@@ -237,7 +237,7 @@ func TestSupervisorKilled(t *testing.T) {
 				}
 			}
 			if syscall.Kill(h.PID, 0) == nil && state(h.PID) != "Z" {
-				t.Error("the task runs on")
+				t.Error("the task is still running")
 			}
 			left := exectest.Factory(parent).Leftovers(t, task)
 			if err := d.Remove(t.Context(), task, h); err != nil {
@@ -275,7 +275,7 @@ func state(pid int) string {
 }
 
 // Background processes exit with the task, in both PID modes.
-func TestBackgroundProcessesEndWithTheTask(t *testing.T) {
+func TestBackgroundProcessesExitWithTask(t *testing.T) {
 	for _, mode := range []string{"private", "host"} {
 		t.Run(mode, func(t *testing.T) {
 			d := newDriver(t)
@@ -339,12 +339,12 @@ func TestReboot(t *testing.T) {
 		t.Errorf("Recover = %v, want NotFound", err)
 	}
 	if second := start(t, again, task); second.PID == os.Getpid() {
-		t.Error("Start took an old record for the task")
+		t.Error("Start reused a stale record")
 	}
 }
 
 // Corrupt state files cause neither a panic nor a signal to the wrong process.
-func TestDamagedState(t *testing.T) {
+func TestCorruptState(t *testing.T) {
 	d := newDriver(t)
 	for _, record := range []string{"", "berth-exec 1\n", "berth-exec x\nboot x\n", "\x00\xff", "berth-exec 1\nboot x\nshim -1\npid 0\n"} {
 		task := newTask(t, d, t.TempDir(), drivertest.Config{"command": "true"})
@@ -361,7 +361,7 @@ func TestDamagedState(t *testing.T) {
 }
 
 // Removing the last task removes all cgroups, including the shared ones.
-func TestNothingIsLeft(t *testing.T) {
+func TestRemoveLeavesNoCgroups(t *testing.T) {
 	d := newDriver(t)
 	one := newTask(t, d, t.TempDir(), drivertest.Config{"command": "sleep", "args": []any{"1000"}})
 	two := newTask(t, d, t.TempDir(), drivertest.Config{"command": "sleep", "args": []any{"1000"}})
@@ -376,7 +376,7 @@ func TestNothingIsLeft(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !shared.Group("shims").Exists() {
-		t.Error("the shims' cgroup is gone while a task runs")
+		t.Error("the shims' cgroup was removed while a task is running")
 	}
 	if err := d.Remove(t.Context(), two, nil); err != nil {
 		t.Fatal(err)

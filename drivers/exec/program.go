@@ -15,16 +15,16 @@ import (
 // small one starts faster.
 var program = sync.OnceValue(func() string {
 	if embedded != "" {
-		if path, err := executable([]byte(embedded)); err == nil {
+		if path, err := memfdExecutable([]byte(embedded)); err == nil {
 			return path
 		}
 	}
 	return "/proc/self/exe"
 })
 
-// executable stores a program in a memfd for the lifetime of this process, and returns a path that
-// works for this process and its children.
-func executable(content []byte) (string, error) {
+// memfdExecutable stores a program in a memfd for the lifetime of this process, and returns a path
+// that works for this process and its children.
+func memfdExecutable(content []byte) (string, error) {
 	// A child that held the file open for writing between fork and exec would make executing it
 	// fail.
 	syscall.ForkLock.RLock()

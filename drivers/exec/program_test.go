@@ -12,7 +12,7 @@ func TestExecutableInMemory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	path, err := executable(content)
+	path, err := memfdExecutable(content)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -22,7 +22,7 @@ func TestExecutableInMemory(t *testing.T) {
 	if f, err := os.OpenFile(path, os.O_WRONLY, 0); err == nil {
 		defer f.Close()
 		if _, err := f.WriteString("x"); err == nil {
-			t.Error("the program can be changed")
+			t.Error("the program's memfd is writable")
 		}
 	}
 }

@@ -23,7 +23,7 @@ import (
 
 type execConfig = berthv1.ExecConfig
 
-// The task's directories as it sees them.
+// The paths of the task's directories inside the task.
 const (
 	localDir   = "/local"
 	sharedDir  = "/alloc"
@@ -54,15 +54,15 @@ func (d *Driver) resolve(t *drivers.Task) (*shim.Spec, error) {
 		PIDPrivate: c.GetPidMode() == "private", IPCPrivate: c.GetIpcMode() == "private", UTSPrivate: c.GetUtsMode() == "private",
 	}
 	s.Process = shim.Process{
-		Command: inside(t, c.GetCommand()), Env: environment(t), WorkDir: localDir,
+		Command: translatePaths(t, c.GetCommand()), Env: environment(t), WorkDir: localDir,
 		NoNewPrivileges: c.NoNewPrivileges == nil || c.GetNoNewPrivileges(),
 		Rlimits:         rlimits(c.GetRlimits()), OOMScoreAdj: int(c.GetOomScoreAdj()),
 	}
 	for _, arg := range c.GetArgs() {
-		s.Args = append(s.Args, inside(t, arg))
+		s.Args = append(s.Args, translatePaths(t, arg))
 	}
 	if c.GetWorkDir() != "" {
-		s.WorkDir = inside(t, c.GetWorkDir())
+		s.WorkDir = translatePaths(t, c.GetWorkDir())
 		if !filepath.IsAbs(s.WorkDir) {
 			return nil, problem.New(problem.Invalid, "config.work_dir", "%q is not an absolute path", s.WorkDir)
 		}
@@ -101,25 +101,25 @@ func decode(t *drivers.Task) (*execConfig, error) {
 // environment returns the task's sorted environment. Values that start with the host path of a
 // task directory are translated to the path inside the task.
 func environment(t *drivers.Task) []string {
-	paths := []struct{ host, seen string }{
+	paths := []struct{ host, inTask string }{
 		{t.Dirs.Task, localDir}, {t.Dirs.Shared, sharedDir}, {t.Dirs.Secrets, secretsDir},
 	}
 	env := map[string]string{"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": localDir}
 	for k, v := range t.Env {
 		for _, p := range paths {
 			if p.host != "" && (v == p.host || strings.HasPrefix(v, p.host+"/")) {
-				v = p.seen + strings.TrimPrefix(v, p.host)
+				v = p.inTask + strings.TrimPrefix(v, p.host)
 				break
 			}
 		}
 		env[k] = v
 	}
-	return sorted(env)
+	return sortedEnv(env)
 }
 
-// inside replaces the host paths of the task's directories in text with the paths that the task
-// sees. Variables such as ${BERTH_TASK_DIR} expand to the host paths.
-func inside(t *drivers.Task, text string) string {
+// translatePaths replaces the host paths of the task's directories in text with the paths that the
+// task sees. Variables such as ${BERTH_TASK_DIR} expand to the host paths.
+func translatePaths(t *drivers.Task, text string) string {
 	var pairs []string
 	for _, p := range [][2]string{{t.Dirs.Secrets, secretsDir}, {t.Dirs.Shared, sharedDir}, {t.Dirs.Task, localDir}} {
 		if p[0] != "" {
@@ -129,7 +129,7 @@ func inside(t *drivers.Task, text string) string {
 	return strings.NewReplacer(pairs...).Replace(text)
 }
 
-func sorted(env map[string]string) []string {
+func sortedEnv(env map[string]string) []string {
 	list := make([]string, 0, len(env))
 	for k, v := range env {
 		list = append(list, k+"="+v)
@@ -152,12 +152,12 @@ func resolveView(t *drivers.Task, c *execConfig, v *shim.View) error {
 		}
 		v.Rootfs = path
 	}
-	v.Binds = append(v.Binds, resolver(c)...)
-	for _, dir := range []struct{ host, seen string }{
+	v.Binds = append(v.Binds, resolverBinds(c)...)
+	for _, dir := range []struct{ host, inTask string }{
 		{filepath.Join(t.Dirs.Task, "tmp"), "/tmp"}, {t.Dirs.Task, localDir}, {t.Dirs.Shared, sharedDir}, {t.Dirs.Secrets, secretsDir},
 	} {
 		if filepath.IsAbs(dir.host) {
-			v.Binds = append(v.Binds, shim.Bind{Source: dir.host, Path: dir.seen, Writable: true})
+			v.Binds = append(v.Binds, shim.Bind{Source: dir.host, Path: dir.inTask, Writable: true})
 		}
 	}
 	for i, m := range c.GetMounts() {
@@ -180,9 +180,9 @@ func resolveView(t *drivers.Task, c *execConfig, v *shim.View) error {
 	return nil
 }
 
-// resolver exposes the host's DNS configuration. If /etc/resolv.conf is a symlink into /run, which
-// the task cannot see, its target is mounted.
-func resolver(c *execConfig) []shim.Bind {
+// resolverBinds exposes the host's DNS configuration. If /etc/resolv.conf is a symlink into /run,
+// which the task cannot see, its target is mounted.
+func resolverBinds(c *execConfig) []shim.Bind {
 	const file = "/etc/resolv.conf"
 	target, err := filepath.EvalSymlinks(file)
 	if err != nil {
@@ -218,7 +218,7 @@ func resolveUser(name, rootfs string, p *shim.Process) error {
 		p.UID, p.GID = defaultUser.Uid, defaultUser.Gid
 		return nil
 	}
-	passwd, group := readIn(rootfs, "etc/passwd"), readIn(rootfs, "etc/group")
+	passwd, group := readFileInRoot(rootfs, "etc/passwd"), readFileInRoot(rootfs, "etc/group")
 	defaults := defaultUser
 	u, err := user.GetExecUser(name, &defaults, passwd, group)
 	if err != nil {
@@ -229,15 +229,15 @@ func resolveUser(name, rootfs string, p *shim.Process) error {
 	return nil
 }
 
-// readIn reads a file under root without following symlinks out of it.
-func readIn(root, file string) io.Reader {
+// readFileInRoot reads a file under root without following symlinks out of it.
+func readFileInRoot(root, file string) io.Reader {
 	f, err := os.OpenInRoot(filepath.Join("/", root), file)
 	if err != nil {
 		return strings.NewReader("")
 	}
 	defer f.Close()
-	const most = 16 << 20
-	b, err := io.ReadAll(io.LimitReader(f, most))
+	const limit = 16 << 20
+	b, err := io.ReadAll(io.LimitReader(f, limit))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return strings.NewReader("")
 	}

@@ -22,7 +22,7 @@ import (
 // Start implements drivers.Driver.
 func (d *Driver) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, error) {
 	dir := stateDir(t.Dirs.State)
-	if r, ok, err := dir.settled(ctx); err != nil {
+	if r, ok, err := dir.awaitRecord(ctx); err != nil {
 		return nil, err
 	} else if ok {
 		if _, err := d.track(t, func() {}); err != nil {
@@ -35,7 +35,7 @@ func (d *Driver) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 		return nil, err
 	}
 	// The directory's contents are from an earlier host boot or a failed start.
-	if err := d.undo(ctx, t); err != nil {
+	if err := d.destroy(ctx, t); err != nil {
 		return nil, err
 	}
 	reap, err := d.launch(ctx, t, spec)
@@ -57,9 +57,9 @@ func (d *Driver) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	return r.handle(), nil
 }
 
-// settled returns the record of a previously started task. It waits for a shim that is still
-// starting to write it.
-func (s stateDir) settled(ctx context.Context) (*record, bool, error) {
+// awaitRecord returns the record of a previously started task. If the shim is still starting, it
+// waits until the shim has written the record.
+func (s stateDir) awaitRecord(ctx context.Context) (*record, bool, error) {
 	for {
 		if r, ok := s.find(); ok {
 			return r, true, nil
@@ -72,7 +72,7 @@ func (s stateDir) settled(ctx context.Context) (*record, bool, error) {
 			return r, ok, nil
 		}
 		select {
-		case <-time.After(poll):
+		case <-time.After(pollInterval):
 		case <-ctx.Done():
 			return nil, false, ctx.Err()
 		}
@@ -218,8 +218,8 @@ func awaitStart(ctx context.Context, status *os.File, process *os.Process, dir s
 		return err
 	}
 	_ = process.Kill()
-	said, _ := os.ReadFile(dir.path(shim.LogFile))
-	messages := strings.TrimSpace(string(said))
+	reply, _ := os.ReadFile(dir.path(shim.LogFile))
+	messages := strings.TrimSpace(string(reply))
 	if len(messages) > 500 {
 		messages = messages[:500] + "..."
 	}

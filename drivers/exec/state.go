@@ -85,9 +85,9 @@ func parseRecord(text string) (*record, bool) {
 // parseExit parses the line "exit <code> <signal> <oom> <unix ns>[ <message>]", which is followed
 // by zeros.
 func parseExit(text string) (*drivers.Exit, bool) {
-	line, _, whole := strings.Cut(text, "\n")
+	line, _, complete := strings.Cut(text, "\n")
 	f := strings.SplitN(line, " ", 6)
-	if !whole || len(f) < 5 || f[0] != "exit" {
+	if !complete || len(f) < 5 || f[0] != "exit" {
 		return nil, false
 	}
 	var n [4]int64
@@ -153,8 +153,9 @@ func (s stateDir) clear() error {
 	return nil
 }
 
-// poll is the polling interval for the brief periods in which a shim is starting or being killed.
-const poll = 2 * time.Millisecond
+// pollInterval is the polling interval for the brief periods in which a shim is starting or being
+// killed.
+const pollInterval = 2 * time.Millisecond
 
 // kill kills a task and its shim, and waits until both are gone.
 func (s stateDir) kill(ctx context.Context, group *cgroup.Group) error {
@@ -171,7 +172,7 @@ func (s stateDir) kill(ctx context.Context, group *cgroup.Group) error {
 			return problem.New(problem.Unavailable, "", "the shim has not recorded its pid after %s", killTimeout)
 		}
 		select {
-		case <-time.After(poll):
+		case <-time.After(pollInterval):
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -184,7 +185,7 @@ func (s stateDir) kill(ctx context.Context, group *cgroup.Group) error {
 
 // wait blocks until the task exits. The shim's connections close when the shim exits.
 func (t *task) wait(ctx context.Context) (*drivers.Exit, error) {
-	backoff := delay.Doubling(poll, time.Second)
+	backoff := delay.Doubling(pollInterval, time.Second)
 	for {
 		if conn, err := t.dir.dial(ctx); err == nil {
 			watch(ctx, conn)
@@ -254,8 +255,8 @@ func (s stateDir) dial(ctx context.Context) (*net.UnixConn, error) {
 	return conn.(*net.UnixConn), nil
 }
 
-// order sends a request with the given descriptors and reads the response.
-func (s stateDir) order(ctx context.Context, op byte, content []byte, fds ...int) ([]byte, error) {
+// request sends a request with the given descriptors and reads the response.
+func (s stateDir) request(ctx context.Context, op byte, content []byte, fds ...int) ([]byte, error) {
 	conn, err := s.dial(ctx)
 	if err != nil {
 		return nil, err
@@ -288,7 +289,7 @@ func contextError(ctx context.Context, err error) error {
 
 // signal sends a signal to the task. It does nothing if the task has exited.
 func (t *task) signal(ctx context.Context, sig syscall.Signal) error {
-	_, err := t.dir.order(ctx, shim.OpSignal, []byte{byte(sig)})
+	_, err := t.dir.request(ctx, shim.OpSignal, []byte{byte(sig)})
 	var p *problem.Error
 	if err == nil || errors.As(err, &p) {
 		return err

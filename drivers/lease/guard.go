@@ -17,11 +17,11 @@ import (
 // if another holder takes it.
 //
 // The guard creates two files in its working directory: guardState holds its status, and a write
-// to the FIFO guardBell makes it check whether the lease has been handed over.
+// to the FIFO guardWakeFIFO makes it check whether the lease has been handed over.
 
 const (
-	guardName = "berth-lease"
-	guardBell = "lease.bell"
+	guardName     = "berth-lease"
+	guardWakeFIFO = "lease.bell"
 	// guardState has one line: "held", or the reason why the program is stopped.
 	guardState = "lease.state"
 	held       = "held"
@@ -55,9 +55,9 @@ func guard(args []string) int {
 	}
 	dir, me := args[0], Holder{ID: args[1], Node: args[2], Term: term}
 	var l *Lease
-	var bell *os.File
+	var wake *os.File
 	if args[4] == "true" {
-		bell, err = openBell()
+		wake, err = openWakeFIFO()
 	} else {
 		l, err = Adopt(dir, me)
 	}
@@ -74,7 +74,7 @@ func guard(args []string) int {
 	}
 	go func() {
 		if l == nil {
-			l = await(bell, dir, me)
+			l = awaitHandover(wake, dir, me)
 		}
 		watch(l)
 	}()
@@ -101,10 +101,10 @@ func fail(message string) int {
 // watch lets the program run only while the lease is valid.
 func watch(l *Lease) {
 	writeState(held)
-	err := l.Keep(context.Background(), func(why error) {
-		if why != nil {
+	err := l.Keep(context.Background(), func(reason error) {
+		if reason != nil {
 			_ = syscall.Kill(-1, syscall.SIGSTOP) // every process in the namespace except PID 1
-			writeState("cannot renew the lease on the disks: " + why.Error())
+			writeState("cannot renew the lease on the disks: " + reason.Error())
 			return
 		}
 		writeState(held)
@@ -120,18 +120,18 @@ func writeState(message string) {
 	}
 }
 
-// openBell creates the FIFO. It is opened read-write, so reads never return EOF.
-func openBell() (*os.File, error) {
-	if err := syscall.Mkfifo(guardBell, 0o600); err != nil && !os.IsExist(err) {
+// openWakeFIFO creates the FIFO. It is opened read-write, so reads never return EOF.
+func openWakeFIFO() (*os.File, error) {
+	if err := syscall.Mkfifo(guardWakeFIFO, 0o600); err != nil && !os.IsExist(err) {
 		return nil, err
 	}
-	return os.OpenFile(guardBell, os.O_RDWR, 0)
+	return os.OpenFile(guardWakeFIFO, os.O_RDWR, 0)
 }
 
-// await blocks until the lease has been handed over.
-func await(bell *os.File, dir string, me Holder) *Lease {
+// awaitHandover blocks until the lease has been handed over.
+func awaitHandover(wake *os.File, dir string, me Holder) *Lease {
 	for {
-		if _, err := bell.Read(make([]byte, 1)); err != nil {
+		if _, err := wake.Read(make([]byte, 1)); err != nil {
 			writeState(err.Error())
 			time.Sleep(time.Second)
 			continue
@@ -148,12 +148,12 @@ func await(bell *os.File, dir string, me Holder) *Lease {
 // renews it.
 func Come(ctx context.Context, state string) error {
 	_ = os.Remove(state + "/" + guardState)
-	bell, err := os.OpenFile(state+"/"+guardBell, os.O_WRONLY|syscall.O_NONBLOCK, 0)
+	wake, err := os.OpenFile(state+"/"+guardWakeFIFO, os.O_WRONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return err // the guard is gone
 	}
-	_, err = bell.WriteString("\n")
-	if err = errors.Join(err, bell.Close()); err != nil {
+	_, err = wake.WriteString("\n")
+	if err = errors.Join(err, wake.Close()); err != nil {
 		return err
 	}
 	for {

@@ -14,7 +14,7 @@ type guarded struct {
 	*testing.T
 	dir, state string
 	cmd        *exec.Cmd
-	ended      chan struct{}
+	exited     chan struct{}
 	message    strings.Builder
 }
 
@@ -22,7 +22,7 @@ func startGuarded(t *testing.T, pending bool) *guarded {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root: a PID namespace")
 	}
-	g := &guarded{T: t, dir: t.TempDir() + "/vm", state: t.TempDir(), ended: make(chan struct{})}
+	g := &guarded{T: t, dir: t.TempDir() + "/vm", state: t.TempDir(), exited: make(chan struct{})}
 	if err := os.Mkdir(g.dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -37,17 +37,17 @@ func startGuarded(t *testing.T, pending bool) *guarded {
 	g.cmd.Dir, g.cmd.Stderr = g.state, &g.message
 	g.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Cloneflags: syscall.CLONE_NEWPID}
 	if err := g.cmd.Start(); err != nil {
-		t.Skipf("no PID namespace can be made here: %v", err)
+		t.Skipf("cannot create a PID namespace: %v", err)
 	}
 	go func() {
 		_ = g.cmd.Wait()
-		close(g.ended)
+		close(g.exited)
 	}()
 	t.Cleanup(func() {
 		_ = g.cmd.Process.Kill()
-		<-g.ended
+		<-g.exited
 	})
-	g.until("it runs", func() bool { return g.beats() > 0 })
+	g.waitUntil("it runs", func() bool { return g.beats() > 0 })
 	return g
 }
 
@@ -56,7 +56,7 @@ func (g *guarded) beats() int {
 	return len(b)
 }
 
-func (g *guarded) until(what string, so func() bool) {
+func (g *guarded) waitUntil(what string, so func() bool) {
 	g.Helper()
 	for deadline := time.Now().Add(time.Minute); !so(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
@@ -65,8 +65,8 @@ func (g *guarded) until(what string, so func() bool) {
 	}
 }
 
-// beating reports whether the program is running.
-func (g *guarded) beating() bool {
+// running reports whether the program is running.
+func (g *guarded) running() bool {
 	n := g.beats()
 	time.Sleep(300 * time.Millisecond)
 	return g.beats() > n
@@ -78,14 +78,14 @@ func TestGuardOfFailingStorage(t *testing.T) {
 	if err := os.Rename(g.dir, g.dir+".away"); err != nil {
 		t.Fatal(err)
 	}
-	g.until("the program is stopped", func() bool { return Standing(g.state) != "" && !g.beating() })
+	g.waitUntil("the program is stopped", func() bool { return Standing(g.state) != "" && !g.running() })
 	if message := Standing(g.state); !strings.Contains(message, "cannot renew the lease") {
 		t.Errorf("reported %q", message)
 	}
 	if err := os.Rename(g.dir+".away", g.dir); err != nil {
 		t.Fatal(err)
 	}
-	g.until("the program continues", func() bool { return Standing(g.state) == "" && g.beating() })
+	g.waitUntil("the program continues", func() bool { return Standing(g.state) == "" && g.running() })
 }
 
 // The program is killed when another holder takes the lease, even if it is stopped.
@@ -95,11 +95,11 @@ func TestGuardOfTakenLease(t *testing.T) {
 	if _, err := Take(t.Context(), g.dir, other, "me", nil); err != nil {
 		t.Fatal(err)
 	}
-	<-g.ended
+	<-g.exited
 	if !strings.Contains(g.message.String(), "other on there has taken the lease") {
 		t.Errorf("messages: %q", g.message.String())
 	}
-	if g.beating() {
+	if g.running() {
 		t.Error("the program keeps running")
 	}
 }
@@ -110,8 +110,8 @@ func TestGuardKilled(t *testing.T) {
 	if err := g.cmd.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	<-g.ended
-	if g.beating() {
+	<-g.exited
+	if g.running() {
 		t.Error("the program outlived its guard")
 	}
 }
@@ -134,5 +134,5 @@ func TestGuardHandover(t *testing.T) {
 	if _, err := Take(t.Context(), g.dir, Holder{ID: "other", Node: "there", Term: MinTerm}, "me", nil); err != nil {
 		t.Fatal(err)
 	}
-	<-g.ended
+	<-g.exited
 }

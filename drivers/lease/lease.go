@@ -67,14 +67,14 @@ func (t *Taken) Error() string {
 
 // Lease is a current or former hold on a directory.
 type Lease struct {
-	dir string
-	me  Holder
-	gen uint64
-	at  time.Duration // start of the last timely write, as a value of clock
+	dir       string
+	holder    Holder
+	gen       uint64
+	renewedAt time.Duration // start of the last timely write, as a value of clock
 }
 
-// limit is how long the directory may be used after the start of a write.
-func (h *Holder) limit() time.Duration { return h.Term * 2 / 3 }
+// validity is how long the directory may be used after the start of a write.
+func (h *Holder) validity() time.Duration { return h.Term * 2 / 3 }
 
 // clock is a monotonic clock that keeps running while the host is suspended.
 var clock = func() time.Duration {
@@ -83,22 +83,22 @@ var clock = func() time.Duration {
 	return time.Duration(ts.Nano())
 }
 
-// fault lets tests make a directory's storage hang or fail.
-var fault = func(string) error { return nil }
+// injectFault lets tests make a directory's storage hang or fail.
+var injectFault = func(string) error { return nil }
 
 // entry is the newest generation file.
 type entry struct {
-	gen  uint64 // 0 if there is none
-	raw  []byte
-	by   Holder // empty if the file is unreadable
-	free bool   // the lease was released
+	gen      uint64 // 0 if there is none
+	raw      []byte
+	holder   Holder // empty if the file is unreadable
+	released bool   // the lease was released
 }
 
 func path(dir string, gen uint64) string { return dir + "/" + prefix + strconv.FormatUint(gen, 10) }
 
 // newest reads the newest generation file.
 func newest(dir string) (*entry, error) {
-	if err := fault(dir); err != nil {
+	if err := injectFault(dir); err != nil {
 		return nil, err
 	}
 	gens, err := generations(dir)
@@ -149,8 +149,8 @@ func (e *entry) parse() {
 	}
 	var by Holder
 	for _, line := range lines[1:] {
-		word, value, _ := strings.Cut(line, " ")
-		switch word {
+		key, value, _ := strings.Cut(line, " ")
+		switch key {
 		case "holder":
 			by.ID = value
 		case "node":
@@ -158,26 +158,26 @@ func (e *entry) parse() {
 		case "term":
 			by.Term, _ = time.ParseDuration(value)
 		case "free":
-			e.free = true
+			e.released = true
 		}
 	}
 	if by.ID == "" || by.Term < MinTerm || by.Term > MaxTerm {
-		e.free = false
+		e.released = false
 		return
 	}
-	e.by = by
+	e.holder = by
 }
 
 // write writes and syncs the lease's file. Every write has different content.
 func (l *Lease) write(flags int, free bool) error {
-	if err := fault(l.dir); err != nil {
+	if err := injectFault(l.dir); err != nil {
 		return err
 	}
 	f, err := os.OpenFile(path(l.dir, l.gen), os.O_WRONLY|os.O_SYNC|flags, 0o644)
 	if err != nil {
 		return err
 	}
-	text := "berth-lease 1\nholder " + l.me.ID + "\nnode " + l.me.Node + "\nterm " + l.me.Term.String()
+	text := "berth-lease 1\nholder " + l.holder.ID + "\nnode " + l.holder.Node + "\nterm " + l.holder.Term.String()
 	if free {
 		text += "\nfree"
 	}
@@ -190,14 +190,14 @@ func (l *Lease) write(flags int, free bool) error {
 // claim creates the next generation. It returns os.ErrExist if another contender was first.
 func claim(dir string, after uint64, me Holder) (*Lease, error) {
 	for gen := after + 1; ; gen++ {
-		l := &Lease{dir: dir, me: me, gen: gen, at: clock()}
+		l := &Lease{dir: dir, holder: me, gen: gen, renewedAt: clock()}
 		if err := l.write(os.O_CREATE|os.O_EXCL, false); err != nil {
 			return nil, err
 		}
 		if gen > keptGenerations {
 			_ = os.Remove(path(dir, gen-keptGenerations))
 		}
-		if clock()-l.at < me.limit() {
+		if clock()-l.renewedAt < me.validity() {
 			return l, nil
 		}
 		// The write took so long that a contender may already be taking over.
@@ -211,8 +211,8 @@ func Adopt(dir string, me Holder) (*Lease, error) {
 	if err != nil {
 		return nil, err
 	}
-	if e.by.ID != me.ID || e.free {
-		return nil, &Taken{e.by}
+	if e.holder.ID != me.ID || e.released {
+		return nil, &Taken{e.holder}
 	}
 	l, err := claim(dir, e.gen, me)
 	if errors.Is(err, os.ErrExist) {
@@ -223,30 +223,30 @@ func Adopt(dir string, me Holder) (*Lease, error) {
 
 // Renew extends the lease by one term. It returns *Taken if another holder has it.
 func (l *Lease) Renew() error {
-	began := clock()
+	started := clock()
 	e, err := newest(l.dir)
 	if err != nil {
 		return err
 	}
 	if e.gen != l.gen {
-		return &Taken{e.by}
+		return &Taken{e.holder}
 	}
-	if began-l.at < l.me.limit() {
+	if started-l.renewedAt < l.holder.validity() {
 		if err := l.write(0, false); err != nil {
 			return err
 		}
-		if clock()-l.at < l.me.limit() {
-			l.at = began
+		if clock()-l.renewedAt < l.holder.validity() {
+			l.renewedAt = started
 			return nil
 		}
 	}
 	// The renewal was late, so a contender may already be taking over.
-	next, err := claim(l.dir, l.gen, l.me)
+	next, err := claim(l.dir, l.gen, l.holder)
 	if errors.Is(err, os.ErrExist) {
 		return &Taken{}
 	}
 	if err == nil {
-		l.gen, l.at = next.gen, next.at
+		l.gen, l.renewedAt = next.gen, next.renewedAt
 	}
 	return err
 }
@@ -255,12 +255,12 @@ func (l *Lease) Renew() error {
 // directory must no longer be in use.
 func GiveBack(dir, id string) error {
 	e, err := newest(dir)
-	if errors.Is(err, os.ErrNotExist) || err == nil && (e.by.ID != id || e.free) {
+	if errors.Is(err, os.ErrNotExist) || err == nil && (e.holder.ID != id || e.released) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	l := &Lease{dir: dir, me: e.by, gen: e.gen}
+	l := &Lease{dir: dir, holder: e.holder, gen: e.gen}
 	return l.write(0, true)
 }

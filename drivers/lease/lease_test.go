@@ -39,9 +39,9 @@ func TestTake(t *testing.T) {
 	}{
 		{"run out", "", nil, 30 * time.Second, "the lease of node node-of-a (a) has expired"},
 		{"given back", "", func(dir string) error { return GiveBack(dir, "a") }, 0, ""},
-		{"given back by somebody else", "", func(dir string) error { return GiveBack(dir, "c") }, 30 * time.Second, "has expired"},
+		{"released by another holder", "", func(dir string) error { return GiveBack(dir, "c") }, 30 * time.Second, "has expired"},
 		{"handed over", "a", nil, 0, ""},
-		{"handed over by somebody else", "c", nil, 30 * time.Second, "has expired"},
+		{"handed over by another holder", "c", nil, 30 * time.Second, "has expired"},
 		{"truncated", "", func(dir string) error { return os.Truncate(path(dir, 1), 20) }, 30 * time.Second, "an unknown holder"},
 		{"empty", "", func(dir string) error { return os.Truncate(path(dir, 1), 0) }, 30 * time.Second, "an unknown holder"},
 		{"garbage", "", func(dir string) error { return os.WriteFile(path(dir, 1), []byte("\x00free\n\n\xff"), 0o600) }, 30 * time.Second, "has expired"},
@@ -56,11 +56,11 @@ func TestTake(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				began, messages := time.Now(), ""
+				started, messages := time.Now(), ""
 				if _, err := Take(t.Context(), dir, holder("b"), c.from, func(message string) { messages = message }); err != nil {
 					t.Fatal(err)
 				}
-				if took := time.Since(began); took != c.want || !strings.Contains(messages, c.message) {
+				if took := time.Since(started); took != c.want || !strings.Contains(messages, c.message) {
 					t.Errorf("took %s with message %q; want %s, %q", took, messages, c.want, c.message)
 				}
 			})
@@ -75,7 +75,7 @@ func TestRenewed(t *testing.T) {
 		l := take(t, dir, "a", "")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		go func() { _ = l.Keep(ctx, func(why error) { t.Errorf("the program is stopped: %v", why) }) }()
+		go func() { _ = l.Keep(ctx, func(reason error) { t.Errorf("the program is stopped: %v", reason) }) }()
 		messages := ""
 		waiting, stop := context.WithTimeout(t.Context(), 50*time.Minute)
 		defer stop()
@@ -86,10 +86,10 @@ func TestRenewed(t *testing.T) {
 			t.Errorf("messages: %q", messages)
 		}
 		cancel()
-		began := time.Now()
+		started := time.Now()
 		take(t, dir, "b", "")
-		if took := time.Since(began); took < 29*time.Second {
-			t.Errorf("it was taken after %s", took)
+		if took := time.Since(started); took < 29*time.Second {
+			t.Errorf("the lease was taken after %s", took)
 		}
 	})
 }
@@ -133,7 +133,7 @@ func TestRemove(t *testing.T) {
 // symlink.
 type faults struct {
 	*rand.Rand
-	bad map[string]time.Time // by host: until when its storage fails or hangs
+	bad map[string]time.Time // by host: the time until which its storage fails or hangs
 }
 
 // Two hosts never use a directory at the same time, under any failures.
@@ -154,7 +154,7 @@ func churn(t *testing.T, seed uint64) {
 	}
 	f := &faults{rand.New(rand.NewPCG(seed, 1)), map[string]time.Time{}}
 	turn := make(chan struct{}, 1) // guards f and using
-	fault = func(dir string) error {
+	injectFault = func(dir string) error {
 		turn <- struct{}{}
 		left, how := time.Until(f.bad[dir]), f.IntN(3)
 		<-turn
@@ -168,7 +168,7 @@ func churn(t *testing.T, seed uint64) {
 	}
 	defer func() {
 		synctest.Wait() // until no goroutine uses it
-		fault = func(string) error { return nil }
+		injectFault = func(string) error { return nil }
 	}()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 	defer cancel()
@@ -178,7 +178,7 @@ func churn(t *testing.T, seed uint64) {
 		defer func() { <-turn }()
 		switch {
 		case yes && using != "" && using != id:
-			t.Errorf("%s uses it, and so does %s", id, using)
+			t.Errorf("%s and %s use the directory at the same time", id, using)
 		case yes:
 			using = id
 			users++
@@ -210,9 +210,9 @@ func churn(t *testing.T, seed uint64) {
 				life, dies := time.Duration(f.IntN(600))*time.Second, f.IntN(2) == 0
 				<-turn
 				running, stop := context.WithTimeout(ctx, life)
-				_ = l.Keep(running, func(why error) {
+				_ = l.Keep(running, func(reason error) {
 					time.Sleep(5 * time.Second) // stopping takes time
-					use(id, why == nil)
+					use(id, reason == nil)
 				})
 				stop()
 				use(id, false)
@@ -237,6 +237,6 @@ func churn(t *testing.T, seed uint64) {
 	}
 	time.Sleep(time.Hour) // let hung operations finish
 	if users < 5 {
-		t.Errorf("it was used %d times in an hour, and stopped %d times", users, stops)
+		t.Errorf("only %d uses and %d stops in an hour", users, stops)
 	}
 }

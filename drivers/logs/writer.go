@@ -77,7 +77,7 @@ func (w *Writer) Write(p []byte) (int, error) {
 // Close makes a last attempt to log the dropped bytes, and closes the file.
 func (w *Writer) Close() {
 	if w.file != nil || w.open() {
-		w.notice()
+		w.logDropped()
 		_ = w.file.Close()
 		w.file = nil
 	}
@@ -91,11 +91,11 @@ func (w *Writer) put(p []byte) int {
 	if w.size >= w.maxBytes && !w.rotate() {
 		return 0
 	}
-	if w.dropped > 0 && !w.notice() {
+	if w.dropped > 0 && !w.logDropped() {
 		return 0
 	}
-	if room := w.maxBytes - w.size; room > 0 && int64(len(p)) > room {
-		p = p[:room]
+	if available := w.maxBytes - w.size; available > 0 && int64(len(p)) > available {
+		p = p[:available]
 	}
 	n, err := w.file.Write(p)
 	w.size += int64(n)
@@ -105,16 +105,16 @@ func (w *Writer) put(p []byte) int {
 	return max(n, 0)
 }
 
-// notice logs the number of dropped bytes. The line may make the file exceed its size limit.
-func (w *Writer) notice() bool {
+// logDropped logs the number of dropped bytes. The line may make the file exceed its size limit.
+func (w *Writer) logDropped() bool {
 	if w.dropped == 0 {
 		return true
 	}
-	why := "the disk could not be written"
+	reason := "the disk could not be written"
 	if w.cause != nil {
-		why = w.cause.Error()
+		reason = w.cause.Error()
 	}
-	n, err := w.file.WriteString("\n[berth: " + strconv.FormatInt(w.dropped, 10) + " bytes of output were dropped: " + why + "]\n")
+	n, err := w.file.WriteString("\n[berth: " + strconv.FormatInt(w.dropped, 10) + " bytes of output were dropped: " + reason + "]\n")
 	w.size += int64(n)
 	if err != nil {
 		w.cause = err

@@ -112,7 +112,7 @@ func (d *Driver) RestoreDisks(_ context.Context, id string, disks []drivers.Disk
 		}
 		t.host.mu.Lock()
 		t.console, t.marks = whole, nil
-		t.becomeLocked("running", "restored")
+		t.setStateLocked("running", "restored")
 		t.host.mu.Unlock()
 	}
 	return nil

@@ -23,7 +23,7 @@ func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 		return nil, err
 	}
 	select {
-	case <-t.ended:
+	case <-t.exited:
 		return nil, problem.New(problem.NotFound, "task", "task %q has exited", id)
 	default:
 	}
@@ -90,7 +90,7 @@ func sizes(ctx context.Context, t *task, req *drivers.ExecRequest, out io.Writer
 			fmt.Fprintf(out, "%d %d\n", s.Rows, s.Columns)
 		case <-eof:
 			return nil
-		case <-t.ended:
+		case <-t.exited:
 			return nil
 		case <-ctx.Done():
 			return ctx.Err()
@@ -106,7 +106,7 @@ func untilExit(ctx context.Context, t *task, copy func()) error {
 	select {
 	case <-done:
 		return nil
-	case <-t.ended:
+	case <-t.exited:
 		return problem.New(problem.NotFound, "task", "the task has exited")
 	case <-ctx.Done():
 		return ctx.Err()

@@ -29,7 +29,7 @@ func (h *Host) Reboot() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, t := range h.tasks {
-		t.endLocked(drivers.Exit{Signal: int(syscall.SIGKILL)})
+		t.exitLocked(drivers.Exit{Signal: int(syscall.SIGKILL)})
 	}
 	clear(h.tasks)
 	clear(h.prepared)
@@ -85,7 +85,7 @@ func (h *Host) End(id string, exit drivers.Exit) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	t := h.tasks[id]
-	return t != nil && t.endLocked(exit)
+	return t != nil && t.exitLocked(exit)
 }
 
 // Has reports whether the host has any state for the task.
@@ -108,8 +108,8 @@ type task struct {
 
 	sent bool // paused after Send: another host has a complete copy
 
-	ended chan struct{} // closed when exit is set
-	exit  *drivers.Exit
+	exited chan struct{} // closed when exit is set
+	exit   *drivers.Exit
 
 	vm
 }
@@ -117,26 +117,26 @@ type task struct {
 // startLocked starts a task.
 func (h *Host) startLocked(id string, c *berthv1.MockConfig) *task {
 	h.pid++
-	t := &task{host: h, config: c, pid: h.pid, started: time.Now(), starts: 1, ended: make(chan struct{}), vm: newVM(c.GetStdout())}
+	t := &task{host: h, config: c, pid: h.pid, started: time.Now(), starts: 1, exited: make(chan struct{}), vm: newVM(c.GetStdout())}
 	h.tasks[id] = t
 	if d := c.GetRunFor().AsDuration(); d > 0 {
 		exit := drivers.Exit{Code: int(c.GetExitCode()), Signal: int(c.GetExitSignal()), OOMKilled: c.GetOom()}
-		t.endAfter(d, exit)
+		t.exitAfter(d, exit)
 	}
 	return t
 }
 
-// endAfter makes the task exit after d.
-func (t *task) endAfter(d time.Duration, exit drivers.Exit) {
+// exitAfter makes the task exit after d.
+func (t *task) exitAfter(d time.Duration, exit drivers.Exit) {
 	t.timer = time.AfterFunc(d, func() {
 		t.host.mu.Lock()
 		defer t.host.mu.Unlock()
-		t.endLocked(exit)
+		t.exitLocked(exit)
 	})
 }
 
-// endLocked terminates the task. It returns false if the task had already exited.
-func (t *task) endLocked(exit drivers.Exit) bool {
+// exitLocked terminates the task. It returns false if the task had already exited.
+func (t *task) exitLocked(exit drivers.Exit) bool {
 	if t.exit != nil {
 		return false
 	}
@@ -145,7 +145,7 @@ func (t *task) endLocked(exit drivers.Exit) bool {
 	}
 	exit.At = time.Now()
 	t.exit = &exit
-	close(t.ended)
+	close(t.exited)
 	return true
 }
 
@@ -157,14 +157,14 @@ func (t *task) signalLocked(sig syscall.Signal) {
 	t.signals = append(t.signals, sig)
 	switch {
 	case sig == syscall.SIGKILL:
-		t.endLocked(drivers.Exit{Signal: int(sig)})
+		t.exitLocked(drivers.Exit{Signal: int(sig)})
 	case t.config.GetIgnoreSignal() || sig == syscall.SIGHUP || sig == syscall.SIGCHLD || sig == syscall.SIGWINCH:
 	case t.config.GetStopDelay().AsDuration() > 0:
 		if t.timer != nil {
 			t.timer.Stop()
 		}
-		t.endAfter(t.config.GetStopDelay().AsDuration(), drivers.Exit{Signal: int(sig)})
+		t.exitAfter(t.config.GetStopDelay().AsDuration(), drivers.Exit{Signal: int(sig)})
 	default:
-		t.endLocked(drivers.Exit{Signal: int(sig)})
+		t.exitLocked(drivers.Exit{Signal: int(sig)})
 	}
 }

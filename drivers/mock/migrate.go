@@ -47,8 +47,8 @@ func (n *Network) close(h *Host, id string) {
 	}
 }
 
-// arrived returns the received state of a task, or nil.
-func (n *Network) arrived(h *Host, id string) *task {
+// received returns the received state of a task, or nil.
+func (n *Network) received(h *Host, id string) *task {
 	if n == nil {
 		return nil
 	}
@@ -122,8 +122,8 @@ func (d *Driver) Send(ctx context.Context, id string, offer []byte, notify func(
 	return nil
 }
 
-// arriveLocked resumes a migrated task.
-func (h *Host) arriveLocked(id string, from *task) {
+// resumeMigratedLocked resumes a migrated task.
+func (h *Host) resumeMigratedLocked(id string, from *task) {
 	t := h.startLocked(id, from.config)
 	t.started = from.started
 	if t.timer != nil {

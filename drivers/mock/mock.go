@@ -114,9 +114,9 @@ func (d *Driver) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	if h := d.find(t.ID); h != nil {
 		return h, nil
 	}
-	if from := d.host.network.arrived(d.host, t.ID); from != nil {
+	if from := d.host.network.received(d.host, t.ID); from != nil {
 		d.host.mu.Lock()
-		d.host.arriveLocked(t.ID, from)
+		d.host.resumeMigratedLocked(t.ID, from)
 		d.host.mu.Unlock()
 		d.host.network.close(d.host, t.ID)
 		return d.find(t.ID), nil
@@ -163,7 +163,7 @@ func (d *Driver) Wait(ctx context.Context, id string) (*drivers.Exit, error) {
 		return nil, err
 	}
 	select {
-	case <-t.ended:
+	case <-t.exited:
 		exit := *t.exit
 		return &exit, nil
 	case <-ctx.Done():
@@ -187,7 +187,7 @@ func (d *Driver) Stop(ctx context.Context, id, signal string, timeout time.Durat
 		timer := time.NewTimer(timeout)
 		defer timer.Stop()
 		select {
-		case <-t.ended:
+		case <-t.exited:
 			return nil
 		case <-ctx.Done():
 			return ctx.Err()

@@ -65,7 +65,7 @@ func TestStopDelay(t *testing.T) {
 			t.Errorf("Stop: %v after %v", err, time.Since(begun))
 		}
 		if exit, _ := d.Wait(t.Context(), slow.ID); exit.Signal != int(syscall.SIGINT) {
-			t.Errorf("ended with %+v", exit)
+			t.Errorf("exited with %+v", exit)
 		}
 	})
 }

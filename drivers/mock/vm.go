@@ -42,8 +42,8 @@ func (m *vm) conditionLocked(event string) drivers.Condition {
 	}
 }
 
-// becomeLocked changes the state and notifies observers. event may be empty.
-func (m *vm) becomeLocked(state, event string) {
+// setStateLocked changes the state and notifies observers. event may be empty.
+func (m *vm) setStateLocked(state, event string) {
 	m.state = state
 	m.conditions = append(m.conditions, m.conditionLocked(event))
 	close(m.changed)
@@ -92,7 +92,7 @@ func (d *Driver) Attach(ctx context.Context, id string, channel drivers.Capabili
 	default:
 		return problem.New(problem.Invalid, "channel", "the mock driver has no channel %q", channel)
 	}
-	return v.Serve(ctx, rw, onInput, t.ended, nil)
+	return v.Serve(ctx, rw, onInput, t.exited, nil)
 }
 
 // Control implements drivers.Controller.
@@ -116,11 +116,11 @@ func (t *task) controlLocked(action drivers.Action) error {
 		if t.state == "suspended" {
 			return conflict()
 		}
-		t.becomeLocked("paused", "")
+		t.setStateLocked("paused", "")
 	case drivers.ActionResume:
-		t.becomeLocked("running", "")
+		t.setStateLocked("running", "")
 	case drivers.ActionSuspend:
-		t.becomeLocked("suspended", "")
+		t.setStateLocked("suspended", "")
 	case drivers.ActionReset, drivers.ActionNMI, drivers.ActionPowerdown, drivers.ActionFreeze, drivers.ActionThaw:
 		if t.state != "running" {
 			return conflict()
@@ -139,11 +139,11 @@ func (t *task) actLocked(action drivers.Action) {
 		t.frozen = action == drivers.ActionFreeze
 	case drivers.ActionPowerdown:
 		if !t.config.GetIgnoreSignal() {
-			t.endLocked(drivers.Exit{})
+			t.exitLocked(drivers.Exit{})
 		}
 	default:
 		t.printLocked([]byte(string(action) + "\n"))
-		t.becomeLocked(t.state, string(action))
+		t.setStateLocked(t.state, string(action))
 	}
 }
 
@@ -152,12 +152,12 @@ func (d *Driver) Screenshot(_ context.Context, id string) ([]byte, error) {
 	if _, err := d.running(id); err != nil {
 		return nil, err
 	}
-	picture := image.NewRGBA(image.Rect(0, 0, 64, 48))
-	for i := range picture.Bounds().Dx() * picture.Bounds().Dy() {
-		picture.Set(i%64, i/64, color.RGBA{B: 160, A: 255})
+	img := image.NewRGBA(image.Rect(0, 0, 64, 48))
+	for i := range img.Bounds().Dx() * img.Bounds().Dy() {
+		img.Set(i%64, i/64, color.RGBA{B: 160, A: 255})
 	}
 	var b bytes.Buffer
-	if err := png.Encode(&b, picture); err != nil {
+	if err := png.Encode(&b, img); err != nil {
 		return nil, problem.New(problem.Internal, "", "%w", err)
 	}
 	return b.Bytes(), nil
@@ -183,8 +183,8 @@ func (d *Driver) Snapshot(_ context.Context, id string, req *drivers.SnapshotReq
 		Memory: req.Memory, Consistent: req.Consistent, Bytes: 1 << 20,
 	}
 	t.snapshots = append(t.snapshots, s)
-	kept := *s
-	return &kept, nil
+	snapshot := *s
+	return &snapshot, nil
 }
 
 func (m *vm) snapshotLocked(name string) int {
@@ -201,8 +201,8 @@ func (d *Driver) Snapshots(_ context.Context, id string) ([]*drivers.Snapshot, e
 	defer t.host.mu.Unlock()
 	all := make([]*drivers.Snapshot, 0, len(t.snapshots))
 	for _, s := range t.snapshots {
-		kept := *s
-		all = append(all, &kept)
+		snapshot := *s
+		all = append(all, &snapshot)
 	}
 	return all, nil
 }
@@ -210,7 +210,7 @@ func (d *Driver) Snapshots(_ context.Context, id string) ([]*drivers.Snapshot, e
 // Revert implements drivers.Snapshotter.
 func (d *Driver) Revert(_ context.Context, id, name string) error {
 	d.count("Revert")
-	return d.withSnapshot(id, name, func(t *task, _ int) { t.becomeLocked("running", "reverted to "+name) })
+	return d.withSnapshot(id, name, func(t *task, _ int) { t.setStateLocked("running", "reverted to "+name) })
 }
 
 // DeleteSnapshot implements drivers.Snapshotter.
@@ -246,15 +246,15 @@ func (d *Driver) Observe(ctx context.Context, id string, notify func(drivers.Con
 	notify(now)
 	for {
 		t.host.mu.Lock()
-		news, changed := t.conditions[next:], t.changed
+		updates, changed := t.conditions[next:], t.changed
 		next = len(t.conditions)
 		t.host.mu.Unlock()
-		for _, c := range news {
+		for _, c := range updates {
 			notify(c)
 		}
 		select {
 		case <-changed:
-		case <-t.ended:
+		case <-t.exited:
 			return nil
 		case <-ctx.Done():
 			return ctx.Err()
@@ -269,7 +269,7 @@ func (d *Driver) running(id string) (*task, error) {
 		return nil, err
 	}
 	select {
-	case <-t.ended:
+	case <-t.exited:
 		return nil, problem.New(problem.NotFound, "task", "task %q has exited", id)
 	default:
 		return t, nil

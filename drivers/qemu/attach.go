@@ -31,13 +31,13 @@ func (d *Driver) Attach(ctx context.Context, id string, channel drivers.Capabili
 		return problem.New(problem.Unavailable, "", "the VM is shutting down")
 	}
 	if channel == drivers.CapConsole {
-		return k.console.attach(ctx, rw, t.ended)
+		return k.console.attach(ctx, rw, t.exited)
 	}
-	return t.display(ctx, rw)
+	return t.attachDisplay(ctx, rw)
 }
 
-// display connects rw to the VM's VNC server, which supports several viewers.
-func (t *task) display(ctx context.Context, rw io.ReadWriter) error {
+// attachDisplay connects rw to the VM's VNC server, which supports several viewers.
+func (t *task) attachDisplay(ctx context.Context, rw io.ReadWriter) error {
 	if _, err := os.Stat(t.dir.path(machine.VNCSocket)); err != nil {
 		return problem.New(problem.Unsupported, "config.display", "the VM has no display").
 			WithRemedy(`set display = "virtio" or "std"`)

@@ -25,12 +25,12 @@ func BenchmarkStart(b *testing.B) {
 		if err := f.d.Prepare(f.ctx(), task, nil); err != nil {
 			b.Fatal(err)
 		}
-		begun := time.Now()
+		started := time.Now()
 		h, err := f.d.Start(f.ctx(), task)
 		if err != nil {
 			b.Fatal(err)
 		}
-		ours += time.Since(begun)
+		ours += time.Since(started)
 		line, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", h.PID))
 		if err != nil {
 			b.Fatal(err)
@@ -49,7 +49,7 @@ func BenchmarkStart(b *testing.B) {
 func plainStart(b *testing.B, args []string) time.Duration {
 	b.Helper()
 	dir := b.TempDir()
-	begun := time.Now()
+	started := time.Now()
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Dir = dir
 	if err := cmd.Start(); err != nil {
@@ -64,15 +64,15 @@ func plainStart(b *testing.B, args []string) time.Duration {
 				if err := m.Continue(b.Context()); err != nil {
 					b.Fatal(err)
 				}
-				return time.Since(begun)
+				return time.Since(started)
 			}
 		}
 		time.Sleep(time.Millisecond)
 	}
 }
 
-// BenchmarkKeep measures the agent's memory per running VM, in bytes.
-func BenchmarkKeep(b *testing.B) {
+// BenchmarkSupervisorMemory measures the agent's memory per running VM, in bytes.
+func BenchmarkSupervisorMemory(b *testing.B) {
 	f := setUp(b)
 	const machines = 4
 	for b.Loop() {

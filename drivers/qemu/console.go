@@ -30,15 +30,15 @@ type console struct {
 	dir  stateDir
 	task *drivers.Task
 
-	wake   chan struct{} // signals that there may be new output
-	viewed chan struct{} // signals that a viewer has joined
-	joins  chan *attach.Viewer
-	done   chan struct{} // closed when run returns
+	wake         chan struct{} // signals that there may be new output
+	viewerJoined chan struct{} // signals that a viewer has joined
+	joins        chan *attach.Viewer
+	done         chan struct{} // closed when run returns
 
-	mu   sync.Mutex
-	all  map[*attach.Viewer]bool
-	conn net.Conn      // nil if not connected
-	open chan struct{} // closed when conn is set; replaced when the connection breaks
+	mu      sync.Mutex
+	viewers map[*attach.Viewer]bool
+	conn    net.Conn      // nil if not connected
+	open    chan struct{} // closed when conn is set; replaced when the connection breaks
 }
 
 // scrollback is the maximum history sent to a new viewer, in bytes.
@@ -47,7 +47,7 @@ const scrollback = 64 << 10
 func newConsole(dir stateDir, t *drivers.Task) *console {
 	return &console{
 		dir: dir, task: t, wake: make(chan struct{}, 1), joins: make(chan *attach.Viewer), done: make(chan struct{}),
-		all: map[*attach.Viewer]bool{}, open: make(chan struct{}), viewed: make(chan struct{}, 1),
+		viewers: map[*attach.Viewer]bool{}, open: make(chan struct{}), viewerJoined: make(chan struct{}, 1),
 	}
 }
 
@@ -67,38 +67,38 @@ func (c *console) run(ctx context.Context) {
 		return
 	}
 	defer text.close()
-	move := func() {
-		_ = out.move(c.show)
-		_ = text.move(func([]byte) {})
+	flush := func() {
+		_ = out.copyAvailable(c.broadcast)
+		_ = text.copyAvailable(func([]byte) {})
 	}
 	// QEMU writes to the socket a moment before it writes to the file.
-	const soon, rarely = 5 * time.Millisecond, 500 * time.Millisecond
+	const retryDelay, pollInterval = 5 * time.Millisecond, 500 * time.Millisecond
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
 		select {
 		case <-c.wake:
-			move()
-			timer.Reset(soon)
+			flush()
+			timer.Reset(retryDelay)
 		case <-timer.C:
-			before := out.at
-			if move(); out.at > before {
-				timer.Reset(10 * soon)
+			before := out.offset
+			if flush(); out.offset > before {
+				timer.Reset(10 * retryDelay)
 			} else {
-				timer.Reset(rarely)
+				timer.Reset(pollInterval)
 			}
 		case v := <-c.joins:
-			move()
+			flush()
 			v.Add(recentOutput(c.task, scrollback))
 			c.mu.Lock()
-			c.all[v] = true
+			c.viewers[v] = true
 			c.mu.Unlock()
 			select {
-			case c.viewed <- struct{}{}:
+			case c.viewerJoined <- struct{}{}:
 			default:
 			}
 		case <-ctx.Done():
-			move()
+			flush()
 			return
 		}
 	}
@@ -109,10 +109,10 @@ func (c *console) tail(file, stream string) (*tail, error) {
 	return openTail(c.dir.path(file), logs.Open(t.Dirs.Logs, t.Name, stream, t.Logs.MaxFiles, t.Logs.MaxFileBytes))
 }
 
-func (c *console) show(b []byte) {
+func (c *console) broadcast(b []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for v := range c.all {
+	for v := range c.viewers {
 		v.Add(b)
 	}
 }
@@ -120,7 +120,7 @@ func (c *console) show(b []byte) {
 func (c *console) hasViewers() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.all) > 0
+	return len(c.viewers) > 0
 }
 
 // drain discards the socket's output until it fails or the viewers have left. It lingers so that
@@ -142,7 +142,7 @@ func (c *console) drain(conn net.Conn) {
 			return
 		}
 		select {
-		case <-c.viewed:
+		case <-c.viewerJoined:
 			watched = true
 		default:
 		}
@@ -154,14 +154,14 @@ func (c *console) listen(ctx context.Context) {
 	for ctx.Err() == nil {
 		if !c.hasViewers() {
 			select {
-			case <-c.viewed:
+			case <-c.viewerJoined:
 			case <-ctx.Done():
 				return
 			}
 		}
 		conn, err := sock.Dial(ctx, string(c.dir), machine.ConsoleSocket)
 		if err != nil {
-			pause(ctx, 200*time.Millisecond)
+			sleep(ctx, 200*time.Millisecond)
 			continue
 		}
 		c.mu.Lock()
@@ -205,7 +205,7 @@ func (c *console) sendInput(b []byte) {
 }
 
 // attach shares the console with rw.
-func (c *console) attach(ctx context.Context, rw io.ReadWriter, ended <-chan struct{}) error {
+func (c *console) attach(ctx context.Context, rw io.ReadWriter, exited <-chan struct{}) error {
 	v := attach.NewViewer()
 	select {
 	case c.joins <- v:
@@ -217,9 +217,9 @@ func (c *console) attach(ctx context.Context, rw io.ReadWriter, ended <-chan str
 	defer func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		delete(c.all, v)
+		delete(c.viewers, v)
 	}()
-	return v.Serve(ctx, rw, c.sendInput, ended, c.done)
+	return v.Serve(ctx, rw, c.sendInput, exited, c.done)
 }
 
 // recentOutput returns the end of a task's standard output from its log files.

@@ -43,7 +43,7 @@ func (d *Driver) Control(ctx context.Context, id string, action drivers.Action) 
 	case drivers.ActionSuspend:
 		return t.suspend(ctx)
 	}
-	return t.press(ctx, action)
+	return t.sendAction(ctx, action)
 }
 
 // checkRunning returns the VM's record, or a Conflict error if its vCPUs are not running.
@@ -55,7 +55,7 @@ func (t *task) checkRunning() (*record, error) {
 	switch {
 	case r == nil:
 		return nil, notFound(t.id)
-	case r.Phase == suspended:
+	case r.Phase == phaseSuspended:
 		return nil, problem.New(problem.Conflict, "action", "the VM is suspended").WithRemedy("resume it first")
 	case r.Paused:
 		return nil, problem.New(problem.Conflict, "action", "the VM is paused").WithRemedy("resume it first")
@@ -76,7 +76,7 @@ func (t *task) pause(ctx context.Context) error {
 	if err := mon.Stop(ctx); err != nil {
 		return asProblem(ctx, err)
 	}
-	t.watch.become(statePaused, "")
+	t.watchers.setState(statePaused, "")
 	return nil
 }
 
@@ -86,7 +86,7 @@ func (t *task) resume(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if r.Phase == suspended {
+	if r.Phase == phaseSuspended {
 		if err := t.resumeSuspended(ctx, r); err != nil {
 			return err
 		}
@@ -106,12 +106,12 @@ func (t *task) resume(ctx context.Context) error {
 			return asProblem(ctx, err)
 		}
 	}
-	t.watch.become(stateRunning, "")
+	t.watchers.setState(stateRunning, "")
 	return nil
 }
 
-// press performs an action that needs a running VM.
-func (t *task) press(ctx context.Context, action drivers.Action) error {
+// sendAction performs an action that needs a running VM.
+func (t *task) sendAction(ctx context.Context, action drivers.Action) error {
 	if _, err := t.checkRunning(); err != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func (t *task) press(ctx context.Context, action drivers.Action) error {
 	switch action {
 	case drivers.ActionReset:
 		err = mon.Reset(ctx)
-		t.watch.emit("reset")
+		t.watchers.emit("reset")
 	case drivers.ActionPowerdown:
 		err = mon.Powerdown(ctx)
 	default:

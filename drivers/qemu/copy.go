@@ -26,7 +26,7 @@ import (
 type liveDisk struct {
 	name, node, format string
 	size, used         uint64
-	marks              []mark
+	marks              []dirtyBitmap
 }
 
 // Copy implements drivers.Copier.
@@ -49,7 +49,7 @@ func (d *Driver) Copy(ctx context.Context, id string, req *drivers.CopyRequest, 
 		return nil, asProblem(ctx, err)
 	}
 	if req.Disk != "" {
-		if disks, err = only(disks, req.Disk); err != nil {
+		if disks, err = selectDisk(disks, req.Disk); err != nil {
 			return nil, err
 		}
 	}
@@ -66,7 +66,7 @@ func (d *Driver) Copy(ctx context.Context, id string, req *drivers.CopyRequest, 
 	if req.Snapshot != "" {
 		result, err = t.copySnapshot(ctx, disks, req)
 	} else {
-		result, err = t.copyNow(ctx, mon, disks, req, progress)
+		result, err = t.copyLive(ctx, mon, disks, req, progress)
 	}
 	if err == nil && req.Format == drivers.FormatOVA {
 		err = t.packOVA(ctx, req.Dir, result)
@@ -91,10 +91,10 @@ func (t *task) lockDisks() (release func(), err error) {
 // liveDisks returns the VM's writable disks sorted by name, with "root" first.
 func liveDisks(ctx context.Context, mon *qmp.Monitor) ([]liveDisk, error) {
 	var nodes []struct {
-		Name     string `json:"node-name"`
-		Driver   string `json:"drv"`
-		ReadOnly bool   `json:"ro"`
-		Marks    []mark `json:"dirty-bitmaps"`
+		Name     string        `json:"node-name"`
+		Driver   string        `json:"drv"`
+		ReadOnly bool          `json:"ro"`
+		Marks    []dirtyBitmap `json:"dirty-bitmaps"`
 		Image    struct {
 			Size uint64 `json:"virtual-size"`
 			Used uint64 `json:"actual-size"`
@@ -124,7 +124,7 @@ func isRoot(name string) int {
 	return 0
 }
 
-func only(disks []liveDisk, name string) ([]liveDisk, error) {
+func selectDisk(disks []liveDisk, name string) ([]liveDisk, error) {
 	var names []string
 	for _, d := range disks {
 		if d.name == name {

@@ -12,13 +12,13 @@ import (
 	"github.com/berthd/berth/drivers/qemu/qmp"
 )
 
-// A mark is a QEMU dirty bitmap, created on every disk when a copy starts, that tracks later
-// writes. In a qcow2 image it survives a clean QEMU exit; a killed QEMU leaves it inconsistent. A
-// disk that was hotplugged, migrated or reverted since then lacks the mark, which makes the next
-// copy a full one.
+// A mark is a checkpoint for incremental copies. It is a QEMU dirty bitmap, created on every disk
+// when a copy starts, that tracks later writes. In a qcow2 image it survives a clean QEMU exit; a
+// killed QEMU leaves it inconsistent. A disk that was hotplugged, migrated or reverted since then
+// lacks the mark, which makes the next copy a full one.
 
-// mark is the relevant part of a dirty bitmap's description.
-type mark struct {
+// dirtyBitmap is the relevant part of QEMU's description of a mark.
+type dirtyBitmap struct {
 	Name         string `json:"name"`
 	Recording    bool   `json:"recording"`
 	Busy         bool   `json:"busy"`
@@ -36,7 +36,7 @@ func markName(name string) string { return markPrefix + name }
 // fullCopyReason explains why an incremental copy since a mark is impossible, or returns "".
 func fullCopyReason(disks []liveDisk, since string) string {
 	for _, d := range disks {
-		i := slices.IndexFunc(d.marks, func(m mark) bool { return m.Name == markName(since) })
+		i := slices.IndexFunc(d.marks, func(m dirtyBitmap) bool { return m.Name == markName(since) })
 		switch {
 		case i < 0:
 			return fmt.Sprintf("the changes to disk %s since %s are unknown: the disk is new, migrated or restored", d.name, since)
@@ -93,14 +93,14 @@ func dropMarks(ctx context.Context, mon *qmp.Monitor, jobs []query.Job) error {
 }
 
 // removeMarks removes the marks that match from all disks.
-func removeMarks(ctx context.Context, mon *qmp.Monitor, which func(name string) bool) error {
+func removeMarks(ctx context.Context, mon *qmp.Monitor, match func(name string) bool) error {
 	disks, err := liveDisks(ctx, mon)
 	if err != nil {
 		return err
 	}
 	for _, d := range disks {
 		for _, m := range d.marks {
-			if strings.HasPrefix(m.Name, markPrefix) && which(m.Name) {
+			if strings.HasPrefix(m.Name, markPrefix) && match(m.Name) {
 				if err := removeMark(ctx, mon, d.node, m.Name); err != nil {
 					return err
 				}
@@ -129,6 +129,6 @@ func (t *task) closeDisks(ctx context.Context, mon *qmp.Monitor) {
 		return
 	}
 	for _ = mon.Quit(ctx); t.dir.alive() && ctx.Err() == nil; {
-		pause(ctx, 10*time.Millisecond)
+		sleep(ctx, 10*time.Millisecond)
 	}
 }

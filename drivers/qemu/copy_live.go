@@ -20,8 +20,8 @@ import (
 // copy, so that cancelCopyJobs can find those left by a crashed agent.
 const copyName = "berth-copy."
 
-// copyNow copies the disks' current contents, or their changes since a mark.
-func (t *task) copyNow(ctx context.Context, mon *qmp.Monitor, disks []liveDisk, req *drivers.CopyRequest, progress func(done, total uint64)) (*drivers.Copy, error) {
+// copyLive copies the disks' current contents, or their changes since a mark.
+func (t *task) copyLive(ctx context.Context, mon *qmp.Monitor, disks []liveDisk, req *drivers.CopyRequest, progress func(done, total uint64)) (*drivers.Copy, error) {
 	format, err := imageFormat(req.Format)
 	if err != nil {
 		return nil, err
@@ -44,7 +44,7 @@ func (t *task) copyNow(ctx context.Context, mon *qmp.Monitor, disks []liveDisk, 
 		if e := cancelCopyJobs(after, mon); e != nil && t.checkNotExited() == nil {
 			t.d.log.Error("cannot clean up a disk copy", "task", t.id, "error", e)
 		}
-		if ended := t.checkNotExited(); ended != nil && ctx.Err() == nil {
+		if exited := t.checkNotExited(); exited != nil && ctx.Err() == nil {
 			err = problem.New(problem.Unavailable, "", "the VM exited while its disks were being copied")
 		}
 		return nil, err
@@ -196,7 +196,7 @@ func dismissCopyJobs(ctx context.Context, mon *qmp.Monitor, jobs []query.Job) er
 
 // cancelCopyJobs cancels unfinished copies and removes their jobs, nodes and marks.
 func cancelCopyJobs(ctx context.Context, mon *qmp.Monitor) error {
-	asked := map[string]bool{}
+	cancelled := map[string]bool{}
 	for {
 		jobs, err := query.Jobs(ctx, mon, copyName)
 		if err != nil {
@@ -205,9 +205,9 @@ func cancelCopyJobs(ctx context.Context, mon *qmp.Monitor) error {
 		working := false
 		for _, j := range jobs {
 			working = working || !j.Concluded()
-			if !j.Concluded() && !asked[j.ID] {
+			if !j.Concluded() && !cancelled[j.ID] {
 				// The job may have concluded in the meantime.
-				asked[j.ID] = mon.Run(ctx, "job-cancel", map[string]string{"id": j.ID}, nil) == nil
+				cancelled[j.ID] = mon.Run(ctx, "job-cancel", map[string]string{"id": j.ID}, nil) == nil
 			}
 		}
 		if !working {

@@ -27,11 +27,11 @@ func (f *fixture) copy(t *drivers.Task, among string, req drivers.CopyRequest) *
 	if err := os.MkdirAll(req.Dir, 0o755); err != nil {
 		f.Fatal(err)
 	}
-	made, err := f.d.Copy(f.ctx(), t.ID, &req, nil)
+	result, err := f.d.Copy(f.ctx(), t.ID, &req, nil)
 	if err != nil {
 		f.Fatalf("Copy: %v", err)
 	}
-	return made
+	return result
 }
 
 // boots reads the guest's boot counter from a disk copy.
@@ -51,7 +51,7 @@ func (f *fixture) read(path, file string) string {
 	return strings.TrimSpace(string(out))
 }
 
-func (f *fixture) sound(path string) {
+func (f *fixture) checkImage(path string) {
 	f.Helper()
 	if out, err := exec.Command("qemu-img", "check", path).CombinedOutput(); err != nil {
 		f.Errorf("qemu-img check: %v %s", err, out)
@@ -60,30 +60,30 @@ func (f *fixture) sound(path string) {
 
 // Incremental copies continue across an agent crash and a VM restart. The chain restarts after
 // QEMU is killed or the disks are reverted.
-func TestCopiesOfDisks(t *testing.T) {
+func TestIncrementalCopies(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
-	task, among := f.counts(), t.TempDir()
+	task, among := f.bootCounterTask(), t.TempDir()
 	f.start(task)
-	f.shows(task, "boot 1 of /dev/vda")
+	f.awaitConsole(task, "boot 1 of /dev/vda")
 	full := f.copy(task, among, drivers.CopyRequest{Mark: "1"})
 	if len(full.Files) != 2 || full.Files[0].Disk != "data" || full.Files[0].Size != 16<<20 || full.Since != "" {
 		t.Fatalf("the first copy: %+v", full)
 	}
 	f.act(task, drivers.ActionReset)
-	f.shows(task, "boot 2 of /dev/vda")
+	f.awaitConsole(task, "boot 2 of /dev/vda")
 	f.restartAgent()
 	if err := f.d.Recover(f.ctx(), task, nil); err != nil {
 		t.Fatal(err)
 	}
 	if more := f.copy(task, among, drivers.CopyRequest{Mark: "2", Since: "1"}); more.Since != "1" {
-		t.Errorf("the second copy is whole: %s", more.Reason)
+		t.Errorf("the second copy is not incremental: %s", more.Reason)
 	}
 	first, second := filepath.Join(among, "1", "data.qcow2"), filepath.Join(among, "2", "data.qcow2")
-	f.sound(first)
-	f.sound(second)
+	f.checkImage(first)
+	f.checkImage(second)
 	if one, two := f.boots(first), f.boots(second); one != "1" || two != "2" {
-		t.Errorf("the copies have seen %s and %s boots, want 1 and 2", one, two)
+		t.Errorf("the copies record %s and %s boots, want 1 and 2", one, two)
 	}
 	joined := filepath.Join(among, "joined.qcow2")
 	if err := f.d.JoinDisk(f.ctx(), []string{first, second}, joined); err != nil || f.boots(joined) != "2" {
@@ -95,30 +95,30 @@ func TestCopiesOfDisks(t *testing.T) {
 		t.Fatalf("Revert of disks that were copied: %v", err)
 	}
 	if next := f.copy(task, among, drivers.CopyRequest{Mark: "3", Since: "2"}); next.Since != "" || next.Reason == "" {
-		t.Errorf("a copy builds on one of other disks: %+v", next)
+		t.Errorf("a copy is incremental although the disks were replaced: %+v", next)
 	}
 
-	f.until("boot 3", func() bool { return strings.Contains(output(task), "boot 3 of /dev/vda") })
+	f.waitUntil("boot 3", func() bool { return strings.Contains(output(task), "boot 3 of /dev/vda") })
 	if err := f.d.RestoreDisks(f.ctx(), task.ID, []drivers.DiskLayers{{Disk: "data", Files: []string{first}}}); err != nil {
 		t.Fatalf("RestoreDisks: %v", err)
 	}
-	f.until("boot 2 again", func() bool { return strings.Count(output(task), "boot 2 of /dev/vda") == 2 })
+	f.waitUntil("boot 2 again", func() bool { return strings.Count(output(task), "boot 2 of /dev/vda") == 2 })
 	if got := f.names(task); got != "" {
 		t.Errorf("the new disks have the snapshots %q", got)
 	}
 }
 
 // A copy stays within the memory reserved for the VM's disks, or the VM would be OOM-killed.
-func TestCopyTakesLittleMemory(t *testing.T) {
+func TestCopyMemoryIsBounded(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
 	task := f.task(qemutest.With(qemutest.Machine(f.g, "dd if=/dev/urandom of=/dev/vda bs=1M count=60"), drivertest.Config{
 		"disk": []any{block{"name": "data", "size": 64}},
 	}))
 	proc := filepath.Join("/proc", strconv.Itoa(f.start(task).PID))
-	f.shows(task, "60+0 records out")
+	f.awaitConsole(task, "60+0 records out")
 	if err := os.WriteFile(filepath.Join(proc, "clear_refs"), []byte("5"), 0); err != nil { // reset the peak
-		t.Skipf("this kernel does not forget a process's peak: %v", err)
+		t.Skipf("this kernel cannot reset a process's peak RSS: %v", err)
 	}
 	peak := func() (kib int) {
 		status, err := os.ReadFile(filepath.Join(proc, "status"))
@@ -132,7 +132,7 @@ func TestCopyTakesLittleMemory(t *testing.T) {
 	before := peak()
 	f.copy(task, t.TempDir(), drivers.CopyRequest{Mark: "1"})
 	grown := peak() - before
-	t.Logf("it grew by %d KiB", grown)
+	t.Logf("QEMU grew by %d KiB", grown)
 	if before == 0 || grown > 24<<10 {
 		t.Errorf("QEMU grew from %d by %d KiB", before, grown)
 	}
@@ -142,14 +142,14 @@ func TestCopyTakesLittleMemory(t *testing.T) {
 func TestCopySinceShutdown(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
-	task, among := f.counts(), t.TempDir()
-	timeouts := []time.Duration{patience, 0, 0} // a clean shutdown, then kills
+	task, among := f.bootCounterTask(), t.TempDir()
+	timeouts := []time.Duration{testTimeout, 0, 0} // a clean shutdown, then kills
 	for i, since := range []string{"", "0", "1"} {
 		f.start(task)
-		f.until("another boot", func() bool { return strings.Count(output(task), "of /dev/vda") > i })
-		made := f.copy(task, among, drivers.CopyRequest{Mark: string(rune('0' + i)), Since: since})
-		if want := map[int]string{1: "0"}[i]; made.Since != want {
-			t.Errorf("copy %d builds on %q (%s), want %q", i, made.Since, made.Reason, want)
+		f.waitUntil("another boot", func() bool { return strings.Count(output(task), "of /dev/vda") > i })
+		result := f.copy(task, among, drivers.CopyRequest{Mark: string(rune('0' + i)), Since: since})
+		if want := map[int]string{1: "0"}[i]; result.Since != want {
+			t.Errorf("copy %d is based on %q (%s), want %q", i, result.Since, result.Reason, want)
 		}
 		err := f.d.Stop(f.ctx(), task.ID, "", timeouts[i])
 		if err != nil {
@@ -165,58 +165,58 @@ func TestCopySinceShutdown(t *testing.T) {
 func TestInterruptedCopy(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
-	task, among := f.counts(), t.TempDir()
+	task, among := f.bootCounterTask(), t.TempDir()
 	f.start(task)
-	f.shows(task, "boot 1")
+	f.awaitConsole(task, "boot 1")
 	f.copy(task, among, drivers.CopyRequest{Mark: "1"})
-	left := f.leave(task, filepath.Join(among, "left.qcow2"))
+	left := f.abandonCopy(task, filepath.Join(among, "left.qcow2"))
 	f.restartAgent()
 	if err := f.d.Recover(f.ctx(), task, nil); err != nil {
 		t.Fatal(err)
 	}
-	f.until("the end of what was left", func() bool { return !left() })
+	f.waitUntil("the interrupted copy to be cleaned up", func() bool { return !left() })
 	if next := f.copy(task, among, drivers.CopyRequest{Mark: "3", Since: "1"}); next.Since != "1" {
-		t.Errorf("the next copy is whole: %s", next.Reason)
+		t.Errorf("the next copy is not incremental: %s", next.Reason)
 	}
 }
 
 func TestCopyFormats(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
-	task := f.counts()
+	task := f.bootCounterTask()
 	f.start(task)
-	f.shows(task, "boot 1 of /dev/vda")
+	f.awaitConsole(task, "boot 1 of /dev/vda")
 	f.snapshot(task, drivers.SnapshotRequest{Name: "s"})
 	f.act(task, drivers.ActionReset)
-	f.shows(task, "boot 2 of /dev/vda")
+	f.awaitConsole(task, "boot 2 of /dev/vda")
 	among := t.TempDir()
 	for mark, req := range map[string]drivers.CopyRequest{
 		"raw": {Format: "raw", Disk: "data"}, "snapshot": {Snapshot: "s", Disk: "data"}, "ova": {Format: "ova"},
 	} {
 		req.Mark = mark
-		made := f.copy(task, among, req)
+		result := f.copy(task, among, req)
 		dir := filepath.Join(among, mark)
 		switch mark {
 		case "raw":
 			if n := f.boots(filepath.Join(dir, "data.raw")); n != "2" {
-				t.Errorf("the raw copy has seen %s boots", n)
+				t.Errorf("the raw copy records %s boots", n)
 			}
 		case "snapshot":
 			if n := f.boots(filepath.Join(dir, "data.qcow2")); n != "1" {
-				t.Errorf("the copy of the snapshot has seen %s boots", n)
+				t.Errorf("the copy of the snapshot records %s boots", n)
 			}
 		case "ova":
-			f.ova(dir, made.Files)
+			f.ova(dir, result.Files)
 		}
 	}
 	if _, err := f.d.Copy(f.ctx(), task.ID, &drivers.CopyRequest{Dir: among, Consistent: true}, nil); !problem.Is(err, problem.Unavailable) {
-		t.Errorf("consistent without an agent in the guest: %v", err)
+		t.Errorf("consistent copy without a guest agent: %v", err)
 	}
 }
 
-// leave starts a copy and abandons it, as a crashing agent would. The returned function reports
-// whether QEMU still has any of it.
-func (f *fixture) leave(t *drivers.Task, path string) (left func() bool) {
+// abandonCopy starts a copy and abandons it, as a crashing agent would. The returned function
+// reports whether QEMU still has any of it.
+func (f *fixture) abandonCopy(t *drivers.Task, path string) (left func() bool) {
 	f.Helper()
 	if out, err := exec.Command("qemu-img", "create", "-q", "-f", "qcow2", path, "16M").CombinedOutput(); err != nil {
 		f.Fatalf("qemu-img: %v %s", err, out)

@@ -20,8 +20,8 @@ import (
 	"github.com/berthd/berth/internal/suite"
 )
 
-// agentLife is the input of a child process that acts as an agent until it is killed.
-type agentLife struct {
+// agentRun is the input of a child process that acts as an agent until it is killed.
+type agentRun struct {
 	Parent, Images, Guest string
 	Task                  *drivers.Task
 	Then                  []drivers.Action
@@ -29,15 +29,15 @@ type agentLife struct {
 	Copies string
 }
 
-const lifeVariable = "BERTH_TEST_AGENT"
+const agentRunEnv = "BERTH_TEST_AGENT"
 
-// live starts the task and performs the requested operations.
-func live(words string) error {
-	var l agentLife
-	if err := json.Unmarshal([]byte(words), &l); err != nil {
+// runAgent starts the task and performs the requested operations.
+func runAgent(text string) error {
+	var l agentRun
+	if err := json.Unmarshal([]byte(text), &l); err != nil {
 		return err
 	}
-	ctx, cancel := contextFor(patience)
+	ctx, cancel := contextFor(testTimeout)
 	defer cancel()
 	d := qemu.New(qemu.Config{CgroupParent: l.Parent, Images: image.Config{Dir: l.Images, HostDirs: []string{l.Guest}}})
 	if _, err := d.Start(ctx, l.Task); err != nil {
@@ -58,20 +58,20 @@ func live(words string) error {
 		}
 	}
 	fmt.Println("done")
-	time.Sleep(patience)
+	time.Sleep(testTimeout)
 	return nil
 }
 
-// die runs an agent in a child process and kills it after a delay.
-func (f *fixture) die(t *drivers.Task, after time.Duration, then ...drivers.Action) {
+// runAndKillAgent runs an agent in a child process and kills it after a delay.
+func (f *fixture) runAndKillAgent(t *drivers.Task, after time.Duration, then ...drivers.Action) {
 	f.Helper()
-	f.dieAs(agentLife{Task: t, Then: then}, after)
+	f.runAndKillAgentWith(agentRun{Task: t, Then: then}, after)
 }
 
-func (f *fixture) dieAs(l agentLife, after time.Duration) {
+func (f *fixture) runAndKillAgentWith(l agentRun, after time.Duration) {
 	f.Helper()
 	l.Parent, l.Images, l.Guest = parent, f.images, filepath.Dir(f.g.Kernel)
-	words, err := json.Marshal(l)
+	text, err := json.Marshal(l)
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -80,7 +80,7 @@ func (f *fixture) dieAs(l agentLife, after time.Duration) {
 		f.Fatal(err)
 	}
 	cmd := exec.Command(self)
-	cmd.Env = append(os.Environ(), lifeVariable+"="+string(words))
+	cmd.Env = append(os.Environ(), agentRunEnv+"="+string(text))
 	cmd.Stderr = f.Output()
 	if err := cmd.Start(); err != nil {
 		f.Fatal(err)
@@ -96,17 +96,17 @@ func TestKilledWhileStarting(t *testing.T) {
 	f := setUp(t)
 	for _, after := range []int{20, 60, 100, 140, 180, 220, 260, 300, 400, 600, 1000} {
 		task := f.task(qemutest.Machine(f.g))
-		f.die(task, time.Duration(after)*time.Millisecond)
-		if n := machines(task); n > 1 {
-			t.Errorf("after %d ms: %d machines after the agent's death", after, n)
+		f.runAndKillAgent(task, time.Duration(after)*time.Millisecond)
+		if n := countQEMUs(task); n > 1 {
+			t.Errorf("after %d ms: %d VMs after the agent was killed", after, n)
 		}
 		f.restartAgent()
 		h, err := f.d.Start(f.ctx(), task)
 		if err != nil {
 			t.Fatalf("after %d ms: Start: %v", after, err)
 		}
-		if n := machines(task); n != 1 {
-			t.Errorf("after %d ms: %d machines after the next start", after, n)
+		if n := countQEMUs(task); n != 1 {
+			t.Errorf("after %d ms: %d VMs after the next start", after, n)
 		}
 		f.condition(task, "running")
 		if err := f.d.Remove(f.ctx(), task, h); err != nil {
@@ -123,26 +123,26 @@ func TestKilledWhileSuspending(t *testing.T) {
 	seen := map[string]int{}
 	for _, after := range []int{300, 350, 400, 450, 500, 550, 600, 700, 900, 1500} {
 		task := f.task(qemutest.Machine(f.g))
-		f.die(task, time.Duration(after)*time.Millisecond, drivers.ActionSuspend, drivers.ActionResume, drivers.ActionSuspend)
+		f.runAndKillAgent(task, time.Duration(after)*time.Millisecond, drivers.ActionSuspend, drivers.ActionResume, drivers.ActionSuspend)
 		f.restartAgent()
 		h, err := f.d.Start(f.ctx(), task)
 		if err != nil {
 			t.Fatalf("after %d ms: Start: %v", after, err)
 		}
 		state := ""
-		ctx, cancel := contextFor(patience)
+		ctx, cancel := contextFor(testTimeout)
 		_ = f.d.Observe(ctx, task.ID, func(c drivers.Condition) { state = c.State; cancel() })
 		cancel()
 		seen[state]++
-		if n := machines(task); state == "suspended" && n != 0 || state != "suspended" && n != 1 {
-			t.Errorf("after %d ms: %d machines of one that is %s", after, n, state)
+		if n := countQEMUs(task); state == "suspended" && n != 0 || state != "suspended" && n != 1 {
+			t.Errorf("after %d ms: %d QEMU processes for a VM that is %s", after, n, state)
 		}
 		if err := f.d.Control(f.ctx(), task.ID, drivers.ActionResume); err != nil {
-			t.Errorf("after %d ms: resuming one that is %s: %v", after, state, err)
+			t.Errorf("after %d ms: resuming a VM that is %s: %v", after, state, err)
 		}
 		f.condition(task, "running")
-		if n := machines(task); n != 1 {
-			t.Errorf("after %d ms: %d machines after a resumption", after, n)
+		if n := countQEMUs(task); n != 1 {
+			t.Errorf("after %d ms: %d QEMU processes after resuming", after, n)
 		}
 		if err := f.d.Remove(f.ctx(), task, h); err != nil {
 			t.Fatal(err)
@@ -156,30 +156,30 @@ func TestKilledWhileSuspending(t *testing.T) {
 func TestKilledWhileCopying(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
-	task, among := f.counts(), t.TempDir()
+	task, among := f.bootCounterTask(), t.TempDir()
 	h := f.start(task)
-	f.shows(task, "boot 1")
+	f.awaitConsole(task, "boot 1")
 	f.copy(task, among, drivers.CopyRequest{Mark: "0"})
 	for i, after := range []int{150, 250, 350, 450, 600, 900} {
 		f.d.Close()
 		copies := t.TempDir()
-		f.dieAs(agentLife{Task: task, Copies: copies}, time.Duration(after)*time.Millisecond)
-		begun, _ := os.ReadDir(copies)
+		f.runAndKillAgentWith(agentRun{Task: task, Copies: copies}, time.Duration(after)*time.Millisecond)
+		started, _ := os.ReadDir(copies)
 		f.restartAgent()
 		if err := f.d.Recover(f.ctx(), task, h); err != nil {
 			t.Fatal(err)
 		}
 		if next := f.copy(task, among, drivers.CopyRequest{Mark: strconv.Itoa(i + 1), Since: "0"}); next.Since != "0" {
-			t.Errorf("after %d ms: the next copy is whole: %s", after, next.Reason)
+			t.Errorf("after %d ms: the next copy is not incremental: %s", after, next.Reason)
 		}
-		if left := f.copying(task); len(left) > 0 {
-			t.Errorf("after %d ms, in copy %d, there is left: %q", after, len(begun), left)
+		if left := f.copyLeftovers(task); len(left) > 0 {
+			t.Errorf("after %d ms, in copy %d, QEMU still has %q", after, len(started), left)
 		}
 	}
 }
 
-// copying lists QEMU's copy jobs, open files and nodes.
-func (f *fixture) copying(t *drivers.Task) (left []string) {
+// copyLeftovers lists QEMU's copy jobs, open files and nodes.
+func (f *fixture) copyLeftovers(t *drivers.Task) (left []string) {
 	f.Helper()
 	mon, err := qmp.Dial(f.ctx(), t.Dirs.State, machine.SpareQMPSocket)
 	if err != nil {

@@ -115,7 +115,7 @@ func bind(plan []binding, runAs string) error {
 				WithRemedy("load the vfio-pci module on the node")
 		}
 	}
-	return ownGroups(sysPCI, "/dev/vfio", plan, runAs)
+	return chownGroups(sysPCI, "/dev/vfio", plan, runAs)
 }
 
 // unbind returns the functions to their previous drivers.
@@ -123,7 +123,7 @@ func unbind(plan []binding, runAs string) error {
 	var errs []error
 	if runAs != "" {
 		// Functions that were already bound to vfio-pci stay bound, so reset their owner.
-		errs = append(errs, ownGroups(sysPCI, "/dev/vfio", plan, "0:0"))
+		errs = append(errs, chownGroups(sysPCI, "/dev/vfio", plan, "0:0"))
 	}
 	for _, b := range plan {
 		now := driverOf(b.Address)
@@ -136,13 +136,13 @@ func unbind(plan []binding, runAs string) error {
 	return errors.Join(errs...)
 }
 
-// ownGroups changes the owner of the functions' IOMMU group files in dev. runAs is "name" or
+// chownGroups changes the owner of the functions' IOMMU group files in dev. runAs is "name" or
 // "uid:gid"; if it is empty, nothing changes.
-func ownGroups(sys, dev string, plan []binding, runAs string) error {
+func chownGroups(sys, dev string, plan []binding, runAs string) error {
 	if runAs == "" || len(plan) == 0 {
 		return nil
 	}
-	uid, gid, err := idsOf(runAs)
+	uid, gid, err := parseUser(runAs)
 	if err != nil {
 		return problem.New(problem.Unavailable, "resources.devices", "the agent's qemu.user: %w", err)
 	}
@@ -158,8 +158,8 @@ func ownGroups(sys, dev string, plan []binding, runAs string) error {
 	return nil
 }
 
-// idsOf parses a user in the format of QEMU's -runas option.
-func idsOf(text string) (uid, gid int, err error) {
+// parseUser parses a user in the format of QEMU's -runas option.
+func parseUser(text string) (uid, gid int, err error) {
 	u, g, numbers := strings.Cut(text, ":")
 	if !numbers {
 		known, err := user.Lookup(text)

@@ -12,9 +12,9 @@ import (
 )
 
 // QEMU's user must be able to open the IOMMU groups of hotplugged devices.
-func TestOwnGroups(t *testing.T) {
+func TestChownGroups(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Skip("only root gives files away")
+		t.Skip("chown needs root")
 	}
 	sys, dev := t.TempDir(), t.TempDir()
 	plan := []binding{{Address: "0000:41:00.0"}, {Address: "0000:41:00.1"}, {Address: "0000:42:00.0"}}
@@ -35,7 +35,7 @@ func TestOwnGroups(t *testing.T) {
 		user     string
 		uid, gid uint32
 	}{{"", 0, 0}, {"1234:5678", 1234, 5678}, {"root", 0, 0}} {
-		if err := ownGroups(sys, dev, plan, step.user); err != nil {
+		if err := chownGroups(sys, dev, plan, step.user); err != nil {
 			t.Fatal(err)
 		}
 		info, err := os.Stat(file)
@@ -43,11 +43,11 @@ func TestOwnGroups(t *testing.T) {
 			t.Fatal(err)
 		}
 		if s := info.Sys().(*syscall.Stat_t); s.Uid != step.uid || s.Gid != step.gid {
-			t.Errorf("with user %q it is %d:%d's", step.user, s.Uid, s.Gid)
+			t.Errorf("with user %q the owner is %d:%d", step.user, s.Uid, s.Gid)
 		}
 	}
-	if err := ownGroups(sys, dev, plan, "no-such-user"); err == nil {
-		t.Error("a user that does not exist is taken")
+	if err := chownGroups(sys, dev, plan, "no-such-user"); err == nil {
+		t.Error("an unknown user was accepted")
 	}
 }
 

@@ -16,18 +16,18 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// writes makes a guest count in a file without flushing it.
-const writes = "i=0; while sleep 0.1; do i=$((i + 1)); echo $i >/mnt/i; echo wrote $i; done &"
+// writeLoop makes a guest count in a file without flushing it.
+const writeLoop = "i=0; while sleep 0.1; do i=$((i + 1)); echo $i >/mnt/i; echo wrote $i; done &"
 
 // awaitWrites waits until the guest writes again.
 func (f *fixture) awaitWrites(t *drivers.Task, after string) {
 	f.Helper()
-	f.until("the guest to go on "+after, func() bool {
+	f.waitUntil("the guest to continue "+after, func() bool {
 		_, err := os.Stat(filepath.Join(t.Dirs.State, "frozen"))
 		return os.IsNotExist(err)
 	})
 	before := strings.Count(output(t), "wrote")
-	f.until("the guest to write "+after, func() bool { return strings.Count(output(t), "wrote") > before+1 })
+	f.waitUntil("the guest to write "+after, func() bool { return strings.Count(output(t), "wrote") > before+1 })
 }
 
 // A consistent copy includes unflushed data. Neither a cancelled copy nor an agent crash leaves
@@ -35,34 +35,34 @@ func (f *fixture) awaitWrites(t *drivers.Task, after string) {
 func TestConsistentCopy(t *testing.T) {
 	f := setUp(t)
 	f.g = f.g.WithAgent(t)
-	task := f.task(qemutest.With(qemutest.Machine(f.g, "boots /dev/vda", "agent", writes), drivertest.Config{
+	task := f.task(qemutest.With(qemutest.Machine(f.g, "boots /dev/vda", "agent", writeLoop), drivertest.Config{
 		"disk": []any{map[string]any{"name": "data", "size": 16}},
 	}))
 	task.Resources.MemoryMib, task.Grant.Cells[0].MemoryMib = 128, 384
 	h := f.start(task)
-	f.shows(task, "wrote 3")
+	f.awaitConsole(task, "wrote 3")
 	among := t.TempDir()
 	f.copy(task, among, drivers.CopyRequest{Mark: "1", Consistent: true})
 	if f.read(filepath.Join(among, "1", "data.qcow2"), "/i") == "" {
-		t.Error("the copy lacks what was written last")
+		t.Error("the copy lacks the last write")
 	}
 	f.awaitWrites(task, "after a copy")
 
-	hesitate := &drivers.ExecRequest{Command: []string{"sh", "-c", "echo 4 >/slow"}}
+	block := &drivers.ExecRequest{Command: []string{"sh", "-c", "echo 4 >/slow"}}
 	f.act(task, drivers.ActionFreeze)
-	if _, err := f.d.Exec(f.ctx(), task.ID, hesitate); !problem.Is(err, problem.Conflict) {
+	if _, err := f.d.Exec(f.ctx(), task.ID, block); !problem.Is(err, problem.Conflict) {
 		t.Errorf("Exec in a frozen guest: %v", err)
 	}
 	f.act(task, drivers.ActionThaw)
-	if _, err := f.d.Exec(f.ctx(), task.ID, hesitate); err != nil {
+	if _, err := f.d.Exec(f.ctx(), task.ID, block); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(f.ctx(), 2*time.Second)
 	defer cancel()
 	if _, err := f.d.Copy(ctx, task.ID, &drivers.CopyRequest{Dir: t.TempDir(), Consistent: true}, nil); err == nil {
-		t.Error("the guest was to hesitate")
+		t.Error("the freeze was expected to block")
 	}
-	f.awaitWrites(task, "after a copy that was given up")
+	f.awaitWrites(task, "after a cancelled copy")
 
 	f.d.Close()
 	a, err := qga.Dial(f.ctx(), task.Dirs.State, machine.AgentSocket)
@@ -80,5 +80,5 @@ func TestConsistentCopy(t *testing.T) {
 	if err := f.d.Recover(f.ctx(), task, h); err != nil {
 		t.Fatal(err)
 	}
-	f.awaitWrites(task, "after an agent's death")
+	f.awaitWrites(task, "after an agent crash")
 }

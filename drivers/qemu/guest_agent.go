@@ -90,7 +90,7 @@ func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 		// it. Back off, because each poll adds a line to the guest's journal.
 		backoff := delay.Doubling(qga.Poll, time.Second)
 		for err == nil && result == nil {
-			pause(ctx, backoff.NextBackOff())
+			sleep(ctx, backoff.NextBackOff())
 			err = t.withAgent(ctx, func(ctx context.Context, a *qga.Agent) (err error) {
 				result, err = a.Ended(ctx, pid)
 				return err
@@ -144,7 +144,7 @@ func readInput(ctx context.Context, r io.Reader) ([]byte, error) {
 		return nil, nil
 	}
 	const limit = 8 << 20 // close to the agent's own limit after base64 encoding
-	begun, done := make(chan struct{}), make(chan struct{})
+	started, done := make(chan struct{}), make(chan struct{})
 	var input bytes.Buffer
 	var err error
 	go func() { // exits when the caller closes its reader
@@ -152,14 +152,14 @@ func readInput(ctx context.Context, r io.Reader) ([]byte, error) {
 		first := make([]byte, 4<<10)
 		var n int
 		n, err = r.Read(first)
-		close(begun)
+		close(started)
 		input.Write(first[:n])
 		if err == nil {
 			_, err = io.Copy(&input, io.LimitReader(r, limit+1))
 		}
 	}()
 	select {
-	case <-begun:
+	case <-started:
 	case <-time.After(time.Second):
 		return nil, nil
 	case <-ctx.Done():
@@ -181,12 +181,12 @@ func readInput(ctx context.Context, r io.Reader) ([]byte, error) {
 
 // commandError converts the agent's error for a command that it cannot start.
 func commandError(err error) error {
-	var refusal *qga.Error
-	if errors.As(err, &refusal) && refusal.Command == "guest-exec" {
-		if strings.Contains(refusal.Reason, "frozen") {
+	var agentErr *qga.Error
+	if errors.As(err, &agentErr) && agentErr.Command == "guest-exec" {
+		if strings.Contains(agentErr.Reason, "frozen") {
 			return problem.New(problem.Conflict, "", "the guest's file systems are frozen").WithRemedy("thaw them first: berth alloc thaw")
 		}
-		return problem.New(problem.Invalid, "command", "%s", refusal.Reason)
+		return problem.New(problem.Invalid, "command", "%s", agentErr.Reason)
 	}
 	return err
 }
@@ -199,15 +199,15 @@ func (t *task) untilExit(ctx context.Context, do func(context.Context) error) er
 	defer close(done)
 	go func() {
 		select {
-		case <-t.ended:
+		case <-t.exited:
 			cancel()
 		case <-done:
 		}
 	}()
 	err := do(limited)
 	if err != nil && ctx.Err() == nil {
-		if over := t.checkNotExited(); over != nil {
-			return over
+		if done := t.checkNotExited(); done != nil {
+			return done
 		}
 	}
 	return err

@@ -66,7 +66,7 @@ func (s stateDir) shutDownGuest(ctx context.Context, timeout time.Duration) erro
 
 func (s stateDir) powerDown(ctx context.Context, mon *qmp.Monitor, timeout time.Duration) error {
 	// A VM that is stopped for a migration may already be running on another host.
-	if r, err := s.record(); err == nil && r != nil && r.Phase == running {
+	if r, err := s.record(); err == nil && r != nil && r.Phase == phaseRunning {
 		if err := continueFrom(ctx, mon, "paused"); err != nil {
 			return err
 		}
@@ -76,7 +76,7 @@ func (s stateDir) powerDown(ctx context.Context, mon *qmp.Monitor, timeout time.
 	defer agentLock.Wait()
 	defer cancel()
 	agentLock.Go(func() {
-		pause(limited, min(agentShutdownDelay, timeout/3))
+		sleep(limited, min(agentShutdownDelay, timeout/3))
 		if a, err := qga.Dial(limited, string(s), machine.AgentSocket); err == nil {
 			defer a.Close()
 			_, _ = a.Thaw(limited)
@@ -93,6 +93,6 @@ func (s stateDir) powerDown(ctx context.Context, mon *qmp.Monitor, timeout time.
 			return fmt.Errorf("powered off, because the guest did not shut down within %s (agent.qemu.shutdown_timeout)", timeout)
 		}
 		_ = mon.Powerdown(ctx) // the next Status reports a broken connection
-		pause(limited, powerButtonInterval)
+		sleep(limited, powerButtonInterval)
 	}
 }

@@ -25,7 +25,7 @@ func TestBridge(t *testing.T) {
 	f := setUp(t)
 	bridge := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "berthtest0"}}
 	if err := netlink.LinkAdd(bridge); err != nil {
-		t.Skipf("no bridge can be made here: %v", err)
+		t.Skipf("cannot create a bridge: %v", err)
 	}
 	t.Cleanup(func() { _ = netlink.LinkDel(bridge) })
 	task := f.task(qemutest.With(qemutest.Machine(f.g), drivertest.Config{"nic": []any{
@@ -93,7 +93,7 @@ func TestUser(t *testing.T) {
 	cfg := qemutest.Config(f.g, parent, f.images)
 	cfg.User = "nobody"
 	f.d = qemu.New(cfg)
-	task := f.task(qemutest.With(qemutest.Machine(f.g, "boots /dev/vda", reaches, "tick"), drivertest.Config{
+	task := f.task(qemutest.With(qemutest.Machine(f.g, "boots /dev/vda", pingHost, "tick"), drivertest.Config{
 		"disk": []any{map[string]any{"name": "data", "size": 16}},
 	}))
 	h := f.start(task)
@@ -101,8 +101,8 @@ func TestUser(t *testing.T) {
 	if err != nil || info.Sys().(*syscall.Stat_t).Uid == 0 {
 		t.Errorf("QEMU runs as root: %v", err)
 	}
-	f.shows(task, "boot 1 of")
-	f.plugsAsUser(task)
+	f.awaitConsole(task, "boot 1 of")
+	f.hotplugAsUser(task)
 	if _, err := f.d.Screenshot(f.ctx(), task.ID); err != nil {
 		t.Error(err)
 	}
@@ -111,36 +111,36 @@ func TestUser(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	f.shows(task, "tick 2")
-	if err := f.d.Stop(f.ctx(), task.ID, "", patience); err != nil {
+	f.awaitConsole(task, "tick 2")
+	if err := f.d.Stop(f.ctx(), task.ID, "", testTimeout); err != nil {
 		t.Fatal(err)
 	}
 	if exit := f.wait(task); !exit.OK() {
-		t.Errorf("ended with %+v", exit)
+		t.Errorf("exited with %+v", exit)
 	}
 }
 
 // subnet is unique to this process, because test runs may be concurrent.
 var subnet = fmt.Sprintf("10.99.%d.", os.Getpid()%250)
 
-// reaches makes a guest ping the host through a hotplugged interface.
-var reaches = strings.ReplaceAll("(until ip address add NET.2/24 dev eth1; do sleep 1; done; ip link set eth1 up; "+
+// pingHost makes a guest ping the host through a hotplugged interface.
+var pingHost = strings.ReplaceAll("(until ip address add NET.2/24 dev eth1; do sleep 1; done; ip link set eth1 up; "+
 	"until ping -c 1 NET.1; do sleep 1; done; echo host reached) >/dev/console 2>&1 &", "NET.", subnet)
 
-// plugsAsUser hotplugs disks and interfaces into an unprivileged QEMU.
-func (f *fixture) plugsAsUser(t *drivers.Task) {
+// hotplugAsUser hotplugs disks and interfaces into an unprivileged QEMU.
+func (f *fixture) hotplugAsUser(t *drivers.Task) {
 	f.Helper()
 	name := fmt.Sprintf("berth%d", os.Getpid())
 	bridge := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: name}}
 	if err := netlink.LinkAdd(bridge); err != nil {
-		f.Skipf("no bridge can be made here: %v", err)
+		f.Skipf("cannot create a bridge: %v", err)
 	}
 	f.Cleanup(func() { _ = netlink.LinkDel(bridge) })
 	address, err := netlink.ParseAddr(subnet + "1/24")
 	if err := errors.Join(err, netlink.AddrAdd(bridge, address), netlink.LinkSetUp(bridge)); err != nil {
 		f.Fatal(err)
 	}
-	_, err = f.changed(t, qemutest.With(t.Config.AsMap(), drivertest.Config{
+	_, err = f.update(t, qemutest.With(t.Config.AsMap(), drivertest.Config{
 		"disk": []any{
 			map[string]any{"name": "data", "size": 32}, map[string]any{"name": "more", "size": 16},
 			map[string]any{"name": "scsi", "size": 16, "bus": "scsi"},
@@ -151,11 +151,11 @@ func (f *fixture) plugsAsUser(t *drivers.Task) {
 		},
 	}), 1000, 96)
 	if err != nil {
-		f.Fatalf("Update of a QEMU that is somebody else: %v", err)
+		f.Fatalf("Update of an unprivileged QEMU: %v", err)
 	}
-	f.shows(t, "host reached")
+	f.awaitConsole(t, "host reached")
 	f.snapshot(t, drivers.SnapshotRequest{Name: "s"})
-	if made := f.copy(t, f.TempDir(), drivers.CopyRequest{Snapshot: "s"}); len(made.Files) != 3 {
-		f.Errorf("a copy of three disks has %v", made.Files)
+	if result := f.copy(t, f.TempDir(), drivers.CopyRequest{Snapshot: "s"}); len(result.Files) != 3 {
+		f.Errorf("a copy of three disks has %v", result.Files)
 	}
 }

@@ -29,7 +29,7 @@ func setNeedsUEFI(t *drivers.Task, uefi bool) error {
 // inheritFirmware records that an incoming VM uses UEFI although its config does not specify it.
 func inheritFirmware(t *drivers.Task, source *machine.Machine) error {
 	c, err := decode(t)
-	if err != nil || c.GetFirmware() != "" || sharedOf(t) != "" {
+	if err != nil || c.GetFirmware() != "" || storageNameOf(t) != "" {
 		return err
 	}
 	return setNeedsUEFI(t, strings.Contains(strings.Join(source.Args, " "), "pflash1="+machine.FirmwareVars))

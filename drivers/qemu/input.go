@@ -15,12 +15,12 @@ import (
 
 // input collects the arguments of machine.Build for a task.
 func (d *Driver) input(ctx context.Context, t *drivers.Task, c *berthv1.QemuConfig, p *prepared) (*machine.Input, error) {
-	who, err := identityOf(t)
+	identity, err := identityOf(t)
 	if err != nil {
 		return nil, err
 	}
 	in := &machine.Input{
-		Name: cmp.Or(t.Env["BERTH_ALLOC_NAME"], t.ID), UUID: machine.UUID(who.ID), Config: withImageFirmware(t, c),
+		Name: cmp.Or(t.Env["BERTH_ALLOC_NAME"], t.ID), UUID: machine.UUID(identity.ID), Config: withImageFirmware(t, c),
 		Resources: t.Resources, Grant: t.Grant, SharedCPUs: t.SharedCPUs, Cells: t.Cells, Host: *d.host.get(ctx),
 		SeedISO: p.Seed, Kernel: p.Kernel, Initrd: p.Initrd, Firmware: p.Firmware, Ports: t.Ports, RunAs: d.cfg.User,
 	}

@@ -33,7 +33,7 @@ func identityOf(t *drivers.Task) (*identity, error) {
 	if _, err := stateDir(localDir(t)).read(identityFile, o); err != nil {
 		return nil, err
 	}
-	if o.ID == "" && sharedOf(t) != "" {
+	if o.ID == "" && storageNameOf(t) != "" {
 		first := &identity{}
 		if _, err := stateDir(homeDir(t)).read(identityFile, first); err != nil {
 			return nil, err
@@ -85,7 +85,7 @@ func migratedDisks(t *drivers.Task) ([]migration.Disk, error) {
 	if _, err := stateDir(t.Dirs.State).read(preparedFile, p); err != nil {
 		return nil, err
 	}
-	if p.Firmware.Vars != "" && sharedOf(t) == "" {
+	if p.Firmware.Vars != "" && storageNameOf(t) == "" {
 		all = append(all, migration.Disk{Node: machine.FirmwareVars, Image: machine.FirmwareVars})
 	}
 	return all, nil

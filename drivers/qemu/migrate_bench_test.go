@@ -23,7 +23,7 @@ func BenchmarkMigrate(b *testing.B) {
 	for b.Loop() {
 		from, to := f.task(qemutest.Machine(f.g, "tick")), f.task(qemutest.Machine(f.g, "tick"))
 		h := f.start(from)
-		f.shows(from, "tick 2")
+		f.awaitConsole(from, "tick 2")
 		line, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", h.PID))
 		if err != nil {
 			b.Fatal(err)
@@ -41,21 +41,21 @@ func BenchmarkMigrate(b *testing.B) {
 				b.Fatal(err)
 			}
 		}
-		plain += f.plainMove(strings.Split(strings.TrimSuffix(string(line), "\x00"), "\x00"))
+		plain += f.plainMigrate(strings.Split(strings.TrimSuffix(string(line), "\x00"), "\x00"))
 	}
 	b.ReportMetric(float64(plain.Microseconds())/1e3/float64(b.N), "raw-ms")
 	b.ReportMetric(float64(ours.Microseconds())/1e3/float64(b.N), "berth-ms")
 }
 
-// plainMove migrates the same VM without the driver, and returns the downtime.
-func (f *fixture) plainMove(args []string) time.Duration {
+// plainMigrate migrates the same VM without the driver, and returns the downtime.
+func (f *fixture) plainMigrate(args []string) time.Duration {
 	f.Helper()
 	from, output := f.plain(args)
 	to, _ := f.plain(append(args, "-incoming", "tcp:127.0.0.1:0"))
 	if err := from.Continue(f.ctx()); err != nil {
 		f.Fatal(err)
 	}
-	f.until("ticks", func() bool {
+	f.waitUntil("ticks", func() bool {
 		b, _ := os.ReadFile(output)
 		return strings.Contains(string(b), "tick 2")
 	})
@@ -100,7 +100,7 @@ func (f *fixture) plain(args []string) (*qmp.Monitor, string) {
 	}
 	f.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
 	var mon *qmp.Monitor
-	f.until("a monitor", func() (ok bool) {
+	f.waitUntil("a monitor", func() (ok bool) {
 		var err error
 		mon, err = qmp.Dial(f.ctx(), dir, machine.QMPSocket)
 		return err == nil

@@ -14,10 +14,10 @@ func (t *task) checkMigratable() (*record, error) {
 	if err != nil || r == nil {
 		return nil, errors.Join(err, notFound(t.id))
 	}
-	if r.Phase == suspended {
+	if r.Phase == phaseSuspended {
 		return nil, errSuspended()
 	}
-	if r.Config.GetTpm() && sharedOf(t.spec) != "" {
+	if r.Config.GetTpm() && storageNameOf(t.spec) != "" {
 		return nil, problem.New(problem.Unsupported, "config.tpm", "the VM's TPM state is on shared storage, and only one node can open it at a time").
 			WithRemedy("restart it on another node: berth alloc stop -reschedule")
 	}
@@ -39,7 +39,7 @@ func (t *task) checkMigratable() (*record, error) {
 	if err != nil {
 		return nil, err
 	}
-	if disks, err := migratedDisks(t.now); err != nil {
+	if disks, err := migratedDisks(t.latest); err != nil {
 		return nil, err
 	} else if len(index.List) > 0 && len(disks) > 0 {
 		return nil, problem.New(problem.Conflict, "", "the VM has snapshots, which cannot migrate with its disks").
@@ -56,11 +56,11 @@ func errSuspended() *problem.Error {
 // publishMigrationBlocker reports any lasting reason why the VM cannot migrate to observers. The
 // caller holds the operation lock.
 func (t *task) publishMigrationBlocker() {
-	var stays *problem.Error
+	var blocker *problem.Error
 	if _, err := t.checkMigratable(); problem.Is(err, problem.Conflict) || problem.Is(err, problem.Unsupported) {
-		stays = problem.From(err)
+		blocker = problem.From(err)
 	}
-	t.watch.change("", func(c *drivers.Condition) { c.Stays = stays })
+	t.watchers.change("", func(c *drivers.Condition) { c.Stays = blocker })
 }
 
 // checkStateSavable rejects a VM whose device state QEMU can neither save nor migrate: one with

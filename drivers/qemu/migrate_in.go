@@ -18,34 +18,34 @@ import (
 // Receive implements drivers.Migrator. It starts a QEMU with the source's hardware and empty
 // disks, which waits for the VM.
 func (d *Driver) Receive(ctx context.Context, t *drivers.Task, req *drivers.ReceiveRequest) ([]byte, error) {
-	about := &description{}
-	if err := readJSON(req.Description, "description", about); err != nil {
+	desc := &description{}
+	if err := readJSON(req.Description, "description", desc); err != nil {
 		return nil, err
 	}
 	if net.ParseIP(req.Address) == nil {
 		return nil, problem.New(problem.Invalid, "address", "the node address %q is not an IP address", req.Address).
 			WithRemedy("set the agent's address")
 	}
-	if err := d.undo(ctx, t); err != nil { // clean up an earlier attempt
+	if err := d.destroy(ctx, t); err != nil { // clean up an earlier attempt
 		return nil, err
 	}
-	o, err := d.receive(ctx, t, about, req.Address)
+	o, err := d.receive(ctx, t, desc, req.Address)
 	if err != nil {
 		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*killTimeout)
 		defer cancel()
-		return nil, errors.Join(asProblem(ctx, err), d.undo(cleanup, t))
+		return nil, errors.Join(asProblem(ctx, err), d.destroy(cleanup, t))
 	}
 	return json.Marshal(o)
 }
 
-func (d *Driver) receive(ctx context.Context, t *drivers.Task, about *description, address string) (*migration.Offer, error) {
+func (d *Driver) receive(ctx context.Context, t *drivers.Task, desc *description, address string) (*migration.Offer, error) {
 	if err := makeLocalDir(t); err != nil {
 		return nil, err
 	}
-	if err := stateDir(localDir(t)).write(identityFile, &about.Origin); err != nil {
+	if err := stateDir(localDir(t)).write(identityFile, &desc.Origin); err != nil {
 		return nil, err
 	}
-	if err := inheritFirmware(t, about.Machine); err != nil {
+	if err := inheritFirmware(t, desc.Machine); err != nil {
 		return nil, err
 	}
 	p, err := d.prepare(ctx, t, nil, true)
@@ -60,25 +60,25 @@ func (d *Driver) receive(ctx context.Context, t *drivers.Task, about *descriptio
 	if err != nil {
 		return nil, err
 	}
-	in.Type = about.Machine.Type
+	in.Type = desc.Machine.Type
 	for _, n := range c.GetNics() { // the queue count follows the vCPU count at boot, not the current one
-		n.Queues = uint32(about.Machine.Queues(n.GetName()))
+		n.Queues = uint32(desc.Machine.Queues(n.GetName()))
 	}
 	m, err := machine.Build(*in)
 	if err != nil {
 		return nil, err
 	}
-	if about.Host != migration.HostCPU(m) {
+	if desc.Host != migration.HostCPU(m) {
 		return nil, problem.New(problem.Conflict, "config.cpu.model", "the guest uses the host CPU model, and this node has a different CPU").
 			WithRemedy(`use a model that all nodes support, such as cpu { model = "EPYC-v4" }`)
 	}
-	if m, err = m.Like(about.Machine); err != nil {
+	if m, err = m.Like(desc.Machine); err != nil {
 		return nil, err
 	}
-	migration.DisableFeatures(m, about.MissingFeatures)
+	migration.DisableFeatures(m, desc.MissingFeatures)
 	r := &record{
-		Version: handleVersion, Phase: receiving, Boot: bootID(), Started: time.Now(), Machine: m, Config: c,
-		Ready: about.Ready, From: about.Task, Paused: about.Paused, Why: about.Why,
+		Version: handleVersion, Phase: phaseReceiving, Boot: bootID(), Started: time.Now(), Machine: m, Config: c,
+		Ready: desc.Ready, From: desc.Task, Paused: desc.Paused, Why: desc.Why,
 	}
 	process, err := d.launch(ctx, t, c, r, &incoming{})
 	if err != nil {
@@ -90,21 +90,21 @@ func (d *Driver) receive(ctx context.Context, t *drivers.Task, about *descriptio
 	}
 	mon, err := known.monitor(ctx)
 	if err == nil {
-		err = known.checkFeatures(ctx, mon, about)
+		err = known.checkFeatures(ctx, mon, desc)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return known.listen(ctx, mon, &migration.Offer{Host: address, Machine: migration.Fingerprint(about.Machine)}, about.Paused)
+	return known.listen(ctx, mon, &migration.Offer{Host: address, Machine: migration.Fingerprint(desc.Machine)}, desc.Paused)
 }
 
 // listen makes QEMU accept the VM's disks and memory.
 func (t *task) listen(ctx context.Context, mon *qmp.Monitor, o *migration.Offer, paused bool) (*migration.Offer, error) {
-	disks, err := migratedDisks(t.now)
+	disks, err := migratedDisks(t.latest)
 	if err != nil {
 		return nil, err
 	}
-	shared := sharedOf(t.spec) != ""
+	shared := storageNameOf(t.spec) != ""
 	// With post-copy, QEMU activates the disks as soon as it has the device state, even if another
 	// host still owns them.
 	o.PostCopy = !paused && !shared && t.config.GetMigration().GetPostCopy() != nil
@@ -140,7 +140,7 @@ func (d *Driver) resumeIncoming(ctx context.Context, t *drivers.Task, r *record)
 		return nil, err
 	}
 	d.log.Error("cannot resume the migrated VM; booting it from its disks", "task", t.ID, "error", err)
-	if err := d.undo(ctx, t, preparedFile); err != nil {
+	if err := d.destroy(ctx, t, preparedFile); err != nil {
 		return nil, err
 	}
 	return d.Start(ctx, t)
@@ -164,7 +164,7 @@ func (t *task) completeIncoming(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if r != nil && r.Phase == receiving {
+	if r != nil && r.Phase == phaseReceiving {
 		if err := t.adoptLease(ctx, r.From); err != nil {
 			return err
 		}
@@ -180,7 +180,7 @@ func (t *task) completeIncoming(ctx context.Context) error {
 		if _, err := t.update(func(r *record) { r.RestBy = by }); err != nil {
 			return err
 		}
-		t.watch.emit("running on this node; post-copy is fetching the remaining memory")
+		t.watchers.emit("running on this node; post-copy is fetching the remaining memory")
 	}
 	if r, err = t.commitRunning(); err != nil {
 		return err
@@ -227,6 +227,6 @@ func (t *task) reportMissingFeatures(ctx context.Context) {
 	if err != nil {
 		t.d.log.Warn("cannot query CPU features", "task", t.id, "error", err)
 	} else if len(missing) > 0 {
-		t.watch.announce("this node lacks features of CPU model " + model + ": " + strings.Join(missing, ", "))
+		t.watchers.queueEvent("this node lacks features of CPU model " + model + ": " + strings.Join(missing, ", "))
 	}
 }

@@ -31,19 +31,19 @@ func (d *Driver) Describe(ctx context.Context, id string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	about := description{Machine: r.Machine, Host: migration.HostCPU(r.Machine), Paused: r.Paused, Why: r.Why, Task: t.id}
-	if about.MissingFeatures, err = migration.MissingFeatures(ctx, mon); err != nil {
+	desc := description{Machine: r.Machine, Host: migration.HostCPU(r.Machine), Paused: r.Paused, Why: r.Why, Task: t.id}
+	if desc.MissingFeatures, err = migration.MissingFeatures(ctx, mon); err != nil {
 		return nil, asProblem(ctx, err)
 	}
-	t.watch.mu.Lock()
-	about.Ready = t.watch.now.Ready
-	t.watch.mu.Unlock()
+	t.watchers.mu.Lock()
+	desc.Ready = t.watchers.current.Ready
+	t.watchers.mu.Unlock()
 	first, err := identityOf(t.spec)
 	if err != nil {
 		return nil, err
 	}
-	about.Origin = identity{ID: first.ID, Disks: map[string]int64{}}
-	disks, err := migratedDisks(t.now)
+	desc.Origin = identity{ID: first.ID, Disks: map[string]int64{}}
+	disks, err := migratedDisks(t.latest)
 	if err != nil {
 		return nil, err
 	}
@@ -58,10 +58,10 @@ func (d *Driver) Describe(ctx context.Context, id string) ([]byte, error) {
 	}
 	for _, n := range nodes {
 		if i := slices.IndexFunc(disks, func(d migration.Disk) bool { return d.Image == n.Name }); i >= 0 && disks[i].Name != "" {
-			about.Origin.Disks[disks[i].Name] = n.Image.Size
+			desc.Origin.Disks[disks[i].Name] = n.Image.Size
 		}
 	}
-	return json.Marshal(&about)
+	return json.Marshal(&desc)
 }
 
 // Send implements drivers.Migrator. On success it keeps the operation lock, so that nothing
@@ -108,11 +108,11 @@ func (t *task) send(ctx context.Context, o *migration.Offer, notify func(drivers
 	if err != nil {
 		return err
 	}
-	disks, err := migratedDisks(t.now)
+	disks, err := migratedDisks(t.latest)
 	if err != nil {
 		return err
 	}
-	if _, err := t.update(func(r *record) { r.Phase = sending }); err != nil {
+	if _, err := t.update(func(r *record) { r.Phase = phaseSending }); err != nil {
 		return err
 	}
 	s := &migration.Sender{Monitor: mon, Dir: localDir(t.spec), To: o, Disks: disks, Limits: r.Config.GetMigration(), OnProgress: notify}
@@ -164,7 +164,7 @@ func (t *task) abortMigration(mon *qmp.Monitor) {
 // abortInterruptedMigration aborts a migration that an agent crash interrupted.
 func (t *task) abortInterruptedMigration(ctx context.Context, mon *qmp.Monitor) {
 	r, err := t.dir.record()
-	if err != nil || r == nil || r.Phase != sending {
+	if err != nil || r == nil || r.Phase != phaseSending {
 		return
 	}
 	release, err := t.acquire(ctx)

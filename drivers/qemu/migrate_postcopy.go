@@ -20,7 +20,7 @@ import (
 func (d *Driver) finishPostCopySend(ctx context.Context, t *drivers.Task) error {
 	dir := stateDir(t.Dirs.State)
 	r, err := dir.record()
-	if err != nil || r == nil || r.Phase != sending || r.Config.GetMigration().GetPostCopy() == nil {
+	if err != nil || r == nil || r.Phase != phaseSending || r.Config.GetMigration().GetPostCopy() == nil {
 		return err
 	}
 	limited, cancel := context.WithTimeout(ctx, r.Config.GetMigration().GetPostCopy().AsDuration())
@@ -48,31 +48,31 @@ func (d *Driver) finishPostCopySend(ctx context.Context, t *drivers.Task) error 
 // checkPostCopy checks the progress of an incoming post-copy migration, and returns the task's
 // exit status if it has failed. QEMU may not respond while it waits for a page. The caller holds
 // the operation lock.
-func (k *supervisor) checkPostCopy(ctx context.Context) *drivers.Exit {
-	r, err := k.t.dir.record()
-	if k.inPostCopy = err == nil && r != nil && !r.RestBy.IsZero(); !k.inPostCopy {
+func (s *supervisor) checkPostCopy(ctx context.Context) *drivers.Exit {
+	r, err := s.t.dir.record()
+	if s.inPostCopy = err == nil && r != nil && !r.RestBy.IsZero(); !s.inPostCopy {
 		return nil
 	}
-	m, err := migration.Query(ctx, k.mon)
-	why := "post-copy timed out"
+	m, err := migration.Query(ctx, s.mon)
+	reason := "post-copy timed out"
 	switch {
 	case err == nil && m.Status == "completed":
-		if _, err = k.t.update(func(r *record) { r.RestBy = time.Time{} }); err == nil {
-			err = migration.Reset(ctx, k.mon, localDir(k.t.spec))
+		if _, err = s.t.update(func(r *record) { r.RestBy = time.Time{} }); err == nil {
+			err = migration.Reset(ctx, s.mon, localDir(s.t.spec))
 		}
 		if err != nil {
-			k.t.d.log.Warn("cannot reset migration settings", "task", k.t.id, "error", err)
+			s.t.d.log.Warn("cannot reset migration settings", "task", s.t.id, "error", err)
 		}
-		k.t.watch.emit("post-copy complete")
+		s.t.watchers.emit("post-copy complete")
 		return nil
 	case err == nil && !m.InPostCopy():
-		why = "the connection to the source node was lost"
+		reason = "the connection to the source node was lost"
 	case ctx.Err() != nil || time.Now().Before(r.RestBy):
 		return nil
 	}
-	return k.finish(lostMemory(why))
+	return s.finish(lostMemory(reason))
 }
 
-func lostMemory(why string) *drivers.Exit {
-	return &drivers.Exit{Code: 1, At: time.Now(), Err: "the VM's memory was lost during migration: " + why}
+func lostMemory(reason string) *drivers.Exit {
+	return &drivers.Exit{Code: 1, At: time.Now(), Err: "the VM's memory was lost during migration: " + reason}
 }

@@ -19,17 +19,17 @@ import (
 
 // watchers holds a VM's condition and notifies observers of changes.
 type watchers struct {
-	mu  sync.Mutex
-	now drivers.Condition
-	all map[*watcher]bool
+	mu        sync.Mutex
+	current   drivers.Condition
+	observers map[*watcher]bool
 	// pending is an event for the next observer.
 	pending string
 }
 
 // watcher is one observer.
 type watcher struct {
-	queue []drivers.Condition // not yet delivered
-	more  chan struct{}
+	queue  []drivers.Condition // not yet delivered
+	notify chan struct{}
 }
 
 // maxQueued limits an observer's queue. The oldest update is dropped first.
@@ -38,14 +38,14 @@ const maxQueued = 64
 // newWatchers derives the initial condition from the record. If ready is set, the VM counts as
 // ready as soon as it runs.
 func newWatchers(r *record, ready bool) *watchers {
-	w := &watchers{all: map[*watcher]bool{}}
-	w.now.Ready = ready
-	w.now.State = stateRunning
+	w := &watchers{observers: map[*watcher]bool{}}
+	w.current.Ready = ready
+	w.current.State = stateRunning
 	switch {
-	case r.Phase == suspended:
-		w.now.State, w.now.Stays = stateSuspended, errSuspended()
+	case r.Phase == phaseSuspended:
+		w.current.State, w.current.Stays = stateSuspended, errSuspended()
 	case r.Paused:
-		w.now.State = statePaused
+		w.current.State = statePaused
 	}
 	return w
 }
@@ -54,25 +54,25 @@ func newWatchers(r *record, ready bool) *watchers {
 func (w *watchers) change(event string, change func(*drivers.Condition)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	before := w.now
-	change(&w.now)
-	n := w.now
+	before := w.current
+	change(&w.current)
+	n := w.current
 	if event == "" && before.State == n.State && before.Ready == n.Ready && before.Hostname == n.Hostname &&
 		before.OS == n.OS && slices.Equal(before.Addresses, n.Addresses) && proto.Equal(before.Stays.Proto(), n.Stays.Proto()) {
 		return
 	}
 	n.Event = event
-	for one := range w.all {
+	for one := range w.observers {
 		one.queue = append(one.queue, n)
 		one.queue = one.queue[max(0, len(one.queue)-maxQueued):]
 		select {
-		case one.more <- struct{}{}:
+		case one.notify <- struct{}{}:
 		default:
 		}
 	}
 }
 
-func (w *watchers) become(state, event string) {
+func (w *watchers) setState(state, event string) {
 	w.change(event, func(c *drivers.Condition) {
 		// A panicked VM is also paused; keep the more specific state.
 		if !(state == statePaused && c.State == statePanicked) {
@@ -85,19 +85,19 @@ func (w *watchers) become(state, event string) {
 }
 
 // fail reports once that the VM cannot continue without intervention.
-func (w *watchers) fail(why string) {
+func (w *watchers) fail(reason string) {
 	w.mu.Lock()
-	known := w.now.State == stateFailing
+	known := w.current.State == stateFailing
 	w.mu.Unlock()
 	if !known {
-		w.become(stateFailing, why)
+		w.setState(stateFailing, reason)
 	}
 }
 
 func (w *watchers) emit(event string) { w.change(event, func(*drivers.Condition) {}) }
 
-// announce queues an event for the first observer, which attaches after the task has started.
-func (w *watchers) announce(event string) {
+// queueEvent queues an event for the first observer, which attaches after the task has started.
+func (w *watchers) queueEvent(event string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.pending = event
@@ -112,16 +112,16 @@ func (d *Driver) Observe(ctx context.Context, id string, notify func(drivers.Con
 	if err := t.checkNotExited(); err != nil {
 		return err
 	}
-	w, one := t.watch, &watcher{more: make(chan struct{}, 1)}
+	w, one := t.watchers, &watcher{notify: make(chan struct{}, 1)}
 	w.mu.Lock()
-	now := w.now
+	now := w.current
 	now.Event, w.pending = w.pending, ""
-	w.all[one] = true
+	w.observers[one] = true
 	w.mu.Unlock()
 	defer func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		delete(w.all, one)
+		delete(w.observers, one)
 	}()
 	notify(now)
 	for {
@@ -133,8 +133,8 @@ func (d *Driver) Observe(ctx context.Context, id string, notify func(drivers.Con
 			notify(c)
 		}
 		select {
-		case <-one.more:
-		case <-t.ended:
+		case <-one.notify:
+		case <-t.exited:
 			return nil
 		case <-ctx.Done():
 			return ctx.Err()
@@ -143,15 +143,15 @@ func (d *Driver) Observe(ctx context.Context, id string, notify func(drivers.Con
 }
 
 // pollGuest determines whether the guest is ready, and collects the details that it reports.
-func (k *supervisor) pollGuest(ctx context.Context) {
-	t := k.t
-	late := time.AfterFunc(t.phoneHomeTimeout(), func() { t.watch.emit("cloud-init did not report completion in time") })
+func (s *supervisor) pollGuest(ctx context.Context) {
+	t := s.t
+	late := time.AfterFunc(t.phoneHomeTimeout(), func() { t.watchers.emit("cloud-init did not report completion in time") })
 	defer late.Stop()
 	reported := t.config.GetReady() != "phone-home" // only phone-home has a report to wait for
 	backoff := delay.Doubling(time.Second, 10*time.Second)
 	for {
 		t.thaw(ctx)
-		pause(ctx, backoff.NextBackOff())
+		sleep(ctx, backoff.NextBackOff())
 		if ctx.Err() != nil {
 			return
 		}
@@ -161,9 +161,9 @@ func (k *supervisor) pollGuest(ctx context.Context) {
 		if t.config.GuestAgent != nil && !t.config.GetGuestAgent() {
 			continue
 		}
-		if about, err := t.queryGuestInfo(ctx); err == nil {
-			t.watch.change("", func(c *drivers.Condition) {
-				c.Hostname, c.OS, c.Addresses = about.Hostname, about.OS, about.Addresses
+		if desc, err := t.queryGuestInfo(ctx); err == nil {
+			t.watchers.change("", func(c *drivers.Condition) {
+				c.Hostname, c.OS, c.Addresses = desc.Hostname, desc.OS, desc.Addresses
 				c.Ready = c.Ready || t.config.GetReady() == "guest-agent"
 			})
 		}
@@ -181,28 +181,28 @@ func (t *task) phoneHomeTimeout() time.Duration {
 
 // phonedHome reports whether cloud-init has finished, successfully or not.
 func (t *task) phonedHome() bool {
-	said, err := os.ReadFile(t.dir.path(machine.ReadyLog))
-	if err != nil || len(said) == 0 {
+	report, err := os.ReadFile(t.dir.path(machine.ReadyLog))
+	if err != nil || len(report) == 0 {
 		return false
 	}
-	ready := bytes.Contains(said, []byte(cloudinit.ReadyLine))
+	ready := bytes.Contains(report, []byte(cloudinit.ReadyLine))
 	event := ""
-	if !ready && bytes.Contains(said, []byte(cloudinit.FailedLine)) {
+	if !ready && bytes.Contains(report, []byte(cloudinit.FailedLine)) {
 		event = "cloud-init failed in the guest"
 	}
-	t.watch.mu.Lock()
-	known := t.watch.now.Ready == ready
-	t.watch.mu.Unlock()
+	t.watchers.mu.Lock()
+	known := t.watchers.current.Ready == ready
+	t.watchers.mu.Unlock()
 	if ready && !known || event != "" {
-		t.watch.change(event, func(c *drivers.Condition) { c.Ready = ready })
+		t.watchers.change(event, func(c *drivers.Condition) { c.Ready = ready })
 	}
 	return ready || event != ""
 }
 
-func (t *task) queryGuestInfo(ctx context.Context) (about *qga.About, err error) {
+func (t *task) queryGuestInfo(ctx context.Context) (desc *qga.About, err error) {
 	err = t.withAgent(ctx, func(ctx context.Context, a *qga.Agent) error {
-		about, err = a.About(ctx)
+		desc, err = a.About(ctx)
 		return err
 	})
-	return about, err
+	return desc, err
 }

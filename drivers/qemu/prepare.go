@@ -95,11 +95,11 @@ type preparer struct {
 	c     *berthv1.QemuConfig
 	store *image.Store
 	// dir holds files that are recreated on each host. home holds the VM's persistent files.
-	dir, home string
-	migrating bool
-	progress  func(string)
-	who       *identity
-	p         prepared
+	dir, home  string
+	migrating  bool
+	progress   func(string)
+	vmIdentity *identity
+	result     prepared
 }
 
 // Prepare implements drivers.Driver. It fetches images and creates the disks, the cloud-init seed
@@ -119,7 +119,7 @@ func (d *Driver) prepare(ctx context.Context, t *drivers.Task, progress func(str
 	if progress == nil {
 		progress = func(string) {}
 	}
-	m := &preparer{d: d, t: t, c: c, dir: localDir(t), home: homeDir(t), migrating: migrating, progress: progress, p: prepared{For: configHash(c)}}
+	m := &preparer{d: d, t: t, c: c, dir: localDir(t), home: homeDir(t), migrating: migrating, progress: progress, result: prepared{For: configHash(c)}}
 	if err := m.check(ctx); err != nil {
 		return nil, err
 	}
@@ -129,17 +129,17 @@ func (d *Driver) prepare(ctx context.Context, t *drivers.Task, progress func(str
 	if migrating || stateDir(t.Dirs.State).alive() { // a running VM already holds the lease
 		err = m.make(ctx)
 	} else {
-		err = leased(ctx, t, progress, m.make)
+		err = withLease(ctx, t, progress, m.make)
 		d.releaseLease(t)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return &m.p, stateDir(t.Dirs.State).write(preparedFile, &m.p)
+	return &m.result, stateDir(t.Dirs.State).write(preparedFile, &m.result)
 }
 
-func (m *preparer) make(ctx context.Context) error {
-	for _, step := range []func(context.Context) error{m.identity, m.disks, m.cdroms, m.kernel, m.seed, m.firmware} {
+func (p *preparer) make(ctx context.Context) error {
+	for _, step := range []func(context.Context) error{p.identity, p.disks, p.cdroms, p.kernel, p.seed, p.firmware} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -148,11 +148,11 @@ func (m *preparer) make(ctx context.Context) error {
 }
 
 // identity determines the VM's identity and stores it next to the disks, for the next allocation.
-func (m *preparer) identity(context.Context) (err error) {
-	if m.who, err = identityOf(m.t); err != nil || m.migrating || exists(filepath.Join(m.home, identityFile)) {
+func (p *preparer) identity(context.Context) (err error) {
+	if p.vmIdentity, err = identityOf(p.t); err != nil || p.migrating || exists(filepath.Join(p.home, identityFile)) {
 		return err
 	}
-	return stateDir(m.home).write(identityFile, &identity{ID: m.who.ID})
+	return stateDir(p.home).write(identityFile, &identity{ID: p.vmIdentity.ID})
 }
 
 // configHash identifies a config.
@@ -165,36 +165,36 @@ func configHash(c *berthv1.QemuConfig) string {
 	return hex.EncodeToString(sum[:8])
 }
 
-func (m *preparer) open() (err error) {
-	if m.store, err = m.d.store(); err != nil {
+func (p *preparer) open() (err error) {
+	if p.store, err = p.d.store(); err != nil {
 		return unavailable("opening the image store", err)
 	}
-	return makeLocalDir(m.t)
+	return makeLocalDir(p.t)
 }
 
 // check builds the VM's definition, to reject an invalid config before any download.
-func (m *preparer) check(ctx context.Context) error {
-	disks, err := disksOf(m.c)
+func (p *preparer) check(ctx context.Context) error {
+	disks, err := disksOf(p.c)
 	if err != nil {
 		return err
 	}
-	p := prepared{Firmware: machine.Firmware{Code: "code", Vars: "vars", Format: "raw"}}
+	result := prepared{Firmware: machine.Firmware{Code: "code", Vars: "vars", Format: "raw"}}
 	for _, d := range disks {
-		p.Disks = append(p.Disks, preparedDisk{Path: "disk", Format: d.GetFormat()})
+		result.Disks = append(result.Disks, preparedDisk{Path: "disk", Format: d.GetFormat()})
 	}
-	for range m.c.GetCdroms() {
-		p.Cdroms = append(p.Cdroms, "cdrom")
+	for range p.c.GetCdroms() {
+		result.Cdroms = append(result.Cdroms, "cdrom")
 	}
-	if m.c.GetKernel() != "" {
-		p.Kernel = "kernel"
+	if p.c.GetKernel() != "" {
+		result.Kernel = "kernel"
 	}
-	if m.c.GetInitrd() != "" {
-		p.Initrd = "initrd"
+	if p.c.GetInitrd() != "" {
+		result.Initrd = "initrd"
 	}
-	if m.c.GetCloudInit() != nil {
-		p.Seed = "seed"
+	if p.c.GetCloudInit() != nil {
+		result.Seed = "seed"
 	}
-	in, err := m.d.input(ctx, m.t, m.c, &p)
+	in, err := p.d.input(ctx, p.t, p.c, &result)
 	if err != nil {
 		return err
 	}
@@ -202,13 +202,13 @@ func (m *preparer) check(ctx context.Context) error {
 	return err
 }
 
-func (m *preparer) ensure(ctx context.Context, field string, src image.Source) (*image.Base, func(), error) {
-	src.Dir = m.t.Dirs.Task
-	base, release, err := m.store.Ensure(ctx, src, m.progress)
+func (p *preparer) ensure(ctx context.Context, field string, src image.Source) (*image.Base, func(), error) {
+	src.Dir = p.t.Dirs.Task
+	base, release, err := p.store.Ensure(ctx, src, p.progress)
 	if err != nil && ctx.Err() == nil {
-		if p := problem.From(err); p.Field == "" || !strings.HasPrefix(p.Field, "config.") {
+		if result := problem.From(err); result.Field == "" || !strings.HasPrefix(result.Field, "config.") {
 			// The store's errors have no field, or one that is relative to the source.
-			named := *p
+			named := *result
 			named.Field = "config." + field
 			return nil, nil, &named
 		}
@@ -216,28 +216,28 @@ func (m *preparer) ensure(ctx context.Context, field string, src image.Source) (
 	return base, release, err
 }
 
-func (m *preparer) disks(ctx context.Context) error {
-	disks, err := disksOf(m.c)
+func (p *preparer) disks(ctx context.Context) error {
+	disks, err := disksOf(p.c)
 	if err != nil {
 		return err
 	}
 	for i, d := range disks {
-		if err := m.disk(ctx, d, i); err != nil {
+		if err := p.disk(ctx, d, i); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (m *preparer) disk(ctx context.Context, d *berthv1.QemuDisk, i int) error {
-	dir, shared := m.dir, m.c.StorageOf(d) != ""
+func (p *preparer) disk(ctx context.Context, d *berthv1.QemuDisk, i int) error {
+	dir, shared := p.dir, p.c.StorageOf(d) != ""
 	if shared {
-		dir = m.home
+		dir = p.home
 	}
 	created := cmp.Or(existingFormat(dir, d), d.GetFormat())
 	result := preparedDisk{Name: d.GetName(), Path: filepath.Join(dir, d.GetName()+"."+created), Format: created, Buffered: !supportsDirectIO(dir)}
-	if shared && (m.migrating || d.GetSizeMib() == 0 && exists(result.Path)) {
-		m.p.Disks = append(m.p.Disks, result)
+	if shared && (p.migrating || d.GetSizeMib() == 0 && exists(result.Path)) {
+		p.result.Disks = append(p.result.Disks, result)
 		return nil
 	}
 	spec := image.DiskSpec{
@@ -246,19 +246,19 @@ func (m *preparer) disk(ctx context.Context, d *berthv1.QemuDisk, i int) error {
 	}
 	var base *image.Base
 	var copied int64 // the size of a disk that a live migration is about to fill
-	if m.migrating {
-		copied = m.who.Disks[d.GetName()]
+	if p.migrating {
+		copied = p.vmIdentity.Disks[d.GetName()]
 	}
 	spec.SizeBytes = max(spec.SizeBytes, copied)
 	if exists(result.Path) {
-		return m.reopen(ctx, result, spec.SizeBytes)
+		return p.reopen(ctx, result, spec.SizeBytes)
 	}
 	if d.GetImage() != "" && copied == 0 {
 		field, format := fmt.Sprintf("disk[%d].image", i), "auto"
 		if d.GetName() == "root" {
-			field, format = "image", cmp.Or(m.c.GetImageFormat(), "auto")
+			field, format = "image", cmp.Or(p.c.GetImageFormat(), "auto")
 		}
-		b, release, err := m.ensure(ctx, field, image.Source{Ref: d.GetImage(), Checksum: d.GetChecksum(), Signature: d.GetSignature(), Format: format})
+		b, release, err := p.ensure(ctx, field, image.Source{Ref: d.GetImage(), Checksum: d.GetChecksum(), Signature: d.GetSignature(), Format: format})
 		if err != nil {
 			return err
 		}
@@ -276,90 +276,90 @@ func (m *preparer) disk(ctx context.Context, d *berthv1.QemuDisk, i int) error {
 		}
 	}
 	if base != nil {
-		m.progress("creating disk " + d.GetName())
+		p.progress("creating disk " + d.GetName())
 		if d.GetName() == "root" {
-			if err := setNeedsUEFI(m.t, base.Hints.Firmware == "uefi"); err != nil {
+			if err := setNeedsUEFI(p.t, base.Hints.Firmware == "uefi"); err != nil {
 				return err
 			}
 		}
 	}
-	if err := m.store.MakeDisk(ctx, base, spec); err != nil {
+	if err := p.store.MakeDisk(ctx, base, spec); err != nil {
 		return err
 	}
-	m.p.Disks = append(m.p.Disks, result)
+	p.result.Disks = append(p.result.Disks, result)
 	return nil
 }
 
 // link makes an image readable in the VM's directory. It returns "" if src is empty.
-func (m *preparer) link(ctx context.Context, field string, src image.Source, file string) (string, error) {
-	return m.linkAs(ctx, field, src, func(string) string { return file })
+func (p *preparer) link(ctx context.Context, field string, src image.Source, file string) (string, error) {
+	return p.linkAs(ctx, field, src, func(string) string { return file })
 }
 
 // linkAs is like link, but derives the file name from the image's digest.
-func (m *preparer) linkAs(ctx context.Context, field string, src image.Source, name func(digest string) string) (string, error) {
+func (p *preparer) linkAs(ctx context.Context, field string, src image.Source, name func(digest string) string) (string, error) {
 	if src.Ref == "" {
 		return "", nil
 	}
-	base, release, err := m.ensure(ctx, field, src)
+	base, release, err := p.ensure(ctx, field, src)
 	if err != nil {
-		if path := m.lastMedium(src); path != "" && ctx.Err() == nil && !problem.Is(err, problem.Denied) {
-			m.progress("using the copy from the last start: " + err.Error())
+		if path := p.lastMedium(src); path != "" && ctx.Err() == nil && !problem.Is(err, problem.Denied) {
+			p.progress("using the copy from the last start: " + err.Error())
 			return path, nil
 		}
 		return "", err
 	}
 	defer release()
-	path := filepath.Join(m.dir, name(base.Digest))
-	if err := m.store.Link(ctx, base, path); err != nil {
+	path := filepath.Join(p.dir, name(base.Digest))
+	if err := p.store.Link(ctx, base, path); err != nil {
 		return "", err
 	}
-	return path, m.rememberMedium(src, filepath.Base(path))
+	return path, p.recordMedium(src, filepath.Base(path))
 }
 
-func (m *preparer) cdroms(ctx context.Context) error {
-	for i, c := range m.c.GetCdroms() {
+func (p *preparer) cdroms(ctx context.Context) error {
+	for i, c := range p.c.GetCdroms() {
 		src := image.Source{Ref: c.GetImage(), Checksum: c.GetChecksum(), Signature: c.GetSignature(), Format: "iso"}
-		path, err := m.medium(ctx, fmt.Sprintf("cdrom[%d].image", i), src, c.GetName())
+		path, err := p.medium(ctx, fmt.Sprintf("cdrom[%d].image", i), src, c.GetName())
 		if err != nil {
 			return err
 		}
-		m.p.Cdroms = append(m.p.Cdroms, path)
+		p.result.Cdroms = append(p.result.Cdroms, path)
 	}
 	return nil
 }
 
 // medium links a CD-ROM image under a content-based name, so that a changed path indicates a
 // changed medium.
-func (m *preparer) medium(ctx context.Context, field string, src image.Source, drive string) (string, error) {
-	return m.linkAs(ctx, field, src, func(digest string) string {
+func (p *preparer) medium(ctx context.Context, field string, src image.Source, drive string) (string, error) {
+	return p.linkAs(ctx, field, src, func(digest string) string {
 		_, sum, _ := strings.Cut(digest, ":")
 		return fmt.Sprintf("%s-%.12s.iso", drive, sum)
 	})
 }
 
-func (m *preparer) kernel(ctx context.Context) (err error) {
-	if m.p.Kernel, err = m.link(ctx, "kernel", image.Source{Ref: m.c.GetKernel(), Format: "file"}, "kernel"); err != nil {
+func (p *preparer) kernel(ctx context.Context) (err error) {
+	if p.result.Kernel, err = p.link(ctx, "kernel", image.Source{Ref: p.c.GetKernel(), Format: "file"}, "kernel"); err != nil {
 		return err
 	}
-	m.p.Initrd, err = m.link(ctx, "initrd", image.Source{Ref: m.c.GetInitrd(), Format: "file"}, "initrd")
+	p.result.Initrd, err = p.link(ctx, "initrd", image.Source{Ref: p.c.GetInitrd(), Format: "file"}, "initrd")
 	return err
 }
 
 // firmware creates the VM's UEFI variable store if it does not exist.
-func (m *preparer) firmware(ctx context.Context) error {
-	host := m.d.host.get(ctx)
-	choice, err := machine.Choose(withImageFirmware(m.t, m.c), host, m.c.GetKernel() != "")
+func (p *preparer) firmware(ctx context.Context) error {
+	host := p.d.host.get(ctx)
+	choice, err := machine.Choose(withImageFirmware(p.t, p.c), host, p.c.GetKernel() != "")
 	if err != nil || !choice.UEFI() {
 		return err
 	}
-	m.p.Firmware = host.Guests[choice.Arch].Firmware[choice.Firmware]
-	vars := filepath.Join(m.home, machine.FirmwareVars)
+	p.result.Firmware = host.Guests[choice.Arch].Firmware[choice.Firmware]
+	vars := filepath.Join(p.home, machine.FirmwareVars)
 	if !exists(vars) {
-		if err := copyFile(m.p.Firmware.Vars, vars); err != nil {
+		if err := copyFile(p.result.Firmware.Vars, vars); err != nil {
 			return unavailable("copying the UEFI variables", err)
 		}
 	}
-	m.p.Firmware.Vars = vars
+	p.result.Firmware.Vars = vars
 	return nil
 }
 

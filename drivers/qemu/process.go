@@ -39,7 +39,7 @@ type incoming struct {
 // spawn starts QEMU in the cgroup and in a new session. QEMU inherits the lock.
 //
 // If the disks are leased, QEMU's parent is a guard that renews the lease (package lease).
-func spawn(dir stateDir, m *machine.Machine, group *cgroup.Group, lock *os.File, from *incoming, under *leaseSpec) (*process, error) {
+func spawn(dir stateDir, m *machine.Machine, group *cgroup.Group, lock *os.File, from *incoming, guard *leaseSpec) (*process, error) {
 	args := m.Line()
 	files := []*os.File{lock}
 	switch {
@@ -50,11 +50,11 @@ func spawn(dir stateDir, m *machine.Machine, group *cgroup.Group, lock *os.File,
 	default:
 		args = append(args, "-incoming", "defer")
 	}
-	if under == nil {
+	if guard == nil {
 		return start(dir, group, files, 0, m.Binary, args)
 	}
 	migrating := from != nil && from.memory == nil
-	args = lease.Guarded(under.dir, under.holder, migrating, len(files), m.Binary, args)
+	args = lease.Guarded(guard.dir, guard.holder, migrating, len(files), m.Binary, args)
 	return start(dir, group, files, syscall.CLONE_NEWPID, fmt.Sprintf("/proc/%d/exe", os.Getpid()), args)
 }
 

@@ -148,7 +148,7 @@ func (d *Driver) find(ctx context.Context, t *drivers.Task, r *record) error {
 	if err == nil {
 		err = known.resumeAfterSend(ctx)
 	}
-	if err != nil || r.Phase != suspended {
+	if err != nil || r.Phase != phaseSuspended {
 		return err
 	}
 	release, err := known.acquire(ctx)
@@ -157,10 +157,10 @@ func (d *Driver) find(ctx context.Context, t *drivers.Task, r *record) error {
 	}
 	defer release()
 	now, err := known.dir.find()
-	if err != nil || now == nil || now.Phase != suspended || known.checkNotExited() != nil {
+	if err != nil || now == nil || now.Phase != phaseSuspended || known.checkNotExited() != nil {
 		return err
 	}
-	if _, err := known.update(func(r *record) { r.Phase, r.PID = suspended, 0 }); err != nil || !known.dir.alive() {
+	if _, err := known.update(func(r *record) { r.Phase, r.PID = phaseSuspended, 0 }); err != nil || !known.dir.alive() {
 		return err
 	}
 	return known.releaseQEMU(ctx)
@@ -171,7 +171,7 @@ func (d *Driver) Remove(ctx context.Context, t *drivers.Task, _ *drivers.Handle)
 	if err := d.finishPostCopySend(ctx, t); err != nil {
 		return err
 	}
-	if err := d.undo(ctx, t); err != nil {
+	if err := d.destroy(ctx, t); err != nil {
 		return err
 	}
 	d.mu.Lock()
@@ -183,8 +183,8 @@ func (d *Driver) Remove(ctx context.Context, t *drivers.Task, _ *drivers.Handle)
 	return nil
 }
 
-// undo kills a VM and reverts Start. The files in keep remain.
-func (d *Driver) undo(ctx context.Context, t *drivers.Task, keep ...string) error {
+// destroy kills a VM and reverts Start. The files in keep remain.
+func (d *Driver) destroy(ctx context.Context, t *drivers.Task, keep ...string) error {
 	d.mu.Lock()
 	known := d.tasks[t.ID]
 	delete(d.tasks, t.ID)
@@ -204,7 +204,7 @@ func (d *Driver) undo(ctx context.Context, t *drivers.Task, keep ...string) erro
 	if err != nil {
 		return err
 	}
-	if err := d.free(ctx, dir, host.Group(t.ID), r); err != nil {
+	if err := d.releaseResources(ctx, dir, host.Group(t.ID), r); err != nil {
 		return err
 	}
 	if known != nil {
@@ -214,8 +214,8 @@ func (d *Driver) undo(ctx context.Context, t *drivers.Task, keep ...string) erro
 	return dir.clear(keep...)
 }
 
-// free kills QEMU and releases its host resources. r may be nil.
-func (d *Driver) free(ctx context.Context, dir stateDir, group *cgroup.Group, r *record) error {
+// releaseResources kills QEMU and releases its host resources. r may be nil.
+func (d *Driver) releaseResources(ctx context.Context, dir stateDir, group *cgroup.Group, r *record) error {
 	if err := dir.kill(ctx, group); err != nil {
 		return err
 	}

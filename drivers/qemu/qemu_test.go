@@ -23,8 +23,8 @@ var parent = fmt.Sprintf("berth-test-%d.slice", os.Getpid())
 
 // TestMain also runs the agents that these tests kill, by re-executing the test binary.
 func TestMain(m *testing.M) {
-	if words := os.Getenv(lifeVariable); words != "" {
-		if err := live(words); err != nil {
+	if text := os.Getenv(agentRunEnv); text != "" {
+		if err := runAgent(text); err != nil {
 			fmt.Fprintln(os.Stderr, "the agent:", err)
 		}
 		return
@@ -39,16 +39,16 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// lives creates the successive drivers of a test. It closes the previous one, as the kernel closes
-// a dead agent's connections.
-type lives struct {
+// driverSequence creates the successive drivers of a test. It closes the previous one, as the
+// kernel closes a dead agent's connections.
+type driverSequence struct {
 	make func(testing.TB) *qemu.Driver
 
 	mu   sync.Mutex
 	last map[string]*qemu.Driver // by the test
 }
 
-func (l *lives) next(t *testing.T) drivers.Driver {
+func (l *driverSequence) next(t *testing.T) drivers.Driver {
 	l.mu.Lock()
 	before := l.last[t.Name()]
 	now := l.make(t)
@@ -73,10 +73,10 @@ var quickCases = regexp.MustCompile(`/(info_and_probe|invalid_config|failed_star
 func TestConformance(t *testing.T) {
 	g := qemutest.Need(t)
 	if testing.Short() {
-		t.Skip("boots some dozens of guests")
+		t.Skip("boots dozens of guests")
 	}
 	images := t.TempDir()
-	l := &lives{last: map[string]*qemu.Driver{}, make: func(t testing.TB) *qemu.Driver {
+	l := &driverSequence{last: map[string]*qemu.Driver{}, make: func(t testing.TB) *qemu.Driver {
 		// An image store has a single owner.
 		cfg := qemutest.Config(g, parent, filepath.Join(images, strings.ReplaceAll(t.Name(), "/", "-")))
 		cfg.Log = slog.New(slog.NewTextHandler(t.Output(), nil))

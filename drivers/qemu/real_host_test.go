@@ -28,12 +28,12 @@ func (f *fixture) idleVM() drivertest.Config {
 }
 
 // migrateTo completes a migration and returns the command line of the new QEMU.
-func (f *fixture) migrateTo(there *fixture, from, to *drivers.Task, offer []byte) string {
+func (f *fixture) migrateTo(dest *fixture, from, to *drivers.Task, offer []byte) string {
 	f.Helper()
 	if err := f.d.Send(f.ctx(), from.ID, offer, func(drivers.MoveProgress) {}); err != nil {
 		f.Fatalf("Send: %v", err)
 	}
-	h, err := there.d.Start(f.ctx(), to)
+	h, err := dest.d.Start(f.ctx(), to)
 	if err != nil {
 		f.Fatalf("Start: %v", err)
 	}
@@ -47,9 +47,9 @@ func commandLine(h *drivers.Handle) string {
 
 // TCG has no AVX-512.
 func TestMissingCPUFeatures(t *testing.T) {
-	f, there := setUp(t), another(t)
+	f, dest := setUp(t), anotherHost(t)
 	config := qemutest.With(f.idleVM(), drivertest.Config{"cpu": block{"model": "Icelake-Server"}})
-	from, to := f.task(config), there.task(config)
+	from, to := f.task(config), dest.task(config)
 	f.start(from)
 	ctx, cancel := context.WithCancel(f.ctx())
 	defer cancel()
@@ -59,22 +59,22 @@ func TestMissingCPUFeatures(t *testing.T) {
 		t.Errorf("events = %q", events)
 	}
 
-	about, err := f.d.Describe(f.ctx(), from.ID)
+	desc, err := f.d.Describe(f.ctx(), from.ID)
 	if err != nil {
 		t.Fatal(err)
 	}
-	betterSource := strings.Replace(string(about), `"avx512f",`, "", 1)
-	_, err = there.d.Receive(f.ctx(), to, &drivers.ReceiveRequest{Description: []byte(betterSource), Address: "127.0.0.1"})
-	if !problem.Is(err, problem.Conflict) || !strings.HasSuffix(problem.From(err).Reason, ": avx512f") || machines(to) != 0 {
+	betterSource := strings.Replace(string(desc), `"avx512f",`, "", 1)
+	_, err = dest.d.Receive(f.ctx(), to, &drivers.ReceiveRequest{Description: []byte(betterSource), Address: "127.0.0.1"})
+	if !problem.Is(err, problem.Conflict) || !strings.HasSuffix(problem.From(err).Reason, ": avx512f") || countQEMUs(to) != 0 {
 		t.Errorf("Receive from a host with avx512f = %v", err)
 	}
-	if line := f.migrateTo(there, from, to, f.offerTo(there, from, to)); !strings.Contains(line, ",-avx512f") {
+	if line := f.migrateTo(dest, from, to, f.offerTo(dest, from, to)); !strings.Contains(line, ",-avx512f") {
 		t.Errorf("the target does not hide the features that the source lacked: %q", line)
 	}
 }
 
 func TestMigrationPorts(t *testing.T) {
-	f, there := setUp(t), another(t)
+	f, dest := setUp(t), anotherHost(t)
 	var busy net.Listener
 	first := 24000
 	for ; first < 25000; first += 10 {
@@ -87,18 +87,18 @@ func TestMigrationPorts(t *testing.T) {
 		t.Fatal("no free port")
 	}
 	defer busy.Close()
-	from, to := f.task(f.idleVM()), there.task(f.idleVM())
+	from, to := f.task(f.idleVM()), dest.task(f.idleVM())
 	f.start(from)
-	about, err := f.d.Describe(f.ctx(), from.ID)
+	desc, err := f.d.Describe(f.ctx(), from.ID)
 	if err != nil {
 		t.Fatal(err)
 	}
 	receive := func(last int) ([]byte, error) {
-		there.d.Close()
-		cfg := qemutest.Config(f.g, parent, there.images)
+		dest.d.Close()
+		cfg := qemutest.Config(f.g, parent, dest.images)
 		cfg.MigrationPorts = qemu.PortRange{Min: first, Max: last}
-		there.d = qemu.New(cfg)
-		return there.d.Receive(f.ctx(), to, &drivers.ReceiveRequest{Description: about, Address: "127.0.0.1"})
+		dest.d = qemu.New(cfg)
+		return dest.d.Receive(f.ctx(), to, &drivers.ReceiveRequest{Description: desc, Address: "127.0.0.1"})
 	}
 	if _, err := receive(first + 1); err == nil || !strings.Contains(err.Error(), "all migration ports") {
 		t.Errorf("Receive with one free port = %v", err)
@@ -113,7 +113,7 @@ func TestMigrationPorts(t *testing.T) {
 	if ports.Disks <= first || ports.Memory <= first || max(ports.Disks, ports.Memory) > first+9 {
 		t.Errorf("ports %+v are outside %d-%d", ports, first+1, first+9)
 	}
-	f.migrateTo(there, from, to, offer)
+	f.migrateTo(dest, from, to, offer)
 }
 
 // uefiOnlyDisk returns a disk with an EFI system partition and no BIOS boot code.
@@ -126,7 +126,7 @@ func uefiOnlyDisk() []byte {
 }
 
 func TestFirmwareFromImage(t *testing.T) {
-	f, there := setUp(t), another(t)
+	f, dest := setUp(t), anotherHost(t)
 	if info, err := f.d.Probe(f.ctx()); err != nil || !strings.Contains(info.GetAttributes()["firmware.amd64"], "uefi") {
 		t.Skip("needs UEFI firmware (on Debian: ovmf)")
 	}
@@ -150,12 +150,12 @@ func TestFirmwareFromImage(t *testing.T) {
 		}
 	}
 	// The target never sees the image.
-	to := there.task(config)
-	f.migrateTo(there, auto, to, f.offerTo(there, auto, to))
-	if err := there.d.Remove(f.ctx(), to, nil); err != nil {
+	to := dest.task(config)
+	f.migrateTo(dest, auto, to, f.offerTo(dest, auto, to))
+	if err := dest.d.Remove(f.ctx(), to, nil); err != nil {
 		t.Fatal(err)
 	}
-	if !strings.Contains(commandLine(there.start(to)), "pflash0") {
+	if !strings.Contains(commandLine(dest.start(to)), "pflash0") {
 		t.Error("the VM boots without UEFI after a migration")
 	}
 }
@@ -171,7 +171,7 @@ func TestShutDownGuests(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.restartAgent()
-	if n, err := qemu.ShutDownGuests(f.ctx(), []string{running.Dirs.State, paused.Dirs.State, t.TempDir()}, patience); n != 2 || err != nil {
+	if n, err := qemu.ShutDownGuests(f.ctx(), []string{running.Dirs.State, paused.Dirs.State, t.TempDir()}, testTimeout); n != 2 || err != nil {
 		t.Errorf("ShutDownGuests = %d, %v", n, err)
 	}
 	if n, err := qemu.ShutDownGuests(f.ctx(), []string{hung.Dirs.State}, time.Millisecond); n != 0 || !strings.Contains(fmt.Sprint(err), "did not shut down") {
@@ -216,7 +216,7 @@ func TestHotplugLinkedDisk(t *testing.T) {
 	task := f.task(config)
 	f.start(task)
 	config["disk"] = []any{block{"name": "direct", "image": config["image"]}, block{"name": "cached", "image": config["image"], "cache": "writeback"}}
-	if _, err := f.changed(task, config, 1000, 96); err != nil {
+	if _, err := f.update(task, config, 1000, 96); err != nil {
 		t.Error(err)
 	}
 }

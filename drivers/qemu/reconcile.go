@@ -21,24 +21,24 @@ const (
 
 // reconcile acts on QEMU's run state, and returns the exit status if the task has exited. The
 // caller holds the operation lock.
-func (k *supervisor) reconcile(ctx context.Context, status string) (*drivers.Exit, error) {
-	t := k.t
+func (s *supervisor) reconcile(ctx context.Context, status string) (*drivers.Exit, error) {
+	t := s.t
 	switch status {
 	case "shutdown":
-		return k.finish(&drivers.Exit{}), nil
+		return s.finish(&drivers.Exit{}), nil
 	case "guest-panicked":
-		return k.handlePanic(ctx)
+		return s.handlePanic(ctx)
 	case "watchdog":
-		return k.handleWatchdog(ctx)
+		return s.handleWatchdog(ctx)
 	case "internal-error":
-		return k.finish(&drivers.Exit{Code: 1, Err: "QEMU: internal error (a vCPU cannot continue): " + t.dir.logTail()}), nil
+		return s.finish(&drivers.Exit{Code: 1, Err: "QEMU: internal error (a vCPU cannot continue): " + t.dir.logTail()}), nil
 	case "io-error":
-		t.watch.become(stateFailing, "")
+		t.watchers.setState(stateFailing, "")
 		return nil, nil
 	case "inmigrate", "finish-migrate", "save-vm", "restore-vm", "colo", "debug", "suspended":
 		return nil, nil
 	}
-	if r, err := t.dir.record(); err != nil || r != nil && r.Phase == receiving {
+	if r, err := t.dir.record(); err != nil || r != nil && r.Phase == phaseReceiving {
 		return nil, err // another host may still own the VM
 	}
 	// The state is "running", "prelaunch", "paused" or "postmigrate".
@@ -48,17 +48,17 @@ func (k *supervisor) reconcile(ctx context.Context, status string) (*drivers.Exi
 	}
 	switch {
 	case status == "running" && r.Paused:
-		err = k.mon.Stop(ctx)
+		err = s.mon.Stop(ctx)
 	case status != "running" && !r.Paused:
-		err = k.mon.Continue(ctx)
+		err = s.mon.Continue(ctx)
 	}
 	if err != nil {
 		return nil, err
 	}
 	if r.Paused {
-		t.watch.become(statePaused, "")
+		t.watchers.setState(statePaused, "")
 	} else {
-		t.watch.become(stateRunning, "")
+		t.watchers.setState(stateRunning, "")
 	}
 	t.publishMigrationBlocker()
 	return nil, nil
@@ -74,10 +74,10 @@ func (t *task) commitRunning() (*record, error) {
 	if r == nil {
 		return nil, notFound(t.id)
 	}
-	if r.Phase == running {
+	if r.Phase == phaseRunning {
 		return r, nil
 	}
-	if r, err = t.update(func(r *record) { r.Phase = running }); err != nil {
+	if r, err = t.update(func(r *record) { r.Phase = phaseRunning }); err != nil {
 		return nil, err
 	}
 	_ = os.Remove(t.dir.path(suspendFile + partSuffix))
@@ -86,61 +86,61 @@ func (t *task) commitRunning() (*record, error) {
 }
 
 // finish records that the guest has exited while QEMU is still running.
-func (k *supervisor) finish(e *drivers.Exit) *drivers.Exit {
+func (s *supervisor) finish(e *drivers.Exit) *drivers.Exit {
 	e.At = time.Now()
-	k.t.recordExit(e)
+	s.t.recordExit(e)
 	return e
 }
 
 // handlePanic applies the configured action for a guest kernel panic.
-func (k *supervisor) handlePanic(ctx context.Context) (*drivers.Exit, error) {
-	switch k.t.config.GetOnPanic() {
+func (s *supervisor) handlePanic(ctx context.Context) (*drivers.Exit, error) {
+	switch s.t.config.GetOnPanic() {
 	case "reset":
-		k.t.watch.become(stateRunning, "the guest's kernel panicked: reset")
-		if err := k.mon.Reset(ctx); err != nil {
+		s.t.watchers.setState(stateRunning, "the guest's kernel panicked: reset")
+		if err := s.mon.Reset(ctx); err != nil {
 			return nil, err
 		}
-		return nil, k.mon.Continue(ctx)
+		return nil, s.mon.Continue(ctx)
 	case "pause":
-		return nil, k.leavePaused(statePanicked, "the guest's kernel panicked")
+		return nil, s.leavePaused(statePanicked, "the guest's kernel panicked")
 	}
-	return k.finish(&drivers.Exit{Code: 1, Err: "the guest's kernel panicked"}), nil
+	return s.finish(&drivers.Exit{Code: 1, Err: "the guest's kernel panicked"}), nil
 }
 
 // handleWatchdog applies the configured action for an expired watchdog.
-func (k *supervisor) handleWatchdog(context.Context) (*drivers.Exit, error) {
-	if k.t.config.GetWatchdog() == "pause" {
-		return nil, k.leavePaused(statePaused, "the guest's watchdog expired")
+func (s *supervisor) handleWatchdog(context.Context) (*drivers.Exit, error) {
+	if s.t.config.GetWatchdog() == "pause" {
+		return nil, s.leavePaused(statePaused, "the guest's watchdog expired")
 	}
-	return k.finish(&drivers.Exit{Code: 1, Err: "the guest's watchdog expired"}), nil
+	return s.finish(&drivers.Exit{Code: 1, Err: "the guest's watchdog expired"}), nil
 }
 
 // leavePaused keeps a VM paused until a user resumes it.
-func (k *supervisor) leavePaused(state, why string) error {
-	r, err := k.t.dir.record()
+func (s *supervisor) leavePaused(state, reason string) error {
+	r, err := s.t.dir.record()
 	if err != nil || r == nil {
 		return err
 	}
-	if r.Paused && r.Why == why {
-		k.t.watch.become(state, "")
+	if r.Paused && r.Why == reason {
+		s.t.watchers.setState(state, "")
 		return nil
 	}
-	_, err = k.t.update(func(r *record) { r.Paused, r.Why = true, why })
-	k.t.watch.become(state, why)
+	_, err = s.t.update(func(r *record) { r.Paused, r.Why = true, reason })
+	s.t.watchers.setState(state, reason)
 	return err
 }
 
 // handleEvent forwards a QMP event to observers. The caller checks the resulting state.
-func (k *supervisor) handleEvent(e qmp.Event) {
+func (s *supervisor) handleEvent(e qmp.Event) {
 	switch e.Name {
 	case "RESET":
 		if e.Data["guest"] == true {
-			k.t.watch.emit("the guest has rebooted")
+			s.t.watchers.emit("the guest has rebooted")
 		}
 	case "WATCHDOG":
-		k.t.watch.emit("watchdog: " + e.Text("action"))
+		s.t.watchers.emit("watchdog: " + e.Text("action"))
 	case "GUEST_PANICKED":
-		k.t.watch.emit("the guest's kernel panicked")
+		s.t.watchers.emit("the guest's kernel panicked")
 	case "BLOCK_IO_ERROR":
 		text := fmt.Sprintf("I/O error on disk %s: %s", e.Text("device"), e.Text("reason"))
 		if e.Data["nospace"] == true {
@@ -149,10 +149,10 @@ func (k *supervisor) handleEvent(e qmp.Event) {
 		if e.Text("action") == "stop" {
 			text += "; the VM is paused until it is resumed"
 		}
-		k.t.watch.emit(text)
+		s.t.watchers.emit(text)
 	case "MEMORY_FAILURE":
-		k.t.watch.emit("hardware memory error on the host")
+		s.t.watchers.emit("hardware memory error on the host")
 	case qmp.Missed:
-		k.t.d.log.Warn("missed VM events", "task", k.t.id)
+		s.t.d.log.Warn("missed VM events", "task", s.t.id)
 	}
 }

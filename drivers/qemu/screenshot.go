@@ -29,34 +29,34 @@ func (d *Driver) Screenshot(ctx context.Context, id string) ([]byte, error) {
 	if err != nil {
 		return nil, unavailable("creating the screenshot buffer", err)
 	}
-	picture := os.NewFile(uintptr(fd), "berth-screen")
-	defer picture.Close()
+	png := os.NewFile(uintptr(fd), "berth-screen")
+	defer png.Close()
 	// QEMU requires the descriptor's access mode to match its own: write-only.
-	canvas, err := os.OpenFile("/proc/self/fd/"+itoa(fd), os.O_WRONLY, 0)
+	writer, err := os.OpenFile("/proc/self/fd/"+itoa(fd), os.O_WRONLY, 0)
 	if err != nil {
 		return nil, unavailable("opening the screenshot buffer", err)
 	}
-	defer canvas.Close()
-	name, done, err := passFile(ctx, mon, canvas)
+	defer writer.Close()
+	name, done, err := passFile(ctx, mon, writer)
 	if err != nil {
 		return nil, asProblem(ctx, err)
 	}
 	defer done()
 	err = mon.Run(ctx, "screendump", map[string]any{"filename": name, "format": "png"}, nil)
-	var refusal *qmp.Error
-	if errors.As(err, &refusal) {
-		return nil, problem.New(problem.Unsupported, "config.display", "cannot take a screenshot: %s", refusal.Reason).
+	var agentErr *qmp.Error
+	if errors.As(err, &agentErr) {
+		return nil, problem.New(problem.Unsupported, "config.display", "cannot take a screenshot: %s", agentErr.Reason).
 			WithRemedy("the VM needs a display, and the node needs QEMU 7.1 or later")
 	}
 	if err != nil {
 		return nil, asProblem(ctx, err)
 	}
-	size, err := picture.Seek(0, 2)
+	size, err := png.Seek(0, 2)
 	if err != nil || size > maxScreenshot {
 		return nil, problem.New(problem.Unavailable, "", "invalid screenshot of %d bytes: %w", size, err)
 	}
 	b := make([]byte, size)
-	if _, err := picture.ReadAt(b, 0); err != nil {
+	if _, err := png.ReadAt(b, 0); err != nil {
 		return nil, unavailable("reading the screenshot", err)
 	}
 	return b, nil

@@ -15,19 +15,19 @@ import (
 )
 
 // seed writes the cloud-init seed image.
-func (m *preparer) seed(context.Context) error {
-	c := m.c.GetCloudInit()
+func (p *preparer) seed(context.Context) error {
+	c := p.c.GetCloudInit()
 	if c == nil {
 		return nil
 	}
 	in := cloudinit.Input{
-		Datasource: c.GetDatasource(), InstanceID: machine.UUID(m.who.ID),
-		Hostname: cmp.Or(c.GetHostname(), hostname(cmp.Or(m.t.Env["BERTH_ALLOC_NAME"], m.t.Name))),
+		Datasource: c.GetDatasource(), InstanceID: machine.UUID(p.vmIdentity.ID),
+		Hostname: cmp.Or(c.GetHostname(), hostname(cmp.Or(p.t.Env["BERTH_ALLOC_NAME"], p.t.Name))),
 		UserData: c.GetUserData(), NetworkConfig: c.GetNetworkConfig(), VendorData: c.GetVendorData(),
-		SSHKeys: c.GetSshKeys(), Ready: m.c.GetReady() == "phone-home",
+		SSHKeys: c.GetSshKeys(), Ready: p.c.GetReady() == "phone-home",
 	}
 	if file := c.GetUserDataFile(); file != "" {
-		text, err := readInside(m.t.Dirs.Task, file)
+		text, err := readInside(p.t.Dirs.Task, file)
 		if err != nil {
 			return problem.New(problem.Invalid, "config.cloud_init.user_data_file", "%w", err)
 		}
@@ -45,8 +45,8 @@ func (m *preparer) seed(context.Context) error {
 		p.Field = "config.cloud_init." + p.Field
 		return &p
 	}
-	m.p.Seed = filepath.Join(m.dir, "seed.iso")
-	if err := os.WriteFile(m.p.Seed, iso, 0o600); err != nil {
+	p.result.Seed = filepath.Join(p.dir, "seed.iso")
+	if err := os.WriteFile(p.result.Seed, iso, 0o600); err != nil {
 		return unavailable("writing the cloud-init seed", err)
 	}
 	return nil

@@ -19,14 +19,14 @@ import (
 // and TPM state are then stored there too, so that any host can run it next. Every writer holds
 // the lease on the VM's directory: first Prepare, then the guard that is QEMU's parent.
 
-// sharedOf returns the name of the task's shared storage, or "".
-func sharedOf(t *drivers.Task) string {
+// storageNameOf returns the name of the task's shared storage, or "".
+func storageNameOf(t *drivers.Task) string {
 	return (&berthv1.Task{Driver: name, Config: t.Config}).SharedStorage()
 }
 
 // homeDir returns the directory of the VM's persistent files, on shared storage if it has any.
 func homeDir(t *drivers.Task) string {
-	if shared := sharedOf(t); shared != "" {
+	if shared := storageNameOf(t); shared != "" {
 		return filepath.Join(t.Dirs.Storage[shared], t.Dirs.Place)
 	}
 	return localDir(t)
@@ -39,7 +39,7 @@ func holderOf(t *drivers.Task, term time.Duration) lease.Holder {
 
 // openHome creates the VM's directory on shared storage and returns the lease term.
 func openHome(t *drivers.Task) (time.Duration, error) {
-	shared := sharedOf(t)
+	shared := storageNameOf(t)
 	root := t.Dirs.Storage[shared]
 	if root == "" {
 		return 0, problem.New(problem.Unavailable, "config.storage", "the node has no storage %q", shared).
@@ -54,7 +54,7 @@ func openHome(t *drivers.Task) (time.Duration, error) {
 
 // guardedBy returns the lease that the VM's guard must renew, or nil.
 func guardedBy(t *drivers.Task) (*leaseSpec, error) {
-	if sharedOf(t) == "" {
+	if storageNameOf(t) == "" {
 		return nil, nil // no lease is needed
 	}
 	term, err := openHome(t)
@@ -67,7 +67,7 @@ func guardedBy(t *drivers.Task) (*leaseSpec, error) {
 // takeLease acquires the lease on the VM's shared disks, or returns nil if there are none. from,
 // if not empty, is the task that has handed the lease over.
 func takeLease(ctx context.Context, t *drivers.Task, from string, notify func(string)) (*lease.Lease, error) {
-	if sharedOf(t) == "" {
+	if storageNameOf(t) == "" {
 		return nil, nil // no lease is needed
 	}
 	type answer struct {
@@ -75,7 +75,7 @@ func takeLease(ctx context.Context, t *drivers.Task, from string, notify func(st
 		err error
 	}
 	taken := make(chan answer, 1)
-	wrapped, mute := withMute(notify)
+	wrapped, mute := cancellableProgress(notify)
 	defer mute()
 	go func() { // storage can hang, and must not block the caller
 		var a answer
@@ -96,8 +96,9 @@ func takeLease(ctx context.Context, t *drivers.Task, from string, notify func(st
 	}
 }
 
-// withMute wraps a callback that may be invoked after the caller has returned. mute disables it.
-func withMute(notify func(string)) (wrapped func(string), mute func()) {
+// cancellableProgress wraps a callback that may be invoked after the caller has returned. mute
+// disables it.
+func cancellableProgress(notify func(string)) (wrapped func(string), mute func()) {
 	var mu sync.Mutex
 	wrapped = func(text string) {
 		mu.Lock()
@@ -113,8 +114,8 @@ func withMute(notify func(string)) (wrapped func(string), mute func()) {
 	}
 }
 
-// leased calls do, which writes to the VM's disks, under their lease. The lease stays acquired.
-func leased(ctx context.Context, t *drivers.Task, notify func(string), do func(context.Context) error) error {
+// withLease calls do, which writes to the VM's disks, under their lease. The lease stays acquired.
+func withLease(ctx context.Context, t *drivers.Task, notify func(string), do func(context.Context) error) error {
 	l, err := takeLease(ctx, t, "", notify)
 	switch {
 	case err != nil:
@@ -130,7 +131,7 @@ const releaseTimeout = 5 * time.Second
 
 // releaseLease lets other hosts use the disks immediately. The VM must not be running.
 func (d *Driver) releaseLease(t *drivers.Task) {
-	if sharedOf(t) == "" {
+	if storageNameOf(t) == "" {
 		return
 	}
 	done := make(chan error, 1)

@@ -22,7 +22,7 @@ func (d *Driver) Snapshot(ctx context.Context, id string, req *drivers.SnapshotR
 		return nil, problem.New(problem.Invalid, "name", "invalid snapshot name %q", req.Name).
 			WithRemedy("use at most 63 letters, digits, dots, hyphens and underscores, starting with a letter or digit")
 	}
-	t, mon, done, err := d.holdDisks(ctx, id)
+	t, mon, done, err := d.lockForSnapshot(ctx, id)
 	if err != nil {
 		return nil, err
 	}
@@ -37,8 +37,9 @@ func (d *Driver) Snapshot(ctx context.Context, id string, req *drivers.SnapshotR
 	return t.takeSnapshot(ctx, mon, disks, req)
 }
 
-// holdDisks takes the disk lock and the operation lock of a running task, until done is called.
-func (d *Driver) holdDisks(ctx context.Context, id string) (t *task, mon *qmp.Monitor, done func(), err error) {
+// lockForSnapshot takes the disk lock and the operation lock of a running task, until done is
+// called.
+func (d *Driver) lockForSnapshot(ctx context.Context, id string) (t *task, mon *qmp.Monitor, done func(), err error) {
 	if t, err = d.task(id); err != nil {
 		return nil, nil, nil, err
 	}
@@ -103,7 +104,7 @@ func (t *task) takeSnapshot(ctx context.Context, mon *qmp.Monitor, disks []snaps
 	if err := t.saveSnapshotIndex(index); err != nil {
 		return nil, err
 	}
-	t.watch.emit("snapshot " + e.Name)
+	t.watchers.emit("snapshot " + e.Name)
 	s := e.Snapshot
 	return &s, nil
 }
@@ -142,7 +143,7 @@ func (d *Driver) Snapshots(_ context.Context, id string) ([]*drivers.Snapshot, e
 
 // DeleteSnapshot implements drivers.Snapshotter.
 func (d *Driver) DeleteSnapshot(ctx context.Context, id string, name string) error {
-	t, mon, done, err := d.holdDisks(ctx, id)
+	t, mon, done, err := d.lockForSnapshot(ctx, id)
 	if err != nil {
 		return err
 	}
@@ -160,7 +161,7 @@ func (d *Driver) DeleteSnapshot(ctx context.Context, id string, name string) err
 
 // Revert implements drivers.Snapshotter.
 func (d *Driver) Revert(ctx context.Context, id string, name string) error {
-	t, mon, done, err := d.holdDisks(ctx, id)
+	t, mon, done, err := d.lockForSnapshot(ctx, id)
 	if err != nil {
 		return err
 	}
@@ -198,7 +199,7 @@ func (d *Driver) Revert(ctx context.Context, id string, name string) error {
 		err = problem.New(problem.Unavailable, "", "cannot load the snapshot's memory, so the VM was restarted from the snapshot's disks: %w", err)
 		return errors.Join(err, t.restartFromSnapshot(ctx, index, e))
 	}
-	t.watch.become(stateRunning, "reverted to snapshot "+name)
+	t.watchers.setState(stateRunning, "reverted to snapshot "+name)
 	return nil
 }
 
@@ -222,22 +223,22 @@ func (t *task) restartFrom(ctx context.Context, index *snapshot.Index, text stri
 		t.supervise(nil)
 		return err
 	}
-	if err := t.d.applyPendingRestore(ctx, t.now); err != nil {
+	if err := t.d.applyPendingRestore(ctx, t.latest); err != nil {
 		t.supervise(nil) // the supervisor detects that QEMU has exited
 		return err
 	}
-	r.Phase, r.Boot, r.Taps, r.Bound, r.Paused, r.Why = starting, bootID(), nil, nil, false, ""
-	p, err := t.d.launch(ctx, t.now, r.Config, r, nil)
+	r.Phase, r.Boot, r.Taps, r.Bound, r.Paused, r.Why = phaseStarting, bootID(), nil, nil, false, ""
+	p, err := t.d.launch(ctx, t.latest, r.Config, r, nil)
 	t.supervise(p)
 	if err != nil {
 		return asProblem(ctx, err)
 	}
-	t.watch.become(stateRunning, text)
+	t.watchers.setState(stateRunning, text)
 	return nil
 }
 
 // snapshotDisks returns the writable disks. The first one stores the memory.
-func (t *task) snapshotDisks() ([]snapshot.Disk, error) { return snapshotDisksOf(t.now) }
+func (t *task) snapshotDisks() ([]snapshot.Disk, error) { return snapshotDisksOf(t.latest) }
 
 func snapshotDisksOf(spec *drivers.Task) ([]snapshot.Disk, error) {
 	c, err := decode(spec)

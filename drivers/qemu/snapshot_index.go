@@ -84,7 +84,7 @@ func (t *task) recoverInterrupted(ctx context.Context, mon *qmp.Monitor) {
 // applyPendingRestore restores the snapshot or backup that the index selects. It is idempotent. No
 // QEMU may have the disks open.
 func (d *Driver) applyPendingRestore(ctx context.Context, spec *drivers.Task) error {
-	return leased(ctx, spec, nil, func(ctx context.Context) error { return restoreFromIndex(ctx, spec) })
+	return withLease(ctx, spec, nil, func(ctx context.Context) error { return restoreFromIndex(ctx, spec) })
 }
 
 func restoreFromIndex(ctx context.Context, spec *drivers.Task) error {

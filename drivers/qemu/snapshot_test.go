@@ -15,8 +15,8 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// counts is a guest that counts its boots on a disk, and then ticks.
-func (f *fixture) counts() *drivers.Task {
+// bootCounterTask is a guest that counts its boots on a disk, and then ticks.
+func (f *fixture) bootCounterTask() *drivers.Task {
 	return f.task(qemutest.With(qemutest.Machine(f.g, "boots /dev/vda", "tick"), drivertest.Config{
 		"disk": []any{map[string]any{"name": "data", "size": 16}, map[string]any{"name": "more", "size": 16, "iops": 10000}},
 	}))
@@ -47,37 +47,37 @@ func (f *fixture) names(t *drivers.Task) string {
 // Reverting to a disk-only snapshot restarts the VM.
 func TestSnapshotOfDisks(t *testing.T) {
 	f := setUp(t)
-	task := f.counts()
+	task := f.bootCounterTask()
 	f.start(task)
-	f.shows(task, "boot 1 of /dev/vda")
+	f.awaitConsole(task, "boot 1 of /dev/vda")
 	if s := f.snapshot(task, drivers.SnapshotRequest{Name: "first", Description: "of the first boot"}); s.Memory || s.Bytes != 0 || s.At.IsZero() {
 		t.Errorf("%+v", s)
 	}
 	f.act(task, drivers.ActionReset)
-	f.shows(task, "boot 2 of /dev/vda")
+	f.awaitConsole(task, "boot 2 of /dev/vda")
 	f.snapshot(task, drivers.SnapshotRequest{Name: "1"})
 	if got := f.names(task); got != "first 1" {
-		t.Errorf("there are %q", got)
+		t.Errorf("snapshots are %q", got)
 	}
 	f.restartAgent()
 	if err := f.d.Recover(f.ctx(), task, nil); err != nil {
 		t.Fatal(err)
 	}
 	if got := f.names(task); got != "first 1" {
-		t.Errorf("after the agent's death there are %q", got)
+		t.Errorf("snapshots after an agent crash are %q", got)
 	}
 	if err := f.d.Revert(f.ctx(), task.ID, "first"); err != nil {
 		t.Fatal(err)
 	}
-	f.until("boot 2 again", func() bool { return strings.Count(output(task), "boot 2 of /dev/vda") == 2 })
+	f.waitUntil("boot 2 again", func() bool { return strings.Count(output(task), "boot 2 of /dev/vda") == 2 })
 	if err := f.d.DeleteSnapshot(f.ctx(), task.ID, "first"); err != nil {
 		t.Fatal(err)
 	}
 	if got := f.names(task); got != "1" {
-		t.Errorf("after the deletion there are %q", got)
+		t.Errorf("snapshots after the deletion are %q", got)
 	}
 	if err := f.d.Revert(f.ctx(), task.ID, "first"); !problem.Is(err, problem.NotFound) {
-		t.Errorf("back to what was deleted: %v", err)
+		t.Errorf("Revert to a deleted snapshot: %v", err)
 	}
 	f.snapshot(task, drivers.SnapshotRequest{Name: "first"}) // the name is free again
 }
@@ -86,27 +86,27 @@ func TestSnapshotOfDisks(t *testing.T) {
 func TestSnapshotOfMemory(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
-	task := f.counts()
+	task := f.bootCounterTask()
 	f.start(task)
-	f.shows(task, "tick 3")
+	f.awaitConsole(task, "tick 3")
 	s := f.snapshot(task, drivers.SnapshotRequest{Name: "m", Memory: true})
 	if s.Bytes < 1<<20 {
 		t.Errorf("the snapshot takes %d bytes", s.Bytes)
 	}
-	f.shows(task, "tick 12")
+	f.awaitConsole(task, "tick 12")
 	if err := f.d.Revert(f.ctx(), task.ID, "m"); err != nil {
 		t.Fatal(err)
 	}
-	f.until("tick 12 again", func() bool { return strings.Count(output(task), "tick 12\r\n") == 2 })
+	f.waitUntil("tick 12 again", func() bool { return strings.Count(output(task), "tick 12\r\n") == 2 })
 	if n := strings.Count(output(task), "boot 1 of"); n != 1 {
 		t.Errorf("the guest has booted %d times", n)
 	}
 	f.copy(task, t.TempDir(), drivers.CopyRequest{Mark: "1"}) // QEMU survives, and its disks are intact
 }
 
-func TestSnapshotRefusals(t *testing.T) {
+func TestSnapshotErrors(t *testing.T) {
 	f := setUp(t)
-	task := f.counts()
+	task := f.bootCounterTask()
 	f.start(task)
 	f.snapshot(task, drivers.SnapshotRequest{Name: "a"})
 	for name, want := range map[string]problem.Kind{"a": problem.Conflict, "": problem.Invalid, "a b": problem.Invalid, "-a": problem.Invalid} {
@@ -115,13 +115,13 @@ func TestSnapshotRefusals(t *testing.T) {
 		}
 	}
 	if _, err := f.d.Snapshot(f.ctx(), task.ID, &drivers.SnapshotRequest{Name: "c", Consistent: true}); !problem.Is(err, problem.Unavailable) {
-		t.Errorf("consistent without an agent in the guest: %v", err)
+		t.Errorf("consistent snapshot without a guest agent: %v", err)
 	}
 	if err := f.d.DeleteSnapshot(f.ctx(), task.ID, "none"); !problem.Is(err, problem.NotFound) {
-		t.Errorf("deleting what is not there: %v", err)
+		t.Errorf("deleting an unknown snapshot: %v", err)
 	}
 	if got := f.names(task); got != "a" {
-		t.Errorf("there are %q", got)
+		t.Errorf("snapshots are %q", got)
 	}
 	bare := f.task(qemutest.Machine(f.g, "tick"))
 	f.start(bare)
@@ -178,7 +178,7 @@ func inImage(t *testing.T, task *drivers.Task, name string) bool {
 func TestInterruptedSnapshot(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
-	task := f.counts()
+	task := f.bootCounterTask()
 	f.start(task)
 	f.snapshot(task, drivers.SnapshotRequest{Name: "whole"})
 	f.snapshot(task, drivers.SnapshotRequest{Name: "half"})
@@ -190,24 +190,24 @@ func TestInterruptedSnapshot(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := f.names(task); got != "whole" {
-		t.Errorf("there are %q", got)
+		t.Errorf("snapshots are %q", got)
 	}
-	f.until("the half snapshot's end", func() bool { return !inImage(t, task, "half") })
+	f.waitUntil("the interrupted snapshot to be removed", func() bool { return !inImage(t, task, "half") })
 	if !inImage(t, task, "whole") {
-		t.Error("the whole snapshot is gone too")
+		t.Error("the committed snapshot was removed too")
 	}
 }
 
 // The next start completes a pending revert.
-func TestRevertIsFinished(t *testing.T) {
+func TestPendingRevertCompletes(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
-	task := f.counts()
+	task := f.bootCounterTask()
 	f.start(task)
-	f.shows(task, "boot 1 of /dev/vda")
+	f.awaitConsole(task, "boot 1 of /dev/vda")
 	f.snapshot(task, drivers.SnapshotRequest{Name: "first"})
 	f.act(task, drivers.ActionReset)
-	f.shows(task, "boot 2 of /dev/vda")
+	f.awaitConsole(task, "boot 2 of /dev/vda")
 	rewrite(t, snapshotsOf(task), func(index map[string]any) { index["revert"] = "first" })
 	if err := f.d.Stop(f.ctx(), task.ID, "", 0); err != nil {
 		t.Fatal(err)
@@ -216,5 +216,5 @@ func TestRevertIsFinished(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.start(task)
-	f.until("boot 2 again", func() bool { return strings.Count(output(task), "boot 2 of /dev/vda") == 2 })
+	f.waitUntil("boot 2 again", func() bool { return strings.Count(output(task), "boot 2 of /dev/vda") == 2 })
 }

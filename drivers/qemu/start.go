@@ -18,7 +18,7 @@ func (d *Driver) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 		return nil, err
 	}
 	if r != nil {
-		if r.Phase == receiving {
+		if r.Phase == phaseReceiving {
 			return d.resumeIncoming(ctx, t, r)
 		}
 		if err := d.find(ctx, t, r); err != nil {
@@ -27,14 +27,14 @@ func (d *Driver) Start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 		return r.handle(), nil
 	}
 	// The directory's contents are from an earlier host boot or a failed start.
-	if err := d.undo(ctx, t, preparedFile); err != nil {
+	if err := d.destroy(ctx, t, preparedFile); err != nil {
 		return nil, err
 	}
 	handle, err := d.start(ctx, t)
 	if err != nil {
 		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*killTimeout)
 		defer cancel()
-		if cerr := d.undo(cleanup, t); cerr != nil {
+		if cerr := d.destroy(cleanup, t); cerr != nil {
 			d.log.Error("cannot clean up after a failed start", "task", t.ID, "error", cerr)
 		}
 		return nil, err
@@ -66,7 +66,7 @@ func (d *Driver) start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 	if err != nil {
 		return nil, err
 	}
-	r := &record{Version: handleVersion, Phase: starting, Boot: bootID(), Started: time.Now(), Machine: m, Config: c}
+	r := &record{Version: handleVersion, Phase: phaseStarting, Boot: bootID(), Started: time.Now(), Machine: m, Config: c}
 	process, err := d.launch(ctx, t, c, r, nil)
 	if err != nil {
 		return nil, err
@@ -80,7 +80,7 @@ func (d *Driver) start(ctx context.Context, t *drivers.Task) (*drivers.Handle, e
 }
 
 // launch starts the QEMU for a record. Its vCPUs stay paused until the record's phase is running.
-// from is nil for a normal boot. After a failure, the caller cleans up with free.
+// from is nil for a normal boot. After a failure, the caller cleans up with releaseResources.
 func (d *Driver) launch(ctx context.Context, t *drivers.Task, c *berthv1.QemuConfig, r *record, from *incoming) (*process, error) {
 	dir := stateDir(t.Dirs.State)
 	lock, err := dir.lock()
@@ -101,12 +101,12 @@ func (d *Driver) launch(ctx context.Context, t *drivers.Task, c *berthv1.QemuCon
 	if err := d.startTPM(ctx, t, c, group); err != nil {
 		return nil, err
 	}
-	under, err := guardedBy(t)
+	guard, err := guardedBy(t)
 	if err != nil {
 		return nil, err
 	}
 	r.Machine.AdaptTo(d.host.get(ctx))
-	process, err := spawn(dir, r.Machine, group, lock, from, under)
+	process, err := spawn(dir, r.Machine, group, lock, from, guard)
 	if err != nil {
 		return nil, unavailable("starting QEMU", err)
 	}
@@ -115,7 +115,7 @@ func (d *Driver) launch(ctx context.Context, t *drivers.Task, c *berthv1.QemuCon
 		return nil, err
 	}
 	defer mon.Close()
-	if r.PID = process.pid; under != nil {
+	if r.PID = process.pid; guard != nil {
 		if r.PID, err = qemuPID(ctx, dir); err != nil {
 			return nil, unavailable("finding QEMU's process", err)
 		}
@@ -123,13 +123,13 @@ func (d *Driver) launch(ctx context.Context, t *drivers.Task, c *berthv1.QemuCon
 	if err := placeThreads(ctx, mon, r.PID, r.Machine); err != nil {
 		return nil, err
 	}
-	if r.Phase == starting {
-		r.Phase = running
+	if r.Phase == phaseStarting {
+		r.Phase = phaseRunning
 	}
 	if err := dir.write(recordFile, r); err != nil {
 		return nil, err
 	}
-	if r.Phase == running {
+	if r.Phase == phaseRunning {
 		if err := commands(ctx, mon, r.Machine.First()); err != nil {
 			return nil, asProblem(ctx, err)
 		}

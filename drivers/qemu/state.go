@@ -36,20 +36,20 @@ const (
 
 // Phases of a record.
 const (
-	// starting: nothing is committed; the next Start cleans up.
-	starting = "starting"
-	// running: QEMU has started, and its vCPUs may have run.
-	running = "running"
-	// suspending: memory is being written to suspendFile.part. QEMU holds the valid state.
-	suspending = "suspending"
-	// suspended: suspendFile holds the valid state; any remaining QEMU is stale.
-	suspended = "suspended"
-	// resuming: QEMU is loading suspendFile, which is still valid because no vCPU has run.
-	resuming = "resuming"
-	// sending: the VM is migrating away, and is still complete here (migrate_out.go).
-	sending = "sending"
-	// receiving: the VM is arriving or has arrived; no vCPU has run here (migrate_in.go).
-	receiving = "receiving"
+	// phaseStarting: nothing is committed; the next Start cleans up.
+	phaseStarting = "starting"
+	// phaseRunning: QEMU has started, and its vCPUs may have run.
+	phaseRunning = "running"
+	// phaseSuspending: memory is being written to suspendFile.part. QEMU holds the valid state.
+	phaseSuspending = "suspending"
+	// phaseSuspended: suspendFile holds the valid state; any remaining QEMU is stale.
+	phaseSuspended = "suspended"
+	// phaseResuming: QEMU is loading suspendFile, which is still valid because no vCPU has run.
+	phaseResuming = "resuming"
+	// phaseSending: the VM is migrating away, and is still complete here (migrate_out.go).
+	phaseSending = "sending"
+	// phaseReceiving: the VM is arriving or has arrived; no vCPU has run here (migrate_in.go).
+	phaseReceiving = "receiving"
 )
 
 // record is the persistent state of a started task.
@@ -142,13 +142,13 @@ func (s stateDir) find() (*record, error) {
 	}
 	again := r.Boot != bootID() // the host has rebooted
 	switch r.Phase {
-	case starting:
+	case phaseStarting:
 		return nil, nil
-	case suspended:
+	case phaseSuspended:
 		return r, nil
-	case suspending, resuming:
+	case phaseSuspending, phaseResuming:
 		if _, err := os.Stat(s.path(suspendFile)); err == nil && (again || !s.alive()) {
-			r.Phase, r.PID = suspended, 0
+			r.Phase, r.PID = phaseSuspended, 0
 			return r, nil
 		}
 	}
@@ -221,7 +221,7 @@ const killTimeout = 15 * time.Second
 // kill kills QEMU and its helpers, and waits for QEMU to exit.
 func (s stateDir) kill(ctx context.Context, group *cgroup.Group) error {
 	killer := group.Killer()
-	for begun := time.Now(); ; {
+	for started := time.Now(); ; {
 		// Kill repeatedly: a QEMU that is still starting may not have joined the cgroup yet.
 		if err := killer.Kill(); err != nil {
 			return unavailable("killing QEMU", err)
@@ -229,7 +229,7 @@ func (s stateDir) kill(ctx context.Context, group *cgroup.Group) error {
 		if !s.alive() {
 			return nil
 		}
-		if time.Since(begun) > killTimeout {
+		if time.Since(started) > killTimeout {
 			return problem.New(problem.Unavailable, "", "QEMU did not exit within %s of being killed", killTimeout)
 		}
 		select {
@@ -268,6 +268,6 @@ func bootID() string {
 	return strings.TrimSpace(string(b))
 }
 
-func unavailable(doing string, err error) error {
-	return problem.New(problem.Unavailable, "", "%w", fmt.Errorf("%s: %w", doing, err))
+func unavailable(operation string, err error) error {
+	return problem.New(problem.Unavailable, "", "%w", fmt.Errorf("%s: %w", operation, err))
 }

@@ -30,7 +30,7 @@ func (d *Driver) Stop(ctx context.Context, id, signal string, timeout time.Durat
 		return nil
 	}
 	if timeout > 0 {
-		if ended, err := t.shutDown(ctx, timeout); ended || err != nil {
+		if exited, err := t.shutDown(ctx, timeout); exited || err != nil {
 			return err
 		}
 	}
@@ -38,10 +38,10 @@ func (d *Driver) Stop(ctx context.Context, id, signal string, timeout time.Durat
 }
 
 // shutDown asks the guest to shut down and waits up to timeout.
-func (t *task) shutDown(ctx context.Context, timeout time.Duration) (ended bool, err error) {
+func (t *task) shutDown(ctx context.Context, timeout time.Duration) (exited bool, err error) {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	t.wakeUp(limited)
+	t.resumeForShutdown(limited)
 	agentLock := time.AfterFunc(min(agentShutdownDelay, timeout/3), func() {
 		// Keep pressing the power button, whether or not an agent responds.
 		_ = t.withAgent(limited, func(ctx context.Context, a *qga.Agent) error { return a.Shutdown(ctx) })
@@ -52,7 +52,7 @@ func (t *task) shutDown(ctx context.Context, timeout time.Duration) (ended bool,
 			_ = mon.Powerdown(limited)
 		}
 		select {
-		case <-t.ended:
+		case <-t.exited:
 			return true, nil
 		case <-time.After(powerButtonInterval):
 		case <-limited.Done():
@@ -61,15 +61,15 @@ func (t *task) shutDown(ctx context.Context, timeout time.Duration) (ended bool,
 	}
 }
 
-// wakeUp resumes a paused VM, so that its guest can shut down.
-func (t *task) wakeUp(ctx context.Context) {
+// resumeForShutdown resumes a paused VM, so that its guest can shut down.
+func (t *task) resumeForShutdown(ctx context.Context) {
 	release, err := t.acquire(ctx)
 	if err != nil {
 		return
 	}
 	defer t.recheck()
 	defer release()
-	if r, err := t.dir.record(); err == nil && r != nil && (r.Paused || r.Phase == suspended) {
+	if r, err := t.dir.record(); err == nil && r != nil && (r.Paused || r.Phase == phaseSuspended) {
 		if err := t.resume(ctx); err != nil {
 			t.d.log.Warn("cannot resume the VM for shutdown", "task", t.id, "error", err)
 		}
@@ -90,7 +90,7 @@ func (t *task) kill(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if r.Phase == suspended {
+	if r.Phase == phaseSuspended {
 		exit := &drivers.Exit{Signal: 9, At: time.Now()}
 		if err := t.dir.write(exitFile, exit); err != nil {
 			return err
@@ -102,7 +102,7 @@ func (t *task) kill(ctx context.Context) error {
 		return err
 	}
 	select {
-	case <-t.ended: // the supervisor has seen the exit and flushed the output
+	case <-t.exited: // the supervisor has seen the exit and flushed the output
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()

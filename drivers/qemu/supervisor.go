@@ -20,7 +20,7 @@ type supervisor struct {
 	console *console
 	process *process // nil if QEMU is not a child of this process
 	cancel  context.CancelFunc
-	gone    chan struct{} // closed when run returns
+	done    chan struct{} // closed when run returns
 
 	connected  chan struct{} // closed when mon is set
 	mon        *qmp.Monitor
@@ -32,7 +32,7 @@ type supervisor struct {
 func (t *task) supervise(p *process) {
 	ctx, cancel := context.WithCancel(context.Background())
 	k := &supervisor{
-		t: t, console: newConsole(t.dir, t.spec), process: p, cancel: cancel, gone: make(chan struct{}),
+		t: t, console: newConsole(t.dir, t.spec), process: p, cancel: cancel, done: make(chan struct{}),
 		connected: make(chan struct{}), checkCh: make(chan struct{}, 1),
 	}
 	t.mu.Lock()
@@ -49,7 +49,7 @@ func (t *task) stopSupervisor() {
 	t.mu.Unlock()
 	if k != nil {
 		k.cancel()
-		<-k.gone
+		<-k.done
 	}
 }
 
@@ -67,64 +67,64 @@ func (t *task) recheck() {
 	}
 }
 
-func (k *supervisor) run(ctx context.Context) {
-	defer close(k.gone)
-	defer k.cancel()
+func (s *supervisor) run(ctx context.Context) {
+	defer close(s.done)
+	defer s.cancel()
 	var helpers sync.WaitGroup
-	helpers.Go(func() { k.console.run(ctx) })
-	helpers.Go(func() { k.pollGuest(ctx) })
-	exit := k.watchVM(ctx)
+	helpers.Go(func() { s.console.run(ctx) })
+	helpers.Go(func() { s.pollGuest(ctx) })
+	exit := s.watchVM(ctx)
 	if exit != nil {
-		if k.mon != nil && exit.Signal == 0 {
-			k.t.closeDisks(ctx, k.mon)
+		if s.mon != nil && exit.Signal == 0 {
+			s.t.closeDisks(ctx, s.mon)
 		}
-		if err := k.t.dir.kill(ctx, k.t.group); err != nil && ctx.Err() == nil {
-			k.t.d.log.Error("ending QEMU", "task", k.t.id, "error", err)
+		if err := s.t.dir.kill(ctx, s.t.group); err != nil && ctx.Err() == nil {
+			s.t.d.log.Error("ending QEMU", "task", s.t.id, "error", err)
 		}
-		if k.process != nil {
-			k.process.reap()
+		if s.process != nil {
+			s.process.reap()
 		}
 	}
 	// Cancelling the context flushes the console's remaining output.
-	k.cancel()
+	s.cancel()
 	helpers.Wait()
-	if k.mon != nil {
-		k.mon.Close()
+	if s.mon != nil {
+		s.mon.Close()
 	}
 	if exit != nil {
-		k.t.setExit(exit)
+		s.t.setExit(exit)
 	}
-	k.t.mu.Lock()
-	defer k.t.mu.Unlock()
-	if k.t.supervisor == k && exit == nil {
-		k.t.supervisor = nil
+	s.t.mu.Lock()
+	defer s.t.mu.Unlock()
+	if s.t.supervisor == s && exit == nil {
+		s.t.supervisor = nil
 	}
 }
 
 // watchVM supervises the VM and returns its exit status, or nil if ctx is cancelled first.
-func (k *supervisor) watchVM(ctx context.Context) *drivers.Exit {
-	if exit := k.t.dir.exit(); exit != nil {
+func (s *supervisor) watchVM(ctx context.Context) *drivers.Exit {
+	if exit := s.t.dir.exit(); exit != nil {
 		return exit
 	}
-	for k.mon == nil {
+	for s.mon == nil {
 		dialing, cancel := context.WithTimeout(ctx, qmpTimeout)
-		mon, err := qmp.Dial(dialing, string(k.t.dir), machine.QMPSocket)
+		mon, err := qmp.Dial(dialing, string(s.t.dir), machine.QMPSocket)
 		cancel()
 		switch {
 		case err == nil:
-			k.mon = mon
-			k.t.cancelInterruptedCopy(ctx, mon)
-			close(k.connected)
+			s.mon = mon
+			s.t.cancelInterruptedCopy(ctx, mon)
+			close(s.connected)
 		case ctx.Err() != nil:
 			return nil
-		case !k.t.dir.alive():
-			return k.t.recordCrash(k.process)
+		case !s.t.dir.alive():
+			return s.t.recordCrash(s.process)
 		default:
-			k.t.d.log.Debug("cannot connect to the VM's monitor", "task", k.t.id, "error", err)
-			pause(ctx, 100*time.Millisecond)
+			s.t.d.log.Debug("cannot connect to the VM's monitor", "task", s.t.id, "error", err)
+			sleep(ctx, 100*time.Millisecond)
 		}
 	}
-	events, cancel := k.mon.Subscribe()
+	events, cancel := s.mon.Subscribe()
 	defer cancel()
 	eventCh := make(chan qmp.Event)
 	var listener sync.WaitGroup
@@ -139,34 +139,34 @@ func (k *supervisor) watchVM(ctx context.Context) *drivers.Exit {
 	})
 	defer listener.Wait()
 	defer stop()
-	k.t.recoverInterrupted(ctx, k.mon)
-	k.t.abortInterruptedMigration(ctx, k.mon)
-	return k.watchEvents(ctx, eventCh)
+	s.t.recoverInterrupted(ctx, s.mon)
+	s.t.abortInterruptedMigration(ctx, s.mon)
+	return s.watchEvents(ctx, eventCh)
 }
 
 // watchEvents checks the VM after each event.
-func (k *supervisor) watchEvents(ctx context.Context, events <-chan qmp.Event) *drivers.Exit {
+func (s *supervisor) watchEvents(ctx context.Context, events <-chan qmp.Event) *drivers.Exit {
 	// Also poll, for changes that QEMU reports no event for.
 	const period = 10 * time.Second
 	for {
-		exit, err := k.checkStatus(ctx)
+		exit, err := s.checkStatus(ctx)
 		wait := period
 		switch {
 		case ctx.Err() != nil:
 			return nil
 		case exit != nil:
 			return exit
-		case err != nil && !k.t.dir.alive():
-			return k.t.recordCrash(k.process)
+		case err != nil && !s.t.dir.alive():
+			return s.t.recordCrash(s.process)
 		case err != nil:
 			wait = 50 * time.Millisecond
-		case k.inPostCopy:
+		case s.inPostCopy:
 			wait = time.Second
 		}
 		select {
 		case e := <-events:
-			k.handleEvent(e)
-		case <-k.checkCh:
+			s.handleEvent(e)
+		case <-s.checkCh:
 		case <-time.After(wait):
 		case <-ctx.Done():
 			return nil
@@ -175,22 +175,22 @@ func (k *supervisor) watchEvents(ctx context.Context, events <-chan qmp.Event) *
 }
 
 // checkStatus queries the VM's run state and acts on it.
-func (k *supervisor) checkStatus(ctx context.Context) (*drivers.Exit, error) {
-	if why := lease.Standing(string(k.t.dir)); why != "" {
-		k.t.watch.fail(why + "; the VM is paused until this is resolved")
+func (s *supervisor) checkStatus(ctx context.Context) (*drivers.Exit, error) {
+	if reason := lease.Standing(string(s.t.dir)); reason != "" {
+		s.t.watchers.fail(reason + "; the VM is paused until this is resolved")
 		return nil, nil
 	}
-	status, err := k.mon.Status(ctx)
+	status, err := s.mon.Status(ctx)
 	select {
-	case k.t.opLock <- struct{}{}:
+	case s.t.opLock <- struct{}{}:
 	default:
 		return nil, err // an operation is in progress, and triggers another check when it finishes
 	}
-	defer func() { <-k.t.opLock }()
-	if exit := k.checkPostCopy(ctx); exit != nil || err != nil {
+	defer func() { <-s.t.opLock }()
+	if exit := s.checkPostCopy(ctx); exit != nil || err != nil {
 		return exit, err
 	}
-	return k.reconcile(ctx, status)
+	return s.reconcile(ctx, status)
 }
 
 // recordCrash records the exit status of a QEMU that is gone. It returns nil if the VM is
@@ -201,7 +201,7 @@ func (t *task) recordCrash(p *process) *drivers.Exit {
 	}
 	e := &drivers.Exit{At: time.Now()}
 	r, err := t.dir.record()
-	if err == nil && r != nil && (r.Phase == suspended || r.Phase == resuming) {
+	if err == nil && r != nil && (r.Phase == phaseSuspended || r.Phase == phaseResuming) {
 		return t.revertToSuspended()
 	}
 	switch {
@@ -225,10 +225,10 @@ func (t *task) recordCrash(p *process) *drivers.Exit {
 
 // revertToSuspended keeps a VM suspended if its QEMU died before any vCPU ran.
 func (t *task) revertToSuspended() *drivers.Exit {
-	if _, err := t.update(func(r *record) { r.Phase, r.PID = suspended, 0 }); err != nil {
+	if _, err := t.update(func(r *record) { r.Phase, r.PID = phaseSuspended, 0 }); err != nil {
 		t.d.log.Error("cannot record that the VM is suspended", "task", t.id, "error", err)
 	}
-	t.watch.become(stateSuspended, "")
+	t.watchers.setState(stateSuspended, "")
 	return nil
 }
 
@@ -243,7 +243,7 @@ func (t *task) recordExit(e *drivers.Exit) {
 	}
 }
 
-func pause(ctx context.Context, d time.Duration) {
+func sleep(ctx context.Context, d time.Duration) {
 	select {
 	case <-time.After(d):
 	case <-ctx.Done():

@@ -21,7 +21,7 @@ func (t *task) suspend(ctx context.Context) error {
 	if r == nil {
 		return notFound(t.id)
 	}
-	if r.Phase == suspended {
+	if r.Phase == phaseSuspended {
 		return nil
 	}
 	if err := checkStateSavable(r); err != nil {
@@ -39,18 +39,18 @@ func (t *task) suspend(ctx context.Context) error {
 	if err := t.resolveHotplug(ctx, mon, r); err != nil {
 		return asProblem(ctx, err)
 	}
-	if _, err := t.update(func(r *record) { r.Phase = suspending }); err != nil {
+	if _, err := t.update(func(r *record) { r.Phase = phaseSuspending }); err != nil {
 		return err
 	}
 	if err := t.saveState(ctx, mon); err != nil {
 		t.abortSuspend(mon)
 		return asProblem(ctx, err)
 	}
-	if _, err = t.update(func(r *record) { r.Phase, r.PID = suspended, 0 }); err != nil {
+	if _, err = t.update(func(r *record) { r.Phase, r.PID = phaseSuspended, 0 }); err != nil {
 		t.abortSuspend(mon)
 		return err
 	}
-	t.watch.become(stateSuspended, "")
+	t.watchers.setState(stateSuspended, "")
 	return t.releaseQEMU(ctx)
 }
 
@@ -63,7 +63,7 @@ func (t *task) releaseQEMU(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return t.d.free(ctx, t.dir, t.group, r)
+	return t.d.releaseResources(ctx, t.dir, t.group, r)
 }
 
 // saveState writes the VM's state to the suspend file, which is complete on return.
@@ -121,8 +121,8 @@ func (t *task) resumeSuspended(ctx context.Context, r *record) error {
 		return unavailable("opening the suspend file", err)
 	}
 	defer memory.Close()
-	r.Phase, r.Boot, r.Taps, r.Bound = resuming, bootID(), nil, nil
-	p, err := t.d.launch(ctx, t.now, r.Config, r, &incoming{memory: memory})
+	r.Phase, r.Boot, r.Taps, r.Bound = phaseResuming, bootID(), nil, nil
+	p, err := t.d.launch(ctx, t.latest, r.Config, r, &incoming{memory: memory})
 	if err != nil {
 		return t.abortResume(err)
 	}
@@ -144,6 +144,6 @@ func (t *task) resumeSuspended(ctx context.Context, r *record) error {
 
 // abortResume keeps a VM suspended after a failed resume.
 func (t *task) abortResume(cause error) error {
-	_, err := t.update(func(r *record) { r.Phase, r.PID = suspended, 0 })
+	_, err := t.update(func(r *record) { r.Phase, r.PID = phaseSuspended, 0 })
 	return errors.Join(cause, err, t.releaseQEMU(context.Background()))
 }

@@ -16,7 +16,7 @@ import (
 // crash between two chunks neither loses nor duplicates output.
 type tail struct {
 	file, offsetFile *os.File
-	at, punched      int64
+	offset, punched  int64
 	logs             *logs.Writer
 	buf              []byte
 }
@@ -38,10 +38,10 @@ func openTail(path string, w *logs.Writer) (*tail, error) {
 	t := &tail{file: file, offsetFile: offsetFile, logs: w, buf: make([]byte, 32<<10)}
 	var b [8]byte
 	if _, err := offsetFile.ReadAt(b[:], 0); err == nil {
-		t.at = int64(binary.LittleEndian.Uint64(b[:]))
+		t.offset = int64(binary.LittleEndian.Uint64(b[:]))
 	}
 	if size, err := file.Seek(0, io.SeekEnd); err == nil {
-		t.at = min(max(t.at, 0), size)
+		t.offset = min(max(t.offset, 0), size)
 	}
 	return t, nil
 }
@@ -52,19 +52,19 @@ func (t *tail) close() {
 	t.logs.Close()
 }
 
-// move copies all available data, and also passes it to seen.
-func (t *tail) move(seen func([]byte)) error {
+// copyAvailable copies all available data, and also passes it to onData.
+func (t *tail) copyAvailable(onData func([]byte)) error {
 	for {
-		n, err := t.file.ReadAt(t.buf, t.at)
+		n, err := t.file.ReadAt(t.buf, t.offset)
 		if n > 0 {
 			_, _ = t.logs.Write(t.buf[:n]) // it never fails
-			t.at += int64(n)
+			t.offset += int64(n)
 			var b [8]byte
-			binary.LittleEndian.PutUint64(b[:], uint64(t.at))
+			binary.LittleEndian.PutUint64(b[:], uint64(t.offset))
 			if _, err := t.offsetFile.WriteAt(b[:], 0); err != nil {
 				return err
 			}
-			seen(t.buf[:n])
+			onData(t.buf[:n])
 			t.punch()
 		}
 		if errors.Is(err, io.EOF) {
@@ -80,7 +80,7 @@ func (t *tail) move(seen func([]byte)) error {
 // file keeps its size.
 func (t *tail) punch() {
 	const piece = 256 << 10
-	if n := (t.at - t.punched) &^ (piece - 1); n > 0 {
+	if n := (t.offset - t.punched) &^ (piece - 1); n > 0 {
 		_ = unix.Fallocate(int(t.file.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, t.punched, n)
 		t.punched += n
 	}

@@ -18,17 +18,17 @@ type task struct {
 	id  string
 	d   *Driver
 	dir stateDir
-	// spec is the task as first tracked; use it only for fields that never change. now is the
-	// latest version, guarded by opLock.
-	spec, now *drivers.Task
-	config    *berthv1.QemuConfig
-	group     *cgroup.Group
-	watch     *watchers
+	// spec is the task as first tracked; use it only for fields that never change. latest is the
+	// current version, guarded by opLock.
+	spec, latest *drivers.Task
+	config       *berthv1.QemuConfig
+	group        *cgroup.Group
+	watchers     *watchers
 
-	// ended is closed when exit is set, or when the task is removed (exit stays nil).
-	ended chan struct{}
-	exit  *drivers.Exit
-	once  sync.Once
+	// exited is closed when exit is set, or when the task is removed (exit stays nil).
+	exited chan struct{}
+	exit   *drivers.Exit
+	once   sync.Once
 	// opLock, the operation lock, serializes changes to the VM by Control, Stop and the
 	// supervisor.
 	opLock chan struct{}
@@ -62,12 +62,12 @@ func (d *Driver) track(t *drivers.Task, r *record, process *process) (*task, err
 		return known, nil
 	}
 	known := &task{
-		id: t.ID, d: d, dir: stateDir(t.Dirs.State), spec: t, now: t, config: c, group: host.Group(t.ID),
-		watch: newWatchers(r, r.Ready || c.GetReady() == "" || c.GetReady() == "started"), ended: make(chan struct{}),
+		id: t.ID, d: d, dir: stateDir(t.Dirs.State), spec: t, latest: t, config: c, group: host.Group(t.ID),
+		watchers: newWatchers(r, r.Ready || c.GetReady() == "" || c.GetReady() == "started"), exited: make(chan struct{}),
 		opLock: make(chan struct{}, 1), agentLock: make(chan struct{}, 1), diskLock: make(chan struct{}, 1),
 	}
 	d.tasks[t.ID] = known
-	if r.Phase != suspended || known.dir.exit() != nil {
+	if r.Phase != phaseSuspended || known.dir.exit() != nil {
 		known.supervise(process)
 	}
 	return known, nil
@@ -80,7 +80,7 @@ func (d *Driver) Wait(ctx context.Context, id string) (*drivers.Exit, error) {
 		return nil, err
 	}
 	select {
-	case <-t.ended:
+	case <-t.exited:
 		if t.exit == nil {
 			return nil, notFound(id)
 		}
@@ -95,7 +95,7 @@ func (d *Driver) Wait(ctx context.Context, id string) (*drivers.Exit, error) {
 func (t *task) setExit(exit *drivers.Exit) {
 	t.once.Do(func() {
 		t.exit = exit
-		close(t.ended)
+		close(t.exited)
 	})
 }
 
@@ -105,7 +105,7 @@ func (t *task) markRemoved() { t.setExit(nil) }
 // checkNotExited returns a NotFound error if the task has exited.
 func (t *task) checkNotExited() error {
 	select {
-	case <-t.ended:
+	case <-t.exited:
 		return problem.New(problem.NotFound, "task", "task %q has exited", t.id)
 	default:
 		return nil
@@ -141,9 +141,9 @@ func (t *task) monitor(ctx context.Context) (*qmp.Monitor, error) {
 	select {
 	case <-k.connected:
 		return k.mon, nil
-	case <-t.ended:
+	case <-t.exited:
 		return nil, t.checkNotExited()
-	case <-k.gone:
+	case <-k.done:
 		return nil, problem.New(problem.Unavailable, "", "the driver is detaching from the VM")
 	case <-ctx.Done():
 		return nil, ctx.Err()

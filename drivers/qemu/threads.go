@@ -39,7 +39,7 @@ func placeThreads(ctx context.Context, mon *qmp.Monitor, pid int, m *machine.Mac
 		if err != nil {
 			continue
 		}
-		cpus, isVCPU := where[insideID(pid, thread)]
+		cpus, isVCPU := where[namespacedTID(pid, thread)]
 		if !isVCPU {
 			cpus = m.Emulator
 		}
@@ -50,8 +50,8 @@ func placeThreads(ctx context.Context, mon *qmp.Monitor, pid int, m *machine.Mac
 	return nil
 }
 
-// insideID returns a thread's ID in QEMU's own PID namespace.
-func insideID(pid, thread int) int {
+// namespacedTID returns a thread's ID in QEMU's own PID namespace.
+func namespacedTID(pid, thread int) int {
 	b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/status", pid, thread))
 	for line := range strings.Lines(string(b)) {
 		if ids, ok := strings.CutPrefix(line, "NSpid:"); ok {

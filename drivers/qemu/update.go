@@ -49,13 +49,13 @@ func (d *Driver) Update(ctx context.Context, t *drivers.Task) error {
 	}
 	defer known.recheck()
 	defer release()
-	known.now = t
+	known.latest = t
 	r, err := known.dir.record()
 	if err != nil || r == nil || r.Machine == nil {
 		return err
 	}
 	var mon *qmp.Monitor
-	if r.Phase != suspended {
+	if r.Phase != phaseSuspended {
 		if mon, err = known.monitor(ctx); err == nil {
 			err = known.resolveHotplug(ctx, mon, r) // the record is accurate from here on
 		}
@@ -69,14 +69,14 @@ func (d *Driver) Update(ctx context.Context, t *drivers.Task) error {
 	}
 	// A change that cannot be prepared, such as a missing image, must not cause a restart just
 	// because the limits changed too. In that case apply only the limits.
-	why := known.updateTo(ctx, t, r, mon, next)
-	if why == nil || ctx.Err() != nil || problem.Is(why, problem.Conflict) || proto.Equal(config.Live(r.Config, next), r.Config) {
-		return asProblem(ctx, why)
+	reason := known.updateTo(ctx, t, r, mon, next)
+	if reason == nil || ctx.Err() != nil || problem.Is(reason, problem.Conflict) || proto.Equal(config.Live(r.Config, next), r.Config) {
+		return asProblem(ctx, reason)
 	}
 	if err := known.updateTo(ctx, t, r, mon, r.Config); err != nil {
-		return asProblem(ctx, why)
+		return asProblem(ctx, reason)
 	}
-	return problem.New(problem.Conflict, "", "%w", why)
+	return problem.New(problem.Conflict, "", "%w", reason)
 }
 
 // updater applies a task's new definition to its running VM. It records each completed step, so
@@ -92,8 +92,8 @@ type updater struct {
 	// want is the VM that config describes, and steps lead to it.
 	want  *machine.Machine
 	steps []machine.Step
-	// late describes the steps that are still pending, and why.
-	late []string
+	// pending describes the steps that are still pending, and why.
+	pending []string
 }
 
 // updateTo applies the grant and the live fields of a config to the VM.
@@ -103,7 +103,7 @@ func (t *task) updateTo(ctx context.Context, spec *drivers.Task, r *record, mon 
 		return err
 	}
 	u.prepared.For = configHash(next)
-	if r.Phase != suspended {
+	if r.Phase != phaseSuspended {
 		return u.run(ctx)
 	}
 	if len(u.steps) == 0 && u.want.MemoryMiB == r.Machine.GuestMiB() {
@@ -114,7 +114,7 @@ func (t *task) updateTo(ctx context.Context, spec *drivers.Task, r *record, mon 
 
 // plan prepares new files and computes the steps.
 func (u *updater) plan(ctx context.Context) (err error) {
-	if u.prepared, err = u.t.d.prepareMore(ctx, u.spec, u.config, u.r); err != nil {
+	if u.prepared, err = u.t.d.prepareMissing(ctx, u.spec, u.config, u.r); err != nil {
 		return err
 	}
 	in, err := u.t.d.input(ctx, u.spec, u.config, u.prepared)
@@ -128,22 +128,22 @@ func (u *updater) plan(ctx context.Context) (err error) {
 	return err
 }
 
-// prepareMore prepares the files that a running VM lacks. It does not touch existing disks, which
+// prepareMissing prepares the files that a running VM lacks. It does not touch existing disks, which
 // QEMU has open, and keeps a medium whose image is no longer available.
-func (d *Driver) prepareMore(ctx context.Context, t *drivers.Task, c *berthv1.QemuConfig, runs *record) (*prepared, error) {
-	who, err := identityOf(t)
+func (d *Driver) prepareMissing(ctx context.Context, t *drivers.Task, c *berthv1.QemuConfig, runs *record) (*prepared, error) {
+	identity, err := identityOf(t)
 	if err != nil {
 		return nil, err
 	}
-	m := &preparer{d: d, t: t, c: c, dir: localDir(t), home: homeDir(t), progress: func(string) {}, who: who}
-	if _, err := stateDir(t.Dirs.State).read(preparedFile, &m.p); err != nil {
+	m := &preparer{d: d, t: t, c: c, dir: localDir(t), home: homeDir(t), progress: func(string) {}, vmIdentity: identity}
+	if _, err := stateDir(t.Dirs.State).read(preparedFile, &m.result); err != nil {
 		return nil, err
 	}
 	if err := m.open(); err != nil {
 		return nil, err
 	}
-	result, media := m.p.Disks, m.p.Cdroms
-	m.p.Disks, m.p.Cdroms = nil, nil
+	result, media := m.result.Disks, m.result.Cdroms
+	m.result.Disks, m.result.Cdroms = nil, nil
 	disks, err := disksOf(c)
 	if err != nil {
 		return nil, err
@@ -151,7 +151,7 @@ func (d *Driver) prepareMore(ctx context.Context, t *drivers.Task, c *berthv1.Qe
 	for i, disk := range disks {
 		at := slices.IndexFunc(result, func(p preparedDisk) bool { return p.Name == disk.GetName() })
 		if at >= 0 && runs.Machine.Part(machine.DiskID(disk.GetName())) != nil {
-			m.p.Disks = append(m.p.Disks, result[at])
+			m.result.Disks = append(m.result.Disks, result[at])
 		} else if err := m.disk(ctx, disk, i); err != nil {
 			return nil, err
 		}
@@ -161,9 +161,9 @@ func (d *Driver) prepareMore(ctx context.Context, t *drivers.Task, c *berthv1.Qe
 		if !slices.EqualFunc(c.GetCdroms(), runs.Config.GetCdroms(), same) {
 			return nil, err
 		}
-		m.p.Cdroms = media
+		m.result.Cdroms = media
 	}
-	return &m.p, nil
+	return &m.result, nil
 }
 
 // run applies the plan. Memory is reclaimed before the limits shrink, and added after they grow.
@@ -182,7 +182,7 @@ func (u *updater) run(ctx context.Context) error {
 	if err := u.devices(); err != nil {
 		return err
 	}
-	if err := u.do(ctx); err != nil {
+	if err := u.applySteps(ctx); err != nil {
 		return err
 	}
 	if err := u.balloon(ctx); err != nil {
@@ -215,11 +215,11 @@ func (u *updater) finish() error {
 	if err := u.t.dir.write(recordFile, u.r); err != nil {
 		return err
 	}
-	if err := u.free(); err != nil {
+	if err := u.releaseUnused(); err != nil {
 		return err
 	}
-	if len(u.late) > 0 {
-		return problem.New(problem.Conflict, "", "%s", strings.Join(u.late, "; "))
+	if len(u.pending) > 0 {
+		return problem.New(problem.Conflict, "", "%s", strings.Join(u.pending, "; "))
 	}
 	return nil
 }

@@ -15,15 +15,15 @@ import (
 func (u *updater) network() error {
 	had := network.Taps(u.spec, u.r.Config, u.want)
 	for _, tap := range network.Taps(u.spec, u.config, u.want) {
-		there := u.r.Machine.Part(machine.NicID(tap.NIC)) != nil
-		if there && slices.ContainsFunc(had, tap.Same) {
+		dest := u.r.Machine.Part(machine.NicID(tap.NIC)) != nil
+		if dest && slices.ContainsFunc(had, tap.Same) {
 			continue
 		}
 		u.r.Taps = append(without(u.r.Taps, tap.Links()), tap.Links()...)
 		if err := u.t.dir.write(recordFile, u.r); err != nil {
 			return err
 		}
-		if there {
+		if dest {
 			if err := tap.Update(); err != nil {
 				return err
 			}
@@ -59,8 +59,8 @@ func (u *updater) devices() error {
 	return bind(plan, u.t.d.cfg.User)
 }
 
-// free releases the host resources that the VM no longer uses.
-func (u *updater) free() error {
+// releaseUnused releases the host resources that the VM no longer uses.
+func (u *updater) releaseUnused() error {
 	var used []string
 	for _, tap := range network.Taps(u.spec, u.r.Config, u.want) {
 		used = append(used, tap.Links()...)

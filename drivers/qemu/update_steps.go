@@ -21,14 +21,15 @@ const (
 	balloonTimeout = time.Minute
 )
 
-// do performs the steps and records each completed one. A step that the guest or QEMU rejects does
-// not stop the others, but is an error if it concerns resources granted by the servers.
-func (u *updater) do(ctx context.Context) error {
-	there, err := peripherals(ctx, u.mon)
+// applySteps performs the steps and records each completed one. A step that the guest or QEMU
+// rejects does not stop the others, but is an error if it concerns resources granted by the
+// servers.
+func (u *updater) applySteps(ctx context.Context) error {
+	dest, err := peripherals(ctx, u.mon)
 	if err != nil {
 		return err
 	}
-	if err := u.requestUnplug(ctx, there); err != nil {
+	if err := u.requestUnplug(ctx, dest); err != nil {
 		return err
 	}
 	for i := range u.steps {
@@ -48,11 +49,11 @@ func (u *updater) do(ctx context.Context) error {
 		case err == nil:
 			u.r.Machine.Take(s)
 			u.r.Plugging = nil
-			u.t.watch.emit(formatDone(s))
+			u.t.watchers.emit(formatDone(s))
 		case ctx.Err() != nil || s.Part.Granted() || !errors.As(err, &refused) && !problem.Is(err, problem.Conflict):
 			return err
 		default:
-			u.late = append(u.late, formatPending(s)+": "+err.Error())
+			u.pending = append(u.pending, formatPending(s)+": "+err.Error())
 			continue
 		}
 		if err := u.t.dir.write(recordFile, u.r); err != nil {
@@ -103,9 +104,9 @@ func formatDone(s *machine.Step) string {
 }
 
 // requestUnplug requests all unplugs up front, so that the guest handles them concurrently.
-func (u *updater) requestUnplug(ctx context.Context, there []string) error {
+func (u *updater) requestUnplug(ctx context.Context, dest []string) error {
 	for _, s := range u.steps {
-		if s.Do != machine.Unplug || !slices.Contains(there, s.Part.ID) || u.r.Paused {
+		if s.Do != machine.Unplug || !slices.Contains(dest, s.Part.ID) || u.r.Paused {
 			continue
 		}
 		var refused *qmp.Error
@@ -118,18 +119,18 @@ func (u *updater) requestUnplug(ctx context.Context, there []string) error {
 
 // unplug waits until the guest has released a device, then removes its backend.
 func (u *updater) unplug(ctx context.Context, s *machine.Step) error {
-	for begun := time.Now(); ; {
-		there, err := peripherals(ctx, u.mon)
+	for started := time.Now(); ; {
+		dest, err := peripherals(ctx, u.mon)
 		if err != nil {
 			return err
 		}
-		if !slices.Contains(there, s.Part.ID) {
+		if !slices.Contains(dest, s.Part.ID) {
 			return commands(ctx, u.mon, s.After)
 		}
 		if u.r.Paused {
 			return problem.New(problem.Conflict, "", "cannot hot-unplug the device while the VM is paused")
 		}
-		if time.Since(begun) > unplugTimeout {
+		if time.Since(started) > unplugTimeout {
 			return problem.New(problem.Conflict, "", "the guest did not release the device within %s; the request will be retried", unplugTimeout)
 		}
 		select {
@@ -162,8 +163,8 @@ func (u *updater) grow(ctx context.Context, s *machine.Step) error {
 // plug hotplugs a part. It records the attempt first, so that a restarted agent can determine the
 // outcome (resolveHotplug).
 func (u *updater) plug(ctx context.Context, s *machine.Step) error {
-	there, err := peripherals(ctx, u.mon)
-	if err != nil || slices.Contains(there, s.Part.ID) {
+	dest, err := peripherals(ctx, u.mon)
+	if err != nil || slices.Contains(dest, s.Part.ID) {
 		return err
 	}
 	u.r.Plugging = &s.Part
@@ -201,12 +202,12 @@ func (t *task) resolveHotplug(ctx context.Context, mon *qmp.Monitor, r *record) 
 	if r.Plugging == nil {
 		return nil
 	}
-	there, err := peripherals(ctx, mon)
+	dest, err := peripherals(ctx, mon)
 	if err != nil {
 		return err
 	}
 	s := &machine.Step{Do: machine.Plug, Part: *r.Plugging}
-	if slices.Contains(there, s.Part.ID) {
+	if slices.Contains(dest, s.Part.ID) {
 		r.Machine.Take(s)
 	} else if err := commands(ctx, mon, machine.Undo(s)); err != nil {
 		return err
@@ -228,7 +229,7 @@ func (u *updater) balloon(ctx context.Context) error {
 	if err := u.mon.Run(ctx, "balloon", map[string]uint64{"value": u.want.MemoryMiB << 20}, nil); err != nil {
 		return err
 	}
-	for begun := time.Now(); u.want.MemoryMiB < before; {
+	for started := time.Now(); u.want.MemoryMiB < before; {
 		var now struct{ Actual uint64 }
 		if err := u.mon.Run(ctx, "query-balloon", nil, &now); err != nil {
 			return err
@@ -236,7 +237,7 @@ func (u *updater) balloon(ctx context.Context) error {
 		if now.Actual <= u.want.MemoryMiB<<20 {
 			break
 		}
-		if time.Since(begun) > balloonTimeout {
+		if time.Since(started) > balloonTimeout {
 			_ = u.mon.Run(ctx, "balloon", map[string]uint64{"value": before << 20}, nil)
 			return problem.New(problem.Unavailable, "memory", "the guest did not shrink below %d MiB", now.Actual>>20)
 		}

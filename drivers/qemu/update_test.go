@@ -31,8 +31,8 @@ $(cd /sys/class/net; for n in eth*; do ip link set $n up; echo $n=$(cat $n/carri
 
 type block = map[string]any
 
-// changed updates the task to a new config.
-func (f *fixture) changed(t *drivers.Task, c drivertest.Config, milli uint32, memory uint64) (*drivers.Task, error) {
+// update updates the task to a new config.
+func (f *fixture) update(t *drivers.Task, c drivertest.Config, milli uint32, memory uint64) (*drivers.Task, error) {
 	f.Helper()
 	config, err := structpb.NewStruct(c)
 	if err != nil {
@@ -50,7 +50,7 @@ func (f *fixture) changed(t *drivers.Task, c drivertest.Config, milli uint32, me
 func TestLiveUpdate(t *testing.T) {
 	suite.Full(t)
 	if testing.Short() {
-		t.Skip("a guest is changed for half a minute: not with -short")
+		t.Skip("takes half a minute; skipped with -short")
 	}
 	f := setUp(t)
 	base := qemutest.With(qemutest.Machine(f.g, "seed", strings.ReplaceAll(reportsHardware, "\n", " ")), drivertest.Config{
@@ -67,8 +67,8 @@ func TestLiveUpdate(t *testing.T) {
 	}
 	task := f.task(with(drivertest.Config{"disk": []any{disk("a", 16), disk("b", 16)}}))
 	h := f.start(task)
-	f.shows(task, "# what cloud-init reads") // Debian's cloud kernel has no driver for SATA
-	f.sees(task, "a:32768 b:32768 seed:", "eth0=1", "cpus=1")
+	f.awaitConsole(task, "# what cloud-init reads") // Debian's cloud kernel has no driver for SATA
+	f.awaitHardware(task, "a:32768 b:32768 seed:", "eth0=1", "cpus=1")
 	for _, name := range []string{"one", "two"} {
 		medium, err := cloudinit.Build(cloudinit.Input{Datasource: "nocloud", InstanceID: name, Hostname: name})
 		if err != nil {
@@ -85,10 +85,10 @@ func TestLiveUpdate(t *testing.T) {
 		memory uint64
 		sees   []string
 	}{
-		{"a disk comes, another grows, and is bounded", drivertest.Config{"disk": []any{disk("a", 16), disk("b", 32, "iops", 500), disk("c", 8), disk("s", 8, "bus", "scsi")}},
+		{"add a disk, and grow and throttle another", drivertest.Config{"disk": []any{disk("a", 16), disk("b", 32, "iops", 500), disk("c", 8), disk("s", 8, "bus", "scsi")}},
 			1000, 96, []string{"a:32768 b:65536 seed:", "c:16384 s:16384"}},
 		{"disks go", drivertest.Config{"disk": []any{disk("b", 16), disk("c", 8)}}, 1000, 96, []string{"now b:65536 seed:", " c:16384 eth0"}},
-		{"an interface comes, and the first one's cable is pulled", drivertest.Config{
+		{"add an interface, and set the first one's link down", drivertest.Config{
 			"disk": []any{disk("b", 32), disk("c", 8)}, "nic": []any{block{"name": "default", "link": false}, block{"name": "more"}},
 			"cdrom": block{"name": "cd", "image": "./one"},
 		}, 1000, 96, []string{"eth0=0 eth1=1"}},
@@ -98,26 +98,26 @@ func TestLiveUpdate(t *testing.T) {
 		}, 2500, 224, []string{"eth0=1 cpus=3 mem=17"}},
 		{"less memory", drivertest.Config{"disk": []any{disk("b", 32), disk("c", 8)}}, 1000, 160, []string{"mem=10"}},
 	} {
-		next, err := f.changed(task, with(step.config), step.milli, step.memory)
+		next, err := f.update(task, with(step.config), step.milli, step.memory)
 		if err != nil {
 			t.Fatalf("%s: %v", step.what, err)
 		}
-		f.sees(task, step.sees...)
+		f.awaitHardware(task, step.sees...)
 		if got, want := f.medium(task), step.config["cdrom"]; (got == "") != (want == nil) {
-			t.Errorf("%s: in the drive is %q", step.what, got)
+			t.Errorf("%s: the drive holds %q", step.what, got)
 		}
 		f.restartAgent()
 		if err := f.d.Recover(f.ctx(), next, h); err != nil {
 			t.Fatalf("%s: Recover: %v", step.what, err)
 		}
 		if err := f.d.Update(f.ctx(), next); err != nil {
-			t.Errorf("%s, once more: %v", step.what, err)
+			t.Errorf("%s, repeated: %v", step.what, err)
 		}
 		task = next
 	}
-	f.diesPlugging(task, h, "disk-c")
-	if n := machines(task); n != 1 {
-		t.Errorf("there are %d QEMUs", n)
+	f.checkCrashDuringHotplug(task, h, "disk-c")
+	if n := countQEMUs(task); n != 1 {
+		t.Errorf("%d QEMU processes are running", n)
 	}
 	// The updated hardware survives a suspend.
 	for _, action := range []drivers.Action{drivers.ActionSuspend, drivers.ActionResume} {
@@ -126,33 +126,33 @@ func TestLiveUpdate(t *testing.T) {
 		}
 	}
 	before := len(output(task))
-	f.until("the guest to go on", func() bool { return strings.Contains(output(task)[before:], "c:16384 eth0=1 cpus=3 mem=10") })
-	f.keepsRunning(task, with)
+	f.waitUntil("the guest to continue", func() bool { return strings.Contains(output(task)[before:], "c:16384 eth0=1 cpus=3 mem=10") })
+	f.checkFailedUpdate(task, with)
 }
 
-// keepsRunning checks that a failed change neither stops the VM nor blocks its new limits.
-func (f *fixture) keepsRunning(t *drivers.Task, with func(drivertest.Config) drivertest.Config) {
+// checkFailedUpdate checks that a failed change neither stops the VM nor blocks its new limits.
+func (f *fixture) checkFailedUpdate(t *drivers.Task, with func(drivertest.Config) drivertest.Config) {
 	f.Helper()
 	for what, more := range map[string]drivertest.Config{
 		"./none.img": {"disk": []any{block{"name": "c", "size": 8}, block{"name": "d", "size": 8, "image": "./none.img"}}},
 		"./none.iso": {"cdrom": block{"name": "cd", "image": "./none.iso"}},
 		"br-none":    {"nic": []any{block{"name": "default"}, block{"name": "more"}, block{"name": "x", "mode": "bridge", "bridge": "br-none"}}},
 	} {
-		_, err := f.changed(t, with(more), 1000, 224)
+		_, err := f.update(t, with(more), 1000, 224)
 		if !problem.Is(err, problem.Conflict) || !strings.Contains(err.Error(), what) {
-			f.Errorf("with %s, which is not there: %v", what, err)
+			f.Errorf("with missing %s: %v", what, err)
 		}
-		f.sees(t, "mem=17")
-		if _, err := f.changed(t, t.Config.AsMap(), 1000, 160); err != nil {
+		f.awaitHardware(t, "mem=17")
+		if _, err := f.update(t, t.Config.AsMap(), 1000, 160); err != nil {
 			f.Errorf("without %s again: %v", what, err)
 		}
-		f.sees(t, "mem=10")
+		f.awaitHardware(t, "mem=10")
 	}
 }
 
-// diesPlugging checks that the driver finds a device that a crashed agent had hotplugged but not
-// recorded.
-func (f *fixture) diesPlugging(t *drivers.Task, h *drivers.Handle, id string) {
+// checkCrashDuringHotplug checks that the driver finds a device that a crashed agent had hotplugged
+// but not recorded.
+func (f *fixture) checkCrashDuringHotplug(t *drivers.Task, h *drivers.Handle, id string) {
 	f.Helper()
 	f.d.Close()
 	rewrite(f, recordOf(t), func(record map[string]any) {
@@ -172,10 +172,10 @@ func (f *fixture) diesPlugging(t *drivers.Task, h *drivers.Handle, id string) {
 		f.Fatal(err)
 	}
 	if err := f.d.Update(f.ctx(), t); err != nil {
-		f.Errorf("Update after an agent that died as it plugged in %s: %v", id, err)
+		f.Errorf("Update after an agent crash while hotplugging %s: %v", id, err)
 	}
 	if text, err := os.ReadFile(recordOf(t)); err != nil || strings.Contains(string(text), "plugging") || !strings.Contains(string(text), `"id":"`+id+`"`) {
-		f.Errorf("it is not known to have %s: %v", id, err)
+		f.Errorf("the record lacks %s: %v", id, err)
 	}
 }
 
@@ -199,23 +199,23 @@ func (f *fixture) medium(t *drivers.Task) string {
 			return d.Inserted.File
 		}
 	}
-	f.Fatalf("there is no drive: %v", drives)
+	f.Fatalf("drive not found: %v", drives)
 	return ""
 }
 
-// sees waits until the guest reports all of the given hardware.
-func (f *fixture) sees(t *drivers.Task, words ...string) {
+// awaitHardware waits until the guest reports all of the given hardware.
+func (f *fixture) awaitHardware(t *drivers.Task, text ...string) {
 	f.Helper()
 	defer func() {
 		if f.Failed() {
 			f.Logf("reported %q", output(t)[max(0, len(output(t))-600):])
 		}
 	}()
-	f.until(fmt.Sprintf("%q in the guest's output", words), func() bool {
+	f.waitUntil(fmt.Sprintf("%q in the guest's output", text), func() bool {
 		out := output(t)
 		out = out[:max(0, strings.LastIndex(out, " end"))]
 		last := strings.Join(strings.Fields(out[max(0, strings.LastIndex(out, "now ")):]), " ")
-		for _, w := range words {
+		for _, w := range text {
 			if !strings.Contains(last, w) {
 				return false
 			}

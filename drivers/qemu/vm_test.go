@@ -25,8 +25,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// patience is the timeout for every expected event. It is not a performance requirement.
-const patience = 3 * time.Minute
+// testTimeout is the timeout for every expected event. It is not a performance requirement.
+const testTimeout = 3 * time.Minute
 
 // fixture holds a driver and the guest for its tasks.
 type fixture struct {
@@ -41,11 +41,11 @@ func setUp(t testing.TB) *fixture {
 	if t, ok := t.(*testing.T); ok {
 		t.Parallel()
 	}
-	return another(t)
+	return anotherHost(t)
 }
 
-// another returns a second host for the same test.
-func another(t testing.TB) *fixture {
+// anotherHost returns a second host for the same test.
+func anotherHost(t testing.TB) *fixture {
 	f := &fixture{TB: t, g: qemutest.Need(t), images: t.TempDir()}
 	f.restartAgent()
 	t.Cleanup(func() { f.d.Close() })
@@ -67,7 +67,7 @@ func contextFor(d time.Duration) (context.Context, context.CancelFunc) {
 }
 
 func (f *fixture) ctx() context.Context {
-	ctx, cancel := contextFor(patience)
+	ctx, cancel := contextFor(testTimeout)
 	f.Cleanup(cancel)
 	return ctx
 }
@@ -100,15 +100,15 @@ func (f *fixture) task(c drivertest.Config) *drivers.Task {
 		if left, _ := os.ReadDir(t.Dirs.State); len(left) > 0 {
 			f.Errorf("left in the state directory: %v", left)
 		}
-		if n := machines(t); n > 0 {
+		if n := countQEMUs(t); n > 0 {
 			f.Errorf("%d processes are left", n)
 		}
 	})
 	return t
 }
 
-// machines counts a task's QEMU processes.
-func machines(t *drivers.Task) (n int) {
+// countQEMUs counts a task's QEMU processes.
+func countQEMUs(t *drivers.Task) (n int) {
 	links, _ := filepath.Glob("/proc/[0-9]*/cwd")
 	for _, link := range links {
 		if cwd, err := os.Readlink(link); err == nil && cwd == t.Dirs.State {
@@ -120,7 +120,7 @@ func machines(t *drivers.Task) (n int) {
 
 func (f *fixture) start(t *drivers.Task) *drivers.Handle {
 	f.Helper()
-	if err := f.d.Prepare(f.ctx(), t, func(words string) { f.Log(words) }); err != nil {
+	if err := f.d.Prepare(f.ctx(), t, func(text string) { f.Log(text) }); err != nil {
 		f.Fatalf("Prepare: %v", err)
 	}
 	h, err := f.d.Start(f.ctx(), t)
@@ -149,24 +149,24 @@ func output(t *drivers.Task) string {
 	return all.String()
 }
 
-func (f *fixture) until(what string, cond func() bool) {
+func (f *fixture) waitUntil(what string, cond func() bool) {
 	f.Helper()
-	for deadline := time.Now().Add(patience); !cond(); time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(testTimeout); !cond(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			f.Fatalf("timed out waiting for %s", what)
 		}
 	}
 }
 
-func (f *fixture) shows(t *drivers.Task, words string) {
+func (f *fixture) awaitConsole(t *drivers.Task, text string) {
 	f.Helper()
 	defer func() {
 		if f.Failed() {
 			all := output(t)
-			f.Logf("the last of its console:\n%s", all[max(0, len(all)-4000):])
+			f.Logf("end of the console output:\n%s", all[max(0, len(all)-4000):])
 		}
 	}()
-	f.until(words+" on the console", func() bool { return strings.Contains(output(t), words) })
+	f.waitUntil(text+" on the console", func() bool { return strings.Contains(output(t), text) })
 }
 
 // A guest that powers off exits successfully, even while the agent is down.
@@ -178,7 +178,7 @@ func TestPoweroff(t *testing.T) {
 		h := f.start(task)
 		if away {
 			f.restartAgent()
-			f.until("the guest's end", func() bool {
+			f.waitUntil("the guest to exit", func() bool {
 				b, _ := os.ReadFile(filepath.Join(task.Dirs.State, "console.log"))
 				return strings.Contains(string(b), guest.Greeting)
 			})
@@ -188,7 +188,7 @@ func TestPoweroff(t *testing.T) {
 			}
 		}
 		if exit := f.wait(task); !exit.OK() {
-			t.Errorf("ended with %+v, want code 0", exit)
+			t.Errorf("exited with %+v, want code 0", exit)
 		}
 		if !strings.Contains(output(task), guest.Greeting) {
 			t.Errorf("the output is not complete: %q", output(task))
@@ -196,10 +196,10 @@ func TestPoweroff(t *testing.T) {
 		f.restartAgent()
 		again, err := f.d.Start(f.ctx(), task)
 		if err != nil || again.PID != h.PID {
-			t.Errorf("Start of what had ended = %+v, %v", again, err)
+			t.Errorf("Start of an exited task = %+v, %v", again, err)
 		}
 		if exit := f.wait(task); !exit.OK() {
-			t.Errorf("ended with %+v, want code 0", exit)
+			t.Errorf("exited with %+v, want code 0", exit)
 		}
 	}
 }
@@ -210,7 +210,7 @@ func TestPanic(t *testing.T) {
 	task := f.task(qemutest.Machine(f.g, "sleep 1", "panic"))
 	f.start(task)
 	if exit := f.wait(task); exit.OK() || !strings.Contains(exit.Err, "panicked") {
-		t.Errorf("ended with %+v, want a panic", exit)
+		t.Errorf("exited with %+v, want a panic", exit)
 	}
 	task = f.task(qemutest.With(qemutest.Machine(f.g, "sleep 1", "panic"), drivertest.Config{"on_panic": "pause"}))
 	h := f.start(task)
@@ -225,17 +225,17 @@ func TestPanic(t *testing.T) {
 	if err := f.d.Control(f.ctx(), task.ID, drivers.ActionResume); err != nil {
 		t.Fatal(err)
 	}
-	f.until("the next boot", func() bool { return strings.Count(output(task), guest.Greeting) > before })
+	f.waitUntil("the next boot", func() bool { return strings.Count(output(task), guest.Greeting) > before })
 }
 
-// bites arms the guest's watchdog for 2 s. Debian's cloud kernel has no driver for it.
-const bites = `for d in /sys/bus/pci/devices/*; do ! grep -q 0x25ab $d/device || W=$d/config; done; ` +
+// armWatchdog arms the guest's watchdog for 2 s. Debian's cloud kernel has no driver for it.
+const armWatchdog = `for d in /sys/bus/pci/devices/*; do ! grep -q 0x25ab $d/device || W=$d/config; done; ` +
 	`printf '\004\000' | dd of=$W bs=2 seek=48 conv=notrunc; printf '\002' | dd of=$W bs=1 seek=104 conv=notrunc`
 
 func TestWatchdog(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
-	task := f.task(qemutest.With(qemutest.Machine(f.g, bites), drivertest.Config{"watchdog": "pause"}))
+	task := f.task(qemutest.With(qemutest.Machine(f.g, armWatchdog), drivertest.Config{"watchdog": "pause"}))
 	f.start(task)
 	f.condition(task, "paused")
 	if err := f.d.Control(f.ctx(), task.ID, drivers.ActionResume); err != nil {
@@ -247,7 +247,7 @@ func TestWatchdog(t *testing.T) {
 // condition waits until a task's condition has the state.
 func (f *fixture) condition(t *drivers.Task, state string) {
 	f.Helper()
-	ctx, cancel := context.WithTimeout(f.ctx(), patience)
+	ctx, cancel := context.WithTimeout(f.ctx(), testTimeout)
 	defer cancel()
 	last := ""
 	_ = f.d.Observe(ctx, t.ID, func(c drivers.Condition) {
@@ -261,7 +261,7 @@ func (f *fixture) condition(t *drivers.Task, state string) {
 }
 
 // A QEMU crash fails the task, and the error includes QEMU's last output.
-func TestKilledFromOutside(t *testing.T) {
+func TestQEMUKilled(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
 	for _, away := range []bool{false, true} {
@@ -279,7 +279,7 @@ func TestKilledFromOutside(t *testing.T) {
 			}
 		}
 		if exit := f.wait(task); exit.OK() || exit.OOMKilled || !strings.Contains(exit.Err, "QEMU exited unexpectedly") {
-			t.Errorf("ended with %+v", exit)
+			t.Errorf("exited with %+v", exit)
 		} else {
 			t.Log(exit.Err)
 		}
@@ -292,10 +292,10 @@ func TestOutOfMemory(t *testing.T) {
 	task := f.task(qemutest.Machine(f.g, "hog 80"))
 	task.Grant.Cells[0].MemoryMib = 120 // less than QEMU and its guest need
 	if _, err := f.d.Start(f.ctx(), task); err != nil {
-		t.Skipf("QEMU does not even start with so little: %v", err)
+		t.Skipf("QEMU does not start with so little memory: %v", err)
 	}
 	if exit := f.wait(task); !exit.OOMKilled {
-		t.Errorf("ended with %+v, want OOMKilled\n%s", exit, output(task))
+		t.Errorf("exited with %+v, want OOMKilled\n%s", exit, output(task))
 	}
 }
 
@@ -304,7 +304,7 @@ func TestSuspendAndResume(t *testing.T) {
 	f := setUp(t)
 	task := f.task(qemutest.Machine(f.g, "tick"))
 	h := f.start(task)
-	f.shows(task, "tick 2")
+	f.awaitConsole(task, "tick 2")
 	if err := f.d.Control(f.ctx(), task.ID, drivers.ActionSuspend); err != nil {
 		t.Fatal(err)
 	}
@@ -312,7 +312,7 @@ func TestSuspendAndResume(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := machines(task); n > 0 || host.Group(task.ID).Exists() {
+	if n := countQEMUs(task); n > 0 || host.Group(task.ID).Exists() {
 		t.Errorf("a suspended VM has %d processes", n)
 	}
 	f.restartAgent()
@@ -323,18 +323,18 @@ func TestSuspendAndResume(t *testing.T) {
 		t.Fatal(err)
 	}
 	last := strings.Count(output(task), "tick ")
-	f.shows(task, fmt.Sprintf("tick %d", last+2))
+	f.awaitConsole(task, fmt.Sprintf("tick %d", last+2))
 	if strings.Count(output(task), guest.Greeting) != 1 {
 		t.Error("the VM was rebooted")
 	}
-	if machines(task) != 1 {
-		t.Errorf("%d machines run", machines(task))
+	if countQEMUs(task) != 1 {
+		t.Errorf("%d QEMU processes are running", countQEMUs(task))
 	}
 }
 
 // If the agent and QEMU die during a resume, the VM stays suspended and the next agent can resume
 // it.
-func TestDeathWhileResuming(t *testing.T) {
+func TestCrashWhileResuming(t *testing.T) {
 	suite.Full(t)
 	f := setUp(t)
 	task := f.task(qemutest.Machine(f.g))
@@ -342,7 +342,7 @@ func TestDeathWhileResuming(t *testing.T) {
 	f.act(task, drivers.ActionSuspend)
 	rewrite(t, recordOf(task), func(record map[string]any) {
 		if record["phase"] != "suspended" {
-			t.Fatalf("the record does not say that it is suspended: %v", record)
+			t.Fatalf("the record is not in phase suspended: %v", record)
 		}
 		record["phase"] = "resuming"
 	})
@@ -364,7 +364,7 @@ func TestDiskSurvivesRestart(t *testing.T) {
 	for i := range 2 {
 		h := f.start(task)
 		if exit := f.wait(task); !exit.OK() {
-			t.Fatalf("ended with %+v", exit)
+			t.Fatalf("exited with %+v", exit)
 		}
 		if want := fmt.Sprintf("boot %d of", i+1); !strings.Contains(output(task), want) {
 			t.Fatalf("not %q: %s", want, output(task))
@@ -390,12 +390,12 @@ func TestPorts(t *testing.T) {
 		t.Errorf("Start with a port that is taken = %v", err)
 	}
 	t.Log(err)
-	if n := machines(task); n != 0 {
+	if n := countQEMUs(task); n != 0 {
 		t.Errorf("%d processes are left of a failed start", n)
 	}
 	l.Close()
 	f.start(task)
-	f.until("an answer", func() bool {
+	f.waitUntil("an answer", func() bool {
 		c, err := net.DialTimeout("tcp", fmt.Sprintf("127.0.0.1:%d", port), time.Second)
 		if err != nil {
 			return false
@@ -420,29 +420,29 @@ func TestEvents(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := syscall.Mount("tmpfs", small, "tmpfs", 0, "size=48m"); err != nil {
-		t.Skipf("no small file system can be made here: %v", err)
+		t.Skipf("cannot mount a small file system: %v", err)
 	}
 	t.Cleanup(func() { _ = syscall.Unmount(small, syscall.MNT_DETACH) })
 	f.start(task)
 	conditions := make(chan drivers.Condition, 100)
-	ctx, cancel := contextFor(patience)
+	ctx, cancel := contextFor(testTimeout)
 	defer cancel()
 	observed := make(chan struct{})
 	go func() {
 		defer close(observed)
 		_ = f.d.Observe(ctx, task.ID, func(c drivers.Condition) { conditions <- c })
 	}()
-	awaitEvent := func(words, state string) {
+	awaitEvent := func(text, state string) {
 		t.Helper()
 		for {
 			select {
 			case c := <-conditions:
 				t.Logf("%+v", c)
-				if strings.Contains(c.Event, words) && (state == "" || c.State == state) {
+				if strings.Contains(c.Event, text) && (state == "" || c.State == state) {
 					return
 				}
 			case <-ctx.Done():
-				t.Fatalf("nothing was told of %q", words)
+				t.Fatalf("no event contains %q", text)
 			}
 		}
 	}

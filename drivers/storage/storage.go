@@ -24,8 +24,8 @@ import (
 // MarkFile is the marker at the root of a storage. An operator creates it once, from any host.
 const MarkFile = "berth-storage.json"
 
-// mark is the content of MarkFile.
-type mark struct {
+// marker is the content of MarkFile.
+type marker struct {
 	Name string `json:"name"`
 	// Lease is the term of leases on the storage; empty means lease.DefaultTerm.
 	Lease string `json:"lease,omitempty"`
@@ -45,7 +45,7 @@ func Open(dir, name string) (time.Duration, error) {
 	if err != nil {
 		return unavailable("check the mount", "%w", err)
 	}
-	m := &mark{}
+	m := &marker{}
 	if err := json.Unmarshal(b, m); err != nil {
 		return unavailable(fmt.Sprintf(`use the format {"name": %q, "lease": "1m"}`, name), "%s cannot be read: %w", path, err)
 	}

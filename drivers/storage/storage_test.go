@@ -12,9 +12,9 @@ import (
 
 func TestOpen(t *testing.T) {
 	for _, c := range []struct {
-		mark string
-		term time.Duration
-		why  string
+		mark    string
+		term    time.Duration
+		message string
 	}{
 		{`{"name": "fast"}`, lease.DefaultTerm, ""},
 		{`{"name": "fast", "lease": "20s"}`, 20 * time.Second, ""},
@@ -31,7 +31,7 @@ func TestOpen(t *testing.T) {
 			}
 		}
 		term, err := Open(dir, "fast")
-		if term != c.term || (err == nil) != (c.why == "") || err != nil && !strings.Contains(err.Error(), c.why) {
+		if term != c.term || (err == nil) != (c.message == "") || err != nil && !strings.Contains(err.Error(), c.message) {
 			t.Errorf("%q: %s, %v", c.mark, term, err)
 		}
 	}
@@ -43,7 +43,7 @@ func TestPlace(t *testing.T) {
 	for _, parts := range [][3]string{{"db", "g", "vm"}, {"db/g.0", "vm", "x"}, {"..", "..", ".."}, {".", "g", "vm"}, {"%2E", "g", "vm"}, {"", "g", "vm"}} {
 		place := Place("default", parts[0], parts[1], 0, parts[2])
 		if seen[place] || !filepath.IsLocal(place) || strings.Count(place, "/") != 3 {
-			t.Errorf("%q has the place %q", parts, place)
+			t.Errorf("%q maps to %q", parts, place)
 		}
 		seen[place] = true
 	}

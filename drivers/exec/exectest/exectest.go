@@ -1,4 +1,4 @@
-// Package exectest holds the exec driver's drivertest recipes, which run both in process and
+// Package exectest holds the exec driver's drivertest configs, which run both in process and
 // through package plugins.
 package exectest
 

@@ -96,7 +96,7 @@ func (m *mounter) shadowPoint(path string, dir bool) error {
 		}
 		path = target
 	}
-	if err := makePoint(path, dir); !errors.Is(err, unix.EROFS) {
+	if err := makeMountPoint(path, dir); !errors.Is(err, unix.EROFS) {
 		return err
 	}
 	parent := parentOf(path)
@@ -106,7 +106,7 @@ func (m *mounter) shadowPoint(path string, dir bool) error {
 	if err := m.shadow(parent); err != nil {
 		return err
 	}
-	return makePoint(path, dir)
+	return makeMountPoint(path, dir)
 }
 
 // detachEtcFile removes a file of the host's /etc from the view. The kernel would drop a mount on

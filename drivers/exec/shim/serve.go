@@ -87,7 +87,7 @@ func (s *supervisor) handle(conn *os.File) {
 	switch {
 	case !ok:
 	case op == OpWatch:
-		untilClosed(conn)
+		waitForClose(conn)
 	case op == OpSignal && len(content) == 1:
 		respond(conn, nil, s.signal(syscall.Signal(content[0])))
 	case op == OpExec:
@@ -170,7 +170,7 @@ func (s *supervisor) exec(conn *os.File, content []byte, given []int) ([]byte, *
 		return nil, f
 	}
 	closed := make(chan struct{})
-	go func() { untilClosed(conn); close(closed) }()
+	go func() { waitForClose(conn); close(closed) }()
 	var ws syscall.WaitStatus
 	select {
 	case ws = <-done:
@@ -188,7 +188,7 @@ func (s *supervisor) exec(conn *os.File, content []byte, given []int) ([]byte, *
 func (s *supervisor) killCommand(pid int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, there := s.waiters[pid]; there {
+	if _, ok := s.waiters[pid]; ok {
 		_ = unix.Kill(-pid, unix.SIGKILL)
 		_ = unix.Kill(pid, unix.SIGKILL)
 	}
@@ -196,11 +196,11 @@ func (s *supervisor) killCommand(pid int) {
 
 // spawnCommand starts a stage that joins the task, and returns once it has executed the command.
 func (s *supervisor) spawnCommand(content []byte, given []int, tty bool, done chan syscall.WaitStatus) (int, *Failure) {
-	orders, w, err := pipe()
+	requests, w, err := pipe()
 	if err != nil {
 		return 0, failure(kindUnavailable, "", "creating a pipe", err)
 	}
-	defer orders.Close()
+	defer requests.Close()
 	_, err = unix.Write(w, content) // does not block: see MaxOrder
 	unix.Close(w)
 	if err != nil {
@@ -218,14 +218,14 @@ func (s *supervisor) spawnCommand(content []byte, given []int, tty bool, done ch
 			fds[i] = uintptr(given[i])
 		}
 	}
-	fds[FDSpec], fds[fdRequest], fds[fdTerminal] = FDSpec, orders.Fd(), uintptr(given[0])
-	spaces, f := s.namespaces()
+	fds[FDSpec], fds[fdRequest], fds[fdTerminal] = FDSpec, requests.Fd(), uintptr(given[0])
+	namespaces, f := s.namespaces()
 	if f != nil {
 		return 0, f
 	}
-	for i, fd := range spaces {
+	for i, fd := range namespaces {
 		defer unix.Close(fd)
-		fds[fdSpaces+i] = uintptr(fd)
+		fds[fdNamespaces+i] = uintptr(fd)
 	}
 	pid := 0
 	report, f := s.spawn(EnterName, fds, &syscall.SysProcAttr{Setsid: true}, func(p int) {
@@ -243,7 +243,8 @@ func (s *supervisor) spawnCommand(content []byte, given []int, tty bool, done ch
 	return pid, nil
 }
 
-// namespaces opens the descriptors that a stage needs to join the task, in the order of fdSpaces.
+// namespaces opens the descriptors that a stage needs to join the task, in the order of
+// fdNamespaces.
 func (s *supervisor) namespaces() ([]int, *Failure) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -264,8 +265,8 @@ func (s *supervisor) namespaces() ([]int, *Failure) {
 	return fds, nil
 }
 
-// untilClosed blocks until the peer closes the connection.
-func untilClosed(conn *os.File) {
+// waitForClose blocks until the peer closes the connection.
+func waitForClose(conn *os.File) {
 	var b [16]byte
 	for {
 		if _, err := conn.Read(b[:]); err != nil {

@@ -13,7 +13,7 @@ import (
 
 // Every import makes every shim larger, because Go first initializes the packages that this one
 // imports or that sort before them.
-func TestImportsStayFew(t *testing.T) {
+func TestMinimalImports(t *testing.T) {
 	out, err := exec.Command("go", "list", "-deps", ".").Output()
 	if err != nil {
 		t.Skipf("go list: %v", err)

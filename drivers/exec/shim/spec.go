@@ -312,8 +312,8 @@ func (f *Failure) code(c *codec) {
 
 // failure converts an error to a Failure. A resource shortage on the host is transient, whereas an
 // invalid config is permanent.
-func failure(kind, field, doing string, err error) *Failure {
-	return &Failure{Kind: kind, Field: field, Reason: doing + ": " + err.Error()}
+func failure(kind, field, operation string, err error) *Failure {
+	return &Failure{Kind: kind, Field: field, Reason: operation + ": " + err.Error()}
 }
 
 func itoa(n int) string { return strconv.Itoa(n) }

@@ -7,14 +7,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Descriptors of a stage in addition to the standard ones and FDSpec. Only EnterName uses those
-// after fdReport.
+// Descriptors that a stage (see the package comment) inherits in addition to the standard ones and
+// FDSpec. Only EnterName uses those after fdReport.
 const (
-	fdReport   = 4 // pipe: the host pid, then an optional Failure
-	fdRequest  = 5 // pipe with the Request
-	fdTerminal = 6 // socket that receives the terminal, with Request.TTY
-	fdSpaces   = 7 // the ipc, uts and mnt namespaces, and the task's root
-	enterFDs   = fdSpaces + 4
+	fdReport     = 4 // pipe: the host pid, then an optional Failure
+	fdRequest    = 5 // pipe with the Request
+	fdTerminal   = 6 // socket that receives the terminal, with Request.TTY
+	fdNamespaces = 7 // the ipc, uts and mnt namespaces, and the task's root
+	enterFDs     = fdNamespaces + 4
 )
 
 // stage sets up the task's sandbox and executes the task. It runs in new namespaces on the main
@@ -78,10 +78,10 @@ func execCommand() *Failure {
 	// A thread can join a mount namespace only if it does not share its root directory.
 	err := unix.Unshare(unix.CLONE_FS)
 	for i := 0; i < 3 && err == nil; i++ {
-		err = unix.Setns(fdSpaces+i, 0)
+		err = unix.Setns(fdNamespaces+i, 0)
 	}
 	if err == nil {
-		err = unix.Fchdir(fdSpaces + 3)
+		err = unix.Fchdir(fdNamespaces + 3)
 	}
 	if err == nil {
 		err = unix.Chroot(".")

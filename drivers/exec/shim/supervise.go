@@ -24,16 +24,16 @@ const drainTimeout = 2 * time.Second
 // supervisor is a running shim. Its main goroutine reaps children, and stays on the thread that
 // started the task because the parent death signal is tied to that thread.
 type supervisor struct {
-	spec   *Spec
-	specFD int
-	exit   *os.File
-	pumps  sync.WaitGroup
+	spec    *Spec
+	specFD  int
+	exit    *os.File
+	copiers sync.WaitGroup
 
 	mu      sync.Mutex
 	main    int // pid in the shim's namespace; 0 once reaped
 	hostPID int
 	waiters map[int]chan syscall.WaitStatus // commands inside the task, by pid
-	ended   bool
+	exited  bool
 }
 
 // supervise is the shim's main function. The working directory is the state directory.
@@ -136,13 +136,14 @@ func (s *supervisor) spawnTask() *Failure {
 	s.hostPID = hostPID
 	for i, stream := range []string{"stdout", "stderr"} {
 		w := logs.Open(s.spec.LogsDir, s.spec.Task, stream, s.spec.MaxFiles, s.spec.MaxFileBytes)
-		s.pumps.Go(func() { pump(outs[i], w) })
+		s.copiers.Go(func() { copyToLogs(outs[i], w) })
 	}
 	return nil
 }
 
 // spawn re-executes this binary as name with fds, replacing fdReport with the stage's report pipe.
-// onStart receives the pid while s.mu is held, so the reaper cannot get there first.
+// onStart receives the pid while s.mu is held, so the process cannot be reaped before it is
+// registered.
 func (s *supervisor) spawn(name string, fds []uintptr, attr *syscall.SysProcAttr, onStart func(pid int)) (*os.File, *Failure) {
 	r, w, err := pipe()
 	if err != nil {
@@ -151,7 +152,7 @@ func (s *supervisor) spawn(name string, fds []uintptr, attr *syscall.SysProcAttr
 	fds[fdReport] = uintptr(w)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.ended {
+	if s.exited {
 		unix.Close(w)
 		_ = r.Close()
 		return nil, &Failure{Kind: kindNotFound, Field: "task", Reason: "the task has exited"}
@@ -199,7 +200,7 @@ func (s *supervisor) reap() {
 		}
 		main := pid == s.main
 		if main {
-			s.main, s.ended = 0, true
+			s.main, s.exited = 0, true
 		}
 		s.mu.Unlock()
 		if main {
@@ -207,14 +208,14 @@ func (s *supervisor) reap() {
 			s.killAll()
 		}
 	}
-	ended := time.Now()
+	exited := time.Now()
 	drained := make(chan struct{})
-	go func() { s.pumps.Wait(); close(drained) }()
+	go func() { s.copiers.Wait(); close(drained) }()
 	select {
 	case <-drained:
 	case <-time.After(drainTimeout):
 	}
-	s.writeExit(exit, ended)
+	s.writeExit(exit, exited)
 	_ = os.Remove(SocketFile)
 	os.Exit(0)
 }
@@ -242,8 +243,8 @@ func (s *supervisor) killAll() {
 	_ = s.spec.Killer.Kill()
 }
 
-// pump copies a stream to its log files until all writers have closed it.
-func pump(r *os.File, w *logs.Writer) {
+// copyToLogs copies a stream to its log files until all writers have closed it.
+func copyToLogs(r *os.File, w *logs.Writer) {
 	buf := make([]byte, 16<<10)
 	for {
 		n, err := r.Read(buf)

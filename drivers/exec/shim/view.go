@@ -37,7 +37,7 @@ func makeView(spec *Spec) *Failure {
 	if spec.NoNewPrivileges {
 		m.flags |= unix.MOUNT_ATTR_NOSUID
 	}
-	for _, step := range []func(*View) *Failure{m.entries, m.kernel, m.binds, m.grantedDevices, m.sealShadows, m.protect} {
+	for _, step := range []func(*View) *Failure{m.entries, m.kernelFilesystems, m.binds, m.grantedDevices, m.sealShadows, m.protect} {
 		if f := step(v); f != nil {
 			return f
 		}
@@ -156,7 +156,7 @@ func (m *mounter) bind(source, path string, readOnly bool) error {
 	if err != nil {
 		return err
 	}
-	if err := makePoint(path, info.IsDir()); err != nil {
+	if err := makeMountPoint(path, info.IsDir()); err != nil {
 		return err
 	}
 	if err := unix.Mount(source, path, "", unix.MS_BIND|unix.MS_REC, ""); err != nil {
@@ -173,7 +173,7 @@ func (m *mounter) restrict(path string, readOnly bool) error {
 	return remount(path, flags, true)
 }
 
-func makePoint(path string, dir bool) error {
+func makeMountPoint(path string, dir bool) error {
 	if _, err := os.Stat(path); err == nil {
 		return nil
 	}
@@ -274,8 +274,8 @@ func (m *mounter) readOnly(path string) error {
 	return remount(path, m.flags|unix.MOUNT_ATTR_RDONLY, true)
 }
 
-// kernel mounts /proc, /sys and /dev.
-func (m *mounter) kernel(*View) *Failure {
+// kernelFilesystems mounts /proc, /sys and /dev.
+func (m *mounter) kernelFilesystems(*View) *Failure {
 	const quiet = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
 	for _, dir := range []string{"/proc", "/sys", "/dev", "/tmp"} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -309,7 +309,7 @@ func (m *mounter) devices() error {
 		err := unix.Mknod(path, unix.S_IFCHR|0o666, int(unix.Mkdev(d.major, d.minor)))
 		if err == nil {
 			err = os.Chmod(path, 0o666)
-		} else if err = makePoint(path, false); err == nil {
+		} else if err = makeMountPoint(path, false); err == nil {
 			err = unix.Mount(oldRoot+path, path, "", unix.MS_BIND, "")
 		}
 		if err != nil {

@@ -1,4 +1,4 @@
-// Package mocktest holds the mock driver's drivertest recipes, which run both in process and
+// Package mocktest holds the mock driver's drivertest configs, which run both in process and
 // through package plugins.
 package mocktest
 

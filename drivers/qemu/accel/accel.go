@@ -32,8 +32,8 @@ const (
 	deadline = 5 * time.Second
 	// maxEmulated is the number of emulated instructions to tolerate; there are always a few.
 	maxEmulated = 100
-	// slowest limits the loop's time on kernels that do not count them (before 5.14).
-	slowest = 50 * time.Millisecond
+	// maxLoopTime limits the loop's time on kernels that do not count them (before 5.14).
+	maxLoopTime = 50 * time.Millisecond
 )
 
 // Result reports whether KVM is usable, and if not, why.
@@ -132,7 +132,7 @@ func evaluate(s sample, err error) Result {
 		return Result{Reason: s.Error}
 	case s.Emulated >= maxEmulated:
 		return Result{Reason: fmt.Sprintf("KVM emulates guests instead of running them (%d instructions in a short loop): the host lacks nested virtualization", s.Emulated)}
-	case s.Emulated < 0 && s.Took > slowest:
+	case s.Emulated < 0 && s.Took > maxLoopTime:
 		return Result{Reason: fmt.Sprintf("KVM is too slow: a short loop took %v", s.Took.Round(time.Millisecond))}
 	}
 	return Result{OK: true}

@@ -37,9 +37,9 @@ func TestEvaluate(t *testing.T) {
 // TestProbe runs the child if /dev/kvm exists. The second probe reads the cache.
 func TestProbe(t *testing.T) {
 	cache := filepath.Join(t.TempDir(), "sub", "kvm.json")
-	began := time.Now()
+	started := time.Now()
 	r := Probe(t.Context(), cache)
-	t.Logf("%+v after %v", r, time.Since(began).Round(time.Millisecond))
+	t.Logf("%+v after %v", r, time.Since(started).Round(time.Millisecond))
 	if r.OK == (r.Reason != "") {
 		t.Errorf("%+v", r)
 	}
@@ -47,10 +47,10 @@ func TestProbe(t *testing.T) {
 		return
 	}
 	if again, ok := load(cache, bootID()); !ok || again != r {
-		t.Errorf("kept is %+v, %v; want %+v", again, ok, r)
+		t.Errorf("cached result is %+v, %v; want %+v", again, ok, r)
 	}
 	if _, ok := load(cache, "another boot"); ok {
-		t.Error("a result of another boot is believed")
+		t.Error("a cached result from an earlier boot was used")
 	}
 }
 
@@ -64,7 +64,7 @@ func TestChildReports(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := run(ctx); err == nil {
-		t.Error("a child ran after its context had ended")
+		t.Error("the child ran although its context was cancelled")
 	}
 }
 
@@ -85,7 +85,7 @@ func TestFindStatistic(t *testing.T) {
 		t.Errorf("got %d", got)
 	}
 	if got := findStatistic(b, "none"); got != -1 {
-		t.Errorf("got %d for what is not there", got)
+		t.Errorf("got %d for a missing statistic", got)
 	}
 	for n := range b {
 		findStatistic(b[:n], "mine") // truncated input must not panic

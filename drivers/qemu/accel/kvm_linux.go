@@ -52,7 +52,7 @@ func measure() sample {
 	if err := v.prepare(); err != nil {
 		return sample{Error: err.Error()}
 	}
-	began := cpuTime()
+	started := cpuTime()
 	for {
 		_, err := ioctl(v.fd, runVCPU, 0)
 		if errors.Is(err, unix.EINTR) || errors.Is(err, unix.EAGAIN) {
@@ -63,7 +63,7 @@ func measure() sample {
 		}
 		break
 	}
-	s := sample{Emulated: v.emulated(), Took: cpuTime() - began}
+	s := sample{Emulated: v.emulated(), Took: cpuTime() - started}
 	if reason := binary.NativeEndian.Uint32(v.run[offsetExitReason:]); reason != loopEnds {
 		s.Error = fmt.Sprintf("the probe VM exited with reason %d, expected %d", reason, loopEnds)
 	}

@@ -25,7 +25,7 @@ func (g *Guest) WithAgent(t testing.TB) *Guest {
 	more := *g
 	more.dir = filepath.Join(g.dir, "agent")
 	more.Initrd = filepath.Join(more.dir, "initrd")
-	if err := once(more.dir, func(part string) error { return g.addAgent(t.Context(), filepath.Join(part, "initrd")) }); err != nil {
+	if err := buildOnce(more.dir, func(part string) error { return g.addAgent(t.Context(), filepath.Join(part, "initrd")) }); err != nil {
 		t.Skipf("no guest with an agent: %v", err)
 	}
 	return &more
@@ -34,7 +34,7 @@ func (g *Guest) WithAgent(t testing.TB) *Guest {
 // addAgent writes the guest's initramfs followed by a second archive. The kernel unpacks both.
 func (g *Guest) addAgent(ctx context.Context, path string) error {
 	packages := filepath.Join(filepath.Dir(g.dir), g.Arch+"-agent-packages")
-	if err := once(packages, func(part string) error { return debs.Unpack(ctx, g.Arch, part, agentPackages...) }); err != nil {
+	if err := buildOnce(packages, func(part string) error { return debs.Unpack(ctx, g.Arch, part, agentPackages...) }); err != nil {
 		return err
 	}
 	initrd, err := os.ReadFile(g.Initrd)

@@ -5,8 +5,8 @@ import (
 	"io"
 )
 
-// archive writes a cpio archive in the format that the kernel unpacks ("newc"). The first
-// error sticks.
+// archive writes a cpio archive in the format that the kernel unpacks ("newc"). It stops at the
+// first error.
 type archive struct {
 	w    io.Writer
 	size int // so far

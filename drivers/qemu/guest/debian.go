@@ -61,7 +61,7 @@ func BuildDebian(ctx context.Context) (string, error) {
 	if err := os.MkdirAll(filepath.Dir(filepath.Dir(path)), 0o755); err != nil {
 		return "", err
 	}
-	return path, once(filepath.Dir(path), func(part string) error { return buildDebian(ctx, part) })
+	return path, buildOnce(filepath.Dir(path), func(part string) error { return buildDebian(ctx, part) })
 }
 
 func buildDebian(ctx context.Context, dir string) error {

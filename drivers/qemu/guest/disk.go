@@ -41,7 +41,7 @@ func (g *Guest) Disk(ctx context.Context, path string, commands ...string) error
 // file system without mounting it.
 func (g *Guest) tools(ctx context.Context) (string, error) {
 	dir := filepath.Join(filepath.Dir(g.dir), g.Arch+"-tools")
-	return dir, once(dir, func(part string) error {
+	return dir, buildOnce(dir, func(part string) error {
 		if err := debs.Unpack(ctx, g.Arch, part, "systemd-boot-efi"); err != nil {
 			return err
 		}
@@ -152,13 +152,13 @@ func (g *Guest) ISO(ctx context.Context, path string, commands ...string) error 
 
 // Blocks of the CD: 16 unused, three descriptors, the boot catalog, a directory and the disk.
 const (
-	isoBlock   = 2048
-	catalogAt  = 19
-	rootAt     = 20
-	diskAt     = 21
-	isoBlocks  = diskAt + (partitionBegin+partitionSize)/isoBlock
-	hardDisk   = 4 // media type: hard disk emulation
-	noEmulated = 0
+	isoBlock    = 2048
+	catalogAt   = 19
+	rootAt      = 20
+	diskAt      = 21
+	isoBlocks   = diskAt + (partitionBegin+partitionSize)/isoBlock
+	hardDisk    = 4 // media type: hard disk emulation
+	noEmulation = 0
 )
 
 // isoHead returns the El Torito structures that precede the disk.
@@ -189,7 +189,7 @@ func isoHead() []byte {
 	binary.LittleEndian.PutUint16(catalog[28:], -checksum(catalog[:32]))
 	bootEntry(catalog[32:], hardDisk, diskAt, 1)
 	copy(catalog[64:], []byte{0x91, 0xef, 1, 0}) // the final section, for UEFI
-	bootEntry(catalog[96:], noEmulated, diskAt+partitionBegin/isoBlock, 0)
+	bootEntry(catalog[96:], noEmulation, diskAt+partitionBegin/isoBlock, 0)
 
 	directory(at(rootAt), 0)
 	directory(at(rootAt)[34:], 1)

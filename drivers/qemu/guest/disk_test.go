@@ -46,7 +46,7 @@ func TestImages(t *testing.T) {
 			t.Parallel()
 			g := For(t, tc.arch)
 			if !tc.uefi && !g.hasBIOS() {
-				t.Skip("the loader for a BIOS is installed by a program for amd64")
+				t.Skip("the BIOS boot loader's installer needs amd64")
 			}
 			var args []string
 			if tc.uefi {
@@ -57,7 +57,7 @@ func TestImages(t *testing.T) {
 				t.Fatal(err)
 			}
 			if out := boot(t, tc.arch, append(args, "-drive", tc.drive+path)...); !strings.Contains(out, Greeting) {
-				t.Error("the guest does not greet")
+				t.Error("the guest did not print its greeting")
 			}
 		})
 	}

@@ -68,15 +68,15 @@ func Build(ctx context.Context, arch string) (*Guest, error) {
 		return nil, err
 	}
 	g := &Guest{Arch: arch, Kernel: filepath.Join(dir, "vmlinuz"), Initrd: filepath.Join(dir, "initrd"), dir: dir}
-	return g, once(dir, func(part string) error { return g.build(ctx, part) })
+	return g, buildOnce(dir, func(part string) error { return g.build(ctx, part) })
 }
 
 // layout is part of the cache key. Change it when the same modules and script produce a different
 // guest.
 const layout = "2"
 
-// once creates a directory if it does not exist. It is safe across processes.
-func once(dir string, make func(part string) error) error {
+// buildOnce creates a directory if it does not exist. It is safe across processes.
+func buildOnce(dir string, make func(part string) error) error {
 	lock, err := os.OpenFile(dir+".lock", os.O_CREATE|os.O_RDWR, 0o644)
 	if err != nil {
 		return err
@@ -105,7 +105,7 @@ func once(dir string, make func(part string) error) error {
 func (g *Guest) build(ctx context.Context, dir string) error {
 	// Cache the packages separately: the script changes more often.
 	packages := filepath.Join(filepath.Dir(g.dir), g.Arch+"-packages")
-	err := once(packages, func(part string) error { return debs.Unpack(ctx, g.Arch, part, kernels[g.Arch], "busybox-static") })
+	err := buildOnce(packages, func(part string) error { return debs.Unpack(ctx, g.Arch, part, kernels[g.Arch], "busybox-static") })
 	if err != nil {
 		return err
 	}

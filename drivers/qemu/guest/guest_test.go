@@ -22,7 +22,7 @@ func boot(t *testing.T, arch string, args ...string) string {
 	t.Helper()
 	emulator := emulators[arch]
 	if _, err := exec.LookPath(emulator[0]); err != nil {
-		t.Skipf("there is no %s (Debian: qemu-system-x86, qemu-system-arm)", emulator[0])
+		t.Skipf("%s is not installed (Debian: qemu-system-x86, qemu-system-arm)", emulator[0])
 	}
 	args = append(append(emulator[1:len(emulator):len(emulator)], "-accel", "tcg", "-m", "256", "-display", "none", "-monitor", "none",
 		"-serial", "stdio", "-no-reboot"), args...)
@@ -63,18 +63,18 @@ func TestArchive(t *testing.T) {
 		t.Fatalf("%d bytes, %v", b.Len(), a.err)
 	}
 	if !bytes.Contains(b.Bytes(), []byte("d/f\x00\x00\x00hello\x00\x00\x00070701")) {
-		t.Errorf("the file is not where it belongs:\n%q", b.String())
+		t.Errorf("the file is at the wrong offset:\n%q", b.String())
 	}
 }
 
 func TestOnce(t *testing.T) {
 	dir := t.TempDir() + "/made"
 	for range 2 {
-		if err := once(dir, func(part string) error { return os.WriteFile(part+"/x", nil, 0o644) }); err != nil {
+		if err := buildOnce(dir, func(part string) error { return os.WriteFile(part+"/x", nil, 0o644) }); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := once(dir, func(string) error { t.Error("made twice"); return nil }); err != nil {
+	if err := buildOnce(dir, func(string) error { t.Error("made twice"); return nil }); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -23,11 +23,11 @@ func (g *Guest) WithFiles(t testing.TB, files map[string]string) *Guest {
 			t.Fatal(err)
 		}
 	}
-	return g.with(t, contents)
+	return g.withArchive(t, contents)
 }
 
-// with appends an archive to the initramfs. Its files replace earlier ones.
-func (g *Guest) with(t testing.TB, files map[string][]byte) *Guest {
+// withArchive appends an archive to the initramfs. Its files replace earlier ones.
+func (g *Guest) withArchive(t testing.TB, files map[string][]byte) *Guest {
 	t.Helper()
 	initrd, err := os.ReadFile(g.Initrd)
 	if err != nil {
@@ -60,14 +60,14 @@ func (g *Guest) WithFullKernel(t testing.TB, modules ...string) *Guest {
 		files["modules/"+m.name+".ko"] = m.content
 		files["modules/order"] = fmt.Appendln(files["modules/order"], m.name)
 	}
-	more := g.with(t, files)
+	more := g.withArchive(t, files)
 	more.Kernel = kernel
 	return more
 }
 
 func (g *Guest) fullKernel(ctx context.Context, modules []string) (string, []module, error) {
 	packages := filepath.Join(filepath.Dir(g.dir), g.Arch+"-full-kernel")
-	if err := once(packages, func(part string) error { return debs.Unpack(ctx, g.Arch, part, "linux-image-"+g.Arch) }); err != nil {
+	if err := buildOnce(packages, func(part string) error { return debs.Unpack(ctx, g.Arch, part, "linux-image-"+g.Arch) }); err != nil {
 		return "", nil, err
 	}
 	found, _ := filepath.Glob(filepath.Join(packages, "boot", "vmlinuz-*"))

@@ -20,15 +20,15 @@ import (
 func run(ctx context.Context, dir, program string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Dir = dir
-	var out, complaint bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &complaint
+	var out, stderr bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &out, &stderr
 	err := cmd.Run()
 	if errors.Is(err, exec.ErrNotFound) {
 		return "", fmt.Errorf("%s is not installed", program)
 	}
 	if err != nil {
-		said := strings.TrimSpace(complaint.String())
-		return "", fmt.Errorf("%s: %w: %s", program, err, said[max(0, len(said)-300):])
+		lines := strings.TrimSpace(stderr.String())
+		return "", fmt.Errorf("%s: %w: %s", program, err, lines[max(0, len(lines)-300):])
 	}
 	return out.String(), nil
 }
@@ -44,7 +44,7 @@ func Unpacked(t testing.TB, packages ...string) string {
 		err = os.MkdirAll(filepath.Dir(dir), 0o755)
 	}
 	if err == nil {
-		err = once(dir, func(part string) error { return debs.Unpack(t.Context(), runtime.GOARCH, part, packages...) })
+		err = buildOnce(dir, func(part string) error { return debs.Unpack(t.Context(), runtime.GOARCH, part, packages...) })
 	}
 	if err != nil {
 		t.Skipf("cannot fetch Debian packages: %v", err)

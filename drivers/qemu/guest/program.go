@@ -23,7 +23,7 @@ type Program struct {
 // g.Kernel.
 func (g *Guest) ProgramDisk(p Program) (string, error) {
 	dir := filepath.Join(g.dir, fmt.Sprintf("program-%t-%d-%d", p.AwaitButton, p.Delay, p.Output))
-	return filepath.Join(dir, "disk.img"), once(dir, func(part string) error {
+	return filepath.Join(dir, "disk.img"), buildOnce(dir, func(part string) error {
 		image := make([]byte, 1<<20)
 		copy(image, p.code())
 		copy(image[sector-2:], "\x55\xaa")

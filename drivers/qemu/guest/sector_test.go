@@ -12,9 +12,9 @@ func TestSector(t *testing.T) {
 		t.Fatal(err)
 	}
 	if out := boot(t, "amd64", "-drive", "if=virtio,format=raw,file="+path); !strings.Contains(out, "Hello from a sector.\r\n") {
-		t.Error("it does not greet")
+		t.Error("the guest did not print the text")
 	}
 	if err := Sector(path, strings.Repeat("x", 600), true); err == nil {
-		t.Error("words that are too long fit")
+		t.Error("Sector accepted a text that is too long")
 	}
 }

@@ -21,7 +21,7 @@ func (g *Guest) SystemdRoot(t testing.TB) string {
 		t.Skip("needs root and mmdebstrap to build a systemd guest")
 	}
 	dir := filepath.Join(filepath.Dir(g.dir), "systemd-"+g.Arch+"-1")
-	if err := once(dir, func(part string) error { return buildSystemdRoot(t.Context(), part) }); err != nil {
+	if err := buildOnce(dir, func(part string) error { return buildSystemdRoot(t.Context(), part) }); err != nil {
 		t.Skipf("cannot build the systemd guest: %v", err)
 	}
 	return filepath.Join(dir, "root.img")

@@ -53,7 +53,7 @@ func (d *DiskSpec) check(base *Base) (bytes int64, err error) {
 	case base != nil && bytes == 0:
 		bytes = base.VirtualSize
 	case base != nil && bytes < base.VirtualSize:
-		return 0, problem.New(problem.Invalid, "size", "%s is smaller than the image (%s)", size(bytes), size(base.VirtualSize))
+		return 0, problem.New(problem.Invalid, "size", "%s is smaller than the image (%s)", formatSize(bytes), formatSize(base.VirtualSize))
 	}
 	switch {
 	case d.Format != "qcow2" && d.Format != "raw":
@@ -95,7 +95,7 @@ func diskSize(spec DiskSpec) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	if name, beside := strings.CutPrefix(backing, "./"); backing != "" && (!beside || strings.Contains(name, "/")) {
+	if name, local := strings.CutPrefix(backing, "./"); backing != "" && (!local || strings.Contains(name, "/")) {
 		return 0, problem.New(problem.Denied, "", "the backing file %q is outside the disk's directory", backing)
 	}
 	return virtual, nil
@@ -129,8 +129,8 @@ func (s *Store) build(ctx context.Context, base *Base, spec DiskSpec, bytes int6
 		err = qemuImg(ctx, l, append(create, temp, fmt.Sprint(bytes))...)
 	case spec.Clone == "linked":
 		if err = s.Link(ctx, base, spec.Path+baseSuffix); err == nil {
-			beside := "./" + filepath.Base(spec.Path) + baseSuffix
-			err = qemuImg(ctx, l, append(create, "-b", beside, "-F", base.Format, temp, fmt.Sprint(bytes))...)
+			local := "./" + filepath.Base(spec.Path) + baseSuffix
+			err = qemuImg(ctx, l, append(create, "-b", local, "-F", base.Format, temp, fmt.Sprint(bytes))...)
 		}
 	default:
 		if err = qemuImg(ctx, l, append(convert, "-f", base.Format, base.Path, temp)...); err == nil && bytes > base.VirtualSize {
@@ -157,7 +157,7 @@ func grow(ctx context.Context, path string, spec DiskSpec, bytes int64) error {
 		args = append(args, "--preallocation="+spec.Preallocation)
 	}
 	if err := qemuImg(ctx, convertLimits(bytes), append(args, path, fmt.Sprint(bytes))...); err != nil {
-		return fmt.Errorf("growing %s to %s: %w", filepath.Base(path), size(bytes), err)
+		return fmt.Errorf("growing %s to %s: %w", filepath.Base(path), formatSize(bytes), err)
 	}
 	return nil
 }
@@ -199,7 +199,7 @@ func copyFile(ctx context.Context, from, to string) error {
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(dst, &reader{ctx: ctx, Reader: src})
+	_, err = io.Copy(dst, &contextReader{ctx: ctx, Reader: src})
 	return errors.Join(err, dst.Sync(), dst.Close())
 }
 

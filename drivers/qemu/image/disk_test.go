@@ -29,8 +29,8 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// here writes a file to a stand-in task directory and returns its source.
-func here(t testing.TB, b []byte) Source {
+// localSource writes a file to a stand-in task directory and returns its source.
+func localSource(t testing.TB, b []byte) Source {
 	t.Helper()
 	dir := t.TempDir()
 	if err := os.WriteFile(dir+"/image", b, 0o600); err != nil {
@@ -73,15 +73,15 @@ func TestFormats(t *testing.T) {
 			if tc.source == "ova" {
 				whole = archive(t, x)
 			}
-			base := ensure(t, s, here(t, whole))
+			base := ensure(t, s, localSource(t, whole))
 			if base.Source != tc.source || base.Format != tc.format || base.Digest != sum256(whole) || base.VirtualSize != int64(len(b)) {
 				t.Errorf("%+v", base)
 			}
-			holds(t, base, b)
+			checkContent(t, base, b)
 			before := len(files(t, s))
 			for _, cut := range [][]byte{whole[:len(whole)/2], whole[:len(whole)-len(whole)/5]} {
-				if base, _, err := s.Ensure(t.Context(), here(t, cut), nil); !problem.Is(err, problem.Invalid) {
-					t.Errorf("cut off, and taken: %+v, %v", base, err)
+				if base, _, err := s.Ensure(t.Context(), localSource(t, cut), nil); !problem.Is(err, problem.Invalid) {
+					t.Errorf("truncated image was accepted: %+v, %v", base, err)
 				}
 			}
 			if after := len(files(t, s)); after != before {
@@ -89,7 +89,7 @@ func TestFormats(t *testing.T) {
 			}
 		})
 	}
-	kernel := here(t, []byte("a kernel"))
+	kernel := localSource(t, []byte("a kernel"))
 	kernel.Format = "file"
 	if base := ensure(t, s, kernel); !strings.HasSuffix(base.Path, ".file") || base.VirtualSize != 8 {
 		t.Errorf("%+v", base)
@@ -112,8 +112,8 @@ func archive(t *testing.T, disk []byte) []byte {
 	return b.Bytes()
 }
 
-// about is the output of qemu-img info.
-func about(t *testing.T, path string) (a struct {
+// imageInfo is the output of qemu-img info.
+func imageInfo(t *testing.T, path string) (a struct {
 	VirtualSize int64  `json:"virtual-size"`
 	ActualSize  int64  `json:"actual-size"`
 	Cluster     int64  `json:"cluster-size"`
@@ -133,7 +133,7 @@ func TestDisks(t *testing.T) {
 	img(t, "--version")
 	b := disk(1)
 	s := newStore(t, nil)
-	base := ensure(t, s, here(t, b))
+	base := ensure(t, s, localSource(t, b))
 	dir := t.TempDir()
 	for name, tc := range map[string]struct {
 		base    *Base
@@ -159,7 +159,7 @@ func TestDisks(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			a := about(t, spec.Path)
+			a := imageInfo(t, spec.Path)
 			if a.VirtualSize != tc.want || a.Format != spec.Format || a.Cluster != tc.cluster || a.ActualSize < tc.least {
 				t.Errorf("%+v", a)
 			}
@@ -171,7 +171,7 @@ func TestDisks(t *testing.T) {
 				}
 			}
 			spec.SizeBytes = tc.want + mib
-			if err := s.MakeDisk(t.Context(), tc.base, spec); err != nil || about(t, spec.Path).VirtualSize != tc.want+mib {
+			if err := s.MakeDisk(t.Context(), tc.base, spec); err != nil || imageInfo(t, spec.Path).VirtualSize != tc.want+mib {
 				t.Errorf("did not grow: %v", err)
 			}
 			if err := s.Remove(spec.Path); err != nil {
@@ -200,7 +200,7 @@ func TestLinkedClone(t *testing.T) {
 	img(t, "--version")
 	b := disk(1)
 	s := newStore(t, func(c *Config) { c.MaxBytes = 1 })
-	base, release, err := s.Ensure(t.Context(), here(t, b), nil)
+	base, release, err := s.Ensure(t.Context(), localSource(t, b), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -212,7 +212,7 @@ func TestLinkedClone(t *testing.T) {
 	}
 	release()
 	if freed, err := s.Tidy(t.Context()); freed != 0 || err != nil {
-		t.Errorf("a base in use went: %d, %v", freed, err)
+		t.Errorf("a base in use was evicted: %d, %v", freed, err)
 	}
 	moved := dir + "-moved"
 	if err := os.Rename(dir, moved); err != nil {
@@ -227,12 +227,12 @@ func TestLinkedClone(t *testing.T) {
 	_ = os.WriteFile(secret, b, 0o600)
 	img(t, "rebase", "-u", "-b", secret, "-F", "raw", spec.Path)
 	if err := s.MakeDisk(t.Context(), base, spec); !problem.Is(err, problem.Denied) {
-		t.Errorf("a disk that leads elsewhere: %v", err)
+		t.Errorf("a disk with a backing file outside its directory: %v", err)
 	}
 	_ = os.Remove(spec.Path)
 	_ = os.Symlink(secret, spec.Path)
 	if err := s.MakeDisk(t.Context(), base, spec); err == nil {
-		t.Error("a link in a disk's place was taken")
+		t.Error("a symlink was accepted as a disk")
 	}
 	if err := os.RemoveAll(moved); err != nil {
 		t.Fatal(err)
@@ -248,11 +248,11 @@ func TestLimits(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "x")
 	l := limits{memoryMiB: 2048, cpuSeconds: 60, fileBytes: mib}
 	if err := qemuImg(t.Context(), l, "create", "-q", "-f", "raw", "-o", "preallocation=full", path, "8M"); err == nil {
-		t.Error("it wrote more than it may")
+		t.Error("qemu-img exceeded its file size limit")
 	}
 	l = limits{memoryMiB: 1, cpuSeconds: 60, fileBytes: mib}
 	if err := qemuImg(t.Context(), l, "--version"); err == nil {
-		t.Error("it took more memory than it may")
+		t.Error("qemu-img exceeded its memory limit")
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -339,13 +339,13 @@ func registryTest(t *testing.T, host string) {
 	s := newStore(t, nil)
 	good := push("12", artifact(t, b))
 	base := ensure(t, s, Source{Ref: good, Checksum: sum256(b)})
-	holds(t, base, b)
+	checkContent(t, base, b)
 	if got := ensure(t, s, Source{Ref: good}); got.Path != base.Path {
 		t.Errorf("%+v", got)
 	}
 	push("12", artifact(t, disk(2)))
 	if got := ensure(t, s, Source{Ref: good}); got.Digest != sum256(disk(2)) {
-		t.Errorf("the tag has moved on: %+v", got)
+		t.Errorf("after the tag was updated: %+v", got)
 	}
 	for ref, kind := range map[string]problem.Kind{
 		push("two", artifact(t, b, disk(2))): problem.Invalid, "oci://" + host + "/disks/debian:none": problem.NotFound, "oci://a b": problem.Invalid,
@@ -385,15 +385,15 @@ func TestSignature(t *testing.T) {
 	good := read("image.minisig")
 	s := newStore(t, func(c *Config) { c.Keys = []string{read("one.pub")} })
 	src := Source{Ref: "./image", Dir: dir}
-	for says, signature := range map[string]string{
+	for message, signature := range map[string]string{
 		"only signed images": "", "does not trust": "./by-two", "whole image in memory": "./legacy", "not a minisign signature": "x\ny",
 		"does not match the image": strings.Replace(good, "of a test", "of a fest", 1),
 	} {
 		src.Signature = signature
 		// A checksum is no substitute for a signature.
 		src.Checksum = sum256(disk(1))
-		if _, _, err := s.Ensure(t.Context(), src, nil); !problem.Is(err, problem.Denied) || !strings.Contains(err.Error(), says) {
-			t.Errorf("%q: %v", says, err)
+		if _, _, err := s.Ensure(t.Context(), src, nil); !problem.Is(err, problem.Denied) || !strings.Contains(err.Error(), message) {
+			t.Errorf("%q: %v", message, err)
 		}
 	}
 	if left := files(t, s); len(left) > 0 {
@@ -401,12 +401,12 @@ func TestSignature(t *testing.T) {
 	}
 	for _, signature := range []string{"./image.minisig", good} {
 		src.Signature = signature
-		holds(t, ensure(t, s, src), disk(1))
+		checkContent(t, ensure(t, s, src), disk(1))
 	}
 	_ = os.WriteFile(dir+"/image", disk(2), 0o600)
 	src.Checksum = ""
 	if _, _, err := s.Ensure(t.Context(), src, nil); !problem.Is(err, problem.Denied) {
-		t.Errorf("another image by the same signature: %v", err)
+		t.Errorf("a different image with the same signature: %v", err)
 	}
 	if _, err := New(Config{Dir: dir, Keys: []string{"x"}}); !problem.Is(err, problem.Invalid) {
 		t.Error(err)

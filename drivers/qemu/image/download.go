@@ -34,7 +34,7 @@ func newDownload(f *os.File, limit int64, ensureSpace func(int64) error, report 
 // expect announces the total size, and checks it against the limit and the free space.
 func (d *download) expect(total int64) error {
 	if total > d.limit {
-		return problem.New(problem.Invalid, "image", "the image size %s exceeds this host's limit of %s", size(total), size(d.limit))
+		return problem.New(problem.Invalid, "image", "the image size %s exceeds this host's limit of %s", formatSize(total), formatSize(d.limit))
 	}
 	d.total = total
 	return d.ensureSpace(total - d.size)
@@ -44,7 +44,7 @@ var hole [64 << 10]byte
 
 func (d *download) Write(p []byte) (int, error) {
 	if d.size+int64(len(p)) > d.limit {
-		return 0, problem.New(problem.Invalid, "image", "the download exceeds the limit of %s", size(d.limit))
+		return 0, problem.New(problem.Invalid, "image", "the download exceeds the limit of %s", formatSize(d.limit))
 	}
 	for _, h := range []hash.Hash{d.sha256, d.sha512} {
 		_, _ = h.Write(p) // never fails
@@ -61,9 +61,9 @@ func (d *download) Write(p []byte) (int, error) {
 	}
 	if d.size-d.reportedAt >= 64<<20 {
 		d.reportedAt = d.size
-		message := "fetched " + size(d.size)
+		message := "fetched " + formatSize(d.size)
 		if d.total > 0 {
-			message += " of " + size(d.total)
+			message += " of " + formatSize(d.total)
 		}
 		d.report(message)
 	}

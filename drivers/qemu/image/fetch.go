@@ -38,7 +38,7 @@ func (s *Store) fetch(ctx context.Context, w *resolvedSource, report Progress) (
 		return nil, nil, err
 	}
 	if info.VirtualSize > s.cfg.MaxVirtualBytes {
-		return nil, nil, problem.New(problem.Invalid, "image", "the virtual size %s exceeds this host's limit of %s", size(info.VirtualSize), size(s.cfg.MaxVirtualBytes))
+		return nil, nil, problem.New(problem.Invalid, "image", "the virtual size %s exceeds this host's limit of %s", formatSize(info.VirtualSize), formatSize(s.cfg.MaxVirtualBytes))
 	}
 	base = &Base{Source: string(info.Format), VirtualSize: info.VirtualSize, Digest: d.digest(), Hints: info.Hints}
 	if path != d.file.Name() {
@@ -150,14 +150,14 @@ func (s *Store) extract(m *diskimage.Member, path string) error {
 // install stores the file at path as a base. The metadata is written first. Each file is synced
 // before it is renamed, and the base is pinned before it can be evicted.
 func (s *Store) install(base *Base, path string) (release func(), err error) {
-	ending := base.Format
+	suffix := base.Format
 	if base.Source == string(diskimage.File) {
-		ending = "file"
+		suffix = "file"
 	}
-	base.Path = s.path("bases", strings.TrimPrefix(base.Digest, "sha256:")+"."+ending)
-	about, err := json.Marshal(base)
+	base.Path = s.path("bases", strings.TrimPrefix(base.Digest, "sha256:")+"."+suffix)
+	metadata, err := json.Marshal(base)
 	if err == nil {
-		err = os.WriteFile(path+".json", about, 0o644)
+		err = os.WriteFile(path+".json", metadata, 0o644)
 	}
 	for _, p := range []string{path + ".json", path} {
 		if err == nil {
@@ -212,7 +212,7 @@ func (s *Store) ensureSpace(need int64) error {
 		return fmt.Errorf("checking free space: %w", err)
 	}
 	if free < need+reservedBytes {
-		return problem.New(problem.Exhausted, "image", "no space: the image needs %s, but %s has %s available", size(need), s.cfg.Dir, size(max(0, free-reservedBytes)))
+		return problem.New(problem.Exhausted, "image", "no space: the image needs %s, but %s has %s available", formatSize(need), s.cfg.Dir, formatSize(max(0, free-reservedBytes)))
 	}
 	return nil
 }
@@ -233,8 +233,8 @@ func noSpace(err error) error {
 	return err
 }
 
-// size formats a byte count.
-func size(n int64) string {
+// formatSize formats a byte count.
+func formatSize(n int64) string {
 	for _, u := range []struct {
 		bytes int64
 		name  string

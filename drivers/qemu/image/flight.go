@@ -18,13 +18,13 @@ type flight struct {
 	release func()
 	err     error
 
-	mu     sync.Mutex
-	listen map[*Progress]Progress
+	mu        sync.Mutex
+	listeners map[*Progress]Progress
 }
 
-// share fetches w, or joins a fetch in progress. The last caller to give up cancels the fetch and
-// waits for its cleanup.
-func (s *Store) share(ctx context.Context, w *resolvedSource, progress Progress) (*Base, func(), error) {
+// fetchShared fetches w, or joins a fetch in progress. The last caller to give up cancels the fetch
+// and waits for its cleanup.
+func (s *Store) fetchShared(ctx context.Context, w *resolvedSource, progress Progress) (*Base, func(), error) {
 	key := w.ref + w.version + w.Format
 	s.mu.Lock()
 	f := s.flights[key]
@@ -49,7 +49,7 @@ func (s *Store) share(ctx context.Context, w *resolvedSource, progress Progress)
 
 func (s *Store) start(ctx context.Context, w *resolvedSource) *flight {
 	ctx, cancel := context.WithCancel(ctx)
-	f := &flight{cancel: cancel, done: make(chan struct{}), listen: map[*Progress]Progress{}, release: func() {}}
+	f := &flight{cancel: cancel, done: make(chan struct{}), listeners: map[*Progress]Progress{}, release: func() {}}
 	go func() {
 		defer close(f.done)
 		base, release, err := s.fetch(ctx, w, f.report)
@@ -84,17 +84,17 @@ func (s *Store) leave(key string, f *flight) {
 func (f *flight) subscribe(p *Progress) (stop func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.listen[p] = *p
+	f.listeners[p] = *p
 	return func() {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		delete(f.listen, p)
+		delete(f.listeners, p)
 	}
 }
 
 func (f *flight) report(message string) {
 	f.mu.Lock()
-	reportedAt := slices.Collect(maps.Values(f.listen))
+	reportedAt := slices.Collect(maps.Values(f.listeners))
 	f.mu.Unlock()
 	for _, p := range reportedAt {
 		p(message)

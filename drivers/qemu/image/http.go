@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	// tries limits consecutive attempts that receive no data.
-	tries = 5
-	// stall is the timeout for a source that sends nothing.
-	stall = time.Minute
+	// maxAttempts limits consecutive attempts that receive no data.
+	maxAttempts = 5
+	// stallTimeout is the timeout for a source that sends nothing.
+	stallTimeout = time.Minute
 )
 
 // newClient returns a client with timeouts for everything but the body, which has its own.
@@ -29,7 +29,7 @@ func newClient(policy *egress.Policy) *http.Client {
 			Proxy:                 http.ProxyFromEnvironment,
 			DialContext:           (&net.Dialer{Timeout: 30 * time.Second}).DialContext,
 			TLSHandshakeTimeout:   30 * time.Second,
-			ResponseHeaderTimeout: stall,
+			ResponseHeaderTimeout: stallTimeout,
 			IdleConnTimeout:       time.Minute,
 			DisableCompression:    true, // the checksum applies to the bytes as served
 			ForceAttemptHTTP2:     true,
@@ -50,8 +50,8 @@ func newClient(policy *egress.Policy) *http.Client {
 type httpOrigin struct {
 	client *http.Client
 	url    *url.URL
-	// mark is the validator of the partial download.
-	mark string
+	// validator is the validator of the partial download.
+	validator string
 }
 
 func (o *httpOrigin) String() string { return o.url.Redacted() }
@@ -107,8 +107,8 @@ func (o *httpOrigin) version(ctx context.Context) (string, error) {
 		return "", err
 	}
 	_ = resp.Body.Close()
-	if mark := validator(resp.Header); mark != "" {
-		return mark + " " + resp.Header.Get("Content-Length"), nil
+	if tag := validator(resp.Header); tag != "" {
+		return tag + " " + resp.Header.Get("Content-Length"), nil
 	}
 	return "", nil
 }
@@ -124,7 +124,7 @@ func (o *httpOrigin) attempt(ctx context.Context, d *download) error {
 	header := http.Header{}
 	if d.size > 0 {
 		header.Set("Range", fmt.Sprintf("bytes=%d-", d.size))
-		header.Set("If-Range", o.mark)
+		header.Set("If-Range", o.validator)
 	}
 	resp, err := o.do(ctx, http.MethodGet, header)
 	if err != nil {
@@ -135,24 +135,24 @@ func (o *httpOrigin) attempt(ctx context.Context, d *download) error {
 	if d.size > 0 && !resumed {
 		return problem.New(problem.Conflict, "image", "the download was interrupted, and the server cannot resume it")
 	}
-	o.mark = validator(resp.Header)
+	o.validator = validator(resp.Header)
 	if resp.ContentLength > 0 {
 		if err := d.expect(d.size + resp.ContentLength); err != nil {
 			return err
 		}
 	}
-	silence := time.AfterFunc(stall, func() {
-		cancel(problem.New(problem.Unavailable, "image", "no data received for %s", stall))
+	stallTimer := time.AfterFunc(stallTimeout, func() {
+		cancel(problem.New(problem.Unavailable, "image", "no data received for %s", stallTimeout))
 	})
-	defer silence.Stop()
-	_, err = io.Copy(d, &stallReader{Reader: resp.Body, timer: silence})
+	defer stallTimer.Stop()
+	_, err = io.Copy(d, &stallReader{Reader: resp.Body, timer: stallTimer})
 	switch {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case errors.Is(err, io.ErrUnexpectedEOF), errors.As(err, new(net.Error)):
-		return problem.New(problem.Unavailable, "image", "the download was interrupted after %s: %w", size(d.size), err)
+		return problem.New(problem.Unavailable, "image", "the download was interrupted after %s: %w", formatSize(d.size), err)
 	}
 	return err
 }
@@ -166,7 +166,7 @@ type stallReader struct {
 func (w *stallReader) Read(p []byte) (int, error) {
 	n, err := w.Reader.Read(p)
 	if n > 0 {
-		w.timer.Reset(stall)
+		w.timer.Reset(stallTimeout)
 	}
 	return n, err
 }
@@ -174,14 +174,14 @@ func (w *stallReader) Read(p []byte) (int, error) {
 // retry repeats attempt with backoff while its error is transient. Receiving data resets the
 // count.
 func retry(ctx context.Context, d *download, attempt func() error) error {
-	backoff := delay.Doubling(time.Second, stall)
-	for left, had := tries, d.size; ; {
+	backoff := delay.Doubling(time.Second, stallTimeout)
+	for left, had := maxAttempts, d.size; ; {
 		err := attempt()
 		if err == nil || !problem.Is(err, problem.Unavailable) {
 			return err
 		}
 		if d.size > had {
-			left, had = tries, d.size
+			left, had = maxAttempts, d.size
 			backoff.Reset()
 		}
 		if left--; left == 0 {

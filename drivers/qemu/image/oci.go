@@ -38,11 +38,11 @@ func (o *ociOrigin) layer(ctx context.Context) (v1.Layer, error) {
 	image, err := remote.Image(o.ref, remote.WithContext(ctx), remote.WithAuthFromKeychain(authn.DefaultKeychain),
 		remote.WithTransport(o.transport), remote.WithPlatform(v1.Platform{OS: "linux", Architecture: runtime.GOARCH}))
 	if err != nil {
-		return nil, fromRegistry(ctx, err)
+		return nil, registryProblem(ctx, err)
 	}
 	layers, err := image.Layers()
 	if err != nil {
-		return nil, fromRegistry(ctx, err)
+		return nil, registryProblem(ctx, err)
 	}
 	if len(layers) != 1 {
 		return nil, problem.New(problem.Invalid, "image", "the artifact has %d layers, but must have exactly one", len(layers)).
@@ -67,14 +67,14 @@ func (o *ociOrigin) fetch(ctx context.Context, d *download) error {
 	}
 	n, err := l.Size()
 	if err != nil {
-		return fromRegistry(ctx, err)
+		return registryProblem(ctx, err)
 	}
 	if err := d.expect(n); err != nil {
 		return err
 	}
 	body, err := l.Compressed()
 	if err != nil {
-		return fromRegistry(ctx, err)
+		return registryProblem(ctx, err)
 	}
 	defer body.Close()
 	if _, err := io.Copy(d, body); err != nil {
@@ -83,8 +83,8 @@ func (o *ociOrigin) fetch(ctx context.Context, d *download) error {
 	return nil
 }
 
-// fromRegistry classifies a registry error.
-func fromRegistry(ctx context.Context, err error) error {
+// registryProblem classifies a registry error.
+func registryProblem(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}

@@ -145,17 +145,17 @@ func (o *fileOrigin) fetch(ctx context.Context, d *download) error {
 	if err := d.expect(info.Size()); err != nil {
 		return err
 	}
-	_, err = io.Copy(d, &reader{ctx: ctx, Reader: f})
+	_, err = io.Copy(d, &contextReader{ctx: ctx, Reader: f})
 	return err
 }
 
-// reader is an io.Reader that fails once its context is cancelled.
-type reader struct {
+// contextReader is an io.Reader that fails once its context is cancelled.
+type contextReader struct {
 	ctx context.Context
 	io.Reader
 }
 
-func (r *reader) Read(p []byte) (int, error) {
+func (r *contextReader) Read(p []byte) (int, error) {
 	if r.ctx.Err() != nil {
 		return 0, context.Cause(r.ctx)
 	}

@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// stored is an eviction candidate.
-type stored struct {
+// evictable is an eviction candidate.
+type evictable struct {
 	path  string
 	bytes int64 // on disk
 	used  time.Time
@@ -39,7 +39,7 @@ func (s *Store) evict(keep, need int64) (freed int64, err error) {
 		if total-freed <= keep || need > 0 && freed >= need {
 			break
 		}
-		gone, err := s.drop(b.path)
+		gone, err := s.removeBase(b.path)
 		if err != nil {
 			return freed, fmt.Errorf("removing an image: %w", err)
 		}
@@ -52,21 +52,21 @@ func (s *Store) evict(keep, need int64) (freed int64, err error) {
 
 // unused returns the bases that have no other links, least recently used first. It also removes
 // orphaned metadata.
-func (s *Store) unused() ([]stored, error) {
+func (s *Store) unused() ([]evictable, error) {
 	entries, err := os.ReadDir(s.path("bases"))
 	if err != nil {
 		return nil, err
 	}
-	var list []stored
+	var list []evictable
 	for _, e := range entries {
-		name, about := strings.CutSuffix(e.Name(), ".json")
-		if !about {
+		name, metadata := strings.CutSuffix(e.Name(), ".json")
+		if !metadata {
 			continue
 		}
 		b, err := statBase(s.path("bases", name))
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
-			if _, err := s.drop(s.path("bases", name)); err != nil {
+			if _, err := s.removeBase(s.path("bases", name)); err != nil {
 				return nil, err
 			}
 			continue
@@ -80,20 +80,20 @@ func (s *Store) unused() ([]stored, error) {
 		}
 		list = append(list, b)
 	}
-	slices.SortFunc(list, func(a, b stored) int { return a.used.Compare(b.used) })
+	slices.SortFunc(list, func(a, b evictable) int { return a.used.Compare(b.used) })
 	return list, nil
 }
 
-func statBase(path string) (stored, error) {
+func statBase(path string) (evictable, error) {
 	var st syscall.Stat_t
 	if err := syscall.Lstat(path, &st); err != nil {
-		return stored{}, &fs.PathError{Op: "lstat", Path: path, Err: err}
+		return evictable{}, &fs.PathError{Op: "lstat", Path: path, Err: err}
 	}
-	return stored{path: path, bytes: st.Blocks * 512, links: uint64(st.Nlink)}, nil //nolint:unconvert // 32 bits on some architectures
+	return evictable{path: path, bytes: st.Blocks * 512, links: uint64(st.Nlink)}, nil //nolint:unconvert // 32 bits on some architectures
 }
 
-// drop removes a base unless it has come into use.
-func (s *Store) drop(path string) (bool, error) {
+// removeBase removes a base unless it has come into use.
+func (s *Store) removeBase(path string) (bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if b, err := statBase(path); s.pins[path] > 0 || err == nil && b.links > 1 {

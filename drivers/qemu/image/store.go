@@ -91,12 +91,12 @@ func (s *Store) Ensure(ctx context.Context, src Source, progress Progress) (base
 	if err := checkSum(src.Checksum); err != nil {
 		return nil, nil, err
 	}
-	w, err := s.want(ctx, src, o, progress)
+	w, err := s.resolve(ctx, src, o, progress)
 	if err == nil && w.digest != "" {
 		base, release, err = s.find(w.digest, src.Format)
 	}
 	if err == nil && base == nil {
-		base, release, err = s.share(ctx, w, progress)
+		base, release, err = s.fetchShared(ctx, w, progress)
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("image %s: %w", o, err)
@@ -119,7 +119,7 @@ type record struct {
 	Ref, Version, Digest string
 }
 
-func (s *Store) want(ctx context.Context, src Source, o origin, progress Progress) (*resolvedSource, error) {
+func (s *Store) resolve(ctx context.Context, src Source, o origin, progress Progress) (*resolvedSource, error) {
 	w := &resolvedSource{Source: src, origin: o, ref: digestOf(o.String() + "\n" + src.Checksum + "\n" + src.Signature)[len("sha256:"):] + ".json"}
 	var known record
 	if b, err := os.ReadFile(s.path("refs", w.ref)); err == nil && json.Unmarshal(b, &known) != nil {
@@ -162,8 +162,8 @@ func variants(format string) []string {
 
 // find returns the pinned base for a digest, or nil.
 func (s *Store) find(digest, format string) (*Base, func(), error) {
-	for _, ending := range variants(format) {
-		path := s.path("bases", strings.TrimPrefix(digest, "sha256:")+"."+ending)
+	for _, suffix := range variants(format) {
+		path := s.path("bases", strings.TrimPrefix(digest, "sha256:")+"."+suffix)
 		release := s.pin(path)
 		base, err := s.readBase(path)
 		if base == nil || err != nil {
@@ -173,7 +173,7 @@ func (s *Store) find(digest, format string) (*Base, func(), error) {
 			}
 			continue
 		}
-		if format != "" && format != "auto" && format != base.Source && ending != "file" && (format != "raw" || base.Source != "iso") {
+		if format != "" && format != "auto" && format != base.Source && suffix != "file" && (format != "raw" || base.Source != "iso") {
 			release()
 			return nil, nil, problem.New(problem.Invalid, "image_format", "the image has format %s, not %s", base.Source, format)
 		}

@@ -53,8 +53,8 @@ func img(t testing.TB, args ...string) string {
 	return string(out)
 }
 
-// site serves files by path and counts requests.
-type site struct {
+// fileServer serves files by path and counts requests.
+type fileServer struct {
 	*httptest.Server
 	mu    sync.Mutex
 	files map[string][]byte
@@ -66,14 +66,14 @@ type site struct {
 	bare bool // no ETag, no ranges
 }
 
-func newSite(t *testing.T, files map[string][]byte) *site {
-	s := &site{files: files}
+func newFileServer(t *testing.T, files map[string][]byte) *fileServer {
+	s := &fileServer{files: files}
 	s.Server = httptest.NewServer(s)
 	t.Cleanup(s.Close)
 	return s
 }
 
-func (s *site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (s *fileServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	b, ok := s.files[r.URL.Path]
 	cut := 0
@@ -101,7 +101,7 @@ func (s *site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	if cut > 0 {
-		w = &cutter{ResponseWriter: w, left: cut}
+		w = &truncatingWriter{ResponseWriter: w, left: cut}
 	}
 	if s.bare {
 		w.Header().Set("Content-Length", fmt.Sprint(len(b)))
@@ -112,12 +112,12 @@ func (s *site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	http.ServeContent(w, r, "", time.Time{}, strings.NewReader(string(b)))
 }
 
-type cutter struct {
+type truncatingWriter struct {
 	http.ResponseWriter
 	left int
 }
 
-func (c *cutter) Write(p []byte) (int, error) {
+func (c *truncatingWriter) Write(p []byte) (int, error) {
 	if c.left -= len(p); c.left < 0 {
 		panic(http.ErrAbortHandler)
 	}
@@ -163,7 +163,7 @@ func ensure(t testing.TB, s *Store, src Source) *Base {
 	return base
 }
 
-func holds(t testing.TB, base *Base, want []byte) {
+func checkContent(t testing.TB, base *Base, want []byte) {
 	t.Helper()
 	got, err := os.ReadFile(base.Path)
 	if base.Format == "qcow2" {
@@ -172,20 +172,20 @@ func holds(t testing.TB, base *Base, want []byte) {
 		got, err = os.ReadFile(raw)
 	}
 	if err != nil || string(got) != string(want) {
-		t.Errorf("%+v has another content (%d bytes, %v)", base, len(got), err)
+		t.Errorf("%+v has unexpected content (%d bytes, %v)", base, len(got), err)
 	}
 }
 
 func TestHTTP(t *testing.T) {
 	b := disk(1)
-	web := newSite(t, map[string][]byte{"/disk": b, "/page": []byte("<html>")})
+	web := newFileServer(t, map[string][]byte{"/disk": b, "/page": []byte("<html>")})
 	s := newStore(t, func(c *Config) { c.MaxImageBytes = 5 * mib })
 	src := Source{Ref: web.URL + "/disk"}
 	base := ensure(t, s, src)
 	if base.Format != "raw" || base.Digest != sum256(b) || base.VirtualSize != int64(len(b)) || base.Hints.Firmware != "bios" {
 		t.Errorf("%+v", base)
 	}
-	holds(t, base, b)
+	checkContent(t, base, b)
 	if info, err := os.Stat(base.Path); err != nil || info.Mode().Perm() != 0o444 {
 		t.Errorf("%v, %v", info.Mode(), err)
 	}
@@ -211,7 +211,7 @@ func TestHTTP(t *testing.T) {
 	web.files["/disk"] = disk(2)
 	web.mu.Unlock()
 	if got := ensure(t, s, src); got.Digest != sum256(disk(2)) {
-		t.Errorf("an old image: %+v", got)
+		t.Errorf("got a stale image: %+v", got)
 	}
 	// The server is down, so the cached copy is used.
 	web.Close()
@@ -225,7 +225,7 @@ func TestHTTP(t *testing.T) {
 }
 
 // A rejected image has a clear error and leaves no files.
-func TestRefused(t *testing.T) {
+func TestInvalidImages(t *testing.T) {
 	b := disk(1)
 	dir := t.TempDir()
 	host := t.TempDir()
@@ -238,37 +238,37 @@ func TestRefused(t *testing.T) {
 	_ = os.Symlink(outside, dir+"/link")
 	_ = os.Symlink(outside, host+"/link")
 	_ = unix.Mkfifo(dir+"/pipe", 0o600)
-	web := newSite(t, map[string][]byte{"/disk": b, "/page": []byte("<html>hello"), "/large": make([]byte, 6*mib), "/cut": b[:len(b)/2]})
+	web := newFileServer(t, map[string][]byte{"/disk": b, "/page": []byte("<html>hello"), "/large": make([]byte, 6*mib), "/cut": b[:len(b)/2]})
 	s := newStore(t, func(c *Config) { c.MaxImageBytes, c.MaxVirtualBytes, c.HostDirs = 5*mib, 3*mib, []string{host} })
 	for name, tc := range map[string]struct {
-		src  Source
-		kind problem.Kind
-		says string
+		src     Source
+		kind    problem.Kind
+		message string
 	}{
-		"checksum":         {Source{Ref: web.URL + "/disk", Checksum: sum256(nil)}, problem.Invalid, "does not match"},
-		"sha512":           {Source{Ref: web.URL + "/disk", Checksum: fmt.Sprintf("sha512:%x", sha512.Sum512(nil))}, problem.Invalid, "does not match"},
-		"odd checksum":     {Source{Ref: web.URL + "/disk", Checksum: "md5:00"}, problem.Invalid, "invalid checksum"},
-		"not there":        {Source{Ref: web.URL + "/no"}, problem.NotFound, "404"},
-		"a page":           {Source{Ref: web.URL + "/page"}, problem.Invalid, "an HTML page"},
-		"too large":        {Source{Ref: web.URL + "/large"}, problem.Invalid, "exceeds this host's limit of 5 MiB"},
-		"too large inside": {Source{Ref: web.URL + "/disk"}, problem.Invalid, "virtual size 4 MiB"},
-		"cut off":          {Source{Ref: web.URL + "/cut"}, problem.Invalid, "truncated"},
-		"another format":   {Source{Ref: web.URL + "/disk", Format: "qcow2"}, problem.Invalid, "not qcow2"},
-		"scheme":           {Source{Ref: "ftp://x/y"}, problem.Invalid, "unsupported image source"},
-		"out of the task":  {Source{Ref: "../disk", Dir: dir}, problem.Invalid, "outside the task's directory"},
-		"by a link":        {Source{Ref: "./link", Dir: dir}, problem.Invalid, "escapes"},
-		"a pipe":           {Source{Ref: "./pipe", Dir: dir}, problem.Invalid, "not a regular file"},
-		"host":             {Source{Ref: outside}, problem.Denied, "outside this host's allowed image directories"},
-		"host by a link":   {Source{Ref: host + "/link"}, problem.Invalid, "escapes"},
-		"host by dots":     {Source{Ref: host + "/../" + filepath.Base(dir) + "/disk"}, problem.Denied, "outside this host's allowed image directories"},
-		"no store":         {Source{Ref: "debian-12"}, problem.Unsupported, "no access to an image store"},
-		"no name":          {Source{Ref: "Debian 12"}, problem.Invalid, "invalid image name"},
-		"signature":        {Source{Ref: web.URL + "/disk", Signature: "x\ny"}, problem.Denied, "trusts no keys"},
+		"checksum":                   {Source{Ref: web.URL + "/disk", Checksum: sum256(nil)}, problem.Invalid, "does not match"},
+		"sha512":                     {Source{Ref: web.URL + "/disk", Checksum: fmt.Sprintf("sha512:%x", sha512.Sum512(nil))}, problem.Invalid, "does not match"},
+		"odd checksum":               {Source{Ref: web.URL + "/disk", Checksum: "md5:00"}, problem.Invalid, "invalid checksum"},
+		"not there":                  {Source{Ref: web.URL + "/no"}, problem.NotFound, "404"},
+		"a page":                     {Source{Ref: web.URL + "/page"}, problem.Invalid, "an HTML page"},
+		"too large":                  {Source{Ref: web.URL + "/large"}, problem.Invalid, "exceeds this host's limit of 5 MiB"},
+		"virtual size too large":     {Source{Ref: web.URL + "/disk"}, problem.Invalid, "virtual size 4 MiB"},
+		"cut off":                    {Source{Ref: web.URL + "/cut"}, problem.Invalid, "truncated"},
+		"another format":             {Source{Ref: web.URL + "/disk", Format: "qcow2"}, problem.Invalid, "not qcow2"},
+		"scheme":                     {Source{Ref: "ftp://x/y"}, problem.Invalid, "unsupported image source"},
+		"outside the task directory": {Source{Ref: "../disk", Dir: dir}, problem.Invalid, "outside the task's directory"},
+		"symlink out of the task":    {Source{Ref: "./link", Dir: dir}, problem.Invalid, "escapes"},
+		"a pipe":                     {Source{Ref: "./pipe", Dir: dir}, problem.Invalid, "not a regular file"},
+		"host":                       {Source{Ref: outside}, problem.Denied, "outside this host's allowed image directories"},
+		"symlink out of a host dir":  {Source{Ref: host + "/link"}, problem.Invalid, "escapes"},
+		"dot-dot out of a host dir":  {Source{Ref: host + "/../" + filepath.Base(dir) + "/disk"}, problem.Denied, "outside this host's allowed image directories"},
+		"no store":                   {Source{Ref: "debian-12"}, problem.Unsupported, "no access to an image store"},
+		"no name":                    {Source{Ref: "Debian 12"}, problem.Invalid, "invalid image name"},
+		"signature":                  {Source{Ref: web.URL + "/disk", Signature: "x\ny"}, problem.Denied, "trusts no keys"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			base, _, err := s.Ensure(t.Context(), tc.src, nil)
-			if !problem.Is(err, tc.kind) || !strings.Contains(err.Error(), tc.says) {
-				t.Errorf("%+v, %v (%s), want %q", base, err, problem.KindOf(err), tc.says)
+			if !problem.Is(err, tc.kind) || !strings.Contains(err.Error(), tc.message) {
+				t.Errorf("%+v, %v (%s), want %q", base, err, problem.KindOf(err), tc.message)
 			}
 			if left := files(t, s); len(left) > 0 {
 				t.Errorf("left: %v", left)
@@ -277,14 +277,14 @@ func TestRefused(t *testing.T) {
 	}
 	s.cfg.MaxVirtualBytes = 10 * mib
 	for _, src := range []Source{{Ref: "./disk", Dir: dir}, {Ref: host + "/disk"}} {
-		holds(t, ensure(t, s, src), b)
+		checkContent(t, ensure(t, s, src), b)
 	}
 }
 
 // Interrupted downloads are resumed.
 func TestInterruptedDownload(t *testing.T) {
 	b := disk(1)
-	web := newSite(t, map[string][]byte{"/disk": b})
+	web := newFileServer(t, map[string][]byte{"/disk": b})
 	web.cut, web.cuts = 3*mib/2, 2
 	s := newStore(t, nil)
 	var message []string
@@ -293,7 +293,7 @@ func TestInterruptedDownload(t *testing.T) {
 		t.Fatal(err)
 	}
 	release()
-	holds(t, base, b)
+	checkContent(t, base, b)
 	if web.gets != 3 || !strings.Contains(strings.Join(message, ";"), "retrying: the download was interrupted after") {
 		t.Errorf("%d requests, %q", web.gets, message)
 	}
@@ -311,21 +311,21 @@ func TestInterruptedDownload(t *testing.T) {
 // Concurrent callers share one fetch, which is cancelled only when the last of them gives up.
 func TestConcurrentFetches(t *testing.T) {
 	b := disk(1)
-	web := newSite(t, map[string][]byte{"/disk": b})
+	web := newFileServer(t, map[string][]byte{"/disk": b})
 	web.wait = make(chan struct{})
 	s := newStore(t, nil)
 	src := Source{Ref: web.URL + "/disk"}
-	impatient, cancel := context.WithCancel(t.Context())
+	cancelled, cancel := context.WithCancel(t.Context())
 	errs := make(chan error, 9)
 	for i := range 9 {
 		ctx := t.Context()
 		if i == 0 {
-			ctx = impatient
+			ctx = cancelled
 		}
 		go func() {
 			base, release, err := s.Ensure(ctx, src, nil)
 			if err == nil {
-				holds(t, base, b)
+				checkContent(t, base, b)
 				release()
 			}
 			errs <- err
@@ -344,7 +344,7 @@ func TestConcurrentFetches(t *testing.T) {
 	}
 	cancel()
 	if err := <-errs; !errors.Is(err, context.Canceled) {
-		t.Errorf("the impatient one: %v", err)
+		t.Errorf("the cancelled caller: %v", err)
 	}
 	close(web.wait)
 	for range 8 {
@@ -403,7 +403,7 @@ func TestCluster(t *testing.T) {
 	c := &cluster{names: map[string]string{"debian-12": sum256(b)}, blobs: map[string][]byte{sum256(b): b, sum256(nil): b}, cut: mib}
 	s := newStore(t, func(cfg *Config) { cfg.Cluster = c })
 	base := ensure(t, s, Source{Ref: "debian-12"})
-	holds(t, base, b)
+	checkContent(t, base, b)
 	c.names = nil
 	if got := ensure(t, s, Source{Ref: "debian-12@" + sum256(b)}); got.Path != base.Path {
 		t.Errorf("%+v", got)
@@ -412,14 +412,14 @@ func TestCluster(t *testing.T) {
 		t.Error(err)
 	}
 	if _, _, err := s.Ensure(t.Context(), Source{Ref: "x@" + sum256(nil)}, nil); !problem.Is(err, problem.Unavailable) {
-		t.Errorf("other bytes than the digest's: %v", err)
+		t.Errorf("content that does not match the digest: %v", err)
 	}
 }
 
 // Files left by a crash are not used, and are removed.
 func TestCrash(t *testing.T) {
 	b := disk(1)
-	web := newSite(t, map[string][]byte{"/disk": b})
+	web := newFileServer(t, map[string][]byte{"/disk": b})
 	s := newStore(t, nil)
 	src := Source{Ref: web.URL + "/disk"}
 	base := ensure(t, s, src)
@@ -434,7 +434,7 @@ func TestCrash(t *testing.T) {
 	if left, _ := os.ReadDir(s.path("temp")); len(left) > 0 {
 		t.Errorf("left: %v", left)
 	}
-	holds(t, ensure(t, s, src), b)
+	checkContent(t, ensure(t, s, src), b)
 	_ = os.Remove(base.Path)
 	if _, err := s.Tidy(t.Context()); err != nil || len(files(t, s)) != 1 {
 		t.Errorf("%v, %v", files(t, s), err)
@@ -443,11 +443,11 @@ func TestCrash(t *testing.T) {
 	base = ensure(t, s, src)
 	_ = os.Chmod(base.Path+".json", 0o600)
 	_ = os.WriteFile(base.Path+".json", []byte("{"), 0o600)
-	holds(t, ensure(t, s, src), b)
+	checkContent(t, ensure(t, s, src), b)
 }
 
 func TestTidy(t *testing.T) {
-	web := newSite(t, map[string][]byte{"/1": disk(1), "/2": disk(2), "/3": disk(3)})
+	web := newFileServer(t, map[string][]byte{"/1": disk(1), "/2": disk(2), "/3": disk(3)})
 	s := newStore(t, func(c *Config) { c.MaxBytes = 5 * mib / 2 })
 	one, two := ensure(t, s, Source{Ref: web.URL + "/1"}), ensure(t, s, Source{Ref: web.URL + "/2"})
 	old := time.Now().Add(-time.Hour)
@@ -455,7 +455,7 @@ func TestTidy(t *testing.T) {
 	there := func(b *Base) bool { _, err := os.Stat(b.Path); return err == nil }
 	three := ensure(t, s, Source{Ref: web.URL + "/3"})
 	if !there(one) || there(two) || !there(three) {
-		t.Errorf("not the oldest went: %v %v %v", there(one), there(two), there(three))
+		t.Errorf("want only the oldest base evicted: %v %v %v", there(one), there(two), there(three))
 	}
 	// Bases that are linked or pinned by Ensure are kept; links also count after a restart.
 	link := filepath.Join(t.TempDir(), "kernel")
@@ -487,10 +487,10 @@ func TestTidy(t *testing.T) {
 func TestNoSpace(t *testing.T) {
 	dir := t.TempDir()
 	if err := unix.Mount("none", dir, "tmpfs", 0, "size=16m"); err != nil {
-		t.Skipf("a small file system cannot be mounted: %v", err)
+		t.Skipf("cannot mount a small file system: %v", err)
 	}
 	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
-	web := newSite(t, map[string][]byte{"/disk": disk(1)})
+	web := newFileServer(t, map[string][]byte{"/disk": disk(1)})
 	s := newStore(t, func(c *Config) { c.Dir = dir })
 	_, _, err := s.Ensure(t.Context(), Source{Ref: web.URL + "/disk"}, nil)
 	if !problem.Is(err, problem.Exhausted) || !strings.Contains(err.Error(), "no space") {

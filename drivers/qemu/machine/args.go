@@ -18,9 +18,9 @@ type prop struct {
 // with adds a property.
 func (p props) with(key string, value any) props { return append(p, prop{key, value}) }
 
-// when adds a property if the condition is true.
-func (p props) when(yes bool, key string, value any) props {
-	if !yes {
+// withIf adds a property if the condition is true.
+func (p props) withIf(cond bool, key string, value any) props {
+	if !cond {
 		return p
 	}
 	return p.with(key, value)

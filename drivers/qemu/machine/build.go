@@ -49,7 +49,7 @@ func (b *builder) write(c *cpus, devices []passthroughDevice) error {
 	if err := b.memory(c, pageKiB); err != nil {
 		return err
 	}
-	if err := b.start(c); err != nil {
+	if err := b.bootOptions(c); err != nil {
 		return err
 	}
 	b.boot = bootOrder(b.in)
@@ -59,7 +59,7 @@ func (b *builder) write(c *cpus, devices []passthroughDevice) error {
 	}
 	steps := []func() error{
 		func() error { return b.bridgesFor(c, used) },
-		b.display, b.channels, b.watch, b.extras,
+		b.display, b.channels, b.panicAndWatchdog, b.extras,
 		b.disks, b.cdroms,
 		func() error { return b.nics(c) },
 		func() error { return b.passthrough(devices) },
@@ -155,8 +155,8 @@ func cpuModel(requested string, c Choice, askThreads bool) string {
 	return "max"
 }
 
-// start emits the firmware or kernel, and records the thread placement.
-func (b *builder) start(c *cpus) error {
+// bootOptions emits the firmware or kernel, and records the thread placement.
+func (b *builder) bootOptions(c *cpus) error {
 	switch b.choice.Firmware {
 	case "uefi", "secure-boot":
 		if b.in.Firmware.Code == "" || b.in.Firmware.Vars == "" {
@@ -219,7 +219,7 @@ func (b *builder) firmware() {
 		p := props{{"node-name", f.node}, {"driver", b.in.Firmware.Format}, {"read-only", f.readOnly}, {"file", props{
 			{"driver", "file"}, {"filename", f.path}, {"read-only", f.readOnly},
 		}}}
-		b.blockdev(p.when(b.in.Firmware.Format == "qcow2", "backing", nil))
+		b.blockdev(p.withIf(b.in.Firmware.Format == "qcow2", "backing", nil))
 	}
 	if b.choice.Firmware == "secure-boot" {
 		// Only the firmware, in system management mode, may write the variables.

@@ -13,7 +13,7 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-var update = flag.Bool("update", false, "write the golden files anew")
+var update = flag.Bool("update", false, "rewrite the golden files")
 
 // joinCPUs returns a core's threads as a CPU list.
 func joinCPUs(a, b int) string { return fmt.Sprintf("%d,%d", a, b) }
@@ -65,7 +65,7 @@ func TestGolden(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got != string(want) {
-				t.Errorf("the arguments are others than in %s (-update writes it):\n%s", path, difference(string(want), got))
+				t.Errorf("the arguments differ from %s (run with -update to rewrite it):\n%s", path, difference(string(want), got))
 			}
 		})
 	}
@@ -97,9 +97,9 @@ func TestGoldenFilesAreUsed(t *testing.T) {
 	}
 }
 
-func TestRefusals(t *testing.T) {
-	for _, name := range slices.Sorted(maps.Keys(refusals)) {
-		r := refusals[name]
+func TestInvalidConfigs(t *testing.T) {
+	for _, name := range slices.Sorted(maps.Keys(invalidCases)) {
+		r := invalidCases[name]
 		in := plain()
 		r.change(in)
 		m, err := Build(*in)
@@ -108,8 +108,8 @@ func TestRefusals(t *testing.T) {
 			continue
 		}
 		p := problem.From(err)
-		if p.Kind != problem.Invalid || p.Field != r.field || !strings.Contains(p.Reason, r.items) {
-			t.Errorf("%s: %v %q %q; want field %q and the words %q", name, p.Kind, p.Field, p.Reason, r.field, r.items)
+		if p.Kind != problem.Invalid || p.Field != r.field || !strings.Contains(p.Reason, r.message) {
+			t.Errorf("%s: %v %q %q; want field %q and a message with %q", name, p.Kind, p.Field, p.Reason, r.field, r.message)
 		}
 	}
 }

@@ -251,11 +251,11 @@ func passthrough(in *Input) {
 	in.Nics = append(in.Nics, Nic{Config: &berthv1.QemuNic{Name: "fast", Mode: "vf", BootOrder: 1}, VF: "0000:03:02.3"})
 }
 
-// refusals are invalid configs, with the field that the error must name.
-var refusals = map[string]struct {
-	change change
-	field  string
-	items  string
+// invalidCases are invalid configs, with the field that the error must name.
+var invalidCases = map[string]struct {
+	change  change
+	field   string
+	message string
 }{
 	"no QEMU":     {func(in *Input) { in.Host.Guests = nil }, "config.arch", "no QEMU for amd64"},
 	"no machine":  {func(in *Input) { in.Config.Machine = "virt" }, "config.machine", `unknown machine type "virt" for amd64`},

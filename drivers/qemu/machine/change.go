@@ -102,7 +102,7 @@ func (m *Machine) Take(s *Step) {
 	default:
 		m.Parts = append(m.Parts, s.Part)
 		m.SparePorts = slices.DeleteFunc(m.SparePorts, func(p SparePort) bool { return p.ID == s.Part.Bus })
-		m.takeGrown(&s.Part)
+		m.recordHotplugged(&s.Part)
 	}
 }
 
@@ -175,7 +175,7 @@ func medium(n, w *Part) []Command {
 	out := []Command{
 		command("blockdev-open-tray", "id", w.ID),
 		command("blockdev-remove-medium", "id", w.ID),
-		command("blockdev-del", "node-name", w.ID).lax(),
+		command("blockdev-del", "node-name", w.ID).allowFailure(),
 	}
 	if isMedium(w) {
 		out = append(out, w.Args[0].add(w), command("blockdev-insert-medium", "id", w.ID, "node-name", w.ID))
@@ -203,11 +203,11 @@ func (p *Part) drop() (out []Command) {
 	for _, a := range slices.Backward(p.Args) {
 		switch a.Option {
 		case "blockdev":
-			out = append(out, command("blockdev-del", "node-name", a.id()).lax())
+			out = append(out, command("blockdev-del", "node-name", a.id()).allowFailure())
 		case "object":
-			out = append(out, command("object-del", "id", a.id()).lax())
+			out = append(out, command("object-del", "id", a.id()).allowFailure())
 		case "netdev":
-			out = append(out, command("netdev_del", "id", a.id()).lax())
+			out = append(out, command("netdev_del", "id", a.id()).allowFailure())
 		}
 	}
 	return out
@@ -230,7 +230,7 @@ func (a *Arg) id() string {
 	return v.ID + v.Node
 }
 
-func (c Command) lax() Command {
+func (c Command) allowFailure() Command {
 	c.Lax = true
 	return c
 }

@@ -61,11 +61,11 @@ var changes = map[string]struct{ before, after change }{
 		func(in *Input) { in.Config.Cpu = &berthv1.QemuCpu{Max: 4}; in.Resources.CpuMilli = 2500 },
 	},
 	"cores-numa": {
-		func(in *Input) { roomy(in); cores(in, "0", "16") },
-		func(in *Input) { roomy(in); cores(in, "0-1", "16-17"); in.Resources.MemoryMib += 512 },
+		func(in *Input) { withHotplugLimits(in); cores(in, "0", "16") },
+		func(in *Input) { withHotplugLimits(in); cores(in, "0-1", "16-17"); in.Resources.MemoryMib += 512 },
 	},
-	"cores-fewer": {func(in *Input) { roomy(in); cores(in, "0-3") }, func(in *Input) { roomy(in); cores(in, "0,2") }},
-	"memory":      {roomy, func(in *Input) { roomy(in); in.Resources.MemoryMib += 256 }},
+	"cores-fewer": {func(in *Input) { withHotplugLimits(in); cores(in, "0-3") }, func(in *Input) { withHotplugLimits(in); cores(in, "0,2") }},
+	"memory":      {withHotplugLimits, func(in *Input) { withHotplugLimits(in); in.Resources.MemoryMib += 256 }},
 	"memory-less": {
 		func(in *Input) { in.Config.Balloon = true },
 		func(in *Input) { in.Config.Balloon = true; in.Resources.MemoryMib = 100 },
@@ -78,8 +78,8 @@ func onBus(name, bus string) Disk {
 	return d
 }
 
-// roomy allows vCPU and memory hotplug.
-func roomy(in *Input) {
+// withHotplugLimits allows vCPU and memory hotplug.
+func withHotplugLimits(in *Input) {
 	in.Config.Cpu, in.Config.Memory = &berthv1.QemuCpu{Max: 8}, &berthv1.QemuMemory{MaxMib: 4096}
 }
 
@@ -123,12 +123,12 @@ func stepsText(steps []Step) string {
 			for _, c := range when {
 				fmt.Fprintf(&b, "  %s %s", c.Name, c.Args)
 				if c.Lax {
-					b.WriteString(" (if it is there)")
+					b.WriteString(" (if it exists)")
 				}
 				b.WriteByte('\n')
 			}
 			if len(s.After) > 0 && &when[0] == &s.Commands[0] {
-				b.WriteString("  when the guest has let go:\n")
+				b.WriteString("  after the guest has released it:\n")
 			}
 		}
 	}
@@ -155,32 +155,32 @@ func TestChanges(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got != string(golden) {
-				t.Errorf("others than in %s (-update writes it):\n%s", path, difference(string(golden), got))
+				t.Errorf("the steps differ from %s (run with -update to rewrite it):\n%s", path, difference(string(golden), got))
 			}
 			// The updated VM needs no further steps, and matches a newly started one.
 			if again, err := Change(now, want); err != nil || len(again) > 0 {
-				t.Errorf("a second time: %v\n%s", err, stepsText(again))
+				t.Errorf("a second Change still has steps: %v\n%s", err, stepsText(again))
 			}
 			for _, p := range want.Parts {
 				if now.Part(p.ID) == nil {
-					t.Errorf("it lacks %s", p.ID)
+					t.Errorf("the updated VM lacks %s", p.ID)
 				}
 			}
-			noPlaceTwice(t, now)
+			checkUniqueAddresses(t, now)
 		})
 	}
 }
 
-func noPlaceTwice(t *testing.T, m *Machine) {
+func checkUniqueAddresses(t *testing.T, m *Machine) {
 	seen, boot := map[string]bool{}, map[int]bool{0: true}
 	for _, p := range m.Parts {
 		if p.Boot > 0 && boot[p.Boot] {
-			t.Errorf("%s is the %d. to be booted from, as another", p.ID, p.Boot)
+			t.Errorf("%s has boot index %d, which is already in use", p.ID, p.Boot)
 		}
 		boot[p.Boot] = true
 		at := fmt.Sprint(p.Bus, " ", p.Unit)
 		if p.Bus != "" && seen[at] {
-			t.Errorf("%s is where another is: %s", p.ID, at)
+			t.Errorf("%s has an address that is already in use: %s", p.ID, at)
 		}
 		seen[at] = true
 	}
@@ -194,22 +194,22 @@ func noPlaceTwice(t *testing.T, m *Machine) {
 func TestUnsupportedChanges(t *testing.T) {
 	for name, c := range map[string]struct {
 		before, after change
-		items         string
+		message       string
 	}{
-		"no room for CPUs":     {func(*Input) {}, func(in *Input) { in.Resources.CpuMilli = 3000 }, "can have at most 1 vCPUs, not 3"},
-		"memory in pieces":     {roomy, func(in *Input) { roomy(in); in.Resources.MemoryMib += 100 }, "in multiples of 128 MiB"},
-		"a disk in a pc":       {func(in *Input) { in.Config.Machine = "pc" }, func(in *Input) { in.Config.Machine = "pc"; in.Disks = append(in.Disks, disk("a", "raw")) }, "cannot hotplug"},
-		"more than ports":      {func(*Input) {}, func(in *Input) { in.Disks = append(in.Disks, disksOf(sparePorts+1)...) }, "no free PCIe port for disk-8"},
-		"grown once too often": {func(in *Input) { roomy(in) }, func(in *Input) { roomy(in); in.Resources.MemoryMib += 128 }, "all 16 memory hotplug slots"},
+		"no spare vCPUs":      {func(*Input) {}, func(in *Input) { in.Resources.CpuMilli = 3000 }, "can have at most 1 vCPUs, not 3"},
+		"unaligned memory":    {withHotplugLimits, func(in *Input) { withHotplugLimits(in); in.Resources.MemoryMib += 100 }, "in multiples of 128 MiB"},
+		"a disk in a pc":      {func(in *Input) { in.Config.Machine = "pc" }, func(in *Input) { in.Config.Machine = "pc"; in.Disks = append(in.Disks, disk("a", "raw")) }, "cannot hotplug"},
+		"out of ports":        {func(*Input) {}, func(in *Input) { in.Disks = append(in.Disks, disksOf(sparePorts+1)...) }, "no free PCIe port for disk-8"},
+		"out of memory slots": {func(in *Input) { withHotplugLimits(in) }, func(in *Input) { withHotplugLimits(in); in.Resources.MemoryMib += 128 }, "all 16 memory hotplug slots"},
 	} {
 		now, want := built(t, c.before, c.after)
-		if name == "grown once too often" {
+		if name == "out of memory slots" {
 			for i := range memorySlots {
 				now.Parts = append(now.Parts, Part{ID: fmt.Sprint(dimmPrefix, i)})
 			}
 		}
-		if steps, err := Change(now, want); err == nil || !strings.Contains(problem.From(err).Reason, c.items) {
-			t.Errorf("%s: %v, want %q\n%s", name, err, c.items, stepsText(steps))
+		if steps, err := Change(now, want); err == nil || !strings.Contains(problem.From(err).Reason, c.message) {
+			t.Errorf("%s: %v, want %q\n%s", name, err, c.message, stepsText(steps))
 		}
 	}
 }

@@ -48,7 +48,7 @@ func checkDisks(in *Input) error {
 	for i, d := range in.Disks {
 		name := d.Config.GetName()
 		at := fmt.Sprintf("disk[%d]", i)
-		if err := checkName(at, name, longestSerial, seen); err != nil {
+		if err := checkName(at, name, maxSerialLength, seen); err != nil {
 			return err
 		}
 		for _, l := range append([]Layer{{d.Path, d.Format}}, d.Base...) {
@@ -62,7 +62,7 @@ func checkDisks(in *Input) error {
 	}
 	clear(seen)
 	for i, d := range in.Cdroms {
-		if err := checkName(fmt.Sprintf("cdrom[%d]", i), d.Config.GetName(), longestSerial, seen); err != nil {
+		if err := checkName(fmt.Sprintf("cdrom[%d]", i), d.Config.GetName(), maxSerialLength, seen); err != nil {
 			return err
 		}
 	}
@@ -74,7 +74,7 @@ func checkNics(in *Input) error {
 	functions := make(map[string]bool)
 	for i, n := range in.Nics {
 		at := fmt.Sprintf("nic[%d]", i)
-		if err := checkName(at, n.Config.GetName(), longestSerial, seen); err != nil {
+		if err := checkName(at, n.Config.GetName(), maxSerialLength, seen); err != nil {
 			return err
 		}
 		if n.Config.GetMode() != "vf" {

@@ -50,23 +50,23 @@ func Choose(config *berthv1.QemuConfig, host *Host, direct bool) (Choice, error)
 }
 
 func (c *Choice) chooseAccel(requested string, host *Host) error {
-	why := ""
+	reason := ""
 	switch {
 	case c.Arch != host.Arch:
-		why = "the node is " + host.Arch + " and the guest is " + c.Arch
+		reason = "the node is " + host.Arch + " and the guest is " + c.Arch
 	case !host.KVM:
-		why = host.KVMReason
-		if why == "" {
-			why = "the probe did not succeed"
+		reason = host.KVMReason
+		if reason == "" {
+			reason = "the probe did not succeed"
 		}
 	}
 	switch {
-	case requested == "tcg" || why != "" && requested != "kvm":
+	case requested == "tcg" || reason != "" && requested != "kvm":
 		c.Accel = "tcg"
-	case why == "":
+	case reason == "":
 		c.Accel = "kvm"
 	default:
-		return invalid("accel", "kvm is not usable on this node: %s", why).
+		return invalid("accel", "kvm is not usable on this node: %s", reason).
 			WithRemedy(`set accel = "auto" to fall back to emulation`)
 	}
 	return nil
@@ -109,9 +109,9 @@ type board struct {
 	// firmwares lists the supported firmware; firmware is the default.
 	firmwares []string
 	firmware  string
-	// numa, moreCPUs and moreMemory report support for several NUMA nodes, vCPU hotplug and memory
-	// hotplug.
-	numa, moreCPUs, moreMemory bool
+	// numa, cpuHotplug and memoryHotplug report whether the machine type supports several NUMA
+	// nodes, vCPU hotplug and memory hotplug.
+	numa, cpuHotplug, memoryHotplug bool
 	// panic is the pvpanic device, if any.
 	panic string
 }
@@ -123,12 +123,12 @@ var boards = []board{
 	{
 		kind: "q35", arch: "amd64", root: "pcie.0", ports: true, firstSlot: 1, lastSlot: 0x1e, cdroms: 6, cdromBus: "sata", maxVCPUs: 255,
 		firmwares: []string{"bios", "uefi", "secure-boot", "none"}, firmware: "bios",
-		numa: true, moreCPUs: true, moreMemory: true, panic: "pvpanic",
+		numa: true, cpuHotplug: true, memoryHotplug: true, panic: "pvpanic",
 	},
 	{
 		kind: "pc", arch: "amd64", root: "pci.0", firstSlot: 2, lastSlot: 0x1f, cdroms: 4, cdromBus: "sata", maxVCPUs: 255,
 		firmwares: []string{"bios", "uefi", "none"}, firmware: "bios",
-		numa: true, moreCPUs: true, moreMemory: true, panic: "pvpanic",
+		numa: true, cpuHotplug: true, memoryHotplug: true, panic: "pvpanic",
 	},
 	{
 		kind: "microvm", arch: "amd64", lastSlot: mmioSlots - 1, cdroms: 6, cdromBus: "scsi", maxVCPUs: 255,
@@ -137,7 +137,7 @@ var boards = []board{
 	{
 		kind: "virt", arch: "arm64", root: "pcie.0", ports: true, firstSlot: 1, lastSlot: 0x1f, cdroms: 6, cdromBus: "scsi", maxVCPUs: 512,
 		firmwares: []string{"uefi", "none"}, firmware: "uefi",
-		numa: true, moreMemory: true, panic: "pvpanic-pci",
+		numa: true, memoryHotplug: true, panic: "pvpanic-pci",
 	},
 }
 

@@ -47,7 +47,7 @@ func planCPUs(in *Input, b *board) (*cpus, error) {
 			return nil, err
 		}
 	}
-	if err := c.bound(in.Config.GetCpu(), b); err != nil {
+	if err := c.setMax(in.Config.GetCpu(), b); err != nil {
 		return nil, err
 	}
 	return c, c.divide(in.Config.GetCpu())
@@ -164,7 +164,7 @@ func sharedOf(cells []*berthv1.Cell, at *node, shared topology.CPUSet, several b
 	return own.String()
 }
 
-func (c *cpus) bound(config *berthv1.QemuCpu, b *board) error {
+func (c *cpus) setMax(config *berthv1.QemuCpu, b *board) error {
 	c.max = c.count
 	if requested := int(config.GetMax()); requested != 0 {
 		if requested < c.count {
@@ -172,7 +172,7 @@ func (c *cpus) bound(config *berthv1.QemuCpu, b *board) error {
 		}
 		c.max = requested
 	}
-	if c.max > c.count && !b.moreCPUs {
+	if c.max > c.count && !b.cpuHotplug {
 		return invalid("cpu.max", "machine type %s does not support vCPU hotplug", b.kind)
 	}
 	if c.max > b.maxVCPUs {

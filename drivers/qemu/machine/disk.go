@@ -8,9 +8,9 @@ import (
 const (
 	// The maximum number of disks per SATA and SCSI controller.
 	sataDisks, scsiDisks = 6, 255
-	// longestSerial is the serial number limit of NVMe and virtio. A disk's name is its serial
+	// maxSerialLength is the serial number limit of NVMe and virtio. A disk's name is its serial
 	// number.
-	longestSerial = 20
+	maxSerialLength = 20
 	// The qcow2 L2 caches of a disk and its base image must fit into the 8 MiB that are reserved
 	// per disk. QEMU's default is up to 32 MiB each.
 	l2CacheBytes, baseL2CacheBytes = 5 << 20, 2 << 20
@@ -41,7 +41,7 @@ func (b *builder) disks() error {
 			scsi++
 		default:
 			p = append(props{{"driver", b.board.virtio("blk")}}, p...).with("serial", d.Config.GetName())
-			err = b.plugged(b.iothread(b.blockProps(d, p), i), -1)
+			err = b.pluggableDevice(b.iothread(b.blockProps(d, p), i), -1)
 		}
 		if err != nil {
 			return err
@@ -55,16 +55,16 @@ func (b *builder) disks() error {
 // first disk.
 const scsiBus = "scsi0.0"
 
-// controller emits a controller for the disk that is its first. sata and scsi count the disks so
-// far.
+// controller emits a controller if the disk is the first that needs it. sata and scsi count the
+// disks so far.
 func (b *builder) controller(bus string, sata, scsi int) error {
 	switch {
 	case bus == "sata" && sata%sataDisks == 0 && !b.board.microvm():
-		return b.plugged(props{{"driver", "ich9-ahci"}, {"id", sataID(sata)}}, -1)
+		return b.pluggableDevice(props{{"driver", "ich9-ahci"}, {"id", sataID(sata)}}, -1)
 	case bus == "scsi" && scsi == 0:
 		b.begin("scsi0")
 		defer b.end()
-		return b.plugged(b.iothread(props{{"driver", b.board.virtio("scsi")}, {"id", "scsi0"}}, 0), -1)
+		return b.pluggableDevice(b.iothread(props{{"driver", b.board.virtio("scsi")}, {"id", "scsi0"}}, 0), -1)
 	}
 	return nil
 }
@@ -74,15 +74,15 @@ func sataID(n int) string { return fmt.Sprintf("sata%d", n/sataDisks) }
 
 func (b *builder) nvme(d *Disk, p props, i int) error {
 	if b.board.microvm() || d.Config.GetReadOnly() {
-		return b.wrongBus(d, i, "nvme")
+		return b.unsupportedBus(d, i, "nvme")
 	}
 	p = append(props{{"driver", "nvme"}}, p...).with("serial", d.Config.GetName())
-	return b.plugged(p, -1)
+	return b.pluggableDevice(p, -1)
 }
 
 func (b *builder) sata(d *Disk, p props, n, i int) error {
 	if b.board.microvm() || d.Config.GetReadOnly() {
-		return b.wrongBus(d, i, "sata")
+		return b.unsupportedBus(d, i, "sata")
 	}
 	p = append(props{{"driver", "ide-hd"}}, p...).with("serial", d.Config.GetName()).
 		with("bus", fmt.Sprintf("%s.%d", sataID(n), n%sataDisks)).with("rotation_rate", 1)
@@ -101,7 +101,7 @@ func (b *builder) scsi(d *Disk, p props, n, i int) error {
 	return nil
 }
 
-func (b *builder) wrongBus(d *Disk, i int, bus string) error {
+func (b *builder) unsupportedBus(d *Disk, i int, bus string) error {
 	at := fmt.Sprintf("disk[%d].bus", i)
 	if d.Config.GetReadOnly() {
 		return invalid(at, "read-only disk %q is not supported on the %s bus", d.Config.GetName(), bus).WithRemedy("use virtio or scsi")
@@ -111,7 +111,7 @@ func (b *builder) wrongBus(d *Disk, i int, bus string) error {
 
 // blockProps adds the properties of all disks except NVMe.
 func (b *builder) blockProps(d *Disk, p props) props {
-	return p.when(d.Config.GetCache() == "writethrough", "write-cache", "off")
+	return p.withIf(d.Config.GetCache() == "writethrough", "write-cache", "off")
 }
 
 // iothread assigns the device to an I/O thread, round-robin.
@@ -191,12 +191,12 @@ func cacheOf(d *Disk) props {
 
 // cdroms emits the CD-ROM drives.
 func (b *builder) cdroms() error {
-	n, most := len(b.in.Cdroms), b.board.cdroms
+	n, limit := len(b.in.Cdroms), b.board.cdroms
 	if b.seedOnCD() {
 		n++
 	}
-	if n > most {
-		return invalid("cdrom", "machine type %s supports at most %d CD-ROM drives", b.board.kind, most)
+	if n > limit {
+		return invalid("cdrom", "machine type %s supports at most %d CD-ROM drives", b.board.kind, limit)
 	}
 	for i, d := range b.in.Cdroms {
 		bus := cmp.Or(d.Config.GetBus(), b.board.cdromBus)
@@ -232,7 +232,7 @@ func (b *builder) seed() error {
 		return nil
 	}
 	b.blockdev(append(props{{"node-name", seedID}}, readOnly(Layer{Path: b.in.SeedISO, Format: "raw"})...))
-	return b.plugged(props{{"driver", b.board.virtio("blk")}, {"id", seedID}, {"drive", seedID}, {"serial", seedID}}, -1)
+	return b.pluggableDevice(props{{"driver", b.board.virtio("blk")}, {"id", seedID}, {"drive", seedID}, {"serial", seedID}}, -1)
 }
 
 // scsiController emits the controller for CD-ROM drives, once.
@@ -241,7 +241,7 @@ func (b *builder) scsiController() error {
 		return nil
 	}
 	b.scsiDrives = true
-	return b.plugged(props{{"driver", b.board.virtio("scsi")}, {"id", "scsicd"}}, -1)
+	return b.pluggableDevice(props{{"driver", b.board.virtio("scsi")}, {"id", "scsicd"}}, -1)
 }
 
 // cdrom emits the n-th drive.
@@ -261,5 +261,5 @@ func (b *builder) cdrom(id, path, bus string, n int) {
 	default:
 		p = p.with("bus", fmt.Sprintf("ide.%d", n))
 	}
-	b.device(p.when(path != "", "drive", id))
+	b.device(p.withIf(path != "", "drive", id))
 }

@@ -70,7 +70,7 @@ func sameOptions(t *testing.T, want, got []string) {
 			}
 		case option && !slices.Contains([]string{"-cpu", "-append", "-kernel", "-initrd"}, want[i-1]):
 			if a, b := items(want[i]), items(got[i]); a != b {
-				t.Errorf("%s %q has %d words, want %d", want[i-1], got[i], b, a)
+				t.Errorf("%s %q has %d items, want %d", want[i-1], got[i], b, a)
 			}
 		}
 	}

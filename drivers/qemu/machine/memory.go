@@ -26,7 +26,7 @@ func planMemory(in *Input, nodes []node) (pageKiB uint64, err error) {
 	if pageKiB != 0 {
 		return pageKiB, planHugepages(in, nodes, pageKiB)
 	}
-	planOrdinary(in, nodes)
+	planNormalPages(in, nodes)
 	return 0, nil
 }
 
@@ -47,8 +47,9 @@ func planHugepages(in *Input, nodes []node, pageKiB uint64) error {
 	return nil
 }
 
-// planOrdinary divides the memory in proportion to the grant, which also includes QEMU's overhead.
-func planOrdinary(in *Input, nodes []node) {
+// planNormalPages divides the memory in proportion to the grant, which also includes QEMU's
+// overhead.
+func planNormalPages(in *Input, nodes []node) {
 	whole := in.Resources.GetMemoryMib()
 	var granted, left uint64 = 0, whole
 	parts := make([]uint64, len(nodes))
@@ -68,8 +69,8 @@ func planOrdinary(in *Input, nodes []node) {
 		left -= nodes[i].memoryMiB
 	}
 	// The rounding remainder goes to the largest node.
-	most := slices.Index(parts, slices.Max(parts))
-	nodes[most].memoryMiB += left
+	limit := slices.Index(parts, slices.Max(parts))
+	nodes[limit].memoryMiB += left
 }
 
 // memory emits the memory and the NUMA nodes.
@@ -81,14 +82,14 @@ func (b *builder) memory(c *cpus, pageKiB uint64) error {
 		return invalid("memory", "the VM has no memory").WithRemedy("set the task's memory, or hugepages")
 	}
 	size := []string{fmt.Sprintf("%dM", b.out.MemoryMiB)}
-	if most := b.in.Config.GetMemory().GetMaxMib(); most != 0 {
+	if limit := b.in.Config.GetMemory().GetMaxMib(); limit != 0 {
 		switch {
-		case most < b.out.MemoryMiB:
-			return invalid("memory.max", "is %d MiB, but the VM starts with %d MiB", most, b.out.MemoryMiB)
-		case most > b.out.MemoryMiB && !b.board.moreMemory:
+		case limit < b.out.MemoryMiB:
+			return invalid("memory.max", "is %d MiB, but the VM starts with %d MiB", limit, b.out.MemoryMiB)
+		case limit > b.out.MemoryMiB && !b.board.memoryHotplug:
 			return invalid("memory.max", "machine type %s does not support memory hotplug", b.board.kind)
-		case most > b.out.MemoryMiB:
-			size = append(size, fmt.Sprintf("slots=%d", memorySlots), fmt.Sprintf("maxmem=%dM", most))
+		case limit > b.out.MemoryMiB:
+			size = append(size, fmt.Sprintf("slots=%d", memorySlots), fmt.Sprintf("maxmem=%dM", limit))
 		}
 	}
 	b.flag("m", size...)

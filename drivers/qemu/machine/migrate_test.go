@@ -8,8 +8,8 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// guestSees returns the arguments that define guest-visible hardware, without the backends.
-func guestSees(m *Machine) (all []string) {
+// guestVisibleArgs returns the arguments that define guest-visible hardware, without the backends.
+func guestVisibleArgs(m *Machine) (all []string) {
 	for _, o := range options(m.Line()) {
 		if node, bytes := memoryOf(o); bytes > 0 {
 			all = append(all, memoryID(node))
@@ -38,33 +38,33 @@ func TestLike(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got, want := guestSees(like), guestSees(source); !slices.Equal(got, want) {
-				t.Errorf("its guest would see\n%s\nafter\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+			if got, want := guestVisibleArgs(like), guestVisibleArgs(source); !slices.Equal(got, want) {
+				t.Errorf("guest-visible hardware on the destination:\n%s\non the source:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 			}
 			for _, a := range like.Line() {
 				if strings.Contains(a, `"filename":"root`) {
-					t.Errorf("it would have a file of the other host: %s", a)
+					t.Errorf("the destination uses a file of the source: %s", a)
 				}
 			}
 			if more, err := Change(like, here); err != nil || len(more) > 0 {
-				t.Errorf("here it would be changed: %v\n%s", err, stepsText(more))
+				t.Errorf("the migrated VM still needs changes: %v\n%s", err, stepsText(more))
 			}
 		})
 	}
 }
 
-func TestUnlike(t *testing.T) {
+func TestLikeRejectsMismatch(t *testing.T) {
 	for name, c := range map[string]struct {
 		source, here change
-		items        string
+		message      string
 	}{
-		"a disk on its way out": {func(in *Input) { in.Disks = append(in.Disks, disk("old", "raw")) }, func(*Input) {}, "disk-old was removed from the job"},
-		"other cells":           {func(in *Input) { roomy(in); cores(in, "0", "16") }, func(in *Input) { roomy(in); cores(in, "0-1") }, "has 2 NUMA nodes, but would have 1"},
-		"another accelerator":   {func(in *Input) { in.Host.KVM = true }, func(in *Input) { in.Host.KVM = false }, "runs with kvm"},
+		"a disk being unplugged": {func(in *Input) { in.Disks = append(in.Disks, disk("old", "raw")) }, func(*Input) {}, "disk-old was removed from the job"},
+		"other cells":            {func(in *Input) { withHotplugLimits(in); cores(in, "0", "16") }, func(in *Input) { withHotplugLimits(in); cores(in, "0-1") }, "has 2 NUMA nodes, but would have 1"},
+		"another accelerator":    {func(in *Input) { in.Host.KVM = true }, func(in *Input) { in.Host.KVM = false }, "runs with kvm"},
 	} {
 		source, here := built(t, c.source, c.here)
-		if _, err := here.Like(source); !problem.Is(err, problem.Conflict) || !strings.Contains(err.Error(), c.items) {
-			t.Errorf("%s: %v, want %q", name, err, c.items)
+		if _, err := here.Like(source); !problem.Is(err, problem.Conflict) || !strings.Contains(err.Error(), c.message) {
+			t.Errorf("%s: %v, want %q", name, err, c.message)
 		}
 	}
 }

@@ -36,7 +36,7 @@ func (b *builder) nics(c *cpus) error {
 			queues = queuesOf(n.Config, c.count)
 			err = b.tap(n, id, i, queues)
 		} else {
-			err = b.user(id, i, !forwarded)
+			err = b.userNetdev(id, i, !forwarded)
 			forwarded = true
 		}
 		if err == nil {
@@ -63,18 +63,18 @@ func (b *builder) nic(n *Nic, id string, i, queues int) error {
 	if strings.HasPrefix(model, "virtio-") && queues > 1 {
 		p = p.with("mq", true)
 		// Two vectors per queue pair, one for config changes and one for the control queue.
-		p = p.when(!b.board.microvm(), "vectors", 2*queues+2)
+		p = p.withIf(!b.board.microvm(), "vectors", 2*queues+2)
 	}
-	p = p.when(!b.board.microvm() && !(b.part.Boot > 0 && b.in.Host.NetworkROMs), "romfile", "")
+	p = p.withIf(!b.board.microvm() && !(b.part.Boot > 0 && b.in.Host.NetworkROMs), "romfile", "")
 	if model == "e1000" {
 		// A conventional PCI device cannot attach to a PCIe port.
-		return b.integrated(p)
+		return b.integratedDevice(p)
 	}
-	return b.plugged(p, -1)
+	return b.pluggableDevice(p, -1)
 }
 
-// user emits a user-mode (NAT) netdev.
-func (b *builder) user(id string, i int, forward bool) error {
+// userNetdev emits a user-mode (NAT) netdev.
+func (b *builder) userNetdev(id string, i int, forward bool) error {
 	p := props{{"type", "user"}, {"id", id}}
 	if !forward || len(b.in.Ports) == 0 {
 		b.netdev(p)
@@ -108,10 +108,10 @@ func (b *builder) tap(n *Nic, id string, i, queues int) error {
 		return invalid(fmt.Sprintf("nic[%d].queues", i), "interface %q has %d queues, but its tap has %d", n.Config.GetName(), queues, len(n.TapFDs))
 	case len(n.TapFDs) > 0:
 		p = p.with("fds", joinNumbers(n.TapFDs))
-		p = p.when(len(n.VhostFDs) > 0, "vhost", true).when(len(n.VhostFDs) > 0, "vhostfds", joinNumbers(n.VhostFDs))
+		p = p.withIf(len(n.VhostFDs) > 0, "vhost", true).withIf(len(n.VhostFDs) > 0, "vhostfds", joinNumbers(n.VhostFDs))
 	case n.Tap != "":
 		p = p.with("ifname", n.Tap).with("script", "no").with("downscript", "no")
-		p = p.when(queues > 1, "queues", queues).when(n.Vhost, "vhost", true)
+		p = p.withIf(queues > 1, "queues", queues).withIf(n.Vhost, "vhost", true)
 	default:
 		return invalid(fmt.Sprintf("nic[%d].bridge", i), "interface %q has no tap on the host", n.Config.GetName())
 	}

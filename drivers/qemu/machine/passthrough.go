@@ -11,10 +11,10 @@ import (
 // passthroughDevice is a granted device and the companion functions that are passed through with it.
 type passthroughDevice struct {
 	device *Device
-	// with lists the functions in the same slot and IOMMU group, such as a GPU's audio and USB
+	// companions lists the functions in the same slot and IOMMU group, such as a GPU's audio and USB
 	// controllers. No other task can use them.
-	with []string
-	node int
+	companions []string
+	node       int
 }
 
 // planPassthrough checks that the guest gets whole IOMMU groups, because the members of a group
@@ -28,7 +28,7 @@ func planPassthrough(in *Input, c *cpus, b *board) ([]passthroughDevice, error) 
 	var out []passthroughDevice
 	for i := range in.Devices {
 		d := &in.Devices[i]
-		if err := passable(in, d, b); err != nil {
+		if err := checkPassthrough(in, d, b); err != nil {
 			return nil, err
 		}
 		p := passthroughDevice{device: d, node: -1}
@@ -40,20 +40,20 @@ func planPassthrough(in *Input, c *cpus, b *board) ([]passthroughDevice, error) 
 			case granted[f.Address], taken[f.Address], isBridge(f.Class):
 			case slotOf(f.Address) == slotOf(d.Address):
 				taken[f.Address] = true
-				p.with = append(p.with, f.Address)
+				p.companions = append(p.companions, f.Address)
 			case isCompanion(f, in.Devices):
 				// The function is a companion of another granted device.
 			default:
-				return nil, otherInGroup(d, f)
+				return nil, sharedGroupError(d, f)
 			}
 		}
-		slices.Sort(p.with)
+		slices.Sort(p.companions)
 		out = append(out, p)
 	}
 	return out, nil
 }
 
-func passable(in *Input, d *Device, b *board) error {
+func checkPassthrough(in *Input, d *Device, b *board) error {
 	if b.microvm() {
 		return invalid("machine", "machine type microvm does not support device passthrough, but the task was granted %s", d.ID)
 	}
@@ -70,7 +70,7 @@ func passable(in *Input, d *Device, b *board) error {
 	return nil
 }
 
-func otherInGroup(d *Device, f Function) error {
+func sharedGroupError(d *Device, f Function) error {
 	return problem.New(problem.Invalid, "resources.devices", "%s %s shares its IOMMU group with %s (%s), which is not granted to the task",
 		d.Kind, d.ID, f.Address, f.Words).
 		WithRemedy("request both, move one to another PCI slot, or enable Access Control Services (ACS) in the host's firmware")
@@ -110,9 +110,9 @@ func (b *builder) passthrough(devices []passthroughDevice) error {
 		}
 		b.begin(id)
 		p := props{{"driver", "vfio-pci"}, {"id", id}, {"host", d.device.Address}}
-		b.out.Passthrough = append(append(b.out.Passthrough, d.device.Address), d.with...)
-		if len(d.with) == 0 {
-			if err := b.plugged(p, d.node); err != nil {
+		b.out.Passthrough = append(append(b.out.Passthrough, d.device.Address), d.companions...)
+		if len(d.companions) == 0 {
+			if err := b.pluggableDevice(p, d.node); err != nil {
 				return err
 			}
 		} else if err := b.multiFunction(p, id, &devices[i]); err != nil {
@@ -138,7 +138,7 @@ func (b *builder) multiFunction(p props, id string, d *passthroughDevice) error 
 		return err
 	}
 	// Function 0 comes last, because adding it completes the slot.
-	for i, address := range d.with {
+	for i, address := range d.companions {
 		b.device(props{
 			{"driver", "vfio-pci"}, {"id", fmt.Sprintf("%s-%d", id, i+1)}, {"host", address},
 			{"addr", fmt.Sprintf("%#x.%d", slot, i+1)},

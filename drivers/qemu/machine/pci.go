@@ -10,13 +10,13 @@ const (
 	// sparePorts is the number of ports for hotplug, in addition to one per node with its own host
 	// bridge.
 	sparePorts = 8
-	// manyNodes is the node count above which only nodes with devices get a host bridge.
-	manyNodes = 8
+	// maxBridgedNodes is the node count above which only nodes with devices get a host bridge.
+	maxBridgedNodes = 8
 	// The PCI bus numbers from firstBridgeBus to lastBus are divided among the nodes' host
 	// bridges.
 	firstBridgeBus, lastBus = 128, 255
-	// portsOfSlot is the number of functions in a slot, each of which can be a port.
-	portsOfSlot = 8
+	// portsPerSlot is the number of functions in a slot, each of which can be a port.
+	portsPerSlot = 8
 )
 
 // portPrefix is the ID prefix of ports.
@@ -57,8 +57,8 @@ func (b *builder) slot() (int, error) {
 	return b.bus.next - 1, nil
 }
 
-// integrated emits a device with a fixed address, which cannot be unplugged.
-func (b *builder) integrated(p props) error {
+// integratedDevice emits a device with a fixed address, which cannot be unplugged.
+func (b *builder) integratedDevice(p props) error {
 	slot, err := b.slot()
 	if err != nil {
 		return err
@@ -71,11 +71,11 @@ func (b *builder) integrated(p props) error {
 	return nil
 }
 
-// plugged emits a hot-unpluggable device with a stable address, in the given node or, for -1, in
-// none.
-func (b *builder) plugged(p props, node int) error {
+// pluggableDevice emits a hot-unpluggable device with a stable address. A node of -1 means no NUMA
+// affinity.
+func (b *builder) pluggableDevice(p props, node int) error {
 	if !b.board.ports {
-		return b.integrated(p)
+		return b.integratedDevice(p)
 	}
 	port, err := b.port(node)
 	if err != nil {
@@ -91,7 +91,7 @@ func (b *builder) plugged(p props, node int) error {
 }
 
 // bridgesFor creates a host bridge per node, so that the guest sees the devices' NUMA affinity.
-// With more than manyNodes nodes, only those with devices get one.
+// With more than maxBridgedNodes nodes, only those with devices get one.
 func (b *builder) bridgesFor(c *cpus, used func(node int) bool) error {
 	b.bus.main = bridge{id: b.board.root, node: -1}
 	b.bus.bridges = make([]*bridge, len(c.nodes))
@@ -100,11 +100,11 @@ func (b *builder) bridgesFor(c *cpus, used func(node int) bool) error {
 	}
 	first, step := firstBridgeBus, (lastBus-firstBridgeBus)/len(c.nodes)
 	for i := range c.nodes {
-		if len(c.nodes) > manyNodes && !used(i) {
+		if len(c.nodes) > maxBridgedNodes && !used(i) {
 			continue
 		}
 		at := &bridge{id: fmt.Sprintf("pxb%d", i), node: i}
-		err := b.integrated(props{
+		err := b.integratedDevice(props{
 			{"driver", "pxb-pcie"}, {"id", at.id}, {"bus_nr", first + i*step}, {"numa_node", i},
 		})
 		if err != nil {
@@ -121,7 +121,7 @@ func (b *builder) port(node int) (string, error) {
 	if node >= 0 && b.bus.bridges[node] != nil {
 		at = b.bus.bridges[node]
 	}
-	function := at.ports % portsOfSlot
+	function := at.ports % portsPerSlot
 	if function == 0 {
 		at.slot = at.next
 		at.next++
@@ -144,7 +144,7 @@ func (b *builder) port(node int) (string, error) {
 	b.device(props{
 		{"driver", "pcie-root-port"}, {"id", id}, {"bus", at.id},
 		{"addr", fmt.Sprintf("%#x.%d", at.slot, function)}, {"chassis", b.bus.chassis},
-	}.when(function == 0, "multifunction", true))
+	}.withIf(function == 0, "multifunction", true))
 	b.part = part
 	return id, nil
 }

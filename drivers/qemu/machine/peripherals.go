@@ -22,7 +22,7 @@ func (b *builder) channels() error {
 	if agent {
 		b.chardev(AgentID, AgentSocket)
 	}
-	if err := b.integrated(props{{"driver", b.board.virtio("serial")}, {"id", "channels"}}); err != nil {
+	if err := b.integratedDevice(props{{"driver", b.board.virtio("serial")}, {"id", "channels"}}); err != nil {
 		return err
 	}
 	if agent {
@@ -72,11 +72,11 @@ func (b *builder) display() error {
 		model = map[string]string{"virtio": "virtio-gpu-pci", "std": "bochs-display"}[kind]
 	}
 	b.flag("vnc", "unix:"+VNCSocket)
-	if err := b.integrated(props{{"driver", model}, {"id", "display"}}); err != nil {
+	if err := b.integratedDevice(props{{"driver", model}, {"id", "display"}}); err != nil {
 		return err
 	}
 	// A tablet reports absolute positions, so its pointer follows the viewer's.
-	if err := b.integrated(props{{"driver", "qemu-xhci"}, {"id", "usb"}}); err != nil {
+	if err := b.integratedDevice(props{{"driver", "qemu-xhci"}, {"id", "usb"}}); err != nil {
 		return err
 	}
 	b.device(props{{"driver", "usb-tablet"}, {"id", "tablet"}, {"bus", "usb.0"}})
@@ -86,23 +86,23 @@ func (b *builder) display() error {
 	return nil
 }
 
-// watch emits the pvpanic and watchdog devices. Except for a reset, the VM pauses on either event
-// and the caller applies the action.
-func (b *builder) watch() error {
-	panics, bites := "pause", "pause"
+// panicAndWatchdog emits the pvpanic and watchdog devices. Except for a reset, the VM pauses on
+// either event and the caller applies the action.
+func (b *builder) panicAndWatchdog() error {
+	panicAction, watchdogAction := "pause", "pause"
 	if b.in.Config.GetOnPanic() == "none" {
-		panics = "none"
+		panicAction = "none"
 	}
 	watchdog := b.in.Config.GetWatchdog()
 	if watchdog == "reset" || watchdog == "none" {
-		bites = watchdog
+		watchdogAction = watchdog
 	}
-	b.flag("action", "reboot=reset", "shutdown=pause", "panic="+panics, "watchdog="+bites)
+	b.flag("action", "reboot=reset", "shutdown=pause", "panic="+panicAction, "watchdog="+watchdogAction)
 	if watchdog != "" {
 		if b.board.microvm() {
 			return invalid("watchdog", "machine type %s has no watchdog", b.board.kind)
 		}
-		if err := b.integrated(props{{"driver", "i6300esb"}, {"id", "watchdog"}}); err != nil {
+		if err := b.integratedDevice(props{{"driver", "i6300esb"}, {"id", "watchdog"}}); err != nil {
 			return err
 		}
 	}
@@ -111,7 +111,7 @@ func (b *builder) watch() error {
 	case "pvpanic":
 		b.device(p) // on the ISA bus
 	default:
-		return b.integrated(p)
+		return b.integratedDevice(p)
 	}
 	return nil
 }
@@ -120,7 +120,7 @@ func (b *builder) watch() error {
 func (b *builder) extras() error {
 	if defaultTrue(b.in.Config.Rng) {
 		b.object(props{{"qom-type", "rng-random"}, {"id", "random"}, {"filename", "/dev/urandom"}})
-		if err := b.integrated(props{{"driver", b.board.virtio("rng")}, {"id", "rng"}, {"rng", "random"}}); err != nil {
+		if err := b.integratedDevice(props{{"driver", b.board.virtio("rng")}, {"id", "rng"}, {"rng", "random"}}); err != nil {
 			return err
 		}
 	}
@@ -130,7 +130,7 @@ func (b *builder) extras() error {
 			{"free-page-reporting", true},
 		}
 		b.out.Balloon = true
-		if err := b.integrated(p); err != nil {
+		if err := b.integratedDevice(p); err != nil {
 			return err
 		}
 	}

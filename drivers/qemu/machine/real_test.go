@@ -19,23 +19,23 @@ import (
 func skipReason(t *testing.T, name string, in *Input, m *Machine) string {
 	switch {
 	case m.Accel == "kvm":
-		return "KVM is not there for tests"
+		return "tests do not use KVM"
 	case len(in.Devices) > 0:
-		return "it needs devices to pass through"
+		return "needs passthrough devices"
 	case len(in.Nics) > 0 && len(in.Nics[0].TapFDs) > 0:
-		return "it needs vhost"
+		return "needs vhost"
 	case in.RunAs != "" && os.Geteuid() != 0:
-		return "only root can become another user"
+		return "needs root to switch users"
 	}
 	if in.Config.GetTpm() {
 		if _, err := exec.LookPath("swtpm"); err != nil {
-			return "there is no swtpm"
+			return "swtpm is not installed"
 		}
 	}
 	if strings.HasPrefix(name, "bridge") {
 		f, err := os.OpenFile("/dev/net/tun", os.O_RDWR, 0)
 		if err != nil || os.Geteuid() != 0 {
-			return "it needs /dev/net/tun and root"
+			return "needs /dev/net/tun and root"
 		}
 		f.Close()
 	}
@@ -43,11 +43,11 @@ func skipReason(t *testing.T, name string, in *Input, m *Machine) string {
 		free, _ := os.ReadFile("/sys/kernel/mm/hugepages/hugepages-2048kB/free_hugepages")
 		var n int
 		if _, err := fmt.Sscan(string(free), &n); err != nil || n < 64 {
-			return "it needs 64 free hugepages"
+			return "needs 64 free hugepages"
 		}
 	}
 	if _, err := exec.LookPath(m.Binary); err != nil {
-		return "there is no " + m.Binary
+		return "missing " + m.Binary
 	}
 	return ""
 }
@@ -65,8 +65,8 @@ func TestQEMUAcceptsArguments(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if why := skipReason(t, name, in, m); why != "" {
-				t.Skip(why)
+			if reason := skipReason(t, name, in, m); reason != "" {
+				t.Skip(reason)
 			}
 			dir := t.TempDir()
 			makeFiles(t, dir, in)
@@ -89,19 +89,19 @@ func runReal(t *testing.T, dir string, m *Machine, args []string) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
+	exited := make(chan error, 1)
+	go func() { exited <- cmd.Wait() }()
 	defer func() {
 		if t.Failed() {
 			t.Logf("QEMU output: %s", &out)
 		}
 	}()
-	q := dialQMP(t, dir, ended, &out)
+	q := dialQMP(t, dir, exited, &out)
 	defer q.Close()
 	var vcpus []struct {
 		Index int `json:"cpu-index"`
 	}
-	q.ask(t, "query-cpus-fast", &vcpus)
+	q.execute(t, "query-cpus-fast", &vcpus)
 	for i, v := range m.VCPUs {
 		if i >= len(vcpus) || vcpus[i].Index != v.Index {
 			t.Errorf("vCPU %d: QEMU has %v", i, vcpus)
@@ -113,23 +113,23 @@ func runReal(t *testing.T, dir string, m *Machine, args []string) {
 	var threads []struct {
 		ID string `json:"id"`
 	}
-	q.ask(t, "query-iothreads", &threads)
+	q.execute(t, "query-iothreads", &threads)
 	if len(threads) != len(m.IOThreads) {
 		t.Errorf("QEMU has I/O threads %v, want %v", threads, m.IOThreads)
 	}
 	var memory struct {
 		Base uint64 `json:"base-memory"`
 	}
-	q.ask(t, "query-memory-size-summary", &memory)
+	q.execute(t, "query-memory-size-summary", &memory)
 	if memory.Base != m.MemoryMiB<<20 {
 		t.Errorf("QEMU has %d bytes of memory, want %d MiB", memory.Base, m.MemoryMiB)
 	}
 	for _, port := range m.SparePorts {
-		q.ask(t, "device_add", nil, props{{"driver", "virtio-rng-pci"}, {"id", "in-" + port.ID}, {"bus", port.ID}})
+		q.execute(t, "device_add", nil, props{{"driver", "virtio-rng-pci"}, {"id", "in-" + port.ID}, {"bus", port.ID}})
 	}
-	q.ask(t, "quit", nil)
-	if err := <-ended; err != nil {
-		t.Errorf("QEMU ended with %v", err)
+	q.execute(t, "quit", nil)
+	if err := <-exited; err != nil {
+		t.Errorf("QEMU exited with %v", err)
 	}
 	// TCG does not support AMD's SMT topology, and may lack features of other models.
 	known := regexp.MustCompile(`^$|TCG doesn't support requested feature|hyperthreading|^Please configure -smp`)
@@ -165,7 +165,7 @@ type qmp struct {
 	in *json.Decoder
 }
 
-func dialQMP(t *testing.T, dir string, ended chan error, out *bytes.Buffer) *qmp {
+func dialQMP(t *testing.T, dir string, exited chan error, out *bytes.Buffer) *qmp {
 	for {
 		conn, err := net.Dial("unix", filepath.Join(dir, QMPSocket))
 		if err == nil {
@@ -174,11 +174,11 @@ func dialQMP(t *testing.T, dir string, ended chan error, out *bytes.Buffer) *qmp
 			if err := q.in.Decode(&hello); err != nil {
 				t.Fatal(err)
 			}
-			q.ask(t, "qmp_capabilities", nil)
+			q.execute(t, "qmp_capabilities", nil)
 			return q
 		}
 		select {
-		case err := <-ended:
+		case err := <-exited:
 			t.Fatalf("QEMU ended: %v\n%s", err, out)
 		case <-t.Context().Done():
 			t.Fatal("QEMU opened no socket in time")
@@ -187,7 +187,7 @@ func dialQMP(t *testing.T, dir string, ended chan error, out *bytes.Buffer) *qmp
 	}
 }
 
-func (q *qmp) ask(t *testing.T, command string, into any, arguments ...props) {
+func (q *qmp) execute(t *testing.T, command string, into any, arguments ...props) {
 	t.Helper()
 	request := props{{"execute", command}}
 	if len(arguments) > 0 {

@@ -28,21 +28,21 @@ func (p *Part) Grown() bool {
 
 // grow returns the vCPUs and DIMMs to add to reach want.
 func (m *Machine) grow(want *Machine) ([]Part, error) {
-	cpus, err := m.moreCPUs(want)
+	cpus, err := m.cpusToAdd(want)
 	if err != nil {
 		return nil, err
 	}
-	memory, err := m.moreMemory(want)
+	memory, err := m.dimmsToAdd(want)
 	return append(cpus, memory...), err
 }
 
-// moreCPUs selects spare vCPUs, preferring nodes that have too few.
-func (m *Machine) moreCPUs(want *Machine) (parts []Part, err error) {
-	lack := len(want.VCPUs) - len(m.VCPUs)
-	if lack <= 0 {
+// cpusToAdd selects spare vCPUs, preferring nodes that have too few.
+func (m *Machine) cpusToAdd(want *Machine) (parts []Part, err error) {
+	missing := len(want.VCPUs) - len(m.VCPUs)
+	if missing <= 0 {
 		return nil, nil
 	}
-	if lack > len(m.SpareCPUs) {
+	if missing > len(m.SpareCPUs) {
 		return nil, invalid("cpu.max", "the running VM can have at most %d vCPUs, not %d", len(m.VCPUs)+len(m.SpareCPUs), len(want.VCPUs))
 	}
 	short := map[int]int{}
@@ -53,7 +53,7 @@ func (m *Machine) moreCPUs(want *Machine) (parts []Part, err error) {
 		short[v.Node]--
 	}
 	spare := slices.Clone(m.SpareCPUs)
-	for range lack {
+	for range missing {
 		i := max(0, slices.IndexFunc(spare, func(p Part) bool { return short[p.Node] > 0 }))
 		short[spare[i].Node]--
 		parts = append(parts, spare[i])
@@ -62,14 +62,14 @@ func (m *Machine) moreCPUs(want *Machine) (parts []Part, err error) {
 	return parts, nil
 }
 
-// moreMemory returns the DIMMs that each node lacks.
-func (m *Machine) moreMemory(want *Machine) (parts []Part, err error) {
-	lack := int64(want.MemoryMiB) - int64(m.MemoryMiB)
-	if lack <= 0 {
+// dimmsToAdd returns the DIMMs that each node lacks.
+func (m *Machine) dimmsToAdd(want *Machine) (parts []Part, err error) {
+	missing := int64(want.MemoryMiB) - int64(m.MemoryMiB)
+	if missing <= 0 {
 		return nil, nil
 	}
-	if lack%dimmMiB != 0 {
-		return nil, problem.New(problem.Unsupported, "memory", "memory must be hotplugged in multiples of %d MiB, not %d MiB", dimmMiB, lack)
+	if missing%dimmMiB != 0 {
+		return nil, problem.New(problem.Unsupported, "memory", "memory must be hotplugged in multiples of %d MiB, not %d MiB", dimmMiB, missing)
 	}
 	n := 0
 	for _, p := range m.Parts {
@@ -78,12 +78,12 @@ func (m *Machine) moreMemory(want *Machine) (parts []Part, err error) {
 		}
 	}
 	for i := range m.Nodes {
-		piece := lack // the last DIMM takes the remainder
+		piece := missing // the last DIMM takes the remainder
 		if i < len(m.Nodes)-1 && i < len(want.Nodes) {
 			own := int64(want.Nodes[i].MiB) - int64(m.Nodes[i].MiB)
-			piece = min(lack, max(0, own+dimmMiB/2)/dimmMiB*dimmMiB)
+			piece = min(missing, max(0, own+dimmMiB/2)/dimmMiB*dimmMiB)
 		}
-		if lack -= piece; piece == 0 {
+		if missing -= piece; piece == 0 {
 			continue
 		}
 		if n == memorySlots {
@@ -115,8 +115,8 @@ func (m *Machine) GuestMiB() uint64 {
 	return m.MemoryMiB
 }
 
-// takeGrown records a hotplugged vCPU or DIMM.
-func (m *Machine) takeGrown(p *Part) {
+// recordHotplugged records a hotplugged vCPU or DIMM.
+func (m *Machine) recordHotplugged(p *Part) {
 	switch {
 	case strings.HasPrefix(p.ID, dimmPrefix):
 		if m.BalloonMiB != 0 {
@@ -151,10 +151,10 @@ func (m *Machine) Settle(want *Machine) {
 		}
 		return i >= 0
 	}
-	var homeless []*VCPU
+	var unpinned []*VCPU
 	for i := range m.VCPUs {
 		if v := &m.VCPUs[i]; !take(v, func(w VCPU) bool { return w.Node == v.Node }) {
-			homeless = append(homeless, v)
+			unpinned = append(unpinned, v)
 		}
 	}
 	var all []string
@@ -163,7 +163,7 @@ func (m *Machine) Settle(want *Machine) {
 			all = append(all, w.CPUs)
 		}
 	}
-	for _, v := range homeless {
+	for _, v := range unpinned {
 		if !take(v, func(VCPU) bool { return true }) {
 			v.CPUs = strings.Join(all, ",")
 		}

@@ -1,4 +1,4 @@
-// Package qemutest holds the qemu driver's drivertest recipes, which run both in process and
+// Package qemutest holds the qemu driver's drivertest configs, which run both in process and
 // through package plugins. The guests are always emulated.
 package qemutest
 

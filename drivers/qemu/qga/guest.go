@@ -31,7 +31,7 @@ func (a *Agent) Frozen(ctx context.Context) (bool, error) {
 
 // Shutdown shuts the guest down. The agent sends no response on success.
 func (a *Agent) Shutdown(ctx context.Context) error {
-	return a.within(ctx, func() error { return a.send("guest-shutdown", map[string]string{"mode": "powerdown"}) })
+	return a.withContext(ctx, func() error { return a.send("guest-shutdown", map[string]string{"mode": "powerdown"}) })
 }
 
 // About holds details reported by the guest. Unknown fields are empty.

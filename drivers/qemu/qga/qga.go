@@ -48,7 +48,7 @@ func Dial(ctx context.Context, dir, name string) (*Agent, error) {
 		return nil, err
 	}
 	a := &Agent{conn: conn, r: bufio.NewReader(conn)}
-	if err := a.within(ctx, a.sync); err != nil {
+	if err := a.withContext(ctx, a.sync); err != nil {
 		conn.Close()
 		if ctx.Err() != nil {
 			return nil, fmt.Errorf("%w: %w", ErrNoAgent, ctx.Err())
@@ -61,8 +61,8 @@ func Dial(ctx context.Context, dir, name string) (*Agent, error) {
 // Close closes the connection.
 func (a *Agent) Close() { a.conn.Close() }
 
-// within runs do, and interrupts its I/O when ctx is cancelled.
-func (a *Agent) within(ctx context.Context, do func() error) error {
+// withContext runs do, and interrupts its I/O when ctx is cancelled.
+func (a *Agent) withContext(ctx context.Context, do func() error) error {
 	stop := context.AfterFunc(ctx, func() { _ = a.conn.SetDeadline(time.Unix(1, 0)) })
 	err := do()
 	if !stop() {
@@ -132,7 +132,7 @@ func (a *Agent) read() (*response, error) {
 
 // Run executes a command. result may be nil.
 func (a *Agent) Run(ctx context.Context, command string, args, result any) error {
-	err := a.within(ctx, func() error {
+	err := a.withContext(ctx, func() error {
 		if err := a.send(command, args); err != nil {
 			return err
 		}
@@ -148,8 +148,8 @@ func (a *Agent) Run(ctx context.Context, command string, args, result any) error
 		}
 		return json.Unmarshal(got.Return, result)
 	})
-	var refusal *Error
-	if err != nil && !errors.As(err, &refusal) {
+	var agentErr *Error
+	if err != nil && !errors.As(err, &agentErr) {
 		return fmt.Errorf("guest agent command %s: %w", command, err)
 	}
 	return err

@@ -21,7 +21,7 @@ import (
 
 // serve runs a fake guest agent whose first response is preceded by output from an earlier
 // connection.
-func serve(t testing.TB, talk func(net.Conn)) (dir string) {
+func serve(t testing.TB, handle func(net.Conn)) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
 	l, err := net.Listen("unix", filepath.Join(dir, "qga.sock"))
@@ -35,7 +35,7 @@ func serve(t testing.TB, talk func(net.Conn)) (dir string) {
 			if err != nil {
 				return
 			}
-			talk(c)
+			handle(c)
 			c.Close()
 		}
 	})
@@ -99,8 +99,8 @@ func TestAgent(t *testing.T) {
 	if err != nil || r.Code != 3 || string(r.Stdout) != "hello\n" {
 		t.Errorf("Wait = %+v, %v", r, err)
 	}
-	var refusal *qga.Error
-	if err := a.Run(t.Context(), "guest-get-osinfo", nil, nil); !errors.As(err, &refusal) {
+	var agentErr *qga.Error
+	if err := a.Run(t.Context(), "guest-get-osinfo", nil, nil); !errors.As(err, &agentErr) {
 		t.Errorf("a refused command: %v", err)
 	}
 	if err := a.Shutdown(t.Context()); err != nil {
@@ -109,7 +109,7 @@ func TestAgent(t *testing.T) {
 }
 
 func TestNoAgent(t *testing.T) {
-	for name, talk := range map[string]func(net.Conn){
+	for name, handle := range map[string]func(net.Conn){
 		"silence": func(c net.Conn) { io.Copy(io.Discard, c) },
 		"garbage": func(c net.Conn) { io.WriteString(c, "\xff\x00{\xff[]\n\xff{}\n"); io.Copy(io.Discard, c) },
 		"no end": func(c net.Conn) {
@@ -126,7 +126,7 @@ func TestNoAgent(t *testing.T) {
 			_, err := qga.Dial(ctx, serve(t, func(c net.Conn) {
 				c.Read(make([]byte, 1)) // Dial has connected once it writes
 				time.AfterFunc(50*time.Millisecond, cancel)
-				talk(c)
+				handle(c)
 			}), "qga.sock")
 			if err == nil || name != "garbage" && !errors.Is(err, qga.ErrNoAgent) {
 				t.Errorf("Dial = %v", err)
@@ -138,8 +138,8 @@ func TestNoAgent(t *testing.T) {
 func FuzzAgent(f *testing.F) {
 	f.Add([]byte("\xff{\"return\": 1}\n"))
 	f.Add([]byte("{\xff\n\n"))
-	f.Fuzz(func(t *testing.T, words []byte) {
-		dir := serve(t, func(c net.Conn) { c.Write(words) })
+	f.Fuzz(func(t *testing.T, text []byte) {
+		dir := serve(t, func(c net.Conn) { c.Write(text) })
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		if a, err := qga.Dial(ctx, dir, "qga.sock"); err == nil {

@@ -52,27 +52,27 @@ func (m *Monitor) VCPUs(ctx context.Context) ([]VCPU, error) {
 }
 
 func (m *Monitor) generated(ctx context.Context) *raw.Monitor {
-	return raw.NewMonitor(bound{m: m, ctx: ctx})
+	return raw.NewMonitor(boundMonitor{m: m, ctx: ctx})
 }
 
-// bound adapts a Monitor and a context to go-qemu's interface.
-type bound struct {
+// boundMonitor adapts a Monitor and a context to go-qemu's interface.
+type boundMonitor struct {
 	m   *Monitor
 	ctx context.Context // go-qemu's interface has no context, and this value lives for one call
 }
 
-var _ goqemu.Monitor = bound{}
+var _ goqemu.Monitor = boundMonitor{}
 
-func (bound) Connect() error    { return nil }
-func (bound) Disconnect() error { return nil }
+func (boundMonitor) Connect() error    { return nil }
+func (boundMonitor) Disconnect() error { return nil }
 
 // Events is not used; see Monitor.Subscribe.
-func (bound) Events(context.Context) (<-chan goqemu.Event, error) {
+func (boundMonitor) Events(context.Context) (<-chan goqemu.Event, error) {
 	return nil, goqemu.ErrEventsNotSupported
 }
 
 // Run executes an encoded command and returns the encoded response.
-func (b bound) Run(line []byte) ([]byte, error) {
+func (b boundMonitor) Run(line []byte) ([]byte, error) {
 	var c struct {
 		Execute   string          `json:"execute"`
 		Arguments json.RawMessage `json:"arguments"`

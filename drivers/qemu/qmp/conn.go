@@ -27,7 +27,7 @@ type conn struct {
 	publish func(Event)
 	// writing is held while a command is sent.
 	writing chan struct{}
-	ended   chan struct{} // closed when the connection breaks
+	done    chan struct{} // closed when the connection breaks
 
 	mu      sync.Mutex
 	err     error // why it is broken
@@ -58,7 +58,7 @@ type command struct {
 // handshake negotiates QMP on a connected socket. It closes raw on failure.
 func handshake(ctx context.Context, raw *net.UnixConn, publish func(Event)) (*conn, error) {
 	c := &conn{
-		raw: raw, publish: publish, writing: make(chan struct{}, 1), ended: make(chan struct{}),
+		raw: raw, publish: publish, writing: make(chan struct{}, 1), done: make(chan struct{}),
 		waiting: map[string]chan message{},
 	}
 	stop := context.AfterFunc(ctx, func() { _ = raw.SetReadDeadline(time.Unix(1, 0)) })
@@ -145,7 +145,7 @@ func (c *conn) fail(err error) {
 	first := c.err == nil
 	if first {
 		c.err = err
-		close(c.ended)
+		close(c.done)
 	}
 	c.mu.Unlock()
 	c.raw.Close()
@@ -181,7 +181,7 @@ func (c *conn) run(ctx context.Context, name string, args any, file *os.File, re
 	select {
 	case m := <-response:
 		return m.result(name, result)
-	case <-c.ended:
+	case <-c.done:
 		return fmt.Errorf("waiting for QEMU's response to %s: %w", name, c.broken())
 	case <-ctx.Done():
 		return fmt.Errorf("waiting for QEMU's response to %s: %w", name, ctx.Err())
@@ -192,7 +192,7 @@ func (c *conn) run(ctx context.Context, name string, args any, file *os.File, re
 func (c *conn) send(ctx context.Context, line []byte, file *os.File) error {
 	select {
 	case c.writing <- struct{}{}:
-	case <-c.ended:
+	case <-c.done:
 		return c.broken()
 	case <-ctx.Done():
 		return ctx.Err()

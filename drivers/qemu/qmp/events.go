@@ -38,9 +38,9 @@ func (e Event) Text(key string) string {
 
 // Events is a subscription.
 type Events struct {
-	mu    sync.Mutex
-	queue []Event
-	more  chan struct{} // signals that the queue is not empty
+	mu     sync.Mutex
+	queue  []Event
+	notify chan struct{} // signals that the queue is not empty
 }
 
 // Next waits for the next event.
@@ -55,7 +55,7 @@ func (s *Events) Next(ctx context.Context) (Event, error) {
 		}
 		s.mu.Unlock()
 		select {
-		case <-s.more:
+		case <-s.notify:
 		case <-ctx.Done():
 			return Event{}, ctx.Err()
 		}
@@ -70,7 +70,7 @@ func (s *Events) add(e Event) {
 	s.queue = append(s.queue, e)
 	s.mu.Unlock()
 	select {
-	case s.more <- struct{}{}:
+	case s.notify <- struct{}{}:
 	default:
 	}
 }
@@ -91,7 +91,7 @@ func (s *subscribers) publish(e Event) {
 
 // Subscribe delivers all subsequent events until cancel is called.
 func (m *Monitor) Subscribe() (events *Events, cancel func()) {
-	events = &Events{more: make(chan struct{}, 1)}
+	events = &Events{notify: make(chan struct{}, 1)}
 	m.subs.mu.Lock()
 	defer m.subs.mu.Unlock()
 	if m.subs.all == nil {

@@ -81,7 +81,7 @@ func (m *Monitor) Run(ctx context.Context, command string, args, result any) err
 
 // RunWithFile is like Run, but also passes an open file (for getfd and add-fd).
 func (m *Monitor) RunWithFile(ctx context.Context, command string, args any, file *os.File, result any) error {
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	c, err := m.connected(ctx)
 	if err != nil {
@@ -90,7 +90,7 @@ func (m *Monitor) RunWithFile(ctx context.Context, command string, args any, fil
 	return c.run(ctx, command, args, file, result)
 }
 
-func bounded(ctx context.Context) (context.Context, context.CancelFunc) {
+func withDefaultTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return context.WithCancel(ctx)
 	}
@@ -114,7 +114,7 @@ func (m *Monitor) connected(ctx context.Context) (*conn, error) {
 	if c != nil && c.broken() == nil {
 		return c, nil
 	}
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
 	raw, err := sock.Dial(ctx, m.dir, m.name)
 	if err != nil {

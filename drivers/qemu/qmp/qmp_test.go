@@ -21,7 +21,7 @@ import (
 const greeting = `{"QMP": {"version": {"qemu": {"micro": 22, "minor": 2, "major": 7}, "package": ""}, "capabilities": ["oob"]}}` + "\n"
 
 // serve runs a fake QEMU that serves one connection at a time, like the real one.
-func serve(t testing.TB, talk func(net.Conn)) (dir string) {
+func serve(t testing.TB, handle func(net.Conn)) (dir string) {
 	t.Helper()
 	// Exceed the length limit of a Unix socket address.
 	dir = filepath.Join(t.TempDir(), strings.Repeat("long/", 40))
@@ -44,7 +44,7 @@ func serve(t testing.TB, talk func(net.Conn)) (dir string) {
 			if err != nil {
 				return
 			}
-			talk(c)
+			handle(c)
 			c.Close()
 		}
 	})
@@ -124,8 +124,8 @@ func TestRun(t *testing.T) {
 	if err := m.Continue(t.Context()); err != nil {
 		t.Errorf("Continue = %v", err)
 	}
-	var refusal *qmp.Error
-	if err := m.Reset(t.Context()); !errors.As(err, &refusal) || refusal.Class != "CommandNotFound" {
+	var qmpErr *qmp.Error
+	if err := m.Reset(t.Context()); !errors.As(err, &qmpErr) || qmpErr.Class != "CommandNotFound" {
 		t.Errorf("Reset = %v", err)
 	}
 	var wg sync.WaitGroup
@@ -202,7 +202,7 @@ func TestReconnect(t *testing.T) {
 	}
 }
 
-func TestSilence(t *testing.T) {
+func TestNoGreeting(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	dir := serve(t, func(c net.Conn) {
@@ -221,7 +221,7 @@ func TestSilence(t *testing.T) {
 }
 
 func TestGarbage(t *testing.T) {
-	for name, words := range map[string]string{
+	for name, text := range map[string]string{
 		"no greeting":     "SSH-2.0-OpenSSH_9.2\n",
 		"an empty line":   "\n",
 		"another object":  "{}\n",
@@ -233,7 +233,7 @@ func TestGarbage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			defer cancel()
-			m, err := qmp.Dial(ctx, serve(t, func(c net.Conn) { io.WriteString(c, words) }), "qmp.sock")
+			m, err := qmp.Dial(ctx, serve(t, func(c net.Conn) { io.WriteString(c, text) }), "qmp.sock")
 			if err == nil {
 				defer m.Close()
 				err = m.Run(ctx, "query-status", nil, nil)
@@ -252,14 +252,14 @@ func FuzzMonitor(f *testing.F) {
 	f.Add([]byte(`{"event": "STOP", "data": {"a": [1, {}]}, "timestamp": {"seconds": -1}}`), uint8(0))
 	f.Add([]byte(`{"error": {}, "id": "2"}`), uint8(3))
 	f.Add([]byte(`[[[[{"id":`), uint8(2))
-	f.Fuzz(func(t *testing.T, words []byte, kind uint8) {
+	f.Fuzz(func(t *testing.T, text []byte, kind uint8) {
 		start := greeting + `{"return": {}, "id": "1"}` + "\n"
 		if kind%4 == 0 {
 			start = ""
 		}
 		dir := serve(t, func(c net.Conn) {
 			io.WriteString(c, start)
-			c.Write(words)
+			c.Write(text)
 			if kind%2 == 1 {
 				io.WriteString(c, "\n")
 			}

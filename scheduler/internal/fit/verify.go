@@ -55,21 +55,21 @@ type verifier struct {
 }
 
 // cell returns the sum for a cell, or a throwaway value if the resource is not aligned.
-func (c *verifier) cell(i int, a Alignment) *Need {
-	if c.req.Align&a == 0 {
+func (v *verifier) cell(i int, a Alignment) *Need {
+	if v.req.Align&a == 0 {
 		return &Need{}
 	}
-	if c.cells[i] == nil {
-		c.cells[i] = &Need{}
+	if v.cells[i] == nil {
+		v.cells[i] = &Need{}
 	}
-	return c.cells[i]
+	return v.cells[i]
 }
 
-func (c *verifier) task(t *taskNeed, grant *berthv1.TaskGrant) error {
+func (v *verifier) task(t *taskNeed, grant *berthv1.TaskGrant) error {
 	var sum Need
 	seen := map[uint32]bool{}
 	for _, part := range grant.GetCells() {
-		i := c.m.CellIndex(part.GetCell())
+		i := v.m.CellIndex(part.GetCell())
 		switch {
 		case i < 0:
 			return fmt.Errorf("the node has no cell %d", part.GetCell())
@@ -77,7 +77,7 @@ func (c *verifier) task(t *taskNeed, grant *berthv1.TaskGrant) error {
 			return fmt.Errorf("cell %d is listed twice", part.GetCell())
 		}
 		seen[part.GetCell()] = true
-		if err := c.part(t, i, part, &sum); err != nil {
+		if err := v.part(t, i, part, &sum); err != nil {
 			return fmt.Errorf("cell %d: %w", part.GetCell(), err)
 		}
 	}
@@ -101,7 +101,7 @@ func (c *verifier) task(t *taskNeed, grant *berthv1.TaskGrant) error {
 			return fmt.Errorf("no hugepages of %d KiB granted, %d requested", h.SizeKiB, h.Count)
 		}
 	}
-	return c.devices(t, grant.GetDevices())
+	return v.devices(t, grant.GetDevices())
 }
 
 func sizeIndex(list []topology.Hugepages, size uint64) int {
@@ -109,14 +109,14 @@ func sizeIndex(list []topology.Hugepages, size uint64) int {
 }
 
 // part adds one of a task's cell grants to the sums.
-func (c *verifier) part(t *taskNeed, i int, part *berthv1.CellGrant, sum *Need) error {
+func (v *verifier) part(t *taskNeed, i int, part *berthv1.CellGrant, sum *Need) error {
 	one := Need{Milli: uint64(part.GetCpuMilli()), Memory: part.GetMemoryMib()}
 	if part.GetCpus() != "" {
 		cpus, err := topology.ParseCPUSet(part.GetCpus())
 		if err != nil {
 			return err
 		}
-		if one.Cores, one.Threads, err = coresOf(&c.m.Cells[i], cpus, t.Cores > 0); err != nil {
+		if one.Cores, one.Threads, err = coresOf(&v.m.Cells[i], cpus, t.Cores > 0); err != nil {
 			return err
 		}
 	}
@@ -131,13 +131,13 @@ func (c *verifier) part(t *taskNeed, i int, part *berthv1.CellGrant, sum *Need) 
 	}
 	sum.add(&one)
 	if one.Milli > 0 || one.Cores+one.Threads > 0 {
-		c.cell(i, alignCPU).add(&Need{Milli: one.Milli, Cores: one.Cores, Threads: one.Threads})
+		v.cell(i, alignCPU).add(&Need{Milli: one.Milli, Cores: one.Cores, Threads: one.Threads})
 	}
 	if one.Memory > 0 {
-		c.cell(i, alignMemory).add(&Need{Memory: one.Memory})
+		v.cell(i, alignMemory).add(&Need{Memory: one.Memory})
 	}
 	if len(one.Hugepages) > 0 {
-		c.cell(i, alignHugepages).add(&Need{Hugepages: one.Hugepages})
+		v.cell(i, alignHugepages).add(&Need{Hugepages: one.Hugepages})
 	}
 	return nil
 }
@@ -164,7 +164,7 @@ func coresOf(cell *topology.Cell, cpus topology.CPUSet, whole bool) (cores, thre
 }
 
 // devices checks that the granted devices match the task's requests.
-func (c *verifier) devices(t *taskNeed, grants []*berthv1.DeviceGrant) error {
+func (v *verifier) devices(t *taskNeed, grants []*berthv1.DeviceGrant) error {
 	devs := make([]*topology.Device, len(grants))
 	total := 0
 	for k := range t.Need.Devices {
@@ -174,43 +174,43 @@ func (c *verifier) devices(t *taskNeed, grants []*berthv1.DeviceGrant) error {
 		return fmt.Errorf("%d devices granted, %d requested", len(grants), total)
 	}
 	for i, d := range grants {
-		at := c.m.DeviceIndex(d.GetId())
+		at := v.m.DeviceIndex(d.GetId())
 		if at < 0 {
 			return fmt.Errorf("the node has no device %q", d.GetId())
 		}
-		if c.taken[d.GetId()] && d.GetShareMilli() == topology.WholeDevice {
+		if v.taken[d.GetId()] && d.GetShareMilli() == topology.WholeDevice {
 			return fmt.Errorf("device %q is granted twice", d.GetId())
 		}
-		c.taken[d.GetId()] = true
-		if devs[i] = &c.m.Devices[at]; devs[i].Kind != d.GetKind() {
+		v.taken[d.GetId()] = true
+		if devs[i] = &v.m.Devices[at]; devs[i].Kind != d.GetKind() {
 			return fmt.Errorf("device %q is a %s, not a %s", d.GetId(), devs[i].Kind, d.GetKind())
 		}
-		if a := AlignmentOf(devs[i].Kind); a != 0 && c.req.Align&a != 0 && (c.req.Policy != Anywhere || c.req.cells > 0) {
+		if a := AlignmentOf(devs[i].Kind); a != 0 && v.req.Align&a != 0 && (v.req.Policy != Anywhere || v.req.cells > 0) {
 			if devs[i].Cell < 0 {
 				return fmt.Errorf("device %q must be aligned, but its cell is unknown", d.GetId())
 			}
-			c.cell(devs[i].Cell, a).Devices = append(c.cell(devs[i].Cell, a).Devices, DeviceNeed{Kind: devs[i].Kind, Count: 1})
+			v.cell(devs[i].Cell, a).Devices = append(v.cell(devs[i].Cell, a).Devices, DeviceNeed{Kind: devs[i].Kind, Count: 1})
 		}
 	}
-	return c.match(t, grants, devs)
+	return v.match(t, grants, devs)
 }
 
 // maxMatchSteps limits the search for a matching of devices to requests.
 const maxMatchSteps = 100_000
 
 // match assigns the granted devices to the task's requests by backtracking.
-func (c *verifier) match(t *taskNeed, grants []*berthv1.DeviceGrant, devs []*topology.Device) error {
+func (v *verifier) match(t *taskNeed, grants []*berthv1.DeviceGrant, devs []*topology.Device) error {
 	owner := make([]int, len(devs)) // 1 + index of the request, or 0
 	steps := maxMatchSteps
 	var assign func(ask, left int, from int) bool
 	assign = func(ask, left, from int) bool {
 		if left == 0 {
 			need := &t.Need.Devices[ask]
-			if !c.linkedAll(need, ask+1, owner, devs) {
+			if !v.linkedAll(need, ask+1, owner, devs) {
 				return false
 			}
 			if ask+1 == len(t.Need.Devices) {
-				return c.nearAll(t, owner, devs)
+				return v.nearAll(t, owner, devs)
 			}
 			return assign(ask+1, t.Need.Devices[ask+1].Count, 0)
 		}
@@ -241,14 +241,14 @@ func (c *verifier) match(t *taskNeed, grants []*berthv1.DeviceGrant, devs []*top
 }
 
 // linkedAll reports whether a request's devices are distinct and linked as required.
-func (c *verifier) linkedAll(need *DeviceNeed, ask int, owner []int, devs []*topology.Device) bool {
+func (v *verifier) linkedAll(need *DeviceNeed, ask int, owner []int, devs []*topology.Device) bool {
 	for i := range owner {
 		for k := range owner[:i] {
 			if owner[i] != ask || owner[k] != ask {
 				continue
 			}
 			if devs[i] == devs[k] || need.link != "" &&
-				!c.m.Linked(c.m.DeviceIndex(devs[i].ID), c.m.DeviceIndex(devs[k].ID), need.link) {
+				!v.m.Linked(v.m.DeviceIndex(devs[i].ID), v.m.DeviceIndex(devs[k].ID), need.link) {
 				return false
 			}
 		}
@@ -257,11 +257,11 @@ func (c *verifier) linkedAll(need *DeviceNeed, ask int, owner []int, devs []*top
 }
 
 // nearAll reports whether the task's devices satisfy all near constraints.
-func (c *verifier) nearAll(t *taskNeed, owner []int, devs []*topology.Device) bool {
+func (v *verifier) nearAll(t *taskNeed, owner []int, devs []*topology.Device) bool {
 	for i, o := range owner {
 		need := &t.Need.Devices[o-1]
 		if need.near != "" && !slices.ContainsFunc(devs, func(d *topology.Device) bool {
-			return d.Kind == need.near && areNear(c.m, c.m.DeviceIndex(devs[i].ID), c.m.DeviceIndex(d.ID), need.within)
+			return d.Kind == need.near && areNear(v.m, v.m.DeviceIndex(devs[i].ID), v.m.DeviceIndex(d.ID), need.within)
 		}) {
 			return false
 		}
@@ -270,31 +270,31 @@ func (c *verifier) nearAll(t *taskNeed, owner []int, devs []*topology.Device) bo
 }
 
 // policy checks how the aligned resources are distributed over cells.
-func (c *verifier) policy() error {
-	if c.req.cells > 0 {
-		return c.even()
+func (v *verifier) policy() error {
+	if v.req.cells > 0 {
+		return v.even()
 	}
-	switch c.req.Policy {
+	switch v.req.Policy {
 	case SingleCell:
-		if len(c.cells) > 1 {
-			return fmt.Errorf("the grant spans %d cells, but the policy requires one", len(c.cells))
+		if len(v.cells) > 1 {
+			return fmt.Errorf("the grant spans %d cells, but the policy requires one", len(v.cells))
 		}
 	case Restricted:
-		if limit := fewestCells(c.m, c.req); len(c.cells) > limit {
-			return fmt.Errorf("the grant spans %d cells, but the policy allows %d", len(c.cells), limit)
+		if limit := fewestCells(v.m, v.req); len(v.cells) > limit {
+			return fmt.Errorf("the grant spans %d cells, but the policy allows %d", len(v.cells), limit)
 		}
 	}
 	return nil
 }
 
 // even checks an even split.
-func (c *verifier) even() error {
-	if len(c.cells) > c.req.cells || len(c.cells) < c.req.cells && !c.isPart(&Need{}) {
-		return fmt.Errorf("the grant spans %d cells, but the policy requires %d", len(c.cells), c.req.cells)
+func (v *verifier) even() error {
+	if len(v.cells) > v.req.cells || len(v.cells) < v.req.cells && !v.isPart(&Need{}) {
+		return fmt.Errorf("the grant spans %d cells, but the policy requires %d", len(v.cells), v.req.cells)
 	}
-	for i, n := range c.cells {
-		if !c.isPart(n) {
-			return fmt.Errorf("cell %d does not hold an equal part of a split over %d cells", c.m.Cells[i].ID, c.req.cells)
+	for i, n := range v.cells {
+		if !v.isPart(n) {
+			return fmt.Errorf("cell %d does not hold an equal part of a split over %d cells", v.m.Cells[i].ID, v.req.cells)
 		}
 	}
 	return nil
@@ -302,8 +302,8 @@ func (c *verifier) even() error {
 
 // isPart reports whether n is one cell's part of an even split. Shared CPU and memory may be one
 // unit less.
-func (c *verifier) isPart(n *Need) bool {
-	part := &c.req.perCell
+func (v *verifier) isPart(n *Need) bool {
+	part := &v.req.perCell
 	if n.Cores != part.Cores || n.Threads != part.Threads || len(n.Hugepages) != len(part.Hugepages) ||
 		n.Milli > part.Milli || n.Milli+1 < part.Milli || n.Memory > part.Memory || n.Memory+1 < part.Memory {
 		return false
@@ -313,9 +313,9 @@ func (c *verifier) isPart(n *Need) bool {
 			return false
 		}
 	}
-	for k := range c.req.Total.Devices {
-		kind := c.req.Total.Devices[k].Kind
-		if c.req.Align&AlignmentOf(kind) != 0 && devicesOf(n, kind)*c.req.cells != devicesOf(&c.req.Total, kind) {
+	for k := range v.req.Total.Devices {
+		kind := v.req.Total.Devices[k].Kind
+		if v.req.Align&AlignmentOf(kind) != 0 && devicesOf(n, kind)*v.req.cells != devicesOf(&v.req.Total, kind) {
 			return false
 		}
 	}

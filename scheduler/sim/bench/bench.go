@@ -157,85 +157,85 @@ func newBenchmark(cfg *Config, meter Meter) (*benchmark, error) {
 }
 
 // buildEngine builds and fills the engine's contender, and measures its memory use.
-func (w *benchmark) buildEngine(result *Result, progress func(string, ...any)) (*contender, error) {
-	progress("building %d nodes with %d NUMA cells in total (-cells %s)", w.cfg.Nodes, w.cells(), w.cfg.Cells)
-	before := w.meter.Heap()
-	start := w.meter.CPU()
-	s, err := w.newContender(enginePolicy, 0)
+func (b *benchmark) buildEngine(result *Result, progress func(string, ...any)) (*contender, error) {
+	progress("building %d nodes with %d NUMA cells in total (-cells %s)", b.cfg.Nodes, b.cells(), b.cfg.Cells)
+	before := b.meter.Heap()
+	start := b.meter.CPU()
+	s, err := b.newContender(enginePolicy, 0)
 	if err != nil {
 		return nil, err
 	}
-	built := w.meter.CPU() - start
-	empty := w.meter.Heap()
-	progress("filling the cluster to %.0f %%", w.cfg.Util*100)
+	built := b.meter.CPU() - start
+	empty := b.meter.Heap()
+	progress("filling the cluster to %.0f %%", b.cfg.Util*100)
 	s.start()
-	result.Allocs, result.Engine = s.allocs(), &Figures{BytesPerNode: float64(empty-min(before, empty)) / float64(w.cfg.Nodes)}
+	result.Allocs, result.Engine = s.allocs(), &Figures{BytesPerNode: float64(empty-min(before, empty)) / float64(b.cfg.Nodes)}
 	return s, s.measureMemory(result.Engine, built)
 }
 
 // measureMemory measures the memory of a copy of the filled fleet, and the time to build its indexes.
-func (s *contender) measureMemory(out *Figures, built time.Duration) error {
-	s.w.meter.Heap()
-	copied, err := s.w.newContender(enginePolicy, 0)
+func (c *contender) measureMemory(out *Figures, built time.Duration) error {
+	c.w.meter.Heap()
+	copied, err := c.w.newContender(enginePolicy, 0)
 	if err != nil {
 		return err
 	}
-	empty := s.w.meter.Heap()
-	copied.copyFrom(s)
+	empty := c.w.meter.Heap()
+	copied.copyFrom(c)
 	copied.live, copied.queue = nil, nil
-	full := s.w.meter.Heap()
-	if n := s.allocs(); n > 0 {
+	full := c.w.meter.Heap()
+	if n := c.allocs(); n > 0 {
 		out.BytesPerAlloc = float64(full-min(empty, full)) / float64(n)
 	}
 	once := func() time.Duration {
-		start := s.w.meter.CPU()
-		for i := range s.w.shapes {
-			for _, g := range s.w.shapes[i].groups {
+		start := c.w.meter.CPU()
+		for i := range c.w.shapes {
+			for _, g := range c.w.shapes[i].groups {
 				ask := scheduler.Ask{Group: g, Count: 1, Silent: true}
 				engine(copied, &copied.results[0], &ask)
 				copied.undo(g, &copied.results[0])
 			}
 		}
-		return s.w.meter.CPU() - start
+		return c.w.meter.CPU() - start
 	}
 	first := once()
 	out.IndexBuildMS = max(first-once(), 0).Seconds() * 1000
 	out.FleetBuildMS = built.Seconds() * 1000
-	indexed := s.w.meter.Heap()
-	out.IndexBytesPerNode = float64(indexed-min(indexed, full)) / float64(s.w.cfg.Nodes)
+	indexed := c.w.meter.Heap()
+	out.IndexBytesPerNode = float64(indexed-min(indexed, full)) / float64(c.w.cfg.Nodes)
 	_ = copied.fleet.Len() // keeps the copy alive
 	return nil
 }
 
-func (w *benchmark) cells() int {
+func (b *benchmark) cells() int {
 	n := 0
-	for _, node := range w.nodes {
+	for _, node := range b.nodes {
 		n += len(node.GetHardware().GetCells())
 	}
 	return n
 }
 
-func (s *contender) allocs() int {
+func (c *contender) allocs() int {
 	n := 0
-	for i := range s.live {
-		n += len(s.live[i].held)
+	for i := range c.live {
+		n += len(c.live[i].held)
 	}
 	return n
 }
 
 // referenceContenders builds the references' contenders. Slow ones start from a copy of the engine's fleet.
-func (w *benchmark) referenceContenders(first *contender, progress func(string, ...any)) ([]*contender, error) {
+func (b *benchmark) referenceContenders(first *contender, progress func(string, ...any)) ([]*contender, error) {
 	var contenders []*contender
 	for i := range references {
 		p := references[i]
-		if w.cfg.References != nil && !slices.Contains(w.cfg.References, p.name) {
+		if b.cfg.References != nil && !slices.Contains(b.cfg.References, p.name) {
 			continue
 		}
-		s, err := w.newContender(p, uint64(i)+1)
+		s, err := b.newContender(p, uint64(i)+1)
 		if err != nil {
 			return nil, err
 		}
-		if p.visits(w.cfg.Nodes)*(first.allocs()+w.cfg.Asks*w.cfg.JobSize) <= maxVisits {
+		if p.visits(b.cfg.Nodes)*(first.allocs()+b.cfg.Asks*b.cfg.JobSize) <= maxVisits {
 			progress("filling the cluster for %s", p.name)
 			s.start()
 		} else {
@@ -247,21 +247,21 @@ func (w *benchmark) referenceContenders(first *contender, progress func(string, 
 }
 
 // churn runs the contenders in turns until the engine has placed all asks.
-func (w *benchmark) churn(contenders []*contender, progress func(string, ...any)) error {
-	asks := w.cfg.asksPerSlice()
-	all := (w.cfg.Asks + asks - 1) / asks
-	w.warm(contenders, min(all/8, maxWarmup))
-	shadow, err := w.verify(contenders)
+func (b *benchmark) churn(contenders []*contender, progress func(string, ...any)) error {
+	asks := b.cfg.asksPerSlice()
+	all := (b.cfg.Asks + asks - 1) / asks
+	b.warm(contenders, min(all/8, maxWarmup))
+	shadow, err := b.verify(contenders)
 	if err != nil {
 		return err
 	}
 	for first := 0; first < all; first += perTurn {
 		if first%max(all/10, 1) < perTurn {
-			progress("placed %d of %d asks", first*asks, w.cfg.Asks)
+			progress("placed %d of %d asks", first*asks, b.cfg.Asks)
 		}
 		for i, s := range contenders {
 			for number := first; number < min(first+perTurn, all); number++ {
-				if n := min(asks, w.cfg.Asks-number*asks); i == 0 {
+				if n := min(asks, b.cfg.Asks-number*asks); i == 0 {
 					s.slice(n, number, shadow)
 				} else {
 					s.slice(min(n, s.perSlice()), number, nil)
@@ -274,18 +274,18 @@ func (w *benchmark) churn(contenders []*contender, progress func(string, ...any)
 
 // verify enables the comparison with a full scan, if configured, and returns the contender that scans
 // for the engine. Verifying distorts the count of heap allocations, so they are counted first.
-func (w *benchmark) verify(contenders []*contender) (*contender, error) {
-	if !w.cfg.Verify {
+func (b *benchmark) verify(contenders []*contender) (*contender, error) {
+	if !b.cfg.Verify {
 		return nil, nil
 	}
 	for _, s := range contenders {
 		for number := range 3 {
-			s.slice(min(w.cfg.asksPerSlice(), s.perSlice()), number*countEvery, nil)
+			s.slice(min(b.cfg.asksPerSlice(), s.perSlice()), number*countEvery, nil)
 		}
 		s.figures = measurements{mallocs: s.figures.mallocs, counted: s.figures.counted}
 		s.verified = true
 	}
-	shadow, err := w.newContender(references[0], 99)
+	shadow, err := b.newContender(references[0], 99)
 	if err == nil {
 		shadow.copyFrom(contenders[0])
 	}
@@ -293,10 +293,10 @@ func (w *benchmark) verify(contenders []*contender) (*contender, error) {
 }
 
 // warm runs slices without measuring them, so that reusable buffers reach their size.
-func (w *benchmark) warm(contenders []*contender, turns int) {
+func (b *benchmark) warm(contenders []*contender, turns int) {
 	for _, s := range contenders {
 		for number := range turns {
-			s.slice(min(w.cfg.asksPerSlice(), s.perSlice()), number, nil)
+			s.slice(min(b.cfg.asksPerSlice(), s.perSlice()), number, nil)
 		}
 		s.figures = measurements{}
 	}
@@ -304,21 +304,21 @@ func (w *benchmark) warm(contenders []*contender, turns int) {
 
 // perSlice returns the number of asks in a slice. A contender that filled its own fleet places all of
 // them, so that its fragmentation is comparable.
-func (s *contender) perSlice() int {
-	if s.filledOwn {
+func (c *contender) perSlice() int {
+	if c.filledOwn {
 		return perSlice
 	}
-	return max(visitsPerSlice/max(s.visits(s.w.cfg.Nodes)*s.w.cfg.JobSize, 1), 1)
+	return max(visitsPerSlice/max(c.visits(c.w.cfg.Nodes)*c.w.cfg.JobSize, 1), 1)
 }
 
 // start fills the fleet and the queue of waiting asks.
-func (s *contender) start() {
-	s.filledOwn = true
-	s.fill(s.w.cfg.Util)
-	for range min(queueLength, len(s.live)/2) {
-		l := s.pick()
-		s.release(&l)
-		s.account(&l, -1)
-		s.queue = append(s.queue, l.shape)
+func (c *contender) start() {
+	c.filledOwn = true
+	c.fill(c.w.cfg.Util)
+	for range min(queueLength, len(c.live)/2) {
+		l := c.pick()
+		c.release(&l)
+		c.account(&l, -1)
+		c.queue = append(c.queue, l.shape)
 	}
 }

@@ -153,87 +153,87 @@ type benchmark struct {
 	gpuSet   *scheduler.Group   // counted by gpu_sets_left; nil without GPUs
 }
 
-func (w *benchmark) newContender(p policy, salt uint64) (*contender, error) {
-	s := &contender{policy: p, w: w, fleet: scheduler.NewFleet(), stream: rng{w.cfg.Seed}, on: make([]int32, len(w.nodes))}
-	s.shuffle.random = rng{w.cfg.Seed ^ salt}
-	s.results = make([]scheduler.Result, w.cfg.asksPerSlice())
-	for _, n := range w.nodes {
+func (b *benchmark) newContender(p policy, salt uint64) (*contender, error) {
+	s := &contender{policy: p, w: b, fleet: scheduler.NewFleet(), stream: rng{b.cfg.Seed}, on: make([]int32, len(b.nodes))}
+	s.shuffle.random = rng{b.cfg.Seed ^ salt}
+	s.results = make([]scheduler.Result, b.cfg.asksPerSlice())
+	for _, n := range b.nodes {
 		if _, err := s.fleet.UpsertNode(n); err != nil {
 			return nil, err
 		}
 	}
-	s.fleet.SetDemand(w.demand)
+	s.fleet.SetDemand(b.demand)
 	return s, nil
 }
 
 // prepare picks a random constraint class for a shape. With -spread, each ask is its own job.
-func (s *contender) prepare(shape int32) pendingAsk {
-	groups := s.w.shapes[shape].groups
-	g := groups[s.stream.below(len(groups))]
-	if s.w.cfg.Spread {
+func (c *contender) prepare(shape int32) pendingAsk {
+	groups := c.w.shapes[shape].groups
+	g := groups[c.stream.below(len(groups))]
+	if c.w.cfg.Spread {
 		own := *g
-		s.jobs++
-		own.Key.Job = fmt.Sprintf("%s-%d", own.Key.Job, s.jobs)
+		c.jobs++
+		own.Key.Job = fmt.Sprintf("%s-%d", own.Key.Job, c.jobs)
 		g = &own
 	}
-	return pendingAsk{shape, scheduler.Ask{Group: g, Count: s.w.cfg.JobSize, Silent: true}}
+	return pendingAsk{shape, scheduler.Ask{Group: g, Count: c.w.cfg.JobSize, Silent: true}}
 }
 
 // record records an ask if all its instances were placed, and reverts it otherwise.
-func (s *contender) record(r *pendingAsk, res *scheduler.Result) bool {
+func (c *contender) record(r *pendingAsk, res *scheduler.Result) bool {
 	if len(res.Placed) < r.ask.Count {
-		s.undo(r.ask.Group, res)
+		c.undo(r.ask.Group, res)
 		return false
 	}
 	l := placedAsk{shape: r.shape, group: r.ask.Group, held: make([]instance, len(res.Placed))}
 	for i := range l.held {
 		l.held[i] = instance{res.Placed[i].Slot, res.Grant(i).Clone()}
 	}
-	s.live = append(s.live, l)
-	s.account(&l, 1)
+	c.live = append(c.live, l)
+	c.account(&l, 1)
 	return true
 }
 
 // undo releases the placements of a result.
-func (s *contender) undo(g *scheduler.Group, res *scheduler.Result) {
+func (c *contender) undo(g *scheduler.Group, res *scheduler.Result) {
 	for i := range res.Placed {
-		s.fleet.Release(g, res.Placed[i].Slot, res.Grant(i))
+		c.fleet.Release(g, res.Placed[i].Slot, res.Grant(i))
 	}
 }
 
-func (s *contender) account(l *placedAsk, sign int32) {
-	s.used.add(s.w.shapes[l.shape].perInstance, int64(sign)*int64(len(l.held)))
+func (c *contender) account(l *placedAsk, sign int32) {
+	c.used.add(c.w.shapes[l.shape].perInstance, int64(sign)*int64(len(l.held)))
 	for i := range l.held {
-		s.on[l.held[i].slot] += sign
+		c.on[l.held[i].slot] += sign
 	}
 }
 
 // pick removes a random ask from the live ones and returns it.
-func (s *contender) pick() placedAsk {
-	k := s.stream.below(len(s.live))
-	l := s.live[k]
-	last := len(s.live) - 1
-	s.live[k], s.live[last] = s.live[last], placedAsk{}
-	s.live = s.live[:last]
+func (c *contender) pick() placedAsk {
+	k := c.stream.below(len(c.live))
+	l := c.live[k]
+	last := len(c.live) - 1
+	c.live[k], c.live[last] = c.live[last], placedAsk{}
+	c.live = c.live[:last]
 	return l
 }
 
-func (s *contender) release(l *placedAsk) {
+func (c *contender) release(l *placedAsk) {
 	for i := range l.held {
-		s.fleet.Release(l.group, l.held[i].slot, &l.held[i].grant)
+		c.fleet.Release(l.group, l.held[i].slot, &l.held[i].grant)
 	}
 }
 
 // copyFrom copies the placements of another contender.
-func (s *contender) copyFrom(o *contender) {
+func (c *contender) copyFrom(o *contender) {
 	for i := range o.live {
 		for k := range o.live[i].held {
 			h := &o.live[i].held[k]
-			s.fleet.Hold(o.live[i].group, h.slot, &h.grant)
+			c.fleet.Hold(o.live[i].group, h.slot, &h.grant)
 		}
 	}
-	s.live = append(s.live, o.live...)
-	s.queue = append(s.queue, o.queue...)
-	copy(s.on, o.on)
-	s.used, s.stream, s.jobs = o.used, o.stream, o.jobs
+	c.live = append(c.live, o.live...)
+	c.queue = append(c.queue, o.queue...)
+	copy(c.on, o.on)
+	c.used, c.stream, c.jobs = o.used, o.stream, o.jobs
 }

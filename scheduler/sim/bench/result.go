@@ -39,42 +39,42 @@ type Figures struct {
 }
 
 // summarise computes the figures, and then measures fragmentation.
-func (s *contender) summarise(out, engine *Figures) {
+func (c *contender) summarise(out, engine *Figures) {
 	out.BytesPerNode, out.BytesPerAlloc, out.FleetBuildMS = engine.BytesPerNode, engine.BytesPerAlloc, engine.FleetBuildMS
-	f := &s.figures
+	f := &c.figures
 	per := func(total float64, n int) float64 { return max(total, 0) / float64(max(n, 1)) }
 	out.PlaceCPUNS = per(float64(f.placeCPU), f.placed)
 	out.ReleaseCPUNS = per(float64(f.releaseCPU), f.released)
 	out.PlaceP50NS, out.PlaceP99NS = f.quantile(0.5), f.quantile(0.99)
 	out.AllocsPerOp = per(float64(f.mallocs), f.counted)
 	out.Asks, out.Placed, out.Unplaced = f.asks, f.placed, f.unplaced
-	if s.w.cfg.Verify {
+	if c.w.cfg.Verify {
 		out.Mismatches, out.Compared = &f.mismatches, f.compared
 	}
-	if !s.filledOwn {
+	if !c.filledOwn {
 		return
 	}
-	s.settle(fragmentationUtil)
+	c.settle(fragmentationUtil)
 	empty := 0
-	for _, n := range s.on {
+	for _, n := range c.on {
 		if n == 0 {
 			empty++
 		}
 	}
 	out.EmptyNodesAt70 = &empty
-	spans := s.fitting(s.w.span)
+	spans := c.fitting(c.w.span)
 	out.SpansLeft = &spans
-	if s.w.gpuSet != nil {
-		sets := s.fitting(s.w.gpuSet)
+	if c.w.gpuSet != nil {
+		sets := c.fitting(c.w.gpuSet)
 		out.GPUSetsLeft = &sets
 	}
 }
 
 // fitting returns how many more instances of a group fit.
-func (s *contender) fitting(g *scheduler.Group) int {
-	res, ask := scheduler.Result{}, scheduler.Ask{Group: g, Count: len(s.w.nodes) * maxPerNode, Silent: true}
-	engine(s, &res, &ask)
-	s.undo(g, &res)
+func (c *contender) fitting(g *scheduler.Group) int {
+	res, ask := scheduler.Result{}, scheduler.Ask{Group: g, Count: len(c.w.nodes) * maxPerNode, Silent: true}
+	engine(c, &res, &ask)
+	c.undo(g, &res)
 	return len(res.Placed)
 }
 

@@ -76,7 +76,7 @@ func checkPlatform(offered ...ocispec.Platform) error {
 	return fmt.Errorf("%w: the image is built for %s, the node is %s", errUnusable, strings.Join(names, ", "), platforms.DefaultString())
 }
 
-func readJSON(ctx context.Context, store content.Provider, desc ocispec.Descriptor, into any) error {
+func readJSON(ctx context.Context, store content.Provider, desc ocispec.Descriptor, dst any) error {
 	if desc.Size > maxJSONSize {
 		return fmt.Errorf("%w: %s has %d bytes, the limit is %d", errUnusable, desc.MediaType, desc.Size, maxJSONSize)
 	}
@@ -84,7 +84,7 @@ func readJSON(ctx context.Context, store content.Provider, desc ocispec.Descript
 	if err != nil {
 		return err
 	}
-	if err := json.Unmarshal(data, into); err != nil {
+	if err := json.Unmarshal(data, dst); err != nil {
 		return fmt.Errorf("%w: invalid %s: %w", errUnusable, desc.MediaType, err)
 	}
 	return nil

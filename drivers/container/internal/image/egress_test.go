@@ -13,7 +13,7 @@ func TestEgress(t *testing.T) {
 		egresstest.Run(t, func(t *testing.T, p *egress.Policy) error {
 			src := source{name: egresstest.Host + "/app:1"}
 			_, err := New(nil, Config{Egress: p, PlainHTTP: plain, DockerConfig: t.TempDir()}).download(t.Context(), nil, src, nil)
-			return explain(t.Context(), src, err)
+			return toProblem(t.Context(), src, err)
 		})
 	}
 }

@@ -23,9 +23,9 @@ func invalid(format string, args ...any) *problem.Error {
 	return problem.New(problem.Invalid, field, format, args...)
 }
 
-// explain turns an error from containerd or a registry into a problem whose kind tells the agent
+// toProblem turns an error from containerd or a registry into a problem whose kind tells the agent
 // whether a retry can help. Errors from the daemon arrive as text, so some cases match strings.
-func explain(ctx context.Context, src source, err error) error {
+func toProblem(ctx context.Context, src source, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -38,20 +38,20 @@ func explain(ctx context.Context, src source, err error) error {
 	switch {
 	case errors.Is(err, errUnusable):
 		return invalid("image %s %w", src, err)
-	case mentions(err, "no space left on device", "disk quota exceeded"):
+	case containsAny(err, "no space left on device", "disk quota exceeded"):
 		return problem.New(problem.Exhausted, field, "not enough disk space for image %s", src).
 			WithRemedy("free space in containerd's root directory")
-	case errdefs.IsUnavailable(err) || mentions(err, "code = Unavailable"):
+	case errdefs.IsUnavailable(err) || containsAny(err, "code = Unavailable"):
 		return problem.New(problem.Unavailable, field, "containerd became unavailable while loading image %s: %w", src, err)
-	case mentions(err, "wrong diff id", "invalid tar header", "gzip: invalid", "flate: corrupt", "mismatched image rootfs"):
+	case containsAny(err, "wrong diff id", "invalid tar header", "gzip: invalid", "flate: corrupt", "mismatched image rootfs"):
 		return invalid("image %s is corrupt: %w", src, err).WithRemedy("build the image again")
 	case src.archive != "":
 		return invalid("cannot import archive %s: %w", src, err).WithRemedy("check that it is a complete OCI or Docker archive")
 	}
-	return explainPull(src, err)
+	return pullProblem(src, err)
 }
 
-func explainPull(src source, err error) error {
+func pullProblem(src source, err error) error {
 	registry, _, _ := strings.Cut(src.name, "/")
 	status, _ := errors.AsType[remoteerrors.ErrUnexpectedStatus](err)
 	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
@@ -81,6 +81,6 @@ func explainPull(src source, err error) error {
 	return problem.New(problem.Unavailable, field, "cannot pull image %s: %w", src, err)
 }
 
-func mentions(err error, phrases ...string) bool {
+func containsAny(err error, phrases ...string) bool {
 	return slices.ContainsFunc(phrases, func(phrase string) bool { return strings.Contains(err.Error(), phrase) })
 }

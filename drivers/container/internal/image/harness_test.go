@@ -87,12 +87,12 @@ func newFixture(t *testing.T, root string) *fixture {
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: "localhost"})
 	proxy.Transport = &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", socket) }}
 	f.backend = proxy
-	f.registry = f.front(func(http.ResponseWriter, *http.Request) bool { return false })
+	f.registry = f.proxy(func(http.ResponseWriter, *http.Request) bool { return false })
 	return f
 }
 
-// front serves the registry on a new loopback port. intercept reports whether it has responded.
-func (f *fixture) front(intercept func(http.ResponseWriter, *http.Request) bool) string {
+// proxy serves the registry on a new loopback port. intercept reports whether it has responded.
+func (f *fixture) proxy(intercept func(http.ResponseWriter, *http.Request) bool) string {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !intercept(w, r) {
 			f.backend.ServeHTTP(w, r)
@@ -117,15 +117,15 @@ func wantsLayer(r *http.Request, img v1.Image) bool {
 	return strings.HasSuffix(r.URL.Path, must(img.Manifest()).Layers[0].Digest.String())
 }
 
-func (f *fixture) gets(ref, policy, id string) {
+func (f *fixture) mustPull(ref, policy, id string) {
 	f.t.Helper()
 	if img, err := f.Ensure(f.t.Context(), ref, policy, nil, nil); err != nil || img.Config.User != id {
 		f.t.Errorf("Ensure(%s, %s) = %+v, %v; want image %s", ref, policy, img, err, id)
 	}
 }
 
-// fails checks the error of a pull, and that the pull leaves nothing behind.
-func (f *fixture) fails(ref string, kind problem.Kind, text string) {
+// mustFail checks the error of a pull, and that the pull leaves nothing behind.
+func (f *fixture) mustFail(ref string, kind problem.Kind, text string) {
 	f.t.Helper()
 	before := f.objects()
 	_, err := f.Ensure(f.t.Context(), ref, Missing, nil, nil)

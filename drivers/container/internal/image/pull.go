@@ -28,7 +28,7 @@ const (
 func (s *Store) pull(ctx context.Context, store content.Store, src source, report func(string)) (ocispec.Descriptor, error) {
 	for attempt := 1; ; attempt++ {
 		target, err := s.download(ctx, store, src, report)
-		reason := explain(ctx, src, err)
+		reason := toProblem(ctx, src, err)
 		if attempt == pullAttempts || !problem.Is(reason, problem.Unavailable) || errdefs.IsFailedPrecondition(err) {
 			return target, err
 		}

@@ -54,14 +54,14 @@ func TestPullPolicyAndPlatforms(t *testing.T) {
 	if _, err := f.Ensure(t.Context(), ref, Never, nil, nil); !problem.Is(err, problem.Invalid) {
 		t.Errorf("policy never without the image: %v", err)
 	}
-	f.gets(ref, Missing, "v1")
+	f.mustPull(ref, Missing, "v1")
 	f.push("app:latest", "v2")
-	f.gets(ref, Missing, "v1")
-	f.gets(ref, Always, "v2")
-	f.gets(ref, Never, "v2")
-	f.gets(ref+":latest@"+must(first.Digest()).String(), Missing, "v1")
-	f.fails(ref+":typo", problem.Invalid, "not found")
-	f.fails(ref+"@sha256:"+strings.Repeat("0", 64), problem.Invalid, "not found")
+	f.mustPull(ref, Missing, "v1")
+	f.mustPull(ref, Always, "v2")
+	f.mustPull(ref, Never, "v2")
+	f.mustPull(ref+":latest@"+must(first.Digest()).String(), Missing, "v1")
+	f.mustFail(ref+":typo", problem.Invalid, "not found")
+	f.mustFail(ref+"@sha256:"+strings.Repeat("0", 64), problem.Invalid, "not found")
 
 	index := func(arches ...string) (all v1.ImageIndex) {
 		all = empty.Index
@@ -73,28 +73,28 @@ func TestPullPolicyAndPlatforms(t *testing.T) {
 	check(t, testimage.Push(ref+":multi", index("s390x", "386", runtime.GOARCH)))
 	check(t, testimage.Push(ref+":foreign", index("s390x", "ppc64le")))
 	check(t, testimage.Push(ref+":s390x", build("", "s390x")))
-	f.gets(ref+":multi", Missing, runtime.GOARCH)
-	f.fails(ref+":foreign", problem.Invalid, "built for linux/s390x, linux/ppc64le")
-	f.fails(ref+":s390x", problem.Invalid, "built for linux/s390x")
+	f.mustPull(ref+":multi", Missing, runtime.GOARCH)
+	f.mustFail(ref+":foreign", problem.Invalid, "built for linux/s390x, linux/ppc64le")
+	f.mustFail(ref+":s390x", problem.Invalid, "built for linux/s390x")
 }
 
 func TestMirrorAndPrivateCA(t *testing.T) {
 	f := newFixture(t, t.TempDir())
 	f.push("app:1", "app")
-	broken := f.front(func(w http.ResponseWriter, _ *http.Request) bool { w.WriteHeader(502); return true })
+	broken := f.proxy(func(w http.ResponseWriter, _ *http.Request) bool { w.WriteHeader(502); return true })
 	f.cfg.Mirrors = map[string]string{broken: "http://" + f.registry, f.registry: "http://" + broken}
-	f.gets(f.registry+"/app:1", Missing, "app")
-	f.gets(broken+"/app:1", Missing, "app")
+	f.mustPull(f.registry+"/app:1", Missing, "app")
+	f.mustPull(broken+"/app:1", Missing, "app")
 
 	server := httptest.NewTLSServer(f.backend)
 	defer server.Close()
 	host := server.Listener.Addr().String()
 	hosts := fmt.Sprintf("server = %q\n", server.URL) // certificates on loopback are not verified otherwise
 	write(t, f.dir+"/"+host+"/hosts.toml", hosts)
-	f.fails(host+"/app:1", problem.Invalid, "ca.crt")
+	f.mustFail(host+"/app:1", problem.Invalid, "ca.crt")
 	write(t, f.dir+"/"+host+"/ca.crt", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
 	write(t, f.dir+"/"+host+"/hosts.toml", hosts+`ca = "ca.crt"`)
-	f.gets(host+"/app:1", Missing, "app")
+	f.mustPull(host+"/app:1", Missing, "app")
 }
 
 func TestLogin(t *testing.T) {
@@ -103,7 +103,7 @@ func TestLogin(t *testing.T) {
 	write(t, f.dir+"/bin/docker-credential-test", "#!/bin/sh\n"+`echo '{"Username": "ada", "Secret": "right"}'`)
 	t.Setenv("PATH", f.dir+"/bin:"+os.Getenv("PATH"))
 	for _, scheme := range []string{"Basic", "Bearer"} {
-		host := f.front(func(w http.ResponseWriter, r *http.Request) bool {
+		host := f.proxy(func(w http.ResponseWriter, r *http.Request) bool {
 			_, password, _ := r.BasicAuth()
 			switch {
 			case password != "right" && r.Header.Get("Authorization") != "Bearer granted":
@@ -119,13 +119,13 @@ func TestLogin(t *testing.T) {
 		login := func(auth string) {
 			write(t, f.dir+"/config.json", fmt.Sprintf(`{"auths": {%q: {"auth": %q}}}`, host, base64.StdEncoding.EncodeToString([]byte(auth))))
 		}
-		f.fails(host+"/app:1", problem.Invalid, "docker login "+host)
+		f.mustFail(host+"/app:1", problem.Invalid, "docker login "+host)
 		login("ada:wrong")
-		f.fails(host+"/app:1", problem.Invalid, "denied")
+		f.mustFail(host+"/app:1", problem.Invalid, "denied")
 		login("ada:right")
-		f.gets(host+"/app:1", Always, "app")
+		f.mustPull(host+"/app:1", Always, "app")
 		write(t, f.dir+"/config.json", fmt.Sprintf(`{"credHelpers": {%q: "test"}}`, host))
-		f.gets(host+"/app:1", Always, "app")
+		f.mustPull(host+"/app:1", Always, "app")
 	}
 }
 
@@ -136,9 +136,9 @@ func TestFaultyRegistry(t *testing.T) {
 
 	gone := httptest.NewServer(nil)
 	gone.Close()
-	f.fails(gone.Listener.Addr().String()+"/app:1", problem.Unavailable, "connection refused")
+	f.mustFail(gone.Listener.Addr().String()+"/app:1", problem.Unavailable, "connection refused")
 
-	f.fails(f.front(func(w http.ResponseWriter, r *http.Request) bool {
+	f.mustFail(f.proxy(func(w http.ResponseWriter, r *http.Request) bool {
 		if wantsLayer(r, img) {
 			w.Write(make([]byte, len(layer)))
 		}
@@ -146,7 +146,7 @@ func TestFaultyRegistry(t *testing.T) {
 	})+"/app:1", problem.Unavailable, "corrupt data")
 
 	f.cfg.StallTimeout = 300 * time.Millisecond
-	f.fails(f.front(func(w http.ResponseWriter, r *http.Request) bool {
+	f.mustFail(f.proxy(func(w http.ResponseWriter, r *http.Request) bool {
 		if wantsLayer(r, img) {
 			w.Write(layer[:10])
 			w.(http.Flusher).Flush()
@@ -157,7 +157,7 @@ func TestFaultyRegistry(t *testing.T) {
 	f.cfg.StallTimeout = time.Minute
 
 	var requests atomic.Int32
-	limited := f.front(func(w http.ResponseWriter, _ *http.Request) bool {
+	limited := f.proxy(func(w http.ResponseWriter, _ *http.Request) bool {
 		n := requests.Add(1)
 		if n > pullAttempts+1 {
 			return false
@@ -167,7 +167,7 @@ func TestFaultyRegistry(t *testing.T) {
 		w.WriteHeader(http.StatusTooManyRequests)
 		return true
 	})
-	f.fails(limited+"/app:1", problem.Unavailable, "rate-limiting")
+	f.mustFail(limited+"/app:1", problem.Unavailable, "rate-limiting")
 	var progress string
 	_, err := f.Ensure(t.Context(), limited+"/app:1", Missing, nil, func(line string) { progress += line + "\n" })
 	if err != nil || !strings.Contains(progress, "retrying in 1s") {
@@ -180,7 +180,7 @@ func TestConcurrentPullsAreShared(t *testing.T) {
 	img := f.push("app:1", "app")
 	var resolves atomic.Int32
 	release := make(chan struct{})
-	ref := f.front(func(_ http.ResponseWriter, r *http.Request) bool {
+	ref := f.proxy(func(_ http.ResponseWriter, r *http.Request) bool {
 		if strings.HasSuffix(r.URL.Path, "/manifests/1") {
 			resolves.Add(1)
 		}

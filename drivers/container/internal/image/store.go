@@ -113,7 +113,7 @@ func (s *Store) Ensure(ctx context.Context, ref, policy string, login LoginFunc,
 	if policy != Always || src.archive != "" {
 		img, err := s.cached(ctx, client, src.name)
 		if !errdefs.IsNotFound(err) {
-			return img, explain(ctx, src, err)
+			return img, toProblem(ctx, src, err)
 		}
 	}
 	if policy == Never && src.archive == "" {
@@ -127,7 +127,7 @@ func (s *Store) Ensure(ctx context.Context, ref, policy string, login LoginFunc,
 	}
 	return s.flights.do(ctx, src.flightKey(), progress, func(ctx context.Context, report func(string)) (*Image, error) {
 		img, err := s.install(ctx, client, src, report)
-		if err = explain(ctx, src, err); problem.Is(err, problem.Exhausted) {
+		if err = toProblem(ctx, src, err); problem.Is(err, problem.Exhausted) {
 			_, _ = s.collect(ctx, time.Now(), true) // frees space for the next attempt
 		}
 		return img, err

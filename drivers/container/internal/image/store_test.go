@@ -26,32 +26,32 @@ func TestArchives(t *testing.T) {
 	f := newFixture(t, t.TempDir())
 	path := f.dir + "/app.tar"
 	ref := "oci-archive:" + path
-	f.fails(ref, problem.Invalid, "no such file")
-	f.fails("oci-archive:"+f.dir, problem.Invalid, "not a regular file")
+	f.mustFail(ref, problem.Invalid, "no such file")
+	f.mustFail("oci-archive:"+f.dir, problem.Invalid, "not a regular file")
 	for _, version := range []string{"v1", "v2"} {
 		check(t, testimage.WriteArchive(path, build(version, "")))
-		f.gets(ref, Never, version)
+		f.mustPull(ref, Never, version)
 	}
 	check(t, os.Truncate(path, 2000))
-	f.fails(ref, problem.Invalid, "complete OCI or Docker archive")
+	f.mustFail(ref, problem.Invalid, "complete OCI or Docker archive")
 	check(t, testimage.WriteArchive(path, build("", "s390x")))
-	f.fails(ref, problem.Invalid, "built for linux/s390x")
+	f.mustFail(ref, problem.Invalid, "built for linux/s390x")
 	garbage := static.NewLayer([]byte(strings.Repeat("not a tar file", 100)), types.OCIUncompressedLayer)
 	check(t, testimage.WriteArchive(path, must(mutate.AppendLayers(build("", ""), garbage))))
-	f.fails(ref, problem.Invalid, "is corrupt")
+	f.mustFail(ref, problem.Invalid, "is corrupt")
 
 	saved, a, b := build("saved", ""), must(name.NewTag("app:a")), must(name.NewTag("app:b"))
 	check(t, tarball.MultiWriteToFile(path, map[name.Tag]v1.Image{a: saved, b: build("other", "")}))
-	f.fails("docker-archive:"+path, problem.Invalid, "contains 2 images")
+	f.mustFail("docker-archive:"+path, problem.Invalid, "contains 2 images")
 	check(t, tarball.MultiWriteToFile(path, map[name.Tag]v1.Image{a: saved, b: saved}))
 	check(t, exec.Command("gzip", path).Run())
-	f.gets("docker-archive:"+path+".gz", Missing, "saved")
+	f.mustPull("docker-archive:"+path+".gz", Missing, "saved")
 
 	outside := t.TempDir() + "/app.tar"
 	check(t, testimage.WriteArchive(outside, saved))
 	check(t, os.Symlink(outside, path))
-	f.fails("oci-archive:"+outside, problem.Invalid, "image_dirs")
-	f.fails(ref, problem.Invalid, "image_dirs")
+	f.mustFail("oci-archive:"+outside, problem.Invalid, "image_dirs")
+	f.mustFail(ref, problem.Invalid, "image_dirs")
 }
 
 func TestGarbageCollectionAndFullDisk(t *testing.T) {
@@ -71,14 +71,14 @@ func TestGarbageCollectionAndFullDisk(t *testing.T) {
 			t.Errorf("after %s: deleted %v, want %v", after, got, want)
 		}
 	}
-	f.fails(push("huge", 30), problem.Exhausted, "not enough disk space")
+	f.mustFail(push("huge", 30), problem.Exhausted, "not enough disk space")
 	large := must(mutate.AppendLayers(build("", ""), static.NewLayer(make([]byte, 21<<20), types.OCIUncompressedLayer)))
 	check(t, testimage.Push(f.registry+"/large:1", large))
-	f.fails(f.registry+"/large:1", problem.Exhausted, "not enough disk space") // already while downloading
+	f.mustFail(f.registry+"/large:1", problem.Exhausted, "not enough disk space") // already while downloading
 
 	used, older, newer := push("used", 4), push("older", 4), push("newer", 4)
 	for _, ref := range []string{used, older, newer} {
-		f.gets(ref, Missing, "")
+		f.mustPull(ref, Missing, "")
 	}
 	container := must(f.client.NewContainer(ctx, "c", containerd.WithImageName(used), containerd.WithSpec(&oci.Spec{})))
 	touch(ctx, f.client, must(f.client.ImageService().Get(ctx, newer)), now.Add(30*time.Minute))
@@ -87,7 +87,7 @@ func TestGarbageCollectionAndFullDisk(t *testing.T) {
 	collect(time.Minute)
 	collect(time.Hour, older)
 	collect(100*time.Hour, newer)
-	f.gets(used, Never, "")
+	f.mustPull(used, Never, "")
 	check(t, container.Delete(ctx))
 	collect(101 * time.Hour)
 	collect(200*time.Hour, used)

@@ -41,18 +41,18 @@ func (b *Builder) SetProcess(img ocispec.ImageConfig) error {
 		p.Args = append([]string{initPath, "--"}, p.Args...)
 	}
 	p.Env = MergeEnv(append([]string{defaultPath, "HOSTNAME=" + b.Spec.Hostname}, img.Env...), b.task.Env)
-	p.Cwd = path.Join("/", b.inside(cmp.Or(c.GetWorkDir(), img.WorkingDir)))
+	p.Cwd = path.Join("/", b.containerPaths(cmp.Or(c.GetWorkDir(), img.WorkingDir)))
 	for _, list := range [][]string{p.Args, p.Env} {
 		for i := range list {
-			list[i] = b.inside(list[i])
+			list[i] = b.containerPaths(list[i])
 		}
 	}
 	return nil
 }
 
-// inside replaces the host paths that ${BERTH_TASK_DIR} and its siblings expand to with their
-// mount points.
-func (b *Builder) inside(text string) string {
+// containerPaths replaces the host paths that ${BERTH_TASK_DIR} and its siblings expand to with
+// their mount points.
+func (b *Builder) containerPaths(text string) string {
 	for _, m := range b.taskDirs() {
 		text = strings.ReplaceAll(text, m.Source, m.Destination)
 	}

@@ -114,6 +114,6 @@ func Reset(ctx context.Context, mon *qmp.Monitor, vmDir string) error {
 	return errors.Join(err, os.RemoveAll(filepath.Join(vmDir, objectID)))
 }
 
-func unavailable(doing string, err error) error {
-	return problem.New(problem.Unavailable, "", "%s: %w", doing, err)
+func unavailable(operation string, err error) error {
+	return problem.New(problem.Unavailable, "", "%s: %w", operation, err)
 }

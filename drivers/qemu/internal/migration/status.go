@@ -51,8 +51,8 @@ func (m *Status) failure() error {
 func (m *Status) InPostCopy() bool { return m.Status == "postcopy-active" }
 
 // Wait waits until a migration, including one to or from a file, has completed or entered
-// post-copy. doing names the operation in errors.
-func Wait(ctx context.Context, mon *qmp.Monitor, doing string) error {
+// post-copy. operation is used in error messages.
+func Wait(ctx context.Context, mon *qmp.Monitor, operation string) error {
 	return query.Until(ctx, 10*time.Millisecond, func() (bool, error) {
 		m, err := Query(ctx, mon)
 		if err != nil {
@@ -61,7 +61,7 @@ func Wait(ctx context.Context, mon *qmp.Monitor, doing string) error {
 		switch m.Status {
 		case "failed", "cancelled", "postcopy-paused":
 			reason := cmp.Or(m.Reason, "QEMU reported no reason (is the disk full?)")
-			return false, problem.New(problem.Unavailable, "", "%s failed: %s", doing, reason)
+			return false, problem.New(problem.Unavailable, "", "%s failed: %s", operation, reason)
 		}
 		return m.Status == "completed" || m.InPostCopy(), nil
 	})

@@ -9,36 +9,36 @@ import (
 // Keep renews the lease until ctx is cancelled. It returns *Taken if another holder takes the
 // lease; the directory must then no longer be used. onChange receives an error when use must
 // pause, and nil when it may resume. It has a third of the term to stop all use.
-func (l *Lease) Keep(ctx context.Context, onChange func(why error)) error {
-	period, limit := l.me.pulse(), l.me.limit()
+func (l *Lease) Keep(ctx context.Context, onChange func(reason error)) error {
+	period, limit := l.holder.interval(), l.holder.validity()
 	renewed := make(chan error, 1)
-	at := l.at
-	var asked time.Duration
-	holds, asking := true, false
+	at := l.renewedAt
+	var renewStart time.Duration
+	valid, renewing := true, false
 	failed := errors.New("the storage is not responding")
-	why := failed
+	reason := failed
 	for {
 		now := clock()
-		if !asking && now-asked >= period {
-			asking, asked = true, now
+		if !renewing && now-renewStart >= period {
+			renewing, renewStart = true, now
 			// Renew blocks for as long as the storage hangs.
 			go func() { renewed <- l.Renew() }()
 		}
-		if holds && now-at >= limit {
-			holds = false
-			onChange(why)
+		if valid && now-at >= limit {
+			valid = false
+			onChange(reason)
 		}
 		select {
 		case err := <-renewed:
-			asking = false
+			renewing = false
 			var taken *Taken
 			if errors.As(err, &taken) {
 				return err
 			}
-			if why = err; err == nil {
-				at, why = l.at, failed
-				if !holds {
-					holds = true
+			if reason = err; err == nil {
+				at, reason = l.renewedAt, failed
+				if !valid {
+					valid = true
 					onChange(nil)
 				}
 			}
@@ -49,17 +49,17 @@ func (l *Lease) Keep(ctx context.Context, onChange func(why error)) error {
 	}
 }
 
-// While keeps the lease while do runs, and cancels do if the lease becomes invalid.
+// While renews the lease while do runs, and cancels do if the lease becomes invalid.
 func (l *Lease) While(ctx context.Context, do func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	keptGenerations := make(chan struct{})
+	renewDone := make(chan struct{})
 	keeping, stop := context.WithCancel(context.WithoutCancel(ctx))
 	go func() {
-		defer close(keptGenerations)
-		lost := func(why error) {
-			if why != nil {
-				cancel(why)
+		defer close(renewDone)
+		lost := func(reason error) {
+			if reason != nil {
+				cancel(reason)
 			}
 		}
 		if err := l.Keep(keeping, lost); err != nil {
@@ -68,7 +68,7 @@ func (l *Lease) While(ctx context.Context, do func(context.Context) error) error
 	}()
 	err := do(ctx)
 	stop()
-	<-keptGenerations
+	<-renewDone
 	if lost := context.Cause(ctx); err != nil && lost != nil && ctx.Err() != nil {
 		return lost
 	}

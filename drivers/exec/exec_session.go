@@ -18,8 +18,9 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// Exec implements drivers.Execer. The shim only starts the command. Its streams are pipes of this
-// process, or a terminal that the command's stage opens inside the task and passes back.
+// Exec implements drivers.Execer. The shim starts the command but does not relay its I/O. The
+// command writes to pipes that this process reads or, with a TTY, to a terminal that is opened
+// inside the task and sent back over a socket.
 func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) (*drivers.Exit, error) {
 	t, err := d.task(id)
 	if err != nil {
@@ -28,14 +29,14 @@ func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 	if len(req.Command) == 0 || req.Command[0] == "" {
 		return nil, problem.New(problem.Invalid, "command", "is missing")
 	}
-	order := shim.Request{
+	request := shim.Request{
 		Command: req.Command, Env: commandEnv(t.env, req), TTY: req.TTY, Rows: req.Size.Rows, Columns: req.Size.Columns,
 	}
-	content := order.Encode()
-	if len(content) > shim.MaxOrder {
+	payload := request.Encode()
+	if len(payload) > shim.MaxOrder {
 		return nil, problem.New(problem.Invalid, "command", "the command and its environment exceed %d KiB", shim.MaxOrder>>10)
 	}
-	s := &session{req: req}
+	s := &execSession{req: req}
 	if req.TTY {
 		err = s.openTerminal()
 	} else {
@@ -45,7 +46,7 @@ func (d *Driver) Exec(ctx context.Context, id string, req *drivers.ExecRequest) 
 		s.close()
 		return nil, unavailable("creating the command's streams", err)
 	}
-	return s.run(ctx, t, content)
+	return s.run(ctx, t, payload)
 }
 
 // commandEnv returns the task's environment with the request's overrides.
@@ -61,47 +62,47 @@ func commandEnv(task []string, req *drivers.ExecRequest) []string {
 	for k, v := range req.Env {
 		env[k] = v
 	}
-	return sorted(env)
+	return sortedEnv(env)
 }
 
-// session holds a command's streams.
-type session struct {
+// execSession holds the standard streams of one Exec call.
+type execSession struct {
 	req       *drivers.ExecRequest
-	childEnds []*os.File // the command's ends
+	childEnds []*os.File // the command's ends of the pipes or socket
 	stdin     *os.File
-	out       []*os.File // output sources, ...
-	to        []io.Writer
+	outputs   []*os.File    // stdout and stderr, or the terminal
+	writers   []io.Writer   // destination of each of outputs
 	socket    *net.UnixConn // receives the terminal; nil without a TTY
 
-	ended atomic.Bool
-	outs  sync.WaitGroup
+	exited  atomic.Bool
+	copiers sync.WaitGroup
 }
 
-func (s *session) openPipes() error {
+func (s *execSession) openPipes() error {
 	r, w, err := os.Pipe()
 	if err != nil {
 		return err
 	}
 	s.childEnds, s.stdin = append(s.childEnds, r), w
-	for _, to := range []io.Writer{s.req.Stdout, s.req.Stderr} {
+	for _, dst := range []io.Writer{s.req.Stdout, s.req.Stderr} {
 		r, w, err := os.Pipe()
 		if err != nil {
 			return err
 		}
-		s.childEnds, s.out, s.to = append(s.childEnds, w), append(s.out, r), append(s.to, to)
+		s.childEnds, s.outputs, s.writers = append(s.childEnds, w), append(s.outputs, r), append(s.writers, dst)
 	}
 	return nil
 }
 
-func (s *session) openTerminal() error {
+func (s *execSession) openTerminal() error {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
-	ours := os.NewFile(uintptr(pair[0]), "terminal")
-	defer ours.Close()
+	local := os.NewFile(uintptr(pair[0]), "terminal")
+	defer local.Close()
 	s.childEnds = append(s.childEnds, os.NewFile(uintptr(pair[1]), "terminal"))
-	conn, err := net.FileConn(ours)
+	conn, err := net.FileConn(local)
 	if err != nil {
 		return err
 	}
@@ -109,8 +110,8 @@ func (s *session) openTerminal() error {
 	return nil
 }
 
-func (s *session) close() {
-	for _, f := range append(append(s.childEnds, s.out...), s.stdin) {
+func (s *execSession) close() {
+	for _, f := range append(append(s.childEnds, s.outputs...), s.stdin) {
 		if f != nil {
 			f.Close()
 		}
@@ -121,7 +122,7 @@ func (s *session) close() {
 }
 
 // run sends the request and copies data until the command exits.
-func (s *session) run(ctx context.Context, t *task, content []byte) (*drivers.Exit, error) {
+func (s *execSession) run(ctx context.Context, t *task, payload []byte) (*drivers.Exit, error) {
 	defer s.close()
 	fds := make([]int, len(s.childEnds))
 	for i, f := range s.childEnds {
@@ -133,15 +134,15 @@ func (s *session) run(ctx context.Context, t *task, content []byte) (*drivers.Ex
 	}
 	done := make(chan result, 1)
 	go func() {
-		response, err := t.dir.order(ctx, shim.OpExec, content, fds...)
+		response, err := t.dir.request(ctx, shim.OpExec, payload, fds...)
 		done <- result{response, err}
 	}()
 	stop := make(chan struct{})
 	var helpers sync.WaitGroup
 	if s.socket != nil {
-		helpers.Go(func() { s.takeTerminal(stop) })
+		helpers.Go(func() { s.receiveTerminal(stop) })
 	} else {
-		s.move(stop)
+		s.startCopying(stop)
 	}
 	r := <-done
 	close(stop)
@@ -154,10 +155,10 @@ func (s *session) run(ctx context.Context, t *task, content []byte) (*drivers.Ex
 	}
 	helpers.Wait()
 	s.drain()
-	return s.exit(ctx, t, r.response, r.err)
+	return s.exitStatus(ctx, t, r.response, r.err)
 }
 
-func (s *session) exit(ctx context.Context, t *task, response []byte, err error) (*drivers.Exit, error) {
+func (s *execSession) exitStatus(ctx context.Context, t *task, response []byte, err error) (*drivers.Exit, error) {
 	var p *problem.Error
 	switch {
 	case err == nil && len(response) == 2:
@@ -173,8 +174,8 @@ func (s *session) exit(ctx context.Context, t *task, response []byte, err error)
 	return nil, unavailable("running a command in the task", err)
 }
 
-// takeTerminal receives the terminal, then forwards data and size changes.
-func (s *session) takeTerminal(stop chan struct{}) {
+// receiveTerminal receives the terminal's descriptor, then forwards data and size changes.
+func (s *execSession) receiveTerminal(stop chan struct{}) {
 	b, oob := make([]byte, 1), make([]byte, unix.CmsgSpace(4))
 	_, n, _, _, err := s.socket.ReadMsgUnix(b, oob)
 	if err != nil || n == 0 {
@@ -191,16 +192,16 @@ func (s *session) takeTerminal(stop chan struct{}) {
 	unix.CloseOnExec(fds[0])
 	_ = unix.SetNonblock(fds[0], true)
 	master := os.NewFile(uintptr(fds[0]), "terminal")
-	s.stdin, s.out, s.to = nil, []*os.File{master}, []io.Writer{s.req.Stdout}
-	s.move(stop)
-	s.resize(master, stop)
+	s.stdin, s.outputs, s.writers = nil, []*os.File{master}, []io.Writer{s.req.Stdout}
+	s.startCopying(stop)
+	s.forwardResizes(master, stop)
 }
 
-// move starts copying. An input copy that is blocked in the caller's reader outlives the command
-// until that reader returns.
-func (s *session) move(stop chan struct{}) {
-	for i, from := range s.out {
-		s.outs.Go(func() { s.copyOut(s.to[i], from) })
+// startCopying starts the goroutines that copy input and output. If the input goroutine is blocked
+// in the caller's reader, it outlives the command until that read returns.
+func (s *execSession) startCopying(stop chan struct{}) {
+	for i, src := range s.outputs {
+		s.copiers.Go(func() { s.copyOutput(s.writers[i], src) })
 	}
 	if s.stdin == nil && s.req.Stdin == nil {
 		return // a terminal without input
@@ -209,26 +210,26 @@ func (s *session) move(stop chan struct{}) {
 		s.stdin.Close()
 		return
 	}
-	to := s.stdin
-	if to == nil {
-		to = s.out[0]
+	dst := s.stdin
+	if dst == nil {
+		dst = s.outputs[0]
 	}
 	terminal := s.stdin == nil
 	go func() {
-		_, _ = io.Copy(to, s.req.Stdin)
+		_, _ = io.Copy(dst, s.req.Stdin)
 		if !terminal {
-			to.Close()
+			dst.Close()
 			return
 		}
 		select {
 		case <-stop:
 		default:
-			_, _ = to.Write([]byte{4}) // Ctrl-D signals EOF on a terminal
+			_, _ = dst.Write([]byte{4}) // Ctrl-D signals EOF on a terminal
 		}
 	}()
 }
 
-func (s *session) resize(master *os.File, stop chan struct{}) {
+func (s *execSession) forwardResizes(master *os.File, stop chan struct{}) {
 	for {
 		select {
 		case size, ok := <-s.req.Resize:
@@ -251,19 +252,19 @@ func (s *session) resize(master *os.File, stop chan struct{}) {
 // process may still hold the stream open.
 const lingerTimeout = 250 * time.Millisecond
 
-func (s *session) copyOut(to io.Writer, from *os.File) {
-	if to == nil {
-		to = io.Discard
+func (s *execSession) copyOutput(dst io.Writer, src *os.File) {
+	if dst == nil {
+		dst = io.Discard
 	}
 	buf := make([]byte, 32<<10)
 	for {
-		if s.ended.Load() {
-			_ = from.SetReadDeadline(time.Now().Add(lingerTimeout))
+		if s.exited.Load() {
+			_ = src.SetReadDeadline(time.Now().Add(lingerTimeout))
 		}
-		n, err := from.Read(buf)
+		n, err := src.Read(buf)
 		if n > 0 {
-			if _, werr := to.Write(buf[:n]); werr != nil {
-				to = io.Discard // the caller has disconnected; do not block the command
+			if _, werr := dst.Write(buf[:n]); werr != nil {
+				dst = io.Discard // the caller has disconnected; do not block the command
 			}
 		}
 		if err != nil {
@@ -273,10 +274,10 @@ func (s *session) copyOut(to io.Writer, from *os.File) {
 }
 
 // drain waits until an exited command's output has been copied.
-func (s *session) drain() {
-	s.ended.Store(true)
-	for _, f := range s.out {
+func (s *execSession) drain() {
+	s.exited.Store(true)
+	for _, f := range s.outputs {
 		_ = f.SetReadDeadline(time.Now().Add(lingerTimeout))
 	}
-	s.outs.Wait()
+	s.copiers.Wait()
 }

@@ -34,50 +34,50 @@ func Take(ctx context.Context, dir string, me Holder, from string, progress func
 			last, since = e, clock()
 			now = since
 		}
-		left := max(me.Term, e.by.Term) - (now - since)
-		if e.gen == 0 || e.free || e.by.ID == me.ID || from != "" && e.by.ID == from || left <= 0 {
+		left := max(me.Term, e.holder.Term) - (now - since)
+		if e.gen == 0 || e.released || e.holder.ID == me.ID || from != "" && e.holder.ID == from || left <= 0 {
 			l, err := claim(dir, e.gen, me)
 			if errors.Is(err, os.ErrExist) {
 				continue // another contender was first
 			}
 			if err == nil && waited {
-				progress(e.how())
+				progress(e.takeoverMessage())
 			}
 			return l, err
 		}
 		waited = true
-		progress(e.wait(left, alive))
+		progress(e.waitMessage(left, alive))
 		select {
-		case <-time.After(min(left, me.pulse())):
+		case <-time.After(min(left, me.interval())):
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
 	}
 }
 
-// pulse is the interval for renewing and for polling a lease.
-func (h *Holder) pulse() time.Duration { return min(h.Term/10, 5*time.Second) }
+// interval is the interval for renewing and for polling a lease.
+func (h *Holder) interval() time.Duration { return min(h.Term/10, 5*time.Second) }
 
-// who describes the holder in messages.
-func (e *entry) who() string {
-	if e.by.ID == "" {
+// holderName describes the holder in messages.
+func (e *entry) holderName() string {
+	if e.holder.ID == "" {
 		return "an unknown holder"
 	}
-	return "node " + e.by.Node + " (" + e.by.ID + ")"
+	return "node " + e.holder.Node + " (" + e.holder.ID + ")"
 }
 
-func (e *entry) wait(left time.Duration, alive bool) string {
+func (e *entry) waitMessage(left time.Duration, alive bool) string {
 	if alive {
-		return "waiting for the lease of " + e.who() + ", which is still renewing it"
+		return "waiting for the lease of " + e.holderName() + ", which is still renewing it"
 	}
-	return fmt.Sprintf("waiting for the lease of %s: expires in %d s", e.who(), int(left.Seconds())+1)
+	return fmt.Sprintf("waiting for the lease of %s: expires in %d s", e.holderName(), int(left.Seconds())+1)
 }
 
-func (e *entry) how() string {
-	if e.free {
-		return "the lease was released by " + e.who()
+func (e *entry) takeoverMessage() string {
+	if e.released {
+		return "the lease was released by " + e.holderName()
 	}
-	return "the lease of " + e.who() + " has expired"
+	return "the lease of " + e.holderName() + " has expired"
 }
 
 // Remove deletes a directory tree, and any parents below root that become empty. It does nothing
@@ -93,7 +93,7 @@ func LastHeldBy(dir, prefix string) (bool, error) {
 	if errors.Is(err, os.ErrNotExist) {
 		return false, nil
 	}
-	return err == nil && strings.HasPrefix(e.by.ID, prefix), err
+	return err == nil && strings.HasPrefix(e.holder.ID, prefix), err
 }
 
 // RemoveWith is like Remove, but calls remove to delete the directory while it holds the lease.
@@ -105,10 +105,10 @@ func RemoveWith(root, dir, prefix string, remove func() error) error {
 	if err != nil {
 		return err
 	}
-	if !strings.HasPrefix(e.by.ID, prefix) {
+	if !strings.HasPrefix(e.holder.ID, prefix) {
 		return nil
 	}
-	if _, err := claim(dir, e.gen, e.by); errors.Is(err, os.ErrExist) {
+	if _, err := claim(dir, e.gen, e.holder); errors.Is(err, os.ErrExist) {
 		return nil
 	} else if err != nil {
 		return err

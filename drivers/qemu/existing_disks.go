@@ -22,9 +22,9 @@ func existingFormat(dir string, d *berthv1.QemuDisk) string {
 
 // reopen adds an existing disk the way it was created, without fetching its image. Of the settings
 // that apply at creation, only a larger size takes effect.
-func (m *preparer) reopen(ctx context.Context, disk preparedDisk, size int64) error {
+func (p *preparer) reopen(ctx context.Context, disk preparedDisk, size int64) error {
 	// MakeDisk validates and grows an existing disk.
-	if err := m.store.MakeDisk(ctx, nil, image.DiskSpec{Path: disk.Path, Format: disk.Format, SizeBytes: max(size, 1)}); err != nil {
+	if err := p.store.MakeDisk(ctx, nil, image.DiskSpec{Path: disk.Path, Format: disk.Format, SizeBytes: max(size, 1)}); err != nil {
 		return err
 	}
 	if disk.Format == "qcow2" {
@@ -36,7 +36,7 @@ func (m *preparer) reopen(ctx context.Context, disk preparedDisk, size int64) er
 			disk.Base = []machine.Layer{{Path: disk.Path + ".base", Format: format}}
 		}
 	}
-	m.p.Disks = append(m.p.Disks, disk)
+	p.result.Disks = append(p.result.Disks, disk)
 	return nil
 }
 
@@ -45,23 +45,23 @@ const mediaFile = "media.json"
 
 func mediumKey(src image.Source) string { return src.Ref + " " + src.Checksum + " " + src.Signature }
 
-// rememberMedium records the source of a file in the VM's directory.
-func (m *preparer) rememberMedium(src image.Source, file string) error {
+// recordMedium records the source of a file in the VM's directory.
+func (p *preparer) recordMedium(src image.Source, file string) error {
 	media := map[string]string{}
-	if _, err := stateDir(m.dir).read(mediaFile, &media); err != nil || media[file] == mediumKey(src) {
+	if _, err := stateDir(p.dir).read(mediaFile, &media); err != nil || media[file] == mediumKey(src) {
 		return err
 	}
 	maps.DeleteFunc(media, func(_, key string) bool { return key == mediumKey(src) })
 	media[file] = mediumKey(src)
-	return stateDir(m.dir).write(mediaFile, media)
+	return stateDir(p.dir).write(mediaFile, media)
 }
 
 // lastMedium returns the file that was last fetched from src, or "".
-func (m *preparer) lastMedium(src image.Source) string {
+func (p *preparer) lastMedium(src image.Source) string {
 	media := map[string]string{}
-	_, _ = stateDir(m.dir).read(mediaFile, &media) // unreadable means no fallback
+	_, _ = stateDir(p.dir).read(mediaFile, &media) // unreadable means no fallback
 	for file, key := range media {
-		if path := filepath.Join(m.dir, filepath.Base(file)); key == mediumKey(src) && exists(path) {
+		if path := filepath.Join(p.dir, filepath.Base(file)); key == mediumKey(src) && exists(path) {
 			return path
 		}
 	}
