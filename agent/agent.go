@@ -51,11 +51,11 @@ type Agent struct {
 	reloadable atomic.Pointer[reloadable]
 	// nodeMu serializes updates of node.
 	nodeMu sync.Mutex
-	clock  clock
+	clock  clockMonitor
 	// retained is the content of the recycle bin; guarded by nodeMu.
 	retained []*berthv1.RetainedDisk
 	// storages are probed whenever the node is fingerprinted.
-	storages storages
+	storages storageProber
 	// dnsAddress is the DNS listener's address; nil or "" if there is none.
 	dnsAddress   atomic.Pointer[string]
 	diskPressure atomic.Bool
@@ -67,7 +67,7 @@ type Agent struct {
 
 // New opens the agent's data directory, and starts nothing. Run closes the directory.
 func New(cfg Config) (*Agent, error) {
-	cfg, err := cfg.complete()
+	cfg, err := cfg.applyDefaults()
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +82,7 @@ func New(cfg Config) (*Agent, error) {
 	a := &Agent{
 		cfg: cfg, log: cfg.Logger, store: st, volumes: volumes, drivers: map[string]drivers.Driver{},
 		inventory: inventory.New(cfg.Root, cfg.DataDir), sessionDone: make(chan struct{}),
-		catalog: discovery.New(), storages: storages{dirs: cfg.Storage, inFlight: map[string]chan error{}},
+		catalog: discovery.New(), storages: storageProber{dirs: cfg.Storage, inFlight: map[string]chan error{}},
 	}
 	if a.devices, err = newDevices(cfg.Devices, cfg.Root, cfg.DataDir); err != nil {
 		st.Close()
@@ -122,7 +122,7 @@ type reloadable struct {
 func (a *Agent) Reconfigure(meta map[string]string, taints []*berthv1.Taint) {
 	a.reloadable.Store(&reloadable{meta, taints})
 	if a.node.Load() != nil {
-		a.assemble()
+		a.republish()
 	}
 }
 
@@ -147,8 +147,8 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 			err = fmt.Errorf("closing the agent's store: %w", cerr)
 		}
 	}()
-	answered := a.fingerprint(ctx)
-	a.noteBoot()
+	responded := a.fingerprint(ctx)
+	a.detectReboot()
 	reports := session.NewReports()
 	if err := a.compose(reports); err != nil {
 		return err
@@ -173,7 +173,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	}
 	wg.Go(func() { a.runDevices(runCtx) })
 	wg.Go(a.volumes.Resume)
-	wg.Go(func() { a.watch(runCtx, answered) })
+	wg.Go(func() { a.watch(runCtx, responded) })
 	wg.Go(func() { a.runner.WatchDisk(runCtx, a.setDiskPressure) })
 	connected, stopConductor := a.runConductor(sessionCtx)
 	err = a.client.Run(connected)
@@ -215,7 +215,7 @@ func (a *Agent) compose(reports *session.Reports) error {
 	if err != nil {
 		return err
 	}
-	streams := access.New(m, copies, a.log).WithDevices(a.devices).WithVolumes(a.volumes, a.assemble)
+	streams := access.New(m, copies, a.log).WithDevices(a.devices).WithVolumes(a.volumes, a.republish)
 	if a.conductor != nil {
 		streams.WithConductor(a.conductor)
 	}
@@ -249,8 +249,8 @@ func (a *Agent) StopWorkloads(ctx context.Context) error {
 	return m.StopAll(ctx, "the agent is stopping its workloads")
 }
 
-// noteBoot detects whether the host has rebooted since the agent last ran.
-func (a *Agent) noteBoot() {
+// detectReboot detects whether the host has rebooted since the agent last ran.
+func (a *Agent) detectReboot() {
 	now, before := a.node.Load().GetBootId(), a.store.BootID()
 	if now == "" || now == before {
 		return
@@ -267,13 +267,13 @@ func (a *Agent) noteBoot() {
 // setDNSAddress records the DNS address for tasks to use; "" if there is none.
 func (a *Agent) setDNSAddress(address string) {
 	a.dnsAddress.Store(&address)
-	a.assemble()
+	a.republish()
 }
 
 // checkClock compares the servers' clock with the node's.
 func (a *Agent) checkClock(ahead time.Duration) {
 	if a.clock.observe(ahead) {
-		a.assemble()
+		a.republish()
 	}
 }
 
@@ -285,18 +285,18 @@ const (
 	clockJump = 2 * time.Second
 )
 
-// clock monitors the node's wall clock for operators and tasks. No agent timer depends on it.
-type clock struct {
+// clockMonitor monitors the node's wall clock for operators and tasks. No agent timer depends on it.
+type clockMonitor struct {
 	log *slog.Logger
 
-	mu    sync.Mutex
-	last  time.Time // includes the monotonic reading
-	ahead time.Duration
-	wrong bool
+	mu     sync.Mutex
+	last   time.Time // includes the monotonic reading
+	ahead  time.Duration
+	skewed bool
 }
 
 // observe records a skew measurement and reports whether the node attribute changes.
-func (c *clock) observe(ahead time.Duration) bool {
+func (c *clockMonitor) observe(ahead time.Duration) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()
@@ -308,12 +308,12 @@ func (c *clock) observe(ahead time.Duration) bool {
 	}
 	c.last = now
 	off := math.Abs(float64(ahead))
-	wrong := off > float64(clockLimit) || (c.wrong && off > float64(clockLimit/2))
-	if wrong == c.wrong {
+	skewed := off > float64(clockLimit) || (c.skewed && off > float64(clockLimit/2))
+	if skewed == c.skewed {
 		return false
 	}
-	c.wrong, c.ahead = wrong, ahead.Round(time.Second)
-	if wrong {
+	c.skewed, c.ahead = skewed, ahead.Round(time.Second)
+	if skewed {
 		c.log.Warn("the node's clock differs from the servers'; synchronize it with NTP", "servers_ahead", c.ahead)
 	} else {
 		c.log.Info("the node's clock agrees with the servers' again")
@@ -322,8 +322,8 @@ func (c *clock) observe(ahead time.Duration) bool {
 }
 
 // skew returns how far the servers are ahead, and false if the clocks agree.
-func (c *clock) skew() (time.Duration, bool) {
+func (c *clockMonitor) skew() (time.Duration, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.ahead, c.wrong
+	return c.ahead, c.skewed
 }

@@ -109,8 +109,8 @@ type DNS struct {
 	TTL time.Duration
 }
 
-// complete checks a Config and fills in its defaults.
-func (c Config) complete() (Config, error) {
+// applyDefaults checks a Config and fills in its defaults.
+func (c Config) applyDefaults() (Config, error) {
 	var causes []*problem.Error
 	bad := func(field, format string, args ...any) {
 		causes = append(causes, problem.New(problem.Invalid, "agent."+field, format, args...))

@@ -159,7 +159,7 @@ func (a *Agent) followHardware(ctx context.Context, d time.Duration) bool {
 		n := proto.CloneOf(a.node.Load())
 		n.Hardware = reading.Hardware
 		maps.Copy(n.Attributes, reading.Attributes)
-		a.addOwn(n)
+		a.addAgentState(n)
 		a.publish(n)
 		a.nodeMu.Unlock()
 	}

@@ -23,5 +23,5 @@ func (a *Agent) reportDisks(disks []*berthv1.RetainedDisk) {
 	a.nodeMu.Lock()
 	a.retained = disks
 	a.nodeMu.Unlock()
-	a.assemble()
+	a.republish()
 }

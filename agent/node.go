@@ -33,11 +33,11 @@ const (
 
 // watch fingerprints the node periodically and reports changes until ctx is cancelled. answered is
 // the result of the previous fingerprint.
-func (a *Agent) watch(ctx context.Context, answered bool) {
+func (a *Agent) watch(ctx context.Context, responded bool) {
 	again := probeRetry
 	for {
 		wait := a.cfg.Watch
-		if answered {
+		if responded {
 			again = probeRetry
 		} else {
 			wait = min(again, wait)
@@ -46,36 +46,36 @@ func (a *Agent) watch(ctx context.Context, answered bool) {
 		if !a.followHardware(ctx, wait) {
 			return
 		}
-		answered = a.fingerprint(ctx)
+		responded = a.fingerprint(ctx)
 	}
 }
 
 // fingerprint reads the inventory and probes the drivers. It reports whether all drivers responded.
-func (a *Agent) fingerprint(ctx context.Context) (answered bool) {
+func (a *Agent) fingerprint(ctx context.Context) (responded bool) {
 	reading := a.inventory.Read(ctx)
 	a.devices.addTo(reading)
-	infos, answered := a.probe(ctx)
+	infos, responded := a.probe(ctx)
 	storages := a.storages.attributes(ctx)
 	a.volumes.Probe(ctx)
 	if ctx.Err() != nil && a.node.Load() != nil {
-		return answered // the reading may be incomplete
+		return responded // the reading may be incomplete
 	}
-	n := a.describe(reading, infos)
+	n := a.buildNode(reading, infos)
 	maps.Copy(n.Attributes, storages)
 	maps.Copy(n.Attributes, a.network.Attributes())
 	a.nodeMu.Lock()
 	defer a.nodeMu.Unlock()
-	a.addOwn(n)
+	a.addAgentState(n)
 	a.publish(n)
-	return answered
+	return responded
 }
 
-// assemble publishes the node again with the agent's current settings and conditions.
-func (a *Agent) assemble() {
+// republish publishes the node again with the agent's current settings and conditions.
+func (a *Agent) republish() {
 	a.nodeMu.Lock()
 	defer a.nodeMu.Unlock()
 	n := proto.CloneOf(a.node.Load())
-	a.addOwn(n)
+	a.addAgentState(n)
 	a.publish(n)
 }
 
@@ -132,8 +132,8 @@ func changedFields(old, n *berthv1.Node) []string {
 	return reloadable
 }
 
-// describe builds the node from the inventory, the driver probes and the configuration.
-func (a *Agent) describe(r *inventory.Reading, infos []*berthv1.DriverInfo) *berthv1.Node {
+// buildNode builds the node from the inventory, the driver probes and the configuration.
+func (a *Agent) buildNode(r *inventory.Reading, infos []*berthv1.DriverInfo) *berthv1.Node {
 	n := &berthv1.Node{
 		Id: a.store.NodeID(), Name: a.cfg.Name, Pool: a.cfg.Pool, Arch: r.Arch,
 		Attributes: maps.Clone(r.Attributes),
@@ -167,14 +167,14 @@ func (a *Agent) describe(r *inventory.Reading, infos []*berthv1.DriverInfo) *ber
 	return n
 }
 
-// addOwn adds the agent's settings and conditions to the node.
-func (a *Agent) addOwn(n *berthv1.Node) {
+// addAgentState adds the agent's settings and conditions to the node.
+func (a *Agent) addAgentState(n *berthv1.Node) {
 	n.RetainedDisks = a.retained
 	n.Volumes = a.volumes.List()
 	w := a.reloadable.Load()
 	n.Meta, n.Taints = w.meta, a.withPressureTaint(w.taints)
 	delete(n.Attributes, inventory.AttrClockSkew)
-	if ahead, wrong := a.clock.skew(); wrong {
+	if ahead, skewed := a.clock.skew(); skewed {
 		n.Attributes[inventory.AttrClockSkew] = ahead.String()
 	}
 	n.Attributes[inventory.AttrAgentVersion] = a.cfg.Version
@@ -246,13 +246,13 @@ func probeOne(ctx context.Context, d drivers.Driver) (*berthv1.DriverInfo, error
 	} else {
 		info = proto.CloneOf(info)
 	}
-	who := d.Info()
-	info.Name = who.Name
+	driverInfo := d.Info()
+	info.Name = driverInfo.Name
 	if info.Version == "" {
-		info.Version = who.Version
+		info.Version = driverInfo.Version
 	}
 	if len(info.GetCapabilities()) == 0 {
-		for _, c := range who.Capabilities {
+		for _, c := range driverInfo.Capabilities {
 			info.Capabilities = append(info.Capabilities, string(c))
 		}
 	}

@@ -22,7 +22,7 @@ import (
 
 func TestConfigIsChecked(t *testing.T) {
 	good := Config{DataDir: "/var/lib/berth", Logger: slog.New(slog.DiscardHandler)}
-	c, err := good.complete()
+	c, err := good.applyDefaults()
 	if err != nil || c.Pool != "default" || c.MinPort != 20000 || c.MaxPort != 32000 || c.Root != "/" {
 		t.Errorf("defaults: %+v, %v", c, err)
 	}
@@ -37,12 +37,12 @@ func TestConfigIsChecked(t *testing.T) {
 	} {
 		c := good
 		change(&c)
-		if _, err := c.complete(); !problem.Is(err, problem.Invalid) || !strings.Contains(err.Error(), field+": ") {
+		if _, err := c.applyDefaults(); !problem.Is(err, problem.Invalid) || !strings.Contains(err.Error(), field+": ") {
 			t.Errorf("%s: %v", field, err)
 		}
 	}
 	bad := Config{MinPort: 99999}
-	if _, err := bad.complete(); problem.From(err) == nil || len(problem.From(err).Causes) != 3 {
+	if _, err := bad.applyDefaults(); problem.From(err) == nil || len(problem.From(err).Causes) != 3 {
 		t.Errorf("several faults: %v", err)
 	}
 }
@@ -103,12 +103,12 @@ func TestSilentDriverIsAskedAgainSoon(t *testing.T) {
 		}
 		defer a.Close()
 		began := time.Now()
-		answered := a.fingerprint(t.Context())
-		if info := a.Node().GetDrivers()[0]; answered || info.GetHealthy() || info.GetMessage() != "no response within 10s" {
+		responded := a.fingerprint(t.Context())
+		if info := a.Node().GetDrivers()[0]; responded || info.GetHealthy() || info.GetMessage() != "no response within 10s" {
 			t.Errorf("a driver that does not answer: %v", info)
 		}
 		ctx, stop := context.WithCancel(t.Context())
-		go a.watch(ctx, answered)
+		go a.watch(ctx, responded)
 		for !a.Node().GetDrivers()[0].GetHealthy() {
 			time.Sleep(100 * time.Millisecond)
 		}
@@ -139,7 +139,7 @@ func TestRebootAndReconfigure(t *testing.T) {
 		}
 		t.Cleanup(func() { _ = a.Close() })
 		a.fingerprint(t.Context())
-		a.noteBoot()
+		a.detectReboot()
 		return a
 	}
 	for _, step := range []struct {

@@ -13,7 +13,7 @@ type DiskPolicy = runner.DiskPolicy
 // setDiskPressure publishes the node with or without the disk pressure taint.
 func (a *Agent) setDiskPressure(on bool) {
 	a.diskPressure.Store(on)
-	a.assemble()
+	a.republish()
 }
 
 // withPressureTaint returns the configured taints, plus the disk pressure taint if it applies.

@@ -11,8 +11,8 @@ import (
 // storageTimeout is the timeout for probing shared storage, which may hang indefinitely.
 const storageTimeout = 5 * time.Second
 
-// storages probes the shared storage.
-type storages struct {
+// storageProber probes the shared storage.
+type storageProber struct {
 	dirs map[string]string
 
 	mu       sync.Mutex
@@ -21,7 +21,7 @@ type storages struct {
 
 // attributes returns "storage.<name>" = "true" for usable storage, and "storage.<name>.reason" for
 // the rest.
-func (s *storages) attributes(ctx context.Context) map[string]string {
+func (s *storageProber) attributes(ctx context.Context) map[string]string {
 	all := map[string]string{}
 	ctx, cancel := context.WithTimeout(ctx, storageTimeout)
 	defer cancel()
@@ -47,7 +47,7 @@ func (s *storages) attributes(ctx context.Context) map[string]string {
 
 // fingerprint starts a probe for each storage that has none in flight. A hung probe returns when the
 // storage responds.
-func (s *storages) fingerprint() map[string]chan error {
+func (s *storageProber) fingerprint() map[string]chan error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all := map[string]chan error{}

@@ -17,7 +17,7 @@ func TestStorageThatHangs(t *testing.T) {
 	if err := syscall.Mkfifo(mark, 0o600); err != nil { // opening the FIFO blocks until it has a writer
 		t.Fatal(err)
 	}
-	s := storages{dirs: map[string]string{"fast": dir}, inFlight: map[string]chan error{}}
+	s := storageProber{dirs: map[string]string{"fast": dir}, inFlight: map[string]chan error{}}
 	late, cancel := context.WithCancel(t.Context())
 	cancel()
 	for range 2 {

@@ -96,7 +96,7 @@ func New(cfg Config) (*Client, error) {
 	if cfg.RetryFor == 0 {
 		cfg.RetryFor = DefaultRetryFor
 	}
-	calls := &caller{cfg: cfg, addresses: addresses}
+	calls := &interceptor{cfg: cfg, addresses: addresses}
 	creds := insecure.NewCredentials()
 	if cfg.TLS != nil {
 		creds = credentials.NewTLS(cfg.TLS)

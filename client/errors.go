@@ -24,9 +24,9 @@ func fromServer(err error) bool {
 	return false
 }
 
-// explain converts a call's error to a *problem.Error. Server errors are unchanged; gRPC's
+// convertError converts a call's error to a *problem.Error. Server errors are unchanged; gRPC's
 // connection errors are replaced by messages with a remedy.
-func explain(err error, addresses []string, encrypted bool) error {
+func convertError(err error, addresses []string, encrypted bool) error {
 	p := problem.From(err)
 	s, ok := status.FromError(err)
 	if !ok || fromServer(err) || s.Code() != codes.Unavailable {
@@ -54,7 +54,7 @@ func explain(err error, addresses []string, encrypted bool) error {
 		return unreachable("the client is configured for TLS, but the server does not use it",
 			"remove -ca-cert, -client-cert and -client-key, and unset BERTH_CACERT, BERTH_CLIENT_CERT and BERTH_CLIENT_KEY")
 	case has("x509:", "authentication handshake failed"):
-		return unreachable("TLS handshake failed: "+innermost(text),
+		return unreachable("TLS handshake failed: "+unwrapMessage(text),
 			"check BERTH_CACERT and BERTH_TLS_SERVER_NAME")
 	case has("connection refused"):
 		return unreachable("no server is listening (connection refused)",
@@ -62,14 +62,14 @@ func explain(err error, addresses []string, encrypted bool) error {
 	case has("no such host", "Temporary failure in name resolution", "server misbehaving"):
 		return unreachable("no such host", "check -addr or BERTH_ADDR")
 	case has("server preface", "EOF", "connection reset") && !encrypted:
-		return unreachable("the server closed the connection without responding: it may be shutting down or require TLS ("+innermost(text)+")",
+		return unreachable("the server closed the connection without responding: it may be shutting down or require TLS ("+unwrapMessage(text)+")",
 			"if the cluster uses TLS, set -ca-cert or BERTH_CACERT")
 	}
-	return unreachable("no server can be reached: "+innermost(text), "check -addr or BERTH_ADDR, and the network connection")
+	return unreachable("no server can be reached: "+unwrapMessage(text), "check -addr or BERTH_ADDR, and the network connection")
 }
 
-// innermost strips gRPC's wrapping from an error message.
-func innermost(text string) string {
+// unwrapMessage strips gRPC's wrapping from an error message.
+func unwrapMessage(text string) string {
 	if i := strings.LastIndex(text, "desc = "); i >= 0 {
 		text = strings.Trim(text[i+len("desc = "):], `"`)
 	}

@@ -19,7 +19,7 @@ func (c *Client) ImportImage(ctx context.Context, image *berthv1.Image, checksum
 		return nil, err
 	}
 	part := &berthv1.ImportImageRequest{Image: image, Checksum: checksum}
-	buf := make([]byte, importBytes)
+	buf := make([]byte, importChunkBytes)
 	for {
 		n, err := io.ReadFull(r, buf)
 		if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
@@ -39,5 +39,5 @@ func (c *Client) ImportImage(ctx context.Context, image *berthv1.Image, checksum
 	return stream.CloseAndRecv()
 }
 
-// importBytes is the chunk size of an image upload.
-const importBytes = 256 << 10
+// importChunkBytes is the chunk size of an image upload.
+const importChunkBytes = 256 << 10

@@ -27,8 +27,8 @@ const leaderPoll = 50 * time.Millisecond
 var errNoLeader = problem.New(problem.Unavailable, "", "there is no leader now").
 	WithRemedy("wait for the election; berth server members lists the servers")
 
-// answerWithin is how long a server that has left waits for its response to be delivered.
-const answerWithin = 500 * time.Millisecond
+// leaveResponseDelay is how long a server that has left waits for its response to be delivered.
+const leaveResponseDelay = 500 * time.Millisecond
 
 // cluster adapts consensus for the API and dispatch: it locates the leader and commits log
 // entries.
@@ -37,8 +37,8 @@ type cluster struct {
 	peers    *peers.Pool
 	features *featureGate
 
-	leads atomic.Bool   // set once everything before this term is applied
-	left  chan struct{} // capacity 1; signals that this server has left the cluster
+	isLeader atomic.Bool   // set once everything before this term is applied
+	left     chan struct{} // capacity 1; signals that this server has left the cluster
 
 	mu      sync.Mutex
 	address string        // the leader's gRPC address
@@ -95,25 +95,25 @@ func (c *cluster) observe() {
 	c.servers = servers
 	if m.GRPCAddress != c.address {
 		c.address = m.GRPCAddress
-		c.announce()
+		c.broadcast()
 	}
 }
 
-// announce wakes the goroutines that wait for a change; c.mu is held.
-func (c *cluster) announce() {
+// broadcast wakes the goroutines that wait for a change; c.mu is held.
+func (c *cluster) broadcast() {
 	close(c.changed)
 	c.changed = make(chan struct{})
 }
 
-func (c *cluster) setLeads(leads bool) {
-	c.leads.Store(leads)
+func (c *cluster) setLeader(leads bool) {
+	c.isLeader.Store(leads)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.announce()
+	c.broadcast()
 }
 
 // IsLeader reports whether this server is the leader and has applied all earlier entries.
-func (c *cluster) IsLeader() bool { return c.leads.Load() && c.Consensus.IsLeader() }
+func (c *cluster) IsLeader() bool { return c.isLeader.Load() && c.Consensus.IsLeader() }
 
 // Leader returns the leader's gRPC address, and a channel that is closed when leadership may have
 // changed.

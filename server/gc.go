@@ -13,8 +13,8 @@ import (
 // wait 50% longer.
 const gcPercent = 400
 
-// memoryPart is the fraction of available memory above which collections become more frequent.
-const memoryPart = 0.75
+// memoryLimitFraction is the fraction of available memory above which collections become more frequent.
+const memoryLimitFraction = 0.75
 
 // TuneGC configures the garbage collector for a server process. GOGC and GOMEMLIMIT take
 // precedence.
@@ -23,5 +23,5 @@ func TuneGC() {
 		debug.SetGCPercent(gcPercent)
 	}
 	// Use the cgroup's limit or the host's memory. If neither is readable, there is no limit.
-	_, _ = memlimit.Set(memlimit.WithRatio(memoryPart), memlimit.WithProvider(memlimit.ApplyFallback(memlimit.FromCgroup, memlimit.FromSystem)))
+	_, _ = memlimit.Set(memlimit.WithRatio(memoryLimitFraction), memlimit.WithProvider(memlimit.ApplyFallback(memlimit.FromCgroup, memlimit.FromSystem)))
 }

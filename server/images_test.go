@@ -127,11 +127,11 @@ func startThree(t *testing.T) *imageCluster {
 }
 
 // until waits for a condition to become true.
-func until(t *testing.T, what string, so func() bool) {
+func until(t *testing.T, task string, so func() bool) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); !so(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("never: %s", what)
+			t.Fatalf("never: %s", task)
 		}
 	}
 }

@@ -31,7 +31,7 @@ func newLeader(s *Server) *leader { return &leader{server: s} }
 func (l *leader) runTerm(ctx context.Context, term uint64) {
 	s := l.server
 	log := s.log.With("part", "leader", "term", term)
-	if err := l.foundCluster(ctx); err != nil {
+	if err := l.createCluster(ctx); err != nil {
 		log.Warn("cannot create the cluster ID; the next leader will retry", "error", err)
 	}
 	s.cluster.features.tryRaise(ctx)
@@ -45,25 +45,25 @@ func (l *leader) runTerm(ctx context.Context, term uint64) {
 	l.loop.Store(loop)
 	l.schedulers.Store(desk)
 	defer l.schedulers.Store(nil)
-	wg.Go(func() { l.report(log.Error, "planning", loop.Run(ctx)) })
+	wg.Go(func() { l.logStopped(log.Error, "planning", loop.Run(ctx)) })
 	wg.Go(func() {
-		l.report(log.Error, "running schedules", schedule.New(s.store, s.cluster, s.log.With("part", "schedules", "term", term)).Run(ctx))
+		l.logStopped(log.Error, "running schedules", schedule.New(s.store, s.cluster, s.log.With("part", "schedules", "term", term)).Run(ctx))
 	})
-	wg.Go(func() { l.report(log.Error, "serving external schedulers", desk.Run(ctx, loop)) })
-	wg.Go(func() { l.report(log.Error, "checking node heartbeats", s.dispatch.Lead(ctx)) })
-	s.cluster.setLeads(true)
-	defer s.cluster.setLeads(false)
+	wg.Go(func() { l.logStopped(log.Error, "serving external schedulers", desk.Run(ctx, loop)) })
+	wg.Go(func() { l.logStopped(log.Error, "checking node heartbeats", s.dispatch.Lead(ctx)) })
+	s.cluster.setLeader(true)
+	defer s.cluster.setLeader(false)
 	wg.Wait()
 }
 
-func (l *leader) report(say func(string, ...any), what string, err error) {
-	if quiet(err) != nil {
-		say("the leader stopped "+what, "error", err)
+func (l *leader) logStopped(logf func(string, ...any), task string, err error) {
+	if ignoreShutdown(err) != nil {
+		logf("the leader stopped "+task, "error", err)
 	}
 }
 
-// foundCluster proposes a new cluster's first entry.
-func (l *leader) foundCluster(ctx context.Context) error {
+// createCluster proposes a new cluster's first entry.
+func (l *leader) createCluster(ctx context.Context) error {
 	s := l.server
 	if s.store.View().ClusterID() != "" {
 		return nil
@@ -82,14 +82,14 @@ func (l *leader) Propose(ctx context.Context, entry *berthv1.LogEntry) (fsm.Resu
 	if err := l.server.keyring.PrepareJob(ctx, entry.GetJobRegistered().GetJob()); err != nil {
 		return fsm.Result{}, err
 	}
-	if loop, fact := l.loop.Load(), entry.GetJobRegistered(); loop != nil && fact != nil {
-		return loop.Register(ctx, fact)
+	if loop, registration := l.loop.Load(), entry.GetJobRegistered(); loop != nil && registration != nil {
+		return loop.Register(ctx, registration)
 	}
 	return l.server.cluster.Propose(ctx, entry)
 }
 
-// desk returns the broker for external schedulers, or nil on followers.
-func (l *leader) desk() *external.Desk { return l.schedulers.Load() }
+// broker returns the broker for external schedulers, or nil on followers.
+func (l *leader) broker() *external.Desk { return l.schedulers.Load() }
 
 // DryRun implements api.Planner.
 func (l *leader) DryRun(ctx context.Context, job *berthv1.Job) ([]*berthv1.GroupOutcome, error) {
@@ -128,12 +128,12 @@ func (l *leader) Rebalance(_ context.Context, q *berthv1.PlanRebalanceRequest) (
 }
 
 // Migrate implements api.Planner.
-func (l *leader) Migrate(ctx context.Context, a *berthv1.Alloc, nodeID string, anew bool) (*berthv1.CommittedPlacement, error) {
+func (l *leader) Migrate(ctx context.Context, a *berthv1.Alloc, nodeID string, replace bool) (*berthv1.CommittedPlacement, error) {
 	loop := l.loop.Load()
 	if loop == nil {
 		return nil, consensus.ErrNotLeader
 	}
-	return loop.Migrate(ctx, a, nodeID, anew)
+	return loop.Migrate(ctx, a, nodeID, replace)
 }
 
 // CollectGarbage implements api.Planner.

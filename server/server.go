@@ -71,14 +71,14 @@ func New(cfg Config) (*Server, error) {
 	}
 	s.cluster = newCluster(s.consensus, s.cfg)
 	s.cluster.features = &featureGate{store: s.store, servers: s.consensus, propose: s.cluster.Propose, log: s.log}
-	if err := errors.Join(s.makeTrust(), s.openImages()); err != nil {
+	if err := errors.Join(s.initTrust(), s.openImages()); err != nil {
 		return nil, errors.Join(err, s.consensus.Close())
 	}
 	s.keyring = s.newKeyring()
-	s.dispatch = s.makeDispatch()
+	s.dispatch = s.newDispatcher()
 	s.leader = newLeader(s)
 	s.consensus.OnLeadership(s.leader.runTerm)
-	if err := s.makeAPI(); err != nil {
+	if err := s.newAPI(); err != nil {
 		return nil, errors.Join(err, s.consensus.Close())
 	}
 	registerMetrics(s)
@@ -98,7 +98,7 @@ func (s *Server) openImages() error {
 	return nil
 }
 
-func (s *Server) makeDispatch() *dispatch.Dispatcher {
+func (s *Server) newDispatcher() *dispatch.Dispatcher {
 	c := dispatch.Config{
 		ServerID: s.consensus.ID(), Store: s.store, Proposer: s.cluster, Cluster: s.cluster,
 		Keyring: s.keyring, Timing: s.cfg.Dispatch, Keys: s.cfg.Keys, Logger: s.cfg.Logger,
@@ -109,7 +109,7 @@ func (s *Server) makeDispatch() *dispatch.Dispatcher {
 	return dispatch.New(c)
 }
 
-func (s *Server) makeAPI() (err error) {
+func (s *Server) newAPI() (err error) {
 	var files *images.Store
 	if s.images != nil {
 		files = s.images.Files()
@@ -119,7 +119,7 @@ func (s *Server) makeAPI() (err error) {
 		Store: s.store, Leadership: s.cluster, Raft: s.cluster, Gossip: s.cluster, Proposer: s.leader,
 		Keyring: s.keyring, ExportKeys: s.exportKeys,
 		Planner: s.leader, Streams: streams{s.dispatch, s.store}, Logger: s.cfg.Logger.With("part", "api"),
-		Version: s.cfg.Version, Desk: s.leader.desk, Metrics: s.metrics, ServerTLS: s.cfg.ServerTLS, ClientTLS: s.cfg.ClientTLS,
+		Version: s.cfg.Version, Desk: s.leader.broker, Metrics: s.metrics, ServerTLS: s.cfg.ServerTLS, ClientTLS: s.cfg.ClientTLS,
 		DialOptions: s.cfg.PeerOptions, Images: files, Cluster: s.trust, CheckFeature: s.cluster.features.checkRequest,
 	})
 	if err != nil {
@@ -180,9 +180,9 @@ func (s *Server) Run(ctx context.Context) error {
 		return ctx.Err()
 	})
 	group.Go(func() error { return s.cluster.run(serving) })
-	group.Go(func() error { return quiet(s.dispatch.Run(serving)) })
+	group.Go(func() error { return ignoreShutdown(s.dispatch.Run(serving)) })
 	if s.images != nil {
-		group.Go(func() error { return quiet(s.images.Run(serving)) })
+		group.Go(func() error { return ignoreShutdown(s.images.Run(serving)) })
 	}
 	if s.transport != nil {
 		group.Go(func() error { return s.transport.Run(serving) })
@@ -200,16 +200,16 @@ func (s *Server) Run(ctx context.Context) error {
 			s.log.Info("this server has left the cluster and is shutting down")
 			select {
 			case <-ctx.Done():
-			case <-time.After(answerWithin):
+			case <-time.After(leaveResponseDelay):
 			}
 			return context.Canceled
 		}
 	})
-	return quiet(group.Wait())
+	return ignoreShutdown(group.Wait())
 }
 
-// quiet ignores the error of a requested shutdown.
-func quiet(err error) error {
+// ignoreShutdown ignores the error of a requested shutdown.
+func ignoreShutdown(err error) error {
 	if errors.Is(err, context.Canceled) {
 		return nil
 	}

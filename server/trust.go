@@ -33,8 +33,8 @@ func (s *Server) secure() {
 	s.transport = t
 }
 
-// makeTrust creates the CA service and issues this server's first certificate.
-func (s *Server) makeTrust() error {
+// initTrust creates the CA service and issues this server's first certificate.
+func (s *Server) initTrust() error {
 	s.trust = &trust.Service{
 		Keys: s.cfg.Keys, Store: s.store, Cluster: s.cluster, Log: s.log.With("part", "trust"),
 		Region: s.cfg.Consensus.Cluster, CertificateTTL: s.cfg.CertificateTTL,

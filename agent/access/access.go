@@ -127,10 +127,10 @@ func (s *Server) serve(ctx context.Context, order *berthv1.StreamOrder, out *sen
 	case *berthv1.StreamOrder_Attach:
 		return s.attach(ctx, order, out, in)
 	}
-	if known, err := s.copies(ctx, order, out); known {
+	if known, err := s.serveCopy(ctx, order, out); known {
 		return err
 	}
-	answer, err := s.machine(ctx, order)
+	answer, err := s.serveVMOrder(ctx, order)
 	if err != nil || answer == nil {
 		return err
 	}

@@ -24,8 +24,8 @@ type Copies struct {
 	Driver func(name string) drivers.Driver
 }
 
-// copies serves the orders for disk copies. It returns false for any other order.
-func (s *Server) copies(ctx context.Context, order *berthv1.StreamOrder, out *sender) (bool, error) {
+// serveCopy serves the orders for disk copies. It returns false for any other order.
+func (s *Server) serveCopy(ctx context.Context, order *berthv1.StreamOrder, out *sender) (bool, error) {
 	switch o := order.GetOrder().(type) {
 	case *berthv1.StreamOrder_Export:
 		return true, s.export(ctx, o.Export, order, out)
@@ -44,8 +44,8 @@ func (s *Server) copies(ctx context.Context, order *berthv1.StreamOrder, out *se
 		return true, out.send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Backups{Backups: &berthv1.ListBackupsResponse{Backups: all}}})
 	case *berthv1.StreamOrder_VerifyBackup:
 		ref := o.VerifyBackup
-		b, err := s.disks.Backups.Verify(ctx, ref.GetPlace(), ref.GetMachine(), ref.GetId(), out.progress())
-		return true, out.result(b, err)
+		b, err := s.disks.Backups.Verify(ctx, ref.GetPlace(), ref.GetMachine(), ref.GetId(), out.progressFunc())
+		return true, out.sendResult(b, err)
 	case *berthv1.StreamOrder_Restore:
 		return true, s.restore(ctx, o.Restore, order, out)
 	}
@@ -56,8 +56,8 @@ func copyFrame(f *berthv1.CopyFrame) *berthv1.StreamFrame {
 	return &berthv1.StreamFrame{Body: &berthv1.StreamFrame_Copy{Copy: f}}
 }
 
-// result sends the result of a backup operation, which precedes the final frame.
-func (s *sender) result(b *berthv1.Backup, err error) error {
+// sendResult sends the result of a backup operation, which precedes the final frame.
+func (s *sender) sendResult(b *berthv1.Backup, err error) error {
 	if err != nil {
 		return err
 	}
@@ -67,8 +67,8 @@ func (s *sender) result(b *berthv1.Backup, err error) error {
 // progressInterval is the interval between progress updates.
 const progressInterval = 200 * time.Millisecond
 
-// progress returns a rate-limited progress callback. A failed send is detected by the next one.
-func (s *sender) progress() backup.Tell {
+// progressFunc returns a rate-limited progress callback. A failed send is detected by the next one.
+func (s *sender) progressFunc() backup.Tell {
 	var mu sync.Mutex
 	var last time.Time
 	var step string
@@ -87,7 +87,7 @@ func (s *sender) progress() backup.Tell {
 
 // export sends a VM's disks: all of them for a capture, and one disk or an OVA for an export.
 func (s *Server) export(ctx context.Context, req *berthv1.ExportAllocRequest, order *berthv1.StreamOrder, out *sender) error {
-	c, task, err := driverFor[drivers.Copier](s, req.GetAllocId(), req.GetTask(), order)
+	c, task, err := capableDriver[drivers.Copier](s, req.GetAllocId(), req.GetTask(), order)
 	if err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func (s *Server) export(ctx context.Context, req *berthv1.ExportAllocRequest, or
 	}
 	defer os.RemoveAll(dir)
 	s.log.Info("copying a VM's disks", "alloc", task.AllocID, "task", task.Name)
-	progress := out.progress()
+	progress := out.progressFunc()
 	result, err := c.Copy(ctx, task.ID, &drivers.CopyRequest{
 		Dir: dir, Format: req.GetFormat(), Disk: req.GetDisk(), Snapshot: req.GetSnapshot(), Consistent: req.GetConsistent(),
 	}, func(done, total uint64) { progress("copying the disks", done, total) })
@@ -105,14 +105,14 @@ func (s *Server) export(ctx context.Context, req *berthv1.ExportAllocRequest, or
 		return err
 	}
 	if req.GetFormat() == drivers.FormatOVA {
-		return out.archive(ctx, dir, result.Files)
+		return out.sendOVA(ctx, dir, result.Files)
 	}
 	if order.GetExport() != nil && len(result.Files) > 1 {
 		return problem.New(problem.Invalid, "disk", "the VM has %d disks", len(result.Files)).
 			WithRemedy("specify one, such as %q, or use the format ova", result.Files[0].Disk)
 	}
 	for _, f := range result.Files {
-		if err := out.file(ctx, f.Disk, filepath.Join(dir, f.File)); err != nil {
+		if err := out.sendFile(ctx, f.Disk, filepath.Join(dir, f.File)); err != nil {
 			return err
 		}
 	}
@@ -121,7 +121,7 @@ func (s *Server) export(ctx context.Context, req *berthv1.ExportAllocRequest, or
 
 // sendBackup sends the disks of a backup, each as one file.
 func (s *Server) sendBackup(ctx context.Context, ref *berthv1.BackupRef, out *sender) error {
-	b, disks, done, err := s.disks.Backups.Layers(ctx, ref.GetPlace(), ref.GetMachine(), ref.GetId(), out.progress())
+	b, disks, done, err := s.disks.Backups.Layers(ctx, ref.GetPlace(), ref.GetMachine(), ref.GetId(), out.progressFunc())
 	defer done()
 	if err != nil {
 		return err
@@ -136,7 +136,7 @@ func (s *Server) sendBackup(ctx context.Context, ref *berthv1.BackupRef, out *se
 		return problem.New(problem.Unavailable, "", "creating a directory for the disks: %w", err)
 	}
 	defer os.RemoveAll(dir)
-	if err := out.result(b, nil); err != nil {
+	if err := out.sendResult(b, nil); err != nil {
 		return err
 	}
 	for _, d := range disks {
@@ -144,7 +144,7 @@ func (s *Server) sendBackup(ctx context.Context, ref *berthv1.BackupRef, out *se
 		if err := copier.JoinDisk(ctx, d.Files, path); err != nil {
 			return err
 		}
-		if err := out.file(ctx, d.Disk, path); err != nil {
+		if err := out.sendFile(ctx, d.Disk, path); err != nil {
 			return err
 		}
 		if err := os.Remove(path); err != nil {
@@ -155,7 +155,7 @@ func (s *Server) sendBackup(ctx context.Context, ref *berthv1.BackupRef, out *se
 }
 
 func (s *Server) backup(ctx context.Context, o *berthv1.BackupOrder, order *berthv1.StreamOrder, out *sender) error {
-	_, task, err := driverFor[drivers.Copier](s, o.GetRequest().GetAllocId(), o.GetRequest().GetTask(), order)
+	_, task, err := capableDriver[drivers.Copier](s, o.GetRequest().GetAllocId(), o.GetRequest().GetTask(), order)
 	if err != nil {
 		return err
 	}
@@ -164,22 +164,22 @@ func (s *Server) backup(ctx context.Context, o *berthv1.BackupOrder, order *bert
 		return err
 	}
 	s.log.Info("backing up a VM", "alloc", task.AllocID, "task", task.Name)
-	return out.result(s.disks.Backups.Make(ctx, o, d, task, out.progress()))
+	return out.sendResult(s.disks.Backups.Make(ctx, o, d, task, out.progressFunc()))
 }
 
 func (s *Server) restore(ctx context.Context, req *berthv1.RestoreAllocRequest, order *berthv1.StreamOrder, out *sender) error {
-	c, task, err := driverFor[drivers.Copier](s, req.GetAllocId(), req.GetTask(), order)
+	c, task, err := capableDriver[drivers.Copier](s, req.GetAllocId(), req.GetTask(), order)
 	if err != nil {
 		return err
 	}
-	b, disks, done, err := s.disks.Backups.Layers(ctx, req.GetPlace(), req.GetMachine(), req.GetId(), out.progress())
+	b, disks, done, err := s.disks.Backups.Layers(ctx, req.GetPlace(), req.GetMachine(), req.GetId(), out.progressFunc())
 	defer done()
 	if err != nil {
 		return err
 	}
 	s.log.Info("restoring a VM's disks from a backup", "alloc", task.AllocID, "task", task.Name, "backup", b.GetId())
-	out.progress()("writing the disks", 0, 0)
-	return out.result(b, c.RestoreDisks(ctx, task.ID, disks))
+	out.progressFunc()("writing the disks", 0, 0)
+	return out.sendResult(b, c.RestoreDisks(ctx, task.ID, disks))
 }
 
 // fileSender sends a file in chunks, and omits chunks of zeros.
@@ -195,11 +195,11 @@ func (f *fileSender) part(data []byte, size uint64) error {
 	}}))
 }
 
-var zeros [chunk]byte
+var zeros [chunkSize]byte
 
 func (f *fileSender) Write(p []byte) (int, error) {
 	for rest := p; len(rest) > 0; {
-		part := rest[:min(len(rest), chunk)]
+		part := rest[:min(len(rest), chunkSize)]
 		if !bytes.Equal(part, zeros[:len(part)]) {
 			if err := f.part(part, 0); err != nil {
 				return len(p) - len(rest), err
@@ -217,7 +217,7 @@ func copyFile(ctx context.Context, w io.Writer, path string) error {
 		return problem.New(problem.Unavailable, "", "opening a copy: %w", err)
 	}
 	defer from.Close()
-	buf := make([]byte, chunk)
+	buf := make([]byte, chunkSize)
 	for ctx.Err() == nil {
 		n, err := io.ReadFull(from, buf)
 		if _, err := w.Write(buf[:n]); err != nil {
@@ -233,8 +233,8 @@ func copyFile(ctx context.Context, w io.Writer, path string) error {
 	return ctx.Err()
 }
 
-// file sends one file.
-func (s *sender) file(ctx context.Context, disk, path string) error {
+// sendFile sends one file.
+func (s *sender) sendFile(ctx context.Context, disk, path string) error {
 	info, err := os.Stat(path)
 	if err != nil {
 		return problem.New(problem.Unavailable, "", "opening a copy: %w", err)
@@ -249,8 +249,8 @@ func (s *sender) file(ctx context.Context, disk, path string) error {
 	return f.part(nil, 0)
 }
 
-// archive sends files as an OVA, which is a tar archive.
-func (s *sender) archive(ctx context.Context, dir string, files []drivers.DiskFile) error {
+// sendOVA sends files as an OVA, which is a tar archive.
+func (s *sender) sendOVA(ctx context.Context, dir string, files []drivers.DiskFile) error {
 	const block = 512
 	size := uint64(2 * block)
 	var headers []*tar.Header

@@ -15,14 +15,14 @@ import (
 )
 
 // newMachine serves a mock VM whose disk holds its console output.
-func newMachine(t *testing.T, words string) *Server {
+func newMachine(t *testing.T, message string) *Server {
 	s, o := newServer(t)
 	d := mock.New(mock.NewHost())
 	task := &drivers.Task{ID: "a1/web", Name: "web", Dirs: drivers.Dirs{Logs: t.TempDir(), State: t.TempDir()}}
 	if _, err := d.Start(t.Context(), task); err != nil {
 		t.Fatal(err)
 	}
-	if err := d.Attach(t.Context(), task.ID, drivers.CapConsole, readWriter{strings.NewReader(words), io.Discard}); err != nil {
+	if err := d.Attach(t.Context(), task.ID, drivers.CapConsole, readWriter{strings.NewReader(message), io.Discard}); err != nil {
 		t.Fatal(err)
 	}
 	o.driver = d
@@ -57,13 +57,13 @@ func files(t *testing.T, frames []*berthv1.StreamFrame) map[string]string {
 }
 
 func TestExport(t *testing.T) {
-	words := "begin" + strings.Repeat("\x00", 2*chunk) + "middle" + strings.Repeat("\x00", chunk)
-	s := newMachine(t, words[:60<<10])
+	message := "begin" + strings.Repeat("\x00", 2*chunkSize) + "middle" + strings.Repeat("\x00", chunkSize)
+	s := newMachine(t, message[:60<<10])
 	export := func(format string) *berthv1.StreamOrder {
 		return &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Export{Export: &berthv1.ExportAllocRequest{AllocId: "a1", Format: format}}}
 	}
 	frames, last := serve(t, s, export("raw"))
-	if got := files(t, frames)["disk"]; got != words[:60<<10] || !last.GetDone() {
+	if got := files(t, frames)["disk"]; got != message[:60<<10] || !last.GetDone() {
 		t.Errorf("the export has %d bytes (%v)", len(got), last)
 	}
 	frames, last = serve(t, s, export("ova"))
@@ -72,7 +72,7 @@ func TestExport(t *testing.T) {
 	if err != nil || h.Name != "disk.img" || !last.GetDone() {
 		t.Fatalf("the archive begins with %v, %v (%v)", h, err, last)
 	}
-	if b, err := io.ReadAll(archive); err != nil || string(b) != words[:60<<10] {
+	if b, err := io.ReadAll(archive); err != nil || string(b) != message[:60<<10] {
 		t.Errorf("the member has %d bytes, %v", len(b), err)
 	}
 	if _, err := archive.Next(); !errors.Is(err, io.EOF) {

@@ -31,8 +31,8 @@ func (s *Server) serveDisks(ctx context.Context, order *berthv1.StreamOrder, out
 	offset := int64(0)
 	frames := bufio.NewWriterSize(writerFunc(func(b []byte) (int, error) {
 		written := 0
-		for part := b; len(part) > 0; part = part[min(len(part), chunk):] {
-			c := &berthv1.FileChunk{Data: part[:min(len(part), chunk)], Offset: offset}
+		for part := b; len(part) > 0; part = part[min(len(part), chunkSize):] {
+			c := &berthv1.FileChunk{Data: part[:min(len(part), chunkSize)], Offset: offset}
 			if err := out.send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Chunk{Chunk: c}}); err != nil {
 				return written, err
 			}
@@ -40,7 +40,7 @@ func (s *Server) serveDisks(ctx context.Context, order *berthv1.StreamOrder, out
 			offset += int64(len(c.GetData()))
 		}
 		return written, nil
-	}), chunk)
+	}), chunkSize)
 	if err := keeper.SendDisks(ctx, order.GetSendDisk(), frames); err != nil {
 		return err
 	}

@@ -37,7 +37,7 @@ func TestSendDisk(t *testing.T) {
 		var sent bytes.Buffer
 		for _, f := range frames {
 			c := f.GetChunk()
-			if c.GetOffset() != int64(sent.Len()) || len(c.GetData()) > chunk {
+			if c.GetOffset() != int64(sent.Len()) || len(c.GetData()) > chunkSize {
 				t.Errorf("%d bytes at %d after %d", len(c.GetData()), c.GetOffset(), sent.Len())
 			}
 			sent.Write(c.GetData())

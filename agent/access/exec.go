@@ -27,7 +27,7 @@ func (s *Server) exec(ctx context.Context, start *berthv1.ExecStart, out *sender
 	stdin, input := io.Pipe()
 	defer stdin.Close()
 	resize := make(chan drivers.TerminalSize, 1)
-	go feed(ctx, in, input, resize) // returns when ctx is cancelled or the input is closed
+	go forwardInput(ctx, in, input, resize) // returns when ctx is cancelled or the input is closed
 	s.log.Info("exec in a task", "alloc", task.AllocID, "task", task.Name, "command", start.GetCommand()[0])
 	exit, err := execer.Exec(ctx, task.ID, &drivers.ExecRequest{
 		Command: start.GetCommand(), Env: start.GetEnv(), TTY: start.GetTty(),
@@ -49,8 +49,8 @@ func (s *Server) exec(ctx context.Context, start *berthv1.ExecStart, out *sender
 	return out.send(execFrame(&berthv1.ExecFrame{Body: &berthv1.ExecFrame_Exit{Exit: last}}))
 }
 
-// feed forwards the client's input and terminal size.
-func feed(ctx context.Context, in <-chan *berthv1.StreamFrame, stdin *io.PipeWriter, resize chan drivers.TerminalSize) {
+// forwardInput forwards the client's input and terminal size.
+func forwardInput(ctx context.Context, in <-chan *berthv1.StreamFrame, stdin *io.PipeWriter, resize chan drivers.TerminalSize) {
 	defer stdin.Close()
 	for {
 		var f *berthv1.StreamFrame
@@ -99,7 +99,7 @@ func execWriter(frame func([]byte) *berthv1.ExecFrame, out *sender) io.Writer {
 func sendChunks(b []byte, out *sender, frame func([]byte) *berthv1.StreamFrame) (int, error) {
 	written := 0
 	for len(b) > 0 {
-		n := min(len(b), chunk)
+		n := min(len(b), chunkSize)
 		if err := out.send(frame(b[:n])); err != nil {
 			return written, err
 		}

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// chunk is the number of file bytes per frame.
-	chunk = 32 << 10
+	// chunkSize is the number of file bytes per frame.
+	chunkSize = 32 << 10
 	// pollPeriod is how often a followed file is polled.
 	pollPeriod = 200 * time.Millisecond
 	// maxList bounds a directory listing.
@@ -40,8 +40,8 @@ func (s *Server) openAlloc(alloc string) (*os.Root, error) {
 	return root, err
 }
 
-// inside converts a user's path to one relative to the allocation directory.
-func inside(name string) string {
+// relativePath converts a user's path to one relative to the allocation directory.
+func relativePath(name string) string {
 	clean := strings.TrimPrefix(path.Clean("/"+name), "/")
 	if clean == "" {
 		return "."
@@ -89,7 +89,7 @@ func (s *Server) listFiles(req *berthv1.ListFilesRequest, out *sender) error {
 		return err
 	}
 	defer root.Close()
-	name := inside(req.GetPath())
+	name := relativePath(req.GetPath())
 	info, err := root.Stat(name)
 	if err != nil {
 		return pathProblem(name, err)
@@ -125,7 +125,7 @@ func (s *Server) statFile(req *berthv1.StatFileRequest, out *sender) error {
 		return err
 	}
 	defer root.Close()
-	name := inside(req.GetPath())
+	name := relativePath(req.GetPath())
 	info, err := root.Stat(name)
 	if err != nil {
 		return pathProblem(name, err)
@@ -142,7 +142,7 @@ func (s *Server) readFile(ctx context.Context, req *berthv1.ReadFileRequest, out
 		return err
 	}
 	defer root.Close()
-	name := inside(req.GetPath())
+	name := relativePath(req.GetPath())
 	f, _, err := openRegular(root, name)
 	if err != nil {
 		return err
@@ -152,9 +152,9 @@ func (s *Server) readFile(ctx context.Context, req *berthv1.ReadFileRequest, out
 	if left == 0 {
 		left = 1<<63 - 1
 	}
-	buf := make([]byte, chunk)
+	buf := make([]byte, chunkSize)
 	for left > 0 {
-		n, err := f.ReadAt(buf[:min(left, chunk)], offset)
+		n, err := f.ReadAt(buf[:min(left, chunkSize)], offset)
 		if n > 0 {
 			c := &berthv1.FileChunk{Data: buf[:n], Offset: offset}
 			if err := out.send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Chunk{Chunk: c}}); err != nil {
@@ -172,16 +172,16 @@ func (s *Server) readFile(ctx context.Context, req *berthv1.ReadFileRequest, out
 			offset = 0 // the file was truncated
 			continue
 		}
-		if !req.GetFollow() || !s.more(ctx, req.GetAllocId()) {
+		if !req.GetFollow() || !s.awaitGrowth(ctx, req.GetAllocId()) {
 			return ctx.Err()
 		}
 	}
 	return nil
 }
 
-// more waits until a followed file may have grown. It returns false if the allocation has
+// awaitGrowth waits until a followed file may have grown. It returns false if the allocation has
 // terminated or ctx is cancelled.
-func (s *Server) more(ctx context.Context, alloc string) bool {
+func (s *Server) awaitGrowth(ctx context.Context, alloc string) bool {
 	if info, err := s.allocs.Find(alloc); err != nil || info.Ended {
 		return false
 	}

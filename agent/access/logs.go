@@ -60,7 +60,7 @@ func (s *Server) logs(ctx context.Context, req *berthv1.LogsRequest, out *sender
 		return err
 	}
 	defer root.Close()
-	r := &logReader{root: root, prefix: path.Join(path.Base(info.Logs), task+"."+stream+"."), index: -1, out: out, buf: make([]byte, chunk)}
+	r := &logReader{root: root, prefix: path.Join(path.Base(info.Logs), task+"."+stream+"."), index: -1, out: out, buf: make([]byte, chunkSize)}
 	defer r.close()
 	if err := r.seek(req); err != nil {
 		return err
@@ -72,7 +72,7 @@ func (s *Server) logs(ctx context.Context, req *berthv1.LogsRequest, out *sender
 		if err := r.drain(); err != nil {
 			return err
 		}
-		if !req.GetFollow() || ended || !s.more(ctx, info.ID) && ctx.Err() != nil {
+		if !req.GetFollow() || ended || !s.awaitGrowth(ctx, info.ID) && ctx.Err() != nil {
 			return nil
 		}
 	}
@@ -81,7 +81,7 @@ func (s *Server) logs(ctx context.Context, req *berthv1.LogsRequest, out *sender
 // waitForDir waits until the allocation directory exists.
 func (s *Server) waitForDir(ctx context.Context, alloc string) (*os.Root, error) {
 	for {
-		if !s.more(ctx, alloc) {
+		if !s.awaitGrowth(ctx, alloc) {
 			return s.openAlloc(alloc)
 		}
 		if root, err := s.openAlloc(alloc); !problem.Is(err, problem.NotFound) {
@@ -185,7 +185,7 @@ func (r *logReader) seekLines(all []int, lines int64) error {
 			return err
 		}
 		for end := info.Size(); end > 0; {
-			begin := max(0, end-chunk)
+			begin := max(0, end-chunkSize)
 			n, err := r.file.ReadAt(r.buf[:end-begin], begin)
 			if err != nil && err != io.EOF {
 				return err
@@ -264,6 +264,6 @@ func (r *logReader) drainFile() error {
 	}
 }
 
-func (r *logReader) notice(words string) error {
-	return r.out.send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Log{Log: &berthv1.LogFrame{Notice: words}}})
+func (r *logReader) notice(message string) error {
+	return r.out.send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Log{Log: &berthv1.LogFrame{Notice: message}}})
 }

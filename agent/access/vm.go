@@ -14,9 +14,9 @@ import (
 
 // This file serves VM operations, which need the optional capabilities of package drivers.
 
-// power returns a running task and its driver as the optional interface P, if the driver declares
-// the capability that the order needs.
-func driverFor[P any](s *Server, allocID, task string, order *berthv1.StreamOrder) (P, *drivers.Task, error) {
+// capableDriver returns a running task and its driver as the optional interface P, if the driver
+// declares the capability that the order needs.
+func capableDriver[P any](s *Server, allocID, task string, order *berthv1.StreamOrder) (P, *drivers.Task, error) {
 	var none P
 	d, t, err := s.allocs.Running(allocID, task)
 	if err != nil {
@@ -34,18 +34,18 @@ func driverFor[P any](s *Server, allocID, task string, order *berthv1.StreamOrde
 	return p, t, nil
 }
 
-// machine serves the orders that have at most one response, which may be nil.
-func (s *Server) machine(ctx context.Context, order *berthv1.StreamOrder) (*berthv1.StreamFrame, error) {
+// serveVMOrder serves the orders that have at most one response, which may be nil.
+func (s *Server) serveVMOrder(ctx context.Context, order *berthv1.StreamOrder) (*berthv1.StreamFrame, error) {
 	switch o := order.GetOrder().(type) {
 	case *berthv1.StreamOrder_Control:
-		c, task, err := driverFor[drivers.Controller](s, o.Control.GetAllocId(), o.Control.GetTask(), order)
+		c, task, err := capableDriver[drivers.Controller](s, o.Control.GetAllocId(), o.Control.GetTask(), order)
 		if err != nil {
 			return nil, err
 		}
 		s.log.Info("VM control action", "alloc", task.AllocID, "task", task.Name, "action", o.Control.GetAction())
 		return nil, c.Control(ctx, task.ID, drivers.Action(o.Control.GetAction()))
 	case *berthv1.StreamOrder_Screenshot:
-		c, task, err := driverFor[drivers.Screenshotter](s, o.Screenshot.GetAllocId(), o.Screenshot.GetTask(), order)
+		c, task, err := capableDriver[drivers.Screenshotter](s, o.Screenshot.GetAllocId(), o.Screenshot.GetTask(), order)
 		if err != nil {
 			return nil, err
 		}
@@ -73,7 +73,7 @@ func (s *Server) snapshots(ctx context.Context, order *berthv1.StreamOrder) (*be
 	if !ok {
 		return nil, problem.New(problem.Unsupported, "order", "this agent does not support the request").WithRemedy("upgrade the agent")
 	}
-	p, task, err := driverFor[drivers.Snapshotter](s, named.GetAllocId(), named.GetTask(), order)
+	p, task, err := capableDriver[drivers.Snapshotter](s, named.GetAllocId(), named.GetTask(), order)
 	if err != nil {
 		return nil, err
 	}
@@ -105,13 +105,13 @@ func (s *Server) snapshots(ctx context.Context, order *berthv1.StreamOrder) (*be
 	return &berthv1.StreamFrame{Body: &berthv1.StreamFrame_Snapshots{Snapshots: answer}}, nil
 }
 
-// ofTask is an order that names a task.
-type ofTask interface {
+// taskOrder is an order that names a task.
+type taskOrder interface {
 	GetAllocId() string
 	GetTask() string
 }
 
-func snapshotOrder(order *berthv1.StreamOrder) (ofTask, bool) {
+func snapshotOrder(order *berthv1.StreamOrder) (taskOrder, bool) {
 	switch o := order.GetOrder().(type) {
 	case *berthv1.StreamOrder_Snapshot:
 		return o.Snapshot, true
@@ -135,7 +135,7 @@ func snapshotToProto(s *drivers.Snapshot) *berthv1.AllocSnapshot {
 // attach connects a console or display to the stream until either is closed.
 func (s *Server) attach(ctx context.Context, order *berthv1.StreamOrder, out *sender, in <-chan *berthv1.StreamFrame) error {
 	start := order.GetAttach()
-	a, task, err := driverFor[drivers.Attacher](s, start.GetAllocId(), start.GetTask(), order)
+	a, task, err := capableDriver[drivers.Attacher](s, start.GetAllocId(), start.GetTask(), order)
 	if err != nil {
 		return err
 	}

@@ -56,11 +56,11 @@ type Request struct {
 // Fetch downloads an artifact unless it is already present, and reports whether it did. Problems
 // of kind Invalid and Unsupported are not retryable.
 func Fetch(ctx context.Context, r Request) (fetched bool, err error) {
-	j, err := newJob(r)
+	j, err := newDownload(r)
 	if err != nil {
 		return false, err
 	}
-	if j.done() {
+	if j.upToDate() {
 		return false, nil
 	}
 	defer func() {
@@ -89,11 +89,11 @@ func Fetch(ctx context.Context, r Request) (fetched bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("moving %s to %q: %w", j.from, j.destination, err)
 	}
-	return true, j.mark(placed)
+	return true, j.recordDone(placed)
 }
 
-// job is a download in progress.
-type job struct {
+// download is a download in progress.
+type download struct {
 	Request
 	from        *source
 	destination string // clean, relative to TaskDir
@@ -102,12 +102,12 @@ type job struct {
 	marker      string
 }
 
-func newJob(r Request) (*job, error) {
+func newDownload(r Request) (*download, error) {
 	from, err := parse(r.Artifact)
 	if err != nil {
 		return nil, err
 	}
-	j := &job{Request: r, from: from, destination: filepath.Clean(r.Artifact.GetDestination())}
+	j := &download{Request: r, from: from, destination: filepath.Clean(r.Artifact.GetDestination())}
 	if r.Artifact.GetDestination() == "" {
 		j.destination = "local"
 	}
@@ -129,8 +129,8 @@ func newJob(r Request) (*job, error) {
 	return j, nil
 }
 
-// done reports whether the same definition was downloaded and its files still exist.
-func (j *job) done() bool {
+// upToDate reports whether the same definition was downloaded and its files still exist.
+func (j *download) upToDate() bool {
 	var placed []string
 	b, err := os.ReadFile(j.marker)
 	if err != nil || json.Unmarshal(b, &placed) != nil {
@@ -149,8 +149,8 @@ func (j *job) done() bool {
 	return true
 }
 
-// mark records the files of a completed download.
-func (j *job) mark(placed []string) error {
+// recordDone records the files of a completed download.
+func (j *download) recordDone(placed []string) error {
 	b, err := json.Marshal(placed)
 	if err == nil {
 		err = os.WriteFile(j.marker+".new", b, 0o600)

@@ -28,12 +28,12 @@ const (
 
 // get downloads and unpacks into the staging directory. It returns the directory whose content
 // belongs at the destination.
-func (j *job) get(ctx context.Context) (string, error) {
+func (j *download) get(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var watch sync.WaitGroup
 	watch.Go(func() { j.watch(ctx, cancel) })
-	tree, err := j.download(ctx)
+	tree, err := j.fetch(ctx)
 	cause := context.Cause(ctx)
 	cancel(nil)
 	watch.Wait()
@@ -41,7 +41,7 @@ func (j *job) get(ctx context.Context) (string, error) {
 		if cause != nil && errors.Is(cause, errTooLarge(j.maxBytes)) {
 			err = cause
 		}
-		return "", final(err, j.maxBytes)
+		return "", markPermanent(err, j.maxBytes)
 	}
 	if j.from.sub != "" {
 		if tree, err = subdirectory(tree, j.from.sub); err != nil {
@@ -51,8 +51,8 @@ func (j *job) get(ctx context.Context) (string, error) {
 	return tree, inspect(tree, j.maxBytes, j.User)
 }
 
-// download downloads the source with go-getter.
-func (j *job) download(ctx context.Context) (string, error) {
+// fetch downloads the source with go-getter.
+func (j *download) fetch(ctx context.Context) (string, error) {
 	if j.from.url.Scheme == "file" {
 		real, err := j.Egress.ResolveFile(j.from.url.Path)
 		if err == nil {
@@ -88,7 +88,7 @@ func (j *job) download(ctx context.Context) (string, error) {
 		u.RawQuery = q.Encode()
 	}
 	if err := j.request(ctx, u.String(), download); err != nil {
-		return "", plain(err)
+		return "", oneLineError(err)
 	}
 	if j.from.archive == "" {
 		return tree, nil
@@ -124,12 +124,12 @@ func (g *sourceFile) GetFile(ctx context.Context, r *getter.Request) error {
 }
 
 // request runs go-getter with only the required features enabled.
-func (j *job) request(ctx context.Context, from, to string) error {
+func (j *download) request(ctx context.Context, from, to string) error {
 	header := http.Header{}
 	for k, v := range j.Artifact.GetHeaders() {
 		header.Set(k, v)
 	}
-	transport := &limited{RoundTripper: j.transport(), maxBytes: j.maxBytes}
+	transport := &limitedTransport{RoundTripper: j.transport(), maxBytes: j.maxBytes}
 	web := &getter.HttpGetter{
 		Client: webClient(transport, j.Artifact.GetHeaders()), Header: header,
 		DoNotCheckHeadFirst: true, XTerraformGetDisabled: true,
@@ -146,7 +146,7 @@ func (j *job) request(ctx context.Context, from, to string) error {
 	return err
 }
 
-func (j *job) transport() *http.Transport {
+func (j *download) transport() *http.Transport {
 	t := j.Egress.Transport()
 	t.DisableKeepAlives = true
 	return t
@@ -174,15 +174,15 @@ func webClient(transport http.RoundTripper, headers map[string]string) *http.Cli
 	}
 }
 
-// limited limits the size of response bodies.
-type limited struct {
+// limitedTransport limits the size of response bodies.
+type limitedTransport struct {
 	http.RoundTripper
 	maxBytes int64
 	// blocked is the error of the egress policy, which go-getter flattens to text.
 	blocked *problem.Error
 }
 
-func (l *limited) RoundTrip(req *http.Request) (*http.Response, error) {
+func (l *limitedTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	resp, err := l.RoundTripper.RoundTrip(req)
 	if err != nil {
 		l.blocked, _ = errors.AsType[*problem.Error](err)
@@ -191,36 +191,36 @@ func (l *limited) RoundTrip(req *http.Request) (*http.Response, error) {
 	if resp.ContentLength > l.maxBytes {
 		return nil, errors.Join(errTooLarge(l.maxBytes), resp.Body.Close())
 	}
-	resp.Body = &body{resp.Body, l.maxBytes, l.maxBytes}
+	resp.Body = &limitedBody{resp.Body, l.maxBytes, l.maxBytes}
 	return resp, nil
 }
 
-type body struct {
+type limitedBody struct {
 	io.ReadCloser
-	left, maxBytes int64
+	remaining, maxBytes int64
 }
 
-func (b *body) Read(p []byte) (int, error) {
+func (b *limitedBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
-	if b.left -= int64(n); b.left < 0 {
+	if b.remaining -= int64(n); b.remaining < 0 {
 		return 0, errTooLarge(b.maxBytes)
 	}
 	return n, err
 }
 
-// tooLarge is the error for an artifact that exceeds this many bytes.
-type tooLarge int64
+// tooLargeError is the error for an artifact that exceeds this many bytes.
+type tooLargeError int64
 
-func errTooLarge(maxBytes int64) error { return tooLarge(maxBytes) }
+func errTooLarge(maxBytes int64) error { return tooLargeError(maxBytes) }
 
-func (t tooLarge) Error() string {
+func (t tooLargeError) Error() string {
 	return fmt.Sprintf("the artifact exceeds its max_size of %d MiB", int64(t)>>20)
 }
 
-// final marks errors that are not retryable. go-getter has no typed errors for rejected archives,
+// markPermanent marks errors that are not retryable. go-getter has no typed errors for rejected archives,
 // so their messages are matched.
-func final(err error, maxBytes int64) error {
-	large, text := tooLarge(0), err.Error()
+func markPermanent(err error, maxBytes int64) error {
+	large, text := tooLargeError(0), err.Error()
 	switch {
 	case errors.As(err, &large), strings.Contains(text, "larger than limit"):
 		return problem.New(problem.Invalid, "max_size", "%s", errTooLarge(maxBytes))
@@ -230,9 +230,9 @@ func final(err error, maxBytes int64) error {
 	return err
 }
 
-// plain reduces an error to one line, because go-getter includes git's multi-line output.
-func plain(err error) error {
-	if large := tooLarge(0); errors.As(err, &large) {
+// oneLineError reduces an error to one line, because go-getter includes git's multi-line output.
+func oneLineError(err error) error {
+	if large := tooLargeError(0); errors.As(err, &large) {
 		return large
 	}
 	if sum := (*getter.ChecksumError)(nil); errors.As(err, &sum) {
@@ -247,15 +247,15 @@ func plain(err error) error {
 
 // watch reports progress, and cancels a download that exceeds its size limit. git has no such
 // limit.
-func (j *job) watch(ctx context.Context, end context.CancelCauseFunc) {
-	look := time.NewTicker(sizeCheckInterval)
-	defer look.Stop()
-	last, said := time.Now(), int64(0)
+func (j *download) watch(ctx context.Context, end context.CancelCauseFunc) {
+	ticker := time.NewTicker(sizeCheckInterval)
+	defer ticker.Stop()
+	last, reported := time.Now(), int64(0)
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-look.C:
+		case <-ticker.C:
 		}
 		size := sizeOf(j.temp)
 		// The archive and its unpacked content may exist at the same time.
@@ -263,8 +263,8 @@ func (j *job) watch(ctx context.Context, end context.CancelCauseFunc) {
 			end(errTooLarge(j.maxBytes))
 			return
 		}
-		if time.Since(last) >= progressInterval && j.Progress != nil && said != size {
-			last, said = time.Now(), size
+		if time.Since(last) >= progressInterval && j.Progress != nil && reported != size {
+			last, reported = time.Now(), size
 			j.Progress(fmt.Sprintf("%s: %d MiB", j.from, size>>20))
 		}
 	}

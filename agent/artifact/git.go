@@ -18,7 +18,7 @@ import (
 
 // clone checks out a repository and its submodules. All HTTP requests of git pass through a
 // gitProxy, because git itself cannot filter addresses.
-func (j *job) clone(ctx context.Context, tree string) error {
+func (j *download) clone(ctx context.Context, tree string) error {
 	if _, err := exec.LookPath("git"); err != nil {
 		return problem.New(problem.Unsupported, "source", "this node has no git").
 			WithRemedy("install git, or fetch an archive of the repository by https")
@@ -71,5 +71,5 @@ func runGit(ctx context.Context, proxy *gitProxy, dir, protocols string, args []
 	if cause := proxy.lastError.Load(); cause != nil {
 		return *cause // git reports only the proxy's status code
 	}
-	return plain(fmt.Errorf("git %s: %w: %s", args[0], err, out))
+	return oneLineError(fmt.Errorf("git %s: %w: %s", args[0], err, out))
 }

@@ -44,14 +44,14 @@ func relink(ctx context.Context, tree, archive, kind string) error {
 	}
 	defer root.Close()
 	for _, l := range links {
-		if err := l.make(root); err != nil {
+		if err := l.create(root); err != nil {
 			return problem.New(problem.Invalid, "source", "link %q points outside the artifact or to a missing file: %v", l.name, err)
 		}
 	}
 	return nil
 }
 
-func (l link) make(root *os.Root) error {
+func (l link) create(root *os.Root) error {
 	if l.hard && l.target == l.name {
 		return errors.New("the link points to itself")
 	}
@@ -72,14 +72,14 @@ type linkCollector struct {
 	at    map[string]int // by name
 }
 
-func (n *linkCollector) note(name, target string, symbolic, hard bool) error {
-	name = local(name)
+func (n *linkCollector) add(name, target string, symbolic, hard bool) error {
+	name = entryPath(name)
 	if i, before := n.at[name]; before {
 		n.links[i].name = "" // replaced
 		delete(n.at, name)
 	}
 	if hard {
-		target = local(target)
+		target = entryPath(target)
 	}
 	if symbolic || hard {
 		n.at[name] = len(n.links)
@@ -88,9 +88,9 @@ func (n *linkCollector) note(name, target string, symbolic, hard bool) error {
 	return n.ctx.Err()
 }
 
-// local returns an entry's path relative to the archive root. Like go-getter, it treats absolute
+// entryPath returns an entry's path relative to the archive root. Like go-getter, it treats absolute
 // paths as relative.
-func local(name string) string { return path.Clean(strings.TrimLeft(name, "/")) }
+func entryPath(name string) string { return path.Clean(strings.TrimLeft(name, "/")) }
 
 func linksOf(ctx context.Context, archive, kind string) ([]link, error) {
 	n := linkCollector{ctx: ctx, at: map[string]int{}}
@@ -120,7 +120,7 @@ func (n *linkCollector) tar(archive, kind string) error {
 			return nil
 		}
 		if err == nil {
-			err = n.note(h.Name, h.Linkname, h.Typeflag == tar.TypeSymlink, h.Typeflag == tar.TypeLink)
+			err = n.add(h.Name, h.Linkname, h.Typeflag == tar.TypeSymlink, h.Typeflag == tar.TypeLink)
 		}
 		if err != nil {
 			return err
@@ -163,19 +163,19 @@ func (n *linkCollector) zip(archive string) error {
 		target := ""
 		symbolic := f.Mode()&fs.ModeSymlink != 0
 		if symbolic {
-			if target, err = targetIn(f); err != nil {
+			if target, err = zipLinkTarget(f); err != nil {
 				return fmt.Errorf("reading the link %q: %w", f.Name, err)
 			}
 		}
-		if err := n.note(f.Name, target, symbolic, false); err != nil {
+		if err := n.add(f.Name, target, symbolic, false); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// targetIn returns the target of a zip link, which is stored as the entry's content.
-func targetIn(f *zip.File) (string, error) {
+// zipLinkTarget returns the target of a zip link, which is stored as the entry's content.
+func zipLinkTarget(f *zip.File) (string, error) {
 	r, err := f.Open()
 	if err != nil {
 		return "", err

@@ -124,7 +124,7 @@ func owner(user string) (uid, gid int, ok bool) {
 
 // place moves a tree to the destination, merging it with existing directories. It returns the
 // artifact's paths within the task directory.
-func (j *job) place(tree string) ([]string, error) {
+func (j *download) place(tree string) ([]string, error) {
 	root, err := os.OpenRoot(j.TaskDir)
 	if err != nil {
 		return nil, fmt.Errorf("opening the task's directory: %w", err)
@@ -195,9 +195,9 @@ func merge(from string, to *os.Root) error {
 	}
 	for _, e := range entries {
 		name := e.Name()
-		there, err := to.Lstat(name)
+		existing, err := to.Lstat(name)
 		switch {
-		case err == nil && there.IsDir() && e.IsDir():
+		case err == nil && existing.IsDir() && e.IsDir():
 			sub, err := to.OpenRoot(name)
 			if err != nil {
 				return err
@@ -206,7 +206,7 @@ func merge(from string, to *os.Root) error {
 				return err
 			}
 			continue
-		case err == nil && there.IsDir():
+		case err == nil && existing.IsDir():
 			return problem.New(problem.Invalid, "destination", "%q is a directory at the destination but a file in the artifact", name)
 		case err == nil && e.IsDir():
 			if err := to.Remove(name); err != nil {

@@ -25,7 +25,7 @@ type source struct {
 	name string
 	// archive is the archive type to unpack; "" leaves the file as it is.
 	archive string
-	// singleFile is set for a single compressed file.
+	// compressedExts is set for a single compressed file.
 	singleFile bool
 }
 
@@ -39,12 +39,12 @@ func (s *source) String() string {
 }
 
 var (
-	// refs matches branches, tags and commits. git would read a leading "-" as an option.
-	refs = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._/-]{0,199}$`)
-	// archives lists archive extensions, longer ones first.
-	archives = []string{"tar.bz2", "tar.gz", "tar.xz", "tar.zst", "tbz2", "tgz", "txz", "tzst", "tar", "zip"}
-	// singleFile lists the extensions of single compressed files.
-	singleFile = []string{"bz2", "gz", "xz", "zst"}
+	// refPattern matches branches, tags and commits. git would read a leading "-" as an option.
+	refPattern = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._/-]{0,199}$`)
+	// archiveExts lists archive extensions, longer ones first.
+	archiveExts = []string{"tar.bz2", "tar.gz", "tar.xz", "tar.zst", "tbz2", "tgz", "txz", "tzst", "tar", "zip"}
+	// compressedExts lists the extensions of single compressed files.
+	compressedExts = []string{"bz2", "gz", "xz", "zst"}
 )
 
 // parse parses and validates a definition.
@@ -83,10 +83,10 @@ func parse(a *berthv1.Artifact) (*source, error) {
 	for k, v := range a.GetOptions() {
 		options[k] = v
 	}
-	if err := s.take(options); err != nil {
+	if err := s.applyOptions(options); err != nil {
 		return nil, err
 	}
-	s.unpacking(a.GetMode(), options["archive"])
+	s.detectArchive(a.GetMode(), options["archive"])
 	if sub != "" && !git && s.archive == "" {
 		return nil, invalid("source", "", "a subdirectory after // requires an archive or a repository, and %q is neither", s.name)
 	}
@@ -96,14 +96,14 @@ func parse(a *berthv1.Artifact) (*source, error) {
 	return s, nil
 }
 
-// take validates the options, and keeps git's options in the URL.
-func (s *source) take(options map[string]string) error {
+// applyOptions validates the options, and keeps git's options in the URL.
+func (s *source) applyOptions(options map[string]string) error {
 	query := s.url.Query()
 	for k, v := range options {
 		ok := false
 		switch {
 		case k == "ref" && s.git:
-			ok = refs.MatchString(v) && !strings.Contains(v, "..")
+			ok = refPattern.MatchString(v) && !strings.Contains(v, "..")
 		case k == "depth" && s.git:
 			n, err := strconv.ParseUint(v, 10, 31)
 			ok = err == nil && n > 0
@@ -128,7 +128,7 @@ func (s *source) take(options map[string]string) error {
 }
 
 func known(archive string) bool {
-	for _, list := range [][]string{archives, singleFile} {
+	for _, list := range [][]string{archiveExts, compressedExts} {
 		for _, k := range list {
 			if k == archive {
 				return true
@@ -138,20 +138,20 @@ func known(archive string) bool {
 	return false
 }
 
-// unpacking determines the archive type from the option or, without one, from the file name.
-func (s *source) unpacking(mode, option string) {
+// detectArchive determines the archive type from the option or, without one, from the file name.
+func (s *source) detectArchive(mode, option string) {
 	if s.git || mode == "file" || option == "false" {
 		return
 	}
 	s.archive = option
-	for _, list := range [][]string{archives, singleFile} {
+	for _, list := range [][]string{archiveExts, compressedExts} {
 		for _, k := range list {
 			if s.archive == "" && strings.HasSuffix(s.name, "."+k) {
 				s.archive = k
 			}
 		}
 	}
-	for _, k := range singleFile {
+	for _, k := range compressedExts {
 		s.singleFile = s.singleFile || s.archive == k
 	}
 }

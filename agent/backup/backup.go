@@ -84,13 +84,13 @@ func (k *Keeper) Make(ctx context.Context, o *berthv1.BackupOrder, d drivers.Dri
 		b.Reason = made.Reason
 	}
 	for _, f := range made.Files {
-		size, sum, err := sumOf(ctx, filepath.Join(dir, f.File), func(done, total uint64) { progress("reading "+f.File, done, total) })
+		size, sum, err := checksumFile(ctx, filepath.Join(dir, f.File), func(done, total uint64) { progress("reading "+f.File, done, total) })
 		if err != nil {
 			return nil, err
 		}
 		b.Disks = append(b.Disks, &berthv1.BackupDisk{Name: f.Disk, File: f.File, Size: size, VirtualSize: f.Size, Sha256: sum})
 	}
-	if err := s.keep(ctx, b, dir, progress); err != nil {
+	if err := s.commit(ctx, b, dir, progress); err != nil {
 		return nil, err
 	}
 	b.Removed, err = prune(ctx, s, append(all, b), int(o.GetRequest().GetKeep()))
@@ -112,9 +112,9 @@ func parentOf(all []*berthv1.Backup, req *berthv1.BackupAllocRequest) (id, reaso
 	if len(all) == 0 {
 		return "", "it is the first backup"
 	}
-	most := maxChain
+	limit := maxChain
 	if keep := int(req.GetKeep()); keep > 0 {
-		most = keep // otherwise the first backup could never be deleted
+		limit = keep // otherwise the first backup could never be deleted
 	}
 	last := all[len(all)-1]
 	switch chain, err := chainOf(all, last.GetId()); {
@@ -122,7 +122,7 @@ func parentOf(all []*berthv1.Backup, req *berthv1.BackupAllocRequest) (id, reaso
 		return "", "a full backup was requested"
 	case err != nil:
 		return "", "the previous backup is broken: " + problem.From(err).Reason
-	case len(chain) >= most:
+	case len(chain) >= limit:
 		return "", "the incremental chain has reached its maximum length"
 	}
 	return last.GetId(), ""
@@ -133,7 +133,7 @@ func (k *Keeper) List(ctx context.Context, place, machine string) ([]*berthv1.Ba
 	machines := []string{machine}
 	if machine == "" {
 		var err error
-		if machines, err = k.machines(place); err != nil {
+		if machines, err = k.listVMs(place); err != nil {
 			return nil, err
 		}
 	}
@@ -169,7 +169,7 @@ func (k *Keeper) Verify(ctx context.Context, place, machine, id string, progress
 			if err != nil {
 				return nil, err
 			}
-			size, sum, err := readAll(ctx, r, d.GetSize(), func(done, total uint64) { progress("reading "+name, done, total) })
+			size, sum, err := checksumReader(ctx, r, d.GetSize(), func(done, total uint64) { progress("reading "+name, done, total) })
 			_ = r.Close()
 			if err != nil {
 				return nil, err

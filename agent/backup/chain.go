@@ -14,8 +14,8 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// manifest is the name of the file that describes a backup and marks it complete.
-const manifest = "manifest.json"
+// manifestFile is the name of the file that describes a backup and marks it complete.
+const manifestFile = "manifest.json"
 
 // maxManifest is the maximum size of a manifest in bytes.
 const maxManifest = 4 << 20
@@ -48,7 +48,7 @@ func list(ctx context.Context, s location) ([]*berthv1.Backup, error) {
 
 // read reads a manifest and checks that its files exist.
 func read(ctx context.Context, s location, id string) (*berthv1.Backup, error) {
-	r, err := s.open(ctx, id, manifest)
+	r, err := s.open(ctx, id, manifestFile)
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +57,7 @@ func read(ctx context.Context, s location, id string) (*berthv1.Backup, error) {
 	if err != nil {
 		return nil, fmt.Errorf("reading its manifest: %w", err)
 	}
-	b, err := manifestFrom(text)
+	b, err := decodeManifest(text)
 	if err != nil {
 		return b, err
 	}
@@ -65,7 +65,7 @@ func read(ctx context.Context, s location, id string) (*berthv1.Backup, error) {
 		return nil, problem.New(problem.Invalid, "", "its manifest belongs to another backup")
 	}
 	for _, d := range b.GetDisks() {
-		if !plain(d.GetFile()) {
+		if !isPathElement(d.GetFile()) {
 			return nil, problem.New(problem.Invalid, "", "its manifest has an invalid file name %q", d.GetFile())
 		}
 		size, err := s.size(ctx, id, d.GetFile())
@@ -128,7 +128,7 @@ func prune(ctx context.Context, s location, all []*berthv1.Backup, keep int) (re
 	return removed, nil
 }
 
-func sumOf(ctx context.Context, path string, progress func(done, total uint64)) (uint64, string, error) {
+func checksumFile(ctx context.Context, path string, progress func(done, total uint64)) (uint64, string, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return 0, "", problem.New(problem.Unavailable, "", "reading a copy: %w", err)
@@ -138,11 +138,11 @@ func sumOf(ctx context.Context, path string, progress func(done, total uint64)) 
 	if err != nil {
 		return 0, "", problem.New(problem.Unavailable, "", "reading a copy: %w", err)
 	}
-	return readAll(ctx, f, uint64(info.Size()), progress)
+	return checksumReader(ctx, f, uint64(info.Size()), progress)
 }
 
-// readAll returns the size and checksum of r's content.
-func readAll(ctx context.Context, r io.Reader, total uint64, progress func(done, total uint64)) (size uint64, sum string, err error) {
+// checksumReader returns the size and checksum of r's content.
+func checksumReader(ctx context.Context, r io.Reader, total uint64, progress func(done, total uint64)) (size uint64, sum string, err error) {
 	h := sha256.New()
 	buf := make([]byte, 1<<20)
 	for {

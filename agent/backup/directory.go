@@ -21,7 +21,7 @@ const partPrefix = ".part-"
 // directory stores backups in a local or mounted directory.
 type directory struct{ root string }
 
-func unwritable(err error) error {
+func writeError(err error) error {
 	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
 		return problem.New(problem.Exhausted, "place", "no space for the backup: %w", err)
 	}
@@ -35,7 +35,7 @@ func (d *directory) ids(context.Context) ([]string, error) {
 	}
 	var ids []string
 	for _, e := range entries {
-		if e.IsDir() && plain(e.Name()) {
+		if e.IsDir() && isPathElement(e.Name()) {
 			ids = append(ids, e.Name())
 		}
 	}
@@ -73,11 +73,11 @@ func (d *directory) local(_ context.Context, b *berthv1.Backup, file, _ string, 
 // lock takes a lock that is released if the agent dies, and deletes incomplete backups.
 func (d *directory) lock() (func(), error) {
 	if err := os.MkdirAll(d.root, 0o700); err != nil {
-		return nil, unwritable(err)
+		return nil, writeError(err)
 	}
 	f, err := os.OpenFile(filepath.Join(d.root, ".lock"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
-		return nil, unwritable(err)
+		return nil, writeError(err)
 	}
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		f.Close()
@@ -95,22 +95,22 @@ func (d *directory) lock() (func(), error) {
 func (d *directory) begin(_ context.Context, id string) (string, error) {
 	dir := filepath.Join(d.root, partPrefix+id)
 	if err := os.Mkdir(dir, 0o700); err != nil {
-		return "", unwritable(err)
+		return "", writeError(err)
 	}
 	return dir, nil
 }
 
-func (d *directory) keep(_ context.Context, b *berthv1.Backup, dir string, _ Tell) error {
-	text, err := manifestOf(b)
+func (d *directory) commit(_ context.Context, b *berthv1.Backup, dir string, _ Tell) error {
+	text, err := encodeManifest(b)
 	if err != nil {
 		return err
 	}
-	path := filepath.Join(dir, manifest)
+	path := filepath.Join(dir, manifestFile)
 	if err := os.WriteFile(path, text, 0o600); err != nil {
-		return unwritable(err)
+		return writeError(err)
 	}
 	if err := errors.Join(syncPath(path), syncPath(dir), os.Rename(dir, filepath.Join(d.root, b.GetId())), syncPath(d.root)); err != nil {
-		return unwritable(err)
+		return writeError(err)
 	}
 	return nil
 }

@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	// index lists a VM's backups, because HTTP has no directory listing.
-	index = "index.json"
-	// newest is the manifest of the latest upload, which may be incomplete.
-	newest = "newest.json"
+	// indexFile lists a VM's backups, because HTTP has no directory listing.
+	indexFile = "index.json"
+	// latestUploadFile is the manifest of the latest upload, which may be incomplete.
+	latestUploadFile = "newest.json"
 )
 
 // httpLocation stores backups on an HTTP server that supports PUT and GET, such as WebDAV, nginx or an
@@ -34,18 +34,18 @@ type httpLocation struct {
 // checkRedirect follows only redirects that preserve the method, 307 and 308. Others would turn a
 // PUT into a GET that appears to succeed.
 func checkRedirect(next *http.Request, via []*http.Request) error {
-	const most = 10
-	if next.Method != via[0].Method || len(via) >= most {
+	const limit = 10
+	if next.Method != via[0].Method || len(via) >= limit {
 		return http.ErrUseLastResponse
 	}
 	return nil
 }
 
-// content opens a request body. It is called again after a redirect.
-type content func() (io.ReadCloser, error)
+// bodyFunc opens a request body. It is called again after a redirect.
+type bodyFunc func() (io.ReadCloser, error)
 
 // do sends a request, and returns NotFound for a missing file. The caller closes the body.
-func (w *httpLocation) do(ctx context.Context, method, file string, body content, size int64) (*http.Response, error) {
+func (w *httpLocation) do(ctx context.Context, method, file string, body bodyFunc, size int64) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, w.base.JoinPath(file).String(), nil)
 	if err != nil {
 		return nil, problem.New(problem.Invalid, "place", "%w", err)
@@ -95,7 +95,7 @@ func responseError(method, file string, resp *http.Response) error {
 	return p
 }
 
-func (w *httpLocation) put(ctx context.Context, file string, body content, size int64) error {
+func (w *httpLocation) put(ctx context.Context, file string, body bodyFunc, size int64) error {
 	resp, err := w.do(ctx, http.MethodPut, file, body, size)
 	if err != nil {
 		return err
@@ -108,7 +108,7 @@ func (w *httpLocation) putText(ctx context.Context, file string, text []byte) er
 }
 
 func (w *httpLocation) ids(ctx context.Context) ([]string, error) {
-	resp, err := w.do(ctx, http.MethodGet, index, nil, 0)
+	resp, err := w.do(ctx, http.MethodGet, indexFile, nil, 0)
 	if problem.Is(err, problem.NotFound) {
 		return nil, nil
 	}
@@ -120,7 +120,7 @@ func (w *httpLocation) ids(ctx context.Context) ([]string, error) {
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxManifest)).Decode(&ids); err != nil {
 		return nil, problem.New(problem.Invalid, "place", "cannot read the VM's backup index: %w", err)
 	}
-	return slices.DeleteFunc(ids, func(id string) bool { return !plain(id) }), nil
+	return slices.DeleteFunc(ids, func(id string) bool { return !isPathElement(id) }), nil
 }
 
 func (w *httpLocation) putIDs(ctx context.Context, ids []string) error {
@@ -128,7 +128,7 @@ func (w *httpLocation) putIDs(ctx context.Context, ids []string) error {
 	if err != nil {
 		return err
 	}
-	return w.putText(ctx, index, text)
+	return w.putText(ctx, indexFile, text)
 }
 
 func (w *httpLocation) size(ctx context.Context, id, file string) (uint64, error) {
@@ -157,14 +157,14 @@ func (w *httpLocation) local(ctx context.Context, b *berthv1.Backup, file, temp 
 	path := filepath.Join(temp, b.GetId()+"-"+file)
 	to, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
-		return "", unwritable(err)
+		return "", writeError(err)
 	}
 	defer to.Close()
 	i := slices.IndexFunc(b.GetDisks(), func(d *berthv1.BackupDisk) bool { return d.GetFile() == file })
 	if i < 0 {
 		return "", problem.New(problem.Invalid, "id", "backup %s has no file %s", b.GetId(), file)
 	}
-	size, sum, err := readAll(ctx, io.TeeReader(from, to), b.GetDisks()[i].GetSize(), func(done, total uint64) { progress("fetching "+file, done, total) })
+	size, sum, err := checksumReader(ctx, io.TeeReader(from, to), b.GetDisks()[i].GetSize(), func(done, total uint64) { progress("fetching "+file, done, total) })
 	if err == nil && (size != b.GetDisks()[i].GetSize() || sum != b.GetDisks()[i].GetSha256()) {
 		err = problem.New(problem.Conflict, "id", "%s/%s is damaged: checksum mismatch", b.GetId(), file)
 	}
@@ -181,22 +181,22 @@ func (w *httpLocation) begin(ctx context.Context, _ string) (string, error) {
 		return "", err
 	}
 	w.deletePartial(ctx, ids)
-	if err := w.putText(ctx, newest, []byte("{}")); err != nil {
+	if err := w.putText(ctx, latestUploadFile, []byte("{}")); err != nil {
 		return "", err
 	}
 	dir, err := os.MkdirTemp(w.temp, "backup-")
 	if err != nil {
-		return "", unwritable(err)
+		return "", writeError(err)
 	}
 	return dir, nil
 }
 
-func (w *httpLocation) keep(ctx context.Context, b *berthv1.Backup, dir string, progress Tell) error {
+func (w *httpLocation) commit(ctx context.Context, b *berthv1.Backup, dir string, progress Tell) error {
 	ids, err := w.ids(ctx)
 	if err != nil {
 		return err
 	}
-	text, err := manifestOf(b)
+	text, err := encodeManifest(b)
 	if err != nil {
 		return err
 	}
@@ -208,21 +208,21 @@ func (w *httpLocation) keep(ctx context.Context, b *berthv1.Backup, dir string, 
 }
 
 // deletePartial deletes an incomplete upload that a crashed agent left behind.
-func (w *httpLocation) deletePartial(ctx context.Context, whole []string) {
-	resp, err := w.do(ctx, http.MethodGet, newest, nil, 0)
+func (w *httpLocation) deletePartial(ctx context.Context, complete []string) {
+	resp, err := w.do(ctx, http.MethodGet, latestUploadFile, nil, 0)
 	if err != nil {
 		return // there is none, or the next request will fail too
 	}
 	defer resp.Body.Close()
 	text, err := io.ReadAll(io.LimitReader(resp.Body, maxManifest))
-	if b, bad := manifestFrom(text); err == nil && bad == nil && plain(b.GetId()) && !slices.Contains(whole, b.GetId()) {
+	if b, bad := decodeManifest(text); err == nil && bad == nil && isPathElement(b.GetId()) && !slices.Contains(complete, b.GetId()) {
 		w.deleteFiles(ctx, b)
 	}
 }
 
 // sendAll uploads a backup: first the list of files to delete on failure, and last the manifest.
 func (w *httpLocation) sendAll(ctx context.Context, b *berthv1.Backup, text []byte, dir string, progress Tell) error {
-	if err := w.putText(ctx, newest, text); err != nil {
+	if err := w.putText(ctx, latestUploadFile, text); err != nil {
 		return err
 	}
 	for _, d := range b.GetDisks() {
@@ -230,7 +230,7 @@ func (w *httpLocation) sendAll(ctx context.Context, b *berthv1.Backup, text []by
 		err := w.put(ctx, b.GetId()+"/"+d.GetFile(), func() (io.ReadCloser, error) {
 			f, err := os.Open(path)
 			if err != nil {
-				return nil, unwritable(err)
+				return nil, writeError(err)
 			}
 			return &progressReader{File: f, progress: func(done uint64) { progress("sending "+d.GetFile(), done, size) }}, nil
 		}, int64(size))
@@ -238,7 +238,7 @@ func (w *httpLocation) sendAll(ctx context.Context, b *berthv1.Backup, text []by
 			return err
 		}
 	}
-	return w.putText(ctx, b.GetId()+"/"+manifest, text)
+	return w.putText(ctx, b.GetId()+"/"+manifestFile, text)
 }
 
 // progressReader reports the progress of a reader.
@@ -269,7 +269,7 @@ func (w *httpLocation) remove(ctx context.Context, b *berthv1.Backup) error {
 
 // deleteFiles deletes the files of a removed backup, if the server supports DELETE.
 func (w *httpLocation) deleteFiles(ctx context.Context, b *berthv1.Backup) {
-	names := []string{manifest}
+	names := []string{manifestFile}
 	for _, d := range b.GetDisks() {
 		names = append(names, d.GetFile())
 	}

@@ -77,7 +77,7 @@ func TestWebServerFails(t *testing.T) {
 		"moved":        {status(http.StatusMovedPermanently, isPut), problem.Unavailable, "/elsewhere"},
 		"no password":  {status(http.StatusUnauthorized, isPut), problem.Unavailable, "user:password@"},
 		"takes none":   {status(http.StatusMethodNotAllowed, isPut), problem.Unavailable, "enable PUT"},
-		"no manifests": {status(http.StatusBadGateway, func(r *http.Request) bool { return isPut(r) && path.Base(r.URL.Path) == manifest }), problem.Unavailable, "502"},
+		"no manifests": {status(http.StatusBadGateway, func(r *http.Request) bool { return isPut(r) && path.Base(r.URL.Path) == manifestFile }), problem.Unavailable, "502"},
 		"dies": {func(_ http.ResponseWriter, r *http.Request) bool {
 			if isDisk(r) {
 				_, _ = r.Body.Read(make([]byte, 3))
@@ -140,7 +140,7 @@ func TestWebServerAfterDeath(t *testing.T) {
 		if begunAnew.Load() {
 			return false
 		}
-		if r.Method == http.MethodDelete || r.Method == http.MethodPut && path.Base(r.URL.Path) == manifest {
+		if r.Method == http.MethodDelete || r.Method == http.MethodPut && path.Base(r.URL.Path) == manifestFile {
 			panic(http.ErrAbortHandler) // a crashed agent cannot clean up
 		}
 		return false

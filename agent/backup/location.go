@@ -26,15 +26,15 @@ type location interface {
 
 	// lock excludes other writers on this host and on hosts that share the directory.
 	lock() (release func(), err error)
-	// begin returns an empty directory, whose content becomes the backup when keep returns.
+	// begin returns an empty directory, whose content becomes the backup when commit returns.
 	begin(ctx context.Context, id string) (dir string, err error)
-	keep(ctx context.Context, b *berthv1.Backup, dir string, progress Tell) error
+	commit(ctx context.Context, b *berthv1.Backup, dir string, progress Tell) error
 	// remove deletes a backup, starting with its manifest.
 	remove(ctx context.Context, b *berthv1.Backup) error
 }
 
-// place resolves a backup location. Only configured locations are allowed.
-func (k *Keeper) place(name string) (string, error) {
+// resolveLocation resolves a backup location. Only configured locations are allowed.
+func (k *Keeper) resolveLocation(name string) (string, error) {
 	if len(k.Places) == 0 {
 		return "", problem.New(problem.Unsupported, "place", "the node has no backup location").
 			WithRemedy(`name directories or URLs in its agent's configuration: agent { backups = ["/srv/backups"] }`)
@@ -65,12 +65,12 @@ func (k *Keeper) names() []string {
 func isURL(place string) bool { return strings.Contains(place, "://") }
 
 func (k *Keeper) location(name, machine string) (location, error) {
-	place, err := k.place(name)
+	place, err := k.resolveLocation(name)
 	if err != nil {
 		return nil, err
 	}
 	parts := strings.Split(machine, "/")
-	if len(parts) != 3 || slices.ContainsFunc(parts, func(p string) bool { return !plain(p) }) {
+	if len(parts) != 3 || slices.ContainsFunc(parts, func(p string) bool { return !isPathElement(p) }) {
 		return nil, problem.New(problem.Invalid, "machine", "invalid VM name %q", machine).WithRemedy("write namespace/job.group[0]/task")
 	}
 	if !isURL(place) {
@@ -92,14 +92,14 @@ func escaped(parts []string) []string {
 	return out
 }
 
-// plain reports whether name is a single path element.
-func plain(name string) bool {
+// isPathElement reports whether name is a single path element.
+func isPathElement(name string) bool {
 	return name != "" && name[0] != '.' && !strings.ContainsAny(name, "/\\\x00") && path.Base(name) == name
 }
 
-// machines lists the VMs that have backups in a directory.
-func (k *Keeper) machines(name string) ([]string, error) {
-	place, err := k.place(name)
+// listVMs lists the VMs that have backups in a directory.
+func (k *Keeper) listVMs(name string) ([]string, error) {
+	place, err := k.resolveLocation(name)
 	if err != nil {
 		return nil, err
 	}
@@ -109,7 +109,7 @@ func (k *Keeper) machines(name string) ([]string, error) {
 	found, err := filepath.Glob(filepath.Join(escapeGlob(place), "*", "*", "*"))
 	var machines []string
 	for _, f := range found {
-		if rel, err := filepath.Rel(place, f); err == nil && plain(filepath.Base(rel)) {
+		if rel, err := filepath.Rel(place, f); err == nil && isPathElement(filepath.Base(rel)) {
 			machines = append(machines, rel)
 		}
 	}

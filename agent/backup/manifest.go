@@ -14,7 +14,7 @@ import (
 // Raise it for any change that an older reader cannot safely ignore.
 const manifestVersion = 1
 
-func manifestOf(b *berthv1.Backup) ([]byte, error) {
+func encodeManifest(b *berthv1.Backup) ([]byte, error) {
 	text, err := (protojson.MarshalOptions{Multiline: true, UseProtoNames: true}).Marshal(b)
 	if err != nil {
 		return nil, fmt.Errorf("writing the manifest: %w", err)
@@ -22,8 +22,8 @@ func manifestOf(b *berthv1.Backup) ([]byte, error) {
 	return append(text, '\n'), nil
 }
 
-// manifestFrom decodes a manifest. For a newer format it returns only the version, with an error.
-func manifestFrom(text []byte) (*berthv1.Backup, error) {
+// decodeManifest decodes a manifest. For a newer format it returns only the version, with an error.
+func decodeManifest(text []byte) (*berthv1.Backup, error) {
 	var header struct {
 		Version uint32 `json:"format_version"`
 	}

@@ -13,13 +13,13 @@ func TestManifestVersions(t *testing.T) {
 	f := setUp(t, t.TempDir())
 	f.write()
 	b := f.make(&berthv1.BackupAllocRequest{})
-	path := filepath.Join(f.k.Places[0], machine, b.GetId(), manifest)
+	path := filepath.Join(f.k.Places[0], machine, b.GetId(), manifestFile)
 	if text, err := os.ReadFile(path); err != nil || !strings.Contains(string(text), `"format_version"`) {
 		t.Fatalf("the manifest has no version: %s, %v", text, err)
 	}
 	verifyAs := func(version uint32) error {
 		b.FormatVersion = version
-		text, _ := manifestOf(b)
+		text, _ := encodeManifest(b)
 		if err := os.WriteFile(path, text, 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -35,11 +35,11 @@ type Catalog struct {
 
 // topic is one watched topic.
 type topic struct {
-	is       *berthv1.Topic
-	known    *berthv1.Known // nil until the first response
-	lastUsed time.Time      // time of the last lookup
-	holders  map[*Subscription]struct{}
-	received chan struct{} // closed when known is first set
+	is          *berthv1.Topic
+	data        *berthv1.Known // nil until the first response
+	lastUsed    time.Time      // time of the last lookup
+	subscribers map[*Subscription]struct{}
+	received    chan struct{} // closed when known is first set
 }
 
 // New returns an empty catalog.
@@ -66,7 +66,7 @@ func (c *Catalog) Topics() []*berthv1.Topic {
 func (c *Catalog) evict() {
 	var idle []*topic
 	for _, t := range c.topics {
-		if len(t.holders) == 0 {
+		if len(t.subscribers) == 0 {
 			idle = append(idle, t)
 		}
 	}
@@ -86,31 +86,31 @@ func (c *Catalog) Know(k *berthv1.Known) {
 	if t == nil {
 		return
 	}
-	if t.known == nil {
+	if t.data == nil {
 		close(t.received)
 	}
-	t.known = k
-	for s := range t.holders {
+	t.data = k
+	for s := range t.subscribers {
 		s.poke()
 	}
 }
 
-// follow returns a topic and starts watching it.
-func (c *Catalog) follow(is *berthv1.Topic) *topic {
+// watch returns a topic and starts watching it.
+func (c *Catalog) watch(is *berthv1.Topic) *topic {
 	key := is.Key()
 	t := c.topics[key]
 	if t == nil {
-		t = &topic{is: is, holders: map[*Subscription]struct{}{}, received: make(chan struct{})}
+		t = &topic{is: is, subscribers: map[*Subscription]struct{}{}, received: make(chan struct{})}
 		c.topics[key] = t
 		t.lastUsed = c.now()
 		c.evict()
-		c.poke()
+		c.notify()
 	}
 	t.lastUsed = c.now()
 	return t
 }
 
-func (c *Catalog) poke() {
+func (c *Catalog) notify() {
 	select {
 	case c.changed <- struct{}{}:
 	default:
@@ -121,7 +121,7 @@ func (c *Catalog) poke() {
 // Unavailable if ctx is cancelled first.
 func (c *Catalog) Lookup(ctx context.Context, is *berthv1.Topic) (*berthv1.Known, error) {
 	c.mu.Lock()
-	t := c.follow(is)
+	t := c.watch(is)
 	c.mu.Unlock()
 	select {
 	case <-t.received:
@@ -134,5 +134,5 @@ func (c *Catalog) Lookup(ctx context.Context, is *berthv1.Topic) (*berthv1.Known
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return t.known, nil
+	return t.data, nil
 }

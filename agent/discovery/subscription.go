@@ -29,8 +29,8 @@ func (s *Subscription) Want(topics []*berthv1.Topic) {
 	wanted := make(map[string]*berthv1.Topic, len(topics))
 	for _, is := range topics {
 		wanted[is.Key()] = is
-		t := c.follow(is)
-		t.holders[s] = struct{}{}
+		t := c.watch(is)
+		t.subscribers[s] = struct{}{}
 	}
 	for key := range s.topics {
 		if wanted[key] == nil {
@@ -45,7 +45,7 @@ func (s *Subscription) Get(is *berthv1.Topic) *berthv1.Known {
 	s.catalog.mu.Lock()
 	defer s.catalog.mu.Unlock()
 	if t := s.catalog.topics[is.Key()]; t != nil {
-		return t.known
+		return t.data
 	}
 	return nil
 }
@@ -63,7 +63,7 @@ func (s *Subscription) Close() {
 // release is called with the catalog's lock held.
 func (s *Subscription) release(key string) {
 	if t := s.catalog.topics[key]; t != nil {
-		delete(t.holders, s)
+		delete(t.subscribers, s)
 		t.lastUsed = s.catalog.now()
 	}
 }

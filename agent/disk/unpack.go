@@ -97,7 +97,7 @@ func (u *unpacker) entry(h *tar.Header) error {
 		if err := u.root.Symlink(h.Linkname, h.Name); err != nil { // root never follows it outside the directory
 			return err
 		}
-		return owned(u.root.Lchown(h.Name, h.Uid, h.Gid))
+		return ignoreChownError(u.root.Lchown(h.Name, h.Uid, h.Gid))
 	case tar.TypeLink:
 		if !filepath.IsLocal(h.Linkname) {
 			return problem.New(problem.Invalid, "", "the link points outside the disk")
@@ -147,7 +147,7 @@ func (u *unpacker) content(f *os.File, size int64) error {
 
 // finish sets the owner, mode and time of a file or directory.
 func (u *unpacker) finish(h *tar.Header) error {
-	if err := owned(u.root.Lchown(h.Name, h.Uid, h.Gid)); err != nil {
+	if err := ignoreChownError(u.root.Lchown(h.Name, h.Uid, h.Gid)); err != nil {
 		return err
 	}
 	// Set the mode after the owner, because chown clears the set-ID bits.
@@ -157,8 +157,8 @@ func (u *unpacker) finish(h *tar.Header) error {
 	return u.root.Chtimes(h.Name, h.ModTime, h.ModTime)
 }
 
-// owned ignores the chown error of an agent that is not root.
-func owned(err error) error {
+// ignoreChownError ignores the chown error of an agent that is not root.
+func ignoreChownError(err error) error {
 	if errors.Is(err, fs.ErrPermission) && os.Geteuid() != 0 {
 		return nil
 	}

@@ -100,15 +100,15 @@ func (s *Server) service(q dns.Question, n name, instances []*berthv1.ServiceIns
 
 // ports returns the instances' SRV records in random order, with their address records.
 func (s *Server) ports(q dns.Question, instances []*berthv1.ServiceInstance, at []netip.Addr) (a answer) {
-	told := map[netip.Addr]bool{}
+	seen := map[netip.Addr]bool{}
 	for _, i := range rand.Perm(len(instances)) {
 		if instances[i].GetPort() == 0 {
 			continue
 		}
 		target := targetOf(at[i])
 		a.answer = append(a.answer, &dns.SRV{Hdr: s.header(q.Name, dns.TypeSRV), Priority: 1, Weight: 1, Port: uint16(instances[i].GetPort()), Target: target})
-		if !told[at[i]] {
-			told[at[i]] = true
+		if !seen[at[i]] {
+			seen[at[i]] = true
 			a.extra = append(a.extra, s.address(target, at[i]))
 		}
 	}

@@ -25,8 +25,8 @@ const (
 	lookupTimeout = 2 * time.Second
 	// listenRetry is the delay before retrying an address that is in use.
 	listenRetry = 5 * time.Second
-	// packet is the maximum size of a UDP answer, which avoids fragmentation (DNS flag day 2020).
-	packet = 1232
+	// maxUDPSize is the maximum size of a UDP answer, which avoids fragmentation (DNS flag day 2020).
+	maxUDPSize = 1232
 	// shutdownTimeout is how long queries in flight may take during shutdown.
 	shutdownTimeout = time.Second
 )
@@ -61,15 +61,15 @@ func New(cfg Config) *Server { return &Server{cfg: cfg} }
 // Run serves until ctx is cancelled. It retries a failed listen indefinitely, because the agent
 // works without DNS.
 func (s *Server) Run(ctx context.Context) error {
-	said := ""
+	lastError := ""
 	for ctx.Err() == nil {
 		err := s.serve(ctx)
 		if ctx.Err() != nil {
 			break
 		}
-		if words := err.Error(); words != said {
+		if message := err.Error(); message != lastError {
 			s.cfg.Log.Warn("cannot serve DNS; retrying", "address", s.cfg.Address, "error", err)
-			said = words
+			lastError = message
 		}
 		timer := time.NewTimer(listenRetry)
 		select {
@@ -137,7 +137,7 @@ func (s *Server) write(w dns.ResponseWriter, q, m *dns.Msg) {
 	if w.LocalAddr().Network() == "udp" {
 		limit = dns.MinMsgSize
 		if opt := q.IsEdns0(); opt != nil {
-			limit = max(limit, min(int(opt.UDPSize()), packet))
+			limit = max(limit, min(int(opt.UDPSize()), maxUDPSize))
 		}
 	}
 	m.Truncate(limit)
@@ -152,7 +152,7 @@ func (s *Server) reply(ctx context.Context, q *dns.Msg) *dns.Msg {
 	m.SetReply(q)
 	m.Compress = true
 	if q.IsEdns0() != nil {
-		m.SetEdns0(packet, false)
+		m.SetEdns0(maxUDPSize, false)
 	}
 	switch {
 	case q.Opcode != dns.OpcodeQuery:

@@ -77,25 +77,25 @@ func serve(t *testing.T) string {
 
 // said formats an answer on one line.
 func said(m *dns.Msg) string {
-	var words []string
+	var message []string
 	for _, rr := range m.Answer {
 		switch rr := rr.(type) {
 		case *dns.A:
-			words = append(words, rr.A.String())
+			message = append(message, rr.A.String())
 		case *dns.AAAA:
-			words = append(words, rr.AAAA.String())
+			message = append(message, rr.AAAA.String())
 		case *dns.SRV:
-			words = append(words, fmt.Sprintf("%d@%s", rr.Port, rr.Target))
+			message = append(message, fmt.Sprintf("%d@%s", rr.Port, rr.Target))
 		case *dns.PTR:
-			words = append(words, rr.Ptr)
+			message = append(message, rr.Ptr)
 		case *dns.SOA:
-			words = append(words, rr.Mbox)
+			message = append(message, rr.Mbox)
 		case *dns.NS:
-			words = append(words, rr.Ns)
+			message = append(message, rr.Ns)
 		}
 	}
-	slices.Sort(words)
-	line := dns.RcodeToString[m.Rcode] + " " + strings.Join(words, " ")
+	slices.Sort(message)
+	line := dns.RcodeToString[m.Rcode] + " " + strings.Join(message, " ")
 	if m.Authoritative && len(m.Answer) == 0 && len(m.Ns) != 1 {
 		line += " (nobody says how long that holds)"
 	}
@@ -174,7 +174,7 @@ func TestLargeAnswers(t *testing.T) {
 		network string
 		edns    uint16
 		most    int
-	}{{"udp", 0, 512}, {"udp", 4096, packet}, {"tcp", 0, dns.MaxMsgSize}} {
+	}{{"udp", 0, 512}, {"udp", 4096, maxUDPSize}, {"tcp", 0, dns.MaxMsgSize}} {
 		q := new(dns.Msg).SetQuestion("many.default.berth.", dns.TypeA)
 		if tt.edns > 0 {
 			q.SetEdns0(tt.edns, false)

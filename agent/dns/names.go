@@ -38,14 +38,14 @@ type name struct {
 // web.default.eu.berth. is web.default.berth. in region eu.
 func parse(qname, region string) name {
 	qname = strings.ToLower(dns.Fqdn(qname))
-	if address, ok := reversed(qname); ok {
+	if address, ok := parseReverse(qname); ok {
 		return name{kind: reverseName, address: address}
 	}
 	if qname == zone {
 		return name{kind: apex}
 	}
-	rest, ours := strings.CutSuffix(qname, "."+zone)
-	if !ours {
+	rest, inZone := strings.CutSuffix(qname, "."+zone)
+	if !inZone {
 		return name{kind: outside}
 	}
 	if rest+"."+zone == nameserver {
@@ -86,8 +86,8 @@ func addressOf(digits string) name {
 // targetOf returns the name of an address, for SRV records.
 func targetOf(a netip.Addr) string { return hex.EncodeToString(a.AsSlice()) + ".addr." + zone }
 
-// reversed parses a reverse lookup name (RFC 1035 3.5, RFC 3596 2.5).
-func reversed(qname string) (netip.Addr, bool) {
+// parseReverse parses a reverse lookup name (RFC 1035 3.5, RFC 3596 2.5).
+func parseReverse(qname string) (netip.Addr, bool) {
 	if rest, ok := strings.CutSuffix(qname, ".in-addr.arpa."); ok {
 		labels := strings.Split(rest, ".")
 		if len(labels) != 4 {

@@ -34,7 +34,7 @@ type Check struct {
 	probe   Prober
 	rules   Rules
 	changed func(State)
-	began   time.Time
+	started time.Time
 	ctx     context.Context
 	cancel  context.CancelFunc
 
@@ -48,8 +48,8 @@ type Check struct {
 // changes or the output of a non-passing check changes.
 func (p *Pool) Start(probe Prober, rules Rules, from State, changed func(State)) *Check {
 	ctx, cancel := context.WithCancel(context.Background()) // cancelled by Stop
-	c := &Check{pool: p, probe: probe, rules: rules, state: from, changed: changed, began: time.Now(), ctx: ctx, cancel: cancel}
-	c.counted = c.began
+	c := &Check{pool: p, probe: probe, rules: rules, state: from, changed: changed, started: time.Now(), ctx: ctx, cancel: cancel}
+	c.counted = c.started
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	p.wg.Add(1)
@@ -83,19 +83,19 @@ func (c *Check) run() {
 		return
 	}
 	o.Output = clip(o.Output)
-	before, after := c.take(o)
+	before, after := c.applyOutcome(o)
 	if before.Status != after.Status || after.Status != berthv1.CheckState_passing && before.Output != after.Output {
 		c.changed(after)
 	}
 	c.arm()
 }
 
-// take applies an outcome.
-func (c *Check) take(o Outcome) (before, after State) {
+// applyOutcome applies an outcome.
+func (c *Check) applyOutcome(o Outcome) (before, after State) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()
-	counts := now.Sub(c.began) >= c.rules.StartPeriod && now.Sub(c.counted) >= c.rules.Interval*9/10
+	counts := now.Sub(c.started) >= c.rules.StartPeriod && now.Sub(c.counted) >= c.rules.Interval*9/10
 	if counts {
 		c.counted = now
 	}

@@ -70,7 +70,7 @@ func TestFailuresCountOnceAnInterval(t *testing.T) {
 			p := NewPool(8)
 			defer p.Wait()
 			h := &history{began: time.Now()}
-			c := p.Start(failing("no"), Rules{Interval: 10 * time.Second, Timeout: time.Second, Successes: 1, Failures: 3, StartPeriod: tc.start}, State{}, h.note)
+			c := p.Start(failingProber("no"), Rules{Interval: 10 * time.Second, Timeout: time.Second, Successes: 1, Failures: 3, StartPeriod: tc.start}, State{}, h.note)
 			defer c.Stop()
 			time.Sleep(tc.least)
 			if s, _, n := h.get(); s.Status != berthv1.CheckState_pending || s.Output != "no" || n != 1 {
@@ -141,16 +141,16 @@ func TestManyChecksAreSpread(t *testing.T) {
 func TestStopEndsARun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := NewPool(1)
-		said := false
+		output := false
 		block := probeFunc(func(ctx context.Context) Outcome { <-ctx.Done(); return Outcome{Output: ctx.Err().Error()} })
 		rules := Rules{Interval: time.Second, Timeout: time.Hour, Successes: 1, Failures: 1}
-		a := p.Start(block, rules, State{}, func(State) { said = true })
-		b := p.Start(block, rules, State{}, func(State) { said = true }) // queued behind the pool's limit
+		a := p.Start(block, rules, State{}, func(State) { output = true })
+		b := p.Start(block, rules, State{}, func(State) { output = true }) // queued behind the pool's limit
 		time.Sleep(5 * time.Second)
 		a.Stop()
 		b.Stop()
 		p.Wait()
-		if said {
+		if output {
 			t.Error("a stopped check said something")
 		}
 	})

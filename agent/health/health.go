@@ -77,44 +77,44 @@ type State struct {
 	Output string
 	// Since is the time of the last status change; zero while pending.
 	Since time.Time
-	// row counts consecutive outcomes that contradict the status: successes while it is not
+	// streak counts consecutive outcomes that contradict the status: successes while it is not
 	// passing, and failures while it is. While it is pending, failures are counted separately.
-	row, failures int
+	streak, failures int
 }
 
 // After returns the state after one more outcome. A failure that does not count, because it came
 // too early, only updates the output and resets the consecutive successes.
 func (s State) After(o Outcome, r Rules, counts bool, now time.Time) State {
 	s.Output = o.Output
-	turn := func(status berthv1.CheckState_Status) {
-		s.Status, s.Since, s.row, s.failures = status, now, 0, 0
+	transition := func(status berthv1.CheckState_Status) {
+		s.Status, s.Since, s.streak, s.failures = status, now, 0, 0
 	}
 	switch s.Status {
 	case berthv1.CheckState_passing:
 		if o.OK {
-			s.row = 0
-		} else if s.row++; s.row >= r.Failures {
-			turn(berthv1.CheckState_failing)
+			s.streak = 0
+		} else if s.streak++; s.streak >= r.Failures {
+			transition(berthv1.CheckState_failing)
 		}
 	case berthv1.CheckState_failing:
 		if !o.OK {
-			s.row = 0
-		} else if s.row++; s.row >= r.Successes {
-			turn(berthv1.CheckState_passing)
+			s.streak = 0
+		} else if s.streak++; s.streak >= r.Successes {
+			transition(berthv1.CheckState_passing)
 		}
 	default:
 		switch {
 		case o.OK:
 			s.failures = 0
-			if s.row++; s.row >= r.Successes {
-				turn(berthv1.CheckState_passing)
+			if s.streak++; s.streak >= r.Successes {
+				transition(berthv1.CheckState_passing)
 			}
 		case !counts:
-			s.row = 0
+			s.streak = 0
 		default:
-			s.row = 0
+			s.streak = 0
 			if s.failures++; s.failures >= r.Failures {
-				turn(berthv1.CheckState_failing)
+				transition(berthv1.CheckState_failing)
 			}
 		}
 	}

@@ -95,7 +95,7 @@ func (h *httpCheck) Probe(ctx context.Context) Outcome {
 		if outer := (*url.Error)(nil); errors.As(err, &outer) && !outer.Timeout() {
 			err = outer.Err
 		}
-		return Outcome{Output: plain(err)}
+		return Outcome{Output: netErrorText(err)}
 	}
 	defer resp.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxBody))
@@ -104,7 +104,7 @@ func (h *httpCheck) Probe(ctx context.Context) Outcome {
 		text += ": " + excerpt
 	}
 	if err != nil {
-		return Outcome{Output: fmt.Sprintf("status %s, then: %s", resp.Status, plain(err))}
+		return Outcome{Output: fmt.Sprintf("status %s, then: %s", resp.Status, netErrorText(err))}
 	}
 	return Outcome{OK: h.expect.Has(resp.StatusCode), Output: text}
 }

@@ -33,38 +33,38 @@ func (p *Pool) Prober(c *berthv1.Check, t Target) Prober {
 	kind := Type(c)
 	switch {
 	case kind == "script" && t.Exec != nil:
-		return &script{exec: t.Exec, command: c.GetCommand(), timeout: RulesOf(c).Timeout}
+		return &scriptCheck{exec: t.Exec, command: c.GetCommand(), timeout: RulesOf(c).Timeout}
 	case kind == "script" || t.Address == "" && t.Why != "":
-		return failing(t.Why)
+		return failingProber(t.Why)
 	case kind == "http":
 		return p.newHTTP(c, t.Address)
 	case kind == "tcp":
-		return tcp(t.Address)
+		return tcpCheck(t.Address)
 	case kind == "grpc":
 		return newGRPC(c, t.Address)
 	}
-	return failing(fmt.Sprintf("this agent does not support checks of type %q", kind))
+	return failingProber(fmt.Sprintf("this agent does not support checks of type %q", kind))
 }
 
-// failing is a check that cannot run. Its value is the reason.
-type failing string
+// failingProber is a check that cannot run. Its value is the reason.
+type failingProber string
 
-func (f failing) Probe(context.Context) Outcome { return Outcome{Output: string(f)} }
+func (f failingProber) Probe(context.Context) Outcome { return Outcome{Output: string(f)} }
 
-// tcp passes if the address accepts a connection.
-type tcp string
+// tcpCheck passes if the address accepts a connection.
+type tcpCheck string
 
-func (a tcp) Probe(ctx context.Context) Outcome {
+func (a tcpCheck) Probe(ctx context.Context) Outcome {
 	conn, err := dialerOf(ctx)(ctx, "tcp", string(a))
 	if err != nil {
-		return Outcome{Output: plain(err)}
+		return Outcome{Output: netErrorText(err)}
 	}
 	conn.Close()
 	return Outcome{OK: true, Output: "connected to " + string(a)}
 }
 
-// plain returns the essential part of a network error.
-func plain(err error) string {
+// netErrorText returns the essential part of a network error.
+func netErrorText(err error) string {
 	var errno syscall.Errno
 	var timeout interface{ Timeout() bool }
 	switch {

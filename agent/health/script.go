@@ -17,22 +17,22 @@ import (
 // ExecFunc runs a command in a task until it exits or ctx is cancelled.
 type ExecFunc func(ctx context.Context, req *drivers.ExecRequest) (*drivers.Exit, error)
 
-// script passes if a command in a task exits with code 0.
-type script struct {
+// scriptCheck passes if a command in a task exits with code 0.
+type scriptCheck struct {
 	exec    ExecFunc
 	command []string
 	timeout time.Duration
 }
 
-func (s *script) Probe(ctx context.Context) Outcome {
+func (s *scriptCheck) Probe(ctx context.Context) Outcome {
 	out := &drivers.Head{Max: maxOutput}
 	exit, err := s.exec(ctx, &drivers.ExecRequest{Command: s.command, Stdin: strings.NewReader(""), Stdout: out, Stderr: out})
-	said := out.String()
-	text := func(how string) string {
-		if said == "" {
-			return how
+	output := out.String()
+	text := func(status string) string {
+		if output == "" {
+			return status
 		}
-		return how + ": " + said
+		return status + ": " + output
 	}
 	switch {
 	case ctx.Err() != nil && errors.Is(ctx.Err(), context.DeadlineExceeded), problem.Is(err, problem.Timeout):
@@ -40,7 +40,7 @@ func (s *script) Probe(ctx context.Context) Outcome {
 	case err != nil:
 		return Outcome{Output: text("cannot run: " + err.Error())}
 	case exit.OK():
-		return Outcome{OK: true, Output: said}
+		return Outcome{OK: true, Output: output}
 	case exit.Signal != 0:
 		return Outcome{Output: text("terminated by " + unix.SignalName(syscall.Signal(exit.Signal)))}
 	case exit.Err != "":

@@ -78,7 +78,7 @@ var Attributes = []Attribute{
 	{AttrOSName, "Human-readable name of the operating system."},
 	{AttrOSVersion, "Version of the operating system."},
 	{AttrSimulated, "Name of the profile on a node with simulated hardware."},
-	{AttrVirtualization, `What the node is a guest of (kvm, vmware, ...), or "none".`},
+	{AttrVirtualization, `Hypervisor that the node runs on (kvm, vmware, ...), or "none".`},
 }
 
 // flags are the CPU features that become attributes. The hundreds of others would only enlarge the
@@ -101,7 +101,7 @@ func (a attributes) text(name, value string) {
 
 func (a attributes) number(name string, n uint64) { a[name] = strconv.FormatUint(n, 10) }
 
-func (a attributes) yes(name string, is bool) {
+func (a attributes) setBool(name string, is bool) {
 	if is {
 		a[name] = "true"
 	}
@@ -151,7 +151,7 @@ func (a attributes) cpu(t tree, c *cpus) {
 	}
 	guest := false
 	for _, f := range append(strings.Fields(info["flags"]), strings.Fields(info["Features"])...) {
-		a.yes(AttrCPUFlag+f, flags[f])
+		a.setBool(AttrCPUFlag+f, flags[f])
 		guest = guest || f == "hypervisor"
 	}
 	a[AttrVirtualization] = virtualization(t, guest)
@@ -163,7 +163,7 @@ func firstCPU(cpuinfo string) map[string]string {
 	for line := range strings.Lines(cpuinfo) {
 		key, value, ok := strings.Cut(line, ":")
 		key = strings.TrimSpace(key)
-		if _, twice := info[key]; ok && !twice {
+		if _, duplicate := info[key]; ok && !duplicate {
 			info[key] = strings.TrimSpace(value)
 		}
 	}
@@ -199,8 +199,8 @@ func (a attributes) firmware(t tree) {
 	if a[AttrMachineProduct] == "" {
 		a.text(AttrMachineProduct, t.text("proc/device-tree/model"))
 	}
-	a.yes(AttrBMC, len(t.names("sys/class/ipmi")) > 0 || t.exists("dev/ipmi0"))
-	a.yes(AttrIOMMU, len(t.names("sys/kernel/iommu_groups")) > 0)
+	a.setBool(AttrBMC, len(t.names("sys/class/ipmi")) > 0 || t.exists("dev/ipmi0"))
+	a.setBool(AttrIOMMU, len(t.names("sys/kernel/iommu_groups")) > 0)
 }
 
 func (a attributes) cgroups(t tree) {

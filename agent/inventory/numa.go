@@ -10,7 +10,7 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// numaNode is a NUMA node on its way to becoming a cell.
+// numaNode is a NUMA node as the kernel reports it, before it is converted to a cell.
 type numaNode struct {
 	id        int
 	cpus      topology.CPUSet
@@ -40,7 +40,7 @@ func readNodes(t tree, c *cpus, mems topology.CPUSet) []*numaNode {
 		nodes = append(nodes, n)
 	}
 	if overlap || len(nodes) == 0 || slices.Equal(present, []int{0}) {
-		return []*numaNode{wholeHost(t, c, nodes)}
+		return []*numaNode{singleNode(t, c, nodes)}
 	}
 	gpuMemory := gpuMemoryNodes(t)
 	for _, n := range nodes {
@@ -79,9 +79,9 @@ func readNode(t tree, id int, online []int) *numaNode {
 	return n
 }
 
-// wholeHost describes a host without NUMA, or one whose firmware cannot be trusted because it
+// singleNode describes a host without NUMA, or one whose firmware cannot be trusted because it
 // assigns a CPU to several nodes.
-func wholeHost(t tree, c *cpus, nodes []*numaNode) *numaNode {
+func singleNode(t tree, c *cpus, nodes []*numaNode) *numaNode {
 	host := &numaNode{cpus: c.online, hugepages: readHugepages(t, "sys/kernel/mm/hugepages")}
 	if len(nodes) == 1 && len(nodes[0].hugepages) > 0 {
 		host.hugepages = nodes[0].hugepages

@@ -34,7 +34,7 @@ func (m *Manager) Find(prefix string) (*AllocInfo, error) {
 		info.Data = m.cfg.Layout.DataDir(a.id)
 	}
 	for _, t := range a.tasks {
-		info.Tasks = append(info.Tasks, t.def)
+		info.Tasks = append(info.Tasks, t.name)
 	}
 	if len(a.tasks) == 0 { // terminated before the store was rebuilt
 		for _, st := range a.current().GetTasks() {
@@ -72,7 +72,7 @@ func (m *Manager) Running(prefix, name string) (drivers.Driver, *drivers.Task, e
 	if err != nil {
 		return nil, nil, err
 	}
-	ts, err := a.pick(name)
+	ts, err := a.selectTasks(name)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -80,8 +80,8 @@ func (m *Manager) Running(prefix, name string) (drivers.Driver, *drivers.Task, e
 		return nil, nil, problem.New(problem.Invalid, "task", "the allocation has %d tasks: %s", len(ts), a.taskNames()).WithRemedy("specify one")
 	}
 	t := ts[0]
-	if !a.started(t.def) {
-		return nil, nil, problem.New(problem.Conflict, t.def, "the task is not running")
+	if !a.started(t.name) {
+		return nil, nil, problem.New(problem.Conflict, t.name, "the task is not running")
 	}
 	d, err := t.driver()
 	if err != nil {
@@ -98,8 +98,8 @@ func (a *alloc) started(name string) bool {
 	return a.states[name].GetPhase() == berthv1.TaskState_started
 }
 
-// pick returns the named task, or all tasks for "".
-func (a *alloc) pick(name string) ([]*task, error) {
+// selectTasks returns the named task, or all tasks for "".
+func (a *alloc) selectTasks(name string) ([]*task, error) {
 	if name == "" {
 		return a.tasks, nil
 	}
@@ -112,7 +112,7 @@ func (a *alloc) pick(name string) ([]*task, error) {
 func (a *alloc) taskNames() string {
 	var names []string
 	for _, t := range a.tasks {
-		names = append(names, t.def)
+		names = append(names, t.name)
 	}
 	slices.Sort(names)
 	return strings.Join(names, ", ")
@@ -124,7 +124,7 @@ func (m *Manager) Restart(prefix, name string) error {
 	if err != nil {
 		return err
 	}
-	ts, err := a.pick(name)
+	ts, err := a.selectTasks(name)
 	if err != nil {
 		return err
 	}
@@ -143,13 +143,13 @@ func (m *Manager) Signal(ctx context.Context, prefix, name, signal string) error
 	if err != nil {
 		return err
 	}
-	ts, err := a.pick(name)
+	ts, err := a.selectTasks(name)
 	if err != nil {
 		return err
 	}
 	sent := 0
 	for _, t := range ts {
-		if !a.started(t.def) {
+		if !a.started(t.name) {
 			continue
 		}
 		d, err := t.driver()
@@ -158,10 +158,10 @@ func (m *Manager) Signal(ctx context.Context, prefix, name, signal string) error
 		}
 		s, ok := drivers.As[drivers.Signaler](d, drivers.CapSignal)
 		if !ok {
-			return problem.New(problem.Unsupported, t.def, "the driver %q cannot send signals", d.Info().Name)
+			return problem.New(problem.Unsupported, t.name, "the driver %q cannot send signals", d.Info().Name)
 		}
-		if err := s.Signal(ctx, taskID(a.id, t.def), signal); err != nil {
-			return fmt.Errorf("sending %s to task %s: %w", signal, t.def, err)
+		if err := s.Signal(ctx, taskID(a.id, t.name), signal); err != nil {
+			return fmt.Errorf("sending %s to task %s: %w", signal, t.name, err)
 		}
 		sent++
 	}
@@ -173,7 +173,7 @@ func (m *Manager) Signal(ctx context.Context, prefix, name, signal string) error
 
 // StopAll stops all workloads, and returns when they have exited or ctx is cancelled. No new
 // allocations are accepted afterwards. Run must be running.
-func (m *Manager) StopAll(ctx context.Context, why string) error {
+func (m *Manager) StopAll(ctx context.Context, reason string) error {
 	m.mu.Lock()
 	m.stopping = true
 	all := make([]*alloc, 0, len(m.allocs))
@@ -182,14 +182,14 @@ func (m *Manager) StopAll(ctx context.Context, why string) error {
 	}
 	m.mu.Unlock()
 	for _, a := range all {
-		a.stop(why, false)
+		a.stop(reason, false)
 	}
 	for _, a := range all {
 		for _, t := range a.tasks {
 			select {
 			case <-t.done:
 			case <-ctx.Done():
-				return problem.New(problem.Timeout, store.TaskKey{Alloc: a.id, Task: t.def}.Alloc, "not every workload has stopped: %w", ctx.Err())
+				return problem.New(problem.Timeout, store.TaskKey{Alloc: a.id, Task: t.name}.Alloc, "not every workload has stopped: %w", ctx.Err())
 			}
 		}
 	}

@@ -5,21 +5,22 @@ import (
 	"time"
 )
 
-// alarm calls ring at the most recently set time, in a goroutine that wg tracks. Its owner's lock
+// alarm calls fire at the most recently set time, in a goroutine that wg tracks. Its owner's lock
 // guards it.
 type alarm struct {
 	wg    *sync.WaitGroup
-	ring  func()
+	fire  func()
 	timer *time.Timer // nil if the alarm is unset or has fired
 	at    time.Time
 }
 
-// set replaces the time; the zero time clears it. A ring in progress is not cancelled.
+// set replaces the time; the zero time clears it. A call of fire that is in progress is not
+// cancelled.
 func (l *alarm) set(at, now time.Time) {
 	if l.timer != nil && at.Equal(l.at) {
 		return
 	}
-	l.off()
+	l.stop()
 	if at.IsZero() {
 		return
 	}
@@ -27,11 +28,11 @@ func (l *alarm) set(at, now time.Time) {
 	l.at = at
 	l.timer = time.AfterFunc(at.Sub(now), func() {
 		defer l.wg.Done()
-		l.ring()
+		l.fire()
 	})
 }
 
-func (l *alarm) off() {
+func (l *alarm) stop() {
 	if l.timer != nil && l.timer.Stop() {
 		l.wg.Done()
 	}

@@ -20,57 +20,57 @@ type alloc struct {
 	tasks []*task // immutable
 	hooks allocHooks
 
-	mu     sync.Mutex
-	cur    *berthv1.Alloc
-	job    *berthv1.Job
-	group  *berthv1.Group
-	broken string // why the allocation cannot run
-	past   bool   // terminated before the store was rebuilt; nothing else is known
-	states map[string]*berthv1.TaskState
-	// stopWhy is the servers' reason for stopping the group, or empty.
-	stopWhy string
-	watch   watch
-	status  berthv1.Alloc_Status
-	since   time.Time // time of the last status change
-	last    *berthv1.AllocStatusUpdate
+	mu           sync.Mutex
+	cur          *berthv1.Alloc
+	job          *berthv1.Job
+	group        *berthv1.Group
+	invalid      string // why the allocation cannot run
+	terminalOnly bool   // terminated before the store was rebuilt; nothing else is known
+	states       map[string]*berthv1.TaskState
+	// stopReason is the servers' reason for stopping the group, or empty.
+	stopReason  string
+	monitor     monitor
+	status      berthv1.Alloc_Status
+	statusSince time.Time // time of the last status change
+	lastReport  *berthv1.AllocStatusUpdate
 
-	removed   bool     // the servers have deleted it
-	collected bool     // removed by their garbage collection, not merely absent; guarded by Manager.mu
-	again     *pending // reassigned while it was being removed
-	cleaned   bool     // cleanup has started
-	launched  bool     // its goroutines were started; guarded by Manager.mu
-	bare      bool     // terminated, with no files left on disk; guarded by Manager.mu
+	removed    bool           // the servers have deleted it
+	collected  bool           // removed by their garbage collection, not merely absent; guarded by Manager.mu
+	reassigned *assignedAlloc // reassigned while it was being removed
+	cleaned    bool           // cleanup has started
+	launched   bool           // its goroutines were started; guarded by Manager.mu
+	noFiles    bool           // terminated, with no files left on disk; guarded by Manager.mu
 
-	control *handOvers // the latest migration control stream; guarded by mu
+	handover *handoverStream // the latest migration control stream; guarded by mu
 }
 
-// pending is an allocation that has not been started.
-type pending struct {
+// assignedAlloc is an allocation and its job version, as the servers assigned them.
+type assignedAlloc struct {
 	alloc *berthv1.Alloc
 	job   *berthv1.Job
 }
 
 // newAlloc creates an allocation and its tasks from their stored state, which may be nil.
-func newAlloc(m *Manager, p pending, stored *store.Content) *alloc {
-	a := &alloc{m: m, id: p.alloc.GetId(), cur: p.alloc, job: p.job, states: map[string]*berthv1.TaskState{}, since: time.Now()}
+func newAlloc(m *Manager, p assignedAlloc, stored *store.Content) *alloc {
+	a := &alloc{m: m, id: p.alloc.GetId(), cur: p.alloc, job: p.job, states: map[string]*berthv1.TaskState{}, statusSince: time.Now()}
 	a.group = findGroup(p.job, p.alloc.GetGroup())
 	a.hooks.busy = make(chan struct{}, 1)
 	if p.job == nil && p.alloc.Ended() {
-		a.past, a.status = true, p.alloc.GetStatus()
+		a.terminalOnly, a.status = true, p.alloc.GetStatus()
 		return a
 	}
-	a.broken = a.check()
-	if a.broken != "" {
+	a.invalid = a.validate()
+	if a.invalid != "" {
 		return a
 	}
 	for _, def := range a.group.GetTasks() {
 		t := newTask(a, def.GetName(), stored.Tasks[store.TaskKey{Alloc: a.id, Task: def.GetName()}])
 		a.tasks = append(a.tasks, t)
-		a.states[t.def] = proto.CloneOf(t.rec.State)
+		a.states[t.name] = proto.CloneOf(t.rec.State)
 	}
-	a.restored(stored.Health[a.id])
-	a.status, _ = rollUp(a.members())
-	a.since = statusTime(a.status, a.orderedStates())
+	a.restoreHealth(stored.Health[a.id])
+	a.status, _ = allocStatus(a.members())
+	a.statusSince = statusTime(a.status, a.orderedStates())
 	a.sendDirectives()
 	return a
 }
@@ -93,8 +93,8 @@ func statusTime(status berthv1.Alloc_Status, states []*berthv1.TaskState) time.T
 	return last
 }
 
-// check returns why an allocation cannot run, or "".
-func (a *alloc) check() string {
+// validate returns why an allocation cannot run, or "".
+func (a *alloc) validate() string {
 	switch {
 	case a.job == nil:
 		return fmt.Sprintf("the servers did not send version %d of the job %q", a.cur.GetJobVersion(), a.cur.GetJob())
@@ -137,23 +137,23 @@ func wantsStop(a *berthv1.Alloc) bool {
 }
 
 // update applies a newer version of the allocation and its job in place.
-func (a *alloc) update(p pending) {
+func (a *alloc) update(p assignedAlloc) {
 	a.mu.Lock()
 	old := a.cur
 	changed := !proto.Equal(old.GetAssignment(), p.alloc.GetAssignment()) || old.GetJobVersion() != p.alloc.GetJobVersion()
 	a.cur = p.alloc
 	if g := findGroup(p.job, p.alloc.GetGroup()); g != nil && hasTasks(g, a.tasks) {
-		if t := &a.watch.healthTracker; t.version == old.GetJobVersion() && g.SameHealth(a.group) {
+		if t := &a.monitor.healthTracker; t.version == old.GetJobVersion() && g.SameHealth(a.group) {
 			t.version = p.alloc.GetJobVersion() // the health result still applies
 		}
 		a.job, a.group = p.job, g
 	}
-	a.watch.offered = nil
+	a.monitor.instances = nil
 	a.syncChecks()
-	if a.watch.live && a.watch.offers {
+	if a.monitor.active && a.monitor.hasServices {
 		a.reportIfChanged(false)
 	}
-	a.plan()
+	a.scheduleTick()
 	a.mu.Unlock()
 	if wantsStop(p.alloc) {
 		// A lost allocation has already been replaced, so skip the shutdown delay.
@@ -174,7 +174,7 @@ func hasTasks(g *berthv1.Group, tasks []*task) bool {
 		names[t.GetName()] = true
 	}
 	for _, t := range tasks {
-		if !names[t.def] {
+		if !names[t.name] {
 			return false
 		}
 	}
@@ -182,42 +182,42 @@ func hasTasks(g *berthv1.Group, tasks []*task) bool {
 }
 
 // stop stops the group permanently. It is deregistered from discovery immediately, and then its
-// tasks are stopped. If patient is set, shutdown_delay passes in between, provided that clients
+// tasks are stopped. If graceful is set, shutdown_delay passes in between, provided that clients
 // may still be using it.
-func (a *alloc) stop(why string, patient bool) {
+func (a *alloc) stop(reason string, graceful bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	now := time.Now()
-	if a.stopWhy == "" {
-		a.stopWhy, a.watch.stopAt = why, now
+	if a.stopReason == "" {
+		a.stopReason, a.monitor.stopAt = reason, now
 		delay := a.group.GetShutdownDelay().AsDuration()
-		if patient && delay > 0 && slices.ContainsFunc(a.members(), func(m member) bool { return m.role == roleMain && m.state.GetPhase() == berthv1.TaskState_started }) {
-			a.watch.stopAt = a.told(now).Add(delay)
+		if graceful && delay > 0 && slices.ContainsFunc(a.members(), func(m member) bool { return m.role == roleMain && m.state.GetPhase() == berthv1.TaskState_started }) {
+			a.monitor.stopAt = a.stopOrderedAt(now).Add(delay)
 		}
-	} else if !patient {
-		a.watch.stopAt = now
+	} else if !graceful {
+		a.monitor.stopAt = now
 	}
 	a.syncChecks()
-	if a.watch.live && a.watch.offers {
+	if a.monitor.active && a.monitor.hasServices {
 		a.reportIfChanged(true)
 	}
 	a.sendDirectives()
-	a.plan()
+	a.scheduleTick()
 }
 
-// told returns when the stop was ordered, which may predate an agent restart because tasks persist
+// stopOrderedAt returns when the stop was ordered, which may predate an agent restart because tasks persist
 // it. It is called with mu held.
-func (a *alloc) told(now time.Time) time.Time {
+func (a *alloc) stopOrderedAt(now time.Time) time.Time {
 	began := now
 	for _, t := range a.tasks {
 		t.mu.Lock()
-		if at := notAfter(t.told.group, now); at.Before(began) {
+		if at := notAfter(t.stopTimes.group, now); at.Before(began) {
 			began = at
 		}
 		t.mu.Unlock()
 	}
 	for _, t := range a.tasks {
-		t.order(func() { t.told.group = began })
+		t.order(func() { t.stopTimes.group = began })
 	}
 	return began
 }
@@ -228,30 +228,30 @@ func (a *alloc) stopping(task string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	role := roleOf(findTask(a.group, task))
-	return a.stopWhy != "" && !role.sidecar() && role != rolePoststop
+	return a.stopReason != "" && !role.sidecar() && role != rolePoststop
 }
 
 // sendDirectives sends each task its current directive. It is called with mu held, so that directives
 // arrive in order.
 func (a *alloc) sendDirectives() {
-	why := a.stopWhy
-	if a.watch.stopAt.After(time.Now()) {
-		why = "" // the shutdown delay has not passed
+	reason := a.stopReason
+	if a.monitor.stopAt.After(time.Now()) {
+		reason = "" // the shutdown delay has not passed
 	}
-	for i, d := range direct(a.members(), why) {
+	for i, d := range directives(a.members(), reason) {
 		t := a.tasks[i]
-		t.follow(d, findTask(a.group, t.def).GetShutdownDelay().AsDuration())
+		t.applyDirective(d, findTask(a.group, t.name).GetShutdownDelay().AsDuration())
 	}
 }
 
-// giveUp stops the group and fails the allocation. Sidecars and poststop tasks are handled as for
+// fail stops the group and fails the allocation. Sidecars and poststop tasks are handled as for
 // any other failure.
-func (a *alloc) giveUp(why string) {
+func (a *alloc) fail(reason string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for i, m := range a.members() {
 		if t := a.tasks[i]; !m.role.sidecar() && m.role != rolePoststop {
-			t.order(func() { t.giveUp = why })
+			t.order(func() { t.giveUp = reason })
 		}
 	}
 }
@@ -260,7 +260,7 @@ func (a *alloc) giveUp(why string) {
 func (a *alloc) terminal() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.broken != "" || a.status == berthv1.Alloc_complete || a.status == berthv1.Alloc_failed
+	return a.invalid != "" || a.status == berthv1.Alloc_complete || a.status == berthv1.Alloc_failed
 }
 
 // publish records a task's latest state, and reports the allocation if that changes it.
@@ -269,13 +269,13 @@ func (a *alloc) publish(st *berthv1.TaskState, urgent bool) {
 	attached := a.attachment()
 	a.states[st.GetTask()] = st
 	if a.attachment() != attached {
-		a.watch.offered = nil
+		a.monitor.instances = nil
 	}
 	a.sendDirectives()
 	before := a.status
 	a.syncChecks()
 	a.reportIfChanged(urgent)
-	a.plan()
+	a.scheduleTick()
 	status := a.status
 	a.mu.Unlock()
 	if before != status && (status == berthv1.Alloc_complete || status == berthv1.Alloc_failed) {
@@ -283,16 +283,16 @@ func (a *alloc) publish(st *berthv1.TaskState, urgent bool) {
 	}
 }
 
-// reportAgain resends the allocation's status if the servers' copy differs, as after a snapshot
+// resendStatus resends the allocation's status if the servers' copy differs, as after a snapshot
 // restore.
-func (a *alloc) reportAgain(known *berthv1.Alloc) {
+func (a *alloc) resendStatus(known *berthv1.Alloc) {
 	a.mu.Lock()
 	defer a.mu.Unlock() // held during Report to keep reports in order
-	u := a.compose()
+	u := a.buildStatus()
 	// The servers' copy of its service instances cannot be compared here.
 	otherHealth := u.GetHealth() != known.GetHealth() && u.GetHealth() != berthv1.Alloc_undecided
 	if u.GetStatus() != known.GetStatus() || !sameStates(u.GetTasks(), known.GetTasks()) || otherHealth || u.GetHasServices() {
-		a.last = u
+		a.lastReport = u
 		a.m.cfg.Reporter.Report(u, true)
 	}
 }
@@ -301,21 +301,21 @@ func (a *alloc) reportAgain(known *berthv1.Alloc) {
 func (a *alloc) report() *berthv1.AllocStatusUpdate {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.compose()
+	return a.buildStatus()
 }
 
-// compose builds an immutable status report. It is called with mu held.
-func (a *alloc) compose() *berthv1.AllocStatusUpdate {
-	status, reason := rollUp(a.members())
-	if a.broken != "" {
-		status, reason = berthv1.Alloc_failed, a.broken
+// buildStatus builds an immutable status report. It is called with mu held.
+func (a *alloc) buildStatus() *berthv1.AllocStatusUpdate {
+	status, reason := allocStatus(a.members())
+	if a.invalid != "" {
+		status, reason = berthv1.Alloc_failed, a.invalid
 	}
 	if status != a.status {
-		a.status, a.since = status, time.Now()
+		a.status, a.statusSince = status, time.Now()
 	}
 	u := &berthv1.AllocStatusUpdate{
 		AllocId: a.id, Status: status, StatusReason: reason,
-		StatusTime: timestamppb.New(a.since), Tasks: a.orderedStates(),
+		StatusTime: timestamppb.New(a.statusSince), Tasks: a.orderedStates(),
 	}
 	a.addHealth(u)
 	return u
@@ -325,11 +325,11 @@ func (a *alloc) compose() *berthv1.AllocStatusUpdate {
 func (a *alloc) members() []member {
 	group := make([]member, len(a.tasks))
 	for i, t := range a.tasks {
-		def := findTask(a.group, t.def)
-		group[i] = member{role: roleOf(def), leader: def.GetLeader(), state: a.states[t.def]}
+		def := findTask(a.group, t.name)
+		group[i] = member{role: roleOf(def), leader: def.GetLeader(), state: a.states[t.name]}
 	}
 	if a.cur.GetIncoming() && len(group) > 0 {
-		m := &group[a.mover()]
+		m := &group[a.migratingTask()]
 		m.incoming = !m.ran() && !m.dead()
 	}
 	return group
@@ -338,7 +338,7 @@ func (a *alloc) members() []member {
 func (a *alloc) orderedStates() []*berthv1.TaskState {
 	var states []*berthv1.TaskState
 	for _, t := range a.tasks {
-		if st := a.states[t.def]; st != nil {
+		if st := a.states[t.name]; st != nil {
 			states = append(states, st)
 		}
 	}
@@ -363,10 +363,10 @@ func (a *alloc) taskSpec(name string) *berthv1.Task {
 	return findTask(a.group, name)
 }
 
-func (a *alloc) policy(name string) policy {
+func (a *alloc) restartPolicy(name string) restartPolicy {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return policyFor(a.job, a.group, findTask(a.group, name))
+	return restartPolicyFor(a.job, a.group, findTask(a.group, name))
 }
 
 func findTask(g *berthv1.Group, name string) *berthv1.Task {
@@ -387,7 +387,7 @@ func (a *alloc) stopAfter() time.Duration {
 
 func (a *alloc) find(name string) *task {
 	for _, t := range a.tasks {
-		if t.def == name {
+		if t.name == name {
 			return t
 		}
 	}

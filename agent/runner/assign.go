@@ -12,7 +12,7 @@ import (
 // Apply stores assignments from the session and then acts on them. It must not be called
 // concurrently. After an error, nothing has changed and the session should reconnect.
 func (m *Manager) Apply(as *berthv1.Assignments) error {
-	change, err := m.plan(as)
+	change, err := m.diff(as)
 	if err != nil {
 		return err
 	}
@@ -26,7 +26,7 @@ func (m *Manager) Apply(as *berthv1.Assignments) error {
 	}
 	m.revision = as.GetResultsIn()
 	var added []*alloc
-	for _, p := range change.fresh {
+	for _, p := range change.added {
 		switch {
 		case m.stopping:
 		case storeErr != nil:
@@ -36,7 +36,7 @@ func (m *Manager) Apply(as *berthv1.Assignments) error {
 		}
 	}
 	m.mu.Unlock()
-	for _, p := range change.known {
+	for _, p := range change.updated {
 		m.update(p, as.GetComplete())
 	}
 	for _, id := range change.stored.Removed {
@@ -51,7 +51,7 @@ func (m *Manager) Apply(as *berthv1.Assignments) error {
 
 // start runs newly added allocations. The shared CPU set must be up to date.
 func (m *Manager) start(added []*alloc) {
-	m.spreadCPUs()
+	m.updateSharedCPUs()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, a := range added {
@@ -61,21 +61,21 @@ func (m *Manager) start(added []*alloc) {
 	}
 }
 
-// change is the effect of assignments on this node.
-type change struct {
-	fresh, known []pending
-	stored       store.Assignments
+// assignmentChange is the effect of assignments on this node.
+type assignmentChange struct {
+	added, updated []assignedAlloc
+	stored         store.Assignments
 }
 
-// plan computes a change without applying it.
-func (m *Manager) plan(as *berthv1.Assignments) (*change, error) {
+// diff computes a change without applying it.
+func (m *Manager) diff(as *berthv1.Assignments) (*assignmentChange, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	sent := map[store.JobKey]*berthv1.Job{}
 	for _, j := range as.GetJobs() {
 		sent[store.KeyOf(j)] = j
 	}
-	c := &change{stored: store.Assignments{Revision: as.GetResultsIn(), Jobs: as.GetJobs()}}
+	c := &assignmentChange{stored: store.Assignments{Revision: as.GetResultsIn(), Jobs: as.GetJobs()}}
 	named := map[string]bool{}
 	for _, def := range as.GetAllocs() {
 		if err := checkName("alloc", def.GetId()); err != nil {
@@ -83,7 +83,7 @@ func (m *Manager) plan(as *berthv1.Assignments) (*change, error) {
 		}
 		named[def.GetId()] = true
 		key := store.KeyFor(def)
-		p := pending{def, sent[key]}
+		p := assignedAlloc{def, sent[key]}
 		if p.job == nil {
 			p.job = m.jobs[key]
 		}
@@ -91,9 +91,9 @@ func (m *Manager) plan(as *berthv1.Assignments) (*change, error) {
 			return nil, problem.New(problem.Conflict, def.GetId(), "version %d of job %q was not sent with its alloc", key.Version, key.Name)
 		}
 		if _, ok := m.allocs[def.GetId()]; ok {
-			c.known = append(c.known, p)
+			c.updated = append(c.updated, p)
 		} else {
-			c.fresh = append(c.fresh, p)
+			c.added = append(c.added, p)
 		}
 		c.stored.Allocs = append(c.stored.Allocs, def)
 	}
@@ -121,7 +121,7 @@ func (m *Manager) plan(as *berthv1.Assignments) (*change, error) {
 }
 
 // add registers a new allocation without starting it; mu is held.
-func (m *Manager) add(p pending) *alloc {
+func (m *Manager) add(p assignedAlloc) *alloc {
 	delete(m.refused, p.alloc.GetId())
 	a := newAlloc(m, p, &store.Content{})
 	m.allocs[a.id] = a
@@ -130,25 +130,25 @@ func (m *Manager) add(p pending) *alloc {
 }
 
 // refuse keeps an allocation that could not be stored for a retry, and reports it; mu is held.
-func (m *Manager) refuse(p pending, why error) {
+func (m *Manager) refuse(p assignedAlloc, cause error) {
 	id := p.alloc.GetId()
-	_, again := m.refused[id]
+	_, known := m.refused[id]
 	m.refused[id] = p
-	if !again {
+	if !known {
 		m.cfg.Reporter.Report(&berthv1.AllocStatusUpdate{
 			AllocId: id, Status: berthv1.Alloc_pending, StatusTime: timestamppb.Now(),
-			StatusReason: "the node cannot accept the allocation yet: " + why.Error(),
+			StatusReason: "the node cannot accept the allocation yet: " + cause.Error(),
 		}, true)
 	}
-	m.poke()
+	m.wakeHousekeeping()
 }
 
 // update applies a newer version of a known allocation.
-func (m *Manager) update(p pending, complete bool) {
+func (m *Manager) update(p assignedAlloc, complete bool) {
 	m.mu.Lock()
 	a := m.allocs[p.alloc.GetId()]
 	if a != nil && a.removed {
-		a.again = &p
+		a.reassigned = &p
 		a = nil
 	}
 	m.mu.Unlock()
@@ -160,8 +160,8 @@ func (m *Manager) update(p pending, complete bool) {
 		defer a.trackDisks()
 	}
 	a.update(p)
-	if complete && !a.past {
-		a.reportAgain(p.alloc)
+	if complete && !a.terminalOnly {
+		a.resendStatus(p.alloc)
 	}
 }
 

@@ -90,7 +90,7 @@ func (m *Manager) settled(n int, services bool) bool {
 	defer m.mu.Unlock()
 	for _, a := range m.allocs {
 		a.mu.Lock()
-		ok := a.status == berthv1.Alloc_running && (!services || len(a.last.GetServices()) == 1 && a.last.GetServices()[0].GetReady())
+		ok := a.status == berthv1.Alloc_running && (!services || len(a.lastReport.GetServices()) == 1 && a.lastReport.GetServices()[0].GetReady())
 		a.mu.Unlock()
 		if !ok {
 			return false

@@ -32,8 +32,8 @@ type spec struct {
 	group *berthv1.Group
 	task  *berthv1.Task
 	dirs  drivers.Dirs
-	// shared is the CPU list for tasks without exclusive cores; "" means all CPUs.
-	shared string
+	// sharedCPUs is the CPU list for tasks without exclusive cores; "" means all CPUs.
+	sharedCPUs string
 	// setup is the merged result of the allocation hooks.
 	setup     hook.Result
 	attached  attachment
@@ -82,7 +82,7 @@ func (s *spec) build() (*drivers.Task, error) {
 		Ports:       s.alloc.GetAssignment().GetPorts(),
 		Devices:     s.devices(),
 		Cells:       s.node.GetHardware().GetCells(),
-		SharedCPUs:  s.shared,
+		SharedCPUs:  s.sharedCPUs,
 		Dirs:        s.dirs,
 		Logs:        logPolicy(s.task.GetLogs()),
 		KillSignal:  defaultKillSignal,
@@ -107,7 +107,7 @@ func (s *spec) build() (*drivers.Task, error) {
 	}
 	t.Env = s.environment()
 	maps.Copy(t.Env, s.setup.Env)
-	n := names{node: s.node, env: maps.Clone(t.Env)}
+	n := interpolator{node: s.node, env: maps.Clone(t.Env)}
 	var envErr error
 	for _, key := range sortedKeys(s.task.GetEnv()) {
 		if v, err := n.expand(s.field("env."+key), s.task.GetEnv()[key]); err == nil {
@@ -170,7 +170,7 @@ func (s *spec) environment() map[string]string {
 	}
 	s.addPorts(env)
 	s.addResources(env)
-	n, metaEnv := names{node: s.node, env: env}, map[string]string{}
+	n, metaEnv := interpolator{node: s.node, env: env}, map[string]string{}
 	for _, meta := range []map[string]string{s.job.GetMeta(), s.group.GetMeta(), s.task.GetMeta()} {
 		for k, v := range meta {
 			metaEnv["BERTH_META_"+variableName(k)] = placeholder.ExpandReserved(v, n.lookup)
@@ -217,8 +217,8 @@ func (s *spec) addResources(env map[string]string) {
 	}
 	if !cpus.Empty() {
 		env["BERTH_CPUS"] = cpus.String()
-	} else if s.shared != "" {
-		env["BERTH_CPUS"] = s.shared
+	} else if s.sharedCPUs != "" {
+		env["BERTH_CPUS"] = s.sharedCPUs
 	}
 }
 

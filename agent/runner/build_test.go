@@ -118,7 +118,7 @@ func FuzzExpand(f *testing.F) {
 	for _, s := range []string{"", "${", "}", "${}", "$${", "${node.name}", "a$${b}${node.id}${", "${${node.name}}"} {
 		f.Add(s)
 	}
-	n := names{node: testNode("n-1"), env: map[string]string{"A": "${node.id}"}}
+	n := interpolator{node: testNode("n-1"), env: map[string]string{"A": "${node.id}"}}
 	f.Fuzz(func(t *testing.T, text string) {
 		out, err := n.expand("field", text)
 		if err == nil && !strings.Contains(text, "${") && out != text {
@@ -152,7 +152,7 @@ func TestSharedCPUs(t *testing.T) {
 		{[]*berthv1.Assignment{grant(1, "2-3,6-7")}, on(1), "1,5"}, // its cell has no shared CPUs left
 		{[]*berthv1.Assignment{grant(1, "2,6")}, grant(1, "2,6").GetTasks()[0], ""},
 	} {
-		if got := newPool(hw, tc.taken).sharedFor(tc.on); got != tc.want {
+		if got := newSharedPool(hw, tc.taken).sharedFor(tc.on); got != tc.want {
 			t.Errorf("shared CPUs %q, want %q", got, tc.want)
 		}
 	}

@@ -24,31 +24,31 @@ const (
 type checkChange int
 
 const (
-	noNews checkChange = iota
-	newWords
-	newStatus
+	checksUnchanged checkChange = iota
+	checkOutputChanged
+	checkStatusChanged
 )
 
-// watch holds an allocation's timed work: checks, health tracking and the shutdown delay. alloc.mu
-// guards it.
-type watch struct {
-	live    bool // true from the allocation's launch until the agent stops
+// monitor holds an allocation's timed work: checks, health tracking and the shutdown delay.
+// alloc.mu guards it.
+type monitor struct {
+	active  bool // true from the allocation's launch until the agent stops
 	alarm   alarm
 	ticking bool
 	// stopAt is the end of the group's shutdown_delay.
-	stopAt        time.Time
-	checks        map[checkKey]*watched
-	before        map[checkKey]health.State // as stored by the previous agent
-	offered       []*berthv1.ServiceInstance
-	offers        bool // the allocation has or had services
-	healthTracker healthTracker
-	checkChange   checkChange
-	told          time.Time // time of the last check-triggered report
-	unsaved       time.Time // when to retry a failed store, or zero
+	stopAt          time.Time
+	checks          map[checkKey]*runningCheck
+	restored        map[checkKey]health.State // as stored by the previous agent
+	instances       []*berthv1.ServiceInstance
+	hasServices     bool // the allocation has or had services
+	healthTracker   healthTracker
+	checkChange     checkChange
+	lastCheckReport time.Time // time of the last check-triggered report
+	retrySaveAt     time.Time // when to retry a failed store, or zero
 }
 
-// watched is a running check.
-type watched struct {
+// runningCheck is a started check and its latest state.
+type runningCheck struct {
 	service *berthv1.Service
 	spec    *berthv1.Check
 	target  health.Target
@@ -61,70 +61,70 @@ type watched struct {
 func (a *alloc) startTimers() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.watch.live = true
-	a.watch.alarm = alarm{wg: &a.m.ticks, ring: a.tick}
+	a.monitor.active = true
+	a.monitor.alarm = alarm{wg: &a.m.ticks, fire: a.tick}
 	a.syncChecks()
-	a.plan()
+	a.scheduleTick()
 }
 
 // stopTimers stops the timed work.
 func (a *alloc) stopTimers() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.watch.live = false
-	a.watch.alarm.off()
-	for key, w := range a.watch.checks {
+	a.monitor.active = false
+	a.monitor.alarm.stop()
+	for key, w := range a.monitor.checks {
 		w.check.Stop()
-		delete(a.watch.checks, key)
+		delete(a.monitor.checks, key)
 	}
 }
 
 // syncChecks starts and stops checks. A check runs while its tasks do, unless the allocation is
 // stopping. It is called with mu held.
 func (a *alloc) syncChecks() {
-	if !a.watch.live {
+	if !a.monitor.active {
 		return
 	}
 	wanted := a.wantedChecks()
-	for key, w := range a.watch.checks {
+	for key, w := range a.monitor.checks {
 		now := wanted[key]
 		if now == nil || now.run != w.run || now.target.Address != w.target.Address || !proto.Equal(now.spec, w.spec) {
 			w.check.Stop()
-			delete(a.watch.checks, key)
+			delete(a.monitor.checks, key)
 			if now != nil && now.run == w.run && now.target.Address == w.target.Address && sameProbe(now.spec, w.spec) {
 				now.state = w.state
 			}
 		}
 	}
 	for key, w := range wanted {
-		if a.watch.checks[key] != nil {
+		if a.monitor.checks[key] != nil {
 			continue
 		}
-		if s, ok := a.watch.before[key]; ok {
-			delete(a.watch.before, key)
-			if s.Since.After(a.startedLast(w.spec)) {
+		if s, ok := a.monitor.restored[key]; ok {
+			delete(a.monitor.restored, key)
+			if s.Since.After(a.lastStart(w.spec)) {
 				w.state = s
 			}
 		}
-		if a.watch.checks == nil {
-			a.watch.checks = map[checkKey]*watched{}
+		if a.monitor.checks == nil {
+			a.monitor.checks = map[checkKey]*runningCheck{}
 		}
-		a.watch.checks[key] = w
-		w.check = a.m.pool.Start(a.prober(w), health.RulesOf(w.spec), w.state, func(s health.State) { a.checked(key, w, s) })
+		a.monitor.checks[key] = w
+		w.check = a.m.checks.Start(a.prober(w), health.RulesOf(w.spec), w.state, func(s health.State) { a.onCheckResult(key, w, s) })
 	}
 }
 
 // wantedChecks returns the checks that should run.
-func (a *alloc) wantedChecks() map[checkKey]*watched {
-	if a.stopWhy != "" || len(a.group.GetServices()) == 0 {
+func (a *alloc) wantedChecks() map[checkKey]*runningCheck {
+	if a.stopReason != "" || len(a.group.GetServices()) == 0 {
 		return nil
 	}
 	s := a.specLocked("")
-	wanted := map[checkKey]*watched{}
+	wanted := map[checkKey]*runningCheck{}
 	for _, service := range a.group.GetServices() {
 		for _, c := range service.GetChecks() {
 			if run := runID(a.states, targets(a.group, c)); run != "" {
-				wanted[checkKey{service.GetName(), c.GetName()}] = &watched{service: service, spec: c, run: run, target: s.target(service, c)}
+				wanted[checkKey{service.GetName(), c.GetName()}] = &runningCheck{service: service, spec: c, run: run, target: s.target(service, c)}
 			}
 		}
 	}
@@ -140,8 +140,8 @@ func sameProbe(a, b *berthv1.Check) bool {
 	return proto.Equal(a, b)
 }
 
-// startedLast returns the latest start time of a check's tasks.
-func (a *alloc) startedLast(c *berthv1.Check) time.Time {
+// lastStart returns the latest start time of a check's tasks.
+func (a *alloc) lastStart(c *berthv1.Check) time.Time {
 	var last time.Time
 	for _, name := range targets(a.group, c) {
 		if at := a.states[name].GetStartTime().AsTime(); at.After(last) {
@@ -152,18 +152,18 @@ func (a *alloc) startedLast(c *berthv1.Check) time.Time {
 }
 
 // prober returns the prober for a check.
-func (a *alloc) prober(w *watched) health.Prober {
+func (a *alloc) prober(w *runningCheck) health.Prober {
 	if health.Type(w.spec) == "script" {
-		w.target.Exec, w.target.Why = a.scripts(w.spec)
+		w.target.Exec, w.target.Why = a.scriptRunner(w.spec)
 	}
 	if a.m.cfg.Prober != nil {
 		return a.m.cfg.Prober(w.spec, w.target)
 	}
-	return a.m.pool.Prober(w.spec, w.target)
+	return a.m.checks.Prober(w.spec, w.target)
 }
 
-// scripts returns a function that runs a script in the check's task, or why that is impossible.
-func (a *alloc) scripts(c *berthv1.Check) (health.ExecFunc, string) {
+// scriptRunner returns a function that runs a script in the check's task, or why that is impossible.
+func (a *alloc) scriptRunner(c *berthv1.Check) (health.ExecFunc, string) {
 	in := targets(a.group, c)
 	if len(in) != 1 {
 		return nil, fmt.Sprintf("the group has %d main tasks, so the script check must specify its task", len(in))
@@ -172,49 +172,49 @@ func (a *alloc) scripts(c *berthv1.Check) (health.ExecFunc, string) {
 	if t == nil {
 		return nil, fmt.Sprintf("the group has no task %q", in[0])
 	}
-	name := findTask(a.group, t.def).GetDriver()
+	name := findTask(a.group, t.name).GetDriver()
 	d, ok := drivers.As[drivers.Execer](a.m.cfg.Driver(name), drivers.CapExec)
 	if !ok {
 		return nil, fmt.Sprintf("the driver %q cannot run commands in a task", name)
 	}
-	id := taskID(a.id, t.def)
+	id := taskID(a.id, t.name)
 	return func(ctx context.Context, req *drivers.ExecRequest) (*drivers.Exit, error) {
 		return d.Exec(ctx, id, req)
 	}, ""
 }
 
-// checked handles a check's new state.
-func (a *alloc) checked(key checkKey, w *watched, s health.State) {
+// onCheckResult handles a check's new state.
+func (a *alloc) onCheckResult(key checkKey, w *runningCheck, s health.State) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.watch.checks[key] != w {
+	if a.monitor.checks[key] != w {
 		return // the check was stopped meanwhile
 	}
 	before := w.state
 	w.state = s
-	a.watch.checkChange = max(a.watch.checkChange, newWords)
+	a.monitor.checkChange = max(a.monitor.checkChange, checkOutputChanged)
 	if before.Status != s.Status {
-		a.watch.checkChange = newStatus
+		a.monitor.checkChange = checkStatusChanged
 		if s.Status == berthv1.CheckState_failing && isLiveness(w.spec) {
-			why := fmt.Sprintf("check %s of service %s fails: %s", key.check, key.service, s.Output)
+			reason := fmt.Sprintf("check %s of service %s fails: %s", key.check, key.service, s.Output)
 			for _, name := range targets(a.group, w.spec) {
 				if t := a.find(name); t != nil {
-					t.failLiveness(why, a.states[name].GetStartTime().AsTime())
+					t.failLiveness(reason, a.states[name].GetStartTime().AsTime())
 				}
 			}
 		}
 	}
-	a.plan()
+	a.scheduleTick()
 }
 
-// condition is called with mu held.
-func (a *alloc) condition() condition {
-	c := condition{stopping: a.stopWhy, group: a.members(), checks: make(map[checkKey]health.State, len(a.watch.checks))}
-	for key, w := range a.watch.checks {
+// snapshot returns the inputs of readiness and health. It is called with mu held.
+func (a *alloc) snapshot() groupSnapshot {
+	c := groupSnapshot{stopping: a.stopReason, group: a.members(), checks: make(map[checkKey]health.State, len(a.monitor.checks))}
+	for key, w := range a.monitor.checks {
 		c.checks[key] = w.state
 	}
-	if !a.watch.live {
-		for key, s := range a.watch.before { // use the stored states until the checks have run
+	if !a.monitor.active {
+		for key, s := range a.monitor.restored { // use the stored states until the checks have run
 			c.checks[key] = s
 		}
 	}
@@ -223,37 +223,37 @@ func (a *alloc) condition() condition {
 
 // addHealth adds service instances and health to a report; mu is held.
 func (a *alloc) addHealth(u *berthv1.AllocStatusUpdate) {
-	if t := a.watch.healthTracker; t.verdict != berthv1.Alloc_undecided && t.version == a.cur.GetJobVersion() && strategyFor(a.job, a.group) != nil {
+	if t := a.monitor.healthTracker; t.verdict != berthv1.Alloc_undecided && t.version == a.cur.GetJobVersion() && strategyFor(a.job, a.group) != nil {
 		u.Health, u.HealthTime, u.HealthVersion = t.verdict, timestamppb.New(t.at), t.version
 	}
-	a.watch.offers = a.watch.offers || len(a.group.GetServices()) > 0
-	u.HasServices = a.watch.offers
+	a.monitor.hasServices = a.monitor.hasServices || len(a.group.GetServices()) > 0
+	u.HasServices = a.monitor.hasServices
 	if u.GetStatus() == berthv1.Alloc_complete || u.GetStatus() == berthv1.Alloc_failed || len(a.group.GetServices()) == 0 {
 		return
 	}
-	if a.watch.offered == nil {
-		a.watch.offered = a.specLocked("").services()
+	if a.monitor.instances == nil {
+		a.monitor.instances = a.specLocked("").services()
 	}
-	u.Services = instances(a.group, a.watch.offered, a.condition())
+	u.Services = instances(a.group, a.monitor.instances, a.snapshot())
 }
 
 // evaluate updates the health tracker with the current evidence; mu is held.
 func (a *alloc) evaluate(now time.Time) (healthTracker, time.Time) {
-	if a.stopWhy != "" || a.past || a.broken != "" {
-		return a.watch.healthTracker, time.Time{}
+	if a.stopReason != "" || a.terminalOnly || a.invalid != "" {
+		return a.monitor.healthTracker, time.Time{}
 	}
 	s := strategyFor(a.job, a.group)
-	e := evidence{version: a.cur.GetJobVersion(), now: now, ended: a.status == berthv1.Alloc_complete || a.status == berthv1.Alloc_failed}
-	if s != nil && a.watch.healthTracker.verdict == berthv1.Alloc_undecided || a.watch.healthTracker.version != e.version {
-		e.run = healthyRunID(a.group, s, a.condition(), a.states)
+	e := healthInput{version: a.cur.GetJobVersion(), now: now, ended: a.status == berthv1.Alloc_complete || a.status == berthv1.Alloc_failed}
+	if s != nil && a.monitor.healthTracker.verdict == berthv1.Alloc_undecided || a.monitor.healthTracker.version != e.version {
+		e.run = healthyRunID(a.group, s, a.snapshot(), a.states)
 	}
-	return a.watch.healthTracker.evaluate(s, e.withUpdates(a.states))
+	return a.monitor.healthTracker.evaluate(s, e.withUpdates(a.states))
 }
 
-// plan sets the alarm for the next due action; mu is held.
-func (a *alloc) plan() {
-	w := &a.watch
-	if !w.live || w.ticking {
+// scheduleTick sets the alarm for the next due action; mu is held.
+func (a *alloc) scheduleTick() {
+	w := &a.monitor
+	if !w.active || w.ticking {
 		return
 	}
 	now := time.Now()
@@ -270,14 +270,14 @@ func (a *alloc) plan() {
 		wake = now // decided; it must be stored before it is reported
 	}
 	soonest(wake)
-	soonest(w.unsaved)
+	soonest(w.retrySaveAt)
 	switch w.checkChange {
-	case newStatus:
-		soonest(later(now, w.told.Add(checkReportInterval)))
-	case newWords:
-		soonest(later(now, w.told.Add(outputReportInterval)))
+	case checkStatusChanged:
+		soonest(later(now, w.lastCheckReport.Add(checkReportInterval)))
+	case checkOutputChanged:
+		soonest(later(now, w.lastCheckReport.Add(outputReportInterval)))
 	}
-	if a.stopWhy != "" && w.stopAt.After(now) {
+	if a.stopReason != "" && w.stopAt.After(now) {
 		soonest(w.stopAt)
 	}
 	w.alarm.set(next, now)
@@ -294,23 +294,23 @@ func later(a, b time.Time) time.Time {
 // that a restarted agent neither deregisters a ready instance nor decides twice.
 func (a *alloc) tick() {
 	a.mu.Lock()
-	w := &a.watch
-	if !w.live || w.ticking {
+	w := &a.monitor
+	if !w.active || w.ticking {
 		a.mu.Unlock()
 		return
 	}
 	w.ticking, w.alarm.timer = true, nil
 	now := time.Now()
 	before := w.healthTracker
-	heard, _ := a.evaluate(now)
+	evaluated, _ := a.evaluate(now)
 	a.sendDirectives()
-	if due := w.told.Add(checkReportInterval); w.checkChange != noNews && !now.Before(due) {
-		w.checkChange, w.told = noNews, now
+	if due := w.lastCheckReport.Add(checkReportInterval); w.checkChange != checksUnchanged && !now.Before(due) {
+		w.checkChange, w.lastCheckReport = checksUnchanged, now
 	}
-	w.healthTracker = heard
-	u := a.compose()
+	w.healthTracker = evaluated
+	u := a.buildStatus()
 	w.healthTracker = before // until it is stored
-	save := !proto.Equal(u, a.last) || !w.unsaved.IsZero()
+	save := !proto.Equal(u, a.lastReport) || !w.retrySaveAt.IsZero()
 	a.mu.Unlock()
 	var retry time.Time
 	if save {
@@ -327,26 +327,26 @@ func (a *alloc) tick() {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	w.ticking, w.unsaved = false, retry
-	if !w.live {
+	w.ticking, w.retrySaveAt = false, retry
+	if !w.active {
 		return
 	}
-	if heard.version == a.cur.GetJobVersion() {
-		w.healthTracker = heard
+	if evaluated.version == a.cur.GetJobVersion() {
+		w.healthTracker = evaluated
 	}
 	a.reportIfChanged(false)
-	a.plan()
+	a.scheduleTick()
 }
 
 // reportIfChanged reports the allocation if it has changed since the last report; mu is held.
 func (a *alloc) reportIfChanged(urgent bool) {
 	before := a.status
-	u := a.compose()
-	if proto.Equal(u, a.last) {
+	u := a.buildStatus()
+	if proto.Equal(u, a.lastReport) {
 		return
 	}
-	urgent = urgent || before != u.GetStatus() || u.GetHealth() != a.last.GetHealth() || !sameReady(u.GetServices(), a.last.GetServices())
-	a.last = u
+	urgent = urgent || before != u.GetStatus() || u.GetHealth() != a.lastReport.GetHealth() || !sameReady(u.GetServices(), a.lastReport.GetServices())
+	a.lastReport = u
 	a.m.cfg.Reporter.Report(u, urgent)
 }
 
@@ -363,24 +363,24 @@ func sameReady(a, b []*berthv1.ServiceInstance) bool {
 	return true
 }
 
-// restored loads the health that the previous agent stored, or else the servers' copy.
-func (a *alloc) restored(u *berthv1.AllocStatusUpdate) {
-	w := &a.watch
+// restoreHealth loads the health that the previous agent stored, or else the servers' copy.
+func (a *alloc) restoreHealth(u *berthv1.AllocStatusUpdate) {
+	w := &a.monitor
 	switch {
 	case u.GetHealth() != berthv1.Alloc_undecided && u.GetHealthVersion() == a.cur.GetJobVersion():
 		w.healthTracker = healthTracker{version: u.GetHealthVersion(), verdict: u.GetHealth(), at: u.GetHealthTime().AsTime()}
 	case a.cur.GetHealth() != berthv1.Alloc_undecided: // possibly from an earlier, equivalent version
 		w.healthTracker = healthTracker{version: a.cur.GetJobVersion(), verdict: a.cur.GetHealth(), at: a.cur.GetHealthTime().AsTime()}
 	}
-	w.offers = u.GetHasServices()
+	w.hasServices = u.GetHasServices()
 	for _, i := range u.GetServices() {
 		for _, c := range i.GetChecks() {
 			// A failing check must fail again before it has any effect.
 			if c.GetStatus() == berthv1.CheckState_passing {
-				if w.before == nil {
-					w.before = map[checkKey]health.State{}
+				if w.restored == nil {
+					w.restored = map[checkKey]health.State{}
 				}
-				w.before[checkKey{c.GetService(), c.GetCheck()}] = health.State{Status: c.GetStatus(), Output: c.GetOutput(), Since: c.GetSince().AsTime()}
+				w.restored[checkKey{c.GetService(), c.GetCheck()}] = health.State{Status: c.GetStatus(), Output: c.GetOutput(), Since: c.GetSince().AsTime()}
 			}
 		}
 	}

@@ -46,10 +46,10 @@ func (n *node) fail(check, text string) { n.probes.Store(check, health.Outcome{O
 func (n *node) pass(check string)       { n.probes.Delete(check) }
 
 // stopAlloc orders an allocation to stop.
-func (n *node) stopAlloc(rev uint64, job *berthv1.Job, a *berthv1.Alloc, why string) {
+func (n *node) stopAlloc(rev uint64, job *berthv1.Job, a *berthv1.Alloc, reason string) {
 	n.t.Helper()
 	a = a.ShallowCopy()
-	a.Desired, a.DesiredReason = berthv1.Alloc_stop, why
+	a.Desired, a.DesiredReason = berthv1.Alloc_stop, reason
 	n.assign(complete(rev, job, a))
 }
 
@@ -241,14 +241,14 @@ func TestLivenessRestarts(t *testing.T) {
 		if i := web(t, u); !i.GetReady() {
 			t.Errorf("%v", i)
 		}
-		said := ""
+		done := ""
 		for _, e := range u.GetTasks()[0].GetEvents() {
 			if e.GetType() == "unhealthy" {
-				said = e.GetMessage()
+				done = e.GetMessage()
 			}
 		}
-		if said != "check http of service web fails: status 500" {
-			t.Errorf("it says %q", said)
+		if done != "check http of service web fails: status 500" {
+			t.Errorf("it says %q", done)
 		}
 		n.fail("http", "status 500")
 		time.Sleep(time.Minute)

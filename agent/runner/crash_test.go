@@ -220,7 +220,7 @@ func (tc *crashCase) crashAt(t *testing.T, at int) bool {
 		restartIfCrashed()
 		time.Sleep(time.Second)
 	}
-	if !n.m.cfg.Layout.untouched("a1") {
+	if !n.m.cfg.Layout.isEmpty("a1") {
 		t.Errorf("crash at %d (%s): its directories are still there", at, where)
 	}
 	if c, err := n.store.Load(); err != nil || len(c.Allocs)+len(c.Tasks)+len(c.Jobs) != 0 {
@@ -443,7 +443,7 @@ func TestOldDirectoriesMakeRoom(t *testing.T) {
 		}
 		time.Sleep(2 * housekeepingPeriod)
 		for i := range 6 {
-			if gone := n.m.cfg.Layout.untouched(fmt.Sprintf("a%d", i)); gone != (i < 3) {
+			if gone := n.m.cfg.Layout.isEmpty(fmt.Sprintf("a%d", i)); gone != (i < 3) {
 				t.Errorf("a%d: its directory is gone: %v", i, gone)
 			}
 			n.want(fmt.Sprintf("a%d", i), berthv1.Alloc_complete)

@@ -50,7 +50,7 @@ func (a *alloc) diskOwner() *disks.Owner {
 	local := &berthv1.Alloc{Tasks: a.orderedStates()}
 	o := &disks.Owner{Alloc: a.cur, Job: a.job, Started: local.Ran(), MovedTo: cmp.Or(local.MovedTo(), a.cur.MovedTo())}
 	if ended {
-		o.Ended = a.since
+		o.Ended = a.statusSince
 	}
 	return o
 }

@@ -26,12 +26,12 @@ func (m *Manager) WatchDisk(ctx context.Context, onPressure func(bool)) {
 		Space: func() (uint64, uint64, error) { return diskwatch.Space(m.cfg.Layout.Data) },
 		Evict: func(id, reason string) {
 			if a, err := m.find(id); err == nil {
-				a.giveUp(reason)
+				a.fail(reason)
 			}
 		},
 		OnPressure: func(on bool) {
 			m.diskPressure.Store(on)
-			m.poke()
+			m.wakeHousekeeping()
 			onPressure(on)
 		},
 	}

@@ -2,15 +2,15 @@
 // their desired state and reports their status.
 //
 // Each task has one goroutine, which performs one driver operation at a time. The pure function
-// next chooses the operation from the stored record and the desired state. Records only advance,
+// nextOp chooses the operation from the stored record and the desired state. Records only advance,
 // and are stored before and after each operation, so an agent that is killed at any point resumes
 // where it stopped. Workloads are not stopped when the agent exits or servers are unreachable.
 //
 // Before each start, the allocation hooks (package hook) set up directories, disks, volumes, the
 // network, devices and files. They are torn down when the last task has exited.
 //
-// The pure function direct orders prestart, sidecar, main and poststop tasks from their published
-// states.
+// The pure function directives orders prestart, sidecar, main and poststop tasks from their
+// published states.
 //
 // Service instances and the allocation's health are likewise derived from task states and from the
 // checks that package health runs. This needs one timer per allocation, and no goroutine.

@@ -144,7 +144,7 @@ func (n *node) know(k *berthv1.Known) {
 // prober runs script checks for real, and returns preset outcomes for the others.
 func (n *node) prober(c *berthv1.Check, t health.Target) health.Prober {
 	if health.Type(c) == "script" || t.Address == "" {
-		return n.m.pool.Prober(c, t)
+		return n.m.checks.Prober(c, t)
 	}
 	return probeFunc(func(context.Context) health.Outcome {
 		if o, ok := n.probes.Load(c.GetName()); ok {

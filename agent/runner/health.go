@@ -8,16 +8,16 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// strategy holds the rules for deciding an allocation's health.
-type strategy struct {
-	// least is how long the allocation must be continuously healthy. It is unhealthy after
+// healthStrategy holds the rules for deciding an allocation's health.
+type healthStrategy struct {
+	// minHealthy is how long the allocation must be continuously healthy. It is unhealthy after
 	// deadline.
-	least, deadline time.Duration
-	checks          bool // readiness checks count
+	minHealthy, deadline time.Duration
+	checks               bool // readiness checks count
 }
 
 // strategyFor returns a group's strategy, or nil if it has no update strategy or manual health.
-func strategyFor(job *berthv1.Job, group *berthv1.Group) *strategy {
+func strategyFor(job *berthv1.Job, group *berthv1.Group) *healthStrategy {
 	u := group.GetUpdate()
 	if u == nil {
 		u = job.GetUpdate()
@@ -25,9 +25,9 @@ func strategyFor(job *berthv1.Job, group *berthv1.Group) *strategy {
 	if u == nil || u.GetHealth() == "manual" {
 		return nil
 	}
-	s := &strategy{least: 10 * time.Second, deadline: 5 * time.Minute, checks: u.GetHealth() != "tasks"}
+	s := &healthStrategy{minHealthy: 10 * time.Second, deadline: 5 * time.Minute, checks: u.GetHealth() != "tasks"}
 	if u.GetMinHealthyTime() != nil {
-		s.least = max(0, u.GetMinHealthyTime().AsDuration())
+		s.minHealthy = max(0, u.GetMinHealthyTime().AsDuration())
 	}
 	if d := u.GetHealthyDeadline().AsDuration(); d > 0 {
 		s.deadline = d
@@ -40,14 +40,15 @@ type healthTracker struct {
 	version uint64
 	verdict berthv1.Alloc_Health
 	at      time.Time // time of the result
-	// began is when this agent started tracking, and well is the start of the current healthy
-	// period. Both use the monotonic clock and are not stored, so a restarted agent starts over.
+	// began is when this agent started tracking, and healthySince is the start of the current
+	// healthy period. Both use the monotonic clock and are not stored, so a restarted agent starts
+	// over.
 	began, healthySince time.Time
 	run                 string // identifies the run that has been healthy
 }
 
-// evidence is the input of a health decision.
-type evidence struct {
+// healthInput is the input of a health decision.
+type healthInput struct {
 	version uint64
 	// ended is set if the tasks exited without being stopped.
 	ended bool
@@ -58,7 +59,7 @@ type evidence struct {
 
 // evaluate returns the state after new evidence, and the time of the next evaluation or zero. It is
 // pure.
-func (t healthTracker) evaluate(s *strategy, e evidence) (healthTracker, time.Time) {
+func (t healthTracker) evaluate(s *healthStrategy, e healthInput) (healthTracker, time.Time) {
 	if t.version != e.version || t.began.IsZero() && t.verdict == berthv1.Alloc_undecided {
 		if t.version != e.version {
 			t = healthTracker{version: e.version}
@@ -71,7 +72,7 @@ func (t healthTracker) evaluate(s *strategy, e evidence) (healthTracker, time.Ti
 	if e.run != t.run {
 		t.run, t.healthySince = e.run, e.now
 	}
-	healthyAt, deadline := t.healthySince.Add(s.least), t.began.Add(s.deadline)
+	healthyAt, deadline := t.healthySince.Add(s.minHealthy), t.began.Add(s.deadline)
 	switch {
 	case e.ended:
 		t.verdict, t.at = berthv1.Alloc_unhealthy, e.now
@@ -90,7 +91,7 @@ func (t healthTracker) evaluate(s *strategy, e evidence) (healthTracker, time.Ti
 // healthyRunID identifies a group's current healthy run: its main tasks are running, their drivers
 // report no abnormal condition, and any required readiness checks pass. Otherwise it returns "".
 // The value changes after any interruption.
-func healthyRunID(g *berthv1.Group, s *strategy, c condition, states map[string]*berthv1.TaskState) string {
+func healthyRunID(g *berthv1.Group, s *healthStrategy, c groupSnapshot, states map[string]*berthv1.TaskState) string {
 	run := runID(states, targets(g, nil))
 	for _, name := range targets(g, nil) {
 		if formatCondition(states[name]) != "" {
@@ -111,12 +112,12 @@ func healthyRunID(g *berthv1.Group, s *strategy, c condition, states map[string]
 			if st.Status != berthv1.CheckState_passing {
 				return ""
 			}
-			all.WriteString(passing(service, check, st))
+			all.WriteString(passingRunID(service, check, st))
 		}
 	}
 	return all.String()
 }
 
-func passing(s *berthv1.Service, c *berthv1.Check, st health.State) string {
+func passingRunID(s *berthv1.Service, c *berthv1.Check, st health.State) string {
 	return s.GetName() + "/" + c.GetName() + " " + st.Since.Format(time.RFC3339Nano) + "\n"
 }

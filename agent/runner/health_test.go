@@ -19,10 +19,10 @@ func TestTrial(t *testing.T) {
 		version uint64
 	}
 	base := time.Unix(1000, 0)
-	s := &strategy{least: 10 * time.Second, deadline: 60 * time.Second}
+	s := &healthStrategy{minHealthy: 10 * time.Second, deadline: 60 * time.Second}
 	for _, tc := range []struct {
 		name  string
-		s     *strategy
+		s     *healthStrategy
 		heard []heard
 		want  berthv1.Alloc_Health
 		wake  int // in seconds; 0 means never
@@ -42,13 +42,13 @@ func TestTrial(t *testing.T) {
 		{"a new version is decided anew", s, []heard{{0, "a", false, 1}, {10, "a", false, 1}, {20, "a", false, 2}}, berthv1.Alloc_undecided, 30},
 		{"and for long enough", s, []heard{{0, "a", false, 1}, {10, "a", false, 1}, {20, "a", false, 2}, {30, "a", false, 2}}, berthv1.Alloc_healthy, 0},
 		{"a new version before the old is decided", s, []heard{{0, "a", false, 1}, {8, "a", false, 2}, {10, "a", false, 2}}, berthv1.Alloc_undecided, 18},
-		{"at once", &strategy{deadline: time.Minute}, []heard{{0, "a", false, 1}}, berthv1.Alloc_healthy, 0},
+		{"at once", &healthStrategy{deadline: time.Minute}, []heard{{0, "a", false, 1}}, berthv1.Alloc_healthy, 0},
 		{"nobody asks", nil, []heard{{0, "a", false, 1}, {100, "", true, 1}}, berthv1.Alloc_undecided, 0},
 	} {
 		var tr healthTracker
 		var wake time.Time
 		for _, h := range tc.heard {
-			tr, wake = tr.evaluate(tc.s, evidence{version: h.version, ended: h.ended, run: h.run, now: base.Add(time.Duration(h.at) * time.Second)})
+			tr, wake = tr.evaluate(tc.s, healthInput{version: h.version, ended: h.ended, run: h.run, now: base.Add(time.Duration(h.at) * time.Second)})
 		}
 		want := time.Time{}
 		if tc.wake > 0 {
@@ -61,17 +61,17 @@ func TestTrial(t *testing.T) {
 }
 
 func TestStrategyFor(t *testing.T) {
-	of := func(u *berthv1.UpdateStrategy) *strategy {
+	of := func(u *berthv1.UpdateStrategy) *healthStrategy {
 		return strategyFor(&berthv1.Job{Update: u}, &berthv1.Group{})
 	}
 	if of(nil) != nil || of(&berthv1.UpdateStrategy{Health: "manual"}) != nil {
 		t.Error("nobody asked")
 	}
-	if got, want := *of(&berthv1.UpdateStrategy{}), (strategy{10 * time.Second, 5 * time.Minute, true}); got != want {
+	if got, want := *of(&berthv1.UpdateStrategy{}), (healthStrategy{10 * time.Second, 5 * time.Minute, true}); got != want {
 		t.Errorf("%+v, want %+v", got, want)
 	}
 	u := &berthv1.UpdateStrategy{Health: "tasks", MinHealthyTime: durationpb.New(0), HealthyDeadline: durationpb.New(time.Second)}
-	if got, want := *strategyFor(&berthv1.Job{Update: &berthv1.UpdateStrategy{}}, &berthv1.Group{Update: u}), (strategy{0, time.Second, false}); got != want {
+	if got, want := *strategyFor(&berthv1.Job{Update: &berthv1.UpdateStrategy{}}, &berthv1.Group{Update: u}), (healthStrategy{0, time.Second, false}); got != want {
 		t.Errorf("%+v, want %+v", got, want)
 	}
 }

@@ -83,7 +83,7 @@ func (a *alloc) release(ctx context.Context, task string) error {
 }
 
 func (a *alloc) forHooks(s *spec) hook.Alloc {
-	return hook.Alloc{ID: a.id, Node: s.node, Assigned: s.alloc, Job: s.job, Group: s.group, Fail: a.giveUp}
+	return hook.Alloc{ID: a.id, Node: s.node, Assigned: s.alloc, Job: s.job, Group: s.group, Fail: a.fail}
 }
 
 // errFault marks the error of a failpoint inside a hook.

@@ -75,9 +75,9 @@ func (m *Manager) retryRefused() time.Duration {
 // Disconnected records the time of the last server contact. The zero time means connected.
 func (m *Manager) Disconnected(since time.Time) {
 	m.mu.Lock()
-	m.lostAt = since
+	m.disconnectedAt = since
 	m.mu.Unlock()
-	m.poke()
+	m.wakeHousekeeping()
 }
 
 // stopDisconnected stops the allocations whose on_disconnect.stop_after has passed, and returns
@@ -85,23 +85,23 @@ func (m *Manager) Disconnected(since time.Time) {
 func (m *Manager) stopDisconnected() time.Duration {
 	soonest := housekeepingPeriod
 	m.mu.Lock()
-	lostAt := m.lostAt
-	if lostAt.IsZero() {
+	disconnectedAt := m.disconnectedAt
+	if disconnectedAt.IsZero() {
 		m.mu.Unlock()
 		return soonest
 	}
 	all := slices.Collect(maps.Values(m.allocs))
 	m.mu.Unlock()
-	away := time.Since(lostAt)
+	disconnected := time.Since(disconnectedAt)
 	for _, a := range all {
 		after := a.stopAfter()
 		switch {
 		case after <= 0 || a.terminal():
-		case away < after:
-			soonest = min(soonest, after-away)
+		case disconnected < after:
+			soonest = min(soonest, after-disconnected)
 		default:
 			m.log.Warn("stopping an allocation because no server is reachable", "alloc", a.id, "stop_after", after)
-			a.giveUp("no contact with a server for " + after.String() + " (on_disconnect.stop_after)")
+			a.fail("no contact with a server for " + after.String() + " (on_disconnect.stop_after)")
 		}
 	}
 	return soonest
@@ -112,11 +112,11 @@ func (m *Manager) allocEnded(a *alloc) {
 	m.log.Info("alloc ended", "alloc", a.id)
 	m.mu.Lock()
 	running := m.ctx != nil && m.ctx.Err() == nil
-	if running && hasOwnCPUs(a.current().GetAssignment()) {
-		m.wg.Go(m.spreadCPUs)
+	if running && hasExclusiveCPUs(a.current().GetAssignment()) {
+		m.wg.Go(m.updateSharedCPUs)
 	}
 	m.mu.Unlock()
-	m.poke()
+	m.wakeHousekeeping()
 }
 
 // maybeCleanUp deletes an unassigned allocation once all its tasks have terminated. It is repeated
@@ -175,24 +175,24 @@ func (m *Manager) dropDeleted(a *alloc) {
 	m.mu.Lock()
 	delete(m.allocs, a.id)
 	if m.removing--; m.removing == 0 { // once per batch, because this scans all remaining allocations
-		m.pruneJobs(a.again)
+		m.pruneJobs(a.reassigned)
 	}
-	if a.again != nil {
-		m.refused[a.id] = *a.again
-		m.poke()
+	if a.reassigned != nil {
+		m.refused[a.id] = *a.reassigned
+		m.wakeHousekeeping()
 	}
 	m.mu.Unlock()
 	m.log.Info("alloc deleted", "alloc", a.id)
 }
 
 // pruneJobs drops the job versions that no current or reassigned allocation uses; mu is held.
-func (m *Manager) pruneJobs(again *pending) {
+func (m *Manager) pruneJobs(reassigned *assignedAlloc) {
 	used := map[store.JobKey]bool{}
 	for _, a := range m.allocs {
 		used[store.KeyFor(a.current())] = true
 	}
 	for key := range m.jobs {
-		if !used[key] && (again == nil || key != store.KeyFor(again.alloc)) {
+		if !used[key] && (reassigned == nil || key != store.KeyFor(reassigned.alloc)) {
 			delete(m.jobs, key)
 		}
 	}
@@ -210,12 +210,12 @@ func (m *Manager) deleteOldDirs() {
 	var dead []deadAlloc
 	m.mu.Lock()
 	for _, a := range m.allocs {
-		if !a.bare && !a.removed && a.terminal() {
+		if !a.noFiles && !a.removed && a.terminal() {
 			dead = append(dead, deadAlloc{a.id, a.endedAt(), a})
 		}
 	}
 	m.mu.Unlock()
-	dead = slices.DeleteFunc(dead, func(d deadAlloc) bool { return m.isBare(d.alloc) || d.alloc.keepsDisk() })
+	dead = slices.DeleteFunc(dead, func(d deadAlloc) bool { return m.hasNoFiles(d.alloc) || d.alloc.keepsDisk() })
 	slices.SortFunc(dead, func(a, b deadAlloc) int {
 		if c := a.at.Compare(b.at); c != 0 {
 			return c
@@ -234,15 +234,15 @@ func (m *Manager) deleteOldDirs() {
 	}
 }
 
-// isBare reports whether a terminated allocation has no files left. The result is cached, because
+// hasNoFiles reports whether a terminated allocation has no files left. The result is cached, because
 // there may be thousands of them.
-func (m *Manager) isBare(a *alloc) bool {
-	if !m.cfg.Layout.untouched(a.id) {
+func (m *Manager) hasNoFiles(a *alloc) bool {
+	if !m.cfg.Layout.isEmpty(a.id) {
 		return false
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	a.bare = true
+	a.noFiles = true
 	return true
 }
 
@@ -252,7 +252,7 @@ func (a *alloc) endedAt() time.Time {
 	if a.status == berthv1.Alloc_pending {
 		return time.Time{}
 	}
-	return a.since
+	return a.statusSince
 }
 
 // sweep deletes orphaned directories, which neither the store nor the servers know. It keeps a
@@ -289,8 +289,8 @@ func (m *Manager) sweep() {
 	}
 }
 
-// untouched reports whether an allocation has no files.
-func (l Layout) untouched(alloc string) bool {
+// isEmpty reports whether an allocation has no files.
+func (l Layout) isEmpty(alloc string) bool {
 	for _, dir := range []string{l.AllocDir(alloc), l.privateDir(alloc)} {
 		if _, err := os.Lstat(filepath.Clean(dir)); err == nil {
 			return false

@@ -12,15 +12,15 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// names holds the values that ${...} can refer to in a task's env and config.
-type names struct {
+// interpolator holds the values that ${...} can refer to in a task's env and config.
+type interpolator struct {
 	node *berthv1.Node
 	env  map[string]string
 }
 
 // lookup resolves a name: node.*, the node's meta.*, attr.* or a bare attribute, and env.* or a
 // bare variable.
-func (n names) lookup(name string) (string, bool) {
+func (n interpolator) lookup(name string) (string, bool) {
 	if v, ok := n.env[strings.TrimPrefix(name, "env.")]; ok {
 		return v, true
 	}
@@ -45,7 +45,7 @@ func (n names) lookup(name string) (string, bool) {
 }
 
 // expand resolves the ${...} references in text. field locates the text in errors.
-func (n names) expand(field, text string) (string, error) {
+func (n interpolator) expand(field, text string) (string, error) {
 	out, err := placeholder.Expand(text, n.lookup)
 	if err != nil {
 		return "", problem.New(problem.Invalid, field, "%w on this node", err).
@@ -55,7 +55,7 @@ func (n names) expand(field, text string) (string, error) {
 }
 
 // expandStruct returns a copy of a config block with every string expanded.
-func (n names) expandStruct(field string, s *structpb.Struct) (*structpb.Struct, error) {
+func (n interpolator) expandStruct(field string, s *structpb.Struct) (*structpb.Struct, error) {
 	if s == nil {
 		return nil, nil
 	}
@@ -70,7 +70,7 @@ func (n names) expandStruct(field string, s *structpb.Struct) (*structpb.Struct,
 	return out, nil
 }
 
-func (n names) expandValue(field string, v *structpb.Value) (*structpb.Value, error) {
+func (n interpolator) expandValue(field string, v *structpb.Value) (*structpb.Value, error) {
 	switch k := v.GetKind().(type) {
 	case *structpb.Value_StringValue:
 		text, err := n.expand(field, k.StringValue)

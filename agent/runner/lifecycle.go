@@ -72,7 +72,7 @@ type directive struct {
 	stop string
 }
 
-// direct returns the directive for each task of a group. stop is the reason to stop the whole
+// directives returns the directive for each task of a group. stop is the reason to stop the whole
 // group, or empty. It is a pure function of the tasks' published states, so a restarted agent
 // continues where the previous one stopped.
 //
@@ -84,9 +84,9 @@ type directive struct {
 //   - Poststop tasks run after all others have exited, if any task ever ran. They are never
 //     stopped.
 //   - While a task is being migrated to this node, the others wait for it.
-func direct(group []member, stop string) []directive {
+func directives(group []member, stop string) []directive {
 	if stop == "" {
-		stop = ending(group)
+		stop = earlyStopReason(group)
 	}
 	prepared := all(group, func(m member) bool {
 		return m.role > rolePrestartSidecar || m.dead() || m.role == rolePrestartSidecar && m.up()
@@ -109,13 +109,13 @@ func direct(group []member, stop string) []directive {
 		case rolePoststart:
 			d.hold, d.stop = !mainsUp, stop
 		case rolePrestartSidecar, rolePoststartSidecar:
-			why := stop
-			if why == "" && all(group, func(m member) bool { return m.role != roleMain || m.dead() }) {
-				why = "the main tasks have exited"
+			reason := stop
+			if reason == "" && all(group, func(m member) bool { return m.role != roleMain || m.dead() }) {
+				reason = "the main tasks have exited"
 			}
-			d.hold = !m.up() && (why != "" || m.role == rolePoststartSidecar && !mainsUp)
-			if why != "" && lastUp(group, i) {
-				d.stop = why
+			d.hold = !m.up() && (reason != "" || m.role == rolePoststartSidecar && !mainsUp)
+			if reason != "" && sidecarMayStop(group, i) {
+				d.stop = reason
 			}
 		case rolePoststop:
 			d.hold = !othersDead
@@ -127,8 +127,8 @@ func direct(group []member, stop string) []directive {
 	return out
 }
 
-// ending returns why a group must stop before its main tasks have exited, or "".
-func ending(group []member) string {
+// earlyStopReason returns why a group must stop before its main tasks have exited, or "".
+func earlyStopReason(group []member) string {
 	for _, m := range group {
 		switch {
 		case m.state.GetMovedTo() != "":
@@ -143,9 +143,9 @@ func ending(group []member) string {
 	return ""
 }
 
-// lastUp reports whether every task that must stop before sidecar i has exited: all non-sidecars,
+// sidecarMayStop reports whether every task that must stop before sidecar i has exited: all non-sidecars,
 // and the sidecars that start after it.
-func lastUp(group []member, i int) bool {
+func sidecarMayStop(group []member, i int) bool {
 	for j, m := range group {
 		before := m.role != rolePoststop && (!m.role.sidecar() || m.role > group[i].role || m.role == group[i].role && j > i)
 		if before && !m.dead() {
@@ -164,11 +164,11 @@ func all(group []member, is func(member) bool) bool {
 	return true
 }
 
-// rollUp derives the allocation's status from its tasks. It is running once every main task has
+// allocStatus derives the allocation's status from its tasks. It is running once every main task has
 // started, and terminal once every task has exited. Poststop tasks do not affect the outcome.
-func rollUp(group []member) (berthv1.Alloc_Status, string) {
+func allocStatus(group []member) (berthv1.Alloc_Status, string) {
 	var failed, failedLast, waiting *berthv1.TaskState
-	before, odd := "", ""
+	before, condition := "", ""
 	for _, m := range group {
 		switch {
 		case m.failed() && m.role == rolePoststop:
@@ -179,8 +179,8 @@ func rollUp(group []member) (berthv1.Alloc_Status, string) {
 			waiting = m.state
 		case m.role == rolePrestart && !m.dead():
 			before = m.state.GetTask()
-		case odd == "":
-			odd = formatCondition(m.state)
+		case condition == "":
+			condition = formatCondition(m.state)
 		}
 	}
 	if len(group) > 0 && all(group, member.dead) {
@@ -202,7 +202,7 @@ func rollUp(group []member) (berthv1.Alloc_Status, string) {
 	case status == berthv1.Alloc_pending && before != "":
 		reason = fmt.Sprintf("waiting for the prestart task %q", before)
 	case status == berthv1.Alloc_running:
-		reason = odd
+		reason = condition
 	}
 	return status, cmp.Or(hookError(group), reason)
 }
@@ -226,24 +226,24 @@ const (
 )
 
 func formatFailure(s *berthv1.TaskState) string {
-	return fmt.Sprintf("task %q failed: %s", s.GetTask(), whyFailed(s))
+	return fmt.Sprintf("task %q failed: %s", s.GetTask(), failureReason(s))
 }
 
-// whyFailed describes a failure: the last exit, and why the task was not restarted.
-func whyFailed(s *berthv1.TaskState) string {
-	why, last, ill := "", "", ""
+// failureReason describes a failure: the last exit, and why the task was not restarted.
+func failureReason(s *berthv1.TaskState) string {
+	reason, last, unhealthy := "", "", ""
 	for _, e := range s.GetEvents() {
 		switch e.GetType() {
 		case "unhealthy":
-			ill = e.GetMessage() + "; "
+			unhealthy = e.GetMessage() + "; "
 		case "exited", "lost", "driver error", "files failed", eventSetupFailed:
-			last, ill = ill+e.GetMessage(), ""
+			last, unhealthy = unhealthy+e.GetMessage(), ""
 		case "failed":
-			why = e.GetMessage()
+			reason = e.GetMessage()
 		}
 	}
-	if last == "" || last == why {
-		return why
+	if last == "" || last == reason {
+		return reason
 	}
-	return last + "; " + why
+	return last + "; " + reason
 }

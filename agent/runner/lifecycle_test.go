@@ -21,8 +21,8 @@ func groupOf(text string) []member {
 		"post": rolePoststart, "post+": rolePoststartSidecar, "last": rolePoststop,
 	}
 	var group []member
-	for i, word := range strings.Fields(text) {
-		name, how := word[:len(word)-1], word[len(word)-1]
+	for i, field := range strings.Fields(text) {
+		name, how := field[:len(field)-1], field[len(field)-1]
 		st := &berthv1.TaskState{Task: fmt.Sprintf("t%d", i)}
 		if strings.ContainsRune(">.!", rune(how)) {
 			st.StartTime, st.Phase = nowPB(), berthv1.TaskState_started
@@ -32,7 +32,7 @@ func groupOf(text string) []member {
 		}
 		p, ok := parts[name]
 		if !ok {
-			panic(word)
+			panic(field)
 		}
 		group = append(group, member{role: p, leader: name == "leader", state: st})
 	}
@@ -81,7 +81,7 @@ func TestDirect(t *testing.T) {
 		{"a poststop task fails", "main. last!", "g g", ""},
 	} {
 		var got []string
-		for _, d := range direct(groupOf(tc.group), tc.stop) {
+		for _, d := range directives(groupOf(tc.group), tc.stop) {
 			switch {
 			case d.stop != "":
 				got = append(got, "s")
@@ -129,7 +129,7 @@ func play(t *testing.T, shape []string, stopAt, fails int) {
 		if step == stopAt {
 			stop = "x"
 		}
-		ds := direct(group, stop)
+		ds := directives(group, stop)
 		moved := false
 		for i, d := range ds {
 			st := group[i].state
@@ -192,14 +192,14 @@ func TestRollUp(t *testing.T) {
 		{"pre! mainx last.", berthv1.Alloc_failed}, {"main. pre+!", berthv1.Alloc_failed},
 		{"prex mainx lastx", berthv1.Alloc_complete},
 	} {
-		if got, _ := rollUp(groupOf(tc.group)); got != tc.want {
+		if got, _ := allocStatus(groupOf(tc.group)); got != tc.want {
 			t.Errorf("%s: %v, want %v", tc.group, got, tc.want)
 		}
 	}
 	group := groupOf("main>")
 	group[0].state.Phase, group[0].state.Restarts = berthv1.TaskState_waiting, 1
-	if got, why := rollUp(group); got != berthv1.Alloc_running || why == "" {
-		t.Errorf("waits to be started again: %v, %q", got, why)
+	if got, reason := allocStatus(group); got != berthv1.Alloc_running || reason == "" {
+		t.Errorf("waits to be started again: %v, %q", got, reason)
 	}
 }
 

@@ -29,7 +29,7 @@ func (t *task) update(ctx context.Context, wakes uint64) error {
 	}
 	dt, _ := t.build()
 	text := formatLimits(dt)
-	if !t.takeCPUs(ctx, ownCPUs(text)) {
+	if !t.takeCPUs(ctx, exclusiveCPUs(text)) {
 		t.mu.Lock()
 		t.outdated = true
 		t.mu.Unlock()
@@ -37,10 +37,10 @@ func (t *task) update(ctx context.Context, wakes uint64) error {
 	}
 	changed := t.rec.Limits != "" && t.rec.Limits != text
 	err = errors.New("the driver does not support live updates")
-	if u, can := drivers.As[drivers.Updater](d, drivers.CapUpdate); can {
+	if u, ok := drivers.As[drivers.Updater](d, drivers.CapUpdate); ok {
 		opCtx, release := t.interruptible(ctx, wakes, true)
 		err = u.Update(opCtx, dt)
-		interrupted := stoppedBy(opCtx, err)
+		interrupted := wasCancelled(opCtx, err)
 		release()
 		if ctx.Err() != nil || interrupted || problem.Is(err, problem.NotFound) {
 			return nil // the agent is stopping, or the task is stopping or has exited
@@ -48,31 +48,31 @@ func (t *task) update(ctx context.Context, wakes uint64) error {
 	} else if !changed {
 		return nil
 	}
-	within := err == nil || problem.Is(err, problem.Conflict)
+	applied := err == nil || problem.Is(err, problem.Conflict)
 	switch {
-	case changed && !within:
+	case changed && !applied:
 		t.rec.Restart = "its limits could not be changed live"
 		t.event("driver error", fmt.Sprintf("changing limits from %s to %s failed, so the task is restarted: %v", t.rec.Limits, text, err))
 	case err != nil:
 		t.updateLater(err)
 	default:
-		t.succeeded()
+		t.resetRetry()
 	}
-	if within {
-		t.m.owners.has(t, ownCPUs(text)) // otherwise it keeps both sets until it exits
+	if applied {
+		t.m.cpuOwners.set(t, exclusiveCPUs(text)) // otherwise it keeps both sets until it exits
 	}
-	if t.rec.Limits == text || !within && !changed {
+	if t.rec.Limits == text || !applied && !changed {
 		return nil // only its shared CPUs or its config changed
 	}
-	if changed && within {
+	if changed && applied {
 		t.event("limits changed", fmt.Sprintf("from %s to %s", t.rec.Limits, text))
 	}
 	t.rec.Limits = text
-	return t.settle("limits changed")
+	return t.commit("limits changed")
 }
 
 // updateLater schedules a retry of the update.
-func (t *task) updateLater(why error) {
+func (t *task) updateLater(reason error) {
 	d := t.backoff.NextBackOff()
 	t.failures++
 	t.mu.Lock()
@@ -80,9 +80,9 @@ func (t *task) updateLater(why error) {
 		t.outdated, t.updateAt = true, time.Now().Add(d)
 	}
 	t.mu.Unlock()
-	if text := why.Error(); text != t.lastReason {
+	if text := reason.Error(); text != t.lastReason {
 		t.lastReason = text
-		t.log.Warn("cannot update a running task; retrying", "error", why, "in", d)
+		t.log.Warn("cannot update a running task; retrying", "error", reason, "in", d)
 		t.event("not changed", text+"; retrying")
 		t.publish(false)
 	}
@@ -109,8 +109,8 @@ func formatLimits(t *drivers.Task) string {
 		memory = t.Resources.GetMemoryMib()
 	}
 	text = append(text, fmt.Sprintf("%d MiB", memory))
-	if most := t.Resources.GetMemoryMaxMib(); most > 0 {
-		text = append(text, fmt.Sprintf("up to %d MiB", most))
+	if limit := t.Resources.GetMemoryMaxMib(); limit > 0 {
+		text = append(text, fmt.Sprintf("up to %d MiB", limit))
 	}
 	for _, d := range t.Grant.GetDevices() {
 		text = append(text, d.GetKind()+" "+d.GetId())

@@ -77,25 +77,25 @@ type Manager struct {
 	cfg Config
 	log *slog.Logger
 
-	hooks  []hook.Hook
-	disks  *disks.Keeper
-	pool   *health.Pool
-	owners owners
-	ticks  sync.WaitGroup // the allocations' alarms; Run waits for them
+	hooks     []hook.Hook
+	disks     *disks.Keeper
+	checks    *health.Pool
+	cpuOwners cpuOwners
+	ticks     sync.WaitGroup // the allocations' alarms; Run waits for them
 
 	diskPressure atomic.Bool
 
-	mu       sync.Mutex
-	ctx      context.Context // Run's context; nil before Run
-	wg       sync.WaitGroup  // all goroutines; Run waits for them
-	allocs   map[string]*alloc
-	jobs     map[store.JobKey]*berthv1.Job
-	refused  map[string]pending
-	removing int           // unassigned allocations that are not deleted yet
-	stopping bool          // StopAll was called; no new allocations are accepted
-	lostAt   time.Time     // time of the last server contact; zero while connected
-	revision uint64        // revision of the latest assignments
-	wake     chan struct{} // wakes housekeeping
+	mu             sync.Mutex
+	ctx            context.Context // Run's context; nil before Run
+	wg             sync.WaitGroup  // all goroutines; Run waits for them
+	allocs         map[string]*alloc
+	jobs           map[store.JobKey]*berthv1.Job
+	refused        map[string]assignedAlloc
+	removing       int           // unassigned allocations that are not deleted yet
+	stopping       bool          // StopAll was called; no new allocations are accepted
+	disconnectedAt time.Time     // time of the last server contact; zero while connected
+	revision       uint64        // revision of the latest assignments
+	wake           chan struct{} // wakes housekeeping
 }
 
 // New returns a Manager, and starts nothing.
@@ -110,9 +110,9 @@ func New(cfg Config) *Manager {
 		cfg.Catalog = discovery.New()
 	}
 	m := &Manager{
-		cfg: cfg, log: cfg.Log, pool: health.NewPool(maxConcurrentChecks),
-		owners: owners{cpus: map[*task]topology.CPUSet{}},
-		allocs: map[string]*alloc{}, jobs: map[store.JobKey]*berthv1.Job{}, refused: map[string]pending{},
+		cfg: cfg, log: cfg.Log, checks: health.NewPool(maxConcurrentChecks),
+		cpuOwners: cpuOwners{cpus: map[*task]topology.CPUSet{}},
+		allocs:    map[string]*alloc{}, jobs: map[store.JobKey]*berthv1.Job{}, refused: map[string]assignedAlloc{},
 		wake: make(chan struct{}, 1),
 	}
 	m.disks = m.newKeeper()
@@ -132,7 +132,7 @@ func (m *Manager) Restore() error {
 		m.jobs[store.KeyOf(j)] = j
 	}
 	for _, def := range c.Allocs {
-		a := newAlloc(m, pending{def, m.jobs[store.KeyFor(def)]}, c)
+		a := newAlloc(m, assignedAlloc{def, m.jobs[store.KeyFor(def)]}, c)
 		if a.removed = c.Removed[a.id]; a.removed {
 			m.removing++
 		}
@@ -150,7 +150,7 @@ func (m *Manager) Restore() error {
 // Run runs the allocations until ctx is cancelled, and then waits for its goroutines. Workloads
 // keep running.
 func (m *Manager) Run(ctx context.Context) error {
-	m.spreadCPUs()
+	m.updateSharedCPUs()
 	m.mu.Lock()
 	m.ctx = ctx
 	for _, a := range m.allocs {
@@ -165,7 +165,7 @@ func (m *Manager) Run(ctx context.Context) error {
 		a.stopTimers()
 	}
 	m.mu.Unlock()
-	m.pool.Wait()
+	m.checks.Wait()
 	m.ticks.Wait()
 	return nil
 }
@@ -187,8 +187,8 @@ func (m *Manager) launch(a *alloc) {
 			a.maybeCleanUp()
 		})
 	}
-	if a.broken != "" {
-		a.reportAgain(nil)
+	if a.invalid != "" {
+		a.resendStatus(nil)
 	}
 	if len(a.tasks) == 0 {
 		m.wg.Go(a.maybeCleanUp)
@@ -202,8 +202,8 @@ func stopReason(a *berthv1.Alloc) string {
 	return "stopped by the servers"
 }
 
-// spreadCPUs recomputes the shared CPU pool and notifies the affected tasks.
-func (m *Manager) spreadCPUs() {
+// updateSharedCPUs recomputes the shared CPU pool and notifies the affected tasks.
+func (m *Manager) updateSharedCPUs() {
 	m.mu.Lock()
 	var grants []*berthv1.Assignment
 	var live []*alloc
@@ -214,15 +214,15 @@ func (m *Manager) spreadCPUs() {
 		}
 	}
 	m.mu.Unlock()
-	p := newPool(m.cfg.Node().GetHardware(), grants)
+	p := newSharedPool(m.cfg.Node().GetHardware(), grants)
 	for _, a := range live {
 		for _, t := range a.tasks {
-			shared := p.sharedFor(a.spec(t.def).grant())
+			shared := p.sharedFor(a.spec(t.name).grant())
 			t.mu.Lock()
-			changed := t.shared != shared
+			changed := t.sharedCPUs != shared
 			t.mu.Unlock()
 			if changed {
-				t.order(func() { t.outdated, t.updateAt, t.shared = true, time.Time{}, shared })
+				t.order(func() { t.outdated, t.updateAt, t.sharedCPUs = true, time.Time{}, shared })
 			}
 		}
 	}
@@ -234,7 +234,7 @@ func (a *alloc) current() *berthv1.Alloc {
 	return a.cur
 }
 
-// fault is a failpoint.
+// fault calls the test failpoint with the given name, if one is configured.
 func (m *Manager) fault(point string) error {
 	if m.cfg.Fault == nil {
 		return nil
@@ -242,8 +242,8 @@ func (m *Manager) fault(point string) error {
 	return m.cfg.Fault(point)
 }
 
-// poke wakes housekeeping.
-func (m *Manager) poke() {
+// wakeHousekeeping wakes housekeeping.
+func (m *Manager) wakeHousekeeping() {
 	select {
 	case m.wake <- struct{}{}:
 	default:

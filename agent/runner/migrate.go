@@ -36,19 +36,20 @@ const (
 	progressInterval = time.Second
 )
 
-// departure is a request to send a task to the destination of an offer.
-type departure struct {
-	ctx   context.Context //nolint:containedctx // closing the control stream cancels the transfer
-	to    string          // the successor
-	offer []byte
-	told  func(drivers.MoveProgress)
-	done  chan error
+// outgoingMigration is a request to send a task to the destination of an offer.
+type outgoingMigration struct {
+	ctx        context.Context //nolint:containedctx // closing the control stream cancels the transfer
+	to         string          // the successor
+	offer      []byte
+	onProgress func(drivers.MoveProgress)
+	done       chan error
 }
 
-// handOvers allows one control stream per allocation. A new stream cancels the previous one.
-type handOvers struct {
+// handoverStream is an allocation's migration control stream. A new stream cancels the previous
+// one.
+type handoverStream struct {
 	cancel context.CancelFunc
-	over   chan struct{}
+	done   chan struct{}
 }
 
 // HandOver migrates an allocation's task to its successor. It returns when the task has been
@@ -62,34 +63,34 @@ func (m *Manager) HandOver(ctx context.Context, id, successor string, control Ta
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	now := &handOvers{cancel, make(chan struct{})}
-	defer close(now.over)
+	now := &handoverStream{cancel, make(chan struct{})}
+	defer close(now.done)
 	a.mu.Lock()
-	before, t := a.control, a.tasks[a.mover()]
-	a.control = now
+	before, t := a.handover, a.tasks[a.migratingTask()]
+	a.handover = now
 	a.mu.Unlock()
 	if before != nil {
 		before.cancel()
-		<-before.over
+		<-before.done
 	}
 	return t.handOver(ctx, successor, control)
 }
 
-// mover returns the index of the task that migrates live. The group's other tasks are restarted on
+// migratingTask returns the index of the task that migrates live. The group's other tasks are restarted on
 // the destination. The servers never migrate a group with several such tasks. If there is none, an
 // arbitrary task is returned, and reports that it cannot migrate. It is called with mu held.
-func (a *alloc) mover() int {
+func (a *alloc) migratingTask() int {
 	return max(0, slices.IndexFunc(a.tasks, func(t *task) bool {
-		d := a.m.cfg.Driver(findTask(a.group, t.def).GetDriver())
+		d := a.m.cfg.Driver(findTask(a.group, t.name).GetDriver())
 		return d != nil && d.Info().Has(drivers.CapMigrate)
 	}))
 }
 
 func (t *task) handOver(ctx context.Context, successor string, control Talk) error {
-	if said, err := t.handedOver(successor); err != nil {
+	if done, err := t.handedOver(successor); err != nil {
 		return err
-	} else if said {
-		return control.Send(handedOver(nil))
+	} else if done {
+		return control.Send(handedOverFrame(nil))
 	}
 	d, err := t.driver()
 	if err != nil {
@@ -97,30 +98,30 @@ func (t *task) handOver(ctx context.Context, successor string, control Talk) err
 	}
 	m, ok := drivers.As[drivers.Migrator](d, drivers.CapMigrate)
 	if !ok {
-		return problem.New(problem.Unsupported, t.def, "the driver %q does not support live migration", d.Info().Name)
+		return problem.New(problem.Unsupported, t.name, "the driver %q does not support live migration", d.Info().Name)
 	}
-	about, err := m.Describe(ctx, taskID(t.key.Alloc, t.key.Task))
+	description, err := m.Describe(ctx, taskID(t.key.Alloc, t.key.Task))
 	if problem.Is(err, problem.NotFound) { // not recovered yet, or restarting
-		return problem.New(problem.Unavailable, t.def, "the task is not running")
+		return problem.New(problem.Unavailable, t.name, "the task is not running")
 	}
 	if err != nil {
 		return err
 	}
-	if err := control.Send(&berthv1.MoveFrame{Body: &berthv1.MoveFrame_Description{Description: about}}); err != nil {
+	if err := control.Send(&berthv1.MoveFrame{Body: &berthv1.MoveFrame_Description{Description: description}}); err != nil {
 		return err
 	}
 	answer, err := control.Recv()
 	if err != nil {
 		return err
 	}
-	var still time.Time
-	dep := &departure{ctx: ctx, to: successor, offer: answer.GetOffer(), done: make(chan error, 1)}
-	dep.told = throttleProgress(func(p drivers.MoveProgress) {
+	var pausedAt time.Time
+	dep := &outgoingMigration{ctx: ctx, to: successor, offer: answer.GetOffer(), done: make(chan error, 1)}
+	dep.onProgress = throttleProgress(func(p drivers.MoveProgress) {
 		_ = control.Send(&berthv1.MoveFrame{Body: &berthv1.MoveFrame_Progress{Progress: &berthv1.Migration{
 			Phase: p.Phase, TotalBytes: p.TotalBytes, SentBytes: p.SentBytes,
 		}}}) // a broken stream cancels ctx
-	}, &still)
-	t.order(func() { t.departs = dep })
+	}, &pausedAt)
+	t.order(func() { t.outgoing = dep })
 	select {
 	case err = <-dep.done:
 	case <-t.done:
@@ -133,27 +134,28 @@ func (t *task) handOver(ctx context.Context, successor string, control Talk) err
 	if err != nil {
 		return err
 	}
-	return control.Send(handedOver(&still))
+	return control.Send(handedOverFrame(&pausedAt))
 }
 
-// throttleProgress forwards phase changes immediately, and other progress once per progressInterval. It sets still
-// to the time at which the task was paused; read it after the last update.
-func throttleProgress(tell func(drivers.MoveProgress), still *time.Time) func(drivers.MoveProgress) {
+// throttleProgress forwards phase changes immediately, and other progress once per
+// progressInterval. It sets pausedAt to the time at which the task was paused; read it after the
+// last update.
+func throttleProgress(forward func(drivers.MoveProgress), pausedAt *time.Time) func(drivers.MoveProgress) {
 	var last time.Time
 	phase := ""
 	return func(p drivers.MoveProgress) {
-		*still = p.StillSince
+		*pausedAt = p.StillSince
 		if p.StillSince.IsZero() && (p.Phase != phase || time.Since(last) >= progressInterval) {
 			phase, last = p.Phase, time.Now()
-			tell(p)
+			forward(p)
 		}
 	}
 }
 
-func handedOver(still *time.Time) *berthv1.MoveFrame {
+func handedOverFrame(pausedAt *time.Time) *berthv1.MoveFrame {
 	h := &berthv1.HandedOver{}
-	if still != nil && !still.IsZero() {
-		h.Downtime = durationpb.New(time.Since(*still))
+	if pausedAt != nil && !pausedAt.IsZero() {
+		h.Downtime = durationpb.New(time.Since(*pausedAt))
 	}
 	return &berthv1.MoveFrame{Body: &berthv1.MoveFrame_HandedOver{HandedOver: h}}
 }
@@ -162,7 +164,7 @@ func handedOver(still *time.Time) *berthv1.MoveFrame {
 func (t *task) handedOver(successor string) (bool, error) {
 	t.alloc.mu.Lock()
 	defer t.alloc.mu.Unlock()
-	switch to := t.alloc.states[t.def].GetMovedTo(); to {
+	switch to := t.alloc.states[t.name].GetMovedTo(); to {
 	case "":
 		return false, nil
 	case successor:
@@ -172,11 +174,11 @@ func (t *task) handedOver(successor string) (bool, error) {
 	}
 }
 
-// depart transfers the task and hands it over to the successor.
-func (t *task) depart(ctx context.Context, wakes uint64) error {
+// migrateOut transfers the task and hands it over to the successor.
+func (t *task) migrateOut(ctx context.Context, wakes uint64) error {
 	t.mu.Lock()
-	dep := t.departs
-	t.departs = nil
+	dep := t.outgoing
+	t.outgoing = nil
 	t.mu.Unlock()
 	err := t.send(ctx, wakes, dep)
 	if err == nil {
@@ -199,14 +201,14 @@ func (t *task) depart(ctx context.Context, wakes uint64) error {
 	return nil
 }
 
-func (t *task) send(ctx context.Context, wakes uint64, dep *departure) error {
+func (t *task) send(ctx context.Context, wakes uint64, dep *outgoingMigration) error {
 	d, err := t.driver()
 	if err != nil {
 		return err
 	}
 	m, ok := drivers.As[drivers.Migrator](d, drivers.CapMigrate)
 	if !ok {
-		return problem.New(problem.Unsupported, t.def, "the driver %q does not support live migration", d.Info().Name)
+		return problem.New(problem.Unsupported, t.name, "the driver %q does not support live migration", d.Info().Name)
 	}
 	t.event("migration", "migrating to allocation "+dep.to)
 	t.publish(false)
@@ -215,7 +217,7 @@ func (t *task) send(ctx context.Context, wakes uint64, dep *departure) error {
 	opCtx, cancel := context.WithCancel(opCtx)
 	defer cancel()
 	defer context.AfterFunc(dep.ctx, cancel)()
-	if err := m.Send(opCtx, taskID(t.key.Alloc, t.key.Task), dep.offer, dep.told); err != nil {
+	if err := m.Send(opCtx, taskID(t.key.Alloc, t.key.Task), dep.offer, dep.onProgress); err != nil {
 		if opCtx.Err() != nil {
 			return problem.New(problem.Unavailable, "", "the migration was cancelled")
 		}
@@ -239,15 +241,15 @@ func (t *task) commitHandover(to string) error {
 	t.rec, t.attached = rec, false
 	t.unwatchCondition()
 	t.event("migration", "migrated to allocation "+to)
-	t.publish(true) // before any repeated request: a successor that is told otherwise discards its copy
+	t.publish(true) // before any repeated request: a successor that gets another answer discards its copy
 	return nil
 }
 
-// refuse rejects a departure that is currently impossible.
-func (t *task) refuse() {
+// rejectMigration rejects a departure that is currently impossible.
+func (t *task) rejectMigration() {
 	t.mu.Lock()
-	dep := t.departs
-	t.departs = nil
+	dep := t.outgoing
+	t.outgoing = nil
 	t.mu.Unlock()
 	if dep != nil {
 		dep.done <- problem.New(problem.Unavailable, "", "the task is starting or stopping")
@@ -258,13 +260,13 @@ func (t *task) refuse() {
 func (t *task) incoming() bool {
 	t.alloc.mu.Lock()
 	defer t.alloc.mu.Unlock()
-	return t.alloc.cur.GetIncoming() && !t.rec.Arrived && t.alloc.tasks[t.alloc.mover()] == t
+	return t.alloc.cur.GetIncoming() && !t.rec.Arrived && t.alloc.tasks[t.alloc.migratingTask()] == t
 }
 
 // arrival describes a task that has just been received.
 type arrival struct {
-	at    time.Time
-	still *durationpb.Duration // downtime so far; nil if unknown
+	at       time.Time
+	downtime *durationpb.Duration // downtime so far; nil if unknown
 }
 
 // receive receives the task instead of preparing it. The allocation fails only if the task
@@ -272,18 +274,18 @@ type arrival struct {
 func (t *task) receive(ctx context.Context, wakes uint64, d drivers.Driver, dt *drivers.Task) error {
 	opCtx, release := t.interruptible(ctx, wakes, true)
 	err := t.takeOver(opCtx, d, dt)
-	called := opCtx.Err() != nil
+	cancelled := opCtx.Err() != nil
 	release()
 	switch {
 	case errors.Is(err, errFault):
 		return err
-	case err != nil && called:
+	case err != nil && cancelled:
 		return nil
-	case err != nil && slices.Contains(certain, problem.KindOf(err)):
+	case err != nil && slices.Contains(definitiveKinds, problem.KindOf(err)):
 		t.rec.GiveUp = "migration failed, and the task stays on its node: " + err.Error()
 		return nil
 	case err != nil:
-		t.tryAgain(ctx, "migration", "receiving the task", err)
+		t.retryWithEvent(ctx, "migration", "receiving the task", err)
 		return nil
 	}
 	if err := t.m.fault("taken over"); err != nil {
@@ -295,19 +297,19 @@ func (t *task) receive(ctx context.Context, wakes uint64, d drivers.Driver, dt *
 		t.retry(ctx, "storing the task's state", err) // the source confirms the handover again
 		return nil
 	}
-	t.succeeded()
+	t.resetRetry()
 	return nil
 }
 
-// certain lists the problem kinds that end a migration definitively, whether they come from the
+// definitiveKinds lists the problem kinds that end a migration definitively, whether they come from the
 // source, or from this side before it has made an offer.
-var certain = []problem.Kind{problem.Conflict, problem.Unsupported, problem.Invalid, problem.NotFound, problem.Denied}
+var definitiveKinds = []problem.Kind{problem.Conflict, problem.Unsupported, problem.Invalid, problem.NotFound, problem.Denied}
 
 // takeOver requests the task from the source, and returns when it has been handed over.
 func (t *task) takeOver(ctx context.Context, d drivers.Driver, dt *drivers.Task) error {
 	m, ok := drivers.As[drivers.Migrator](d, drivers.CapMigrate)
 	if !ok {
-		return problem.New(problem.Unsupported, t.def, "the driver %q does not support live migration", d.Info().Name)
+		return problem.New(problem.Unsupported, t.name, "the driver %q does not support live migration", d.Info().Name)
 	}
 	if t.rec.State.Migration == nil {
 		t.rec.State.Migration = &berthv1.Migration{Phase: "preparing", StartTime: timestamppb.Now()}
@@ -327,7 +329,7 @@ func (t *task) takeOver(ctx context.Context, d drivers.Driver, dt *drivers.Task)
 		case *berthv1.MoveFrame_Description:
 			// The source has the task and no transfer is in flight. Only now is it safe to give
 			// up.
-			if t.tries++; t.tries > migrationAttempts {
+			if t.receiveAttempts++; t.receiveAttempts > migrationAttempts {
 				return problem.New(problem.Conflict, "", "%d attempts failed; the last error was: %s", migrationAttempts, t.lastReason)
 			}
 			offer, err := m.Receive(ctx, dt, &drivers.ReceiveRequest{Description: body.Description, Address: t.m.cfg.Node().GetAddress()})
@@ -362,8 +364,8 @@ func (t *task) recordArrival() {
 		Phase: "done", TotalBytes: m.GetTotalBytes(), SentBytes: m.GetTotalBytes(), StartTime: m.GetStartTime(), FinishTime: timestamppb.Now(),
 	}
 	text := "migrated live from another node"
-	if a := t.arrived; a != nil && a.still != nil {
-		down := a.still.AsDuration() + time.Since(a.at)
+	if a := t.arrived; a != nil && a.downtime != nil {
+		down := a.downtime.AsDuration() + time.Since(a.at)
 		done.Downtime = durationpb.New(down)
 		text += fmt.Sprintf(" with %s of downtime", down.Round(time.Millisecond))
 	}

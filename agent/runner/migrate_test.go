@@ -36,8 +36,8 @@ func (l *line) Recv() (*berthv1.MoveFrame, error) {
 	case f := <-l.in:
 		return f, nil
 	case <-l.ctx.Done():
-		if why := l.why.Load(); why != nil {
-			return nil, *why
+		if reason := l.why.Load(); reason != nil {
+			return nil, *reason
 		}
 		return nil, problem.New(problem.Unavailable, "", "the talk broke off")
 	}
@@ -54,15 +54,15 @@ type pair struct {
 // takeOver connects the successor's agent to the source.
 func (p *pair) takeOver(ctx context.Context, alloc string) (Talk, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	up, down, why := make(chan *berthv1.MoveFrame), make(chan *berthv1.MoveFrame), new(atomic.Pointer[error])
+	up, down, reason := make(chan *berthv1.MoveFrame), make(chan *berthv1.MoveFrame), new(atomic.Pointer[error])
 	m := p.old.m
 	p.talks.Go(func() {
 		defer cancel()
-		if err := m.HandOver(ctx, "old", alloc, &line{ctx: ctx, cancel: cancel, in: up, out: down, why: why}); err != nil {
-			why.Store(&err)
+		if err := m.HandOver(ctx, "old", alloc, &line{ctx: ctx, cancel: cancel, in: up, out: down, why: reason}); err != nil {
+			reason.Store(&err)
 		}
 	})
-	return &line{ctx: ctx, cancel: cancel, in: down, out: up, why: why}, nil
+	return &line{ctx: ctx, cancel: cancel, in: down, out: up, why: reason}, nil
 }
 
 // TestMoveCrashAnywhere kills and restarts either agent at every failpoint of a migration. The
@@ -94,8 +94,8 @@ func moveCrashAt(t *testing.T, at int) bool {
 		}
 	}
 	var mu sync.Mutex
-	var moving, again bool // the migration has started, and the crashed agent has restarted
-	var dead *node         // the agent that crashed
+	var moving, reassigned bool // the migration has started, and the crashed agent has restarted
+	var dead *node              // the agent that crashed
 	count, where := 0, ""
 	for _, n := range []*node{p.old, p.next} {
 		n.host = network.NewHost()
@@ -107,7 +107,7 @@ func moveCrashAt(t *testing.T, at int) bool {
 					dead, where = n, point
 				}
 			}
-			if dead == n && !again {
+			if dead == n && !reassigned {
 				return errCrash
 			}
 			return nil
@@ -135,12 +135,12 @@ func moveCrashAt(t *testing.T, at int) bool {
 			t.Fatalf("crash at %d (%s): others run before it has come", at, where)
 		}
 		mu.Lock()
-		victim, lives := dead, again
+		victim, lives := dead, reassigned
 		mu.Unlock()
 		if victim != nil && !lives {
 			victim.end()
 			mu.Lock()
-			again = true
+			reassigned = true
 			mu.Unlock()
 			victim.start()
 		}

@@ -72,7 +72,7 @@ func (t *task) unwatchCondition() {
 	t.conditions = nil
 }
 
-func (t *task) observe(ctx context.Context, o drivers.Observer, done chan struct{}, heard func()) {
+func (t *task) observe(ctx context.Context, o drivers.Observer, done chan struct{}, onReport func()) {
 	defer close(done)
 	var spent time.Time // the rate limit is used up until this time
 	backoff := delay.Doubling(retryMin, retryMax)
@@ -80,18 +80,18 @@ func (t *task) observe(ctx context.Context, o drivers.Observer, done chan struct
 		err := o.Observe(ctx, taskID(t.key.Alloc, t.key.Task), func(c drivers.Condition) {
 			now := time.Now()
 			spent = later(spent, now).Add(conditionInterval)
-			pause(ctx, spent.Sub(now)-conditionBurst*conditionInterval)
+			sleep(ctx, spent.Sub(now)-conditionBurst*conditionInterval)
 			t.order(func() { t.conditions = append(t.conditions, c) })
-			heard()
+			onReport()
 		})
 		if err == nil || ctx.Err() != nil || problem.Is(err, problem.NotFound) {
 			return // the task has exited, and Wait reports how
 		}
-		pause(ctx, backoff.NextBackOff())
+		sleep(ctx, backoff.NextBackOff())
 	}
 }
 
-func pause(ctx context.Context, d time.Duration) {
+func sleep(ctx context.Context, d time.Duration) {
 	if d <= 0 {
 		return
 	}
@@ -104,11 +104,11 @@ func pause(ctx context.Context, d time.Duration) {
 // takeConditions applies the driver's pending conditions to the record.
 func (t *task) takeConditions() {
 	t.mu.Lock()
-	told := t.conditions
+	pending := t.conditions
 	t.conditions = nil
 	t.mu.Unlock()
-	for _, c := range told {
-		event, changed := noteCondition(t.rec.State, c)
+	for _, c := range pending {
+		event, changed := applyCondition(t.rec.State, c)
 		if event != nil {
 			t.event(event.GetType(), event.GetMessage())
 		}
@@ -116,9 +116,9 @@ func (t *task) takeConditions() {
 	}
 }
 
-// noteCondition applies a condition to a task's state. It returns the resulting event, and whether
+// applyCondition applies a condition to a task's state. It returns the resulting event, and whether
 // the state changed.
-func noteCondition(st *berthv1.TaskState, c drivers.Condition) (event *berthv1.TaskEvent, changed bool) {
+func applyCondition(st *berthv1.TaskState, c drivers.Condition) (event *berthv1.TaskEvent, changed bool) {
 	before, now := st.GetCondition(), sanitize(c.State)
 	switch {
 	case now == "running" && c.Ready, now == "":

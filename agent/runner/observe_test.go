@@ -41,13 +41,13 @@ func TestNoteCondition(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			st := &berthv1.TaskState{Condition: tc.before, Guest: guest}
-			e, changed := noteCondition(st, drivers.Condition{State: tc.state, Ready: tc.ready, Event: tc.event})
-			said := ""
+			e, changed := applyCondition(st, drivers.Condition{State: tc.state, Ready: tc.ready, Event: tc.event})
+			done := ""
 			if e != nil {
-				said = e.GetType() + " " + e.GetMessage()
+				done = e.GetType() + " " + e.GetMessage()
 			}
-			if st.GetCondition() != tc.want || said != tc.wantEvent || changed != tc.changed || st.GetGuest() != guest {
-				t.Errorf("%q, %q, %v, %v", st.GetCondition(), said, changed, st.GetGuest())
+			if st.GetCondition() != tc.want || done != tc.wantEvent || changed != tc.changed || st.GetGuest() != guest {
+				t.Errorf("%q, %q, %v, %v", st.GetCondition(), done, changed, st.GetGuest())
 			}
 		})
 	}
@@ -131,7 +131,7 @@ func TestNotReadyIsNotHealthy(t *testing.T) {
 		n.load()
 		n.driver.observe = func(ctx context.Context, told func(drivers.Condition)) error {
 			told(drivers.Condition{State: "running"})
-			pause(ctx, time.Minute)
+			sleep(ctx, time.Minute)
 			told(drivers.Condition{State: "running", Ready: true})
 			<-ctx.Done()
 			return ctx.Err()

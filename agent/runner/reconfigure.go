@@ -53,18 +53,18 @@ func configDigest(t *berthv1.Task) string {
 
 // reconfigure advances a running task toward its allocation's job version. It does not block.
 func (t *task) reconfigure(ctx context.Context) {
-	s := t.alloc.spec(t.def)
+	s := t.alloc.spec(t.name)
 	if !s.task.RestartsInPlace() {
 		return
 	}
 	version := s.alloc.GetJobVersion()
-	running := t.rec.Phase == store.Running && t.rec.Restart == "" && !t.situation().stop
-	if t.pending != nil && (!running || t.pending.version != version) {
+	running := t.rec.Phase == store.Running && t.rec.Restart == "" && !t.stepInput().stop
+	if t.reconfiguring != nil && (!running || t.reconfiguring.version != version) {
 		t.cancelReconfigure()
 	}
 	switch {
 	case !running, t.rec.State.GetUpdate().GetAppliedVersion() == version:
-	case t.pending != nil:
+	case t.reconfiguring != nil:
 		t.followReconfigure()
 	case t.rec.Config == "" || t.rec.Config == configDigest(s.task):
 		t.rec.Config, t.unsaved = configDigest(s.task), true
@@ -86,21 +86,21 @@ func (t *task) applied(s *spec) {
 // prepareAgain discards a task whose config changed between Prepare and Start.
 func (t *task) prepareAgain() error {
 	t.rec.Phase, t.rec.Restart = store.Exited, "the config changed before the task started"
-	return t.settle("not started")
+	return t.commit("not started")
 }
 
 func (t *task) cancelReconfigure() {
-	if t.pending != nil {
-		t.pending.cancel()
-		<-t.pending.done
-		t.pending = nil
+	if t.reconfiguring != nil {
+		t.reconfiguring.cancel()
+		<-t.reconfiguring.done
+		t.reconfiguring = nil
 	}
 }
 
 func (t *task) startReconfigure(ctx context.Context, s *spec) {
 	ctx, cancel := context.WithCancel(ctx)
 	r := &reconfiguration{version: s.alloc.GetJobVersion(), cancel: cancel, done: make(chan struct{})}
-	t.pending = r
+	t.reconfiguring = r
 	report := func(status reconfigureStatus) { t.order(func() { r.status = status }) }
 	dt, err := t.build()
 	go func() {
@@ -131,7 +131,7 @@ func (t *task) startReconfigure(ctx context.Context, s *spec) {
 
 // followReconfigure copies the background status into the task's record.
 func (t *task) followReconfigure() {
-	r := t.pending
+	r := t.reconfiguring
 	t.mu.Lock()
 	status := r.status
 	t.mu.Unlock()
@@ -171,9 +171,9 @@ func prefetch(ctx context.Context, d drivers.Prefetcher, dt *drivers.Task, progr
 	}
 }
 
-// withUpdates adjusts health evidence for restarts in place: the previous config's checks say
-// nothing about the new version, and a failed update makes that version unhealthy.
-func (e evidence) withUpdates(states map[string]*berthv1.TaskState) evidence {
+// withUpdates adjusts the health input for restarts in place: the previous config's checks do not
+// count for the new version, and a failed update makes that version unhealthy.
+func (e healthInput) withUpdates(states map[string]*berthv1.TaskState) healthInput {
 	for _, st := range states {
 		if st.Behind(e.version) {
 			e.run = ""

@@ -54,7 +54,7 @@ func TestServiceRunsAndStops(t *testing.T) {
 		}
 		n.assign(&berthv1.Assignments{AppliesTo: 6, ResultsIn: 7, Removed: []string{"a1"}})
 		synctest.Wait()
-		if !n.m.cfg.Layout.untouched("a1") {
+		if !n.m.cfg.Layout.isEmpty("a1") {
 			t.Error("the directories of a removed alloc are still there")
 		}
 		if c, err := n.store.Load(); err != nil || len(c.Allocs)+len(c.Jobs)+len(c.Tasks)+len(c.Reports) != 0 {
@@ -130,11 +130,11 @@ func TestRebootIsSaidAndDoesNotCount(t *testing.T) {
 		n.start()
 		defer n.end()
 		u := n.want("a1", berthv1.Alloc_running)
-		said := false
+		done := false
 		for _, e := range u.GetTasks()[0].GetEvents() {
-			said = said || e.GetMessage() == "lost in a host reboot"
+			done = done || e.GetMessage() == "lost in a host reboot"
 		}
-		if !said {
+		if !done {
 			t.Errorf("the reboot is not among the events: %v", u)
 		}
 	})

@@ -60,7 +60,7 @@ type attachment struct {
 func (a *alloc) attachment() attachment {
 	var newest *berthv1.TaskState // after a reboot, tasks that have not restarted have a stale address
 	for _, t := range a.tasks {
-		st := a.states[t.def]
+		st := a.states[t.name]
 		if len(st.GetAddresses()) > 0 && (newest == nil || st.GetStartTime().AsTime().After(newest.GetStartTime().AsTime())) {
 			newest = st
 		}
@@ -106,7 +106,7 @@ func (s *spec) target(service *berthv1.Service, c *berthv1.Check) health.Target 
 // owner.
 func (s *spec) services() []*berthv1.ServiceInstance {
 	var list []*berthv1.ServiceInstance
-	n := names{node: s.node, env: s.environment()}
+	n := interpolator{node: s.node, env: s.environment()}
 	expand := func(text string) string {
 		if v, err := n.expand("", text); err == nil {
 			return v
@@ -134,15 +134,15 @@ func (s *spec) services() []*berthv1.ServiceInstance {
 	return list
 }
 
-// condition is an allocation's current condition.
-type condition struct {
+// groupSnapshot is the state of an allocation's tasks and checks at one moment.
+type groupSnapshot struct {
 	stopping string // reason for stopping, or empty
 	group    []member
 	checks   map[checkKey]health.State
 }
 
 // instances returns copies of the offered instances with their current readiness. It is pure.
-func instances(g *berthv1.Group, offered []*berthv1.ServiceInstance, c condition) []*berthv1.ServiceInstance {
+func instances(g *berthv1.Group, offered []*berthv1.ServiceInstance, c groupSnapshot) []*berthv1.ServiceInstance {
 	list := make([]*berthv1.ServiceInstance, 0, len(offered))
 	for i, o := range offered {
 		if i >= len(g.GetServices()) {
@@ -161,15 +161,15 @@ func instances(g *berthv1.Group, offered []*berthv1.ServiceInstance, c condition
 			}
 			inst.Checks = append(inst.Checks, st)
 		}
-		inst.Reason = unready(def, inst, c)
+		inst.Reason = notReadyReason(def, inst, c)
 		inst.Ready = inst.Reason == ""
 		list = append(list, inst)
 	}
 	return list
 }
 
-// unready returns why an instance gets no traffic, or "".
-func unready(def *berthv1.Service, inst *berthv1.ServiceInstance, c condition) string {
+// notReadyReason returns why an instance gets no traffic, or "".
+func notReadyReason(def *berthv1.Service, inst *berthv1.ServiceInstance, c groupSnapshot) string {
 	if c.stopping != "" {
 		return "stopping: " + c.stopping
 	}
@@ -180,8 +180,8 @@ func unready(def *berthv1.Service, inst *berthv1.ServiceInstance, c condition) s
 		if m.state.GetUpdate().GetDraining() {
 			return fmt.Sprintf("task %q is restarting for an update", m.state.GetTask())
 		}
-		if why := formatCondition(m.state); why != "" && m.role == roleMain {
-			return why
+		if reason := formatCondition(m.state); reason != "" && m.role == roleMain {
+			return reason
 		}
 	}
 	for i, check := range def.GetChecks() {

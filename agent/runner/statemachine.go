@@ -21,20 +21,20 @@ const (
 	// opHold waits until the group allows the task to start.
 	opHold op = "hold"
 	// opSleep waits until the task's NotBefore.
-	opSleep   op = "sleep"
-	opPrepare op = "prepare"
-	opStart   op = "start"
-	opRecover op = "recover"
-	opUpdate  op = "update"
-	opRender  op = "render"
-	opDepart  op = "depart"
-	opWait    op = "wait"
-	opStop    op = "stop"
-	opRemove  op = "remove"
+	opSleep      op = "sleep"
+	opPrepare    op = "prepare"
+	opStart      op = "start"
+	opRecover    op = "recover"
+	opUpdate     op = "update"
+	opRender     op = "render"
+	opMigrateOut op = "depart"
+	opWait       op = "wait"
+	opStop       op = "stop"
+	opRemove     op = "remove"
 )
 
-// situation is the input of the state machine.
-type situation struct {
+// stepInput is the input of the state machine.
+type stepInput struct {
 	rec *store.Task
 	// hold is set while the group does not allow the task to start.
 	hold bool
@@ -53,16 +53,16 @@ type situation struct {
 	// task of changed output, or zero.
 	changed  bool
 	renderAt time.Time
-	// departs is set if the task is to be migrated to another node.
-	departs bool
-	now     time.Time
+	// migrateOut is set if the task is to be migrated to another node.
+	migrateOut bool
+	now        time.Time
 }
 
 // inShutdownDelay reports whether the task is within its shutdown delay.
-func (s situation) inShutdownDelay() bool { return s.stop && !s.stopped && s.now.Before(s.stopAt) }
+func (s stepInput) inShutdownDelay() bool { return s.stop && !s.stopped && s.now.Before(s.stopAt) }
 
-// next is a task's state machine. It is pure, and each step is at most one driver operation.
-func next(s situation) op {
+// nextOp is a task's state machine. It is pure, and each step is at most one driver operation.
+func nextOp(s stepInput) op {
 	switch s.rec.Phase {
 	case store.Waiting:
 		switch {
@@ -88,8 +88,8 @@ func next(s situation) op {
 			return opRecover
 		case !s.stopped && (s.stop && !s.inShutdownDelay() || s.rec.Restart != "" || s.rec.Unhealthy != "" || s.rec.GiveUp != ""):
 			return opStop
-		case s.departs && !s.stop && !s.stopped:
-			return opDepart
+		case s.migrateOut && !s.stop && !s.stopped:
+			return opMigrateOut
 		case s.outdated && !s.stopped && !s.now.Before(s.updateAt):
 			return opUpdate
 		case !s.stop && !s.stopped && (s.changed || !s.renderAt.IsZero() && !s.now.Before(s.renderAt)):
@@ -102,8 +102,8 @@ func next(s situation) op {
 	return opIdle
 }
 
-// until returns when the result of next changes through time alone, or zero.
-func (s situation) until() time.Time {
+// nextDeadline returns when the result of nextOp changes through time alone, or zero.
+func (s stepInput) nextDeadline() time.Time {
 	var at time.Time
 	sooner := func(t time.Time) {
 		if !t.IsZero() && (at.IsZero() || t.Before(at)) {
@@ -122,22 +122,22 @@ func (s situation) until() time.Time {
 	return at
 }
 
-// policy is a restart policy with defaults applied.
-type policy struct {
+// restartPolicy is a restart policy with defaults applied.
+type restartPolicy struct {
 	attempts        int
 	interval        time.Duration
 	delay, maxDelay time.Duration
-	waitOut         bool // mode "delay"
+	delayMode       bool // mode "delay"
 	onSuccess       bool // restart after a successful exit too
 }
 
-// policyFor returns a task's policy, falling back to the group's and then to the defaults.
-func policyFor(job *berthv1.Job, group *berthv1.Group, task *berthv1.Task) policy {
+// restartPolicyFor returns a task's policy, falling back to the group's and then to the defaults.
+func restartPolicyFor(job *berthv1.Job, group *berthv1.Group, task *berthv1.Task) restartPolicy {
 	r := task.GetRestart()
 	if r == nil {
 		r = group.GetRestart()
 	}
-	p := policy{attempts: 3, interval: 10 * time.Minute, delay: time.Second, maxDelay: time.Minute}
+	p := restartPolicy{attempts: 3, interval: 10 * time.Minute, delay: time.Second, maxDelay: time.Minute}
 	if r != nil && r.Attempts != nil {
 		p.attempts = int(r.GetAttempts())
 	}
@@ -151,7 +151,7 @@ func policyFor(job *berthv1.Job, group *berthv1.Group, task *berthv1.Task) polic
 		p.maxDelay = d
 	}
 	p.maxDelay = max(p.maxDelay, p.delay)
-	p.waitOut = r.GetMode() == "delay"
+	p.delayMode = r.GetMode() == "delay"
 	switch role := roleOf(task); role {
 	case roleMain:
 		p.onSuccess = job.GetType() == berthv1.Job_service || job.GetType() == berthv1.Job_system
@@ -161,42 +161,42 @@ func policyFor(job *berthv1.Job, group *berthv1.Group, task *berthv1.Task) polic
 	return p
 }
 
-// verdict is the decision about a task that has exited.
-type verdict struct {
-	again  bool
-	at     time.Time // earliest start
-	counts bool      // against the policy's attempts
-	failed bool
-	why    string
+// restartDecision is the outcome of the restart policy for a task that has exited.
+type restartDecision struct {
+	restart bool
+	at      time.Time // earliest start
+	counts  bool      // against the policy's attempts
+	failed  bool
+	reason  string
 }
 
 // decideRestart decides whether a task that has exited is restarted. It is pure.
-func decideRestart(rec *store.Task, p policy, stop bool, now time.Time) verdict {
+func decideRestart(rec *store.Task, p restartPolicy, stop bool, now time.Time) restartDecision {
 	ok := (rec.Exit == nil || rec.Exit.OK()) && rec.Unhealthy == ""
 	switch {
 	case rec.State.GetMovedTo() != "":
-		return verdict{} // the task continues on another node
+		return restartDecision{} // the task continues on another node
 	case rec.GiveUp != "":
-		return verdict{failed: true, why: rec.GiveUp}
+		return restartDecision{failed: true, reason: rec.GiveUp}
 	case stop:
-		return verdict{}
+		return restartDecision{}
 	case rec.Restart != "":
-		return verdict{again: true, at: now, why: rec.Restart}
+		return restartDecision{restart: true, at: now, reason: rec.Restart}
 	case ok && !p.onSuccess:
-		return verdict{}
+		return restartDecision{}
 	}
 	recent := recentRestarts(rec.Restarts, p.interval, now)
 	if len(recent) < p.attempts {
-		return verdict{again: true, counts: true, at: now.Add(backOff(p, len(recent)))}
+		return restartDecision{restart: true, counts: true, at: now.Add(restartDelay(p, len(recent)))}
 	}
-	if p.waitOut && len(recent) > 0 {
-		return verdict{again: true, counts: true, at: recent[0].Add(p.interval), why: "restart attempts are exhausted for this interval"}
+	if p.delayMode && len(recent) > 0 {
+		return restartDecision{restart: true, counts: true, at: recent[0].Add(p.interval), reason: "restart attempts are exhausted for this interval"}
 	}
-	return verdict{failed: true, why: "restart attempts are exhausted"}
+	return restartDecision{failed: true, reason: "restart attempts are exhausted"}
 }
 
-// backOff returns the delay before the n-th restart of an interval, counting from 0.
-func backOff(p policy, n int) time.Duration {
+// restartDelay returns the delay before the n-th restart of an interval, counting from 0.
+func restartDelay(p restartPolicy, n int) time.Duration {
 	d := p.delay
 	for range n {
 		if d >= p.maxDelay {
@@ -222,8 +222,8 @@ func recentRestarts(all []time.Time, interval time.Duration, now time.Time) []ti
 	return recent
 }
 
-// describe returns a human-readable exit status.
-func describe(e *drivers.Exit) string {
+// formatExit returns a human-readable exit status.
+func formatExit(e *drivers.Exit) string {
 	switch {
 	case e == nil:
 		return "never started"

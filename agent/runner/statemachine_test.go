@@ -14,40 +14,40 @@ func TestNext(t *testing.T) {
 	later := now.Add(time.Second)
 	for _, tc := range []struct {
 		name string
-		s    situation
+		s    stepInput
 		want op
 	}{
-		{"new", situation{rec: &store.Task{Phase: store.Waiting}}, opPrepare},
-		{"waits before a restart", situation{rec: &store.Task{Phase: store.Waiting, NotBefore: later}}, opSleep},
-		{"has waited", situation{rec: &store.Task{Phase: store.Waiting, NotBefore: now}}, opPrepare},
-		{"stopped before it began", situation{rec: &store.Task{Phase: store.Waiting}, stop: true}, opRemove},
-		{"stopped while it waits", situation{rec: &store.Task{Phase: store.Waiting, NotBefore: later}, stop: true}, opRemove},
-		{"cannot be built", situation{rec: &store.Task{Phase: store.Waiting, GiveUp: "no"}}, opRemove},
-		{"prepared", situation{rec: &store.Task{Phase: store.Starting}}, opStart},
-		{"stopped between prepare and start", situation{rec: &store.Task{Phase: store.Starting}, stop: true}, opRemove},
-		{"agent restarted", situation{rec: &store.Task{Phase: store.Running}}, opRecover},
-		{"agent restarted, to be stopped", situation{rec: &store.Task{Phase: store.Running}, stop: true}, opRecover},
-		{"runs", situation{rec: &store.Task{Phase: store.Running}, attached: true}, opWait},
-		{"runs, its grant has changed", situation{rec: &store.Task{Phase: store.Running}, attached: true, outdated: true}, opUpdate},
-		{"to be stopped", situation{rec: &store.Task{Phase: store.Running}, attached: true, stop: true, outdated: true}, opStop},
-		{"stopped", situation{rec: &store.Task{Phase: store.Running}, attached: true, stop: true, stopped: true}, opWait},
-		{"held by its group", situation{rec: &store.Task{Phase: store.Waiting}, hold: true}, opHold},
-		{"held, and prepared before a crash", situation{rec: &store.Task{Phase: store.Starting}, hold: true}, opHold},
-		{"held and stopped", situation{rec: &store.Task{Phase: store.Waiting}, hold: true, stop: true}, opRemove},
-		{"runs though its group would hold it now", situation{rec: &store.Task{Phase: store.Running}, hold: true, attached: true}, opWait},
-		{"to be stopped after its delay", situation{rec: &store.Task{Phase: store.Running}, attached: true, stop: true, stopAt: later}, opWait},
-		{"its delay has passed", situation{rec: &store.Task{Phase: store.Running}, attached: true, stop: true, stopAt: now}, opStop},
-		{"given up within its delay", situation{rec: &store.Task{Phase: store.Running, GiveUp: "why"}, attached: true, stop: true, stopAt: later}, opStop},
-		{"to be restarted", situation{rec: &store.Task{Phase: store.Running, Restart: "why"}, attached: true}, opStop},
-		{"unwell", situation{rec: &store.Task{Phase: store.Running, Unhealthy: "why"}, attached: true}, opStop},
-		{"unwell within its delay", situation{rec: &store.Task{Phase: store.Running, Unhealthy: "why"}, attached: true, stop: true, stopAt: later}, opStop},
-		{"to be given up", situation{rec: &store.Task{Phase: store.Running, GiveUp: "why"}, attached: true}, opStop},
-		{"ended", situation{rec: &store.Task{Phase: store.Exited}}, opRemove},
-		{"over", situation{rec: &store.Task{Phase: store.Dead}}, opIdle},
-		{"over, stopped", situation{rec: &store.Task{Phase: store.Dead}, stop: true}, opIdle},
+		{"new", stepInput{rec: &store.Task{Phase: store.Waiting}}, opPrepare},
+		{"waits before a restart", stepInput{rec: &store.Task{Phase: store.Waiting, NotBefore: later}}, opSleep},
+		{"has waited", stepInput{rec: &store.Task{Phase: store.Waiting, NotBefore: now}}, opPrepare},
+		{"stopped before it began", stepInput{rec: &store.Task{Phase: store.Waiting}, stop: true}, opRemove},
+		{"stopped while it waits", stepInput{rec: &store.Task{Phase: store.Waiting, NotBefore: later}, stop: true}, opRemove},
+		{"cannot be built", stepInput{rec: &store.Task{Phase: store.Waiting, GiveUp: "no"}}, opRemove},
+		{"prepared", stepInput{rec: &store.Task{Phase: store.Starting}}, opStart},
+		{"stopped between prepare and start", stepInput{rec: &store.Task{Phase: store.Starting}, stop: true}, opRemove},
+		{"agent restarted", stepInput{rec: &store.Task{Phase: store.Running}}, opRecover},
+		{"agent restarted, to be stopped", stepInput{rec: &store.Task{Phase: store.Running}, stop: true}, opRecover},
+		{"runs", stepInput{rec: &store.Task{Phase: store.Running}, attached: true}, opWait},
+		{"runs, its grant has changed", stepInput{rec: &store.Task{Phase: store.Running}, attached: true, outdated: true}, opUpdate},
+		{"to be stopped", stepInput{rec: &store.Task{Phase: store.Running}, attached: true, stop: true, outdated: true}, opStop},
+		{"stopped", stepInput{rec: &store.Task{Phase: store.Running}, attached: true, stop: true, stopped: true}, opWait},
+		{"held by its group", stepInput{rec: &store.Task{Phase: store.Waiting}, hold: true}, opHold},
+		{"held, and prepared before a crash", stepInput{rec: &store.Task{Phase: store.Starting}, hold: true}, opHold},
+		{"held and stopped", stepInput{rec: &store.Task{Phase: store.Waiting}, hold: true, stop: true}, opRemove},
+		{"runs though its group would hold it now", stepInput{rec: &store.Task{Phase: store.Running}, hold: true, attached: true}, opWait},
+		{"to be stopped after its delay", stepInput{rec: &store.Task{Phase: store.Running}, attached: true, stop: true, stopAt: later}, opWait},
+		{"its delay has passed", stepInput{rec: &store.Task{Phase: store.Running}, attached: true, stop: true, stopAt: now}, opStop},
+		{"given up within its delay", stepInput{rec: &store.Task{Phase: store.Running, GiveUp: "why"}, attached: true, stop: true, stopAt: later}, opStop},
+		{"to be restarted", stepInput{rec: &store.Task{Phase: store.Running, Restart: "why"}, attached: true}, opStop},
+		{"unwell", stepInput{rec: &store.Task{Phase: store.Running, Unhealthy: "why"}, attached: true}, opStop},
+		{"unwell within its delay", stepInput{rec: &store.Task{Phase: store.Running, Unhealthy: "why"}, attached: true, stop: true, stopAt: later}, opStop},
+		{"to be given up", stepInput{rec: &store.Task{Phase: store.Running, GiveUp: "why"}, attached: true}, opStop},
+		{"ended", stepInput{rec: &store.Task{Phase: store.Exited}}, opRemove},
+		{"over", stepInput{rec: &store.Task{Phase: store.Dead}}, opIdle},
+		{"over, stopped", stepInput{rec: &store.Task{Phase: store.Dead}, stop: true}, opIdle},
 	} {
 		tc.s.now = now
-		if got := next(tc.s); got != tc.want {
+		if got := nextOp(tc.s); got != tc.want {
 			t.Errorf("%s: %s, want %s", tc.name, got, tc.want)
 		}
 	}
@@ -62,21 +62,21 @@ func TestWaitsUntilNextSaysSomethingElse(t *testing.T) {
 	for flags := range 1 << 6 {
 		for i := range len(times) * len(times) * len(times) {
 			is := func(bit int) bool { return flags&(1<<bit) != 0 }
-			s := situation{
+			s := stepInput{
 				rec: &store.Task{Phase: store.Running}, attached: true, now: now,
-				stop: is(0), stopped: is(1), outdated: is(2), changed: is(3), departs: is(4), hold: is(5),
+				stop: is(0), stopped: is(1), outdated: is(2), changed: is(3), migrateOut: is(4), hold: is(5),
 				stopAt: times[i%5], updateAt: times[i/5%5], renderAt: times[i/25],
 			}
-			if next(s) != opWait {
+			if nextOp(s) != opWait {
 				continue
 			}
 			waits++
-			until := s.until()
+			until := s.nextDeadline()
 			for _, later := range append(times[3:], now.Add(time.Hour)) {
 				then := s
 				then.now = later
-				if more := next(then) != opWait; more != (!until.IsZero() && !later.Before(until)) {
-					t.Fatalf("%+v waits until %v; at %v next is %s", s, until, later, next(then))
+				if more := nextOp(then) != opWait; more != (!until.IsZero() && !later.Before(until)) {
+					t.Fatalf("%+v waits until %v; at %v next is %s", s, until, later, nextOp(then))
 				}
 			}
 			if !until.IsZero() && !until.After(now) {
@@ -92,11 +92,11 @@ func TestWaitsUntilNextSaysSomethingElse(t *testing.T) {
 func TestJudge(t *testing.T) {
 	now := time.Unix(10000, 0)
 	ok, bad := &drivers.Exit{}, &drivers.Exit{Code: 1}
-	service := policy{attempts: 2, interval: time.Minute, delay: time.Second, maxDelay: 10 * time.Second, onSuccess: true}
+	service := restartPolicy{attempts: 2, interval: time.Minute, delay: time.Second, maxDelay: 10 * time.Second, onSuccess: true}
 	batch := service
 	batch.onSuccess = false
 	patient := service
-	patient.waitOut = true
+	patient.delayMode = true
 	ago := func(d ...time.Duration) []time.Time {
 		var all []time.Time
 		for _, d := range d {
@@ -107,29 +107,29 @@ func TestJudge(t *testing.T) {
 	for _, tc := range []struct {
 		name string
 		rec  *store.Task
-		p    policy
+		p    restartPolicy
 		stop bool
-		want verdict
+		want restartDecision
 	}{
-		{"a service ends well", &store.Task{Exit: ok}, service, false, verdict{again: true, counts: true, at: now.Add(time.Second)}},
-		{"a service fails", &store.Task{Exit: bad}, service, false, verdict{again: true, counts: true, at: now.Add(time.Second)}},
-		{"the delay doubles", &store.Task{Exit: bad, Restarts: ago(5 * time.Second)}, service, false, verdict{again: true, counts: true, at: now.Add(2 * time.Second)}},
-		{"used up", &store.Task{Exit: bad, Restarts: ago(9*time.Second, 5*time.Second)}, service, false, verdict{failed: true, why: "restart attempts are exhausted"}},
-		{"old ones do not count", &store.Task{Exit: bad, Restarts: ago(2*time.Minute, 5*time.Second)}, service, false, verdict{again: true, counts: true, at: now.Add(2 * time.Second)}},
+		{"a service ends well", &store.Task{Exit: ok}, service, false, restartDecision{restart: true, counts: true, at: now.Add(time.Second)}},
+		{"a service fails", &store.Task{Exit: bad}, service, false, restartDecision{restart: true, counts: true, at: now.Add(time.Second)}},
+		{"the delay doubles", &store.Task{Exit: bad, Restarts: ago(5 * time.Second)}, service, false, restartDecision{restart: true, counts: true, at: now.Add(2 * time.Second)}},
+		{"used up", &store.Task{Exit: bad, Restarts: ago(9*time.Second, 5*time.Second)}, service, false, restartDecision{failed: true, reason: "restart attempts are exhausted"}},
+		{"old ones do not count", &store.Task{Exit: bad, Restarts: ago(2*time.Minute, 5*time.Second)}, service, false, restartDecision{restart: true, counts: true, at: now.Add(2 * time.Second)}},
 		{"used up, mode delay", &store.Task{Exit: bad, Restarts: ago(9*time.Second, 5*time.Second)}, patient, false,
-			verdict{again: true, counts: true, at: now.Add(51 * time.Second), why: "restart attempts are exhausted for this interval"}},
-		{"a batch task ends well", &store.Task{Exit: ok}, batch, false, verdict{}},
-		{"a batch task fails", &store.Task{Exit: bad}, batch, false, verdict{again: true, counts: true, at: now.Add(time.Second)}},
-		{"stopped", &store.Task{Exit: &drivers.Exit{Signal: 15}}, service, true, verdict{}},
-		{"given up", &store.Task{GiveUp: "bad config"}, service, false, verdict{failed: true, why: "bad config"}},
-		{"given up and stopped", &store.Task{GiveUp: "bad config"}, service, true, verdict{failed: true, why: "bad config"}},
-		{"restart ordered", &store.Task{Exit: ok, Restart: "somebody ordered it", Restarts: ago(1, 2, 3)}, batch, false, verdict{again: true, at: now, why: "somebody ordered it"}},
-		{"unwell, and ended well", &store.Task{Exit: ok, Unhealthy: "check"}, batch, false, verdict{again: true, counts: true, at: now.Add(time.Second)}},
+			restartDecision{restart: true, counts: true, at: now.Add(51 * time.Second), reason: "restart attempts are exhausted for this interval"}},
+		{"a batch task ends well", &store.Task{Exit: ok}, batch, false, restartDecision{}},
+		{"a batch task fails", &store.Task{Exit: bad}, batch, false, restartDecision{restart: true, counts: true, at: now.Add(time.Second)}},
+		{"stopped", &store.Task{Exit: &drivers.Exit{Signal: 15}}, service, true, restartDecision{}},
+		{"given up", &store.Task{GiveUp: "bad config"}, service, false, restartDecision{failed: true, reason: "bad config"}},
+		{"given up and stopped", &store.Task{GiveUp: "bad config"}, service, true, restartDecision{failed: true, reason: "bad config"}},
+		{"restart ordered", &store.Task{Exit: ok, Restart: "somebody ordered it", Restarts: ago(1, 2, 3)}, batch, false, restartDecision{restart: true, at: now, reason: "somebody ordered it"}},
+		{"unwell, and ended well", &store.Task{Exit: ok, Unhealthy: "check"}, batch, false, restartDecision{restart: true, counts: true, at: now.Add(time.Second)}},
 		{"unwell, used up", &store.Task{Exit: ok, Unhealthy: "check", Restarts: ago(9*time.Second, 5*time.Second)}, batch, false,
-			verdict{failed: true, why: "restart attempts are exhausted"}},
-		{"unwell and stopped", &store.Task{Exit: ok, Unhealthy: "check"}, service, true, verdict{}},
+			restartDecision{failed: true, reason: "restart attempts are exhausted"}},
+		{"unwell and stopped", &store.Task{Exit: ok, Unhealthy: "check"}, service, true, restartDecision{}},
 		{"the clock went back", &store.Task{Exit: bad, Restarts: []time.Time{now.Add(time.Hour), now.Add(2 * time.Hour)}}, service, false,
-			verdict{failed: true, why: "restart attempts are exhausted"}},
+			restartDecision{failed: true, reason: "restart attempts are exhausted"}},
 	} {
 		if got := decideRestart(tc.rec, tc.p, tc.stop, now); got != tc.want {
 			t.Errorf("%s:\n got %+v\nwant %+v", tc.name, got, tc.want)
@@ -138,13 +138,13 @@ func TestJudge(t *testing.T) {
 }
 
 func TestBackOffIsBounded(t *testing.T) {
-	p := policy{delay: time.Second, maxDelay: time.Minute}
+	p := restartPolicy{delay: time.Second, maxDelay: time.Minute}
 	for n, want := range []int{1, 2, 4, 8, 16, 32, 60, 60} {
-		if got := backOff(p, n); got != time.Duration(want)*time.Second {
+		if got := restartDelay(p, n); got != time.Duration(want)*time.Second {
 			t.Errorf("wait before restart %d: %s, want %ds", n, got, want)
 		}
 	}
-	if got := backOff(p, 1000000); got != time.Minute {
+	if got := restartDelay(p, 1000000); got != time.Minute {
 		t.Errorf("after a million: %s", got)
 	}
 }
@@ -166,7 +166,7 @@ func TestWhoIsStartedAgainAfterAGoodEnd(t *testing.T) {
 		for kind, want := range map[berthv1.Job_Type]bool{
 			berthv1.Job_service: tc.service, berthv1.Job_system: tc.service, berthv1.Job_batch: tc.batch, berthv1.Job_sysbatch: tc.batch,
 		} {
-			if got := policyFor(&berthv1.Job{Type: kind}, &berthv1.Group{}, task).onSuccess; got != want {
+			if got := restartPolicyFor(&berthv1.Job{Type: kind}, &berthv1.Group{}, task).onSuccess; got != want {
 				t.Errorf("%s, %q, sidecar %v: %v", kind, tc.hook, tc.sidecar, got)
 			}
 		}

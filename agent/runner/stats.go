@@ -21,7 +21,7 @@ func (m *Manager) Stats(ctx context.Context, prefix string) (*berthv1.AllocStats
 	}
 	stats := &berthv1.AllocStats{}
 	for _, t := range a.tasks {
-		d, task, err := m.Running(a.id, t.def)
+		d, task, err := m.Running(a.id, t.name)
 		if err != nil {
 			continue
 		}
@@ -31,7 +31,7 @@ func (m *Manager) Stats(ctx context.Context, prefix string) (*berthv1.AllocStats
 		}
 		if s, err := reader.Stats(ctx, task.ID); err == nil {
 			stats.Tasks = append(stats.Tasks, &berthv1.TaskStats{
-				Task: t.def, Time: timestamppb.New(s.Time), CpuTime: durationpb.New(s.CPUTime), MemoryBytes: s.MemoryBytes, Pids: s.PIDs,
+				Task: t.name, Time: timestamppb.New(s.Time), CpuTime: durationpb.New(s.CPUTime), MemoryBytes: s.MemoryBytes, Pids: s.PIDs,
 			})
 		}
 	}

@@ -19,7 +19,7 @@ import (
 
 // driver returns the task's driver.
 func (t *task) driver() (drivers.Driver, error) {
-	name := t.alloc.taskSpec(t.def).GetDriver()
+	name := t.alloc.taskSpec(t.name).GetDriver()
 	if d := t.m.cfg.Driver(name); d != nil {
 		return d, nil
 	}
@@ -39,12 +39,12 @@ func (t *task) build() (*drivers.Task, error) {
 
 // specAfter returns the task's spec with the results of the given hooks.
 func (t *task) specAfter(hooks []hook.Hook) *spec {
-	s := t.alloc.spec(t.def)
+	s := t.alloc.spec(t.name)
 	s.dirs = t.m.cfg.Layout.dirs(t.key)
 	s.variables = variables{t.m.cfg.Catalog, s.alloc.GetNamespace()}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s.shared = t.shared
+	s.sharedCPUs = t.sharedCPUs
 	for _, h := range hooks {
 		s.setup.Merge(t.rec.Setup[h.Name()])
 	}
@@ -58,7 +58,7 @@ func (t *task) prepare(ctx context.Context, wakes uint64) error {
 		return nil
 	}
 	t.rec.State.Phase = berthv1.TaskState_preparing
-	t.rec.Config = configDigest(t.alloc.taskSpec(t.def))
+	t.rec.Config = configDigest(t.alloc.taskSpec(t.name))
 	t.publish(false)
 	if ready, err := t.hooks.setup(ctx, wakes, d); !ready {
 		return err
@@ -72,16 +72,16 @@ func (t *task) prepare(ctx context.Context, wakes uint64) error {
 		return t.receive(ctx, wakes, d, dt)
 	}
 	opCtx, release := t.interruptible(ctx, wakes, true)
-	told, heard := t.preparing()
-	err = d.Prepare(opCtx, dt, told)
-	heard()
-	interrupted := stoppedBy(opCtx, err)
+	report, stop := t.prepareProgress()
+	err = d.Prepare(opCtx, dt, report)
+	stop()
+	interrupted := wasCancelled(opCtx, err)
 	release()
 	switch {
 	case err != nil && interrupted:
 		return nil
 	case err != nil:
-		return t.cannot("prepare", err)
+		return t.failStart("prepare", err)
 	}
 	if err := t.m.fault("before save prepared"); err != nil {
 		return err
@@ -94,35 +94,36 @@ func (t *task) prepare(ctx context.Context, wakes uint64) error {
 		return nil
 	}
 	t.unsaved = false
-	t.succeeded()
+	t.resetRetry()
 	return t.m.fault("after save prepared")
 }
 
-// preparing publishes the driver's progress messages until heard is called.
-func (t *task) preparing() (told func(string), heard func()) {
+// prepareProgress returns a function that publishes the driver's progress messages until stop is
+// called.
+func (t *task) prepareProgress() (report func(string), stop func()) {
 	var mu sync.Mutex // a driver may report from any goroutine
-	over, last := false, ""
-	told = func(text string) {
+	stopped, last := false, ""
+	report = func(text string) {
 		mu.Lock()
 		defer mu.Unlock()
-		if over || text == last {
+		if stopped || text == last {
 			return
 		}
 		last = text
 		t.log.Debug("preparing", "progress", text)
 		t.progress("preparing", text)
 	}
-	return told, func() {
+	return report, func() {
 		mu.Lock()
 		defer mu.Unlock()
-		over = true
+		stopped = true
 	}
 }
 
 func (t *task) start(ctx context.Context, wakes uint64) error {
 	d, err := t.driver()
 	if err != nil {
-		return t.cannot("start", err)
+		return t.failStart("start", err)
 	}
 	if !t.hooks.active { // the agent was restarted after Prepare
 		if ready, err := t.hooks.setup(ctx, wakes, d); !ready {
@@ -134,21 +135,21 @@ func (t *task) start(ctx context.Context, wakes uint64) error {
 	t.mu.Unlock()
 	dt, err := t.build()
 	if err != nil {
-		return t.cannot("start", err)
+		return t.failStart("start", err)
 	}
-	s := t.alloc.spec(t.def)
+	s := t.alloc.spec(t.name)
 	if t.rec.Config != configDigest(s.task) {
 		return t.prepareAgain()
 	}
-	if !t.takeCPUs(ctx, ownCPUs(formatLimits(dt))) {
+	if !t.takeCPUs(ctx, exclusiveCPUs(formatLimits(dt))) {
 		return nil
 	}
 	handle, err := d.Start(ctx, dt)
 	if err != nil {
-		if stoppedBy(ctx, err) {
+		if wasCancelled(ctx, err) {
 			return nil
 		}
-		return t.cannot("start", err)
+		return t.failStart("start", err)
 	}
 	if err := t.m.fault("started"); err != nil {
 		return err
@@ -168,20 +169,20 @@ func (t *task) start(ctx context.Context, wakes uint64) error {
 	t.applied(s)
 	t.rec.Limits = formatLimits(dt)
 	t.attached = true
-	t.succeeded()
+	t.resetRetry()
 	t.watchCondition(ctx, d)
 	t.log.Info("task started", "driver", handle.Driver, "pid", handle.PID)
-	return t.settle("started")
+	return t.commit("started")
 }
 
-// cannot records that a task could not be prepared or started.
-func (t *task) cannot(what string, err error) error {
-	why := fmt.Sprintf("the driver could not %s the task: %v", what, err)
+// failStart records that a task could not be prepared or started.
+func (t *task) failStart(operation string, err error) error {
+	reason := fmt.Sprintf("the driver could not %s the task: %v", operation, err)
 	if problem.Is(err, problem.Invalid) || problem.Is(err, problem.Unsupported) {
-		t.rec.GiveUp = why // not retryable
+		t.rec.GiveUp = reason // not retryable
 	}
-	t.ended(&drivers.Exit{Err: why, At: time.Now()}, "driver error")
-	return t.settle("not started")
+	t.recordExit(&drivers.Exit{Err: reason, At: time.Now()}, "driver error")
+	return t.commit("not started")
 }
 
 func (t *task) recover(ctx context.Context) error {
@@ -195,7 +196,7 @@ func (t *task) recover(ctx context.Context) error {
 	switch {
 	case err == nil:
 		t.attached = true
-		t.succeeded()
+		t.resetRetry()
 		t.hooks.recover(ctx, d)
 		t.rec.State.Phase, t.rec.State.Pid = berthv1.TaskState_started, uint32(max(0, t.rec.Handle.PID))
 		t.event("recovered", "recovered after an agent restart, "+formatPID(t.rec.Handle))
@@ -203,7 +204,7 @@ func (t *task) recover(ctx context.Context) error {
 		t.watchCondition(ctx, d)
 		t.publish(false)
 		return nil
-	case stoppedBy(ctx, err):
+	case wasCancelled(ctx, err):
 		return nil
 	case !problem.Is(err, problem.NotFound):
 		t.retry(ctx, "recover", err)
@@ -214,12 +215,12 @@ func (t *task) recover(ctx context.Context) error {
 		exit.Err = "lost in a host reboot"
 		t.rec.Restart = "the host was rebooted" // not a failure of the task
 	}
-	t.ended(exit, "lost")
-	return t.settle("gone")
+	t.recordExit(exit, "lost")
+	return t.commit("gone")
 }
 
 // wait returns when the task has exited or another operation is needed.
-func (t *task) wait(ctx context.Context, wakes uint64, s situation) error {
+func (t *task) wait(ctx context.Context, wakes uint64, s stepInput) error {
 	d, err := t.driver()
 	if err != nil {
 		t.attached = false
@@ -233,12 +234,12 @@ func (t *task) wait(ctx context.Context, wakes uint64, s situation) error {
 	release()
 	switch {
 	case err == nil:
-		t.succeeded()
-		t.ended(exit, "exited")
-		return t.settle("exited")
+		t.resetRetry()
+		t.recordExit(exit, "exited")
+		return t.commit("exited")
 	case problem.Is(err, problem.NotFound):
-		t.ended(&drivers.Exit{Err: "the driver lost the task: " + err.Error(), At: time.Now()}, "lost")
-		return t.settle("exited")
+		t.recordExit(&drivers.Exit{Err: "the driver lost the task: " + err.Error(), At: time.Now()}, "lost")
+		return t.commit("exited")
 	case interrupted:
 		return nil
 	}
@@ -250,8 +251,8 @@ func (t *task) wait(ctx context.Context, wakes uint64, s situation) error {
 
 // waitContext returns a context that expires when the next timed action is due, or when storing
 // the record must be retried.
-func (t *task) waitContext(ctx context.Context, s situation) (context.Context, context.CancelFunc) {
-	if at := s.until(); !at.IsZero() {
+func (t *task) waitContext(ctx context.Context, s stepInput) (context.Context, context.CancelFunc) {
+	if at := s.nextDeadline(); !at.IsZero() {
 		return context.WithTimeout(ctx, t.waitTimeout(at.Sub(s.now)))
 	}
 	if t.unsaved {
@@ -269,20 +270,20 @@ func (t *task) doStop(ctx context.Context) error {
 	dt, _ := t.build()
 	if t.rec.Restart == "" && t.rec.Unhealthy == "" && t.failures == 0 {
 		t.mu.Lock()
-		why := t.stopWhy
+		reason := t.stopReason
 		t.mu.Unlock()
-		t.event("killing", formatKill(dt, why))
+		t.event("killing", formatKill(dt, reason))
 		t.publish(false)
 	}
 	err = d.Stop(ctx, dt.ID, dt.KillSignal, dt.KillTimeout)
 	if err != nil && !problem.Is(err, problem.NotFound) {
-		if !stoppedBy(ctx, err) {
+		if !wasCancelled(ctx, err) {
 			t.retry(ctx, "stop", err)
 		}
 		return nil
 	}
 	t.stopped = true
-	t.succeeded()
+	t.resetRetry()
 	return nil
 }
 
@@ -291,49 +292,49 @@ func (t *task) remove(ctx context.Context) error {
 	if d, err := t.driver(); err == nil {
 		dt, _ := t.build()
 		if err := d.Remove(ctx, dt, t.rec.Handle); err != nil {
-			if !stoppedBy(ctx, err) {
+			if !wasCancelled(ctx, err) {
 				t.retry(ctx, "remove", err)
 			}
 			return nil
 		}
 	}
-	t.m.owners.has(t, topology.CPUSet{})
+	t.m.cpuOwners.set(t, topology.CPUSet{})
 	if err := t.m.fault("removed"); err != nil {
 		return err
 	}
 	if err := t.m.cfg.Layout.dropHandle(t.key); err != nil {
 		t.log.Warn("cannot delete the backup copy of the task's handle", "error", err)
 	}
-	s := t.situation()
-	v := decideRestart(t.rec, t.alloc.policy(t.def), s.stop || t.alloc.stopping(t.def), s.now)
-	if !v.again {
+	s := t.stepInput()
+	v := decideRestart(t.rec, t.alloc.restartPolicy(t.name), s.stop || t.alloc.stopping(t.name), s.now)
+	if !v.restart {
 		if v.failed {
-			t.rec.GiveUp = v.why // keeps the verdict while teardown is retried
+			t.rec.GiveUp = v.reason // keeps the verdict while teardown is retried
 		}
-		if err := t.alloc.release(ctx, t.def); err != nil {
+		if err := t.alloc.release(ctx, t.name); err != nil {
 			if ctx.Err() == nil {
-				t.tryAgain(ctx, eventTeardownFailed, "teardown", err)
+				t.retryWithEvent(ctx, eventTeardownFailed, "teardown", err)
 			}
 			return nil
 		}
 		t.hooks.discard()
 	}
-	t.conclude(v, s.now)
+	t.applyDecision(v, s.now)
 	if t.rec.Phase == store.Dead {
 		if err := t.m.cfg.Layout.dropSecrets(t.key); err != nil {
 			t.log.Warn("cannot delete the task's secrets directory", "error", err)
 		}
 	}
-	t.succeeded()
-	return t.settle("removed")
+	t.resetRetry()
+	return t.commit("removed")
 }
 
-func (t *task) conclude(v verdict, now time.Time) {
+func (t *task) applyDecision(v restartDecision, now time.Time) {
 	st := t.rec.State
 	t.rec.Handle, st.Pid = nil, 0
-	if v.again {
+	if v.restart {
 		if v.counts {
-			keep := recentRestarts(t.rec.Restarts, t.alloc.policy(t.def).interval, now)
+			keep := recentRestarts(t.rec.Restarts, t.alloc.restartPolicy(t.name).interval, now)
 			t.rec.Restarts = append(keep, now)
 		}
 		t.rec.Phase, t.rec.NotBefore, t.rec.Exit, t.rec.Restart, t.rec.Unhealthy = store.Waiting, v.at, nil, "", ""
@@ -343,8 +344,8 @@ func (t *task) conclude(v verdict, now time.Time) {
 		if d := v.at.Sub(now); d > 0 {
 			text = "in " + d.Round(time.Millisecond).String()
 		}
-		if v.why != "" {
-			text += ": " + v.why
+		if v.reason != "" {
+			text += ": " + v.reason
 		}
 		t.event("restarting", text)
 		return
@@ -355,8 +356,8 @@ func (t *task) conclude(v verdict, now time.Time) {
 		st.FinishTime = timestamppb.New(t.rec.Exit.At)
 	}
 	if v.failed {
-		t.event("failed", v.why)
-		t.log.Warn("task failed permanently", "why", v.why)
+		t.event("failed", v.reason)
+		t.log.Warn("task failed permanently", "why", v.reason)
 	}
 }
 
@@ -367,10 +368,10 @@ func formatPID(h *drivers.Handle) string {
 	return "no process of its own"
 }
 
-func formatKill(dt *drivers.Task, why string) string {
+func formatKill(dt *drivers.Task, reason string) string {
 	text := fmt.Sprintf("%s, and after %s SIGKILL", cmp.Or(dt.KillSignal, "the image's stop signal"), dt.KillTimeout)
-	if why != "" {
-		text = why + ": " + text
+	if reason != "" {
+		text = reason + ": " + text
 	}
 	return text
 }

@@ -117,7 +117,7 @@ func TestDiskStaysOnItsNode(t *testing.T) {
 		}
 		n.m.cfg.MaxDead = -1
 		n.m.deleteOldDirs()
-		if !n.m.cfg.Layout.untouched("a1") {
+		if !n.m.cfg.Layout.isEmpty("a1") {
 			t.Error("what nobody wants any more is still there")
 		}
 		// A task deletes the data and restarts. The agent does not fetch it again.

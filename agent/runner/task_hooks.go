@@ -31,7 +31,7 @@ func (s *taskHooks) input(i int, d drivers.Driver) *hook.Task {
 	resolved, _ := spec.build() // a later hook may define the variables that are still unknown
 	in := &hook.Task{
 		Alloc: t.alloc.forHooks(spec), Spec: spec.task, Driver: d.Info(), Resolved: resolved,
-		Expand: names{node: spec.node, env: resolved.Env}.expand, Progress: t.progress, Fault: t.m.hookFault,
+		Expand: interpolator{node: spec.node, env: resolved.Env}.expand, Progress: t.progress, Fault: t.m.hookFault,
 		Event: func(kind, message string) {
 			t.log.Info("task event", "type", kind, "message", message)
 			t.event(kind, message)
@@ -100,15 +100,15 @@ func (s *taskHooks) failed(ctx context.Context, h hook.Hook, err error) error {
 		kind = n.FailureEvent()
 	}
 	if hook.IsTransient(err) {
-		t.tryAgain(ctx, kind, h.Name(), err)
+		t.retryWithEvent(ctx, kind, h.Name(), err)
 		return nil
 	}
 	reason := h.Name() + ": " + err.Error()
 	if problem.Is(err, problem.Invalid) || problem.Is(err, problem.Unsupported) {
 		t.rec.GiveUp = reason
 	}
-	t.ended(&drivers.Exit{Err: reason, At: time.Now()}, kind)
-	return t.settle("not started")
+	t.recordExit(&drivers.Exit{Err: reason, At: time.Now()}, kind)
+	return t.commit("not started")
 }
 
 // recover runs every hook's Recover, once per agent process.
@@ -158,7 +158,7 @@ func (s *taskHooks) refresh(ctx context.Context) error {
 		}
 		if out.Restart != "" {
 			t.rec.Restart = out.Restart
-			return t.settle("refreshed")
+			return t.commit("refreshed")
 		}
 		if !out.Next.IsZero() && (s.refreshAt.IsZero() || out.Next.Before(s.refreshAt)) {
 			s.refreshAt = out.Next

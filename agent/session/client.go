@@ -42,8 +42,8 @@ const (
 	// s), or nodes would be marked down after every loss of quorum.
 	dialMin = 100 * time.Millisecond
 	dialMax = 4 * time.Second
-	// steady is how long a session must last to reset the backoff.
-	steady = 10 * time.Second
+	// stableSession is how long a session must last to reset the backoff.
+	stableSession = 10 * time.Second
 	// staleTimeout is how long outdated assignments are refused. A lagging server catches up, but
 	// a restored cluster of protocol 1 servers does not.
 	staleTimeout = time.Minute
@@ -114,15 +114,15 @@ type Client struct {
 	instanceID  string // distinguishes this process from others with the same node id
 	nodeChanged chan struct{}
 
-	mu         sync.Mutex
-	revision   uint64    // results_in of the current assignments
-	staleSince time.Time // since when servers have offered only older assignments
-	servers    []string  // learned from the servers; nil until then
-	lastHeard  time.Time
-	connected  string                     // address of the session's server, or ""
-	conn       grpc.ClientConnInterface   // valid while connected
-	rpc        berthv1.AgentServiceClient // client for that server, or nil
-	lastLogged map[string]time.Time       // when each failure message was last logged
+	mu          sync.Mutex
+	revision    uint64    // results_in of the current assignments
+	staleSince  time.Time // since when servers have offered only older assignments
+	servers     []string  // learned from the servers; nil until then
+	lastContact time.Time
+	connected   string                     // address of the session's server, or ""
+	conn        grpc.ClientConnInterface   // valid while connected
+	rpc         berthv1.AgentServiceClient // client for that server, or nil
+	lastLogged  map[string]time.Time       // when each failure message was last logged
 }
 
 // New returns a Client without dialling.
@@ -163,7 +163,7 @@ func (c *Client) Run(ctx context.Context) error {
 	}
 	c.mu.Lock()
 	c.servers = c.cfg.Memory.Servers()
-	c.lastHeard = time.Now()
+	c.lastContact = time.Now()
 	c.mu.Unlock()
 	c.cfg.Contact(time.Now())
 	var last string
@@ -171,41 +171,41 @@ func (c *Client) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		for _, addr := range c.shuffled(last) {
 			began := time.Now()
-			err := c.session(ctx, addr)
+			err := c.runSession(ctx, addr)
 			if problem.Is(err, problem.Exists) && c.Connected() == "" {
 				return err
 			}
-			c.ended(ctx, addr, err)
+			c.sessionEnded(ctx, addr, err)
 			if ctx.Err() != nil {
 				return nil
 			}
 			last = addr
-			if time.Since(began) >= steady || errors.Is(err, errRedirect) {
+			if time.Since(began) >= stableSession || errors.Is(err, errRedirect) {
 				backoff.Reset()
 			}
-			if time.Since(began) >= steady {
+			if time.Since(began) >= stableSession {
 				break // the list may have changed
 			}
-			pause(ctx, jitter(dialMin/5))
+			sleep(ctx, jitter(dialMin/5))
 		}
-		pause(ctx, backoff.NextBackOff())
+		sleep(ctx, backoff.NextBackOff())
 	}
 	return nil
 }
 
-// ended logs why a session was closed.
-func (c *Client) ended(ctx context.Context, addr string, err error) {
+// sessionEnded logs why a session was closed.
+func (c *Client) sessionEnded(ctx context.Context, addr string, err error) {
 	c.mu.Lock()
-	was, recordContact := c.connected, c.lastHeard
+	connected, lastContact := c.connected, c.lastContact
 	c.connected, c.rpc = "", nil
 	c.mu.Unlock()
-	if was != "" {
-		c.cfg.Contact(recordContact)
+	if connected != "" {
+		c.cfg.Contact(lastContact)
 	}
 	switch {
 	case ctx.Err() != nil:
 		c.log.Info("closed the session because the agent is stopping; workloads keep running", "server", addr)
-	case was != "":
+	case connected != "":
 		c.log.Warn("the session with the server ended; reconnecting, workloads keep running", "server", addr, "why", err)
 	default:
 		c.log.Log(ctx, c.logLevel(addr+": "+err.Error()), "cannot establish a session with this server; retrying, workloads keep running", "server", addr, "why", err)
@@ -229,13 +229,13 @@ func (c *Client) logLevel(message string) slog.Level {
 // addresses returns all known servers.
 func (c *Client) addresses() []string {
 	c.mu.Lock()
-	told := c.servers
+	learned := c.servers
 	c.mu.Unlock()
-	if told == nil {
-		told = c.cfg.Memory.Servers()
+	if learned == nil {
+		learned = c.cfg.Memory.Servers()
 	}
 	var all []string
-	for _, a := range append(slices.Clone(told), c.cfg.Servers...) {
+	for _, a := range append(slices.Clone(learned), c.cfg.Servers...) {
 		if a != "" && !slices.Contains(all, a) {
 			all = append(all, a)
 		}
@@ -283,12 +283,12 @@ func (c *Client) dial(addr string) (*grpc.ClientConn, error) {
 // recordContact records contact with a server.
 func (c *Client) recordContact() {
 	c.mu.Lock()
-	c.lastHeard = time.Now()
+	c.lastContact = time.Now()
 	c.mu.Unlock()
 }
 
-// learn stores the servers' addresses.
-func (c *Client) learn(servers []string) {
+// updateServers stores the servers' addresses.
+func (c *Client) updateServers(servers []string) {
 	servers = slices.Sorted(slices.Values(servers)) // servers may list them in different orders
 	c.mu.Lock()
 	same := len(servers) == 0 || slices.Equal(servers, c.servers)
@@ -305,8 +305,8 @@ func (c *Client) learn(servers []string) {
 	}
 }
 
-// pause waits for d, or until ctx is cancelled.
-func pause(ctx context.Context, d time.Duration) {
+// sleep waits for d, or until ctx is cancelled.
+func sleep(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {

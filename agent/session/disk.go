@@ -44,7 +44,7 @@ func (c *Client) FetchRetainedDisk(ctx context.Context, allocID, diskID string) 
 type diskReader struct {
 	stream grpc.ServerStreamingClient[berthv1.FileChunk]
 	cancel context.CancelFunc
-	left   []byte
+	buf    []byte
 	offset int64
 	err    error // the stream's error, returned after the buffered data
 }
@@ -60,20 +60,20 @@ func (d *diskReader) next() {
 	case c.GetOffset() != d.offset:
 		d.err = problem.New(problem.Internal, "", "the disk transfer has a gap at byte %d", d.offset)
 	default:
-		d.left = c.GetData()
-		d.offset += int64(len(d.left))
+		d.buf = c.GetData()
+		d.offset += int64(len(d.buf))
 	}
 }
 
 func (d *diskReader) Read(b []byte) (int, error) {
-	for len(d.left) == 0 {
+	for len(d.buf) == 0 {
 		if d.err != nil {
 			return 0, d.err
 		}
 		d.next()
 	}
-	n := copy(b, d.left)
-	d.left = d.left[n:]
+	n := copy(b, d.buf)
+	d.buf = d.buf[n:]
 	return n, nil
 }
 

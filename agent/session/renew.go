@@ -23,20 +23,20 @@ type Certificate interface {
 }
 
 // renewIfDue starts a renewal unless one is in flight. The session continues during and after it.
-func (l *live) renewIfDue(ctx context.Context, ack *berthv1.HeartbeatAck) {
-	cert := l.c.cfg.Certificate
-	if cert == nil || !cert.Due(ack) || !l.renewing.CompareAndSwap(false, true) {
+func (s *session) renewIfDue(ctx context.Context, ack *berthv1.HeartbeatAck) {
+	cert := s.c.cfg.Certificate
+	if cert == nil || !cert.Due(ack) || !s.renewing.CompareAndSwap(false, true) {
 		return
 	}
-	l.wg.Go(func() {
-		defer l.renewing.Store(false)
+	s.wg.Go(func() {
+		defer s.renewing.Store(false)
 		call, cancel := context.WithTimeout(ctx, renewTimeout)
 		defer cancel()
-		if err := cert.Renew(call, l.conn); err == nil {
-			l.c.log.Info("renewed the node's certificate")
+		if err := cert.Renew(call, s.conn); err == nil {
+			s.c.log.Info("renewed the node's certificate")
 		} else if ctx.Err() == nil {
-			l.c.log.Log(ctx, l.c.logLevel("renewal"), "cannot renew the node's certificate; retrying", "error", err)
-			pause(ctx, jitter(renewRetry))
+			s.c.log.Log(ctx, s.c.logLevel("renewal"), "cannot renew the node's certificate; retrying", "error", err)
+			sleep(ctx, jitter(renewRetry))
 		}
 	})
 }

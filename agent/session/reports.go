@@ -11,15 +11,15 @@ import (
 )
 
 const (
-	// The minimum interval between reports. The longer one applies after a report with more than a
-	// few updates, so that updates coalesce under load.
+	// The minimum interval between reports. The longer one applies after a report with more than
+	// smallReport updates, so that updates coalesce under load.
 	shortSpacing, longSpacing = 5 * time.Millisecond, 50 * time.Millisecond
-	few                       = 4
+	smallReport               = 4
 	// batchDelay is how long a non-urgent report waits to be batched.
 	batchDelay = 250 * time.Millisecond
-	// maxReport bounds one report, in updates and bytes.
-	maxReport      = 512
-	maxReportBytes = 1 << 20
+	// maxReportUpdates bounds one report, in updates and bytes.
+	maxReportUpdates = 512
+	maxReportBytes   = 1 << 20
 )
 
 // Reports queues unacknowledged status updates. It keeps only the latest one per allocation, so
@@ -54,7 +54,7 @@ func (r *Reports) Report(u *berthv1.AllocStatusUpdate, urgent bool) {
 	}
 	r.mu.Unlock()
 	if earlier {
-		r.poke()
+		r.signal()
 	}
 }
 
@@ -93,7 +93,7 @@ func (r *Reports) batch() []*berthv1.AllocStatusUpdate {
 	size := 0
 	for _, id := range r.order {
 		u := r.pending[id]
-		if n := proto.Size(u); len(updates) < maxReport && (size+n <= maxReportBytes || len(updates) == 0) {
+		if n := proto.Size(u); len(updates) < maxReportUpdates && (size+n <= maxReportBytes || len(updates) == 0) {
 			updates = append(updates, u)
 			size += n
 		}
@@ -117,7 +117,7 @@ func (r *Reports) confirm(updates []*berthv1.AllocStatusUpdate) {
 	}
 }
 
-func (r *Reports) poke() {
+func (r *Reports) signal() {
 	select {
 	case r.wake <- struct{}{}:
 	default:

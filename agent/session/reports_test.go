@@ -58,17 +58,17 @@ func TestReportsKeepTheNewest(t *testing.T) {
 
 func TestReportsAreBounded(t *testing.T) {
 	r := NewReports()
-	for i := range 3 * maxReport {
+	for i := range 3 * maxReportUpdates {
 		r.Report(&berthv1.AllocStatusUpdate{AllocId: fmt.Sprint(i)}, true)
 	}
-	for want := 3 * maxReport; want > 0; want -= maxReport {
+	for want := 3 * maxReportUpdates; want > 0; want -= maxReportUpdates {
 		b := r.batch()
-		if len(b) != maxReport {
+		if len(b) != maxReportUpdates {
 			t.Fatalf("a report of %d updates", len(b))
 		}
 		r.confirm(b)
-		if _, due := r.dueIn(); due != (want > maxReport) {
-			t.Errorf("with %d left, another report is due: %v", want-maxReport, due)
+		if _, due := r.dueIn(); due != (want > maxReportUpdates) {
+			t.Errorf("with %d left, another report is due: %v", want-maxReportUpdates, due)
 		}
 	}
 	large := string(make([]byte, maxReportBytes))

@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	// greetTimeout is how long a server may take to welcome the agent.
-	greetTimeout = 10 * time.Second
+	// welcomeTimeout is how long a server may take to welcome the agent.
+	welcomeTimeout = 10 * time.Second
 	// The session is closed after silentPeriods heartbeat intervals without a message, but not
-	// before silentMin.
-	silentPeriods = 3
-	silentMin     = 3 * time.Second
+	// before minSilenceTimeout.
+	silentPeriods     = 3
+	minSilenceTimeout = 3 * time.Second
 	// maxHeartbeatGap is the maximum number of intervals between heartbeats while reports substitute
 	// for them. A heartbeat's response carries the server's time and the server list.
 	maxHeartbeatGap = 5
@@ -30,15 +30,15 @@ const (
 	maxStreams = 64
 )
 
-// live is one session. Only its loop sends, and its receiver applies assignments.
-type live struct {
+// session is one stream to a server. Only its loop sends, and its receiver applies assignments.
+type session struct {
 	c              *Client
 	addr           string
 	conn           grpc.ClientConnInterface
 	stream         grpc.BidiStreamingClient[berthv1.AgentMessage, berthv1.ServerMessage]
 	rpc            berthv1.AgentServiceClient
 	cancel         context.CancelCauseFunc
-	silent         *time.Timer // closes the session if the server is silent
+	silenceTimer   *time.Timer // closes the session if the server is silent
 	silenceTimeout time.Duration
 
 	acks    chan *berthv1.ReportAck
@@ -55,8 +55,8 @@ type live struct {
 	renewing atomic.Bool
 }
 
-// session runs a session with one server until it closes.
-func (c *Client) session(ctx context.Context, addr string) error {
+// runSession runs a session with one server until it closes.
+func (c *Client) runSession(ctx context.Context, addr string) error {
 	conn, err := c.dial(addr)
 	if err != nil {
 		return err
@@ -64,29 +64,29 @@ func (c *Client) session(ctx context.Context, addr string) error {
 	defer conn.Close()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	l := &live{
-		c: c, addr: addr, conn: conn, rpc: berthv1.NewAgentServiceClient(conn), cancel: cancel, silenceTimeout: greetTimeout,
+	s := &session{
+		c: c, addr: addr, conn: conn, rpc: berthv1.NewAgentServiceClient(conn), cancel: cancel, silenceTimeout: welcomeTimeout,
 		acks: make(chan *berthv1.ReportAck, 1), welcome: make(chan time.Duration, 1), slots: make(chan struct{}, maxStreams),
 	}
-	l.silent = time.AfterFunc(greetTimeout, func() {
+	s.silenceTimer = time.AfterFunc(welcomeTimeout, func() {
 		cancel(problem.New(problem.Timeout, addr, "the server stopped responding"))
 	})
-	defer l.silent.Stop()
-	if l.stream, err = l.rpc.Session(ctx); err != nil {
+	defer s.silenceTimer.Stop()
+	if s.stream, err = s.rpc.Session(ctx); err != nil {
 		return cause(ctx, err)
 	}
 	hello := &berthv1.Hello{
-		Node: c.cfg.Node(), Revision: c.held(), Protocol: minProtocol, MaxProtocol: maxProtocol,
+		Node: c.cfg.Node(), Revision: c.heldRevision(), Protocol: minProtocol, MaxProtocol: maxProtocol,
 		ClusterId: c.cfg.Memory.ClusterID(), InstanceId: c.instanceID,
 	}
-	if err := l.stream.Send(&berthv1.AgentMessage{Body: &berthv1.AgentMessage_Hello{Hello: hello}}); err != nil {
-		_, err = l.stream.Recv() // the reason
+	if err := s.stream.Send(&berthv1.AgentMessage{Body: &berthv1.AgentMessage_Hello{Hello: hello}}); err != nil {
+		_, err = s.stream.Recv() // the reason
 		return cause(ctx, err)
 	}
-	l.wg.Go(func() { cancel(l.receive(ctx)) })
-	l.loop(ctx)
+	s.wg.Go(func() { cancel(s.receive(ctx)) })
+	s.loop(ctx)
 	cancel(nil)
-	l.wg.Wait()
+	s.wg.Wait()
 	return context.Cause(ctx)
 }
 
@@ -98,49 +98,49 @@ func cause(ctx context.Context, err error) error {
 	return problem.From(err)
 }
 
-func (c *Client) held() uint64 {
+func (c *Client) heldRevision() uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.revision
 }
 
 // receive handles messages until the session closes, and returns the reason.
-func (l *live) receive(ctx context.Context) error {
+func (s *session) receive(ctx context.Context) error {
 	for {
-		m, err := l.stream.Recv()
+		m, err := s.stream.Recv()
 		if err != nil {
 			return cause(ctx, err)
 		}
-		l.silent.Reset(l.silenceTimeout)
-		l.c.recordContact()
-		if err := l.take(ctx, m); err != nil {
+		s.silenceTimer.Reset(s.silenceTimeout)
+		s.c.recordContact()
+		if err := s.handle(ctx, m); err != nil {
 			return err
 		}
-		l.silent.Reset(l.silenceTimeout) // handling the message may have taken a while
+		s.silenceTimer.Reset(s.silenceTimeout) // handling the message may have taken a while
 	}
 }
 
-func (l *live) take(ctx context.Context, m *berthv1.ServerMessage) error {
+func (s *session) handle(ctx context.Context, m *berthv1.ServerMessage) error {
 	switch body := m.GetBody().(type) {
 	case *berthv1.ServerMessage_Welcome:
-		return l.welcomed(body.Welcome)
+		return s.handleWelcome(body.Welcome)
 	case *berthv1.ServerMessage_Assignments:
-		return l.assigned(body.Assignments)
+		return s.handleAssignments(body.Assignments)
 	case *berthv1.ServerMessage_Ack:
 		select {
-		case l.acks <- body.Ack:
+		case s.acks <- body.Ack:
 		case <-ctx.Done():
 		}
 	case *berthv1.ServerMessage_Heartbeat:
-		l.c.learn(body.Heartbeat.GetServers())
-		l.renewIfDue(ctx, body.Heartbeat)
+		s.c.updateServers(body.Heartbeat.GetServers())
+		s.renewIfDue(ctx, body.Heartbeat)
 		if t := body.Heartbeat.GetServerTime(); t != nil {
-			l.c.cfg.Clock(t.AsTime().Sub(timestamppb.Now().AsTime()))
+			s.c.cfg.Clock(t.AsTime().Sub(timestamppb.Now().AsTime()))
 		}
 	case *berthv1.ServerMessage_Open:
-		l.open(ctx, body.Open)
+		s.openStream(ctx, body.Open)
 	case *berthv1.ServerMessage_Known:
-		if d := l.c.cfg.Discovery; d != nil {
+		if d := s.c.cfg.Discovery; d != nil {
 			d.Know(body.Known)
 		}
 	case *berthv1.ServerMessage_Redirect:
@@ -149,63 +149,63 @@ func (l *live) take(ctx context.Context, m *berthv1.ServerMessage) error {
 	return nil // ignore unknown messages from a newer server
 }
 
-func (l *live) welcomed(w *berthv1.Welcome) error {
+func (s *session) handleWelcome(w *berthv1.Welcome) error {
 	if p := w.GetProtocol(); p > maxProtocol {
-		return problem.New(problem.Unsupported, l.addr, "the server chose protocol version %d, this agent speaks %d to %d", p, minProtocol, maxProtocol).
+		return problem.New(problem.Unsupported, s.addr, "the server chose protocol version %d, this agent speaks %d to %d", p, minProtocol, maxProtocol).
 			WithRemedy("upgrade the agent")
 	}
-	mem := l.c.cfg.Memory
+	mem := s.c.cfg.Memory
 	if have := mem.ClusterID(); have != "" && w.GetClusterId() != "" && have != w.GetClusterId() {
-		return problem.New(problem.Conflict, l.addr, "the server belongs to cluster %s, this node to %s", w.GetClusterId(), have).
+		return problem.New(problem.Conflict, s.addr, "the server belongs to cluster %s, this node to %s", w.GetClusterId(), have).
 			WithRemedy("correct the agent's servers; to move the node to that cluster, stop the agent and delete its data directory")
 	} else if have == "" && w.GetClusterId() != "" {
 		if err := mem.SetClusterID(w.GetClusterId()); err != nil {
-			l.c.log.Warn("cannot store the cluster ID", "error", err)
+			s.c.log.Warn("cannot store the cluster ID", "error", err)
 		}
 	}
-	l.c.learn(w.GetServers())
+	s.c.updateServers(w.GetServers())
 	period := w.GetHeartbeatPeriod().AsDuration()
 	if period <= 0 {
-		period = silentMin
+		period = minSilenceTimeout
 	}
-	l.silenceTimeout = max(silentPeriods*period, silentMin)
+	s.silenceTimeout = max(silentPeriods*period, minSilenceTimeout)
 	select {
-	case <-l.welcome: // discard an unread value
+	case <-s.welcome: // discard an unread value
 	default:
 	}
-	l.welcome <- period
+	s.welcome <- period
 	return nil
 }
 
-// assigned applies assignments if they follow the current ones.
-func (l *live) assigned(as *berthv1.Assignments) error {
-	c := l.c
-	held := c.held()
+// handleAssignments applies assignments if they follow the current ones.
+func (s *session) handleAssignments(as *berthv1.Assignments) error {
+	c := s.c
+	held := c.heldRevision()
 	switch {
 	case as.GetComplete():
 		if err := c.checkFresh(as.GetResultsIn()); err != nil {
 			return err
 		}
-	case !l.chained:
+	case !s.chained:
 		return problem.New(problem.Conflict, "assignments", "the server sent a delta before the complete assignments")
 	case as.GetAppliesTo() != held:
 		return problem.New(problem.Conflict, "assignments", "there is a gap: the change applies to revision %d, the agent holds %d", as.GetAppliesTo(), held)
 	}
-	l.silent.Stop() // do not blame the server for a slow disk
+	s.silenceTimer.Stop() // do not blame the server for a slow disk
 	if err := c.cfg.Assignments.Apply(as); err != nil {
 		return fmt.Errorf("applying assignments: %w", err)
 	}
-	first := !l.chained
-	l.chained = true
+	first := !s.chained
+	s.chained = true
 	c.mu.Lock()
 	c.revision = as.GetResultsIn()
 	if first {
-		c.connected, c.conn, c.rpc = l.addr, l.conn, l.rpc
+		c.connected, c.conn, c.rpc = s.addr, s.conn, s.rpc
 	}
 	c.mu.Unlock()
 	if first {
 		c.cfg.Contact(time.Time{})
-		c.log.Info("session with a server established", "server", l.addr, "revision", as.GetResultsIn(), "allocs", len(as.GetAllocs()))
+		c.log.Info("session with a server established", "server", s.addr, "revision", as.GetResultsIn(), "allocs", len(as.GetAllocs()))
 	}
 	return nil
 }
@@ -233,40 +233,40 @@ func (c *Client) checkFresh(revision uint64) error {
 }
 
 // loop sends heartbeats, reports and node changes until the session closes.
-func (l *live) loop(ctx context.Context) {
+func (s *session) loop(ctx context.Context) {
 	var period time.Duration
 	select {
 	case <-ctx.Done():
 		return
-	case period = <-l.welcome:
+	case period = <-s.welcome:
 	}
-	beat, beaten := time.NewTimer(period), time.Now()
-	defer beat.Stop()
+	heartbeat, lastHeartbeat := time.NewTimer(period), time.Now()
+	defer heartbeat.Stop()
 	report := time.NewTimer(time.Hour)
 	defer report.Stop()
-	l.c.cfg.Reports.retry(time.Now()) // resend what an earlier session left unacknowledged
-	topics := newTopics(l.c.cfg.Discovery)
+	s.c.cfg.Reports.retry(time.Now()) // resend what an earlier session left unacknowledged
+	topics := newTopicSender(s.c.cfg.Discovery)
 	defer topics.timer.Stop()
 	for {
-		l.schedule(report)
+		s.schedule(report)
 		var m *berthv1.AgentMessage
 		select {
 		case <-ctx.Done():
 			return
-		case <-beat.C:
-			beat.Reset(period)
-			beaten = time.Now()
-			m = &berthv1.AgentMessage{Body: &berthv1.AgentMessage_Heartbeat{Heartbeat: &berthv1.Heartbeat{Revision: l.c.held()}}}
-		case period = <-l.welcome:
-			beat.Reset(period)
-		case <-l.c.nodeChanged:
-			m = &berthv1.AgentMessage{Body: &berthv1.AgentMessage_Node{Node: l.c.cfg.Node()}}
-		case ack := <-l.acks:
-			l.acknowledged(ack)
-		case <-l.c.cfg.Reports.wake:
+		case <-heartbeat.C:
+			heartbeat.Reset(period)
+			lastHeartbeat = time.Now()
+			m = &berthv1.AgentMessage{Body: &berthv1.AgentMessage_Heartbeat{Heartbeat: &berthv1.Heartbeat{Revision: s.c.heldRevision()}}}
+		case period = <-s.welcome:
+			heartbeat.Reset(period)
+		case <-s.c.nodeChanged:
+			m = &berthv1.AgentMessage{Body: &berthv1.AgentMessage_Node{Node: s.c.cfg.Node()}}
+		case ack := <-s.acks:
+			s.handleAck(ack)
+		case <-s.c.cfg.Reports.wake:
 		case <-report.C:
-			if m = l.report(); m != nil { // a report also counts as a heartbeat
-				beat.Reset(min(period, time.Until(beaten.Add(maxHeartbeatGap*period))))
+			if m = s.report(); m != nil { // a report also counts as a heartbeat
+				heartbeat.Reset(min(period, time.Until(lastHeartbeat.Add(maxHeartbeatGap*period))))
 			}
 		case <-topics.changed:
 			topics.timer.Reset(topicsBatchDelay)
@@ -276,7 +276,7 @@ func (l *live) loop(ctx context.Context) {
 		if m == nil {
 			continue
 		}
-		if err := l.stream.Send(m); err != nil {
+		if err := s.stream.Send(m); err != nil {
 			// Recv gets the error and closes the session.
 			<-ctx.Done()
 			return
@@ -285,73 +285,73 @@ func (l *live) loop(ctx context.Context) {
 }
 
 // schedule sets the timer for the next report, unless one is awaiting its acknowledgement.
-func (l *live) schedule(timer *time.Timer) {
-	d, any := l.c.cfg.Reports.dueIn()
-	if !any || l.inFlight != nil {
+func (s *session) schedule(timer *time.Timer) {
+	d, pending := s.c.cfg.Reports.dueIn()
+	if !pending || s.inFlight != nil {
 		timer.Stop()
 		return
 	}
-	timer.Reset(max(d, time.Until(l.nextReport)))
+	timer.Reset(max(d, time.Until(s.nextReport)))
 }
 
-func (l *live) report() *berthv1.AgentMessage {
-	updates := l.c.cfg.Reports.batch()
+func (s *session) report() *berthv1.AgentMessage {
+	updates := s.c.cfg.Reports.batch()
 	if len(updates) == 0 {
 		return nil
 	}
-	l.sequence++
+	s.sequence++
 	spacing := shortSpacing
-	if len(updates) > few {
+	if len(updates) > smallReport {
 		spacing = longSpacing
 	}
-	l.inFlight, l.nextReport = updates, time.Now().Add(spacing)
-	return &berthv1.AgentMessage{Body: &berthv1.AgentMessage_Report{Report: &berthv1.StatusReport{Sequence: l.sequence, Updates: updates}}}
+	s.inFlight, s.nextReport = updates, time.Now().Add(spacing)
+	return &berthv1.AgentMessage{Body: &berthv1.AgentMessage_Report{Report: &berthv1.StatusReport{Sequence: s.sequence, Updates: updates}}}
 }
 
-func (l *live) acknowledged(ack *berthv1.ReportAck) {
-	if ack.GetSequence() != l.sequence || l.inFlight == nil {
+func (s *session) handleAck(ack *berthv1.ReportAck) {
+	if ack.GetSequence() != s.sequence || s.inFlight == nil {
 		return // duplicate acknowledgement
 	}
-	updates := l.inFlight
-	l.inFlight = nil
+	updates := s.inFlight
+	s.inFlight = nil
 	if p := problem.FromProto(ack.GetProblem()); p != nil {
-		l.c.log.Warn("the server could not commit a report; retrying", "reason", p)
-		l.c.cfg.Reports.retry(time.Now().Add(reportRetry))
+		s.c.log.Warn("the server could not commit a report; retrying", "reason", p)
+		s.c.cfg.Reports.retry(time.Now().Add(reportRetry))
 		return
 	}
-	l.c.cfg.Reports.confirm(updates)
-	if err := l.c.cfg.Memory.Confirm(updates); err != nil {
-		l.c.log.Debug("cannot delete acknowledged reports; they will be resent after a restart", "error", err)
+	s.c.cfg.Reports.confirm(updates)
+	if err := s.c.cfg.Memory.Confirm(updates); err != nil {
+		s.c.log.Debug("cannot delete acknowledged reports; they will be resent after a restart", "error", err)
 	}
 }
 
-// open serves a stream concurrently with the session.
-func (l *live) open(ctx context.Context, order *berthv1.StreamOrder) {
+// openStream serves a stream concurrently with the session.
+func (s *session) openStream(ctx context.Context, order *berthv1.StreamOrder) {
 	busy := false
 	select {
-	case l.slots <- struct{}{}:
+	case s.slots <- struct{}{}:
 	default:
 		busy = true
 	}
-	l.wg.Go(func() {
+	s.wg.Go(func() {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		if !busy {
-			defer func() { <-l.slots }()
+			defer func() { <-s.slots }()
 		}
-		stream, err := l.rpc.Stream(ctx)
+		stream, err := s.rpc.Stream(ctx)
 		if err == nil {
 			err = stream.Send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_StreamId{StreamId: order.GetStreamId()}})
 		}
 		if err != nil {
-			l.c.log.Warn("cannot open a stream that the server requested", "error", err)
+			s.c.log.Warn("cannot open a stream that the server requested", "error", err)
 			return
 		}
 		if busy {
 			p := problem.New(problem.Exhausted, "", "the node serves %d streams already", maxStreams).WithRemedy("try again later")
 			_ = stream.Send(&berthv1.StreamFrame{Body: &berthv1.StreamFrame_Problem{Problem: p.Proto()}})
 		} else {
-			l.c.cfg.Streams.Serve(ctx, order, stream)
+			s.c.cfg.Streams.Serve(ctx, order, stream)
 		}
 		_ = stream.CloseSend()
 		_, _ = stream.Recv() // wait for the server to read everything and close the stream

@@ -13,38 +13,38 @@ const (
 	topicsExpiryInterval = time.Minute
 )
 
-// topics sends the watched topics to one session's server.
-type topics struct {
-	from    Discovery
-	changed <-chan struct{} // nil without a Discovery
-	timer   *time.Timer     // fires when the list is to be sent
-	told    map[string]bool
+// topicSender sends the watched topics to one session's server.
+type topicSender struct {
+	discovery Discovery
+	changed   <-chan struct{} // nil without a Discovery
+	timer     *time.Timer     // fires when the list is to be sent
+	sent      map[string]bool
 }
 
-// newTopics sends the list immediately, because a new server has no state for this agent.
-func newTopics(from Discovery) *topics {
-	t := &topics{from: from, timer: time.NewTimer(0), told: map[string]bool{}}
-	if from == nil {
+// newTopicSender sends the list immediately, because a new server has no state for this agent.
+func newTopicSender(discovery Discovery) *topicSender {
+	t := &topicSender{discovery: discovery, timer: time.NewTimer(0), sent: map[string]bool{}}
+	if discovery == nil {
 		t.timer.Stop()
 		return t
 	}
-	t.changed = from.Changed()
+	t.changed = discovery.Changed()
 	return t
 }
 
 // message returns the current list, or nil if it is unchanged.
-func (t *topics) message() *berthv1.AgentMessage {
+func (t *topicSender) message() *berthv1.AgentMessage {
 	t.timer.Reset(topicsExpiryInterval)
-	wanted := t.from.Topics()
+	wanted := t.discovery.Topics()
 	now := make(map[string]bool, len(wanted))
-	same := len(wanted) == len(t.told)
+	same := len(wanted) == len(t.sent)
 	for _, topic := range wanted {
 		now[topic.Key()] = true
-		same = same && t.told[topic.Key()]
+		same = same && t.sent[topic.Key()]
 	}
 	if same {
 		return nil
 	}
-	t.told = now
+	t.sent = now
 	return &berthv1.AgentMessage{Body: &berthv1.AgentMessage_Watch{Watch: &berthv1.Watch{Topics: wanted}}}
 }

@@ -18,11 +18,11 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// stepName is the function that bound inserts into loops and template calls.
+// stepName is the function that insertSteps adds to loops and template calls.
 const stepName = "_step"
 
-// run is the state of one rendering.
-type run struct {
+// renderState is the state of one rendering.
+type renderState struct {
 	in               Input
 	read             map[string]*berthv1.Topic
 	missing, unknown []string
@@ -32,19 +32,19 @@ type run struct {
 }
 
 // step enforces the limits on steps and time. It renders as an empty string.
-func (r *run) step() (string, error) {
+func (r *renderState) step() (string, error) {
 	if r.steps++; r.steps > maxSteps {
-		return "", errLimit(fmt.Sprintf("the template exceeds %d loop iterations", maxSteps))
+		return "", limitError(fmt.Sprintf("the template exceeds %d loop iterations", maxSteps))
 	}
 	if time.Now().After(r.end) {
-		return "", errLimit(fmt.Sprintf("rendering takes longer than %s", maxTime))
+		return "", limitError(fmt.Sprintf("rendering takes longer than %s", maxTime))
 	}
 	return "", nil
 }
 
 // functions returns berthv1.TemplateFunctions, step, and bounded replacements for the
 // text/template built-ins that can amplify their input.
-func (r *run) functions() template.FuncMap {
+func (r *renderState) functions() template.FuncMap {
 	return template.FuncMap{
 		stepName:     r.step,
 		"service":    func(name string, tags ...string) (any, error) { return r.service(name, tags, true) },
@@ -62,9 +62,9 @@ func (r *run) functions() template.FuncMap {
 		"add":       func(a, b int) int { return a + b },
 		"sub":       func(a, b int) int { return a - b },
 		"mul":       func(a, b int) int { return a * b },
-		"quote":     func(s string) (string, error) { return short(strconv.Quote(s)) },
+		"quote":     func(s string) (string, error) { return checkLength(strconv.Quote(s)) },
 		"base64Encode": func(s string) (string, error) {
-			return short(base64.StdEncoding.EncodeToString([]byte(s)))
+			return checkLength(base64.StdEncoding.EncodeToString([]byte(s)))
 		},
 		"base64Decode": func(s string) (string, error) {
 			b, err := base64.StdEncoding.DecodeString(s)
@@ -74,9 +74,9 @@ func (r *run) functions() template.FuncMap {
 		"first": func(list any) (any, error) { return at(list, 0) },
 		"last":  func(list any) (any, error) { return at(list, -1) },
 
-		"print": func(args ...any) (string, error) { return printed(fmt.Sprint, 0, args) },
+		"print": func(args ...any) (string, error) { return boundedPrint(fmt.Sprint, 0, args) },
 		"println": func(args ...any) (string, error) {
-			return printed(fmt.Sprintln, len(args), args)
+			return boundedPrint(fmt.Sprintln, len(args), args)
 		},
 		"printf":   printf,
 		"html":     func(args ...any) (string, error) { return escaped(html.EscapeString, args) },
@@ -86,23 +86,23 @@ func (r *run) functions() template.FuncMap {
 }
 
 // lookup returns a topic's data and records the dependency.
-func (r *run) lookup(topic *berthv1.Topic, describe string) (*berthv1.Known, bool) {
+func (r *renderState) lookup(topic *berthv1.Topic, describe string) (*berthv1.Known, bool) {
 	r.read[topic.Key()] = topic
 	k := r.in.Know(topic)
 	if k == nil {
-		r.note(&r.unknown, describe)
+		r.recordMissing(&r.unknown, describe)
 	}
 	return k, k != nil
 }
 
-func (r *run) note(list *[]string, describe string) {
+func (r *renderState) recordMissing(list *[]string, describe string) {
 	if !slices.Contains(*list, describe) && len(*list) < 20 {
 		*list = append(*list, describe)
 	}
 }
 
 // service returns the ready instances that have all the tags, sorted by job, group, index and ID.
-func (r *run) service(name string, tags []string, must bool) ([]map[string]any, error) {
+func (r *renderState) service(name string, tags []string, must bool) ([]map[string]any, error) {
 	describe := fmt.Sprintf("service %q", name)
 	k, ok := r.lookup(berthv1.ServiceTopic(r.in.Namespace, name), describe)
 	if !ok {
@@ -119,7 +119,7 @@ func (r *run) service(name string, tags []string, must bool) ([]map[string]any, 
 		}
 	}
 	if len(ready) == 0 && must {
-		r.note(&r.missing, describe+" (it has no ready instance)")
+		r.recordMissing(&r.missing, describe+" (it has no ready instance)")
 	}
 	slices.SortFunc(ready, func(a, b *berthv1.ServiceInstance) int {
 		return cmp.Or(strings.Compare(a.GetJob(), b.GetJob()), strings.Compare(a.GetGroup(), b.GetGroup()),
@@ -135,12 +135,12 @@ func (r *run) service(name string, tags []string, must bool) ([]map[string]any, 
 	return list, nil
 }
 
-func (r *run) variable(name string, must bool) (map[string]string, error) {
+func (r *renderState) variable(name string, must bool) (map[string]string, error) {
 	describe := fmt.Sprintf("variable %q", name)
 	r.readsVariable = true
 	k, ok := r.lookup(berthv1.VariableTopic(r.in.Namespace, name), describe)
 	if ok && k.GetVariable() == nil && must {
-		r.note(&r.missing, describe)
+		r.recordMissing(&r.missing, describe)
 	}
 	items := k.GetVariable().GetItems()
 	if items == nil {
@@ -149,16 +149,16 @@ func (r *run) variable(name string, must bool) (map[string]string, error) {
 	return items, nil
 }
 
-// short rejects strings that exceed the output limit.
-func short(s string) (string, error) {
+// checkLength rejects strings that exceed the output limit.
+func checkLength(s string) (string, error) {
 	if len(s) > maxText {
 		return "", errTooLong
 	}
 	return s, nil
 }
 
-// texts converts any list to a list of strings.
-func texts(list any) ([]string, error) {
+// toStrings converts any list to a list of strings.
+func toStrings(list any) ([]string, error) {
 	v := reflect.ValueOf(list)
 	if !v.IsValid() {
 		return nil, nil
@@ -177,11 +177,11 @@ func texts(list any) ([]string, error) {
 }
 
 func join(separator string, list any) (string, error) {
-	all, err := texts(list)
+	all, err := toStrings(list)
 	if err != nil || len(all)*len(separator) > maxText {
 		return "", cmpErr(err, errTooLong)
 	}
-	return short(strings.Join(all, separator))
+	return checkLength(strings.Join(all, separator))
 }
 
 func cmpErr(err, otherwise error) error {
@@ -222,7 +222,7 @@ func toJSON(v any) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return short(string(b))
+	return checkLength(string(b))
 }
 
 func parseJSON(s string) (v any, err error) {
@@ -244,7 +244,7 @@ func keys(m any) ([]string, error) {
 }
 
 func sorted(list any) ([]string, error) {
-	all, err := texts(list)
+	all, err := toStrings(list)
 	slices.Sort(all)
 	return all, err
 }
@@ -261,8 +261,8 @@ func at(list any, i int) (any, error) {
 	return v.Index((i + v.Len()) % v.Len()).Interface(), nil
 }
 
-// printed formats arguments unless their total size exceeds the limit.
-func printed(sprint func(...any) string, more int, args []any) (string, error) {
+// boundedPrint formats arguments unless their total size exceeds the limit.
+func boundedPrint(sprint func(...any) string, more int, args []any) (string, error) {
 	size := more
 	for _, a := range args {
 		if s, ok := a.(string); ok {
@@ -272,7 +272,7 @@ func printed(sprint func(...any) string, more int, args []any) (string, error) {
 	if size > maxText {
 		return "", errTooLong
 	}
-	return short(sprint(args...))
+	return checkLength(sprint(args...))
 }
 
 // printf rejects formats that would greatly amplify their input.
@@ -293,13 +293,13 @@ func printf(format string, args ...any) (string, error) {
 	if len(format)+strings.Count(format, "%")*(longest*4+1000) > 16*maxText {
 		return "", errTooLong
 	}
-	return short(fmt.Sprintf(format, args...))
+	return checkLength(fmt.Sprintf(format, args...))
 }
 
 func escaped(escape func(string) string, args []any) (string, error) {
-	s, err := printed(fmt.Sprint, 0, args)
+	s, err := boundedPrint(fmt.Sprint, 0, args)
 	if err != nil {
 		return "", err
 	}
-	return short(escape(s))
+	return checkLength(escape(s))
 }

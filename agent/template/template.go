@@ -56,21 +56,21 @@ type Output struct {
 
 // Render renders a template's text with the delimiters of its definition.
 func Render(spec *berthv1.Template, text string, in Input) (Output, error) {
-	r := &run{in: in, read: map[string]*berthv1.Topic{}, end: time.Now().Add(maxTime)}
+	r := &renderState{in: in, read: map[string]*berthv1.Topic{}, end: time.Now().Add(maxTime)}
 	if len(text) > MaxSource {
 		return Output{}, problem.New(problem.Invalid, spec.GetDestination(), "the template exceeds %d KiB", MaxSource>>10)
 	}
 	t, err := template.New("template").Delims(spec.GetLeftDelimiter(), spec.GetRightDelimiter()).
 		Option("missingkey=error").Funcs(r.functions()).Parse(text)
 	if err != nil {
-		return Output{}, problem.New(problem.Invalid, spec.GetDestination(), "%s", describe(err))
+		return Output{}, problem.New(problem.Invalid, spec.GetDestination(), "%s", formatError(err))
 	}
 	for _, part := range t.Templates() {
 		if part.Tree != nil {
-			bound(part.Root)
+			insertSteps(part.Root)
 		}
 	}
-	var b limited
+	var b limitedWriter
 	err = t.Execute(&b, in.Values)
 	out := Output{Text: b.text, Missing: r.missing, Unknown: r.unknown}
 	for _, topic := range r.read {
@@ -83,20 +83,20 @@ func Render(spec *berthv1.Template, text string, in Input) (Output, error) {
 	case len(out.Missing)+len(out.Unknown) > 0:
 		return out, nil // the error stems from a placeholder for missing data
 	case r.readsVariable && strings.Contains(err.Error(), "map has no entry for key"):
-		out.Missing = append(out.Missing, "a variable's item: "+describe(err))
+		out.Missing = append(out.Missing, "a variable's item: "+formatError(err))
 		return out, nil
 	}
-	return out, problem.New(problem.Invalid, spec.GetDestination(), "%s", describe(err))
+	return out, problem.New(problem.Invalid, spec.GetDestination(), "%s", formatError(err))
 }
 
 // quotedValue matches the errors that print a value. Errors become task events, and the value may
 // come from a variable.
 var quotedValue = regexp.MustCompile(`(?s)(can't iterate over|can't use|non-comparable types?|invalid character|cannot unmarshal number) .*`)
 
-// describe converts a text/template error to the form "line 3: ...".
-func describe(err error) string {
+// formatError converts a text/template error to the form "line 3: ...".
+func formatError(err error) string {
 	s := err.Error()
-	if limit := (errLimit)(""); errors.As(err, &limit) {
+	if limit := (limitError)(""); errors.As(err, &limit) {
 		return string(limit)
 	}
 	s = strings.TrimPrefix(s, "template: template:")
@@ -108,15 +108,15 @@ func describe(err error) string {
 	return "line " + s
 }
 
-// errLimit reports an exceeded limit.
-type errLimit string
+// limitError reports an exceeded limit.
+type limitError string
 
-func (e errLimit) Error() string { return string(e) }
+func (e limitError) Error() string { return string(e) }
 
-// limited collects output up to maxText.
-type limited struct{ text []byte }
+// limitedWriter collects output up to maxText.
+type limitedWriter struct{ text []byte }
 
-func (l *limited) Write(b []byte) (int, error) {
+func (l *limitedWriter) Write(b []byte) (int, error) {
 	if len(l.text)+len(b) > maxText {
 		return 0, errTooLong
 	}
@@ -124,24 +124,24 @@ func (l *limited) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-var errTooLong = errLimit(fmt.Sprintf("the output exceeds %d KiB", maxText>>10))
+var errTooLong = limitError(fmt.Sprintf("the output exceeds %d KiB", maxText>>10))
 
-// bound inserts a step into every loop iteration and template call.
-func bound(list *parse.ListNode) {
+// insertSteps inserts a step into every loop iteration and template call.
+func insertSteps(list *parse.ListNode) {
 	if list == nil {
 		return
 	}
 	for _, n := range list.Nodes {
 		switch n := n.(type) {
 		case *parse.RangeNode:
-			bound(n.List)
-			bound(n.ElseList)
+			insertSteps(n.List)
+			insertSteps(n.ElseList)
 		case *parse.IfNode:
-			bound(n.List)
-			bound(n.ElseList)
+			insertSteps(n.List)
+			insertSteps(n.ElseList)
 		case *parse.WithNode:
-			bound(n.List)
-			bound(n.ElseList)
+			insertSteps(n.List)
+			insertSteps(n.ElseList)
 		}
 	}
 	step := parse.NewIdentifier(stepName).SetPos(list.Position())

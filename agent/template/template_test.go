@@ -111,7 +111,7 @@ func TestBounds(t *testing.T) {
 }
 
 func TestFunctionsAreThoseOfTheSchema(t *testing.T) {
-	have := slices.Sorted(maps.Keys((&run{}).functions()))
+	have := slices.Sorted(maps.Keys((&renderState{}).functions()))
 	for _, hidden := range []string{stepName, "print", "println", "printf", "html", "js", "urlquery"} {
 		have = slices.DeleteFunc(have, func(s string) bool { return s == hidden })
 	}

@@ -47,13 +47,13 @@ func pageOfAllocs(view *state.View, q *berthv1.ListAllocsRequest, p *pager[*bert
 	case q.GetJob() != "" && ns != anyNamespace:
 		items = view.AllocsByJobFrom(ns, q.GetJob(), p.start())
 	case q.GetNodeId() != "":
-		items = from(view.AllocsByNode(q.GetNodeId()), p.start(), (*berthv1.Alloc).GetId)
+		items = skipBefore(view.AllocsByNode(q.GetNodeId()), p.start(), (*berthv1.Alloc).GetId)
 	case q.GetEvalId() != "":
-		items = from(view.AllocsByEval(q.GetEvalId()), p.start(), (*berthv1.Alloc).GetId)
+		items = skipBefore(view.AllocsByEval(q.GetEvalId()), p.start(), (*berthv1.Alloc).GetId)
 	default:
 		items = view.Allocs(p.start())
 	}
-	return only(within(items, p.prefix, (*berthv1.Alloc).GetId, true), func(a *berthv1.Alloc) bool {
+	return filterSeq(withPrefix(items, p.prefix, (*berthv1.Alloc).GetId, true), func(a *berthv1.Alloc) bool {
 		return (ns == anyNamespace || a.GetNamespace() == ns) &&
 			(q.GetJob() == "" || a.GetJob() == q.GetJob()) &&
 			(q.GetNodeId() == "" || a.GetNodeId() == q.GetNodeId()) &&
@@ -116,10 +116,10 @@ func manualStop(alloc *berthv1.Alloc, job *berthv1.Job, node *berthv1.Node, q *b
 	return change, nil
 }
 
-// from skips the ordered items whose ID is below start.
-func from[T any](items iter.Seq[T], start string, id func(T) string) iter.Seq[T] {
+// skipBefore skips the ordered items whose ID is below start.
+func skipBefore[T any](items iter.Seq[T], start string, id func(T) string) iter.Seq[T] {
 	if start == "" {
 		return items
 	}
-	return only(items, func(item T) bool { return id(item) >= start })
+	return filterSeq(items, func(item T) bool { return id(item) >= start })
 }

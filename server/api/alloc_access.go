@@ -19,7 +19,7 @@ import (
 
 func (s allocService) RestartAlloc(ctx context.Context, q *berthv1.RestartAllocRequest) (*berthv1.RestartAllocResponse, error) {
 	q = proto.CloneOf(q)
-	_, err := s.ask(ctx, &q.AllocId, &q.Task, everyTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Restart{Restart: q}})
+	_, err := s.request(ctx, &q.AllocId, &q.Task, everyTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Restart{Restart: q}})
 	return &berthv1.RestartAllocResponse{}, err
 }
 
@@ -28,13 +28,13 @@ func (s allocService) SignalAlloc(ctx context.Context, q *berthv1.SignalAllocReq
 		return nil, problem.New(problem.Invalid, "signal", "no signal specified").WithRemedy("specify one, such as SIGHUP")
 	}
 	q = proto.CloneOf(q)
-	_, err := s.ask(ctx, &q.AllocId, &q.Task, everyTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Signal{Signal: q}})
+	_, err := s.request(ctx, &q.AllocId, &q.Task, everyTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Signal{Signal: q}})
 	return &berthv1.SignalAllocResponse{}, err
 }
 
 func (s allocService) ListFiles(ctx context.Context, q *berthv1.ListFilesRequest) (*berthv1.ListFilesResponse, error) {
 	q = proto.CloneOf(q)
-	frame, err := s.ask(ctx, &q.AllocId, nil, everyTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_ListFiles{ListFiles: q}})
+	frame, err := s.request(ctx, &q.AllocId, nil, everyTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_ListFiles{ListFiles: q}})
 	if err != nil {
 		return nil, err
 	}
@@ -43,7 +43,7 @@ func (s allocService) ListFiles(ctx context.Context, q *berthv1.ListFilesRequest
 
 func (s allocService) StatFile(ctx context.Context, q *berthv1.StatFileRequest) (*berthv1.FileInfo, error) {
 	q = proto.CloneOf(q)
-	frame, err := s.ask(ctx, &q.AllocId, nil, everyTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_StatFile{StatFile: q}})
+	frame, err := s.request(ctx, &q.AllocId, nil, everyTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_StatFile{StatFile: q}})
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +103,7 @@ func (s allocService) Exec(stream grpc.BidiStreamingServer[berthv1.ExecFrame, be
 		return err
 	}
 	defer agent.Close()
-	upward(s.a, stream.Recv, agent, func(f *berthv1.ExecFrame) *berthv1.StreamFrame {
+	forwardToAgent(s.a, stream.Recv, agent, func(f *berthv1.ExecFrame) *berthv1.StreamFrame {
 		return &berthv1.StreamFrame{Body: &berthv1.StreamFrame_Exec{Exec: f}}
 	})
 	return drain(stream.Context(), agent, func(f *berthv1.StreamFrame) error {
@@ -114,8 +114,8 @@ func (s allocService) Exec(stream grpc.BidiStreamingServer[berthv1.ExecFrame, be
 	})
 }
 
-// upward forwards a client's frames to the agent until either side closes.
-func upward[F any](a *API, recv func() (F, error), agent Stream, wrap func(F) *berthv1.StreamFrame) {
+// forwardToAgent forwards a client's frames to the agent until either side closes.
+func forwardToAgent[F any](a *API, recv func() (F, error), agent Stream, wrap func(F) *berthv1.StreamFrame) {
 	a.start(func() {
 		for {
 			frame, err := recv()
@@ -132,8 +132,8 @@ func upward[F any](a *API, recv func() (F, error), agent Stream, wrap func(F) *b
 	})
 }
 
-// ask sends an order and returns its single response.
-func (s allocService) ask(ctx context.Context, allocID, task *string, tasks taskRule, order *berthv1.StreamOrder) (*berthv1.StreamFrame, error) {
+// request sends an order and returns its single response.
+func (s allocService) request(ctx context.Context, allocID, task *string, tasks taskRule, order *berthv1.StreamOrder) (*berthv1.StreamFrame, error) {
 	var answer *berthv1.StreamFrame
 	err := s.follow(ctx, allocID, task, tasks, order, func(f *berthv1.StreamFrame) error {
 		answer = f
@@ -202,7 +202,7 @@ func (s allocService) open(ctx context.Context, allocID, task *string, tasks tas
 			WithRemedy("see berth node status %s", node.GetName())
 	}
 	if task != nil {
-		if err := able(job, alloc, node, *task, order); err != nil {
+		if err := checkCapability(job, alloc, node, *task, order); err != nil {
 			return nil, err
 		}
 	}

@@ -11,7 +11,7 @@ import (
 
 func (s allocService) GetDiskUsage(ctx context.Context, q *berthv1.GetDiskUsageRequest) (*berthv1.DiskUsage, error) {
 	q = proto.CloneOf(q)
-	frame, err := s.ask(ctx, &q.AllocId, nil, everyTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_DiskUsage{DiskUsage: q}})
+	frame, err := s.request(ctx, &q.AllocId, nil, everyTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_DiskUsage{DiskUsage: q}})
 	if err != nil {
 		return nil, err
 	}

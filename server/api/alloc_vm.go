@@ -21,17 +21,17 @@ func (s allocService) ControlAlloc(ctx context.Context, q *berthv1.ControlAllocR
 		return nil, problem.New(problem.Invalid, "action", "unknown action %q", q.GetAction()).WithRemedy("use %s", gateway.OrList(berthv1.ControlActions()))
 	}
 	q = proto.CloneOf(q)
-	_, err := s.ask(ctx, &q.AllocId, &q.Task, oneTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Control{Control: q}})
+	_, err := s.request(ctx, &q.AllocId, &q.Task, oneTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Control{Control: q}})
 	return &berthv1.ControlAllocResponse{}, err
 }
 
 func (s allocService) ScreenshotAlloc(ctx context.Context, q *berthv1.ScreenshotAllocRequest) (*berthv1.ScreenshotAllocResponse, error) {
 	q = proto.CloneOf(q)
-	frame, err := s.ask(ctx, &q.AllocId, &q.Task, oneTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Screenshot{Screenshot: q}})
+	frame, err := s.request(ctx, &q.AllocId, &q.Task, oneTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Screenshot{Screenshot: q}})
 	if err != nil {
 		return nil, err
 	}
-	return answered(frame.GetScreenshot())
+	return checkResponse(frame.GetScreenshot())
 }
 
 func (s allocService) SnapshotAlloc(ctx context.Context, q *berthv1.SnapshotAllocRequest) (*berthv1.AllocSnapshot, error) {
@@ -42,20 +42,20 @@ func (s allocService) SnapshotAlloc(ctx context.Context, q *berthv1.SnapshotAllo
 		return nil, problem.New(problem.Invalid, "description", "the description is longer than %d bytes", maxDescription)
 	}
 	q = proto.CloneOf(q)
-	frame, err := s.ask(ctx, &q.AllocId, &q.Task, oneTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Snapshot{Snapshot: q}})
+	frame, err := s.request(ctx, &q.AllocId, &q.Task, oneTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Snapshot{Snapshot: q}})
 	if err != nil {
 		return nil, err
 	}
-	return answered(frame.GetSnapshot())
+	return checkResponse(frame.GetSnapshot())
 }
 
 func (s allocService) ListAllocSnapshots(ctx context.Context, q *berthv1.ListAllocSnapshotsRequest) (*berthv1.ListAllocSnapshotsResponse, error) {
 	q = proto.CloneOf(q)
-	frame, err := s.ask(ctx, &q.AllocId, &q.Task, oneTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_ListSnapshots{ListSnapshots: q}})
+	frame, err := s.request(ctx, &q.AllocId, &q.Task, oneTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_ListSnapshots{ListSnapshots: q}})
 	if err != nil {
 		return nil, err
 	}
-	return answered(frame.GetSnapshots())
+	return checkResponse(frame.GetSnapshots())
 }
 
 func (s allocService) RevertAlloc(ctx context.Context, q *berthv1.RevertAllocRequest) (*berthv1.RevertAllocResponse, error) {
@@ -63,7 +63,7 @@ func (s allocService) RevertAlloc(ctx context.Context, q *berthv1.RevertAllocReq
 		return nil, err
 	}
 	q = proto.CloneOf(q)
-	_, err := s.ask(ctx, &q.AllocId, &q.Task, oneTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Revert{Revert: q}})
+	_, err := s.request(ctx, &q.AllocId, &q.Task, oneTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Revert{Revert: q}})
 	return &berthv1.RevertAllocResponse{}, err
 }
 
@@ -72,12 +72,12 @@ func (s allocService) DeleteAllocSnapshot(ctx context.Context, q *berthv1.Delete
 		return nil, err
 	}
 	q = proto.CloneOf(q)
-	_, err := s.ask(ctx, &q.AllocId, &q.Task, oneTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_DeleteSnapshot{DeleteSnapshot: q}})
+	_, err := s.request(ctx, &q.AllocId, &q.Task, oneTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_DeleteSnapshot{DeleteSnapshot: q}})
 	return &berthv1.DeleteAllocSnapshotResponse{}, err
 }
 
-// answered returns a response, or an error if the agent sent another type.
-func answered[M comparable](answer M) (M, error) {
+// checkResponse returns a response, or an error if the agent sent another type.
+func checkResponse[M comparable](answer M) (M, error) {
 	var none M
 	if answer == none {
 		return none, problem.New(problem.Internal, "", "unexpected response from the agent")
@@ -119,7 +119,7 @@ func (s allocService) Attach(stream grpc.BidiStreamingServer[berthv1.AttachFrame
 		return err
 	}
 	defer agent.Close()
-	upward(s.a, stream.Recv, agent, func(f *berthv1.AttachFrame) *berthv1.StreamFrame {
+	forwardToAgent(s.a, stream.Recv, agent, func(f *berthv1.AttachFrame) *berthv1.StreamFrame {
 		return &berthv1.StreamFrame{Body: &berthv1.StreamFrame_Attach{Attach: f}}
 	})
 	return drain(stream.Context(), agent, func(f *berthv1.StreamFrame) error {
@@ -130,8 +130,8 @@ func (s allocService) Attach(stream grpc.BidiStreamingServer[berthv1.AttachFrame
 	})
 }
 
-// able refuses an order if the node reports that the task's driver lacks the needed capability.
-func able(job *berthv1.Job, alloc *berthv1.Alloc, node *berthv1.Node, task string, order *berthv1.StreamOrder) error {
+// checkCapability refuses an order if the node reports that the task's driver lacks the needed capability.
+func checkCapability(job *berthv1.Job, alloc *berthv1.Alloc, node *berthv1.Node, task string, order *berthv1.StreamOrder) error {
 	needed := berthv1.CapabilitiesFor(order)
 	driver := driverOf(job, alloc, task)
 	if len(needed) == 0 || driver == "" {

@@ -26,7 +26,6 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/api/internal/gateway"
 	"github.com/berthd/berth/server/external"
@@ -41,9 +40,8 @@ import (
 
 // Sizes, in bytes.
 const (
-	maxMessage = 4 << 20          // a gRPC request
-	maxAnswer  = peers.MaxMessage // a response between servers
-	pipeBuffer = 256 << 10
+	maxResponse = peers.MaxMessage // a response between servers
+	pipeBuffer  = 256 << 10
 )
 
 // defaultLeaderWait exceeds the duration of an election, so that calls survive one.
@@ -106,7 +104,7 @@ type API struct {
 	streams    Streams
 	logger     *slog.Logger
 	version    *berthv1.Version
-	desk       func() *external.Desk
+	broker     func() *external.Desk
 	images     *images.Store
 	keyring    *keyring.Keyring
 	metal      *metal.Controller
@@ -118,22 +116,22 @@ type API struct {
 	leaderWait time.Duration
 	features   func(berthv1.Requirement) error
 
-	auth    *accessControl
-	usage   usage.Cache
-	peers   *peers.Pool
-	pipe    *bufconn.Listener // connects the HTTP gateway to the gRPC services
-	inner   *grpc.Server      // serves pipe
-	own     *grpc.ClientConn  // the gateway's connection
-	gateway *gateway.Gateway
+	auth        *accessControl
+	usage       usage.Cache
+	peers       *peers.Pool
+	pipe        *bufconn.Listener // connects the HTTP gateway to the gRPC services
+	inner       *grpc.Server      // serves pipe
+	gatewayConn *grpc.ClientConn  // the gateway's connection
+	gateway     *gateway.Gateway
 
-	life context.Context // cancelled when Run returns, which aborts all waits
-	end  context.CancelCauseFunc
+	ctx    context.Context // cancelled when Run returns, which aborts all waits
+	cancel context.CancelCauseFunc
 
-	configTurn chan struct{} // capacity 1; serializes changes to the scheduler settings
+	configLock chan struct{} // capacity 1; serializes changes to the scheduler settings
 
-	mu    sync.Mutex
-	ended bool           // no more goroutines may be started
-	calls sync.WaitGroup // goroutines started by calls
+	mu     sync.Mutex
+	closed bool           // no more goroutines may be started
+	calls  sync.WaitGroup // goroutines started by calls
 }
 
 // New returns an API, and starts nothing.
@@ -143,14 +141,14 @@ func New(c Config) (*API, error) {
 	}
 	a := &API{
 		store: c.Store, leadership: c.Leadership, raft: c.Raft, gossip: c.Gossip, proposer: c.Proposer,
-		planner: c.Planner, streams: c.Streams, logger: c.Logger, version: c.Version, desk: c.Desk, images: c.Images,
+		planner: c.Planner, streams: c.Streams, logger: c.Logger, version: c.Version, broker: c.Desk, images: c.Images,
 		registry: c.Metrics, serverTLS: c.ServerTLS, leaderWait: c.LeaderWait, features: c.CheckFeature,
 		keyring: c.keyring(), exportKeys: c.ExportKeys,
 		peers:      peers.New(c.ClientTLS, c.DialOptions),
 		pipe:       bufconn.Listen(pipeBuffer),
-		configTurn: make(chan struct{}, 1),
+		configLock: make(chan struct{}, 1),
 	}
-	a.life, a.end = context.WithCancelCause(context.Background())
+	a.ctx, a.cancel = context.WithCancelCause(context.Background())
 	if a.cluster = c.Cluster; a.cluster == nil {
 		a.cluster = &trust.Service{}
 	}
@@ -167,10 +165,10 @@ func New(c Config) (*API, error) {
 	}
 	a.inner = grpc.NewServer(a.ServerOptions()...)
 	a.Register(a.inner)
-	a.own, err = grpc.NewClient("passthrough:///self",
+	a.gatewayConn, err = grpc.NewClient("passthrough:///self",
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return a.pipe.DialContext(ctx) }),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswer)))
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponse)))
 	if err != nil {
 		return nil, fmt.Errorf("creating the API: %w", err)
 	}
@@ -239,11 +237,11 @@ func (a *API) Run(ctx context.Context) error {
 
 // Close releases all resources. It is needed only if Run is never called.
 func (a *API) Close() {
-	a.end(errClosing())
+	a.cancel(peers.ShuttingDown())
 	a.mu.Lock()
-	a.ended = true
+	a.closed = true
 	a.mu.Unlock()
-	_ = a.own.Close() // closing an in-memory connection cannot lose data
+	_ = a.gatewayConn.Close() // closing an in-memory connection cannot lose data
 	a.peers.Close()
 	a.inner.Stop()
 }
@@ -252,13 +250,8 @@ func (a *API) Close() {
 func (a *API) start(f func()) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if !a.ended {
+	if !a.closed {
 		a.calls.Go(f)
 	}
-	return !a.ended
-}
-
-// errClosing is returned to callers during shutdown.
-func errClosing() error {
-	return problem.New(problem.Unavailable, "", "this server is shutting down").WithRemedy("use another server")
+	return !a.closed
 }

@@ -34,7 +34,7 @@ type call struct {
 	changed   *berthv1.Token // the token that the call created or revoked
 	decided   bool           // this server refused or executed the call, instead of forwarding it
 	wouldDeny bool
-	concealed bool // the object exists, but the caller was told that it does not
+	concealed bool // the object exists, but the caller received "not found"
 }
 
 type callKey struct{}

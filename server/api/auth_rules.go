@@ -74,7 +74,7 @@ func onNamespace(needs acl.Capability) rule {
 }
 
 // onObject requires a capability in the namespace of the object that the request names by ID.
-func onObject[T namespaced](needs acl.Capability, k kind[T]) rule {
+func onObject[T namespaced](needs acl.Capability, k resolver[T]) rule {
 	return checked(needs, func(_ context.Context, c *call, req proto.Message) error {
 		_, err := authorizeObject(c, k, req, needs)
 		return err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	"github.com/berthd/berth/server/internal/acl"
+	"github.com/berthd/berth/server/peers"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -24,7 +25,7 @@ func (c *call) whileAuthorized(parent context.Context) (ctx context.Context, sto
 	ctx, cancel := context.WithCancelCause(parent)
 	watching, stop := context.WithCancel(ctx)
 	c.api.start(func() {
-		for watching.Err() == nil && c.api.life.Err() == nil {
+		for watching.Err() == nil && c.api.ctx.Err() == nil {
 			watch := c.api.store.Watch(state.Topic{Table: state.TableTokens, Key: c.token.GetId()}, state.Topic{Table: state.TablePolicies})
 			if err := c.recheck(); err != nil {
 				cancel(err)
@@ -33,7 +34,7 @@ func (c *call) whileAuthorized(parent context.Context) (ctx context.Context, sto
 			case <-watch.C:
 			case <-time.After(time.Until(c.token.EndTime())):
 			case <-watching.Done():
-			case <-c.api.life.Done():
+			case <-c.api.ctx.Done():
 			}
 			watch.Close()
 		}
@@ -131,7 +132,7 @@ func (s *guardedStream) RecvMsg(m any) error {
 	}
 	result := make(chan error, 1)
 	if !s.call.api.start(func() { result <- s.ServerStream.RecvMsg(m) }) {
-		return errClosing()
+		return peers.ShuttingDown()
 	}
 	select {
 	case err := <-result:

@@ -65,7 +65,7 @@ func (c *call) denied(field string, missing acl.Capability, where string) error 
 
 // authorizeObject resolves an ID or prefix among the objects that the caller may see. It writes the
 // full ID into the request, so that the handler acts on the object that was authorized.
-func authorizeObject[T namespaced](c *call, k kind[T], req proto.Message, needs acl.Capability) (T, error) {
+func authorizeObject[T namespaced](c *call, k resolver[T], req proto.Message, needs acl.Capability) (T, error) {
 	readable := func(item T) bool {
 		ok := c.permissions.Allows(acl.Read, item.GetNamespace())
 		c.concealed = c.concealed || !ok
@@ -73,7 +73,7 @@ func authorizeObject[T namespaced](c *call, k kind[T], req proto.Message, needs 
 	}
 	visible := k
 	visible.from = func(v *state.View, id string) iter.Seq[T] {
-		return only(within(k.from(v, id), id, k.id, true), readable)
+		return filterSeq(withPrefix(k.from(v, id), id, k.id, true), readable)
 	}
 	visible.get = func(v *state.View, id string) (T, bool) {
 		item, ok := k.get(v, id)

@@ -43,7 +43,7 @@ func (s backupService) ExportAlloc(q *berthv1.ExportAllocRequest, stream copyFra
 	if q.GetDisk() != "" && q.GetFormat() == "ova" {
 		return problem.New(problem.Invalid, "disk", "an OVA contains the whole VM, so no disk may be specified")
 	}
-	if err := checkCopied(q); err != nil {
+	if err := checkCopySource(q); err != nil {
 		return err
 	}
 	q = proto.CloneOf(q)
@@ -51,8 +51,8 @@ func (s backupService) ExportAlloc(q *berthv1.ExportAllocRequest, stream copyFra
 	return s.allocs().follow(stream.Context(), &q.AllocId, &q.Task, oneTask, order, pass(stream))
 }
 
-// checkCopied validates the choice between a snapshot and the current disks.
-func checkCopied(q *berthv1.ExportAllocRequest) error {
+// checkCopySource validates the choice between a snapshot and the current disks.
+func checkCopySource(q *berthv1.ExportAllocRequest) error {
 	if q.GetSnapshot() == "" {
 		return nil
 	}
@@ -74,13 +74,13 @@ func (s backupService) BackupAlloc(q *berthv1.BackupAllocRequest, stream copyFra
 	if err != nil {
 		return err
 	}
-	o := &berthv1.BackupOrder{Request: q, Machine: machineName(alloc, q.GetTask()), Job: job}
+	o := &berthv1.BackupOrder{Request: q, Machine: backupVMName(alloc, q.GetTask()), Job: job}
 	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Backup{Backup: o}}
 	return s.allocs().follow(stream.Context(), &q.AllocId, &q.Task, oneTask, order, pass(stream))
 }
 
-// machineName returns the name of a VM's backups, which is the same for all its allocations.
-func machineName(alloc *berthv1.Alloc, task string) string {
+// backupVMName returns the name of a VM's backups, which is the same for all its allocations.
+func backupVMName(alloc *berthv1.Alloc, task string) string {
 	return alloc.GetNamespace() + "/" + alloc.Name() + "/" + task
 }
 
@@ -98,7 +98,7 @@ func (s backupService) ref(ctx context.Context, q *berthv1.BackupRef) (*berthv1.
 	if err != nil {
 		return nil, nil, err
 	}
-	q.Machine = cmp.Or(q.GetMachine(), machineName(alloc, q.GetTask()))
+	q.Machine = cmp.Or(q.GetMachine(), backupVMName(alloc, q.GetTask()))
 	if q.GetNode() != "" {
 		node, err = findNode(s.a.store.View(), q.GetNode())
 	}
@@ -130,7 +130,7 @@ func (s backupService) ListBackups(ctx context.Context, q *berthv1.BackupRef) (*
 	if err != nil {
 		return nil, err
 	}
-	return answered(found)
+	return checkResponse(found)
 }
 
 func (s backupService) VerifyBackup(q *berthv1.BackupRef, stream copyFrames) error {
@@ -147,7 +147,7 @@ func (s backupService) RestoreAlloc(q *berthv1.RestoreAllocRequest, stream copyF
 	if err != nil {
 		return err
 	}
-	q.Machine = cmp.Or(q.GetMachine(), machineName(alloc, q.GetTask()))
+	q.Machine = cmp.Or(q.GetMachine(), backupVMName(alloc, q.GetTask()))
 	order := &berthv1.StreamOrder{Order: &berthv1.StreamOrder_Restore{Restore: q}}
 	return s.allocs().follow(stream.Context(), &q.AllocId, &q.Task, oneTask, order, pass(stream))
 }

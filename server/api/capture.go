@@ -11,8 +11,8 @@ import (
 	"github.com/berthd/berth/server/images"
 )
 
-// captured is a VM disk that is being written to the image store.
-type captured struct {
+// capturedDisk is a VM disk that is being written to the image store.
+type capturedDisk struct {
 	disk  string
 	size  uint64
 	in    *images.Incoming
@@ -30,7 +30,7 @@ func (s backupService) CaptureImages(q *berthv1.CaptureImagesRequest, stream cop
 	if s.a.images == nil {
 		return problem.New(problem.Unsupported, "", "this server has no image store")
 	}
-	var disks []*captured
+	var disks []*capturedDisk
 	defer func() {
 		for _, d := range disks {
 			d.in.Abort()
@@ -53,7 +53,7 @@ func (s backupService) CaptureImages(q *berthv1.CaptureImagesRequest, stream cop
 			if len(disks) > 0 {
 				name += "-" + c.GetDisk()
 			}
-			disks = append(disks, &captured{disk: c.GetDisk(), size: c.GetSize(), in: in, image: &berthv1.Image{Name: name, Description: q.GetDescription()}})
+			disks = append(disks, &capturedDisk{disk: c.GetDisk(), size: c.GetSize(), in: in, image: &berthv1.Image{Name: name, Description: q.GetDescription()}})
 			if err := checkImage(disks[len(disks)-1].image); err != nil {
 				return err
 			}
@@ -70,11 +70,11 @@ func (s backupService) CaptureImages(q *berthv1.CaptureImagesRequest, stream cop
 	if err != nil {
 		return err
 	}
-	return s.keepCaptured(stream, disks, arch)
+	return s.registerCaptured(stream, disks, arch)
 }
 
-// keepCaptured registers completely received disks as images.
-func (s backupService) keepCaptured(stream copyFrames, disks []*captured, arch string) error {
+// registerCaptured registers completely received disks as images.
+func (s backupService) registerCaptured(stream copyFrames, disks []*capturedDisk, arch string) error {
 	for _, d := range disks {
 		if err := describe(d.image, d.in); err != nil {
 			return err
@@ -112,7 +112,7 @@ func (s backupService) captureOrder(ctx context.Context, q *berthv1.CaptureImage
 		o.From = &berthv1.CaptureOrder_Backup{Backup: ref}
 		return order, node, node.GetArch(), nil
 	}
-	if err := checkCopied(q.GetAlloc()); err != nil {
+	if err := checkCopySource(q.GetAlloc()); err != nil {
 		return nil, nil, "", err
 	}
 	of := proto.CloneOf(q.GetAlloc())
@@ -125,7 +125,7 @@ func (s backupService) captureOrder(ctx context.Context, q *berthv1.CaptureImage
 		return nil, nil, "", err
 	}
 	o.From, of.AllocId = &berthv1.CaptureOrder_Alloc{Alloc: of}, alloc.GetId()
-	if err := able(job, alloc, node, of.GetTask(), order); err != nil {
+	if err := checkCapability(job, alloc, node, of.GetTask(), order); err != nil {
 		return nil, nil, "", err
 	}
 	return order, node, cmp.Or(guestArch(job, alloc.GetGroup(), of.GetTask()), node.GetArch()), nil

@@ -49,7 +49,7 @@ func checkReflect(m protoreflect.Message, depth int) (p *problem.Error) {
 	}
 	m.Range(func(field protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		if p = checkField(field, v, depth-1); p != nil {
-			p.Field = under(string(field.Name()), p.Field)
+			p.Field = joinPath(string(field.Name()), p.Field)
 		}
 		return p == nil
 	})
@@ -70,28 +70,28 @@ func checkField(field protoreflect.FieldDescriptor, v protoreflect.Value, depth 
 	switch {
 	case field.IsList():
 		for i := range v.List().Len() {
-			if p := checkOne(field, v.List().Get(i), depth); p != nil {
-				p.Field = under("["+strconv.Itoa(i)+"]", p.Field)
+			if p := checkValue(field, v.List().Get(i), depth); p != nil {
+				p.Field = joinPath("["+strconv.Itoa(i)+"]", p.Field)
 				return p
 			}
 		}
 		return nil
 	case field.IsMap():
 		v.Map().Range(func(k protoreflect.MapKey, v protoreflect.Value) bool {
-			if p = checkOne(field.MapKey(), k.Value(), depth); p == nil {
-				p = checkOne(field.MapValue(), v, depth)
+			if p = checkValue(field.MapKey(), k.Value(), depth); p == nil {
+				p = checkValue(field.MapValue(), v, depth)
 			}
 			if p != nil {
-				p.Field = under("["+strconv.Quote(k.String())+"]", p.Field)
+				p.Field = joinPath("["+strconv.Quote(k.String())+"]", p.Field)
 			}
 			return p == nil
 		})
 		return p
 	}
-	return checkOne(field, v, depth)
+	return checkValue(field, v, depth)
 }
 
-func checkOne(field protoreflect.FieldDescriptor, v protoreflect.Value, depth int) *problem.Error {
+func checkValue(field protoreflect.FieldDescriptor, v protoreflect.Value, depth int) *problem.Error {
 	switch field.Kind() {
 	case protoreflect.MessageKind, protoreflect.GroupKind:
 		return checkReflect(v.Message(), depth)
@@ -108,8 +108,8 @@ func checkOne(field protoreflect.FieldDescriptor, v protoreflect.Value, depth in
 	return nil
 }
 
-// under joins a field name and a path relative to it.
-func under(name, rest string) string {
+// joinPath joins a field name and a path relative to it.
+func joinPath(name, rest string) string {
 	if rest == "" || rest[0] == '[' {
 		return name + rest
 	}

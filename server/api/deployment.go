@@ -17,7 +17,7 @@ type deploymentService struct {
 	a *API
 }
 
-var deployments = kind[*berthv1.Deployment]{
+var deployments = resolver[*berthv1.Deployment]{
 	noun: "deployment", field: "deployment_id", list: "berth deployment list",
 	get:          func(v *state.View, id string) (*berthv1.Deployment, bool) { d := v.Deployment(id); return d, d != nil },
 	from:         func(v *state.View, id string) iter.Seq[*berthv1.Deployment] { return v.Deployments(id) },
@@ -41,13 +41,13 @@ func (s deploymentService) ListDeployments(ctx context.Context, q *berthv1.ListD
 		if ofJob {
 			all := slices.Collect(view.DeploymentsByJob(ns, q.GetJob()))
 			slices.Reverse(all)
-			items = only(slices.Values(all), func(d *berthv1.Deployment) bool { return p.from == "" || versionKey(d) <= p.from })
+			items = filterSeq(slices.Values(all), func(d *berthv1.Deployment) bool { return p.from == "" || versionKey(d) <= p.from })
 		} else {
-			items = only(view.Deployments(p.start()), func(d *berthv1.Deployment) bool {
+			items = filterSeq(view.Deployments(p.start()), func(d *berthv1.Deployment) bool {
 				return (ns == anyNamespace || d.GetNamespace() == ns) && (q.GetJob() == "" || d.GetJob() == q.GetJob())
 			})
 		}
-		items = within(items, p.prefix, (*berthv1.Deployment).GetId, !ofJob)
+		items = withPrefix(items, p.prefix, (*berthv1.Deployment).GetId, !ofJob)
 		page, next, err := p.page(ctx, items, key)
 		return &berthv1.ListDeploymentsResponse{Deployments: page, NextPageToken: next}, err
 	})

@@ -63,9 +63,9 @@ type Planner interface {
 	Why(ctx context.Context, namespace, job string) (*berthv1.Evaluation, error)
 	// Rebalance proposes moves that would free whole nodes.
 	Rebalance(ctx context.Context, q *berthv1.PlanRebalanceRequest) (*berthv1.RebalancePlan, error)
-	// Migrate places the successor for a live migration on a node, or for "" on the best fit. With
-	// anew, an allocation that cannot migrate live is replaced.
-	Migrate(ctx context.Context, a *berthv1.Alloc, nodeID string, anew bool) (*berthv1.CommittedPlacement, error)
+	// Migrate places the successor for a live migration on a node, or for "" on the best fit. If
+	// replace is set, an allocation that cannot migrate live is replaced instead.
+	Migrate(ctx context.Context, a *berthv1.Alloc, nodeID string, replace bool) (*berthv1.CommittedPlacement, error)
 	// CollectGarbage deletes finished objects regardless of their age.
 	CollectGarbage(ctx context.Context) (*berthv1.CollectGarbageResponse, error)
 }

@@ -19,7 +19,7 @@ func (s deviceService) GetDeviceStats(ctx context.Context, q *berthv1.GetDeviceS
 	if err != nil {
 		return nil, err
 	}
-	return answered(frame.GetDeviceStats())
+	return checkResponse(frame.GetDeviceStats())
 }
 
 func (s deviceService) PartitionDevice(ctx context.Context, q *berthv1.PartitionDeviceRequest) (*berthv1.PartitionDeviceResponse, error) {
@@ -33,7 +33,7 @@ func (s deviceService) PartitionDevice(ctx context.Context, q *berthv1.Partition
 	if err != nil {
 		return nil, err
 	}
-	return answered(frame.GetPartitionDevice())
+	return checkResponse(frame.GetPartitionDevice())
 }
 
 // checkUngranted refuses a GPU that is granted. The agent knows only the tasks that have started.

@@ -29,7 +29,7 @@ func (s discoveryService) ListServices(ctx context.Context, q *berthv1.ListServi
 		if ns != anyNamespace {
 			fromNamespace, fromName = ns, max(fromName, p.prefix)
 		}
-		items := only(servicesFrom(view, fromNamespace, fromName), func(x *berthv1.ServiceSummary) bool {
+		items := filterSeq(servicesFrom(view, fromNamespace, fromName), func(x *berthv1.ServiceSummary) bool {
 			return (ns == anyNamespace || x.GetNamespace() == ns) && strings.HasPrefix(x.GetName(), p.prefix)
 		})
 		page, next, err := p.page(ctx, items, func(x *berthv1.ServiceSummary) string { return state.JobKey(x.GetNamespace(), x.GetName()) })

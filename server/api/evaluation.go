@@ -33,11 +33,11 @@ func (s evaluationService) ListEvaluations(ctx context.Context, q *berthv1.ListE
 		if ofJob {
 			items = newestFirst(view, ns, q.GetJob(), p.from)
 		} else {
-			items = only(view.Evaluations(p.start()), func(e *berthv1.Evaluation) bool {
+			items = filterSeq(view.Evaluations(p.start()), func(e *berthv1.Evaluation) bool {
 				return (ns == anyNamespace || e.GetNamespace() == ns) && (q.GetJob() == "" || e.GetJob() == q.GetJob())
 			})
 		}
-		items = within(items, p.prefix, (*berthv1.Evaluation).GetId, !ofJob)
+		items = withPrefix(items, p.prefix, (*berthv1.Evaluation).GetId, !ofJob)
 		page, next, err := p.page(ctx, items, key)
 		return &berthv1.ListEvaluationsResponse{Evaluations: page, NextPageToken: next}, err
 	})
@@ -52,7 +52,7 @@ func ageKey(e *berthv1.Evaluation) string {
 func newestFirst(view *state.View, namespace, job, from string) iter.Seq[*berthv1.Evaluation] {
 	all := slices.Collect(view.EvaluationsByJob(namespace, job))
 	slices.Reverse(all)
-	return only(slices.Values(all), func(e *berthv1.Evaluation) bool { return from == "" || ageKey(e) <= from })
+	return filterSeq(slices.Values(all), func(e *berthv1.Evaluation) bool { return from == "" || ageKey(e) <= from })
 }
 
 func (s jobService) ExplainJob(ctx context.Context, q *berthv1.ExplainJobRequest) (*berthv1.Evaluation, error) {

@@ -35,13 +35,13 @@ func (s statusService) StreamEvents(q *berthv1.StreamEventsRequest, stream grpc.
 		after = max(s.a.store.Revision(), s.a.store.OldestChange())
 	}
 	if after < s.a.store.OldestChange() { // fail before the first event, so that HTTP gets an error status
-		return s.a.tooOld(after)
+		return s.a.errHistoryGone(after)
 	}
 	if err := stream.Send(heartbeat(after)); err != nil {
 		return err
 	}
-	beat := time.NewTicker(heartbeatPeriod)
-	defer beat.Stop()
+	ticker := time.NewTicker(heartbeatPeriod)
+	defer ticker.Stop()
 	reached := false // this server has caught up with the stream's position
 	for {
 		watch := s.a.store.Watch(state.Topic{Table: state.TableAny})
@@ -49,7 +49,7 @@ func (s statusService) StreamEvents(q *berthv1.StreamEventsRequest, stream grpc.
 		revision := s.a.store.Revision()
 		if !ok || reached && revision < after { // a snapshot restore moved the revision back
 			watch.Close()
-			return s.a.tooOld(after)
+			return s.a.errHistoryGone(after)
 		}
 		reached = revision >= after
 		if after, err = f.send(stream, changes, after); err != nil {
@@ -60,7 +60,7 @@ func (s statusService) StreamEvents(q *berthv1.StreamEventsRequest, stream grpc.
 			watch.Close()
 			continue
 		}
-		err := s.a.rest(stream, watch, beat.C, after)
+		err := s.a.rest(stream, watch, ticker.C, after)
 		watch.Close()
 		if err != nil {
 			return err
@@ -69,11 +69,11 @@ func (s statusService) StreamEvents(q *berthv1.StreamEventsRequest, stream grpc.
 }
 
 // rest waits for a change, and sends a heartbeat if the stream is idle.
-func (a *API) rest(stream grpc.ServerStreamingServer[berthv1.Event], watch *state.Watch, beat <-chan time.Time, after uint64) error {
+func (a *API) rest(stream grpc.ServerStreamingServer[berthv1.Event], watch *state.Watch, ticker <-chan time.Time, after uint64) error {
 	select {
 	case <-watch.C:
 		return nil
-	case <-beat:
+	case <-ticker:
 		return stream.Send(heartbeat(after))
 	case <-stream.Context().Done():
 		return context.Cause(stream.Context())
@@ -84,8 +84,8 @@ func heartbeat(after uint64) *berthv1.Event {
 	return &berthv1.Event{Index: after, Time: timestamppb.Now()}
 }
 
-// tooOld returns the error for a position that is no longer in the history.
-func (a *API) tooOld(after uint64) error {
+// errHistoryGone returns the error for a position that is no longer in the history.
+func (a *API) errHistoryGone(after uint64) error {
 	if revision := a.store.Revision(); revision < after {
 		return problem.New(problem.Conflict, "index", "the state was replaced by a snapshot of revision %d", revision).
 			WithRemedy("list the objects again, and resume from the index of that response")

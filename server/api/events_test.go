@@ -13,6 +13,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/peers"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -68,8 +69,8 @@ func TestEvents(t *testing.T) {
 		}
 		start := time.Now()
 		expect(t, after, "", "", "")
-		if took := time.Since(start); took != heartbeatPeriod {
-			t.Fatalf("the heartbeat took %s", took)
+		if elapsed := time.Since(start); elapsed != heartbeatPeriod {
+			t.Fatalf("the heartbeat took %s", elapsed)
 		}
 	})
 }
@@ -187,7 +188,7 @@ func TestEventsEndWithTheServer(t *testing.T) {
 		m := c.members[0]
 		next := m.events(t, &berthv1.StreamEventsRequest{})
 		expect(t, next, "", "", "")
-		m.api.end(errClosing())
+		m.api.cancel(peers.ShuttingDown())
 		_, err := next()
 		if !problem.Is(err, problem.Unavailable) || errors.Is(err, io.EOF) {
 			t.Fatalf("%v", err)

@@ -34,8 +34,8 @@ func TestCallForwardedToHungLeader(t *testing.T) {
 					c.elect(c.members[tc.next])
 				}
 				(<-answers).want(t, tc.status)
-				if took, proposed := time.Since(began), c.members[1].proposed+c.members[2].proposed; took > tc.within || proposed != tc.proposed {
-					t.Errorf("took %v with %d proposals, want at most %v with %d", took, proposed, tc.within, tc.proposed)
+				if elapsed, proposed := time.Since(began), c.members[1].proposed+c.members[2].proposed; elapsed > tc.within || proposed != tc.proposed {
+					t.Errorf("took %v with %d proposals, want at most %v with %d", elapsed, proposed, tc.within, tc.proposed)
 				}
 			})
 		})
@@ -66,8 +66,8 @@ func TestRetriedBlockingQueryKeepsItsWait(t *testing.T) {
 		began := time.Now()
 		time.AfterFunc(50*time.Second, func() { c.elect(c.members[2]) })
 		c.members[1].call(t, "GET", "/v1/jobs?index=999&wait=60s", "").want(t, 200)
-		if took := time.Since(began); took < 60*time.Second || took > 65*time.Second {
-			t.Errorf("a 60 s wait took %v", took)
+		if elapsed := time.Since(began); elapsed < 60*time.Second || elapsed > 65*time.Second {
+			t.Errorf("a 60 s wait took %v", elapsed)
 		}
 	})
 }

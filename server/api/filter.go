@@ -41,7 +41,7 @@ func newFilter(expression string, item protoreflect.MessageDescriptor) (*filter,
 		return nil, filterProblem("%w", err)
 	}
 	f := &filter{}
-	if err := f.use(ast.(grammar.Expression), item, nil, maxFilterLoops); err != nil {
+	if err := f.checkExpression(ast.(grammar.Expression), item, nil, maxFilterLoops); err != nil {
 		return nil, err
 	}
 	f.evaluator, err = bexpr.CreateEvaluator(expression, bexpr.WithMaxExpressions(maxFilterSteps))
@@ -49,7 +49,7 @@ func newFilter(expression string, item protoreflect.MessageDescriptor) (*filter,
 		return nil, filterProblem("%w", err)
 	}
 	// Evaluating an empty item reveals type errors early.
-	_, err = f.evaluate(f.form(emptyItem(item)))
+	_, err = f.evaluate(f.fieldValues(emptyItem(item)))
 	return f, err
 }
 
@@ -61,12 +61,12 @@ func emptyItem(item protoreflect.MessageDescriptor) protoreflect.Message {
 	return messageType(item).Zero()
 }
 
-// keeps reports whether an item matches.
-func (f *filter) keeps(item proto.Message) (bool, error) {
+// matches reports whether an item matches.
+func (f *filter) matches(item proto.Message) (bool, error) {
 	if f == nil {
 		return true, nil
 	}
-	return f.evaluate(f.form(item.ProtoReflect()))
+	return f.evaluate(f.fieldValues(item.ProtoReflect()))
 }
 
 // evaluate runs the expression. The evaluator panics on a type mismatch, such as "is empty" on a
@@ -84,33 +84,33 @@ func (f *filter) evaluate(datum map[string]any) (kept bool, err error) {
 	return kept, nil
 }
 
-// use validates and records the fields of an expression. bound holds the variables of enclosing
+// checkExpression validates and records the fields of an expression. bound holds the variables of enclosing
 // loops.
-func (f *filter) use(e grammar.Expression, item protoreflect.MessageDescriptor, bound []string, loops int) error {
+func (f *filter) checkExpression(e grammar.Expression, item protoreflect.MessageDescriptor, bound []string, loops int) error {
 	switch e := e.(type) {
 	case *grammar.UnaryExpression:
-		return f.use(e.Operand, item, bound, loops)
+		return f.checkExpression(e.Operand, item, bound, loops)
 	case *grammar.BinaryExpression:
-		if err := f.use(e.Left, item, bound, loops); err != nil {
+		if err := f.checkExpression(e.Left, item, bound, loops); err != nil {
 			return err
 		}
-		return f.use(e.Right, item, bound, loops)
+		return f.checkExpression(e.Right, item, bound, loops)
 	case *grammar.MatchExpression:
-		return f.useField(e.Selector.Path, item, bound)
+		return f.checkField(e.Selector.Path, item, bound)
 	case *grammar.CollectionExpression:
 		if loops == 0 {
 			return filterProblem("any and all are nested more than %d deep", maxFilterLoops)
 		}
-		if err := f.useField(e.Selector.Path, item, bound); err != nil {
+		if err := f.checkField(e.Selector.Path, item, bound); err != nil {
 			return err
 		}
 		n := e.NameBinding
-		return f.use(e.Inner, item, append(slices.Clone(bound), n.Default, n.Index, n.Value), loops-1)
+		return f.checkExpression(e.Inner, item, append(slices.Clone(bound), n.Default, n.Index, n.Value), loops-1)
 	}
 	return nil
 }
 
-func (f *filter) useField(path []string, item protoreflect.MessageDescriptor, bound []string) error {
+func (f *filter) checkField(path []string, item protoreflect.MessageDescriptor, bound []string) error {
 	if len(path) == 0 {
 		return filterProblem("a field without a name")
 	}
@@ -126,7 +126,7 @@ func (f *filter) useField(path []string, item protoreflect.MessageDescriptor, bo
 		if i == 0 && !slices.Contains(f.fields, field) {
 			f.fields = append(f.fields, field)
 		}
-		if field.IsMap() || field.IsList() || field.Message() == nil || isValue(field.Message()) {
+		if field.IsMap() || field.IsList() || field.Message() == nil || isWellKnownType(field.Message()) {
 			return nil // the rest of the path is a key or an index
 		}
 		at = field.Message()
@@ -142,11 +142,11 @@ func fieldNames(item protoreflect.MessageDescriptor) string {
 	return gateway.OrList(names)
 }
 
-// form returns the item's fields that the expression uses, in their JSON form.
-func (f *filter) form(item protoreflect.Message) map[string]any {
+// fieldValues returns the item's fields that the expression uses, in their JSON form.
+func (f *filter) fieldValues(item protoreflect.Message) map[string]any {
 	datum := make(map[string]any, len(f.fields))
 	for _, field := range f.fields {
-		datum[string(field.Name())] = formOf(field, item.Get(field))
+		datum[string(field.Name())] = plainValue(field, item.Get(field))
 	}
 	return datum
 }

@@ -159,8 +159,8 @@ func (a *API) onLeader(ctx context.Context, again func(error) bool, local func()
 			return last
 		case <-ctx.Done():
 			return last
-		case <-a.life.Done():
-			return errClosing()
+		case <-a.ctx.Done():
+			return peers.ShuttingDown()
 		}
 	}
 }

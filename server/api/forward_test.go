@@ -133,8 +133,8 @@ func TestNoLeader(t *testing.T) {
 		if p["field"] != "leader" || p["kind"] != "unavailable" {
 			t.Fatalf("%v", p)
 		}
-		if took := time.Since(start); took != defaultLeaderWait {
-			t.Fatalf("it took %s", took)
+		if elapsed := time.Since(start); elapsed != defaultLeaderWait {
+			t.Fatalf("it took %s", elapsed)
 		}
 		c.members[0].call(t, "GET", "/v1/jobs?stale", "").want(t, 200)
 		if h := c.members[0].call(t, "GET", "/v1/health", "").want(t, 503); h["reason"] != "there is no leader" {

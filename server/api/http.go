@@ -37,7 +37,7 @@ func (a *API) Handler() http.Handler { return a.gateway.Handler() }
 func (a *API) newGateway() (*gateway.Gateway, error) {
 	metrics := promhttp.InstrumentMetricHandler(a.registry, promhttp.HandlerFor(a.registry, promhttp.HandlerOpts{}))
 	return gateway.New(gateway.Config{
-		Conn:    a.own,
+		Conn:    a.gatewayConn,
 		Logger:  a.logger,
 		Start:   a.start,
 		Guard:   a.guardRoute,

@@ -117,7 +117,7 @@ func TestOtherServices(t *testing.T) {
 	if h := m.call(t, "GET", "/v1/health", "").want(t, 200); h["healthy"] != true || h["leader_address"] != "s0" || h["leader"] != false {
 		t.Errorf("health: %v", h)
 	}
-	m.contact = 2 * outOfTouch
+	m.contact = 2 * maxContactAge
 	if h := m.call(t, "GET", "/v1/health", "").want(t, 503); !strings.Contains(h["reason"].(string), "for 20s") {
 		t.Errorf("health: %v", h)
 	}

@@ -22,9 +22,9 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// retained is how many versions of an image are kept on import, in addition to those that jobs
+// retainedVersions is how many versions of an image are kept on import, in addition to those that jobs
 // use.
-const retained = 3
+const retainedVersions = 3
 
 // imageService manages the cluster's images.
 type imageService struct {
@@ -159,7 +159,7 @@ func (s imageService) retire(ctx context.Context, name string) error {
 	kept := 0
 	var old []string
 	for i := range view.ImagesNamed(name) {
-		if kept++; kept > retained && len(jobsOf(view, i)) == 0 {
+		if kept++; kept > retainedVersions && len(jobsOf(view, i)) == 0 {
 			old = append(old, i.GetDigest())
 		}
 	}
@@ -197,7 +197,7 @@ func pageOfImages(view *state.View, p *pager[*berthv1.Image]) iter.Seq[*berthv1.
 	name, revision, _ := strings.Cut(p.from, "@")
 	from, _ := strconv.ParseUint(revision, 10, 64)
 	return func(yield func(*berthv1.Image) bool) {
-		for i := range within(view.Images(max(name, p.prefix)), p.prefix, (*berthv1.Image).GetName, true) {
+		for i := range withPrefix(view.Images(max(name, p.prefix)), p.prefix, (*berthv1.Image).GetName, true) {
 			if i.GetName() == name && i.GetModifyRevision() > from {
 				continue // on the previous page
 			}

@@ -11,6 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/berthd/berth/problem"
+	"github.com/berthd/berth/server/api/internal/gateway"
+	"github.com/berthd/berth/server/peers"
 )
 
 // defaultTimeout limits a call without a deadline, in addition to any blocking wait and the wait
@@ -24,7 +26,7 @@ func (a *API) ServerOptions() []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.ChainUnaryInterceptor(a.unary),
 		grpc.ChainStreamInterceptor(a.stream),
-		grpc.MaxRecvMsgSize(maxMessage),
+		grpc.MaxRecvMsgSize(gateway.MaxRequest),
 	}
 }
 
@@ -78,7 +80,7 @@ func (a *API) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo,
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	stop := context.AfterFunc(a.life, func() { cancel(errClosing()) })
+	stop := context.AfterFunc(a.ctx, func() { cancel(peers.ShuttingDown()) })
 	defer stop()
 	return a.routeStream(srv, &checkedStream{ServerStream: ss, ctx: ctx}, m, c.guardStream(m, handler))
 }
@@ -99,14 +101,14 @@ func (a *API) begin(ctx context.Context, fullMethod string, req any) func(panick
 			err = problem.New(problem.Internal, "", "the server failed while handling %s", name).
 				WithRemedy("this is a bug in Berth; see the server's log")
 		}
-		took := time.Since(start)
+		elapsed := time.Since(start)
 		a.metrics.inFlight.WithLabelValues(name).Dec()
 		a.metrics.calls.WithLabelValues(name, string(problem.KindOf(err))).Inc()
 		if q, waits := req.(blocking); m != nil && req != nil && (!waits || q.GetIndex() == 0) {
-			a.metrics.seconds.WithLabelValues(name).Observe(took.Seconds())
+			a.metrics.seconds.WithLabelValues(name).Observe(elapsed.Seconds())
 		}
 		if a.logger.Enabled(ctx, slog.LevelDebug) {
-			a.logger.Debug("call", "method", name, "peer", peerOf(ctx), "took", took, "error", err)
+			a.logger.Debug("call", "method", name, "peer", peerOf(ctx), "took", elapsed, "error", err)
 		}
 		return problem.Wire(err)
 	}

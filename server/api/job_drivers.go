@@ -31,7 +31,7 @@ func missingDrivers(view *state.View, job *berthv1.Job) (warnings []string) {
 		}
 	}
 	if len(present) == 0 {
-		return nil // a cluster without nodes shows nothing about the job
+		return nil // without nodes, a missing driver is not worth a warning
 	}
 	slices.Sort(present)
 	for _, driver := range missing {

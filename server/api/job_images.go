@@ -59,8 +59,8 @@ func resolveImages(view *state.View, job *berthv1.Job) (*berthv1.Job, error) {
 				}
 				if ref.SetsArch && i.GetFormat() != "file" {
 					if arch != "" && arch != i.GetArch() {
-						return nil, problem.New(problem.Invalid, at+field, "%q is of %s, and another image of the group is of %s", name, i.GetArch(), arch).
-							WithRemedy(`say arch in the task's config, or put them into groups of their own`)
+						return nil, problem.New(problem.Invalid, at+field, "image %q is for %s, but another image of the group is for %s", name, i.GetArch(), arch).
+							WithRemedy("set arch in the task's config, or put the tasks in separate groups")
 					}
 					arch = i.GetArch()
 				}

@@ -46,9 +46,9 @@ func (s jobService) ListJobs(ctx context.Context, q *berthv1.ListJobsRequest) (*
 func pageOfJobs(view *state.View, namespace string, p *pager[*berthv1.JobSummary]) iter.Seq[*berthv1.Job] {
 	fromNamespace, fromName, _ := strings.Cut(p.from, "/")
 	if namespace == anyNamespace {
-		return within(view.JobsFrom(fromNamespace, fromName), p.prefix, (*berthv1.Job).GetName, false)
+		return withPrefix(view.JobsFrom(fromNamespace, fromName), p.prefix, (*berthv1.Job).GetName, false)
 	}
-	return within(view.Jobs(namespace, max(fromName, p.prefix)), p.prefix, (*berthv1.Job).GetName, true)
+	return withPrefix(view.Jobs(namespace, max(fromName, p.prefix)), p.prefix, (*berthv1.Job).GetName, true)
 }
 
 func summaryKey(j *berthv1.JobSummary) string { return state.JobKey(j.GetNamespace(), j.GetName()) }

@@ -51,7 +51,7 @@ func (s jobService) DispatchJob(ctx context.Context, q *berthv1.DispatchJobReque
 			return &berthv1.DispatchJobResponse{Job: child.GetName(), EvaluationId: eval.GetId()}, nil
 		}
 		// A concurrent call used the token or the name.
-		if !problem.Is(err, problem.Exists) && !problem.Is(err, problem.Conflict) || try == registerTries {
+		if !problem.Is(err, problem.Exists) && !problem.Is(err, problem.Conflict) || try == registerAttempts {
 			return nil, err
 		}
 	}
@@ -84,13 +84,13 @@ func checkDispatch(view *state.View, job *berthv1.Job, q *berthv1.DispatchJobReq
 	for _, key := range slices.Sorted(maps.Keys(q.GetMeta())) {
 		if !slices.Contains(p.GetRequired(), key) && !slices.Contains(p.GetOptional(), key) {
 			return problem.New(problem.Invalid, "meta."+key, "job %q does not take the meta key %q", job.GetName(), key).
-				WithRemedy("it takes %s", orNothing(slices.Concat(p.GetRequired(), p.GetOptional())))
+				WithRemedy("it takes %s", listOrNone(slices.Concat(p.GetRequired(), p.GetOptional())))
 		}
 	}
 	return checkDrivers(view, job)
 }
 
-func orNothing(list []string) string {
+func listOrNone(list []string) string {
 	if len(list) == 0 {
 		return "none"
 	}
@@ -123,16 +123,16 @@ func (s jobService) ForceSchedule(ctx context.Context, q *berthv1.ForceScheduleR
 	}
 	child := schedule.Forced(job, uuid.NewString()[:8])
 	eval := newEvaluation(child, berthv1.Evaluation_requested)
-	facts := schedule.Replace(job, running, now)
-	last := facts[len(facts)-1]
+	commands := schedule.Replace(job, running, now)
+	last := commands[len(commands)-1]
 	last.Child, last.Evaluation = child, eval
-	return &berthv1.ForceScheduleResponse{Job: child.GetName(), EvaluationId: eval.GetId()}, s.a.runSchedule(ctx, facts)
+	return &berthv1.ForceScheduleResponse{Job: child.GetName(), EvaluationId: eval.GetId()}, s.a.runSchedule(ctx, commands)
 }
 
 // runSchedule commits entries about child jobs in order.
-func (a *API) runSchedule(ctx context.Context, facts []*berthv1.ScheduleRun) error {
-	for _, fact := range facts {
-		if _, err := a.propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ScheduleRun{ScheduleRun: fact} }); err != nil {
+func (a *API) runSchedule(ctx context.Context, commands []*berthv1.ScheduleRun) error {
+	for _, command := range commands {
+		if _, err := a.propose(ctx, func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_ScheduleRun{ScheduleRun: command} }); err != nil {
 			return err
 		}
 	}
@@ -145,8 +145,8 @@ func (a *API) stopChildren(ctx context.Context, job *berthv1.Job) error {
 	return a.runSchedule(ctx, schedule.StopFacts(running, uuid.NewString, time.Now()))
 }
 
-// childrenShown is the number of child jobs in a job's status.
-const childrenShown = 20
+// maxChildrenShown is the number of child jobs in a job's status.
+const maxChildrenShown = 20
 
 // addChildren adds the child jobs and the next run time to a status.
 func addChildren(view *state.View, status *berthv1.JobStatus) {
@@ -161,7 +161,7 @@ func addChildren(view *state.View, status *berthv1.JobStatus) {
 		case berthv1.Job_dead:
 			status.ChildrenDead++
 		}
-		if len(status.GetChildren()) < childrenShown {
+		if len(status.GetChildren()) < maxChildrenShown {
 			status.Children = append(status.Children, summaryOf(view, child))
 		}
 	}

@@ -18,9 +18,9 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// registerTries is the number of attempts for an unchecked registration that conflicts with a
+// registerAttempts is the number of attempts for an unchecked registration that conflicts with a
 // concurrent one.
-const registerTries = 10
+const registerAttempts = 10
 
 func (s jobService) RegisterJob(ctx context.Context, q *berthv1.RegisterJobRequest) (*berthv1.RegisterJobResponse, error) {
 	job, err := s.a.acceptJob(q.GetJob())
@@ -30,7 +30,7 @@ func (s jobService) RegisterJob(ctx context.Context, q *berthv1.RegisterJobReque
 	var takes []string
 	resp, err := s.register(ctx, q.GetCheck(), q.GetCheckRevision(), func(view *state.View) (registration, error) {
 		stored := view.Job(job.GetNamespace(), job.GetName())
-		takes = takesDisks(view, stored)
+		takes = inheritedDiskWarnings(view, stored)
 		if err := admit(ctx, view, job); err != nil {
 			return registration{}, err
 		}
@@ -81,11 +81,11 @@ func (s jobService) register(ctx context.Context, check bool, checkRevision uint
 				return nil, err
 			}
 		}
-		if err := keepsAll(job, stored); err != nil {
+		if err := checkProtected(job, stored); err != nil {
 			return nil, err
 		}
 		if check && stored.GetSpecRevision() != checkRevision {
-			return nil, checkFailed(job.GetName(), checkRevision, stored.GetSpecRevision())
+			return nil, revisionConflict(job.GetName(), checkRevision, stored.GetSpecRevision())
 		}
 		rerun := stored.Failed() && r.scaling == nil
 		if stored != nil && !stored.GetStopped() && !rerun && sameSpec(job, stored) {
@@ -100,7 +100,7 @@ func (s jobService) register(ctx context.Context, check bool, checkRevision uint
 		if err == nil {
 			resp.Warnings = append(resp.Warnings, disks...)
 		}
-		if !problem.Is(err, problem.Conflict) || check || try == registerTries {
+		if !problem.Is(err, problem.Conflict) || check || try == registerAttempts {
 			return resp, err
 		}
 	}
@@ -146,7 +146,7 @@ func (s jobService) StopJob(ctx context.Context, q *berthv1.StopJobRequest) (*be
 		return nil, err
 	}
 	if q.GetCheck() && stored.GetSpecRevision() != q.GetCheckRevision() {
-		return nil, checkFailed(q.GetJob(), q.GetCheckRevision(), stored.GetSpecRevision())
+		return nil, revisionConflict(q.GetJob(), q.GetCheckRevision(), stored.GetSpecRevision())
 	}
 	if stored.GetStopped() && !q.GetPurge() && !q.GetChildren() {
 		eval, err := s.a.evaluate(ctx, stored, berthv1.Evaluation_job_changed)
@@ -211,7 +211,7 @@ func checkDrivers(view *state.View, job *berthv1.Job) error {
 	return nil
 }
 
-func checkFailed(job string, wanted, stored uint64) error {
+func revisionConflict(job string, wanted, stored uint64) error {
 	if stored == 0 {
 		return problem.New(problem.Conflict, "check_revision", "expected job %q at revision %d, but it does not exist", job, wanted).
 			WithRemedy("check for revision 0 to register a new job")

@@ -21,8 +21,8 @@ const (
 // maxPageBytes keeps a page below the default message limit of gRPC clients (4 MiB).
 const maxPageBytes = 3 << 20
 
-// checkEvery is the number of items between checks for cancellation.
-const checkEvery = 1024
+// cancelCheckInterval is the number of items between checks for cancellation.
+const cancelCheckInterval = 1024
 
 // lister is a request for a page of a list.
 type lister interface {
@@ -65,11 +65,11 @@ func (p *pager[T]) start() string { return max(p.from, p.prefix) }
 // page's first item, so concurrent changes neither duplicate nor hide other items.
 func (p *pager[T]) page(ctx context.Context, items iter.Seq[T], key func(T) string) ([]T, string, error) {
 	var page []T
-	looked, bytes := 0, 0
+	scanned, bytes := 0, 0
 	caller, allowed := callFrom(ctx), permissionsOf(ctx)
 	unrestricted := allowed.Includes(acl.All())
 	for item := range items {
-		if looked++; looked%checkEvery == 0 && ctx.Err() != nil {
+		if scanned++; scanned%cancelCheckInterval == 0 && ctx.Err() != nil {
 			return nil, "", problem.From(context.Cause(ctx))
 		}
 		if !unrestricted { // before filtering and paging, which would reveal hidden values
@@ -78,7 +78,7 @@ func (p *pager[T]) page(ctx context.Context, items iter.Seq[T], key func(T) stri
 			}
 			item = redacted(caller, item)
 		}
-		keep, err := p.filter.keeps(item)
+		keep, err := p.filter.matches(item)
 		switch {
 		case err != nil:
 			return nil, "", err
@@ -93,9 +93,9 @@ func (p *pager[T]) page(ctx context.Context, items iter.Seq[T], key func(T) stri
 	return page, "", nil
 }
 
-// within returns the items whose name has the prefix. If sorted is set, they are in name order and
+// withPrefix returns the items whose name has the prefix. If sorted is set, they are in name order and
 // start at the prefix.
-func within[T any](items iter.Seq[T], prefix string, name func(T) string, sorted bool) iter.Seq[T] {
+func withPrefix[T any](items iter.Seq[T], prefix string, name func(T) string, sorted bool) iter.Seq[T] {
 	if prefix == "" {
 		return items
 	}
@@ -109,8 +109,8 @@ func within[T any](items iter.Seq[T], prefix string, name func(T) string, sorted
 	}
 }
 
-// only returns the items for which keep is true.
-func only[T any](items iter.Seq[T], keep func(T) bool) iter.Seq[T] {
+// filterSeq returns the items for which keep is true.
+func filterSeq[T any](items iter.Seq[T], keep func(T) bool) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		for item := range items {
 			if keep(item) && !yield(item) {

@@ -16,7 +16,7 @@ type machineService struct {
 	a *API
 }
 
-var machines = kind[*berthv1.Machine]{
+var machines = resolver[*berthv1.Machine]{
 	noun: "machine", field: "machine", list: "berth machine list",
 	get:          func(v *state.View, id string) (*berthv1.Machine, bool) { m := v.Machine(id); return m, m != nil },
 	from:         func(v *state.View, id string) iter.Seq[*berthv1.Machine] { return v.MachinesByID(id) },
@@ -57,7 +57,7 @@ func (s machineService) ListMachines(ctx context.Context, q *berthv1.ListMachine
 	return read(ctx, s.a, q, []state.Topic{{Table: state.TableMachines}}, func(view *state.View) (*berthv1.ListMachinesResponse, error) {
 		// Credentials are removed before filtering, which would reveal them.
 		public := func(yield func(*berthv1.Machine) bool) {
-			for m := range within(view.Machines(p.start()), p.prefix, (*berthv1.Machine).GetName, true) {
+			for m := range withPrefix(view.Machines(p.start()), p.prefix, (*berthv1.Machine).GetName, true) {
 				if !yield(m.Public()) {
 					return
 				}

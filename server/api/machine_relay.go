@@ -50,7 +50,7 @@ func (s machineService) PowerMachine(ctx context.Context, q *berthv1.PowerMachin
 	_ = s.a.metal.Report(ctx, &berthv1.ReportMachineRequest{
 		NodeId: m.GetConductor().GetNodeId(), MachineId: m.GetId(), Epoch: m.GetEpoch(), Power: frame.GetMachinePower().GetPower(),
 	})
-	return answered(frame.GetMachinePower())
+	return checkResponse(frame.GetMachinePower())
 }
 
 func (s machineService) GetMachineSensors(ctx context.Context, q *berthv1.GetMachineSensorsRequest) (*berthv1.GetMachineSensorsResponse, error) {
@@ -62,7 +62,7 @@ func (s machineService) GetMachineSensors(ctx context.Context, q *berthv1.GetMac
 	if err != nil {
 		return nil, err
 	}
-	return answered(frame.GetMachineSensors())
+	return checkResponse(frame.GetMachineSensors())
 }
 
 func (s machineService) AttachMachine(stream grpc.BidiStreamingServer[berthv1.MachineConsoleFrame, berthv1.MachineConsoleFrame]) error {
@@ -93,7 +93,7 @@ func (s machineService) AttachMachine(stream grpc.BidiStreamingServer[berthv1.Ma
 	}
 	defer conductor.Close()
 	if !start.GetRecorded() {
-		upward(s.a, stream.Recv, conductor, func(f *berthv1.MachineConsoleFrame) *berthv1.StreamFrame {
+		forwardToAgent(s.a, stream.Recv, conductor, func(f *berthv1.MachineConsoleFrame) *berthv1.StreamFrame {
 			return &berthv1.StreamFrame{Body: &berthv1.StreamFrame_Attach{Attach: &berthv1.AttachFrame{Body: &berthv1.AttachFrame_Data{Data: f.GetData()}}}}
 		})
 	}

@@ -24,8 +24,8 @@ func (s namespaceService) ListNamespaces(ctx context.Context, q *berthv1.ListNam
 	}
 	topics := []state.Topic{{Table: state.TableNamespaces}}
 	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.ListNamespacesResponse, error) {
-		items := from(view.Namespaces(), p.start(), (*berthv1.Namespace).GetName)
-		items = within(items, p.prefix, (*berthv1.Namespace).GetName, true)
+		items := skipBefore(view.Namespaces(), p.start(), (*berthv1.Namespace).GetName)
+		items = withPrefix(items, p.prefix, (*berthv1.Namespace).GetName, true)
 		page, next, err := p.page(ctx, items, (*berthv1.Namespace).GetName)
 		return &berthv1.ListNamespacesResponse{Namespaces: page, NextPageToken: next}, err
 	})

@@ -24,7 +24,7 @@ func (s nodeService) ListNodes(ctx context.Context, q *berthv1.ListNodesRequest)
 	}
 	topics := []state.Topic{{Table: state.TableNodes}}
 	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.ListNodesResponse, error) {
-		items := within(view.Nodes(p.start()), p.prefix, (*berthv1.Node).GetId, true)
+		items := withPrefix(view.Nodes(p.start()), p.prefix, (*berthv1.Node).GetId, true)
 		page, next, err := p.page(ctx, items, (*berthv1.Node).GetId)
 		return &berthv1.ListNodesResponse{Nodes: page, NextPageToken: next}, err
 	})

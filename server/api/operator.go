@@ -120,8 +120,8 @@ func (s operatorService) SetSchedulerConfig(ctx context.Context, q *berthv1.SetS
 		return nil, problem.New(problem.Invalid, "config", "no configuration specified")
 	}
 	select { // serialize, so that nothing changes between the check and the write
-	case s.a.configTurn <- struct{}{}:
-		defer func() { <-s.a.configTurn }()
+	case s.a.configLock <- struct{}{}:
+		defer func() { <-s.a.configLock }()
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}

@@ -5,7 +5,7 @@ import (
 	"github.com/berthd/berth/server/internal/acl"
 )
 
-// permissions maps every RPC and hand-made HTTP route to its rule. Anything missing is denied.
+// permissions maps every RPC and hand-written HTTP route to its rule. Anything missing is denied.
 // Jobs need further capabilities depending on their content; see acl.GroupNeeds.
 var permissions = map[string]rule{
 	"JobService/ListJobs":          listing(acl.Read),

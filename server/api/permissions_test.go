@@ -105,7 +105,7 @@ func invokeMethod(ctx context.Context, conn *grpc.ClientConn, m *method, req pro
 
 var pathParameter = regexp.MustCompile(`\{[^}]*\}`)
 
-// httpForm returns the sample request as HTTP. m.in is nil for a hand-made route.
+// httpForm returns the sample request as HTTP. m.in is nil for a hand-written route.
 func httpForm(m *method) (path, body string) {
 	path = pathParameter.ReplaceAllStringFunc(m.route.Path, func(p string) string { return cmp.Or(sampleValues[strings.Trim(p, "{=*}")], "shop") })
 	switch {

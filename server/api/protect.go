@@ -8,9 +8,9 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// keepsAll refuses a version of a protected job that would permanently remove instances. A version
+// checkProtected refuses a version of a protected job that would permanently remove instances. A version
 // that clears protected may do so.
-func keepsAll(job, stored *berthv1.Job) error {
+func checkProtected(job, stored *berthv1.Job) error {
 	if !stored.GetProtected() || !job.GetProtected() || stored.GetStopped() {
 		return nil
 	}
@@ -31,8 +31,8 @@ func keepsAll(job, stored *berthv1.Job) error {
 	return nil
 }
 
-// takesDisks warns that a resubmitted job inherits the disks that its purged predecessor left.
-func takesDisks(view *state.View, stored *berthv1.Job) []string {
+// inheritedDiskWarnings warns that a resubmitted job inherits the disks that its purged predecessor left.
+func inheritedDiskWarnings(view *state.View, stored *berthv1.Job) []string {
 	if !stored.GetPurge() {
 		return nil
 	}

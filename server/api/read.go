@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/berthd/berth/problem"
+	"github.com/berthd/berth/server/peers"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -37,14 +38,14 @@ type blocking interface {
 }
 
 // read answers a query once the topics have changed since its index, or its wait has expired.
-func read[T any](ctx context.Context, a *API, q blocking, topics []state.Topic, look func(*state.View) (T, error)) (T, error) {
+func read[T any](ctx context.Context, a *API, q blocking, topics []state.Topic, query func(*state.View) (T, error)) (T, error) {
 	view, revision, err := a.wait(ctx, q, topics)
 	if err != nil {
 		var none T
 		return none, err
 	}
 	setHeader(ctx, HeaderIndex, strconv.FormatUint(revision, 10))
-	return look(view)
+	return query(view)
 }
 
 // wait returns a view, and the revision of the topics in it.
@@ -53,7 +54,7 @@ func (a *API) wait(ctx context.Context, q blocking, topics []state.Topic) (*stat
 	for {
 		watch := a.store.Watch(topics...)
 		view := a.store.View()
-		revision := revised(view, topics)
+		revision := latestRevision(view, topics)
 		if q.GetIndex() == 0 || revision > q.GetIndex() {
 			watch.Close()
 			return view, revision, nil
@@ -72,16 +73,16 @@ func (a *API) wait(ctx context.Context, q blocking, topics []state.Topic) (*stat
 		case <-ctx.Done():
 			watch.Close()
 			return nil, 0, problem.From(context.Cause(ctx))
-		case <-a.life.Done():
+		case <-a.ctx.Done():
 			watch.Close()
-			return nil, 0, errClosing()
+			return nil, 0, peers.ShuttingDown()
 		}
 	}
 }
 
-// revised returns the latest revision of the topics. It is at least 1, because index 0 does not
+// latestRevision returns the latest revision of the topics. It is at least 1, because index 0 does not
 // block.
-func revised(view *state.View, topics []state.Topic) uint64 {
+func latestRevision(view *state.View, topics []state.Topic) uint64 {
 	newest := uint64(1)
 	for _, t := range topics {
 		newest = max(newest, view.Revised(t))

@@ -14,6 +14,7 @@ import (
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/fsm"
+	"github.com/berthd/berth/server/peers"
 )
 
 func (c *cluster) namespace(name string) fsm.Result {
@@ -41,30 +42,30 @@ func TestBlockingQuery(t *testing.T) {
 		if got.header.Get("Berth-Index") != strconv.FormatUint(want, 10) || !strings.Contains(got.body, "team-a") {
 			t.Fatalf("index %s, want %d: %s", got.header.Get("Berth-Index"), want, got.body)
 		}
-		if took := time.Since(start); took != 20*time.Second {
-			t.Fatalf("it took %s", took)
+		if elapsed := time.Since(start); elapsed != 20*time.Second {
+			t.Fatalf("it took %s", elapsed)
 		}
 
 		// An index in the past does not block.
 		start = time.Now()
 		m.call(t, "GET", "/v1/namespaces?index=1", "").want(t, 200)
-		if took := time.Since(start); took != 0 {
-			t.Fatalf("an old index waited %s", took)
+		if elapsed := time.Since(start); elapsed != 0 {
+			t.Fatalf("an old index waited %s", elapsed)
 		}
 
 		// Without a change the query times out, with some jitter.
 		got = m.call(t, "GET", fmt.Sprintf("/v1/namespaces?index=%d&wait=32s", want), "")
 		got.want(t, 200)
-		if took := time.Since(start); took < 32*time.Second || took > 34*time.Second+time.Millisecond {
-			t.Fatalf("the wait took %s", took)
+		if elapsed := time.Since(start); elapsed < 32*time.Second || elapsed > 34*time.Second+time.Millisecond {
+			t.Fatalf("the wait took %s", elapsed)
 		}
 
 		// The default wait is 5 minutes, and the maximum is 10.
 		for query, least := range map[string]time.Duration{"": 5 * time.Minute, "&wait=99h": 10 * time.Minute} {
 			start = time.Now()
 			m.call(t, "GET", fmt.Sprintf("/v1/namespaces?index=%d%s", want, query), "").want(t, 200)
-			if took := time.Since(start); took < least || took > least+least/8 {
-				t.Fatalf("%q took %s", query, took)
+			if elapsed := time.Since(start); elapsed < least || elapsed > least+least/8 {
+				t.Fatalf("%q took %s", query, elapsed)
 			}
 		}
 	})
@@ -130,7 +131,7 @@ func TestClosingWakesQueries(t *testing.T) {
 			errs <- err
 		}()
 		synctest.Wait()
-		m.api.end(errClosing())
+		m.api.cancel(peers.ShuttingDown())
 		if err := <-errs; !problem.Is(err, problem.Unavailable) {
 			t.Fatalf("%v", err)
 		}
@@ -222,7 +223,7 @@ func TestEveryFilterField(t *testing.T) {
 		for i := range fields.Len() {
 			f := &filter{}
 			f.fields = append(f.fields, fields.Get(i))
-			if form := f.form(item.ProtoReflect()); len(form) != 1 {
+			if form := f.fieldValues(item.ProtoReflect()); len(form) != 1 {
 				t.Errorf("%s: %v", fields.Get(i).FullName(), form)
 			}
 		}

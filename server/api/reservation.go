@@ -28,8 +28,8 @@ func (s reservationService) ListReservations(ctx context.Context, q *berthv1.Lis
 	}
 	topics := []state.Topic{{Table: state.TableReservations}}
 	return read(ctx, s.a, q, topics, func(view *state.View) (*berthv1.ListReservationsResponse, error) {
-		items := from(view.Reservations(), p.start(), (*berthv1.Reservation).GetName)
-		items = within(items, p.prefix, (*berthv1.Reservation).GetName, true)
+		items := skipBefore(view.Reservations(), p.start(), (*berthv1.Reservation).GetName)
+		items = withPrefix(items, p.prefix, (*berthv1.Reservation).GetName, true)
 		page, next, err := p.page(ctx, items, (*berthv1.Reservation).GetName)
 		return &berthv1.ListReservationsResponse{Reservations: page, NextPageToken: next}, err
 	})

@@ -16,8 +16,8 @@ const minPrefix = 4
 // maxCandidates is the number of matches that the error for an ambiguous prefix lists.
 const maxCandidates = 8
 
-// kind resolves user-supplied IDs for one type of object.
-type kind[T any] struct {
+// resolver resolves user-supplied IDs for one type of object.
+type resolver[T any] struct {
 	noun         string // "allocation"
 	field        string // request field, such as "alloc_id"
 	list         string // command that lists the objects
@@ -27,7 +27,7 @@ type kind[T any] struct {
 	describeItem func(T) string // describes an object in a list of matches
 }
 
-var allocs = kind[*berthv1.Alloc]{
+var allocs = resolver[*berthv1.Alloc]{
 	noun: "allocation", field: "alloc_id", list: "berth job status <job>",
 	get:          func(v *state.View, id string) (*berthv1.Alloc, bool) { a := v.Alloc(id); return a, a != nil },
 	from:         func(v *state.View, id string) iter.Seq[*berthv1.Alloc] { return v.Allocs(id) },
@@ -35,7 +35,7 @@ var allocs = kind[*berthv1.Alloc]{
 	describeItem: (*berthv1.Alloc).Name,
 }
 
-var nodes = kind[*berthv1.Node]{
+var nodes = resolver[*berthv1.Node]{
 	noun: "node", field: "node_id", list: "berth node status",
 	get:          func(v *state.View, id string) (*berthv1.Node, bool) { n := v.Node(id); return n, n != nil },
 	from:         func(v *state.View, id string) iter.Seq[*berthv1.Node] { return v.Nodes(id) },
@@ -43,7 +43,7 @@ var nodes = kind[*berthv1.Node]{
 	describeItem: (*berthv1.Node).GetName,
 }
 
-var evaluations = kind[*berthv1.Evaluation]{
+var evaluations = resolver[*berthv1.Evaluation]{
 	noun: "evaluation", field: "evaluation_id", list: "berth job status <job>",
 	get:          func(v *state.View, id string) (*berthv1.Evaluation, bool) { e := v.Evaluation(id); return e, e != nil },
 	from:         func(v *state.View, id string) iter.Seq[*berthv1.Evaluation] { return v.Evaluations(id) },
@@ -52,7 +52,7 @@ var evaluations = kind[*berthv1.Evaluation]{
 }
 
 // find returns the object with an ID or unique prefix.
-func (k kind[T]) find(view *state.View, given string) (T, error) {
+func (k resolver[T]) find(view *state.View, given string) (T, error) {
 	var none T
 	if given == "" {
 		return none, problem.New(problem.Invalid, k.field, "no %s specified", k.noun)
@@ -65,7 +65,7 @@ func (k kind[T]) find(view *state.View, given string) (T, error) {
 			WithRemedy("use at least %d characters", minPrefix)
 	}
 	var found []T
-	for item := range within(k.from(view, given), given, k.id, true) {
+	for item := range withPrefix(k.from(view, given), given, k.id, true) {
 		if found = append(found, item); len(found) > maxCandidates {
 			break
 		}
@@ -79,7 +79,7 @@ func (k kind[T]) find(view *state.View, given string) (T, error) {
 	return none, k.ambiguous(given, found)
 }
 
-func (k kind[T]) ambiguous(given string, found []T) error {
+func (k resolver[T]) ambiguous(given string, found []T) error {
 	var names []string
 	for i, item := range found {
 		if i == maxCandidates {

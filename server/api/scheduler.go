@@ -7,6 +7,7 @@ import (
 
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 	"github.com/berthd/berth/server/external"
+	"github.com/berthd/berth/server/peers"
 	"github.com/berthd/berth/server/state"
 )
 
@@ -17,19 +18,19 @@ type schedulerService struct {
 	a *API
 }
 
-// desk returns the leader's broker for external schedulers.
-func (s schedulerService) desk() (*external.Desk, error) {
-	if s.a.desk != nil {
-		if d := s.a.desk(); d != nil {
+// broker returns the leader's broker for external schedulers.
+func (s schedulerService) broker() (*external.Desk, error) {
+	if s.a.broker != nil {
+		if d := s.a.broker(); d != nil {
 			return d, nil
 		}
 	}
 	return nil, NotLeader(nil)
 }
 
-// onDesk executes a call on the leader's broker.
-func onDesk[Q, R any](s schedulerService, q Q, call func(*external.Desk, Q) (R, error)) (R, error) {
-	d, err := s.desk()
+// onBroker executes a call on the leader's broker.
+func onBroker[Q, R any](s schedulerService, q Q, call func(*external.Desk, Q) (R, error)) (R, error) {
+	d, err := s.broker()
 	if err != nil {
 		var none R
 		return none, err
@@ -38,40 +39,40 @@ func onDesk[Q, R any](s schedulerService, q Q, call func(*external.Desk, Q) (R, 
 }
 
 func (s schedulerService) RegisterScheduler(_ context.Context, q *berthv1.RegisterSchedulerRequest) (*berthv1.RegisterSchedulerResponse, error) {
-	return onDesk(s, q, (*external.Desk).Register)
+	return onBroker(s, q, (*external.Desk).Register)
 }
 
 func (s schedulerService) DeregisterScheduler(_ context.Context, q *berthv1.DeregisterSchedulerRequest) (*berthv1.DeregisterSchedulerResponse, error) {
-	return onDesk(s, q, (*external.Desk).Deregister)
+	return onBroker(s, q, (*external.Desk).Deregister)
 }
 
 func (s schedulerService) ListSchedulers(_ context.Context, q *berthv1.ListSchedulersRequest) (*berthv1.ListSchedulersResponse, error) {
-	return onDesk(s, q, (*external.Desk).List)
+	return onBroker(s, q, (*external.Desk).List)
 }
 
 func (s schedulerService) RenewLease(_ context.Context, q *berthv1.RenewLeaseRequest) (*berthv1.RenewLeaseResponse, error) {
-	return onDesk(s, q, (*external.Desk).Renew)
+	return onBroker(s, q, (*external.Desk).Renew)
 }
 
 // ClaimEvaluations is aborted when the server shuts down, like other waits.
 func (s schedulerService) ClaimEvaluations(ctx context.Context, q *berthv1.ClaimEvaluationsRequest) (*berthv1.ClaimEvaluationsResponse, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	stop := context.AfterFunc(s.a.life, func() { cancel(errClosing()) })
+	stop := context.AfterFunc(s.a.ctx, func() { cancel(peers.ShuttingDown()) })
 	defer stop()
-	return onDesk(s, q, func(d *external.Desk, q *berthv1.ClaimEvaluationsRequest) (*berthv1.ClaimEvaluationsResponse, error) {
+	return onBroker(s, q, func(d *external.Desk, q *berthv1.ClaimEvaluationsRequest) (*berthv1.ClaimEvaluationsResponse, error) {
 		return d.Claim(ctx, q)
 	})
 }
 
 func (s schedulerService) ReleaseEvaluation(ctx context.Context, q *berthv1.ReleaseEvaluationRequest) (*berthv1.ReleaseEvaluationResponse, error) {
-	return onDesk(s, q, func(d *external.Desk, q *berthv1.ReleaseEvaluationRequest) (*berthv1.ReleaseEvaluationResponse, error) {
+	return onBroker(s, q, func(d *external.Desk, q *berthv1.ReleaseEvaluationRequest) (*berthv1.ReleaseEvaluationResponse, error) {
 		return d.Release(ctx, q)
 	})
 }
 
 func (s schedulerService) SubmitPlan(ctx context.Context, q *berthv1.SubmitPlanRequest) (*berthv1.SubmitPlanResponse, error) {
-	return onDesk(s, q, func(d *external.Desk, q *berthv1.SubmitPlanRequest) (*berthv1.SubmitPlanResponse, error) {
+	return onBroker(s, q, func(d *external.Desk, q *berthv1.SubmitPlanRequest) (*berthv1.SubmitPlanResponse, error) {
 		return d.Submit(ctx, q)
 	})
 }

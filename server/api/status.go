@@ -18,9 +18,9 @@ type statusService struct {
 	a *API
 }
 
-// outOfTouch is how long a server stays healthy without leader contact. It is much longer than an
+// maxContactAge is how long a server stays healthy without leader contact. It is much longer than an
 // election.
-const outOfTouch = 10 * time.Second
+const maxContactAge = 10 * time.Second
 
 func (s statusService) GetMembers(context.Context, *berthv1.GetMembersRequest) (*berthv1.GetMembersResponse, error) {
 	return &berthv1.GetMembersResponse{Members: s.a.gossip.Members()}, nil
@@ -56,7 +56,7 @@ func (s statusService) GetHealth(context.Context, *berthv1.GetHealthRequest) (*b
 	case h.GetLeader():
 	case address == "":
 		h.Healthy, h.Reason = false, "there is no leader"
-	case contact > outOfTouch:
+	case contact > maxContactAge:
 		h.Healthy, h.Reason = false, "no contact with the leader for "+contact.Round(time.Second).String()
 	}
 	return h, nil

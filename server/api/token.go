@@ -82,7 +82,7 @@ func (s authService) ListTokens(ctx context.Context, q *berthv1.ListTokensReques
 		return nil, err
 	}
 	page, next, err := p.page(ctx, func(yield func(*berthv1.Token) bool) {
-		for token := range within(s.a.store.View().Tokens(p.start()), p.prefix, (*berthv1.Token).GetId, true) {
+		for token := range withPrefix(s.a.store.View().Tokens(p.start()), p.prefix, (*berthv1.Token).GetId, true) {
 			if !yield(withoutHash(token)) {
 				return
 			}
@@ -107,7 +107,7 @@ func findToken(view *state.View, given string) (*berthv1.Token, error) {
 	if token := view.Token(given); token != nil {
 		return token, nil
 	}
-	found := slices.Collect(only(view.Tokens(""), func(t *berthv1.Token) bool {
+	found := slices.Collect(filterSeq(view.Tokens(""), func(t *berthv1.Token) bool {
 		return t.GetName() == given && t.ActiveAt(time.Now()) || len(given) >= minPrefix && strings.HasPrefix(t.GetId(), given)
 	}))
 	switch len(found) {
@@ -138,7 +138,7 @@ func (s authService) Login(ctx context.Context, q *berthv1.LoginRequest) (*berth
 		return nil, err
 	}
 	creator := "oidc:" + user.Subject
-	active := slices.Collect(only(s.a.store.View().Tokens(""), func(t *berthv1.Token) bool {
+	active := slices.Collect(filterSeq(s.a.store.View().Tokens(""), func(t *berthv1.Token) bool {
 		return t.GetCreatedBy() == creator && t.ActiveAt(time.Now())
 	}))
 	if len(active) >= maxLogins {

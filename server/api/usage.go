@@ -40,17 +40,17 @@ func (s usageService) ListNodeSummaries(ctx context.Context, q *berthv1.ListNode
 	}
 	all := s.a.usage.Report(s.a.store.View()).Nodes
 	start, _ := slices.BinarySearchFunc(all, max(p.start(), q.GetFrom()), func(n *berthv1.NodeSummary, key string) int { return strings.Compare(usage.Key(n), key) })
-	page, next, err := p.page(ctx, within(slices.Values(all[start:]), p.prefix, (*berthv1.NodeSummary).GetName, true), usage.Key)
+	page, next, err := p.page(ctx, withPrefix(slices.Values(all[start:]), p.prefix, (*berthv1.NodeSummary).GetName, true), usage.Key)
 	return &berthv1.ListNodeSummariesResponse{Nodes: page, NextPageToken: next}, err
 }
 
 func (s usageService) GetAllocStats(ctx context.Context, q *berthv1.GetAllocStatsRequest) (*berthv1.AllocStats, error) {
 	q = proto.CloneOf(q)
-	frame, err := allocService{a: s.a}.ask(ctx, &q.AllocId, nil, everyTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_AllocStats{AllocStats: q}})
+	frame, err := allocService{a: s.a}.request(ctx, &q.AllocId, nil, everyTask, &berthv1.StreamOrder{Order: &berthv1.StreamOrder_AllocStats{AllocStats: q}})
 	if err != nil {
 		return nil, err
 	}
-	return answered(frame.GetAllocStats())
+	return checkResponse(frame.GetAllocStats())
 }
 
 // leaderUsage returns the current usage on the leader, and nil on other servers.

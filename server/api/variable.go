@@ -57,9 +57,9 @@ func variableKey(v *berthv1.Variable) string { return state.JobKey(v.GetNamespac
 func pageOfVariables(view *state.View, namespace string, p *pager[*berthv1.Variable]) iter.Seq[*berthv1.Variable] {
 	fromNamespace, fromName, _ := strings.Cut(p.from, "/")
 	if namespace == anyNamespace {
-		return within(view.VariablesFrom(fromNamespace, fromName), p.prefix, (*berthv1.Variable).GetName, false)
+		return withPrefix(view.VariablesFrom(fromNamespace, fromName), p.prefix, (*berthv1.Variable).GetName, false)
 	}
-	return within(view.Variables(namespace, max(fromName, p.prefix)), p.prefix, (*berthv1.Variable).GetName, true)
+	return withPrefix(view.Variables(namespace, max(fromName, p.prefix)), p.prefix, (*berthv1.Variable).GetName, true)
 }
 
 func (s variableService) GetVariable(ctx context.Context, q *berthv1.GetVariableRequest) (*berthv1.Variable, error) {

@@ -31,7 +31,7 @@ func (a *API) propose(ctx context.Context, set func(*berthv1.LogEntry)) (fsm.Res
 
 // tooLarge returns the error for a change that exceeds the size of a log entry.
 func tooLarge(size, limit int) error {
-	return problem.New(problem.Invalid, "", "this takes %d KiB in the servers' log, and at most %d KiB fit", (size+1023)>>10, limit>>10).
+	return problem.New(problem.Invalid, "", "the change needs %d KiB in the Raft log; the limit is %d KiB", (size+1023)>>10, limit>>10).
 		WithRemedy("shorten env, meta and config values, or split the job")
 }
 

@@ -18,8 +18,8 @@ import (
 // receive the configuration from it. Because each server promises only one set, two overlapping
 // sets cannot both be fully promised.
 
-// firstSet is a new server's bootstrap decision.
-type firstSet struct {
+// bootstrapDecision is a new server's bootstrap decision.
+type bootstrapDecision struct {
 	// members are the initial servers in ID order. If it is empty, the server must wait.
 	members []Member
 	// digest identifies the set.
@@ -30,35 +30,35 @@ type firstSet struct {
 	wait string
 }
 
-// decideFirst chooses the initial peer set. members includes self.
-func decideFirst(self Member, members []Member) firstSet {
+// decideBootstrap chooses the initial peer set. members includes self.
+func decideBootstrap(self Member, members []Member) bootstrapDecision {
 	if self.Expect == 0 {
-		return firstSet{wait: "waiting to be added to a cluster: bootstrap_expect is 0"}
+		return bootstrapDecision{wait: "waiting to be added to a cluster: bootstrap_expect is 0"}
 	}
 	var fresh []Member
 	for _, m := range members {
 		switch {
 		case m.State != Alive || m.Cluster != self.Cluster || m.Leaving:
 		case m.Formed:
-			return firstSet{wait: fmt.Sprintf("waiting to be added to the cluster that %s is in", cmpName(m))}
+			return bootstrapDecision{wait: fmt.Sprintf("waiting to be added to the cluster that %s is in", displayName(m))}
 		case m.Expect == self.Expect:
 			fresh = append(fresh, m)
 		case m.Expect != 0:
-			return firstSet{wait: fmt.Sprintf("%s has bootstrap_expect %d and this server %d; they must be the same", cmpName(m), m.Expect, self.Expect)}
+			return bootstrapDecision{wait: fmt.Sprintf("%s has bootstrap_expect %d and this server %d; they must be the same", displayName(m), m.Expect, self.Expect)}
 		}
 	}
 	if len(fresh) < self.Expect {
-		return firstSet{wait: fmt.Sprintf("waiting for %d servers; %d are here", self.Expect, len(fresh))}
+		return bootstrapDecision{wait: fmt.Sprintf("waiting for %d servers; %d are here", self.Expect, len(fresh))}
 	}
 	slices.SortFunc(fresh, func(a, b Member) int { return strings.Compare(a.ID, b.ID) })
-	f := firstSet{members: fresh[:self.Expect]}
+	f := bootstrapDecision{members: fresh[:self.Expect]}
 	h := sha256.New()
 	for _, m := range f.members {
 		fmt.Fprintf(h, "%s\n", m.ID)
 	}
 	f.digest = hex.EncodeToString(h.Sum(nil)[:8])
 	if !slices.ContainsFunc(f.members, func(m Member) bool { return m.ID == self.ID }) {
-		return firstSet{wait: fmt.Sprintf("waiting to be added: %d other servers are about to start the cluster", self.Expect)}
+		return bootstrapDecision{wait: fmt.Sprintf("waiting to be added: %d other servers are about to start the cluster", self.Expect)}
 	}
 	for _, m := range f.members {
 		promise := m.Promise
@@ -68,9 +68,9 @@ func decideFirst(self Member, members []Member) firstSet {
 		switch promise {
 		case f.digest:
 		case "":
-			f.wait = fmt.Sprintf("waiting for %s to agree on the first %d servers", cmpName(m), self.Expect)
+			f.wait = fmt.Sprintf("waiting for %s to agree on the first %d servers", displayName(m), self.Expect)
 		default:
-			f.wait = fmt.Sprintf("%s agreed to another set of first servers; restart it", cmpName(m))
+			f.wait = fmt.Sprintf("%s agreed to another set of first servers; restart it", displayName(m))
 		}
 	}
 	f.start = f.wait == "" && f.members[0].ID == self.ID
@@ -96,14 +96,14 @@ func (c *Consensus) bootstrap(r *running) string {
 	r.mu.Lock()
 	self := r.self
 	r.mu.Unlock()
-	f := decideFirst(self, r.gossip.Members())
+	f := decideBootstrap(self, r.gossip.Members())
 	if len(f.members) == 0 {
 		return f.wait
 	}
 	if self.Promise == "" {
 		c.advertise(r, func(m *Member) { m.Promise = f.digest })
 		self.Promise = f.digest
-		f = decideFirst(self, r.gossip.Members())
+		f = decideBootstrap(self, r.gossip.Members())
 	}
 	if !f.start {
 		return f.wait

@@ -178,7 +178,7 @@ func (c *cluster) stopAll() {
 }
 
 // wait waits in virtual time until ok returns true.
-func (c *cluster) wait(what string, ok func() bool) {
+func (c *cluster) wait(operation string, ok func() bool) {
 	c.t.Helper()
 	for range 6000 {
 		if ok() {
@@ -186,7 +186,7 @@ func (c *cluster) wait(what string, ok func() bool) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	c.t.Fatalf("after a minute there is still no: %s\n%s", what, c.describe())
+	c.t.Fatalf("after a minute there is still no: %s\n%s", operation, c.describe())
 }
 
 func (c *cluster) describe() string {

@@ -153,8 +153,8 @@ func (c Config) withDefaults() (Config, error) {
 		c.TrailingLogs = 16384
 	}
 	var causes []*problem.Error
-	bad := func(wrong bool, field, format string, args ...any) {
-		if wrong {
+	bad := func(invalid bool, field, format string, args ...any) {
+		if invalid {
 			causes = append(causes, problem.New(problem.Invalid, field, format, args...))
 		}
 	}

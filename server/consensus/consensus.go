@@ -44,12 +44,12 @@ type Consensus struct {
 // running holds the components that exist while Run is active.
 type running struct {
 	raft   *raft.Raft
-	trans  *watched
+	trans  *trackingTransport
 	gossip Gossip
 
-	// poke wakes housekeeping, reconcile wakes the leader's reconciler, and renew restarts the
+	// wake wakes housekeeping, reconcile wakes the leader's reconciler, and renew restarts the
 	// leader's duties. Each has capacity 1, so signals coalesce.
-	poke, reconcile, renew chan struct{}
+	wake, reconcile, renew chan struct{}
 
 	mu   sync.Mutex
 	self Member // advertised to the other servers
@@ -77,7 +77,7 @@ func New(conf Config) (*Consensus, error) {
 	}
 	disk := newFailStopLog(stores.Log)
 	c := &Consensus{conf: conf, stores: stores, disk: disk, log: &meteredLog{LogStore: disk}, fsm: newMeteredFSM(conf.FSM)}
-	if err := c.settleID(); err != nil {
+	if err := c.loadID(); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
 	c.logger = conf.Logger.With("server", c.conf.ID)
@@ -101,8 +101,8 @@ func (c *Consensus) Close() error {
 // ID returns the server's ID.
 func (c *Consensus) ID() string { return c.conf.ID }
 
-// settleID generates the ID, or checks it against the one in the data directory.
-func (c *Consensus) settleID() error {
+// loadID generates the ID, or checks it against the one in the data directory.
+func (c *Consensus) loadID() error {
 	kept, err := c.stores.Stable.Get(keyServerID)
 	if err != nil && err.Error() != "not found" {
 		return storeProblem(c.stores.dir, stableFile, err)
@@ -170,13 +170,13 @@ func (c *Consensus) Run(ctx context.Context) (err error) {
 		c.logger.Error("stopping: the log cannot be written", "error", failure)
 	}
 	if r.raft.State() == raft.Leader && !r.left.Load() {
-		c.handOver(context.WithoutCancel(ctx), r)
+		c.transferOnShutdown(context.WithoutCancel(ctx), r)
 	}
 	r.drain(c.conf.Timing.Drain)
 	cancel()
 	wg.Wait()
 	if failure == nil {
-		c.lastSnapshot(r)
+		c.shutdownSnapshot(r)
 	}
 	c.running.Store(nil)
 	close(r.trans.closing)
@@ -186,21 +186,21 @@ func (c *Consensus) Run(ctx context.Context) (err error) {
 
 // start starts the transport, Raft and gossip.
 func (c *Consensus) start() (_ *running, err error) {
-	trans, where := c.conf.Transport, c.addressOf
+	trans, resolve := c.conf.Transport, c.addressOf
 	if trans == nil {
-		s, err := newStreams(c.conf)
+		s, err := newStreamLayer(c.conf)
 		if err != nil {
 			return nil, errors.Join(err, c.conf.Listener.Close())
 		}
-		where = func(id raft.ServerID, configured raft.ServerAddress) raft.ServerAddress {
+		resolve = func(id raft.ServerID, configured raft.ServerAddress) raft.ServerAddress {
 			return target(id, c.addressOf(id, configured))
 		}
 		trans = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 			Stream: s, MaxPool: 4, Timeout: c.conf.Timing.IO, Logger: raftLogger(c.conf.Logger),
 		})
 	}
-	r := &running{trans: watch(trans, c.conf.Timing.Heartbeat, c.conf.Timing.IO, where),
-		poke: make(chan struct{}, 1), reconcile: make(chan struct{}, 1), renew: make(chan struct{}, 1)}
+	r := &running{trans: newTrackingTransport(trans, c.conf.Timing.Heartbeat, c.conf.Timing.IO, resolve),
+		wake: make(chan struct{}, 1), reconcile: make(chan struct{}, 1), renew: make(chan struct{}, 1)}
 	cache, err := raft.NewLogCache(cachedEntries, c.log)
 	if err != nil {
 		return nil, err
@@ -218,15 +218,15 @@ func (c *Consensus) start() (_ *running, err error) {
 	r.self = Member{ID: c.conf.ID, Name: c.conf.Name, State: Alive, RaftAddress: string(trans.LocalAddr()), GRPCAddress: c.conf.GRPCAddress,
 		HTTPAddress: c.conf.HTTPAddress, Version: c.conf.Version, Cluster: c.conf.Cluster, Expect: c.conf.BootstrapExpect,
 		Formed: formed(r.raft), Set: string(set), FeatureLevel: c.conf.FeatureLevel}
-	if r.gossip, err = c.conf.StartGossip(r.self, func() { poke(r.poke); poke(r.reconcile) }); err != nil {
+	if r.gossip, err = c.conf.StartGossip(r.self, func() { signal(r.wake); signal(r.reconcile) }); err != nil {
 		return nil, errors.Join(err, r.raft.Shutdown().Error())
 	}
 	c.running.Store(r)
 	return r, nil
 }
 
-// poke signals a channel of capacity 1 without blocking.
-func poke(ch chan struct{}) {
+// signal signals a channel of capacity 1 without blocking.
+func signal(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:
 	default:
@@ -236,8 +236,8 @@ func poke(ch chan struct{}) {
 // formed reports whether the server has a Raft configuration.
 func formed(r *raft.Raft) bool { return len(r.GetConfiguration().Configuration().Servers) > 0 }
 
-// live returns the running components, or a problem if Run is not active.
-func (c *Consensus) live() (*running, error) {
+// components returns the running components, or a problem if Run is not active.
+func (c *Consensus) components() (*running, error) {
 	if r := c.running.Load(); r != nil {
 		return r, nil
 	}
@@ -270,8 +270,8 @@ func (r *running) drain(atMost time.Duration) {
 	}
 }
 
-// handOver transfers leadership to another voter, if there is one, to avoid an election timeout.
-func (c *Consensus) handOver(ctx context.Context, r *running) {
+// transferOnShutdown transfers leadership to another voter, if there is one, to avoid an election timeout.
+func (c *Consensus) transferOnShutdown(ctx context.Context, r *running) {
 	ctx, cancel := context.WithTimeout(ctx, c.conf.Timing.Drain)
 	defer cancel()
 	if !c.hasOtherVoter(r) {
@@ -282,17 +282,17 @@ func (c *Consensus) handOver(ctx context.Context, r *running) {
 	}
 }
 
-// worthSnapshot is the number of entries since the last snapshot that justifies a snapshot at
+// shutdownSnapshotEntries is the number of entries since the last snapshot that justifies a snapshot at
 // shutdown. Replaying entries of up to 64 KiB takes longer than loading the resulting state.
-const worthSnapshot = 1024
+const shutdownSnapshotEntries = 1024
 
-// lastSnapshot takes a snapshot at shutdown to shorten the next start.
-func (c *Consensus) lastSnapshot(r *running) {
+// shutdownSnapshot takes a snapshot at shutdown to shorten the next start.
+func (c *Consensus) shutdownSnapshot(r *running) {
 	var newest uint64
 	if snapshots, err := c.stores.Snapshots.List(); err == nil && len(snapshots) > 0 {
 		newest = snapshots[0].Index
 	}
-	if r.raft.AppliedIndex() < newest+worthSnapshot {
+	if r.raft.AppliedIndex() < newest+shutdownSnapshotEntries {
 		return
 	}
 	if err := r.raft.Snapshot().Error(); err != nil {

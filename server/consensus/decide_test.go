@@ -101,7 +101,7 @@ func TestDecide(t *testing.T) {
 	} {
 		got := decide(parseView(c.view))
 		if s := strings.TrimSpace(string(got.kind) + " " + string(got.server.ID)); s != c.want {
-			t.Errorf("%-22s got %q (%s), want %q", c.view, s, got.why, c.want)
+			t.Errorf("%-22s got %q (%s), want %q", c.view, s, got.reason, c.want)
 		}
 	}
 }
@@ -143,7 +143,7 @@ func fresh(id, promise string) Member {
 }
 
 func TestDecideFirst(t *testing.T) {
-	abc := decideFirst(fresh("a", ""), []Member{fresh("a", ""), fresh("b", ""), fresh("c", "")}).digest
+	abc := decideBootstrap(fresh("a", ""), []Member{fresh("a", ""), fresh("b", ""), fresh("c", "")}).digest
 	formedB := fresh("b", abc)
 	formedB.Formed = true
 	five := fresh("b", "")
@@ -173,7 +173,7 @@ func TestDecideFirst(t *testing.T) {
 		{"a fourth waits", fresh("d", ""), []Member{fresh("a", abc), fresh("b", abc), fresh("c", abc)}, false, "to be added"},
 		{"joins only", joiner, []Member{fresh("a", ""), fresh("b", ""), fresh("c", "")}, false, "bootstrap_expect is 0"},
 	} {
-		f := decideFirst(c.self, append(c.members, c.self))
+		f := decideBootstrap(c.self, append(c.members, c.self))
 		if f.start != c.start || !strings.Contains(f.wait, c.wait) || c.wait == "" && f.wait != "" {
 			t.Errorf("%s: %+v, want start=%v wait=%q", c.name, f, c.start, c.wait)
 		}

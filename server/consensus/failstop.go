@@ -32,7 +32,7 @@ func (f *failStopLog) StoreLogs(logs []*raft.Log) error {
 	if err := f.failure(); err != nil {
 		return err
 	}
-	return f.note(f.LogStore.StoreLogs(logs))
+	return f.recordError(f.LogStore.StoreLogs(logs))
 }
 
 // DeleteRange implements raft.LogStore.
@@ -40,7 +40,7 @@ func (f *failStopLog) DeleteRange(from, to uint64) error {
 	if err := f.failure(); err != nil {
 		return err
 	}
-	return f.note(f.LogStore.DeleteRange(from, to))
+	return f.recordError(f.LogStore.DeleteRange(from, to))
 }
 
 // IsMonotonic implements raft.MonotonicLogStore.
@@ -56,8 +56,8 @@ func (f *failStopLog) failure() error {
 	return f.err
 }
 
-// note records the first error and returns err.
-func (f *failStopLog) note(err error) error {
+// recordError records the first error and returns err.
+func (f *failStopLog) recordError(err error) error {
 	if err == nil {
 		return nil
 	}

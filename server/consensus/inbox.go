@@ -14,7 +14,7 @@ import (
 // Raft takes them for the successor's entries and never replaces them, so the replicas diverge.
 // See https://github.com/hashicorp/raft/issues/695.
 type inbox struct {
-	*watched
+	*trackingTransport
 	raft       atomic.Pointer[raft.Raft] // nil until Raft has started
 	requests   chan raft.RPC
 	heartbeats chan raft.RPC // already acknowledged; holds one
@@ -22,8 +22,8 @@ type inbox struct {
 	closeOnce  sync.Once
 }
 
-func newInbox(w *watched) *inbox {
-	in := &inbox{watched: w, requests: make(chan raft.RPC), heartbeats: make(chan raft.RPC, 1), closed: make(chan struct{})}
+func newInbox(w *trackingTransport) *inbox {
+	in := &inbox{trackingTransport: w, requests: make(chan raft.RPC), heartbeats: make(chan raft.RPC, 1), closed: make(chan struct{})}
 	go in.forward(w.Consumer())
 	return in
 }
@@ -32,12 +32,14 @@ func newInbox(w *watched) *inbox {
 func (in *inbox) Consumer() <-chan raft.RPC { return in.requests }
 
 // SetHeartbeatHandler implements raft.Transport. It discards the library's handler.
-func (in *inbox) SetHeartbeatHandler(func(raft.RPC)) { in.watched.SetHeartbeatHandler(in.heartbeat) }
+func (in *inbox) SetHeartbeatHandler(func(raft.RPC)) {
+	in.trackingTransport.SetHeartbeatHandler(in.heartbeat)
+}
 
 // Close implements raft.WithClose.
 func (in *inbox) Close() error {
 	in.closeOnce.Do(func() { close(in.closed) })
-	return in.watched.Close()
+	return in.trackingTransport.Close()
 }
 
 // heartbeat acknowledges a heartbeat of the current term immediately, so that a follower's slow disk

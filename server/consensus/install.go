@@ -10,15 +10,15 @@ import (
 
 // InstallSnapshot implements raft.Transport. It detects a follower that is sent the same snapshot
 // repeatedly; see breakInstallLoop.
-func (w *watched) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	if err := w.Transport.InstallSnapshot(id, w.where(id, to), req, resp, data); err != nil || !resp.Success {
+func (w *trackingTransport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	if err := w.Transport.InstallSnapshot(id, w.resolve(id, to), req, resp, data); err != nil || !resp.Success {
 		return err
 	}
 	w.mu.Lock()
-	p := w.heard[id]
+	p := w.progress[id]
 	looping := p.installed == req.LastLogIndex && p.last > p.installed
 	p.installed = req.LastLogIndex
-	w.heard[id] = p
+	w.progress[id] = p
 	w.mu.Unlock()
 	if looping {
 		w.snapshotNeeded.Store(p.last)

@@ -34,7 +34,7 @@ func (c *Consensus) runTerm(ctx context.Context, r *running) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		term, ok := c.settled(ctx, r)
+		term, ok := c.awaitApplied(ctx, r)
 		if !ok {
 			return
 		}
@@ -53,9 +53,9 @@ func (c *Consensus) runTerm(ctx context.Context, r *running) (stop func()) {
 	}
 }
 
-// settled waits until all entries from earlier terms are applied. It returns false if ctx is
+// awaitApplied waits until all entries from earlier terms are applied. It returns false if ctx is
 // cancelled first.
-func (c *Consensus) settled(ctx context.Context, r *running) (uint64, bool) {
+func (c *Consensus) awaitApplied(ctx context.Context, r *running) (uint64, bool) {
 	for {
 		term := r.raft.CurrentTerm()
 		err := c.Barrier(ctx)

@@ -85,14 +85,14 @@ func freeGossip(t testing.TB) string {
 	return ""
 }
 
-func eventually(t testing.TB, what string, ok func() bool) {
+func eventually(t testing.TB, operation string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(30 * time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		if ok() {
 			return
 		}
 	}
-	t.Fatalf("after 30 s there is still no: %s", what)
+	t.Fatalf("after 30 s there is still no: %s", operation)
 }
 
 // This covers the full stack: encrypted memberlist, TCP with mutual TLS, and on-disk stores.

@@ -16,9 +16,9 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// markEvery is the maximum number of entries between updates of the mark. An update costs as much
+// markInterval is the maximum number of entries between updates of the mark. An update costs as much
 // as several appends.
-const markEvery = 8192
+const markInterval = 8192
 
 // markedLog records a lower bound on the log's last index, the mark, in the stable store. raft-wal
 // recreates a missing tail segment and treats one with a destroyed header as empty, and a server
@@ -27,7 +27,7 @@ const markEvery = 8192
 // The mark never exceeds the durable log. It is raised after an append, and lowered by a tail
 // truncation in the same transaction as the new segment table. It is written with every write to
 // the stable store, at the first append to a segment so that no segment is lost unnoticed, and
-// every markEvery entries.
+// every markInterval entries.
 //
 // Raft appends and truncates the tail in one goroutine. Only the head is truncated in another.
 type markedLog struct {
@@ -65,7 +65,7 @@ func (m *markedLog) StoreLogs(logs []*raft.Log) error {
 		}
 		return err
 	}
-	return m.stable.reach(logs[len(logs)-1].Index)
+	return m.stable.raiseMark(logs[len(logs)-1].Index)
 }
 
 // DeleteRange implements raft.LogStore.
@@ -83,7 +83,7 @@ func (m *markedLog) DeleteRange(from, to uint64) error {
 		if from > first {
 			end = from - 1
 		}
-		m.stable.cut(end) // written in one transaction with the remaining segments
+		m.stable.lowerMark(end) // written in one transaction with the remaining segments
 	}
 	return m.WAL.DeleteRange(from, to)
 }

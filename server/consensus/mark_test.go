@@ -35,7 +35,7 @@ func segments(t testing.TB, dir string) []string {
 // A log that lost its only segment, or that segment's head, is not mistaken for a new server's.
 // This holds even if nothing was written after the first append, and on a second open.
 func TestLostLogIsNoticed(t *testing.T) {
-	for what, end := range map[string]func(*Stores) error{"stopped": func(s *Stores) error { return s.Close() }, "crashed": crash} {
+	for operation, end := range map[string]func(*Stores) error{"stopped": func(s *Stores) error { return s.Close() }, "crashed": crash} {
 		for how, spoil := range map[string]func(path string, content []byte) error{
 			"missing":               func(path string, _ []byte) error { return os.Remove(path) },
 			"emptied":               func(path string, _ []byte) error { return os.Truncate(path, 0) },
@@ -47,7 +47,7 @@ func TestLostLogIsNoticed(t *testing.T) {
 				return os.WriteFile(path, b, 0o600)
 			},
 		} {
-			t.Run(what+"/"+how, func(t *testing.T) {
+			t.Run(operation+"/"+how, func(t *testing.T) {
 				dir := t.TempDir()
 				s, err := openStores(dir, silent)
 				if err != nil {

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// forgetAfter is how long a dead or left server stays in the list of members.
-	forgetAfter = 24 * time.Hour
+	// memberRetention is how long a dead or left server stays in the list of members.
+	memberRetention = 24 * time.Hour
 	// reclaimAfter is how long a server must be dead before gossip accepts it at another address.
 	reclaimAfter = time.Second
 )
@@ -58,9 +58,9 @@ func decodeMember(n *memberlist.Node) (Member, error) {
 		Set: t.Set, Promise: t.Promise, Leaving: t.Leaving, FeatureLevel: t.Level}, nil
 }
 
-// lan implements Gossip with memberlist. Its lock is never held during a call to memberlist, which
+// memberlistGossip implements Gossip with memberlist. Its lock is never held during a call to memberlist, which
 // calls the Notify methods with its own lock held.
-type lan struct {
+type memberlistGossip struct {
 	list    *memberlist.Memberlist
 	cluster string
 	changed func()
@@ -68,13 +68,13 @@ type lan struct {
 
 	mu    sync.Mutex
 	self  []byte // encoded meta
-	known map[string]*sighting
+	known map[string]*memberState
 }
 
-// sighting is a server's last known state. memberlist drops dead members too early.
-type sighting struct {
+// memberState is a server's last known state. memberlist drops dead members too early.
+type memberState struct {
 	member Member
-	gone   time.Time // when it died or left; zero if it is alive
+	goneAt time.Time // when it died or left; zero if it is alive
 }
 
 // startMemberlist is the production StartGossip.
@@ -84,7 +84,7 @@ func startMemberlist(c Config) StartGossip {
 		if err != nil {
 			return nil, err
 		}
-		g := &lan{cluster: c.Cluster, changed: changed, logger: c.Logger, self: encoded, known: map[string]*sighting{}}
+		g := &memberlistGossip{cluster: c.Cluster, changed: changed, logger: c.Logger, self: encoded, known: map[string]*memberState{}}
 		conf, err := g.config(c)
 		if err != nil {
 			return nil, err
@@ -97,7 +97,7 @@ func startMemberlist(c Config) StartGossip {
 	}
 }
 
-func (g *lan) config(c Config) (*memberlist.Config, error) {
+func (g *memberlistGossip) config(c Config) (*memberlist.Config, error) {
 	conf := memberlist.DefaultLANConfig()
 	host, port, err := splitAddress("gossip_bind", c.GossipBind)
 	if err != nil {
@@ -147,12 +147,12 @@ func splitAddress(field, address string) (string, int, error) {
 }
 
 // Members implements Gossip.
-func (g *lan) Members() []Member {
+func (g *memberlistGossip) Members() []Member {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	out := make([]Member, 0, len(g.known))
 	for id, s := range g.known {
-		if !s.gone.IsZero() && time.Since(s.gone) > forgetAfter {
+		if !s.goneAt.IsZero() && time.Since(s.goneAt) > memberRetention {
 			delete(g.known, id)
 			continue
 		}
@@ -162,7 +162,7 @@ func (g *lan) Members() []Member {
 }
 
 // Update implements Gossip.
-func (g *lan) Update(self Member) error {
+func (g *memberlistGossip) Update(self Member) error {
 	b, err := encodeMeta(self)
 	if err != nil {
 		return err
@@ -179,7 +179,7 @@ func (g *lan) Update(self Member) error {
 }
 
 // Join implements Gossip. It is bounded by memberlist's timeouts, not by ctx.
-func (g *lan) Join(_ context.Context, addresses []string) (int, error) {
+func (g *memberlistGossip) Join(_ context.Context, addresses []string) (int, error) {
 	n, err := g.list.Join(addresses)
 	if err != nil {
 		return n, fmt.Errorf("joining: %w", err)
@@ -188,7 +188,7 @@ func (g *lan) Join(_ context.Context, addresses []string) (int, error) {
 }
 
 // Leave implements Gossip.
-func (g *lan) Leave(ctx context.Context) error {
+func (g *memberlistGossip) Leave(ctx context.Context) error {
 	wait := 5 * time.Second
 	if d, ok := ctx.Deadline(); ok {
 		wait = max(time.Until(d), time.Millisecond)
@@ -197,10 +197,10 @@ func (g *lan) Leave(ctx context.Context) error {
 }
 
 // Close implements Gossip.
-func (g *lan) Close() error { return g.list.Shutdown() }
+func (g *memberlistGossip) Close() error { return g.list.Shutdown() }
 
 // NodeMeta implements memberlist.Delegate.
-func (g *lan) NodeMeta(int) []byte {
+func (g *memberlistGossip) NodeMeta(int) []byte {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.self
@@ -208,30 +208,30 @@ func (g *lan) NodeMeta(int) []byte {
 
 // NotifyMsg, GetBroadcasts, LocalState and MergeRemoteState implement memberlist.Delegate. Only
 // metadata is gossiped.
-func (g *lan) NotifyMsg([]byte)                {}
-func (g *lan) GetBroadcasts(int, int) [][]byte { return nil }
-func (g *lan) LocalState(bool) []byte          { return nil }
-func (g *lan) MergeRemoteState([]byte, bool)   {}
+func (g *memberlistGossip) NotifyMsg([]byte)                {}
+func (g *memberlistGossip) GetBroadcasts(int, int) [][]byte { return nil }
+func (g *memberlistGossip) LocalState(bool) []byte          { return nil }
+func (g *memberlistGossip) MergeRemoteState([]byte, bool)   {}
 
 // NotifyJoin implements memberlist.EventDelegate.
-func (g *lan) NotifyJoin(n *memberlist.Node) { g.see(n, Alive) }
+func (g *memberlistGossip) NotifyJoin(n *memberlist.Node) { g.record(n, Alive) }
 
 // NotifyUpdate implements memberlist.EventDelegate.
-func (g *lan) NotifyUpdate(n *memberlist.Node) { g.see(n, Alive) }
+func (g *memberlistGossip) NotifyUpdate(n *memberlist.Node) { g.record(n, Alive) }
 
 // NotifyLeave implements memberlist.EventDelegate. It is called for dead members and for those
 // that left, which have set Leaving in their metadata.
-func (g *lan) NotifyLeave(n *memberlist.Node) { g.see(n, Dead) }
+func (g *memberlistGossip) NotifyLeave(n *memberlist.Node) { g.record(n, Dead) }
 
-func (g *lan) see(n *memberlist.Node, state State) {
+func (g *memberlistGossip) record(n *memberlist.Node, state State) {
 	m, err := decodeMember(n)
 	if err != nil {
 		g.logger.Warn("ignoring an invalid gossip message", "error", err)
 		return
 	}
-	s := &sighting{member: m}
+	s := &memberState{member: m}
 	if state != Alive {
-		s.gone = time.Now()
+		s.goneAt = time.Now()
 		if m.Leaving {
 			state = Left
 		}
@@ -244,7 +244,7 @@ func (g *lan) see(n *memberlist.Node, state State) {
 }
 
 // NotifyAlive implements memberlist.AliveDelegate. It rejects servers of other clusters.
-func (g *lan) NotifyAlive(n *memberlist.Node) error {
+func (g *memberlistGossip) NotifyAlive(n *memberlist.Node) error {
 	m, err := decodeMember(n)
 	if err == nil && m.Cluster != g.cluster {
 		err = fmt.Errorf("server %s at %s belongs to region %q, not to %q", m.Name, n.Address(), m.Cluster, g.cluster)
@@ -254,7 +254,7 @@ func (g *lan) NotifyAlive(n *memberlist.Node) error {
 
 // NotifyMerge implements memberlist.MergeDelegate. A server that joins the wrong cluster gets an
 // error.
-func (g *lan) NotifyMerge(nodes []*memberlist.Node) error {
+func (g *memberlistGossip) NotifyMerge(nodes []*memberlist.Node) error {
 	for _, n := range nodes {
 		if err := g.NotifyAlive(n); err != nil {
 			return err

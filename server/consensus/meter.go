@@ -20,7 +20,7 @@ type meteredLog struct {
 // StoreLog implements raft.LogStore.
 func (m *meteredLog) StoreLog(l *raft.Log) error { return m.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs implements raft.LogStore; the store syncs once a call.
+// StoreLogs implements raft.LogStore. The store syncs once per call.
 func (m *meteredLog) StoreLogs(logs []*raft.Log) error {
 	start := time.Now()
 	err := m.LogStore.StoreLogs(logs)
@@ -55,13 +55,13 @@ type meteredFSM struct {
 	// would spend it again.
 	unsaved atomic.Int64
 
-	newest atomic.Pointer[position]
-	fresh  chan struct{} // capacity 1; signals a new value of newest
+	newest        atomic.Pointer[position]
+	appliedSignal chan struct{} // capacity 1; signals a new value of newest
 }
 
 func newMeteredFSM(fsm raft.FSM) *meteredFSM {
 	batch, _ := fsm.(raft.BatchingFSM)
-	return &meteredFSM{FSM: fsm, batch: batch, fresh: make(chan struct{}, 1)}
+	return &meteredFSM{FSM: fsm, batch: batch, appliedSignal: make(chan struct{}, 1)}
 }
 
 // ApplyBatch implements raft.BatchingFSM.
@@ -95,7 +95,7 @@ func (m *meteredFSM) ApplyBatch(logs []*raft.Log) []any {
 	m.batches.Add(1)
 	last := commands[len(commands)-1]
 	m.newest.Store(&position{last.Index, last.Term})
-	poke(m.fresh)
+	signal(m.appliedSignal)
 	return out
 }
 

@@ -17,12 +17,12 @@ import (
 // entry is committed. A follower that lacks the entry or knows a newer term rejects it without any
 // effect. ADR 8 has the full argument; recheck it when upgrading hashicorp/raft.
 func (c *Consensus) nudge(ctx context.Context, r *running) {
-	followers := &nudged{told: map[raft.ServerID]*position{}, under: map[raft.ServerID]bool{}}
+	followers := &nudgeTracker{sent: map[raft.ServerID]*position{}, inFlight: map[raft.ServerID]bool{}}
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-c.fsm.fresh:
+		case <-c.fsm.appliedSignal:
 		}
 		newest := c.fsm.newest.Load()
 		if newest == nil || r.raft.State() != raft.Leader || r.raft.CurrentTerm() != newest.term || r.raft.LastIndex() != newest.index {
@@ -33,7 +33,7 @@ func (c *Consensus) nudge(ctx context.Context, r *running) {
 				go func() { // returns at the latest when the transport closes
 					c.nudgeOne(r, s, newest)
 					followers.end(s.ID)
-					poke(c.fsm.fresh) // another entry may have been applied meanwhile
+					signal(c.fsm.appliedSignal) // another entry may have been applied meanwhile
 				}()
 			}
 		}
@@ -62,26 +62,26 @@ func (c *Consensus) nudgeOne(r *running, s raft.Server, newest *position) {
 	}
 }
 
-// nudged ensures that each follower is nudged at most once per entry, whatever the outcome.
-type nudged struct {
-	mu    sync.Mutex
-	told  map[raft.ServerID]*position
-	under map[raft.ServerID]bool // a nudge is in flight
+// nudgeTracker ensures that each follower is nudged at most once per entry, whatever the outcome.
+type nudgeTracker struct {
+	mu       sync.Mutex
+	sent     map[raft.ServerID]*position
+	inFlight map[raft.ServerID]bool // a nudge is in flight
 }
 
 // begin reports whether to nudge a follower about an entry now.
-func (n *nudged) begin(id raft.ServerID, newest *position) bool {
+func (n *nudgeTracker) begin(id raft.ServerID, newest *position) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.under[id] || n.told[id] == newest {
+	if n.inFlight[id] || n.sent[id] == newest {
 		return false
 	}
-	n.told[id], n.under[id] = newest, true
+	n.sent[id], n.inFlight[id] = newest, true
 	return true
 }
 
-func (n *nudged) end(id raft.ServerID) {
+func (n *nudgeTracker) end(id raft.ServerID) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.under[id] = false
+	n.inFlight[id] = false
 }

@@ -9,7 +9,7 @@ import (
 // Concurrent nudges to different followers must not trigger each other. Each follower is notified
 // of an entry once.
 func TestNudgesEnd(t *testing.T) {
-	n := &nudged{told: map[raft.ServerID]*position{}, under: map[raft.ServerID]bool{}}
+	n := &nudgeTracker{sent: map[raft.ServerID]*position{}, inFlight: map[raft.ServerID]bool{}}
 	sent := 0
 	round := func(newest *position) (begun []raft.ServerID) {
 		for _, id := range []raft.ServerID{"a", "b"} {

@@ -21,7 +21,7 @@ type Peer struct {
 
 // Peers returns this server's view of the Raft configuration.
 func (c *Consensus) Peers() ([]Peer, error) {
-	r, err := c.live()
+	r, err := c.components()
 	if err != nil {
 		return nil, err
 	}
@@ -35,11 +35,11 @@ func (c *Consensus) Peers() ([]Peer, error) {
 	for _, s := range r.raft.GetConfiguration().Configuration().Servers {
 		m := members[string(s.ID)]
 		p := Peer{ID: string(s.ID), Name: m.Name, Address: string(hostPort(s.Address)), Leader: s.ID == leader, Voter: s.Suffrage == raft.Voter, Alive: m.State == Alive}
-		switch heard, ok := r.trans.of(s.ID); {
+		switch response, ok := r.trans.progressOf(s.ID); {
 		case p.ID == c.conf.ID:
 			p.Behind = last - min(last, r.raft.AppliedIndex())
 		case leads && ok:
-			p.Behind = last - min(last, heard.last)
+			p.Behind = last - min(last, response.last)
 		}
 		out = append(out, p)
 	}
@@ -78,7 +78,7 @@ func (c *Consensus) RemovePeer(ctx context.Context, id string) error {
 		return c.notLeader()
 	}
 	if p.Alive || id == c.conf.ID {
-		return problem.New(problem.Conflict, "server_id", "server %s is alive and would be added again", cmpName(Member{ID: p.ID, Name: p.Name})).
+		return problem.New(problem.Conflict, "server_id", "server %s is alive and would be added again", displayName(Member{ID: p.ID, Name: p.Name})).
 			WithRemedy("use berth server leave, or stop it first")
 	}
 	return c.apply(ctx, change{kind: remove, server: raft.Server{ID: raft.ServerID(id)}})
@@ -109,7 +109,7 @@ func (c *Consensus) TransferLeadership(ctx context.Context, id string) error {
 
 // Members returns the servers in the gossip pool, sorted by name.
 func (c *Consensus) Members() []Member {
-	r, err := c.live()
+	r, err := c.components()
 	if err != nil {
 		return nil
 	}
@@ -118,7 +118,7 @@ func (c *Consensus) Members() []Member {
 
 // Join contacts the servers at these gossip addresses, and returns how many responded.
 func (c *Consensus) Join(ctx context.Context, addresses []string) (int, error) {
-	r, err := c.live()
+	r, err := c.components()
 	if err != nil {
 		return 0, err
 	}
@@ -134,7 +134,7 @@ func (c *Consensus) Join(ctx context.Context, addresses []string) (int, error) {
 // announces it in gossip. The caller should then stop Run. A cluster's only server keeps its Raft
 // configuration.
 func (c *Consensus) Leave(ctx context.Context) error {
-	r, err := c.live()
+	r, err := c.components()
 	if err != nil {
 		return err
 	}
@@ -145,9 +145,9 @@ func (c *Consensus) Leave(ctx context.Context) error {
 	// removal. If the silence only means that there is no leader, the next leader removes the
 	// server.
 	start := time.Now()
-	for handed := false; c.inSet(r) && !c.forgotten(r, start); {
+	for handed := false; c.inConfiguration(r) && !c.lostLeader(r, start); {
 		if c.IsLeader() && !handed {
-			c.handOver(ctx, r)
+			c.transferOnShutdown(ctx, r)
 			handed = true
 		}
 		select {
@@ -163,17 +163,17 @@ func (c *Consensus) Leave(ctx context.Context) error {
 	return r.gossip.Leave(ctx)
 }
 
-// forgotten reports whether this server is a follower without leader contact for several election
+// lostLeader reports whether this server is a follower without leader contact for several election
 // timeouts.
-func (c *Consensus) forgotten(r *running, since time.Time) bool {
-	if heard := r.raft.LastContact(); heard.After(since) {
-		since = heard
+func (c *Consensus) lostLeader(r *running, since time.Time) bool {
+	if response := r.raft.LastContact(); response.After(since) {
+		since = response
 	}
 	return !c.IsLeader() && time.Since(since) > 3*(c.conf.Timing.Heartbeat+c.conf.Timing.Election)
 }
 
-// inSet reports whether the Raft configuration contains this server and at least one other.
-func (c *Consensus) inSet(r *running) bool {
+// inConfiguration reports whether the Raft configuration contains this server and at least one other.
+func (c *Consensus) inConfiguration(r *running) bool {
 	return c.hasOtherVoter(r) && slices.ContainsFunc(r.raft.GetConfiguration().Configuration().Servers,
 		func(s raft.Server) bool { return string(s.ID) == c.conf.ID })
 }

@@ -31,7 +31,7 @@ func TestPipelineEndsWhenNobodyReadsAnswers(t *testing.T) {
 		}
 	}()
 	here := func(_ raft.ServerID, at raft.ServerAddress) raft.ServerAddress { return at }
-	p, err := watch(leader, time.Second, 100*time.Millisecond, here).AppendEntriesPipeline("b", follower.LocalAddr())
+	p, err := newTrackingTransport(leader, time.Second, 100*time.Millisecond, here).AppendEntriesPipeline("b", follower.LocalAddr())
 	if err != nil {
 		t.Fatal(err)
 	}

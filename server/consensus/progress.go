@@ -19,80 +19,80 @@ type progress struct {
 	installed uint64
 }
 
-// watched wraps the transport. It sends to each server's current address and records the
+// trackingTransport wraps the transport. It sends to each server's current address and records the
 // followers' progress. Heartbeats always use AppendEntries, ten times per heartbeat timeout, so
 // the pipeline, which is the hot path, needs no tracking.
-type watched struct {
+type trackingTransport struct {
 	raft.Transport
-	where func(raft.ServerID, raft.ServerAddress) raft.ServerAddress
+	resolve func(raft.ServerID, raft.ServerAddress) raft.ServerAddress
 	// silence is how long a server may be unresponsive before entries wait for it.
 	silence time.Duration
-	// responseTimeout is the response timeout.
+	// responseTimeout is how long a follower may take to respond.
 	responseTimeout time.Duration
 	closing         chan struct{} // closed to abort all waits
 	sent            atomic.Uint64 // sequence number of the latest AppendEntries request
 	// snapshotNeeded is the index that the next snapshot must exceed for a stuck follower, or 0.
 	snapshotNeeded atomic.Uint64
 
-	mu       sync.Mutex
-	heard    map[raft.ServerID]progress
-	answered map[raft.ServerID]chan struct{} // closed at the server's next response; present only if there is a waiter
+	mu        sync.Mutex
+	progress  map[raft.ServerID]progress
+	responded map[raft.ServerID]chan struct{} // closed at the server's next response; present only if there is a waiter
 }
 
-func watch(t raft.Transport, silence, responseTimeout time.Duration, where func(raft.ServerID, raft.ServerAddress) raft.ServerAddress) *watched {
-	return &watched{Transport: t, where: where, silence: silence, responseTimeout: responseTimeout, closing: make(chan struct{}),
-		heard: map[raft.ServerID]progress{}, answered: map[raft.ServerID]chan struct{}{}}
+func newTrackingTransport(t raft.Transport, silence, responseTimeout time.Duration, resolve func(raft.ServerID, raft.ServerAddress) raft.ServerAddress) *trackingTransport {
+	return &trackingTransport{Transport: t, resolve: resolve, silence: silence, responseTimeout: responseTimeout, closing: make(chan struct{}),
+		progress: map[raft.ServerID]progress{}, responded: map[raft.ServerID]chan struct{}{}}
 }
 
 // AppendEntries implements raft.Transport. Entries for an unresponsive server wait until it
 // responds to a heartbeat, and are then resent. Otherwise hashicorp/raft would back off for up to
 // ten seconds, which delays a server that has returned.
-func (w *watched) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (w *trackingTransport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	seq := w.sent.Add(1)
-	err := w.Transport.AppendEntries(id, w.where(id, to), req, resp)
+	err := w.Transport.AppendEntries(id, w.resolve(id, to), req, resp)
 	heartbeat := req.PrevLogEntry == 0 && req.LeaderCommitIndex == 0 && len(req.Entries) == 0
 	if err != nil && !heartbeat && w.await(id) {
-		err = w.Transport.AppendEntries(id, w.where(id, to), req, resp)
+		err = w.Transport.AppendEntries(id, w.resolve(id, to), req, resp)
 	}
 	if err == nil {
-		w.answer(id, seq, resp)
+		w.recordResponse(id, seq, resp)
 	}
 	return err
 }
 
-// answer records a response and wakes any waiters.
-func (w *watched) answer(id raft.ServerID, seq uint64, resp *raft.AppendEntriesResponse) {
+// recordResponse records a response and wakes any waiters.
+func (w *trackingTransport) recordResponse(id raft.ServerID, seq uint64, resp *raft.AppendEntriesResponse) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	p := w.heard[id]
+	p := w.progress[id]
 	p.last, p.at = resp.LastLog, time.Now()
 	if resp.Success {
 		p.accepted = max(p.accepted, seq)
 	}
-	w.heard[id] = p
-	if c := w.answered[id]; c != nil {
+	w.progress[id] = p
+	if c := w.responded[id]; c != nil {
 		close(c)
-		delete(w.answered, id)
+		delete(w.responded, id)
 	}
 }
 
-// longestAway limits how long entries wait for a server. One that stays dead is removed.
-const longestAway = time.Minute
+// maxFollowerWait limits how long entries wait for a server. One that stays dead is removed.
+const maxFollowerWait = time.Minute
 
 // await waits until a silent server responds. It returns false if the server was not silent or did
 // not respond.
-func (w *watched) await(id raft.ServerID) bool {
+func (w *trackingTransport) await(id raft.ServerID) bool {
 	w.mu.Lock()
-	silent, c := time.Since(w.heard[id].at) >= w.silence, w.answered[id]
+	silent, c := time.Since(w.progress[id].at) >= w.silence, w.responded[id]
 	if silent && c == nil {
 		c = make(chan struct{})
-		w.answered[id] = c
+		w.responded[id] = c
 	}
 	w.mu.Unlock()
 	if !silent {
 		return false
 	}
-	t := time.NewTimer(longestAway)
+	t := time.NewTimer(maxFollowerWait)
 	defer t.Stop()
 	select {
 	case <-c:
@@ -104,8 +104,8 @@ func (w *watched) await(id raft.ServerID) bool {
 }
 
 // AppendEntriesPipeline implements raft.Transport.
-func (w *watched) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddress) (raft.AppendPipeline, error) {
-	p, err := w.Transport.AppendEntriesPipeline(id, w.where(id, to))
+func (w *trackingTransport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddress) (raft.AppendPipeline, error) {
+	p, err := w.Transport.AppendEntriesPipeline(id, w.resolve(id, to))
 	if err != nil {
 		return nil, err
 	}
@@ -113,37 +113,37 @@ func (w *watched) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddress)
 }
 
 // RequestVote implements raft.Transport.
-func (w *watched) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	return w.Transport.RequestVote(id, w.where(id, to), req, resp)
+func (w *trackingTransport) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+	return w.Transport.RequestVote(id, w.resolve(id, to), req, resp)
 }
 
 // RequestPreVote implements raft.WithPreVote.
-func (w *watched) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (w *trackingTransport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	t, ok := w.Transport.(raft.WithPreVote)
 	if !ok {
 		return errors.New("the transport does not support pre-vote")
 	}
-	return t.RequestPreVote(id, w.where(id, to), req, resp)
+	return t.RequestPreVote(id, w.resolve(id, to), req, resp)
 }
 
 // TimeoutNow implements raft.Transport.
-func (w *watched) TimeoutNow(id raft.ServerID, to raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
-	return w.Transport.TimeoutNow(id, w.where(id, to), req, resp)
+func (w *trackingTransport) TimeoutNow(id raft.ServerID, to raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
+	return w.Transport.TimeoutNow(id, w.resolve(id, to), req, resp)
 }
 
 // EncodePeer implements raft.Transport. Raft records its vote under this value. With the address
 // alone, it would vote again in the same term for a server that took over the candidate's address.
-func (w *watched) EncodePeer(id raft.ServerID, address raft.ServerAddress) []byte {
+func (w *trackingTransport) EncodePeer(id raft.ServerID, address raft.ServerAddress) []byte {
 	return []byte(target(id, hostPort(address)))
 }
 
 // DecodePeer implements raft.Transport.
-func (w *watched) DecodePeer(peer []byte) raft.ServerAddress {
+func (w *trackingTransport) DecodePeer(peer []byte) raft.ServerAddress {
 	return hostPort(raft.ServerAddress(peer))
 }
 
 // Close implements raft.WithClose.
-func (w *watched) Close() error {
+func (w *trackingTransport) Close() error {
 	if n, ok := w.Transport.(*raft.NetworkTransport); ok {
 		n.CloseStreams()
 	}
@@ -153,10 +153,10 @@ func (w *watched) Close() error {
 	return nil
 }
 
-// of returns a server's last response.
-func (w *watched) of(id raft.ServerID) (progress, bool) {
+// progressOf returns a server's last response.
+func (w *trackingTransport) progressOf(id raft.ServerID) (progress, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	p, ok := w.heard[id]
+	p, ok := w.progress[id]
 	return p, ok
 }

@@ -31,7 +31,7 @@ func TestEntriesWaitForWhoIsAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		other := &flaky{}
 		other.away.Store(true)
-		w := watch(other, time.Second, time.Second, func(_ raft.ServerID, at raft.ServerAddress) raft.ServerAddress { return at })
+		w := newTrackingTransport(other, time.Second, time.Second, func(_ raft.ServerID, at raft.ServerAddress) raft.ServerAddress { return at })
 		send := func(req *raft.AppendEntriesRequest) error {
 			return w.AppendEntries("b", "b", req, &raft.AppendEntriesResponse{})
 		}

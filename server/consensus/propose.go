@@ -68,19 +68,19 @@ func (c *Consensus) ProposeAsync(ctx context.Context, data []byte) *Future {
 		return fail(problem.New(problem.Invalid, "", "the change takes %d KiB in the log; the limit is %d KiB", (len(data)+1023)>>10, MaxLargeEntry>>10).
 			WithRemedy("make the change smaller, or split it"))
 	}
-	r, err := c.live()
+	r, err := c.components()
 	if err != nil {
 		return fail(err)
 	}
 	if !r.begin() {
-		return fail(c.explain(raft.ErrRaftShutdown))
+		return fail(c.convertError(raft.ErrRaftShutdown))
 	}
 	applied := r.raft.Apply(data, wait)
 	go func() {
 		defer r.calls.Done()
 		defer close(f.done)
 		if err := applied.Error(); err != nil {
-			f.err = c.explain(err)
+			f.err = c.convertError(err)
 			return
 		}
 		f.result, f.index = applied.Response(), applied.Index()
@@ -89,13 +89,13 @@ func (c *Consensus) ProposeAsync(ctx context.Context, data []byte) *Future {
 }
 
 // await waits for a Raft future or for ctx to be cancelled.
-func (c *Consensus) await(ctx context.Context, what string, call func(*running) raft.Future) error {
-	r, err := c.live()
+func (c *Consensus) await(ctx context.Context, operation string, call func(*running) raft.Future) error {
+	r, err := c.components()
 	if err != nil {
 		return err
 	}
 	if !r.begin() {
-		return c.explain(raft.ErrRaftShutdown)
+		return c.convertError(raft.ErrRaftShutdown)
 	}
 	done := make(chan error, 1)
 	go func() {
@@ -105,11 +105,11 @@ func (c *Consensus) await(ctx context.Context, what string, call func(*running) 
 	select {
 	case err := <-done:
 		if err != nil {
-			return fmt.Errorf("%s: %w", what, c.explain(err))
+			return fmt.Errorf("%s: %w", operation, c.convertError(err))
 		}
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("%s: %w", what, ctx.Err())
+		return fmt.Errorf("%s: %w", operation, ctx.Err())
 	}
 }
 
@@ -118,8 +118,8 @@ func (c *Consensus) Barrier(ctx context.Context) error {
 	return c.await(ctx, "waiting for entries to be applied", func(r *running) raft.Future { return r.raft.Barrier(0) })
 }
 
-// explain converts Raft's errors to problems.
-func (c *Consensus) explain(err error) error {
+// convertError converts Raft's errors to problems.
+func (c *Consensus) convertError(err error) error {
 	switch {
 	case errors.Is(err, raft.ErrLeadershipLost):
 		return problem.New(problem.Unavailable, "", "%w: it may or may not be applied", ErrUncertain).
@@ -147,11 +147,11 @@ func (c *Consensus) notLeader() error {
 	case l.ID == c.conf.ID:
 		return problem.New(problem.Unavailable, "", "%w: leadership is being transferred", ErrNotLeader).WithRemedy("try again")
 	}
-	return problem.New(problem.Unavailable, "", "%w; %s is", ErrNotLeader, cmpName(l)).WithRemedy("contact it at %s", l.GRPCAddress)
+	return problem.New(problem.Unavailable, "", "%w; %s is", ErrNotLeader, displayName(l)).WithRemedy("contact it at %s", l.GRPCAddress)
 }
 
-// cmpName returns a member's name, or its ID if it has none.
-func cmpName(m Member) string {
+// displayName returns a member's name, or its ID if it has none.
+func displayName(m Member) string {
 	if m.Name != "" {
 		return m.Name
 	}
@@ -161,7 +161,7 @@ func cmpName(m Member) string {
 // Leader returns the known leader. If it is not in gossip yet, only its ID and Raft address are
 // set.
 func (c *Consensus) Leader() (Member, bool) {
-	r, err := c.live()
+	r, err := c.components()
 	if err != nil {
 		return Member{}, false
 	}
@@ -186,7 +186,7 @@ func (c *Consensus) IsLeader() bool {
 // LastContact returns the time since the last leader contact, which is 0 on the leader. It returns
 // false if there has been none since the start.
 func (c *Consensus) LastContact() (time.Duration, bool) {
-	r, err := c.live()
+	r, err := c.components()
 	if err != nil {
 		return 0, false
 	}
@@ -202,17 +202,17 @@ func (c *Consensus) LastContact() (time.Duration, bool) {
 
 // AppliedIndex returns the last entry that was passed to the FSM, which may still be applying it.
 func (c *Consensus) AppliedIndex() uint64 {
-	return c.number((*raft.Raft).AppliedIndex)
+	return c.raftStat((*raft.Raft).AppliedIndex)
 }
 
 // CommitIndex returns the last entry that is known to be durable on a majority.
-func (c *Consensus) CommitIndex() uint64 { return c.number((*raft.Raft).CommitIndex) }
+func (c *Consensus) CommitIndex() uint64 { return c.raftStat((*raft.Raft).CommitIndex) }
 
 // Term returns the Raft term.
-func (c *Consensus) Term() uint64 { return c.number((*raft.Raft).CurrentTerm) }
+func (c *Consensus) Term() uint64 { return c.raftStat((*raft.Raft).CurrentTerm) }
 
-// number returns a Raft counter, or 0 if Raft is not running.
-func (c *Consensus) number(of func(*raft.Raft) uint64) uint64 {
+// raftStat returns a Raft counter, or 0 if Raft is not running.
+func (c *Consensus) raftStat(of func(*raft.Raft) uint64) uint64 {
 	if r := c.running.Load(); r != nil {
 		return of(r.raft)
 	}

@@ -9,9 +9,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// promoteWithin is the maximum lag, in entries, at which a nonvoter is promoted. It catches up in
+// maxPromotionLag is the maximum lag, in entries, at which a nonvoter is promoted. It catches up in
 // well under a heartbeat.
-const promoteWithin = 512
+const maxPromotionLag = 512
 
 // view is the leader's input to decide.
 type view struct {
@@ -31,13 +31,13 @@ type view struct {
 type change struct {
 	kind   changeKind
 	server raft.Server // Suffrage is ignored
-	why    string
+	reason string
 }
 
 type changeKind string
 
 const (
-	nothing    changeKind = ""
+	noChange   changeKind = ""
 	addServer  changeKind = "adding server"
 	moveServer changeKind = "changing the address of server"
 	promote    changeKind = "promoting server"
@@ -47,14 +47,14 @@ const (
 // decide returns the next change that aligns the Raft configuration with gossip. Removals come
 // before additions, so that quorums count only live servers.
 func decide(v view) change {
-	if c := v.decideGone(); c.kind != nothing {
+	if c := v.decideRemoval(); c.kind != noChange {
 		return c
 	}
 	known := map[string]bool{}
 	for _, p := range v.peers {
 		known[string(p.ID)] = true
 		m, ok := v.members[string(p.ID)]
-		if !ok || !v.ours(m) {
+		if !ok || !v.isEligible(m) {
 			continue
 		}
 		if address := v.uniqueAddress(m); address != p.Address {
@@ -62,13 +62,13 @@ func decide(v view) change {
 			return change{moveServer, moved, fmt.Sprintf("it was at %s", p.Address)}
 		}
 		behind, answers := v.behind[string(p.ID)]
-		if p.Suffrage != raft.Voter && answers && behind <= promoteWithin {
+		if p.Suffrage != raft.Voter && answers && behind <= maxPromotionLag {
 			return change{promote, p, "it has caught up"}
 		}
 	}
 	var next change
 	for id, m := range v.members {
-		if !known[id] && v.ours(m) && (next.kind == nothing || id < string(next.server.ID)) {
+		if !known[id] && v.isEligible(m) && (next.kind == noChange || id < string(next.server.ID)) {
 			next = change{addServer, raft.Server{ID: raft.ServerID(id), Address: raft.ServerAddress(m.RaftAddress)}, "it joined the gossip pool"}
 		}
 	}
@@ -86,13 +86,13 @@ func (v view) uniqueAddress(m Member) raft.ServerAddress {
 	return address
 }
 
-// ours reports whether a member is staying, and is either new or part of this Raft cluster.
-func (v view) ours(m Member) bool {
+// isEligible reports whether a member is staying, and is either new or part of this Raft cluster.
+func (v view) isEligible(m Member) bool {
 	return m.State == Alive && !m.Leaving && m.RaftAddress != "" && (m.Set == "" || m.Set == v.set)
 }
 
-// decideGone finds a peer to remove.
-func (v view) decideGone() change {
+// decideRemoval finds a peer to remove.
+func (v view) decideRemoval() change {
 	for _, p := range v.peers {
 		m, known := v.members[string(p.ID)]
 		gone, isGone := v.goneFor[string(p.ID)]
@@ -120,7 +120,7 @@ func (v view) decideGone() change {
 func (v view) replaced(p raft.Server) bool {
 	for id, m := range v.members {
 		isPeer := slices.ContainsFunc(v.peers, func(s raft.Server) bool { return string(s.ID) == id })
-		if !isPeer && v.ours(m) && m.RaftAddress == string(p.Address) {
+		if !isPeer && v.isEligible(m) && m.RaftAddress == string(p.Address) {
 			return true
 		}
 	}
@@ -129,17 +129,17 @@ func (v view) replaced(p raft.Server) bool {
 
 // quorumWithout reports whether the live voters would be a quorum after removing the server.
 func (v view) quorumWithout(id raft.ServerID) bool {
-	voters, there := 0, 0
+	voters, live := 0, 0
 	for _, p := range v.peers {
 		if p.ID == id || p.Suffrage != raft.Voter {
 			continue
 		}
 		voters++
 		if _, gone := v.goneFor[string(p.ID)]; !gone {
-			there++
+			live++
 		}
 	}
-	return voters > 0 && there >= voters/2+1
+	return voters > 0 && live >= voters/2+1
 }
 
 // reconcile is the leader's loop that keeps the Raft configuration in sync with gossip.
@@ -155,8 +155,8 @@ func (c *Consensus) reconcile(ctx context.Context, r *running) {
 		v := c.view(r, gone)
 		c.warnForeign(v, foreign)
 		c.excludeOutdated(v, outdated)
-		if next := decide(v); next.kind != nothing {
-			c.logger.Info(string(next.kind), "name", v.members[string(next.server.ID)].Name, "id", next.server.ID, "why", next.why)
+		if next := decide(v); next.kind != noChange {
+			c.logger.Info(string(next.kind), "name", v.members[string(next.server.ID)].Name, "id", next.server.ID, "why", next.reason)
 			err := c.apply(ctx, next)
 			if err == nil {
 				continue
@@ -191,10 +191,10 @@ func (c *Consensus) view(r *running, gone map[string]time.Time) view {
 	for _, p := range v.peers {
 		id := string(p.ID)
 		peer[id] = true
-		heard, ok := r.trans.of(p.ID)
-		answers := ok && now.Sub(heard.at) < 2*c.conf.Timing.Heartbeat
+		response, ok := r.trans.progressOf(p.ID)
+		answers := ok && now.Sub(response.at) < 2*c.conf.Timing.Heartbeat
 		if answers {
-			v.behind[id] = last - min(last, heard.last)
+			v.behind[id] = last - min(last, response.last)
 		}
 		m, known := v.members[id]
 		if id == c.conf.ID || answers && m.State != Left || known && m.State == Alive {
@@ -216,14 +216,14 @@ func (c *Consensus) view(r *running, gone map[string]time.Time) view {
 
 // warnForeign warns once about each server that belongs to another Raft cluster. Adding it would
 // discard one of the two states.
-func (c *Consensus) warnForeign(v view, told map[string]bool) {
+func (c *Consensus) warnForeign(v view, warned map[string]bool) {
 	for id, m := range v.members {
 		foreign := m.State == Alive && m.Set != "" && m.Set != v.set
-		if foreign && !told[id] {
+		if foreign && !warned[id] {
 			c.logger.Warn("not adding a server that has the same cluster name but its own state; "+
 				"to add it, stop it, move its data directory away and start it again", "name", m.Name, "id", id, "gossip", m.GossipAddress)
 		}
-		told[id] = foreign
+		warned[id] = foreign
 	}
 }
 

@@ -51,7 +51,7 @@ func truncateWithoutIndex(t *testing.T, dir string, last uint64) {
 	next.ID, next.BaseIndex, next.MinIndex = state.NextSegmentID, last+1, last+1
 	tail.SealTime, tail.MaxIndex = time.Now(), last
 	state.Segments, state.NextSegmentID = append(state.Segments, next), next.ID+1
-	stable.cut(last)
+	stable.lowerMark(last)
 	must(t, errors.Join(stable.CommitState(state), stable.Close()))
 }
 

@@ -76,12 +76,12 @@ func persist(fsm raft.FSM, store raft.SnapshotStore, at position, servers ...raf
 // replaySnapshot builds a snapshot in memory from the stores of a running server. Without a leader,
 // the server's own FSM lacks the newest entries, or all of them after a restart.
 func (c *Consensus) replaySnapshot(ctx context.Context) (*raft.SnapshotMeta, io.ReadCloser, error) {
-	r, err := c.live()
+	r, err := c.components()
 	if err != nil {
 		return nil, nil, err
 	}
 	if !r.begin() {
-		return nil, nil, c.explain(raft.ErrRaftShutdown)
+		return nil, nil, c.convertError(raft.ErrRaftShutdown)
 	}
 	defer r.calls.Done()
 	fsm, appends := c.conf.NewFSM(), c.log.appends.Load()

@@ -224,13 +224,13 @@ func (c *Consensus) amend(spool *os.File, size int64) (*io.SectionReader, error)
 func (c *Consensus) restore(ctx context.Context, info SnapshotInfo, state io.Reader) error {
 	err := c.await(context.WithoutCancel(ctx), "restoring the snapshot", func(r *running) raft.Future {
 		err := r.raft.Restore(&raft.SnapshotMeta{Version: 1, Index: info.Index, Term: info.Term, Size: info.Size}, state, 0)
-		poke(r.renew)
-		return done{err}
+		signal(r.renew)
+		return completedFuture{err}
 	})
 	return err
 }
 
-// done is a completed raft.Future.
-type done struct{ err error }
+// completedFuture is a completed raft.Future.
+type completedFuture struct{ err error }
 
-func (d done) Error() error { return d.err }
+func (d completedFuture) Error() error { return d.err }

@@ -29,23 +29,23 @@ func TestSnapshotFileRoundTrip(t *testing.T) {
 
 // Every single-bit flip, truncation and trailing data is detected.
 func TestSnapshotFileDamage(t *testing.T) {
-	good := snapshotFile(t, "the state of things")
-	check := func(what string, file []byte) {
+	opened := snapshotFile(t, "the state of things")
+	check := func(operation string, file []byte) {
 		t.Helper()
 		_, err := ReadSnapshot(bytes.NewReader(file), nil)
 		if k := problem.KindOf(err); k != problem.Invalid && k != problem.Unsupported {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: %v", operation, err)
 		}
 	}
-	for i := range good {
+	for i := range opened {
 		for bit := range 8 {
-			bad := bytes.Clone(good)
+			bad := bytes.Clone(opened)
 			bad[i] ^= 1 << bit
 			check(fmt.Sprintf("bit %d of byte %d flipped", bit, i), bad)
 		}
-		check(fmt.Sprintf("cut to %d bytes", i), good[:i])
+		check(fmt.Sprintf("cut to %d bytes", i), opened[:i])
 	}
-	check("something appended", append(bytes.Clone(good), 0))
+	check("something appended", append(bytes.Clone(opened), 0))
 	check("an empty file", nil)
 }
 

@@ -58,9 +58,9 @@ func openStable(dir string) (*stableStore, error) {
 		return nil, err
 	}
 	s := &stableStore{db: db}
-	good := false
+	opened := false
 	defer func() { // release the file lock even if damage makes bbolt panic
-		if !good {
+		if !opened {
 			_ = db.Close()
 		}
 	}()
@@ -73,7 +73,7 @@ func openStable(dir string) (*stableStore, error) {
 	}
 	s.last.Store(mark)
 	s.marked.Store(mark)
-	good = true
+	opened = true
 	return s, nil
 }
 
@@ -197,16 +197,16 @@ func (s *stableStore) mark(tx *bbolt.Tx) error {
 	return tx.Bucket(stableBucket).Put(keyLogEnd, seal(keyLogEnd, end))
 }
 
-// cut lowers the mark before a truncation to last. The next write stores it.
-func (s *stableStore) cut(last uint64) {
+// lowerMark lowers the mark before a truncation to last. The next write stores it.
+func (s *stableStore) lowerMark(last uint64) {
 	s.last.Store(last)
 	s.marked.Store(min(s.marked.Load(), last))
 }
 
-// reach records that the log is durable up to index.
-func (s *stableStore) reach(index uint64) error {
+// raiseMark records that the log is durable up to index.
+func (s *stableStore) raiseMark(index uint64) error {
 	s.last.Store(index)
-	if marked := s.marked.Load(); marked >= s.base.Load() && index < marked+markEvery {
+	if marked := s.marked.Load(); marked >= s.base.Load() && index < marked+markInterval {
 		return nil
 	}
 	if err := s.db.Update(s.mark); err != nil {

@@ -144,11 +144,11 @@ func readAll(t *testing.T, dir string) error {
 // Damage to any file either causes an error that names the file, or is harmless because it hit
 // unused space. It never causes a panic or wrong data.
 func TestDamagedStores(t *testing.T) {
-	good := stocked(t)
+	opened := stocked(t)
 	var files []string
-	_ = filepath.WalkDir(good, func(path string, d fs.DirEntry, _ error) error {
+	_ = filepath.WalkDir(opened, func(path string, d fs.DirEntry, _ error) error {
 		if !d.IsDir() {
-			rel, _ := filepath.Rel(good, path)
+			rel, _ := filepath.Rel(opened, path)
 			files = append(files, rel)
 		}
 		return nil
@@ -157,7 +157,7 @@ func TestDamagedStores(t *testing.T) {
 		t.Fatalf("files: %v", files)
 	}
 	for _, file := range files {
-		content, err := os.ReadFile(filepath.Join(good, file))
+		content, err := os.ReadFile(filepath.Join(opened, file))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -169,11 +169,11 @@ func TestDamagedStores(t *testing.T) {
 		damage := func(bad []byte) {
 			// Use a new file, because bbolt keeps its lock on the old one if it panics during
 			// open.
-			path := filepath.Join(good, file)
+			path := filepath.Join(opened, file)
 			if err := errors.Join(os.Remove(path), os.WriteFile(path, bad, 0o600)); err != nil {
 				t.Fatal(err)
 			}
-			if err := readAll(t, good); err != nil {
+			if err := readAll(t, opened); err != nil {
 				found++
 				p := problem.From(err)
 				var isProblem *problem.Error
@@ -194,11 +194,11 @@ func TestDamagedStores(t *testing.T) {
 		if found == 0 {
 			t.Errorf("%s: no damage was found", file)
 		}
-		path := filepath.Join(good, file)
+		path := filepath.Join(opened, file)
 		if err := errors.Join(os.Remove(path), os.WriteFile(path, content, 0o600)); err != nil {
 			t.Fatal(err)
 		}
-		if err := readAll(t, good); err != nil {
+		if err := readAll(t, opened); err != nil {
 			t.Fatalf("the test itself broke the stores: %v", err)
 		}
 	}
@@ -289,7 +289,7 @@ func TestServerIDStaysWithTheData(t *testing.T) {
 }
 
 func TestBadConfig(t *testing.T) {
-	good := func() Config {
+	opened := func() Config {
 		return Config{Stores: &Stores{Log: raft.NewInmemStore(), Stable: raft.NewInmemStore(), Snapshots: raft.NewInmemSnapshotStore()},
 			FSM: nopFSM{}, Transport: &raft.InmemTransport{}, GossipBind: "127.0.0.1:0"}
 	}
@@ -305,18 +305,18 @@ func TestBadConfig(t *testing.T) {
 		"timing.commit":     func(c *Config) { c.Timing.Commit = 1 },
 		"snapshot_interval": func(c *Config) { c.SnapshotInterval = 1 },
 	} {
-		c := good()
+		c := opened()
 		spoil(&c)
 		if _, err := New(c); !problem.Is(err, problem.Invalid) || problem.From(err).Field != field {
 			t.Errorf("%s: %v", field, err)
 		}
 	}
-	c := good()
+	c := opened()
 	c.BootstrapExpect, c.Join = 1, []string{"x:1"}
 	if _, err := New(c); !problem.Is(err, problem.Invalid) {
 		t.Errorf("a cluster of its own that joins: %v", err)
 	}
-	if _, err := New(good()); err != nil {
+	if _, err := New(opened()); err != nil {
 		t.Errorf("a good one: %v", err)
 	}
 }

@@ -15,9 +15,9 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// streams is a raft.StreamLayer over TCP, with optional TLS. It tracks accepted connections so
+// streamLayer is a raft.StreamLayer over TCP, with optional TLS. It tracks accepted connections so
 // that Close can close them.
-type streams struct {
+type streamLayer struct {
 	net.Listener
 	id        string
 	advertise raft.ServerAddress
@@ -30,8 +30,8 @@ type streams struct {
 	open   map[net.Conn]struct{}
 }
 
-func newStreams(c Config) (*streams, error) {
-	s := &streams{Listener: c.Listener, id: c.ID, server: c.ServerTLS, client: c.ClientTLS, io: c.Timing.IO, open: map[net.Conn]struct{}{}}
+func newStreamLayer(c Config) (*streamLayer, error) {
+	s := &streamLayer{Listener: c.Listener, id: c.ID, server: c.ServerTLS, client: c.ClientTLS, io: c.Timing.IO, open: map[net.Conn]struct{}{}}
 	s.advertise = raft.ServerAddress(c.RaftAdvertise)
 	if s.advertise == "" {
 		s.advertise = raft.ServerAddress(c.Listener.Addr().String())
@@ -54,7 +54,7 @@ func (advertised) Network() string  { return "tcp" }
 func (a advertised) String() string { return string(a) }
 
 // Addr implements net.Listener, and returns the advertised address.
-func (s *streams) Addr() net.Addr { return advertised(s.advertise) }
+func (s *streamLayer) Addr() net.Addr { return advertised(s.advertise) }
 
 // Each connection starts, inside TLS, with the ID of its target server: a version byte, a length
 // byte and the ID. Raft's messages do not name their recipient, and an empty server at the address
@@ -72,7 +72,7 @@ func hostPort(address raft.ServerAddress) raft.ServerAddress {
 }
 
 // Dial implements raft.StreamLayer.
-func (s *streams) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
+func (s *streamLayer) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	i := strings.LastIndex(string(to), "@")
@@ -92,7 +92,7 @@ func (s *streams) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, 
 	return conn, conn.SetWriteDeadline(time.Time{})
 }
 
-func (s *streams) dial(ctx context.Context, address string) (net.Conn, error) {
+func (s *streamLayer) dial(ctx context.Context, address string) (net.Conn, error) {
 	if s.client == nil {
 		return new(net.Dialer).DialContext(ctx, "tcp", address)
 	}
@@ -100,16 +100,16 @@ func (s *streams) dial(ctx context.Context, address string) (net.Conn, error) {
 }
 
 // Accept implements net.Listener.
-func (s *streams) Accept() (net.Conn, error) {
+func (s *streamLayer) Accept() (net.Conn, error) {
 	conn, err := s.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	in := &incoming{Conn: conn, of: s}
+	in := &acceptedConn{Conn: conn, of: s}
 	if s.server != nil {
 		in.Conn = tls.Server(conn, s.server)
 	}
-	in.greet = sync.OnceValue(in.greeting)
+	in.preambleOnce = sync.OnceValue(in.readPreamble)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
@@ -121,7 +121,7 @@ func (s *streams) Accept() (net.Conn, error) {
 }
 
 // Close implements net.Listener, and also closes accepted connections.
-func (s *streams) Close() error {
+func (s *streamLayer) Close() error {
 	err := s.Listener.Close()
 	s.mu.Lock()
 	s.closed = true
@@ -129,42 +129,42 @@ func (s *streams) Close() error {
 	s.open = nil
 	s.mu.Unlock()
 	for c := range open {
-		_ = c.(*incoming).Conn.Close()
+		_ = c.(*acceptedConn).Conn.Close()
 	}
 	return err
 }
 
-// incoming is an accepted connection.
-type incoming struct {
+// acceptedConn is an accepted connection.
+type acceptedConn struct {
 	net.Conn
-	of    *streams
-	greet func() error
+	of           *streamLayer
+	preambleOnce func() error
 }
 
 // Read implements net.Conn. The first call performs the TLS handshake and reads the preamble in
 // the connection's own goroutine, so a silent peer blocks no other.
-func (c *incoming) Read(b []byte) (int, error) {
-	if err := c.greet(); err != nil {
+func (c *acceptedConn) Read(b []byte) (int, error) {
+	if err := c.preambleOnce(); err != nil {
 		return 0, err
 	}
 	return c.Conn.Read(b)
 }
 
-// greeting reads the preamble, which also triggers the TLS handshake.
-func (c *incoming) greeting() error {
+// readPreamble reads the preamble, which also triggers the TLS handshake.
+func (c *acceptedConn) readPreamble() error {
 	if err := c.Conn.SetDeadline(time.Now().Add(c.of.io)); err != nil {
 		return err
 	}
 	var head [2]byte
 	if _, err := io.ReadFull(c.Conn, head[:]); err != nil {
-		return fmt.Errorf("greeting from %s: %w", c.RemoteAddr(), err)
+		return fmt.Errorf("reading the preamble from %s: %w", c.RemoteAddr(), err)
 	}
 	if head[0] != preambleVersion {
 		return fmt.Errorf("%s does not speak Berth's Raft protocol", c.RemoteAddr())
 	}
 	id := make([]byte, head[1])
 	if _, err := io.ReadFull(c.Conn, id); err != nil {
-		return fmt.Errorf("greeting from %s: %w", c.RemoteAddr(), err)
+		return fmt.Errorf("reading the preamble from %s: %w", c.RemoteAddr(), err)
 	}
 	if string(id) != c.of.id {
 		return fmt.Errorf("%s dialled server %q, but this is %q", c.RemoteAddr(), id, c.of.id)
@@ -173,7 +173,7 @@ func (c *incoming) greeting() error {
 }
 
 // Close implements net.Conn.
-func (c *incoming) Close() error {
+func (c *acceptedConn) Close() error {
 	c.of.mu.Lock()
 	delete(c.of.open, c)
 	c.of.mu.Unlock()

@@ -14,12 +14,12 @@ import (
 )
 
 // listen creates the streams of server "b", which echo their input.
-func listen(t *testing.T) *streams {
+func listen(t *testing.T) *streamLayer {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := newStreams(Config{ID: "b", Listener: l, Timing: Timing{IO: 200 * time.Millisecond}})
+	s, err := newStreamLayer(Config{ID: "b", Listener: l, Timing: Timing{IO: 200 * time.Millisecond}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +62,7 @@ func TestConnectionsReachWhomTheyAreFor(t *testing.T) {
 // A client that sends nothing, or the wrong protocol, is disconnected.
 func TestStrangersAreCutOff(t *testing.T) {
 	s := listen(t)
-	for what, first := range map[string]string{"silence": "", "another protocol": "GET / HTTP/1.1\r\n", "half a greeting": "\x01\x05ab"} {
+	for operation, first := range map[string]string{"silence": "", "another protocol": "GET / HTTP/1.1\r\n", "half a greeting": "\x01\x05ab"} {
 		c, err := net.Dial("tcp", s.Addr().String())
 		if err != nil {
 			t.Fatal(err)
@@ -70,7 +70,7 @@ func TestStrangersAreCutOff(t *testing.T) {
 		_, _ = io.WriteString(c, first)
 		_ = c.SetReadDeadline(time.Now().Add(10 * time.Second))
 		if _, err := c.Read(make([]byte, 1)); errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("%s: still connected", what)
+			t.Errorf("%s: still connected", operation)
 		}
 		_ = c.Close()
 	}
@@ -83,7 +83,7 @@ func TestAdvertisedAddressMustBeReachable(t *testing.T) {
 	}
 	defer func() { _ = l.Close() }()
 	for address, ok := range map[string]bool{"": false, "0.0.0.0:1": false, "host": false, ":7462": false, "host:0": false, "host:7462": true, "[::1]:7462": true} {
-		_, err := newStreams(Config{ID: "b", Listener: l, RaftAdvertise: address})
+		_, err := newStreamLayer(Config{ID: "b", Listener: l, RaftAdvertise: address})
 		if (err == nil) != ok || err != nil && !problem.Is(err, problem.Invalid) {
 			t.Errorf("%q: %v", address, err)
 		}

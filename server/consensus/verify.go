@@ -12,7 +12,7 @@ import (
 // raft.VerifyLeader alone is not enough for a linearizable read. It counts nonvoters, and responses
 // to heartbeats sent before the call, which a paused leader receives after it was replaced.
 func (c *Consensus) VerifyLeader(ctx context.Context) error {
-	r, err := c.live()
+	r, err := c.components()
 	if err != nil {
 		return err
 	}
@@ -40,7 +40,7 @@ func (c *Consensus) confirmedAfter(r *running, sent uint64) bool {
 			continue
 		}
 		voters++
-		if p, _ := r.trans.of(s.ID); p.accepted > sent || string(s.ID) == c.conf.ID {
+		if p, _ := r.trans.progressOf(s.ID); p.accepted > sent || string(s.ID) == c.conf.ID {
 			confirmed++
 		}
 	}

@@ -43,7 +43,7 @@ func (d *Dispatcher) admit(ctx context.Context, s *session, hello *berthv1.Hello
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	s.seen()
+	s.markSeen()
 	d.attach(s)
 	return nil
 }
@@ -62,7 +62,7 @@ func (d *Dispatcher) lockAdmission(ctx context.Context, nodeID string) (unlock f
 	return func() {
 		d.mu.Lock()
 		if d.sessions[nodeID] == nil { // release the claim
-			d.gone[nodeID] = struct{}{}
+			d.closed[nodeID] = struct{}{}
 		}
 		d.mu.Unlock()
 		d.admitting.Delete(nodeID)
@@ -115,7 +115,7 @@ func (d *Dispatcher) answersLocally(ctx context.Context, hello *berthv1.Hello) b
 	}
 	ctx, cancel := context.WithTimeout(ctx, d.probeTimeout())
 	defer cancel()
-	stream, err := d.openHere(ctx, s, probeOrder)
+	stream, err := d.openLocal(ctx, s, probeOrder)
 	return err == nil && stream.Close() == nil
 }
 
@@ -169,7 +169,7 @@ func (l *liveness) claim(req *berthv1.ClaimNodeRequest, now time.Time) *berthv1.
 	reconnects := h.instance != "" && h.instance == claimant.GetInstanceId()
 	probed := h.server == req.GetReplaces().GetServerId() && h.instance == req.GetReplaces().GetInstanceId()
 	if h.server == "" || reconnects || probed {
-		l.nodes[id] = heard{at: h.at, server: claimant.GetServerId(), instance: claimant.GetInstanceId()}
+		l.nodes[id] = lastHeartbeat{at: h.at, server: claimant.GetServerId(), instance: claimant.GetInstanceId()}
 		return nil
 	}
 	h.at = later(h.at, now) // keep the node ready during the probe

@@ -42,7 +42,7 @@ func (s *session) ownUpdates(encoded []byte) ([]byte, error) {
 	ids := make([]state.AllocID, 0, len(encoded)/idTextSize)
 	_, err := readReport(encoded, func(update []byte) error {
 		for len(update) > 0 {
-			number, _, value, _, rest, err := field(update)
+			number, _, value, _, rest, err := readField(update)
 			if err != nil {
 				return err
 			}

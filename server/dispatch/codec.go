@@ -25,6 +25,6 @@ func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
 	if !ok {
 		return c.CodecV2.Unmarshal(data, v)
 	}
-	*m = data.MaterializeToBuffer(&wires)
+	*m = data.MaterializeToBuffer(&wireBuffers)
 	return nil
 }

@@ -15,16 +15,16 @@ import (
 type allocUpdate struct {
 	row      state.AllocRow
 	revision uint64 // of the change
-	gone     bool   // the allocation was deleted
-	fresh    bool   // newly placed, so no older update exists
+	deleted  bool   // the allocation was deleted
+	created  bool   // newly placed, so no older update exists
 	job      *berthv1.Job
 }
 
 // updateLists pools update lists.
 var updateLists = sync.Pool{New: func() any { l := make([]allocUpdate, 0, 8); return &l }}
 
-// forget returns a list to the pool.
-func forget(list *[]allocUpdate) {
+// putUpdateList returns a list to the pool.
+func putUpdateList(list *[]allocUpdate) {
 	clear(*list)
 	*list = (*list)[:0]
 	updateLists.Put(list)
@@ -36,14 +36,14 @@ const typicalUpdateSize = 384
 // assignments appends an encoded Assignments after wireHead bytes: the complete set, the changes,
 // or nothing. The feed may lag behind a complete set, so updates that it already included are
 // skipped.
-func (s *session) assignments(b []byte, complete bool, what []allocUpdate) []byte {
+func (s *session) assignments(b []byte, complete bool, updates []allocUpdate) []byte {
 	var appliesTo, resultsIn uint64
 	if !complete {
-		what = slices.DeleteFunc(what, func(n allocUpdate) bool { return n.revision <= s.completeRevision })
-		if len(what) == 0 {
+		updates = slices.DeleteFunc(updates, func(n allocUpdate) bool { return n.revision <= s.completeRevision })
+		if len(updates) == 0 {
 			return b
 		}
-		appliesTo, resultsIn = s.sentRevision, max(s.sentRevision, what[len(what)-1].revision)
+		appliesTo, resultsIn = s.sentRevision, max(s.sentRevision, updates[len(updates)-1].revision)
 	} else {
 		rows, revision := s.server.cfg.Store.OnNode(s.nodeID)
 		if s.undoneByRestore() {
@@ -52,12 +52,12 @@ func (s *session) assignments(b []byte, complete bool, what []allocUpdate) []byt
 		}
 		resultsIn, s.completeRevision = max(revision, s.sentRevision), revision
 		s.sentJobs = nil
-		what = nil
+		updates = nil
 		for _, row := range rows {
-			what = append(what, allocUpdate{row: row, job: s.server.cfg.Store.JobVersion(row.Namespace(), row.Job(), row.JobVersion())})
+			updates = append(updates, allocUpdate{row: row, job: s.server.cfg.Store.JobVersion(row.Namespace(), row.Job(), row.JobVersion())})
 		}
 	}
-	b = append(slices.Grow(b, len(what)*typicalUpdateSize), make([]byte, wireHead)...)
+	b = append(slices.Grow(b, len(updates)*typicalUpdateSize), make([]byte, wireHead)...)
 	if complete {
 		b = protowire.AppendVarint(protowire.AppendTag(b, assignComplete, protowire.VarintType), 1)
 	}
@@ -66,38 +66,38 @@ func (s *session) assignments(b []byte, complete bool, what []allocUpdate) []byt
 	if len(s.sentJobs) > maxSentJobs { // only between messages, so that none contains a job twice
 		s.sentJobs = slices.Delete(s.sentJobs, 0, len(s.sentJobs))
 	}
-	what = newest(what)
-	for i := range what {
-		row := &what[i].row
-		if what[i].gone {
+	updates = keepNewest(updates)
+	for i := range updates {
+		row := &updates[i].row
+		if updates[i].deleted {
 			b = protowire.AppendString(protowire.AppendTag(b, assignRemoved, protowire.BytesType), row.ID().String())
 			continue
 		}
-		if what[i].job != nil && !row.Ended() && s.lacks(what[i].job) {
-			b = protowire.AppendBytes(protowire.AppendTag(b, assignJobs, protowire.BytesType), s.server.jobs.of(what[i].job))
+		if updates[i].job != nil && !row.Ended() && s.needsJob(updates[i].job) {
+			b = protowire.AppendBytes(protowire.AppendTag(b, assignJobs, protowire.BytesType), s.server.jobs.get(updates[i].job))
 		}
-		b = nested(b, assignAllocs, row.AppendWire)
+		b = appendNested(b, assignAllocs, row.AppendWire)
 	}
 	s.sentRevision = resultsIn
 	return b
 }
 
-// newest keeps the last update of each allocation, in order.
-func newest(what []allocUpdate) []allocUpdate {
-	if !slices.ContainsFunc(what, func(n allocUpdate) bool { return !n.fresh }) {
-		return what
+// keepNewest keeps the last update of each allocation, in order.
+func keepNewest(updates []allocUpdate) []allocUpdate {
+	if !slices.ContainsFunc(updates, func(n allocUpdate) bool { return !n.created }) {
+		return updates
 	}
-	last := make(map[state.AllocID]int, len(what))
-	for i := range what {
-		last[what[i].row.ID()] = i
+	last := make(map[state.AllocID]int, len(updates))
+	for i := range updates {
+		last[updates[i].row.ID()] = i
 	}
-	if len(last) == len(what) {
-		return what
+	if len(last) == len(updates) {
+		return updates
 	}
-	kept := what[:0]
-	for i := range what {
-		if last[what[i].row.ID()] == i {
-			kept = append(kept, what[i])
+	kept := updates[:0]
+	for i := range updates {
+		if last[updates[i].row.ID()] == i {
+			kept = append(kept, updates[i])
 		}
 	}
 	return kept
@@ -107,10 +107,10 @@ func newest(what []allocUpdate) []allocUpdate {
 // months. Beyond it, the set is cleared, and jobs are resent with their next update.
 const maxSentJobs = 64
 
-// lacks reports whether the agent may lack a job, and records it as sent. It compares pointers,
+// needsJob reports whether the agent may lack a job, and records it as sent. It compares pointers,
 // because stored messages are immutable, while a purged and resubmitted job reuses its name and
 // version.
-func (s *session) lacks(job *berthv1.Job) bool {
+func (s *session) needsJob(job *berthv1.Job) bool {
 	if slices.Contains(s.sentJobs, job) {
 		return false
 	}

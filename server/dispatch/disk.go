@@ -20,13 +20,13 @@ func (d *Dispatcher) FetchDisk(req *berthv1.FetchDiskRequest, to grpc.ServerStre
 		return problem.Wire(err)
 	}
 	view := d.cfg.Store.View()
-	a, err := d.mayFetch(view, req)
+	a, err := d.authorizeFetch(view, req)
 	if err != nil {
 		return problem.Wire(err)
 	}
 	search := diskSearch{view: view, alloc: a, relay: func(node *berthv1.Node, order *berthv1.SendDiskOrder) error {
 		began := false
-		err := d.passDisk(to.Context(), node, order, func(c *berthv1.FileChunk) error {
+		err := d.relayDisk(to.Context(), node, order, func(c *berthv1.FileChunk) error {
 			began = true
 			return to.Send(c)
 		})
@@ -36,13 +36,13 @@ func (d *Dispatcher) FetchDisk(req *berthv1.FetchDiskRequest, to grpc.ServerStre
 		return err
 	}}
 	if id := req.GetDiskId(); id != "" {
-		return problem.Wire(search.retained(id))
+		return problem.Wire(search.relayRetained(id))
 	}
 	return problem.Wire(search.run())
 }
 
-// mayFetch authorizes a disk request and returns its allocation.
-func (d *Dispatcher) mayFetch(view *state.View, req *berthv1.FetchDiskRequest) (*berthv1.Alloc, error) {
+// authorizeFetch authorizes a disk request and returns its allocation.
+func (d *Dispatcher) authorizeFetch(view *state.View, req *berthv1.FetchDiskRequest) (*berthv1.Alloc, error) {
 	if d.session(req.GetNodeId()) == nil {
 		return nil, problem.New(problem.Unavailable, "node_id", "the node has no session with this server")
 	}
@@ -58,8 +58,8 @@ func (d *Dispatcher) mayFetch(view *state.View, req *berthv1.FetchDiskRequest) (
 	return a, nil
 }
 
-// passDisk orders a node to send disks. Only the agent's own answer can be NotFound.
-func (d *Dispatcher) passDisk(ctx context.Context, node *berthv1.Node, disk *berthv1.SendDiskOrder, send func(*berthv1.FileChunk) error) error {
+// relayDisk orders a node to send disks. Only the agent's own answer can be NotFound.
+func (d *Dispatcher) relayDisk(ctx context.Context, node *berthv1.Node, disk *berthv1.SendDiskOrder, send func(*berthv1.FileChunk) error) error {
 	order := &berthv1.StreamOrder_SendDisk{SendDisk: disk}
 	from, err := d.Open(ctx, node.GetId(), &berthv1.StreamOrder{Order: order})
 	if err != nil {

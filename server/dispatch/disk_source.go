@@ -31,45 +31,45 @@ func (s *diskSearch) run() error {
 		p := s.view.Alloc(a.GetPreviousAlloc())
 		switch {
 		case a.GetPreviousAlloc() == "":
-			return s.orphan(a, problem.New(problem.NotFound, "", "no earlier allocation had disks"))
+			return s.relayOrphan(a, problem.New(problem.NotFound, "", "no earlier allocation had disks"))
 		case p == nil:
-			return s.orphan(a, s.missing(a.GetPreviousAlloc()))
+			return s.relayOrphan(a, s.errMissing(a.GetPreviousAlloc()))
 		}
 		node := s.view.Node(p.GetNodeId())
 		persistent := s.job(p).KeepsLocalDisks(p.GetGroup())
-		err := s.ask(p, node, persistent)
+		err := s.relayFrom(p, node, persistent)
 		switch {
 		case problem.Is(err, problem.Denied):
-			return s.orphan(p, s.missing(p.GetId()))
+			return s.relayOrphan(p, s.errMissing(p.GetId()))
 		case !problem.Is(err, problem.NotFound):
 			return err
 		case !p.Ran():
 			a = p
-		case !persistent || node == nil || isAway(node):
+		case !persistent || node == nil || isUnreachable(node):
 			return err
 		case node.AgentFeatureLevel() < 2 && !s.job(p).GroupNamed(p.GetGroup()).GetStateful().GetStickyDisk():
 			return problem.New(problem.Unavailable, "", "the disks are on node %s, whose agent is too old to send them", node.GetName()).
 				WithRemedy("upgrade that agent")
 		default:
-			return s.orphan(p, s.missing(p.GetId()))
+			return s.relayOrphan(p, s.errMissing(p.GetId()))
 		}
 	}
 }
 
-func isAway(n *berthv1.Node) bool {
+func isUnreachable(n *berthv1.Node) bool {
 	return n.GetStatus() == berthv1.Node_down || n.GetStatus() == berthv1.Node_disconnected
 }
 
-// ask relays the disks of predecessor p. If its node is down, a stateful instance waits
+// relayFrom relays the disks of predecessor p. If its node is down, a stateful instance waits
 // indefinitely, and any other for its grace period.
-func (s *diskSearch) ask(p *berthv1.Alloc, node *berthv1.Node, persistent bool) error {
+func (s *diskSearch) relayFrom(p *berthv1.Alloc, node *berthv1.Node, persistent bool) error {
 	g := s.job(s.alloc).GroupNamed(s.alloc.GetGroup())
 	switch {
 	case !persistent:
 		return problem.New(problem.NotFound, "", "allocation %s had no persistent disks on its node", p.GetId())
 	case node == nil:
 		return problem.New(problem.NotFound, "", "node %s, which had the disks, was removed", p.GetNodeName())
-	case !isAway(node):
+	case !isUnreachable(node):
 		return s.relay(node, &berthv1.SendDiskOrder{AllocId: p.GetId(), Lineage: s.visited})
 	case g.GetStateful() == nil && time.Since(node.GetStatusTime().AsTime()) >= grace(g.GetOnDisconnect()):
 		return problem.New(problem.NotFound, "", "node %s is down; the old disks go to the recycle bin when it returns", node.GetName())
@@ -89,31 +89,31 @@ func grace(p *berthv1.DisconnectPolicy) time.Duration {
 	return p.GetLostAfter().AsDuration()
 }
 
-func (s *diskSearch) missing(id string) error {
+func (s *diskSearch) errMissing(id string) error {
 	return problem.New(problem.Unavailable, "", "no node reports the current disks of allocation %s", id).
 		WithRemedy("restore them from berth recycle list, or run berth alloc start-empty %s", s.alloc.GetId())
 }
 
-// orphan relays the disks of a successor of a that the servers forgot in a snapshot restore. If
-// no node reports any, it returns otherwise.
-func (s *diskSearch) orphan(a *berthv1.Alloc, otherwise error) error {
+// relayOrphan relays the disks of a successor of a whose record was lost in a snapshot restore. If
+// no node reports any, it returns fallback.
+func (s *diskSearch) relayOrphan(a *berthv1.Alloc, fallback error) error {
 	d := berthv1.NewestOrphan(lineage.Retained(s.view), a, s.visited)
 	if d == nil {
-		return otherwise
+		return fallback
 	}
 	err := s.relay(s.view.Node(d.GetNodeId()), &berthv1.SendDiskOrder{AllocId: d.GetId(), Lineage: s.visited})
 	if problem.Is(err, problem.NotFound) { // the report was out of date
-		return s.missing(a.GetId())
+		return s.errMissing(a.GetId())
 	}
 	return err
 }
 
-// retained relays a disk that an operator restores from the recycle bin. An allocation that asks
+// relayRetained relays a disk that an operator restores from the recycle bin. An allocation that asks
 // for its own id was assigned again by a snapshot restore, after it had handed its disks on.
-func (s *diskSearch) retained(id string) error {
+func (s *diskSearch) relayRetained(id string) error {
 	if id == s.alloc.GetId() {
 		s.visited = []string{id}
-		return s.orphan(s.alloc, s.missing(id))
+		return s.relayOrphan(s.alloc, s.errMissing(id))
 	}
 	for _, d := range lineage.Retained(s.view) {
 		if d.GetId() == id && (d.GetNamespace() == s.alloc.GetNamespace() || d.GetNamespace() == "") {

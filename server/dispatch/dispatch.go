@@ -92,7 +92,7 @@ type Config struct {
 	Cluster  Cluster
 	Timing   Timing
 	Logger   *slog.Logger
-	// Keys provides the CA version that agents are told. May be nil.
+	// Keys provides the CA version that is sent to agents. May be nil.
 	Keys *pki.ServerKeys
 	// Images provides the content of all images, and LocalImages of those on this server. Both may
 	// be nil.
@@ -108,28 +108,28 @@ type Dispatcher struct {
 	berthv1.UnimplementedAgentServiceServer
 	berthv1.UnimplementedInternalServiceServer
 
-	cfg      Config
-	log      *slog.Logger
-	reports  *reports
-	liveness *liveness
-	streams  *streams
-	began    uint64 // lower bound on the revision of every session
-	// turns limits the sessions that encode assignments concurrently. Without it, updates for a
+	cfg           Config
+	log           *slog.Logger
+	reports       *reports
+	liveness      *liveness
+	streams       *streams
+	startRevision uint64 // lower bound on the revision of every session
+	// encodeSlots limits the sessions that encode assignments concurrently. Without it, updates for a
 	// thousand nodes make a thousand goroutines runnable, and the next proposal waits behind them.
-	turns chan struct{}
+	encodeSlots chan struct{}
 	// registering is a semaphore of size maxRegistrations.
 	registering chan struct{}
 	jobs        encodedJobs
 	// period caches the result of heartbeat in ns, because reading the state waits for entries
 	// that are being applied. 0 means unknown.
 	period atomic.Int64
-	told   atomic.Int64 // sessions that have received their complete assignments
+	synced atomic.Int64 // sessions that have received their complete assignments
 	// admitting maps a node id to a channel that is closed when its admission has finished.
 	admitting sync.Map
 
 	mu       sync.Mutex
 	sessions map[string]*session // by node id
-	gone     map[string]struct{} // sessions closed since the last report to the leader
+	closed   map[string]struct{} // sessions closed since the last report to the leader
 }
 
 // New returns a dispatcher.
@@ -137,9 +137,9 @@ func New(cfg Config) *Dispatcher {
 	cfg.Timing = cfg.Timing.withDefaults()
 	d := &Dispatcher{
 		cfg: cfg, log: cfg.Logger.With("part", "dispatch"),
-		liveness: newLiveness(), streams: newStreams(), began: cfg.Store.Revision(),
-		turns: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), registering: make(chan struct{}, maxRegistrations),
-		sessions: map[string]*session{}, gone: map[string]struct{}{},
+		liveness: newLiveness(), streams: newStreams(), startRevision: cfg.Store.Revision(),
+		encodeSlots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), registering: make(chan struct{}, maxRegistrations),
+		sessions: map[string]*session{}, closed: map[string]struct{}{},
 	}
 	d.reports = newReports(d.proposeReports)
 	return d
@@ -155,13 +155,13 @@ func (d *Dispatcher) Register(r grpc.ServiceRegistrar) {
 func (d *Dispatcher) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return d.feed(ctx) })
-	group.Go(func() error { return d.touch(ctx) })
+	group.Go(func() error { return d.forwardHeartbeats(ctx) })
 	group.Go(func() error { return d.reports.run(ctx) })
 	return group.Wait()
 }
 
 // Sessions returns the number of connected agents that have received their complete assignments.
-func (d *Dispatcher) Sessions() int { return int(d.told.Load()) }
+func (d *Dispatcher) Sessions() int { return int(d.synced.Load()) }
 
 // heartbeat returns the heartbeat interval for agents.
 func (d *Dispatcher) heartbeat() time.Duration {
@@ -181,18 +181,18 @@ func (d *Dispatcher) attach(s *session) {
 		old.end("the agent has opened another session")
 	}
 	d.sessions[s.nodeID] = s
-	delete(d.gone, s.nodeID)
+	delete(d.closed, s.nodeID)
 }
 
 func (d *Dispatcher) detach(s *session) {
-	if s.told {
-		d.told.Add(-1)
+	if s.synced {
+		d.synced.Add(-1)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.sessions[s.nodeID] == s {
 		delete(d.sessions, s.nodeID)
-		d.gone[s.nodeID] = struct{}{}
+		d.closed[s.nodeID] = struct{}{}
 	}
 }
 

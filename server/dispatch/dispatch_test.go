@@ -276,7 +276,7 @@ func TestOtherChangesAreFollowed(t *testing.T) {
 // During a burst, updates are delayed and batched. A small update is still sent immediately.
 func TestARushIsToldInFewMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const entries, each = 150, fewChanges + 1
+		const entries, each = 150, maxUnbatchedChanges + 1
 		w, _ := newWorld(t)
 		node := testNode("n1")
 		node.Hardware.Cells[0].MemoryMib = 10 * entries * each
@@ -337,9 +337,9 @@ func TestARushOfLittleIsToldInFewMessages(t *testing.T) {
 }
 
 // made returns the assignments that a session builds, or nil if it builds none.
-func made(t *testing.T, s *session, complete bool, what ...allocUpdate) *berthv1.Assignments {
+func made(t *testing.T, s *session, complete bool, updates ...allocUpdate) *berthv1.Assignments {
 	t.Helper()
-	b := s.assignments(nil, complete, what)
+	b := s.assignments(nil, complete, updates)
 	if len(b) == 0 {
 		return nil
 	}
@@ -364,7 +364,7 @@ func TestLateNewsAreNoNews(t *testing.T) {
 		if a := made(t, s, false, allocUpdate{row: row, revision: early.Revision()}); len(everything.GetAllocs()) != 2 || a != nil {
 			t.Errorf("after %v came %v", everything, a)
 		}
-		next := made(t, s, false, allocUpdate{row: row, revision: 98}, allocUpdate{row: other, revision: 99}, allocUpdate{row: row, revision: 99, gone: true})
+		next := made(t, s, false, allocUpdate{row: row, revision: 98}, allocUpdate{row: other, revision: 99}, allocUpdate{row: row, revision: 99, deleted: true})
 		if len(next.GetAllocs()) != 1 || len(next.GetRemoved()) != 1 || next.GetAppliesTo() != everything.GetResultsIn() || next.GetResultsIn() != 99 {
 			t.Errorf("then %v", next)
 		}
@@ -610,11 +610,11 @@ func TestAMessageHasAJobOnce(t *testing.T) {
 		}
 		w.propose(func(e *berthv1.LogEntry) { e.Fact = &berthv1.LogEntry_Plan{Plan: p} })
 		s := &session{nodeID: "n1", server: servers["s2"]}
-		var what []allocUpdate
+		var updates []allocUpdate
 		for row := range w.store.View().AllocRows() {
-			what = append(what, allocUpdate{row: *row, revision: 1000, job: w.store.JobVersion("default", row.Job(), 1)})
+			updates = append(updates, allocUpdate{row: *row, revision: 1000, job: w.store.JobVersion("default", row.Job(), 1)})
 		}
-		for _, m := range []*berthv1.Assignments{made(t, s, true), made(t, s, false, what...)} {
+		for _, m := range []*berthv1.Assignments{made(t, s, true), made(t, s, false, updates...)} {
 			if len(m.GetAllocs()) != 3*jobs || len(m.GetJobs()) != jobs {
 				t.Errorf("%d jobs for %d allocations of %d", len(m.GetJobs()), len(m.GetAllocs()), jobs)
 			}

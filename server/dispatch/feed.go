@@ -11,18 +11,18 @@ import (
 const (
 	// feedBatch is the number of changes that the feed reads at a time.
 	feedBatch = 4096
-	// fewChanges is the most assignments of one job that an entry may change to bypass batching,
+	// maxUnbatchedChanges is the most assignments of one job that an entry may change to bypass batching,
 	// as for a small job or a single stop.
-	fewChanges = 16
+	maxUnbatchedChanges = 16
 )
 
 // feed marks and wakes the sessions whose assignments have changed: immediately, or under load as
 // the pacer allows. Small updates are delayed only if they are very frequent too.
 func (d *Dispatcher) feed(ctx context.Context) error {
-	seen := d.began
+	seen := d.startRevision
 	var all []allocUpdate
 	var pace pacer
-	few := batchLimiter{maxRegistrations: 100, period: 100 * time.Millisecond}
+	bypass := batchLimiter{limit: 100, period: 100 * time.Millisecond}
 	for {
 		// Wake on every change. Otherwise unrelated changes, such as 100,000 node registrations,
 		// could overrun the history and force a full resend to every agent.
@@ -32,7 +32,7 @@ func (d *Dispatcher) feed(ctx context.Context) error {
 			before := seen
 			all = all[:0]
 			ok = d.cfg.Store.EachChange(seen, feedBatch, func(c *state.Change) { seen, all = c.Revision, appendUpdate(all, c) })
-			d.tell(all, &pace, &few)
+			d.notify(all, &pace, &bypass)
 			more = seen != before
 		}
 		if !ok { // the history was overrun or the state replaced, so resend everything
@@ -60,17 +60,17 @@ func appendUpdate(all []allocUpdate, c *state.Change) []allocUpdate {
 	switch before, row := c.Allocs(); {
 	case c.Table != state.TableAllocs:
 	case c.Kind == state.Deleted:
-		return append(all, allocUpdate{row: *before, revision: c.Revision, gone: true})
+		return append(all, allocUpdate{row: *before, revision: c.Revision, deleted: true})
 	case c.Kind == state.Created || row.AssignRevision() == c.Revision: // otherwise the change is the agent's own report
-		return append(all, allocUpdate{row: *row, revision: c.Revision, fresh: c.Kind == state.Created})
+		return append(all, allocUpdate{row: *row, revision: c.Revision, created: c.Kind == state.Created})
 	}
 	return all
 }
 
-// tell marks the sessions that have updates. It wakes those that few admits, and leaves the rest
-// to the pacer. It reads jobs from the live state, because a View per session would force the
-// writer to copy on its next write.
-func (d *Dispatcher) tell(all []allocUpdate, pace *pacer, few *batchLimiter) {
+// notify marks the sessions that have updates. It wakes those that the bypass limiter admits, and
+// leaves the rest to the pacer. It reads jobs from the live state, because a View per session
+// would force the writer to copy on its next write.
+func (d *Dispatcher) notify(all []allocUpdate, pace *pacer, bypass *batchLimiter) {
 	now := time.Now()
 	var version jobVersion
 	var job *berthv1.Job // the allocation's version
@@ -78,19 +78,19 @@ func (d *Dispatcher) tell(all []allocUpdate, pace *pacer, few *batchLimiter) {
 	for i := range all {
 		n, row := &all[i], &all[i].row
 		if i == 0 || !n.sameJobAndEntry(&all[i-1]) {
-			small = i+fewChanges >= len(all) || !n.sameJobAndEntry(&all[i+fewChanges])
+			small = i+maxUnbatchedChanges >= len(all) || !n.sameJobAndEntry(&all[i+maxUnbatchedChanges])
 		}
 		s := d.session(row.NodeID())
 		if s == nil {
 			continue
 		}
-		if of := (jobVersion{row.Namespace(), row.Job(), row.JobVersion()}); !n.gone && (of != version || job == nil) {
+		if of := (jobVersion{row.Namespace(), row.Job(), row.JobVersion()}); !n.deleted && (of != version || job == nil) {
 			version, job = of, d.cfg.Store.JobVersion(of.namespace, of.job, of.version)
 		}
 		if n.job = job; s.mark(*n) {
 			pace.waiting = append(pace.waiting, s) // a small update uses a token too, but does not wait for it
 		}
-		if small && few.pause(1, now) == 0 {
+		if small && bypass.delay(1, now) == 0 {
 			s.releaseUrgent()
 		} else {
 			pace.lastUpdate = now

@@ -59,24 +59,24 @@ func (f *follower) wanted() []*berthv1.Topic {
 }
 
 func (f *follower) run(ctx context.Context) {
-	told := map[string]*berthv1.Known{}
+	sent := map[string]*berthv1.Known{}
 	for ctx.Err() == nil {
 		topics := f.wanted()
-		watch := f.s.server.cfg.Store.Watch(append(watched(topics), f.s.permissionTopics(topics)...)...)
+		watch := f.s.server.cfg.Store.Watch(append(stateTopics(topics), f.s.permissionTopics(topics)...)...)
 		view := f.s.server.cfg.Store.View()
-		told = f.tell(view, f.s.permitted(view, topics), told)
+		sent = f.sendChanged(view, f.s.permitted(view, topics), sent)
 		select {
 		case <-ctx.Done():
 		case <-watch.C:
-			rest(ctx, followPause) // batch further changes
+			sleep(ctx, followPause) // batch further changes
 		case <-f.changed:
-		case <-f.nextRenewal(told):
+		case <-f.nextRenewal(sent):
 		}
 		watch.Close()
 	}
 }
 
-func rest(ctx context.Context, d time.Duration) {
+func sleep(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
@@ -85,26 +85,26 @@ func rest(ctx context.Context, d time.Duration) {
 	}
 }
 
-// tell sends the topics that have changed, and returns the data that the agent now has.
-func (f *follower) tell(view *state.View, topics []*berthv1.Topic, told map[string]*berthv1.Known) map[string]*berthv1.Known {
+// sendChanged sends the topics that have changed, and returns the data that the agent now has.
+func (f *follower) sendChanged(view *state.View, topics []*berthv1.Topic, sent map[string]*berthv1.Known) map[string]*berthv1.Known {
 	now := make(map[string]*berthv1.Known, len(topics))
 	for _, topic := range topics {
 		key := topic.Key()
-		known := knownOf(view, topic)
+		known := topicData(view, topic)
 		if !f.addSecrets(view, known) {
 			continue
 		}
 		now[key] = known
-		if before := told[key]; before != nil && proto.Equal(before, known) {
+		if before := sent[key]; before != nil && proto.Equal(before, known) {
 			continue
 		}
-		f.s.post(&berthv1.ServerMessage{Body: &berthv1.ServerMessage_Known{Known: known}})
+		f.s.enqueue(&berthv1.ServerMessage{Body: &berthv1.ServerMessage_Known{Known: known}})
 	}
 	return now
 }
 
-// watched returns the state topics that the agent's topics depend on.
-func watched(topics []*berthv1.Topic) []state.Topic {
+// stateTopics returns the state topics that the agent's topics depend on.
+func stateTopics(topics []*berthv1.Topic) []state.Topic {
 	var all []state.Topic
 	add := func(t state.Topic) {
 		if !slices.Contains(all, t) {
@@ -130,29 +130,29 @@ func watched(topics []*berthv1.Topic) []state.Topic {
 	return all
 }
 
-// knownOf returns a topic's current data.
-func knownOf(view *state.View, topic *berthv1.Topic) *berthv1.Known {
+// topicData returns a topic's current data.
+func topicData(view *state.View, topic *berthv1.Topic) *berthv1.Known {
 	k := &berthv1.Known{Topic: topic}
 	switch t := topic.GetTopic().(type) {
 	case *berthv1.Topic_Service:
 		for i := range view.ServiceInstances(t.Service.GetNamespace(), t.Service.GetService()) {
-			k.Instances = append(k.Instances, short(i))
+			k.Instances = append(k.Instances, withoutChecks(i))
 		}
 	case *berthv1.Topic_Address:
 		for i := range view.ServicesAt(t.Address) {
-			k.Instances = append(k.Instances, short(i))
+			k.Instances = append(k.Instances, withoutChecks(i))
 		}
-		nodeKnown(k, view, func(n *berthv1.Node) bool { return n.GetAddress() == t.Address })
+		fillNode(k, view, func(n *berthv1.Node) bool { return n.GetAddress() == t.Address })
 	case *berthv1.Topic_Node:
-		nodeKnown(k, view, func(n *berthv1.Node) bool { return n.GetName() == t.Node })
+		fillNode(k, view, func(n *berthv1.Node) bool { return n.GetName() == t.Node })
 	case *berthv1.Topic_Variable:
 		k.Variable = view.Variable(t.Variable.GetNamespace(), t.Variable.GetVariable())
 	}
 	return k
 }
 
-// nodeKnown fills in a node. Among several, it prefers a ready one, and then the lowest ID.
-func nodeKnown(k *berthv1.Known, view *state.View, is func(*berthv1.Node) bool) {
+// fillNode fills in a node. Among several, it prefers a ready one, and then the lowest ID.
+func fillNode(k *berthv1.Known, view *state.View, is func(*berthv1.Node) bool) {
 	for n := range view.Nodes("") {
 		if !is(n) {
 			continue
@@ -167,8 +167,8 @@ func nodeKnown(k *berthv1.Known, view *state.View, is func(*berthv1.Node) bool) 
 	}
 }
 
-// short returns an instance without its check states, which change with every run.
-func short(i *berthv1.ServiceInstance) *berthv1.ServiceInstance {
+// withoutChecks returns an instance without its check states, which change with every run.
+func withoutChecks(i *berthv1.ServiceInstance) *berthv1.ServiceInstance {
 	return &berthv1.ServiceInstance{
 		Namespace: i.GetNamespace(), Service: i.GetService(), AllocId: i.GetAllocId(), Job: i.GetJob(), Group: i.GetGroup(), Index: i.GetIndex(),
 		NodeId: i.GetNodeId(), NodeName: i.GetNodeName(), Address: i.GetAddress(), Port: i.GetPort(), Tags: i.GetTags(), Meta: i.GetMeta(),

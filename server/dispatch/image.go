@@ -42,7 +42,7 @@ func (d *Dispatcher) FetchImage(req *berthv1.FetchImageRequest, to grpc.ServerSt
 		return problem.Wire(err)
 	}
 	if d.cfg.Images == nil {
-		return problem.Wire(noImages())
+		return problem.Wire(errNoImageStore())
 	}
 	from, err := d.cfg.Images.Open(to.Context(), req.GetDigest(), req.GetOffset())
 	return sendImage(from, err, req.GetOffset(), to)
@@ -51,13 +51,13 @@ func (d *Dispatcher) FetchImage(req *berthv1.FetchImageRequest, to grpc.ServerSt
 // SendImage implements berthv1.InternalServiceServer.
 func (d *Dispatcher) SendImage(req *berthv1.FetchImageRequest, to grpc.ServerStreamingServer[berthv1.ImageChunk]) error {
 	if d.cfg.LocalImages == nil {
-		return problem.Wire(noImages())
+		return problem.Wire(errNoImageStore())
 	}
 	from, err := d.cfg.LocalImages.Open(req.GetDigest(), req.GetOffset())
 	return sendImage(from, err, req.GetOffset(), to)
 }
 
-func noImages() error {
+func errNoImageStore() error {
 	return problem.New(problem.Unsupported, "", "this server has no image store")
 }
 

@@ -9,40 +9,40 @@ import (
 // Delayed work is batched with later arrivals, because messages and entries cost more than their
 // content.
 type batchLimiter struct {
-	maxRegistrations int
-	period           time.Duration
-	began            time.Time // start of the period
-	gone             int       // batches admitted in it
+	limit       int
+	period      time.Duration
+	windowStart time.Time // start of the period
+	admitted    int       // batches admitted in it
 }
 
-// pause returns how long pending work must wait, or 0 to proceed.
-func (r *batchLimiter) pause(waiting int, now time.Time) time.Duration {
+// delay returns how long pending work must wait, or 0 to proceed.
+func (r *batchLimiter) delay(waiting int, now time.Time) time.Duration {
 	if waiting == 0 {
 		return 0
 	}
-	left := r.period - now.Sub(r.began)
+	left := r.period - now.Sub(r.windowStart)
 	if left <= 0 {
-		r.began, r.gone = now, 0
-	} else if r.gone >= r.maxRegistrations {
+		r.windowStart, r.admitted = now, 0
+	} else if r.admitted >= r.limit {
 		return left
 	}
-	r.gone += waiting
+	r.admitted += waiting
 	return 0
 }
 
 // waitFor returns when c is signalled or a non-zero timeout expires.
-func waitFor(ctx context.Context, c <-chan struct{}, atMost time.Duration) error {
-	var over <-chan time.Time
-	if atMost > 0 {
-		timer := time.NewTimer(atMost)
+func waitFor(ctx context.Context, c <-chan struct{}, timeout time.Duration) error {
+	var expired <-chan time.Time
+	if timeout > 0 {
+		timer := time.NewTimer(timeout)
 		defer timer.Stop()
-		over = timer.C
+		expired = timer.C
 	}
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-c:
-	case <-over:
+	case <-expired:
 	}
 	return nil
 }

@@ -18,12 +18,12 @@ import (
 // replicated, so a new leader starts with an empty one.
 type liveness struct {
 	mu    sync.Mutex
-	nodes map[string]heard
+	nodes map[string]lastHeartbeat
 	// oldest is a lower bound on the last heartbeat of every node that is not down.
 	oldest time.Time
 }
 
-type heard struct {
+type lastHeartbeat struct {
 	at       time.Time
 	server   string // holds the session; empty if the session has ended
 	instance string // identifies the agent process; empty if unknown
@@ -36,7 +36,7 @@ type heard struct {
 // server that reported the node second.
 const maxSwitches = 5
 
-func newLiveness() *liveness { return &liveness{nodes: map[string]heard{}} }
+func newLiveness() *liveness { return &liveness{nodes: map[string]lastHeartbeat{}} }
 
 // touch records that a server has just heard from nodes. It returns those that also have a
 // session on another server.
@@ -68,16 +68,16 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-// ended records that a node's session with that server has closed.
-func (l *liveness) ended(server, node string) {
+// sessionClosed records that a node's session with that server has closed.
+func (l *liveness) sessionClosed(server, node string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if h, ok := l.nodes[node]; ok && h.server == server {
-		l.nodes[node] = heard{at: h.at}
+		l.nodes[node] = lastHeartbeat{at: h.at}
 	}
 }
 
-func (l *liveness) get(node string) (heard, bool) {
+func (l *liveness) get(node string) (lastHeartbeat, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	h, ok := l.nodes[node]
@@ -91,17 +91,17 @@ func (l *liveness) reset() {
 	l.oldest = time.Time{}
 }
 
-// quiet reports that no node can have timed out, based on the oldest heartbeat that the last full
+// noneExpired reports that no node can have timed out, based on the oldest heartbeat that the last full
 // scan found.
-func (l *liveness) quiet(now time.Time, ttl time.Duration) bool {
+func (l *liveness) noneExpired(now time.Time, ttl time.Duration) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return !now.After(l.oldest.Add(ttl))
 }
 
-// late returns the nodes that have timed out and are not yet down. Nodes without a heartbeat since
+// expired returns the nodes that have timed out and are not yet down. Nodes without a heartbeat since
 // this leader started listening get a grace period. It also drops deleted nodes.
-func (l *liveness) late(view *state.View, now time.Time, ttl time.Duration, listens time.Time, grace time.Duration) (late []string) {
+func (l *liveness) expired(view *state.View, now time.Time, ttl time.Duration, listening time.Time, grace time.Duration) (expired []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	known := 0
@@ -111,8 +111,8 @@ func (l *liveness) late(view *state.View, now time.Time, ttl time.Duration, list
 		if heard {
 			known++
 		}
-		if h.at.Before(listens) {
-			h.at = listens.Add(grace)
+		if h.at.Before(listening) {
+			h.at = listening.Add(grace)
 		}
 		if node.GetStatus() == berthv1.Node_down || node.IsMachine() && view.Machine(node.GetId()) != nil { // machines send no heartbeats
 			continue
@@ -121,20 +121,20 @@ func (l *liveness) late(view *state.View, now time.Time, ttl time.Duration, list
 			l.oldest = h.at
 		}
 		if now.After(h.at.Add(ttl)) {
-			late = append(late, node.GetId())
+			expired = append(expired, node.GetId())
 		}
 	}
 	if known < len(l.nodes) {
-		maps.DeleteFunc(l.nodes, func(id string, _ heard) bool { return view.Node(id) == nil })
+		maps.DeleteFunc(l.nodes, func(id string, _ lastHeartbeat) bool { return view.Node(id) == nil })
 	}
-	return late
+	return expired
 }
 
 // Lead marks timed-out nodes as down while this server is the leader.
 func (d *Dispatcher) Lead(ctx context.Context) error {
 	d.liveness.reset()
-	listens := time.Now()
-	looked := listens
+	listening := time.Now()
+	lastSweep := listening
 	tick := time.NewTicker(d.cfg.Timing.Heartbeat / 2)
 	defer tick.Stop()
 	for {
@@ -142,36 +142,36 @@ func (d *Dispatcher) Lead(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-tick.C:
-			listens = listensSince(listens, looked, time.Now(), d.ttl())
-			if err := d.sweep(ctx, listens); err != nil {
+			listening = listeningSince(listening, lastSweep, time.Now(), d.ttl())
+			if err := d.sweep(ctx, listening); err != nil {
 				d.log.Warn("cannot mark timed-out nodes as down", "error", err)
 			}
-			looked = time.Now()
+			lastSweep = time.Now()
 		}
 	}
 }
 
-// listensSince returns since when the leader has been listening without interruption. A server
+// listeningSince returns since when the leader has been listening without interruption. A server
 // that was frozen, as in a paused VM or a debugger, missed all heartbeats, so it grants the same
 // grace period as a new leader.
-func listensSince(listens, looked, now time.Time, ttl time.Duration) time.Time {
-	if now.Sub(looked) > ttl/2 {
+func listeningSince(listening, lastSweep, now time.Time, ttl time.Duration) time.Time {
+	if now.Sub(lastSweep) > ttl/2 {
 		return now
 	}
-	return listens
+	return listening
 }
 
 // sweepBatch limits the nodes per entry, to stay well below fsm.MaxEntry.
 const sweepBatch = 1000
 
 // sweep marks timed-out nodes as down.
-func (d *Dispatcher) sweep(ctx context.Context, listens time.Time) error {
+func (d *Dispatcher) sweep(ctx context.Context, listening time.Time) error {
 	now, ttl := time.Now(), d.ttl()
-	if d.liveness.quiet(now, ttl) {
+	if d.liveness.noneExpired(now, ttl) {
 		return nil
 	}
-	late := d.liveness.late(d.cfg.Store.View(), now, ttl, listens, d.cfg.Timing.Grace)
-	for batch := range slices.Chunk(late, sweepBatch) {
+	expired := d.liveness.expired(d.cfg.Store.View(), now, ttl, listening, d.cfg.Timing.Grace)
+	for batch := range slices.Chunk(expired, sweepBatch) {
 		d.log.Warn("marking nodes as down after missed heartbeats", "nodes", len(batch), "first", batch[0], "limit", ttl)
 		down := berthv1.Node_down
 		entry := fsm.NewEntry(now, func(e *berthv1.LogEntry) {
@@ -186,18 +186,18 @@ func (d *Dispatcher) sweep(ctx context.Context, listens time.Time) error {
 	return nil
 }
 
-// told records which leader last received heartbeats, and up to when.
-type told struct {
+// lastForward records which leader last received heartbeats, and up to when.
+type lastForward struct {
 	leader any
 	at     time.Time
 }
 
-// touch periodically forwards heartbeats to the leader, and redirects agents while there is no
+// forwardHeartbeats periodically forwards heartbeats to the leader, and redirects agents while there is no
 // leader.
-func (d *Dispatcher) touch(ctx context.Context) error {
+func (d *Dispatcher) forwardHeartbeats(ctx context.Context) error {
 	tick := time.NewTicker(d.cfg.Timing.Heartbeat / 2)
 	defer tick.Stop()
-	var last told
+	var last lastForward
 	for {
 		select {
 		case <-ctx.Done():
@@ -206,7 +206,7 @@ func (d *Dispatcher) touch(ctx context.Context) error {
 		}
 		// With long heartbeat intervals, a few scans per interval are enough.
 		if time.Since(last.at) >= time.Duration(d.period.Load())/8 {
-			if err := d.touchOnce(ctx, &last); err != nil && ctx.Err() == nil {
+			if err := d.forwardOnce(ctx, &last); err != nil && ctx.Err() == nil {
 				d.log.Debug("cannot forward heartbeats to the leader", "error", err)
 			}
 		}
@@ -218,7 +218,7 @@ func (d *Dispatcher) touch(ctx context.Context) error {
 	}
 }
 
-func (d *Dispatcher) touchOnce(ctx context.Context, last *told) error {
+func (d *Dispatcher) forwardOnce(ctx context.Context, last *lastForward) error {
 	ctx, cancel := context.WithTimeout(ctx, d.cfg.Timing.Heartbeat)
 	defer cancel()
 	req := &berthv1.TouchNodesRequest{ServerId: d.cfg.ServerID}
@@ -230,7 +230,7 @@ func (d *Dispatcher) touchOnce(ctx context.Context, last *told) error {
 		since = last.at
 	}
 	for _, s := range d.all() {
-		switch at := s.lastHeard(); {
+		switch at := s.lastContact(); {
 		case !at.Before(since):
 			req.NodeIds = append(req.NodeIds, s.nodeID)
 		case now.Sub(at) > ttl:
@@ -238,18 +238,18 @@ func (d *Dispatcher) touchOnce(ctx context.Context, last *told) error {
 		}
 	}
 	d.mu.Lock()
-	gone := d.gone
-	d.gone = map[string]struct{}{}
+	closed := d.closed
+	d.closed = map[string]struct{}{}
 	d.mu.Unlock()
-	for id := range gone {
+	for id := range closed {
 		req.Gone = append(req.Gone, id)
 	}
 	resp, err := onLeader(ctx, d, req, d.TouchNodes, berthv1.InternalServiceClient.TouchNodes)
 	if err != nil {
-		*last = told{}
+		*last = lastForward{}
 		return err
 	}
-	*last = told{leader, now}
+	*last = lastForward{leader, now}
 	for _, id := range resp.GetUnknown() {
 		if s := d.session(id); s != nil {
 			s.end("the leader requires the node to register again")
@@ -274,7 +274,7 @@ func (d *Dispatcher) TouchNodes(_ context.Context, req *berthv1.TouchNodesReques
 	}
 	resp := &berthv1.TouchNodesResponse{}
 	for _, id := range req.GetGone() {
-		d.liveness.ended(req.GetServerId(), id)
+		d.liveness.sessionClosed(req.GetServerId(), id)
 	}
 	ready := make([]string, 0, len(req.GetNodeIds()))
 	for i, node := range d.cfg.Store.NodesOf(req.GetNodeIds()) {

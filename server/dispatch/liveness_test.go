@@ -18,15 +18,17 @@ func TestWhoStoodStillGivesTime(t *testing.T) {
 		now := start.Add(14 * time.Second)
 		l := newLiveness()
 		l.touch("s2", start, "n1")
-		lateAt := func(at, listens time.Time) bool { return len(l.late(w.store.View(), at, ttl, listens, grace)) > 0 }
-		if listens := listensSince(start, now.Add(-time.Second), now, ttl); !lateAt(now, listens) {
+		lateAt := func(at, listening time.Time) bool {
+			return len(l.expired(w.store.View(), at, ttl, listening, grace)) > 0
+		}
+		if listening := listeningSince(start, now.Add(-time.Second), now, ttl); !lateAt(now, listening) {
 			t.Error("a node that was silent for 14 s is not late")
 		}
-		listens := listensSince(start, start, now, ttl)
-		if lateAt(now, listens) {
+		listening := listeningSince(start, start, now, ttl)
+		if lateAt(now, listening) {
 			t.Error("a node is late that nobody could hear")
 		}
-		if !lateAt(now.Add(grace+ttl+1), listens) {
+		if !lateAt(now.Add(grace+ttl+1), listening) {
 			t.Error("a node is never late that was not heard since")
 		}
 	})
@@ -41,19 +43,19 @@ func TestQuietUntilSomebodyCanBeLate(t *testing.T) {
 		const ttl = 4500 * time.Millisecond
 		start := time.Now()
 		l := newLiveness()
-		if l.quiet(start, ttl) {
+		if l.noneExpired(start, ttl) {
 			t.Error("it is quiet before anybody looked")
 		}
 		l.touch("s2", start.Add(-time.Second), "n1")
 		l.touch("s2", start, "n2")
-		if late := l.late(w.store.View(), start, ttl, start.Add(-time.Minute), 0); len(late) > 0 {
+		if late := l.expired(w.store.View(), start, ttl, start.Add(-time.Minute), 0); len(late) > 0 {
 			t.Errorf("%v are late", late)
 		}
 		l.touch("s2", start.Add(time.Second), "n2")
-		if last := start.Add(-time.Second + ttl); !l.quiet(last, ttl) || l.quiet(last.Add(1), ttl) {
+		if last := start.Add(-time.Second + ttl); !l.noneExpired(last, ttl) || l.noneExpired(last.Add(1), ttl) {
 			t.Error("it is not quiet until n1 can be late")
 		}
-		if late := l.late(w.store.View(), start.Add(ttl), ttl, start.Add(-time.Minute), 0); len(late) != 1 || l.quiet(start.Add(ttl), ttl) {
+		if late := l.expired(w.store.View(), start.Add(ttl), ttl, start.Add(-time.Minute), 0); len(late) != 1 || l.noneExpired(start.Add(ttl), ttl) {
 			t.Errorf("%v are late, or it is quiet while n1 is", late)
 		}
 	})

@@ -18,7 +18,7 @@ func (d *Dispatcher) TakeOver(from grpc.BidiStreamingServer[berthv1.StreamFrame,
 	if err := checkNode(from.Context(), first.GetTakeOver().GetNodeId()); err != nil {
 		return problem.Wire(err)
 	}
-	old, err := d.mayTakeOver(d.cfg.Store.View(), first.GetTakeOver())
+	old, err := d.authorizeTakeOver(d.cfg.Store.View(), first.GetTakeOver())
 	if err != nil {
 		return problem.Wire(err)
 	}
@@ -33,14 +33,14 @@ func (d *Dispatcher) TakeOver(from grpc.BidiStreamingServer[berthv1.StreamFrame,
 	if err != nil {
 		return problem.Wire(problem.New(problem.KindOf(err), "", "source node %s: %w", old.GetNodeName(), err))
 	}
-	if err := join(from, to); err != nil {
+	if err := relayFrames(from, to); err != nil {
 		return problem.Wire(problem.New(problem.Unavailable, "", "the migration stream to node %s failed: %w", old.GetNodeName(), err))
 	}
 	return nil
 }
 
-// mayTakeOver authorizes a migration request and returns the source allocation.
-func (d *Dispatcher) mayTakeOver(view *state.View, req *berthv1.TakeOverRequest) (*berthv1.Alloc, error) {
+// authorizeTakeOver authorizes a migration request and returns the source allocation.
+func (d *Dispatcher) authorizeTakeOver(view *state.View, req *berthv1.TakeOverRequest) (*berthv1.Alloc, error) {
 	a := view.Alloc(req.GetAllocId())
 	switch {
 	case d.session(req.GetNodeId()) == nil:

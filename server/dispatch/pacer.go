@@ -10,34 +10,34 @@ const (
 	// burst is left, all sessions with updates are woken immediately.
 	paceBurst = 100
 	paceRate  = 500
-	// paceWithin bounds the delay to within a tick; the rate rises with the backlog. At one
+	// paceMaxDelay bounds the delay to within a tick; the rate rises with the backlog. At one
 	// second, messages use so much CPU that a job on 10,000 nodes starts later, not sooner.
-	paceWithin = 3 * time.Second
-	// After paceCalm without updates, all waiting sessions are woken.
-	paceCalm = 100 * time.Millisecond
+	paceMaxDelay = 3 * time.Second
+	// After paceIdle without updates, all waiting sessions are woken.
+	paceIdle = 100 * time.Millisecond
 	// paceTick is the maximum interval between wake-ups.
 	paceTick = 20 * time.Millisecond
 )
 
 // pacer wakes sessions in FIFO order, limited by a token bucket. Only the feed uses it.
 type pacer struct {
-	waiting    []*session
-	most       int // largest backlog since the queue was last empty
-	tokens     float64
-	filled     time.Time // last refill of the tokens
-	lastUpdate time.Time // last update for any waiting session
+	waiting     []*session
+	peakBacklog int // largest backlog since the queue was last empty
+	tokens      float64
+	filled      time.Time // last refill of the tokens
+	lastUpdate  time.Time // last update for any waiting session
 }
 
 // wake wakes the sessions that are due, and returns the delay until the next call, or 0 if none is
 // waiting.
 func (p *pacer) wake(now time.Time) time.Duration {
-	p.tokens += now.Sub(p.filled).Seconds() * max(paceRate, float64(p.most)/paceWithin.Seconds())
-	all := now.Sub(p.lastUpdate) >= paceCalm
-	if p.most == 0 {
+	p.tokens += now.Sub(p.filled).Seconds() * max(paceRate, float64(p.peakBacklog)/paceMaxDelay.Seconds())
+	all := now.Sub(p.lastUpdate) >= paceIdle
+	if p.peakBacklog == 0 {
 		p.tokens = min(p.tokens, paceBurst)
 		all = all || p.tokens > paceBurst/2
 	}
-	p.filled, p.most = now, max(p.most, len(p.waiting))
+	p.filled, p.peakBacklog = now, max(p.peakBacklog, len(p.waiting))
 	n := min(int(p.tokens), len(p.waiting))
 	if p.tokens -= float64(n); all {
 		n = len(p.waiting)
@@ -49,6 +49,6 @@ func (p *pacer) wake(now time.Time) time.Duration {
 	if p.waiting = p.waiting[n:]; len(p.waiting) > 0 {
 		return paceTick
 	}
-	p.most = 0
+	p.peakBacklog = 0
 	return 0
 }

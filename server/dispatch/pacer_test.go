@@ -21,8 +21,8 @@ func TestPacer(t *testing.T) {
 	}{
 		{"what comes alone goes at once", 5000, time.Second, true, 0},
 		{"a rush goes at the rate", paceRate / 2, 0, true, time.Second / 2},
-		{"very many wait no longer than the bound", 50_000, 0, true, paceWithin},
-		{"nobody waits for news that does not come", 50_000, 0, false, paceCalm},
+		{"very many wait no longer than the bound", 50_000, 0, true, paceMaxDelay},
+		{"nobody waits for news that does not come", 50_000, 0, false, paceIdle},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			began := time.Unix(1e9, 0)
@@ -75,7 +75,7 @@ func TestASmallJobInALargeEntryDoesNotWait(t *testing.T) {
 		var all []allocUpdate
 		var pace pacer
 		w.store.EachChange(0, feedBatch, func(c *state.Change) { all = appendUpdate(all, c) })
-		d.tell(all, &pace, &batchLimiter{maxRegistrations: 100, period: time.Second})
+		d.notify(all, &pace, &batchLimiter{limit: 100, period: time.Second})
 		if large, small := len(d.session("n0").wake), len(d.session("n1").wake); large != 0 || small != 1 || !slices.Contains(pace.waiting, d.session("n0")) {
 			t.Errorf("woken: %d for the large job, %d for the small one; %d wait", large, small, len(pace.waiting))
 		}
@@ -92,7 +92,7 @@ func TestAnAcknowledgementTakesNoNewsAlong(t *testing.T) {
 		rows, revision := w.store.OnNode("n0")
 		s := &session{nodeID: "n0", server: servers["s1"]}
 		s.mark(allocUpdate{row: rows[0], revision: revision})
-		s.post(&berthv1.ServerMessage{})
+		s.enqueue(&berthv1.ServerMessage{})
 		if out, delta := s.due(t.Context()); len(out) != 1 || delta != nil {
 			t.Fatalf("before the news is released: %d messages, a delta: %t", len(out), delta != nil)
 		}
@@ -114,11 +114,11 @@ func TestASmallJobOvertakesSessionsThatWaitForTheirTurn(t *testing.T) {
 				t.Fatal("a small job has left its right of way to whatever comes next")
 			}
 		}
-		for range cap(d.turns) { // other sessions hold every turn
-			d.turns <- struct{}{}
+		for range cap(d.encodeSlots) { // other sessions hold every turn
+			d.encodeSlots <- struct{}{}
 		}
 		var large []int
-		for i := range 2 * fewChanges {
+		for i := range 2 * maxUnbatchedChanges {
 			large = append(large, i)
 		}
 		w.place("n0", large...)

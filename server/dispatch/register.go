@@ -51,11 +51,11 @@ func sameNode(stored, node *berthv1.Node) bool {
 	if stored.GetStatus() != berthv1.Node_ready {
 		return false
 	}
-	said := proto.Clone(node).(*berthv1.Node)
-	said.Status, said.StatusReason, said.StatusTime = stored.GetStatus(), stored.GetStatusReason(), stored.GetStatusTime()
-	said.Eligibility, said.OperatorTaints, said.Drain = stored.GetEligibility(), stored.GetOperatorTaints(), stored.GetDrain()
-	said.CreateRevision, said.ModifyRevision = stored.GetCreateRevision(), stored.GetModifyRevision()
-	return proto.Equal(stored, said)
+	reported := proto.Clone(node).(*berthv1.Node)
+	reported.Status, reported.StatusReason, reported.StatusTime = stored.GetStatus(), stored.GetStatusReason(), stored.GetStatusTime()
+	reported.Eligibility, reported.OperatorTaints, reported.Drain = stored.GetEligibility(), stored.GetOperatorTaints(), stored.GetDrain()
+	reported.CreateRevision, reported.ModifyRevision = stored.GetCreateRevision(), stored.GetModifyRevision()
+	return proto.Equal(stored, reported)
 }
 
 // RegisterNode implements berthv1.InternalServiceServer.

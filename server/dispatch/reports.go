@@ -49,9 +49,9 @@ func (r *reports) add(encoded []byte, done func(error)) {
 const reportTimeout = 10 * time.Second
 
 func (r *reports) run(ctx context.Context) error {
-	batchLimiter := batchLimiter{maxRegistrations: 100, period: 150 * time.Millisecond}
+	limiter := batchLimiter{limit: 100, period: 150 * time.Millisecond}
 	for {
-		batch, pause := r.take(&batchLimiter)
+		batch, pause := r.take(&limiter)
 		if len(batch) > 0 {
 			r.flush(ctx, batch)
 			continue
@@ -63,10 +63,10 @@ func (r *reports) run(ctx context.Context) error {
 }
 
 // take returns the pending reports, or how long to wait for more. It returns 0 if none is pending.
-func (r *reports) take(batchLimiter *batchLimiter) ([]report, time.Duration) {
+func (r *reports) take(limiter *batchLimiter) ([]report, time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if pause := batchLimiter.pause(len(r.waiting), time.Now()); pause > 0 {
+	if pause := limiter.delay(len(r.waiting), time.Now()); pause > 0 {
 		return nil, pause
 	}
 	batch := r.waiting
@@ -80,36 +80,36 @@ func (r *reports) flush(ctx context.Context, batch []report) {
 	defer cancel()
 	w := &r.writer
 	var err error
-	garbled := map[int]error{} // by index in the batch
+	invalid := map[int]error{} // by index in the batch
 	for i, b := range batch {
 		_, bad := readReport(b.encoded, func(update []byte) error {
-			if err == nil && full(w, len(update)) {
+			if err == nil && entryFull(w, len(update)) {
 				err = r.propose(ctx, w.Bytes())
 			}
 			return addUpdate(w, update)
 		})
 		if bad != nil {
-			garbled[i] = problem.New(problem.Invalid, "report", "%w", bad)
+			invalid[i] = problem.New(problem.Invalid, "report", "%w", bad)
 		}
 	}
 	if rest := w.Bytes(); err == nil && len(rest) > 0 {
 		err = r.propose(ctx, rest)
 	}
 	for i, b := range batch {
-		b.done(cmp.Or(garbled[i], err))
+		b.done(cmp.Or(invalid[i], err))
 	}
 }
 
-// maxReports limits an entry's rows in bytes, leaving room for the envelope within fsm.MaxEntry.
-// maxReported limits their number, because applying an entry blocks all other writes.
+// maxReportBytes limits an entry's rows in bytes, leaving room for the envelope within fsm.MaxEntry.
+// maxReportRows limits their number, because applying an entry blocks all other writes.
 const (
-	maxReports  = fsm.MaxEntry - 1024
-	maxReported = 2048
+	maxReportBytes = fsm.MaxEntry - 1024
+	maxReportRows  = 2048
 )
 
-// full reports whether another update of this size might not fit in the entry.
-func full(w *rows.ReportWriter, update int) bool {
-	return w.Rows() >= maxReported || w.Rows() > 0 && w.Size()+update+16 > maxReports
+// entryFull reports whether another update of this size might not fit in the entry.
+func entryFull(w *rows.ReportWriter, update int) bool {
+	return w.Rows() >= maxReportRows || w.Rows() > 0 && w.Size()+update+16 > maxReportBytes
 }
 
 func (d *Dispatcher) proposeReports(ctx context.Context, reported []byte) error {
@@ -131,16 +131,16 @@ func (d *Dispatcher) ReportAllocs(ctx context.Context, req *berthv1.ReportAllocs
 
 // onLeader calls an InternalService method on the leader, which may be this server.
 func onLeader[Req, Resp any](ctx context.Context, d *Dispatcher, req Req,
-	here func(context.Context, Req) (Resp, error),
-	there func(berthv1.InternalServiceClient, context.Context, Req, ...grpc.CallOption) (Resp, error),
+	local func(context.Context, Req) (Resp, error),
+	remote func(berthv1.InternalServiceClient, context.Context, Req, ...grpc.CallOption) (Resp, error),
 ) (Resp, error) {
 	if d.cfg.Cluster.IsLeader() {
-		return here(ctx, req)
+		return local(ctx, req)
 	}
 	conn, err := d.cfg.Cluster.LeaderConn()
 	if err != nil {
 		var none Resp
 		return none, err
 	}
-	return there(berthv1.NewInternalServiceClient(conn), ctx, req)
+	return remote(berthv1.NewInternalServiceClient(conn), ctx, req)
 }

@@ -12,9 +12,9 @@ import (
 
 var errWire = errors.New("invalid protobuf message")
 
-// field reads a message's next field: its number, wire type, and value as bytes (BytesType) or as
+// readField reads a message's next field: its number, wire type, and value as bytes (BytesType) or as
 // a number (VarintType).
-func field(b []byte) (number protowire.Number, kind protowire.Type, value []byte, v uint64, rest []byte, err error) {
+func readField(b []byte) (number protowire.Number, kind protowire.Type, value []byte, v uint64, rest []byte, err error) {
 	number, kind, n := protowire.ConsumeTag(b)
 	if n < 0 || number > protowire.MaxValidNumber {
 		return 0, 0, nil, 0, nil, errWire
@@ -37,7 +37,7 @@ func field(b []byte) (number protowire.Number, kind protowire.Type, value []byte
 // reportOf returns the encoded StatusReport of an AgentMessage that consists of exactly one such
 // field, or nil.
 func reportOf(m []byte) []byte {
-	number, kind, report, _, rest, err := field(m)
+	number, kind, report, _, rest, err := readField(m)
 	if err != nil || number != agentReport || kind != protowire.BytesType || len(rest) > 0 {
 		return nil
 	}
@@ -51,7 +51,7 @@ func readReport(report []byte, update func([]byte) error) (sequence uint64, err 
 		var kind protowire.Type
 		var value []byte
 		var v uint64
-		if number, kind, value, v, report, err = field(report); err != nil {
+		if number, kind, value, v, report, err = readField(report); err != nil {
 			return 0, err
 		}
 		switch {
@@ -71,7 +71,7 @@ func readReport(report []byte, update func([]byte) error) (sequence uint64, err 
 func plainUpdate(b []byte) (id rows.ID, status berthv1.Alloc_Status, at int64, ok bool) {
 	timed := false
 	for len(b) > 0 {
-		number, kind, value, v, rest, err := field(b)
+		number, kind, value, v, rest, err := readField(b)
 		if err != nil {
 			return id, 0, 0, false
 		}
@@ -98,7 +98,7 @@ func plainUpdate(b []byte) (id rows.ID, status berthv1.Alloc_Status, at int64, o
 func plainTime(b []byte) (at int64, ok bool) {
 	var seconds, nanos uint64
 	for len(b) > 0 {
-		number, kind, _, v, rest, err := field(b)
+		number, kind, _, v, rest, err := readField(b)
 		switch {
 		case err != nil:
 			return 0, false

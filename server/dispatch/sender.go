@@ -15,29 +15,29 @@ import (
 func (s *session) mark(n allocUpdate) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.allocUpdate == nil {
-		s.allocUpdate = updateLists.Get().(*[]allocUpdate)
+	if s.updates == nil {
+		s.updates = updateLists.Get().(*[]allocUpdate)
 	}
-	*s.allocUpdate = append(*s.allocUpdate, n)
-	return len(*s.allocUpdate) == 1
+	*s.updates = append(*s.updates, n)
+	return len(*s.updates) == 1
 }
 
 // release sends the accumulated updates.
 func (s *session) release() {
 	s.mu.Lock()
-	s.released = s.allocUpdate != nil
+	s.released = s.updates != nil
 	s.mu.Unlock()
-	s.poke()
+	s.signal()
 }
 
 // releaseUrgent is like release, but bypasses the sessions that are queued.
 func (s *session) releaseUrgent() {
 	s.mu.Lock()
-	if s.released = s.allocUpdate != nil; s.released && len(s.urgent) < cap(s.urgent) {
+	if s.released = s.updates != nil; s.released && len(s.urgent) < cap(s.urgent) {
 		s.urgent <- struct{}{} // never blocks, because it is filled only under mu
 	}
 	s.mu.Unlock()
-	s.poke()
+	s.signal()
 }
 
 // markAll schedules the complete assignments.
@@ -45,11 +45,11 @@ func (s *session) markAll() {
 	s.mu.Lock()
 	s.complete = true
 	s.mu.Unlock()
-	s.poke()
+	s.signal()
 }
 
-// post queues a message, and closes the session if its agent is not reading.
-func (s *session) post(m *berthv1.ServerMessage) {
+// enqueue queues a message, and closes the session if its agent is not reading.
+func (s *session) enqueue(m *berthv1.ServerMessage) {
 	s.mu.Lock()
 	full := len(s.outbox) >= maxOutbox
 	if !full {
@@ -60,10 +60,10 @@ func (s *session) post(m *berthv1.ServerMessage) {
 		s.end("the agent does not read its messages")
 		return
 	}
-	s.poke()
+	s.signal()
 }
 
-func (s *session) poke() {
+func (s *session) signal() {
 	select {
 	case s.wake <- struct{}{}:
 	default:
@@ -103,9 +103,9 @@ func (s *session) sendDue(ctx context.Context, stream grpc.ServerStream) error {
 			return err
 		}
 	}
-	if !s.told && s.completeRevision > 0 {
-		s.told = true
-		s.server.told.Add(1)
+	if !s.synced && s.completeRevision > 0 {
+		s.synced = true
+		s.server.synced.Add(1)
 	}
 	return nil
 }
@@ -114,8 +114,8 @@ func (s *session) sendDue(ctx context.Context, stream grpc.ServerStream) error {
 func (s *session) due(ctx context.Context) ([]*berthv1.ServerMessage, mem.Buffer) {
 	if s.hasUpdates() {
 		select {
-		case s.server.turns <- struct{}{}:
-			defer func() { <-s.server.turns }()
+		case s.server.encodeSlots <- struct{}{}:
+			defer func() { <-s.server.encodeSlots }()
 		case <-s.urgent:
 		case <-ctx.Done():
 			return nil, nil
@@ -125,7 +125,7 @@ func (s *session) due(ctx context.Context) ([]*berthv1.ServerMessage, mem.Buffer
 	out, complete := s.outbox, s.complete
 	var list *[]allocUpdate
 	if complete || s.released {
-		list, s.allocUpdate = s.allocUpdate, nil
+		list, s.updates = s.updates, nil
 	}
 	s.outbox, s.complete, s.released = nil, false, false
 	select {
@@ -136,14 +136,14 @@ func (s *session) due(ctx context.Context) ([]*berthv1.ServerMessage, mem.Buffer
 	if !complete && list == nil {
 		return out, nil
 	}
-	var what []allocUpdate
+	var updates []allocUpdate
 	if list != nil {
-		what = *list
-		defer forget(list)
+		updates = *list
+		defer putUpdateList(list)
 	}
-	buf := wires.Get(0)
-	if *buf = s.assignments(*buf, complete, what); len(*buf) == 0 {
-		wires.Put(buf)
+	buf := wireBuffers.Get(0)
+	if *buf = s.assignments(*buf, complete, updates); len(*buf) == 0 {
+		wireBuffers.Put(buf)
 		return out, nil
 	}
 	return out, wrap(buf)

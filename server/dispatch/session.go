@@ -31,17 +31,17 @@ type session struct {
 	protocol              uint32
 	registeredAt          atomic.Uint64 // revision of the node's last registration
 
-	mu          sync.Mutex
-	lastSeen    time.Time
-	allocUpdate *[]allocUpdate // updates for the next delta, oldest first; may be nil
-	complete    bool           // send the complete assignments instead
-	released    bool           // the updates may be sent; until then they accumulate
-	outbox      []*berthv1.ServerMessage
-	wake        chan struct{} // capacity 1; signals pending messages
-	urgent      chan struct{} // capacity 1; lets the updates bypass the queue
+	mu       sync.Mutex
+	lastSeen time.Time
+	updates  *[]allocUpdate // updates for the next delta, oldest first; may be nil
+	complete bool           // send the complete assignments instead
+	released bool           // the updates may be sent; until then they accumulate
+	outbox   []*berthv1.ServerMessage
+	wake     chan struct{} // capacity 1; signals pending messages
+	urgent   chan struct{} // capacity 1; lets the updates bypass the queue
 
-	// Only the sender uses these. told is set once the complete assignments were sent.
-	told                           bool
+	// Only the sender uses these. synced is set once the complete assignments were sent.
+	synced                         bool
 	sentRevision, completeRevision uint64
 	sentJobs                       []*berthv1.Job
 
@@ -122,13 +122,13 @@ func (s *session) end(reason string) {
 	s.cancel(problem.New(problem.Unavailable, "", "the session has ended: %s", reason).WithRemedy("dial again"))
 }
 
-func (s *session) seen() {
+func (s *session) markSeen() {
 	s.mu.Lock()
 	s.lastSeen = time.Now()
 	s.mu.Unlock()
 }
 
-func (s *session) lastHeard() time.Time {
+func (s *session) lastContact() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.lastSeen
@@ -150,13 +150,13 @@ func (s *session) pace() {
 	period := time.Duration(s.server.period.Load())
 	if period > s.period*5/4 || period < s.period*4/5 && period > 0 {
 		s.period = period
-		s.post(s.welcome())
+		s.enqueue(s.welcome())
 	}
 }
 
 // receive handles messages until the stream ends, starting with early if it is not nil.
 func (s *session) receive(ctx context.Context, stream grpc.ServerStream, early mem.Buffer) error {
-	var told []string // server addresses last sent
+	var sentServers []string // server addresses last sent
 	for unread := early; ; unread = nil {
 		if unread == nil {
 			if err := stream.RecvMsg(&unread); err != nil {
@@ -164,7 +164,7 @@ func (s *session) receive(ctx context.Context, stream grpc.ServerStream, early m
 				return err
 			}
 		}
-		s.seen()
+		s.markSeen()
 		if report := reportOf(unread.ReadOnlyData()); report != nil {
 			s.report(report, unread)
 			continue
@@ -181,10 +181,10 @@ func (s *session) receive(ctx context.Context, stream grpc.ServerStream, early m
 			if keys := s.server.cfg.Keys; keys != nil {
 				ack.AuthorityVersion = keys.CA().State().GetVersion()
 			}
-			if servers := s.server.cfg.Cluster.Servers(); !slices.Equal(servers, told) {
-				ack.Servers, told = servers, servers
+			if servers := s.server.cfg.Cluster.Servers(); !slices.Equal(servers, sentServers) {
+				ack.Servers, sentServers = servers, servers
 			}
-			s.post(&berthv1.ServerMessage{Body: &berthv1.ServerMessage_Heartbeat{Heartbeat: ack}})
+			s.enqueue(&berthv1.ServerMessage{Body: &berthv1.ServerMessage_Heartbeat{Heartbeat: ack}})
 			s.pace()
 		case *berthv1.AgentMessage_Report: // encoded in several parts
 			if whole, err := proto.Marshal(body.Report); err == nil {
@@ -220,6 +220,6 @@ func (s *session) report(encoded []byte, in mem.Buffer) {
 	s.server.reports.add(encoded, func(err error) {
 		in.Free()
 		ack := &berthv1.ReportAck{Sequence: sequence, Problem: problem.From(err).Proto()}
-		s.post(&berthv1.ServerMessage{Body: &berthv1.ServerMessage_Ack{Ack: ack}})
+		s.enqueue(&berthv1.ServerMessage{Body: &berthv1.ServerMessage_Ack{Ack: ack}})
 	})
 }

@@ -50,12 +50,12 @@ func (s *agentStream) Close() error {
 // It returns Unavailable if there is no session.
 func (d *Dispatcher) Open(ctx context.Context, nodeID string, order *berthv1.StreamOrder) (Stream, error) {
 	if s := d.session(nodeID); s != nil {
-		return d.openHere(ctx, s, order)
+		return d.openLocal(ctx, s, order)
 	}
-	return d.openThere(ctx, nodeID, order)
+	return d.openRemote(ctx, nodeID, order)
 }
 
-func (d *Dispatcher) openHere(ctx context.Context, s *session, order *berthv1.StreamOrder) (Stream, error) {
+func (d *Dispatcher) openLocal(ctx context.Context, s *session, order *berthv1.StreamOrder) (Stream, error) {
 	id, opened := uuid.NewString(), make(chan *agentStream, 1)
 	d.streams.mu.Lock()
 	d.streams.waiting[id] = opened
@@ -70,7 +70,7 @@ func (d *Dispatcher) openHere(ctx context.Context, s *session, order *berthv1.St
 		default:
 		}
 	}()
-	s.post(&berthv1.ServerMessage{Body: &berthv1.ServerMessage_Open{Open: &berthv1.StreamOrder{StreamId: id, Order: order.GetOrder()}}})
+	s.enqueue(&berthv1.ServerMessage{Body: &berthv1.ServerMessage_Open{Open: &berthv1.StreamOrder{StreamId: id, Order: order.GetOrder()}}})
 	timeout := time.NewTimer(openTimeout)
 	defer timeout.Stop()
 	select {
@@ -79,7 +79,7 @@ func (d *Dispatcher) openHere(ctx context.Context, s *session, order *berthv1.St
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	case <-s.done:
-		return nil, noSession(s.nodeID)
+		return nil, errNoSession(s.nodeID)
 	case <-timeout.C:
 		return nil, problem.New(problem.Timeout, "node "+s.nodeID, "its agent did not respond within %s", openTimeout).
 			WithRemedy("check the agent's log")
@@ -111,14 +111,14 @@ func (d *Dispatcher) Stream(stream grpc.BidiStreamingServer[berthv1.StreamFrame,
 	}
 }
 
-// openThere relays the order to the server that holds the node's session.
-func (d *Dispatcher) openThere(ctx context.Context, nodeID string, order *berthv1.StreamOrder) (Stream, error) {
+// openRemote relays the order to the server that holds the node's session.
+func (d *Dispatcher) openRemote(ctx context.Context, nodeID string, order *berthv1.StreamOrder) (Stream, error) {
 	located, err := onLeader(ctx, d, &berthv1.LocateNodeRequest{NodeId: nodeID}, d.LocateNode, berthv1.InternalServiceClient.LocateNode)
 	if err != nil {
 		return nil, err
 	}
 	if id := located.GetServerId(); id == "" || id == d.cfg.ServerID {
-		return nil, noSession(nodeID)
+		return nil, errNoSession(nodeID)
 	}
 	return d.openVia(ctx, located.GetServerId(), nodeID, order)
 }
@@ -141,7 +141,7 @@ func (d *Dispatcher) openVia(ctx context.Context, serverID, nodeID string, order
 	return &relayStream{stream, cancel}, nil
 }
 
-func noSession(nodeID string) error {
+func errNoSession(nodeID string) error {
 	return problem.New(problem.Unavailable, "node "+nodeID, "its agent has no session with any server").
 		WithRemedy("check that the agent is running and can reach the servers")
 }
@@ -170,18 +170,18 @@ func (d *Dispatcher) Relay(from grpc.BidiStreamingServer[berthv1.StreamFrame, be
 		s = d.session(order.GetNodeId())
 	}
 	if s == nil {
-		return problem.Wire(noSession(order.GetNodeId()))
+		return problem.Wire(errNoSession(order.GetNodeId()))
 	}
-	to, err := d.openHere(from.Context(), s, order.GetOrder())
+	to, err := d.openLocal(from.Context(), s, order.GetOrder())
 	if err != nil {
 		return problem.Wire(err)
 	}
-	return join(from, to)
+	return relayFrames(from, to)
 }
 
-// join relays frames between a caller and an agent until either side closes. It then closes the
+// relayFrames relays frames between a caller and an agent until either side closes. It then closes the
 // agent's stream.
-func join(from grpc.BidiStreamingServer[berthv1.StreamFrame, berthv1.StreamFrame], to Stream) error {
+func relayFrames(from grpc.BidiStreamingServer[berthv1.StreamFrame, berthv1.StreamFrame], to Stream) error {
 	defer func() { _ = to.Close() }()
 	go func() { // returns when from closes, which is when this handler returns
 		for {

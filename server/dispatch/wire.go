@@ -38,9 +38,9 @@ const (
 // wireHead is the space reserved for the tag and length of the assignments.
 const wireHead = 1 + binary.MaxVarintLen64
 
-// wires pools buffers for assignments, which gRPC returns after sending if they exceed 1 KiB, and
+// wireBuffers pools buffers for assignments, which gRPC returns after sending if they exceed 1 KiB, and
 // for messages that span several frames.
-var wires = wirePool{sync.Pool{New: func() any { b := make([]byte, 0, 1536); return &b }}}
+var wireBuffers = wirePool{sync.Pool{New: func() any { b := make([]byte, 0, 1536); return &b }}}
 
 // wirePool implements mem.BufferPool.
 type wirePool struct{ sync.Pool }
@@ -65,7 +65,7 @@ func (p *wirePool) Put(b *[]byte) {
 
 // wrap turns the assignments that follow wireHead bytes into an encoded ServerMessage.
 func wrap(b *[]byte) mem.Buffer {
-	whole := mem.NewBuffer(b, &wires)
+	whole := mem.NewBuffer(b, &wireBuffers)
 	defer whole.Free() // the result holds its own reference
 	head := protowire.AppendVarint(protowire.AppendTag(make([]byte, 0, wireHead), serverAssignment, protowire.BytesType), uint64(len(*b)-wireHead))
 	begin := wireHead - len(head)
@@ -73,8 +73,8 @@ func wrap(b *[]byte) mem.Buffer {
 	return whole.Slice(begin, len(*b))
 }
 
-// nested appends a field whose value is a message that write appends.
-func nested(b []byte, field protowire.Number, write func([]byte) []byte) []byte {
+// appendNested appends a field whose value is a message that write appends.
+func appendNested(b []byte, field protowire.Number, write func([]byte) []byte) []byte {
 	const usual = 2 // bytes of a length from 128 to 16383
 	b = protowire.AppendTag(b, field, protowire.BytesType)
 	begin := len(b)
@@ -99,7 +99,7 @@ type encodedJobs struct {
 // maxEncodedJobs limits encodedJobs, which is cleared when it is full.
 const maxEncodedJobs = 512
 
-func (e *encodedJobs) of(job *berthv1.Job) []byte {
+func (e *encodedJobs) get(job *berthv1.Job) []byte {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	b, known := e.jobs[job]

@@ -15,7 +15,7 @@ import (
 func TestNestedHasLengthsOfAnySize(t *testing.T) {
 	for _, n := range []int{0, 1, 127, 128, 16383, 16384, 1 << 21} {
 		body := bytes.Repeat([]byte{7}, n)
-		got := nested([]byte("before"), 5, func(b []byte) []byte { return append(b, body...) })
+		got := appendNested([]byte("before"), 5, func(b []byte) []byte { return append(b, body...) })
 		want := protowire.AppendBytes(protowire.AppendTag([]byte("before"), 5, protowire.BytesType), body)
 		if !bytes.Equal(got, want) {
 			t.Errorf("%d bytes: got %.20x, want %.20x", n, got, want)

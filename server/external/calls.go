@@ -47,16 +47,16 @@ func (d *Desk) Register(q *berthv1.RegisterSchedulerRequest) (*berthv1.RegisterS
 		return nil, problem.New(problem.Exhausted, "name", "the limit of %d registered schedulers is reached", maxRegistered)
 	}
 	now := time.Now()
-	r := &registration{lease: newLease(), ttl: ttl, expires: now.Add(ttl), claims: map[*item]struct{}{}, registry: d.queue(q.GetName()),
+	r := &registration{lease: newLease(), ttl: ttl, expires: now.Add(ttl), claims: map[*item]struct{}{}, queue: d.queue(q.GetName()),
 		info: &berthv1.Scheduler{Name: q.GetName(), Instance: q.GetInstance(), Description: q.GetDescription(), Namespaces: q.GetNamespaces(),
 			NodePools: q.GetNodePools(), RegisterTime: timestamp(now)}}
 	d.byLease[r.lease] = r
-	r.registry.registered[r] = struct{}{}
+	r.queue.registered[r] = struct{}{}
 	return &berthv1.RegisterSchedulerResponse{Lease: r.lease, Ttl: durationpb.New(ttl), ExpireTime: timestamp(r.expires)}, nil
 }
 
-// holder returns the registration for a lease and renews it. d.mu must be held.
-func (d *Desk) holder(lease string) (*registration, error) {
+// touchLease returns the registration for a lease and renews it. d.mu must be held.
+func (d *Desk) touchLease(lease string) (*registration, error) {
 	if d.closed {
 		return nil, errClosed()
 	}
@@ -69,30 +69,30 @@ func (d *Desk) holder(lease string) (*registration, error) {
 	return r, nil
 }
 
-// claim returns an item that the scheduler has claimed. d.mu must be held.
-func (d *Desk) claim(lease, evalID string) (*registration, *item, error) {
-	r, err := d.holder(lease)
+// heldClaim returns an item that the scheduler has claimed. d.mu must be held.
+func (d *Desk) heldClaim(lease, evalID string) (*registration, *item, error) {
+	r, err := d.touchLease(lease)
 	if err != nil {
 		return nil, nil, err
 	}
 	i := d.evals[evalID]
 	if i == nil || i.holder != r || !time.Now().Before(i.expires) {
-		return nil, nil, problem.New(problem.Conflict, "evaluation_id", "%s", d.whyNot(r, evalID)).
+		return nil, nil, problem.New(problem.Conflict, "evaluation_id", "%s", d.lostClaimReason(r, evalID)).
 			WithRemedy("discard the plan for this evaluation and claim again")
 	}
 	return r, i, nil
 }
 
-// whyNot explains why a scheduler does not hold the claim on an evaluation.
-func (d *Desk) whyNot(r *registration, evalID string) string {
+// lostClaimReason explains why a scheduler does not hold the claim on an evaluation.
+func (d *Desk) lostClaimReason(r *registration, evalID string) string {
 	i := d.evals[evalID]
-	switch why, known := d.gone.why[claimKey{r.lease, evalID}]; {
+	switch reason, known := d.lost.reasons[claimKey{r.lease, evalID}]; {
 	case known:
-		return fmt.Sprintf("the claim on evaluation %q is lost: %s", evalID, why)
+		return fmt.Sprintf("the claim on evaluation %q is lost: %s", evalID, reason)
 	case i == nil:
 		return fmt.Sprintf("evaluation %q is not waiting for placement", evalID)
 	case i.holder == r:
-		return fmt.Sprintf("the claim on evaluation %q is lost: its lease expired at %s", evalID, stamp(i.expires))
+		return fmt.Sprintf("the claim on evaluation %q is lost: its lease expired at %s", evalID, formatTime(i.expires))
 	}
 	return fmt.Sprintf("evaluation %q is not claimed by this scheduler", evalID)
 }
@@ -101,18 +101,18 @@ func (d *Desk) whyNot(r *registration, evalID string) string {
 func (d *Desk) Deregister(q *berthv1.DeregisterSchedulerRequest) (*berthv1.DeregisterSchedulerResponse, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	r, err := d.holder(q.GetLease())
+	r, err := d.touchLease(q.GetLease())
 	if err != nil {
 		return nil, err
 	}
-	return &berthv1.DeregisterSchedulerResponse{Released: d.forget(r, "the scheduler deregistered")}, nil
+	return &berthv1.DeregisterSchedulerResponse{Released: d.deregister(r, "the scheduler deregistered")}, nil
 }
 
 // Renew renews the registration and claims.
 func (d *Desk) Renew(q *berthv1.RenewLeaseRequest) (*berthv1.RenewLeaseResponse, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	r, err := d.holder(q.GetLease())
+	r, err := d.touchLease(q.GetLease())
 	if err != nil {
 		return nil, err
 	}
@@ -126,7 +126,7 @@ func (d *Desk) Renew(q *berthv1.RenewLeaseRequest) (*berthv1.RenewLeaseResponse,
 		ids = slices.Compact(ids)
 	}
 	for _, id := range ids {
-		_, i, err := d.claim(q.GetLease(), id)
+		_, i, err := d.heldClaim(q.GetLease(), id)
 		if err != nil {
 			out.Lost = append(out.Lost, &berthv1.LostClaim{EvaluationId: id, Reason: problem.From(err).Reason})
 			continue
@@ -152,30 +152,30 @@ func (d *Desk) Claim(ctx context.Context, q *berthv1.ClaimEvaluationsRequest) (*
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	r, err := d.holder(q.GetLease())
+	r, err := d.touchLease(q.GetLease())
 	if err != nil {
 		return nil, err
 	}
-	over := time.NewTimer(min(q.GetWait().AsDuration(), maxWait))
-	defer over.Stop()
+	timeout := time.NewTimer(min(q.GetWait().AsDuration(), maxWait))
+	defer timeout.Stop()
 	r.waiting++
 	defer func() {
 		r.waiting--
 		r.expires = time.Now().Add(r.ttl)
 	}()
 	for {
-		if _, err := d.holder(q.GetLease()); err != nil {
+		if _, err := d.touchLease(q.GetLease()); err != nil {
 			return nil, err
 		}
 		if out := d.take(r, n); len(out) > 0 || q.GetWait().AsDuration() <= 0 {
 			return &berthv1.ClaimEvaluationsResponse{Evaluations: out}, nil
 		}
-		changed := r.registry.changed
+		changed := r.queue.changed
 		d.mu.Unlock()
 		expired := false
 		select {
 		case <-changed:
-		case <-over.C:
+		case <-timeout.C:
 			expired = true
 		case <-ctx.Done():
 		}
@@ -191,12 +191,12 @@ func (d *Desk) Claim(ctx context.Context, q *berthv1.ClaimEvaluationsRequest) (*
 
 func (d *Desk) take(r *registration, n int) (out []*berthv1.ClaimedEvaluation) {
 	now := time.Now()
-	for _, i := range r.registry.take(r, n) {
+	for _, i := range r.queue.take(r, n) {
 		i.holder, i.claimed, i.expires = r, now, now.Add(r.ttl)
 		i.attempts++
 		d.claimed[i] = struct{}{}
 		r.claims[i] = struct{}{}
-		r.registry.lastClaim, r.info.ClaimTime = now, timestamp(now)
+		r.queue.lastClaim, r.info.ClaimTime = now, timestamp(now)
 		out = append(out, i.message())
 	}
 	return out
@@ -211,7 +211,7 @@ func (d *Desk) Release(ctx context.Context, q *berthv1.ReleaseEvaluationRequest)
 		return nil, problem.New(problem.Invalid, "reason", "remedies and retry_after require a reason")
 	}
 	d.mu.Lock()
-	_, i, err := d.claim(q.GetLease(), q.GetEvaluationId())
+	_, i, err := d.heldClaim(q.GetLease(), q.GetEvaluationId())
 	if err != nil {
 		d.mu.Unlock()
 		return nil, err
@@ -222,14 +222,14 @@ func (d *Desk) Release(ctx context.Context, q *berthv1.ReleaseEvaluationRequest)
 		d.mu.Unlock()
 		return &berthv1.ReleaseEvaluationResponse{}, nil
 	}
-	d.drop(i, "it was released")
-	i.resting, i.wake = true, time.Time{}
+	d.endClaim(i, "it was released")
+	i.deferred, i.retryAt = true, time.Time{}
 	if after := q.GetRetryAfter().AsDuration(); after > 0 {
-		i.wake = time.Now().Add(after)
+		i.retryAt = time.Now().Add(after)
 	}
-	d.resting[i] = struct{}{}
+	d.deferred[i] = struct{}{}
 	d.mu.Unlock()
-	d.tell(ctx, i, &plan.Reason{Text: "scheduler " + name + ": " + q.GetReason(), Remedies: q.GetRemedies()})
+	d.explain(ctx, i, &plan.Reason{Text: "scheduler " + name + ": " + q.GetReason(), Remedies: q.GetRemedies()})
 	return &berthv1.ReleaseEvaluationResponse{}, nil
 }
 
@@ -244,7 +244,7 @@ func (d *Desk) Submit(ctx context.Context, q *berthv1.SubmitPlanRequest) (*berth
 		return nil, problem.New(problem.Invalid, "placements", "the plan is empty").WithRemedy("to place nothing, release the evaluation with a reason")
 	}
 	d.mu.Lock()
-	r, i, err := d.claim(q.GetLease(), q.GetEvaluationId())
+	r, i, err := d.heldClaim(q.GetLease(), q.GetEvaluationId())
 	loop := d.loop
 	d.mu.Unlock()
 	if err != nil {
@@ -259,7 +259,7 @@ func (d *Desk) Submit(ctx context.Context, q *berthv1.SubmitPlanRequest) (*berth
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if errors.Is(err, plan.ErrNotOffered) {
-		return nil, problem.New(problem.Conflict, "evaluation_id", "%s", d.whyNot(r, q.GetEvaluationId())).WithRemedy("claim again")
+		return nil, problem.New(problem.Conflict, "evaluation_id", "%s", d.lostClaimReason(r, q.GetEvaluationId())).WithRemedy("claim again")
 	}
 	if err != nil {
 		return nil, err
@@ -286,7 +286,7 @@ func (d *Desk) List(q *berthv1.ListSchedulersRequest) (*berthv1.ListSchedulersRe
 		if q.GetName() != "" && q.GetName() != name {
 			continue
 		}
-		out.Queues = append(out.Queues, queue.count(d.jobs))
+		out.Queues = append(out.Queues, queue.summary(d.jobs))
 		for r := range queue.registered {
 			out.Schedulers = append(out.Schedulers, r.message())
 		}
@@ -301,7 +301,7 @@ func (d *Desk) List(q *berthv1.ListSchedulersRequest) (*berthv1.ListSchedulersRe
 	return out, nil
 }
 
-// message returns a registration without its key.
+// message returns a registration as the API shows it, without its lease.
 func (r *registration) message() *berthv1.Scheduler {
 	s := &berthv1.Scheduler{Name: r.info.GetName(), Instance: r.info.GetInstance(), Description: r.info.GetDescription(),
 		Namespaces: r.info.GetNamespaces(), NodePools: r.info.GetNodePools(), RegisterTime: r.info.GetRegisterTime(),

@@ -17,7 +17,7 @@ import (
 // Loop is the part of the leader's plan loop that Desk uses.
 type Loop interface {
 	Submit(ctx context.Context, namespace, job, evalID string, p *plan.Plan) (*berthv1.SubmitPlanResponse, error)
-	Explain(ctx context.Context, namespace, job, evalID string, why *plan.Reason) error
+	Explain(ctx context.Context, namespace, job, evalID string, reason *plan.Reason) error
 }
 
 // Lease durations and timeouts.
@@ -28,8 +28,8 @@ const (
 	maxWait    = 45 * time.Second
 	// Overdue is how long an evaluation can stay unclaimed before its job reports that.
 	Overdue = 10 * time.Second
-	// sweepEvery is the interval between checks for expired leases.
-	sweepEvery = 250 * time.Millisecond
+	// sweepInterval is the interval between checks for expired leases.
+	sweepInterval = 250 * time.Millisecond
 )
 
 // Limits on a scheduler's registration and requests.
@@ -44,38 +44,39 @@ const (
 
 type jobKey struct{ namespace, name string }
 
-// Desk distributes evaluations to external schedulers during one term.
+// Desk is the broker that distributes evaluations to external schedulers during one leadership
+// term.
 type Desk struct {
 	log  *slog.Logger
 	loop Loop // set by Run
 
-	mu      sync.Mutex
-	closed  bool
-	byLease map[string]*registration
-	evals   map[string]*item // by evaluation ID
-	jobs    map[jobKey]*item
-	queues  map[string]*queue
-	resting map[*item]struct{}
-	claimed map[*item]struct{}
-	// fresh lists the claimable offers, in the order in which they became claimable.
-	fresh []fresh
-	gone  gone
-	seq   uint64
-	began time.Time
+	mu       sync.Mutex
+	closed   bool
+	byLease  map[string]*registration
+	evals    map[string]*item // by evaluation ID
+	jobs     map[jobKey]*item
+	queues   map[string]*queue
+	deferred map[*item]struct{}
+	claimed  map[*item]struct{}
+	// claimable lists offers in the order in which they became claimable.
+	claimable []claimableItem
+	lost      lostClaims
+	seq       uint64
+	started   time.Time
 }
 
 // registration is a registered scheduler.
 type registration struct {
-	lease    string
-	info     *berthv1.Scheduler
-	ttl      time.Duration
-	expires  time.Time
-	waiting  int // blocked Claim calls, which keep it from expiring
-	claims   map[*item]struct{}
-	registry *queue
+	lease   string
+	info    *berthv1.Scheduler
+	ttl     time.Duration
+	expires time.Time
+	waiting int // blocked Claim calls, which keep it from expiring
+	claims  map[*item]struct{}
+	queue   *queue
 }
 
-// item is an offer.
+// item is an offered evaluation and the state of its claim.
 type item struct {
 	plan.Offer
 	evalID   string // immutable, so it can be read without the lock
@@ -83,8 +84,8 @@ type item struct {
 	seq      uint64
 	since    time.Time // when it became claimable
 	queued   bool      // it is in its queue's heap
-	resting  bool
-	wake     time.Time // when to retry; if zero, on the next relevant change
+	deferred bool
+	retryAt  time.Time // when to retry; if zero, on the next relevant change
 	holder   *registration
 	claimed  time.Time
 	expires  time.Time
@@ -93,15 +94,15 @@ type item struct {
 
 func (i *item) id() string { return i.evalID }
 
-// open reports whether the item can be claimed.
-func (i *item) open() bool { return i.holder == nil && !i.resting }
+// claimable reports whether the item can be claimed.
+func (i *item) claimable() bool { return i.holder == nil && !i.deferred }
 
 // New returns an empty Desk.
 func New(log *slog.Logger) *Desk {
 	return &Desk{
 		log: log, byLease: map[string]*registration{}, evals: map[string]*item{}, jobs: map[jobKey]*item{},
-		queues: map[string]*queue{}, resting: map[*item]struct{}{}, claimed: map[*item]struct{}{},
-		gone: newGone(), began: time.Now(),
+		queues: map[string]*queue{}, deferred: map[*item]struct{}{}, claimed: map[*item]struct{}{},
+		lost: newLostClaims(), started: time.Now(),
 	}
 }
 
@@ -110,7 +111,7 @@ func (d *Desk) Run(ctx context.Context, loop Loop) error {
 	d.mu.Lock()
 	d.loop = loop
 	d.mu.Unlock()
-	tick := time.NewTicker(sweepEvery)
+	tick := time.NewTicker(sweepInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -119,7 +120,7 @@ func (d *Desk) Run(ctx context.Context, loop Loop) error {
 			return ctx.Err()
 		case now := <-tick.C:
 			for _, late := range d.sweep(now) {
-				d.tell(ctx, late.item, late.why)
+				d.explain(ctx, late.item, late.reason)
 			}
 		}
 	}
@@ -130,100 +131,100 @@ func (d *Desk) close() {
 	defer d.mu.Unlock()
 	d.closed = true
 	for _, q := range d.queues {
-		q.announce()
+		q.broadcast()
 	}
 }
 
 // errClosed is returned for calls after the term has ended.
 func errClosed() error { return fmt.Errorf("the leader's term has ended: %w", consensus.ErrNotLeader) }
 
-// tell asks the loop to record why an evaluation is waiting. It is harmless if the evaluation is
+// explain asks the loop to record why an evaluation is waiting. It is harmless if the evaluation is
 // gone.
-func (d *Desk) tell(ctx context.Context, i *item, why *plan.Reason) {
+func (d *Desk) explain(ctx context.Context, i *item, reason *plan.Reason) {
 	d.mu.Lock()
 	loop := d.loop
 	d.mu.Unlock()
 	if loop == nil {
 		return
 	}
-	if err := loop.Explain(ctx, i.job.namespace, i.job.name, i.id(), why); err != nil {
+	if err := loop.Explain(ctx, i.job.namespace, i.job.name, i.id(), reason); err != nil {
 		d.log.Debug("cannot record why an evaluation is waiting", "evaluation", i.id(), "error", err)
 	}
 }
 
-// fresh is an item and the time when it became claimable.
-type fresh struct {
+// claimableItem is an item and the time when it became claimable.
+type claimableItem struct {
 	item  *item
 	since time.Time
 }
 
-// overdue is an item that has been unclaimed for too long.
-type overdue struct {
-	item *item
-	why  *plan.Reason
+// overdueItem is an item that has been unclaimed for too long.
+type overdueItem struct {
+	item   *item
+	reason *plan.Reason
 }
 
 // sweep expires leases and returns the overdue items.
-func (d *Desk) sweep(now time.Time) (late []overdue) {
+func (d *Desk) sweep(now time.Time) (late []overdueItem) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, r := range d.byLease {
 		if r.waiting == 0 && !now.Before(r.expires) {
 			d.log.Warn("a scheduler's registration expired; releasing its claims",
 				"scheduler", r.info.GetName(), "instance", r.info.GetInstance(), "claims", len(r.claims))
-			d.forget(r, "the lease of scheduler "+r.words()+" expired")
+			d.deregister(r, "the lease of scheduler "+r.displayName()+" expired")
 		}
 	}
 	for i := range d.claimed {
 		if !now.Before(i.expires) {
 			d.log.Warn("a claim was not renewed", "scheduler", i.holder.info.GetName(), "evaluation", i.id(), "job", i.job.name)
-			d.unclaim(i, "its lease expired at "+stamp(i.expires), now)
+			d.unclaim(i, "its lease expired at "+formatTime(i.expires), now)
 		}
 	}
-	for i := range d.resting {
-		if !i.wake.IsZero() && !now.Before(i.wake) {
+	for i := range d.deferred {
+		if !i.retryAt.IsZero() && !now.Before(i.retryAt) {
 			d.reopen(i, now)
 		}
 	}
-	for len(d.fresh) > 0 && !now.Before(d.fresh[0].since.Add(Overdue)) && len(late) < maxLate {
-		f := d.fresh[0]
-		d.fresh = d.fresh[1:]
-		if d.evals[f.item.id()] == f.item && f.item.open() && f.item.since.Equal(f.since) {
-			late = append(late, overdue{f.item, d.queue(f.item.Scheduler).overdue(f.item)})
+	for len(d.claimable) > 0 && !now.Before(d.claimable[0].since.Add(Overdue)) && len(late) < maxOverdue {
+		f := d.claimable[0]
+		d.claimable = d.claimable[1:]
+		if d.evals[f.item.id()] == f.item && f.item.claimable() && f.item.since.Equal(f.since) {
+			late = append(late, overdueItem{f.item, d.queue(f.item.Scheduler).overdueReason(f.item)})
 		}
 	}
 	return late
 }
 
-// maxLate limits the overdue items per sweep, so that reporting them does not delay lease expiry.
-const maxLate = 256
+// maxOverdue limits the overdue items per sweep, so that reporting them does not delay lease expiry.
+const maxOverdue = 256
 
-func stamp(t time.Time) string { return t.UTC().Format("15:04:05 MST") }
+func formatTime(t time.Time) string { return t.UTC().Format("15:04:05 MST") }
 
-// forget removes a registration and releases its claims.
-func (d *Desk) forget(r *registration, reason string) (released uint32) {
+// deregister removes a registration and releases its claims.
+func (d *Desk) deregister(r *registration, reason string) (released uint32) {
 	now := time.Now()
 	for i := range r.claims {
 		d.unclaim(i, reason, now)
 		released++
 	}
 	delete(d.byLease, r.lease)
-	delete(r.registry.registered, r)
-	d.tidy(r.registry)
+	delete(r.queue.registered, r)
+	d.pruneQueue(r.queue)
 	return released
 }
 
 // unclaim revokes a claim and makes the evaluation claimable again.
 func (d *Desk) unclaim(i *item, reason string, now time.Time) {
-	d.drop(i, reason)
+	d.endClaim(i, reason)
 	d.reopen(i, now)
 }
 
-// drop ends a claim and records the reason for its holder.
-func (d *Desk) drop(i *item, reason string) {
+// endClaim ends a claim and records the reason for its holder.
+func (d *Desk) endClaim(i *item, reason string) {
 	delete(d.claimed, i)
 	if i.holder != nil {
-		d.gone.add(i.holder.lease, i.id(), reason)
+		d.lost.add(i.holder.lease, i.id(), reason)
 		delete(i.holder.claims, i)
 		i.holder = nil
 	}
@@ -231,33 +232,33 @@ func (d *Desk) drop(i *item, reason string) {
 
 // reopen makes an item claimable.
 func (d *Desk) reopen(i *item, now time.Time) {
-	delete(d.resting, i)
-	i.resting, i.since = false, now
-	d.fresh = append(d.fresh, fresh{i, now})
+	delete(d.deferred, i)
+	i.deferred, i.since = false, now
+	d.claimable = append(d.claimable, claimableItem{i, now})
 	d.queue(i.Scheduler).push(i)
 }
 
 func (d *Desk) queue(name string) *queue {
 	q := d.queues[name]
 	if q == nil {
-		q = newQueue(name, d.began)
+		q = newQueue(name, d.started)
 		d.queues[name] = q
 	}
 	return q
 }
 
-// maxNames limits the scheduler names whose last claim time is remembered.
-const maxNames = 1024
+// maxQueues limits the unused queues that are kept for their last claim time.
+const maxQueues = 1024
 
-// tidy removes an unused name if there are too many.
-func (d *Desk) tidy(q *queue) {
-	if len(d.queues) > maxNames && len(q.registered) == 0 && q.offers == 0 {
+// pruneQueue removes an unused queue if there are more than maxQueues.
+func (d *Desk) pruneQueue(q *queue) {
+	if len(d.queues) > maxQueues && len(q.registered) == 0 && q.offers == 0 {
 		delete(d.queues, q.name)
 	}
 }
 
-// words returns a scheduler's name for messages.
-func (r *registration) words() string {
+// displayName returns a scheduler's name for messages.
+func (r *registration) displayName() string {
 	if r.info.GetInstance() == "" {
 		return r.info.GetName()
 	}

@@ -42,10 +42,10 @@ func (l *fakeLoop) Submit(_ context.Context, namespace, job, _ string, _ *plan.P
 	return &berthv1.SubmitPlanResponse{Done: true, Placements: []*berthv1.PlacementResult{{}}}, nil
 }
 
-func (l *fakeLoop) Explain(_ context.Context, _, job, _ string, why *plan.Reason) error {
+func (l *fakeLoop) Explain(_ context.Context, _, job, _ string, reason *plan.Reason) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.told = append(l.told, job+": "+why.Text)
+	l.told = append(l.told, job+": "+reason.Text)
 	return nil
 }
 
@@ -89,7 +89,7 @@ func (b *bench) register(name string, ttl time.Duration) string {
 // claims returns the claimed jobs and the duration of the call.
 func (b *bench) claims(lease string, n uint32, wait time.Duration) (string, time.Duration) {
 	b.t.Helper()
-	began := time.Now()
+	started := time.Now()
 	r, err := b.Claim(context.Background(), &berthv1.ClaimEvaluationsRequest{Lease: lease, Max: n, Wait: durationpb.New(wait)})
 	if err != nil {
 		b.t.Fatal(err)
@@ -98,7 +98,7 @@ func (b *bench) claims(lease string, n uint32, wait time.Duration) (string, time
 	for _, e := range r.GetEvaluations() {
 		jobs = append(jobs, e.GetJob().GetName())
 	}
-	return strings.Join(jobs, " "), time.Since(began)
+	return strings.Join(jobs, " "), time.Since(started)
 }
 
 func (b *bench) wantClaim(lease string, n uint32, want string) {
@@ -361,10 +361,10 @@ func TestWhoWaitsIsToldThatTheTermIsOver(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.AfterFunc(time.Second, cancel)
-		began := time.Now()
+		started := time.Now()
 		_, err = d.Claim(context.Background(), &berthv1.ClaimEvaluationsRequest{Lease: r.GetLease(), Wait: durationpb.New(40 * time.Second)})
-		if err == nil || time.Since(began) != time.Second {
-			t.Fatal(err, time.Since(began))
+		if err == nil || time.Since(started) != time.Second {
+			t.Fatal(err, time.Since(started))
 		}
 		if _, err := d.Register(&berthv1.RegisterSchedulerRequest{Name: "mine"}); err == nil {
 			t.Fatal("registered after the end")

@@ -20,7 +20,7 @@ func (d *Desk) Offer(o plan.Offer) {
 	}
 	if i != nil {
 		i.Offer = o
-		if i.resting { // the job was reevaluated
+		if i.deferred { // the job was reevaluated
 			d.reopen(i, now)
 		}
 		return
@@ -42,14 +42,14 @@ func (d *Desk) Withdraw(namespace, job, reason string) {
 }
 
 func (d *Desk) remove(i *item, reason string) {
-	d.drop(i, reason)
-	delete(d.resting, i)
+	d.endClaim(i, reason)
+	delete(d.deferred, i)
 	delete(d.jobs, i.job)
 	delete(d.evals, i.id())
 	q := d.queue(i.Scheduler)
 	q.remove(i)
 	q.offers--
-	d.tidy(q)
+	d.pruneQueue(q)
 }
 
 // Stirred implements plan.External. It makes deferred items claimable again.
@@ -57,7 +57,7 @@ func (d *Desk) Stirred() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
-	for i := range d.resting {
+	for i := range d.deferred {
 		d.reopen(i, now)
 	}
 }

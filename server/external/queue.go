@@ -13,7 +13,7 @@ import (
 // queue holds the offers for one scheduler name, by priority and then age.
 type queue struct {
 	name       string
-	heap       items
+	heap       itemHeap
 	offers     int // including claimed and deferred ones
 	registered map[*registration]struct{}
 	changed    chan struct{} // closed when an item becomes claimable
@@ -21,11 +21,11 @@ type queue struct {
 	lastClaim  time.Time     // zero if there was none in this term
 }
 
-func newQueue(name string, began time.Time) *queue {
-	return &queue{name: name, registered: map[*registration]struct{}{}, changed: make(chan struct{}), since: began}
+func newQueue(name string, started time.Time) *queue {
+	return &queue{name: name, registered: map[*registration]struct{}{}, changed: make(chan struct{}), since: started}
 }
 
-func (q *queue) announce() {
+func (q *queue) broadcast() {
 	close(q.changed)
 	q.changed = make(chan struct{})
 }
@@ -36,7 +36,7 @@ func (q *queue) push(i *item) {
 		i.queued = true
 		heap.Push(&q.heap, i)
 	}
-	q.announce()
+	q.broadcast()
 }
 
 // take claims up to n items that the scheduler accepts, in queue order.
@@ -45,9 +45,9 @@ func (q *queue) take(r *registration, n int) (out []*item) {
 	for len(q.heap) > 0 && len(out) < n {
 		i := heap.Pop(&q.heap).(*item)
 		switch {
-		case !i.open():
+		case !i.claimable():
 			i.queued = false
-		case !r.takes(i):
+		case !r.accepts(i):
 			others = append(others, i)
 		default:
 			i.queued = false
@@ -60,8 +60,8 @@ func (q *queue) take(r *registration, n int) (out []*item) {
 	return out
 }
 
-// takes reports whether a scheduler accepts the job.
-func (r *registration) takes(i *item) bool {
+// accepts reports whether a scheduler accepts the job.
+func (r *registration) accepts(i *item) bool {
 	job := i.Evaluation.GetJob()
 	pool := job.GetNodePool()
 	if pool == "" {
@@ -80,37 +80,37 @@ func (q *queue) remove(i *item) {
 	}
 }
 
-// overdue explains why an item is unclaimed.
-func (q *queue) overdue(i *item) *plan.Reason {
-	since := "since the leader was elected at " + stamp(q.since)
+// overdueReason explains why an item is unclaimed.
+func (q *queue) overdueReason(i *item) *plan.Reason {
+	since := "since the leader was elected at " + formatTime(q.since)
 	if !q.lastClaim.IsZero() {
-		since = "since " + stamp(q.lastClaim)
+		since = "since " + formatTime(q.lastClaim)
 	}
-	why := &plan.Reason{Text: fmt.Sprintf("scheduler %s has claimed nothing %s", q.name, since)}
+	reason := &plan.Reason{Text: fmt.Sprintf("scheduler %s has claimed nothing %s", q.name, since)}
 	switch {
 	case len(q.registered) == 0:
-		why.Text += "; no scheduler is registered with that name"
-		why.Remedies = []string{fmt.Sprintf("start the scheduler %s, or remove scheduler = %q from the job to use the built-in scheduler", q.name, q.name)}
-	case !q.anyTakes(i):
-		why.Text = fmt.Sprintf("no scheduler registered as %s accepts jobs of this namespace and node pool", q.name)
-		why.Remedies = []string{"check what each scheduler accepts with berth scheduler list"}
+		reason.Text += "; no scheduler is registered with that name"
+		reason.Remedies = []string{fmt.Sprintf("start the scheduler %s, or remove scheduler = %q from the job to use the built-in scheduler", q.name, q.name)}
+	case !q.anyAccepts(i):
+		reason.Text = fmt.Sprintf("no scheduler registered as %s accepts jobs of this namespace and node pool", q.name)
+		reason.Remedies = []string{"check what each scheduler accepts with berth scheduler list"}
 	default:
-		why.Remedies = []string{fmt.Sprintf("check the scheduler %s: it is registered (berth scheduler list)", q.name)}
+		reason.Remedies = []string{fmt.Sprintf("check the scheduler %s: it is registered (berth scheduler list)", q.name)}
 	}
-	return why
+	return reason
 }
 
-func (q *queue) anyTakes(i *item) bool {
+func (q *queue) anyAccepts(i *item) bool {
 	for r := range q.registered {
-		if r.takes(i) {
+		if r.accepts(i) {
 			return true
 		}
 	}
 	return false
 }
 
-// count summarizes a queue.
-func (q *queue) count(all map[jobKey]*item) *berthv1.SchedulerQueue {
+// summary summarizes a queue.
+func (q *queue) summary(all map[jobKey]*item) *berthv1.SchedulerQueue {
 	out := &berthv1.SchedulerQueue{Scheduler: q.name, Registered: uint32(len(q.registered)), ClaimTime: timestamp(q.lastClaim)}
 	var oldest time.Time
 	for _, i := range all {
@@ -120,7 +120,7 @@ func (q *queue) count(all map[jobKey]*item) *berthv1.SchedulerQueue {
 		switch {
 		case i.holder != nil:
 			out.Claimed++
-		case i.resting:
+		case i.deferred:
 			out.Resting++
 		default:
 			out.Open++
@@ -133,17 +133,17 @@ func (q *queue) count(all map[jobKey]*item) *berthv1.SchedulerQueue {
 	return out
 }
 
-// items is a heap.
-type items []*item
+// itemHeap orders items by priority, then by age.
+type itemHeap []*item
 
-func (h items) Len() int { return len(h) }
-func (h items) Less(a, b int) bool {
+func (h itemHeap) Len() int { return len(h) }
+func (h itemHeap) Less(a, b int) bool {
 	x, y := h[a].Evaluation.GetJob().GetPriority(), h[b].Evaluation.GetJob().GetPriority()
 	return x > y || x == y && h[a].seq < h[b].seq
 }
-func (h items) Swap(a, b int) { h[a], h[b] = h[b], h[a] }
-func (h *items) Push(x any)   { *h = append(*h, x.(*item)) }
-func (h *items) Pop() any {
+func (h itemHeap) Swap(a, b int) { h[a], h[b] = h[b], h[a] }
+func (h *itemHeap) Push(x any)   { *h = append(*h, x.(*item)) }
+func (h *itemHeap) Pop() any {
 	old := *h
 	x := old[len(old)-1]
 	old[len(old)-1] = nil

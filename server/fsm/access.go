@@ -20,7 +20,7 @@ func (a *applier) accessChanged(f *berthv1.AccessChanged) error {
 	case *berthv1.AccessChanged_RevokeToken:
 		return a.revokeToken(c.RevokeToken)
 	case *berthv1.AccessChanged_SetPolicy:
-		a.PutPolicy(revised(c.SetPolicy, func(p *berthv1.Policy) {
+		a.PutPolicy(cloneWith(c.SetPolicy, func(p *berthv1.Policy) {
 			p.CreateRevision, p.ModifyRevision = cmp.Or(a.Policy(p.GetName()).GetCreateRevision(), a.Revision()), a.Revision()
 		}))
 		return nil
@@ -40,7 +40,7 @@ func (a *applier) createToken(token *berthv1.Token) error {
 			a.DeleteToken(old.GetId())
 		}
 	}
-	a.PutToken(revised(token, func(t *berthv1.Token) { t.CreateRevision, t.ModifyRevision = a.Revision(), a.Revision() }))
+	a.PutToken(cloneWith(token, func(t *berthv1.Token) { t.CreateRevision, t.ModifyRevision = a.Revision(), a.Revision() }))
 	return nil
 }
 
@@ -50,7 +50,7 @@ func (a *applier) revokeToken(id string) error {
 		return problem.New(problem.NotFound, "token_id", "token %q not found", id)
 	}
 	if token.GetRevokeTime() == nil {
-		a.PutToken(revised(token, func(t *berthv1.Token) { t.RevokeTime, t.ModifyRevision = a.timestamp, a.Revision() }))
+		a.PutToken(cloneWith(token, func(t *berthv1.Token) { t.RevokeTime, t.ModifyRevision = a.timestamp, a.Revision() }))
 	}
 	return nil
 }

@@ -6,38 +6,38 @@ import (
 	"github.com/berthd/berth/server/rows"
 )
 
-// allocsReported applies agents' status reports. A terminal allocation stays terminal, whatever
-// late or duplicate reports say.
+// allocsReported applies agents' status reports. A terminal allocation stays terminal, even after
+// a late or duplicate report.
 func (a *applier) allocsReported(f *berthv1.AllocsReported) error {
 	for _, u := range f.GetUpdates() {
-		a.reported(u)
+		a.applyReport(u)
 	}
 	if len(f.GetRows()) == 0 {
 		return nil
 	}
-	if err := rows.ReadReports(f.GetRows(), reporting{a}); err != nil {
+	if err := rows.ReadReports(f.GetRows(), reportApplier{a}); err != nil {
 		return problem.New(problem.Invalid, "rows", "%w", err)
 	}
 	return nil
 }
 
-// reported applies one status report. An unknown status is ignored.
-func (a *applier) reported(u *berthv1.AllocStatusUpdate) {
+// applyReport applies one status report. An unknown status is ignored.
+func (a *applier) applyReport(u *berthv1.AllocStatusUpdate) {
 	row := a.AllocRow(u.GetAllocId())
 	if !row.Exists() || (row.Ended() && !ended(u.GetStatus())) || berthv1.Alloc_Status_name[int32(u.GetStatus())] == "" {
 		return
 	}
 	before := row.Alloc()
-	after := a.amend(before, func(n *berthv1.Alloc) {
+	after := a.updateAlloc(before, func(n *berthv1.Alloc) {
 		n.Status, n.StatusReason, n.StatusTime = u.GetStatus(), u.GetStatusReason(), u.GetStatusTime()
 		n.Tasks = u.GetTasks()
-		healthReported(n, u)
+		applyHealth(n, u)
 	})
 	if after.GetIncoming() && after.Ran() && !before.Ran() { // the migration has just completed
-		a.succeeds(after.GetPreviousAlloc(), after.GetId)
+		a.setSuccessor(after.GetPreviousAlloc(), after.GetId)
 	}
 	if u.GetHasServices() {
-		a.offers(u.GetAllocId(), u.GetServices())
+		a.setServices(u.GetAllocId(), u.GetServices())
 	}
 	if ended(u.GetStatus()) && !row.Ended() {
 		a.grants.release(&row)
@@ -48,8 +48,8 @@ func ended(s berthv1.Alloc_Status) bool {
 	return s == berthv1.Alloc_complete || s == berthv1.Alloc_failed
 }
 
-// amend stores a modified copy of an allocation.
-func (a *applier) amend(stored *berthv1.Alloc, set func(*berthv1.Alloc)) *berthv1.Alloc {
+// updateAlloc stores a modified copy of an allocation.
+func (a *applier) updateAlloc(stored *berthv1.Alloc, set func(*berthv1.Alloc)) *berthv1.Alloc {
 	n := stored.ShallowCopy()
 	set(n)
 	n.ModifyRevision, n.ModifyTime = a.Revision(), a.timestamp
@@ -57,12 +57,12 @@ func (a *applier) amend(stored *berthv1.Alloc, set func(*berthv1.Alloc)) *berthv
 	return n
 }
 
-func (a *applier) plan(p *berthv1.Plan) error {
+func (a *applier) applyPlan(p *berthv1.Plan) error {
 	if err := a.checkRows(p.GetRows()); err != nil {
 		return err
 	}
 	if p.GetAtomic() {
-		if err := a.gang(p); err != nil {
+		if err := a.applyGang(p); err != nil {
 			return err
 		}
 	} else {
@@ -91,7 +91,7 @@ func (a *applier) checkRows(data []byte) error {
 	if len(data) == 0 {
 		return nil
 	}
-	if err := a.placing.reader.Check(data); err != nil {
+	if err := a.placer.reader.Check(data); err != nil {
 		return problem.New(problem.Invalid, "plan.rows", "%w", err)
 	}
 	return nil
@@ -100,7 +100,7 @@ func (a *applier) checkRows(data []byte) error {
 // placeEach places the allocations independently.
 func (a *applier) placeEach(allocs []*berthv1.Alloc) {
 	for _, alloc := range allocs {
-		if err := a.settle(alloc); err != nil {
+		if err := a.reserve(alloc); err != nil {
 			a.refuse(alloc, err)
 			continue
 		}
@@ -110,29 +110,29 @@ func (a *applier) placeEach(allocs []*berthv1.Alloc) {
 
 // placeAtomically places all of the allocations or none.
 func (a *applier) placeAtomically(allocs []*berthv1.Alloc) {
-	var settled []*berthv1.Alloc
-	twice := map[string]bool{}
+	var reserved []*berthv1.Alloc
+	seen := map[string]bool{}
 	for _, alloc := range allocs {
-		err := a.settle(alloc)
+		err := a.reserve(alloc)
 		switch {
 		case err != nil:
 			a.refuse(alloc, err)
-		case twice[alloc.GetId()]:
-			a.grants.giveBack(alloc)
-			a.refuse(alloc, problem.New(problem.Exists, "alloc "+alloc.GetId(), "it appears twice in the plan"))
+		case seen[alloc.GetId()]:
+			a.grants.undoHold(alloc)
+			a.refuse(alloc, problem.New(problem.Exists, "alloc "+alloc.GetId(), "duplicate allocation in the plan"))
 		default:
-			twice[alloc.GetId()] = true
-			settled = append(settled, alloc)
+			seen[alloc.GetId()] = true
+			reserved = append(reserved, alloc)
 		}
 	}
 	if len(a.refused) == 0 {
-		for _, alloc := range settled {
+		for _, alloc := range reserved {
 			a.place(alloc)
 		}
 		return
 	}
-	for _, alloc := range settled {
-		a.grants.giveBack(alloc)
+	for _, alloc := range reserved {
+		a.grants.undoHold(alloc)
 		a.refuse(alloc, problem.New(problem.Conflict, "", "another instance of its gang was refused"))
 	}
 }
@@ -141,66 +141,66 @@ func (a *applier) refuse(alloc *berthv1.Alloc, err error) {
 	a.refused = append(a.refused, Refusal{AllocID: alloc.GetId(), Reason: err})
 }
 
-// settle returns why an allocation cannot be placed. On success, it takes the grant and makes the
+// reserve checks that an allocation can be placed. On success, it takes the grant and makes the
 // allocation share its strings with its job and node.
-func (a *applier) settle(alloc *berthv1.Alloc) error {
+func (a *applier) reserve(alloc *berthv1.Alloc) error {
 	id, ok := rows.ParseID(alloc.GetId())
 	if !ok {
 		return problem.New(problem.Invalid, "alloc", "invalid allocation ID %q", alloc.GetId())
 	}
-	if there := a.AllocRowOf(id); there.Exists() {
-		return alreadyThere(alloc.GetId())
+	if existing := a.AllocRowOf(id); existing.Exists() {
+		return errAllocExists(alloc.GetId())
 	}
-	job, err := a.jobTakes(alloc.GetNamespace(), alloc.GetJob(), alloc.GetJobVersion())
+	job, err := a.placeableJob(alloc.GetNamespace(), alloc.GetJob(), alloc.GetJobVersion())
 	if err != nil {
 		return err
 	}
-	node, err := a.nodeTakes(alloc.GetNodeId())
+	node, err := a.placeableNode(alloc.GetNodeId())
 	if err != nil {
 		return err
 	}
-	if err := a.admitted(job, node.GetId(), node.GetName()); err != nil {
+	if err := a.checkReservation(job, node.GetId(), node.GetName()); err != nil {
 		return err
 	}
-	if err := a.volumesServed(node.GetId(), alloc.GetAssignment().GetVolumes()); err != nil {
+	if err := a.checkVolumes(node.GetId(), alloc.GetAssignment().GetVolumes()); err != nil {
 		return err
 	}
 	alloc.NodeName = node.GetName()
 	return a.grants.hold(alloc)
 }
 
-func alreadyThere(id string) error {
-	return problem.New(problem.Exists, "alloc "+id, "it is there already")
+func errAllocExists(id string) error {
+	return problem.New(problem.Exists, "alloc "+id, "allocation already exists")
 }
 
-// jobTakes returns a job version, or why nothing can be placed for it.
-func (a *applier) jobTakes(namespace, name string, version uint64) (*berthv1.Job, error) {
+// placeableJob returns a job version, or an error if it accepts no placements.
+func (a *applier) placeableJob(namespace, name string, version uint64) (*berthv1.Job, error) {
 	job := a.Job(namespace, name)
 	if job == nil || job.GetStopped() {
-		return nil, problem.New(problem.Conflict, "job "+name, "it is gone or stopped")
+		return nil, problem.New(problem.Conflict, "job "+name, "the job is deleted or stopped")
 	}
 	if version == job.GetVersion() {
 		return job, nil
 	}
 	if job = a.JobVersion(namespace, name, version); job == nil {
-		return nil, problem.New(problem.Conflict, "job "+name, "version %d is not kept", version)
+		return nil, problem.New(problem.Conflict, "job "+name, "version %d is no longer retained", version)
 	}
 	return job, nil
 }
 
-// nodeTakes returns a node, or why nothing can be placed on it.
-func (a *applier) nodeTakes(id string) (*berthv1.Node, error) {
+// placeableNode returns a node, or an error if it accepts no placements.
+func (a *applier) placeableNode(id string) (*berthv1.Node, error) {
 	node := a.Node(id)
 	if node == nil {
-		return nil, problem.New(problem.Conflict, "node "+id, "it is gone")
+		return nil, problem.New(problem.Conflict, "node "+id, "node not found")
 	}
 	if node.GetStatus() != berthv1.Node_ready || node.GetEligibility() != berthv1.Node_eligible {
-		return nil, problem.New(problem.Conflict, "node "+node.GetName(), "it is %s and %s", node.GetStatus(), node.GetEligibility())
+		return nil, problem.New(problem.Conflict, "node "+node.GetName(), "the node is %s and %s", node.GetStatus(), node.GetEligibility())
 	}
 	return node, nil
 }
 
-// place stores an allocation that passed settle. The entry owns it, so it is not copied.
+// place stores an allocation that passed reserve. The entry owns it, so it is not copied.
 func (a *applier) place(n *berthv1.Alloc) {
 	n.CreateRevision, n.ModifyRevision, n.AssignRevision = a.Revision(), a.Revision(), a.Revision()
 	n.CreateTime = a.timestamp
@@ -209,17 +209,17 @@ func (a *applier) place(n *berthv1.Alloc) {
 	n.Health, n.HealthTime, n.Moved = berthv1.Alloc_undecided, nil, false
 	a.PutAlloc(n)
 	if !n.GetIncoming() {
-		a.succeeds(n.GetPreviousAlloc(), n.GetId)
+		a.setSuccessor(n.GetPreviousAlloc(), n.GetId)
 	}
 }
 
-// succeeds records an allocation's successor. It does nothing for an empty ID.
-func (a *applier) succeeds(previous string, id func() string) {
+// setSuccessor records an allocation's successor. It does nothing for an empty ID.
+func (a *applier) setSuccessor(previous string, id func() string) {
 	if previous == "" {
 		return
 	}
 	if stored := a.Alloc(previous); stored != nil {
-		a.amend(stored, func(p *berthv1.Alloc) { p.NextAlloc = id() })
+		a.updateAlloc(stored, func(p *berthv1.Alloc) { p.NextAlloc = id() })
 	}
 }
 
@@ -229,7 +229,7 @@ func (a *applier) allocChanged(c *berthv1.AllocChange) {
 	row := a.AllocRow(c.GetAllocId())
 	if !row.Exists() {
 		if c.GetAssignment() != nil {
-			a.refused = append(a.refused, Refusal{AllocID: c.GetAllocId(), Reason: problem.New(problem.NotFound, "alloc "+c.GetAllocId(), "it is gone")})
+			a.refused = append(a.refused, Refusal{AllocID: c.GetAllocId(), Reason: problem.New(problem.NotFound, "alloc "+c.GetAllocId(), "allocation not found")})
 		}
 		return
 	}
@@ -240,7 +240,7 @@ func (a *applier) allocChanged(c *berthv1.AllocChange) {
 			return
 		}
 	}
-	after := a.amend(stored, func(n *berthv1.Alloc) {
+	after := a.updateAlloc(stored, func(n *berthv1.Alloc) {
 		if c.GetAssignment() != nil {
 			n.Assignment = c.GetAssignment()
 		}
@@ -304,7 +304,7 @@ func (a *applier) jobCollected(ref *berthv1.JobRef) {
 		if job.GetStopped() || job.GetStatus() == berthv1.Job_dead {
 			a.DeleteJob(ref.GetNamespace(), ref.GetJob())
 		}
-	case a.forgettable(job, ref.GetVersion()):
+	case a.canDeleteVersion(job, ref.GetVersion()):
 		a.DeleteJobVersion(ref.GetNamespace(), ref.GetJob(), ref.GetVersion())
 	}
 }

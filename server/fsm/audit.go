@@ -15,7 +15,7 @@ func Audit(view *state.View) []error {
 	var found []error
 	var grant topology.Grant
 	for node := range view.Nodes("") {
-		usage, err := wholeUsage(node)
+		usage, err := healthyUsage(node)
 		if err != nil {
 			found = append(found, err)
 			continue
@@ -36,9 +36,9 @@ func Audit(view *state.View) []error {
 	return found
 }
 
-// wholeUsage returns an empty usage with all devices healthy, because a grant outlasts a device's
+// healthyUsage returns an empty usage with all devices healthy, because a grant outlasts a device's
 // failure.
-func wholeUsage(node *berthv1.Node) (*topology.Usage, error) {
+func healthyUsage(node *berthv1.Node) (*topology.Usage, error) {
 	machine, err := scheduler.MachineOf(node)
 	if err != nil {
 		return nil, err

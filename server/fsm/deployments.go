@@ -20,7 +20,7 @@ func (a *applier) deploymentPlanned(d *berthv1.Deployment) {
 	case stored != nil && !stored.Active() && stored.GetStatus() != d.GetStatus():
 		return // terminal states are final
 	}
-	a.putDeployment(stored, revised(d, func(n *berthv1.Deployment) {
+	a.putDeployment(stored, cloneWith(d, func(n *berthv1.Deployment) {
 		n.Namespace, n.Job, n.JobVersion = job.GetNamespace(), job.GetName(), job.GetVersion()
 	}))
 	if d.GetStatus() == berthv1.Deployment_successful {
@@ -39,14 +39,14 @@ func (a *applier) putDeployment(stored, d *berthv1.Deployment) {
 }
 
 func (a *applier) changeDeployment(stored *berthv1.Deployment, set func(*berthv1.Deployment)) {
-	a.putDeployment(stored, revised(stored, set))
+	a.putDeployment(stored, cloneWith(stored, set))
 }
 
 // cancelDeployments cancels a job's active deployments.
-func (a *applier) cancelDeployments(namespace, job, why string) {
+func (a *applier) cancelDeployments(namespace, job, reason string) {
 	for _, d := range slices.Collect(a.DeploymentsByJob(namespace, job)) {
 		if d.Active() {
-			a.changeDeployment(d, func(d *berthv1.Deployment) { d.Status, d.StatusReason = berthv1.Deployment_cancelled, why })
+			a.changeDeployment(d, func(d *berthv1.Deployment) { d.Status, d.StatusReason = berthv1.Deployment_cancelled, reason })
 		}
 	}
 }
@@ -164,14 +164,14 @@ func (a *applier) allocHealthSet(f *berthv1.AllocHealthSet) error {
 		}
 	}
 	for _, id := range f.GetAllocIds() {
-		a.amend(a.Alloc(id), func(n *berthv1.Alloc) { n.Health, n.HealthTime = f.GetHealth(), a.timestamp })
+		a.updateAlloc(a.Alloc(id), func(n *berthv1.Alloc) { n.Health, n.HealthTime = f.GetHealth(), a.timestamp })
 	}
 	return nil
 }
 
-// healthReported applies the health that an agent reports, if it is for the allocation's current
+// applyHealth applies the health that an agent reports, if it is for the allocation's current
 // version.
-func healthReported(n *berthv1.Alloc, u *berthv1.AllocStatusUpdate) {
+func applyHealth(n *berthv1.Alloc, u *berthv1.AllocStatusUpdate) {
 	if h := u.GetHealth(); (h == berthv1.Alloc_healthy || h == berthv1.Alloc_unhealthy) && u.GetHealthVersion() == n.GetJobVersion() {
 		n.Health, n.HealthTime = h, u.GetHealthTime()
 	}
@@ -187,8 +187,8 @@ func (a *applier) versionChanged(n *berthv1.Alloc, version uint64) {
 	n.JobVersion, n.AssignRevision = version, a.Revision()
 }
 
-// forgettable reports whether an old job version can be deleted. The revert target of a deployment
+// canDeleteVersion reports whether an old job version can be deleted. The revert target of a deployment
 // cannot.
-func (a *applier) forgettable(job *berthv1.Job, version uint64) bool {
+func (a *applier) canDeleteVersion(job *berthv1.Job, version uint64) bool {
 	return version != job.GetVersion() && version != a.StableBelow(job.GetNamespace(), job.GetName(), job.GetVersion()).GetVersion()
 }

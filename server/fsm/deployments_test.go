@@ -211,7 +211,7 @@ func TestALateWordOnADeploymentIsPassedOver(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.must(func(e *berthv1.LogEntry) {
-		d := revised(late, func(d *berthv1.Deployment) { d.Status = berthv1.Deployment_successful })
+		d := cloneWith(late, func(d *berthv1.Deployment) { d.Status = berthv1.Deployment_successful })
 		e.Fact = &berthv1.LogEntry_Plan{Plan: &berthv1.Plan{Deployments: []*berthv1.Deployment{d}}}
 	})
 	if d := r.get(2); d.GetStatus() != berthv1.Deployment_paused {

@@ -6,10 +6,10 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// drain applies a change to a node's drain. A draining node is ineligible, and making a node
+// applyDrain applies a change to a node's drain. A draining node is ineligible, and making a node
 // eligible cancels its drain. Completion applies only to the same drain, because an operator may
 // have changed or canceled it in the meantime.
-func drain(n *berthv1.Node, f *berthv1.NodesChanged) {
+func applyDrain(n *berthv1.Node, f *berthv1.NodesChanged) {
 	d := f.GetDrain()
 	switch {
 	case f.GetEndDrain(), f.Eligibility != nil && f.GetEligibility() == berthv1.Node_eligible:
@@ -17,7 +17,7 @@ func drain(n *berthv1.Node, f *berthv1.NodesChanged) {
 	case d == nil:
 	case d.GetDoneTime() == nil:
 		n.Drain, n.Eligibility = d, berthv1.Node_ineligible
-	case proto.Equal(n.GetDrain(), revised(d, func(d *berthv1.Drain) { d.DoneTime = nil })):
+	case proto.Equal(n.GetDrain(), cloneWith(d, func(d *berthv1.Drain) { d.DoneTime = nil })):
 		n.Drain = d
 	}
 }

@@ -37,7 +37,7 @@ func TestADrainKeepsTheNodeEmptyUntilItEnds(t *testing.T) {
 	second := &berthv1.Drain{StartTime: timestamp(s.at), IgnoreSystem: true}
 	s.nodes(&berthv1.NodesChanged{Drain: second})
 	done := func(d *berthv1.Drain) *berthv1.Drain {
-		return revised(d, func(d *berthv1.Drain) { d.DoneTime = timestamp(s.at) })
+		return cloneWith(d, func(d *berthv1.Drain) { d.DoneTime = timestamp(s.at) })
 	}
 	if n = s.nodes(&berthv1.NodesChanged{Drain: done(first)}); !proto.Equal(n.GetDrain(), second) {
 		t.Fatalf("that an older drain was done counted: %v", n.GetDrain())

@@ -1,6 +1,7 @@
-// Package fsm applies the Raft log to the state. Each entry (berthv1.LogEntry) carries one fact.
-// The FSM checks its preconditions, writes it and returns a Result. It makes no other decisions
-// and uses no clock, randomness or map order, so every server reaches the same state.
+// Package fsm applies the Raft log to the state. Each entry (LogEntry) carries one command, in its
+// Fact field. The FSM checks the command's preconditions, writes it and returns a Result. It makes
+// no other decisions and uses no clock, randomness or map order, so every server reaches the same
+// state.
 //
 // The FSM also tracks the grants on each node (grants.go) and refuses a placement whose cores,
 // devices, ports or memory are taken. This guards against external schedulers; it never happens
@@ -25,7 +26,7 @@ import (
 )
 
 // EntryVersion is the newest log entry format that this FSM reads.
-const EntryVersion = countedVersion
+const EntryVersion = sequentialIDVersion
 
 // MaxEntry is the encoded size in bytes at which proposers split an entry. See also SizeLimit.
 const MaxEntry = consensus.MaxEntry
@@ -48,10 +49,10 @@ type Refusal struct {
 
 // FSM applies the log to a store.
 type FSM struct {
-	store   *state.Store
-	grants  *grants
-	placing placing
-	fatal   func(error)
+	store  *state.Store
+	grants *grants
+	placer rowPlacer
+	fatal  func(error)
 	// halted is set by an entry that this server is too old for. Later entries and snapshots are
 	// refused, so that an upgraded server resumes at that entry.
 	halted error
@@ -91,14 +92,14 @@ func (f *FSM) apply(index uint64, data []byte) Result {
 	}
 	result := Result{Revision: index}
 	f.store.Update(index, entry.GetTime().AsTime(), func(tx *state.Tx) {
-		a := applier{Tx: tx, grants: f.grants, placing: &f.placing, timestamp: entry.GetTime()}
+		a := applier{Tx: tx, grants: f.grants, placer: &f.placer, timestamp: entry.GetTime()}
 		result.Err = a.apply(entry)
 		result.Refused = a.refused
 	})
 	return result
 }
 
-// Encode makes the log's form of an entry. An entry above its SizeLimit is refused.
+// Encode marshals an entry for the log. It returns an error if the entry exceeds its SizeLimit.
 func Encode(entry *berthv1.LogEntry) ([]byte, error) {
 	data, err := proto.Marshal(entry)
 	if err != nil {
@@ -126,7 +127,7 @@ func Decode(data []byte) (*berthv1.LogEntry, error) {
 			level, berthv1.FeatureLevel()).WithRemedy("upgrade this server")
 	}
 	if entry.GetVersion() == 0 || entry.GetFact() == nil {
-		return nil, problem.New(problem.Invalid, "", "the log entry has no version or no fact")
+		return nil, problem.New(problem.Invalid, "", "the log entry has no version or no command")
 	}
 	return entry, nil
 }
@@ -149,7 +150,7 @@ func (f *FSM) Restore(r io.ReadCloser) error {
 	grants := newGrants()
 	grants.rebuild(restored.View())
 	f.store.Replace(restored)
-	f.grants, f.placing = grants, placing{}
+	f.grants, f.placer = grants, rowPlacer{}
 	return nil
 }
 
@@ -171,7 +172,7 @@ func (s snapshot) Release() {}
 type applier struct {
 	*state.Tx
 	grants    *grants
-	placing   *placing
+	placer    *rowPlacer
 	timestamp *timestamppb.Timestamp // the entry's, shared by everything it writes
 	refused   []Refusal
 	reserved  map[string]*berthv1.Reservation // by node; nil until first needed
@@ -196,7 +197,7 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 	case *berthv1.LogEntry_AllocsReported:
 		return a.allocsReported(f.AllocsReported)
 	case *berthv1.LogEntry_Plan:
-		return a.plan(f.Plan)
+		return a.applyPlan(f.Plan)
 	case *berthv1.LogEntry_EvaluationsCreated:
 		return a.evaluationsCreated(f.EvaluationsCreated)
 	case *berthv1.LogEntry_NamespaceSet:
@@ -204,7 +205,7 @@ func (a *applier) apply(entry *berthv1.LogEntry) error {
 	case *berthv1.LogEntry_NamespaceDeleted:
 		return a.namespaceDeleted(f.NamespaceDeleted)
 	case *berthv1.LogEntry_SchedulerConfigSet:
-		a.PutSchedulerConfig(revised(f.SchedulerConfigSet, func(c *berthv1.SchedulerConfig) { c.ModifyRevision = a.Revision() }))
+		a.PutSchedulerConfig(cloneWith(f.SchedulerConfigSet, func(c *berthv1.SchedulerConfig) { c.ModifyRevision = a.Revision() }))
 		return nil
 	case *berthv1.LogEntry_ReservationSet:
 		return a.reservationSet(f.ReservationSet)
@@ -254,14 +255,14 @@ func (a *applier) applySecurity(entry *berthv1.LogEntry) error {
 	return problem.New(problem.Invalid, "", "unknown type of log entry")
 }
 
-// revised returns a copy of an immutable stored message with some fields set.
-func revised[T proto.Message](m T, set func(T)) T {
+// cloneWith returns a copy of an immutable stored message with some fields set.
+func cloneWith[T proto.Message](m T, set func(T)) T {
 	c := proto.Clone(m).(T)
 	set(c)
 	return c
 }
 
-// NewEntry returns an entry for a fact that is being proposed.
+// NewEntry returns an entry with the given proposal time. set fills in its command.
 func NewEntry(at time.Time, set func(*berthv1.LogEntry)) *berthv1.LogEntry {
 	entry := &berthv1.LogEntry{Time: timestamp(at)}
 	set(entry)

@@ -16,7 +16,7 @@ type grants struct {
 	nodes   map[string]*topology.Usage
 	quotas  scheduler.Ledger
 	scratch topology.Grant
-	// Nodes with identical hardware share a machine.
+	// Nodes with identical hardware share a topology.Machine.
 	machines scheduler.Machines
 	usages   topology.Slab
 }
@@ -57,9 +57,9 @@ func (g *grants) rebuild(view *state.View) {
 	}
 }
 
-// account records a node's new or changed hardware. Existing grants are kept, even if they no
+// setHardware records a node's new or changed hardware. Existing grants are kept, even if they no
 // longer fit. It does nothing if the hardware is unchanged.
-func (g *grants) account(nodeID string, machine *topology.Machine, allocs iter.Seq[*state.AllocRow]) {
+func (g *grants) setHardware(nodeID string, machine *topology.Machine, allocs iter.Seq[*state.AllocRow]) {
 	if usage := g.nodes[nodeID]; usage != nil && usage.Machine() == machine {
 		return
 	}
@@ -84,10 +84,10 @@ func (g *grants) usage(nodeID string) (*topology.Usage, error) {
 	if usage := g.nodes[nodeID]; usage != nil {
 		return usage, nil
 	}
-	return nil, problem.New(problem.Conflict, "node "+nodeID, "it has no inventory")
+	return nil, problem.New(problem.Conflict, "node "+nodeID, "the node has no inventory")
 }
 
-// take takes a grant on a node, or returns what is missing.
+// take adds a grant to a node's usage, or returns an error that names the unavailable resource.
 func (g *grants) take(usage *topology.Usage, nodeID string, grant *topology.Grant) error {
 	if err := usage.Add(grant); err != nil {
 		return problem.New(problem.Conflict, "node "+nodeID, "%w", err).WithRemedy("plan again with newer state")
@@ -95,7 +95,7 @@ func (g *grants) take(usage *topology.Usage, nodeID string, grant *topology.Gran
 	return nil
 }
 
-// hold takes an allocation's grant, or returns what is missing.
+// hold takes an allocation's grant and charges it to the namespace's quota.
 func (g *grants) hold(alloc *berthv1.Alloc) error {
 	usage, err := g.usage(alloc.GetNodeId())
 	if err != nil {
@@ -108,7 +108,7 @@ func (g *grants) hold(alloc *berthv1.Alloc) error {
 	if g.quotas.Counts(alloc.GetNamespace()) {
 		use = scheduler.UseOf(alloc.GetAssignment())
 	}
-	if err := g.afford(alloc.GetNamespace(), &use); err != nil {
+	if err := g.checkQuota(alloc.GetNamespace(), &use); err != nil {
 		return err
 	}
 	if err := g.take(usage, alloc.GetNodeId(), &g.scratch); err != nil {
@@ -118,8 +118,8 @@ func (g *grants) hold(alloc *berthv1.Alloc) error {
 	return nil
 }
 
-// giveBack undoes hold.
-func (g *grants) giveBack(alloc *berthv1.Alloc) {
+// undoHold undoes hold.
+func (g *grants) undoHold(alloc *berthv1.Alloc) {
 	g.free(alloc.GetNamespace(), alloc.GetNodeId(), alloc.GetAssignment())
 }
 

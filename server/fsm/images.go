@@ -11,7 +11,7 @@ func (a *applier) imageRegistered(f *berthv1.ImageRegistered) error {
 		return problem.New(problem.Invalid, "image", "the image has no name or no digest")
 	}
 	stored := a.Image(i.GetName() + "@" + i.GetDigest())
-	a.PutImage(revised(i, func(n *berthv1.Image) {
+	a.PutImage(cloneWith(i, func(n *berthv1.Image) {
 		n.CreateRevision = a.Revision()
 		if stored != nil {
 			n.CreateRevision = stored.GetCreateRevision()

@@ -20,7 +20,7 @@ func (a *applier) clusterCreated(f *berthv1.ClusterCreated) error {
 	}
 	a.SetClusterID(f.GetClusterId())
 	if f.GetFairShare() {
-		a.PutSchedulerConfig(revised(a.SchedulerConfig(), func(c *berthv1.SchedulerConfig) { c.FairShare = true }))
+		a.PutSchedulerConfig(cloneWith(a.SchedulerConfig(), func(c *berthv1.SchedulerConfig) { c.FairShare = true }))
 	}
 	return a.namespaceSet(&berthv1.Namespace{Name: DefaultNamespace, Description: "Where jobs live that name no other."})
 }
@@ -40,14 +40,14 @@ func (a *applier) jobRegistered(f *berthv1.JobRegistered) error {
 	}
 	stored := a.Job(job.GetNamespace(), job.GetName())
 	if f.GetCheck() && stored.GetSpecRevision() != f.GetCheckRevision() {
-		return checkFailed("job "+job.GetName(), f.GetCheckRevision(), stored.GetSpecRevision())
+		return revisionConflict("job "+job.GetName(), f.GetCheckRevision(), stored.GetSpecRevision())
 	}
 	if job.GetVersion() != stored.GetVersion()+1 {
 		return problem.New(problem.Conflict, "job "+job.GetName(), "version %d was submitted while %d is stored", job.GetVersion(), stored.GetVersion()).
 			WithRemedy("the job was changed concurrently: try again")
 	}
 	if stored == nil {
-		if err := a.orphaned(f); err != nil {
+		if err := a.checkParent(f); err != nil {
 			return err
 		}
 	}
@@ -55,10 +55,10 @@ func (a *applier) jobRegistered(f *berthv1.JobRegistered) error {
 		return err
 	}
 	a.putVersion(job, stored)
-	a.scaled(job, f.GetScaling())
+	a.recordScaling(job, f.GetScaling())
 	a.cancelDeployments(job.GetNamespace(), job.GetName(), supersededBy(job.GetVersion()))
 	a.putEvaluation(f.GetEvaluation())
-	return a.plan(f.GetPlan())
+	return a.applyPlan(f.GetPlan())
 }
 
 func (a *applier) jobStopped(f *berthv1.JobStopped) error {
@@ -67,13 +67,13 @@ func (a *applier) jobStopped(f *berthv1.JobStopped) error {
 		return problem.New(problem.NotFound, "job", "job %q not found in namespace %q", f.GetJob(), f.GetNamespace())
 	}
 	if f.GetCheck() && stored.GetSpecRevision() != f.GetCheckRevision() {
-		return checkFailed("job "+f.GetJob(), f.GetCheckRevision(), stored.GetSpecRevision())
+		return revisionConflict("job "+f.GetJob(), f.GetCheckRevision(), stored.GetSpecRevision())
 	}
-	if err := protected(stored); err != nil {
+	if err := checkUnprotected(stored); err != nil {
 		return err
 	}
 	if f.GetPurge() && f.GetDiscard() && !stored.GetDiscarded() {
-		stored = revised(stored, func(j *berthv1.Job) { j.Discarded = true })
+		stored = cloneWith(stored, func(j *berthv1.Job) { j.Discarded = true })
 	}
 	if f.GetPurge() && f.GetDiscard() {
 		a.discardMachines(stored)
@@ -83,8 +83,8 @@ func (a *applier) jobStopped(f *berthv1.JobStopped) error {
 	return nil
 }
 
-// protected returns an error if the job is protected.
-func protected(job *berthv1.Job) error {
+// checkUnprotected returns an error if the job is protected.
+func checkUnprotected(job *berthv1.Job) error {
 	if !job.GetProtected() {
 		return nil
 	}
@@ -93,7 +93,7 @@ func protected(job *berthv1.Job) error {
 }
 
 func (a *applier) stopJob(stored *berthv1.Job, purge bool) {
-	a.PutJob(revised(stored, func(j *berthv1.Job) {
+	a.PutJob(cloneWith(stored, func(j *berthv1.Job) {
 		j.Stopped = true
 		j.Purge = j.GetPurge() || purge
 		j.ModifyRevision, j.SpecRevision = a.Revision(), a.Revision()
@@ -101,12 +101,12 @@ func (a *applier) stopJob(stored *berthv1.Job, purge bool) {
 	a.cancelDeployments(stored.GetNamespace(), stored.GetName(), "the job was stopped")
 }
 
-func checkFailed(what string, wanted, stored uint64) error {
+func revisionConflict(object string, wanted, stored uint64) error {
 	if stored == 0 {
-		return problem.New(problem.Conflict, what, "expected revision %d, but it does not exist", wanted).
+		return problem.New(problem.Conflict, object, "expected revision %d, but it does not exist", wanted).
 			WithRemedy("use revision 0 to create it")
 	}
-	return problem.New(problem.Conflict, what, "expected revision %d, but it is at %d", wanted, stored).
+	return problem.New(problem.Conflict, object, "expected revision %d, but it is at %d", wanted, stored).
 		WithRemedy("read it again and review the changes")
 }
 
@@ -120,7 +120,7 @@ func (a *applier) jobStatusChanged(c *berthv1.JobStatusChange) {
 	if stored == nil || submittedSince(stored, c.GetSpecRevision()) || (stored.GetStatus() == c.GetStatus() && stored.GetStatusReason() == c.GetReason()) {
 		return
 	}
-	a.PutJob(revised(stored, func(j *berthv1.Job) {
+	a.PutJob(cloneWith(stored, func(j *berthv1.Job) {
 		j.Status, j.StatusReason, j.ModifyRevision = c.GetStatus(), c.GetReason(), a.Revision()
 	}))
 }
@@ -131,7 +131,7 @@ func (a *applier) putEvaluation(eval *berthv1.Evaluation) {
 		return
 	}
 	stored := a.Evaluation(eval.GetId())
-	a.PutEvaluation(revised(eval, func(e *berthv1.Evaluation) {
+	a.PutEvaluation(cloneWith(eval, func(e *berthv1.Evaluation) {
 		e.CreateRevision, e.CreateTime = a.Revision(), a.timestamp
 		if stored != nil { // its job and creation never change
 			e.Namespace, e.Job = stored.GetNamespace(), stored.GetJob()
@@ -158,7 +158,7 @@ func (a *applier) namespaceSet(ns *berthv1.Namespace) error {
 		return problem.New(problem.Invalid, "name", "the namespace has no name")
 	}
 	stored := a.Namespace(ns.GetName())
-	a.PutNamespace(revised(ns, func(n *berthv1.Namespace) {
+	a.PutNamespace(cloneWith(ns, func(n *berthv1.Namespace) {
 		n.CreateRevision = a.Revision()
 		if stored != nil {
 			n.CreateRevision = stored.GetCreateRevision()

@@ -34,12 +34,12 @@ func (a *applier) keyringSet(next *berthv1.Keyring) error {
 func (a *applier) variableReencrypted(v *berthv1.Variable) error {
 	stored := a.Variable(v.GetNamespace(), v.GetName())
 	if stored == nil || v.GetEncrypted() == nil || stored.GetModifyRevision() != v.GetModifyRevision() {
-		return checkFailed("variable "+v.GetName(), v.GetModifyRevision(), stored.GetModifyRevision())
+		return revisionConflict("variable "+v.GetName(), v.GetModifyRevision(), stored.GetModifyRevision())
 	}
 	if err := checkKey(a.Keyring(), v); err != nil {
 		return err
 	}
-	a.PutVariable(revised(stored, func(n *berthv1.Variable) { n.Items, n.Encrypted = nil, v.GetEncrypted() }))
+	a.PutVariable(cloneWith(stored, func(n *berthv1.Variable) { n.Items, n.Encrypted = nil, v.GetEncrypted() }))
 	return nil
 }
 

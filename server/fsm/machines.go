@@ -15,7 +15,7 @@ import (
 func (a *applier) machineChanged(f *berthv1.MachineChanged) error {
 	policy := f.GetFencing()
 	if stored := a.FencingPolicy().GetModifyRevision(); policy != nil && policy.GetModifyRevision() != stored {
-		return checkFailed("fencing policy", policy.GetModifyRevision(), stored)
+		return revisionConflict("fencing policy", policy.GetModifyRevision(), stored)
 	}
 	if f.GetMachine() != nil {
 		if err := a.checkMachine(f); err != nil {
@@ -26,7 +26,7 @@ func (a *applier) machineChanged(f *berthv1.MachineChanged) error {
 		}
 	}
 	if policy != nil {
-		a.PutFencingPolicy(revised(policy, func(p *berthv1.FencingPolicy) { p.ModifyRevision = a.Revision() }))
+		a.PutFencingPolicy(cloneWith(policy, func(p *berthv1.FencingPolicy) { p.ModifyRevision = a.Revision() }))
 	}
 	return nil
 }
@@ -38,7 +38,7 @@ func (a *applier) checkMachine(f *berthv1.MachineChanged) error {
 	case m.GetId() == "" || m.GetName() == "" || stored != nil && stored.GetName() != m.GetName():
 		return problem.New(problem.Invalid, "machine", "a machine needs an ID and a name, which cannot change")
 	case stored.GetModifyRevision() != m.GetModifyRevision():
-		return checkFailed("machine "+m.GetName(), m.GetModifyRevision(), stored.GetModifyRevision())
+		return revisionConflict("machine "+m.GetName(), m.GetModifyRevision(), stored.GetModifyRevision())
 	case f.GetDelete():
 		return nil
 	}
@@ -61,7 +61,7 @@ func (a *applier) writeMachine(f *berthv1.MachineChanged) error {
 		}
 	}
 	for _, u := range f.GetAllocs() {
-		a.reported(u)
+		a.applyReport(u)
 	}
 	if f.GetDelete() {
 		a.deleteMachine(m.GetId())
@@ -86,7 +86,7 @@ func (a *applier) writeMachine(f *berthv1.MachineChanged) error {
 func (a *applier) deleteMachine(id string) {
 	for _, alloc := range slices.Collect(a.AllocsByNode(id)) {
 		if !alloc.Ended() {
-			a.reported(&berthv1.AllocStatusUpdate{AllocId: alloc.GetId(), Status: berthv1.Alloc_failed, StatusReason: "its machine was deleted", StatusTime: a.timestamp})
+			a.applyReport(&berthv1.AllocStatusUpdate{AllocId: alloc.GetId(), Status: berthv1.Alloc_failed, StatusReason: "its machine was deleted", StatusTime: a.timestamp})
 		}
 	}
 	a.DeleteMachine(id)
@@ -94,7 +94,7 @@ func (a *applier) deleteMachine(id string) {
 	a.grants.deleteNode(id)
 }
 
-// agentRegistered keeps an agent from taking the place of a machine's node.
+// agentRegistered registers an agent's node, unless its ID belongs to a machine.
 func (a *applier) agentRegistered(f *berthv1.NodeRegistered) error {
 	if m := a.Machine(f.GetNode().GetId()); m != nil {
 		return problem.New(problem.Exists, "node", "node ID %s belongs to machine %s", m.GetId(), m.GetName())
@@ -107,7 +107,7 @@ func (a *applier) agentRegistered(f *berthv1.NodeRegistered) error {
 func (a *applier) discardMachines(job *berthv1.Job) {
 	for _, m := range slices.Collect(a.Machines("")) {
 		if owner := m.GetOwner(); owner.GetNamespace() == job.GetNamespace() && owner.GetJob() == job.GetName() {
-			a.PutMachine(revised(m, func(n *berthv1.Machine) { n.CleanPending, n.ModifyRevision = true, a.Revision() }))
+			a.PutMachine(cloneWith(m, func(n *berthv1.Machine) { n.CleanPending, n.ModifyRevision = true, a.Revision() }))
 		}
 	}
 }

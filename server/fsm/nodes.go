@@ -15,7 +15,7 @@ func (a *applier) nodeRegistered(f *berthv1.NodeRegistered) error {
 		return err
 	}
 	stored := a.Node(node.GetId())
-	node = revised(node, func(n *berthv1.Node) {
+	node = cloneWith(node, func(n *berthv1.Node) {
 		n.CreateRevision, n.ModifyRevision = a.Revision(), a.Revision()
 		n.Status, n.StatusReason, n.StatusTime = berthv1.Node_ready, "", a.timestamp
 		n.OperatorTaints, n.Drain = stored.GetOperatorTaints(), stored.GetDrain()
@@ -30,7 +30,7 @@ func (a *applier) nodeRegistered(f *berthv1.NodeRegistered) error {
 	})
 	a.PutNode(node)
 	a.syncVolumes(node)
-	a.grants.account(node.GetId(), machine, a.AllocRowsByNode(node.GetId()))
+	a.grants.setHardware(node.GetId(), machine, a.AllocRowsByNode(node.GetId()))
 	return nil
 }
 
@@ -43,7 +43,7 @@ func (a *applier) nodesChanged(f *berthv1.NodesChanged) error {
 		if stored == nil {
 			continue // removed while the entry was in flight
 		}
-		a.PutNode(revised(stored, func(n *berthv1.Node) {
+		a.PutNode(cloneWith(stored, func(n *berthv1.Node) {
 			if f.Status != nil && n.GetStatus() != f.GetStatus() {
 				n.Status, n.StatusTime = f.GetStatus(), a.timestamp
 			}
@@ -53,8 +53,8 @@ func (a *applier) nodesChanged(f *berthv1.NodesChanged) error {
 			if f.Eligibility != nil {
 				n.Eligibility = f.GetEligibility()
 			}
-			drain(n, f)
-			n.OperatorTaints = taintsAfter(n.GetOperatorTaints(), f.GetAddTaints(), f.GetRemoveTaints())
+			applyDrain(n, f)
+			n.OperatorTaints = applyTaints(n.GetOperatorTaints(), f.GetAddTaints(), f.GetRemoveTaints())
 			n.ModifyRevision = a.Revision()
 		}))
 	}

@@ -12,14 +12,14 @@ import (
 	"github.com/berthd/berth/server/state"
 )
 
-// holders gives access to the allocations of a state.
-type holders interface {
+// allocSource is the part of a view or transaction that heldIn reads.
+type allocSource interface {
 	Jobs(namespace, start string) iter.Seq[*berthv1.Job]
 	AllocRowsByJob(namespace, job string) iter.Seq[*state.AllocRow]
 }
 
 // heldIn yields the grants of a namespace's allocations, by node.
-func (g *grants) heldIn(view holders, namespace string) iter.Seq2[string, *berthv1.Assignment] {
+func (g *grants) heldIn(view allocSource, namespace string) iter.Seq2[string, *berthv1.Assignment] {
 	return func(yield func(string, *berthv1.Assignment) bool) {
 		for job := range view.Jobs(namespace, "") {
 			for a := range view.AllocRowsByJob(namespace, job.GetName()) {
@@ -31,8 +31,8 @@ func (g *grants) heldIn(view holders, namespace string) iter.Seq2[string, *berth
 	}
 }
 
-// afford returns an error if a use would exceed a namespace's quota.
-func (g *grants) afford(namespace string, use *scheduler.Use) error {
+// checkQuota returns an error if a use would exceed a namespace's quota.
+func (g *grants) checkQuota(namespace string, use *scheduler.Use) error {
 	if over := g.quotas.OverUse(namespace, use); over != "" {
 		return problem.New(problem.Exhausted, "quota", "%s", over)
 	}

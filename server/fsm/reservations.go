@@ -31,7 +31,7 @@ func (a *applier) reservationSet(r *berthv1.Reservation) error {
 				WithRemedy("choose other nodes or another time, or berth reservation delete %s", other.GetName())
 		}
 	}
-	a.PutReservation(revised(r, func(n *berthv1.Reservation) { n.CreateRevision, n.ModifyRevision = a.Revision(), a.Revision() }))
+	a.PutReservation(cloneWith(r, func(n *berthv1.Reservation) { n.CreateRevision, n.ModifyRevision = a.Revision(), a.Revision() }))
 	return nil
 }
 
@@ -43,9 +43,9 @@ func (a *applier) reservationDeleted(f *berthv1.ReservationDeleted) error {
 	return nil
 }
 
-// admitted returns an error if a reservation excluded the job from the node when the entry was
+// checkReservation returns an error if a reservation excluded the job from the node when the entry was
 // proposed.
-func (a *applier) admitted(job *berthv1.Job, nodeID, node string) error {
+func (a *applier) checkReservation(job *berthv1.Job, nodeID, node string) error {
 	if a.reserved == nil {
 		a.reserved = map[string]*berthv1.Reservation{}
 		for r := range a.Reservations() {
@@ -56,8 +56,8 @@ func (a *applier) admitted(job *berthv1.Job, nodeID, node string) error {
 			}
 		}
 	}
-	if why := scheduler.ReservationRefuses(a.reserved[nodeID], job); why != "" {
-		return problem.New(problem.Conflict, "node "+node, "%s", why)
+	if reason := scheduler.ReservationRefuses(a.reserved[nodeID], job); reason != "" {
+		return problem.New(problem.Conflict, "node "+node, "%s", reason)
 	}
 	return nil
 }

@@ -10,21 +10,20 @@ import (
 // skipped. An older server stops rather than ignore those fields.
 const resizeVersion = 3
 
-// resize replaces an allocation's grant on its node, for the job version that it is to run, or
-// returns why it cannot.
+// resize replaces an allocation's grant on its node with the grant for its new job version.
 func (a *applier) resize(stored *berthv1.Alloc, c *berthv1.AllocChange) error {
 	if !stored.Wanted() || stored.Terminal() {
-		return problem.New(problem.Conflict, "alloc "+stored.GetId(), "it has ended or is stopping")
+		return problem.New(problem.Conflict, "alloc "+stored.GetId(), "the allocation has ended or is stopping")
 	}
-	if _, err := a.jobTakes(stored.GetNamespace(), stored.GetJob(), c.GetJobVersion()); err != nil {
+	if _, err := a.placeableJob(stored.GetNamespace(), stored.GetJob(), c.GetJobVersion()); err != nil {
 		return err
 	}
-	return a.grants.exchange(stored, c.GetAssignment())
+	return a.grants.swap(stored, c.GetAssignment())
 }
 
-// exchange swaps an allocation's grant, and keeps the old one on error. Any increase is charged to
+// swap swaps an allocation's grant, and keeps the old one on error. Any increase is charged to
 // the quota.
-func (g *grants) exchange(stored *berthv1.Alloc, to *berthv1.Assignment) error {
+func (g *grants) swap(stored *berthv1.Alloc, to *berthv1.Assignment) error {
 	usage, err := g.usage(stored.GetNodeId())
 	if err != nil {
 		return err
@@ -33,7 +32,7 @@ func (g *grants) exchange(stored *berthv1.Alloc, to *berthv1.Assignment) error {
 		return problem.New(problem.Invalid, "assignment", "%w", err)
 	}
 	more := scheduler.Growth(stored.GetAssignment(), to)
-	if err := g.afford(stored.GetNamespace(), &more); err != nil {
+	if err := g.checkQuota(stored.GetNamespace(), &more); err != nil {
 		return err
 	}
 	old, err := scheduler.GrantOf(stored.GetAssignment())

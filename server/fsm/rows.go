@@ -15,14 +15,14 @@ import (
 // them.
 const rowVersion = 2
 
-// countedVersion is the format of entries whose placements have sequential IDs (rows.IDs). An
+// sequentialIDVersion is the format of entries whose placements have sequential IDs (rows.IDs). An
 // older server stops rather than refuse them.
-const countedVersion = 5
+const sequentialIDVersion = 5
 
 // versionOf returns the oldest format that can represent an entry.
 func versionOf(e *berthv1.LogEntry) uint32 {
 	if len(e.GetPlan().GetRows()) > 0 || len(e.GetJobRegistered().GetPlan().GetRows()) > 0 {
-		return countedVersion
+		return sequentialIDVersion
 	}
 	if e.GetJobRegistered().GetPlan() != nil ||
 		slices.ContainsFunc(e.GetPlan().GetJobs(), func(c *berthv1.JobStatusChange) bool { return c.GetSpecRevision() != 0 }) ||
@@ -41,31 +41,31 @@ func versionOf(e *berthv1.LogEntry) uint32 {
 	return 1
 }
 
-// placing places the rows of a plan independently. It is reused across entries.
-type placing struct {
+// rowPlacer places the rows of a plan independently of each other. It is reused across entries.
+type rowPlacer struct {
 	*applier
 	cohort rows.Cohort
-	into   *state.Cohort
+	writer *state.Cohort
 	job    *berthv1.Job
 	err    error // why the whole cohort cannot be placed
-	nodes  []*placingNode
-	grants []placingGrant
+	nodes  []*placerNode
+	grants []placerGrant
 
 	reader rows.PlacementReader
-	// known caches, by ID, the nodes that accept placements. It is valid until any node changes
-	// after knownSince.
-	known      map[string]*placingNode
-	knownSince uint64
+	// nodeCache holds, by ID, the nodes that accept placements. It is valid until any node changes
+	// after cacheRevision.
+	nodeCache     map[string]*placerNode
+	cacheRevision uint64
 }
 
-// placingNode is a node that rows refer to, or the reason why it accepts no placements.
-type placingNode struct {
+// placerNode is a node that rows refer to, or the reason why it accepts no placements.
+type placerNode struct {
 	state.OnNode
 	usage *topology.Usage
 	err   error
 }
 
-type placingGrant struct {
+type placerGrant struct {
 	topology.Grant
 	number int
 	claims []*berthv1.VolumeGrant
@@ -78,62 +78,62 @@ func (a *applier) placeRows(data []byte) error {
 	if len(data) == 0 {
 		return nil
 	}
-	p := a.placing
-	p.applier, p.into, p.nodes = a, nil, p.nodes[:0]
-	if changed := a.Revised(state.Topic{Table: state.TableNodes}); p.known == nil || changed != p.knownSince {
-		p.known, p.knownSince = map[string]*placingNode{}, changed
+	p := a.placer
+	p.applier, p.writer, p.nodes = a, nil, p.nodes[:0]
+	if changed := a.Revised(state.Topic{Table: state.TableNodes}); p.nodeCache == nil || changed != p.cacheRevision {
+		p.nodeCache, p.cacheRevision = map[string]*placerNode{}, changed
 	}
 	if err := p.reader.Read(data, p); err != nil {
 		return problem.New(problem.Invalid, "plan.rows", "%w", err)
 	}
-	p.end()
+	p.closeCohort()
 	return nil
 }
 
-func (p *placing) end() {
-	if p.into != nil {
-		p.into.Close()
+func (p *rowPlacer) closeCohort() {
+	if p.writer != nil {
+		p.writer.Close()
 	}
 }
 
 // Cohort implements rows.Placements.
-func (p *placing) Cohort(c rows.Cohort) {
-	p.end()
+func (p *rowPlacer) Cohort(c rows.Cohort) {
+	p.closeCohort()
 	p.cohort, p.grants = c, p.grants[:0]
-	p.job, p.err = p.jobTakes(c.Namespace, c.Job, c.JobVersion)
-	p.into = p.NewCohort(c, p.timestamp)
+	p.job, p.err = p.placeableJob(c.Namespace, c.Job, c.JobVersion)
+	p.writer = p.NewCohort(c, p.timestamp)
 }
 
 // Node implements rows.Placements.
-func (p *placing) Node(id []byte) {
-	n := p.known[string(id)]
+func (p *rowPlacer) Node(id []byte) {
+	n := p.nodeCache[string(id)]
 	if n == nil {
-		if n = p.lookUp(string(id)); n.err == nil {
-			p.known[n.ID] = n
+		if n = p.lookupNode(string(id)); n.err == nil {
+			p.nodeCache[n.ID] = n
 		}
 	}
 	p.nodes = append(p.nodes, n)
 }
 
-func (p *placing) lookUp(id string) *placingNode {
-	node, err := p.nodeTakes(id)
+func (p *rowPlacer) lookupNode(id string) *placerNode {
+	node, err := p.placeableNode(id)
 	if err != nil {
-		return &placingNode{err: err}
+		return &placerNode{err: err}
 	}
-	n := &placingNode{OnNode: state.OnNode{ID: node.GetId(), Name: node.GetName()}} // sharing the string makes later comparisons cheap
+	n := &placerNode{OnNode: state.OnNode{ID: node.GetId(), Name: node.GetName()}} // sharing the string makes later comparisons cheap
 	n.usage, n.err = p.applier.grants.usage(id)
 	return n
 }
 
 // Grant implements rows.Placements.
-func (p *placing) Grant(a *berthv1.Assignment, wire string) {
+func (p *rowPlacer) Grant(a *berthv1.Assignment, wire string) {
 	if n := len(p.grants); n < cap(p.grants) {
 		p.grants = p.grants[:n+1] // reuse the memory
 	} else {
-		p.grants = append(p.grants, placingGrant{})
+		p.grants = append(p.grants, placerGrant{})
 	}
 	g := &p.grants[len(p.grants)-1]
-	g.number, g.claims = p.into.Grant(a, wire), a.GetVolumes()
+	g.number, g.claims = p.writer.Grant(a, wire), a.GetVolumes()
 	if p.applier.grants.quotas.Counts(p.cohort.Namespace) {
 		g.use = scheduler.UseOf(a)
 	}
@@ -143,22 +143,22 @@ func (p *placing) Grant(a *berthv1.Assignment, wire string) {
 }
 
 // Run implements rows.Placements.
-func (p *placing) Run(ids *rows.IDs, row, node, grant int, first uint32, count int) {
+func (p *rowPlacer) Run(ids *rows.IDs, row, node, grant int, first uint32, count int) {
 	for i := range count {
 		p.Row(ids.At(row+i), node, grant, first+uint32(i), nil)
 	}
 }
 
 // Row implements rows.Placements.
-func (p *placing) Row(id rows.ID, node, grant int, index uint32, extra *berthv1.Alloc) {
+func (p *rowPlacer) Row(id rows.ID, node, grant int, index uint32, extra *berthv1.Alloc) {
 	n, g := p.nodes[node], &p.grants[grant]
-	err := p.settle(n, g)
-	if err == nil && !p.into.Place(id, &n.OnNode, index, g.number, extra) {
+	err := p.reserve(n, g)
+	if err == nil && !p.writer.Place(id, &n.OnNode, index, g.number, extra) {
 		n.usage.Remove(&g.Grant)
-		err = alreadyThere(id.String())
+		err = errAllocExists(id.String())
 	} else if err != nil {
-		if there := p.AllocRowOf(id); there.Exists() {
-			err = alreadyThere(id.String()) // checked first, as for messages
+		if existing := p.AllocRowOf(id); existing.Exists() {
+			err = errAllocExists(id.String()) // checked first, as for messages
 		}
 	}
 	if err != nil {
@@ -167,42 +167,42 @@ func (p *placing) Row(id rows.ID, node, grant int, index uint32, extra *berthv1.
 	}
 	p.applier.grants.quotas.HoldUse(p.cohort.Namespace, n.ID, &g.use)
 	if !extra.GetIncoming() {
-		p.succeeds(extra.GetPreviousAlloc(), id.String)
+		p.setSuccessor(extra.GetPreviousAlloc(), id.String)
 	}
 }
 
-// settle makes the checks of applier.settle in the same order. On success, the grant is taken but
+// reserve runs the checks of applier.reserve in the same order. On success, the grant is taken but
 // the quota is not yet charged.
-func (p *placing) settle(n *placingNode, g *placingGrant) error {
+func (p *rowPlacer) reserve(n *placerNode, g *placerGrant) error {
 	if p.err != nil {
 		return p.err
 	}
 	if n.err != nil {
 		return n.err
 	}
-	if err := p.admitted(p.job, n.ID, n.Name); err != nil {
+	if err := p.checkReservation(p.job, n.ID, n.Name); err != nil {
 		return err
 	}
-	if err := p.volumesServed(n.ID, g.claims); err != nil {
+	if err := p.checkVolumes(n.ID, g.claims); err != nil {
 		return err
 	}
 	if g.err != nil {
 		return g.err
 	}
-	if err := p.applier.grants.afford(p.cohort.Namespace, &g.use); err != nil {
+	if err := p.applier.grants.checkQuota(p.cohort.Namespace, &g.use); err != nil {
 		return err
 	}
 	return p.applier.grants.take(n.usage, n.ID, &g.Grant)
 }
 
-// reporting applies the rows of a report.
-type reporting struct{ *applier }
+// reportApplier applies the rows of a report.
+type reportApplier struct{ *applier }
 
 // Update implements rows.Reports.
-func (r reporting) Update(u *berthv1.AllocStatusUpdate) { r.reported(u) }
+func (r reportApplier) Update(u *berthv1.AllocStatusUpdate) { r.applyReport(u) }
 
 // Plain implements rows.Reports.
-func (r reporting) Plain(id rows.ID, status berthv1.Alloc_Status, at int64) {
+func (r reportApplier) Plain(id rows.ID, status berthv1.Alloc_Status, at int64) {
 	stored := r.AllocRowOf(id)
 	if !stored.Exists() || (stored.Ended() && !ended(status)) || berthv1.Alloc_Status_name[int32(status)] == "" {
 		return

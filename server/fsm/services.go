@@ -4,25 +4,25 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// offers stores the service instances that an agent reports for an allocation. Duplicates and
+// setServices stores the service instances that an agent reports for an allocation. Duplicates and
 // services that its group does not declare are dropped.
-func (a *applier) offers(alloc string, reported []*berthv1.ServiceInstance) {
+func (a *applier) setServices(alloc string, reported []*berthv1.ServiceInstance) {
 	row := a.AllocRow(alloc)
 	if !row.Exists() {
 		return
 	}
-	may := map[string]bool{}
+	declared := map[string]bool{}
 	for _, g := range a.JobVersion(row.Namespace(), row.Job(), row.JobVersion()).GetGroups() {
 		if g.GetName() == row.Group() {
 			for _, s := range g.GetServices() {
-				may[s.GetName()] = true
+				declared[s.GetName()] = true
 			}
 		}
 	}
 	var offered []*berthv1.ServiceInstance
 	for _, i := range reported {
-		if may[i.GetService()] {
-			may[i.GetService()] = false
+		if declared[i.GetService()] {
+			declared[i.GetService()] = false
 			offered = append(offered, i)
 		}
 	}

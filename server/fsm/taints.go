@@ -6,9 +6,9 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-// taintsAfter returns a node's sorted operator taints after removals ("key" or "key=value") and
+// applyTaints returns a node's sorted operator taints after removals ("key" or "key=value") and
 // additions. An added taint replaces one with the same key and value.
-func taintsAfter(taints, add []*berthv1.Taint, remove []string) []*berthv1.Taint {
+func applyTaints(taints, add []*berthv1.Taint, remove []string) []*berthv1.Taint {
 	var out []*berthv1.Taint
 	for _, t := range taints {
 		same := func(x *berthv1.Taint) bool { return x.GetKey() == t.GetKey() && x.GetValue() == t.GetValue() }

@@ -12,12 +12,12 @@ func (a *applier) variableSet(f *berthv1.VariableSet) error {
 	}
 	stored := a.Variable(v.GetNamespace(), v.GetName())
 	if f.GetCheck() && stored.GetModifyRevision() != f.GetCheckRevision() {
-		return checkFailed("variable "+v.GetName(), f.GetCheckRevision(), stored.GetModifyRevision())
+		return revisionConflict("variable "+v.GetName(), f.GetCheckRevision(), stored.GetModifyRevision())
 	}
 	if err := checkKey(a.Keyring(), v); err != nil {
 		return err
 	}
-	a.PutVariable(revised(v, func(n *berthv1.Variable) {
+	a.PutVariable(cloneWith(v, func(n *berthv1.Variable) {
 		n.CreateRevision = a.Revision()
 		if stored != nil {
 			n.CreateRevision = stored.GetCreateRevision()
@@ -33,7 +33,7 @@ func (a *applier) variableDeleted(f *berthv1.VariableDeleted) error {
 	case stored == nil:
 		return problem.New(problem.NotFound, "variable", "variable %q not found in namespace %q", f.GetName(), f.GetNamespace())
 	case f.GetCheck() && stored.GetModifyRevision() != f.GetCheckRevision():
-		return checkFailed("variable "+f.GetName(), f.GetCheckRevision(), stored.GetModifyRevision())
+		return revisionConflict("variable "+f.GetName(), f.GetCheckRevision(), stored.GetModifyRevision())
 	}
 	a.DeleteVariable(f.GetNamespace(), f.GetName())
 	return nil

@@ -59,7 +59,7 @@ func (a *applier) reserveVolume(f *berthv1.VolumeChanged, stored *berthv1.Volume
 	return nil
 }
 
-// inService reports whether v is the volume that jobs mean by its name.
+// inService reports whether jobs that name the volume resolve to v.
 func inService(v *berthv1.Volume) bool {
 	return v.GetStatus() == berthv1.Volume_ready || v.GetStatus() == berthv1.Volume_unavailable
 }
@@ -72,7 +72,7 @@ func (a *applier) newVolume(namespace, name string, node *berthv1.Node) *berthv1
 }
 
 func (a *applier) setVolumeStatus(v *berthv1.Volume, status berthv1.Volume_Status, reason string) {
-	a.PutVolume(revised(v, func(n *berthv1.Volume) { n.Status, n.StatusReason, n.ModifyRevision = status, reason, a.Revision() }))
+	a.PutVolume(cloneWith(v, func(n *berthv1.Volume) { n.Status, n.StatusReason, n.ModifyRevision = status, reason, a.Revision() }))
 }
 
 // admitVolume makes a volume ready, unless its name is in service on another node.
@@ -95,7 +95,7 @@ func (a *applier) detachVolume(v *berthv1.Volume) error {
 	}
 	a.DeleteVolume(v)
 	if node != nil {
-		a.PutNode(revised(node, func(n *berthv1.Node) {
+		a.PutNode(cloneWith(node, func(n *berthv1.Node) {
 			gone := n.Volume(v.GetNamespace(), v.GetName())
 			n.Volumes = slices.DeleteFunc(n.Volumes, func(x *berthv1.Volume) bool { return x == gone })
 			n.ModifyRevision = a.Revision()
@@ -136,7 +136,7 @@ func (a *applier) syncVolumes(node *berthv1.Node) {
 			continue
 		}
 		if status := a.volumeReported(node, reported); status != reported.GetStatus() {
-			node = revised(node, func(n *berthv1.Node) { n.Volumes[i].Status, n.ModifyRevision = status, a.Revision() })
+			node = cloneWith(node, func(n *berthv1.Node) { n.Volumes[i].Status, n.ModifyRevision = status, a.Revision() })
 			a.PutNode(node)
 		}
 	}
@@ -149,7 +149,7 @@ func (a *applier) volumeReported(node *berthv1.Node, reported *berthv1.Volume) b
 		v = a.newVolume(reported.GetNamespace(), reported.GetName(), node)
 	}
 	changed := v.GetPath() != reported.GetPath() || v.GetNodeName() != node.GetName()
-	v = revised(v, func(n *berthv1.Volume) { n.Path, n.NodeName = reported.GetPath(), node.GetName() })
+	v = cloneWith(v, func(n *berthv1.Volume) { n.Path, n.NodeName = reported.GetPath(), node.GetName() })
 	switch status := v.GetStatus(); {
 	case status == berthv1.Volume_creating, status == berthv1.Volume_unavailable:
 		a.admitVolume(v)
@@ -159,12 +159,12 @@ func (a *applier) volumeReported(node *berthv1.Node, reported *berthv1.Volume) b
 	return a.Volume(v.GetNamespace(), v.GetName(), node.GetId()).GetStatus()
 }
 
-// volumesServed returns an error if a placement claims a volume that its node cannot serve.
-func (a *applier) volumesServed(nodeID string, claims []*berthv1.VolumeGrant) error {
+// checkVolumes returns an error if a placement claims a volume that its node cannot serve.
+func (a *applier) checkVolumes(nodeID string, claims []*berthv1.VolumeGrant) error {
 	for _, claim := range claims {
 		node := a.Node(nodeID)
-		if why := scheduler.VolumeRefuses(node, claim); why != "" {
-			return problem.New(problem.Conflict, "node "+node.GetName(), "%s", why)
+		if reason := scheduler.VolumeRefuses(node, claim); reason != "" {
+			return problem.New(problem.Conflict, "node "+node.GetName(), "%s", reason)
 		}
 	}
 	return nil

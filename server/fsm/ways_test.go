@@ -140,9 +140,9 @@ func TestEveryWayOfPlacingIsCheckedAlike(t *testing.T) {
 			if len(placed["atomic rows"]) > 0 {
 				t.Fatalf("seed %d, entry %d: %v of a gang are placed, %v are refused", seed, i, placed["atomic rows"], refused["rows"])
 			}
-			for id, why := range refused["atomic rows"] {
-				if was := refused["rows"][id]; why != was && was != "" && !strings.HasSuffix(why, together) {
-					t.Fatalf("seed %d, entry %d: %s alone: %q, in a gang: %q", seed, i, id, was, why)
+			for id, reason := range refused["atomic rows"] {
+				if was := refused["rows"][id]; reason != was && was != "" && !strings.HasSuffix(reason, together) {
+					t.Fatalf("seed %d, entry %d: %s alone: %q, in a gang: %q", seed, i, id, was, reason)
 				}
 			}
 		}

@@ -29,11 +29,11 @@ import (
 )
 
 const (
-	// spare is the disk space to leave free, because the Raft log shares the disk.
-	spare = 1 << 30
-	// grace is the minimum age of an unreferenced file before it is removed. An import writes the
+	// minFreeBytes is the disk space to leave free, because the Raft log shares the disk.
+	minFreeBytes = 1 << 30
+	// pruneGrace is the minimum age of an unreferenced file before it is removed. An import writes the
 	// file before the image exists.
-	grace = time.Hour
+	pruneGrace = time.Hour
 )
 
 // Store holds the image files.
@@ -90,7 +90,7 @@ func (s *Store) Keep(now time.Time, wanted func(digest string) bool) error {
 	var all error
 	for _, e := range entries {
 		info, err := e.Info()
-		if err != nil || wanted("sha256:"+e.Name()) || now.Sub(info.ModTime()) < grace {
+		if err != nil || wanted("sha256:"+e.Name()) || now.Sub(info.ModTime()) < pruneGrace {
 			continue
 		}
 		if err := os.Remove(filepath.Join(s.dir, "sha256", e.Name())); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -102,12 +102,12 @@ func (s *Store) Keep(now time.Time, wanted func(digest string) bool) error {
 
 // Incoming is an image that is being written.
 type Incoming struct {
-	store  *Store
-	file   *os.File
-	size   int64
-	looked int64 // size at the last free-space check
-	sha256 hash.Hash
-	sha512 hash.Hash
+	store     *Store
+	file      *os.File
+	size      int64
+	checkedAt int64 // size at the last free-space check
+	sha256    hash.Hash
+	sha512    hash.Hash
 }
 
 // Begin starts writing an image. The caller must call Abort, which does nothing after Commit.
@@ -117,31 +117,31 @@ func (s *Store) Begin() (*Incoming, error) {
 		return nil, fmt.Errorf("creating an image file: %w", err)
 	}
 	in := &Incoming{store: s, file: f, sha256: sha256.New(), sha512: sha512.New()}
-	if err := in.room(); err != nil {
+	if err := in.checkFreeSpace(); err != nil {
 		in.Abort()
 		return nil, err
 	}
 	return in, nil
 }
 
-// room returns an error if the disk is nearly full.
-func (in *Incoming) room() error {
+// checkFreeSpace returns an error if the disk is nearly full.
+func (in *Incoming) checkFreeSpace() error {
 	var disk unix.Statfs_t
 	if err := unix.Statfs(in.store.dir, &disk); err != nil {
 		return fmt.Errorf("checking free space: %w", err)
 	}
-	if free := int64(disk.Bavail) * disk.Bsize; free < spare {
-		return problem.New(problem.Exhausted, "", "no space for images: %d MiB are free on the server's disk, and %d are reserved", free>>20, int64(spare)>>20).
+	if free := int64(disk.Bavail) * disk.Bsize; free < minFreeBytes {
+		return problem.New(problem.Exhausted, "", "no space for images: %d MiB are free on the server's disk, and %d are reserved", free>>20, int64(minFreeBytes)>>20).
 			WithRemedy("delete images, or give the server a larger disk")
 	}
-	in.looked = in.size
+	in.checkedAt = in.size
 	return nil
 }
 
 // Write appends to the image.
 func (in *Incoming) Write(p []byte) (int, error) {
-	if in.size-in.looked >= 64<<20 {
-		if err := in.room(); err != nil {
+	if in.size-in.checkedAt >= 64<<20 {
+		if err := in.checkFreeSpace(); err != nil {
 			return 0, err
 		}
 	}
@@ -180,7 +180,7 @@ func (in *Incoming) Check(checksum string) error {
 		return problem.New(problem.Invalid, "checksum", "%q is neither sha256:... nor sha512:...", checksum)
 	}
 	if !strings.EqualFold(got, want) {
-		return problem.New(problem.Invalid, "checksum", "it does not match: received %s:%s", kind, got)
+		return problem.New(problem.Invalid, "checksum", "checksum mismatch: received %s:%s", kind, got)
 	}
 	return nil
 }

@@ -56,7 +56,7 @@ func (p *Pool) Conn(address string) (*grpc.ClientConn, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
-		return nil, errClosing()
+		return nil, ShuttingDown()
 	}
 	if conn := p.conns[address]; conn != nil {
 		return conn, nil
@@ -82,7 +82,7 @@ func (p *Pool) Ready(ctx context.Context, address string) (*grpc.ClientConn, err
 		case connectivity.TransientFailure:
 			return nil, problem.New(problem.Unavailable, "", "no connection to %s", address)
 		case connectivity.Shutdown:
-			return nil, errClosing()
+			return nil, ShuttingDown()
 		case connectivity.Idle:
 			conn.Connect()
 		}
@@ -104,7 +104,7 @@ func (p *Pool) Close() {
 	clear(p.conns)
 }
 
-// errClosing is returned while this server shuts down.
-func errClosing() error {
+// ShuttingDown returns the error for calls that arrive while this server shuts down.
+func ShuttingDown() error {
 	return problem.New(problem.Unavailable, "", "this server is shutting down").WithRemedy("use another server")
 }

@@ -8,7 +8,7 @@ func ParseID[T string | []byte](s T) (id ID, ok bool) {
 	if len(s) != 36 || s[8] != '-' || s[13] != '-' || s[18] != '-' || s[23] != '-' {
 		return id, false
 	}
-	for i, at := range digitsAt {
+	for i, at := range digitOffsets {
 		hi, lo := HexValue(s[at]), HexValue(s[at+1])
 		if hi|lo == notHex {
 			return ID{}, false
@@ -18,8 +18,8 @@ func ParseID[T string | []byte](s T) (id ID, ok bool) {
 	return id, true
 }
 
-// digitsAt is the offset of each byte's two digits in the canonical form.
-var digitsAt = [16]uint8{0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34}
+// digitOffsets is the offset of each byte's two digits in the canonical form.
+var digitOffsets = [16]uint8{0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34}
 
 const hexDigits = "0123456789abcdef"
 
@@ -47,7 +47,7 @@ func (id ID) String() string {
 
 // Text returns the canonical form.
 func (id ID) Text() (b [36]byte) {
-	for i, at := range digitsAt {
+	for i, at := range digitOffsets {
 		b[at], b[at+1] = hexDigits[id[i]>>4], hexDigits[id[i]&15]
 	}
 	b[8], b[13], b[18], b[23] = '-', '-', '-', '-'

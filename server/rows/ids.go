@@ -12,9 +12,9 @@ import (
 // entry's allocations together.
 type IDs struct {
 	base ID
-	// first is set for format 1, in which the nth ID is n encrypted with the base as an AES-128
+	// v1Cipher is set for format 1, in which the nth ID is n encrypted with the base as an AES-128
 	// key.
-	first cipher.Block
+	v1Cipher cipher.Block
 }
 
 // NewIDs returns the IDs for a base.
@@ -24,8 +24,8 @@ func NewIDs(base ID) *IDs {
 	return &IDs{base: base}
 }
 
-// idsOf returns the IDs for a placement format.
-func idsOf(version byte, base ID) *IDs {
+// idsForFormat returns the IDs for a placement format.
+func idsForFormat(version byte, base ID) *IDs {
 	if version != 1 {
 		return NewIDs(base)
 	}
@@ -33,13 +33,13 @@ func idsOf(version byte, base ID) *IDs {
 	if err != nil {
 		panic(err) // only possible with a wrong key length
 	}
-	return &IDs{first: block}
+	return &IDs{v1Cipher: block}
 }
 
 // At returns the nth ID. n must be below MaxRows.
 func (d *IDs) At(n int) ID {
-	if d.first != nil {
-		return d.firstAt(n)
+	if d.v1Cipher != nil {
+		return d.v1At(n)
 	}
 	const golden = 0x9E3779B1 // odd, so the prefixes within an entry are distinct
 	id := d.base
@@ -48,9 +48,9 @@ func (d *IDs) At(n int) ID {
 	return id
 }
 
-func (d *IDs) firstAt(n int) (id ID) {
+func (d *IDs) v1At(n int) (id ID) {
 	binary.BigEndian.PutUint64(id[8:], uint64(n))
-	d.first.Encrypt(id[:], id[:])
+	d.v1Cipher.Encrypt(id[:], id[:])
 	id[6] = id[6]&0x0f | 0x40
 	id[8] = id[8]&0x3f | 0x80
 	return id

@@ -39,11 +39,11 @@ type Cohort struct {
 
 // PlacementWriter encodes placements.
 type PlacementWriter struct {
-	draft
-	ids    *IDs
-	rows   int
-	cohort Cohort
-	begun  bool
+	writerBuffer
+	ids       *IDs
+	rows      int
+	cohort    Cohort
+	hasCohort bool
 
 	lastNode string
 	nodeNum  uint64
@@ -57,19 +57,19 @@ type PlacementWriter struct {
 	run  run    // pending run
 }
 
-// draft is the writer's buffer. The next writer reuses it.
-type draft struct {
+// writerBuffer is the writer's buffer. The next writer reuses it.
+type writerBuffer struct {
 	buf   []byte
 	nodes map[string]uint64
 }
 
-var drafts = sync.Pool{New: func() any { return &draft{nodes: map[string]uint64{}} }}
+var bufferPool = sync.Pool{New: func() any { return &writerBuffer{nodes: map[string]uint64{}} }}
 
 type run struct{ node, first, grant, count uint64 }
 
 // NewPlacementWriter returns a writer. The ID base must be random.
 func NewPlacementWriter(base ID) *PlacementWriter {
-	w := &PlacementWriter{draft: *drafts.Get().(*draft), ids: NewIDs(base)}
+	w := &PlacementWriter{writerBuffer: *bufferPool.Get().(*writerBuffer), ids: NewIDs(base)}
 	w.buf = append(append(w.buf[:0], PlacementVersion), base[:]...)
 	return w
 }
@@ -83,11 +83,11 @@ func (w *PlacementWriter) Size() int { return len(w.buf) + 5*binary.MaxVarintLen
 
 // Cohort sets the fields that the following rows share.
 func (w *PlacementWriter) Cohort(c Cohort) {
-	if w.begun && c == w.cohort {
+	if w.hasCohort && c == w.cohort {
 		return
 	}
 	w.flush()
-	w.cohort, w.begun, w.next = c, true, 0
+	w.cohort, w.hasCohort, w.next = c, true, 0
 	clear(w.grants)
 	clear(w.recent[:])
 	w.buf = append(w.buf, recordCohort)
@@ -105,7 +105,7 @@ func (w *PlacementWriter) Add(nodeID string, index uint32, grant *berthv1.Assign
 	w.rows++
 	if extra != nil {
 		w.flush()
-		w.place(recordRow, node, uint64(index), number)
+		w.appendRecord(recordRow, node, uint64(index), number)
 		w.scratch, _ = proto.MarshalOptions{Deterministic: true}.MarshalAppend(w.scratch[:0], extra) // it fails only on invalid UTF-8
 		w.buf = appendBytes(w.buf, w.scratch)
 		return id
@@ -119,7 +119,7 @@ func (w *PlacementWriter) Add(nodeID string, index uint32, grant *berthv1.Assign
 	return id
 }
 
-func (w *PlacementWriter) place(record byte, node, index, grant uint64) {
+func (w *PlacementWriter) appendRecord(record byte, node, index, grant uint64) {
 	w.buf = append(w.buf, record)
 	w.buf = binary.AppendUvarint(w.buf, node)
 	w.buf = binary.AppendVarint(w.buf, int64(index)-int64(w.next))
@@ -130,7 +130,7 @@ func (w *PlacementWriter) place(record byte, node, index, grant uint64) {
 // flush writes the pending run.
 func (w *PlacementWriter) flush() {
 	if r := w.run; r.count > 0 {
-		w.place(recordRun, r.node, r.first, r.grant)
+		w.appendRecord(recordRun, r.node, r.first, r.grant)
 		w.buf = binary.AppendUvarint(w.buf, r.count)
 		w.next = r.first + r.count
 		w.run = run{}
@@ -178,10 +178,10 @@ func (w *PlacementWriter) grant(a *berthv1.Assignment) uint64 {
 // Bytes finishes writing and returns the encoding.
 func (w *PlacementWriter) Bytes() []byte {
 	if w.flush(); w.nodes != nil {
-		used := w.draft
-		w.draft = draft{buf: slices.Clone(used.buf)}
+		used := w.writerBuffer
+		w.writerBuffer = writerBuffer{buf: slices.Clone(used.buf)}
 		clear(used.nodes)
-		drafts.Put(&used)
+		bufferPool.Put(&used)
 	}
 	return w.buf
 }

@@ -36,10 +36,10 @@ type decodedGrant struct {
 	wire    string
 }
 
-// maxRemembered limits PlacementReader.size. The cache is cleared when it is exceeded.
-const maxRemembered = 128 << 10
+// maxGrantCacheBytes limits PlacementReader.size. The cache is cleared when it is exceeded.
+const maxGrantCacheBytes = 128 << 10
 
-func (p *PlacementReader) grant(r *in) decodedGrant {
+func (p *PlacementReader) grant(r *decoder) decodedGrant {
 	wire := r.bytes()
 	g, known := p.grants[string(wire)]
 	if known || r.err != nil {
@@ -50,7 +50,7 @@ func (p *PlacementReader) grant(r *in) decodedGrant {
 		r.fail("decoding a grant: %w", err)
 		return g
 	}
-	if p.size += len(wire); p.grants == nil || p.size > maxRemembered {
+	if p.size += len(wire); p.grants == nil || p.size > maxGrantCacheBytes {
 		p.grants, p.size = map[string]decodedGrant{}, len(wire)
 	}
 	p.grants[g.wire] = g
@@ -59,9 +59,9 @@ func (p *PlacementReader) grant(r *in) decodedGrant {
 
 // Read delivers placements until the end of the input or the first error.
 func (p *PlacementReader) Read(data []byte, to Placements) error {
-	r := in{b: data}
+	r := decoder{b: data}
 	version := r.version(PlacementVersion)
-	ids := idsOf(version, r.id())
+	ids := idsForFormat(version, r.id())
 	next, rows, nodes, grants, cohort := uint64(0), 0, uint64(0), uint64(0), false
 	place := func() (node, grant, index uint64) {
 		node = r.uint(math.MaxUint32)
@@ -76,7 +76,7 @@ func (p *PlacementReader) Read(data []byte, to Placements) error {
 		switch record := r.byte(); record {
 		case recordCohort:
 			c := Cohort{Namespace: string(r.bytes()), Job: string(r.bytes()), Group: string(r.bytes()), EvalID: string(r.bytes()), JobVersion: r.uint(math.MaxUint32)}
-			if cohort, next, grants = true, 0, 0; r.err == nil && validText(&r, c.Namespace, c.Job, c.Group, c.EvalID) {
+			if cohort, next, grants = true, 0, 0; r.err == nil && checkUTF8(&r, c.Namespace, c.Job, c.Group, c.EvalID) {
 				to.Cohort(c)
 			}
 		case recordNode:

@@ -91,7 +91,7 @@ type Reports interface {
 
 // ReadReports delivers reports until the end of the input or the first error.
 func ReadReports(data []byte, to Reports) error {
-	r := in{b: data}
+	r := decoder{b: data}
 	r.version(ReportVersion)
 	last := int64(0)
 	for rows := 0; r.err == nil && len(r.b) > 0; rows++ {
@@ -122,16 +122,16 @@ func ReadReports(data []byte, to Reports) error {
 
 // ToUpdates decodes reports into messages.
 func ToUpdates(data []byte) ([]*berthv1.AllocStatusUpdate, error) {
-	var l updates
+	var l updateCollector
 	err := ReadReports(data, &l)
 	return l, err
 }
 
-type updates []*berthv1.AllocStatusUpdate
+type updateCollector []*berthv1.AllocStatusUpdate
 
-func (l *updates) Update(u *berthv1.AllocStatusUpdate) { *l = append(*l, u) }
+func (l *updateCollector) Update(u *berthv1.AllocStatusUpdate) { *l = append(*l, u) }
 
-func (l *updates) Plain(id ID, status berthv1.Alloc_Status, at int64) {
+func (l *updateCollector) Plain(id ID, status berthv1.Alloc_Status, at int64) {
 	t := &timestamppb.Timestamp{Seconds: at / 1e9, Nanos: int32(at % 1e9)}
 	if t.Nanos < 0 {
 		t.Seconds, t.Nanos = t.Seconds-1, t.Nanos+1e9

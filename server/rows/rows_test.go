@@ -93,7 +93,7 @@ func TestIDsDifferAndAreUUIDs(t *testing.T) {
 		}
 		seen[id] = true
 	}
-	for ids, want := range map[*IDs]string{idsOf(1, base): "dbf18411-2eb9-4116-9971-2bafcff2ab24", ids: "01020304-0506-4708-890a-0b0c0d0e0000"} {
+	for ids, want := range map[*IDs]string{idsForFormat(1, base): "dbf18411-2eb9-4116-9971-2bafcff2ab24", ids: "01020304-0506-4708-890a-0b0c0d0e0000"} {
 		if first := ids.At(0).String(); first != want {
 			t.Errorf("the first is %s now, not %s: servers would differ about what a log says", first, want)
 		}
@@ -108,7 +108,7 @@ func TestPlacementsInFormat1AreRead(t *testing.T) {
 	if err != nil || len(got) != len(want) {
 		t.Fatalf("%d of %d, %v", len(got), len(want), err)
 	}
-	ids := idsOf(1, base)
+	ids := idsForFormat(1, base)
 	for i := range got {
 		if want[i].Id = ids.At(i).String(); !proto.Equal(got[i], want[i]) {
 			t.Errorf("row %d: got %v, want %v", i, got[i], want[i])
@@ -273,13 +273,13 @@ func BenchmarkPlacements(b *testing.B) {
 // A reader returns the right grant for each row, cached or not, and its cache stays bounded.
 func TestAReaderRemembersGrantsWithinItsBound(t *testing.T) {
 	var reader PlacementReader
-	const different = 2 * maxRemembered / 1000
+	const different = 2 * maxGrantCacheBytes / 1000
 	for i := range uint64(2 * different) {
 		want := &berthv1.Assignment{DiskMib: i / 2, Tasks: []*berthv1.TaskGrant{{Task: string(make([]byte, 1000))}}}
 		w := NewPlacementWriter(ID{})
 		w.Cohort(Cohort{Job: "j"})
 		w.Add("n", 0, want, nil)
-		var got messages
+		var got allocCollector
 		if err := reader.Read(w.Bytes(), &got); err != nil || !proto.Equal(got.allocs[0].GetAssignment(), want) {
 			t.Fatalf("entry %d: %v, %v", i, got.allocs, err)
 		}

@@ -17,18 +17,18 @@ const scheduledName = "20060102-150405"
 
 // Scheduled returns the child job for a scheduled time.
 func Scheduled(parent *berthv1.Job, at time.Time) *berthv1.Job {
-	child := childOf(parent, at.UTC().Format(scheduledName))
+	child := newChild(parent, at.UTC().Format(scheduledName))
 	child.ScheduledTime = timestamppb.New(at)
 	return child
 }
 
 // Forced returns the child job for a manual run of a schedule. id is 8 random characters.
-func Forced(parent *berthv1.Job, id string) *berthv1.Job { return childOf(parent, "force-"+id) }
+func Forced(parent *berthv1.Job, id string) *berthv1.Job { return newChild(parent, "force-"+id) }
 
 // Dispatched returns the child job for a dispatch of a parameterized job. id is 8 random
 // characters.
 func Dispatched(parent *berthv1.Job, id string, payload []byte, meta map[string]string, token string) *berthv1.Job {
-	child := childOf(parent, id)
+	child := newChild(parent, id)
 	child.Payload, child.DispatchToken = payload, token
 	child.Meta = map[string]string{}
 	for _, key := range parent.GetParameters().GetOptional() {
@@ -41,8 +41,8 @@ func Dispatched(parent *berthv1.Job, id string, payload []byte, meta map[string]
 	return child
 }
 
-// childOf returns a new job that runs its parent's spec once.
-func childOf(parent *berthv1.Job, name string) *berthv1.Job {
+// newChild returns a new job that runs its parent's spec once.
+func newChild(parent *berthv1.Job, name string) *berthv1.Job {
 	child := proto.CloneOf(parent)
 	child.Name, child.Parent = parent.GetName()+"."+name, parent.GetName()
 	child.Schedule, child.Parameters, child.LastScheduled = nil, nil, nil
@@ -62,19 +62,19 @@ func NewEvaluation(job *berthv1.Job, id string, at time.Time) *berthv1.Evaluatio
 	}
 }
 
-// stoppedAtOnce is the number of children stopped per entry. Each takes up to 300 bytes.
-const stoppedAtOnce = 150
+// stopsPerEntry is the number of children stopped per entry. Each takes up to 300 bytes.
+const stopsPerEntry = 150
 
-// StopFacts returns the facts that stop a job's children. Each fits in one entry.
+// StopFacts returns the commands that stop a job's children. Each fits in one log entry.
 func StopFacts(children []*berthv1.Job, newID func() string, at time.Time) []*berthv1.ScheduleRun {
-	var facts []*berthv1.ScheduleRun
-	for some := range slices.Chunk(children, stoppedAtOnce) {
-		f := &berthv1.ScheduleRun{Namespace: some[0].GetNamespace(), Job: some[0].GetParent()}
-		for _, child := range some {
+	var commands []*berthv1.ScheduleRun
+	for chunk := range slices.Chunk(children, stopsPerEntry) {
+		f := &berthv1.ScheduleRun{Namespace: chunk[0].GetNamespace(), Job: chunk[0].GetParent()}
+		for _, child := range chunk {
 			f.Replaced = append(f.Replaced, child.GetName())
 			f.ReplacedEvaluations = append(f.ReplacedEvaluations, NewEvaluation(child, newID(), at))
 		}
-		facts = append(facts, f)
+		commands = append(commands, f)
 	}
-	return facts
+	return commands
 }

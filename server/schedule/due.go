@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	// onTime is how late a run can start without counting as missed. It covers a leader election.
-	onTime = time.Minute
-	// catchUpMost limits catch_up = "all" to this many of the most recent missed times.
-	catchUpMost = 100
+	// lateTolerance is how late a run can start without counting as missed. It covers a leader election.
+	lateTolerance = time.Minute
+	// maxCatchUp limits catch_up = "all" to this many of the most recent missed times.
+	maxCatchUp = 100
 )
 
 // due returns the times to run now, oldest first, and the latest time that has passed, or zero.
@@ -22,19 +22,19 @@ func due(times *cron.Schedule, catchUp string, last, now time.Time) (run []time.
 	if first.IsZero() || first.After(now) {
 		return nil, time.Time{}
 	}
-	run = times.Newest(last, now, catchUpMost)
+	run = times.Newest(last, now, maxCatchUp)
 	newest = run[len(run)-1]
 	switch {
-	case now.Sub(first) <= onTime, catchUp == "all":
+	case now.Sub(first) <= lateTolerance, catchUp == "all":
 		return run, newest
-	case catchUp == "none" && now.Sub(newest) > onTime:
+	case catchUp == "none" && now.Sub(newest) > lateTolerance:
 		return nil, newest
 	}
 	return run[len(run)-1:], newest
 }
 
-// lastOf returns the time after which a job's schedule continues.
-func lastOf(job *berthv1.Job) time.Time {
+// lastScheduled returns the time after which a job's schedule continues.
+func lastScheduled(job *berthv1.Job) time.Time {
 	if job.GetLastScheduled() == nil {
 		return job.GetSubmitTime().AsTime()
 	}
@@ -44,17 +44,17 @@ func lastOf(job *berthv1.Job) time.Time {
 // Next returns a job's next scheduled time after now. It is zero if there is none, or if the job
 // is stopped or paused.
 func Next(job *berthv1.Job, now time.Time) time.Time {
-	times, err := timesOf(job)
+	times, err := parseSchedule(job)
 	if err != nil || job.GetStopped() || job.GetSchedule().GetPaused() {
 		return time.Time{}
 	}
-	if last := lastOf(job); last.After(now) {
+	if last := lastScheduled(job); last.After(now) {
 		now = last
 	}
 	return times.Next(now)
 }
 
-func timesOf(job *berthv1.Job) (*cron.Schedule, error) {
+func parseSchedule(job *berthv1.Job) (*cron.Schedule, error) {
 	return cron.Parse(job.GetSchedule().GetCrons(), job.GetSchedule().GetTimeZone())
 }
 
@@ -64,7 +64,7 @@ func Begin(job, stored *berthv1.Job, now time.Time) time.Time {
 	if stored.GetSchedule() == nil || stored.GetStopped() || stored.GetSchedule().GetPaused() || !sameTimes(job, stored) {
 		return now
 	}
-	return lastOf(stored)
+	return lastScheduled(stored)
 }
 
 // sameTimes reports whether two jobs' schedules fire at the same times.

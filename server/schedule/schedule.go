@@ -1,12 +1,12 @@
 // Package schedule launches scheduled jobs on the leader. Each scheduled time registers a child
 // job.
 //
-// A time runs exactly once, regardless of leader and clock changes. One fact both creates the
-// child and records the time, and the FSM ignores it unless the time is after the job's
+// Each time runs exactly once, regardless of leader and clock changes. One log entry both creates
+// the child and records the time, and the FSM ignores it unless the time is after the job's
 // last_scheduled. A Runner therefore has no state of its own. It is created when the server
 // becomes the leader and discarded afterwards.
 //
-// child.go also builds the facts with which the API forces, dispatches and stops children.
+// child.go also builds the commands with which the API forces, dispatches and stops children.
 package schedule
 
 import (
@@ -27,16 +27,16 @@ import (
 )
 
 const (
-	// lookEvery is how often an idle Runner checks the clock, which may have been changed.
-	lookEvery = 30 * time.Second
-	// tryAgain is the delay after a failed proposal.
-	tryAgain = time.Second
-	// atOnce is the number of concurrent launches. Many jobs are due at midnight, and each entry
+	// pollInterval is how often an idle Runner checks the clock, which may have been changed.
+	pollInterval = 30 * time.Second
+	// retryDelay is the delay after a failed proposal.
+	retryDelay = time.Second
+	// maxConcurrentLaunches is the number of concurrent launches. Many jobs are due at midnight, and each entry
 	// waits for a disk sync.
-	atOnce = 64
+	maxConcurrentLaunches = 64
 )
 
-// Proposer commits facts. The Store has applied the entry when Propose returns.
+// Proposer commits log entries. The Store has applied the entry when Propose returns.
 type Proposer interface {
 	Propose(ctx context.Context, entry *berthv1.LogEntry) (fsm.Result, error)
 }
@@ -46,13 +46,13 @@ type Runner struct {
 	store    *state.Store
 	proposer Proposer
 	log      *slog.Logger
-	known    map[jobKey]timetable
+	jobs     map[jobKey]scheduledJob
 }
 
 type jobKey struct{ namespace, name string }
 
-// timetable is a scheduled job and its next time, or zero.
-type timetable struct {
+// scheduledJob is a scheduled job and its next time, or zero.
+type scheduledJob struct {
 	job   *berthv1.Job
 	times *cron.Schedule // nil if the schedule is invalid
 	next  time.Time
@@ -67,12 +67,12 @@ func New(store *state.Store, proposer Proposer, log *slog.Logger) *Runner {
 func (r *Runner) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		watch := r.store.Watch(state.Topic{Table: state.TableSchedules})
-		r.read(r.store.View())
-		wake := time.Now().Add(lookEvery)
+		r.loadJobs(r.store.View())
+		wake := time.Now().Add(pollInterval)
 		if !r.runDue(ctx, time.Now()) {
-			wake = time.Now().Add(tryAgain)
+			wake = time.Now().Add(retryDelay)
 		}
-		for _, t := range r.known {
+		for _, t := range r.jobs {
 			if !t.next.IsZero() && t.next.After(time.Now()) && t.next.Before(wake) {
 				wake = t.next
 			}
@@ -89,29 +89,29 @@ func (r *Runner) Run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// read loads the scheduled jobs. Stored jobs are immutable, so an identical pointer means no
+// loadJobs loads the scheduled jobs. Stored jobs are immutable, so an identical pointer means no
 // change.
-func (r *Runner) read(view *state.View) {
-	before := r.known
-	r.known = make(map[jobKey]timetable, len(before))
+func (r *Runner) loadJobs(view *state.View) {
+	before := r.jobs
+	r.jobs = make(map[jobKey]scheduledJob, len(before))
 	for job := range view.ScheduledJobs() {
 		key := jobKey{job.GetNamespace(), job.GetName()}
 		t := before[key]
 		if t.job == job {
-			r.known[key] = t
+			r.jobs[key] = t
 			continue
 		}
 		if t.times == nil || !sameTimes(job, t.job) {
 			var err error
-			if t.times, err = timesOf(job); err != nil {
+			if t.times, err = parseSchedule(job); err != nil {
 				r.log.Warn("ignoring a job with an invalid schedule", "namespace", key.namespace, "job", key.name, "error", err)
 			}
 		}
 		t.job, t.next = job, time.Time{}
 		if t.times != nil && !job.GetStopped() && !job.GetSchedule().GetPaused() {
-			t.next = t.times.Next(lastOf(job))
+			t.next = t.times.Next(lastScheduled(job))
 		}
-		r.known[key] = t
+		r.jobs[key] = t
 	}
 }
 
@@ -119,8 +119,8 @@ func (r *Runner) read(view *state.View) {
 func (r *Runner) runDue(ctx context.Context, now time.Time) bool {
 	var group errgroup.Group
 	var failed atomic.Bool
-	group.SetLimit(atOnce)
-	for _, t := range r.known {
+	group.SetLimit(maxConcurrentLaunches)
+	for _, t := range r.jobs {
 		if t.next.IsZero() || t.next.After(now) {
 			continue
 		}
@@ -137,55 +137,55 @@ func (r *Runner) runDue(ctx context.Context, now time.Time) bool {
 }
 
 // runJob launches a job for its due times.
-func (r *Runner) runJob(ctx context.Context, t timetable, now time.Time) error {
-	run, newest := due(t.times, t.job.GetSchedule().GetCatchUp(), lastOf(t.job), now)
-	if now.Sub(t.next) > onTime {
+func (r *Runner) runJob(ctx context.Context, t scheduledJob, now time.Time) error {
+	run, newest := due(t.times, t.job.GetSchedule().GetCatchUp(), lastScheduled(t.job), now)
+	if now.Sub(t.next) > lateTolerance {
 		r.log.Info("scheduled times were missed", "namespace", t.job.GetNamespace(), "job", t.job.GetName(),
 			"since", t.next, "catch_up", t.job.GetSchedule().GetCatchUp(), "run", len(run))
 	}
 	for _, at := range run {
-		if err := r.propose(ctx, r.facts(t.job, at, now)); err != nil {
+		if err := r.propose(ctx, r.runCommands(t.job, at, now)); err != nil {
 			return err
 		}
 	}
 	if len(run) == 0 && !newest.IsZero() {
-		return r.propose(ctx, []*berthv1.ScheduleRun{passed(t.job, newest, "missed: the cluster had no leader at that time, and catch_up is \"none\"")})
+		return r.propose(ctx, []*berthv1.ScheduleRun{skipCommand(t.job, newest, "missed: the cluster had no leader at that time, and catch_up is \"none\"")})
 	}
 	return nil
 }
 
-// passed returns the fact that skips a time, with the reason.
-func passed(job *berthv1.Job, at time.Time, why string) *berthv1.ScheduleRun {
-	return &berthv1.ScheduleRun{Namespace: job.GetNamespace(), Job: job.GetName(), Time: timestamppb.New(at), Skipped: why}
+// skipCommand returns the command that skips a scheduled time, with the reason.
+func skipCommand(job *berthv1.Job, at time.Time, reason string) *berthv1.ScheduleRun {
+	return &berthv1.ScheduleRun{Namespace: job.GetNamespace(), Job: job.GetName(), Time: timestamppb.New(at), Skipped: reason}
 }
 
-// facts returns the facts for one time, applying the overlap policy.
-func (r *Runner) facts(job *berthv1.Job, at, now time.Time) []*berthv1.ScheduleRun {
+// runCommands returns the commands for one scheduled time, applying the overlap policy.
+func (r *Runner) runCommands(job *berthv1.Job, at, now time.Time) []*berthv1.ScheduleRun {
 	view := r.store.View()
 	child := Scheduled(job, at)
 	log := r.log.With("namespace", job.GetNamespace(), "job", job.GetName(), "time", at)
 	if view.Job(child.GetNamespace(), child.GetName()) != nil {
 		log.Warn("skipping a scheduled run because a job with its name exists", "name", child.GetName())
-		return []*berthv1.ScheduleRun{passed(job, at, "job "+child.GetName()+" already exists")}
+		return []*berthv1.ScheduleRun{skipCommand(job, at, "job "+child.GetName()+" already exists")}
 	}
 	running := Running(view, job)
 	if job.GetSchedule().GetOverlap() == "skip" && len(running) > 0 {
 		log.Info("skipping a scheduled run because the previous run is still active", "running", running[0].GetName())
-		return []*berthv1.ScheduleRun{passed(job, at, "the previous run, "+running[0].GetName()+", was still active")}
+		return []*berthv1.ScheduleRun{skipCommand(job, at, "the previous run, "+running[0].GetName()+", was still active")}
 	}
-	facts := Replace(job, running, now)
-	last := facts[len(facts)-1]
+	commands := Replace(job, running, now)
+	last := commands[len(commands)-1]
 	last.Time, last.Child, last.Evaluation = timestamppb.New(at), child, NewEvaluation(child, uuid.NewString(), now)
-	return facts
+	return commands
 }
 
-// Replace returns the facts that start another run of a scheduled job, stopping active runs if its
-// overlap policy requires. The caller adds the child to the last fact.
+// Replace returns the commands that start another run of a scheduled job, stopping active runs if
+// its overlap policy requires. The caller adds the child to the last command.
 func Replace(job *berthv1.Job, running []*berthv1.Job, now time.Time) []*berthv1.ScheduleRun {
 	if job.GetSchedule().GetOverlap() == "replace" {
 		running = slices.DeleteFunc(running, (*berthv1.Job).GetStopped)
-		if facts := StopFacts(running, uuid.NewString, now); len(facts) > 0 {
-			return facts
+		if commands := StopFacts(running, uuid.NewString, now); len(commands) > 0 {
+			return commands
 		}
 	}
 	return []*berthv1.ScheduleRun{{Namespace: job.GetNamespace(), Job: job.GetName()}}
@@ -201,10 +201,10 @@ func Running(view *state.View, job *berthv1.Job) (running []*berthv1.Job) {
 	return running
 }
 
-func (r *Runner) propose(ctx context.Context, facts []*berthv1.ScheduleRun) error {
-	for _, fact := range facts {
+func (r *Runner) propose(ctx context.Context, commands []*berthv1.ScheduleRun) error {
+	for _, command := range commands {
 		result, err := r.proposer.Propose(ctx, fsm.NewEntry(time.Now(), func(e *berthv1.LogEntry) {
-			e.Fact = &berthv1.LogEntry_ScheduleRun{ScheduleRun: fact}
+			e.Fact = &berthv1.LogEntry_ScheduleRun{ScheduleRun: command}
 		}))
 		if err == nil {
 			err = result.Err

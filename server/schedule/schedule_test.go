@@ -244,7 +244,7 @@ func TestCatchUp(t *testing.T) {
 		}
 	}
 	s, _ := cron.Parse([]string{"@every 1s"}, "")
-	if run, _ := due(s, "all", at("01 00:00:00"), at("30 00:00:00")); len(run) != catchUpMost || !run[len(run)-1].Equal(at("30 00:00:00")) {
+	if run, _ := due(s, "all", at("01 00:00:00"), at("30 00:00:00")); len(run) != maxCatchUp || !run[len(run)-1].Equal(at("30 00:00:00")) {
 		t.Errorf("%d times of a month of seconds, the last %s", len(run), run[len(run)-1])
 	}
 }

@@ -36,13 +36,13 @@ func (t *tables) Tokens(start string) iter.Seq[*berthv1.Token] {
 // PutToken stores an API token.
 func (tx *Tx) PutToken(token *berthv1.Token) {
 	before, replaced := tokensByID.in(tx.tables).Set(token)
-	tx.changed(change{table: TableTokens, key: token.GetId(), after: token, before: orNil(before, replaced)})
+	tx.recordChange(change{table: TableTokens, key: token.GetId(), after: token, before: orNil(before, replaced)})
 }
 
 // DeleteToken deletes an API token.
 func (tx *Tx) DeleteToken(id string) {
 	if before, ok := tokensByID.in(tx.tables).Delete(&berthv1.Token{Id: id}); ok {
-		tx.changed(change{table: TableTokens, key: id, before: before})
+		tx.recordChange(change{table: TableTokens, key: id, before: before})
 	}
 }
 
@@ -57,12 +57,12 @@ func (t *tables) Policies() iter.Seq[*berthv1.Policy] { return policiesByName.al
 // PutPolicy stores a custom policy.
 func (tx *Tx) PutPolicy(p *berthv1.Policy) {
 	before, replaced := policiesByName.in(tx.tables).Set(p)
-	tx.changed(change{table: TablePolicies, key: p.GetName(), after: p, before: orNil(before, replaced)})
+	tx.recordChange(change{table: TablePolicies, key: p.GetName(), after: p, before: orNil(before, replaced)})
 }
 
 // DeletePolicy deletes a custom policy.
 func (tx *Tx) DeletePolicy(name string) {
 	if before, ok := policiesByName.in(tx.tables).Delete(&berthv1.Policy{Name: name}); ok {
-		tx.changed(change{table: TablePolicies, key: name, before: before})
+		tx.recordChange(change{table: TablePolicies, key: name, before: before})
 	}
 }

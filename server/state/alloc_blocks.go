@@ -82,8 +82,8 @@ type blockWriter struct {
 	rows int
 	body []byte
 
-	nodes []uint64 // snapshot node numbers plus one, indexed by table node number
-	named uint64   // nodes numbered so far
+	nodes     []uint64 // snapshot node numbers plus one, indexed by table node number
+	nodeCount uint64   // nodes numbered so far
 }
 
 func (w *blockWriter) take() []byte {
@@ -101,23 +101,23 @@ func (w *blockWriter) cohort(slots []uint32) int {
 	}
 	c := t.row(slots[0]).cohort
 	for _, s := range []string{c.job.namespace, c.job.name, c.group, c.evalID} {
-		w.buf = appendText(w.buf, s)
+		w.buf = appendBlockString(w.buf, s)
 	}
 	w.buf = binary.AppendUvarint(w.buf, uint64(c.version))
 	w.buf = binary.AppendUvarint(w.buf, c.createRevision)
 	w.buf = binary.AppendVarint(w.buf, c.createNano)
 
-	var grants table
+	var grants grantTable
 	w.body = w.body[:0]
 	index, n := uint32(0), 0
 	for ; n < len(slots) && w.rows < blockRows && len(w.buf)+len(w.body) < blockBytes; n++ {
 		r := t.row(slots[n])
-		w.body = append(w.body, byteOf(r.fixed.key)...)
+		w.body = append(w.body, keyBytes(r.fixed.key)...)
 		w.node(r.node)
 		w.body = binary.AppendUvarint(w.body, uint64(r.fixed.index-index))
 		w.body = binary.AppendUvarint(w.body, w.grant(&grants, &r))
 		w.body = appendHot(w.body, r.hot, c)
-		w.body = appendText(w.body, r.cold)
+		w.body = appendBlockString(w.body, r.cold)
 		index = r.fixed.index
 		w.rows++
 	}
@@ -137,13 +137,13 @@ func (w *blockWriter) node(n *allocNode) {
 		w.body = binary.AppendUvarint(w.body, *number-1)
 		return
 	}
-	w.body = appendText(appendText(binary.AppendUvarint(w.body, w.named), n.id), n.name)
-	w.named++
-	*number = w.named
+	w.body = appendBlockString(appendBlockString(binary.AppendUvarint(w.body, w.nodeCount), n.id), n.name)
+	w.nodeCount++
+	*number = w.nodeCount
 }
 
 // grant returns the number of a row's grant in the block, or 0 if it has none.
-func (w *blockWriter) grant(grants *table, r *AllocRow) uint64 {
+func (w *blockWriter) grant(grants *grantTable, r *AllocRow) uint64 {
 	a := r.Assignment()
 	if a == nil {
 		return 0
@@ -161,7 +161,7 @@ func appendHot(b []byte, h hotRow, c *cohort) []byte {
 	if h.statusTime == noTime {
 		status |= noStatusTime
 	}
-	b = append(b, h.desired, status, h.marks)
+	b = append(b, h.desired, status, h.flags)
 	b = binary.AppendVarint(b, int64(h.version)-int64(c.version))
 	b = binary.AppendVarint(b, int64(h.modifyRevision-c.createRevision))
 	b = binary.AppendVarint(b, int64(h.assignRevision-c.createRevision))
@@ -175,17 +175,17 @@ func appendHot(b []byte, h hotRow, c *cohort) []byte {
 // noStatusTime is a status bit that means no time follows.
 const noStatusTime = 0x80
 
-func byteOf(k allocKey) []byte {
+func keyBytes(k allocKey) []byte {
 	id := k.id()
 	return id[:]
 }
 
-func appendText(b []byte, s string) []byte {
+func appendBlockString(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-// table numbers the grants of a cohort, in the order of their first use.
-type table struct {
+// grantTable numbers the grants of a cohort, in the order of their first use.
+type grantTable struct {
 	numbers map[string]uint64
 	encoded []byte
 
@@ -193,7 +193,7 @@ type table struct {
 	lastNumber uint64
 }
 
-func (t *table) number(grant string) uint64 {
+func (t *grantTable) number(grant string) uint64 {
 	n, known := t.numbers[grant]
 	if !known {
 		if t.numbers == nil {
@@ -201,11 +201,11 @@ func (t *table) number(grant string) uint64 {
 		}
 		n = uint64(len(t.numbers))
 		t.numbers[grant] = n
-		t.encoded = append(appendText(t.encoded, grant), 0) // an empty string, for compatibility with format 1
+		t.encoded = append(appendBlockString(t.encoded, grant), 0) // an empty string, for compatibility with format 1
 	}
 	return n
 }
 
-func (t *table) append(b []byte) []byte {
+func (t *grantTable) append(b []byte) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(t.numbers))), t.encoded...)
 }

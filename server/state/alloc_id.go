@@ -30,8 +30,8 @@ func (k allocKey) compare(o allocKey) int {
 	return cmp.Or(cmp.Compare(k.hi, o.hi), cmp.Compare(k.lo, o.lo))
 }
 
-// lowest returns a lower bound on the keys of IDs whose text is at least start.
-func lowest(start string) allocKey {
+// lowerBound returns a lower bound on the keys of IDs whose text is at least start.
+func lowerBound(start string) allocKey {
 	var id AllocID
 	digits := 0
 	for i := 0; i < len(start) && digits < 32; i++ {
@@ -48,5 +48,5 @@ func lowest(start string) allocKey {
 	return keyOf(id)
 }
 
-// below is compare(o) < 0. It accounts for half the time of an index lookup.
-func (k allocKey) below(o allocKey) bool { return k.hi < o.hi || k.hi == o.hi && k.lo < o.lo }
+// less is a faster compare(o) < 0. It accounts for half the time of an index lookup.
+func (k allocKey) less(o allocKey) bool { return k.hi < o.hi || k.hi == o.hi && k.lo < o.lo }

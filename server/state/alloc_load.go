@@ -11,27 +11,27 @@ import (
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
-var errBlock = errors.New("a block of allocations is damaged")
+var errCorruptBlock = errors.New("corrupt allocation block")
 
 // blockReader reads primitives and keeps the first error.
 type blockReader struct {
-	b   []byte
-	bad bool
+	b      []byte
+	failed bool
 }
 
 func (r *blockReader) uint() uint64 {
 	v, n := binary.Uvarint(r.b)
-	return r.step(v, n)
+	return r.advance(v, n)
 }
 
 func (r *blockReader) int() int64 {
 	v, n := binary.Varint(r.b)
-	return int64(r.step(uint64(v), n))
+	return int64(r.advance(uint64(v), n))
 }
 
-func (r *blockReader) step(v uint64, n int) uint64 {
+func (r *blockReader) advance(v uint64, n int) uint64 {
 	if n <= 0 {
-		r.b, r.bad = nil, true
+		r.b, r.failed = nil, true
 		return 0
 	}
 	r.b = r.b[n:]
@@ -40,7 +40,7 @@ func (r *blockReader) step(v uint64, n int) uint64 {
 
 func (r *blockReader) take(n uint64) []byte {
 	if n > uint64(len(r.b)) {
-		r.b, r.bad = nil, true
+		r.b, r.failed = nil, true
 		return nil
 	}
 	v := r.b[:n]
@@ -48,27 +48,27 @@ func (r *blockReader) take(n uint64) []byte {
 	return v
 }
 
-func (r *blockReader) text() string { return string(r.take(r.uint())) }
+func (r *blockReader) string() string { return string(r.take(r.uint())) }
 
 // pairs reads a table of nodes, or of grants, whose second string is empty.
 func (r *blockReader) pairs() (out [][2]string) {
-	for n := r.uint(); n > 0 && !r.bad; n-- {
-		out = append(out, [2]string{r.text(), r.text()})
+	for n := r.uint(); n > 0 && !r.failed; n-- {
+		out = append(out, [2]string{r.string(), r.string()})
 	}
 	return out
 }
 
-// loading is the state shared by the blocks of a snapshot while it is read.
-type loading struct {
-	nodes  []*allocNode // by number
-	grants map[string]*berthv1.Assignment
-	rows   bool // some rows are not yet in the ID indexes
+// loadState is shared by the blocks of a snapshot while it is read.
+type loadState struct {
+	nodes     []*allocNode // by number
+	grants    map[string]*berthv1.Assignment
+	unindexed bool // some rows are not yet in the ID indexes
 	// cohorts holds all cohorts of a format 1 snapshot, in which they are interleaved.
 	cohorts map[cohortKey]*cohort
 }
 
-func newLoading() *loading {
-	return &loading{grants: map[string]*berthv1.Assignment{}, cohorts: map[cohortKey]*cohort{}}
+func newLoadState() *loadState {
+	return &loadState{grants: map[string]*berthv1.Assignment{}, cohorts: map[cohortKey]*cohort{}}
 }
 
 // loadAllocs loads a block of allocations from a snapshot.
@@ -78,12 +78,11 @@ func (tx *Tx) loadAllocs(block []byte) error {
 	return err
 }
 
-// load loads a block of allocations.
 func (t *allocTable) load(block []byte, revision uint64) error {
 	r := &blockReader{b: block}
 	v := r.take(1)
-	if r.bad || v[0] == 0 || v[0] > blockVersion {
-		return fmt.Errorf("%w, or a newer server wrote it", errBlock)
+	if r.failed || v[0] == 0 || v[0] > blockVersion {
+		return fmt.Errorf("%w, or a newer server wrote it", errCorruptBlock)
 	}
 	for len(r.b) > 0 {
 		if err := t.loadCohort(r, v[0], revision); err != nil {
@@ -95,8 +94,8 @@ func (t *allocTable) load(block []byte, revision uint64) error {
 
 func (t *allocTable) loadCohort(r *blockReader, format uint8, revision uint64) error {
 	l := t.w.loading
-	namespace, name := r.text(), r.text()
-	c := &cohort{group: r.text(), evalID: r.text(), version: uint32(r.uint()), createRevision: r.uint(), createNano: r.int()}
+	namespace, name := r.string(), r.string()
+	c := &cohort{group: r.string(), evalID: r.string(), version: uint32(r.uint()), createRevision: r.uint(), createNano: r.int()}
 	grants := r.pairs()
 	if format == 1 {
 		l.nodes = l.nodes[:0]
@@ -105,11 +104,11 @@ func (t *allocTable) loadCohort(r *blockReader, format uint8, revision uint64) e
 		}
 	}
 	n := r.uint()
-	if r.bad || n == 0 || len(grants) >= noGrant || uint64(len(r.b)) < n*16 {
-		return errBlock
+	if r.failed || n == 0 || len(grants) >= noGrant || uint64(len(r.b)) < n*16 {
+		return errCorruptBlock
 	}
 	c.job, c.createTime = t.job(namespace, name), timestampOf(c.createNano)
-	if err := l.grantsOf(c, grants); err != nil {
+	if err := l.decodeGrants(c, grants); err != nil {
 		return err
 	}
 	t.register(c)
@@ -120,25 +119,25 @@ func (t *allocTable) loadCohort(r *blockReader, format uint8, revision uint64) e
 		copy(id[:], r.take(16))
 		number := r.uint()
 		if format > 1 && number == uint64(len(l.nodes)) {
-			l.nodes = append(l.nodes, t.loadNode(r.text(), r.text(), revision))
+			l.nodes = append(l.nodes, t.loadNode(r.string(), r.string(), revision))
 		}
 		index += uint32(r.uint())
 		grant := r.uint()
 		hot := r.hot(c, format)
-		cold := r.text()
-		if r.bad || number >= uint64(len(l.nodes)) || grant > uint64(len(grants)) {
-			return errBlock
+		cold := r.string()
+		if r.failed || number >= uint64(len(l.nodes)) || grant > uint64(len(grants)) {
+			return errCorruptBlock
 		}
 		if cold != "" && format == 1 {
 			rest := &berthv1.Alloc{}
 			if proto.Unmarshal([]byte(cold), rest) != nil {
-				return errBlock
+				return errCorruptBlock
 			}
-			hot.marks = marksOf(rest)
+			hot.flags = flagsOf(rest)
 		}
 		node := l.nodes[number]
 		t.write(fixedRow{key: keyOf(id), cohort: c.number, node: node.number, index: index, grant: uint16(grant - 1)}, hot, cold, c, node) // 0 is noGrant
-		l.rows = true
+		l.unindexed = true
 	}
 	return nil
 }
@@ -149,14 +148,14 @@ func (t *allocTable) loadNode(id, name string, revision uint64) *allocNode {
 	return n
 }
 
-// grantsOf sets a cohort's grants. Equal grants share one message.
-func (l *loading) grantsOf(c *cohort, encoded [][2]string) error {
+// decodeGrants sets a cohort's grants. Equal grants share one message.
+func (l *loadState) decodeGrants(c *cohort, encoded [][2]string) error {
 	for _, g := range encoded {
 		a := l.grants[g[0]]
 		if a == nil {
 			a = &berthv1.Assignment{}
 			if err := proto.Unmarshal([]byte(g[0]), a); err != nil {
-				return fmt.Errorf("%w: %w", errBlock, err)
+				return fmt.Errorf("%w: %w", errCorruptBlock, err)
 			}
 			l.grants[g[0]] = a
 		}
@@ -167,13 +166,13 @@ func (l *loading) grantsOf(c *cohort, encoded [][2]string) error {
 
 func (r *blockReader) hot(c *cohort, format uint8) (h hotRow) {
 	timed := false
-	if states := r.take(2); !r.bad {
+	if states := r.take(2); !r.failed {
 		h.desired, h.status, h.statusTime = states[0], states[1]&^noStatusTime, noTime
 		timed = states[1]&noStatusTime == 0
 	}
 	if format > 1 {
-		if marks := r.take(1); !r.bad {
-			h.marks = marks[0]
+		if flags := r.take(1); !r.failed {
+			h.flags = flags[0]
 		}
 	}
 	h.version = uint32(min(max(0, int64(c.version)+r.int()), math.MaxUint32))
@@ -186,25 +185,25 @@ func (r *blockReader) hot(c *cohort, format uint8) (h hotRow) {
 	return h
 }
 
-var errTwice = errors.New("reading the snapshot: duplicate allocation")
+var errDuplicateAlloc = errors.New("reading the snapshot: duplicate allocation")
 
-// loaded finishes loading and builds the ID indexes in bulk.
-func (t *allocTable) loaded() error {
-	if !t.w.loading.rows {
+// finishLoad finishes loading and builds the ID indexes in bulk.
+func (t *allocTable) finishLoad() error {
+	if !t.w.loading.unindexed {
 		return nil
 	}
 	written := make([]allocEntry, t.used)
 	for slot := range t.used {
 		key := t.fixed.at(slot).key
 		written[slot] = allocEntry{key: key, slot: slot}
-		t.w.slotOf.add(key, slot)
+		t.w.slotByID.add(key, slot)
 	}
-	run := inOrder(written)
+	run := bucketSort(written)
 	for i := range run[1:] {
 		if run[i].key == run[i+1].key {
-			return errTwice
+			return errDuplicateAlloc
 		}
 	}
-	t.byID = runs[allocEntry]{sealed: [][]allocEntry{run}, live: len(run)}
+	t.byID = sortedRuns[allocEntry]{sealed: [][]allocEntry{run}, live: len(run)}
 	return nil
 }

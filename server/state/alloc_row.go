@@ -22,8 +22,8 @@ type fixedRow struct {
 
 const noGrant = 0xffff
 
-// goneCohort is the cohort of a row whose allocation was removed.
-const goneCohort = math.MaxUint32
+// removedCohort marks the row of a removed allocation.
+const removedCohort = math.MaxUint32
 
 // hotRow holds an allocation's frequently read mutable fields.
 type hotRow struct {
@@ -31,25 +31,25 @@ type hotRow struct {
 	modifyTime, statusTime         int64 // ns since 1970, or noTime
 	version                        uint32
 	desired, status                uint8
-	marks                          uint8 // frequently read flags of the cold part
+	flags                          uint8 // frequently read flags of the cold fields
 }
 
-// Marks of a row: health in the lowest bits, then the canary and evicted flags.
+// Row flags: health in the lowest bits, then the canary and evicted bits.
 const (
-	markHealth  = 0x03
-	markCanary  = 0x04
-	markEvicted = 0x08
+	flagHealth  = 0x03
+	flagCanary  = 0x04
+	flagEvicted = 0x08
 )
 
-func marksOf(a *berthv1.Alloc) uint8 {
-	marks := uint8(a.GetHealth()) & markHealth
+func flagsOf(a *berthv1.Alloc) uint8 {
+	flags := uint8(a.GetHealth()) & flagHealth
 	if a.GetCanary() {
-		marks |= markCanary
+		flags |= flagCanary
 	}
 	if a.GetPreemptedBy() != "" {
-		marks |= markEvicted
+		flags |= flagEvicted
 	}
-	return marks
+	return flags
 }
 
 // AllocRow is the stored form of an allocation at one revision. It is cheap to create and read.
@@ -64,8 +64,8 @@ type AllocRow struct {
 	cold string
 }
 
-// cohort holds what is common to the allocations that one entry placed for one evaluation of a
-// group. It is immutable once a view can see it.
+// cohort holds the fields shared by the allocations that one log entry placed for one evaluation
+// of a group. It is immutable once a view can see it.
 type cohort struct {
 	number         uint32
 	job            *allocJob
@@ -83,7 +83,7 @@ type cohort struct {
 type allocJob struct {
 	namespace, name string
 	number          uint32
-	allocs, gone    uint32        // live and unswept entries in its list; writer only
+	allocs, unswept uint32        // live entries and unswept removed entries in its list; writer only
 	revised         atomic.Uint64 // revision of the last change to its allocations
 }
 
@@ -92,9 +92,9 @@ type allocNode struct {
 	id, name string
 	number   uint32
 
-	allocs, gone uint32 // as in allocJob
-	forgotten    bool   // writer only
-	revised      atomic.Uint64
+	allocs, unswept uint32 // as in allocJob
+	removed         bool   // removed from the table; writer only
+	revised         atomic.Uint64
 }
 
 // Exists reports whether the row is an allocation.
@@ -132,14 +132,14 @@ func (r *AllocRow) Status() berthv1.Alloc_Status { return berthv1.Alloc_Status(r
 
 // Health returns the health under the group's update strategy.
 func (r *AllocRow) Health() berthv1.Alloc_Health {
-	return berthv1.Alloc_Health(r.hot.marks & markHealth)
+	return berthv1.Alloc_Health(r.hot.flags & flagHealth)
 }
 
 // Canary reports whether the allocation is an unpromoted canary.
-func (r *AllocRow) Canary() bool { return r.hot.marks&markCanary != 0 }
+func (r *AllocRow) Canary() bool { return r.hot.flags&flagCanary != 0 }
 
 // Evicted reports whether the allocation was preempted by another job.
-func (r *AllocRow) Evicted() bool { return r.hot.marks&markEvicted != 0 }
+func (r *AllocRow) Evicted() bool { return r.hot.flags&flagEvicted != 0 }
 
 // Kin reports whether two allocations were placed together with the same grant, and so share their
 // job, group and assignment.
@@ -227,8 +227,8 @@ func (r *AllocRow) AllocInto(a *berthv1.Alloc) {
 	a.StatusTime = timestampOf(r.hot.statusTime)
 }
 
-// coldOf encodes the fields that the rows lack, for an allocation on the named node.
-func coldOf(a *berthv1.Alloc, nodeName string) string {
+// encodeCold encodes the fields that the rows lack, for an allocation on the named node.
+func encodeCold(a *berthv1.Alloc, nodeName string) string {
 	name := a.GetNodeName()
 	if name == nodeName {
 		name = ""
@@ -259,8 +259,8 @@ func nanosOf(t *timestamppb.Timestamp) int64 {
 	if t == nil {
 		return noTime
 	}
-	const most = (1<<63-1)/1_000_000_000 - 1
-	return max(-most, min(most, t.GetSeconds()))*1e9 + int64(max(0, min(999999999, t.GetNanos())))
+	const maxSeconds = (1<<63-1)/1_000_000_000 - 1
+	return max(-maxSeconds, min(maxSeconds, t.GetSeconds()))*1e9 + int64(max(0, min(999999999, t.GetNanos())))
 }
 
 func timestampOf(ns int64) *timestamppb.Timestamp {

@@ -23,12 +23,12 @@ type allocTable struct {
 	cohorts slab[*cohort]
 	nodes   slab[*allocNode]
 
-	byID     runs[allocEntry]
-	ofJobs   slotLists // by job number
-	ofNodes  slotLists // by node number
-	used     uint32    // slots 0 to used-1 have been in use
-	jobNames *btree.BTreeG[*allocJob]
-	nodeIDs  *btree.BTreeG[*allocNode]
+	byID      sortedRuns[allocEntry]
+	jobSlots  slotLists // by job number
+	nodeSlots slotLists // by node number
+	used      uint32    // slots 0 to used-1 have been in use
+	jobNames  *btree.BTreeG[*allocJob]
+	nodeIDs   *btree.BTreeG[*allocNode]
 
 	w *allocWriter // nil in a view
 }
@@ -40,19 +40,19 @@ type allocEntry struct {
 	removed bool
 }
 
-func (e allocEntry) before(o allocEntry) bool { return e.key.below(o.key) }
-func (e allocEntry) gone() bool               { return e.removed }
-func (e allocEntry) head() uint64             { return e.key.hi }
+func (e allocEntry) before(o allocEntry) bool { return e.key.less(o.key) }
+func (e allocEntry) tombstone() bool          { return e.removed }
+func (e allocEntry) prefix() uint64           { return e.key.hi }
 
-// allocWriter holds what only the live table needs.
+// allocWriter holds the bookkeeping that only the live table needs.
 type allocWriter struct {
-	slots, cohorts, jobs, nodes numbers
+	slots, cohorts, jobs, nodes numberPool
 
-	slotOf  slotIndex
-	jobOf   map[[2]string]*allocJob // by namespace and name
-	nodeOf  map[string]*allocNode   // by ID
-	last    *cohort                 // the most recently used cohort
-	loading *loading                // while a snapshot is read
+	slotByID  slotIndex
+	jobByName map[[2]string]*allocJob // by namespace and name
+	nodeByID  map[string]*allocNode   // by ID
+	last      *cohort                 // the most recently used cohort
+	loading   *loadState              // while a snapshot is read
 }
 
 // maxGrants limits the distinct grants of a cohort that is built one message at a time, because
@@ -73,14 +73,14 @@ func newAllocTable() allocTable {
 			return cmp.Or(cmp.Compare(a.namespace, b.namespace), cmp.Compare(a.name, b.name))
 		}),
 		nodeIDs: newTree(func(a, b *allocNode) int { return cmp.Compare(a.id, b.id) }),
-		w:       &allocWriter{jobOf: map[[2]string]*allocJob{}, nodeOf: map[string]*allocNode{}},
+		w:       &allocWriter{jobByName: map[[2]string]*allocJob{}, nodeByID: map[string]*allocNode{}},
 	}
 }
 
 func (t *allocTable) copy() allocTable {
 	return allocTable{
 		fixed: t.fixed.copy(), hot: t.hot.copy(), cold: t.cold.copy(), cohorts: t.cohorts.copy(), nodes: t.nodes.copy(),
-		byID: t.byID.copy(), ofJobs: t.ofJobs.copy(), ofNodes: t.ofNodes.copy(), used: t.used, jobNames: t.jobNames.Copy(), nodeIDs: t.nodeIDs.Copy(),
+		byID: t.byID.copy(), jobSlots: t.jobSlots.copy(), nodeSlots: t.nodeSlots.copy(), used: t.used, jobNames: t.jobNames.Copy(), nodeIDs: t.nodeIDs.Copy(),
 	}
 }
 
@@ -93,7 +93,7 @@ func (t *allocTable) row(slot uint32) AllocRow {
 // slot returns an allocation's slot.
 func (t *allocTable) slot(key allocKey) (uint32, bool) {
 	if t.w != nil {
-		return t.w.slotOf.find(&t.fixed, key)
+		return t.w.slotByID.find(&t.fixed, key)
 	}
 	e, ok := t.byID.find(allocEntry{key: key})
 	return e.slot, ok
@@ -106,68 +106,68 @@ func (t *allocTable) find(key allocKey) (r AllocRow) {
 	return r
 }
 
-// from iterates by ID, starting at the first that is at least start.
+// from iterates over the slots in ID order, starting at first.
 func (t *allocTable) from(first allocKey) iter.Seq[uint32] {
 	return func(yield func(uint32) bool) {
 		t.byID.from(allocEntry{key: first})(func(e allocEntry) bool { return yield(e.slot) })
 	}
 }
 
-// there reports whether a previously used slot holds an allocation.
-func (t *allocTable) there(slot uint32) bool { return t.fixed.at(slot).cohort != goneCohort }
+// occupied reports whether a previously used slot holds an allocation.
+func (t *allocTable) occupied(slot uint32) bool { return t.fixed.at(slot).cohort != removedCohort }
 
 // all iterates over all slots in unspecified order.
 func (t *allocTable) all() iter.Seq[uint32] {
 	return func(yield func(uint32) bool) {
 		for slot := range t.used {
-			if t.there(slot) && !yield(slot) {
+			if t.occupied(slot) && !yield(slot) {
 				return
 			}
 		}
 	}
 }
 
-// under iterates over the slots of one list in unspecified order. For the live table it collects
+// listSlots iterates over the slots of one list in unspecified order. For the live table it collects
 // them first, because the caller may write to it.
-func (t *allocTable) under(lists *slotLists, number uint32) iter.Seq[uint32] {
-	slots := lists.of(number)
+func (t *allocTable) listSlots(lists *slotLists, number uint32) iter.Seq[uint32] {
+	slots := lists.list(number)
 	if t.w != nil {
 		slots = slices.Values(slices.Collect(slots))
 	}
 	return func(yield func(uint32) bool) {
 		for slot := range slots {
-			if t.there(slot) && !yield(slot) {
+			if t.occupied(slot) && !yield(slot) {
 				return
 			}
 		}
 	}
 }
 
-func none(func(uint32) bool) {}
+func noSlots(func(uint32) bool) {}
 
-func (t *allocTable) ofJob(namespace, name string) iter.Seq[uint32] {
+func (t *allocTable) slotsByJob(namespace, name string) iter.Seq[uint32] {
 	if j, ok := t.jobNames.Get(&allocJob{namespace: namespace, name: name}); ok {
-		return t.under(&t.ofJobs, j.number)
+		return t.listSlots(&t.jobSlots, j.number)
 	}
-	return none
+	return noSlots
 }
 
-func (t *allocTable) ofNode(id string) iter.Seq[uint32] {
+func (t *allocTable) slotsByNode(id string) iter.Seq[uint32] {
 	if n, ok := t.nodeIDs.Get(&allocNode{id: id}); ok {
-		return t.under(&t.ofNodes, n.number)
+		return t.listSlots(&t.nodeSlots, n.number)
 	}
-	return none
+	return noSlots
 }
 
 func (t *allocTable) len() int { return t.byID.len() }
 
 // job returns a job's record, creating it if necessary.
 func (t *allocTable) job(namespace, name string) *allocJob {
-	j := t.w.jobOf[[2]string{namespace, name}]
+	j := t.w.jobByName[[2]string{namespace, name}]
 	if j == nil {
-		number, _ := t.w.jobs.take()
+		number, _ := t.w.jobs.acquire()
 		j = &allocJob{namespace: namespace, name: name, number: number}
-		t.w.jobOf[[2]string{namespace, name}] = j
+		t.w.jobByName[[2]string{namespace, name}] = j
 		t.jobNames.Set(j)
 	}
 	return j
@@ -175,48 +175,48 @@ func (t *allocTable) job(namespace, name string) *allocJob {
 
 // node returns a node's record, creating it if necessary.
 func (t *allocTable) node(id, name string) *allocNode {
-	n := t.w.nodeOf[id]
+	n := t.w.nodeByID[id]
 	if n == nil {
-		number, _ := t.w.nodes.take()
+		number, _ := t.w.nodes.acquire()
 		n = &allocNode{id: id, name: name, number: number}
-		t.w.nodeOf[id] = n
+		t.w.nodeByID[id] = n
 		t.nodeIDs.Set(n)
-		*t.nodes.change(number) = n
+		*t.nodes.mutable(number) = n
 	}
 	return n
 }
 
 // register assigns a cohort the number by which rows refer to it.
 func (t *allocTable) register(c *cohort) {
-	c.number, _ = t.w.cohorts.take()
-	*t.cohorts.change(c.number) = c
+	c.number, _ = t.w.cohorts.acquire()
+	*t.cohorts.mutable(c.number) = c
 }
 
 // insert writes the row of a new allocation, unless its ID is taken.
 func (t *allocTable) insert(f fixedRow, h hotRow, cold string, c *cohort, n *allocNode) AllocRow {
-	if _, taken := t.w.slotOf.find(&t.fixed, f.key); taken {
+	if _, taken := t.w.slotByID.find(&t.fixed, f.key); taken {
 		return AllocRow{}
 	}
 	slot := t.write(f, h, cold, c, n)
-	t.w.slotOf.add(f.key, slot)
+	t.w.slotByID.add(f.key, slot)
 	t.byID.add(allocEntry{key: f.key, slot: slot})
 	return AllocRow{fixed: f, slot: slot, cohort: c, node: n, hot: h, cold: cold}
 }
 
 // write writes a new row without adding it to the ID indexes.
 func (t *allocTable) write(f fixedRow, h hotRow, cold string, c *cohort, n *allocNode) uint32 {
-	slot, unused := t.w.slots.take()
+	slot, unused := t.w.slots.acquire()
 	t.used = t.w.slots.next
 	if unused {
-		*t.fixed.fresh(slot), *t.hot.fresh(slot) = f, h
+		*t.fixed.unshared(slot), *t.hot.unshared(slot) = f, h
 	} else {
-		*t.fixed.change(slot), *t.hot.change(slot) = f, h
+		*t.fixed.mutable(slot), *t.hot.mutable(slot) = f, h
 	}
 	if cold != "" {
-		*t.cold.change(slot) = cold
+		*t.cold.mutable(slot) = cold
 	}
-	t.ofJobs.add(c.job.number, slot, unused)
-	t.ofNodes.add(n.number, slot, unused)
+	t.jobSlots.add(c.job.number, slot, unused)
+	t.nodeSlots.add(n.number, slot, unused)
 	c.allocs++
 	c.job.allocs++
 	n.allocs++
@@ -225,9 +225,9 @@ func (t *allocTable) write(f fixedRow, h hotRow, cold string, c *cohort, n *allo
 
 // update writes the mutable fields of an existing allocation.
 func (t *allocTable) update(slot uint32, h hotRow, cold string) {
-	*t.hot.change(slot) = h
+	*t.hot.mutable(slot) = h
 	if t.cold.get(slot) != cold {
-		*t.cold.change(slot) = cold
+		*t.cold.mutable(slot) = cold
 	}
 }
 
@@ -238,72 +238,73 @@ func (t *allocTable) remove(key allocKey) (r AllocRow) {
 		return r
 	}
 	r = t.row(slot)
-	t.w.slotOf.remove(&t.fixed, key)
+	t.w.slotByID.remove(&t.fixed, key)
 	t.byID.remove(allocEntry{key: key, removed: true})
-	*t.fixed.change(slot) = fixedRow{cohort: goneCohort}
+	*t.fixed.mutable(slot) = fixedRow{cohort: removedCohort}
 	if r.cold != "" {
-		*t.cold.change(slot) = ""
+		*t.cold.mutable(slot) = ""
 	}
-	t.leave(r.cohort, r.node)
+	t.releaseRefs(r.cohort, r.node)
 	return r
 }
 
 // sweep drops removed slots from a list. A slot that is in no list can be reused.
 func (t *allocTable) sweep(lists, other *slotLists, number uint32) {
 	lists.sweep(number, func(slot uint32) bool {
-		gone := !t.there(slot)
-		if gone && !other.lists(slot) {
-			t.w.slots.give(slot)
+		gone := !t.occupied(slot)
+		if gone && !other.contains(slot) {
+			t.w.slots.release(slot)
 		}
 		return gone
 	})
 }
 
-// leave removes a cohort, job and node once they have no allocations.
-func (t *allocTable) leave(c *cohort, n *allocNode) {
+// releaseRefs drops an allocation's references to its cohort, job and node, and removes those that
+// become unused.
+func (t *allocTable) releaseRefs(c *cohort, n *allocNode) {
 	w, j := t.w, c.job
 	if c.allocs--; c.allocs == 0 {
-		*t.cohorts.change(c.number) = nil
-		w.cohorts.give(c.number)
+		*t.cohorts.mutable(c.number) = nil
+		w.cohorts.release(c.number)
 		if w.last == c {
 			w.last = nil
 		}
 	}
 	j.allocs--
 	n.allocs--
-	if j.gone++; sweepDue(j.allocs, j.gone) {
-		t.sweep(&t.ofJobs, &t.ofNodes, j.number)
-		j.gone = 0
+	if j.unswept++; sweepDue(j.allocs, j.unswept) {
+		t.sweep(&t.jobSlots, &t.nodeSlots, j.number)
+		j.unswept = 0
 	}
-	if n.gone++; sweepDue(n.allocs, n.gone) {
-		t.sweep(&t.ofNodes, &t.ofJobs, n.number)
-		n.gone = 0
+	if n.unswept++; sweepDue(n.allocs, n.unswept) {
+		t.sweep(&t.nodeSlots, &t.jobSlots, n.number)
+		n.unswept = 0
 	}
-	t.unusedJob(j)
-	t.unusedNode(n)
+	t.pruneJob(j)
+	t.pruneNode(n)
 }
 
-// unusedJob removes a job that has no allocations.
-func (t *allocTable) unusedJob(j *allocJob) {
-	if name := [2]string{j.namespace, j.name}; j.allocs == 0 && t.w.jobOf[name] == j {
+// pruneJob removes a job's record if it has no allocations.
+func (t *allocTable) pruneJob(j *allocJob) {
+	if name := [2]string{j.namespace, j.name}; j.allocs == 0 && t.w.jobByName[name] == j {
 		t.jobNames.Delete(j)
-		delete(t.w.jobOf, name)
-		t.w.jobs.give(j.number)
+		delete(t.w.jobByName, name)
+		t.w.jobs.release(j.number)
 	}
 }
 
-// unusedNode removes a node that has no allocations.
-func (t *allocTable) unusedNode(n *allocNode) {
-	if n.allocs == 0 && t.w.nodeOf[n.id] == n {
-		n.forgotten = true
+// pruneNode removes a node's record if it has no allocations.
+func (t *allocTable) pruneNode(n *allocNode) {
+	if n.allocs == 0 && t.w.nodeByID[n.id] == n {
+		n.removed = true
 		t.nodeIDs.Delete(n)
-		delete(t.w.nodeOf, n.id)
-		t.w.nodes.give(n.number)
-		*t.nodes.change(n.number) = nil
+		delete(t.w.nodeByID, n.id)
+		t.w.nodes.release(n.number)
+		*t.nodes.mutable(n.number) = nil
 	}
 }
 
-// put writes a message and reports whether the allocation existed.
+// put stores an allocation and returns its row before and after the write.
 func (t *allocTable) put(a *berthv1.Alloc) (before, after AllocRow) {
 	id, ok := ParseAllocID(a.GetId())
 	if !ok {
@@ -313,7 +314,7 @@ func (t *allocTable) put(a *berthv1.Alloc) (before, after AllocRow) {
 	if slot, ok := t.slot(key); ok {
 		before = t.row(slot)
 		if before.sameFixed(a) {
-			hot, cold := hotOf(a), coldOf(a, before.node.name)
+			hot, cold := hotOf(a), encodeCold(a, before.node.name)
 			t.update(slot, hot, cold)
 			after = before
 			after.hot, after.cold = hot, cold
@@ -323,19 +324,19 @@ func (t *allocTable) put(a *berthv1.Alloc) (before, after AllocRow) {
 	}
 	n := t.node(a.GetNodeId(), a.GetNodeName())
 	c, grant := t.cohortOf(a)
-	return before, t.insert(fixedRow{key: key, cohort: c.number, node: n.number, index: a.GetIndex(), grant: grant}, hotOf(a), coldOf(a, n.name), c, n)
+	return before, t.insert(fixedRow{key: key, cohort: c.number, node: n.number, index: a.GetIndex(), grant: grant}, hotOf(a), encodeCold(a, n.name), c, n)
 }
 
 func hotOf(a *berthv1.Alloc) hotRow {
 	return hotRow{
 		modifyRevision: a.GetModifyRevision(), assignRevision: a.GetAssignRevision(),
 		modifyTime: nanosOf(a.GetModifyTime()), statusTime: nanosOf(a.GetStatusTime()),
-		version: versionOf(a.GetJobVersion()), desired: uint8(a.GetDesired()), status: uint8(a.GetStatus()), marks: marksOf(a),
+		version: clampVersion(a.GetJobVersion()), desired: uint8(a.GetDesired()), status: uint8(a.GetStatus()), flags: flagsOf(a),
 	}
 }
 
-// versionOf clamps a job version, which starts at 1.
-func versionOf(v uint64) uint32 { return uint32(min(v, math.MaxUint32)) }
+// clampVersion narrows a job version to 32 bits.
+func clampVersion(v uint64) uint32 { return uint32(min(v, math.MaxUint32)) }
 
 // sameFixed reports whether a message has the same immutable fields as the row.
 func (r *AllocRow) sameFixed(a *berthv1.Alloc) bool {
@@ -350,7 +351,7 @@ func sameAssignment(a, b *berthv1.Assignment) bool { return a == b || proto.Equa
 // cohortOf finds or creates an allocation's cohort and its grant in it.
 func (t *allocTable) cohortOf(a *berthv1.Alloc) (*cohort, uint16) {
 	w := t.w
-	key := cohortKey{t.job(a.GetNamespace(), a.GetJob()), a.GetGroup(), a.GetEvalId(), versionOf(a.GetJobVersion()),
+	key := cohortKey{t.job(a.GetNamespace(), a.GetJob()), a.GetGroup(), a.GetEvalId(), clampVersion(a.GetJobVersion()),
 		a.GetCreateRevision(), nanosOf(a.GetCreateTime())}
 	c := w.last
 	if w.loading != nil {
@@ -363,11 +364,11 @@ func (t *allocTable) cohortOf(a *berthv1.Alloc) (*cohort, uint16) {
 	}
 	grant := uint16(noGrant)
 	if a.GetAssignment() != nil {
-		if grant = c.grantOf(a.GetAssignment()); grant == noGrant {
+		if grant = c.findGrant(a.GetAssignment()); grant == noGrant {
 			amended := *c // a view may share it
-			amended.grants = append(slices.Clip(c.grants), grantOf(a.GetAssignment()))
+			amended.grants = append(slices.Clip(c.grants), newGrant(a.GetAssignment()))
 			c, grant = &amended, uint16(len(amended.grants)-1)
-			*t.cohorts.change(c.number) = c
+			*t.cohorts.mutable(c.number) = c
 		}
 	}
 	w.last = c
@@ -381,8 +382,8 @@ func (c *cohort) key() cohortKey {
 	return cohortKey{c.job, c.group, c.evalID, c.version, c.createRevision, c.createNano}
 }
 
-// grantOf searches the cohort's most recent grants, returning noGrant if none matches.
-func (c *cohort) grantOf(a *berthv1.Assignment) uint16 {
+// findGrant searches the cohort's most recent grants, returning noGrant if none matches.
+func (c *cohort) findGrant(a *berthv1.Assignment) uint16 {
 	for i := len(c.grants) - 1; i >= max(0, len(c.grants)-8); i-- {
 		if sameAssignment(c.grants[i].message, a) {
 			return uint16(i)

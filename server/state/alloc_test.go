@@ -124,9 +124,9 @@ func TestTableIsAMap(t *testing.T) {
 		for id := range model {
 			table.remove(keyOf(must(ParseAllocID(id))))
 		}
-		ids := len(table.w.slotOf.groups) + len(table.w.slotOf.strays)
+		ids := len(table.w.slotByID.groups) + len(table.w.slotByID.collisions)
 		held := int(table.used) - len(table.w.slots.free)
-		if n := len(table.w.jobOf) + len(table.w.nodeOf) + table.byID.len() + held + ids + table.jobNames.Len() + table.nodeIDs.Len(); n > 0 {
+		if n := len(table.w.jobByName) + len(table.w.nodeByID) + table.byID.len() + held + ids + table.jobNames.Len() + table.nodeIDs.Len(); n > 0 {
 			t.Fatalf("an empty table holds %d things", n)
 		}
 	})
@@ -210,8 +210,8 @@ func TestCohortsRefuseTakenIDs(t *testing.T) {
 		t.Errorf("%d placed beside taken ids", n)
 	}
 	v, w := s.View(), s.live.allocs.w
-	if v.AllocCount() != 4 || len(w.jobOf) != 2 || len(w.nodeOf) != 2 || v.allocs.jobNames.Len() != 2 || v.Alloc(AllocID{15: 0}.String()).GetJob() != "a" {
-		t.Errorf("%d allocations, jobs %v, nodes %v", v.AllocCount(), w.jobOf, w.nodeOf)
+	if v.AllocCount() != 4 || len(w.jobByName) != 2 || len(w.nodeByID) != 2 || v.allocs.jobNames.Len() != 2 || v.Alloc(AllocID{15: 0}.String()).GetJob() != "a" {
+		t.Errorf("%d allocations, jobs %v, nodes %v", v.AllocCount(), w.jobByName, w.nodeByID)
 	}
 }
 
@@ -223,8 +223,8 @@ func FuzzAllocID(f *testing.F) {
 		if ok && id.String() != s {
 			t.Errorf("%q became %q", s, id)
 		}
-		if ok && lowest(s) != keyOf(id) {
-			t.Errorf("the lowest from %q on is %q", s, lowest(s).id())
+		if ok && lowerBound(s) != keyOf(id) {
+			t.Errorf("the lowest from %q on is %q", s, lowerBound(s).id())
 		}
 	})
 }
@@ -270,7 +270,7 @@ func TestSnapshotOfVersion1IsRead(t *testing.T) {
 		}
 	})
 	var b bytes.Buffer
-	sum := &summer{h: sha256.New()}
+	sum := &recordHasher{h: sha256.New()}
 	write := func(r *berthv1.SnapshotRecord) {
 		sum.add(r)
 		if _, err := protodelim.MarshalTo(&b, r); err != nil {
@@ -309,8 +309,8 @@ func FuzzBlocks(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		s := New()
 		s.Update(1, time.Unix(0, 0), func(tx *Tx) {
-			tx.allocs.w.loading = newLoading()
-			if tx.loadAllocs(b) == nil && tx.allocs.loaded() == nil {
+			tx.allocs.w.loading = newLoadState()
+			if tx.loadAllocs(b) == nil && tx.allocs.finishLoad() == nil {
 				for row := range tx.AllocRows() {
 					if proto.Unmarshal([]byte(row.cold), &berthv1.Alloc{}) == nil { // in a real snapshot, the hash guards these bytes
 						row.Alloc()

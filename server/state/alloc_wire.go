@@ -89,4 +89,4 @@ type grant struct {
 	wire    string // its encoding
 }
 
-func grantOf(a *berthv1.Assignment) grant { return grant{a, string(appendMessage(nil, a))} }
+func newGrant(a *berthv1.Assignment) grant { return grant{a, string(appendMessage(nil, a))} }

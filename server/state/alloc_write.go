@@ -11,9 +11,9 @@ import (
 // Cohort adds the allocations that an entry places together. It is valid only within the Update
 // that created it.
 type Cohort struct {
-	tx   *Tx
-	c    *cohort
-	made bool // it has a number, because something was placed
+	tx         *Tx
+	c          *cohort
+	registered bool // set by the first placement, which assigns the cohort's number
 }
 
 // OnNode caches the lookup of a node for placements. It stays valid across Updates, until Replace.
@@ -23,9 +23,9 @@ type OnNode struct {
 	node *allocNode
 }
 
-// of returns the table's record of the node.
-func (n *OnNode) of(t *allocTable) *allocNode {
-	if n.node == nil || n.node.forgotten {
+// resolve returns the table's record of the node.
+func (n *OnNode) resolve(t *allocTable) *allocNode {
+	if n.node == nil || n.node.removed {
 		n.node = t.node(n.ID, n.Name)
 	}
 	return n.node
@@ -34,7 +34,7 @@ func (n *OnNode) of(t *allocTable) *allocNode {
 // NewCohort starts a cohort of allocations with the given creation time.
 func (tx *Tx) NewCohort(c rows.Cohort, at *timestamppb.Timestamp) *Cohort {
 	return &Cohort{tx: tx, c: &cohort{
-		job: tx.allocs.job(c.Namespace, c.Job), group: c.Group, evalID: c.EvalID, version: versionOf(c.JobVersion),
+		job: tx.allocs.job(c.Namespace, c.Job), group: c.Group, evalID: c.EvalID, version: clampVersion(c.JobVersion),
 		createRevision: tx.revision, createTime: at, createNano: nanosOf(at),
 	}}
 }
@@ -49,20 +49,20 @@ func (c *Cohort) Grant(a *berthv1.Assignment, wire string) int {
 // and only its fields that the row lacks are kept. grant is a number returned by Grant.
 func (c *Cohort) Place(id AllocID, on *OnNode, index uint32, grant int, extra *berthv1.Alloc) bool {
 	t, tx := &c.tx.allocs, c.tx
-	node := on.of(t)
-	cold, marks := "", uint8(0)
+	node := on.resolve(t)
+	cold, flags := "", uint8(0)
 	if extra != nil || node.name != on.Name {
 		a := &berthv1.Alloc{PreviousAlloc: extra.GetPreviousAlloc(), Reschedules: extra.GetReschedules(), Canary: extra.GetCanary(), Incoming: extra.GetIncoming(), NodeName: on.Name}
-		cold, marks = coldOf(a, node.name), marksOf(a)
+		cold, flags = encodeCold(a, node.name), flagsOf(a)
 	}
-	if !c.made {
-		c.made = true
+	if !c.registered {
+		c.registered = true
 		t.register(c.c)
 	}
-	hot := hotRow{modifyRevision: tx.revision, assignRevision: tx.revision, modifyTime: c.c.createNano, statusTime: noTime, version: c.c.version, marks: marks}
+	hot := hotRow{modifyRevision: tx.revision, assignRevision: tx.revision, modifyTime: c.c.createNano, statusTime: noTime, version: c.c.version, flags: flags}
 	row := t.insert(fixedRow{key: keyOf(id), cohort: c.c.number, node: node.number, index: index, grant: uint16(grant)}, hot, cold, c.c, node)
 	if !row.Exists() {
-		t.unusedNode(node)
+		t.pruneNode(node)
 		return false
 	}
 	tx.allocChanged(&AllocRow{}, &row)
@@ -72,11 +72,11 @@ func (c *Cohort) Place(id AllocID, on *OnNode, index uint32, grant int, extra *b
 // Close finishes the cohort and removes records that have no allocations.
 func (c *Cohort) Close() {
 	t := &c.tx.allocs
-	if c.made && c.c.allocs == 0 {
-		*t.cohorts.change(c.c.number) = nil
-		t.w.cohorts.give(c.c.number)
+	if c.registered && c.c.allocs == 0 {
+		*t.cohorts.mutable(c.c.number) = nil
+		t.w.cohorts.release(c.c.number)
 	}
-	t.unusedJob(c.c.job)
+	t.pruneJob(c.c.job)
 }
 
 // SetStatus applies a status-only report, at a time in ns since 1970, and clears earlier reasons
@@ -91,7 +91,7 @@ func (tx *Tx) SetStatus(row *AllocRow, status berthv1.Alloc_Status, at int64, no
 			panic("state: cannot decode a stored allocation: " + err.Error())
 		}
 		rest.Tasks, rest.StatusReason = nil, ""
-		after.cold = coldOf(rest, "")
+		after.cold = encodeCold(rest, "")
 	}
 	tx.allocs.update(row.slot, after.hot, after.cold)
 	tx.allocChanged(row, &after)

@@ -28,7 +28,7 @@ func (t *tables) AllocRowOf(id AllocID) AllocRow { return t.allocs.find(keyOf(id
 
 // Allocs iterates over all allocations by ID, from start.
 func (t *tables) Allocs(start string) iter.Seq[*berthv1.Alloc] {
-	return messages(start, t.rows(t.allocs.from(lowest(start))))
+	return messages(start, t.rows(t.allocs.from(lowerBound(start))))
 }
 
 // AllocsByJob iterates over a job's allocations by ID.
@@ -38,12 +38,12 @@ func (t *tables) AllocsByJob(namespace, job string) iter.Seq[*berthv1.Alloc] {
 
 // AllocsByJobFrom is AllocsByJob from the ID start.
 func (t *tables) AllocsByJobFrom(namespace, job, start string) iter.Seq[*berthv1.Alloc] {
-	return messages(start, t.rows(t.allocs.sorted(t.allocs.ofJob(namespace, job), lowest(start))))
+	return messages(start, t.rows(t.allocs.sorted(t.allocs.slotsByJob(namespace, job), lowerBound(start))))
 }
 
 // AllocsByNode iterates over a node's allocations by ID.
 func (t *tables) AllocsByNode(nodeID string) iter.Seq[*berthv1.Alloc] {
-	return messages("", t.rows(t.allocs.sorted(t.allocs.ofNode(nodeID), allocKey{})))
+	return messages("", t.rows(t.allocs.sorted(t.allocs.slotsByNode(nodeID), allocKey{})))
 }
 
 // AllocsByEval iterates over the allocations that an evaluation placed.
@@ -54,7 +54,7 @@ func (t *tables) AllocsByEval(evalID string) iter.Seq[*berthv1.Alloc] {
 			return
 		}
 		placed := func(yield func(uint32) bool) {
-			for slot := range t.allocs.ofJob(eval.GetNamespace(), eval.GetJob()) {
+			for slot := range t.allocs.slotsByJob(eval.GetNamespace(), eval.GetJob()) {
 				if (*t.allocs.cohorts.at(t.allocs.fixed.at(slot).cohort)).evalID == evalID && !yield(slot) {
 					return
 				}
@@ -74,12 +74,12 @@ func (t *tables) AllocRowsAsStored() iter.Seq[*AllocRow] { return t.rows(t.alloc
 // AllocRowsByJob iterates over a job's allocations in unspecified order. Each row is valid until
 // the next.
 func (t *tables) AllocRowsByJob(namespace, job string) iter.Seq[*AllocRow] {
-	return t.rows(t.allocs.ofJob(namespace, job))
+	return t.rows(t.allocs.slotsByJob(namespace, job))
 }
 
 // AllocRowsByNode is AllocRowsByJob for a node.
 func (t *tables) AllocRowsByNode(nodeID string) iter.Seq[*AllocRow] {
-	return t.rows(t.allocs.ofNode(nodeID))
+	return t.rows(t.allocs.slotsByNode(nodeID))
 }
 
 // JobsOfAllocs iterates over the namespace and name of every job that has allocations, including
@@ -137,25 +137,25 @@ func (tx *Tx) DeleteAlloc(id string) {
 }
 
 func (tx *Tx) allocChanged(before, after *AllocRow) {
-	either := after
+	row := after
 	if !after.Exists() {
-		either = before
+		row = before
 	}
-	tx.revisedBy(either)
-	if before.Exists() && (before.cohort.job != either.cohort.job || before.node != either.node) {
-		tx.revisedBy(before)
+	tx.markRevised(row)
+	if before.Exists() && (before.cohort.job != row.cohort.job || before.node != row.node) {
+		tx.markRevised(before)
 	}
 	// Build it in place: a change is large, and would otherwise be copied twice.
 	c := tx.store.history.next()
 	c.Revision, c.Time, c.Table, c.Kind = tx.revision, tx.time, TableAllocs, kindOf(before.Exists(), after.Exists())
-	c.Namespace, c.rowBefore, c.row = either.Namespace(), *before, *after
+	c.Namespace, c.rowBefore, c.row = row.Namespace(), *before, *after
 	c.key, c.item, c.before = "", nil, nil
-	tx.store.watchers.allocChanged(either)
-	tx.servicesFollow(before, after)
+	tx.store.watchers.allocChanged(row)
+	tx.syncServices(before, after)
 }
 
-// revisedBy records a change for Revised.
-func (tx *Tx) revisedBy(r *AllocRow) {
+// markRevised records an allocation's change on its job and node, for Revised.
+func (tx *Tx) markRevised(r *AllocRow) {
 	if job := &r.cohort.job.revised; job.Load() != tx.revision {
 		job.Store(tx.revision)
 		tx.allocRevised()

@@ -89,8 +89,8 @@ func orNil(item proto.Message, ok bool) proto.Message {
 	return item
 }
 
-// changed records a write in the history, for Revised and for watchers.
-func (tx *Tx) changed(c change) {
+// recordChange records a write in the history, for Revised and for watchers.
+func (tx *Tx) recordChange(c change) {
 	*tx.store.history.next() = Change{
 		Revision: tx.revision, Time: tx.time, Table: c.table, Kind: kindOf(c.before != nil, c.after != nil),
 		Namespace: c.namespace, key: c.key, item: c.after, before: c.before,
@@ -120,10 +120,10 @@ func (s *Store) Changes(after uint64, max int) ([]Change, bool) {
 
 // EachChange is like Changes but avoids copying. The store is locked during the calls, so see must
 // not block, call the store or keep the pointer.
-func (s *Store) EachChange(after uint64, max int, see func(*Change)) bool {
+func (s *Store) EachChange(after uint64, max int, visit func(*Change)) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.history.since(after, max, see)
+	return s.history.since(after, max, visit)
 }
 
 // OldestChange returns the earliest revision that Changes accepts.
@@ -151,7 +151,7 @@ func newHistory(limit int) history {
 
 // next returns the position for the next change, which may overwrite the oldest.
 func (h *history) next() *Change {
-	i := h.place(h.len)
+	i := h.position(h.len)
 	if h.chunks[i/historyChunk] == nil {
 		h.chunks[i/historyChunk] = new([historyChunk]Change)
 	}
@@ -160,7 +160,7 @@ func (h *history) next() *Change {
 		h.len++
 	} else {
 		h.floor = c.Revision
-		h.head = h.place(1)
+		h.head = h.position(1)
 	}
 	return c
 }
@@ -170,8 +170,8 @@ func (h *history) reset(floor uint64) {
 	h.len, h.head, h.floor = 0, 0, floor
 }
 
-// place returns the position of the i-th oldest change, for i up to limit.
-func (h *history) place(i int) int {
+// position returns the position of the i-th oldest change, for i up to limit.
+func (h *history) position(i int) int {
 	if i += h.head; i >= h.limit {
 		return i - h.limit
 	}
@@ -179,18 +179,18 @@ func (h *history) place(i int) int {
 }
 
 func (h *history) at(i int) *Change {
-	i = h.place(i)
+	i = h.position(i)
 	return &h.chunks[i/historyChunk][i%historyChunk]
 }
 
 // since visits the changes after a revision.
-func (h *history) since(after uint64, max int, see func(*Change)) bool {
+func (h *history) since(after uint64, max int, visit func(*Change)) bool {
 	if after < h.floor {
 		return false
 	}
 	first := sort.Search(h.len, func(i int) bool { return h.at(i).Revision > after }) // revisions never decrease
 	for i := first; i < h.len && (i-first < max || h.at(i).Revision == h.at(i-1).Revision); i++ {
-		see(h.at(i))
+		visit(h.at(i))
 	}
 	return true
 }

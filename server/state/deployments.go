@@ -63,7 +63,7 @@ func (t *tables) deploymentsFrom(namespace, job string, version uint64) iter.Seq
 func (tx *Tx) PutDeployment(d *berthv1.Deployment) {
 	before, replaced := deploymentsByID.in(tx.tables).set(d)
 	deploymentsByJob.in(tx.tables).Set(d)
-	tx.changed(change{
+	tx.recordChange(change{
 		table: TableDeployments, namespace: d.GetNamespace(), key: d.GetId(),
 		job: d.GetJob(), after: d, before: orNil(before, replaced),
 	})
@@ -77,6 +77,6 @@ func (tx *Tx) deleteDeployments(namespace, job string, version uint64) {
 		}
 		deploymentsByID.in(tx.tables).remove(d)
 		deploymentsByJob.in(tx.tables).Delete(d)
-		tx.changed(change{table: TableDeployments, namespace: namespace, key: d.GetId(), job: job, before: d})
+		tx.recordChange(change{table: TableDeployments, namespace: namespace, key: d.GetId(), job: job, before: d})
 	}
 }

@@ -47,7 +47,7 @@ func (t *tables) EvaluationsByJob(namespace, job string) iter.Seq[*berthv1.Evalu
 func (tx *Tx) PutEvaluation(eval *berthv1.Evaluation) {
 	before, replaced := evalsByID.in(tx.tables).set(eval)
 	evalsByJob.in(tx.tables).Set(eval)
-	tx.changed(change{
+	tx.recordChange(change{
 		table: TableEvaluations, namespace: eval.GetNamespace(), key: eval.GetId(),
 		job: eval.GetJob(), after: eval, before: orNil(before, replaced),
 	})
@@ -60,5 +60,5 @@ func (tx *Tx) DeleteEvaluation(id string) {
 		return
 	}
 	evalsByJob.in(tx.tables).Delete(before)
-	tx.changed(change{table: TableEvaluations, namespace: before.GetNamespace(), key: id, job: before.GetJob(), before: before})
+	tx.recordChange(change{table: TableEvaluations, namespace: before.GetNamespace(), key: id, job: before.GetJob(), before: before})
 }

@@ -56,13 +56,13 @@ func (tx *Tx) PutImage(i *berthv1.Image) {
 		imagesByName.in(tx.tables).Delete(before)
 	}
 	imagesByName.in(tx.tables).Set(i)
-	tx.changed(change{table: TableImages, key: i.GetName(), after: i, before: orNil(before, before != nil)})
+	tx.recordChange(change{table: TableImages, key: i.GetName(), after: i, before: orNil(before, before != nil)})
 }
 
 // DeleteImage deletes an image.
 func (tx *Tx) DeleteImage(name, digest string) {
 	if before := tx.Image(name + "@" + digest); before != nil {
 		imagesByName.in(tx.tables).Delete(before)
-		tx.changed(change{table: TableImages, key: name, before: before})
+		tx.recordChange(change{table: TableImages, key: name, before: before})
 	}
 }

@@ -93,7 +93,7 @@ func (tx *Tx) PutJob(job *berthv1.Job) {
 		olderJobVersions.in(tx.tables).Set(before)
 	}
 	tx.indexJob(before, job)
-	tx.changed(change{table: TableJobs, namespace: job.GetNamespace(), key: job.GetName(), after: job, before: orNil(before, replaced)})
+	tx.recordChange(change{table: TableJobs, namespace: job.GetNamespace(), key: job.GetName(), after: job, before: orNil(before, replaced)})
 }
 
 // SetStable marks a retained job version as successfully deployed.
@@ -132,7 +132,7 @@ func (tx *Tx) DeleteJob(namespace, name string) {
 	tx.deleteScalingEvents(namespace, name)
 	if ok {
 		tx.indexJob(before, nil)
-		tx.changed(change{table: TableJobs, namespace: namespace, key: name, before: before})
+		tx.recordChange(change{table: TableJobs, namespace: namespace, key: name, before: before})
 	}
 }
 

@@ -18,5 +18,5 @@ func (t *tables) Keyring() *berthv1.Keyring { return get(keyrings.in(t), nil) }
 // PutKeyring replaces the keyring.
 func (tx *Tx) PutKeyring(k *berthv1.Keyring) {
 	before, replaced := keyrings.in(tx.tables).Set(k)
-	tx.changed(change{table: TableKeyring, after: k, before: orNil(before, replaced)})
+	tx.recordChange(change{table: TableKeyring, after: k, before: orNil(before, replaced)})
 }

@@ -51,14 +51,14 @@ func (t *tables) MachinesByID(start string) iter.Seq[*berthv1.Machine] {
 func (tx *Tx) PutMachine(m *berthv1.Machine) {
 	before, replaced := machinesByID.in(tx.tables).Set(m)
 	machinesByName.put(tx, m)
-	tx.changed(change{table: TableMachines, key: m.GetId(), after: m, before: orNil(before, replaced)})
+	tx.recordChange(change{table: TableMachines, key: m.GetId(), after: m, before: orNil(before, replaced)})
 }
 
 // DeleteMachine deletes a machine.
 func (tx *Tx) DeleteMachine(id string) {
 	if before, ok := machinesByID.in(tx.tables).Delete(&berthv1.Machine{Id: id}); ok {
 		machinesByName.in(tx.tables).Delete(before)
-		tx.changed(change{table: TableMachines, key: id, before: before})
+		tx.recordChange(change{table: TableMachines, key: id, before: before})
 	}
 }
 
@@ -68,5 +68,5 @@ func (t *tables) FencingPolicy() *berthv1.FencingPolicy { return get(fencingPoli
 // PutFencingPolicy replaces the fencing policy.
 func (tx *Tx) PutFencingPolicy(p *berthv1.FencingPolicy) {
 	before, replaced := fencingPolicies.in(tx.tables).Set(p)
-	tx.changed(change{table: TableFencing, after: p, before: orNil(before, replaced)})
+	tx.recordChange(change{table: TableFencing, after: p, before: orNil(before, replaced)})
 }

@@ -36,13 +36,13 @@ func (t *tables) Namespaces() iter.Seq[*berthv1.Namespace] {
 // PutNamespace stores a namespace.
 func (tx *Tx) PutNamespace(ns *berthv1.Namespace) {
 	before, replaced := namespacesByName.in(tx.tables).Set(ns)
-	tx.changed(change{table: TableNamespaces, key: ns.GetName(), after: ns, before: orNil(before, replaced)})
+	tx.recordChange(change{table: TableNamespaces, key: ns.GetName(), after: ns, before: orNil(before, replaced)})
 }
 
 // DeleteNamespace deletes a namespace.
 func (tx *Tx) DeleteNamespace(name string) {
 	if before, ok := namespacesByName.in(tx.tables).Delete(&berthv1.Namespace{Name: name}); ok {
-		tx.changed(change{table: TableNamespaces, key: name, before: before})
+		tx.recordChange(change{table: TableNamespaces, key: name, before: before})
 	}
 }
 
@@ -53,7 +53,7 @@ func (t *tables) SchedulerConfig() *berthv1.SchedulerConfig { return t.config }
 func (tx *Tx) PutSchedulerConfig(config *berthv1.SchedulerConfig) {
 	before := tx.config
 	tx.tables.config = config
-	tx.changed(change{table: TableConfig, key: "scheduler", after: config, before: before})
+	tx.recordChange(change{table: TableConfig, key: "scheduler", after: config, before: before})
 }
 
 // SetClusterID sets the cluster's ID. It is called once.

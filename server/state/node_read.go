@@ -19,13 +19,13 @@ type nodeReader struct {
 // hardwareField is the field number of Node.hardware.
 const hardwareField = 12
 
-var errNode = errors.New("a node is damaged")
+var errCorruptNode = errors.New("corrupt node record")
 
 // read decodes a length-prefixed node.
 func (r *nodeReader) read(b []byte) (*berthv1.Node, error) {
 	encoded, n := protowire.ConsumeBytes(b)
 	if n != len(b) {
-		return nil, errNode
+		return nil, errCorruptNode
 	}
 	var hardware []byte
 	r.rest = r.rest[:0]
@@ -37,7 +37,7 @@ func (r *nodeReader) read(b []byte) (*berthv1.Node, error) {
 		case field != hardwareField:
 			r.rest = append(r.rest, b[:n]...)
 		case kind != protowire.BytesType || hardware != nil:
-			return nil, errNode
+			return nil, errCorruptNode
 		default:
 			hardware, _ = protowire.ConsumeBytes(b[protowire.SizeTag(field):n])
 		}

@@ -40,19 +40,19 @@ func (t *tables) NodeCount() int { return nodesByID.in(t).len() }
 
 // Node returns a node, or nil. Unlike tables.Node it uses the writer's map, because every
 // placement looks up its node.
-func (tx *Tx) Node(id string) *berthv1.Node { return tx.store.nodeOf[id] }
+func (tx *Tx) Node(id string) *berthv1.Node { return tx.store.nodeByID[id] }
 
 // PutNode stores a node.
 func (tx *Tx) PutNode(node *berthv1.Node) {
 	before, replaced := nodesByID.in(tx.tables).set(node)
-	tx.store.nodeOf[node.GetId()] = node
-	tx.changed(change{table: TableNodes, key: node.GetId(), after: node, before: orNil(before, replaced)})
+	tx.store.nodeByID[node.GetId()] = node
+	tx.recordChange(change{table: TableNodes, key: node.GetId(), after: node, before: orNil(before, replaced)})
 }
 
 // DeleteNode deletes a node.
 func (tx *Tx) DeleteNode(id string) {
 	if before, ok := nodesByID.in(tx.tables).remove(&berthv1.Node{Id: id}); ok {
-		delete(tx.store.nodeOf, id)
-		tx.changed(change{table: TableNodes, key: id, before: before})
+		delete(tx.store.nodeByID, id)
+		tx.recordChange(change{table: TableNodes, key: id, before: before})
 	}
 }

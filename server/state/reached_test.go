@@ -32,7 +32,7 @@ func TestReached(t *testing.T) {
 		t.Error("after a state at 7 was restored")
 	}
 	s.Update(12, time.Time{}, nothing)
-	if !isClosed(at9) || len(s.awaited) > 0 {
+	if !isClosed(at9) || len(s.revisionWaiters) > 0 {
 		t.Error("at 12")
 	}
 }

@@ -18,8 +18,8 @@ const (
 	TableServices
 	TableVariables
 	TableImages
-	// TableSchedules is the jobs with a schedule, for those who watch only them: it has no
-	// changes of its own.
+	// TableSchedules is a watch-only table of the jobs that have a schedule. It records no changes
+	// of its own.
 	TableSchedules
 	TableVolumes
 	TableTrust

@@ -30,12 +30,12 @@ func (t *tables) Reservations() iter.Seq[*berthv1.Reservation] {
 // PutReservation stores a reservation.
 func (tx *Tx) PutReservation(r *berthv1.Reservation) {
 	before, replaced := reservationsByName.in(tx.tables).Set(r)
-	tx.changed(change{table: TableReservations, key: r.GetName(), after: r, before: orNil(before, replaced)})
+	tx.recordChange(change{table: TableReservations, key: r.GetName(), after: r, before: orNil(before, replaced)})
 }
 
 // DeleteReservation deletes a reservation.
 func (tx *Tx) DeleteReservation(name string) {
 	if before, ok := reservationsByName.in(tx.tables).Delete(&berthv1.Reservation{Name: name}); ok {
-		tx.changed(change{table: TableReservations, key: name, before: before})
+		tx.recordChange(change{table: TableReservations, key: name, before: before})
 	}
 }

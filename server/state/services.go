@@ -59,7 +59,7 @@ func (t *tables) ServicesAt(address string) iter.Seq[*berthv1.ServiceInstance] {
 // their owner and readiness.
 func (tx *Tx) SetServices(alloc string, offered []*berthv1.ServiceInstance) {
 	row := tx.AllocRow(alloc)
-	if !row.Exists() || !mayOffer(&row) {
+	if !row.Exists() || !canServe(&row) {
 		offered = nil
 	}
 	kept := map[string]bool{}
@@ -78,13 +78,13 @@ func (tx *Tx) SetServices(alloc string, offered []*berthv1.ServiceInstance) {
 	}
 }
 
-// servicesFollow updates an allocation's instances after it has changed.
-func (tx *Tx) servicesFollow(before, after *AllocRow) {
+// syncServices updates an allocation's instances after it has changed.
+func (tx *Tx) syncServices(before, after *AllocRow) {
 	if servicesByAlloc.in(tx.tables).Len() == 0 || !before.Exists() {
 		return
 	}
 	for _, i := range slices.Collect(tx.ServicesOfAlloc(before.ID().String())) {
-		if !after.Exists() || !mayOffer(after) {
+		if !after.Exists() || !canServe(after) {
 			tx.deleteService(i)
 			continue
 		}
@@ -98,8 +98,8 @@ func (tx *Tx) servicesFollow(before, after *AllocRow) {
 	}
 }
 
-// mayOffer reports whether an allocation is still active.
-func mayOffer(r *AllocRow) bool { return !r.Terminal() }
+// canServe reports whether an allocation is still active.
+func canServe(r *AllocRow) bool { return !r.Terminal() }
 
 // readiness returns whether an instance receives traffic, the reason if not, and whether it is a
 // canary.
@@ -126,7 +126,7 @@ func (tx *Tx) putService(i *berthv1.ServiceInstance) {
 	}
 	i.ModifyRevision = tx.revision
 	tx.storeService(i)
-	tx.changed(change{table: TableServices, namespace: i.GetNamespace(), key: i.GetAllocId(), job: i.GetService(), after: i, before: orNil(before, replaced)})
+	tx.recordChange(change{table: TableServices, namespace: i.GetNamespace(), key: i.GetAllocId(), job: i.GetService(), after: i, before: orNil(before, replaced)})
 }
 
 // storeService adds an instance to the indexes unchanged.
@@ -140,5 +140,5 @@ func (tx *Tx) deleteService(i *berthv1.ServiceInstance) {
 	servicesByName.in(tx.tables).Delete(i)
 	servicesByAlloc.in(tx.tables).Delete(i)
 	servicesByAddress.in(tx.tables).Delete(i)
-	tx.changed(change{table: TableServices, namespace: i.GetNamespace(), key: i.GetAllocId(), job: i.GetService(), before: i})
+	tx.recordChange(change{table: TableServices, namespace: i.GetNamespace(), key: i.GetAllocId(), job: i.GetService(), before: i})
 }

@@ -6,7 +6,7 @@ import "slices"
 // need few chunks.
 const slabRows = 64
 
-// slabPage is the number of chunks per page, chosen likewise. page.own has one bit for each.
+// slabPage is the number of chunks per page, chosen likewise. page.owned has one bit for each.
 const slabPage = 64
 
 // slab is a copy-on-write array, stored in pages of chunks. The original copies a shared chunk and
@@ -21,7 +21,7 @@ type slab[T any] struct {
 
 type page[T any] struct {
 	epoch  uint64
-	own    uint64 // the chunks created in that epoch
+	owned  uint64 // the chunks created in that epoch
 	chunks [slabPage]*slabChunk[T]
 }
 
@@ -45,31 +45,31 @@ func (s *slab[T]) get(i uint32) (v T) {
 	return v
 }
 
-// change returns a row for writing, copying its chunk if it is shared.
-func (s *slab[T]) change(i uint32) *T {
-	p, k := s.own(i/slabRows), i/slabRows%slabPage
-	if p.own>>k&1 == 0 {
+// mutable returns a row for writing, copying its chunk if it is shared.
+func (s *slab[T]) mutable(i uint32) *T {
+	p, k := s.ownPage(i/slabRows), i/slabRows%slabPage
+	if p.owned>>k&1 == 0 {
 		if shared := p.chunks[k]; shared == nil {
 			p.chunks[k] = new(slabChunk[T])
 		} else {
 			p.chunks[k] = (*slabChunk[T])(slices.Clone(shared[:]))
 		}
-		p.own |= 1 << k
+		p.owned |= 1 << k
 	}
 	return &p.chunks[k][i%slabRows]
 }
 
-// fresh returns a row for writing without copying its chunk. No copy may have been made while the
+// unshared returns a row for writing without copying its chunk. No copy may have been made while the
 // row was in use.
-func (s *slab[T]) fresh(i uint32) *T {
+func (s *slab[T]) unshared(i uint32) *T {
 	if row := s.at(i); row != nil {
 		return row
 	}
-	return s.change(i)
+	return s.mutable(i)
 }
 
-// own returns the unshared page of the nth chunk.
-func (s *slab[T]) own(n uint32) *page[T] {
+// ownPage returns the unshared page of the nth chunk.
+func (s *slab[T]) ownPage(n uint32) *page[T] {
 	at := int(n / slabPage)
 	if at < len(s.pages) && s.pages[at] != nil && s.pages[at].epoch == s.epoch {
 		return s.pages[at]
@@ -94,14 +94,14 @@ func (s *slab[T]) copy() slab[T] {
 	return slab[T]{pages: s.pages}
 }
 
-// numbers allocates numbers from 0, reusing freed ones first.
-type numbers struct {
+// numberPool allocates numbers from 0, reusing freed ones first.
+type numberPool struct {
 	next uint32
 	free []uint32
 }
 
-// take returns a number. fresh is true if it has never been used.
-func (n *numbers) take() (number uint32, fresh bool) {
+// acquire returns a number. fresh is true if it has never been used.
+func (n *numberPool) acquire() (number uint32, fresh bool) {
 	if last := len(n.free) - 1; last >= 0 {
 		number, n.free = n.free[last], n.free[:last]
 		return number, false
@@ -110,4 +110,4 @@ func (n *numbers) take() (number uint32, fresh bool) {
 	return n.next - 1, true
 }
 
-func (n *numbers) give(number uint32) { n.free = append(n.free, number) }
+func (n *numberPool) release(number uint32) { n.free = append(n.free, number) }

@@ -8,8 +8,9 @@ type slotIndex struct {
 	// latest caches the most recently used group.
 	latest    *slotGroup
 	latestKey uint64
-	// strays holds collisions: IDs that differ only in their first 8 digits.
-	strays map[allocKey]uint32
+	// collisions holds the IDs whose group entry is taken by an ID that differs only in its first
+	// 8 digits.
+	collisions map[allocKey]uint32
 }
 
 // slotGroup holds slots plus one, indexed by the ID's last digit. 0 means empty.
@@ -21,8 +22,8 @@ func groupOf(k allocKey) uint64 { return k.hi<<32 ^ k.lo>>4 }
 
 // group returns a key's group, or nil.
 func (x *slotIndex) group(key allocKey) *slotGroup {
-	if of := groupOf(key); x.latest == nil || of != x.latestKey {
-		x.latest, x.latestKey = x.groups[of], of
+	if hash := groupOf(key); x.latest == nil || hash != x.latestKey {
+		x.latest, x.latestKey = x.groups[hash], hash
 	}
 	return x.latest
 }
@@ -34,8 +35,8 @@ func (x *slotIndex) find(rows *slab[fixedRow], key allocKey) (slot uint32, ok bo
 			return slot - 1, true
 		}
 	}
-	if len(x.strays) > 0 {
-		slot, ok = x.strays[key]
+	if len(x.collisions) > 0 {
+		slot, ok = x.collisions[key]
 	}
 	return slot, ok
 }
@@ -45,7 +46,7 @@ func (x *slotIndex) add(key allocKey, slot uint32) {
 	g := x.group(key)
 	if g == nil {
 		if x.groups == nil {
-			x.groups, x.strays = map[uint64]*slotGroup{}, map[allocKey]uint32{}
+			x.groups, x.collisions = map[uint64]*slotGroup{}, map[allocKey]uint32{}
 		}
 		g = &slotGroup{}
 		x.groups[x.latestKey], x.latest = g, g
@@ -53,7 +54,7 @@ func (x *slotIndex) add(key allocKey, slot uint32) {
 	if at := &g[key.lo%16]; *at == 0 {
 		*at = slot + 1
 	} else {
-		x.strays[key] = slot
+		x.collisions[key] = slot
 	}
 }
 
@@ -61,7 +62,7 @@ func (x *slotIndex) add(key allocKey, slot uint32) {
 func (x *slotIndex) remove(rows *slab[fixedRow], key allocKey) {
 	g := x.group(key)
 	if g == nil || g[key.lo%16] == 0 || rows.at(g[key.lo%16]-1).key != key {
-		delete(x.strays, key)
+		delete(x.collisions, key)
 		return
 	}
 	if g[key.lo%16] = 0; *g == (slotGroup{}) {

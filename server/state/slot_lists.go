@@ -24,17 +24,17 @@ func (l *slotLists) copy() slotLists {
 
 // add prepends a slot to a list. unused means that no copy can see the slot.
 func (l *slotLists) add(number, slot uint32, unused bool) {
-	head := l.heads.change(number)
+	head := l.heads.mutable(number)
 	if unused {
-		*l.next.fresh(slot) = *head
+		*l.next.unshared(slot) = *head
 	} else {
-		*l.next.change(slot) = *head
+		*l.next.mutable(slot) = *head
 	}
 	*head = slot + 1
 }
 
-// of iterates over a list, newest first, including removed slots.
-func (l *slotLists) of(number uint32) iter.Seq[uint32] {
+// list iterates over a list, newest first, including removed slots.
+func (l *slotLists) list(number uint32) iter.Seq[uint32] {
 	return func(yield func(uint32) bool) {
 		for at := l.heads.get(number); at != 0; at = *l.next.at(at - 1) {
 			if !yield(at - 1) {
@@ -45,26 +45,26 @@ func (l *slotLists) of(number uint32) iter.Seq[uint32] {
 }
 
 // sweep unlinks the removed slots of a list.
-func (l *slotLists) sweep(number uint32, gone func(slot uint32) bool) {
+func (l *slotLists) sweep(number uint32, removed func(slot uint32) bool) {
 	kept := uint32(0) // the last kept slot plus one
-	for _, slot := range slices.Collect(l.of(number)) {
+	for _, slot := range slices.Collect(l.list(number)) {
 		next := *l.next.at(slot)
 		switch {
-		case !gone(slot):
+		case !removed(slot):
 			kept = slot + 1
 			continue
 		case kept == 0:
-			*l.heads.change(number) = next
+			*l.heads.mutable(number) = next
 		default:
-			*l.next.change(kept - 1) = next
+			*l.next.mutable(kept - 1) = next
 		}
-		*l.next.change(slot) = unlisted
+		*l.next.mutable(slot) = unlisted
 	}
 }
 
-// lists reports whether a slot is in a list.
-func (l *slotLists) lists(slot uint32) bool { return *l.next.at(slot) != unlisted }
+// contains reports whether a slot is in a list.
+func (l *slotLists) contains(slot uint32) bool { return *l.next.at(slot) != unlisted }
 
 // sweepDue reports whether a list with these live and removed counts should be swept. Each removal
 // amortizes five visits.
-func sweepDue(left, gone uint32) bool { return 4*gone >= left }
+func sweepDue(live, removed uint32) bool { return 4*removed >= live }

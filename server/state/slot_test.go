@@ -81,12 +81,12 @@ func TestSlotIndexIsAMap(t *testing.T) {
 				delete(model, key)
 				continue
 			}
-			rows.fresh(slot).key = key
+			rows.unshared(slot).key = key
 			index.add(key, slot)
 			model[key] = slot
 			slot++
 		}
-		if len(model) == 0 && len(index.groups)+len(index.strays) > 0 {
+		if len(model) == 0 && len(index.groups)+len(index.collisions) > 0 {
 			t.Fatalf("an empty index keeps %d groups", len(index.groups))
 		}
 		for hi := range uint64(5) {

@@ -43,15 +43,15 @@ func (v *View) records() iter.Seq[*berthv1.SnapshotRecord] {
 
 // Hash returns the SHA-256 of the view. Equal states have equal hashes.
 func (v *View) Hash() []byte {
-	sum := &summer{h: sha256.New()}
+	sum := &recordHasher{h: sha256.New()}
 	for r := range v.records() {
 		sum.add(r)
 	}
 	return sum.h.Sum(nil)
 }
 
-// summer hashes records in a deterministic encoding.
-type summer struct {
+// recordHasher hashes records in a deterministic encoding.
+type recordHasher struct {
 	h   hash.Hash
 	buf []byte
 	n   uint64
@@ -59,7 +59,7 @@ type summer struct {
 	length [20]byte // buffer for a record's length in decimal
 }
 
-func (s *summer) add(r *berthv1.SnapshotRecord) {
+func (s *recordHasher) add(r *berthv1.SnapshotRecord) {
 	var err error
 	s.buf, err = proto.MarshalOptions{Deterministic: true}.MarshalAppend(s.buf[:0], r)
 	if err != nil {
@@ -69,7 +69,7 @@ func (s *summer) add(r *berthv1.SnapshotRecord) {
 	s.addEncoded(s.buf)
 }
 
-func (s *summer) addEncoded(b []byte) {
+func (s *recordHasher) addEncoded(b []byte) {
 	s.h.Write(append(strconv.AppendInt(s.length[:0], int64(len(b)), 10), ':'))
 	s.h.Write(b)
 	s.n++
@@ -77,7 +77,7 @@ func (s *summer) addEncoded(b []byte) {
 
 // Write writes the view as a snapshot.
 func (v *View) Write(w io.Writer) error {
-	sum := &summer{h: sha256.New()}
+	sum := &recordHasher{h: sha256.New()}
 	buffered := bufio.NewWriterSize(w, 1<<20)
 	for r := range v.records() {
 		sum.add(r)

@@ -36,12 +36,12 @@ type record struct {
 // The batch size in bytes, and how many batches a loader can lag. The allocations follow all
 // nodes.
 const (
-	batchBytes = 256 << 10
-	batches    = 1024
+	batchBytes       = 256 << 10
+	maxQueuedBatches = 1024
 )
 
-// taker is a goroutine that loads records.
-type taker struct {
+// loader is a goroutine that loads records.
+type loader struct {
 	records chan []record
 	batch   []record
 	size    int // of batch, in bytes
@@ -51,22 +51,22 @@ type taker struct {
 // no other effect.
 func Read(r io.Reader) (*Store, error) {
 	s := New()
-	s.live.allocs.w.loading = newLoading()
-	in := &reader{store: s, from: bufio.NewReaderSize(r, 1<<20), sum: summer{h: sha256.New()}}
-	version, err := in.header()
+	s.live.allocs.w.loading = newLoadState()
+	sr := &snapshotReader{store: s, src: bufio.NewReaderSize(r, 1<<20), sum: recordHasher{h: sha256.New()}}
+	version, err := sr.header()
 	if err != nil {
 		return nil, err
 	}
 	group, ctx := errgroup.WithContext(context.Background())
-	rest, allocs := &taker{records: make(chan []record, batches)}, &taker{records: make(chan []record, batches)}
-	group.Go(func() error { return s.takeIn(rest, version) })
+	rest, allocs := &loader{records: make(chan []record, maxQueuedBatches)}, &loader{records: make(chan []record, maxQueuedBatches)}
+	group.Go(func() error { return s.load(rest, version) })
 	group.Go(func() error {
-		if err := s.takeIn(allocs, version); err != nil {
+		if err := s.load(allocs, version); err != nil {
 			return err
 		}
-		return s.live.allocs.loaded()
+		return s.live.allocs.finishLoad()
 	})
-	err = in.dealOut(ctx, rest, allocs)
+	err = sr.distribute(ctx, rest, allocs)
 	if failed := group.Wait(); failed != nil {
 		return nil, failed
 	}
@@ -78,39 +78,39 @@ func Read(r io.Reader) (*Store, error) {
 	return s, nil
 }
 
-type reader struct {
+type snapshotReader struct {
 	store *Store
-	from  *bufio.Reader
-	sum   summer
+	src   *bufio.Reader
+	sum   recordHasher
 	free  []byte // buffer for the next records
 }
 
 // next reads an encoded record.
-func (in *reader) next() ([]byte, error) {
-	size, err := binary.ReadUvarint(in.from)
+func (sr *snapshotReader) next() ([]byte, error) {
+	size, err := binary.ReadUvarint(sr.src)
 	if errors.Is(err, io.EOF) {
-		return nil, fmt.Errorf("reading the snapshot: it ends after %d records without its end mark", in.sum.n)
+		return nil, fmt.Errorf("reading the snapshot: truncated after %d records, without an end mark", sr.sum.n)
 	}
 	if err == nil && size > maxRecord {
 		err = fmt.Errorf("a record of %d bytes is too large", size)
 	}
 	if err == nil {
-		if uint64(len(in.free)) < size {
-			in.free = make([]byte, max(size, batchBytes))
+		if uint64(len(sr.free)) < size {
+			sr.free = make([]byte, max(size, batchBytes))
 		}
-		_, err = io.ReadFull(in.from, in.free[:size])
+		_, err = io.ReadFull(sr.src, sr.free[:size])
 	}
 	if err != nil {
-		return nil, fmt.Errorf("reading record %d of the snapshot: %w", in.sum.n+1, err)
+		return nil, fmt.Errorf("reading record %d of the snapshot: %w", sr.sum.n+1, err)
 	}
-	data := in.free[:size:size]
-	in.free = in.free[size:]
+	data := sr.free[:size:size]
+	sr.free = sr.free[size:]
 	return data, nil
 }
 
 // header reads the first record and returns the version.
-func (in *reader) header() (uint32, error) {
-	data, err := in.next()
+func (sr *snapshotReader) header() (uint32, error) {
+	data, err := sr.next()
 	if err != nil {
 		return 0, err
 	}
@@ -128,41 +128,41 @@ func (in *reader) header() (uint32, error) {
 	if level := h.GetFeatureLevel(); level > berthv1.FeatureLevel() {
 		return 0, fmt.Errorf("the snapshot needs feature level %d, this server supports %d: use a newer server", level, berthv1.FeatureLevel())
 	}
-	in.store.live.featureLevel = h.GetFeatureLevel()
-	in.store.live.revision, in.store.live.clusterID = h.GetRevision(), h.GetClusterId()
-	in.sum.addEncoded(data)
+	sr.store.live.featureLevel = h.GetFeatureLevel()
+	sr.store.live.revision, sr.store.live.clusterID = h.GetRevision(), h.GetClusterId()
+	sr.sum.addEncoded(data)
 	return h.GetVersion(), nil
 }
 
-// dealOut distributes the remaining records to the loaders, until one of them fails.
-func (in *reader) dealOut(ctx context.Context, rest, allocs *taker) error {
+// distribute sends the remaining records to the loaders, until one of them fails.
+func (sr *snapshotReader) distribute(ctx context.Context, rest, allocs *loader) error {
 	defer close(rest.records)
 	defer close(allocs.records)
 	for {
-		data, err := in.next()
+		data, err := sr.next()
 		if err != nil {
 			return err
 		}
 		to := rest
 		switch field, _, _ := protowire.ConsumeTag(data); field {
 		case endRecord:
-			rest.give(ctx, true)
-			allocs.give(ctx, true)
-			return in.finish(data)
+			rest.flush(ctx, true)
+			allocs.flush(ctx, true)
+			return sr.finish(data)
 		case allocRowsRecord:
 			to = allocs
 		}
-		in.sum.addEncoded(data)
-		to.batch = append(to.batch, record{in.sum.n, data})
+		sr.sum.addEncoded(data)
+		to.batch = append(to.batch, record{sr.sum.n, data})
 		to.size += len(data)
-		if !to.give(ctx, false) {
+		if !to.flush(ctx, false) {
 			return ctx.Err()
 		}
 	}
 }
 
-// give sends the batch if it is full or the last. It returns false if the loader has stopped.
-func (t *taker) give(ctx context.Context, last bool) bool {
+// flush sends the batch if it is full or the last. It returns false if the loader has stopped.
+func (t *loader) flush(ctx context.Context, last bool) bool {
 	if t.size < batchBytes && !last {
 		return true
 	}
@@ -175,27 +175,27 @@ func (t *taker) give(ctx context.Context, last bool) bool {
 	}
 }
 
-func (in *reader) finish(data []byte) error {
+func (sr *snapshotReader) finish(data []byte) error {
 	last := &berthv1.SnapshotRecord{}
 	if err := proto.Unmarshal(data, last); err != nil {
 		return fmt.Errorf("reading the end of the snapshot: %w", err)
 	}
-	if end := last.GetEnd(); end.GetRecords() != in.sum.n {
-		return fmt.Errorf("reading the snapshot: expected %d records, found %d", end.GetRecords(), in.sum.n)
+	if end := last.GetEnd(); end.GetRecords() != sr.sum.n {
+		return fmt.Errorf("reading the snapshot: expected %d records, found %d", end.GetRecords(), sr.sum.n)
 	}
-	if !bytes.Equal(in.sum.h.Sum(nil), last.GetEnd().GetHash()) {
+	if !bytes.Equal(sr.sum.h.Sum(nil), last.GetEnd().GetHash()) {
 		return errors.New("reading the snapshot: its hash does not match, it is damaged")
 	}
 	return nil
 }
 
-// takeIn loads a taker's records.
-func (s *Store) takeIn(t *taker, version uint32) error {
+// load applies the records that a loader receives.
+func (s *Store) load(t *loader, version uint32) error {
 	tx := &Tx{tables: &s.live, store: s, revision: s.live.revision}
 	nodes := nodeReader{shared: map[string]*berthv1.Hardware{}}
 	for batch := range t.records {
 		for _, r := range batch {
-			if err := tx.takeIn(r.data, version, &nodes); err != nil {
+			if err := tx.loadRecord(r.data, version, &nodes); err != nil {
 				return fmt.Errorf("reading record %d of the snapshot: %w", r.number, err)
 			}
 		}
@@ -203,7 +203,7 @@ func (s *Store) takeIn(t *taker, version uint32) error {
 	return nil
 }
 
-func (tx *Tx) takeIn(data []byte, version uint32, nodes *nodeReader) error {
+func (tx *Tx) loadRecord(data []byte, version uint32, nodes *nodeReader) error {
 	if field, _, n := protowire.ConsumeTag(data); field == nodeRecord {
 		node, err := nodes.read(data[n:])
 		if err == nil {

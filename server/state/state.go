@@ -21,13 +21,13 @@ import (
 
 // Store is the state and its history of changes.
 type Store struct {
-	mu       sync.Mutex
-	live     tables
-	nodeOf   map[string]*berthv1.Node // live nodes by ID
-	view     *View                    // cached; nil after a change
-	history  history
-	watchers watchers
-	awaited  map[uint64]chan struct{} // by revision; see Reached
+	mu              sync.Mutex
+	live            tables
+	nodeByID        map[string]*berthv1.Node // live nodes by ID
+	view            *View                    // cached; nil after a change
+	history         history
+	watchers        watchers
+	revisionWaiters map[uint64]chan struct{} // by revision; see Reached
 }
 
 // DefaultHistory is the number of changes that a Store retains for Changes.
@@ -38,7 +38,7 @@ func New() *Store { return NewSized(DefaultHistory) }
 
 // NewSized returns an empty store that retains n changes.
 func NewSized(n int) *Store {
-	return &Store{live: newTables(), nodeOf: map[string]*berthv1.Node{}, history: newHistory(n), awaited: map[uint64]chan struct{}{}}
+	return &Store{live: newTables(), nodeByID: map[string]*berthv1.Node{}, history: newHistory(n), revisionWaiters: map[uint64]chan struct{}{}}
 }
 
 // View is the state at one revision.
@@ -103,7 +103,7 @@ func (s *Store) NodesOf(ids []string) []*berthv1.Node {
 	defer s.mu.Unlock()
 	nodes := make([]*berthv1.Node, len(ids))
 	for i, id := range ids {
-		nodes[i] = s.nodeOf[id]
+		nodes[i] = s.nodeByID[id]
 	}
 	return nodes
 }
@@ -132,7 +132,7 @@ func (s *Store) Update(revision uint64, at time.Time, fn func(tx *Tx)) {
 	s.live.revision = revision
 	s.view = nil
 	s.watchers.wake()
-	s.reached()
+	s.wakeReached()
 }
 
 // Replace takes over the state of a restored store that nothing else uses, and wakes every
@@ -145,9 +145,9 @@ func (s *Store) Replace(other *Store) {
 	if s.live.revision > 0 {
 		floor = max(floor, s.live.revision) + 1
 	}
-	s.live, s.nodeOf = other.live, other.nodeOf
+	s.live, s.nodeByID = other.live, other.nodeByID
 	s.view = nil
 	s.history.reset(floor)
 	s.watchers.wakeAll()
-	s.reached()
+	s.wakeReached()
 }

@@ -25,7 +25,7 @@ func (t *tables) Authority() *berthv1.Authority { return get(authorities.in(t), 
 // PutAuthority replaces the cluster's CA.
 func (tx *Tx) PutAuthority(a *berthv1.Authority) {
 	authorities.put(tx, a)
-	tx.changed(change{table: TableTrust, after: a})
+	tx.recordChange(change{table: TableTrust, after: a})
 }
 
 // JoinToken returns a join token, or nil.
@@ -63,7 +63,7 @@ func (t *tables) NodeCertificates() iter.Seq[*berthv1.NodeCertificate] {
 func (tx *Tx) PutNodeCertificate(c *berthv1.NodeCertificate) {
 	before, replaced := nodeCertificates.in(tx.tables).Set(c)
 	if c.GetRevoked() || replaced && !before.GetJoinTime().AsTime().Equal(c.GetJoinTime().AsTime()) {
-		tx.changed(change{table: TableTrust, key: c.GetNodeId(), after: c})
+		tx.recordChange(change{table: TableTrust, key: c.GetNodeId(), after: c})
 	}
 }
 

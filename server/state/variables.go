@@ -41,12 +41,12 @@ func (t *tables) VariablesFrom(namespace, name string) iter.Seq[*berthv1.Variabl
 // PutVariable stores a variable.
 func (tx *Tx) PutVariable(v *berthv1.Variable) {
 	before, replaced := variablesByName.in(tx.tables).Set(v)
-	tx.changed(change{table: TableVariables, namespace: v.GetNamespace(), key: v.GetName(), after: v, before: orNil(before, replaced)})
+	tx.recordChange(change{table: TableVariables, namespace: v.GetNamespace(), key: v.GetName(), after: v, before: orNil(before, replaced)})
 }
 
 // DeleteVariable deletes a variable.
 func (tx *Tx) DeleteVariable(namespace, name string) {
 	if before, ok := variablesByName.in(tx.tables).Delete(&berthv1.Variable{Namespace: namespace, Name: name}); ok {
-		tx.changed(change{table: TableVariables, namespace: namespace, key: name, before: before})
+		tx.recordChange(change{table: TableVariables, namespace: namespace, key: name, before: before})
 	}
 }

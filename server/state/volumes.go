@@ -69,13 +69,13 @@ func (t *tables) VolumeClaims(v *berthv1.Volume) (claims []*berthv1.VolumeClaim)
 func (tx *Tx) PutVolume(v *berthv1.Volume) {
 	before, replaced := volumesByName.in(tx.tables).Set(v)
 	volumesByNode.put(tx, v)
-	tx.changed(change{table: TableVolumes, namespace: v.GetNamespace(), key: v.GetName(), after: v, before: orNil(before, replaced)})
+	tx.recordChange(change{table: TableVolumes, namespace: v.GetNamespace(), key: v.GetName(), after: v, before: orNil(before, replaced)})
 }
 
 // DeleteVolume deletes the record of a named volume.
 func (tx *Tx) DeleteVolume(v *berthv1.Volume) {
 	if before, ok := volumesByName.in(tx.tables).Delete(v); ok {
 		volumesByNode.in(tx.tables).Delete(v)
-		tx.changed(change{table: TableVolumes, namespace: v.GetNamespace(), key: v.GetName(), before: before})
+		tx.recordChange(change{table: TableVolumes, namespace: v.GetNamespace(), key: v.GetName(), before: before})
 	}
 }

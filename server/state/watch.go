@@ -57,30 +57,30 @@ func (s *Store) Reached(revision uint64) <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.live.revision >= revision {
-		return closed
+		return closedChan
 	}
-	c := s.awaited[revision]
+	c := s.revisionWaiters[revision]
 	if c == nil {
 		c = make(chan struct{})
-		s.awaited[revision] = c
+		s.revisionWaiters[revision] = c
 	}
 	return c
 }
 
-// closed is returned when the revision has already been reached.
-var closed = func() chan struct{} {
+// closedChan is returned when the revision has already been reached.
+var closedChan = func() chan struct{} {
 	c := make(chan struct{})
 	close(c)
 	return c
 }()
 
-// reached wakes the waiters up to the current revision. Few wait for later ones, because they wait
+// wakeReached wakes the waiters up to the current revision. Few wait for later ones, because they wait
 // only for committed entries.
-func (s *Store) reached() {
-	for revision, c := range s.awaited {
+func (s *Store) wakeReached() {
+	for revision, c := range s.revisionWaiters {
 		if revision <= s.live.revision {
 			close(c)
-			delete(s.awaited, revision)
+			delete(s.revisionWaiters, revision)
 		}
 	}
 }
@@ -199,17 +199,17 @@ func (ws *watchers) wakeAll() {
 type revisions struct {
 	mu     sync.Mutex
 	tables [tableCount]uint64
-	ofJobs map[ofJob]uint64
+	byJob  map[jobTableKey]uint64
 }
 
-// ofJob identifies a job's entries in a table.
-type ofJob struct {
+// jobTableKey identifies a job's entries in a table.
+type jobTableKey struct {
 	table           Table
 	namespace, name string
 }
 
 func newRevisions() *revisions {
-	return &revisions{ofJobs: map[ofJob]uint64{}}
+	return &revisions{byJob: map[jobTableKey]uint64{}}
 }
 
 func (r *revisions) changed(revision uint64, c change) {
@@ -219,10 +219,10 @@ func (r *revisions) changed(revision uint64, c change) {
 	r.tables[c.table] = revision
 	switch {
 	case c.job != "":
-		r.ofJobs[ofJob{c.table, c.namespace, c.job}] = revision
+		r.byJob[jobTableKey{c.table, c.namespace, c.job}] = revision
 	case c.table == TableJobs && c.after == nil:
-		delete(r.ofJobs, ofJob{TableEvaluations, c.namespace, c.key})
-		delete(r.ofJobs, ofJob{TableDeployments, c.namespace, c.key})
+		delete(r.byJob, jobTableKey{TableEvaluations, c.namespace, c.key})
+		delete(r.byJob, jobTableKey{TableDeployments, c.namespace, c.key})
 	}
 }
 
@@ -251,7 +251,7 @@ func (t *tables) revisedKey(topic Topic) (uint64, bool) {
 	s := schemaByTable[topic.Table]
 	if namespace, name, isJob := strings.Cut(topic.Key, "/"); isJob && s.scope == ScopeJob {
 		t.revised.mu.Lock()
-		r, ok := t.revised.ofJobs[ofJob{topic.Table, namespace, name}]
+		r, ok := t.revised.byJob[jobTableKey{topic.Table, namespace, name}]
 		t.revised.mu.Unlock()
 		if ok {
 			return r, true

@@ -14,7 +14,7 @@ import (
 // appears dead to the others. A server's gossip address is "gossip:" followed by its ID.
 func (n *Network) StartGossip(self consensus.Member, changed func()) (consensus.Gossip, error) {
 	self.GossipAddress = GossipAddress(self.ID)
-	g := &fakeGossip{net: n, id: self.ID, changed: changed, up: true, sees: map[string]consensus.Member{self.ID: self}}
+	g := &fakeGossip{net: n, id: self.ID, changed: changed, up: true, view: map[string]consensus.Member{self.ID: self}}
 	n.mu.Lock()
 	n.gossip[self.ID] = g
 	n.mu.Unlock()
@@ -30,16 +30,16 @@ type fakeGossip struct {
 	id      string
 	changed func()
 	up      bool
-	sees    map[string]consensus.Member
-	tell    sync.Mutex
+	view    map[string]consensus.Member
+	notify  sync.Mutex
 }
 
 // Members implements consensus.Gossip.
 func (g *fakeGossip) Members() []consensus.Member {
 	g.net.mu.Lock()
 	defer g.net.mu.Unlock()
-	out := make([]consensus.Member, 0, len(g.sees))
-	for _, m := range g.sees {
+	out := make([]consensus.Member, 0, len(g.view))
+	for _, m := range g.view {
 		out = append(out, m)
 	}
 	return out
@@ -49,9 +49,9 @@ func (g *fakeGossip) Members() []consensus.Member {
 func (g *fakeGossip) Update(self consensus.Member) error {
 	self.GossipAddress = GossipAddress(g.id)
 	g.net.mu.Lock()
-	g.sees[g.id] = self
+	g.view[g.id] = self
 	g.net.mu.Unlock()
-	g.net.spread()
+	g.net.propagate()
 	return nil
 }
 
@@ -63,15 +63,15 @@ func (g *fakeGossip) Join(_ context.Context, addresses []string) (int, error) {
 	for _, a := range addresses {
 		other := g.net.at(a)
 		if other == nil || !other.up || !g.net.reaches(g.id, other.id) {
-			errs = append(errs, fmt.Errorf("nobody answers at %s", a))
+			errs = append(errs, fmt.Errorf("no server at %s", a))
 			continue
 		}
 		n++
-		other.sees[g.id] = g.sees[g.id]
-		g.sees[other.id] = other.sees[other.id]
+		other.view[g.id] = g.view[g.id]
+		g.view[other.id] = other.view[other.id]
 	}
 	g.net.mu.Unlock()
-	g.net.spread()
+	g.net.propagate()
 	if n > 0 {
 		return n, nil
 	}
@@ -82,14 +82,14 @@ func (g *fakeGossip) Join(_ context.Context, addresses []string) (int, error) {
 func (g *fakeGossip) Leave(context.Context) error {
 	g.net.mu.Lock()
 	for _, other := range g.net.gossip {
-		if m, ok := other.sees[g.id]; ok && other.id != g.id && g.net.reaches(g.id, other.id) {
+		if m, ok := other.view[g.id]; ok && other.id != g.id && g.net.reaches(g.id, other.id) {
 			m.State = consensus.Left
-			other.sees[g.id] = m
+			other.view[g.id] = m
 		}
 	}
 	g.up = false
 	g.net.mu.Unlock()
-	g.net.spread()
+	g.net.propagate()
 	return nil
 }
 
@@ -98,7 +98,7 @@ func (g *fakeGossip) Close() error {
 	g.net.mu.Lock()
 	g.up = false
 	g.net.mu.Unlock()
-	g.net.spread()
+	g.net.propagate()
 	return nil
 }
 
@@ -111,45 +111,45 @@ func (n *Network) at(address string) *fakeGossip {
 	return nil
 }
 
-// spread propagates membership among all live servers that know each other, directly or
+// propagate propagates membership among all live servers that know each other, directly or
 // indirectly, and notifies those whose view changed.
-func (n *Network) spread() {
+func (n *Network) propagate() {
 	n.mu.Lock()
 	changed := map[*fakeGossip]bool{}
 	for again := true; again; {
 		again = false
 		for _, g := range n.gossip {
-			if g.up && n.hear(g) {
+			if g.up && n.updateView(g) {
 				changed[g], again = true, true
 			}
 		}
 	}
 	n.mu.Unlock()
 	for g := range changed {
-		g.tell.Lock()
+		g.notify.Lock()
 		g.changed()
-		g.tell.Unlock()
+		g.notify.Unlock()
 	}
 }
 
-// hear updates one server's view and reports whether it changed.
-func (n *Network) hear(g *fakeGossip) bool {
-	before := fmt.Sprint(g.sees)
-	for id, m := range g.sees {
+// updateView updates one server's view and reports whether it changed.
+func (n *Network) updateView(g *fakeGossip) bool {
+	before := fmt.Sprint(g.view)
+	for id, m := range g.view {
 		other := n.gossip[id]
 		switch {
 		case id == g.id:
 		case other != nil && other.up && n.reaches(g.id, id):
-			g.sees[id] = other.sees[id]
-			for third, seen := range other.sees {
-				if _, ok := g.sees[third]; !ok {
-					g.sees[third] = seen
+			g.view[id] = other.view[id]
+			for third, seen := range other.view {
+				if _, ok := g.view[third]; !ok {
+					g.view[third] = seen
 				}
 			}
 		case m.State == consensus.Alive:
 			m.State = consensus.Dead
-			g.sees[id] = m
+			g.view[id] = m
 		}
 	}
-	return fmt.Sprint(g.sees) != before
+	return fmt.Sprint(g.view) != before
 }

@@ -55,7 +55,7 @@ func (n *Network) Partition(groups ...[]string) {
 		}
 	}
 	n.mu.Unlock()
-	n.spread()
+	n.propagate()
 }
 
 // SetFault calls f, concurrently, for each Raft message. nil disables faults.

@@ -42,9 +42,9 @@ func (s *SlowLog) StoreLogs(l []*raft.Log) error {
 // memorySnapshots keeps the latest snapshot. Unlike raft.InmemSnapshotStore, it keeps the previous
 // one until the new one is complete.
 type memorySnapshots struct {
-	mu   sync.Mutex
-	made int
-	last *memorySnapshot
+	mu      sync.Mutex
+	created int
+	last    *memorySnapshot
 }
 
 type memorySnapshot struct {
@@ -57,8 +57,8 @@ type memorySnapshot struct {
 func (m *memorySnapshots) Create(version raft.SnapshotVersion, index, term uint64, conf raft.Configuration, confIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.made++
-	return &memorySnapshot{of: m, meta: raft.SnapshotMeta{Version: version, ID: strconv.Itoa(m.made), Index: index, Term: term,
+	m.created++
+	return &memorySnapshot{of: m, meta: raft.SnapshotMeta{Version: version, ID: strconv.Itoa(m.created), Index: index, Term: term,
 		Configuration: conf, ConfigurationIndex: confIndex}}, nil
 }
 
@@ -78,7 +78,7 @@ func (m *memorySnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, er
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.last == nil || m.last.meta.ID != id {
-		return nil, nil, errors.New("there is no such snapshot any more")
+		return nil, nil, errors.New("snapshot not found")
 	}
 	meta := m.last.meta
 	return &meta, io.NopCloser(bytes.NewReader(m.last.data.Bytes())), nil

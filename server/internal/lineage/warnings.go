@@ -26,8 +26,8 @@ func Warnings(view *state.View, next *berthv1.Job) (warnings []string) {
 	}
 	if KeepsDisks(next) {
 		for _, d := range Retained(view) {
-			mine := d.GetNamespace() == next.GetNamespace() && d.GetJob() == next.GetName() && hasInstance(next, d.GetGroup(), d.GetIndex())
-			if !mine || d.GetDisk() != "" || d.GetCopiedTo() != "" || existing[instance{d.GetGroup(), d.GetIndex()}] {
+			owned := d.GetNamespace() == next.GetNamespace() && d.GetJob() == next.GetName() && hasInstance(next, d.GetGroup(), d.GetIndex())
+			if !owned || d.GetDisk() != "" || d.GetCopiedTo() != "" || existing[instance{d.GetGroup(), d.GetIndex()}] {
 				continue
 			}
 			w := "starts with empty disks; to get its earlier ones back, run berth recycle restore " + d.GetId()

@@ -105,8 +105,8 @@ func (c *change) release(a *berthv1.Alloc) {
 	if m.GetQuarantine().GetStage() == stagePlan || m.GetQuarantine() == nil && !stopping {
 		c.powerOff("its allocation was stopped")
 	}
-	// An operator may never come, so the allocation ends without the power-off. The exception is
-	// a stateful instance, whose successor must not start while it may be running.
+	// An operator may never intervene, so the allocation ends without the power-off. The exception
+	// is a stateful instance, whose successor must not start while it may be running.
 	mayRun := m.GetInstallation() != nil && m.GetPower() != berthv1.Machine_off
 	if halted(m) && (!mayRun || c.group().GetStateful() == nil) {
 		c.endAlloc(a, berthv1.Alloc_complete, "machine "+m.GetName()+" waits for an operator and was not powered off")
@@ -141,18 +141,18 @@ func (c *change) clean(disks []*berthv1.MachineDisk, method, reason string) {
 	}
 }
 
-// soil records that any disk may hold data from now on.
-func (c *change) soil() {
+// markDirty records that any disk may hold data from now on.
+func (c *change) markDirty() {
 	c.m.Dirty = true
 	for _, d := range c.m.GetInventory().GetDisks() {
 		d.Blank = false
 	}
 }
 
-// writing records that an operation is about to write to its disks.
-func (c *change) writing(op *berthv1.MachineOperation) {
+// markWriting records that an operation is about to write to its disks.
+func (c *change) markWriting(op *berthv1.MachineOperation) {
 	if root := c.m.GetInstallation().GetRootDisk(); op.GetKind() == berthv1.MachineOperation_deploy {
-		c.soil()
+		c.markDirty()
 		c.m.Installation = nil
 	} else if writes(op, root) || root == nil && covers(op, c.m.GetInventory().GetDisks()) {
 		c.m.Installation = nil

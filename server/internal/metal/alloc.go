@@ -60,7 +60,7 @@ func (c *change) allocStatus() *berthv1.AllocStatusUpdate {
 	if a == nil || a.Ended() {
 		return nil
 	}
-	event, message := headline(m)
+	event, message := statusEvent(m)
 	t := c.taskState(a, event, message)
 	u := &berthv1.AllocStatusUpdate{AllocId: a.GetId(), Status: a.GetStatus(), StatusTime: a.GetStatusTime(), Tasks: []*berthv1.TaskState{t}}
 	if m.GetPhase() == berthv1.Machine_active {
@@ -90,8 +90,8 @@ func (c *change) allocStatus() *berthv1.AllocStatusUpdate {
 	return u
 }
 
-// headline returns the task event that describes the machine.
-func headline(m *berthv1.Machine) (event, message string) {
+// statusEvent returns the task event that describes the machine.
+func statusEvent(m *berthv1.Machine) (event, message string) {
 	switch op, failure := m.GetOperation(), m.GetQuarantine(); {
 	case failure != nil:
 		return "quarantined", fmt.Sprintf("%s failed: %.400s (see berth machine status %s)", failure.GetStage(), failure.GetProblem().GetReason(), m.GetName())

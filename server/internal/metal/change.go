@@ -96,7 +96,7 @@ func (c *change) entry() *berthv1.MachineChanged {
 	return e
 }
 
-// sameOrder reports whether the conductor need not be told of the change from a to b.
+// sameOrder reports whether a and b result in the same order for the conductor.
 func sameOrder(a, b *berthv1.Machine) bool {
 	return a != nil && a.GetEpoch() == b.GetEpoch() && a.Busy() == b.Busy() && a.GetOperation().GetId() == b.GetOperation().GetId() &&
 		proto.Equal(a.GetSpec(), b.GetSpec()) && proto.Equal(a.GetCredential(), b.GetCredential())

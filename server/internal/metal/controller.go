@@ -64,7 +64,7 @@ func (c *Controller) Run(ctx context.Context) {
 			watch.Close()
 			continue
 		}
-		c.pass(ctx, since)
+		c.reconcileAll(ctx, since)
 		select {
 		case <-watch.C:
 		case <-c.wake:
@@ -90,15 +90,15 @@ func (c *Controller) topics() (topics []state.Topic, timeout <-chan time.Time) {
 	return topics, time.After(passInterval)
 }
 
-func (c *Controller) poke() {
+func (c *Controller) trigger() {
 	select {
 	case c.wake <- struct{}{}:
 	default:
 	}
 }
 
-// pass reconciles every machine. since is when this server became the leader.
-func (c *Controller) pass(ctx context.Context, since time.Time) {
+// reconcileAll reconciles every machine. since is when this server became the leader.
+func (c *Controller) reconcileAll(ctx context.Context, since time.Time) {
 	view := c.cfg.Store.View()
 	c.leases.expire(view, time.Now())
 	hosts := surveyHosts(view, since)
@@ -136,7 +136,7 @@ func (c *Controller) update(ctx context.Context, id string, edit func(*change) e
 		if !problem.Is(err, problem.Conflict) {
 			return m, err
 		}
-		if try == maxConflicts { // not a conflict: that would tell a conductor to stop
+		if try == maxConflicts { // not a Conflict error, which would make a conductor stop
 			return nil, problem.New(problem.Unavailable, "machine", "machine %s keeps changing concurrently", stored.GetName()).WithRemedy("try again")
 		}
 	}

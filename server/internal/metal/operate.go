@@ -16,7 +16,7 @@ const (
 	maxReason  = 256 // bytes
 )
 
-// action is something that an operator does to a machine.
+// action is an operator's command for a machine.
 type action struct {
 	apply func(*change, *berthv1.OperateMachineRequest) error
 	// anytime allows it during an operation and in maintenance.
@@ -112,7 +112,7 @@ func (c *change) reinstallAction(*berthv1.OperateMachineRequest) error {
 
 func (c *change) rescueAction(*berthv1.OperateMachineRequest) error {
 	c.start(berthv1.Machine_rescue, berthv1.MachineOperation_rescue, byOperator)
-	c.soil()
+	c.markDirty()
 	return nil
 }
 
@@ -146,7 +146,7 @@ func (c *change) adoptAction(q *berthv1.OperateMachineRequest) error {
 	}
 	m.Owner, m.CleanPending, m.Restored = owner, false, false
 	m.Installation = &berthv1.MachineInstallation{Adopted: true, Time: c.timestamp()}
-	c.soil()
+	c.markDirty()
 	c.start(berthv1.Machine_verifying, berthv1.MachineOperation_verify, "adoption")
 	return nil
 }

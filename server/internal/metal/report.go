@@ -59,7 +59,7 @@ func (c *change) report(q *berthv1.ReportMachineRequest) error {
 		op.Progress = p
 	}
 	if op.Destructive() && (op.GetProgress().GetDisksWritten() || result == berthv1.ReportMachineRequest_succeeded) {
-		c.writing(op)
+		c.markWriting(op)
 	}
 	if err := c.observed(op, q); err != nil {
 		c.quarantine(stageInventory, err)
@@ -132,7 +132,7 @@ func (c *change) inspected(inventory *berthv1.MachineInventory) error {
 	}
 	switch found := holdsData(inventory); {
 	case m.GetInstallation() != nil, m.GetOwner() != nil && m.GetDirty():
-		c.soil()
+		c.markDirty()
 	case found: // not written by the owner, so the owner must not overwrite it
 		c.endAlloc(c.alloc(), berthv1.Alloc_failed, "machine "+m.GetName()+" holds unknown data")
 		m.Dirty, m.Owner, m.AllocId = true, nil, ""

@@ -61,7 +61,7 @@ func (c *Controller) renew(ctx context.Context, q *berthv1.SyncMachinesRequest) 
 	lease := &berthv1.MachineLease{NodeId: node.GetId(), NodeName: node.GetName(), InstanceId: q.GetInstanceId()}
 	if q.GetRelease() {
 		c.leases.release(lease)
-		c.poke()
+		c.trigger()
 		return lease, nil
 	}
 	// A deposed leader must not extend a lease that its successor is timing out.
@@ -70,7 +70,7 @@ func (c *Controller) renew(ctx context.Context, q *berthv1.SyncMachinesRequest) 
 	}
 	ok, isNew := c.leases.renew(lease, zone, time.Now())
 	if !ok || isNew {
-		c.poke()
+		c.trigger()
 	}
 	if !ok {
 		return nil, problem.New(problem.Unavailable, "instance_id", "the lease has expired, and its machines are being reassigned")

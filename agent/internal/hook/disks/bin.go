@@ -21,8 +21,8 @@ const minRetention = 24 * time.Hour
 
 const reasonRestored = "replaced by a restore"
 
-// displaced returns a new bin entry for data that is taken from r's allocation now.
-func (r *record) displaced(reason string) *record {
+// newBinEntry returns a new bin entry for data that is taken from r's allocation now.
+func (r *record) newBinEntry(reason string) *record {
 	return &record{
 		ID: uuid.NewString(), Namespace: r.Namespace, Job: r.Job, Group: r.Group, Index: r.Index, Created: r.Created,
 		binState: binState{Reason: reason, Expires: r.expiry(time.Now())},
@@ -68,15 +68,15 @@ func (k *Keeper) Release(o *Owner, collected bool) error {
 		// Neither a canary nor the target of an unfinished migration has the instance's data.
 		r.Orphaned = !o.Alloc.GetCanary() && (!o.Alloc.GetIncoming() || o.ran())
 	}
-	if err := k.vacate(r.ID); err != nil {
+	if err := k.rekeyEntry(r.ID); err != nil {
 		return err
 	}
 	return k.put(r, k.dataDir(r.ID))
 }
 
-// vacate gives another id to the entry that an allocation left in the bin before a snapshot
-// restore assigned it again. Its directories on shared storage are the allocation's once more.
-func (k *Keeper) vacate(id string) error {
+// rekeyEntry gives a new id to the entry that an allocation left in the bin before a snapshot
+// restore assigned it again. Its directories on shared storage return to the allocation.
+func (k *Keeper) rekeyEntry(id string) error {
 	e := k.entry(id)
 	if e == nil {
 		return nil
@@ -129,8 +129,8 @@ func (k *Keeper) binSource(id string) *source {
 	return nil
 }
 
-// binned describes the entries that have data on this node.
-func (k *Keeper) binned() (all []*berthv1.RetainedDisk) {
+// binEntriesWithData describes the entries that have data on this node.
+func (k *Keeper) binEntriesWithData() (all []*berthv1.RetainedDisk) {
 	for _, e := range k.entries() {
 		if k.binSource(e.ID) != nil {
 			all = append(all, e.proto())
@@ -176,7 +176,8 @@ func (k *Keeper) purgeEntry(e *record) error {
 }
 
 // purgeShared deletes a directory on shared storage if the cause is valid, and reports whether it
-// is still retained. A directory whose lease another allocation has taken is that allocation's.
+// is still retained. A directory whose lease another allocation has taken belongs to that
+// allocation.
 func (k *Keeper) purgeShared(s sharedDir, cause persist.Cause) (kept bool, err error) {
 	root := k.cfg.Storage[s.Storage]
 	if root == "" { // no longer configured on this node

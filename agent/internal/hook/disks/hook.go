@@ -63,7 +63,7 @@ func (k *Keeper) setup(ctx context.Context, t *hook.Task) error {
 	if r.Attached {
 		return nil
 	}
-	if err := k.vacate(r.ID); err != nil {
+	if err := k.rekeyEntry(r.ID); err != nil {
 		return err
 	}
 	if !t.Group.GetStateful().GetStickyDisk() && !o.Started {
@@ -76,17 +76,19 @@ func (k *Keeper) setup(ctx context.Context, t *hook.Task) error {
 	return k.save(r)
 }
 
-// elsewhere means that an allocation's disks are not on this node.
-type elsewhere struct {
-	// required is set if the disks are known to have existed, whatever the servers remember.
+// remoteDisks describes an allocation's disks that are not on this node.
+type remoteDisks struct {
+	// required is set if the disks are known to have existed, even if the servers have no record
+	// of them.
 	required bool
 	// disk is the allocation's own id if it had the disks before a snapshot restore, which makes
 	// those of its predecessors outdated.
 	disk string
 }
 
-// takeLocal creates the allocation's persistent directory if this node alone can decide how.
-func (k *Keeper) takeLocal(o *Owner, t *hook.Task) (remote *elsewhere, err error) {
+// takeLocal creates the allocation's persistent directory, unless its disks must be fetched from
+// another node.
+func (k *Keeper) takeLocal(o *Owner, t *hook.Task) (remote *remoteDisks, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	r := k.load(o)
@@ -112,7 +114,7 @@ func (k *Keeper) takeLocal(o *Owner, t *hook.Task) (remote *elsewhere, err error
 
 // inherit walks back through the allocation's predecessors on this node, past those that never
 // ran, and takes the first disks it finds.
-func (k *Keeper) inherit(o *Owner, t *hook.Task) (*elsewhere, error) {
+func (k *Keeper) inherit(o *Owner, t *hook.Task) (*remoteDisks, error) {
 	var lineage []string
 	for p := o; p != nil; p = k.cfg.Owner(p.Alloc.GetPreviousAlloc()) {
 		if p != o && !p.ended() {
@@ -131,18 +133,18 @@ func (k *Keeper) inherit(o *Owner, t *hook.Task) (*elsewhere, error) {
 		if !required && !p.ran() && p.Alloc.GetPreviousAlloc() != "" {
 			continue
 		}
-		if orphan := berthv1.NewestOrphan(k.binned(), p.Alloc, lineage); orphan != nil {
+		if orphan := berthv1.NewestOrphan(k.binEntriesWithData(), p.Alloc, lineage); orphan != nil {
 			return nil, k.take(k.binSource(orphan.GetId()), t)
 		}
 		if required && p == o {
-			return &elsewhere{required: true, disk: o.id()}, nil
+			return &remoteDisks{required: true, disk: o.id()}, nil
 		}
 		if required || p.ran() {
-			return &elsewhere{required: required}, nil
+			return &remoteDisks{required: required}, nil
 		}
 		return nil, k.makeData(t.ID) // a new instance
 	}
-	return &elsewhere{}, nil
+	return &remoteDisks{}, nil
 }
 
 func (k *Keeper) take(src *source, t *hook.Task) error {
@@ -154,7 +156,7 @@ func (k *Keeper) take(src *source, t *hook.Task) error {
 }
 
 // takeRemote copies the disks from the node that has them.
-func (k *Keeper) takeRemote(ctx context.Context, t *hook.Task, remote *elsewhere) error {
+func (k *Keeper) takeRemote(ctx context.Context, t *hook.Task, remote *remoteDisks) error {
 	stream, err := k.cfg.Fetch(ctx, t.ID, remote.disk)
 	switch {
 	case problem.Is(err, problem.NotFound) && remote.required:

@@ -60,7 +60,7 @@ func (k *Keeper) applyImages(r *record, t *hook.Task) error {
 		if slices.ContainsFunc(r.Disks, d.Satisfies) {
 			continue
 		}
-		e := r.displaced("removed from the job")
+		e := r.newBinEntry("removed from the job")
 		if slices.ContainsFunc(r.Disks, d.SameName) {
 			e.Reason = "replaced by a new image"
 		}
@@ -122,7 +122,7 @@ func (k *Keeper) collectReplaced(r *record) error {
 	}
 	for task, dir := range dirs {
 		for kept, name := range persist.Preserved(dir) {
-			e := r.displaced(reasonRestored)
+			e := r.newBinEntry(reasonRestored)
 			e.Single = berthv1.PersistentDisk{Task: task, Name: name}
 			if err := k.put(e, kept); err != nil {
 				return err

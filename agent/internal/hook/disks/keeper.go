@@ -85,7 +85,7 @@ func (k *Keeper) privateDir(id string) string { return filepath.Join(k.cfg.Dir, 
 func (k *Keeper) binDir(id string) string     { return filepath.Join(k.cfg.Dir, "recycle", id) }
 func (k *Keeper) binData(id string) string    { return filepath.Join(k.binDir(id), "data") }
 
-// exists reports whether path may exist: an I/O error must not pass for absence.
+// exists reports whether path may exist. An I/O error must not be mistaken for absence.
 func exists(path string) bool {
 	_, err := os.Lstat(path)
 	return !errors.Is(err, fs.ErrNotExist)

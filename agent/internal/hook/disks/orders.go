@@ -129,7 +129,7 @@ func (k *Keeper) applyRestore(r *record) error {
 	if !exists(staged) {
 		return nil
 	}
-	e := r.displaced(reasonRestored)
+	e := r.newBinEntry(reasonRestored)
 	if e.Single = r.RestoreDisk; e.Single.Name != "" {
 		if _, err := k.recycleDisk(e, data); err != nil {
 			return err

@@ -67,7 +67,7 @@ func (k *Keeper) adoptStray(r *record, task, dir string) error {
 	if to := persist.DiskDir(k.dataDir(r.ID), task); isDir(k.dataDir(r.ID)) && !exists(to) {
 		return persist.Move(dir, to)
 	}
-	e := r.displaced("replaced when the group became sticky")
+	e := r.newBinEntry("replaced when the group became sticky")
 	e.Expires = time.Time{}
 	if err := errors.Join(e.write(k.binDir(e.ID)), os.Mkdir(k.binData(e.ID), 0o755)); err != nil {
 		return err

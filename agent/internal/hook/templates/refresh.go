@@ -57,8 +57,8 @@ func (h *Hook) Refresh(ctx context.Context, t *hook.Task, d drivers.Driver) (hoo
 	return hook.Refreshed{}, nil
 }
 
-// changedFiles returns the files whose content the task does not know. It returns none unless all
-// templates can be rendered.
+// changedFiles returns the files whose content differs from what the task was last notified of. It
+// returns none unless all templates can be rendered.
 func (r *renderer) changedFiles(t *hook.Task) []file {
 	out, err := r.render(t)
 	if err != nil {

@@ -25,8 +25,8 @@ type renderer struct {
 	sub     *discovery.Subscription
 	changed chan struct{}
 	env     map[string]string // from env templates, as of the task's start
-	// applied has the hash of the content that the task knows, by destination; nil until loaded.
-	// It is stored after the task was notified, so notification is at least once.
+	// applied has, by destination, the hash of the content that the task was last notified of; nil
+	// until loaded. It is stored after the notification, so notification is at least once.
 	applied   map[string]string
 	due       time.Time // when to apply pending changes; zero if there are none
 	lastEvent string

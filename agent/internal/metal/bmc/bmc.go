@@ -118,7 +118,7 @@ type Client struct {
 	address string
 	proto   protocol
 
-	turn       chan struct{} // holds a token while a command runs; guards the fields below
+	lock       chan struct{} // holds a token while a command runs; guards the fields below
 	connected  bool
 	idle       *time.Timer
 	rejected   error
@@ -133,13 +133,13 @@ func New(e Endpoint) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Client{address: e.Address, proto: proto, turn: make(chan struct{}, 1)}, nil
+	return &Client{address: e.Address, proto: proto, lock: make(chan struct{}, 1)}, nil
 }
 
 // Close ends the session. A later command opens a new one.
 func (c *Client) Close() {
-	c.turn <- struct{}{}
-	defer func() { <-c.turn }()
+	c.lock <- struct{}{}
+	defer func() { <-c.lock }()
 	c.disconnect()
 }
 
@@ -225,15 +225,15 @@ func (c *Client) Console(ctx context.Context, in io.Reader, out io.Writer) error
 	if err != nil {
 		return err
 	}
-	return c.describe("use the serial console", service.console(ctx, in, out))
+	return c.wrapError("use the serial console", service.console(ctx, in, out))
 }
 
 // do runs one command on the session. If a reused session has gone stale, for example because the
 // BMC was reset, the command is repeated on a new one.
-func (c *Client) do(ctx context.Context, what string, timeout time.Duration, command func(context.Context) error) error {
+func (c *Client) do(ctx context.Context, operation string, timeout time.Duration, command func(context.Context) error) error {
 	select {
-	case c.turn <- struct{}{}:
-		defer func() { <-c.turn }()
+	case c.lock <- struct{}{}:
+		defer func() { <-c.lock }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -247,7 +247,7 @@ func (c *Client) do(ctx context.Context, what string, timeout time.Duration, com
 	if err != nil && ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return c.describe(what, err)
+	return c.wrapError(operation, err)
 }
 
 func (c *Client) try(ctx context.Context, command func(context.Context) error) (err error) {
@@ -278,16 +278,16 @@ func (c *Client) try(ctx context.Context, command func(context.Context) error) (
 	return err
 }
 
-// describe turns a protocol error into a problem. Protocols return problems for the BMC's answers
+// wrapError turns a protocol error into a problem. Protocols return problems for the BMC's answers
 // and plain errors for transport failures.
-func (c *Client) describe(what string, err error) error {
+func (c *Client) wrapError(operation string, err error) error {
 	if err == nil {
 		return nil
 	}
 	if p, ok := errors.AsType[*problem.Error](err); ok {
-		return problem.New(p.Kind, "", "BMC %s: cannot %s: %s", c.address, what, p.Reason).WithRemedy("%s", p.Remedy)
+		return problem.New(p.Kind, "", "BMC %s: cannot %s: %s", c.address, operation, p.Reason).WithRemedy("%s", p.Remedy)
 	}
-	return problem.New(problem.Unavailable, "", "BMC %s does not respond: cannot %s: %w", c.address, what, err).
+	return problem.New(problem.Unavailable, "", "BMC %s does not respond: cannot %s: %w", c.address, operation, err).
 		WithRemedy("check the BMC's address, its cable and the route from the conductor, or reset the BMC")
 }
 

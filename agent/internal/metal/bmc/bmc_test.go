@@ -29,11 +29,11 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func eventually(t *testing.T, what string, condition func() bool) {
+func eventually(t *testing.T, operation string, condition func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(2 * time.Minute); !condition(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %s", what)
+			t.Fatalf("timed out waiting for %s", operation)
 		}
 	}
 }
@@ -255,7 +255,7 @@ func (p *countingProtocol) power(context.Context) (Power, error) {
 func TestSessionLifetime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &countingProtocol{t: t}
-		c := &Client{proto: p, turn: make(chan struct{}, 1)}
+		c := &Client{proto: p, lock: make(chan struct{}, 1)}
 		burst := func(want problem.Kind, logins, logouts int) {
 			t.Helper()
 			var wg sync.WaitGroup
@@ -267,8 +267,8 @@ func TestSessionLifetime(t *testing.T) {
 				})
 			}
 			wg.Wait()
-			c.turn <- struct{}{} // the idle timer also changes the counters
-			defer func() { <-c.turn }()
+			c.lock <- struct{}{} // the idle timer also changes the counters
+			defer func() { <-c.lock }()
 			if p.logins != logins || p.logouts != logouts {
 				t.Fatalf("%d logins and %d logouts, want %d and %d", p.logins, p.logouts, logins, logouts)
 			}
@@ -277,16 +277,16 @@ func TestSessionLifetime(t *testing.T) {
 		p.stale = true // the BMC was reset
 		burst("", 2, 1)
 		time.Sleep(2 * idleTimeout)
-		c.turn <- struct{}{}
+		c.lock <- struct{}{}
 		p.loginErr = errCredentials()
-		<-c.turn
+		<-c.lock
 		burst(problem.Denied, 3, 2)
 	})
 }
 
 func TestParserPanicIsAnError(t *testing.T) {
 	p := &countingProtocol{t: t} // its sensors method dereferences nil
-	_, err := (&Client{proto: p, turn: make(chan struct{}, 1)}).Sensors(t.Context())
+	_, err := (&Client{proto: p, lock: make(chan struct{}, 1)}).Sensors(t.Context())
 	if err == nil || !strings.Contains(err.Error(), "malformed response") || p.logouts != 1 {
 		t.Errorf("%d logouts: %v", p.logouts, err)
 	}

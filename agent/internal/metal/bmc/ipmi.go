@@ -115,8 +115,8 @@ func (c pacedConn) Close() error {
 	return net.ErrClosed
 }
 
-// completion turns an IPMI completion code into a problem, and returns other errors unchanged.
-func completion(err error) error {
+// completionError turns an IPMI completion code into a problem, and returns other errors unchanged.
+func completionError(err error) error {
 	response, ok := types.IsResponseError(err)
 	if !ok {
 		return err
@@ -133,7 +133,7 @@ func completion(err error) error {
 func (p *ipmi) info(ctx context.Context) (Info, error) {
 	device, err := p.session.GetDeviceID(ctx)
 	if err != nil {
-		return Info{}, completion(err)
+		return Info{}, completionError(err)
 	}
 	return Info{
 		Vendor: strings.TrimPrefix(types.OEM(device.ManufacturerID).String(), "Unknown"), Model: fmt.Sprintf("%#04x", device.ProductID),
@@ -145,7 +145,7 @@ func (p *ipmi) power(ctx context.Context) (Power, error) {
 	status, err := p.session.GetChassisStatus(ctx)
 	switch {
 	case err != nil:
-		return "", completion(err)
+		return "", completionError(err)
 	case status.PowerIsOn:
 		return On, nil
 	}
@@ -163,7 +163,7 @@ func (p *ipmi) setPower(ctx context.Context, action Action) error {
 		return problem.New(problem.Invalid, "", "unknown power command")
 	}
 	_, err := p.session.ChassisControl(ctx, control)
-	return completion(err)
+	return completionError(err)
 }
 
 var bootSelectors = map[Device]types.BootDeviceSelector{
@@ -174,7 +174,7 @@ var bootSelectors = map[Device]types.BootDeviceSelector{
 func (p *ipmi) boot(ctx context.Context) (Device, error) {
 	var flags types.BootOptionParam_BootFlags
 	if err := p.session.GetSystemBootOptionsParamFor(ctx, &flags); err != nil {
-		return "", completion(err)
+		return "", completionError(err)
 	}
 	for device, selector := range bootSelectors {
 		if selector == flags.BootDeviceSelector {
@@ -185,7 +185,7 @@ func (p *ipmi) boot(ctx context.Context) (Device, error) {
 }
 
 func (p *ipmi) setBoot(ctx context.Context, boot Boot) error {
-	return completion(p.session.SetBootDevice(ctx, bootSelectors[boot.Device], types.BIOSBootType(boot.Firmware == "uefi"), boot.Persistent))
+	return completionError(p.session.SetBootDevice(ctx, bootSelectors[boot.Device], types.BIOSBootType(boot.Firmware == "uefi"), boot.Persistent))
 }
 
 var thresholdStatus = map[string]string{
@@ -196,7 +196,7 @@ var thresholdStatus = map[string]string{
 func (p *ipmi) sensors(ctx context.Context) (sensors []Sensor, err error) {
 	for result := range p.session.GetSensorsStream(ctx) {
 		if result.Err != nil {
-			if err = completion(result.Err); !isAnswer(result.Err) {
+			if err = completionError(result.Err); !isAnswer(result.Err) {
 				return nil, err
 			}
 			continue
@@ -226,7 +226,7 @@ func isAnswer(err error) bool {
 func (p *ipmi) events(ctx context.Context) ([]Event, error) {
 	info, err := p.session.GetSELInfo(ctx)
 	if err != nil {
-		return nil, completion(err)
+		return nil, completionError(err)
 	}
 	var events []Event
 	const lastRecord = 0xffff
@@ -234,7 +234,7 @@ func (p *ipmi) events(ctx context.Context) ([]Event, error) {
 	for id, n := uint16(0), uint16(0); id != lastRecord && n < info.Entries; n++ {
 		entry, err := p.session.GetSELEntry(ctx, 0, id)
 		if err != nil {
-			return nil, completion(err)
+			return nil, completionError(err)
 		}
 		events = append(events, selEvent(entry.Data))
 		id = entry.NextRecordID
@@ -273,7 +273,7 @@ func (p *ipmi) console(ctx context.Context, in io.Reader, out io.Writer) error {
 		_, err = session.ActivatePayload(ctx, activate)
 	}
 	if err != nil {
-		return completion(err)
+		return completionError(err)
 	}
 	streaming, stop := context.WithCancel(ctx)
 	var wg sync.WaitGroup

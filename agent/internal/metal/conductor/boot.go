@@ -15,7 +15,7 @@ import (
 type boot struct {
 	id      string
 	changed chan struct{}
-	// settled is closed once the servers have the operation's result.
+	// settled is closed once the servers have recorded the operation's result.
 	settled chan struct{}
 
 	mu sync.Mutex
@@ -34,7 +34,7 @@ type bootState struct {
 	// address is the machine's, and server is the conductor's on the same network.
 	address, server netip.Addr
 	report          order.Report
-	heard           time.Time
+	lastContact     time.Time
 	// caller is the address from which the installed system phoned home.
 	caller netip.Addr
 

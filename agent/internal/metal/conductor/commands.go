@@ -28,7 +28,7 @@ func (c *Conductor) Serve(ctx context.Context, command *berthv1.MachineCommand, 
 	if conn.err != nil {
 		return conn.err
 	}
-	held, cancel := m.within(term)
+	held, cancel := m.termContext(term)
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
 
@@ -113,7 +113,7 @@ func health(ctx context.Context, b BMC, withEvents bool) (*berthv1.GetMachineSen
 	}
 	for _, err := range []error{err, eventsErr} {
 		if err != nil {
-			response.Warnings = append(response.Warnings, describe(err).GetReason())
+			response.Warnings = append(response.Warnings, formatFailure(err).GetReason())
 		}
 	}
 	return response, nil

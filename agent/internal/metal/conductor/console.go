@@ -13,12 +13,12 @@ import (
 const (
 	// consoleSize is how much of the serial output is kept, in bytes.
 	consoleSize = 64 << 10
-	// A lost console is reconnected after a delay that grows from the first to the second.
+	// A lost console is reconnected after a delay that grows from minReconnect to maxReconnect.
 	minReconnect, maxReconnect = 500 * time.Millisecond, 30 * time.Second
 )
 
 // console shares a BMC's single serial-over-LAN session between the recorder and attached
-// operators. It is connected only while someone holds it.
+// operators. It is connected only while it has a holder.
 type console struct {
 	bmc   BMC
 	input chan []byte
@@ -89,7 +89,7 @@ func (c *console) connect(ctx context.Context) {
 	for failures := 0; ctx.Err() == nil; {
 		session, end := context.WithCancel(ctx)
 		began, offset := time.Now(), c.offset()
-		err := c.bmc.Console(session, &keyboard{ctx: session, input: c.input}, c)
+		err := c.bmc.Console(session, &consoleInput{ctx: session, input: c.input}, c)
 		end()
 		if failures++; c.offset() != offset || time.Since(began) > maxReconnect {
 			backoff.Reset()
@@ -165,14 +165,14 @@ func (c *console) follow(ctx context.Context, offset int64, send func([]byte) er
 	}
 }
 
-// keyboard reads the input of attached operators during one session.
-type keyboard struct {
+// consoleInput reads the input of attached operators during one session.
+type consoleInput struct {
 	ctx     context.Context
 	input   <-chan []byte
 	pending []byte
 }
 
-func (k *keyboard) Read(p []byte) (int, error) {
+func (k *consoleInput) Read(p []byte) (int, error) {
 	for len(k.pending) == 0 {
 		select {
 		case k.pending = <-k.input:

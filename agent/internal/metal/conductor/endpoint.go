@@ -148,7 +148,7 @@ func (e *endpoint) bind(hello *order.Hello, token string, r *http.Request) int {
 		}
 		e.tokens[token] = x.boot
 		x.boot.update(func(s *bootState) {
-			s.token, s.hello, s.heard, s.address = token, hello, time.Now(), host(r.RemoteAddr)
+			s.token, s.hello, s.lastContact, s.address = token, hello, time.Now(), host(r.RemoteAddr)
 			if local, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr); ok {
 				s.server = host(local.String())
 			}
@@ -170,7 +170,7 @@ func report(b *boot, w http.ResponseWriter, r *http.Request) {
 	}
 	var reply order.Reply
 	b.update(func(s *bootState) {
-		s.report, s.heard = received, time.Now()
+		s.report, s.lastContact = received, time.Now()
 		if s.order != nil && s.order.ID != received.OrderID { // an order with a config drive is large
 			reply.Order = s.order
 		}

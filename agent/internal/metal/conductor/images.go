@@ -120,7 +120,7 @@ func (o *operation) fetch(ctx context.Context) (evidence string, err error) {
 	o.content.release()
 	p := problem.From(err)
 	if errors.Is(err, context.DeadlineExceeded) {
-		p = problem.New(problem.Timeout, "", "image %s was not fetched within %s", img.GetName(), o.waited())
+		p = problem.New(problem.Timeout, "", "image %s was not fetched within %s", img.GetName(), o.stepElapsed())
 	}
 	if p.Remedy == "" {
 		return "", problem.New(p.Kind, "", "%s", p.Reason).WithRemedy("check the conductor's free disk space, or import the image again")

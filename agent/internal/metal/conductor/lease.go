@@ -8,15 +8,15 @@ import (
 
 // lease is the conductor's permission to act. An unbroken period of validity is a term.
 type lease struct {
-	mu      sync.Mutex
-	until   time.Time
-	term    context.Context // nil before the first term
-	endTerm context.CancelFunc
-	timer   *time.Timer
-	begun   chan struct{} // closed and replaced when a term begins
+	mu          sync.Mutex
+	until       time.Time
+	term        context.Context // nil before the first term
+	endTerm     context.CancelFunc
+	timer       *time.Timer
+	termStarted chan struct{} // closed and replaced when a term begins
 }
 
-func newLease() *lease { return &lease{begun: make(chan struct{})} }
+func newLease() *lease { return &lease{termStarted: make(chan struct{})} }
 
 // extend makes the lease valid until a time. If it had expired, a new term begins.
 func (l *lease) extend(ctx context.Context, until time.Time) {
@@ -29,8 +29,8 @@ func (l *lease) extend(ctx context.Context, until time.Time) {
 	}
 	if !unbroken {
 		l.term, l.endTerm = context.WithCancel(ctx)
-		close(l.begun)
-		l.begun = make(chan struct{})
+		close(l.termStarted)
+		l.termStarted = make(chan struct{})
 	}
 	l.until, l.timer = until, time.AfterFunc(time.Until(until), l.endTerm)
 }
@@ -58,9 +58,9 @@ func (l *lease) state() (term context.Context, begun <-chan struct{}) {
 		l.endTerm()
 	}
 	if l.term == nil || l.term.Err() != nil {
-		return nil, l.begun
+		return nil, l.termStarted
 	}
-	return l.term, l.begun
+	return l.term, l.termStarted
 }
 
 // wait blocks until the lease is valid and returns its term, or nil if ctx is cancelled.

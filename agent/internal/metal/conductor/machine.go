@@ -84,8 +84,8 @@ func (m *machine) current() (*berthv1.MachineOrder, *connection) {
 	return m.order, m.conn
 }
 
-// within returns a context that is cancelled when the term ends or the machine is removed.
-func (m *machine) within(term context.Context) (context.Context, context.CancelFunc) {
+// termContext returns a context that is cancelled when the term ends or the machine is removed.
+func (m *machine) termContext(term context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(term)
 	stop := context.AfterFunc(m.held, cancel)
 	if m.held.Err() != nil {
@@ -105,7 +105,7 @@ func (m *machine) run() {
 		conn.close()
 	}()
 	for term := m.c.lease.wait(m.held); term != nil; term = m.c.lease.wait(m.held) {
-		ctx, cancel := m.within(term)
+		ctx, cancel := m.termContext(term)
 		m.mu.Lock()
 		order, latest := m.order, m.conn
 		m.interrupt = cancel
@@ -154,7 +154,7 @@ func (m *machine) execute(ctx, term context.Context, op *operation, conn *connec
 	if !errors.Is(err, errOutdated) {
 		return op
 	}
-	// Usually a new order is on its way. If none arrives, ask for the current one.
+	// A new order is usually in flight. If none arrives, request the current one.
 	if sleep(ctx, refetchDelay) == nil {
 		m.revision.Store(0)
 	}

@@ -101,8 +101,8 @@ func (o *operation) errPanic(line string) error {
 	return problem.New(problem.Internal, "", "the console shows: %s", line).WithRemedy("%s", remedy)
 }
 
-// waited is how long the current step has run.
-func (o *operation) waited() time.Duration {
+// stepElapsed is how long the current step has run.
+func (o *operation) stepElapsed() time.Duration {
 	stages := o.progress.GetStages()
 	if len(stages) == 0 {
 		return 0
@@ -131,10 +131,10 @@ func (o *operation) awaitNetboot(stage netboot.Stage) func(context.Context) (str
 func (o *operation) errNetboot(since time.Time) error {
 	switch o.boot.snapshot().stage {
 	case netboot.Scripted:
-		return problem.New(problem.Timeout, "", "the boot loader fetched its script, but not the kernel and initrd within %s", o.waited()).
+		return problem.New(problem.Timeout, "", "the boot loader fetched its script, but not the kernel and initrd within %s", o.stepElapsed()).
 			WithRemedy("read the recorded console; check the network's MTU and that the machine has enough memory")
 	case netboot.Offered:
-		return problem.New(problem.Timeout, "", "the firmware was offered a boot file, but fetched no boot script within %s", o.waited()).
+		return problem.New(problem.Timeout, "", "the firmware was offered a boot file, but fetched no boot script within %s", o.stepElapsed()).
 			WithRemedy("allow UDP ports 69 and 4011 and TCP port %d to the conductor, and disable Secure Boot; "+
 				"check that exactly one DHCP server gives the machine an address, and no other a boot file", o.c.cfg.HTTPPort)
 	}
@@ -142,7 +142,7 @@ func (o *operation) errNetboot(since time.Time) error {
 	for _, n := range o.c.cfg.Networks {
 		interfaces = append(interfaces, n.Interface)
 	}
-	reason := fmt.Sprintf("no DHCP request from the firmware of %s on %s within %s", o.mac(), strings.Join(interfaces, " or "), o.waited())
+	reason := fmt.Sprintf("no DHCP request from the firmware of %s on %s within %s", o.mac(), strings.Join(interfaces, " or "), o.stepElapsed())
 	if others := o.c.gate.Strangers(since); len(others) > 0 {
 		reason += "; requests came from addresses that are not enrolled: " + strings.Join(others[:min(len(others), 5)], ", ")
 	}
@@ -170,7 +170,7 @@ func (o *operation) awaitHello(ctx context.Context, timeout time.Duration) (s bo
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	err = o.await(ctx, func(latest bootState) (bool, error) { s = latest; return s.hello != nil, nil }, func() error {
-		return problem.New(problem.Timeout, "", "the ramdisk did not contact the conductor within %s", o.waited()).
+		return problem.New(problem.Timeout, "", "the ramdisk did not contact the conductor within %s", o.stepElapsed()).
 			WithRemedy("read the recorded console; check that the ramdisk has a driver for the boot interface and can reach TCP port %d", o.c.cfg.HTTPSPort)
 	})
 	if err != nil {
@@ -204,7 +204,7 @@ func (o *operation) checkHello(hello *order.Hello) error {
 
 func (o *operation) awaitPhoneHome(ctx context.Context) (string, error) {
 	err := o.await(ctx, func(s bootState) (bool, error) { return s.caller.IsValid(), nil }, func() error {
-		return problem.New(problem.Timeout, "", "the installed system did not phone home within %s", o.waited()).
+		return problem.New(problem.Timeout, "", "the installed system did not phone home within %s", o.stepElapsed()).
 			WithRemedy("read the recorded console; check that the system runs cloud-init and can reach the conductor's TCP port %d, or raise ready_timeout", o.c.cfg.HTTPPort)
 	})
 	if err != nil {

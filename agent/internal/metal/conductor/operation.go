@@ -39,8 +39,9 @@ type step struct {
 	run func(ctx context.Context) (evidence string, err error)
 	// armed is set if the netboot gate is open during the step.
 	armed bool
-	// tethered is set if the machine talks to the conductor that booted it, so no other can continue.
-	tethered bool
+	// bound is set if the machine communicates with the conductor that booted it, so no other can
+	// continue the step.
+	bound bool
 	// writes is set if the step may change a disk.
 	writes bool
 	// checkpoint is set if a retry of this or a later step starts here.
@@ -102,7 +103,7 @@ func newOperation(m *machine, order *berthv1.MachineOrder) *operation {
 		o.restart(0)
 	case o.state.Pin == o.c.pin:
 		o.expectBoot()
-	case !o.steps[o.at].tethered:
+	case !o.steps[o.at].bound:
 		o.state.Pin = o.c.pin
 		o.expectBoot()
 	default:
@@ -158,7 +159,7 @@ func (o *operation) enter(at int) {
 // run executes the remaining steps and reports the result. It returns ctx's error if it was
 // interrupted, and can then be called again.
 func (o *operation) run(ctx context.Context, conn *connection) error {
-	defer o.shutGate()
+	defer o.closeGate()
 	if o.conn != conn && conn.err == nil {
 		o.started = conn.console.offset()
 		o.poweredOn = o.started
@@ -181,14 +182,14 @@ func (o *operation) run(ctx context.Context, conn *connection) error {
 			}
 		}
 	}
-	o.shutGate()
+	o.closeGate()
 	return o.reportResult(ctx)
 }
 
 // runStep persists a step and runs it until its deadline.
 func (o *operation) runStep(ctx context.Context, s step) (evidence string, err error) {
 	if !s.armed {
-		o.shutGate()
+		o.closeGate()
 	}
 	if err := o.persist(ctx); err != nil {
 		return "", err
@@ -218,13 +219,13 @@ func (o *operation) finishStep(evidence string) {
 
 // retry starts the next attempt after a step has failed, or fails the operation.
 func (o *operation) retry(ctx context.Context, cause error) error {
-	o.shutGate()
+	o.closeGate()
 	if isPermanent(cause) || o.steps[o.at].final || o.progress.Attempt >= o.progress.MaxAttempts {
 		o.fail(cause)
 		return nil
 	}
 	o.log.Warn("attempt failed", "step", o.progress.Step, "attempt", o.progress.Attempt, "error", cause)
-	o.progress.LastError = describe(cause)
+	o.progress.LastError = formatFailure(cause)
 	o.progress.LastError.Field = o.progress.Step
 	at := o.at
 	for at > 0 && !o.steps[at].checkpoint {
@@ -237,14 +238,14 @@ func (o *operation) retry(ctx context.Context, cause error) error {
 
 func (o *operation) fail(cause error) {
 	o.log.Error("operation failed", "step", o.progress.Step, "attempt", o.progress.Attempt, "error", cause)
-	o.failure = &berthv1.MachineFailure{Stage: o.progress.Step, Problem: describe(cause), Time: timestamppb.Now()}
+	o.failure = &berthv1.MachineFailure{Stage: o.progress.Step, Problem: formatFailure(cause), Time: timestamppb.Now()}
 	if o.conn != nil && o.conn.err == nil {
 		o.failure.Console = o.conn.console.since(o.started)
 	}
 	o.c.endpoint.expect(o.owner, o.mac(), nil) // makes the ramdisk cancel its order
 }
 
-func (o *operation) shutGate() {
+func (o *operation) closeGate() {
 	if o.disarm != nil {
 		o.disarm()
 		o.disarm = nil

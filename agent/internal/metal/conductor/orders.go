@@ -170,11 +170,11 @@ func (o *operation) command(ctx context.Context, work order.Order, image http.Ha
 			}
 			p := s.report.Progress
 			if p != last || p.Total == 0 && (p.Stage == order.StageCleaning || p.Stage == order.StageListening) {
-				last, advanced = p, s.heard // these stages have no byte count; the heartbeat is their progress
+				last, advanced = p, s.lastContact // these stages have no byte count; the heartbeat is their progress
 			}
 		}
 		if time.Since(advanced) > o.c.cfg.StallTimeout {
-			return false, o.errStalled(last, time.Since(s.heard))
+			return false, o.errStalled(last, time.Since(s.lastContact))
 		}
 		if uint64(last.Done) != o.progress.DoneBytes && time.Since(reported) >= progressInterval {
 			o.progress.DoneBytes, o.progress.TotalBytes = uint64(last.Done), uint64(last.Total)
@@ -183,7 +183,7 @@ func (o *operation) command(ctx context.Context, work order.Order, image http.Ha
 		}
 		return false, nil
 	}, func() error {
-		return problem.New(problem.Timeout, "", "%s did not finish within %s", cmp.Or(last.Stage, "the order"), o.waited()).WithRemedy("check the disk's health")
+		return problem.New(problem.Timeout, "", "%s did not finish within %s", cmp.Or(last.Stage, "the order"), o.stepElapsed()).WithRemedy("check the disk's health")
 	})
 	return result, err
 }

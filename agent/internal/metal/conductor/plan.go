@@ -77,18 +77,18 @@ func (o *operation) netbootSteps() []step {
 	return append(o.shutDownSteps(), []step{
 		{name: "power off", timeout: bmcTimeout, run: o.powerOff},
 		{name: "boot device pxe", timeout: bmcTimeout, run: o.setBoot(bmc.Network)},
-		{name: "power on", timeout: bmcTimeout, run: o.powerOn, armed: true, tethered: true, writes: installer},
-		{name: "DHCP", timeout: timeout, run: o.awaitNetboot(netboot.Offered), armed: true, tethered: true},
-		{name: "load kernel", timeout: timeout, run: o.awaitNetboot(netboot.Loaded), armed: true, tethered: true},
+		{name: "power on", timeout: bmcTimeout, run: o.powerOn, armed: true, bound: true, writes: installer},
+		{name: "DHCP", timeout: timeout, run: o.awaitNetboot(netboot.Offered), armed: true, bound: true},
+		{name: "load kernel", timeout: timeout, run: o.awaitNetboot(netboot.Loaded), armed: true, bound: true},
 	}...)
 }
 
 func (o *operation) ramdiskSteps() []step {
-	return append(o.netbootSteps(), step{name: "ramdisk", timeout: o.c.cfg.BootTimeout, run: o.awaitRamdisk, armed: true, tethered: true})
+	return append(o.netbootSteps(), step{name: "ramdisk", timeout: o.c.cfg.BootTimeout, run: o.awaitRamdisk, armed: true, bound: true})
 }
 
 func (o *operation) orderStep(name string, run func(context.Context) (string, error), writes bool) step {
-	return step{name: name, timeout: diskTimeout, run: run, tethered: true, writes: writes}
+	return step{name: name, timeout: diskTimeout, run: run, bound: true, writes: writes}
 }
 
 func (o *operation) diskBootSteps() []step {
@@ -113,12 +113,12 @@ func (o *operation) deploySteps(stopRamdisk step) []step {
 		return steps
 	}
 	// Once the machine has the URL of this conductor, no other can receive its call.
-	for i := slices.IndexFunc(steps, func(s step) bool { return s.tethered }); i > 0 && i < len(steps); i++ {
-		steps[i].tethered = true
+	for i := slices.IndexFunc(steps, func(s step) bool { return s.bound }); i > 0 && i < len(steps); i++ {
+		steps[i].bound = true
 	}
 	// The system may be running and merely unable to call, so it is not installed again.
 	timeout := cmp.Or(o.order.GetConfig().GetReadyTimeout().AsDuration(), defaultReadyTimeout)
-	return append(steps, step{name: "phone home", timeout: timeout, run: o.awaitPhoneHome, tethered: true, final: true})
+	return append(steps, step{name: "phone home", timeout: timeout, run: o.awaitPhoneHome, bound: true, final: true})
 }
 
 // installer returns the third-party installer that the operation boots, or nil.

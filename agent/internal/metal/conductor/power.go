@@ -129,7 +129,7 @@ func (o *operation) fence(ctx context.Context) (string, error) {
 	return fmt.Sprintf("read back off %d times", fenceReadings), nil
 }
 
-// stopRamdisk powers the machine off, and uses the ramdisk's heartbeat to check the BMC's word.
+// stopRamdisk powers the machine off, and uses the ramdisk's heartbeat to verify the BMC's report.
 func (o *operation) stopRamdisk(ctx context.Context) (string, error) {
 	var contradiction error
 	for {
@@ -138,8 +138,8 @@ func (o *operation) stopRamdisk(ctx context.Context) (string, error) {
 		}
 		off := time.Now()
 		err := sleep(ctx, ramdiskSilence)
-		// A report may have been in flight when the power went.
-		if o.boot.snapshot().heard.After(off.Add(ramdiskSilence / 5)) {
+		// A report may have been in flight when the power was cut.
+		if o.boot.snapshot().lastContact.After(off.Add(ramdiskSilence / 5)) {
 			contradiction = problem.New(problem.Conflict, "", "the BMC reports that the machine is off, but its ramdisk is still running").
 				WithRemedy(remedyResetBMC)
 		} else if err == nil {
@@ -152,8 +152,8 @@ func (o *operation) stopRamdisk(ctx context.Context) (string, error) {
 }
 
 // setBoot sets the boot device and reads it back. The network is set for one boot, and the disk
-// permanently. A BMC that does not take the disk is tolerated: with the gate shut, the firmware
-// falls through to it.
+// permanently. A BMC that rejects the disk is tolerated: with the gate closed, the firmware falls
+// through to it.
 func (o *operation) setBoot(device bmc.Device) func(context.Context) (string, error) {
 	boot := bmc.Boot{
 		Device: device, Persistent: device == bmc.Disk,

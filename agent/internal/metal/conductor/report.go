@@ -75,8 +75,8 @@ func (o *operation) reportResult(ctx context.Context) error {
 	return err
 }
 
-// describe returns the evidence and the fix of a failure.
-func describe(err error) *berthv1.Problem {
+// formatFailure returns the evidence and the fix of a failure.
+func formatFailure(err error) *berthv1.Problem {
 	p := problem.From(err)
 	return &berthv1.Problem{
 		Kind: string(p.Kind), Reason: printable(p.Reason),

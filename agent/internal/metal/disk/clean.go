@@ -26,14 +26,14 @@ func (d *Device) Clean(ctx context.Context, method order.Method, partitions []Ex
 		done += n
 		progress(done, d.Size)
 	}
-	how, err := "erased partition tables and signatures", error(nil)
+	summary, err := "erased partition tables and signatures", error(nil)
 	switch method {
 	case order.Metadata:
 	case order.Discard:
-		how, err = d.discard(ctx, advance)
+		summary, err = d.discard(ctx, advance)
 	case order.SecureErase:
 		progress(0, 0)
-		how, err = d.secureErase(ctx, advance)
+		summary, err = d.secureErase(ctx, advance)
 	default:
 		return "", fmt.Errorf("unknown cleaning method %q", method)
 	}
@@ -41,7 +41,7 @@ func (d *Device) Clean(ctx context.Context, method order.Method, partitions []Ex
 		return "", err
 	}
 	// Discarded and cryptographically erased blocks need not read as zeros.
-	return how, d.EraseMetadata(ctx, partitions)
+	return summary, d.EraseMetadata(ctx, partitions)
 }
 
 // EraseMetadata zeroes both ends of each partition and of the disk. The partition table goes last,
@@ -80,8 +80,8 @@ func (d *Device) discardAll(ctx context.Context, request uintptr, advance func(i
 }
 
 func (d *Device) secureErase(ctx context.Context, advance func(int64)) (string, error) {
-	if how, err := d.formatNVMe(); !unsupported(err) {
-		return how, err
+	if summary, err := d.formatNVMe(); !unsupported(err) {
+		return summary, err
 	}
 	if err := d.discardAll(ctx, unix.BLKSECDISCARD, advance); !unsupported(err) {
 		return "securely discarded every block", err

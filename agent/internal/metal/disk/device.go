@@ -64,9 +64,9 @@ func (d *Device) measure() error {
 
 func (d *Device) fd() int { return int(d.file.Fd()) }
 
-// via picks direct I/O where alignment allows it. Progress then reflects the disk rather than the
+// fileFor picks direct I/O where alignment allows it. Progress then reflects the disk rather than the
 // page cache, which on a large server could hold the whole image.
-func (d *Device) via(p []byte, off int64) *os.File {
+func (d *Device) fileFor(p []byte, off int64) *os.File {
 	if d.direct != nil && (uintptr(unsafe.Pointer(unsafe.SliceData(p)))|uintptr(len(p))|uintptr(off))%directAlignment == 0 {
 		return d.direct
 	}
@@ -74,14 +74,14 @@ func (d *Device) via(p []byte, off int64) *os.File {
 }
 
 // ReadAt implements io.ReaderAt.
-func (d *Device) ReadAt(p []byte, off int64) (int, error) { return d.via(p, off).ReadAt(p, off) }
+func (d *Device) ReadAt(p []byte, off int64) (int, error) { return d.fileFor(p, off).ReadAt(p, off) }
 
 // WriteAt implements io.WriterAt. It never grows a file.
 func (d *Device) WriteAt(p []byte, off int64) (int, error) {
 	if off < 0 || off > d.Size-int64(len(p)) {
 		return 0, fmt.Errorf("%d bytes at offset %d exceed the disk's %d bytes", len(p), off, d.Size)
 	}
-	return d.via(p, off).WriteAt(p, off)
+	return d.fileFor(p, off).WriteAt(p, off)
 }
 
 // Sync flushes all writes to stable storage.

@@ -81,12 +81,12 @@ func (d *Device) formatNVMe() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	how, erase := "erased with NVMe Format (user data erase)", uint32(1)
+	summary, erase := "erased with NVMe Format (user data erase)", uint32(1)
 	if crypto {
-		how, erase = "erased with NVMe Format (cryptographic erase)", 2
+		summary, erase = "erased with NVMe Format (cryptographic erase)", 2
 	}
 	format, protection := uint32(namespace[26]), uint32(namespace[29])
-	return how, d.nvmeAdmin(&nvmeCommand{
+	return summary, d.nvmeAdmin(&nvmeCommand{
 		opcode: nvmeFormat, namespace: uint32(id), timeoutMS: uint32(formatTimeout.Milliseconds()),
 		dword10: format&0x1f | protection&0xf<<5 | erase<<9 | format>>5&3<<12,
 	})

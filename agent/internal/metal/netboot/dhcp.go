@@ -63,7 +63,7 @@ func (g *Gate) Answer(n *Network, request *dhcpv4.DHCPv4) *dhcpv4.DHCPv4 {
 	}
 	if !g.isKnown(mac) {
 		if _, ok := identify(request); ok {
-			g.noteStranger(mac)
+			g.recordUnknown(mac)
 		}
 		return nil
 	}

@@ -62,21 +62,21 @@ type Config struct {
 	Log      *slog.Logger
 }
 
-const maxStrangers = 64
+const maxUnknown = 64
 
 // Gate decides which machines get an address and a boot file. It opens no sockets.
 type Gate struct {
 	cfg    Config
 	leases *leases
 
-	mu        sync.Mutex
-	armed     map[string]*Target
-	known     map[string]bool
-	strangers []sighting // oldest first
+	mu      sync.Mutex
+	armed   map[string]*Target
+	known   map[string]bool
+	unknown []unknownRequest // oldest first
 }
 
-// sighting is a netboot request from a MAC address that is not enrolled.
-type sighting struct {
+// unknownRequest is a netboot request from a MAC address that is not enrolled.
+type unknownRequest struct {
 	mac string
 	at  time.Time
 }
@@ -121,12 +121,12 @@ func (g *Gate) Arm(mac string, target Target) (disarm func()) {
 	}
 }
 
-// Strangers returns the unknown MAC addresses that have tried to netboot since a time. One of them
-// may be a machine that was enrolled with the wrong address.
+// Strangers returns the unenrolled MAC addresses that have tried to netboot since a time. One of
+// them may be a machine that was enrolled with the wrong address.
 func (g *Gate) Strangers(since time.Time) (macs []string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for _, s := range g.strangers {
+	for _, s := range g.unknown {
 		if !s.at.Before(since) && !g.known[s.mac] {
 			macs = append(macs, s.mac)
 		}
@@ -134,11 +134,11 @@ func (g *Gate) Strangers(since time.Time) (macs []string) {
 	return macs
 }
 
-func (g *Gate) noteStranger(mac string) {
+func (g *Gate) recordUnknown(mac string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	others := slices.DeleteFunc(g.strangers, func(s sighting) bool { return s.mac == mac })
-	g.strangers = append(others[max(0, len(others)+1-maxStrangers):], sighting{mac, time.Now()})
+	others := slices.DeleteFunc(g.unknown, func(s unknownRequest) bool { return s.mac == mac })
+	g.unknown = append(others[max(0, len(others)+1-maxUnknown):], unknownRequest{mac, time.Now()})
 }
 
 // target returns nil if the gate is shut for mac.

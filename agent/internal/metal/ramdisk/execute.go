@@ -155,8 +155,8 @@ func (t *task) stage(name string, id order.DiskID) func(done, total int64) {
 	return report
 }
 
-// modify opens a resolved disk for change, which returns a note for the result. It is the only
-// place that opens a disk for writing.
+// modify opens a resolved disk for writing and calls change, which returns a note for the result.
+// It is the only place that opens a disk for writing.
 func (t *task) modify(ctx context.Context, id order.DiskID, change func(*disk.Device, []disk.Extent) (string, error)) error {
 	// Erasing earlier disks can take hours, and the kernel reuses the name of a disk that was pulled.
 	if err := errors.Join(ctx.Err(), t.resolve(ctx, id)); err != nil {

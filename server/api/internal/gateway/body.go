@@ -14,7 +14,7 @@ import (
 // Limits of a request.
 const (
 	MaxBody    = 1 << 20 // bytes of a JSON body
-	maxJobBody = 4 << 20 // a job is larger as JSON, and may come with its source
+	MaxRequest = 4 << 20 // bytes of a gRPC request, and of a JSON body with a job and its source
 	MaxNesting = 64      // depth of messages and of values in a Struct
 
 	bodyTimeout = 30 * time.Second // for a JSON body, or the next bytes of an upload
@@ -35,7 +35,7 @@ func readBody(w http.ResponseWriter, r *http.Request) (*body, error) {
 	_ = control.SetReadDeadline(time.Now().Add(bodyTimeout)) // unsupported by some writers, as in tests
 	limit := int64(MaxBody)
 	if strings.HasPrefix(r.URL.Path, "/v1/jobs") {
-		limit = maxJobBody
+		limit = MaxRequest
 	}
 	data, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
 	_ = control.SetReadDeadline(time.Time{})

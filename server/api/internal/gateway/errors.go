@@ -34,20 +34,20 @@ func writeProblemAs(w http.ResponseWriter, status int, p *problem.Error) {
 
 // problemJSON is {"error": {...}}.
 func problemJSON(p *berthv1.Problem) []byte {
-	data, err := toJSON(valid(p))
+	data, err := toJSON(toValidUTF8(p))
 	if err != nil {
 		data = []byte(`{"kind":"internal","reason":"the problem cannot be written as JSON"}`)
 	}
 	return append(append([]byte(`{"error":`), data...), '}')
 }
 
-// valid makes a problem valid UTF-8, because it may quote client input.
-func valid(p *berthv1.Problem) *berthv1.Problem {
+// toValidUTF8 makes a problem valid UTF-8, because it may quote client input.
+func toValidUTF8(p *berthv1.Problem) *berthv1.Problem {
 	v := &berthv1.Problem{
 		Kind: text(p.GetKind()), Field: text(p.GetField()), Reason: text(p.GetReason()), Remedy: text(p.GetRemedy()),
 	}
 	for _, c := range p.GetCauses() {
-		v.Causes = append(v.Causes, valid(c))
+		v.Causes = append(v.Causes, toValidUTF8(c))
 	}
 	return v
 }

@@ -18,7 +18,7 @@ func (g *Gateway) export(w http.ResponseWriter, r *http.Request) {
 	if !g.wantsBytes(w, r, q, "BackupService/ExportAlloc") {
 		return
 	}
-	stream, err := g.backups.ExportAlloc(callOf(r), q)
+	stream, err := g.backups.ExportAlloc(callContext(r), q)
 	if err != nil {
 		WriteProblem(w, err)
 		return
@@ -39,13 +39,13 @@ func (g *Gateway) export(w http.ResponseWriter, r *http.Request) {
 	size, at := part.GetSize(), uint64(0)
 	w.Header().Set("Content-Length", strconv.FormatUint(size, 10))
 	w.Header().Set("Content-Disposition", fmt.Sprintf(`attachment; filename="%s.%s"`, cmp.Or(part.GetDisk(), "machine"), cmp.Or(q.GetFormat(), "qcow2")))
-	beginBytes(w, octets)
+	writeRawHeader(w, octets)
 	for ; err == nil; part, err = next() {
 		if at, err = part.AppendTo(w, at); err != nil {
 			return // the client disconnected
 		}
 	}
 	if !errors.Is(err, io.EOF) || at != size {
-		g.cutShort(r, err)
+		g.abortResponse(r, err)
 	}
 }

@@ -221,7 +221,7 @@ func (g *Gateway) outgoingHeader(key string) (string, bool) {
 	return http.CanonicalHeaderKey(key), slices.Contains(g.cfg.Headers, key)
 }
 
-// callOf returns the gRPC context for a hand-written route.
-func callOf(r *http.Request) context.Context {
+// callContext returns the gRPC context for a hand-written route.
+func callContext(r *http.Request) context.Context {
 	return metadata.NewOutgoingContext(r.Context(), CallerMetadata(r))
 }

@@ -105,8 +105,8 @@ func (jsonCodec) NewDecoder(r io.Reader) runtime.Decoder {
 	})
 }
 
-// place matches the position in a protojson error.
-var place = regexp.MustCompile(`^(?:proto:)?[\s\x{00a0}]*(syntax error )?\(line (\d+):(\d+)\): (.*)$`)
+// positionPattern matches the position in a protojson error.
+var positionPattern = regexp.MustCompile(`^(?:proto:)?[\s\x{00a0}]*(syntax error )?\(line (\d+):(\d+)\): (.*)$`)
 
 // Unmarshal decodes a message. Errors name the field path and the position.
 func Unmarshal(data []byte, into proto.Message) error {
@@ -120,10 +120,10 @@ func Unmarshal(data []byte, into proto.Message) error {
 	if err == nil {
 		return nil
 	}
-	words := err.Error()
-	parts := place.FindStringSubmatch(words)
+	text := err.Error()
+	parts := positionPattern.FindStringSubmatch(text)
 	if parts == nil {
-		return problem.New(problem.Invalid, "body", "%s", strings.TrimLeft(strings.TrimPrefix(words, "proto:"), " \u00a0"))
+		return problem.New(problem.Invalid, "body", "%s", strings.TrimLeft(strings.TrimPrefix(text, "proto:"), " \u00a0"))
 	}
 	line, _ := strconv.Atoi(parts[2])
 	column, _ := strconv.Atoi(parts[3])

@@ -109,9 +109,9 @@ func EnumNames(enum protoreflect.EnumDescriptor) string {
 }
 
 // OrList joins words as "a, b or c".
-func OrList(words []string) string {
-	if len(words) < 2 {
-		return strings.Join(words, "")
+func OrList(text []string) string {
+	if len(text) < 2 {
+		return strings.Join(text, "")
 	}
-	return strings.Join(words[:len(words)-1], ", ") + " or " + words[len(words)-1]
+	return strings.Join(text[:len(text)-1], ", ") + " or " + text[len(text)-1]
 }

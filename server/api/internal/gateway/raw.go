@@ -15,6 +15,7 @@ import (
 
 	"github.com/berthd/berth/problem"
 	berthv1 "github.com/berthd/berth/proto/berth/v1"
+	"github.com/berthd/berth/server/peers"
 )
 
 // Routes with raw bodies: logs, files and snapshots. Disk exports are in export.go.
@@ -37,12 +38,12 @@ func (g *Gateway) logs(w http.ResponseWriter, r *http.Request) {
 	if !g.wantsBytes(w, r, q, "AllocService/Logs") {
 		return
 	}
-	stream, err := g.allocs.Logs(callOf(r), q)
+	stream, err := g.allocs.Logs(callContext(r), q)
 	if err != nil {
 		WriteProblem(w, err)
 		return
 	}
-	g.copyOut(w, r, plainText, func() ([]byte, error) {
+	g.streamResponse(w, r, plainText, func() ([]byte, error) {
 		frame, err := stream.Recv()
 		return frame.GetData(), err
 	})
@@ -53,12 +54,12 @@ func (g *Gateway) readFile(w http.ResponseWriter, r *http.Request) {
 	if !g.wantsBytes(w, r, q, "AllocService/ReadFile") {
 		return
 	}
-	stream, err := g.allocs.ReadFile(callOf(r), q)
+	stream, err := g.allocs.ReadFile(callContext(r), q)
 	if err != nil {
 		WriteProblem(w, err)
 		return
 	}
-	g.copyOut(w, r, octets, func() ([]byte, error) {
+	g.streamResponse(w, r, octets, func() ([]byte, error) {
 		chunk, err := stream.Recv()
 		return chunk.GetData(), err
 	})
@@ -70,12 +71,12 @@ func (g *Gateway) saveSnapshot(w http.ResponseWriter, r *http.Request) {
 		WriteProblem(w, err)
 		return
 	}
-	stream, err := g.admin.SaveSnapshot(callOf(r), q)
+	stream, err := g.admin.SaveSnapshot(callContext(r), q)
 	if err != nil {
 		WriteProblem(w, err)
 		return
 	}
-	g.copyOut(w, r, octets, func() ([]byte, error) {
+	g.streamResponse(w, r, octets, func() ([]byte, error) {
 		chunk, err := stream.Recv()
 		return chunk.GetData(), err
 	})
@@ -125,13 +126,13 @@ type chunk struct {
 	err  error
 }
 
-// copyOut writes a stream to the response. An error before the first bytes is sent as a problem. A
+// streamResponse writes a stream to the response. An error before the first bytes is sent as a problem. A
 // later one aborts the connection, so that a partial body never looks complete.
-func (g *Gateway) copyOut(w http.ResponseWriter, r *http.Request, contentType string, next func() ([]byte, error)) {
+func (g *Gateway) streamResponse(w http.ResponseWriter, r *http.Request, contentType string, next func() ([]byte, error)) {
 	first := make(chan chunk, 1)
 	read := func() { data, err := next(); first <- chunk{data, err} }
 	if !g.cfg.Start(read) {
-		WriteProblem(w, problem.New(problem.Unavailable, "", "this server is shutting down").WithRemedy("use another server"))
+		WriteProblem(w, peers.ShuttingDown())
 		return
 	}
 	timer := time.NewTimer(headerDelay)
@@ -143,9 +144,9 @@ func (g *Gateway) copyOut(w http.ResponseWriter, r *http.Request, contentType st
 			WriteProblem(w, c.err)
 			return
 		}
-		beginBytes(w, contentType)
+		writeRawHeader(w, contentType)
 	case <-timer.C:
-		beginBytes(w, contentType)
+		writeRawHeader(w, contentType)
 		c = <-first
 	}
 	for ; c.err == nil; c.data, c.err = next() {
@@ -157,19 +158,19 @@ func (g *Gateway) copyOut(w http.ResponseWriter, r *http.Request, contentType st
 	if errors.Is(c.err, io.EOF) {
 		return
 	}
-	g.cutShort(r, c.err)
+	g.abortResponse(r, c.err)
 }
 
-// cutShort aborts the connection, so that a partial body never looks complete.
-func (g *Gateway) cutShort(r *http.Request, err error) {
+// abortResponse aborts the connection, so that a partial body never looks complete.
+func (g *Gateway) abortResponse(r *http.Request, err error) {
 	if r.Context().Err() == nil {
 		g.cfg.Logger.Info("aborted a response", "path", r.URL.Path, "error", problem.From(err))
 	}
 	panic(http.ErrAbortHandler)
 }
 
-// beginBytes sends the header of a raw response.
-func beginBytes(w http.ResponseWriter, contentType string) {
+// writeRawHeader sends the header of a raw response.
+func writeRawHeader(w http.ResponseWriter, contentType string) {
 	w.Header().Set("Content-Type", contentType)
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.WriteHeader(http.StatusOK)
@@ -177,7 +178,7 @@ func beginBytes(w http.ResponseWriter, contentType string) {
 }
 
 func (g *Gateway) restoreSnapshot(w http.ResponseWriter, r *http.Request) {
-	stream, err := g.admin.RestoreSnapshot(callOf(r))
+	stream, err := g.admin.RestoreSnapshot(callContext(r))
 	if err != nil {
 		WriteProblem(w, err)
 		return

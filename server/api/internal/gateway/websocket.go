@@ -34,7 +34,7 @@ func (g *Gateway) exec(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return err
 		}
-		return carry(ctx, cancel, g.cfg.Start, ws, stream, start, func() *berthv1.ExecFrame { return &berthv1.ExecFrame{} })
+		return relayFrames(ctx, cancel, g.cfg.Start, ws, stream, start, func() *berthv1.ExecFrame { return &berthv1.ExecFrame{} })
 	})
 }
 
@@ -49,7 +49,7 @@ func (g *Gateway) attach(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return err
 		}
-		return carry(ctx, cancel, g.cfg.Start, ws, stream, start, func() *berthv1.AttachFrame { return &berthv1.AttachFrame{} })
+		return relayFrames(ctx, cancel, g.cfg.Start, ws, stream, start, func() *berthv1.AttachFrame { return &berthv1.AttachFrame{} })
 	})
 }
 
@@ -65,7 +65,7 @@ func (g *Gateway) machineConsole(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return err
 		}
-		return carry(ctx, cancel, g.cfg.Start, ws, stream, start, func() *berthv1.MachineConsoleFrame { return &berthv1.MachineConsoleFrame{} })
+		return relayFrames(ctx, cancel, g.cfg.Start, ws, stream, start, func() *berthv1.MachineConsoleFrame { return &berthv1.MachineConsoleFrame{} })
 	})
 }
 
@@ -81,7 +81,7 @@ func overWebSocket(w http.ResponseWriter, r *http.Request, session func(context.
 		return // Accept has written the response
 	}
 	ws.SetReadLimit(maxFrame)
-	ctx, cancel := context.WithCancel(callOf(r))
+	ctx, cancel := context.WithCancel(callContext(r))
 	defer cancel()
 	err = session(ctx, cancel, ws)
 	if err == nil {
@@ -108,9 +108,9 @@ func readStart(ctx context.Context, ws *websocket.Conn, frame proto.Message, is 
 	return nil
 }
 
-// carry relays frames between a WebSocket and a stream until the stream ends. cancel cancels ctx,
+// relayFrames relays frames between a WebSocket and a stream until the stream ends. cancel cancels ctx,
 // the stream's context.
-func carry[F proto.Message](ctx context.Context, cancel context.CancelFunc, spawn func(func()) bool, ws *websocket.Conn, stream interface {
+func relayFrames[F proto.Message](ctx context.Context, cancel context.CancelFunc, spawn func(func()) bool, ws *websocket.Conn, stream interface {
 	Send(F) error
 	Recv() (F, error)
 }, start F, blank func() F) error {

@@ -29,15 +29,13 @@ func (o jsonObject) object(name string) jsonObject {
 	return m
 }
 
-const description = `Every method of Berth's gRPC services as REST/JSON.
-
-Any server answers; what the leader must do is forwarded to it. Reads take ` + "`index`" + ` and
-` + "`wait`" + ` (answer when what was asked for has changed since that revision, or the wait is
-over), ` + "`stale`" + ` (the asked server answers from what it knows) and ` + "`consistent`" + ` (the
-leader makes sure that it leads). Lists take ` + "`prefix`, `filter`, `page_size` and `page_token`" + `.
-
-Fields are named as in the schema; empty ones are included; 64-bit numbers are strings;
-unknown fields and parameters are errors. Every error is an Error.`
+const description = "Every method of Berth's gRPC services as REST/JSON.\n\n" +
+	"Any server accepts any request, and forwards it to the leader if necessary. Reads accept `index` and `wait` " +
+	"(block until the result has changed since that revision or the wait has expired), `stale` (answer from the " +
+	"receiving server's local state) and `consistent` (the leader confirms its leadership first). " +
+	"Lists accept `prefix`, `filter`, `page_size` and `page_token`.\n\n" +
+	"Fields are named as in the schema, and empty ones are included. 64-bit numbers are strings. " +
+	"Unknown fields and parameters are rejected. Every error response is an Error."
 
 func info() object {
 	return object{
@@ -67,7 +65,7 @@ func finishPaths(paths object) error {
 	paths.object("/v1/namespaces/{name}")["put"] = put
 	delete(paths, "/v1/namespaces/{namespace.name}")
 
-	for path, verbs := range handmade() {
+	for path, verbs := range handwrittenRoutes() {
 		for verb, op := range verbs {
 			op.object("responses")["default"] = errorResponse()
 			paths.object(path)[verb] = op
@@ -88,8 +86,8 @@ func finishTags(tags any) {
 	for _, item := range list {
 		if tag, ok := item.(map[string]any); ok {
 			name, _ := tag["name"].(string)
-			words, _ := tag["description"].(string)
-			tag["name"], tag["description"] = tagOf(name), strings.Replace(words, name, tagOf(name), 1)
+			text, _ := tag["description"].(string)
+			tag["name"], tag["description"] = tagOf(name), strings.Replace(text, name, tagOf(name), 1)
 		}
 	}
 }

@@ -55,7 +55,7 @@ func rawDocument(root string) (object, error) {
 	if out, err := protogen.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("running %s: %w\n%s", protogen, err, out)
 	}
-	whole := object{}
+	merged := object{}
 	for _, file := range berthv1.PublicFiles() {
 		data, err := os.ReadFile(filepath.Join(temp, strings.TrimSuffix(file.Path(), ".proto")+".openapi.json"))
 		if err != nil {
@@ -65,26 +65,26 @@ func rawDocument(root string) (object, error) {
 		if err := json.Unmarshal(data, &part); err != nil {
 			return nil, fmt.Errorf("reading the plugin's document of %s: %w", file.Path(), err)
 		}
-		merge(whole, part)
+		merge(merged, part)
 	}
-	return whole, nil
+	return merged, nil
 }
 
 // merge merges another document. Tag lists are concatenated. A member that both have, such as a
 // shared message, is identical in both.
 func merge(into, other map[string]any) {
-	for name, theirs := range other {
-		switch mine := into[name].(type) {
+	for name, incoming := range other {
+		switch existing := into[name].(type) {
 		case map[string]any:
-			if m, ok := theirs.(map[string]any); ok {
-				merge(mine, m)
+			if m, ok := incoming.(map[string]any); ok {
+				merge(existing, m)
 			}
 		case []any:
-			if list, ok := theirs.([]any); ok && name == "tags" {
-				into[name] = append(mine, list...)
+			if list, ok := incoming.([]any); ok && name == "tags" {
+				into[name] = append(existing, list...)
 			}
 		default:
-			into[name] = theirs
+			into[name] = incoming
 		}
 	}
 }

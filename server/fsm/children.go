@@ -18,7 +18,7 @@ func (a *applier) scheduleRun(f *berthv1.ScheduleRun) error {
 	}
 	child := f.GetChild()
 	if child != nil && (child.GetName() == "" || child.GetParent() != parent.GetName() || child.GetNamespace() != parent.GetNamespace() || child.GetVersion() != 1) {
-		return problem.New(problem.Invalid, "child", "it is not a new child of job %q", parent.GetName())
+		return problem.New(problem.Invalid, "child", "not a new child of job %q", parent.GetName())
 	}
 	taken := child != nil && a.Job(child.GetNamespace(), child.GetName()) != nil
 	switch {
@@ -26,7 +26,7 @@ func (a *applier) scheduleRun(f *berthv1.ScheduleRun) error {
 		if parent.GetSchedule() == nil || parent.GetSchedule().GetPaused() || parent.GetStopped() || !newer(f.GetTime(), parent.GetLastScheduled()) {
 			return nil
 		}
-		a.PutJob(revised(parent, func(j *berthv1.Job) {
+		a.PutJob(cloneWith(parent, func(j *berthv1.Job) {
 			j.LastScheduled, j.ModifyRevision = f.GetTime(), a.Revision()
 			if child == nil && f.GetSkipped() != "" {
 				j.LastSkipped = &berthv1.SkippedRun{Time: f.GetTime(), Reason: f.GetSkipped()}
@@ -56,8 +56,8 @@ func (a *applier) scheduleRun(f *berthv1.ScheduleRun) error {
 
 func newer(a, b *timestamppb.Timestamp) bool { return b == nil || a.AsTime().After(b.AsTime()) }
 
-// orphaned returns why a new job cannot be a child of its parent.
-func (a *applier) orphaned(f *berthv1.JobRegistered) error {
+// checkParent returns an error if a new job cannot be a child of its parent.
+func (a *applier) checkParent(f *berthv1.JobRegistered) error {
 	job := f.GetJob()
 	parent := a.Job(job.GetNamespace(), job.GetParent())
 	switch {
@@ -77,7 +77,7 @@ func (a *applier) orphaned(f *berthv1.JobRegistered) error {
 // putVersion stores a new job version. stored is the previous version, or nil. The parent never
 // changes, and the schedule continues from its last time unless the job was stopped.
 func (a *applier) putVersion(job, stored *berthv1.Job) {
-	a.PutJob(revised(job, func(j *berthv1.Job) {
+	a.PutJob(cloneWith(job, func(j *berthv1.Job) {
 		j.CreateRevision, j.Status = a.Revision(), berthv1.Job_pending
 		if stored != nil {
 			j.CreateRevision = stored.GetCreateRevision()
@@ -101,12 +101,12 @@ func (a *applier) putVersion(job, stored *berthv1.Job) {
 	}))
 }
 
-// scaled records a scaling event.
-func (a *applier) scaled(job *berthv1.Job, event *berthv1.ScalingEvent) {
+// recordScaling records a scaling event.
+func (a *applier) recordScaling(job *berthv1.Job, event *berthv1.ScalingEvent) {
 	if event == nil {
 		return
 	}
-	a.AddScalingEvent(revised(event, func(e *berthv1.ScalingEvent) {
+	a.AddScalingEvent(cloneWith(event, func(e *berthv1.ScalingEvent) {
 		e.Namespace, e.Job, e.JobVersion = job.GetNamespace(), job.GetName(), job.GetVersion()
 		e.Time, e.CreateRevision = a.timestamp, a.Revision()
 	}))

@@ -5,16 +5,16 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// pool holds each cell's CPUs that have no exclusive grant. It is recomputed whenever exclusive
+// sharedPool holds each cell's CPUs that have no exclusive grant. It is recomputed whenever exclusive
 // grants change, and is never stored.
-type pool struct {
+type sharedPool struct {
 	cells map[uint32]topology.CPUSet
 	all   topology.CPUSet
 }
 
-// newPool subtracts reserved CPUs and exclusive grants from the node's CPUs.
-func newPool(hw *berthv1.Hardware, grants []*berthv1.Assignment) pool {
-	p := pool{cells: map[uint32]topology.CPUSet{}}
+// newSharedPool subtracts reserved CPUs and exclusive grants from the node's CPUs.
+func newSharedPool(hw *berthv1.Hardware, grants []*berthv1.Assignment) sharedPool {
+	p := sharedPool{cells: map[uint32]topology.CPUSet{}}
 	var taken topology.CPUSet
 	for _, a := range grants {
 		for _, t := range a.GetTasks() {
@@ -42,8 +42,8 @@ func newPool(hw *berthv1.Hardware, grants []*berthv1.Assignment) pool {
 	return p
 }
 
-// hasOwnCPUs reports whether a grant has exclusive CPUs.
-func hasOwnCPUs(a *berthv1.Assignment) bool {
+// hasExclusiveCPUs reports whether a grant has exclusive CPUs.
+func hasExclusiveCPUs(a *berthv1.Assignment) bool {
 	for _, t := range a.GetTasks() {
 		for _, c := range t.GetCells() {
 			if c.GetCpus() != "" {
@@ -56,7 +56,7 @@ func hasOwnCPUs(a *berthv1.Assignment) bool {
 
 // sharedFor returns the shared CPUs of a grant's cells, or of the whole node if those cells have
 // none left.
-func (p pool) sharedFor(g *berthv1.TaskGrant) string {
+func (p sharedPool) sharedFor(g *berthv1.TaskGrant) string {
 	var cpus topology.CPUSet
 	for _, c := range g.GetCells() {
 		if c.GetCpus() != "" {

@@ -14,11 +14,11 @@ import (
 // the natural place, but raft-wal v0.4.0 cannot open logs that were written with one.
 type checkedLog struct{ raft.LogStore }
 
-// errEntry is wrapped by GetLog's error for a damaged entry.
-var errEntry = fmt.Errorf("an entry of the log does not match its checksum: %w", errDamaged)
+// errCorruptEntry is wrapped by GetLog's error for a damaged entry.
+var errCorruptEntry = fmt.Errorf("an entry of the log does not match its checksum: %w", errDamaged)
 
-// sumOf returns the checksum of all fields that Raft uses.
-func sumOf(l *raft.Log, extensions []byte) uint32 {
+// entryChecksum returns the checksum of all fields that Raft uses.
+func entryChecksum(l *raft.Log, extensions []byte) uint32 {
 	var head [25]byte
 	binary.LittleEndian.PutUint64(head[0:], l.Index)
 	binary.LittleEndian.PutUint64(head[8:], l.Term)
@@ -38,7 +38,7 @@ func (c checkedLog) StoreLogs(logs []*raft.Log) error {
 	for i, l := range logs {
 		sealed[i] = *l
 		ext := make([]byte, 0, len(l.Extensions)+4)
-		sealed[i].Extensions = binary.LittleEndian.AppendUint32(append(ext, l.Extensions...), sumOf(l, l.Extensions))
+		sealed[i].Extensions = binary.LittleEndian.AppendUint32(append(ext, l.Extensions...), entryChecksum(l, l.Extensions))
 		out[i] = &sealed[i]
 	}
 	return c.LogStore.StoreLogs(out)
@@ -48,7 +48,7 @@ func (c checkedLog) StoreLogs(logs []*raft.Log) error {
 func (c checkedLog) GetLog(index uint64, l *raft.Log) (err error) {
 	defer func() { // raft-wal's decoder may panic on a damaged length
 		if r := recover(); r != nil {
-			err = fmt.Errorf("entry %d: %w: %v", index, errEntry, r)
+			err = fmt.Errorf("entry %d: %w: %v", index, errCorruptEntry, r)
 		}
 	}()
 	if err := c.LogStore.GetLog(index, l); err != nil {
@@ -58,8 +58,8 @@ func (c checkedLog) GetLog(index uint64, l *raft.Log) (err error) {
 		return fmt.Errorf("entry %d: %w", index, err)
 	}
 	n := len(l.Extensions) - 4
-	if n < 0 || l.Index != index || binary.LittleEndian.Uint32(l.Extensions[n:]) != sumOf(l, l.Extensions[:n]) {
-		return fmt.Errorf("entry %d: %w", index, errEntry)
+	if n < 0 || l.Index != index || binary.LittleEndian.Uint32(l.Extensions[n:]) != entryChecksum(l, l.Extensions[:n]) {
+		return fmt.Errorf("entry %d: %w", index, errCorruptEntry)
 	}
 	l.Extensions = l.Extensions[:n:n]
 	if n == 0 {

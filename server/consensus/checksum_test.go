@@ -28,7 +28,7 @@ func TestCheckedLog(t *testing.T) {
 	if err := c.GetLog(3, new(raft.Log)); !errors.Is(err, raft.ErrLogNotFound) {
 		t.Errorf("no entry: %v", err)
 	}
-	for what, spoil := range map[string]func(*raft.Log){
+	for operation, spoil := range map[string]func(*raft.Log){
 		"index":      func(l *raft.Log) { l.Index++ },
 		"term":       func(l *raft.Log) { l.Term++ },
 		"type":       func(l *raft.Log) { l.Type++ },
@@ -49,7 +49,7 @@ func TestCheckedLog(t *testing.T) {
 		}
 		spoil(&l) // the store keeps the pointer
 		if err := c.GetLog(2, new(raft.Log)); !errors.Is(err, errDamaged) {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: %v", operation, err)
 		}
 	}
 }

@@ -135,8 +135,8 @@ func TestATimeIsRunOnce(t *testing.T) {
 		if err := run(step.at, step.child); err != nil {
 			t.Fatalf("%+v: %v", step, err)
 		}
-		if there := w.job(step.child) != nil; there != step.there || w.job("tick").GetLastScheduled().AsTime() != second(step.last).AsTime() {
-			t.Fatalf("%+v: there %t, last %s", step, there, w.job("tick").GetLastScheduled().AsTime())
+		if existing := w.job(step.child) != nil; existing != step.there || w.job("tick").GetLastScheduled().AsTime() != second(step.last).AsTime() {
+			t.Fatalf("%+v: there %t, last %s", step, existing, w.job("tick").GetLastScheduled().AsTime())
 		}
 	}
 	if v := w.job("tick.1").GetVersion(); v != 1 {

@@ -18,10 +18,10 @@ import (
 )
 
 const (
-	// retryEvery is the retry interval for images that no other server could supply.
-	retryEvery = 10 * time.Second
-	// tidyEvery is the interval between scans for unreferenced files.
-	tidyEvery = 10 * time.Minute
+	// retryInterval is the retry interval for images that no other server could supply.
+	retryInterval = 10 * time.Second
+	// pruneInterval is the interval between scans for unreferenced files.
+	pruneInterval = 10 * time.Minute
 )
 
 // Config configures a Keeper.
@@ -39,16 +39,16 @@ type Keeper struct {
 	cfg     Config
 	flights singleflight.Group
 
-	// Copies use life and hold copying for reading, so that none writes after Run has returned.
-	life    context.Context
+	// Downloads use ctx and hold copying for reading, so that none writes after Run has returned.
+	ctx     context.Context
 	stop    context.CancelFunc
 	copying sync.RWMutex
 }
 
 // NewKeeper returns a Keeper. Run starts it.
 func NewKeeper(cfg Config) *Keeper {
-	life, stop := context.WithCancel(context.Background())
-	return &Keeper{cfg: cfg, life: life, stop: stop}
+	ctx, stop := context.WithCancel(context.Background())
+	return &Keeper{cfg: cfg, ctx: ctx, stop: stop}
 }
 
 // Files returns the local store.
@@ -61,19 +61,19 @@ func (k *Keeper) Run(ctx context.Context) error {
 		k.copying.Lock()
 		defer k.copying.Unlock()
 	}()
-	tidied := time.Now()
+	pruned := time.Now()
 	for {
 		watch := k.cfg.State.Watch(state.Topic{Table: state.TableImages})
 		missing := k.copyMissing(ctx)
-		if time.Since(tidied) >= tidyEvery {
-			tidied = time.Now()
-			if err := k.cfg.Files.Keep(tidied, k.named()); err != nil {
+		if time.Since(pruned) >= pruneInterval {
+			pruned = time.Now()
+			if err := k.cfg.Files.Keep(pruned, k.referenced()); err != nil {
 				k.cfg.Log.Warn("cannot remove unreferenced image files", "error", err)
 			}
 		}
-		wait := tidyEvery
+		wait := pruneInterval
 		if missing {
-			wait = retryEvery
+			wait = retryInterval
 		}
 		select {
 		case <-ctx.Done():
@@ -87,8 +87,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 	}
 }
 
-// named returns the digests that images refer to.
-func (k *Keeper) named() func(string) bool {
+// referenced returns a function that reports whether an image in the state has a digest.
+func (k *Keeper) referenced() func(string) bool {
 	all := map[string]bool{}
 	for i := range k.cfg.State.View().Images("") {
 		all[i.GetDigest()] = true
@@ -113,7 +113,7 @@ func (k *Keeper) copyMissing(ctx context.Context) (missing bool) {
 // Open returns an image's contents from offset, fetching it first if necessary.
 func (k *Keeper) Open(ctx context.Context, digest string, offset int64) (io.ReadCloser, error) {
 	if !k.cfg.Files.Has(digest) {
-		if !k.named()(digest) {
+		if !k.referenced()(digest) {
 			return nil, problem.New(problem.NotFound, "digest", "image %s not found", digest)
 		}
 		if err := k.fetch(ctx, digest); err != nil {
@@ -129,10 +129,10 @@ func (k *Keeper) fetch(ctx context.Context, digest string) error {
 		// The copy outlives the first caller's context, because other callers wait for it too.
 		k.copying.RLock()
 		defer k.copying.RUnlock()
-		if k.life.Err() != nil {
+		if k.ctx.Err() != nil {
 			return nil, problem.New(problem.Unavailable, "", "the server is shutting down")
 		}
-		return nil, k.fetchFromAny(k.life, digest)
+		return nil, k.fetchFromAny(k.ctx, digest)
 	})
 	select {
 	case <-ctx.Done():

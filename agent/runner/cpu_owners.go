@@ -10,20 +10,20 @@ import (
 	"github.com/berthd/berth/topology"
 )
 
-// owners tracks the exclusive CPUs that running tasks actually hold. The servers grant CPUs to the
+// cpuOwners tracks the exclusive CPUs that running tasks actually hold. The servers grant CPUs to the
 // next task as soon as the previous one is resized, but it may use them only after the driver has
 // released them.
-type owners struct {
+type cpuOwners struct {
 	mu   sync.Mutex
 	cpus map[*task]topology.CPUSet
 }
 
-// take adds CPUs to a task's set. It returns false if another task still holds some of them.
-func (o *owners) take(t *task, cpus topology.CPUSet) bool {
+// acquire adds CPUs to a task's set. It returns false if another task still holds some of them.
+func (o *cpuOwners) acquire(t *task, cpus topology.CPUSet) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for other, has := range o.cpus {
-		if other != t && has.Overlaps(cpus) {
+	for other, held := range o.cpus {
+		if other != t && held.Overlaps(cpus) {
 			return false
 		}
 	}
@@ -31,8 +31,8 @@ func (o *owners) take(t *task, cpus topology.CPUSet) bool {
 	return true
 }
 
-// has replaces a task's set of CPUs.
-func (o *owners) has(t *task, cpus topology.CPUSet) {
+// set replaces a task's set of CPUs.
+func (o *cpuOwners) set(t *task, cpus topology.CPUSet) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if cpus.Empty() {
@@ -51,13 +51,13 @@ const (
 
 // takeCPUs acquires a task's exclusive CPUs. It returns false if they are not free yet.
 func (t *task) takeCPUs(ctx context.Context, cpus topology.CPUSet) bool {
-	waited := time.Since(t.asked)
+	waited := time.Since(t.cpuWaitStart)
 	switch {
-	case cpus.Empty(), t.m.owners.take(t, cpus), !t.asked.IsZero() && t.rec.Phase == store.Running && waited > cpuWaitTimeout:
-		t.asked = time.Time{}
+	case cpus.Empty(), t.m.cpuOwners.acquire(t, cpus), !t.cpuWaitStart.IsZero() && t.rec.Phase == store.Running && waited > cpuWaitTimeout:
+		t.cpuWaitStart = time.Time{}
 		return true
-	case t.asked.IsZero():
-		t.asked = time.Now()
+	case t.cpuWaitStart.IsZero():
+		t.cpuWaitStart = time.Now()
 	case waited > time.Second && t.lastReason == "":
 		t.lastReason = "another task still holds some of its CPUs"
 		t.event("waiting", t.lastReason)
@@ -67,10 +67,10 @@ func (t *task) takeCPUs(ctx context.Context, cpus topology.CPUSet) bool {
 	return false
 }
 
-// ownCPUs extracts the CPUs from the result of formatLimits.
-func ownCPUs(limits string) (cpus topology.CPUSet) {
-	for word := range strings.SplitSeq(limits, ", ") {
-		if list, ok := strings.CutPrefix(word, cpuPrefix); ok {
+// exclusiveCPUs extracts the CPUs from the result of formatLimits.
+func exclusiveCPUs(limits string) (cpus topology.CPUSet) {
+	for field := range strings.SplitSeq(limits, ", ") {
+		if list, ok := strings.CutPrefix(field, cpuPrefix); ok {
 			set, _ := topology.ParseCPUSet(list) // formatLimits wrote the list
 			cpus.AddAll(set)
 		}

@@ -18,9 +18,9 @@ import (
 	"github.com/berthd/berth/problem"
 )
 
-// caller intercepts every call. It fills in request defaults, adds the token, retries reads and
+// interceptor intercepts every call. It fills in request defaults, adds the token, retries reads and
 // converts errors to *problem.Error.
-type caller struct {
+type interceptor struct {
 	cfg       Config
 	addresses []string
 	// connected is set after the first response. Before that, a refused connection suggests a
@@ -28,7 +28,7 @@ type caller struct {
 	connected atomic.Bool
 }
 
-func (c *caller) unary(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+func (c *interceptor) unary(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	if err := checkFeatures(ctx, conn, req); err != nil {
 		return err
 	}
@@ -55,43 +55,43 @@ func (c *caller) unary(ctx context.Context, method string, req, reply any, conn 
 	}
 }
 
-func (c *caller) stream(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+func (c *interceptor) stream(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	stream, err := open(c.authorize(ctx), desc, conn, method, opts...)
 	if err != nil {
 		return nil, c.decode(context.Cause(ctx), err)
 	}
 	// Use the caller's context: the stream's own is cancelled whenever the stream ends.
-	return &decodingStream{ClientStream: stream, caller: c, cancelCause: func() error { return context.Cause(ctx) }}, nil
+	return &decodingStream{ClientStream: stream, interceptor: c, cancelCause: func() error { return context.Cause(ctx) }}, nil
 }
 
 // decodingStream converts a stream's errors to *problem.Error.
 type decodingStream struct {
 	grpc.ClientStream
-	caller      *caller
+	interceptor *interceptor
 	cancelCause func() error // the cause of the caller's cancellation, or nil
 	received    bool
 }
 
 func (s *decodingStream) SendMsg(m any) error {
-	s.caller.fill(m)
-	return s.caller.decode(s.cancelCause(), s.ClientStream.SendMsg(m))
+	s.interceptor.fill(m)
+	return s.interceptor.decode(s.cancelCause(), s.ClientStream.SendMsg(m))
 }
 
 func (s *decodingStream) RecvMsg(m any) error {
 	err := s.ClientStream.RecvMsg(m)
 	if err == nil {
 		s.received = true
-		s.caller.connected.Store(true)
+		s.interceptor.connected.Store(true)
 		return nil
 	}
 	if s.received && s.cancelCause() == nil && status.Code(err) == codes.Unavailable && !fromServer(err) {
 		return problem.New(problem.Unavailable, "", "the connection to the server was lost").WithRemedy("retry with any server")
 	}
-	return s.caller.decode(s.cancelCause(), err)
+	return s.interceptor.decode(s.cancelCause(), err)
 }
 
 // fill applies the configured defaults to requests that have the matching fields.
-func (c *caller) fill(req any) {
+func (c *interceptor) fill(req any) {
 	m, ok := req.(proto.Message)
 	if !ok {
 		return
@@ -106,7 +106,7 @@ func (c *caller) fill(req any) {
 	}
 }
 
-func (c *caller) authorize(ctx context.Context) context.Context {
+func (c *interceptor) authorize(ctx context.Context) context.Context {
 	if c.cfg.Token == "" {
 		return ctx
 	}
@@ -115,7 +115,7 @@ func (c *caller) authorize(ctx context.Context) context.Context {
 
 // isTransient reports whether a failed read is worth retrying: the server reported a transient error
 // such as a missing leader, or previously reachable servers are now unreachable.
-func (c *caller) isTransient(err error) bool {
+func (c *interceptor) isTransient(err error) bool {
 	if problem.KindOf(err) != problem.Unavailable {
 		return false
 	}
@@ -140,14 +140,14 @@ func isRead(method string) bool {
 
 // decode converts a call's error to a *problem.Error. It passes nil and io.EOF through. cause is
 // the cause of the caller's cancellation, or nil.
-func (c *caller) decode(cause, err error) error {
+func (c *interceptor) decode(cause, err error) error {
 	if err == nil || errors.Is(err, io.EOF) {
 		return err
 	}
 	if cause != nil && !fromServer(err) {
 		return problem.From(cause)
 	}
-	return explain(err, c.addresses, c.cfg.TLS != nil)
+	return convertError(err, c.addresses, c.cfg.TLS != nil)
 }
 
 // sleep waits for d and reports whether it did so before ctx was cancelled.

@@ -1,8 +1,8 @@
 package main
 
-// handmade describes the routes that the schema omits or describes differently. A test in package
+// handwrittenRoutes describes the routes that the schema omits or describes differently. A test in package
 // api compares them with the served routes.
-func handmade() map[string]map[string]object {
+func handwrittenRoutes() map[string]map[string]object {
 	return map[string]map[string]object{
 		"/v1/allocs/{alloc_id}/exec":     {"get": execRoute()},
 		"/v1/machines/{machine}/console": {"get": machineConsoleRoute()},

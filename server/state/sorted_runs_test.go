@@ -15,18 +15,18 @@ type slotOf uint64
 func newSlotOf(number, slot uint32) slotOf { return slotOf(number)<<33 | slotOf(slot)<<1 }
 
 func (s slotOf) before(o slotOf) bool { return s>>1 < o>>1 }
-func (s slotOf) gone() bool           { return s&1 != 0 }
-func (s slotOf) head() uint64         { return uint64(s) }
+func (s slotOf) tombstone() bool      { return s&1 != 0 }
+func (s slotOf) prefix() uint64       { return uint64(s) }
 
 // For any writes in any batches, a set of runs behaves like a map, and every copy keeps its
 // contents.
 func TestRunsAreASet(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		type moment struct {
-			set   runs[slotOf]
+			set   sortedRuns[slotOf]
 			model map[slotOf]bool
 		}
-		var set runs[slotOf]
+		var set sortedRuns[slotOf]
 		model := map[slotOf]bool{}
 		var moments []moment
 		for range rapid.IntRange(0, 200).Draw(t, "steps") {
@@ -67,7 +67,7 @@ func TestRunsAreASet(t *testing.T) {
 // readers.
 func TestRunsStayFew(t *testing.T) {
 	for _, read := range []bool{true, false} {
-		var set runs[slotOf]
+		var set sortedRuns[slotOf]
 		look := func(i uint32) {
 			if c := set.copy(); i%100 == 0 && read {
 				c.sorted()
@@ -84,11 +84,11 @@ func TestRunsStayFew(t *testing.T) {
 			set.remove(newSlotOf(i*2654435761>>4, i) | 1)
 			look(i)
 		}
-		total := len(set.fresh)
+		total := len(set.buffer)
 		for _, run := range set.sealed {
 			total += len(run)
 		}
-		if set.len() != 0 || total > 3*mostFresh {
+		if set.len() != 0 || total > 3*maxBuffered {
 			t.Errorf("%d things in %d entries", set.len(), total)
 		}
 	}

@@ -12,32 +12,32 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// formOf converts a field to plain Go values as in its JSON form: enums by name, times and
+// plainValue converts a field to plain Go values as in its JSON form: enums by name, times and
 // durations as text. Unlike in JSON, 64-bit numbers stay numbers, and absent messages have empty
 // fields, so that expressions need no presence checks.
-func formOf(field protoreflect.FieldDescriptor, v protoreflect.Value) any {
+func plainValue(field protoreflect.FieldDescriptor, v protoreflect.Value) any {
 	switch {
 	case field.IsList():
 		list := make([]any, v.List().Len())
 		for i := range list {
-			list[i] = formOfOne(field, v.List().Get(i))
+			list[i] = plainElement(field, v.List().Get(i))
 		}
 		return list
 	case field.IsMap():
 		m := make(map[string]any, v.Map().Len())
 		v.Map().Range(func(k protoreflect.MapKey, v protoreflect.Value) bool {
-			m[k.String()] = formOfOne(field.MapValue(), v)
+			m[k.String()] = plainElement(field.MapValue(), v)
 			return true
 		})
 		return m
 	}
-	return formOfOne(field, v)
+	return plainElement(field, v)
 }
 
-func formOfOne(field protoreflect.FieldDescriptor, v protoreflect.Value) any {
+func plainElement(field protoreflect.FieldDescriptor, v protoreflect.Value) any {
 	switch field.Kind() {
 	case protoreflect.MessageKind, protoreflect.GroupKind:
-		return formOfMessage(v.Message())
+		return plainMessage(v.Message())
 	case protoreflect.EnumKind:
 		if name := field.Enum().Values().ByNumber(v.Enum()); name != nil {
 			return string(name.Name())
@@ -49,7 +49,7 @@ func formOfOne(field protoreflect.FieldDescriptor, v protoreflect.Value) any {
 	return v.Interface()
 }
 
-func formOfMessage(m protoreflect.Message) any {
+func plainMessage(m protoreflect.Message) any {
 	switch v := m.Interface().(type) {
 	case *timestamppb.Timestamp:
 		if v == nil {
@@ -66,12 +66,12 @@ func formOfMessage(m protoreflect.Message) any {
 	form := make(map[string]any, m.Descriptor().Fields().Len())
 	for i := range m.Descriptor().Fields().Len() {
 		field := m.Descriptor().Fields().Get(i)
-		form[string(field.Name())] = formOf(field, m.Get(field))
+		form[string(field.Name())] = plainValue(field, m.Get(field))
 	}
 	return form
 }
 
-// isValue reports whether a message is represented as something other than a map of its fields.
-func isValue(m protoreflect.MessageDescriptor) bool {
+// isWellKnownType reports whether a message is represented as something other than a map of its fields.
+func isWellKnownType(m protoreflect.MessageDescriptor) bool {
 	return strings.HasPrefix(string(m.FullName()), "google.protobuf.")
 }

@@ -23,14 +23,14 @@ func (c *Consensus) housekeep(ctx context.Context, r *running) {
 	defer tick.Stop()
 	h := housekeeper{c: c, r: r, states: map[string]State{}}
 	for {
-		h.do()
+		h.update()
 		select {
 		case <-ctx.Done():
 			return
-		case <-r.poke:
+		case <-r.wake:
 		case <-seen:
 		case <-tick.C:
-			h.save(ctx)
+			h.maybeSnapshot(ctx)
 		}
 	}
 }
@@ -42,11 +42,11 @@ type housekeeper struct {
 	waiting string
 	states  map[string]State
 
-	saving  atomic.Bool   // a snapshot is being written; see save
+	saving  atomic.Bool   // a snapshot is being written; see maybeSnapshot
 	unsaved time.Duration // meteredFSM's unsaved time at the previous tick
 }
 
-func (h *housekeeper) do() {
+func (h *housekeeper) update() {
 	c, r := h.c, h.r
 	r.mu.Lock()
 	self := r.self
@@ -66,19 +66,19 @@ func (h *housekeeper) do() {
 	c.storeAddresses(r)
 }
 
-// After a crash, the FSM repeats its work since the last snapshot. These thresholds trigger a
-// snapshot when the server is idle, and unconditionally.
+// After a crash, the FSM repeats its work since the last snapshot. That work triggers a snapshot
+// at idleSnapshotAfter if the server is idle, and at forceSnapshotAfter in any case.
 const (
-	worthSaving = time.Second
-	mostUnsaved = 15 * time.Second
+	idleSnapshotAfter  = time.Second
+	forceSnapshotAfter = 15 * time.Second
 )
 
-// save takes a snapshot in addition to Raft's periodic ones.
-func (h *housekeeper) save(ctx context.Context) {
+// maybeSnapshot takes a snapshot in addition to Raft's periodic ones.
+func (h *housekeeper) maybeSnapshot(ctx context.Context) {
 	unsaved := time.Duration(h.c.fsm.unsaved.Load())
-	calm := unsaved-h.unsaved < worthSaving/20
+	idle := unsaved-h.unsaved < idleSnapshotAfter/20
 	h.unsaved = unsaved
-	if unsaved < worthSaving || !calm && unsaved < mostUnsaved || !h.saving.CompareAndSwap(false, true) {
+	if unsaved < idleSnapshotAfter || !idle && unsaved < forceSnapshotAfter || !h.saving.CompareAndSwap(false, true) {
 		return
 	}
 	go func() {

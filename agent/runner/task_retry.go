@@ -1,0 +1,44 @@
+package runner
+
+import (
+	"context"
+	"time"
+
+	"github.com/berthd/berth/internal/delay"
+)
+
+// A failed driver operation is retried after retryMin, doubling up to retryMax.
+const (
+	retryMin = time.Second
+	retryMax = 30 * time.Second
+)
+
+// retryState tracks the consecutive failures of a task's current operation.
+type retryState struct {
+	failures   int
+	backoff    *delay.Backoff
+	lastReason string // the last reported failure, so that a repeat adds no event
+}
+
+func (r *retryState) resetRetry() {
+	r.failures, r.lastReason = 0, ""
+	r.backoff.Reset()
+}
+
+// retry reports a failed operation and waits before the next attempt.
+func (t *task) retry(ctx context.Context, operation string, err error) {
+	t.retryWithEvent(ctx, "driver error", operation, err)
+}
+
+// retryWithEvent is retry with a custom event type.
+func (t *task) retryWithEvent(ctx context.Context, kind, operation string, err error) {
+	d := t.backoff.NextBackOff()
+	t.failures++
+	if reason := operation + ": " + err.Error(); reason != t.lastReason {
+		t.lastReason = reason
+		t.log.Warn("a task operation failed; retrying", "operation", operation, "error", err, "in", d)
+		t.event(kind, reason)
+		t.publish(false)
+	}
+	t.sleep(ctx, d)
+}
