@@ -26,6 +26,9 @@ const (
 	startWithin  = 20 * time.Second
 	endWithin    = 40 * time.Second
 	pollInterval = 50 * time.Millisecond
+	// maxRetryDelay bounds the backoff of wait-for. Each attempt starts a process, so retrying at
+	// pollInterval would take half a CPU.
+	maxRetryDelay = 500 * time.Millisecond
 )
 
 // cluster holds the daemons of one script.
@@ -55,6 +58,7 @@ func newCluster(env *testscript.Env) error {
 	env.Setenv("PATH", bin+":"+os.Getenv("PATH"))
 	env.Setenv("NO_COLOR", "1")
 	env.Setenv("TZ", "UTC")
+	env.Setenv("GOGC", "400") // saves a quarter of a short command's CPU time; daemons do not inherit it
 	env.Setenv("BERTH_AGENT_CONTAINER_PRIVATE", "true") // never the host's containerd
 	env.Setenv("DOCKER_CONFIG", env.WorkDir)
 	env.Setenv("BERTH_ADDR", "")
@@ -140,8 +144,11 @@ func (c *cluster) start(ts *testscript.TestScript, name string, env []string, ar
 	d := &daemon{name: name, cmd: exec.Command(cmp.Or(ts.Getenv("DAEMON"), filepath.Join(bin, "berth")), args...), ended: make(chan struct{})}
 	d.cmd.Dir = c.work
 	d.cmd.Env = append(append(os.Environ(), "TMPDIR="+c.work, "NO_COLOR=1"), env...)
-	for _, name := range []string{"BERTH_AGENT_CONTAINER_PRIVATE", "BERTH_AGENT_CONTAINER_IMAGE_DIRS", "DOCKER_CONFIG"} {
+	for _, name := range []string{"PATH", "BERTH_AGENT_CONTAINER_PRIVATE", "BERTH_AGENT_CONTAINER_IMAGE_DIRS", "DOCKER_CONFIG"} {
 		d.cmd.Env = append(d.cmd.Env, name+"="+ts.Getenv(name))
+	}
+	if ttl := ts.Getenv("BERTH_SERVER_HEARTBEAT_TTL"); ttl != "" {
+		d.cmd.Env = append(d.cmd.Env, "BERTH_SERVER_HEARTBEAT_TTL="+ttl)
 	}
 	d.cmd.Stdout, d.cmd.Stderr = log, log
 	if err := d.cmd.Start(); err != nil {

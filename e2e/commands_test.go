@@ -140,11 +140,18 @@ func cmdGone(ts *testscript.TestScript, _ bool, args []string) {
 }
 
 // cmdWaitFor retries a command until it succeeds and its output matches -out and not -not:
-// wait-for 10s [-out REGEXP] [-not REGEXP] berth alloc status
+//
+//	wait-for 10s [-brief] [-out REGEXP] [-not REGEXP] berth alloc status
+//
+// -brief disables the backoff, for a state that lasts only a few seconds.
 func cmdWaitFor(ts *testscript.TestScript, neg bool, args []string) {
 	within, err := time.ParseDuration(args[0])
 	ts.Check(err)
 	args = args[1:]
+	maxDelay := maxRetryDelay
+	if args[0] == "-brief" {
+		maxDelay, args = pollInterval, args[1:]
+	}
 	var want, not *regexp.Regexp
 	for len(args) > 1 && (args[0] == "-out" || args[0] == "-not") {
 		re := regexp.MustCompile("(?m)" + args[1])
@@ -159,7 +166,7 @@ func cmdWaitFor(ts *testscript.TestScript, neg bool, args []string) {
 		ts.Fatalf("! wait-for is not supported; use -not")
 	}
 	began := time.Now()
-	for {
+	for delay := 2 * pollInterval; ; delay = min(2*delay, maxDelay) {
 		stdout, stderr, err := output(ts, args)
 		seen := strings.TrimSpace(stdout)
 		if err == nil && (want == nil || want.MatchString(seen)) && (not == nil || !not.MatchString(seen)) {
@@ -171,7 +178,7 @@ func cmdWaitFor(ts *testscript.TestScript, neg bool, args []string) {
 		if time.Since(began) > within {
 			ts.Fatalf("waited %v for %v (-out %v -not %v); last result: %v\n%s%s", within, args, want, not, err, stdout, stderr)
 		}
-		time.Sleep(pollInterval)
+		time.Sleep(delay)
 	}
 }
 
@@ -203,7 +210,7 @@ func program(name string) string {
 // environment returns the script's variables that programs need.
 func environment(ts *testscript.TestScript) []string {
 	var env []string
-	for _, name := range []string{"PATH", "HOME", "TMPDIR", "NO_COLOR", "TZ", "BERTH_ADDR", "BERTH_NAMESPACE", "BERTH_LOGIN_FILE"} {
+	for _, name := range []string{"PATH", "HOME", "TMPDIR", "NO_COLOR", "TZ", "GOGC", "BERTH_ADDR", "BERTH_NAMESPACE", "BERTH_LOGIN_FILE"} {
 		env = append(env, name+"="+ts.Getenv(name))
 	}
 	return env

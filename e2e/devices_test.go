@@ -19,8 +19,8 @@ func TestDeviceScripts(t *testing.T) {
 	if why := unable(); why != "" {
 		t.Skip(why)
 	}
+	t.Parallel()
 	driverRoot := filepath.Join(root, "nvidia")
-	t.Setenv("PATH", driverRoot+"/bin:"+os.Getenv("PATH"))
 	params := scriptParams(t)
 	params.Dir, params.Cmds = "testdata/devices", maps.Clone(params.Cmds)
 	params.Cmds["expand"] = func(ts *testscript.TestScript, _ bool, args []string) {
@@ -32,6 +32,7 @@ func TestDeviceScripts(t *testing.T) {
 	params.Cmds["nvidia-driver"] = func(ts *testscript.TestScript, _ bool, _ []string) {
 		ts.Check(nvmltest.Install(driverRoot))
 		ts.Setenv("DRIVER", driverRoot)
+		ts.Setenv("PATH", driverRoot+"/bin:"+ts.Getenv("PATH"))
 	}
 	params.Cmds["build-device-plugin"] = func(ts *testscript.TestScript, _ bool, _ []string) {
 		ts.Setenv("SOCKETS", filepath.Join(root, "k")) // socket paths are limited to 107 bytes

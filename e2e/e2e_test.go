@@ -62,7 +62,7 @@ func unable() string {
 	case os.Geteuid() != 0:
 		return "the exec driver needs root"
 	case testing.Short():
-		return "it takes about a minute"
+		return "it takes minutes"
 	}
 	return ""
 }
@@ -97,12 +97,13 @@ func removeTree(dir string) error {
 	return os.RemoveAll(dir)
 }
 
-// TestScripts takes about a minute.
+// TestScripts runs the scripts in testdata/script. It finishes before the parallel tests start,
+// because network boot in TestMetal is very slow on a saturated host.
 func TestScripts(t *testing.T) {
 	if why := unable(); why != "" {
 		t.Skip(why)
 	}
-	testscript.Run(t, scriptParams(t))
+	runScripts(t, scriptParams(t))
 }
 
 func scriptParams(t *testing.T) testscript.Params {

@@ -28,6 +28,9 @@ func TestMetal(t *testing.T) {
 	if runtime.GOARCH != "amd64" {
 		t.Skip("the lab's BIOS images are built with programs for amd64")
 	}
+	if !suite.IsFull() { // the full suite's guests need the CPUs for themselves
+		t.Parallel()
+	}
 	files, _ := filepath.Glob("testdata/metal/*.txtar")
 	for _, file := range files {
 		name := strings.TrimSuffix(filepath.Base(file), ".txtar")
@@ -116,9 +119,9 @@ func showConsoles(t *testing.T, work string) {
 // cmdPhase waits until a machine has settled in a phase, and prints its status: phase m1 active
 func cmdPhase(ts *testscript.TestScript, _ bool, args []string) {
 	const template = `{{if index . "quarantine"}}quarantined{{else if not (index . "operation")}}{{.phase}}{{end}}`
-	within := time.Duration(suite.Size(8, 30)) * time.Minute
+	within := time.Duration(suite.Size(10, 30)) * time.Minute
 	var state string
-	for deadline := time.Now().Add(within); state != args[1] && state != "quarantined" && time.Now().Before(deadline); time.Sleep(500 * time.Millisecond) {
+	for deadline := time.Now().Add(within); state != args[1] && state != "quarantined" && time.Now().Before(deadline); time.Sleep(time.Second) {
 		state, _, _ = output(ts, []string{"berth", "machine", "status", args[0], "-t", template})
 		state = strings.TrimSpace(state)
 	}

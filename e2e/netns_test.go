@@ -18,6 +18,7 @@ func TestNetnsScripts(t *testing.T) {
 		t.Skip(why)
 	}
 	netnstest.NeedCNI(t)
+	t.Parallel()
 	files, _ := filepath.Glob("testdata/netns/*.txtar")
 	for _, file := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(file), ".txtar"), func(t *testing.T) {
