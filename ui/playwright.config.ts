@@ -1,6 +1,9 @@
 import { defineConfig } from "@playwright/test";
 import { execSync } from "node:child_process";
 
+// The headless shell is Chromium without the browser's own UI, and needs much less CPU time.
+const findChromium = "command -v chromium-headless-shell || command -v chromium";
+
 // The tests need a cluster, which e2e/testdata/script/console.txtar provides.
 export default defineConfig({
   testDir: "tests",
@@ -16,7 +19,7 @@ export default defineConfig({
     viewport: { width: 1400, height: 900 },
     actionTimeout: 60_000,
     launchOptions: {
-      executablePath: process.env.CHROMIUM ?? execSync("command -v chromium", { encoding: "utf8" }).trim(),
+      executablePath: process.env.CHROMIUM ?? execSync(findChromium, { encoding: "utf8" }).trim(),
       args: ["--disable-gpu", "--disable-quic", "--no-proxy-server"],
     },
   },

@@ -93,6 +93,7 @@ func (f *fixture) runAndKillAgentWith(l agentRun, after time.Duration) {
 // Killing the agent at any point in Start leaves at most one VM, which the next agent finds or
 // creates.
 func TestKilledWhileStarting(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	for _, after := range []int{20, 60, 100, 140, 180, 220, 260, 300, 400, 600, 1000} {
 		task := f.task(qemutest.Machine(f.g))

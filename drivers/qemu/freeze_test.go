@@ -13,6 +13,7 @@ import (
 	"github.com/berthd/berth/drivers/qemu/machine"
 	"github.com/berthd/berth/drivers/qemu/qemutest"
 	"github.com/berthd/berth/drivers/qemu/qga"
+	"github.com/berthd/berth/internal/suite"
 	"github.com/berthd/berth/problem"
 )
 
@@ -33,6 +34,7 @@ func (f *fixture) awaitWrites(t *drivers.Task, after string) {
 // A consistent copy includes unflushed data. Neither a cancelled copy nor an agent crash leaves
 // the file systems frozen.
 func TestConsistentCopy(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	f.g = f.g.WithAgent(t)
 	task := f.task(qemutest.With(qemutest.Machine(f.g, "boots /dev/vda", "agent", writeLoop), drivertest.Config{

@@ -301,6 +301,7 @@ func TestOutOfMemory(t *testing.T) {
 
 // A suspended VM uses no resources, and resumes where it stopped.
 func TestSuspendAndResume(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	task := f.task(qemutest.Machine(f.g, "tick"))
 	h := f.start(task)
@@ -357,6 +358,7 @@ func TestCrashWhileResuming(t *testing.T) {
 
 // A restarted VM keeps its disks.
 func TestDiskSurvivesRestart(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	task := f.task(qemutest.With(qemutest.Machine(f.g, "boots /dev/vda", "poweroff -f"), drivertest.Config{
 		"disk": []any{map[string]any{"name": "data", "size": 16}},
@@ -411,6 +413,7 @@ func TestPorts(t *testing.T) {
 
 // A guest reboot and a full host disk are reported as events.
 func TestEvents(t *testing.T) {
+	suite.Full(t)
 	f := setUp(t)
 	task := f.task(qemutest.With(qemutest.Machine(f.g, "dd if=/dev/urandom of=/dev/vda bs=1M 2>/dev/null; sleep 1; reboot -f"), drivertest.Config{
 		"disk": []any{map[string]any{"name": "data", "size": 96}},
