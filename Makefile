@@ -127,10 +127,14 @@ compat: $(call tool,buf apidiff) | $(RELEASED) ## Check protos and Go API agains
 ##### Test
 
 # RACE are the concurrent packages, which run again under the race detector with fewer rounds (-short).
-# PURE are those among them that start no goroutines. Guests and cluster simulations (RACE_FULL) run
-# under the race detector only in the full suite.
+# PURE are those among them that start no goroutines. The full suite runs all the others. make test
+# runs RACE_QUICK: the packages that share the most state between goroutines, except those whose tests
+# boot guests or start the instrumented binary for every task. make race RACE=drivers runs one tree.
 RACE ?= server agent plugins drivers client e2e/virtual
-RACE_FULL := drivers/qemu drivers/qemu/machine server/plan e2e/virtual
+RACE_QUICK := server/consensus server/api agent/runner agent plugins server server/dispatch server/external \
+	server/internal/keyring server/state agent/access agent/artifact agent/dns agent/health agent/session \
+	agent/internal/device agent/internal/device/kubelet agent/internal/hook/volume agent/internal/metal/netboot \
+	drivers/exec/shim drivers/lease drivers/qemu/qmp client
 PURE ?= server/api/internal server/fsm server/rows agent/disk agent/inventory agent/template \
 	drivers/cgroup drivers/cloudinit drivers/config drivers/logs drivers/qemu/guest
 # -race enables checkptr, which would abort the tests that corrupt bbolt pages instead of
@@ -138,11 +142,14 @@ PURE ?= server/api/internal server/fsm server/rows agent/disk agent/inventory ag
 CHECKPTR = -gcflags=go.etcd.io/bbolt/...=-d=checkptr=0
 STAGES ?= lint check-generate compat layering unit race plugin-example e2e
 # The lint stage runs go vet. Many tests mostly wait, so more packages run than there are CPUs.
-TESTFLAGS ?= -p $(shell echo $$(($$(nproc) + 1))) -vet=off -timeout $(if $(BERTH_TEST_FULL),90m,20m)
+TESTFLAGS ?= -p $(shell echo $$(($$(nproc) + 2))) -vet=off -timeout $(if $(BERTH_TEST_FULL),90m,20m)
 TESTSUM = $(BUILD)/testsum
 PACKAGES = $(GO) list ./... | grep -vE '^$(MODULE)/(e2e|e2e/chaos|internal/layering)$$'
+# SLOW packages start first, so that the unit stage does not end with one of them running alone.
+SLOW := drivers/qemu drivers/container e2e/virtual server/consensus command server/api server/plan server/fsm plugins
 space := $(subst ,, )
 below = ^$(MODULE)/($(subst $(space),|,$(strip $(1))))(/|$$)
+RACE_PACKAGES = $(PACKAGES) | grep -E '$(call below,$(RACE))' | grep -vE '$(call below,$(PURE))'
 
 # Property tests are reproducible in make test, and use random seeds in make test-full.
 ifeq ($(BERTH_TEST_FULL),)
@@ -167,7 +174,7 @@ layering: testsum
 
 .PHONY: unit
 unit: testsum qemu components
-	$(TESTSUM) -o $(BUILD)/results/unit.json -- $(TESTFLAGS) $$($(PACKAGES))
+	$(TESTSUM) -o $(BUILD)/results/unit.json -- $(TESTFLAGS) $(SLOW:%=./%) $$($(PACKAGES))
 
 # Dependencies of the VM tests. A test is skipped if one is missing.
 .PHONY: qemu
@@ -183,15 +190,16 @@ export PATH := $(PATH):/usr/sbin:$(abspath $(TOOLS))/unpacked/usr/bin
 components:
 	@for need in 'gcc gcc libc6-dev' 'containerd containerd' 'runc runc' 'tini-static tini' 'busybox busybox-static' \
 		'ip iproute2' 'iptables iptables' '/usr/lib/cni/bridge containernetworking-plugins' 'redis-cli redis-tools' \
-		'chromium chromium' 'lstopo-no-graphics hwloc-nox' 'python3 python3' 'curl curl' 'bzip2 bzip2' 'xz xz-utils' 'sfdisk fdisk'; do \
+		'chromium-headless-shell chromium-headless-shell' 'lstopo-no-graphics hwloc-nox' 'python3 python3' 'curl curl' \
+		'bzip2 bzip2' 'xz xz-utils' 'sfdisk fdisk'; do \
 		hack/need $$need || echo 'tests that need it are skipped'; done
 	@for program in docker-registry prometheus; do command -v $$program >/dev/null || (mkdir -p $(TOOLS)/unpacked && cd $(TOOLS)/unpacked && \
 		apt-get download $$program && dpkg -x $${program}_*.deb .) || echo "tests that need $$program are skipped"; done
 
 .PHONY: race
 race: testsum qemu components
-	CGO_ENABLED=1 GORACE='atexit_sleep_ms=0 suppressions=$(CURDIR)/hack/race-suppressions' $(TESTSUM) -o $(BUILD)/results/race.json -- -race -short $(CHECKPTR) $(TESTFLAGS) $$($(PACKAGES) | grep -E '$(call below,$(RACE))' | grep -vE '$(call below,$(PURE))' \
-		$(if $(BERTH_TEST_FULL),,| grep -vxF $(RACE_FULL:%=-e $(MODULE)/%)))
+	CGO_ENABLED=1 GORACE='atexit_sleep_ms=0 suppressions=$(CURDIR)/hack/race-suppressions' $(TESTSUM) -o $(BUILD)/results/race.json -- -race -short $(CHECKPTR) $(TESTFLAGS) \
+		$(if $(BERTH_TEST_FULL)$(filter-out file,$(origin RACE)),$$($(RACE_PACKAGES)),$(RACE_QUICK:%=./%))
 
 .PHONY: plugin-example
 plugin-example: testsum
