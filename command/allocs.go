@@ -36,7 +36,7 @@ func (a *app) printAllocs(allocs []*berthv1.Alloc, long, withJob bool) error {
 	}
 	for _, alloc := range allocs {
 		row := []any{formatID(alloc.GetId(), long), alloc.GetJob(), instanceName(alloc),
-			nodeLabel(alloc.GetNodeName(), alloc.GetNodeId()), alloc.GetJobVersion(), alloc.GetDesired(), ui.Status(alloc.GetStatus().String()),
+			nodeLabel(alloc.GetNodeName(), alloc.GetNodeId()), alloc.GetJobVersion(), alloc.GetDesired(), ui.Status(allocStatusText(alloc)),
 			ui.Ago(firstNonNil(alloc.GetStatusTime(), alloc.GetCreateTime()), time.Now()), reason(alloc)}
 		if !withJob {
 			row = append(row[:1], row[2:]...)
@@ -44,6 +44,15 @@ func (a *app) printAllocs(allocs []*berthv1.Alloc, long, withJob bool) error {
 		t.Add(row...)
 	}
 	return a.table(t)
+}
+
+// allocStatusText returns an allocation's status for display. Agents report any allocation that
+// they stopped as complete, including one that exceeded max_run_time.
+func allocStatusText(alloc *berthv1.Alloc) string {
+	if alloc.TimedOut() && alloc.Terminal() {
+		return "timed out"
+	}
+	return alloc.GetStatus().String()
 }
 
 // instanceName returns a name such as "web[2]" or "web[2] canary".
@@ -131,7 +140,7 @@ func (a *app) allocStatus() *cobra.Command {
 }
 
 func (a *app) printAlloc(alloc *berthv1.Alloc) {
-	status := alloc.GetStatus().String()
+	status := allocStatusText(alloc)
 	a.printf("%s[%d] of %s v%d  %s", a.paint(ui.Bold, alloc.GetGroup()), alloc.GetIndex(), alloc.GetJob(), alloc.GetJobVersion(), a.status(status))
 	if r := alloc.GetStatusReason(); r != "" {
 		a.printf(" (%s)", ui.OneLine(r))

@@ -44,7 +44,7 @@ func (a *app) completeJobs(cmd *cobra.Command, args []string, typed string) ([]s
 		r, err := c.Jobs.ListJobs(ctx, &berthv1.ListJobsRequest{Prefix: prefix, PageSize: completeCount, Stale: true})
 		var names []string
 		for _, j := range r.GetJobs() {
-			names = append(names, j.GetName()+"\t"+j.GetType().String()+", "+j.GetStatus().String())
+			names = append(names, j.GetName()+"\t"+j.GetType().String()+", "+jobStatusText(j.GetStatus(), j.GetStopped(), j.GetFailed()))
 		}
 		return names, err
 	})(cmd, args, typed)
@@ -55,7 +55,7 @@ func (a *app) completeAllocs(cmd *cobra.Command, args []string, typed string) ([
 		r, err := c.Allocs.ListAllocs(ctx, &berthv1.ListAllocsRequest{Prefix: prefix, PageSize: completeCount, Stale: true})
 		var names []string
 		for _, alloc := range r.GetAllocs() {
-			names = append(names, alloc.GetId()+"\t"+alloc.GetJob()+"."+alloc.GetGroup()+" on "+alloc.GetNodeName()+", "+alloc.GetStatus().String())
+			names = append(names, alloc.GetId()+"\t"+alloc.GetJob()+"."+alloc.GetGroup()+" on "+alloc.GetNodeName()+", "+allocStatusText(alloc))
 		}
 		return names, err
 	})(cmd, args, typed)

@@ -168,8 +168,8 @@ func (w *drainWatch) reportDeparture(ctx context.Context, a *berthv1.Alloc) erro
 	case a.GetStatus() == berthv1.Alloc_lost:
 		what, how = "lost", cmp.Or(ui.OneLine(a.GetStatusReason()), "the node is unreachable")
 		w.tally.lost++
-	case a.Wanted():
-		what, how = "finished", a.GetStatus().String()
+	case a.Wanted() || a.TimedOut():
+		what, how = "finished", allocStatusText(a)
 		w.tally.ended++
 	case job.GetType() == berthv1.Job_service || job.GetType() == berthv1.Job_batch:
 		how = "the replacement is not placed yet: berth job status " + a.GetJob()

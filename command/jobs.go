@@ -98,6 +98,8 @@ func jobStatusText(s berthv1.Job_Status, stopped, failed bool) string {
 		return "stopped"
 	case failed:
 		return "failed"
+	case s == berthv1.Job_dead:
+		return "complete"
 	}
 	return s.String()
 }

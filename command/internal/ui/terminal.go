@@ -57,7 +57,7 @@ func StatusStyle(status string) Style {
 		return Good
 	case "pending", "blocked", "initializing", "disconnected", "unknown", "canary", "not ready", "ineligible", "suspect", "waiting", "preparing", "paused", "suspended", "not placed":
 		return Warn
-	case "failed", "lost", "down", "unhealthy", "failing", "panicked":
+	case "failed", "timed out", "lost", "down", "unhealthy", "failing", "panicked":
 		return Bad
 	case "dead", "superseded", "left", "stopped", "cancelled":
 		return Faint

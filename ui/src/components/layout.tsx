@@ -72,11 +72,11 @@ export function Tabs({ base, names, current }: { base: string; names: string[]; 
 const tones = {
   good: "running ready healthy successful complete started active available on leader ok",
   warn: "pending waiting preparing initializing paused suspended ineligible draining disconnected unknown simulated canary maintenance retained rescue warning",
-  bad: "failed lost down unhealthy panicked quarantined unreachable unavailable conflict critical unschedulable",
+  bad: "failed timed-out lost down unhealthy panicked quarantined unreachable unavailable conflict critical unschedulable",
 };
 
 export function Badge({ status }: { status: string }) {
-  const tone = Object.entries(tones).find(([, words]) => words.split(" ").includes(status))?.[0];
+  const tone = Object.entries(tones).find(([, words]) => words.split(" ").includes(status.replace(" ", "-")))?.[0];
   return <span className={`badge ${tone ?? ""}`}>{status}</span>;
 }
 

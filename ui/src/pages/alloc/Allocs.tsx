@@ -11,7 +11,8 @@ import { allocUrl, nodeUrl } from "../../routes";
 export const isActive = (a: Api<"Alloc">) => a.status === "pending" || a.status === "running" || a.status === "unknown";
 
 export function AllocStatus({ alloc }: { alloc: Api<"Alloc"> }) {
-  const stopped = alloc.desired !== "run" && (isActive(alloc) ? "stopping" : alloc.status === "complete" && "stopped");
+  const ended = alloc.desired_reason === "exceeded max_run_time" ? "timed out" : "stopped";
+  const stopped = alloc.desired !== "run" && (isActive(alloc) ? "stopping" : alloc.status === "complete" && ended);
   const condition = isActive(alloc) && alloc.tasks.find((t) => t.condition)?.condition;
   return (
     <span className="row tight">
