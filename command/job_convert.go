@@ -87,7 +87,11 @@ func (a *app) printConversion(file string, result *convert.Result) error {
 // error to report in place of parseErr, which may be nil.
 func (a *app) suggestConvert(name string, src []byte, parseErr error) error {
 	var found *jobspec.Errors
-	switch format := convert.Detect(name, src); {
+	format := convert.Detect(name, src)
+	if parseErr == nil {
+		format = convert.Detect("", src) // a valid spec may have any file name
+	}
+	switch {
 	case format == "":
 	case parseErr == nil:
 		a.note("%s looks like a %s. If it is one, convert it with: berth job convert %s", name, format, shellQuote(name))

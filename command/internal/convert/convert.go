@@ -83,8 +83,9 @@ var (
 // Detect returns the format of a file that is recognizably not a Berth spec, or "".
 func Detect(filename string, src []byte) Format {
 	src = bytes.TrimPrefix(src, bom)
+	converted := bytes.Contains(src, []byte(commentPrefix)) // often saved under the name of its source
 	switch isJob := jobBlock.Match(src); {
-	case isJob && (nomadName.MatchString(filename) || nomadSyntax.Match(src)), !isJob && nomadJSON.Match(src):
+	case isJob && (nomadName.MatchString(filename) && !converted || nomadSyntax.Match(src)), !isJob && nomadJSON.Match(src):
 		return Nomad
 	case !isJob && composeKey.Match(src):
 		return Compose

@@ -64,7 +64,7 @@ func TestGolden(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if r.Invalid != nil || Detect("output.hcl", r.Spec) != "" {
+			if r.Invalid != nil || Detect("output.hcl", r.Spec) != "" || len(r.Notes) > 0 && Detect("output.nomad.hcl", r.Spec) != "" {
 				t.Errorf("the output is not a Berth spec: %v", r.Invalid)
 			}
 			if marks := strings.Count(string(r.Spec), commentPrefix); marks != len(r.Notes) {
