@@ -7,6 +7,9 @@ import (
 	"github.com/berthd/berth/scheduler/internal/explain"
 )
 
+// checkHeld is the check that a node fails if only a hold keeps the group off it.
+const checkHeld = "held"
+
 // explain describes why no more instances of the ask fit.
 func (r *nodeFinder) explain() *berthv1.Explanation {
 	report, relaxer := explain.NewReport(r.g.req), relaxer{finder: r}
@@ -68,7 +71,7 @@ func (r *nodeFinder) failedCheck(slot int32) (explain.Check, []*berthv1.Shortfal
 	}
 	switch owner, held := r.f.heldAgainst(r.g, slot); {
 	case held:
-		return fails("held", "capacity is held for "+owner.Namespace+"/"+owner.Job+", which is ahead in the queue")
+		return fails(checkHeld, "capacity is held for "+owner.Namespace+"/"+owner.Job+", which is ahead in the queue")
 	case u.Whole():
 		return fails("whole_node", "node is allocated as a whole")
 	case r.g.req.WholeNode && u.Used():

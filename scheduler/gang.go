@@ -3,6 +3,8 @@ package scheduler
 import (
 	"maps"
 	"slices"
+
+	berthv1 "github.com/berthd/berth/proto/berth/v1"
 )
 
 // PlaceGang places all asks or none. If they have same_property constraints and do not fit in
@@ -21,7 +23,29 @@ func PlaceGang(f *Fleet, asks []*Ask) ([]Placement, []Unplaced) {
 			return placed, nil
 		}
 	}
-	return nil, unplaced
+	return nil, f.explainOversized(asks, unplaced)
+}
+
+// explainOversized returns the reasons why a gang does not fit the empty fleet, if that is so and
+// unplaced blames a hold. Otherwise it returns unplaced.
+func (f *Fleet) explainOversized(asks []*Ask, unplaced []Unplaced) []Unplaced {
+	blamesHold := slices.ContainsFunc(unplaced, func(u Unplaced) bool {
+		return slices.ContainsFunc(u.Explanation.GetFailed(), func(c *berthv1.FailedCheck) bool { return c.GetCheck() == checkHeld })
+	})
+	if !blamesHold {
+		return unplaced
+	}
+	empty := f.emptyCopy()
+	placed, oversized := PlaceGang(empty, asks)
+	if empty.undoAll(asks, placed); len(oversized) == 0 {
+		return unplaced
+	}
+	for _, u := range oversized {
+		if e := u.Explanation; e != nil {
+			e.Remedies = slices.Insert(e.Remedies, 0, "reduce the gang or add nodes: it would not fit even if the nodes were empty")
+		}
+	}
+	return oversized
 }
 
 // placeAll is Place, but reverts all placements if any ask fails.

@@ -39,6 +39,23 @@ func TestHoldCollectsFreedCapacity(t *testing.T) {
 	c.mustStart("small count=4")
 }
 
+func TestHoldIsNotBlamedForAGangThatNeverFits(t *testing.T) {
+	c := newCluster(t, "node a; cell 4x1 400")
+	c.mustStart("one")
+	c.hold("head gang count=4")
+	for spec, want := range map[string]string{"small gang count=2": checkHeld, "huge gang count=5": "gang"} {
+		_, unplaced := PlaceGang(c.f, c.asks(spec))
+		e := unplaced[0].Explanation
+		never := slices.ContainsFunc(e.GetRemedies(), func(r string) bool { return strings.Contains(r, "even if the nodes were empty") })
+		if len(e.GetFailed()) != 1 || e.GetFailed()[0].GetCheck() != want || never != (want == "gang") {
+			t.Errorf("%s: %v", spec, e)
+		}
+	}
+	if !c.f.CanEverFit(c.asks("head gang count=4")) {
+		t.Error("the explanations left placements in the empty fleet")
+	}
+}
+
 func TestHoldCoversOnlyWhatIsNeeded(t *testing.T) {
 	c := newCluster(t, "node a; cell 8x1 1000; device g0 gpu; device g1 gpu")
 	c.mustStart("train device=gpu,1 cpu=6000 port=80")
