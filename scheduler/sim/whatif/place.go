@@ -29,7 +29,10 @@ func (w *simulation) asks() ([]*ask, error) {
 		}
 	}
 	for _, job := range w.Jobs {
-		if job.GetStopped() || w.q.Job != nil && job.GetNamespace() == w.q.Job.GetNamespace() && job.GetName() == w.q.Job.GetName() {
+		if job.GetStopped() || job.GetStatus() == berthv1.Job_dead || job.IsParent() {
+			continue
+		}
+		if w.q.Job != nil && job.GetNamespace() == w.q.Job.GetNamespace() && job.GetName() == w.q.Job.GetName() {
 			continue
 		}
 		for _, g := range job.GetGroups() {

@@ -216,3 +216,25 @@ func TestLimits(t *testing.T) {
 		})
 	}
 }
+
+func TestBorrowingApplies(t *testing.T) {
+	quota := &berthv1.Quota{CpuMilli: 2000}
+	for borrow, want := range map[bool]string{true: "job a on n1", false: "job: 1 of a not placed"} {
+		s := state(t, []*berthv1.Node{node("n1", 4)})
+		s.Namespaces = []*berthv1.Namespace{{Name: "default", Quota: quota, Borrow: borrow}, {Name: "lender", Quota: quota}}
+		if got := summary(answer(t, s, &Question{Job: job("a", 50, 1, 4)})); got != want {
+			t.Errorf("borrow = %t: got %q, want %q", borrow, got, want)
+		}
+	}
+}
+
+func TestFailedAndParentJobsHaveNoPendingInstances(t *testing.T) {
+	failed, parent := job("failed", 50, 1, 1), job("parent", 50, 1, 1)
+	failed.Type, failed.Status = berthv1.Job_batch, berthv1.Job_dead
+	parent.Type, parent.Schedule = berthv1.Job_batch, &berthv1.Schedule{}
+	s := state(t, []*berthv1.Node{node("n1", 4)})
+	s.Jobs = []*berthv1.Job{failed, parent}
+	if got := summary(answer(t, s, &Question{})); got != "" {
+		t.Errorf("got %q", got)
+	}
+}
