@@ -137,7 +137,8 @@ func (f *Fleet) planHold(asks []*Ask, on func(nodeID string) []Holder, now time.
 	}, nil)
 	defer t.Undo()
 	// The job's own allocations exit like any others, so the policy names no job.
-	ways, ok := t.preemptAll(asks, preemptPolicy{namespace: key.Namespace, priority: maxPriority + 1, maxVictimPriority: maxPriority}, maxHoldTests)
+	policy := preemptPolicy{namespace: key.Namespace, priority: maxPriority + 1, maxVictimPriority: maxPriority}
+	ways, ok := t.preemptAll(asks, policy, searchEffort{tests: maxHoldTests})
 	if !ok {
 		return nil
 	}

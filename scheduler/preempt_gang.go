@@ -29,7 +29,14 @@ func (t *Trial) PreemptGang(asks []*Ask, priority uint32) ([]Way, bool) {
 		return nil, true
 	}
 	demand := demandOf(asks)
-	return t.preemptAll(asks, t.f.preemptPolicyOf(asks[0].Group, priority, &demand), maxGangTests)
+	return t.preemptAll(asks, t.f.preemptPolicyOf(asks[0].Group, priority, &demand), searchEffort{tests: maxGangTests, exact: true})
+}
+
+// searchEffort limits the work of a gangSearch.
+type searchEffort struct {
+	tests int // trial placements of the gang
+	// exact enables the exact search even if a greedy one has found a plan.
+	exact bool
 }
 
 // gangSearch is the state of one PreemptGang.
@@ -39,6 +46,7 @@ type gangSearch struct {
 	// quotaBound is set if the namespace's quota may not cover the gang.
 	quotaBound bool
 	tests      int // remaining trial placements of the gang
+	exact      bool
 	best       *gangPlan
 }
 
@@ -50,12 +58,13 @@ type gangPlan struct {
 	cost  victim.Cost
 }
 
-func (t *Trial) preemptAll(asks []*Ask, r preemptPolicy, tests int) ([]Way, bool) {
+func (t *Trial) preemptAll(asks []*Ask, r preemptPolicy, effort searchEffort) ([]Way, bool) {
 	instances := 0
 	for _, ask := range asks {
 		instances += ask.wanted()
 	}
-	s := gangSearch{t: t, policy: r, quotaBound: t.f.quotaMayBlock(asks), tests: min(tests, maxGangPlacements/max(instances, 1))}
+	s := gangSearch{t: t, policy: r, quotaBound: t.f.quotaMayBlock(asks), exact: effort.exact,
+		tests: min(effort.tests, maxGangPlacements/max(instances, 1))}
 	if instances == 1 && !s.quotaBound {
 		s.tests = 0 // the search on each node is already exact
 	}
@@ -210,6 +219,9 @@ func (s *gangSearch) improve(plan *gangPlan) {
 		if other := s.greedy(plan.asks, nodeSearch{policy: r, amortize: true}); other.found {
 			s.minimize(other)
 		}
+	}
+	if s.best != nil && !s.exact {
+		return
 	}
 	holders := s.holders(plan.asks, func(h *Holder) bool { return s.t.mayPreempt(&r, h) })
 	slices.SortFunc(holders, func(a, b Holder) int { return youngestFirst(&a, &b) })
